@@ -11,7 +11,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // maxRestarts bounds how often a read starts again because its revision was compacted between two pages.
@@ -93,7 +92,7 @@ func arrange(r *pb.RangeRequest, entries []client.StrongEntry) []client.StrongEn
 		ascending := compare
 		compare = func(a, b client.StrongEntry) int { return ascending(b, a) }
 	}
-	order.Stable(entries, compare)
+	slices.SortStableFunc(entries, compare)
 	return entries
 }
 

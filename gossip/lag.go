@@ -3,10 +3,10 @@ package gossip
 import (
 	"cmp"
 	"math/bits"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // Bounds of what is kept of lags.
@@ -144,7 +144,7 @@ func (r *Replicator) Lags(limit int) (total LagSummary, origins []OriginLag) {
 	for inc, o := range r.lags.origins {
 		origins = append(origins, OriginLag{Origin: inc, Heard: time.Unix(0, o.heardAt), LagSummary: o.history.summary()})
 	}
-	order.By(origins, func(a, b OriginLag) int {
+	slices.SortFunc(origins, func(a, b OriginLag) int {
 		return cmp.Or(cmp.Compare(b.P99, a.P99), cmp.Compare(b.P50, a.P50), cmp.Compare(a.Origin, b.Origin))
 	})
 	return r.lags.total.summary(), origins[:min(limit, len(origins))]

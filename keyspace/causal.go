@@ -3,10 +3,10 @@ package keyspace
 import (
 	"cmp"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // A keyspace in causal order shows nothing before what it was written after (gossip/causal.go). Three things
@@ -49,7 +49,7 @@ func (k *Keyspace) publishCausal(ch *crdt.Changes, nowMs int64) {
 		}
 		all = append(all, c)
 	})
-	order.Stable(all, func(a, b change) int { return cmp.Compare(a.at, b.at) })
+	slices.SortStableFunc(all, func(a, b change) int { return cmp.Compare(a.at, b.at) })
 	for _, c := range all {
 		k.publishKey(c.key, c.added, c.removed, nowMs)
 	}

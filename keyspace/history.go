@@ -9,7 +9,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
-	"github.com/meshkv/meshkv/internal/order"
 	"github.com/meshkv/meshkv/keyspace/feed"
 )
 
@@ -179,7 +178,7 @@ func (t *tale) events(name func(crdt.Inc) string) (events []client.HistoryEvent)
 			events = append(events, e)
 		}
 	}
-	order.Stable(events, func(a, b client.HistoryEvent) int {
+	slices.SortStableFunc(events, func(a, b client.HistoryEvent) int {
 		if c := b.Arrived.Compare(a.Arrived); c != 0 || !a.Arrived.IsZero() {
 			return c
 		}

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // Keyspace implements client.Cluster. A keyspace that this node does not hold is
@@ -115,7 +115,7 @@ func (n *Node) Keyspaces(ctx context.Context) ([]client.KeyspaceInfo, error) {
 		}
 		infos = append(infos, info)
 	}
-	order.By(infos, func(a, b client.KeyspaceInfo) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(infos, func(a, b client.KeyspaceInfo) int { return strings.Compare(a.Name, b.Name) })
 	return infos, nil
 }
 
@@ -147,7 +147,7 @@ func (n *Node) Members(context.Context) ([]client.Member, error) {
 			RTT:     m.RTT,
 		})
 	}
-	order.By(out, func(a, b client.Member) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(out, func(a, b client.Member) int { return strings.Compare(a.Name, b.Name) })
 	return out, nil
 }
 

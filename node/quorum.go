@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // quorumAfter is for how long a Raft group must be without a leader until that is no election.
@@ -79,7 +78,7 @@ func (s *stall) voter(server string, alive bool) {
 
 // stallWarnings is one for all keyspaces that stall because of the same servers.
 func stallWarnings(stalls []stall) (all []warning) {
-	order.By(stalls, func(a, b stall) int { return strings.Compare(a.group, b.group) })
+	slices.SortFunc(stalls, func(a, b stall) int { return strings.Compare(a.group, b.group) })
 	var causes []string
 	by := make(map[string]*stall)
 	for _, s := range stalls {

@@ -15,7 +15,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/order"
 	"github.com/meshkv/meshkv/internal/pulse"
 )
 
@@ -176,7 +175,7 @@ func (r *reach) askAround(ctx context.Context, members []mesh.Member) []view {
 		})
 	}
 	wg.Wait()
-	order.By(views, func(a, b view) int { return strings.Compare(a.from, b.from) })
+	slices.SortFunc(views, func(a, b view) int { return strings.Compare(a.from, b.from) })
 	return views
 }
 

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // hostFailures say what the errors of a host are to users.
@@ -157,7 +157,7 @@ func (s *strongs) describe(d host.Description) client.StrongInfo {
 		alive, _ := s.aliveSince(m.Server)
 		info.Voters = append(info.Voters, client.StrongVoter{Server: m.Server, Replica: m.ID, Role: role, Alive: alive})
 	}
-	order.By(info.Voters, func(a, b client.StrongVoter) int { return strings.Compare(a.Server, b.Server) })
+	slices.SortFunc(info.Voters, func(a, b client.StrongVoter) int { return strings.Compare(a.Server, b.Server) })
 	return info
 }
 

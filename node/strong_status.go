@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -9,7 +10,6 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/consensus/replica"
-	"github.com/meshkv/meshkv/internal/order"
 	"github.com/meshkv/meshkv/keyspace"
 )
 
@@ -28,7 +28,7 @@ func (s *strongs) statuses(now time.Time) (all []client.StrongStatus) {
 		}
 		return true
 	})
-	order.By(all, func(a, b client.StrongStatus) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(all, func(a, b client.StrongStatus) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
 

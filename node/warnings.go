@@ -9,7 +9,6 @@ import (
 
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/order"
 	"github.com/meshkv/meshkv/keyspace"
 )
 
@@ -172,6 +171,6 @@ func (a announced) step(now time.Time, all []warning) (begun, over []warning) {
 			over = append(over, warning{about, had.text})
 		}
 	}
-	order.By(over, func(x, y warning) int { return strings.Compare(x.about, y.about) })
+	slices.SortFunc(over, func(x, y warning) int { return strings.Compare(x.about, y.about) })
 	return begun, over
 }

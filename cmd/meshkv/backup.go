@@ -18,7 +18,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup"
-	"github.com/meshkv/meshkv/internal/order"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -196,7 +195,7 @@ func (a *app) everyKeyspace(ctx context.Context, c remoteNode, self string, all 
 		}
 		return aside
 	})
-	order.By(all, func(a, b client.KeyspaceInfo) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(all, func(a, b client.KeyspaceInfo) int { return strings.Compare(a.Name, b.Name) })
 	if holdAll(asked) {
 		unasked = nil
 	}

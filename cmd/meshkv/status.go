@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 const (
@@ -167,7 +166,7 @@ func printKeyspaceStates(w io.Writer, st client.Status, _ time.Time) error {
 		return nil
 	}
 	all := slices.Clone(st.Keyspaces)
-	order.Stable(all, func(a, b client.KeyspaceStatus) int { return cmp.Compare(worry(b), worry(a)) })
+	slices.SortStableFunc(all, func(a, b client.KeyspaceStatus) int { return cmp.Compare(worry(b), worry(a)) })
 	fmt.Fprintln(w)
 	t := newTable(w, "KEYSPACE", "KEYS", "SIZE", "LAG P50", "P99", "QUEUED", "SESSIONS", "STATE")
 	for _, k := range all[:min(len(all), shownRows)] {
@@ -188,7 +187,7 @@ func printStrongStates(w io.Writer, st client.Status, _ time.Time) error {
 		}
 		return s.Age
 	}
-	order.Stable(all, func(a, b client.StrongStatus) int {
+	slices.SortStableFunc(all, func(a, b client.StrongStatus) int {
 		return cmp.Or(cmp.Compare(b.Behind, a.Behind), cmp.Compare(age(b), age(a)))
 	})
 	fmt.Fprintln(w)
@@ -256,7 +255,7 @@ func printLinks(w io.Writer, st client.Status, _ time.Time) error {
 		return nil
 	}
 	all := slices.Clone(st.Links)
-	order.Stable(all, func(a, b client.LinkStatus) int {
+	slices.SortStableFunc(all, func(a, b client.LinkStatus) int {
 		return cmp.Or(cmp.Compare(b.Behind, a.Behind), cmp.Compare(b.QueuedBytes, a.QueuedBytes))
 	})
 	fmt.Fprintln(w)
@@ -312,7 +311,7 @@ func printOrigins(w io.Writer, st client.Status, now time.Time) error {
 	if len(all) == 0 {
 		return nil
 	}
-	order.Stable(all, func(a, b row) int { return cmp.Or(cmp.Compare(b.P99, a.P99), cmp.Compare(b.P50, a.P50)) })
+	slices.SortStableFunc(all, func(a, b row) int { return cmp.Or(cmp.Compare(b.P99, a.P99), cmp.Compare(b.P50, a.P50)) })
 	fmt.Fprintln(w)
 	t := newTable(w, "SLOWEST ORIGINS", "KEYSPACE", "LAG P50", "P99", "SAMPLES", "HEARD")
 	for _, o := range all[:min(len(all), shownOrigins)] {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -14,7 +15,6 @@ import (
 	"golang.org/x/term"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 func (a *app) topCommand() *cobra.Command {
@@ -209,7 +209,7 @@ func activityOf(before, now *examination, took time.Duration) *activity {
 	for _, name := range sortedKeys(spaces) {
 		l.Keyspaces = append(l.Keyspaces, *spaces[name])
 	}
-	order.Stable(l.Keyspaces, func(a, b keyspaceLoad) int {
+	slices.SortStableFunc(l.Keyspaces, func(a, b keyspaceLoad) int {
 		return cmp.Or(cmp.Compare(b.worry/2, a.worry/2), cmp.Compare(b.Writes, a.Writes))
 	})
 	return l

@@ -11,7 +11,6 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/consensus/replica"
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 const (
@@ -117,7 +116,7 @@ func (h *Host) compare(ctx context.Context, name string) (Comparison, error) {
 	for _, m := range r.Group().Configuration().Members {
 		c.Replicas = append(c.Replicas, ReplicaDigest{Server: placement.NodeOf(m.ID), Replica: m.ID})
 	}
-	order.By(c.Replicas, func(a, b ReplicaDigest) int { return strings.Compare(a.Replica, b.Replica) })
+	slices.SortFunc(c.Replicas, func(a, b ReplicaDigest) int { return strings.Compare(a.Replica, b.Replica) })
 	where := at{e.Keyspace.Group(), marker}
 	c.each(func(d *ReplicaDigest) error {
 		attempt, cancel := context.WithTimeout(ctx, memberTimeout)
@@ -193,7 +192,7 @@ func (h *Host) Comparisons() (all []Comparison) {
 		}
 		all = append(all, c)
 	}
-	order.By(all, func(a, b Comparison) int { return strings.Compare(a.Keyspace, b.Keyspace) })
+	slices.SortFunc(all, func(a, b Comparison) int { return strings.Compare(a.Keyspace, b.Keyspace) })
 	return all
 }
 

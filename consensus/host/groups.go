@@ -8,7 +8,6 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/placement"
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // A GroupStatus is a Raft group as this server's member of it knows it.
@@ -76,7 +75,7 @@ func (h *Host) Groups() (all []GroupStatus) {
 		for _, name := range slices.Sorted(maps.Keys(served)) {
 			s.Keyspaces = append(s.Keyspaces, ServedKeyspace{name, served[name].replica.View().Status().Sessions})
 		}
-		order.By(s.Members, func(a, b placement.Member) int { return strings.Compare(a.ID, b.ID) })
+		slices.SortFunc(s.Members, func(a, b placement.Member) int { return strings.Compare(a.ID, b.ID) })
 		all = append(all, s)
 	}
 	return all

@@ -16,7 +16,6 @@ import (
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/internal/failpoint"
-	"github.com/meshkv/meshkv/internal/order"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -105,7 +104,7 @@ func (h *Host) noteFailed(failed bool) {
 func (h *Host) sortedEntries() []Entry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return order.Sorted(maps.Values(h.entries), func(a, b Entry) int { return strings.Compare(a.Keyspace.Name, b.Keyspace.Name) })
+	return slices.SortedFunc(maps.Values(h.entries), func(a, b Entry) int { return strings.Compare(a.Keyspace.Name, b.Keyspace.Name) })
 }
 
 // heed does what an entry asks of this server.

@@ -7,9 +7,9 @@ import (
 	"iter"
 	"maps"
 	"runtime"
+	"slices"
 
 	"github.com/meshkv/meshkv/internal/failpoint"
-	"github.com/meshkv/meshkv/internal/order"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -284,7 +284,7 @@ func stateRecord(next uint32, groups iter.Seq[*Group]) record {
 	for g := range groups {
 		r.groups = append(r.groups, g.next)
 	}
-	order.By(r.groups, func(a, b groupState) int { return cmp.Compare(a.number, b.number) })
+	slices.SortFunc(r.groups, func(a, b groupState) int { return cmp.Compare(a.number, b.number) })
 	return r
 }
 

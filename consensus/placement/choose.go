@@ -5,8 +5,6 @@ import (
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
-
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // Choose returns the n servers that shall hold the replicas of the keyspace, or all that
@@ -33,7 +31,7 @@ func choose(keyspace string, servers []Server, n int, zones map[string]int, avoi
 			ranked = append(ranked, candidate{s, rank(keyspace, s.Name), slices.Contains(avoid, s.Name)})
 		}
 	}
-	order.By(ranked, candidate.compare)
+	slices.SortFunc(ranked, candidate.compare)
 	taken := make(map[string]int, len(zones)+n)
 	for zone, count := range zones {
 		taken[zone] = count

@@ -5,8 +5,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // MaxVoters is the largest number of voters that a keyspace may want.
@@ -220,7 +218,7 @@ func (k Keyspace) begun(members []Replica) Keyspace {
 }
 
 func sortedByID(replicas []Replica) []Replica {
-	return order.Sorted(slices.Values(replicas), func(a, b Replica) int { return strings.Compare(a.ID, b.ID) })
+	return slices.SortedFunc(slices.Values(replicas), func(a, b Replica) int { return strings.Compare(a.ID, b.ID) })
 }
 
 // odd is the largest odd number up to n, which is positive.

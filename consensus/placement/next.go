@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // Next says what to do next for the keyspace k. observed is what its group says, servers
@@ -62,7 +60,7 @@ func newView(p Policy, now time.Time, k Keyspace, observed Observation, servers 
 		v.names = append(v.names, s.Name)
 	}
 	slices.Sort(v.names)
-	v.observed.Members = order.Sorted(slices.Values(observed.Members), func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
+	v.observed.Members = slices.SortedFunc(slices.Values(observed.Members), func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
 	for _, m := range v.observed.Members {
 		if m.Voter {
 			v.voters = append(v.voters, m)
@@ -327,7 +325,7 @@ func (v *view) broken() (broken []fault, later time.Time) {
 			later = due
 		}
 	}
-	order.Stable(broken, func(a, b fault) int { return cmp.Compare(a.grade, b.grade) })
+	slices.SortStableFunc(broken, func(a, b fault) int { return cmp.Compare(a.grade, b.grade) })
 	return broken, later
 }
 

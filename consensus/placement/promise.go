@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // Errors of the first start of the system group. Match with errors.Is; the text has the details.
@@ -68,7 +66,7 @@ type Promise struct {
 
 // newPromise is the promise of the servers.
 func newPromise(servers []Identity) *Promise {
-	servers = order.Sorted(slices.Values(servers), func(a, b Identity) int { return strings.Compare(a.Name, b.Name) })
+	servers = slices.SortedFunc(slices.Values(servers), func(a, b Identity) int { return strings.Compare(a.Name, b.Name) })
 	return &Promise{Servers: servers, Cluster: ClusterID(servers)}
 }
 

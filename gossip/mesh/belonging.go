@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 const (
@@ -137,7 +136,7 @@ func (b *belonging) shares(other []Beginning) bool {
 // add takes the beginnings that a member of the same cluster knows, and reports whether there was a new one.
 func (b *belonging) add(other []Beginning) (changed bool) {
 	all := slices.Concat(b.begun, other)
-	order.By(all, Beginning.Compare)
+	slices.SortFunc(all, Beginning.Compare)
 	all = slices.Compact(all)
 	all = slices.Clip(all[:min(len(all), maxBeginnings)])
 	changed = !slices.Equal(all, b.begun)

@@ -10,8 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // A NodeID is made with a data directory and stays with it. A copied directory has the same one; the incarnation, new at
@@ -68,7 +66,7 @@ func readIdentity(path string) (id identityFile, err error) {
 	if id.node == 0 {
 		return identityFile{}, fmt.Errorf("%w: it names no node", errIdentity)
 	}
-	order.By(id.begun, Beginning.Compare)
+	slices.SortFunc(id.begun, Beginning.Compare)
 	return id, nil
 }
 

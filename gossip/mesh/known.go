@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/durable"
-	"github.com/meshkv/meshkv/internal/order"
 	"github.com/meshkv/meshkv/internal/pulse"
 )
 
@@ -190,6 +189,6 @@ func (r *roster) known(last []former) []former {
 	for _, f := range r.former {
 		add(f.name, f.addr)
 	}
-	order.By(out, func(a, b former) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(out, func(a, b former) int { return strings.Compare(a.name, b.name) })
 	return out
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/body"
-	"github.com/meshkv/meshkv/internal/order"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -120,7 +119,7 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 			say.Grants = nil
 		}
 		say.Grants = append(say.Grants, grants...)
-		order.By(say.Grants, func(a, b trust.Grant) int {
+		slices.SortFunc(say.Grants, func(a, b trust.Grant) int {
 			return cmp.Or(cmp.Compare(a.Right, b.Right), cmp.Compare(a.Keyspace, b.Keyspace), cmp.Compare(a.Prefix, b.Prefix))
 		})
 		say.Grants = slices.Compact(say.Grants)

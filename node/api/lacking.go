@@ -3,10 +3,9 @@ package api
 import (
 	"cmp"
 	"net"
+	"slices"
 	"sync"
 	"time"
-
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 const (
@@ -105,6 +104,6 @@ func (s *Server) Lacking() (all []Lacking) {
 		}
 		all = append(all, one)
 	}
-	order.By(all, func(a, b Lacking) int { return cmp.Compare(a.Addr, b.Addr) })
+	slices.SortFunc(all, func(a, b Lacking) int { return cmp.Compare(a.Addr, b.Addr) })
 	return all
 }

@@ -3,8 +3,6 @@ package holdings
 import (
 	"maps"
 	"slices"
-
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // An Input is something that happened.
@@ -126,7 +124,7 @@ func (in Ask) step(s *State) {
 	id := ID{in.Name, l.Generation}
 	if !exists && !in.Met && !s.WasEarly(id) {
 		early := append(slices.Clip(s.early), id)
-		order.By(early, ID.Compare)
+		slices.SortFunc(early, ID.Compare)
 		if !in.kept {
 			in.kept = true
 			s.emit(Keep{early, in})

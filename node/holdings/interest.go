@@ -3,8 +3,6 @@ package holdings
 import (
 	"maps"
 	"slices"
-
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // An Interest is what a node says that it holds. The epoch of each keyspace changes when it is
@@ -17,7 +15,7 @@ type Interest struct {
 }
 
 // IDs are those of what is held, ascending.
-func (i *Interest) IDs() []ID { return order.Sorted(maps.Keys(i.Held), ID.Compare) }
+func (i *Interest) IDs() []ID { return slices.SortedFunc(maps.Keys(i.Held), ID.Compare) }
 
 // Epoch of the keyspace at that node; 0 if it has not told one yet. False if the node does not
 // hold it.

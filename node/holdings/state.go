@@ -3,8 +3,6 @@ package holdings
 import (
 	"maps"
 	"slices"
-
-	"github.com/meshkv/meshkv/internal/order"
 )
 
 // A State is what one node holds, and what runs over its links. It performs no I/O, starts no
@@ -40,7 +38,7 @@ type peer struct {
 // of the system. The early ones are those that Keep told of last.
 func New(most int, wishes Wishes, early []ID) *State {
 	return &State{
-		max: most, wishes: wishes, early: order.Sorted(slices.Values(early), ID.Compare),
+		max: most, wishes: wishes, early: slices.SortedFunc(slices.Values(early), ID.Compare),
 		lives: make(map[string]Life), held: make(map[string]*holding), peers: make(map[string]*peer),
 	}
 }
