@@ -23,7 +23,7 @@ const (
 
 // control carries out what the roster decides. It starts goroutines in work. Where nothing has happened for restAfter, it
 // looks seldom, until poke tells of news.
-func (m *Mesh) control(ctx context.Context, cancel context.CancelCauseFunc, work *sync.WaitGroup, beats []beat) {
+func (m *Mesh) control(ctx context.Context, cancel context.CancelCauseFunc, work *sync.WaitGroup) {
 	next := time.NewTimer(0)
 	defer next.Stop()
 	newsAt, rests := time.Now(), false
@@ -35,11 +35,6 @@ func (m *Mesh) control(ctx context.Context, cancel context.CancelCauseFunc, work
 		case due := <-next.C:
 			now := time.Now()
 			m.timerFired(due, now)
-			for i := range beats {
-				if rests { // it is a multiple of restTick
-					beats[i].keep(now)
-				}
-			}
 			if m.look(ctx, now, work) {
 				newsAt = now
 			}

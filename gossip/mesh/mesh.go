@@ -208,7 +208,6 @@ func (m *Mesh) Run(ctx context.Context) error {
 		err = fmt.Errorf("mesh: start membership: %w", err)
 	} else {
 		m.advance(s)
-		beats := beatsOf(s.Memberlist(), m.cfg.Timings.ProbeInterval, m.cfg.Timings.GossipInterval)
 		m.mu.Lock()
 		m.serf = s
 		m.tellMembership() // SetInc was faster
@@ -217,7 +216,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 		work.Go(func() { m.join(ctx, s) })
 		work.Go(func() { m.rejoin(ctx, s) })
 		work.Go(func() { m.keepFiles(ctx) })
-		work.Go(func() { m.control(ctx, cancel, &work, beats) })
+		work.Go(func() { m.control(ctx, cancel, &work) })
 		work.Go(func() { m.proveAddress(ctx) })
 		work.Go(func() { m.host(ctx, &work) })
 		<-ctx.Done()
