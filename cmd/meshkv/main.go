@@ -13,9 +13,6 @@ import (
 )
 
 func main() {
-	if len(os.Args) > 1 && os.Args[1] == "agent" {
-		wakeLess() // before signals are caught: what one of them asked for would be forgotten
-	}
 	a := newApp(os.Stdin, os.Stdout, os.Stderr, os.LookupEnv)
 	a.dataDir = defaultDataDir()
 	os.Exit(a.runProcess())

@@ -1,6 +1,0 @@
-//go:build !linux
-
-package main
-
-// wakeLess does nothing here.
-func wakeLess() {}
