@@ -9,10 +9,12 @@ builds:
   - id: meshkv
     main: ./cmd/meshkv
     binary: meshkv
-    tool: packaging/go
+    env: [CGO_ENABLED=0]
+    flags: [-trimpath]
+    tags: [grpcnotrace]
     goos: [linux, darwin, windows]
     goarch: [amd64, arm64]
-    ldflags: ["-s -w -funcalign=16 -X github.com/meshkv/meshkv/node.release={{ .Version }}"]
+    ldflags: ["-s -w -X github.com/meshkv/meshkv/node.release={{ .Version }}"]
     mod_timestamp: "{{ .CommitTimestamp }}"
 
 archives:

@@ -10,10 +10,9 @@ SIM_SIZE ?= 256
 
 .PHONY: build demo test race fuzz lint bench sim overlay-lab clean
 
-# One static file, as releases have it; 'go build ./cmd/meshkv' makes one for a
-# debugger. Functions that begin at any 16th byte, not 32nd, save 0.25 MB.
-build: ## bin/meshkv
-	packaging/go build -ldflags='-s -w -funcalign=16' -o bin/meshkv ./cmd/meshkv
+# The same flags as a release. The tag leaves out gRPC's debug pages (4.5 MB).
+build: ## bin/meshkv, one static file
+	CGO_ENABLED=0 go build -trimpath -tags grpcnotrace -ldflags='-s -w' -o bin/meshkv ./cmd/meshkv
 
 demo: build ## a cluster of 5 nodes in one process, with a shell
 	bin/meshkv demo --nodes 5
