@@ -28,7 +28,7 @@ func (k *Keyspace) Throttle(ctx context.Context) error {
 	if k.env.Writer == nil || !k.env.Writer.Overloaded() {
 		return nil
 	}
-	now := time.Now()
+	now := k.env.now()
 	k.drive(now, func() { k.rep.SetChoked(now, true) })
 	if bytes, _ := k.env.Writer.Backlog(); bytes < stopBacklog {
 		return nil

@@ -86,7 +86,7 @@ func answerable(ctx context.Context) (context.Context, context.CancelFunc) {
 // seek has the dots asked for that are missing, if they do not come by themselves.
 func (k *Keyspace) seek(q *quest) {
 	if len(q.dots) > 0 {
-		now := time.Now()
+		now := k.env.now()
 		k.drive(now, func() { k.rep.Seek(now, q.from, q.dots) })
 	}
 }

@@ -56,7 +56,11 @@ func (c *Clock) Covered(now time.Time) bool { return uint64(c.next(now)) <= c.bo
 // Extend persists a bound ahead of the next value. Until it returns the old one
 // holds. While the disk is full the error is storage.ErrFull.
 func (c *Clock) Extend(ctx context.Context, w *storage.Writer) error {
-	now := time.Now()
+	return c.ExtendAt(ctx, time.Now(), w)
+}
+
+// ExtendAt is like Extend, but takes the current wall-clock time as an argument.
+func (c *Clock) ExtendAt(ctx context.Context, now time.Time, w *storage.Writer) error {
 	// Not boundAhead beyond the last value, or quick restarts would add up.
 	bound := max(crdt.HLCAt(now.Add(boundAhead).UnixMilli()), c.next(now)+crdt.HLCAt(100))
 	failpoint.Hit("keyspace.bound.before-persist")

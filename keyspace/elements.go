@@ -66,7 +66,7 @@ func (k *Keyspace) dotsOfView(key string, t client.Type) (dots []crdt.Dot) {
 
 // view is all of a view but the number of elements.
 func (k *Keyspace) view(key string) (v client.View, err error) {
-	now := time.Now().UnixMilli()
+	now := k.env.now().UnixMilli()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	shown := k.visibleSibling(key)
@@ -165,7 +165,7 @@ func (k *Keyspace) checkElements(ctx context.Context, key string, o *client.Elem
 // elements appends a page of the cells that are the elements of key behind the position after, and says behind which one
 // to go on.
 func (k *Keyspace) elements(page []*crdt.Cell, key, after string, o *client.ElementsOptions) (_ []*crdt.Cell, last string, more bool, err error) {
-	now := time.Now().UnixMilli()
+	now := k.env.now().UnixMilli()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	shown := k.visibleSibling(key)

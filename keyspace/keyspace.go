@@ -58,6 +58,10 @@ type Env struct {
 	Sync   bool // every local write waits for the disk
 	Logger *slog.Logger
 
+	// Now reads the node's wall clock. Every time that is passed to a Keyspace
+	// must come from the same clock. Nil means time.Now.
+	Now func() time.Time
+
 	// Doze may be nil. It is told of calls that may bring NextDue forward.
 	Doze *Doze
 
@@ -81,6 +85,13 @@ type Env struct {
 	pace    pace          // of all sessions
 	renewed atomic.Uint64 // the incarnation that writes, once it is not the first one
 	queues  budget        // what waits for peers
+}
+
+func (e *Env) now() time.Time {
+	if e.Now == nil {
+		return time.Now()
+	}
+	return e.Now()
 }
 
 // A Keyspace is one eventual keyspace at one node. It implements

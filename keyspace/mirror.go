@@ -124,14 +124,14 @@ type MirrorState interface {
 // before, and the caller may try again.
 func (k *Keyspace) FeedState(ctx context.Context, st MirrorState) error {
 	var before gossip.Before
-	err := k.supply(time.Now(), func() (err error) {
+	err := k.supply(k.env.now(), func() (err error) {
 		before, err = k.rep.BeginState()
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	defer func() { k.drive(time.Now(), k.rep.AbortState) }() // nothing, unless it returns early
+	defer func() { k.drive(k.env.now(), k.rep.AbortState) }() // nothing, unless it returns early
 	page := make([]*crdt.Cell, 0, feedCells)
 	supply := func() error {
 		if err := ctx.Err(); err != nil {
@@ -145,7 +145,7 @@ func (k *Keyspace) FeedState(ctx context.Context, st MirrorState) error {
 				return err
 			}
 		}
-		now := time.Now()
+		now := k.env.now()
 		err := k.supply(now, func() error { return k.rep.SupplyState(now, page) })
 		page = page[:0]
 		return err
@@ -162,7 +162,7 @@ func (k *Keyspace) FeedState(ctx context.Context, st MirrorState) error {
 	}
 	seq := st.Seq()
 	dead := before.Dead(seq, st.Holds)
-	now := time.Now()
+	now := k.env.now()
 	return k.supply(now, func() error {
 		err := k.rep.EndState(now, seq, dead, st.Holds)
 		k.met = k.met || err == nil

@@ -76,7 +76,10 @@ func (k *Keyspace) settle(now time.Time) (after aftermath) {
 
 func (k *Keyspace) finish(after aftermath) {
 	if after.driven {
-		k.env.Doze.Stir(func() time.Time { return k.NextDue(time.Now()) })
+		k.env.Doze.Stir(func() time.Time {
+			now := k.env.now()
+			return time.Now().Add(k.NextDue(now).Sub(now)) // timers use the system's clock
+		})
 	} else {
 		k.env.Doze.Stir(nil) // a write mostly brings something about, and is not to pay for the question
 		if k.env.Writer != nil {

@@ -47,7 +47,7 @@ func (k *Keyspace) getHidden(key string, c *crdt.Cell) (client.Entry, error) {
 	if err := client.CheckKey(key); err != nil {
 		return client.Entry{}, err
 	}
-	if c != nil && !k.visible(c, time.Now().UnixMilli()) {
+	if c != nil && !k.visible(c, k.env.now().UnixMilli()) {
 		c = k.visibleSibling(key)
 	}
 	switch {
@@ -108,7 +108,7 @@ func (k *Keyspace) visible(c *crdt.Cell, nowMs int64) bool {
 }
 
 func (k *Keyspace) visibleSibling(key string) (found *crdt.Cell) {
-	now := time.Now().UnixMilli()
+	now := k.env.now().UnixMilli()
 	k.index.Descend(key, func(c *crdt.Cell) bool {
 		if k.visible(c, now) {
 			found = c
@@ -122,7 +122,7 @@ func (k *Keyspace) getSiblings(key string) (client.Entry, error) {
 	if c := k.visibleSibling(key); c != nil && c.Kind != crdt.KindRegister { // which may have very many cells
 		return client.Entry{}, wrongType(c.Kind)
 	}
-	now := time.Now().UnixMilli()
+	now := k.env.now().UnixMilli()
 	cells := slices.DeleteFunc(k.index.ByKey(key), func(c *crdt.Cell) bool { return !k.visible(c, now) })
 	if len(cells) == 0 {
 		return client.Entry{}, client.ErrNotFound
@@ -217,7 +217,7 @@ func (k *Keyspace) List(ctx context.Context, prefix string, o *client.ListOption
 				yield(client.Entry{}, err)
 				return
 			}
-			now := time.Now().UnixMilli()
+			now := k.env.now().UnixMilli()
 			k.mu.Lock()
 			page, next, more = k.page(page[:0], prefix, next, func(key string) *crdt.Cell {
 				if c := k.index.Top(key); lives(c) || k.visible(c, now) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/failpoint"
@@ -70,7 +69,7 @@ func (s *Syncer) Run(ctx context.Context) {
 				return // the node stops, or its disk failed and it does, too
 			}
 			failpoint.Hit("keyspace.synced.before-ack")
-			now := time.Now()
+			now := k.env.now()
 			k.drive(now, func() { k.rep.Synced(now, d.dots) })
 		}
 	}

@@ -41,7 +41,7 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 	if err := k.admit(ctx); err != nil {
 		return client.Version{}, err
 	}
-	now := time.Now()
+	now := k.env.now()
 	var dot crdt.Dot
 	err := k.write(ctx, now, concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
 		if len(changes) > 1 {

@@ -2,7 +2,6 @@ package keyspace
 
 import (
 	"context"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
@@ -19,7 +18,7 @@ func (k *Keyspace) Watch(_ context.Context, prefix string, o *client.WatchOption
 		return nil, client.ErrDraining
 	}
 	if o.Contents() {
-		return k.contents(time.Now()), nil
+		return k.contents(k.env.now()), nil
 	}
 	return k.feed.Watch(prefix, o)
 }

@@ -41,7 +41,7 @@ func (k *Keyspace) Put(ctx context.Context, key string, value []byte, o *client.
 	if opts.Ephemeral {
 		w.Flags |= crdt.FlagEphemeral
 	}
-	now := time.Now()
+	now := k.env.now()
 	if opts.TTL > 0 {
 		w.Expires = max(now.Add(opts.TTL).UnixMilli(), 1)
 	}
@@ -75,7 +75,7 @@ func (k *Keyspace) Delete(ctx context.Context, key string, o *client.DeleteOptio
 	if err := k.ready(ctx, opts.After); err != nil {
 		return client.Deletion{}, err
 	}
-	now := time.Now()
+	now := k.env.now()
 	var out client.Deletion
 	err := k.write(ctx, now, concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) error {
 		if err := k.permit(now, growth{}); err != nil {
@@ -101,8 +101,8 @@ func (k *Keyspace) admit(ctx context.Context) error {
 	}
 	slow := k.env.Writer.Overloaded()
 	full := slow && k.env.Writer.Full()
-	if !slow && !k.env.Clock.Covered(time.Now()) { // after a pause, or a jump of the wall clock
-		err := k.env.Clock.Extend(ctx, k.env.Writer)
+	if !slow && !k.env.Clock.Covered(k.env.now()) { // after a pause, or a jump of the wall clock
+		err := k.env.Clock.ExtendAt(ctx, k.env.now(), k.env.Writer)
 		if full = errors.Is(err, storage.ErrFull); !full && err != nil {
 			return err
 		}

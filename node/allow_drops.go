@@ -26,6 +26,6 @@ func (n *Node) AllowDrops(_ context.Context, name string, d time.Duration) error
 		return fmt.Errorf("keyspace %s is not held here: %w", name, client.ErrNotFound)
 	}
 	n.log.Warn("reconciliation may drop any number of values", "keyspace", name, "for", d)
-	h.ks.OpenFuse(time.Now(), d)
+	h.ks.OpenFuse(n.cfg.now(), d)
 	return nil
 }

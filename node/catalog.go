@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -72,7 +71,7 @@ func (s *spaces) heedCatalog(ctx context.Context, name string) {
 		s.settings.tidy(keyspaceID{Name: name, Gen: l.Generation - 1})
 	}
 	s.mu.Lock()
-	s.do(time.Now(), holdings.Entry{Name: name, Life: l}, nil)
+	s.do(s.n.cfg.now(), holdings.Entry{Name: name, Life: l}, nil)
 	s.mu.Unlock()
 	s.arrivals.tell() // perhaps nothing is on its way to who waits for it
 	if known, _ := s.life(name); shown.Before(known) {
@@ -144,7 +143,7 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 	n.spaces.mu.Lock()
 	l, exists := n.spaces.life(name)
 	if exists {
-		n.spaces.do(time.Now(), holdings.Remove{Name: name}, nil)
+		n.spaces.do(n.cfg.now(), holdings.Remove{Name: name}, nil)
 	}
 	n.spaces.mu.Unlock()
 	if !exists {

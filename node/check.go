@@ -39,7 +39,7 @@ func Check(ctx context.Context, cfg Config) (mistakes []error) {
 		c.secured = cfg.Init || cfg.Authority != "" || e.token.Text() != "" || e.own != nil // what else is wrong is not that
 	}
 	c.Join = slices.DeleteFunc(slices.Clone(c.Join), func(seed string) bool { return strings.Contains(seed, "@") }) // a token that is none: it is neither shown nor asked for
-	if t := e.token; e.way == wayJoin && t.Life > 0 && time.Now().After(t.Made.Add(t.Life)) {
+	if t := e.token; e.way == wayJoin && t.Life > 0 && c.now().After(t.Made.Add(t.Life)) {
 		add(fmt.Errorf("%w: join: the token ended on %s; %s", ErrConfig, t.Made.Add(t.Life).UTC().Format(time.RFC3339), tokenAdvice))
 	}
 	c, wrong := c.complete()
@@ -52,14 +52,14 @@ func Check(ctx context.Context, cfg Config) (mistakes []error) {
 	if len(mistakes) > 0 || running {
 		return mistakes // addresses are tried as a whole
 	}
-	m, err := mesh.New(mesh.Config{Name: c.Name, Cluster: c.Cluster, Bind: c.Bind, Advertise: c.Advertise, Join: c.Join, Inc: 1, Logger: c.Logger})
+	m, err := mesh.New(mesh.Config{Name: c.Name, Cluster: c.Cluster, Bind: c.Bind, Advertise: c.Advertise, Join: c.Join, Inc: 1, Network: c.Network, Logger: c.Logger})
 	if err != nil {
 		add(bindError("mesh", "--bind", c.Bind, err))
 	} else {
 		add(m.Close())
 	}
 	if c.HTTP != "off" {
-		l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", c.HTTP)
+		l, err := c.listenAPI(ctx)
 		if err != nil {
 			add(bindError("API", "--http", c.HTTP, err))
 		} else {

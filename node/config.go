@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -111,6 +112,14 @@ type Config struct {
 	Agent Agent
 	// Network carries the mesh. Default: the machine's.
 	Network mesh.Network
+	// Listen opens the listener for the HTTP address. Default: TCP on the machine's network.
+	Listen func(addr string) (net.Listener, error)
+	// Now reads the wall clock. The node uses it for timestamps, for the expiry of values, and to
+	// check certificates and tokens. Timers and timeouts use the system's clock. Default: time.Now.
+	Now func() time.Time
+	// Fsync flushes a file of the write-ahead log or of the Raft journal to disk. Tests set it to
+	// simulate a slow or failing disk. Default: the operating system's fsync.
+	Fsync func(*os.File) error
 	// Served is told of each request of a client that ended, for traces. It must not block. Default: nobody is.
 	Served func(api.Request)
 	// Logger receives the node's log. Default: discard.
@@ -119,6 +128,22 @@ type Config struct {
 	secured bool         // there is an identity, or there will be
 	of      string       // the name that the directory keeps, where that is another one: see Node.rescue
 	former  *vault.Vault // of the node that this one stands in for, under a second name: see Node.rescue
+}
+
+// now reads the node's wall clock.
+func (c *Config) now() time.Time {
+	if c.Now == nil {
+		return time.Now()
+	}
+	return c.Now()
+}
+
+// listenAPI opens the listener for the HTTP address.
+func (c *Config) listenAPI(ctx context.Context) (net.Listener, error) {
+	if c.Listen != nil {
+		return c.Listen(c.HTTP)
+	}
+	return new(net.ListenConfig).Listen(ctx, "tcp", c.HTTP)
 }
 
 var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)

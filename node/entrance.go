@@ -87,7 +87,7 @@ func (c Config) secure(ctx context.Context) (Config, entrance, error) {
 		}
 	}
 	var err error
-	if e.own, err = vault.Look(e.dir, time.Now); err != nil && !errors.Is(err, vault.ErrNone) {
+	if e.own, err = vault.Look(e.dir, c.now); err != nil && !errors.Is(err, vault.ErrNone) {
 		return c, e, fmt.Errorf("%w: identity of the node: %w: choose another --data-dir, or move its directory 'security' aside and join again", ErrDataDir, err)
 	}
 	e.way, err = e.decide(c)
@@ -253,18 +253,18 @@ func (e *entrance) enter(ctx context.Context, c Config) (v *vault.Vault, err err
 	switch e.way {
 	case wayKept:
 		if v = e.own; e.dir != "" { // as it is since the directory is locked
-			v, err = vault.Open(e.dir, time.Now)
+			v, err = vault.Open(e.dir, c.now)
 		}
 	case wayBegin:
 		v, err = e.begin(c)
 	case waySign:
-		v, err = vault.Found(e.dir, e.authority, c.Name, netip.Addr{}, time.Now)
+		v, err = vault.Found(e.dir, e.authority, c.Name, netip.Addr{}, c.now)
 	case wayJoin:
 		w, jerr := e.join(ctx, c)
 		if jerr != nil {
 			return nil, jerr
 		}
-		v, err = vault.Keep(e.dir, w, time.Now)
+		v, err = vault.Keep(e.dir, w, c.now)
 	default:
 		return nil, nil
 	}
@@ -278,21 +278,21 @@ func (e *entrance) enter(ctx context.Context, c Config) (v *vault.Vault, err err
 // have begun the strong keyspaces.
 func (e *entrance) begin(c Config) (*vault.Vault, error) {
 	if e.dir == "" {
-		return vault.Begin("", c.Name, netip.Addr{}, time.Now)
+		return vault.Begin("", c.Name, netip.Addr{}, c.now)
 	}
 	begun, company, err := mesh.ReadBeginning(filepath.Join(e.dir, identityFile))
 	if err != nil {
 		return nil, err
 	}
 	if begun == (mesh.Beginning{}) {
-		return vault.Begin(e.dir, c.Name, netip.Addr{}, time.Now)
+		return vault.Begin(e.dir, c.Name, netip.Addr{}, c.now)
 	}
 	authority, err := trust.NewAuthority(trust.ClusterID(begun.ID), time.Unix(int64(begun.Born), 0))
 	if err != nil {
 		return nil, err
 	}
 	if company {
-		return vault.Found(e.dir, authority, c.Name, netip.Addr{}, time.Now)
+		return vault.Found(e.dir, authority, c.Name, netip.Addr{}, c.now)
 	}
-	return vault.BeginWith(e.dir, authority, c.Name, netip.Addr{}, time.Now)
+	return vault.BeginWith(e.dir, authority, c.Name, netip.Addr{}, c.now)
 }

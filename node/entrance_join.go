@@ -41,7 +41,7 @@ func (e *entrance) replaced(ctx context.Context, c Config) bool {
 		defer conn.Close()
 		ctx, cancel := context.WithTimeout(ctx, joinDialTimeout)
 		defer cancel()
-		secured := tls.Client(conn, e.token.Dial(time.Now))
+		secured := tls.Client(conn, e.token.Dial(c.now))
 		return secured.HandshakeContext(ctx) == nil && trust.Descends(secured.ConnectionState(), e.own.Identity().Authority())
 	})
 }
@@ -56,7 +56,7 @@ func (e *entrance) join(whole context.Context, c Config) (*join.Welcome, error) 
 			if err != nil {
 				return nil, err
 			}
-			return join.Join(ctx, conn, e.token, c.Name, time.Now)
+			return join.Join(ctx, conn, e.token, c.Name, c.now)
 		})
 		if err == nil || refused(err) {
 			return w, joinError(err, c.Name)

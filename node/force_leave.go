@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
@@ -26,7 +25,7 @@ func (n *Node) ForceLeave(ctx context.Context, name string) error {
 		return fmt.Errorf("%w: %w", client.ErrUnavailable, err)
 	}
 	// The mesh tells of it, too; what the caller reads next should show it already.
-	now := time.Now()
+	now := n.cfg.now()
 	for _, inc := range n.owners.Named(name) {
 		if n.owners.Get(inc).State != crdt.OwnerClosed {
 			n.incs.close(now, inc, name)

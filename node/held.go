@@ -46,7 +46,7 @@ func (s *spaces) ask(name string) (h *holding, created bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, existed := s.life(name)
-	out := s.do(time.Now(), holdings.Ask{Name: name, Met: s.held(catalogKeyspace).ks.Met()}, nil)
+	out := s.do(s.n.cfg.now(), holdings.Ask{Name: name, Met: s.held(catalogKeyspace).ks.Met()}, nil)
 	switch {
 	case out.err != nil:
 		return nil, false, out.err
@@ -72,7 +72,7 @@ func (s *spaces) change(next holdings.Changes) error {
 	if err := s.kept.change(next); err != nil {
 		return err
 	}
-	return s.do(time.Now(), holdings.Wish{Wishes: s.kept.wishes()}, nil).err
+	return s.do(s.n.cfg.now(), holdings.Wish{Wishes: s.kept.wishes()}, nil).err
 }
 
 // drop makes the keyspace unwanted and ends its holding. That is h, which may be nil, or
@@ -88,7 +88,7 @@ func (s *spaces) drop(name string, h *holding, force bool) (finish []func(contex
 		return nil, false, err
 	}
 	failpoint.Hit("node.leave.after-record")
-	out := s.step(time.Now(), holdings.Release{Name: name}, nil)
+	out := s.step(s.n.cfg.now(), holdings.Release{Name: name}, nil)
 	return out.finish, true, out.err
 }
 
@@ -97,7 +97,7 @@ func (s *spaces) part(h *holding, on bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.held(h.id.Name) == h {
-		s.do(time.Now(), holdings.Part{Name: h.id.Name, On: on}, nil)
+		s.do(s.n.cfg.now(), holdings.Part{Name: h.id.Name, On: on}, nil)
 	}
 	s.n.overlay.kick()
 }
@@ -129,7 +129,7 @@ func (s *spaces) settleEarly(ctx context.Context) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.do(time.Now(), holdings.Meet{}, nil).err; err != nil { // nobody else would ever see them
+	if err := s.do(s.n.cfg.now(), holdings.Meet{}, nil).err; err != nil { // nobody else would ever see them
 		s.n.end.cancel(fmt.Errorf("%w: %w", ErrDataDir, err))
 	}
 }
@@ -179,7 +179,7 @@ func (s *spaces) mend(now time.Time, h *holding) {
 func (s *spaces) takeMirror(id keyspaceID, open func(now time.Time) (*keyspace.Keyspace, error)) (*keyspace.Keyspace, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := time.Now()
+	now := s.n.cfg.now()
 	h := s.held(id.Name)
 	if h != nil && h.id == id {
 		return h.ks, nil
@@ -202,6 +202,6 @@ func (s *spaces) releaseMirror(h *holding) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.held(h.id.Name) == h {
-		s.do(time.Now(), holdings.Release{Name: h.id.Name}, nil)
+		s.do(s.n.cfg.now(), holdings.Release{Name: h.id.Name}, nil)
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/durable"
@@ -72,7 +71,7 @@ func (i *incarnations) supersede() error {
 		i.n.log.Warn("former incarnation not known: what it bound to itself stays hidden until reaped", "err", err)
 	}
 	if old.Name == i.n.cfg.Name && old.Inc != 0 && old.Inc != i.n.env.Inc {
-		i.close(time.Now(), old.Inc, i.n.cfg.Name)
+		i.close(i.n.cfg.now(), old.Inc, i.n.cfg.Name)
 	}
 	failpoint.Hit("node.incarnation.before-write")
 	err = i.writeDown(i.n.env.Inc)

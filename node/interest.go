@@ -3,7 +3,6 @@ package node
 import (
 	"encoding/binary"
 	"fmt"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip"
@@ -143,7 +142,7 @@ func (s *spaces) control(p *peer, payload []byte) error {
 	s.mu.Lock()
 	p.theirs.Store(&i)
 	s.n.directory.hear(p.link.Peer.Name, &i)
-	s.do(time.Now(), holdings.Tell{Peer: string(p.id), Interest: &i}, nil)
+	s.do(s.n.cfg.now(), holdings.Tell{Peer: string(p.id), Interest: &i}, nil)
 	s.mu.Unlock()
 	s.arrivals.tell()
 	s.n.overlay.kick()

@@ -137,7 +137,7 @@ func (c *settings) apply(now time.Time, h *holding) {
 
 // heed applies an event of the catalog, if it is about settings.
 func (c *settings) heed(ev client.Event) (is bool) {
-	now := time.Now()
+	now := c.n.cfg.now()
 	if ev.Type == client.EventSynced { // after a resync, deletes may have been missed
 		c.n.spaces.mu.Lock()
 		defer c.n.spaces.mu.Unlock()
@@ -163,7 +163,7 @@ func (c *settings) heedNow(id keyspaceID) {
 	c.n.spaces.mu.Lock()
 	defer c.n.spaces.mu.Unlock()
 	if h := c.n.spaces.held(id.Name); h != nil && h.id == id {
-		c.apply(time.Now(), h)
+		c.apply(c.n.cfg.now(), h)
 	}
 }
 

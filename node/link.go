@@ -144,7 +144,7 @@ func (s *spaces) send(ctx context.Context, p *peer) error {
 					delete(dirty, name)
 					continue
 				}
-				frame, ok := ks.NextFrame(time.Now(), p.id, appendName(buf[:0], name), maxFrame)
+				frame, ok := ks.NextFrame(s.n.cfg.now(), p.id, appendName(buf[:0], name), maxFrame)
 				if !ok {
 					delete(dirty, name)
 					continue
@@ -227,7 +227,7 @@ func (s *spaces) receive(ctx context.Context, p *peer) error {
 			continue
 		}
 		failpoint.Hit("node.link.before-apply")
-		if err := ks.Step(time.Now(), p.id, payload); err != nil {
+		if err := ks.Step(s.n.cfg.now(), p.id, payload); err != nil {
 			s.n.drops.add("malformed_frame")
 			return fmt.Errorf("keyspace %s: %w", name, err)
 		}
@@ -295,7 +295,7 @@ func (s *spaces) runLink(ctx context.Context, link *mesh.Link) {
 	s.peers.Store(p.id, p)
 	s.linked.Store(true)
 	p.due.Store(true)
-	s.do(time.Now(), holdings.Link{Peer: string(p.id)}, nil)
+	s.do(s.n.cfg.now(), holdings.Link{Peer: string(p.id)}, nil)
 	s.mu.Unlock()
 	s.n.overlay.kick()
 	log.Info("link up", "addr", link.Addr())
@@ -303,7 +303,7 @@ func (s *spaces) runLink(ctx context.Context, link *mesh.Link) {
 	err := s.serve(ctx, p)
 
 	s.mu.Lock()
-	s.do(time.Now(), holdings.Unlink{Peer: string(p.id)}, nil)
+	s.do(s.n.cfg.now(), holdings.Unlink{Peer: string(p.id)}, nil)
 	s.peers.Delete(p.id)
 	delete(s.ended, p.id)
 	close(ended)

@@ -52,7 +52,7 @@ func (i *incarnations) observe(m mesh.Member) {
 		return // our own state is not for others to tell
 	}
 	defer i.n.overlay.kick()
-	now := time.Now()
+	now := i.n.cfg.now()
 	for _, old := range i.n.owners.Named(m.Name) {
 		if old > inc && i.n.owners.Get(old).State == crdt.OwnerAlive {
 			return // late news of a former one, which was closed when this one came
@@ -114,7 +114,7 @@ func (i *incarnations) spreadClosed() {
 	incs := i.closed
 	i.closed = nil
 	i.mu.Unlock()
-	now := time.Now()
+	now := i.n.cfg.now()
 	for _, inc := range incs {
 		i.close(now, inc, i.n.owners.Name(inc))
 	}

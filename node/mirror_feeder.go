@@ -74,6 +74,7 @@ type mirrorFeeder struct {
 	ks     *keyspace.Keyspace
 	source mirrorSource
 	log    *slog.Logger
+	now    func() time.Time // the node's wall clock
 }
 
 // mirrorOf is the origin and the id of the mirror of a strong keyspace.
@@ -93,7 +94,7 @@ func (f *mirrorFeeder) run(ctx context.Context) error {
 	defer func() {
 		cancel()
 		announcing.Wait()
-		f.ks.StopFeeding(time.Now())
+		f.ks.StopFeeding(f.now())
 	}()
 	for {
 		err := f.follow(ctx)
@@ -124,7 +125,7 @@ func (f *mirrorFeeder) follow(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := f.ks.Feed(time.Now(), bridge.Ops(f.ks.Origin(), changes)); err != nil {
+		if err := f.ks.Feed(f.now(), bridge.Ops(f.ks.Origin(), changes)); err != nil {
 			return err
 		}
 	}
@@ -135,7 +136,7 @@ func (f *mirrorFeeder) announce(ctx context.Context) {
 	for {
 		if f.source.Leads(ctx) {
 			st := f.source.View().Status()
-			f.ks.Announce(time.Now(), uint64(st.Seq), uint64(st.Revision))
+			f.ks.Announce(f.now(), uint64(st.Seq), uint64(st.Revision))
 		}
 		if pause(ctx, announceEvery) != nil {
 			return

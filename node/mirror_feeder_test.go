@@ -108,7 +108,7 @@ func TestMirrorFeeder(t *testing.T) {
 		src.put("before")
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
-		go func() { done <- (&mirrorFeeder{ks, src, slog.New(slog.DiscardHandler)}).run(ctx) }()
+		go func() { done <- (&mirrorFeeder{ks, src, slog.New(slog.DiscardHandler), time.Now}).run(ctx) }()
 		at := func(what string, seq uint64, follows int) {
 			t.Helper()
 			synctest.Wait()
@@ -151,13 +151,13 @@ func TestMirrorFeederEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ks, src := openTestMirror(t), newScript(t)
 		src.told <- replica.ErrWatchClosed
-		if err := (&mirrorFeeder{ks, src, slog.New(slog.DiscardHandler)}).run(t.Context()); !errors.Is(err, replica.ErrWatchClosed) {
+		if err := (&mirrorFeeder{ks, src, slog.New(slog.DiscardHandler), time.Now}).run(t.Context()); !errors.Is(err, replica.ErrWatchClosed) {
 			t.Errorf("the replica closed: %v", err)
 		}
 		if err := ks.Drop()(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if err := (&mirrorFeeder{ks, src, slog.New(slog.DiscardHandler)}).run(t.Context()); !errors.Is(err, client.ErrUnavailable) {
+		if err := (&mirrorFeeder{ks, src, slog.New(slog.DiscardHandler), time.Now}).run(t.Context()); !errors.Is(err, client.ErrUnavailable) {
 			t.Errorf("the mirror was dropped: %v", err)
 		}
 	})
@@ -209,7 +209,7 @@ func TestMirrorFedByAServer(t *testing.T) {
 	}
 	defer func() { _ = w.Close() }()
 	done := make(chan error)
-	go func() { done <- (&mirrorFeeder{ks, &replicaSource{Replica: r}, n.log}).run(ctx) }()
+	go func() { done <- (&mirrorFeeder{ks, &replicaSource{Replica: r}, n.log, time.Now}).run(ctx) }()
 	last := put("b")
 	for {
 		ev, err := w.Next(ctx)

@@ -165,7 +165,7 @@ func (m *mirrors) feed(ctx context.Context, ks *keyspace.Keyspace, r *replica.Re
 	m.working.Go(func() {
 		defer cancel()
 		defer close(f.done)
-		err := (&mirrorFeeder{ks, &replicaSource{Replica: r}, m.n.log.With("keyspace", ks.Name())}).run(ctx)
+		err := (&mirrorFeeder{ks, &replicaSource{Replica: r}, m.n.log.With("keyspace", ks.Name()), m.n.cfg.now}).run(ctx)
 		m.n.log.Debug("mirror is fed no more", "keyspace", ks.Name(), "err", err)
 	})
 }

@@ -145,7 +145,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 
 	// A new incarnation at every start, without exception, and born after
 	// everything that this directory knows of.
-	born := max(n.started.UnixMilli(), state.HLCBound.WallMs())
+	born := max(cfg.now().UnixMilli(), state.HLCBound.WallMs())
 	for _, st := range state.Keyspaces {
 		born = max(born, st.Clock.Horizon().BirthMs()+1)
 	}
@@ -172,6 +172,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 		Doze:     keyspace.NewDoze(tickEvery),
 		Rejected: n.incs.noteRejected,
 		Sync:     cfg.Durability == DurabilityFsync,
+		Now:      cfg.Now,
 		Logger:   n.log,
 	}
 	n.incs.recallOrigins()
@@ -182,7 +183,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	state.Keyspaces = nil
 
 	if cfg.HTTP != "off" {
-		if n.serve.listener, err = (&net.ListenConfig{}).Listen(ctx, "tcp", cfg.HTTP); err != nil {
+		if n.serve.listener, err = cfg.listenAPI(ctx); err != nil {
 			return nil, bindError("API", "--http", cfg.HTTP, err)
 		}
 		undo = append(undo, func() { n.serve.listener.Close() })
@@ -202,6 +203,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 		IdentityPath: n.inDir(identityFile),
 		ReapAfter:    cfg.ReapAfter,
 		Network:      cfg.Network,
+		Now:          cfg.Now,
 		Logger:       n.log,
 	}
 	if n.Secured() { // else a nil Vault would be a Security
@@ -260,7 +262,7 @@ func (n *Node) connect() {
 // enter has this node take the place of its former incarnation. What a full disk does not take is written when there is room.
 func (n *Node) enter(ctx context.Context) error {
 	if n.writer != nil {
-		if err := n.clock.Extend(ctx, n.writer); err != nil && !errors.Is(err, storage.ErrFull) {
+		if err := n.clock.ExtendAt(ctx, n.cfg.now(), n.writer); err != nil && !errors.Is(err, storage.ErrFull) {
 			return fmt.Errorf("%w: %w", ErrDataDir, err)
 		}
 		if err := n.incs.supersede(); err != nil {
@@ -408,7 +410,7 @@ func (s *spaces) handRightsOver(ctx context.Context, all ...*keyspace.Keyspace) 
 	}
 	var counters int
 	for _, ks := range all {
-		counters += ks.HandOver(time.Now())
+		counters += ks.HandOver(s.n.cfg.now())
 	}
 	if counters > 0 {
 		s.n.log.Info("rights to bounded counters handed over", "counters", counters)
@@ -427,10 +429,10 @@ func (n *Node) extendClock(ctx context.Context, due <-chan struct{}) {
 		case <-ctx.Done():
 			return
 		case <-due:
-			if !n.clock.ExtendDue(time.Now()) { // it was just done
+			if !n.clock.ExtendDue(n.cfg.now()) { // it was just done
 				continue
 			}
-			if err := n.clock.Extend(ctx, n.writer); err != nil && !errors.Is(err, storage.ErrFull) && ctx.Err() == nil {
+			if err := n.clock.ExtendAt(ctx, n.cfg.now(), n.writer); err != nil && !errors.Is(err, storage.ErrFull) && ctx.Err() == nil {
 				n.end.cancel(fmt.Errorf("%w: %w", ErrDataDir, err))
 				return
 			}
@@ -459,21 +461,21 @@ func (n *Node) tick(ctx context.Context, extend chan<- struct{}) {
 		case <-timer.C:
 		}
 		n.env.Doze.Wake()
-		now := time.Now()
+		now, wall := time.Now(), n.cfg.now()
 		held := n.spaces.sorted()
 		for _, ks := range held {
-			ks.Tick(now)
+			ks.Tick(wall)
 		}
 		n.spaces.settleEarly(ctx)
 		n.spaces.settleJoined()
-		if n.writer != nil && n.clock.ExtendDue(now) {
+		if n.writer != nil && n.clock.ExtendDue(wall) {
 			signal(extend)
 		}
 		if !now.Before(slow) {
 			slow = now.Add(pulse.Until(now, slowEvery))
 			n.forward.sweep(now)
 			n.spaces.noteAlone(now)
-			n.spaces.mendDamaged(now)
+			n.spaces.mendDamaged(wall)
 			n.spaces.completeCatalog(ctx)
 			for _, p := range n.spaces.allPeers() {
 				for _, ks := range held {
@@ -481,7 +483,7 @@ func (n *Node) tick(ctx context.Context, extend chan<- struct{}) {
 				}
 			}
 		}
-		next := n.env.Doze.Until(now.Add(tickEvery), slow, func() time.Time { return n.nextDue(now) })
+		next := n.env.Doze.Until(now.Add(tickEvery), slow, func() time.Time { return now.Add(n.nextDue(wall).Sub(wall)) })
 		timer.Reset(time.Until(next))
 	}
 }

@@ -28,7 +28,7 @@ func (n *Node) openStore(ctx context.Context) (storage.State, error) {
 		return storage.State{}, fmt.Errorf("%w: %w: choose a directory that this user may write (--data-dir)", ErrDataDir, err)
 	}
 	for attempt := 0; ; attempt++ {
-		store, err := storage.Open(dir, nil)
+		store, err := storage.Open(dir, &storage.Options{Files: storage.FilesWithSync(n.cfg.Fsync)})
 		if err == nil {
 			var state storage.State
 			if state, err = store.Load(ctx); err == nil {

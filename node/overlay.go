@@ -173,7 +173,7 @@ func (w *weaver) weave(with *partner) {
 	slices.Sort(wanted)
 	w.mesh.Want(slices.Compact(wanted))
 
-	now := time.Now()
+	now := w.spaces.n.cfg.now()
 	w.spaces.mu.Lock()
 	defer w.spaces.mu.Unlock()
 	for _, p := range w.spaces.allPeers() {

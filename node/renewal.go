@@ -47,7 +47,7 @@ func (i *incarnations) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		timer.Reset(time.Until(renewAt(i.n.env.Writing(), i.n.cfg.RenewAfter)))
+		timer.Reset(renewAt(i.n.env.Writing(), i.n.cfg.RenewAfter).Sub(i.n.cfg.now()))
 		reason := "the former one is old"
 		do := func() error { return i.renew(ctx, reason) }
 		select {
@@ -113,7 +113,7 @@ func (i *incarnations) next(now time.Time) crdt.Inc {
 // itself is put again. Others take it for a restart in no time: the former
 // incarnation is closed for ever.
 func (i *incarnations) renew(ctx context.Context, reason string) error {
-	now := time.Now()
+	now := i.n.cfg.now()
 	old, next := i.n.env.Writing(), i.next(now)
 	if i.n.writer != nil { // before it is used, so that a start after a crash can close it
 		if err := i.writeDown(next); err != nil {

@@ -69,7 +69,7 @@ func (s *sealer) run(ctx context.Context) {
 	n := s.n
 	unknown, looked := make(strangers), n.started
 	for pause(ctx, pulse.Until(time.Now(), min(sealEvery, n.cfg.SealAfter))) == nil && !n.end.draining.Load() {
-		now := time.Now()
+		now := n.cfg.now()
 		if now.Sub(looked) >= min(strangersEvery, n.cfg.ReapAfter/4) {
 			looked = now
 			n.incs.closeStrangers(now, unknown)

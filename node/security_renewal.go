@@ -96,7 +96,7 @@ func (s *security) renewCertificate(ctx context.Context, at netip.Addr, next *x5
 		if err != nil {
 			return nil, err
 		}
-		w, err := join.Renew(ctx, conn, s.vault.Identity(), authorities, time.Now)
+		w, err := join.Renew(ctx, conn, s.vault.Identity(), authorities, s.vault.Now)
 		if err == nil && next != nil && trust.HashOf(w.Identity.Authority()) != trust.HashOf(next) {
 			former, err = w, errFormer
 		}

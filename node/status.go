@@ -163,7 +163,7 @@ func (n *Node) Status(ctx context.Context) (client.Status, error) {
 	}
 	s.Strong = n.strongs.statuses(time.Now())
 	s.Links, s.Clock = n.linkStatuses(all)
-	s.Warnings, s.Diagnosis = n.diagnosis(time.Now())
+	s.Warnings, s.Diagnosis = n.diagnosis(n.cfg.now())
 	return s, nil
 }
 

@@ -24,7 +24,7 @@ func (s *strongs) statuses(now time.Time) (all []client.StrongStatus) {
 				all = append(all, st)
 			}
 		} else if ks, ok := s.mirror(name); ok {
-			all = append(all, copyStatus(name, ks.MirrorPosition(), now))
+			all = append(all, copyStatus(name, ks.MirrorPosition(), s.n.cfg.now()))
 		}
 		return true
 	})

@@ -184,6 +184,8 @@ func (s *strongs) openHost() (err error) {
 		LogStore:  logstore.Kind(s.n.cfg.LogStore),
 		Publish:   s.publish,
 		Failed:    func(err error) { s.n.end.cancel(fmt.Errorf("%w: strong keyspaces: %w", ErrDataDir, err)) },
+		Now:       s.n.cfg.Now,
+		Fsync:     s.n.cfg.Fsync,
 		Logger:    s.n.log,
 	})
 	if err != nil {

@@ -33,25 +33,41 @@ type File interface {
 	Close() error
 }
 
-// osFiles is the machine's own.
-type osFiles struct{}
+// FilesWithSync returns the operating system's files, with sync called in place
+// of each file's fsync. A nil sync means the real one.
+func FilesWithSync(sync func(*os.File) error) Files { return osFiles{sync} }
 
-type osFile struct{ *os.File }
+// osFiles are the operating system's files.
+type osFiles struct {
+	sync func(*os.File) error // nil means (*os.File).Sync
+}
 
-func (osFiles) Create(path string) (File, error) {
+type osFile struct {
+	*os.File
+	sync func(*os.File) error
+}
+
+func (f osFile) Sync() error {
+	if f.sync == nil {
+		return f.File.Sync()
+	}
+	return f.sync(f.File)
+}
+
+func (o osFiles) Create(path string) (File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_APPEND|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	return osFile{f}, nil
+	return osFile{f, o.sync}, nil
 }
 
-func (osFiles) Open(path string) (File, error) {
+func (o osFiles) Open(path string) (File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_APPEND, 0)
 	if err != nil {
 		return nil, err
 	}
-	return osFile{f}, nil
+	return osFile{f, o.sync}, nil
 }
 
 func (osFiles) Remove(path string) error { return os.Remove(path) }

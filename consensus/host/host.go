@@ -50,6 +50,10 @@ type Config struct {
 	Publish func(Entry)
 	// Failed is called once if the host cannot go on: its log store failed.
 	Failed func(error)
+	// Now reads the wall clock that timestamps commands. Default: time.Now.
+	Now func() time.Time
+	// Fsync flushes a file of the Raft journal to disk; see logstore.Options.
+	Fsync  func(*os.File) error
 	Logger *slog.Logger
 }
 
@@ -120,7 +124,7 @@ func Open(c Config) (_ *Host, err error) {
 	if err := h.identity.claimLogStore(c.LogStore, c.Dir); err != nil {
 		return nil, err
 	}
-	if h.engine, err = logstore.OpenEngine(c.LogStore, c.Dir, nil); err != nil {
+	if h.engine, err = logstore.OpenEngine(c.LogStore, c.Dir, &logstore.Options{Fsync: c.Fsync}); err != nil {
 		return nil, fmt.Errorf("open the log of strong keyspaces: %w", err)
 	}
 	h.mux = streams.New(c.Listener, func(ctx context.Context, addr string) (net.Conn, error) { return c.Dial(ctx, placement.NodeOf(addr)) })

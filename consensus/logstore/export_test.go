@@ -16,7 +16,7 @@ func InSegmentsOf(o Options, n int64) *Options {
 
 // SyncBy is o with an fsync of the test's own.
 func SyncBy(o Options, sync func(f *os.File) error) *Options {
-	o.datasync = sync
+	o.Fsync = sync
 	return &o
 }
 

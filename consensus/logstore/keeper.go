@@ -34,7 +34,7 @@ func (s *Store) prepare() {
 		current := s.segments[len(s.segments)-1]
 		s.mu.RUnlock()
 		for lacking := true; lacking; {
-			seg, err := createSegment(s.dir, s.id, current.number+1, min(segmentGrowth*current.size, s.opts.segmentBytes), s.opts.datasync)
+			seg, err := createSegment(s.dir, s.id, current.number+1, min(segmentGrowth*current.size, s.opts.segmentBytes), s.opts.Fsync)
 			lacking = errors.Is(err, storage.ErrFull)
 			if s.lacking.Store(lacking); !lacking {
 				s.fresh <- made{seg, err} // has a place: the writer asks again when it has taken it

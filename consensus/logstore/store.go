@@ -25,10 +25,12 @@ type Options struct {
 	// kept in memory. Followers that lag by more are served from the files. Default
 	// 512 entries and 1 MiB.
 	CacheEntries, CacheBytes int
+	// Fsync flushes a segment file to disk. Default: the operating system's
+	// fdatasync or fsync.
+	Fsync func(*os.File) error
 
 	segmentBytes int64                        // tests make it small
 	commit       func(put func() error) error // tests make it fail; put writes and syncs
-	datasync     func(*os.File) error         // tests see what is on disk
 }
 
 func (o *Options) orDefaults() Options {
@@ -42,8 +44,8 @@ func (o *Options) orDefaults() Options {
 	if got.commit == nil {
 		got.commit = func(put func() error) error { return put() }
 	}
-	if got.datasync == nil {
-		got.datasync = datasync
+	if got.Fsync == nil {
+		got.Fsync = datasync
 	}
 	return got
 }

@@ -198,7 +198,7 @@ func (s *Store) put(b []byte) error {
 		if err := failpoint.Err("raftlog.commit.before-sync"); err != nil {
 			return err
 		}
-		err := s.opts.datasync(seg.file)
+		err := s.opts.Fsync(seg.file)
 		failpoint.Hit("raftlog.commit.after-sync")
 		return err
 	})
@@ -208,7 +208,7 @@ func (s *Store) put(b []byte) error {
 		if _, clearing := seg.file.WriteAt(b, seg.used); clearing != nil {
 			return fmt.Errorf("take back a commit: %v", clearing)
 		}
-		if clearing := s.opts.datasync(seg.file); clearing != nil {
+		if clearing := s.opts.Fsync(seg.file); clearing != nil {
 			return fmt.Errorf("take back a commit: %v", clearing)
 		}
 	}
@@ -253,7 +253,7 @@ func (s *Store) makeRoom(n, keep int64) (state []byte, err error) {
 	if n += int64(len(state)); !s.current.fits(n + keep) {
 		small := s.current
 		size := segmentHead + align(n+keep, frameAlign) + sealBytes
-		large, err := createSegment(s.dir, s.id, small.number, size, s.opts.datasync)
+		large, err := createSegment(s.dir, s.id, small.number, size, s.opts.Fsync)
 		if err != nil {
 			return nil, fmt.Errorf("make a large segment: %w", err)
 		}

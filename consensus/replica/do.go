@@ -46,7 +46,7 @@ type Done struct {
 // group.ErrOverloaded, group.ErrClosed, storage.ErrFull and machine.ErrLevel: then a machine.Raise must come first; and
 // group.ErrUnknownOutcome if it may.
 func (r *Replica) Do(ctx context.Context, body machine.Body, q machine.Request) (Done, error) {
-	cmd := machine.Command{Wall: time.Now().UnixMilli(), Body: body, Request: q}
+	cmd := machine.Command{Wall: r.cfg.now().UnixMilli(), Body: body, Request: q}
 	if q != (machine.Request{}) {
 		d, _, err := r.repeat(ctx, &cmd)
 		return d, err

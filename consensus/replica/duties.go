@@ -319,7 +319,7 @@ func (d *duties) tell(e keeper.Effects, err error) {
 
 // proposeOwn has a command of the leader's own applied. It waits for the outcome, whatever it is.
 func (r *Replica) proposeOwn(body machine.Body) error {
-	c := machine.Command{Wall: time.Now().UnixMilli(), Body: body}
+	c := machine.Command{Wall: r.cfg.now().UnixMilli(), Body: body}
 	cmd, err := c.AppendBinary(nil)
 	if err != nil {
 		return err

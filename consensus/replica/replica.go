@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/group"
@@ -39,8 +40,17 @@ type Config struct {
 	// Halted is called once if the replica cannot go on: the log has a command of a later version. It is
 	// called while commands are applied, and must not wait for the replica.
 	Halted func(error)
+	// Now reads the wall clock that timestamps commands. Default: time.Now.
+	Now func() time.Time
 	// Logger: default discard.
 	Logger *slog.Logger
+}
+
+func (c *Config) now() time.Time {
+	if c.Now == nil {
+		return time.Now()
+	}
+	return c.Now()
 }
 
 func (c Config) withDefaults() (Config, error) {

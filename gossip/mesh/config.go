@@ -102,6 +102,9 @@ type Config struct {
 	Joining func(context.Context, *tls.Conn)
 	// Network opens the sockets. Default: the machine's.
 	Network Network
+	// Now reads the wall clock that the birth times of incarnations are compared
+	// with. Default: time.Now.
+	Now func() time.Time
 	// Logger gets member changes at Info. Default: discard.
 	Logger *slog.Logger
 	// Timings default to those of a LAN.

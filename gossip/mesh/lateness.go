@@ -51,7 +51,7 @@ func (l *lateness) late(now time.Time) bool {
 // unsure says whether a verdict of membership that somebody failed says little at this node: it is late, or has just started. Where
 // many start together, the one that they were told to join is too busy to defend itself. In a small cluster it is not.
 func (r *roster) unsure(now time.Time) bool {
-	young := now.UnixMilli()-crdt.Inc(r.self.inc).BirthMs() < youngFor.Milliseconds()
+	young := r.wall(now).UnixMilli()-crdt.Inc(r.self.inc).BirthMs() < youngFor.Milliseconds()
 	return r.lateness.late(now) || young && r.alive > overlay.MaxComplete
 }
 

@@ -128,6 +128,7 @@ func New(cfg Config) (*Mesh, error) {
 	m.self = hello{cluster: cfg.Cluster, name: cfg.Name, inc: cfg.Inc, addr: addr, more: more{level: Level, process: cfg.Inc}}
 	m.me = Member{Name: cfg.Name, Addr: addr, APIAddr: cfg.APIAddr, Status: StatusAlive, Zone: cfg.Zone, Roles: cfg.Roles, Inc: cfg.Inc, Level: Level, Secured: cfg.Security != nil}
 	m.roster = newRoster(m.self, m.cfg.Join, cfg.Timings, rand.New(rand.NewPCG(cfg.Inc, uint64(t.port))))
+	m.roster.wallClock = cfg.Now
 	m.roster.limit = cfg.MaxLinks
 	if cfg.Security != nil {
 		m.roster.born = cfg.Security.Now()

@@ -34,6 +34,8 @@ const (
 // two links stays. It reads no clock, opens no socket and starts no goroutine. Not safe for
 // concurrent use.
 type roster struct {
+	wallClock func() time.Time // Config.Now; nil means the time passed to each method
+
 	self     hello
 	timing   Timings
 	rand     *rand.Rand
@@ -402,9 +404,18 @@ func (r *roster) admit(now time.Time, peer hello) refusal {
 	return accepted
 }
 
+// wall returns the node's wall-clock time, given the system's.
+func (r *roster) wall(now time.Time) time.Time {
+	if r.wallClock == nil {
+		return now
+	}
+	return r.wallClock()
+}
+
 // today is the time by which incarnations are judged. A machine whose clock is behind the day of its certificate, such as one
 // that begins in 1970, does not know what is of the future, and believes its peers.
 func (r *roster) today(now time.Time) time.Time {
+	now = r.wall(now)
 	if now.Add(maxAhead).Before(r.born) {
 		return now.AddDate(200, 0, 0)
 	}

@@ -132,7 +132,7 @@ func (v *visitor) standing() *standing {
 			s.name, s.grants = known.Name, known.Grants
 			for _, c := range known.Credentials {
 				if (c.Secret == v.shown || c.Key == v.shown) && c.Until != 0 {
-					s.until = time.Unix(int64(c.Until), 0)
+					s.until = time.Now().Add(time.Unix(int64(c.Until), 0).Sub(v.vault.Now())) // by the system's clock, for timers
 				}
 			}
 		}
