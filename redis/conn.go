@@ -49,8 +49,6 @@ type conn struct {
 	local    api.Local // of the keyspace, if looked and isLocal: for one batch
 	looked   bool
 	isLocal  bool
-	writes   api.Writes // of the keyspace, if isOpen: for one batch
-	isOpen   bool
 	calls    context.Context // until cut
 	ctx      context.Context // of the next call, see context
 	cancel   context.CancelFunc
@@ -192,7 +190,7 @@ func (c *conn) batch() error {
 
 // forget lets go of the keyspace. A connection may be idle for days, and would keep in memory what a removed one had.
 func (c *conn) forget() {
-	c.local, c.looked, c.writes, c.isOpen = api.Local{}, false, api.Writes{}, false
+	c.local, c.looked = api.Local{}, false
 }
 
 // next reads one command off b, unless it is not complete: then left is b. Its arguments are parts of b.

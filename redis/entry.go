@@ -149,24 +149,17 @@ func (c *conn) collect(key string, t client.Type) (l collection, err error) {
 
 // update makes changes together.
 func (c *conn) update(steps ...client.Change) error {
-	if c.open() {
-		return c.insist(func(ctx context.Context) error { return c.writes.Update(ctx, steps) })
-	}
 	_, err := c.call(&client.Call{Op: client.OpUpdate, Steps: steps})
 	return err
 }
 
 // put writes a string, whatever the key was before.
-func (c *conn) put(key string, value []byte, ttl time.Duration) (err error) {
+func (c *conn) put(key string, value []byte, ttl time.Duration) error {
 	var o *client.PutOptions
 	if ttl != 0 {
 		o = &client.PutOptions{TTL: ttl}
 	}
-	if c.open() {
-		err = c.insist(func(ctx context.Context) error { return c.writes.Put(ctx, key, value, o) })
-	} else {
-		_, err = c.call(&client.Call{Op: client.OpPut, Key: key, Value: value, Put: o})
-	}
+	_, err := c.call(&client.Call{Op: client.OpPut, Key: key, Value: value, Put: o})
 	if !errors.Is(err, client.ErrWrongType) {
 		return err
 	}

@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -14,32 +13,16 @@ const (
 	mostPause  = 100 * time.Millisecond
 )
 
-// call carries out a call on the keyspace of the connection.
-func (c *conn) call(call *client.Call) (r client.Reply, err error) {
+// call executes a call on the connection's keyspace. It retries with backoff while the node is overloaded, usually by a slow disk,
+// because Redis clients expect to wait in that case and do not handle an error.
+func (c *conn) call(call *client.Call) (client.Reply, error) {
 	call.Keyspace = c.keyspace
-	err = c.insist(func(ctx context.Context) error {
-		r, err = c.api.Call(ctx, call)
-		return err
-	})
-	return r, err
-}
-
-// insist does f again while the node has too much to do, mostly because its disk is slow: the client waits, as one of Redis does. It
-// would not expect the error.
-func (c *conn) insist(f func(context.Context) error) error {
 	for pause := leastPause; ; pause = min(2*pause, mostPause) {
-		if err := f(c.context()); err == nil || !passes(err) || !c.pause(pause) {
-			return err
+		r, err := c.api.Call(c.context(), call)
+		if err == nil || !passes(err) || !c.pause(pause) {
+			return r, err
 		}
 	}
-}
-
-// open is the keyspace of the connection for writes that take no call, which cost less. False: they take one.
-func (c *conn) open() bool {
-	if !c.isOpen {
-		c.writes, c.isOpen = c.api.Writes(c.context(), c.keyspace)
-	}
-	return c.isOpen
 }
 
 // passes reports whether a call that ended with err had no effect, and may have one in a moment. What the settings of the keyspace

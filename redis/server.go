@@ -40,7 +40,6 @@ type Server struct {
 	set      *command            // of them, the one that waits for others of its kind
 	metrics  *metrics
 	locks    locks
-	joints   joints
 	cursors  cursors
 	notify   atomic.Pointer[string] // notify-keyspace-events, as it was set
 

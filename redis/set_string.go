@@ -46,19 +46,29 @@ func (c *conn) settle() {
 		clear(steps)
 		c.out.failed = false // the present command is another
 	}()
-	bytes := c.sets.bytes
 	c.sets.steps, c.sets.bytes = steps[:0], 0
-	made, err := c.join(steps, bytes)
-	if !made && len(steps) > 1 {
-		err = c.updateShared(steps)
-		made = err == nil || !byOne(err)
+	if len(steps) > 1 {
+		if err := c.updateShared(steps); err == nil || !byOne(err) {
+			for range steps {
+				c.answer(err)
+			}
+			return
+		}
 	}
 	for i := range steps {
-		if !made {
-			err = c.set(steps[i].Key, steps[i].Value, steps[i].TTL)
-		}
-		c.answer(err)
+		c.answer(c.set(steps[i].Key, steps[i].Value, steps[i].TTL))
 	}
+}
+
+// updateShared applies unconditional changes as one update, holding the locks of their keys in shared mode.
+func (c *conn) updateShared(steps []client.Change) error {
+	var p part
+	for i := range steps {
+		p |= c.server.locks.part(steps[i].Key)
+	}
+	c.share(p)
+	defer c.unshare(p)
+	return c.update(steps...)
 }
 
 // byOne reports whether an update was refused for the sake of some of its changes, so that others may be made.

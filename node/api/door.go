@@ -93,11 +93,15 @@ func (l *Local) Get(ctx context.Context, key string) (e client.Entry, ok bool, e
 	return e, true, err
 }
 
-// Writes is an eventual keyspace for writes that take no call.
+// Writes writes directly to an eventual keyspace, without building a client.Call.
+//
+// Deprecated: Use [Server.Call], which also works in secured clusters and for strong keyspaces.
 type Writes struct{ ks client.Keyspace }
 
-// Writes is the keyspace for a visitor that needs no rights. It may be kept: it finds the keyspace wherever that is. False: calls
-// are needed.
+// Writes returns a handle for direct writes to a keyspace. The handle stays valid if the keyspace moves to other nodes. The result is
+// false if the caller's permissions must be checked, or if the keyspace is strong or cannot be opened.
+//
+// Deprecated: Use [Server.Call], which also works in secured clusters and for strong keyspaces.
 func (s *Server) Writes(ctx context.Context, keyspace string) (Writes, bool) {
 	if s.guard != nil || s.isStrong(keyspace) {
 		return Writes{}, false
