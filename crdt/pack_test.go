@@ -2,8 +2,10 @@ package crdt
 
 import (
 	"fmt"
+	"reflect"
 	"runtime"
 	"runtime/metrics"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -94,4 +96,36 @@ func TestPackedCellsAreNotScanned(t *testing.T) {
 		t.Errorf("%d bytes more are scanned for %d cells", more, n)
 	}
 	runtime.KeepAlive(cells)
+}
+
+// Pack allocates a Cell in memory that the garbage collector does not scan, which is safe only for pointers that packInto
+// redirects into the same block. Any other pointer field would not keep its target alive.
+func TestPackCoversEveryPointerField(t *testing.T) {
+	var got []string
+	for field := range reflect.TypeFor[Cell]().Fields() {
+		if hasPointers(field.Type) {
+			got = append(got, field.Name+" "+field.Type.String())
+		}
+	}
+	slices.Sort(got)
+	if want := []string{"Key string", "Path string", "Value []uint8"}; !slices.Equal(got, want) {
+		t.Errorf("Cell has the pointer fields %q, but Pack handles only %q; update Pack and packInto first", got, want)
+	}
+}
+
+func hasPointers(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.Array:
+		return hasPointers(t.Elem())
+	case reflect.Struct:
+		for field := range t.Fields() {
+			if hasPointers(field.Type) {
+				return true
+			}
+		}
+		return false
+	case reflect.Chan, reflect.Func, reflect.Interface, reflect.Map, reflect.Pointer, reflect.Slice, reflect.String, reflect.UnsafePointer:
+		return true
+	}
+	return false
 }
