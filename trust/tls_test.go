@@ -4,14 +4,14 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"io/fs"
+	"go/ast"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/gosource"
 )
 
 func clockAt(t time.Time) Clock { return func() time.Time { return t } }
@@ -183,21 +183,18 @@ func TestTokenKnowsItsCluster(t *testing.T) {
 	}
 }
 
-// TestVerificationIsSwitchedOffOnce reads the whole module.
+// TestVerificationIsSwitchedOffOnce checks that only one place in the repository's non-test code uses InsecureSkipVerify.
 func TestVerificationIsSwitchedOffOnce(t *testing.T) {
 	var found []string
-	err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
-		test := strings.HasSuffix(path, "_test.go") || strings.HasPrefix(filepath.ToSlash(path), "../etcd/kubernetes/") // a program that only tests
-		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || test {
-			return err
+	gosource.InspectTree(t, "..", func(path string, n ast.Node) {
+		if strings.HasPrefix(path, "../etcd/kubernetes/") { // a test harness
+			return
 		}
-		text, err := os.ReadFile(path)
-		for range strings.Count(string(text), "InsecureSkip"+"Verify") {
-			found = append(found, filepath.ToSlash(path))
+		if id, ok := n.(*ast.Ident); ok && id.Name == "InsecureSkipVerify" {
+			found = append(found, path)
 		}
-		return err
 	})
-	if want := []string{"../trust/tls.go"}; err != nil || !slices.Equal(found, want) {
-		t.Errorf("InsecureSkip"+"Verify stands in %q, want %q (%v)", found, want, err)
+	if want := []string{"../trust/tls.go"}; !slices.Equal(found, want) {
+		t.Errorf("InsecureSkipVerify is used in %q, want %q", found, want)
 	}
 }

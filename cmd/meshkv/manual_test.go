@@ -1,6 +1,8 @@
 package main
 
 import (
+	"go/ast"
+	"go/types"
 	"io"
 	"os"
 	"path/filepath"
@@ -12,6 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/meshkv/meshkv/internal/gosource"
 )
 
 // manual is the text of a page under docs/, empty if there is none.
@@ -109,8 +113,13 @@ func TestVariablesAreDocumented(t *testing.T) {
 	_, table, _ := strings.Cut(manual(t, "configuration.md"), "\n## Other variables\n")
 	got := firstCells(table)
 	var want []string
-	for _, m := range regexp.MustCompile(`"((?:GO|OTEL_)[A-Z_]+)"`).FindAllStringSubmatch(sourceOf(t, "*.go")+sourceOf(t, "../../internal/traces/*.go"), -1) {
-		want = append(want, m[1])
+	variable := regexp.MustCompile(`^(GO|OTEL_)[A-Z_]+$`)
+	for _, files := range []string{"*.go", "../../internal/traces/*.go"} {
+		gosource.Inspect(t, files, func(n ast.Node) {
+			if s, ok := gosource.String(n); ok && variable.MatchString(s) {
+				want = append(want, s)
+			}
+		})
 	}
 	slices.Sort(got)
 	slices.Sort(want)
@@ -140,45 +149,69 @@ func TestFindingsAreDocumented(t *testing.T) {
 	_, table, _ := strings.Cut(manual(t, "operations.md"), "\n## Warnings and remedies\n")
 	table, _, _ = strings.Cut(table, "\n## ")
 	documented := firstCells(table)
-	doctor, warnings := sourceOf(t, "doctor_findings.go"), sourceOf(t, "../../node/*.go")
-	words := func(source, pattern string) (all []string) {
-		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(source, -1) {
-			all = append(all, m[1])
+	var found, explained, warned, nodeWords []string
+	gosource.Inspect(t, "doctor_findings.go", func(n ast.Node) {
+		found = append(found, kindsOf(n, "finding")...)
+		if call, ok := n.(*ast.CallExpr); ok && strings.HasSuffix(types.ExprString(call.Fun), ".explain") {
+			explained = append(explained, firstWord(call.Args[1]))
 		}
-		return all
+	})
+	gosource.Inspect(t, "../../node/*.go", func(n ast.Node) {
+		warned = append(warned, kindsOf(n, "warning")...)
+		if lit, ok := n.(*ast.BasicLit); ok { // some causes reach their warning through a variable or a table
+			nodeWords = append(nodeWords, firstWord(lit))
+		}
+	})
+	if len(found) == 0 || len(warned) == 0 {
+		t.Fatalf("found %d kinds of findings and %d kinds of warnings in the source", len(found), len(warned))
 	}
-	found, explained := words(doctor, `finding\{\{?"([a-z_]+)"`), words(doctor, `explain\(.*"([a-z]+)`)
-	for _, kind := range append(words(warnings, `warning\{\{?"([a-z]+)`), found...) {
+	for _, kind := range append(warned, found...) {
 		if !slices.Contains(documented, kind) && !slices.Contains(explained, kind) {
 			t.Errorf("docs/operations.md has no row for %s", kind)
 		}
 	}
 	for _, kind := range documented {
-		if !slices.Contains(found, kind) && !regexp.MustCompile(`"`+kind+`[ "]`).MatchString(warnings) {
+		if !slices.Contains(found, kind) && !slices.Contains(nodeWords, kind) {
 			t.Errorf("docs/operations.md names %s, which doctor does not find and no node warns of", kind)
 		}
 	}
 }
 
-// sourceOf is the text of the files that match, without tests.
-func sourceOf(t *testing.T, pattern string) string {
-	t.Helper()
-	files, err := filepath.Glob(pattern)
-	if err != nil || len(files) == 0 {
-		t.Fatalf("got %d files for %s, %v", len(files), pattern, err)
+// kindsOf returns the first word of the first field if n is a literal of the named struct type, or those of all elements if n is
+// a slice literal of that type. It skips fields that do not start with a string literal.
+func kindsOf(n ast.Node, typeName string) (kinds []string) {
+	lit, ok := n.(*ast.CompositeLit)
+	if !ok || lit.Type == nil {
+		return nil
 	}
-	var all strings.Builder
-	for _, f := range files {
-		if strings.HasSuffix(f, "_test.go") {
-			continue
-		}
-		text, err := os.ReadFile(f)
-		if err != nil {
-			t.Fatal(err)
-		}
-		all.Write(text)
+	var values []ast.Expr
+	switch types.ExprString(lit.Type) {
+	case typeName:
+		values = []ast.Expr{lit}
+	case "[]" + typeName:
+		values = lit.Elts
 	}
-	return all.String()
+	for _, value := range values {
+		if value, ok := value.(*ast.CompositeLit); ok && len(value.Elts) > 0 {
+			if kind := firstWord(value.Elts[0]); kind != "" {
+				kinds = append(kinds, kind)
+			}
+		}
+	}
+	return kinds
+}
+
+// firstWord returns the first word of a string literal, or of a concatenation that starts with one. Otherwise it returns "".
+func firstWord(e ast.Expr) string {
+	switch e := e.(type) {
+	case *ast.BinaryExpr:
+		return firstWord(e.X)
+	case *ast.KeyValueExpr:
+		return firstWord(e.Value)
+	}
+	s, _ := gosource.String(e)
+	word, _, _ := strings.Cut(s, " ")
+	return word
 }
 
 // TestExamplesNameCommands finds the command and the flags of every example in the pages.

@@ -1,22 +1,35 @@
 package failpoint
 
 import (
-	"io/fs"
-	"os"
+	"go/ast"
+	"go/types"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/gosource"
 )
 
 var (
-	calls = regexp.MustCompile(`(\w*)[ \t]*failpoint\.(Hit|Err)\(([^)]*)\)`)
 	// needed is a symbol of this package that another one calls, and not one that stands for what was inlined.
 	needed = regexp.MustCompile(` U github\.com/meshkv/meshkv/internal/failpoint\.[^.]`)
 	names  = regexp.MustCompile(`^[a-z]+(\.[a-z-]+)+$`)
 )
+
+// failpointCall returns "Hit" or "Err" and the failpoint's name if call is a call of that function. Otherwise function is empty.
+func failpointCall(call *ast.CallExpr) (function, name string) {
+	function, ok := strings.CutPrefix(types.ExprString(call.Fun), "failpoint.")
+	if !ok || function != "Hit" && function != "Err" {
+		return "", ""
+	}
+	if name, ok = gosource.String(call.Args[0]); !ok {
+		name = types.ExprString(call.Args[0]) // not a literal, so it is reported as unlisted
+	}
+	return function, name
+}
 
 // Each point is in the product once, and each place in Points.
 func TestPointsInSource(t *testing.T) {
@@ -24,31 +37,24 @@ func TestPointsInSource(t *testing.T) {
 	takes := make(map[string]string)
 	root := filepath.Join("..", "..")
 	for _, dir := range []string{"client", "cmd", "consensus", "crdt", "gossip", "internal", "keyspace", "node", "storage"} {
-		err := filepath.WalkDir(filepath.Join(root, dir), func(path string, d fs.DirEntry, err error) error {
-			switch {
-			case err != nil:
-				return err
-			case d.IsDir() && (d.Name() == "testdata" || path == filepath.Join(root, "internal", "failpoint")):
-				return fs.SkipDir
-			case !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go"):
-				return nil
-			}
-			text, err := os.ReadFile(path)
-			if err != nil {
-				return err
-			}
-			for _, m := range calls.FindAllStringSubmatch(string(text), -1) {
-				name := strings.Trim(m[3], `"`)
-				if m[1] == "defer" || m[1] == "go" {
-					t.Errorf("%s: %s %s: what is deferred costs something in every build", path, m[1], name)
+		gosource.InspectTree(t, filepath.Join(root, dir), func(path string, n ast.Node) {
+			var delayed *ast.CallExpr
+			switch n := n.(type) {
+			case *ast.DeferStmt:
+				delayed = n.Call
+			case *ast.GoStmt:
+				delayed = n.Call
+			case *ast.CallExpr:
+				if function, name := failpointCall(n); function != "" {
+					places[name], takes[name] = append(places[name], path), function
 				}
-				places[name], takes[name] = append(places[name], path), m[2]
 			}
-			return nil
+			if delayed != nil {
+				if function, name := failpointCall(delayed); function != "" {
+					t.Errorf("%s: %s is in a defer or go statement, which has a cost even in builds without failpoints", path, name)
+				}
+			}
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
 	}
 	for _, p := range Points {
 		switch at := places[p.Name]; {

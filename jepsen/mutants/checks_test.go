@@ -5,6 +5,7 @@ package mutants_test
 import (
 	"context"
 	"flag"
+	"go/ast"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/gosource"
 	"github.com/meshkv/meshkv/jepsen/mutants"
 )
 
@@ -29,16 +31,23 @@ func TestChecksAreListed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	declared := make(map[string][]string) // functions in the test files, by directory
 	exists := func(dir, test string) {
 		t.Helper()
-		files, err := filepath.Glob(filepath.Join("..", "..", dir, "*_test.go"))
-		if err != nil {
-			t.Fatal(err)
+		if declared[dir] == nil {
+			files, err := filepath.Glob(filepath.Join("..", "..", dir, "*_test.go"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, file := range files {
+				for _, decl := range gosource.Parse(t, file).Decls {
+					if f, ok := decl.(*ast.FuncDecl); ok && f.Recv == nil {
+						declared[dir] = append(declared[dir], f.Name.Name)
+					}
+				}
+			}
 		}
-		if !slices.ContainsFunc(files, func(file string) bool {
-			source, err := os.ReadFile(file)
-			return err == nil && strings.Contains(string(source), "\nfunc "+test+"(t *testing.T)")
-		}) {
+		if !slices.Contains(declared[dir], test) {
 			t.Errorf("%s has no test %s", dir, test)
 		}
 	}
