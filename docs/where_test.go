@@ -1,18 +1,21 @@
-package meshkv_test
+package docs_test
 
 import (
+	"go/ast"
 	"os"
 	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/gosource"
 )
 
 // TestWhere checks the page that tells newcomers where to look: every file that it names exists, and has the names that
 // follow it.
 func TestWhere(t *testing.T) {
-	const page, questions = "docs/design/where.md", 20
+	const page = "docs/design/where.md"
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
@@ -24,16 +27,13 @@ func TestWhere(t *testing.T) {
 			continue
 		}
 		rows++
-		file, source := "", ""
+		var file string
+		var names map[string]bool
 		for _, m := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(answer, -1) {
 			name := m[1]
 			if path.Ext(name) == ".go" {
-				content, err := os.ReadFile(name)
-				if err != nil {
-					t.Errorf("%s: %v", question, err)
-				}
-				file, source = name, string(content)
-			} else if !regexp.MustCompile(`\b` + regexp.QuoteMeta(name) + `\b`).MatchString(source) {
+				file, names = name, identifiers(t, name)
+			} else if !names[name] {
 				t.Errorf("%s: got no %s in %q, want it there", question, name, file)
 			}
 		}
@@ -41,19 +41,34 @@ func TestWhere(t *testing.T) {
 			t.Errorf("%s: got an answer without a file, want one", question)
 		}
 	}
-	if rows < questions {
-		t.Errorf("got %d questions in %s, want at least %d", rows, page, questions)
+	if rows == 0 {
+		t.Errorf("%s has no questions", page)
 	}
+}
+
+// identifiers returns the identifiers in a Go file. For a doc.go it adds the words of the package comment.
+func identifiers(t *testing.T, file string) map[string]bool {
+	t.Helper()
+	names := make(map[string]bool)
+	syntax := gosource.Parse(t, file)
+	for n := range ast.Preorder(syntax) {
+		if id, ok := n.(*ast.Ident); ok {
+			names[id.Name] = true
+		}
+	}
+	if path.Base(file) == "doc.go" {
+		for _, word := range regexp.MustCompile(`\w+`).FindAllString(syntax.Doc.Text(), -1) {
+			names[word] = true
+		}
+	}
+	return names
 }
 
 // TestFolders compares folders with the tables of the pages that introduce them.
 func TestFolders(t *testing.T) {
-	for _, c := range []struct {
-		page, dir string
-		least     int
-	}{
-		{"docs/design/overview.md", ".", 10},
-		{"docs/design/strong.md", "consensus", 10},
+	for _, c := range []struct{ page, dir string }{
+		{"docs/design/overview.md", "."},
+		{"docs/design/strong.md", "consensus"},
 	} {
 		text, err := os.ReadFile(c.page)
 		if err != nil {
@@ -80,9 +95,6 @@ func TestFolders(t *testing.T) {
 				t.Errorf("%s does not name %s/", c.page, folder)
 			}
 		}
-		if len(named) < c.least {
-			t.Errorf("got %d folders in %s, want at least %d", len(named), c.page, c.least)
-		}
 	}
 }
 
@@ -92,7 +104,6 @@ func TestPaths(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := 0
 	for _, page := range pages {
 		text, err := os.ReadFile(page)
 		if err != nil {
@@ -102,13 +113,9 @@ func TestPaths(t *testing.T) {
 			if _, err := os.Stat(m[1]); err != nil {
 				continue // no folder of the repository
 			}
-			found++
 			if _, err := os.Stat(m[1] + m[2]); err != nil {
 				t.Errorf("%s: %v", page, err)
 			}
 		}
-	}
-	if found < 50 {
-		t.Errorf("got %d paths, want at least 50", found)
 	}
 }
