@@ -1,0 +1,11 @@
+package replica
+
+import (
+	"testing"
+
+	"github.com/meshkv/meshkv/internal/limitsdoc"
+)
+
+func TestLimitsAreDocumented(t *testing.T) {
+	limitsdoc.Check(t, "history: %s, %s of the quota", limitsdoc.Duration(historyAge), limitsdoc.Fraction(historyShare))
+}

@@ -1,0 +1,12 @@
+package mesh
+
+import (
+	"testing"
+
+	"github.com/meshkv/meshkv/internal/limitsdoc"
+)
+
+func TestLimitsAreDocumented(t *testing.T) {
+	limitsdoc.Check(t, "links of a node: %s", limitsdoc.Count(defaultMaxLinks))
+	limitsdoc.Check(t, "one member passes on: %s", limitsdoc.Count(maxMeetings/2)) // each relayed stream uses two connections
+}

@@ -1,0 +1,19 @@
+package api
+
+import (
+	"testing"
+
+	"github.com/meshkv/meshkv/internal/limitsdoc"
+)
+
+func TestLimitsAreDocumented(t *testing.T) {
+	o := Options{}.withDefaults()
+	limitsdoc.Check(t, "over HTTP %s of body", limitsdoc.Size(maxStrongBody))
+	limitsdoc.Check(t, "connections to a node: %s", limitsdoc.Count(o.MaxConns))
+	limitsdoc.Check(t, "watches over all connections: %s", limitsdoc.Count(o.MaxWatches))
+	limitsdoc.Check(t, "on one native connection: %s", limitsdoc.Count(o.MaxInflight))
+	limitsdoc.Check(t, "requests in flight: %s", limitsdoc.Size(int64(o.MaxInflightBytes)))
+	limitsdoc.Check(t, "silence of a native connection: %s", limitsdoc.Duration(o.IdleTimeout))
+	limitsdoc.Check(t, "without a request: %s", limitsdoc.Duration(o.KeepAlive))
+	limitsdoc.Check(t, "does not read: %s", limitsdoc.Duration(o.WriteTimeout))
+}

@@ -1,0 +1,11 @@
+package strong
+
+import (
+	"testing"
+
+	"github.com/meshkv/meshkv/internal/limitsdoc"
+)
+
+func TestLimitsAreDocumented(t *testing.T) {
+	limitsdoc.Check(t, "first released version: %s bytes", limitsdoc.Count(FirstValueBytes))
+}
