@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/iomutex"
 	bolt "go.etcd.io/bbolt"
 )
 
@@ -29,11 +30,11 @@ type disk struct {
 
 	// fileMu is held while all of the bbolt file is read or written: by a checkpoint or a
 	// Load. It is taken before mu.
-	fileMu sync.Mutex
+	fileMu iomutex.Mutex
 
-	mu     sync.Mutex // protects the fields below
-	db     *bolt.DB   // nil before the first Load
-	oplog  *oplog     // nil before the first Load
+	mu     iomutex.Mutex // protects the fields below
+	db     *bolt.DB      // nil before the first Load
+	oplog  *oplog        // nil before the first Load
 	dirty  *dirty
 	shrunk chan struct{} // closed, and replaced, when commits are to look again: segments were released, or full is set
 	full   bool          // the latest checkpoint found no room on the disk
