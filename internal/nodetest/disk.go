@@ -1,0 +1,126 @@
+package nodetest
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing/synctest"
+)
+
+// A Disk holds the data directory of a machine, in real temporary files.
+//
+// Its faults apply to the fsync of the write-ahead log and of the Raft journal,
+// on which every acknowledgement of durability depends. Otherwise these fsyncs do
+// nothing, because the test bed does not lose unsynced writes. Package
+// jepsen/lossyfs simulates that.
+type Disk struct {
+	// Dir is the data directory.
+	Dir string
+
+	machine *Machine
+
+	mu      sync.Mutex // protects the fields below
+	hung    bool
+	err     error
+	changed *sync.Cond
+}
+
+func newDisk(m *Machine) *Disk {
+	d := &Disk{Dir: filepath.Join(m.t.TempDir(), "data"), machine: m}
+	d.changed = sync.NewCond(&d.mu)
+	return d
+}
+
+// Hang blocks every fsync until Heal or Fail.
+func (d *Disk) Hang() { d.setFault(true, nil) }
+
+// Fail makes every fsync return err until Heal.
+func (d *Disk) Fail(err error) { d.setFault(false, err) }
+
+// Heal ends Hang and Fail.
+func (d *Disk) Heal() { d.setFault(false, nil) }
+
+func (d *Disk) setFault(hung bool, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.hung, d.err = hung, err
+	d.changed.Broadcast()
+}
+
+func (d *Disk) fsync(*os.File) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for d.hung {
+		d.changed.Wait()
+	}
+	return d.err
+}
+
+// A Snapshot is a copy of a data directory.
+type Snapshot struct {
+	files []file // each directory before its contents
+}
+
+type file struct {
+	path string // relative to the data directory
+	mode fs.FileMode
+	data []byte
+}
+
+// Snapshot copies the data directory. The node may be running: the copy is taken
+// while all goroutines are blocked, so it is consistent like a block device's
+// snapshot.
+func (d *Disk) Snapshot() Snapshot {
+	d.machine.t.Helper()
+	synctest.Wait()
+	var s Snapshot
+	if _, err := os.Stat(d.Dir); os.IsNotExist(err) {
+		return s
+	}
+	dir := os.DirFS(d.Dir)
+	d.check(fs.WalkDir(dir, ".", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		info, err := entry.Info()
+		if err != nil {
+			return err
+		}
+		f := file{path: path, mode: info.Mode()}
+		if !entry.IsDir() {
+			f.data, err = fs.ReadFile(dir, path)
+		}
+		s.files = append(s.files, f)
+		return err
+	}))
+	return s
+}
+
+// RollBack replaces the data directory with a snapshot, which may be of another
+// disk. The node must not be running.
+func (d *Disk) RollBack(s Snapshot) {
+	d.machine.t.Helper()
+	d.Wipe()
+	for _, f := range s.files {
+		if path := filepath.Join(d.Dir, f.path); f.mode.IsDir() {
+			d.check(os.Mkdir(path, f.mode.Perm()))
+		} else {
+			d.check(os.WriteFile(path, f.data, f.mode.Perm()))
+		}
+	}
+}
+
+// Wipe deletes the data directory. The node must not be running.
+func (d *Disk) Wipe() {
+	d.machine.t.Helper()
+	d.machine.requireStopped("replace the disk of")
+	d.check(os.RemoveAll(d.Dir))
+}
+
+func (d *Disk) check(err error) {
+	d.machine.t.Helper()
+	if err != nil {
+		d.machine.t.Fatalf("disk of %s: %v", d.machine.Name(), err)
+	}
+}
