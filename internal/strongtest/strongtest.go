@@ -19,7 +19,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/raftnet"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/consensus/streams"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 	"github.com/meshkv/meshkv/node/strong"
 )
 
@@ -58,10 +58,10 @@ func Open(t testing.TB, name string) *Keyspace {
 		}
 	}
 	const self = "n1/disk"
-	network := memnet.New()
-	ln, err := network.Listen(self)
+	host := testnet.New(1).Host("n1")
+	ln, err := host.ListenTCP(":0")
 	must(err)
-	mux := streams.New(ln, network.Dialer(self))
+	mux := streams.New(ln, host.DialTCP)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
