@@ -15,26 +15,52 @@ import (
 // up by a test that fails.
 const patience = 30 * time.Second
 
+// pollInterval paces loops that wait for state without an event. Virtual time
+// does not advance while a loop spins.
+const pollInterval = time.Millisecond
+
 // A test is one of a suite, of what open gives it.
 type test[T any] struct {
 	name string
 	test func(t *testing.T, ctx context.Context, subject T)
 }
 
-func run[T any](t *testing.T, open func(t *testing.T) T, tests []test[T]) {
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
+// A Case is one test of a suite. The Run functions run each case as a subtest.
+// A testing/synctest bubble does not allow subtests, so a caller that uses
+// virtual time runs the cases itself.
+type Case[T any] struct {
+	Name string
+	Test func(t *testing.T, subject T)
+}
+
+// cases gives each test a context with a timeout.
+func cases[T any](tests []test[T]) []Case[T] {
+	all := make([]Case[T], len(tests))
+	for i, tt := range tests {
+		all[i] = Case[T]{tt.name, func(t *testing.T, subject T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
 			defer cancel()
-			tt.test(t, ctx, open(t))
-		})
+			tt.test(t, ctx, subject)
+		}}
+	}
+	return all
+}
+
+func run[T any](t *testing.T, open func(t *testing.T) T, cases []Case[T]) {
+	for _, c := range cases {
+		t.Run(c.Name, func(t *testing.T) { c.Test(t, open(t)) })
 	}
 }
 
 // Run runs the suite. Each test opens a cluster of its own, empty and of one
 // node; open sees to its end with t.Cleanup.
 func Run(t *testing.T, open func(t *testing.T) client.Cluster) {
-	run(t, open, []test[client.Cluster]{
+	run(t, open, ClusterCases())
+}
+
+// ClusterCases returns the cases of [Run].
+func ClusterCases() []Case[client.Cluster] {
+	return cases([]test[client.Cluster]{
 		{"put and get", testPutGet},
 		{"opaque keys and values", testOpaque},
 		{"value is copied", testValueCopied},

@@ -13,6 +13,11 @@ import (
 // RunKeys tries what is done with single keys and with all keys of a prefix, on a keyspace of a mode. s is the same keyspace
 // where that is strong.
 func RunKeys(t *testing.T, mode client.Mode, k client.Keyspace, s client.Strong) {
+	run(t, func(*testing.T) client.Keyspace { return k }, KeyCases(mode, s))
+}
+
+// KeyCases returns the cases of [RunKeys]. They can share one keyspace.
+func KeyCases(mode client.Mode, s client.Strong) []Case[client.Keyspace] {
 	tests := []test[client.Keyspace]{
 		{"watch of one key", testWatchKey},
 		{"map of one key", testMapOfOneKey},
@@ -24,7 +29,7 @@ func RunKeys(t *testing.T, mode client.Mode, k client.Keyspace, s client.Strong)
 			test[client.Keyspace]{"a conflict tells the version", testConflict},
 			test[client.Keyspace]{"a guard keeps an overtaken holder out", func(t *testing.T, ctx context.Context, k client.Keyspace) { testGuard(t, ctx, k, s) }})
 	}
-	run(t, func(*testing.T) client.Keyspace { return k }, tests)
+	return cases(tests)
 }
 
 func testWatchKey(t *testing.T, ctx context.Context, k client.Keyspace) {

@@ -138,7 +138,7 @@ func testTTL(t *testing.T, ctx context.Context, c client.Cluster) {
 // anything that could be waited for.
 func waitGone(t *testing.T, ctx context.Context, k client.Keyspace, key string) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; {
+	for deadline := time.Now().Add(patience); ; time.Sleep(pollInterval) {
 		_, err := k.Get(ctx, key, nil)
 		if errors.Is(err, client.ErrNotFound) {
 			return

@@ -267,11 +267,15 @@ var probes = map[string]probe{
 // RunOptions tries every option of client.Offers on a keyspace of a mode: what it offers has an
 // effect, the rest is refused and changes nothing. s is the same keyspace where that is strong.
 func RunOptions(t *testing.T, mode client.Mode, k client.Keyspace, s client.Strong) {
+	run(t, func(*testing.T) client.Keyspace { return k }, OptionCases(mode, s))
+}
+
+// OptionCases returns the cases of [RunOptions]. They can share one keyspace.
+func OptionCases(mode client.Mode, s client.Strong) []Case[client.Keyspace] {
+	var tests []test[client.Keyspace]
 	for _, o := range client.Offers() {
 		name := o.Operation + "." + o.Option
-		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
-			defer cancel()
+		tests = append(tests, test[client.Keyspace]{name, func(t *testing.T, ctx context.Context, k client.Keyspace) {
 			first := put(t, ctx, k, name, "1", nil)
 			put(t, ctx, k, name, "2", nil)
 			err := probes[name](ctx, &optionsTest{k, mode, s}, name, first)
@@ -281,8 +285,9 @@ func RunOptions(t *testing.T, mode client.Mode, k client.Keyspace, s client.Stro
 				wantRefusal(t, err, want)
 				wantValue(t, ctx, k, name, "2")
 			}
-		})
+		}})
 	}
+	return cases(tests)
 }
 
 // wantRefusal compares what errors are matched by: over a connection the text alone is passed on.

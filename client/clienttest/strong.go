@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -11,7 +12,12 @@ import (
 // RunStrong runs the suite of client.Strong. Each test opens an empty strong keyspace;
 // open sees to its end with t.Cleanup.
 func RunStrong(t *testing.T, open func(t *testing.T) client.Strong) {
-	run(t, open, []test[client.Strong]{
+	run(t, open, StrongCases())
+}
+
+// StrongCases returns the cases of [RunStrong].
+func StrongCases() []Case[client.Strong] {
+	return cases([]test[client.Strong]{
 		{"revisions and conditions", testRevisions},
 		{"transactions", testTxn},
 		{"locks exclude", testLock},
@@ -144,7 +150,7 @@ func testLockOrder(t *testing.T, ctx context.Context, s client.Strong) {
 			h, err := s.Lock(ctx, "l", nil)
 			grants <- grant{i, h, err}
 		}()
-		for { // until it waits: each look is a call
+		for ; ; time.Sleep(pollInterval) { // until the request is queued
 			info, err := s.LockInfo(ctx, "l")
 			check(t, "LockInfo", err)
 			if len(info.Waiting) == i+1 {

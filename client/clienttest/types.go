@@ -16,7 +16,13 @@ import (
 // cluster of its own, empty; open sees to its end with t.Cleanup.
 func RunTypes(t *testing.T, open func(t *testing.T) client.Cluster) {
 	empty := func(t *testing.T) client.Keyspace { return keyspace(t, t.Context(), open(t), "k") }
-	run(t, empty, []test[client.Keyspace]{
+	run(t, empty, TypeCases())
+}
+
+// TypeCases returns the cases of [RunTypes]. Each needs the empty keyspace "k" of
+// a cluster of its own.
+func TypeCases() []Case[client.Keyspace] {
+	return cases([]test[client.Keyspace]{
 		{"counter", testCounter},
 		{"set", testSet},
 		{"set of many", testSetOfMany},
@@ -193,7 +199,7 @@ func testSetLifetimes(t *testing.T, ctx context.Context, k client.Keyspace) {
 	did(t)(s.Add(ctx, "short"))
 	s.TTL, s.Ephemeral = time.Hour, true
 	did(t)(s.Add(ctx, "long"))
-	for deadline := time.Now().Add(patience); ; { // that a read hides it does not depend on anything
+	for deadline := time.Now().Add(patience); ; time.Sleep(pollInterval) { // that a read hides it does not depend on anything
 		if has, err := s.Has(ctx, "short"); err == nil && !has {
 			break
 		} else if err != nil || time.Now().After(deadline) {
