@@ -1,9 +1,9 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -57,7 +57,7 @@ func (a *app) preferSocket() {
 	if dir == "" {
 		dir = a.dataDir
 	}
-	if socket := openSocket(dir); socket != "" {
+	if socket := a.openSocket(dir); socket != "" {
 		a.addr = unixScheme + socket
 	}
 }
@@ -85,7 +85,7 @@ func (a *app) readAccessToken() error {
 }
 
 // openSocket is the whole path of the socket in a data directory, if a node listens there and this user may open it.
-func openSocket(dir string) string {
+func (a *app) openSocket(dir string) string {
 	if dir == "" {
 		return ""
 	}
@@ -93,7 +93,9 @@ func openSocket(dir string) string {
 	if err != nil {
 		return ""
 	}
-	nc, err := net.DialTimeout("unix", path, time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	nc, err := a.sys.dial(ctx, "unix", path)
 	if err != nil {
 		return ""
 	}

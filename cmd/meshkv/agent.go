@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"sync"
 	"time"
 
@@ -97,7 +96,7 @@ func (a *app) agent(ctx context.Context, s settings, c *configuration) error {
 	if a.quiet && progress.terminal && s.secured() {
 		a.logLevel.Set(slog.LevelWarn) // what the node becomes is said in words
 	}
-	spans, err := traces.New(os.Getenv, node.Version(), log)
+	spans, err := traces.New(a.getenv, node.Version(), log)
 	if err != nil { // the variables may be meant for other programs
 		log.Warn("no traces are sent", "err", err)
 	}
@@ -106,17 +105,17 @@ func (a *app) agent(ctx context.Context, s settings, c *configuration) error {
 			return err
 		}
 	}
-	etcdDoor, err := s.etcd.listen(&s)
+	etcdDoor, err := s.etcd.listen(a.sys, &s)
 	if err != nil {
 		return err
 	}
-	redisDoor, err := s.redis.listen(&s)
+	redisDoor, err := s.redis.listen(a.sys, &s)
 	if err != nil {
 		etcdDoor.close()
 		return err
 	}
 	progress.show(cut(s.asking()))
-	cfg := s.nodeConfig(log)
+	cfg := a.nodeConfig(s, log)
 	if spans != nil {
 		cfg.Served = spans.Served
 	}
@@ -135,7 +134,7 @@ func (a *app) agent(ctx context.Context, s settings, c *configuration) error {
 	var beside sync.WaitGroup
 	defer beside.Wait()
 	if n.Secured() && s.durability != "memory" {
-		serveSocket(&beside, n, s.dataDir, group, log)
+		a.serveSocket(&beside, n, s.dataDir, group, log)
 	}
 	s.etcd.serve(etcdDoor, &beside, n, log)
 	if err := s.redis.serve(redisDoor, &beside, n, log); err != nil {
@@ -248,7 +247,7 @@ func (a *app) dev(ctx context.Context, s settings) error {
 	}
 	a.signals.outliveReaders()
 	s.durability, s.server, s.bootstrap = "memory", true, []string{s.name}
-	n, err := startNode(ctx, s.nodeConfig(log))
+	n, err := startNode(ctx, a.nodeConfig(s, log))
 	if err != nil {
 		return err
 	}

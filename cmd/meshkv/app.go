@@ -50,14 +50,21 @@ type app struct {
 	logLevel slog.LevelVar // of an agent
 	quiet    bool          // nobody asked for a level of an agent's log
 	mistakes []error       // in the environment
+	sys      system
 	dial     func(ctx context.Context, host string, o *client.DialOptions) (remoteNode, error)
 }
 
 func newApp(stdin io.Reader, stdout, stderr io.Writer, env func(string) (string, bool)) *app {
 	return &app{
 		stdin: stdin, stdout: stdout, stderr: stderr, env: env,
-		watchPatience: watchPatience, killAfter: killAfter, signals: &signals{}, dial: dialNode,
+		watchPatience: watchPatience, killAfter: killAfter, signals: &signals{}, sys: osSystem{}, dial: dialNode,
 	}
+}
+
+// getenv is like [os.Getenv] for the environment of the app.
+func (a *app) getenv(name string) string {
+	value, _ := a.env(name)
+	return value
 }
 
 // run executes one command line and returns the exit code. An error becomes

@@ -66,10 +66,10 @@ func (a *app) checkAgent(cmd *cobra.Command, config string, s *settings) error {
 	if s.dataDir == "" || !slices.Contains([]string{"async", "fsync"}, s.durability) {
 		s.durability = "memory"
 	}
-	mistakes = append(mistakes, node.Check(cmd.Context(), s.nodeConfig(slog.New(slog.DiscardHandler)))...)
+	mistakes = append(mistakes, node.Check(cmd.Context(), a.nodeConfig(*s, slog.New(slog.DiscardHandler)))...)
 	if len(mistakes) == 0 && (s.durability == "memory" || !node.InUse(s.dataDir)) { // else that node has the addresses
-		for _, listen := range []func(*settings) (*door, error){s.etcd.listen, s.redis.listen} {
-			d, err := listen(s)
+		for _, listen := range []func(system, *settings) (*door, error){s.etcd.listen, s.redis.listen} {
+			d, err := listen(a.sys, s)
 			if err != nil {
 				mistakes = append(mistakes, err)
 			}

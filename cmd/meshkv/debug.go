@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path"
 	"strings"
 	"sync"
@@ -94,7 +93,7 @@ func (a *app) pack(ctx context.Context, p *archive) {
 		p.addJSON(n.Name+"/status.json", n.status)
 	}
 	p.addJSON("members.json", members)
-	journal, err := journalOf(asking)
+	journal, err := a.sys.journal(asking)
 	p.add("journal.txt", journal, err)
 	for _, round := range [][][2]string{ // what is asked for, and the file
 		{{client.InspectSettings, "settings.toml"}, {client.InspectLog, "log.txt"}, {client.InspectMetrics, "metrics.txt"}, {client.InspectGoroutines, "goroutines.txt"}},
@@ -131,13 +130,6 @@ func (a *app) inspect(ctx context.Context, p *archive, n *examined, files [][2]s
 		cancel()
 		p.add(n.Name+"/"+file[1], text, err)
 	}
-}
-
-// journalOf is the end of what the service of this machine has logged, which is there though its node is not.
-func journalOf(ctx context.Context) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, inspectFor)
-	defer cancel()
-	return exec.CommandContext(ctx, "journalctl", "--unit", "meshkv", "--lines", "5000", "--no-pager", "--quiet").Output()
 }
 
 // An archive is a tar file that can be read as far as it has come. Safe for concurrent use.

@@ -33,7 +33,7 @@ type doorServer interface {
 }
 
 // openDoor takes an address before the node starts. It refuses one that others can reach while nothing protects it.
-func openDoor(flag, addr string, s *settings) (*door, error) {
+func openDoor(sys system, flag, addr string, s *settings) (*door, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, usagef("--%s %q: use HOST:PORT", flag, printable(addr))
@@ -45,7 +45,7 @@ func openDoor(flag, addr string, s *settings) (*door, error) {
 	case !s.insecure && !s.secured() && host != "localhost" && (err != nil || !ip.IsLoopback()):
 		return nil, usagef("--%s %q is not loopback, and this node has no identity: begin a cluster with --init, join one with --join TOKEN@HOST, or add --insecure if everybody on that network is trusted", flag, printable(addr))
 	}
-	ln, err := net.Listen("tcp", addr)
+	ln, err := sys.listen(addr)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("%w: %s address %s is taken: stop the other process or choose another with --%s", node.ErrAddrInUse, flag, addr, flag)
 	}

@@ -9,17 +9,19 @@ import (
 	"github.com/meshkv/meshkv/node"
 )
 
-// nodeConfig are the settings in the terms of package node.
-func (s settings) nodeConfig(log *slog.Logger) node.Config {
+// nodeConfig translates settings into the configuration of a node on this machine.
+func (a *app) nodeConfig(s settings, log *slog.Logger) node.Config {
 	join := make([]string, 0, len(s.join))
 	for _, addr := range s.join {
 		join = append(join, withPort(strings.TrimSpace(addr), meshPort))
 	}
-	return node.Config{
+	cfg := node.Config{
 		Name: s.name, Cluster: s.cluster, DataDir: s.dataDir, Bind: s.bind, Advertise: s.advertise, HTTP: s.http,
 		Join: join, Init: s.init, Authority: s.authority, Zone: s.zone, Roles: s.roles, Server: s.server, BootstrapServers: s.bootstrap, LogStore: s.logStore, Keyspaces: s.keyspaces, StrongKeyspaces: s.etcd.strong(), ReapAfter: s.reapAfter, Insecure: s.insecure,
 		Durability: node.Durability(s.durability), Logger: log,
 	}
+	a.sys.configure(&cfg)
+	return cfg
 }
 
 // startNode starts a node. A configuration that cannot work is a mistake of

@@ -33,7 +33,7 @@ func (s *etcdSettings) strong() []string {
 }
 
 // listen takes the address of --etcd before the node starts, which tells others of it. Without the flag there is no door.
-func (s *etcdSettings) listen(of *settings) (*door, error) {
+func (s *etcdSettings) listen(sys system, of *settings) (*door, error) {
 	if s.addr == "" {
 		return nil, nil
 	}
@@ -41,7 +41,7 @@ func (s *etcdSettings) listen(of *settings) (*door, error) {
 	if err := client.CheckKeyspaceName(s.keyspace); err != nil || strings.HasPrefix(s.keyspace, "_") {
 		return nil, usagef("--etcd-keyspace %q: use 1 to 63 of a-z 0-9 . _ -, beginning with a letter or digit", printable(s.keyspace))
 	}
-	d, err := openDoor("etcd", s.addr, of)
+	d, err := openDoor(sys, "etcd", s.addr, of)
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ func (s *redisSettings) flags(f *pflag.FlagSet) {
 }
 
 // listen takes the address of --redis before the node starts. Without the flag there is no door.
-func (s *redisSettings) listen(of *settings) (*door, error) {
+func (s *redisSettings) listen(sys system, of *settings) (*door, error) {
 	if s.addr == "" {
 		return nil, nil
 	}
@@ -33,7 +33,7 @@ func (s *redisSettings) listen(of *settings) (*door, error) {
 	if err := client.CheckKeyspaceName(s.keyspace + "-15"); err != nil || strings.HasPrefix(s.keyspace, "_") {
 		return nil, usagef("--redis-keyspace %q: use 1 to 60 of a-z 0-9 . _ -, beginning with a letter or digit", printable(s.keyspace))
 	}
-	return openDoor("redis", s.addr, of)
+	return openDoor(sys, "redis", s.addr, of)
 }
 
 // serve lets clients of Redis in.

@@ -52,7 +52,7 @@ func TestRedisSettings(t *testing.T) {
 		{addr: "127.0.0.1:0", keyspace: "_members", want: "--redis-keyspace"},
 	} {
 		s := redisSettings{addr: c.addr, keyspace: c.keyspace}
-		d, err := s.listen(&settings{http: c.http})
+		d, err := s.listen(osSystem{}, &settings{http: c.http})
 		d.close()
 		if (err != nil) != (c.want != "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: got %v, want %q", c, err, c.want)

@@ -88,7 +88,7 @@ func (s *localSocket) Close() error {
 // listenLocal opens the socket in a data directory that this process has locked: one that is there was left by a process that was
 // killed, and is replaced. It comes into being in a directory that only its owner may enter, so that it is at no time open to more
 // than its mode says.
-func listenLocal(dir string, group int) (*localSocket, error) {
+func listenLocal(dir string, group int) (net.Listener, error) {
 	path, err := filepath.Abs(filepath.Join(dir, socketFile))
 	if err != nil {
 		return nil, err
@@ -132,8 +132,8 @@ func admit(dir string, group int) error {
 }
 
 // serveSocket has the node serve users of its machine, without a credential. A node without a socket serves all others.
-func serveSocket(beside *sync.WaitGroup, n *node.Node, dir string, group int, log *slog.Logger) {
-	l, err := listenLocal(dir, group)
+func (a *app) serveSocket(beside *sync.WaitGroup, n *node.Node, dir string, group int, log *slog.Logger) {
+	l, err := a.sys.listenLocal(dir, group)
 	if err != nil {
 		log.Warn("no socket: commands on this machine need an access token", "err", err)
 		return

@@ -121,12 +121,12 @@ func browsable(api string) (string, error) {
 
 // web is a client of the HTTP API at host, as apiHost gives it, with the credential that commands have.
 func (a *app) web(host string) (*http.Client, string, error) {
-	t := &http.Transport{}
+	t := &http.Transport{DialContext: a.sys.dial}
 	socket, local := strings.CutPrefix(host, unixScheme)
 	switch {
 	case local:
 		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", socket)
+			return a.sys.dial(ctx, "unix", socket)
 		}
 		return &http.Client{Transport: t}, "http://localhost", nil
 	case a.accessToken == "":
