@@ -55,8 +55,10 @@ func (s *Space) Put(ctx context.Context, key string, value []byte, o *client.Put
 		opts.Session = client.SessionID(granted)
 	}
 	r, err := s.change(ctx, &client.Call{Op: client.OpPut, Key: key, Value: value, Put: &opts})
-	if err != nil && opts.TTL > 0 {
-		s.revoke(ctx, machine.LeaseID(opts.Session)) // else it ends by itself
+	// Revoking the lease deletes the key if the put committed, so do it only when the put was
+	// certainly rejected. After any other error the lease expires by itself.
+	if opts.TTL > 0 && (errors.Is(err, client.ErrConflict) || errors.Is(err, client.ErrNotHeld)) {
+		s.revoke(ctx, machine.LeaseID(opts.Session))
 	}
 	return r.Version, err
 }
