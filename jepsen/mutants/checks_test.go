@@ -3,23 +3,17 @@
 package mutants_test
 
 import (
-	"context"
-	"flag"
 	"go/ast"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/meshkv/meshkv/internal/gosource"
 	"github.com/meshkv/meshkv/jepsen/mutants"
 )
-
-var mutant = flag.String("mutant", "", "check of secured clusters to take out of the product, by the name of its patch; all: one after the other")
 
 // The list of checks names every mutant, and tests that there are.
 func TestChecksAreListed(t *testing.T) {
@@ -65,42 +59,5 @@ func TestChecksAreListed(t *testing.T) {
 		for test := range strings.SplitSeq(place[2], ", ") {
 			exists(place[1], test)
 		}
-	}
-}
-
-// For each check of a secured cluster there is a test that fails without it. With -mutant all, that is tried:
-//
-//	go test -timeout 1h ./jepsen/mutants -run TestChecksAreNeeded -v -mutant all
-func TestChecksAreNeeded(t *testing.T) {
-	if *mutant == "" {
-		t.Skip("it builds the product anew for each check: choose one with -mutant")
-	}
-	checks, err := mutants.Checks("checks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	tried := 0
-	for _, c := range checks {
-		if *mutant != "all" && *mutant != c.Name {
-			continue
-		}
-		tried++
-		t.Run(c.Name, func(t *testing.T) {
-			overlay, err := mutants.Overlay(t.Context(), c.File, t.TempDir())
-			if err != nil {
-				t.Fatal(err)
-			}
-			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
-			defer cancel()
-			cmd := exec.CommandContext(ctx, "go", "test", "-vet=off", "-timeout", "3m", "-overlay", overlay, "-run", "^("+c.Test+")$", c.Package)
-			cmd.Dir = filepath.Join("..", "..")
-			out, err := cmd.CombinedOutput()
-			if failed := regexp.MustCompile(`(?m)^--- FAIL: (` + c.Test + `) `); err == nil || !failed.Match(out) {
-				t.Errorf("%s\n%s does not fail: %v\n%s", c.What, c.Test, err, out)
-			}
-		})
-	}
-	if tried == 0 {
-		t.Fatalf("there is no check %q", *mutant)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 )
 
 // A Mutant is a patch, and what its head says of it.
@@ -17,6 +18,9 @@ type Mutant struct {
 	Anomaly  string   // what is to be seen
 	Workload string   // that shows it
 	Faults   []string // under which it does; none: it needs none
+
+	// FoundIn is the length of a run that is known to detect the mutant, or 0 if the patch does not state one.
+	FoundIn time.Duration
 }
 
 // A Check is a patch that takes one check of secured clusters out of the product, and the Go test that fails without it.
@@ -80,8 +84,12 @@ func All(dir string) (all []Mutant, err error) {
 // Read reads the head of a patch. An error if a part of it is missing.
 func Read(file string) (m Mutant, err error) {
 	m.File, m.Name = file, nameOf(file)
-	var faults string
-	m.What, err = readHead(file, map[string]*string{"Breaks": &m.Breaks, "Anomaly": &m.Anomaly, "Workload": &m.Workload, "Faults": &faults})
+	faults, foundIn := "", "0s" // "Found in" is optional
+	m.What, err = readHead(file, map[string]*string{"Breaks": &m.Breaks, "Anomaly": &m.Anomaly, "Workload": &m.Workload, "Faults": &faults, "Found in": &foundIn})
+	var perr error
+	if m.FoundIn, perr = time.ParseDuration(foundIn); perr != nil {
+		err = errors.Join(err, fmt.Errorf("%s: Found in: %w", file, perr))
+	}
 	if faults != "none" {
 		m.Faults = strings.Split(faults, ",")
 	}

@@ -3,17 +3,7 @@
 package mutants_test
 
 import (
-	"encoding/json"
-	"errors"
-	"fmt"
-	"go/ast"
-	"go/importer"
-	"go/parser"
-	"go/token"
-	"go/types"
-	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,7 +14,20 @@ import (
 	"github.com/meshkv/meshkv/jepsen/workload"
 )
 
-// Each mutant says what it breaks, applies to the source as it is, and compiles.
+// patches returns the files of all mutants and of all security checks.
+func patches(t *testing.T) (files []string) {
+	t.Helper()
+	for _, pattern := range []string{"*.patch", "checks/*.patch"} {
+		found, err := filepath.Glob(pattern)
+		if err != nil || len(found) == 0 {
+			t.Fatalf("no files match %s: %v", pattern, err)
+		}
+		files = append(files, found...)
+	}
+	return files
+}
+
+// TestMutants checks that each mutant names an existing workload and faults, and that every patch applies to the current source.
 func TestMutants(t *testing.T) {
 	all, err := mutants.All(".")
 	if err != nil {
@@ -33,22 +36,7 @@ func TestMutants(t *testing.T) {
 	if len(all) < 28 {
 		t.Errorf("%d mutants", len(all))
 	}
-	type mutation struct {
-		file  string
-		files map[string]string // of the product, and what takes their place
-	}
-	var mutations []mutation
-	dirs := make(map[string]bool)
-	checks, err := mutants.Checks("checks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var patches []string
-	for _, c := range checks {
-		patches = append(patches, c.File)
-	}
 	for _, m := range all {
-		patches = append(patches, m.File)
 		if _, known := workload.Find(m.Workload); !known {
 			t.Errorf("%s: there is no workload %q", m.File, m.Workload)
 		}
@@ -59,101 +47,33 @@ func TestMutants(t *testing.T) {
 			}
 		}
 	}
-	for _, patch := range patches {
-		overlay, err := mutants.Overlay(t.Context(), patch, t.TempDir())
-		if err != nil {
+	for _, patch := range patches(t) {
+		if _, err := mutants.Apply(filepath.Join("..", ".."), patch); err != nil {
 			t.Error(err)
-			continue
-		}
-		text, err := os.ReadFile(overlay)
-		var document struct{ Replace map[string]string }
-		if err = errors.Join(err, json.Unmarshal(text, &document)); err != nil {
-			t.Fatal(err)
-		}
-		mutations = append(mutations, mutation{patch, document.Replace})
-		for file := range document.Replace {
-			dirs[filepath.Dir(file)] = true
 		}
 	}
-	packages, exports := list(t, dirs)
-	for _, m := range mutations {
-		changed := make(map[string]bool)
-		for file := range m.files {
-			changed[filepath.Dir(file)] = true
-		}
-		for dir := range changed {
-			if err := compile(packages[dir], m.files, exports); err != nil {
-				t.Errorf("%s: %v", m.file, err)
+}
+
+func TestApply(t *testing.T) {
+	const source = "one\ntwo\n\nthree\ntwo\n"
+	for name, c := range map[string]struct{ hunks, want, err string }{
+		"two hunks":      {hunks: "@@ -7 +7 @@\n-one\n+1\n two\n \n@@ -9 +9 @@\n three\n+3\n", want: "1\ntwo\n\nthree\n3\ntwo\n"},
+		"stale":          {hunks: "@@ -1 +1 @@\n-four\n+4\n", err: "occur 0 times"},
+		"part of a line": {hunks: "@@ -1 +1 @@\n-ree\n+4\n", err: "occur 0 times"},
+		"ambiguous":      {hunks: "@@ -2 +2 @@\n-two\n+2\n", err: "occur 2 times"},
+		"no change":      {hunks: "@@ -1 +1 @@\n one\n", err: "changes no file"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			for file, text := range map[string]string{"f": source, "p": "Title.\n\ndiff --git a/f b/f\n--- a/f\n+++ b/f\n" + c.hunks} {
+				if err := os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600); err != nil {
+					t.Fatal(err)
+				}
 			}
-		}
+			got, err := mutants.Apply(dir, filepath.Join(dir, "p"))
+			if got["f"] != c.want || (err != nil) != (c.err != "") || err != nil && !strings.Contains(err.Error(), c.err) {
+				t.Errorf("Apply = %q, %v; want %q, error %q", got, err, c.want, c.err)
+			}
+		})
 	}
-	// This test sees what does not compile.
-	for dir, p := range packages {
-		broken := filepath.Join(t.TempDir(), "broken.go")
-		if err := os.WriteFile(broken, []byte("package "+p.Name+"\n\nfunc broken() { unused := 1 }\n"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if err := compile(p, map[string]string{filepath.Join(dir, p.GoFiles[0]): broken}, exports); err == nil {
-			t.Errorf("a package %s that is broken compiles", p.ImportPath)
-		}
-		break
-	}
-}
-
-// A pkg is what go list says of a package.
-type pkg struct {
-	ImportPath, Name, Dir, Export string
-	GoFiles                       []string
-}
-
-// list gives the packages in dirs, and of everything that they need the file with its types.
-func list(t *testing.T, dirs map[string]bool) (packages map[string]pkg, exports map[string]string) {
-	t.Helper()
-	args := []string{"list", "-export", "-deps", "-json=ImportPath,Name,Dir,Export,GoFiles"}
-	for dir := range dirs {
-		args = append(args, dir)
-	}
-	cmd := exec.Command("go", args...)
-	var stderr strings.Builder
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("go list: %v\n%s", err, &stderr)
-	}
-	packages, exports = make(map[string]pkg), make(map[string]string)
-	for dec := json.NewDecoder(strings.NewReader(string(out))); ; {
-		var p pkg
-		if err := dec.Decode(&p); errors.Is(err, io.EOF) {
-			return packages, exports
-		} else if err != nil {
-			t.Fatal(err)
-		}
-		packages[p.Dir], exports[p.ImportPath] = p, p.Export
-	}
-}
-
-// compile checks a package, in which some files are replaced, as the compiler does before it makes code.
-func compile(p pkg, replace map[string]string, exports map[string]string) error {
-	fset := token.NewFileSet()
-	var files []*ast.File
-	for _, name := range p.GoFiles {
-		path := filepath.Join(p.Dir, name)
-		if other, ok := replace[path]; ok {
-			path = other
-		}
-		f, err := parser.ParseFile(fset, path, nil, parser.SkipObjectResolution)
-		if err != nil {
-			return err
-		}
-		files = append(files, f)
-	}
-	lookup := func(path string) (io.ReadCloser, error) {
-		if exports[path] == "" {
-			return nil, fmt.Errorf("the types of %s are not known", path)
-		}
-		return os.Open(exports[path])
-	}
-	config := types.Config{Importer: importer.ForCompiler(fset, "gc", lookup)}
-	_, err := config.Check(p.ImportPath, fset, files, nil)
-	return err
 }

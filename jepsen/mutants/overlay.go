@@ -14,46 +14,25 @@ import (
 // Overlay applies a patch to copies of the files that it names, and writes what go build
 // needs to take them instead: the source of the product is not touched.
 func Overlay(ctx context.Context, patch, dir string) (file string, err error) {
-	text, err := os.ReadFile(patch)
-	if err != nil {
-		return "", err
-	}
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "github.com/meshkv/meshkv").Output()
 	if err != nil {
 		return "", fmt.Errorf("find the module: %w", err)
 	}
 	root, copies := strings.TrimSpace(string(out)), filepath.Join(dir, "mutant")
+	sources, err := Apply(root, patch)
+	if err != nil {
+		return "", err
+	}
 	replace := make(map[string]string)
-	for line := range strings.Lines(string(text)) {
-		name, ok := strings.CutPrefix(strings.TrimSpace(line), "+++ b/")
-		if !ok {
-			continue
-		}
-		source, err := os.ReadFile(filepath.Join(root, name))
-		if err != nil {
-			return "", err
-		}
+	for name, source := range sources {
 		to := filepath.Join(copies, name)
 		if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
 			return "", err
 		}
-		if err := os.WriteFile(to, source, 0o644); err != nil {
+		if err := os.WriteFile(to, []byte(source), 0o644); err != nil {
 			return "", err
 		}
 		replace[filepath.Join(root, name)] = to
-	}
-	if len(replace) == 0 {
-		return "", fmt.Errorf("%s changes no file", patch)
-	}
-	absolute, err := filepath.Abs(patch)
-	if err != nil {
-		return "", err
-	}
-	apply := exec.CommandContext(ctx, "git", "apply", absolute)
-	apply.Dir = copies
-	apply.Env = append(os.Environ(), "GIT_CEILING_DIRECTORIES="+dir) // whatever repository dir is in
-	if text, err := apply.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("apply %s: %w\n%s", patch, err, text)
 	}
 	document, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
@@ -61,4 +40,46 @@ func Overlay(ctx context.Context, patch, dir string) (file string, err error) {
 	}
 	file = filepath.Join(dir, "overlay.json")
 	return file, os.WriteFile(file, document, 0o644)
+}
+
+// Apply applies a unified diff in memory to the files under root, and returns the changed files by their names in the patch.
+// Line numbers are ignored: the old lines of each hunk must occur exactly once in their file.
+func Apply(root, patch string) (sources map[string]string, err error) {
+	text, err := os.ReadFile(patch)
+	if err != nil {
+		return nil, err
+	}
+	sources = make(map[string]string)
+	for _, diff := range strings.Split("\n"+strings.TrimSuffix(string(text), "\n"), "\ndiff --git ")[1:] {
+		hunks := strings.Split(diff, "\n@@ ")
+		_, name, _ := strings.Cut(hunks[0], "\n+++ b/")
+		original, err := os.ReadFile(filepath.Join(root, name))
+		if err != nil {
+			return nil, fmt.Errorf("apply %s: %w", patch, err)
+		}
+		source := "\n" + string(original) // every line follows a newline, so that only whole lines match
+		for _, hunk := range hunks[1:] {
+			before, after := "\n", "\n"
+			for _, line := range strings.Split(hunk, "\n")[1:] {
+				content := line[min(1, len(line)):] + "\n"
+				if !strings.HasPrefix(line, "+") {
+					before += content
+				}
+				if !strings.HasPrefix(line, "-") {
+					after += content
+				}
+			}
+			if n := strings.Count(source, before); n != 1 {
+				return nil, fmt.Errorf("apply %s: these lines occur %d times in %s, want once:%s", patch, n, name, before)
+			}
+			source = strings.Replace(source, before, after, 1)
+		}
+		if source[1:] != string(original) {
+			sources[name] = source[1:]
+		}
+	}
+	if len(sources) == 0 {
+		return nil, fmt.Errorf("%s changes no file", patch)
+	}
+	return sources, nil
 }

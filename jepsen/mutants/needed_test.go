@@ -1,0 +1,78 @@
+//go:build linux && integration
+
+package mutants_test
+
+import (
+	"flag"
+	"maps"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/meshkv/meshkv/jepsen/mutants"
+)
+
+var mutant = flag.String("mutant", "", `security check to remove from the product, by the name of its patch, or "all"`)
+
+// TestChecksAreNeeded verifies that the test named by each patch in checks/ passes on the unmodified product and fails with the patch:
+//
+//	go test -tags integration -timeout 1h ./jepsen/mutants -run TestChecksAreNeeded -v -mutant all
+func TestChecksAreNeeded(t *testing.T) {
+	if *mutant == "" {
+		t.Skip("it rebuilds the product for each check: choose one with -mutant")
+	}
+	checks, err := mutants.Checks("checks")
+	if err != nil {
+		t.Fatal(err)
+	}
+	checks = slices.DeleteFunc(checks, func(c mutants.Check) bool { return *mutant != "all" && *mutant != c.Name })
+	if len(checks) == 0 {
+		t.Fatalf("there is no check %q", *mutant)
+	}
+
+	// The control: a test that is skipped, missing or already failing proves nothing about a mutant.
+	tests, control := make(map[string][]string), make(map[string]string) // by package
+	for _, c := range checks {
+		tests[c.Package] = append(tests[c.Package], c.Test)
+	}
+	for _, pkg := range slices.Sorted(maps.Keys(tests)) {
+		control[pkg] = goTest(t, pkg, tests[pkg])
+	}
+
+	for _, c := range checks {
+		t.Run(c.Name, func(t *testing.T) {
+			t.Parallel()
+			if !reports(control[c.Package], "PASS", c.Test) {
+				t.Fatalf("MISSED %s: %s does not run and pass on the unmodified product:\n%s", c.Name, c.Test, control[c.Package])
+			}
+			overlay, err := mutants.Overlay(t.Context(), c.File, t.TempDir())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if out := goTest(t, c.Package, []string{c.Test}, "-failfast", "-overlay", overlay); !reports(out, "FAIL", c.Test) {
+				t.Fatalf("MISSED %s: %s\n%s does not fail:\n%s", c.Name, c.What, c.Test, out)
+			}
+			t.Logf("CAUGHT %s by %s %s", c.Name, c.Package, c.Test)
+		})
+	}
+}
+
+// goTest runs tests of a package and returns their verbose output, followed by the error of the go command, if any.
+func goTest(t *testing.T, pkg string, tests []string, flags ...string) string {
+	args := []string{"test", "-tags", "integration", "-vet=off", "-count=1", "-v", "-timeout", "3m", "-run", "^(" + strings.Join(tests, "|") + ")$"}
+	cmd := exec.CommandContext(t.Context(), "go", append(append(args, flags...), pkg)...)
+	cmd.Dir = filepath.Join("..", "..")
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		return string(out) + err.Error()
+	}
+	return string(out)
+}
+
+// reports reports whether the output of go test -v has the given result for a top-level test.
+func reports(out, result, test string) bool {
+	return regexp.MustCompile(`(?m)^--- ` + result + `: ` + test + ` `).MatchString(out)
+}
