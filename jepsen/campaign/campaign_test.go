@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package campaign
 
@@ -12,19 +12,26 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/jepsen/mutants"
 )
 
-// makeRun makes a run with a new seed, where nodes can be parted.
-func makeRun(t *testing.T, o Options) *Result {
+// needLab skips the test unless nodes can run in network namespaces.
+func needLab(t *testing.T) {
 	t.Helper()
 	if err := lab.Probe(); errors.Is(err, netlab.ErrUnsupported) {
 		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)
 	} else if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// makeRun executes a run of three nodes with a new seed.
+func makeRun(t *testing.T, o Options) *Result {
+	t.Helper()
+	needLab(t)
 	o.Seed, o.Nodes, o.Clients, o.Pace, o.Dir = rand.Uint64(), 3, 2, 10*time.Millisecond, t.TempDir()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
@@ -40,9 +47,17 @@ func makeRun(t *testing.T, o Options) *Result {
 
 // The whole chain: real nodes, a fault with its proof, clients, the end of it all, and a verdict.
 func TestRun(t *testing.T) {
+	needLab(t)
+	shared := Options{Workload: "register", Faults: []string{"cut", "kill"}, Time: 6 * time.Second, Nodes: 3, Clients: 2}
+	if err := shared.Build(t.Context(), t.TempDir()); err != nil {
+		t.Fatal(err)
+	}
 	for _, secured := range []bool{false, true} {
 		t.Run(fmt.Sprintf("secured=%v", secured), func(t *testing.T) {
-			r := makeRun(t, Options{Workload: "register", Faults: []string{"cut", "kill"}, Time: 6 * time.Second, Secured: secured})
+			t.Parallel()
+			o := shared
+			o.Secured = secured
+			r := makeRun(t, o)
 			if r.Verdict.Answer() != check.Pass || len(r.Faults) == 0 {
 				t.Errorf("%d faults: %v %v\nagain: %s", len(r.Faults), r.Verdict.Anomalies, r.Verdict.Undecided, r.Options.Command())
 			}
@@ -52,11 +67,12 @@ func TestRun(t *testing.T) {
 
 // The whole chain can fail: it finds a product that is broken, by what that is known to do.
 func TestRunFindsMutant(t *testing.T) {
+	tier.RequireLong(t) // the mutant recompiles most of the product
 	m, err := mutants.Read("../mutants/last-write-wins.patch")
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := makeRun(t, Options{Workload: m.Workload, Faults: m.Faults, Time: 6 * time.Second, Mutant: m.File})
+	r := makeRun(t, Options{Workload: m.Workload, Faults: m.Faults, Time: m.FoundIn, Mutant: m.File})
 	if r.Verdict.Answer() != check.Fail {
 		t.Fatalf("%s is not found: %v\nagain: %s", m.Name, r.Verdict.Answer(), r.Options.Command())
 	}

@@ -3,6 +3,7 @@
 package campaign
 
 import (
+	"math/rand/v2"
 	"slices"
 	"strings"
 
@@ -69,6 +70,29 @@ func Plan(workloads []workload.Workload, kinds []nemesis.Kind) (cells []Cell) {
 	}
 	return cells
 }
+
+// Sample returns up to n cells with distinct workloads, chosen by the seed, for short runs that must end with a definite verdict.
+//
+// It uses only faults that need no special binary or file system and whose proof does not depend on chance. It leaves out the
+// workloads whose checkers need a rare event: a paused lock holder that was overtaken, or a write that failed for lack of a quorum.
+func Sample(workloads []workload.Workload, n int, seed uint64) (cells []Cell) {
+	rng := rand.New(rand.NewPCG(seed, 1))
+	for _, i := range rng.Perm(len(workloads)) {
+		if name := workloads[i].Name; len(cells) < n && name != "lock" && name != "isolation" {
+			cells = append(cells, Cell{Workload: name, Faults: []string{
+				sampleProcessFaults[rng.IntN(len(sampleProcessFaults))],
+				sampleNetworkFaults[rng.IntN(len(sampleNetworkFaults))],
+			}})
+		}
+	}
+	return cells
+}
+
+// Each cell of a Sample has one fault from each of these lists.
+var (
+	sampleProcessFaults = []string{"kill", "pause"}
+	sampleNetworkFaults = []string{"cut", "split", "ring", "bridge", "one-way-halves", "loss-10", "latency", "jitter"}
+)
 
 // leastTried puts those first that were tried least.
 func leastTried(cells []Cell, before []Entry) []Cell {

@@ -79,7 +79,7 @@ func Run(ctx context.Context, o Options, progress io.Writer) (r *Result, err err
 		s.Acks = client.AcksQuorum
 	}
 	fmt.Fprintf(progress, "%s: %d nodes, %d clients each, seed %d\n", w.Name, o.Nodes, o.Clients, o.Seed)
-	t, err := work(ctx, s, w, &trouble{kinds: kinds, exact: o.Exact, time: o.Time, progress: progress})
+	t, err := work(ctx, s, w, &trouble{kinds: kinds, required: w.RequiredFault, exact: o.Exact, time: o.Time, progress: progress})
 	if err = errors.Join(err, h.Close(), a.faults(t.made)); err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@
 package campaign
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,6 +21,7 @@ import (
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
 	"github.com/meshkv/meshkv/jepsen/nemesis"
+	"github.com/meshkv/meshkv/jepsen/workload"
 )
 
 // mostKept is how many runs are kept as a whole that did not pass, so that a campaign does not fill the disk. Of the others there
@@ -34,13 +36,24 @@ func (c Cell) secured(seed uint64) bool {
 	return seed%securedEvery == 0 || slices.ContainsFunc(nemesis.All(), func(k nemesis.Kind) bool { return k.Secured && slices.Contains(c.Faults, k.Name) })
 }
 
+// faultsOfRun returns the faults of the cell, plus the one without which its workload's checker can only answer UNKNOWN.
+func (c Cell) faultsOfRun() []string {
+	if w, _ := workload.Find(c.Workload); w.RequiredFault != "" && !slices.Contains(c.Faults, w.RequiredFault) {
+		return append(slices.Clone(c.Faults), w.RequiredFault)
+	}
+	return c.Faults
+}
+
 // A Suite is many runs, one after the other, until its budget is spent.
 type Suite struct {
-	Options // of each run, but for what a cell decides; Dir is that of all
+	Options // shared by all runs; Dir is their parent directory, and their seeds derive from Seed (0: a random one)
 	Cells   []Cell
 	Budget  time.Duration
 	Keep    bool // all that there is of every run
-	Confirm bool // what does not pass is made again, with the same seed
+	// Confirm repeats a run that did not pass with the same seed, and notes in its entry whether the result is reproducible.
+	// The verdict is always that of the first run.
+	Confirm bool
+	Runs    int // maximum number of runs; 0: as many as fit into the budget
 
 	failed   int // runs of which everything is kept
 	tmp      string
@@ -75,7 +88,9 @@ func (e *Entry) Reason() string {
 const (
 	Skipped check.Answer = "SKIPPED"
 	Broken  check.Answer = "ERROR" // the run was not finished
-	// Once: the run did not pass, and did when it was made again. What it found is kept, and has to be looked at.
+	// Once marks, in summaries of earlier versions, a run that did not pass at first and passed when repeated.
+	//
+	// Deprecated: A suite no longer gives this answer. The first verdict stands.
 	Once check.Answer = "ONCE"
 )
 
@@ -122,15 +137,16 @@ func (s *Suite) Run(ctx context.Context, progress io.Writer) (tried []Entry, lef
 			s.failed++
 		}
 	}
+	seeds := rand.New(rand.NewPCG(cmp.Or(s.Seed, rand.Uint64()), 0))
 	cells, until := leastTried(s.Cells, before), time.Now().Add(s.Budget)
 	longest, vain := s.Time+5*time.Second, 0 // runs without a verdict, one after the other: no use in trying all of them again
 	for i := 0; vain < len(cells) && ctx.Err() == nil && time.Until(until) > longest; i++ {
-		e := s.one(ctx, cells[i%len(cells)], rand.Uint64())
+		if s.Runs > 0 && i == s.Runs {
+			break
+		}
+		e := s.one(ctx, cells[i%len(cells)], seeds.Uint64())
 		if s.Confirm && e.Answer != check.Pass && e.Answer != Skipped && ctx.Err() == nil {
-			if again := s.one(ctx, e.Cell, e.Seed); again.Answer == check.Pass {
-				e.Why = fmt.Sprintf("%s: %s", e.Answer, e.Why)
-				e.Answer = Once
-			}
+			e.Why = fmt.Sprintf("(repeated with the same seed: %s) %s", s.one(ctx, e.Cell, e.Seed).Answer, e.Why)
 		}
 		if ctx.Err() != nil && e.Answer == Broken {
 			break // it was interrupted, and says nothing
@@ -160,7 +176,7 @@ func (s *Suite) one(ctx context.Context, c Cell, seed uint64) Entry {
 // try makes a run of a cell.
 func (s *Suite) try(ctx context.Context, c Cell, seed uint64) Entry {
 	o := s.Options
-	o.Workload, o.Faults, o.Seed = c.Workload, c.Faults, seed
+	o.Workload, o.Faults, o.Seed = c.Workload, c.faultsOfRun(), seed
 	o.Secured = c.secured(seed)
 	o.Dir = filepath.Join(s.Dir, fmt.Sprintf("%s-%s-%d", time.Now().Format("20060102-150405"), o.Workload, o.Seed))
 	e := Entry{Cell: c, Seed: seed, Secured: o.Secured, Command: o.Command(), Dir: o.Dir}

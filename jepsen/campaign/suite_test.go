@@ -3,10 +3,12 @@
 package campaign
 
 import (
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/meshkv/meshkv/jepsen/check"
 )
@@ -54,5 +56,14 @@ func TestSuiteSecuresSomeRuns(t *testing.T) {
 	}
 	if o := (Options{Secured: true}); !strings.HasSuffix(o.Command(), " -secured") {
 		t.Errorf("%s makes an open cluster", o.Command())
+	}
+}
+
+// Confirm reports the result of the repetition, and leaves the verdict alone.
+func TestConfirmKeepsTheVerdict(t *testing.T) {
+	s := Suite{Options: Options{Dir: t.TempDir()}, Cells: []Cell{{Workload: "no-such-workload"}}, Budget: time.Hour, Confirm: true}
+	tried, _, err := s.Run(t.Context(), io.Discard)
+	if err != nil || len(tried) != 1 || tried[0].Answer != Broken || !strings.HasPrefix(tried[0].Why, "(repeated with the same seed: ERROR)") {
+		t.Errorf("Run = %+v, %v", tried, err)
 	}
 }

@@ -19,6 +19,7 @@ import (
 type trouble struct {
 	kinds    []nemesis.Kind
 	exact    []Exact // instead of faults by chance, all of these kinds
+	required string  // kind that opens each round, so that even a short run has it; may be empty
 	time     time.Duration
 	progress io.Writer
 	made     []history.Fault
@@ -34,7 +35,7 @@ func (t *trouble) run(ctx context.Context, s *workload.Site, strong bool) error 
 		scene.Eventual = s.Keyspace
 	}
 	kinds, until := t.possible(s), s.History.Now()+t.time
-	next := byChance(kinds, s.Rand(-1))
+	next := byChance(kinds, t.required, s.Rand(-1))
 	if len(t.exact) > 0 {
 		next = listed(kinds, t.exact)
 	}
@@ -55,8 +56,8 @@ func (t *trouble) run(ctx context.Context, s *workload.Site, strong bool) error 
 	}
 }
 
-// byChance gives one fault after the other. Rounds hold each kind once, in an order by chance.
-func byChance(kinds []nemesis.Kind, rng *rand.Rand) func(now time.Duration) (Exact, bool) {
+// byChance gives one fault after the other. Rounds hold each kind once, in random order, except that the kind named first leads.
+func byChance(kinds []nemesis.Kind, first string, rng *rand.Rand) func(now time.Duration) (Exact, bool) {
 	var round []nemesis.Kind
 	number := 0
 	return func(now time.Duration) (Exact, bool) {
@@ -65,7 +66,11 @@ func byChance(kinds []nemesis.Kind, rng *rand.Rand) func(now time.Duration) (Exa
 		}
 		if len(round) == 0 {
 			for _, i := range rng.Perm(len(kinds)) {
-				round = append(round, kinds[i])
+				if kinds[i].Name == first {
+					round = slices.Insert(round, 0, kinds[i])
+				} else {
+					round = append(round, kinds[i])
+				}
 			}
 		}
 		kind := round[0]
@@ -114,7 +119,7 @@ func (t *trouble) one(ctx context.Context, s *workload.Site, scene *nemesis.Scen
 	}
 	pause(ctx, e.Lasts)
 	f.What = fault.What
-	if f.Proof, err = fault.Proof(ctx); err != nil {
+	if f.Proof, err = awaitProof(ctx, fault); err != nil {
 		f.Error = err.Error()
 	}
 	if err := fault.End(context.WithoutCancel(ctx)); err != nil {
@@ -133,6 +138,20 @@ func (t *trouble) one(ctx context.Context, s *workload.Site, scene *nemesis.Scen
 	}
 	fmt.Fprintf(t.progress, "%v to %v: %s: %s%s%s\n", f.Begin.Round(time.Millisecond), f.End.Round(time.Millisecond), f.What, f.Proof, f.Error, broken)
 	return nil
+}
+
+// proofTimeout bounds how long a fault is prolonged while there is no evidence of its effect.
+const proofTimeout = 10 * time.Second
+
+// awaitProof keeps a fault in place until there is evidence that it is real. Much of the evidence depends on traffic, such as a
+// corrupted frame or a failed fsync, and a slow machine may produce none within the planned duration.
+func awaitProof(ctx context.Context, fault nemesis.Fault) (proof string, err error) {
+	for deadline := time.Now().Add(proofTimeout); ; pause(ctx, 100*time.Millisecond) {
+		proof, err = fault.Proof(ctx)
+		if err == nil || ctx.Err() != nil || !time.Now().Before(deadline) {
+			return proof, err
+		}
+	}
 }
 
 func pause(ctx context.Context, d time.Duration) {

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/freeport"
@@ -29,6 +30,9 @@ const (
 	meshPort    = 7950
 	callTimeout = 5 * time.Second
 )
+
+// clusters numbers the clusters of this process, so that concurrent ones have distinct namespaces.
+var clusters atomic.Int64
 
 // Options describe a cluster.
 type Options struct {
@@ -75,7 +79,7 @@ func Probe() error {
 // New makes the network and the nodes, and starts none. The caller closes the cluster, unless it is nil, even after an
 // error.
 func New(o Options) (*Cluster, error) {
-	prefix := process.NamePrefix(o.Kind)
+	prefix := fmt.Sprintf("%s%d-", process.NamePrefix(o.Kind), clusters.Add(1))
 	c := &Cluster{options: o, starter: process.NewStarter()}
 	if o.Secured {
 		c.access = &access{}

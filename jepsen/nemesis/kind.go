@@ -45,7 +45,7 @@ type Kind struct {
 type Fault struct {
 	What string // who is hit, and how: "n2 is stopped"
 	// Proof is evidence that the fault is real, looked for just before its end: a counter, a state of a process. An error says
-	// that there is none.
+	// that there is none yet; Proof may then be called again.
 	Proof func(context.Context) (string, error)
 	// End undoes the fault. Afterwards every node runs and reaches every other, if no other fault goes on.
 	End func(context.Context) error

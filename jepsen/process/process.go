@@ -104,7 +104,8 @@ func RemoveLeftovers(kind string) error {
 // flags for go build, and returns the path of the program.
 func Build(ctx context.Context, dir, mutant string, flags ...string) (string, error) {
 	binary := filepath.Join(dir, "meshkv")
-	args := append([]string{"build", "-o", binary}, flags...)
+	// Omitting DWARF speeds up the link. Compiler flags stay at their defaults, so that all builds share one cache.
+	args := append([]string{"build", "-ldflags=-w", "-o", binary}, flags...)
 	if mutant != "" {
 		file, err := mutants.Overlay(ctx, mutant, dir)
 		if err != nil {

@@ -37,6 +37,8 @@ func isolation() Workload {
 		Name:   "isolation",
 		About:  "without a quorum strong writes end in time, with an error that says so, and eventual keyspaces serve as ever",
 		Strong: true,
+
+		RequiredFault: "kill-majority",
 		Run: func(ctx context.Context, s *Site) error {
 			var wg sync.WaitGroup
 			defer wg.Wait()

@@ -31,6 +31,8 @@ type Workload struct {
 	Finish func(ctx context.Context, s *Site) error
 	// Check judges a history.
 	Check func(ops []history.Op) check.Verdict
+	// RequiredFault names a kind of fault without which Check cannot decide, or is empty. A suite adds it to every run.
+	RequiredFault string
 }
 
 // All workloads.

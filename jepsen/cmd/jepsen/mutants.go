@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -13,7 +12,7 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"text/tabwriter"
+	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
@@ -23,13 +22,15 @@ import (
 	"github.com/meshkv/meshkv/jepsen/process"
 )
 
-// mutantsVerb breaks one promise after the other: each must be seen, and the product as it is must pass.
+// mutantsVerb tests mutants: the checker must detect each one, and pass the unmodified product under the same options.
 func mutantsVerb(ctx context.Context, args []string, out, progress io.Writer) (int, error) {
 	o := campaign.Options{Nodes: 5, Clients: 2, Pace: 10 * time.Millisecond}
 	flags := flag.NewFlagSet("mutants", flag.ContinueOnError)
 	flags.SetOutput(progress)
 	from := flags.String("from", "jepsen/mutants", "directory with the patches")
-	flags.DurationVar(&o.Time, "time", 90*time.Second, "of a run in which a mutant may be found: there are three, the first a quarter as long")
+	flags.DurationVar(&o.Time, "time", 90*time.Second, "length of the two long runs that follow if a short one does not detect the mutant")
+	jobs := flags.Int("jobs", 1, "number of mutants to test concurrently; with more than 1, only results are printed")
+	sample := flags.Int("sample", 0, "test only this many mutants, chosen by the seed among those that are detected within 15s")
 	flags.Uint64Var(&o.Seed, "seed", 0, "of the first run (0: a new one)")
 	flags.StringVar(&o.Dir, "dir", "", "new directory for what is kept (default: a temporary one, removed if all are found)")
 	flags.StringVar(&o.Binary, "binary", "", "the product as it is (default: it is built)")
@@ -48,6 +49,13 @@ func mutantsVerb(ctx context.Context, args []string, out, progress io.Writer) (i
 	if o.Seed == 0 {
 		o.Seed = rand.Uint64()
 	}
+	if *sample > 0 {
+		all = quickSample(all, *sample, o.Seed)
+	}
+	if *jobs < 1 || len(all) == 0 {
+		return 0, fmt.Errorf("%w: %d jobs for %d mutants: both must be at least 1", campaign.ErrOptions, *jobs, len(all))
+	}
+	fmt.Fprintf(out, "mutants: %d to test, -seed %d\n", len(all), o.Seed)
 	if err := lab.Probe(); err != nil {
 		o.Plain = true
 		fmt.Fprintf(progress, "SKIPPED: no node is cut off from the others: %v\n", err)
@@ -67,39 +75,13 @@ func mutantsVerb(ctx context.Context, args []string, out, progress io.Writer) (i
 		}
 		defer os.Remove(o.Binary)
 	}
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "MUTANT\tPROMISE\tWORKLOAD\tFAULTS\tSEEDS\tTIME\tFOUND\tUNBROKEN")
-	missed, skipped := 0, 0
-	var reasons []string
-	for _, m := range all {
-		fmt.Fprintf(progress, "\n%s: %s\n", m.Name, m.What)
-		t, err := campaign.TryMutant(ctx, m, o, progress)
-		result, sound := strings.Join(t.Found, ", "), string(t.Sound)
-		switch {
-		case errors.Is(err, netlab.ErrUnsupported):
-			skipped++
-			result = "SKIPPED: " + err.Error()
-		case err != nil:
-			return 0, err
-		case !t.Caught():
-			missed++
-			if len(t.Found) == 0 {
-				result = "NOT FOUND"
-			}
-			reasons = append(reasons, fmt.Sprintf("%s, seed %d: %s: %s", m.Name, t.Seed, t.Why, strings.Join(t.Dirs, " ")))
-		}
-		fmt.Fprintf(progress, "%s: %s; the product as it is: %s\n", m.Name, result, cmp.Or(sound, "not tried"))
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%d\t%.0fs\t%s\t%s\n", m.Name, m.Breaks, m.Workload, cmp.Or(strings.Join(m.Faults, ","), "none"), t.Runs, t.Work.Seconds(), result, sound)
-	}
-	if err := table.Flush(); err != nil {
+	missed, skipped, err := tryAll(ctx, &campaign.MutantRunner{Options: o}, all, *jobs, out, progress)
+	if err != nil {
 		return 0, err
 	}
-	for _, why := range reasons {
-		fmt.Fprintln(out, why)
-	}
+	fmt.Fprintf(out, "%d mutants: %d caught, %d missed, %d skipped\n", len(all), len(all)-missed-skipped, missed, skipped)
 	switch {
 	case missed > 0:
-		fmt.Fprintf(out, "%d of %d are not told from the product\n", missed, len(all))
 		return exitFail, nil
 	case skipped == len(all):
 		return exitUnsupported, nil
@@ -107,6 +89,58 @@ func mutantsVerb(ctx context.Context, args []string, out, progress io.Writer) (i
 		return 0, os.RemoveAll(o.Dir)
 	}
 	return 0, nil
+}
+
+// tryAll tests up to jobs mutants at a time, and prints the result of each as soon as it is known.
+func tryAll(ctx context.Context, runner *campaign.MutantRunner, all []mutants.Mutant, jobs int, out, progress io.Writer) (missed, skipped int, err error) {
+	if jobs > 1 {
+		progress = io.Discard // the lines of concurrent runs would be interleaved
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var (
+		wg    sync.WaitGroup
+		mu    sync.Mutex // protects out, missed and skipped
+		slots = make(chan struct{}, jobs)
+	)
+	for _, m := range all {
+		slots <- struct{}{}
+		if ctx.Err() != nil {
+			break
+		}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			fmt.Fprintf(progress, "\n%s: %s\n", m.Name, m.What)
+			t, err := runner.Try(ctx, m, progress)
+			mu.Lock()
+			defer mu.Unlock()
+			switch {
+			case errors.Is(err, netlab.ErrUnsupported):
+				skipped++
+				fmt.Fprintf(out, "SKIPPED %s: %v\n", m.Name, err)
+			case err != nil:
+				cancel(err)
+			case t.Caught():
+				fmt.Fprintf(out, "CAUGHT  %s: %s, in run %d of %s, after %v\n", m.Name, strings.Join(t.Found, ", "), t.Runs, campaign.Cell{Workload: m.Workload, Faults: m.Faults}, t.Work)
+			default:
+				missed++
+				fmt.Fprintf(out, "MISSED  %s: %s\n  artifacts: %s\n  again: go run ./jepsen/cmd/jepsen mutants -time %v -seed %d %s\n",
+					m.Name, t.Why, strings.Join(t.Dirs, " "), runner.Options.Time, runner.Options.Seed, m.Name)
+			}
+		})
+	}
+	wg.Wait()
+	return missed, skipped, context.Cause(ctx)
+}
+
+// quickSample returns up to n mutants, chosen by the seed among those that a run of 15 seconds is known to detect. It leaves out
+// the lock workload, for the reason given at campaign.Sample.
+func quickSample(all []mutants.Mutant, n int, seed uint64) []mutants.Mutant {
+	quick := slices.DeleteFunc(slices.Clone(all), func(m mutants.Mutant) bool {
+		return m.FoundIn == 0 || m.FoundIn > 15*time.Second || m.Workload == "lock"
+	})
+	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(quick), func(i, j int) { quick[i], quick[j] = quick[j], quick[i] })
+	return quick[:min(n, len(quick))]
 }
 
 // named are the mutants with those names, in the same order; no names: all.

@@ -3,11 +3,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -32,7 +34,10 @@ func suiteVerb(ctx context.Context, args []string, out, progress io.Writer) (int
 	flags.BoolVar(&s.Plain, "plain", false, "processes on the loopback, without namespaces: they cannot be cut off")
 	flags.StringVar(&s.Binary, "binary", "", "meshkv program (default: built from this source, once)")
 	flags.BoolVar(&s.Keep, "keep", false, "keep histories, logs and data of runs that passed, too")
-	flags.BoolVar(&s.Confirm, "confirm", false, "make what does not pass again with the same seed: only what does so twice counts for the exit code")
+	flags.BoolVar(&s.Confirm, "confirm", false, "repeat a run that does not pass with the same seed and report whether that reproduces it; the first verdict stands")
+	flags.Uint64Var(&s.Seed, "seed", 0, "seed for the seeds of the runs and for -sample (0: a new one)")
+	flags.IntVar(&s.Runs, "sample", 0, "run only this many random workloads, each under two basic faults")
+	noClocks := flags.Bool("no-clocks", false, "leave out clock faults, whose binary recompiles the standard library and all dependencies")
 	flags.StringVar(&s.Dir, "dir", campaign.Home(), "directory for the runs, and for the summary to which every call adds")
 	only := flags.String("w", "", "comma-separated workloads (default: all)")
 	if code, done := parse(flags, args); done {
@@ -55,7 +60,16 @@ func suiteVerb(ctx context.Context, args []string, out, progress io.Writer) (int
 			fmt.Fprintf(out, "SKIPPED: no node is cut off from the others: %v\n", err)
 		}
 	}
-	s.Cells = campaign.Plan(workloads, nemesis.All())
+	s.Seed = cmp.Or(s.Seed, rand.Uint64())
+	fmt.Fprintf(out, "suite: -seed %d\n", s.Seed)
+	if s.Runs > 0 {
+		s.Cells = campaign.Sample(workloads, s.Runs, s.Seed)
+	} else {
+		s.Cells = campaign.Plan(workloads, slices.DeleteFunc(nemesis.All(), func(k nemesis.Kind) bool { return k.Clocks && *noClocks }))
+	}
+	if len(s.Cells) == 0 {
+		return 0, fmt.Errorf("%w: -sample never includes the workloads %s", campaign.ErrOptions, *only)
+	}
 	tried, left, err := s.Run(ctx, progress)
 	if err != nil {
 		return 0, err
