@@ -1,3 +1,5 @@
+//go:build integration
+
 package etcd
 
 import (
@@ -15,7 +17,7 @@ import (
 	"time"
 )
 
-// needs skips a test of programs that are not there. They come from conda-forge, as in .ci/run.
+// needs skips a test of programs that are not there. They come from conda-forge, as in .ci/tools.
 func needs(t *testing.T, names ...string) {
 	t.Helper()
 	for _, name := range names {

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package clocks_test
 
@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/jepsen/clocks"
 	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/trust"
@@ -24,6 +25,7 @@ const day = 24 * time.Hour
 // TestYears moves the clocks of a secured cluster. A machine whose clock begins in 1970 joins it. After a month every node has a new
 // certificate, and clients notice nothing. A node that was off for more than a year asks for a token, and with one it has its data.
 func TestYears(t *testing.T) {
+	tier.RequireLong(t) // the patched package time recompiles every dependency
 	ctx := t.Context()
 	program, err := program()
 	if err != nil {

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package clocks
 
@@ -11,10 +11,13 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // A program that was built so sees the faults in its wall clock alone.
 func TestClock(t *testing.T) {
+	tier.RequireLong(t) // the patched package time recompiles every dependency
 	dir := t.TempDir()
 	replace := map[string]string{}
 	if err := replaceTime(t.Context(), dir, replace); err != nil {

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package clocks_test
 
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/jepsen/clocks"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
@@ -34,6 +35,7 @@ func TestMain(m *testing.M) {
 
 // Real nodes: one says of itself that its clock is off, and takes and gives writes all the same.
 func TestNode(t *testing.T) {
+	tier.RequireLong(t) // the patched package time recompiles every dependency
 	ctx := t.Context()
 	binary, err := program()
 	if err != nil {

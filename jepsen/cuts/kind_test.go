@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package cuts
 
@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"os/exec"
 	"strings"
 	"sync"
 	"syscall"
@@ -26,6 +27,9 @@ func newSegment(t *testing.T, n int) *segment.Segment {
 	t.Helper()
 	if err := netlab.Probe(nil); err != nil {
 		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)
+	}
+	if _, err := exec.LookPath("nft"); err != nil {
+		t.Skip("SKIPPED, NOTHING WAS TESTED: nft is not installed (package nftables)")
 	}
 	s, err := segment.New("mkvcut", n)
 	t.Cleanup(func() {

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package diagnosis
 
@@ -129,6 +129,7 @@ func must(t *testing.T, errs ...error) {
 
 // The status of a node names what keeps it apart from others, and says nothing once that is over.
 func TestStatusNamesTheCause(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	c := newCluster(t, 4)
@@ -161,6 +162,7 @@ func TestStatusNamesTheCause(t *testing.T) {
 
 // A node that advertises an address that it does not have is told so, and so are the others.
 func TestStatusNamesAWrongAddress(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	c := newCluster(t, 4)
@@ -179,6 +181,7 @@ func TestStatusNamesAWrongAddress(t *testing.T) {
 
 // A node that joins nobody says why, for each seed.
 func TestStatusNamesWhatIsWrongWithSeeds(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	c := newCluster(t, 2)

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package diagnosis
 
@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/jepsen/clocks"
 	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/trust"
@@ -108,6 +109,7 @@ func awaitNamed(t *testing.T, ctx context.Context, binary string, at *lab.Node, 
 // Of eight faults that were put in on purpose, doctor names the cause and the remedy of each: seven in one cluster at the same time, as
 // far as they do not hide each other, and that of a certificate.
 func TestDoctorNamesEightFaults(t *testing.T) {
+	tier.RequireLong(t) // the patched package time recompiles every dependency
 	if err := lab.Probe(); errors.Is(err, netlab.ErrUnsupported) {
 		t.Skip("SKIPPED, DOCTOR WAS NOT TESTED:", err)
 	}

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package lossyfs
 
@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -19,6 +20,7 @@ import (
 // believe it: else the power takes what the store has shown, and what came after it.
 func TestStoreAfterFailedSync(t *testing.T) {
 	m := start(t)
+	rng := rand.New(rand.NewPCG(1, 1))
 	dir := filepath.Join(m.Dir, "store")
 	seq := uint64(0)
 	next := func() uint64 { seq++; return seq }
@@ -39,9 +41,9 @@ func TestStoreAfterFailedSync(t *testing.T) {
 		}
 		return s, len(st.Keyspaces["k"].Cells)
 	}
-	for round := range 12 {
+	for round := range tier.Size(12, 100) {
 		s, _ := open()
-		for range rand.IntN(20) {
+		for range rng.IntN(20) {
 			if err := commit(s, next()); err != nil {
 				t.Fatal(err)
 			}
@@ -57,7 +59,7 @@ func TestStoreAfterFailedSync(t *testing.T) {
 			t.Fatal(err)
 		}
 		s, shown := open()
-		more := rand.IntN(3)
+		more := rng.IntN(3)
 		for range more {
 			if err := commit(s, next()); err != nil {
 				t.Fatal(err)

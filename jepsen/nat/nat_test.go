@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package nat
 
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/jepsen/process"
 )
 
@@ -21,9 +22,9 @@ var (
 // Three machines can be dialed, and two behind each of two routers with NAT cannot: all are alive for all, and each sees the keys of each. One behind
 // NAT that loses its power is found to have failed, and is a member again when it is back.
 //
-//	go test -timeout 30m ./jepsen/nat -watch 10m
+//	go test -tags integration -timeout 30m ./jepsen/nat -watch 10m
 func TestBehindNAT(t *testing.T) {
-	if err := netlab.Probe(nil); err != nil {
+	if err := lab.Probe(); err != nil {
 		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)
 	}
 	if *binary == "" {

@@ -1,9 +1,11 @@
-//go:build linux
+//go:build linux && integration
 
 package nemesis
 
 import (
+	"cmp"
 	"context"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -15,20 +17,27 @@ import (
 	"github.com/meshkv/meshkv/jepsen/process"
 )
 
+var seedFlag = flag.Uint64("nemesis-seed", 0, "seed that chooses the nodes to hit (0: a new one)")
+
 // Every fault of the network and of identities can be made, proved and undone in a cluster at work, which keeps what it promises of that
 // fault, and all nodes are together again after it.
 func TestFaults(t *testing.T) {
-	t.Run("open", func(t *testing.T) { tryFaults(t, false, join(networkKinds(), identityKinds())) })
-	t.Run("secured", func(t *testing.T) { tryFaults(t, true, join(identityKinds(), keyKinds())) })
-}
-
-func tryFaults(t *testing.T, secured bool, kinds []Kind) {
 	if err := lab.Probe(); err != nil {
 		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)
 	}
+	binary, err := process.Build(t.Context(), t.TempDir(), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Run("open", func(t *testing.T) { tryFaults(t, binary, false, join(networkKinds(), identityKinds())) })
+	t.Run("secured", func(t *testing.T) { tryFaults(t, binary, true, join(identityKinds(), keyKinds())) })
+}
+
+func tryFaults(t *testing.T, binary string, secured bool, kinds []Kind) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
-	dir, binary, remove, err := process.Prepare(ctx, "nemesis", "", "")
+	dir, _, remove, err := process.Prepare(ctx, "nemesis", binary, "")
 	defer remove()
 	if err != nil {
 		t.Fatal(err)
@@ -60,7 +69,9 @@ func tryFaults(t *testing.T, secured bool, kinds []Kind) {
 			}
 		})
 	}
-	scene := &Scene{Cluster: c, Rand: rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 1))}
+	seed := cmp.Or(*seedFlag, rand.Uint64())
+	t.Logf("again: go test -tags integration ./jepsen/nemesis -run %s -args -nemesis-seed %d", t.Name(), seed)
+	scene := &Scene{Cluster: c, Rand: rand.New(rand.NewPCG(seed, 1))}
 	for _, k := range kinds {
 		t.Run(k.Name, func(t *testing.T) {
 			if err := k.Without(c); err != nil {

@@ -1,10 +1,13 @@
-//go:build linux
+//go:build linux && integration
 
 package main
 
 import (
+	"cmp"
 	"context"
+	"flag"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"sync"
 	"testing"
@@ -26,3 +29,12 @@ func TestMain(m *testing.M) {
 
 // program builds meshkv, once for all tests.
 var program func() (string, error)
+
+var seedFlag = flag.Uint64("partition-seed", 0, "seed of the trouble, the sides and the workload (0: a new one)")
+
+// testSeed returns the seed of a test, and logs the command that repeats it.
+func testSeed(t *testing.T) uint64 {
+	seed := cmp.Or(*seedFlag, rand.Uint64())
+	t.Logf("again: go test -tags integration ./jepsen/partition -run %s -args -partition-seed %d", t.Name(), seed)
+	return seed
+}

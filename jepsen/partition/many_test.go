@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package main
 
@@ -86,7 +86,7 @@ func scribble(t *testing.T, ctx context.Context, n *node.Node, rng *rand.Rand) {
 		} else {
 			_, err = ks.Put(context.WithoutCancel(ctx), key, []byte(n.Name()), nil)
 		}
-		pause(ctx, rand.N(time.Second))
+		pause(ctx, time.Duration(rng.Int64N(int64(time.Second))))
 	}
 	if err != nil {
 		t.Errorf("%s: %v", n.Name(), err)

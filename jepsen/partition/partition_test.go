@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package main
 
@@ -15,13 +15,13 @@ import (
 // A short partition through real processes; the command runs long ones.
 func TestPartition(t *testing.T) {
 	var progress strings.Builder
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
 	binary, err := program()
 	if err != nil {
 		t.Fatal(err)
 	}
-	v, err := prepareAndRun(ctx, options{nodes: 5, clients: 3, pace: 50 * time.Millisecond, strong: true, binary: binary, duration: 8 * time.Second, seed: uint64(time.Now().UnixNano())}, &progress)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	v, err := prepareAndRun(ctx, options{nodes: 5, clients: 3, pace: 50 * time.Millisecond, strong: true, binary: binary, duration: 8 * time.Second, seed: testSeed(t)}, &progress)
 	t.Log(progress.String())
 	if errors.Is(err, netlab.ErrUnsupported) {
 		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)

@@ -1,28 +1,27 @@
-//go:build linux
+//go:build linux && integration
 
 package main
 
 import (
 	"context"
 	"errors"
-	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
-// One trouble of each day's own through real processes, in short; MESH_LONG=1
-// takes all of them, 20 s each, on a machine that has nothing else to do.
+// TestTroubles runs real processes under one network trouble, chosen by the seed. The campaign runs all of them, for 20 s each and
+// with the documented time limits, which requires an otherwise idle machine.
 func TestTroubles(t *testing.T) {
-	all := troubles()
-	length, slack := 6*time.Second, 4
-	if os.Getenv("MESH_LONG") == "" {
-		today := int(time.Now().Unix()/86400) % len(all)
-		all = all[today : today+1]
-	} else {
-		length, slack = 20*time.Second, 1
+	all, seed := troubles(), testSeed(t)
+	length, slack := 20*time.Second, 1
+	if !tier.Long() {
+		length, slack = 6*time.Second, 4
+		i := seed % uint64(len(all))
+		all = all[i : i+1]
 	}
 	binary, err := program()
 	if err != nil {
@@ -33,7 +32,7 @@ func TestTroubles(t *testing.T) {
 			var progress strings.Builder
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 			defer cancel()
-			v, err := prepareAndRun(ctx, options{nodes: 5, clients: 3, pace: 50 * time.Millisecond, duration: length, seed: uint64(time.Now().UnixNano()), trouble: &trouble, slack: slack, binary: binary}, &progress)
+			v, err := prepareAndRun(ctx, options{nodes: 5, clients: 3, pace: 50 * time.Millisecond, duration: length, seed: seed, trouble: &trouble, slack: slack, binary: binary}, &progress)
 			t.Log(progress.String())
 			if errors.Is(err, netlab.ErrUnsupported) {
 				t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package servers
 
@@ -21,6 +21,7 @@ const apart = 4 * time.Second
 
 // Servers that are cut off from each other at their first start begin nothing alone. Together they are one cluster.
 func TestFirstStartApart(t *testing.T) {
+	t.Parallel()
 	if err := lab.Probe(); err != nil {
 		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)
 	}

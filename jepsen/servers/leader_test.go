@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package servers
 
@@ -50,6 +50,7 @@ func losses() []loss {
 
 // Whatever keeps a leader from leading, and for as long as that lasts, the others go on under a new one.
 func TestLeaderIsReplaced(t *testing.T) {
+	t.Parallel()
 	if err := lab.Probe(); errors.Is(err, netlab.ErrUnsupported) {
 		t.Skip("SKIPPED:", err)
 	}

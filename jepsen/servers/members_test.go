@@ -1,15 +1,15 @@
-//go:build linux
+//go:build linux && integration
 
 package servers
 
 import (
 	"context"
-	"os"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/jepsen/job"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
@@ -73,7 +73,7 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 	if now := info(t, ctx, c); slices.Contains(voterNames(now), removed) || now.Leader == removed {
 		t.Fatalf("%s was removed, voters %v, leader %s", removed, voterNames(now), now.Leader)
 	}
-	if os.Getenv("MESH_LONG") != "" {
+	if tier.Long() {
 		gone := info(t, ctx, c).Leader
 		change("decommission the leader", gone, func(ctx context.Context, c *client.Client) error { return c.Decommission(ctx, gone) })
 		n := c.Nodes[slices.IndexFunc(c.Nodes, func(n *lab.Node) bool { return n.Name == gone })]

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package servers
 
@@ -7,11 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
 	"github.com/meshkv/meshkv/jepsen/job"
@@ -32,12 +32,10 @@ func puts() workload.Workload {
 }
 
 // While clients write, two of three voters are killed for good. With a majority alive a recovery is refused; without one the keyspace
-// begins anew with the third: writes go on, what the survivor had is there, and no revision is given again. MESH_LONG=1: it takes the
-// time until the killed ones count as dead.
+// begins anew with the third: writes go on, what the survivor had is there, and no revision is given again. It belongs to the campaign
+// because it waits until the killed voters are declared dead.
 func TestRecoverUnderLoad(t *testing.T) {
-	if os.Getenv("MESH_LONG") == "" {
-		t.Skip("MESH_LONG=1 runs it")
-	}
+	tier.RequireLong(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	c := newCluster(t, 5, true)

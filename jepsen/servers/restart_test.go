@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package servers
 
@@ -10,14 +10,16 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
-var restartsFlag = flag.Int("restarts", 6, "how often TestReadAfterRestart kills a server")
+var restartsFlag = flag.Int("restarts", tier.Size(3, 6), "how often TestReadAfterRestart kills a server")
 
 // A server that was killed, and begins again with what it has on its disk, answers its first read with what was written while it
 // was away. One after another has its turn, the leader too.
 func TestReadAfterRestart(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute+time.Duration(*restartsFlag)*10*time.Second)
 	defer cancel()
 	c := newCluster(t, 3, true)

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package servers
 
@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
 	"github.com/meshkv/meshkv/jepsen/lab"
@@ -25,7 +26,7 @@ import (
 // need is bounded. MESH_LONG=1 takes 10,000 watchers, more events and a kill of each server.
 func TestThousandsOfWatchers(t *testing.T) {
 	prefixes, all, rounds, kills := 1990, 10, 2, 1
-	if os.Getenv("MESH_LONG") != "" {
+	if tier.Long() {
 		prefixes, all, rounds, kills = 9980, 20, 5, 3
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)

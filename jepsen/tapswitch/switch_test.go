@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package tapswitch
 
@@ -9,6 +9,7 @@ import (
 	"math/bits"
 	"net"
 	"os"
+	"os/exec"
 	"testing"
 	"time"
 
@@ -24,6 +25,9 @@ func newSwitch(t testing.TB, hosts int, open func(netlab.Switch, string) (device
 	t.Helper()
 	if err := netlab.Probe(nil); err != nil {
 		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)
+	}
+	if _, err := exec.LookPath("nft"); err != nil {
+		t.Skip("SKIPPED, NOTHING WAS TESTED: nft is not installed (package nftables)")
 	}
 	s, err := segment.New("mkvtap", hosts)
 	t.Cleanup(func() {

@@ -1,0 +1,51 @@
+//go:build linux && integration
+
+package netlab
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"syscall"
+	"testing"
+	"time"
+)
+
+func TestProcessIdentity(t *testing.T) {
+	cmd := exec.Command("sleep", "600")
+	if err := cmd.Start(); err != nil {
+		t.Skipf("SKIPPED: no process can be started: %v", err)
+	}
+	defer cmd.Process.Kill()
+	p := Process{PID: cmd.Process.Pid, Cmd: "sleep 600"}
+	var err error
+	if p.Start, _, err = procStat(p.PID); err != nil {
+		t.Fatal(err)
+	}
+	if !p.Alive() {
+		t.Fatal("a running process is not alive")
+	}
+	for name, other := range map[string]Process{
+		"a recycled pid":      {p.PID, p.Start + 1, p.Cmd},
+		"another command":     {p.PID, p.Start, "sleep 601"},
+		"nothing was started": {},
+		"init":                {1, 0, ""},
+	} {
+		if other.Alive() {
+			t.Errorf("%s counts as alive", name)
+		}
+		if err := other.Signal(syscall.SIGKILL); !errors.Is(err, os.ErrProcessDone) {
+			t.Errorf("%s: Signal = %v, want ErrProcessDone", name, err)
+		}
+	}
+	if !p.Alive() {
+		t.Fatal("a signal for another process ended this one")
+	}
+	if err := p.End(context.Background(), time.Second); err != nil || p.Alive() {
+		t.Errorf("End = %v, alive %v", err, p.Alive())
+	}
+	if err := p.End(context.Background(), time.Second); err != nil {
+		t.Errorf("a second End: %v", err)
+	}
+}
