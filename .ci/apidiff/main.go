@@ -1,0 +1,128 @@
+// Apidiff fails if the working tree breaks the Go API of the last release: if a
+// library package or an exported name was removed, or changed incompatibly.
+//
+//	go -C .ci/apidiff run .
+//
+// It is a module of its own so that applications that embed meshkv do not
+// inherit its requirements.
+package main
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+
+	"golang.org/x/exp/apidiff"
+	"golang.org/x/tools/go/packages"
+)
+
+const (
+	released = "e942e4d3aa7b3b85a939eacc073eb283b6f1c66b" // 0.2.0
+	module   = "github.com/meshkv/meshkv"
+	root     = "../.."
+)
+
+// moduleDirs are the directories of the modules that users import.
+var moduleDirs = []string{".", "valkeyrie"}
+
+// exempt matches the import paths that carry no compatibility promise.
+var exempt = regexp.MustCompile(`/internal(/|$)|^` + regexp.QuoteMeta(module) + `/(jepsen|bench|examples)(/|$)`)
+
+func main() {
+	log.SetFlags(0)
+	log.SetPrefix("apidiff: ")
+	if err := check(); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func check() error {
+	dir, err := os.MkdirTemp("", "meshkv-apidiff-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	archive := filepath.Join(dir, "released.tar")
+	if out, err := exec.Command("git", "-C", root, "archive", "--output", archive, released).CombinedOutput(); err != nil {
+		return fmt.Errorf("read released commit %s: %w: %sin a shallow clone, run \"git fetch --unshallow\"", released, err, out)
+	}
+	if out, err := exec.Command("tar", "-xf", archive, "-C", dir).CombinedOutput(); err != nil {
+		return fmt.Errorf("extract released commit: %w: %s", err, out)
+	}
+
+	before, err := load(dir)
+	if err != nil {
+		return fmt.Errorf("load released commit: %w", err)
+	}
+	after, err := load(root)
+	if err != nil {
+		return fmt.Errorf("load working tree: %w", err)
+	}
+	incompatible := 0
+	for _, change := range apidiff.ModuleChanges(before, after).Changes {
+		if !change.Compatible {
+			fmt.Println(change.Message)
+			incompatible++
+		}
+	}
+	if incompatible > 0 {
+		return fmt.Errorf("incompatible changes since %.8s: %d; keep the released API, and mark it deprecated if it is obsolete", released, incompatible)
+	}
+	fmt.Printf("ok: all %d packages released at %.8s are compatible\n", len(before.Packages), released)
+	return nil
+}
+
+// load type-checks the library packages of the source tree in dir.
+func load(dir string) (*apidiff.Module, error) {
+	api := &apidiff.Module{Path: module}
+	for _, sub := range moduleDirs {
+		// With NeedDeps, types come from source, which is far cheaper than compiling the tree.
+		mode := packages.NeedName | packages.NeedTypes | packages.NeedImports | packages.NeedDeps
+		pkgs, err := packages.Load(&packages.Config{Dir: filepath.Join(dir, sub), Mode: mode, ParseFile: parseDeclarations}, "./...")
+		if err != nil {
+			return nil, err
+		}
+		if len(pkgs) == 0 {
+			return nil, fmt.Errorf("no packages in %q", sub)
+		}
+		for p := range packages.Postorder(pkgs) {
+			for _, err := range p.Errors {
+				if err.Kind != packages.TypeError {
+					return nil, err
+				}
+			}
+			for _, err := range p.TypeErrors {
+				if !err.Soft { // without function bodies, imports appear unused
+					return nil, err
+				}
+			}
+		}
+		for _, p := range pkgs {
+			if p.Name != "main" && !exempt.MatchString(p.PkgPath) {
+				api.Packages = append(api.Packages, p.Types)
+			}
+		}
+	}
+	return api, nil
+}
+
+// parseDeclarations parses a file and replaces each function body with "for {}".
+// Bodies do not affect the API, and checking them would take most of the time.
+func parseDeclarations(fset *token.FileSet, name string, src []byte) (*ast.File, error) {
+	file, err := parser.ParseFile(fset, name, src, parser.SkipObjectResolution)
+	if err != nil {
+		return nil, err
+	}
+	for _, decl := range file.Decls {
+		if f, ok := decl.(*ast.FuncDecl); ok && f.Body != nil {
+			f.Body.List = []ast.Stmt{&ast.ForStmt{Body: &ast.BlockStmt{}}}
+		}
+	}
+	return file, nil
+}
