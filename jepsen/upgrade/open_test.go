@@ -1,198 +1,217 @@
-//go:build linux
-
 package upgrade
 
 import (
-	"context"
+	"archive/tar"
+	"bytes"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/jepsen/lab"
+	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/node"
+	"github.com/meshkv/meshkv/trust"
 )
 
-// recorded are the answers of the released program about its directories.
-func recorded(t *testing.T) (answers []answer) {
-	t.Helper()
-	text, err := os.ReadFile("testdata/answers.json")
-	if err == nil {
-		err = json.Unmarshal(text, &answers)
-	}
-	if err != nil || len(answers) == 0 {
-		t.Fatalf("%d answers, %v", len(answers), err)
-	}
-	return answers
-}
-
-// Directories that the released program has written open with today's, one after a crash and one after an end in order. Today's
-// program answers all that the released one did: it may say more, and nothing else.
+// The data directories of each release open, both after a crash and after a clean
+// shutdown. The nodes repeat every recorded answer, possibly with new fields.
 func TestOpenReleasedDirectories(t *testing.T) {
-	now, err := today()
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	c := newCluster(t, lab.Options{Kind: "mkvup", Nodes: 2, Servers: 1, Binary: now, Plain: true})
-	of := make(map[string]*lab.Node)
-	for _, n := range c.Nodes {
-		of[n.Name] = n
-		if err := os.MkdirAll(n.Data(), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := run(ctx, "", "tar", "-xzf", filepath.Join("testdata", n.Name+".tar.gz"), "-C", n.Data()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := errors.Join(c.StartAll(ctx), c.AwaitServing(ctx, "locks", within)); err != nil {
-		t.Fatal(err)
-	}
-	for _, was := range recorded(t) {
-		if err := c.Await(ctx, []*lab.Node{of[was.Node]}, 10*time.Second, "answer as before", func(n *lab.Node) (bool, error) {
-			is, err := ask(ctx, n, was.Path)
-			if err == nil {
-				err = same(was, is, "clock", "rights", "origin") // these depend on how often a node has started
-			}
-			return err == nil, err
-		}); err != nil {
-			t.Errorf("%s: %v", was.Path, err)
-		}
-	}
-
-	one := c.Nodes[0]
-	var had, repeated struct{ Version string }
-	if err := errors.Join(one.JSON(ctx, "GET", "/v1/keys/locks?prefix=once", "", &had), one.JSON(ctx, "PUT", "/v1/kv/locks/once?request-id=first", "once", &repeated)); err != nil || repeated != had {
-		t.Errorf("a request that the released program has carried out, repeated: %v, and the key has %v, %v", repeated, had, err)
-	}
-	var session struct{ ID string }
-	var held struct{ Token uint64 }
-	if err := one.JSON(ctx, "POST", "/v1/session/locks", `{}`, &session); err != nil {
-		t.Fatal(err)
-	}
-	if err := one.JSON(ctx, "POST", "/v1/lock/locks/lock", fmt.Sprintf(`{"session":%q}`, session.ID), &held); lab.OutcomeOf(err) != lab.Failed {
-		t.Errorf("a lock that has a holder is given to another one: %+v, %v", held, err)
-	}
-	if err := one.JSON(ctx, "POST", "/v1/lock/locks/new", fmt.Sprintf(`{"session":%q}`, session.ID), &held); err != nil || held.Token <= 5 {
-		t.Errorf("token %d, %v; the released program has given 5", held.Token, err)
+	for _, d := range datasets {
+		t.Run(d.name, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				s := reopen(t, c, d)
+				s.checkAnswers()
+				s.checkStrongState()
+				if d.secured {
+					s.checkSecurityRecords()
+				}
+			})
+		})
 	}
 }
 
-// Exports that the released program has written can be imported: all that an export can hold is there again.
-func TestImportReleasedExports(t *testing.T) {
-	now, err := today()
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	c := newCluster(t, lab.Options{Kind: "mkvup", Nodes: 1, Servers: 1, Binary: now, Plain: true})
-	if err := errors.Join(c.StartAll(ctx), c.CreateStrong(ctx, "locks", 1, within)); err != nil {
-		t.Fatal(err)
-	}
-	n := c.Nodes[0]
-	for _, ks := range []string{"things", "locks"} {
-		file := filepath.Join("testdata", ks+".export")
-		if out, err := meshkv(ctx, now, n, "import", ks, file); err != nil {
-			t.Fatalf("import %s: %v", file, err)
-		} else {
-			t.Log(out)
+// A reopened is a cluster that runs on the data directories of a dataset.
+type reopened struct {
+	t              *testing.T
+	cluster        *nodetest.Cluster
+	dataset        dataset
+	info           clusterInfo
+	server, member *nodetest.Machine
+}
+
+// reopen starts the dataset's nodes one virtual hour after they were recorded, so
+// their certificates are valid whatever the real date is.
+func reopen(t *testing.T, c *nodetest.Cluster, d dataset) *reopened {
+	s := &reopened{t: t, cluster: c, dataset: d, info: d.info(t)}
+	time.Sleep(time.Until(s.info.Recorded.Add(time.Hour)))
+	s.server = s.machine(node.Config{Name: s.info.Server, Server: true})
+	s.checkSnapshotVersion()
+	s.server.Start()
+	s.member = s.machine(node.Config{Name: s.info.Member, Join: []string{s.server.Node.MeshAddr()}})
+	s.member.Start()
+	nodetest.AwaitReady(t, s.server, s.member)
+	nodetest.AwaitVoters(t, "locks", 1, s.server, s.member)
+	return s
+}
+
+// machine returns a stopped machine with the stored data directory of cfg.Name.
+func (s *reopened) machine(cfg node.Config) *nodetest.Machine {
+	m := s.cluster.NewMachine(cfg)
+	must(s.t, os.MkdirAll(m.Disk.Dir, 0o700))
+	archive := tar.NewReader(s.dataset.gunzip(s.t, cfg.Name+".tar.gz"))
+	for {
+		h, err := archive.Next()
+		if errors.Is(err, io.EOF) {
+			return m
 		}
-		if _, err := meshkv(ctx, now, n, "import", ks, file); err != nil {
-			t.Errorf("import %s again: %v", file, err)
-		}
-	}
-	compared := 0
-	for _, was := range recorded(t) {
-		parts := strings.Split(was.Path, "/")
-		if was.Node != n.Name || was.Status != 200 || !slices.Contains([]string{"keys", "kv", "counter", "flag", "set", "map"}, parts[2]) ||
-			!strings.HasPrefix(parts[3], "things") && !strings.HasPrefix(parts[3], "locks") || strings.Contains(was.Path, "revision") {
+		must(s.t, err)
+		path, perm := filepath.Join(m.Disk.Dir, h.Name), h.FileInfo().Mode().Perm()
+		if h.Typeflag == tar.TypeDir {
+			must(s.t, os.MkdirAll(path, perm))
 			continue
 		}
-		is, err := ask(ctx, n, was.Path)
-		if err == nil {
-			was.Body = exported(was.Body)
-			err = same(was, is, "version", "modified", "origin", "siblings", "expires")
-		}
-		if err != nil {
-			t.Errorf("%s: %v", was.Path, err)
-		}
-		compared++
-	}
-	if compared < 10 {
-		t.Errorf("%d answers were compared", compared)
+		data, err := io.ReadAll(archive)
+		must(s.t, err)
+		must(s.t, os.WriteFile(path, data, perm))
 	}
 }
 
-// exported is an answer without the keys that no export holds.
-func exported(answer string) string {
-	return strings.Join(slices.DeleteFunc(strings.SplitAfter(answer, "\n"), func(line string) bool {
-		return strings.Contains(line, `"type":"log"`) || strings.Contains(line, `"type":"bounded"`) || strings.HasPrefix(line, `{"key":"bound"`)
-	}), "")
-}
-
-// same reports what of an answer another one lacks. Fields of those names do not count.
-func same(was, is answer, but ...string) error {
-	if was.Status != is.Status {
-		return fmt.Errorf("status %d, it was %d: %s", is.Status, was.Status, is.Body)
+// checkSnapshotVersion checks that the dataset contains the Raft snapshots that it
+// is meant to cover: one of a shared log and one of a keyspace's own log.
+func (s *reopened) checkSnapshotVersion() {
+	if s.dataset.snapshotVersion == 0 {
+		return
 	}
-	before, err := documents(was.Body)
-	if err != nil {
-		return err
-	}
-	after, err := documents(is.Body)
-	if err != nil {
-		return err
-	}
-	return covers(after, before, but)
-}
-
-// covers reports what of a JSON value another one lacks: fields may be added, and nothing else may differ.
-func covers(is, was any, but []string) error {
-	switch was := was.(type) {
-	case map[string]any:
-		is, _ := is.(map[string]any)
-		for name, value := range was {
-			if slices.Contains(but, name) {
-				continue
-			}
-			if err := covers(is[name], value, but); err != nil {
-				return fmt.Errorf("%s: %w", name, err)
+	files, err := filepath.Glob(filepath.Join(s.server.Disk.Dir, "strong/groups/*/snapshots/*/state.bin"))
+	must(s.t, err)
+	var own, shared bool
+	for _, file := range files {
+		data, err := os.ReadFile(file)
+		must(s.t, err)
+		// The magic is followed by a 4-byte length and a msgpack array [kind, version, ...].
+		prefix, head, _ := bytes.Cut(data, []byte("meshkvSM"))
+		if len(head) > 6 && int(head[6]) == s.dataset.snapshotVersion && !strings.Contains(file, "_system") {
+			if bytes.Contains(prefix, []byte("mkvlogs1")) {
+				shared = true
+			} else {
+				own = true
 			}
 		}
-	case []any:
-		is, _ := is.([]any)
-		if len(is) != len(was) {
-			return fmt.Errorf("%d values, there were %d: %v", len(is), len(was), is)
-		}
-		for i := range was {
-			if err := covers(is[i], was[i], but); err != nil {
-				return fmt.Errorf("%d: %w", i, err)
-			}
-		}
-	default:
-		if is != was {
-			return fmt.Errorf("%v, it was %v", is, was)
-		}
 	}
-	return nil
+	if !own || !shared {
+		s.t.Fatalf("snapshots of version %d: own log %v, shared log %v; want both among %q", s.dataset.snapshotVersion, own, shared, files)
+	}
 }
 
-// documents are the JSON values of an answer.
-func documents(text string) (all []any, err error) {
-	for in := json.NewDecoder(strings.NewReader(text)); ; {
-		var one any
-		if err := in.Decode(&one); errors.Is(err, io.EOF) {
-			return all, nil
-		} else if err != nil {
-			return nil, err
-		}
-		all = append(all, one)
+// request calls the HTTP API of a node, over TLS if there is an access token.
+func (s *reopened) request(m *nodetest.Machine, token, method, path, body string) answer {
+	s.t.Helper()
+	hc, scheme := m.HTTPClient(), "http://"
+	if token != "" {
+		hc.Transport.(*http.Transport).TLSClientConfig, scheme = s.tlsConfig(token), "https://"
 	}
+	req, err := http.NewRequestWithContext(s.t.Context(), method, scheme+m.Node.APIAddr()+path, strings.NewReader(body))
+	must(s.t, err)
+	resp, err := hc.Do(req)
+	must(s.t, err)
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	must(s.t, err)
+	return answer{Node: m.Name(), Path: path, Status: resp.StatusCode, Body: string(text)}
+}
+
+func (s *reopened) tlsConfig(accessToken string) *tls.Config {
+	token, err := trust.ParseAccessToken(accessToken)
+	must(s.t, err)
+	config, err := token.Dial(time.Now, "http/1.1")
+	must(s.t, err)
+	return config
+}
+
+// call sends a request to the server that must succeed, and decodes the response.
+func (s *reopened) call(method, path, body string, reply any) {
+	s.t.Helper()
+	a := s.request(s.server, s.info.AdminToken, method, path, body)
+	if a.Status != http.StatusOK {
+		s.t.Fatalf("%s %s: %d %s", method, path, a.Status, a.Body)
+	}
+	must(s.t, json.Unmarshal([]byte(a.Body), reply))
+}
+
+func (s *reopened) checkAnswers() {
+	machines := map[string]*nodetest.Machine{s.info.Server: s.server, s.info.Member: s.member}
+	for _, was := range s.dataset.answers(s.t) {
+		is := s.request(machines[was.Node], s.info.AdminToken, "GET", was.Path, "")
+		if was.Status != http.StatusOK && is.Status == was.Status {
+			continue // the bodies of errors are not recorded
+		}
+		// The ignored fields depend on how often a node has started.
+		if err := same(was, is, "clock", "rights", "origin"); err != nil {
+			s.t.Errorf("%s at %s: %v", was.Path, was.Node, err)
+		}
+	}
+}
+
+// checkStrongState checks state that only writes reveal: the results of request
+// IDs, the exclusion of a held lock, and the last fencing token.
+func (s *reopened) checkStrongState() {
+	var stored, repeated struct{ Version string }
+	s.call("GET", "/v1/keys/locks?prefix=once", "", &stored)
+	s.call("PUT", "/v1/kv/locks/once?request-id=first", "once", &repeated)
+	if repeated != stored {
+		s.t.Errorf("repeating a request ID returned version %s, want the original %s", repeated.Version, stored.Version)
+	}
+
+	var session struct{ ID string }
+	s.call("POST", "/v1/session/locks", `{}`, &session)
+	claim := fmt.Sprintf(`{"session":%q}`, session.ID)
+	if a := s.request(s.server, s.info.AdminToken, "POST", "/v1/lock/locks/lock", claim); a.Status != http.StatusConflict {
+		s.t.Errorf("acquiring a held lock: %d %s, want a conflict", a.Status, a.Body)
+	}
+	var held struct{ Token uint64 }
+	s.call("POST", "/v1/lock/locks/new", claim, &held)
+	if held.Token <= 5 {
+		s.t.Errorf("new fencing token is %d, but the released binary had issued 5", held.Token)
+	}
+}
+
+// checkSecurityRecords checks that the stored permissions, tokens, revocation and
+// CA key still have their effect.
+func (s *reopened) checkSecurityRecords() {
+	for _, m := range []*nodetest.Machine{s.server, s.member} {
+		for _, tc := range []struct {
+			client, token, method, path string
+			want                        int
+		}{
+			{"reader", s.info.ReaderToken, "GET", "/v1/kv/things/text", http.StatusOK},
+			{"reader", s.info.ReaderToken, "PUT", "/v1/kv/things/text", http.StatusForbidden},
+			{"reader", s.info.ReaderToken, "GET", "/v1/kv/locks/text", http.StatusForbidden},
+			{"removed client", s.info.RemovedToken, "GET", "/v1/kv/things/text", http.StatusUnauthorized},
+		} {
+			if a := s.request(m, tc.token, tc.method, tc.path, ""); a.Status != tc.want {
+				s.t.Errorf("%s %s by %s at %s: %d %s, want %d", tc.method, tc.path, tc.client, m.Name(), a.Status, a.Body, tc.want)
+			}
+		}
+	}
+
+	seed := s.server.Node.MeshAddr()
+	revoked := s.machine(node.Config{Name: revokedNode, Join: []string{seed}})
+	err := revoked.TryStart()
+	if err == nil {
+		nodetest.Await(s.t, "the revoked node has exited", func() bool { return !revoked.Running() })
+		err = revoked.Node.Err()
+	}
+	if !errors.Is(err, trust.ErrRevoked) {
+		s.t.Errorf("revoked node exited with %v, want %v", err, trust.ErrRevoked)
+	}
+
+	joined := s.cluster.Start(node.Config{Name: "new", Join: []string{s.info.JoinToken + "@" + seed}})
+	nodetest.AwaitReady(s.t, s.server, s.member, joined)
 }

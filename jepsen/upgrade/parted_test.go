@@ -1,34 +1,41 @@
-//go:build linux
+//go:build linux && integration
 
 package upgrade
 
 import (
-	"context"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
-// A cluster of the released program is parted, every node of both sides is restarted with today's, and then the sides meet again: they
-// are one cluster, with all that both have acknowledged meanwhile.
+// A released cluster is partitioned, and every node on both sides is upgraded. When
+// the partition heals, the nodes form one cluster that has every acknowledged write.
 func TestUpgradeWhileParted(t *testing.T) {
 	if err := lab.Probe(); err != nil {
 		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)
 	}
-	before, now := programs(t)
-	for _, c := range []struct {
+	t.Parallel()
+	// The cases run one at a time, because their network namespaces have the same names.
+	for _, tc := range []struct {
 		name           string
+		from           release
 		nodes, servers int
+		long           bool
 	}{
-		{"with servers", 5, 3},
-		{"without servers", 4, 0},
+		{"with servers", v010, tier.Size(4, 5), 3, false},
+		{"without servers", v010, 4, 0, true},
+		{"with servers", v020, 5, 3, true},
+		{"without servers", v020, 4, 0, true},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
-			defer cancel()
-			upgradeParted(begin(t, ctx, lab.Options{Kind: "mkvup", Nodes: c.nodes, Servers: c.servers, Binary: before}), now)
+		t.Run(tc.from.name+" "+tc.name, func(t *testing.T) {
+			if tc.long {
+				tier.RequireLong(t)
+			}
+			before, now := releasedBinary(t, tc.from.commit), currentBinary(t)
+			upgradeParted(startCluster(t, lab.Options{Nodes: tc.nodes, Servers: tc.servers, Binary: before}), now)
 		})
 	}
 }

@@ -1,33 +1,34 @@
-//go:build linux
+//go:build linux && integration
 
 package upgrade
 
 import (
+	"bytes"
 	"cmp"
+	"compress/gzip"
 	"context"
 	"encoding/json"
 	"errors"
 	"flag"
-	"fmt"
 	"io"
+	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
-var recordFlag = flag.Bool("record", false, "have the released program write the directories, exports and answers in testdata anew")
+var recordFlag = flag.Bool("record", false, "overwrite the datasets in testdata with new output of the released binaries")
 
-// A call of the HTTP API.
+// A call is a request to the HTTP API.
 type call struct{ method, path, body string }
 
-// written is what the directories in testdata hold. The strong keyspace has one server.
+// written creates the contents of every dataset. "locks" is a strong keyspace.
 var written = []call{
-	{"POST", "/v1/keyspaces/locks", `{"mode":"strong","voters":1}`},
 	{"PUT", "/v1/kv/things/text", "first"},
 	{"PUT", "/v1/kv/things/text", "second"},
 	{"PUT", "/v1/kv/things/empty", ""},
@@ -48,7 +49,7 @@ var written = []call{
 	{"POST", "/v1/flag/things/inverse", `{"enable":false,"inverse":true}`},
 	{"POST", "/v1/bounded/things/bounded", `{"create":{"bound":10,"value":100}}`},
 	{"POST", "/v1/bounded/things/bounded", `{"add":-5}`},
-	{"POST", "/v1/bounded/things/bounded", `{"transfer":{"to":"n2","n":20}}`},
+	{"POST", "/v1/bounded/things/bounded", `{"transfer":{"to":"MEMBER","n":20}}`},
 	{"POST", "/v1/set/things/set", `{"add":["a","b","c"],"add_b64":["/w=="]}`},
 	{"POST", "/v1/set/things/set", `{"remove":["b"]}`},
 	{"POST", "/v1/set/things/set?ttl=876000h", `{"add":["expires"]}`},
@@ -79,7 +80,7 @@ var written = []call{
 	{"PUT", "/v1/kv/locks/text", "third"},
 }
 
-// asked is how the directories are read, at both nodes.
+// asked lists the paths that are read at both nodes of every dataset.
 var asked = []string{
 	"/v1/keys/things?values", "/v1/keys/ordered?values", "/v1/keys/limited?values", "/v1/keyspaces/limited/settings", "/v1/keyspaces/ordered/settings",
 	"/v1/digest/things", "/v1/digest/ordered", "/v1/digest/limited",
@@ -90,103 +91,188 @@ var asked = []string{
 	"/v1/lock/locks/lock", "/v1/lock/locks/places", "/v1/election/locks/election", "/v1/pool/locks/pool",
 }
 
-// An answer of the released program.
-type answer struct {
-	Node   string `json:"node"`
-	Path   string `json:"path"`
-	Status int    `json:"status"`
-	Body   string `json:"body"`
-}
-
-// ask reads a path at a node. That there is nothing is an answer.
+// ask reads a path at a node. "Not found" and "compacted" are answers, not errors.
 func ask(ctx context.Context, n *lab.Node, path string) (a answer, err error) {
-	a = answer{Node: n.Name, Path: path, Status: 200}
+	a = answer{Node: n.Name, Path: path, Status: http.StatusOK}
 	err = n.Do(ctx, "GET", path, "", func(r io.Reader) error {
 		text, err := io.ReadAll(r)
 		a.Body = string(text)
 		return err
 	})
-	if s := new(lab.StatusError); errors.As(err, &s) && s.Status == 404 {
+	if s := new(lab.StatusError); errors.As(err, &s) && (s.Status == http.StatusNotFound || s.Status == http.StatusGone) {
 		a.Status, err = s.Status, nil
 	}
 	return a, err
 }
 
-// TestRecord writes testdata, with -args -record: see testdata/README.md.
+// TestRecord writes the datasets. See testdata/README.md.
 func TestRecord(t *testing.T) {
 	if !*recordFlag {
-		t.Skip("-args -record runs it")
+		t.Skip("run with -args -record")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	defer cancel()
-	before, err := released()
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := newCluster(t, lab.Options{Kind: "mkvup", Nodes: 2, Servers: 1, Binary: before, Plain: true})
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	must(c.StartAll(ctx))
-	one, two := c.Nodes[0], c.Nodes[1]
-	session := ""
-	for _, w := range written {
-		var reply struct{ ID string }
-		must(c.Await(ctx, c.Nodes[:1], within, w.method+" "+w.path, func(n *lab.Node) (bool, error) {
-			err := n.JSON(ctx, w.method, strings.ReplaceAll(w.path, "SESSION", session), strings.ReplaceAll(w.body, "SESSION", session), &reply)
-			return err == nil, err
-		}))
-		session = cmp.Or(session, reply.ID)
-	}
-	_, _, err = c.Converge(ctx, c.Nodes, "things", time.Now(), within)
-	must(err)
-	// Each puts the key while the other one is away.
-	must(two.Stop())
-	must(one.Do(ctx, "PUT", "/v1/kv/things/siblings?durable", "one", nil))
-	must(one.Stop())
-	must(c.Start(two))
-	put := func(n *lab.Node) (bool, error) {
-		err := n.Do(ctx, "PUT", "/v1/kv/things/siblings?durable", "two", nil)
-		return err == nil, err
-	}
-	must(c.Await(ctx, []*lab.Node{two}, within, "take a write", put))
-	must(c.Start(one))
-	must(c.AwaitServing(ctx, "locks", within))
-	_, _, err = c.Converge(ctx, c.Nodes, "things", time.Now(), within)
-	must(err)
-
-	var answers []answer
-	for _, n := range c.Nodes {
-		for _, path := range asked {
-			a, err := ask(ctx, n, path)
-			must(err)
-			answers = append(answers, a)
-		}
-	}
-	text, err := json.MarshalIndent(answers, "", " ")
-	must(err)
-	must(os.WriteFile("testdata/answers.json", append(text, '\n'), 0o644))
-	for _, ks := range []string{"things", "locks"} {
-		text, err := meshkv(ctx, before, one, "export", ks, "--partial")
-		must(err)
-		must(os.WriteFile(filepath.Join("testdata", ks+".export"), []byte(text+"\n"), 0o644))
-	}
-	must(one.Kill()) // one directory as it is after a crash,
-	must(two.Stop()) // and one as it is after an end in order
-	for _, n := range c.Nodes {
-		_, err := run(ctx, "", "tar", "-czf", filepath.Join("testdata", n.Name+".tar.gz"), "--owner=0", "--group=0", "-C", n.Data(), ".")
-		must(err)
+	for _, d := range datasets {
+		t.Run(d.name, func(t *testing.T) {
+			t.Parallel()
+			recordDataset(t, d)
+		})
 	}
 }
 
-// meshkv runs a command of a program at a node, and returns what it prints.
-func meshkv(ctx context.Context, program string, n *lab.Node, args ...string) (string, error) {
-	out, err := run(ctx, "", program, append(args, "--addr", "http://"+n.API)...)
-	if exit := new(exec.ExitError); errors.As(err, &exit) {
-		err = fmt.Errorf("%w\n%s", err, out)
+// A recorder drives a cluster of a released binary to produce a dataset.
+type recorder struct {
+	*cluster
+	binary         string
+	server, member *lab.Node // the nodes whose directories are stored
+	paths          []string  // to read at both
+}
+
+func recordDataset(t *testing.T, d dataset) {
+	o := lab.Options{Nodes: 2, Servers: 1, Binary: releasedBinary(t, d.commit), Plain: true, Secured: d.secured}
+	if d.snapshotVersion > 0 {
+		o.Nodes, o.Servers = 4, 3
 	}
-	return out, err
+	c := newCluster(t, o)
+	r := &recorder{cluster: c, binary: o.Binary, server: c.Nodes[0], member: c.Nodes[o.Nodes-1], paths: asked}
+	all := c.Nodes // writeSnapshots removes some
+	must(t, c.StartAll(c.ctx))
+	must(t, c.CreateStrong(c.ctx, "locks", o.Servers, within))
+	r.write(written...)
+	if d.snapshotVersion > 0 {
+		r.writeSnapshots(d.snapshotVersion)
+	}
+	info := clusterInfo{Server: r.server.Name, Member: r.member.Name}
+	if d.secured {
+		r.writeSecurityRecords(&info)
+	}
+	r.writeSiblings()
+
+	var answers []answer
+	for _, n := range c.Nodes {
+		paths := r.paths
+		if d.secured && n == r.server {
+			paths = append(slices.Clone(paths), "/v1/clients")
+		}
+		for _, path := range paths {
+			a, err := ask(c.ctx, n, path)
+			must(t, err)
+			answers = append(answers, a)
+		}
+	}
+	must(t, os.RemoveAll(d.path("")))
+	must(t, os.MkdirAll(d.path(""), 0o755))
+	for _, ks := range []string{"things", "locks"} {
+		must(t, os.WriteFile(d.path(ks+".export"), []byte(r.cli("export", ks, "--partial")+"\n"), 0o644))
+	}
+	if d.backup {
+		r.cli("backup", d.path("all.backup"))
+	}
+	must(t, r.server.Kill())
+	must(t, r.member.Stop())
+	for _, n := range all {
+		dir := "."
+		if d.secured && n.Name == revokedNode {
+			dir = "./security"
+		} else if n != r.server && n != r.member {
+			continue
+		}
+		_, err := run(c.ctx, "", "tar", "-czf", d.path(n.Name+".tar.gz"), "--owner=0", "--group=0", "--exclude=meshkv.sock", "-C", n.Data(), dir)
+		must(t, err)
+	}
+
+	var compressed bytes.Buffer
+	w := gzip.NewWriter(&compressed)
+	must(t, errors.Join(json.NewEncoder(w).Encode(answers), w.Close()))
+	must(t, os.WriteFile(d.path("answers.json.gz"), compressed.Bytes(), 0o644))
+	info.Recorded = time.Now().UTC()
+	text, err := json.MarshalIndent(info, "", " ")
+	must(t, err)
+	must(t, os.WriteFile(d.path("cluster.json"), append(text, '\n'), 0o644))
+}
+
+// cli runs a command of the released binary against the server.
+func (r *recorder) cli(args ...string) string {
+	r.t.Helper()
+	return r.meshkv(r.server, r.binary, args...)
+}
+
+// write sends calls to the server. SESSION stands for the first session that
+// they create, and MEMBER for the member's name.
+func (r *recorder) write(calls ...call) {
+	r.t.Helper()
+	session := ""
+	for _, w := range calls {
+		expand := strings.NewReplacer("SESSION", session, "MEMBER", r.member.Name).Replace
+		var reply struct{ ID string }
+		if err := r.server.JSON(r.ctx, w.method, expand(w.path), expand(w.body), &reply); err != nil {
+			r.t.Fatalf("%s %s: %v", w.method, w.path, err)
+		}
+		session = cmp.Or(session, reply.ID)
+	}
+}
+
+// writeSnapshots makes the server snapshot a shared Raft log and a keyspace's
+// own log, which have different formats. A regular snapshot needs thousands of
+// log entries, too many for testdata. Recovery writes one at once, so the other
+// two servers are removed and the keyspaces are recovered.
+func (r *recorder) writeSnapshots(version int) {
+	r.write(call{"POST", "/v1/keyspaces/own", `{"mode":"strong","voters":3,"own_log":true}`})
+	must(r.t, r.AwaitServing(r.ctx, "own", within))
+	keyspaces := []string{"locks", "own"}
+	for _, ks := range keyspaces {
+		if version >= 2 { // a value above 1 MiB raises the keyspace to level 1, and its snapshots to version 2
+			r.write(call{"PUT", "/v1/kv/" + ks + "/large", strings.Repeat("x", 1<<20+1)}, call{"DELETE", "/v1/kv/" + ks + "/large", ""})
+		}
+		r.write(call{"PUT", "/v1/kv/" + ks + "/in-snapshot", "before"})
+		must(r.t, r.AwaitServing(r.ctx, ks, within))
+	}
+	r.converge("things")
+
+	lost := r.Others(r.server, r.member)
+	must(r.t, lab.Kill(lost...))
+	r.Nodes = []*lab.Node{r.server, r.member}
+	for _, gone := range lost {
+		must(r.t, r.Await(r.ctx, r.Nodes, within, "see "+gone.Name+" failed", func(n *lab.Node) (bool, error) {
+			status, err := n.Members(r.ctx)
+			return status[gone.Name] == string(client.MemberFailed), err
+		}))
+		r.cli("force-leave", gone.Name)
+	}
+	for _, ks := range []string{"_system", "locks", "own"} {
+		r.cli("keyspace", "recover", ks, "--survivor", r.server.Name, "--yes")
+	}
+	for _, ks := range keyspaces {
+		must(r.t, r.AwaitServing(r.ctx, ks, within))
+		r.write(call{"PUT", "/v1/kv/" + ks + "/in-journal", "after"})
+	}
+	r.paths = append(slices.Clone(r.paths), "/v1/keys/own?values")
+}
+
+// writeSecurityRecords creates clients, tokens and a revocation.
+func (r *recorder) writeSecurityRecords(info *clusterInfo) {
+	info.AdminToken = r.server.AccessToken()
+	info.ReaderToken = r.cli("token", "reader", "--read", "things", "-o", "raw")
+	info.RemovedToken = r.cli("token", "removed", "--read", "*", "-o", "raw")
+	r.cli("token", "rm", "removed")
+	r.cli("revoke", revokedNode)
+	info.JoinToken, _, _ = strings.Cut(r.cli("join-token", "--valid", "0", "-o", "raw"), "@")
+	must(r.t, r.Await(r.ctx, r.Nodes, within, "admit the new client", func(n *lab.Node) (bool, error) {
+		return n.Admits(r.ctx, info.ReaderToken)
+	}))
+}
+
+// writeSiblings writes one key concurrently: each node puts it while the other is down.
+func (r *recorder) writeSiblings() {
+	const path = "/v1/kv/things/siblings?durable"
+	r.converge("things")
+	must(r.t, r.member.Stop())
+	must(r.t, r.server.Do(r.ctx, "PUT", path, "one", nil))
+	must(r.t, r.server.Stop())
+	must(r.t, r.Start(r.member))
+	r.whole([]*lab.Node{r.member})
+	must(r.t, r.member.Do(r.ctx, "PUT", path, "two", nil))
+	must(r.t, r.Start(r.server))
+	must(r.t, r.AwaitServing(r.ctx, "locks", within))
+	for _, ks := range []string{"things", "ordered", "limited"} {
+		r.converge(ks)
+	}
 }

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package upgrade
 
@@ -6,18 +6,20 @@ import (
 	"bytes"
 	"errors"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 
+	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
-// A recording looks for texts in all that is sent over the loopback, as somebody would who records the traffic of a cluster.
+// A recording captures the loopback traffic of one cluster and searches it for strings.
 type recording struct {
 	t  *testing.T
 	fd int
@@ -26,8 +28,9 @@ type recording struct {
 	found map[string]bool
 }
 
-// record begins a recording, which ends with the test. Nil, and loudly: this user may make none.
-func record(t *testing.T) *recording {
+// record captures packets to and from the nodes' ports until the test ends. It
+// logs a notice and returns nil if the user may not capture packets.
+func record(t *testing.T, nodes []*lab.Node) *recording {
 	t.Helper()
 	const ip = unix.ETH_P_IP<<8&0xff00 | unix.ETH_P_IP>>8 // as the network orders bytes
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
@@ -47,6 +50,7 @@ func record(t *testing.T) *recording {
 	}
 	err = errors.Join(
 		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 100_000}),
+		filterPorts(fd, nodes),
 		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: ip, Ifindex: loopback.Index}),
 	)
 	if err != nil {
@@ -80,6 +84,32 @@ func record(t *testing.T) *recording {
 		unix.Close(fd)
 	})
 	return r
+}
+
+// filterPorts limits a packet socket to TCP and UDP packets whose source or
+// destination is a port of the nodes. Traffic of other tests would otherwise count
+// as proof that the capture works.
+func filterPorts(fd int, nodes []*lab.Node) error {
+	const wholePacket = 1 << 16
+	program := []bpf.Instruction{bpf.LoadMemShift{Off: 0}} // X = length of the IPv4 header
+	for _, offset := range []uint32{0, 2} {                // source port, destination port
+		program = append(program, bpf.LoadIndirect{Off: offset, Size: 2})
+		for _, n := range nodes {
+			for _, addr := range []string{n.Mesh, n.API} {
+				port := uint32(netip.MustParseAddrPort(addr).Port())
+				program = append(program, bpf.JumpIf{Cond: bpf.JumpEqual, Val: port, SkipFalse: 1}, bpf.RetConstant{Val: wholePacket})
+			}
+		}
+	}
+	raw, err := bpf.Assemble(append(program, bpf.RetConstant{Val: 0}))
+	if err != nil {
+		return err
+	}
+	filter := make([]unix.SockFilter, len(raw))
+	for i, in := range raw {
+		filter[i] = unix.SockFilter{Code: in.Op, Jt: in.Jt, Jf: in.Jf, K: in.K}
+	}
+	return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
 }
 
 func (r *recording) look(packet []byte) {

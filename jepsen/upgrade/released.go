@@ -1,9 +1,9 @@
-//go:build linux
-
-// Package upgrade holds today's program to what the released one has left: its nodes, its data directories and its exports.
+// Package upgrade tests the current version against the released ones: rolling
+// upgrades of mixed clusters, and the data directories, exports and backups that
+// the released binaries wrote.
 //
-// The tests run nodes of both programs in one cluster, and open directories that the released program has written. The directory
-// testdata says how these were made.
+// The data directories in testdata are opened in-process. The other tests build
+// binaries and need the "integration" tag and the repository's full history.
 package upgrade
 
 import (
@@ -17,49 +17,92 @@ import (
 	"strings"
 )
 
-// Released is the commit of the released program.
-const Released = "f258ae5aec3ac96536aa56a496bfb7ace15c9553"
+// The commits of the released versions.
+const (
+	// Released is version 0.1.0.
+	Released = "f258ae5aec3ac96536aa56a496bfb7ace15c9553"
+	// released020 is version 0.2.0.
+	released020 = "e942e4d3aa7b3b85a939eacc073eb283b6f1c66b"
+)
 
-// ErrMissing: this clone has no history back to the released program.
-var ErrMissing = errors.New("the released program, commit " + Released + ", is not in this clone; 'git fetch --unshallow' brings it")
+// ErrMissing reports that the clone's history does not contain a released commit.
+var ErrMissing = errors.New(`released commit is not in this clone; run "git fetch --unshallow"`)
 
-// BuildReleased builds the released program in dir, out of the history of the repository that the working directory is in, and
-// returns its path.
+// BuildReleased builds version 0.1.0 into dir and returns the path of the binary.
+// The source comes from the Git repository that contains the working directory.
 func BuildReleased(ctx context.Context, dir string) (string, error) {
+	return buildCommit(ctx, dir, Released)
+}
+
+// buildCommit builds meshkv at a commit into dir and returns the path of the binary.
+func buildCommit(ctx context.Context, dir, commit string) (string, error) {
+	source, err := extractCommit(ctx, commit)
+	if err != nil {
+		return "", fmt.Errorf("extract commit %.8s: %w", commit, err)
+	}
+	binary, err := filepath.Abs(filepath.Join(dir, "meshkv-"+commit[:8]))
+	if err != nil {
+		return "", err
+	}
+	// No extra flags, so that the dependencies are already in the build cache.
+	if _, err := run(ctx, source, "go", "build", "-o", binary, "./cmd/meshkv"); err != nil {
+		return "", fmt.Errorf("build commit %.8s in %s: %w", commit, source, err)
+	}
+	return binary, nil
+}
+
+// extractCommit returns a directory with the source of a commit. The directory is
+// kept in the user's cache, because Go's build cache is keyed by source path and
+// would miss for every package of a fresh temporary directory.
+func extractCommit(ctx context.Context, commit string) (string, error) {
 	root, err := run(ctx, "", "git", "rev-parse", "--show-toplevel")
+	if err == nil {
+		_, err = run(ctx, root, "git", "cat-file", "-e", commit+"^{commit}")
+	}
 	if err != nil {
 		return "", fmt.Errorf("%w: %w", ErrMissing, err)
 	}
-	if _, err := run(ctx, root, "git", "cat-file", "-e", Released+"^{commit}"); err != nil {
-		return "", fmt.Errorf("%w: %w", ErrMissing, err)
-	}
-	source, archive, program := filepath.Join(dir, "released"), filepath.Join(dir, "released.tar"), filepath.Join(dir, "released-meshkv")
-	if err := os.Mkdir(source, 0o755); err != nil {
+	cache, err := os.UserCacheDir()
+	if err != nil {
 		return "", err
 	}
-	defer os.RemoveAll(source)
-	defer os.Remove(archive)
-	for _, step := range [][]string{
-		{root, "git", "archive", "--output", archive, Released},
-		{source, "tar", "-xf", archive},
-		{source, "go", "build", "-o", program, "./cmd/meshkv"}, // with the flags of other builds, whose libraries are in the cache
-	} {
-		if _, err := run(ctx, step[0], step[1], step[2:]...); err != nil {
-			return "", fmt.Errorf("build the released program: %w", err)
-		}
+	cache = filepath.Join(cache, "meshkv-test")
+	source := filepath.Join(cache, commit)
+	if _, err := os.Stat(source); err == nil {
+		return source, nil
 	}
-	return program, nil
+
+	// Extract and then rename, so that concurrent runs never see a partial tree.
+	if err := os.MkdirAll(cache, 0o755); err != nil {
+		return "", err
+	}
+	tmp, err := os.MkdirTemp(cache, "partial-")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(tmp)
+	archive := filepath.Join(tmp, "source.tar")
+	if _, err := run(ctx, root, "git", "archive", "--prefix", "source/", "--output", archive, commit); err != nil {
+		return "", err
+	}
+	if _, err := run(ctx, tmp, "tar", "-xf", archive); err != nil {
+		return "", err
+	}
+	if err := os.Rename(filepath.Join(tmp, "source"), source); err != nil && !errors.Is(err, os.ErrExist) {
+		return "", err
+	}
+	return source, nil
 }
 
-// run returns what a command prints, without the end of its last line.
+// run runs a command in dir and returns its standard output without the final newline.
 func run(ctx context.Context, dir, name string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir
-	var complaint bytes.Buffer
-	cmd.Stderr = &complaint
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("%s %s: %w: %s", name, args[0], err, bytes.TrimSpace(complaint.Bytes()))
+		return "", fmt.Errorf("%s %s: %w: %s", name, args[0], err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	return strings.TrimSuffix(string(out), "\n"), nil
 }

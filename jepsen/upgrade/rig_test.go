@@ -1,10 +1,9 @@
-//go:build linux
+//go:build linux && integration
 
 package upgrade
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -23,11 +22,29 @@ const (
 	eventual = "eventual"
 )
 
-// within bounds what a cluster takes for a change of one node, on a busy machine too.
+// within bounds each wait for the cluster. It is generous, for busy machines.
 const within = time.Minute
 
-// Programs are built once for all tests.
-var today, released func() (string, error)
+// A release is a released version that clusters are upgraded from.
+type release struct {
+	name     string
+	commit   string
+	protocol string // the newest protocol version that it speaks
+}
+
+var (
+	v010 = release{"0.1.0", Released, "0.1"}
+	v020 = release{"0.2.0", released020, "0.2"}
+)
+
+// currentProtocol is the protocol version of the working tree.
+const currentProtocol = "0.2"
+
+// Each binary is built at most once, by the first test that needs it.
+var (
+	buildCurrent  func() (string, error)
+	buildReleased = make(map[string]func() (string, error)) // by commit
+)
 
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "meshkv-upgrade-test-")
@@ -35,28 +52,33 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	today = sync.OnceValues(func() (string, error) { return process.Build(context.Background(), dir, "") })
-	released = sync.OnceValues(func() (string, error) { return BuildReleased(context.Background(), dir) })
+	buildCurrent = sync.OnceValues(func() (string, error) { return process.Build(context.Background(), dir, "") })
+	for _, r := range []release{v010, v020} {
+		buildReleased[r.commit] = sync.OnceValues(func() (string, error) { return buildCommit(context.Background(), dir, r.commit) })
+	}
 	code := m.Run()
 	os.RemoveAll(dir)
 	os.Exit(code)
 }
 
-// programs gives both, or skips the test, loudly, in a clone that does not have the released one.
-func programs(t *testing.T) (before, now string) {
+// currentBinary returns the path of the binary built from the working tree.
+func currentBinary(t *testing.T) string {
 	t.Helper()
-	before, err := released()
-	if errors.Is(err, ErrMissing) {
-		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)
-	}
-	now, e := today()
-	if err := errors.Join(err, e); err != nil {
-		t.Fatal(err)
-	}
-	return before, now
+	binary, err := buildCurrent()
+	must(t, err)
+	return binary
 }
 
-// A cluster has nodes of both programs, and clients that work all the time.
+// releasedBinary returns the path of the binary built from a released commit. The
+// test fails if the clone does not have the commit.
+func releasedBinary(t *testing.T, commit string) string {
+	t.Helper()
+	binary, err := buildReleased[commit]()
+	must(t, err)
+	return binary
+}
+
+// A cluster is a set of node processes and the workloads that run against them.
 type cluster struct {
 	*lab.Cluster
 	t    *testing.T
@@ -64,38 +86,55 @@ type cluster struct {
 	jobs []*job.Job
 }
 
-// newCluster makes nodes that do not run yet. They are closed with the test.
-func newCluster(t *testing.T, o lab.Options) *lab.Cluster {
+// newCluster creates nodes without starting them. They are stopped when the test ends.
+func newCluster(t *testing.T, o lab.Options) *cluster {
 	t.Helper()
-	o.Dir = t.TempDir()
+	o.Kind, o.Dir = "mkvup", t.TempDir()
 	c, err := lab.New(o)
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	if err != nil {
-		t.Fatal(err)
+	must(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	t.Cleanup(cancel)
+	return &cluster{Cluster: c, t: t, ctx: ctx}
+}
+
+// startCluster starts a cluster, with a strong keyspace if it has servers.
+func startCluster(t *testing.T, o lab.Options) *cluster {
+	t.Helper()
+	c := newCluster(t, o)
+	must(t, c.StartAll(c.ctx))
+	if c.Strong() {
+		must(t, c.CreateStrong(c.ctx, strong, 3, within))
 	}
 	return c
 }
 
-// begin starts a cluster of one program, with a strong keyspace if it has servers.
-func begin(t *testing.T, ctx context.Context, o lab.Options) *cluster {
-	t.Helper()
-	c := newCluster(t, o)
-	if err := c.StartAll(ctx); err != nil {
-		t.Fatal(err)
+// meshkv runs a command of a binary against a node and returns its output. It uses
+// the node's admin socket if there is one, as on a secured node.
+func (c *cluster) meshkv(n *lab.Node, binary string, args ...string) string {
+	c.t.Helper()
+	addr := "http://" + n.API
+	socket := filepath.Join(n.Data(), "meshkv.sock")
+	if _, err := os.Stat(socket); err == nil {
+		addr = "unix://" + socket
 	}
-	if c.Strong() {
-		if err := c.CreateStrong(ctx, strong, 3, within); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return &cluster{Cluster: c, t: t, ctx: ctx}
+	out, err := run(c.ctx, "", binary, append(args, "--addr", addr)...)
+	must(c.t, err)
+	return out
 }
 
-// work lets clients of every node work in all keyspaces.
+// converge waits until all nodes have the same contents in an eventual keyspace.
+func (c *cluster) converge(keyspace string) {
+	c.t.Helper()
+	_, _, err := c.Converge(c.ctx, c.Nodes, keyspace, time.Now(), within)
+	must(c.t, err)
+}
+
+// work starts workloads on every node, in all keyspaces.
 func (c *cluster) work() {
 	c.t.Helper()
 	if c.Strong() {
@@ -109,6 +148,7 @@ func (c *cluster) work() {
 	c.progress()
 }
 
+// progress waits until every workload has completed more operations.
 func (c *cluster) progress() {
 	c.t.Helper()
 	for _, j := range c.jobs {
@@ -116,19 +156,19 @@ func (c *cluster) progress() {
 	}
 }
 
-// restart ends a node in order, and starts it with that program.
-func (c *cluster) restart(n *lab.Node, program string) {
+// restart stops a node gracefully and starts it with the given binary.
+func (c *cluster) restart(n *lab.Node, binary string) {
 	c.t.Helper()
 	if err := n.Stop(); err != nil {
 		c.t.Fatal(err)
 	}
-	n.Binary = program
+	n.Binary = binary
 	if err := c.Start(n); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-// whole waits until nodes are one cluster: each sees those alive and no other.
+// whole waits until each of the nodes sees exactly that many live members.
 func (c *cluster) whole(nodes []*lab.Node) {
 	c.t.Helper()
 	if err := c.Await(c.ctx, nodes, within, "see every member alive", func(n *lab.Node) (bool, error) {
@@ -142,7 +182,7 @@ func (c *cluster) whole(nodes []*lab.Node) {
 	}
 }
 
-// judge looks at all that the clients did, once replicas are equal.
+// judge stops the workloads, waits for the replicas to converge, and checks the histories.
 func (c *cluster) judge() {
 	c.t.Helper()
 	for _, j := range c.jobs {

@@ -1,59 +1,85 @@
-//go:build linux
+//go:build linux && integration
 
 package upgrade
 
 import (
-	"context"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
-// A cluster of the released program is restarted with today's, node by node, while clients work. Until every node has today's, each
-// can go back. It is one cluster all the time, strong reads are linearizable, and nothing that was acknowledged is lost.
-// No operation fails for clients that know two nodes.
+// A released cluster is upgraded node by node under load, and nodes are downgraded
+// again before the last one is upgraded. It stays one cluster, strong reads are
+// linearizable, no acknowledged write is lost, and no operation fails for clients
+// that know two nodes.
 func TestRollingUpgrade(t *testing.T) {
-	before, now := programs(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	defer cancel()
-	c := begin(t, ctx, lab.Options{Kind: "mkvup", Nodes: 5, Servers: 3, Binary: before, Plain: true})
+	t.Parallel()
+	for _, tc := range []struct {
+		name          string
+		from          release
+		secured, long bool
+	}{
+		{name: "0.1.0", from: v010},
+		{name: "0.2.0-secured", from: v020, secured: true},
+		{name: "0.2.0", from: v020, long: true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			if tc.long {
+				tier.RequireLong(t)
+			}
+			t.Parallel()
+			rollingUpgrade(t, tc.from, tc.secured)
+		})
+	}
+}
+
+func rollingUpgrade(t *testing.T, from release, secured bool) {
+	before, now := releasedBinary(t, from.commit), currentBinary(t)
+	type step struct {
+		node   int // 0 to 2 are servers
+		binary string
+	}
+	steps := tier.Size([]step{
+		{3, now}, {0, now}, {1, now},
+		{1, before}, {3, before}, // downgrades, while server 2 has never been upgraded
+		{3, now}, {1, now}, {2, now},
+	}, []step{
+		{0, now}, {0, before}, // an immediate downgrade
+		{3, now}, {0, now}, {4, now}, {1, now},
+		{1, before}, {4, before}, // downgrades, while server 2 has never been upgraded
+		{1, now}, {4, now}, {2, now},
+		{0, now}, // a restart in the fully upgraded cluster
+	})
+	c := startCluster(t, lab.Options{Nodes: tier.Size(4, 5), Servers: 3, Binary: before, Plain: true, Secured: secured})
 	c.work()
 	clients := c.pairs()
-	n := c.Nodes // the first three are servers
-	for _, step := range []struct {
-		node    *lab.Node
-		program string
-	}{
-		{n[0], now}, {n[0], before}, // the first goes back at once
-		{n[3], now}, {n[0], now}, {n[4], now}, {n[1], now},
-		{n[1], before}, {n[4], before}, // while one server has never had today's program
-		{n[1], now}, {n[4], now}, {n[2], now},
-		{n[0], now}, // and nobody needs the released program any more
-	} {
-		began := time.Now()
-		c.restart(step.node, step.program)
+	for _, step := range steps {
+		n, began := c.Nodes[step.node], time.Now()
+		c.restart(n, step.binary)
 		c.whole(c.Nodes)
 		c.progress()
 		clients.progress()
-		t.Logf("%s runs %s: one cluster, and clients go on, after %v", step.node.Name, map[string]string{before: "the released program", now: "today's"}[step.program],
-			time.Since(began).Round(time.Millisecond))
-		if step.program == now {
-			c.speaks(step.node)
+		t.Logf("restarted %s with %s in %v", n.Name, filepath.Base(step.binary), time.Since(began).Round(time.Millisecond))
+		if step.binary == now {
+			c.checkProtocol(n, from)
 		}
 	}
 	clients.judge()
 	c.judge()
 }
 
-// speaks compares what a node of today's program says of the others with what they run.
-func (c *cluster) speaks(n *lab.Node) {
+// checkProtocol checks that the status of an upgraded node reports the cluster's
+// protocol version, and the members that hold it back.
+func (c *cluster) checkProtocol(n *lab.Node, from release) {
 	c.t.Helper()
-	want, older := "0.2", []string(nil)
+	want, older := currentProtocol, []string(nil)
 	for _, other := range c.Nodes {
-		if other.Binary != n.Binary {
-			want, older = "0.1", append(older, other.Name)
+		if other.Binary != n.Binary && from.protocol != currentProtocol {
+			want, older = from.protocol, append(older, other.Name)
 		}
 	}
 	at, err := n.Client(c.ctx)

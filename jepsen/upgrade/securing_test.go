@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package upgrade
 
@@ -17,25 +17,38 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
-// An open cluster becomes a secured one in two rolling restarts, by the commands of docs/security.md. One of the released program gets
-// today's with the first of them. Clients that know two nodes notice nothing, and nothing that was acknowledged is lost.
+// An open cluster is secured in two rolling restarts, with the commands of
+// docs/security.md. The first restart also upgrades a released cluster. No
+// operation fails for clients that know two nodes, and no acknowledged write is lost.
 func TestOpenClusterBecomesSecured(t *testing.T) {
-	before, now := programs(t)
-	for _, c := range []struct{ name, program string }{{"released", before}, {"today's", now}} {
-		t.Run(c.name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
-			defer cancel()
-			secure(begin(t, ctx, lab.Options{Kind: "mkvup", Nodes: 5, Servers: 3, Binary: c.program, Plain: true}), now)
-		})
+	t.Parallel()
+	from := func(t *testing.T, before string) {
+		now := currentBinary(t)
+		secure(startCluster(t, lab.Options{Nodes: tier.Size(3, 5), Servers: 3, Binary: before, Plain: true}), now)
 	}
+	t.Run(v010.name, func(t *testing.T) {
+		t.Parallel()
+		from(t, releasedBinary(t, v010.commit))
+	})
+	t.Run(v020.name, func(t *testing.T) {
+		tier.RequireLong(t)
+		t.Parallel()
+		from(t, releasedBinary(t, v020.commit))
+	})
+	t.Run("current", func(t *testing.T) {
+		tier.RequireLong(t)
+		t.Parallel()
+		from(t, currentBinary(t))
+	})
 }
 
 func secure(c *cluster, now string) {
 	c.t.Helper()
-	traffic := record(c.t)
+	traffic := record(c.t, c.Nodes)
 	traffic.expect(pairKey(0, 0)[:5])
 	c.work()
 	clients := c.pairs()
@@ -54,7 +67,7 @@ func secure(c *cluster, now string) {
 	first := c.Nodes[0]
 	restart(first, "--init") // and --insecure, which all nodes of the lab have
 	c.warns(first, "without a certificate: n2, n3")
-	token := c.local(first, now, "join-token", "--server", "-o", "raw")
+	token := c.meshkv(first, now, "join-token", "--server", "-o", "raw")
 	traffic.secrets(first, token)
 	for _, n := range c.Nodes[1:] {
 		restart(n, "--join", token)
@@ -62,7 +75,7 @@ func secure(c *cluster, now string) {
 	for _, n := range c.Nodes {
 		c.warns(n, "meshkv token local")
 	}
-	c.local(first, now, "token", "local", "--read", "*", "--write", "*")
+	c.meshkv(first, now, "token", "local", "--read", "*", "--write", "*")
 	for _, n := range c.Nodes {
 		c.warns(n, "start it again without --insecure")
 	}
@@ -73,16 +86,6 @@ func secure(c *cluster, now string) {
 	clients.judge()
 	c.judge()
 	traffic.judge(pairKey(0, 0)[:5])
-}
-
-// local runs a command at the socket of a node, and returns what it prints.
-func (c *cluster) local(n *lab.Node, program string, args ...string) string {
-	c.t.Helper()
-	out, err := run(c.ctx, "", program, append(args, "--addr", "unix://"+filepath.Join(n.Data(), "meshkv.sock"))...)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return out
 }
 
 // warns waits until the status of a node has a warning with that text.
@@ -135,7 +138,7 @@ func (c *cluster) pairs() *pairs {
 	p := &pairs{cluster: c, end: end, done: make([]atomic.Int64, len(c.Nodes))}
 	c.t.Cleanup(p.stop)
 	for i, n := range c.Nodes {
-		at, err := client.Dial(ctx, n.API+","+c.Nodes[(i+1)%len(c.Nodes)].API, &client.DialOptions{Timeout: within})
+		at, err := client.Dial(ctx, n.API+","+c.Nodes[(i+1)%len(c.Nodes)].API, &client.DialOptions{Timeout: within, AccessToken: n.AccessToken()})
 		if err != nil {
 			c.t.Fatal(err)
 		}

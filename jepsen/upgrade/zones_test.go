@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && integration
 
 package upgrade
 
@@ -10,25 +10,31 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
-// Nodes in three zones are upgraded one after another, while clients work. The released program does not pass on what comes from
-// another zone, so that the others count on it only once all have today's. From then on an update crosses into each zone once.
+// Nodes in three zones are upgraded one by one under load. Version 0.1.0 does not
+// relay updates from other zones, so nodes rely on relaying only once none runs
+// that version. From then on, an update crosses into each zone once.
 func TestUpgradeInZones(t *testing.T) {
-	before, now := programs(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
-	defer cancel()
-	made := newCluster(t, lab.Options{Kind: "mkvup", Nodes: 6, Binary: before, Plain: true})
-	for i, n := range made.Nodes {
+	t.Parallel()
+	t.Run(v010.name, func(t *testing.T) { upgradeInZones(t, v010) })
+	t.Run(v020.name, func(t *testing.T) {
+		tier.RequireLong(t)
+		upgradeInZones(t, v020)
+	})
+}
+
+func upgradeInZones(t *testing.T, from release) {
+	before, now := releasedBinary(t, from.commit), currentBinary(t)
+	c := newCluster(t, lab.Options{Nodes: 6, Binary: before, Plain: true})
+	ctx := c.ctx
+	for i, n := range c.Nodes {
 		n.Args = []string{"--zone", fmt.Sprint("z", i%3)}
 	}
-	if err := made.StartAll(ctx); err != nil {
-		t.Fatal(err)
-	}
-	c := &cluster{Cluster: made, t: t, ctx: ctx}
+	must(t, c.StartAll(ctx))
 	c.work()
 	for _, n := range c.Nodes {
 		c.restart(n, now)
@@ -57,9 +63,7 @@ func TestUpgradeInZones(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, _, err := c.Converge(ctx, c.Nodes, eventual, time.Now(), within); err != nil {
-		t.Fatal(err)
-	}
+	c.converge(eventual)
 	after, all := c.crossings()
 	if each := (all - crossed) / (after - issued); after-issued < 60 || each < 1.9 || each > 2.5 {
 		t.Errorf("%.0f updates crossed %.2f times each, want 2", after-issued, each)

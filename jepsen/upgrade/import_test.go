@@ -1,0 +1,83 @@
+//go:build linux && integration
+
+package upgrade
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/meshkv/meshkv/jepsen/lab"
+)
+
+// Importing a released export, twice, restores everything that an export can hold.
+func TestImportReleasedExports(t *testing.T) {
+	t.Parallel()
+	for _, d := range datasets {
+		t.Run(d.name, func(t *testing.T) {
+			now := currentBinary(t)
+			c := newCluster(t, lab.Options{Nodes: 1, Servers: 1, Binary: now, Plain: true})
+			must(t, c.StartAll(c.ctx))
+			must(t, c.CreateStrong(c.ctx, "locks", 1, within))
+			keyspaces := []string{"things", "locks"}
+			for _, ks := range keyspaces {
+				for range 2 {
+					c.meshkv(c.Nodes[0], now, "import", ks, d.path(ks+".export"))
+				}
+			}
+			c.compareContents(d, keyspaces, []string{"keys", "kv", "counter", "flag", "set", "map"}, func(line string) bool {
+				return strings.Contains(line, `"type":"log"`) || strings.Contains(line, `"type":"bounded"`) || boundToSession(line)
+			})
+		})
+	}
+}
+
+// Restoring a released backup into an empty cluster recreates its keyspaces, with
+// their settings and keys.
+func TestRestoreReleasedBackups(t *testing.T) {
+	t.Parallel()
+	for _, d := range datasets {
+		if !d.backup {
+			continue
+		}
+		t.Run(d.name, func(t *testing.T) {
+			now := currentBinary(t)
+			c := startCluster(t, lab.Options{Nodes: 3, Servers: 3, Binary: now, Plain: true})
+			c.meshkv(c.Nodes[0], now, "restore", d.path("all.backup"))
+			c.compareContents(d, []string{"things", "ordered", "limited", "locks", "own"},
+				[]string{"keyspaces", "keys", "kv", "counter", "flag", "set", "map", "log"}, boundToSession)
+		})
+	}
+}
+
+// boundToSession reports whether a line of a key listing is the key that ends with
+// a session. Exports and backups omit that key.
+func boundToSession(line string) bool { return strings.HasPrefix(line, `{"key":"bound"`) }
+
+// compareContents checks that the first node repeats the dataset's answers for
+// /v1/ROUTE/KEYSPACE, apart from version metadata and the omitted lines.
+func (c *cluster) compareContents(d dataset, keyspaces, routes []string, omitted func(line string) bool) {
+	c.t.Helper()
+	server, compared := d.info(c.t).Server, 0
+	for _, was := range d.answers(c.t) {
+		path, query, _ := strings.Cut(was.Path, "?")
+		parts := strings.Split(path, "/")
+		if was.Node != server || was.Status != http.StatusOK || strings.Contains(query, "revision") ||
+			!slices.Contains(routes, parts[2]) || !slices.Contains(keyspaces, parts[3]) {
+			continue
+		}
+		is, err := ask(c.ctx, c.Nodes[0], was.Path)
+		if err == nil {
+			was.Body = strings.Join(slices.DeleteFunc(strings.SplitAfter(was.Body, "\n"), omitted), "")
+			err = same(was, is, "version", "modified", "origin", "siblings", "expires")
+		}
+		if err != nil {
+			c.t.Errorf("%s: %v", was.Path, err)
+		}
+		compared++
+	}
+	if compared < 10 {
+		c.t.Errorf("compared %d answers, want at least 10", compared)
+	}
+}
