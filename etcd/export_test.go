@@ -1,10 +1,4 @@
 package etcd
 
-// OwnLease is ownLease, for a test that has no minute.
-var OwnLease = &ownLease
-
-// StalledAfter is stalledAfter, for the same reason.
-var StalledAfter = &stalledAfter
-
-// Patience is patience, for a test that has no 7 seconds.
-var Patience = &patience
+// OwnLease is the TTL, in seconds, of the lease that a lock without one gets.
+var OwnLease = ownLease

@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"testing"
@@ -16,138 +15,140 @@ import (
 	"go.etcd.io/bbolt"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/meshkv/meshkv/etcd"
+	"github.com/meshkv/meshkv/internal/nodetest"
 )
 
 // A snapshot is a database of etcd with the keys and leases of one revision, and a checksum behind it.
 func TestSnapshot(t *testing.T) {
-	_, conn := watchNode(t, strongNode())
-	kv, ctx := pb.NewKVClient(conn), t.Context()
-	lease, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 100})
-	if err != nil {
-		t.Fatal(err)
-	}
-	put := func(key, value string) *pb.RequestOp {
-		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: lease.ID}}}
-	}
-	if _, err := kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{put("b", "1"), put("a", "2"), put("gone", "3")}}); err != nil {
-		t.Fatal(err)
-	}
-	last, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("gone")})
-	if err != nil {
-		t.Fatal(err)
-	}
-	want, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		_, conn := watchNode(t, cluster, strongNode())
+		kv, ctx := pb.NewKVClient(conn), t.Context()
+		lease, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 100})
+		if err != nil {
+			t.Fatal(err)
+		}
+		put := func(key, value string) *pb.RequestOp {
+			return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: lease.ID}}}
+		}
+		if _, err := kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{put("b", "1"), put("a", "2"), put("gone", "3")}}); err != nil {
+			t.Fatal(err)
+		}
+		last, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("gone")})
+		if err != nil {
+			t.Fatal(err)
+		}
+		want, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+		if err != nil {
+			t.Fatal(err)
+		}
 
-	stream, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	var file []byte
-	for {
-		r, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			break
-		}
+		stream, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r.Header.Revision != last.Header.Revision {
-			t.Errorf("got revision %d, want %d", r.Header.Revision, last.Header.Revision)
-		}
-		file = append(file, r.Blob...)
-	}
-	data, sum := file[:len(file)-sha256.Size], file[len(file)-sha256.Size:]
-	if got := sha256.Sum256(data); !bytes.Equal(got[:], sum) || len(data)%512 != 0 { // by the rest clients see that there is a sum
-		t.Errorf("%d bytes, with a wrong checksum", len(file))
-	}
-	path := filepath.Join(t.TempDir(), "db")
-	if err := os.WriteFile(path, data, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer db.Close()
-	err = db.View(func(tx *bbolt.Tx) error {
-		var got []*mvccpb.KeyValue
-		err := tx.Bucket([]byte("key")).ForEach(func(k, v []byte) error {
-			one := new(mvccpb.KeyValue)
-			if err := proto.Unmarshal(v, one); err != nil {
-				return err
-			}
-			if len(k) != 17 || int64(binary.BigEndian.Uint64(k)) != one.ModRevision {
-				t.Errorf("%s stands at %x", one.Key, k)
-			}
-			got = append(got, one)
-			return nil
-		})
-		if !proto.Equal(&pb.RangeResponse{Kvs: got}, &pb.RangeResponse{Kvs: want.Kvs}) {
-			t.Errorf("got %v, want %v", got, want.Kvs)
-		}
-		if at := tx.Bucket([]byte("meta")).Get([]byte("finishedCompactRev")); len(at) != 17 || int64(binary.BigEndian.Uint64(at)) != last.Header.Revision {
-			t.Errorf("the history begins at %x, want %d", at, last.Header.Revision)
-		}
-		if l := tx.Bucket([]byte("lease")).Get(binary.BigEndian.AppendUint64(nil, uint64(lease.ID))); l == nil {
-			t.Error("the lease is missing")
-		}
-		return err
-	})
-	if err != nil {
-		t.Error(err)
-	}
-}
-
-// The parts of a streamed range make the answer of a range.
-func TestRangeStream(t *testing.T) {
-	_, conn := watchNode(t, strongNode())
-	kv, ctx := pb.NewKVClient(conn), t.Context()
-	for i := range 5 {
-		if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte{'k', byte(i)}, Value: bytes.Repeat([]byte{'x'}, 600<<10)}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, r := range []*pb.RangeRequest{
-		{Key: []byte("k"), RangeEnd: []byte("l"), Limit: 4},
-		{Key: []byte("k"), RangeEnd: []byte("l"), CountOnly: true},
-		{Key: []byte("none")},
-	} {
-		want, err := kv.Range(ctx, r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		stream, err := kv.RangeStream(ctx, r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		got, parts := new(pb.RangeResponse), 0
+		var file []byte
 		for {
-			part, err := stream.Recv()
+			r, err := stream.Recv()
 			if errors.Is(err, io.EOF) {
 				break
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
-			parts++
-			proto.Merge(got, part.RangeResponse)
+			if r.Header.Revision != last.Header.Revision {
+				t.Errorf("got revision %d, want %d", r.Header.Revision, last.Header.Revision)
+			}
+			file = append(file, r.Blob...)
 		}
-		if !proto.Equal(got, want) || parts != 1+len(want.Kvs)/2 {
-			t.Errorf("%v: got %d keys in %d parts, want %d", r, len(got.Kvs), parts, len(want.Kvs))
+		data, sum := file[:len(file)-sha256.Size], file[len(file)-sha256.Size:]
+		if got := sha256.Sum256(data); !bytes.Equal(got[:], sum) || len(data)%512 != 0 { // by the rest clients see that there is a sum
+			t.Errorf("%d bytes, with a wrong checksum", len(file))
 		}
-	}
+		path := filepath.Join(t.TempDir(), "db")
+		if err := os.WriteFile(path, data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer db.Close()
+		err = db.View(func(tx *bbolt.Tx) error {
+			var got []*mvccpb.KeyValue
+			err := tx.Bucket([]byte("key")).ForEach(func(k, v []byte) error {
+				one := new(mvccpb.KeyValue)
+				if err := proto.Unmarshal(v, one); err != nil {
+					return err
+				}
+				if len(k) != 17 || int64(binary.BigEndian.Uint64(k)) != one.ModRevision {
+					t.Errorf("%s stands at %x", one.Key, k)
+				}
+				got = append(got, one)
+				return nil
+			})
+			if !proto.Equal(&pb.RangeResponse{Kvs: got}, &pb.RangeResponse{Kvs: want.Kvs}) {
+				t.Errorf("got %v, want %v", got, want.Kvs)
+			}
+			if at := tx.Bucket([]byte("meta")).Get([]byte("finishedCompactRev")); len(at) != 17 || int64(binary.BigEndian.Uint64(at)) != last.Header.Revision {
+				t.Errorf("the history begins at %x, want %d", at, last.Header.Revision)
+			}
+			if l := tx.Bucket([]byte("lease")).Get(binary.BigEndian.AppendUint64(nil, uint64(lease.ID))); l == nil {
+				t.Error("the lease is missing")
+			}
+			return err
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// The parts of a streamed range make the answer of a range.
+func TestRangeStream(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		_, conn := watchNode(t, cluster, strongNode())
+		kv, ctx := pb.NewKVClient(conn), t.Context()
+		for i := range 5 {
+			if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte{'k', byte(i)}, Value: bytes.Repeat([]byte{'x'}, 600<<10)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, r := range []*pb.RangeRequest{
+			{Key: []byte("k"), RangeEnd: []byte("l"), Limit: 4},
+			{Key: []byte("k"), RangeEnd: []byte("l"), CountOnly: true},
+			{Key: []byte("none")},
+		} {
+			want, err := kv.Range(ctx, r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			stream, err := kv.RangeStream(ctx, r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got, parts := new(pb.RangeResponse), 0
+			for {
+				part, err := stream.Recv()
+				if errors.Is(err, io.EOF) {
+					break
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+				parts++
+				proto.Merge(got, part.RangeResponse)
+			}
+			if !proto.Equal(got, want) || parts != 1+len(want.Kvs)/2 {
+				t.Errorf("%v: got %d keys in %d parts, want %d", r, len(got.Kvs), parts, len(want.Kvs))
+			}
+		}
+	})
 }
 
 // stall begins a snapshot that is larger than what is sent unread, and takes only its first message.
-func stall(t *testing.T, conn *grpc.ClientConn) {
+func stall(t *testing.T, conn *endpoint) {
 	t.Helper()
 	kv := pb.NewKVClient(conn)
 	for i := range 4 {
@@ -155,11 +156,7 @@ func stall(t *testing.T, conn *grpc.ClientConn) {
 			t.Fatal(err)
 		}
 	}
-	lazy, err := grpc.NewClient(conn.Target(), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { lazy.Close() })
+	lazy := conn.dial(t)
 	stream, err := pb.NewMaintenanceClient(lazy).Snapshot(t.Context(), &pb.SnapshotRequest{})
 	if err != nil {
 		t.Fatal(err)
@@ -171,10 +168,8 @@ func stall(t *testing.T, conn *grpc.ClientConn) {
 
 // A client that takes no more of its snapshot makes room for the next one.
 func TestSnapshotThatNobodyReads(t *testing.T) {
-	defer func(usual time.Duration) { *etcd.StalledAfter = usual }(*etcd.StalledAfter)
-	*etcd.StalledAfter = time.Second
-	t.Run("", func(t *testing.T) { // the server has ended before the time is another
-		_, conn := watchNode(t, strongNode())
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		_, conn := watchNode(t, cluster, strongNode())
 		stall(t, conn)
 		stream, err := pb.NewMaintenanceClient(conn).Snapshot(t.Context(), &pb.SnapshotRequest{})
 		if err == nil {
@@ -188,24 +183,14 @@ func TestSnapshotThatNobodyReads(t *testing.T) {
 
 // A server stops though a client takes no more of its snapshot.
 func TestStopWhileSnapshotIsUnread(t *testing.T) {
-	n, _ := watchNode(t, strongNode())
-	server := etcd.New(etcd.Options{API: n.API(), Cluster: n, Keyspace: watchSpace, ClusterID: "c", Name: n.Name()})
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	served := make(chan error, 1)
-	go func() { served <- server.Serve(ln) }()
-	conn, err := grpc.NewClient(ln.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	stall(t, conn)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	server.Stop(ctx)
-	if err := errors.Join(ctx.Err(), <-served); err != nil {
-		t.Errorf("Stop: %v", err)
-	}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		_, conn := watchNode(t, cluster, strongNode())
+		stall(t, conn)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		conn.server.Stop(ctx)
+		if err := ctx.Err(); err != nil {
+			t.Errorf("Stop: %v", err)
+		}
+	})
 }

@@ -2,10 +2,8 @@ package etcd_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net"
-	"path/filepath"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -22,52 +20,61 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/etcd"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
 
 const watchSpace = "etcd"
 
-// watchNode starts a node that serves the endpoint, and connects to it.
-func watchNode(t *testing.T, cfg node.Config) (*node.Node, *grpc.ClientConn) {
+// An endpoint is a gRPC connection to an etcd server, and the means to open others.
+type endpoint struct {
+	*grpc.ClientConn
+	machine *nodetest.Machine // runs the server and its clients
+	server  *etcd.Server
+	url     string // of the JSON gateway
+	http    *http.Client
+}
+
+// watchNode starts a node with an etcd server, and connects to it. On a server it
+// also creates the keyspace.
+func watchNode(t *testing.T, cluster *nodetest.Cluster, cfg node.Config) (*node.Node, *endpoint) {
 	t.Helper()
-	cfg.Bind, cfg.HTTP, cfg.Cluster, cfg.DataDir = "127.0.0.1:0", "127.0.0.1:0", t.Name(), filepath.Join(t.TempDir(), "data")
-	n, err := node.Start(t.Context(), cfg)
+	m := cluster.Start(cfg)
+	if voters := len(cfg.BootstrapServers); cfg.Server {
+		nodetest.AwaitVoters(t, "_system", voters, m)
+		cluster.CreateStrong(watchSpace, voters)
+	}
+	n := m.Node
+	ln, err := m.Host.ListenTCP(":0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for cfg.Server {
-		err := n.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: watchSpace, Mode: "strong", Voters: len(cfg.BootstrapServers)})
-		if err == nil {
-			break
-		}
-		if !errors.Is(err, client.ErrUnavailable) { // no server leads yet
-			t.Fatal(err)
-		}
-	}
-	server := etcd.New(etcd.Options{API: n.API(), Cluster: n, Keyspace: watchSpace, ClusterID: "c", Name: n.Name()})
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	e := &endpoint{machine: m, url: "http://" + ln.Addr().String()}
+	e.server = etcd.New(etcd.Options{API: n.API(), Cluster: n, Keyspace: watchSpace, ClusterID: "c", Name: n.Name()})
 	served := make(chan error, 1)
-	go func() { served <- server.Serve(ln) }()
-	conn, err := grpc.NewClient(ln.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	go func() { served <- e.server.Serve(ln) }()
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		conn.Close()
-		server.Stop(ctx)
+		e.server.Stop(ctx)
 		if err := <-served; err != nil {
 			t.Error(err)
 		}
-		if err := n.Stop(ctx); err != nil {
-			t.Error(err)
-		}
 	})
-	return n, conn
+	e.ClientConn, e.http = e.dial(t), m.HTTPClient()
+	return n, e
+}
+
+// dial opens a gRPC connection, which is closed when the test ends.
+func (e *endpoint) dial(t *testing.T) *grpc.ClientConn {
+	t.Helper()
+	target := "passthrough:///" + strings.TrimPrefix(e.url, "http://")
+	conn, err := grpc.NewClient(target, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(e.machine.Host.DialTCP))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return conn
 }
 
 // A watcher is one stream of watches.
@@ -76,7 +83,7 @@ type watcher struct {
 	stream pb.Watch_WatchClient
 }
 
-func watch(t *testing.T, conn *grpc.ClientConn) watcher {
+func watch(t *testing.T, conn *endpoint) watcher {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
@@ -149,10 +156,11 @@ func remove(key string) client.TxnOp { return client.TxnOp{Delete: &client.TxnDe
 // TestWatch follows ranges from the past, from now and from a revision ahead on one stream, at a node with a replica of
 // the keyspace and at one without.
 func TestWatch(t *testing.T) {
-	server, near := watchNode(t, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
-	_, far := watchNode(t, node.Config{Name: "n2", Join: []string{server.MeshAddr()}})
-	for i, conn := range []*grpc.ClientConn{near, far} {
-		t.Run(fmt.Sprint("node ", i+1), func(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		server, near := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		_, far := watchNode(t, cluster, node.Config{Name: "n2", Join: []string{server.MeshAddr()}})
+		for i, conn := range []*endpoint{near, far} {
+			t.Log("watching at", conn.machine.Name())
 			first := change(t, server, put("a/1", "one"))
 			change(t, server, put("b", "x"))
 			change(t, server, put("a/1", "two"), put("a/2", "zwei"))
@@ -189,128 +197,120 @@ func TestWatch(t *testing.T) {
 			if a := w.next(); a.WatchId != 7 || shown(a) != "-d" {
 				t.Fatalf("got %v", a)
 			}
-		})
-	}
+		}
+	})
 }
 
 // TestWatchLargeTransaction has one transaction change more than an answer between nodes takes: its events come together, and once.
 func TestWatchLargeTransaction(t *testing.T) {
-	server, conn := watchNode(t, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
-	for i := range 4 {
-		change(t, server, put(fmt.Sprint("a/", i), strings.Repeat("x", 1<<20)))
-	}
-	w := watch(t, conn)
-	w.create(&pb.WatchCreateRequest{Key: []byte("a/"), RangeEnd: []byte("a0")})
-	change(t, server, client.TxnOp{Delete: &client.TxnDelete{Key: "a/", End: "a0"}})
-	change(t, server, put("a/4", "x"))
-	deletions, last := "-a/0 -a/1 -a/2 -a/3", "+a/4" // which may come with them
-	if got := shown(w.next()); got == deletions {
-		if got := shown(w.next()); got != last {
-			t.Fatalf("got %q, want %q", got, last)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		server, conn := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		for i := range 4 {
+			change(t, server, put(fmt.Sprint("a/", i), strings.Repeat("x", 1<<20)))
 		}
-	} else if got != deletions+" "+last {
-		t.Fatalf("got %q, want %q first", got, deletions)
-	}
+		w := watch(t, conn)
+		w.create(&pb.WatchCreateRequest{Key: []byte("a/"), RangeEnd: []byte("a0")})
+		change(t, server, client.TxnOp{Delete: &client.TxnDelete{Key: "a/", End: "a0"}})
+		change(t, server, put("a/4", "x"))
+		deletions, last := "-a/0 -a/1 -a/2 -a/3", "+a/4" // which may come with them
+		if got := shown(w.next()); got == deletions {
+			if got := shown(w.next()); got != last {
+				t.Fatalf("got %q, want %q", got, last)
+			}
+		} else if got != deletions+" "+last {
+			t.Fatalf("got %q, want %q first", got, deletions)
+		}
+	})
 }
 
 // TestWatchProgress asks how far a stream is: as far as the store was, though the ranges watched did not change.
 func TestWatchProgress(t *testing.T) {
-	server, near := watchNode(t, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
-	_, far := watchNode(t, node.Config{Name: "n2", Join: []string{server.MeshAddr()}})
-	for _, conn := range []*grpc.ClientConn{near, far} {
-		w := watch(t, conn)
-		w.create(&pb.WatchCreateRequest{Key: []byte("a")})
-		w.create(&pb.WatchCreateRequest{Key: []byte("b")})
-		for i := range 20 {
-			want := []string{"+a", "+b"}
-			change(t, server, put("a", "x"))
-			change(t, server, put("b", "x"))
-			now := change(t, server, put("c", fmt.Sprint(i)))
-			w.send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
-			var got []string
-			for {
-				a := w.next()
-				if a.WatchId == -1 {
-					if a.Header.Revision < now {
-						t.Fatalf("progress %v at revision %d", a, now)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		server, near := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		_, far := watchNode(t, cluster, node.Config{Name: "n2", Join: []string{server.MeshAddr()}})
+		for _, conn := range []*endpoint{near, far} {
+			w := watch(t, conn)
+			w.create(&pb.WatchCreateRequest{Key: []byte("a")})
+			w.create(&pb.WatchCreateRequest{Key: []byte("b")})
+			for i := range 20 {
+				want := []string{"+a", "+b"}
+				change(t, server, put("a", "x"))
+				change(t, server, put("b", "x"))
+				now := change(t, server, put("c", fmt.Sprint(i)))
+				w.send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
+				var got []string
+				for {
+					a := w.next()
+					if a.WatchId == -1 {
+						if a.Header.Revision < now {
+							t.Fatalf("progress %v at revision %d", a, now)
+						}
+						break
 					}
-					break
+					got = append(got, shown(a))
 				}
-				got = append(got, shown(a))
-			}
-			if slices.Sort(got); !slices.Equal(got, want) {
-				t.Fatalf("progress was told after %q, want %q", got, want)
+				if slices.Sort(got); !slices.Equal(got, want) {
+					t.Fatalf("progress was told after %q, want %q", got, want)
+				}
 			}
 		}
-	}
+	})
 }
 
 // TestWatchCompacted begins below the oldest revision that is kept, and at it.
 func TestWatchCompacted(t *testing.T) {
-	server, conn := watchNode(t, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
-	w := watch(t, conn)
-	w.create(&pb.WatchCreateRequest{Key: []byte("z")})
-	change(t, server, put("a", "1"))
-	at := change(t, server, put("a", "2"))
-	if _, err := server.StrongCall(t.Context(), watchSpace, &client.StrongCall{Kind: client.CallCompact, Revision: uint64(at)}); err != nil {
-		t.Fatal(err)
-	}
-	w.create(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: at - 1})
-	if a := w.next(); !a.Canceled || a.CompactRevision != at || a.Header.Revision != 0 || a.WatchId != 1 {
-		t.Fatalf("got %v, compacted at %d", a, at)
-	}
-	w.create(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: at})
-	if a := w.next(); shown(a) != "+a" || a.WatchId != 2 {
-		t.Fatalf("got %v", a)
-	}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		server, conn := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		w := watch(t, conn)
+		w.create(&pb.WatchCreateRequest{Key: []byte("z")})
+		change(t, server, put("a", "1"))
+		at := change(t, server, put("a", "2"))
+		if _, err := server.StrongCall(t.Context(), watchSpace, &client.StrongCall{Kind: client.CallCompact, Revision: uint64(at)}); err != nil {
+			t.Fatal(err)
+		}
+		w.create(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: at - 1})
+		if a := w.next(); !a.Canceled || a.CompactRevision != at || a.Header.Revision != 0 || a.WatchId != 1 {
+			t.Fatalf("got %v, compacted at %d", a, at)
+		}
+		w.create(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: at})
+		if a := w.next(); shown(a) != "+a" || a.WatchId != 2 {
+			t.Fatalf("got %v", a)
+		}
+	})
 }
 
 // When the other voters are gone, a stream that wants a leader ends, and calls end although their clients would wait for longer.
 func TestWithoutMajority(t *testing.T) {
-	defer func(usual time.Duration) { *etcd.Patience = usual }(*etcd.Patience)
-	*etcd.Patience = 2 * time.Second
-	names := []string{"n1", "n2", "n3"}
-	var others []*node.Node
-	for i, name := range names[1:] {
-		cfg := node.Config{
-			Name: name, Server: true, BootstrapServers: names, Bind: "127.0.0.1:0", HTTP: "off", Cluster: t.Name(), DataDir: filepath.Join(t.TempDir(), "data"),
-		}
-		if i > 0 {
-			cfg.Join = []string{others[0].MeshAddr()}
-		}
-		n, err := node.Start(t.Context(), cfg)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		names := []string{"n1", "n2", "n3"}
+		n2 := cluster.Start(node.Config{Name: "n2", Server: true, BootstrapServers: names})
+		join := []string{n2.JoinAddr(true)}
+		n3 := cluster.Start(node.Config{Name: "n3", Server: true, BootstrapServers: names, Join: join})
+		_, conn := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: names, Join: join})
+		ctx := metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+		stream, err := pb.NewWatchClient(conn).Watch(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}
-		others = append(others, n)
-	}
-	_, conn := watchNode(t, node.Config{Name: "n1", Server: true, BootstrapServers: names, Join: []string{others[0].MeshAddr()}})
-	ctx := metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
-	stream, err := pb.NewWatchClient(conn).Watch(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	w := watcher{t, stream}
-	w.create(&pb.WatchCreateRequest{Key: []byte("a")})
-	for _, n := range others {
-		if err := n.Stop(t.Context()); err != nil {
-			t.Fatal(err)
+		w := watcher{t, stream}
+		w.create(&pb.WatchCreateRequest{Key: []byte("a")})
+		n2.Stop()
+		n3.Stop()
+		if a, err := stream.Recv(); rpctypes.ErrorDesc(err) != rpctypes.ErrorDesc(rpctypes.ErrGRPCNoLeader) {
+			t.Fatalf("got %v, %v", a, err)
 		}
-	}
-	if a, err := stream.Recv(); rpctypes.ErrorDesc(err) != rpctypes.ErrorDesc(rpctypes.ErrGRPCNoLeader) {
-		t.Fatalf("got %v, %v", a, err)
-	}
-	kv := pb.NewKVClient(conn)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	// Clients of etcd ask another endpoint after this code.
-	if _, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("a")}); status.Code(err) != codes.Unavailable {
-		t.Errorf("a read: %v", err)
-	}
-	if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("a")}); status.Code(err) != codes.Unavailable {
-		t.Errorf("a write: %v", err)
-	}
-	if _, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Serializable: true}); err != nil {
-		t.Errorf("a read of what this node has: %v", err)
-	}
+		kv := pb.NewKVClient(conn)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		// Clients of etcd ask another endpoint after this code.
+		if _, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("a")}); status.Code(err) != codes.Unavailable {
+			t.Errorf("a read: %v", err)
+		}
+		if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("a")}); status.Code(err) != codes.Unavailable {
+			t.Errorf("a write: %v", err)
+		}
+		if _, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Serializable: true}); err != nil {
+			t.Errorf("a read of what this node has: %v", err)
+		}
+	})
 }
