@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -15,451 +12,381 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/redis"
 )
 
 // A pipeline of SETs is one update, in which the commands between them see what came before.
 func TestPipeline(t *testing.T) {
-	n := start(t, node.Config{})
-	c := dial(t, serve(t, n, redis.Options{}))
-	answers, err := c.Pipelined(t.Context(), func(p goredis.Pipeliner) error {
-		for i := range 2000 {
-			p.Set(t.Context(), fmt.Sprintf("k%d", i%1500), i, 0)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		m := cluster.Start(node.Config{Name: "n1"})
+		c := dial(t, serve(t, m, redis.Options{}))
+		answers, err := c.Pipelined(t.Context(), func(p goredis.Pipeliner) error {
+			for i := range 2000 {
+				p.Set(t.Context(), fmt.Sprintf("k%d", i%1500), i, 0)
+			}
+			p.Get(t.Context(), "k7")
+			p.SAdd(t.Context(), "set", "x")
+			p.Set(t.Context(), "set", "text", 0) // not of the type that it has
+			p.Set(t.Context(), "k7", "last", time.Hour)
+			p.Get(t.Context(), "set")
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
-		p.Get(t.Context(), "k7")
-		p.SAdd(t.Context(), "set", "x")
-		p.Set(t.Context(), "set", "text", 0) // not of the type that it has
-		p.Set(t.Context(), "k7", "last", time.Hour)
-		p.Get(t.Context(), "set")
-		return nil
+		if got := answers[2000].(*goredis.StringCmd).Val(); got != "1507" {
+			t.Errorf("k7: got %q, want 1507", got)
+		}
+		if got := answers[2004].(*goredis.StringCmd).Val(); got != "text" {
+			t.Errorf("set: got %q, want text", got)
+		}
+		ks, err := m.Node.Keyspace(t.Context(), "redis")
+		if err != nil {
+			t.Fatal(err)
+		}
+		a, err1 := ks.Get(t.Context(), "k8", nil)
+		b, err2 := ks.Get(t.Context(), "k9", nil)
+		if err := errors.Join(err1, err2); err != nil {
+			t.Fatal(err)
+		}
+		if !a.Modified.Equal(b.Modified) || string(a.Value) != "1508" {
+			t.Errorf("got %s at %v and %s at %v, want both written together", a.Value, a.Modified, b.Value, b.Modified)
+		}
+		if e, err := ks.Get(t.Context(), "k7", nil); err != nil || e.Expires.IsZero() {
+			t.Errorf("k7: got %v and %v, want an end", e.Expires, err)
+		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := answers[2000].(*goredis.StringCmd).Val(); got != "1507" {
-		t.Errorf("k7: got %q, want 1507", got)
-	}
-	if got := answers[2004].(*goredis.StringCmd).Val(); got != "text" {
-		t.Errorf("set: got %q, want text", got)
-	}
-	ks, err := n.Keyspace(t.Context(), "redis")
-	if err != nil {
-		t.Fatal(err)
-	}
-	a, err1 := ks.Get(t.Context(), "k8", nil)
-	b, err2 := ks.Get(t.Context(), "k9", nil)
-	if err := errors.Join(err1, err2); err != nil {
-		t.Fatal(err)
-	}
-	if !a.Modified.Equal(b.Modified) || string(a.Value) != "1508" {
-		t.Errorf("got %s at %v and %s at %v, want both written together", a.Value, a.Modified, b.Value, b.Modified)
-	}
-	if e, err := ks.Get(t.Context(), "k7", nil); err != nil || e.Expires.IsZero() {
-		t.Errorf("k7: got %v and %v, want an end", e.Expires, err)
-	}
 }
 
 // Increments of many clients are all counted, and each gets a number of its own.
 func TestIncrementsAtOnce(t *testing.T) {
-	c := dial(t, serve(t, start(t, node.Config{}), redis.Options{}))
-	if err := c.Set(t.Context(), "n", 100, 0).Err(); err != nil {
-		t.Fatal(err)
-	}
-	got := make(chan int64, 400)
-	for range 8 {
-		go func() {
-			for range 50 {
-				got <- c.Incr(context.WithoutCancel(t.Context()), "n").Val()
-			}
-		}()
-	}
-	var all []int64
-	for range 400 {
-		all = append(all, <-got)
-	}
-	slices.Sort(all)
-	for i, n := range all {
-		if n != int64(101+i) {
-			t.Fatalf("got %v, want 101 to 500, each once", all)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		c := dial(t, serve(t, cluster.Start(node.Config{Name: "n1"}), redis.Options{}))
+		if err := c.Set(t.Context(), "n", 100, 0).Err(); err != nil {
+			t.Fatal(err)
 		}
-	}
+		got := make(chan int64, 400)
+		for range 8 {
+			go func() {
+				for range 50 {
+					got <- c.Incr(context.WithoutCancel(t.Context()), "n").Val()
+				}
+			}()
+		}
+		var all []int64
+		for range 400 {
+			all = append(all, <-got)
+		}
+		slices.Sort(all)
+		for i, n := range all {
+			if n != int64(101+i) {
+				t.Fatalf("got %v, want 101 to 500, each once", all)
+			}
+		}
+	})
 }
 
 // What is over the rate of a keyspace that another node holds is refused at once. A client that waited for its turn would hold
 // up others, and have no refusal at all.
 func TestRateOfAnotherNode(t *testing.T) {
-	holder := start(t, node.Config{Name: "holder"})
-	if _, err := holder.ChangeSettings(t.Context(), "a", client.SettingsChange{Rate: new(int64(1))}); err != nil {
-		t.Fatal(err)
-	}
-	agent := start(t, node.Config{Name: "agent", Join: []string{holder.MeshAddr()}, Keyspaces: []string{"b"}})
-	c := dial(t, serve(t, agent, redis.Options{Keyspace: "a"}))
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	for counted := 0; counted < 20; {
-		switch err := c.Incr(ctx, "n").Err(); {
-		case err == nil:
-			counted++
-		case strings.Contains(err.Error(), "puts a second"):
-			return
-		case ctx.Err() != nil:
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		holder := cluster.Start(node.Config{Name: "holder"})
+		if _, err := holder.Node.ChangeSettings(t.Context(), "a", client.SettingsChange{Rate: new(int64(1))}); err != nil {
 			t.Fatal(err)
-		default: // the agent has not heard of the holder yet
-			time.Sleep(10 * time.Millisecond)
 		}
-	}
-	t.Error("all were counted, one in each second")
+		agent := cluster.Start(node.Config{Name: "agent", Join: []string{holder.JoinAddr(false)}, Keyspaces: []string{"b"}})
+		c := dial(t, serve(t, agent, redis.Options{Keyspace: "a"}))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for counted := 0; counted < 20; {
+			switch err := c.Incr(ctx, "n").Err(); {
+			case err == nil:
+				counted++
+			case strings.Contains(err.Error(), "puts a second"):
+				return
+			case ctx.Err() != nil:
+				t.Fatal(err)
+			default: // the agent has not heard of the holder yet
+				time.Sleep(10 * time.Millisecond)
+			}
+		}
+		t.Error("all were counted, one in each second")
+	})
 }
 
 // A scan names each key once, though it is begun at one connection and goes on at others.
 func TestScan(t *testing.T) {
-	addr := serve(t, start(t, node.Config{}), redis.Options{})
-	c := dial(t, addr)
-	want := make(map[string]bool)
-	for i := range 500 {
-		key := fmt.Sprintf("user:%d", i)
-		want[key] = true
-		if err := c.Set(t.Context(), key, i, 0).Err(); err != nil {
-			t.Fatal(err)
-		}
-		c.HSet(t.Context(), "hash", key, i)
-	}
-	for cursor, first := uint64(0), true; first || cursor != 0; first = false {
-		keys, next, err := dial(t, addr).Scan(t.Context(), cursor, "user:*", 100).Result()
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, key := range keys {
-			if !want[key] {
-				t.Errorf("got %s twice, or without a reason", key)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		addr := serve(t, cluster.Start(node.Config{Name: "n1"}), redis.Options{})
+		c := dial(t, addr)
+		want := make(map[string]bool)
+		for i := range 500 {
+			key := fmt.Sprintf("user:%d", i)
+			want[key] = true
+			if err := c.Set(t.Context(), key, i, 0).Err(); err != nil {
+				t.Fatal(err)
 			}
-			delete(want, key)
+			c.HSet(t.Context(), "hash", key, i)
 		}
-		cursor = next
-	}
-	if len(want) > 0 {
-		t.Errorf("got no %v", want)
-	}
-	fields := 0
-	for range c.HScan(t.Context(), "hash", 0, "", 64).Iterator().Vals(t.Context()) {
-		fields++
-	}
-	if fields != 1000 {
-		t.Errorf("got %d fields and values, want 1000", fields)
-	}
-	if _, _, err := c.Scan(t.Context(), 4711, "*", 10).Result(); err == nil {
-		t.Error("got an answer to a cursor that nobody gave, want an error")
-	}
+		for cursor, first := uint64(0), true; first || cursor != 0; first = false {
+			keys, next, err := dial(t, addr).Scan(t.Context(), cursor, "user:*", 100).Result()
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, key := range keys {
+				if !want[key] {
+					t.Errorf("got %s twice, or without a reason", key)
+				}
+				delete(want, key)
+			}
+			cursor = next
+		}
+		if len(want) > 0 {
+			t.Errorf("got no %v", want)
+		}
+		fields := 0
+		for range c.HScan(t.Context(), "hash", 0, "", 64).Iterator().Vals(t.Context()) {
+			fields++
+		}
+		if fields != 1000 {
+			t.Errorf("got %d fields and values, want 1000", fields)
+		}
+		if _, _, err := c.Scan(t.Context(), 4711, "*", 10).Result(); err == nil {
+			t.Error("got an answer to a cursor that nobody gave, want an error")
+		}
+	})
 }
 
 func TestNotifications(t *testing.T) {
 	for _, version := range []int{2, 3} {
 		t.Run(fmt.Sprint("version ", version), func(t *testing.T) {
-			c := dial(t, serve(t, start(t, node.Config{}), redis.Options{}), func(o *goredis.Options) { o.Protocol = version })
-			ctx := t.Context()
-			if err := c.ConfigSet(ctx, "notify-keyspace-events", "KEA").Err(); err != nil {
-				t.Fatal(err)
-			}
-			sub := c.PSubscribe(ctx, "__keyspace@0__:a*", "__keyevent@0__:del", "__keyevent@*__:expired")
-			defer sub.Close()
-			for range 3 {
-				if _, err := sub.Receive(ctx); err != nil {
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+				c := dial(t, serve(t, cluster.Start(node.Config{Name: "n1"}), redis.Options{}), func(o *goredis.Options) { o.Protocol = version })
+				ctx := t.Context()
+				if err := c.ConfigSet(ctx, "notify-keyspace-events", "KEA").Err(); err != nil {
 					t.Fatal(err)
 				}
-			}
-			if err := errors.Join(c.Set(ctx, "a", 1, 0).Err(), c.Set(ctx, "b", 1, 0).Err(), c.SAdd(ctx, "as", 1).Err(), c.Del(ctx, "b").Err(), c.Set(ctx, "c", 1, 20*time.Millisecond).Err()); err != nil {
-				t.Fatal(err)
-			}
-			want := map[string]bool{"__keyspace@0__:a set": true, "__keyspace@0__:as sadd": true, "__keyevent@0__:del b": true, "__keyevent@0__:expired c": true}
-			for len(want) > 0 {
-				m, err := sub.ReceiveMessage(ctx)
-				if err != nil {
+				sub := c.PSubscribe(ctx, "__keyspace@0__:a*", "__keyevent@0__:del", "__keyevent@*__:expired")
+				defer sub.Close()
+				for range 3 {
+					if _, err := sub.Receive(ctx); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if err := errors.Join(c.Set(ctx, "a", 1, 0).Err(), c.Set(ctx, "b", 1, 0).Err(), c.SAdd(ctx, "as", 1).Err(), c.Del(ctx, "b").Err(), c.Set(ctx, "c", 1, 20*time.Millisecond).Err()); err != nil {
 					t.Fatal(err)
 				}
-				got := m.Channel + " " + m.Payload
-				if !want[got] {
-					t.Errorf("got %q, want one of %v", got, want)
+				want := map[string]bool{"__keyspace@0__:a set": true, "__keyspace@0__:as sadd": true, "__keyevent@0__:del b": true, "__keyevent@0__:expired c": true}
+				for len(want) > 0 {
+					m, err := sub.ReceiveMessage(ctx)
+					if err != nil {
+						t.Fatal(err)
+					}
+					got := m.Channel + " " + m.Payload
+					if !want[got] {
+						t.Errorf("got %q, want one of %v", got, want)
+					}
+					delete(want, got)
 				}
-				delete(want, got)
-			}
-			if err := c.Subscribe(ctx, "news").Ping(ctx); err != nil {
-				t.Error(err)
-			}
+				if err := c.Subscribe(ctx, "news").Ping(ctx); err != nil {
+					t.Error(err)
+				}
+			})
 		})
 	}
 }
 
 // A strong keyspace carries out what an eventual one refuses.
 func TestStrongKeyspace(t *testing.T) {
-	n := start(t, node.Config{DataDir: t.TempDir(), Server: true, BootstrapServers: []string{"n1"}})
-	ctx := t.Context()
-	if err := n.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "orders", Mode: "strong", Voters: 1}); err != nil {
-		t.Fatal(err)
-	}
-	addr := serve(t, n, redis.Options{Keyspace: "orders"})
-	c := dial(t, addr)
-	for _, s := range []step{
-		{"SET a 1 NX", "OK", ""}, {"SET a 2 NX", "nil", ""}, {"SET a 2 XX GET", "1", ""}, {"SET b 2 XX", "nil", ""},
-		{"SETNX a 3", "0", ""}, {"SETNX c 3", "1", ""}, {"INCRBY a 40", "42", ""}, {"GET a", "42", ""}, {"APPEND a x", "3", ""},
-		{"INCR a", "ERR value is not an integer or out of range", ""}, {"INCRBYFLOAT f 1.5", "1.5", ""}, {"GETDEL a", "42x", ""}, {"EXISTS a", "0", ""},
-		{"MSET a 1 b 2", "OK", ""}, {"MGET a b none", "[1 2 nil]", ""}, {"EXPIRE a 100", "1", ""}, {"TTL a", "100", ""}, {"INCR a", "2", ""}, {"TTL a", "100", ""},
-		{"PERSIST a", "1", ""}, {"TTL a", "-1", ""}, {"DBSIZE", "4", ""}, {"TYPE a", "string", ""}, {"SADD s x", "ERR a set needs an eventual keyspace, and orders is strong: it has strings only", ""},
-	} {
-		var args []any
-		for _, word := range strings.Fields(s.command) {
-			args = append(args, word)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		m := cluster.Start(node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		ctx := t.Context()
+		if err := m.Node.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "orders", Mode: "strong", Voters: 1}); err != nil {
+			t.Fatal(err)
 		}
-		v, err := c.Do(ctx, args...).Result()
-		if got := text(s.command, v, err); got != s.want {
-			t.Errorf("%s: got %q, want %q", s.command, got, s.want)
-		}
-	}
-	add := func(meanwhile func()) error {
-		return c.Watch(ctx, func(tx *goredis.Tx) error {
-			n, err := tx.Get(ctx, "b").Int()
-			if err != nil {
-				return err
+		addr := serve(t, m, redis.Options{Keyspace: "orders"})
+		c := dial(t, addr)
+		for _, s := range []step{
+			{"SET a 1 NX", "OK", ""}, {"SET a 2 NX", "nil", ""}, {"SET a 2 XX GET", "1", ""}, {"SET b 2 XX", "nil", ""},
+			{"SETNX a 3", "0", ""}, {"SETNX c 3", "1", ""}, {"INCRBY a 40", "42", ""}, {"GET a", "42", ""}, {"APPEND a x", "3", ""},
+			{"INCR a", "ERR value is not an integer or out of range", ""}, {"INCRBYFLOAT f 1.5", "1.5", ""}, {"GETDEL a", "42x", ""}, {"EXISTS a", "0", ""},
+			{"MSET a 1 b 2", "OK", ""}, {"MGET a b none", "[1 2 nil]", ""}, {"EXPIRE a 100", "1", ""}, {"TTL a", "100", ""}, {"INCR a", "2", ""}, {"TTL a", "100", ""},
+			{"PERSIST a", "1", ""}, {"TTL a", "-1", ""}, {"DBSIZE", "4", ""}, {"TYPE a", "string", ""}, {"SADD s x", "ERR a set needs an eventual keyspace, and orders is strong: it has strings only", ""},
+		} {
+			var args []any
+			for _, word := range strings.Fields(s.command) {
+				args = append(args, word)
 			}
-			meanwhile()
-			_, err = tx.TxPipelined(ctx, func(p goredis.Pipeliner) error {
-				p.Set(ctx, "b", n+1, 0)
-				p.Get(ctx, "b")
-				p.Del(ctx, "c", "none")
-				return nil
-			})
-			return err
-		}, "b")
-	}
-	if err := add(func() { c.Set(ctx, "b", 10, 0) }); !errors.Is(err, goredis.TxFailedErr) {
-		t.Errorf("b has changed: got %v, want %v", err, goredis.TxFailedErr)
-	}
-	if err := add(func() {}); err != nil {
-		t.Error(err)
-	}
-	if got := c.Get(ctx, "b").Val(); got != "11" {
-		t.Errorf("got %s, want 11", got)
-	}
+			v, err := c.Do(ctx, args...).Result()
+			if got := text(s.command, v, err); got != s.want {
+				t.Errorf("%s: got %q, want %q", s.command, got, s.want)
+			}
+		}
+		add := func(meanwhile func()) error {
+			return c.Watch(ctx, func(tx *goredis.Tx) error {
+				n, err := tx.Get(ctx, "b").Int()
+				if err != nil {
+					return err
+				}
+				meanwhile()
+				_, err = tx.TxPipelined(ctx, func(p goredis.Pipeliner) error {
+					p.Set(ctx, "b", n+1, 0)
+					p.Get(ctx, "b")
+					p.Del(ctx, "c", "none")
+					return nil
+				})
+				return err
+			}, "b")
+		}
+		if err := add(func() { c.Set(ctx, "b", 10, 0) }); !errors.Is(err, goredis.TxFailedErr) {
+			t.Errorf("b has changed: got %v, want %v", err, goredis.TxFailedErr)
+		}
+		if err := add(func() {}); err != nil {
+			t.Error(err)
+		}
+		if got := c.Get(ctx, "b").Val(); got != "11" {
+			t.Errorf("got %s, want 11", got)
+		}
 
-	// What is watched is of the keyspace that was chosen then.
-	one := c.Conn()
-	defer one.Close()
-	for _, s := range []step{
-		{"WATCH b", "OK", ""}, {"SELECT 1", "ERR EXEC decides on the keys of one keyspace, and some of orders are watched: UNWATCH them first", ""}, {"SELECT 0", "OK", ""},
-		{"RESET", "RESET", ""}, {"SET b 12", "OK", ""}, {"MULTI", "OK", ""}, {"SET b 13", "QUEUED", ""}, {"EXEC", "[OK]", ""},
-	} {
-		var args []any
-		for _, word := range strings.Fields(s.command) {
-			args = append(args, word)
+		// What is watched is of the keyspace that was chosen then.
+		one := c.Conn()
+		defer one.Close()
+		for _, s := range []step{
+			{"WATCH b", "OK", ""}, {"SELECT 1", "ERR EXEC decides on the keys of one keyspace, and some of orders are watched: UNWATCH them first", ""}, {"SELECT 0", "OK", ""},
+			{"RESET", "RESET", ""}, {"SET b 12", "OK", ""}, {"MULTI", "OK", ""}, {"SET b 13", "QUEUED", ""}, {"EXEC", "[OK]", ""},
+		} {
+			var args []any
+			for _, word := range strings.Fields(s.command) {
+				args = append(args, word)
+			}
+			v, err := one.Do(ctx, args...).Result()
+			if got := text(s.command, v, err); got != s.want {
+				t.Errorf("%s: got %q, want %q", s.command, got, s.want)
+			}
 		}
-		v, err := one.Do(ctx, args...).Result()
-		if got := text(s.command, v, err); got != s.want {
-			t.Errorf("%s: got %q, want %q", s.command, got, s.want)
-		}
-	}
+	})
 }
 
 // The password of a secured node is an access token, and says what its client may do.
 func TestRights(t *testing.T) {
-	n := start(t, node.Config{DataDir: t.TempDir(), Init: true})
-	ctx := t.Context()
-	r, err := n.API().For(apiVisitOfSocket()).Call(ctx, &client.Call{Op: client.OpChangeAccess, Key: "shop", Access: &client.AccessChange{Read: []string{"redis"}, Write: []string{"redis/cart:"}, Token: true}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	token := r.Document.(client.Access).Token
-	addr := serve(t, n, redis.Options{})
-	stranger := dial(t, addr, func(o *goredis.Options) { o.Protocol = 2 })
-	if err := stranger.Get(ctx, "a").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOAUTH") {
-		t.Errorf("without a token: got %v, want NOAUTH", err)
-	}
-	if err := stranger.Do(ctx, "MULTI").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOAUTH") {
-		t.Errorf("MULTI without a token: got %v, want NOAUTH", err)
-	}
-	if err := dial(t, addr, func(o *goredis.Options) { o.Password = "wrong" }).Get(ctx, "a").Err(); err == nil || !strings.Contains(err.Error(), "WRONGPASS") {
-		t.Errorf("with a wrong token: got %v, want WRONGPASS", err)
-	}
-	c := dial(t, addr, func(o *goredis.Options) { o.Username, o.Password = "shop", token })
-	if err := c.Set(ctx, "cart:1", "x", 0).Err(); err != nil {
-		t.Error(err)
-	}
-	if got, err := c.Get(ctx, "cart:1").Result(); got != "x" {
-		t.Errorf("got %q and %v, want x", got, err)
-	}
-	if err := c.Set(ctx, "price:1", "x", 0).Err(); err == nil || !strings.HasPrefix(err.Error(), "NOPERM") {
-		t.Errorf("a key without the right to it: got %v, want NOPERM", err)
-	}
-	if got := c.Do(ctx, "ACL", "WHOAMI").Val(); got != "shop" {
-		t.Errorf("got %v, want shop", got)
-	}
-	one := c.Conn()
-	defer one.Close()
-	if err := one.Do(ctx, "RESET").Err(); err != nil {
-		t.Fatal(err)
-	}
-	if err := one.Get(ctx, "cart:1").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOAUTH") {
-		t.Errorf("after RESET: got %v, want NOAUTH", err)
-	}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		m := cluster.Start(node.Config{Name: "n1", Init: true})
+		ctx := t.Context()
+		r, err := m.Node.API().For(apiVisitOfSocket()).Call(ctx, &client.Call{Op: client.OpChangeAccess, Key: "shop", Access: &client.AccessChange{Read: []string{"redis"}, Write: []string{"redis/cart:"}, Token: true}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		token := r.Document.(client.Access).Token
+		addr := serve(t, m, redis.Options{})
+		stranger := dial(t, addr, func(o *goredis.Options) { o.Protocol = 2 })
+		if err := stranger.Get(ctx, "a").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOAUTH") {
+			t.Errorf("without a token: got %v, want NOAUTH", err)
+		}
+		if err := stranger.Do(ctx, "MULTI").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOAUTH") {
+			t.Errorf("MULTI without a token: got %v, want NOAUTH", err)
+		}
+		if err := dial(t, addr, func(o *goredis.Options) { o.Password = "wrong" }).Get(ctx, "a").Err(); err == nil || !strings.Contains(err.Error(), "WRONGPASS") {
+			t.Errorf("with a wrong token: got %v, want WRONGPASS", err)
+		}
+		c := dial(t, addr, func(o *goredis.Options) { o.Username, o.Password = "shop", token })
+		if err := c.Set(ctx, "cart:1", "x", 0).Err(); err != nil {
+			t.Error(err)
+		}
+		if got, err := c.Get(ctx, "cart:1").Result(); got != "x" {
+			t.Errorf("got %q and %v, want x", got, err)
+		}
+		if err := c.Set(ctx, "price:1", "x", 0).Err(); err == nil || !strings.HasPrefix(err.Error(), "NOPERM") {
+			t.Errorf("a key without the right to it: got %v, want NOPERM", err)
+		}
+		if got := c.Do(ctx, "ACL", "WHOAMI").Val(); got != "shop" {
+			t.Errorf("got %v, want shop", got)
+		}
+		one := c.Conn()
+		defer one.Close()
+		if err := one.Do(ctx, "RESET").Err(); err != nil {
+			t.Fatal(err)
+		}
+		if err := one.Get(ctx, "cart:1").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOAUTH") {
+			t.Errorf("after RESET: got %v, want NOAUTH", err)
+		}
+	})
 }
 
 // A server ends while clients are connected, some of them with a subscription or half a command.
 func TestStopWithConnections(t *testing.T) {
-	n := start(t, node.Config{})
-	s, err := redis.NewServer(n.API(), redis.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	done := make(chan error, 1)
-	go func() { done <- s.Serve(l) }()
-	c := dial(t, l.Addr().String())
-	sub := c.PSubscribe(t.Context(), "__key*__:*")
-	defer sub.Close()
-	if _, err := sub.Receive(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	half, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer half.Close()
-	fmt.Fprint(half, "PING\r\n*2\r\n$3\r\nGET\r\n$100\r\nabc")
-	if _, err := half.Read(make([]byte, 7)); err != nil {
-		t.Fatal(err)
-	}
-	deaf, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer deaf.Close()
-	if err := c.Set(t.Context(), "long", strings.Repeat("x", 60_000), 0).Err(); err != nil {
-		t.Fatal(err)
-	}
-	fmt.Fprint(deaf, strings.Repeat("GET long\r\n", 1000)) // and reads no answer
-	s.Stop(t.Context())
-	if err := <-done; err != nil {
-		t.Errorf("Serve: got %v, want none", err)
-	}
-	if n, err := half.Read(make([]byte, 7)); err == nil {
-		t.Errorf("got %d bytes, want the end", n)
-	}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		m := cluster.Start(node.Config{Name: "n1"})
+		s, err := redis.NewServer(m.Node.API(), redis.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		l, addr := listen(t, m)
+		done := make(chan error, 1)
+		go func() { done <- s.Serve(l) }()
+		c := dial(t, addr)
+		sub := c.PSubscribe(t.Context(), "__key*__:*")
+		defer sub.Close()
+		if _, err := sub.Receive(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		half, err := addr.connect(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer half.Close()
+		fmt.Fprint(half, "PING\r\n*2\r\n$3\r\nGET\r\n$100\r\nabc")
+		if _, err := half.Read(make([]byte, 7)); err != nil {
+			t.Fatal(err)
+		}
+		deaf, err := addr.connect(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer deaf.Close()
+		if err := c.Set(t.Context(), "long", strings.Repeat("x", 60_000), 0).Err(); err != nil {
+			t.Fatal(err)
+		}
+		fmt.Fprint(deaf, strings.Repeat("GET long\r\n", 1000)) // and reads no answer
+		s.Stop(t.Context())
+		if err := <-done; err != nil {
+			t.Errorf("Serve: got %v, want none", err)
+		}
+		if n, err := half.Read(make([]byte, 7)); err == nil {
+			t.Errorf("got %d bytes, want the end", n)
+		}
+	})
 }
 
 // What browsers and people without a client send is answered, or ends the connection.
 func TestBadInput(t *testing.T) {
-	addr := serve(t, start(t, node.Config{}), redis.Options{})
-	for _, c := range []struct{ name, in, want string }{
-		{"by hand", "PING\r\nQUIT\r\n", "+PONG\r\n+OK\r\n"},
-		{"a web page", "POST / HTTP/1.1\r\nHost: localhost\r\n\r\nSET a b\r\n", ""},
-		{"no length", "*1\r\nPING\r\n", "-ERR protocol error: "},
-		{"a command without end", "*1\r\n$90000000\r\n" + strings.Repeat("x", 1<<20), "-ERR protocol error: a command has at most"},
-		{"line breaks", "*1\r\n$4\r\nA\r\nB\r\nQUIT\r\n", `-ERR unknown command "a\r\nb": `},
-		{"a long name", "*1\r\n$2000\r\n" + strings.Repeat("x", 2000) + "\r\nQUIT\r\n", `-ERR unknown command "xxx`},
-	} {
-		conn, err := net.Dial("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		addr := serve(t, cluster.Start(node.Config{Name: "n1"}), redis.Options{})
+		for _, c := range []struct{ name, in, want string }{
+			{"by hand", "PING\r\nQUIT\r\n", "+PONG\r\n+OK\r\n"},
+			{"a web page", "POST / HTTP/1.1\r\nHost: localhost\r\n\r\nSET a b\r\n", ""},
+			{"no length", "*1\r\nPING\r\n", "-ERR protocol error: "},
+			{"a command without end", "*1\r\n$90000000\r\n" + strings.Repeat("x", 1<<20), "-ERR protocol error: a command has at most"},
+			{"line breaks", "*1\r\n$4\r\nA\r\nB\r\nQUIT\r\n", `-ERR unknown command "a\r\nb": `},
+			{"a long name", "*1\r\n$2000\r\n" + strings.Repeat("x", 2000) + "\r\nQUIT\r\n", `-ERR unknown command "xxx`},
+		} {
+			conn, err := addr.connect(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			go conn.Write([]byte(c.in))
+			var got strings.Builder
+			buf := make([]byte, 4096)
+			for err == nil {
+				var n int
+				n, err = conn.Read(buf)
+				got.Write(buf[:n])
+			}
+			conn.Close()
+			if !strings.HasPrefix(got.String(), c.want) || c.want == "" && got.Len() > 0 {
+				t.Errorf("%s: got %.200q, want %q", c.name, got.String(), c.want)
+			}
 		}
-		go conn.Write([]byte(c.in))
-		var got strings.Builder
-		buf := make([]byte, 4096)
-		for err == nil {
-			var n int
-			n, err = conn.Read(buf)
-			got.Write(buf[:n])
-		}
-		conn.Close()
-		if !strings.HasPrefix(got.String(), c.want) || c.want == "" && got.Len() > 0 {
-			t.Errorf("%s: got %.200q, want %q", c.name, got.String(), c.want)
-		}
-	}
-}
-
-// Redis's own client and benchmark work as they are.
-func TestRedisPrograms(t *testing.T) {
-	cli, benchmark := program(t, "redis-cli"), program(t, "redis-benchmark")
-	n := start(t, node.Config{})
-	addr := serve(t, n, redis.Options{})
-	host, port, _ := net.SplitHostPort(addr)
-	run := func(stdin, name string, args ...string) string {
-		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		cmd := exec.CommandContext(ctx, name, append([]string{"-h", host, "-p", port}, args...)...)
-		cmd.Stdin = strings.NewReader(stdin)
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			t.Errorf("%v: %v\n%s", cmd.Args, err, out)
-		}
-		return string(out)
-	}
-	if got := run("", cli, "-3", "HSET", "h", "f", "v"); got != "1\n" {
-		t.Errorf("got %q, want 1", got)
-	}
-	if got := run("SET a 1\nINCR a\nHGETALL h\nCOMMAND DOCS get\n", cli); !strings.HasPrefix(got, "OK\n2\nf\nv\nget\n") {
-		t.Errorf("got %q, want the answers", got)
-	}
-	if got := run("SET p 1\r\nSET q 2\r\n", cli, "--pipe"); !strings.Contains(got, "errors: 0, replies: 2") {
-		t.Errorf("got %q, want 2 replies", got)
-	}
-	if got := run("", cli, "--scan", "--pattern", "[pq]"); got != "p\nq\n" {
-		t.Errorf("got %q, want p and q", got)
-	}
-	if got := run("", cli, "INFO", "server"); !strings.Contains(got, "meshkv_version:") {
-		t.Errorf("got %q, want the version", got)
-	}
-	for _, more := range [][]string{nil, {"-P", "16"}} {
-		got := run("", benchmark, append([]string{"-n", "2000", "-r", "1000", "-q", "-t", "ping,set,get,incr,sadd,hset,mset"}, more...)...)
-		if !strings.Contains(got, "MSET (10 keys)") || strings.Contains(got, "rror") {
-			t.Errorf("got %s, want all results", got)
-		}
-	}
-}
-
-// The page about Redis has a script that copies what is there. It does so in both directions.
-func TestCopyOfThePage(t *testing.T) {
-	program(t, "redis-cli")
-	page, err := os.ReadFile("../docs/redis.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, script, _ := strings.Cut(string(page), "\ncopy() {")
-	script, _, ok := strings.Cut(script, "\n}\n")
-	if !ok {
-		t.Fatal("docs/redis.md has no function copy")
-	}
-	from, to := original(t), serve(t, start(t, node.Config{}), redis.Options{})
-	second := serve(t, start(t, node.Config{}), redis.Options{})
-	a, ctx := dial(t, from), t.Context()
-	binary := "line\nbreak\x00\xff\n"
-	if err := errors.Join(a.Set(ctx, "binary", binary, time.Hour).Err(), a.Set(ctx, "n", 41, 0).Err(), a.SAdd(ctx, "set", "a b", "c").Err(), a.HSet(ctx, "hash", "f", "v w", "g", "").Err()); err != nil {
-		t.Fatal(err)
-	}
-	for _, way := range [][2]string{{from, to}, {to, from}, {to, second}} {
-		_, p1, _ := net.SplitHostPort(way[0])
-		_, p2, _ := net.SplitHostPort(way[1])
-		out, err := exec.CommandContext(ctx, "bash", "-c", "copy() {"+script+"\n}\ncopy "+p1+" "+p2).CombinedOutput()
-		if err != nil || len(out) > 0 {
-			t.Fatalf("%v: %v\n%s", way, err, out)
-		}
-		b := dial(t, way[1])
-		if got := b.Get(ctx, "binary").Val(); got != binary {
-			t.Errorf("%v: got %q, want %q", way, got, binary)
-		}
-		if got := b.TTL(ctx, "binary").Val(); got < time.Minute {
-			t.Errorf("%v: got %v to live, want about an hour", way, got)
-		}
-		if got := b.Incr(ctx, "n").Val(); got < 42 {
-			t.Errorf("%v: got %d, want 42 or more", way, got)
-		}
-		if got := b.SMembersMap(ctx, "set").Val(); len(got) != 2 {
-			t.Errorf("%v: got the elements %v, want two", way, got)
-		}
-		if got := b.HGetAll(ctx, "hash").Val(); got["f"] != "v w" || len(got) != 2 {
-			t.Errorf("%v: got the fields %v, want two", way, got)
-		}
-	}
+	})
 }

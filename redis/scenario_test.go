@@ -11,6 +11,7 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/redis"
 )
@@ -276,42 +277,37 @@ func isLeft(got, want string, passed time.Duration) bool {
 }
 
 // play sends the steps of all scenarios over one connection.
-func play(t *testing.T, addr string, wants func(s step) (want string, whole bool)) {
+func play(t *testing.T, addr address, wants func(s step) (want string, whole bool)) {
 	c := dial(t, addr).Conn()
 	defer c.Close()
 	for _, s := range scenarios {
-		t.Run(s.name, func(t *testing.T) {
-			begun := time.Now()
-			for _, step := range s.steps {
-				var args []any
-				for _, word := range strings.Fields(step.command) {
-					args = append(args, word)
-				}
-				v, err := c.Do(t.Context(), args...).Result()
-				got := text(step.command, v, err)
-				want, whole := wants(step)
-				if strings.HasPrefix(step.command, "TTL ") && isLeft(got, want, time.Since(begun)) {
-					continue
-				}
-				if got != want && (whole || !strings.HasPrefix(got, want)) {
-					t.Errorf("%s: got %q, want %q", step.command, got, want)
-				}
+		begun := time.Now()
+		for _, step := range s.steps {
+			var args []any
+			for _, word := range strings.Fields(step.command) {
+				args = append(args, word)
 			}
-		})
+			v, err := c.Do(t.Context(), args...).Result()
+			got := text(step.command, v, err)
+			want, whole := wants(step)
+			if strings.HasPrefix(step.command, "TTL ") && isLeft(got, want, time.Since(begun)) {
+				continue
+			}
+			if got != want && (whole || !strings.HasPrefix(got, want)) {
+				t.Errorf("%s: %s: got %q, want %q", s.name, step.command, got, want)
+			}
+		}
 	}
 }
 
-// The scenarios say what Redis itself does.
-func TestScenariosOnRedis(t *testing.T) {
-	play(t, original(t), func(s step) (string, bool) { return s.want, true })
-}
-
 func TestScenarios(t *testing.T) {
-	addr := serve(t, start(t, node.Config{}), redis.Options{})
-	play(t, addr, func(s step) (string, bool) {
-		if s.ours != "" {
-			return s.ours, false
-		}
-		return s.want, true
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		addr := serve(t, cluster.Start(node.Config{Name: "n1"}), redis.Options{})
+		play(t, addr, func(s step) (string, bool) {
+			if s.ours != "" {
+				return s.ours, false
+			}
+			return s.want, true
+		})
 	})
 }

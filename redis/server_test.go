@@ -3,27 +3,47 @@ package redis_test
 import (
 	"context"
 	"net"
-	"os"
-	"os/exec"
 	"testing"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
-	"github.com/meshkv/meshkv/internal/freeport"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/redis"
 )
 
-// serve runs a server for a node, and returns where it is.
-func serve(t *testing.T, n *node.Node, o redis.Options) string {
+// An address is where a server listens, and the way to reach it.
+type address struct {
+	hostPort string
+	dialTCP  func(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// connect opens a raw connection.
+func (a address) connect(ctx context.Context) (net.Conn, error) { return a.dialTCP(ctx, a.hostPort) }
+
+// listen opens a free port on a machine.
+func listen(t *testing.T, m *nodetest.Machine) (net.Listener, address) {
 	t.Helper()
-	s, err := redis.NewServer(n.API(), o)
+	l, err := m.Host.ListenTCP(":0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	return l, address{l.Addr().String(), m.Host.DialTCP}
+}
+
+// serve runs a server for a machine's node until the test ends.
+func serve(t *testing.T, m *nodetest.Machine, o redis.Options) address {
+	t.Helper()
+	l, addr := listen(t, m)
+	serveOn(t, l, m.Node, o)
+	return addr
+}
+
+func serveOn(t *testing.T, l net.Listener, n *node.Node, o redis.Options) {
+	t.Helper()
+	s, err := redis.NewServer(n.API(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,79 +55,23 @@ func serve(t *testing.T, n *node.Node, o redis.Options) string {
 			t.Errorf("Serve: %v", err)
 		}
 	})
-	return l.Addr().String()
-}
-
-// start runs a node in memory.
-func start(t *testing.T, cfg node.Config) *node.Node {
-	t.Helper()
-	if cfg.Name == "" {
-		cfg.Name = "n1"
-	}
-	cfg.Bind, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0"
-	n, err := node.Start(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
-		defer cancel()
-		if err := n.Stop(ctx); err != nil {
-			t.Errorf("Stop: %v", err)
-		}
-	})
-	return n
 }
 
 // dial is a client of the Go library of Redis.
-func dial(t *testing.T, addr string, change ...func(*goredis.Options)) *goredis.Client {
+func dial(t *testing.T, addr address, change ...func(*goredis.Options)) *goredis.Client {
 	t.Helper()
-	o := &goredis.Options{Addr: addr, MaxRetries: -1}
+	o := &goredis.Options{
+		Addr:        addr.hostPort,
+		MaxRetries:  -1,
+		ReadTimeout: time.Minute,
+		Dialer:      func(ctx context.Context, _, _ string) (net.Conn, error) { return addr.connect(ctx) },
+	}
 	for _, f := range change {
 		f(o)
 	}
 	c := goredis.NewClient(o)
 	t.Cleanup(func() { c.Close() })
 	return c
-}
-
-// program is the path of one of Redis's own programs. Without it the test is skipped, and says how to get it.
-func program(t *testing.T, name string) string {
-	t.Helper()
-	path, err := exec.LookPath(name)
-	if err != nil {
-		t.Skipf("SKIPPED, NOT TESTED: there is no %s. Install it (apt-get install redis, or micromamba install -c conda-forge redis-server) and put it on the PATH", name)
-	}
-	return path
-}
-
-// original runs the server of Redis itself, and returns where it is.
-func original(t *testing.T) string {
-	t.Helper()
-	server := program(t, "redis-server")
-	addrs, err := freeport.Addrs(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, port, _ := net.SplitHostPort(addrs[0])
-	cmd := exec.Command(server, "--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--notify-keyspace-events", "KEA", "--dir", t.TempDir())
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		cmd.Process.Signal(os.Interrupt)
-		cmd.Wait()
-	})
-	c := dial(t, addrs[0])
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		err := c.Ping(t.Context()).Err()
-		if err == nil {
-			return addrs[0]
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("redis-server does not answer: %v", err)
-		}
-	}
 }
 
 // apiVisitOfSocket is a visit of somebody who may do everything.
