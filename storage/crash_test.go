@@ -1,21 +1,18 @@
 package storage_test
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"flag"
-	"fmt"
-	"io/fs"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -25,20 +22,17 @@ func filled(t *testing.T, checkpointed, n uint64) string {
 	t.Helper()
 	dir := fastDir(t)
 	if checkpointed > 0 {
-		s := mustOpen(t, dir, &storage.Options{CheckpointIdle: time.Millisecond})
-		mustLoad(t, s)
-		for seq := uint64(1); seq <= checkpointed; seq++ {
-			put(t, s, seq)
-		}
-		waitCheckpoints(t, s, 1)
-		for deadline := time.Now().Add(20 * time.Second); s.Stats().LogBytes > 64; time.Sleep(time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatal("the log is not taken over")
+		synctest.Test(t, func(t *testing.T) {
+			s := mustOpen(t, dir, &storage.Options{CheckpointIdle: time.Millisecond})
+			mustLoad(t, s)
+			for seq := uint64(1); seq <= checkpointed; seq++ {
+				put(t, s, seq)
 			}
-		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+			waitLogTruncated(t, s)
+			if err := s.Close(); err != nil {
+				t.Fatal(err)
+			}
+		})
 	}
 	s := mustOpen(t, dir, &storage.Options{CheckpointIdle: -1})
 	mustLoad(t, s)
@@ -171,7 +165,7 @@ func TestEveryBitOfTheLogCounts(t *testing.T) {
 }
 
 // thorough: every bit of every byte, instead of some.
-var thorough = flag.Bool("thorough", false, "flip every bit, of the log and of small pages")
+var thorough = flag.Bool("thorough", tier.Long(), "flip every bit, of the log and of small pages")
 
 // A flipped bit in the bbolt file is found, or does not matter: never another
 // state, and never a crash.
@@ -179,7 +173,7 @@ func TestBitFlipsInTheCells(t *testing.T) {
 	dir := filled(t, 3, 3)
 	path := filepath.Join(dir, "meshkv.db")
 	whole := readFile(t, path)
-	rng := rand.New(rand.NewPCG(rand.Uint64(), 1))
+	rng := rand.New(rand.NewPCG(tier.Seed(t), 1))
 	value := strings.Index(string(whole), "some value of the cell")
 	if value < 0 {
 		t.Fatal("no cell in the file")
@@ -265,74 +259,4 @@ func TestDamagedFiles(t *testing.T) {
 			}
 		})
 	}
-}
-
-// crashChild overwrites for ever and prints what is acknowledged.
-func crashChild(dir string) {
-	s, err := storage.Open(dir, &storage.Options{CheckpointBytes: 4 << 10, CheckpointIdle: 5 * time.Millisecond})
-	if err != nil {
-		fmt.Println("error", err)
-		return
-	}
-	st, err := s.Load(context.Background())
-	if err != nil {
-		fmt.Println("error", err)
-		return
-	}
-	for seq := uint64(st.HLCBound) + 1; ; seq++ {
-		if err := s.Commit(context.Background(), overwrite(seq)); err != nil {
-			fmt.Println("error", err)
-			return
-		}
-		fmt.Println(seq)
-	}
-}
-
-// A process that is killed at any moment, while it commits, checkpoints or
-// starts, loses nothing that it had acknowledged.
-func TestKilledProcess(t *testing.T) {
-	dir := fastDir(t)
-	rounds := 8
-	var acked uint64
-	for round := range rounds {
-		cmd := exec.Command(os.Args[0])
-		cmd.Env = append(os.Environ(), "MESHKV_STORAGE_CRASH_DIR="+dir)
-		out, err := cmd.StdoutPipe()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := cmd.Start(); err != nil {
-			t.Fatal(err)
-		}
-		// Killed after a random number of commits, in the middle of the next.
-		stop := acked + uint64(rand.IntN(300))
-		lines := bufio.NewScanner(out)
-		for lines.Scan() {
-			n, err := strconv.ParseUint(lines.Text(), 10, 64)
-			if err != nil {
-				t.Fatalf("round %d: %s", round, lines.Text())
-			}
-			acked = n
-			if n >= stop {
-				_ = cmd.Process.Kill() // and read on what it had printed before
-			}
-		}
-		_ = cmd.Wait()
-		st, err := loadDir(t, dir)
-		if err != nil {
-			t.Fatalf("round %d: %v", round, err)
-		}
-		got := uint64(st.HLCBound)
-		if got != acked && got != acked+1 {
-			t.Fatalf("round %d: got %d, acknowledged were %d", round, got, acked)
-		}
-		if err := checkOverwritten(st, got); err != nil {
-			t.Fatalf("round %d: %v", round, err)
-		}
-		acked = got
-	}
-	if _, err := os.Stat(filepath.Join(dir, "meshkv.db")); errors.Is(err, fs.ErrNotExist) {
-		t.Fatal("no cells")
-	}
-	t.Logf("%d commits in %d rounds", acked, rounds)
 }

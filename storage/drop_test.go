@@ -3,6 +3,7 @@ package storage_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/storage"
@@ -22,61 +23,63 @@ func keyspaceBatch(name string, inc crdt.Inc, from, to uint64) storage.Batch {
 // its name holds only what is new, wherever a checkpoint was cut short: before,
 // within or after the transaction that deletes what the file has of it.
 func TestDropCutShort(t *testing.T) {
-	ctx := context.Background()
-	dropped := storage.Batch{Keyspaces: []storage.KeyspaceBatch{{Name: "a", Reset: true}}}
-	anew := keyspaceBatch("a", 1, 1, 4500) // the same dots again, and more than one transaction takes
-	anew.Keyspaces[0].Reset = true
-	for name, batches := range map[string][]storage.Batch{
-		"dropped":          {dropped},
-		"dropped, written": {dropped, keyspaceBatch("a", 1, 1, 4500)},
-		"begun anew":       {anew},
-		"dropped again":    {anew, dropped},
-		"never there":      {{Keyspaces: []storage.KeyspaceBatch{{Name: "c", Reset: true}}}},
-	} {
-		for _, cuts := range []int{0, 1, 2, 3} {
-			dir := fastDir(t)
-			o := &storage.Options{CheckpointIdle: -1}
-			s := mustOpen(t, dir, o)
-			mustLoad(t, s)
-			m := storagetest.NewModel()
-			commit := func(b storage.Batch) {
-				if err := s.Commit(ctx, b); err != nil {
-					t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		ctx := context.Background()
+		dropped := storage.Batch{Keyspaces: []storage.KeyspaceBatch{{Name: "a", Reset: true}}}
+		anew := keyspaceBatch("a", 1, 1, 4500) // the same dots again, and more than one transaction takes
+		anew.Keyspaces[0].Reset = true
+		for name, batches := range map[string][]storage.Batch{
+			"dropped":          {dropped},
+			"dropped, written": {dropped, keyspaceBatch("a", 1, 1, 4500)},
+			"begun anew":       {anew},
+			"dropped again":    {anew, dropped},
+			"never there":      {{Keyspaces: []storage.KeyspaceBatch{{Name: "c", Reset: true}}}},
+		} {
+			for _, cuts := range []int{0, 1, 2, 3} {
+				dir := fastDir(t)
+				o := &storage.Options{CheckpointIdle: -1}
+				s := mustOpen(t, dir, o)
+				mustLoad(t, s)
+				m := storagetest.NewModel()
+				commit := func(b storage.Batch) {
+					if err := s.Commit(ctx, b); err != nil {
+						t.Fatal(err)
+					}
+					m.Apply(b)
 				}
-				m.Apply(b)
-			}
-			reopen := func() {
+				reopen := func() {
+					if err := s.Close(); err != nil {
+						t.Fatal(err)
+					}
+					s = mustOpen(t, dir, o)
+					if err := m.Check(mustLoad(t, s)); err != nil {
+						t.Fatalf("%s, cut after %d: %v", name, cuts, err)
+					}
+				}
+				commit(keyspaceBatch("a", 1, 1, 600))
+				commit(keyspaceBatch("b", 2, 1, 3))
+				storage.Kick(s)
+				waitCheckpoints(t, s, 1)
+				for _, b := range batches {
+					commit(b)
+				}
+				if cuts > 0 {
+					storage.TryCutCheckpoint(t, s, cuts)
+				}
+				reopen()
+				storage.Kick(s)
+				waitCheckpoints(t, s, 1)
+				reopen()
+				commit(keyspaceBatch("a", 7, 1, 2))
+				storage.Kick(s)
+				waitCheckpoints(t, s, 1)
+				reopen()
 				if err := s.Close(); err != nil {
 					t.Fatal(err)
 				}
-				s = mustOpen(t, dir, o)
-				if err := m.Check(mustLoad(t, s)); err != nil {
-					t.Fatalf("%s, cut after %d: %v", name, cuts, err)
-				}
-			}
-			commit(keyspaceBatch("a", 1, 1, 600))
-			commit(keyspaceBatch("b", 2, 1, 3))
-			storage.Kick(s)
-			waitCheckpoints(t, s, 1)
-			for _, b := range batches {
-				commit(b)
-			}
-			if cuts > 0 {
-				storage.TryCutCheckpoint(t, s, cuts)
-			}
-			reopen()
-			storage.Kick(s)
-			waitCheckpoints(t, s, 1)
-			reopen()
-			commit(keyspaceBatch("a", 7, 1, 2))
-			storage.Kick(s)
-			waitCheckpoints(t, s, 1)
-			reopen()
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
 			}
 		}
-	}
+	})
 }
 
 // What was appended before a drop is gone, what comes after it stays.

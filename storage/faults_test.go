@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/storage"
@@ -185,104 +186,98 @@ func TestFailedWrites(t *testing.T) {
 // Whatever step of beginning a new segment fails, nothing is lost, and the
 // directory goes on from there.
 func TestFailedRotation(t *testing.T) {
-	for fail := 1; fail <= 5; fail++ {
-		for _, persisted := range []bool{false, true} {
-			dir := t.TempDir()
-			layer := &faulty{Files: storage.MachineFiles()}
-			s := mustOpen(t, dir, &storage.Options{Files: layer, CheckpointIdle: 20 * time.Millisecond})
-			mustLoad(t, s)
-			put(t, s, 1)
-			waitCheckpoints(t, s, 1)
-			put(t, s, 2) // the steps that follow are those of the next checkpoint
-			step := 0
-			layer.mu.Lock()
-			layer.write = func(f storage.File, b []byte) (int, error) {
-				if step++; step != fail {
-					return f.Write(b)
-				}
-				if persisted {
-					n, _ := f.Write(b)
+	synctest.Test(t, func(t *testing.T) {
+		for fail := 1; fail <= 5; fail++ {
+			for _, persisted := range []bool{false, true} {
+				dir := t.TempDir()
+				layer := &faulty{Files: storage.MachineFiles()}
+				s := mustOpen(t, dir, &storage.Options{Files: layer, CheckpointIdle: 20 * time.Millisecond})
+				mustLoad(t, s)
+				put(t, s, 1)
+				waitCheckpoints(t, s, 1)
+				put(t, s, 2) // the steps that follow are those of the next checkpoint
+				step := 0
+				layer.mu.Lock()
+				layer.write = func(f storage.File, b []byte) (int, error) {
+					if step++; step != fail {
+						return f.Write(b)
+					}
+					if persisted {
+						n, _ := f.Write(b)
+						return n, errInjected
+					}
+					n, _ := f.Write(b[:len(b)/2])
 					return n, errInjected
 				}
-				n, _ := f.Write(b[:len(b)/2])
-				return n, errInjected
-			}
-			layer.sync = func(f storage.File) error {
-				if step++; step != fail {
-					return f.Sync()
+				layer.sync = func(f storage.File) error {
+					if step++; step != fail {
+						return f.Sync()
+					}
+					return errInjected
 				}
-				return errInjected
-			}
-			layer.mu.Unlock()
-			for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(time.Millisecond) {
-				layer.mu.Lock()
-				reached := step >= min(fail, 4)
 				layer.mu.Unlock()
-				if reached {
-					break
-				}
-				if time.Now().After(deadline) {
-					t.Fatal("the fault was not reached")
-				}
-			}
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
-			for seq := uint64(2); seq <= 3; seq++ {
-				s = mustOpen(t, dir, &storage.Options{CheckpointIdle: -1})
-				st, err := s.Load(context.Background())
-				if err == nil {
-					err = checkOverwritten(st, seq)
-				}
-				if err != nil {
-					t.Fatalf("step %d, persisted %v: %v", fail, persisted, err)
-				}
-				if seq == 2 {
-					put(t, s, 3)
-				}
+				await(t, "the fault", func() bool {
+					layer.mu.Lock()
+					defer layer.mu.Unlock()
+					return step >= min(fail, 4)
+				})
 				if err := s.Close(); err != nil {
 					t.Fatal(err)
 				}
+				for seq := uint64(2); seq <= 3; seq++ {
+					s = mustOpen(t, dir, &storage.Options{CheckpointIdle: -1})
+					st, err := s.Load(context.Background())
+					if err == nil {
+						err = checkOverwritten(st, seq)
+					}
+					if err != nil {
+						t.Fatalf("step %d, persisted %v: %v", fail, persisted, err)
+					}
+					if seq == 2 {
+						put(t, s, 3)
+					}
+					if err := s.Close(); err != nil {
+						t.Fatal(err)
+					}
+				}
 			}
 		}
-	}
+	})
 }
 
 // A checkpoint that was cut short between two transactions leaves part of it in
 // the file; what was dropped since must not come back from there.
 func TestPartialCheckpoint(t *testing.T) {
-	for _, cells := range []uint64{1, 2, 3, 5} {
-		dir := t.TempDir()
-		s := mustOpen(t, dir, &storage.Options{CheckpointIdle: -1})
-		mustLoad(t, s)
-		for seq := uint64(1); seq <= 3; seq++ {
-			put(t, s, seq)
-		}
-		storage.CutCheckpoint(t, s, 1) // cell 3 gets into the file, the position does not
-		for seq := uint64(4); seq <= 3+cells; seq++ {
-			put(t, s, seq)
-		}
-		for range 2 {
+	synctest.Test(t, func(t *testing.T) {
+		for _, cells := range []uint64{1, 2, 3, 5} {
+			dir := t.TempDir()
+			s := mustOpen(t, dir, &storage.Options{CheckpointIdle: -1})
+			mustLoad(t, s)
+			for seq := uint64(1); seq <= 3; seq++ {
+				put(t, s, seq)
+			}
+			storage.CutCheckpoint(t, s, 1) // cell 3 gets into the file, the position does not
+			for seq := uint64(4); seq <= 3+cells; seq++ {
+				put(t, s, seq)
+			}
+			for range 2 {
+				if err := s.Close(); err != nil {
+					t.Fatal(err)
+				}
+				s = mustOpen(t, dir, &storage.Options{CheckpointIdle: 5 * time.Millisecond})
+				if err := checkOverwritten(mustLoad(t, s), 3+cells); err != nil {
+					t.Fatal(err)
+				}
+				waitLogTruncated(t, s)
+				if err := checkOverwritten(mustLoad(t, s), 3+cells); err != nil {
+					t.Fatal(err)
+				}
+			}
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
-			s = mustOpen(t, dir, &storage.Options{CheckpointIdle: 5 * time.Millisecond})
-			if err := checkOverwritten(mustLoad(t, s), 3+cells); err != nil {
-				t.Fatal(err)
-			}
-			for deadline := time.Now().Add(20 * time.Second); s.Stats().LogBytes > 64; time.Sleep(time.Millisecond) {
-				if time.Now().After(deadline) {
-					t.Fatal("the log is not taken over")
-				}
-			}
-			if err := checkOverwritten(mustLoad(t, s), 3+cells); err != nil {
-				t.Fatal(err)
-			}
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
-	}
+	})
 }
 
 // A failed checkpoint stops the store, and the log still has everything.
@@ -327,36 +322,38 @@ func TestDamageUnderCheckpoint(t *testing.T) {
 		"everything":             {first: 0, last: -1, jammed: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := t.TempDir()
-			s := mustOpen(t, dir, &storage.Options{CheckpointIdle: -1})
-			mustLoad(t, s)
-			put(t, s, 1)
-			storage.Kick(s)
-			waitCheckpoints(t, s, 1)
-			storage.DamageCellFile(t, s, c.first, c.last)
-			deadline := time.Now().Add(20 * time.Second)
-			for seq := uint64(2); ; seq++ {
-				err := s.Commit(context.Background(), overwrite(seq))
-				if err != nil {
-					if !errors.Is(err, storage.ErrFailed) || !errors.Is(err, storage.ErrDamaged) {
-						t.Fatalf("got %v, want ErrFailed and ErrDamaged", err)
-					}
-					break
-				}
-				if time.Now().After(deadline) {
-					t.Fatal("the damage is not noticed")
-				}
+			synctest.Test(t, func(t *testing.T) {
+				dir := t.TempDir()
+				s := mustOpen(t, dir, &storage.Options{CheckpointIdle: -1})
+				mustLoad(t, s)
+				put(t, s, 1)
 				storage.Kick(s)
-			}
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
-			if c.jammed {
-				return
-			}
-			if _, err := loadDir(t, dir); !errors.Is(err, storage.ErrDamaged) {
-				t.Fatalf("load: got %v, want ErrDamaged", err)
-			}
+				waitCheckpoints(t, s, 1)
+				storage.DamageCellFile(t, s, c.first, c.last)
+				for seq := uint64(2); ; seq++ {
+					err := s.Commit(context.Background(), overwrite(seq))
+					if err != nil {
+						if !errors.Is(err, storage.ErrFailed) || !errors.Is(err, storage.ErrDamaged) {
+							t.Fatalf("got %v, want ErrFailed and ErrDamaged", err)
+						}
+						break
+					}
+					if seq > 100 {
+						t.Fatal("the damage is not noticed")
+					}
+					storage.Kick(s)
+					synctest.Wait()
+				}
+				if err := s.Close(); err != nil {
+					t.Fatal(err)
+				}
+				if c.jammed {
+					return
+				}
+				if _, err := loadDir(t, dir); !errors.Is(err, storage.ErrDamaged) {
+					t.Fatalf("load: got %v, want ErrDamaged", err)
+				}
+			})
 		})
 	}
 }

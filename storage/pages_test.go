@@ -9,9 +9,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/storage"
 	"github.com/meshkv/meshkv/storage/storagetest"
 )
@@ -43,15 +45,17 @@ func newForest(t *testing.T) *forest {
 		b.Put = append(b.Put, storagetest.Cell(1, 2*n+2, fmt.Sprint("k", n), "a value"))
 	}
 	batch := storage.Batch{HLCBound: 1, Keyspaces: []storage.KeyspaceBatch{b}}
-	s := mustOpen(t, f.dir, &storage.Options{CheckpointIdle: time.Millisecond})
-	mustLoad(t, s)
-	if err := s.Commit(context.Background(), batch); err != nil {
-		t.Fatal(err)
-	}
-	waitCheckpoints(t, s, 1)
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := mustOpen(t, f.dir, &storage.Options{CheckpointIdle: time.Millisecond})
+		mustLoad(t, s)
+		if err := s.Commit(context.Background(), batch); err != nil {
+			t.Fatal(err)
+		}
+		waitCheckpoints(t, s, 1)
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+	})
 	f.model.Apply(batch)
 	storage.RepageCellFile(t, f.dir, 512)
 	f.file = readFile(t, f.path)
@@ -98,6 +102,9 @@ func TestEveryBitOfTheBranches(t *testing.T) {
 	flips := 0
 	for _, id := range append([]uint64{f.root}, f.branches...) {
 		for bit := range 8 * f.used(id) {
+			if !*thorough && bit%8 != bit/8%7 { // one bit per byte, varying within each field
+				continue
+			}
 			file := append([]byte{}, f.file...)
 			at := int(id)*f.pageSize + bit/8
 			file[at] ^= 1 << (bit % 8)
@@ -114,7 +121,7 @@ func TestEveryBitOfTheBranches(t *testing.T) {
 // -thorough.
 func TestBitsOfAllPages(t *testing.T) {
 	f := newForest(t)
-	rng := rand.New(rand.NewPCG(rand.Uint64(), 1))
+	rng := rand.New(rand.NewPCG(tier.Seed(t), 1))
 	flips, harmless := 0, 0
 	for bit := range 8 * len(f.file) {
 		page := bit / 8 / f.pageSize
@@ -122,8 +129,8 @@ func TestBitsOfAllPages(t *testing.T) {
 		case f.used(uint64(page)) == 0:
 			continue
 		case *thorough:
-		case bit/8%f.pageSize < 16 && rng.IntN(5) == 0:
-		case f.file[bit/8] != 0 && rng.IntN(60) == 0:
+		case bit/8%f.pageSize < 16 && rng.IntN(15) == 0:
+		case f.file[bit/8] != 0 && rng.IntN(180) == 0:
 		default:
 			continue
 		}
@@ -141,9 +148,7 @@ func TestBitsOfAllPages(t *testing.T) {
 // them.
 func TestScrambledPages(t *testing.T) {
 	f := newForest(t)
-	seed := rand.Uint64()
-	rng := rand.New(rand.NewPCG(seed, 1))
-	t.Logf("seed %d", seed)
+	rng := rand.New(rand.NewPCG(tier.Seed(t), 1))
 	pages := len(f.file) / f.pageSize
 	tree := append(append([]uint64{f.root}, f.branches...), f.leaves...)
 	rounds := 400

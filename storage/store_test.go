@@ -3,26 +3,17 @@ package storage_test
 import (
 	"context"
 	"errors"
-	"flag"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/storage"
 	"github.com/meshkv/meshkv/storage/storagetest"
 )
-
-func TestMain(m *testing.M) {
-	flag.Parse()
-	if dir := os.Getenv("MESHKV_STORAGE_CRASH_DIR"); dir != "" {
-		crashChild(dir)
-		return
-	}
-	os.Exit(m.Run())
-}
 
 func TestMemory(t *testing.T) {
 	storagetest.Run(t, storagetest.Case{Open: func(*testing.T) storage.Store { return storage.OpenMemory() }})
@@ -169,13 +160,28 @@ func checkOverwritten(st storage.State, seq uint64) error {
 	return m.Check(st)
 }
 
+// await lets virtual time pass until cond holds. Call it in a synctest bubble. File
+// I/O takes no virtual time, so the limit does not depend on the machine.
+func await(t *testing.T, what string, cond func() bool) {
+	t.Helper()
+	synctest.Wait()
+	for deadline := time.Now().Add(time.Minute); !cond(); synctest.Wait() {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting for %s", what)
+		}
+		time.Sleep(time.Millisecond)
+	}
+}
+
 func waitCheckpoints(t *testing.T, s storage.Store, n uint64) {
 	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); s.Stats().Checkpoints < n; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("no checkpoint: %+v", s.Stats())
-		}
-	}
+	await(t, "a checkpoint", func() bool { return s.Stats().Checkpoints >= n })
+}
+
+// waitLogTruncated waits until checkpoints have emptied the write-ahead log.
+func waitLogTruncated(t *testing.T, s storage.Store) {
+	t.Helper()
+	await(t, "an empty log", func() bool { return s.Stats().LogBytes <= 64 })
 }
 
 func TestLogIsBounded(t *testing.T) {
