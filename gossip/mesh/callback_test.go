@@ -3,14 +3,16 @@ package mesh
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
 // A node that advertises an address at which nobody answers hears that from its peers, and they know it, too.
 func TestCallBackAtAWrongAddress(t *testing.T) {
-	virtual(t, func(t *testing.T, c *memoryCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
 		nodes := c.form(3, nil)
-		wrong := c.begin(3, bornNow(3), 7950, func(cfg *Config) { cfg.Advertise = "10.9.9.9:7950" }, nodes[0].Addr())
+		wrong := c.startAt(3, bornNow(3), meshPort, func(cfg *Config) { cfg.Advertise = "10.9.9.9:7950" }, nodes[0].Addr())
 		wrong.until("its peers did not reach it", 20*time.Second, func() bool {
 			return slices.Contains(wrong.NotReachedBy(), nameOf(0))
 		})

@@ -2,32 +2,29 @@ package mesh
 
 import (
 	"context"
-	"flag"
+	"fmt"
 	"log/slog"
+	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/gossip/faultnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
-// fast are timings for tests that do not measure the defaults. A machine that is busy with other
-// packages' tests stalls this process for more than a second at times.
-var fast = Timings{
-	ProbeInterval: 200 * time.Millisecond, ProbeTimeout: 150 * time.Millisecond, SuspicionMult: 8,
-	GossipInterval: 40 * time.Millisecond, Redial: 500 * time.Millisecond, DialTimeout: time.Second,
-	LinkPing: 200 * time.Millisecond, LinkSilence: 3 * time.Second, NameGrace: time.Second,
-}
-
-// TestMain runs more tests at once than there are cores: they wait most of the time.
-func TestMain(m *testing.M) {
-	flag.Parse()
-	flag.Set("test.parallel", "4")
-	os.Exit(m.Run())
-}
+const (
+	// patience bounds the wait for something that should happen soon.
+	patience = 20 * time.Second
+	// latency is the one-way delay of the test network.
+	latency = 100 * time.Microsecond
+	// meshPort is the port at which nodes that serve as well-known seeds listen.
+	meshPort = 7950
+)
 
 // node is a running Mesh whose links are read until they end.
 type node struct {
@@ -44,12 +41,24 @@ type node struct {
 	change chan struct{}
 }
 
+// A cluster starts nodes with the default timings.
 type cluster struct {
-	t   *testing.T
-	net *faultnet.Network
+	t       *testing.T
+	net     *testnet.Network // nil: the machine's loopback interface
+	started atomic.Int32
 }
 
-func newCluster(t *testing.T) *cluster { return &cluster{t: t, net: faultnet.New(1)} }
+// newCluster returns a cluster on an in-memory network. It must be called in a
+// synctest bubble, which fails the test if a goroutine outlives the nodes.
+func newCluster(t *testing.T) *cluster {
+	// A bubble starts at swimEpoch, where swimFloor has no effect yet.
+	time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
+	// memberlist does not wait for its goroutines; they exit with their probes.
+	t.Cleanup(func() { time.Sleep(patience) })
+	c := &cluster{t: t, net: testnet.New(1)}
+	c.net.SetDelay(testnet.Route{}, latency)
+	return c
+}
 
 func logTo(t *testing.T, name string) *slog.Logger {
 	if os.Getenv("MESH_LOG") == "" {
@@ -58,15 +67,17 @@ func logTo(t *testing.T, name string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", name)
 }
 
-// start runs a node on a port of its own; edit may change its configuration.
+// start runs a node on the host of the same name, at a port that no other node
+// has had. edit, if not nil, may change its configuration.
 func (c *cluster) start(name string, inc uint64, edit func(*Config), seeds ...string) *node {
 	c.t.Helper()
 	cfg := Config{
-		Name: name, Cluster: "test", Bind: "127.0.0.1:0", Inc: inc, Join: seeds, Timings: fast,
+		Name: name, Cluster: "test", Bind: "127.0.0.1:0", Inc: inc, Join: seeds,
 		Logger: logTo(c.t, name),
 	}
 	if c.net != nil {
-		cfg.Network = c.net.Node(name)
+		host := c.net.Host(name)
+		cfg.Network, cfg.Bind = host, host.Addr(uint16(9000+c.started.Add(1)))
 	}
 	if edit != nil {
 		edit(&cfg)
@@ -97,6 +108,46 @@ func (c *cluster) start(name string, inc uint64, edit func(*Config), seeds ...st
 	}()
 	c.t.Cleanup(n.kill)
 	return n
+}
+
+// nameOf returns the name of the i-th node, which is also that of its host.
+func nameOf(i int) string { return fmt.Sprintf("n%03d", i) }
+
+// addrOf returns an address on the host of the i-th node.
+func (c *cluster) addrOf(i int, port uint16) string { return c.net.Host(nameOf(i)).Addr(port) }
+
+// startAt starts the i-th node at the given port.
+func (c *cluster) startAt(i int, inc uint64, port uint16, edit func(*Config), seeds ...string) *node {
+	c.t.Helper()
+	return c.start(nameOf(i), inc, func(cfg *Config) {
+		cfg.Bind = c.addrOf(i, port)
+		if edit != nil {
+			edit(cfg)
+		}
+	}, seeds...)
+}
+
+// visitor returns a host that runs no node.
+func (c *cluster) visitor() *testnet.Host { return c.net.Host("visitor") }
+
+// dial opens a stream from the visitor. It has a deadline, and is closed when the
+// test ends.
+func (c *cluster) dial(addr string) net.Conn {
+	c.t.Helper()
+	conn, err := c.visitor().DialTCP(c.t.Context(), addr)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(func() { conn.Close() })
+	conn.SetDeadline(time.Now().Add(patience))
+	return conn
+}
+
+// send sends a packet from the visitor.
+func (c *cluster) send(addr string, packet []byte) {
+	conn := must(c.visitor().ListenUDP(":0"))
+	defer conn.Close()
+	must(conn.WriteTo(packet, net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr))))
 }
 
 func (n *node) update(f func()) {

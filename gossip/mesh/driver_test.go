@@ -11,51 +11,39 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/meshkv/meshkv/gossip/faultnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
-// Not parallel: it counts goroutines.
+// Run leaves no goroutine behind, even if dials are pending. The bubble fails the
+// test otherwise.
 func TestRunLeavesNothing(t *testing.T) {
-	before := runtime.NumGoroutine()
-	c := newCluster(t)
-	a := c.start("a", 11, nil)
-	b := c.start("b", 12, nil, a.Addr())
-	d := c.start("d", 13, nil, a.Addr(), "127.0.0.1:1", "nobody.invalid:1")
-	meet(patience, a, b, d)
-	c.net.Partition([]string{"a", "b"}, []string{"d"}) // dials hang
-	d.sees(patience, StatusFailed, "a", "b")
-	for _, n := range []*node{a, b, d} {
-		n.kill()
-		if _, open := <-n.Events(); open {
-			t.Error("events after the end")
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		a := c.start("a", 11, nil)
+		b := c.start("b", 12, nil, a.Addr())
+		d := c.start("d", 13, nil, a.Addr(), "127.0.0.1:1", "nobody.invalid:1")
+		meet(patience, a, b, d)
+		c.net.Partition([]string{"a", "b"}, []string{"d"}) // dials hang
+		d.sees(patience, StatusFailed, "a", "b")
+		for _, n := range []*node{a, b, d} {
+			n.kill()
+			if _, open := <-n.Events(); open {
+				t.Error("events after the end")
+			}
+			if err := n.Close(); err != nil {
+				t.Errorf("close after Run: %v", err)
+			}
+			if err := n.Run(context.Background()); !errors.Is(err, ErrNotRunning) {
+				t.Errorf("second Run: %v", err)
+			}
 		}
-		if err := n.Close(); err != nil {
-			t.Errorf("close after Run: %v", err)
-		}
-		if err := n.Run(context.Background()); !errors.Is(err, ErrNotRunning) {
-			t.Errorf("second Run: %v", err)
-		}
-	}
-	c.net.Heal() // closes what was closed across the partition
-	// memberlist does not join its own goroutines; they end at once, or with a probe.
-	for timeout := time.After(patience); ; {
-		n := runtime.NumGoroutine()
-		if n <= before {
-			return
-		}
-		select {
-		case <-timeout:
-			buf := make([]byte, 1<<20)
-			t.Fatalf("%d goroutines before, %d after\n%s", before, n, buf[:runtime.Stack(buf, true)])
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
+	})
 }
 
 func TestCloseWithoutRun(t *testing.T) {
@@ -122,35 +110,37 @@ func TestAdvertise(t *testing.T) {
 	}
 }
 
-// The defaults: a dead node, and one whose host is gone, are failed within about 5 s; the limit here leaves
-// room for a busy machine. Not parallel: it measures.
+// With the default timings, a dead node and an unreachable one are usually detected
+// after 5 s. The limit allows for the random order of probes.
 func TestDetectionByDefaults(t *testing.T) {
-	c := newCluster(t)
-	nodes := []*node{c.start("n0", 10, lan)}
-	for i := 1; i < 5; i++ {
-		nodes = append(nodes, c.start(fmt.Sprintf("n%d", i), uint64(10+i), lan, nodes[0].Addr()))
-	}
-	meet(patience, nodes...)
-	nodes[4].kill()
-	c.net.Partition([]string{"n0", "n1", "n2"}, []string{"n3"})
-	start := time.Now()
-	for _, n := range nodes[:3] {
-		n.sees(patience, StatusFailed, "n3", "n4")
-	}
-	took := time.Since(start)
-	t.Logf("detected after %v", took)
-	if took > 10*time.Second {
-		t.Errorf("detected after %v", took)
-	}
-	for _, n := range nodes[:3] {
-		n.mu.Lock()
-		for _, e := range n.events {
-			if e.Status == StatusFailed && e.Name != "n3" && e.Name != "n4" {
-				t.Errorf("%s: %s failed by mistake", n.self.name, e.Name)
-			}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		nodes := []*node{c.start("n0", 10, nil)}
+		for i := 1; i < 5; i++ {
+			nodes = append(nodes, c.start(fmt.Sprintf("n%d", i), uint64(10+i), nil, nodes[0].Addr()))
 		}
-		n.mu.Unlock()
-	}
+		meet(patience, nodes...)
+		nodes[4].kill()
+		c.net.Partition([]string{"n0", "n1", "n2"}, []string{"n3"})
+		start := time.Now()
+		for _, n := range nodes[:3] {
+			n.sees(patience, StatusFailed, "n3", "n4")
+		}
+		took := time.Since(start)
+		t.Logf("detected after %v", took)
+		if took > 10*time.Second {
+			t.Errorf("detected after %v", took)
+		}
+		for _, n := range nodes[:3] {
+			n.mu.Lock()
+			for _, e := range n.events {
+				if e.Status == StatusFailed && e.Name != "n3" && e.Name != "n4" {
+					t.Errorf("%s: %s failed by mistake", n.self.name, e.Name)
+				}
+			}
+			n.mu.Unlock()
+		}
+	})
 }
 
 func TestReadSnapshot(t *testing.T) {
@@ -179,141 +169,139 @@ func TestReadSnapshot(t *testing.T) {
 // died, so that serf's own rejoin has nobody to ask.
 func TestSnapshotRejoins(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	path := filepath.Join(t.TempDir(), "members.snapshot")
-	reap := func(c *Config) { c.ReapAfter = 300 * time.Millisecond }
-	keep := func(c *Config) { reap(c); c.SnapshotPath = path }
-	a := c.start("a", 11, keep)
-	b := c.start("b", 12, reap, a.Addr())
-	meet(patience, a, b)
-	c.net.Partition([]string{"a"}, []string{"b"})
-	a.sees(patience, StatusReaped, "b")
-	b.sees(patience, StatusReaped, "a")
-	a.kill()
-	c.net.Heal()
-	a = c.start("a", 13, keep)
-	b.knows(patience, "a", 13)
-	meet(patience, a, b)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		path := filepath.Join(t.TempDir(), "members.snapshot")
+		reap := func(c *Config) { c.ReapAfter = 300 * time.Millisecond }
+		keep := func(c *Config) { reap(c); c.SnapshotPath = path }
+		a := c.start("a", 11, keep)
+		b := c.start("b", 12, reap, a.Addr())
+		meet(patience, a, b)
+		c.net.Partition([]string{"a"}, []string{"b"})
+		a.sees(patience, StatusReaped, "b")
+		b.sees(patience, StatusReaped, "a")
+		a.kill()
+		c.net.Heal()
+		a = c.start("a", 13, keep)
+		b.knows(patience, "a", 13)
+		meet(patience, a, b)
+	})
 }
-
-func lan(c *Config) { c.Timings = Timings{} }
 
 // F7: many that join at once through one seed do not wait for each other.
 func TestF7ParallelJoins(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	nodes := []*node{c.start("n0", 10, lan)}
-	start := time.Now()
-	for i := 1; i <= 8; i++ {
-		nodes = append(nodes, c.start(fmt.Sprintf("n%d", i), uint64(10+i), lan, nodes[0].Addr()))
-	}
-	meet(patience, nodes...)
-	t.Logf("full mesh after %v", time.Since(start))
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		nodes := []*node{c.start("n0", 10, nil)}
+		start := time.Now()
+		for i := 1; i <= 8; i++ {
+			nodes = append(nodes, c.start(fmt.Sprintf("n%d", i), uint64(10+i), nil, nodes[0].Addr()))
+		}
+		meet(patience, nodes...)
+		t.Logf("full mesh after %v", time.Since(start))
+	})
 }
 
 // F5: all but one restart at once, some elsewhere, while one stays dead: everybody sees the new ones, the dead
 // one is reaped everywhere, and does not come back.
 func TestF5MassRestart(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	// The defaults, except that a death shows in half the time, and that no push/pull comes by
-	// itself: of two nodes that both came back at other ports, each may have heard of the
-	// other while it still took its former self for alive, and must not depend on that.
-	reap := func(c *Config) {
-		c.Timings = Timings{ProbeInterval: 300 * time.Millisecond, PushPullInterval: time.Hour}
-		c.ReapAfter = 2 * time.Second
-	}
-	nodes := []*node{c.start("n0", 10, reap)}
-	for i := 1; i < 6; i++ {
-		nodes = append(nodes, c.start(fmt.Sprintf("n%d", i), uint64(10+i), reap, nodes[0].Addr()))
-	}
-	meet(patience, nodes...)
-	for _, n := range nodes[1:] {
-		n.kill()
-	}
-	live := []*node{nodes[0]}
-	for i := 1; i < 5; i++ {
-		live = append(live, c.start(fmt.Sprintf("n%d", i), uint64(20+i), func(c *Config) {
-			reap(c)
-			if i%2 == 0 {
-				c.Bind = nodes[i].Addr()
-			}
-		}, nodes[0].Addr()))
-	}
-	for i := 1; i < 5; i++ {
-		nodes[0].knows(patience, fmt.Sprintf("n%d", i), uint64(20+i))
-	}
-	meet(patience, live...)
-	nodes[0].sees(patience, StatusReaped, "n5")
-	for _, n := range live {
-		n.until("no ghost", patience, func() bool {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		// The defaults, except that a death shows in half the time, and that no push/pull comes by
+		// itself: of two nodes that both came back at other ports, each may have heard of the
+		// other while it still took its former self for alive, and must not depend on that.
+		reap := func(c *Config) {
+			c.Timings = Timings{ProbeInterval: 300 * time.Millisecond, PushPullInterval: time.Hour}
+			c.ReapAfter = 2 * time.Second
+		}
+		nodes := []*node{c.start("n0", 10, reap)}
+		for i := 1; i < 6; i++ {
+			nodes = append(nodes, c.start(fmt.Sprintf("n%d", i), uint64(10+i), reap, nodes[0].Addr()))
+		}
+		meet(patience, nodes...)
+		for _, n := range nodes[1:] {
+			n.kill()
+		}
+		live := []*node{nodes[0]}
+		for i := 1; i < 5; i++ {
+			live = append(live, c.start(fmt.Sprintf("n%d", i), uint64(20+i), func(c *Config) {
+				reap(c)
+				if i%2 == 0 {
+					c.Bind = nodes[i].Addr()
+				}
+			}, nodes[0].Addr()))
+		}
+		for i := 1; i < 5; i++ {
+			nodes[0].knows(patience, fmt.Sprintf("n%d", i), uint64(20+i))
+		}
+		meet(patience, live...)
+		nodes[0].sees(patience, StatusReaped, "n5")
+		for _, n := range live {
+			n.until("no ghost", patience, func() bool {
+				for _, m := range n.Members() {
+					if m.Name == "n5" {
+						return false
+					}
+				}
+				return true
+			})
+		}
+		for _, n := range live {
 			for _, m := range n.Members() {
-				if m.Name == "n5" {
-					return false
+				if m.Name == "n5" || m.Status != StatusAlive {
+					t.Errorf("%s: %v", n.self.name, m)
 				}
 			}
-			return true
-		})
-	}
-	for _, n := range live {
-		for _, m := range n.Members() {
-			if m.Name == "n5" || m.Status != StatusAlive {
-				t.Errorf("%s: %v", n.self.name, m)
-			}
 		}
-	}
+	})
 }
 
 // A flood on the port is counted and harms nobody.
 func TestGarbage(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	a := c.start("a", 11, lan)
-	b := c.start("b", 12, lan, a.Addr())
-	meet(patience, a, b)
-	udp, err := net.Dial("udp", a.Addr())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer udp.Close()
-	udp.Write([]byte{magicByte, 1, 2})
-	udp.Write([]byte{99, 1, 2})
-	udp.Write([]byte{3, 1, 2}) // memberlist's, and bad
-	for _, first := range [][]byte{{99}, {magicByte, 'x', 1, 2, 3, 4, 5, 6}, {22, 3, 1}, {6, 0xff}, appendOpening(nil, 1, []byte{0, 9, 0, 0, 0, 0, 0, 0, 0, 1})} {
-		tcp, err := net.Dial("tcp", a.Addr())
-		if err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		a := c.start("a", 11, nil)
+		b := c.start("b", 12, nil, a.Addr())
+		meet(patience, a, b)
+		c.send(a.Addr(), []byte{magicByte, 1, 2})
+		c.send(a.Addr(), []byte{99, 1, 2})
+		c.send(a.Addr(), []byte{3, 1, 2}) // memberlist's, and bad
+		for _, first := range [][]byte{{99}, {magicByte, 'x', 1, 2, 3, 4, 5, 6}, {22, 3, 1}, {6, 0xff}, appendOpening(nil, 1, []byte{0, 9, 0, 0, 0, 0, 0, 0, 0, 1})} {
+			tcp := c.dial(a.Addr())
+			tcp.Write(first)
+			if _, err := io.Copy(io.Discard, tcp); errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("%v: the stream is left open", first)
+			}
 		}
-		tcp.Write(first)
-		tcp.SetReadDeadline(time.Now().Add(patience))
-		if _, err := io.Copy(io.Discard, tcp); errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("%v: the stream is left open", first)
+		a.until("counters", patience, func() bool {
+			s := a.Stats()
+			return s.PacketsOurs == 1 && s.PacketsUnknown == 1 && s.StreamsUnknown >= 3 && s.LinksRefused == 1
+		})
+		if s := a.Stats(); s.Links != 1 || s.Alive != 2 {
+			t.Errorf("%+v", s)
 		}
-		tcp.Close()
-	}
-	a.until("counters", patience, func() bool {
-		s := a.Stats()
-		return s.PacketsOurs == 1 && s.PacketsUnknown == 1 && s.StreamsUnknown >= 3 && s.LinksRefused == 1
 	})
-	if s := a.Stats(); s.Links != 1 || s.Alive != 2 {
-		t.Errorf("%+v", s)
-	}
 }
 
 func TestLatency(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	c.net.SetLatency(40 * time.Millisecond)
-	a := c.start("a", 11, nil)
-	b := c.start("b", 12, nil, a.Addr())
-	meet(patience, a, b)
-	a.until("round trip", patience, func() bool {
-		for _, m := range a.Members() {
-			if m.Name == "b" && m.RTT >= 80*time.Millisecond && m.RTT < time.Second {
-				return true
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.net.SetDelay(testnet.Route{}, 40*time.Millisecond)
+		a := c.start("a", 11, nil)
+		b := c.start("b", 12, nil, a.Addr())
+		meet(patience, a, b)
+		a.until("round trip", patience, func() bool {
+			for _, m := range a.Members() {
+				if m.Name == "b" && m.RTT == 80*time.Millisecond {
+					return true
+				}
 			}
-		}
-		return false
+			return false
+		})
 	})
 }
 
@@ -345,63 +333,64 @@ func TestLibraryLog(t *testing.T) {
 	}
 }
 
-// TestLongPartition takes minutes: MESH_LONG=1 runs it with the defaults.
+// Links and membership recover within 4 s of the end of a long partition.
 func TestLongPartition(t *testing.T) {
-	if os.Getenv("MESH_LONG") == "" {
-		t.Skip("takes 90 s; MESH_LONG=1 runs it")
-	}
-	c := &cluster{t: t, net: faultnet.New(1)}
-	nodes := []*node{c.start("n0", 10, lan)}
-	for i := 1; i < 5; i++ {
-		nodes = append(nodes, c.start(fmt.Sprintf("n%d", i), uint64(10+i), lan, nodes[0].Addr()))
-	}
-	meet(patience, nodes...)
-	for _, cut := range []time.Duration{60 * time.Second, 20 * time.Second} {
-		c.net.Partition([]string{"n0", "n1"}, []string{"n2", "n3", "n4"})
-		time.Sleep(cut)
-		c.net.Heal()
-		start := time.Now()
-		for i, n := range nodes {
-			for j, o := range nodes {
-				if i != j {
-					n.linked(patience, o.self.name)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		nodes := []*node{c.start("n0", 10, nil)}
+		for i := 1; i < 5; i++ {
+			nodes = append(nodes, c.start(fmt.Sprintf("n%d", i), uint64(10+i), nil, nodes[0].Addr()))
+		}
+		meet(patience, nodes...)
+		for _, cut := range []time.Duration{60 * time.Second, 20 * time.Second} {
+			c.net.Partition([]string{"n0", "n1"}, []string{"n2", "n3", "n4"})
+			time.Sleep(cut)
+			c.net.Heal()
+			start := time.Now()
+			for i, n := range nodes {
+				for j, o := range nodes {
+					if i != j {
+						n.linked(patience, o.self.name)
+					}
 				}
 			}
+			links := time.Since(start)
+			meet(patience, nodes...)
+			took := time.Since(start)
+			t.Logf("cut %v: links after %v, membership after %v", cut, links, took)
+			if took > 4*time.Second {
+				t.Errorf("healed after %v", took)
+			}
 		}
-		links := time.Since(start)
-		meet(patience, nodes...)
-		took := time.Since(start)
-		t.Logf("cut %v: links after %v, membership after %v", cut, links, took)
-		if took > 4*time.Second {
-			t.Errorf("healed after %v", took)
-		}
-	}
+	})
 }
 
 // A hello of the far future is refused at either end, told why, and counted.
 func TestFutureRefused(t *testing.T) {
-	m, err := New(Config{Name: "a", Inc: 1, Bind: "127.0.0.1:0"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer m.Close()
-	forged := hello{name: "b", inc: math.MaxUint64, addr: "127.0.0.1:1"}
-	dialed, _ := tcpPair(t)
-	var refused *refusedError
-	if _, err := m.register(t.Context(), dialed, m.identity(), forged, true); !errors.As(err, &refused) || refused.code != refusedFuture {
-		t.Errorf("dialed: got %v", err)
-	}
-	ours, theirs := tcpPair(t)
-	if _, err := theirs.Write(appendHello(nil, forged)[1:]); err != nil {
-		t.Fatal(err)
-	}
-	m.answer(t.Context(), ours, func() {})
-	if _, err := readHello(theirs); !errors.As(err, &refused) || refused.code != refusedFuture || refused.name != "a" {
-		t.Errorf("answered: got %v", err)
-	}
-	if s := m.Stats(); s.LinksFuture != 2 || s.LinksRefused != 2 || s.Links != 0 {
-		t.Errorf("counted %d of %d, %d links", s.LinksFuture, s.LinksRefused, s.Links)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		m, err := New(Config{Name: "a", Inc: 1, Network: testnet.New(1).Host("a")})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer m.Close()
+		forged := hello{name: "b", inc: math.MaxUint64, addr: "127.0.0.1:1"}
+		dialed, _ := memoryPair(t)
+		var refused *refusedError
+		if _, err := m.register(t.Context(), dialed, m.identity(), forged, true); !errors.As(err, &refused) || refused.code != refusedFuture {
+			t.Errorf("dialed: got %v", err)
+		}
+		ours, theirs := memoryPair(t)
+		if _, err := theirs.Write(appendHello(nil, forged)[1:]); err != nil {
+			t.Fatal(err)
+		}
+		m.answer(t.Context(), ours, func() {})
+		if _, err := readHello(theirs); !errors.As(err, &refused) || refused.code != refusedFuture || refused.name != "a" {
+			t.Errorf("answered: got %v", err)
+		}
+		if s := m.Stats(); s.LinksFuture != 2 || s.LinksRefused != 2 || s.Links != 0 {
+			t.Errorf("counted %d of %d, %d links", s.LinksFuture, s.LinksRefused, s.Links)
+		}
+	})
 }
 
 // Whenever a link is given, those to the same peer that were given before have ended, however many
@@ -469,33 +458,35 @@ func TestReplacedLinkHasEnded(t *testing.T) {
 // A peer that takes nothing delays the farewell for a moment, and for itself only.
 func TestByeToStalledPeer(t *testing.T) {
 	t.Parallel()
-	m, err := New(Config{Name: "a", Inc: 1, Bind: "127.0.0.1:0"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer m.Close()
-	peers := make(map[string]net.Conn)
-	for _, name := range []string{"b", "c", "d", "e"} {
-		var conn net.Conn
-		conn, peers[name] = net.Pipe() // takes nothing until it is read
-		if _, err := m.register(t.Context(), conn, m.identity(), hello{name: name, inc: 1, addr: "127.0.0.1:1"}, false); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		m, err := New(Config{Name: "a", Inc: 1, Network: testnet.New(1).Host("a")})
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	got := make(chan error, 1)
-	go func() { // one of them listens
-		_, err := io.ReadFull(peers["d"], make([]byte, frameHead))
-		got <- err
-	}()
-	start := time.Now()
-	m.sayBye()
-	if took := time.Since(start); took > byeTimeout+5*time.Second {
-		t.Errorf("took %v", took)
-	}
-	if err := <-got; err != nil {
-		t.Errorf("who listens: %v", err)
-	}
-	if m.byName["d"].Err() != nil || m.byName["b"].Err() == nil {
-		t.Errorf("links: %v, %v", m.byName["d"].Err(), m.byName["b"].Err())
-	}
+		defer m.Close()
+		peers := make(map[string]net.Conn)
+		for _, name := range []string{"b", "c", "d", "e"} {
+			var conn net.Conn
+			conn, peers[name] = net.Pipe() // takes nothing until it is read
+			if _, err := m.register(t.Context(), conn, m.identity(), hello{name: name, inc: 1, addr: "127.0.0.1:1"}, false); err != nil {
+				t.Fatal(err)
+			}
+		}
+		got := make(chan error, 1)
+		go func() { // one of them listens
+			_, err := io.ReadFull(peers["d"], make([]byte, frameHead))
+			got <- err
+		}()
+		start := time.Now()
+		m.sayBye()
+		if took := time.Since(start); took != byeTimeout {
+			t.Errorf("took %v", took)
+		}
+		if err := <-got; err != nil {
+			t.Errorf("who listens: %v", err)
+		}
+		if m.byName["d"].Err() != nil || m.byName["b"].Err() == nil {
+			t.Errorf("links: %v, %v", m.byName["d"].Err(), m.byName["b"].Err())
+		}
+	})
 }

@@ -3,30 +3,33 @@ package mesh
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/tier"
 )
-
-func nameOf(i int) string { return fmt.Sprintf("n%03d", i) }
 
 // bornNow is an incarnation.
 func bornNow(i int) uint64 { return uint64(crdt.NewInc(time.Now().UnixMilli(), uint64(i))) }
 
 // form starts n nodes on the default port, each with the first three as seeds. More than 9 want links to the next 4 on
 // either side only, as an overlay would have it.
-func (c *memoryCluster) form(n int, edit func(*Config)) []*node {
-	seeds := []string{memoryHostOf(0) + ":7950", memoryHostOf(1) + ":7950", memoryHostOf(2) + ":7950"}
+func (c *cluster) form(n int, edit func(*Config)) []*node {
 	nodes := make([]*node, n)
 	for i := range nodes {
-		nodes[i] = c.begin(i, bornNow(i), 7950, edit, seeds...)
+		nodes[i] = c.startAt(i, bornNow(i), meshPort, edit, c.seeds()...)
 		nodes[i].wantRing(i, n)
 	}
 	return nodes
+}
+
+// seeds returns the addresses of the first three nodes that form starts.
+func (c *cluster) seeds() []string {
+	return []string{c.addrOf(0, meshPort), c.addrOf(1, meshPort), c.addrOf(2, meshPort)}
 }
 
 func (n *node) wantRing(i, size int) {
@@ -40,26 +43,25 @@ func (n *node) wantRing(i, size int) {
 	n.Want(names)
 }
 
-// F6: a cut of 30 s, of 5 min, and beyond the time after which both sides have forgotten each other, with the default timings:
-// everybody is a member again within 60 s. What is forgotten after 24 h by default is so after 1 h here, which
-// changes nothing else; MESH_LONG=1 takes the 24 h.
+// F6: all nodes are members again soon after a partition ends, even if it lasted so
+// long that both sides reaped each other. Only the campaign waits for the default
+// ReapAfter of 24 h.
 func TestF6CutsHeal(t *testing.T) {
-	reap, beyond := time.Hour, 65*time.Minute
-	if os.Getenv("MESH_LONG") != "" {
-		reap, beyond = 24*time.Hour, 26*time.Hour
-	}
+	reap := tier.Size(10*time.Minute, 24*time.Hour)
+	beyond := tier.Size(12*time.Minute, 26*time.Hour)
 	for _, cut := range []time.Duration{30 * time.Second, 5 * time.Minute, beyond} {
 		t.Run(cut.String(), func(t *testing.T) {
-			virtual(t, func(t *testing.T, c *memoryCluster) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t)
 				// The seed of all is gone by then.
-				seed := c.begin(9, 10, 7950, nil)
+				seed := c.startAt(9, 10, meshPort, nil)
 				var nodes []*node
 				for i := range 4 {
-					nodes = append(nodes, c.begin(i, uint64(11+i), 7950, func(c *Config) { c.ReapAfter = reap }, seed.Addr()))
+					nodes = append(nodes, c.startAt(i, uint64(11+i), meshPort, func(c *Config) { c.ReapAfter = reap }, seed.Addr()))
 				}
 				meet(patience, nodes...)
 				seed.kill()
-				c.mem.split(memoryHostOf(2), memoryHostOf(3))
+				c.net.Isolate(nameOf(2), nameOf(3))
 				time.Sleep(cut)
 				gone := StatusFailed
 				if cut > reap {
@@ -67,7 +69,7 @@ func TestF6CutsHeal(t *testing.T) {
 				}
 				nodes[1].sees(time.Second, gone, nameOf(2), nameOf(3))
 				nodes[2].sees(time.Second, gone, nameOf(0), nameOf(1))
-				c.mem.heal()
+				c.net.Heal()
 				start := time.Now()
 				meet(10*time.Second, nodes...) // a minute is what F6 asks for; serf alone takes half of that
 				t.Logf("healed %v after a cut of %v", time.Since(start), cut)
@@ -77,14 +79,12 @@ func TestF6CutsHeal(t *testing.T) {
 }
 
 // F5: of many nodes one is killed for good, five go on, and all others start again at once, half of them at another
-// port: everybody sees them all, and the dead one is forgotten everywhere, and stays so. 24 nodes; MESH_LONG=1 takes 100.
+// port: everybody sees them all, and the dead one is forgotten everywhere, and stays so.
 func TestF5ManyRestart(t *testing.T) {
-	n := 24
-	if os.Getenv("MESH_LONG") != "" {
-		n = 100
-	}
+	n := tier.Size(24, 100)
 	dead, calm := n-1, n-6
-	virtual(t, func(t *testing.T, c *memoryCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
 		reap := func(c *Config) { c.ReapAfter = 30 * time.Second }
 		nodes := c.form(n, reap)
 		inc := func(i int) uint64 { return nodes[i].self.inc }
@@ -110,11 +110,11 @@ func TestF5ManyRestart(t *testing.T) {
 			nodes[i].kill()
 		}
 		for i := range calm {
-			port := 7950
+			port := uint16(meshPort)
 			if i > 2 && i%2 == 1 {
 				port = 7960
 			}
-			nodes[i] = c.begin(i, bornNow(i), port, reap, memoryHostOf(0)+":7950", memoryHostOf(1)+":7950", memoryHostOf(2)+":7950")
+			nodes[i] = c.startAt(i, bornNow(i), port, reap, c.seeds()...)
 			nodes[i].wantRing(i, n)
 		}
 		whole("restart", time.Minute)
@@ -147,7 +147,8 @@ func TestF5ManyRestart(t *testing.T) {
 
 // An operator removes a failed member: it has left everywhere at once, is not dialed, and may come back.
 func TestF5ForceLeave(t *testing.T) {
-	virtual(t, func(t *testing.T, c *memoryCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
 		nodes := c.form(12, nil) // so that not everybody has a link to who removes
 		gone, rest := nodes[11], nodes[:11]
 		for _, o := range rest {
@@ -179,7 +180,7 @@ func TestF5ForceLeave(t *testing.T) {
 		for _, o := range rest {
 			o.sees(time.Second, StatusLeft, nameOf(11))
 		}
-		back := c.begin(11, bornNow(11), 7950, nil, nodes[0].Addr())
+		back := c.startAt(11, bornNow(11), meshPort, nil, nodes[0].Addr())
 		for _, o := range rest {
 			o.knows(time.Minute, nameOf(11), back.self.inc)
 		}
@@ -189,26 +190,31 @@ func TestF5ForceLeave(t *testing.T) {
 // Cuts of one protocol or one direction: nobody is called failed who can be heard by anybody, no state flaps, and data
 // have a way: every two nodes are linked, or have a third one in common.
 func TestCutsInPart(t *testing.T) {
-	a, b := memoryHostOf(0), memoryHostOf(1)
-	pair := func(x, y string) bool { return x == a && y == b || x == b && y == a }
+	a, b := nameOf(0), nameOf(1)
+	pair := func(traffic testnet.Traffic) []testnet.Route {
+		return []testnet.Route{{From: a, To: b, Traffic: traffic}, {From: b, To: a, Traffic: traffic}}
+	}
 	for _, tc := range []struct {
 		name   string
-		cut    func(from, to string, udp bool) bool
+		cut    []testnet.Route
 		broken bool // the link of n000 and n001
 	}{
-		{"UDP of a pair", func(x, y string, udp bool) bool { return udp && pair(x, y) }, false},
-		{"UDP of a node", func(x, y string, udp bool) bool { return udp && (x == b || y == b) }, false},
-		{"UDP of all", func(x, y string, udp bool) bool { return udp && x != y }, false},
-		{"TCP of a pair", func(x, y string, udp bool) bool { return !udp && pair(x, y) }, true},
-		{"all of a pair", func(x, y string, _ bool) bool { return pair(x, y) }, true},
-		{"one way", func(x, y string, _ bool) bool { return x == a && y == b }, true},
-		{"one way of TCP", func(x, y string, udp bool) bool { return !udp && x == a && y == b }, true},
+		{"UDP of a pair", pair(testnet.Packets), false},
+		{"UDP of a node", []testnet.Route{{From: b, Traffic: testnet.Packets}, {To: b, Traffic: testnet.Packets}}, false},
+		{"UDP of all", []testnet.Route{{Traffic: testnet.Packets}}, false},
+		{"TCP of a pair", pair(testnet.Streams), true},
+		{"all of a pair", pair(testnet.Packets | testnet.Streams), true},
+		{"one way", []testnet.Route{{From: a, To: b}}, true},
+		{"one way of TCP", []testnet.Route{{From: a, To: b, Traffic: testnet.Streams}}, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			virtual(t, func(t *testing.T, c *memoryCluster) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t)
 				nodes := c.form(4, nil)
 				meet(time.Minute, nodes...)
-				c.mem.fault(tc.cut)
+				for _, r := range tc.cut {
+					c.net.Block(r)
+				}
 				time.Sleep(5 * time.Minute)
 				for i, o := range nodes {
 					want := 3
@@ -240,7 +246,7 @@ func TestCutsInPart(t *testing.T) {
 					}
 					o.mu.Unlock()
 				}
-				c.mem.heal()
+				c.net.Heal()
 				meet(time.Minute, nodes...)
 			})
 		})
@@ -249,7 +255,8 @@ func TestCutsInPart(t *testing.T) {
 
 // F8: while members come and go without pause, frames go on between those who stay, and everybody agrees at the end.
 func TestF8Churn(t *testing.T) {
-	virtual(t, func(t *testing.T, c *memoryCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
 		stay := c.form(3, nil)
 		meet(time.Minute, stay...)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -257,11 +264,7 @@ func TestF8Churn(t *testing.T) {
 		for k := range 4 {
 			flood.Go(func() {
 				for ctx.Err() == nil {
-					n := c.start(nameOf(10+k), bornNow(10+k), func(cfg *Config) {
-						cfg.Timings = Timings{}
-						cfg.Network = memoryHost{net: c.mem, host: memoryHostOf(10 + k)}
-						cfg.Bind = memoryHostOf(10+k) + ":7950"
-					}, stay[0].Addr())
+					n := c.startAt(10+k, bornNow(10+k), meshPort, nil, stay[0].Addr())
 					time.Sleep(1500 * time.Millisecond)
 					n.kill()
 				}
@@ -302,7 +305,8 @@ func TestF8Churn(t *testing.T) {
 
 // F5: all but one start again at once at other ports, again and again, and no push/pull comes by itself.
 func TestF5AllMove(t *testing.T) {
-	virtual(t, func(t *testing.T, c *memoryCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
 		rare := func(c *Config) { c.Timings.PushPullInterval = time.Hour }
 		nodes := c.form(6, rare)
 		meet(time.Minute, nodes...)
@@ -314,7 +318,7 @@ func TestF5AllMove(t *testing.T) {
 				nodes[i].kill()
 			}
 			for i := 1; i < len(nodes); i++ {
-				nodes[i] = c.begin(i, bornNow(i), 8000+round, rare, nodes[0].Addr())
+				nodes[i] = c.startAt(i, bornNow(i), uint16(8000+round), rare, nodes[0].Addr())
 				time.Sleep(300 * time.Millisecond)
 			}
 			start := time.Now()

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/memberlist"
 	"pgregory.net/rapid"
@@ -44,38 +45,44 @@ func TestReusedAddressIsForeign(t *testing.T) {
 	for _, name := range []string{"p2", "s3"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := newCluster(t)
-			found := func(n *node) *node {
-				n.Begin(BeginningOf(n.self.inc))
-				return n
-			}
-			p1 := found(c.start("p1", bornNow(1), nil))
-			p2 := c.start("p2", bornNow(2), nil, p1.Addr())
-			s1 := found(c.start("s1", bornNow(3), nil))
-			s2 := c.start("s2", bornNow(4), nil, s1.Addr())
-			meet(patience, p1, p2)
-			meet(patience, s1, s2)
-			p2.kill()
-			p1.sees(patience, StatusFailed, "p2")
-			other := c.start(name, bornNow(5), func(c *Config) { c.Bind = p2.Addr() }, s1.Addr())
-			meet(patience, s1, s2, other)
-			refused := other.Stats().LinksRefused
-			other.until("it is called as a member of the other cluster", patience, func() bool { return other.Stats().LinksRefused > refused+1 })
-			if got := p1.Stats(); got.Links != 0 || got.Alive != 1 {
-				t.Errorf("p1 has %d links and sees %d alive", got.Links, got.Alive)
-			}
-			if got := len(other.Members()); got != 3 {
-				t.Errorf("the other cluster has %d members", got)
-			}
-			other.kill()
-			p2 = c.start("p2", bornNow(6), func(c *Config) { c.Bind = p2.Addr() })
-			meet(patience, p1, p2)
-			if a, _ := p1.Cluster(); a != BeginningOf(p1.self.inc) {
-				t.Errorf("p1 belongs to %v", a)
-			}
-			if a, ok := p2.Cluster(); !ok || a != BeginningOf(p1.self.inc) {
-				t.Errorf("p2 belongs to %v", a)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t)
+				found := func(n *node) *node {
+					n.Begin(BeginningOf(n.self.inc))
+					return n
+				}
+				p1 := found(c.start("p1", bornNow(1), nil))
+				p2 := c.start("p2", bornNow(2), nil, p1.Addr())
+				s1 := found(c.start("s1", bornNow(3), nil))
+				s2 := c.start("s2", bornNow(4), nil, s1.Addr())
+				meet(patience, p1, p2)
+				meet(patience, s1, s2)
+				p2.kill()
+				p1.sees(patience, StatusFailed, "p2")
+				other := c.start(name, bornNow(5), func(cfg *Config) { cfg.Network, cfg.Bind = c.net.Host("p2"), p2.Addr() }, s1.Addr())
+				meet(patience, s1, s2, other)
+				refused := other.Stats().LinksRefused
+				other.until("it is called as a member of the other cluster", patience, func() bool { return other.Stats().LinksRefused > refused+1 })
+				if got := p1.Stats(); got.Links != 0 || got.Alive != 1 {
+					t.Errorf("p1 has %d links and sees %d alive", got.Links, got.Alive)
+				}
+				if got := len(other.Members()); got != 3 {
+					t.Errorf("the other cluster has %d members", got)
+				}
+				// Both clusters now dial this address, and an empty node joins the first
+				// one that knows its name.
+				for _, n := range []*node{other, s1, s2} {
+					n.kill()
+				}
+				p2 = c.start("p2", bornNow(6), func(c *Config) { c.Bind = p2.Addr() })
+				meet(patience, p1, p2)
+				if a, _ := p1.Cluster(); a != BeginningOf(p1.self.inc) {
+					t.Errorf("p1 belongs to %v", a)
+				}
+				if a, ok := p2.Cluster(); !ok || a != BeginningOf(p1.self.inc) {
+					t.Errorf("p2 belongs to %v", a)
+				}
+			})
 		})
 	}
 }
@@ -122,24 +129,24 @@ func TestRoomForClusterID(t *testing.T) {
 // others do, all are one cluster nevertheless.
 func TestFounderComesBackEmpty(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	p1 := c.start("p1", bornNow(1), nil)
-	p1.Begin(Beginning{ID: 1, Born: 1})
-	p2 := c.start("p2", bornNow(2), nil, p1.Addr())
-	meet(patience, p1, p2)
-	p1.kill()
-	if err := c.net.Partition([]string{"p1", "p3"}, []string{"p2"}); err != nil {
-		t.Fatal(err)
-	}
-	p1 = c.start("p1", bornNow(3), func(cfg *Config) { cfg.Bind = p1.Addr() })
-	p1.Begin(BeginningOf(p1.self.inc))
-	p3 := c.start("p3", bornNow(4), nil, p1.Addr())
-	meet(patience, p1, p3)
-	c.net.Heal()
-	meet(patience, p1, p2, p3)
-	for _, n := range []*node{p1, p2, p3} {
-		if got, _ := n.Cluster(); got.ID != 1 {
-			t.Errorf("%s belongs to %v", n.self.name, got)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		p1 := c.start("p1", bornNow(1), nil)
+		p1.Begin(Beginning{ID: 1, Born: 1})
+		p2 := c.start("p2", bornNow(2), nil, p1.Addr())
+		meet(patience, p1, p2)
+		p1.kill()
+		c.net.Isolate("p2")
+		p1 = c.start("p1", bornNow(3), func(cfg *Config) { cfg.Bind = p1.Addr() })
+		p1.Begin(BeginningOf(p1.self.inc))
+		p3 := c.start("p3", bornNow(4), nil, p1.Addr())
+		meet(patience, p1, p3)
+		c.net.Heal()
+		meet(patience, p1, p2, p3)
+		for _, n := range []*node{p1, p2, p3} {
+			if got, _ := n.Cluster(); got.ID != 1 {
+				t.Errorf("%s belongs to %v", n.self.name, got)
+			}
 		}
-	}
+	})
 }

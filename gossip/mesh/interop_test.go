@@ -1,3 +1,5 @@
+//go:build integration
+
 package mesh
 
 import (
@@ -11,6 +13,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
+
+	"github.com/meshkv/meshkv/trust"
 )
 
 // stock is a plain serf node on its default transport.
@@ -72,7 +76,7 @@ func (s *stock) sees(t *testing.T, within time.Duration, status serf.MemberStatu
 
 func TestStockSerf(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
+	c := &cluster{t: t} // stock serf uses real sockets
 	a := c.start("a", 11, func(c *Config) { c.Cluster = "" })
 	b := c.start("b", 12, func(c *Config) { c.Cluster = "" }, a.Addr())
 	meet(patience, a, b)
@@ -132,4 +136,18 @@ func TestStockSerf(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.sees(patience, StatusLeft, "stock")
+}
+
+// Secured nodes find each other and detect a failure over real sockets. All other
+// cluster tests use an in-memory network.
+func TestSecuredOnRealSockets(t *testing.T) {
+	t.Parallel()
+	c := (&cluster{t: t}).authorize()
+	a := c.run(trust.Server, "a", 11, nil)
+	b := c.run(trust.Member, "b", 12, nil, a.Addr())
+	d := c.run(trust.Member, "d", 13, nil, a.Addr())
+	meet(patience, a, b, d)
+	d.kill()
+	a.sees(patience, StatusFailed, "d")
+	b.sees(patience, StatusFailed, "d")
 }

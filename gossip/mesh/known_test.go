@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/durable"
@@ -72,15 +73,18 @@ func TestRosterKnown(t *testing.T) {
 // However early a node ends, its seeds are written.
 func TestSeedsOfAShortLife(t *testing.T) {
 	t.Parallel()
-	for range 20 {
-		path := filepath.Join(t.TempDir(), "members")
-		a := newCluster(t).start("a", 11, func(c *Config) { c.SnapshotPath, c.IdentityPath = path, path+".id" }, "127.0.0.1:1")
-		a.Begin(BeginningOf(11))
-		a.kill()
-		if k, err := readKnown(path + knownExt); err != nil || !slices.Equal(k.seeds, []string{"127.0.0.1:1"}) {
-			t.Fatalf("known %+v, %v", k, err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		for range 20 {
+			path := filepath.Join(t.TempDir(), "members")
+			a := c.start("a", 11, func(c *Config) { c.SnapshotPath, c.IdentityPath = path, path+".id" }, "127.0.0.1:1")
+			a.Begin(BeginningOf(11))
+			a.kill()
+			if k, err := readKnown(path + knownExt); err != nil || !slices.Equal(k.seeds, []string{"127.0.0.1:1"}) {
+				t.Fatalf("known %+v, %v", k, err)
+			}
 		}
-	}
+	})
 }
 
 // What a failing disk gives of the file is used: a directory can be opened, and not read.
@@ -93,29 +97,27 @@ func TestKnownFileThatBreaksOff(t *testing.T) {
 // A node that was once started with seeds finds them without, and without serf's file.
 func TestSeedsAreRemembered(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	path := filepath.Join(t.TempDir(), "members")
-	keep := func(c *Config) { c.SnapshotPath = path }
-	seed := c.start("seed", 10, nil)
-	a := c.start("a", 11, keep, seed.Addr())
-	meet(patience, seed, a)
-	// It is written a moment after the start, and then at its pace.
-	var k known
-	var err error
-	for end := time.Now().Add(patience + knownPace); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
-		if k, err = readKnown(path + knownExt); err == nil && len(k.members) > 0 {
-			break
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		path := filepath.Join(t.TempDir(), "members")
+		keep := func(c *Config) { c.SnapshotPath = path }
+		seed := c.start("seed", 10, nil)
+		a := c.start("a", 11, keep, seed.Addr())
+		meet(patience, seed, a)
+		// It is written a moment after the start, and then at its pace.
+		time.Sleep(2 * knownPace)
+		synctest.Wait()
+		k, err := readKnown(path + knownExt)
+		a.kill()
+		if err != nil || !slices.Equal(k.seeds, []string{seed.Addr()}) || !slices.Equal(k.members, []former{{name: "seed", addr: seed.Addr()}}) {
+			t.Errorf("known %+v, %v", k, err)
 		}
-	}
-	a.kill()
-	if err != nil || !slices.Equal(k.seeds, []string{seed.Addr()}) || !slices.Equal(k.members, []former{{name: "seed", addr: seed.Addr()}}) {
-		t.Errorf("known %+v, %v", k, err)
-	}
-	os.Remove(path)
-	addr := seed.Addr()
-	seed.kill()
-	os.WriteFile(path+knownExt, (known{seeds: k.seeds}).text(), 0o600) // the seed alone
-	a = c.start("a", 12, keep)
-	seed = c.start("seed", 20, func(c *Config) { c.Bind = addr })
-	meet(patience, seed, a)
+		os.Remove(path)
+		addr := seed.Addr()
+		seed.kill()
+		os.WriteFile(path+knownExt, (known{seeds: k.seeds}).text(), 0o600) // the seed alone
+		a = c.start("a", 12, keep)
+		seed = c.start("seed", 20, func(c *Config) { c.Bind = addr })
+		meet(patience, seed, a)
+	})
 }

@@ -14,11 +14,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
 
 	"github.com/meshkv/meshkv/internal/nowait"
+	"github.com/meshkv/meshkv/internal/testnet"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -38,6 +40,17 @@ func tcpPair(t *testing.T) (net.Conn, net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { a.Close(); b.Close() })
+	return a, b
+}
+
+// memoryPair returns both ends of a connection on an in-memory network.
+func memoryPair(t *testing.T) (net.Conn, net.Conn) {
+	network := testnet.New(1)
+	network.SetDelay(testnet.Route{}, latency)
+	l := must(network.Host("b").Listen())
+	defer l.Close()
+	a, b := must(network.Host("a").Dial(t.Context(), "b")), must(l.Accept())
 	t.Cleanup(func() { a.Close(); b.Close() })
 	return a, b
 }
@@ -92,9 +105,6 @@ func TestLinkCarriesFrames(t *testing.T) {
 			buf = got
 		}
 	})
-	if la.RTT() == 0 && lb.RTT() == 0 {
-		t.Error("no round trip was measured")
-	}
 	if la.SentBytes() == 0 || lb.RecvBytes() > la.SentBytes() {
 		t.Errorf("sent %d, received %d", la.SentBytes(), lb.RecvBytes())
 	}
@@ -154,44 +164,52 @@ func TestLinkAllocatesAsBytesCome(t *testing.T) {
 }
 
 func TestLinkSilence(t *testing.T) {
-	_, b := tcpPair(t) // the other end is nobody
-	timing := Timings{LinkPing: 10 * time.Millisecond, LinkSilence: 50 * time.Millisecond}
-	timing.setDefaults()
-	l := newLink(b, Member{}, timing)
-	start := time.Now()
-	if _, err := l.ReadFrame(nil); !errors.Is(err, ErrLinkClosed) {
-		t.Errorf("got %v", err)
-	}
-	if took := time.Since(start); took < timing.LinkSilence || took > patience {
-		t.Errorf("dead after %v", took)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		_, b := memoryPair(t) // the other end is nobody
+		timing := Timings{}
+		timing.setDefaults()
+		l := newLink(b, Member{}, timing)
+		start := time.Now()
+		if _, err := l.ReadFrame(nil); !errors.Is(err, ErrLinkClosed) {
+			t.Errorf("got %v", err)
+		}
+		if took := time.Since(start); took != timing.LinkSilence {
+			t.Errorf("dead after %v", took)
+		}
+	})
 }
 
-// Pings keep an idle link alive for far longer than its silence.
+// Pings keep an idle link alive for far longer than LinkSilence, and measure its round trip.
 func TestLinkIdle(t *testing.T) {
 	t.Parallel()
-	la, lb := linkPair(t, Timings{LinkPing: 5 * time.Millisecond, LinkSilence: 2 * time.Second})
-	go func() {
-		for {
-			if _, err := la.ReadFrame(nil); err != nil {
-				return
+	synctest.Test(t, func(t *testing.T) {
+		a, b := memoryPair(t)
+		la, lb := linksOver(t, a, b, Timings{})
+		go func() {
+			for {
+				if _, err := la.ReadFrame(nil); err != nil {
+					return
+				}
 			}
+		}()
+		got := make(chan error, 1)
+		go func() {
+			_, err := lb.ReadFrame(nil)
+			got <- err
+		}()
+		select {
+		case err := <-got:
+			t.Fatalf("idle link ended: %v", err)
+		case <-time.After(time.Minute):
 		}
-	}()
-	got := make(chan error, 1)
-	go func() {
-		_, err := lb.ReadFrame(nil)
-		got <- err
-	}()
-	select {
-	case err := <-got:
-		t.Fatalf("idle link ended: %v", err)
-	case <-time.After(2500 * time.Millisecond):
-	}
-	la.Close()
-	if err := <-got; !errors.Is(err, ErrLinkClosed) {
-		t.Errorf("got %v", err)
-	}
+		if la.RTT() != 2*latency || lb.RTT() != 2*latency {
+			t.Errorf("measured round trips of %v and %v, want %v", la.RTT(), lb.RTT(), 2*latency)
+		}
+		la.Close()
+		if err := <-got; !errors.Is(err, ErrLinkClosed) {
+			t.Errorf("got %v", err)
+		}
+	})
 }
 
 // Two ends that both write without pause and answer pings must not block each other.
@@ -225,20 +243,22 @@ func TestLinkBothWrite(t *testing.T) {
 }
 
 func TestLinkWriteStalls(t *testing.T) {
-	_, b := tcpPair(t)
-	timing := Timings{LinkWrite: 50 * time.Millisecond}
-	timing.setDefaults()
-	l := newLink(b, Member{}, timing)
-	payload := make([]byte, MaxFrame)
-	for range 1000 {
-		if err := l.WriteFrame(payload); err != nil {
-			if !errors.Is(err, ErrLinkClosed) {
-				t.Errorf("got %v", err)
+	synctest.Test(t, func(t *testing.T) {
+		_, b := memoryPair(t)
+		timing := Timings{}
+		timing.setDefaults()
+		l := newLink(b, Member{}, timing)
+		payload := make([]byte, MaxFrame)
+		for range 1000 {
+			if err := l.WriteFrame(payload); err != nil {
+				if !errors.Is(err, ErrLinkClosed) {
+					t.Errorf("got %v", err)
+				}
+				return
 			}
-			return
 		}
-	}
-	t.Error("a peer that takes nothing was never noticed")
+		t.Error("a peer that takes nothing was never noticed")
+	})
 }
 
 func TestHelloRoundTrip(t *testing.T) {
@@ -371,7 +391,7 @@ func TestLinkFinishLosesNothing(t *testing.T) {
 		finishLosesNothing(t, a, b)
 	})
 	t.Run("encrypted", func(t *testing.T) {
-		c := newAuthorized(t)
+		c := (&cluster{t: t}).authorize()
 		a, b := tcpPair(t)
 		client := nowait.Client(a, c.vault(trust.Member, "a").Dial(trust.Protocol))
 		server := nowait.Server(b, nil, c.vault(trust.Member, "b").Accept())

@@ -3,9 +3,10 @@ package mesh
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/meshkv/meshkv/gossip/faultnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 func TestPingsWithoutUDP(t *testing.T) {
@@ -39,16 +40,17 @@ func TestPingsWithoutUDP(t *testing.T) {
 // The libraries say in their log alone that UDP does not pass. It does if a third member can pass it on.
 func TestBlockedUDPIsNoticed(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	a := c.start("a", 11, nil)
-	b := c.start("b", 12, nil, a.Addr())
-	d := c.start("d", 13, nil, a.Addr())
-	meet(patience, a, b, d)
-	c.net.Cut("a", "b", faultnet.Packets)
-	c.net.Cut("d", "b", faultnet.Packets)
-	a.until("b is without UDP", patience, func() bool { return slices.Equal(a.WithoutUDP(), []string{"b"}) })
-	c.net.Heal()
-	a.until("b has UDP again", patience, func() bool { return len(a.WithoutUDP()) == 0 })
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		a := c.start("a", 11, nil)
+		b := c.start("b", 12, nil, a.Addr())
+		d := c.start("d", 13, nil, a.Addr())
+		meet(patience, a, b, d)
+		c.net.Block(testnet.Route{To: "b", Traffic: testnet.Packets})
+		a.until("b is without UDP", patience, func() bool { return slices.Equal(a.WithoutUDP(), []string{"b"}) })
+		c.net.Heal()
+		a.until("b has UDP again", patience, func() bool { return len(a.WithoutUDP()) == 0 })
+	})
 }
 
 // A member that speaks over its link is spared the ping by TCP. That its datagrams do not come is noted all the same, and that it is

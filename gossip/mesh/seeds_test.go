@@ -5,14 +5,16 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"net/http"
-	"net/http/httptest"
 	"net/netip"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // A name that stands for all nodes, this one among them: it has joined when every address is a member's.
@@ -71,51 +73,46 @@ func TestSeedTurns(t *testing.T) {
 // What is wrong with a seed is said in words.
 func TestSeedProblems(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer silent.Close()
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	closed.Close()
-	web := httptest.NewServer(http.NotFoundHandler())
-	defer web.Close()
-	other := c.start("o", 10, func(c *Config) { c.Cluster = "other" })
-	good := c.start("a", 11, nil)
-	want := map[string]string{
-		silent.Addr().String():       "says nothing",
-		closed.Addr().String():       "nothing listens there",
-		web.Listener.Addr().String(): "another program",
-		other.Addr():                 "another cluster",
-		good.Addr():                  "",
-		"no..name:7950":              "not resolved",
-	}
-	var seeds []string
-	for addr := range want {
-		seeds = append(seeds, addr)
-	}
-	b := c.start("b", 12, nil, seeds...)
-	for addr, text := range want {
-		b.until(addr+": "+text, patience, func() bool {
-			for _, s := range b.Seeds() {
-				if s.Addr == addr {
-					return s.Reached == (text == "") && strings.Contains(s.Problem, text) && (text == "") == (s.Problem == "")
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		silent := must(c.visitor().ListenTCP(":1"))
+		defer silent.Close()
+		web := &http.Server{Handler: http.NotFoundHandler()}
+		go web.Serve(must(c.visitor().ListenTCP(":80")))
+		defer web.Close()
+		other := c.start("o", 10, func(c *Config) { c.Cluster = "other" })
+		good := c.start("a", 11, nil)
+		want := map[string]string{
+			silent.Addr().String(): "says nothing",
+			c.visitor().Addr(2):    "nothing listens there",
+			c.visitor().Addr(80):   "another program",
+			other.Addr():           "another cluster",
+			good.Addr():            "",
+			"no..name:7950":        "not resolved",
+		}
+		var seeds []string
+		for addr := range want {
+			seeds = append(seeds, addr)
+		}
+		b := c.start("b", 12, nil, seeds...)
+		for addr, text := range want {
+			b.until(addr+": "+text, patience, func() bool {
+				for _, s := range b.Seeds() {
+					if s.Addr == addr {
+						return s.Reached == (text == "") && strings.Contains(s.Problem, text) && (text == "") == (s.Problem == "")
+					}
 				}
-			}
-			return false
-		})
-	}
+				return false
+			})
+		}
+	})
 }
 
-var starts = flag.Int("starts", 4, "random orders of start in TestOneClusterInAnyOrder")
+var starts = flag.Int("starts", tier.Size(4, 20), "random orders of start in TestOneClusterInAnyOrder")
 
 // manyHosts is a network in memory where the name "peers" has the addresses of all hosts, in any order.
 type manyHosts struct {
-	memoryHost
+	*testnet.Host
 	all []netip.Addr
 }
 
@@ -130,16 +127,17 @@ func (h manyHosts) LookupNetIP(context.Context, string, string) ([]netip.Addr, e
 func TestOneClusterInAnyOrder(t *testing.T) {
 	for run := range *starts {
 		t.Run(fmt.Sprint(run), func(t *testing.T) {
-			virtual(t, func(t *testing.T, c *memoryCluster) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t)
 				n := 2 + rand.IntN(19)
 				var all []netip.Addr
 				for i := range n + 1 { // nobody starts on the last one
-					all = append(all, netip.MustParseAddr(memoryHostOf(i)))
+					all = append(all, c.net.Host(nameOf(i)).IP())
 				}
 				nodes := make([]*node, n)
 				for _, i := range rand.Perm(n) {
-					nodes[i] = c.begin(i, bornNow(i), 7950, func(cfg *Config) {
-						cfg.Network = manyHosts{memoryHost{net: c.mem, host: memoryHostOf(i)}, all}
+					nodes[i] = c.startAt(i, bornNow(i), meshPort, func(cfg *Config) {
+						cfg.Network = manyHosts{c.net.Host(nameOf(i)), all}
 					}, "peers:7950")
 					go nodes[i].beginAlone()
 					if rand.IntN(2) == 0 {

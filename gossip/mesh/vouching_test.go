@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -92,39 +93,41 @@ func TestVouching(t *testing.T) {
 
 // Only where not everybody has a link to everybody, and only for who speaks.
 func TestVouchesForWhoSpeaks(t *testing.T) {
-	here, there := net.Pipe()
-	defer here.Close()
-	defer there.Close()
-	m := &Mesh{byName: make(map[string]*Link), roster: testRoster("m", 5), transport: &transport{}}
-	m.cfg.Timings.setDefaults()
-	l := newLink(here, Member{Name: "a", Addr: "a:1"}, m.cfg.Timings)
-	m.byName["a"] = l
-	grow := func(n int) {
-		for i := range n {
-			m.roster.membership(epoch, member(fmt.Sprint("n", i), 1, StatusAlive))
+	synctest.Test(t, func(t *testing.T) {
+		here, there := net.Pipe()
+		defer here.Close()
+		defer there.Close()
+		m := &Mesh{byName: make(map[string]*Link), roster: testRoster("m", 5), transport: &transport{}}
+		m.cfg.Timings.setDefaults()
+		l := newLink(here, Member{Name: "a", Addr: "a:1"}, m.cfg.Timings)
+		m.byName["a"] = l
+		grow := func(n int) {
+			for i := range n {
+				m.roster.membership(epoch, member(fmt.Sprint("n", i), 1, StatusAlive))
+			}
+			m.roster.tick(epoch, 0)
 		}
-		m.roster.tick(epoch, 0)
-	}
-	check := func(what, name, addr string, want bool) {
-		t.Helper()
-		if got := m.vouches(name, addr); got != want {
-			t.Errorf("%s: %v", what, got)
+		check := func(what, name, addr string, want bool) {
+			t.Helper()
+			if got := m.vouches(name, addr); got != want {
+				t.Errorf("%s: %v", what, got)
+			}
 		}
-	}
-	grow(17)
-	check("small cluster", "a", "a:1", false)
-	grow(18)
-	check("spoke", "a", "a:1", true)
-	check("at any address", "a", "", true)
-	if !m.spared("a") || m.pings.failed["a"].row != 1 {
-		t.Error("a ping that no datagram answered was not noted")
-	}
-	check("another process", "a", "b:1", false)
-	check("no link", "n1", "n1:1", false)
-	l.born = l.born.Add(-2*m.cfg.Timings.LinkPing - time.Millisecond)
-	check("silent", "a", "a:1", false)
-	l.heard.Store(int64(time.Since(l.born)))
-	check("speaks again", "a", "a:1", true)
-	l.Close()
-	check("ended", "a", "a:1", false)
+		grow(17)
+		check("small cluster", "a", "a:1", false)
+		grow(18)
+		check("spoke", "a", "a:1", true)
+		check("at any address", "a", "", true)
+		if !m.spared("a") || m.pings.failed["a"].row != 1 {
+			t.Error("a ping that no datagram answered was not noted")
+		}
+		check("another process", "a", "b:1", false)
+		check("no link", "n1", "n1:1", false)
+		l.born = l.born.Add(-2*m.cfg.Timings.LinkPing - time.Millisecond)
+		check("silent", "a", "a:1", false)
+		l.heard.Store(int64(time.Since(l.born)))
+		check("speaks again", "a", "a:1", true)
+		l.Close()
+		check("ended", "a", "a:1", false)
+	})
 }

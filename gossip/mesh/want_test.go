@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
-)
 
-func short(c *Config) { c.Timings.LinkSurplus = 300 * time.Millisecond }
+	"github.com/meshkv/meshkv/internal/tier"
+)
 
 // peers are those to whom the node has a link.
 func (n *node) peers() []string {
@@ -26,65 +27,67 @@ func (n *node) peers() []string {
 // wants it.
 func TestWantedLinks(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	a := c.start("a", 11, short)
-	b := c.start("b", 12, short, a.Addr())
-	d := c.start("d", 13, short, a.Addr())
-	meet(patience, a, b, d)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		a := c.start("a", 11, nil)
+		b := c.start("b", 12, nil, a.Addr())
+		d := c.start("d", 13, nil, a.Addr())
+		meet(patience, a, b, d)
 
-	a.Want([]string{"d", "nobody"}) // b still wants a
-	b.Want([]string{"d", "a"})
-	a.until("b's wish", patience, func() bool { return slices.Equal(a.peers(), []string{"b", "d"}) })
-	b.Want([]string{"d"})
-	a.until("no link", patience, func() bool { return slices.Equal(a.peers(), []string{"d"}) })
-	b.until("no link", patience, func() bool { return slices.Equal(b.peers(), []string{"d"}) })
-	if a.Stats().LinksSurplus+b.Stats().LinksSurplus == 0 {
-		t.Error("nobody says that the link was surplus")
-	}
-	// Longer than it takes to become suspect.
-	until := time.Now().Add(suspectAfter + 5*controlTick)
-	a.until("time passes", patience, func() bool { return time.Now().After(until) })
-	for _, n := range []*node{a, b} {
-		for _, m := range n.Members() {
-			if m.Status != StatusAlive {
-				t.Errorf("%s: %v", n.self.name, m)
+		a.Want([]string{"d", "nobody"}) // b still wants a
+		b.Want([]string{"d", "a"})
+		a.until("b's wish", patience, func() bool { return slices.Equal(a.peers(), []string{"b", "d"}) })
+		b.Want([]string{"d"})
+		a.until("no link", patience, func() bool { return slices.Equal(a.peers(), []string{"d"}) })
+		b.until("no link", patience, func() bool { return slices.Equal(b.peers(), []string{"d"}) })
+		if a.Stats().LinksSurplus+b.Stats().LinksSurplus == 0 {
+			t.Error("nobody says that the link was surplus")
+		}
+		// Longer than it takes to become suspect.
+		time.Sleep(suspectAfter + 5*controlTick)
+		for _, n := range []*node{a, b} {
+			for _, m := range n.Members() {
+				if m.Status != StatusAlive {
+					t.Errorf("%s: %v", n.self.name, m)
+				}
 			}
 		}
-	}
-	b.Want([]string{"a"}) // the higher name alone
-	a.linked(patience, "b")
-	b.linked(patience, "a")
+		b.Want([]string{"a"}) // the higher name alone
+		a.linked(patience, "b")
+		b.linked(patience, "a")
+	})
 }
 
 // Over the limit links are refused, and those that nobody wants make room. Who is refused is still a member.
 func TestMaxLinks(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	a := c.start("a", 11, func(c *Config) { c.MaxLinks = 2 })
-	b := c.start("b", 12, nil, a.Addr())
-	d := c.start("d", 13, nil, a.Addr())
-	meet(patience, a, b, d)
-	e := c.start("e", 14, nil, a.Addr())
-	e.sees(patience, StatusAlive, "a", "b", "d")
-	a.sees(patience, StatusAlive, "e")
-	e.linked(patience, "b", "d")
-	e.until("refusals", patience, func() bool { return a.Stats().LinksFull > 0 })
-	if got := a.peers(); len(got) != 2 || slices.Contains(got, "e") {
-		t.Errorf("links to %v", got)
-	}
-	until := time.Now().Add(suspectAfter + 5*controlTick)
-	e.until("time passes", patience, func() bool { return time.Now().After(until) })
-	for _, n := range []*node{a, e} {
-		for _, m := range n.Members() {
-			if m.Status != StatusAlive {
-				t.Errorf("%s: a full peer is %v", n.self.name, m)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		a := c.start("a", 11, func(c *Config) { c.MaxLinks = 2 })
+		b := c.start("b", 12, nil, a.Addr())
+		d := c.start("d", 13, nil, a.Addr())
+		meet(patience, a, b, d)
+		e := c.start("e", 14, nil, a.Addr())
+		e.sees(patience, StatusAlive, "a", "b", "d")
+		a.sees(patience, StatusAlive, "e")
+		e.linked(patience, "b", "d")
+		e.until("refusals", patience, func() bool { return a.Stats().LinksFull > 0 })
+		if got := a.peers(); len(got) != 2 || slices.Contains(got, "e") {
+			t.Errorf("links to %v", got)
+		}
+		time.Sleep(suspectAfter + 5*controlTick)
+		for _, n := range []*node{a, e} {
+			for _, m := range n.Members() {
+				if m.Status != StatusAlive {
+					t.Errorf("%s: a full peer is %v", n.self.name, m)
+				}
 			}
 		}
-	}
-	d.Want([]string{"b", "e"})
-	a.Want([]string{"b", "e"})
-	a.until("links to b and e alone", patience, func() bool { // long before LinkSurplus ends that to d
-		return slices.Equal(a.peers(), []string{"b", "e"})
+		d.Want([]string{"b", "e"})
+		a.Want([]string{"b", "e"})
+		a.until("links to b and e alone", patience, func() bool { // long before LinkSurplus ends that to d
+			return slices.Equal(a.peers(), []string{"b", "e"})
+		})
 	})
 }
 
@@ -144,7 +147,8 @@ func TestRosterKeepsNews(t *testing.T) {
 
 // In a cluster of thousands that has come apart, a node dials a bounded number of members, each of them in the end.
 func TestRosterHealsAtAPace(t *testing.T) {
-	for _, tc := range []struct{ alive, failed int }{{0, 9999}, {5000, 5000}, {9998, 1}, {200, 3}, {3, 31}} {
+	n := tier.Size(1000, 10_000)
+	for _, tc := range []struct{ alive, failed int }{{0, n - 1}, {n / 2, n / 2}, {n - 2, 1}, {200, 3}, {3, 31}} {
 		t.Run(fmt.Sprint(tc.alive, " alive ", tc.failed, " failed"), func(t *testing.T) {
 			r := testRoster("m", 5)
 			r.setWant(nil)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/trust"
@@ -29,21 +30,23 @@ func TestHiddenMembers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			start := begin(t)
-			a := start("a", 11, nil)
-			b := start("b", 12, nil, a.Addr())
-			h := start("h", 13, behindNAT, a.Addr())
-			i := start("i", 14, behindNAT, a.Addr())
-			meet(3*patience, a, b, h, i)
-			h.until("relays", 3*patience, func() bool {
-				return h.Stats().PacketsCarried > 0 && a.Stats().PacketsCarried > 0 && a.Stats().Relayed+b.Stats().Relayed > 0
+			synctest.Test(t, func(t *testing.T) {
+				start := begin(t)
+				a := start("a", 11, nil)
+				b := start("b", 12, nil, a.Addr())
+				h := start("h", 13, behindNAT, a.Addr())
+				i := start("i", 14, behindNAT, a.Addr())
+				meet(3*patience, a, b, h, i)
+				h.until("relays", 3*patience, func() bool {
+					return h.Stats().PacketsCarried > 0 && a.Stats().PacketsCarried > 0 && a.Stats().Relayed+b.Stats().Relayed > 0
+				})
+				i.kill()
+				for _, n := range []*node{a, b, h} {
+					n.sees(3*patience, StatusFailed, "i")
+				}
+				i = start("i", 15, behindNAT, a.Addr())
+				meet(3*patience, a, b, h, i)
 			})
-			i.kill()
-			for _, n := range []*node{a, b, h} {
-				n.sees(3*patience, StatusFailed, "i")
-			}
-			i = start("i", 15, behindNAT, a.Addr())
-			meet(3*patience, a, b, h, i)
 		})
 	}
 }
