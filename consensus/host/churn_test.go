@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
@@ -15,81 +16,82 @@ import (
 // Keyspaces that are removed and created again, while servers come and go, never give a revision twice.
 func TestChurn(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-	defer cancel()
-	c := newCluster(t)
-	names := c.startAll("a", "b", "c")
-	c.create(ctx, "a", "first", 3)
-	var work sync.WaitGroup
-	over := make(chan struct{})
-	at := func(name string) *host.Host {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return c.hosts[name]
-	}
-	for w := range 3 {
-		ks := fmt.Sprintf("ks%d", w)
-		work.Go(func() {
-			var last machine.Revision
-			lives, puts := 0, 0
-			defer func() { t.Logf("%s: %d lives, %d puts, last %d", ks, lives, puts, last) }()
-			for i := 0; ; i++ {
-				select {
-				case <-over:
-					return
-				default:
-				}
-				h := at(names[(i+w)%3])
-				if h == nil {
-					pause(ctx, 10*time.Millisecond)
-					continue
-				}
-				attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
-				if _, err := h.Create(attempt, host.Spec{Name: ks, Voters: 3}); err != nil {
-					t.Logf("create %s: %v", ks, err)
-					cancel()
-					continue
-				}
-				lives++
-				for j := range 4 {
-					h := at(names[(i+j)%3])
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		defer cancel()
+		c := newCluster(t)
+		names := c.startAll("a", "b", "c")
+		c.create(ctx, "a", "first", 3)
+		var work sync.WaitGroup
+		over := make(chan struct{})
+		at := func(name string) *host.Host {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			return c.hosts[name]
+		}
+		for w := range 3 {
+			ks := fmt.Sprintf("ks%d", w)
+			work.Go(func() {
+				var last machine.Revision
+				lives, puts := 0, 0
+				defer func() { t.Logf("%s: %d lives, %d puts, last %d", ks, lives, puts, last) }()
+				for i := 0; ; i++ {
+					select {
+					case <-over:
+						return
+					case <-time.After(50 * time.Millisecond): // a call can fail in no virtual time
+					}
+					h := at(names[(i+w)%3])
 					if h == nil {
 						continue
 					}
-					r, ok := h.Replica(ks)
-					if !ok {
-						pause(ctx, 10*time.Millisecond)
+					attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
+					if _, err := h.Create(attempt, host.Spec{Name: ks, Voters: 3}); err != nil {
+						t.Logf("create %s: %v", ks, err)
+						cancel()
 						continue
 					}
-					d, err := r.Do(attempt, &machine.Txn{Then: []machine.Op{&machine.Put{Key: "k", Value: []byte("v")}}}, machine.Request{})
-					if err == nil {
-						err = d.Err
+					lives++
+					for j := range 4 {
+						h := at(names[(i+j)%3])
+						if h == nil {
+							continue
+						}
+						r, ok := h.Replica(ks)
+						if !ok {
+							pause(ctx, 10*time.Millisecond)
+							continue
+						}
+						d, err := r.Do(attempt, &machine.Txn{Then: []machine.Op{&machine.Put{Key: "k", Value: []byte("v")}}}, machine.Request{})
+						if err == nil {
+							err = d.Err
+						}
+						if err != nil {
+							continue
+						}
+						puts++
+						if d.Revision <= last {
+							t.Errorf("%s: revision %d after %d", ks, d.Revision, last)
+						}
+						last = d.Revision
 					}
-					if err != nil {
-						continue
+					if h = at(names[(i+w+1)%3]); h != nil {
+						if _, err := h.Remove(attempt, ks); err != nil && !errors.Is(err, host.ErrNotFound) {
+							t.Logf("remove %s: %v", ks, err)
+						}
 					}
-					puts++
-					if d.Revision <= last {
-						t.Errorf("%s: revision %d after %d", ks, d.Revision, last)
-					}
-					last = d.Revision
+					cancel()
 				}
-				if h = at(names[(i+w+1)%3]); h != nil {
-					if _, err := h.Remove(attempt, ks); err != nil && !errors.Is(err, host.ErrNotFound) {
-						t.Logf("remove %s: %v", ks, err)
-					}
-				}
-				cancel()
-			}
-		})
-	}
-	for i := range 6 {
-		name := names[i%3]
-		pause(ctx, 700*time.Millisecond)
-		c.stop(name)
-		pause(ctx, 300*time.Millisecond)
-		c.start(name, names...)
-	}
-	close(over)
-	work.Wait()
+			})
+		}
+		for i := range 6 {
+			name := names[i%3]
+			pause(ctx, 700*time.Millisecond)
+			c.stop(name)
+			pause(ctx, 300*time.Millisecond)
+			c.start(name, names...)
+		}
+		close(over)
+		work.Wait()
+	})
 }

@@ -16,14 +16,16 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/placement"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // patience bounds what should happen soon; only a test that fails uses it up.
 const patience = 30 * time.Second
 
-// A cluster is servers of one process, over loopback.
+// A cluster is a set of servers on an in-memory network.
 type cluster struct {
 	t            *testing.T
+	network      *testnet.Network
 	dir          string
 	policy       placement.Policy
 	logStore     logstore.Kind
@@ -33,20 +35,30 @@ type cluster struct {
 	zones        map[string]string // of servers; none: ""
 	deaf         atomic.Value      // string: the server that loses the next answer it gets
 
-	mu    sync.Mutex // protects the fields below
-	addrs map[string]string
+	mu    sync.Mutex        // protects the fields below
+	addrs map[string]string // testnet host by server name
 	down  map[string]time.Time
 	hosts map[string]*host.Host
 }
 
+// latency is the one-way delay between servers.
+const latency = 500 * time.Microsecond
+
+// newCluster returns a cluster without servers. It must be called in a synctest
+// bubble.
 func newCluster(t *testing.T) *cluster {
-	return &cluster{t: t, dir: t.TempDir(), addrs: make(map[string]string), down: make(map[string]time.Time), hosts: make(map[string]*host.Host)}
+	network := testnet.New(1)
+	network.SetDelay(testnet.Route{}, latency)
+	return &cluster{
+		t: t, network: network, dir: t.TempDir(),
+		addrs: make(map[string]string), down: make(map[string]time.Time), hosts: make(map[string]*host.Host),
+	}
 }
 
 // dialer connects one server to the others.
 func (c *cluster) dialer(from string) func(ctx context.Context, node string) (net.Conn, error) {
 	return func(ctx context.Context, node string) (net.Conn, error) {
-		conn, err := c.dial(ctx, node)
+		conn, err := c.dial(ctx, from, node)
 		if err != nil {
 			return nil, err
 		}
@@ -70,14 +82,14 @@ func (e *ear) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (c *cluster) dial(ctx context.Context, node string) (net.Conn, error) {
+func (c *cluster) dial(ctx context.Context, from, node string) (net.Conn, error) {
 	c.mu.Lock()
 	addr, ok := c.addrs[node]
 	c.mu.Unlock()
 	if !ok {
 		return nil, fmt.Errorf("node %s is not there", node)
 	}
-	return new(net.Dialer).DialContext(ctx, "tcp", addr)
+	return c.network.Host(from).Dial(ctx, addr)
 }
 
 func (c *cluster) alive(node string) (bool, time.Time) {
@@ -107,12 +119,12 @@ func (c *cluster) startAll(names ...string) []string {
 
 func (c *cluster) start(name string, bootstrap ...string) *host.Host {
 	c.t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	ln, err := c.network.Host(name).Listen()
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	c.mu.Lock()
-	c.addrs[name] = ln.Addr().String()
+	c.addrs[name] = name
 	c.mu.Unlock()
 	h, err := c.openAt(ln, name, bootstrap...)
 	if err != nil {
@@ -128,7 +140,7 @@ func (c *cluster) start(name string, bootstrap ...string) *host.Host {
 // open opens a server that may be refused.
 func (c *cluster) open(name string, bootstrap ...string) (*host.Host, error) {
 	c.t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	ln, err := c.network.Host(name).Listen()
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -147,9 +159,12 @@ func (c *cluster) openAt(ln net.Listener, name string, bootstrap ...string) (*ho
 	return host.Open(host.Config{
 		Name: name, Zone: c.zones[name], Dir: filepath.Join(c.dir, name), Listener: ln, Dial: c.dialer(name), Alive: c.alive, Bootstrap: bootstrap, Policy: c.policy, LogStore: c.logStore, CompareEvery: c.compareEvery,
 		Publish: c.publish, Failed: func(err error) { c.t.Errorf("host %s failed: %v", name, err) },
-		Logger: slog.New(out).With("node", name),
+		Fsync: skipFsync, Logger: slog.New(out).With("node", name),
 	})
 }
+
+// skipFsync saves the wait for the disk. No test here simulates a power loss.
+func skipFsync(*os.File) error { return nil }
 
 func (c *cluster) stop(name string) {
 	c.mu.Lock()
@@ -166,7 +181,7 @@ func (c *cluster) stop(name string) {
 		c.t.Errorf("close %s: %v", name, err)
 	}
 	c.mu.Lock()
-	delete(c.addrs, name) // a server of another test may have it next
+	delete(c.addrs, name)
 	c.mu.Unlock()
 }
 

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/logstore"
@@ -16,47 +17,49 @@ import (
 // server goes on.
 func TestDamagedReplica(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	names := c.startAll("a", "b", "c")
-	c.registered(ctx, len(names))
-	for _, ks := range []string{"spoiled", "whole"} {
-		if _, err := c.hosts["a"].Create(ctx, host.Spec{Name: ks, Voters: 3, OwnLog: true}); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		names := c.startAll("a", "b", "c")
+		c.registered(ctx, len(names))
+		for _, ks := range []string{"spoiled", "whole"} {
+			if _, err := c.hosts["a"].Create(ctx, host.Spec{Name: ks, Voters: 3, OwnLog: true}); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	r := replicaOf(t, ctx, c.hosts["b"], "spoiled")
-	for range 2 {
-		putKey(t, ctx, r, "key", "value")
-		if err := r.Group().Snapshot(); err != nil {
-			t.Fatal(err)
+		r := replicaOf(t, ctx, c.hosts["b"], "spoiled")
+		for range 2 {
+			putKey(t, ctx, r, "key", "value")
+			if err := r.Group().Snapshot(); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	c.stop("b")
-	files, err := filepath.Glob(filepath.Join(c.dir, "b", "groups", "spoiled#*", "snapshots", "*", "state.bin"))
-	if err != nil || len(files) != 2 {
-		t.Fatalf("got snapshots %q, %v", files, err)
-	}
-	for _, f := range files {
-		if err := os.Truncate(f, 10); err != nil {
-			t.Fatal(err)
+		c.stop("b")
+		files, err := filepath.Glob(filepath.Join(c.dir, "b", "groups", "spoiled#*", "snapshots", "*", "state.bin"))
+		if err != nil || len(files) != 2 {
+			t.Fatalf("got snapshots %q, %v", files, err)
 		}
-	}
-	c.emptyLog("b", "spoiled#1") // as after a snapshot that came from a leader
-	b := c.start("b", names...)
-	replicaOf(t, ctx, b, "whole")
-	v, err := replicaOf(t, ctx, b, "spoiled").Read(ctx) // once it is opened anew
-	if err != nil || v.Get("key") == nil {
-		t.Errorf("the key is gone: %v", err)
-	}
-	if err := b.AwaitVoter(ctx, "spoiled", "b", true); err != nil {
-		t.Error(err)
-	}
-	for _, f := range files {
-		if _, err := os.Stat(f); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("%s is still there: %v", f, err)
+		for _, f := range files {
+			if err := os.Truncate(f, 10); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
+		c.emptyLog("b", "spoiled#1") // as after a snapshot that came from a leader
+		b := c.start("b", names...)
+		replicaOf(t, ctx, b, "whole")
+		v, err := replicaOf(t, ctx, b, "spoiled").Read(ctx) // once it is opened anew
+		if err != nil || v.Get("key") == nil {
+			t.Errorf("the key is gone: %v", err)
+		}
+		if err := b.AwaitVoter(ctx, "spoiled", "b", true); err != nil {
+			t.Error(err)
+		}
+		for _, f := range files {
+			if _, err := os.Stat(f); !errors.Is(err, fs.ErrNotExist) {
+				t.Errorf("%s is still there: %v", f, err)
+			}
+		}
+	})
 }
 
 // emptyLog deletes the entries in a log of a server that does not run.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"reflect"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
@@ -48,27 +49,29 @@ func TestLearnInAnyOrder(t *testing.T) {
 
 // A call does not wait for a replica that will not be opened, but is carried out elsewhere.
 func TestNoReplicaIsAwaitedInVain(t *testing.T) {
-	ks := placement.Keyspace{Name: "ks", Gen: 1, Started: true}
-	for why, change := range map[string]func(h *Host){
-		"the host ends":            func(h *Host) { h.closed = true },
-		"it cannot be opened":      func(h *Host) { h.failed = true },
-		"it cannot go on":          func(h *Host) { h.stopped[ks.Group()] = true },
-		"another server is to run": func(h *Host) { h.entries["ks"] = Entry{Revision: 2, Keyspace: ks} },
-	} {
-		h := &Host{identity: new(identity), entries: make(map[string]Entry), stopped: make(map[string]bool), changed: make(chan struct{}), ctx: t.Context()}
-		member := ks
-		member.Members = []placement.Replica{h.identity.server("").Replica()}
-		h.entries["ks"] = Entry{Revision: 1, Keyspace: member}
-		short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-		if h.AwaitOpen(short, "ks"); short.Err() == nil {
-			t.Fatal("the replica is not awaited")
+	synctest.Test(t, func(t *testing.T) {
+		ks := placement.Keyspace{Name: "ks", Gen: 1, Started: true}
+		for why, change := range map[string]func(h *Host){
+			"the host ends":            func(h *Host) { h.closed = true },
+			"it cannot be opened":      func(h *Host) { h.failed = true },
+			"it cannot go on":          func(h *Host) { h.stopped[ks.Group()] = true },
+			"another server is to run": func(h *Host) { h.entries["ks"] = Entry{Revision: 2, Keyspace: ks} },
+		} {
+			h := &Host{identity: new(identity), entries: make(map[string]Entry), stopped: make(map[string]bool), changed: make(chan struct{}), ctx: t.Context()}
+			member := ks
+			member.Members = []placement.Replica{h.identity.server("").Replica()}
+			h.entries["ks"] = Entry{Revision: 1, Keyspace: member}
+			short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			if h.AwaitOpen(short, "ks"); short.Err() == nil {
+				t.Fatal("the replica is not awaited")
+			}
+			cancel()
+			change(h)
+			long, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			if h.AwaitOpen(long, "ks"); long.Err() != nil {
+				t.Errorf("%s, and a call waits", why)
+			}
+			cancel()
 		}
-		cancel()
-		change(h)
-		long, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		if h.AwaitOpen(long, "ks"); long.Err() != nil {
-			t.Errorf("%s, and a call waits", why)
-		}
-		cancel()
-	}
+	})
 }

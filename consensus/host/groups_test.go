@@ -2,6 +2,7 @@ package host_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
@@ -25,42 +26,44 @@ func groupOf(t *testing.T, h *host.Host, keyspace string) host.GroupStatus {
 // Who asks a server sees the leader, the sessions, and that a majority is gone.
 func TestGroupsSayWhetherThereIsAQuorum(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	names := c.startAll("a", "b", "c")
-	c.create(ctx, "a", "ks", 3)
-	r := replicaOf(t, ctx, c.hosts["a"], "ks")
-	if d, err := r.Do(ctx, &machine.Grant{TTL: uint64(time.Hour / time.Millisecond)}, machine.Request{}); err != nil || d.Err != nil {
-		t.Fatal(err, d.Err)
-	}
-	if _, err := r.Read(ctx); err != nil {
-		t.Fatal(err)
-	}
-	g := groupOf(t, c.hosts["a"], "ks")
-	if !g.Quorum || g.Leader == "" || g.Term == 0 || len(g.Members) != 3 || g.Keyspaces[0].Sessions != 1 {
-		t.Fatalf("with all there: %+v", g)
-	}
-	c.stop("b")
-	c.stop("c")
-	for g.Quorum {
-		if ctx.Err() != nil {
-			t.Fatalf("with one of three: %+v", g)
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		names := c.startAll("a", "b", "c")
+		c.create(ctx, "a", "ks", 3)
+		r := replicaOf(t, ctx, c.hosts["a"], "ks")
+		if d, err := r.Do(ctx, &machine.Grant{TTL: uint64(time.Hour / time.Millisecond)}, machine.Request{}); err != nil || d.Err != nil {
+			t.Fatal(err, d.Err)
 		}
-		pause(ctx, 20*time.Millisecond)
-		g = groupOf(t, c.hosts["a"], "ks")
-	}
-	if g.Leader != "" || g.Since.IsZero() {
-		t.Fatalf("without a quorum: %+v", g)
-	}
-	c.start("b", names...)
-	for !g.Quorum {
-		if ctx.Err() != nil {
-			t.Fatalf("with two of three again: %+v", g)
+		if _, err := r.Read(ctx); err != nil {
+			t.Fatal(err)
 		}
-		pause(ctx, 20*time.Millisecond)
-		g = groupOf(t, c.hosts["a"], "ks")
-	}
-	if g.Elections == 0 {
-		t.Fatalf("a leader after none, and no election: %+v", g)
-	}
+		g := groupOf(t, c.hosts["a"], "ks")
+		if !g.Quorum || g.Leader == "" || g.Term == 0 || len(g.Members) != 3 || g.Keyspaces[0].Sessions != 1 {
+			t.Fatalf("with all there: %+v", g)
+		}
+		c.stop("b")
+		c.stop("c")
+		for g.Quorum {
+			if ctx.Err() != nil {
+				t.Fatalf("with one of three: %+v", g)
+			}
+			pause(ctx, 20*time.Millisecond)
+			g = groupOf(t, c.hosts["a"], "ks")
+		}
+		if g.Leader != "" || g.Since.IsZero() {
+			t.Fatalf("without a quorum: %+v", g)
+		}
+		c.start("b", names...)
+		for !g.Quorum {
+			if ctx.Err() != nil {
+				t.Fatalf("with two of three again: %+v", g)
+			}
+			pause(ctx, 20*time.Millisecond)
+			g = groupOf(t, c.hosts["a"], "ks")
+		}
+		if g.Elections == 0 {
+			t.Fatalf("a leader after none, and no election: %+v", g)
+		}
+	})
 }

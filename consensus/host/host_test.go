@@ -3,6 +3,7 @@ package host_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/machine"
@@ -30,29 +31,31 @@ func putKey(t *testing.T, ctx context.Context, r *replica.Replica, key, value st
 
 func TestThreeServersBeginAndServeAKeyspace(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	c := newCluster(t)
-	names := c.startAll("a", "b", "c")
-	e, err := c.hosts["b"].Create(ctx, host.Spec{Name: "locks", Voters: 3})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(e.Keyspace.Members) != 3 {
-		t.Fatalf("%d members, want 3", len(e.Keyspace.Members))
-	}
-	// Every server takes writes, and linearizable reads see those of the others at once.
-	for i, name := range names {
-		r := replicaOf(t, ctx, c.hosts[name], "locks")
-		putKey(t, ctx, r, "key", name)
-		for _, other := range names {
-			v, err := replicaOf(t, ctx, c.hosts[other], "locks").Read(ctx)
-			if err != nil {
-				t.Fatalf("read at %s: %v", other, err)
-			}
-			if got := string(v.Get("key").Value); got != name {
-				t.Fatalf("round %d: %s reads %q, want %q", i, other, got, name)
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		c := newCluster(t)
+		names := c.startAll("a", "b", "c")
+		e, err := c.hosts["b"].Create(ctx, host.Spec{Name: "locks", Voters: 3})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(e.Keyspace.Members) != 3 {
+			t.Fatalf("%d members, want 3", len(e.Keyspace.Members))
+		}
+		// Every server takes writes, and linearizable reads see those of the others at once.
+		for i, name := range names {
+			r := replicaOf(t, ctx, c.hosts[name], "locks")
+			putKey(t, ctx, r, "key", name)
+			for _, other := range names {
+				v, err := replicaOf(t, ctx, c.hosts[other], "locks").Read(ctx)
+				if err != nil {
+					t.Fatalf("read at %s: %v", other, err)
+				}
+				if got := string(v.Get("key").Value); got != name {
+					t.Fatalf("round %d: %s reads %q, want %q", i, other, got, name)
+				}
 			}
 		}
-	}
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/logstore"
@@ -14,98 +15,106 @@ import (
 // snapshot on. Entries from before a server was added must not make it delete what it acknowledged since.
 func TestReplayedEntriesDeleteNothing(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	names := c.startAll("a", "b", "c")
-	first := c.create(ctx, "a", "ks", 1).Keyspace.Members[0].Server
-	var others []string
-	for _, name := range names {
-		if name != first {
-			others = append(others, name)
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		names := c.startAll("a", "b", "c")
+		first := c.create(ctx, "a", "ks", 1).Keyspace.Members[0].Server
+		var others []string
+		for _, name := range names {
+			if name != first {
+				others = append(others, name)
+			}
 		}
-	}
-	add := func(server string) {
-		t.Helper()
-		if _, err := c.hosts[first].AddVoter(ctx, "ks", server); err != nil {
+		add := func(server string) {
+			t.Helper()
+			if _, err := c.hosts[first].AddVoter(ctx, "ks", server); err != nil {
+				t.Fatal(err)
+			}
+			if err := c.hosts[first].AwaitVoter(ctx, "ks", server, true); err != nil {
+				t.Fatal(err)
+			}
+		}
+		early, late := others[0], others[1]
+		add(early)
+		for _, name := range names { // late is no member in the snapshots
+			if err := replicaOf(t, ctx, c.hosts[name], host.System).Group().Snapshot(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		add(late)
+		c.stop(early) // so that the next write is acknowledged by first and late
+		putKey(t, ctx, replicaOf(t, ctx, c.hosts[first], "ks"), "key", "acknowledged")
+		c.stop(first)
+		c.stop(late)
+		c.start(late, names...)
+		c.start(early, names...)
+		v, err := replicaOf(t, ctx, c.hosts[early], "ks").Read(ctx)
+		if err != nil {
 			t.Fatal(err)
 		}
-		if err := c.hosts[first].AwaitVoter(ctx, "ks", server, true); err != nil {
-			t.Fatal(err)
+		if v.Get("key") == nil {
+			t.Fatal("an acknowledged write is lost")
 		}
-	}
-	early, late := others[0], others[1]
-	add(early)
-	for _, name := range names { // late is no member in the snapshots
-		if err := replicaOf(t, ctx, c.hosts[name], host.System).Group().Snapshot(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	add(late)
-	c.stop(early) // so that the next write is acknowledged by first and late
-	putKey(t, ctx, replicaOf(t, ctx, c.hosts[first], "ks"), "key", "acknowledged")
-	c.stop(first)
-	c.stop(late)
-	c.start(late, names...)
-	c.start(early, names...)
-	v, err := replicaOf(t, ctx, c.hosts[early], "ks").Read(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if v.Get("key") == nil {
-		t.Fatal("an acknowledged write is lost")
-	}
+	})
 }
 
 // TestLogStoreIsKept: replicas never go on without the log and the votes that they have given.
 func TestLogStoreIsKept(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	c.start("a", "a")
-	c.create(ctx, "a", "ks", 1)
-	c.stop("a")
-	c.logStore = logstore.BoltDB
-	if _, err := c.open("a", "a"); !errors.Is(err, host.ErrIdentity) {
-		t.Fatalf("with another log store: %v, want a refusal", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		c.start("a", "a")
+		c.create(ctx, "a", "ks", 1)
+		c.stop("a")
+		c.logStore = logstore.BoltDB
+		if _, err := c.open("a", "a"); !errors.Is(err, host.ErrIdentity) {
+			t.Fatalf("with another log store: %v, want a refusal", err)
+		}
+	})
 }
 
 // TestWatchEndsWithItsReplica: a watch at a replica that is closed says so.
 func TestWatchEndsWithItsReplica(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	c.start("a", "a")
-	c.create(ctx, "a", "ks", 1)
-	_, w := replicaOf(t, ctx, c.hosts["a"], "ks").WatchState("")
-	if _, err := c.hosts["a"].Remove(ctx, "ks"); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := w.Next(ctx); !errors.Is(err, replica.ErrWatchClosed) {
-		t.Fatalf("next: %v, want the end", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		c.start("a", "a")
+		c.create(ctx, "a", "ks", 1)
+		_, w := replicaOf(t, ctx, c.hosts["a"], "ks").WatchState("")
+		if _, err := c.hosts["a"].Remove(ctx, "ks"); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := w.Next(ctx); !errors.Is(err, replica.ErrWatchClosed) {
+			t.Fatalf("next: %v, want the end", err)
+		}
+	})
 }
 
 // A call to a server that has just started waits for the replica.
 func TestReplicaIsAwaitedAfterAStart(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	for _, own := range []bool{false, true} {
-		c.ownLog = own
-		name := fmt.Sprint("own-log-", own)
-		c.start("a", "a")
-		c.create(ctx, "a", name, 1)
-		c.stop("a")
-		h := c.start("a", "a")
-		h.AwaitOpen(ctx, name)
-		if _, ok := h.Replica(name); !ok {
-			t.Errorf("%s: no replica", name)
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		for _, own := range []bool{false, true} {
+			c.ownLog = own
+			name := fmt.Sprint("own-log-", own)
+			c.start("a", "a")
+			c.create(ctx, "a", name, 1)
+			c.stop("a")
+			h := c.start("a", "a")
+			h.AwaitOpen(ctx, name)
+			if _, ok := h.Replica(name); !ok {
+				t.Errorf("%s: no replica", name)
+			}
+			h.AwaitOpen(ctx, "none") // returns at once
+			c.stop("a")
 		}
-		h.AwaitOpen(ctx, "none") // returns at once
-		c.stop("a")
-	}
-	if ctx.Err() != nil {
-		t.Error(ctx.Err())
-	}
+		if ctx.Err() != nil {
+			t.Error(ctx.Err())
+		}
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
@@ -15,51 +16,53 @@ import (
 // Keyspaces that share a log have nothing else in common, and one that was removed begins anew, empty, in the same log.
 func TestSharedLog(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	names := c.startAll("a", "b", "c")
-	log := ""
-	for i := range 5 {
-		ks := fmt.Sprintf("ks%d", i)
-		e := c.create(ctx, names[i%3], ks, 3)
-		if log == "" {
-			log = e.Keyspace.Log
-		}
-		if log == "" || e.Keyspace.Log != log {
-			t.Fatalf("%s is in the log %q, the first one in %q", ks, e.Keyspace.Log, log)
-		}
-		d := putKey(t, ctx, replicaOf(t, ctx, c.hosts[names[i%3]], ks), "key", ks)
-		if d.Revision != 2 {
-			t.Errorf("%s: the first put has revision %d", ks, d.Revision)
-		}
-	}
-	if d, err := c.hosts["a"].Describe(ctx, log); err != nil || d.Leader == "" || len(d.Beside) != 5 {
-		t.Errorf("the log itself: %+v, %v", d, err)
-	}
-	own, err := c.hosts["a"].Create(ctx, host.Spec{Name: "own", Voters: 3, OwnLog: true})
-	if err != nil || own.Keyspace.Log != "" {
-		t.Fatalf("a keyspace with its own log: %+v, %v", own.Keyspace, err)
-	}
-	if _, err := c.hosts["b"].Remove(ctx, "ks0"); err != nil {
-		t.Fatal(err)
-	}
-	again := c.create(ctx, "b", "ks0", 3)
-	if again.Keyspace.Gen != 2 || again.Keyspace.Log != log {
-		t.Fatalf("ks0 again: %+v", again.Keyspace)
-	}
-	for _, at := range names {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		names := c.startAll("a", "b", "c")
+		log := ""
 		for i := range 5 {
 			ks := fmt.Sprintf("ks%d", i)
-			v, err := replicaOf(t, ctx, c.hosts[at], ks).Read(ctx)
-			if err != nil {
-				t.Fatalf("read %s at %s: %v", ks, at, err)
+			e := c.create(ctx, names[i%3], ks, 3)
+			if log == "" {
+				log = e.Keyspace.Log
 			}
-			e := v.Get("key")
-			if i == 0 && e != nil || i > 0 && (e == nil || string(e.Value) != ks) {
-				t.Errorf("%s at %s has %v", ks, at, e)
+			if log == "" || e.Keyspace.Log != log {
+				t.Fatalf("%s is in the log %q, the first one in %q", ks, e.Keyspace.Log, log)
+			}
+			d := putKey(t, ctx, replicaOf(t, ctx, c.hosts[names[i%3]], ks), "key", ks)
+			if d.Revision != 2 {
+				t.Errorf("%s: the first put has revision %d", ks, d.Revision)
 			}
 		}
-	}
+		if d, err := c.hosts["a"].Describe(ctx, log); err != nil || d.Leader == "" || len(d.Beside) != 5 {
+			t.Errorf("the log itself: %+v, %v", d, err)
+		}
+		own, err := c.hosts["a"].Create(ctx, host.Spec{Name: "own", Voters: 3, OwnLog: true})
+		if err != nil || own.Keyspace.Log != "" {
+			t.Fatalf("a keyspace with its own log: %+v, %v", own.Keyspace, err)
+		}
+		if _, err := c.hosts["b"].Remove(ctx, "ks0"); err != nil {
+			t.Fatal(err)
+		}
+		again := c.create(ctx, "b", "ks0", 3)
+		if again.Keyspace.Gen != 2 || again.Keyspace.Log != log {
+			t.Fatalf("ks0 again: %+v", again.Keyspace)
+		}
+		for _, at := range names {
+			for i := range 5 {
+				ks := fmt.Sprintf("ks%d", i)
+				v, err := replicaOf(t, ctx, c.hosts[at], ks).Read(ctx)
+				if err != nil {
+					t.Fatalf("read %s at %s: %v", ks, at, err)
+				}
+				e := v.Get("key")
+				if i == 0 && e != nil || i > 0 && (e == nil || string(e.Value) != ks) {
+					t.Errorf("%s at %s has %v", ks, at, e)
+				}
+			}
+		}
+	})
 }
 
 // spreadOut starts a, b and c with the catalog, and d and e, of which each has a replica of all other groups of three.
@@ -80,103 +83,109 @@ func (c *cluster) spreadOut(ctx context.Context) (catalog []string) {
 // A keyspace is not created in a log that has lost its majority.
 func TestCreateBesideALogWithoutMajority(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	c.spreadOut(ctx)
-	first := c.create(ctx, "a", "first", 3)
-	c.stop("d")
-	c.stop("e")
-	second := c.create(ctx, "a", "second", 3)
-	if second.Keyspace.Log == first.Keyspace.Log {
-		t.Errorf("both are in %s", first.Keyspace.Log)
-	}
-	putKey(t, ctx, replicaOf(t, ctx, c.hosts["b"], "second"), "key", "value")
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		c.spreadOut(ctx)
+		first := c.create(ctx, "a", "first", 3)
+		c.stop("d")
+		c.stop("e")
+		second := c.create(ctx, "a", "second", 3)
+		if second.Keyspace.Log == first.Keyspace.Log {
+			t.Errorf("both are in %s", first.Keyspace.Log)
+		}
+		putKey(t, ctx, replicaOf(t, ctx, c.hosts["b"], "second"), "key", "value")
+	})
 }
 
 // A keyspace that began while the survivor was away begins anew there after a recovery, and gives no revision again.
 func TestRecoveryBesideUnknownKeyspace(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	names := c.spreadOut(ctx)
-	e := c.create(ctx, "a", "first", 3)
-	i := slices.IndexFunc(e.Keyspace.Members, func(m placement.Replica) bool { return slices.Contains(names, m.Server) })
-	survivor := e.Keyspace.Members[i].Server
-	c.stop(survivor)
-	if late := c.create(ctx, "d", "late", 3); late.Keyspace.Log != e.Keyspace.Log {
-		t.Fatalf("late is in %q, first in %q", late.Keyspace.Log, e.Keyspace.Log)
-	}
-	r := replicaOf(t, ctx, c.hosts["d"], "late")
-	putKey(t, ctx, r, "key", "lost")
-	before := putKey(t, ctx, r, "key", "lost")
-	c.stop("d")
-	c.stop("e")
-	c.start(survivor, names...)
-	if _, err := c.hosts[survivor].AwaitReplica(ctx, "late"); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.hosts[survivor].Recover(ctx, "first", survivor); err != nil {
-		t.Fatal(err)
-	}
-	r, err := c.hosts[survivor].AwaitReplica(ctx, "late")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if after := putKey(t, ctx, r, "key", "anew"); after.Revision <= before.Revision {
-		t.Errorf("revision %d is given again, after %d", after.Revision, before.Revision)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		names := c.spreadOut(ctx)
+		e := c.create(ctx, "a", "first", 3)
+		i := slices.IndexFunc(e.Keyspace.Members, func(m placement.Replica) bool { return slices.Contains(names, m.Server) })
+		survivor := e.Keyspace.Members[i].Server
+		c.stop(survivor)
+		if late := c.create(ctx, "d", "late", 3); late.Keyspace.Log != e.Keyspace.Log {
+			t.Fatalf("late is in %q, first in %q", late.Keyspace.Log, e.Keyspace.Log)
+		}
+		r := replicaOf(t, ctx, c.hosts["d"], "late")
+		putKey(t, ctx, r, "key", "lost")
+		before := putKey(t, ctx, r, "key", "lost")
+		c.stop("d")
+		c.stop("e")
+		c.start(survivor, names...)
+		if _, err := c.hosts[survivor].AwaitReplica(ctx, "late"); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.hosts[survivor].Recover(ctx, "first", survivor); err != nil {
+			t.Fatal(err)
+		}
+		r, err := c.hosts[survivor].AwaitReplica(ctx, "late")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if after := putKey(t, ctx, r, "key", "anew"); after.Revision <= before.Revision {
+			t.Errorf("revision %d is given again, after %d", after.Revision, before.Revision)
+		}
+	})
 }
 
 // After the loss of two of three servers the catalog is recovered, and then the log with all that is in it.
 func TestRecoveryOfCatalogAndLog(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	names := c.startAll("a", "b", "c")
-	before := make(map[string]machine.Revision)
-	for _, ks := range []string{"one", "two"} {
-		c.create(ctx, "a", ks, 3)
-		before[ks] = putKey(t, ctx, replicaOf(t, ctx, c.hosts["a"], ks), "key", ks).Revision
-	}
-	d := c.start("d")
-	c.stop("b")
-	c.stop("c")
-	for _, name := range []string{host.System, "one"} {
-		if _, err := c.hosts["a"].Recover(ctx, name, "a"); err != nil {
-			t.Fatalf("recover %s: %v", name, err)
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		names := c.startAll("a", "b", "c")
+		before := make(map[string]machine.Revision)
+		for _, ks := range []string{"one", "two"} {
+			c.create(ctx, "a", ks, 3)
+			before[ks] = putKey(t, ctx, replicaOf(t, ctx, c.hosts["a"], ks), "key", ks).Revision
 		}
-	}
-	for ks, last := range before {
-		r := replicaOf(t, ctx, c.hosts["a"], ks)
-		if d := putKey(t, ctx, r, "more", ks); d.Revision <= last {
-			t.Errorf("%s: revision %d after %d", ks, d.Revision, last)
-		}
-		if e := r.View().Get("key"); e == nil || string(e.Value) != ks {
-			t.Errorf("%s has lost what the survivor had: %v", ks, e)
-		}
-	}
-	// The others hear of it, so that those who were lost end what they have, should they come back.
-	for _, name := range []string{host.System, "one"} {
-		for {
-			if e, ok := d.Entry(name); ok && e.Keyspace.Epoch > 0 && e.After(host.Entry{Revision: 2 * machine.RevisionsPerEpoch}) {
-				break
+		d := c.start("d")
+		c.stop("b")
+		c.stop("c")
+		for _, name := range []string{host.System, "one"} {
+			if _, err := c.hosts["a"].Recover(ctx, name, "a"); err != nil {
+				t.Fatalf("recover %s: %v", name, err)
 			}
-			if ctx.Err() != nil {
-				t.Fatalf("nobody is told of the recovery of %s", name)
-			}
-			pause(ctx, 20*time.Millisecond)
 		}
-	}
-	for _, name := range []string{"b", "c"} {
-		h := c.start(name, names...)
-		for {
-			if r, ok := h.Replica("one"); !ok || r.View().Get("more") != nil {
-				break
+		for ks, last := range before {
+			r := replicaOf(t, ctx, c.hosts["a"], ks)
+			if d := putKey(t, ctx, r, "more", ks); d.Revision <= last {
+				t.Errorf("%s: revision %d after %d", ks, d.Revision, last)
 			}
-			if ctx.Err() != nil {
-				t.Fatalf("%s goes on with its old replica", name)
+			if e := r.View().Get("key"); e == nil || string(e.Value) != ks {
+				t.Errorf("%s has lost what the survivor had: %v", ks, e)
 			}
-			pause(ctx, 20*time.Millisecond)
 		}
-	}
+		// The others hear of it, so that those who were lost end what they have, should they come back.
+		for _, name := range []string{host.System, "one"} {
+			for {
+				if e, ok := d.Entry(name); ok && e.Keyspace.Epoch > 0 && e.After(host.Entry{Revision: 2 * machine.RevisionsPerEpoch}) {
+					break
+				}
+				if ctx.Err() != nil {
+					t.Fatalf("nobody is told of the recovery of %s", name)
+				}
+				pause(ctx, 20*time.Millisecond)
+			}
+		}
+		for _, name := range []string{"b", "c"} {
+			h := c.start(name, names...)
+			for {
+				if r, ok := h.Replica("one"); !ok || r.View().Get("more") != nil {
+					break
+				}
+				if ctx.Err() != nil {
+					t.Fatalf("%s goes on with its old replica", name)
+				}
+				pause(ctx, 20*time.Millisecond)
+			}
+		}
+	})
 }

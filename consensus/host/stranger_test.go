@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
@@ -41,146 +41,154 @@ func (l listener) Handle(_ context.Context, r slog.Record) error {
 // A server with the name of a live one and a disk of its own is refused, though whoever dials that name now reaches it; and no voter changes.
 func TestStrangerIsNotRegistered(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	c.policy = quick
-	names := c.startAll("a", "b", "c")
-	c.registered(ctx, 3)
-	before := members(c.create(ctx, "a", "ks", 3))
-	leader := c.leaderOf(ctx, "a", host.System)
-	victim := names[slices.IndexFunc(names, func(name string) bool { return name != leader })]
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		c.policy = quick
+		names := c.startAll("a", "b", "c")
+		c.registered(ctx, 3)
+		before := members(c.create(ctx, "a", "ks", 3))
+		leader := c.leaderOf(ctx, "a", host.System)
+		victim := names[slices.IndexFunc(names, func(name string) bool { return name != leader })]
 
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.mu.Lock()
-	real := c.addrs[victim]
-	c.addrs[victim] = ln.Addr().String()
-	c.mu.Unlock()
-	stranger, err := host.Open(host.Config{Name: victim, Dir: t.TempDir(), Listener: ln, Dial: c.dialer(victim), Alive: c.alive, Bootstrap: names, Policy: quick})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for !errors.Is(stranger.Stuck(), host.ErrConflict) {
-		if ctx.Err() != nil {
-			t.Fatalf("the stranger was not refused: %v", stranger.Stuck())
+		ln, err := c.network.Host("stranger").Listen()
+		if err != nil {
+			t.Fatal(err)
 		}
-		pause(ctx, 20*time.Millisecond)
-	}
-	if err := stranger.Close(ctx); err != nil {
-		t.Error(err)
-	}
-	c.mu.Lock()
-	c.addrs[victim] = real
-	c.mu.Unlock()
-	putKey(t, ctx, replicaOf(t, ctx, c.hosts[victim], "ks"), "key", "value")
-	if e, _ := c.hosts[leader].Entry("ks"); !slices.Equal(members(e), before) || e.Keyspace.Change != nil {
-		t.Fatalf("voters are %v, before %v; change %+v", members(e), before, e.Keyspace.Change)
-	}
+		c.mu.Lock()
+		real := c.addrs[victim]
+		c.addrs[victim] = "stranger"
+		c.mu.Unlock()
+		stranger, err := host.Open(host.Config{Name: victim, Dir: t.TempDir(), Listener: ln, Dial: c.dialer(victim), Alive: c.alive, Bootstrap: names, Policy: quick, Fsync: skipFsync})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for !errors.Is(stranger.Stuck(), host.ErrConflict) {
+			if ctx.Err() != nil {
+				t.Fatalf("the stranger was not refused: %v", stranger.Stuck())
+			}
+			pause(ctx, 20*time.Millisecond)
+		}
+		if err := stranger.Close(ctx); err != nil {
+			t.Error(err)
+		}
+		c.mu.Lock()
+		c.addrs[victim] = real
+		c.mu.Unlock()
+		putKey(t, ctx, replicaOf(t, ctx, c.hosts[victim], "ks"), "key", "value")
+		if e, _ := c.hosts[leader].Entry("ks"); !slices.Equal(members(e), before) || e.Keyspace.Change != nil {
+			t.Fatalf("voters are %v, before %v; change %+v", members(e), before, e.Keyspace.Change)
+		}
+	})
 }
 
 // An entry alone, true or not, ends no replica: its group is asked.
 func TestEntryAloneEndsNoReplica(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	c.ownLog = true
-	names := []string{"a", "b", "c"}
-	refuted := listenFor("the catalog has no replica at this server, but its group has")
-	c.logs = refuted
-	for _, name := range names {
-		c.start(name, names...)
-	}
-	e := c.create(ctx, "a", "ks", 3)
-	r := replicaOf(t, ctx, c.hosts["c"], "ks")
-	putKey(t, ctx, r, "key", "value")
-	e.Revision += 1000
-	e.Keyspace.Started = true
-	e.Keyspace.Members = slices.Clone(e.Keyspace.Members[:2]) // without c
-	c.hosts["c"].Learn(e)
-	select {
-	case <-refuted.heard:
-	case <-ctx.Done():
-		t.Fatal("the group was not asked")
-	}
-	if now, ok := c.hosts["c"].Replica("ks"); !ok || now != r {
-		t.Fatal("the replica has ended")
-	}
-	if v, err := r.Read(ctx); err != nil || v.Get("key") == nil {
-		t.Fatalf("the replica has lost the key: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		c.ownLog = true
+		names := []string{"a", "b", "c"}
+		refuted := listenFor("the catalog has no replica at this server, but its group has")
+		c.logs = refuted
+		for _, name := range names {
+			c.start(name, names...)
+		}
+		e := c.create(ctx, "a", "ks", 3)
+		r := replicaOf(t, ctx, c.hosts["c"], "ks")
+		putKey(t, ctx, r, "key", "value")
+		e.Revision += 1000
+		e.Keyspace.Started = true
+		e.Keyspace.Members = slices.Clone(e.Keyspace.Members[:2]) // without c
+		c.hosts["c"].Learn(e)
+		select {
+		case <-refuted.heard:
+		case <-ctx.Done():
+			t.Fatal("the group was not asked")
+		}
+		if now, ok := c.hosts["c"].Replica("ks"); !ok || now != r {
+			t.Fatal("the replica has ended")
+		}
+		if v, err := r.Read(ctx); err != nil || v.Get("key") == nil {
+			t.Fatalf("the replica has lost the key: %v", err)
+		}
+	})
 }
 
 // A voter that was removed keeps its data for a while, and goes on with it when it is added again.
 func TestRemovedVoterIsAddedAgain(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	c.ownLog = true
-	names := c.startAll("a", "b", "c")
-	c.registered(ctx, 3)
-	first := c.create(ctx, "a", "ks", 1).Keyspace.Members[0].Server
-	other := names[slices.IndexFunc(names, func(name string) bool { return name != first })]
-	change := func(do func(*host.Host, context.Context, string, string) (host.Entry, error), voter bool) {
-		t.Helper()
-		if _, err := do(c.hosts[first], ctx, "ks", other); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.hosts[first].AwaitVoter(ctx, "ks", other, voter); err != nil {
-			t.Fatal(err)
-		}
-	}
-	has := func(keys ...string) {
-		t.Helper()
-		v, err := replicaOf(t, ctx, c.hosts[other], "ks").Read(ctx)
-		for _, key := range keys {
-			if err != nil || v.Get(key) == nil {
-				t.Fatalf("%s at %s: %v", key, other, err)
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		c.ownLog = true
+		names := c.startAll("a", "b", "c")
+		c.registered(ctx, 3)
+		first := c.create(ctx, "a", "ks", 1).Keyspace.Members[0].Server
+		other := names[slices.IndexFunc(names, func(name string) bool { return name != first })]
+		change := func(do func(*host.Host, context.Context, string, string) (host.Entry, error), voter bool) {
+			t.Helper()
+			if _, err := do(c.hosts[first], ctx, "ks", other); err != nil {
+				t.Fatal(err)
+			}
+			if err := c.hosts[first].AwaitVoter(ctx, "ks", other, voter); err != nil {
+				t.Fatal(err)
 			}
 		}
-	}
-	change((*host.Host).AddVoter, true)
-	putKey(t, ctx, replicaOf(t, ctx, c.hosts[first], "ks"), "before", "x")
-	has("before")
-	change((*host.Host).RemoveVoter, false)
-	for _, ok := c.hosts[other].Replica("ks"); ok; _, ok = c.hosts[other].Replica("ks") {
-		if ctx.Err() != nil {
-			t.Fatal("a removed replica goes on")
+		has := func(keys ...string) {
+			t.Helper()
+			v, err := replicaOf(t, ctx, c.hosts[other], "ks").Read(ctx)
+			for _, key := range keys {
+				if err != nil || v.Get(key) == nil {
+					t.Fatalf("%s at %s: %v", key, other, err)
+				}
+			}
 		}
-		pause(ctx, 20*time.Millisecond)
-	}
-	if _, err := os.Stat(filepath.Join(c.dir, other, "groups", "ks#1")); err != nil {
-		t.Errorf("its data is gone at once: %v", err)
-	}
-	putKey(t, ctx, replicaOf(t, ctx, c.hosts[first], "ks"), "between", "x")
-	change((*host.Host).AddVoter, true)
-	has("before", "between")
-	c.stop(other)
-	c.start(other, names...)
-	has("before", "between")
+		change((*host.Host).AddVoter, true)
+		putKey(t, ctx, replicaOf(t, ctx, c.hosts[first], "ks"), "before", "x")
+		has("before")
+		change((*host.Host).RemoveVoter, false)
+		for _, ok := c.hosts[other].Replica("ks"); ok; _, ok = c.hosts[other].Replica("ks") {
+			if ctx.Err() != nil {
+				t.Fatal("a removed replica goes on")
+			}
+			pause(ctx, 20*time.Millisecond)
+		}
+		if _, err := os.Stat(filepath.Join(c.dir, other, "groups", "ks#1")); err != nil {
+			t.Errorf("its data is gone at once: %v", err)
+		}
+		putKey(t, ctx, replicaOf(t, ctx, c.hosts[first], "ks"), "between", "x")
+		change((*host.Host).AddVoter, true)
+		has("before", "between")
+		c.stop(other)
+		c.start(other, names...)
+		has("before", "between")
+	})
 }
 
 // A server alone that is told to begin nothing says so, until others have begun.
 func TestNobodyBegins(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	c := newCluster(t)
-	h := c.start("late")
-	stuck := func(want bool) {
-		for (h.Stuck() != nil) != want {
-			if ctx.Err() != nil {
-				t.Fatalf("stuck: %v, want %v", h.Stuck(), want)
+	synctest.Test(t, func(t *testing.T) {
+		ctx := bounded(t)
+		c := newCluster(t)
+		h := c.start("late")
+		stuck := func(want bool) {
+			for (h.Stuck() != nil) != want {
+				if ctx.Err() != nil {
+					t.Fatalf("stuck: %v, want %v", h.Stuck(), want)
+				}
+				pause(ctx, 20*time.Millisecond)
 			}
-			pause(ctx, 20*time.Millisecond)
 		}
-	}
-	stuck(true)
-	short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
-	defer cancel()
-	if _, err := h.Create(short, host.Spec{Name: "ks"}); err == nil || !strings.Contains(err.Error(), "--bootstrap-servers") {
-		t.Fatalf("create: %v, want the remedy", err)
-	}
-	c.start("first", "first")
-	stuck(false)
+		stuck(true)
+		short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+		defer cancel()
+		if _, err := h.Create(short, host.Spec{Name: "ks"}); err == nil || !strings.Contains(err.Error(), "--bootstrap-servers") {
+			t.Fatalf("create: %v, want the remedy", err)
+		}
+		c.start("first", "first")
+		stuck(false)
+	})
 }
