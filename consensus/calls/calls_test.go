@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/calls"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 type handlerFunc func(ctx context.Context, group string, kind calls.Kind, body []byte) ([]byte, error)
@@ -26,7 +26,7 @@ func (f handlerFunc) Serve(ctx context.Context, group string, kind calls.Kind, b
 // A rig is a client at "a" and a server at "b" with its connections.
 type rig struct {
 	t      *testing.T
-	net    *memnet.Network
+	net    *testnet.Network
 	client *calls.Client
 	server *calls.Server
 	dials  atomic.Int64
@@ -38,8 +38,8 @@ type rig struct {
 func run(t *testing.T, h handlerFunc, client, server *calls.Options, test func(t *testing.T, r *rig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, net: memnet.New(), ended: make(chan error, 64), server: calls.NewServer(h, server)}
-		dial := r.net.Dialer("a")
+		r := &rig{t: t, net: testnet.New(1), ended: make(chan error, 64), server: calls.NewServer(h, server)}
+		dial := r.net.Host("a").Dial
 		r.client = calls.NewClient(func(ctx context.Context, node string) (net.Conn, error) {
 			r.dials.Add(1)
 			return dial(ctx, node)
@@ -61,7 +61,7 @@ func run(t *testing.T, h handlerFunc, client, server *calls.Options, test func(t
 // listen lets "b" accept connections, until stop.
 func (r *rig) listen() {
 	r.t.Helper()
-	ln, err := r.net.Listen("b")
+	ln, err := r.net.Host("b").Listen()
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -243,11 +243,8 @@ func TestDeadline(t *testing.T) {
 		defer cancel()
 		got := r.start(ctx)
 		// The handler ends in the same moment: its answer is not to come first.
-		for _, reply := range []bool{false, true} {
-			flow := memnet.Flow{Dialer: "a", Acceptor: "b", Reply: reply}
-			r.net.Hold(flow)
-			defer r.net.Release(flow)
-		}
+		r.net.Isolate("b")
+		defer r.net.Heal()
 		wantErr(t, <-got, calls.ErrLost, context.DeadlineExceeded)
 		if at := <-ends; at != time.Second {
 			t.Errorf("ended after %v", at)
@@ -263,7 +260,7 @@ func TestWithdrawnIsNotDelivered(t *testing.T) {
 		defer cancel()
 		first, second := r.start(ctx), r.start(t.Context())
 		wantErr(t, <-first, calls.ErrNotSent, context.DeadlineExceeded)
-		r.net.Heal("a", "b")
+		r.net.Reconnect("a", "b")
 		if err := <-second; err != nil {
 			t.Error(err)
 		}
@@ -332,7 +329,7 @@ func TestSilence(t *testing.T) {
 			t.Errorf("took %v", took)
 		}
 		wantErr(t, <-r.ended, calls.ErrSilent)
-		r.net.Heal("a", "b")
+		r.net.Reconnect("a", "b")
 	})
 }
 
@@ -340,7 +337,7 @@ func TestSilence(t *testing.T) {
 func TestIdleIsQuiet(t *testing.T) {
 	var written atomic.Int64
 	run(t, echo, nil, nil, func(t *testing.T, r *rig) {
-		dial := r.net.Dialer("c")
+		dial := r.net.Host("c").Dial
 		client := calls.NewClient(func(ctx context.Context, node string) (net.Conn, error) {
 			conn, err := dial(ctx, node)
 			return countedConn{conn, &written}, err
@@ -410,7 +407,7 @@ func TestCloseEndsCalls(t *testing.T) {
 // An accepted stream that never greets is given up by both sides.
 func TestNoGreeting(t *testing.T) {
 	run(t, echo, nil, nil, func(t *testing.T, r *rig) {
-		r.net.Hold(memnet.Flow{Dialer: "a", Acceptor: "b"})
+		r.net.SetMTU(testnet.Route{From: "a", To: "b"}, 1) // passes the dial, but not the greeting
 		began := time.Now()
 		wantErr(t, <-r.start(t.Context()), calls.ErrNotSent)
 		if err := <-r.ended; err == nil {
@@ -459,7 +456,7 @@ func TestBytesAreBounded(t *testing.T) {
 			got := r.start(t.Context())
 			_, err := r.call(t.Context())
 			wantErr(t, err, calls.ErrOverloaded)
-			r.net.Heal("a", "b")
+			r.net.Reconnect("a", "b")
 			if err := <-got; err != nil {
 				t.Error(err)
 			}

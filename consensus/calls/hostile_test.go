@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/meshkv/meshkv/consensus/calls"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // hostile are things that an end must not say, after a good greeting.
@@ -39,7 +39,7 @@ func TestHostileClient(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			run(t, echo, nil, nil, func(t *testing.T, r *rig) {
-				conn, err := r.net.Dialer("a")(t.Context(), "b")
+				conn, err := r.net.Host("a").Dial(t.Context(), "b")
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -57,7 +57,7 @@ func TestHostileClient(t *testing.T) {
 		})
 	}
 	run(t, echo, nil, nil, func(t *testing.T, r *rig) {
-		conn, err := r.net.Dialer("a")(t.Context(), "b")
+		conn, err := r.net.Host("a").Dial(t.Context(), "b")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,12 +82,12 @@ func TestHostileServer(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				n := memnet.New()
-				ln, err := n.Listen("b")
+				n := testnet.New(1)
+				ln, err := n.Host("b").Listen()
 				if err != nil {
 					t.Fatal(err)
 				}
-				client := calls.NewClient(n.Dialer("a"), nil)
+				client := calls.NewClient(n.Host("a").Dial, nil)
 				var wg sync.WaitGroup
 				wg.Go(func() {
 					conn, err := ln.Accept()

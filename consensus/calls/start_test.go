@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/calls"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // A sequencer takes calls of kind 1 and keeps them until they are carried out.
@@ -100,9 +100,9 @@ func TestAnsweredByTheReader(t *testing.T) {
 		r.server = calls.NewServer(promptSequencer{echo}, nil)
 		const n = 40
 		body := bytes.Repeat([]byte("x"), 100<<10)
-		flow := memnet.Flow{Dialer: "a", Acceptor: "b", Reply: true}
+		flow := testnet.Route{From: "b", To: "a", Traffic: testnet.Replies}
 		r.mustBeside()
-		r.net.Hold(flow)
+		r.net.Block(flow)
 		answered := 0
 		for range n {
 			if err := r.client.Start("b", "g", 1, body, func(answer []byte, err error) {
@@ -114,7 +114,7 @@ func TestAnsweredByTheReader(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		r.net.Release(flow)
+		r.net.Unblock(flow)
 		synctest.Wait()
 		if answered != n {
 			t.Errorf("%d of %d calls were answered", answered, n)
@@ -194,10 +194,10 @@ func (r *rig) mustBeside() {
 func TestSilenceWithShortCalls(t *testing.T) {
 	run(t, echo, nil, nil, func(t *testing.T, r *rig) {
 		ended := 0
-		r.client = calls.NewClient(r.net.Dialer("a"), &calls.Options{Ended: func(node string) { ended++ }})
+		r.client = calls.NewClient(r.net.Host("a").Dial, &calls.Options{Ended: func(node string) { ended++ }})
 		r.must()
 		r.net.Cut("a", "b")
-		r.net.Heal("a", "b")
+		r.net.Reconnect("a", "b")
 		begin := time.Now()
 		for time.Since(begin) < 10*time.Second {
 			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/logstore"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
 )
 
 // refusingLog appends nothing while on.
@@ -46,14 +46,14 @@ func TestRefusedEntries(t *testing.T) {
 		for round := range 10 {
 			c.equal("g")
 			time.Sleep(time.Second) // it has pipelines again
-			requests := memnet.Flow{Dialer: leader.id, Acceptor: follower.id}
-			c.network.Hold(requests)
+			toFollower := requests(leader, follower)
+			c.network.Block(toFollower)
 			refuse[follower.id].Store(true)
 			for i := range 3 { // one to be refused, one on its way, and one more
 				c.put("g", fmt.Sprintf("k%d=%d", i, round))
 				synctest.Wait()
 			}
-			c.network.Release(requests)
+			c.network.Unblock(toFollower)
 			synctest.Wait()
 			refuse[follower.id].Store(false)
 		}
@@ -76,7 +76,7 @@ func TestCloseDuringSnapshot(t *testing.T) {
 			c.put("g", fmt.Sprintf("k%d=", i), c.without(late)...)
 		}
 		c.cut("g", c.without(late)...)
-		c.network.Delay(memnet.Flow{Dialer: leader.id, Acceptor: late.id}, time.Second)
+		c.network.SetDelay(requests(leader, late), time.Second)
 		c.start(late)
 		await(t, "a snapshot comes in", func() bool {
 			found, err := filepath.Glob(filepath.Join(late.dir, "g", "snapshots", "*.tmp"))

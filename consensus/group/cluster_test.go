@@ -20,7 +20,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/raftnet"
 	"github.com/meshkv/meshkv/consensus/streams"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // kv is a state machine of "key=value" commands.
@@ -94,7 +94,7 @@ func (k *kv) state() string {
 // listener and in one log store.
 type cluster struct {
 	t       *testing.T
-	network *memnet.Network
+	network *testnet.Network
 	dir     string
 	names   []string
 	config  func(*group.Config)
@@ -133,7 +133,7 @@ func startCluster(t *testing.T, n int, names []string, config func(*group.Config
 		dir = t.TempDir()
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	c := &cluster{t: t, network: memnet.New(), dir: dir, names: names, config: config, beats: beats}
+	c := &cluster{t: t, network: testnet.New(1), dir: dir, names: names, config: config, beats: beats}
 	for i := range n {
 		c.nodes = append(c.nodes, &node{id: fmt.Sprint("n", i), dir: filepath.Join(dir, fmt.Sprint("n", i))})
 	}
@@ -158,9 +158,9 @@ func (c *cluster) start(n *node) {
 		}
 	}
 	must(os.MkdirAll(n.dir, 0o700))
-	ln, err := c.network.Listen(n.id)
+	ln, err := c.network.Host(n.id).Listen()
 	must(err)
-	mux := streams.New(ln, c.network.Dialer(n.id))
+	mux := streams.New(ln, c.network.Host(n.id).Dial)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -173,7 +173,7 @@ func (c *cluster) start(n *node) {
 	n.store, err = logstore.Open(filepath.Join(n.dir, "raft.db"), nil)
 	must(err)
 	if c.beats {
-		n.beats, err = newBeats(mux, c.network.Dialer(n.id))
+		n.beats, err = newBeats(mux, c.network.Host(n.id).Dial)
 		must(err)
 	}
 	n.groups, n.fsms = make(map[string]*group.Group), make(map[string]*kv)
@@ -238,6 +238,16 @@ func (c *cluster) kill(n *node) {
 	n.stop()
 }
 
+// requests is the route of what from sends on the connections that it dialed.
+func requests(from, to *node) testnet.Route {
+	return testnet.Route{From: from.id, To: to.id, Traffic: testnet.Requests}
+}
+
+// replies is the route of what from sends on the connections that it accepted.
+func replies(from, to *node) testnet.Route {
+	return testnet.Route{From: from.id, To: to.id, Traffic: testnet.Replies}
+}
+
 func (c *cluster) isolate(n *node) {
 	for _, o := range c.nodes {
 		c.network.Cut(n.id, o.id)
@@ -247,8 +257,8 @@ func (c *cluster) isolate(n *node) {
 
 func (c *cluster) heal(n *node) {
 	for _, o := range c.nodes {
-		c.network.Heal(n.id, o.id)
-		c.network.Heal(o.id, n.id)
+		c.network.Reconnect(n.id, o.id)
+		c.network.Reconnect(o.id, n.id)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/raftnet"
 	"github.com/meshkv/meshkv/consensus/streams"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -111,9 +111,9 @@ func (c *cluster) refusedWith(n *node, log logstore.Log) error {
 			c.t.Fatal(err)
 		}
 	}
-	ln, err := memnet.New().Listen(n.id)
+	ln, err := testnet.New(1).Host(n.id).Listen()
 	must(err)
-	mux := streams.New(ln, c.network.Dialer(n.id))
+	mux := streams.New(ln, c.network.Host(n.id).Dial)
 	wire, err := raftnet.Open(mux, nil)
 	must(err)
 	member, err := wire.Member("g", n.id)

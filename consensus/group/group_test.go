@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/group"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
 )
 
 var background = context.Background()
@@ -131,7 +130,7 @@ func TestDeadline(t *testing.T) {
 		defer c.stop()
 		n := c.put("g", "a=1")
 		for _, o := range c.without(n) {
-			c.network.Hold(memnet.Flow{Dialer: n.id, Acceptor: o.id})
+			c.network.Block(requests(n, o))
 		}
 		ctx, cancel := context.WithTimeout(background, 100*time.Millisecond)
 		defer cancel()
@@ -142,7 +141,7 @@ func TestDeadline(t *testing.T) {
 			t.Errorf("after the deadline: got %v, want ErrNotApplied", err)
 		}
 		for _, o := range c.without(n) {
-			c.network.Release(memnet.Flow{Dialer: n.id, Acceptor: o.id})
+			c.network.Unblock(requests(n, o))
 		}
 		await(t, "the command is applied after all", func() bool { return n.fsms["g"].get("a") == "2" })
 		c.equal("g")
@@ -235,7 +234,7 @@ func TestOverloaded(t *testing.T) {
 		n := c.put("g", "a=1")
 		c.equal("g")
 		for _, o := range c.without(n) {
-			c.network.Hold(memnet.Flow{Dialer: n.id, Acceptor: o.id})
+			c.network.Block(requests(n, o))
 		}
 		g := n.groups["g"]
 		var wg sync.WaitGroup
@@ -254,7 +253,7 @@ func TestOverloaded(t *testing.T) {
 			t.Errorf("got %d bytes in flight, %v, want 100", s.InFlight, err)
 		}
 		for _, o := range c.without(n) {
-			c.network.Release(memnet.Flow{Dialer: n.id, Acceptor: o.id})
+			c.network.Unblock(requests(n, o))
 		}
 		wg.Wait()
 		if _, err := g.Propose(background, []byte("large="+strings.Repeat("x", 200))); err != nil {

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
 )
 
 // beatsAlone is how many heartbeats of the groups did not go with others, and the terms
@@ -128,9 +126,8 @@ func TestReadsPassHeartbeats(t *testing.T) {
 			}
 		}
 		for _, o := range c.without(leader) {
-			for _, reply := range []bool{false, true} {
-				c.network.Delay(memnet.Flow{Dialer: leader.id, Acceptor: o.id, Reply: reply}, oneWay)
-			}
+			c.network.SetDelay(requests(leader, o), oneWay)
+			c.network.SetDelay(replies(o, leader), oneWay)
 		}
 		for range 10 {
 			time.Sleep(33 * time.Millisecond)

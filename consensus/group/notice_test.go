@@ -5,8 +5,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
 )
 
 // Followers learn of a lone commit as soon as they can: after the way there, back,
@@ -19,9 +17,8 @@ func TestFollowersLearnOfCommits(t *testing.T) {
 		leader := c.put("g", "a=0")
 		c.equal("g")
 		for _, o := range c.without(leader) {
-			for _, reply := range []bool{false, true} {
-				c.network.Delay(memnet.Flow{Dialer: leader.id, Acceptor: o.id, Reply: reply}, oneWay)
-			}
+			c.network.SetDelay(requests(leader, o), oneWay)
+			c.network.SetDelay(replies(o, leader), oneWay)
 		}
 		for i, pause := range []time.Duration{1 * time.Second, 10 * time.Second, 100 * time.Millisecond, 0, 0, 0, 50 * time.Millisecond} {
 			time.Sleep(pause)
@@ -55,9 +52,8 @@ func TestFollowersLearnAtOnceIfTheyAsk(t *testing.T) {
 		leader := c.put("g", "a=0")
 		c.equal("g")
 		for _, o := range c.without(leader) {
-			for _, reply := range []bool{false, true} {
-				c.network.Delay(memnet.Flow{Dialer: leader.id, Acceptor: o.id, Reply: reply}, oneWay)
-			}
+			c.network.SetDelay(requests(leader, o), oneWay)
+			c.network.SetDelay(replies(o, leader), oneWay)
 		}
 		for i := range 20 {
 			c.put("g", fmt.Sprint("a=", i))
@@ -87,10 +83,10 @@ func TestFollowersLearnWithoutNotice(t *testing.T) {
 		c.equal("g")
 		time.Sleep(time.Second)
 		late := c.without(leader)[0]
-		toLate := memnet.Flow{Dialer: leader.id, Acceptor: late.id}
-		c.network.Hold(toLate)
+		toLate := requests(leader, late)
+		c.network.Block(toLate)
 		c.put("g", "a=1")
-		c.network.Release(toLate)
+		c.network.Unblock(toLate)
 		begin := time.Now()
 		c.equal("g")
 		if took := time.Since(begin); took > 100*time.Millisecond {

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/logstore"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
 )
 
 // deposed is a cluster in which A, the first node returned, believes that it leads,
@@ -34,7 +34,7 @@ func deposed(t *testing.T, coalesced bool) (c *cluster, a, b *node, release func
 	b = others[0]
 	for _, o := range others {
 		c.network.Cut(o.id, a.id) // A hears of no other candidate
-		c.network.Hold(memnet.Flow{Dialer: a.id, Acceptor: o.id, Reply: true})
+		c.network.Block(replies(o, a))
 	}
 	group.VerifyLeader(a.groups["g"]) // an earlier read: its heartbeats go out, and their answers are held
 	synctest.Wait()
@@ -46,7 +46,7 @@ func deposed(t *testing.T, coalesced bool) (c *cluster, a, b *node, release func
 	}
 	return c, a, b, func() {
 		for _, o := range others {
-			c.network.Release(memnet.Flow{Dialer: a.id, Acceptor: o.id, Reply: true})
+			c.network.Unblock(replies(o, a))
 		}
 	}
 }
@@ -156,14 +156,20 @@ func TestReadsUnderFaults(t *testing.T) {
 					n := c.nodes[(i+seed)%3]
 					for _, o := range c.without(n) {
 						for _, reply := range []bool{false, true} {
-							f := memnet.Flow{Dialer: n.id, Acceptor: o.id, Reply: reply}
-							c.network.Hold(f)
-							time.AfterFunc(time.Duration(50+97*i+13*seed)*time.Millisecond, func() { c.network.Release(f) })
+							f := requests(n, o)
+							if reply {
+								f = replies(o, n)
+							}
+							c.network.Block(f)
+							time.AfterFunc(time.Duration(50+97*i+13*seed)*time.Millisecond, func() { c.network.Unblock(f) })
 						}
 						if i%2 == 0 {
-							f := memnet.Flow{Dialer: o.id, Acceptor: n.id, Reply: i%4 == 0}
-							c.network.Hold(f)
-							time.AfterFunc(time.Duration(30+61*i)*time.Millisecond, func() { c.network.Release(f) })
+							f := requests(o, n)
+							if i%4 == 0 {
+								f = replies(n, o)
+							}
+							c.network.Block(f)
+							time.AfterFunc(time.Duration(30+61*i)*time.Millisecond, func() { c.network.Unblock(f) })
 						}
 					}
 					if g := n.groups["g"]; i%3 == 0 {
@@ -296,10 +302,10 @@ func TestSilentVoterIsAskedOnce(t *testing.T) {
 		leader := c.put("g", "x=1")
 		c.equal("g")
 		others := c.without(leader)
-		c.network.Delay(memnet.Flow{Dialer: leader.id, Acceptor: others[0].id, Reply: true}, 10*time.Millisecond)
-		silent := memnet.Flow{Dialer: leader.id, Acceptor: others[1].id, Reply: true}
-		c.network.Hold(silent)
-		defer c.network.Release(silent)
+		c.network.SetDelay(replies(others[0], leader), 10*time.Millisecond)
+		silent := replies(others[1], leader)
+		c.network.Block(silent)
+		defer c.network.Unblock(silent)
 		synctest.Wait()
 		before := runtime.NumGoroutine()
 		for reads := range 50 {

@@ -14,15 +14,16 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/raftnet"
 	"github.com/meshkv/meshkv/consensus/streams"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // A rig is two nodes, "a" and "b", with a replica of group "g" each.
 type rig struct {
 	t       *testing.T
-	network *memnet.Network
+	network *testnet.Network
 	a, b    *raftnet.Member
 	stopB   func()
 	over    chan struct{} // closed at the end of the test
@@ -32,7 +33,7 @@ type rig struct {
 func run(t *testing.T, test func(t *testing.T, r *rig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, network: memnet.New(), over: make(chan struct{})}
+		r := &rig{t: t, network: testnet.New(1), over: make(chan struct{})}
 		var stopA func()
 		r.a, stopA = r.node("a")
 		r.b, r.stopB = r.node("b")
@@ -46,11 +47,11 @@ func run(t *testing.T, test func(t *testing.T, r *rig)) {
 // node starts a node with its replica.
 func (r *rig) node(name string) (*raftnet.Member, func()) {
 	r.t.Helper()
-	ln, err := r.network.Listen(name)
+	ln, err := r.network.Host(name).Listen()
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	mux := streams.New(ln, r.network.Dialer(name))
+	mux := streams.New(ln, r.network.Host(name).Dial)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { _ = mux.Run(ctx) })
@@ -257,7 +258,7 @@ func TestPipelineLosesThePiecesEnd(t *testing.T) {
 				if ready.Error() == nil || ready.Response().Success || len(f.log) != 1 {
 					t.Errorf("%+v, %v: the follower has %d entries", ready.Response(), ready.Error(), len(f.log))
 				}
-				r.network.Heal("a", "b")
+				r.network.Reconnect("a", "b")
 			})
 		})
 	}
@@ -398,7 +399,7 @@ func TestEnds(t *testing.T) {
 				if took := time.Since(begin); ready.Error() == nil || last == nil || took > 2*time.Second || (broken == 1) != (name != "closed") {
 					t.Errorf("got %v after %v, %d broken", ready.Error(), took, broken)
 				}
-				r.network.Heal("a", "b")
+				r.network.Reconnect("a", "b")
 			})
 		})
 	}
@@ -503,11 +504,10 @@ func TestSnapshotStandsStill(t *testing.T) {
 				if err := <-read; err == nil {
 					t.Error("the replica read on")
 				}
-				// What is written to a network that is cut vanishes: only the answer is missed.
 				if err := <-done; err == nil || time.Since(begin) > 6*time.Minute {
 					t.Errorf("the sender: %v after %v", err, time.Since(begin))
 				}
-				r.network.Heal("a", "b")
+				r.network.Reconnect("a", "b")
 			})
 		})
 	}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // applyTo applies a batch as a shared log does, and returns the outcomes in the order of the batch that it was.
@@ -156,7 +156,7 @@ func TestForeignEntries(t *testing.T) {
 func TestBeginAsksWhetherItExists(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, network: memnet.New()}
+		r := &rig{t: t, network: testnet.New(1)}
 		m := &member{node: "n0", addr: "n0/disk", log: &gatedLog{InmemStore: raft.NewInmemStore()}}
 		var removed atomic.Bool
 		log, err := OpenLog(LogConfig{

@@ -11,12 +11,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/raftnet"
 	"github.com/meshkv/meshkv/consensus/streams"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 const groupName = "g"
@@ -24,7 +25,7 @@ const groupName = "g"
 // A rig is the replicas of one group on a network in memory, in virtual time.
 type rig struct {
 	t       *testing.T
-	network *memnet.Network
+	network *testnet.Network
 	members []*member
 
 	mu    sync.Mutex // protects the fields below
@@ -49,7 +50,7 @@ func run(t *testing.T, n int, test func(t *testing.T, r *rig)) {
 		dirs[i] = t.TempDir()
 	}
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, network: memnet.New()}
+		r := &rig{t: t, network: testnet.New(1)}
 		var voters []group.Server
 		for i := range n {
 			m := &member{node: fmt.Sprint("n", i), addr: fmt.Sprintf("n%d/disk", i), log: &gatedLog{InmemStore: raft.NewInmemStore()}}
@@ -97,9 +98,9 @@ func (r *rig) connect(m *member, dir string, voters []group.Server) group.Config
 			r.t.Fatal(err)
 		}
 	}
-	ln, err := r.network.Listen(m.addr)
+	ln, err := r.network.Host(m.addr).Listen()
 	must(err)
-	mux := streams.New(ln, r.network.Dialer(m.addr))
+	mux := streams.New(ln, r.network.Host(m.addr).Dial)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -191,7 +192,7 @@ func (r *rig) isolate(m *member, cut bool) {
 			if cut {
 				r.network.Cut(pair[0], pair[1])
 			} else {
-				r.network.Heal(pair[0], pair[1])
+				r.network.Reconnect(pair[0], pair[1])
 			}
 		}
 	}

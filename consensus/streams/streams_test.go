@@ -3,10 +3,8 @@ package streams_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
-	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -14,17 +12,17 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/streams"
-	"github.com/meshkv/meshkv/consensus/streams/memnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // start is a Mux at addr and what stops it.
-func start(t *testing.T, n *memnet.Network, addr string) (m *streams.Mux, stop func()) {
+func start(t *testing.T, n *testnet.Network, addr string) (m *streams.Mux, stop func()) {
 	t.Helper()
-	ln, err := n.Listen(addr)
+	ln, err := n.Host(addr).Listen()
 	if err != nil {
 		t.Fatal(err)
 	}
-	m = streams.New(ln, n.Dialer(addr))
+	m = streams.New(ln, n.Host(addr).Dial)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -62,7 +60,7 @@ func ended(t *testing.T, conn net.Conn) {
 // Streams reach the group that they are for, and end with it.
 func TestGroupsShareAListener(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := memnet.New()
+		n := testnet.New(1)
 		ma, stopA := start(t, n, "a")
 		mb, stopB := start(t, n, "b")
 		names := []string{"x", strings.Repeat("long", 63), "x0"}
@@ -104,12 +102,12 @@ func TestGroupsShareAListener(t *testing.T) {
 }
 
 func TestNames(t *testing.T) {
-	n := memnet.New()
-	ln, err := n.Listen("a")
+	n := testnet.New(1)
+	ln, err := n.Host("a").Listen()
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := streams.New(ln, n.Dialer("a"))
+	m := streams.New(ln, n.Host("a").Dial)
 	l := layer(t, m, "x")
 	_, errTwice := m.Layer("x")
 	_, errNone := m.Layer("")
@@ -127,11 +125,11 @@ func TestNames(t *testing.T) {
 // and counted.
 func TestRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := memnet.New()
+		n := testnet.New(1)
 		m, stop := start(t, n, "a")
 		l := layer(t, m, "x")
 		for i, greeting := range []string{"", "\x01", "\x01\x03xy", "\x02\x01x", "\x01\x00", "\x01\x01y", "GET / HTTP/1.1\r\n"} {
-			conn, err := n.Dialer("c")(context.Background(), "a")
+			conn, err := n.Host("c").Dial(context.Background(), "a")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -153,10 +151,10 @@ func TestRefused(t *testing.T) {
 // Streams that nobody accepts, and greetings that nobody ends, are bounded.
 func TestBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := memnet.New()
+		n := testnet.New(1)
 		m, stop := start(t, n, "a")
 		l := layer(t, m, "x")
-		dial := n.Dialer("c")
+		dial := n.Host("c").Dial
 		var conns []net.Conn
 		for range 70 {
 			conn, err := dial(context.Background(), "a")
@@ -200,7 +198,7 @@ func TestBounds(t *testing.T) {
 // A dial ends by its timeout, and with the layer.
 func TestDialEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := memnet.New()
+		n := testnet.New(1)
 		m, stop := start(t, n, "a")
 		_, stopB := start(t, n, "b")
 		l := layer(t, m, "x")
@@ -227,103 +225,5 @@ func TestDialEnds(t *testing.T) {
 		}
 		stop()
 		stopB()
-	})
-}
-
-// The network in memory does what tests of Raft rely on.
-func TestMemnet(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := memnet.New()
-		ln, err := n.Listen("b")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := n.Listen("b"); err == nil {
-			t.Error("listened twice")
-		}
-		if _, err := n.Dialer("a")(context.Background(), "c"); err == nil {
-			t.Error("dialed nobody")
-		}
-		out, err := n.Dialer("a")(context.Background(), "b")
-		if err != nil {
-			t.Fatal(err)
-		}
-		in, err := ln.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
-		there, back := memnet.Flow{Dialer: "a", Acceptor: "b"}, memnet.Flow{Dialer: "a", Acceptor: "b", Reply: true}
-		read := func(c net.Conn, within time.Duration) string {
-			t.Helper()
-			if err := c.SetReadDeadline(time.Now().Add(within)); err != nil {
-				t.Fatal(err)
-			}
-			b := make([]byte, 100)
-			k, err := c.Read(b)
-			if err != nil {
-				return fmt.Sprint(errors.Is(err, os.ErrDeadlineExceeded), " ", err == io.EOF)
-			}
-			return string(b[:k])
-		}
-		write := func(c net.Conn, s string) {
-			t.Helper()
-			if _, err := c.Write([]byte(s)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		write(out, "at once")
-		if got := read(in, 1); got != "at once" {
-			t.Errorf("got %q", got)
-		}
-		n.Hold(there)
-		write(out, "held")
-		write(in, "reply")
-		if got := read(in, time.Hour); got != "true false" {
-			t.Errorf("held: got %q", got)
-		}
-		if got := read(out, 1); got != "reply" {
-			t.Errorf("got %q", got)
-		}
-		n.Release(there)
-		if got := read(in, 1); got != "held" {
-			t.Errorf("released: got %q", got)
-		}
-		n.Delay(back, time.Second)
-		begin := time.Now()
-		write(in, "late")
-		if got := read(out, time.Hour); got != "late" || time.Since(begin) != time.Second {
-			t.Errorf("delayed: got %q after %v", got, time.Since(begin))
-		}
-		n.Cut("a", "b")
-		write(out, "lost")
-		if got := read(in, time.Hour); got != "true false" {
-			t.Errorf("cut: got %q", got)
-		}
-		n.Heal("a", "b")
-		if got := read(in, time.Hour); got != "true false" { // it stays silent
-			t.Errorf("healed: got %q", got)
-		}
-		again, err := n.Dialer("a")(context.Background(), "b")
-		if err != nil {
-			t.Fatal(err)
-		}
-		other, err := ln.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
-		write(again, "last")
-		_ = again.Close()
-		if got := read(other, 1) + " " + read(other, time.Hour); got != "last false true" {
-			t.Errorf("closed: got %q", got)
-		}
-		if _, err := other.Write([]byte("x")); err == nil {
-			t.Error("wrote to a stream that is closed there")
-		}
-		for _, c := range []io.Closer{other, in, out, ln, ln} {
-			_ = c.Close()
-		}
-		if _, err := ln.Accept(); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("got %v, want ErrClosed", err)
-		}
 	})
 }

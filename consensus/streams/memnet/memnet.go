@@ -1,6 +1,9 @@
 // Package memnet is a network in memory for tests of what runs over streams. It
 // delays, holds back and cuts, works under testing/synctest, and has no loss: a
 // stream delivers everything in order, or goes silent.
+//
+// Deprecated: meshkv no longer uses this package. It keeps working, but gets no
+// new features.
 package memnet
 
 import (
