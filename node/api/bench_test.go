@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"net"
 	"sync/atomic"
 	"testing"
 
@@ -11,8 +12,17 @@ import (
 // The keyspace behind it is in memory, without peers.
 func BenchmarkNative(b *testing.B) {
 	open := func(b *testing.B) client.Keyspace {
-		_, addr := start(b, newCluster(b, 1), Options{})
-		k, err := dial(b, addr, nil).Keyspace(b.Context(), "k")
+		ln, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			b.Fatal(err)
+		}
+		serveOn(b, ln, newCluster(b, 1), Options{})
+		c, err := client.Dial(b.Context(), ln.Addr().String(), nil)
+		if err != nil {
+			b.Fatal(err)
+		}
+		b.Cleanup(func() { c.Close() })
+		k, err := c.Keyspace(b.Context(), "k")
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 )
 
 // A page of another site can make a browser do nothing at a node, whatever name it takes, and
@@ -48,29 +49,31 @@ func TestForeignPagesAreRefused(t *testing.T) {
 		{"a link of another site", loopback, "GET", "localhost:7951", []string{"Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate", "Sec-Fetch-Dest", "document"}, "another site"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			b := newCluster(t, 5)
-			h := NewServer(b, Options{Host: "mesh.example"}).Handler()
-			path := "/v1/leave"
-			if c.method == "GET" {
-				path = "/v1/status"
-			}
-			r := httptest.NewRequest(c.method, path, nil)
-			r.Host = c.host
-			for i := 0; i < len(c.header); i += 2 {
-				r.Header.Set(c.header[i], c.header[i+1])
-			}
-			w := httptest.NewRecorder()
-			h.ServeHTTP(w, r.WithContext(context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.ParseIP(c.local), Port: 7951})))
-			status := http.StatusOK
-			if c.refused != "" {
-				status = http.StatusForbidden
-			}
-			if got := w.Body.String(); w.Code != status || !strings.Contains(got, c.refused) {
-				t.Errorf("got %d %s, want %d with %q", w.Code, got, status, c.refused)
-			}
-			if want := c.refused == "" && c.method == "POST"; b.hasLeft() != want {
-				t.Errorf("the node has left: %v, want %v", b.hasLeft(), want)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				b := newCluster(t, 5)
+				h := NewServer(b, Options{Host: "mesh.example"}).Handler()
+				path := "/v1/leave"
+				if c.method == "GET" {
+					path = "/v1/status"
+				}
+				r := httptest.NewRequest(c.method, path, nil)
+				r.Host = c.host
+				for i := 0; i < len(c.header); i += 2 {
+					r.Header.Set(c.header[i], c.header[i+1])
+				}
+				w := httptest.NewRecorder()
+				h.ServeHTTP(w, r.WithContext(context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.ParseIP(c.local), Port: 7951})))
+				status := http.StatusOK
+				if c.refused != "" {
+					status = http.StatusForbidden
+				}
+				if got := w.Body.String(); w.Code != status || !strings.Contains(got, c.refused) {
+					t.Errorf("got %d %s, want %d with %q", w.Code, got, status, c.refused)
+				}
+				if want := c.refused == "" && c.method == "POST"; b.hasLeft() != want {
+					t.Errorf("the node has left: %v, want %v", b.hasLeft(), want)
+				}
+			})
 		})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -21,22 +22,24 @@ func (r *deadlineRecorder) SetReadDeadline(time.Time) error {
 // Where no body is to come the connection gets no read deadline: net/http reads on meanwhile, and
 // takes one that passes for the end of the connection, also for the requests that follow.
 func TestOnlyBodiesHaveADeadline(t *testing.T) {
-	h := NewServer(newCluster(t, 5), Options{}).Handler()
-	for _, c := range []struct {
-		method, target, body string
-		want                 bool
-	}{
-		{"GET", "/v1/kv/k/a", "", false},
-		{"HEAD", "/v1/kv/k/a", "", false},
-		{"DELETE", "/v1/kv/k/a", "", false},
-		{"POST", "/v1/lock/k/a", "", false},
-		{"PUT", "/v1/kv/k/a", "v", true},
-		{"POST", "/v1/lock/k/a", "{}", true},
-	} {
-		w := &deadlineRecorder{ResponseRecorder: httptest.NewRecorder()}
-		h.ServeHTTP(w, httptest.NewRequest(c.method, c.target, strings.NewReader(c.body)))
-		if w.limited != c.want {
-			t.Errorf("%s %s with %q: a read deadline: %v, want %v", c.method, c.target, c.body, w.limited, c.want)
+	synctest.Test(t, func(t *testing.T) {
+		h := NewServer(newCluster(t, 5), Options{}).Handler()
+		for _, c := range []struct {
+			method, target, body string
+			want                 bool
+		}{
+			{"GET", "/v1/kv/k/a", "", false},
+			{"HEAD", "/v1/kv/k/a", "", false},
+			{"DELETE", "/v1/kv/k/a", "", false},
+			{"POST", "/v1/lock/k/a", "", false},
+			{"PUT", "/v1/kv/k/a", "v", true},
+			{"POST", "/v1/lock/k/a", "{}", true},
+		} {
+			w := &deadlineRecorder{ResponseRecorder: httptest.NewRecorder()}
+			h.ServeHTTP(w, httptest.NewRequest(c.method, c.target, strings.NewReader(c.body)))
+			if w.limited != c.want {
+				t.Errorf("%s %s with %q: a read deadline: %v, want %v", c.method, c.target, c.body, w.limited, c.want)
+			}
 		}
-	}
+	})
 }

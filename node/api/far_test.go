@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -41,39 +42,41 @@ func (k farKeyspace) Get(ctx context.Context, _ string, _ *client.GetOptions) (c
 
 // While a read waits for another node, all else on its connection goes on, and the read can be cancelled.
 func TestForwardedGetHoldsNobodyUp(t *testing.T) {
-	b := farBackend{newCluster(t, 5), make(chan struct{})}
-	_, addr := start(t, b, Options{})
-	c := dial(t, addr, nil)
-	near, err := c.Keyspace(t.Context(), "near")
-	if err != nil {
-		t.Fatal(err)
-	}
-	far, err := c.Keyspace(t.Context(), "far")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, ks := range []client.Keyspace{near, far} {
-		if _, err := ks.Put(t.Context(), "a", []byte("1"), nil); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		b := farBackend{newCluster(t, 5), make(chan struct{})}
+		_, addr := start(t, b, Options{})
+		c := dial(t, addr, nil)
+		near, err := c.Keyspace(t.Context(), "near")
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	const reads = 3
-	ended := make(chan error, reads)
-	for range reads {
-		go func() {
-			_, err := far.Get(ctx, "a", nil)
-			ended <- err
-		}()
-		<-b.asked
-	}
-	if e, err := near.Get(t.Context(), "a", nil); err != nil || string(e.Value) != "1" {
-		t.Errorf("a read from memory meanwhile: got %q, %v, want 1", e.Value, err)
-	}
-	cancel()
-	for range reads {
-		if err := <-ended; err == nil {
-			t.Error("a read that was cancelled has an entry")
+		far, err := c.Keyspace(t.Context(), "far")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		for _, ks := range []client.Keyspace{near, far} {
+			if _, err := ks.Put(t.Context(), "a", []byte("1"), nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		const reads = 3
+		ended := make(chan error, reads)
+		for range reads {
+			go func() {
+				_, err := far.Get(ctx, "a", nil)
+				ended <- err
+			}()
+			<-b.asked
+		}
+		if e, err := near.Get(t.Context(), "a", nil); err != nil || string(e.Value) != "1" {
+			t.Errorf("a read from memory meanwhile: got %q, %v, want 1", e.Value, err)
+		}
+		cancel()
+		for range reads {
+			if err := <-ended; err == nil {
+				t.Error("a read that was cancelled has an entry")
+			}
+		}
+	})
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // goldenFile has the bytes of the native protocol: of each operation what the client sends (>),
@@ -113,42 +114,37 @@ func (c tap) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// A pipeListener accepts the other ends of pipes.
-type pipeListener struct {
-	conns  chan net.Conn
-	closed chan struct{}
-	once   sync.Once
-}
+// goldenLatency is the one-way delay between the client and the node. It makes the
+// record deterministic: the node sends all events of a watch before the client's
+// cancellation can reach it.
+const goldenLatency = time.Millisecond
 
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
+// settleGolden waits until the last frames have arrived and were answered.
+func settleGolden() {
+	time.Sleep(4 * goldenLatency)
+	synctest.Wait()
 }
-
-func (l *pipeListener) Close() error {
-	l.once.Do(func() { close(l.closed) })
-	return nil
-}
-
-func (l *pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "pipe"} }
 
 func speakNative(t *testing.T) string {
 	g := &golden{}
-	ln := &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	network := testnet.New(1)
+	network.SetDelay(testnet.Route{}, goldenLatency)
+	ln, err := network.Host("node").ListenTCP(":0")
+	if err != nil {
+		t.Fatal(err)
+	}
 	b := &goldenNode{g: g}
 	b.server = serveOn(t, ln, b, Options{})
 	open := func(o client.DialOptions) *client.Client {
-		o.Dialer = func(context.Context) (net.Conn, error) {
-			near, far := net.Pipe()
-			ln.conns <- far
-			return tap{near, g}, nil
+		o.Dialer = func(ctx context.Context) (net.Conn, error) {
+			c, err := network.Host("client").DialTCP(ctx, ln.Addr().String())
+			if err != nil {
+				return nil, err
+			}
+			return tap{c, g}, nil
 		}
 		c := dial(t, "node", &o)
-		synctest.Wait()
+		settleGolden()
 		g.sent, g.answered = nil, nil // the upgrade
 		return c
 	}
@@ -160,7 +156,7 @@ func speakNative(t *testing.T) string {
 			cc = open(relayed)
 		}
 		result, err := op.call(t.Context(), cc)
-		synctest.Wait()
+		settleGolden()
 		if err != nil {
 			result = err
 		}
@@ -321,7 +317,6 @@ var goldenOperations = []struct {
 		if err != nil {
 			return nil, err
 		}
-		defer synctest.Wait()
 		defer w.Close()
 		var events []string
 		for range goldenEvents {
@@ -334,7 +329,6 @@ var goldenOperations = []struct {
 		return strings.Join(events, "; "), nil
 	}},
 	{"contents", false, func(ctx context.Context, c *client.Client) (any, error) {
-		defer synctest.Wait()
 		for _, err := range client.Contents(ctx, keyspaceOf(c)) {
 			return shown(err), nil // the events here are of another watch
 		}

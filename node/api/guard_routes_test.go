@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -122,55 +123,59 @@ func handlers(t *testing.T) (names []string) {
 // Each request is refused without a credential and with one that lacks any of the rights, and is not
 // refused with just those.
 func TestRightsOfRoutes(t *testing.T) {
-	left := handlers(t)
-	if len(left) < 30 {
-		t.Fatalf("only %d handlers found", len(left))
-	}
-	s := newSecured(t)
-	weak := s.client("weak", "read other", "write other", "admin other")
-	for _, r := range routes {
-		handler := api.HandlerOf(r.method, r.target)
-		left = slices.DeleteFunc(left, func(name string) bool { return name == handler })
-		if r.grants == open {
-			continue
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		left := handlers(t)
+		if len(left) < 30 {
+			t.Fatalf("only %d handlers found", len(left))
 		}
-		want := func(who string, token *trust.AccessToken, denied int) {
-			t.Helper()
-			status, answer := s.http(r.method, r.target, r.body, token)
-			refused := status == http.StatusForbidden || status == http.StatusUnauthorized
-			if refused != (denied != 0) || refused && status != denied {
-				t.Errorf("%s %s for %s: got %d %s", r.method, r.target, who, status, answer)
+		s := newSecured(t, cluster)
+		weak := s.client("weak", "read other", "write other", "admin other")
+		for _, r := range routes {
+			handler := api.HandlerOf(r.method, r.target)
+			left = slices.DeleteFunc(left, func(name string) bool { return name == handler })
+			if r.grants == open {
+				continue
 			}
-		}
-		want("nobody", nil, http.StatusUnauthorized)
-		stranger := trust.NewAccessToken(s.vault.Authority().Hash)
-		want("a stranger", &stranger, http.StatusUnauthorized)
-		if r.grants == "" {
-			want("any client", &weak, 0)
-			continue
-		}
-		want("a client of another keyspace", &weak, http.StatusForbidden)
-		grants := strings.Split(r.grants, ",")
-		for i := range grants {
-			if len(grants) > 1 {
-				lacks := s.client("lacks", slices.Delete(slices.Clone(grants), i, i+1)...)
-				want("a client without "+grants[i], &lacks, http.StatusForbidden)
+			want := func(who string, token *trust.AccessToken, denied int) {
+				t.Helper()
+				status, answer := s.http(r.method, r.target, r.body, token)
+				refused := status == http.StatusForbidden || status == http.StatusUnauthorized
+				if refused != (denied != 0) || refused && status != denied {
+					t.Errorf("%s %s for %s: got %d %s", r.method, r.target, who, status, answer)
+				}
 			}
+			want("nobody", nil, http.StatusUnauthorized)
+			stranger := trust.NewAccessToken(s.vault.Authority().Hash)
+			want("a stranger", &stranger, http.StatusUnauthorized)
+			if r.grants == "" {
+				want("any client", &weak, 0)
+				continue
+			}
+			want("a client of another keyspace", &weak, http.StatusForbidden)
+			grants := strings.Split(r.grants, ",")
+			for i := range grants {
+				if len(grants) > 1 {
+					lacks := s.client("lacks", slices.Delete(slices.Clone(grants), i, i+1)...)
+					want("a client without "+grants[i], &lacks, http.StatusForbidden)
+				}
+			}
+			right := s.client("right", grants...)
+			want("a client with "+r.grants, &right, 0)
 		}
-		right := s.client("right", grants...)
-		want("a client with "+r.grants, &right, 0)
-	}
-	if len(left) > 0 {
-		t.Errorf("no row for %v", left)
-	}
+		if len(left) > 0 {
+			t.Errorf("no row for %v", left)
+		}
+	})
 }
 
 // Probes need no credential, and tell strangers no reasons.
 func TestOpenRoutes(t *testing.T) {
-	s := newSecured(t)
-	for _, target := range []string{"/livez", "/readyz", "/readyz?verbose"} {
-		if status, answer := s.http("GET", target, "", nil); status != http.StatusOK || answer != "ok\n" {
-			t.Errorf("%s: got %d %q", target, status, answer)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		for _, target := range []string{"/livez", "/readyz", "/readyz?verbose"} {
+			if status, answer := s.http("GET", target, "", nil); status != http.StatusOK || answer != "ok\n" {
+				t.Errorf("%s: got %d %q", target, status, answer)
+			}
 		}
-	}
+	})
 }

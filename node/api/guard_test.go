@@ -17,6 +17,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/audit"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -31,288 +32,308 @@ func (s *secured) wantDenied(what string, err error, denied bool) {
 
 // A prefix is literal bytes, and each request must lie within one grant, whatever it goes through.
 func TestPrefixes(t *testing.T) {
-	s := newSecured(t)
-	token := s.client("web", "read k/net1/")
-	c := must(s.dial(token))
-	k := must(c.Keyspace(t.Context(), "k"))
-	for _, tt := range []struct {
-		key    string
-		denied bool
-	}{{"net1/a", false}, {"net10/a", true}, {"net1", true}, {"net", true}} {
-		_, err := k.Get(t.Context(), tt.key, nil)
-		s.wantDenied("get "+tt.key, err, tt.denied)
-		if status, _ := s.http("GET", "/v1/kv/k/"+tt.key, "", &token); (status == http.StatusForbidden) != tt.denied {
-			t.Errorf("get %s over HTTP: got %d", tt.key, status)
-		}
-		if status, _ := s.http("GET", "/v1/kv/k~eventual/"+tt.key, "", &token); (status == http.StatusForbidden) != tt.denied {
-			t.Errorf("get %s of k~eventual: got %d", tt.key, status)
-		}
-	}
-	for _, tt := range []struct {
-		prefix string
-		denied bool
-	}{{"net1/", false}, {"net1/a", false}, {"net1", true}, {"", true}} {
-		var err error
-		for _, e := range k.List(t.Context(), tt.prefix, nil) {
-			err = e
-		}
-		s.wantDenied("list "+tt.prefix, err, tt.denied)
-		w, err := k.Watch(t.Context(), tt.prefix, nil)
-		s.wantDenied("watch "+tt.prefix, err, tt.denied)
-		if err == nil {
-			w.Close()
-		}
-		for _, what := range []string{"keys", "watch"} {
-			if status, _ := s.http("GET", "/v1/"+what+"/k?prefix="+tt.prefix, "", &token); (status == http.StatusForbidden) != tt.denied {
-				t.Errorf("%s of %s over HTTP: got %d", what, tt.prefix, status)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		token := s.client("web", "read k/net1/")
+		c := must(s.dial(token))
+		k := must(c.Keyspace(t.Context(), "k"))
+		for _, tt := range []struct {
+			key    string
+			denied bool
+		}{{"net1/a", false}, {"net10/a", true}, {"net1", true}, {"net", true}} {
+			_, err := k.Get(t.Context(), tt.key, nil)
+			s.wantDenied("get "+tt.key, err, tt.denied)
+			if status, _ := s.http("GET", "/v1/kv/k/"+tt.key, "", &token); (status == http.StatusForbidden) != tt.denied {
+				t.Errorf("get %s over HTTP: got %d", tt.key, status)
+			}
+			if status, _ := s.http("GET", "/v1/kv/k~eventual/"+tt.key, "", &token); (status == http.StatusForbidden) != tt.denied {
+				t.Errorf("get %s of k~eventual: got %d", tt.key, status)
 			}
 		}
-	}
+		for _, tt := range []struct {
+			prefix string
+			denied bool
+		}{{"net1/", false}, {"net1/a", false}, {"net1", true}, {"", true}} {
+			var err error
+			for _, e := range k.List(t.Context(), tt.prefix, nil) {
+				err = e
+			}
+			s.wantDenied("list "+tt.prefix, err, tt.denied)
+			w, err := k.Watch(t.Context(), tt.prefix, nil)
+			s.wantDenied("watch "+tt.prefix, err, tt.denied)
+			if err == nil {
+				w.Close()
+			}
+			for _, what := range []string{"keys", "watch"} {
+				if status, _ := s.http("GET", "/v1/"+what+"/k?prefix="+tt.prefix, "", &token); (status == http.StatusForbidden) != tt.denied {
+					t.Errorf("%s of %s over HTTP: got %d", what, tt.prefix, status)
+				}
+			}
+		}
+	})
 }
 
 // What a client may read and write is the same with the cursor of another client, through a Map, and in a frozen keyspace.
 func TestPrefixesElsewhere(t *testing.T) {
-	s := newSecured(t)
-	operator := must(s.dial(s.client("operator", "read *", "write *", "admin *")))
-	all := must(operator.Keyspace(t.Context(), "k"))
-	synced := must(all.Watch(t.Context(), "", nil))
-	defer synced.Close()
-	var cursor client.Cursor
-	for cursor == "" {
-		e := must(synced.Next(t.Context()))
-		if e.Type == client.EventSynced {
-			cursor = e.Cursor
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		operator := must(s.dial(s.client("operator", "read *", "write *", "admin *")))
+		all := must(operator.Keyspace(t.Context(), "k"))
+		synced := must(all.Watch(t.Context(), "", nil))
+		defer synced.Close()
+		var cursor client.Cursor
+		for cursor == "" {
+			e := must(synced.Next(t.Context()))
+			if e.Type == client.EventSynced {
+				cursor = e.Cursor
+			}
 		}
-	}
-	for _, key := range []string{"net10/a", "net1/a"} {
-		must(all.Put(t.Context(), key, []byte("v"), nil))
-	}
+		for _, key := range []string{"net10/a", "net1/a"} {
+			must(all.Put(t.Context(), key, []byte("v"), nil))
+		}
 
-	k := must(must(s.dial(s.client("web", "read k/net1/"))).Keyspace(t.Context(), "k"))
-	w, err := k.Watch(t.Context(), "", &client.WatchOptions{From: cursor})
-	s.wantDenied("watch all from the cursor", err, true)
-	if err == nil {
-		w.Close()
-	}
-	w = must(k.Watch(t.Context(), "net1/", &client.WatchOptions{From: cursor}))
-	defer w.Close()
-	if e := must(w.Next(t.Context())); e.Entry.Key != "net1/a" {
-		t.Errorf("from the cursor of another client: got %+v", e)
-	}
+		k := must(must(s.dial(s.client("web", "read k/net1/"))).Keyspace(t.Context(), "k"))
+		w, err := k.Watch(t.Context(), "", &client.WatchOptions{From: cursor})
+		s.wantDenied("watch all from the cursor", err, true)
+		if err == nil {
+			w.Close()
+		}
+		w = must(k.Watch(t.Context(), "net1/", &client.WatchOptions{From: cursor}))
+		defer w.Close()
+		if e := must(w.Next(t.Context())); e.Entry.Key != "net1/a" {
+			t.Errorf("from the cursor of another client: got %+v", e)
+		}
 
-	own, others := client.NewMap(k, "net1/", nil), client.NewMap(k, "net", nil)
-	defer own.Close()
-	defer others.Close()
-	<-own.Synced()
-	if own.Len() != 1 {
-		t.Errorf("a map of the own prefix has %d keys, want 1", own.Len())
-	}
-	<-others.Done()
-	s.wantDenied("a map beyond the prefix", others.Err(), true)
+		own, others := client.NewMap(k, "net1/", nil), client.NewMap(k, "net", nil)
+		defer own.Close()
+		defer others.Close()
+		<-own.Synced()
+		if own.Len() != 1 {
+			t.Errorf("a map of the own prefix has %d keys, want 1", own.Len())
+		}
+		<-others.Done()
+		s.wantDenied("a map beyond the prefix", others.Err(), true)
 
-	frozen := true
-	must(operator.ChangeSettings(t.Context(), "k", client.SettingsChange{Frozen: &frozen}))
-	_, err = k.Get(t.Context(), "net1/a", nil)
-	s.wantDenied("get from a frozen keyspace", err, false)
-	_, err = k.Get(t.Context(), "net10/a", nil)
-	s.wantDenied("get another key from a frozen keyspace", err, true)
-	_, err = k.Put(t.Context(), "net1/a", nil, nil)
-	s.wantDenied("put into a frozen keyspace", err, true)
+		frozen := true
+		must(operator.ChangeSettings(t.Context(), "k", client.SettingsChange{Frozen: &frozen}))
+		_, err = k.Get(t.Context(), "net1/a", nil)
+		s.wantDenied("get from a frozen keyspace", err, false)
+		_, err = k.Get(t.Context(), "net10/a", nil)
+		s.wantDenied("get another key from a frozen keyspace", err, true)
+		_, err = k.Put(t.Context(), "net1/a", nil, nil)
+		s.wantDenied("put into a frozen keyspace", err, true)
+	})
 }
 
 // Every key that a transaction may touch takes its right, on whichever branch and however deep, and a
 // denied one changes nothing.
 func TestTransactions(t *testing.T) {
-	s := newSecured(t)
-	c := must(s.dial(s.client("web", "read s/mine/", "write s/mine/", "write s/out/")))
-	operator := must(s.node.Strong(t.Context(), "s"))
-	revision := func() uint64 {
-		return must(operator.Txn(t.Context(), &client.Txn{Then: []client.TxnOp{{Get: &client.TxnGet{Key: "mine/a"}}}})).Revision
-	}
-	put := client.TxnOp{Put: &client.TxnPut{Key: "mine/a"}}
-	nested := func(op client.TxnOp) client.TxnOp {
-		return client.TxnOp{Txn: &client.Txn{Then: []client.TxnOp{{Txn: &client.Txn{Else: []client.TxnOp{op}}}}}}
-	}
-	for name, tt := range map[string]struct {
-		txn    client.Txn
-		denied bool
-	}{
-		"own keys":             {client.Txn{Then: []client.TxnOp{put, {Get: &client.TxnGet{Key: "mine/b"}}}}, false},
-		"a put to write alone": {client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "out/a"}}}}, false},
-		"a compare":            {client.Txn{Compares: []client.Compare{{Key: "out/a", Target: client.TargetVersion, Relation: client.Equal}}, Then: []client.TxnOp{put}}, true},
-		"a get":                {client.Txn{Then: []client.TxnOp{put, {Get: &client.TxnGet{Key: "out/a"}}}}, true},
-		"a delete":             {client.Txn{Then: []client.TxnOp{put, {Delete: &client.TxnDelete{Key: "out/a"}}}}, true},
-		"an else":              {client.Txn{Then: []client.TxnOp{put}, Else: []client.TxnOp{{Put: &client.TxnPut{Key: "b"}}}}, true},
-		"a range beyond":       {client.Txn{Then: []client.TxnOp{put, {Get: &client.TxnGet{Key: "mine/a", End: "mine1"}}}}, true},
-		"a range without end":  {client.Txn{Then: []client.TxnOp{put, {Get: &client.TxnGet{Key: "mine/a", End: "\x00"}}}}, true},
-		"two levels down":      {client.Txn{Then: []client.TxnOp{put, nested(client.TxnOp{Put: &client.TxnPut{Key: "b"}})}}, true},
-		"own two levels down":  {client.Txn{Then: []client.TxnOp{put, nested(client.TxnOp{Put: &client.TxnPut{Key: "mine/b"}})}}, false},
-	} {
-		before := revision()
-		_, err := c.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Txn: &tt.txn})
-		s.wantDenied(name, err, tt.denied)
-		if after := revision(); tt.denied && after != before || !tt.denied && (err != nil || after == before) {
-			t.Errorf("%s: %v, revision %d, then %d", name, err, before, after)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		c := must(s.dial(s.client("web", "read s/mine/", "write s/mine/", "write s/out/")))
+		operator := must(s.node.Strong(t.Context(), "s"))
+		revision := func() uint64 {
+			return must(operator.Txn(t.Context(), &client.Txn{Then: []client.TxnOp{{Get: &client.TxnGet{Key: "mine/a"}}}})).Revision
 		}
-	}
+		put := client.TxnOp{Put: &client.TxnPut{Key: "mine/a"}}
+		nested := func(op client.TxnOp) client.TxnOp {
+			return client.TxnOp{Txn: &client.Txn{Then: []client.TxnOp{{Txn: &client.Txn{Else: []client.TxnOp{op}}}}}}
+		}
+		for name, tt := range map[string]struct {
+			txn    client.Txn
+			denied bool
+		}{
+			"own keys":             {client.Txn{Then: []client.TxnOp{put, {Get: &client.TxnGet{Key: "mine/b"}}}}, false},
+			"a put to write alone": {client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "out/a"}}}}, false},
+			"a compare":            {client.Txn{Compares: []client.Compare{{Key: "out/a", Target: client.TargetVersion, Relation: client.Equal}}, Then: []client.TxnOp{put}}, true},
+			"a get":                {client.Txn{Then: []client.TxnOp{put, {Get: &client.TxnGet{Key: "out/a"}}}}, true},
+			"a delete":             {client.Txn{Then: []client.TxnOp{put, {Delete: &client.TxnDelete{Key: "out/a"}}}}, true},
+			"an else":              {client.Txn{Then: []client.TxnOp{put}, Else: []client.TxnOp{{Put: &client.TxnPut{Key: "b"}}}}, true},
+			"a range beyond":       {client.Txn{Then: []client.TxnOp{put, {Get: &client.TxnGet{Key: "mine/a", End: "mine1"}}}}, true},
+			"a range without end":  {client.Txn{Then: []client.TxnOp{put, {Get: &client.TxnGet{Key: "mine/a", End: "\x00"}}}}, true},
+			"two levels down":      {client.Txn{Then: []client.TxnOp{put, nested(client.TxnOp{Put: &client.TxnPut{Key: "b"}})}}, true},
+			"own two levels down":  {client.Txn{Then: []client.TxnOp{put, nested(client.TxnOp{Put: &client.TxnPut{Key: "mine/b"}})}}, false},
+		} {
+			before := revision()
+			_, err := c.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Txn: &tt.txn})
+			s.wantDenied(name, err, tt.denied)
+			if after := revision(); tt.denied && after != before || !tt.denied && (err != nil || after == before) {
+				t.Errorf("%s: %v, revision %d, then %d", name, err, before, after)
+			}
+		}
+	})
 }
 
 func TestUpdateIsDeniedAsAWhole(t *testing.T) {
-	s := newSecured(t)
-	k := must(must(s.dial(s.client("web", "read k", "write k/mine/"))).Keyspace(t.Context(), "k"))
-	var changes []client.Change
-	for i := range 10 {
-		changes = append(changes, client.Change{Verb: client.VerbCounterAdd, Key: fmt.Sprint("mine/", i), N: 1})
-	}
-	changes[7].Key = "other"
-	_, err := k.Update(t.Context(), changes, nil)
-	s.wantDenied("update", err, true)
-	for e, err := range k.List(t.Context(), "mine/", nil) {
-		t.Errorf("changed: %s %v", e.Key, err)
-	}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		k := must(must(s.dial(s.client("web", "read k", "write k/mine/"))).Keyspace(t.Context(), "k"))
+		var changes []client.Change
+		for i := range 10 {
+			changes = append(changes, client.Change{Verb: client.VerbCounterAdd, Key: fmt.Sprint("mine/", i), N: 1})
+		}
+		changes[7].Key = "other"
+		_, err := k.Update(t.Context(), changes, nil)
+		s.wantDenied("update", err, true)
+		for e, err := range k.List(t.Context(), "mine/", nil) {
+			t.Errorf("changed: %s %v", e.Key, err)
+		}
+	})
 }
 
 // Whoever repeats the request of another client gets no answer to it.
 func TestRequestsOfOthers(t *testing.T) {
-	s := newSecured(t)
-	read := &client.StrongCall{Kind: client.CallTxn, Request: "lane/1", Txn: &client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "a"}}, {Get: &client.TxnGet{Key: "a"}}}}}
-	owner := must(s.dial(s.client("owner", "read s", "write s")))
-	first := must(owner.StrongCall(t.Context(), "s", read))
-	if again := must(owner.StrongCall(t.Context(), "s", read)); again.Txn.Revision != first.Txn.Revision {
-		t.Errorf("the same request was done twice, at %d and %d", first.Txn.Revision, again.Txn.Revision)
-	}
-	other := must(s.dial(s.client("web", "write s/b")))
-	got, err := other.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Request: "lane/1", Txn: &client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "b"}}}}})
-	if err != nil || len(got.Txn.Results) != 1 {
-		t.Errorf("got %+v, %v", got.Txn, err)
-	}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		read := &client.StrongCall{Kind: client.CallTxn, Request: "lane/1", Txn: &client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "a"}}, {Get: &client.TxnGet{Key: "a"}}}}}
+		owner := must(s.dial(s.client("owner", "read s", "write s")))
+		first := must(owner.StrongCall(t.Context(), "s", read))
+		if again := must(owner.StrongCall(t.Context(), "s", read)); again.Txn.Revision != first.Txn.Revision {
+			t.Errorf("the same request was done twice, at %d and %d", first.Txn.Revision, again.Txn.Revision)
+		}
+		other := must(s.dial(s.client("web", "write s/b")))
+		got, err := other.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Request: "lane/1", Txn: &client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "b"}}}}})
+		if err != nil || len(got.Txn.Results) != 1 {
+			t.Errorf("got %+v, %v", got.Txn, err)
+		}
+	})
 }
 
 // A watch ends as denied when its client loses the right, and goes on when other rights change.
 func TestWatchEndsWithItsRight(t *testing.T) {
-	s := newSecured(t)
-	c := must(s.dial(s.client("web", "read k/net1/")))
-	w := must(must(c.Keyspace(t.Context(), "k")).Watch(t.Context(), "net1/", &client.WatchOptions{UpdatesOnly: true}))
-	defer w.Close()
-	token := s.client("other", "read k") // a record of somebody else
-	if _, err := must(s.node.Keyspace(t.Context(), "k")).Put(t.Context(), "net1/a", nil, nil); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	next := func() (ev client.Event, err error) { // a put, or the end
-		for err == nil && ev.Type != client.EventPut {
-			ev, err = w.Next(ctx)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		c := must(s.dial(s.client("web", "read k/net1/")))
+		w := must(must(c.Keyspace(t.Context(), "k")).Watch(t.Context(), "net1/", &client.WatchOptions{UpdatesOnly: true}))
+		defer w.Close()
+		token := s.client("other", "read k") // a record of somebody else
+		if _, err := must(s.node.Keyspace(t.Context(), "k")).Put(t.Context(), "net1/a", nil, nil); err != nil {
+			t.Fatal(err)
 		}
-		return ev, err
-	}
-	if ev, err := next(); err != nil || ev.Entry.Key != "net1/a" {
-		t.Fatalf("got %+v, %v", ev, err)
-	}
-	s.remove("web")
-	if ev, err := next(); !errors.Is(err, client.ErrDenied) {
-		t.Errorf("got %+v, %v", ev, err)
-	}
-	if _, err := must(c.Keyspace(ctx, "k")).Get(ctx, "net1/a", nil); !errors.Is(err, client.ErrDenied) {
-		t.Errorf("get over the connection from before: %v", err)
-	}
-	if status, _ := s.http("GET", "/v1/kv/k/key", "", &token); status != http.StatusOK {
-		t.Errorf("the other client got %d", status)
-	}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		next := func() (ev client.Event, err error) { // a put, or the end
+			for err == nil && ev.Type != client.EventPut {
+				ev, err = w.Next(ctx)
+			}
+			return ev, err
+		}
+		if ev, err := next(); err != nil || ev.Entry.Key != "net1/a" {
+			t.Fatalf("got %+v, %v", ev, err)
+		}
+		s.remove("web")
+		if ev, err := next(); !errors.Is(err, client.ErrDenied) {
+			t.Errorf("got %+v, %v", ev, err)
+		}
+		if _, err := must(c.Keyspace(ctx, "k")).Get(ctx, "net1/a", nil); !errors.Is(err, client.ErrDenied) {
+			t.Errorf("get over the connection from before: %v", err)
+		}
+		if status, _ := s.http("GET", "/v1/kv/k/key", "", &token); status != http.StatusOK {
+			t.Errorf("the other client got %d", status)
+		}
+	})
 }
 
 // A client of one keyspace finds no trace of another.
 func TestOthersAreNotShown(t *testing.T) {
-	s := newSecured(t)
-	token := s.client("web", "read k")
-	for target, own := range map[string]string{"/v1/keyspaces": `"k"`, "/v1/status": `"k"`, "/metrics": "", "/readyz?verbose": ""} {
-		status, answer := s.http("GET", target, "", &token)
-		if status != http.StatusOK || !strings.Contains(answer, own) || strings.Contains(answer, `"b"`) || strings.Contains(answer, `"s"`) {
-			t.Errorf("%s: got %d %s", target, status, answer)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		token := s.client("web", "read k")
+		for target, own := range map[string]string{"/v1/keyspaces": `"k"`, "/v1/status": `"k"`, "/metrics": "", "/readyz?verbose": ""} {
+			status, answer := s.http("GET", target, "", &token)
+			if status != http.StatusOK || !strings.Contains(answer, own) || strings.Contains(answer, `"b"`) || strings.Contains(answer, `"s"`) {
+				t.Errorf("%s: got %d %s", target, status, answer)
+			}
 		}
-	}
-	for _, target := range []string{"/v1/keys/_keyspaces", "/v1/kv/_members/s1", "/v1/history/_keyspaces/k", "/v1/history/b/key", "/v1/keyspaces/b", "/v1/digest/b"} {
-		if status, answer := s.http("GET", target, "", &token); status != http.StatusForbidden {
-			t.Errorf("%s: got %d %s", target, status, answer)
+		for _, target := range []string{"/v1/keys/_keyspaces", "/v1/kv/_members/s1", "/v1/history/_keyspaces/k", "/v1/history/b/key", "/v1/keyspaces/b", "/v1/digest/b"} {
+			if status, answer := s.http("GET", target, "", &token); status != http.StatusForbidden {
+				t.Errorf("%s: got %d %s", target, status, answer)
+			}
 		}
-	}
+	})
 }
 
 // Programs on the machine are the client local, which begins without rights.
 func TestLocal(t *testing.T) {
-	s := newSecured(t)
-	status, answer := s.http("GET", "/v1/kv/k/key", "", nil)
-	if status != http.StatusUnauthorized || !strings.Contains(answer, "meshkv token local --read") {
-		t.Errorf("got %d %s", status, answer)
-	}
-	if _, err := client.Dial(t.Context(), s.addr, &client.DialOptions{FailFast: true}); !errors.Is(err, client.ErrDenied) {
-		t.Errorf("dial: got %v", err)
-	}
-	s.client("local", "read k")
-	if status, answer = s.http("GET", "/v1/kv/k/key", "", nil); status != http.StatusOK || answer != "value" {
-		t.Errorf("got %d %s", status, answer)
-	}
-	wrong := trust.NewAccessToken(s.vault.Authority().Hash)
-	if status, answer = s.http("GET", "/v1/kv/k/key", "", &wrong); status != http.StatusUnauthorized {
-		t.Errorf("with a wrong token: got %d %s", status, answer)
-	}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		status, answer := s.http("GET", "/v1/kv/k/key", "", nil)
+		if status != http.StatusUnauthorized || !strings.Contains(answer, "meshkv token local --read") {
+			t.Errorf("got %d %s", status, answer)
+		}
+		if _, err := client.Dial(t.Context(), s.addr, &client.DialOptions{FailFast: true, DialTo: s.host.DialTCP}); !errors.Is(err, client.ErrDenied) {
+			t.Errorf("dial: got %v", err)
+		}
+		s.client("local", "read k")
+		if status, answer = s.http("GET", "/v1/kv/k/key", "", nil); status != http.StatusOK || answer != "value" {
+			t.Errorf("got %d %s", status, answer)
+		}
+		wrong := trust.NewAccessToken(s.vault.Authority().Hash)
+		if status, answer = s.http("GET", "/v1/kv/k/key", "", &wrong); status != http.StatusUnauthorized {
+			t.Errorf("with a wrong token: got %d %s", status, answer)
+		}
+	})
 }
 
 // The audit log has the changes of keyspaces that only HTTP has.
 func TestChangesOfKeyspacesAreNoted(t *testing.T) {
-	s := newSecured(t)
-	path := filepath.Join(t.TempDir(), "audit.log")
-	log := must(audit.Open(path, slog.New(slog.DiscardHandler)))
-	ln := must(net.Listen("tcp", "127.0.0.1:0"))
-	s.addr = ln.Addr().String()
-	serve(t, ln, s.node, api.Options{Security: s.vault, Audit: log})
-	token := s.client("web", "admin b")
-	for _, body := range []string{`{"join":true}`, `{"allow_drops":"1m"}`} {
-		s.http("POST", "/v1/keyspaces/b", body, &token)
-	}
-	s.http("DELETE", "/v1/keyspaces/b", "", &token)
-	text := string(must(os.ReadFile(path)))
-	for _, call := range []string{"join keyspace", "allow drops", "remove keyspace"} {
-		if !strings.Contains(text, `"call":"`+call+`","keyspace":"b","outcome":"done"`) {
-			t.Errorf("%s is not in the audit log: %s", call, text)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		path := filepath.Join(t.TempDir(), "audit.log")
+		log := must(audit.Open(path, slog.New(slog.DiscardHandler)))
+		ln := s.listen()
+		s.addr = ln.Addr().String()
+		serve(t, ln, s.node, api.Options{Security: s.vault, Audit: log})
+		token := s.client("web", "admin b")
+		for _, body := range []string{`{"join":true}`, `{"allow_drops":"1m"}`} {
+			s.http("POST", "/v1/keyspaces/b", body, &token)
 		}
-	}
+		s.http("DELETE", "/v1/keyspaces/b", "", &token)
+		text := string(must(os.ReadFile(path)))
+		for _, call := range []string{"join keyspace", "allow drops", "remove keyspace"} {
+			if !strings.Contains(text, `"call":"`+call+`","keyspace":"b","outcome":"done"`) {
+				t.Errorf("%s is not in the audit log: %s", call, text)
+			}
+		}
+	})
 }
 
 // Other nodes forward what their guards have checked. They make no node leave, and only servers
 // administer.
 func TestNodes(t *testing.T) {
-	s := newSecured(t)
-	ln := tls.NewListener(must(net.Listen("tcp", "127.0.0.1:0")), s.vault.Accept())
-	addr := ln.Addr().String()
-	serve(t, ln, s.node, api.Options{Security: s.vault, Nodes: true})
-	dial := func(kind trust.Kind) *client.Client {
-		id := must(s.vault.Authority().Node("n-"+kind.String(), trust.Terms{Kind: kind}, time.Now()))
-		config := id.Dial([]*x509.Certificate{s.vault.Authority().Certificate()}, time.Now, trust.Protocol)
-		c := must(client.Dial(t.Context(), addr, &client.DialOptions{FailFast: true, Dialer: func(ctx context.Context) (net.Conn, error) {
-			return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", addr)
-		}}))
-		t.Cleanup(func() { c.Close() })
-		return c
-	}
-	member, server := dial(trust.Member), dial(trust.Server)
-	if e, err := must(member.Keyspace(t.Context(), "k")).Get(t.Context(), "key", nil); err != nil || string(e.Value) != "value" {
-		t.Errorf("get: got %q, %v", e.Value, err)
-	}
-	for name, tt := range map[string]struct {
-		err    error
-		denied bool
-	}{
-		"leave":                         {server.Leave(t.Context()), true},
-		"admin of a member":             {member.RemoveKeyspace(t.Context(), "s"), true},
-		"admin of a server":             {server.RemoveKeyspace(t.Context(), "none"), false},
-		"a keyspace made by a member":   {member.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: "new", Mode: "strong", Voters: 1}), false},
-		"Known of a client at the port": {errorOf(must(s.dial(s.client("all", "read *", "write *", "admin *"))).Known(t.Context(), "k", 1)), true},
-	} {
-		if errors.Is(tt.err, client.ErrDenied) != tt.denied {
-			t.Errorf("%s: got %v, denied: want %v", name, tt.err, tt.denied)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		ln := tls.NewListener(s.listen(), s.vault.Accept())
+		addr := ln.Addr().String()
+		serve(t, ln, s.node, api.Options{Security: s.vault, Nodes: true})
+		dial := func(kind trust.Kind) *client.Client {
+			id := must(s.vault.Authority().Node("n-"+kind.String(), trust.Terms{Kind: kind}, time.Now()))
+			config := id.Dial([]*x509.Certificate{s.vault.Authority().Certificate()}, time.Now, trust.Protocol)
+			c := must(client.Dial(t.Context(), addr, &client.DialOptions{FailFast: true, Dialer: func(ctx context.Context) (net.Conn, error) {
+				return s.dialTLS(ctx, addr, config)
+			}}))
+			t.Cleanup(func() { c.Close() })
+			return c
 		}
-	}
+		member, server := dial(trust.Member), dial(trust.Server)
+		if e, err := must(member.Keyspace(t.Context(), "k")).Get(t.Context(), "key", nil); err != nil || string(e.Value) != "value" {
+			t.Errorf("get: got %q, %v", e.Value, err)
+		}
+		for name, tt := range map[string]struct {
+			err    error
+			denied bool
+		}{
+			"leave":                         {server.Leave(t.Context()), true},
+			"admin of a member":             {member.RemoveKeyspace(t.Context(), "s"), true},
+			"admin of a server":             {server.RemoveKeyspace(t.Context(), "none"), false},
+			"a keyspace made by a member":   {member.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: "new", Mode: "strong", Voters: 1}), false},
+			"Known of a client at the port": {errorOf(must(s.dial(s.client("all", "read *", "write *", "admin *"))).Known(t.Context(), "k", 1)), true},
+		} {
+			if errors.Is(tt.err, client.ErrDenied) != tt.denied {
+				t.Errorf("%s: got %v, denied: want %v", name, tt.err, tt.denied)
+			}
+		}
+	})
 }
 
 func errorOf[T any](_ T, err error) error { return err }

@@ -6,11 +6,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,7 +18,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 )
 
-// exchange sends one request over a real connection, the path as it is.
+// exchange sends one request over a connection, the path as it is.
 func exchange(t *testing.T, addr, method, target, body string, header ...string) (*http.Response, string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, "http://"+addr, strings.NewReader(body))
@@ -31,7 +31,7 @@ func exchange(t *testing.T, addr, method, target, body string, header ...string)
 	for i := 0; i+1 < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := loopbackOf(t).http.Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,26 +160,28 @@ func TestRoutes(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newCluster(t, 5)
-			fill(t, b)
-			_, addr := start(t, b, Options{})
-			if strings.Contains(tt.target, "%zz") && !strings.Contains(tt.target, "?") {
-				// The HTTP server itself refuses such a path.
-				return
-			}
-			resp, body := exchange(t, addr, tt.method, tt.target, tt.body, tt.header...)
-			if resp.StatusCode != tt.status || !strings.Contains(body, tt.want) {
-				t.Errorf("got %d %s, want %d %s", resp.StatusCode, body, tt.status, tt.want)
-			}
-			if tt.status >= 400 {
-				var e errorJSON
-				if err := json.Unmarshal([]byte(body), &e); err != nil || e.Error.Code == "" || e.Error.Message == "" {
-					t.Errorf("error body %q: %v", body, err)
+			synctest.Test(t, func(t *testing.T) {
+				b := newCluster(t, 5)
+				fill(t, b)
+				_, addr := start(t, b, Options{})
+				if strings.Contains(tt.target, "%zz") && !strings.Contains(tt.target, "?") {
+					// The HTTP server itself refuses such a path.
+					return
 				}
-			}
-			if tt.name == "leave" && !b.hasLeft() {
-				t.Error("the backend did not leave")
-			}
+				resp, body := exchange(t, addr, tt.method, tt.target, tt.body, tt.header...)
+				if resp.StatusCode != tt.status || !strings.Contains(body, tt.want) {
+					t.Errorf("got %d %s, want %d %s", resp.StatusCode, body, tt.status, tt.want)
+				}
+				if tt.status >= 400 {
+					var e errorJSON
+					if err := json.Unmarshal([]byte(body), &e); err != nil || e.Error.Code == "" || e.Error.Message == "" {
+						t.Errorf("error body %q: %v", body, err)
+					}
+				}
+				if tt.name == "leave" && !b.hasLeft() {
+					t.Error("the backend did not leave")
+				}
+			})
 		})
 	}
 }
@@ -208,13 +210,15 @@ func TestReadsMakeNoKeyspace(t *testing.T) {
 		{"keys of no keyspace name", "GET", "/v1/keys/UPPER", 400, `a-z 0-9`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newCluster(t, 5)
-			_, addr := start(t, b, Options{})
-			resp, body := exchange(t, addr, tt.method, tt.target, "")
-			if resp.StatusCode != tt.status || !strings.Contains(body, tt.want) || tt.name == "keys" && body != "" {
-				t.Errorf("got %d %s, want %d %s", resp.StatusCode, body, tt.status, tt.want)
-			}
-			wantNoKeyspace(t, b)
+			synctest.Test(t, func(t *testing.T) {
+				b := newCluster(t, 5)
+				_, addr := start(t, b, Options{})
+				resp, body := exchange(t, addr, tt.method, tt.target, "")
+				if resp.StatusCode != tt.status || !strings.Contains(body, tt.want) || tt.name == "keys" && body != "" {
+					t.Errorf("got %d %s, want %d %s", resp.StatusCode, body, tt.status, tt.want)
+				}
+				wantNoKeyspace(t, b)
+			})
 		})
 	}
 }
@@ -227,18 +231,20 @@ func wantNoKeyspace(t *testing.T, b *cluster) {
 }
 
 func TestGetHeaders(t *testing.T) {
-	b := newCluster(t, 5)
-	fill(t, b)
-	_, addr := start(t, b, Options{})
-	resp, _ := exchange(t, addr, "GET", "/v1/kv/k/a", "")
-	for name, want := range map[string]string{
-		"Meshkv-Version": "5-1", "Meshkv-Origin": "memory", "Meshkv-Token": "5-1",
-		"Content-Type": "application/octet-stream", "Content-Length": "1",
-	} {
-		if got := resp.Header.Get(name); got != want {
-			t.Errorf("%s: got %q, want %q", name, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 5)
+		fill(t, b)
+		_, addr := start(t, b, Options{})
+		resp, _ := exchange(t, addr, "GET", "/v1/kv/k/a", "")
+		for name, want := range map[string]string{
+			"Meshkv-Version": "5-1", "Meshkv-Origin": "memory", "Meshkv-Token": "5-1",
+			"Content-Type": "application/octet-stream", "Content-Length": "1",
+		} {
+			if got := resp.Header.Get(name); got != want {
+				t.Errorf("%s: got %q, want %q", name, got, want)
+			}
 		}
-	}
+	})
 }
 
 // A cutWriter is a response whose connection has failed.
@@ -253,123 +259,133 @@ func (w *cutWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 
 // An answer that cannot be written is not followed by an error's.
 func TestFailedConnectionIsAnsweredOnce(t *testing.T) {
-	b := newCluster(t, 5)
-	fill(t, b)
-	s := NewServer(b, Options{})
-	for _, path := range []string{"/v1/kv/k/a", "/v1/kv/k/a?siblings", "/v1/keyspaces", "/v1/digest/k"} {
-		w := &cutWriter{header: make(http.Header)}
-		s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", path, nil))
-		if len(w.status) != 0 {
-			t.Errorf("%s: got a second header %v", path, w.status)
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 5)
+		fill(t, b)
+		s := NewServer(b, Options{})
+		for _, path := range []string{"/v1/kv/k/a", "/v1/kv/k/a?siblings", "/v1/keyspaces", "/v1/digest/k"} {
+			w := &cutWriter{header: make(http.Header)}
+			s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", path, nil))
+			if len(w.status) != 0 {
+				t.Errorf("%s: got a second header %v", path, w.status)
+			}
 		}
-	}
+	})
 }
 
 // HEAD has the header of GET, is counted as answered, and leaves the connection
 // in order for the next request.
 func TestHead(t *testing.T) {
-	b := newCluster(t, 5)
-	fill(t, b)
-	reg := prometheus.NewRegistry()
-	_, addr := start(t, b, Options{Registry: reg})
-	nc, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer nc.Close()
-	nc.SetDeadline(time.Now().Add(10 * time.Second))
-	r := bufio.NewReader(nc)
-	request := func(method, path, accept string) *http.Response {
-		t.Helper()
-		fmt.Fprintf(nc, "%s %s HTTP/1.1\r\nHost: x\r\nAccept: %s\r\n\r\n", method, path, accept)
-		resp, err := http.ReadResponse(r, &http.Request{Method: method})
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 5)
+		fill(t, b)
+		reg := prometheus.NewRegistry()
+		_, addr := start(t, b, Options{Registry: reg})
+		nc, err := loopbackOf(t).DialTCP(t.Context(), addr)
 		if err != nil {
-			t.Fatalf("%s %s: %v", method, path, err)
+			t.Fatal(err)
 		}
-		io.Copy(io.Discard, resp.Body)
-		resp.Header.Del("Date")
-		return resp
-	}
-	for _, accept := range []string{"*/*", "application/json"} {
-		for _, path := range []string{"/v1/kv/k/a", "/v1/kv/k/empty", "/v1/kv/k/none"} {
-			get, head := request("GET", path, accept), request("HEAD", path, accept)
-			if head.StatusCode != get.StatusCode || get.StatusCode == 200 && fmt.Sprint(head.Header) != fmt.Sprint(get.Header) {
-				t.Errorf("HEAD %s as %s: got %d %v, want %d %v", path, accept, head.StatusCode, head.Header, get.StatusCode, get.Header)
+		defer nc.Close()
+		nc.SetDeadline(time.Now().Add(10 * time.Second))
+		r := bufio.NewReader(nc)
+		request := func(method, path, accept string) *http.Response {
+			t.Helper()
+			fmt.Fprintf(nc, "%s %s HTTP/1.1\r\nHost: x\r\nAccept: %s\r\n\r\n", method, path, accept)
+			resp, err := http.ReadResponse(r, &http.Request{Method: method})
+			if err != nil {
+				t.Fatalf("%s %s: %v", method, path, err)
+			}
+			io.Copy(io.Discard, resp.Body)
+			resp.Header.Del("Date")
+			return resp
+		}
+		for _, accept := range []string{"*/*", "application/json"} {
+			for _, path := range []string{"/v1/kv/k/a", "/v1/kv/k/empty", "/v1/kv/k/none"} {
+				get, head := request("GET", path, accept), request("HEAD", path, accept)
+				if head.StatusCode != get.StatusCode || get.StatusCode == 200 && fmt.Sprint(head.Header) != fmt.Sprint(get.Header) {
+					t.Errorf("HEAD %s as %s: got %d %v, want %d %v", path, accept, head.StatusCode, head.Header, get.StatusCode, get.Header)
+				}
 			}
 		}
-	}
-	if got := counter(t, reg, "meshkv_api_requests_total", "code", "internal"); got != 0 {
-		t.Errorf("internal faults counted: got %v, want 0", got)
-	}
+		if got := counter(t, reg, "meshkv_api_requests_total", "code", "internal"); got != 0 {
+			t.Errorf("internal faults counted: got %v, want 0", got)
+		}
+	})
 }
 
 func TestErrorStatuses(t *testing.T) {
-	want := map[string]int{
-		"not_found": 404, "bad_request": 400, "too_large": 413, "conflict": 409, "needs_strong": 412, "wrong_type": 412,
-		"denied": 403, "overloaded": 429, "not_caught_up": 503, "joining": 503, "draining": 503, "no_quorum": 503,
-		"session_lost": 409, "not_held": 409, "exhausted": 409, "frozen": 409, "rights": 409, "compacted": 410, "future_revision": 400, "full": 507, "needs_eventual": 412,
-		"unavailable": 503, "write_concern": 503, "timeout": 504, "unknown_outcome": 504, "internal": 500, "canceled": 499,
-	}
-	for _, f := range failures[1:] {
-		err := f.err
-		if err == nil {
-			err = fmt.Errorf("something else")
+	synctest.Test(t, func(t *testing.T) {
+		want := map[string]int{
+			"not_found": 404, "bad_request": 400, "too_large": 413, "conflict": 409, "needs_strong": 412, "wrong_type": 412,
+			"denied": 403, "overloaded": 429, "not_caught_up": 503, "joining": 503, "draining": 503, "no_quorum": 503,
+			"session_lost": 409, "not_held": 409, "exhausted": 409, "frozen": 409, "rights": 409, "compacted": 410, "future_revision": 400, "full": 507, "needs_eventual": 412,
+			"unavailable": 503, "write_concern": 503, "timeout": 504, "unknown_outcome": 504, "internal": 500, "canceled": 499,
 		}
-		s := NewServer(failing{newCluster(t, 1), fmt.Errorf("why: %w", err)}, Options{})
-		w := httptest.NewRecorder()
-		s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/members", nil))
-		var e errorJSON
-		if err := json.Unmarshal(w.Body.Bytes(), &e); err != nil || w.Code != want[f.code] || e.Error.Code != f.code {
-			t.Errorf("%v: got %d %s", f.err, w.Code, w.Body)
+		for _, f := range failures[1:] {
+			err := f.err
+			if err == nil {
+				err = fmt.Errorf("something else")
+			}
+			s := NewServer(failing{newCluster(t, 1), fmt.Errorf("why: %w", err)}, Options{})
+			w := httptest.NewRecorder()
+			s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/members", nil))
+			var e errorJSON
+			if err := json.Unmarshal(w.Body.Bytes(), &e); err != nil || w.Code != want[f.code] || e.Error.Code != f.code {
+				t.Errorf("%v: got %d %s", f.err, w.Code, w.Body)
+			}
 		}
-	}
+	})
 }
 
 func TestKeysPages(t *testing.T) {
-	b := newCluster(t, 1)
-	k, _ := b.Keyspace(t.Context(), "k")
-	for i := range 40 {
-		if _, err := k.Put(t.Context(), fmt.Sprintf("%03d", i), make([]byte, 20<<10), nil); err != nil {
-			t.Fatal(err)
-		}
-	}
-	_, addr := start(t, b, Options{})
-	for target, want := range map[string]int{
-		"/v1/keys/k?values=1": 40, "/v1/keys/k?values=1&limit=30": 30, "/v1/keys/k?values=1&after=009&limit=30": 30,
-		"/v1/keys/k?after=029": 10, "/v1/keys/k?prefix=00": 10, "/v1/keys/k?prefix=zz": 0,
-	} {
-		resp, body := exchange(t, addr, "GET", target, "")
-		lines := strings.Split(strings.TrimSuffix(body, "\n"), "\n")
-		if body == "" {
-			lines = nil
-		}
-		if len(lines) != want || resp.Header.Get("Content-Type") != "application/x-ndjson" {
-			t.Errorf("%s: got %d lines of %s, want %d", target, len(lines), resp.Header.Get("Content-Type"), want)
-		}
-		last := ""
-		for _, line := range lines {
-			var e struct{ Key string }
-			if err := json.Unmarshal([]byte(line), &e); err != nil || e.Key <= last {
-				t.Errorf("%s: line %.60s after key %q: %v", target, line, last, err)
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 1)
+		k, _ := b.Keyspace(t.Context(), "k")
+		for i := range 40 {
+			if _, err := k.Put(t.Context(), fmt.Sprintf("%03d", i), make([]byte, 20<<10), nil); err != nil {
+				t.Fatal(err)
 			}
-			last = e.Key
 		}
-	}
+		_, addr := start(t, b, Options{})
+		for target, want := range map[string]int{
+			"/v1/keys/k?values=1": 40, "/v1/keys/k?values=1&limit=30": 30, "/v1/keys/k?values=1&after=009&limit=30": 30,
+			"/v1/keys/k?after=029": 10, "/v1/keys/k?prefix=00": 10, "/v1/keys/k?prefix=zz": 0,
+		} {
+			resp, body := exchange(t, addr, "GET", target, "")
+			lines := strings.Split(strings.TrimSuffix(body, "\n"), "\n")
+			if body == "" {
+				lines = nil
+			}
+			if len(lines) != want || resp.Header.Get("Content-Type") != "application/x-ndjson" {
+				t.Errorf("%s: got %d lines of %s, want %d", target, len(lines), resp.Header.Get("Content-Type"), want)
+			}
+			last := ""
+			for _, line := range lines {
+				var e struct{ Key string }
+				if err := json.Unmarshal([]byte(line), &e); err != nil || e.Key <= last {
+					t.Errorf("%s: line %.60s after key %q: %v", target, line, last, err)
+				}
+				last = e.Key
+			}
+		}
+	})
 }
 
 func TestTimeouts(t *testing.T) {
-	b := newCluster(t, 1)
-	_, addr := start(t, b, Options{})
-	open := b.shut()
-	defer open()
-	resp, body := exchange(t, addr, "PUT", "/v1/kv/k/a?timeout=20ms", "v")
-	if resp.StatusCode != 504 || !strings.Contains(body, `"unknown_outcome"`) {
-		t.Errorf("write: got %d %s", resp.StatusCode, body)
-	}
-	resp, body = exchange(t, addr, "GET", "/v1/watch/k?timeout=50ms", "")
-	if resp.StatusCode != 200 || !strings.HasSuffix(body, `{"error":{"code":"timeout","message":"context deadline exceeded"}}`+"\n") {
-		t.Errorf("watch: got %d %s", resp.StatusCode, body)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 1)
+		_, addr := start(t, b, Options{})
+		open := b.shut()
+		defer open()
+		resp, body := exchange(t, addr, "PUT", "/v1/kv/k/a?timeout=20ms", "v")
+		if resp.StatusCode != 504 || !strings.Contains(body, `"unknown_outcome"`) {
+			t.Errorf("write: got %d %s", resp.StatusCode, body)
+		}
+		resp, body = exchange(t, addr, "GET", "/v1/watch/k?timeout=50ms", "")
+		if resp.StatusCode != 200 || !strings.HasSuffix(body, `{"error":{"code":"timeout","message":"context deadline exceeded"}}`+"\n") {
+			t.Errorf("watch: got %d %s", resp.StatusCode, body)
+		}
+	})
 }
 
 // stream opens a watch and returns its lines.
@@ -382,7 +398,7 @@ func streamLines(t *testing.T, addr, target string, header ...string) (*http.Res
 	for i := 0; i+1 < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := loopbackOf(t).http.Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -401,156 +417,164 @@ func wantLine(t *testing.T, lines *bufio.Scanner, want string) {
 }
 
 func TestHTTPWatch(t *testing.T) {
-	b := newCluster(t, 5)
-	k, _ := b.Keyspace(t.Context(), "k")
-	put := func(key, value string) {
-		if _, err := k.Put(t.Context(), key, []byte(value), nil); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 5)
+		k, _ := b.Keyspace(t.Context(), "k")
+		put := func(key, value string) {
+			if _, err := k.Put(t.Context(), key, []byte(value), nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		put("x", "")
+		_, addr := start(t, b, Options{Heartbeat: 50 * time.Millisecond})
+		resp, lines := streamLines(t, addr, "/v1/watch/k")
+		if got := resp.Header.Get("Content-Type"); got != "application/x-ndjson" {
+			t.Errorf("content type %s", got)
+		}
+		wantLine(t, lines, `{"type":"put","entry":{"key":"x","value":"","version":"5-1"`)
+		wantLine(t, lines, `{"type":"synced","cursor":"`)
+		log, _, _ := strings.Cut(strings.TrimPrefix(lines.Text(), `{"type":"synced","cursor":"`), "-") // of this start of the node
+		wantLine(t, lines, `{"type":"heartbeat","cursor":"`+log+`-1"}`)
+		put("\xff", "1")
+		for lines.Scan() && strings.Contains(lines.Text(), "heartbeat") {
+		}
+		if got := lines.Text(); !strings.HasPrefix(got, `{"type":"put","entry":{"key_b64":"/w==","value":"MQ==",`) || !strings.HasSuffix(got, `"cursor":"`+log+`-2"}`) {
+			t.Errorf("got %s", got)
+		}
+		if _, err := k.Delete(t.Context(), "x", nil); err != nil {
 			t.Fatal(err)
 		}
-	}
-	put("x", "")
-	_, addr := start(t, b, Options{Heartbeat: 50 * time.Millisecond})
-	resp, lines := streamLines(t, addr, "/v1/watch/k")
-	if got := resp.Header.Get("Content-Type"); got != "application/x-ndjson" {
-		t.Errorf("content type %s", got)
-	}
-	wantLine(t, lines, `{"type":"put","entry":{"key":"x","value":"","version":"5-1"`)
-	wantLine(t, lines, `{"type":"synced","cursor":"`)
-	log, _, _ := strings.Cut(strings.TrimPrefix(lines.Text(), `{"type":"synced","cursor":"`), "-") // of this start of the node
-	wantLine(t, lines, `{"type":"heartbeat","cursor":"`+log+`-1"}`)
-	put("\xff", "1")
-	for lines.Scan() && strings.Contains(lines.Text(), "heartbeat") {
-	}
-	if got := lines.Text(); !strings.HasPrefix(got, `{"type":"put","entry":{"key_b64":"/w==","value":"MQ==",`) || !strings.HasSuffix(got, `"cursor":"`+log+`-2"}`) {
-		t.Errorf("got %s", got)
-	}
-	if _, err := k.Delete(t.Context(), "x", nil); err != nil {
-		t.Fatal(err)
-	}
-	for lines.Scan() && strings.Contains(lines.Text(), "heartbeat") {
-	}
-	if got := lines.Text(); !strings.HasPrefix(got, `{"type":"delete","entry":{"key":"x"},"prev":{"key":"x","value":`) || !strings.HasSuffix(got, `"reason":"deleted","cursor":"`+log+`-3"}`) {
-		t.Errorf("got %s", got)
-	}
+		for lines.Scan() && strings.Contains(lines.Text(), "heartbeat") {
+		}
+		if got := lines.Text(); !strings.HasPrefix(got, `{"type":"delete","entry":{"key":"x"},"prev":{"key":"x","value":`) || !strings.HasSuffix(got, `"reason":"deleted","cursor":"`+log+`-3"}`) {
+			t.Errorf("got %s", got)
+		}
 
-	_, resumed := streamLines(t, addr, "/v1/watch/k?from="+log+"-2")
-	wantLine(t, resumed, `{"type":"delete","entry":{"key":"x"}`)
-	_, strange := streamLines(t, addr, "/v1/watch/k?from=4-2")
-	wantLine(t, strange, `{"type":"resync"}`)
-	_, updates := streamLines(t, addr, "/v1/watch/k?updates-only=true")
-	wantLine(t, updates, `{"type":"synced","cursor":"`+log+`-3"}`)
-	_, typed := streamLines(t, addr, "/v1/watch/k?types=counter,set")
-	wantLine(t, typed, `{"type":"synced","cursor":"`+log+`-3"}`)
-	if resp, body := exchange(t, addr, "GET", "/v1/watch/k?types=sets", ""); resp.StatusCode != 400 {
-		t.Errorf("an unknown type: got %d %s", resp.StatusCode, body)
-	}
+		_, resumed := streamLines(t, addr, "/v1/watch/k?from="+log+"-2")
+		wantLine(t, resumed, `{"type":"delete","entry":{"key":"x"}`)
+		_, strange := streamLines(t, addr, "/v1/watch/k?from=4-2")
+		wantLine(t, strange, `{"type":"resync"}`)
+		_, updates := streamLines(t, addr, "/v1/watch/k?updates-only=true")
+		wantLine(t, updates, `{"type":"synced","cursor":"`+log+`-3"}`)
+		_, typed := streamLines(t, addr, "/v1/watch/k?types=counter,set")
+		wantLine(t, typed, `{"type":"synced","cursor":"`+log+`-3"}`)
+		if resp, body := exchange(t, addr, "GET", "/v1/watch/k?types=sets", ""); resp.StatusCode != 400 {
+			t.Errorf("an unknown type: got %d %s", resp.StatusCode, body)
+		}
 
-	sse, lines := streamLines(t, addr, "/v1/watch/k?prefix=%ff", "Accept", "text/event-stream")
-	if got := sse.Header.Get("Content-Type"); got != "text/event-stream" {
-		t.Errorf("content type %s", got)
-	}
-	wantLine(t, lines, "id: 0-0")
-	wantLine(t, lines, "event: put")
-	wantLine(t, lines, `data: {"type":"put"`)
-	wantLine(t, lines, "")
-	wantLine(t, lines, "id: "+log+"-3")
-	wantLine(t, lines, "event: synced")
-	_, again := streamLines(t, addr, "/v1/watch/k", "Accept", "text/event-stream", "Last-Event-ID", log+"-2")
-	wantLine(t, again, "id: "+log+"-3")
-	wantLine(t, again, "event: delete")
-	// A browser that breaks off before synced comes back with the id that it has then, and learns
-	// that it has to forget what it was told.
-	_, anew := streamLines(t, addr, "/v1/watch/k?from="+log+"-2", "Accept", "text/event-stream", "Last-Event-ID", "0-0")
-	wantLine(t, anew, "id: 0-0")
-	wantLine(t, anew, "event: resync")
+		sse, lines := streamLines(t, addr, "/v1/watch/k?prefix=%ff", "Accept", "text/event-stream")
+		if got := sse.Header.Get("Content-Type"); got != "text/event-stream" {
+			t.Errorf("content type %s", got)
+		}
+		wantLine(t, lines, "id: 0-0")
+		wantLine(t, lines, "event: put")
+		wantLine(t, lines, `data: {"type":"put"`)
+		wantLine(t, lines, "")
+		wantLine(t, lines, "id: "+log+"-3")
+		wantLine(t, lines, "event: synced")
+		_, again := streamLines(t, addr, "/v1/watch/k", "Accept", "text/event-stream", "Last-Event-ID", log+"-2")
+		wantLine(t, again, "id: "+log+"-3")
+		wantLine(t, again, "event: delete")
+		// A browser that breaks off before synced comes back with the id that it has then, and learns
+		// that it has to forget what it was told.
+		_, anew := streamLines(t, addr, "/v1/watch/k?from="+log+"-2", "Accept", "text/event-stream", "Last-Event-ID", "0-0")
+		wantLine(t, anew, "id: 0-0")
+		wantLine(t, anew, "event: resync")
+	})
 }
 
 func TestHTTPWatchBounds(t *testing.T) {
-	reg := prometheus.NewRegistry()
-	s, addr := start(t, newCluster(t, 1), Options{Registry: reg, MaxWatches: 1})
-	first, lines := streamLines(t, addr, "/v1/watch/k")
-	wantLine(t, lines, "synced")
-	resp, body := exchange(t, addr, "GET", "/v1/watch/k", "")
-	if resp.StatusCode != 429 || !strings.Contains(body, `"overloaded"`) {
-		t.Errorf("second watch: got %d %s", resp.StatusCode, body)
-	}
-	if got := counter(t, reg, "meshkv_api_watches", "transport", "http"); got != 1 {
-		t.Errorf("watches: got %v", got)
-	}
-	first.Body.Close()
-	for deadline := time.Now().Add(10 * time.Second); s.watches.Load() != 0; {
-		if time.Now().After(deadline) {
+	synctest.Test(t, func(t *testing.T) {
+		reg := prometheus.NewRegistry()
+		s, addr := start(t, newCluster(t, 1), Options{Registry: reg, MaxWatches: 1})
+		first, lines := streamLines(t, addr, "/v1/watch/k")
+		wantLine(t, lines, "synced")
+		resp, body := exchange(t, addr, "GET", "/v1/watch/k", "")
+		if resp.StatusCode != 429 || !strings.Contains(body, `"overloaded"`) {
+			t.Errorf("second watch: got %d %s", resp.StatusCode, body)
+		}
+		if got := counter(t, reg, "meshkv_api_watches", "transport", "http"); got != 1 {
+			t.Errorf("watches: got %v", got)
+		}
+		first.Body.Close()
+		synctest.Wait()
+		if s.watches.Load() != 0 {
 			t.Fatal("the watch of a client that vanished is still there")
 		}
-		exchange(t, addr, "GET", "/livez", "")
-	}
+	})
 }
 
 func TestHTTPBytesInFlight(t *testing.T) {
-	b := newCluster(t, 1)
-	s, addr := start(t, b, Options{MaxInflightBytes: 1000})
-	if resp, body := exchange(t, addr, "PUT", "/v1/kv/k/a", strings.Repeat("x", 1001)); resp.StatusCode != 429 {
-		t.Errorf("got %d %s", resp.StatusCode, body)
-	}
-	if resp, body := exchange(t, addr, "PUT", "/v1/kv/k/a", strings.Repeat("x", 1000)); resp.StatusCode != 200 {
-		t.Errorf("got %d %s", resp.StatusCode, body)
-	}
-	if got := s.inflightBytes.Load(); got != 0 {
-		t.Errorf("bytes in flight left: %d", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 1)
+		s, addr := start(t, b, Options{MaxInflightBytes: 1000})
+		if resp, body := exchange(t, addr, "PUT", "/v1/kv/k/a", strings.Repeat("x", 1001)); resp.StatusCode != 429 {
+			t.Errorf("got %d %s", resp.StatusCode, body)
+		}
+		if resp, body := exchange(t, addr, "PUT", "/v1/kv/k/a", strings.Repeat("x", 1000)); resp.StatusCode != 200 {
+			t.Errorf("got %d %s", resp.StatusCode, body)
+		}
+		if got := s.inflightBytes.Load(); got != 0 {
+			t.Errorf("bytes in flight left: %d", got)
+		}
+	})
 }
 
 func TestHTTPShutdown(t *testing.T) {
-	b := newCluster(t, 1)
-	s, addr := start(t, b, Options{})
-	_, lines := streamLines(t, addr, "/v1/watch/k")
-	wantLine(t, lines, "synced")
-	open := b.shut()
-	answered := make(chan string)
-	go func() {
-		_, body := exchange(t, addr, "PUT", "/v1/kv/k/a", "v")
-		answered <- body
-	}()
-	<-b.waiting
-	done := make(chan error, 1)
-	go func() { done <- s.Shutdown(context.WithoutCancel(t.Context())) }()
-	wantLine(t, lines, `{"error":{"code":"draining"`)
-	if lines.Scan() {
-		t.Errorf("after the end: %s", lines.Text())
-	}
-	// The listener is closed by now; a connection that is still open is refused.
-	w := httptest.NewRecorder()
-	s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/members", nil))
-	if w.Code != 503 || !strings.Contains(w.Body.String(), `"draining"`) {
-		t.Errorf("a call while draining: got %d %s", w.Code, w.Body)
-	}
-	w = httptest.NewRecorder()
-	s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "/readyz?verbose", nil))
-	if w.Code != 503 || !strings.Contains(w.Body.String(), "draining") {
-		t.Errorf("readiness while draining: got %d %s", w.Code, w.Body)
-	}
-	open()
-	if body := <-answered; !strings.Contains(body, `"version"`) {
-		t.Errorf("the request in flight: got %s", body)
-	}
-	if err := <-done; err != nil {
-		t.Errorf("Shutdown: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 1)
+		s, addr := start(t, b, Options{})
+		_, lines := streamLines(t, addr, "/v1/watch/k")
+		wantLine(t, lines, "synced")
+		open := b.shut()
+		answered := make(chan string)
+		go func() {
+			_, body := exchange(t, addr, "PUT", "/v1/kv/k/a", "v")
+			answered <- body
+		}()
+		<-b.waiting
+		done := make(chan error, 1)
+		go func() { done <- s.Shutdown(context.WithoutCancel(t.Context())) }()
+		wantLine(t, lines, `{"error":{"code":"draining"`)
+		if lines.Scan() {
+			t.Errorf("after the end: %s", lines.Text())
+		}
+		// The listener is closed by now; a connection that is still open is refused.
+		w := httptest.NewRecorder()
+		s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/members", nil))
+		if w.Code != 503 || !strings.Contains(w.Body.String(), `"draining"`) {
+			t.Errorf("a call while draining: got %d %s", w.Code, w.Body)
+		}
+		w = httptest.NewRecorder()
+		s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "/readyz?verbose", nil))
+		if w.Code != 503 || !strings.Contains(w.Body.String(), "draining") {
+			t.Errorf("readiness while draining: got %d %s", w.Code, w.Body)
+		}
+		open()
+		if body := <-answered; !strings.Contains(body, `"version"`) {
+			t.Errorf("the request in flight: got %s", body)
+		}
+		if err := <-done; err != nil {
+			t.Errorf("Shutdown: %v", err)
+		}
+	})
 }
 
 func TestLeaveEndsWithTheNode(t *testing.T) {
-	b := &leaving{cluster: newCluster(t, 1)}
-	s, addr := start(t, b, Options{})
-	b.leave = func() error { return s.Shutdown(context.Background()) }
-	c := dial(t, addr, nil)
-	if err := c.Leave(t.Context()); err != nil {
-		t.Errorf("native: %v", err)
-	}
-	s, addr = start(t, b, Options{})
-	b.leave = func() error { return s.Shutdown(context.Background()) }
-	if resp, body := exchange(t, addr, "POST", "/v1/leave", ""); resp.StatusCode != 200 {
-		t.Errorf("http: got %d %s", resp.StatusCode, body)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := &leaving{cluster: newCluster(t, 1)}
+		s, addr := start(t, b, Options{})
+		b.leave = func() error { return s.Shutdown(context.Background()) }
+		c := dial(t, addr, nil)
+		if err := c.Leave(t.Context()); err != nil {
+			t.Errorf("native: %v", err)
+		}
+		s, addr = start(t, b, Options{})
+		b.leave = func() error { return s.Shutdown(context.Background()) }
+		if resp, body := exchange(t, addr, "POST", "/v1/leave", ""); resp.StatusCode != 200 {
+			t.Errorf("http: got %d %s", resp.StatusCode, body)
+		}
+	})
 }
 
 // leaving is a backend whose Leave does what a node's does: it stops serving.
@@ -562,25 +586,27 @@ type leaving struct {
 func (l *leaving) Leave(context.Context) error { return l.leave() }
 
 func TestNotReady(t *testing.T) {
-	b := newCluster(t, 1)
-	b.say([]string{"first synchronisation with host-2"}, nil)
-	_, addr := start(t, b, Options{})
-	if resp, body := exchange(t, addr, "GET", "/readyz", ""); resp.StatusCode != 503 || body != "not ready\n" {
-		t.Errorf("got %d %s", resp.StatusCode, body)
-	}
-	if resp, body := exchange(t, addr, "GET", "/readyz?verbose", ""); resp.StatusCode != 503 || body != "not ready: first synchronisation with host-2\n" {
-		t.Errorf("got %d %s", resp.StatusCode, body)
-	}
-	b.say(nil, []string{"the clock is wrong"})
-	if resp, body := exchange(t, addr, "GET", "/readyz?verbose", ""); resp.StatusCode != 200 || body != "ok\nwarning: the clock is wrong\n" {
-		t.Errorf("got %d %s", resp.StatusCode, body)
-	}
-	if resp, body := exchange(t, addr, "GET", "/readyz", ""); resp.StatusCode != 200 || body != "ok\n" {
-		t.Errorf("got %d %s", resp.StatusCode, body)
-	}
-	if resp, body := exchange(t, addr, "GET", "/livez", ""); resp.StatusCode != 200 {
-		t.Errorf("got %d %s", resp.StatusCode, body)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 1)
+		b.say([]string{"first synchronisation with host-2"}, nil)
+		_, addr := start(t, b, Options{})
+		if resp, body := exchange(t, addr, "GET", "/readyz", ""); resp.StatusCode != 503 || body != "not ready\n" {
+			t.Errorf("got %d %s", resp.StatusCode, body)
+		}
+		if resp, body := exchange(t, addr, "GET", "/readyz?verbose", ""); resp.StatusCode != 503 || body != "not ready: first synchronisation with host-2\n" {
+			t.Errorf("got %d %s", resp.StatusCode, body)
+		}
+		b.say(nil, []string{"the clock is wrong"})
+		if resp, body := exchange(t, addr, "GET", "/readyz?verbose", ""); resp.StatusCode != 200 || body != "ok\nwarning: the clock is wrong\n" {
+			t.Errorf("got %d %s", resp.StatusCode, body)
+		}
+		if resp, body := exchange(t, addr, "GET", "/readyz", ""); resp.StatusCode != 200 || body != "ok\n" {
+			t.Errorf("got %d %s", resp.StatusCode, body)
+		}
+		if resp, body := exchange(t, addr, "GET", "/livez", ""); resp.StatusCode != 200 {
+			t.Errorf("got %d %s", resp.StatusCode, body)
+		}
+	})
 }
 
 var _ client.Cluster = (*leaving)(nil)

@@ -5,44 +5,49 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node/api"
 )
 
 // A permissive node serves who shows no credential, and says who lacks what a call takes.
 func TestPermissiveServer(t *testing.T) {
-	s := newSecured(t)
-	ln := must(net.Listen("tcp", "127.0.0.1:0"))
-	server := serve(t, ln, s.node, api.Options{Security: s.vault, Permissive: true})
-	c := must(client.Dial(t.Context(), ln.Addr().String(), nil))
-	defer c.Close()
-	lacks := func(want bool) {
-		t.Helper()
-		all := server.Lacking()
-		if got := len(all) == 1 && all[0] == (api.Lacking{Addr: "127.0.0.1", Local: true}); got != want || !want && len(all) > 0 {
-			t.Errorf("got %+v, want this machine: %v", all, want)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		ln := s.listen()
+		server := serve(t, ln, s.node, api.Options{Security: s.vault, Permissive: true})
+		c := must(client.Dial(t.Context(), ln.Addr().String(), &client.DialOptions{DialTo: s.host.DialTCP}))
+		defer c.Close()
+		lacks := func(want bool) {
+			t.Helper()
+			all := server.Lacking()
+			if got := len(all) == 1 && all[0] == (api.Lacking{Addr: s.host.IP().String(), Local: true}); got != want || !want && len(all) > 0 {
+				t.Errorf("got %+v, want this machine: %v", all, want)
+			}
 		}
-	}
-	k, b := must(c.Keyspace(t.Context(), "k")), must(c.Keyspace(t.Context(), "b"))
-	lacks(true)
-	s.client("local", "read k")
-	must(k.Get(t.Context(), "key", nil))
-	lacks(false)
-	must(b.Get(t.Context(), "key", nil)) // no right to this one
-	lacks(true)
-	s.client("local", "read *")
-	must(b.Get(t.Context(), "key", nil))
-	lacks(false)
+		k, b := must(c.Keyspace(t.Context(), "k")), must(c.Keyspace(t.Context(), "b"))
+		lacks(true)
+		s.client("local", "read k")
+		must(k.Get(t.Context(), "key", nil))
+		lacks(false)
+		must(b.Get(t.Context(), "key", nil)) // no right to this one
+		lacks(true)
+		s.client("local", "read *")
+		must(b.Get(t.Context(), "key", nil))
+		lacks(false)
+	})
 }
 
 // Nobody tells a server when a client of another protocol has gone, so it counts as seen with each of its calls.
 func TestLackingOfAnotherProtocol(t *testing.T) {
-	s := newSecured(t)
-	server := api.NewServer(backend{s.node}, api.Options{Security: s.vault, Permissive: true})
-	visit := api.Visit{Remote: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 7), Port: 1}}
-	if err := server.For(visit).Known(); err != nil {
-		t.Fatal(err)
-	}
-	if all := server.Lacking(); len(all) != 1 || all[0].Addr != "192.0.2.7" || all[0].Seen.IsZero() {
-		t.Errorf("got %+v", all)
-	}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		server := api.NewServer(backend{s.node}, api.Options{Security: s.vault, Permissive: true})
+		visit := api.Visit{Remote: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 7), Port: 1}}
+		if err := server.For(visit).Known(); err != nil {
+			t.Fatal(err)
+		}
+		if all := server.Lacking(); len(all) != 1 || all[0].Addr != "192.0.2.7" || all[0].Seen.IsZero() {
+			t.Errorf("got %+v", all)
+		}
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -29,28 +30,27 @@ func (l *scarceListener) Accept() (net.Conn, error) {
 
 // A node out of file descriptors says so, once for many attempts, and serves when it has some again.
 func TestOutOfFiles(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var log bytes.Buffer // read when nothing writes any more
-	reg := prometheus.NewRegistry()
-	s := serveOn(t, &scarceListener{ln, 3}, newCluster(t, 5), Options{Registry: reg, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	if resp, body := exchange(t, ln.Addr().String(), "GET", "/livez", ""); resp.StatusCode != 200 {
-		t.Errorf("afterwards: got %d %s", resp.StatusCode, body)
-	}
-	if count, last := s.OutOfFiles(); count != 3 || last.IsZero() {
-		t.Errorf("got %d attempts, the last at %v, want 3", count, last)
-	}
-	if got := counter(t, reg, "meshkv_api_rejected_total", "reason", "files"); got != 3 {
-		t.Errorf("meshkv_api_rejected_total: got %v, want 3", got)
-	}
-	if err := s.Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if got := strings.Count(log.String(), "out of file descriptors"); got != 1 {
-		t.Errorf("%d lines in the log, want 1:\n%s", got, log.String())
-	}
+	synctest.Test(t, func(t *testing.T) {
+		ln := listen(t)
+		var log bytes.Buffer // read when nothing writes any more
+		reg := prometheus.NewRegistry()
+		s := serveOn(t, &scarceListener{ln, 3}, newCluster(t, 5), Options{Registry: reg, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		if resp, body := exchange(t, ln.Addr().String(), "GET", "/livez", ""); resp.StatusCode != 200 {
+			t.Errorf("afterwards: got %d %s", resp.StatusCode, body)
+		}
+		if count, last := s.OutOfFiles(); count != 3 || last.IsZero() {
+			t.Errorf("got %d attempts, the last at %v, want 3", count, last)
+		}
+		if got := counter(t, reg, "meshkv_api_rejected_total", "reason", "files"); got != 3 {
+			t.Errorf("meshkv_api_rejected_total: got %v, want 3", got)
+		}
+		if err := s.Shutdown(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Count(log.String(), "out of file descriptors"); got != 1 {
+			t.Errorf("%d lines in the log, want 1:\n%s", got, log.String())
+		}
+	})
 }
 
 // What was counted between two lines is told by the next one.

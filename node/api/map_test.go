@@ -7,19 +7,20 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 var (
-	mapSteps = flag.Int("map.steps", 0, "writes of TestMapEqualsTheStore; 0: 30,000, or 1,000,000 with MESH_LONG=1")
-	mapSeed  = flag.Uint64("map.seed", 0, "seed of TestMapEqualsTheStore; 0: a fresh one")
+	mapSteps = flag.Int("map.steps", tier.Size(30_000, 1_000_000), "writes of TestMapEqualsTheStore")
+	mapSeed  = flag.Uint64("map.seed", 0, "seed of TestMapEqualsTheStore; 0: the default of the tier")
 )
 
 // mapNode is a node with one keyspace behind the server.
@@ -40,10 +41,7 @@ func (n *mapNode) setAddr(addr string) {
 }
 
 func (n *mapNode) serve(t *testing.T) (addr string) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ln := listen(t)
 	s := NewServer(n, Options{})
 	n.server, n.served = s, make(chan error, 1)
 	go func() { n.served <- s.Serve(ln) }()
@@ -93,7 +91,7 @@ func (w *mapWorld) dial(ctx context.Context, name string) (net.Conn, error) {
 	if addr == "" {
 		return nil, errors.New("down")
 	}
-	c, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr)
+	c, err := loopbackOf(w.t).DialTCP(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -146,104 +144,109 @@ func (w *mapWorld) change(c client.MapChange) {
 // and the log. Whatever the map calls a change is one, and when the writers
 // pause it equals the node that serves it.
 func TestMapEqualsTheStore(t *testing.T) {
-	steps, seed := *mapSteps, *mapSeed
-	if steps == 0 {
-		steps = 30_000
-		if os.Getenv("MESH_LONG") == "1" {
-			steps = 1_000_000
+	synctest.Test(t, func(t *testing.T) {
+		steps, seed := *mapSteps, *mapSeed
+		if seed == 0 {
+			seed = tier.Seed(t)
 		}
-	}
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
-	t.Logf("reproduce with -map.seed=%d -map.steps=%d", seed, steps)
-	w := &mapWorld{t: t, rng: rand.New(rand.NewPCG(seed, 1)), shown: make(map[string]*client.Entry), ended: make(chan string, 64)}
-	for i := range 3 {
-		n := newMapNode(t, i)
-		n.addr = n.serve(t)
-		w.nodes = append(w.nodes, n)
-		defer func() { n.stop(t) }()
-	}
-	c, err := client.Dial(t.Context(), "n0,n1,n2", &client.DialOptions{DialTo: w.dial, MaxBackoff: 20 * time.Millisecond, WatchBuffer: 16 << 10})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	remote, err := c.Keyspace(t.Context(), "k")
-	if err != nil {
-		t.Fatal(err)
-	}
-	m := client.NewMap(remote, "m/", &client.MapOptions{OnChange: w.change, MaxBackoff: 20 * time.Millisecond})
-	defer m.Close()
+		t.Logf("reproduce with -map.seed=%d -map.steps=%d", seed, steps)
+		w := &mapWorld{t: t, rng: rand.New(rand.NewPCG(seed, 1)), shown: make(map[string]*client.Entry), ended: make(chan string, 64)}
+		for i := range 3 {
+			n := newMapNode(t, i)
+			n.addr = n.serve(t)
+			w.nodes = append(w.nodes, n)
+			defer func() { n.stop(t) }()
+		}
+		c, err := client.Dial(t.Context(), "n0,n1,n2", &client.DialOptions{DialTo: w.dial, MaxBackoff: 20 * time.Millisecond, WatchBuffer: 16 << 10})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		remote, err := c.Keyspace(t.Context(), "k")
+		if err != nil {
+			t.Fatal(err)
+		}
+		m := client.NewMap(remote, "m/", &client.MapOptions{OnChange: w.change, MaxBackoff: 20 * time.Millisecond})
+		defer m.Close()
 
-	var cuts, moves, drains, stalls, checks int
-	down, upAt, goOnAt := -1, 0, 0
-	// Soon after each fault, or later changes of the same keys hide what was missed.
-	checkAt := 1 + w.rng.IntN(2000)
-	bring := func() {
-		if down >= 0 {
-			w.nodes[down].setAddr(w.nodes[down].serve(t))
-			down = -1
-		}
-		if w.stall != nil {
-			w.mu.Lock()
-			close(w.stall)
-			w.stall = nil
-			w.mu.Unlock()
-		}
-	}
-	defer bring()
-	for i := 1; i <= steps && !t.Failed(); i++ {
-		w.write(i)
-		switch {
-		case i == checkAt || i == steps:
-			bring()
-			w.check(m, i)
-			checks++
-			checkAt = i + 1 + w.rng.IntN(2000)
-		case i == goOnAt && w.stall != nil:
-			w.mu.Lock()
-			close(w.stall)
-			w.stall = nil
-			w.mu.Unlock()
-		case i >= upAt && down >= 0:
-			w.nodes[down].setAddr(w.nodes[down].serve(t))
-			down = -1
-		}
-		switch w.rng.IntN(1000) {
-		case 0:
-			w.cut()
-			cuts++
-		case 1, 2:
-			if down < 0 {
-				fmt.Sscanf(c.Addr(), "n%d", &down)
-				w.nodes[down].setAddr("")
-				if w.rng.IntN(2) == 0 {
-					w.cut()
-					moves++
-				} else {
-					drains++
-				}
-				w.nodes[down].stop(t)
-				upAt = i + w.rng.IntN(300)
+		var cuts, moves, drains, stalls, checks int
+		down, upAt, goOnAt := -1, 0, 0
+		// Soon after each fault, or later changes of the same keys hide what was missed.
+		checkAt := 1 + w.rng.IntN(2000)
+		bring := func() {
+			if down >= 0 {
+				w.nodes[down].setAddr(w.nodes[down].serve(t))
+				down = -1
 			}
-		case 3:
-			if w.stall == nil {
+			if w.stall != nil {
 				w.mu.Lock()
-				w.stall = make(chan struct{})
+				close(w.stall)
+				w.stall = nil
 				w.mu.Unlock()
-				stalls++
-				goOnAt = i + 1 + w.rng.IntN(2000)
-				if w.rng.IntN(100) == 0 { // beyond the log
-					goOnAt = i + 250_000
-					checkAt = goOnAt + 1 + w.rng.IntN(2000)
+			}
+		}
+		defer bring()
+		for i := 1; i <= steps && !t.Failed(); i++ {
+			w.write(i)
+			pace(i)
+			switch {
+			case i == checkAt || i == steps:
+				bring()
+				w.check(m, i)
+				checks++
+				checkAt = i + 1 + w.rng.IntN(2000)
+			case i == goOnAt && w.stall != nil:
+				w.mu.Lock()
+				close(w.stall)
+				w.stall = nil
+				w.mu.Unlock()
+			case i >= upAt && down >= 0:
+				w.nodes[down].setAddr(w.nodes[down].serve(t))
+				down = -1
+			}
+			switch w.rng.IntN(1000) {
+			case 0:
+				w.cut()
+				cuts++
+			case 1, 2:
+				if down < 0 {
+					fmt.Sscanf(c.Addr(), "n%d", &down)
+					w.nodes[down].setAddr("")
+					if w.rng.IntN(2) == 0 {
+						w.cut()
+						moves++
+					} else {
+						drains++
+					}
+					w.nodes[down].stop(t)
+					upAt = i + w.rng.IntN(300)
+				}
+			case 3:
+				if w.stall == nil {
+					w.mu.Lock()
+					w.stall = make(chan struct{})
+					w.mu.Unlock()
+					stalls++
+					goOnAt = i + 1 + w.rng.IntN(2000)
+					if w.rng.IntN(100) == 0 { // beyond the log
+						goOnAt = i + 250_000
+						checkAt = goOnAt + 1 + w.rng.IntN(2000)
+					}
 				}
 			}
 		}
-	}
-	t.Logf("%d cuts, %d nodes lost, %d drained, %d stalls, %d checks", cuts, moves, drains, stalls, checks)
-	if steps >= 30_000 && (cuts == 0 || moves == 0 || drains == 0 || stalls == 0 || checks == 0) {
-		t.Error("not all of it happened")
+		t.Logf("%d cuts, %d nodes lost, %d drained, %d stalls, %d checks", cuts, moves, drains, stalls, checks)
+		if steps >= 30_000 && (cuts == 0 || moves == 0 || drains == 0 || stalls == 0 || checks == 0) {
+			t.Error("not all of it happened")
+		}
+	})
+}
+
+// pace lets a millisecond pass after every 50th write. Without it the virtual
+// clock would stand still, and a disconnected client would never redial.
+func pace(write int) {
+	if write%50 == 0 {
+		time.Sleep(time.Millisecond)
 	}
 }
 
@@ -290,15 +293,7 @@ func (w *mapWorld) check(m *client.Map, step int) {
 			break
 		}
 	}
-	// The map shows what a snapshot took away before it has told all of it.
-	shown := func() int {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		return len(w.shown)
-	}
-	for deadline := time.Now().Add(60 * time.Second); shown() != m.Len() && time.Now().Before(deadline); {
-		time.Sleep(time.Millisecond)
-	}
+	synctest.Wait() // the map applies a snapshot before it has reported all of its changes
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	got := make(map[string]client.Version)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -24,10 +25,8 @@ type proxy struct {
 }
 
 func newProxy(t testing.TB, target string) *proxy {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ln := listen(t)
+	host := loopbackOf(t)
 	p := &proxy{ln: ln, target: target, conns: make(map[net.Conn]struct{})}
 	p.wg.Go(func() {
 		for {
@@ -38,7 +37,7 @@ func newProxy(t testing.TB, target string) *proxy {
 			p.mu.Lock()
 			target := p.target
 			p.mu.Unlock()
-			out, err := net.Dial("tcp", target)
+			out, err := host.DialTCP(t.Context(), target)
 			if err != nil {
 				in.Close()
 				continue
@@ -75,103 +74,106 @@ func (p *proxy) redirect(target string) {
 }
 
 func TestCutConnection(t *testing.T) {
-	b := newCluster(t, 1)
-	_, addr := start(t, b, Options{})
-	p := newProxy(t, addr)
-	c := dial(t, p.addr(), nil)
-	k, _ := c.Keyspace(t.Context(), "k")
-	if _, err := k.Put(t.Context(), "a", []byte("1"), nil); err != nil {
-		t.Fatal(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 1)
+		_, addr := start(t, b, Options{})
+		p := newProxy(t, addr)
+		c := dial(t, p.addr(), nil)
+		k, _ := c.Keyspace(t.Context(), "k")
+		if _, err := k.Put(t.Context(), "a", []byte("1"), nil); err != nil {
+			t.Fatal(err)
+		}
 
-	// A read in flight is asked again on the next connection.
-	blocked := make(chan error)
-	go func() {
-		_, err := k.Get(t.Context(), "a", &client.GetOptions{After: client.Version{Inc: 1, Seq: 2}.Token()})
-		blocked <- err
-	}()
-	open := b.shut()
-	written := make(chan error)
-	go func() {
-		_, err := k.Put(t.Context(), "b", []byte("1"), nil)
-		written <- err
-	}()
-	<-b.waiting
-	p.cut()
-	if err := <-written; !errors.Is(err, client.ErrUnknownOutcome) {
-		t.Errorf("a write whose connection broke: got %v", err)
-	}
-	open()
-	if _, err := k.Put(t.Context(), "c", []byte("1"), nil); err != nil {
-		t.Errorf("a write after that: %v", err)
-	}
-	if _, err := k.Put(t.Context(), "c", []byte("1"), nil); err != nil {
-		t.Errorf("a write after that: %v", err)
-	}
-	if err := <-blocked; err != nil {
-		t.Errorf("a read whose connection broke: %v", err)
-	}
+		// A read in flight is asked again on the next connection.
+		blocked := make(chan error)
+		go func() {
+			_, err := k.Get(t.Context(), "a", &client.GetOptions{After: client.Version{Inc: 1, Seq: 2}.Token()})
+			blocked <- err
+		}()
+		open := b.shut()
+		written := make(chan error)
+		go func() {
+			_, err := k.Put(t.Context(), "b", []byte("1"), nil)
+			written <- err
+		}()
+		<-b.waiting
+		p.cut()
+		if err := <-written; !errors.Is(err, client.ErrUnknownOutcome) {
+			t.Errorf("a write whose connection broke: got %v", err)
+		}
+		open()
+		if _, err := k.Put(t.Context(), "c", []byte("1"), nil); err != nil {
+			t.Errorf("a write after that: %v", err)
+		}
+		if _, err := k.Put(t.Context(), "c", []byte("1"), nil); err != nil {
+			t.Errorf("a write after that: %v", err)
+		}
+		if err := <-blocked; err != nil {
+			t.Errorf("a read whose connection broke: %v", err)
+		}
+	})
 }
 
 func TestNodeGone(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := ln.Addr().String()
-	ln.Close()
-	if _, err := client.Dial(t.Context(), addr, nil); !errors.Is(err, client.ErrUnavailable) || !strings.Contains(err.Error(), addr) {
-		t.Errorf("Dial of nothing: got %v", err)
-	}
-	for _, bad := range []string{"", "localhost", "https://localhost:1", "http://", "ftp://a:1"} {
-		if _, err := client.Dial(t.Context(), bad, nil); !errors.Is(err, client.ErrBadRequest) {
-			t.Errorf("Dial(%q): got %v", bad, err)
+	synctest.Test(t, func(t *testing.T) {
+		ln := listen(t)
+		addr := ln.Addr().String()
+		ln.Close()
+		if _, err := client.Dial(t.Context(), addr, &client.DialOptions{DialTo: loopbackOf(t).DialTCP}); !errors.Is(err, client.ErrUnavailable) || !strings.Contains(err.Error(), addr) {
+			t.Errorf("Dial of nothing: got %v", err)
 		}
-	}
+		for _, bad := range []string{"", "localhost", "https://localhost:1", "http://", "ftp://a:1"} {
+			if _, err := client.Dial(t.Context(), bad, nil); !errors.Is(err, client.ErrBadRequest) {
+				t.Errorf("Dial(%q): got %v", bad, err)
+			}
+		}
 
-	s, addr := start(t, newCluster(t, 1), Options{})
-	c := dial(t, "http://"+addr+"/", &client.DialOptions{Timeout: 100 * time.Millisecond, GiveUpAfter: 50 * time.Millisecond})
-	k, _ := c.Keyspace(t.Context(), "k")
-	w, err := k.Watch(t.Context(), "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer w.Close()
-	if err := s.Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := k.Put(t.Context(), "a", nil, nil); !errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrUnknownOutcome) {
-		t.Errorf("Put at a node that is gone: got %v", err)
-	}
-	for err == nil {
-		_, err = w.Next(t.Context())
-	}
-	if !errors.Is(err, client.ErrUnavailable) {
-		t.Errorf("Next at a node that is gone: got %v", err)
-	}
-	c.Close()
-	if _, err := w.Next(t.Context()); !errors.Is(err, client.ErrClosed) {
-		t.Errorf("Next of a closed client: got %v", err)
-	}
-	if _, err := k.Get(t.Context(), "a", nil); !errors.Is(err, client.ErrClosed) {
-		t.Errorf("Get of a closed client: got %v", err)
-	}
+		s, addr := start(t, newCluster(t, 1), Options{})
+		c := dial(t, addr, &client.DialOptions{Timeout: 100 * time.Millisecond, GiveUpAfter: 50 * time.Millisecond})
+		k, _ := c.Keyspace(t.Context(), "k")
+		w, err := k.Watch(t.Context(), "", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer w.Close()
+		if err := s.Shutdown(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := k.Put(t.Context(), "a", nil, nil); !errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrUnknownOutcome) {
+			t.Errorf("Put at a node that is gone: got %v", err)
+		}
+		for err == nil {
+			_, err = w.Next(t.Context())
+		}
+		if !errors.Is(err, client.ErrUnavailable) {
+			t.Errorf("Next at a node that is gone: got %v", err)
+		}
+		c.Close()
+		if _, err := w.Next(t.Context()); !errors.Is(err, client.ErrClosed) {
+			t.Errorf("Next of a closed client: got %v", err)
+		}
+		if _, err := k.Get(t.Context(), "a", nil); !errors.Is(err, client.ErrClosed) {
+			t.Errorf("Get of a closed client: got %v", err)
+		}
+	})
 }
 
 // TestRequestsWithoutFields: no type of request that lacks its fields does harm.
 func TestRequestsWithoutFields(t *testing.T) {
-	_, addr := start(t, &goldenNode{g: &golden{}}, Options{})
-	for typ := range 256 {
-		c := rawDial(t, addr)
-		c.signal(t, wire.Head{ID: 1, Type: uint8(typ)})
-		c.signal(t, wire.Head{ID: 2, Type: wire.Ping}) // is read even where the first has no answer
-		payload, err := wire.ReadFrame(c.r, nil, wire.MaxReply)
-		if err != nil {
-			continue // the node has hung up
+	synctest.Test(t, func(t *testing.T) {
+		_, addr := start(t, &goldenNode{g: &golden{}}, Options{})
+		for typ := range 256 {
+			c := rawDial(t, addr)
+			c.signal(t, wire.Head{ID: 1, Type: uint8(typ)})
+			c.signal(t, wire.Head{ID: 2, Type: wire.Ping}) // is read even where the first has no answer
+			payload, err := wire.ReadFrame(c.r, nil, wire.MaxReply)
+			if err != nil {
+				continue // the node has hung up
+			}
+			if _, reply, _ := wire.NewDecoder(payload).ReplyHead(); typ >= 128 && reply != wire.Error {
+				t.Errorf("type %d: got reply %d, want an error", typ, reply)
+			}
+			c.Close()
 		}
-		if _, reply, _ := wire.NewDecoder(payload).ReplyHead(); typ >= 128 && reply != wire.Error {
-			t.Errorf("type %d: got reply %d, want an error", typ, reply)
-		}
-		c.Close()
-	}
+	})
 }

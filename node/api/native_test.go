@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,13 +22,10 @@ import (
 	"github.com/meshkv/meshkv/internal/stream"
 )
 
-// start serves b on a loopback port until the test ends.
+// start serves b on the network of t until the test ends.
 func start(t testing.TB, b Backend, o Options) (*Server, string) {
 	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ln := listen(t)
 	return serveOn(t, ln, b, o), ln.Addr().String()
 }
 
@@ -51,7 +49,14 @@ func serveOn(t testing.TB, ln net.Listener, b Backend, o Options) *Server {
 
 func dial(t testing.TB, addr string, o *client.DialOptions) *client.Client {
 	t.Helper()
-	c, err := client.Dial(t.Context(), addr, o)
+	var opts client.DialOptions
+	if o != nil {
+		opts = *o
+	}
+	if opts.Dialer == nil {
+		opts.DialTo = loopbackOf(t).DialTCP
+	}
+	c, err := client.Dial(t.Context(), addr, &opts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,10 +65,14 @@ func dial(t testing.TB, addr string, o *client.DialOptions) *client.Client {
 }
 
 func TestConformanceWithSmallWindow(t *testing.T) {
-	clienttest.Run(t, func(t *testing.T) client.Cluster {
-		_, addr := start(t, newCluster(t, 0x1234), Options{MaxInflight: 2})
-		return dial(t, addr, &client.DialOptions{WatchBuffer: 1})
-	})
+	for _, c := range clienttest.ClusterCases() {
+		t.Run(c.Name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				_, addr := start(t, newCluster(t, 0x1234), Options{MaxInflight: 2})
+				c.Test(t, dial(t, addr, &client.DialOptions{WatchBuffer: 1}))
+			})
+		})
+	}
 }
 
 func TestErrorsSurviveTheProtocol(t *testing.T) {
@@ -72,27 +81,31 @@ func TestErrorsSurviveTheProtocol(t *testing.T) {
 			continue
 		}
 		t.Run(f.code, func(t *testing.T) {
-			_, addr := start(t, failing{newCluster(t, 1), fmt.Errorf("here is why: %w", f.err)}, Options{})
-			c := dial(t, addr, nil)
-			_, err := c.Members(t.Context())
-			if !errors.Is(err, f.err) || !strings.Contains(err.Error(), "here is why") {
-				t.Errorf("got %v, want %v", err, f.err)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				_, addr := start(t, failing{newCluster(t, 1), fmt.Errorf("here is why: %w", f.err)}, Options{})
+				c := dial(t, addr, nil)
+				_, err := c.Members(t.Context())
+				if !errors.Is(err, f.err) || !strings.Contains(err.Error(), "here is why") {
+					t.Errorf("got %v, want %v", err, f.err)
+				}
+			})
 		})
 	}
 }
 
 // How many members acknowledged a write is told by both protocols.
 func TestWriteConcernSurvivesTheProtocols(t *testing.T) {
-	_, addr := start(t, failing{newCluster(t, 1), fmt.Errorf("put: %w", &client.WriteConcernError{Acked: 2, Want: 3})}, Options{})
-	_, err := dial(t, addr, nil).Members(t.Context())
-	var c *client.WriteConcernError
-	if !errors.As(err, &c) || !errors.Is(err, client.ErrWriteConcern) || c.Acked != 2 || c.Want != 3 {
-		t.Errorf("native: %v", err)
-	}
-	if resp, body := exchange(t, addr, "GET", "/v1/members", ""); resp.StatusCode != 503 || !strings.Contains(body, `"acked":2,"want":3`) {
-		t.Errorf("HTTP: %d %s", resp.StatusCode, body)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		_, addr := start(t, failing{newCluster(t, 1), fmt.Errorf("put: %w", &client.WriteConcernError{Acked: 2, Want: 3})}, Options{})
+		_, err := dial(t, addr, nil).Members(t.Context())
+		var c *client.WriteConcernError
+		if !errors.As(err, &c) || !errors.Is(err, client.ErrWriteConcern) || c.Acked != 2 || c.Want != 3 {
+			t.Errorf("native: %v", err)
+		}
+		if resp, body := exchange(t, addr, "GET", "/v1/members", ""); resp.StatusCode != 503 || !strings.Contains(body, `"acked":2,"want":3`) {
+			t.Errorf("HTTP: %d %s", resp.StatusCode, body)
+		}
+	})
 }
 
 // failing is a backend whose Members fail.
@@ -104,48 +117,52 @@ type failing struct {
 func (f failing) Members(context.Context) ([]client.Member, error) { return nil, f.err }
 
 func TestStatusSurvivesTheProtocol(t *testing.T) {
-	b := newCluster(t, 7)
-	_, addr := start(t, b, Options{})
-	c := dial(t, addr, nil)
-	want, _ := b.Status(t.Context())
-	got, err := c.Status(t.Context())
-	if err != nil || fmt.Sprintf("%+v", got) != fmt.Sprintf("%+v", want) {
-		t.Errorf("Status: got %+v, %v; want %+v", got, err, want)
-	}
-	wantMembers, _ := b.Members(t.Context())
-	members, err := c.Members(t.Context())
-	if err != nil || fmt.Sprintf("%+v", members) != fmt.Sprintf("%+v", wantMembers) {
-		t.Errorf("Members: got %+v, %v; want %+v", members, err, wantMembers)
-	}
-	b.openConflict("two")
-	k, _ := c.Keyspace(t.Context(), "two")
-	e, err := k.Get(t.Context(), "a", &client.GetOptions{Siblings: true})
-	if err != nil || len(e.Siblings) != 1 || string(e.Siblings[0].Value) != "older" {
-		t.Errorf("siblings: got %+v, %v", e, err)
-	}
-	if err := c.Leave(t.Context()); err != nil || !b.hasLeft() {
-		t.Errorf("Leave: %v, left %v", err, b.hasLeft())
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 7)
+		_, addr := start(t, b, Options{})
+		c := dial(t, addr, nil)
+		want, _ := b.Status(t.Context())
+		got, err := c.Status(t.Context())
+		if err != nil || fmt.Sprintf("%+v", got) != fmt.Sprintf("%+v", want) {
+			t.Errorf("Status: got %+v, %v; want %+v", got, err, want)
+		}
+		wantMembers, _ := b.Members(t.Context())
+		members, err := c.Members(t.Context())
+		if err != nil || fmt.Sprintf("%+v", members) != fmt.Sprintf("%+v", wantMembers) {
+			t.Errorf("Members: got %+v, %v; want %+v", members, err, wantMembers)
+		}
+		b.openConflict("two")
+		k, _ := c.Keyspace(t.Context(), "two")
+		e, err := k.Get(t.Context(), "a", &client.GetOptions{Siblings: true})
+		if err != nil || len(e.Siblings) != 1 || string(e.Siblings[0].Value) != "older" {
+			t.Errorf("siblings: got %+v, %v", e, err)
+		}
+		if err := c.Leave(t.Context()); err != nil || !b.hasLeft() {
+			t.Errorf("Leave: %v, left %v", err, b.hasLeft())
+		}
+	})
 }
 
 func TestWriteOutcomes(t *testing.T) {
-	b := newCluster(t, 1)
-	_, addr := start(t, b, Options{})
-	c := dial(t, addr, nil)
-	k, _ := c.Keyspace(t.Context(), "k")
-	open := b.shut()
-	defer open()
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 1)
+		_, addr := start(t, b, Options{})
+		c := dial(t, addr, nil)
+		k, _ := c.Keyspace(t.Context(), "k")
+		open := b.shut()
+		defer open()
 
-	short, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
-	defer cancel()
-	if _, err := k.Put(short, "a", nil, nil); !errors.Is(err, client.ErrUnknownOutcome) {
-		t.Errorf("Put past its deadline: got %v", err)
-	}
-	cancelled, cancelNow := context.WithCancel(t.Context())
-	cancelNow()
-	if _, err := k.Put(cancelled, "a", nil, nil); !errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownOutcome) {
-		t.Errorf("Put that was never sent: got %v", err)
-	}
+		short, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
+		defer cancel()
+		if _, err := k.Put(short, "a", nil, nil); !errors.Is(err, client.ErrUnknownOutcome) {
+			t.Errorf("Put past its deadline: got %v", err)
+		}
+		cancelled, cancelNow := context.WithCancel(t.Context())
+		cancelNow()
+		if _, err := k.Put(cancelled, "a", nil, nil); !errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownOutcome) {
+			t.Errorf("Put that was never sent: got %v", err)
+		}
+	})
 }
 
 // rawConn is a native connection without the client library.
@@ -156,7 +173,7 @@ type rawConn struct {
 
 func rawDial(t testing.TB, addr string) rawConn {
 	t.Helper()
-	nc, err := net.Dial("tcp", addr)
+	nc, err := loopbackOf(t).DialTCP(t.Context(), addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -239,223 +256,227 @@ func framed(payload ...byte) []byte {
 }
 
 func TestHostileFrames(t *testing.T) {
-	reg := prometheus.NewRegistry()
-	_, addr := start(t, newCluster(t, 1), Options{Registry: reg})
-	for name, bytes := range map[string][]byte{
-		"length zero":     {0, 0, 0, 0},
-		"length huge":     {0xff, 0xff, 0xff, 0xff, 1, 2, 3},
-		"length over cap": {0, 0x20, 0, 1},
-		"wrong checksum":  {0xfe, 0, 0, 1, 1, 2, 3, 4, 0x90},
-		"not an array":    framed(0xc0),
-		"array too long":  framed(0xdd, 0xff, 0xff, 0xff, 0xff),
-		"nested deeply":   framed(append([]byte{0x94, 1, 14, 0}, strings.Repeat("\x91", 196)...)...),
-		"http":            []byte("GET / HTTP/1.1\r\n\r\n"),
-	} {
-		t.Run(name, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg := prometheus.NewRegistry()
+		_, addr := start(t, newCluster(t, 1), Options{Registry: reg})
+		for name, bytes := range map[string][]byte{
+			"length zero":     {0, 0, 0, 0},
+			"length huge":     {0xff, 0xff, 0xff, 0xff, 1, 2, 3},
+			"length over cap": {0, 0x20, 0, 1},
+			"wrong checksum":  {0xfe, 0, 0, 1, 1, 2, 3, 4, 0x90},
+			"not an array":    framed(0xc0),
+			"array too long":  framed(0xdd, 0xff, 0xff, 0xff, 0xff),
+			"nested deeply":   framed(append([]byte{0x94, 1, 14, 0}, strings.Repeat("\x91", 196)...)...),
+			"http":            []byte("GET / HTTP/1.1\r\n\r\n"),
+		} {
 			c := rawDial(t, addr)
-			if _, err := c.Write(bytes); err != nil {
-				t.Fatal(err)
-			}
+			c.write(t, bytes)
 			if b, err := c.r.ReadByte(); err == nil {
-				t.Errorf("got byte %x, want the end of the connection", b)
+				t.Errorf("%s: got byte %x, want the end of the connection", name, b)
 			}
-		})
-	}
-	// Each is counted after its connection was closed.
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
-		got := counter(t, reg, "meshkv_api_rejected_total", "reason", "bad_frame")
-		if got == 8 {
-			break
 		}
-		if got > 8 || time.Now().After(deadline) {
+		synctest.Wait() // a bad frame is counted after its connection is closed
+		if got := counter(t, reg, "meshkv_api_rejected_total", "reason", "bad_frame"); got != 8 {
 			t.Fatalf("bad frames counted: got %v, want 8", got)
 		}
-	}
-	// Others are not harmed, and strange requests are answered.
-	c := rawDial(t, addr)
-	for id, call := range []client.Call{
-		{Op: 99},
-		{Op: client.OpPut, Keyspace: "Not A Name", Key: "a"},
-		{Op: client.OpPut, Keyspace: "k", Key: ""},
-	} {
-		c.call(t, uint64(id), &call)
-		if got := c.receive(t); got.Type != wire.Error || got.Code != "bad_request" || got.ID != uint64(id) {
-			t.Errorf("%v: got %+v", call.Op, got)
+		// Others are not harmed, and strange requests are answered.
+		c := rawDial(t, addr)
+		for id, call := range []client.Call{
+			{Op: 99},
+			{Op: client.OpPut, Keyspace: "Not A Name", Key: "a"},
+			{Op: client.OpPut, Keyspace: "k", Key: ""},
+		} {
+			c.call(t, uint64(id), &call)
+			if got := c.receive(t); got.Type != wire.Error || got.Code != "bad_request" || got.ID != uint64(id) {
+				t.Errorf("%v: got %+v", call.Op, got)
+			}
 		}
-	}
-	c.signal(t, wire.Head{ID: 77, Type: wire.Cancel})
-	c.signal(t, wire.Head{ID: 77, Type: wire.Credit, Credit: 1 << 63})
-	c.signal(t, wire.Head{ID: 4, Type: wire.Ping})
-	if got := c.receive(t); got.ID != 4 || got.Type != wire.Done {
-		t.Errorf("ping: got %+v", got)
-	}
+		c.signal(t, wire.Head{ID: 77, Type: wire.Cancel})
+		c.signal(t, wire.Head{ID: 77, Type: wire.Credit, Credit: 1 << 63})
+		c.signal(t, wire.Head{ID: 4, Type: wire.Ping})
+		if got := c.receive(t); got.ID != 4 || got.Type != wire.Done {
+			t.Errorf("ping: got %+v", got)
+		}
+	})
 }
 
 func TestIDInUse(t *testing.T) {
-	_, addr := start(t, newCluster(t, 1), Options{})
-	c := rawDial(t, addr)
-	c.watch(t, 1, 1000)
-	if got := c.receive(t); got.Type != wire.Opened {
-		t.Fatalf("got %+v", got)
-	}
-	c.receive(t) // synced
-	c.watch(t, 1, 1000)
-	if got := c.receive(t); got.Type != wire.Error || got.Code != "bad_request" {
-		t.Errorf("got %+v", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		_, addr := start(t, newCluster(t, 1), Options{})
+		c := rawDial(t, addr)
+		c.watch(t, 1, 1000)
+		if got := c.receive(t); got.Type != wire.Opened {
+			t.Fatalf("got %+v", got)
+		}
+		c.receive(t) // synced
+		c.watch(t, 1, 1000)
+		if got := c.receive(t); got.Type != wire.Error || got.Code != "bad_request" {
+			t.Errorf("got %+v", got)
+		}
+	})
 }
 
 func TestBounds(t *testing.T) {
-	reg := prometheus.NewRegistry()
-	b := newCluster(t, 1)
-	_, addr := start(t, b, Options{Registry: reg, MaxInflight: 2, MaxWatches: 1, MaxConns: 3, MaxInflightBytes: 4 << 10})
-	c := rawDial(t, addr)
-	open := b.shut()
-	defer open()
-	c.call(t, 1, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"})
-	c.call(t, 2, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"})
-	c.call(t, 3, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"})
-	if got := c.receive(t); got.ID != 3 || got.Code != "overloaded" {
-		t.Errorf("third request: got %+v", got)
-	}
-	other := rawDial(t, addr)
-	other.call(t, 1, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "a", Value: make([]byte, 8<<10)})
-	if got := other.receive(t); got.Code != "overloaded" {
-		t.Errorf("bytes in flight: got %+v", got)
-	}
-	other.watch(t, 2, 1)
-	if got := other.receive(t); got.Type != wire.Opened {
-		t.Errorf("first watch: got %+v", got)
-	}
-	c.watch(t, 9, 1)
-	if got := c.receive(t); got.Code != "overloaded" {
-		t.Errorf("second watch: got %+v", got)
-	}
-	rawDial(t, addr)
-	fourth, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer fourth.Close()
-	fourth.SetDeadline(time.Now().Add(10 * time.Second))
-	if _, err := fourth.Read(make([]byte, 1)); err == nil || errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("fourth connection: got %v", err)
-	}
-	c.signal(t, wire.Head{ID: 1, Type: wire.Cancel})
-	if got := c.receive(t); got.ID != 1 || got.Code != "unknown_outcome" {
-		t.Errorf("cancelled write: got %+v", got)
-	}
-	for reason, want := range map[string]float64{"inflight_bytes": 2, "watches": 1, "connections": 1} {
-		if got := counter(t, reg, "meshkv_api_rejected_total", "reason", reason); got != want {
-			t.Errorf("rejected for %s: got %v, want %v", reason, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		reg := prometheus.NewRegistry()
+		b := newCluster(t, 1)
+		_, addr := start(t, b, Options{Registry: reg, MaxInflight: 2, MaxWatches: 1, MaxConns: 3, MaxInflightBytes: 4 << 10})
+		c := rawDial(t, addr)
+		open := b.shut()
+		defer open()
+		c.call(t, 1, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"})
+		c.call(t, 2, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"})
+		c.call(t, 3, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"})
+		if got := c.receive(t); got.ID != 3 || got.Code != "overloaded" {
+			t.Errorf("third request: got %+v", got)
 		}
-	}
+		other := rawDial(t, addr)
+		other.call(t, 1, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "a", Value: make([]byte, 8<<10)})
+		if got := other.receive(t); got.Code != "overloaded" {
+			t.Errorf("bytes in flight: got %+v", got)
+		}
+		other.watch(t, 2, 1)
+		if got := other.receive(t); got.Type != wire.Opened {
+			t.Errorf("first watch: got %+v", got)
+		}
+		c.watch(t, 9, 1)
+		if got := c.receive(t); got.Code != "overloaded" {
+			t.Errorf("second watch: got %+v", got)
+		}
+		rawDial(t, addr)
+		fourth, err := loopbackOf(t).DialTCP(t.Context(), addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer fourth.Close()
+		fourth.SetDeadline(time.Now().Add(10 * time.Second))
+		if _, err := fourth.Read(make([]byte, 1)); err == nil || errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("fourth connection: got %v", err)
+		}
+		c.signal(t, wire.Head{ID: 1, Type: wire.Cancel})
+		if got := c.receive(t); got.ID != 1 || got.Code != "unknown_outcome" {
+			t.Errorf("cancelled write: got %+v", got)
+		}
+		for reason, want := range map[string]float64{"inflight_bytes": 2, "watches": 1, "connections": 1} {
+			if got := counter(t, reg, "meshkv_api_rejected_total", "reason", reason); got != want {
+				t.Errorf("rejected for %s: got %v, want %v", reason, got, want)
+			}
+		}
+	})
 }
 
 func TestVanishedClientsLeaveNothing(t *testing.T) {
-	reg := prometheus.NewRegistry()
-	b := newCluster(t, 1)
-	s, addr := start(t, b, Options{Registry: reg})
-	open := b.shut()
-	defer open()
-	for range 20 {
-		c := rawDial(t, addr)
-		c.call(t, 1, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"})
-		c.watch(t, 2, 1)
-		c.receive(t)
-		c.Close()
-	}
-	s.conns.Wait() // all of them end by themselves
-	if got := s.watches.Load(); got != 0 {
-		t.Errorf("watches left: %d", got)
-	}
-	if got := s.inflightBytes.Load(); got != 0 {
-		t.Errorf("bytes in flight left: %d", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		reg := prometheus.NewRegistry()
+		b := newCluster(t, 1)
+		s, addr := start(t, b, Options{Registry: reg})
+		open := b.shut()
+		defer open()
+		for range 20 {
+			c := rawDial(t, addr)
+			c.call(t, 1, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"})
+			c.watch(t, 2, 1)
+			c.receive(t)
+			c.Close()
+		}
+		s.conns.Wait() // all of them end by themselves
+		if got := s.watches.Load(); got != 0 {
+			t.Errorf("watches left: %d", got)
+		}
+		if got := s.inflightBytes.Load(); got != 0 {
+			t.Errorf("bytes in flight left: %d", got)
+		}
+	})
 }
 
 func TestSlowReaderIsCut(t *testing.T) {
-	reg := prometheus.NewRegistry()
-	b := newCluster(t, 1)
-	s, addr := start(t, b, Options{Registry: reg, WriteTimeout: 100 * time.Millisecond})
-	k, _ := b.Keyspace(t.Context(), "k")
-	if _, err := k.Put(t.Context(), "a", make([]byte, 60<<10), nil); err != nil {
-		t.Fatal(err)
-	}
-	c := rawDial(t, addr)
-	frame := requestOf(t, wire.Head{ID: 1}, &client.Call{Op: client.OpGet, Keyspace: "k", Key: "a"})
-	var err error
-	for err == nil {
-		_, err = c.Write(frame) // and never reads
-	}
-	s.conns.Wait()
-	if got := counter(t, reg, "meshkv_api_rejected_total", "reason", "slow_reader"); got != 1 {
-		t.Errorf("slow readers counted: got %v", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		reg := prometheus.NewRegistry()
+		b := newCluster(t, 1)
+		s, addr := start(t, b, Options{Registry: reg, WriteTimeout: 100 * time.Millisecond})
+		k, _ := b.Keyspace(t.Context(), "k")
+		if _, err := k.Put(t.Context(), "a", make([]byte, 60<<10), nil); err != nil {
+			t.Fatal(err)
+		}
+		c := rawDial(t, addr)
+		frame := requestOf(t, wire.Head{ID: 1}, &client.Call{Op: client.OpGet, Keyspace: "k", Key: "a"})
+		var err error
+		for err == nil {
+			_, err = c.Write(frame) // and never reads
+		}
+		s.conns.Wait()
+		if got := counter(t, reg, "meshkv_api_rejected_total", "reason", "slow_reader"); got != 1 {
+			t.Errorf("slow readers counted: got %v", got)
+		}
+	})
 }
 
 func TestNativeShutdown(t *testing.T) {
-	b := newCluster(t, 1)
-	s, addr := start(t, b, Options{})
-	c := rawDial(t, addr)
-	c.watch(t, 1, 1000)
-	c.receive(t) // opened
-	c.receive(t) // synced
-	open := b.shut()
-	c.call(t, 2, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"})
-	c.signal(t, wire.Head{ID: 3, Type: wire.Ping})
-	c.receive(t)
-	done := make(chan error, 1)
-	go func() { done <- s.Shutdown(t.Context()) }()
-	var sawWatch, sawNotice bool
-	for !sawWatch || !sawNotice {
-		switch r := c.receive(t); {
-		case r.ID == 1 && r.Type == wire.Error && r.Code == "draining":
-			sawWatch = true
-		case r.ID == 0 && r.Type == wire.Draining:
-			sawNotice = true
-		default:
-			t.Fatalf("got %+v", r)
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 1)
+		s, addr := start(t, b, Options{})
+		c := rawDial(t, addr)
+		c.watch(t, 1, 1000)
+		c.receive(t) // opened
+		c.receive(t) // synced
+		open := b.shut()
+		c.call(t, 2, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"})
+		c.signal(t, wire.Head{ID: 3, Type: wire.Ping})
+		c.receive(t)
+		done := make(chan error, 1)
+		go func() { done <- s.Shutdown(t.Context()) }()
+		var sawWatch, sawNotice bool
+		for !sawWatch || !sawNotice {
+			switch r := c.receive(t); {
+			case r.ID == 1 && r.Type == wire.Error && r.Code == "draining":
+				sawWatch = true
+			case r.ID == 0 && r.Type == wire.Draining:
+				sawNotice = true
+			default:
+				t.Fatalf("got %+v", r)
+			}
 		}
-	}
-	c.call(t, 4, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "b"})
-	if r := c.receive(t); r.ID != 4 || r.Code != "draining" {
-		t.Errorf("a request while draining: got %+v", r)
-	}
-	open()
-	if r := c.receive(t); r.ID != 2 || r.Type != wire.Written {
-		t.Errorf("the request in flight: got %+v", r)
-	}
-	c.Close()
-	if err := <-done; err != nil {
-		t.Errorf("Shutdown: %v", err)
-	}
-	if err := s.Shutdown(t.Context()); err != nil {
-		t.Errorf("second Shutdown: %v", err)
-	}
+		c.call(t, 4, &client.Call{Op: client.OpPut, Keyspace: "k", Key: "b"})
+		if r := c.receive(t); r.ID != 4 || r.Code != "draining" {
+			t.Errorf("a request while draining: got %+v", r)
+		}
+		open()
+		if r := c.receive(t); r.ID != 2 || r.Type != wire.Written {
+			t.Errorf("the request in flight: got %+v", r)
+		}
+		c.Close()
+		if err := <-done; err != nil {
+			t.Errorf("Shutdown: %v", err)
+		}
+		if err := s.Shutdown(t.Context()); err != nil {
+			t.Errorf("second Shutdown: %v", err)
+		}
+	})
 }
 
 func TestShutdownCutsWhatTakesTooLong(t *testing.T) {
-	b := newCluster(t, 1)
-	s, addr := start(t, b, Options{})
-	c := dial(t, addr, nil)
-	k, _ := c.Keyspace(t.Context(), "k")
-	open := b.shut()
-	defer open()
-	written := make(chan error)
-	go func() {
-		_, err := k.Put(t.Context(), "b", []byte("1"), nil)
-		written <- err
-	}()
-	<-b.waiting
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	if err := s.Shutdown(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Shutdown: got %v", err)
-	}
-	if err := <-written; !errors.Is(err, client.ErrUnknownOutcome) {
-		t.Errorf("the write that was cut: got %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 1)
+		s, addr := start(t, b, Options{})
+		c := dial(t, addr, nil)
+		k, _ := c.Keyspace(t.Context(), "k")
+		open := b.shut()
+		defer open()
+		written := make(chan error)
+		go func() {
+			_, err := k.Put(t.Context(), "b", []byte("1"), nil)
+			written <- err
+		}()
+		<-b.waiting
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		if err := s.Shutdown(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Shutdown: got %v", err)
+		}
+		if err := <-written; !errors.Is(err, client.ErrUnknownOutcome) {
+			t.Errorf("the write that was cut: got %v", err)
+		}
+	})
 }
 
 // counter is the value of one series.
@@ -485,96 +506,102 @@ func counter(t testing.TB, reg *prometheus.Registry, name, label, value string) 
 // ends before it waits: whichever case its select chooses, the bytes of the
 // request are given back.
 func TestRequestOfEndedConnection(t *testing.T) {
-	s := NewServer(newCluster(t, 7), Options{})
-	for range 100 {
-		c := &nativeConn{
-			server: s,
-			sender: stream.NewSender(),
-			active: make(map[uint64]*activeRequest),
-			work:   make(chan *job, maxIdleWorkers),
-			gone:   make(chan struct{}),
+	synctest.Test(t, func(t *testing.T) {
+		s := NewServer(newCluster(t, 7), Options{})
+		for range 100 {
+			c := &nativeConn{
+				server: s,
+				sender: stream.NewSender(),
+				active: make(map[uint64]*activeRequest),
+				work:   make(chan *job, maxIdleWorkers),
+				gone:   make(chan struct{}),
+			}
+			c.inflight, c.replies = 2, 2
+			s.inflightBytes.Add(1000)
+			c.work <- &job{head: wire.Head{ID: 2}, call: client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"}, bytes: 1000}
+			close(c.gone)
+			c.worker(t.Context(), &job{head: wire.Head{ID: 1}, call: client.Call{Op: client.OpDigest, Keyspace: "k"}})
+			if c.inflight != 0 || c.replies != 0 {
+				t.Fatalf("in flight %d, without reply %d; want 0", c.inflight, c.replies)
+			}
 		}
-		c.inflight, c.replies = 2, 2
-		s.inflightBytes.Add(1000)
-		c.work <- &job{head: wire.Head{ID: 2}, call: client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"}, bytes: 1000}
-		close(c.gone)
-		c.worker(t.Context(), &job{head: wire.Head{ID: 1}, call: client.Call{Op: client.OpDigest, Keyspace: "k"}})
-		if c.inflight != 0 || c.replies != 0 {
-			t.Fatalf("in flight %d, without reply %d; want 0", c.inflight, c.replies)
+		if n := s.inflightBytes.Load(); n != 0 {
+			t.Errorf("%d bytes are in flight for ever", n)
 		}
-	}
-	if n := s.inflightBytes.Load(); n != 0 {
-		t.Errorf("%d bytes are in flight for ever", n)
-	}
+	})
 }
 
 // A reader whose patience ends while the node stops learns that its patience
 // ended, and not that the watch did.
 func TestNextAfterDrainingAndContext(t *testing.T) {
-	s, addr := start(t, newCluster(t, 1), Options{})
-	c := dial(t, addr, nil)
-	k, _ := c.Keyspace(t.Context(), "k")
-	w, err := k.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer w.Close()
-	if ev, err := w.Next(t.Context()); err != nil || ev.Type != client.EventSynced {
-		t.Fatal(ev, err)
-	}
-	if err := s.Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	ended, cancel := context.WithCancel(t.Context())
-	cancel()
-	for range 200 {
-		if _, err := w.Next(ended); !errors.Is(err, context.Canceled) {
-			t.Fatalf("got %v, want %v", err, context.Canceled)
-		}
-	}
-}
-
-// A reader whose time ends together with the connection gets the end of its time.
-func TestNextAfterBrokenConnectionAndContext(t *testing.T) {
-	s, addr := start(t, newCluster(t, 1), Options{})
-	c := dial(t, addr, nil)
-	k, _ := c.Keyspace(t.Context(), "k")
-	for range 20 {
+	synctest.Test(t, func(t *testing.T) {
+		s, addr := start(t, newCluster(t, 1), Options{})
+		c := dial(t, addr, nil)
+		k, _ := c.Keyspace(t.Context(), "k")
 		w, err := k.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
 		if err != nil {
 			t.Fatal(err)
 		}
+		defer w.Close()
 		if ev, err := w.Next(t.Context()); err != nil || ev.Type != client.EventSynced {
 			t.Fatal(ev, err)
 		}
-		s.mu.Lock()
-		for n := range s.native {
-			n.conn.Close()
+		if err := s.Shutdown(t.Context()); err != nil {
+			t.Fatal(err)
 		}
-		s.mu.Unlock()
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
-		returned := make(chan error, 1)
-		go func() {
-			for range 1000 {
-				if _, err := w.Next(ended); !errors.Is(err, context.Canceled) {
-					returned <- err
-					return
-				}
+		for range 200 {
+			if _, err := w.Next(ended); !errors.Is(err, context.Canceled) {
+				t.Fatalf("got %v, want %v", err, context.Canceled)
 			}
-			returned <- nil
-		}()
-		select {
-		case err := <-returned:
+		}
+	})
+}
+
+// A reader whose time ends together with the connection gets the end of its time.
+func TestNextAfterBrokenConnectionAndContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, addr := start(t, newCluster(t, 1), Options{})
+		c := dial(t, addr, nil)
+		k, _ := c.Keyspace(t.Context(), "k")
+		for range 20 {
+			w, err := k.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
 			if err != nil {
 				t.Fatal(err)
 			}
-		case <-time.After(20 * time.Second):
-			t.Fatal("Next does not return")
+			if ev, err := w.Next(t.Context()); err != nil || ev.Type != client.EventSynced {
+				t.Fatal(ev, err)
+			}
+			s.mu.Lock()
+			for n := range s.native {
+				n.conn.Close()
+			}
+			s.mu.Unlock()
+			ended, cancel := context.WithCancel(t.Context())
+			cancel()
+			returned := make(chan error, 1)
+			go func() {
+				for range 1000 {
+					if _, err := w.Next(ended); !errors.Is(err, context.Canceled) {
+						returned <- err
+						return
+					}
+				}
+				returned <- nil
+			}()
+			select {
+			case err := <-returned:
+				if err != nil {
+					t.Fatal(err)
+				}
+			case <-time.After(20 * time.Second):
+				t.Fatal("Next does not return")
+			}
+			if _, err := k.Put(t.Context(), "k", nil, nil); err != nil && !errors.Is(err, client.ErrUnknownOutcome) {
+				t.Fatal(err)
+			}
+			w.Close()
 		}
-		if _, err := k.Put(t.Context(), "k", nil, nil); err != nil && !errors.Is(err, client.ErrUnknownOutcome) {
-			t.Fatal(err)
-		}
-		w.Close()
-	}
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -31,44 +32,48 @@ func (firstVersion) Level() int { return 0 }
 
 // The ids of an order book come in any order, and far apart.
 func TestRequestIDsInAnyOrder(t *testing.T) {
-	_, addr := start(t, newStrongCluster(t), Options{})
-	run(t, addr, []step{
-		{"PUT", "/v1/kv/s/a?request-id=order/900", "1", 200, `"version":"2"`},
-		{"PUT", "/v1/kv/s/a?request-id=order/7", "2", 200, `"version":"3"`},
-		{"PUT", "/v1/kv/s/a?request-id=order/900", "1", 200, `"version":"2"`},
-		{"GET", "/v1/kv/s/a", "", 200, "2"},
-	})
-	for _, c := range []struct {
-		b    Backend
-		want string
-	}{{newStrongCluster(t), opaqueRequest("a/1")}, {firstVersion{newStrongCluster(t)}, "a/1"}} {
-		q := &query{values: map[string][]string{"request-id": {"a/1"}}, known: make(map[string]bool), opaque: NewServer(c.b, Options{}).opaqueRequests}
-		if got := q.requestID(); got != c.want {
-			t.Errorf("%T: got %q, want %q", c.b, got, c.want)
+	synctest.Test(t, func(t *testing.T) {
+		_, addr := start(t, newStrongCluster(t), Options{})
+		run(t, addr, []step{
+			{"PUT", "/v1/kv/s/a?request-id=order/900", "1", 200, `"version":"2"`},
+			{"PUT", "/v1/kv/s/a?request-id=order/7", "2", 200, `"version":"3"`},
+			{"PUT", "/v1/kv/s/a?request-id=order/900", "1", 200, `"version":"2"`},
+			{"GET", "/v1/kv/s/a", "", 200, "2"},
+		})
+		for _, c := range []struct {
+			b    Backend
+			want string
+		}{{newStrongCluster(t), opaqueRequest("a/1")}, {firstVersion{newStrongCluster(t)}, "a/1"}} {
+			q := &query{values: map[string][]string{"request-id": {"a/1"}}, known: make(map[string]bool), opaque: NewServer(c.b, Options{}).opaqueRequests}
+			if got := q.requestID(); got != c.want {
+				t.Errorf("%T: got %q, want %q", c.b, got, c.want)
+			}
 		}
-	}
+	})
 }
 
 // A put with a time to live takes effect once, as others do: its entry is bound to one session.
 func TestPutOnceWithTTL(t *testing.T) {
-	_, addr := start(t, newStrongCluster(t), Options{})
-	run(t, addr, []step{
-		{"PUT", "/v1/kv/s/a?request-id=r&ttl=1h", "1", 200, `"version":"2"`},
-		{"PUT", "/v1/kv/s/a", "2", 200, `"version":"3"`},
-		{"PUT", "/v1/kv/s/a?request-id=r&ttl=1h", "1", 200, `"version":"2"`},
-		{"GET", "/v1/kv/s/a", "", 200, "2"},
-		{"PUT", "/v1/kv/s/a?request-id=r2&ttl=1h&if-absent", "1", 409, `"code":"conflict"`},
-		{"PUT", "/v1/kv/s/b?request-id=r3&ttl=1h", "1", 200, `"version":"4"`},
-	})
-	_, body := exchange(t, addr, "POST", "/v1/txn/s", `{"then":[{"get":{"key":"b"}}]}`)
-	_, session, found := strings.Cut(body, `"session":"`)
-	if !found {
-		t.Fatalf("got %s, want an entry with a session", body)
-	}
-	session, _, _ = strings.Cut(session, `"`)
-	run(t, addr, []step{
-		{"DELETE", "/v1/session/s/" + session, "", 200, `"ended":true`},
-		{"GET", "/v1/kv/s/b", "", 404, ""},
+	synctest.Test(t, func(t *testing.T) {
+		_, addr := start(t, newStrongCluster(t), Options{})
+		run(t, addr, []step{
+			{"PUT", "/v1/kv/s/a?request-id=r&ttl=1h", "1", 200, `"version":"2"`},
+			{"PUT", "/v1/kv/s/a", "2", 200, `"version":"3"`},
+			{"PUT", "/v1/kv/s/a?request-id=r&ttl=1h", "1", 200, `"version":"2"`},
+			{"GET", "/v1/kv/s/a", "", 200, "2"},
+			{"PUT", "/v1/kv/s/a?request-id=r2&ttl=1h&if-absent", "1", 409, `"code":"conflict"`},
+			{"PUT", "/v1/kv/s/b?request-id=r3&ttl=1h", "1", 200, `"version":"4"`},
+		})
+		_, body := exchange(t, addr, "POST", "/v1/txn/s", `{"then":[{"get":{"key":"b"}}]}`)
+		_, session, found := strings.Cut(body, `"session":"`)
+		if !found {
+			t.Fatalf("got %s, want an entry with a session", body)
+		}
+		session, _, _ = strings.Cut(session, `"`)
+		run(t, addr, []step{
+			{"DELETE", "/v1/session/s/" + session, "", 200, `"ended":true`},
+			{"GET", "/v1/kv/s/b", "", 404, ""},
+		})
 	})
 }
 
@@ -87,10 +92,12 @@ func (b *lostMajority) StrongCall(ctx context.Context, name string, call *client
 
 // A put with a time to live that was not applied can be sent again with its id.
 func TestPutOnceWithTTLAfterRefusal(t *testing.T) {
-	_, addr := start(t, &lostMajority{strongCluster: newStrongCluster(t)}, Options{})
-	run(t, addr, []step{
-		{"PUT", "/v1/kv/s/a?request-id=r&ttl=1h", "1", 503, `"code":"no_quorum"`},
-		{"PUT", "/v1/kv/s/a?request-id=r&ttl=1h", "1", 200, `"version"`},
-		{"GET", "/v1/kv/s/a", "", 200, "1"},
+	synctest.Test(t, func(t *testing.T) {
+		_, addr := start(t, &lostMajority{strongCluster: newStrongCluster(t)}, Options{})
+		run(t, addr, []step{
+			{"PUT", "/v1/kv/s/a?request-id=r&ttl=1h", "1", 503, `"code":"no_quorum"`},
+			{"PUT", "/v1/kv/s/a?request-id=r&ttl=1h", "1", 200, `"version"`},
+			{"GET", "/v1/kv/s/a", "", 200, "1"},
+		})
 	})
 }

@@ -2,104 +2,110 @@ package api_test
 
 import (
 	"errors"
-	"net"
 	"net/http"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node/api"
 )
 
 // A session belongs to the client that made it: nobody else renews it, ends it or attaches something to it
 // without the right to write to the whole keyspace.
 func TestSessionsOfOthers(t *testing.T) {
-	s := newSecured(t)
-	owner := must(s.dial(s.client("owner", "read s/a/", "write s/a/")))
-	other := must(s.dial(s.client("other", "read s/b/", "write s/b/")))
-	all := must(s.dial(s.client("all", "write s", "read s")))
-	session := must(owner.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallGrant, TTL: time.Minute.Milliseconds()})).Session
-	call := func(c *client.Client, call client.StrongCall) error {
-		return errorOf(c.StrongCall(t.Context(), "s", &call))
-	}
-	put := func(c *client.Client, key string) error {
-		return errorOf(must(c.Keyspace(t.Context(), "s")).Put(t.Context(), key, nil, &client.PutOptions{Session: session}))
-	}
-	attach := client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "b/x", Session: session}}}}
-	for name, err := range map[string]error{
-		"renew":                   call(other, client.StrongCall{Kind: client.CallKeepAlive, Session: session}),
-		"end":                     call(other, client.StrongCall{Kind: client.CallRevoke, Session: session}),
-		"attach in a transaction": call(other, client.StrongCall{Kind: client.CallTxn, Txn: &attach}),
-		"attach by a put":         put(other, "b/x"),
-		"claim a lock":            call(other, client.StrongCall{Kind: client.CallAcquire, Name: "b/l", Session: session, Claim: 1, Mode: client.Exclusive}),
-		"pose as the owner":       call(other, client.StrongCall{Kind: client.CallRevoke, Session: session, Client: "owner", Any: true}),
-	} {
-		if !errors.Is(err, client.ErrDenied) {
-			t.Errorf("%s: got %v", name, err)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		owner := must(s.dial(s.client("owner", "read s/a/", "write s/a/")))
+		other := must(s.dial(s.client("other", "read s/b/", "write s/b/")))
+		all := must(s.dial(s.client("all", "write s", "read s")))
+		session := must(owner.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallGrant, TTL: time.Minute.Milliseconds()})).Session
+		call := func(c *client.Client, call client.StrongCall) error {
+			return errorOf(c.StrongCall(t.Context(), "s", &call))
 		}
-	}
-	for name, err := range map[string]error{
-		"renewed by its owner":  call(owner, client.StrongCall{Kind: client.CallKeepAlive, Session: session}),
-		"attached by its owner": put(owner, "a/x"),
-		"attached by another":   put(all, "b/x"),
-		"renewed by another":    call(all, client.StrongCall{Kind: client.CallKeepAlive, Session: session}),
-	} {
-		if err != nil {
-			t.Errorf("%s: %v", name, err)
+		put := func(c *client.Client, key string) error {
+			return errorOf(must(c.Keyspace(t.Context(), "s")).Put(t.Context(), key, nil, &client.PutOptions{Session: session}))
 		}
-	}
-	if err := call(owner, client.StrongCall{Kind: client.CallRevoke, Session: session}); err != nil {
-		t.Error(err)
-	}
-	if _, err := must(s.node.Keyspace(t.Context(), "s")).Get(t.Context(), "a/x", nil); !errors.Is(err, client.ErrNotFound) {
-		t.Errorf("what ended with the session: got %v", err)
-	}
+		attach := client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "b/x", Session: session}}}}
+		for name, err := range map[string]error{
+			"renew":                   call(other, client.StrongCall{Kind: client.CallKeepAlive, Session: session}),
+			"end":                     call(other, client.StrongCall{Kind: client.CallRevoke, Session: session}),
+			"attach in a transaction": call(other, client.StrongCall{Kind: client.CallTxn, Txn: &attach}),
+			"attach by a put":         put(other, "b/x"),
+			"claim a lock":            call(other, client.StrongCall{Kind: client.CallAcquire, Name: "b/l", Session: session, Claim: 1, Mode: client.Exclusive}),
+			"pose as the owner":       call(other, client.StrongCall{Kind: client.CallRevoke, Session: session, Client: "owner", Any: true}),
+		} {
+			if !errors.Is(err, client.ErrDenied) {
+				t.Errorf("%s: got %v", name, err)
+			}
+		}
+		for name, err := range map[string]error{
+			"renewed by its owner":  call(owner, client.StrongCall{Kind: client.CallKeepAlive, Session: session}),
+			"attached by its owner": put(owner, "a/x"),
+			"attached by another":   put(all, "b/x"),
+			"renewed by another":    call(all, client.StrongCall{Kind: client.CallKeepAlive, Session: session}),
+		} {
+			if err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+		if err := call(owner, client.StrongCall{Kind: client.CallRevoke, Session: session}); err != nil {
+			t.Error(err)
+		}
+		if _, err := must(s.node.Keyspace(t.Context(), "s")).Get(t.Context(), "a/x", nil); !errors.Is(err, client.ErrNotFound) {
+			t.Errorf("what ended with the session: got %v", err)
+		}
+	})
 }
 
 // While a cluster is being secured, a program on the node's machine goes on with its session, and a request that it repeats
 // at another node is done once.
 func TestSessionGoesOnWhileSecuring(t *testing.T) {
-	s := newSecured(t)
-	open := *s
-	ln := must(net.Listen("tcp", "127.0.0.1:0"))
-	open.addr = ln.Addr().String()
-	serve(t, ln, s.node, api.Options{Security: s.vault, Permissive: true})
-	// As a node without an identity has them done.
-	session := must(s.node.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallGrant, TTL: time.Minute.Milliseconds()})).Session
-	put := client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "a", Value: []byte("v")}}}}
-	first := must(s.node.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Request: "r", Txn: &put}))
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		open := *s
+		ln := s.listen()
+		open.addr = ln.Addr().String()
+		serve(t, ln, s.node, api.Options{Security: s.vault, Permissive: true})
+		// As a node without an identity has them done.
+		session := must(s.node.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallGrant, TTL: time.Minute.Milliseconds()})).Session
+		put := client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "a", Value: []byte("v")}}}}
+		first := must(s.node.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Request: "r", Txn: &put}))
 
-	if status, answer := open.http("PUT", "/v1/session/s/"+session.String(), "", nil); status != http.StatusOK {
-		t.Errorf("renew: got %d %s", status, answer)
-	}
-	if status, answer := open.http("POST", "/v1/lock/s/l", `{"session":"`+session.String()+`"}`, nil); status != http.StatusOK {
-		t.Errorf("lock: got %d %s", status, answer)
-	}
-	c := must(client.Dial(t.Context(), open.addr, nil))
-	defer c.Close()
-	again, err := c.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Request: "r", Txn: &put})
-	if err != nil || again.Txn.Revision != first.Txn.Revision {
-		t.Errorf("the same request: got revision %d, %v, then %d", first.Txn.Revision, err, again.Txn.Revision)
-	}
-	// Nor is it done twice after the last step, by which the program has rights.
-	s.client("local", "read s", "write s")
-	c = must(client.Dial(t.Context(), s.addr, nil))
-	defer c.Close()
-	again, err = c.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Request: "r", Txn: &put})
-	if err != nil || again.Txn.Revision != first.Txn.Revision {
-		t.Errorf("the same request in the secured cluster: got revision %d, %v, then %d", first.Txn.Revision, err, again.Txn.Revision)
-	}
+		if status, answer := open.http("PUT", "/v1/session/s/"+session.String(), "", nil); status != http.StatusOK {
+			t.Errorf("renew: got %d %s", status, answer)
+		}
+		if status, answer := open.http("POST", "/v1/lock/s/l", `{"session":"`+session.String()+`"}`, nil); status != http.StatusOK {
+			t.Errorf("lock: got %d %s", status, answer)
+		}
+		c := must(client.Dial(t.Context(), open.addr, &client.DialOptions{DialTo: s.host.DialTCP}))
+		defer c.Close()
+		again, err := c.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Request: "r", Txn: &put})
+		if err != nil || again.Txn.Revision != first.Txn.Revision {
+			t.Errorf("the same request: got revision %d, %v, then %d", first.Txn.Revision, err, again.Txn.Revision)
+		}
+		// Nor is it done twice after the last step, by which the program has rights.
+		s.client("local", "read s", "write s")
+		c = must(client.Dial(t.Context(), s.addr, &client.DialOptions{DialTo: s.host.DialTCP}))
+		defer c.Close()
+		again, err = c.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Request: "r", Txn: &put})
+		if err != nil || again.Txn.Revision != first.Txn.Revision {
+			t.Errorf("the same request in the secured cluster: got revision %d, %v, then %d", first.Txn.Revision, err, again.Txn.Revision)
+		}
+	})
 }
 
 // A program with rights to some keys gets no answer that was an operator's, though it names the same request.
 func TestRequestOfAnOperator(t *testing.T) {
-	s := newSecured(t)
-	first := must(s.node.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Request: "r", Txn: &client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "a"}}}}}))
-	s.client("local", "read s/b/", "write s/b/")
-	c := must(client.Dial(t.Context(), s.addr, nil))
-	defer c.Close()
-	own := must(c.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Request: "r", Txn: &client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "b/x"}}}}}))
-	if own.Txn.Revision == first.Txn.Revision {
-		t.Errorf("got the answer of revision %d", first.Txn.Revision)
-	}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		first := must(s.node.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Request: "r", Txn: &client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "a"}}}}}))
+		s.client("local", "read s/b/", "write s/b/")
+		c := must(client.Dial(t.Context(), s.addr, &client.DialOptions{DialTo: s.host.DialTCP}))
+		defer c.Close()
+		own := must(c.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Request: "r", Txn: &client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "b/x"}}}}}))
+		if own.Txn.Revision == first.Txn.Revision {
+			t.Errorf("got the answer of revision %d", first.Txn.Revision)
+		}
+	})
 }

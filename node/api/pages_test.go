@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -35,12 +36,14 @@ func (b firstLister) Lookup(string) (client.Keyspace, error) { return b.list, ni
 
 // All pages of a list are of the revision that was asked for, whatever the node that has them says.
 func TestPagesKeepTheirRevision(t *testing.T) {
-	var asked []uint64
-	_, addr := start(t, firstLister{newCluster(t, 5), firstList{asked: &asked}}, Options{})
-	if resp, body := exchange(t, addr, "GET", "/v1/keys/k?revision=7", ""); resp.StatusCode != 200 {
-		t.Fatalf("got %d %s", resp.StatusCode, body)
-	}
-	if len(asked) < 2 || slices.ContainsFunc(asked, func(r uint64) bool { return r != 7 }) {
-		t.Errorf("pages of the revisions %v, want 7 for each", asked)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		var asked []uint64
+		_, addr := start(t, firstLister{newCluster(t, 5), firstList{asked: &asked}}, Options{})
+		if resp, body := exchange(t, addr, "GET", "/v1/keys/k?revision=7", ""); resp.StatusCode != 200 {
+			t.Fatalf("got %d %s", resp.StatusCode, body)
+		}
+		if len(asked) < 2 || slices.ContainsFunc(asked, func(r uint64) bool { return r != 7 }) {
+			t.Errorf("pages of the revisions %v, want 7 for each", asked)
+		}
+	})
 }

@@ -4,15 +4,15 @@ import (
 	"context"
 	"crypto/tls"
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
-	"net/netip"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testnet"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/trust"
@@ -32,6 +32,8 @@ type secured struct {
 	node  *node.Node
 	vault *vault.Vault
 	addr  string
+	host  *testnet.Host // of the server and of all clients
+	web   *http.Client
 }
 
 func must[T any](v T, err error) T {
@@ -41,20 +43,12 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func newSecured(t *testing.T) *secured {
+func newSecured(t *testing.T, cluster *nodetest.Cluster) *secured {
 	t.Helper()
-	n := must(node.Start(t.Context(), node.Config{
-		Name: "s1", Cluster: t.Name(), Bind: "127.0.0.1:0", HTTP: "off", Server: true, BootstrapServers: []string{"s1"}, Logger: slog.New(slog.DiscardHandler),
-	}))
-	s := &secured{T: t, node: n, vault: must(vault.Begin("", "s1", netip.MustParseAddr("127.0.0.1"), time.Now))}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		if err := n.Stop(ctx); err != nil {
-			t.Errorf("Stop: %v", err)
-		}
-	})
-	ln := must(net.Listen("tcp", "127.0.0.1:0"))
+	m := cluster.Start(node.Config{Name: "s1", HTTP: "off", Server: true, BootstrapServers: []string{"s1"}, Durability: node.DurabilityMemory})
+	n := m.Node
+	s := &secured{T: t, node: n, host: m.Host, web: m.HTTPClient(), vault: must(vault.Begin("", "s1", m.Host.IP(), time.Now))}
+	ln := s.listen()
 	s.addr = ln.Addr().String()
 	serve(t, ln, n, api.Options{Security: s.vault})
 	for _, name := range []string{"k", "b"} {
@@ -64,6 +58,23 @@ func newSecured(t *testing.T) *secured {
 		t.Fatal(err)
 	}
 	return s
+}
+
+// listen opens a free port on the server's host.
+func (s *secured) listen() net.Listener { return must(s.host.ListenTCP(":0")) }
+
+// dialTLS opens a TLS connection from the server's host.
+func (s *secured) dialTLS(ctx context.Context, addr string, config *tls.Config) (net.Conn, error) {
+	plain, err := s.host.DialTCP(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	c := tls.Client(plain, config)
+	if err := c.HandshakeContext(ctx); err != nil {
+		plain.Close()
+		return nil, err
+	}
+	return c, nil
 }
 
 // serve has an API server of the node take connections until the test ends.
@@ -120,7 +131,7 @@ func (s *secured) http(method, target, body string, token *trust.AccessToken) (s
 	if token != nil {
 		r.Header.Set("Authorization", "Bearer "+token.Text())
 	}
-	resp, err := http.DefaultClient.Do(r)
+	resp, err := s.web.Do(r)
 	if err != nil {
 		s.Fatalf("%s %s: %v", method, target, err)
 	}
@@ -139,7 +150,7 @@ func (s *secured) http(method, target, body string, token *trust.AccessToken) (s
 func (s *secured) dial(token trust.AccessToken) (*client.Client, error) {
 	config := must(token.Dial(time.Now, "http/1.1"))
 	c, err := client.Dial(s.Context(), s.addr, &client.DialOptions{FailFast: true, Dialer: func(ctx context.Context) (net.Conn, error) {
-		return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", s.addr)
+		return s.dialTLS(ctx, s.addr, config)
 	}})
 	if err == nil {
 		s.Cleanup(func() { c.Close() })
@@ -149,17 +160,19 @@ func (s *secured) dial(token trust.AccessToken) (*client.Client, error) {
 
 // Whoever sends an empty token is told so, whatever he might do without one.
 func TestEmptyTokenIsRefused(t *testing.T) {
-	s := newSecured(t)
-	s.client("local", "read k")
-	for header, want := range map[string]int{"": http.StatusOK, "Bearer": http.StatusUnauthorized, "Bearer ": http.StatusUnauthorized} {
-		r := must(http.NewRequestWithContext(t.Context(), "GET", "http://"+s.addr+"/v1/kv/k/key", nil))
-		if header != "" {
-			r.Header.Set("Authorization", header)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		s.client("local", "read k")
+		for header, want := range map[string]int{"": http.StatusOK, "Bearer": http.StatusUnauthorized, "Bearer ": http.StatusUnauthorized} {
+			r := must(http.NewRequestWithContext(t.Context(), "GET", "http://"+s.addr+"/v1/kv/k/key", nil))
+			if header != "" {
+				r.Header.Set("Authorization", header)
+			}
+			resp := must(s.web.Do(r))
+			resp.Body.Close()
+			if resp.StatusCode != want {
+				t.Errorf("%q: got %d, want %d", header, resp.StatusCode, want)
+			}
 		}
-		resp := must(http.DefaultClient.Do(r))
-		resp.Body.Close()
-		if resp.StatusCode != want {
-			t.Errorf("%q: got %d, want %d", header, resp.StatusCode, want)
-		}
-	}
+	})
 }

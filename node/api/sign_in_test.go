@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -24,7 +25,7 @@ func (b *browser) send(method, target, body string) (status int, answer string) 
 	if b.secret != "" {
 		r.Header.Set("Meshkv-Page", b.secret)
 	}
-	resp, err := http.DefaultClient.Do(r)
+	resp, err := b.web.Do(r)
 	if err != nil {
 		b.Fatalf("%s %s: %v", method, target, err)
 	}
@@ -52,66 +53,70 @@ func (s *secured) link(token *trust.AccessToken) string {
 // A link signs in one browser, with the rights of the client that asked for it and for as long as that has them. The browser reads,
 // and changes keys, and nothing else.
 func TestSignIn(t *testing.T) {
-	s := newSecured(t)
-	token := s.client("web", "read k", "write k", "admin *")
-	link := s.link(&token)
-	b, other := s.browser(), s.browser()
-	if status, answer := b.send("GET", "/v1/kv/k/key", ""); status != http.StatusUnauthorized {
-		t.Fatalf("before: got %d %s", status, answer)
-	}
-	status, answer := b.send("PUT", "/v1/sign-in", link)
-	if status != http.StatusOK || !strings.Contains(answer, `"client":"web"`) || !strings.Contains(answer, `"write":["k"]`) {
-		t.Fatalf("sign in: got %d %s", status, answer)
-	}
-	if status, answer := other.send("PUT", "/v1/sign-in", link); status != http.StatusUnauthorized {
-		t.Errorf("the same link again: got %d %s", status, answer)
-	}
-	for _, c := range []struct {
-		method, target, body string
-		want                 int
-	}{
-		{"GET", "/v1/kv/k/key", "", http.StatusOK},
-		{"PUT", "/v1/kv/k/key", "new", http.StatusOK},
-		{"DELETE", "/v1/kv/k/key", "", http.StatusOK},
-		{"GET", "/v1/clients", "", http.StatusOK},
-		{"POST", "/v1/join-tokens", "{}", http.StatusForbidden},
-		{"POST", "/v1/clients/web", `{"token":true}`, http.StatusForbidden},
-		{"POST", "/v1/sign-in", "", http.StatusForbidden},
-		{"DELETE", "/v1/keyspaces/k", "", http.StatusForbidden},
-	} {
-		if status, answer := b.send(c.method, c.target, c.body); status != c.want {
-			t.Errorf("%s %s: got %d %s, want %d", c.method, c.target, status, answer, c.want)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		token := s.client("web", "read k", "write k", "admin *")
+		link := s.link(&token)
+		b, other := s.browser(), s.browser()
+		if status, answer := b.send("GET", "/v1/kv/k/key", ""); status != http.StatusUnauthorized {
+			t.Fatalf("before: got %d %s", status, answer)
 		}
-	}
+		status, answer := b.send("PUT", "/v1/sign-in", link)
+		if status != http.StatusOK || !strings.Contains(answer, `"client":"web"`) || !strings.Contains(answer, `"write":["k"]`) {
+			t.Fatalf("sign in: got %d %s", status, answer)
+		}
+		if status, answer := other.send("PUT", "/v1/sign-in", link); status != http.StatusUnauthorized {
+			t.Errorf("the same link again: got %d %s", status, answer)
+		}
+		for _, c := range []struct {
+			method, target, body string
+			want                 int
+		}{
+			{"GET", "/v1/kv/k/key", "", http.StatusOK},
+			{"PUT", "/v1/kv/k/key", "new", http.StatusOK},
+			{"DELETE", "/v1/kv/k/key", "", http.StatusOK},
+			{"GET", "/v1/clients", "", http.StatusOK},
+			{"POST", "/v1/join-tokens", "{}", http.StatusForbidden},
+			{"POST", "/v1/clients/web", `{"token":true}`, http.StatusForbidden},
+			{"POST", "/v1/sign-in", "", http.StatusForbidden},
+			{"DELETE", "/v1/keyspaces/k", "", http.StatusForbidden},
+		} {
+			if status, answer := b.send(c.method, c.target, c.body); status != c.want {
+				t.Errorf("%s %s: got %d %s, want %d", c.method, c.target, status, answer, c.want)
+			}
+		}
 
-	s.remove("web")
-	if status, _ := b.send("GET", "/v1/kv/k/key", ""); status != http.StatusUnauthorized {
-		t.Errorf("when the client is gone: got %d, want 401", status)
-	}
-	token = s.client("web", "read k")
-	b = s.browser()
-	b.send("PUT", "/v1/sign-in", s.link(&token))
-	if status, _ := b.send("GET", "/v1/keys/k", ""); status != http.StatusOK {
-		t.Errorf("another link: got %d, want 200", status)
-	}
-	b.send("DELETE", "/v1/sign-in", "")
-	if status, _ := b.send("GET", "/v1/keys/k", ""); status != http.StatusUnauthorized {
-		t.Errorf("after signing out: got %d, want 401", status)
-	}
+		s.remove("web")
+		if status, _ := b.send("GET", "/v1/kv/k/key", ""); status != http.StatusUnauthorized {
+			t.Errorf("when the client is gone: got %d, want 401", status)
+		}
+		token = s.client("web", "read k")
+		b = s.browser()
+		b.send("PUT", "/v1/sign-in", s.link(&token))
+		if status, _ := b.send("GET", "/v1/keys/k", ""); status != http.StatusOK {
+			t.Errorf("another link: got %d, want 200", status)
+		}
+		b.send("DELETE", "/v1/sign-in", "")
+		if status, _ := b.send("GET", "/v1/keys/k", ""); status != http.StatusUnauthorized {
+			t.Errorf("after signing out: got %d, want 401", status)
+		}
+	})
 }
 
 // Strangers get the page, which has no data, and learn that they have no rights.
 func TestPageForStrangers(t *testing.T) {
-	s := newSecured(t)
-	if status, answer := s.http("GET", "/ui/", "", nil); status != http.StatusOK || !strings.Contains(answer, "<title>meshkv") {
-		t.Errorf("the page: got %d %s", status, answer)
-	}
-	if status, answer := s.http("GET", "/v1/sign-in", "", nil); status != http.StatusOK || !strings.Contains(answer, `"read":[]`) {
-		t.Errorf("GET /v1/sign-in: got %d %s", status, answer)
-	}
-	for _, body := range []string{"", "{}", `{"code":"AAAA"}`, strings.Repeat("x", 10_000)} {
-		if status, answer := s.http("PUT", "/v1/sign-in", body, nil); status < 400 || status >= 500 {
-			t.Errorf("PUT /v1/sign-in with %.20q: got %d %s", body, status, answer)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		if status, answer := s.http("GET", "/ui/", "", nil); status != http.StatusOK || !strings.Contains(answer, "<title>meshkv") {
+			t.Errorf("the page: got %d %s", status, answer)
 		}
-	}
+		if status, answer := s.http("GET", "/v1/sign-in", "", nil); status != http.StatusOK || !strings.Contains(answer, `"read":[]`) {
+			t.Errorf("GET /v1/sign-in: got %d %s", status, answer)
+		}
+		for _, body := range []string{"", "{}", `{"code":"AAAA"}`, strings.Repeat("x", 10_000)} {
+			if status, answer := s.http("PUT", "/v1/sign-in", body, nil); status < 400 || status >= 500 {
+				t.Errorf("PUT /v1/sign-in with %.20q: got %d %s", body, status, answer)
+			}
+		}
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -172,61 +173,67 @@ func TestStrongOverHTTP(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, addr := start(t, newStrongCluster(t), Options{})
-			run(t, addr, steps)
+			synctest.Test(t, func(t *testing.T) {
+				_, addr := start(t, newStrongCluster(t), Options{})
+				run(t, addr, steps)
+			})
 		})
 	}
 }
 
 // TestStrongBodies: what is too large is refused, whether its length is announced or not.
 func TestStrongBodies(t *testing.T) {
-	s := NewServer(newStrongCluster(t), Options{})
-	for _, announced := range []bool{true, false} {
-		body := `{"then":[{"put":{"key":"a","value":"` + strings.Repeat("x", maxStrongBody) + `"}}]}`
-		r := httptest.NewRequestWithContext(t.Context(), "POST", "/v1/txn/s", strings.NewReader(body))
-		if !announced {
-			r.ContentLength = -1
+	synctest.Test(t, func(t *testing.T) {
+		s := NewServer(newStrongCluster(t), Options{})
+		for _, announced := range []bool{true, false} {
+			body := `{"then":[{"put":{"key":"a","value":"` + strings.Repeat("x", maxStrongBody) + `"}}]}`
+			r := httptest.NewRequestWithContext(t.Context(), "POST", "/v1/txn/s", strings.NewReader(body))
+			if !announced {
+				r.ContentLength = -1
+			}
+			w := httptest.NewRecorder()
+			s.Handler().ServeHTTP(w, r)
+			if w.Code != http.StatusRequestEntityTooLarge || !strings.Contains(w.Body.String(), `"code":"too_large"`) {
+				t.Errorf("announced %v: got %d %s", announced, w.Code, w.Body)
+			}
+			if n := s.inflightBytes.Load(); n != 0 {
+				t.Errorf("%d bytes are counted as in flight for ever", n)
+			}
 		}
-		w := httptest.NewRecorder()
-		s.Handler().ServeHTTP(w, r)
-		if w.Code != http.StatusRequestEntityTooLarge || !strings.Contains(w.Body.String(), `"code":"too_large"`) {
-			t.Errorf("announced %v: got %d %s", announced, w.Code, w.Body)
-		}
-		if n := s.inflightBytes.Load(); n != 0 {
-			t.Errorf("%d bytes are counted as in flight for ever", n)
-		}
-	}
+	})
 }
 
 func TestStrongAdminOverHTTP(t *testing.T) {
-	b := newStrongCluster(t)
-	_, addr := start(t, b, Options{})
-	for _, tt := range []struct {
-		step
-		noted string
-	}{
-		{step{"POST", "/v1/keyspaces/new", `{"mode":"strong","voters":3,"quota":1024}`, 200, `{"mode":"strong","name":"new"}`}, "create new strong 3 1024"},
-		{step{"POST", "/v1/keyspaces/new", `{"mode":"strong","join":true}`, 400, `alone`}, ""},
-		{step{"POST", "/v1/keyspaces/new", `{"mode":"strong","voters":-1}`, 400, `1, 3 or 5`}, ""},
-		{step{"POST", "/v1/keyspaces/new", `{"join":true}`, 200, `"joined":true`}, "join new"},
-		{step{"DELETE", "/v1/keyspaces/s", ``, 200, `"removed":true`}, "remove s"},
-		{step{"GET", "/v1/keyspaces/s/strong", ``, 200, `{"name":"s","group":"s#1","epoch":0,"leader":"n1","term":3,"voters":[{"server":"n1","replica":"n1/ab","role":"voter","alive":true}]`}, "info s"},
-		{step{"GET", "/v1/keyspaces/s", ``, 200, `{"name":"s","mode":"strong","members":[],"keys":0,"bytes":0,"digest":"","voters":["n1"],"leader":"n1"}`}, "info s"},
-		{step{"POST", "/v1/keyspaces/s/voters/n%202", ``, 200, `{"added":"n 2","name":"s"}`}, "add s n 2"},
-		{step{"DELETE", "/v1/keyspaces/s/voters/n2", ``, 200, `{"name":"s","removed":"n2"}`}, "rm s n2"},
-		{step{"POST", "/v1/keyspaces/s/voters/", ``, 400, `voters/SERVER`}, ""},
-		{step{"POST", "/v1/keyspaces/s/recover", `{"survivor":"n1"}`, 200, `{"epoch":2,"survivor":"n1","index":7,"term":3}`}, "recover s n1"},
-		{step{"POST", "/v1/keyspaces/s/recover", `{}`, 400, `is lost`}, ""},
-		{step{"POST", "/v1/servers/n1/decommission", ``, 200, `{"decommissioned":"n1"}`}, "decommission n1"},
-		{step{"POST", "/v1/servers//decommission", ``, 400, `/v1/servers/SERVER/decommission`}, ""},
-		{step{"POST", "/v1/servers/n1", ``, 404, `no such path`}, ""},
-		{step{"GET", "/v1/keyspaces/s/other", ``, 404, `no such path`}, ""},
-	} {
-		run(t, addr, []step{tt.step})
-		if got := b.noted(); got != tt.noted {
-			t.Errorf("%s %s: the backend was asked %q, want %q", tt.method, tt.target, got, tt.noted)
+	synctest.Test(t, func(t *testing.T) {
+		b := newStrongCluster(t)
+		_, addr := start(t, b, Options{})
+		for _, tt := range []struct {
+			step
+			noted string
+		}{
+			{step{"POST", "/v1/keyspaces/new", `{"mode":"strong","voters":3,"quota":1024}`, 200, `{"mode":"strong","name":"new"}`}, "create new strong 3 1024"},
+			{step{"POST", "/v1/keyspaces/new", `{"mode":"strong","join":true}`, 400, `alone`}, ""},
+			{step{"POST", "/v1/keyspaces/new", `{"mode":"strong","voters":-1}`, 400, `1, 3 or 5`}, ""},
+			{step{"POST", "/v1/keyspaces/new", `{"join":true}`, 200, `"joined":true`}, "join new"},
+			{step{"DELETE", "/v1/keyspaces/s", ``, 200, `"removed":true`}, "remove s"},
+			{step{"GET", "/v1/keyspaces/s/strong", ``, 200, `{"name":"s","group":"s#1","epoch":0,"leader":"n1","term":3,"voters":[{"server":"n1","replica":"n1/ab","role":"voter","alive":true}]`}, "info s"},
+			{step{"GET", "/v1/keyspaces/s", ``, 200, `{"name":"s","mode":"strong","members":[],"keys":0,"bytes":0,"digest":"","voters":["n1"],"leader":"n1"}`}, "info s"},
+			{step{"POST", "/v1/keyspaces/s/voters/n%202", ``, 200, `{"added":"n 2","name":"s"}`}, "add s n 2"},
+			{step{"DELETE", "/v1/keyspaces/s/voters/n2", ``, 200, `{"name":"s","removed":"n2"}`}, "rm s n2"},
+			{step{"POST", "/v1/keyspaces/s/voters/", ``, 400, `voters/SERVER`}, ""},
+			{step{"POST", "/v1/keyspaces/s/recover", `{"survivor":"n1"}`, 200, `{"epoch":2,"survivor":"n1","index":7,"term":3}`}, "recover s n1"},
+			{step{"POST", "/v1/keyspaces/s/recover", `{}`, 400, `is lost`}, ""},
+			{step{"POST", "/v1/servers/n1/decommission", ``, 200, `{"decommissioned":"n1"}`}, "decommission n1"},
+			{step{"POST", "/v1/servers//decommission", ``, 400, `/v1/servers/SERVER/decommission`}, ""},
+			{step{"POST", "/v1/servers/n1", ``, 404, `no such path`}, ""},
+			{step{"GET", "/v1/keyspaces/s/other", ``, 404, `no such path`}, ""},
+		} {
+			run(t, addr, []step{tt.step})
+			if got := b.noted(); got != tt.noted {
+				t.Errorf("%s %s: the backend was asked %q, want %q", tt.method, tt.target, got, tt.noted)
+			}
 		}
-	}
+	})
 }
 
 // TestStrongOutcomes: not applied, unknown and a read out of time stay apart, over HTTP and
@@ -253,349 +260,364 @@ func TestStrongOutcomes(t *testing.T) {
 		{"compacted", client.ErrCompacted, get, `{"then":[{"get":{"key":"a"}}]}`, 410, "compacted", client.ErrCompacted},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newStrongCluster(t)
-			b.s.SetFaults(func(context.Context, *client.StrongCall) error { return tt.fault }, nil)
-			_, addr := start(t, b, Options{})
-			run(t, addr, []step{{"POST", "/v1/txn/s", tt.body, tt.status, `"code":"` + tt.code + `"`}})
-			c := dial(t, addr, nil)
-			if _, err := c.StrongCall(t.Context(), "s", tt.call); !errors.Is(err, tt.want) || errors.Is(err, client.ErrUnknownOutcome) != (tt.want == client.ErrUnknownOutcome) {
-				t.Errorf("native: got %v, want %v", err, tt.want)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				b := newStrongCluster(t)
+				b.s.SetFaults(func(context.Context, *client.StrongCall) error { return tt.fault }, nil)
+				_, addr := start(t, b, Options{})
+				run(t, addr, []step{{"POST", "/v1/txn/s", tt.body, tt.status, `"code":"` + tt.code + `"`}})
+				c := dial(t, addr, nil)
+				if _, err := c.StrongCall(t.Context(), "s", tt.call); !errors.Is(err, tt.want) || errors.Is(err, client.ErrUnknownOutcome) != (tt.want == client.ErrUnknownOutcome) {
+					t.Errorf("native: got %v, want %v", err, tt.want)
+				}
+			})
 		})
 	}
 }
 
 func TestElectionWatchOverHTTP(t *testing.T) {
-	b := newStrongCluster(t)
-	s, addr := start(t, b, Options{Heartbeat: 200 * time.Millisecond})
-	run(t, addr, []step{{"POST", "/v1/session/s", "", 200, `"id":"1"`}})
-	resp, lines := streamLines(t, addr, "/v1/election/s/a/e/watch")
-	if resp.StatusCode != http.StatusOK || resp.Header.Get("Content-Type") != "application/x-ndjson" {
-		t.Fatalf("got %d %s", resp.StatusCode, resp.Header.Get("Content-Type"))
-	}
-	until := func(want string) {
-		t.Helper()
-		for lines.Scan() {
-			if strings.Contains(lines.Text(), want) {
-				return
-			}
+	synctest.Test(t, func(t *testing.T) {
+		b := newStrongCluster(t)
+		s, addr := start(t, b, Options{Heartbeat: 200 * time.Millisecond})
+		run(t, addr, []step{{"POST", "/v1/session/s", "", 200, `"id":"1"`}})
+		resp, lines := streamLines(t, addr, "/v1/election/s/a/e/watch")
+		if resp.StatusCode != http.StatusOK || resp.Header.Get("Content-Type") != "application/x-ndjson" {
+			t.Fatalf("got %d %s", resp.StatusCode, resp.Header.Get("Content-Type"))
 		}
-		t.Fatalf("the stream ended before %s: %v", want, lines.Err())
-	}
-	until(`{"leader":"","known":true}`)
-	run(t, addr, []step{{"POST", "/v1/election/s/a/e", `{"session":"1","value":"n1"}`, 200, `"leader":"1"`}})
-	until(`{"leader":"1","value":"n1","token":1,"known":true}`)
-	until(`{"leader":"1","value":"n1","token":1,"known":true}`) // a sign of life
-	b.s.SetFaults(func(context.Context, *client.StrongCall) error { return client.ErrNoQuorum }, nil)
-	until(`{"leader":"1","value":"n1","token":1,"known":false}`)
-	b.s.SetFaults(nil, nil)
-	until(`"known":true`)
-	go s.Shutdown(context.Background())
-	until(`"code":"draining"`)
+		until := func(want string) {
+			t.Helper()
+			for lines.Scan() {
+				if strings.Contains(lines.Text(), want) {
+					return
+				}
+			}
+			t.Fatalf("the stream ended before %s: %v", want, lines.Err())
+		}
+		until(`{"leader":"","known":true}`)
+		run(t, addr, []step{{"POST", "/v1/election/s/a/e", `{"session":"1","value":"n1"}`, 200, `"leader":"1"`}})
+		until(`{"leader":"1","value":"n1","token":1,"known":true}`)
+		until(`{"leader":"1","value":"n1","token":1,"known":true}`) // a sign of life
+		b.s.SetFaults(func(context.Context, *client.StrongCall) error { return client.ErrNoQuorum }, nil)
+		until(`{"leader":"1","value":"n1","token":1,"known":false}`)
+		b.s.SetFaults(nil, nil)
+		until(`"known":true`)
+		go s.Shutdown(context.Background())
+		until(`"code":"draining"`)
+	})
 }
 
 // TestLockWaitsOverHTTP: a waiting request is granted when the lock comes free; one whose
 // client hangs up leaves no claim behind, nor does the end of the server.
 func TestLockWaitsOverHTTP(t *testing.T) {
-	b := newStrongCluster(t)
-	s, addr := start(t, b, Options{Timeout: 50 * time.Millisecond}) // wait comes on top
-	run(t, addr, []step{
-		{"POST", "/v1/session/s", `{"ttl":"1h"}`, 200, `"id":"1"`}, {"POST", "/v1/session/s", `{"ttl":"1h"}`, 200, `"id":"2"`},
-		{"POST", "/v1/lock/s/l", `{"session":"1"}`, 200, `"token":1`},
-	})
-	waiting := func(n int) {
-		t.Helper()
-		deadline := time.Now().Add(10 * time.Second)
-		for len(b.s.State().Waiting("l", 10)) != n {
-			if time.Now().After(deadline) {
-				t.Fatalf("%d claims wait, want %d", len(b.s.State().Waiting("l", 10)), n)
+	synctest.Test(t, func(t *testing.T) {
+		b := newStrongCluster(t)
+		s, addr := start(t, b, Options{Timeout: 50 * time.Millisecond}) // wait comes on top
+		run(t, addr, []step{
+			{"POST", "/v1/session/s", `{"ttl":"1h"}`, 200, `"id":"1"`}, {"POST", "/v1/session/s", `{"ttl":"1h"}`, 200, `"id":"2"`},
+			{"POST", "/v1/lock/s/l", `{"session":"1"}`, 200, `"token":1`},
+		})
+		waiting := func(n int) {
+			t.Helper()
+			time.Sleep(time.Second)
+			if got := len(b.s.State().Waiting("l", 10)); got != n {
+				t.Fatalf("%d claims wait, want %d", got, n)
 			}
-			time.Sleep(time.Millisecond)
 		}
-	}
-	ask := func(ctx context.Context) chan string {
-		answer := make(chan string, 1)
-		go func() {
-			req, err := http.NewRequestWithContext(ctx, "POST", "http://"+addr+"/v1/lock/s/l", strings.NewReader(`{"session":"2","wait":"30s"}`))
-			if err != nil {
-				answer <- err.Error()
-				return
-			}
-			resp, err := http.DefaultClient.Do(req)
-			if err != nil {
-				answer <- err.Error()
-				return
-			}
-			defer resp.Body.Close()
-			var body struct {
-				Token uint64
-				Error struct{ Code string }
-			}
-			err = json.NewDecoder(resp.Body).Decode(&body)
-			answer <- fmt.Sprint(resp.StatusCode, body.Token, body.Error.Code, err)
-		}()
-		waiting(1)
-		return answer
-	}
-	ctx, hangUp := context.WithCancel(t.Context())
-	gone := ask(ctx)
-	hangUp()
-	<-gone
-	waiting(0)
-	granted := ask(t.Context())
-	run(t, addr, []step{{"DELETE", "/v1/lock/s/l?session=1", "", 200, `"released":true`}})
-	if got := <-granted; got != "200 2<nil>" {
-		t.Errorf("the one that waited: got %s", got)
-	}
-	run(t, addr, []step{{"DELETE", "/v1/lock/s/l?session=2", "", 200, ``}, {"POST", "/v1/lock/s/l", `{"session":"1"}`, 200, `"token":3`}})
-	drained := ask(t.Context())
-	s.Shutdown(context.Background())
-	if got := <-drained; !strings.Contains(got, "503") || !strings.Contains(got, "draining") {
-		t.Errorf("at the end of the server: got %s", got)
-	}
-	waiting(0)
+		ask := func(ctx context.Context) chan string {
+			answer := make(chan string, 1)
+			go func() {
+				req, err := http.NewRequestWithContext(ctx, "POST", "http://"+addr+"/v1/lock/s/l", strings.NewReader(`{"session":"2","wait":"30s"}`))
+				if err != nil {
+					answer <- err.Error()
+					return
+				}
+				resp, err := loopbackOf(t).http.Do(req)
+				if err != nil {
+					answer <- err.Error()
+					return
+				}
+				defer resp.Body.Close()
+				var body struct {
+					Token uint64
+					Error struct{ Code string }
+				}
+				err = json.NewDecoder(resp.Body).Decode(&body)
+				answer <- fmt.Sprint(resp.StatusCode, body.Token, body.Error.Code, err)
+			}()
+			waiting(1)
+			return answer
+		}
+		ctx, hangUp := context.WithCancel(t.Context())
+		gone := ask(ctx)
+		hangUp()
+		<-gone
+		waiting(0)
+		granted := ask(t.Context())
+		run(t, addr, []step{{"DELETE", "/v1/lock/s/l?session=1", "", 200, `"released":true`}})
+		if got := <-granted; got != "200 2<nil>" {
+			t.Errorf("the one that waited: got %s", got)
+		}
+		run(t, addr, []step{{"DELETE", "/v1/lock/s/l?session=2", "", 200, ``}, {"POST", "/v1/lock/s/l", `{"session":"1"}`, 200, `"token":3`}})
+		drained := ask(t.Context())
+		s.Shutdown(context.Background())
+		if got := <-drained; !strings.Contains(got, "503") || !strings.Contains(got, "draining") {
+			t.Errorf("at the end of the server: got %s", got)
+		}
+		waiting(0)
+	})
 }
 
 func TestStrongConformanceOverNative(t *testing.T) {
-	clienttest.RunStrong(t, func(t *testing.T) client.Strong {
-		_, addr := start(t, newStrongCluster(t), Options{})
-		s, err := dial(t, addr, nil).Strong(t.Context(), "s")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s
-	})
+	for _, c := range clienttest.StrongCases() {
+		t.Run(c.Name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				_, addr := start(t, newStrongCluster(t), Options{})
+				s, err := dial(t, addr, nil).Strong(t.Context(), "s")
+				if err != nil {
+					t.Fatal(err)
+				}
+				c.Test(t, s)
+			})
+		})
+	}
 }
 
 // TestStrongOverNative: the high level through a Client.
 func TestStrongOverNative(t *testing.T) {
-	b := newStrongCluster(t)
-	_, addr := start(t, b, Options{})
-	c := dial(t, addr, nil)
-	ctx := t.Context()
-	s, err := c.Strong(ctx, "s")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if again, err := c.Strong(ctx, "s"); err != nil || again != s {
-		t.Errorf("a second handle: got %v, %v", again, err)
-	}
-	held, err := s.Lock(ctx, "l", &client.LockOptions{Value: []byte("me")})
-	if err != nil {
-		t.Fatal(err)
-	}
-	info, err := s.LockInfo(ctx, "l")
-	if err != nil || len(info.Holders) != 1 || info.Holders[0].Token != held.Token() || string(info.Holders[0].Value) != "me" {
-		t.Errorf("LockInfo: got %+v, %v", info, err)
-	}
-	res, err := s.Txn(ctx, &client.Txn{
-		Compares: []client.Compare{client.Guard("l", held.Token())},
-		Then:     []client.TxnOp{{Put: &client.TxnPut{Key: "a", Value: []byte("1")}}, {Get: &client.TxnGet{Key: "a"}}},
+	synctest.Test(t, func(t *testing.T) {
+		b := newStrongCluster(t)
+		_, addr := start(t, b, Options{})
+		c := dial(t, addr, nil)
+		ctx := t.Context()
+		s, err := c.Strong(ctx, "s")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if again, err := c.Strong(ctx, "s"); err != nil || again != s {
+			t.Errorf("a second handle: got %v, %v", again, err)
+		}
+		held, err := s.Lock(ctx, "l", &client.LockOptions{Value: []byte("me")})
+		if err != nil {
+			t.Fatal(err)
+		}
+		info, err := s.LockInfo(ctx, "l")
+		if err != nil || len(info.Holders) != 1 || info.Holders[0].Token != held.Token() || string(info.Holders[0].Value) != "me" {
+			t.Errorf("LockInfo: got %+v, %v", info, err)
+		}
+		res, err := s.Txn(ctx, &client.Txn{
+			Compares: []client.Compare{client.Guard("l", held.Token())},
+			Then:     []client.TxnOp{{Put: &client.TxnPut{Key: "a", Value: []byte("1")}}, {Get: &client.TxnGet{Key: "a"}}},
+		})
+		if err != nil || !res.Succeeded || len(res.Results) != 2 || string(res.Results[1].Entries[0].Value) != "1" {
+			t.Errorf("Txn: got %+v, %v", res, err)
+		}
+		v, err := s.Put(ctx, "a", []byte("2"), &client.PutOptions{IfVersion: client.Version{Seq: res.Revision}})
+		if err != nil || v != (client.Version{Seq: res.Revision + 1}) {
+			t.Errorf("Put: got %v, %v", v, err)
+		}
+		if _, err := s.Put(ctx, "a", nil, &client.PutOptions{IfAbsent: true}); !errors.Is(err, client.ErrConflict) {
+			t.Errorf("Put if absent: got %v", err)
+		}
+		for _, tt := range []struct {
+			o    *client.GetOptions
+			want string
+		}{
+			{nil, "2"},
+			{&client.GetOptions{Local: true}, "2"},
+			{&client.GetOptions{Linearizable: true}, "2"},
+			{&client.GetOptions{Revision: res.Revision}, "1"},
+		} {
+			if e, err := s.Get(ctx, "a", tt.o); err != nil || string(e.Value) != tt.want {
+				t.Errorf("Get %+v: got %q, %v, want %q", tt.o, e.Value, err, tt.want)
+			}
+		}
+		for e, err := range s.List(ctx, "", &client.ListOptions{Revision: res.Revision}) {
+			if err != nil || string(e.Value) != "1" {
+				t.Errorf("List: got %q, %v", e.Value, err)
+			}
+		}
+		if _, err := s.Delete(ctx, "a", &client.DeleteOptions{IfVersion: client.Version{Seq: 1}}); !errors.Is(err, client.ErrConflict) {
+			t.Errorf("Delete: got %v", err)
+		}
+		pool := s.Allocator("p")
+		if err := pool.Define(ctx, 1, 9); err != nil {
+			t.Fatal(err)
+		}
+		block, err := pool.Allocate(ctx, &client.AllocateOptions{Label: "x"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if all, err := pool.List(ctx); err != nil || len(all) != 1 || all[0] != block {
+			t.Errorf("List: got %+v, %v", all, err)
+		}
+		eventual, err := c.Strong(ctx, "k")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := eventual.Lock(ctx, "l", nil); !errors.Is(err, client.ErrNeedsStrong) {
+			t.Errorf("Lock on an eventual keyspace: got %v", err)
+		}
+		c.Close()
+		for range b.s.State().Leases {
+			t.Error("a session is left after Close")
+		}
+		if _, err := c.Strong(ctx, "s"); !errors.Is(err, client.ErrClosed) {
+			t.Errorf("Strong of a closed client: got %v", err)
+		}
 	})
-	if err != nil || !res.Succeeded || len(res.Results) != 2 || string(res.Results[1].Entries[0].Value) != "1" {
-		t.Errorf("Txn: got %+v, %v", res, err)
-	}
-	v, err := s.Put(ctx, "a", []byte("2"), &client.PutOptions{IfVersion: client.Version{Seq: res.Revision}})
-	if err != nil || v != (client.Version{Seq: res.Revision + 1}) {
-		t.Errorf("Put: got %v, %v", v, err)
-	}
-	if _, err := s.Put(ctx, "a", nil, &client.PutOptions{IfAbsent: true}); !errors.Is(err, client.ErrConflict) {
-		t.Errorf("Put if absent: got %v", err)
-	}
-	for _, tt := range []struct {
-		o    *client.GetOptions
-		want string
-	}{
-		{nil, "2"},
-		{&client.GetOptions{Local: true}, "2"},
-		{&client.GetOptions{Linearizable: true}, "2"},
-		{&client.GetOptions{Revision: res.Revision}, "1"},
-	} {
-		if e, err := s.Get(ctx, "a", tt.o); err != nil || string(e.Value) != tt.want {
-			t.Errorf("Get %+v: got %q, %v, want %q", tt.o, e.Value, err, tt.want)
-		}
-	}
-	for e, err := range s.List(ctx, "", &client.ListOptions{Revision: res.Revision}) {
-		if err != nil || string(e.Value) != "1" {
-			t.Errorf("List: got %q, %v", e.Value, err)
-		}
-	}
-	if _, err := s.Delete(ctx, "a", &client.DeleteOptions{IfVersion: client.Version{Seq: 1}}); !errors.Is(err, client.ErrConflict) {
-		t.Errorf("Delete: got %v", err)
-	}
-	pool := s.Allocator("p")
-	if err := pool.Define(ctx, 1, 9); err != nil {
-		t.Fatal(err)
-	}
-	block, err := pool.Allocate(ctx, &client.AllocateOptions{Label: "x"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if all, err := pool.List(ctx); err != nil || len(all) != 1 || all[0] != block {
-		t.Errorf("List: got %+v, %v", all, err)
-	}
-	eventual, err := c.Strong(ctx, "k")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := eventual.Lock(ctx, "l", nil); !errors.Is(err, client.ErrNeedsStrong) {
-		t.Errorf("Lock on an eventual keyspace: got %v", err)
-	}
-	c.Close()
-	for range b.s.State().Leases {
-		t.Error("a session is left after Close")
-	}
-	if _, err := c.Strong(ctx, "s"); !errors.Is(err, client.ErrClosed) {
-		t.Errorf("Strong of a closed client: got %v", err)
-	}
 }
 
 func TestStrongAdminOverNative(t *testing.T) {
-	b := newStrongCluster(t)
-	_, addr := start(t, b, Options{})
-	c := dial(t, addr, nil)
-	ctx := t.Context()
-	info := func() error {
-		i, err := c.StrongInfo(ctx, "s")
-		if err == nil && (i.Leader != "n1" || len(i.Voters) != 1 || i.Voters[0].Replica != "n1/ab") {
-			err = fmt.Errorf("got %+v", i)
-		}
-		return err
-	}
-	recovery := func() error {
-		r, err := c.RecoverKeyspace(ctx, "s", "n1")
-		if err == nil && r != (client.RecoveryReport{Epoch: 2, Survivor: "n1", Index: 7, Term: 3}) {
-			err = fmt.Errorf("got %+v", r)
-		}
-		return err
-	}
-	for _, tt := range []struct {
-		noted string
-		do    func() error
-	}{
-		{"create new strong 3 1024", func() error {
-			return c.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "new", Mode: "strong", Voters: 3, Quota: 1024})
-		}},
-		{"remove s", func() error { return c.RemoveKeyspace(ctx, "s") }},
-		{"info s", info},
-		{"add s n2", func() error { return c.AddVoter(ctx, "s", "n2") }},
-		{"rm s n2", func() error { return c.RemoveVoter(ctx, "s", "n2") }},
-		{"decommission n1", func() error { return c.Decommission(ctx, "n1") }},
-		{"recover s n1", recovery},
-	} {
-		if err := tt.do(); err != nil {
-			t.Errorf("%s: %v", tt.noted, err)
-		}
-		if got := b.noted(); got != tt.noted {
-			t.Errorf("the backend was asked %q, want %q", got, tt.noted)
-		}
-		for _, want := range []error{client.ErrConflict, client.ErrTimeout, client.ErrUnknownOutcome, client.ErrNoQuorum} {
-			b.fail = want
-			if err := tt.do(); !errors.Is(err, want) {
-				t.Errorf("%s: got %v, want %v", tt.noted, err, want)
+	synctest.Test(t, func(t *testing.T) {
+		b := newStrongCluster(t)
+		_, addr := start(t, b, Options{})
+		c := dial(t, addr, nil)
+		ctx := t.Context()
+		info := func() error {
+			i, err := c.StrongInfo(ctx, "s")
+			if err == nil && (i.Leader != "n1" || len(i.Voters) != 1 || i.Voters[0].Replica != "n1/ab") {
+				err = fmt.Errorf("got %+v", i)
 			}
-			b.fail = nil
-			b.noted()
+			return err
 		}
-	}
-	raw := rawDial(t, addr)
-	for id, body := range [][]byte{nil, {0x90}, {0xdd, 0xff, 0xff, 0xff, 0xff}} {
-		for typ, fields := range map[uint8][]string{17: {string(body)}, 16: {"s", string(body)}} { // administrative and strong calls
-			b, at := wire.OpenFrame(nil)
-			b = wire.AppendHead(b, wire.Head{ID: uint64(id + 1), Type: typ}, len(fields))
-			for _, f := range fields {
-				b = wire.AppendBin(b, f)
+		recovery := func() error {
+			r, err := c.RecoverKeyspace(ctx, "s", "n1")
+			if err == nil && r != (client.RecoveryReport{Epoch: 2, Survivor: "n1", Index: 7, Term: 3}) {
+				err = fmt.Errorf("got %+v", r)
 			}
-			raw.write(t, wire.SealFrame(b, at))
-			if r := raw.receive(t); r.Type != wire.Error || r.Code != "bad_request" {
-				t.Errorf("%d of %x: got %+v", typ, body, r)
+			return err
+		}
+		for _, tt := range []struct {
+			noted string
+			do    func() error
+		}{
+			{"create new strong 3 1024", func() error {
+				return c.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "new", Mode: "strong", Voters: 3, Quota: 1024})
+			}},
+			{"remove s", func() error { return c.RemoveKeyspace(ctx, "s") }},
+			{"info s", info},
+			{"add s n2", func() error { return c.AddVoter(ctx, "s", "n2") }},
+			{"rm s n2", func() error { return c.RemoveVoter(ctx, "s", "n2") }},
+			{"decommission n1", func() error { return c.Decommission(ctx, "n1") }},
+			{"recover s n1", recovery},
+		} {
+			if err := tt.do(); err != nil {
+				t.Errorf("%s: %v", tt.noted, err)
+			}
+			if got := b.noted(); got != tt.noted {
+				t.Errorf("the backend was asked %q, want %q", got, tt.noted)
+			}
+			for _, want := range []error{client.ErrConflict, client.ErrTimeout, client.ErrUnknownOutcome, client.ErrNoQuorum} {
+				b.fail = want
+				if err := tt.do(); !errors.Is(err, want) {
+					t.Errorf("%s: got %v, want %v", tt.noted, err, want)
+				}
+				b.fail = nil
+				b.noted()
 			}
 		}
-	}
-	raw.call(t, 9, &client.Call{Op: 228})
-	if r := raw.receive(t); r.Type != wire.Error || r.Code != "bad_request" {
-		t.Errorf("an administrative call that is not known: got %+v", r)
-	}
+		raw := rawDial(t, addr)
+		for id, body := range [][]byte{nil, {0x90}, {0xdd, 0xff, 0xff, 0xff, 0xff}} {
+			for typ, fields := range map[uint8][]string{17: {string(body)}, 16: {"s", string(body)}} { // administrative and strong calls
+				b, at := wire.OpenFrame(nil)
+				b = wire.AppendHead(b, wire.Head{ID: uint64(id + 1), Type: typ}, len(fields))
+				for _, f := range fields {
+					b = wire.AppendBin(b, f)
+				}
+				raw.write(t, wire.SealFrame(b, at))
+				if r := raw.receive(t); r.Type != wire.Error || r.Code != "bad_request" {
+					t.Errorf("%d of %x: got %+v", typ, body, r)
+				}
+			}
+		}
+		raw.call(t, 9, &client.Call{Op: 228})
+		if r := raw.receive(t); r.Type != wire.Error || r.Code != "bad_request" {
+			t.Errorf("an administrative call that is not known: got %+v", r)
+		}
+	})
 }
 
 // TestStrongWatchOverNative: transactions arrive whole and once, though the connection
 // breaks, and a compacted revision is told to who wants no snapshot.
 func TestStrongWatchOverNative(t *testing.T) {
-	b := newStrongCluster(t)
-	_, addr := start(t, b, Options{})
-	p := newProxy(t, addr)
-	c := dial(t, p.addr(), nil)
-	s, err := c.Strong(t.Context(), "s")
-	if err != nil {
-		t.Fatal(err)
-	}
-	w, err := s.Watch(t.Context(), "", &client.WatchOptions{From: "1", Exact: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer w.Close()
-	put := func(value string) {
-		t.Helper()
-		ops := make([]client.TxnOp, 3)
-		for i := range ops {
-			ops[i].Put = &client.TxnPut{Key: fmt.Sprint(i), Value: []byte(value)}
-		}
-		if _, err := b.s.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Txn: &client.Txn{Then: ops}}); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		b := newStrongCluster(t)
+		_, addr := start(t, b, Options{})
+		p := newProxy(t, addr)
+		c := dial(t, p.addr(), nil)
+		s, err := c.Strong(t.Context(), "s")
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	for round := range 5 {
-		put(fmt.Sprint(round))
-		for i := range 3 {
-			ev, err := w.Next(t.Context())
-			if err != nil {
+		w, err := s.Watch(t.Context(), "", &client.WatchOptions{From: "1", Exact: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer w.Close()
+		put := func(value string) {
+			t.Helper()
+			ops := make([]client.TxnOp, 3)
+			for i := range ops {
+				ops[i].Put = &client.TxnPut{Key: fmt.Sprint(i), Value: []byte(value)}
+			}
+			if _, err := b.s.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallTxn, Txn: &client.Txn{Then: ops}}); err != nil {
 				t.Fatal(err)
 			}
-			if want := fmt.Sprint(round); ev.Entry.Key != fmt.Sprint(i) || string(ev.Entry.Value) != want || ev.More != (i < 2) {
-				t.Fatalf("round %d: got %+v", round, ev)
-			}
-			if want := fmt.Sprint(round + 2); i == 2 && string(ev.Cursor) != want {
-				t.Fatalf("round %d: cursor %s, want %s", round, ev.Cursor, want)
-			}
-			if i == 0 {
-				p.cut()
+		}
+		for round := range 5 {
+			put(fmt.Sprint(round))
+			for i := range 3 {
+				ev, err := w.Next(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				if want := fmt.Sprint(round); ev.Entry.Key != fmt.Sprint(i) || string(ev.Entry.Value) != want || ev.More != (i < 2) {
+					t.Fatalf("round %d: got %+v", round, ev)
+				}
+				if want := fmt.Sprint(round + 2); i == 2 && string(ev.Cursor) != want {
+					t.Fatalf("round %d: cursor %s, want %s", round, ev.Cursor, want)
+				}
+				if i == 0 {
+					p.cut()
+				}
 			}
 		}
-	}
-	if _, err := b.s.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallCompact, Revision: 5}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := s.Watch(t.Context(), "", &client.WatchOptions{From: "2", Exact: true}); !errors.Is(err, client.ErrCompacted) {
-		t.Errorf("a compacted revision: got %v", err)
-	}
+		if _, err := b.s.StrongCall(t.Context(), "s", &client.StrongCall{Kind: client.CallCompact, Revision: 5}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Watch(t.Context(), "", &client.WatchOptions{From: "2", Exact: true}); !errors.Is(err, client.ErrCompacted) {
+			t.Errorf("a compacted revision: got %v", err)
+		}
+	})
 }
 
 // TestWaitsEndWithTheServer: calls that wait do not hold up the end of the server, and the
 // client asks again.
 func TestWaitsEndWithTheServer(t *testing.T) {
-	b := newStrongCluster(t)
-	s, addr := start(t, b, Options{})
-	c := dial(t, addr, &client.DialOptions{FailFast: true})
-	call := client.StrongCall{Kind: client.CallLockInfo, Name: "l"}
-	now, err := c.StrongCall(t.Context(), "s", &call)
-	if err != nil {
-		t.Fatal(err)
-	}
-	call.Revision, call.Wait = now.Revision, 600_000
-	began := make(chan struct{})
-	b.s.SetFaults(func(context.Context, *client.StrongCall) error { close(began); return nil }, nil)
-	done := make(chan error)
-	go func() {
-		_, err := c.StrongCall(t.Context(), "s", &call)
-		done <- err
-	}()
-	<-began
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if err := s.Shutdown(ctx); err != nil {
-		t.Errorf("Shutdown: %v", err)
-	}
-	if err := <-done; err != nil && !errors.Is(err, client.ErrDraining) {
-		t.Errorf("got %v, want an answer, or draining", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := newStrongCluster(t)
+		s, addr := start(t, b, Options{})
+		c := dial(t, addr, &client.DialOptions{FailFast: true})
+		call := client.StrongCall{Kind: client.CallLockInfo, Name: "l"}
+		now, err := c.StrongCall(t.Context(), "s", &call)
+		if err != nil {
+			t.Fatal(err)
+		}
+		call.Revision, call.Wait = now.Revision, 600_000
+		began := make(chan struct{})
+		b.s.SetFaults(func(context.Context, *client.StrongCall) error { close(began); return nil }, nil)
+		done := make(chan error)
+		go func() {
+			_, err := c.StrongCall(t.Context(), "s", &call)
+			done <- err
+		}()
+		<-began
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := s.Shutdown(ctx); err != nil {
+			t.Errorf("Shutdown: %v", err)
+		}
+		if err := <-done; err != nil && !errors.Is(err, client.ErrDraining) {
+			t.Errorf("got %v, want an answer, or draining", err)
+		}
+	})
 }

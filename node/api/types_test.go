@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
@@ -139,112 +140,120 @@ func TestTypesOverHTTP(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newCluster(t, 5)
-			b.env.Owners.Set(6, keyspace.Owner{Name: "other", State: crdt.OwnerAlive})
-			_, addr := start(t, b, Options{})
-			for _, step := range tt.steps {
-				method, lines := strings.CutSuffix(step.method, " ndjson")
-				var header []string
-				if lines {
-					header = []string{"Accept", "application/x-ndjson"}
+			synctest.Test(t, func(t *testing.T) {
+				b := newCluster(t, 5)
+				b.env.Owners.Set(6, keyspace.Owner{Name: "other", State: crdt.OwnerAlive})
+				_, addr := start(t, b, Options{})
+				for _, step := range tt.steps {
+					method, lines := strings.CutSuffix(step.method, " ndjson")
+					var header []string
+					if lines {
+						header = []string{"Accept", "application/x-ndjson"}
+					}
+					resp, body := exchange(t, addr, method, step.target, step.body, header...)
+					if resp.StatusCode != step.status || !strings.Contains(body, step.want) {
+						t.Errorf("%s %s %s: got %d %s, want %d %s", step.method, step.target, step.body, resp.StatusCode, body, step.status, step.want)
+					}
 				}
-				resp, body := exchange(t, addr, method, step.target, step.body, header...)
-				if resp.StatusCode != step.status || !strings.Contains(body, step.want) {
-					t.Errorf("%s %s %s: got %d %s, want %d %s", step.method, step.target, step.body, resp.StatusCode, body, step.status, step.want)
-				}
-			}
+			})
 		})
 	}
 }
 
 // Reading a type does not make a keyspace, nor does an update that cannot be carried out.
 func TestTypesMakeNoKeyspace(t *testing.T) {
-	b := newCluster(t, 5)
-	_, addr := start(t, b, Options{})
-	for _, tt := range []typeStep{
-		{"GET", "/v1/counter/none/a", "", 404, `"code":"not_found"`},
-		{"GET", "/v1/set/none/a", "", 404, `"code":"not_found"`},
-		{"GET", "/v1/set/none/" + strings.Repeat("k", 1025), "", 400, `1025`},
-		{"GET", "/v1/counter/none/a?after=5-1&timeout=20ms", "", 503, `"code":"not_caught_up"`},
-		{"GET", "/v1/map/none/a?seen=zz", "", 400, `"code":"bad_request"`},
-		{"POST", "/v1/set/none/a", `{"add":[""]}`, 400, `"code":"bad_request"`},
-	} {
-		resp, body := exchange(t, addr, tt.method, tt.target, tt.body)
-		if resp.StatusCode != tt.status || !strings.Contains(body, tt.want) {
-			t.Errorf("%s: got %d %s, want %d %s", tt.target, resp.StatusCode, body, tt.status, tt.want)
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 5)
+		_, addr := start(t, b, Options{})
+		for _, tt := range []typeStep{
+			{"GET", "/v1/counter/none/a", "", 404, `"code":"not_found"`},
+			{"GET", "/v1/set/none/a", "", 404, `"code":"not_found"`},
+			{"GET", "/v1/set/none/" + strings.Repeat("k", 1025), "", 400, `1025`},
+			{"GET", "/v1/counter/none/a?after=5-1&timeout=20ms", "", 503, `"code":"not_caught_up"`},
+			{"GET", "/v1/map/none/a?seen=zz", "", 400, `"code":"bad_request"`},
+			{"POST", "/v1/set/none/a", `{"add":[""]}`, 400, `"code":"bad_request"`},
+		} {
+			resp, body := exchange(t, addr, tt.method, tt.target, tt.body)
+			if resp.StatusCode != tt.status || !strings.Contains(body, tt.want) {
+				t.Errorf("%s: got %d %s, want %d %s", tt.target, resp.StatusCode, body, tt.status, tt.want)
+			}
 		}
-	}
-	ks, err := dial(t, addr, nil).Keyspace(t.Context(), "none")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, err := range ks.Elements(t.Context(), "a", nil) {
-		if failures[failureOf(err)].code != "not_found" {
-			t.Errorf("Elements: got %v", err)
+		ks, err := dial(t, addr, nil).Keyspace(t.Context(), "none")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	wantNoKeyspace(t, b)
+		for _, err := range ks.Elements(t.Context(), "a", nil) {
+			if failures[failureOf(err)].code != "not_found" {
+				t.Errorf("Elements: got %v", err)
+			}
+		}
+		wantNoKeyspace(t, b)
+	})
 }
 
 // The pages of a large set hold all of it, whatever the form.
 func TestElementsOverHTTPByPages(t *testing.T) {
-	b := newCluster(t, 5)
-	_, addr := start(t, b, Options{})
-	ks, err := b.Keyspace(t.Context(), "k")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var want []string
-	for i := range 3000 {
-		want = append(want, fmt.Sprintf("%05d%s", i, strings.Repeat("x", 300)))
-	}
-	for part := range slices.Chunk(want, 700) {
-		if _, err := client.SetOf(ks, "s").Add(t.Context(), part...); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 5)
+		_, addr := start(t, b, Options{})
+		ks, err := b.Keyspace(t.Context(), "k")
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	var got []string
-	target := "/v1/set/k/s"
-	for pages := 0; ; pages++ {
-		resp, body := exchange(t, addr, "GET", target, "")
-		var page struct {
-			Value []string `json:"value"`
-			Next  string   `json:"next"`
+		var want []string
+		for i := range 3000 {
+			want = append(want, fmt.Sprintf("%05d%s", i, strings.Repeat("x", 300)))
 		}
-		if err := json.Unmarshal([]byte(body), &page); err != nil || resp.StatusCode != 200 || len(body) > 1<<20 {
-			t.Fatalf("page %d: %d, %v, %d bytes", pages, resp.StatusCode, err, len(body))
+		for part := range slices.Chunk(want, 700) {
+			if _, err := client.SetOf(ks, "s").Add(t.Context(), part...); err != nil {
+				t.Fatal(err)
+			}
 		}
-		got = append(got, page.Value...)
-		if page.Next == "" {
-			break
+		var got []string
+		target := "/v1/set/k/s"
+		for pages := 0; ; pages++ {
+			resp, body := exchange(t, addr, "GET", target, "")
+			var page struct {
+				Value []string `json:"value"`
+				Next  string   `json:"next"`
+			}
+			if err := json.Unmarshal([]byte(body), &page); err != nil || resp.StatusCode != 200 || len(body) > 1<<20 {
+				t.Fatalf("page %d: %d, %v, %d bytes", pages, resp.StatusCode, err, len(body))
+			}
+			got = append(got, page.Value...)
+			if page.Next == "" {
+				break
+			}
+			target = "/v1/set/k/s?after=" + page.Next
 		}
-		target = "/v1/set/k/s?after=" + page.Next
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("pages: got %d elements, want %d in order", len(got), len(want))
-	}
-	_, body := exchange(t, addr, "GET", "/v1/set/k/s?limit=2999", "", "Accept", "application/x-ndjson")
-	if n := strings.Count(body, "\n"); n != 2999 {
-		t.Errorf("lines: got %d, want 2999", n)
-	}
+		if !slices.Equal(got, want) {
+			t.Errorf("pages: got %d elements, want %d in order", len(got), len(want))
+		}
+		_, body := exchange(t, addr, "GET", "/v1/set/k/s?limit=2999", "", "Accept", "application/x-ndjson")
+		if n := strings.Count(body, "\n"); n != 2999 {
+			t.Errorf("lines: got %d, want 2999", n)
+		}
+	})
 }
 
 // TestMistakesInDeepBodies: to say what is wrong with a body takes no more memory than to read it.
 func TestMistakesInDeepBodies(t *testing.T) {
-	const depth, items = 2000, 10_000
-	deep := strings.Repeat("[", depth) + strings.Repeat("1,", items) + "1" + strings.Repeat("]", depth)
-	s := NewServer(newStrongCluster(t), Options{})
-	for path, body := range map[string]string{"/v1/txn/s": `{"then":[1,` + deep + `]}`, "/v1/update/k": `{"changes":[1,` + deep + `]}`} {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		w := httptest.NewRecorder()
-		s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "POST", path, strings.NewReader(body)))
-		runtime.ReadMemStats(&after)
-		if w.Code != http.StatusBadRequest {
-			t.Errorf("%s: got %d %s", path, w.Code, w.Body)
+	synctest.Test(t, func(t *testing.T) {
+		const depth, items = 2000, 10_000
+		deep := strings.Repeat("[", depth) + strings.Repeat("1,", items) + "1" + strings.Repeat("]", depth)
+		s := NewServer(newStrongCluster(t), Options{})
+		for path, body := range map[string]string{"/v1/txn/s": `{"then":[1,` + deep + `]}`, "/v1/update/k": `{"changes":[1,` + deep + `]}`} {
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			w := httptest.NewRecorder()
+			s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "POST", path, strings.NewReader(body)))
+			runtime.ReadMemStats(&after)
+			if w.Code != http.StatusBadRequest {
+				t.Errorf("%s: got %d %s", path, w.Code, w.Body)
+			}
+			if took := after.TotalAlloc - before.TotalAlloc; took > 8<<20 {
+				t.Errorf("%s: a body of %d bytes took %d bytes of memory", path, len(body), took)
+			}
 		}
-		if took := after.TotalAlloc - before.TotalAlloc; took > 8<<20 {
-			t.Errorf("%s: a body of %d bytes took %d bytes of memory", path, len(body), took)
-		}
-	}
+	})
 }
