@@ -8,9 +8,10 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
-var ackSchedules = flag.Int("ack-schedules", 12, "number of random schedules of acknowledgements")
+var ackSchedules = flag.Int("ack-schedules", tier.Size(6, 24), "number of random schedules of acknowledgements")
 
 // acked is how many members have acknowledged seq of the incarnation of node i, as
 // far as it knows.

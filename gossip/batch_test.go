@@ -114,9 +114,6 @@ func TestLargestBatch(t *testing.T) {
 // Adding one element to a large set sends little to each node, and a few that
 // differ cost little to find.
 func TestLargeSetCostsItsChanges(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a large set")
-	}
 	a, b := newReplicator("a", 1, Limits{}), newReplicator("b", 2, Limits{})
 	const size = 2000
 	for i := 0; i < size; i += 500 {

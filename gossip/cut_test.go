@@ -2,14 +2,15 @@ package gossip
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/reconcile"
-	"pgregory.net/rapid"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // traffic is replicators of a forest whose links take 1 to 20 ms, all of which
@@ -56,8 +57,8 @@ func (f *traffic) run(d time.Duration) {
 	}
 }
 
-func newTraffic(t testing.TB, keys int) *traffic {
-	f := &traffic{forest: newForest(t, 24, 1, Limits{}), keys: keys}
+func newTraffic(t testing.TB, nodes, keys int) *traffic {
+	f := &traffic{forest: newForest(t, nodes, 1, Limits{}), keys: keys}
 	f.run(10 * time.Second)
 	return f
 }
@@ -72,15 +73,11 @@ func (f *traffic) counted() (sessions, summaries int64) {
 }
 
 // Ops that are on their way start no session, and one that was lost among them
-// without anybody noticing does. MESH_LONG=1 takes a minute of them.
+// without anybody noticing does.
 func TestCutsUnderWrites(t *testing.T) {
-	f := newTraffic(t, 20_000)
+	f := newTraffic(t, tier.Size(6, 24), 20_000)
 	before, _ := f.counted()
-	long := 15 * time.Second
-	if os.Getenv("MESH_LONG") != "" {
-		long = 60 * time.Second
-	}
-	f.run(long)
+	f.run(tier.Size(15*time.Second, time.Minute))
 	after, summaries := f.counted()
 	if after != before || summaries == 0 {
 		t.Errorf("%d sessions by %d summaries", after-before, summaries)

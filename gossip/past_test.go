@@ -44,7 +44,10 @@ func TestPastIsAllThatWasKnown(t *testing.T) {
 			ours = common.Clone()
 			ours.Merge(theirs)
 		}
-		ours = drawClock(t, ours, "ours")
+		// Without this choice, equal clocks would be so rare that a run could have none.
+		if rapid.Bool().Draw(t, "knows more") {
+			ours = drawClock(t, ours, "ours")
+		}
 		b := replicatorOf(ours)
 		missing, unsure := b.Lacks(p)
 		if ours.Equal(theirs) {
@@ -62,6 +65,7 @@ func TestPastIsAllThatWasKnown(t *testing.T) {
 			}
 		}
 	})
+	t.Logf("%d pasts were proven, %d of equal clocks", sure, equal)
 	if sure == 0 || equal == 0 {
 		t.Errorf("%d pasts were proven, %d of equal clocks: the test shows nothing", sure, equal)
 	}

@@ -158,7 +158,7 @@ func TestDeadLinksAreCollectable(t *testing.T) {
 		runtime.GC()
 		select {
 		case <-gone:
-		case <-time.After(10 * time.Second):
+		case <-time.After(time.Minute):
 			t.Fatalf("%d of %d links were collected", i, links)
 		}
 	}

@@ -8,9 +8,10 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
-var schedules = flag.Int("schedules", 40, "number of random schedules")
+var schedules = flag.Int("schedules", tier.Size(6, 100), "number of random schedules")
 
 // Roles, chokes, links that go and come, large and small ops, and bounds so tiny
 // that all of them are met; then nothing but time, and all are equal.

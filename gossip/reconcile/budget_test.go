@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // overhead is what a session cost in both directions, without the cells.
@@ -74,10 +75,7 @@ func shared(n int) ([]*crdt.Cell, *crdt.Clock) {
 }
 
 func TestByteBudget(t *testing.T) {
-	sizes := []int{100_000, 1_000_000}
-	if raceEnabled || testing.Short() {
-		sizes = sizes[:1]
-	}
+	sizes := tier.Size([]int{100_000}, []int{100_000, 1_000_000})
 	for _, n := range sizes {
 		cells, clock := shared(n)
 		trie := NewTrie(testSeed)
@@ -128,10 +126,7 @@ func TestByteBudget(t *testing.T) {
 // nothing beside them, and in payloads within the limit.
 func TestBootstrapBudget(t *testing.T) {
 	const limit = 64 << 10
-	n := 100_000
-	if raceEnabled {
-		n = 20_000
-	}
+	n := tier.Size(20_000, 100_000)
 	cells, clock := shared(n)
 	trie := NewTrie(testSeed)
 	for _, c := range cells {

@@ -9,10 +9,11 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 var (
-	schedules = flag.Int("schedules", 300, "random schedules to run")
+	schedules = flag.Int("schedules", tier.Size(150, 3000), "random schedules to run")
 	firstSeed = flag.Uint64("seed", 1, "seed of the first schedule")
 )
 

@@ -6,8 +6,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/meshkv/meshkv/crdt"
 	"pgregory.net/rapid"
+
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 func cellAt(key string, inc, seq uint64) *crdt.Cell {
@@ -205,7 +207,7 @@ func TestTrieReplace(t *testing.T) {
 }
 
 func TestTrieMemory(t *testing.T) {
-	if raceEnabled {
+	if tier.Race {
 		t.Skip("a measurement")
 	}
 	const n = 300_000 // leaves of 64 have just split

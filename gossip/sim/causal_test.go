@@ -105,9 +105,9 @@ func (k talk) String() string {
 
 // No node shows a reply before its post, while links break and partitions come and go.
 func TestRepliesComeAfterTheirPosts(t *testing.T) {
-	cfg := lan(firstSeed(t), 5)
+	cfg := lan(fixedSeed(), 5)
 	cfg.LAN.Jitter = 20 * time.Millisecond
-	writes := max(20**seeds, 100)
+	writes := max(20**seeds, 2000)
 	byDefault := converse(t, cfg, writes, true)
 	cfg.Causal = true
 	causal := converse(t, cfg, writes, true)

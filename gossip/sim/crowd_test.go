@@ -3,13 +3,16 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // Many nodes that share two processors: with the rules of the released program they
 // call one another failed since all answer late, and what follows from that keeps them
 // late. With today's they come to rest.
 func TestOverloadEnds(t *testing.T) {
-	cfg := small(t, 100)
+	tier.RequireLong(t)
+	cfg := small(100)
 	cfg.Zones, cfg.Cores = 1, 2
 	today, err := RunCrowd(cfg, 25*time.Second)
 	must(t, err)
@@ -26,7 +29,7 @@ func TestOverloadEnds(t *testing.T) {
 
 // Without Cores nobody waits for a processor that others use.
 func TestOwnProcessors(t *testing.T) {
-	f := New(small(t, 5))
+	f := New(small(5))
 	must(t, f.RunFor(5*time.Second))
 	if f.Host() != (Host{}) {
 		t.Errorf("a machine that nobody shares did %+v", f.Host())

@@ -1,12 +1,16 @@
 package sim
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/meshkv/meshkv/internal/tier"
+)
 
 // Whatever a random schedule does to nodes and links, it is repaired by itself,
 // and nobody takes it for a divergence.
 func TestRandomSchedulesRaiseNoAlarm(t *testing.T) {
 	from := firstSeed(t)
-	for seed := from; seed < from+50; seed++ {
+	for seed := from; seed < from+tier.Size[uint64](10, 50); seed++ {
 		s, err := Random(seed).Run()
 		if err != nil {
 			t.Fatal(err)

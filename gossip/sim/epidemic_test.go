@@ -9,7 +9,7 @@ import (
 // what it misses by exchanges.
 func TestEpidemicReachesAll(t *testing.T) {
 	for _, rules := range []Rules{NetworkDB, Piggyback, PushPull} {
-		out, _ := SurveyRules(rules, small(t, 100), 10)
+		out, _ := SurveyRules(rules, small(100), 10)
 		if out.Spread.Share != 1 {
 			t.Errorf("%s: a share of %f arrived", rules.Name, out.Spread.Share)
 		}

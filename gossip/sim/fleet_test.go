@@ -12,8 +12,8 @@ func settled(t *testing.T, f *Fleet, limit time.Duration) {
 }
 
 // small is a fleet in which links are sparse and a scenario takes no minute.
-func small(t *testing.T, nodes int) Config {
-	return Config{Seed: firstSeed(t), Nodes: nodes, Zones: 3, Keys: 30, ValueBytes: 20}
+func small(nodes int) Config {
+	return Config{Seed: fixedSeed(), Nodes: nodes, Zones: 3, Keys: 30, ValueBytes: 20}
 }
 
 // Whatever goes wrong, the ledger is right afterwards.
@@ -21,7 +21,9 @@ func TestScenarios(t *testing.T) {
 	for _, s := range Scenarios(2) {
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
-			out, err := s.Run(small(t, 16), 2*time.Minute)
+			cfg := small(16)
+			cfg.Seed = firstSeed(t)
+			out, err := s.Run(cfg, 2*time.Minute)
 			must(t, err)
 			if out.Spread.Ops == 0 || out.Spread.P50 == 0 {
 				t.Errorf("nothing was measured: %+v", out.Spread)
@@ -31,7 +33,7 @@ func TestScenarios(t *testing.T) {
 }
 
 func TestFleetsReplay(t *testing.T) {
-	cfg := small(t, 200)
+	cfg := small(200)
 	cfg.LAN = DefaultLAN
 	cfg.LAN.Loss = .01
 	play := func() *Fleet {
@@ -62,7 +64,7 @@ func TestFleetsReplay(t *testing.T) {
 
 // A partition lets nothing through, one way or the other, and ends.
 func TestPartitionSeparates(t *testing.T) {
-	f := New(small(t, 30))
+	f := New(small(30))
 	must(t, f.RunFor(3*time.Second))
 	var side []int
 	for i := range 10 {
@@ -82,7 +84,7 @@ func TestPartitionSeparates(t *testing.T) {
 
 // Neighbours go when they are seen to fail, and come back.
 func TestLinksFollowTheView(t *testing.T) {
-	f := New(small(t, 40))
+	f := New(small(40))
 	must(t, f.RunFor(3*time.Second))
 	neighbour := f.nodes[0].wanted[0]
 	f.Stop(int(neighbour), Power)
@@ -108,7 +110,7 @@ func TestLinksFollowTheView(t *testing.T) {
 
 // Time that is skipped is time to the nodes.
 func TestSkip(t *testing.T) {
-	f := New(small(t, 20))
+	f := New(small(20))
 	must(t, f.RunFor(5*time.Second))
 	before := f.Put(3, Key(0), []byte("before"))
 	settled(t, f, time.Minute)
@@ -124,7 +126,7 @@ func TestSkip(t *testing.T) {
 
 // Once a tree is learnt an op crosses the network once for each node.
 func TestLearnedTreeCarriesOneCopy(t *testing.T) {
-	copies, err := Learning(small(t, 64), 8)
+	copies, err := Learning(small(64), 8)
 	must(t, err)
 	if copies[0] < 2 {
 		t.Errorf("%.2f copies of the first op: was there nothing to learn?", copies[0])

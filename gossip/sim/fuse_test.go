@@ -31,7 +31,7 @@ func blown(s *Fleet) (n int64) {
 
 // Ordinary deletes on one side of a partition are no loss of cells.
 func TestBulkDeleteInPartition(t *testing.T) {
-	s := filled(t, lan(firstSeed(t), 3), 3000)
+	s := filled(t, lan(fixedSeed(), 3), 3000)
 	s.Partition([]int{2}, []int{0, 1})
 	must(t, s.RunFor(5*time.Second))
 	for i := range 3000 {
@@ -44,7 +44,7 @@ func TestBulkDeleteInPartition(t *testing.T) {
 }
 
 func TestBulkDeleteOverflows(t *testing.T) {
-	cfg := lan(firstSeed(t), 3)
+	cfg := lan(fixedSeed(), 3)
 	cfg.Limits = gossip.Limits{QueueRefs: 1000}
 	s := filled(t, cfg, 5000)
 	for i := range 5000 {
@@ -61,7 +61,7 @@ func TestBulkDeleteOverflows(t *testing.T) {
 // is written in the meantime.
 func TestBulkCollectInPartition(t *testing.T) {
 	for _, writes := range []bool{false, true} {
-		s := filled(t, lan(firstSeed(t), 3), 3000)
+		s := filled(t, lan(fixedSeed(), 3), 3000)
 		var dots []crdt.Dot
 		for i := range 3000 {
 			for _, c := range s.Replicator(2).Replica().Cells().ByKey(fmt.Sprintf("k%d", i)) {

@@ -12,7 +12,7 @@ func TestHiddenNodesHaveNeighbours(t *testing.T) {
 	for _, c := range []struct{ nodes, hidden int }{{18, 9}, {18, 14}, {60, 30}, {100, 90}} {
 		t.Run(fmt.Sprintf("%d of %d", c.hidden, c.nodes), func(t *testing.T) {
 			t.Parallel()
-			cfg := small(t, c.nodes)
+			cfg := small(c.nodes)
 			cfg.Hidden = c.hidden
 			f := New(cfg)
 			open := c.nodes - c.hidden

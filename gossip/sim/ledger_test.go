@@ -9,7 +9,7 @@ import (
 // The check finds what it is there to find.
 func TestLedgerFinds(t *testing.T) {
 	play := func() (*Fleet, dot, dot) {
-		f := New(small(t, 12))
+		f := New(small(12))
 		must(t, f.RunFor(3*time.Second))
 		first := f.Put(0, Key(0), []byte("first"))
 		must(t, f.RunFor(time.Second))
@@ -40,7 +40,7 @@ func TestLedgerFinds(t *testing.T) {
 
 // An op that only a lost disk held may be missing, and no other.
 func TestLostWithItsDisk(t *testing.T) {
-	f := New(small(t, 12))
+	f := New(small(12))
 	must(t, f.RunFor(3*time.Second))
 	known := f.Put(3, Key(0), []byte("known"))
 	settled(t, f, time.Minute)

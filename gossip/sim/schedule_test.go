@@ -1,11 +1,15 @@
 package sim
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/meshkv/meshkv/internal/tier"
+)
 
 // Whatever a seed picks, the ledger is right afterwards, and the same seed does the same.
 func TestSwarms(t *testing.T) {
 	from := firstSeed(t)
-	for seed := from; seed < from+20; seed++ {
+	for seed := from; seed < from+tier.Size[uint64](5, 20); seed++ {
 		a, err := RandomSwarm(seed, 12).Run()
 		must(t, err)
 		if seed%5 > 0 {

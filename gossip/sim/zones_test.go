@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // An op crosses into each other zone once, whatever the number of nodes. The nodes
@@ -14,18 +15,12 @@ import (
 func TestCrossings(t *testing.T) {
 	for _, n := range []int{4, 9, 17, 30, 100} {
 		for _, far := range []time.Duration{0, 500 * time.Microsecond} {
-			cfg := small(t, n)
+			cfg := small(n)
 			cfg.Far = far
-			ops := 3.
-			for range 3 { // with one seed in thirty a few ops come over a reserve as well
-				out, _, err := Survey(cfg, 10)
-				must(t, err)
-				if ops, _ = out.Crossings(); ops <= 2.5 {
-					break
-				}
-				cfg.Seed++
-			}
-			if ops < 2 || ops > 2.5 {
+			out, _, err := Survey(cfg, 10)
+			must(t, err)
+			// With about one seed in thirty, a few ops also cross on a reserve link.
+			if ops, _ := out.Crossings(); ops < 2 || ops > 2.5 {
 				t.Errorf("%d nodes, %v further: an op crosses %.2f times", n, far, ops)
 			}
 			if cfg.Released = true; n == 17 {
@@ -42,11 +37,11 @@ func TestCrossings(t *testing.T) {
 // Whoever at a bridge loses its power, seldom and steady writes still reach everybody
 // within 300 ms: long before anybody has noticed.
 func TestPowerCutAtABridge(t *testing.T) {
-	for _, n := range []int{9, 40} {
+	for _, n := range tier.Size([]int{9}, []int{9, 40}) {
 		for _, every := range []time.Duration{10 * time.Millisecond, 200 * time.Millisecond} {
 			t.Run(fmt.Sprintf("%d nodes, every %v", n, every), func(t *testing.T) {
 				t.Parallel()
-				cfg := small(t, n)
+				cfg := small(n)
 				cfg.Far = 500 * time.Microsecond
 				for victim := range n {
 					if late := afterPowerCut(t, cfg, victim, every); late > 300*time.Millisecond {
@@ -97,7 +92,7 @@ func TestCutBetweenZones(t *testing.T) {
 		"all links": func(a, b *node) bool { return true },
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := New(small(t, 12))
+			f := New(small(12))
 			must(t, f.RunFor(3*time.Second))
 			for _, a := range f.nodes {
 				for _, b := range f.nodes {

@@ -1,6 +1,0 @@
-//go:build race
-
-package reconcile
-
-// raceEnabled: tests with a million cells would take too long.
-const raceEnabled = true
