@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -88,24 +89,21 @@ func TestYourOwnCA(t *testing.T) {
 
 // TestRotate replaces the authority of a server from its machine.
 func TestRotate(t *testing.T) {
-	t.Parallel()
-	one := beginSecured(t, "host-1")
-	if r := meshkv(t, "ca", "rotate", "--renew", "--finish", "--addr", one.socket()); r.code != codeUsage {
-		t.Errorf("both steps: got %+v", r)
-	}
-	if r := meshkv(t, "ca", "rotate", "--finish", "--addr", one.socket()); r.code != codeConflict || !strings.Contains(r.stderr, "--renew") {
-		t.Errorf("nothing to finish: got %+v", r)
-	}
-	must(t, "ca", "rotate", "--renew", "--addr", one.socket())
-	if r := meshkv(t, "ca", "rotate", "--renew", "--addr", one.socket()); r.code != codeConflict || !strings.Contains(r.stderr, "--finish") {
-		t.Errorf("twice: got %+v", r)
-	}
-	deadline := time.Now().Add(patience)
-	for meshkv(t, "ca", "rotate", "--finish", "--addr", one.socket()).code != 0 {
-		if time.Now().After(deadline) {
-			t.Fatal("the former authority does not end")
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		one := bed.startSecured("host-1")
+		if r := bed.meshkv("ca", "rotate", "--renew", "--finish", "--addr", one.socket()); r.code != codeUsage {
+			t.Errorf("both steps: got %+v", r)
 		}
-		time.Sleep(50 * time.Millisecond)
-	}
-	newAgent(t, "host-2", one.joinLine()).start().awaitAlive(2)
+		if r := bed.meshkv("ca", "rotate", "--finish", "--addr", one.socket()); r.code != codeConflict || !strings.Contains(r.stderr, "--renew") {
+			t.Errorf("nothing to finish: got %+v", r)
+		}
+		bed.must("ca", "rotate", "--renew", "--addr", one.socket())
+		if r := bed.meshkv("ca", "rotate", "--renew", "--addr", one.socket()); r.code != codeConflict || !strings.Contains(r.stderr, "--finish") {
+			t.Errorf("twice: got %+v", r)
+		}
+		nodetest.Await(t, "the rotation can be finished", func() bool {
+			return bed.meshkv("ca", "rotate", "--finish", "--addr", one.socket()).code == codeOK
+		})
+		bed.newAgent("host-2", one.joinLine()).start().awaitAlive(2)
+	})
 }

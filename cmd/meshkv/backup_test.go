@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -37,139 +38,136 @@ func contentsOf(t *testing.T, ctx context.Context, c client.Cluster, name string
 // A cluster is saved by a node that holds only some of it, and comes back in another one: every type, with times to live to the
 // millisecond, settings, and strong keyspaces.
 func TestBackupBringsEverythingBack(t *testing.T) {
-	t.Parallel()
-	server := func(name string, join ...string) *agent {
-		a := newAgent(t, name, join...)
-		a.more = []string{"--server", "--bootstrap-servers", name}
-		return a.start()
-	}
-	first := server("host-1")
-	asked := newAgent(t, "host-2", first.bind)
-	asked.more = []string{"--keyspaces", "other"}
-	asked.start().awaitAlive(2)
-	ctx, c := first.connect()
-	ks, err := c.Keyspace(ctx, "net")
-	if err != nil {
-		t.Fatal(err)
-	}
-	long := bytes.Repeat([]byte("x"), 60<<10)
-	changes := []client.Change{
-		{Verb: client.VerbBoundedCreate, Key: "bounded", Bound: 1, N: 7},
-		{Verb: client.VerbCounterAdd, Key: "counter", N: -5},
-		{Verb: client.VerbFlagEnable, Key: "flag"},
-		{Verb: client.VerbLogCap, Key: "log", N: 9},
-		{Verb: client.VerbLogAppend, Key: "log", Value: []byte("one")},
-		{Verb: client.VerbLogAppend, Key: "log", Value: []byte("two")},
-		{Verb: client.VerbMapPut, Key: "map", Path: []string{"a", "\xff"}, Value: []byte("1")},
-		{Verb: client.VerbPut, Key: "register\n", Value: []byte{}, Expires: time.Now().Add(time.Hour).Truncate(time.Millisecond)},
-		{Verb: client.VerbSetAdd, Key: "set", Path: []string{"x"}},
-	}
-	if _, err := ks.Update(ctx, changes, nil); err != nil {
-		t.Fatal(err)
-	}
-	for i := range 12 { // the entries of one log in several portions
-		value := append(fmt.Appendf(nil, "%02d", i), long...)
-		if _, err := ks.Update(ctx, []client.Change{{Verb: client.VerbLogAppend, Key: "long", Value: value}}, nil); err != nil {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		first := bed.startServer("host-1")
+		asked := bed.newAgent("host-2", first.bind)
+		asked.flags = []string{"--keyspaces", "other"}
+		asked.start().awaitAlive(2)
+		ctx, c := first.connect()
+		ks, err := c.Keyspace(ctx, "net")
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	if _, err := ks.Put(ctx, "bound", nil, &client.PutOptions{Ephemeral: true}); err != nil {
-		t.Fatal(err)
-	}
-	must(t, "keyspace", "set", "net", "--max-keys", "50", "--addr", first.http)
-	must(t, "keyspace", "create", "locks", "--mode", "strong", "--own-log", "--addr", first.http)
-	must(t, "put", "locks/a", "1", "--addr", first.http)
-
-	file := filepath.Join(t.TempDir(), "all.backup")
-	if out := must(t, "backup", file, "--addr", asked.http); !strings.Contains(out, "1 values left out") {
-		t.Errorf("backup: got %s", out)
-	}
-	second := server("host-9")
-	if out := must(t, "restore", file, "--dry-run", "--addr", second.http); !strings.Contains(out, "would be created") {
-		t.Errorf("dry run: got %s", out)
-	}
-	if out := must(t, "keyspace", "ls", "-o", "raw", "--addr", second.http); out != "" {
-		t.Errorf("a dry run made keyspaces: %s", out)
-	}
-	must(t, "restore", file, "--addr", second.http)
-	ctx2, c2 := second.connect()
-	want := contentsOf(t, ctx, c, "net")
-	for i := range want {
-		if want[i].Ephemeral {
-			want = append(want[:i], want[i+1:]...)
-			break
+		long := bytes.Repeat([]byte("x"), 60<<10)
+		changes := []client.Change{
+			{Verb: client.VerbBoundedCreate, Key: "bounded", Bound: 1, N: 7},
+			{Verb: client.VerbCounterAdd, Key: "counter", N: -5},
+			{Verb: client.VerbFlagEnable, Key: "flag"},
+			{Verb: client.VerbLogCap, Key: "log", N: 9},
+			{Verb: client.VerbLogAppend, Key: "log", Value: []byte("one")},
+			{Verb: client.VerbLogAppend, Key: "log", Value: []byte("two")},
+			{Verb: client.VerbMapPut, Key: "map", Path: []string{"a", "\xff"}, Value: []byte("1")},
+			{Verb: client.VerbPut, Key: "register\n", Value: []byte{}, Expires: time.Now().Add(time.Hour).Truncate(time.Millisecond)},
+			{Verb: client.VerbSetAdd, Key: "set", Path: []string{"x"}},
 		}
-	}
-	if got := contentsOf(t, ctx2, c2, "net"); !reflect.DeepEqual(got, want) {
-		t.Errorf("restored:\n%.3000v\nwant\n%.3000v", got, want)
-	}
-	if out := must(t, "get", "locks/a", "--addr", second.http); strings.TrimSpace(out) != "1" {
-		t.Errorf("strong: got %q", out)
-	}
-	if s, err := c2.Settings(ctx2, "net"); err != nil || s.MaxKeys != 50 {
-		t.Errorf("settings: got %+v, %v", s, err)
-	}
-	if i, err := c2.StrongInfo(ctx2, "locks"); err != nil || strings.HasPrefix(i.Group, sharedLogs) {
-		t.Errorf("strong keyspace: got %+v, %v", i, err)
-	}
+		if _, err := ks.Update(ctx, changes, nil); err != nil {
+			t.Fatal(err)
+		}
+		for i := range 12 { // the entries of one log in several portions
+			value := append(fmt.Appendf(nil, "%02d", i), long...)
+			if _, err := ks.Update(ctx, []client.Change{{Verb: client.VerbLogAppend, Key: "long", Value: value}}, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := ks.Put(ctx, "bound", nil, &client.PutOptions{Ephemeral: true}); err != nil {
+			t.Fatal(err)
+		}
+		bed.must("keyspace", "set", "net", "--max-keys", "50", "--addr", first.http)
+		bed.must("keyspace", "create", "locks", "--mode", "strong", "--own-log", "--addr", first.http)
+		bed.must("put", "locks/a", "1", "--addr", first.http)
+
+		file := filepath.Join(t.TempDir(), "all.backup")
+		if out := bed.must("backup", file, "--addr", asked.http); !strings.Contains(out, "1 values left out") {
+			t.Errorf("backup: got %s", out)
+		}
+		second := bed.startServer("host-9")
+		if out := bed.must("restore", file, "--dry-run", "--addr", second.http); !strings.Contains(out, "would be created") {
+			t.Errorf("dry run: got %s", out)
+		}
+		if out := bed.must("keyspace", "ls", "-o", "raw", "--addr", second.http); out != "" {
+			t.Errorf("a dry run made keyspaces: %s", out)
+		}
+		bed.must("restore", file, "--addr", second.http)
+		ctx2, c2 := second.connect()
+		want := contentsOf(t, ctx, c, "net")
+		for i := range want {
+			if want[i].Ephemeral {
+				want = append(want[:i], want[i+1:]...)
+				break
+			}
+		}
+		if got := contentsOf(t, ctx2, c2, "net"); !reflect.DeepEqual(got, want) {
+			t.Errorf("restored:\n%.3000v\nwant\n%.3000v", got, want)
+		}
+		if out := bed.must("get", "locks/a", "--addr", second.http); strings.TrimSpace(out) != "1" {
+			t.Errorf("strong: got %q", out)
+		}
+		if s, err := c2.Settings(ctx2, "net"); err != nil || s.MaxKeys != 50 {
+			t.Errorf("settings: got %+v, %v", s, err)
+		}
+		if i, err := c2.StrongInfo(ctx2, "locks"); err != nil || strings.HasPrefix(i.Group, sharedLogs) {
+			t.Errorf("strong keyspace: got %+v, %v", i, err)
+		}
+	})
 }
 
 // What wins where there are keys already.
 func TestRestoreIntoWhatIsThere(t *testing.T) {
-	t.Parallel()
-	a := newAgent(t, "host-1").start()
-	run := func(code int, args ...string) result {
-		t.Helper()
-		r := meshkv(t, append(args, "--addr", a.http)...)
-		if r.code != code {
-			t.Fatalf("meshkv %v: code %d, want %d\n%s%s", args, r.code, code, r.stdout, r.stderr)
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		a := bed.newAgent("host-1").start()
+		run := func(code int, args ...string) result {
+			t.Helper()
+			r := bed.meshkv(append(args, "--addr", a.http)...)
+			if r.code != code {
+				t.Fatalf("meshkv %v: code %d, want %d\n%s%s", args, r.code, code, r.stdout, r.stderr)
+			}
+			return r
 		}
-		return r
-	}
-	file := filepath.Join(t.TempDir(), "net.backup")
-	run(0, "put", "net/a", "old")
-	run(0, "set", "add", "net/s", "x")
-	run(0, "put", "net/lost", "old")
-	run(0, "backup", file)
-	state := func() string {
-		t.Helper()
-		text := ""
-		for _, key := range []string{"a", "lost", "new"} {
-			text += strings.TrimSpace(meshkv(t, "get", "net/"+key, "--addr", a.http).stdout) + " "
+		file := filepath.Join(t.TempDir(), "net.backup")
+		run(0, "put", "net/a", "old")
+		run(0, "set", "add", "net/s", "x")
+		run(0, "put", "net/lost", "old")
+		run(0, "backup", file)
+		state := func() string {
+			t.Helper()
+			text := ""
+			for _, key := range []string{"a", "lost", "new"} {
+				text += strings.TrimSpace(bed.meshkv("get", "net/"+key, "--addr", a.http).stdout) + " "
+			}
+			return text + strings.ReplaceAll(strings.TrimSpace(run(0, "set", "ls", "net/s", "-o", "raw").stdout), "\n", ",")
 		}
-		return text + strings.ReplaceAll(strings.TrimSpace(run(0, "set", "ls", "net/s", "-o", "raw").stdout), "\n", ",")
-	}
-	change := func() {
-		run(0, "put", "net/a", "now")
-		run(0, "put", "net/new", "now")
-		run(0, "set", "add", "net/s", "y")
-		run(0, "del", "net/lost")
-	}
-	change()
-	if r := run(codeConflict, "restore", file); !strings.Contains(r.stderr, "--wins") || state() != "now  now x,y" {
-		t.Errorf("without a choice: %s, then %s", r.stderr, state())
-	}
-	for _, tt := range []struct{ flags, want string }{
-		{"--wins=present", "now  now x,y"},
-		{"--wins=missing", "now old now x,y"},
-		{"--wins=backup", "old old now x"},
-		{"--wins=backup --exact", "old old  x"},
-	} {
+		change := func() {
+			run(0, "put", "net/a", "now")
+			run(0, "put", "net/new", "now")
+			run(0, "set", "add", "net/s", "y")
+			run(0, "del", "net/lost")
+		}
 		change()
-		flags := strings.Fields(tt.flags)
-		run(0, append([]string{"restore", file, "--dry-run"}, flags...)...)
-		if got := state(); got != "now  now x,y" {
-			t.Errorf("%s, dry run: got %s", tt.flags, got)
+		if r := run(codeConflict, "restore", file); !strings.Contains(r.stderr, "--wins") || state() != "now  now x,y" {
+			t.Errorf("without a choice: %s, then %s", r.stderr, state())
 		}
-		run(0, append([]string{"restore", file}, flags...)...)
-		if got := state(); got != tt.want {
-			t.Errorf("%s: got %q, want %q", tt.flags, got, tt.want)
+		for _, tt := range []struct{ flags, want string }{
+			{"--wins=present", "now  now x,y"},
+			{"--wins=missing", "now old now x,y"},
+			{"--wins=backup", "old old now x"},
+			{"--wins=backup --exact", "old old  x"},
+		} {
+			change()
+			flags := strings.Fields(tt.flags)
+			run(0, append([]string{"restore", file, "--dry-run"}, flags...)...)
+			if got := state(); got != "now  now x,y" {
+				t.Errorf("%s, dry run: got %s", tt.flags, got)
+			}
+			run(0, append([]string{"restore", file}, flags...)...)
+			if got := state(); got != tt.want {
+				t.Errorf("%s: got %q, want %q", tt.flags, got, tt.want)
+			}
 		}
-	}
-	run(codeUsage, "restore", file, "--wins", "me")
-	run(codeUsage, "restore", file, "--exact")
-	run(codeNotFound, "restore", file, "--keyspaces", "other")
-	run(codeNotFound, "backup", file, "--keyspaces", "other")
+		run(codeUsage, "restore", file, "--wins", "me")
+		run(codeUsage, "restore", file, "--exact")
+		run(codeNotFound, "restore", file, "--keyspaces", "other")
+		run(codeNotFound, "backup", file, "--keyspaces", "other")
+	})
 }
 
 // A brokenKeyspace gives one portion of its contents.
@@ -392,16 +390,19 @@ func TestRestoreTellsTheCause(t *testing.T) {
 
 // An import and a restore into what is there wait for a node that has too much to do.
 func TestMergingWaits(t *testing.T) {
-	refusals := 2
-	m := merging{target: &target{ks: refusingKeyspace{update: func(context.Context, string) error {
-		if refusals > 0 {
-			refusals--
-			return client.ErrOverloaded
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		refusals := 2
+		m := merging{target: &target{ks: refusingKeyspace{update: func(context.Context, string) error {
+			if refusals > 0 {
+				refusals--
+				return client.ErrOverloaded
+			}
+			return nil
+		}}}}
+		err := m.add(t.Context(), []client.Change{{Verb: client.VerbPut, Key: "a"}})
+		if err := errors.Join(err, m.flush(t.Context())); err != nil || refusals > 0 {
+			t.Errorf("got %v with %d refusals to come", err, refusals)
 		}
-		return nil
-	}}}}
-	err := m.add(t.Context(), []client.Change{{Verb: client.VerbPut, Key: "a"}})
-	if err := errors.Join(err, m.flush(t.Context())); err != nil || refusals > 0 {
-		t.Errorf("got %v with %d refusals to come", err, refusals)
-	}
+	})
 }

@@ -8,7 +8,6 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
-	"net/http"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -56,95 +55,96 @@ func (l entryLine) key() string {
 // node, a list, the command line in every form, and the HTTP API give all of it,
 // and what is written later.
 func TestF11BadValuesStopNobody(t *testing.T) {
-	t.Parallel()
-	first := newAgent(t, "host-1").start()
-	second := newAgent(t, "host-2", first.bind).start()
-	ctx, c1 := first.connect()
-	_, c2 := second.connect()
-	ks1, err := c1.Keyspace(ctx, "net")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ks2, err := c2.Keyspace(ctx, "net")
-	if err != nil {
-		t.Fatal(err)
-	}
-	early, err := ks2.Watch(ctx, "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer early.Close()
-	want := badEntries()
-	for key, value := range want {
-		if _, err := ks1.Put(ctx, key, []byte(value), nil); err != nil {
-			t.Fatalf("put of a key of %d bytes: %v", len(key), err)
-		}
-	}
-	want["later"] = "still here"
-	if _, err := ks1.Put(ctx, "later", []byte("still here"), nil); err != nil {
-		t.Fatal(err)
-	}
-	must(t, "wait", "--synced", "net", "--addr", second.http)
-
-	late, err := ks2.Watch(ctx, "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer late.Close()
-	for name, w := range map[string]client.Watch{"early": early, "late": late} {
-		shown := make(map[string]string)
-		for !maps.Equal(shown, want) {
-			ev, err := w.Next(ctx)
-			if err != nil {
-				t.Fatalf("%s watch: %v, %d of %d keys", name, err, len(shown), len(want))
-			}
-			clienttest.Apply(shown, ev)
-		}
-	}
-	listed := make(map[string]string)
-	for e, err := range ks2.List(ctx, "", nil) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		first := bed.newAgent("host-1").start()
+		second := bed.newAgent("host-2", first.bind).start()
+		ctx, c1 := first.connect()
+		_, c2 := second.connect()
+		ks1, err := c1.Keyspace(ctx, "net")
 		if err != nil {
 			t.Fatal(err)
 		}
-		listed[e.Key] = string(e.Value)
-	}
-	same(t, "list", listed, want)
+		ks2, err := c2.Keyspace(ctx, "net")
+		if err != nil {
+			t.Fatal(err)
+		}
+		early, err := ks2.Watch(ctx, "", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer early.Close()
+		want := badEntries()
+		for key, value := range want {
+			if _, err := ks1.Put(ctx, key, []byte(value), nil); err != nil {
+				t.Fatalf("put of a key of %d bytes: %v", len(key), err)
+			}
+		}
+		want["later"] = "still here"
+		if _, err := ks1.Put(ctx, "later", []byte("still here"), nil); err != nil {
+			t.Fatal(err)
+		}
+		bed.must("wait", "--synced", "net", "--addr", second.http)
 
-	same(t, "ls -o json", entriesOf(t, must(t, "ls", "net", "-o", "json", "--addr", second.http), false), want)
-	same(t, "watch -o json", entriesOf(t, must(t, "watch", "net", "--until-synced", "-o", "json", "--addr", second.http), true), want)
-	resp, err := http.Get("http://" + second.http + "/v1/keys/net?values=true")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	same(t, "HTTP list", entriesOf(t, string(body), false), want)
-	for _, form := range []string{"table", "raw"} {
-		for _, args := range [][]string{{"ls", "net"}, {"watch", "net", "--until-synced"}} {
-			out := must(t, append(args, "-o", form, "--addr", second.http)...)
-			if form == "table" && (strings.ContainsRune(out, '\x1b') || !utf8.ValidString(out)) {
-				t.Errorf("%v as a table drives the terminal", args)
-			}
-			if !strings.Contains(out, "later") {
-				t.Errorf("%v as %s lacks the last key", args, form)
+		late, err := ks2.Watch(ctx, "", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer late.Close()
+		for name, w := range map[string]client.Watch{"early": early, "late": late} {
+			shown := make(map[string]string)
+			for !maps.Equal(shown, want) {
+				ev, err := w.Next(ctx)
+				if err != nil {
+					t.Fatalf("%s watch: %v, %d of %d keys", name, err, len(shown), len(want))
+				}
+				clienttest.Apply(shown, ev)
 			}
 		}
-	}
-	for key, value := range want {
-		if strings.ContainsRune(key, 0) {
-			continue // no argument of a program can hold it
+		listed := make(map[string]string)
+		for e, err := range ks2.List(ctx, "", nil) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			listed[e.Key] = string(e.Value)
 		}
-		var e entryLine
-		if err := json.Unmarshal([]byte(must(t, "get", "-o", "json", "--addr", second.http, "--", "net/"+key)), &e); err != nil || e.key() != key || string(e.Value) != value {
-			t.Errorf("get -o json of %s: %v", shortKey(key), err)
+		same(t, "list", listed, want)
+
+		same(t, "ls -o json", entriesOf(t, bed.must("ls", "net", "-o", "json", "--addr", second.http), false), want)
+		same(t, "watch -o json", entriesOf(t, bed.must("watch", "net", "--until-synced", "-o", "json", "--addr", second.http), true), want)
+		resp, err := bed.httpClient(second.http).Get("http://" + second.http + "/v1/keys/net?values=true")
+		if err != nil {
+			t.Fatal(err)
 		}
-		if got := must(t, "get", "-o", "raw", "--addr", second.http, "--", "net/"+key); got != value {
-			t.Errorf("get -o raw of %s: %d bytes, want %d", shortKey(key), len(got), len(value))
+		defer resp.Body.Close()
+		body, err := io.ReadAll(resp.Body)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		same(t, "HTTP list", entriesOf(t, string(body), false), want)
+		for _, form := range []string{"table", "raw"} {
+			for _, args := range [][]string{{"ls", "net"}, {"watch", "net", "--until-synced"}} {
+				out := bed.must(append(args, "-o", form, "--addr", second.http)...)
+				if form == "table" && (strings.ContainsRune(out, '\x1b') || !utf8.ValidString(out)) {
+					t.Errorf("%v as a table drives the terminal", args)
+				}
+				if !strings.Contains(out, "later") {
+					t.Errorf("%v as %s lacks the last key", args, form)
+				}
+			}
+		}
+		for key, value := range want {
+			if strings.ContainsRune(key, 0) {
+				continue // no argument of a program can hold it
+			}
+			var e entryLine
+			if err := json.Unmarshal([]byte(bed.must("get", "-o", "json", "--addr", second.http, "--", "net/"+key)), &e); err != nil || e.key() != key || string(e.Value) != value {
+				t.Errorf("get -o json of %s: %v", shortKey(key), err)
+			}
+			if got := bed.must("get", "-o", "raw", "--addr", second.http, "--", "net/"+key); got != value {
+				t.Errorf("get -o raw of %s: %d bytes, want %d", shortKey(key), len(got), len(value))
+			}
+		}
+	})
 }
 
 // entriesOf reads lines of entries, or the entries of lines of events.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,45 +9,36 @@ import (
 
 // agent --check says every mistake, from wherever it comes, and starts nothing.
 func TestAgentCheck(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	taken, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer taken.Close()
-	aFile := filepath.Join(dir, "file")
-	if err := os.WriteFile(aFile, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	free := []string{"--name", "host-1", "--bind", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir", filepath.Join(dir, "none", "yet")}
-	for _, c := range []struct {
-		name, file string
-		env        map[string]string
-		args       []string
-		want       []string // one mistake each
-	}{
-		{"none", `zone = "a"`, nil, free, nil},
-		{"a file", "zonne = \"a\"\nreap-after = \"1 day\"\nhttp = \"nowhere\"", map[string]string{"MESHKV_SERVER": "perhaps"},
-			[]string{"--data-dir", aFile, "--bind", "10.0.0.1:7950", "--log-store", "paper", "--log-level", "loud", "--max-memory", "2G", "--etcd", "127.0.0.1:0"},
-			[]string{"MESHKV_SERVER", `unknown key "zonne"`, "reap-after", "--log-level", "--log-store", "--max-memory", "not loopback", `http address "nowhere"`, "is a file"}},
-		{"an address that is taken", "", nil, append(free[:6:6], "--data-dir", dir, "--http", taken.Addr().String()), []string{"is taken"}},
-		{"a port of clients that is taken", "", nil, append(free[:len(free):len(free)], "--redis", taken.Addr().String()), []string{"is taken"}},
-		{"servers", "", nil, append(free[:len(free):len(free)], "--bootstrap-servers", "a,b,c"), []string{"--server"}},
-		{"a token without a host", "", nil, append(free[:len(free):len(free)], "--join", "mkvj_secret"), []string{"TOKEN@HOST"}},
-		{"a token that is none", "", nil, append(free[:len(free):len(free)], "--join", "mkvj_secret@127.0.0.1"), []string{"before the @"}},
-		{"no authority", "", nil, append(free[:len(free):len(free)], "--authority", filepath.Join(dir, "missing.pem")), []string{"missing.pem"}},
-	} {
-		t.Run(c.name, func(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		dir := t.TempDir()
+		taken := bed.takenAddr()
+		aFile := filepath.Join(dir, "file")
+		if err := os.WriteFile(aFile, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		free := []string{"--name", "host-1", "--bind", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir", filepath.Join(dir, "none", "yet")}
+		for _, c := range []struct {
+			name, file string
+			env        map[string]string
+			args       []string
+			want       []string // one mistake each
+		}{
+			{"none", `zone = "a"`, nil, free, nil},
+			{"a file", "zonne = \"a\"\nreap-after = \"1 day\"\nhttp = \"nowhere\"", map[string]string{"MESHKV_SERVER": "perhaps"},
+				[]string{"--data-dir", aFile, "--bind", "10.0.0.1:7950", "--log-store", "paper", "--log-level", "loud", "--max-memory", "2G", "--etcd", "127.0.0.1:0"},
+				[]string{"MESHKV_SERVER", `unknown key "zonne"`, "reap-after", "--log-level", "--log-store", "--max-memory", "not loopback", `http address "nowhere"`, "is a file"}},
+			{"an address that is taken", "", nil, append(free[:6:6], "--data-dir", dir, "--http", taken), []string{"is taken"}},
+			{"a port of clients that is taken", "", nil, append(free[:len(free):len(free)], "--redis", taken), []string{"is taken"}},
+			{"servers", "", nil, append(free[:len(free):len(free)], "--bootstrap-servers", "a,b,c"), []string{"--server"}},
+			{"a token without a host", "", nil, append(free[:len(free):len(free)], "--join", "mkvj_secret"), []string{"TOKEN@HOST"}},
+			{"a token that is none", "", nil, append(free[:len(free):len(free)], "--join", "mkvj_secret@127.0.0.1"), []string{"before the @"}},
+			{"no authority", "", nil, append(free[:len(free):len(free)], "--authority", filepath.Join(dir, "missing.pem")), []string{"missing.pem"}},
+		} {
 			args := append([]string{"agent", "--check"}, c.args...)
 			if c.file != "" {
-				path := filepath.Join(t.TempDir(), "meshkv.toml")
-				if err := os.WriteFile(path, []byte(c.file), 0o600); err != nil {
-					t.Fatal(err)
-				}
-				args = append(args, "--config", path)
+				args = append(args, "--config", writeFile(t, c.file))
 			}
-			r := meshkvIn(t, c.env, append(args, "-o", "raw")...)
+			r := bed.command(append(args, "-o", "raw")...).withEnv(c.env).run()
 			code := codeOK
 			if len(c.want) > 0 {
 				code = codeUsage
@@ -58,25 +48,26 @@ func TestAgentCheck(t *testing.T) {
 				lines = nil
 			}
 			if r.code != code || len(lines) != len(c.want) || r.stderr != "" || strings.Contains(r.stdout, "secret") {
-				t.Fatalf("code %d, want %d and %d mistakes:\n%s%s", r.code, code, len(c.want), r.stdout, r.stderr)
+				t.Errorf("%s: code %d, want %d and %d mistakes:\n%s%s", c.name, r.code, code, len(c.want), r.stdout, r.stderr)
 			}
 			for _, want := range c.want {
 				if !strings.Contains(r.stdout, want) {
-					t.Errorf("no mistake has %q:\n%s", want, r.stdout)
+					t.Errorf("%s: no mistake has %q:\n%s", c.name, want, r.stdout)
 				}
 			}
-		})
-	}
-	if _, err := os.Stat(filepath.Join(dir, "none")); !os.IsNotExist(err) {
-		t.Errorf("a check has made the directory: %v", err)
-	}
+		}
+		if _, err := os.Stat(filepath.Join(dir, "none")); !os.IsNotExist(err) {
+			t.Errorf("a check has made the directory: %v", err)
+		}
+	})
 }
 
 // Beside the agent itself its settings have no mistake either.
 func TestAgentCheckBesideIt(t *testing.T) {
-	t.Parallel()
-	a := newAgent(t, "host-1").start()
-	if r := meshkv(t, "agent", "--check", "--name", a.name, "--data-dir", a.dir, "--bind", a.bind, "--http", a.http); r.code != codeOK {
-		t.Errorf("code %d\n%s%s", r.code, r.stdout, r.stderr)
-	}
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		a := bed.newAgent("host-1").start()
+		if r := a.sys.command("agent", "--check", "--name", a.name, "--data-dir", a.dir, "--bind", a.bind, "--http", a.http).run(); r.code != codeOK {
+			t.Errorf("code %d\n%s%s", r.code, r.stdout, r.stderr)
+		}
+	})
 }

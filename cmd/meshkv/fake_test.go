@@ -1,26 +1,14 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"os"
-	"os/signal"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
-
-// withFake as the value of runAsProgram makes a process talk to a fakeNode, in
-// which SIGUSR1 loses what is held.
-const withFake = "fake"
-
-// killSoon, if set, has a fakeNode's process kill a child soon that ignores SIGTERM.
-const killSoon = "MESHKV_TEST_KILL_SOON"
 
 // A fakeNode is a node of which the tests say what it answers. What they say
 // nothing of, panics.
@@ -118,39 +106,17 @@ func (h *fakeHeld) Unlock(ctx context.Context) error {
 
 func (h *fakeHeld) Proclaim(context.Context, []byte) error { return nil }
 
-// fakeProgram is a meshkv process with a fakeNode. It tells on stderr when
-// something is given up.
-func fakeProgram() int {
-	strong := newFakeStrong()
-	strong.unlock = func() error {
-		fmt.Fprintln(os.Stderr, "given up")
-		return nil
-	}
-	usr1 := make(chan os.Signal, 1)
-	signal.Notify(usr1, syscall.SIGUSR1)
-	go func() {
-		<-usr1
-		close(strong.lost)
-	}()
-	a := newApp(os.Stdin, os.Stdout, os.Stderr, os.LookupEnv)
-	a.dial = func(context.Context, string, *client.DialOptions) (remoteNode, error) {
-		return &fakeNode{strong: strong}, nil
-	}
-	a.killAfter = patience // a shell may be slow to heed SIGTERM
-	if os.Getenv(killSoon) != "" {
-		a.killAfter = time.Second
-	}
-	return a.runProcess()
+// fakeCommand prepares a command that talks to n, whatever its address.
+func fakeCommand(t *testing.T, n remoteNode, args ...string) *command {
+	c := newCommand(t, args...)
+	c.app.dial = func(context.Context, string, *client.DialOptions) (remoteNode, error) { return n, nil }
+	return c
 }
 
-// fakeRun runs a command in this process with a fake node.
+// fakeRun runs a command that talks to n.
 func fakeRun(t *testing.T, n remoteNode, stdin string, args ...string) result {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	var stdout, stderr bytes.Buffer
-	a := newApp(strings.NewReader(stdin), &stdout, &stderr, func(string) (string, bool) { return "", false })
-	a.dial = func(context.Context, string, *client.DialOptions) (remoteNode, error) { return n, nil }
-	code := a.run(ctx, args)
-	return result{code, stdout.String(), stderr.String()}
+	c := fakeCommand(t, n, args...)
+	c.app.stdin = strings.NewReader(stdin)
+	return c.run()
 }

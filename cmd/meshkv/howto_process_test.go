@@ -1,3 +1,5 @@
+//go:build integration
+
 package main
 
 import (
@@ -50,9 +52,7 @@ func TestHowTo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	a := newAgent(t, "host-1")
-	a.more = []string{"--server", "--bootstrap-servers", "host-1"}
-	a.start()
+	a := startAgentProcess(t, "host-1", "--server", "--bootstrap-servers", "host-1")
 
 	recipes := strings.Split(manual(t, "howto.md"), "\n## ")[1:]
 	if len(recipes) < 7 {
@@ -67,9 +67,9 @@ func TestHowTo(t *testing.T) {
 			}
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		cmd := exec.CommandContext(ctx, bash, "-euc", strings.ReplaceAll(commands.String(), "10.0.0.8", a.http))
+		cmd := exec.CommandContext(ctx, bash, "-euc", strings.ReplaceAll(commands.String(), "10.0.0.8", a.API))
 		cmd.Dir, cmd.WaitDelay = dir, time.Second
-		cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "HOME="+dir, "MESHKV_ADDR="+a.http)
+		cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "HOME="+dir, raceOptions, "MESHKV_ADDR="+a.API)
 		out, err := cmd.CombinedOutput()
 		cancel()
 		if err != nil || commands.Len() == 0 {

@@ -78,7 +78,7 @@ func TestImportOfAnEtcdSnapshot(t *testing.T) {
 			var stderr bytes.Buffer
 			a, name := newApp(bytes.NewReader(c.file), nil, &stderr, nil), "-"
 			if !stdin {
-				name = saved(t, string(c.file))
+				name = writeFile(t, string(c.file))
 			}
 			got := ""
 			if e, err := a.openExports(name, false); err != nil {

@@ -104,7 +104,7 @@ func TestImportOfFilesAsPeopleLeaveThem(t *testing.T) {
 		for _, stdin := range []bool{false, true} {
 			a, name := newApp(nil, io.Discard, io.Discard, nil), "-"
 			if a.stdin = strings.NewReader(c.text); !stdin {
-				name = saved(t, c.text)
+				name = writeFile(t, c.text)
 			}
 			got := ""
 			if e, err := a.openExports(name, c.force); err != nil {
@@ -144,37 +144,33 @@ func utf16Of(order binary.AppendByteOrder, text string) string {
 
 // All keyspaces of a node come out as one file, and are put again at another node as they were.
 func TestExportOfAllKeyspaces(t *testing.T) {
-	t.Parallel()
-	server := func(name string) *agent {
-		a := newAgent(t, name)
-		a.more = []string{"--server", "--bootstrap-servers", name}
-		return a.start()
-	}
-	old, fresh := server("host-1"), server("host-2")
-	must(t, "keyspace", "create", "locks", "--mode", "strong", "--addr", old.http)
-	must(t, "put", "locks/a", "1", "--addr", old.http)
-	must(t, "put", "net/a", "2", "--addr", old.http)
-	must(t, "put", "net/mine", "3", "--ephemeral", "--addr", old.http)
-	must(t, "put", "zone/a", "4", "--addr", old.http)
-	must(t, "keyspace", "set", "net", "--max-value", "4KiB", "--addr", old.http)
-	file := saved(t, must(t, "export", "--all", "--addr", old.http))
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		old, fresh := bed.startServer("host-1"), bed.startServer("host-2")
+		bed.must("keyspace", "create", "locks", "--mode", "strong", "--addr", old.http)
+		bed.must("put", "locks/a", "1", "--addr", old.http)
+		bed.must("put", "net/a", "2", "--addr", old.http)
+		bed.must("put", "net/mine", "3", "--ephemeral", "--addr", old.http)
+		bed.must("put", "zone/a", "4", "--addr", old.http)
+		bed.must("keyspace", "set", "net", "--max-value", "4KiB", "--addr", old.http)
+		file := writeFile(t, bed.must("export", "--all", "--addr", old.http))
 
-	if r := meshkv(t, "import", "--all", file, "--dry-run", "--addr", fresh.http); r.code != 0 || !strings.Contains(r.stdout, "locks: would be 1 put") {
-		t.Errorf("dry run: %+v", r)
-	}
-	if got := must(t, "import", "--all", file, "--addr", fresh.http); got != "locks: 1 put, 0 deleted, 0 equal\nnet: 1 put, 0 deleted, 0 equal\nzone: 1 put, 0 deleted, 0 equal\n" {
-		t.Errorf("import: %s", got)
-	}
-	if got := must(t, "import", "--all", file, "-o", "raw", "--addr", fresh.http); got != "0\n0\n0\n" {
-		t.Errorf("again: %s", got)
-	}
-	if got := must(t, "keyspace", "ls", "-o", "json", "--addr", fresh.http); !strings.Contains(got, `"name":"locks","mode":"strong"`) || !strings.Contains(got, `"max_value":4096`) {
-		t.Errorf("keyspaces: %s", got)
-	}
-	if got := must(t, "import", "zone", file, "--addr", fresh.http); got != "zone: 0 put, 0 deleted, 1 equal\n" {
-		t.Errorf("one of them: %s", got)
-	}
-	if r := meshkv(t, "import", "copy", file, "--addr", fresh.http); r.code != codeUsage || !strings.Contains(r.stderr, "3 keyspaces, and copy is none") {
-		t.Errorf("one that the file has not: %+v", r)
-	}
+		if r := bed.meshkv("import", "--all", file, "--dry-run", "--addr", fresh.http); r.code != 0 || !strings.Contains(r.stdout, "locks: would be 1 put") {
+			t.Errorf("dry run: %+v", r)
+		}
+		if got := bed.must("import", "--all", file, "--addr", fresh.http); got != "locks: 1 put, 0 deleted, 0 equal\nnet: 1 put, 0 deleted, 0 equal\nzone: 1 put, 0 deleted, 0 equal\n" {
+			t.Errorf("import: %s", got)
+		}
+		if got := bed.must("import", "--all", file, "-o", "raw", "--addr", fresh.http); got != "0\n0\n0\n" {
+			t.Errorf("again: %s", got)
+		}
+		if got := bed.must("keyspace", "ls", "-o", "json", "--addr", fresh.http); !strings.Contains(got, `"name":"locks","mode":"strong"`) || !strings.Contains(got, `"max_value":4096`) {
+			t.Errorf("keyspaces: %s", got)
+		}
+		if got := bed.must("import", "zone", file, "--addr", fresh.http); got != "zone: 0 put, 0 deleted, 1 equal\n" {
+			t.Errorf("one of them: %s", got)
+		}
+		if r := bed.meshkv("import", "copy", file, "--addr", fresh.http); r.code != codeUsage || !strings.Contains(r.stderr, "3 keyspaces, and copy is none") {
+			t.Errorf("one that the file has not: %+v", r)
+		}
+	})
 }

@@ -1,20 +1,16 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
-	"fmt"
-	"io"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/nodetest"
 )
 
 func TestLockCalls(t *testing.T) {
@@ -23,16 +19,17 @@ func TestLockCalls(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"lock", "locks/a", "--", "true"}, "Lock a 15s"},
-		{[]string{"lock", "locks/a/b", "--ttl", "2m", "--", "true"}, "Lock a/b 2m0s"},
-		{[]string{"lock", "locks/a", "--shared", "--", "true"}, "RLock a 15s"},
-		{[]string{"lock", "locks/a", "--places", "3", "--", "true"}, "Semaphore a 3 15s"},
-		{[]string{"elect", "locks/a", "host-1", "--", "true"}, "Campaign a host-1 15s"},
+		{[]string{"lock", "locks/a"}, "Lock a 15s"},
+		{[]string{"lock", "locks/a/b", "--ttl", "2m"}, "Lock a/b 2m0s"},
+		{[]string{"lock", "locks/a", "--shared"}, "RLock a 15s"},
+		{[]string{"lock", "locks/a", "--places", "3"}, "Semaphore a 3 15s"},
+		{[]string{"elect", "locks/a", "host-1"}, "Campaign a host-1 15s"},
 	} {
 		s := newFakeStrong()
 		n := &fakeNode{strong: s}
-		r := fakeRun(t, n, "", c.args...)
-		if r.code != 0 || r.stdout != "" || r.stderr != "" || n.opened != "locks" || !slices.Equal(s.calls, []string{c.want, "Unlock"}) {
+		cmd := fakeCommand(t, n, append(c.args, "-o", "raw")...).start()
+		cmd.stdout.nextLine(t)
+		if r := cmd.interrupt(); r != (result{codeInterrupted, "7\n", "meshkv: interrupted\n"}) || n.opened != "locks" || !slices.Equal(s.calls, []string{c.want, "Unlock"}) {
 			t.Errorf("%v: %+v, keyspace %s, calls %q", c.args, r, n.opened, s.calls)
 		}
 	}
@@ -66,287 +63,54 @@ func TestLockUsage(t *testing.T) {
 
 func TestLockNotObtained(t *testing.T) {
 	t.Parallel()
-	wait := func(ctx context.Context) error {
-		<-ctx.Done()
-		return ctx.Err()
-	}
-	for _, c := range []struct {
-		name string
-		err  func(ctx context.Context) error
-		code int
-	}{
-		{"held by another", wait, codeTimeout},
-		{"no majority", func(ctx context.Context) error { return errors.Join(client.ErrNoQuorum, wait(ctx)) }, codeUnavailable},
-		{"session lost", func(context.Context) error { return client.ErrSessionLost }, codeConflict},
-		{"eventual keyspace", func(context.Context) error { return client.ErrNeedsStrong }, codeError},
-	} {
-		s := newFakeStrong()
-		s.lockErr = c.err
-		r := fakeRun(t, &fakeNode{strong: s}, "", "lock", "locks/a", "--timeout", "10ms", "--", "true")
-		if r.code != c.code || strings.Count(r.stderr, "\n") != 1 || !slices.Equal(s.calls, []string{"Lock a 15s"}) {
-			t.Errorf("%s: got %+v, calls %q; want code %d", c.name, r, s.calls, c.code)
+	synctest.Test(t, func(t *testing.T) {
+		wait := func(ctx context.Context) error {
+			<-ctx.Done()
+			return ctx.Err()
 		}
-	}
-}
-
-// A lock that turns out lost when it is given up was lost while the command ran,
-// however the command ended; one that cannot be given up changes nothing.
-func TestUnlockFails(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		unlock  error
-		command string
-		code    int
-		want    string
-	}{
-		{client.ErrSessionLost, "exit 0", codeConflict, "was lost"},
-		{client.ErrNotHeld, "exit 3", codeConflict, "was lost"},
-		{client.ErrNoQuorum, "exit 3", 3, "given up later, within 15s"},
-	} {
-		s := newFakeStrong()
-		s.unlock = func() error { return fmt.Errorf("unlock: %w", c.unlock) }
-		r := fakeRun(t, &fakeNode{strong: s}, "", "lock", "locks/a", "--", "sh", "-c", c.command)
-		if r.code != c.code || strings.Count(r.stderr, "\n") != 1 || !strings.Contains(r.stderr, c.want) {
-			t.Errorf("%v after %q: got %+v, want code %d and %q", c.unlock, c.command, r, c.code, c.want)
-		}
-	}
-}
-
-// A locked is a meshkv process that holds a lock of a fake node.
-type locked struct {
-	t      *testing.T
-	cmd    *exec.Cmd
-	stdin  io.WriteCloser
-	stdout *bufio.Reader
-	stderr *logBuffer
-}
-
-func startLocked(t *testing.T, args ...string) *locked {
-	t.Helper()
-	return runLocked(t, program(t, args...))
-}
-
-func runLocked(t *testing.T, cmd *exec.Cmd) *locked {
-	t.Helper()
-	cmd.Env = append(cmd.Env, runAsProgram+"="+withFake, "PATH=/usr/bin:/bin")
-	l := &locked{t: t, cmd: cmd, stderr: &logBuffer{}}
-	if cmd.Stderr == nil {
-		cmd.Stderr = l.stderr
-	}
-	var err error
-	if l.stdin, err = cmd.StdinPipe(); err != nil {
-		t.Fatal(err)
-	}
-	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.stdout = bufio.NewReader(stdout)
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	timer := time.AfterFunc(patience, func() {
-		cmd.Process.Kill()
-		stdout.Close() // its child may live on
-	})
-	t.Cleanup(func() {
-		timer.Stop()
-		cmd.Process.Kill() // an error means that it ended before
-		cmd.Wait()
-	})
-	return l
-}
-
-func (l *locked) wantLine(want string) {
-	l.t.Helper()
-	if got, err := l.stdout.ReadString('\n'); got != want+"\n" {
-		l.t.Fatalf("on stdout: got %q, %v; want %q", got, err, want)
-	}
-}
-
-// awaitStderr waits until text is on stderr.
-func (l *locked) awaitStderr(text string) {
-	l.t.Helper()
-	for end := time.Now().Add(patience); !strings.Contains(l.stderr.String(), text); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			l.t.Fatalf("on stderr: got %q, want %q", l.stderr, text)
-		}
-	}
-}
-
-func (l *locked) signal(s syscall.Signal) {
-	l.t.Helper()
-	if err := l.cmd.Process.Signal(s); err != nil {
-		l.t.Fatal(err)
-	}
-}
-
-// wantEnd reads stdout to its end, which comes when no process of the child has
-// it open any more, and checks how meshkv ended.
-func (l *locked) wantEnd(stdout string, code int, stderr string) {
-	l.t.Helper()
-	rest, err := io.ReadAll(l.stdout)
-	if err != nil || string(rest) != stdout {
-		l.t.Errorf("on stdout: got %q, %v; want %q", rest, err, stdout)
-	}
-	l.cmd.Wait() // the state tells more than the error
-	if got := l.cmd.ProcessState.ExitCode(); got != code {
-		l.t.Errorf("code %d, want %d", got, code)
-	}
-	if got := l.stderr.String(); got != stderr {
-		l.t.Errorf("on stderr: got %q, want %q", got, stderr)
-	}
-}
-
-const givenUp = "given up\n"
-
-func TestLockChild(t *testing.T) {
-	t.Parallel()
-	command := func(script string) []string {
-		return []string{"lock", "locks/a", "--", "sh", "-c", "exec 2>/dev/null; " + script} // some shells tell of signals
-	}
-	lock := func(t *testing.T, script string) *locked { return startLocked(t, command(script)...) }
-	stubborn := func(t *testing.T, script string) *locked {
-		cmd := program(t, command(script)...)
-		cmd.Env = append(cmd.Env, killSoon+"=1")
-		return runLocked(t, cmd)
-	}
-	const (
-		forever = "for i in 1 2 3 4 5 6 7 8 9 10; do sleep 2; done; echo went on" // or nearly
-		lost    = "meshkv: lock locks/a was lost while the command ran: another may hold it\n"
-	)
-	t.Run("exit code", func(t *testing.T) {
-		startLocked(t, "lock", "locks/a", "--", "sh", "-c", "echo out; echo err >&2; exit 7").wantEnd("out\n", 7, "err\n"+givenUp)
-	})
-	t.Run("killed", func(t *testing.T) {
-		lock(t, "kill -9 $$").wantEnd("", 128+9, givenUp)
-	})
-	t.Run("environment", func(t *testing.T) {
-		lock(t, "echo $MESHKV_FENCING_TOKEN $MESHKV_LOCK $MESHKV_KEYSPACE $MESHKV_SESSION $MESHKV_ADDR $MESHKV_ELECTION_TOKEN").
-			wantEnd("7 a locks 12 http://127.0.0.1:7951\n", 0, givenUp)
-		startLocked(t, "elect", "locks/a", "host-1", "--", "sh", "-c", "echo $MESHKV_FENCING_TOKEN $MESHKV_ELECTION_TOKEN").wantEnd("7 7\n", 0, givenUp)
-	})
-	t.Run("stdin", func(t *testing.T) {
-		cmd := program(t, "lock", "locks/a", "--", "cat")
-		cmd.Env = append(cmd.Env, runAsProgram+"="+withFake, "PATH=/usr/bin:/bin")
-		cmd.Stdin = strings.NewReader("in")
-		if r := finish(t, cmd); r.code != 0 || r.stdout != "in" {
-			t.Errorf("got %+v", r)
+		for _, c := range []struct {
+			name string
+			err  func(ctx context.Context) error
+			code int
+		}{
+			{"held by another", wait, codeTimeout},
+			{"no majority", func(ctx context.Context) error { return errors.Join(client.ErrNoQuorum, wait(ctx)) }, codeUnavailable},
+			{"session lost", func(context.Context) error { return client.ErrSessionLost }, codeConflict},
+			{"eventual keyspace", func(context.Context) error { return client.ErrNeedsStrong }, codeError},
+		} {
+			s := newFakeStrong()
+			s.lockErr = c.err
+			r := fakeRun(t, &fakeNode{strong: s}, "", "lock", "locks/a", "--timeout", "10s")
+			if r.code != c.code || strings.Count(r.stderr, "\n") != 1 || !slices.Equal(s.calls, []string{"Lock a 15s"}) {
+				t.Errorf("%s: got %+v, calls %q; want code %d", c.name, r, s.calls, c.code)
+			}
 		}
 	})
-	t.Run("signals are passed on", func(t *testing.T) {
-		l := lock(t, "trap 'echo int' INT; trap 'exit 9' TERM; echo ready; "+forever)
-		l.wantLine("ready")
-		for range 3 { // more than end a command that has no child
-			l.signal(syscall.SIGINT)
-			l.wantLine("int")
-		}
-		l.signal(syscall.SIGTERM)
-		l.wantEnd("", 9, givenUp)
-	})
-	t.Run("interrupted child", func(t *testing.T) {
-		l := lock(t, "echo ready; "+forever)
-		l.wantLine("ready")
-		l.signal(syscall.SIGINT)
-		l.wantEnd("", 128+2, givenUp)
-	})
-	t.Run("lost", func(t *testing.T) {
-		l := lock(t, "trap 'echo term; exit 0' TERM; echo ready; "+forever)
-		l.wantLine("ready")
-		l.signal(syscall.SIGUSR1)
-		l.wantEnd("term\n", codeConflict, givenUp+lost)
-	})
-	t.Run("lost, SIGTERM ignored", func(t *testing.T) {
-		l := stubborn(t, "trap '' TERM; echo ready; "+forever)
-		l.wantLine("ready")
-		l.signal(syscall.SIGUSR1)
-		l.wantEnd("", codeConflict, givenUp+lost)
-	})
-	t.Run("lost, a child of the child ignores SIGTERM", func(t *testing.T) {
-		l := stubborn(t, "(trap '' TERM; echo ready; "+forever+") & wait")
-		l.wantLine("ready")
-		l.signal(syscall.SIGUSR1)
-		l.wantEnd("", codeConflict, givenUp+lost)
-	})
-	t.Run("lost while suspended", func(t *testing.T) {
-		l := lock(t, "trap 'echo term; exit 0' TERM; (until grep -q '^State:.T' /proc/$$/status; do sleep 0.01; done; echo ready) & kill -STOP $$; "+forever)
-		l.wantLine("ready")
-		l.signal(syscall.SIGUSR1)
-		l.wantEnd("term\n", codeConflict, givenUp+lost)
-	})
-	t.Run("meshkv is killed", func(t *testing.T) {
-		l := lock(t, "trap 'echo term; exit 0' TERM; echo ready; "+forever)
-		l.wantLine("ready")
-		l.signal(syscall.SIGKILL)
-		l.wantEnd("term\n", -1, "")
-	})
 }
 
-// A lock is held until all that the command started has ended, whatever ended the command itself.
-func TestLockIsHeldForWorkers(t *testing.T) {
-	t.Parallel()
-	const worker = "ulimit -c 0; exec 3<&0; (trap '' HUP TERM; echo ready; read x <&3; echo worker ended >&2) & "
-	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT} {
-		t.Run(s.String(), func(t *testing.T) {
-			t.Parallel()
-			l := startLocked(t, "lock", "locks/a", "--", "sh", "-c", worker+"wait")
-			l.wantLine("ready")
-			l.signal(s)
-			l.awaitStderr("is still held")
-			l.stdin.Close()
-			l.wantEnd("", 128+int(s), l.stderr.String()[:strings.Index(l.stderr.String(), "\n")+1]+"worker ended\n"+givenUp)
-		})
-	}
-	t.Run("the command ends by itself", func(t *testing.T) {
-		t.Parallel()
-		l := startLocked(t, "elect", "locks/a", "host-1", "--", "sh", "-c", worker+"exit 7")
-		l.awaitStderr("is still held")
-		l.stdin.Close()
-		l.awaitStderr("worker ended\n" + givenUp)
-		l.wantEnd("ready\n", 7, l.stderr.String())
-	})
-	t.Run("nobody reads stderr", func(t *testing.T) {
-		t.Parallel()
-		r, w, err := os.Pipe()
-		if err != nil {
-			t.Fatal(err)
+// A second command gets the lock, with a higher fencing token, once the first is
+// interrupted. It exits when a partition makes it lose the lock.
+func TestLockUntilInterrupted(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		addr := "--addr=" + bed.startServer("host-1").http
+		bed.must("keyspace", "create", "locks", "--mode", "strong", "--timeout", "60s", addr)
+		type held struct{ Token uint64 }
+		first := bed.command("lock", "locks/a", "-o", "json", addr).start()
+		before := decode[held](t, first.stdout.nextLine(t))
+		second := bed.command("lock", "locks/a", "-o", "json", addr).start()
+		nodetest.Settle(time.Minute) // several times the TTL
+		if got := second.stdout.String(); got != "" {
+			t.Fatalf("the lock has a second holder: %s", got)
 		}
-		r.Close()
-		defer w.Close()
-		cmd := program(t, "lock", "locks/a", "--grace", "2s", "--", "sh", "-c", "(while :; do sleep 1; done) & exit 7")
-		cmd.Stderr = w
-		runLocked(t, cmd).wantEnd("", 7, "")
-	})
-	t.Run("interrupted in the background", func(t *testing.T) {
-		t.Parallel()
-		l := startLocked(t, "lock", "locks/a", "--", "sh", "-c", "(echo ready; while :; do sleep 1; done) & wait")
-		l.wantLine("ready")
-		l.signal(syscall.SIGINT)
-		l.wantEnd("", 128+2, givenUp)
-	})
-	t.Run("grace", func(t *testing.T) {
-		t.Parallel()
-		l := startLocked(t, "lock", "locks/a", "--grace", "1ms", "--", "sh", "-c", "(while :; do sleep 1; done) & exit 0")
-		l.awaitStderr(givenUp) // a busy machine says first what it waits for
-		l.wantEnd("", 0, l.stderr.String())
-	})
-}
-
-func TestLockWithoutCommand(t *testing.T) {
-	t.Parallel()
-	for form, want := range map[string]string{
-		"table": "lock locks/a is held, token 7, until interrupted", "raw": "7",
-		"json": `{"keyspace":"locks","name":"a","token":7,"session":"12"}`,
-	} {
-		for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
-			l := startLocked(t, "lock", "locks/a", "-o", form)
-			l.wantLine(want)
-			l.signal(s)
-			l.wantEnd("", codeInterrupted, givenUp+"meshkv: interrupted\n")
+		if r := first.interrupt(); r.code != codeInterrupted {
+			t.Errorf("first holder: %+v", r)
 		}
-	}
-	l := startLocked(t, "elect", "locks/a", "host-1")
-	l.wantLine("election locks/a is held, token 7, until interrupted")
-	l.signal(syscall.SIGUSR1)
-	l.wantEnd("", codeConflict, givenUp+"meshkv: election locks/a was lost: another may hold it\n")
+		if after := decode[held](t, second.stdout.nextLine(t)); after.Token <= before.Token {
+			t.Errorf("fencing token %d follows %d", after.Token, before.Token)
+		}
+		bed.cluster.Net.Isolate(bed.operator.machine.Name())
+		if r := second.wait(); r.code != codeConflict || !strings.Contains(r.stderr, "lock locks/a was lost") {
+			t.Errorf("second holder: %+v", r)
+		}
+	})
 }

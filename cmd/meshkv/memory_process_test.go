@@ -1,3 +1,5 @@
+//go:build integration
+
 package main
 
 import (
@@ -13,10 +15,8 @@ import (
 // An agent with little memory refuses puts before it has all of it, says so, and takes them again after deletes.
 func TestAgentWithLittleMemory(t *testing.T) {
 	t.Parallel()
-	a := newAgent(t, "host-1")
-	a.more = []string{"--max-memory", "96MiB"}
-	a.start()
-	c, err := client.Dial(t.Context(), a.http, nil)
+	a := startAgentProcess(t, "host-1", "--max-memory", "96MiB")
+	c, err := client.Dial(t.Context(), a.API, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,9 +40,9 @@ func TestAgentWithLittleMemory(t *testing.T) {
 			t.Fatalf("after %d keys: %v, want client.ErrFull", keys, err)
 		}
 	}
-	eventually(t, "the command and the status say so", func() bool {
+	poll(t, "the command and the status say so", func() bool {
 		fill() // again, since what was on its way to the disk needs no memory any more
-		put, status := meshkv(t, "put", "large/more", "x", "--addr", a.http), meshkv(t, "status", "--addr", a.http)
+		put, status := meshkv(t, "put", "large/more", "x", "--addr", a.API), meshkv(t, "status", "--addr", a.API)
 		return put.code == codeError && strings.Contains(put.stderr, "--max-memory 96MiB") && strings.Contains(put.stderr, "deletes still work") &&
 			strings.Contains(status.stdout, "--max-memory 96MiB")
 	})
@@ -54,7 +54,7 @@ func TestAgentWithLittleMemory(t *testing.T) {
 			t.Fatalf("delete: %v", err)
 		}
 	}
-	eventually(t, "puts are taken again", func() bool {
+	poll(t, "puts are taken again", func() bool {
 		_, err := ks.Put(t.Context(), "more", []byte("x"), nil)
 		return err == nil
 	})

@@ -1,3 +1,5 @@
+//go:build integration
+
 package main
 
 import (
@@ -12,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/freeport"
 )
 
 // Each query of the alert rules and of the dashboard finds its series, in a cluster that
@@ -22,21 +26,17 @@ func TestMonitoring(t *testing.T) {
 		t.Skip("SKIPPED, NOT TESTED: there is no prometheus")
 	}
 	t.Parallel()
-	one := beginSecured(t, "host-1")
-	two := newAgent(t, "host-2", one.joinLine("--server")).start()
-	three := newAgent(t, "host-3", one.joinLine()).start()
+	one := startAgentProcess(t, "host-1", "--init")
+	joinLine := func(flags ...string) string {
+		return strings.TrimSpace(must(t, append([]string{"join-token", "-o", "raw", "--addr", one.socket()}, flags...)...))
+	}
+	two := startAgentProcess(t, "host-2", "--join", joinLine("--server"))
+	three := startAgentProcess(t, "host-3", "--join", joinLine())
 	must(t, "token", "local", "--read", "*", "--addr", one.socket())
 	must(t, "keyspace", "create", "locks", "--mode", "strong", "--addr", one.socket())
 
 	must(t, "put", "net/a", "first", "--addr", two.socket())
-	watch := program(t, "watch", "net/", "--addr", one.socket())
-	if err := watch.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		watch.Process.Kill() // an error means that it ended before
-		watch.Wait()
-	})
+	newCommand(t, "watch", "net/", "--addr", one.socket()).start()
 
 	dir, err := filepath.Abs("../../packaging/monitoring")
 	if err != nil {
@@ -46,7 +46,7 @@ func TestMonitoring(t *testing.T) {
 	queries = append(queries, dashboardQueries(t, filepath.Join(dir, "dashboard.json"))...)
 	own := t.TempDir()
 	config := fmt.Sprintf("global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [%q]\nscrape_configs: [{job_name: meshkv, static_configs: [{targets: [%q, %q, %q]}]}]\n",
-		filepath.Join(dir, "alerts.yaml"), one.http, two.http, three.http)
+		filepath.Join(dir, "alerts.yaml"), one.API, two.API, three.API)
 	if err := os.WriteFile(filepath.Join(own, "prometheus.yml"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -83,54 +83,17 @@ func TestMonitoring(t *testing.T) {
 	}
 }
 
-// startPrometheus starts Prometheus with the configuration in dir, and returns its address. Another process may take the port
-// before Prometheus does, which ends then: it gets another one.
+// startPrometheus starts Prometheus on a free port with the configuration in dir,
+// and returns its address once it serves.
 func startPrometheus(t *testing.T, path, dir string) string {
 	t.Helper()
-	log := &logBuffer{}
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("log of Prometheus:\n%s", log)
-		}
-	})
-	for range 5 {
-		addr := freePort(t)
-		cmd := exec.Command(path, "--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addr)
-		cmd.Stdout, cmd.Stderr = log, log
-		if err := cmd.Start(); err != nil {
-			t.Fatal(err)
-		}
-		ended := make(chan struct{})
-		go func() {
-			cmd.Wait() // the log tells more than the error
-			close(ended)
-		}()
-		t.Cleanup(func() {
-			cmd.Process.Kill() // an error means that it ended before
-			<-ended
-		})
-		if begins(t, log, ended) {
-			return addr
-		}
+	addrs, err := freeport.Addrs(1)
+	if err != nil {
+		t.Fatal(err)
 	}
-	t.Fatal("Prometheus does not start")
-	return ""
-}
-
-// begins waits until Prometheus serves. False: it has ended before.
-func begins(t *testing.T, log *logBuffer, ended <-chan struct{}) bool {
-	t.Helper()
-	late := time.After(patience)
-	for !strings.Contains(log.String(), "Server is ready") {
-		select {
-		case <-ended:
-			return false
-		case <-late:
-			t.Fatal("Prometheus does not become ready")
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
-	return true
+	cmd := exec.Command(path, "--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addrs[0])
+	startProcess(t, cmd).stderr.await(t, "Server is ready")
+	return addrs[0]
 }
 
 func fetch(url string, into any) error {

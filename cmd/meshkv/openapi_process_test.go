@@ -1,3 +1,5 @@
+//go:build integration
+
 package main
 
 import (
@@ -24,17 +26,15 @@ func TestCurlLines(t *testing.T) {
 	if len(lines) < 60 {
 		t.Fatalf("got %d lines, want at least 60", len(lines))
 	}
-	a := newAgent(t, "host-1")
-	a.more = []string{"--server", "--bootstrap-servers", "host-1"}
-	a.start()
-	must(t, "keyspace", "create", "locks", "--mode", "strong", "--voters", "1", "--addr", a.http)
+	a := startAgentProcess(t, "host-1", "--server", "--bootstrap-servers", "host-1")
+	must(t, "keyspace", "create", "locks", "--mode", "strong", "--voters", "1", "--addr", a.API)
 	elsewhere := regexp.MustCompile(`host-4|/recover|/leave|/clients|/join-tokens|/authority/`) // needs further nodes, or a secured one
 	session, token := "", ""
 	for _, l := range lines {
 		if elsewhere.MatchString(l[1]) {
 			continue
 		}
-		line := strings.NewReplacer("localhost:7951", a.http, "SESSION", session, "TOKEN", token).Replace(l[1])
+		line := strings.NewReplacer("localhost:7951", a.API, "SESSION", session, "TOKEN", token).Replace(l[1])
 		// A watch with a timeout ends with code 0 as well.
 		out, err := exec.Command("sh", "-c", curl+" -sS --fail-with-body --max-time 30"+strings.TrimPrefix(line, "curl")).Output()
 		if err != nil {

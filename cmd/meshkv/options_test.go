@@ -1,13 +1,11 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/node"
 )
 
 // flagsOf are the arguments by operation and option. VERSION and SESSION stand for those of the
@@ -27,35 +25,29 @@ var flagsOf = map[string]string{
 
 // What a keyspace does not offer is refused by the command line, with the exit code of an error.
 func TestOptionsOfEveryMode(t *testing.T) {
-	t.Parallel()
-	n, err := node.Start(t.Context(), node.Config{
-		Name: "s1", Bind: "127.0.0.1:0", HTTP: "127.0.0.1:0", DataDir: t.TempDir(), Server: true, BootstrapServers: []string{"s1"},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Stop(context.WithoutCancel(t.Context())) })
-	must(t, "keyspace", "create", "strong", "--mode", "strong", "--voters", "1", "--timeout", "60s", "--addr", n.APIAddr())
-	for _, mode := range []client.Mode{client.ModeEventual, client.ModeStrong} {
-		for _, o := range client.Offers() {
-			name := o.Operation + "." + o.Option
-			if flags, known := flagsOf[name]; !known {
-				t.Errorf("the test does not know the flag of %s", name)
-			} else if flags == "" || o.Operation == "Watch" && o.Refusal(mode) == nil { // which would not end
-				continue
-			}
-			t.Run(string(mode)+"/"+name, func(t *testing.T) {
-				ks, err := n.Keyspace(t.Context(), string(mode))
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		a := bed.startServer("s1")
+		ctx, n := a.connect()
+		bed.must("keyspace", "create", "strong", "--mode", "strong", "--voters", "1", "--timeout", "60s", "--addr", a.http)
+		for _, mode := range []client.Mode{client.ModeEventual, client.ModeStrong} {
+			for _, o := range client.Offers() {
+				name := o.Operation + "." + o.Option
+				if flags, known := flagsOf[name]; !known {
+					t.Errorf("the test does not know the flag of %s", name)
+				} else if flags == "" || o.Operation == "Watch" && o.Refusal(mode) == nil { // which would not end
+					continue
+				}
+				ks, err := n.Keyspace(ctx, string(mode))
 				if err != nil {
 					t.Fatal(err)
 				}
-				v, err := ks.Put(t.Context(), "a", []byte("1"), nil)
+				v, err := ks.Put(ctx, "a", []byte("1"), nil)
 				if err != nil {
 					t.Fatal(err)
 				}
 				command := map[string]string{"Put": "put KS/a 2", "Get": "get KS/a", "Delete": "del KS/a", "List": "ls KS", "Watch": "watch KS"}[o.Operation]
 				line := strings.NewReplacer("KS", string(mode), "VERSION", v.String(), "CURSOR", "1").Replace(command + " " + flagsOf[name])
-				r := meshkv(t, append(strings.Fields(line), "--addr", n.APIAddr(), "--timeout", "20s")...)
+				r := bed.meshkv(append(strings.Fields(line), "--addr", a.http, "--timeout", "20s")...)
 				refused := ""
 				for _, sentinel := range []error{client.ErrNeedsStrong, client.ErrNeedsEventual} {
 					if errors.Is(o.Refusal(mode), sentinel) {
@@ -65,13 +57,13 @@ func TestOptionsOfEveryMode(t *testing.T) {
 				if refused != "" && (r.code != codeError || !strings.Contains(r.stderr, refused)) {
 					t.Errorf("%s: got %+v, want it refused: %s", line, r, refused)
 				}
-				if e, err := ks.Get(t.Context(), "a", nil); refused != "" && (err != nil || string(e.Value) != "1") {
+				if e, err := ks.Get(ctx, "a", nil); refused != "" && (err != nil || string(e.Value) != "1") {
 					t.Errorf("%s: left %q, %v", line, e.Value, err)
 				}
 				if needs := strings.Contains(r.stderr, "needs a strong") || strings.Contains(r.stderr, "not offered by"); refused == "" && needs {
 					t.Errorf("%s: got %+v, want it to be honoured", line, r)
 				}
-			})
+			}
 		}
-	}
+	})
 }

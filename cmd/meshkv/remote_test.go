@@ -1,13 +1,7 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
-	"context"
-	"io"
-	"net"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 )
@@ -22,54 +16,28 @@ func TestTimeoutOfCalls(t *testing.T) {
 	}
 }
 
-// A watch whose node is gone for good says so and ends.
+// A watch exits with an error when its node stays unreachable.
 func TestWatchOfNodeThatIsGone(t *testing.T) {
-	t.Parallel()
-	node := newAgent(t, "host-1").start()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	stdout, w := io.Pipe()
-	var stderr bytes.Buffer
-	a := newApp(nil, w, &stderr, func(string) (string, bool) { return "", false })
-	a.watchPatience = 300 * time.Millisecond
-	code := make(chan int, 1)
-	go func() {
-		defer w.Close()
-		code <- a.run(ctx, []string{"watch", "net", "--addr", node.http, "--timeout", "0"})
-	}()
-	r := bufio.NewReader(stdout)
-	if line, err := r.ReadString('\n'); err != nil || line != "synced\n" {
-		t.Fatalf("got %q, %v", line, err)
-	}
-	node.signal(syscall.SIGKILL)
-	if line, err := r.ReadString('\n'); err != io.EOF {
-		t.Errorf("got %q, %v; want the end", line, err)
-	}
-	if got := <-code; got != codeUnavailable {
-		t.Errorf("code %d, want %d", got, codeUnavailable)
-	}
-	if line := stderr.String(); strings.Count(line, "\n") != 1 || !strings.Contains(line, node.http+" was not reachable for 300ms") {
-		t.Errorf("got %q", line)
-	}
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		a := bed.newAgent("host-1").start()
+		watch := bed.command("watch", "net", "--addr", a.http, "--timeout", "0").start()
+		watch.stdout.await(t, "synced\n")
+		a.kill()
+		r := watch.wait()
+		if r.code != codeUnavailable || r.stdout != "synced\n" || strings.Count(r.stderr, "\n") != 1 || !strings.Contains(r.stderr, a.http+" was not reachable for 30s") {
+			t.Errorf("got %+v, want code %d and one line on stderr", r, codeUnavailable)
+		}
+	})
 }
 
-// Of several addresses the first that can be reached is asked.
+// A command uses the first of several addresses that it can reach.
 func TestSeveralAddresses(t *testing.T) {
-	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.Close() // nobody is there
-	node := newAgent(t, "host-1").start()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	for _, args := range []string{"counter add stats/logins 5", "counter get stats/logins", "keyspace rm stats"} {
-		var stdout, stderr bytes.Buffer
-		a := newApp(nil, &stdout, &stderr, func(string) (string, bool) { return "", false })
-		code := a.run(ctx, append(strings.Fields(args), "--addr", l.Addr().String()+","+node.http))
-		if code != 0 || args == "counter get stats/logins" && stdout.String() != "5\n" {
-			t.Errorf("%s: %d %q %s", args, code, &stdout, &stderr)
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		addrs := "--addr=" + bed.deadAddr() + "," + bed.newAgent("host-1").start().http
+		bed.must("counter", "add", "stats/logins", "5", addrs)
+		if got := bed.must("counter", "get", "stats/logins", addrs); got != "5\n" {
+			t.Errorf("counter get: got %q", got)
 		}
-	}
+		bed.must("keyspace", "rm", "stats", addrs)
+	})
 }

@@ -1,3 +1,5 @@
+//go:build integration
+
 package main
 
 import (
@@ -41,7 +43,7 @@ func TestInitOnTerminal(t *testing.T) {
 	if len(seen) != 4 || len(joins) != 2 || !strings.HasPrefix(seen[0], "cluster ") || !strings.HasPrefix(joins[0], "mkvs_") || !strings.HasPrefix(joins[1], "mkvj_") {
 		t.Fatalf("got %q", seen)
 	}
-	newAgent(t, "host-2", joins[0]).start()
+	startAgentProcess(t, "host-2", "--join", joins[0])
 	if _, err := user.WriteString("\x03"); err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-//go:build unix
+//go:build integration && unix
 
 package main
 
@@ -15,6 +15,7 @@ import (
 
 // TestUnderServiceManager tells the manager that the node serves, that it lives, and that it stops.
 func TestUnderServiceManager(t *testing.T) {
+	t.Parallel()
 	dir, err := os.MkdirTemp("", "notify") // a short name: a socket has about 100 bytes
 	if err != nil {
 		t.Fatal(err)
@@ -39,14 +40,14 @@ func TestUnderServiceManager(t *testing.T) {
 			}
 		}
 	}
-	a := newAgent(t, "host-1")
-	a.env = []string{"NOTIFY_SOCKET=" + socket, "WATCHDOG_USEC=300000"}
-	a.start()
+	cmd := agentProgram(t, "host-1", t.TempDir())
+	cmd.Env = append(cmd.Env, "NOTIFY_SOCKET="+socket, "WATCHDOG_USEC=300000")
+	a := startAgentProgram(t, cmd)
 	hears("READY=1")
 	hears("WATCHDOG=1")
 	hears("WATCHDOG=1")
-	if code := a.signal(syscall.SIGTERM); code != 0 {
-		t.Errorf("code %d\n%s", code, a.log.String())
+	if r := a.stopWith(syscall.SIGTERM); r.code != codeOK {
+		t.Errorf("SIGTERM: code %d", r.code)
 	}
 	hears("STOPPING=1")
 }
@@ -69,11 +70,9 @@ func TestRootBecomesOwner(t *testing.T) {
 	if err := os.Chown(dir, nobody, nobody); err != nil {
 		t.Fatal(err)
 	}
-	a := newAgent(t, "host-1")
-	a.dir = dir
-	a.start()
-	if code := a.signal(syscall.SIGTERM); code != 0 {
-		t.Errorf("code %d\n%s", code, a.log.String())
+	a := startAgentProgram(t, agentProgram(t, "host-1", dir))
+	if r := a.stopWith(syscall.SIGTERM); r.code != codeOK {
+		t.Errorf("SIGTERM: code %d", r.code)
 	}
 	files := 0
 	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {

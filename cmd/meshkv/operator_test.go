@@ -3,7 +3,6 @@ package main
 import (
 	"archive/tar"
 	"compress/gzip"
-	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -11,6 +10,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/nodetest"
 )
 
 // unpackArchive reads an archive as far as it goes, by the names below its folder.
@@ -45,72 +47,55 @@ func unpackArchive(t *testing.T, path string) map[string]string {
 
 // Operators look into agents, and change the level of a log, over the API of one of them.
 func TestOperateAgents(t *testing.T) {
-	t.Parallel()
-	first := newAgent(t, "host-1")
-	config := filepath.Join(t.TempDir(), "meshkv.toml")
-	write := func(text string) {
-		t.Helper()
-		if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		first := bed.newAgent("host-1")
+		config := filepath.Join(t.TempDir(), "meshkv.toml")
+		write := func(text string) {
+			t.Helper()
+			if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	write(`log-level = "info"`)
-	first.more = []string{"--config", config}
-	first.start()
-	second := newAgent(t, "host-2", first.bind).start()
-	first.awaitAlive(2)
-	must(t, "put", "hosts/a", "a value that is nobody's business", "--addr", first.http)
+		write(`log-level = "info"`)
+		first.flags = []string{"--config", config}
+		first.start()
+		second := bed.newAgent("host-2", first.bind).start()
+		first.awaitAlive(2)
+		bed.must("put", "hosts/a", "a value that is nobody's business", "--addr", first.http)
 
-	t.Run("reload", func(t *testing.T) {
 		write("log-level = \"debug\"\nmax-memory = \"1GiB\"\nzone = \"a\"")
 		var done struct {
 			Level            string `json:"log_level"`
 			Changed, Restart []string
 		}
-		if err := json.Unmarshal([]byte(must(t, "reload", "--addr", first.http, "-o", "json")), &done); err != nil {
+		if err := json.Unmarshal([]byte(bed.must("reload", "--addr", first.http, "-o", "json")), &done); err != nil {
 			t.Fatal(err)
 		}
 		if done.Level != "debug" || strings.Join(done.Changed, " ") != "log-level max-memory" || strings.Join(done.Restart, " ") != "zone" {
 			t.Errorf("got %+v", done)
 		}
-		if out := must(t, "reload", "--log-level", "warn", "--addr", second.http); !strings.Contains(out, "warn") {
+		if out := bed.must("reload", "--log-level", "warn", "--addr", second.http); !strings.Contains(out, "warn") {
 			t.Errorf("got %s", out)
 		}
 		write("log-level = \"loud\"")
 		for _, args := range [][]string{{"--addr", first.http}, {"--addr", second.http}, {"--log-level", "loud", "--addr", first.http}} {
-			if r := meshkv(t, append([]string{"reload"}, args...)...); r.code != codeUsage {
+			if r := bed.meshkv(append([]string{"reload"}, args...)...); r.code != codeUsage {
 				t.Errorf("reload %v: code %d\n%s", args, r.code, r.stderr)
 			}
 		}
-	})
-	t.Run("top", func(t *testing.T) {
-		ctx, cancel := context.WithCancelCause(t.Context())
-		defer cancel(nil)
-		r, w := io.Pipe()
-		a := newApp(nil, w, io.Discard, func(string) (string, bool) { return "", false })
-		ended := make(chan int, 1)
-		go func() {
-			defer w.Close()
-			ended <- a.run(ctx, []string{"top", "--every", "100ms", "-o", "json", "--addr", first.http})
-		}()
-		for lines, l := json.NewDecoder(r), (activity{}); len(l.Nodes) != 2 || !l.Nodes[1].Asked || len(l.Keyspaces) != 1; { // a node may answer late
-			l = activity{}
-			if err := lines.Decode(&l); err != nil {
-				t.Fatal(err)
-			}
+
+		top := bed.command("top", "--every", "100ms", "-o", "json", "--addr", first.http).start()
+		if l := decode[activity](t, top.stdout.nextLine(t)); len(l.Nodes) != 2 || !l.Nodes[1].Asked || len(l.Keyspaces) != 1 {
+			t.Errorf("top: got %+v", l)
 		}
-		cancel(errInterrupted)
-		r.Close()
-		<-ended
-	})
-	t.Run("debug", func(t *testing.T) {
-		var files map[string]string
-		eventually(t, "an archive has all", func() bool { // a node may answer late
-			path := filepath.Join(t.TempDir(), "all.tar.gz")
-			must(t, "debug", "--out", path, "--addr", first.http)
-			files = unpackArchive(t, path)
-			return !strings.Contains(files["missing.txt"], "host-")
-		})
+		top.interrupt()
+
+		path := filepath.Join(t.TempDir(), "all.tar.gz")
+		bed.must("debug", "--out", path, "--addr", first.http)
+		files := unpackArchive(t, path)
+		if strings.Contains(files["missing.txt"], "host-") {
+			t.Errorf("the archive lacks files of a node:\n%s", files["missing.txt"])
+		}
 		for name, want := range map[string]string{
 			"findings.json": "[", "members.json": "host-2", "host-1/status.json": "keyspaces", "host-2/settings.toml": `name = "host-2"`, "host-2/log.txt": "node started",
 			"host-1/metrics.txt": "meshkv_api_requests_total", "host-2/goroutines.txt": "goroutine 1", "host-1/heap.pprof": "", "host-2/cpu.pprof": "",
@@ -124,24 +109,16 @@ func TestOperateAgents(t *testing.T) {
 				t.Errorf("%s has a value", name)
 			}
 		}
-	})
-	t.Run("debug, interrupted", func(t *testing.T) {
-		path := filepath.Join(t.TempDir(), "some.tar.gz")
-		ctx, cancel := context.WithCancelCause(t.Context())
-		defer cancel(nil)
-		a := newApp(nil, io.Discard, io.Discard, func(string) (string, bool) { return "", false })
-		ended := make(chan int, 1)
-		go func() { ended <- a.run(ctx, []string{"debug", "--out", path, "--addr", first.http}) }()
-		eventually(t, "the archive has something", func() bool {
-			info, err := os.Stat(path)
-			return err == nil && info.Size() > 1000
-		})
-		cancel(errInterrupted)
-		if code := <-ended; code != codeInterrupted {
-			t.Errorf("code %d", code)
+
+		// An interrupted debug command keeps what it has collected.
+		path = filepath.Join(t.TempDir(), "some.tar.gz")
+		debug := bed.command("debug", "--out", path, "--addr", first.http).start()
+		nodetest.Settle(time.Second) // it now waits for the CPU profiles
+		if r := debug.interrupt(); r.code != codeInterrupted {
+			t.Errorf("interrupted: %+v", r)
 		}
-		if files := unpackArchive(t, path); files["version.txt"] == "" {
-			t.Errorf("got %d files", len(files))
+		if files := unpackArchive(t, path); files["version.txt"] == "" || files["host-2/log.txt"] == "" {
+			t.Errorf("interrupted: got %d files", len(files))
 		}
 	})
 }

@@ -2,8 +2,7 @@ package main
 
 import (
 	"encoding/json"
-	"os"
-	"path/filepath"
+	"fmt"
 	"reflect"
 	"strconv"
 	"strings"
@@ -11,37 +10,28 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/tier"
 )
-
-// strangers is how many servers are started under the names of live ones, in each cluster; MESHKV_STRANGERS sets it for a campaign.
-func strangers(t *testing.T) int {
-	text := os.Getenv("MESHKV_STRANGERS")
-	if text == "" {
-		return 2
-	}
-	n, err := strconv.Atoi(text)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return n
-}
 
 // A server that is started by mistake under the name of a live one, with a directory of its own, is not registered: no replica moves, and none is
 // deleted, whomever the stranger joins.
 func TestStrangerUnderTheNameOfALiveServer(t *testing.T) {
 	t.Parallel()
-	t.Run("3 servers", func(t *testing.T) { t.Parallel(); strangersCome(t, 3) })
-	t.Run("5 servers", func(t *testing.T) { t.Parallel(); strangersCome(t, 5) })
+	for _, servers := range []int{3, 5} {
+		t.Run(fmt.Sprint(servers, " servers"), func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) { strangersCome(t, bed, servers) })
+		})
+	}
 }
 
-func strangersCome(t *testing.T, servers int) {
+func strangersCome(t *testing.T, bed *testbed, servers int) {
 	var names, seeds []string
 	for i := range servers {
 		names = append(names, "s"+strconv.Itoa(i+1))
 	}
 	server := func(name string, join ...string) *agent {
-		a := newAgent(t, name, join...)
-		a.more = []string{"--server", "--bootstrap-servers", strings.Join(names, ",")}
+		a := bed.newAgent(name, join...)
+		a.flags = []string{"--server", "--bootstrap-servers", strings.Join(names, ",")}
 		return a
 	}
 	var live []*agent
@@ -53,25 +43,24 @@ func strangersCome(t *testing.T, servers int) {
 		a.awaitAlive(servers)
 	}
 	at := "--addr=" + live[0].http
-	must(t, "keyspace", "create", "locks", "--mode", "strong", "--voters", strconv.Itoa(servers), "--timeout", "60s", at)
+	bed.must("keyspace", "create", "locks", "--mode", "strong", "--voters", strconv.Itoa(servers), "--timeout", "60s", at)
 	voters := func(keyspace string) (is struct{ Voters []client.StrongVoter }) {
 		t.Helper()
-		if err := json.Unmarshal([]byte(must(t, "voters", keyspace, "-o", "json", at)), &is); err != nil {
+		if err := json.Unmarshal([]byte(bed.must("voters", keyspace, "-o", "json", at)), &is); err != nil {
 			t.Fatal(err)
 		}
 		return is
 	}
 	locks, system := voters("locks"), voters("_system")
-	for i := range strangers(t) {
+	for i := range tier.Size(2, 20) {
 		name := names[i%servers]
 		join := seeds
 		if i%2 == 1 { // one only, which may be the one whose name it has
 			join = seeds[i/2%servers:][:1]
 		}
 		s := server(name, join...)
-		s.dir = filepath.Join(t.TempDir(), name)
 		began := time.Now()
-		if s.launch() == nil {
+		if s.tryStart() {
 			s.settled()
 		}
 		t.Logf("stranger %d, %s, joined %d of %d and ended after %v", i+1, name, len(join), servers, time.Since(began).Round(time.Second))
@@ -79,7 +68,7 @@ func strangersCome(t *testing.T, servers int) {
 			t.Fatalf("a second %s that joined %v was registered", name, join)
 		}
 	}
-	must(t, "put", "locks/key", "value", "--timeout", "60s", at)
+	bed.must("put", "locks/key", "value", "--timeout", "60s", at)
 	if now := voters("locks"); !reflect.DeepEqual(now, locks) {
 		t.Errorf("voters of locks are %+v, before %+v", now, locks)
 	}
@@ -95,27 +84,20 @@ func strangersCome(t *testing.T, servers int) {
 	}
 }
 
-// settled waits until a server has ended, knows whether it is registered, or has still met nobody after ten seconds, as one does whose only seed is the
-// one with its name; and ends it.
+// settled waits until a server exits, learns whether it is registered, or has
+// found no other server for ten seconds, as happens when its only seed has the
+// same name. Then it kills the server.
 func (a *agent) settled() {
 	a.t.Helper()
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		a.cmd.Wait()
-	}()
-	ticker := time.NewTicker(50 * time.Millisecond)
-	defer ticker.Stop()
-	deadline := time.After(patience)
-	for log := ""; !strings.Contains(log, "registered") && strings.Count(log, "system group waits for servers") < 2; log = a.log.String() {
-		select {
-		case <-ended:
-			return
-		case <-ticker.C:
-		case <-deadline:
-			a.t.Fatalf("%s neither ends nor learns whether it is registered", a.name)
-		}
+	if a.log.until(func(log string) bool {
+		return strings.Contains(log, "registered") || strings.Count(log, "system group waits for servers") >= 2
+	}) {
+		a.kill()
+		return
 	}
-	a.cmd.Process.Kill() // an error means that it has ended
-	<-ended
+	select {
+	case <-a.cmd.done:
+	case <-time.After(time.Second):
+		a.t.Fatalf("%s neither exits nor learns whether it is registered", a.name)
+	}
 }

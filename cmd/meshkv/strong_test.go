@@ -1,0 +1,64 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// The commands about strong keyspaces do with a real node what they do with a fake
+// one.
+func TestStrongCommands(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		dev := bed.newSystem().command("dev", "-o", "json").start()
+		addr := decode[addresses](t, dev.stdout.nextLine(t)).API
+		run := func(code int, want string, args ...string) {
+			t.Helper()
+			r := bed.command(args...).withEnv(map[string]string{"MESHKV_ADDR": addr}).run()
+			if r.code != code || !strings.Contains(r.stdout+r.stderr, want) {
+				t.Errorf("meshkv %s: got %+v, want code %d and %q", strings.Join(args, " "), r, code, want)
+			}
+		}
+		run(codeOK, "locks: created, strong", "keyspace", "create", "locks", "--mode", "strong", "--timeout", "60s")
+		run(codeOK, "locks: created, strong", "keyspace", "create", "locks", "--mode", "strong")
+		run(codeConflict, "conflict", "keyspace", "create", "locks", "--mode", "eventual")
+		run(codeOK, "dev", "voters", "locks")
+		run(codeOK, "version 2", "put", "locks/a", "1", "--if-absent")
+		run(codeConflict, "conflict", "put", "locks/a", "2", "--if-absent")
+		run(codeOK, "version 3", "cas", "locks/a", "2", "--if-version", "2")
+		run(codeConflict, "conflict", "cas", "locks/a", "3", "--if-version", "2")
+		run(codeConflict, "conflict", "del", "locks/a", "--if-version", "2")
+		run(codeOK, "1", "get", "locks/a", "--revision", "2", "-o", "raw")
+		run(codeOK, "2", "get", "locks/a", "--consistency", "linearizable", "-o", "raw")
+		run(codeUsage, "get locks/a: revision is in the future: the keyspace has not come to it yet", "get", "locks/a", "--revision", "99")
+		run(codeOK, "3\t2\n2\t1\n", "history", "locks/a", "-o", "raw")
+		run(codeOK, "vni: 1 to 9", "pool", "locks/vni", "define", "1", "9")
+		run(codeOK, "1, token 1", "pool", "locks/vni", "alloc")
+		run(codeOK, "strong", "keyspace", "info", "locks")
+		run(codeOK, "dev/", "keyspace", "check", "locks")
+		run(codeOK, "dev may hold replicas", "decommission", "dev", "--undo")
+		run(codeNotFound, "server none", "decommission", "none", "--undo")
+		run(codeError, "locks is strong", "keyspace", "freeze", "locks")
+		export := writeFile(t, bed.must("export", "locks", "--addr", addr))
+		run(codeOK, "version", "put", "locks/a", "9")
+		run(codeOK, "locks: 1 put, 0 deleted, 0 equal", "import", "locks", export)
+		run(codeOK, "2", "get", "locks/a", "-o", "raw")
+		run(codeError, "locks is strong", "keyspace", "rollback", "locks", export)
+		run(codeError, "data types", "import", "locks", exported(t, "x", putAgain("b", client.Change{Verb: client.VerbPut}), putAgain("c", client.Change{Verb: client.VerbCounterAdd})))
+		run(codeNotFound, "", "get", "locks/b")
+
+		run(codeOK, "stored", "put", "net/a", "1")
+		run(codeOK, "put", "history", "net/a")
+		run(codeError, "keyspace create KS --mode strong", "put", "net/a", "2", "--if-absent")
+		run(codeError, "keyspace create KS --mode strong", "lock", "net/x")
+		run(codeError, "keyspace create KS --mode strong", "voters", "net")
+		run(codeError, "keyspace create KS --mode strong", "keyspace", "check", "net")
+		run(codeError, "keyspace create KS --mode strong", "keyspace", "recover", "net", "--survivor", "a", "--yes")
+		run(codeNotFound, "voters: not found: not in the catalog: strong keyspace none", "voters", "none")
+		run(codeError, "keyspace create KS --mode strong", "get", "net/a", "--consistency", "linearizable")
+		run(codeNotFound, "none", "keyspace", "info", "none")
+		run(codeOK, "removed", "keyspace", "rm", "locks")
+		run(codeNotFound, "", "keyspace", "info", "locks")
+	})
+}
