@@ -9,6 +9,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 var (
@@ -400,7 +402,7 @@ func TestAllHistories(t *testing.T) {
 			t.Logf("%d histories of up to %d ops; %d new sets of ops in all orders, %d in sessions; %v",
 				x.histories, x.deeds, len(seen.ordered)-orders, len(seen.joined)-joins, time.Since(start).Round(time.Millisecond))
 			x.deeds = maxDeeds
-			rng := rand.New(rand.NewPCG(rand.Uint64(), 1))
+			rng := rand.New(rand.NewPCG(tier.Seed(t), 1))
 			for range *someOrder {
 				x.wander(rng)
 			}

@@ -353,6 +353,7 @@ func TestCoalesceIsBoth(t *testing.T) {
 			t.Fatal("an operand changed")
 		}
 	})
+	t.Logf("%d pairs were coalesced", merged)
 	if merged == 0 {
 		t.Error("nothing was ever coalesced")
 	}

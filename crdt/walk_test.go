@@ -6,6 +6,8 @@ import (
 	"maps"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 var typeSteps = flag.Int("type-steps", 10_000, "steps of the random walk over replicas with all types")
@@ -14,8 +16,7 @@ var typeSteps = flag.Int("type-steps", 10_000, "steps of the random walk over re
 // come back, and start again: counters show what was added and not reset, bounded ones stay above their bounds, and replicas with equal
 // digests show the same.
 func TestTypesWalk(t *testing.T) {
-	seed := rand.Uint64N(1e12)
-	t.Logf("seed %d", seed)
+	seed := tier.Seed(t)
 	for i := 0; i < *typeSteps; i += 500 {
 		w := newWalk(t, seed+uint64(i))
 		for range min(500, *typeSteps-i) {

@@ -22,5 +22,5 @@
 //
 //	go test ./crdt/model -schedules 100000 -timeout 2h    # a campaign
 //	go test ./crdt/model -run Schedules -schedules 1 -seed N   # one schedule again
-//	go test ./crdt/model -run Mutants -mutants -1 -v   # what finds each mutant
+//	go test -tags integration ./crdt/model -run Mutant -mutants -1 -v   # what finds each mutant
 package model

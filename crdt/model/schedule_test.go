@@ -2,31 +2,29 @@ package model
 
 import (
 	"flag"
-	"math/rand/v2"
 	"reflect"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 var (
-	schedules = flag.Int("schedules", defaultSchedules, "random schedules to run")
+	schedules = flag.Int("schedules", tier.Size(400, 5_000), "random schedules to run")
 	steps     = flag.Int("steps", 400, "steps of each")
-	seed      = flag.Uint64("seed", 0, "seed of the first schedule, the next ones follow; 0 takes a fresh one")
+	seed      = flag.Uint64("seed", 0, "seed of the first schedule, the next ones follow; 0 takes a fixed one, or in the campaign a fresh one")
 )
 
-// firstSeed is the flag, or a fresh seed.
-func firstSeed() uint64 {
+// firstSeed returns the -seed flag, or the default of the tier.
+func firstSeed(t *testing.T) uint64 {
 	if *seed != 0 {
 		return *seed
 	}
-	return rand.Uint64N(1e12) + 1
+	return tier.Seed(t)
 }
 
 func TestSchedules(t *testing.T) {
-	first := firstSeed()
+	first := firstSeed(t)
 	n := *schedules
-	if testing.Short() {
-		n = min(n, 200)
-	}
 	t.Logf("%d schedules of %d steps from seed %d", n, *steps, first)
 	var all tally
 	sum := reflect.ValueOf(&all).Elem()
@@ -51,7 +49,7 @@ func TestSchedules(t *testing.T) {
 
 // The same seed is the same schedule.
 func TestScheduleReplays(t *testing.T) {
-	first := firstSeed()
+	first := firstSeed(t)
 	for i := range uint64(20) {
 		a, _ := run(first+i, *steps, bugNone)
 		if b, _ := run(first+i, *steps, bugNone); a != b {
