@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -32,112 +33,118 @@ func watched(t *testing.T, w client.Watch, n int) (out []string) {
 
 // A watch tells of every write in the order of what their writers had seen, though all come in one frame.
 func TestWatchInCausalOrder(t *testing.T) {
-	p := causalPair(t)
-	p.run(time.Second)
-	w, err := p.b.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer w.Close()
-	next(t, w) // synced
-	put(t, p.a, "z", "post", nil)
-	put(t, p.a, "a", "reply", nil)
-	if _, err := p.a.Delete(t.Context(), "z", nil); err != nil {
-		t.Fatal(err)
-	}
-	put(t, p.a, "a", "gone", nil)
-	p.run(200 * time.Millisecond)
-	want := []string{"z=post", "a=reply", "z=", "a=gone"}
-	if got := watched(t, w, 4); !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		p := causalPair(t)
+		p.run(time.Second)
+		w, err := p.b.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer w.Close()
+		next(t, w) // synced
+		put(t, p.a, "z", "post", nil)
+		put(t, p.a, "a", "reply", nil)
+		if _, err := p.a.Delete(t.Context(), "z", nil); err != nil {
+			t.Fatal(err)
+		}
+		put(t, p.a, "a", "gone", nil)
+		p.run(200 * time.Millisecond)
+		want := []string{"z=post", "a=reply", "z=", "a=gone"}
+		if got := watched(t, w, 4); !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	})
 }
 
 // What a reconciliation brings is shown at once, and told in the order in which it was written. Nothing of it can be seen
 // before, nor be removed by a write that has not seen it.
 func TestReconciliationInCausalOrder(t *testing.T) {
-	p := causalPair(t)
-	put(t, p.a, "common", "1", nil)
-	p.run(3 * time.Second)
-	p.cut()
-	w, err := p.b.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer w.Close()
-	next(t, w)
-	var want []string
-	for i := range 50 {
-		key := fmt.Sprintf("k%02d", 99-i)
-		put(t, p.a, key, "v", nil)
-		want = append(want, key+"=v")
-	}
-	p.link()
-	early := 0
-	move := func(from *Keyspace, to gossip.PeerID, dest *Keyspace, name gossip.PeerID) bool {
-		frame, ok := from.NextFrame(p.now, to, nil, 1<<10) // so small that a session takes several
-		if ok {
-			if err := dest.Step(p.now, name, frame); err != nil {
-				t.Fatal(err)
-			}
+	synctest.Test(t, func(t *testing.T) {
+		p := causalPair(t)
+		put(t, p.a, "common", "1", nil)
+		p.run(3 * time.Second)
+		p.cut()
+		w, err := p.b.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
+		if err != nil {
+			t.Fatal(err)
 		}
-		return ok
-	}
-	for end := p.now.Add(time.Minute); p.now.Before(end) && get(t, p.b, "k99") != "v"; {
-		p.a.Tick(p.now)
-		p.b.Tick(p.now)
-		p.now = p.now.Add(10 * time.Millisecond)
-		for moved := true; moved; moved = move(p.a, "b", p.b, "a") || move(p.b, "a", p.a, "b") {
-			if n := p.b.rep.Aside(); n > 0 && early == 0 {
-				early = n
-				if get(t, p.b, "k99") != "" {
-					t.Fatal("shown before the session's end")
-				}
-				if _, err := p.b.Put(t.Context(), "k99", []byte("unseen"), nil); err != nil {
-					t.Fatal(err)
-				}
-				if _, err := p.b.Delete(t.Context(), "k99", nil); err != nil {
+		defer w.Close()
+		next(t, w)
+		var want []string
+		for i := range 50 {
+			key := fmt.Sprintf("k%02d", 99-i)
+			put(t, p.a, key, "v", nil)
+			want = append(want, key+"=v")
+		}
+		p.link()
+		early := 0
+		move := func(from *Keyspace, to gossip.PeerID, dest *Keyspace, name gossip.PeerID) bool {
+			frame, ok := from.NextFrame(p.now, to, nil, 1<<10) // so small that a session takes several
+			if ok {
+				if err := dest.Step(p.now, name, frame); err != nil {
 					t.Fatal(err)
 				}
 			}
+			return ok
 		}
-	}
-	if early == 0 {
-		t.Fatal("no cell was set aside")
-	}
-	var got []string
-	for _, s := range watched(t, w, len(want)+2*min(early, 1)) {
-		if s != "k99=unseen" && s != "k99=" {
-			got = append(got, s)
+		for end := p.now.Add(time.Minute); p.now.Before(end) && get(t, p.b, "k99") != "v"; {
+			p.a.Tick(p.now)
+			p.b.Tick(p.now)
+			p.now = p.now.Add(10 * time.Millisecond)
+			for moved := true; moved; moved = move(p.a, "b", p.b, "a") || move(p.b, "a", p.a, "b") {
+				if n := p.b.rep.Aside(); n > 0 && early == 0 {
+					early = n
+					if get(t, p.b, "k99") != "" {
+						t.Fatal("shown before the session's end")
+					}
+					if _, err := p.b.Put(t.Context(), "k99", []byte("unseen"), nil); err != nil {
+						t.Fatal(err)
+					}
+					if _, err := p.b.Delete(t.Context(), "k99", nil); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
 		}
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
-	}
-	p.run(time.Second)
-	p.check("at the end", map[string]string{"k99": "v", "k50": "v", "common": "1"})
+		if early == 0 {
+			t.Fatal("no cell was set aside")
+		}
+		var got []string
+		for _, s := range watched(t, w, len(want)+2*min(early, 1)) {
+			if s != "k99=unseen" && s != "k99=" {
+				got = append(got, s)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+		p.run(time.Second)
+		p.check("at the end", map[string]string{"k99": "v", "k50": "v", "common": "1"})
+	})
 }
 
 // What waits when the order ends is shown, and the next writes are not held up.
 func TestCausalOrderEnds(t *testing.T) {
-	p := causalPair(t)
-	p.run(time.Second)
-	put(t, p.a, "1", "v", nil)
-	if _, ok := p.a.NextFrame(p.now, "b", nil, 64<<10); !ok {
-		t.Fatal("nothing to lose")
-	}
-	put(t, p.a, "2", "v", nil)
-	p.move(p.a, "b", p.b, "a")
-	if got := get(t, p.b, "2"); got != "" {
-		t.Fatalf("shown early: %q", got)
-	}
-	if err := p.b.SetSettings(p.now, client.KeyspaceSettings{}); err != nil {
-		t.Fatal(err)
-	}
-	if got := get(t, p.b, "2"); got != "v" {
-		t.Errorf("got %q when the order ended", got)
-	}
-	if c := p.b.index.Top("2"); c == nil || c.Dot.Inc != incA || p.b.rep.Replica().Clock().Contains(crdt.Dot{Inc: incA, Seq: 1}) {
-		t.Error("not what was sent")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		p := causalPair(t)
+		p.run(time.Second)
+		put(t, p.a, "1", "v", nil)
+		if _, ok := p.a.NextFrame(p.now, "b", nil, 64<<10); !ok {
+			t.Fatal("nothing to lose")
+		}
+		put(t, p.a, "2", "v", nil)
+		p.move(p.a, "b", p.b, "a")
+		if got := get(t, p.b, "2"); got != "" {
+			t.Fatalf("shown early: %q", got)
+		}
+		if err := p.b.SetSettings(p.now, client.KeyspaceSettings{}); err != nil {
+			t.Fatal(err)
+		}
+		if got := get(t, p.b, "2"); got != "v" {
+			t.Errorf("got %q when the order ended", got)
+		}
+		if c := p.b.index.Top("2"); c == nil || c.Dot.Inc != incA || p.b.rep.Replica().Clock().Contains(crdt.Dot{Inc: incA, Seq: 1}) {
+			t.Error("not what was sent")
+		}
+	})
 }

@@ -227,7 +227,8 @@ func TestClockWasWrong(t *testing.T) {
 }
 
 // wallAhead is now by a wall clock that is ahead by d, and a monotonic clock that is right. Package time has no
-// way to make one: the second word of a Time is the monotonic clock's, in ns.
+// way to make one: the second word of a Time is the monotonic clock's, in ns. It does not work in a synctest
+// bubble, where times have no monotonic reading.
 func wallAhead(now time.Time, d time.Duration) time.Time {
 	ahead := now.Add(d)
 	(*[2]int64)(unsafe.Pointer(&ahead))[1] -= int64(d)

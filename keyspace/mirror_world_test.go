@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -307,11 +308,7 @@ func (w *mirrorWorld) equal() string {
 // feeding and broken links, and two others: all come to exactly the state of the
 // machine, and no watch sees an older value of a key after a newer one.
 func TestMirrorsEqualTheMachine(t *testing.T) {
-	seeds := uint64(12)
-	if testing.Short() {
-		seeds = 4
-	}
-	for seed := range seeds {
+	for seed := range tier.Size[uint64](12, 50) {
 		mirrorsEqualTheMachine(t, seed)
 	}
 }

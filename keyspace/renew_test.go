@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -106,67 +107,73 @@ func (p *pair) check(when string, want map[string]string) {
 // incarnation was closed, which this node has from another keyspace. Where nobody closed it,
 // nothing was collected: what is removed stays so.
 func TestRenewBeforeTheNews(t *testing.T) {
-	for why, want := range map[Cause]string{CauseAge: "", CauseDoubted: "", CauseClosed: "a"} {
-		p := newPair(t)
-		put(t, p.a, "svc", "a", &client.PutOptions{Ephemeral: true})
-		p.run(time.Second)
-		if _, err := p.b.Delete(t.Context(), "svc", nil); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		for why, want := range map[Cause]string{CauseAge: "", CauseDoubted: "", CauseClosed: "a"} {
+			p := newPair(t)
+			put(t, p.a, "svc", "a", &client.PutOptions{Ephemeral: true})
+			p.run(time.Second)
+			if _, err := p.b.Delete(t.Context(), "svc", nil); err != nil {
+				t.Fatal(err)
+			}
+			p.run(time.Second)
+			next := incA + 1
+			p.a.env.Owners.Set(next, Owner{Name: "a"})
+			p.b.env.Owners.Set(next, Owner{Name: "a"})
+			p.a.Renew(p.now, next, why)
+			p.run(time.Second)
+			p.check(fmt.Sprintf("cause %v", why), map[string]string{"svc": want})
 		}
-		p.run(time.Second)
-		next := incA + 1
-		p.a.env.Owners.Set(next, Owner{Name: "a"})
-		p.b.env.Owners.Set(next, Owner{Name: "a"})
-		p.a.Renew(p.now, next, why)
-		p.run(time.Second)
-		p.check(fmt.Sprintf("cause %v", why), map[string]string{"svc": want})
-	}
+	})
 }
 
 // Rights to bounded counters go on under the next incarnation, unless another process may have
 // taken them, too; and to a peer before this process ends.
 func TestRightsGoOn(t *testing.T) {
-	for why, want := range map[Cause]int64{CauseAge: 10, CauseDoubted: 0} {
-		p := newPair(t)
-		if _, err := client.BoundedOf(p.a, "seats").Create(t.Context(), 5, 15); err != nil {
-			t.Fatal(err)
-		}
-		next := incA + 1
-		for _, k := range []*Keyspace{p.a, p.b} {
-			k.env.Owners.Set(next, Owner{Name: "a"})
-		}
-		p.a.Renew(p.now, next, why)
-		p.run(time.Second)
-		wantRights := func(k *Keyspace, want int64) {
-			t.Helper()
-			if v, err := k.View(t.Context(), "seats", nil); err != nil || v.Rights != want || v.Number != 15 {
-				t.Errorf("cause %v: %s has %+v, %v, want rights to %d of 15", why, k.env.Name, v, err, want)
+	synctest.Test(t, func(t *testing.T) {
+		for why, want := range map[Cause]int64{CauseAge: 10, CauseDoubted: 0} {
+			p := newPair(t)
+			if _, err := client.BoundedOf(p.a, "seats").Create(t.Context(), 5, 15); err != nil {
+				t.Fatal(err)
 			}
+			next := incA + 1
+			for _, k := range []*Keyspace{p.a, p.b} {
+				k.env.Owners.Set(next, Owner{Name: "a"})
+			}
+			p.a.Renew(p.now, next, why)
+			p.run(time.Second)
+			wantRights := func(k *Keyspace, want int64) {
+				t.Helper()
+				if v, err := k.View(t.Context(), "seats", nil); err != nil || v.Rights != want || v.Number != 15 {
+					t.Errorf("cause %v: %s has %+v, %v, want rights to %d of 15", why, k.env.Name, v, err, want)
+				}
+			}
+			wantRights(p.a, want)
+			if got := p.a.HandOver(p.now); got != int(want/10) {
+				t.Errorf("cause %v: rights to %d counters handed over", why, got)
+			}
+			p.run(time.Second)
+			wantRights(p.a, 0)
+			wantRights(p.b, want)
 		}
-		wantRights(p.a, want)
-		if got := p.a.HandOver(p.now); got != int(want/10) {
-			t.Errorf("cause %v: rights to %d counters handed over", why, got)
-		}
-		p.run(time.Second)
-		wantRights(p.a, 0)
-		wantRights(p.b, want)
-	}
+	})
 }
 
 // Why an incarnation can write no more decides what may be done for it.
 func TestCause(t *testing.T) {
-	for want, end := range map[Cause]func(*pair){
-		CauseAge:     func(*pair) {},
-		CauseDoubted: func(p *pair) { p.b.Renew(p.now, incA, CauseAge); put(t, p.b, "k", "of another process", nil) },
-		CauseClosed:  func(p *pair) { put(t, p.a, "k", "", nil); p.run(time.Second); p.b.CloseInc(p.now, incA) },
-	} {
-		p := newPair(t)
-		end(p)
-		p.run(time.Minute)
-		if got := p.a.Cause(); got != want {
-			t.Errorf("cause %v, want %v", got, want)
+	synctest.Test(t, func(t *testing.T) {
+		for want, end := range map[Cause]func(*pair){
+			CauseAge:     func(*pair) {},
+			CauseDoubted: func(p *pair) { p.b.Renew(p.now, incA, CauseAge); put(t, p.b, "k", "of another process", nil) },
+			CauseClosed:  func(p *pair) { put(t, p.a, "k", "", nil); p.run(time.Second); p.b.CloseInc(p.now, incA) },
+		} {
+			p := newPair(t)
+			end(p)
+			p.run(time.Minute)
+			if got := p.a.Cause(); got != want {
+				t.Errorf("cause %v, want %v", got, want)
+			}
 		}
-	}
+	})
 }
 
 // An owner that was closed by mistake gets back what it had bound to itself,
@@ -176,72 +183,74 @@ func TestCause(t *testing.T) {
 func TestRenew(t *testing.T) {
 	for name, cutOff := range map[string]bool{"linked": false, "cut off": true} {
 		t.Run(name, func(t *testing.T) {
-			p := newPair(t)
-			bound := &client.PutOptions{Ephemeral: true}
-			for _, key := range []string{"svc/1", "svc/2", "leader", "gone", "late", "dropped"} {
-				put(t, p.a, key, "a", bound)
-			}
-			put(t, p.a, "plain", "a", nil)
-			put(t, p.a, "ttl", "a", &client.PutOptions{Ephemeral: true, TTL: time.Minute})
-			if _, err := p.a.Delete(t.Context(), "gone", nil); err != nil {
-				t.Fatal(err)
-			}
-			p.run(3 * time.Second)
-			if _, err := p.b.Delete(t.Context(), "late", nil); err != nil {
-				t.Fatal(err)
-			}
-			p.run(2 * time.Minute) // long enough for "late" to be past all regret, and for "ttl" to expire
-			p.check("before", map[string]string{"svc/1": "a", "leader": "a", "plain": "a", "late": "", "gone": ""})
-
-			if _, err := p.a.Delete(t.Context(), "dropped", nil); err != nil { // by its owner: no mistake
-				t.Fatal(err)
-			}
-			p.run(time.Second)
-			if cutOff {
-				p.cut()
-			}
-			p.b.env.Owners.Set(incA, Owner{Name: "a", State: crdt.OwnerClosed})
-			p.b.CloseInc(p.now, incA)
-			if got := get(t, p.b, "svc/1"); got != "" {
-				t.Fatalf("shows %q of a closed owner", got)
-			}
-			put(t, p.b, "leader", "b", nil)
-			p.run(20 * time.Second)
-			if cutOff {
-				if p.lostA != 0 {
-					t.Fatal("heard of its closing while it was cut off")
+			synctest.Test(t, func(t *testing.T) {
+				p := newPair(t)
+				bound := &client.PutOptions{Ephemeral: true}
+				for _, key := range []string{"svc/1", "svc/2", "leader", "gone", "late", "dropped"} {
+					put(t, p.a, key, "a", bound)
 				}
-				p.link()
+				put(t, p.a, "plain", "a", nil)
+				put(t, p.a, "ttl", "a", &client.PutOptions{Ephemeral: true, TTL: time.Minute})
+				if _, err := p.a.Delete(t.Context(), "gone", nil); err != nil {
+					t.Fatal(err)
+				}
+				p.run(3 * time.Second)
+				if _, err := p.b.Delete(t.Context(), "late", nil); err != nil {
+					t.Fatal(err)
+				}
+				p.run(2 * time.Minute) // long enough for "late" to be past all regret, and for "ttl" to expire
+				p.check("before", map[string]string{"svc/1": "a", "leader": "a", "plain": "a", "late": "", "gone": ""})
+
+				if _, err := p.a.Delete(t.Context(), "dropped", nil); err != nil { // by its owner: no mistake
+					t.Fatal(err)
+				}
+				p.run(time.Second)
+				if cutOff {
+					p.cut()
+				}
+				p.b.env.Owners.Set(incA, Owner{Name: "a", State: crdt.OwnerClosed})
+				p.b.CloseInc(p.now, incA)
+				if got := get(t, p.b, "svc/1"); got != "" {
+					t.Fatalf("shows %q of a closed owner", got)
+				}
+				put(t, p.b, "leader", "b", nil)
 				p.run(20 * time.Second)
-			}
-			if p.lostA != 1 {
-				t.Fatalf("was told %d times that it must renew, want once", p.lostA)
-			}
-			if _, err := p.a.Put(t.Context(), "x", nil, nil); !errors.Is(err, client.ErrUnavailable) {
-				t.Fatalf("put before renewal: got %v, want ErrUnavailable", err)
-			}
-
-			next := crdt.Inc(3 << 22)
-			for _, k := range []*Keyspace{p.a, p.b} {
-				k.env.Owners.Set(next, Owner{Name: "a"})
-			}
-			p.a.env.SetInc(next)
-			got := p.a.Renew(p.now, next, CauseAge)
-			if want := (Renewal{Put: 2, Superseded: 1}); got.Put != want.Put || got.Superseded != want.Superseded {
-				t.Errorf("renewal: got %+v, want %+v", got, want)
-			}
-			p.run(20 * time.Second)
-			p.check("after", map[string]string{
-				"svc/1": "a", "svc/2": "a", "leader": "b", "plain": "a", "gone": "", "late": "", "ttl": "", "dropped": "",
-			})
-			put(t, p.a, "x", "1", nil)
-			p.run(time.Second)
-			p.check("written again", map[string]string{"x": "1"})
-			for _, k := range []*Keyspace{p.a, p.b} {
-				if cells := k.life.ownedBy(incA); len(cells) != 0 {
-					t.Errorf("%s: %d cells of the closed incarnation are left", k.env.Name, len(cells))
+				if cutOff {
+					if p.lostA != 0 {
+						t.Fatal("heard of its closing while it was cut off")
+					}
+					p.link()
+					p.run(20 * time.Second)
 				}
-			}
+				if p.lostA != 1 {
+					t.Fatalf("was told %d times that it must renew, want once", p.lostA)
+				}
+				if _, err := p.a.Put(t.Context(), "x", nil, nil); !errors.Is(err, client.ErrUnavailable) {
+					t.Fatalf("put before renewal: got %v, want ErrUnavailable", err)
+				}
+
+				next := crdt.Inc(3 << 22)
+				for _, k := range []*Keyspace{p.a, p.b} {
+					k.env.Owners.Set(next, Owner{Name: "a"})
+				}
+				p.a.env.SetInc(next)
+				got := p.a.Renew(p.now, next, CauseAge)
+				if want := (Renewal{Put: 2, Superseded: 1}); got.Put != want.Put || got.Superseded != want.Superseded {
+					t.Errorf("renewal: got %+v, want %+v", got, want)
+				}
+				p.run(20 * time.Second)
+				p.check("after", map[string]string{
+					"svc/1": "a", "svc/2": "a", "leader": "b", "plain": "a", "gone": "", "late": "", "ttl": "", "dropped": "",
+				})
+				put(t, p.a, "x", "1", nil)
+				p.run(time.Second)
+				p.check("written again", map[string]string{"x": "1"})
+				for _, k := range []*Keyspace{p.a, p.b} {
+					if cells := k.life.ownedBy(incA); len(cells) != 0 {
+						t.Errorf("%s: %d cells of the closed incarnation are left", k.env.Name, len(cells))
+					}
+				}
+			})
 		})
 	}
 }
@@ -249,93 +258,97 @@ func TestRenew(t *testing.T) {
 // A process that takes a new incarnation of its own accord keeps what it bound to
 // itself, also after the former one is closed.
 func TestRenewWithoutClosing(t *testing.T) {
-	p := newPair(t)
-	put(t, p.a, "svc", "a", &client.PutOptions{Ephemeral: true})
-	put(t, p.a, "deleted", "a", &client.PutOptions{Ephemeral: true})
-	p.run(3 * time.Second)
-	if _, err := p.b.Delete(t.Context(), "deleted", nil); err != nil {
-		t.Fatal(err)
-	}
-	p.run(time.Second)
-	next := crdt.Inc(3 << 22)
-	for _, k := range []*Keyspace{p.a, p.b} {
-		k.env.Owners.Set(next, Owner{Name: "a"})
-	}
-	if got := p.a.Renew(p.now, next, CauseAge); got.Put != 1 {
-		t.Errorf("got %+v, want one cell put again: the other was deleted", got)
-	}
-	for _, k := range []*Keyspace{p.a, p.b} {
-		k.env.Owners.Set(incA, Owner{Name: "a", State: crdt.OwnerClosed})
-		k.CloseInc(p.now, incA)
-	}
-	p.run(20 * time.Second)
-	p.check("after", map[string]string{"svc": "a", "deleted": ""})
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		put(t, p.a, "svc", "a", &client.PutOptions{Ephemeral: true})
+		put(t, p.a, "deleted", "a", &client.PutOptions{Ephemeral: true})
+		p.run(3 * time.Second)
+		if _, err := p.b.Delete(t.Context(), "deleted", nil); err != nil {
+			t.Fatal(err)
+		}
+		p.run(time.Second)
+		next := crdt.Inc(3 << 22)
+		for _, k := range []*Keyspace{p.a, p.b} {
+			k.env.Owners.Set(next, Owner{Name: "a"})
+		}
+		if got := p.a.Renew(p.now, next, CauseAge); got.Put != 1 {
+			t.Errorf("got %+v, want one cell put again: the other was deleted", got)
+		}
+		for _, k := range []*Keyspace{p.a, p.b} {
+			k.env.Owners.Set(incA, Owner{Name: "a", State: crdt.OwnerClosed})
+			k.CloseInc(p.now, incA)
+		}
+		p.run(20 * time.Second)
+		p.check("after", map[string]string{"svc": "a", "deleted": ""})
+	})
 }
 
 // A process that started while its clock was years behind is younger than nobody: what
 // it acknowledged before it met anybody is taken by the others all the same, beside
 // what they hold, and is theirs to delete.
 func TestBornBelowTheHorizon(t *testing.T) {
-	p := newPair(t)
-	p.cut()
-	horizon := crdt.NewClock()
-	horizon.Set(0, crdt.Entry{Prefix: uint64(incB)}) // as agreed among those who know b
-	p.b = Open("ks", p.b.env, storage.KeyspaceState{Clock: horizon}, p.now)
-	put(t, p.b, "both", "b", nil)
-	for _, key := range []string{"plain", "both"} {
-		put(t, p.a, key, "a", nil)
-	}
-	put(t, p.a, "bound", "a", &client.PutOptions{Ephemeral: true})
-	add := func(n int64) {
-		t.Helper()
-		if _, err := p.a.Update(t.Context(), []client.Change{{Verb: client.VerbCounterAdd, Key: "count", N: n}}, nil); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		p.cut()
+		horizon := crdt.NewClock()
+		horizon.Set(0, crdt.Entry{Prefix: uint64(incB)}) // as agreed among those who know b
+		p.b = Open("ks", p.b.env, storage.KeyspaceState{Clock: horizon}, p.now)
+		put(t, p.b, "both", "b", nil)
+		for _, key := range []string{"plain", "both"} {
+			put(t, p.a, key, "a", nil)
+		}
+		put(t, p.a, "bound", "a", &client.PutOptions{Ephemeral: true})
+		add := func(n int64) {
+			t.Helper()
+			if _, err := p.a.Update(t.Context(), []client.Change{{Verb: client.VerbCounterAdd, Key: "count", N: n}}, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		add(2)
+		add(3)
+		seats := client.BoundedOf(p.a, "seats")
+		if _, err := seats.Create(t.Context(), 0, 10); err != nil {
 			t.Fatal(err)
 		}
-	}
-	add(2)
-	add(3)
-	seats := client.BoundedOf(p.a, "seats")
-	if _, err := seats.Create(t.Context(), 0, 10); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := seats.Add(t.Context(), -3); err != nil {
-		t.Fatal(err)
-	}
-	p.link()
-	p.run(time.Second)
-	if p.lostA != 1 || !p.a.TooOld() || p.a.Horizon() != incB {
-		t.Fatalf("told %d times to renew, too old is %v, the horizon %v", p.lostA, p.a.TooOld(), p.a.Horizon())
-	}
-	next := crdt.Inc(3 << 22)
-	for _, k := range []*Keyspace{p.a, p.b} {
-		k.env.Owners.Set(next, Owner{Name: "a"})
-	}
-	if got := p.a.Renew(p.now, next, CauseDoubted); got.Put != 6 {
-		t.Errorf("renewal: got %+v, want 6 cells written again", got)
-	}
-	p.a.env.Owners.Set(incA, Owner{Name: "a", State: crdt.OwnerClosed})
-	p.a.CloseInc(p.now, incA)
-	add(1)
-	p.run(20 * time.Second)
-	p.check("after", map[string]string{"plain": "a", "bound": "a"})
-	for _, k := range []*Keyspace{p.a, p.b} {
-		e, err := k.Get(t.Context(), "both", &client.GetOptions{Siblings: true})
-		if err != nil || len(e.Siblings) != 1 {
-			t.Errorf("%s: %+v, %v, want the values of both", k.env.Name, e, err)
+		if _, err := seats.Add(t.Context(), -3); err != nil {
+			t.Fatal(err)
 		}
-		if v, err := k.View(t.Context(), "count", nil); err != nil || v.Number != 6 {
-			t.Errorf("%s: the counter is %+v, %v, want 6", k.env.Name, v, err)
+		p.link()
+		p.run(time.Second)
+		if p.lostA != 1 || !p.a.TooOld() || p.a.Horizon() != incB {
+			t.Fatalf("told %d times to renew, too old is %v, the horizon %v", p.lostA, p.a.TooOld(), p.a.Horizon())
 		}
-		if v, err := k.View(t.Context(), "seats", nil); err != nil || v.Number != 7 || k == p.a && v.Rights != 7 {
-			t.Errorf("%s: the bounded counter is %+v, %v, want 7", k.env.Name, v, err)
+		next := crdt.Inc(3 << 22)
+		for _, k := range []*Keyspace{p.a, p.b} {
+			k.env.Owners.Set(next, Owner{Name: "a"})
 		}
-		if k.Rejected() != 0 {
-			t.Errorf("%s rejected %d values", k.env.Name, k.Rejected())
+		if got := p.a.Renew(p.now, next, CauseDoubted); got.Put != 6 {
+			t.Errorf("renewal: got %+v, want 6 cells written again", got)
 		}
-	}
-	if _, err := p.b.Delete(t.Context(), "plain", nil); err != nil {
-		t.Fatal(err)
-	}
-	p.run(5 * time.Second)
-	p.check("deleted", map[string]string{"plain": ""})
+		p.a.env.Owners.Set(incA, Owner{Name: "a", State: crdt.OwnerClosed})
+		p.a.CloseInc(p.now, incA)
+		add(1)
+		p.run(20 * time.Second)
+		p.check("after", map[string]string{"plain": "a", "bound": "a"})
+		for _, k := range []*Keyspace{p.a, p.b} {
+			e, err := k.Get(t.Context(), "both", &client.GetOptions{Siblings: true})
+			if err != nil || len(e.Siblings) != 1 {
+				t.Errorf("%s: %+v, %v, want the values of both", k.env.Name, e, err)
+			}
+			if v, err := k.View(t.Context(), "count", nil); err != nil || v.Number != 6 {
+				t.Errorf("%s: the counter is %+v, %v, want 6", k.env.Name, v, err)
+			}
+			if v, err := k.View(t.Context(), "seats", nil); err != nil || v.Number != 7 || k == p.a && v.Rights != 7 {
+				t.Errorf("%s: the bounded counter is %+v, %v, want 7", k.env.Name, v, err)
+			}
+			if k.Rejected() != 0 {
+				t.Errorf("%s rejected %d values", k.env.Name, k.Rejected())
+			}
+		}
+		if _, err := p.b.Delete(t.Context(), "plain", nil); err != nil {
+			t.Fatal(err)
+		}
+		p.run(5 * time.Second)
+		p.check("deleted", map[string]string{"plain": ""})
+	})
 }

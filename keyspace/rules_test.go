@@ -167,62 +167,66 @@ func TestSettingsRate(t *testing.T) {
 // A frozen node goes on taking what others write, though it is against the settings,
 // shows and watches it, and lets expire what expires. It counts what it would have refused.
 func TestFrozenConverges(t *testing.T) {
-	p := newPair(t)
-	s := client.KeyspaceSettings{Frozen: true, MaxValue: 3, MaxKeys: 1, Schema: `{"type":"integer"}`}
-	if err := p.a.SetSettings(time.Now(), s); err != nil {
-		t.Fatal(err)
-	}
-	w, err := p.a.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer w.Close()
-	next(t, w)
-	put(t, p.b, "fits", "12", nil)
-	put(t, p.b, "long", "1234", nil)
-	put(t, p.b, "text", "ab", nil)
-	put(t, p.b, "short-lived", "1", &client.PutOptions{TTL: 10 * time.Second})
-	p.run(2 * time.Second)
-	p.check("frozen", map[string]string{"fits": "12", "long": "1234", "text": "ab", "short-lived": "1"})
-	if ev := next(t, w); ev.Type != client.EventPut || ev.Entry.Key != "fits" {
-		t.Errorf("watch: got %+v", ev)
-	}
-	if info, _ := p.a.Info(t.Context()); info.Invalid != 2 || info.Settings != s {
-		t.Errorf("info: got %+v, want two that are invalid", info)
-	}
-	if info, _ := p.b.Info(t.Context()); info.Invalid != 0 {
-		t.Errorf("info of the other: got %+v", info)
-	}
-	if _, err := p.b.Delete(t.Context(), "text", nil); err != nil {
-		t.Error(err)
-	}
-	p.run(2 * time.Minute)
-	p.check("frozen, later", map[string]string{"fits": "12", "long": "1234"})
-	if _, err := p.a.Put(t.Context(), "fits", []byte("1"), nil); !errors.Is(err, client.ErrFrozen) {
-		t.Errorf("got %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		s := client.KeyspaceSettings{Frozen: true, MaxValue: 3, MaxKeys: 1, Schema: `{"type":"integer"}`}
+		if err := p.a.SetSettings(time.Now(), s); err != nil {
+			t.Fatal(err)
+		}
+		w, err := p.a.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer w.Close()
+		next(t, w)
+		put(t, p.b, "fits", "12", nil)
+		put(t, p.b, "long", "1234", nil)
+		put(t, p.b, "text", "ab", nil)
+		put(t, p.b, "short-lived", "1", &client.PutOptions{TTL: 10 * time.Second})
+		p.run(2 * time.Second)
+		p.check("frozen", map[string]string{"fits": "12", "long": "1234", "text": "ab", "short-lived": "1"})
+		if ev := next(t, w); ev.Type != client.EventPut || ev.Entry.Key != "fits" {
+			t.Errorf("watch: got %+v", ev)
+		}
+		if info, _ := p.a.Info(t.Context()); info.Invalid != 2 || info.Settings != s {
+			t.Errorf("info: got %+v, want two that are invalid", info)
+		}
+		if info, _ := p.b.Info(t.Context()); info.Invalid != 0 {
+			t.Errorf("info of the other: got %+v", info)
+		}
+		if _, err := p.b.Delete(t.Context(), "text", nil); err != nil {
+			t.Error(err)
+		}
+		p.run(2 * time.Minute)
+		p.check("frozen, later", map[string]string{"fits": "12", "long": "1234"})
+		if _, err := p.a.Put(t.Context(), "fits", []byte("1"), nil); !errors.Is(err, client.ErrFrozen) {
+			t.Errorf("got %v", err)
+		}
+	})
 }
 
 // While a keyspace is frozen no value is settled away.
 func TestFrozenSettlesNothing(t *testing.T) {
-	p := newPair(t)
-	set(t, p.b, client.KeyspaceSettings{SettleAfterMs: 60_000})
-	p.run(2 * time.Second)
-	p.cut()
-	put(t, p.a, "k", "loser", nil)
-	p.b.env.Clock.Observe(time.Now(), p.a.env.Clock.Last())
-	put(t, p.b, "k", "winner", nil)
-	set(t, p.b, client.KeyspaceSettings{SettleAfterMs: 60_000, Frozen: true})
-	p.link()
-	p.run(3 * time.Minute)
-	if got := len(p.a.index.ByKey("k")); got != 2 {
-		t.Errorf("frozen: %d cells, want 2", got)
-	}
-	set(t, p.b, client.KeyspaceSettings{SettleAfterMs: 60_000})
-	p.run(3 * time.Minute)
-	if got := len(p.a.index.ByKey("k")); got != 1 {
-		t.Errorf("thawed: %d cells, want 1", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		set(t, p.b, client.KeyspaceSettings{SettleAfterMs: 60_000})
+		p.run(2 * time.Second)
+		p.cut()
+		put(t, p.a, "k", "loser", nil)
+		p.b.env.Clock.Observe(time.Now(), p.a.env.Clock.Last())
+		put(t, p.b, "k", "winner", nil)
+		set(t, p.b, client.KeyspaceSettings{SettleAfterMs: 60_000, Frozen: true})
+		p.link()
+		p.run(3 * time.Minute)
+		if got := len(p.a.index.ByKey("k")); got != 2 {
+			t.Errorf("frozen: %d cells, want 2", got)
+		}
+		set(t, p.b, client.KeyspaceSettings{SettleAfterMs: 60_000})
+		p.run(3 * time.Minute)
+		if got := len(p.a.index.ByKey("k")); got != 1 {
+			t.Errorf("thawed: %d cells, want 1", got)
+		}
+	})
 }
 
 // What was there before is not counted, nor what is this node's own.

@@ -3,6 +3,7 @@ package keyspace
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -54,75 +55,77 @@ func (s *sealer) run(d time.Duration) {
 // if none of their cells lives; who comes back after that with cells of theirs
 // brings none back, and is told which it lost.
 func TestF4SealAndRetire(t *testing.T) {
-	p := newPair(t)
-	s := &sealer{p: p, surveys: map[string]Published{}}
-	put(t, p.a, "x", "old", nil)
-	old := p.a.index.ByKey("x")[0]
-	put(t, p.b, "y", "stays", nil)
-	p.run(5 * time.Second)
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		s := &sealer{p: p, surveys: map[string]Published{}}
+		put(t, p.a, "x", "old", nil)
+		old := p.a.index.ByKey("x")[0]
+		put(t, p.b, "y", "stays", nil)
+		p.run(5 * time.Second)
 
-	next := map[*Keyspace]crdt.Inc{p.a: crdt.NewInc(p.now.UnixMilli(), 1), p.b: crdt.NewInc(p.now.UnixMilli(), 2)}
-	for k, inc := range next {
-		for _, at := range []*Keyspace{p.a, p.b} {
-			at.env.Owners.Set(inc, Owner{Name: k.env.Name})
+		next := map[*Keyspace]crdt.Inc{p.a: crdt.NewInc(p.now.UnixMilli(), 1), p.b: crdt.NewInc(p.now.UnixMilli(), 2)}
+		for k, inc := range next {
+			for _, at := range []*Keyspace{p.a, p.b} {
+				at.env.Owners.Set(inc, Owner{Name: k.env.Name})
+			}
+			k.env.SetInc(inc)
+			k.Renew(p.now, inc, CauseAge)
 		}
-		k.env.SetInc(inc)
-		k.Renew(p.now, inc, CauseAge)
-	}
-	for _, k := range []*Keyspace{p.a, p.b} {
-		k.CloseInc(p.now, incA)
-		k.CloseInc(p.now, incB)
-	}
-	put(t, p.b, "x", "new", nil)
-	s.run(50 * time.Second)
-	if s.agreed != (crdt.Agreement{}) {
-		t.Fatal("agreed before the surveys had settled")
-	}
-	s.run(5 * time.Minute)
-	for _, k := range []*Keyspace{p.a, p.b} {
-		clock := k.rep.Replica().Clock()
-		if !clock.Retired(incA) || !clock.Entry(incB).Sealed || clock.Retired(incB) {
-			t.Fatalf("%s: retired %v, %v, sealed %+v; want only the first retired and the second sealed",
-				k.env.Name, clock.Retired(incA), clock.Retired(incB), clock.Entry(incB))
+		for _, k := range []*Keyspace{p.a, p.b} {
+			k.CloseInc(p.now, incA)
+			k.CloseInc(p.now, incB)
 		}
-		if h := k.Horizon(); h >= next[p.a] || h.BirthMs() < p.now.Add(-retireAfter-time.Hour).UnixMilli() {
-			t.Errorf("%s: horizon %v", k.env.Name, h)
+		put(t, p.b, "x", "new", nil)
+		s.run(50 * time.Second)
+		if s.agreed != (crdt.Agreement{}) {
+			t.Fatal("agreed before the surveys had settled")
 		}
-	}
-	for _, k := range []*Keyspace{p.a, p.b} { // what a restarted node would compute
-		_, kept := k.rep.Root()
-		if fresh := reconcile.ClockRoot(xxhash.Sum64String("ks"), k.rep.Replica().Clock()); kept != fresh {
-			t.Errorf("%s: the sum of the clock is %v, should be %v", k.env.Name, kept, fresh)
+		s.run(5 * time.Minute)
+		for _, k := range []*Keyspace{p.a, p.b} {
+			clock := k.rep.Replica().Clock()
+			if !clock.Retired(incA) || !clock.Entry(incB).Sealed || clock.Retired(incB) {
+				t.Fatalf("%s: retired %v, %v, sealed %+v; want only the first retired and the second sealed",
+					k.env.Name, clock.Retired(incA), clock.Retired(incB), clock.Entry(incB))
+			}
+			if h := k.Horizon(); h >= next[p.a] || h.BirthMs() < p.now.Add(-retireAfter-time.Hour).UnixMilli() {
+				t.Errorf("%s: horizon %v", k.env.Name, h)
+			}
 		}
-	}
-	da, _ := p.a.Digest(t.Context())
-	db, _ := p.b.Digest(t.Context())
-	if da != db {
-		t.Errorf("digests differ: %+v, %+v", da, db)
-	}
+		for _, k := range []*Keyspace{p.a, p.b} { // what a restarted node would compute
+			_, kept := k.rep.Root()
+			if fresh := reconcile.ClockRoot(xxhash.Sum64String("ks"), k.rep.Replica().Clock()); kept != fresh {
+				t.Errorf("%s: the sum of the clock is %v, should be %v", k.env.Name, kept, fresh)
+			}
+		}
+		da, _ := p.a.Digest(t.Context())
+		db, _ := p.b.Digest(t.Context())
+		if da != db {
+			t.Errorf("digests differ: %+v, %+v", da, db)
+		}
 
-	// A copy of a's directory from before all that, beside what it alone had.
-	lone := &crdt.Cell{Key: "z", Kind: crdt.KindRegister, Dot: crdt.Dot{Inc: 5, Seq: 1}, HLC: 1, Value: []byte("z")}
-	st := storage.KeyspaceState{Cells: []*crdt.Cell{old, lone}, Clock: crdt.NewClock()}
-	st.Clock.Set(incA, crdt.Entry{Prefix: 1})
-	st.Clock.Set(5, crdt.Entry{Prefix: 1})
-	env := &Env{
-		Name: "c", Inc: crdt.NewInc(p.now.UnixMilli(), 3), Self: gossip.PeerID("b"), Clock: NewClock(0), Owners: NewOwners(),
-		Waker: noWaker{}, Closed: func([]crdt.Inc) {}, Logger: p.a.env.Logger,
-	}
-	lost := 0
-	env.Rejected = func(_ string, cells []*crdt.Cell) { lost += len(cells) }
-	p.cut()
-	p.b = Open("ks", env, st, p.now)
-	p.link()
-	p.run(time.Minute)
-	p.check("after the return", map[string]string{"x": "new", "y": "stays", "z": ""})
-	if lost != 2 || p.b.Rejected() != 2 {
-		t.Errorf("%d cells reported, want 2", lost)
-	}
-	if !p.b.rep.Replica().Clock().Equal(p.a.rep.Replica().Clock()) {
-		t.Error("clocks differ")
-	}
+		// A copy of a's directory from before all that, beside what it alone had.
+		lone := &crdt.Cell{Key: "z", Kind: crdt.KindRegister, Dot: crdt.Dot{Inc: 5, Seq: 1}, HLC: 1, Value: []byte("z")}
+		st := storage.KeyspaceState{Cells: []*crdt.Cell{old, lone}, Clock: crdt.NewClock()}
+		st.Clock.Set(incA, crdt.Entry{Prefix: 1})
+		st.Clock.Set(5, crdt.Entry{Prefix: 1})
+		env := &Env{
+			Name: "c", Inc: crdt.NewInc(p.now.UnixMilli(), 3), Self: gossip.PeerID("b"), Clock: NewClock(0), Owners: NewOwners(),
+			Waker: noWaker{}, Closed: func([]crdt.Inc) {}, Logger: p.a.env.Logger,
+		}
+		lost := 0
+		env.Rejected = func(_ string, cells []*crdt.Cell) { lost += len(cells) }
+		p.cut()
+		p.b = Open("ks", env, st, p.now)
+		p.link()
+		p.run(time.Minute)
+		p.check("after the return", map[string]string{"x": "new", "y": "stays", "z": ""})
+		if lost != 2 || p.b.Rejected() != 2 {
+			t.Errorf("%d cells reported, want 2", lost)
+		}
+		if !p.b.rep.Replica().Clock().Equal(p.a.rep.Replica().Clock()) {
+			t.Error("clocks differ")
+		}
+	})
 }
 
 // The horizon and the sealed bits survive a restart.

@@ -57,42 +57,44 @@ func (p *pair) traffic(d time.Duration) (bytes int) {
 // What a change of a large set costs on the wire does not depend on its size (issue bars: 300 B for one element, 64 KiB for ten
 // that were missed).
 func TestLargeSetSpreadsElementByElement(t *testing.T) {
-	const n = 100_000
-	p := newPair(t)
-	fillSet(t, p.a, "s", 0, n)
-	p.run(5 * time.Second)
-	wantLen := func(k *Keyspace, want int) {
-		t.Helper()
-		v, err := k.View(t.Context(), "s", nil)
-		if err != nil || v.Len != want {
-			t.Fatalf("%s: %d elements, %v; want %d", k.env.Name, v.Len, err, want)
+	synctest.Test(t, func(t *testing.T) {
+		const n = 100_000
+		p := newPair(t)
+		fillSet(t, p.a, "s", 0, n)
+		p.run(5 * time.Second)
+		wantLen := func(k *Keyspace, want int) {
+			t.Helper()
+			v, err := k.View(t.Context(), "s", nil)
+			if err != nil || v.Len != want {
+				t.Fatalf("%s: %d elements, %v; want %d", k.env.Name, v.Len, err, want)
+			}
 		}
-	}
-	wantLen(p.b, n)
-	p.run(time.Minute)
-	quiet := p.traffic(100 * time.Millisecond)
-	fillSet(t, p.a, "s", n, 1)
-	if sent := p.traffic(100*time.Millisecond) - quiet; sent > 300 {
-		t.Errorf("one element more: %d bytes, want 300 at most", sent)
-	}
-	wantLen(p.b, n+1)
+		wantLen(p.b, n)
+		p.run(time.Minute)
+		quiet := p.traffic(100 * time.Millisecond)
+		fillSet(t, p.a, "s", n, 1)
+		if sent := p.traffic(100*time.Millisecond) - quiet; sent > 300 {
+			t.Errorf("one element more: %d bytes, want 300 at most", sent)
+		}
+		wantLen(p.b, n+1)
 
-	p.cut()
-	fillSet(t, p.a, "s", n+1, 5)
-	fillSet(t, p.b, "s", n+6, 5)
-	p.link()
-	sent := p.traffic(5 * time.Second)
-	if sent > 64<<10 {
-		t.Errorf("ten elements that were missed: %d bytes, want 64 KiB at most", sent)
-	}
-	t.Logf("ten elements that were missed, and all that goes with a new link: %d bytes", sent)
-	wantLen(p.a, n+11)
-	wantLen(p.b, n+11)
-	va, errA := p.a.View(t.Context(), "s", nil)
-	vb, errB := p.b.View(t.Context(), "s", nil)
-	if errA != nil || errB != nil || va.Version != vb.Version {
-		t.Errorf("versions %v and %v of equal sets, %v, %v", va.Version, vb.Version, errA, errB)
-	}
+		p.cut()
+		fillSet(t, p.a, "s", n+1, 5)
+		fillSet(t, p.b, "s", n+6, 5)
+		p.link()
+		sent := p.traffic(5 * time.Second)
+		if sent > 64<<10 {
+			t.Errorf("ten elements that were missed: %d bytes, want 64 KiB at most", sent)
+		}
+		t.Logf("ten elements that were missed, and all that goes with a new link: %d bytes", sent)
+		wantLen(p.a, n+11)
+		wantLen(p.b, n+11)
+		va, errA := p.a.View(t.Context(), "s", nil)
+		vb, errB := p.b.View(t.Context(), "s", nil)
+		if errA != nil || errB != nil || va.Version != vb.Version {
+			t.Errorf("versions %v and %v of equal sets, %v, %v", va.Version, vb.Version, errA, errB)
+		}
+	})
 }
 
 // An element that expires changes the version of its set, and watches are told; the last one takes the key with it.

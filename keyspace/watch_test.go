@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -41,26 +42,28 @@ func TestCursorOfAnEarlierLife(t *testing.T) {
 
 // A watch without the node's own changes tells what others and time did to the same keys.
 func TestWatchNotMine(t *testing.T) {
-	k := openEmpty(testEnv())
-	defer k.Close()
-	put(t, k, "before", "v", nil)
-	w, err := k.Watch(t.Context(), "", &client.WatchOptions{NotMine: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer w.Close()
-	if ev := next(t, w); ev.Type != client.EventPut || ev.Entry.Key != "before" {
-		t.Errorf("got %+v, want the state", ev)
-	}
-	if ev := next(t, w); ev.Type != client.EventSynced {
-		t.Errorf("got %+v, want synced", ev)
-	}
-	put(t, k, "mine", "v", nil)
-	put(t, k, "short", "v", &client.PutOptions{TTL: time.Millisecond})
-	k.Tick(time.Now().Add(time.Second))
-	if ev := next(t, w); ev.Type != client.EventDelete || ev.Entry.Key != "short" || ev.Reason != client.ReasonExpired || ev.Mine {
-		t.Errorf("got %+v, want the expiry", ev)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		k := openEmpty(testEnv())
+		defer k.Close()
+		put(t, k, "before", "v", nil)
+		w, err := k.Watch(t.Context(), "", &client.WatchOptions{NotMine: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer w.Close()
+		if ev := next(t, w); ev.Type != client.EventPut || ev.Entry.Key != "before" {
+			t.Errorf("got %+v, want the state", ev)
+		}
+		if ev := next(t, w); ev.Type != client.EventSynced {
+			t.Errorf("got %+v, want synced", ev)
+		}
+		put(t, k, "mine", "v", nil)
+		put(t, k, "short", "v", &client.PutOptions{TTL: time.Millisecond})
+		k.Tick(time.Now().Add(time.Second))
+		if ev := next(t, w); ev.Type != client.EventDelete || ev.Entry.Key != "short" || ev.Reason != client.ReasonExpired || ev.Mine {
+			t.Errorf("got %+v, want the expiry", ev)
+		}
+	})
 }
 
 // One update of several keys tells of each what it was and what it is, whatever the order in which they were written before.
@@ -223,12 +226,14 @@ func TestWatchOfSiblingsInOneFrame(t *testing.T) {
 
 // A cell that came and went in one frame is not looked at when it would have expired.
 func TestCameAndWentAtOnce(t *testing.T) {
-	from, to := openEmpty(testEnv()), openEmpty(peerEnv())
-	p := newPipe(from, to)
-	p.join(t)
-	update(t, from, client.Change{Verb: client.VerbPut, Key: "a", TTL: time.Hour}, client.Change{Verb: client.VerbPut, Key: "b"})
-	update(t, from, client.Change{Verb: client.VerbPut, Key: "a"}, client.Change{Verb: client.VerbPut, Key: "c"})
-	if p.move(t); len(to.life.byOwner) > 0 {
-		t.Errorf("it is kept: %v", to.life.byOwner)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		from, to := openEmpty(testEnv()), openEmpty(peerEnv())
+		p := newPipe(from, to)
+		p.join(t)
+		update(t, from, client.Change{Verb: client.VerbPut, Key: "a", TTL: time.Hour}, client.Change{Verb: client.VerbPut, Key: "b"})
+		update(t, from, client.Change{Verb: client.VerbPut, Key: "a"}, client.Change{Verb: client.VerbPut, Key: "c"})
+		if p.move(t); len(to.life.byOwner) > 0 {
+			t.Errorf("it is kept: %v", to.life.byOwner)
+		}
+	})
 }

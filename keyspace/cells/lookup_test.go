@@ -8,14 +8,13 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // The pages find what a map finds, through dense and sparse ones, and nothing is
 // left of them when every cell is gone.
 func TestDotIndexEqualsMap(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	rng := rand.New(rand.NewPCG(seed, 1))
+	rng := rand.New(rand.NewPCG(tier.Seed(t), 1))
 	x, model := newDotIndex(), make(map[crdt.Dot]ref)
 	var all []crdt.Dot
 	check := func() {
@@ -160,9 +159,7 @@ func (x mapTable) Delete(key string) {
 // The table finds what a map finds, through growth and deletions, and stays in
 // proportion to what it holds.
 func TestTableEqualsMap(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	rng := rand.New(rand.NewPCG(seed, 1))
+	rng := rand.New(rand.NewPCG(tier.Seed(t), 1))
 	x, model := newMapTable(), make(map[string]*crdt.Cell)
 	rebuilds, last := 0, x.slots.Load()
 	for i := range 60_000 {

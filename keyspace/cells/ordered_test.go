@@ -9,15 +9,14 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // The ordered index gives what a sorted map gives, from any key on, through growth
 // at the end, growth in between, overwrites and shrinking, and its leaves are not
 // left empty.
 func TestOrderedEqualsSortedMap(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	rng := rand.New(rand.NewPCG(seed, 1))
+	rng := rand.New(rand.NewPCG(tier.Seed(t), 1))
 	x, model := newOrdered(newSlab()), make(map[string]ref)
 	check := func() {
 		t.Helper()

@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // A watch makes no room for changes that are not its own: there may be thousands of
@@ -225,7 +226,8 @@ func TestWatchesAreWoken(t *testing.T) {
 
 // The next change comes just as the readers of the one before go to sleep: nothing but that wakes them.
 func TestNoWatchSleepsThroughTheOnlyChange(t *testing.T) {
-	const readers, rounds = 3, 5_000
+	const readers = 3
+	rounds := tier.Size(1_000, 20_000)
 	k := newBoard()
 	defer k.Close()
 	var wg sync.WaitGroup
