@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -93,17 +94,19 @@ func TestReadFrameReusesBuffer(t *testing.T) {
 // TestReadFrameAllocates: an announced length costs nothing until bytes come.
 func TestReadFrameAllocates(t *testing.T) {
 	in := append(binary.BigEndian.AppendUint32(nil, sealLength(MaxReply)), "checksum"...)
-	bytesPer := testing.Benchmark(func(b *testing.B) {
-		r := bytes.NewReader(in)
-		br := bufio.NewReader(r)
-		b.ReportAllocs()
-		for b.Loop() {
-			r.Reset(in)
-			br.Reset(r)
-			ReadFrame(br, nil, MaxReply)
-		}
-	}).AllocedBytesPerOp()
-	if most := int64(128 << 10); bytesPer > most {
+	const runs = 100
+	r := bytes.NewReader(in)
+	br := bufio.NewReader(r)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for range runs {
+		r.Reset(in)
+		br.Reset(r)
+		ReadFrame(br, nil, MaxReply)
+	}
+	runtime.ReadMemStats(&after)
+	bytesPer := (after.TotalAlloc - before.TotalAlloc) / runs
+	if most := uint64(128 << 10); bytesPer > most {
 		t.Errorf("got %d bytes allocated for a frame that did not come, want at most %d", bytesPer, most)
 	}
 }

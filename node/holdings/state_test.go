@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // A run drives some nodes by a random schedule: entries of the catalog come late, twice and in any order, links
@@ -307,11 +309,7 @@ func (r *run) check() {
 // Whatever happens in between: once all have heard all, each node holds the keyspaces that exist
 // and are wanted there, in their newest life, and they run over every link whose ends hold them.
 func TestRandomSchedules(t *testing.T) {
-	seeds := 1000
-	if testing.Short() {
-		seeds = 300
-	}
-	for seed := range seeds {
+	for seed := range tier.Size(300, 5000) {
 		r := newRun(t, uint64(seed))
 		r.steps = append(r.steps, fmt.Sprint("seed ", seed))
 		for range 120 {

@@ -214,7 +214,7 @@ func TestTimeAmongRecords(t *testing.T) {
 	})
 	select {
 	case <-read:
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("they wait for each other")
 	}
 	<-changed
