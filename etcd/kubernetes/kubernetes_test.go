@@ -1,0 +1,28 @@
+//go:build linux && integration
+
+package main
+
+import (
+	"testing"
+
+	"github.com/meshkv/meshkv/internal/tier"
+	build "github.com/meshkv/meshkv/jepsen/process"
+)
+
+// TestKubernetes runs a Kubernetes control plane on three agents through one round of the script, and has its API server validate
+// the manifests that the project ships.
+func TestKubernetes(t *testing.T) {
+	for _, name := range programs {
+		if _, err := find("", name); err != nil {
+			t.Skipf("SKIPPED, NOT TESTED: %v; .ci/tools installs it", err)
+		}
+	}
+	binary, err := build.Build(t.Context(), t.TempDir(), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := options{store: binary, configs: tier.Size(200, 2000), manifests: "../../packaging/kubernetes"}
+	if err := run(t.Context(), o, t.Output()); err != nil {
+		t.Fatal(err)
+	}
+}
