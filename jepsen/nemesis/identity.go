@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/jepsen/cuts"
 	"github.com/meshkv/meshkv/jepsen/damage"
 	"github.com/meshkv/meshkv/jepsen/lab"
+	"github.com/meshkv/meshkv/jepsen/process"
 )
 
 const (
@@ -130,10 +131,11 @@ func (s *Scene) doubled(ctx context.Context, n, g *lab.Node, disk string, cut *c
 			came := "started"
 			switch {
 			case g.Printed("node started"):
-			case g.Printed("a node of this name is running"): // a secured cluster gives it no certificate
+			case g.Printed("a node of this name is running"), // a secured cluster gives it no certificate
+				g.Printed("node name taken"): // with a slow disk, it finds the conflict before its start is complete
 				came = "was refused"
 			default:
-				return "", fmt.Errorf("pid %d did not start as a node", pid)
+				return "", fmt.Errorf("pid %d did not start as a node:\n%s", pid, process.Tail(g.Log()))
 			}
 			return fmt.Sprintf("pid %d %s as %s, took %d writes, and %s", pid, came, n.Name, len(taken), how), nil
 		},

@@ -28,6 +28,7 @@ func TestMain(m *testing.M) {
 		os.Exit(1)
 	}
 	program = sync.OnceValues(func() (string, error) { return process.Build(context.Background(), dir, "") })
+	_, _ = program() // before any test starts its deadline; newCluster reports the error
 	code := m.Run()
 	os.RemoveAll(dir)
 	os.Exit(code)

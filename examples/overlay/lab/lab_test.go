@@ -149,23 +149,19 @@ func TestLab(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for try := 1; ; try++ {
-		spoil(t, s, *h1, overlay.Changes{
-			SetForward:    []overlay.Forward{{MAC: overlay.DeriveMAC("stale"), VTEP: netip.MustParseAddr("10.250.0.3")}},
-			DropNeighbour: []overlay.Neighbour{{IP: s.Containers[2].IP}},
-		})
-		repaired := false
-		for _, v := range s.Verify(t.Context()) {
-			repaired = repaired || v.Host == "h1" && v.OK()
-			if v.Err != nil || v.Host != "h1" && !v.OK() {
-				t.Errorf("after h1 was spoilt: %s OK %v (%+v, %v)", v.Host, v.OK(), v.Differ, v.Err)
+	spoil(t, s, *h1, overlay.Changes{
+		SetForward:    []overlay.Forward{{MAC: overlay.DeriveMAC("stale"), VTEP: netip.MustParseAddr("10.250.0.3")}},
+		DropNeighbour: []overlay.Neighbour{{IP: s.Containers[2].IP}},
+	})
+	for _, v := range s.Verify(t.Context()) {
+		if v.Err != nil || v.Host != "h1" && !v.OK() {
+			t.Errorf("after h1 was spoilt: %s OK %v (%+v, %v)", v.Host, v.OK(), v.Differ, v.Err)
+		}
+		// The agent's periodic repair may run before the check. Only then may the check pass h1.
+		if v.Host == "h1" && v.OK() {
+			if have, err := s.open(*h1).kernel(); err != nil || overlay.Diff(v.Want, have).Len() > 0 {
+				t.Fatalf("the check finds nothing wrong with h1, whose kernel still differs: %+v, %v", overlay.Diff(v.Want, have), err)
 			}
-		}
-		if !repaired {
-			break
-		}
-		if try == 5 { // the agent's regular repair may come between the two, but not each time
-			t.Fatal("the check finds nothing wrong with h1, which was spoilt")
 		}
 	}
 	settle(t, s, "after the repair", 5*time.Second)
