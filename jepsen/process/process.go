@@ -114,6 +114,7 @@ func Build(ctx context.Context, dir, mutant string, flags ...string) (string, er
 		args = append(args, "-overlay", file)
 	}
 	cmd := exec.CommandContext(ctx, "go", append(args, "github.com/meshkv/meshkv/cmd/meshkv")...)
+	cmd.Env = append(os.Environ(), "GOGC=400") // compiling dominates the cost of a mutant; this trades memory for CPU time
 	if text, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build meshkv: %w\n%s", err, text)
 	}
