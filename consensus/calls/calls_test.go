@@ -204,7 +204,7 @@ func TestManyCallsAtATime(t *testing.T) {
 
 // The context of a handler ends with the caller's.
 func TestCancel(t *testing.T) {
-	ends := make(chan time.Duration, 1)
+	var ends chan time.Duration // made in the bubble, so that waiting for it lets the clock advance
 	var began time.Time
 	h := func(ctx context.Context, _ string, kind calls.Kind, _ []byte) ([]byte, error) {
 		if deadline, ok := ctx.Deadline(); ok && kind == 1 {
@@ -215,6 +215,7 @@ func TestCancel(t *testing.T) {
 		return nil, ctx.Err()
 	}
 	run(t, h, nil, nil, func(t *testing.T, r *rig) {
+		ends = make(chan time.Duration, 1)
 		began = time.Now()
 		ctx, cancel := context.WithCancel(t.Context())
 		got := r.start(ctx)
@@ -230,7 +231,7 @@ func TestCancel(t *testing.T) {
 
 // The deadline of the caller reaches the handler even if the caller does not any more.
 func TestDeadline(t *testing.T) {
-	ends := make(chan time.Duration, 1)
+	var ends chan time.Duration // made in the bubble, so that waiting for it lets the clock advance
 	var began time.Time
 	h := func(ctx context.Context, _ string, _ calls.Kind, _ []byte) ([]byte, error) {
 		<-ctx.Done()
@@ -238,6 +239,7 @@ func TestDeadline(t *testing.T) {
 		return nil, ctx.Err()
 	}
 	run(t, h, nil, nil, func(t *testing.T, r *rig) {
+		ends = make(chan time.Duration, 1)
 		began = time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -307,13 +309,14 @@ func TestBackoff(t *testing.T) {
 
 // A connection on which calls wait and nothing comes is given up after 4 s by both ends.
 func TestSilence(t *testing.T) {
-	ends := make(chan struct{})
+	var ends chan struct{} // made in the bubble, so that waiting for it lets the clock advance
 	h := func(ctx context.Context, _ string, kind calls.Kind, _ []byte) ([]byte, error) {
 		<-ctx.Done()
 		close(ends)
 		return nil, ctx.Err()
 	}
 	run(t, h, nil, nil, func(t *testing.T, r *rig) {
+		ends = make(chan struct{})
 		got := r.start(t.Context())
 		time.Sleep(time.Hour) // it is only the call that takes long
 		select {
