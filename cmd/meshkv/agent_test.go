@@ -234,3 +234,17 @@ func TestAgentJoinTokenOfAFile(t *testing.T) {
 		t.Errorf("got %q, %v", s.join, err)
 	}
 }
+
+// dev prints its addresses, serves, and exits with code 0 when interrupted.
+func TestDev(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		for _, format := range []string{formatTable, formatRaw} {
+			dev := bed.command("dev", "-o", format).start()
+			dev.stdout.await(t, "http://"+bed.operator.machine.Host.Addr(7951)+"\n")
+			bed.must("put", "demo/hello", "world") // at the default address of the virtual machine
+			if r := dev.interrupt(); r.code != codeOK {
+				t.Errorf("-o %s: %+v", format, r)
+			}
+		}
+	})
+}

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// Every mistake is answered by one line that names it, and by its code.
+// Every invalid input produces one line on stderr that names the problem, and the
+// documented exit code.
 func TestBadInput(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		running := bed.newAgent("host-1").start()

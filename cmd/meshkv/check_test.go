@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// agent --check says every mistake, from wherever it comes, and starts nothing.
+// agent --check reports all errors in the flags, the environment and the
+// configuration file, and starts nothing.
 func TestAgentCheck(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		dir := t.TempDir()
@@ -62,7 +63,7 @@ func TestAgentCheck(t *testing.T) {
 	})
 }
 
-// Beside the agent itself its settings have no mistake either.
+// agent --check accepts the settings of an agent that is already running.
 func TestAgentCheckBesideIt(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		a := bed.newAgent("host-1").start()

@@ -66,7 +66,7 @@ func TestLockOnTerminal(t *testing.T) {
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
-			timer := time.AfterFunc(patience, func() {
+			timer := time.AfterFunc(waitTimeout, func() {
 				cmd.Process.Kill()
 				user.Close()
 			})

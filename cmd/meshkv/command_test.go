@@ -23,8 +23,8 @@ import (
 	"time"
 )
 
-// patience bounds every wait of a test. Only a failing test reaches it.
-const patience = 2 * time.Minute
+// waitTimeout bounds every wait of a test. Only a failing test reaches it.
+const waitTimeout = 2 * time.Minute
 
 var errTestTimeout = errors.New("the test has stopped waiting for the command")
 
@@ -86,8 +86,8 @@ func (c *command) wait() result {
 	c.t.Helper()
 	select {
 	case <-c.done:
-	case <-time.After(patience):
-		c.t.Errorf("meshkv %s: still running after %v", strings.Join(c.args, " "), patience)
+	case <-time.After(waitTimeout):
+		c.t.Errorf("meshkv %s: still running after %v", strings.Join(c.args, " "), waitTimeout)
 		c.cancel(errTestTimeout)
 		<-c.done
 	}
@@ -136,7 +136,7 @@ type output struct {
 	text     strings.Builder
 	consumed int // bytes that nextLine has returned
 	closed   bool
-	changed  chan struct{} // closed by the next Write or close; nil if nobody waits
+	changed  chan struct{} // closed by the next Write or close; nil until a test waits
 }
 
 func (o *output) Write(b []byte) (int, error) {
@@ -168,9 +168,9 @@ func (o *output) String() string {
 }
 
 // until waits until cond accepts the text, and calls it with o.mu held. It
-// returns false if the writer exits first, or after patience.
+// returns false if the writer exits first, or after waitTimeout.
 func (o *output) until(cond func(text string) bool) bool {
-	timeout := time.After(patience)
+	timeout := time.After(waitTimeout)
 	for {
 		o.mu.Lock()
 		if o.changed == nil {

@@ -26,7 +26,7 @@ func TestDemoShellOnTerminal(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	timer := time.AfterFunc(patience, func() {
+	timer := time.AfterFunc(waitTimeout, func() {
 		cmd.Process.Kill()
 		user.Close()
 	})

@@ -302,7 +302,7 @@ func TestExportAndImport(t *testing.T) {
 func TestF11Rollback(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		agents := bed.threeAgents()
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		var spaces []client.Keyspace
 		for _, a := range agents {

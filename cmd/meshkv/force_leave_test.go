@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// A killed agent is given up by command; one that lives is not, and nobody is
-// found under a name that does not exist.
+// force-leave removes a failed member, and rejects a live or unknown one.
 func TestForceLeave(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		agents := bed.threeAgents()

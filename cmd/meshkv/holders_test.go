@@ -18,8 +18,8 @@ var (
 	holderSeed  = flag.Uint64("holders.seed", rand.Uint64(), "of TestHoldersComeAndGo")
 )
 
-// Nodes leave a keyspace without force, join it and are killed, at any moment, also while others do: every
-// write that was acknowledged as durable is there in the end.
+// Nodes leave a keyspace without --force, join it and crash, at random and
+// concurrently. Every write that was acknowledged as durable survives.
 func TestHoldersComeAndGo(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		t.Logf("-holders.seed %d -holders.steps %d", *holderSeed, *holderSteps)

@@ -36,7 +36,8 @@ func (n httpNode) DialHTTP(ctx context.Context) (net.Conn, error) {
 	return n.host.DialTCP(ctx, n.addr)
 }
 
-// The commands that change keyspaces give the node as long as --timeout says, and end with the code of its answer.
+// The commands that change keyspaces pass --timeout to the node, and map its error
+// to an exit code.
 func TestKeyspaceAdminCodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -74,7 +74,7 @@ func runLocked(t *testing.T, cmd *exec.Cmd) *locked {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	timer := time.AfterFunc(patience, func() {
+	timer := time.AfterFunc(waitTimeout, func() {
 		cmd.Process.Kill()
 		stdout.Close() // its child may live on
 	})
@@ -295,7 +295,7 @@ func fakeProgram() int {
 	a.dial = func(context.Context, string, *client.DialOptions) (remoteNode, error) {
 		return &fakeNode{strong: strong}, nil
 	}
-	a.killAfter = patience // a shell may be slow to heed SIGTERM
+	a.killAfter = waitTimeout // a shell may be slow to handle SIGTERM
 	if os.Getenv(killSoon) != "" {
 		a.killAfter = time.Second
 	}

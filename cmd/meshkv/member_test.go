@@ -7,7 +7,7 @@ import (
 	"github.com/meshkv/meshkv/internal/nodetest"
 )
 
-// What compares nodes asks each of them, also one whose API cannot be reached from here.
+// Commands that compare nodes also query members that serve no API.
 func TestMembersWithoutAPIAreAsked(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		a := bed.newAgent("a").start()

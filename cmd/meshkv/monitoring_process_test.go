@@ -52,7 +52,7 @@ func TestMonitoring(t *testing.T) {
 	}
 	addr := startPrometheus(t, path, own)
 
-	for end := time.Now().Add(patience); ; time.Sleep(500 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(500 * time.Millisecond) {
 		must(t, "put", "net/a", time.Now().String(), "--addr", two.socket()) // so that there is lag to see
 		var empty []string
 		for _, q := range queries {

@@ -45,7 +45,7 @@ func unpackArchive(t *testing.T, path string) map[string]string {
 	}
 }
 
-// Operators look into agents, and change the level of a log, over the API of one of them.
+// reload, top and debug work on a cluster of two agents.
 func TestOperateAgents(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		first := bed.newAgent("host-1")

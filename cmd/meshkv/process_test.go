@@ -110,8 +110,8 @@ func (p *process) wait() result {
 	p.t.Helper()
 	select {
 	case <-p.done:
-	case <-time.After(patience):
-		p.t.Fatalf("%v: still running after %v\n%s%s", p.cmd, patience, &p.stdout, &p.stderr)
+	case <-time.After(waitTimeout):
+		p.t.Fatalf("%v: still running after %v\n%s%s", p.cmd, waitTimeout, &p.stdout, &p.stderr)
 	}
 	return result{p.cmd.ProcessState.ExitCode(), p.stdout.String(), p.stderr.String()}
 }
@@ -153,9 +153,9 @@ func (a *agentProcess) socket() string { return unixScheme + filepath.Join(a.dir
 // that has no event.
 func poll(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !cond(); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); !cond(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not true after %v: %s", patience, what)
+			t.Fatalf("not true after %v: %s", waitTimeout, what)
 		}
 	}
 }

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A revoked node ends while it writes, and stays out whoever starts again, also from an old copy of its disk. A join token lets it in.
+// A revoked node exits in the middle of writes. It is still refused after all nodes
+// have restarted, even from an old copy of its disk. A new join token readmits it.
 func TestRevokedNode(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		one := bed.startSecured("host-1")

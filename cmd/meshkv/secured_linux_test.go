@@ -20,7 +20,7 @@ func TestInitOnTerminal(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	timer := time.AfterFunc(patience, func() {
+	timer := time.AfterFunc(waitTimeout, func() {
 		cmd.Process.Kill()
 		user.Close()
 	})

@@ -10,7 +10,8 @@ import (
 	"github.com/meshkv/meshkv/trust"
 )
 
-// Three commands make a cluster: one begins it, one joins as a server, one as a plain member.
+// Three commands create a secured cluster: --init, a join as a server, and a join as
+// a plain member.
 func TestSecuredCluster(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		one := bed.startSecured("host-1")
@@ -49,7 +50,8 @@ func TestSecuredCluster(t *testing.T) {
 	})
 }
 
-// A machine that is refused says why, and which command helps.
+// An agent whose join token is refused exits with the reason and the command that
+// fixes it.
 func TestRefusedTokens(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		one, foreign := bed.startSecured("host-1"), bed.startSecured("other-1")

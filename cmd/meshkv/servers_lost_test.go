@@ -10,7 +10,8 @@ import (
 	"github.com/meshkv/meshkv/internal/nodetest"
 )
 
-// Without any server, clients of the others go on. A copy of authority.pem makes a server that lets machines and clients in again.
+// Clients of the other nodes keep working when all servers are lost. A node started
+// with a copy of authority.pem becomes a server that can enroll nodes and clients.
 func TestAllServersAreLost(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		one := bed.startSecured("host-1")
@@ -30,14 +31,14 @@ func TestAllServersAreLost(t *testing.T) {
 			return bed.command("ls", "net", "--addr", "https://"+three.http).withEnv(map[string]string{accessTokenEnv: web}).run().code == codeOK
 		})
 		working := three.steady(web)
-		working.goOn(t)
+		working.awaitProgress(t)
 		for _, a := range []*agent{one, two} {
 			a.kill()
 		}
 		three.awaitStatus("host-1", client.MemberFailed)
 		three.awaitStatus("host-2", client.MemberFailed)
-		working.goOn(t)
-		three.steady(web).goOn(t) // a new connection
+		working.awaitProgress(t)
+		three.steady(web).awaitProgress(t) // a new connection
 		if r := bed.meshkv("token", "more", "--read", "net", "--addr", three.socket()); r.code != codeUnavailable {
 			t.Errorf("a new token: got %+v, want code %d", r, codeUnavailable)
 		}

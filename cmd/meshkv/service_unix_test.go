@@ -27,7 +27,7 @@ func TestUnderServiceManager(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer manager.Close()
-	manager.SetReadDeadline(time.Now().Add(patience))
+	manager.SetReadDeadline(time.Now().Add(waitTimeout))
 	hears := func(want string) {
 		t.Helper()
 		for said := make([]byte, 4096); ; {

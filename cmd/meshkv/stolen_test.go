@@ -51,14 +51,15 @@ func (a *agent) steady(token string) *steady {
 	return s
 }
 
-// goOn waits until the client has completed 20 more operations.
-func (s *steady) goOn(t *testing.T) {
+// awaitProgress waits until the client has completed 20 more operations.
+func (s *steady) awaitProgress(t *testing.T) {
 	t.Helper()
 	want := s.did.Load() + 20
 	nodetest.Await(t, "the client makes progress", func() bool { return s.did.Load() >= want })
 }
 
-// After a theft the authority is replaced by tokens that people carry: whoever has but what the stolen one signed is shut out.
+// After the CA key is stolen, the operator rotates the CA and enrolls the nodes again
+// with new join tokens. All credentials signed by the old CA are then refused.
 func TestStolenAuthority(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		one := bed.newAgent("host-1")
@@ -102,16 +103,16 @@ func TestStolenAuthority(t *testing.T) {
 		if r := bed.meshkv("status", "--addr", one.socket()); !strings.Contains(r.stdout+r.stderr, "shuts out: host-3") {
 			t.Errorf("status: got %+v, want host-3 to be missing", r)
 		}
-		before.goOn(t)
+		before.awaitProgress(t)
 		web := token()
-		before.goOn(t)
+		before.awaitProgress(t)
 		after := one.steady(web)
-		after.goOn(t)
+		after.awaitProgress(t)
 		before.stop()
 
 		bed.must("ca", "rotate", "--finish", "--addr", two.socket())
 		one.awaitAlive(2)
-		after.goOn(t)
+		after.awaitProgress(t)
 		if r := bed.command("get", "net/before", "--addr", "https://"+one.http).withEnv(map[string]string{accessTokenEnv: old}).run(); r.code != codeDenied {
 			t.Errorf("an access token of the former authority: got %+v", r)
 		}

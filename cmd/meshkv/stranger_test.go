@@ -13,8 +13,8 @@ import (
 	"github.com/meshkv/meshkv/internal/tier"
 )
 
-// A server that is started by mistake under the name of a live one, with a directory of its own, is not registered: no replica moves, and none is
-// deleted, whomever the stranger joins.
+// A server that is started by mistake with the name of a live one and an empty data
+// directory is not registered, whichever seeds it has. No replica moves or is deleted.
 func TestStrangerUnderTheNameOfALiveServer(t *testing.T) {
 	t.Parallel()
 	for _, servers := range []int{3, 5} {
@@ -63,7 +63,7 @@ func strangersCome(t *testing.T, bed *testbed, servers int) {
 		if s.tryStart() {
 			s.settled()
 		}
-		t.Logf("stranger %d, %s, joined %d of %d and ended after %v", i+1, name, len(join), servers, time.Since(began).Round(time.Second))
+		t.Logf("duplicate of %s with %d of %d seeds ran for %v", name, len(join), servers, time.Since(began))
 		if strings.Contains(s.log.String(), "server registered") {
 			t.Fatalf("a second %s that joined %v was registered", name, join)
 		}

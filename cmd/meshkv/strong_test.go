@@ -7,8 +7,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 )
 
-// The commands about strong keyspaces do with a real node what they do with a fake
-// one.
+// The commands for strong keyspaces work with a real node.
 func TestStrongCommands(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		dev := bed.newSystem().command("dev", "-o", "json").start()

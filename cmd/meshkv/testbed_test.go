@@ -332,7 +332,7 @@ func (a *agent) joinLine(flags ...string) string {
 // connect returns a client with all permissions, and a context for its calls.
 func (a *agent) connect() (context.Context, *client.Client) {
 	a.t.Helper()
-	ctx, cancel := context.WithTimeout(a.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(a.t.Context(), waitTimeout)
 	a.t.Cleanup(cancel)
 	if _, secured := a.sys.bed.sockets.Load(filepath.Join(a.dir, socketFile)); secured {
 		return ctx, a.sys.bed.dial(a.socket(), "")

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"crypto/tls"
+	"strings"
+	"testing"
+)
+
+// An operator creates a client, extends its permissions, issues a certificate for
+// it and removes it.
+func TestClientLifecycle(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		server := bed.startSecured("host-1")
+		admin := "--addr=" + server.socket()
+		if r := bed.meshkv("token", "web", admin); r.code != codeUsage {
+			t.Errorf("new client without permissions: %+v", r)
+		}
+		if r := bed.meshkv("cert", "web", admin); r.code != codeNotFound {
+			t.Errorf("certificate of an unknown client: %+v", r)
+		}
+		created := bed.meshkv("token", "web", "--read", "net", admin)
+		if !strings.HasPrefix(created.stdout, "mkvt_") || created.stderr != "web may read net\n" {
+			t.Fatalf("new client: %+v", created)
+		}
+		tokenFile := writeFile(t, created.stdout)
+		asWeb := func(args ...string) result {
+			return bed.meshkv(append(args, "--token-file", tokenFile, "--addr", "https://"+server.http)...)
+		}
+		if r := asWeb("put", "net/a", "1"); r.code != codeDenied {
+			t.Errorf("put without write permission: %+v", r)
+		}
+		if got := bed.must("token", "web", "--write", "net", admin); got != "" {
+			t.Errorf("adding a permission printed %q, want no new token", got)
+		}
+		if r := asWeb("put", "net/a", "1"); r.code != codeOK {
+			t.Errorf("put with write permission: %+v", r)
+		}
+		if r := asWeb("ui"); r.code != codeOK || !strings.HasPrefix(r.stdout, "https://"+server.http+"/ui/#code=") {
+			t.Errorf("ui: %+v", r)
+		}
+		for format, want := range map[string]string{formatTable: "web ", formatJSON: `"name":"web"`, formatRaw: "web\n"} {
+			if got := bed.must("token", "-o", format, admin); !strings.Contains(got, want) || strings.Contains(got, "mkvt_") {
+				t.Errorf("token -o %s: got %q, want %q and no token", format, got, want)
+			}
+		}
+
+		ca := bed.must("ca", "show", "--data-dir", server.dir)
+		if r := asWeb("ca", "show"); r.stdout != ca || !strings.Contains(ca, "BEGIN CERTIFICATE") {
+			t.Errorf("ca show: got %+v over TLS, and %q from the data directory", r, ca)
+		}
+		pair := []byte(bed.must("cert", "web", admin))
+		if _, err := tls.X509KeyPair(pair, pair); err != nil {
+			t.Errorf("cert: %v", err)
+		}
+
+		bed.must("token", "rm", "web", admin)
+		if r := asWeb("get", "net/a"); r.code != codeDenied {
+			t.Errorf("get after the client was removed: %+v", r)
+		}
+	})
+}
