@@ -241,6 +241,9 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 		n.end.cancel(err)
 		<-n.end.done
 		undo = nil
+		if n.end.err != nil {
+			err = n.end.err // the first cause: enter also fails if the node is already shutting down
+		}
 		return nil, err
 	}
 	n.spaces.completeCatalog(ctx)
