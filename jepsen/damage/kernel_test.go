@@ -78,7 +78,7 @@ func TestReadOnly(t *testing.T) {
 	}
 }
 
-// run starts a shell that does something for ever.
+// run starts a shell that does something forever.
 func run(t *testing.T, script string) int {
 	t.Helper()
 	cmd := exec.Command("sh", "-c", script)
