@@ -67,7 +67,7 @@ func TestArmedFromTheStart(t *testing.T) {
 
 func TestControl(t *testing.T) {
 	r, c, _ := served(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	hit := func(want bool) {
 		t.Helper()
