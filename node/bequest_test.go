@@ -4,18 +4,9 @@ import (
 	"context"
 	"testing"
 	"time"
-)
 
-func startAlone(t *testing.T, cfg Config) *Node {
-	t.Helper()
-	cfg.Name, cfg.Cluster, cfg.Bind, cfg.HTTP = "a", t.Name(), "127.0.0.1:0", "off"
-	n, err := Start(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Stop(context.Background()) })
-	return n
-}
+	"github.com/meshkv/meshkv/internal/testnet"
+)
 
 func putAlone(t *testing.T, n *Node) error {
 	t.Helper()
@@ -30,36 +21,40 @@ func putAlone(t *testing.T, n *Node) error {
 // A node that has handed everything over, and cannot leave after all, takes writes again.
 func TestBequestIsUndone(t *testing.T) {
 	t.Parallel()
-	n := startAlone(t, Config{})
-	if err := putAlone(t, n); err != nil {
-		t.Fatal(err)
-	}
-	undo, err := n.heirs.bequeath(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if putAlone(t, n) == nil {
-		t.Error("a node that is about to leave takes writes")
-	}
-	undo()
-	if err := putAlone(t, n); err != nil {
-		t.Error(err)
-	}
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		n := started(t, network, Config{Name: "a"})
+		if err := putAlone(t, n); err != nil {
+			t.Fatal(err)
+		}
+		undo, err := n.heirs.bequeath(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if putAlone(t, n) == nil {
+			t.Error("a node that is about to leave takes writes")
+		}
+		undo()
+		if err := putAlone(t, n); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // A rescue that finds nobody to take the data ends, though the node may not leave.
 func TestRescueEnds(t *testing.T) {
 	t.Parallel()
-	n := startAlone(t, Config{DataDir: t.TempDir()})
-	if err := putAlone(t, n); err != nil {
-		t.Fatal(err)
-	}
-	if err := n.Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-	defer cancel()
-	if n.serveOnceMore(ctx) == nil {
-		t.Error("somebody has taken the data")
-	}
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		n := started(t, network, Config{Name: "a", DataDir: t.TempDir()})
+		if err := putAlone(t, n); err != nil {
+			t.Fatal(err)
+		}
+		if err := n.Stop(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		if n.serveOnceMore(ctx) == nil {
+			t.Error("somebody has taken the data")
+		}
+	})
 }

@@ -8,113 +8,107 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/gossip/faultnet"
-	"github.com/meshkv/meshkv/node"
+	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // n1 posts, n2 replies to what it reads, and to n3 the way from n1 is longer than that over n2. With causal order, set at
 // one node, n3 never tells of a reply before its post; without it, nearly always.
 func TestRepliesAcrossNodes(t *testing.T) {
 	t.Parallel()
-	const posts = 50
-	net := faultnet.New(1)
-	net.SetPairLatency("n1", "n3", 30*time.Millisecond)
-	var nodes []*node.Node
-	for i := range 3 {
-		name := fmt.Sprintf("n%d", i+1)
-		cfg := node.Config{Name: name, Network: net.Node(name)}
-		if i > 0 {
-			cfg.Join = []string{nodes[0].MeshAddr()}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		const posts = 50
+		cluster.Net.SetDelay(testnet.Route{From: "n1", To: "n3"}, 30*time.Millisecond)
+		cluster.Net.SetDelay(testnet.Route{From: "n3", To: "n1"}, 30*time.Millisecond)
+		nodes := startNodes(cluster, 3)
+		for _, n := range nodes { // or replies go over n1
+			nodetest.Await(t, "two links at "+n.Name(), func() bool {
+				st, err := n.Node.Status(t.Context())
+				return err == nil && len(st.Links) == 2
+			})
 		}
-		nodes = append(nodes, start(t, cfg))
-	}
-	for _, n := range nodes { // or replies go over n1
-		until(t, "two links at "+n.Name(), func() bool {
-			st, err := n.Status(t.Context())
-			return err == nil && len(st.Links) == 2
-		})
-	}
-	orphans := func(name string) (orphans int) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
-		watch := func(n *node.Node, each func(key string) (more bool)) {
-			w, err := open(t, n, name).Watch(ctx, "", nil)
-			if err != nil {
-				t.Error(err)
-				return
-			}
-			defer w.Close()
-			for more := true; more; {
-				ev, err := w.Next(ctx)
+		orphans := func(name string) (orphans int) {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			watch := func(n *nodetest.Machine, each func(key string) (more bool)) {
+				w, err := open(t, n, name).Watch(ctx, "", nil)
 				if err != nil {
-					t.Errorf("%s: %v", n.Name(), err)
+					t.Error(err)
 					return
 				}
-				if ev.Type == client.EventPut {
-					more = each(ev.Entry.Key)
+				defer w.Close()
+				for more := true; more; {
+					ev, err := w.Next(ctx)
+					if err != nil {
+						t.Errorf("%s: %v", n.Name(), err)
+						return
+					}
+					if ev.Type == client.EventPut {
+						more = each(ev.Entry.Key)
+					}
 				}
 			}
-		}
-		replied := make(chan struct{})
-		go func() {
-			defer close(replied)
-			n, ks := 0, open(t, nodes[1], name)
-			watch(nodes[1], func(key string) bool {
-				if strings.HasPrefix(key, "post") {
-					if _, err := ks.Put(ctx, "a reply to "+key, nil, nil); err != nil {
+			replied := make(chan struct{})
+			go func() {
+				defer close(replied)
+				n, ks := 0, open(t, nodes[1], name)
+				watch(nodes[1], func(key string) bool {
+					if strings.HasPrefix(key, "post") {
+						if _, err := ks.Put(ctx, "a reply to "+key, nil, nil); err != nil {
+							t.Error(err)
+						}
+						n++
+					}
+					return n < posts
+				})
+			}()
+			posted := make(chan struct{})
+			go func() {
+				defer close(posted)
+				ks := open(t, nodes[0], name)
+				for i := range posts {
+					if _, err := ks.Put(ctx, fmt.Sprint("post", i), nil, nil); err != nil {
 						t.Error(err)
 					}
-					n++
+					time.Sleep(2 * time.Millisecond) // a pace, and no condition
 				}
-				return n < posts
-			})
-		}()
-		posted := make(chan struct{})
-		go func() {
-			defer close(posted)
-			ks := open(t, nodes[0], name)
-			for i := range posts {
-				if _, err := ks.Put(ctx, fmt.Sprint("post", i), nil, nil); err != nil {
-					t.Error(err)
+			}()
+			told, n := make(map[string]bool), 0
+			watch(nodes[2], func(key string) bool {
+				told[key] = true
+				if post, reply := strings.CutPrefix(key, "a reply to "); reply && !told[post] {
+					orphans++
 				}
-				time.Sleep(2 * time.Millisecond) // a pace, and no condition
-			}
-		}()
-		told, n := make(map[string]bool), 0
-		watch(nodes[2], func(key string) bool {
-			told[key] = true
-			if post, reply := strings.CutPrefix(key, "a reply to "); reply && !told[post] {
-				orphans++
-			}
-			n++
-			return n < 2*posts
-		})
-		<-replied
-		<-posted
-		return orphans
-	}
-	for _, name := range []string{"default", "causal"} {
-		mustPut(t, open(t, nodes[0], name), "k", "v", nil)
-		if name == "causal" {
-			change(t, nodes[0], name, client.SettingsChange{Order: ptr(client.OrderCausal)})
-		}
-		for _, n := range nodes {
-			until(t, "ready at "+n.Name(), func() bool {
-				info, err := open(t, n, name).Info(t.Context())
-				return err == nil && value(open(t, n, name), "k") == "v" && (info.Settings.Order == client.OrderCausal) == (name == "causal")
+				n++
+				return n < 2*posts
 			})
+			<-replied
+			<-posted
+			return orphans
 		}
-		if _, err := open(t, nodes[0], name).Delete(t.Context(), "k", nil); err != nil {
-			t.Fatal(err)
+		for _, name := range []string{"default", "causal"} {
+			mustPut(t, open(t, nodes[0], name), "k", "v", nil)
+			if name == "causal" {
+				change(t, nodes[0].Node, name, client.SettingsChange{Order: ptr(client.OrderCausal)})
+			}
+			for _, n := range nodes {
+				nodetest.Await(t, "ready at "+n.Name(), func() bool {
+					info, err := open(t, n, name).Info(t.Context())
+					return err == nil && value(open(t, n, name), "k") == "v" && (info.Settings.Order == client.OrderCausal) == (name == "causal")
+				})
+			}
+			if _, err := open(t, nodes[0], name).Delete(t.Context(), "k", nil); err != nil {
+				t.Fatal(err)
+			}
+			nodetest.AwaitConverged(t, name, nodes...)
 		}
-		equal(t, name, nodes...)
-	}
-	if n := orphans("causal"); n > 0 {
-		t.Errorf("causal order: %d of %d replies were told before their posts", n, posts)
-	}
-	if n := orphans("default"); n == 0 {
-		t.Error("default order: none, so the test finds nothing")
-	} else {
-		t.Logf("default order: %d of %d replies were told before their posts", n, posts)
-	}
+		if n := orphans("causal"); n > 0 {
+			t.Errorf("causal order: %d of %d replies were told before their posts", n, posts)
+		}
+		if n := orphans("default"); n == 0 {
+			t.Error("default order: none, so the test finds nothing")
+		} else {
+			t.Logf("default order: %d of %d replies were told before their posts", n, posts)
+		}
+	})
 }

@@ -6,47 +6,45 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/client/clienttest"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
+
+// runCases runs each case of a conformance suite in a cluster of its own.
+func runCases[T any](t *testing.T, cases []clienttest.Case[T], subject func(*testing.T, *nodetest.Cluster) T) {
+	for _, c := range cases {
+		t.Run(c.Name, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) { c.Test(t, subject(t, cluster)) })
+		})
+	}
+}
 
 // The suite promises an empty cluster of one node to each of its tests.
 func TestConformanceEmbedded(t *testing.T) {
 	t.Parallel()
-	clienttest.Run(t, func(t *testing.T) client.Cluster {
-		return start(t, node.Config{Name: "n1"})
+	runCases(t, clienttest.ClusterCases(), func(t *testing.T, cluster *nodetest.Cluster) client.Cluster {
+		return startInMemory(cluster, node.Config{Name: "n1"}).Node
 	})
 }
 
 func TestConformanceOverAPI(t *testing.T) {
 	t.Parallel()
-	clienttest.Run(t, func(t *testing.T) client.Cluster {
-		n := start(t, node.Config{Name: "n1", HTTP: "127.0.0.1:0"})
-		c, err := client.Dial(t.Context(), n.APIAddr(), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { c.Close() })
-		return c
+	runCases(t, clienttest.ClusterCases(), func(t *testing.T, cluster *nodetest.Cluster) client.Cluster {
+		return startInMemory(cluster, node.Config{Name: "n1"}).Client(nil)
 	})
 }
 
 func TestTypesEmbedded(t *testing.T) {
 	t.Parallel()
-	clienttest.RunTypes(t, func(t *testing.T) client.Cluster {
-		return start(t, node.Config{Name: "n1"})
+	runCases(t, clienttest.TypeCases(), func(t *testing.T, cluster *nodetest.Cluster) client.Keyspace {
+		return open(t, startInMemory(cluster, node.Config{Name: "n1"}), "k")
 	})
 }
 
 func TestTypesOverAPI(t *testing.T) {
 	t.Parallel()
-	clienttest.RunTypes(t, func(t *testing.T) client.Cluster {
-		n := start(t, node.Config{Name: "n1", HTTP: "127.0.0.1:0"})
-		c, err := client.Dial(t.Context(), n.APIAddr(), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { c.Close() })
-		return c
+	runCases(t, clienttest.TypeCases(), func(t *testing.T, cluster *nodetest.Cluster) client.Keyspace {
+		return openAt(t, startInMemory(cluster, node.Config{Name: "n1"}).Client(nil), "k")
 	})
 }
 
@@ -54,27 +52,25 @@ func TestTypesOverAPI(t *testing.T) {
 // keyspace without any write.
 func TestReadsOverAPIMakeNoKeyspace(t *testing.T) {
 	t.Parallel()
-	n := start(t, node.Config{Name: "n1", HTTP: "127.0.0.1:0"})
-	c, err := client.Dial(t.Context(), n.APIAddr(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ks, err := c.Keyspace(t.Context(), "none")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ks.Get(t.Context(), "a", nil); !errors.Is(err, client.ErrNotFound) {
-		t.Errorf("Get: got %v", err)
-	}
-	got, err := ks.Digest(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if list, err := n.Keyspaces(t.Context()); err != nil || len(list) != 0 {
-		t.Errorf("Keyspaces: got %+v, %v; want none", list, err)
-	}
-	if want := digest(t, n, "none"); got != want {
-		t.Errorf("Digest: got %+v, want %+v", got, want)
-	}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		n := startInMemory(cluster, node.Config{Name: "n1"})
+		c := n.Client(nil)
+		ks, err := c.Keyspace(t.Context(), "none")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := ks.Get(t.Context(), "a", nil); !errors.Is(err, client.ErrNotFound) {
+			t.Errorf("Get: got %v", err)
+		}
+		got, err := ks.Digest(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if list, err := n.Node.Keyspaces(t.Context()); err != nil || len(list) != 0 {
+			t.Errorf("Keyspaces: got %+v, %v; want none", list, err)
+		}
+		if want := digest(t, n, "none"); got != want {
+			t.Errorf("Digest: got %+v, want %+v", got, want)
+		}
+	})
 }

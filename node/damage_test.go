@@ -9,113 +9,107 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // A keyspace that begins anew beside a peer is the same to clients: values, also
 // those written before the peers heard of it, stay; dots are counted on.
 func TestMendKeepsWhatIsHeld(t *testing.T) {
-	var nodes []*Node
-	for i := range 2 {
-		cfg := Config{Name: fmt.Sprint("n", i), Bind: "127.0.0.1:0", HTTP: "off", DataDir: filepath.Join(t.TempDir(), "data")}
-		if i > 0 {
-			cfg.Join = []string{nodes[0].MeshAddr()}
+	t.Parallel()
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		var nodes []*Node
+		for i := range 2 {
+			cfg := Config{Name: fmt.Sprint("n", i), HTTP: "off", DataDir: filepath.Join(t.TempDir(), "data")}
+			if i > 0 {
+				cfg.Join = []string{nodes[0].MeshAddr()}
+			}
+			nodes = append(nodes, started(t, network, cfg))
 		}
-		nodes = append(nodes, started(t, cfg))
-	}
-	ks, err := nodes[1].Keyspace(t.Context(), "ks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	const keys = 50
-	var last client.Version
-	for i := range keys {
-		if last, err = ks.Put(t.Context(), fmt.Sprint("k", i), []byte("v"), nil); err != nil {
+		ks, err := nodes[1].Keyspace(t.Context(), "ks")
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	wait := func(what string, cond func() bool) {
-		t.Helper()
-		deadline := time.After(30 * time.Second)
-		tick := time.NewTicker(5 * time.Millisecond)
-		defer tick.Stop()
-		for !cond() {
-			select {
-			case <-deadline:
-				t.Fatalf("never: %s", what)
-			case <-tick.C:
+		const keys = 50
+		var last client.Version
+		for i := range keys {
+			if last, err = ks.Put(t.Context(), fmt.Sprint("k", i), []byte("v"), nil); err != nil {
+				t.Fatal(err)
 			}
 		}
-	}
-	cells := func(n *Node) int {
-		h := n.spaces.held("ks")
-		if h == nil || !h.serves.Load() {
-			return -1
+		cells := func(n *Node) int {
+			h := n.spaces.held("ks")
+			if h == nil || !h.serves.Load() {
+				return -1
+			}
+			return h.ks.Stats().Cells
 		}
-		return h.ks.Stats().Cells
-	}
-	wait("a link", func() bool { return cells(nodes[0]) == keys && nodes[1].spaces.held("ks").ks.Met() })
+		await(t, "a link", func() bool { return cells(nodes[0]) == keys && nodes[1].spaces.held("ks").ks.Met() })
 
-	former := nodes[1].spaces.held("ks")
-	nodes[1].spaces.mend(time.Now(), former)
-	now := nodes[1].spaces.held("ks")
-	if now == former || !former.gone.Load() {
-		t.Fatal("not begun anew")
-	}
-	v, err := ks.Put(t.Context(), "next", []byte("v"), nil)
-	if err != nil || v.Inc != last.Inc || v.Seq != last.Seq+1 {
-		t.Errorf("put: got %v, %v, after %v", v, err, last)
-	}
-	if _, err := ks.Get(t.Context(), "k7", nil); err != nil {
-		t.Errorf("get while it joins: %v", err)
-	}
-	wait("both hold all", func() bool { return cells(nodes[0]) == keys+1 && cells(nodes[1]) == keys+1 })
-	wait("both are equal", func() bool {
-		a, err := nodes[0].spaces.held("ks").ks.Digest(t.Context())
-		b, err2 := now.ks.Digest(t.Context())
-		a.Keyspace, b.Keyspace = "", ""
-		return err == nil && err2 == nil && a == b
+		former := nodes[1].spaces.held("ks")
+		nodes[1].spaces.mend(time.Now(), former)
+		now := nodes[1].spaces.held("ks")
+		if now == former || !former.gone.Load() {
+			t.Fatal("not begun anew")
+		}
+		v, err := ks.Put(t.Context(), "next", []byte("v"), nil)
+		if err != nil || v.Inc != last.Inc || v.Seq != last.Seq+1 {
+			t.Errorf("put: got %v, %v, after %v", v, err, last)
+		}
+		if _, err := ks.Get(t.Context(), "k7", nil); err != nil {
+			t.Errorf("get while it joins: %v", err)
+		}
+		await(t, "both hold all", func() bool { return cells(nodes[0]) == keys+1 && cells(nodes[1]) == keys+1 })
+		await(t, "both are equal", func() bool {
+			a, err := nodes[0].spaces.held("ks").ks.Digest(t.Context())
+			b, err2 := now.ks.Digest(t.Context())
+			a.Keyspace, b.Keyspace = "", ""
+			return err == nil && err2 == nil && a == b
+		})
+		nodes[1].spaces.mend(time.Now(), former) // of the past: nothing happens
+		if nodes[1].spaces.held("ks") != now {
+			t.Error("begun anew a second time")
+		}
 	})
-	nodes[1].spaces.mend(time.Now(), former) // of the past: nothing happens
-	if nodes[1].spaces.held("ks") != now {
-		t.Error("begun anew a second time")
-	}
 }
 
 // Nobody who uses a keyspace notices that it begins anew.
 func TestMendUnderCalls(t *testing.T) {
-	n := started(t, Config{Name: "n", Bind: "127.0.0.1:0", HTTP: "off", DataDir: t.TempDir()})
-	ks, err := n.Keyspace(t.Context(), "ks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	until, end := context.WithCancel(t.Context())
-	var calls sync.WaitGroup
-	defer calls.Wait()
-	defer end()
-	called := make(chan struct{}, 1)
-	for _, key := range []string{"a", "b"} {
-		calls.Go(func() {
-			defer end()
-			for until.Err() == nil {
-				_, perr := ks.Put(t.Context(), key, []byte("v"), nil)
-				if _, err := ks.Get(t.Context(), key, nil); perr != nil || err != nil {
-					t.Errorf("put: %v; get: %v", perr, err)
-					return
-				}
-				select {
-				case called <- struct{}{}:
-				default:
-				}
-			}
-		})
-	}
-	for range 30 {
-		select {
-		case <-called:
-		case <-until.Done():
-			return
+	t.Parallel()
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		n := started(t, network, Config{Name: "n", HTTP: "off", DataDir: t.TempDir()})
+		ks, err := n.Keyspace(t.Context(), "ks")
+		if err != nil {
+			t.Fatal(err)
 		}
-		n.spaces.mend(time.Now(), n.spaces.held("ks"))
-		n.spaces.settleJoined()
-	}
+		until, end := context.WithCancel(t.Context())
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		defer end()
+		called := make(chan struct{}, 1)
+		for _, key := range []string{"a", "b"} {
+			calls.Go(func() {
+				defer end()
+				for until.Err() == nil {
+					_, perr := ks.Put(t.Context(), key, []byte("v"), nil)
+					if _, err := ks.Get(t.Context(), key, nil); perr != nil || err != nil {
+						t.Errorf("put: %v; get: %v", perr, err)
+						return
+					}
+					select {
+					case called <- struct{}{}:
+					default:
+					}
+				}
+			})
+		}
+		for range 30 {
+			select {
+			case <-called:
+			case <-until.Done():
+				return
+			}
+			n.spaces.mend(time.Now(), n.spaces.held("ks"))
+			n.spaces.settleJoined()
+		}
+	})
 }

@@ -4,29 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/gossip/faultnet"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
-
-// arriving is the keyspace at a node that does not make it.
-func arriving(t *testing.T, n *node.Node, name string) client.Keyspace {
-	t.Helper()
-	c, err := client.Dial(t.Context(), n.APIAddr(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	return openAt(t, c, name)
-}
 
 // What a new node acknowledges before it has the catalog is not of a life of the
 // keyspace that ended long ago, and does not go with it, whatever becomes of the process.
 func TestWrittenBeforeTheCatalogCame(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct{ remade, restarted bool }{
 		"removed":                           {},
 		"removed and remade":                {remade: true},
@@ -34,52 +23,47 @@ func TestWrittenBeforeTheCatalogCame(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			net := faultnet.New(1)
-			a := start(t, node.Config{Name: "a", Network: net.Node("a"), HTTP: "127.0.0.1:0"})
-			mustPut(t, open(t, a, "ks"), "old", "1", nil)
-			if err := a.RemoveKeyspace(t.Context(), "ks"); err != nil {
-				t.Fatal(err)
-			}
-			want := map[string]string{"old": "error: not found", "mine": "2"}
-			if c.remade {
-				mustPut(t, open(t, a, "ks"), "new", "3", nil)
-				want["new"] = "3"
-			}
-			if err := net.Partition([]string{"a"}, []string{"b"}); err != nil {
-				t.Fatal(err)
-			}
-			cfg := node.Config{
-				Name: "b", Network: net.Node("b"), Join: []string{a.MeshAddr()}, DataDir: filepath.Join(t.TempDir(), "data"), Durability: node.DurabilityFsync,
-			}
-			b := start(t, cfg)
-			session := client.NewSession()
-			mustPut(t, session.Keyspace(open(t, b, "ks")), "mine", "1", nil)
-			mustPut(t, session.Keyspace(open(t, b, "ks")), "mine", "2", nil)
-			far, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-			if _, err := session.Keyspace(arriving(t, a, "ks")).Get(far, "mine", nil); !errors.Is(err, client.ErrNotCaughtUp) {
-				t.Errorf("the session at a node that has not heard of the write: %v", err)
-			}
-			cancel()
-			if c.restarted {
-				stop(t, b)
-				b = start(t, cfg)
-			}
-			net.Heal()
-			if v := value(session.Keyspace(arriving(t, a, "ks")), "mine"); v != "2" {
-				t.Errorf("the session at the other node: %s", v)
-			}
-			mustPut(t, open(t, b, "ks"), "later", "4", nil)
-			want["later"] = "4"
-			equal(t, "ks", a, b)
-			for _, n := range []*node.Node{a, b} {
-				for key, v := range want {
-					until(t, fmt.Sprintf("%s at %s is %s", key, n.Name(), v), func() bool { return value(open(t, n, "ks"), key) == v })
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+				a := startInMemory(cluster, node.Config{Name: "a"})
+				mustPut(t, open(t, a, "ks"), "old", "1", nil)
+				if err := a.Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
+					t.Fatal(err)
 				}
-			}
-			if err := a.RemoveKeyspace(t.Context(), "ks"); err != nil {
-				t.Fatal(err)
-			}
-			until(t, "removed at both", func() bool { return !holds(t, a, "ks") && !holds(t, b, "ks") })
+				want := map[string]string{"old": "error: not found", "mine": "2"}
+				if c.remade {
+					mustPut(t, open(t, a, "ks"), "new", "3", nil)
+					want["new"] = "3"
+				}
+				cluster.Net.Partition([]string{"a"}, []string{"b"})
+				b := cluster.Start(node.Config{Name: "b", Join: []string{a.Node.MeshAddr()}, Durability: node.DurabilityFsync})
+				session := client.NewSession()
+				mustPut(t, session.Keyspace(open(t, b, "ks")), "mine", "1", nil)
+				mustPut(t, session.Keyspace(open(t, b, "ks")), "mine", "2", nil)
+				far, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+				if _, err := session.Keyspace(openAt(t, a.Client(nil), "ks")).Get(far, "mine", nil); !errors.Is(err, client.ErrNotCaughtUp) {
+					t.Errorf("the session at a node that has not heard of the write: %v", err)
+				}
+				cancel()
+				if c.restarted {
+					b.Restart()
+				}
+				cluster.Net.Heal()
+				if v := value(session.Keyspace(openAt(t, a.Client(nil), "ks")), "mine"); v != "2" {
+					t.Errorf("the session at the other node: %s", v)
+				}
+				mustPut(t, open(t, b, "ks"), "later", "4", nil)
+				want["later"] = "4"
+				nodetest.AwaitConverged(t, "ks", a, b)
+				for _, n := range []*nodetest.Machine{a, b} {
+					for key, v := range want {
+						nodetest.Await(t, fmt.Sprintf("%s at %s is %s", key, n.Name(), v), func() bool { return value(open(t, n, "ks"), key) == v })
+					}
+				}
+				if err := a.Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
+					t.Fatal(err)
+				}
+				nodetest.Await(t, "removed at both", func() bool { return !holds(t, a, "ks") && !holds(t, b, "ks") })
+			})
 		})
 	}
 }
@@ -88,35 +72,34 @@ func TestWrittenBeforeTheCatalogCame(t *testing.T) {
 // back after its removal, nor does what others had written to it.
 func TestAskedForBeforeTheCatalogCame(t *testing.T) {
 	t.Parallel()
-	net := faultnet.New(1)
-	a := start(t, node.Config{Name: "a", Network: net.Node("a")})
-	mustPut(t, open(t, a, "ks"), "k", "1", nil)
-	if err := net.Partition([]string{"a"}, []string{"b"}); err != nil {
-		t.Fatal(err)
-	}
-	b := start(t, node.Config{Name: "b", Network: net.Node("b"), Join: []string{a.MeshAddr()}})
-	w, err := open(t, b, "ks").Watch(t.Context(), "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer w.Close()
-	if err := nextOf(t, w, synced); err != nil {
-		t.Fatal(err)
-	}
-	if err := a.RemoveKeyspace(t.Context(), "ks"); err != nil { // and has not heard of b
-		t.Fatal(err)
-	}
-	net.Heal()
-	until(t, "b has heard of the removal", func() bool {
-		if v := value(open(t, b, "_keyspaces"), "ks"); v == `{"generation":1}` {
-			t.Fatal("the keyspace has come back")
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		a := startInMemory(cluster, node.Config{Name: "a"})
+		mustPut(t, open(t, a, "ks"), "k", "1", nil)
+		cluster.Net.Partition([]string{"a"}, []string{"b"})
+		b := startInMemory(cluster, node.Config{Name: "b", Join: []string{a.Node.MeshAddr()}})
+		w, err := open(t, b, "ks").Watch(t.Context(), "", nil)
+		if err != nil {
+			t.Fatal(err)
 		}
-		return !holds(t, b, "ks")
+		defer w.Close()
+		if err := nextOf(t, w, synced); err != nil {
+			t.Fatal(err)
+		}
+		if err := a.Node.RemoveKeyspace(t.Context(), "ks"); err != nil { // and has not heard of b
+			t.Fatal(err)
+		}
+		cluster.Net.Heal()
+		nodetest.Await(t, "b has heard of the removal", func() bool {
+			if v := value(open(t, b, "_keyspaces"), "ks"); v == `{"generation":1}` {
+				t.Fatal("the keyspace has come back")
+			}
+			return !holds(t, b, "ks")
+		})
+		if err := nextOf(t, w, func(client.Event) bool { return false }); !errors.Is(err, client.ErrNotFound) {
+			t.Errorf("the watch ends with %v, want ErrNotFound", err)
+		}
+		if holds(t, a, "ks") || holds(t, b, "ks") {
+			t.Error("the keyspace has come back")
+		}
 	})
-	if err := nextOf(t, w, func(client.Event) bool { return false }); !errors.Is(err, client.ErrNotFound) {
-		t.Errorf("the watch ends with %v, want ErrNotFound", err)
-	}
-	if holds(t, a, "ks") || holds(t, b, "ks") {
-		t.Error("the keyspace has come back")
-	}
 }

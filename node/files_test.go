@@ -7,47 +7,49 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
 
 // TestFilesAreDocumented looks for the files of a data directory in the table of docs/design/storage.md.
 func TestFilesAreDocumented(t *testing.T) {
 	t.Parallel()
-	const page = "../docs/design/storage.md"
-	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var patterns []string
-	for line := range strings.Lines(string(text)) {
-		if !strings.HasPrefix(line, "| `") {
-			continue
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		const page = "../docs/design/storage.md"
+		text, err := os.ReadFile(page)
+		if err != nil {
+			t.Fatal(err)
 		}
-		for _, m := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(strings.Split(line, "|")[1], -1) {
-			patterns = append(patterns, regexp.MustCompile("<[a-z]+>").ReplaceAllString(strings.TrimSuffix(m[1], "/"), "*"))
+		var patterns []string
+		for line := range strings.Lines(string(text)) {
+			if !strings.HasPrefix(line, "| `") {
+				continue
+			}
+			for _, m := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(strings.Split(line, "|")[1], -1) {
+				patterns = append(patterns, regexp.MustCompile("<[a-z]+>").ReplaceAllString(strings.TrimSuffix(m[1], "/"), "*"))
+			}
 		}
-	}
-	dir := t.TempDir()
-	a := begin(t, node.Config{Name: "a", DataDir: dir, Server: true, BootstrapServers: []string{"a"}})
-	b := start(t, node.Config{Name: "b", DataDir: t.TempDir(), Join: []string{token(t, a, true)}})
-	mustPut(t, open(t, b, "endpoints"), "web", "1", nil)
-	stop(t, b)
-	stop(t, a)
-	files, err := os.ReadDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(files) < 8 {
-		t.Errorf("got %d files in the data directory, want at least 8", len(files))
-	}
-	for _, f := range files {
-		named := false
-		for _, p := range patterns {
-			fits, err := filepath.Match(p, f.Name())
-			named = named || fits && err == nil
+		a := cluster.Start(node.Config{Name: "a", Init: true, Server: true, BootstrapServers: []string{"a"}})
+		b := cluster.Start(node.Config{Name: "b", Join: []string{a.JoinAddr(true)}})
+		mustPut(t, open(t, b, "endpoints"), "web", "1", nil)
+		b.Stop()
+		a.Stop()
+		files, err := os.ReadDir(a.Disk.Dir)
+		if err != nil {
+			t.Fatal(err)
 		}
-		if !named {
-			t.Errorf("%s does not name %s", page, f.Name())
+		if len(files) < 8 {
+			t.Errorf("got %d files in the data directory, want at least 8", len(files))
 		}
-	}
+		for _, f := range files {
+			named := false
+			for _, p := range patterns {
+				fits, err := filepath.Match(p, f.Name())
+				named = named || fits && err == nil
+			}
+			if !named {
+				t.Errorf("%s does not name %s", page, f.Name())
+			}
+		}
+	})
 }

@@ -1,3 +1,5 @@
+//go:build integration
+
 package node_test
 
 import (
@@ -9,69 +11,73 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
 
 // A node starts on a disk that is full to the last byte, serves reads and deletes, and takes writes and its incarnation
 // down when there is room.
 func TestStartOnAFullDisk(t *testing.T) {
+	t.Parallel()
 	for name, cfg := range map[string]node.Config{
 		"async":  {},
 		"fsync":  {Durability: node.DurabilityFsync},
 		"server": {Server: true, BootstrapServers: []string{"a"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			disk := t.TempDir()
-			if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=64m"); err != nil {
-				t.Skipf("no disk of its own: %v", err)
-			}
-			t.Cleanup(func() { syscall.Unmount(disk, syscall.MNT_DETACH) })
-			cfg.Name, cfg.DataDir = "a", filepath.Join(t.TempDir(), "data")
-			before := start(t, cfg)
-			ks := open(t, before, "ks")
-			mustPut(t, ks, "k", "1", nil)
-			mustPut(t, ks, "deleted", "1", nil)
-			for i := 0; pageLeft(t, cfg.DataDir) > 40; i++ { // else the log has room on a full disk
-				mustPut(t, ks, "filler", strings.Repeat("x", i%30), &client.PutOptions{Durable: true})
-			}
-			crashed := filepath.Join(disk, "data") // what a crash leaves
-			if err := os.CopyFS(crashed, os.DirFS(cfg.DataDir)); err != nil {
-				t.Fatal(err)
-			}
-			stop(t, before)
-			ballast := filepath.Join(disk, "ballast")
-			if err := os.WriteFile(ballast, make([]byte, 64<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
-				t.Fatalf("fill the disk: %v", err)
-			}
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+				disk := t.TempDir()
+				if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=64m"); err != nil {
+					t.Skipf("no disk of its own: %v", err)
+				}
+				t.Cleanup(func() { syscall.Unmount(disk, syscall.MNT_DETACH) })
+				cfg.Name = "a"
+				n := cluster.Start(cfg)
+				ks := open(t, n, "ks")
+				mustPut(t, ks, "k", "1", nil)
+				mustPut(t, ks, "deleted", "1", nil)
+				for i := 0; pageLeft(t, n.Disk.Dir) > 40; i++ { // else the log has room on a full disk
+					mustPut(t, ks, "filler", strings.Repeat("x", i%30), &client.PutOptions{Durable: true})
+				}
+				crashed := filepath.Join(disk, "data") // what a crash leaves
+				if err := os.CopyFS(crashed, os.DirFS(n.Disk.Dir)); err != nil {
+					t.Fatal(err)
+				}
+				n.Stop()
+				ballast := filepath.Join(disk, "ballast")
+				if err := os.WriteFile(ballast, make([]byte, 64<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
+					t.Fatalf("fill the disk: %v", err)
+				}
 
-			cfg.DataDir = crashed
-			n := start(t, cfg)
-			ks = open(t, n, "ks")
-			if got := value(ks, "k"); got != "1" {
-				t.Errorf("read %q from a full disk", got)
-			}
-			if _, err := ks.Delete(t.Context(), "deleted", nil); err != nil && (name != "fsync" || !errors.Is(err, client.ErrUnknownOutcome)) {
-				t.Errorf("delete on a full disk: %v", err)
-			}
-			if _, err := ks.Put(t.Context(), "k", []byte("2"), nil); !errors.Is(err, client.ErrFull) {
-				t.Errorf("put on a full disk: %v", err)
-			}
-			if err := os.Remove(ballast); err != nil {
-				t.Fatal(err)
-			}
-			until(t, "there is room again", func() bool {
-				_, err := ks.Put(t.Context(), "k", []byte("3"), &client.PutOptions{Durable: true})
-				return err == nil
+				n.Config.DataDir = crashed
+				n.Start()
+				ks = open(t, n, "ks")
+				if got := value(ks, "k"); got != "1" {
+					t.Errorf("read %q from a full disk", got)
+				}
+				if _, err := ks.Delete(t.Context(), "deleted", nil); err != nil && (name != "fsync" || !errors.Is(err, client.ErrUnknownOutcome)) {
+					t.Errorf("delete on a full disk: %v", err)
+				}
+				if _, err := ks.Put(t.Context(), "k", []byte("2"), nil); !errors.Is(err, client.ErrFull) {
+					t.Errorf("put on a full disk: %v", err)
+				}
+				if err := os.Remove(ballast); err != nil {
+					t.Fatal(err)
+				}
+				nodetest.Await(t, "there is room again", func() bool {
+					_, err := ks.Put(t.Context(), "k", []byte("3"), &client.PutOptions{Durable: true})
+					return err == nil
+				})
+				nodetest.Await(t, "the incarnation is written down", func() bool {
+					b, err := os.ReadFile(filepath.Join(crashed, "incarnation"))
+					return err == nil && strings.Contains(string(b), n.Node.Inc())
+				})
+				n.Restart()
+				ks = open(t, n, "ks")
+				if k, deleted := value(ks, "k"), value(ks, "deleted"); k != "3" || !strings.Contains(deleted, client.ErrNotFound.Error()) {
+					t.Errorf("after the next start: k %q, deleted %q", k, deleted)
+				}
 			})
-			until(t, "the incarnation is written down", func() bool {
-				b, err := os.ReadFile(filepath.Join(crashed, "incarnation"))
-				return err == nil && strings.Contains(string(b), n.Inc())
-			})
-			stop(t, n)
-			ks = open(t, start(t, cfg), "ks")
-			if k, deleted := value(ks, "k"), value(ks, "deleted"); k != "3" || !strings.Contains(deleted, client.ErrNotFound.Error()) {
-				t.Errorf("after the next start: k %q, deleted %q", k, deleted)
-			}
 		})
 	}
 }

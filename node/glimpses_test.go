@@ -9,18 +9,19 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // apart is nodes of which the first two hold the keyspace ks in causal order, with a post. The replica of the second hears of
 // nothing after that.
-func apart(t *testing.T, others ...Config) (nodes []*Node, second *holding) {
+func apart(t *testing.T, network *testnet.Network, others ...Config) (nodes []*Node, second *holding) {
 	t.Helper()
 	for i, cfg := range append([]Config{{}, {}}, others...) {
-		cfg.Name, cfg.Cluster, cfg.Bind, cfg.HTTP = fmt.Sprint("n", i), t.Name(), "127.0.0.1:0", "off"
+		cfg.Name, cfg.HTTP = fmt.Sprint("n", i), "off"
 		if i > 0 {
 			cfg.Join = []string{nodes[0].MeshAddr()}
 		}
-		nodes = append(nodes, started(t, cfg))
+		nodes = append(nodes, started(t, network, cfg))
 	}
 	causal := client.OrderCausal
 	if _, err := nodes[0].ChangeSettings(t.Context(), "ks", client.SettingsChange{Order: &causal}); err != nil {
@@ -72,64 +73,59 @@ func lists(t *testing.T, n *Node, key string) bool {
 	return false
 }
 
-func await(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not after a minute: %s", what)
-		}
-	}
-}
-
 // A node that joins a keyspace in causal order shows what a member says. Once it answers itself, it shows and writes nothing
 // before it knows that.
 func TestJoinedNodeKnowsWhatItHasShown(t *testing.T) {
 	t.Parallel()
-	nodes, h := apart(t)
-	h.serves.Store(false) // as while it joins
-	putAt(t, nodes[0], "reply")
-	await(t, "the reply is read at a member", func() bool { return reads(t.Context(), nodes[1], "reply") == nil })
-	h.serves.Store(true) // it has met another member, who has not heard of the reply either
-	short, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	if err := reads(short, nodes[1], "reply"); !errors.Is(err, client.ErrNotCaughtUp) {
-		t.Errorf("a read of what it has shown: %v", err)
-	}
-	if (backend{Node: nodes[1]}).Here("ks") != nil {
-		t.Error("clients read the replica without waiting")
-	}
-	ks, err := nodes[1].Keyspace(t.Context(), "ks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ks.Put(short, "another reply", nil, nil); !errors.Is(err, client.ErrNotCaughtUp) {
-		t.Errorf("a write after that: %v", err)
-	}
-	for _, p := range nodes[1].spaces.allPeers() {
-		h.ks.LinkUp(time.Now(), p.id, gossip.RoleDirect)
-	}
-	await(t, "the reply is there", func() bool { return reads(t.Context(), nodes[1], "reply") == nil })
-	if h.ahead.Load() {
-		t.Error("it goes on waiting")
-	}
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		nodes, h := apart(t, network)
+		h.serves.Store(false) // as while it joins
+		putAt(t, nodes[0], "reply")
+		await(t, "the reply is read at a member", func() bool { return reads(t.Context(), nodes[1], "reply") == nil })
+		h.serves.Store(true) // it has met another member, who has not heard of the reply either
+		short, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		if err := reads(short, nodes[1], "reply"); !errors.Is(err, client.ErrNotCaughtUp) {
+			t.Errorf("a read of what it has shown: %v", err)
+		}
+		if (backend{Node: nodes[1]}).Here("ks") != nil {
+			t.Error("clients read the replica without waiting")
+		}
+		ks, err := nodes[1].Keyspace(t.Context(), "ks")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := ks.Put(short, "another reply", nil, nil); !errors.Is(err, client.ErrNotCaughtUp) {
+			t.Errorf("a write after that: %v", err)
+		}
+		for _, p := range nodes[1].spaces.allPeers() {
+			h.ks.LinkUp(time.Now(), p.id, gossip.RoleDirect)
+		}
+		await(t, "the reply is there", func() bool { return reads(t.Context(), nodes[1], "reply") == nil })
+		if h.ahead.Load() {
+			t.Error("it goes on waiting")
+		}
+	})
 }
 
 // A node that does not hold a keyspace in causal order asks another member when one is behind what it has shown.
 func TestMembersTakeTurnsInOrder(t *testing.T) {
 	t.Parallel()
-	nodes, _ := apart(t, Config{Keyspaces: []string{"none"}})
-	out := nodes[2]
-	await(t, "it knows of the order", func() bool { return out.spaces.settings.causal("ks") })
-	putAt(t, nodes[0], "reply")
-	out.forward.served("ks", "n0")
-	await(t, "the reply is shown", func() bool { return reads(t.Context(), out, "reply") == nil })
-	await(t, "the reply is shown though the other member is asked first", func() bool {
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		nodes, _ := apart(t, network, Config{Keyspaces: []string{"none"}})
+		out := nodes[2]
+		await(t, "it knows of the order", func() bool { return out.spaces.settings.causal("ks") })
+		putAt(t, nodes[0], "reply")
 		out.forward.served("ks", "n0")
-		if reads(t.Context(), out, "reply") != nil {
-			return false
-		}
-		out.forward.served("ks", "n1")
-		return out.forward.members("ks")[0] == "n1" && reads(t.Context(), out, "reply") == nil && lists(t, out, "reply")
+		await(t, "the reply is shown", func() bool { return reads(t.Context(), out, "reply") == nil })
+		await(t, "the reply is shown though the other member is asked first", func() bool {
+			out.forward.served("ks", "n0")
+			if reads(t.Context(), out, "reply") != nil {
+				return false
+			}
+			out.forward.served("ks", "n1")
+			return out.forward.members("ks")[0] == "n1" && reads(t.Context(), out, "reply") == nil && lists(t, out, "reply")
+		})
 	})
 }
 
@@ -137,36 +133,40 @@ func TestMembersTakeTurnsInOrder(t *testing.T) {
 // time get what is there when one second is over for all of them.
 func TestWaitingForWhatWasShownEnds(t *testing.T) {
 	t.Parallel()
-	nodes, h := apart(t)
-	h.serves.Store(false)
-	putAt(t, nodes[0], "reply")
-	await(t, "the reply is read at a member", func() bool { return reads(t.Context(), nodes[1], "reply") == nil })
-	putAt(t, nodes[1], "another reply")
-	h.serves.Store(true)
-	soon := func() error {
-		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		defer cancel()
-		return reads(ctx, nodes[1], "post")
-	}
-	if err := soon(); !errors.Is(err, client.ErrNotCaughtUp) {
-		t.Errorf("a read after it has joined: %v", err)
-	}
-	await(t, "callers with little time are served", func() bool { return soon() == nil })
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		nodes, h := apart(t, network)
+		h.serves.Store(false)
+		putAt(t, nodes[0], "reply")
+		await(t, "the reply is read at a member", func() bool { return reads(t.Context(), nodes[1], "reply") == nil })
+		putAt(t, nodes[1], "another reply")
+		h.serves.Store(true)
+		soon := func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			defer cancel()
+			return reads(ctx, nodes[1], "post")
+		}
+		if err := soon(); !errors.Is(err, client.ErrNotCaughtUp) {
+			t.Errorf("a read after it has joined: %v", err)
+		}
+		await(t, "callers with little time are served", func() bool { return soon() == nil })
+	})
 }
 
 // A read that fails at a member leaves the token of its session alone.
 func TestFailedReadKeepsTheToken(t *testing.T) {
 	t.Parallel()
-	nodes, _ := apart(t, Config{Keyspaces: []string{"none"}})
-	await(t, "it knows of the order", func() bool { return nodes[2].spaces.settings.causal("ks") })
-	ks, err := nodes[2].Keyspace(t.Context(), "ks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ended, cancel := context.WithCancel(t.Context())
-	cancel()
-	token := client.Token("kept")
-	if _, err := ks.Get(ended, "post", &client.GetOptions{Token: &token}); err == nil || token != "kept" {
-		t.Errorf("%v, and the token is %q", err, token)
-	}
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		nodes, _ := apart(t, network, Config{Keyspaces: []string{"none"}})
+		await(t, "it knows of the order", func() bool { return nodes[2].spaces.settings.causal("ks") })
+		ks, err := nodes[2].Keyspace(t.Context(), "ks")
+		if err != nil {
+			t.Fatal(err)
+		}
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		token := client.Token("kept")
+		if _, err := ks.Get(ended, "post", &client.GetOptions{Token: &token}); err == nil || token != "kept" {
+			t.Errorf("%v, and the token is %q", err, token)
+		}
+	})
 }

@@ -1,3 +1,5 @@
+//go:build integration
+
 package node_test
 
 import (
@@ -9,46 +11,50 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
 
 // TestRightsOnAFullDisk asks for more than a client may have where the node takes no writes.
 func TestRightsOnAFullDisk(t *testing.T) {
-	disk := t.TempDir()
-	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=64m"); err != nil {
-		t.Skipf("no disk of its own: %v", err)
-	}
-	t.Cleanup(func() { syscall.Unmount(disk, syscall.MNT_DETACH) })
-	n := begin(t, node.Config{Name: "a", HTTP: "127.0.0.1:0", DataDir: filepath.Join(disk, "data")})
-	all := open(t, n, "net")
-	for _, key := range []string{"net1/a", "net10/a"} {
-		mustPut(t, all, key, "1", nil)
-	}
-	web, err := administer(t, n).ChangeAccess(t.Context(), "web", client.AccessChange{Read: []string{"net/net1/"}, Write: []string{"net/net1/"}, Token: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	own, err := dial(t, "https://"+n.APIAddr(), web.Token).Keyspace(t.Context(), "net")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(disk, "ballast"), make([]byte, 64<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
-		t.Fatalf("fill the disk: %v", err)
-	}
-	until(t, "the disk is full for writes", func() bool {
-		_, err := own.Put(t.Context(), "net1/a", []byte(strings.Repeat("x", 4<<10)), nil)
-		return errors.Is(err, client.ErrFull)
-	})
-	if _, err := own.Get(t.Context(), "net1/a", nil); err != nil {
-		t.Errorf("its own key: %v", err)
-	}
-	_, got := own.Get(t.Context(), "net10/a", nil)
-	_, put := own.Put(t.Context(), "net10/a", nil, nil)
-	_, deleted := own.Delete(t.Context(), "net10/a", nil)
-	_, watched := own.Watch(t.Context(), "net1", nil)
-	for what, err := range map[string]error{"get": got, "put": put, "delete": deleted, "watch": watched} {
-		if !errors.Is(err, client.ErrDenied) {
-			t.Errorf("%s of another key: got %v, want ErrDenied", what, err)
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		disk := t.TempDir()
+		if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=64m"); err != nil {
+			t.Skipf("no disk of its own: %v", err)
 		}
-	}
+		t.Cleanup(func() { syscall.Unmount(disk, syscall.MNT_DETACH) })
+		n := cluster.Start(node.Config{Name: "a", Init: true, DataDir: filepath.Join(disk, "data")})
+		all := open(t, n, "net")
+		for _, key := range []string{"net1/a", "net10/a"} {
+			mustPut(t, all, key, "1", nil)
+		}
+		web, err := socketClient(t, n).ChangeAccess(t.Context(), "web", client.AccessChange{Read: []string{"net/net1/"}, Write: []string{"net/net1/"}, Token: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		own, err := n.Client(&client.DialOptions{AccessToken: web.Token}).Keyspace(t.Context(), "net")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(disk, "ballast"), make([]byte, 64<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
+			t.Fatalf("fill the disk: %v", err)
+		}
+		nodetest.Await(t, "the disk is full for writes", func() bool {
+			_, err := own.Put(t.Context(), "net1/a", []byte(strings.Repeat("x", 4<<10)), nil)
+			return errors.Is(err, client.ErrFull)
+		})
+		if _, err := own.Get(t.Context(), "net1/a", nil); err != nil {
+			t.Errorf("its own key: %v", err)
+		}
+		_, got := own.Get(t.Context(), "net10/a", nil)
+		_, put := own.Put(t.Context(), "net10/a", nil, nil)
+		_, deleted := own.Delete(t.Context(), "net10/a", nil)
+		_, watched := own.Watch(t.Context(), "net1", nil)
+		for what, err := range map[string]error{"get": got, "put": put, "delete": deleted, "watch": watched} {
+			if !errors.Is(err, client.ErrDenied) {
+				t.Errorf("%s of another key: got %v, want ErrDenied", what, err)
+			}
+		}
+	})
 }

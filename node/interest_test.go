@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 func TestKeyspaceID(t *testing.T) {
@@ -67,14 +68,17 @@ func FuzzInterest(f *testing.F) {
 
 // What a peer holds counts for writes that wait for acknowledgements also when its link ends before its record has come.
 func TestInterestOutlivesTheLink(t *testing.T) {
-	n := started(t, Config{Name: "n", Bind: "127.0.0.1:0", HTTP: "off"})
-	p := newPeer("peer/1", &mesh.Link{Peer: mesh.Member{Name: "peer", Inc: 1}})
-	for _, i := range []interest{{Named: []string{"a"}}, {All: true}} { // the record is the one to say more
-		if err := n.spaces.control(p, appendInterest(nil, i)[1:]); err != nil {
-			t.Fatal(err)
+	t.Parallel()
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		n := started(t, network, Config{Name: "n", HTTP: "off"})
+		p := newPeer("peer/1", &mesh.Link{Peer: mesh.Member{Name: "peer", Inc: 1}})
+		for _, i := range []interest{{Named: []string{"a"}}, {All: true}} { // the record is the one to say more
+			if err := n.spaces.control(p, appendInterest(nil, i)[1:]); err != nil {
+				t.Fatal(err)
+			}
+			if r, known := n.directory.records.Load("peer"); !known || !r.holds("a") || r.holds("b") {
+				t.Errorf("after %+v: known %t, %+v", i, known, r)
+			}
 		}
-		if r, known := n.directory.records.Load("peer"); !known || !r.holds("a") || r.holds("b") {
-			t.Errorf("after %+v: known %t, %+v", i, known, r)
-		}
-	}
+	})
 }

@@ -7,33 +7,37 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/testnet"
 	"github.com/meshkv/meshkv/keyspace"
 )
 
 // Who has just come can be given rights as soon as a link leads to him: what he wrote may be
 // here before membership tells of him. One that has ended cannot.
 func TestTransferToWhoHasJustCome(t *testing.T) {
-	n := started(t, Config{Name: "n", Bind: "127.0.0.1:0", HTTP: "off"})
-	ks, err := n.Keyspace(t.Context(), "ks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := client.BoundedOf(ks, "b")
-	if _, err := b.Create(t.Context(), 0, 10); err != nil {
-		t.Fatal(err)
-	}
-	give := func(want error) {
-		t.Helper()
-		if _, err := b.Transfer(t.Context(), "peer", 4); !errors.Is(err, want) {
-			t.Errorf("got %v, want %v", err, want)
+	t.Parallel()
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		n := started(t, network, Config{Name: "n", HTTP: "off"})
+		ks, err := n.Keyspace(t.Context(), "ks")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	give(client.ErrNotFound)
-	inc := crdt.NewInc(n.started.UnixMilli(), 1)
-	id := peerID("peer", inc)
-	n.spaces.peers.Store(id, newPeer(id, &mesh.Link{Peer: mesh.Member{Name: "peer", Inc: uint64(inc)}}))
-	defer n.spaces.peers.Delete(id)
-	give(nil)
-	n.owners.Set(inc, keyspace.Owner{Name: "peer", State: crdt.OwnerClosed})
-	give(client.ErrNotFound)
+		b := client.BoundedOf(ks, "b")
+		if _, err := b.Create(t.Context(), 0, 10); err != nil {
+			t.Fatal(err)
+		}
+		give := func(want error) {
+			t.Helper()
+			if _, err := b.Transfer(t.Context(), "peer", 4); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+		}
+		give(client.ErrNotFound)
+		inc := crdt.NewInc(n.started.UnixMilli(), 1)
+		id := peerID("peer", inc)
+		n.spaces.peers.Store(id, newPeer(id, &mesh.Link{Peer: mesh.Member{Name: "peer", Inc: uint64(inc)}}))
+		defer n.spaces.peers.Delete(id)
+		give(nil)
+		n.owners.Set(inc, keyspace.Owner{Name: "peer", State: crdt.OwnerClosed})
+		give(client.ErrNotFound)
+	})
 }

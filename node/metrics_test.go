@@ -11,35 +11,20 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
-// started is a node that ends with the test.
-func started(t *testing.T, cfg Config) *Node {
-	t.Helper()
-	n, err := Start(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
-		defer cancel()
-		if err := n.Stop(ctx); err != nil {
-			t.Error(err)
-		}
-	})
-	return n
-}
-
 // pair is two nodes in memory, of which the second has an op of the first.
-func pair(t *testing.T) [2]*Node {
+func pair(t *testing.T, network *testnet.Network) [2]*Node {
 	t.Helper()
 	var nodes [2]*Node
 	for i := range nodes {
-		cfg := Config{Name: fmt.Sprintf("n%d", i+1), Bind: "127.0.0.1:0", HTTP: "127.0.0.1:0", Durability: DurabilityMemory}
+		cfg := Config{Name: fmt.Sprintf("n%d", i+1), Durability: DurabilityMemory}
 		if i > 0 {
 			cfg.Join = []string{nodes[0].MeshAddr()}
 		}
-		nodes[i] = started(t, cfg)
+		nodes[i] = started(t, network, cfg)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -74,47 +59,50 @@ var metricName = regexp.MustCompile(`meshkv_[a-z0-9_]+`)
 // The names of metrics are as Prometheus wants them, and docs/metrics.md lists
 // those that there are.
 func TestMetricsAreDocumented(t *testing.T) {
-	nodes := pair(t)
-	reg := prometheus.NewRegistry()
-	c := newCollector(nodes[1])
-	all := &keyspaceSeries{detailed: true}
-	for range len(c.keyspaces) + len(roles) {
-		all.used = append(all.used, true)
-	}
-	c.series["hosts"] = all
-	reg.MustRegister(c, newMembershipCollector(nodes[1]), newSecurityCollector(started(t, Config{Name: "secured", Init: true, Bind: "127.0.0.1:0", HTTP: "off"})))
-	families, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	problems, err := promlint.NewWithMetricFamilies(families).Lint()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, p := range problems {
-		t.Errorf("%s: %s", p.Metric, p.Text)
-	}
-	page, err := os.ReadFile("../docs/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	documented := make(map[string]bool)
-	for _, name := range metricName.FindAllString(string(page), -1) {
-		documented[name] = true
-	}
-	shown := make(map[string]bool)
-	for _, f := range families {
-		if shown[f.GetName()] = true; !documented[f.GetName()] {
-			t.Errorf("%s is not in docs/metrics.md", f.GetName())
+	t.Parallel()
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		nodes := pair(t, network)
+		reg := prometheus.NewRegistry()
+		c := newCollector(nodes[1])
+		all := &keyspaceSeries{detailed: true}
+		for range len(c.keyspaces) + len(roles) {
+			all.used = append(all.used, true)
 		}
-	}
-	// Not of this collector, with a disk, at servers, and counters with labels of their own once they count.
-	conditional := regexp.MustCompile(`^meshkv_(api|store|raft|strong|build)_|^meshkv_((keyspace_)?drops|refused_writes|sessions|session_bytes)_total$`)
-	for name := range documented {
-		if !shown[name] && !conditional.MatchString(name) {
-			t.Errorf("docs/metrics.md names %s, which is not shown", name)
+		c.series["hosts"] = all
+		reg.MustRegister(c, newMembershipCollector(nodes[1]), newSecurityCollector(started(t, network, Config{Name: "secured", Init: true, HTTP: "off"})))
+		families, err := reg.Gather()
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		problems, err := promlint.NewWithMetricFamilies(families).Lint()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, p := range problems {
+			t.Errorf("%s: %s", p.Metric, p.Text)
+		}
+		page, err := os.ReadFile("../docs/metrics.md")
+		if err != nil {
+			t.Fatal(err)
+		}
+		documented := make(map[string]bool)
+		for _, name := range metricName.FindAllString(string(page), -1) {
+			documented[name] = true
+		}
+		shown := make(map[string]bool)
+		for _, f := range families {
+			if shown[f.GetName()] = true; !documented[f.GetName()] {
+				t.Errorf("%s is not in docs/metrics.md", f.GetName())
+			}
+		}
+		// Not of this collector, with a disk, at servers, and counters with labels of their own once they count.
+		conditional := regexp.MustCompile(`^meshkv_(api|store|raft|strong|build)_|^meshkv_((keyspace_)?drops|refused_writes|sessions|session_bytes)_total$`)
+		for name := range documented {
+			if !shown[name] && !conditional.MatchString(name) {
+				t.Errorf("docs/metrics.md names %s, which is not shown", name)
+			}
+		}
+	})
 }
 
 // page is what /metrics shows: by metric, the keyspaces of its series.
@@ -140,59 +128,65 @@ func page(t *testing.T, reg *prometheus.Registry) map[string][]string {
 
 // The page has what is used, and grows no further with the number of keyspaces than its sizes.
 func TestMetricsAreBounded(t *testing.T) {
-	n := started(t, Config{Name: "n1", Bind: "127.0.0.1:0", HTTP: "127.0.0.1:0", Durability: DurabilityMemory})
-	reg, err := newMetrics(n)
-	if err != nil {
-		t.Fatal(err)
-	}
-	system := len(page(t, reg)["meshkv_keys"])
-	const more = 20
-	for i := range maxDetailed + more {
-		ks, err := n.Keyspace(t.Context(), fmt.Sprintf("ks%d", i))
+	t.Parallel()
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		n := started(t, network, Config{Name: "n1", Durability: DurabilityMemory})
+		reg, err := newMetrics(n)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := ks.Put(t.Context(), "k", []byte("v"), nil); err != nil {
-			t.Fatal(err)
+		system := len(page(t, reg)["meshkv_keys"])
+		const more = 20
+		for i := range maxDetailed + more {
+			ks, err := n.Keyspace(t.Context(), fmt.Sprintf("ks%d", i))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := ks.Put(t.Context(), "k", []byte("v"), nil); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	shown := page(t, reg)
-	if got, want := len(shown["meshkv_keys"]), system+maxDetailed+more; got != want {
-		t.Errorf("meshkv_keys has %d series, want %d", got, want)
-	}
-	if got := len(shown["meshkv_ops_issued_total"]); got > maxDetailed || got < maxDetailed-system {
-		t.Errorf("meshkv_ops_issued_total has %d series, want %d less those of the system at most", got, maxDetailed)
-	}
-	for _, name := range []string{"meshkv_damaged", "meshkv_ops_received_total", "meshkv_op_lag_seconds"} {
-		if got := shown[name]; got != nil {
-			t.Errorf("%s has series of %v, though it was never used", name, got)
+		shown := page(t, reg)
+		if got, want := len(shown["meshkv_keys"]), system+maxDetailed+more; got != want {
+			t.Errorf("meshkv_keys has %d series, want %d", got, want)
 		}
-	}
-	for _, name := range []string{"go_goroutines", "process_open_fds", "process_max_fds", "meshkv_build_info"} {
-		if shown[name] == nil {
-			t.Errorf("%s is not shown", name)
+		if got := len(shown["meshkv_ops_issued_total"]); got > maxDetailed || got < maxDetailed-system {
+			t.Errorf("meshkv_ops_issued_total has %d series, want %d less those of the system at most", got, maxDetailed)
 		}
-	}
+		for _, name := range []string{"meshkv_damaged", "meshkv_ops_received_total", "meshkv_op_lag_seconds"} {
+			if got := shown[name]; got != nil {
+				t.Errorf("%s has series of %v, though it was never used", name, got)
+			}
+		}
+		for _, name := range []string{"go_goroutines", "process_open_fds", "process_max_fds", "meshkv_build_info"} {
+			if shown[name] == nil {
+				t.Errorf("%s is not shown", name)
+			}
+		}
+	})
 }
 
 // A series that was used stays when its value is 0 again.
 func TestUsedSeriesStay(t *testing.T) {
-	n := started(t, Config{Name: "n1", Bind: "127.0.0.1:0", HTTP: "127.0.0.1:0", Durability: DurabilityMemory})
-	ks, err := n.Keyspace(t.Context(), "ks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	reg, err := newMetrics(n)
-	if err != nil {
-		t.Fatal(err)
-	}
-	w, err := ks.Watch(t.Context(), "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	watched := page(t, reg)["meshkv_watchers"]
-	w.Close()
-	if after := page(t, reg)["meshkv_watchers"]; !slices.Contains(watched, "ks") || !slices.Contains(after, "ks") {
-		t.Errorf("meshkv_watchers has series of %v during a watch and of %v after it, want ks in both", watched, after)
-	}
+	t.Parallel()
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		n := started(t, network, Config{Name: "n1", Durability: DurabilityMemory})
+		ks, err := n.Keyspace(t.Context(), "ks")
+		if err != nil {
+			t.Fatal(err)
+		}
+		reg, err := newMetrics(n)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w, err := ks.Watch(t.Context(), "", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		watched := page(t, reg)["meshkv_watchers"]
+		w.Close()
+		if after := page(t, reg)["meshkv_watchers"]; !slices.Contains(watched, "ks") || !slices.Contains(after, "ks") {
+			t.Errorf("meshkv_watchers has series of %v during a watch and of %v after it, want ks in both", watched, after)
+		}
+	})
 }

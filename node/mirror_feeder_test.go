@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
+	"github.com/meshkv/meshkv/internal/testnet"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -165,66 +166,63 @@ func TestMirrorFeederEnds(t *testing.T) {
 
 // The mirror that a server feeds from its replica, by real Raft.
 func TestMirrorFedByAServer(t *testing.T) {
-	n := started(t, Config{Name: "s1", Server: true, BootstrapServers: []string{"s1"}})
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	for {
-		err := n.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "ks", Mode: "strong", Voters: 1})
-		if err == nil {
-			break
-		}
-		if ctx.Err() != nil {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		n := started(t, network, Config{Name: "s1", Server: true, BootstrapServers: []string{"s1"}})
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		if err := n.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "ks", Mode: "strong", Voters: 1}); err != nil {
 			t.Fatal(err)
 		}
-	}
-	strong, err := n.Strong(ctx, "ks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	put := func(key string) client.Version {
-		t.Helper()
-		v, err := strong.Put(ctx, key, []byte(key), nil)
+		strong, err := n.Strong(ctx, "ks")
 		if err != nil {
 			t.Fatal(err)
 		}
-		return v
-	}
-	put("a")
-	e, _ := n.strongs.entries.Load("ks")
-	r, ok := n.strongs.host.Load().Replica("ks")
-	if !ok {
-		t.Fatal("no replica")
-	}
-	origin, id, err := mirrorOf(e)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ks, err := keyspace.OpenMirror(id.String(), origin, n.env, storage.KeyspaceState{}, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	w, err := ks.Watch(ctx, "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = w.Close() }()
-	done := make(chan error)
-	go func() { done <- (&mirrorFeeder{ks, &replicaSource{Replica: r}, n.log, time.Now}).run(ctx) }()
-	last := put("b")
-	for {
-		ev, err := w.Next(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if ev.Type == client.EventPut && ev.Entry.Key == "b" {
-			if ev.Entry.Version != last || ev.Entry.Origin != "ks" {
-				t.Errorf("got %+v, want version %v", ev.Entry, last)
+		put := func(key string) client.Version {
+			t.Helper()
+			v, err := strong.Put(ctx, key, []byte(key), nil)
+			if err != nil {
+				t.Fatal(err)
 			}
-			break
+			return v
 		}
-	}
-	cancel()
-	<-done
+		put("a")
+		e, _ := n.strongs.entries.Load("ks")
+		r, ok := n.strongs.host.Load().Replica("ks")
+		if !ok {
+			t.Fatal("no replica")
+		}
+		origin, id, err := mirrorOf(e)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ks, err := keyspace.OpenMirror(id.String(), origin, n.env, storage.KeyspaceState{}, time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		w, err := ks.Watch(ctx, "", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = w.Close() }()
+		done := make(chan error)
+		go func() { done <- (&mirrorFeeder{ks, &replicaSource{Replica: r}, n.log, time.Now}).run(ctx) }()
+		last := put("b")
+		for {
+			ev, err := w.Next(ctx)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if ev.Type == client.EventPut && ev.Entry.Key == "b" {
+				if ev.Entry.Version != last || ev.Entry.Origin != "ks" {
+					t.Errorf("got %+v, want version %v", ev.Entry, last)
+				}
+				break
+			}
+		}
+		cancel()
+		<-done
+	})
 }
 
 func TestHasReplica(t *testing.T) {

@@ -12,55 +12,44 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/client/clienttest"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
 
-// bothModes is a server with an eventual keyspace called eventual and a strong one called strong.
-func bothModes(t *testing.T) *node.Node {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	n := start(t, node.Config{Name: "s1", DataDir: t.TempDir(), HTTP: "127.0.0.1:0", Server: true, BootstrapServers: []string{"s1"}})
-	mustPut(t, open(t, n, "eventual"), "a", "1", nil)
-	if err := n.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "strong", Mode: "strong", Voters: 1}); err != nil {
-		t.Fatal(err)
-	}
-	return n
-}
-
-// Every option has an effect or is refused, whoever is asked.
+// Every option has an effect or is refused, however the keyspace is reached.
 func TestOptions(t *testing.T) {
 	t.Parallel()
-	n := bothModes(t)
-	remote, err := client.Dial(t.Context(), n.APIAddr(), nil)
-	if err != nil {
-		t.Fatal(err)
+	routes := map[string]func(*testing.T, *nodetest.Cluster) client.Cluster{
+		"embedded": func(t *testing.T, cluster *nodetest.Cluster) client.Cluster { return startServer(t, cluster).Node },
+		"remote": func(t *testing.T, cluster *nodetest.Cluster) client.Cluster {
+			return startServer(t, cluster).Client(nil)
+		},
+		"forwarded": func(t *testing.T, cluster *nodetest.Cluster) client.Cluster {
+			s := startServer(t, cluster)
+			agent := startInMemory(cluster, node.Config{Name: "agent", Join: []string{s.Node.MeshAddr()}, Keyspaces: []string{"other"}})
+			nodetest.Await(t, "the agent knows both keyspaces", func() bool {
+				return value(open(t, agent, "eventual"), "a") == "1" && agent.Node.IsStrong("strong")
+			})
+			return agent.Node
+		},
 	}
-	t.Cleanup(func() { remote.Close() })
-	agent := start(t, node.Config{Name: "agent", Join: []string{n.MeshAddr()}, Keyspaces: []string{"other"}})
-	until(t, "the agent knows both", func() bool {
-		_, err := open(t, agent, "eventual").Get(t.Context(), "a", nil)
-		return err == nil && agent.IsStrong("strong")
-	})
-	for name, c := range map[string]client.Cluster{"embedded": n, "remote": remote, "forwarded": agent} {
-		t.Run(name, func(t *testing.T) {
-			for _, mode := range []client.Mode{client.ModeEventual, client.ModeStrong} {
-				t.Run(string(mode), func(t *testing.T) {
-					ks, err := c.Keyspace(t.Context(), string(mode))
-					if err != nil {
-						t.Fatal(err)
-					}
+	for name, connect := range routes {
+		for _, mode := range []client.Mode{client.ModeEventual, client.ModeStrong} {
+			t.Run(name+"/"+string(mode), func(t *testing.T) {
+				nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+					c := connect(t, cluster)
+					ks := openAt(t, c, string(mode))
 					var s client.Strong
 					if mode == client.ModeStrong {
-						if s, err = c.Strong(t.Context(), string(mode)); err != nil {
-							t.Fatal(err)
-						}
+						s = must(c.Strong(t.Context(), string(mode)))
 					}
-					clienttest.RunOptions(t, mode, ks, s)
-					clienttest.RunKeys(t, mode, ks, s)
+					for _, tc := range append(clienttest.OptionCases(mode, s), clienttest.KeyCases(mode, s)...) {
+						t.Log("case", tc.Name)
+						tc.Test(t, ks)
+					}
 				})
-			}
-		})
+			})
+		}
 	}
 }
 
@@ -81,41 +70,42 @@ var httpOptions = map[string]string{
 // The HTTP API refuses what the keyspace refuses, also where there is none yet.
 func TestOptionsOverHTTP(t *testing.T) {
 	t.Parallel()
-	n := bothModes(t)
-	ask := func(t *testing.T, method, path string) (code string) {
-		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		req, err := http.NewRequestWithContext(ctx, method, "http://"+n.APIAddr()+path, strings.NewReader("v"))
-		if err != nil {
-			t.Fatal(err)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		n := startServer(t, cluster)
+		web := n.HTTPClient()
+		ask := func(method, path string) (code string) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			req, err := http.NewRequestWithContext(ctx, method, "http://"+n.Node.APIAddr()+path, strings.NewReader("v"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			resp, err := web.Do(req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer resp.Body.Close()
+			if resp.StatusCode == http.StatusOK {
+				return ""
+			}
+			var body struct {
+				Error struct{ Code, Message string }
+			}
+			if err := json.NewDecoder(resp.Body).Decode(&body); err != nil {
+				t.Fatal(err)
+			}
+			return body.Error.Code
 		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer resp.Body.Close()
-		if resp.StatusCode == http.StatusOK {
-			return ""
-		}
-		var body struct {
-			Error struct{ Code, Message string }
-		}
-		if err := json.NewDecoder(resp.Body).Decode(&body); err != nil {
-			t.Fatal(err)
-		}
-		return body.Error.Code
-	}
-	for _, tt := range []struct {
-		keyspace string
-		mode     client.Mode
-	}{{"eventual", client.ModeEventual}, {"strong", client.ModeStrong}, {"none", client.ModeEventual}} {
-		for _, o := range client.Offers() {
-			name := o.Operation + "." + o.Option
-			t.Run(tt.keyspace+"/"+name, func(t *testing.T) {
+		for _, tt := range []struct {
+			keyspace string
+			mode     client.Mode
+		}{{"eventual", client.ModeEventual}, {"strong", client.ModeStrong}, {"none", client.ModeEventual}} {
+			for _, o := range client.Offers() {
+				name := o.Operation + "." + o.Option
 				param, known := httpOptions[name]
 				if !known {
-					t.Fatal("the test does not know its parameter")
+					t.Fatalf("httpOptions has no parameter for %s", name)
 				}
 				version, session := client.Version{}, client.SessionID(1)
 				if tt.keyspace != "none" {
@@ -124,7 +114,7 @@ func TestOptionsOverHTTP(t *testing.T) {
 					version = client.Version{Inc: 1, Seq: 1}
 				}
 				if tt.mode == client.ModeStrong {
-					s, err := n.Strong(t.Context(), tt.keyspace)
+					s, err := n.Node.Strong(t.Context(), tt.keyspace)
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -151,11 +141,11 @@ func TestOptionsOverHTTP(t *testing.T) {
 				case errors.Is(refusal, client.ErrNeedsEventual):
 					want = "needs_eventual"
 				}
-				got := ask(t, method, fmt.Sprintf(path, tt.keyspace, param)+"&timeout=200ms")
+				got := ask(method, fmt.Sprintf(path, tt.keyspace, param)+"&timeout=200ms")
 				if refused := strings.HasPrefix(got, "needs_"); got != want && (want != "" || refused) {
-					t.Errorf("%s: got code %q, want %q", param, got, want)
+					t.Errorf("%s in keyspace %s, with %s: got code %q, want %q", name, tt.keyspace, param, got, want)
 				}
-			})
+			}
 		}
-	}
+	})
 }

@@ -1,9 +1,9 @@
 package node_test
 
 import (
-	"path/filepath"
 	"testing"
 
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -11,22 +11,20 @@ import (
 // started anew since.
 func TestOriginOutlivesRestarts(t *testing.T) {
 	t.Parallel()
-	cfg := node.Config{Name: "a", DataDir: filepath.Join(t.TempDir(), "a")}
-	other := node.Config{Name: "b", DataDir: filepath.Join(t.TempDir(), "b")}
-	a := start(t, cfg)
-	other.Join = []string{a.MeshAddr()}
-	b := start(t, other)
-	mustPut(t, open(t, a, "ks"), "a", "1", nil)
-	mustPut(t, open(t, b, "ks"), "b", "1", nil)
-	until(t, "both are here", func() bool { return value(open(t, a, "ks"), "b") == "1" && value(open(t, b, "ks"), "a") == "1" })
-	stop(t, b)
-	for range 3 {
-		stop(t, a)
-		a = start(t, cfg)
-		for _, name := range []string{"a", "b"} {
-			if e, err := open(t, a, "ks").Get(t.Context(), name, nil); err != nil || e.Origin != name {
-				t.Errorf("origin of what %s wrote: %q, %v", name, e.Origin, err)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		a := cluster.Start(node.Config{Name: "a"})
+		b := cluster.Start(node.Config{Name: "b", Join: []string{a.Node.MeshAddr()}})
+		mustPut(t, open(t, a, "ks"), "a", "1", nil)
+		mustPut(t, open(t, b, "ks"), "b", "1", nil)
+		nodetest.Await(t, "both are here", func() bool { return value(open(t, a, "ks"), "b") == "1" && value(open(t, b, "ks"), "a") == "1" })
+		b.Stop()
+		for range 3 {
+			a.Restart()
+			for _, name := range []string{"a", "b"} {
+				if e, err := open(t, a, "ks").Get(t.Context(), name, nil); err != nil || e.Origin != name {
+					t.Errorf("origin of what %s wrote: %q, %v", name, e.Origin, err)
+				}
 			}
 		}
-	}
+	})
 }

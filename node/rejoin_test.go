@@ -5,48 +5,49 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // A keyspace that is joined during its removal begins anew, and keeps what is written to it from then on.
 func TestJoinedWhileItIsLeft(t *testing.T) {
-	cfg := Config{Name: "n", Bind: "127.0.0.1:0", HTTP: "off", DataDir: t.TempDir()}
-	n, err := Start(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	write := func(key string) client.Version {
-		t.Helper()
-		h, err := n.spaces.use("ks")
+	t.Parallel()
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		cfg := Config{Name: "n", HTTP: "off", DataDir: t.TempDir()}
+		n := started(t, network, cfg)
+		write := func(key string) client.Version {
+			t.Helper()
+			h, err := n.spaces.use("ks")
+			if err != nil {
+				t.Fatal(err)
+			}
+			v, err := h.ks.Put(t.Context(), key, nil, &client.PutOptions{Durable: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return v
+		}
+		before := write("before")
+		finish, _, err := n.spaces.drop("ks", n.spaces.held("ks"), true)
 		if err != nil {
 			t.Fatal(err)
 		}
-		v, err := h.ks.Put(t.Context(), key, nil, &client.PutOptions{Durable: true})
-		if err != nil {
+		if err := n.JoinKeyspace(t.Context(), "ks"); err != nil {
 			t.Fatal(err)
 		}
-		return v
-	}
-	before := write("before")
-	finish, _, err := n.spaces.drop("ks", n.spaces.held("ks"), true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := n.JoinKeyspace(t.Context(), "ks"); err != nil {
-		t.Fatal(err)
-	}
-	if after := write("after"); after == before {
-		t.Errorf("two writes are %v", after)
-	}
-	for _, finish := range finish {
-		if err := finish(t.Context()); err != nil {
+		if after := write("after"); after == before {
+			t.Errorf("two writes are %v", after)
+		}
+		for _, finish := range finish {
+			if err := finish(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := n.Stop(context.WithoutCancel(t.Context())); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if err := n.Stop(context.WithoutCancel(t.Context())); err != nil {
-		t.Fatal(err)
-	}
-	n = started(t, cfg)
-	if _, err := n.spaces.held("ks").ks.Get(t.Context(), "after", nil); err != nil {
-		t.Errorf("after a restart: %v", err)
-	}
+		n = started(t, network, cfg)
+		if _, err := n.spaces.held("ks").ks.Get(t.Context(), "after", nil); err != nil {
+			t.Errorf("after a restart: %v", err)
+		}
+	})
 }

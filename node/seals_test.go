@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
 
-func keyspaceStatus(t *testing.T, n *node.Node, name string) client.KeyspaceStatus {
+func keyspaceStatus(t *testing.T, n *nodetest.Machine, name string) client.KeyspaceStatus {
 	t.Helper()
-	st, err := n.Status(t.Context())
+	st, err := n.Node.Status(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +26,7 @@ func keyspaceStatus(t *testing.T, n *node.Node, name string) client.KeyspaceStat
 	return client.KeyspaceStatus{}
 }
 
-// quick are lifetimes that a test can wait for.
+// quick makes a node retire incarnations at once instead of after 30 days.
 func quick(cfg node.Config) node.Config {
 	cfg.SealAfter, cfg.RetireAfter = 300*time.Millisecond, time.Millisecond
 	return cfg
@@ -36,82 +37,76 @@ func quick(cfg node.Config) node.Config {
 // before that brings nothing back, and says what it lost.
 func TestF4IncarnationsAreForgotten(t *testing.T) {
 	t.Parallel()
-	// The directory of a node that wrote before all others, and never met them.
-	stale := filepath.Join(t.TempDir(), "stale")
-	lone := start(t, node.Config{Name: "n3", DataDir: stale})
-	mustPut(t, open(t, lone, "ks"), "lone", "v", nil)
-	stop(t, lone)
-	if err := os.Remove(filepath.Join(stale, "members.known")); err != nil && !os.IsNotExist(err) {
-		t.Fatal(err)
-	}
-
-	configs := []node.Config{
-		quick(node.Config{Name: "n1", DataDir: filepath.Join(t.TempDir(), "n1")}),
-		quick(node.Config{Name: "n2", DataDir: filepath.Join(t.TempDir(), "n2")}),
-	}
-	first := start(t, configs[0])
-	configs[1].Join = []string{first.MeshAddr()}
-	second := start(t, configs[1])
-	config := quick(node.Config{Name: "n3", DataDir: filepath.Join(t.TempDir(), "n3"), Join: []string{first.MeshAddr()}})
-	var third *node.Node
-	for i := range 4 {
-		if third != nil {
-			stop(t, third)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		// The directory of a node that wrote before all others, and never met them.
+		third := cluster.Start(node.Config{Name: "n3"})
+		mustPut(t, open(t, third, "ks"), "lone", "v", nil)
+		third.Stop()
+		if err := os.Remove(filepath.Join(third.Disk.Dir, "members.known")); err != nil && !os.IsNotExist(err) {
+			t.Fatal(err)
 		}
-		third = start(t, config)
-		mustPut(t, open(t, third, "ks"), fmt.Sprintf("start%d", i%2), fmt.Sprint(i), nil)
-		mustPut(t, open(t, third, "ks"), "bound", "v", &client.PutOptions{Ephemeral: true})
-		until(t, "it is heard", func() bool { return value(open(t, first, "ks"), fmt.Sprintf("start%d", i%2)) == fmt.Sprint(i) })
-	}
-	nodes := []*node.Node{first, second, third}
-	for _, n := range nodes {
-		until(t, n.Name()+" has sealed them", func() bool {
-			ks := keyspaceStatus(t, n, "ks")
-			return ks.ClockClosed == 3 && ks.ClockSealed == 3
-		})
-	}
-	// The horizon is below every incarnation that lives: the others go on, too.
-	for i, cfg := range configs {
-		stop(t, nodes[i])
-		cfg.Bind = nodes[i].MeshAddr()
-		nodes[i] = start(t, cfg)
-	}
-	first = nodes[0]
-	for _, n := range nodes {
-		// Of the third: the third start, whose value lives, and the fourth.
-		until(t, n.Name()+" has forgotten them", func() bool {
-			ks := keyspaceStatus(t, n, "ks")
-			return ks.ClockEntries <= 3 && ks.ClockClosed == 1 && ks.ClockSealed == 1 // the horizon is an entry
-		})
-		until(t, n.Name()+" has forgotten them in the directory", func() bool {
-			ks := keyspaceStatus(t, n, "_members")
-			return ks.ClockEntries == 4 && ks.ClockClosed == 0
-		})
-	}
-	equal(t, "ks", nodes...)
+		stale := third.Disk.Snapshot()
+		third.Disk.Wipe()
 
-	stop(t, third)
-	back := start(t, quick(node.Config{Name: "n3", DataDir: stale, Join: []string{first.MeshAddr()}}))
-	nodes[2] = back
-	until(t, "it has what it missed", func() bool { return value(open(t, back, "ks"), "start1") == "3" })
-	equal(t, "ks", nodes...)
-	for _, n := range nodes {
-		if _, err := open(t, n, "ks").Get(t.Context(), "lone", nil); err == nil {
-			t.Errorf("%s: a value below the horizon is back", n.Name())
+		first := cluster.Start(quick(node.Config{Name: "n1"}))
+		second := cluster.Start(quick(node.Config{Name: "n2", Join: []string{first.Node.MeshAddr()}}))
+		third.Config = quick(third.Config)
+		third.Config.Join = []string{first.Node.MeshAddr()}
+		for i := range 4 {
+			if i > 0 {
+				third.Stop()
+			}
+			third.Start()
+			mustPut(t, open(t, third, "ks"), fmt.Sprintf("start%d", i%2), fmt.Sprint(i), nil)
+			mustPut(t, open(t, third, "ks"), "bound", "v", &client.PutOptions{Ephemeral: true})
+			nodetest.Await(t, "it is heard", func() bool { return value(open(t, first, "ks"), fmt.Sprintf("start%d", i%2)) == fmt.Sprint(i) })
 		}
-	}
-	st, err := back.Status(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := st.Drops["rejected_cell"]; got < 2 { // and its entry of the catalog, which others had made too
-		t.Errorf("got %d rejected cells, want 2 or more", got)
-	}
-	if got := keyspaceStatus(t, back, "ks").Rejected; got != 1 {
-		t.Errorf("keyspace: got %d rejected cells, want 1", got)
-	}
-	mustPut(t, open(t, back, "ks"), "lone", "again", nil)
-	for _, n := range nodes {
-		until(t, "it may be put again", func() bool { return value(open(t, n, "ks"), "lone") == "again" })
-	}
+		nodes := []*nodetest.Machine{first, second, third}
+		for _, n := range nodes {
+			nodetest.Await(t, n.Name()+" has sealed them", func() bool {
+				ks := keyspaceStatus(t, n, "ks")
+				return ks.ClockClosed == 3 && ks.ClockSealed == 3
+			})
+		}
+		// The horizon is below every incarnation that lives: the others go on, too.
+		first.Restart()
+		second.Restart()
+		for _, n := range nodes {
+			// Of the third: the third start, whose value lives, and the fourth.
+			nodetest.Await(t, n.Name()+" has forgotten them", func() bool {
+				ks := keyspaceStatus(t, n, "ks")
+				return ks.ClockEntries <= 3 && ks.ClockClosed == 1 && ks.ClockSealed == 1 // the horizon is an entry
+			})
+			nodetest.Await(t, n.Name()+" has forgotten them in the directory", func() bool {
+				ks := keyspaceStatus(t, n, "_members")
+				return ks.ClockEntries == 4 && ks.ClockClosed == 0
+			})
+		}
+		nodetest.AwaitConverged(t, "ks", nodes...)
+
+		third.Stop()
+		third.Disk.RollBack(stale)
+		third.Start()
+		nodetest.Await(t, "it has what it missed", func() bool { return value(open(t, third, "ks"), "start1") == "3" })
+		nodetest.AwaitConverged(t, "ks", nodes...)
+		for _, n := range nodes {
+			if _, err := open(t, n, "ks").Get(t.Context(), "lone", nil); err == nil {
+				t.Errorf("%s: a value below the horizon is back", n.Name())
+			}
+		}
+		st, err := third.Node.Status(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := st.Drops["rejected_cell"]; got < 2 { // and its entry of the catalog, which others had made too
+			t.Errorf("got %d rejected cells, want 2 or more", got)
+		}
+		if got := keyspaceStatus(t, third, "ks").Rejected; got != 1 {
+			t.Errorf("keyspace: got %d rejected cells, want 1", got)
+		}
+		mustPut(t, open(t, third, "ks"), "lone", "again", nil)
+		for _, n := range nodes {
+			nodetest.Await(t, "it may be put again", func() bool { return value(open(t, n, "ks"), "lone") == "again" })
+		}
+	})
 }

@@ -14,14 +14,15 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/gossip/faultnet"
+	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testnet"
 	"github.com/meshkv/meshkv/node"
 )
 
 var (
 	roamOps   = flag.Int("roam.ops", 4_000, "operations of TestRoamingSessions")
 	roamNodes = flag.Int("roam.nodes", 5, "nodes of TestRoamingSessions")
-	roamDelay = flag.Duration("roam.latency", 0, "from node to node, one way, in TestRoamingSessions")
+	roamDelay = flag.Duration("roam.latency", nodetest.Latency, "from node to node, one way, in TestRoamingSessions")
 	roamStart = flag.Int("roam.starts", 0, "processes that have written before, in TestRoamingSessions: their incarnations stay")
 )
 
@@ -29,7 +30,7 @@ var (
 // Every key has one writer, who counts: so a state that is older than another can be told.
 type roamers struct {
 	t       *testing.T
-	nodes   []*node.Node
+	nodes   []*nodetest.Machine
 	handles []client.Keyspace
 	ops     atomic.Int64
 	behind  atomic.Int64 // operations that ended with ErrNotCaughtUp
@@ -206,6 +207,11 @@ func (r *roamer) member(ctx context.Context, s *client.Set, n int) error {
 // now and then.
 func (r *roamer) run(ctx context.Context, limit int64, hand, take chan handover) {
 	for r.ops.Add(1) <= limit {
+		// Operations take almost no virtual time. Without pauses between bursts they
+		// would all be over before the second partition.
+		if r.rand.IntN(10) == 0 {
+			time.Sleep(time.Duration(r.rand.IntN(600)) * time.Millisecond)
+		}
 		bounded, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 		began := time.Now()
 		err := r.step(bounded)
@@ -260,87 +266,76 @@ type handover struct {
 // write beside one that it follows.
 func TestRoamingSessions(t *testing.T) {
 	t.Parallel()
-	net := faultnet.New(1)
-	r := &roamers{t: t, beside: make(map[string]bool)}
-	var names []string
-	var seed string
-	boot := func(name string) *node.Node {
-		cfg := node.Config{Name: name, Network: net.Node(name), Keyspaces: []string{"k"}}
-		if seed != "" {
-			cfg.Join = []string{seed}
-		}
-		n := start(t, cfg)
-		if seed == "" {
-			seed = n.MeshAddr()
-		}
-		return n
-	}
-	for i := range *roamNodes {
-		names = append(names, fmt.Sprintf("n%02d", i))
-		r.nodes = append(r.nodes, boot(names[i]))
-	}
-	for i, n := range r.nodes {
-		mustPut(t, open(t, n, "k"), names[i], "", nil)
-		r.handles = append(r.handles, open(t, n, "k"))
-	}
-	for i := range *roamStart { // incarnations that write no more
-		n := boot(fmt.Sprintf("gone%03d", i))
-		mustPut(t, open(t, n, "k"), fmt.Sprint("old/", i), "", nil)
-		until(t, "it has spread", func() bool { return value(r.handles[0], fmt.Sprint("old/", i)) == "" })
-		if err := n.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	equal(t, "k", r.nodes...)
-
-	net.SetLatency(*roamDelay)
-	ctx, cancel := context.WithCancel(t.Context())
-	var faults sync.WaitGroup
-	faults.Go(func() {
-		random := rand.New(rand.NewPCG(1, 2))
-		for ctx.Err() == nil {
-			random.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
-			at := 1 + random.IntN(len(names)-1)
-			if err := net.Partition(names[:at], names[at:]); err != nil {
-				t.Error(err)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		r := &roamers{t: t, beside: make(map[string]bool)}
+		var names []string
+		var seed string
+		boot := func(name string) *nodetest.Machine {
+			cfg := node.Config{Name: name, Keyspaces: []string{"k"}}
+			if seed != "" {
+				cfg.Join = []string{seed}
 			}
-			pause(ctx, time.Duration(100+random.IntN(400))*time.Millisecond)
-			net.Heal()
-			net.SetLatency(*roamDelay)
-			pause(ctx, time.Duration(300+random.IntN(1500))*time.Millisecond)
+			n := startInMemory(cluster, cfg)
+			if seed == "" {
+				seed = n.Node.MeshAddr()
+			}
+			return n
 		}
-	})
-	hands := make(chan handover, 4)
-	var sessions sync.WaitGroup
-	for i := range 16 {
-		s := &roamer{roamers: r, id: i, rand: rand.New(rand.NewPCG(uint64(i), 3)), session: client.NewSession(), floor: make(map[string]int)}
-		sessions.Go(func() { s.run(t.Context(), int64(*roamOps), hands, hands) })
-	}
-	sessions.Wait()
-	cancel()
-	faults.Wait()
-	net.Heal()
-	equal(t, "k", r.nodes...)
-	for key := range r.beside {
-		if e, err := r.handles[0].Get(t.Context(), key, &client.GetOptions{Siblings: true}); len(e.Siblings) > 0 {
-			t.Errorf("in the end %s has %d siblings, of one writer (%v)", key, len(e.Siblings), err)
+		for i := range *roamNodes {
+			names = append(names, fmt.Sprintf("n%02d", i))
+			r.nodes = append(r.nodes, boot(names[i]))
 		}
-	}
-	slices.Sort(r.waits)
-	if len(r.waits) < *roamOps/4 {
-		t.Errorf("only %d of %d operations were done", len(r.waits), *roamOps)
-	}
-	at := func(q float64) time.Duration { return r.waits[int(q*float64(len(r.waits)-1))] }
-	t.Logf("%d operations done, %d not caught up, %d keys with siblings for a while; took p50 %v, p90 %v, p99 %v", len(r.waits), r.behind.Load(), len(r.beside), at(0.5), at(0.9), at(0.99))
-}
+		for i, n := range r.nodes {
+			mustPut(t, open(t, n, "k"), names[i], "", nil)
+			r.handles = append(r.handles, open(t, n, "k"))
+		}
+		for i := range *roamStart { // incarnations that write no more
+			n := boot(fmt.Sprintf("gone%03d", i))
+			mustPut(t, open(t, n, "k"), fmt.Sprint("old/", i), "", nil)
+			nodetest.Await(t, "it has spread", func() bool { return value(r.handles[0], fmt.Sprint("old/", i)) == "" })
+			if err := n.Node.Leave(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		nodetest.AwaitConverged(t, "k", r.nodes...)
 
-func pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+		cluster.Net.SetDelay(testnet.Route{}, *roamDelay)
+		ctx, cancel := context.WithCancel(t.Context())
+		var faults sync.WaitGroup
+		faults.Go(func() {
+			random := rand.New(rand.NewPCG(1, 2))
+			for ctx.Err() == nil {
+				random.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+				at := 1 + random.IntN(len(names)-1)
+				cluster.Net.Partition(names[:at], names[at:])
+				time.Sleep(time.Duration(100+random.IntN(400)) * time.Millisecond)
+				cluster.Net.Heal()
+				time.Sleep(time.Duration(300+random.IntN(1500)) * time.Millisecond)
+			}
+		})
+		hands := make(chan handover, 4)
+		var sessions sync.WaitGroup
+		for i := range 16 {
+			s := &roamer{roamers: r, id: i, rand: rand.New(rand.NewPCG(uint64(i), 3)), session: client.NewSession(), floor: make(map[string]int)}
+			sessions.Go(func() { s.run(t.Context(), int64(*roamOps), hands, hands) })
+		}
+		sessions.Wait()
+		cancel()
+		faults.Wait()
+		cluster.Net.Heal()
+		nodetest.AwaitConverged(t, "k", r.nodes...)
+		for key := range r.beside {
+			if e, err := r.handles[0].Get(t.Context(), key, &client.GetOptions{Siblings: true}); len(e.Siblings) > 0 {
+				t.Errorf("in the end %s has %d siblings, of one writer (%v)", key, len(e.Siblings), err)
+			}
+		}
+		slices.Sort(r.waits)
+		if len(r.waits) < *roamOps/4 {
+			t.Errorf("only %d of %d operations were done", len(r.waits), *roamOps)
+		}
+		at := func(q float64) time.Duration { return r.waits[int(q*float64(len(r.waits)-1))] }
+		t.Logf("%d operations done, %d not caught up, %d keys with siblings for a while; took p50 %v, p90 %v, p99 %v", len(r.waits), r.behind.Load(), len(r.beside), at(0.5), at(0.9), at(0.99))
+	})
 }
 
 // A session finds what it has written wherever it goes: at a node that has not heard of the
@@ -348,129 +343,112 @@ func pause(ctx context.Context, d time.Duration) {
 // served it is gone.
 func TestSessionGoesAnywhere(t *testing.T) {
 	t.Parallel()
-	nodes := cluster(t, 3)
-	out := start(t, node.Config{Name: "out", Join: []string{nodes[0].MeshAddr()}, Keyspaces: []string{"none"}, HTTP: "127.0.0.1:0"})
-	until(t, "the members are known", func() bool {
-		members, err := out.Members(t.Context())
-		return err == nil && len(members) == 4
-	})
-	remote, err := client.Dial(t.Context(), out.APIAddr(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer remote.Close()
-	far := func(name string) client.Keyspace {
-		ks, err := remote.Keyspace(t.Context(), name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return ks
-	}
-	for i := range 10 {
-		name := fmt.Sprint("fresh", i)
-		s := client.NewSession()
-		places := []client.Keyspace{open(t, nodes[0], name), open(t, nodes[1], name), open(t, out, name), far(name), open(t, nodes[2], name)}
-		for j, ks := range places {
-			if j > 0 {
-				if v := value(s.Keyspace(ks), "k"); v != fmt.Sprint(j-1) {
-					t.Fatalf("keyspace %s, place %d: %s", name, j, v)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		nodes := startNodes(cluster, 3)
+		out := startInMemory(cluster, node.Config{Name: "out", Join: []string{nodes[0].Node.MeshAddr()}, Keyspaces: []string{"none"}})
+		nodetest.Await(t, "the members are known", func() bool {
+			members, err := out.Node.Members(t.Context())
+			return err == nil && len(members) == 4
+		})
+		remote := out.Client(nil)
+		for i := range 10 {
+			name := fmt.Sprint("fresh", i)
+			s := client.NewSession()
+			places := []client.Keyspace{open(t, nodes[0], name), open(t, nodes[1], name), open(t, out, name), openAt(t, remote, name), open(t, nodes[2], name)}
+			for j, ks := range places {
+				if j > 0 {
+					if v := value(s.Keyspace(ks), "k"); v != fmt.Sprint(j-1) {
+						t.Fatalf("keyspace %s, place %d: %s", name, j, v)
+					}
 				}
+				mustPut(t, s.Keyspace(ks), "k", fmt.Sprint(j), nil)
 			}
-			mustPut(t, s.Keyspace(ks), "k", fmt.Sprint(j), nil)
 		}
-	}
-	s := client.NewSession()
-	mustPut(t, s.Keyspace(open(t, nodes[2], "fresh0")), "last", "1", nil)
-	stop(t, nodes[2])
-	if v := value(s.Keyspace(open(t, nodes[1], "fresh0")), "last"); v != "1" {
-		t.Errorf("after the node is gone: %s", v)
-	}
+		s := client.NewSession()
+		mustPut(t, s.Keyspace(open(t, nodes[2], "fresh0")), "last", "1", nil)
+		nodes[2].Stop()
+		if v := value(s.Keyspace(open(t, nodes[1], "fresh0")), "last"); v != "1" {
+			t.Errorf("after the node is gone: %s", v)
+		}
+	})
 }
 
 // A handle of a keyspace that was removed waits for the next one of the name when the session has seen that.
 func TestSessionIsAheadOfTheKeyspace(t *testing.T) {
 	t.Parallel()
-	net := faultnet.New(1)
-	a := start(t, node.Config{Name: "a", Network: net.Node("a")})
-	b := start(t, node.Config{Name: "b", Network: net.Node("b"), Join: []string{a.MeshAddr()}})
-	mustPut(t, open(t, a, "ks"), "k", "former", nil)
-	until(t, "both hold it", func() bool { return holds(t, b, "ks") })
-	s := client.NewSession()
-	there := s.Keyspace(open(t, b, "ks"))
-	if err := a.RemoveKeyspace(t.Context(), "ks"); err != nil {
-		t.Fatal(err)
-	}
-	until(t, "it is removed at both", func() bool { return !holds(t, b, "ks") })
-	if err := net.Partition([]string{"a"}, []string{"b"}); err != nil {
-		t.Fatal(err)
-	}
-	mustPut(t, s.Keyspace(open(t, a, "ks")), "k", "v", nil)
-	short, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	if _, err := there.Get(short, "k", nil); !errors.Is(err, client.ErrNotCaughtUp) {
-		t.Errorf("Get before it has heard of it: %v", err)
-	}
-	for e, err := range there.List(short, "", nil) {
-		if !errors.Is(err, client.ErrNotCaughtUp) {
-			t.Errorf("List before it has heard of it: %v, %v", e, err)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		a := startInMemory(cluster, node.Config{Name: "a"})
+		b := startInMemory(cluster, node.Config{Name: "b", Join: []string{a.Node.MeshAddr()}})
+		mustPut(t, open(t, a, "ks"), "k", "former", nil)
+		nodetest.Await(t, "both hold it", func() bool { return holds(t, b, "ks") })
+		s := client.NewSession()
+		there := s.Keyspace(open(t, b, "ks"))
+		if err := a.Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
+			t.Fatal(err)
 		}
-	}
-	net.Heal()
-	if v := value(there, "k"); v != "v" {
-		t.Errorf("afterwards: %s", v)
-	}
+		nodetest.Await(t, "it is removed at both", func() bool { return !holds(t, b, "ks") })
+		cluster.Net.Partition([]string{"a"}, []string{"b"})
+		mustPut(t, s.Keyspace(open(t, a, "ks")), "k", "v", nil)
+		short, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		if _, err := there.Get(short, "k", nil); !errors.Is(err, client.ErrNotCaughtUp) {
+			t.Errorf("Get before it has heard of it: %v", err)
+		}
+		for e, err := range there.List(short, "", nil) {
+			if !errors.Is(err, client.ErrNotCaughtUp) {
+				t.Errorf("List before it has heard of it: %v, %v", e, err)
+			}
+		}
+		cluster.Net.Heal()
+		if v := value(there, "k"); v != "v" {
+			t.Errorf("afterwards: %s", v)
+		}
+	})
 }
 
 // A session that saw a keyspace which was removed finds nothing, and does not wait: at the node
 // that removed it, and at one that hears of the keyspace and of its end at the same time.
 func TestSessionAfterRemoval(t *testing.T) {
 	t.Parallel()
-	net := faultnet.New(1)
-	a := start(t, node.Config{Name: "a", Network: net.Node("a"), HTTP: "127.0.0.1:0"})
-	b := start(t, node.Config{Name: "b", Network: net.Node("b"), HTTP: "127.0.0.1:0", Join: []string{a.MeshAddr()}})
-	mustPut(t, open(t, a, "first"), "k", "v", nil)
-	until(t, "they know one another", func() bool { return holds(t, b, "first") && len(b.NotReady()) == 0 })
-	if err := net.Partition([]string{"a"}, []string{"b"}); err != nil {
-		t.Fatal(err)
-	}
-	s := client.NewSession()
-	here := open(t, a, "ks")
-	mustPut(t, s.Keyspace(here), "k", "v", nil)
-	after := s.Token("ks")
-	if err := a.RemoveKeyspace(t.Context(), "ks"); err != nil {
-		t.Fatal(err)
-	}
-	places := make(map[string]client.Keyspace)
-	for _, n := range []*node.Node{a, b} {
-		c, err := client.Dial(t.Context(), n.APIAddr(), nil)
-		if err != nil {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		a := startInMemory(cluster, node.Config{Name: "a"})
+		b := startInMemory(cluster, node.Config{Name: "b", Join: []string{a.Node.MeshAddr()}})
+		mustPut(t, open(t, a, "first"), "k", "v", nil)
+		nodetest.Await(t, "they know one another", func() bool { return holds(t, b, "first") && len(b.Node.NotReady()) == 0 })
+		cluster.Net.Partition([]string{"a"}, []string{"b"})
+		s := client.NewSession()
+		here := open(t, a, "ks")
+		mustPut(t, s.Keyspace(here), "k", "v", nil)
+		after := s.Token("ks")
+		if err := a.Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
 			t.Fatal(err)
 		}
-		defer c.Close()
-		if places[n.Name()], err = c.Keyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
+		places := make(map[string]client.Keyspace)
+		for _, n := range []*nodetest.Machine{a, b} {
+			c := n.Client(nil)
+			places[n.Name()] = openAt(t, c, "ks")
 		}
-	}
-	if _, err := s.Keyspace(here).Get(t.Context(), "k", nil); !errors.Is(err, client.ErrNoKeyspace) {
-		t.Errorf("through the handle of before: %v", err)
-	}
-	var reads sync.WaitGroup
-	for name, ks := range places {
-		reads.Go(func() {
-			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-			defer cancel()
-			if _, err := ks.Get(ctx, "k", &client.GetOptions{After: after}); !errors.Is(err, client.ErrNotFound) {
-				t.Errorf("Get at %s: %v", name, err)
-			}
-			if d, err := ks.Delete(ctx, "k", &client.DeleteOptions{After: after}); err != nil || d.Deleted {
-				t.Errorf("Delete at %s: %v, %v", name, d, err)
-			}
-			for e, err := range ks.List(ctx, "", &client.ListOptions{Seen: after}) {
-				t.Errorf("List at %s: %v, %v", name, e, err)
-			}
-		})
-	}
-	time.Sleep(100 * time.Millisecond) // so that some wait already; the result does not depend on it
-	net.Heal()
-	reads.Wait()
+		if _, err := s.Keyspace(here).Get(t.Context(), "k", nil); !errors.Is(err, client.ErrNoKeyspace) {
+			t.Errorf("through the handle of before: %v", err)
+		}
+		var reads sync.WaitGroup
+		for name, ks := range places {
+			reads.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+				defer cancel()
+				if _, err := ks.Get(ctx, "k", &client.GetOptions{After: after}); !errors.Is(err, client.ErrNotFound) {
+					t.Errorf("Get at %s: %v", name, err)
+				}
+				if d, err := ks.Delete(ctx, "k", &client.DeleteOptions{After: after}); err != nil || d.Deleted {
+					t.Errorf("Delete at %s: %v, %v", name, d, err)
+				}
+				for e, err := range ks.List(ctx, "", &client.ListOptions{Seen: after}) {
+					t.Errorf("List at %s: %v, %v", name, e, err)
+				}
+			})
+		}
+		nodetest.Settle(100 * time.Millisecond) // the read at b is waiting for its token
+		cluster.Net.Heal()
+		reads.Wait()
+	})
 }

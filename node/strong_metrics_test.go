@@ -9,43 +9,47 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testnet"
 )
 
 // A server shows its Raft groups, under names that docs/metrics.md has.
 func TestRaftGroupsAreMeasured(t *testing.T) {
-	n := started(t, Config{Name: "s1", Bind: "127.0.0.1:0", HTTP: "off", Durability: DurabilityMemory, Server: true, BootstrapServers: []string{"s1"}})
-	if err := n.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: "locks", Mode: "strong"}); err != nil {
-		t.Fatal(err)
-	}
-	reg := prometheus.NewRegistry()
-	reg.MustRegister(newStrongCollector(n))
-	families, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	problems, err := promlint.NewWithMetricFamilies(families).Lint()
-	if err != nil || len(problems) > 0 {
-		t.Error(problems, err)
-	}
-	page, err := os.ReadFile("../docs/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	values := make(map[string]float64)
-	for _, f := range families {
-		if !strings.Contains(string(page), "`"+f.GetName()+"{") {
-			t.Errorf("%s is not in docs/metrics.md", f.GetName())
+	t.Parallel()
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		n := started(t, network, Config{Name: "s1", HTTP: "off", Durability: DurabilityMemory, Server: true, BootstrapServers: []string{"s1"}})
+		if err := n.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: "locks", Mode: "strong"}); err != nil {
+			t.Fatal(err)
 		}
-		for _, m := range f.GetMetric() {
-			values[f.GetName()+" "+m.GetLabel()[0].GetValue()] = m.GetGauge().GetValue()
+		reg := prometheus.NewRegistry()
+		reg.MustRegister(newStrongCollector(n))
+		families, err := reg.Gather()
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	for _, name := range []string{"meshkv_raft_quorum _system", "meshkv_raft_leader _system"} {
-		if values[name] != 1 {
-			t.Errorf("%s is %v, want 1", name, values[name])
+		problems, err := promlint.NewWithMetricFamilies(families).Lint()
+		if err != nil || len(problems) > 0 {
+			t.Error(problems, err)
 		}
-	}
-	if _, ok := values["meshkv_strong_sessions locks"]; !ok {
-		t.Errorf("the sessions of a keyspace are not among %v", values)
-	}
+		page, err := os.ReadFile("../docs/metrics.md")
+		if err != nil {
+			t.Fatal(err)
+		}
+		values := make(map[string]float64)
+		for _, f := range families {
+			if !strings.Contains(string(page), "`"+f.GetName()+"{") {
+				t.Errorf("%s is not in docs/metrics.md", f.GetName())
+			}
+			for _, m := range f.GetMetric() {
+				values[f.GetName()+" "+m.GetLabel()[0].GetValue()] = m.GetGauge().GetValue()
+			}
+		}
+		for _, name := range []string{"meshkv_raft_quorum _system", "meshkv_raft_leader _system"} {
+			if values[name] != 1 {
+				t.Errorf("%s is %v, want 1", name, values[name])
+			}
+		}
+		if _, ok := values["meshkv_strong_sessions locks"]; !ok {
+			t.Errorf("the sessions of a keyspace are not among %v", values)
+		}
+	})
 }

@@ -5,87 +5,84 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
 
 // Whatever is first done with a name that stands for a strong keyspace makes that one.
 func TestStrongNames(t *testing.T) {
 	t.Parallel()
-	first := map[string]func(c client.Cluster, ks client.Keyspace) error{
-		"put": func(_ client.Cluster, ks client.Keyspace) error {
-			_, err := ks.Put(t.Context(), "a", nil, nil)
-			return err
-		},
-		"get": func(_ client.Cluster, ks client.Keyspace) error {
-			if _, err := ks.Get(t.Context(), "a", nil); !errors.Is(err, client.ErrNotFound) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		first := map[string]func(c client.Cluster, ks client.Keyspace) error{
+			"put": func(_ client.Cluster, ks client.Keyspace) error {
+				_, err := ks.Put(t.Context(), "a", nil, nil)
 				return err
-			}
-			return nil
-		},
-		"watch": func(_ client.Cluster, ks client.Keyspace) error {
-			w, err := ks.Watch(t.Context(), "", nil)
-			if err == nil {
-				_, err = w.Next(t.Context())
-				w.Close()
-			}
-			return err
-		},
-		"info": func(_ client.Cluster, ks client.Keyspace) error {
-			_, err := ks.Info(t.Context())
-			return err
-		},
-		"transaction": func(c client.Cluster, ks client.Keyspace) error {
-			s, err := c.Strong(t.Context(), ks.Name())
-			if err == nil {
-				_, err = s.Txn(t.Context(), &client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "a"}}}})
-			}
-			return err
-		},
-	}
-	cfg := node.Config{Name: "s1", DataDir: t.TempDir(), HTTP: "127.0.0.1:0", Server: true, BootstrapServers: []string{"s1"}}
-	old := start(t, cfg)
-	mustPut(t, open(t, old, "eventual"), "a", "1", nil)
-	stop(t, old)
-	cfg.StrongKeyspaces = []string{"eventual", "joined"}
-	for name := range first {
-		cfg.StrongKeyspaces = append(cfg.StrongKeyspaces, name, "remote-"+name)
-	}
-	n := start(t, cfg)
-	remote, err := client.Dial(t.Context(), n.APIAddr(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer remote.Close()
-	for name, do := range first {
-		for name, c := range map[string]client.Cluster{name: n, "remote-" + name: remote} {
-			ks, err := c.Keyspace(t.Context(), name)
-			if err == nil {
-				err = do(c, ks)
-			}
-			if err != nil {
-				t.Errorf("%s: %v", name, err)
+			},
+			"get": func(_ client.Cluster, ks client.Keyspace) error {
+				if _, err := ks.Get(t.Context(), "a", nil); !errors.Is(err, client.ErrNotFound) {
+					return err
+				}
+				return nil
+			},
+			"watch": func(_ client.Cluster, ks client.Keyspace) error {
+				w, err := ks.Watch(t.Context(), "", nil)
+				if err == nil {
+					_, err = w.Next(t.Context())
+					w.Close()
+				}
+				return err
+			},
+			"info": func(_ client.Cluster, ks client.Keyspace) error {
+				_, err := ks.Info(t.Context())
+				return err
+			},
+			"transaction": func(c client.Cluster, ks client.Keyspace) error {
+				s, err := c.Strong(t.Context(), ks.Name())
+				if err == nil {
+					_, err = s.Txn(t.Context(), &client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "a"}}}})
+				}
+				return err
+			},
+		}
+		n := cluster.Start(node.Config{Name: "s1", Server: true, BootstrapServers: []string{"s1"}})
+		mustPut(t, open(t, n, "eventual"), "a", "1", nil)
+		n.Config.StrongKeyspaces = []string{"eventual", "joined"}
+		for name := range first {
+			n.Config.StrongKeyspaces = append(n.Config.StrongKeyspaces, name, "remote-"+name)
+		}
+		n.Restart()
+		remote := n.Client(nil)
+		for name, do := range first {
+			for name, c := range map[string]client.Cluster{name: n.Node, "remote-" + name: remote} {
+				ks, err := c.Keyspace(t.Context(), name)
+				if err == nil {
+					err = do(c, ks)
+				}
+				if err != nil {
+					t.Errorf("%s: %v", name, err)
+				}
 			}
 		}
-	}
-	if err := n.JoinKeyspace(t.Context(), "joined"); err != nil {
-		t.Error(err)
-	}
-	all, err := n.Keyspaces(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, info := range all {
-		if (info.Mode == string(client.ModeEventual)) != (info.Name == "eventual") {
-			t.Errorf("%s is %s", info.Name, info.Mode)
+		if err := n.Node.JoinKeyspace(t.Context(), "joined"); err != nil {
+			t.Error(err)
 		}
-	}
-	if want := 1 + 2*len(first); len(all) != want {
-		t.Errorf("got %d keyspaces, want %d: %v", len(all), want, all)
-	}
-	if _, err := n.Settings(t.Context(), "joined"); !errors.Is(err, client.ErrNeedsEventual) { // by which an import knows what it writes to
-		t.Errorf("settings: got %v, want %v", err, client.ErrNeedsEventual)
-	}
-	if err := n.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: "joined"}); !errors.Is(err, client.ErrConflict) {
-		t.Errorf("an eventual one: got %v, want %v", err, client.ErrConflict)
-	}
+		all, err := n.Node.Keyspaces(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, info := range all {
+			if (info.Mode == string(client.ModeEventual)) != (info.Name == "eventual") {
+				t.Errorf("%s is %s", info.Name, info.Mode)
+			}
+		}
+		if want := 1 + 2*len(first); len(all) != want {
+			t.Errorf("got %d keyspaces, want %d: %v", len(all), want, all)
+		}
+		if _, err := n.Node.Settings(t.Context(), "joined"); !errors.Is(err, client.ErrNeedsEventual) { // by which an import knows what it writes to
+			t.Errorf("settings: got %v, want %v", err, client.ErrNeedsEventual)
+		}
+		if err := n.Node.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: "joined"}); !errors.Is(err, client.ErrConflict) {
+			t.Errorf("an eventual one: got %v, want %v", err, client.ErrConflict)
+		}
+	})
 }

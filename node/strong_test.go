@@ -8,139 +8,123 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/node"
+	"github.com/meshkv/meshkv/internal/nodetest"
 )
-
-// strongCluster is three servers and a node that is none, which knows of a strong keyspace.
-func strongCluster(t testing.TB, ctx context.Context, keyspace string) (servers []*node.Node, agent *node.Node) {
-	t.Helper()
-	names := []string{"s1", "s2", "s3"}
-	var join []string
-	for _, name := range names {
-		n := start(t, node.Config{Name: name, DataDir: t.TempDir(), Server: true, BootstrapServers: names, Join: join})
-		join = append(join, n.MeshAddr())
-		servers = append(servers, n)
-	}
-	agent = start(t, node.Config{Name: "agent", Join: join})
-	for {
-		err := agent.CreateKeyspace(ctx, client.KeyspaceSpec{Name: keyspace, Mode: "strong", Voters: 3})
-		if err == nil {
-			return servers, agent
-		}
-		if !errors.Is(err, client.ErrUnavailable) || ctx.Err() != nil { // it has met no server yet
-			t.Fatal(err)
-		}
-	}
-}
 
 func TestStrongKeyspaceFromEveryNode(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	servers, agent := strongCluster(t, ctx, "locks")
-	nodes := append(servers, agent)
-	for _, n := range nodes {
-		ks, err := n.Strong(ctx, "locks")
-		if err != nil {
-			t.Fatal(err)
-		}
-		v, err := ks.Put(ctx, "key", []byte(n.Name()), nil)
-		if err != nil {
-			t.Fatalf("put at %s: %v", n.Name(), err)
-		}
-		for _, other := range nodes {
-			ks, err := other.Keyspace(ctx, "locks")
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		servers, agent := strongCluster(t, cluster, "locks")
+		nodes := append(servers, agent)
+		for _, n := range nodes {
+			ks, err := n.Node.Strong(ctx, "locks")
 			if err != nil {
 				t.Fatal(err)
 			}
-			e, err := ks.Get(ctx, "key", nil)
-			if err != nil || string(e.Value) != n.Name() || e.Version != v {
-				t.Fatalf("get at %s: %q %v, %v; want %q %v", other.Name(), e.Value, e.Version, err, n.Name(), v)
+			v, err := ks.Put(ctx, "key", []byte(n.Name()), nil)
+			if err != nil {
+				t.Fatalf("put at %s: %v", n.Name(), err)
+			}
+			for _, other := range nodes {
+				ks, err := other.Node.Keyspace(ctx, "locks")
+				if err != nil {
+					t.Fatal(err)
+				}
+				e, err := ks.Get(ctx, "key", nil)
+				if err != nil || string(e.Value) != n.Name() || e.Version != v {
+					t.Fatalf("get at %s: %q %v, %v; want %q %v", other.Name(), e.Value, e.Version, err, n.Name(), v)
+				}
+			}
+			if _, err := ks.Put(ctx, "key", nil, &client.PutOptions{IfAbsent: true}); !errors.Is(err, client.ErrConflict) {
+				t.Fatalf("put if absent: %v, want a conflict", err)
 			}
 		}
-		if _, err := ks.Put(ctx, "key", nil, &client.PutOptions{IfAbsent: true}); !errors.Is(err, client.ErrConflict) {
-			t.Fatalf("put if absent: %v, want a conflict", err)
+		var last client.FencingToken
+		for _, n := range nodes {
+			ks, _ := n.Node.Strong(ctx, "locks")
+			held, err := ks.Lock(ctx, "lock", nil)
+			if err != nil {
+				t.Fatalf("lock at %s: %v", n.Name(), err)
+			}
+			if held.Token() <= last {
+				t.Fatalf("token %d after %d", held.Token(), last)
+			}
+			last = held.Token()
+			if err := held.Unlock(ctx); err != nil {
+				t.Fatalf("unlock at %s: %v", n.Name(), err)
+			}
 		}
-	}
-	var last client.FencingToken
-	for _, n := range nodes {
-		ks, _ := n.Strong(ctx, "locks")
-		held, err := ks.Lock(ctx, "lock", nil)
-		if err != nil {
-			t.Fatalf("lock at %s: %v", n.Name(), err)
-		}
-		if held.Token() <= last {
-			t.Fatalf("token %d after %d", held.Token(), last)
-		}
-		last = held.Token()
-		if err := held.Unlock(ctx); err != nil {
-			t.Fatalf("unlock at %s: %v", n.Name(), err)
-		}
-	}
+	})
 }
 
 // The snapshot of a watch has what was acknowledged before, whichever replica serves it.
 func TestStrongWatchShowsAcknowledgedPuts(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	servers, agent := strongCluster(t, ctx, "ks")
-	for i := range 60 {
-		writer, reader := servers[i%3], append(servers, agent)[i%4]
-		v, err := open(t, writer, "ks").Put(ctx, "key", nil, nil)
-		if err != nil {
-			t.Fatal(err)
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		servers, agent := strongCluster(t, cluster, "ks")
+		for i := range 60 {
+			writer, reader := servers[i%3], append(servers, agent)[i%4]
+			v, err := open(t, writer, "ks").Put(ctx, "key", nil, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			w, err := open(t, reader, "ks").Watch(ctx, "key", nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ev, err := w.Next(ctx)
+			w.Close()
+			if err != nil || ev.Type != client.EventPut || ev.Entry.Version != v {
+				t.Fatalf("first event at %s after the put of version %v at %s: %s of version %v, %v", reader.Name(), v, writer.Name(), ev.Type, ev.Entry.Version, err)
+			}
 		}
-		w, err := open(t, reader, "ks").Watch(ctx, "key", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ev, err := w.Next(ctx)
-		w.Close()
-		if err != nil || ev.Type != client.EventPut || ev.Entry.Version != v {
-			t.Fatalf("first event at %s after the put of version %v at %s: %s of version %v, %v", reader.Name(), v, writer.Name(), ev.Type, ev.Entry.Version, err)
-		}
-	}
+	})
 }
 
 // A long list of a strong keyspace is of one revision, though it comes in pages.
 func TestStrongListIsOfOneRevision(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	servers, agent := strongCluster(t, ctx, "ks")
-	const keys = 40
-	value := make([]byte, 32<<10) // some pages
-	ks := open(t, servers[0], "ks")
-	for i := range keys {
-		if _, err := ks.Put(ctx, fmt.Sprintf("key%02d", i), value, nil); err != nil {
-			t.Fatal(err)
-		}
-	}
-	s, err := servers[0].Strong(ctx, "ks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var at uint64
-	n := 0
-	for e, err := range open(t, agent, "ks").List(ctx, "key", &client.ListOptions{At: &at}) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		if n++; n == 1 {
-			var change client.Txn
-			for i := range keys {
-				change.Then = append(change.Then, client.TxnOp{Delete: &client.TxnDelete{Key: fmt.Sprintf("key%02d", i)}})
-			}
-			if _, err := s.Txn(ctx, &change); err != nil {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		servers, agent := strongCluster(t, cluster, "ks")
+		const keys = 40
+		value := make([]byte, 32<<10) // some pages
+		ks := open(t, servers[0], "ks")
+		for i := range keys {
+			if _, err := ks.Put(ctx, fmt.Sprintf("key%02d", i), value, nil); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if at == 0 || e.Version.Seq > at {
-			t.Fatalf("%s has version %v in a list of revision %d", e.Key, e.Version, at)
+		s, err := servers[0].Node.Strong(ctx, "ks")
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if n != keys {
-		t.Errorf("%d keys listed of %d: others were deleted meanwhile", n, keys)
-	}
+		var at uint64
+		n := 0
+		for e, err := range open(t, agent, "ks").List(ctx, "key", &client.ListOptions{At: &at}) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if n++; n == 1 {
+				var change client.Txn
+				for i := range keys {
+					change.Then = append(change.Then, client.TxnOp{Delete: &client.TxnDelete{Key: fmt.Sprintf("key%02d", i)}})
+				}
+				if _, err := s.Txn(ctx, &change); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if at == 0 || e.Version.Seq > at {
+				t.Fatalf("%s has version %v in a list of revision %d", e.Key, e.Version, at)
+			}
+		}
+		if n != keys {
+			t.Errorf("%d keys listed of %d: others were deleted meanwhile", n, keys)
+		}
+	})
 }

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testnet"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -44,22 +46,35 @@ func (r *recording) has(text string) bool {
 	return false
 }
 
-func (r *recording) ListenTCP(addr string) (net.Listener, error) {
-	l, err := net.Listen("tcp", addr)
-	return recordedListener{l, r}, err
+// start starts a node whose mesh traffic is recorded.
+func (r *recording) start(cluster *nodetest.Cluster, cfg node.Config) *nodetest.Machine {
+	m := cluster.NewMachine(cfg)
+	m.Config.Network = recordedHost{m.Host, r}
+	m.Start()
+	return m
 }
 
-func (r *recording) ListenUDP(addr string) (net.PacketConn, error) {
-	c, err := net.ListenPacket("udp", addr)
-	return recordedPackets{c, r}, err
+type recordedHost struct {
+	*testnet.Host
+	r *recording
 }
 
-func (r *recording) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+func (h recordedHost) ListenTCP(addr string) (net.Listener, error) {
+	l, err := h.Host.ListenTCP(addr)
+	return recordedListener{l, h.r}, err
+}
+
+func (h recordedHost) ListenUDP(addr string) (net.PacketConn, error) {
+	c, err := h.Host.ListenUDP(addr)
+	return recordedPackets{c, h.r}, err
+}
+
+func (h recordedHost) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := h.Host.DialTCP(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
-	return recordedStream{c, r, r.begin()}, nil
+	return recordedStream{c, h.r, h.r.begin()}, nil
 }
 
 type recordedListener struct {
@@ -105,33 +120,31 @@ func (p recordedPackets) WriteTo(b []byte, to net.Addr) (int, error) {
 func TestTrafficSaysNothing(t *testing.T) {
 	t.Parallel()
 	for _, secured := range []bool{false, true} {
-		var r recording
-		first := node.Config{Name: "loquacious-1", Network: &r, Init: secured, DataDir: t.TempDir()}
-		a := start(t, first)
-		join := a.MeshAddr()
-		if secured {
-			join = token(t, a, true)
-		}
-		b := start(t, node.Config{Name: "loquacious-2", Network: &r, Join: []string{join}})
-		mustPut(t, open(t, a, "endpoints"), "a-telling-key", "a telling value", nil)
-		until(t, "the other node has it", func() bool { return value(open(t, b, "endpoints"), "a-telling-key") == "a telling value" })
-		for _, text := range []string{"loquacious-1", "loquacious-2", "endpoints", "a-telling-key", "a telling value"} {
-			if got := r.has(text); got == secured {
-				t.Errorf("secured %v: the traffic has %q: %v", secured, text, got)
+		nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+			var r recording
+			a := r.start(cluster, node.Config{Name: "loquacious-1", Init: secured})
+			join := a.JoinAddr(true)
+			b := r.start(cluster, node.Config{Name: "loquacious-2", Join: []string{join}})
+			mustPut(t, open(t, a, "endpoints"), "a-telling-key", "a telling value", nil)
+			nodetest.Await(t, "the other node has it", func() bool { return value(open(t, b, "endpoints"), "a-telling-key") == "a telling value" })
+			for _, text := range []string{"loquacious-1", "loquacious-2", "endpoints", "a-telling-key", "a telling value"} {
+				if got := r.has(text); got == secured {
+					t.Errorf("secured %v: the traffic has %q: %v", secured, text, got)
+				}
 			}
-		}
-		plain := 0
-		until(t, "the nodes send packets", func() bool {
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			plain = r.plain
-			return r.packets > 0
+			plain := 0
+			nodetest.Await(t, "the nodes send packets", func() bool {
+				r.mu.Lock()
+				defer r.mu.Unlock()
+				plain = r.plain
+				return r.packets > 0
+			})
+			if (plain == 0) != secured {
+				t.Errorf("secured %v: %d plain packets", secured, plain)
+			}
+			if secured && (r.has(join[:30]) || r.has("PRIVATE KEY")) {
+				t.Error("a secret was sent in plain")
+			}
 		})
-		if (plain == 0) != secured {
-			t.Errorf("secured %v: %d plain packets", secured, plain)
-		}
-		if secured && (r.has(join[:30]) || r.has("PRIVATE KEY")) {
-			t.Error("a secret was sent in plain")
-		}
 	}
 }

@@ -1,0 +1,68 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testnet"
+)
+
+// The tests that use this file reach into a running node. They cannot use package
+// nodetest, which imports this one. All other tests of whole nodes belong in
+// package node_test.
+
+// inBubble calls test with an empty network, in virtual time.
+func inBubble(t *testing.T, test func(t *testing.T, network *testnet.Network)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		network := testnet.New(1)
+		network.SetDelay(testnet.Route{}, 100*time.Microsecond)
+		// memberlist's goroutines exit only when their timeouts expire.
+		t.Cleanup(func() { time.Sleep(time.Minute) })
+		test(t, network)
+	})
+}
+
+// onNetwork returns cfg for a node on the host of the same name.
+func onNetwork(t *testing.T, network *testnet.Network, cfg Config) Config {
+	host := network.Host(cfg.Name)
+	cfg.Network, cfg.Listen = host, host.ListenTCP
+	cfg.Fsync = func(*os.File) error { return nil }
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+	}
+	return cfg
+}
+
+// started starts a node, and stops it when the test ends.
+func started(t *testing.T, network *testnet.Network, cfg Config) *Node {
+	t.Helper()
+	n, err := Start(t.Context(), onNetwork(t, network, cfg))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+		defer cancel()
+		if err := n.Stop(ctx); err != nil {
+			t.Error(err)
+		}
+	})
+	return n
+}
+
+// await advances virtual time until cond holds, for at most 30 seconds.
+func await(t *testing.T, what string, cond func() bool) {
+	t.Helper()
+	deadline := time.Now().Add(30 * time.Second)
+	for synctest.Wait(); !cond(); synctest.Wait() {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting until %s", what)
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
+}

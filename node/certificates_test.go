@@ -1,0 +1,103 @@
+package node_test
+
+import (
+	"errors"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/node"
+	"github.com/meshkv/meshkv/trust"
+	"github.com/meshkv/meshkv/trust/join"
+	"github.com/meshkv/meshkv/trust/vault"
+)
+
+// TestRecordsReachAll makes a record while one member is linked, and another one while it is away.
+func TestRecordsReachAll(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		a := startInMemory(cluster, node.Config{Name: "a", Init: true})
+		join := []string{a.JoinAddr(false)}
+		b := cluster.Start(node.Config{Name: "b", Join: join})
+		c := startInMemory(cluster, node.Config{Name: "c", Join: join})
+		knows := func(n *nodetest.Machine, name string) func() bool {
+			return func() bool {
+				return errors.Is(node.VaultOf(n.Node).Check(trust.ID{Cluster: node.VaultOf(n.Node).ID().Cluster, Kind: trust.Member, Name: name}), trust.ErrRevoked)
+			}
+		}
+		nodetest.Await(t, "b and c have links with a", func() bool { return node.PeerCount(a.Node) == 2 })
+		node.Revoke(t, a.Node, "x")
+		nodetest.Await(t, "b knows of x", knows(b, "x"))
+		nodetest.Await(t, "c knows of x", knows(c, "x"))
+
+		b.Stop()
+		node.Revoke(t, a.Node, "y")
+		b.Config.Name, b.Config.Join = "", []string{a.Node.MeshAddr()}
+		b.Start()
+		nodetest.Await(t, "b knows of y", knows(b, "y"))
+		nodetest.Await(t, "all have the same records", func() bool {
+			return node.VaultOf(b.Node).Digest() == node.VaultOf(a.Node).Digest() && node.VaultOf(c.Node).Digest() == node.VaultOf(a.Node).Digest()
+		})
+	})
+}
+
+// TestCertificatesAreRenewed starts a member and a server whose certificates were made 31 days ago.
+func TestCertificatesAreRenewed(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		old := time.Now().AddDate(0, 0, -31)
+		authority := must(trust.NewAuthority(7, old))
+		a := cluster.NewMachineOn(cluster.Net.Host("a"), node.Config{DataDir: t.TempDir()})
+		b := cluster.NewMachineOn(cluster.Net.Host("b"), node.Config{DataDir: t.TempDir()})
+		must(vault.Found(a.Config.DataDir, authority, "a", netip.Addr{}, func() time.Time { return old }))
+		must(vault.Keep(b.Config.DataDir, &join.Welcome{
+			Identity: must(authority.Node("b", trust.Terms{Kind: trust.Member, Names: []string{"b.example.com"}}, old)),
+			Store:    trust.NewStore(authority.Certificate()),
+		}, time.Now))
+		a.Start()
+		b.Config.Join = []string{a.Node.MeshAddr()}
+		b.Start()
+		for _, n := range []*nodetest.Machine{a, b} {
+			nodetest.Await(t, n.Name()+" has a new certificate", func() bool { return !node.VaultOf(n.Node).Identity().Due(time.Now()) })
+			kept := must(vault.Open(n.Config.DataDir, time.Now)).Identity()
+			if kept.Due(time.Now()) || kept.ID != node.VaultOf(n.Node).ID() || kept.Terms().Addr != n.Host.IP() {
+				t.Errorf("%s has on disk %v, due %v, of %v", n.Name(), kept.ID, kept.Due(time.Now()), kept.Terms().Addr)
+			}
+		}
+		if names := node.VaultOf(b.Node).Identity().Terms().Names; len(names) != 1 || names[0] != "b.example.com" {
+			t.Errorf("got further names %q, want the former ones", names)
+		}
+	})
+}
+
+// TestExpiredNodeJoinsAgain starts a member whose certificate has expired. It names the day and the way to go on. With a token it
+// joins, and has its data.
+func TestExpiredNodeJoinsAgain(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		a := startInMemory(cluster, node.Config{Name: "a", Init: true})
+		withToken := []string{a.JoinAddr(false)}
+		b := cluster.Start(node.Config{Name: "b", Join: withToken})
+		must(must(b.Node.Keyspace(t.Context(), "endpoints")).Put(t.Context(), "web", []byte("1"), nil))
+		b.Stop()
+		authority := node.VaultOf(a.Node).Authority()
+		old := must(authority.Node("b", trust.Terms{Kind: trust.Member}, time.Now().AddDate(0, -13, 0)))
+		must(vault.Keep(b.Disk.Dir, &join.Welcome{Identity: old, Store: trust.NewStore(authority.Certificate())}, time.Now))
+
+		b.Config.Join = []string{a.Node.MeshAddr()}
+		err := b.TryStart()
+		for _, text := range []string{"certificate expired on " + old.Expires.UTC().Format(time.DateOnly), "--join TOKEN@HOST", "meshkv join-token"} {
+			if !errors.Is(err, node.ErrNotAdmitted) || !strings.Contains(err.Error(), text) {
+				t.Fatalf("got %v, want ErrNotAdmitted with %q", err, text)
+			}
+		}
+		b.Config.Join = withToken
+		b.Start()
+		if e, err := must(b.Node.Keyspace(t.Context(), "endpoints")).Get(t.Context(), "web", nil); err != nil || string(e.Value) != "1" || !b.Node.Joined() {
+			t.Errorf("with a token: got %q, %v, joined %v", e.Value, err, b.Node.Joined())
+		}
+		nodetest.Await(t, "it has its link", func() bool { return node.PeerCount(a.Node) == 1 })
+	})
+}

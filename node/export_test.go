@@ -1,0 +1,24 @@
+package node
+
+import (
+	"testing"
+
+	"github.com/meshkv/meshkv/trust"
+	"github.com/meshkv/meshkv/trust/vault"
+)
+
+// VaultOf returns the vault of a secured node.
+func VaultOf(n *Node) *vault.Vault { return n.security.vault }
+
+// PeerCount returns the number of peers to which the node has a link.
+func PeerCount(n *Node) int { return n.spaces.peers.Size() }
+
+// Revoke signs the revocation of a node at a server.
+func Revoke(t *testing.T, n *Node, name string) {
+	t.Helper()
+	if _, err := n.security.vault.Change(func(s *trust.Store, a *trust.Authority) (*trust.Record, error) {
+		return s.Revoke(a, trust.AboutNode, name, n.security.vault.Now())
+	}); err != nil {
+		t.Fatal(err)
+	}
+}
