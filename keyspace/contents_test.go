@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 func update(t *testing.T, k *Keyspace, changes ...client.Change) {
@@ -111,7 +112,7 @@ func TestContentsAreOfOneMoment(t *testing.T) {
 			pair(i)
 		}
 	}()
-	for range 20 {
+	for range tier.Size(5, 20) {
 		all, _ := contentsOf(t, k)
 		var added int64
 		for _, c := range all {

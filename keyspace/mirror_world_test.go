@@ -308,7 +308,7 @@ func (w *mirrorWorld) equal() string {
 // feeding and broken links, and two others: all come to exactly the state of the
 // machine, and no watch sees an older value of a key after a newer one.
 func TestMirrorsEqualTheMachine(t *testing.T) {
-	for seed := range tier.Size[uint64](12, 50) {
+	for seed := range tier.Size[uint64](6, 50) {
 		mirrorsEqualTheMachine(t, seed)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // fillSet adds n elements of 16 bytes.
@@ -58,7 +59,7 @@ func (p *pair) traffic(d time.Duration) (bytes int) {
 // that were missed).
 func TestLargeSetSpreadsElementByElement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const n = 100_000
+		n := tier.Size(20_000, 100_000)
 		p := newPair(t)
 		fillSet(t, p.a, "s", 0, n)
 		p.run(5 * time.Second)

@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/client/wire"
 	"github.com/meshkv/meshkv/internal/strongtest"
+	"github.com/meshkv/meshkv/internal/tier"
 	"github.com/meshkv/meshkv/node/strong"
 )
 
@@ -283,7 +284,7 @@ func TestEventsBesideCompaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := strongtest.Open(t, space)
 		from := call(t, k, client.StrongCall{Kind: client.CallStatus}).Revision + 1
-		const puts = 4000
+		puts := tier.Size[uint64](1000, 4000)
 		last := from + puts - 1
 		var writing sync.WaitGroup
 		defer writing.Wait()
