@@ -7,9 +7,11 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -44,57 +46,53 @@ func fill(t *testing.T, g *logstore.Group, last uint64) uint64 {
 // Where no segment can be made, commands are refused, and terms, votes, what a leader begins with and deletions are stored. All
 // is there when the store is opened again, and goes on when there is room.
 func TestFullDisk(t *testing.T) {
-	var full atomic.Bool
-	path := newPath(t)
-	s := open(t, path, fullFor(&full))
-	g, other := group(t, s, "g"), group(t, s, "other")
-	mustStore(t, g, entries(1, 3, "entry"))
-	full.Store(true)
-	last := fill(t, g, 3)
-	if !g.Full() {
-		t.Error("it does not say that it is full")
-	}
-	for term := range uint64(20) {
-		if err := other.SetUint64([]byte("CurrentTerm"), term); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		var full atomic.Bool
+		path := newPath(t)
+		s := open(t, path, fullFor(&full))
+		g, other := group(t, s, "g"), group(t, s, "other")
+		mustStore(t, g, entries(1, 3, "entry"))
+		full.Store(true)
+		last := fill(t, g, 3)
+		if !g.Full() {
+			t.Error("it does not say that it is full")
+		}
+		for term := range uint64(20) {
+			if err := other.SetUint64([]byte("CurrentTerm"), term); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := g.StoreLogs([]*raft.Log{{Index: last + 1, Type: raft.LogNoop}}); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if err := g.StoreLogs([]*raft.Log{{Index: last + 1, Type: raft.LogNoop}}); err != nil {
-		t.Fatal(err)
-	}
-	last++
-	if err := g.DeleteRange(1, 2); err != nil {
-		t.Fatal(err)
-	}
-	if got := fill(t, g, last); got != last {
-		t.Errorf("%d commands took what is reserved", got-last)
-	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	s = open(t, path, fullFor(&full))
-	g, other = group(t, s, "g"), group(t, s, "other")
-	ends(t, g, 3, last)
-	if term, err := other.GetUint64([]byte("CurrentTerm")); term != 19 || err != nil {
-		t.Errorf("term %d, %v", term, err)
-	}
-	if got := fill(t, g, last); got != last {
-		t.Errorf("%d commands took what is reserved", got-last)
-	}
-	full.Store(false)
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
-		err := g.StoreLogs(entries(last+1, 100, strings.Repeat("x", 500)))
-		if err == nil {
-			break
-		}
-		if !errors.Is(err, storage.ErrFull) || time.Now().After(deadline) {
+		last++
+		if err := g.DeleteRange(1, 2); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if g.Full() {
-		t.Error("it says that it is full")
-	}
-	ends(t, g, 3, last+100)
+		if got := fill(t, g, last); got != last {
+			t.Errorf("%d commands took what is reserved", got-last)
+		}
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+		s = open(t, path, fullFor(&full))
+		g, other = group(t, s, "g"), group(t, s, "other")
+		ends(t, g, 3, last)
+		if term, err := other.GetUint64([]byte("CurrentTerm")); term != 19 || err != nil {
+			t.Errorf("term %d, %v", term, err)
+		}
+		if got := fill(t, g, last); got != last {
+			t.Errorf("%d commands took what is reserved", got-last)
+		}
+		full.Store(false)
+		time.Sleep(time.Second) // until the store tries again to create a segment
+		synctest.Wait()
+		mustStore(t, g, entries(last+1, 100, strings.Repeat("x", 500)))
+		if g.Full() {
+			t.Error("it says that it is full")
+		}
+		ends(t, g, 3, last+100)
+	})
 }
 
 // What is reserved ends, too. Then everything is refused, and the store lives.
