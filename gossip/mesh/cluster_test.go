@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 const (
@@ -25,6 +26,14 @@ const (
 	// meshPort is the port at which nodes that serve as well-known seeds listen.
 	meshPort = 7950
 )
+
+// scaled is tier.Size with a smaller size for the race detector.
+func scaled[T any](race, normal, long T) T {
+	if tier.Race {
+		normal = race
+	}
+	return tier.Size(normal, long)
+}
 
 // node is a running Mesh whose links are read until they end.
 type node struct {

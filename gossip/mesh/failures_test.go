@@ -81,7 +81,7 @@ func TestF6CutsHeal(t *testing.T) {
 // F5: of many nodes one is killed for good, five go on, and all others start again at once, half of them at another
 // port: everybody sees them all, and the dead one is forgotten everywhere, and stays so.
 func TestF5ManyRestart(t *testing.T) {
-	n := tier.Size(24, 100)
+	n := scaled(12, 24, 100)
 	dead, calm := n-1, n-6
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -176,7 +176,7 @@ func TestF5ForceLeave(t *testing.T) {
 		if err := nodes[6].ForceLeave(t.Context(), nameOf(11)); err != nil {
 			t.Errorf("again, elsewhere: %v", err)
 		}
-		time.Sleep(5 * time.Minute)
+		time.Sleep(scaled(time.Minute, 5*time.Minute, 5*time.Minute))
 		for _, o := range rest {
 			o.sees(time.Second, StatusLeft, nameOf(11))
 		}
@@ -215,7 +215,7 @@ func TestCutsInPart(t *testing.T) {
 				for _, r := range tc.cut {
 					c.net.Block(r)
 				}
-				time.Sleep(5 * time.Minute)
+				time.Sleep(scaled(time.Minute, 5*time.Minute, 5*time.Minute))
 				for i, o := range nodes {
 					want := 3
 					if tc.broken && i < 2 {

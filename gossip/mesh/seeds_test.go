@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/testnet"
-	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // A name that stands for all nodes, this one among them: it has joined when every address is a member's.
@@ -108,7 +107,7 @@ func TestSeedProblems(t *testing.T) {
 	})
 }
 
-var starts = flag.Int("starts", tier.Size(4, 20), "random orders of start in TestOneClusterInAnyOrder")
+var starts = flag.Int("starts", scaled(1, 4, 20), "random orders of start in TestOneClusterInAnyOrder")
 
 // manyHosts is a network in memory where the name "peers" has the addresses of all hosts, in any order.
 type manyHosts struct {

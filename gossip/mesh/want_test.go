@@ -7,8 +7,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // peers are those to whom the node has a link.
@@ -147,7 +145,7 @@ func TestRosterKeepsNews(t *testing.T) {
 
 // In a cluster of thousands that has come apart, a node dials a bounded number of members, each of them in the end.
 func TestRosterHealsAtAPace(t *testing.T) {
-	n := tier.Size(1000, 10_000)
+	n := scaled(100, 1000, 10_000)
 	for _, tc := range []struct{ alive, failed int }{{0, n - 1}, {n / 2, n / 2}, {n - 2, 1}, {200, 3}, {3, 31}} {
 		t.Run(fmt.Sprint(tc.alive, " alive ", tc.failed, " failed"), func(t *testing.T) {
 			r := testRoster("m", 5)
