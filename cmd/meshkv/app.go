@@ -43,8 +43,7 @@ type app struct {
 	showToken bool         // --show-token
 	token     client.Token // of what was done, if the node gave one
 
-	watchPatience time.Duration // of a watch whose node is gone
-	killAfter     time.Duration // from SIGTERM to SIGKILL, of a child that must end
+	killAfter time.Duration // from SIGTERM to SIGKILL, of a child that must end
 
 	signals  *signals
 	logLevel slog.LevelVar // of an agent
@@ -57,7 +56,7 @@ type app struct {
 func newApp(stdin io.Reader, stdout, stderr io.Writer, env func(string) (string, bool)) *app {
 	return &app{
 		stdin: stdin, stdout: stdout, stderr: stderr, env: env,
-		watchPatience: watchPatience, killAfter: killAfter, signals: &signals{}, sys: osSystem{}, dial: dialNode,
+		killAfter: killAfter, signals: &signals{}, sys: osSystem{}, dial: dialNode,
 	}
 }
 

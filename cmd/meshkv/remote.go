@@ -62,8 +62,8 @@ func (a *app) deadline(ctx context.Context) (context.Context, context.CancelFunc
 const (
 	// never is the time of a call under --timeout 0.
 	never = 100 * 365 * 24 * time.Hour
-	// watchPatience is how long a watch waits for its node to come back.
-	watchPatience = 30 * time.Second
+	// watchTimeout is how long a watch waits for its node to come back.
+	watchTimeout = 30 * time.Second
 )
 
 // connect opens the API at addr: a URL or host:port, or several with commas between them, of which the first that can be reached is
@@ -127,7 +127,7 @@ func dialNode(ctx context.Context, host string, o *client.DialOptions) (remoteNo
 }
 
 func (a *app) dialOptions() *client.DialOptions {
-	o := client.DialOptions{Timeout: a.timeout, GiveUpAfter: a.watchPatience, AccessToken: a.accessToken}
+	o := client.DialOptions{Timeout: a.timeout, GiveUpAfter: watchTimeout, AccessToken: a.accessToken}
 	if o.Timeout <= 0 {
 		o.Timeout = never // zero would be the client's default
 	}

@@ -108,7 +108,7 @@ func (a *app) printEvents(ctx context.Context, w client.Watch, untilSynced bool)
 		switch {
 		case errors.Is(err, client.ErrUnavailable):
 			return &failure{
-				text:  fmt.Sprintf("watch: the node at %s was not reachable for %v", a.addr, a.watchPatience),
+				text:  fmt.Sprintf("watch: the node at %s was not reachable for %v", a.addr, watchTimeout),
 				cause: client.ErrUnavailable, // not the end of the time that it was given
 			}
 		case err != nil:
