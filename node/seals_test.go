@@ -50,6 +50,9 @@ func TestF4IncarnationsAreForgotten(t *testing.T) {
 
 		first := cluster.Start(quick(node.Config{Name: "n1"}))
 		second := cluster.Start(quick(node.Config{Name: "n2", Join: []string{first.Node.MeshAddr()}}))
+		// Incarnations of the same millisecond are ordered at random. Those of n3 must
+		// be younger than n1 and n2, or the horizon passes the first one too early.
+		time.Sleep(time.Millisecond)
 		third.Config = quick(third.Config)
 		third.Config.Join = []string{first.Node.MeshAddr()}
 		for i := range 4 {
