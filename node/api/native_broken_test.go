@@ -164,8 +164,10 @@ func TestRequestsWithoutFields(t *testing.T) {
 		_, addr := start(t, &goldenNode{g: &golden{}}, Options{})
 		for typ := range 256 {
 			c := rawDial(t, addr)
-			c.signal(t, wire.Head{ID: 1, Type: uint8(typ)})
-			c.signal(t, wire.Head{ID: 2, Type: wire.Ping}) // is read even where the first has no answer
+			// The ping ensures a reply even if the first frame has none. Both go in one
+			// write, because the node may close the connection after the first.
+			first := wire.AppendSignal(nil, wire.Head{ID: 1, Type: uint8(typ)})
+			c.write(t, wire.AppendSignal(first, wire.Head{ID: 2, Type: wire.Ping}))
 			payload, err := wire.ReadFrame(c.r, nil, wire.MaxReply)
 			if err != nil {
 				continue // the node has hung up

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/meshkv/meshkv/internal/testnet"
 )
@@ -28,7 +29,12 @@ func loopbackOf(t testing.TB) *loopback {
 	l := &loopback{Host: testnet.New(1).Host("node")}
 	l.http = l.newHTTPClient(t)
 	loopbacks.Store(t, l)
-	t.Cleanup(func() { loopbacks.Delete(t) })
+	t.Cleanup(func() {
+		// A Shutdown that runs in the background, as after a leave request, polls for
+		// idle connections at intervals of up to 500 ms. Let it return before the bubble ends.
+		time.Sleep(time.Second)
+		loopbacks.Delete(t)
+	})
 	return l
 }
 

@@ -300,8 +300,12 @@ func TestElectionWatchOverHTTP(t *testing.T) {
 		until(`{"leader":"1","value":"n1","token":1,"known":false}`)
 		b.s.SetFaults(nil, nil)
 		until(`"known":true`)
-		go s.Shutdown(context.Background())
+		done := make(chan error, 1)
+		go func() { done <- s.Shutdown(context.Background()) }()
 		until(`"code":"draining"`)
+		if err := <-done; err != nil {
+			t.Errorf("Shutdown: %v", err)
+		}
 	})
 }
 
