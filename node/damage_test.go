@@ -85,8 +85,8 @@ func TestMendUnderCalls(t *testing.T) {
 		var calls sync.WaitGroup
 		defer calls.Wait()
 		defer end()
-		called := make(chan struct{}, 1)
-		for _, key := range []string{"a", "b"} {
+		progress := map[string]chan struct{}{"a": make(chan struct{}, 1), "b": make(chan struct{}, 1)}
+		for key, called := range progress {
 			calls.Go(func() {
 				defer end()
 				for until.Err() == nil {
@@ -103,10 +103,14 @@ func TestMendUnderCalls(t *testing.T) {
 			})
 		}
 		for range 30 {
-			select {
-			case <-called:
-			case <-until.Done():
-				return
+			// A call gives up after three attempts. Waiting for every caller lets at
+			// most two rebuilds overlap one call. A real node rebuilds far less often.
+			for _, called := range progress {
+				select {
+				case <-called:
+				case <-until.Done():
+					return
+				}
 			}
 			n.spaces.mend(time.Now(), n.spaces.held("ks"))
 			n.spaces.settleJoined()
