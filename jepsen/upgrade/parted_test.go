@@ -18,7 +18,6 @@ func TestUpgradeWhileParted(t *testing.T) {
 		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)
 	}
 	t.Parallel()
-	// The cases run one at a time, because their network namespaces have the same names.
 	for _, tc := range []struct {
 		name           string
 		from           release
@@ -34,6 +33,7 @@ func TestUpgradeWhileParted(t *testing.T) {
 			if tc.long {
 				tier.RequireLong(t)
 			}
+			t.Parallel()
 			before, now := releasedBinary(t, tc.from.commit), currentBinary(t)
 			upgradeParted(startCluster(t, lab.Options{Nodes: tc.nodes, Servers: tc.servers, Binary: before}), now)
 		})

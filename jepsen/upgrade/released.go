@@ -44,8 +44,8 @@ func buildCommit(ctx context.Context, dir, commit string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// No extra flags, so that the dependencies are already in the build cache.
-	if _, err := run(ctx, source, "go", "build", "-o", binary, "./cmd/meshkv"); err != nil {
+	// Default compiler flags share the build cache. Omitting DWARF speeds up the link.
+	if _, err := run(ctx, source, "go", "build", "-ldflags=-w", "-o", binary, "./cmd/meshkv"); err != nil {
 		return "", fmt.Errorf("build commit %.8s in %s: %w", commit, source, err)
 	}
 	return binary, nil

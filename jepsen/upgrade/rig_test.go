@@ -97,7 +97,7 @@ func newCluster(t *testing.T, o lab.Options) *cluster {
 		}
 	})
 	must(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // only a hang reaches it
 	t.Cleanup(cancel)
 	return &cluster{Cluster: c, t: t, ctx: ctx}
 }
@@ -151,8 +151,12 @@ func (c *cluster) work() {
 // progress waits until every workload has completed more operations.
 func (c *cluster) progress() {
 	c.t.Helper()
-	for _, j := range c.jobs {
-		j.Progress(20)
+	goals := make([]int, len(c.jobs))
+	for i, j := range c.jobs {
+		goals[i] = j.Done() + 20
+	}
+	for i, j := range c.jobs {
+		j.Progress(goals[i] - j.Done())
 	}
 }
 
@@ -196,9 +200,11 @@ func (c *cluster) judge() {
 	if _, _, err := c.Converge(c.ctx, c.Nodes, eventual, time.Now(), within); err != nil {
 		c.t.Error(err)
 	}
+	var wg sync.WaitGroup
 	for _, j := range c.jobs {
-		j.Judge(c.Nodes)
+		wg.Go(func() { j.Judge(c.Nodes) }) // each reads its keys back one at a time
 	}
+	wg.Wait()
 	if c.t.Failed() {
 		for _, n := range c.Nodes {
 			c.t.Logf("%s\n%s", filepath.Base(n.Log()), process.Tail(n.Log()))

@@ -68,8 +68,9 @@ func rollingUpgrade(t *testing.T, from release, secured bool) {
 			c.checkProtocol(n, from)
 		}
 	}
-	clients.judge()
+	clients.stop()
 	c.judge()
+	clients.checkWrites()
 }
 
 // checkProtocol checks that the status of an upgraded node reports the cluster's

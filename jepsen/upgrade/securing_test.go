@@ -83,8 +83,9 @@ func secure(c *cluster, now string) {
 		restart(n, "--insecure=false")
 		c.refusesPlain(n)
 	}
-	clients.judge()
+	clients.stop()
 	c.judge()
+	clients.checkWrites()
 	traffic.judge(pairKey(0, 0)[:5])
 }
 
@@ -194,11 +195,15 @@ func putAndGet(ctx context.Context, at *client.Client, keyspace, key string) err
 	return nil
 }
 
-// progress waits until each client has done something from now on.
+// progress waits until every client has completed three more rounds.
 func (p *pairs) progress() {
 	p.t.Helper()
+	goals := make([]int64, len(p.done))
 	for i := range p.done {
-		for from := p.done[i].Load(); p.done[i].Load() < from+3; {
+		goals[i] = p.done[i].Load() + 3
+	}
+	for i, goal := range goals {
+		for p.done[i].Load() < goal {
 			select {
 			case <-p.ctx.Done():
 				p.t.Fatalf("client %d is stuck after %d rounds", i, p.done[i].Load())
@@ -210,28 +215,27 @@ func (p *pairs) progress() {
 
 func (p *pairs) stop() { p.end(); p.busy.Wait() }
 
-// judge ends the clients, and looks for all that they have written.
-func (p *pairs) judge() {
+// checkWrites checks that the first node has every key that the clients wrote. The
+// clients must be stopped and the replicas converged.
+func (p *pairs) checkWrites() {
 	p.t.Helper()
-	p.stop()
 	at, err := p.Nodes[0].Client(p.ctx)
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	rounds := 0
-	for i := range p.done {
-		for round := range int(p.done[i].Load()) {
-			rounds++
-			for _, keyspace := range []string{eventual, strong} {
-				ks, err := at.Keyspace(p.ctx, keyspace)
-				if err != nil {
-					p.t.Fatal(err)
-				}
-				if _, err := ks.Get(p.ctx, pairKey(i, round), nil); err != nil {
-					p.t.Errorf("%s lacks %s: %v", keyspace, pairKey(i, round), err)
+	must(p.t, err)
+	for _, keyspace := range []string{eventual, strong} {
+		ks, err := at.Keyspace(p.ctx, keyspace)
+		must(p.t, err)
+		stored := make(map[string]bool)
+		for e, err := range ks.List(p.ctx, "pair-", nil) {
+			must(p.t, err)
+			stored[e.Key] = true
+		}
+		for i := range p.done {
+			for round := range int(p.done[i].Load()) {
+				if !stored[pairKey(i, round)] {
+					p.t.Errorf("%s lacks %s", keyspace, pairKey(i, round))
 				}
 			}
 		}
+		p.t.Logf("%s has %d keys of the clients that know two nodes", keyspace, len(stored))
 	}
-	p.t.Logf("clients of two nodes: %d writes and as many reads", 2*rounds)
 }
