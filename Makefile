@@ -2,13 +2,13 @@
 
 # A pinned version, so that a new check never fails an old commit.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
-FUZZTIME ?= 10s
+FUZZTIME ?= 100000x
 
 # Nodes of the largest simulation, and of the scenarios.
 SIM_NODES ?= 10000
 SIM_SIZE ?= 256
 
-.PHONY: build demo test race fuzz lint bench sim overlay-lab clean
+.PHONY: build demo test test-all campaign mutants race fuzz lint api bench sim overlay-lab clean
 
 # The same flags as a release. The tag leaves out gRPC's debug pages (4.5 MB).
 build: ## bin/meshkv, one static file
@@ -17,21 +17,43 @@ build: ## bin/meshkv, one static file
 demo: build ## a cluster of 5 nodes in one process, with a shell
 	bin/meshkv demo --nodes 5
 
-test: ## everything, under the race detector wherever there are goroutines
-	go -C valkeyrie test -race -timeout 5m ./...
-	.ci/test -timeout 20m
+# The tiers of tests; see docs/design/testing.md.
+test: ## unit, property and whole-cluster tests; needs only Go
+	go test -count 1 ./...
+	go -C valkeyrie test -count 1 ./...
 
-race: ## everything again and again, for rare interleavings
-	go test -race -count 5 -timeout 30m ./...
+# The race detector crashes when goroutines of a synctest bubble run on several
+# CPUs (golang/go#78156), hence -cpu 1.
+test-all: ## adds the race detector, real processes, upgrades and real clients
+	go test -count 1 -race -cpu 1 -parallel 4 -tags integration ./...
+	go -C valkeyrie test -count 1 -race -cpu 1 ./...
+	go -C bench test -count 1 -race -cpu 1 ./strong
+	go -C bench/etcd test -count 1 -tags integration . -rapid.seed=1
 
-fuzz: ## every fuzz target for FUZZTIME
+campaign: mutants fuzz ## everything that takes longer; several hours
+	MESH_LONG=1 go test -count 1 -tags integration -timeout 3h ./...
+	go run ./jepsen/cmd/jepsen suite -budget 30m
+
+mutants: ## checks that the tests catch every deliberate bug
+	go test -count 1 -tags integration -timeout 1h ./crdt/model -run TestMutantRules -mutants -1
+	go test -count 1 -tags integration -timeout 1h ./jepsen/mutants -run TestChecksAreNeeded -mutant all
+	go run ./jepsen/cmd/jepsen mutants -jobs 3
+
+race: ## the default tests five times under the race detector
+	go test -count 5 -race -cpu 1 -timeout 30m ./...
+
+fuzz: ## every fuzz target, for FUZZTIME inputs
 	.ci/fuzz $(FUZZTIME)
 
-lint: ## formatting, go vet, staticcheck
+lint: ## gofmt, go vet, staticcheck
 	test -z "$$(gofmt -l . | tee /dev/stderr)"
-	go vet ./...
-	go run $(STATICCHECK) ./...
+	go vet -tags integration ./...
+	go run $(STATICCHECK) -tags integration ./...
 	cd valkeyrie && go vet ./... && go run $(STATICCHECK) ./...
+	cd .ci/apidiff && go vet ./... && go run $(STATICCHECK) ./...
+
+api: ## fails if the Go API is incompatible with the last release
+	go -C .ci/apidiff run .
 
 bench: build ## the figures of docs/benchmarks.md
 	go -C bench run ./embedded

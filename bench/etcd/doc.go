@@ -3,5 +3,5 @@
 //
 //	go -C bench/etcd test -tags integration .
 //
-// Tests of programs that are not installed are skipped, as -v shows; "MESH_LONG=1 . .ci/tools" installs them.
+// Tests of programs that are not installed are skipped, as -v shows; ". .ci/tools" installs them.
 package etcd
