@@ -104,8 +104,9 @@ type standing struct {
 	strict *standing // of a client that may do everything only since the node is permissive: what it could do otherwise
 
 	changed <-chan struct{}
-	until   time.Time // when the credential ends; zero: it does not
-	page    *signIn   // ends it as well; nil: there is none
+	until   time.Time        // when the credential ends; zero: it does not
+	now     func() time.Time // the wall clock that until refers to
+	page    *signIn          // ends it as well; nil: there is none
 }
 
 // standing is what counts at this moment.
@@ -132,7 +133,7 @@ func (v *visitor) standing() *standing {
 			s.name, s.grants = known.Name, known.Grants
 			for _, c := range known.Credentials {
 				if (c.Secret == v.shown || c.Key == v.shown) && c.Until != 0 {
-					s.until = time.Now().Add(time.Unix(int64(c.Until), 0).Sub(v.vault.Now())) // by the system's clock, for timers
+					s.until, s.now = time.Unix(int64(c.Until), 0), v.vault.Now
 				}
 			}
 		}
@@ -150,7 +151,7 @@ func (s *standing) isOver() bool {
 	case <-s.changed:
 		return true
 	default:
-		return !s.until.IsZero() && !time.Now().Before(s.until) || s.page.isOver()
+		return !s.until.IsZero() && !s.now().Before(s.until) || s.page.isOver()
 	}
 }
 
@@ -158,7 +159,10 @@ func (s *standing) isOver() bool {
 func (s *standing) await(done <-chan struct{}) {
 	var end <-chan time.Time
 	var signedOut <-chan struct{}
-	until := s.until
+	var until time.Time // by the system's clock
+	if !s.until.IsZero() {
+		until = time.Now().Add(s.until.Sub(s.now()))
+	}
 	if s.page != nil {
 		signedOut = s.page.ended
 		if until.IsZero() || s.page.until.Before(until) {
