@@ -55,9 +55,9 @@ func (s *Space) Put(ctx context.Context, key string, value []byte, o *client.Put
 		opts.Session = client.SessionID(granted)
 	}
 	r, err := s.change(ctx, &client.Call{Op: client.OpPut, Key: key, Value: value, Put: &opts})
-	// Revoking the lease deletes the key if the put committed, so do it only when the put was
-	// certainly rejected. After any other error the lease expires by itself.
-	if opts.TTL > 0 && (errors.Is(err, client.ErrConflict) || errors.Is(err, client.ErrNotHeld)) {
+	// Revoking the lease deletes the key if the put committed. After an unknown outcome the
+	// lease is left to expire.
+	if err != nil && opts.TTL > 0 && !errors.Is(err, client.ErrUnknownOutcome) {
 		s.revoke(ctx, machine.LeaseID(opts.Session))
 	}
 	return r.Version, err
