@@ -114,11 +114,14 @@ type Config struct {
 	Network mesh.Network
 	// Listen opens the listener for the HTTP address. Default: TCP on the machine's network.
 	Listen func(addr string) (net.Listener, error)
-	// Now reads the wall clock. The node uses it for timestamps, for the expiry of values, and to
-	// check certificates and tokens. Timers and timeouts use the system's clock. Default: time.Now.
+	// Now reads the wall clock. The node uses it for timestamps, for the expiry of values, to check
+	// certificates and tokens, and to schedule the periodic work of eventual keyspaces, which pauses
+	// if Now jumps backward. Network timeouts, Raft, leases and the Redis endpoint use the system's
+	// clock. Default: time.Now.
 	Now func() time.Time
 	// Fsync flushes a file of the write-ahead log or of the Raft journal to disk. Tests set it to
-	// simulate a slow or failing disk. Default: the operating system's fsync.
+	// simulate a slow or failing disk. Checkpoints, snapshots and the boltdb log store do not use it.
+	// Default: the operating system's fsync.
 	Fsync func(*os.File) error
 	// Served is told of each request of a client that ended, for traces. It must not block. Default: nobody is.
 	Served func(api.Request)

@@ -67,7 +67,7 @@ func newSealer(n *Node) *sealer { return &sealer{n: n, byID: make(map[string]*ke
 // run ends with ctx.
 func (s *sealer) run(ctx context.Context) {
 	n := s.n
-	unknown, looked := make(strangers), n.started
+	unknown, looked := make(strangers), n.cfg.now()
 	for pause(ctx, pulse.Until(time.Now(), min(sealEvery, n.cfg.SealAfter))) == nil && !n.end.draining.Load() {
 		now := n.cfg.now()
 		if now.Sub(looked) >= min(strangersEvery, n.cfg.ReapAfter/4) {
