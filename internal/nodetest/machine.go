@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,8 +45,9 @@ func (c *Cluster) NewMachineOn(host *testnet.Host, cfg node.Config) *Machine {
 	m := &Machine{Host: host, t: c.t, cluster: c}
 	m.Disk = newDisk(m)
 	cfg.Network, cfg.Listen, cfg.Now, cfg.Fsync = host, host.ListenTCP, m.Now, m.Disk.fsync
+	m.Disk.Dir = cmp.Or(cfg.DataDir, m.Disk.Dir)
 	if cfg.Durability != node.DurabilityMemory {
-		cfg.DataDir = cmp.Or(cfg.DataDir, m.Disk.Dir)
+		cfg.DataDir = m.Disk.Dir
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.NewTextHandler(c.t.Output(), nil))
@@ -134,13 +136,14 @@ func (m *Machine) Crash() {
 	m.t.Helper()
 	files := m.Disk.Snapshot()
 	m.Host.Kill()
-	m.Disk.Heal()
-	_ = m.shutdown() // may fail, since the sockets are gone
+	m.Disk.Fail(syscall.EIO) // so that the shutdown acknowledges no write that is then undone
+	_ = m.shutdown()         // may fail, since the sockets and the disk are gone
 	if m.Running() {
 		m.t.Fatalf("crash %s: the node did not exit within %v", m.Name(), stopTimeout)
 	}
 	synctest.Wait()
 	m.Disk.RollBack(files)
+	m.Disk.Heal()
 	m.Host.Revive()
 }
 
@@ -149,6 +152,9 @@ func (m *Machine) Now() time.Time { return time.Now().Add(time.Duration(m.skew.L
 
 // SkewClock sets the machine's wall clock d ahead of true time, or behind it if d
 // is negative. It takes effect at once and lasts across restarts.
+//
+// Virtual time has no monotonic reading, so unlike on a real machine, setting the
+// clock of a running node back delays its periodic work; see node.Config.Now.
 func (m *Machine) SkewClock(d time.Duration) { m.skew.Store(int64(d)) }
 
 // JoinAddr returns the value for Config.Join with which a new node joins this

@@ -15,6 +15,10 @@
 // are dropped, and connections stay open but silent. Bytes written meanwhile are
 // buffered, up to [BufferSize] per direction, and arrive once the fault is gone.
 //
+// Two things are simpler than in TCP. A write fails as soon as the peer has closed
+// the connection, regardless of delay, and concurrent writes can interleave while
+// the buffer is full.
+//
 // Each host has one IPv4 address. As on a real machine, 127.0.0.1, localhost and
 // the unspecified address mean the host itself, so programs with default
 // addresses can share one network. Unlike on a real machine, a socket that is

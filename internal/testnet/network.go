@@ -66,6 +66,7 @@ func (n *Network) addHost(name string, ip netip.Addr) *Host {
 	}
 	h := newHost(n, name, ip)
 	n.hosts[name], n.byIP[ip] = h, h
+	n.wakeAll() // a dial may be waiting for this address
 	return h
 }
 
@@ -85,7 +86,8 @@ func (n *Network) Partition(groups ...[]string) {
 	n.change(func() { n.group = group })
 }
 
-// Isolate partitions the named hosts, together, from all others.
+// Isolate partitions the named hosts, together, from all others. It replaces any
+// earlier partition.
 func (n *Network) Isolate(names ...string) { n.Partition(slices.Clone(names)) }
 
 // Block stops the traffic of r, in addition to any partition.

@@ -254,6 +254,16 @@ func TestKill(t *testing.T) {
 	})
 }
 
+func TestDialWaitsForHost(t *testing.T) {
+	run(t, func(t *testing.T, l *link) {
+		l.SetDelay(testnet.Route{}, time.Millisecond)
+		time.AfterFunc(100*time.Millisecond, func() { must(l.HostAt("c", "10.0.0.1").ListenTCP(":80")) })
+		if !dialPasses(l.a, "10.0.0.1:80") {
+			t.Error("the dial did not notice the new host")
+		}
+	})
+}
+
 func TestLoopbackIgnoresFaults(t *testing.T) {
 	run(t, func(t *testing.T, l *link) {
 		l.Block(testnet.Route{})
