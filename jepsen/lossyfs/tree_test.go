@@ -16,6 +16,9 @@ import (
 	"pgregory.net/rapid"
 )
 
+// ownUser is the only owner that a process without root can give a file.
+var ownUser = [2]uint32{uint32(os.Getuid()), uint32(os.Getgid())}
+
 func newTree(t interface{ Fatal(...any) }, dir string) *tree {
 	root := filepath.Join(dir, "root")
 	if err := os.MkdirAll(root, 0o755); err != nil {
@@ -85,7 +88,7 @@ func TestTreeIsLikeModel(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"create": func(t *rapid.T) {
 				n := name.Draw(t, "name")
-				_, err := tr.create(place{root(), n}, 0o600, [2]uint32{})
+				_, err := tr.create(place{root(), n}, 0o600, ownUser)
 				if exists := m.now[n] != nil; exists != errors.Is(err, syscall.EEXIST) {
 					t.Fatalf("create: %v, exists: %v", err, exists)
 				} else if !exists {
@@ -160,7 +163,7 @@ func TestTreeIsLikeModel(t *testing.T) {
 func TestNames(t *testing.T) {
 	create := func(path string) func(*tree) error {
 		return func(tr *tree) error {
-			n, err := tr.create(tr.at(path), 0o600, [2]uint32{})
+			n, err := tr.create(tr.at(path), 0o600, ownUser)
 			if err != nil {
 				return err
 			}
@@ -172,7 +175,7 @@ func TestNames(t *testing.T) {
 	}
 	mkdir := func(path string) func(*tree) error {
 		return func(tr *tree) error {
-			_, err := tr.create(tr.at(path), os.ModeDir|0o700, [2]uint32{})
+			_, err := tr.create(tr.at(path), os.ModeDir|0o700, ownUser)
 			return err
 		}
 	}
@@ -249,7 +252,7 @@ func TestTorn(t *testing.T) {
 	after := func(seed uint64, piece int64, appended bool) []byte {
 		tr := newTree(t, t.TempDir())
 		defer tr.close()
-		n, err := tr.create(place{tr.nodes[rootID], "f"}, 0o600, [2]uint32{})
+		n, err := tr.create(place{tr.nodes[rootID], "f"}, 0o600, ownUser)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -309,7 +312,7 @@ func TestTorn(t *testing.T) {
 func TestForsaken(t *testing.T) {
 	tr := newTree(t, t.TempDir())
 	defer tr.close()
-	n, err := tr.create(place{tr.nodes[rootID], "f"}, 0o600, [2]uint32{})
+	n, err := tr.create(place{tr.nodes[rootID], "f"}, 0o600, ownUser)
 	if err != nil {
 		t.Fatal(err)
 	}
