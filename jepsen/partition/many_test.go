@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/gossip/faultnet"
+	"github.com/meshkv/meshkv/internal/testnet"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -27,12 +27,12 @@ var (
 func TestManyNodes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), *apartFlag+10*time.Minute)
 	defer cancel()
-	network := faultnet.New(1)
+	network := testnet.New(1)
 	var nodes []*node.Node
 	var names, seeds []string
 	for i := range *manyFlag {
 		name := fmt.Sprintf("n%d", i+1)
-		n, err := node.Start(ctx, node.Config{Name: name, Cluster: t.Name(), Bind: "127.0.0.1:0", HTTP: "off", Join: seeds, Network: network.Node(name)})
+		n, err := node.Start(ctx, node.Config{Name: name, Cluster: t.Name(), Bind: "127.0.0.1:0", HTTP: "off", Join: seeds, Network: network.Host(name)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -55,9 +55,7 @@ func TestManyNodes(t *testing.T) {
 	t.Logf("%d nodes see each other after %v", len(nodes), time.Since(began).Round(time.Millisecond))
 
 	half := len(nodes) / 2
-	if err := network.Partition(names[:half], names[half:]); err != nil {
-		t.Fatal(err)
-	}
+	network.Partition(names[:half], names[half:])
 	var writing sync.WaitGroup
 	working, stop := context.WithTimeout(ctx, *apartFlag)
 	defer stop()
@@ -68,9 +66,7 @@ func TestManyNodes(t *testing.T) {
 	if digestOf(t, ctx, nodes[0]) == digestOf(t, ctx, nodes[half]) {
 		t.Fatal("the halves are equal while they are apart")
 	}
-	if err := network.Partition(); err != nil {
-		t.Fatal(err)
-	}
+	network.Heal()
 	healed := time.Now()
 	every(t, ctx, nodes, "is equal to the first", func(n *node.Node) bool { return digestOf(t, ctx, n) == digestOf(t, ctx, nodes[0]) })
 	t.Logf("equal %v after healing: %+v", time.Since(healed).Round(time.Millisecond), digestOf(t, ctx, nodes[0]))
