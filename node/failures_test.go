@@ -21,7 +21,7 @@ import (
 
 var (
 	f9Steps = flag.Int("f9.steps", 5_000, "writes of TestF9ClientMapEqualsStore")
-	f9Seed  = flag.Uint64("f9.seed", 0, "its seed; 0: a fresh one")
+	f9Seed  = flag.Uint64("f9.seed", 0, "its seed; 0: that of the tier")
 )
 
 // Eight nodes join a node with thousands of keys at the same time, while it takes
@@ -108,7 +108,7 @@ func TestF9ClientMapEqualsStore(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		seed := *f9Seed
 		if seed == 0 {
-			seed = rand.Uint64()
+			seed = tier.Seed(t)
 		}
 		t.Logf("reproduce with -f9.seed=%d -f9.steps=%d", seed, *f9Steps)
 		rng := rand.New(rand.NewPCG(seed, 9))

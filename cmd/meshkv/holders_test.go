@@ -15,7 +15,7 @@ import (
 
 var (
 	holderSteps = flag.Int("holders.steps", tier.Size(9, 200), "leaves, joins and kills of TestHoldersComeAndGo")
-	holderSeed  = flag.Uint64("holders.seed", rand.Uint64(), "of TestHoldersComeAndGo")
+	holderSeed  = flag.Uint64("holders.seed", tier.Size(1, rand.Uint64()), "of TestHoldersComeAndGo")
 )
 
 // Nodes leave a keyspace without --force, join it and crash, at random and

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/internal/tier"
 )
 
 // A follow collects what one watcher shows.
@@ -44,8 +45,7 @@ func (f *follow) run(ctx context.Context, until machine.Revision, rest func()) {
 // order and once, whether they are slow or begin late.
 func TestWatchesAreComplete(t *testing.T) {
 	const revisions = 2 * eventsAtOnce
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := tier.Seed(t)
 	run(t, 3, func(t *testing.T, r *rig) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		leader := r.leader()
