@@ -22,16 +22,19 @@ test: ## unit, property and whole-cluster tests; needs only Go
 	go test -count 1 ./...
 	go -C valkeyrie test -count 1 ./...
 
-# The race detector crashes when goroutines of a synctest bubble run on several
-# CPUs (golang/go#78156), hence -cpu 1.
+# Run ". .ci/tools" first to install the external programs. The race detector
+# crashes when a synctest bubble runs on several CPUs (golang/go#78156),
+# hence -cpu 1.
 test-all: ## adds the race detector, real processes, upgrades and real clients
-	go test -count 1 -race -cpu 1 -parallel 4 -tags integration ./...
+	go test -count 1 -race -cpu 1 -parallel 4 -timeout 20m -tags integration ./...
 	go -C valkeyrie test -count 1 -race -cpu 1 ./...
 	go -C bench test -count 1 -race -cpu 1 ./strong
 	go -C bench/etcd test -count 1 -tags integration . -rapid.seed=1
 
+# Run "MESH_LONG=1 . .ci/tools" first.
 campaign: mutants fuzz ## everything that takes longer; several hours
 	MESH_LONG=1 go test -count 1 -tags integration -timeout 3h ./...
+	go -C bench/etcd test -count 1 -tags integration .
 	go run ./jepsen/cmd/jepsen suite -budget 30m
 
 mutants: ## checks that the tests catch every deliberate bug

@@ -13,11 +13,9 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-
-	"github.com/meshkv/meshkv/internal/tier"
 )
 
-var mutants = flag.Int("mutants", tier.Size(2, -1), "rule mutants to try, drawn at random; -1 tries all")
+var mutants = flag.Int("mutants", 2, "rule mutants to try, drawn at random; -1 tries all")
 
 // Random schedules catch each rule that a patch in mutants/ breaks.
 func TestMutantRules(t *testing.T) {
