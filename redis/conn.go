@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"net"
 	"runtime"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/tidwall/redcon"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/iomutex"
 	"github.com/meshkv/meshkv/node/api"
 )
 
@@ -66,8 +66,8 @@ type conn struct {
 	ending atomic.Bool
 	subs   subscriptions
 
-	mu    sync.Mutex // held while something is written; protects the fields below
-	armed time.Time  // when the write deadline was set
+	mu    iomutex.Mutex // held while something is written; protects the fields below
+	armed time.Time     // when the write deadline was set
 }
 
 func newConn(s *Server, nc net.Conn, id int64) *conn {

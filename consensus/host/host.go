@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/raftnet"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/consensus/streams"
+	"github.com/meshkv/meshkv/internal/iomutex"
 )
 
 // Config of a Host. The fields up to Alive are required.
@@ -76,7 +77,7 @@ type Host struct {
 	work   sync.WaitGroup
 
 	kick     chan struct{}   // of capacity 1: entries have changed
-	opening  sync.Mutex      // held while replicas are opened, ended or recovered; protects telling
+	opening  iomutex.Mutex   // held while replicas are opened, ended or recovered; protects telling
 	telling  map[string]bool // stores whose recovery is being told to the catalog
 	removals removals
 	starter  starter

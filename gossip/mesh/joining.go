@@ -65,6 +65,15 @@ func (m *Mesh) rejoin(ctx context.Context, s *serf.Serf) {
 	}
 }
 
+// serfJoin joins addr through serf. serf serializes joins with a sync.Mutex that it holds across
+// network I/O, so they queue here instead; see package iomutex.
+func (m *Mesh) serfJoin(s *serf.Serf, addr string) error {
+	m.joinMu.Lock()
+	defer m.joinMu.Unlock()
+	_, err := s.Join([]string{addr}, true)
+	return err
+}
+
 // join runs the push/pulls, one after another.
 //
 // The first one that succeeds is serf's. It tells the whole cluster that this node came, which is stronger than an earlier
@@ -88,7 +97,7 @@ func (m *Mesh) join(ctx context.Context, s *serf.Serf) {
 				if announced {
 					_, err = s.Memberlist().Join([]string{addr})
 				} else {
-					_, err = s.Join([]string{addr}, true)
+					err = m.serfJoin(s, addr)
 					announced = err == nil
 				}
 				if err != nil {

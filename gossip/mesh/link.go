@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/iomutex"
 	"github.com/meshkv/meshkv/internal/pulse"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -74,7 +75,7 @@ type Link struct {
 	timing Timings
 	rlimit limit // of reads
 
-	wmu      sync.Mutex // protects the fields below and the order on the wire
+	wmu      iomutex.Mutex // protects the fields below and the order on the wire
 	wbuf     []byte
 	wlimit   limit // of writes
 	finished bool  // see Finish

@@ -261,6 +261,25 @@ func TestLinkWriteStalls(t *testing.T) {
 	})
 }
 
+// A writer that queues behind a stalled one must not stop the virtual clock.
+func TestLinkWritersQueueBehindStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, b := memoryPair(t)
+		timing := Timings{}
+		timing.setDefaults()
+		l := newLink(b, Member{}, timing)
+		var writers sync.WaitGroup
+		for range 2 {
+			writers.Go(func() {
+				if err := l.WriteFrame(make([]byte, MaxFrame)); !errors.Is(err, ErrLinkClosed) {
+					t.Errorf("got %v, want ErrLinkClosed", err)
+				}
+			})
+		}
+		writers.Wait()
+	})
+}
+
 func TestHelloRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := hello{

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/serf/serf"
 
 	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/iomutex"
 	"github.com/meshkv/meshkv/internal/pulse"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -75,7 +76,8 @@ type Mesh struct {
 	hiding    hiding
 	meetings  meetings
 
-	leaveMu sync.Mutex // held by a leave in progress; serf must not be shut down under it
+	joinMu  iomutex.Mutex // held by serfJoin
+	leaveMu iomutex.Mutex // held by a leave in progress; serf must not be shut down under it
 }
 
 type phase uint8
@@ -493,7 +495,7 @@ func (m *Mesh) Leave(ctx context.Context) error {
 		// serf's clock is at 1 after a start. A leave before it has heard of the others' clocks would be
 		// older than the join of this node's former self, and be ignored.
 		if peer != "" {
-			if _, err := s.Join([]string{peer}, true); err != nil {
+			if err := m.serfJoin(s, peer); err != nil {
 				m.cfg.Logger.Debug("no join before the leave", "addr", peer, "err", err)
 			}
 		}
