@@ -31,5 +31,6 @@
 // it was written. Failure is an error of the handler that is no Refusal.
 //
 // An end of the connection that has open calls, and reads nothing for 2 s, pings. If it still
-// reads nothing 2 s after the ping was written, it gives the connection up.
+// reads nothing 2 s after the ping was written, it gives the connection up. Only a complete
+// frame, or another 16 KiB of an incomplete one, counts as reading something.
 package calls

@@ -148,7 +148,7 @@ func (l *link) connect(ctx context.Context, dial func(ctx context.Context) (net.
 
 // read gives calls their results until an error, which it returns.
 func (l *link) read(conn net.Conn) error {
-	in := newFrameReader(heardConn{conn, l.side})
+	in := l.side.reader(conn)
 	for {
 		f, owned, err := in.next()
 		if err != nil {

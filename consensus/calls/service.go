@@ -24,7 +24,7 @@ type service struct {
 
 // read starts calls until an error, which it returns.
 func (v *service) read(conn net.Conn) error {
-	in := newFrameReader(heardConn{conn, v.side})
+	in := v.side.reader(conn)
 	for {
 		f, owned, err := in.next()
 		if err != nil {

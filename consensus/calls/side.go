@@ -20,7 +20,7 @@ type side struct {
 	silence time.Duration // see Options
 	watch   chan struct{} // holds one token if look must begin
 	began   time.Time
-	heard   atomic.Int64 // when something was read, after began
+	heard   atomic.Int64 // when the other end was last heard, after began; see sideReader
 
 	// Protected by the Sender's lock.
 	open     int       // calls
@@ -54,7 +54,7 @@ func (s *side) carry(ctx context.Context, cancel context.CancelCauseFunc, conn n
 	cancel(read(conn))
 }
 
-// lastHeard is when something was read, or the connection began.
+// lastHeard is when the other end was last heard, or the connection began.
 func (s *side) lastHeard() time.Time { return s.began.Add(time.Duration(s.heard.Load())) }
 
 // opened counts a call that is open. The caller holds the lock. While nothing is heard, busy stays at the first call,
@@ -136,16 +136,43 @@ func (s *side) answerPing() {
 	s.UnlockWrite(false)
 }
 
-// A heardConn notes when something was read.
-type heardConn struct {
-	net.Conn
-	s *side
+// minProgress is how many bytes of an incomplete frame count as hearing from the other end. A
+// corrupted length makes the reader wait for megabytes, and the trickle of small frames that it
+// takes for the body must not keep the connection alive.
+const minProgress = 16 << 10
+
+// A sideReader reads the frames of a connection, and records when the other end was heard.
+type sideReader struct {
+	side    *side
+	conn    net.Conn
+	frames  *frameReader
+	pending int // bytes read since the other end was last heard
 }
 
-func (c heardConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if n > 0 {
-		c.s.heard.Store(int64(time.Since(c.s.began)))
+func (s *side) reader(conn net.Conn) *sideReader {
+	r := &sideReader{side: s, conn: conn}
+	r.frames = newFrameReader(r)
+	return r
+}
+
+// next is like frameReader.next.
+func (r *sideReader) next() (f frame, owned bool, err error) {
+	if f, owned, err = r.frames.next(); err == nil && r.pending > 0 {
+		r.markHeard()
+	}
+	return f, owned, err
+}
+
+// Read implements io.Reader, for r.frames.
+func (r *sideReader) Read(b []byte) (int, error) {
+	n, err := r.conn.Read(b)
+	if r.pending += n; r.pending >= minProgress {
+		r.markHeard()
 	}
 	return n, err
+}
+
+func (r *sideReader) markHeard() {
+	r.pending = 0
+	r.side.heard.Store(int64(time.Since(r.side.began)))
 }
