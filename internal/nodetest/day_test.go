@@ -58,10 +58,17 @@ func TestDayInTheLife(t *testing.T) {
 		s3.Crash()
 		s3.Disk.Wipe()
 		s4 := c.Start(node.Config{Name: "s4", Join: []string{s1.JoinAddr(true)}})
-		nodetest.AwaitNil(t, func() error { return s1.Node.Decommission(t.Context(), "s3") })
-		nodetest.AwaitNil(t, func() error { return s1.Node.ForceLeave(t.Context(), "s3") })
 		all = []*nodetest.Machine{s1, s2, s4, a1, a2}
 		nodetest.AwaitReady(t, all...)
+		nodetest.Await(t, "s3 has failed", func() bool {
+			return must(s1.Node.Status(t.Context())).Members[client.MemberFailed] == 1
+		})
+		if err := s1.Node.Decommission(t.Context(), "s3"); err != nil {
+			t.Fatalf("decommission s3: %v", err)
+		}
+		if err := s1.Node.ForceLeave(t.Context(), "s3"); err != nil {
+			t.Fatalf("force-leave s3: %v", err)
+		}
 		nodetest.AwaitVoters(t, "_system", 3, all...)
 		nodetest.AwaitVoters(t, "strong", 3, all...)
 
