@@ -398,6 +398,7 @@ func TestGroupIsBounded(t *testing.T) {
 	for i := range 3 * maxNumbers {
 		put(t, k, fmt.Sprint("k", i%100), "v")
 	}
+	k.hub.route() // under load, routing is left to a goroutine that may not have run yet
 	if nums := k.hub.groups[""].numbers.Load(); nums != nil {
 		t.Errorf("the group of all: got %d numbers, want none", len(nums.at))
 	}
