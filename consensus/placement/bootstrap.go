@@ -180,13 +180,16 @@ func (b *Bootstrap) decidePromised() Decision {
 	if len(waiting) == 0 || b.begun {
 		return Decision{Start: b.promise}
 	}
-	for _, name := range waiting {
+	for _, name := range b.others() {
 		s, ok := b.heard[name]
 		if !ok {
 			continue
 		}
 		if disk, _ := b.promise.disk(name); s.Disk != disk {
 			return Decision{Waiting: waiting, Err: diskError(name, disk, s.Disk)}
+		}
+		if b.agreed[name] { // only its disk matters: without that, the waiting servers refuse to promise
+			continue
 		}
 		if !slices.Equal(s.List, b.list) {
 			return Decision{Waiting: waiting, Err: b.listError(s)}

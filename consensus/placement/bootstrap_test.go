@@ -472,3 +472,21 @@ func TestHearRefuses(t *testing.T) {
 		t.Errorf("%d strangers kept", len(b.strangers))
 	}
 }
+
+// Servers a and b promise, then a loses its disk, so c refuses to promise. Server b
+// has counted a's promise and waits only for c, but must still report the lost disk.
+func TestBootstrapReportsDiskLostAfterItsPromise(t *testing.T) {
+	w := newBootstrapWorld(t, "abc", "abc", "abc")
+	a, b := w.servers[0], w.servers[1]
+	w.tell(1, 0)
+	w.tell(2, 0)
+	w.tell(2, 1)
+	w.step(a, false)
+	w.tell(0, 1)
+	w.step(b, false)
+	w.wipe(a)
+	w.settle()
+	if d := b.Decide(); !errors.Is(d.Err, ErrDiskLost) {
+		t.Errorf("got %+v, want ErrDiskLost", d)
+	}
+}
