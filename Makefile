@@ -17,7 +17,10 @@ build: ## bin/meshkv, one static file
 demo: build ## a cluster of 5 nodes in one process, with a shell
 	bin/meshkv demo --nodes 5
 
-# The tiers of tests; see docs/design/testing.md.
+# The tiers of tests; see docs/design/testing.md. Property tests draw new seeds
+# only in the campaign, so that a commit that passes once keeps passing.
+test test-all: export RAPID_SEED ?= 1
+
 test: ## unit, property and whole-cluster tests; needs only Go
 	go test -count 1 ./...
 	go -C valkeyrie test -count 1 ./...
@@ -29,7 +32,7 @@ test-all: ## adds the race detector, real processes, upgrades and real clients
 	go test -count 1 -race -cpu 1 -parallel 4 -tags integration ./...
 	go -C valkeyrie test -count 1 -race -cpu 1 ./...
 	go -C bench test -count 1 -race -cpu 1 ./strong
-	go -C bench/etcd test -count 1 -tags integration . -rapid.seed=1
+	go -C bench/etcd test -count 1 -tags integration .
 
 # Run "MESH_LONG=1 . .ci/tools" first.
 campaign: mutants fuzz ## everything that takes longer; several hours
