@@ -19,6 +19,7 @@ type command struct {
 	notInMulti, immediate bool
 	whileSubscribed       bool                         // allowed while a RESP2 client has subscriptions
 	do                    func(c *conn, args [][]byte) // args[0] is the command name
+	strong                func(c *conn, args [][]byte) // if set, replaces do in a strong keyspace
 
 	calls, failures atomic.Uint64
 }
@@ -78,6 +79,8 @@ func (c *conn) do(args [][]byte) {
 		}
 	case len(c.subs.all) > 0 && !c.out.v3 && !cmd.whileSubscribed:
 		c.out.fail("ERR", fmt.Sprintf("Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context", cmd.name))
+	case cmd.strong != nil && c.api.IsStrong(c.keyspace):
+		cmd.strong(c, args)
 	default:
 		cmd.do(c, args)
 	}

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -15,11 +16,11 @@ func newCommands() map[string]*command {
 		{name: "set", arity: -3, keys: oneKey, write: true, do: set},
 		{name: "setex", arity: 4, keys: oneKey, write: true, do: setWithTTL(time.Second)},
 		{name: "psetex", arity: 4, keys: oneKey, write: true, do: setWithTTL(ms)},
-		{name: "setnx", arity: 3, keys: oneKey, write: true, do: setnx},
+		{name: "setnx", arity: 3, keys: oneKey, write: true, do: strongOnly},
 		{name: "getset", arity: 3, keys: oneKey, write: true, do: getset},
 		{name: "getdel", arity: 2, keys: oneKey, write: true, do: getdel},
 		{name: "getex", arity: -2, keys: oneKey, write: true, do: getex},
-		{name: "append", arity: 3, keys: oneKey, write: true, do: appendTo},
+		{name: "append", arity: 3, keys: oneKey, write: true, do: strongOnly},
 		{name: "strlen", arity: 2, keys: oneKey, do: strlen},
 		{name: "getrange", arity: 4, keys: oneKey, do: getrange},
 		{name: "mget", arity: -2, keys: allKeys, do: mget},
@@ -28,7 +29,7 @@ func newCommands() map[string]*command {
 		{name: "decr", arity: 2, keys: oneKey, write: true, do: incr(-1)},
 		{name: "incrby", arity: 3, keys: oneKey, write: true, do: incr(1)},
 		{name: "decrby", arity: 3, keys: oneKey, write: true, do: incr(-1)},
-		{name: "incrbyfloat", arity: 3, keys: oneKey, write: true, do: incrByFloat},
+		{name: "incrbyfloat", arity: 3, keys: oneKey, write: true, do: strongOnly},
 
 		{name: "del", arity: -2, keys: allKeys, write: true, do: del},
 		{name: "unlink", arity: -2, keys: allKeys, write: true, do: del},
@@ -101,8 +102,14 @@ func newCommands() map[string]*command {
 	} {
 		all[cmd.name] = cmd
 	}
+	for name, strong := range strongHandlers() {
+		all[name].strong = strong
+	}
 	return all
 }
+
+// strongOnly rejects a command in an eventual keyspace.
+func strongOnly(c *conn, args [][]byte) { c.replyErr(c.needsStrong(strings.ToUpper(string(args[0])))) }
 
 // Explanations for Redis commands that meshkv does not support.
 const (

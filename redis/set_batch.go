@@ -23,11 +23,11 @@ const (
 )
 
 // deferSet adds a SET to the batch. It executes the SET immediately if it is large or
-// invalid, or the keyspace is strong.
+// invalid.
 func (c *conn) deferSet(key string, value []byte, ttl time.Duration) {
 	c.sets.deferred++
 	size := 64 + len(key) + len(value)
-	if size > maxBatchBytes || client.CheckKey(key) != nil || c.api.IsStrong(c.keyspace) {
+	if size > maxBatchBytes || client.CheckKey(key) != nil {
 		c.flushSets()
 		c.replyToSet(c.set(key, value, ttl))
 		c.out.failed = false // replyToSet has already counted the failure

@@ -183,15 +183,6 @@ func (c *conn) transact(compares []client.Compare, ops []client.TxnOp) (client.T
 	return reply.Txn, err
 }
 
-// putsOf converts the changes of an MSET to transaction operations.
-func putsOf(steps []client.Change) []client.TxnOp {
-	ops := make([]client.TxnOp, len(steps))
-	for i := range steps {
-		ops[i].Put = &client.TxnPut{Key: steps[i].Key, Value: steps[i].Value}
-	}
-	return ops
-}
-
 func (c *conn) execStrong(t *transaction, watched []client.Compare) error {
 	var ops []client.TxnOp
 	var counts []int // number of operations per command

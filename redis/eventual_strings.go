@@ -3,7 +3,6 @@ package redis
 import (
 	"errors"
 	"math"
-	"strconv"
 	"strings"
 	"time"
 
@@ -13,18 +12,6 @@ import (
 func get(c *conn, args [][]byte) {
 	e, err := c.getString(string(args[1]))
 	c.replyValue(e.Value, err)
-}
-
-// replyValue replies with a string, with null if err is ErrNotFound, or with err.
-func (c *conn) replyValue(value []byte, err error) {
-	switch {
-	case err == nil:
-		c.out.bulk(value)
-	case errors.Is(err, client.ErrNotFound):
-		c.out.null()
-	default:
-		c.replyErr(err)
-	}
 }
 
 // setOptions are the options of SET.
@@ -83,7 +70,7 @@ func parseSet(args [][]byte) (o setOptions, err error) {
 // setWith executes a SET that depends on the key's current state. It writes the reply
 // unless it returns an error.
 func (c *conn) setWith(key string, value []byte, o setOptions) error {
-	if (o.absent || o.present) && !c.api.IsStrong(c.keyspace) {
+	if o.absent || o.present {
 		return c.needsStrong("SET with NX or XX")
 	}
 	var before client.Entry
@@ -194,46 +181,6 @@ func setWithTTL(unit time.Duration) func(*conn, [][]byte) {
 	}
 }
 
-// replyOK replies OK, or with err.
-func (c *conn) replyOK(err error) {
-	if err != nil {
-		c.replyErr(err)
-		return
-	}
-	c.out.ok()
-}
-
-func setnx(c *conn, args [][]byte) {
-	if !c.api.IsStrong(c.keyspace) {
-		c.replyErr(c.needsStrong("SETNX"))
-		return
-	}
-	var done bool
-	err := c.modify(string(args[1]), func(_ client.Entry, found bool) (change, error) {
-		done = !found
-		return change{keep: found, value: args[2]}, nil
-	})
-	c.replyBool(done, err)
-}
-
-// replyBool replies 1 or 0, or with err.
-func (c *conn) replyBool(is bool, err error) {
-	if err != nil {
-		c.replyErr(err)
-		return
-	}
-	c.out.boolean(is)
-}
-
-// replyCount replies with n, or with err.
-func (c *conn) replyCount(n int, err error) {
-	if err != nil {
-		c.replyErr(err)
-		return
-	}
-	c.out.integer(int64(n))
-}
-
 func getset(c *conn, args [][]byte) {
 	if err := c.setWith(string(args[1]), args[2], setOptions{get: true}); err != nil {
 		c.replyErr(err)
@@ -288,21 +235,6 @@ func strlen(c *conn, args [][]byte) {
 	c.replyCount(len(e.Value), err)
 }
 
-// appendTo implements APPEND.
-func appendTo(c *conn, args [][]byte) {
-	if !c.api.IsStrong(c.keyspace) {
-		c.replyErr(c.needsStrong("APPEND"))
-		return
-	}
-	var n int
-	err := c.modify(string(args[1]), func(e client.Entry, _ bool) (change, error) {
-		value := append(append(make([]byte, 0, len(e.Value)+len(args[2])), e.Value...), args[2]...)
-		n = len(value)
-		return change{value: value, ttl: remainingTTL(e.Expires)}, nil
-	})
-	c.replyCount(n, err)
-}
-
 // getrange implements GETRANGE key start end. Both offsets are inclusive, and count
 // from the end if they are negative.
 func getrange(c *conn, args [][]byte) {
@@ -341,37 +273,7 @@ func mget(c *conn, args [][]byte) {
 	})
 }
 
-// replyValues replies with an array that holds the result of get for each name, or null
-// if it is not found.
-func (c *conn) replyValues(names [][]byte, get func(name []byte) ([]byte, error)) {
-	var l collection
-	for _, name := range names {
-		value, err := get(name)
-		if isAbsent(err) {
-			value, err = nil, nil
-		} else if err == nil && value == nil {
-			value = []byte{}
-		}
-		if err == nil {
-			err = l.add("", value)
-		}
-		if err != nil {
-			c.replyErr(err)
-			return
-		}
-	}
-	c.out.array(len(l.values))
-	for _, value := range l.values {
-		if value == nil {
-			c.out.null()
-			continue
-		}
-		c.out.bulk(value)
-	}
-}
-
-// mset implements MSET, as one update in an eventual keyspace or one transaction in a
-// strong one.
+// mset implements MSET as one update.
 func mset(c *conn, args [][]byte) {
 	if len(args)%2 == 0 {
 		c.out.fail("ERR", "wrong number of arguments for 'mset' command")
@@ -390,11 +292,6 @@ func mset(c *conn, args [][]byte) {
 		last[key] = len(steps)
 		steps = append(steps, step)
 		p |= c.server.locks.stripe(key)
-	}
-	if c.api.IsStrong(c.keyspace) {
-		_, err := c.transact(nil, putsOf(steps))
-		c.replyOK(err)
-		return
 	}
 	c.share(p)
 	defer c.unshare(p)
@@ -437,31 +334,4 @@ func plus(a, b int64) (int64, error) {
 		return 0, errorf(textOverflow)
 	}
 	return a + b, nil
-}
-
-func incrByFloat(c *conn, args [][]byte) {
-	if !c.api.IsStrong(c.keyspace) {
-		c.replyErr(c.needsStrong("INCRBYFLOAT"))
-		return
-	}
-	by, err := strconv.ParseFloat(string(args[2]), 64)
-	if err != nil {
-		c.out.fail("ERR", "value is not a valid float")
-		return
-	}
-	var text []byte
-	err = c.modify(string(args[1]), func(e client.Entry, found bool) (change, error) {
-		var sum float64
-		if found {
-			if sum, err = strconv.ParseFloat(string(e.Value), 64); err != nil {
-				return change{}, errorf("value is not a valid float")
-			}
-		}
-		if sum += by; math.IsNaN(sum) || math.IsInf(sum, 0) {
-			return change{}, errorf("increment would produce NaN or Infinity")
-		}
-		text = strconv.AppendFloat(nil, sum, 'f', -1, 64)
-		return change{value: text, ttl: remainingTTL(e.Expires)}, nil
-	})
-	c.replyValue(text, err)
 }
