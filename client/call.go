@@ -46,6 +46,7 @@ type Call struct {
 	Epoch    *EpochOptions
 	Security *SecurityRestore
 	Revoke   *RevokeOptions
+	Service  *ServiceCall
 
 	// Member, if set, makes the receiving node relay the call to the named member,
 	// which answers from its own state. Only reads can be relayed.
@@ -114,6 +115,8 @@ func (c *Call) Waits() time.Duration {
 	switch {
 	case operations[c.Op].Deadline == op.Stream, c.After() != "":
 		return -1
+	case c.Service != nil:
+		return c.Service.Query.MaxWait()
 	case c.Op == OpStrong:
 		return time.Duration(min(max(c.Strong.Wait, 0), math.MaxInt32)) * time.Millisecond // clamped to prevent overflow; nodes enforce a far lower limit anyway
 	case copyOf(c.Put).Acks.Waits(), copyOf(c.Delete).Acks.Waits(), copyOf(c.Update).Acks.Waits():
@@ -221,6 +224,10 @@ func (c *Call) Scopes() []Scope {
 		return scopes
 	case op.ScopeStrong:
 		return c.Strong.scopes(c.Keyspace)
+	case op.ScopeAnyClient:
+		if c.Changes() {
+			return []Scope{{Right: RightWrite, Keyspace: ServicesKeyspace}} // enough for every change; the service catalog accepts less
+		}
 	case op.ScopeAllKeyspaces:
 		return []Scope{{Right: RightRead, Keyspace: "*"}}
 	}

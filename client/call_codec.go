@@ -64,7 +64,7 @@ func requestFields(request Operation, layout op.Request) int {
 		return 3
 	case op.ReqStrong:
 		return 2
-	case op.ReqKeyspace, op.ReqName, op.ReqHistory, op.ReqSettings, op.ReqKnown:
+	case op.ReqKeyspace, op.ReqName, op.ReqHistory, op.ReqSettings, op.ReqKnown, op.ReqService:
 		return 1
 	}
 	return 0
@@ -171,6 +171,9 @@ func (c *coder) call(v *Call, request Operation, h *wire.Head) {
 	case op.ReqName:
 		c.need(1)
 		text(c, &v.Key)
+	case op.ReqService:
+		c.need(1)
+		c.options(orNew(c, &v.Service))
 	case op.ReqKeyspace:
 		c.need(1)
 		text(c, &v.Keyspace)

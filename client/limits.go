@@ -19,7 +19,7 @@ const maxKeyspaceName = 63
 // valid too. The error matches ErrBadRequest.
 func CheckKeyspaceName(name string) error {
 	switch name {
-	case "_keyspaces", "_members", "_seals", "_strong": // read-only system keyspaces
+	case "_keyspaces", "_members", "_seals", "_strong", ServicesKeyspace: // read-only system keyspaces
 		return nil
 	}
 	ok := len(name) >= 1 && len(name) <= maxKeyspaceName

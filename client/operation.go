@@ -41,6 +41,9 @@ const (
 	OpSettings   Operation = 26 // applies Call.Settings to Call.Keyspace, or only reads the settings if that field is nil; returns a KeyspaceSettings
 	OpKnown      Operation = 27 // executes Client.Known for the internal keyspace ID Call.Keyspace and the replica ID Call.Life; returns a []byte
 
+	OpQueryServices  Operation = 40 // executes the query Call.Service on the service catalog; returns a ServiceResult
+	OpChangeServices Operation = 41 // applies Call.Service to the node's own services and checks
+
 	OpCreateKeyspace  Operation = 129 // creates Call.Keyspace as Call.Spec describes
 	OpRemoveKeyspace  Operation = 130 // removes Call.Keyspace
 	OpStrongInfo      Operation = 131 // describes the Raft group of Call.Keyspace; returns a StrongInfo
@@ -103,6 +106,10 @@ var operations = [256]row{
 	OpRecover:      {"recover", op.Write, op.ScopeCluster, op.AtNode, op.Long, op.ReqAdmin, document[Recovery](), "admin", 0},
 	OpInspect:      {"inspect", op.Read, op.ScopeAdmin, op.AtNode, op.Long, op.ReqAdmin, rawBytes, "admin", op.Relayable},
 	OpReload:       {"reload", op.Write, op.ScopeCluster, op.AtNode, op.Long, op.ReqAdmin, document[Reloaded](), "admin", 0},
+
+	// The service catalog, which checks the permissions for each service itself.
+	OpQueryServices:  {"query services", op.Read, op.ScopeAnyClient, op.AtNode, op.Long, op.ReqService, document[ServiceResult](), "services", 0},
+	OpChangeServices: {"change services", op.Write, op.ScopeAnyClient, op.AtNode, op.Long, op.ReqService, noResult, "register", 0},
 
 	// Administration of keyspaces.
 	OpSettings:        {"settings", op.Varies, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqSettings, document[KeyspaceSettings](), "admin", 0},

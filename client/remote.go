@@ -25,7 +25,7 @@ func (c *Client) Call(ctx context.Context, call *Call) (Reply, error) {
 		call = &relayed
 	}
 	blockFor := max(call.Waits(), 0)
-	if blockFor > 0 {
+	if blockFor > 0 && call.Op == OpStrong {
 		select {
 		case c.waits <- struct{}{}:
 			defer func() { <-c.waits }()
@@ -170,8 +170,8 @@ const drainRetryWindow = 2 * time.Second
 // a node does while shutting down. Strong calls are excluded, because strongHandle
 // retries them itself.
 func (c *Client) shouldFailOver(call *Call, err error) bool {
-	if call.Op == OpLeave || call.Op == OpLeaveByForce {
-		return false // never retry a leave: the retry could reach a different node, and make that node leave the cluster
+	if call.Op == OpLeave || call.Op == OpLeaveByForce || call.Op == OpChangeServices {
+		return false // these calls change the node that receives them, and a retry could reach a different node
 	}
 	return err != nil && len(c.addrs) > 1 && !c.opts.FailFast && call.Op != OpStrong && (errors.Is(err, ErrDraining) || errors.Is(err, ErrUnavailable))
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/failpoint"
-	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/catalog"
 )
 
@@ -22,7 +21,7 @@ const maxAllowDrops = time.Hour
 func (n *Node) Keyspaces(ctx context.Context) ([]client.KeyspaceInfo, error) {
 	infos := n.strong.Infos()
 	for _, h := range n.replicas.All() {
-		if holdings.IsSystem(h.ID.Name) || catalog.IsMirror(h.ID.Name) {
+		if catalog.IsReadOnly(h.ID.Name) || catalog.IsMirror(h.ID.Name) {
 			continue
 		}
 		info, err := h.Keyspace.Info(ctx) // ask the local replica directly, because the router might forward the call

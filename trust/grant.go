@@ -39,11 +39,15 @@ func (r Right) String() string {
 // hidden by a strong keyspace of the same name. A grant on the name covers both.
 const eventualSuffix = "~eventual"
 
+// servicesKeyspace is client.ServicesKeyspace. Unlike the other system keyspaces, it can
+// be granted like the keyspace of a user.
+const servicesKeyspace = "_services"
+
 // allKeyspaces is the pattern that matches every keyspace.
 const allKeyspaces = "*"
 
 // keyspacePattern matches a keyspace name, a name prefix followed by "*", or "*" alone.
-var keyspacePattern = regexp.MustCompile(`^(\*|[a-z0-9][a-z0-9._-]{0,62}|[a-z0-9][a-z0-9._-]{0,61}\*)$`)
+var keyspacePattern = regexp.MustCompile(`^(\*|` + servicesKeyspace + `|[a-z0-9][a-z0-9._-]{0,62}|[a-z0-9][a-z0-9._-]{0,61}\*)$`)
 
 // A Grant gives one permission on the keys with a prefix, in one or more keyspaces.
 // Grants are additive; there are no deny rules.
@@ -76,7 +80,7 @@ func (g Grant) check() error {
 		problem = "the permission must be read, write or admin"
 	case g.Keyspace == "":
 		problem = "a grant must start with a keyspace name, or * for all keyspaces"
-	case strings.HasPrefix(g.Keyspace, "_"):
+	case strings.HasPrefix(g.Keyspace, "_") && g.Keyspace != servicesKeyspace:
 		problem = "system keyspaces need admin on * (all keyspaces), and cannot be granted individually"
 	case strings.Contains(strings.TrimSuffix(g.Keyspace, "*"), "*"):
 		problem = "* is allowed only at the end of the keyspace name"
@@ -138,7 +142,7 @@ func (g Grant) Allows(right Right, keyspace string, keys Keys) bool {
 // appliesTo reports whether the grant gives the permission in keyspace, ignoring the
 // key prefix.
 func (g Grant) appliesTo(right Right, keyspace string) bool {
-	if strings.HasPrefix(keyspace, "_") { // system keyspaces require admin on *
+	if strings.HasPrefix(keyspace, "_") && keyspace != servicesKeyspace { // system keyspaces require admin on *
 		return g.Right == Admin && g.Keyspace == allKeyspaces
 	}
 	keyspace = strings.TrimSuffix(keyspace, eventualSuffix)

@@ -105,6 +105,7 @@ const (
 	ReqSettings                    // Keyspace, Settings
 	ReqKnown                       // Keyspace, Life
 	ReqAdmin                       // Keyspace, Key, Spec, and options as JSON; for operations above 128
+	ReqService                     // Service, as JSON
 )
 
 // A Reply describes the result of an operation on the wire.

@@ -42,6 +42,9 @@ const (
 	opView
 	opElements
 	opHistory
+	opServices
+	opRegister
+	opHold
 	opOther
 	operations
 )
@@ -61,7 +64,7 @@ const (
 var (
 	transportNames = [transports]string{"http", "native"}
 	operationNames = [operations]string{"put", "get", "delete", "list", "watch", "info", "digest", "keyspaces", "members", "status", "leave", "force_leave",
-		"txn", "session", "lock", "pool", "strong", "admin", "update", "view", "elements", "history", "other"}
+		"txn", "session", "lock", "pool", "strong", "admin", "update", "view", "elements", "history", "services", "register", "hold", "other"}
 	rejectionNames = [rejections]string{"connections", "watches", "inflight_bytes", "bad_frame", "slow_reader", "draining", "files", "unauthenticated"}
 )
 

@@ -56,7 +56,7 @@ func (c *nativeConn) sendReply(ctx context.Context, j *job, reply *client.Reply,
 // Cancel, is read. c.mu must be held.
 func (c *nativeConn) admit(ctx context.Context, j *job) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	if c.register(j.head.ID, &activeRequest{cancel: cancel, waits: j.call.Op == client.OpStrong && j.call.Waits() > 0}) {
+	if c.register(j.head.ID, &activeRequest{cancel: cancel, waits: j.call.Waits() > 0}) {
 		j.ctx, j.cancel = ctx, cancel
 	} else {
 		cancel(nil)

@@ -217,7 +217,7 @@ func (s *permissions) requireAny() error {
 func (s *permissions) errMissing(right trust.Right, keyspace string) error {
 	where, pattern := "keyspace "+keyspace, strings.TrimSuffix(keyspace, "~eventual")
 	switch {
-	case strings.HasPrefix(keyspace, "_"): // the cluster itself, or a system keyspace
+	case strings.HasPrefix(keyspace, "_") && keyspace != client.ServicesKeyspace: // the cluster itself, or a system keyspace
 		right, where, pattern = trust.Admin, "the cluster", "'*'"
 	case keyspace == "*":
 		where, pattern = "all keyspaces", "'*'"

@@ -75,7 +75,7 @@ func (c *Catalog) Each(f func(name string, l holdings.Life)) {
 		if err != nil {
 			return // unreachable: List fails only when its context is done
 		}
-		if l, _, err := c.Read(ctx, e.Key); err == nil && CheckUserName(e.Key) == nil {
+		if l, _, err := c.Read(ctx, e.Key); err == nil && IsListed(e.Key) {
 			f(e.Key, l)
 		}
 	}

@@ -16,11 +16,18 @@ const MaxKeyspaces = 1024
 
 // CheckUserName returns an error unless name is valid for a keyspace that users may modify.
 func CheckUserName(name string) error {
-	if holdings.IsSystem(name) {
+	if IsReadOnly(name) {
 		return fmt.Errorf("%w: %s is a system keyspace and is read-only", client.ErrDenied, name)
 	}
 	return client.CheckKeyspaceName(name)
 }
+
+// IsReadOnly reports whether only nodes write to the keyspace, and users may just read it.
+func IsReadOnly(name string) bool { return holdings.IsSystem(name) || name == client.ServicesKeyspace }
+
+// IsListed reports whether the catalog may have an entry with this name. Besides the
+// keyspaces of users, it lists client.ServicesKeyspace, which is created on first use too.
+func IsListed(name string) bool { return name == client.ServicesKeyspace || CheckUserName(name) == nil }
 
 // IsMirror reports whether name is the internal name of a mirror, which is a read-only
 // replica of a strong keyspace.

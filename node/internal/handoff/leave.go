@@ -81,7 +81,7 @@ func (m *Manager) HandOffAll(ctx context.Context) (undo func(), err error) {
 	var wg sync.WaitGroup
 	permits := make(chan struct{}, maxConcurrentHandoffs)
 	for _, r := range m.cfg.Replicas.All() {
-		if catalog.IsInternal(r.ID.Name) || !r.Keyspace.Touched() {
+		if catalog.IsInternal(r.ID.Name) || r.ID.Name == client.ServicesKeyspace || !r.Keyspace.Touched() { // this node's services leave with it
 			continue
 		}
 		permits <- struct{}{}

@@ -11,7 +11,7 @@ import (
 	"github.com/meshkv/meshkv/internal/pulse"
 	"github.com/meshkv/meshkv/internal/wait"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/catalog"
 	"github.com/meshkv/meshkv/node/internal/clockcheck"
 )
 
@@ -38,7 +38,7 @@ func (m *Manager) NoteLost() { wait.Notify(m.lost) }
 // away for too long. It implements keyspace.Env.Rejected.
 func (m *Manager) NoteRejected(name string, cells []*crdt.Cell) {
 	m.cfg.Drops.AddN("rejected_cell", len(cells))
-	if holdings.IsSystem(name) {
+	if catalog.IsReadOnly(name) {
 		return // nothing to warn of: the node rewrites its system keys automatically
 	}
 	for _, c := range cells[:min(len(cells), maxRejectedLogged)] {

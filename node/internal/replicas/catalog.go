@@ -26,7 +26,7 @@ func (s *Set) WatchCatalog(ctx context.Context) {
 
 // applyEntry reads the catalog entry of a keyspace and opens or drops the replica to match.
 func (s *Set) applyEntry(ctx context.Context, name string) {
-	if catalog.CheckUserName(name) != nil {
+	if !catalog.IsListed(name) {
 		s.cfg.Drops.Add("catalog_malformed")
 		return
 	}
@@ -56,7 +56,7 @@ func (s *Set) applyEntry(ctx context.Context, name string) {
 // processed the entry yet. Otherwise, a keyspace that the node has just learned of
 // would be treated as new.
 func (s *Set) refreshEntry(name string) {
-	if catalog.CheckUserName(name) != nil {
+	if !catalog.IsListed(name) {
 		return
 	}
 	entry, _, err := s.cfg.Catalog.Read(context.Background(), name)

@@ -56,7 +56,7 @@ func (t *target) place(ctx context.Context, c *client.Call) (placement, error) {
 		}
 	}
 	switch {
-	case writes && holdings.IsSystem(t.name):
+	case writes && catalog.IsReadOnly(t.name):
 		return placement{}, catalog.CheckUserName(t.name)
 	case t.awaitIsStrong(ctx):
 		return t.placeStrong(ctx, c)
@@ -76,7 +76,7 @@ func (t *target) placeAtOnce(replica *replicas.Replica, writes, addsData bool) (
 		return nil, nil
 	}
 	switch {
-	case addsData && t.router.cfg.Capacity.Check() != nil, writes && holdings.IsSystem(t.name):
+	case addsData && t.router.cfg.Capacity.Check() != nil, writes && catalog.IsReadOnly(t.name):
 		// The call must be rejected. Leave that to the slow path, which returns the
 		// error.
 	case replica != nil && !t.strong && (t.shadowed || !replica.Shadowed()):

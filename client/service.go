@@ -1,0 +1,159 @@
+package client
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// ServicesKeyspace is the eventual keyspace that replicates the service catalog. Clients
+// cannot write to it directly. Permissions on services are granted as permissions on
+// its keys; see [ServicePrefix].
+const ServicesKeyspace = "_services"
+
+// A Service is the definition of one instance of a service.
+type Service struct {
+	// Name has 1 to 128 characters from A-Z a-z 0-9 . _ - and starts with a letter or
+	// digit. Queries and permissions ignore its case.
+	Name string `json:"name"`
+	// ID distinguishes the instance from all others at the same node. Default: Name.
+	ID   string   `json:"id,omitempty"`
+	Tags []string `json:"tags,omitempty"`
+	// Address is an IP address or host name. Default: the address of the node.
+	Address string            `json:"address,omitempty"`
+	Port    int               `json:"port,omitempty"`
+	Meta    map[string]string `json:"meta,omitempty"`
+	// Weights are the instance's weights in DNS SRV records. Default: 1 and 1.
+	Weights ServiceWeights `json:"weights,omitzero"`
+	// EnableTagOverride is stored for Consul clients, and has no effect.
+	EnableTagOverride bool `json:"enable_tag_override,omitempty"`
+	// Checks are run by the node at which the service is registered. Their definitions
+	// may hold secrets, so they never leave that node, and queries do not return them.
+	Checks []HealthCheck `json:"checks,omitempty"`
+}
+
+// ServiceWeights are the relative shares of traffic that an instance asks for while its
+// status is passing or warning.
+type ServiceWeights struct {
+	Passing int `json:"passing"`
+	Warning int `json:"warning"`
+}
+
+// A HealthCheck is the definition of a check. Exactly one of TTL, HTTP and TCP must be
+// set. In JSON, its durations are strings such as "10s".
+type HealthCheck struct {
+	// ID distinguishes the check from all others at the same node. For a service's only
+	// check, the default is "service:ID". For several, it is "service:ID:1" and so on.
+	// For a check that is registered by itself, the default is Name.
+	ID    string `json:"id,omitempty"`
+	Name  string `json:"name,omitempty"`
+	Notes string `json:"notes,omitempty"`
+	// Status is the status before the first result. Default: critical.
+	Status CheckStatus `json:"status,omitempty"`
+
+	// TTL makes the check critical if [ServiceCatalog.UpdateCheck] is not called for
+	// this long.
+	TTL time.Duration `json:"-"`
+	// HTTP is a URL that the node requests. A status of 2xx is passing, 429 is warning,
+	// and everything else is critical.
+	HTTP             string              `json:"http,omitempty"`
+	Method           string              `json:"method,omitempty"` // default GET
+	Header           map[string][]string `json:"header,omitempty"`
+	Body             string              `json:"body,omitempty"`
+	TLSSkipVerify    bool                `json:"tls_skip_verify,omitempty"`
+	TLSServerName    string              `json:"tls_server_name,omitempty"`
+	DisableRedirects bool                `json:"disable_redirects,omitempty"`
+	// TCP is a host:port to which the node connects.
+	TCP string `json:"tcp,omitempty"`
+
+	// Interval is the time between two HTTP or TCP probes. Default 10s; values below 1s
+	// are raised to 1s.
+	Interval time.Duration `json:"-"`
+	// Timeout limits one probe. Default 10s, at most 1m.
+	Timeout time.Duration `json:"-"`
+	// SuccessBeforePassing and FailuresBeforeCritical are how many probes in a row must
+	// agree before the status changes. Default 1.
+	SuccessBeforePassing   int `json:"success_before_passing,omitempty"`
+	FailuresBeforeCritical int `json:"failures_before_critical,omitempty"`
+	// DeregisterCriticalAfter deregisters the check's service once the check has been
+	// critical for this long. Zero means never.
+	DeregisterCriticalAfter time.Duration `json:"-"`
+}
+
+// A CheckStatus is the health of a check, a service instance or a node.
+type CheckStatus string
+
+// The statuses, from best to worst.
+const (
+	CheckPassing  CheckStatus = "passing"
+	CheckWarning  CheckStatus = "warning"
+	CheckCritical CheckStatus = "critical"
+)
+
+// A CheckType says where the status of a check comes from.
+type CheckType string
+
+// The types of checks.
+const (
+	CheckTypeTTL         CheckType = "ttl"
+	CheckTypeHTTP        CheckType = "http"
+	CheckTypeTCP         CheckType = "tcp"
+	CheckTypeMaintenance CheckType = "maintenance" // exists during maintenance, and is always critical
+	CheckTypeMembership  CheckType = "membership"  // whether a node is alive, according to the node that answers
+)
+
+// A CheckResult is the current state of a check.
+type CheckResult struct {
+	ID     string      `json:"id"`
+	Name   string      `json:"name"`
+	Type   CheckType   `json:"type"`
+	Notes  string      `json:"notes,omitempty"`
+	Status CheckStatus `json:"status"`
+	// Output is the start of the check's output at its last change of status. Only
+	// [ServiceCatalog.Local] returns the latest output.
+	Output string `json:"output,omitempty"`
+}
+
+// A ServiceNode is a member of the cluster as the service catalog reports it.
+type ServiceNode struct {
+	Name    string      `json:"name"`
+	Address string      `json:"address"` // the host of the node's mesh address
+	Zone    string      `json:"zone,omitempty"`
+	Status  CheckStatus `json:"status"` // the worst status in Checks
+	// Checks starts with the membership check, followed by the checks that belong to the
+	// node and not to one of its services.
+	Checks []CheckResult `json:"checks"`
+}
+
+// A ServiceInstance is a registered service together with its health.
+type ServiceInstance struct {
+	Service Service       `json:"service"` // Service.Checks is nil
+	Node    ServiceNode   `json:"node"`
+	Status  CheckStatus   `json:"status"`         // the worst status in Checks and Node.Checks
+	Checks  []CheckResult `json:"checks"`         // the service's own checks
+	Held    bool          `json:"held,omitempty"` // the registration ends with its [Hold]
+}
+
+// Host returns the address at which clients reach the instance: the service's own, or
+// else that of its node.
+func (i *ServiceInstance) Host() string { return cmp.Or(i.Service.Address, i.Node.Address) }
+
+// HasTags reports whether the instance has all of the given tags.
+func (i *ServiceInstance) HasTags(tags ...string) bool {
+	for _, tag := range tags {
+		if !slices.Contains(i.Service.Tags, tag) {
+			return false
+		}
+	}
+	return true
+}
+
+// A ServiceSummary describes all instances of one service.
+type ServiceSummary struct {
+	Name string   `json:"name"`
+	Tags []string `json:"tags"` // the tags of all instances, sorted
+	// The number of instances in each status. [ServiceCatalog.Names] leaves them zero.
+	Passing  int `json:"passing"`
+	Warning  int `json:"warning"`
+	Critical int `json:"critical"`
+}
