@@ -33,7 +33,7 @@ type rule struct {
 }
 
 // cores are the deterministic state machines, which do no I/O.
-var cores = []string{"/consensus/machine", "/crdt", "/gossip", "/gossip/overlay", "/gossip/reconcile", "/consensus/placement", "/consensus/bridge", "/consensus/keeper", "/node/holdings"}
+var cores = []string{"/consensus/machine", "/crdt", "/gossip", "/gossip/overlay", "/gossip/reconcile", "/consensus/placement", "/consensus/bridge", "/consensus/keeper", "/node/holdings", "/internal/program"}
 
 // effects are the standard packages for I/O, concurrency and nondeterminism, which a
 // core must not import.

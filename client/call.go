@@ -247,6 +247,9 @@ func (c *StrongCall) scopes(keyspace string) []Scope {
 		}
 		return []Scope{{Right: RightRead, Keyspace: keyspace}} // even an empty transaction reveals the revision
 	}
+	if c.Kind == CallProgram && c.Program != nil {
+		return programScopes(keyspace, c.Program)
+	}
 	s := Scope{Right: RightRead, Keyspace: keyspace}
 	switch c.Kind {
 	case CallRange, CallEvents:

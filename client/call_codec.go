@@ -94,8 +94,8 @@ func (c *Call) AppendRequest(b []byte, h wire.Head) ([]byte, error) {
 	if n := len(c.Key) + len(c.Value); n > wire.MaxRequest { // check first, to avoid copying a huge value only to reject it
 		return b, errRequest(n)
 	}
-	if c.Op == OpStrong && c.Strong.Txn != nil {
-		if err := c.Strong.Txn.Check(); err != nil {
+	if c.Op == OpStrong {
+		if err := c.Strong.Check(); err != nil {
 			return b, err
 		}
 	}

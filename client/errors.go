@@ -36,6 +36,10 @@ var (
 // ErrNotFound, which is what older nodes return in this case.
 var ErrNoKeyspace = fmt.Errorf("%w: no such keyspace", ErrNotFound)
 
+// ErrNotUpgraded means that a call needs a feature that some member of the cluster does not
+// support yet. The call was not executed. The error matches ErrBadRequest.
+var ErrNotUpgraded = fmt.Errorf("%w: not supported until all nodes of the cluster run this version", ErrBadRequest)
+
 // A ConflictError means that a conditional write to a strong keyspace failed because
 // the key has a different version. It matches ErrConflict. Older nodes return only
 // ErrConflict.
@@ -83,6 +87,9 @@ func remoteError(f *wire.Failure) error {
 	if f.Detail == NoKeyspaceDetail {
 		return &nodeError{f.Message, ErrNoKeyspace}
 	}
+	if f.Detail == notUpgradedDetail {
+		return &nodeError{f.Message, ErrNotUpgraded}
+	}
 	if version, ok := strings.CutPrefix(f.Detail, versionDetail); ok {
 		if v, err := ParseVersion(version); err == nil {
 			return &nodeError{f.Message, &ConflictError{v}}
@@ -116,6 +123,9 @@ const NoKeyspaceDetail = "no_keyspace"
 // versionDetail, followed by the key's version, is the error detail of a ConflictError.
 const versionDetail = "version:"
 
+// notUpgradedDetail is the error detail of ErrNotUpgraded.
+const notUpgradedDetail = "not_upgraded"
+
 // settingsDetail is the error detail of a write that a keyspace's settings rejected.
 const settingsDetail = "settings"
 
@@ -128,6 +138,8 @@ func Detail(err error) string {
 	switch {
 	case errors.Is(err, ErrNoKeyspace):
 		return NoKeyspaceDetail
+	case errors.Is(err, ErrNotUpgraded):
+		return notUpgradedDetail
 	case errors.As(err, &c):
 		return versionDetail + c.Version.String()
 	case errors.As(err, new(interface{ BySettings() })):

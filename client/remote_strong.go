@@ -68,6 +68,8 @@ func (c *StrongCall) Changes() bool {
 		return false
 	case CallTxn:
 		return c.Txn != nil && c.Txn.Changes()
+	case CallProgram:
+		return c.Program != nil && c.Program.Writes()
 	}
 	return true
 }

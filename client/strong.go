@@ -63,8 +63,8 @@ type FencingToken uint64
 // SessionOptions configure Strong.NewSession. A nil pointer and zero fields select the
 // defaults.
 type SessionOptions struct {
-	// TTL is how long the session survives without a keep-alive, from 1s to 24h.
-	// Default 15s.
+	// TTL is how long the session survives without a keep-alive, from 1s to
+	// MaxLeaseTTL. Default 15s.
 	TTL time.Duration
 }
 
@@ -196,6 +196,10 @@ type TxnPut struct {
 	// does not exist, the transaction fails with ErrNotFound.
 	KeepValue, KeepSession bool
 	Prev                   bool // return the replaced entry
+	// TTL deletes the key this long after the put. It is rounded up to milliseconds, and
+	// cannot be combined with Session or KeepSession. A put without a TTL removes the
+	// key's expiry, unless it sets KeepSession.
+	TTL time.Duration
 }
 
 // A TxnDelete deletes a key, or all keys of a range.
@@ -280,6 +284,9 @@ type StrongEntry struct {
 	Version        uint64 // number of puts since the key was created
 	Session        SessionID
 	ModifiedMillis int64 // Unix milliseconds on the clock of the node that accepted the write
+	ExpiresMillis  int64 // Unix milliseconds at which the key's TTL ends; 0 if it has none
+	// Flags and LockIndex are metadata that the Consul endpoint stores beside the value.
+	Flags, LockIndex uint64
 }
 
 // A StrongChange is the effect of one transaction on one key.
@@ -288,6 +295,7 @@ type StrongChange struct {
 	Key      string
 	Prev     *StrongEntry // nil if the key did not exist
 	Next     *StrongEntry // nil if the key was deleted
+	Expired  bool         // the key was deleted because its TTL ended
 }
 
 // An Allocator hands out blocks of consecutive integers from a pool, for example as IDs

@@ -1,6 +1,10 @@
 package client
 
-import "context"
+import (
+	"context"
+
+	"github.com/meshkv/meshkv/internal/program"
+)
 
 // A StrongCaller executes the primitive calls on which [Strong] is built. An embedded
 // node executes them itself, and a Client sends them to its node.
@@ -25,7 +29,7 @@ type StrongCallKind uint8
 // errors.
 const (
 	CallTxn       StrongCallKind = iota + 1 // executes the transaction in Txn; returns its result in Txn
-	CallGrant                               // creates a session with the given TTL, and with the ID in Session unless that is 0; returns Session and TTL, or ErrConflict
+	CallGrant                               // creates a session with the given TTL and Spec, and with the ID in Session unless that is 0; returns Session and TTL, or ErrConflict
 	CallKeepAlive                           // renews Session; returns its TTL, or ErrSessionLost
 	CallRevoke                              // ends Session
 	// CallAcquire requests the lock Name for Session. It also uses Claim, Mode, Places,
@@ -61,7 +65,7 @@ const (
 	// revision has been discarded. See WholeEvents.
 	CallEvents
 	CallSessions // lists the keyspace's sessions; returns Sessions
-	CallSession  // describes Session; returns TTL, Left and Keys, or ErrSessionLost
+	CallSession  // describes Session; returns TTL, Left, Keys and Spec, or ErrSessionLost
 	// CallLocks lists the locks and elections that have holders or waiters. It returns,
 	// in Keys, up to 100 of their names that sort after Name.
 	CallLocks
@@ -75,7 +79,26 @@ const (
 	// Value holds the allocated blocks (see SavedBlock); blocks that are already in use
 	// are skipped. Call it after Client.StartEpoch.
 	CallLoadPool
+	// CallProgram executes Program atomically, and returns Outcome and Revision. If the
+	// program only reads, the call honors Local. It exists for meshkv's protocol
+	// endpoints; the types of those two fields are not covered by the compatibility
+	// promise.
+	CallProgram
 )
+
+// A SessionSpec holds the options of CallGrant that Consul's sessions need. A node accepts
+// a nonzero value only when all members support it.
+//
+// Low-level API: most applications do not need this.
+type SessionSpec struct {
+	// Release makes the end of the session detach its keys instead of deleting them.
+	Release bool
+	// LockDelay is how long after the end of the session no other session can acquire its
+	// keys, in milliseconds, up to 24h.
+	LockDelay int64
+	// Info is an opaque description of at most 4 KiB, which CallSession returns.
+	Info string
+}
 
 // A StrongCall is one primitive call on a strong keyspace. Its Kind determines which
 // fields are used.
@@ -117,6 +140,9 @@ type StrongCall struct {
 	// these two fields.
 	Client string
 	Any    bool
+
+	Program *program.Program
+	Spec    SessionSpec
 }
 
 // A StrongReply is the result of a [StrongCall].
@@ -141,4 +167,7 @@ type StrongReply struct {
 	Keys        []string // sorted keys that are bound to a session, or names of locks
 
 	Origin SessionOrigin // CallSession: the holder of the session
+
+	Spec    SessionSpec     // CallSession
+	Outcome program.Outcome // CallProgram
 }

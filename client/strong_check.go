@@ -13,8 +13,15 @@ const (
 	// MaxTxnDepth is the maximum nesting depth of a Txn. A Txn without nested
 	// transactions has depth 1.
 	MaxTxnDepth = 4
-	// MinSessionTTL and MaxSessionTTL bound the TTL of a session.
+	// MinSessionTTL is the shortest TTL of a session. MaxSessionTTL is the longest lock
+	// delay, and the longest TTL while the cluster has nodes of version 0.2 or earlier.
 	MinSessionTTL, MaxSessionTTL = time.Second, 24 * time.Hour
+	// MaxLeaseTTL is the longest TTL of a session. It is about 285 years, as in etcd.
+	MaxLeaseTTL = 9_000_000_000 * time.Second
+	// MaxStrongKey is the maximum length of a key in a transaction, in bytes. The limit is
+	// MaxKey in the methods of Keyspace, and while the cluster has nodes of version 0.2 or
+	// earlier.
+	MaxStrongKey = 16 << 10
 
 	maxStrongValue = 3 << 19 // bytes
 	maxHeldValue   = 1 << 20 // bytes in the value of a lock or election
@@ -84,6 +91,9 @@ func (op *TxnOp) check(depth int, left *int) error {
 		if len(op.Put.Value) > maxStrongValue {
 			return fmt.Errorf("%w: the value is %d bytes, the limit is %d bytes", ErrTooLarge, len(op.Put.Value), maxStrongValue)
 		}
+		if op.Put.TTL < 0 || op.Put.TTL > 0 && (op.Put.Session != 0 || op.Put.KeepSession) {
+			return fmt.Errorf("%w: a TTL must not be negative, and a key can have a session or a TTL, but not both", ErrBadRequest)
+		}
 		return checkSpan(op.Put.Key, "")
 	case op.Delete != nil:
 		return checkSpan(op.Delete.Key, op.Delete.End)
@@ -103,11 +113,11 @@ func (p *TxnPut) plain() bool { return !p.KeepValue && !p.KeepSession && !p.Prev
 // checkSpan validates a single key or, if end is set, the bounds of a range. A range
 // may start at the empty key.
 func checkSpan(key, end string) error {
-	if end == "" {
-		return checkStrongName("key", key)
+	if end == "" && (key == "" || len(key) > MaxStrongKey) {
+		return fmt.Errorf("%w: key name must be 1 to %d bytes, got %d", ErrBadRequest, MaxStrongKey, len(key))
 	}
-	if len(key) > MaxKey || len(end) > MaxKey {
-		return fmt.Errorf("%w: range bounds must be at most %d bytes each, but the start has %d bytes and the end has %d", ErrBadRequest, MaxKey, len(key), len(end))
+	if len(key) > MaxStrongKey || len(end) > MaxStrongKey {
+		return fmt.Errorf("%w: range bounds must be at most %d bytes each, but the start has %d bytes and the end has %d", ErrBadRequest, MaxStrongKey, len(key), len(end))
 	}
 	return nil
 }
@@ -120,8 +130,8 @@ func checkStrongName(what, name string) error {
 }
 
 func checkTTL(ttl time.Duration) error {
-	if ttl < MinSessionTTL || ttl > MaxSessionTTL {
-		return fmt.Errorf("%w: session TTL must be from %s to %s, got %s", ErrBadRequest, MinSessionTTL, MaxSessionTTL, ttl)
+	if ttl < MinSessionTTL || ttl > MaxLeaseTTL {
+		return fmt.Errorf("%w: session TTL must be from %s to %s, got %s", ErrBadRequest, MinSessionTTL, MaxLeaseTTL, ttl)
 	}
 	return nil
 }

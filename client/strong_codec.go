@@ -6,12 +6,10 @@ import "fmt"
 // node-to-node calls use the same encoding.
 
 // AppendBinary appends the encoded call to b. It returns ErrBadRequest if the call's
-// transaction is invalid.
+// transaction or program is invalid.
 func (c *StrongCall) AppendBinary(b []byte) ([]byte, error) {
-	if c.Txn != nil {
-		if err := c.Txn.Check(); err != nil {
-			return b, err
-		}
+	if err := c.Check(); err != nil {
+		return b, err
 	}
 	w := coder{b: b}
 	w.strongCall(c)
@@ -31,16 +29,18 @@ func (c *StrongCall) UnmarshalBinary(b []byte) error {
 }
 
 func (c *coder) strongCall(s *StrongCall) {
-	extra, ranges := 0, s.Range != nil || s.Local
-	if ranges || s.Client != "" {
-		extra += 2
-	}
-	if ranges {
-		extra += 2
+	extra := 0
+	switch {
+	case s.Program != nil || s.Spec != SessionSpec{}:
+		extra = 6
+	case s.Range != nil || s.Local:
+		extra = 4
+	case s.Client != "":
+		extra = 2
 	}
 	c.copies, c.itemBudget = true, MaxTxnOps+1
 	outer := c.open(21, extra)
-	number(c, &s.Kind)
+	c.callKind(s)
 	text(c, &s.Request)
 	optional(c, &s.Txn, (*coder).txn)
 	text(c, &s.Name)
@@ -69,12 +69,40 @@ func (c *coder) strongCall(s *StrongCall) {
 		optional(c, &s.Range, (*coder).keyRange)
 		c.bool(&s.Local)
 	}
+	if c.has(2) { // present for CallProgram, and for CallGrant with a Spec
+		optional(c, &s.Program, (*coder).program)
+		c.sessionSpec(&s.Spec)
+	}
 	c.close(outer)
 	if c.decode && c.Err() == nil {
 		if s.Any = s.Any && s.Client != ""; s.Txn != nil {
 			c.invalid = s.Txn.Check()
 		}
 	}
+}
+
+// callGrantSpec is the wire code of a CallGrant that has a Spec. It differs from CallGrant
+// so that older nodes reject the call, instead of ignoring the Spec.
+const callGrantSpec StrongCallKind = 128
+
+func (c *coder) callKind(s *StrongCall) {
+	kind := s.Kind
+	if kind == CallGrant && s.Spec != (SessionSpec{}) {
+		kind = callGrantSpec
+	}
+	if number(c, &kind); c.decode {
+		if s.Kind = kind; kind == callGrantSpec {
+			s.Kind = CallGrant
+		}
+	}
+}
+
+func (c *coder) sessionSpec(s *SessionSpec) {
+	outer := c.open(3, 0)
+	c.bool(&s.Release)
+	signed(c, &s.LockDelay)
+	text(c, &s.Info)
+	c.close(outer)
 }
 
 // keyRange encodes or decodes a range, in the format of a transaction's get operation.
@@ -130,15 +158,19 @@ const (
 	txnOpDeletePrev
 	txnOpGetCounting
 	txnOpTxnFirst // a transaction nested in one with ComparesFirst
+	txnOpPutTTL   // a put with a TTL, which versions up to 0.2 reject
 )
 
 // txnOpFields maps an operation's code to the number of fields that follow it.
 var txnOpFields = [...]int{
 	txnOpPut: 3, txnOpDelete: 2, txnOpGet: 4, txnOpTxn: 1, txnOpPutKeeping: 4, txnOpDeletePrev: 2, txnOpGetCounting: 5, txnOpTxnFirst: 1,
+	txnOpPutTTL: 5,
 }
 
 func (op *TxnOp) kind(comparesFirst bool) uint8 {
 	switch {
+	case op.Put != nil && op.Put.TTL != 0:
+		return txnOpPutTTL
 	case op.Put != nil && op.Put.plain():
 		return txnOpPut
 	case op.Put != nil:
@@ -172,12 +204,15 @@ func (c *coder) txnOp(op *TxnOp, comparesFirst *bool) {
 	}
 	c.need(txnOpFields[kind])
 	switch kind {
-	case txnOpPut, txnOpPutKeeping:
+	case txnOpPut, txnOpPutKeeping, txnOpPutTTL:
 		p := orNew(c, &op.Put)
 		text(c, &p.Key)
 		c.data(&p.Value)
-		if number(c, &p.Session); kind == txnOpPutKeeping {
+		if number(c, &p.Session); kind != txnOpPut {
 			c.bits(bit{1, &p.KeepValue}, bit{2, &p.KeepSession}, bit{4, &p.Prev})
+		}
+		if kind == txnOpPutTTL {
+			signed(c, &p.TTL)
 		}
 	case txnOpDelete, txnOpDeletePrev:
 		d := orNew(c, &op.Delete)
@@ -218,7 +253,10 @@ func (r *StrongReply) UnmarshalBinary(b []byte) error {
 
 func (c *coder) strongReply(r *StrongReply) {
 	extra := 0
-	if len(r.Changes) > 0 || len(r.Sessions) > 0 || r.Left != 0 || len(r.Keys) > 0 || r.Part || r.Origin != (SessionOrigin{}) {
+	switch o := &r.Outcome; {
+	case r.Spec != SessionSpec{} || o.Now != 0 || o.Conflict || len(o.Results) > 0:
+		extra = 5 + originFields + 2
+	case len(r.Changes) > 0 || len(r.Sessions) > 0 || r.Left != 0 || len(r.Keys) > 0 || r.Part || r.Origin != SessionOrigin{}:
 		extra = 5 + r.Origin.encodedFields()
 	}
 	outer := c.open(12, extra)
@@ -241,6 +279,10 @@ func (c *coder) strongReply(r *StrongReply) {
 		each(c, &r.Keys, text)
 		c.bool(&r.Part)
 		c.origin(&r.Origin)
+	}
+	if c.has(2) { // present for CallProgram, and for a session with a Spec
+		c.sessionSpec(&r.Spec)
+		c.outcome(&r.Outcome)
 	}
 	c.close(outer)
 }
@@ -267,23 +309,37 @@ func (c *coder) allocation(a *Allocation) {
 }
 
 func (c *coder) strongChange(v *StrongChange) {
-	outer := c.open(4, 0)
+	extra := 0
+	if v.Expired {
+		extra = 1
+	}
+	outer := c.open(4, extra)
 	number(c, &v.Revision)
 	text(c, &v.Key)
 	optional(c, &v.Prev, (*coder).strongEntry)
-	optional(c, &v.Next, (*coder).strongEntry)
+	if optional(c, &v.Next, (*coder).strongEntry); c.has(1) {
+		c.bool(&v.Expired)
+	}
 	c.close(outer)
 }
 
 func (c *coder) strongEntry(e *StrongEntry) {
-	outer := c.open(7, 0)
+	extra := 0
+	if e.ExpiresMillis != 0 || e.Flags != 0 || e.LockIndex != 0 {
+		extra = 3
+	}
+	outer := c.open(7, extra)
 	text(c, &e.Key)
 	c.data(&e.Value)
 	number(c, &e.Create)
 	number(c, &e.Mod)
 	number(c, &e.Version)
 	number(c, &e.Session)
-	signed(c, &e.ModifiedMillis)
+	if signed(c, &e.ModifiedMillis); c.has(3) {
+		signed(c, &e.ExpiresMillis)
+		number(c, &e.Flags)
+		number(c, &e.LockIndex)
+	}
 	c.close(outer)
 }
 

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"math"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -58,11 +59,18 @@ func (e StrongEntry) MarshalJSON() ([]byte, error) {
 		Puts     uint64    `json:"puts"`
 		Session  string    `json:"session,omitempty"`
 		Modified time.Time `json:"modified,omitzero"`
+		Expires  time.Time `json:"expires,omitzero"`
 	}{
 		keyJSON: keyOf(e.Key), Value: append([]byte{}, e.Value...), Version: Version{Seq: e.Mod}.String(),
 		Create: e.Create, Mod: e.Mod, Puts: e.Version, Session: sessionJSON(e.Session),
-		Modified: timeOf(e.ModifiedMillis * int64(time.Millisecond)).UTC(),
+		Modified: timeOf(e.ModifiedMillis * int64(time.Millisecond)).UTC(), Expires: e.Expires().UTC(),
 	})
+}
+
+// Expires returns ExpiresMillis as a time, or the zero time if the key has no TTL. Like
+// Entry.Expires on the wire, the result is capped at the year 2262.
+func (e *StrongEntry) Expires() time.Time {
+	return timeOf(min(e.ExpiresMillis, math.MaxInt64/int64(time.Millisecond)) * int64(time.Millisecond))
 }
 
 func sessionJSON(id SessionID) string {
