@@ -14,6 +14,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/puzpuzpuz/xsync/v4"
 
@@ -158,4 +159,19 @@ func (d *Directory) Lacks(name string) bool {
 		found = found || key == name && owner != crdt.OwnerClosed
 	})
 	return !found
+}
+
+// Incarnations returns the incarnations under which the named node has an entry. There
+// can be several if the node was replaced before its earlier entry was deleted.
+func (d *Directory) Incarnations(name string) (incs []crdt.Inc) {
+	d.cfg.Keyspace.EachCell(func(key string, value []byte, _ crdt.OwnerState) {
+		var r Record
+		if key != name || json.Unmarshal(value, &r) != nil { // Run counts malformed records
+			return
+		}
+		if inc, err := strconv.ParseUint(r.Inc, 16, 64); err == nil {
+			incs = append(incs, crdt.Inc(inc))
+		}
+	})
+	return incs
 }

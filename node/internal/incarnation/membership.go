@@ -12,21 +12,38 @@ import (
 	"github.com/meshkv/meshkv/keyspace"
 )
 
+// staleEventTimeout is how long a membership event may contradict a later incarnation of
+// the same member before it is accepted. A stale event is followed by a current one much
+// sooner than that.
+const staleEventTimeout = 10 * time.Second
+
+// A deferredEvent is a member's latest event, which has not been applied because it
+// seemed stale.
+type deferredEvent struct {
+	member mesh.Member
+	due    time.Time // when the event is accepted regardless
+}
+
 // WatchMembers marks the incarnations of other nodes as alive, failed or closed as
 // membership events arrive. It runs until ctx is done.
 func (m *Manager) WatchMembers(ctx context.Context) {
 	// Incarnations are ordered by their start time. If a member restarts with its clock
 	// set back, its new incarnation is lower than the previous one, and its membership
 	// event looks stale. Keep such events here, and retry them once the previous
-	// incarnation has been closed.
-	deferred := make(map[string]mesh.Member)
-	apply := func(member mesh.Member) {
-		delete(deferred, member.Name)
-		if !m.observe(member) && member.Status != mesh.StatusReaped {
-			deferred[member.Name] = member
+	// incarnation has been closed. Normally the member closes that incarnation itself.
+	// It cannot if it has lost its disk, so the events also have a timeout.
+	deferred := make(map[string]deferredEvent)
+	apply := func(ev deferredEvent) {
+		delete(deferred, ev.member.Name)
+		if !m.observe(ev.member, !time.Now().Before(ev.due)) && ev.member.Status != mesh.StatusReaped {
+			deferred[ev.member.Name] = ev
 		}
 	}
+	var tick <-chan time.Time // nil while no event is deferred
 	for {
+		if tick == nil && len(deferred) > 0 {
+			tick = time.After(time.Second)
+		}
 		select {
 		case <-ctx.Done():
 			return
@@ -34,18 +51,22 @@ func (m *Manager) WatchMembers(ctx context.Context) {
 			if !ok {
 				return
 			}
-			apply(ev.Member)
+			apply(deferredEvent{ev.Member, time.Now().Add(staleEventTimeout)})
+			continue
 		case <-m.recheck:
-			for _, member := range slices.Collect(maps.Values(deferred)) {
-				apply(member)
-			}
+		case <-tick:
+			tick = nil
+		}
+		for _, ev := range slices.Collect(maps.Values(deferred)) {
+			apply(ev)
 		}
 	}
 }
 
 // observe applies a membership event. It returns false, and does nothing, if the event
 // seems stale because the same member is alive under a later incarnation (writer ID).
-func (m *Manager) observe(member mesh.Member) bool {
+// If force is set, it closes that later incarnation instead.
+func (m *Manager) observe(member mesh.Member, force bool) bool {
 	inc, name := crdt.Inc(member.Inc), member.Name
 	if inc == 0 {
 		return true // the member runs only Serf, not meshkv, so it never writes
@@ -56,14 +77,13 @@ func (m *Manager) observe(member mesh.Member) bool {
 	defer m.deps.Topology.Invalidate()
 	now := m.cfg.Now()
 	for _, other := range m.cfg.Owners.Named(name) {
-		if other > inc && m.cfg.Owners.Get(other).State == crdt.OwnerAlive {
+		if !force && other > inc && m.cfg.Owners.Get(other).State == crdt.OwnerAlive {
 			return false // the event is stale: the member has since moved to a higher incarnation
 		}
 		if other != inc {
 			// A node has only one incarnation at a time, so mark its other incarnation
 			// as ended. Usually that is the older one. It can be the later-dated one if
-			// the node restarted with its clock set back, but that one is known not to
-			// be alive here.
+			// the node restarted with its clock set back.
 			m.Close(now, other, name)
 		}
 	}
@@ -101,10 +121,11 @@ func (m *Manager) Close(now time.Time, inc crdt.Inc, name string) {
 }
 
 // CloseNode marks every known incarnation (writer ID) of the named node as permanently
-// ended.
+// ended. That includes incarnations that appear only in the member directory, because
+// they ended before this process started.
 func (m *Manager) CloseNode(name string) {
 	now := m.cfg.Now()
-	for _, inc := range m.cfg.Owners.Named(name) {
+	for _, inc := range slices.Concat(m.cfg.Owners.Named(name), m.deps.Directory.Incarnations(name)) {
 		if m.cfg.Owners.Get(inc).State != crdt.OwnerClosed {
 			m.Close(now, inc, name)
 		}

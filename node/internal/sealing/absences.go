@@ -102,9 +102,13 @@ func (a *absences) step(ctx context.Context, now time.Time) error {
 	return a.publish(ctx, now, shared, since)
 }
 
-// superseded reports whether membership knows a later incarnation of the member.
+// superseded reports whether membership knows a successor of the absent member m. The
+// successor has a later incarnation, unless the node lost its disk and its clock went back.
+// An earlier incarnation therefore counts too, if it is alive.
 func superseded(m mesh.Member, known []mesh.Member) bool {
-	return slices.ContainsFunc(known, func(other mesh.Member) bool { return other.Name == m.Name && other.Inc > m.Inc })
+	return slices.ContainsFunc(known, func(other mesh.Member) bool {
+		return other.Name == m.Name && (other.Inc > m.Inc || other.Inc < m.Inc && other.Inc != 0 && other.Status == mesh.StatusAlive)
+	})
 }
 
 // directoryEntries returns the failed members in the member directory, by incarnation.
