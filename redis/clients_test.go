@@ -371,8 +371,8 @@ func TestBadInput(t *testing.T) {
 		for _, c := range []struct{ name, in, want string }{
 			{"by hand", "PING\r\nQUIT\r\n", "+PONG\r\n+OK\r\n"},
 			{"a web page", "POST / HTTP/1.1\r\nHost: localhost\r\n\r\nSET a b\r\n", ""},
-			{"no length", "*1\r\nPING\r\n", "-ERR protocol error: "},
-			{"a command without end", "*1\r\n$90000000\r\n" + strings.Repeat("x", 1<<20), "-ERR protocol error: a command has at most"},
+			{"no length", "*1\r\nPING\r\n", "-ERR Protocol error: "},
+			{"a command without end", "*2\r\n$1048570\r\n" + strings.Repeat("x", 1<<20), "-ERR Protocol error: a command has at most"},
 			{"line breaks", "*1\r\n$4\r\nA\r\nB\r\nQUIT\r\n", `-ERR unknown command "a\r\nb": `},
 			{"a long name", "*1\r\n$2000\r\n" + strings.Repeat("x", 2000) + "\r\nQUIT\r\n", `-ERR unknown command "xxx`},
 		} {

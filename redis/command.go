@@ -1,11 +1,15 @@
 package redis
 
 import (
+	"bytes"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
+
+	"github.com/meshkv/meshkv/client"
 )
 
 // A command is an entry in the table of supported Redis commands.
@@ -14,6 +18,7 @@ type command struct {
 	arity int     // number of arguments, including the name; -N means at least N
 	keys  keySpec // which arguments are keys
 	write bool
+	scans bool // reads keys that its arguments do not name
 	// These two fields apply between MULTI and EXEC. There, notInMulti forbids the
 	// command, and immediate executes it at once instead of queuing it.
 	notInMulti, immediate bool
@@ -35,6 +40,23 @@ var (
 	pairs   = keySpec{1, -1, 2}
 )
 
+// of returns the keys among a command's arguments.
+func (k keySpec) of(args [][]byte) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		last := min(k.last, len(args)-1)
+		if last < 0 {
+			last += len(args)
+		}
+		for i := k.first; i > 0 && i <= last && yield(args[i]); i += k.step {
+		}
+	}
+}
+
+// usesData reports whether the command reads or writes the selected database.
+func (cmd *command) usesData() bool {
+	return cmd.write || cmd.scans || cmd.keys.first > 0 || cmd.strong != nil
+}
+
 // maxCommandName is the maximum length of a command name.
 const maxCommandName = 20
 
@@ -51,6 +73,22 @@ func (s *Server) lookup(name []byte) *command {
 		lower[i] = b
 	}
 	return s.commands[string(lower[:len(name)])]
+}
+
+// dispatch executes a command that the client has just sent.
+func (c *conn) dispatch(args [][]byte) {
+	if c.replies == repliesOn && !bytes.EqualFold(args[0], []byte("client")) {
+		c.do(args)
+	} else {
+		c.flushSets()
+		start := len(c.out.b)
+		if c.do(args); c.replies != repliesOn {
+			c.discardReply(start)
+		}
+	}
+	if c.tracking != nil && c.txn == nil && !bytes.EqualFold(args[0], []byte("client")) {
+		c.tracking.exception = false
+	}
 }
 
 // do executes one command and buffers its reply.
@@ -79,10 +117,8 @@ func (c *conn) do(args [][]byte) {
 		}
 	case len(c.subs.all) > 0 && !c.out.v3 && !cmd.whileSubscribed:
 		c.out.fail("ERR", fmt.Sprintf("Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context", cmd.name))
-	case cmd.strong != nil && c.api.IsStrong(c.keyspace):
-		cmd.strong(c, args)
 	default:
-		cmd.do(c, args)
+		c.execute(cmd, args)
 	}
 	if c.out.failed {
 		cmd.failures.Add(1)
@@ -90,6 +126,44 @@ func (c *conn) do(args [][]byte) {
 	if cmd != c.server.set || c.sets.deferred == deferred { // skip a SET that was just batched: replyToSet reports it to tracing once the batch is applied
 		c.report(cmd, c.out.failed)
 	}
+}
+
+// execute runs a valid command in the selected database.
+func (c *conn) execute(cmd *command, args [][]byte) {
+	if err := c.prepare(cmd, args); err != nil {
+		c.flushSets()
+		c.replyErr(err)
+		return
+	}
+	if cmd.strong != nil && c.strong() {
+		c.flushSets() // in case the keyspace has only just become strong
+		cmd.strong(c, args)
+	} else {
+		cmd.do(c, args)
+	}
+	if c.tracking != nil {
+		c.invalidateWritten(cmd, args)
+	}
+}
+
+// prepare does the checks and the bookkeeping that precede a command in either mode.
+func (c *conn) prepare(cmd *command, args [][]byte) error {
+	if c.declared && cmd.usesData() {
+		if err := c.checkMode(); err != nil {
+			return err
+		}
+	}
+	if cmd.write {
+		c.written.keyspace, c.written.key = c.keyspace, c.written.key[:0]
+		if cmd.keys.first > 0 {
+			key := args[cmd.keys.first]
+			c.written.key = append(c.written.key, key[:min(len(key), client.MaxKey)]...)
+		}
+	}
+	if c.tracking != nil {
+		return c.track(cmd, args)
+	}
+	return nil
 }
 
 // unknown replies to an unsupported command. If the command looks like an HTTP request,

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/rediscmd"
 )
 
 // newCommands returns the supported commands by name. docs/redis.md lists them.
@@ -25,6 +26,7 @@ func newCommands() map[string]*command {
 		{name: "getrange", arity: 4, keys: oneKey, do: getrange},
 		{name: "mget", arity: -2, keys: allKeys, do: mget},
 		{name: "mset", arity: -3, keys: pairs, write: true, do: mset},
+		{name: "msetnx", arity: -3, keys: pairs, write: true, do: strongOnly},
 		{name: "incr", arity: 2, keys: oneKey, write: true, do: incr(1)},
 		{name: "decr", arity: 2, keys: oneKey, write: true, do: incr(-1)},
 		{name: "incrby", arity: 3, keys: oneKey, write: true, do: incr(1)},
@@ -45,11 +47,13 @@ func newCommands() map[string]*command {
 		{name: "pttl", arity: 2, keys: oneKey, do: ttl(ms, false)},
 		{name: "expiretime", arity: 2, keys: oneKey, do: ttl(time.Second, true)},
 		{name: "pexpiretime", arity: 2, keys: oneKey, do: ttl(ms, true)},
-		{name: "keys", arity: 2, do: keysLike},
-		{name: "scan", arity: -2, do: scan},
-		{name: "dbsize", arity: 1, do: dbsize},
-		{name: "randomkey", arity: 1, do: randomkey},
+		{name: "keys", arity: 2, scans: true, do: keysLike, strong: keysStrong},
+		{name: "scan", arity: -2, scans: true, do: scan},
+		{name: "dbsize", arity: 1, scans: true, do: dbsize, strong: dbsizeStrong},
+		{name: "randomkey", arity: 1, scans: true, do: randomkey},
 		{name: "flushdb", arity: -1, write: true, do: flushdb},
+		{name: "flushall", arity: -1, write: true, notInMulti: true, do: flushall},
+		{name: "memory", arity: -2, keys: keySpec{2, 2, 1}, do: memory},
 
 		{name: "sadd", arity: -3, keys: oneKey, write: true, do: sadd},
 		{name: "srem", arity: -3, keys: oneKey, write: true, do: srem},
@@ -79,7 +83,7 @@ func newCommands() map[string]*command {
 		{name: "multi", arity: 1, immediate: true, do: multi},
 		{name: "exec", arity: 1, immediate: true, do: exec},
 		{name: "discard", arity: 1, immediate: true, do: discard},
-		{name: "watch", arity: -2, keys: allKeys, notInMulti: true, do: watch},
+		{name: "watch", arity: -2, keys: allKeys, notInMulti: true, do: strongOnly, strong: watch},
 		{name: "unwatch", arity: 1, do: unwatch},
 
 		{name: "subscribe", arity: -2, notInMulti: true, whileSubscribed: true, do: subscribe(false)},
@@ -97,13 +101,17 @@ func newCommands() map[string]*command {
 		{name: "client", arity: -2, notInMulti: true, do: clientCommand},
 		{name: "acl", arity: -2, notInMulti: true, do: whoami},
 		{name: "info", arity: -1, do: info},
+		{name: "time", arity: 1, do: timeCommand},
+		{name: "role", arity: 1, do: role},
+		{name: "wait", arity: 3, notInMulti: true, do: waitCommand},
+		{name: "cluster", arity: -2, do: clusterCommand},
 		{name: "config", arity: -2, do: config},
 		{name: "command", arity: -1, do: commandCommand},
 	} {
+		if cmd.strong == nil && cmd.usesData() && rediscmd.Supports(cmd.name) {
+			cmd.strong = runStrong
+		}
 		all[cmd.name] = cmd
-	}
-	for name, strong := range strongHandlers() {
-		all[name].strong = strong
 	}
 	return all
 }
@@ -133,7 +141,7 @@ var unsupported = func() map[string]string {
 		whyStreams: {"xadd", "xread", "xrange", "xlen", "xgroup", "xreadgroup", "xack", "xdel", "xtrim"},
 		whyMessage: {"publish", "spublish", "ssubscribe", "pubsub"},
 		whyScripts: {"eval", "evalsha", "eval_ro", "script", "function", "fcall"},
-		whyUnique:  {"spop", "smove", "hincrby", "hincrbyfloat", "hsetnx", "msetnx"},
+		whyUnique:  {"spop", "smove", "hincrby", "hincrbyfloat", "hsetnx"},
 		whyPart:    {"setrange", "setbit", "getbit", "bitcount", "bitop", "bitfield", "pfadd", "pfcount"},
 		whyRename:  {"rename", "renamenx", "move", "copy"},
 	} {

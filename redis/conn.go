@@ -6,11 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"runtime"
 	"sync/atomic"
 	"time"
-
-	"github.com/tidwall/redcon"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/iomutex"
@@ -50,22 +49,29 @@ type conn struct {
 	version string
 	quit    bool
 
+	authenticated bool // the client has had a permission at some point
+
 	db       int             // selected database number; -1 if selected by keyspace name
 	keyspace string          // keyspace of the selected database
+	declared bool            // the selected database is declared strong
 	getCall  client.Call     // reused by get, so that a read from memory allocates no Call
 	calls    context.Context // parent context of all calls; canceled by abort
 	ctx      context.Context // cached context for calls; see the method context
 	cancel   context.CancelFunc
 	deadline time.Time // deadline of ctx
 
+	input    *input
 	in       []byte    // input that has not been executed yet
 	received time.Time // when the latest input arrived
 	args     [][]byte
 	out      reply
+	replies  replyMode
 	sets     setBatch
-	held     stripeSet        // key locks that the running EXEC already holds
-	txn      *transaction     // nil outside MULTI
-	watched  []client.Compare // conditions from WATCH that must hold at EXEC
+	written  lastWrite
+	tracking *tracking    // nil unless CLIENT TRACKING is on
+	held     stripeSet    // key locks that the running EXEC already holds
+	txn      *transaction // nil outside MULTI
+	watched  watchList
 
 	ending atomic.Bool
 	subs   subscriptions
@@ -77,6 +83,11 @@ type conn struct {
 func newConn(s *Server, nc net.Conn, id int64) *conn {
 	c := &conn{server: s, net: nc, id: id, since: time.Now(), cancel: func() {}}
 	c.calls, c.abort = context.WithCancelCause(context.Background())
+	c.input = newInput(nc, &s.readAhead, func() {
+		if !c.ending.Load() { // the client is still writing its pipeline, and may read afterward
+			nc.SetWriteDeadline(time.Now().Add(s.opts.WriteTimeout * 3 / 2))
+		}
+	})
 	c.selectKeyspace(s.opts.Keyspace, 0)
 	return c
 }
@@ -89,13 +100,13 @@ func (c *conn) end() {
 	c.net.SetWriteDeadline(time.Now().Add(shutdownWriteTimeout))
 }
 
-var errProtocol = errors.New("protocol error")
-
 // serve executes the client's commands until it disconnects or the server stops.
 func (c *conn) serve() {
 	defer func() {
 		c.net.Close() // unblocks the writes of notifications
+		c.input.close()
 		c.subs.close()
+		c.stopTracking()
 		c.cancel()
 		c.abort(nil)
 	}()
@@ -105,13 +116,16 @@ func (c *conn) serve() {
 	c.in = make([]byte, 0, initialReadBuffer)
 	for !c.quit && !c.ending.Load() {
 		if err := c.receive(); err != nil {
-			if errors.Is(err, errProtocol) {
+			if errors.As(err, new(protocolError)) {
 				c.out.fail("ERR", err.Error())
 				c.flush()
 			}
 			return
 		}
 		if err := c.batch(); err != nil {
+			if errors.Is(err, os.ErrDeadlineExceeded) && !c.ending.Load() {
+				c.warn("closed a Redis connection whose client does not read its replies; if it sends a long pipeline, split it")
+			}
 			c.server.opts.Logger.Debug("redis connection ended", "peer", c.net.RemoteAddr().String(), "err", err)
 			return
 		}
@@ -133,6 +147,7 @@ func (c *conn) handshake() bool {
 		c.visit.TLS = &state
 	}
 	c.api = c.server.api.For(c.visit)
+	c.authenticated = c.api.HasAnyPermission()
 	return true
 }
 
@@ -140,10 +155,10 @@ func (c *conn) handshake() bool {
 func (c *conn) receive() error {
 	if len(c.in) == cap(c.in) {
 		if len(c.in) >= maxCommand {
-			return fmt.Errorf("%w: a command has at most %d bytes", errProtocol, maxCommand)
+			return errLongCommand
 		}
 		if c.api.RequireAnyPermission() != nil { // require AUTH before accepting a long command, which is costly because it is parsed again after every read
-			return fmt.Errorf("%w: a command has at most %d bytes before AUTH; authenticate first", errProtocol, initialReadBuffer)
+			return protocolError(fmt.Sprintf("a command has at most %d bytes before AUTH; authenticate first", initialReadBuffer))
 		}
 		grown := make([]byte, len(c.in), 2*cap(c.in))
 		copy(grown, c.in)
@@ -152,7 +167,7 @@ func (c *conn) receive() error {
 	// Yield first, so that the next command has time to arrive. Reading too early costs
 	// three system calls: a read that finds nothing, a wait, and a second read.
 	runtime.Gosched()
-	n, err := c.net.Read(c.in[len(c.in):cap(c.in)])
+	n, err := c.input.Read(c.in[len(c.in):cap(c.in)])
 	c.in = c.in[:len(c.in)+n]
 	if n > 0 {
 		return nil // handle the data first; if there was an error, the next read returns it again
@@ -163,6 +178,9 @@ func (c *conn) receive() error {
 // batch executes the complete commands in c.in and writes their replies.
 func (c *conn) batch() error {
 	c.received = time.Now()
+	if c.tracking != nil {
+		c.tracking.out.hold(true)
+	}
 	rest := c.in
 	for len(rest) > 0 && !c.quit {
 		args, left, err := nextCommand(rest, c.args)
@@ -176,7 +194,7 @@ func (c *conn) batch() error {
 		}
 		c.args, rest = args, left
 		if len(args) > 0 {
-			c.do(args)
+			c.dispatch(args)
 		}
 		if len(c.out.b) > flushThreshold {
 			if err := c.flush(); err != nil {
@@ -191,35 +209,24 @@ func (c *conn) batch() error {
 	} else {
 		c.in = c.in[:copy(c.in[:cap(c.in)], rest)]
 	}
-	return c.flush()
-}
-
-// nextCommand parses one command from b, and returns its arguments and the remaining
-// input. It reuses buf for the arguments, which alias b. If the command is incomplete,
-// the remaining input is all of b.
-func nextCommand(b []byte, buf [][]byte) (args [][]byte, left []byte, err error) {
-	defer func() {
-		if recover() != nil { // redcon panics on negative lengths
-			args, left, err = nil, b, fmt.Errorf("%w: invalid bulk length", errProtocol)
-		}
-	}()
-	if b[0] == '$' { // redcon would parse this as its own Tile38 protocol
-		return nil, b, fmt.Errorf("%w: expected '*', got '$'", errProtocol)
+	err := c.flush()
+	if c.tracking != nil {
+		c.tracking.out.hold(false)
 	}
-	complete, args, _, left, err := redcon.ReadNextCommand(b, buf)
-	if err != nil {
-		return nil, b, fmt.Errorf("%w: %w", errProtocol, err)
-	}
-	if !complete {
-		left = b
-	}
-	return args, left, nil
+	return err
 }
 
 // flush writes the buffered replies.
 func (c *conn) flush() error {
+	if c.tracking != nil {
+		c.tracking.out.appendTo(&c.out)
+	}
 	if len(c.out.b) == 0 {
 		return nil
+	}
+	if c.authenticated { // buffer no input for unauthenticated clients
+		c.input.setWriting(true)
+		defer c.input.setWriting(false)
 	}
 	err := c.write(c.out.b)
 	if c.out.b = c.out.b[:0]; cap(c.out.b) > 2*flushThreshold {

@@ -30,12 +30,21 @@ func TestNextCommand(t *testing.T) {
 		{"empty", "*0\r\n", []string{}, "", false},
 		{"negative length", "*1\r\n$-2\r\n", nil, "", true},
 		{"far negative length", "*2\r\n$3\r\nGET\r\n$-13\r\n", nil, "", true},
-		{"negative number of words", "*-1\r\n", nil, "", true},
+		{"negative number of words", "*-1\r\n", []string{}, "", false},
 		{"no length", "*1\r\nGET\r\n", nil, "", true},
-		{"another protocol", "$3 GET\r\n", nil, "", true},
+		{"absurd length", "*1\r\n$99999999999\r\n", nil, "", true},
+		{"absurd number of words", "*99999999999\r\n", nil, "", true},
+		{"endless length", "*1\r\n$" + strings.Repeat("0", 30), nil, "", true},
+		{"longer than announced", "*1\r\n$1\r\nab\r\n", nil, "", true},
+		{"half a line break", "*1\r", nil, "*1\r", false},
+		{"hex escapes", `SET k "caf\xc3\xA9\xzz"` + "\r\n", []string{"SET", "k", "caféxzz"}, "", false},
+		{"other escapes", `"\n\r\t\b\a\\\"\q"` + "\n", []string{"\n\r\t\b\a\\\"q"}, "", false},
+		{"single quotes", `'c:\new\'s' "" a"b c"` + "\r\n", []string{`c:\new's`, "", "ab c"}, "", false},
+		{"open quote", "GET \"a\r\n", nil, "", true},
+		{"text after a quote", "GET 'a'b\r\n", nil, "", true},
 	} {
 		args, left, err := nextCommand([]byte(c.in), nil)
-		if broken := errors.Is(err, errProtocol); broken != c.broken {
+		if broken := errors.As(err, new(protocolError)); broken != c.broken {
 			t.Errorf("%s: got error %v, want one: %v", c.name, err, c.broken)
 			continue
 		} else if broken {
@@ -107,33 +116,6 @@ func FuzzNextCommand(f *testing.F) {
 				t.Fatalf("got %d bytes of words out of %q", size, rest)
 			}
 			rest = left
-		}
-	})
-}
-
-func TestMatches(t *testing.T) {
-	for _, c := range []struct {
-		pattern, s string
-		want       bool
-	}{
-		{"*", "", true}, {"*", "abc", true}, {"a*c", "abbc", true}, {"a*c", "abcd", false}, {"a?c", "abc", true}, {"a?c", "ac", false},
-		{"[a-c]x", "bx", true}, {"[c-a]x", "bx", true}, {"[^a-c]x", "bx", false}, {"[^a-c]x", "dx", true}, {"[ab", "a", true}, {`\*`, "*", true}, {`\*`, "a", false},
-		{"a*b*c", "aXbYbZc", true}, {"", "", true}, {"", "a", false}, {"a**", "a", true}, {`[\]]`, "]", true}, {"[a-]", "-", true},
-	} {
-		if got := matches(c.pattern, c.s); got != c.want {
-			t.Errorf("matches(%q, %q): got %v, want %v", c.pattern, c.s, got, c.want)
-		}
-	}
-}
-
-// Every string that matches a pattern starts with the pattern's literal prefix.
-func FuzzLiteral(f *testing.F) {
-	f.Add("a[b]*", "ab")
-	f.Add(`a\*b?`, "a*bc")
-	f.Fuzz(func(t *testing.T, pattern, s string) {
-		prefix, whole := literal(pattern)
-		if matches(pattern, s) && (len(s) < len(prefix) || s[:len(prefix)] != prefix || whole && s != prefix) {
-			t.Errorf("%q matches %q, which does not begin with %q", pattern, s, prefix)
 		}
 	})
 }

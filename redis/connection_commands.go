@@ -2,40 +2,11 @@ package redis
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/rediscmd"
 )
-
-// databases is the number of numbered databases. Any other keyspace can be selected by
-// name.
-const databases = 16
-
-func selectDB(c *conn, args [][]byte) {
-	keyspace, n, err := c.server.keyspaceOf(string(args[1]))
-	if err == nil && len(c.watched) > 0 && keyspace != c.keyspace {
-		err = errorf("cannot switch keyspaces while keys of %s are watched, because a transaction covers one keyspace: UNWATCH them first", c.keyspace)
-	}
-	if err != nil {
-		c.replyErr(err)
-		return
-	}
-	c.selectKeyspace(keyspace, n)
-	c.out.ok()
-}
-
-func (c *conn) selectKeyspace(keyspace string, number int) {
-	c.keyspace, c.db = keyspace, number
-}
-
-// database returns the selected database as the client named it: a number or a keyspace
-// name.
-func (c *conn) database() string {
-	if c.db < 0 {
-		return c.keyspace
-	}
-	return strconv.Itoa(c.db)
-}
 
 func ping(c *conn, args [][]byte) {
 	switch {
@@ -71,7 +42,9 @@ func quit(c *conn, _ [][]byte) {
 func reset(c *conn, _ [][]byte) {
 	c.subs.close()
 	c.subs.all = nil
-	c.txn, c.watched, c.name, c.out.v3 = nil, nil, "", false
+	c.stopTracking()
+	c.replies = repliesOn
+	c.txn, c.watched, c.name, c.out.v3 = nil, watchList{}, "", false
 	c.visit.Token = ""
 	c.api = c.server.api.For(c.visit)
 	c.selectKeyspace(c.server.opts.Keyspace, 0)
@@ -105,9 +78,9 @@ func (c *conn) auth(name, token string) error {
 	visit.Token = token
 	as := c.server.api.For(visit)
 	if err := as.RequireAnyPermission(); token == "" || err != nil {
-		return &replyError{"WRONGPASS", "invalid username-password pair: the password is an access token, which you can create with 'meshkv token'"}
+		return &rediscmd.Error{Code: "WRONGPASS", Text: "invalid username-password pair: the password is an access token, which you can create with 'meshkv token'"}
 	}
-	c.visit, c.api = visit, as
+	c.visit, c.api, c.authenticated = visit, as, true
 	if name != "" {
 		c.name = name
 	}
@@ -136,7 +109,10 @@ func hello(c *conn, args [][]byte) {
 			c.out.fail("NOPROTO", "unsupported protocol version")
 			return
 		}
-		v3 = version == 3
+		if v3 = version == 3; !v3 && c.tracking != nil {
+			c.replyErr(errorf("cannot switch to RESP2 while CLIENT TRACKING is on"))
+			return
+		}
 	}
 	for i := 2; i < len(args); i++ {
 		err := errorf("syntax error in HELLO option '%.32s'", args[i])
@@ -198,6 +174,12 @@ func clientCommand(c *conn, args [][]byte) {
 		c.replyOK(err)
 	case word == "setinfo" && len(args) == 4:
 		c.replyOK(c.setInfo(strings.ToLower(string(args[2])), string(args[3])))
+	case word == "reply" && len(args) == 3:
+		c.replyOK(c.setReplies(strings.ToLower(string(args[2]))))
+	case word == "tracking" && len(args) >= 3:
+		c.replyOK(c.setTracking(args[2:]))
+	case word == "caching" && len(args) == 3:
+		c.replyOK(c.setCaching(strings.ToLower(string(args[2]))))
 	case word == "info" && len(args) == 2:
 		c.out.text(c.describe() + "\n")
 	case word == "list":
@@ -205,7 +187,44 @@ func clientCommand(c *conn, args [][]byte) {
 	case (word == "no-evict" || word == "no-touch") && len(args) == 3:
 		c.out.ok() // accepted and ignored, because keys are never evicted
 	default:
-		c.replyErr(errorf("unknown subcommand or wrong number of arguments for 'CLIENT %.32s'. Supported subcommands are ID, INFO, LIST, GETNAME, SETNAME and SETINFO", args[1]))
+		c.replyErr(errorf("unknown subcommand or wrong number of arguments for 'CLIENT %.32s'. Supported subcommands are ID, INFO, LIST, GETNAME, SETNAME, SETINFO, REPLY, TRACKING and CACHING", args[1]))
+	}
+}
+
+// A replyMode is the state that CLIENT REPLY sets.
+type replyMode uint8
+
+const (
+	repliesOn replyMode = iota
+	repliesOff
+	skipNextReply // during CLIENT REPLY SKIP itself
+	skipThisReply // during the command after it
+)
+
+func (c *conn) setReplies(word string) error {
+	switch {
+	case word == "on":
+		c.replies = repliesOn
+	case word == "off":
+		c.replies = repliesOff
+	case word != "skip":
+		return errorf(textSyntax)
+	case c.replies != repliesOff:
+		c.replies = skipNextReply
+	}
+	return nil
+}
+
+// discardReply discards the reply to the last command, which starts at the given offset of
+// the buffer, because of CLIENT REPLY.
+func (c *conn) discardReply(start int) {
+	c.flushSets()
+	c.out.b = c.out.b[:min(start, len(c.out.b))] // SUBSCRIBE sends its reply at once
+	switch c.replies {
+	case skipNextReply:
+		c.replies = skipThisReply
+	case skipThisReply:
+		c.replies = repliesOn
 	}
 }
 

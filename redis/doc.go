@@ -3,7 +3,8 @@
 //
 // A Redis database is a keyspace; see [Options]. A string is a register or a counter, a
 // set is a set, and a hash is a map. Commands that need a single global decision, such
-// as SET with NX, require a strong keyspace; an eventual keyspace rejects them.
+// as SET with NX, require a strong keyspace; an eventual keyspace rejects them. In a
+// strong keyspace, each command and each MULTI block runs as one atomic program.
 //
 // Each connection is served by one goroutine. Pipelined commands that arrive together
 // form a batch: consecutive SETs become one update, and the replies are written

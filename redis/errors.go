@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/rediscmd"
 )
 
 // Error texts that Redis clients match on. They must not change.
@@ -16,13 +17,8 @@ const (
 	textNoPassword = "AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?"
 )
 
-// A replyError is an error with an explicit Redis error code.
-type replyError struct{ code, text string }
-
-func (e *replyError) Error() string { return e.text }
-
 func errorf(format string, args ...any) error {
-	return &replyError{"ERR", fmt.Sprintf(format, args...)}
+	return &rediscmd.Error{Code: "ERR", Text: fmt.Sprintf(format, args...)}
 }
 
 // codes maps client errors to Redis error codes. Redis clients retry automatically on
@@ -44,10 +40,10 @@ var codes = []struct {
 // replyErr buffers the error reply for err. The text may quote client input that
 // contains line breaks, which is safe because reply.fail keeps it on one line.
 func (c *conn) replyErr(err error) {
-	var own *replyError
+	var own *rediscmd.Error
 	switch {
 	case errors.As(err, &own):
-		c.out.fail(own.code, own.text)
+		c.out.fail(own.Code, own.Text)
 		return
 	case errors.Is(err, client.ErrWrongType):
 		c.out.fail("WRONGTYPE", textWrongType)
@@ -66,11 +62,6 @@ func (c *conn) replyErr(err error) {
 		}
 	}
 	c.out.fail("ERR", err.Error())
-}
-
-// needsStrong returns the error for a command that eventual keyspaces do not support.
-func (c *conn) needsStrong(what string) error {
-	return errorf("%s needs a strong keyspace, and %s is eventual: its nodes do not coordinate writes. Create a strong keyspace with 'meshkv keyspace create NAME --mode strong', and use SELECT NAME", what, c.keyspace)
 }
 
 // needsEventual returns the error for a data type that strong keyspaces do not support.

@@ -205,7 +205,10 @@ func (b *updateBatcher) flush() error {
 }
 
 // flushdb implements FLUSHDB. It is not atomic.
-func flushdb(c *conn, _ [][]byte) {
+func flushdb(c *conn, _ [][]byte) { c.replyOK(c.flushEventual()) }
+
+// flushEventual deletes all keys of the selected keyspace.
+func (c *conn) flushEventual() error {
 	b := updateBatcher{conn: c}
 	err := c.keysUnder("", func(e *client.Entry) error {
 		if e.Type != client.TypeRegister && e.Type != client.TypeCounter { // a collection may be too large to delete within an update
@@ -217,5 +220,5 @@ func flushdb(c *conn, _ [][]byte) {
 	if err == nil {
 		err = b.flush()
 	}
-	c.replyOK(err)
+	return err
 }

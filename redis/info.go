@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/rediscmd"
 )
 
 // redisVersion is the Redis version that the server reports. Clients choose their
@@ -81,7 +82,7 @@ func (c *conn) infoKeyspace(b *strings.Builder) {
 	}
 	all, _ := r.Document.([]client.KeyspaceInfo)
 	for n := range databases {
-		name, _, _ := c.server.keyspaceOf(strconv.Itoa(n))
+		name := c.server.opts.keyspace(n)
 		for i := range all {
 			if all[i].Name == name && all[i].Keys > 0 {
 				fmt.Fprintf(b, "db%d:keys=%d,expires=0,avg_ttl=0\r\n", n, all[i].Keys)
@@ -90,18 +91,77 @@ func (c *conn) infoKeyspace(b *strings.Builder) {
 	}
 }
 
+// role implements ROLE. Every node accepts writes, so it is a master. Its peers are not
+// Redis replicas, and are not listed.
+func role(c *conn, _ [][]byte) {
+	c.out.array(3)
+	c.out.text("master")
+	c.out.integer(0)
+	c.out.array(0)
+}
+
+// clusterCommand implements CLUSTER. Clients recognize a standalone server by its error.
+func clusterCommand(c *conn, _ [][]byte) {
+	c.out.fail("ERR", "This instance has cluster support disabled")
+}
+
+// timeCommand implements TIME with the node's clock.
+func timeCommand(c *conn, _ [][]byte) {
+	now := time.Now()
+	c.out.texts([]string{strconv.FormatInt(now.Unix(), 10), strconv.Itoa(now.Nanosecond() / 1000)})
+}
+
+// memory implements MEMORY USAGE key [SAMPLES count]. It replies with the size of the key
+// and its contents, without the overhead of storing and replicating them.
+func memory(c *conn, args [][]byte) {
+	if !strings.EqualFold(string(args[1]), "usage") || len(args) < 3 {
+		c.replyErr(errorf("unknown subcommand or wrong number of arguments for 'MEMORY %.32s'. The supported subcommand is USAGE", args[1]))
+		return
+	}
+	if len(args) != 3 && (len(args) != 5 || !strings.EqualFold(string(args[3]), "samples")) {
+		c.out.fail("ERR", textSyntax)
+		return
+	}
+	key := string(args[2])
+	t, found, err := c.typeOf(key)
+	size := len(key)
+	switch {
+	case err != nil, !found:
+	case t == client.TypeSet, t == client.TypeMap:
+		err = c.elements(key, t, client.ElementsOptions{}, func(e *client.Element) error {
+			size += len(strings.Join(e.Path, "")) + len(e.Value)
+			return nil
+		})
+	default:
+		var e client.Entry
+		e, err = c.getString(key)
+		size += len(e.Value)
+	}
+	if err == nil && !found || isAbsent(err) {
+		c.out.null()
+		return
+	}
+	c.replyCount(size, err)
+}
+
 // config implements CONFIG GET and SET. Clients set notify-keyspace-events before they
 // subscribe. The value is stored but has no effect, because every subscriber is
 // notified.
 func config(c *conn, args [][]byte) {
 	switch word := strings.ToLower(string(args[1])); {
 	case word == "get" && len(args) > 2:
+		// Redis's append-only file survives a crash of the process. With async
+		// durability, the last writes do not.
+		appendOnly, appendFsync := "no", "no"
+		if c.server.opts.Fsync || c.strong() {
+			appendOnly, appendFsync = "yes", "always"
+		}
 		values := [][2]string{
-			{"appendonly", "yes"}, {"databases", strconv.Itoa(databases)}, {"maxmemory", "0"}, {"maxmemory-policy", "noeviction"},
+			{"appendfsync", appendFsync}, {"appendonly", appendOnly}, {"databases", strconv.Itoa(databases)}, {"maxmemory", "0"}, {"maxmemory-policy", "noeviction"},
 			{"notify-keyspace-events", *c.server.notify.Load()}, {"save", ""}, {"timeout", "0"},
 		}
 		values = slices.DeleteFunc(values, func(v [2]string) bool {
-			return !slices.ContainsFunc(args[2:], func(pattern []byte) bool { return matches(strings.ToLower(string(pattern)), v[0]) })
+			return !slices.ContainsFunc(args[2:], func(pattern []byte) bool { return rediscmd.Match(strings.ToLower(string(pattern)), v[0]) })
 		})
 		c.out.dictionary(len(values))
 		for _, v := range values {

@@ -2,11 +2,12 @@ package redis
 
 import (
 	"context"
-	"strconv"
+	"errors"
 	"strings"
 	"sync"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/rediscmd"
 )
 
 // maxSubscriptions limits the subscriptions of one connection, each of which is a
@@ -48,7 +49,7 @@ const (
 func (s subscription) parts() (prefix, database, key string) {
 	prefix = s.name
 	if s.pattern {
-		prefix, _ = literal(s.name)
+		prefix, _ = rediscmd.Literal(s.name)
 	}
 	for _, family := range []string{keyspacePrefix, keyeventPrefix} {
 		if rest, ok := strings.CutPrefix(prefix, family); ok {
@@ -151,23 +152,20 @@ type notifier struct {
 	v3           bool
 }
 
+var errMissed = errors.New("the subscriber has missed notifications")
+
+// run sends notifications until ctx is done or the subscription can no longer be complete.
 func (n *notifier) run(ctx context.Context, w client.Watch) error {
-	missed := false
 	for {
 		ev, err := w.Next(ctx)
 		if err != nil {
 			return err
 		}
 		switch ev.Type {
-		case client.EventResync: // do not report the following snapshot as changes
-			missed = true
+		case client.EventResync:
 			n.conn.server.metrics.missed.Inc()
-		case client.EventSynced:
-			missed = false
+			return errMissed
 		case client.EventPut, client.EventDelete:
-			if missed {
-				continue
-			}
 			for _, what := range eventNames(&ev) {
 				if err := n.send(ev.Entry.Key, what); err != nil {
 					return err
@@ -203,7 +201,7 @@ func eventNames(ev *client.Event) []string {
 
 func (n *notifier) send(key, what string) error {
 	for _, m := range [...]struct{ channel, text string }{{n.keys + key, what}, {n.events + what, key}} {
-		if n.to.pattern && !matches(n.to.name, m.channel) || !n.to.pattern && n.to.name != m.channel {
+		if n.to.pattern && !rediscmd.Match(n.to.name, m.channel) || !n.to.pattern && n.to.name != m.channel {
 			continue
 		}
 		out := reply{v3: n.v3}
@@ -260,22 +258,4 @@ func unsubscribe(pattern bool) func(*conn, [][]byte) {
 			c.out.integer(int64(c.subs.count()))
 		}
 	}
-}
-
-// keyspaceOf resolves a database, given as a number or as a keyspace name. In the
-// second case, number is -1.
-func (s *Server) keyspaceOf(database string) (keyspace string, number int, err error) {
-	if n, err := strconv.Atoi(database); err == nil {
-		switch {
-		case n < 0 || n >= databases:
-			return "", 0, errorf("DB index is out of range")
-		case n == 0:
-			return s.opts.Keyspace, 0, nil
-		}
-		return s.opts.Keyspace + "-" + strconv.Itoa(n), n, nil
-	}
-	if err := client.CheckKeyspaceAddress(database); err != nil {
-		return "", 0, errorf("%s", err)
-	}
-	return database, -1, nil
 }

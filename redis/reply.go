@@ -2,8 +2,11 @@ package redis
 
 import (
 	"strconv"
+	"strings"
 
 	"github.com/tidwall/redcon"
+
+	"github.com/meshkv/meshkv/internal/rediscmd"
 )
 
 // A reply buffers the responses to a connection's commands. It uses RESP3 types if the
@@ -46,6 +49,37 @@ func (r *reply) null() {
 		return
 	}
 	r.b = redcon.AppendNull(r.b)
+}
+
+// nullArray appends the reply of an aborted EXEC.
+func (r *reply) nullArray() {
+	if r.v3 {
+		r.null()
+		return
+	}
+	r.array(-1)
+}
+
+func (r *reply) value(v rediscmd.Value) {
+	switch v.Kind {
+	case rediscmd.Null:
+		r.null()
+	case rediscmd.Status:
+		r.status(string(v.Bytes))
+	case rediscmd.Int:
+		r.integer(v.Int)
+	case rediscmd.Bulk:
+		r.bulk(v.Bytes)
+	case rediscmd.Array:
+		r.array(len(v.Items))
+		for _, item := range v.Items {
+			r.value(item)
+		}
+	case rediscmd.Err:
+		r.failed = true
+		r.code, _, _ = strings.Cut(string(v.Bytes), " ")
+		r.b = redcon.AppendError(r.b, string(v.Bytes))
+	}
 }
 
 // dictionary starts a map of n pairs.

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/rediscmd"
 )
 
 // maxCursors is how many SCAN cursors a server remembers. The oldest is evicted first.
@@ -125,7 +126,7 @@ func scan(c *conn, args [][]byte) {
 		c.replyErr(err)
 		return
 	}
-	prefix, _ := literal(o.pattern)
+	prefix, _ := rediscmd.Literal(o.pattern)
 	r, err := c.call(&client.Call{Op: client.OpList, Key: prefix, List: &client.ListOptions{KeysOnly: true, Limit: o.count, After: after}})
 	if err != nil {
 		c.replyErr(err)
@@ -133,7 +134,7 @@ func scan(c *conn, args [][]byte) {
 	}
 	keys := make([]string, 0, len(r.Entries))
 	for i := range r.Entries {
-		if e := &r.Entries[i]; matches(o.pattern, e.Key) && (o.kind == "" || o.kind == redisType(e.Type)) {
+		if e := &r.Entries[i]; rediscmd.Match(o.pattern, e.Key) && (o.kind == "" || o.kind == redisType(e.Type)) {
 			keys = append(keys, e.Key)
 		}
 	}
@@ -160,7 +161,7 @@ func scanElements(t client.Type) func(*conn, [][]byte) {
 				if n++; n == o.count {
 					position = string(e.Position)
 				}
-				if len(e.Path) > 1 || !matches(o.pattern, e.Path[0]) {
+				if len(e.Path) > 1 || !rediscmd.Match(o.pattern, e.Path[0]) {
 					return nil
 				}
 				if all = append(all, e.Path[0]); t == client.TypeMap && !o.keys {
@@ -179,10 +180,10 @@ func scanElements(t client.Type) func(*conn, [][]byte) {
 
 func keysLike(c *conn, args [][]byte) {
 	pattern := string(args[1])
-	prefix, _ := literal(pattern)
+	prefix, _ := rediscmd.Literal(pattern)
 	var l collection
 	err := c.keysUnder(prefix, func(e *client.Entry) error {
-		if !matches(pattern, e.Key) {
+		if !rediscmd.Match(pattern, e.Key) {
 			return nil
 		}
 		return l.add(e.Key, nil)

@@ -22,9 +22,17 @@ type Options struct {
 	// Keyspace is the keyspace of database 0. Database N is this name followed by "-N".
 	// Default: DefaultKeyspace.
 	Keyspace string
+	// Strong declares which numbered databases must be strong. Commands on such a
+	// database fail if its keyspace is eventual. See also [Options.StrongKeyspaces]. A
+	// database that is not declared has the mode of its keyspace.
+	Strong [16]bool
+	// Fsync tells the server that the node syncs writes to eventual keyspaces to disk
+	// before it acknowledges them. It affects only what CONFIG GET reports.
+	Fsync bool
 	// Version is the meshkv version that INFO reports.
 	Version string
-	// Logger receives debug messages about misbehaving connections. Default: discard.
+	// Logger receives warnings and debug messages about misbehaving clients. Default:
+	// discard.
 	Logger *slog.Logger
 	// Timeout limits calls that other nodes execute, and how long a command is retried
 	// while the node is overloaded. Default 10s.
@@ -45,6 +53,8 @@ type Server struct {
 	cursors  cursors
 	notify   atomic.Pointer[string] // the stored value of notify-keyspace-events
 
+	readAhead atomic.Int64 // bytes of input that connections have buffered; see input
+
 	stopped chan struct{} // closed by Stop
 
 	mu        sync.Mutex // protects the fields below
@@ -52,7 +62,9 @@ type Server struct {
 	listeners []net.Listener
 	conns     map[*conn]struct{}
 	lastID    int64
-	wg        sync.WaitGroup // counts the connections in conns
+	trackers  map[string]*tracker  // by keyspace
+	warned    map[string]time.Time // when each warning was last logged
+	wg        sync.WaitGroup       // counts the connections in conns
 }
 
 // NewServer returns a server for Redis clients of node. Create at most one per API
@@ -74,6 +86,7 @@ func NewServer(node *api.Server, o Options) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{api: node, opts: o, started: time.Now(), stopped: make(chan struct{}), conns: make(map[*conn]struct{})}
+	s.trackers, s.warned = make(map[string]*tracker), make(map[string]time.Time)
 	s.locks.seed = maphash.MakeSeed()
 	s.commands = newCommands()
 	s.set = s.commands["set"]

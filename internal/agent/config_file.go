@@ -83,8 +83,10 @@ func flagText(v any) (string, error) {
 		parts := make([]string, 0, len(v))
 		for _, item := range v {
 			s, ok := item.(string)
-			if !ok {
-				return "", errors.New("a list may contain only strings")
+			if n, isInteger := item.(int64); isInteger {
+				s = strconv.FormatInt(n, 10)
+			} else if !ok {
+				return "", errors.New("a list may contain only strings and integers")
 			}
 			parts = append(parts, s)
 		}

@@ -2,7 +2,10 @@ package agent
 
 import (
 	"cmp"
+	"errors"
+	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/display"
@@ -10,6 +13,48 @@ import (
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/redis"
 )
+
+// RedisDatabases is a set of Redis database numbers. It implements pflag.Value.
+type RedisDatabases [len(redis.Options{}.Strong)]bool
+
+// Set adds a comma-separated list of numbers, or "all", to the set.
+func (d *RedisDatabases) Set(list string) error {
+	for item := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }) {
+		switch n, err := strconv.Atoi(item); {
+		case item == "all":
+			for n := range d {
+				d[n] = true
+			}
+		case err != nil || n < 0 || n >= len(d):
+			return errors.New("use database numbers from 0 to 15, separated by commas, or all")
+		default:
+			d[n] = true
+		}
+	}
+	return nil
+}
+
+// String returns the set in the form that Set accepts.
+func (d *RedisDatabases) String() string {
+	var numbers []string
+	for n, in := range d {
+		if in {
+			numbers = append(numbers, strconv.Itoa(n))
+		}
+	}
+	return strings.Join(numbers, ",")
+}
+
+// Type returns the placeholder for the flag's value in help texts.
+func (*RedisDatabases) Type() string { return "numbers" }
+
+// redisOptions returns the options of the Redis endpoint, except for its logger.
+func (s *Settings) redisOptions() redis.Options {
+	return redis.Options{
+		Keyspace: s.Redis.Keyspace, Strong: s.RedisStrong, Version: node.Version(),
+		Fsync: node.Durability(s.Durability) == node.DurabilityFsync,
+	}
+}
 
 // listenRedis binds the Redis endpoint. It returns nil if the endpoint is disabled.
 func listenRedis(sys System, s *Settings) (*endpoint, error) {
@@ -30,7 +75,9 @@ func (a *Agent) serveRedis() error {
 	if a.redis == nil {
 		return nil
 	}
-	server, err := redis.NewServer(a.node.API(), redis.Options{Keyspace: a.settings.Redis.Keyspace, Version: node.Version(), Logger: a.log})
+	o := a.settings.redisOptions()
+	o.Logger = a.log
+	server, err := redis.NewServer(a.node.API(), o)
 	if err == nil {
 		a.redis.serve(&a.wg, server, a.log)
 	}

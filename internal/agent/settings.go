@@ -47,6 +47,7 @@ type Settings struct {
 	LogLevel, LogFormat string
 	Etcd                EndpointSettings
 	Redis               EndpointSettings
+	RedisStrong         RedisDatabases
 }
 
 // DefaultSettings returns the settings of an agent for which nothing is configured.
@@ -94,6 +95,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Etcd.Keyspace, "etcd-keyspace", "", "strong keyspace for etcd clients, created on first use (default: etcd)")
 	f.StringVar(&s.Redis.Addr, "redis", "", "HOST:PORT to listen on for Redis clients (default: disabled)")
 	f.StringVar(&s.Redis.Keyspace, "redis-keyspace", "", "keyspace for Redis database 0; database N uses this name with the suffix -N (default: redis)")
+	f.Var(&s.RedisStrong, "redis-strong", "comma-separated numbers of the Redis databases that are strong, or 'all'; they are created on first use (default: none)")
 }
 
 // EndpointSettings configure the etcd or the Redis endpoint.
@@ -180,6 +182,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 	if s.Etcd.Addr != "" {
 		cfg.StrongKeyspaces = []string{s.Etcd.Keyspace}
 	}
+	cfg.StrongKeyspaces = append(cfg.StrongKeyspaces, s.redisOptions().StrongKeyspaces()...)
 	_, cfg.ShutdownTimeout = s.shutdownTimeouts()
 	sys.Configure(&cfg)
 	return cfg

@@ -1,11 +1,11 @@
-package redis
+package rediscmd
 
 import "strings"
 
-// matches reports whether s matches a Redis glob pattern. * matches any bytes, ? one
+// Match reports whether s matches a Redis glob pattern. * matches any bytes, ? one
 // byte, [a-c] one byte in the class, and [^a-c] one byte outside it; \ escapes the next
 // byte. It takes at most len(s) * len(pattern) steps.
-func matches(pattern, s string) bool {
+func Match(pattern, s string) bool {
 	p, i := 0, 0
 	star, from := -1, 0 // for backtracking: star is the pattern index after the last *, from is where that * stops matching in s
 	for i < len(s) {
@@ -67,9 +67,9 @@ func matchClass(pattern string, b byte) (n int, ok bool) {
 	return min(n+1, len(pattern)), ok != not
 }
 
-// literal returns the literal prefix that all matches of pattern start with. The result
+// Literal returns the literal prefix that all matches of pattern start with. The result
 // whole is true if the pattern has no wildcards.
-func literal(pattern string) (prefix string, whole bool) {
+func Literal(pattern string) (prefix string, whole bool) {
 	var b strings.Builder
 	for i := 0; i < len(pattern); i++ {
 		switch pattern[i] {

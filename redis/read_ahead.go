@@ -1,0 +1,165 @@
+package redis
+
+import (
+	"bytes"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// maxReadAhead limits the input that one connection buffers while its client does
+	// not read replies, and maxTotalReadAhead limits the sum over all connections.
+	maxReadAhead      = 64 << 20
+	maxTotalReadAhead = 256 << 20
+	// stallCheck is the interval at which a busy connection checks for a blocked write.
+	stallCheck = 50 * time.Millisecond
+	// readAheadChunk is the size of one read by the read-ahead goroutine.
+	readAheadChunk = 64 << 10
+)
+
+// An input is the reading side of a connection.
+//
+// Many clients write a whole pipeline before they read any reply. If the server stopped
+// reading while its write is blocked, both sides would wait for each other. So once a
+// write has stalled, a goroutine takes over reading, and buffers the commands until the
+// connection's goroutine can execute them. Until then, Read reads the socket directly,
+// which is faster.
+type input struct {
+	net      net.Conn
+	total    *atomic.Int64 // bytes buffered by all connections of the server
+	progress func()        // called after each read by the goroutine
+	timer    *time.Timer   // calls checkStall; nil before the first write
+	running  sync.WaitGroup
+
+	mu       sync.Mutex // protects the fields below
+	changed  sync.Cond
+	armed    bool     // the timer is pending
+	writing  bool     // the connection's goroutine is writing, and so is not in Read
+	waited   bool     // the current write started before the timer was armed
+	ahead    bool     // the goroutine has taken over
+	chunks   [][]byte // input that the goroutine has read
+	buffered int      // bytes in chunks
+	err      error    // why no more input follows chunks
+}
+
+func newInput(nc net.Conn, total *atomic.Int64, progress func()) *input {
+	in := &input{net: nc, total: total, progress: progress}
+	in.changed.L = &in.mu
+	return in
+}
+
+// setWriting marks the start or the end of a write by the goroutine that calls Read. To
+// keep writes cheap, they share one timer, which is armed at most once per stallCheck.
+func (in *input) setWriting(writing bool) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.writing, in.waited = writing, false
+	if writing && !in.armed && !in.ahead {
+		in.arm()
+	}
+}
+
+// arm starts the timer for the current write. The caller must hold in.mu.
+func (in *input) arm() {
+	in.armed, in.waited = true, true
+	if in.timer == nil {
+		in.timer = time.AfterFunc(stallCheck, in.checkStall)
+		return
+	}
+	in.timer.Reset(stallCheck)
+}
+
+// checkStall starts the read-ahead goroutine if one write has lasted for stallCheck.
+func (in *input) checkStall() {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.armed = false
+	switch {
+	case !in.writing || in.err != nil:
+	case !in.waited:
+		in.arm()
+	default:
+		in.ahead = true
+		in.running.Go(in.readAhead)
+	}
+}
+
+// readAhead buffers input until the connection ends. At a limit it pauses, so a client
+// that also reads is slowed down, and one that does not read meets the write timeout.
+func (in *input) readAhead() {
+	buf := make([]byte, readAheadChunk)
+	for {
+		n, err := in.net.Read(buf)
+		if n > 0 {
+			in.progress()
+		}
+		if !in.push(buf[:n], err) {
+			return
+		}
+	}
+}
+
+// push buffers the result of a read, and waits until there is room for another. It reports
+// whether more input may follow.
+func (in *input) push(data []byte, err error) bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.err != nil {
+		return false
+	}
+	if last := len(in.chunks) - 1; last >= 0 && len(in.chunks[last]) < readAheadChunk {
+		in.chunks[last] = append(in.chunks[last], data...)
+	} else if len(data) > 0 {
+		in.chunks = append(in.chunks, bytes.Clone(data))
+	}
+	in.count(len(data))
+	in.err = err
+	for in.err == nil && in.buffered > 0 && (in.buffered >= maxReadAhead || in.total.Load() >= maxTotalReadAhead) {
+		in.changed.Wait()
+	}
+	return in.err == nil
+}
+
+// count records that the buffer has grown by n bytes. The caller must hold in.mu.
+func (in *input) count(n int) {
+	in.buffered += n
+	in.total.Add(int64(n))
+	in.changed.Broadcast()
+}
+
+// Read implements io.Reader.
+func (in *input) Read(b []byte) (int, error) {
+	in.mu.Lock()
+	if !in.ahead {
+		in.mu.Unlock()
+		return in.net.Read(b)
+	}
+	defer in.mu.Unlock()
+	for len(in.chunks) == 0 {
+		if in.err != nil {
+			return 0, in.err
+		}
+		in.changed.Wait()
+	}
+	n := copy(b, in.chunks[0])
+	if in.chunks[0] = in.chunks[0][n:]; len(in.chunks[0]) == 0 {
+		in.chunks[0], in.chunks = nil, in.chunks[1:]
+	}
+	in.count(-n)
+	return n, nil
+}
+
+// close discards the buffered input and waits for the goroutine. The caller must have
+// closed the connection.
+func (in *input) close() {
+	in.mu.Lock()
+	if in.timer != nil {
+		in.timer.Stop()
+	}
+	in.chunks, in.err = nil, net.ErrClosed
+	in.count(-in.buffered)
+	in.mu.Unlock()
+	in.running.Wait()
+}
