@@ -216,6 +216,20 @@ type TxnGet struct {
 	Limit    int    // maximum number of entries; 0 for as many as fit in a 4 MiB reply
 	Count    bool   // return the number of keys in the range, ignoring Limit
 	KeysOnly bool   // omit the values
+	Order    TxnOrder
+}
+
+// A TxnOrder filters and sorts the entries of a TxnGet in a transaction, before its Limit
+// applies. The zero value selects all entries in key order. Any other value fails with
+// ErrNotUpgraded while the cluster has nodes that are too old for it.
+type TxnOrder struct {
+	// By is TargetVersion, TargetCreate, TargetMod or TargetValue, or 0 to sort by key. Ties
+	// are in ascending key order.
+	By         CompareTarget
+	Descending bool
+	// These are inclusive bounds on the entries' revisions, where 0 means none. They do not
+	// affect TxnGet.Count.
+	MinMod, MaxMod, MinCreate, MaxCreate uint64
 }
 
 // A CompareTarget is the attribute that a Compare tests.

@@ -52,7 +52,7 @@ const (
 	CallFree     // frees the block of the pool Name that starts at First and was allocated under Token
 	CallListPool // lists the blocks of the pool Name, starting at First; honors Local; returns Allocations
 	CallCompact  // compacts the history up to Revision
-	CallStatus   // returns the keyspace's current and compacted revisions in Revision and Compacted
+	CallStatus   // returns the keyspace's current and compacted revisions in Revision and Compacted; honors Local
 	// CallRange reads the keys in Range, and honors Local. It returns Revision, and the
 	// entries as the only result of Txn. If that result has More set, the entries did
 	// not fit in one reply: call again, starting after the last key, at the same
@@ -170,4 +170,5 @@ type StrongReply struct {
 
 	Spec    SessionSpec     // CallSession
 	Outcome program.Outcome // CallProgram
+	Term    uint64          // the Raft term of the replica that answered; 0 if it is too old to report it
 }

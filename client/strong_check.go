@@ -101,6 +101,9 @@ func (op *TxnOp) check(depth int, left *int) error {
 		if op.Get.Limit < 0 {
 			return fmt.Errorf("%w: limit must not be negative, got %d", ErrBadRequest, op.Get.Limit)
 		}
+		if op.Get.Order.By > TargetValue {
+			return fmt.Errorf("%w: entries can be sorted only by key, TargetVersion, TargetCreate, TargetMod or TargetValue", ErrBadRequest)
+		}
 		return checkSpan(op.Get.Key, op.Get.End)
 	}
 	return op.Txn.checkNested(depth+1, left)

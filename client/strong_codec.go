@@ -157,14 +157,15 @@ const (
 	txnOpPutKeeping
 	txnOpDeletePrev
 	txnOpGetCounting
-	txnOpTxnFirst // a transaction nested in one with ComparesFirst
-	txnOpPutTTL   // a put with a TTL, which versions up to 0.2 reject
+	txnOpTxnFirst   // a transaction nested in one with ComparesFirst
+	txnOpPutTTL     // a put with a TTL, which versions up to 0.2 reject
+	txnOpGetOrdered // a get with an Order, likewise
 )
 
 // txnOpFields maps an operation's code to the number of fields that follow it.
 var txnOpFields = [...]int{
 	txnOpPut: 3, txnOpDelete: 2, txnOpGet: 4, txnOpTxn: 1, txnOpPutKeeping: 4, txnOpDeletePrev: 2, txnOpGetCounting: 5, txnOpTxnFirst: 1,
-	txnOpPutTTL: 5,
+	txnOpPutTTL: 5, txnOpGetOrdered: 11,
 }
 
 func (op *TxnOp) kind(comparesFirst bool) uint8 {
@@ -179,6 +180,8 @@ func (op *TxnOp) kind(comparesFirst bool) uint8 {
 		return txnOpDeletePrev
 	case op.Delete != nil:
 		return txnOpDelete
+	case op.Get != nil && op.Get.Order != TxnOrder{}:
+		return txnOpGetOrdered
 	case op.Get != nil && (op.Get.Count || op.Get.KeysOnly):
 		return txnOpGetCounting
 	case op.Get != nil:
@@ -220,13 +223,20 @@ func (c *coder) txnOp(op *TxnOp, comparesFirst *bool) {
 		if text(c, &d.End); c.decode {
 			d.Prev = kind == txnOpDeletePrev
 		}
-	case txnOpGet, txnOpGetCounting:
+	case txnOpGet, txnOpGetCounting, txnOpGetOrdered:
 		g := orNew(c, &op.Get)
 		text(c, &g.Key)
 		text(c, &g.End)
 		number(c, &g.Revision)
-		if c.count(&g.Limit); kind == txnOpGetCounting {
+		if c.count(&g.Limit); kind != txnOpGet {
 			c.bits(bit{8, &g.Count}, bit{16, &g.KeysOnly})
+		}
+		if o := &g.Order; kind == txnOpGetOrdered {
+			number(c, &o.By)
+			c.bool(&o.Descending)
+			for _, bound := range [...]*uint64{&o.MinMod, &o.MaxMod, &o.MinCreate, &o.MaxCreate} {
+				number(c, bound)
+			}
 		}
 	default:
 		if c.txn(orNew(c, &op.Txn)); kind == txnOpTxnFirst && c.decode {
@@ -254,8 +264,8 @@ func (r *StrongReply) UnmarshalBinary(b []byte) error {
 func (c *coder) strongReply(r *StrongReply) {
 	extra := 0
 	switch o := &r.Outcome; {
-	case r.Spec != SessionSpec{} || o.Now != 0 || o.Conflict || len(o.Results) > 0:
-		extra = 5 + originFields + 2
+	case r.Term != 0 || r.Spec != SessionSpec{} || o.Now != 0 || o.Conflict || len(o.Results) > 0:
+		extra = 5 + originFields + 3
 	case len(r.Changes) > 0 || len(r.Sessions) > 0 || r.Left != 0 || len(r.Keys) > 0 || r.Part || r.Origin != SessionOrigin{}:
 		extra = 5 + r.Origin.encodedFields()
 	}
@@ -280,7 +290,8 @@ func (c *coder) strongReply(r *StrongReply) {
 		c.bool(&r.Part)
 		c.origin(&r.Origin)
 	}
-	if c.has(2) { // present for CallProgram, and for a session with a Spec
+	if c.has(3) { // versions up to 0.2 omit these fields
+		number(c, &r.Term)
 		c.sessionSpec(&r.Spec)
 		c.outcome(&r.Outcome)
 	}

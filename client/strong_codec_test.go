@@ -4,9 +4,12 @@ import (
 	"errors"
 	"reflect"
 	"testing"
+	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
 	"pgregory.net/rapid"
+
+	"github.com/meshkv/meshkv/internal/program"
 )
 
 func genText(t *rapid.T, label string) string {
@@ -22,15 +25,20 @@ func genU64(t *rapid.T, label string) uint64 { return rapid.Uint64().Draw(t, lab
 func genBool(t *rapid.T, label string) bool { return rapid.Bool().Draw(t, label) }
 
 func genRange(t *rapid.T) *TxnGet {
+	var order TxnOrder
+	if genBool(t, "ordered") {
+		order = TxnOrder{CompareTarget(rapid.IntRange(0, 4).Draw(t, "by")), genBool(t, "descending"), genU64(t, "a"), genU64(t, "b"), genU64(t, "c"), genU64(t, "d")}
+	}
 	return &TxnGet{
 		genText(t, "key"), rapid.SampledFrom([]string{"", "z"}).Draw(t, "end"), genU64(t, "revision"), rapid.IntRange(0, maxLimit).Draw(t, "limit"),
-		genBool(t, "count"), genBool(t, "keys only"),
+		genBool(t, "count"), genBool(t, "keys only"), order,
 	}
 }
 
 func genStrongEntry(t *rapid.T) StrongEntry {
 	return StrongEntry{
 		genText(t, "key"), genBlob(t, "value"), genU64(t, "create"), genU64(t, "mod"), genU64(t, "version"), SessionID(genU64(t, "session")), rapid.Int64().Draw(t, "at"),
+		rapid.Int64().Draw(t, "expires"), genU64(t, "flags"), genU64(t, "lock index"),
 	}
 }
 
@@ -54,6 +62,9 @@ func genTxn(t *rapid.T, depth int) *Txn {
 				op.Put = &TxnPut{
 					Key: genText(t, "key"), Value: genBlob(t, "value"), Session: SessionID(genU64(t, "session")),
 					KeepValue: genBool(t, "keep value"), KeepSession: genBool(t, "keep session"), Prev: genBool(t, "prev"),
+				}
+				if genBool(t, "expires") {
+					op.Put.TTL, op.Put.Session, op.Put.KeepSession = time.Duration(rapid.Int64Min(1).Draw(t, "ttl")), 0, false
 				}
 			case 1:
 				op.Delete = &TxnDelete{genText(t, "key"), rapid.SampledFrom([]string{"", "z"}).Draw(t, "end"), genBool(t, "prev")}
@@ -87,7 +98,18 @@ func genStrongCall(t *rapid.T) StrongCall {
 	if genBool(t, "range") {
 		c.Range, c.Local = genRange(t), genBool(t, "local")
 	}
+	if genBool(t, "program") {
+		c.Program = &program.Program{Steps: []program.Step{{Op: program.OpAdd, Key: genText(t, "key"), N: rapid.Int64().Draw(t, "n")}}}
+	}
+	c.Spec = genSessionSpec(t)
 	return c
+}
+
+func genSessionSpec(t *rapid.T) SessionSpec {
+	if genBool(t, "plain session") {
+		return SessionSpec{}
+	}
+	return SessionSpec{genBool(t, "release"), rapid.Int64().Draw(t, "lock delay"), genText(t, "info")}
 }
 
 func genTxnResult(t *rapid.T, depth int) (r TxnResult) {
@@ -117,7 +139,10 @@ func genStrongReply(t *rapid.T) StrongReply {
 	r := StrongReply{
 		Revision: genU64(t, "revision"), Compacted: genU64(t, "compacted"), Txn: genTxnResult(t, 1), Session: SessionID(genU64(t, "session")),
 		TTL: rapid.Int64().Draw(t, "ttl"), Token: FencingToken(genU64(t, "token")), Known: rapid.Bool().Draw(t, "known"), First: genU64(t, "first"), Size: genU64(t, "size"),
-		Origin: genOrigin(t),
+		Origin: genOrigin(t), Spec: genSessionSpec(t),
+	}
+	if genBool(t, "program") {
+		r.Term, r.Outcome = genU64(t, "term"), program.Outcome{Now: rapid.Int64().Draw(t, "now"), Results: []program.Result{{N: -1}}}
 	}
 	for _, holders := range []*[]LockHolder{&r.Holders, &r.Waiting} {
 		for range rapid.IntRange(0, 2).Draw(t, "holders") {

@@ -390,7 +390,7 @@ func TestDecoderRejectsMalformedInput(t *testing.T) {
 		{"batch of too many bytes", encBatch(func(o *Op) { o.More[0].Value = make([]byte, MaxBatchBytes) }), batch},
 		{"batch that covers too much", encBatch(func(o *Op) { o.Covers = Dots{{5, 1, MaxCovers + 1}} }), batch},
 		{"cell without key", encCell(func(c *Cell) { c.Key = "" }), cell},
-		{"key too long", encCell(func(c *Cell) { c.Key = string(make([]byte, MaxKeyBytes+1)) }), cell},
+		{"key too long", encCell(func(c *Cell) { c.Key = string(make([]byte, MaxMirroredKeyBytes+1)) }), cell},
 		{"path too long", encCell(func(c *Cell) { c.Path = string(make([]byte, MaxKeyBytes+1)) }), cell},
 		{"value too long", encCell(func(c *Cell) { c.Value = make([]byte, MaxValueBytes+1) }), cell},
 		{"kind 0", encCell(func(c *Cell) { c.Kind = 0 }), cell},

@@ -181,7 +181,7 @@ func (d *Decoder) Cell() (*Cell, error) {
 	if c.HLC, err = d.hlc(); err != nil {
 		return nil, err
 	}
-	if c.Key, err = d.sharedString(MaxKeyBytes); err != nil {
+	if c.Key, err = d.sharedString(MaxMirroredKeyBytes); err != nil {
 		return nil, err
 	}
 	if c.Key == "" {
@@ -195,6 +195,10 @@ func (d *Decoder) Cell() (*Cell, error) {
 	}
 	return c.Pack(), nil
 }
+
+// MaxMirroredKeyBytes is the maximum length of a key in an encoded cell or op. Only the
+// read-only replicas of strong keyspaces have keys longer than MaxKeyBytes.
+const MaxMirroredKeyBytes = 16 << 10
 
 // sharedString reads a string that aliases the decoder's input. The string must be
 // copied before an exported method returns it.
@@ -221,7 +225,7 @@ func (d *Decoder) Op() (*Op, error) {
 	if o.HLC, err = d.hlc(); err != nil {
 		return nil, err
 	}
-	key, err := d.sharedString(MaxKeyBytes)
+	key, err := d.sharedString(MaxMirroredKeyBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -327,7 +331,7 @@ func (d *Decoder) batchCell(o *Op) (*Cell, error) {
 	if c.Dot.Seq, err = d.Uint(); err != nil {
 		return nil, err
 	}
-	if c.Key, err = d.sharedString(MaxKeyBytes); err != nil {
+	if c.Key, err = d.sharedString(MaxMirroredKeyBytes); err != nil {
 		return nil, err
 	}
 	if c.Key == "" {

@@ -85,14 +85,14 @@ func (k *Keyspace) awaitWritable(ctx context.Context, after client.Token) error 
 	return k.Await(ctx, after)
 }
 
-// strongVersion returns the version of a mirrored entry, which is the revision of its
-// last change. It returns the zero version if the cell cannot be decoded.
-func strongVersion(c *crdt.Cell) client.Version {
-	e, err := bridge.Entry(c)
-	if err != nil {
-		return client.Version{}
+// strongFields returns the version of a mirrored entry, which is the revision of its
+// last change, and its expiry time. Both are zero if the cell cannot be decoded.
+func strongFields(c *crdt.Cell) (version client.Version, expires time.Time) {
+	e, _ := bridge.Entry(c)
+	if e.Expires != 0 {
+		expires = time.UnixMilli(e.Expires)
 	}
-	return client.Version{Seq: uint64(e.Mod)}
+	return client.Version{Seq: uint64(e.Mod)}, expires
 }
 
 // Feed applies ops to a mirror and gossips them to peers. The ops come from bridge.Ops,

@@ -161,7 +161,7 @@ func (k *Keyspace) entry(c *crdt.Cell) client.Entry {
 		e.Expires = time.UnixMilli(c.Expires)
 	}
 	if k.origin != 0 {
-		e.Version = strongVersion(c)
+		e.Version, e.Expires = strongFields(c)
 	}
 	return e
 }

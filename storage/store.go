@@ -180,7 +180,7 @@ func checkCell(c *crdt.Cell) error {
 		return errors.New("bug in the caller: KeyspaceBatch.Put contains a nil cell (a nil *crdt.Cell)")
 	case c.Dot.Inc == 0 || c.Dot.Seq == 0:
 		return errors.New("bug in the caller: KeyspaceBatch.Put contains a value with an invalid write ID (its Dot.Inc or Dot.Seq is 0)")
-	case len(c.Key) == 0 || len(c.Key) > crdt.MaxKeyBytes:
+	case len(c.Key) == 0 || len(c.Key) > crdt.MaxMirroredKeyBytes:
 		return fmt.Errorf("cannot store the value with write ID %v: its field Key is empty or too long (%d bytes)", c.Dot, len(c.Key))
 	case len(c.Path) > crdt.MaxKeyBytes:
 		return fmt.Errorf("cannot store the value with write ID %v: its field Path is too long (%d bytes)", c.Dot, len(c.Path))

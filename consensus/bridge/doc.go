@@ -19,8 +19,9 @@
 // recovery without a quorum) therefore switches to a new origin, and its mirrors are
 // rebuilt.
 //
-// A cell has no fields for an entry's create and mod revisions, version and lease. They
-// are encoded in the cell's Path.
+// A cell has no fields for an entry's create and mod revisions, version, lease and metadata.
+// They are encoded in the cell's Path. So is the expiry time: a mirror removes an expired key
+// when its deletion arrives, not by its own clock.
 //
 // Three alternatives were rejected. If only the leader produced ops, every leader
 // change would leave a gap. If mirrors applied ops strictly in order, they would stall,

@@ -57,10 +57,15 @@ func Ops(origin crdt.Inc, changes []*machine.Change) []*crdt.Op {
 // Cell converts a state machine entry to a CRDT cell, the form in which read-only
 // replicas store a value. The cell shares memory with e.
 func Cell(origin crdt.Inc, e *machine.Entry) *crdt.Cell {
-	var buf [4 * binary.MaxVarintLen64]byte
+	var buf [7 * binary.MaxVarintLen64]byte
 	b := buf[:0]
 	for _, u := range [...]uint64{uint64(e.Create), uint64(e.Mod), e.Version, uint64(e.Lease)} {
 		b = binary.AppendUvarint(b, u)
+	}
+	if e.Expires != 0 || e.Flags != 0 || e.LockIndex != 0 { // only in keyspaces at machine.ProgramLevel
+		for _, u := range [...]uint64{uint64(e.Expires), e.Flags, e.LockIndex} {
+			b = binary.AppendUvarint(b, u)
+		}
 	}
 	return &crdt.Cell{
 		Key: e.Key, Value: e.Value, Path: string(b), Kind: crdt.KindRegister,
@@ -68,8 +73,8 @@ func Cell(origin crdt.Inc, e *machine.Entry) *crdt.Cell {
 	}
 }
 
-// Entry is the inverse of Cell. The entry shares memory with c. The error matches
-// ErrMalformed.
+// Entry is the inverse of Cell, except that it leaves Deadline 0. The entry shares memory
+// with c. The error matches ErrMalformed.
 func Entry(c *crdt.Cell) (machine.Entry, error) {
 	e := machine.Entry{Key: c.Key, Value: c.Value, Seq: machine.Seq(c.Dot.Seq), Modified: c.HLC}
 	rest := c.Path
@@ -84,6 +89,9 @@ func Entry(c *crdt.Cell) (machine.Entry, error) {
 		return u
 	}
 	e.Create, e.Mod, e.Version, e.Lease = machine.Revision(number()), machine.Revision(number()), number(), machine.LeaseID(number())
+	if rest != "" {
+		e.Expires, e.Flags, e.LockIndex = int64(number()), number(), number()
+	}
 	if err != nil || rest != "" || c.Kind != crdt.KindRegister {
 		return machine.Entry{}, ErrMalformed
 	}

@@ -72,6 +72,8 @@ type Config struct {
 	Stopping func() bool
 	// Now reads the wall clock that timestamps commands. Default: time.Now.
 	Now func() time.Time
+	// HistoryRetention limits the age of each keyspace's history; see replica.Config.
+	HistoryRetention time.Duration
 	// Fsync flushes a file of the Raft journal to disk; see logstore.Options.
 	Fsync  func(*os.File) error
 	Logger *slog.Logger

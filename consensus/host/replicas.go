@@ -277,7 +277,8 @@ func (h *Host) open(e Entry, duty placement.Duty) error {
 	} else {
 		run.replica, err = replica.Open(replica.Config{
 			Group: gc, Name: name, Node: h.cfg.Name, Calls: h.client, Quota: e.Keyspace.Quota, Logger: gc.Logger,
-			Epoch: e.Keyspace.Epoch, Floor: h.floorOf(&e.Keyspace), HistoryRoom: h.historyLimit, Now: h.cfg.Now, Halted: func(err error) { h.onHalted(name, err) },
+			Epoch: e.Keyspace.Epoch, Floor: h.floorOf(&e.Keyspace), HistoryRoom: h.historyLimit, HistoryRetention: h.cfg.HistoryRetention,
+			Now: h.cfg.Now, Halted: func(err error) { h.onHalted(name, err) },
 		})
 	}
 	if errors.Is(err, storage.ErrDamaged) {

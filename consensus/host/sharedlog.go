@@ -206,7 +206,8 @@ func (h *Host) reconcileShared(e Entry) error {
 		return nil
 	}
 	r, err := run.shared.Open(k.ID(), replica.Config{
-		Name: k.Group(), Epoch: k.Epoch - k.LogEpoch, Floor: h.floorOf(k), Quota: k.Quota, HistoryRoom: h.historyLimit, Now: h.cfg.Now, Logger: h.log.With("keyspace", k.Name),
+		Name: k.Group(), Epoch: k.Epoch - k.LogEpoch, Floor: h.floorOf(k), Quota: k.Quota, HistoryRoom: h.historyLimit,
+		HistoryRetention: h.cfg.HistoryRetention, Now: h.cfg.Now, Logger: h.log.With("keyspace", k.Name),
 	})
 	if err != nil {
 		return err

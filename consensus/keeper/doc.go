@@ -33,6 +33,9 @@
 //     with a Checkpoint whose Left is 0, and acknowledges the keep-alive once that is
 //     applied.
 //
+// A lease of more than a day is checkpointed every ten minutes of silence instead, so a
+// change of leader extends it by at most that long.
+//
 // Leases are tracked by ID, so an ID must never be reused.
 //
 // # Dead sessions expire

@@ -66,7 +66,7 @@ func New(now time.Time, leases []machine.Lease) *Keeper {
 		queue: btree.NewBTreeGOptions((*task).before, btree.Options{NoLocks: true}),
 	}
 	for _, l := range leases {
-		d := &task{lease: l.ID, ttl: milliseconds(l.TTL), maybeCheckpointed: l.Left > 0, checkpointed: l.Left > 0}
+		d := &task{lease: l.ID, ttl: milliseconds(l.TTL), maybeCheckpointed: l.Left > 0, checkpointed: l.Left > 0, recordedAt: now}
 		d.deadline = now.Add(d.ttl)
 		if l.Left > 0 {
 			d.deadline = now.Add(milliseconds(l.Left))
@@ -82,7 +82,7 @@ func milliseconds(n uint64) time.Duration { return time.Duration(n) * time.Milli
 // Granted starts tracking a new lease. ttl is in milliseconds.
 func (k *Keeper) Granted(now time.Time, id machine.LeaseID, ttl uint64) {
 	k.Ended(id)
-	d := &task{lease: id, ttl: milliseconds(ttl), deadline: now.Add(milliseconds(ttl))}
+	d := &task{lease: id, ttl: milliseconds(ttl), deadline: now.Add(milliseconds(ttl)), recordedAt: now}
 	k.sessions[id] = d
 	k.enqueue(d)
 }
@@ -115,7 +115,7 @@ func (k *Keeper) KeepAlive(now time.Time, id machine.LeaseID) (ttl time.Duration
 	if d == nil || !now.Before(d.deadline) {
 		return 0, Gone
 	}
-	d.deadline, ack = now.Add(d.ttl), Alive
+	d.deadline, d.recordedAt, ack = now.Add(d.ttl), now, Alive
 	if d.maybeCheckpointed {
 		ack = Marked
 		// If a proposal that clears the checkpoint is already in flight, it covers this
@@ -179,6 +179,7 @@ func (d *task) startCheckpoint(now time.Time) machine.Left {
 	left := machine.Left{ID: d.lease}
 	if d.maybeCheckpointed = true; d.inFlight == checkpoint {
 		left.Left = uint64((d.deadline.Sub(now) + time.Millisecond - 1) / time.Millisecond)
+		d.recordedAt = now
 	}
 	d.clearRequested = time.Time{}
 	return left

@@ -7,6 +7,11 @@ import (
 	"github.com/meshkv/meshkv/consensus/machine"
 )
 
+// longCheckpointInterval is how often the remaining time of a silent lease is recorded if
+// its TTL exceeds machine.MaxTTL. One checkpoint at half the TTL would not do, because few
+// leaders last that long.
+const longCheckpointInterval = 10 * time.Minute
+
 // A proposal is the kind of command that is in flight for a task. A task has at most
 // one in flight, so its commands reach the log in the order in which they were issued.
 type proposal uint8
@@ -32,6 +37,9 @@ type task struct {
 	// maybeCheckpointed means that the Raft log may contain a checkpoint (a record of
 	// the remaining time) for this lease. checkpointed means that it certainly does.
 	maybeCheckpointed, checkpointed bool
+	// recordedAt is when the lease was last renewed or checkpointed, or when the leader took
+	// over.
+	recordedAt time.Time
 	// clearRequested is the time of the first keep-alive that needs the checkpoint to
 	// be cleared, or zero if there is none.
 	clearRequested time.Time
@@ -46,6 +54,10 @@ func (d *task) schedule() {
 	case !d.clearRequested.IsZero():
 		if d.clearRequested.Before(d.due) {
 			d.due = d.clearRequested
+		}
+	case d.ttl > milliseconds(machine.MaxTTL):
+		if next := d.recordedAt.Add(longCheckpointInterval); next.Before(d.due) {
+			d.due = next
 		}
 	case !d.checkpointed:
 		d.due = d.deadline.Add(-d.ttl / 2)

@@ -33,7 +33,7 @@ func (a *Advance) apply(m *Machine, res *Result) {
 	}
 	m.token = max(m.token, Token(a.Floor))
 	m.leaseOffset = max(m.nextLeaseID(), uint64(m.token)) - m.applied
-	m.level, m.floor = floorLevel, a.Floor
+	m.level, m.floor = max(m.level, floorLevel), a.Floor
 	m.revision = max(m.revision, Revision(a.Floor)) + 1
 	(&Compact{Revision: m.revision}).apply(m, res)
 }

@@ -1,6 +1,10 @@
 package machine
 
-import "github.com/meshkv/meshkv/crdt"
+import (
+	"encoding"
+
+	"github.com/meshkv/meshkv/crdt"
+)
 
 // A coder either encodes or decodes, through pointers to a structure's fields. One
 // function per structure therefore describes both directions, and its validation
@@ -84,7 +88,7 @@ func (c *coder) str(p *string, limit int) {
 	}
 }
 
-// name encodes or decodes a key or name of 1 to MaxKey bytes.
+// name encodes or decodes a lock or pool name of 1 to MaxKey bytes.
 func (c *coder) name(p *string) {
 	c.str(p, MaxKey)
 	c.check(*p != "")
@@ -124,6 +128,49 @@ func (c *coder) array(n, limit int) int {
 func (c *coder) fields(n int, nums ...*uint64) {
 	c.check(c.array(n, n) == n)
 	c.uint(nums...)
+}
+
+// extensible is like fields for a structure of n fields that ProgramLevel extends by extra
+// optional ones. When encoding, extended says whether the structure needs them. The result
+// says whether they follow.
+func (c *coder) extensible(n, extra int, extended bool) bool {
+	count := n
+	if extended {
+		count += extra
+	}
+	count = c.array(count, n+extra)
+	c.check(count == n || count == n+extra)
+	return count > n
+}
+
+// int encodes or decodes signed integers, in two's complement.
+func (c *coder) int(all ...*int64) {
+	for _, p := range all {
+		u := uint64(*p)
+		if c.uint(&u); c.Encoder == nil {
+			*p = int64(u)
+		}
+	}
+}
+
+// embedded encodes or decodes a value that has its own encoding, as a byte string of at most
+// limit bytes.
+func (c *coder) embedded(v interface {
+	encoding.BinaryAppender
+	encoding.BinaryUnmarshaler
+}, limit int) {
+	if c.Encoder != nil {
+		b, err := v.AppendBinary(nil)
+		if c.check(err == nil); len(b) > limit {
+			c.fail(ErrTooLarge)
+		}
+		c.Bin(b)
+		return
+	}
+	var b []byte
+	if c.bin(&b, limit); c.err == nil {
+		c.check(v.UnmarshalBinary(b) == nil)
+	}
 }
 
 // present encodes or decodes the nil marker of an optional value, and reports whether

@@ -10,6 +10,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"pgregory.net/rapid"
+
+	"github.com/meshkv/meshkv/internal/program"
 )
 
 // samples returns at least one command of each kind.
@@ -17,19 +19,28 @@ func samples() []Command {
 	bodies := []Body{
 		&Txn{
 			Compares: []Compare{{Span{"a", "b"}, TargetValue, Greater, 1, []byte("v")}, {Span{Key: "l"}, TargetToken, Equal, 3, []byte{}}},
-			Then:     []Op{&Put{"k", []byte("v"), 1, true, false, true}, &Get{Span{"a", "z"}, 3, 4, true, false, true}},
+			Then:     []Op{&Put{"k", []byte("v"), 1, 0, true, false, true}, &Get{Span{"a", "z"}, 3, 4, true, false, true, Order{}}},
 			Else:     []Op{&Delete{Prefix("q"), true}, &Txn{Then: []Op{&Put{Key: "n", Value: []byte{}}}}},
 		},
-		&Compact{7}, &SetQuota{1 << 40}, &Grant{1, MinTTL}, &Revoke{2}, &Expire{[]LeaseID{3, 4}},
+		&Compact{7}, &SetQuota{1 << 40}, &Grant{ID: 1, TTL: MinTTL}, &Revoke{2}, &Expire{[]LeaseID{3, 4}},
 		&Acquire{"l", ClaimID{1, 2}, Place, 3, true, 4, []byte("v")}, &Release{"l", 5}, &Abort{"l", ClaimID{1, 2}}, &EndDelay{"l", 6}, &Proclaim{"l", 7, []byte("w")},
 		&DefinePool{Pool{"p", 1, 9}}, &RemovePool{"p"}, &Allocate{"p", 2, 4, true, 8, 1, "label"}, &Free{"p", 8, 9},
-		&Checkpoint{[]Left{{3, 500}, {4, 0}}}, &Owned{"web", true, &Grant{1, MinTTL}}, &Raise{1}, &Advance{1 << 50},
+		&Checkpoint{[]Left{{3, 500}, {4, 0}}}, &Owned{"web", true, &Grant{ID: 1, TTL: MinTTL}}, &Raise{1}, &Advance{1 << 50},
 	}
 	var all []Command
 	for i, b := range bodies {
 		all = append(all, Command{Wall: int64(i), Body: b}, Command{Request: Request{"client", 3, 2, 1}, Body: b})
 	}
 	all = append(all, Command{Level: floorLevel, Body: &LoadPool{Pool{"p", 1, 9}, []Allocation{{First: 2, Size: 1, Token: 3, Label: "label"}}}})
+	for _, b := range []Body{
+		&Tick{}, &Grant{1, MaxLongTTL, LeaseOptions{}}, &Grant{1, MinTTL, LeaseOptions{true, 5, "info"}}, &Checkpoint{[]Left{{1, MaxTTL + 1}}},
+		&Txn{Then: []Op{&Put{Key: "k", Value: []byte{}, TTL: 1}}}, &Txn{Then: []Op{&Get{Span: Prefix("k"), Order: Order{TargetMod, true, 1, 2, 3, 4}}}},
+		&Txn{Then: []Op{&Delete{Span: Span{Key: string(make([]byte, MaxKey+1))}}}},
+		&Run{&program.Program{Guards: []program.Guard{{Key: "g", Since: 2}}, Steps: []program.Step{{Op: program.OpAdd, Key: "k", N: -1}}}},
+	} {
+		all = append(all, Command{Level: ProgramLevel, Body: b})
+	}
+	all = append(all, Command{Level: ProgramLevel, Time: Time{1 << 40, -5}, Body: &Compact{7}})
 	first := &Txn{Then: []Op{&Txn{Then: []Op{puts("n")}}, &Txn{}}, ComparesFirst: true}
 	return append(all, Command{Level: 1, Body: first}, Command{Level: 1, Body: &Txn{Then: []Op{&Put{Key: "k", Value: make([]byte, level0MaxValue+1)}}}})
 }
@@ -84,8 +95,8 @@ func TestInvalidCommands(t *testing.T) {
 func TestBoundsOfCommands(t *testing.T) {
 	long := string(make([]byte, MaxKey+1))
 	for i, c := range []Command{
-		{Body: &Grant{1, MinTTL - 1}}, {Body: &Grant{1, MaxTTL + 1}}, {Body: &Grant{1 << 63, MinTTL}}, {Body: &Expire{}}, {Body: &Expire{make([]LeaseID, MaxExpired+1)}},
-		{Body: &Checkpoint{}}, {Body: &Checkpoint{make([]Left, MaxExpired+1)}}, {Body: &Checkpoint{[]Left{{1, MaxTTL + 1}}}},
+		{Body: &Grant{ID: 1, TTL: MinTTL - 1}}, {Body: &Grant{ID: 1, TTL: MaxLongTTL + 1}}, {Body: &Grant{ID: 1 << 63, TTL: MinTTL}}, {Body: &Expire{}}, {Body: &Expire{make([]LeaseID, MaxExpired+1)}},
+		{Body: &Checkpoint{}}, {Body: &Checkpoint{make([]Left, MaxExpired+1)}}, {Body: &Checkpoint{[]Left{{1, MaxLongTTL + 1}}}},
 		{Body: &Acquire{Name: "l", Mode: Exclusive, Places: 1}}, {Body: &Acquire{Name: "l", Mode: Place}}, {Body: &Acquire{Name: "l"}},
 		{Body: &Acquire{Name: "l", Mode: Place + 1}}, {Body: &Acquire{Mode: Exclusive}}, {Body: &Acquire{Name: "l", Mode: Exclusive, Delay: MaxTTL + 1}},
 		{Body: &DefinePool{Pool{"p", 2, 1}}}, {Body: &Allocate{Pool: "p"}}, {Body: &Allocate{Pool: "p", Size: 1, Label: long}}, {Body: &RemovePool{long}},
@@ -160,7 +171,7 @@ func withValidChecksum(b []byte) []byte {
 
 func TestSnapshotOfNewerVersion(t *testing.T) {
 	b := snapshot(t, New())
-	b[len(snapshotMagic)+4+2] = snapshotVersion + floorLevel + 1
+	b[len(snapshotMagic)+4+2] = snapshotVersion + ProgramLevel + 1
 	wantWrapped(t, New().Restore(bytes.NewReader(withValidChecksum(b))), ErrUnknownVersion)
 }
 
@@ -235,7 +246,7 @@ func TestDigestSeesEverything(t *testing.T) {
 	m := populated(t)
 	index := m.applied + 1
 	for i, b := range []Body{
-		&Compact{1}, &Compact{5}, puts("a"), puts("b"), &SetQuota{5}, &Grant{5, MinTTL}, &Revoke{2}, &Acquire{Name: "z", Claim: ClaimID{2, 5}, Mode: Shared},
+		&Compact{1}, &Compact{5}, puts("a"), puts("b"), &SetQuota{5}, &Grant{ID: 5, TTL: MinTTL}, &Revoke{2}, &Acquire{Name: "z", Claim: ClaimID{2, 5}, Mode: Shared},
 		&Acquire{Name: "z", Claim: ClaimID{2, 5}, Mode: Exclusive}, &DefinePool{Pool{"p", 4, 50}}, &Allocate{Pool: "p", Size: 1}, &Allocate{Pool: "p", Size: 1, Label: "y"},
 		&Checkpoint{[]Left{{2, 0}}}, &Checkpoint{[]Left{{2, 1}}},
 	} {
@@ -323,7 +334,7 @@ func TestReplicasAgree(t *testing.T) {
 				c.Request = Request{pick(t, "client", "c", "d"), rapid.Uint64Range(1, 6).Draw(t, "number"), rapid.Uint64Range(0, 3).Draw(t, "floor"), rapid.Uint64Range(0, 9).Draw(t, "since")}
 			}
 			id, token := LeaseID(rapid.IntRange(1, 3).Draw(t, "lease")), Token(rapid.Uint64Range(0, 9).Draw(t, "token"))
-			c.Body = pick[Body](t, "body", &Grant{id, MinTTL}, &Revoke{id}, &Expire{[]LeaseID{id, 2}}, &Checkpoint{[]Left{{id, uint64(token)}}}, &Compact{Revision(token)},
+			c.Body = pick[Body](t, "body", &Grant{ID: id, TTL: MinTTL}, &Revoke{id}, &Expire{[]LeaseID{id, 2}}, &Checkpoint{[]Left{{id, uint64(token)}}}, &Compact{Revision(token)},
 				&Acquire{Name: "l", Claim: ClaimID{id, 1}, Mode: Exclusive, Delay: uint64(token) % 2}, &Acquire{Name: "l", Claim: ClaimID{id, 2}, Mode: Shared},
 				&Release{"l", token}, &EndDelay{"l", token}, &DefinePool{Pool{"p", 0, uint64(token)}}, &Allocate{Pool: "p", Size: 1, Session: id}, &Free{"p", 0, token},
 				sm.genTxn(t, 1), sm.genTxn(t, 1), sm.genTxn(t, 1))

@@ -5,9 +5,12 @@ const commandVersion = 1
 
 // A Command is one replicated operation on a keyspace.
 type Command struct {
-	// Wall is the proposer's clock, in milliseconds since the Unix epoch. It only
-	// timestamps changes (Entry.Modified), and never affects a decision.
+	// Wall is the proposer's clock, in milliseconds since the Unix epoch. It
+	// timestamps changes (Entry.Modified) and seeds lease IDs (see Raise), but never makes
+	// anything expire.
 	Wall int64
+	// Time is the leader's stamp, or zero if there is none; see Stamp.
+	Time Time
 	// Request is the ID by which retries are deduplicated. If it is zero, the command
 	// takes effect every time it is applied.
 	Request Request
@@ -16,7 +19,8 @@ type Command struct {
 	Level uint64
 	// Body is the operation: a Txn, Compact, SetQuota, Grant, Revoke, Expire,
 	// Checkpoint, Acquire, Release, Abort, EndDelay, Proclaim, DefinePool, RemovePool,
-	// Allocate, Free, LoadPool, Raise or Advance, or an Owned that wraps one of these.
+	// Allocate, Free, LoadPool, Raise, Advance, Run or Tick, or an Owned that wraps
+	// one of these.
 	Body Body
 }
 
@@ -52,6 +56,8 @@ const (
 	kindRaise
 	kindAdvance
 	kindLoadPool
+	kindRun
+	kindTick
 )
 
 var bodies = [...]func() Body{
@@ -75,6 +81,8 @@ var bodies = [...]func() Body{
 	kindRaise:      func() Body { return new(Raise) },
 	kindAdvance:    func() Body { return new(Advance) },
 	kindLoadPool:   func() Body { return new(LoadPool) },
+	kindRun:        func() Body { return new(Run) },
+	kindTick:       func() Body { return new(Tick) },
 }
 
 // newBody returns an empty Body of kind k, or nil if k is unknown.
@@ -90,12 +98,17 @@ func newBody(k kind) Body {
 // return, so that invalid commands stay out of the log.
 func (c *Command) AppendBinary(b []byte) ([]byte, error) {
 	w := newWriter(b)
+	if c.Time != (Time{}) {
+		w.Reset(appendStamp(b, c.Time))
+		w.requireLevel(ProgramLevel)
+	}
+	start := w.Len()
 	version, k, wall := uint64(commandVersion), c.Body.kind(), uint64(c.Wall)
 	w.fields(8, &version, (*uint64)(&k), &wall)
 	w.check(wall <= maxWall)
 	w.request(&c.Request)
 	c.Body.code(w)
-	switch size := w.Len() - len(b); {
+	switch size := w.Len() - start; {
 	case size > MaxCommand:
 		return b, ErrTooLarge
 	case size > level0MaxCommand:
@@ -111,10 +124,13 @@ func (c *Command) AppendBinary(b []byte) ([]byte, error) {
 // UnmarshalBinary decodes a command without retaining b. It returns ErrMalformed,
 // ErrTooLarge, ErrUnknownVersion or ErrUnknownCommand.
 func (c *Command) UnmarshalBinary(b []byte) error {
-	if len(b) > MaxCommand {
+	if c.Time, b = CutStamp(b); len(b) > MaxCommand {
 		return ErrTooLarge
 	}
 	r := newReader(b)
+	if c.Time != (Time{}) {
+		r.requireLevel(ProgramLevel)
+	}
 	if len(b) > level0MaxCommand {
 		r.requireLevel(1)
 	}

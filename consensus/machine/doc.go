@@ -1,6 +1,6 @@
 // Package machine is the replicated state machine of a strong keyspace: a multi-version
-// key-value store with transactions, leases, locks and integer pools. It knows nothing
-// about Raft, and has no clock, randomness or goroutines. Replicas that apply the same
+// key-value store with transactions, atomic programs, TTLs, leases, locks and integer
+// pools. It knows nothing about Raft, and has no clock, randomness or goroutines. Replicas that apply the same
 // log therefore have the same state, which [View.Digest] can verify.
 //
 // A [Machine] applies encoded [Command] values and returns a [Result] for each. It is
@@ -20,6 +20,8 @@
 //   - A lock is granted to its waiters in FIFO order. When a lease ends, its keys,
 //     locks, queued claims and pool blocks are released in the same command.
 //   - A command with a [Request] ID takes effect once; see that type for the limits.
+//   - No command sees a key whose TTL has ended by the command's [Time]. The expired keys
+//     are deleted first, in a revision of their own.
 //   - History is complete from the compacted revision on. A read or watch gets either
 //     all of it or [ErrCompacted].
 //
@@ -30,7 +32,7 @@
 // Compaction, lease expiry and the end of a lock delay are commands too. The leader,
 // which has a clock, decides when to propose them, based on Result and View. The cost
 // of a [Compact] is proportional to what it discards, so a long history should be
-// compacted in steps.
+// compacted in steps. Keys expire by the time with which the leader stamps each command.
 //
 // # Sources
 //

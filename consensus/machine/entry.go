@@ -34,6 +34,12 @@ type Entry struct {
 	Lease    LeaseID
 	Seq      Seq      // sequence number of the change that wrote this version
 	Modified crdt.HLC // timestamp of the command that wrote this version
+
+	// Deadline is the Time.Clock after which the key expires, or 0 if it has no TTL.
+	// Expires is the same instant in Unix milliseconds.
+	Deadline, Expires int64
+	// Flags and LockIndex are metadata that only programs set.
+	Flags, LockIndex uint64
 }
 
 // A Change is the effect of one command on one key. It is shared and must not be
@@ -44,6 +50,7 @@ type Change struct {
 	Revision Revision
 	Seq      Seq
 	Modified crdt.HLC
+	Expired  bool // the key was deleted because its TTL ended
 }
 
 // Key returns the key that changed.
@@ -69,7 +76,15 @@ func (c *Change) Size() int {
 
 // Size returns the number of bytes that e counts toward the size of a result. It is an
 // upper bound of the encoded size.
-func (e *Entry) Size() int { return 72 + len(e.Key) + len(e.Value) }
+func (e *Entry) Size() int {
+	if e.extended() {
+		return 72 + 36 + len(e.Key) + len(e.Value)
+	}
+	return 72 + len(e.Key) + len(e.Value)
+}
+
+// extended reports whether e uses fields that ProgramLevel added.
+func (e *Entry) extended() bool { return e.Deadline != 0 || e.Flags != 0 || e.LockIndex != 0 }
 
 // entry encodes or decodes *p. When decoding, it allocates the Entry.
 func (c *coder) entry(p **Entry) {
@@ -77,9 +92,14 @@ func (c *coder) entry(p **Entry) {
 		*p = new(Entry)
 	}
 	e := *p
-	c.fields(8, (*uint64)(&e.Create), (*uint64)(&e.Mod), &e.Version, (*uint64)(&e.Lease), (*uint64)(&e.Seq), (*uint64)(&e.Modified))
-	c.name(&e.Key)
-	c.bin(&e.Value, MaxValue)
+	extended := c.extensible(8, 4, e.extended())
+	c.uint((*uint64)(&e.Create), (*uint64)(&e.Mod), &e.Version, (*uint64)(&e.Lease), (*uint64)(&e.Seq), (*uint64)(&e.Modified))
+	c.key(&e.Key)
+	if c.bin(&e.Value, MaxValue); extended {
+		c.int(&e.Deadline, &e.Expires)
+		c.uint(&e.Flags, &e.LockIndex)
+		c.check(e.extended() && e.Deadline >= 0)
+	}
 }
 
 // A Span is the key range [Key, End). If End is empty, it is the single key Key. If End
@@ -138,8 +158,8 @@ func (s Span) Prefix() string {
 }
 
 func (c *coder) span(s *Span) {
-	c.str(&s.Key, MaxKey)
-	c.str(&s.End, MaxKey)
+	c.bound(&s.Key)
+	c.bound(&s.End)
 	c.check(s.Key != "" || s.End != "")
 }
 

@@ -1,6 +1,10 @@
 package machine
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/meshkv/meshkv/internal/program"
+)
 
 // Errors returned by commands and reads. A command that fails has no effect.
 var (
@@ -19,6 +23,9 @@ var (
 	// ErrLevel means that the command uses a feature that the keyspace has not enabled
 	// yet with a Raise command.
 	ErrLevel = errors.New("the keyspace does not support this command until all nodes run this version")
+	// ErrClock means that the command did not run, because the leader did not stamp it, or
+	// because expired keys must be deleted first. The proposer must send it again.
+	ErrClock = errors.New("the keyspace has not finished deleting expired keys")
 	// ErrCompacted means that the revision is older than the retained history.
 	ErrCompacted = errors.New("older than the retained history")
 	// ErrFutureRevision means that the keyspace has not reached the revision yet.
@@ -71,4 +78,5 @@ var (
 var resultErrors = [...]error{
 	nil, ErrTooLarge, ErrCompacted, ErrFutureRevision, ErrDuplicateKey, ErrKeyNotFound, ErrNoSpace, ErrLeaseNotFound, ErrLeaseExists,
 	ErrLocked, ErrLockKind, ErrNotHeld, ErrTooManyWaiters, ErrPoolNotFound, ErrPoolInUse, ErrPoolExhausted, ErrLeaseOwner,
+	program.ErrTooLarge,
 }

@@ -8,14 +8,37 @@ import "slices"
 // Lease must not be modified.
 type Lease struct {
 	ID  LeaseID
-	TTL uint64 // milliseconds, MinTTL to MaxTTL
+	TTL uint64 // milliseconds, MinTTL to MaxLongTTL
 	// Left is the remaining time from the last Checkpoint, in milliseconds, at most
 	// TTL. A new leader gives the lease this much time. 0 means the full TTL.
 	Left uint64
 	// Owner is the client that the lease was granted to, or empty if it belongs to the
 	// cluster itself.
-	Owner string
+	Owner   string
+	Options LeaseOptions
 }
+
+// LeaseOptions say what happens to the keys of a lease when it ends, whether it expires or
+// is revoked. Any value but zero requires ProgramLevel.
+type LeaseOptions struct {
+	// Release detaches the keys instead of deleting them.
+	Release bool
+	// LockDelay keeps programs from acquiring the keys for this many milliseconds, up to
+	// MaxTTL.
+	LockDelay uint64
+	// Info describes the lease, and has no effect.
+	Info string
+}
+
+func (o *LeaseOptions) code(c *coder) {
+	c.requireLevel(ProgramLevel)
+	c.uint(&o.LockDelay)
+	c.bool(&o.Release)
+	c.str(&o.Info, MaxLeaseInfo)
+	c.check(o.LockDelay <= MaxTTL && *o != LeaseOptions{})
+}
+
+func (l *Lease) cost() uint64 { return leaseCost + uint64(len(l.Options.Info)) }
 
 // An attachment binds a live key to a lease.
 type attachment struct {
@@ -52,15 +75,20 @@ type Grant struct {
 	// ID is the new lease's ID. If it is 0, an unused ID is generated from the
 	// command's index and the epoch.
 	ID LeaseID
-	// TTL is in milliseconds, MinTTL to MaxTTL.
-	TTL uint64
+	// TTL is in milliseconds, MinTTL to MaxLongTTL.
+	TTL     uint64
+	Options LeaseOptions
 }
 
 func (*Grant) kind() kind { return kindGrant }
 
 func (g *Grant) code(c *coder) {
-	c.fields(2, (*uint64)(&g.ID), &g.TTL)
-	c.check(g.ID <= maxLeaseID && g.TTL >= MinTTL && g.TTL <= MaxTTL)
+	extended := c.extensible(2, 3, g.Options != LeaseOptions{})
+	if c.uint((*uint64)(&g.ID), &g.TTL); extended {
+		g.Options.code(c)
+	}
+	c.check(g.ID <= maxLeaseID && g.TTL >= MinTTL)
+	c.checkLeaseTime(g.TTL)
 }
 
 // leasesPerEpoch is the number of generated lease IDs reserved for each epoch (see
@@ -77,18 +105,17 @@ func (g *Grant) apply(m *Machine, res *Result) {
 			continue // skip IDs that are in use
 		}
 	}
-	switch {
+	switch l := (&Lease{ID: id, TTL: g.TTL, Options: g.Options}); {
 	case m.Lease(id) != nil:
 		res.Err = ErrLeaseExists
-	case !m.fits(leaseCost):
+	case !m.fits(l.cost()):
 		res.Err = ErrNoSpace
 	default:
-		l := &Lease{ID: id, TTL: g.TTL}
 		if m.caller != nil {
 			l.Owner = m.caller.Client
 		}
 		m.leases.Set(l)
-		m.bytes += leaseCost
+		m.bytes += l.cost()
 		res.Lease = id
 	}
 }
@@ -157,7 +184,7 @@ func (c *Checkpoint) code(x *coder) {
 	leases := ensureSlice(&c.Leases, x.array(len(c.Leases), MaxExpired))
 	for i := range leases {
 		x.fields(2, (*uint64)(&leases[i].ID), &leases[i].Left)
-		x.check(leases[i].Left <= MaxTTL)
+		x.checkLeaseTime(leases[i].Left)
 	}
 	x.check(len(leases) > 0)
 }
@@ -177,13 +204,22 @@ func (c *Checkpoint) apply(m *Machine, _ *Result) {
 func (m *Machine) endLeases(ids []LeaseID, expired bool, res *Result) {
 	b := batch{m: m}
 	for _, id := range ids {
+		l := m.Lease(id)
 		for _, key := range m.Attached(id) {
-			e, _ := m.live.Get(&Entry{Key: key})
-			b.remove(e)
+			if e, _ := m.live.Get(&Entry{Key: key}); l.Options.Release {
+				detached := *e
+				detached.Lease = 0
+				b.put(&detached)
+			} else {
+				b.remove(e)
+			}
+			if l.Options.LockDelay > 0 {
+				m.startDelay(key, m.time.Clock+int64(l.Options.LockDelay))
+			}
 		}
 		m.freeOwned(id)
-		m.leases.Delete(&Lease{ID: id})
-		m.bytes -= leaseCost
+		m.leases.Delete(l)
+		m.bytes -= l.cost()
 	}
 	res.Changes = b.commit()
 	m.endClaims(ids, expired, res)

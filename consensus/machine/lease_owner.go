@@ -43,13 +43,16 @@ func (o *Owned) apply(m *Machine, res *Result) {
 	m.caller = nil
 }
 
+// mayUse reports whether the client o may use l. A nil o is the cluster itself.
+func (o *Owned) mayUse(l *Lease) bool { return o == nil || o.Any || l.Owner == o.Client }
+
 // checkLease returns an error if the current command may not use a lease, because the
 // lease does not exist or belongs to another client.
 func (m *Machine) checkLease(id LeaseID) error {
 	switch l := m.Lease(id); {
 	case l == nil:
 		return ErrLeaseNotFound
-	case m.caller != nil && !m.caller.Any && l.Owner != m.caller.Client:
+	case !m.caller.mayUse(l):
 		return ErrLeaseOwner
 	}
 	return nil

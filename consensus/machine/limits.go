@@ -1,9 +1,13 @@
 package machine
 
+import "github.com/meshkv/meshkv/internal/program"
+
 // Limits. All replicas must enforce the same limits, so they are not configurable.
 const (
 	// MaxKey is the maximum length of a key, lock name or pool name, in bytes.
 	MaxKey = 1024
+	// MaxLongKey is the maximum length of a key from ProgramLevel on, in bytes.
+	MaxLongKey = program.MaxKey
 	// MaxValue is the maximum length of a value, in bytes. Keyspaces at feature level 0
 	// have a lower limit; see Raise.
 	MaxValue = 3 << 19
@@ -26,6 +30,12 @@ const (
 	DefaultQuota = 2 << 30
 	// MinTTL and MaxTTL bound the TTL of a lease, in milliseconds.
 	MinTTL, MaxTTL = 1000, 24 * 3600 * 1000
+	// MaxLongTTL replaces MaxTTL for leases from ProgramLevel on. It is etcd's limit.
+	MaxLongTTL = 9_000_000_000 * 1000
+	// MaxLeaseInfo is the maximum length of LeaseOptions.Info, in bytes.
+	MaxLeaseInfo = 4096
+	// MaxExpiredKeys is the maximum number of expired keys that one command deletes.
+	MaxExpiredKeys = 4096
 	// MaxExpired is the maximum number of leases in one Expire or Checkpoint.
 	MaxExpired = 1024
 	// MaxWaiters is the maximum length of a lock's queue.

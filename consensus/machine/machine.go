@@ -44,9 +44,15 @@ func (m *Machine) Apply(index uint64, cmd []byte) Result {
 	if answered {
 		return recorded
 	}
+	expired, ready := m.advanceClock(&c)
+	if !ready {
+		return Result{Err: ErrClock, Revision: m.revision, Changes: expired}
+	}
 	m.wall = c.Wall
 	var res Result
-	c.Body.apply(m, &res)
+	if c.Body.apply(m, &res); expired != nil {
+		res.Changes = append(expired, res.Changes...)
+	}
 	res.Revision = m.revision
 	m.record(client, c.Request, &res)
 	return res

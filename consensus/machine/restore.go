@@ -105,7 +105,7 @@ func (rs *restorer) head(r *coder) (records uint64) {
 	var k, version uint64
 	r.uint(&k, &version)
 	r.check(recordKind(k) == recordHead)
-	if rs.level = version - snapshotVersion; r.err == nil && rs.level > floorLevel {
+	if rs.level = version - snapshotVersion; r.err == nil && rs.level > ProgramLevel {
 		r.fail(ErrUnknownVersion)
 	}
 	r.check(n == rs.headFields())
@@ -133,13 +133,13 @@ func (rs *restorer) record(r *coder) {
 		r.entry(&e)
 		insertUnique(r, rs.live, e)
 		rs.entry(r, e)
-	case k == recordChange && n == 6:
-		rs.change(r)
-	case k == recordLease && n >= 3 && n <= 5:
+	case k == recordChange && (n == 6 || n == 7):
+		rs.change(r, n)
+	case k == recordLease && (n >= 3 && n <= 5 || n == 8):
 		l := &Lease{}
 		r.lease(l, n)
 		insertUnique(r, rs.leases, l)
-		rs.bytes += leaseCost
+		rs.bytes += l.cost()
 	case k == recordClaim && n == 11:
 		rs.claim(r)
 	case k == recordPool && n == 4:
@@ -157,6 +157,12 @@ func (rs *restorer) record(r *coder) {
 		insertUnique(r, rs.lru, c)
 	case k == recordResult && n == 4:
 		rs.result(r)
+	case k == recordDelay && n == 3:
+		t := timer{delay: true}
+		r.delay(&t)
+		insertUnique(r, rs.delays, t)
+		insertUnique(r, rs.timers, t)
+		rs.bytes += t.delayCost()
 	default:
 		r.fail(ErrMalformed)
 	}
@@ -173,9 +179,9 @@ func (rs *restorer) entry(r *coder, e *Entry) {
 	rs.bytes += e.cost()
 }
 
-func (rs *restorer) change(r *coder) {
+func (rs *restorer) change(r *coder, n int) {
 	c, put := &Change{}, false
-	r.change(c, &put)
+	r.change(c, &put, n)
 	r.check(put || c.Prev != nil)
 	r.check(c.Revision >= rs.compacted && c.Revision <= rs.revision && c.Seq <= rs.seq)
 	insertUnique(r, rs.log, c)
@@ -256,8 +262,8 @@ func (rs *restorer) result(r *coder) {
 	rs.resultBytes += uint64(len(rec.result))
 }
 
-// finish links changes to their entries and keys to their leases, and checks that the
-// records are consistent with each other.
+// finish links changes to their entries and keys to their leases and timers, and checks
+// that the records are consistent with each other.
 func (rs *restorer) finish() error {
 	ok := rs.bytes == rs.total
 	for _, c := range rs.nexts {
@@ -268,6 +274,9 @@ func (rs *restorer) finish() error {
 		c.Next = e
 	}
 	rs.live.Scan(func(e *Entry) bool {
+		if e.Deadline != 0 {
+			rs.timers.Set(timer{deadline: e.Deadline, key: e.Key})
+		}
 		if e.Lease != 0 {
 			rs.attached.Set(attachment{e.Lease, e.Key})
 			ok = ok && rs.Lease(e.Lease) != nil

@@ -1,6 +1,10 @@
 package machine
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/meshkv/meshkv/internal/program"
+)
 
 // A Result is the outcome of a command. Fields that do not apply to the command are
 // zero.
@@ -18,8 +22,11 @@ type Result struct {
 	Token Token     // set by Allocate; also by Acquire and Abort if the lock was granted
 	First uint64    // set by Allocate: the block's first integer
 
+	Outcome *program.Outcome // set by Run
+
 	// Changes and Locks list the command's effects in order, for notifying watches and
-	// lock waiters. They are empty in a duplicate.
+	// lock waiters. They are empty in a duplicate. Changes starts with the keys that
+	// expired before the command ran, even if it failed.
 	Changes []*Change
 	Locks   []LockEvent
 }
@@ -70,7 +77,7 @@ func (res *Result) UnmarshalBinary(b []byte) error {
 // error's code is its index. The codes of the second list start at rejectedCodeBase.
 // That list has the errors of commands that were rejected before they ran; such results
 // are never recorded for deduplication.
-var errorCodes = [...][]error{resultErrors[:], {ErrMalformed, ErrRequestForgotten, ErrApplied, ErrLevel}}
+var errorCodes = [...][]error{resultErrors[:], {ErrMalformed, ErrRequestForgotten, ErrApplied, ErrLevel, ErrClock}}
 
 const rejectedCodeBase = 1 << 16
 
@@ -82,7 +89,8 @@ func (c *coder) result(res *Result) {
 			code = uint64(i*rejectedCodeBase + at)
 		}
 	}
-	c.fields(6, &code, (*uint64)(&res.Revision), (*uint64)(&res.Lease), (*uint64)(&res.Token), &res.First)
+	extended := c.extensible(6, 1, res.Outcome != nil)
+	c.uint(&code, (*uint64)(&res.Revision), (*uint64)(&res.Lease), (*uint64)(&res.Token), &res.First)
 	list, at := code/rejectedCodeBase, code%rejectedCodeBase
 	if c.check(list < uint64(len(errorCodes)) && at < uint64(len(errorCodes[list]))); c.err != nil {
 		return
@@ -90,7 +98,12 @@ func (c *coder) result(res *Result) {
 	if c.Encoder == nil {
 		res.Err = errorCodes[list][at]
 	}
-	c.txnResult(&res.Txn, 1)
+	if c.txnResult(&res.Txn, 1); extended {
+		if res.Outcome == nil {
+			res.Outcome = new(program.Outcome)
+		}
+		c.embedded(res.Outcome, maxRecord)
+	}
 }
 
 func (c *coder) txnResult(t *TxnResult, depth int) {

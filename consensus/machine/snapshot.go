@@ -38,6 +38,7 @@ const (
 	recordBlock
 	recordClient
 	recordResult
+	recordDelay
 )
 
 // Snapshot writes the whole state in the format that Machine.Restore reads.
@@ -93,7 +94,7 @@ func (v *View) stream(to io.Writer) (sum uint64, err error) {
 // records returns the number of snapshot records after the header.
 func (s *state) records() int {
 	return s.live.Len() + s.log.Len() + s.leases.Len() + s.held.Len() + s.queued.Len() + s.pools.Len() + s.blocks.Len() +
-		s.clients.Len() + s.results
+		s.clients.Len() + s.results + s.delays.Len()
 }
 
 func (s *state) writeRecords(st *snapshotWriter) {
@@ -108,16 +109,22 @@ func (s *state) writeRecords(st *snapshotWriter) {
 		return st.flush()
 	})
 	s.log.Scan(func(c *Change) bool {
-		st.begin(recordChange, 6)
-		put := c.Next != nil
-		st.change(c, &put)
+		n, put := 6, c.Next != nil
+		if c.Expired {
+			n = 7
+		}
+		st.begin(recordChange, n)
+		st.change(c, &put, n)
 		return st.flush()
 	})
 	s.leases.Scan(func(l *Lease) bool {
-		n := 3 // Left and Owner are omitted if they are zero
-		if l.Owner != "" {
+		n := 3 // trailing fields are omitted if they are zero
+		switch {
+		case l.Options != LeaseOptions{}:
+			n = 8
+		case l.Owner != "":
 			n = 5
-		} else if l.Left != 0 {
+		case l.Left != 0:
 			n = 4
 		}
 		st.begin(recordLease, n)
@@ -155,6 +162,11 @@ func (s *state) writeRecords(st *snapshotWriter) {
 		}
 		return true
 	})
+	s.delays.Scan(func(t timer) bool {
+		st.begin(recordDelay, 3)
+		st.delay(&t)
+		return st.flush()
+	})
 }
 
 // The following methods encode or decode the fields that follow a record's kind.
@@ -164,12 +176,19 @@ func (c *coder) head(s *state, bytes, records *uint64) {
 	if s.level >= floorLevel {
 		c.uint(&s.floor, &s.leaseOffset)
 	}
+	if s.level >= ProgramLevel {
+		c.int(&s.time.Clock, &s.time.Offset)
+		c.check(s.time == Time{} || s.time == s.time.clamp())
+	}
 	c.check(s.revision > 0 && s.compacted <= s.revision)
 }
 
 // headFields returns the number of fields in the head record, including kind and version.
 func (s *state) headFields() int {
-	if s.level >= floorLevel {
+	switch {
+	case s.level >= ProgramLevel:
+		return 16
+	case s.level >= floorLevel:
 		return 14
 	}
 	return 12
@@ -177,12 +196,21 @@ func (s *state) headFields() int {
 
 // change encodes or decodes a Change. The flag *put is true if the change has a Next
 // entry. That entry is stored elsewhere: in its own record, or as the Prev of the key's
-// next change.
-func (c *coder) change(x *Change, put *bool) {
+// next change. The record has n fields, including its kind.
+func (c *coder) change(x *Change, put *bool, n int) {
 	c.uint((*uint64)(&x.Revision), (*uint64)(&x.Seq), (*uint64)(&x.Modified))
 	if c.bool(put); c.present(x.Prev != nil) {
 		c.entry(&x.Prev)
 	}
+	if n > 6 {
+		c.bool(&x.Expired)
+		c.check(x.Expired && !*put)
+	}
+}
+
+func (c *coder) delay(t *timer) {
+	c.int(&t.deadline)
+	c.key(&t.key)
 }
 
 // lease encodes or decodes a lease record that has n fields, including its kind.
@@ -194,7 +222,10 @@ func (c *coder) lease(l *Lease, n int) {
 	if n > 4 {
 		c.str(&l.Owner, maxOwner)
 	}
-	c.check(l.Left <= l.TTL && (n > 4) == (l.Owner != ""))
+	if n > 5 {
+		l.Options.code(c)
+	}
+	c.check(l.Left <= l.TTL && (n != 5 || l.Owner != ""))
 }
 
 func (c *coder) claim(x *claim) {

@@ -28,7 +28,8 @@ type state struct {
 	quota       uint64
 	level       uint64 // feature level, which determines the commands that are accepted; see Raise
 	floor       uint64 // revisions, tokens and lease IDs continue above this value after a restore or recovery
-	leaseOffset uint64 // added to the command index to generate a lease ID, after an Advance
+	leaseOffset uint64 // added to the command index to generate a lease ID, after an Advance or a Raise to ProgramLevel
+	time        Time   // the latest stamp; zero below ProgramLevel
 	bytes       uint64 // derived: bytes that count against the quota
 	history     uint64 // derived: the part of bytes that compaction can free
 
@@ -37,6 +38,8 @@ type state struct {
 	log      *tree[*Change]    // the history, by revision and Seq
 	leases   *tree[*Lease]     // by ID
 	attached *tree[attachment] // derived: keys that are bound to a lease, by lease
+	delays   *tree[timer]      // lock delays of keys, by key
+	timers   *tree[timer]      // derived: TTLs and lock delays of keys, by deadline
 
 	locks  *tree[*lock]  // derived: per-lock summaries, by name
 	held   *tree[*claim] // granted lock requests, by lock name and token
@@ -65,6 +68,8 @@ func newState() state {
 		}),
 		leases:   newTree(func(a, b *Lease) bool { return a.ID < b.ID }),
 		attached: newTree(attachment.less),
+		delays:   newTree(func(a, b timer) bool { return a.key < b.key }),
+		timers:   newTree(timer.less),
 		locks:    newTree(func(a, b *lock) bool { return a.name < b.name }),
 		held: newTree(func(a, b *claim) bool {
 			c := strings.Compare(a.name, b.name)
@@ -89,6 +94,7 @@ func (s *state) copy() state {
 	c := *s
 	c.live, c.past, c.log = s.live.Copy(), s.past.Copy(), s.log.Copy()
 	c.leases, c.attached = s.leases.Copy(), s.attached.Copy()
+	c.delays, c.timers = s.delays.Copy(), s.timers.Copy()
 	c.locks, c.held, c.queued, c.claims = s.locks.Copy(), s.held.Copy(), s.queued.Copy(), s.claims.Copy()
 	c.pools, c.blocks, c.owned, c.free = s.pools.Copy(), s.blocks.Copy(), s.owned.Copy(), s.free.Copy()
 	c.clients, c.lru = s.clients.Copy(), s.lru.Copy()

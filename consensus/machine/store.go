@@ -11,10 +11,10 @@ type batch struct {
 	growth  uint64 // bytes that the batch's puts add to the quota usage
 }
 
-// put writes a new version of key, and returns the previous one. lease must be 0 or
-// exist.
-func (b *batch) put(key string, value []byte, lease LeaseID) (prev *Entry) {
-	e := &Entry{Key: key, Value: value, Create: b.m.revision + 1, Mod: b.m.revision + 1, Version: 1, Lease: lease}
+// put stores e as the new version of its key, and returns the previous one. It sets the
+// revisions, version and timestamp of e. e.Lease must be 0 or exist.
+func (b *batch) put(e *Entry) (prev *Entry) {
+	e.Create, e.Mod, e.Version = b.m.revision+1, b.m.revision+1, 1
 	if prev, _ = b.m.live.Set(e); prev != nil { // e can still be modified, because no reader has seen it
 		e.Create, e.Version = prev.Create, prev.Version+1
 	}
@@ -23,10 +23,12 @@ func (b *batch) put(key string, value []byte, lease LeaseID) (prev *Entry) {
 	return prev
 }
 
-// remove deletes the live entry e.
-func (b *batch) remove(e *Entry) {
+// remove deletes the live entry e, and returns that change.
+func (b *batch) remove(e *Entry) *Change {
 	b.m.live.Delete(e)
-	b.add(&Change{Prev: e, Revision: b.m.revision + 1})
+	c := &Change{Prev: e, Revision: b.m.revision + 1}
+	b.add(c)
+	return c
 }
 
 // add appends a change to the batch. It assigns the Seq and timestamp right away,
@@ -68,6 +70,7 @@ func (b *batch) commit() []*Change {
 		m.log.Load(c) // Load is a fast append: c sorts last
 		m.bytes += c.cost()
 		m.history += c.historyCost()
+		m.trackExpiry(c)
 		if c.Prev != nil && c.Prev.Lease != 0 {
 			m.attached.Delete(attachment{c.Prev.Lease, c.Prev.Key})
 		}

@@ -3,6 +3,8 @@ package machine
 import (
 	"cmp"
 	"slices"
+
+	"github.com/meshkv/meshkv/internal/program"
 )
 
 // A Txn is a transaction. If all Compares hold, it runs Then, and otherwise Else.
@@ -34,7 +36,9 @@ const (
 	opDelete
 	opGet
 	opTxn
-	opTxnFirst // a transaction nested in one that has ComparesFirst set
+	opTxnFirst   // a transaction nested in one that has ComparesFirst set
+	opPutTTL     // a Put with a TTL
+	opGetOrdered // a Get with an Order
 )
 
 // A Put writes one key.
@@ -44,8 +48,11 @@ type Put struct {
 	// Lease binds the key to a lease, which deletes the key when it ends. 0 detaches
 	// the key from its previous lease.
 	Lease LeaseID
-	// KeepValue and KeepLease preserve the key's current value and lease. They fail
-	// with ErrKeyNotFound if the key does not exist.
+	// TTL deletes the key after this many milliseconds. 0 removes its previous TTL. Any
+	// other value requires ProgramLevel.
+	TTL uint64
+	// KeepValue preserves the key's current value and metadata, and KeepLease its lease
+	// and TTL. They fail with ErrKeyNotFound if the key does not exist.
 	KeepValue, KeepLease bool
 	// Prev returns the replaced entry in the result.
 	Prev bool
@@ -74,11 +81,25 @@ type Get struct {
 	NoEntries bool
 	// KeysOnly omits the values.
 	KeysOnly bool
+	// Order applies only in a transaction.
+	Order Order
 }
 
-func (*Put) op() opKind    { return opPut }
+func (op *Put) op() opKind {
+	if op.TTL != 0 {
+		return opPutTTL
+	}
+	return opPut
+}
+
+func (op *Get) op() opKind {
+	if op.Order != (Order{}) {
+		return opGetOrdered
+	}
+	return opGet
+}
+
 func (*Delete) op() opKind { return opDelete }
-func (*Get) op() opKind    { return opGet }
 func (*Txn) op() opKind    { return opTxn }
 
 // A Compare is a condition that must hold for every key in a span. For a missing key,
@@ -189,11 +210,13 @@ var opFormats = [...]struct {
 	fields int
 	make   func() Op
 }{
-	opPut:      {7, func() Op { return new(Put) }},
-	opDelete:   {4, func() Op { return new(Delete) }},
-	opGet:      {8, func() Op { return new(Get) }},
-	opTxn:      {2, func() Op { return new(Txn) }},
-	opTxnFirst: {2, func() Op { return new(Txn) }},
+	opPut:        {7, func() Op { return new(Put) }},
+	opDelete:     {4, func() Op { return new(Delete) }},
+	opGet:        {8, func() Op { return new(Get) }},
+	opTxn:        {2, func() Op { return new(Txn) }},
+	opTxnFirst:   {2, func() Op { return new(Txn) }},
+	opPutTTL:     {8, func() Op { return new(Put) }},
+	opGetOrdered: {9, func() Op { return new(Get) }},
 }
 
 // op encodes or decodes one operation, and returns its kind. When encoding, the
@@ -204,7 +227,7 @@ func (c *coder) op(op *Op, first bool) (k opKind) {
 			k = opTxnFirst
 		}
 	}
-	n := c.array(opFormats[k].fields, 8)
+	n := c.array(opFormats[k].fields, 9)
 	c.uint((*uint64)(&k))
 	if c.check(k > 0 && k < opKind(len(opFormats)) && n == opFormats[k].fields); c.err != nil {
 		return k
@@ -215,14 +238,23 @@ func (c *coder) op(op *Op, first bool) (k opKind) {
 	if *op == nil {
 		*op = opFormats[k].make()
 	}
-	(*op).code(c)
+	switch (*op).code(c); k {
+	case opPutTTL:
+		put := (*op).(*Put)
+		c.requireLevel(ProgramLevel)
+		c.uint(&put.TTL)
+		c.check(put.TTL > 0 && put.TTL <= program.MaxTime && !put.KeepLease)
+	case opGetOrdered:
+		c.requireLevel(ProgramLevel)
+		(*op).(*Get).Order.code(c)
+	}
 	return k
 }
 
 func (op *Put) code(c *coder) {
 	c.uint((*uint64)(&op.Lease))
 	c.bool(&op.KeepValue, &op.KeepLease, &op.Prev)
-	c.name(&op.Key)
+	c.key(&op.Key)
 	c.value(&op.Value)
 }
 

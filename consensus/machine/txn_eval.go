@@ -95,7 +95,10 @@ func (t *Txn) do(ev *evaluation, res *OpResult) {
 }
 
 func (op *Put) do(ev *evaluation, res *OpResult) {
-	value, lease := op.Value, op.Lease
+	next := &Entry{Key: op.Key, Value: op.Value, Lease: op.Lease}
+	if op.TTL != 0 {
+		next.Deadline, next.Expires = ev.m.time.Clock+int64(op.TTL), ev.m.time.Wall()+int64(op.TTL)
+	}
 	if op.KeepValue || op.KeepLease {
 		e, ok := ev.m.live.Get(&Entry{Key: op.Key})
 		if !ok {
@@ -103,18 +106,18 @@ func (op *Put) do(ev *evaluation, res *OpResult) {
 			return
 		}
 		if op.KeepValue {
-			value = e.Value
+			next.Value, next.Flags, next.LockIndex = e.Value, e.Flags, e.LockIndex
 		}
 		if op.KeepLease {
-			lease = e.Lease
+			next.Lease, next.Deadline, next.Expires = e.Lease, e.Deadline, e.Expires
 		}
 	}
-	if lease != 0 && !op.KeepLease {
-		if ev.err = ev.m.checkLease(lease); ev.err != nil {
+	if op.Lease != 0 && !op.KeepLease {
+		if ev.err = ev.m.checkLease(op.Lease); ev.err != nil {
 			return
 		}
 	}
-	if prev := ev.put(op.Key, value, lease); op.Prev && prev != nil {
+	if prev := ev.put(next); op.Prev && prev != nil {
 		ev.appendEntry(prev, res)
 	}
 }
@@ -143,7 +146,13 @@ func (op *Get) do(ev *evaluation, res *OpResult) {
 	if op.Revision == 0 {
 		rev = ev.m.revision + 1 // include this command's own writes
 	}
-	ev.m.scan(op.Span, rev, func(e *Entry) bool { return ev.visit() && op.collect(e, res) && ev.countCollected(e, op, res) })
+	if op.Order != (Order{}) {
+		ev.getOrdered(op, rev, res)
+		return
+	}
+	ev.m.scan(op.Span, rev, func(e *Entry) bool {
+		return ev.visit() && op.collect(ev.m.current(e), res) && ev.countCollected(e, op, res)
+	})
 }
 
 // countCollected adds the size of e, which Get.collect has just appended, to the size

@@ -104,7 +104,7 @@ func TestTxnLimits(t *testing.T) {
 		"above 1.5 MiB": {big(MaxValue+1, 1), ErrMalformed},
 		"3 MiB in all":  {big(MaxValue, 2), ErrTooLarge},
 		"empty key":     {&Txn{Then: []Op{&Put{}}}, ErrMalformed},
-		"long key":      {puts(string(make([]byte, MaxKey+1))), ErrMalformed},
+		"long key":      {puts(string(make([]byte, MaxLongKey+1))), ErrMalformed},
 		"longest key":   {puts(string(make([]byte, MaxKey))), nil},
 		"empty span":    {&Txn{Then: []Op{&Get{}}}, ErrMalformed},
 		"everything":    {&Txn{Then: []Op{&Get{Span: Prefix("")}}}, nil},

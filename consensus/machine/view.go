@@ -43,7 +43,7 @@ func (s *state) resolveRevision(rev Revision) (Revision, error) {
 // Get returns the latest version of key, or nil.
 func (v *View) Get(key string) *Entry {
 	e, _ := v.live.Get(&Entry{Key: key})
-	return e
+	return v.current(e)
 }
 
 // All iterates over the latest version of every key, in key order.
@@ -60,7 +60,7 @@ func (v *View) Range(op *Get) (OpResult, error) {
 	if rev == v.revision {
 		rev++ // scan reads only the live entries if rev is above the current revision, which is faster
 	}
-	v.scan(op.Span, rev, func(e *Entry) bool { return op.collect(e, &res) })
+	v.scan(op.Span, rev, func(e *Entry) bool { return op.collect(v.current(e), &res) })
 	return res, nil
 }
 

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// historyAge is the maximum time for which history is retained.
+	// historyAge is the default of Config.HistoryRetention.
 	historyAge = time.Hour
-	// historySamples is the number of revision samples per historyAge. It sets the
+	// historySamples is the number of revision samples per retention period. It sets the
 	// precision of age-based compaction.
 	historySamples = 60
 	// compactInterval is how often the leader checks whether history needs compacting.
@@ -31,7 +31,7 @@ const (
 // as the limits allow, so that a client that was disconnected, such as a restarting
 // Kubernetes API server, can catch up. The limits are:
 //
-//   - an age of historyAge;
+//   - an age of Config.HistoryRetention;
 //   - a quarter of the quota;
 //   - half of the quota that live data leaves free;
 //   - Config.HistoryRoom.
@@ -53,12 +53,12 @@ func newCompactor(r *Replica) *compactor { return &compactor{r: r} }
 // target returns the oldest revision to retain. It also records a sample of the current
 // revision if one is due.
 func (c *compactor) target(now time.Time, view *machine.View) machine.Revision {
-	st := view.Status()
-	if n := len(c.samples); n == 0 || now.Sub(c.samples[n-1].at) >= historyAge/historySamples {
+	st, age := view.Status(), c.r.cfg.HistoryRetention
+	if n := len(c.samples); age > 0 && (n == 0 || now.Sub(c.samples[n-1].at) >= age/historySamples) {
 		c.samples = append(c.samples, sample{now, st.Revision})
 	}
 	goal := st.Compacted
-	for len(c.samples) > 0 && now.Sub(c.samples[0].at) >= historyAge {
+	for len(c.samples) > 0 && now.Sub(c.samples[0].at) >= age {
 		goal = max(goal, c.samples[0].revision)
 		c.samples = c.samples[1:]
 	}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ func TestCompactionTarget(t *testing.T) {
 		data        int // number of keys that are never overwritten
 		at          int // changes per revision
 		age         time.Duration
+		retention   time.Duration
 		room        uint64
 		quota       uint64
 		least, most int // expected range of retained changes
@@ -34,6 +36,8 @@ func TestCompactionTarget(t *testing.T) {
 		{name: "quota reached", changes: 400, data: 600, at: 1, quota: 1000 * each, least: 1, most: 1},
 		{name: "memory", changes: 500, at: 1, room: 100 * each, quota: 10_000 * each, least: 90, most: 100},
 		{name: "old", changes: 500, at: 1, age: time.Hour, quota: 10_000 * each, least: 100, most: 100},
+		{name: "short retention", changes: 500, at: 1, age: time.Minute, retention: time.Minute, quota: 10_000 * each, least: 100, most: 100},
+		{name: "no limit on age", changes: 500, at: 1, age: 1000 * time.Hour, retention: -1, quota: 10_000 * each, least: 500, most: 500},
 	} {
 		m, index := machine.New(), uint64(0)
 		apply := func(b machine.Body) {
@@ -57,7 +61,7 @@ func TestCompactionTarget(t *testing.T) {
 		if tt.room > 0 {
 			room = func(uint64) uint64 { return tt.room }
 		}
-		h := newCompactor(&Replica{cfg: Config{HistoryRoom: room}})
+		h := newCompactor(&Replica{cfg: Config{HistoryRoom: room, HistoryRetention: cmp.Or(tt.retention, historyAge)}})
 		for i := range tt.changes / tt.at {
 			apply(txn)
 			if i == 399 {

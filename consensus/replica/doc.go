@@ -12,7 +12,8 @@
 //     the retries cannot resolve it in time.
 //   - Watches. A [Watcher] reads the state machine's history, so it needs no queue and
 //     misses no event. A caller that waits for a lock watches the local state too.
-//   - Leader tasks: expiring lease sessions and lock delays, and compacting history.
+//   - Leader tasks: running the keyspace's clock, expiring keys, lease sessions and lock
+//     delays, and compacting history.
 //
 // A [Log] lets several keyspaces share one Raft group. Replicas send RPCs through a
 // [Caller], and handle them in [Replica.Serve].

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
@@ -43,6 +45,8 @@ type outcome struct {
 // A state is one keyspace's state machine, together with the watches and calls that
 // wait on it. It implements group.FSM.
 type state struct {
+	hasClock atomic.Bool // the keyspace has reached machine.ProgramLevel
+
 	mu        sync.Mutex // protects the fields below
 	machine   *machine.Machine
 	applied   uint64 // index of the last applied command
@@ -51,6 +55,7 @@ type state struct {
 	halted    bool   // a command from a newer version was found; applies and reads now fail
 	closed    bool
 	done      chan struct{} // closed when the state is closed or halted
+	stampedAt time.Time     // when the state machine's clock last advanced
 	notifier  notifier
 	origins   origins
 	waiters   map[chan struct{}]uint64 // each channel is closed when applied reaches its value; one per batch of reads
@@ -129,7 +134,7 @@ func (s *state) Apply(_ uint64, entry []byte) any {
 		return errNewerVersion
 	}
 	var outcomes []outcome
-	floor := s.machine.Floor()
+	floor, clock := s.machine.Floor(), s.machine.Time().Clock
 	splitEntry(entry, func(cmd []byte) {
 		if s.halted {
 			return
@@ -155,12 +160,22 @@ func (s *state) Apply(_ uint64, entry []byte) any {
 		// history. Wake the watches, so that they report ErrCompacted.
 		s.notifier.wakeAll()
 	}
+	s.noteClock(clock)
 	s.notifier.flush()
 	s.wake()
 	if s.onApplied != nil {
 		s.onApplied(outcomes)
 	}
 	return outcomes
+}
+
+// noteClock updates hasClock and stampedAt after a change of the state machine, whose clock
+// had the given value before. The caller must hold mu.
+func (s *state) noteClock(before int64) {
+	s.hasClock.Store(s.machine.Status().Level >= machine.ProgramLevel)
+	if s.machine.Time().Clock != before {
+		s.stampedAt = time.Now()
+	}
 }
 
 // wake releases the waiters whose index has been applied. The caller must hold mu.
@@ -242,6 +257,7 @@ func (s *state) Restore(r io.Reader) error {
 // caller must hold mu.
 func (s *state) replaceMachine(m *machine.Machine, applied uint64) {
 	s.machine, s.applied = m, applied
+	s.noteClock(0)
 	s.notifier.wakeAll()
 	s.abandonMarkers()
 	s.wake()

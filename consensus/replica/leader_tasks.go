@@ -16,8 +16,8 @@ import (
 	"github.com/meshkv/meshkv/internal/wait"
 )
 
-// leaderTasks runs the leader's background work: expiring leases and lock delays, and
-// compacting history. It is active only while this replica is the leader.
+// leaderTasks runs the leader's background work: expiring keys, leases and lock delays,
+// and compacting history. It is active only while this replica is the leader.
 type leaderTasks struct {
 	r *Replica
 
@@ -29,12 +29,16 @@ type leaderTasks struct {
 }
 
 func newLeaderTasks(r *Replica) *leaderTasks {
+	r.time.wake = make(chan struct{}, 1)
 	return &leaderTasks{r: r, changed: make(chan struct{}), wake: make(chan struct{}, 1)}
 }
 
 // onApplied passes new leases and lock delays to the keeper, which tracks their
 // deadlines. It is called in log order. The caller must hold state.mu.
 func (t *leaderTasks) onApplied(outcomes []outcome) {
+	if t.r.state.hasClock.Load() {
+		t.r.time.onStamp(t.r)
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.keeper == nil {
@@ -189,6 +193,9 @@ func (t *leaderTasks) lead(ctx context.Context, term uint64) {
 		return
 	}
 	defer t.dropKeeper()
+	clock := t.r.startClock()
+	defer t.r.time.clock.Store(nil)
+	work.Go(func() { t.r.expireKeys(ctx, clock) })
 	work.Go(func() {
 		t.setQuota(ctx)
 		newCompactor(t.r).run(ctx)
@@ -335,12 +342,17 @@ func (t *leaderTasks) report(e keeper.Effects, err error) {
 // proposeInternal proposes a command that the leader itself issues. It waits for the
 // outcome without a deadline.
 func (r *Replica) proposeInternal(body machine.Body) error {
+	return r.proposeAsLeader(context.Background(), body)
+}
+
+// proposeAsLeader is like proposeInternal, but stops waiting when ctx is done.
+func (r *Replica) proposeAsLeader(ctx context.Context, body machine.Body) error {
 	c := machine.Command{Wall: r.cfg.now().UnixMilli(), Body: body}
 	cmd, err := c.AppendBinary(nil)
 	if err != nil {
 		return err
 	}
-	o, err := r.batcher.propose(context.Background(), r.to, cmd)
+	o, err := r.propose(ctx, cmd)
 	if err == nil {
 		err = o.result.Err
 	}

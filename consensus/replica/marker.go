@@ -108,6 +108,7 @@ func (r *Replica) Digest(ctx context.Context, marker []byte) (digest uint64, rev
 // captureIfMarker captures the state for a replica comparison, if cmd was passed to
 // ExpectMarker. The caller must hold mu.
 func (s *state) captureIfMarker(cmd []byte) {
+	_, cmd = machine.CutStamp(cmd)
 	if m := s.markers[string(cmd)]; m != nil && m.view == nil {
 		m.view = s.machine.View()
 		close(m.done)

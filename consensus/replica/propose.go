@@ -25,7 +25,8 @@ const (
 	CallPropose calls.Kind = iota + 1
 	// CallReadIndex asks the leader for a read index. The request is the caller's term
 	// (u64, little-endian), followed by its server ID. The term must be sampled after
-	// the caller's reads started. The response is a command index (u64).
+	// the caller's reads started. The response is a command index (u64). If the keyspace
+	// has a clock, the clock and offset of the read's machine.Time follow (u64 each).
 	CallReadIndex
 	// CallKeepAlive renews a lease: lease ID (u64) → TTL in milliseconds (u64).
 	CallKeepAlive
@@ -107,12 +108,15 @@ func (r *Replica) doWithRetries(ctx context.Context, cmd *machine.Command) (d Do
 		return Done{}, false, fmt.Errorf("%w: %w", group.ErrNotApplied, err)
 	}
 	if cmd.Level > 0 && cmd.Level > r.Status().Level {
-		return Done{}, false, fmt.Errorf("%w: %w", group.ErrNotApplied, machine.ErrLevel)
+		return Done{}, false, fmt.Errorf("%w: %w", group.ErrNotApplied, &machine.LevelError{Level: cmd.Level})
 	}
 	idempotent := cmd.Request != machine.Request{}
 	err = r.atLeader(ctx, func(ctx context.Context, leader string) error {
 		var aerr error
 		d, aerr = r.attempt(ctx, leader, encoded)
+		if aerr == nil && errors.Is(d.Err, machine.ErrClock) {
+			return fmt.Errorf("%w: %w: %w", group.ErrNotApplied, group.ErrOverloaded, d.Err)
+		}
 		if errors.Is(aerr, group.ErrUnknownOutcome) {
 			maybeApplied = true
 			if !idempotent {
@@ -225,7 +229,7 @@ func nodeOf(addr string) string {
 // attempt submits an encoded command to the leader once.
 func (r *Replica) attempt(ctx context.Context, leader string, cmd []byte) (Done, error) {
 	if leader == "" {
-		o, err := r.batcher.propose(ctx, r.to, cmd)
+		o, err := r.propose(ctx, cmd)
 		return Done{o.result, o.index}, err
 	}
 	reply, err := r.call(ctx, leader, CallPropose, cmd)
@@ -283,8 +287,12 @@ func (r *Replica) ServeNow(kind calls.Kind, body []byte) (reply []byte, ok bool)
 	if !ok {
 		return nil, false
 	}
+	now, due, err := r.readTime()
+	if due || err != nil {
+		return nil, false
+	}
 	index, err := r.indexFor(voter, entry)
-	return binary.LittleEndian.AppendUint64(nil, index), err == nil
+	return readPoint{index, now}.encode(), err == nil
 }
 
 func (r *Replica) serve(ctx context.Context, kind calls.Kind, body []byte) ([]byte, error) {
@@ -295,7 +303,7 @@ func (r *Replica) serve(ctx context.Context, kind calls.Kind, body []byte) ([]by
 		if err := new(machine.Command).UnmarshalBinary(body); err != nil {
 			return nil, fmt.Errorf("%w: %w", group.ErrNotApplied, err)
 		}
-		o, err := r.batcher.propose(ctx, r.to, body)
+		o, err := r.propose(ctx, body)
 		if err != nil {
 			return nil, err
 		}
@@ -304,11 +312,11 @@ func (r *Replica) serve(ctx context.Context, kind calls.Kind, body []byte) ([]by
 		if len(body) < 8 {
 			return nil, fmt.Errorf("%w: the request from another server is malformed: it has an invalid length of %d bytes", ErrUnknownCall, len(body))
 		}
-		index, err := r.readIndex(ctx, string(body[8:]), binary.LittleEndian.Uint64(body))
+		point, err := r.readIndex(ctx, string(body[8:]), binary.LittleEndian.Uint64(body))
 		if err != nil {
 			return nil, err
 		}
-		return binary.LittleEndian.AppendUint64(nil, index), nil
+		return point.encode(), nil
 	case CallSetLabel:
 		return nil, r.state.serveSetLabel(body)
 	case CallLabels:

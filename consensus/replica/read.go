@@ -28,8 +28,46 @@ const (
 // waits until this replica has applied it. The error matches ErrNoLeader or
 // group.ErrClosed, or comes from ctx. It is always safe to retry.
 func (r *Replica) Read(ctx context.Context) (*machine.View, error) {
+	res, err := r.read(ctx)
+	return res.view, err
+}
+
+// ReadNow is like Read, but also returns the keyspace's time, from which the remaining TTLs
+// count. If local is set, it returns the local state, which may be stale, and an estimate of
+// the time.
+func (r *Replica) ReadNow(ctx context.Context, local bool) (view *machine.View, now machine.Time, err error) {
+	var res reading
+	if local {
+		res = r.state.readLocal()
+	} else {
+		res, err = r.read(ctx)
+	}
+	if res.now == (machine.Time{}) { // the keyspace has no clock yet, and so no TTLs
+		res.now.Clock = r.cfg.now().UnixMilli()
+	}
+	return res.view, res.now, err
+}
+
+// A reading is a view, and the keyspace's time when it was current.
+type reading struct {
+	view *machine.View
+	now  machine.Time
+}
+
+// readLocal returns the local state, and extrapolates the time from the last stamp.
+func (s *state) readLocal() reading {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.machine.Time()
+	if now != (machine.Time{}) {
+		now.Clock += time.Since(s.stampedAt).Milliseconds()
+	}
+	return reading{s.machine.View(), now}
+}
+
+func (r *Replica) read(ctx context.Context) (reading, error) {
 	if err := r.reachFloor(ctx); err != nil {
-		return nil, err
+		return reading{}, err
 	}
 	if r.reads.tryAcquireIdle() {
 		return r.reads.readInline(ctx)
@@ -38,26 +76,26 @@ func (r *Replica) Read(ctx context.Context) (*machine.View, error) {
 	select {
 	case r.reads.queue <- rd:
 	case <-ctx.Done():
-		return nil, fmt.Errorf("%w: %w", ErrNoLeader, context.Cause(ctx))
+		return reading{}, fmt.Errorf("%w: %w", ErrNoLeader, context.Cause(ctx))
 	case <-r.ctx.Done():
-		return nil, group.ErrClosed
+		return reading{}, group.ErrClosed
 	}
 	select {
 	case <-rd.done:
-		return rd.view, rd.err
+		return rd.reading, rd.err
 	case <-ctx.Done():
-		return nil, fmt.Errorf("%w: %w", ErrNoLeader, context.Cause(ctx))
+		return reading{}, fmt.Errorf("%w: %w", ErrNoLeader, context.Cause(ctx))
 	case <-r.ctx.Done():
-		return nil, group.ErrClosed
+		return reading{}, group.ErrClosed
 	}
 }
 
-// A readRequest is a Read call that waits for a round. view and err are valid once done
-// is closed.
+// A readRequest is a Read call that waits for a round. reading and err are valid once
+// done is closed.
 type readRequest struct {
-	view *machine.View
-	err  error
-	done chan struct{}
+	reading reading
+	err     error
+	done    chan struct{}
 }
 
 // A reader batches linearizable reads into rounds. Each round fetches one read index
@@ -103,21 +141,21 @@ func (rd *reader) tryAcquireIdle() bool {
 
 // readInline runs a round for a single read on the caller's goroutine, which is faster
 // than passing it to the reader. The caller must have acquired a slot.
-func (rd *reader) readInline(ctx context.Context) (*machine.View, error) {
+func (rd *reader) readInline(ctx context.Context) (reading, error) {
 	defer rd.releaseSlot()
 	both, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(rd.r.ctx, cancel)()
-	view, err := rd.round(both)
+	res, err := rd.round(both)
 	switch {
 	case err == nil:
-		return view, nil
+		return res, nil
 	case rd.r.ctx.Err() != nil:
-		return nil, group.ErrClosed
+		return reading{}, group.ErrClosed
 	case ctx.Err() != nil:
-		return nil, fmt.Errorf("%w: %w", ErrNoLeader, context.Cause(ctx))
+		return reading{}, fmt.Errorf("%w: %w", ErrNoLeader, context.Cause(ctx))
 	}
-	return nil, err
+	return reading{}, err
 }
 
 func (rd *reader) run() {
@@ -138,10 +176,10 @@ func (rd *reader) run() {
 			batch = append(batch, <-rd.queue)
 		}
 		rd.r.work.Go(func() {
-			view, err := rd.round(rd.r.ctx)
+			res, err := rd.round(rd.r.ctx)
 			rd.releaseSlot()
 			for _, b := range batch {
-				b.view, b.err = view, err
+				b.reading, b.err = res, err
 				close(b.done)
 			}
 		})
@@ -176,22 +214,48 @@ func (rd *reader) acquireSlot() bool {
 // shorter.
 const roundTimeout = 10 * time.Second
 
-func (rd *reader) round(ctx context.Context) (view *machine.View, err error) {
+func (rd *reader) round(ctx context.Context) (reading, error) {
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
-	var index uint64
-	err = rd.r.atLeader(ctx, func(ctx context.Context, leader string) (err error) {
-		index, err = rd.r.indexAt(ctx, leader)
+	var point readPoint
+	err := rd.r.atLeader(ctx, func(ctx context.Context, leader string) (err error) {
+		point, err = rd.r.indexAt(ctx, leader)
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return reading{}, err
 	}
-	return rd.r.ViewAt(ctx, index)
+	view, err := rd.r.ViewAt(ctx, point.index)
+	return reading{view, point.now}, err
+}
+
+// A readPoint is the leader's answer to a linearizable read.
+type readPoint struct {
+	index uint64       // the command that the read must wait for
+	now   machine.Time // zero if the keyspace has no clock
+}
+
+// encode returns the response to CallReadIndex.
+func (p readPoint) encode() []byte {
+	b := binary.LittleEndian.AppendUint64(make([]byte, 0, 24), p.index)
+	if p.now == (machine.Time{}) {
+		return b
+	}
+	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, uint64(p.now.Clock)), uint64(p.now.Offset))
+}
+
+func decodeReadPoint(b []byte) (p readPoint, err error) {
+	if len(b) != 8 && len(b) != 24 {
+		return p, fmt.Errorf("%w: malformed response of %d bytes", ErrUnknownCall, len(b))
+	}
+	if p.index = binary.LittleEndian.Uint64(b); len(b) == 24 {
+		p.now = machine.Time{Clock: int64(binary.LittleEndian.Uint64(b[8:])), Offset: int64(binary.LittleEndian.Uint64(b[16:]))}
+	}
+	return p, nil
 }
 
 // indexAt asks the leader for the index that a linearizable read must wait for.
-func (r *Replica) indexAt(ctx context.Context, leader string) (uint64, error) {
+func (r *Replica) indexAt(ctx context.Context, leader string) (readPoint, error) {
 	if leader == "" {
 		return r.readIndex(ctx, "", 0)
 	}
@@ -200,23 +264,30 @@ func (r *Replica) indexAt(ctx context.Context, leader string) (uint64, error) {
 	body := binary.LittleEndian.AppendUint64(nil, r.group.Term())
 	reply, err := r.call(ctx, leader, CallReadIndex, append(body, r.cfg.Group.ID...))
 	if err != nil {
-		return 0, err
+		return readPoint{}, err
 	}
-	if len(reply) != 8 {
-		return 0, fmt.Errorf("%w: malformed response of %d bytes", ErrUnknownCall, len(reply))
-	}
-	return binary.LittleEndian.Uint64(reply), nil
+	return decodeReadPoint(reply)
 }
 
 // readIndex confirms that this replica is the leader, waits until all committed entries
-// are applied, and returns the index of the last command. The arguments voter and term
-// are the ID and the term of the follower that asks. For a local read, the ID is empty.
-func (r *Replica) readIndex(ctx context.Context, voter string, term uint64) (uint64, error) {
+// are applied and all expired keys are deleted, and returns the index of the last command.
+// The arguments voter and term are the ID and the term of the follower that asks. For a local read, the ID is empty.
+func (r *Replica) readIndex(ctx context.Context, voter string, term uint64) (readPoint, error) {
 	entry, err := r.group.ReadIndexFor(ctx, voter, term)
 	if err != nil {
-		return 0, err
+		return readPoint{}, err
 	}
-	return r.indexFor(voter, entry)
+	now, due, err := r.readTime()
+	if due {
+		if err = r.expireBeforeRead(ctx, now); err == nil && voter != "" {
+			entry, err = r.group.ReadIndexFor(ctx, voter, term) // the follower must learn that the deletions are committed
+		}
+	}
+	if err != nil {
+		return readPoint{}, err
+	}
+	index, err := r.indexFor(voter, entry)
+	return readPoint{index, now}, err
 }
 
 // indexFor returns the index that a read on the given voter must wait for. That index

@@ -43,11 +43,15 @@ type Config struct {
 	// quota. Given the current size of the history in bytes, it returns the size that
 	// this node's memory allows. Default: no limit.
 	HistoryRoom func(has uint64) uint64
+	// HistoryRetention is how long the leader retains history that fits those limits. The
+	// default is one hour. A negative value means no limit on age.
+	HistoryRetention time.Duration
 	// Halted is called once if the replica halts because the log contains a command
 	// from a newer version. It is called while commands are being applied, so it must
 	// not wait for the replica.
 	Halted func(error)
-	// Now reads the wall clock that timestamps commands. Default: time.Now.
+	// Now reads the wall clock that timestamps commands and converts expiry times.
+	// Default: time.Now.
 	Now func() time.Time
 	// Logger receives debug messages. Default: discard.
 	Logger *slog.Logger
@@ -67,6 +71,9 @@ func (c Config) withDefaults() (Config, error) {
 	if c.HistoryRoom == nil {
 		c.HistoryRoom = func(has uint64) uint64 { return has }
 	}
+	if c.HistoryRetention == 0 {
+		c.HistoryRetention = historyAge
+	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -85,6 +92,7 @@ type Replica struct {
 	requests *requestPool
 	reads    *reader
 	tasks    *leaderTasks
+	time     timekeeper
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
@@ -115,6 +123,7 @@ func Open(c Config) (*Replica, error) {
 // start launches the replica's background goroutines. Its group must be running.
 func (r *Replica) start() {
 	r.reads = newReader(r)
+	r.time.group.Store(r.group)
 	r.ctx, r.cancel = context.WithCancel(context.Background()) // canceled by Close
 	r.work.Go(r.reads.run)
 	r.work.Go(func() { r.group.Lead(r.ctx, r.tasks.lead) })

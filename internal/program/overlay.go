@@ -27,7 +27,7 @@ func (o *Overlay) Run(p *Program) (Outcome, error) {
 	for _, w := range writes {
 		if earlier := o.find(w.Key); earlier != nil && !w.Deleted && !w.Created {
 			w.Created, w.keptSession = earlier.Created, w.keptSession && earlier.keptSession
-			if w.KeptExpiry() {
+			if w.expiry.Kind == Keep {
 				w.expiry = earlier.expiry
 			}
 		}

@@ -49,9 +49,6 @@ type Write struct {
 	keptSession bool   // the program left Entry.Session alone
 }
 
-// KeptExpiry reports whether the program left the key's expiry alone.
-func (w *Write) KeptExpiry() bool { return w.expiry.Kind == Keep }
-
 // maxLinear is the number of writes up to which a layer searches them linearly. Most
 // programs write one key, for which a map would cost more than the step itself.
 const maxLinear = 8

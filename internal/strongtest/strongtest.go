@@ -96,7 +96,7 @@ func Open(t testing.TB, name string) *Keyspace {
 	_, err = r.Read(ready) // blocks until the replica is the leader
 	must(err)
 	k := &Keyspace{replica: r}
-	k.level.Store(machine.MaxLevel)
+	k.level.Store(strong.ProgramProtocol)
 	k.membersKnown.Store(true)
 	k.Space = strong.New(name, r, func(nodes ...string) int {
 		if len(nodes) > 0 && !k.membersKnown.Load() {
@@ -107,8 +107,8 @@ func Open(t testing.TB, name string) *Keyspace {
 	return k
 }
 
-// SetLevel sets the keyspace level that all nodes of the cluster appear to support; see
-// machine.Raise.
+// SetLevel sets the protocol version that all nodes of the cluster appear to support. The
+// default is strong.ProgramProtocol.
 func (k *Keyspace) SetLevel(level int) { k.level.Store(int64(level)) }
 
 // SetMembersKnown sets whether the nodes that have replicas appear to be known members.

@@ -27,6 +27,14 @@ const (
 // Call executes one low-level operation of a strong keyspace, such as a transaction, a
 // lease grant or a lock request; see client.StrongCallKind.
 func (s *Space) Call(ctx context.Context, c *client.StrongCall) (client.StrongReply, error) {
+	reply, err := s.call(ctx, c)
+	if err == nil {
+		reply.Term = s.r.Group().Term()
+	}
+	return reply, err
+}
+
+func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongReply, error) {
 	q, err := requestOf(c.Request)
 	if err != nil {
 		return client.StrongReply{}, err
@@ -34,9 +42,10 @@ func (s *Space) Call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 	switch c.Kind {
 	case client.CallTxn:
 		return s.txn(ctx, c, q)
+	case client.CallProgram:
+		return s.runProgram(ctx, c, q)
 	case client.CallGrant:
-		ttl := time.Duration(c.TTL) * time.Millisecond
-		lease, err := s.grant(ctx, c, ttl, q)
+		lease, err := s.grant(ctx, c, q)
 		if err == nil {
 			s.r.SetLeaseLabel(ctx, lease, c.Label)
 		}
@@ -62,7 +71,7 @@ func (s *Space) Call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 	case client.CallCompact:
 		return s.simpleCommand(ctx, &machine.Compact{Revision: machine.Revision(c.Revision)}, q)
 	case client.CallStatus:
-		view, err := s.view(ctx, false)
+		view, err := s.view(ctx, c.Local)
 		if err != nil {
 			return client.StrongReply{}, err
 		}
@@ -152,26 +161,35 @@ func (s *Space) txn(ctx context.Context, c *client.StrongCall, q machine.Request
 	if err := c.Txn.Check(); err != nil {
 		return client.StrongReply{}, err
 	}
-	txn, err := s.txnOf(c.Txn)
-	if err != nil {
-		return client.StrongReply{}, err
-	}
 	if !c.Txn.Changes() {
 		view, err := s.view(ctx, c.Local)
 		if err != nil {
 			return client.StrongReply{}, err
 		}
-		res := view.Txn(txn)
-		if res.Err != nil {
-			return client.StrongReply{}, clientError(res.Err)
-		}
-		return client.StrongReply{Revision: uint64(res.Revision), Txn: txnResultOf(c.Txn, &res.Txn, res.Revision)}, nil
+		return s.txnAt(view, c)
+	}
+	txn, err := s.txnOf(c.Txn)
+	if err != nil {
+		return client.StrongReply{}, err
 	}
 	d, err := s.do(ctx, owned(c, txn), q)
 	if err != nil {
 		return client.StrongReply{}, err
 	}
 	return client.StrongReply{Revision: uint64(d.Revision), Txn: txnResultOf(c.Txn, &d.Txn, d.Revision)}, nil
+}
+
+// txnAt executes c.Txn, which must be valid and read-only, against view.
+func (s *Space) txnAt(view *machine.View, c *client.StrongCall) (client.StrongReply, error) {
+	txn, err := s.txnOf(c.Txn)
+	if err != nil {
+		return client.StrongReply{}, err
+	}
+	res := view.Txn(txn)
+	if res.Err != nil {
+		return client.StrongReply{}, clientError(res.Err)
+	}
+	return client.StrongReply{Revision: uint64(res.Revision), Txn: txnResultOf(c.Txn, &res.Txn, res.Revision)}, nil
 }
 
 // acquire requests a lock, and waits up to c.Wait for the grant.

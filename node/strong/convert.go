@@ -18,9 +18,13 @@ var (
 
 // entryOf converts a state machine entry to a client.Entry.
 func entryOf(e *machine.Entry) client.Entry {
-	return client.Entry{
+	out := client.Entry{
 		Key: e.Key, Value: e.Value, Version: versionOf(e.Mod), Modified: time.UnixMilli(e.Modified.WallMs()), Ephemeral: e.Lease != 0,
 	}
+	if e.Expires != 0 {
+		out.Expires = time.UnixMilli(e.Expires)
+	}
+	return out
 }
 
 func versionOf(rev machine.Revision) client.Version { return client.Version{Seq: uint64(rev)} }
@@ -51,8 +55,10 @@ func (s *Space) opsOf(ops []client.TxnOp) (out []machine.Op, err error) {
 		switch {
 		case op.Put != nil:
 			p := op.Put
-			o = &machine.Put{Key: p.Key, Value: p.Value, Lease: machine.LeaseID(p.Session), KeepValue: p.KeepValue, KeepLease: p.KeepSession, Prev: p.Prev}
-			err = s.checkWrite(p.Key, p.Value)
+			o = &machine.Put{
+				Key: p.Key, Value: p.Value, Lease: machine.LeaseID(p.Session), TTL: millis(p.TTL), KeepValue: p.KeepValue, KeepLease: p.KeepSession, Prev: p.Prev,
+			}
+			err = CheckValue(p.Value, s.level)
 		case op.Delete != nil:
 			o = &machine.Delete{Span: machine.Span{Key: op.Delete.Key, End: op.Delete.End}, Prev: op.Delete.Prev}
 		case op.Get != nil:
@@ -71,6 +77,11 @@ func (s *Space) opsOf(ops []client.TxnOp) (out []machine.Op, err error) {
 func getOf(g *client.TxnGet) *machine.Get {
 	return &machine.Get{
 		Span: machine.Span{Key: g.Key, End: g.End}, Revision: machine.Revision(g.Revision), Limit: uint64(g.Limit), Count: g.Count, KeysOnly: g.KeysOnly,
+		Order: machine.Order{
+			By: machine.Target(g.Order.By), Descending: g.Order.Descending,
+			MinMod: machine.Revision(g.Order.MinMod), MaxMod: machine.Revision(g.Order.MaxMod),
+			MinCreate: machine.Revision(g.Order.MinCreate), MaxCreate: machine.Revision(g.Order.MaxCreate),
+		},
 	}
 }
 
@@ -109,7 +120,7 @@ func txnResultOf(req *client.Txn, t *machine.TxnResult, rev machine.Revision) cl
 func strongEntryOf(e *machine.Entry) client.StrongEntry {
 	return client.StrongEntry{
 		Key: e.Key, Value: e.Value, Create: uint64(e.Create), Mod: uint64(e.Mod), Version: e.Version, Session: client.SessionID(e.Lease),
-		ModifiedMillis: e.Modified.WallMs(),
+		ModifiedMillis: e.Modified.WallMs(), ExpiresMillis: e.Expires, Flags: e.Flags, LockIndex: e.LockIndex,
 	}
 }
 
@@ -121,14 +132,6 @@ func holdersOf(all []machine.Holder) []client.LockHolder {
 		})
 	}
 	return out
-}
-
-// checkWrite validates the key and value of a put.
-func (s *Space) checkWrite(key string, value []byte) error {
-	if err := CheckValue(value, s.level); err != nil {
-		return err
-	}
-	return client.CheckKey(key)
 }
 
 // MaxValueBytes is the maximum size of a value. The lower limit FirstValueBytes applies

@@ -9,6 +9,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/replica"
+	"github.com/meshkv/meshkv/internal/program"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -17,6 +18,7 @@ import (
 var errorMap = []struct{ is, as error }{
 	{group.ErrUnknownOutcome, client.ErrUnknownOutcome},
 	{machine.ErrTooLarge, client.ErrTooLarge},
+	{program.ErrTooLarge, client.ErrTooLarge},
 	{machine.ErrLevel, client.ErrTooLarge},
 	{machine.ErrCompacted, client.ErrCompacted},
 	{machine.ErrFutureRevision, client.ErrFutureRevision},

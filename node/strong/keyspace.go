@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/node/internal/strongwrite"
@@ -51,17 +51,24 @@ func (s *Space) Delete(ctx context.Context, key string, o *client.DeleteOptions)
 
 // do applies a command through Raft and converts its error.
 //
-// The command fails with machine.ErrLevel if it uses a feature that the keyspace has
-// not enabled yet. If all members support the newest features, do then enables them (it
-// raises the keyspace's feature level), and retries the command.
+// The command may use a feature that the keyspace has not enabled yet. If all members
+// support that feature, do enables it (it raises the keyspace's feature level), and retries
+// the command.
 func (s *Space) do(ctx context.Context, body machine.Body, q machine.Request) (replica.Done, error) {
 	d, err := s.r.Do(ctx, body, q)
-	if errors.Is(err, machine.ErrLevel) && s.mayRaise() {
-		if d, err = s.r.Do(ctx, &machine.Raise{Level: machine.MaxLevel}, machine.Request{}); err == nil {
-			_, err = s.r.ViewAt(ctx, d.Index)
+	if errors.Is(err, machine.ErrLevel) {
+		level := uint64(machine.MaxLevel)
+		if needed := new(machine.LevelError); errors.As(err, &needed) && needed.Level == machine.ProgramLevel {
+			level = machine.ProgramLevel
 		}
-		if err == nil {
+		switch {
+		case s.mayRaise(level):
+			if err := s.raise(ctx, level); err != nil {
+				return d, err
+			}
 			d, err = s.r.Do(ctx, body, q)
+		case level == machine.ProgramLevel:
+			return d, errNotUpgraded
 		}
 	}
 	if err == nil {
@@ -70,13 +77,31 @@ func (s *Space) do(ctx context.Context, body machine.Body, q machine.Request) (r
 	return d, clientError(err)
 }
 
-// mayRaise reports whether it is safe to raise the keyspace's feature level, which
-// enables the newest features. All members must support that level. The version of
-// every node with a replica must also be known, because a replica stops if it does not
+// mayRaise reports whether it is safe to raise the keyspace's feature level to
+// machine.MaxLevel or machine.ProgramLevel. All members must support that level. The version
+// of every node with a replica must also be known, because a replica stops if it does not
 // support the level.
-func (s *Space) mayRaise() bool {
+func (s *Space) mayRaise(level uint64) bool {
+	protocol := machine.MaxLevel
+	if level == machine.ProgramLevel {
+		protocol = ProgramProtocol
+	}
 	nodes := s.r.Nodes()
-	return len(nodes) > 0 && s.level(nodes...) >= machine.MaxLevel
+	return len(nodes) > 0 && s.level(nodes...) >= protocol
+}
+
+// raise raises the keyspace's feature level, and waits until this replica has applied that.
+// The error never matches client.ErrUnknownOutcome, because the caller's own command has not
+// been proposed.
+func (s *Space) raise(ctx context.Context, level uint64) error {
+	d, err := s.r.Do(ctx, &machine.Raise{Level: level}, machine.Request{})
+	if err == nil {
+		_, err = s.r.ViewAt(ctx, d.Index)
+	}
+	if errors.Is(err, group.ErrUnknownOutcome) {
+		return fmt.Errorf("%w: cannot enable the features that the call needs: %v", client.ErrNoQuorum, err)
+	}
+	return clientError(err)
 }
 
 // view returns the state to read from. It is linearizable unless local is set.
@@ -208,12 +233,23 @@ func (s *Space) Digest(context.Context) (client.Digest, error) {
 }
 
 // grant creates a lease.
-func (s *Space) grant(ctx context.Context, c *client.StrongCall, ttl time.Duration, q machine.Request) (machine.LeaseID, error) {
-	ms := ttl.Milliseconds()
-	if ms < machine.MinTTL || ms > machine.MaxTTL {
-		return 0, fmt.Errorf("%w: TTL in a strong keyspace must be from 1s to 24h, got %s", client.ErrBadRequest, ttl)
+func (s *Space) grant(ctx context.Context, c *client.StrongCall, q machine.Request) (machine.LeaseID, error) {
+	switch {
+	case c.TTL < machine.MinTTL || c.TTL > machine.MaxLongTTL:
+		return 0, fmt.Errorf("%w: the TTL of a session must be from 1s to %s, got %dms", client.ErrBadRequest, client.MaxLeaseTTL, c.TTL)
+	case c.Spec.LockDelay < 0 || c.Spec.LockDelay > machine.MaxTTL:
+		return 0, fmt.Errorf("%w: lock delay must be from 0 to 24h", client.ErrBadRequest)
+	case len(c.Spec.Info) > machine.MaxLeaseInfo:
+		return 0, fmt.Errorf("%w: the description of a session must be at most %d bytes, got %d", client.ErrTooLarge, machine.MaxLeaseInfo, len(c.Spec.Info))
 	}
-	grant := &machine.Grant{TTL: uint64(ms), ID: machine.LeaseID(c.Session)}
-	d, err := s.do(ctx, owned(c, grant), q)
+	// Below that level, a wiped cluster would generate the same lease IDs again, and the
+	// old holders could renew the leases of new ones.
+	if s.r.Status().Level < machine.ProgramLevel && s.mayRaise(machine.ProgramLevel) {
+		if err := s.raise(ctx, machine.ProgramLevel); err != nil {
+			return 0, err
+		}
+	}
+	options := machine.LeaseOptions{Release: c.Spec.Release, LockDelay: uint64(c.Spec.LockDelay), Info: c.Spec.Info}
+	d, err := s.do(ctx, owned(c, &machine.Grant{TTL: uint64(c.TTL), ID: machine.LeaseID(c.Session), Options: options}), q)
 	return d.Lease, err
 }

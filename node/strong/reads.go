@@ -26,6 +26,14 @@ func (s *Space) readRange(ctx context.Context, c *client.StrongCall) (reply clie
 	if err != nil {
 		return reply, err
 	}
+	return rangeAt(view, c)
+}
+
+// rangeAt reads c.Range, which must not be nil, from view.
+func rangeAt(view *machine.View, c *client.StrongCall) (reply client.StrongReply, err error) {
+	if c.Range.Order != (client.TxnOrder{}) {
+		return reply, fmt.Errorf("%w: only a transaction can sort or filter a range", client.ErrBadRequest)
+	}
 	reply.Revision = uint64(view.Status().Revision)
 	get, size := getOf(c.Range), 0
 	var out client.TxnOpResult
@@ -128,7 +136,7 @@ func appendChanges(reply *client.StrongReply, span machine.Span, changes []*mach
 }
 
 func changeOf(c *machine.Change) client.StrongChange {
-	out := client.StrongChange{Revision: uint64(c.Revision), Key: c.Key()}
+	out := client.StrongChange{Revision: uint64(c.Revision), Key: c.Key(), Expired: c.Expired}
 	if c.Prev != nil {
 		prev := strongEntryOf(c.Prev)
 		out.Prev = &prev
@@ -177,6 +185,7 @@ func (s *Space) session(ctx context.Context, c *client.StrongCall) (reply client
 	return client.StrongReply{
 		Session: c.Session, TTL: int64(lease.TTL), Left: left.Milliseconds(), Keys: view.Attached(id), Revision: uint64(view.Status().Revision),
 		Origin: s.sessionOrigin(ctx, lease),
+		Spec:   client.SessionSpec{Release: lease.Options.Release, LockDelay: int64(lease.Options.LockDelay), Info: lease.Options.Info},
 	}, nil
 }
 

@@ -194,7 +194,7 @@ func TestReadingTransactions(t *testing.T) {
 		before := k.State().Status()
 		for name, txn := range map[string]client.Txn{
 			"no key":         {Then: []client.TxnOp{{Get: &client.TxnGet{}}}},
-			"too long a key": {Then: []client.TxnOp{{Get: &client.TxnGet{Key: strings.Repeat("k", client.MaxKey+1)}}}},
+			"too long a key": {Then: []client.TxnOp{{Get: &client.TxnGet{Key: strings.Repeat("k", client.MaxStrongKey+1)}}}},
 			"too many":       {Then: slices.Repeat([]client.TxnOp{{Get: &client.TxnGet{Key: "a"}}}, client.MaxTxnOps+1)},
 		} {
 			if _, err := k.StrongCall(t.Context(), space, &client.StrongCall{Kind: client.CallTxn, Txn: &txn}); !errors.Is(err, client.ErrBadRequest) {

@@ -11,7 +11,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testnet"
 )
 
-// A put with a TTL grants a lease and then writes the key. Wherever its deadline
+// Wherever the deadline of a put with a TTL
 // falls, the key must afterwards have the old value or the new one.
 func TestTimedOutPutWithTTLKeepsTheKey(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {

@@ -187,6 +187,9 @@ func (w *watch) queueChanges(changes []*machine.Change) {
 			ev.Entry = entryOf(c.Next)
 		} else {
 			ev.Type, ev.Reason = client.EventDelete, client.ReasonDeleted
+			if c.Expired {
+				ev.Reason = client.ReasonExpired
+			}
 			ev.Entry = client.Entry{Key: c.Prev.Key, Version: versionOf(c.Revision)}
 		}
 		if c.Prev != nil {

@@ -97,7 +97,7 @@ func testInvalid(t *testing.T, c Case) {
 		change(&c)
 		return []*crdt.Cell{ok, &c}
 	}
-	long := string(make([]byte, crdt.MaxKeyBytes+1))
+	long := string(make([]byte, crdt.MaxMirroredKeyBytes+1))
 	for name, ks := range map[string]storage.KeyspaceBatch{
 		"no name":       {Put: []*crdt.Cell{ok}},
 		"long name":     {Name: long, Put: []*crdt.Cell{ok}},

@@ -22,8 +22,10 @@ type listState struct {
 // strong.
 func (t *target) forward(ctx context.Context, c *client.Call, strong bool) (reply client.Reply, err error) {
 	switch {
-	case strong && (c.Op == client.OpPut && (c.Put == nil || c.Put.TTL == 0) || c.Op == client.OpDelete):
+	case strong && (c.Op == client.OpPut || c.Op == client.OpDelete):
 		return t.forwardStrongWrite(ctx, c)
+	case c.Op == client.OpStrong:
+		return t.forwardStrongCall(ctx, c)
 	case strong && c.Op == client.OpList && t.list != nil:
 		return t.forwardStrongPage(ctx, c)
 	case !strong && !c.Changes() && c.Op.Spec().Route == op.AtSyncedReplica && t.router.cfg.Replicas.IsCausal(t.name):

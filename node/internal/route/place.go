@@ -271,7 +271,7 @@ func addsData(c *client.Call) bool {
 	case client.OpUpdate:
 		return updateAddsData(c.Steps)
 	case client.OpStrong:
-		return c.Strong.Txn != nil && txnAddsData(c.Strong.Txn)
+		return c.Strong.Txn != nil && txnAddsData(c.Strong.Txn) || c.Strong.Program != nil && c.Strong.Program.AddsData()
 	}
 	return false
 }

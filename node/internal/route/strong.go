@@ -95,8 +95,8 @@ func (r *Router) createConfigured(ctx context.Context, name string) error {
 	return err
 }
 
-// forwardStrongWrite forwards a Delete, or a Put without a TTL, as a transaction with a request
-// ID. That makes the write idempotent, so it can be retried at another server after a timeout.
+// forwardStrongWrite forwards a Put or a Delete as a transaction with a request ID.
+// That makes the write idempotent, so it can be retried at another server after a timeout.
 func (t *target) forwardStrongWrite(ctx context.Context, c *client.Call) (client.Reply, error) {
 	version := t.router.cfg.ProtocolVersion
 	if err := cmp.Or(c.Check(client.ModeStrong), strong.CheckValue(c.Value, version)); err != nil {
@@ -106,9 +106,24 @@ func (t *target) forwardStrongWrite(ctx context.Context, c *client.Call) (client
 	if err != nil {
 		return client.Reply{}, err
 	}
-	exec := func(ctx context.Context, call *client.StrongCall) (reply client.StrongReply, err error) {
-		reply.Txn, err = h.Txn(ctx, call.Txn) // assigns the request ID, and retries
-		return reply, err
+	exec := func(ctx context.Context, call *client.StrongCall) (client.StrongReply, error) {
+		return h.(client.StrongCaller).StrongCall(ctx, t.name, call) // assigns the request ID, and retries
 	}
 	return strongwrite.Do(ctx, exec, c, strongwrite.Options{Legacy: version() == 0})
+}
+
+// forwardStrongCall forwards client.OpStrong. Like forwardStrongWrite, it gives a program that
+// writes a request ID, if it has none, and retries it.
+func (t *target) forwardStrongCall(ctx context.Context, c *client.Call) (reply client.Reply, err error) {
+	if err := strong.CheckProtocol(c.Strong, t.router.cfg.ProtocolVersion); err != nil {
+		return reply, err
+	}
+	if c.Strong.Kind != client.CallProgram || c.Strong.Request != "" || !c.Changes() {
+		return t.send(ctx, c, false)
+	}
+	h, err := t.router.Strong(t.name)
+	if err == nil {
+		reply.Document, err = h.(client.StrongCaller).StrongCall(ctx, t.name, c.Strong)
+	}
+	return reply, err
 }

@@ -40,6 +40,10 @@ type ServerConfig struct {
 	// remember this node can reconnect to it.
 	FixedPort bool
 
+	// HistoryRetention is how long a strong keyspace that this server leads retains history.
+	// The default is one hour. A negative value means no limit on age.
+	HistoryRetention time.Duration
+
 	Zone         string
 	Bootstrap    []string
 	SystemVoters int
@@ -70,24 +74,25 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 		}
 	}
 	h, err := host.Open(host.Config{
-		Name:         m.cfg.Name,
-		Zone:         c.Zone,
-		Dir:          filepath.Join(cmp.Or(c.DataDir, m.tempDir), "strong"),
-		SystemVoters: c.SystemVoters,
-		Listener:     c.Listener,
-		Dial:         m.mesh.DialServer,
-		Alive:        m.AliveSince,
-		Bootstrap:    c.Bootstrap,
-		LogStore:     c.LogStore,
-		Publish:      m.Publish,
-		Stopping:     c.Stopping,
-		Failed:       failed,
-		Now:          c.Now,
-		Fsync:        c.Fsync,
-		Logger:       m.cfg.Logger,
-		MayBootstrap: (&bootstrapGate{m: m, newCA: c.NewCA, fixedPort: c.FixedPort}).check,
-		Newcomer:     m.isNewcomer(c.IdentityPath),
-		Changed:      func() { wait.Notify(m.choice.changed) },
+		Name:             m.cfg.Name,
+		Zone:             c.Zone,
+		Dir:              filepath.Join(cmp.Or(c.DataDir, m.tempDir), "strong"),
+		SystemVoters:     c.SystemVoters,
+		HistoryRetention: c.HistoryRetention,
+		Listener:         c.Listener,
+		Dial:             m.mesh.DialServer,
+		Alive:            m.AliveSince,
+		Bootstrap:        c.Bootstrap,
+		LogStore:         c.LogStore,
+		Publish:          m.Publish,
+		Stopping:         c.Stopping,
+		Failed:           failed,
+		Now:              c.Now,
+		Fsync:            c.Fsync,
+		Logger:           m.cfg.Logger,
+		MayBootstrap:     (&bootstrapGate{m: m, newCA: c.NewCA, fixedPort: c.FixedPort}).check,
+		Newcomer:         m.isNewcomer(c.IdentityPath),
+		Changed:          func() { wait.Notify(m.choice.changed) },
 	})
 	if err != nil {
 		m.removeTempDir()

@@ -1,5 +1,6 @@
 // Package strongwrite implements Put and Delete on a strong keyspace in terms of the
-// primitive calls: a transaction, preceded by a lease grant if the key has a TTL.
+// primitive calls: a transaction. While the cluster has nodes of version 0.2 or earlier, a
+// Put with a TTL first needs a lease grant.
 //
 // It is the only implementation of these writes. A local replica, a forwarding node and
 // the API (for writes with a request ID) differ only in how they execute the primitives.
@@ -40,33 +41,44 @@ func Do(ctx context.Context, exec Executor, c *client.Call, o Options) (client.R
 	}
 	switch {
 	case c.Op != client.OpPut || c.Put == nil || c.Put.TTL == 0:
-		return commit(ctx, exec, c, o)
+		return commit(ctx, exec, c, o, 0)
 	case c.Put.TTL < 0:
 		return client.Reply{}, fmt.Errorf("%w: TTL %s is negative", client.ErrBadRequest, c.Put.TTL)
 	case c.Put.Session != 0:
 		return client.Reply{}, fmt.Errorf("%w: a key can have a session or a TTL, but not both", client.ErrBadRequest)
 	}
-	return putWithTTL(ctx, exec, c, o)
+	reply, err := commit(ctx, exec, c, o, c.Put.TTL)
+	if !errors.Is(err, client.ErrNotUpgraded) {
+		return reply, err
+	}
+	if c.Put.TTL < client.MinSessionTTL || c.Put.TTL > client.MaxSessionTTL {
+		return reply, fmt.Errorf("%w: a TTL of %s; until then, a TTL in a strong keyspace must be from 1s to 24h", client.ErrNotUpgraded, c.Put.TTL)
+	}
+	return putWithLease(ctx, exec, c, o)
 }
 
-// commit executes c as one transaction.
-func commit(ctx context.Context, exec Executor, c *client.Call, o Options) (client.Reply, error) {
-	done, err := exec(ctx, &client.StrongCall{Kind: client.CallTxn, Request: o.RequestID, Txn: c.Txn(o.Legacy)})
+// commit executes c as one transaction. A nonzero ttl makes the key of a Put expire.
+func commit(ctx context.Context, exec Executor, c *client.Call, o Options, ttl time.Duration) (client.Reply, error) {
+	txn := c.Txn(o.Legacy)
+	if ttl != 0 {
+		txn.Then[0].Put.TTL = ttl
+	}
+	done, err := exec(ctx, &client.StrongCall{Kind: client.CallTxn, Request: o.RequestID, Txn: txn})
 	if err != nil {
 		return client.Reply{}, err
 	}
 	return c.Written(&done.Txn)
 }
 
-// putWithTTL attaches the key to a new lease that is never renewed.
-func putWithTTL(ctx context.Context, exec Executor, c *client.Call, o Options) (client.Reply, error) {
+// putWithLease attaches the key to a new lease that is never renewed.
+func putWithLease(ctx context.Context, exec Executor, c *client.Call, o Options) (client.Reply, error) {
 	lease, err := exec(ctx, &client.StrongCall{Kind: client.CallGrant, Request: o.GrantID, TTL: c.Put.TTL.Milliseconds()})
 	if err != nil {
 		return client.Reply{}, err
 	}
 	put, opts := *c, *c.Put
 	opts.Session, put.Put = lease.Session, &opts
-	reply, err := commit(ctx, exec, &put, o)
+	reply, err := commit(ctx, exec, &put, o, 0)
 	if leaseUnused(err, o) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeTimeout)
 		defer cancel()

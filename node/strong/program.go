@@ -1,0 +1,89 @@
+package strong
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/internal/program"
+)
+
+// ProgramProtocol is the protocol version from which a node supports machine.ProgramLevel.
+const ProgramProtocol = 4
+
+// runProgram executes client.CallProgram.
+func (s *Space) runProgram(ctx context.Context, c *client.StrongCall, q machine.Request) (client.StrongReply, error) {
+	if err := c.Check(); err != nil {
+		return client.StrongReply{}, err
+	}
+	if !c.Program.Writes() {
+		return s.readProgram(ctx, c)
+	}
+	d, err := s.do(ctx, owned(c, &machine.Run{Program: c.Program}), q)
+	if err != nil {
+		return client.StrongReply{}, err
+	}
+	if o := d.Outcome; o == nil || !o.Conflict && len(o.Results) != len(c.Program.Steps) {
+		return client.StrongReply{}, fmt.Errorf("%w: the request ID was already used for a different call", client.ErrBadRequest)
+	}
+	return client.StrongReply{Revision: uint64(d.Revision), Outcome: *d.Outcome}, nil
+}
+
+// readProgram executes a program that writes nothing, without going through the log.
+func (s *Space) readProgram(ctx context.Context, c *client.StrongCall) (reply client.StrongReply, err error) {
+	view, now, err := s.r.ReadNow(ctx, c.Local)
+	if err != nil {
+		return reply, clientError(err)
+	}
+	// Reject the program although it could run, so that a caller does not read with
+	// programs and then find that it cannot write with them.
+	if view.Status().Level < machine.ProgramLevel && !s.mayRaise(machine.ProgramLevel) {
+		return reply, errNotUpgraded
+	}
+	at := view.At(now)
+	reply.Revision = at.Revision()
+	reply.Outcome, _, err = program.Evaluate(at, c.Program)
+	return reply, clientError(err)
+}
+
+var errNotUpgraded = fmt.Errorf("%w: atomic commands, TTLs without a session, sessions of more than 24h or with options, keys of more than 1 KiB, and sorted reads in transactions", client.ErrNotUpgraded)
+
+// CheckProtocol returns client.ErrNotUpgraded if c needs a newer protocol version than the
+// cluster's, which the function version returns. A node calls it before it forwards c,
+// because an older server would report the call as malformed.
+func CheckProtocol(c *client.StrongCall, version func(nodes ...string) int) error {
+	needs := c.Kind == client.CallProgram || c.Spec != client.SessionSpec{} ||
+		c.Kind == client.CallGrant && c.TTL > machine.MaxTTL ||
+		c.Txn != nil && txnNeedsProgramLevel(c.Txn) ||
+		c.Range != nil && isLong(c.Range.Key, c.Range.End)
+	if needs && version() < ProgramProtocol {
+		return errNotUpgraded
+	}
+	return nil
+}
+
+func isLong(key, end string) bool { return max(len(key), len(end)) > client.MaxKey }
+
+func txnNeedsProgramLevel(t *client.Txn) bool {
+	needs := func(op client.TxnOp) bool {
+		switch {
+		case op.Put != nil:
+			return op.Put.TTL != 0 || isLong(op.Put.Key, "")
+		case op.Delete != nil:
+			return isLong(op.Delete.Key, op.Delete.End)
+		case op.Get != nil:
+			return op.Get.Order != client.TxnOrder{} || isLong(op.Get.Key, op.Get.End)
+		}
+		return op.Txn != nil && txnNeedsProgramLevel(op.Txn)
+	}
+	return slices.ContainsFunc(t.Then, needs) || slices.ContainsFunc(t.Else, needs) ||
+		slices.ContainsFunc(t.Compares, func(c client.Compare) bool { return isLong(c.Key, c.End) })
+}
+
+// millis converts a TTL to milliseconds. It rounds up, so that the TTL never ends early.
+func millis(ttl time.Duration) uint64 {
+	return (uint64(ttl) + uint64(time.Millisecond) - 1) / uint64(time.Millisecond)
+}
