@@ -141,7 +141,8 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 // attachMesh passes the mesh to the components that openEventual has built.
 func (n *Node) attachMesh() {
 	n.seeds.Attach(n.mesh, n.cfg.Bind, n.cfg.Advertise)
-	n.incarnations.Attach(incarnation.Deps{Env: n.env, Replicas: n.replicas, Directory: n.directory, Links: n.links, Topology: n.topology, Mesh: n.mesh})
+	n.incarnations.Attach(incarnation.Deps{Env: n.env, Replicas: n.replicas, Directory: n.directory, Links: n.links, Topology: n.topology, Mesh: n.mesh,
+		MemberChanged: func() { n.services.MembersChanged() }})
 }
 
 // newSealer returns the component that garbage-collects the metadata of old

@@ -9,6 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/hold"
+	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/capacity"
@@ -74,6 +76,8 @@ type Node struct {
 	seeds        *seeds.List
 	security     *security.Manager
 	status       *status.Reporter
+	services     *services.Catalog
+	holds        *hold.Table
 
 	end shutdownState
 }

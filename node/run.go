@@ -87,4 +87,5 @@ func (n *Node) startTasks(ctx context.Context, tasks *sync.WaitGroup) {
 	tasks.Go(func() { n.mirrors.Run(ctx) })
 	tasks.Go(func() { n.health.Run(ctx) })
 	tasks.Go(func() { n.status.Run(ctx) })
+	tasks.Go(func() { n.services.Run(ctx) })
 }

@@ -135,6 +135,8 @@ func (n *Node) drain() {
 	}
 	strongCtx, stopStrong := budget.until(strongPhase)
 	defer stopStrong()
+	n.holds.Close(strongCtx)
+	n.services.Close()
 	n.router.Close(strongCtx) // revoke this node's lease sessions first, because that needs an open Raft replica
 	n.strong.Close(strongCtx)
 	shutdown(n.serve.members, membersPhase, "shutdown interrupted requests from other nodes that did not finish in time")

@@ -137,6 +137,10 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	n.attachSecurity()
 	n.status = n.newStatusReporter()
 	n.router = n.newRouter()
+	if err := n.openServices(); err != nil {
+		return nil, err
+	}
+	opened = append(opened, n.services)
 	if err := n.buildAPIServers(); err != nil {
 		return nil, err
 	}
@@ -213,6 +217,8 @@ func (n *Node) buildAPIServers() (err error) {
 		RotateAuthority: n.security.RotateCA,
 		CheckRevocation: n.security.CheckRevocation,
 		CheckClock:      n.security.CheckClock,
+		Services:        n.services,
+		Holds:           n.holds,
 	}
 	if n.serve.listener != nil || n.Secured() { // a secured node may serve a Unix socket even if the API is off; see ServeLocal
 		if n.serve.registry, err = n.newMetricsRegistry(); err != nil {
@@ -226,7 +232,7 @@ func (n *Node) buildAPIServers() (err error) {
 	if n.serve.local = n.serve.clients; n.serve.local == nil {
 		n.serve.local = n.newAPIServer(n.router, common)
 	}
-	common.Nodes = true
+	common.Nodes, common.Services, common.Holds = true, nil, nil // no node may change the services of another
 	n.serve.members = n.newAPIServer(n.router.ForPeers(), common)
 	return nil
 }

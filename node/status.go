@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"runtime/debug"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -91,7 +92,7 @@ func (n *Node) newStatusReporter() *status.Reporter {
 
 // newMetricsRegistry returns the registry behind /metrics.
 func (n *Node) newMetricsRegistry() (*prometheus.Registry, error) {
-	return metrics.NewRegistry(metrics.Config{
+	registry, err := metrics.NewRegistry(metrics.Config{
 		Version:  Version(),
 		Status:   n.status,
 		Mesh:     n.mesh,
@@ -102,4 +103,11 @@ func (n *Node) newMetricsRegistry() (*prometheus.Registry, error) {
 		Capacity: n.capacity,
 		Vault:    n.security.Vault(),
 	})
+	if err != nil {
+		return nil, err
+	}
+	holds := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "meshkv_holds", Help: "Services and keys that this node holds for running processes.",
+	}, func() float64 { return float64(n.holds.Len()) })
+	return registry, errors.Join(registry.Register(n.services), registry.Register(holds))
 }

@@ -117,6 +117,9 @@ const (
 	remainderThenClose // sendRemainder is running, and must then close the connection
 )
 
+// NetConn returns the connection that c wraps.
+func (c *recordConn) NetConn() net.Conn { return c.Conn }
+
 func (c *recordConn) Read(b []byte) (int, error) {
 	if len(c.first) > 0 {
 		n := copy(b, c.first)

@@ -42,7 +42,7 @@ func (s *service) administer(ctx context.Context, c *client.Call) (r client.Repl
 	case client.OpClients:
 		r.Document = clients(v)
 	case client.OpChangeAccess:
-		if err = s.checkLifetime(c.Access.Valid); err == nil {
+		if err = cmp.Or(s.checkLifetime(c.Access.Valid), s.checkServiceGrants(c.Access)); err == nil {
 			r.Document, err = changeAccess(v, c.Key, *c.Access)
 		}
 	case client.OpRemoveClient:

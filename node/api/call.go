@@ -18,6 +18,9 @@ import (
 // Call implements client.Caller. On a secured node, it first checks that the client
 // bound to s (see [Server.For]) has the required permissions.
 func (s *Server) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
+	if c.Op == client.OpQueryServices || c.Op == client.OpChangeServices {
+		return s.callServices(ctx, c)
+	}
 	if s.guard != nil {
 		return s.guard.Call(ctx, c)
 	}

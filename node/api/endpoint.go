@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"crypto/tls"
 	"net"
 	"net/http"
@@ -53,9 +54,11 @@ func (s *Server) For(v Visit) *Server {
 	return s.as(who)
 }
 
-// CheckCrossSite rejects a cross-site request from a web browser. The error matches
-// client.ErrDenied.
-func (s *Server) CheckCrossSite(r *http.Request) error { return s.browsers.check(r) }
+// CheckCrossSite rejects a cross-site request from a web browser. On a secured node, it
+// also rejects the request of a health check. The error matches client.ErrDenied.
+func (s *Server) CheckCrossSite(r *http.Request) error {
+	return cmp.Or(s.browsers.check(r), s.checkNotProbe(r))
+}
 
 // Metrics returns a handler that serves the node's metrics. On a view from
 // [Server.For], it serves only the metrics that the view's client may see.

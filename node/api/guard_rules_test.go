@@ -41,7 +41,8 @@ func TestRulesOfOperations(t *testing.T) {
 		client.OpRotateAuthority, client.OpInspect, client.OpReload, client.OpKnown, client.OpRecover,
 		client.OpBackupSecurity, client.OpRestoreSecurity,
 	}
-	forAnyClient := []client.Operation{client.OpKeyspaces, client.OpMembers, client.OpStatus, client.OpHealth}
+	forAnyClient := []client.Operation{client.OpKeyspaces, client.OpMembers, client.OpStatus, client.OpHealth,
+		client.OpQueryServices, client.OpChangeServices} // the service catalog checks these two itself; see TestPermissionsOfRoutes
 	named := 0
 	for i := range 256 {
 		op := client.Operation(i)

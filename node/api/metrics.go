@@ -86,7 +86,7 @@ func newMetrics(reg *prometheus.Registry) *metrics {
 		Name: "meshkv_api_requests_total", Help: "Completed API requests, by transport, operation and result code.",
 	}, []string{"transport", "op", "code"})
 	seconds := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "meshkv_api_request_seconds", Help: "Time from a request's arrival to its response, excluding watches.",
+		Name: "meshkv_api_request_seconds", Help: "Time from a request's arrival to its response, excluding watches, holds and queries of the service catalog.",
 		Buckets: []float64{10e-6, 50e-6, 100e-6, 500e-6, 1e-3, 5e-3, 20e-3, 100e-3, 1, 10},
 	}, []string{"transport", "op"})
 	watches := prometheus.NewGaugeVec(prometheus.GaugeOpts{
@@ -123,12 +123,15 @@ func newMetrics(reg *prometheus.Registry) *metrics {
 	return m
 }
 
+// staysOpen reports whether a request may last for as long as its client wants.
+func (op operation) staysOpen() bool { return op == opWatch || op == opServices || op == opHold }
+
 func (m *metrics) rejected(r rejection) { m.reject[r].Inc() }
 
 // done records a completed request.
 func (m *metrics) done(t transport, op operation, err error, took time.Duration) {
 	m.requests[t][op][classify(err)].Inc()
-	if op != opWatch {
+	if !op.staysOpen() {
 		m.seconds[t][op].Observe(took.Seconds())
 	}
 }

@@ -83,7 +83,8 @@ func isLoopback(addr string) bool {
 	return err == nil && at.Addr().Unmap().IsLoopback()
 }
 
-// peerKey is the context key of a request's peerConn.
+// peerKey is the context key of a request's connection, which is a peerConn if it comes
+// from another node.
 type peerKey struct{}
 
 // A peerConn is a connection from another node, handed over by the mesh port.

@@ -38,6 +38,10 @@ func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	if !s.admitRequest(w, r, path) {
 		return
 	}
+	if err := s.checkNotProbe(r); err != nil && path != "/livez" && (path != "/readyz" || r.URL.RawQuery != "") {
+		s.fail(w, err)
+		return
+	}
 	if path == wire.Path { // browsers cannot request this upgrade, so it needs no cross-site check
 		s.serveNative(w, r)
 		return
@@ -68,8 +72,8 @@ func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	if s.guard != nil && !c.public() {
 		err = cmp.Or(s.guard.requireAnyPermission(), err, s.guard.checkBrowserSession(r, c)) // check credentials before reading the request body
 	}
-	if err == nil && c.op != opWatch && c.op != opLeave {
-		// Shutdown does not wait for watches and leave requests, which end by
+	if err == nil && !c.op.staysOpen() && c.op != opLeave {
+		// Shutdown does not wait for requests that stay open and leave requests, which end by
 		// themselves.
 		if !s.beginRequest() {
 			err = client.ErrDraining
@@ -118,7 +122,7 @@ func (s *Server) serveCall(w http.ResponseWriter, r *http.Request, c *call) erro
 	q := parseQuery(r)
 	q.opaque = s.opaqueRequests
 	timeout := q.duration("timeout")
-	if timeout == 0 && c.op != opWatch {
+	if timeout == 0 && !c.op.staysOpen() {
 		timeout = s.opts.Timeout
 	}
 	ctx := r.Context()
@@ -127,7 +131,7 @@ func (s *Server) serveCall(w http.ResponseWriter, r *http.Request, c *call) erro
 		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
-	if c.op != opWatch {
+	if !c.op.staysOpen() {
 		limitBody(w, r, timeout)
 		// Ignore the error, which only httptest's recorder returns.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout + s.opts.WriteTimeout))

@@ -16,6 +16,8 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/audit"
+	"github.com/meshkv/meshkv/internal/hold"
+	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/trust/vault"
 )
 
@@ -69,6 +71,10 @@ type Options struct {
 	// override the circuit breaker for mass deletions. Default: such requests are
 	// rejected.
 	Keyspaces KeyspaceAdmin
+	// Services and Holds serve the service catalog and the entries that are bound to a
+	// connection. Only package node can set them. Default: such requests are rejected.
+	Services *services.Catalog
+	Holds    *hold.Table
 
 	// Timeout limits an HTTP request that has no timeout parameter. Default 10s.
 	Timeout time.Duration
@@ -200,6 +206,7 @@ func (s *Server) Handler() http.Handler { return http.HandlerFunc(s.serveHTTP) }
 func (s *Server) Serve(ln net.Listener) error {
 	srv := &http.Server{
 		Handler:           s.Handler(),
+		ConnContext:       withPeer,
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       s.opts.KeepAlive,
 		MaxHeaderBytes:    16 << 10,
@@ -214,11 +221,7 @@ func (s *Server) Serve(ln net.Listener) error {
 	s.servers[srv] = struct{}{}
 	s.mu.Unlock()
 	ln = s.bound(ln, !s.opts.Nodes)
-	switch {
-	case s.opts.Security == nil:
-	case s.opts.Nodes:
-		srv.ConnContext = withPeer
-	default:
+	if s.opts.Security != nil && !s.opts.Nodes {
 		ln = newSecureListener(ln, s.opts.Security, s.opts.Permissive)
 	}
 	err := srv.Serve(ln)

@@ -53,6 +53,8 @@ type Deps struct {
 	Links     *link.Table
 	Topology  *topology.Topology
 	Mesh      *mesh.Mesh
+	// MemberChanged, if set, is called after each membership event. It must not block.
+	MemberChanged func()
 }
 
 // A Manager tracks the incarnations of all nodes, and renews that of its own node. It is

@@ -52,6 +52,9 @@ func (m *Manager) WatchMembers(ctx context.Context) {
 				return
 			}
 			apply(deferredEvent{ev.Member, time.Now().Add(staleEventTimeout)})
+			if m.deps.MemberChanged != nil {
+				m.deps.MemberChanged()
+			}
 			continue
 		case <-m.recheck:
 		case <-tick:

@@ -15,11 +15,12 @@ import (
 
 // A Table holds the peers to which a node has an established link. Lookups take no lock.
 type Table struct {
-	now        func() time.Time
-	drops      *drops.Counter
-	peers      *xsync.Map[gossip.PeerID, *Peer]
-	everLinked atomic.Bool
-	pacer      pacer // shared by the senders of all peers
+	now         func() time.Time
+	drops       *drops.Counter
+	peers       *xsync.Map[gossip.PeerID, *Peer]
+	everLinked  atomic.Bool
+	linkedSince atomic.Pointer[time.Time] // when a link was last added to an empty table
+	pacer       pacer                     // shared by the senders of all peers
 }
 
 // NewTable returns an empty table. The function now reads the node's wall clock, and
@@ -30,6 +31,10 @@ func NewTable(now func() time.Time, drops *drops.Counter) *Table {
 
 // Add inserts p into the table.
 func (t *Table) Add(p *Peer) {
+	if t.peers.Size() == 0 {
+		now := time.Now()
+		t.linkedSince.Store(&now)
+	}
 	t.peers.Store(p.ID, p)
 	t.everLinked.Store(true)
 }
@@ -42,6 +47,10 @@ func (t *Table) Len() int { return t.peers.Size() }
 
 // EverLinked reports whether the node has had a link since it started.
 func (t *Table) EverLinked() bool { return t.everLinked.Load() }
+
+// LinkedSince returns since when the node has always had at least one link. It requires
+// that the node has had a link.
+func (t *Table) LinkedSince() time.Time { return *t.linkedSince.Load() }
 
 // All returns the peers, sorted by ID.
 func (t *Table) All() []*Peer {

@@ -1,0 +1,199 @@
+package services
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// This file has the changes that clients can make to a registry. Each checks the client's
+// permission while it holds the registry's lock, because the permission depends on the
+// name under which an ID is registered at that moment.
+
+// find returns a copy of the definition with the given ID, if p may change it. The empty
+// ID selects the node's own definition. The caller holds r.mu.
+func (r *registry) find(p Permissions, id string) (definition, error) {
+	switch e := r.entries[id]; {
+	case e != nil:
+		return *e.definition, p.Require(client.RightWrite, e.Service.Name)
+	case id == "":
+		return definition{}, p.Require(client.RightWrite, "")
+	}
+	return definition{}, cmp.Or(p.RequireAny(client.RightWrite),
+		fmt.Errorf("%w: no service with the ID %.60q is registered at node %s", client.ErrNotFound, id, r.node))
+}
+
+// findCheck is like find for the definition that has the given check.
+func (r *registry) findCheck(p Permissions, checkID string) (definition, error) {
+	if c := r.checks[checkID]; c != nil {
+		return r.find(p, c.serviceID)
+	}
+	return definition{}, cmp.Or(p.RequireAny(client.RightWrite),
+		fmt.Errorf("%w: no check with the ID %.60q is registered at node %s", client.ErrNotFound, checkID, r.node))
+}
+
+func errHeld(id string) error {
+	return fmt.Errorf("%w: the service ID %q is held by a running process; stop that process, or put the service into maintenance", client.ErrConflict, id)
+}
+
+// register installs s, which is normalized and which p may register.
+func (r *registry) register(p Permissions, s client.Service, o client.RegisterOptions) error {
+	return r.change(func() (string, *definition, error) {
+		next := definition{Service: s, transient: o.Transient}
+		if r.entries[s.ID] == nil {
+			return s.ID, &next, nil
+		}
+		old, err := r.find(p, s.ID)
+		if err == nil && old.held {
+			err = errHeld(s.ID)
+		}
+		next.Maintenance, next.Reason = old.Maintenance, old.Reason
+		for _, c := range old.Service.Checks {
+			if o.KeepChecks && indexOfCheck(s.Checks, c.ID) < 0 {
+				next = next.withCheck(c, slices.Contains(old.transientChecks, c.ID))
+			}
+		}
+		return s.ID, &next, err
+	})
+}
+
+func (r *registry) deregister(p Permissions, id string) error {
+	if id == "" {
+		return invalid("the service ID is empty")
+	}
+	return r.change(func() (string, *definition, error) {
+		old, err := r.find(p, id)
+		if err == nil && old.held {
+			err = errHeld(id)
+		}
+		return id, nil, err
+	})
+}
+
+func (r *registry) setMaintenance(p Permissions, id string, on bool, reason string) error {
+	return r.change(func() (string, *definition, error) {
+		d, err := r.find(p, id)
+		if d.Maintenance, d.Reason = on, ""; on {
+			d.Reason = truncate(reason, maxPublishedOutput)
+		}
+		return id, &d, err
+	})
+}
+
+// registerCheck adds c, which is normalized, to the definition with the given ID.
+func (r *registry) registerCheck(p Permissions, id string, c client.HealthCheck, o client.RegisterOptions) error {
+	return r.change(func() (string, *definition, error) {
+		d, err := r.find(p, id)
+		if err == nil && c.DeregisterCriticalAfter != 0 && (id == "" || d.held) {
+			err = invalid("check %q: a check of a node or of a held service cannot deregister anything when it is critical", c.ID)
+		}
+		d = d.withCheck(c, o.Transient)
+		return id, &d, err
+	})
+}
+
+func (r *registry) deregisterCheck(p Permissions, checkID string) error {
+	return r.change(func() (string, *definition, error) {
+		d, err := r.findCheck(p, checkID)
+		d = d.withoutCheck(checkID)
+		return d.Service.ID, &d, err
+	})
+}
+
+func (r *registry) updateCheck(p Permissions, checkID string, status client.CheckStatus, output string) error {
+	if err := checkStatus(status); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		return client.ErrDraining
+	}
+	if _, err := r.findCheck(p, checkID); err != nil {
+		return err
+	}
+	c := r.checks[checkID]
+	if c.def.TTL == 0 {
+		return invalid("check %q has no TTL: the node runs it and determines its status", checkID)
+	}
+	r.restartTTL(c)
+	r.observe(c, status, output)
+	return nil
+}
+
+// hold registers s, which is normalized, until the returned function is called.
+//
+// Several clients can hold one ID, as when a client has reconnected before the node
+// noticed that its old connection is dead. The instance exists until the last one is gone.
+func (r *registry) hold(s client.Service) (release func(), err error) {
+	if slices.ContainsFunc(s.Checks, func(c client.HealthCheck) bool { return c.DeregisterCriticalAfter != 0 }) {
+		return nil, invalid("a held service ends with its process, so its checks cannot deregister it when they are critical")
+	}
+	r.changeMu.Lock()
+	defer r.changeMu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch e := r.entries[s.ID]; {
+	case r.closed:
+		return nil, client.ErrDraining
+	case e != nil && (!e.held || e.key != keyOf(r.node, &s)):
+		return nil, fmt.Errorf("%w: the service ID %q is already registered at node %s; deregister it, or choose another ID", client.ErrConflict, s.ID, r.node)
+	}
+	h := &holder{s}
+	if err := r.installHeld(h); err != nil {
+		return nil, err
+	}
+	e := r.entries[s.ID]
+	e.holders = append(e.holders, h)
+	return func() { r.release(h) }, nil
+}
+
+// installHeld puts the definition of h into effect. The caller holds r.mu.
+func (r *registry) installHeld(h *holder) error {
+	d := &definition{Service: h.service, transient: true, held: true}
+	if e := r.entries[h.service.ID]; e != nil {
+		d.Maintenance, d.Reason = e.Maintenance, e.Reason
+	}
+	err := r.admit(d)
+	if err == nil {
+		r.install(h.service.ID, d)
+	}
+	return err
+}
+
+// release ends a hold. If it was the last one, the instance is gone without waiting for
+// the disk writes of other changes.
+func (r *registry) release(h *holder) {
+	id := h.service.ID
+	r.mu.Lock()
+	e := r.entries[id]
+	if r.closed {
+		r.mu.Unlock()
+		return
+	}
+	newest := e.holders[len(e.holders)-1] == h
+	e.holders = slices.DeleteFunc(e.holders, func(other *holder) bool { return other == h })
+	last := len(e.holders) == 0
+	if last {
+		r.install(id, nil)
+	}
+	r.mu.Unlock()
+	if newest && !last {
+		r.restoreHolder(id)
+	}
+}
+
+// restoreHolder puts the definition of the newest remaining holder into effect.
+func (r *registry) restoreHolder(id string) {
+	r.changeMu.Lock() // the definition may add checks, whose IDs a change in progress could claim too
+	defer r.changeMu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if e := r.entries[id]; !r.closed && e != nil && e.held {
+		if err := r.installHeld(e.holders[len(e.holders)-1]); err != nil {
+			r.log.Warn("failed to restore the definition of a held service; the definition of its previous holder stays in effect", "service", id, "err", err)
+		}
+	}
+}

@@ -1,0 +1,261 @@
+package services
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// Limits of one node.
+const (
+	maxServices        = 16384    // registered instances
+	maxProbes          = 1024     // HTTP and TCP checks
+	maxChecks          = 16       // checks of one instance, or of the node itself
+	maxName            = 128      // bytes of a service name
+	maxID              = 256      // bytes of a service ID
+	maxCheckID         = 300      // bytes of a check ID, which by default contains the service ID
+	maxDefinition      = 32 << 10 // bytes of one instance with its checks, as JSON
+	maxOutput          = 4 << 10  // bytes of a check's output that the node keeps
+	maxPublishedOutput = 256      // bytes of the output, or of the reason for maintenance, that it replicates
+
+	minInterval     = time.Second
+	defaultInterval = 10 * time.Second
+	defaultTimeout  = 10 * time.Second
+	maxTimeout      = time.Minute
+)
+
+// The IDs of the checks that the catalog adds. The last two are the ones that Consul uses.
+const (
+	membershipCheck          = "_membership"
+	nodeMaintenanceCheck     = "_node_maintenance"
+	serviceMaintenancePrefix = "_service_maintenance:"
+)
+
+var (
+	namePattern  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+	hostPattern  = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,253}$`)
+	tokenPattern = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$") // RFC 9110, section 5.6.2
+)
+
+// A definition is what was registered under one ID. The definition with the empty ID and
+// name holds the node's own checks. A definition is not modified once it is installed.
+type definition struct {
+	Service     client.Service `json:"service"`
+	Maintenance bool           `json:"maintenance,omitempty"`
+	Reason      string         `json:"reason,omitempty"` // for the maintenance
+
+	transient       bool     // the definition is not written to disk
+	held            bool     // the definition belongs to a hold, and is transient too
+	transientChecks []string // IDs of checks that are omitted when it is
+}
+
+func invalid(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", client.ErrBadRequest, fmt.Sprintf(format, args...))
+}
+
+// ValidName reports whether a service can have this name.
+func ValidName(name string) bool { return len(name) <= maxName && namePattern.MatchString(name) }
+
+func checkName(name string) error {
+	if !ValidName(name) {
+		return invalid("invalid service name %.140q: use 1 to %d of A-Z a-z 0-9 . _ -, starting with a letter or digit", name, maxName)
+	}
+	return nil
+}
+
+// checkID validates the ID of a service or a check; kind says which.
+func checkID(kind, id string, limit int) error {
+	if id == "" || len(id) > limit || !utf8.ValidString(id) || strings.ContainsFunc(id, unicode.IsControl) {
+		return invalid("invalid %s ID %.60q: use 1 to %d bytes of text without control characters", kind, id, limit)
+	}
+	return nil
+}
+
+// normalizeService validates s, and returns a deep copy with all defaults filled in.
+func normalizeService(s client.Service) (client.Service, error) {
+	s.ID = cmp.Or(s.ID, s.Name)
+	if err := cmp.Or(checkName(s.Name), checkID("service", s.ID, maxID)); err != nil {
+		return s, err
+	}
+	s.Address = canonicalHost(s.Address)
+	if _, err := netip.ParseAddr(s.Address); err != nil && s.Address != "" && !hostPattern.MatchString(s.Address) {
+		return s, invalid("invalid service address %.60q: use an IP address or a host name, and give the port separately", s.Address)
+	}
+	if s.Port < 0 || s.Port > 65535 {
+		return s, invalid("invalid service port %d: use 0 to 65535", s.Port)
+	}
+	if s.Weights == (client.ServiceWeights{}) {
+		s.Weights = client.ServiceWeights{Passing: 1, Warning: 1}
+	}
+	if w := s.Weights; w.Passing < 1 || w.Passing > 65535 || w.Warning < 0 || w.Warning > 65535 {
+		return s, invalid("invalid service weights: passing must be 1 to 65535, and warning 0 to 65535")
+	}
+	s.Tags, s.Meta, s.Checks = slices.Clone(s.Tags), maps.Clone(s.Meta), slices.Clone(s.Checks)
+	for i, c := range s.Checks {
+		if c.ID == "" {
+			if c.ID = "service:" + s.ID; len(s.Checks) > 1 {
+				c.ID += ":" + strconv.Itoa(i+1)
+			}
+		}
+		if indexOfCheck(s.Checks[:i], c.ID) >= 0 {
+			return s, invalid("two checks of the service have the ID %.60q", c.ID)
+		}
+		c.Name = cmp.Or(c.Name, "Service '"+s.Name+"' check")
+		var err error
+		if s.Checks[i], err = normalizeCheck(c); err != nil {
+			return s, err
+		}
+	}
+	return s, nil
+}
+
+// normalizeCheck validates c, and returns a deep copy with all defaults filled in.
+func normalizeCheck(c client.HealthCheck) (client.HealthCheck, error) {
+	c.ID = cmp.Or(c.ID, c.Name)
+	c.Name = cmp.Or(c.Name, c.ID)
+	c.Status = cmp.Or(c.Status, client.CheckCritical)
+	if err := cmp.Or(checkID("check", c.ID, maxCheckID), checkStatus(c.Status)); err != nil {
+		return c, err
+	}
+	if problem := problemOf(&c); problem != "" {
+		return c, invalid("check %q: %s", c.ID, problem)
+	}
+	if c.TTL == 0 {
+		c.Interval = max(cmp.Or(c.Interval, defaultInterval), minInterval)
+		c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
+	}
+	c.Header = http.Header(c.Header).Clone()
+	return c, nil
+}
+
+// problemOf returns what is wrong with c, or "". The text omits URLs and header values,
+// which may be secret.
+func problemOf(c *client.HealthCheck) string {
+	kinds := 0
+	for _, set := range []bool{c.TTL != 0, c.HTTP != "", c.TCP != ""} {
+		if set {
+			kinds++
+		}
+	}
+	switch {
+	case kinds != 1:
+		return "set exactly one of a TTL, an HTTP URL and a TCP address"
+	case c.ID == membershipCheck || c.ID == nodeMaintenanceCheck || strings.HasPrefix(c.ID, serviceMaintenancePrefix):
+		return "this ID is reserved"
+	case min(c.TTL, c.Interval, c.Timeout, c.DeregisterCriticalAfter) < 0 || min(c.SuccessBeforePassing, c.FailuresBeforeCritical) < 0:
+		return "durations and counts must not be negative"
+	case c.Timeout > maxTimeout:
+		return fmt.Sprintf("the timeout must be at most %s", maxTimeout)
+	case c.TCP != "":
+		_, port, _ := net.SplitHostPort(c.TCP)
+		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+			return "the TCP address must be host:port, such as 127.0.0.1:5432"
+		}
+	case c.HTTP != "":
+		if u, err := url.Parse(c.HTTP); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" {
+			return "the URL must start with http:// or https:// and a host, such as http://127.0.0.1:8080/health"
+		}
+		if c.Method != "" && !tokenPattern.MatchString(c.Method) {
+			return "the HTTP method is invalid"
+		}
+		for name, values := range c.Header {
+			if !tokenPattern.MatchString(name) || strings.ContainsAny(strings.Join(values, ""), "\r\n\x00") {
+				return fmt.Sprintf("the HTTP header %.60q has an invalid name or value", name)
+			}
+		}
+	}
+	return ""
+}
+
+func checkStatus(s client.CheckStatus) error {
+	if s != client.CheckPassing && s != client.CheckWarning && s != client.CheckCritical {
+		return invalid("invalid check status %.20q: use passing, warning or critical", s)
+	}
+	return nil
+}
+
+// checkSize bounds a definition so that its record always fits in a value.
+func (d *definition) checkSize() error {
+	if n := len(d.Service.Checks); n > maxChecks {
+		return fmt.Errorf("%w: a service or a node can have at most %d checks, got %d", client.ErrTooLarge, maxChecks, n)
+	}
+	if text, _ := json.Marshal(d.Service); len(text) > maxDefinition { // a Service always marshals
+		return fmt.Errorf("%w: the definition is %d bytes as JSON, the limit is %d bytes; shorten its tags, metadata or checks", client.ErrTooLarge, len(text), maxDefinition)
+	}
+	return nil
+}
+
+// withCheck returns a copy of d in which c is added, or replaces the check with its ID.
+func (d definition) withCheck(c client.HealthCheck, transient bool) definition {
+	at := indexOfCheck(d.Service.Checks, c.ID)
+	if at < 0 {
+		at = len(d.Service.Checks)
+	}
+	d = d.withoutCheck(c.ID)
+	d.Service.Checks = slices.Insert(d.Service.Checks, at, c)
+	if transient {
+		d.transientChecks = append(d.transientChecks, c.ID)
+	}
+	return d
+}
+
+// withoutCheck returns a copy of d that lacks the check with the given ID.
+func (d definition) withoutCheck(id string) definition {
+	d.Service.Checks = slices.DeleteFunc(slices.Clone(d.Service.Checks), func(c client.HealthCheck) bool { return c.ID == id })
+	d.transientChecks = slices.DeleteFunc(slices.Clone(d.transientChecks), func(other string) bool { return other == id })
+	return d
+}
+
+// persistent returns the part of d that belongs on disk, or nil if there is none.
+func (d *definition) persistent() *definition {
+	if d == nil || d.transient {
+		return nil
+	}
+	stored := *d
+	for _, id := range d.transientChecks {
+		stored = stored.withoutCheck(id)
+	}
+	if stored.isEmpty() {
+		return nil
+	}
+	return &stored
+}
+
+// isEmpty reports whether d is the node's own definition and has nothing to report.
+func (d *definition) isEmpty() bool {
+	return d.Service.ID == "" && len(d.Service.Checks) == 0 && !d.Maintenance
+}
+
+func indexOfCheck(checks []client.HealthCheck, id string) int {
+	return slices.IndexFunc(checks, func(c client.HealthCheck) bool { return c.ID == id })
+}
+
+func typeOf(c *client.HealthCheck) client.CheckType {
+	switch {
+	case c.HTTP != "":
+		return client.CheckTypeHTTP
+	case c.TCP != "":
+		return client.CheckTypeTCP
+	}
+	return client.CheckTypeTTL
+}
+
+// truncate returns valid UTF-8 of at most limit bytes from the start of text. The result
+// does not share memory with text.
+func truncate(text string, limit int) string {
+	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), limit)], ""))
+}

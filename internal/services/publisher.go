@@ -1,0 +1,156 @@
+package services
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// A publisher is the part of a registry that makes the node's keys equal to its entries.
+// registry.mu protects it.
+type publisher struct {
+	replica client.Keyspace // nil until the node has a replica
+	address string          // of this node
+	running bool            // the node can write to its keyspaces
+	// Until graceEnds, the keys of the node's previous run stay; see restartGrace.
+	graceEnds time.Time
+	stale     map[string]bool // keys that may differ from the entries
+
+	written func(key string) // called after each write
+	failed  func()           // called when a key becomes stale
+}
+
+// wanted returns the value that one of the node's keys should have, or nil if the key
+// should not exist. The caller holds r.mu.
+func (r *registry) wanted(key string) []byte {
+	parts := strings.SplitN(key, "/", 3)
+	if e := r.entries[parts[len(parts)-1]]; e != nil && e.key == key {
+		return e.value
+	}
+	return nil
+}
+
+// published returns the value of key in the replica, or nil. The caller holds r.mu.
+func (r *registry) published(key string) ([]byte, error) {
+	if r.replica == nil {
+		return nil, client.ErrJoining
+	}
+	e, err := r.replica.Get(context.Background(), key, nil)
+	if errors.Is(err, client.ErrNotFound) {
+		err = nil
+	}
+	return e.Value, err
+}
+
+// leftover returns the record that the node's previous run published under key, if the
+// node has just restarted. The caller holds r.mu.
+func (r *registry) leftover(key string) *record {
+	if !time.Now().Before(r.graceEnds) {
+		return nil
+	}
+	value, _ := r.published(key) // without a replica there is no record
+	return decodeRecord(key, value)
+}
+
+// publishEntry publishes the current state of e. The caller holds r.mu.
+func (r *registry) publishEntry(e *entry) {
+	e.value, _ = json.Marshal(r.recordOf(e, false)) // a record always marshals
+	r.publish(e.key)
+}
+
+// publish writes or deletes key, unless it is already as it should be. If that is not
+// possible now, repair tries again later. The caller holds r.mu.
+func (r *registry) publish(key string) {
+	want := r.wanted(key)
+	have, err := r.published(key)
+	switch {
+	case err != nil:
+	case bytes.Equal(have, want):
+		delete(r.stale, key)
+		return
+	case !r.running:
+		err = client.ErrJoining
+	case want == nil:
+		_, err = r.replica.Delete(context.Background(), key, nil)
+	default:
+		_, err = r.replica.Put(context.Background(), key, want, nil)
+	}
+	if err != nil {
+		r.log.Debug("failed to publish a service; retrying later", "err", err)
+		r.stale[key] = true
+		r.failed()
+		return
+	}
+	delete(r.stale, key)
+	r.metrics.writes.Inc()
+	r.written(key)
+}
+
+// verify marks one of the node's keys as stale if it is not as it should be. That happens
+// if the key is from an earlier run, or if another node took this one for gone and deleted it.
+func (r *registry) verify(key string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if have, err := r.published(key); err != nil || !bytes.Equal(have, r.wanted(key)) {
+		r.stale[key] = true
+		r.failed()
+	}
+}
+
+// attach makes the registry publish to replica. It must be followed by a call of verify for
+// each of the node's keys in the replica.
+func (r *registry) attach(replica client.Keyspace) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.replica = replica
+	for _, e := range r.entries {
+		r.publish(e.key)
+	}
+}
+
+// repair publishes the stale keys, and reports whether any remain.
+func (r *registry) repair() (remain bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.running = true
+	restarting := time.Now().Before(r.graceEnds)
+	for key := range r.stale {
+		if r.replica != nil && (!restarting || r.wanted(key) != nil) {
+			r.publish(key)
+		}
+	}
+	return len(r.stale) > 0
+}
+
+// counts returns the number of instances, of stale keys, and of checks in each status.
+func (r *registry) counts() (instances, stale int, checks map[client.CheckStatus]int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	checks = make(map[client.CheckStatus]int)
+	for _, c := range r.checks {
+		checks[c.status]++
+	}
+	if instances = len(r.entries); r.entries[""] != nil {
+		instances--
+	}
+	return instances, len(r.stale), checks
+}
+
+// hasStale reports whether repair has work to do.
+func (r *registry) hasStale() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.stale) > 0
+}
+
+// isEmpty reports whether the registry has nothing to publish.
+func (r *registry) isEmpty() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.entries) == 0
+}

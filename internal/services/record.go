@@ -1,0 +1,71 @@
+package services
+
+import (
+	"encoding/json"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// nodeService takes the place of the service name in the key of a node's own checks. No
+// service can have this name.
+const nodeService = "_node"
+
+// A record is the value of one key in client.ServicesKeyspace: an instance and the
+// statuses of its checks. A record with an empty service holds the checks of its node.
+// It is stored as JSON, and readers ignore fields that they do not know.
+type record struct {
+	Node string `json:"node"`
+	// NodeAddress is used only while the reader has not heard of the node as a member.
+	NodeAddress string               `json:"node_address,omitempty"`
+	Service     client.Service       `json:"service"` // without the definitions of its checks
+	Checks      []client.CheckResult `json:"checks,omitempty"`
+	Held        bool                 `json:"held,omitempty"`
+}
+
+// keyOf returns the key SERVICE/NODE/ID. Only the ID can contain slashes.
+func keyOf(node string, s *client.Service) string {
+	if s.Name == "" {
+		return nodeService + "/" + node + "/"
+	}
+	return client.ServicePrefix(s.Name) + node + "/" + s.ID
+}
+
+// ownerOf returns the name of the node that writes key.
+func ownerOf(key string) string {
+	_, rest, _ := strings.Cut(key, "/")
+	node, _, _ := strings.Cut(rest, "/")
+	return node
+}
+
+// decodeRecord returns nil if value is not a record that belongs under key.
+func decodeRecord(key string, value []byte) *record {
+	r := new(record)
+	if json.Unmarshal(value, r) != nil || r.Node == "" || keyOf(r.Node, &r.Service) != key {
+		return nil
+	}
+	if r.Checks == nil {
+		r.Checks = []client.CheckResult{}
+	}
+	return r
+}
+
+// worst returns the worst of status and the statuses of checks. A status that this
+// version does not know counts as critical.
+func worst(status client.CheckStatus, checks []client.CheckResult) client.CheckStatus {
+	for i := range checks {
+		switch s := checks[i].Status; {
+		case s == client.CheckPassing:
+		case s != client.CheckWarning:
+			return client.CheckCritical
+		case status == client.CheckPassing:
+			status = s
+		}
+	}
+	return status
+}
+
+// instance returns the instance that r describes, running on the given node.
+func (r *record) instance(node *client.ServiceNode) client.ServiceInstance {
+	return client.ServiceInstance{Service: r.Service, Node: *node, Checks: r.Checks, Status: worst(node.Status, r.Checks), Held: r.Held}
+}

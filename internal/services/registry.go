@@ -1,0 +1,236 @@
+package services
+
+import (
+	"fmt"
+	"log/slog"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/iomutex"
+)
+
+// A registry holds the services and checks of this node. It is safe for concurrent use.
+type registry struct {
+	node    string
+	store   store
+	dial    dialFunc
+	log     *slog.Logger
+	metrics *metrics
+	probing sync.WaitGroup // the goroutines of HTTP and TCP checks
+
+	// changeMu serializes changes to definitions. It is held while a change is written to
+	// disk, so that check results, which need only mu, do not wait for that.
+	changeMu iomutex.Mutex
+
+	mu      iomutex.Mutex     // protects the fields below; acquired after changeMu
+	entries map[string]*entry // by service ID
+	checks  map[string]*check // by check ID
+	probes  int               // number of HTTP and TCP checks
+	closed  bool
+	publisher
+}
+
+// An entry is an installed definition.
+type entry struct {
+	*definition
+	key     string
+	value   []byte    // the encoded record that key should have
+	holders []*holder // oldest first; empty unless the registration is held
+}
+
+// A holder is one hold on a service ID. The definition of the newest holder is in effect.
+type holder struct{ service client.Service }
+
+// change executes one change to a definition. The function decide runs with r.mu held, and
+// returns the ID and its new definition, which is nil for a removal.
+func (r *registry) change(decide func() (id string, next *definition, err error)) error {
+	r.changeMu.Lock()
+	defer r.changeMu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		return client.ErrDraining
+	}
+	id, next, err := decide()
+	if err == nil && next != nil {
+		err = r.admit(next)
+	}
+	if err != nil {
+		return err
+	}
+	var stored *definition
+	if e := r.entries[id]; e != nil {
+		stored = e.persistent()
+	}
+	if toStore := next.persistent(); !reflect.DeepEqual(stored, toStore) {
+		// Only a hold's release changes entries without changeMu, and held entries are
+		// never stored. So this entry stays as it is while mu is unlocked.
+		r.mu.Unlock()
+		err = r.store.save(id, toStore)
+		r.mu.Lock()
+		if err != nil {
+			return err
+		}
+	}
+	r.install(id, next)
+	return nil
+}
+
+// admit returns an error if d would exceed a limit, or has a check that belongs to
+// another service. The caller holds r.mu.
+func (r *registry) admit(d *definition) error {
+	if err := d.checkSize(); err != nil {
+		return err
+	}
+	probes := r.probes
+	if e := r.entries[d.Service.ID]; e != nil {
+		probes -= countProbes(e.Service.Checks)
+	} else if len(r.entries) >= maxServices {
+		return fmt.Errorf("%w: this node already has the maximum of %d services", client.ErrTooLarge, maxServices)
+	}
+	if probes+countProbes(d.Service.Checks) > maxProbes {
+		return fmt.Errorf("%w: a node runs at most %d HTTP and TCP checks; use TTL checks, or register at another node", client.ErrTooLarge, maxProbes)
+	}
+	for _, def := range d.Service.Checks {
+		if c := r.checks[def.ID]; c != nil && c.serviceID != d.Service.ID {
+			return fmt.Errorf("%w: the check ID %q is already used elsewhere on this node; choose another", client.ErrConflict, def.ID)
+		}
+	}
+	return nil
+}
+
+func countProbes(checks []client.HealthCheck) (n int) {
+	for i := range checks {
+		if checks[i].TTL == 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// install puts next into effect, or removes the entry if next is nil. A check whose
+// definition is unchanged keeps running. The caller holds r.mu.
+func (r *registry) install(id string, next *definition) {
+	old := r.entries[id]
+	if next == nil || next.isEmpty() {
+		if old != nil {
+			for _, def := range old.Service.Checks {
+				r.stopCheck(r.checks[def.ID])
+			}
+			delete(r.entries, id)
+			r.publish(old.key)
+		}
+		return
+	}
+	e := &entry{definition: next, key: keyOf(r.node, &next.Service)}
+	r.entries[id] = e
+	states := make(map[string]checkState)
+	if old == nil {
+		r.inherit(e, states)
+	} else {
+		e.holders = old.holders
+		for _, def := range old.Service.Checks {
+			c, at := r.checks[def.ID], indexOfCheck(next.Service.Checks, def.ID)
+			if at < 0 || !reflect.DeepEqual(def, next.Service.Checks[at]) {
+				states[def.ID] = checkState{status: c.status, output: c.output, publishedOutput: c.publishedOutput}
+				r.stopCheck(c)
+			}
+		}
+	}
+	for _, def := range next.Service.Checks {
+		if r.checks[def.ID] == nil {
+			state, known := states[def.ID]
+			if !known {
+				state.status = def.Status
+			}
+			r.startCheck(&check{checkState: state, def: def, serviceID: id})
+		}
+	}
+	r.publishEntry(e)
+	if old != nil && old.key != e.key {
+		r.publish(old.key)
+	}
+}
+
+// inherit takes over the state that the node's previous run published for e, so that a
+// restart does not make a healthy instance critical. It stores the states of checks in
+// states. The caller holds r.mu.
+func (r *registry) inherit(e *entry, states map[string]checkState) {
+	previous := r.leftover(e.key)
+	if previous == nil {
+		return
+	}
+	for _, c := range previous.Checks {
+		switch {
+		case c.Type != client.CheckTypeMaintenance:
+			if checkStatus(c.Status) == nil {
+				states[c.ID] = checkState{status: c.Status, output: c.Output, publishedOutput: c.Output}
+			}
+		case e.transient: // otherwise the disk has the truth
+			d := *e.definition
+			d.Maintenance, d.Reason, e.definition = true, c.Notes, &d
+		}
+	}
+}
+
+// recordOf returns the current state of e. If latest is false, the checks have the output
+// that is replicated. The caller holds r.mu.
+func (r *registry) recordOf(e *entry, latest bool) *record {
+	rec := &record{Node: r.node, NodeAddress: r.address, Service: e.Service, Held: e.held, Checks: []client.CheckResult{}}
+	rec.Service.Checks = nil
+	for _, def := range e.Service.Checks {
+		c := r.checks[def.ID]
+		result := client.CheckResult{ID: def.ID, Name: def.Name, Type: typeOf(&def), Notes: def.Notes, Status: c.status, Output: c.publishedOutput}
+		if latest {
+			result.Output = c.output
+		}
+		rec.Checks = append(rec.Checks, result)
+	}
+	if e.Maintenance {
+		result := client.CheckResult{ID: serviceMaintenancePrefix + e.Service.ID, Name: "Service Maintenance Mode", Type: client.CheckTypeMaintenance, Notes: e.Reason, Status: client.CheckCritical}
+		if e.Service.ID == "" {
+			result.ID, result.Name = nodeMaintenanceCheck, "Node Maintenance Mode"
+		}
+		rec.Checks = append(rec.Checks, result)
+	}
+	return rec
+}
+
+// local returns the node, which has the given membership, and its instances.
+func (r *registry) local(self Member) (client.ServiceNode, []client.ServiceInstance) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var own *record
+	if e := r.entries[""]; e != nil {
+		own = r.recordOf(e, true)
+	}
+	node := nodeOf(self, alive, own)
+	instances := make([]client.ServiceInstance, 0, len(r.entries))
+	for _, e := range slices.SortedFunc(maps.Values(r.entries), func(a, b *entry) int { return strings.Compare(a.key, b.key) }) {
+		if e.Service.ID != "" {
+			instances = append(instances, r.recordOf(e, true).instance(&node))
+		}
+	}
+	return node, instances
+}
+
+// close stops all checks. The node's records stay published.
+func (r *registry) close() {
+	r.changeMu.Lock()
+	r.mu.Lock()
+	r.closed = true
+	for _, c := range r.checks {
+		c.expiry.stop()
+		c.removal.stop()
+		if c.stopProbing != nil {
+			c.stopProbing()
+		}
+	}
+	r.mu.Unlock()
+	r.changeMu.Unlock()
+	r.probing.Wait()
+}

@@ -1,0 +1,149 @@
+// Package servicehost gives the service catalog its replica and its view of membership.
+//
+// client.ServicesKeyspace is created by the first registration in the cluster. Like any
+// other keyspace, it is replicated by the nodes that replicate all keyspaces. A node with
+// a list of keyspaces joins it when one of the node's clients first uses the catalog.
+package servicehost
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/services"
+	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/directory"
+	"github.com/meshkv/meshkv/node/internal/link"
+	"github.com/meshkv/meshkv/node/internal/replicas"
+)
+
+const (
+	// Level is the protocol level that the service catalog requires. Older nodes close
+	// the link to a peer that announces its keyspace.
+	Level = 4
+	// maxSilence is how long all links may be silent while the node counts as in contact
+	// with its cluster. It is longer than the time between two pings on a link, and shorter
+	// than the time in which a node that is cut off declares the first member failed.
+	maxSilence = 3 * time.Second
+	// catchUpTimeout is how long a node that has restarted waits for a peer's data before
+	// it answers from the replica on its disk.
+	catchUpTimeout = 5 * time.Second
+)
+
+const keyspace = client.ServicesKeyspace
+
+// Config holds the dependencies of a Host. All fields are required.
+type Config struct {
+	Started   time.Time
+	Mesh      *mesh.Mesh
+	Links     *link.Table
+	Replicas  *replicas.Set
+	Directory *directory.Directory
+	Members   func() []client.Member
+}
+
+// A Host implements services.Cluster. It is safe for concurrent use.
+type Host struct {
+	cfg Config
+
+	mu      sync.Mutex // protects the fields below
+	source  *replicas.Replica
+	wrapped *services.Replica // what Open returns for source
+}
+
+// New returns a Host.
+func New(cfg Config) *Host { return &Host{cfg: cfg} }
+
+// Open implements services.Cluster.
+func (h *Host) Open(purpose services.Purpose) (*services.Replica, error) {
+	set := h.cfg.Replicas
+	if r := set.Get(keyspace); r != nil || purpose == services.IfPresent {
+		return h.wrap(r), nil
+	}
+	exists := set.Discover(keyspace)
+	if !exists {
+		if err := h.checkCluster(); err != nil {
+			return nil, err
+		}
+		if purpose == services.ForReading && set.Wants(keyspace) {
+			return h.wrap(set.Get(keyspace)), nil
+		}
+	}
+	if !set.Wants(keyspace) {
+		if err := set.Join(keyspace); err != nil {
+			return nil, err
+		}
+		if err := h.cfg.Directory.Register(context.Background()); err != nil {
+			return nil, err
+		}
+		if purpose == services.ForReading && !set.Discover(keyspace) {
+			return nil, nil
+		}
+	}
+	r, err := set.Open(keyspace)
+	return h.wrap(r), err
+}
+
+// checkCluster returns nil if the node knows that its cluster does not have the keyspace
+// yet, and that all members could accept it.
+func (h *Host) checkCluster() error {
+	if h.cfg.Mesh.Level() < Level {
+		return fmt.Errorf("%w: the service catalog requires meshkv %s on every member; upgrade the older ones, which \"meshkv status\" lists", client.ErrBadRequest, mesh.LevelVersion(Level))
+	}
+	names, _ := h.cfg.Directory.Registered(holdings.Members)
+	if set := h.cfg.Replicas; !set.CatalogSynced() || set.MayLackKeyspaces() || h.cfg.Mesh.Level(names...) < Level {
+		return fmt.Errorf("%w: this node has not heard from its cluster yet, so it cannot tell which services exist", client.ErrJoining)
+	}
+	return nil
+}
+
+func (h *Host) wrap(r *replicas.Replica) *services.Replica {
+	if r == nil {
+		return nil
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.source != r {
+		h.source, h.wrapped = r, &services.Replica{Keyspace: r.Keyspace, Synced: func() bool { return h.synced(r) }}
+	}
+	return h.wrapped
+}
+
+func (h *Host) synced(r *replicas.Replica) bool {
+	if !r.Complete() {
+		return false
+	}
+	if r.Keyspace.Synced() || time.Since(h.cfg.Started) >= catchUpTimeout {
+		return true
+	}
+	holders, known := h.cfg.Directory.Registered(keyspace)
+	return known && len(holders) == 1
+}
+
+// ReplicasChanged implements services.Cluster.
+func (h *Host) ReplicasChanged() <-chan struct{} { return h.cfg.Replicas.Changed() }
+
+// Holders implements services.Cluster.
+func (h *Host) Holders() []string { return h.cfg.Replicas.MemberNames(keyspace) }
+
+// Forgotten implements services.Cluster.
+func (h *Host) Forgotten(node string) bool { return h.cfg.Directory.Lacks(node) }
+
+// Membership implements services.Cluster.
+func (h *Host) Membership() (m services.Membership) {
+	for _, member := range h.cfg.Members() {
+		address, _, _ := net.SplitHostPort(member.Addr)
+		m.Members = append(m.Members, services.Member{Name: member.Name, Address: address, Zone: member.Zone, Status: member.Status})
+	}
+	for _, p := range h.cfg.Links.All() {
+		if time.Since(p.Link.Heard()) < maxSilence {
+			m.InContact, m.ContactFor = true, time.Since(h.cfg.Links.LinkedSince())
+			break
+		}
+	}
+	return m
+}

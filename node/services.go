@@ -1,0 +1,66 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"net"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/hold"
+	"github.com/meshkv/meshkv/internal/services"
+	"github.com/meshkv/meshkv/node/internal/servicehost"
+)
+
+// servicesDir is the directory in the data directory that holds the definitions of the
+// node's services.
+const servicesDir = "services"
+
+// Services returns the service catalog. Services that are registered through it belong to
+// this node.
+func (n *Node) Services() client.ServiceCatalog { return client.ServicesOf(n.serve.local) }
+
+// Hold creates an entry that exists until the hold is closed or the node stops. If the
+// process dies, other nodes notice when the node counts as failed: a held key is then
+// hidden, and a held service is critical. ctx limits only the creation.
+func (n *Node) Hold(ctx context.Context, e client.HoldEntry) (client.Hold, error) {
+	h, err := n.holds.Open(ctx, services.Unrestricted{}, e)
+	if err != nil {
+		return nil, err
+	}
+	return h, nil
+}
+
+// openServices builds the service catalog and the table of holds. The router must exist.
+func (n *Node) openServices() (err error) {
+	host := servicehost.New(servicehost.Config{
+		Started: n.started, Mesh: n.mesh, Links: n.links, Replicas: n.replicas, Directory: n.directory, Members: n.status.Members,
+	})
+	dial := func(ctx context.Context, addr string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", addr)
+	}
+	if n.cfg.Network != nil {
+		dial = n.cfg.Network.DialTCP
+	}
+	address, _, _ := net.SplitHostPort(n.MeshAddr())
+	n.services, err = services.New(services.Config{
+		Self:    services.Member{Name: n.cfg.Name, Address: address, Zone: n.cfg.Zone, Status: client.MemberAlive},
+		Dir:     n.inDir(servicesDir),
+		Cluster: host,
+		Dial:    dial,
+		Logger:  n.log,
+	})
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrDataDir, err)
+	}
+	n.holds = hold.NewTable(hold.Config{
+		Node:     n.cfg.Name,
+		Services: n.services,
+		Cluster:  n,
+		IsStrong: func(ctx context.Context, name string) bool {
+			return n.replicas.AwaitCatalog(ctx, name) == nil && n.IsStrong(name)
+		},
+		Replicates: n.replicas.Wants,
+		Logger:     n.log,
+	})
+	return nil
+}
