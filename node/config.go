@@ -107,6 +107,10 @@ type Config struct {
 	// LogStore selects the storage engine for a server's Raft logs: "journal" (the
 	// default) or "boltdb".
 	LogStore string
+	// StrongHistory is how long the strong keyspaces that this server leads retain old
+	// revisions. Default 1h. If it is negative, only a client's compaction or a lack of
+	// space discards them. Give all servers the same value.
+	StrongHistory time.Duration
 	// ReapAfter is how long a failed node remains in the member list. Default 24h.
 	ReapAfter time.Duration
 	// ShutdownTimeout is the deadline for all phases of a shutdown together. Default:

@@ -23,6 +23,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/link"
 	"github.com/meshkv/meshkv/node/internal/mirror"
+	"github.com/meshkv/meshkv/node/internal/ordered"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/route"
 	"github.com/meshkv/meshkv/node/internal/security"
@@ -69,6 +70,7 @@ type Node struct {
 	forward      *forward.Forwarder
 	strong       *strongspace.Manager
 	mirrors      *mirror.Manager
+	ordered      *ordered.Manager
 	admin        *strongadmin.Admin
 	router       *route.Router
 	health       *healthcheck.Monitor

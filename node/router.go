@@ -18,6 +18,7 @@ func (n *Node) newRouter() *route.Router {
 		Watermarks:      n.watermarks,
 		Strong:          n.strong,
 		Mirrors:         n.mirrors,
+		Ordered:         n.ordered,
 		Forwarder:       n.forward,
 		Capacity:        n.capacity,
 		ProtocolVersion: n.mesh.Level,

@@ -52,6 +52,7 @@ func (n *Node) newStrong() {
 // attachStrong builds the components for strong keyspaces that need the mesh.
 func (n *Node) attachStrong() {
 	n.strong.Attach(n.mesh)
+	n.ordered = n.newOrdered()
 	n.health = healthcheck.New(healthcheck.Config{
 		Name:      n.cfg.Name,
 		Started:   n.started,
@@ -95,6 +96,8 @@ func (n *Node) openServer() error {
 		Failed:       n.end.cancel,
 		Now:          n.cfg.Now,
 		Fsync:        n.cfg.Fsync,
+
+		HistoryRetention: n.cfg.StrongHistory,
 	}
 	// The server that created a secured cluster needs no list of bootstrap servers. It
 	// starts the first Raft group alone, and later servers join that group.

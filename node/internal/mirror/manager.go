@@ -228,6 +228,14 @@ func identity(e host.Entry, resyncs uint64) (crdt.Inc, holdings.ID, error) {
 	return bridge.Origin(history, k.Name, k.Gen, k.Epoch), id, err
 }
 
+// History identifies the history of the strong keyspace e. It changes whenever copies of
+// the keyspace must be rebuilt: after a removal, a restore or a recovery, and after an
+// audit has found a mirror with changes that the voters have lost.
+func (m *Manager) History(e host.Entry) crdt.Inc {
+	origin, _, _ := identity(e, m.resyncs(e.Keyspace.Name)) // the error concerns only the mirror's ID
+	return origin
+}
+
 // open returns the local mirror of e, and creates it if necessary.
 func (m *Manager) open(e host.Entry) (*keyspace.Keyspace, holdings.ID, error) {
 	origin, id, err := identity(e, m.resyncs(e.Keyspace.Name))

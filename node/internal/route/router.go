@@ -30,6 +30,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/mirror"
 	"github.com/meshkv/meshkv/node/internal/missing"
+	"github.com/meshkv/meshkv/node/internal/ordered"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
 	"github.com/meshkv/meshkv/node/internal/watermark"
@@ -48,7 +49,9 @@ type Config struct {
 	// Strong has the catalog of strong keyspaces and the local Raft replicas.
 	Strong *strongspace.Manager
 	// Mirrors has the local read-only replicas of strong keyspaces.
-	Mirrors   *mirror.Manager
+	Mirrors *mirror.Manager
+	// Ordered has the local ordered replicas of strong keyspaces.
+	Ordered   *ordered.Manager
 	Forwarder *forward.Forwarder
 	// Capacity rejects writes that add data while the disk or the memory is full.
 	Capacity *capacity.Monitor
@@ -67,7 +70,8 @@ type Config struct {
 // A Router routes the calls that reach one node. It implements client.Caller for the node's
 // own clients; see [Router.ForPeers] for other nodes.
 type Router struct {
-	cfg Config
+	cfg       Config
+	revisions *watermark.Revisions
 
 	mu            sync.Mutex                     // protects strongHandles
 	strongHandles map[string]client.StrongHandle // by keyspace; nil after Close
@@ -75,7 +79,7 @@ type Router struct {
 
 // New returns a Router. The caller must Close it.
 func New(cfg Config) *Router {
-	return &Router{cfg: cfg, strongHandles: make(map[string]client.StrongHandle)}
+	return &Router{cfg: cfg, revisions: watermark.NewRevisions(), strongHandles: make(map[string]client.StrongHandle)}
 }
 
 // Call implements client.Caller. It creates a missing keyspace only for a Put or an

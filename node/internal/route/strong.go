@@ -75,7 +75,10 @@ func (r *Router) callStrong(ctx context.Context, c *client.Call, fromPeer bool) 
 		return client.Reply{}, fmt.Errorf("%w: create it with mode strong", r.cfg.Replicas.MissingError(name))
 	}
 	t := target{router: r, name: name, fromPeer: fromPeer, strong: true}
-	return t.Call(ctx, c)
+	if fromPeer {
+		return t.Call(ctx, c)
+	}
+	return t.callStrong(ctx, c)
 }
 
 // awaitStrongExists reports whether the strong keyspace exists. If the name is unknown,

@@ -1,0 +1,172 @@
+// Package ordered maintains ordered replicas: copies of a strong keyspace, at a node without
+// a Raft replica, that apply the keyspace's changes in revision order.
+//
+// A mirror (see package mirror) gets its changes by gossip, which reorders them and merges
+// the changes to one key. It is cheap to spread over many nodes, but it has no history, and
+// its contents need not be those of any one revision. The etcd and Consul endpoints promise
+// both. An ordered replica therefore reads the change stream of one server, like a watch of
+// all keys, and serves any number of local reads and watches from the result.
+//
+// A node keeps an ordered replica only of the keyspaces passed to [Manager.Keep], because
+// each one costs memory at the node and one stream at a server.
+//
+//	manager.go  starts and stops replicas
+//	replica.go  chooses a server, and follows its changes
+//	file.go     persists a replica, so that it can serve after a restart without any server
+package ordered
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/puzpuzpuz/xsync/v4"
+
+	"github.com/meshkv/meshkv/internal/pulse"
+	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/node/internal/forward"
+	"github.com/meshkv/meshkv/node/internal/mirror"
+	"github.com/meshkv/meshkv/node/internal/replicas"
+	"github.com/meshkv/meshkv/node/internal/strongspace"
+	"github.com/meshkv/meshkv/node/strong"
+)
+
+const (
+	// reconcileInterval is how often the Manager checks which replicas it should run.
+	reconcileInterval = 2 * pulse.Beat
+	// sweepAfter is how long after its start the Manager removes the files of keyspaces
+	// that were not passed to Keep.
+	sweepAfter = time.Minute
+)
+
+// Config holds the dependencies of a Manager.
+type Config struct {
+	Name     string // name of this node
+	Dir      string // directory of the replicas' files; empty if the node is in memory only
+	Strong   *strongspace.Manager
+	Mirrors  *mirror.Manager
+	Replicas *replicas.Set
+	Peers    *forward.Forwarder
+	Level    func(nodes ...string) int // returns the cluster's protocol version
+	Logger   *slog.Logger
+}
+
+// A Manager runs the ordered replicas of one node. It is safe for concurrent use.
+type Manager struct {
+	cfg  Config
+	kept *xsync.Map[string, *replica] // by keyspace; nil while no replica runs, and only Run stores others
+	wake chan struct{}                // capacity 1; makes Run reconcile now
+}
+
+// New returns a Manager that keeps no keyspace.
+func New(cfg Config) *Manager {
+	return &Manager{cfg: cfg, kept: xsync.NewMap[string, *replica](), wake: make(chan struct{}, 1)}
+}
+
+// Keep makes the node run an ordered replica of the keyspace whenever the keyspace exists,
+// the node is configured to replicate it, and the node has no Raft replica of it.
+func (m *Manager) Keep(name string) {
+	m.kept.LoadOrStore(name, nil)
+	wait.Notify(m.wake)
+}
+
+// Follower returns the data of the keyspace's ordered replica, or nil if there is no
+// such replica or it has not completed its initial sync.
+func (m *Manager) Follower(name string) *strong.Follower {
+	r, kept := m.kept.Load(name)
+	if r != nil {
+		return r.data.Load()
+	}
+	if kept && m.cfg.Replicas.Wants(name) { // the keyspace was probably just created
+		wait.Notify(m.wake)
+	}
+	return nil
+}
+
+// Contact returns what the keyspace's ordered replica last heard from the servers. It
+// returns false if there is no such replica or it has no data yet.
+func (m *Manager) Contact(name string) (Contact, bool) {
+	r, _ := m.kept.Load(name)
+	if r == nil || r.data.Load() == nil {
+		return Contact{}, false
+	}
+	return *r.contact.Load(), true
+}
+
+// Run starts and stops replicas until ctx is done.
+func (m *Manager) Run(ctx context.Context) {
+	sweep, tick := time.NewTimer(sweepAfter), time.NewTimer(reconcileInterval)
+	defer sweep.Stop()
+	defer tick.Stop()
+	for {
+		for name, r := range m.kept.Range {
+			m.reconcile(ctx, name, r)
+			tick.Reset(pulse.Until(time.Now(), reconcileInterval))
+		}
+		select {
+		case <-m.wake:
+		case <-tick.C:
+		case <-sweep.C:
+			m.sweep()
+		case <-ctx.Done():
+			for _, r := range m.kept.Range {
+				if r != nil {
+					r.stop()
+				}
+			}
+			return
+		}
+	}
+}
+
+// reconcile starts or stops the replica of one keyspace. r is the running replica, or nil.
+func (m *Manager) reconcile(ctx context.Context, name string, r *replica) {
+	e, known := m.cfg.Strong.Entry(name)
+	if !known { // just after startup, the node may not have learned of the keyspace yet
+		return
+	}
+	wanted := !e.Keyspace.Removed && m.cfg.Replicas.Wants(name) && !strongspace.HasReplica(e, m.cfg.Name)
+	history := fmt.Sprint(uint64(m.cfg.Mirrors.History(e)))
+	if r != nil {
+		if wanted && r.history == history {
+			return
+		}
+		m.kept.Store(name, nil)
+		r.stop()
+		m.remove(name)
+	}
+	if wanted {
+		m.kept.Store(name, startReplica(ctx, &m.cfg, name, history))
+	}
+}
+
+// sweep removes the files that belong to no running replica.
+func (m *Manager) sweep() {
+	if m.cfg.Dir == "" {
+		return
+	}
+	files, _ := os.ReadDir(m.cfg.Dir) // the directory usually does not exist
+	for _, file := range files {
+		name := keyspaceOfFile(file.Name())
+		if r, _ := m.kept.Load(name); r == nil {
+			m.remove(name)
+		}
+	}
+}
+
+// remove deletes the files of a keyspace.
+func (m *Manager) remove(name string) {
+	if m.cfg.Dir == "" {
+		return
+	}
+	for _, file := range [...]string{name, name + tempSuffix} {
+		if err := os.Remove(filepath.Join(m.cfg.Dir, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			m.cfg.Logger.Warn("cannot remove the file of an ordered replica that is no longer needed", "keyspace", name, "err", err)
+		}
+	}
+}
