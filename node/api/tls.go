@@ -51,6 +51,17 @@ func newSecureListener(ln net.Listener, v *vault.Vault, plain bool, protocols ..
 	return l
 }
 
+// tls12Suites are the cipher suites for clients that lack TLS 1.3, such as older Java
+// versions. All have forward secrecy and authenticated encryption. Nodes always use
+// TLS 1.3 with each other.
+var tls12Suites = []uint16{
+	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
+}
+
+// RequiresTLS reports whether clients must use TLS, unless they connect from a loopback
+// address.
+func (s *Server) RequiresTLS() bool { return s.opts.Security != nil && !s.opts.Permissive }
+
 // serveConfig returns a TLS configuration that always uses the node's current
 // certificate, which is renewed periodically.
 func serveConfig(v *vault.Vault, protocols []string) *tls.Config {
@@ -62,6 +73,7 @@ func serveConfig(v *vault.Vault, protocols []string) *tls.Config {
 		defer mu.Unlock()
 		if id := v.Identity(); id != of {
 			of, config = id, id.Serve(v.Now)
+			config.MinVersion, config.CipherSuites = tls.VersionTLS12, tls12Suites
 			if len(protocols) > 0 {
 				config.NextProtos = protocols
 			}
