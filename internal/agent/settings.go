@@ -39,6 +39,7 @@ type Settings struct {
 	Server              bool
 	BootstrapServers    []string
 	LogStore            string
+	StrongHistory       string
 	ReapAfter           time.Duration
 	ShutdownTimeout     time.Duration
 	LeaveOnTerminate    bool
@@ -46,6 +47,7 @@ type Settings struct {
 	MaxMemory           string
 	LogLevel, LogFormat string
 	Etcd                EndpointSettings
+	EtcdMaxTxnOps       int
 	Redis               EndpointSettings
 	RedisStrong         RedisDatabases
 }
@@ -84,6 +86,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.BoolVar(&s.Server, "server", false, "run as a server, which stores replicas of strong keyspaces and takes part in Raft")
 	f.StringSliceVar(&s.BootstrapServers, "bootstrap-servers", nil, "comma-separated names of the 1, 3 or 5 servers that form the first Raft group of a new cluster; pass the same list to each of them")
 	f.StringVar(&s.LogStore, "log-store", "", "storage for a server's Raft logs: journal (the default) or boltdb; cannot be changed later")
+	f.StringVar(&s.StrongHistory, "strong-history", "", "how long a server retains old revisions of strong keyspaces, such as 24h, or 'forever' to retain them until a client compacts them or space runs out (default: 1h)")
 	f.DurationVar(&s.ReapAfter, "reap-after", d.ReapAfter, "remove a failed node from the member list after this long")
 	f.DurationVar(&s.ShutdownTimeout, "shutdown-timeout", d.ShutdownTimeout, "exit within this time after SIGTERM or SIGINT")
 	f.BoolVar(&s.LeaveOnTerminate, "leave-on-terminate", false, "leave the cluster on SIGTERM or SIGINT, as 'meshkv leave' does; for nodes that do not return")
@@ -93,6 +96,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.LogFormat, "log-format", d.LogFormat, "log format: text or json")
 	f.StringVar(&s.Etcd.Addr, "etcd", "", "HOST:PORT to listen on for etcd v3 clients (default: disabled)")
 	f.StringVar(&s.Etcd.Keyspace, "etcd-keyspace", "", "strong keyspace for etcd clients, created on first use (default: etcd)")
+	f.IntVar(&s.EtcdMaxTxnOps, "etcd-max-txn-ops", 0, "most operations in one etcd transaction, up to 4096 (default: 128)")
 	f.StringVar(&s.Redis.Addr, "redis", "", "HOST:PORT to listen on for Redis clients (default: disabled)")
 	f.StringVar(&s.Redis.Keyspace, "redis-keyspace", "", "keyspace for Redis database 0; database N uses this name with the suffix -N (default: redis)")
 	f.Var(&s.RedisStrong, "redis-strong", "comma-separated numbers of the Redis databases that are strong, or 'all'; they are created on first use (default: none)")
@@ -135,6 +139,8 @@ func (s *Settings) validate(defaultDataDir string) (errs []error) {
 	_, err := groupID(s.SocketGroup)
 	add(err)
 	_, err = parseMaxMemory(s.MaxMemory)
+	add(err)
+	_, err = parseStrongHistory(s.StrongHistory)
 	add(err)
 	return errs
 }
@@ -183,6 +189,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 		cfg.StrongKeyspaces = []string{s.Etcd.Keyspace}
 	}
 	cfg.StrongKeyspaces = append(cfg.StrongKeyspaces, s.redisOptions().StrongKeyspaces()...)
+	cfg.StrongHistory, _ = parseStrongHistory(s.StrongHistory) // validate has reported any error
 	_, cfg.ShutdownTimeout = s.shutdownTimeouts()
 	sys.Configure(&cfg)
 	return cfg
