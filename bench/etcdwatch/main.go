@@ -2,6 +2,10 @@
 // v3 API.
 //
 //	go -C bench run ./etcdwatch -addr 127.0.0.1:2379
+//	go -C bench run ./etcdwatch -meshkv BIN -etcd BIN -watches 5000 -time 3s
+//
+// The second form starts three meshkv servers and three etcd members. It compares a meshkv
+// agent that is not a server with the etcd members.
 //
 // Each watch covers a range of ten keys. All watches share one stream, as they do in
 // clientv3.
@@ -13,8 +17,11 @@ import (
 	"fmt"
 	"log"
 	"math/rand/v2"
+	"os"
+	"os/signal"
 	"slices"
 	"strconv"
+	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -24,41 +31,80 @@ import (
 
 const keys = 10 // number of keys in each watched range
 
+// A load describes one measurement.
+type load struct {
+	watches, rate int
+	length        time.Duration
+}
+
 func main() {
+	var o load
 	addr := flag.String("addr", "127.0.0.1:2379", "HOST:PORT of the server")
-	watches := flag.Int("watches", 1000, "number of watches")
-	rate := flag.Int("rate", 1000, "puts per second")
-	length := flag.Duration("time", 10*time.Second, "duration of the run")
+	meshkv := flag.String("meshkv", "", "path of meshkv; with -etcd, start a cluster of each and compare them")
+	etcd := flag.String("etcd", "", "path of etcd")
+	rounds := flag.Int("rounds", 5, "measurements of each system in a comparison")
+	flag.IntVar(&o.watches, "watches", 1000, "number of watches")
+	flag.IntVar(&o.rate, "rate", 1000, "puts per second")
+	flag.DurationVar(&o.length, "time", 10*time.Second, "duration of one measurement")
 	flag.Parse()
-	ctx, cancel := context.WithTimeout(context.Background(), *length+time.Minute)
-	defer cancel()
-	if err := run(ctx, *addr, *watches, *rate, *length); err != nil {
-		log.Fatal(err)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	switch {
+	case o.watches < 1 || *rounds < 1 || o.length.Seconds()*float64(o.rate) < 1:
+		log.Fatal("-watches, -rounds, -rate and -time must be positive, and allow at least one put")
+	case (*meshkv == "") != (*etcd == ""):
+		log.Fatal("a comparison needs both -meshkv and -etcd")
+	case *meshkv != "":
+		if err := compare(ctx, *meshkv, *etcd, *rounds, o); err != nil {
+			log.Fatal(err)
+		}
+	default:
+		took, err := measure(ctx, *addr, o)
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Printf("%d watches, %d puts/s: from put to event p50 %.2f ms, p99 %.2f ms, longest %.2f ms\n",
+			o.watches, o.rate, ms(quantile(took, 0.5)), ms(quantile(took, 0.99)), ms(quantile(took, 1)))
 	}
 }
 
-func run(ctx context.Context, addr string, watches, rate int, length time.Duration) error {
-	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+// quantile sorts samples and returns their q-quantile.
+func quantile(samples []time.Duration, q float64) time.Duration {
+	slices.Sort(samples)
+	return samples[int(q*float64(len(samples)-1))]
+}
+
+func ms(d time.Duration) float64 { return d.Seconds() * 1000 }
+
+func dial(addr string) (*grpc.ClientConn, error) {
+	return grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+}
+
+// measure returns the time from each put to its event. Both use the server at addr.
+func measure(ctx context.Context, addr string, o load) ([]time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, o.length+time.Minute)
+	defer cancel()
+	conn, err := dial(addr)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer conn.Close()
 	stream, err := pb.NewWatchClient(conn).Watch(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	for i := range watches {
+	for i := range o.watches {
 		create := &pb.WatchCreateRequest{Key: fmt.Appendf(nil, "w/%05d/", i), RangeEnd: fmt.Appendf(nil, "w/%05d0", i)}
 		if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}); err != nil {
-			return err
+			return nil, err
 		}
 		if _, err := stream.Recv(); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	puts := int(length.Seconds() * float64(rate))
+	puts := int(o.length.Seconds() * float64(o.rate))
 	failed := make(chan error, 1)
-	go put(ctx, pb.NewKVClient(conn), watches, puts, rate, failed)
+	go put(ctx, pb.NewKVClient(conn), o.watches, puts, o.rate, failed)
 	took := make([]time.Duration, 0, puts)
 	for len(took) < puts {
 		a, err := stream.Recv()
@@ -67,20 +113,17 @@ func run(ctx context.Context, addr string, watches, rate int, length time.Durati
 			case err = <-failed:
 			default:
 			}
-			return fmt.Errorf("after %d of %d events: %w", len(took), puts, err)
+			return nil, fmt.Errorf("after %d of %d events: %w", len(took), puts, err)
 		}
 		for _, ev := range a.Events {
 			sent, err := strconv.ParseInt(string(ev.Kv.Value), 10, 64)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			took = append(took, time.Since(time.Unix(0, sent)))
 		}
 	}
-	slices.Sort(took)
-	at := func(q float64) float64 { return float64(took[int(q*float64(puts-1))].Microseconds()) / 1000 }
-	fmt.Printf("%d watches, %d puts/s: from put to event p50 %.2f ms, p99 %.2f ms, longest %.2f ms\n", watches, rate, at(0.5), at(0.99), at(1))
-	return nil
+	return took, nil
 }
 
 // put issues puts at a fixed rate, without waiting for earlier ones to complete.
