@@ -52,6 +52,7 @@ func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateReques
 	if err != nil {
 		return nil, grpcError(err)
 	}
+	s.refreshTerm(ctx)
 	return &pb.AuthenticateResponse{Header: s.latest(0), Token: r.Password}, nil
 }
 

@@ -10,11 +10,11 @@ import (
 	"github.com/meshkv/meshkv/client"
 )
 
-// etcd's default limits, which its clients expect.
-const (
-	maxOps      = 128 // operations or compares in a transaction, summed over its nesting levels
-	maxReqBytes = 1536 << 10
-)
+// defaultMaxTxnOps is the default of Options.MaxTxnOps, and that of etcd.
+const defaultMaxTxnOps = 128
+
+// maxReqBytes is etcd's default limit on the size of a request.
+const maxReqBytes = 1536 << 10
 
 func checkRange(r *pb.RangeRequest) error {
 	if len(r.Key) == 0 {
@@ -47,7 +47,9 @@ func checkDelete(r *pb.DeleteRangeRequest) error {
 	return nil
 }
 
-func checkTxn(r *pb.TxnRequest) error {
+// checkTxn validates a transaction that may have at most maxOps operations or compares,
+// summed over its nesting levels.
+func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	if err := checkNested(r, maxOps); err != nil {
 		return err
 	}

@@ -25,34 +25,51 @@ type clusterService struct {
 	*Server
 }
 
-// MemberList implements etcdserverpb.ClusterServer. Clients connect to the listed
-// members, so it lists only live endpoints that they can reach.
+// MemberList implements etcdserverpb.ClusterServer. It lists the keyspace's servers, dead or
+// alive, and the live nodes that have an etcd endpoint.
 func (s *clusterService) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	reply, err := s.store(ctx).api.Call(ctx, &client.Call{Op: client.OpMembers})
 	members, _ := reply.Document.([]client.Member)
 	if err != nil {
 		return nil, grpcError(err)
 	}
-	out := &pb.MemberListResponse{Header: s.latest(0)}
-	scheme := "http://"
-	if s.connInfoOf(ctx).TLS != nil {
-		scheme = "https://"
+	s.refreshTerm(ctx)
+	var servers []string
+	if s.node != nil {
+		servers = s.node.StrongServers(s.opts.Keyspace)
 	}
-	here := slices.IndexFunc(members, func(m client.Member) bool { return m.Name == s.opts.Name })
+	usesTLS := s.connInfoOf(ctx).TLS != nil
+	url := func(addr string) string {
+		if usesTLS || s.opts.API.RequiresTLS() && !isLoopback(addr) {
+			return "https://" + addr
+		}
+		return "http://" + addr
+	}
+	return &pb.MemberListResponse{Header: s.latest(0), Members: listMembers(members, servers, s.opts.Name, url)}, nil
+}
+
+// listMembers returns etcd's member list for the clients of the node named self. Clients
+// connect to the client URLs, so a server whose endpoint they cannot reach has none.
+func listMembers(members []client.Member, servers []string, self string, url func(addr string) string) (list []*pb.Member) {
+	here := slices.IndexFunc(members, func(m client.Member) bool { return m.Name == self })
 	for i := range members {
 		m := &members[i]
-		if m.Status == client.MemberLeft || m.Status == client.MemberFailed {
-			continue
+		out := &pb.Member{ID: memberID(m.Name), Name: m.Name, PeerURLs: []string{url(m.Addr)}}
+		sameHost := here < 0 || hostOf(m.Addr) == hostOf(members[here].Addr) || isLoopback(m.Addr) && isLoopback(members[here].Addr)
+		if addr := endpointOf(m); addr != "" && (sameHost || !isLoopback(addr)) {
+			out.ClientURLs = []string{url(addr)}
 		}
-		addr := endpointOf(m)
-		if addr == "" || here >= 0 && isLoopback(addr) && hostOf(m.Addr) != hostOf(members[here].Addr) && !(isLoopback(m.Addr) && isLoopback(members[here].Addr)) {
-			continue
+		alive := m.Status != client.MemberLeft && m.Status != client.MemberFailed
+		if slices.Contains(servers, m.Name) || alive && out.ClientURLs != nil {
+			list = append(list, out)
 		}
-		out.Members = append(out.Members, &pb.Member{
-			ID: memberID(m.Name), Name: m.Name, PeerURLs: []string{scheme + m.Addr}, ClientURLs: []string{scheme + addr},
-		})
 	}
-	return out, nil
+	for _, name := range servers { // a dead server stays a voter after it was reaped from the cluster's members
+		if !slices.ContainsFunc(list, func(m *pb.Member) bool { return m.Name == name }) {
+			list = append(list, &pb.Member{ID: memberID(name), Name: name})
+		}
+	}
+	return list
 }
 
 // endpointOf returns the address of a member's etcd endpoint, or "" if it has none. It

@@ -40,7 +40,7 @@ func (v *connInfo) hangUp() {
 func (*connInfo) AuthType() string { return "meshkv" }
 
 // A connSniffer inspects each connection before gRPC serves it. It identifies the
-// client, and diverts HTTP/1 connections to the JSON gateway. It implements
+// client, and diverts those that are not gRPC to the JSON gateway. It implements
 // credentials.TransportCredentials, so that gRPC calls it for every new connection.
 type connSniffer struct {
 	api      *api.Server
@@ -53,7 +53,7 @@ func (d connSniffer) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthI
 	if err := conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, nil, err
 	}
-	silent := context.AfterFunc(d.lifetime, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // abort the handshake on Stop, because gRPC's shutdown waits for pending handshakes
+	silent := context.AfterFunc(d.lifetime, func() { conn.Close() }) // abort the handshake on Stop, because gRPC's shutdown waits for pending handshakes
 	defer silent()
 	v := &connInfo{Visit: api.Visit{Local: conn.LocalAddr(), Remote: conn.RemoteAddr()}}
 	if secure, ok := conn.(*tls.Conn); ok {
@@ -68,9 +68,19 @@ func (d connSniffer) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthI
 	if _, err := io.ReadFull(conn, first); err != nil {
 		return nil, nil, err
 	}
+	isGRPC := bytes.Equal(first, http2Prefix)
+	if isGRPC && v.TLS != nil { // without TLS, ordinary HTTP clients do not use HTTP/2
+		var err error
+		if isGRPC, first, err = sniffHTTP2(conn); err != nil {
+			return nil, nil, err
+		}
+		if err := conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil { // gRPC clears it after its own handshake
+			return nil, nil, err
+		}
+	}
 	peeked := &peekedConn{Conn: conn, peeked: first}
 	v.conn = peeked
-	if bytes.Equal(first, http2Prefix) {
+	if isGRPC {
 		return peeked, v, nil
 	}
 	if err := conn.SetDeadline(time.Time{}); err != nil {

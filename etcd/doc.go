@@ -6,9 +6,12 @@
 // A [Server] is safe for concurrent use. The files are:
 //
 //	server.go        startup and shutdown
-//	conn.go          identifies a connection's protocol (gRPC or HTTP/1) and client
-//	http_server.go   serves the HTTP/1 connections
-//	json.go          the JSON gateway; json_lock.go adds locks and elections, which only it has
+//	conn.go          identifies a connection's client and protocol, with http2.go
+//	http_server.go   serves the connections that are not gRPC
+//	json.go          the JSON gateway
+//	health.go        health checks, and requests that require a leader
+//	local.go         what the node knows without asking a server
+//	election.go      locks and elections; election_schema.go has their messages
 //	store.go         calls on the keyspace, and response headers
 //	watch.go         watch streams; watch_order.go orders their responses,
 //	                 and watch_follower.go polls the keyspace

@@ -7,11 +7,12 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 )
 
-// An httpServer serves the connections that speak HTTP/1. It gives requests the same
+// An httpServer serves the connections that are not gRPC. It gives requests the same
 // context values as gRPC does, so that the services work for both.
 type httpServer struct {
 	srv   http.Server
@@ -24,11 +25,13 @@ func newHTTPServer(h http.Handler) *httpServer {
 	w := &httpServer{conns: make(chan net.Conn), ended: make(chan struct{})}
 	w.srv = http.Server{
 		Handler: http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
-			if token := r.Header.Get("Authorization"); token != "" {
-				r = r.WithContext(metadata.NewIncomingContext(r.Context(), metadata.Pairs("token", token)))
-			}
-			h.ServeHTTP(out, r)
+			md := metadata.Pairs(
+				"token", r.Header.Get("Authorization"),
+				rpctypes.MetadataRequireLeaderKey, r.Header.Get("Grpc-Metadata-"+rpctypes.MetadataRequireLeaderKey),
+			)
+			h.ServeHTTP(out, r.WithContext(metadata.NewIncomingContext(r.Context(), md)))
 		}),
+		Protocols:         new(http.Protocols),
 		ReadHeaderTimeout: handshakeTimeout,
 		IdleTimeout:       10 * time.Minute,
 		MaxHeaderBytes:    16 << 10,
@@ -37,10 +40,12 @@ func newHTTPServer(h http.Handler) *httpServer {
 			return peer.NewContext(ctx, &peer.Peer{Addr: c.RemoteAddr(), LocalAddr: c.LocalAddr(), AuthInfo: c.info})
 		},
 	}
+	w.srv.Protocols.SetHTTP1(true)
+	w.srv.Protocols.SetUnencryptedHTTP2(true) // connSniffer has already terminated TLS
 	return w
 }
 
-// An httpConn is an HTTP/1 connection and its client's identity.
+// An httpConn is an HTTP connection and its client's identity.
 type httpConn struct {
 	*peekedConn
 	info *connInfo

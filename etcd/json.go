@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/genproto/googleapis/api/annotations"
@@ -18,11 +19,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
-
-	"github.com/meshkv/meshkv/client"
 )
 
-// A gateway serves gRPC methods as JSON over HTTP/1, at the paths in etcd's protobuf
+// A gateway serves gRPC methods as JSON over HTTP, at the paths in etcd's protobuf
 // annotations. Field names are in snake_case, 64-bit integers are strings, and zero
 // values are omitted. Requests may also give integers and enums as numbers.
 type gateway struct {
@@ -30,36 +29,43 @@ type gateway struct {
 	routes map[string]http.HandlerFunc // POST handlers by path
 }
 
-func newGateway(s *Server) *gateway {
-	locks := &election{s, &kvService{Server: s}}
-	return &gateway{s, locks.routes()}
-}
+func newGateway(s *Server) *gateway { return &gateway{s, make(map[string]http.HandlerFunc)} }
 
 // RegisterService implements grpc.ServiceRegistrar. It serves the service over both
 // gRPC and JSON.
 func (g *gateway) RegisterService(d *grpc.ServiceDesc, impl any) {
+	g.register(d, impl, func(method string) []string { return annotatedPaths(d.ServiceName, method) })
+}
+
+// register is like RegisterService, but takes the HTTP paths of each method from pathsOf.
+func (g *gateway) register(d *grpc.ServiceDesc, impl any, pathsOf func(method string) []string) {
 	g.s.grpc.RegisterService(d, impl)
 	for i := range d.Methods {
-		g.route(d.ServiceName, d.Methods[i].MethodName, func(w http.ResponseWriter, r *http.Request) { serveUnary(w, r, &d.Methods[i], impl) })
+		for _, path := range pathsOf(d.Methods[i].MethodName) {
+			g.routes[path] = func(w http.ResponseWriter, r *http.Request) { serveUnary(w, r, &d.Methods[i], impl) }
+		}
 	}
 	for i := range d.Streams {
 		info := &grpc.StreamServerInfo{FullMethod: "/" + d.ServiceName + "/" + d.Streams[i].StreamName}
-		g.route(d.ServiceName, d.Streams[i].StreamName, func(w http.ResponseWriter, r *http.Request) { serveStream(w, r, info, d.Streams[i].Handler, impl) })
+		for _, path := range pathsOf(d.Streams[i].StreamName) {
+			g.routes[path] = func(w http.ResponseWriter, r *http.Request) { serveStream(w, r, info, d.Streams[i].Handler, impl) }
+		}
 	}
 }
 
-// route registers h at the HTTP paths of a gRPC method.
-func (g *gateway) route(service, method string, h http.HandlerFunc) {
+// annotatedPaths returns the HTTP paths in the protobuf annotations of a gRPC method.
+func annotatedPaths(service, method string) (paths []string) {
 	d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(service + "." + method))
 	if err != nil {
-		return
+		return nil
 	}
 	rule, _ := proto.GetExtension(d.Options(), annotations.E_Http).(*annotations.HttpRule)
 	for _, r := range append(rule.GetAdditionalBindings(), rule) {
 		if path := r.GetPost(); path != "" {
-			g.routes[path] = h
+			paths = append(paths, path)
 		}
 	}
+	return paths
 }
 
 // ServeHTTP implements http.Handler.
@@ -69,11 +75,17 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	h := g.routes[r.URL.Path]
+	if rest, ok := strings.CutPrefix(r.URL.Path, "/v3beta/"); ok { // the prefix of etcd 3.3, which etcd still accepts
+		h = g.routes["/v3/"+rest]
+	}
+	probes := g.s.probes(r.URL.Path)
 	switch {
 	case r.URL.Path == "/version" && r.Method == http.MethodGet:
 		writeJSON(w, http.StatusOK, map[string]string{"etcdserver": serverVersion, "etcdcluster": clusterVersion})
 	case r.URL.Path == "/health" && r.Method == http.MethodGet:
-		g.health(w, r)
+		g.s.health(w, r)
+	case len(probes) > 0 && r.Method == http.MethodGet:
+		serveProbes(w, r, probes)
 	case r.URL.Path == "/metrics" && r.Method == http.MethodGet: // 'etcdctl check datascale' reads the memory usage here
 		g.s.store(r.Context()).api.Metrics().ServeHTTP(w, r)
 	case h == nil:
@@ -81,21 +93,12 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Method != http.MethodPost:
 		w.Header().Set("Allow", http.MethodPost)
 		writeJSON(w, http.StatusMethodNotAllowed, jsonErrorOf(status.Error(codes.Unimplemented, "Method Not Allowed")))
+	case g.s.checkLeader(r.Context()) != nil:
+		fail(w, rpctypes.ErrGRPCNoLeader)
 	default:
 		r.Body = http.MaxBytesReader(w, r.Body, 2*maxRequest) // base64 makes values a third longer
 		g.s.reportHTTP(w, r, h)
 	}
-}
-
-// health reports whether the keyspace can be read. If the caller lacks permission to
-// read it, the node is reported as healthy.
-func (g *gateway) health(w http.ResponseWriter, r *http.Request) {
-	_, err := g.s.store(r.Context()).call(r.Context(), &client.StrongCall{Kind: client.CallStatus})
-	if err != nil && !errors.Is(err, client.ErrDenied) {
-		writeJSON(w, http.StatusServiceUnavailable, map[string]string{"health": "false", "reason": rpctypes.ErrorDesc(grpcError(err))})
-		return
-	}
-	writeJSON(w, http.StatusOK, map[string]string{"health": "true", "reason": ""})
 }
 
 var (
@@ -142,7 +145,7 @@ func unreadable(err error) error {
 	return status.Error(codes.InvalidArgument, err.Error())
 }
 
-// A jsonStream is a gRPC stream over HTTP/1. Requests are the JSON objects in the body,
+// A jsonStream is a gRPC stream over plain HTTP. Requests are the JSON objects in the body,
 // and responses are JSON lines.
 type jsonStream struct {
 	ctx   context.Context
@@ -155,7 +158,7 @@ type jsonStream struct {
 // serveStream executes a streaming gRPC method for an HTTP request.
 func serveStream(w http.ResponseWriter, r *http.Request, info *grpc.StreamServerInfo, h grpc.StreamHandler, impl any) {
 	s := &jsonStream{ctx: r.Context(), in: json.NewDecoder(r.Body), out: w, flush: http.NewResponseController(w)}
-	_ = s.flush.EnableFullDuplex() // always supported on HTTP/1
+	_ = s.flush.EnableFullDuplex() // HTTP/1 and HTTP/2 both support it
 	err := explainStream(impl, s, info, h)
 	switch {
 	case err == nil || r.Context().Err() != nil:

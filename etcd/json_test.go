@@ -73,6 +73,8 @@ func TestJSON(t *testing.T) {
 			{"/v3/kv/range", `{"key": "YQ==", "revision": "99"}`, 400,
 				`{"code":11,"error":"etcdserver: mvcc: required revision is a future revision","message":"etcdserver: mvcc: required revision is a future revision"}`},
 			{"/v3/kv/put", `{`, 400, ""},
+			{"/v3beta/kv/range", `{"key": "eg=="}`, 200, `{}`},
+			{"/v3/election/resign", `{}`, 500, `{"code":2,"error":"\"leader\" field must be provided","message":"\"leader\" field must be provided"}`},
 			{"/v3/no/such", `{}`, 404, ""},
 			{"/v3/kv/deleterange", `{"key": "AA==", "range_end": "AA=="}`, 200, `{"deleted":"2"}`},
 		} {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -13,8 +12,7 @@ import (
 )
 
 // Limits of a requested lease TTL, in seconds. As in etcd, a TTL below minTTL is raised
-// and one above maxTTL is rejected. The granted TTL is also capped at
-// client.MaxSessionTTL.
+// and one above maxTTL is rejected.
 const (
 	minTTL = 2
 	maxTTL = 9_000_000_000
@@ -34,7 +32,7 @@ func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) 
 	if r.ID < 0 {
 		return nil, errLeaseID
 	}
-	ttl := min(max(r.TTL, minTTL), int64(client.MaxSessionTTL/time.Second))
+	ttl := max(r.TTL, minTTL)
 	reply, err := s.store(ctx).call(ctx, &client.StrongCall{Kind: client.CallGrant, TTL: ttl * 1000, Session: client.SessionID(r.ID)})
 	if errors.Is(err, client.ErrConflict) {
 		return nil, rpctypes.ErrGRPCLeaseExist

@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -36,24 +37,41 @@ func (s *maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*
 	}
 	if info.Leader != "" {
 		out.Leader = memberID(info.Leader)
+	} else {
+		out.Errors = append(out.Errors, rpctypes.ErrNoLeader.Error())
+	}
+	if isFull(&info) {
+		out.Errors = append(out.Errors, s.noSpaceAlarm().String())
 	}
 	return out, nil
 }
 
-// describe returns the keyspace's Raft status, and updates the Raft term that is cached
-// for response headers. Any client that has at least one permission may call it.
+// describe returns the keyspace's Raft status. Without a leader, it returns the last known
+// status with the revision of the local replica. Any client that has at least one
+// permission may call it.
 func (s *Server) describe(ctx context.Context) (info client.StrongInfo, err error) {
 	if err := s.store(ctx).requireAnyPermission(ctx); err != nil {
 		return info, grpcError(err)
 	}
-	info, err = s.opts.Cluster.StrongInfo(ctx, s.opts.Keyspace)
+	if !s.hasLeader() {
+		local, err := (&store{s, s.opts.API}).call(ctx, &client.StrongCall{Kind: client.CallStatus, Local: true})
+		info = *s.lastInfo.Load()
+		info.Leader, info.Revision = "", local.Revision
+		return info, grpcError(err)
+	}
+	info, err = s.groupInfo(ctx)
 	if errors.Is(err, client.ErrNotFound) {
 		if err = s.create(ctx); err == nil {
-			info, err = s.opts.Cluster.StrongInfo(ctx, s.opts.Keyspace)
+			info, err = s.groupInfo(ctx)
 		}
 	}
-	s.ids.observeTerm(info.Term)
 	return info, grpcError(err)
+}
+
+func isFull(info *client.StrongInfo) bool { return info.Quota > 0 && info.Bytes >= info.Quota }
+
+func (s *Server) noSpaceAlarm() *pb.AlarmMember {
+	return &pb.AlarmMember{MemberID: s.ids.member, Alarm: pb.AlarmType_NOSPACE}
 }
 
 // Alarm implements etcdserverpb.MaintenanceServer. It reports NOSPACE while the
@@ -64,8 +82,8 @@ func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb
 		return nil, err
 	}
 	out := &pb.AlarmResponse{Header: s.header(info.Revision)}
-	if r.Action == pb.AlarmRequest_GET && r.Alarm != pb.AlarmType_CORRUPT && info.Quota > 0 && info.Bytes >= info.Quota {
-		out.Alarms = []*pb.AlarmMember{{MemberID: s.ids.member, Alarm: pb.AlarmType_NOSPACE}}
+	if r.Action == pb.AlarmRequest_GET && r.Alarm != pb.AlarmType_CORRUPT && isFull(&info) {
+		out.Alarms = []*pb.AlarmMember{s.noSpaceAlarm()}
 	}
 	return out, nil
 }

@@ -9,9 +9,12 @@ import (
 )
 
 // metrics counts requests by gRPC method, which is a fixed set of labels.
-type metrics struct{ requests, errors *prometheus.CounterVec }
+type metrics struct {
+	requests, errors *prometheus.CounterVec
+	age              prometheus.GaugeFunc
+}
 
-func newMetrics() *metrics {
+func newMetrics(age func() float64) *metrics {
 	return &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "meshkv_api_etcd_requests_total", Help: "gRPC requests from etcd clients. A stream counts as one request.",
@@ -19,12 +22,18 @@ func newMetrics() *metrics {
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "meshkv_api_etcd_errors_total", Help: "Requests from etcd clients that ended with an error.",
 		}, []string{"method"}),
+		age: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "meshkv_api_etcd_replica_age_seconds", Help: "Time since the replica that serves serializable reads and watches was last known to be current.",
+		}, age),
 	}
 }
 
+// methodLabel returns the short name of a gRPC method, such as KV/Range or Lock/Lock.
+func methodLabel(method string) string { return method[strings.LastIndexByte(method, '.')+1:] }
+
 // record counts a completed request.
 func (m *metrics) record(method string, err error) {
-	name := strings.TrimPrefix(method, "/etcdserverpb.")
+	name := methodLabel(method)
 	m.requests.WithLabelValues(name).Inc()
 	if err != nil {
 		m.errors.WithLabelValues(name).Inc()

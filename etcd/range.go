@@ -37,6 +37,29 @@ func txnGetOf(r *pb.RangeRequest) *client.TxnGet {
 	return get
 }
 
+// sortTargets maps etcd's sort targets to those of a client.TxnOrder.
+var sortTargets = [...]client.CompareTarget{
+	pb.RangeRequest_VERSION: client.TargetVersion, pb.RangeRequest_CREATE: client.TargetCreate,
+	pb.RangeRequest_MOD: client.TargetMod, pb.RangeRequest_VALUE: client.TargetValue,
+}
+
+// orderedGetOf is like txnGetOf, but lets the keyspace filter, sort and limit the entries if
+// that makes the result smaller. A transaction needs this, because its reply has a size
+// limit and cannot be fetched in pages.
+func orderedGetOf(r *pb.RangeRequest) *client.TxnGet {
+	get := txnGetOf(r)
+	negative := min(r.MinModRevision, r.MaxModRevision, r.MinCreateRevision, r.MaxCreateRevision) < 0
+	if get.Limit > 0 || get.End == "" || negative || r.Limit <= 0 && !filtered(r) {
+		return get
+	}
+	get.Limit, get.Count = int(min(max(r.Limit, 0), math.MaxInt32)), true
+	get.Order = client.TxnOrder{
+		By: sortTargets[r.SortTarget], Descending: r.SortOrder == pb.RangeRequest_DESCEND,
+		MinMod: uint64(r.MinModRevision), MaxMod: uint64(r.MaxModRevision), MinCreate: uint64(r.MinCreateRevision), MaxCreate: uint64(r.MaxCreateRevision),
+	}
+	return get
+}
+
 // needsArranging reports whether r requires filtering, or an order other than ascending
 // keys.
 func needsArranging(r *pb.RangeRequest) bool {
@@ -88,7 +111,7 @@ func arrange(r *pb.RangeRequest, entries []client.StrongEntry) []client.StrongEn
 		compare = func(a, b client.StrongEntry) int { return bytes.Compare(a.Value, b.Value) }
 	default:
 		if r.SortOrder == pb.RangeRequest_DESCEND {
-			slices.Reverse(entries)
+			slices.SortFunc(entries, func(a, b client.StrongEntry) int { return cmp.Compare(b.Key, a.Key) })
 		}
 		return entries
 	}

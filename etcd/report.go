@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -42,7 +41,7 @@ func (s *Server) reportStream(impl any, stream grpc.ServerStream, info *grpc.Str
 }
 
 func (s *Server) reportGRPC(ctx context.Context, method string, start time.Time, err error) {
-	r := s.request(strings.TrimPrefix(method, "/etcdserverpb."), start)
+	r := s.request(methodLabel(method), start)
 	if parent := metadata.ValueFromIncomingContext(ctx, "traceparent"); len(parent) > 0 {
 		r.Parent = parent[0]
 	}

@@ -1,17 +1,19 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/meshkv/meshkv/client"
@@ -21,7 +23,7 @@ import (
 // maxRequest is etcd's request size limit, plus its margin for gRPC overhead.
 const maxRequest = 1536<<10 + 512<<10
 
-// termInterval is how often the Raft term in response headers is refreshed.
+// termInterval is how often followTerm runs.
 const termInterval = 5 * time.Second
 
 // workers is the number of reusable goroutines for gRPC requests. A new goroutine has
@@ -35,19 +37,25 @@ const window = 1 << 20
 // Options configure a Server.
 type Options struct {
 	API       *api.Server    // executes the clients' calls, with their permissions
-	Cluster   client.Cluster // for the server's own calls, such as creating the keyspace
+	Cluster   client.Cluster // for the server's own calls; a *node.Node lets it serve reads and watches without a server
 	Keyspace  string         // the strong keyspace to serve; created on first use
 	ClusterID string
 	Name      string // the node's name
 	Logger    *slog.Logger
+	// MaxTxnOps limits the compares, and the operations of each branch, in a transaction,
+	// like etcd's --max-txn-ops. Default 128.
+	MaxTxnOps int
 }
 
 // A Server serves one strong keyspace to etcd clients. It is safe for concurrent use.
 type Server struct {
 	opts Options
+	node localNode // nil if opts.Cluster is not a node
 	grpc *grpc.Server
 	web  *httpServer
 	ids  headerState
+
+	lastInfo atomic.Pointer[client.StrongInfo] // the Raft group's last known status; never nil
 
 	snapshots chan struct{} // semaphore that allows one snapshot at a time
 
@@ -60,19 +68,25 @@ var errStopped = rpctypes.ErrGRPCStopped
 
 // New returns a server. It does not listen until Serve is called.
 func New(o Options) *Server {
+	o.MaxTxnOps = cmp.Or(o.MaxTxnOps, defaultMaxTxnOps)
 	s := &Server{opts: o, snapshots: make(chan struct{}, 1)}
 	s.lifetime, s.end = context.WithCancel(context.Background())
-	s.ids.cluster, s.ids.member = xxhash.Sum64String(o.ClusterID)|1, memberID(o.Name)
+	if s.node, _ = o.Cluster.(localNode); s.node != nil {
+		s.node.KeepOrderedReplica(o.Keyspace)
+	}
+	s.lastInfo.Store(&client.StrongInfo{})
+	s.ids.member = memberID(o.Name)
 	s.ids.term.Store(1)
 	services := newGateway(s)
 	s.web = newHTTPServer(services)
-	m := newMetrics()
-	if err := o.API.RegisterMetrics(m.requests, m.errors); err != nil && o.Logger != nil {
+	m := newMetrics(func() float64 { return s.contact().Age.Seconds() })
+	if err := o.API.RegisterMetrics(m.requests, m.errors, m.age); err != nil && o.Logger != nil {
 		o.Logger.Warn("cannot register the etcd request metrics", "err", err)
 	}
 	s.grpc = grpc.NewServer(
 		grpc.Creds(connSniffer{o.API, s.web, s.lifetime}),
-		grpc.ChainUnaryInterceptor(m.call, s.reportCall, explainUnary), grpc.ChainStreamInterceptor(m.stream, s.reportStream, explainStream),
+		grpc.ChainUnaryInterceptor(m.call, s.reportCall, s.checkLeaderUnary, explainUnary),
+		grpc.ChainStreamInterceptor(m.stream, s.reportStream, s.checkLeaderStream, explainStream),
 		grpc.MaxRecvMsgSize(maxRequest), grpc.MaxSendMsgSize(1<<31-1),
 		grpc.MaxConcurrentStreams(1<<20),
 		grpc.NumStreamWorkers(workers),
@@ -85,6 +99,8 @@ func New(o Options) *Server {
 	pb.RegisterClusterServer(services, &clusterService{Server: s})
 	pb.RegisterAuthServer(services, &authService{Server: s})
 	pb.RegisterMaintenanceServer(services, &maintenanceService{Server: s})
+	(&election{s, &kvService{Server: s}}).register(services)
+	healthpb.RegisterHealthServer(s.grpc, &healthService{s: s})
 	return s
 }
 
@@ -101,8 +117,9 @@ func (s *Server) Serve(ln net.Listener) error {
 	return nil
 }
 
-// followTerm periodically refreshes the cached Raft term that response headers report.
-// It skips the refresh if there were no requests since the last one.
+// followTerm periodically refreshes the cluster ID and the Raft term that response headers
+// report. Every reply of the keyspace carries the term, except those of servers that run
+// an older version. followTerm does nothing if there were no requests since its last run.
 func (s *Server) followTerm() {
 	ticker := time.NewTicker(termInterval)
 	defer ticker.Stop()
@@ -117,11 +134,8 @@ func (s *Server) followTerm() {
 		if !s.ids.used.Swap(false) {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), termInterval)
-		if info, err := s.opts.Cluster.StrongInfo(ctx, s.opts.Keyspace); err == nil {
-			s.ids.observeTerm(info.Term)
-		}
-		cancel()
+		s.refreshClusterID()
+		s.refreshTerm(s.lifetime)
 	}
 }
 
@@ -134,6 +148,14 @@ func (s *Server) untilStop(ctx context.Context) (context.Context, context.Cancel
 		stop()
 		cancel()
 	}
+}
+
+// unlessStopped returns errStopped if the server has stopped, and otherwise err.
+func (s *Server) unlessStopped(err error) error {
+	if s.lifetime.Err() != nil {
+		return errStopped
+	}
+	return err
 }
 
 // Stop ends streams immediately, and lets other requests finish until ctx is done.

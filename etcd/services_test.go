@@ -110,13 +110,12 @@ func TestRejectedRequests(t *testing.T) {
 	})
 }
 
-// A lease's TTL is clamped to the range that sessions support, and the response reports
-// the granted TTL.
+// A lease lasts at least as long as requested, and the response reports the granted TTL.
 func TestLeaseTTL(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		_, conn := watchNode(t, cluster, strongNode())
 		leases := pb.NewLeaseClient(conn)
-		for ask, want := range map[int64]int64{-1: 2, 1: 2, 60: 60, 86400: 86400, 1 << 32: 86400} {
+		for ask, want := range map[int64]int64{-1: 2, 1: 2, 60: 60, 86400: 86400, 7 * 86400: 7 * 86400, 9e9: 9e9} {
 			if r, err := leases.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: ask}); err != nil || r.TTL != want {
 				t.Errorf("TTL %d: got %v %v, want %d", ask, r, err, want)
 			}

@@ -50,6 +50,7 @@ func (st *store) attempt(ctx context.Context, c *client.StrongCall) (reply clien
 		reply, err = st.api.StrongCall(ctx, st.opts.Keyspace, c)
 		return err
 	})
+	st.ids.observeTerm(reply.Term)
 	return reply, err
 }
 
@@ -86,9 +87,10 @@ func (s *Server) create(ctx context.Context) error {
 // headerState holds the fields of response headers: the cluster and member IDs, and the
 // term and revision, which never decrease.
 type headerState struct {
-	cluster, member uint64
-	term, revision  atomic.Uint64
-	used            atomic.Bool // a header was sent since followTerm last refreshed the term
+	member         uint64
+	cluster        atomic.Uint64 // 0 until it is known; see Server.clusterID
+	term, revision atomic.Uint64
+	used           atomic.Bool // a header was sent since followTerm last refreshed the term
 }
 
 // memberID derives an etcd member ID from a node name.
@@ -116,7 +118,7 @@ func (s *Server) header(revision uint64) *pb.ResponseHeader {
 	if !s.ids.used.Load() {
 		s.ids.used.Store(true)
 	}
-	return &pb.ResponseHeader{ClusterId: s.ids.cluster, MemberId: s.ids.member, Revision: int64(revision), RaftTerm: s.ids.term.Load()}
+	return &pb.ResponseHeader{ClusterId: s.clusterID(), MemberId: s.ids.member, Revision: int64(revision), RaftTerm: s.ids.term.Load()}
 }
 
 // latest returns the header for a response that has no revision of its own. The header

@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 
@@ -12,10 +13,21 @@ import (
 
 // Txn implements etcdserverpb.KVServer.
 func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	if err := checkTxn(r); err != nil {
+	if err := checkTxn(r, s.opts.MaxTxnOps); err != nil {
 		return nil, err
 	}
-	reply, err := s.store(ctx).call(ctx, &client.StrongCall{Kind: client.CallTxn, Txn: txnOf(r), Local: serializable(r)})
+	run := func(getOf getConverter) (client.StrongReply, error) {
+		return s.store(ctx).call(ctx, &client.StrongCall{Kind: client.CallTxn, Txn: txnOf(r, getOf), Local: serializable(r)})
+	}
+	ordered := false
+	reply, err := run(func(r *pb.RangeRequest) *client.TxnGet {
+		get := orderedGetOf(r)
+		ordered = ordered || get.Order != client.TxnOrder{}
+		return get
+	})
+	if ordered && errors.Is(err, client.ErrBadRequest) { // not applied: some nodes are too old to sort, so read the whole ranges
+		reply, err = run(txnGetOf)
+	}
 	if err != nil {
 		return nil, grpcError(err)
 	}
@@ -45,8 +57,11 @@ func serializable(r *pb.TxnRequest) bool {
 	return len(r.Success)+len(r.Failure) > 0
 }
 
-func txnOf(r *pb.TxnRequest) *client.Txn {
-	out := &client.Txn{Then: opsOf(r.Success), Else: opsOf(r.Failure)}
+// A getConverter converts the range requests of a transaction.
+type getConverter func(*pb.RangeRequest) *client.TxnGet
+
+func txnOf(r *pb.TxnRequest, getOf getConverter) *client.Txn {
+	out := &client.Txn{Then: opsOf(r.Success, getOf), Else: opsOf(r.Failure, getOf)}
 	nests := func(op *pb.RequestOp) bool { return op.GetRequestTxn() != nil }
 	out.ComparesFirst = slices.ContainsFunc(r.Success, nests) || slices.ContainsFunc(r.Failure, nests)
 	if len(r.Compare) > 0 {
@@ -58,7 +73,7 @@ func txnOf(r *pb.TxnRequest) *client.Txn {
 	return out
 }
 
-func opsOf(ops []*pb.RequestOp) []client.TxnOp {
+func opsOf(ops []*pb.RequestOp, getOf getConverter) []client.TxnOp {
 	if len(ops) == 0 {
 		return nil
 	}
@@ -66,13 +81,13 @@ func opsOf(ops []*pb.RequestOp) []client.TxnOp {
 	for i, op := range ops {
 		switch op := op.Request.(type) {
 		case *pb.RequestOp_RequestRange:
-			out[i].Get = txnGetOf(op.RequestRange)
+			out[i].Get = getOf(op.RequestRange)
 		case *pb.RequestOp_RequestPut:
 			out[i].Put = putOf(op.RequestPut)
 		case *pb.RequestOp_RequestDeleteRange:
 			out[i].Delete = deleteOf(op.RequestDeleteRange)
 		case *pb.RequestOp_RequestTxn:
-			out[i].Txn = txnOf(op.RequestTxn)
+			out[i].Txn = txnOf(op.RequestTxn, getOf)
 		}
 	}
 	return out

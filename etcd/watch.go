@@ -9,7 +9,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -66,7 +65,7 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 	notify := time.NewTicker(notifyEvery)
 	defer notify.Stop()
 	var leader <-chan time.Time
-	if v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey); len(v) > 0 && v[0] == rpctypes.MetadataHasLeader {
+	if requiresLeader(ctx) {
 		ticker := time.NewTicker(leaderCheckInterval)
 		defer ticker.Stop()
 		leader = ticker.C
@@ -131,19 +130,20 @@ func (w *watchStream) receive(stream pb.Watch_WatchServer) {
 	}
 }
 
-// create starts a watch at the keyspace's current revision, which it reads
-// linearizably.
+// create starts a watch at the revision of the local replica, so it needs no quorum.
 func (w *watchStream) create(r *pb.WatchCreateRequest) {
 	f := &follower{span: client.TxnGet{Key: string(r.Key), End: string(r.RangeEnd)}}
 	if f.span.Key == "" {
 		f.span.Key = "\x00"
 	}
-	revision, err := w.revision(w.ctx, f)
+	revision, err := w.revision(w.ctx, f, true)
 	switch {
 	case err != nil && isFinal(err):
 		w.do(func() { w.order.reject(revision, rpctypes.ErrorDesc(grpcError(err))) })
 	case err != nil:
 		w.end(grpcError(err))
+	case r.StartRevision < 0:
+		w.do(func() { w.order.reject(revision, rpctypes.ErrCompacted.Error()) })
 	case f.span.End != "" && f.span.End != "\x00" && f.span.End <= f.span.Key:
 		w.do(func() { w.order.reject(revision, "mvcc: watcher range is empty") })
 	default:

@@ -30,12 +30,12 @@ type follower struct {
 	stop  context.CancelFunc
 }
 
-// revision returns the keyspace's current revision, read linearizably. It requires read
-// permission on the watched range.
-func (w *watchStream) revision(ctx context.Context, f *follower) (uint64, error) {
+// revision returns the keyspace's revision: that of the local replica if local is set, and
+// otherwise the latest. It requires read permission on the watched range.
+func (w *watchStream) revision(ctx context.Context, f *follower, local bool) (uint64, error) {
 	get := f.span
 	get.Limit, get.KeysOnly = 1, true
-	reply, err := w.st.call(ctx, &client.StrongCall{Kind: client.CallRange, Range: &get})
+	reply, err := w.st.call(ctx, &client.StrongCall{Kind: client.CallRange, Range: &get, Local: local})
 	return reply.Revision, err
 }
 
@@ -77,8 +77,8 @@ func (w *watchStream) follow(ctx context.Context, f *follower, from uint64) {
 				continue
 			}
 			// The poll returned no events without blocking. That happens if another
-			// node serves the keyspace and too many calls are blocked on it already.
-			// Back off.
+			// node has served it, either because too many calls are blocked there already,
+			// or because the local replica lacks the revision. Back off.
 		}
 		if wait.Sleep(ctx, delay) != nil {
 			return
@@ -128,7 +128,7 @@ func (w *watchStream) checkProgress() {
 	})
 }
 
-// checkFollowers returns the keyspace's current revision, or 0 on failure. delivered
+// checkFollowers returns the result of progressGoal, or 0 on failure. delivered
 // maps each follower to the revision up to which it has delivered events. If a
 // follower's key range has no changes after that revision, checkFollowers raises the
 // follower's entry in the map.
@@ -136,7 +136,7 @@ func (w *watchStream) checkFollowers(delivered map[*follower]uint64) (goal uint6
 	for f, revision := range delivered {
 		if goal == 0 {
 			var err error
-			if goal, err = w.revision(w.ctx, f); err != nil {
+			if goal, err = w.progressGoal(f); err != nil {
 				return 0
 			}
 		}
@@ -150,11 +150,22 @@ func (w *watchStream) checkFollowers(delivered map[*follower]uint64) (goal uint6
 	return goal
 }
 
+// progressGoal returns the keyspace's latest revision or, without a quorum, that of the
+// local replica.
+func (w *watchStream) progressGoal(f *follower) (uint64, error) {
+	if w.s.hasLeader() {
+		if revision, err := w.revision(w.ctx, f, false); err == nil {
+			return revision, nil
+		}
+	}
+	return w.revision(w.ctx, f, true)
+}
+
 // checkLeader ends the stream if the keyspace has no leader.
 func (w *watchStream) checkLeader() {
 	for _, f := range w.followers { // a read of any one watch's range shows whether there is a leader
 		w.work.Go(func() {
-			if w.s.leader.isGone(w.ctx, func(ctx context.Context) error { _, err := w.revision(ctx, f); return err }) {
+			if w.s.leader.isGone(w.ctx, func(ctx context.Context) error { _, err := w.revision(ctx, f, false); return err }) {
 				w.end(rpctypes.ErrGRPCNoLeader)
 			}
 		})

@@ -2,7 +2,9 @@ package etcd_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -44,25 +46,35 @@ func watchNode(t *testing.T, cluster *nodetest.Cluster, cfg node.Config) (*node.
 		nodetest.AwaitVoters(t, "_system", voters, m)
 		cluster.CreateStrong(watchSpace, voters)
 	}
+	return m.Node, serve(t, m, etcd.Options{})
+}
+
+// serve starts an etcd server with the options o on a running node, and connects to it.
+func serve(t *testing.T, m *nodetest.Machine, o etcd.Options) *endpoint {
+	t.Helper()
 	n := m.Node
-	ln, err := m.Host.ListenTCP(":0")
+	ln, err := m.Host.ListenTCP(":2379")
+	if err != nil { // the endpoint of the machine's previous node is still open
+		ln, err = m.Host.ListenTCP(":0")
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	e := &endpoint{machine: m, url: "http://" + ln.Addr().String()}
-	e.server = etcd.New(etcd.Options{API: n.API(), Cluster: n, Keyspace: watchSpace, ClusterID: "c", Name: n.Name()})
+	o.API, o.Cluster, o.Keyspace, o.ClusterID, o.Name = n.API(), n, watchSpace, n.ClusterID(), n.Name()
+	e.server = etcd.New(o)
 	served := make(chan error, 1)
 	go func() { served <- e.server.Serve(ln) }()
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		e.server.Stop(ctx)
-		if err := <-served; err != nil {
+		if err := <-served; err != nil && !errors.Is(err, net.ErrClosed) { // a crash closes the listener
 			t.Error(err)
 		}
 	})
 	e.ClientConn, e.http = e.dial(t), m.HTTPClient()
-	return n, e
+	return e
 }
 
 // dial opens a gRPC connection, which is closed when the test ends.
@@ -266,6 +278,7 @@ func TestWatchCompacted(t *testing.T) {
 		server, conn := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
 		w := watch(t, conn)
 		w.create(&pb.WatchCreateRequest{Key: []byte("z")})
+		nodetest.Settle(time.Millisecond) // until the watch is polling, so that the compaction does not end it
 		change(t, server, put("a", "1"))
 		at := change(t, server, put("a", "2"))
 		if _, err := server.StrongCall(t.Context(), watchSpace, &client.StrongCall{Kind: client.CallCompact, Revision: uint64(at)}); err != nil {

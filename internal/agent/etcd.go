@@ -21,6 +21,9 @@ func listenEtcd(sys System, s *Settings) (*endpoint, error) {
 	if err := client.CheckKeyspaceName(s.Etcd.Keyspace); err != nil || strings.HasPrefix(s.Etcd.Keyspace, "_") {
 		return nil, usererr.Usagef("--etcd-keyspace %q: use 1 to 63 of a-z 0-9 . _ -, starting with a letter or digit", display.Printable(s.Etcd.Keyspace))
 	}
+	if s.EtcdMaxTxnOps < 0 || s.EtcdMaxTxnOps > client.MaxTxnOps {
+		return nil, usererr.Usagef("--etcd-max-txn-ops %d: use a number from 1 to %d", s.EtcdMaxTxnOps, client.MaxTxnOps)
+	}
 	e, err := openEndpoint(sys, "etcd", s.Etcd.Addr, s)
 	if err != nil {
 		return nil, err
@@ -37,5 +40,6 @@ func (a *Agent) serveEtcd() {
 	n := a.node
 	a.etcd.serve(&a.wg, etcd.New(etcd.Options{
 		API: n.API(), Cluster: n, Keyspace: a.settings.Etcd.Keyspace, ClusterID: n.ClusterID(), Name: n.Name(), Logger: a.log,
+		MaxTxnOps: a.settings.EtcdMaxTxnOps,
 	}), a.log)
 }
