@@ -79,7 +79,21 @@ func (d *Draft) CounterAdd(key string, delta int64) error {
 	if path == "" {
 		path = chain(d.nextDot()).path()
 	}
-	cells, t := d.cellsAt(key, path, KindCounter), total{}
+	if sum, err := d.addToTotal(Cell{Key: key, Path: path, Kind: KindCounter}, delta); err != nil || sum < overflowCheckThreshold {
+		return err
+	}
+	value, ok := counterOf(d.cellsUnder(key, "", KindCounter)).sum()
+	if !ok || delta >= 0 && value.overflows() || delta < 0 && value.underflows() {
+		return errCounterRange
+	}
+	return nil
+}
+
+// addToTotal replaces the running total at the key and path of next with next, whose
+// value becomes the old total plus delta. It returns the new sum of the increments or,
+// if delta is negative, of the decrements.
+func (d *Draft) addToTotal(next Cell, delta int64) (uint64, error) {
+	cells, t := d.cellsAt(next.Key, next.Path, KindCounter), total{}
 	for _, c := range cells { // usually one cell; more if another node has rewritten it
 		t = t.max(decodeTotal(c.Value))
 	}
@@ -88,22 +102,16 @@ func (d *Draft) CounterAdd(key string, delta int64) error {
 		sum, amount = &t.minus, -amount
 	}
 	if *sum+amount < *sum {
-		return fmt.Errorf("%w: the counter's total of increments or decrements would overflow; reset it", ErrRange)
+		return 0, fmt.Errorf("%w: the counter's total of increments or decrements would overflow; reset it", ErrRange)
 	}
 	*sum += amount
 	for _, c := range cells {
 		if err := d.remove(c); err != nil {
-			return err
+			return 0, err
 		}
 	}
-	if err := d.add(Cell{Key: key, Path: path, Kind: KindCounter, Value: t.append(d.totalBuf[:0])}); err != nil || *sum < overflowCheckThreshold {
-		return err
-	}
-	value, ok := counterOf(d.cellsUnder(key, "", KindCounter)).sum()
-	if !ok || delta >= 0 && value.overflows() || delta < 0 && value.underflows() {
-		return errCounterRange
-	}
-	return nil
+	next.Value = t.append(d.totalBuf[:0])
+	return *sum, d.add(next)
 }
 
 // maxChainPath returns an upper bound on the paths of all running totals that the
@@ -130,6 +138,9 @@ func (d *Draft) currentChainPath(key string) string {
 	if c, ok := parseChainPath(last.Path); !ok || c.Seq <= d.r.startSeq {
 		return ""
 	}
+	if !d.visible(last) { // the total has expired
+		return ""
+	}
 	return last.Path
 }
 
@@ -142,6 +153,9 @@ func (d *Draft) currentChainPath(key string) string {
 // its writer's whole running total.
 func (d *Draft) CounterReset(key string) error {
 	if err := d.checkKind(key, KindCounter); err != nil {
+		return err
+	}
+	if err := d.dropIncrements(key); err != nil {
 		return err
 	}
 	c := counterOf(d.cellsUnder(key, "", KindCounter))
@@ -182,8 +196,10 @@ var errCounterRange = fmt.Errorf("%w: the counter overflows a signed 64-bit inte
 // CounterValue returns the value of the counter made of cells, which may be in any
 // order. It returns ErrRange if the value overflows an int64, which concurrent adds on
 // several nodes can cause.
-func CounterValue(cells iter.Seq[*Cell]) (int64, error) {
-	sum, ok := counterOf(cells).sum()
+func CounterValue(cells iter.Seq[*Cell]) (int64, error) { return counterOf(cells).value() }
+
+func (c counter) value() (int64, error) {
+	sum, ok := c.sum()
 	if !ok || sum.overflows() || sum.underflows() {
 		return 0, errCounterRange
 	}
@@ -241,6 +257,8 @@ func counterOf(cells iter.Seq[*Cell]) counter {
 				c.base.raise(ch, t)
 			}
 		} else if ch, ok := parseChainPath(cell.Path); ok {
+			c.totals[ch] = c.totals[ch].max(decodeTotal(cell.Value))
+		} else if _, ch, ok := parseIncrementPath(cell.Path); ok {
 			c.totals[ch] = c.totals[ch].max(decodeTotal(cell.Value))
 		}
 	}

@@ -6,7 +6,8 @@
 // dot. A [Replica] holds the live cells and a [Clock], the set of dots that it has
 // seen. A write produces an [Op], which other replicas apply in any order. A [Draft]
 // builds an op from several changes, and implements registers, sets, maps, counters,
-// flags, logs and bounded counters on top of cells.
+// flags, logs and bounded counters on top of cells. A key's expiry, and increments
+// of a value, are annotations: cells that modify other cells. A [Resolution] applies them.
 //
 // Convergence rests on three rules: [Replica.Apply] applies an op, [Coalesce] merges
 // two queued ops, and [Replica.Provide] with [Replica.Conclude] merges a peer's state

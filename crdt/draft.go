@@ -34,14 +34,17 @@ const maxRemovedScan = 16
 // has one draft at a time and reuses its memory. A Draft is not safe for concurrent
 // use.
 type Draft struct {
-	r       *Replica
-	at      HLC
-	visible func(*Cell) bool
-	seq     uint64      // last sequence number assigned to an added cell
-	added   []*Cell     // cells to add, in ascending dot order
-	maxKey  string      // highest key ever added to this draft
-	index   *addedIndex // index of the added cells; built on the first lookup in a large draft
-	removed []*Cell     // cells of the replica to remove
+	r         *Replica
+	at        HLC
+	visible   func(*Cell) bool
+	nowMs     int64       // see SetTime
+	keyTTL    int64       // deadline of the key of the current change, or 0; see FlagKeyTTL
+	annotated bool        // an annotation has been added
+	seq       uint64      // last sequence number assigned to an added cell
+	added     []*Cell     // cells to add, in ascending dot order
+	maxKey    string      // highest key ever added to this draft
+	index     *addedIndex // index of the added cells; built on the first lookup in a large draft
+	removed   []*Cell     // cells of the replica to remove
 	// logs caches the entries of each log that this draft has trimmed to its capacity.
 	// It maps the log's key to the remaining entries, oldest first. Any other removal
 	// from a log deletes that log from the cache.
@@ -69,7 +72,7 @@ type Lifetime struct {
 func (r *Replica) Draft(at HLC, visible func(*Cell) bool) *Draft {
 	d := &r.draft
 	d.reset()
-	d.r, d.at, d.visible, d.seq = r, at, visible, r.seq
+	d.r, d.at, d.nowMs, d.visible, d.seq = r, at, at.WallMs(), visible, r.seq
 	return d
 }
 
@@ -154,25 +157,33 @@ func (d *Draft) Delete(key string) error {
 }
 
 // checkKind returns an error if key is invalid, or if it holds a type other than the
-// given kind.
-func (d *Draft) checkKind(key string, kind Kind) error {
+// given kind. Every change of a value starts with this call, which also takes care of
+// the key's annotations (see prepare).
+func (d *Draft) checkKind(key string, kind Kind) (err error) {
 	if len(key) == 0 || len(key) > MaxKeyBytes {
 		return ErrKeySize
 	}
-	if is := d.kindOf(key); is != 0 && is != kind {
+	var is Kind
+	d.keyTTL = 0
+	if top := d.r.cells.Top(key); !d.hasAnnotations(key, top) {
+		is = d.kindOf(key, top)
+	} else if is, err = d.prepare(key, kind); err != nil {
+		return err
+	}
+	if is != 0 && is != kind {
 		return fmt.Errorf("%w: the key is of type %v, not %v: delete the key first", ErrWrongType, is, kind)
 	}
 	return nil
 }
 
-// kindOf returns the kind of the newest visible cell of key, or 0 if there is none.
-func (d *Draft) kindOf(key string) Kind {
+// kindOf returns the kind of the newest visible cell of key, or 0 if there is none. top
+// is the key's newest cell in the replica.
+func (d *Draft) kindOf(key string, top *Cell) Kind {
 	for _, c := range slices.Backward(d.addedOf(key)) {
 		if c.Key == key {
 			return c.Kind // added cells are newer than all of the replica's
 		}
 	}
-	top := d.r.cells.Top(key)
 	if newest := d.newest[key]; newest != nil {
 		// Start from the cached cell. No newer cell can have become visible since it
 		// was cached, because a draft never restores a cell that it has removed.
@@ -272,6 +283,11 @@ func (d *Draft) add(c Cell) error {
 	d.bytes += len(c.Key) + len(c.Path) + len(c.Value)
 	if len(d.added) == MaxBatchCells || d.seq-d.r.seq == MaxCovers || len(d.added) > 0 && d.bytes > MaxBatchBytes {
 		return fmt.Errorf("%w: a batch may hold at most %d elements and %d bytes: split it into smaller batches", ErrBatchSize, MaxBatchCells, MaxBatchBytes)
+	}
+	if c.Annotation() {
+		d.annotated = true
+	} else if d.keyTTL != 0 && c.Expires == 0 {
+		c.Expires, c.Flags = d.keyTTL, c.Flags|FlagKeyTTL
 	}
 	c.Dot, c.HLC = d.nextDot(), d.at
 	d.seq++

@@ -32,11 +32,12 @@ type Replica struct {
 	// startSeq is the value of seq when the replica was created. If the node left the
 	// keyspace and joined it again, the replica may be missing the node's own writes up
 	// to this sequence number.
-	startSeq uint64
-	cells    Cells
-	clock    *Clock
-	pending  map[Dot]struct{}
-	changes  Changes
+	startSeq  uint64
+	cells     Cells
+	clock     *Clock
+	pending   map[Dot]struct{}
+	changes   Changes
+	annotated bool // the replica has or had an annotation
 
 	draft        Draft   // the current draft, reused by each call to Draft
 	replacedBuf  []*Cell // reusable buffer for the cells that Put replaces
@@ -52,6 +53,8 @@ type State struct {
 	Cells   Cells
 	Clock   *Clock
 	Pending Dots
+	// Annotated must be true if Cells contains an annotation (see [FlagAnnotation]).
+	Annotated bool
 }
 
 // Changes accumulates the modifications of a replica since the last Reset. Each list is
@@ -102,7 +105,7 @@ func (c *Changes) Reset() {
 // NewReplica returns a replica that resumes from s. It takes ownership of s.Cells and
 // s.Clock.
 func NewReplica(s State) *Replica {
-	r := &Replica{inc: s.Inc, seq: s.Seq, startSeq: s.Seq, cells: s.Cells, clock: s.Clock, pending: make(map[Dot]struct{})}
+	r := &Replica{inc: s.Inc, seq: s.Seq, startSeq: s.Seq, cells: s.Cells, clock: s.Clock, annotated: s.Annotated, pending: make(map[Dot]struct{})}
 	for d := range s.Pending.All() {
 		r.pending[d] = struct{}{}
 	}
@@ -145,6 +148,9 @@ func (r *Replica) IsPending(d Dot) bool {
 	_, ok := r.pending[d]
 	return ok
 }
+
+// Annotated reports whether the replica has, or has had, an annotation.
+func (r *Replica) Annotated() bool { return r.annotated }
 
 // Changes returns the modifications accumulated since the caller last called
 // [Changes.Reset].
@@ -253,6 +259,8 @@ func (r *Replica) Again(d Dot) *Op {
 	again := *c
 	if c.Kind == KindBounded {
 		again.Path = r.rewrittenRowPath(c)
+	} else if c.Kind == KindCounter && c.Annotation() {
+		again.Path = r.rebasedPath(c)
 	}
 	cell := again.Pack()
 	cell.Dot = r.nextDot()
@@ -349,6 +357,9 @@ func (r *Replica) Apply(op *Op) (fresh bool) {
 			r.addCell(c, op.Removes)
 		}
 	}
+	if r.annotated {
+		r.dropValuesFirst(op.Removes)
+	}
 	for d := range op.Removes.All() {
 		r.dropCell(d)
 		if !r.clock.Contains(d) {
@@ -375,6 +386,16 @@ func (r *Replica) Apply(op *Op) (fresh bool) {
 		r.dropCell(op.Dot)
 	}
 	return true
+}
+
+// dropValuesFirst drops the cells in removes that are not annotations. If an expiry
+// cell went first, a concurrent reader could see the value that it has hidden.
+func (r *Replica) dropValuesFirst(removes Dots) {
+	for d := range removes.All() {
+		if !r.cells.ByDot(d).Annotation() {
+			r.dropCell(d)
+		}
+	}
 }
 
 // unknownCells returns the cells whose dots are not in the clock. Usually that is all
@@ -488,9 +509,10 @@ func (r *Replica) addCell(c *Cell, removes Dots) {
 	if old := r.findReplaced(c.Key, removes); old != nil {
 		r.cells.Replace(old, c)
 		r.changes.Removed = append(r.changes.Removed, old)
-		return
+	} else {
+		r.cells.Add(c)
 	}
-	r.cells.Add(c)
+	r.annotated = r.annotated || c.Annotation()
 }
 
 // findReplaced returns a cell of key whose dot is in the set removes, or nil. It

@@ -16,6 +16,10 @@
 //     a crash lost before any other replica saw them, and all reads agree.
 //   - No dot is issued twice.
 //
+// A second set of schedules checks the conflict rules for expiries and increments. It
+// applies rounds of concurrent commands to one key on three replicas, and compares the
+// result with a function that states those rules without cells or dots.
+//
 // Rejected designs are kept as mutants, which the checker must catch. Mutants of the
 // rules are source patches in mutants/. Mutants of how a caller uses the rules are
 // values of type bug.

@@ -34,7 +34,11 @@ func TestMutantRules(t *testing.T) {
 				t.Fatal(err)
 			}
 			binary := compileMutant(t, sources)
-			run := exec.CommandContext(t.Context(), binary, "-test.run", "^TestSchedules$",
+			test := "^TestSchedules$"
+			if strings.HasPrefix(filepath.Base(p), "expiry-") {
+				test = "^TestExpirySchedules$"
+			}
+			run := exec.CommandContext(t.Context(), binary, "-test.run", test,
 				"-schedules", strconv.Itoa(mutantSchedules), "-steps", strconv.Itoa(*steps), "-seed", strconv.FormatUint(first, 10))
 			run.Dir = t.TempDir()
 			out, err := run.CombinedOutput()
