@@ -223,9 +223,9 @@ func readPosition(tx *bolt.Tx) (p position, err error) {
 	}
 	if f := meta.Get(keyFormat); len(f) != 4 {
 		return damage("the database file is corrupt: it has no format version")
-	} else if v := binary.LittleEndian.Uint32(f); v != formatVersion {
+	} else if v := binary.LittleEndian.Uint32(f); v != formatVersion && v != annotatedFormat {
 		return position{}, &DamageError{File: path, Cause: ErrFormat,
-			Reason: fmt.Sprintf("format version %d is not supported; this version of meshkv reads format version %d", v, formatVersion)}
+			Reason: fmt.Sprintf("format version %d is not supported; this version of meshkv reads format versions up to %d", v, annotatedFormat)}
 	}
 	body, ok := verifyChecksum(checksumContext("", bucketMeta), keyPosition, meta.Get(keyPosition))
 	if !ok {

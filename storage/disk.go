@@ -44,6 +44,7 @@ type disk struct {
 	// Closing db would then block forever, so its file stays open until the process
 	// exits.
 	stuckTx    bool
+	annotated  bool // the bbolt file is known to have annotatedFormat
 	closed     bool
 	dataSize   int64
 	lastCommit time.Time // time of the last commit
@@ -280,6 +281,9 @@ func (s *disk) Commit(ctx context.Context, b Batch) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if err := s.raiseFormat(&b); err != nil {
+		return err
+	}
 	if err := s.waitForSpace(ctx); err != nil {
 		return err
 	}

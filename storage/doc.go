@@ -20,8 +20,9 @@
 //
 // # File formats
 //
-// This is format version 1. Other versions fail with ErrFormat; a newer release may be
-// able to read them. Checksums are CRC-32C. "msgpack" is the encoding of crdt.Encoder:
+// This is format version 1. The version in meshkv.db becomes 2 when the store receives its
+// first annotation (see crdt.FlagAnnotation). Other versions fail with ErrFormat; a newer
+// release may be able to read them. Checksums are CRC-32C. "msgpack" is the encoding of crdt.Encoder:
 // compact arrays, to which later versions may append elements.
 //
 // The log is a sequence of segments named wal-<first>.log, where <first> is the
