@@ -40,6 +40,7 @@ const (
 	flagExact
 	flagOverride
 	flagOneKey
+	flagHideSiblings
 )
 
 // requestFields returns the number of fields that follow the header of a request, given
@@ -235,7 +236,7 @@ func (c *coder) keyOptions(v *Call, layout op.Request, request Operation, h *wir
 	switch layout {
 	case op.ReqPut:
 		o := orNew(c, &v.Put)
-		c.bits(bit{flagEphemeral, &o.Ephemeral}, bit{flagDurable, &o.Durable}, bit{flagIfAbsent, &o.IfAbsent})
+		c.bits(bit{flagEphemeral, &o.Ephemeral}, bit{flagDurable, &o.Durable}, bit{flagIfAbsent, &o.IfAbsent}, bit{flagHideSiblings, &o.HideSiblings})
 		c.need(4)
 		c.data(&v.Value)
 		signed(c, &o.TTL)

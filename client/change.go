@@ -40,6 +40,9 @@ const (
 	VerbBoundedCreate                      // creates a bounded counter with the lower bound Bound and the initial value N
 	VerbBoundedAdd                         // adds N to a bounded counter
 	VerbBoundedTransfer                    // transfers N units of a bounded counter's quota to the member in To
+	VerbExpire                             // makes a key of any type expire after TTL, or at Expires; see [Expire]
+	VerbPersist                            // removes the expiry of a key; see [Persist]
+	VerbIncrement                          // adds N to a counter, or to a plain value that is a decimal integer; see [Increment]
 	numVerbs
 )
 
@@ -52,6 +55,7 @@ var verbNames = [numVerbs]string{
 	VerbInverseFlagEnable: "inverse-flag-enable", VerbInverseFlagDisable: "inverse-flag-disable",
 	VerbLogAppend: "log-append", VerbLogCap: "log-cap",
 	VerbBoundedCreate: "bounded-create", VerbBoundedAdd: "bounded-add", VerbBoundedTransfer: "bounded-transfer",
+	VerbExpire: "expire", VerbPersist: "persist", VerbIncrement: "increment",
 }
 
 // String returns the verb's name in the HTTP API.
@@ -92,6 +96,8 @@ type Change struct {
 	// Expires is an absolute expiry time that overrides TTL. Older nodes understand
 	// only TTL, so set both.
 	Expires time.Time
+	// HideSiblings works as in [PutOptions]. Only VerbPut uses it.
+	HideSiblings bool
 }
 
 // errNoChanges rejects an empty Update, which would have no version to return.
@@ -145,15 +151,20 @@ const (
 	fieldN
 	fieldBound
 	fieldTo
-	fieldLifetime // TTL, Expires, Ephemeral
+	fieldExpiry // TTL, Expires
+	fieldEphemeral
+	fieldHideSiblings
+
+	fieldLifetime = fieldExpiry | fieldEphemeral
 )
 
 var verbFields = [numVerbs]fieldSet{
-	VerbPut: fieldValue | fieldLifetime, VerbCounterAdd: fieldN,
+	VerbPut: fieldValue | fieldLifetime | fieldHideSiblings, VerbCounterAdd: fieldN,
 	VerbSetAdd: fieldPath | fieldLifetime, VerbSetRemove: fieldPath,
 	VerbMapPut: fieldPath | fieldValue | fieldLifetime, VerbMapRemove: fieldPath,
 	VerbLogAppend: fieldValue, VerbLogCap: fieldN,
 	VerbBoundedCreate: fieldN | fieldBound, VerbBoundedAdd: fieldN, VerbBoundedTransfer: fieldN | fieldTo,
+	VerbExpire: fieldExpiry, VerbIncrement: fieldN,
 }
 
 // usedFields returns the fields other than Key that are set in c.
@@ -173,8 +184,14 @@ func (c *Change) usedFields() (f fieldSet) {
 	if c.To != "" {
 		f |= fieldTo
 	}
-	if c.TTL != 0 || c.Ephemeral || !c.Expires.IsZero() {
-		f |= fieldLifetime
+	if c.TTL != 0 || !c.Expires.IsZero() {
+		f |= fieldExpiry
+	}
+	if c.Ephemeral {
+		f |= fieldEphemeral
+	}
+	if c.HideSiblings {
+		f |= fieldHideSiblings
 	}
 	return f
 }
@@ -197,6 +214,10 @@ func (c *Change) check() error {
 		return checkElement(c.Path)
 	case VerbMapPut, VerbMapRemove:
 		return CheckFields(c.Path)
+	case VerbExpire:
+		if c.TTL == 0 && c.Expires.IsZero() {
+			return fmt.Errorf("%w: expire requires a positive TTL; to remove an expiry, use persist", ErrBadRequest)
+		}
 	case VerbLogCap:
 		if c.N < 1 || c.N > MaxLogCap {
 			return fmt.Errorf("%w: log capacity must be 1 to %d entries, got %d", ErrBadRequest, MaxLogCap, c.N)

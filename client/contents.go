@@ -97,8 +97,8 @@ func (p *Portion) AppendTo(b []byte) []byte {
 
 // AppendChanges appends the native protocol's encoding of changes to b. The encoding is
 // a msgpack array with one array per change, which holds the verb's number, Key, Path,
-// Value or nil, N, Bound, To, TTL in nanoseconds, 1 if Ephemeral, and, if it is set,
-// Expires in Unix nanoseconds.
+// Value or nil, N, Bound, To, TTL in nanoseconds, flag bits (1 if Ephemeral), and, if
+// it is set, Expires in Unix nanoseconds.
 //
 // Low-level API: most applications do not need this.
 func AppendChanges(b []byte, changes []Change) []byte {
@@ -130,7 +130,7 @@ func (c *coder) change(v *Change) {
 	signed(c, &v.Bound)
 	text(c, &v.To)
 	signed(c, &v.TTL)
-	if c.bits(bit{flagEphemeral, &v.Ephemeral}); c.has(1) { // older versions omit Expires
+	if c.bits(bit{flagEphemeral, &v.Ephemeral}, bit{flagHideSiblings, &v.HideSiblings}); c.has(1) { // older versions omit Expires
 		c.time(&v.Expires)
 	}
 	c.close(outer)

@@ -81,6 +81,10 @@ type PutOptions struct {
 	// entry is hidden while that node is considered failed, and removed permanently
 	// once the node leaves or restarts.
 	Ephemeral bool
+	// HideSiblings keeps older, concurrent values of the key hidden after this entry has
+	// expired. By default the newest of them becomes visible again. It has no effect
+	// until every member runs version 0.3 or later.
+	HideSiblings bool
 	// Durable waits until the entry is on disk on the serving node and on each replica
 	// that Acks counts.
 	Durable bool

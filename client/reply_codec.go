@@ -239,7 +239,11 @@ func (c *coder) sibling(s *Sibling) {
 
 // view encodes or decodes a View, except for its Key.
 func (c *coder) view(v *View) {
-	outer := c.open(9, 0)
+	extra := 0
+	if !v.Expires.IsZero() {
+		extra = 1
+	}
+	outer := c.open(9, extra)
 	text(c, &v.Type)
 	c.version(&v.Version)
 	c.time(&v.Modified)
@@ -248,6 +252,9 @@ func (c *coder) view(v *View) {
 	c.bool(&v.Enabled)
 	signed(c, &v.Bound)
 	signed(c, &v.Rights)
+	if c.has(1) { // older versions omit Expires
+		c.time(&v.Expires)
+	}
 	c.close(outer)
 }
 

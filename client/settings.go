@@ -173,12 +173,13 @@ type HistoryType string
 
 // The types of events.
 const (
-	HistoryPut         HistoryType = "put"          // Version was written; Shown says whether it became visible
-	HistoryReappeared  HistoryType = "reappeared"   // Version is visible again: the value that hid it is gone, or Version is ephemeral and its node has recovered
-	HistoryDelete      HistoryType = "delete"       // the versions in Removes were removed, and the key is no longer visible
-	HistoryRemoved     HistoryType = "removed"      // the versions in Removes were removed; none of them was visible
-	HistoryExpired     HistoryType = "expired"      // the visible value's TTL expired
-	HistoryOwnerFailed HistoryType = "owner-failed" // the visible value was ephemeral, and its node failed or left
+	HistoryPut           HistoryType = "put"            // Version was written; Shown says whether it became visible
+	HistoryReappeared    HistoryType = "reappeared"     // Version is visible again: the value that hid it is gone, or Version is ephemeral and its node has recovered
+	HistoryDelete        HistoryType = "delete"         // the versions in Removes were removed, and the key is no longer visible
+	HistoryRemoved       HistoryType = "removed"        // the versions in Removes were removed; none of them was visible
+	HistoryExpired       HistoryType = "expired"        // the visible value's TTL expired
+	HistoryExpiryChanged HistoryType = "expiry-changed" // Version set or removed the key's expiry
+	HistoryOwnerFailed   HistoryType = "owner-failed"   // the visible value was ephemeral, and its node failed or left
 )
 
 // A HistoryEvent is one change to a key, as observed by one node.

@@ -75,6 +75,7 @@ type View struct {
 	Enabled  bool      // value of a flag
 	Bound    int64     // lower bound of a bounded counter
 	Rights   int64     // the serving node's quota of a bounded counter: how much it may subtract
+	Expires  time.Time // when the key expires; zero if it does not
 }
 
 // A Position is an opaque cursor within the elements of a key. It is valid on every
@@ -90,7 +91,7 @@ type Element struct {
 	Version   Version
 	Origin    string    // the writing node, as in Entry
 	Modified  time.Time // time of the write on the writer's clock
-	Expires   time.Time // zero if it does not expire
+	Expires   time.Time // zero unless the element has a TTL of its own; see View.Expires for the key's
 	Ephemeral bool
 }
 

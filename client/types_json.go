@@ -75,7 +75,8 @@ func (v View) MarshalJSON() ([]byte, error) {
 		Len        *int      `json:"len,omitempty"`
 		Version    string    `json:"version"`
 		Modified   time.Time `json:"modified,omitzero"`
-	}{keyJSON: keyOf(v.Key), Type: v.Type.String(), Version: v.Version.String(), Modified: v.Modified.UTC()}
+		Expires    time.Time `json:"expires,omitzero"`
+	}{keyJSON: keyOf(v.Key), Type: v.Type.String(), Version: v.Version.String(), Modified: v.Modified.UTC(), Expires: v.Expires.UTC()}
 	switch v.Type {
 	case TypeCounter:
 		out.Value, out.Text = v.Number, integerText(v.Number)
@@ -111,9 +112,11 @@ func (c Collected) MarshalJSON() ([]byte, error) {
 		Len      int       `json:"len"`
 		Version  string    `json:"version"`
 		Modified time.Time `json:"modified,omitzero"`
+		Expires  time.Time `json:"expires,omitzero"`
 		Next     string    `json:"next,omitempty"`
 	}{
 		keyJSON: keyOf(c.View.Key), Type: c.View.Type.String(), Len: c.View.Len, Version: c.View.Version.String(), Modified: c.View.Modified.UTC(),
+		Expires: c.View.Expires.UTC(),
 	}
 	switch c.View.Type {
 	case TypeMap:

@@ -168,7 +168,7 @@ func (v *view) put(ev Event, out []Event) []Event {
 		v.seen[key] = struct{}{}
 	}
 	ev.Prev, _ = v.entries.Get(key)
-	if ev.Prev != nil && ev.Prev.Version == ev.Entry.Version {
+	if ev.Prev != nil && ev.Prev.Version == ev.Entry.Version && ev.Prev.Expires.Equal(ev.Entry.Expires) {
 		return out
 	}
 	next := new(Entry) // copy the entry, so that the whole event is not retained

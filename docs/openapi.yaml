@@ -1213,6 +1213,7 @@ components:
         value: {}
         version: {type: string}
         modified: {type: string, format: date-time}
+        expires: {type: string, format: date-time}
         next: {type: string, description: Pass this as after to get the next page}
     Session:
       type: object

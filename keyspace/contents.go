@@ -129,13 +129,14 @@ func (w *contentsWatch) Close() error {
 }
 
 // appendChanges takes the cells of one key, and appends to w.changes the changes that
-// would recreate the key's visible value. If the key has concurrent values, only the
-// newest is kept.
+// would recreate the key's visible value and its expiry. If the key has concurrent
+// values, only the newest is kept.
 func (w *contentsWatch) appendChanges(cells []*crdt.Cell) error {
+	res := crdt.ResolveCells(cells)
 	var shown *crdt.Cell
 	visible := cells[:0] // filter in place; the slice is not shared
 	for _, c := range cells {
-		if crdt.Visible(c, w.nowMs, w.k.ownerState(c)) != crdt.Shown {
+		if !w.k.visibleIn(res, c, w.nowMs) {
 			continue
 		}
 		if visible = append(visible, c); shown == nil || c.Compare(shown) > 0 {
@@ -145,16 +146,23 @@ func (w *contentsWatch) appendChanges(cells []*crdt.Cell) error {
 	if shown == nil {
 		return nil
 	}
-	add := func(verb client.Verb, c *crdt.Cell, value []byte, path []string) {
-		change := client.Change{Verb: verb, Key: c.Key, Path: path, Value: value, Ephemeral: c.Ephemeral()}
-		if c.Expires != 0 {
-			change.Expires = time.UnixMilli(c.Expires)
-		}
-		w.changes = append(w.changes, change)
-	}
+	expires := timeOf(res.KeyDeadline(shown))
 	if shown.Kind == crdt.KindRegister {
-		add(client.VerbPut, shown, shown.Value, nil)
+		w.changes = append(w.changes, client.Change{Verb: client.VerbPut, Key: shown.Key, Value: shown.Value, Ephemeral: shown.Ephemeral(), Expires: expires})
 		return nil
+	}
+	err := w.appendTyped(res, shown, visible)
+	if !expires.IsZero() {
+		w.changes = append(w.changes, client.Change{Verb: client.VerbExpire, Key: shown.Key, Expires: expires})
+	}
+	return err
+}
+
+// appendTyped is the part of appendChanges for a key that is not a register. shown is
+// the newest of its visible cells.
+func (w *contentsWatch) appendTyped(res *crdt.Resolution, shown *crdt.Cell, visible []*crdt.Cell) error {
+	add := func(verb client.Verb, c *crdt.Cell, value []byte, path []string) {
+		w.changes = append(w.changes, client.Change{Verb: verb, Key: c.Key, Path: path, Value: value, Ephemeral: c.Ephemeral(), Expires: ownExpiry(c)})
 	}
 	visible = slices.DeleteFunc(visible, func(c *crdt.Cell) bool { return c.Kind != shown.Kind })
 	all := slices.Values(visible)
@@ -182,7 +190,7 @@ func (w *contentsWatch) appendChanges(cells []*crdt.Cell) error {
 		return nil
 	case crdt.KindCounter:
 		one.Verb = client.VerbCounterAdd
-		one.N, err = crdt.CounterValue(all)
+		one.N, err = res.CounterValue(all, func(c *crdt.Cell) bool { return w.k.visibleIn(res, c, w.nowMs) })
 	case crdt.KindFlag, crdt.KindInverseFlag:
 		one.Verb = client.FlagVerb(shown.Kind == crdt.KindInverseFlag, crdt.FlagValue(all, shown.Kind))
 	case crdt.KindBounded:

@@ -13,6 +13,7 @@
 //	keyspace.go                        Keyspace and Env
 //	read.go, write.go, watch.go        Get, List, Put, Delete, Watch
 //	typed.go, update.go, elements.go   sets, maps, counters and other types
+//	expiry.go                          changing a key's expiry
 //	write_concern.go, syncer.go        waiting for acknowledgements from other members and their disks
 //	token.go, token_wait.go            consistency tokens
 //	contents.go, incremental_sort.go   point-in-time snapshots of all keys
@@ -27,6 +28,7 @@
 //	replication.go, join.go            links, frames, ticks and the initial sync
 //	backpressure.go, round_limit.go    limits on queues and on anti-entropy rounds
 //	lifetimes.go, owners.go            TTLs and ephemeral cells
+//	annotations.go                     applying and collecting expiry cells and increments
 //	siblings.go, causal.go             removing the losers of concurrent puts; causal order
 //	clock.go                           the hybrid logical clock
 //	next_tick.go, tick_scheduler.go    sleeping until the next tick is due

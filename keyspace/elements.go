@@ -77,11 +77,12 @@ func (k *Keyspace) view(key string) (v client.View, err error) {
 		return v, client.ErrNotFound
 	}
 	e := k.entry(k.summaryOf(shown))
-	v = client.View{Key: key, Type: e.Type, Version: e.Version, Modified: e.Modified}
+	v = client.View{Key: key, Type: e.Type, Version: e.Version, Modified: e.Modified, Expires: e.Expires}
 	cells := k.visibleFrom(key, "", shown.Kind, now)
 	switch shown.Kind {
 	case crdt.KindCounter:
-		v.Number, err = crdt.CounterValue(cells)
+		res := k.resolutions.get(key)
+		v.Number, err = res.CounterValue(cells, func(c *crdt.Cell) bool { return k.visibleIn(res, c, now) })
 	case crdt.KindFlag, crdt.KindInverseFlag:
 		v.Enabled = crdt.FlagValue(cells, shown.Kind)
 	case crdt.KindBounded:
@@ -102,8 +103,9 @@ func (k *Keyspace) view(key string) (v client.View, err error) {
 // from, in path order. The caller must hold k.mu.
 func (k *Keyspace) visibleFrom(key, from string, kind crdt.Kind, nowMs int64) iter.Seq[*crdt.Cell] {
 	return func(yield func(*crdt.Cell) bool) {
+		res := k.resolutions.get(key)
 		for c := range k.index.Ascend(key, from) {
-			if c.Kind == kind && k.visible(c, nowMs) && !yield(c) {
+			if c.Kind == kind && k.visibleIn(res, c, nowMs) && !yield(c) {
 				return
 			}
 		}
@@ -299,10 +301,8 @@ func (k *Keyspace) element(c *crdt.Cell) client.Element {
 		Version:   client.Version{Inc: uint64(c.Dot.Inc), Seq: c.Dot.Seq},
 		Origin:    k.writerName(c.Dot.Inc),
 		Modified:  time.UnixMilli(c.HLC.WallMs()),
+		Expires:   ownExpiry(c),
 		Ephemeral: c.Ephemeral(),
-	}
-	if c.Expires != 0 {
-		e.Expires = time.UnixMilli(c.Expires)
 	}
 	switch c.Kind {
 	case crdt.KindSet:

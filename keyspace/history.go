@@ -91,13 +91,19 @@ func (k *Keyspace) changesOf(ctx context.Context, key string, last uint64, limit
 			}
 			// Use only changes of plain values. For other types, the log holds a
 			// summary of the whole key, which does not identify individual writes.
-			if c, ok := k.feed.At(n); ok && c.Key() == key && c.Register() {
+			if c, ok := k.feed.At(n); ok && c.Key() == key && c.Register() && !expiryOnly(c) {
 				found = append(found, c)
 			}
 			n--
 		}
 		k.mu.Unlock()
 	}
+}
+
+// expiryOnly reports whether c changed only the expiry of a value. The expiry cell has
+// an event of its own.
+func expiryOnly(c feed.Change) bool {
+	return c.Prev != nil && c.Next != nil && c.Prev.Dot == c.Next.Dot
 }
 
 // logSince returns the time since which the change log is complete. The caller must
@@ -294,6 +300,9 @@ func putEvent(c *crdt.Cell, name func(crdt.Inc) string) client.HistoryEvent {
 	}
 	if c.Kind != crdt.KindRegister {
 		e.Value, e.Bytes = nil, len(c.Path)+len(c.Value)
+	}
+	if c.Kind == crdt.KindExpiry {
+		e.Type, e.Bytes = client.HistoryExpiryChanged, 0
 	}
 	return e
 }

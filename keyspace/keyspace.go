@@ -57,6 +57,10 @@ type Env struct {
 	// incomplete. It is called often, without locks, and must not block. If Members is
 	// nil, this node is the only member of every keyspace.
 	Members func(keyspace string) (names []string, known bool)
+	// Level returns the highest protocol level that all members support, or 0 while that
+	// is unknown for the members of a keyspace. It is called without locks. If Level is
+	// nil, all members run this version.
+	Level func(keyspace string) int
 	// Syncer acknowledges other nodes' writes once they are on this node's disk. If it
 	// is nil, this node never sends such acknowledgements.
 	Syncer *Syncer
@@ -124,6 +128,10 @@ type Keyspace struct {
 	feed   *feed.Feed            // change feed for watches
 	rules  atomic.Pointer[rules] // nil until SetSettings is called; stored with mu held
 
+	resolutions *resolutions
+	annotated   atomic.Bool  // the replica has or had an annotation; see canAnnotate
+	levelSeenMs atomic.Int64 // when Env.Level last allowed annotations, in Unix milliseconds
+
 	openedEmpty  bool // the keyspace was empty when it was opened
 	partlyFilled bool // the keyspace was opened from an interrupted initial sync
 
@@ -174,17 +182,18 @@ func Open(id string, env *Env, st storage.KeyspaceState, now time.Time) *Keyspac
 func open(id string, origin crdt.Inc, env *Env, st storage.KeyspaceState, now time.Time) *Keyspace {
 	name, _, _ := strings.Cut(id, "#")
 	k := &Keyspace{
-		name:       name,
-		id:         id,
-		origin:     origin,
-		env:        env,
-		index:      cells.New(),
-		lifetimes:  newLifetimes(),
-		ephemerals: newOwnEphemerals(),
-		bounded:    make(map[string]struct{}),
-		hiddenKeys: make(map[string]struct{}),
-		acks:       newAckTracker(),
-		tokens:     newTokenIssuer(id),
+		name:        name,
+		id:          id,
+		origin:      origin,
+		env:         env,
+		index:       cells.New(),
+		lifetimes:   newLifetimes(),
+		resolutions: newResolutions(),
+		ephemerals:  newOwnEphemerals(),
+		bounded:     make(map[string]struct{}),
+		hiddenKeys:  make(map[string]struct{}),
+		acks:        newAckTracker(),
+		tokens:      newTokenIssuer(id),
 	}
 	k.feed = feed.New(&k.mu, source{k})
 	clock := st.Clock
@@ -199,15 +208,18 @@ func open(id string, origin crdt.Inc, env *Env, st storage.KeyspaceState, now ti
 	k.openedEmpty, k.partlyFilled = len(st.Cells) == 0, origin == 0 && mostlyProvisional(st.Cells, clock)
 	nowMs := now.UnixMilli()
 	k.nowMs, k.lastExpiryMs, k.opened = nowMs, nowMs, now
+	var unresolved []string
 	for _, c := range st.Cells {
 		k.index.Add(c)
+		if c.Annotation() {
+			k.annotated.Store(true)
+		}
+		if c.Annotation() || c.HidesOlder() {
+			unresolved = append(unresolved, c.Key)
+		}
 		k.lifetimes.add(c, nowMs, env.Owners.Get(c.Dot.Inc).State)
 	}
 	k.trackBounded(st.Cells, nil)
-	for d := range k.lifetimes.hidden {
-		key := k.index.ByDot(d).Key
-		k.updateHiddenKey(key, k.shownOf(key))
-	}
 	k.rep = gossip.New(gossip.Config{
 		Keyspace: id,
 		Self:     env.Self,
@@ -219,8 +231,18 @@ func open(id string, origin crdt.Inc, env *Env, st storage.KeyspaceState, now ti
 
 		NoBeacons: k.isSystem(), // every node writes to system keyspaces at startup, so all nodes would send lag heartbeats
 	}, crdt.State{
-		Inc: env.Writing(), Seq: env.lastSeq(id), Cells: k.index, Clock: clock, Pending: st.Pending,
+		Inc: env.Writing(), Seq: env.lastSeq(id), Cells: k.index, Clock: clock, Pending: st.Pending, Annotated: k.annotated.Load(),
 	}, slices.Values(st.Cells))
+	for _, key := range unresolved {
+		if k.resolutions.get(key) == nil {
+			k.resolve(key, nil, nowMs)
+		}
+	}
+	for d := range k.lifetimes.hidden {
+		if key := k.index.ByDot(d).Key; k.keyTakesQuota(key) {
+			k.updateHiddenKey(key, k.shownOf(key))
+		}
+	}
 	env.Doze.Notify(nil)
 	return k
 }

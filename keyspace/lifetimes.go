@@ -22,7 +22,7 @@ const clockStep = time.Second
 // changes the replica, performs no I/O, and is not safe for concurrent use.
 type lifetimes struct {
 	byOwner map[crdt.Inc]map[crdt.Dot]*crdt.Cell // tracked cells by writer
-	hidden  map[crdt.Dot]crdt.Visibility         // tracked cells that are hidden
+	hidden  map[crdt.Dot]crdt.Visibility         // hidden cells, including untracked ones that a crdt.Resolution hides
 	// hiddenSums holds, for each set, map or other multi-cell key, the hash of its
 	// hidden cells. The key's version is the hash of its visible cells, which
 	// Keyspace.summaryOf computes by subtracting this hash from that of all cells.
@@ -79,17 +79,25 @@ func (l *lifetimes) add(c *crdt.Cell, nowMs int64, owner crdt.OwnerState) {
 	cells[c.Dot] = c
 	l.set(c, crdt.Visible(c, nowMs, owner))
 	if c.Expires != 0 {
-		heap.Push(&l.due, dueCell{at: c.Expires, monoMs: l.monoMs + max(c.Expires-nowMs, 0), cell: c})
+		l.schedule(c, nowMs)
 	}
+}
+
+// schedule makes tick return the tracked cell c when it expires, and again when it is
+// due for garbage collection.
+func (l *lifetimes) schedule(c *crdt.Cell, nowMs int64) {
+	heap.Push(&l.due, dueCell{at: c.Expires, monoMs: l.monoMs + max(c.Expires-nowMs, 0), cell: c})
 }
 
 // remove stops tracking a cell that is no longer live. Its heap entry is discarded when
 // it comes due, or by compact.
 func (l *lifetimes) remove(c *crdt.Cell) {
+	if len(l.hidden) > 0 {
+		l.set(c, crdt.Shown)
+	}
 	if permanent(c) {
 		return
 	}
-	l.set(c, crdt.Shown)
 	cells := l.byOwner[c.Dot.Inc]
 	delete(cells, c.Dot)
 	if len(cells) == 0 {
@@ -122,7 +130,7 @@ func (l *lifetimes) tracks(c *crdt.Cell) bool {
 
 // visible reports whether c is visible according to what has been published to watches.
 func (l *lifetimes) visible(c *crdt.Cell) bool {
-	if len(l.hidden) == 0 || permanent(c) {
+	if len(l.hidden) == 0 {
 		return true
 	}
 	_, hidden := l.hidden[c.Dot]
@@ -194,7 +202,7 @@ func (l *lifetimes) ownedBy(inc crdt.Inc) []*crdt.Cell {
 	return cells
 }
 
-// set records the visibility of a tracked cell and reports whether it changed.
+// set records the visibility of a live cell and reports whether it changed.
 func (l *lifetimes) set(c *crdt.Cell, v crdt.Visibility) (changed bool) {
 	old := l.hidden[c.Dot]
 	if v == crdt.Shown {

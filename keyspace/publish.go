@@ -50,6 +50,9 @@ func (k *Keyspace) publishChanges(now time.Time) (after afterUnlock) {
 				after.closed = append(after.closed, inc)
 			}
 		}
+		if k.rep.Replica().Annotated() && !k.annotated.Load() {
+			k.annotated.Store(true)
+		}
 		k.publish(ch, now.UnixMilli())
 		k.trackEphemeral(ch, now.UnixMilli())
 		k.trackBounded(ch.Added, ch.Removed)
@@ -153,10 +156,10 @@ func (k *Keyspace) publishInOrder(ch *crdt.Changes, nowMs int64) bool {
 	// cell with the same key must then be the key's previous value.
 	removed := ch.Removed
 	for _, c := range ch.Added {
-		if !k.index.Alone(c.Key) || k.index.Top(c.Key) != c {
+		if !k.index.Alone(c.Key) || k.index.Top(c.Key) != c || c.Annotation() {
 			return false
 		}
-		if len(removed) > 0 && removed[0].Key == c.Key {
+		if len(removed) > 0 && removed[0].Key == c.Key && !removed[0].Annotation() {
 			removed = removed[1:]
 		}
 	}
@@ -226,6 +229,7 @@ func (k *Keyspace) publishKey(key string, added, removed []*crdt.Cell, nowMs int
 	for _, c := range removed {
 		k.lifetimes.remove(c)
 	}
+	k.resolve(key, added, nowMs)
 	next := k.summary(f.Highest(k.lifetimes.visible), sum.Minus(k.lifetimes.hiddenSums[key]))
 	k.emit(key, was, next, before != nil && k.index.ByDot(before.Dot) == nil)
 }
@@ -254,16 +258,16 @@ func (k *Keyspace) shownBefore(f cells.Family, added, removed []*crdt.Cell) *crd
 }
 
 // isSingleCell reports whether key has at most one cell both before and after the given
-// change. This is the common case.
+// change, and that cell is not an annotation. This is the common case.
 func (k *Keyspace) isSingleCell(key string, added, removed []*crdt.Cell) bool {
-	if len(added) > 1 || len(removed) > 1 {
+	if len(added) > 1 || len(removed) > 1 || len(removed) == 1 && removed[0].Annotation() {
 		return false
 	}
 	top := k.index.Top(key)
 	if len(added) == 0 {
 		return top == nil
 	}
-	return top == added[0] && k.index.Alone(key)
+	return top == added[0] && k.index.Alone(key) && !top.Annotation()
 }
 
 // publishSingleCell is the fast path of publishKey for a change that satisfies
@@ -328,18 +332,16 @@ func (k *Keyspace) updateHiddenKey(key string, shown *crdt.Cell) {
 }
 
 // emit appends a change of key's visible value to the change feed. The arguments before
-// and next are the old and the new visible cell; if they are the same, emit does
-// nothing. The argument gone is true if the old cell was removed from the replica.
+// and next are the old and the new visible cell; if they are the same and have the same
+// expiry, emit does nothing. The argument gone is true if the old cell was removed from the replica.
 func (k *Keyspace) emit(key string, before, next *crdt.Cell, gone bool) {
 	k.updateHiddenKey(key, next)
-	if before == nil && next == nil || before != nil && next != nil && before.Dot == next.Dot {
+	if before == nil && next == nil || before != nil && next != nil && before.Dot == next.Dot && before.Expires == next.Expires {
 		return
 	}
 	c := feed.Change{Prev: before, Next: next, Mine: k.local, Gone: gone, At: k.nowMs}
 	if next == nil {
-		if top := k.index.Top(key); top != nil {
-			c.Why = k.lifetimes.hidden[top.Dot]
-		}
+		c.Why = k.whyHidden(key)
 	}
 	if next != nil && next.Kind != crdt.KindRegister {
 		k.lastSummary = next

@@ -48,8 +48,10 @@ func (k *Keyspace) getSlow(key string, c *crdt.Cell) (client.Entry, error) {
 	if err := client.CheckKey(key); err != nil {
 		return client.Entry{}, err
 	}
-	if c != nil && !k.visible(c, k.env.now().UnixMilli()) {
-		c = k.visibleSibling(key)
+	var res *crdt.Resolution
+	if c != nil && !k.visibleTop(c, k.env.now().UnixMilli()) {
+		res = k.resolutions.get(key)
+		c = k.newestVisible(key, res)
 	}
 	switch {
 	case c == nil:
@@ -57,7 +59,11 @@ func (k *Keyspace) getSlow(key string, c *crdt.Cell) (client.Entry, error) {
 	case c.Kind != crdt.KindRegister:
 		return client.Entry{}, wrongType(c.Kind)
 	}
-	return k.entry(c), nil
+	e := k.entry(c)
+	if res != nil {
+		e.Expires = timeOf(res.Deadline(c))
+	}
+	return e, nil
 }
 
 // optionsOf dereferences a pointer to options. It returns the zero value for nil.
@@ -105,16 +111,40 @@ func (k *Keyspace) getWith(ctx context.Context, key string, o *client.GetOptions
 
 // visible reports whether c is visible at nowMs, given the current state of its writer.
 func (k *Keyspace) visible(c *crdt.Cell, nowMs int64) bool {
-	return permanent(c) || crdt.Visible(c, nowMs, k.ownerState(c)) == crdt.Shown
+	return k.visibleIn(k.resolutions.get(c.Key), c, nowMs)
 }
 
-func (k *Keyspace) visibleSibling(key string) (found *crdt.Cell) {
+// visibleIn is like visible, for a caller that has the Resolution of c's key.
+func (k *Keyspace) visibleIn(res *crdt.Resolution, c *crdt.Cell, nowMs int64) bool {
+	return res.Visible(c, nowMs, k.ownerState(c)) == crdt.Shown
+}
+
+// visibleTop reports whether c, the newest cell of its key, is the key's visible value.
+// It needs no Resolution: unless c is an annotation, no other cell can affect it.
+func (k *Keyspace) visibleTop(c *crdt.Cell, nowMs int64) bool { return k.visibleIn(nil, c, nowMs) }
+
+// visibleSibling returns the newest visible cell of key, or nil.
+func (k *Keyspace) visibleSibling(key string) *crdt.Cell {
+	return k.newestVisible(key, k.resolutions.get(key))
+}
+
+// newestVisible is like visibleSibling, for a caller that has the Resolution of key.
+func (k *Keyspace) newestVisible(key string, res *crdt.Resolution) (found *crdt.Cell) {
 	now := k.env.now().UnixMilli()
+	if registers, ok := res.Registers(); ok { // takes no lock and allocates nothing
+		for _, c := range registers {
+			if k.visibleIn(res, c, now) {
+				return c
+			}
+		}
+		return nil
+	}
 	k.index.Descend(key, func(c *crdt.Cell) bool {
-		if k.visible(c, now) {
+		if k.visibleIn(res, c, now) {
 			found = c
 		}
-		return found == nil
+		// Without a Resolution, an older sibling has arrived but is not published yet.
+		return found == nil && (res != nil || !c.HidesOlder() || c.Expires == 0 || c.Expires > now)
 	})
 	return found
 }
@@ -131,7 +161,7 @@ func (k *Keyspace) getSiblings(key string) (client.Entry, error) {
 	if kind := cells[0].Kind; kind != crdt.KindRegister {
 		return client.Entry{}, wrongType(kind)
 	}
-	e := k.entry(cells[0])
+	e := k.entry(k.withDeadline(cells[0]))
 	for _, c := range cells[1:] {
 		if c.Kind != crdt.KindRegister { // the key was concurrently created with another type
 			continue
@@ -226,7 +256,7 @@ func (k *Keyspace) List(ctx context.Context, prefix string, o *client.ListOption
 			now := k.env.now().UnixMilli()
 			k.mu.Lock()
 			page, next, more = k.page(page[:0], prefix, next, func(key string) *crdt.Cell {
-				if c := k.index.Top(key); permanent(c) || k.visible(c, now) {
+				if c := k.index.Top(key); k.visibleTop(c, now) {
 					return k.summaryOf(c)
 				}
 				return k.summaryOf(k.visibleSibling(key))

@@ -87,16 +87,20 @@ func (k *Keyspace) Renew(now time.Time, inc crdt.Inc, why Cause) (out Renewal) {
 		}
 		nowMs := now.UnixMilli()
 		for _, c := range k.ephemerals.take(closed) {
+			expires := k.resolutions.get(c.Key).Deadline(c)
 			switch {
-			case c.Expires != 0 && c.Expires <= nowMs:
+			case expires != 0 && expires <= nowMs:
 				out.Expired++
 				continue
 			case k.superseded(c, nowMs):
 				out.Superseded++
 				continue
 			}
+			if c.Kind != crdt.KindRegister && c.Flags&crdt.FlagKeyTTL == 0 {
+				expires = c.Expires // an expiry cell covers a rewritten element, but not a rewritten register
+			}
 			w := crdt.Write{
-				Key: c.Key, Path: c.Path, Kind: c.Kind, Flags: c.Flags, Expires: c.Expires,
+				Key: c.Key, Path: c.Path, Kind: c.Kind, Flags: c.Flags, Expires: expires,
 				Value: c.Value, HLC: k.env.Clock.Now(now),
 			}
 			if _, err := k.rep.Put(now, w); err != nil {

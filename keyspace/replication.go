@@ -90,6 +90,7 @@ func (k *Keyspace) Tick(now time.Time) {
 		if !now.Before(k.sweepAt) {
 			k.sweepAt = now.Add(pulse.Until(now, sweepEvery))
 			k.sweep(now)
+			k.remove(now, k.orphans())
 			k.settleSiblings(now)
 		}
 	})
@@ -105,13 +106,13 @@ func (k *Keyspace) expire(now time.Time) {
 	nowMs := now.UnixMilli()
 	if nowMs < k.lastExpiryMs-clockStep.Milliseconds() {
 		for _, c := range k.lifetimes.rewind(nowMs) {
-			k.setVisibility(c, crdt.Visible(c, nowMs, k.ownerOf(c)))
+			k.reevaluate(c, nowMs)
 		}
 	}
 	k.lastExpiryMs = nowMs
 	expired, collect := k.lifetimes.tick(nowMs, now.Sub(k.opened).Milliseconds())
 	for _, c := range expired {
-		k.setVisibility(c, crdt.HiddenExpired)
+		k.reevaluate(c, nowMs)
 	}
 	if len(collect) == 0 {
 		return
@@ -119,14 +120,18 @@ func (k *Keyspace) expire(now time.Time) {
 	chosen := k.Chosen()
 	var dots []crdt.Dot
 	for _, c := range collect {
-		switch {
-		case c.Dot.Inc == k.rep.Replica().Inc(), chosen && k.env.Owners.Get(c.Dot.Inc).State == crdt.OwnerClosed:
-			dots = append(dots, c.Dot)
-		default: // another node must remove it: its writer or, if the writer has ended, the member that Chosen selects
+		again := true // if another node must remove c, check later that it has
+		if k.collects(c, chosen) {
+			var garbage []crdt.Dot
+			garbage, again = k.garbageOf(c)
+			dots = append(dots, garbage...)
+		}
+		if again {
 			k.lifetimes.retryCollect(c, nowMs+collectAfter.Milliseconds())
 		}
 	}
-	k.remove(now, dots)
+	slices.SortFunc(dots, crdt.Dot.Compare)
+	k.remove(now, slices.Compact(dots))
 }
 
 // setVisibility records a change in c's visibility and publishes it to watches.
@@ -146,7 +151,7 @@ func (k *Keyspace) OwnerChanged(now time.Time, inc crdt.Inc) {
 			// the tick that expired the cell, and checking against that time would make
 			// the cell reappear.
 			if k.lifetimes.hidden[c.Dot] != crdt.HiddenExpired {
-				k.setVisibility(c, crdt.Visible(c, now.UnixMilli(), k.ownerOf(c)))
+				k.setVisibility(c, k.resolutions.get(c.Key).Visible(c, now.UnixMilli(), k.ownerOf(c)))
 			}
 		}
 	})

@@ -196,7 +196,9 @@ func (k *Keyspace) growthOfBatch(d *crdt.Draft) (g growth) {
 	}
 	fresh := make(map[string]struct{})
 	for c := range d.Added() {
-		g.bytes += cells.Bytes(c)
+		if c.Kind != crdt.KindExpiry { // an expiry cell is always hidden
+			g.bytes += cells.Bytes(c)
+		}
 		if g.puts++; !k.keyTakesQuota(c.Key) {
 			fresh[c.Key] = struct{}{}
 		}

@@ -42,14 +42,24 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 		return client.Version{}, err
 	}
 	now := k.env.now()
+	hideSiblings, err := k.checkLevel(changes, now)
+	if err != nil {
+		return client.Version{}, err
+	}
 	var dot crdt.Dot
-	err := k.write(ctx, now, concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
+	err = k.write(ctx, now, concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
 		if len(changes) > 1 {
 			k.index.Warm(len(changes), func(i int) string { return changes[i].Key })
 		}
+		for i := range changes {
+			if c := &changes[i]; annotates(c) || k.resolutions.get(c.Key) != nil {
+				k.trimExpired(c.Key, now)
+			}
+		}
 		dot, _, err = k.rep.Update(now, h, k.lifetimes.visible, func(d *crdt.Draft) error {
+			d.SetTime(now.UnixMilli())
 			for i := range changes {
-				if err := k.change(d, &changes[i], now); err != nil {
+				if err := k.change(d, &changes[i], now, hideSiblings); err != nil {
 					return err
 				}
 			}
@@ -63,8 +73,9 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 	return client.Version{Inc: uint64(dot.Inc), Seq: dot.Seq}, err
 }
 
-// change applies one change of an update to the draft d.
-func (k *Keyspace) change(d *crdt.Draft, c *client.Change, now time.Time) (err error) {
+// change applies one change of an update to the draft d. It ignores c.HideSiblings
+// unless hideSiblings is true.
+func (k *Keyspace) change(d *crdt.Draft, c *client.Change, now time.Time, hideSiblings bool) (err error) {
 	var life crdt.Lifetime
 	if c.Ephemeral {
 		life.Flags |= crdt.FlagEphemeral
@@ -75,7 +86,14 @@ func (k *Keyspace) change(d *crdt.Draft, c *client.Change, now time.Time) (err e
 	if !c.Expires.IsZero() {
 		life.Expires = max(c.Expires.UnixMilli(), 1)
 	}
+	if hideSiblings && c.HideSiblings && life.Expires != 0 {
+		life.Flags |= crdt.FlagHidesOlder
+	}
 	switch c.Verb {
+	case client.VerbExpire, client.VerbPersist:
+		return d.Expire(c.Key, life.Expires)
+	case client.VerbIncrement:
+		return d.Increment(c.Key, c.N)
 	case client.VerbPut:
 		return d.Put(c.Key, c.Value, life)
 	case client.VerbDelete:

@@ -44,11 +44,18 @@ func (k *Keyspace) Put(ctx context.Context, key string, value []byte, o *client.
 	now := k.env.now()
 	if opts.TTL > 0 {
 		w.Expires = max(now.Add(opts.TTL).UnixMilli(), 1)
+		if opts.HideSiblings && k.canAnnotate(now) {
+			w.Flags |= crdt.FlagHidesOlder
+		}
 	}
 	w.Prepare()
 	var dot crdt.Dot
 	err := k.write(ctx, now, concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
-		if top := k.index.Top(key); top != nil && (top.Kind != crdt.KindRegister || !k.lifetimes.visible(top)) {
+		if top := k.index.Top(key); top.Annotation() {
+			w.HLC = h
+			dot, err = k.putAnnotated(now, &w)
+			return err
+		} else if top != nil && (top.Kind != crdt.KindRegister || !k.lifetimes.visible(top)) {
 			if shown := k.shownCell(key); shown != nil && shown.Kind != crdt.KindRegister {
 				return fmt.Errorf("%w: the key is a %v; use the operations of that type, or delete the key first", client.ErrWrongType, shown.Kind)
 			}

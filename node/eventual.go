@@ -67,9 +67,15 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Now:      cfg.Now,
 		Logger:   n.log,
 
-		// Members and Inquire are closures because n.directory and n.replicas do not
+		// Members, Level and Inquire are closures because n.directory and n.replicas do not
 		// exist yet. Both are created below, since they depend on this Env.
 		Members: func(keyspace string) ([]string, bool) { return n.directory.Registered(keyspace) },
+		Level: func(keyspace string) int {
+			if members, complete := n.directory.Registered(keyspace); complete {
+				return n.mesh.Level(members...)
+			}
+			return 0
+		},
 		Inquire: func(ctx context.Context, id string, inc crdt.Inc, replicaID uint32) ([]byte, error) {
 			return n.replicas.Inquire(ctx, id, inc, replicaID)
 		},

@@ -342,7 +342,9 @@ func (g *keyGrouper) add(p keyChange, line int) (complete *keyState, err error) 
 	switch {
 	case twice:
 		return nil, fmt.Errorf("line %d: duplicate key %.60q, first set in line %d; remove one of them", line, p.Key, first)
-	case kindOf(p.Verb) != g.k.kind:
+	case p.Verb == client.VerbPersist, p.Verb == client.VerbIncrement, p.Verb == client.VerbExpire && g.k.kind == client.TypeRegister:
+		return nil, fmt.Errorf(`line %d: key %.60q: %v cannot be imported here; use counter-add for a counter, "expires" for a plain value, and expire only after the other lines of a key`, line, p.Key, p.Verb)
+	case kindOf(p.Verb) != g.k.kind && p.Verb != client.VerbExpire:
 		return nil, fmt.Errorf("line %d: key %.60q is both a %s and a %s; use one type per key", line, p.Key, g.k.kind, kindOf(p.Verb))
 	}
 	g.lines[p.pathID()] = line

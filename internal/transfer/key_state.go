@@ -72,6 +72,9 @@ func (k *keyState) read(ctx context.Context, ks client.Keyspace, e *client.Entry
 	default: // logs and bounded counters cannot be recreated, because reads do not expose their cap or quotas
 		k.unexportable = "a " + k.kind.String()
 	}
+	if k.kind != client.TypeRegister && len(k.changes) > 0 && !e.Expires.IsZero() {
+		k.add(client.Change{Verb: client.VerbExpire}, e.Expires, false)
+	}
 	return nil
 }
 
@@ -137,7 +140,13 @@ func (k keyState) withoutExpired(now time.Time) keyState {
 	for _, p := range k.changes {
 		if p.Expires.IsZero() || p.Expires.After(now) {
 			parts = append(parts, p)
+		} else if p.Verb == client.VerbExpire { // the whole key has expired
+			parts = nil
+			break
 		}
+	}
+	if len(parts) == 1 && parts[0].Verb == client.VerbExpire { // all elements have expired
+		parts = nil
 	}
 	k.changes = parts
 	return k
@@ -154,9 +163,12 @@ func (k keyState) changesTo(want keyState, now time.Time) (out []client.Change) 
 		return k.replaceWith(want)
 	}
 	current, wanted := k.byPath(), want.byPath()
+	persist := false
 	for _, p := range k.changes {
 		switch _, stays := wanted[p.pathID()]; {
 		case stays && k.kind == want.kind:
+		case p.Verb == client.VerbExpire:
+			persist = k.kind == want.kind && len(want.changes) > 0
 		case k.kind == client.TypeSet: // remove elements one by one, because a Delete removes only a limited number of them
 			out = append(out, client.Change{Verb: client.VerbSetRemove, Key: k.key, Path: p.Path})
 		case k.kind == client.TypeMap:
@@ -171,7 +183,8 @@ func (k keyState) changesTo(want keyState, now time.Time) (out []client.Change) 
 	}
 	for _, p := range want.changes {
 		old, exists := current[p.pathID()]
-		if exists && p.equal(old) {
+		// Earlier changes may have emptied the key, which also removes its expiry.
+		if exists && p.equal(old) && (p.Verb != client.VerbExpire || len(out) == 0) {
 			continue
 		}
 		if exists && p.Verb == client.VerbCounterAdd {
@@ -182,6 +195,9 @@ func (k keyState) changesTo(want keyState, now time.Time) (out []client.Change) 
 			c.TTL = p.Expires.Sub(now)
 		}
 		out = append(out, c)
+	}
+	if persist {
+		out = append(out, client.Change{Verb: client.VerbPersist, Key: k.key})
 	}
 	return out
 }
@@ -211,8 +227,11 @@ func (k *keyState) byPath() map[string]*keyChange {
 }
 
 // pathID encodes the change's path, which identifies the element or field within its
-// key.
+// key. The key's expiry has an ID of its own.
 func (p *keyChange) pathID() string {
+	if p.Verb == client.VerbExpire {
+		return "expiry"
+	}
 	var b strings.Builder
 	for _, f := range p.Path {
 		b.WriteString(strconv.Itoa(len(f)) + ":" + f)

@@ -107,7 +107,9 @@ func (l *loader) run(ctx context.Context, t *Client) error {
 func (l *loader) dropExpired(changes []client.Change, now time.Time) []client.Change {
 	kept := changes[:0]
 	for _, c := range changes {
-		if !c.Expires.IsZero() {
+		// An expiry is sent even if it has passed, because an earlier chunk may have
+		// created the key.
+		if !c.Expires.IsZero() && c.Verb != client.VerbExpire {
 			if c.TTL = c.Expires.Sub(now); c.TTL <= 0 {
 				l.expired++
 				continue

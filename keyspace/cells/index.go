@@ -177,6 +177,17 @@ func (x *Index) Family(key string) (f Family) {
 	return f
 }
 
+// Len returns the number of cells.
+func (f Family) Len() int {
+	switch {
+	case f.tree != nil:
+		return f.tree.len()
+	case f.top == nil:
+		return 0
+	}
+	return 1 + len(f.others)
+}
+
 // Sum returns the [Sum] of the dots of all cells.
 func (f Family) Sum() (s Sum) {
 	if f.tree != nil {

@@ -61,7 +61,7 @@ func TestNamesAreDocumented(t *testing.T) {
 	}
 	now, history := time.Now(), []string{
 		string(client.HistoryPut), string(client.HistoryReappeared), string(client.HistoryDelete), string(client.HistoryRemoved),
-		string(client.HistoryExpired), string(client.HistoryOwnerFailed), "origin", "version",
+		string(client.HistoryExpired), string(client.HistoryExpiryChanged), string(client.HistoryOwnerFailed), "origin", "version",
 	}
 	for _, tt := range []struct {
 		head  string // heading of the table

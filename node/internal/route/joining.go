@@ -95,7 +95,7 @@ func (t *target) readRemote(ctx context.Context, c *client.Call, replica *replic
 func needsCurrentValues(c *client.Call) bool {
 	return c.Op == client.OpDelete || slices.ContainsFunc(c.Steps, func(step client.Change) bool {
 		switch step.Verb {
-		case client.VerbPut, client.VerbCounterAdd, client.VerbSetAdd, client.VerbMapPut, client.VerbLogAppend,
+		case client.VerbPut, client.VerbCounterAdd, client.VerbIncrement, client.VerbSetAdd, client.VerbMapPut, client.VerbLogAppend,
 			client.VerbFlagEnable, client.VerbInverseFlagDisable:
 			return false
 		}

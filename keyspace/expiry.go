@@ -1,0 +1,114 @@
+package keyspace
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
+)
+
+const (
+	// annotationLevel is the protocol level from which members understand expiry cells,
+	// increments and crdt.FlagHidesOlder.
+	annotationLevel = 4
+	// levelTTL is how long a keyspace relies on having seen annotationLevel.
+	levelTTL = time.Second
+)
+
+// canAnnotate reports whether every member understands annotations. It must be called
+// without k.mu.
+func (k *Keyspace) canAnnotate(now time.Time) bool {
+	// A replica that holds annotations need not ask. That matters after a restart, while
+	// the node has not heard from all members and so cannot tell their level.
+	if k.env.Level == nil || k.annotated.Load() {
+		return true
+	}
+	nowMs := now.UnixMilli()
+	if age := nowMs - k.levelSeenMs.Load(); age >= 0 && age < levelTTL.Milliseconds() {
+		return true
+	}
+	if k.env.Level(k.name) < annotationLevel {
+		return false
+	}
+	k.levelSeenMs.Store(nowMs)
+	return true
+}
+
+// annotates reports whether a change writes an annotation.
+func annotates(c *client.Change) bool {
+	return c.Verb == client.VerbExpire || c.Verb == client.VerbPersist || c.Verb == client.VerbIncrement
+}
+
+// checkLevel rejects changes that some member would not understand. The result
+// hideSiblings says whether the changes may use crdt.FlagHidesOlder.
+func (k *Keyspace) checkLevel(changes []client.Change, now time.Time) (hideSiblings bool, err error) {
+	for i := range changes {
+		c := &changes[i]
+		switch {
+		case !annotates(c) && !c.HideSiblings:
+		case k.canAnnotate(now):
+			return true, nil
+		case annotates(c):
+			return false, fmt.Errorf("%w: %v needs meshkv 0.3 or later on every member; 'meshkv members' lists their versions", client.ErrNotUpgraded, c.Verb)
+		}
+	}
+	return false, nil
+}
+
+// trimExpired removes the expired cells of a large key ahead of a write. A write that
+// creates the key anew removes them itself, but one op can remove only crdt.MaxRemoves
+// cells. The caller must hold k.mu.
+func (k *Keyspace) trimExpired(key string, now time.Time) {
+	if k.index.Family(key).Len() < crdt.MaxRemoves/2 || k.frozen() {
+		return
+	}
+	res, nowMs := k.resolutions.get(key), now.UnixMilli()
+	expired := func(c *crdt.Cell) bool {
+		deadline := res.Deadline(c)
+		return deadline != 0 && deadline <= nowMs
+	}
+	if newest := k.index.Family(key).Highest(func(c *crdt.Cell) bool { return !c.Annotation() }); newest == nil || !expired(newest) {
+		return
+	}
+	var dots []crdt.Dot
+	for c := range k.index.Ascend(key, "") {
+		if c.Kind != crdt.KindExpiry && expired(c) {
+			dots = append(dots, c.Dot)
+		}
+	}
+	slices.SortFunc(dots, crdt.Dot.Compare)
+	k.remove(now, dots)
+}
+
+// putAnnotated is the part of Put for a key with annotations, which the put removes. The
+// caller must hold k.mu.
+func (k *Keyspace) putAnnotated(now time.Time, w *crdt.Write) (crdt.Dot, error) {
+	k.trimExpired(w.Key, now)
+	dot, _, err := k.rep.Update(now, w.HLC, k.lifetimes.visible, func(d *crdt.Draft) error {
+		d.SetTime(now.UnixMilli())
+		if err := d.Put(w.Key, w.Value, crdt.Lifetime{Flags: w.Flags, Expires: w.Expires}); err != nil {
+			return err
+		}
+		return k.checkLimits(now, k.growthOfBatch(d))
+	})
+	return dot, err
+}
+
+// timeOf converts a deadline in Unix milliseconds. It returns the zero time for 0.
+func timeOf(deadline int64) time.Time {
+	if deadline == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(deadline)
+}
+
+// ownExpiry returns when an element or field expires by a TTL of its own, as opposed to
+// that of its key. It returns the zero time if there is no such TTL.
+func ownExpiry(c *crdt.Cell) time.Time {
+	if c.Flags&crdt.FlagKeyTTL != 0 {
+		return time.Time{}
+	}
+	return timeOf(c.Expires)
+}
