@@ -2,6 +2,7 @@ package redis
 
 import (
 	"errors"
+	"fmt"
 	"strconv"
 	"time"
 
@@ -20,17 +21,27 @@ func (c *conn) get(key string) (client.Entry, error) {
 	return r.Entry, err
 }
 
+// maxTypeChanges limits how often getString reads a key again because a write on another
+// node has changed its type in the meantime.
+const maxTypeChanges = 8
+
 // getString is like get, but also returns a counter, as a decimal string.
 func (c *conn) getString(key string) (client.Entry, error) {
-	e, err := c.get(key)
-	if !errors.Is(err, client.ErrWrongType) {
-		return e, err
+	for range maxTypeChanges {
+		e, err := c.get(key)
+		if !errors.Is(err, client.ErrWrongType) {
+			return e, err
+		}
+		switch v, err := c.view(key); {
+		case err != nil:
+			return client.Entry{}, err
+		case v.Type == client.TypeCounter:
+			return client.Entry{Key: key, Type: v.Type, Value: strconv.AppendInt(nil, v.Number, 10), Version: v.Version, Expires: v.Expires}, nil
+		case v.Type != client.TypeRegister:
+			return client.Entry{}, client.ErrWrongType
+		}
 	}
-	v, err := c.view(key)
-	if err == nil && v.Type != client.TypeCounter {
-		err = client.ErrWrongType
-	}
-	return client.Entry{Key: key, Type: v.Type, Value: strconv.AppendInt(nil, v.Number, 10), Version: v.Version}, err
+	return client.Entry{}, fmt.Errorf("%w: the key keeps changing between a string and a counter; retry the command", client.ErrOverloaded)
 }
 
 // view describes a key of any type.
@@ -54,20 +65,24 @@ func (c *conn) exists(key string) (bool, error) {
 
 // typeOf returns the type of key, and whether the key exists.
 func (c *conn) typeOf(key string) (t client.Type, found bool, err error) {
-	_, err = c.get(key)
+	e, found, err := c.entryOf(key)
+	return e.Type, found, err
+}
+
+// entryOf returns the entry of a key of any type, and whether the key exists.
+func (c *conn) entryOf(key string) (e client.Entry, found bool, err error) {
+	e, err = c.get(key)
 	switch {
-	case err == nil:
-		return client.TypeRegister, true, nil
-	case errors.Is(err, client.ErrNotFound):
-		return "", false, nil
+	case isAbsent(err):
+		return client.Entry{}, false, nil
 	case !errors.Is(err, client.ErrWrongType):
-		return "", false, err
+		return e, err == nil, err
 	}
 	r, err := c.call(&client.Call{Op: client.OpList, Key: key, List: &client.ListOptions{Limit: 1, KeysOnly: true}})
 	if err != nil || len(r.Entries) == 0 || r.Entries[0].Key != key { // the listing uses key as its prefix, so the key is the first entry if it exists
-		return "", false, err
+		return client.Entry{}, false, err
 	}
-	return r.Entries[0].Type, true, nil
+	return r.Entries[0], true, nil
 }
 
 // elements calls f for each element of key, which must have type t. A missing key has
@@ -151,24 +166,18 @@ func (c *conn) update(steps ...client.Change) error {
 	return err
 }
 
-// put writes a string, replacing a key of any type.
+// put writes a string, replacing a key of any type. When the string expires, the
+// concurrent values that lost to it stay hidden.
 func (c *conn) put(key string, value []byte, ttl time.Duration) error {
 	var o *client.PutOptions
 	if ttl != 0 {
-		o = &client.PutOptions{TTL: ttl}
+		o = &client.PutOptions{TTL: ttl, HideSiblings: true}
 	}
 	_, err := c.call(&client.Call{Op: client.OpPut, Key: key, Value: value, Put: o})
 	if !errors.Is(err, client.ErrWrongType) {
 		return err
 	}
-	if t, _, err := c.typeOf(key); err != nil {
-		return err
-	} else if n, ok := parseInteger(value); ok && ttl == 0 && t == client.TypeCounter {
-		// Keep the key a counter, so that concurrent increments on other nodes still
-		// count.
-		return c.update(client.Change{Verb: client.VerbCounterReset, Key: key}, client.Change{Verb: client.VerbCounterAdd, Key: key, N: n})
-	}
-	write := client.Change{Verb: client.VerbPut, Key: key, Value: value, TTL: ttl}
+	write := client.Change{Verb: client.VerbPut, Key: key, Value: value, TTL: ttl, HideSiblings: ttl != 0}
 	err = c.update(client.Change{Verb: client.VerbDelete, Key: key}, write)
 	if errors.Is(err, client.ErrTooLarge) { // the old set or map is too large to delete within an update
 		if _, err = c.remove(key); err == nil {

@@ -74,25 +74,20 @@ func (c *conn) setWith(key string, value []byte, o setOptions) error {
 		return c.needsStrong("SET with NX or XX")
 	}
 	var before client.Entry
-	var had, done bool
+	var had bool
 	err := c.modify(key, func(e client.Entry, found bool) (change, error) {
-		before, had, done = e, found, !(o.absent && found || o.present && !found)
-		switch {
-		case !done:
-			return change{keep: true}, nil
-		case o.past:
-			return change{remove: true}, nil
-		case o.keep:
+		before, had = e, found
+		if o.keep {
 			o.ttl = remainingTTL(e.Expires)
 		}
-		return change{value: value, ttl: o.ttl}, nil
+		return change{remove: o.past, value: value, ttl: o.ttl}, nil
 	})
 	switch {
 	case err != nil:
 		return err
 	case o.get && had:
 		c.out.bulk(before.Value)
-	case o.get || !done:
+	case o.get:
 		c.out.null()
 	default:
 		c.out.ok()
@@ -194,35 +189,6 @@ func getdel(c *conn, args [][]byte) {
 			return change{}, client.ErrNotFound
 		}
 		return change{remove: true}, nil
-	})
-	c.replyValue(before.Value, err)
-}
-
-// getex implements GETEX key [EX seconds | PX milliseconds | EXAT time | PXAT time |
-// PERSIST].
-func getex(c *conn, args [][]byte) {
-	var l expiryOption
-	persist := len(args) == 3 && strings.EqualFold(string(args[2]), "persist")
-	if len(args) > 2 && !persist {
-		n, err := l.parse(strings.ToLower(string(args[2])), args[3:], "getex")
-		if err == nil && (l.keep || len(args) != 3+n) {
-			err = errorf(textSyntax)
-		}
-		if err != nil {
-			c.replyErr(err)
-			return
-		}
-	}
-	if !l.given && !persist {
-		get(c, args)
-		return
-	}
-	var before client.Entry
-	err := c.modify(string(args[1]), func(e client.Entry, found bool) (change, error) {
-		if before = e; !found {
-			return change{}, client.ErrNotFound
-		}
-		return change{remove: l.past, keep: persist && e.Expires.IsZero(), value: e.Value, ttl: l.ttl}, nil
 	})
 	c.replyValue(before.Value, err)
 }

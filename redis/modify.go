@@ -2,7 +2,6 @@ package redis
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -10,7 +9,6 @@ import (
 
 // A change describes the edit that conn.modify applies to a string key.
 type change struct {
-	keep   bool // leave the key unchanged
 	remove bool
 	value  []byte
 	ttl    time.Duration
@@ -26,7 +24,7 @@ func (c *conn) modify(key string, f func(e client.Entry, found bool) (change, er
 		}
 		to, err := f(e, err == nil)
 		switch {
-		case err != nil, to.keep:
+		case err != nil:
 			return err
 		case to.remove:
 			_, err = c.remove(key)
@@ -36,40 +34,38 @@ func (c *conn) modify(key string, f func(e client.Entry, found bool) (change, er
 	})
 }
 
-// add adds n to the integer at key and returns the sum.
+// add adds n to the integer at key and returns the sum, as far as this node knows it.
 func (c *conn) add(key string, n int64) (sum int64, err error) {
 	err = c.lock(c.server.locks.stripe(key), func() error {
-		add := client.Change{Verb: client.VerbCounterAdd, Key: key, N: n}
+		var old *client.Entry
+		var before int64
 		e, err := c.getString(key)
-		if errors.Is(err, client.ErrNotFound) {
-			sum = n
-			return c.update(add)
-		}
-		if err != nil {
+		if err == nil {
+			var ok bool
+			if before, ok = parseInteger(e.Value); !ok {
+				return errorf(textNoInteger)
+			}
+			old = &e
+		} else if !isAbsent(err) {
 			return err
 		}
-		before, ok := parseInteger(e.Value)
-		if !ok {
-			return errorf(textNoInteger)
+		if sum, err = plus(before, n); err != nil {
+			return err
 		}
-		if sum, err = plus(before, n); err != nil || e.Type == client.TypeCounter {
-			if err != nil {
-				return err
-			}
-			return c.update(add)
+		err = c.update(client.Change{Verb: client.VerbIncrement, Key: key, N: n})
+		if needsUpgrade(err) {
+			return c.addByRewriting(key, old, n, sum)
 		}
-		if !e.Expires.IsZero() {
-			return c.putNumber(key, fmt.Append(nil, sum), remainingTTL(e.Expires))
+		if err != nil || e.Expires.IsZero() {
+			return err
 		}
-		add.N = sum // convert the string to a counter that starts at its value
-		return c.update(client.Change{Verb: client.VerbDelete, Key: key}, add)
+		// The key may have expired or been deleted since it was read. The increment has
+		// then created it anew, and the reply must say so: rate limiters send EXPIRE only
+		// after the first increment. If this read fails, the increment still counts.
+		if v, err := c.view(key); err == nil && v.Expires.IsZero() {
+			sum = n
+		}
+		return nil
 	})
 	return sum, err
-}
-
-// putNumber writes a number with a TTL. It stores a plain value (register), because
-// counters cannot expire. It deletes the key first, so that an earlier counter under
-// that key does not reappear when the value expires.
-func (c *conn) putNumber(key string, number []byte, ttl time.Duration) error {
-	return c.update(client.Change{Verb: client.VerbDelete, Key: key}, client.Change{Verb: client.VerbPut, Key: key, Value: number, TTL: ttl})
 }

@@ -183,6 +183,12 @@ func eventNames(ev *client.Event) []string {
 		}
 		return []string{"del"}
 	}
+	if ev.Prev != nil && ev.Prev.Version == ev.Entry.Version && !ev.Prev.Expires.Equal(ev.Entry.Expires) {
+		if ev.Entry.Expires.IsZero() {
+			return []string{"persist"}
+		}
+		return []string{"expire"}
+	}
 	switch ev.Entry.Type {
 	case client.TypeRegister:
 		if !ev.Entry.Expires.IsZero() {

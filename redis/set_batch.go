@@ -37,7 +37,7 @@ func (c *conn) deferSet(key string, value []byte, ttl time.Duration) {
 		c.flushSets()
 	}
 	c.sets.bytes += size
-	c.sets.steps = append(c.sets.steps, client.Change{Verb: client.VerbPut, Key: key, Value: value, TTL: ttl})
+	c.sets.steps = append(c.sets.steps, client.Change{Verb: client.VerbPut, Key: key, Value: value, TTL: ttl, HideSiblings: ttl != 0})
 }
 
 // flushSets applies the batched SETs and replies to them. It runs before every other

@@ -16,7 +16,7 @@ func (c *conn) changeElements(key string, t client.Type, verb client.Verb, names
 	}
 	removes := verb == client.VerbSetRemove || verb == client.VerbMapRemove
 	err = c.lock(c.server.locks.stripe(key), func() error {
-		expires, err := c.expiryOf(key, t) // new elements expire with the existing ones
+		expires, err := c.elementExpiry(key, t) // see keyExpiry.perElement
 		if err != nil {
 			return err
 		}
