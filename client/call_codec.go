@@ -173,7 +173,6 @@ func (c *coder) call(v *Call, request Operation, h *wire.Head) {
 		c.need(1)
 		text(c, &v.Key)
 	case op.ReqService:
-		c.need(1)
 		c.options(orNew(c, &v.Service))
 	case op.ReqKeyspace:
 		c.need(1)
