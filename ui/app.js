@@ -12,13 +12,14 @@ import { Locks } from './locks.js'
 import { Network } from './network.js'
 import { Nodes } from './nodes.js'
 import { problems, Problems } from './problems.js'
+import { Services } from './services.js'
 import { decodePercent, duration, plural } from './text.js'
 import { nextTheme, theme } from './theme.js'
 
 /** The views and the prefixes of their URL fragments, in the order of their shortcut digits. */
 const views = [
   { name: 'Cluster', hash: '#/' }, { name: 'Keys', hash: '#/keys' }, { name: 'Locks', hash: '#/locks' },
-  { name: 'Nodes', hash: '#/nodes' }, { name: 'Help', hash: '#/help' },
+  { name: 'Nodes', hash: '#/nodes' }, { name: 'Services', hash: '#/services' }, { name: 'Help', hash: '#/help' },
 ]
 
 const currentView = () => views.findLast((v) => location.hash.startsWith(v.hash)) ?? views[0]
@@ -82,6 +83,8 @@ function View() {
       return html`<${Keys} keyspace=${keyspace ? decodePercent(keyspace) : first} id=${key.join('/')} />`
     case 'locks':
       return html`<${Locks} />`
+    case 'services':
+      return html`<${Services} name=${decodePercent(keyspace ?? '')} />`
     case 'nodes':
       return html`<${Nodes} />`
   }

@@ -9,7 +9,7 @@ export const Text = ({ value, multiline }) => html`<bdi class="stored">${escapeI
 /** Renders a message from the node, formatting quoted meshkv commands as code. @param {{value: string}} props */
 export const Message = ({ value }) => value.split(/(["'](?:sudo )?meshkv [^"']*["'])/).map((part, i) => i % 2 ? html`<code>${part.slice(1, -1)}</code>` : part)
 
-/** @param {{id: string, title: string, note?: any, children?: any}} props */
+/** @param {{id: string, title: any, note?: any, children?: any}} props */
 export const Section = ({ id, title, note, children }) => html`<section id=${id} aria-labelledby="${id}-title" tabindex="-1">
   <header><h2 id="${id}-title">${title}</h2>${note && html`<p>${note}</p>`}</header>
   ${children}

@@ -73,6 +73,10 @@ try {
   const [node, ...majority] = nodes
   await waitUntil(async () => node.run('keyspace', 'create', 'jobs', '--mode', 'strong'), 'a strong keyspace')
   for (const key of ['config/db/primary', 'config/db/replica', `config/${longKey}`, 'config/motd', 'jobs/queue/1']) await node.send('PUT', `kv/${key}`, '10.0.0.5')
+  await node.send('PUT', 'local/services/db', '{"port":5432,"tags":["primary"]}')
+  await majority[0].send('PUT', 'local/services/web-2', '{"name":"web","port":8080,"tags":["<b>blue</b>"]}')
+  await majority[1].send('PUT', 'local/services/web-3', '{"name":"web","port":8080,"checks":[{"ttl":"1h"}]}')
+  await majority[1].send('POST', 'local/checks/service:web-3', '{"status":"critical","output":"the database is unreachable"}')
   const session = await node.send('POST', 'session/jobs', '{"ttl":"1h"}')
   await node.send('POST', 'lock/jobs/nightly-backup', JSON.stringify({ session: session.id, value: 'worker-1' }))
   const holder = await waitUntil(async () => (await node.send('GET', 'lock/jobs/nightly-backup')).holders.find((/** @type {Holder} */ h) => h.host && h.since), "the holder's host")
@@ -93,6 +97,8 @@ try {
     },
     'keys/config/db%2Fprimary': (page) => page.getByRole('heading', { name: '1 concurrent value' }).waitFor(),
     'locks': (page) => row(page, new RegExp(`^nightly-backup ${/** @type {Holder} */ (holder).host} – [\\d.]+ (ms|s|min) worker-1`)),
+    'services': (page) => row(page, /^web 1 of 2 passing .*<b>blue<\/b>/),
+    'services/web': (page) => row(page, /^web-3 critical host-3 127\.0\.0\.1:8080 .*the database is unreachable/),
     'help': (page) => page.getByText('Fencing token').waitFor(),
   }, mockConflict)
 
