@@ -21,7 +21,8 @@ import (
 // A HoldEntry is what a [Hold] keeps in existence: either a service instance, or a key.
 type HoldEntry struct {
 	// Service is registered at the node. If its Address is empty and the client is on
-	// another machine than the node, the node fills in the client's address.
+	// another machine than the node, the node fills in the client's address. The default
+	// ID is NAME-ADDRESS-PORT, without the parts that are not set.
 	Service *Service
 	// Keyspace, Key and Value are a key and its value. If the key is deleted while it is
 	// held, the node writes it again. If the key is overwritten, the new value stays, also

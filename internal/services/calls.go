@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -89,6 +90,15 @@ func (c *Catalog) change(p Permissions, call *client.ServiceCall) error {
 // Hold registers s for a client with the permissions p, until release is called. The
 // caller must call release at most once.
 func (c *Catalog) Hold(p Permissions, s client.Service) (release func(), err error) {
+	if s.ID == "" { // several processes of one service often share a node
+		s.ID = s.Name
+		if s.Address != "" {
+			s.ID += "-" + s.Address
+		}
+		if s.Port != 0 {
+			s.ID += "-" + strconv.Itoa(s.Port)
+		}
+	}
 	if s, err = c.prepare(p, s); err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 // Package supervisor runs a command together with all processes that it starts, and
 // terminates them on request. "meshkv lock" and "meshkv elect" use it to ensure
-// that no part of a command outlives the lock that protects it.
+// that no part of a command outlives the lock that protects it. "meshkv hold" and
+// "meshkv service run" use it to tie a command to its key or registration.
 //
 // The command gets its own process group, to which signals are forwarded. On Linux
 // it also gets the terminal, with job control as in a shell. On Windows only the
@@ -58,6 +59,11 @@ type Options struct {
 	// OnLinger, if not nil, is called once with the process group ID if processes
 	// are still running a second after the command has exited.
 	OnLinger func(group int)
+	// OnExit, if not nil, is called as soon as the command itself has exited.
+	OnExit func()
+	// Watchdog, if not nil, makes the whole group terminate even if this process is
+	// killed. It is called if that cannot be arranged, as on a system without /bin/sh.
+	Watchdog func(error)
 }
 
 // Run runs a command in its own process group, waits until all processes of that
@@ -89,6 +95,13 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 	}()
 	if err := <-started; err != nil {
 		return 0, fmt.Errorf("start the command: %w", err)
+	}
+	if o.Watchdog != nil {
+		if dismiss, err := startWatchdog(cmd.Process.Pid, cmp.Or(o.KillAfter, DefaultKillAfter)); err != nil {
+			o.Watchdog(err)
+		} else {
+			defer dismiss()
+		}
 	}
 	var (
 		group                     = processGroup{id: cmd.Process.Pid}
@@ -123,6 +136,9 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 			killed = true
 			group.signal(syscall.SIGKILL)
 		case err = <-exited:
+			if o.OnExit != nil {
+				o.OnExit()
+			}
 			var exit *exec.ExitError
 			if errors.As(err, &exit) {
 				err = nil
