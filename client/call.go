@@ -247,7 +247,7 @@ func (c *StrongCall) scopes(keyspace string) []Scope {
 		}
 		return []Scope{{Right: RightRead, Keyspace: keyspace}} // even an empty transaction reveals the revision
 	}
-	if c.Kind == CallProgram && c.Program != nil {
+	if (c.Kind == CallProgram || c.Kind == CallReserve) && c.Program != nil {
 		return programScopes(keyspace, c.Program)
 	}
 	s := Scope{Right: RightRead, Keyspace: keyspace}

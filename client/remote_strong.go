@@ -64,7 +64,7 @@ func (c *Client) closeStrong() {
 // Changes reports whether the call may modify the keyspace.
 func (c *StrongCall) Changes() bool {
 	switch c.Kind {
-	case CallLockInfo, CallListPool, CallStatus, CallRange, CallEvents, CallSessions, CallSession, CallLocks, CallNextPool:
+	case CallLockInfo, CallListPool, CallStatus, CallRange, CallEvents, CallSessions, CallSession, CallLocks, CallNextPool, CallScript:
 		return false
 	case CallTxn:
 		return c.Txn != nil && c.Txn.Changes()

@@ -192,6 +192,8 @@ func sessionRight(c *client.Call) trust.Right {
 	switch c.Strong.Kind {
 	case client.CallGrant, client.CallKeepAlive, client.CallRevoke, client.CallSession:
 		return trust.Write
+	case client.CallScript: // a script is not tied to a key either
+		return trust.Read
 	}
 	return 0
 }
