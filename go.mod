@@ -86,3 +86,5 @@ require (
 )
 
 require golang.org/x/time v0.16.0
+
+require github.com/yuin/gopher-lua v1.1.2
