@@ -110,6 +110,11 @@ func (r *Replica) startClock() *leaderClock {
 // If the clock is not running yet, the command gets no stamp, and the state machine rejects
 // it with machine.ErrClock.
 func (r *Replica) propose(ctx context.Context, cmd []byte) (outcome, error) {
+	turn, err := r.reservations.admit(ctx, cmd)
+	defer r.reservations.finish(turn)
+	if err != nil {
+		return outcome{}, err
+	}
 	if c := r.time.clock.Load(); c != nil && r.state.hasClock.Load() {
 		cmd = machine.Stamp(c.now(), cmd)
 	}

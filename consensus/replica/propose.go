@@ -317,6 +317,8 @@ func (r *Replica) serve(ctx context.Context, kind calls.Kind, body []byte) ([]by
 			return nil, err
 		}
 		return point.encode(), nil
+	case callReserve, callAddScript, callFindScript, callFlushScripts:
+		return r.serveScripts(ctx, kind, body)
 	case CallSetLabel:
 		return nil, r.state.serveSetLabel(body)
 	case CallLabels:

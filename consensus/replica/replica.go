@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/internal/scriptcache"
 )
 
 // A Caller sends RPCs to the same group's replicas on other nodes; see calls.Client.
@@ -93,6 +94,9 @@ type Replica struct {
 	reads    *reader
 	tasks    *leaderTasks
 	time     timekeeper
+
+	reservations reservations              // used while this replica is the leader
+	scripts      scriptcache.Cache[string] // sources of Redis scripts; used while this replica is the leader
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc

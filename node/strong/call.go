@@ -44,6 +44,8 @@ func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 		return s.txn(ctx, c, q)
 	case client.CallProgram:
 		return s.runProgram(ctx, c, q)
+	case client.CallReserve, client.CallScript, client.CallFlushScripts:
+		return s.scriptCall(ctx, c, q)
 	case client.CallGrant:
 		lease, err := s.grant(ctx, c, q)
 		if err == nil {

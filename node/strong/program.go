@@ -49,13 +49,13 @@ func (s *Space) readProgram(ctx context.Context, c *client.StrongCall) (reply cl
 	return reply, clientError(err)
 }
 
-var errNotUpgraded = fmt.Errorf("%w: atomic commands, TTLs without a session, sessions of more than 24h or with options, keys of more than 1 KiB, and sorted reads in transactions", client.ErrNotUpgraded)
+var errNotUpgraded = fmt.Errorf("%w: atomic commands, scripts, TTLs without a session, sessions of more than 24h or with options, keys of more than 1 KiB, and sorted reads in transactions", client.ErrNotUpgraded)
 
 // CheckProtocol returns client.ErrNotUpgraded if c needs a newer protocol version than the
 // cluster's, which the function version returns. A node calls it before it forwards c,
 // because an older server would report the call as malformed.
 func CheckProtocol(c *client.StrongCall, version func(nodes ...string) int) error {
-	needs := c.Kind == client.CallProgram || c.Spec != client.SessionSpec{} ||
+	needs := c.Kind == client.CallProgram || isScriptCall(c.Kind) || c.Spec != client.SessionSpec{} ||
 		c.Kind == client.CallGrant && c.TTL > machine.MaxTTL ||
 		c.Txn != nil && txnNeedsProgramLevel(c.Txn) ||
 		c.Range != nil && isLong(c.Range.Key, c.Range.End)
