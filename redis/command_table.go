@@ -80,6 +80,12 @@ func newCommands() map[string]*command {
 		{name: "hstrlen", arity: 3, keys: oneKey, do: hstrlen},
 		{name: "hscan", arity: -3, keys: oneKey, do: scanElements(client.TypeMap)},
 
+		{name: "eval", arity: -3, write: true, do: strongOnly, strong: eval},
+		{name: "evalsha", arity: -3, write: true, do: strongOnly, strong: eval},
+		{name: "eval_ro", arity: -3, do: strongOnly, strong: eval},
+		{name: "evalsha_ro", arity: -3, do: strongOnly, strong: eval},
+		{name: "script", arity: -2, notInMulti: true, do: strongOnly, strong: scriptCommand},
+
 		{name: "multi", arity: 1, immediate: true, do: multi},
 		{name: "exec", arity: 1, immediate: true, do: exec},
 		{name: "discard", arity: 1, immediate: true, do: discard},
@@ -125,7 +131,7 @@ const (
 	whySorted  = "meshkv has no sorted sets. Keys are sorted by their bytes, and SCAN lists them in that order"
 	whyStreams = "meshkv has no streams. To be notified of changed keys, use PSUBSCRIBE __keyspace@0__:*"
 	whyMessage = "meshkv has no pub/sub between clients. To be notified of changed keys, use PSUBSCRIBE __keyspace@0__:*"
-	whyScripts = "there are no scripts in meshkv. For atomic changes, use WATCH, MULTI and EXEC in a strong keyspace"
+	whyScripts = "meshkv has no stored functions. Send the code with EVAL, in a strong keyspace"
 	whyUnique  = "meshkv cannot execute this command atomically, because two nodes may change the same element or field concurrently. See docs/redis.md"
 	whyPart    = "meshkv has no bitmaps, HyperLogLogs or partial string writes. GET or SET the whole value"
 	whyRename  = "a key cannot be renamed atomically. Write the new key and delete the old one"
@@ -140,7 +146,7 @@ var unsupported = func() map[string]string {
 		whySorted:  {"zadd", "zrem", "zrange", "zrangebyscore", "zrevrange", "zscore", "zcard", "zcount", "zincrby", "zrank", "zpopmin", "zpopmax", "zremrangebyscore"},
 		whyStreams: {"xadd", "xread", "xrange", "xlen", "xgroup", "xreadgroup", "xack", "xdel", "xtrim"},
 		whyMessage: {"publish", "spublish", "ssubscribe", "pubsub"},
-		whyScripts: {"eval", "evalsha", "eval_ro", "script", "function", "fcall"},
+		whyScripts: {"function", "fcall"},
 		whyUnique:  {"spop", "smove", "hincrby", "hincrbyfloat", "hsetnx"},
 		whyPart:    {"setrange", "setbit", "getbit", "bitcount", "bitop", "bitfield", "pfadd", "pfcount"},
 		whyRename:  {"rename", "renamenx", "move", "copy"},

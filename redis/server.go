@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/script"
 	"github.com/meshkv/meshkv/node/api"
 )
 
@@ -51,6 +52,7 @@ type Server struct {
 	metrics  *metrics
 	locks    keyLocks
 	cursors  cursors
+	scripts  *script.Runner
 	notify   atomic.Pointer[string] // the stored value of notify-keyspace-events
 
 	readAhead atomic.Int64 // bytes of input that connections have buffered; see input
@@ -92,7 +94,8 @@ func NewServer(node *api.Server, o Options) (*Server, error) {
 	s.set = s.commands["set"]
 	s.metrics = newMetrics(s.commands)
 	s.notify.Store(new(string))
-	return s, s.metrics.register(node)
+	s.scripts = script.NewRunner()
+	return s, errors.Join(s.metrics.register(node), node.RegisterMetrics(scriptMetrics(s.scripts)...))
 }
 
 // acceptRetryDelay is how long Serve waits after a temporary error, such as a lack of

@@ -25,6 +25,9 @@ func runStrong(c *conn, args [][]byte) {
 
 // execStrong executes a MULTI block in a strong keyspace, as one atomic program.
 func (c *conn) execStrong(queue [][][]byte, watched watchList) error {
+	if c.hasScript(queue) {
+		return c.execWithScripts(queue, watched)
+	}
 	var steps []program.Step
 	plans := make([]rediscmd.Plan, len(queue)) // zero for a command that uses no keys
 	for i, args := range queue {
@@ -72,7 +75,7 @@ func (c *conn) execStrong(queue [][][]byte, watched watchList) error {
 
 // checkInStrongMulti rejects a command that cannot be part of an atomic program.
 func checkInStrongMulti(cmd *command) error {
-	if cmd.usesData() && !rediscmd.Supports(cmd.name) {
+	if cmd.usesData() && !rediscmd.Supports(cmd.name) && !cmd.isEval() {
 		return errorf("'%s' cannot be part of a transaction in a strong keyspace, which supports the commands on strings, keys and TTLs", cmd.name)
 	}
 	return nil
