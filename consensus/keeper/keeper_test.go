@@ -233,3 +233,18 @@ func TestLeft(t *testing.T) {
 		}
 	}
 }
+
+// A silent lease of more than a day is checkpointed periodically, also by a later leader.
+func TestLongLeaseIsCheckpointedPeriodically(t *testing.T) {
+	const interval, ttl = 600_000, machine.MaxLongTTL
+	k := New(at(0), []machine.Lease{{ID: 1, TTL: ttl, Left: ttl - 5}})
+	for i := 1; i <= 3; i++ {
+		checkpoint := left(1, ttl-5-uint64(i)*interval)
+		expectDue(t, k, i*interval, checkpoint)
+		k.Applied(checkpoint)
+	}
+	expectAck(t, k, 3*interval+1, 1, Marked)
+	expectDue(t, k, 3*interval+1, left(1, 0))
+	k.Applied(left(1, 0))
+	expectDue(t, k, 4*interval+1, left(1, ttl-interval))
+}

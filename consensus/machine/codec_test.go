@@ -301,6 +301,7 @@ func FuzzApply(f *testing.F) {
 func FuzzRestore(f *testing.F) {
 	f.Add(snapshot(f, New()))
 	f.Add(snapshot(f, populated(f)))
+	f.Add(snapshot(f, populatedWithClock(f)))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) < 8 {
 			return

@@ -105,14 +105,14 @@ func (r *replicaPair) checkEqual() {
 
 // derived returns the sizes of the state that is recomputed rather than stored in
 // snapshots.
-func derived(m *Machine) [11]int {
+func derived(m *Machine) [12]int {
 	results := 0
 	m.clients.Scan(func(c *client) bool {
 		results += len(c.results)
 		return true
 	})
 	return [...]int{
-		int(m.bytes), int(m.resultBytes), m.results, results, m.past.Len(), m.attached.Len(), m.locks.Len(), m.claims.Len(), m.owned.Len(), m.free.Len(), m.lru.Len(),
+		int(m.bytes), int(m.resultBytes), m.results, results, m.past.Len(), m.attached.Len(), m.locks.Len(), m.claims.Len(), m.owned.Len(), m.free.Len(), m.lru.Len(), m.timers.Len(),
 	}
 }
 

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -42,10 +43,11 @@ func (r *Replica) ReadNow(ctx context.Context, local bool) (view *machine.View, 
 	} else {
 		res, err = r.read(ctx)
 	}
-	if res.now == (machine.Time{}) { // the keyspace has no clock yet, and so no TTLs
-		res.now.Clock = r.cfg.now().UnixMilli()
+	if err != nil {
+		return nil, now, err
 	}
-	return res.view, res.now, err
+	wall := machine.Time{Clock: r.cfg.now().UnixMilli()} // for a keyspace that has no clock yet, and so no TTLs
+	return res.view, cmp.Or(res.now, res.view.Time(), wall), nil
 }
 
 // A reading is a view, and the keyspace's time when it was current.

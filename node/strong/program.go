@@ -57,8 +57,7 @@ var errNotUpgraded = fmt.Errorf("%w: atomic commands, scripts, TTLs without a se
 func CheckProtocol(c *client.StrongCall, version func(nodes ...string) int) error {
 	needs := c.Kind == client.CallProgram || isScriptCall(c.Kind) || c.Spec != client.SessionSpec{} ||
 		c.Kind == client.CallGrant && c.TTL > machine.MaxTTL ||
-		c.Txn != nil && txnNeedsProgramLevel(c.Txn) ||
-		c.Range != nil && isLong(c.Range.Key, c.Range.End)
+		c.Txn != nil && txnNeedsProgramLevel(c.Txn)
 	if needs && version() < ProgramProtocol {
 		return errNotUpgraded
 	}
