@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Expire makes an existing key of an eventual keyspace expire after ttl, which must be
+// Expire makes an existing key expire after ttl, which must be
 // positive. The key may have any type except a bounded counter. Expire returns the
 // version of the change, or ErrNotFound.
 //

@@ -61,8 +61,8 @@ var (
 )
 
 // These tables list, per operation, the options that one of the modes rejects. View
-// uses the options of Get. Strong keyspaces reject Update, View and Elements
-// altogether; see ErrTypes.
+// uses the options of Get. Strong keyspaces reject View, Elements and every Update
+// that does more than change expiries; see ErrTypes.
 var (
 	putOptions = []option[PutOptions]{
 		{Offer{"Put", "Ephemeral", nil, errEphemeral}, func(o *PutOptions) bool { return o.Ephemeral }},

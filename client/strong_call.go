@@ -64,7 +64,7 @@ const (
 	// StrongReply.Revision. If StrongReply.Compacted is not 0, the history up to that
 	// revision has been discarded. See WholeEvents.
 	CallEvents
-	CallSessions // lists the keyspace's sessions; returns Sessions
+	CallSessions // lists the keyspace's sessions (if Spec.Release is set, only those with that option); honors Local; returns Sessions
 	CallSession  // describes Session; returns TTL, Left, Keys and Spec, or ErrSessionLost
 	// CallLocks lists the locks and elections that have holders or waiters. It returns,
 	// in Keys, up to 100 of their names that sort after Name.

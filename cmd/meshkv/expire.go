@@ -19,8 +19,7 @@ func (a *app) expireCommand() *cobra.Command {
 		Use:   "expire KS/KEY TTL",
 		Short: "Change when a key expires, without writing its value",
 		Long: "Make a key of any type expire after TTL, such as 30s or 24h. The TTL 'never' removes the key's expiry.\n" +
-			"The command cannot undo a concurrent put or delete at another node. Exit code 3 if the key does not exist.\n" +
-			"Eventual keyspaces only.",
+			"The command cannot undo a concurrent put or delete at another node. Exit code 3 if the key does not exist.",
 		Example: "  meshkv expire sessions/alice 30m\n  meshkv expire sessions/alice never",
 		Args:    exactArgs("KS/KEY", "TTL"),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -20,7 +20,7 @@ func (a *app) sessionsCommand() *cobra.Command {
 		Use:   "ls [KS]",
 		Short: "List lease sessions with their holders, locks and keys",
 		Long: "List the lease sessions of one strong keyspace, or of all that the target node has. A session keeps locks and\n" +
-			"keys alive. etcd leases and keys with a TTL are sessions too.\n\n" +
+			"keys alive. etcd leases are sessions too.\n\n" +
 			"HOST and PROCESS are reported by the holder. CLIENT is its authenticated name in a secured cluster. LEFT is\n" +
 			"the time until the session expires without a keep-alive. A dash means unknown. The details of other clients'\n" +
 			"sessions require write permission on the whole keyspace.",

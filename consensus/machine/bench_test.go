@@ -3,10 +3,13 @@ package machine
 import (
 	"fmt"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/program"
 )
 
 // BenchmarkApply applies commands to a keyspace of 100,000 keys: an overwrite, a put of
-// a new key, a conditional transaction with 4 operations, and a put with a request ID.
+// a new key, a conditional transaction with 4 operations, an increment of one key, an
+// overwrite at ProgramLevel, and a put with a request ID.
 // Each runs with and without creating a view every 64 commands, as a replica that
 // serves reads does.
 func BenchmarkApply(b *testing.B) {
@@ -28,6 +31,12 @@ func BenchmarkApply(b *testing.B) {
 				Then:     []Op{&Put{Key: k, Value: value}, &Put{Key: k + "/x", Value: value}, &Get{Span: Span{Key: k}}, &Delete{Span: Span{Key: k + "/y"}}},
 			}}
 		}},
+		{"increment", func(int) Command {
+			return Command{Time: Time{Clock: 1}, Body: &Run{&program.Program{Steps: []program.Step{{Op: program.OpAdd, Key: "hot", N: 1}}}}}
+		}},
+		{"stamped put", func(i int) Command {
+			return Command{Time: Time{Clock: 1}, Body: &Txn{Then: []Op{&Put{Key: name(i * 7919 % keys), Value: value}}}}
+		}},
 		{"request", func(i int) Command {
 			return Command{
 				Request: Request{Client: name(i % 100), Number: uint64(i/100 + 1), Floor: uint64(i / 100)},
@@ -40,6 +49,9 @@ func BenchmarkApply(b *testing.B) {
 				m := New()
 				for i := range keys {
 					m.Apply(uint64(i+1), encode(b, Command{Body: &Txn{Then: []Op{&Put{Key: name(i), Value: value}}}}))
+				}
+				if c.command(0).Time != (Time{}) {
+					m.level = ProgramLevel
 				}
 				cmds := make([][]byte, b.N)
 				for i := range cmds {

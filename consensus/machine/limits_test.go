@@ -4,12 +4,16 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/internal/limitsdoc"
+	"github.com/meshkv/meshkv/internal/program"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
 	limitsdoc.Check(t, "quota: %s by default", limitsdoc.Size(DefaultQuota))
 	limitsdoc.Check(t, "transaction: %s comparisons and operations, %s deep", limitsdoc.Count(MaxTxnOps), limitsdoc.Count(MaxTxnDepth))
 	limitsdoc.Check(t, "of body, %s read", limitsdoc.Size(MaxResult))
+	limitsdoc.Check(t, "Consul endpoint: %s", limitsdoc.Size(MaxLongKey))
+	limitsdoc.Check(t, "block: %s steps", limitsdoc.Count(program.MaxSteps))
+	limitsdoc.Check(t, "scan %s keys and return %s", limitsdoc.Count(program.MaxVisited), limitsdoc.Size(program.MaxResult))
 	limitsdoc.Check(t, "wait for one lock: %s", limitsdoc.Count(MaxWaiters))
 	limitsdoc.Check(t, "in strong keyspaces %s", limitsdoc.Size(MaxValue))
 	limitsdoc.Check(t, "label of an allocation: %s bytes", limitsdoc.Count(MaxLabel))

@@ -85,7 +85,8 @@ func (v *programView) Revision() uint64 { return uint64(v.state.revision) }
 
 func (v *programView) convert(e *Entry) program.Entry {
 	out := program.Entry{
-		Key: e.Key, Value: e.Value, Create: uint64(e.Create), Mod: uint64(e.Mod), Session: uint64(e.Lease), Flags: e.Flags, LockIndex: e.LockIndex,
+		Key: e.Key, Value: e.Value, Create: uint64(e.Create), Mod: uint64(e.Mod), Session: uint64(e.Lease),
+		Expires: e.Expires, Flags: e.Flags, LockIndex: e.LockIndex,
 	}
 	if e.Deadline != 0 { // a stale view can hold a key beyond its deadline, which must not yield a negative TTL
 		out.Expires = max(e.Deadline, v.now.Clock) + v.now.Offset

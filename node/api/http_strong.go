@@ -111,8 +111,8 @@ func (s *Server) postSession(ctx context.Context, w http.ResponseWriter, r *http
 	if err := s.readJSON(w, r, c, q, &body, `{"ttl":"15s"}`); err != nil {
 		return err
 	}
-	if ttl := time.Duration(body.TTL); ttl < client.MinSessionTTL || ttl > client.MaxSessionTTL {
-		return fmt.Errorf("%w: session ttl must be from %s to %s", client.ErrBadRequest, client.MinSessionTTL, client.MaxSessionTTL)
+	if ttl := time.Duration(body.TTL); ttl < client.MinSessionTTL || ttl > client.MaxLeaseTTL {
+		return fmt.Errorf("%w: session ttl must be from %s to %s", client.ErrBadRequest, client.MinSessionTTL, client.MaxLeaseTTL)
 	}
 	grant := &client.StrongCall{Kind: client.CallGrant, Request: id, TTL: time.Duration(body.TTL).Milliseconds(), Label: sessionlabel.Remote(r.RemoteAddr)}
 	return s.respondStrong(ctx, w, c, q, grant, sessionJSON)

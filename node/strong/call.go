@@ -84,7 +84,7 @@ func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 	case client.CallEvents:
 		return s.events(ctx, c)
 	case client.CallSessions:
-		return s.sessions(ctx)
+		return s.sessions(ctx, c)
 	case client.CallSession:
 		return s.session(ctx, c)
 	case client.CallLocks:

@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/node/internal/strongwrite"
 )
 
 // Compile-time check that packages client and machine use the same numeric values for
@@ -56,7 +57,7 @@ func (s *Space) opsOf(ops []client.TxnOp) (out []machine.Op, err error) {
 		case op.Put != nil:
 			p := op.Put
 			o = &machine.Put{
-				Key: p.Key, Value: p.Value, Lease: machine.LeaseID(p.Session), TTL: millis(p.TTL), KeepValue: p.KeepValue, KeepLease: p.KeepSession, Prev: p.Prev,
+				Key: p.Key, Value: p.Value, Lease: machine.LeaseID(p.Session), TTL: strongwrite.Millis(p.TTL), KeepValue: p.KeepValue, KeepLease: p.KeepSession, Prev: p.Prev,
 			}
 			err = CheckValue(p.Value, s.level)
 		case op.Delete != nil:

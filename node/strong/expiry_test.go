@@ -292,3 +292,31 @@ func TestMassExpiry(t *testing.T) {
 		}
 	})
 }
+
+func TestExpireAndPersist(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		machines := c.Form(nodetest.Shape{Servers: 1, Agents: 1})
+		c.CreateStrong(space, 1)
+		for _, m := range machines {
+			ctx := t.Context()
+			ks, err := m.Client(nil).Keyspace(ctx, space)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := client.Expire(ctx, ks, "missing", time.Second); !errors.Is(err, client.ErrNotFound) {
+				t.Errorf("at %s, a missing key: %v", m.Name(), err)
+			}
+			putWithTTL(t, ks, "kept", time.Second)
+			putWithTTL(t, ks, "shortened", time.Hour)
+			_, errPersist := client.Persist(ctx, ks, "kept")
+			_, errExpire := client.Expire(ctx, ks, "shortened", time.Second)
+			time.Sleep(2 * time.Second)
+			if e, err := ks.Get(ctx, "kept", nil); errors.Join(errPersist, errExpire, err) != nil || !e.Expires.IsZero() || remaining(t, m, "shortened") >= 0 {
+				t.Errorf("at %s: got %+v, %v", m.Name(), e, errors.Join(errPersist, errExpire, err))
+			}
+			if _, err := client.Increment(ctx, ks, "kept", 1); !errors.Is(err, client.ErrNeedsEventual) {
+				t.Errorf("at %s, another update: %v", m.Name(), err)
+			}
+		}
+	})
+}

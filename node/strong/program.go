@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
@@ -80,9 +79,4 @@ func txnNeedsProgramLevel(t *client.Txn) bool {
 	}
 	return slices.ContainsFunc(t.Then, needs) || slices.ContainsFunc(t.Else, needs) ||
 		slices.ContainsFunc(t.Compares, func(c client.Compare) bool { return isLong(c.Key, c.End) })
-}
-
-// millis converts a TTL to milliseconds. It rounds up, so that the TTL never ends early.
-func millis(ttl time.Duration) uint64 {
-	return (uint64(ttl) + uint64(time.Millisecond) - 1) / uint64(time.Millisecond)
 }

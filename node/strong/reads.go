@@ -149,13 +149,15 @@ func changeOf(c *machine.Change) client.StrongChange {
 }
 
 // sessions executes client.CallSessions, which lists the live sessions.
-func (s *Space) sessions(ctx context.Context) (reply client.StrongReply, err error) {
-	view, err := s.view(ctx, false)
+func (s *Space) sessions(ctx context.Context, c *client.StrongCall) (reply client.StrongReply, err error) {
+	view, err := s.view(ctx, c.Local)
 	if err != nil {
 		return reply, err
 	}
 	view.Leases(func(l *machine.Lease) bool {
-		reply.Sessions = append(reply.Sessions, client.SessionID(l.ID))
+		if l.Options.Release || !c.Spec.Release {
+			reply.Sessions = append(reply.Sessions, client.SessionID(l.ID))
+		}
 		return true
 	})
 	reply.Revision = uint64(view.Status().Revision)

@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/catalog"
 	"github.com/meshkv/meshkv/node/internal/replicas"
+	"github.com/meshkv/meshkv/node/internal/strongwrite"
 )
 
 // A target is a keyspace name as resolved by a Router. It implements client.Caller for that
@@ -207,7 +208,7 @@ func (t *target) placeStrong(ctx context.Context, c *client.Call) (placement, er
 	switch {
 	case c.Op == client.OpHistory:
 		return p, fmt.Errorf("%w: %s is strong; for the history of a key in a strong keyspace, read the key at an earlier revision", client.ErrNeedsEventual, t.name)
-	case c.Op.Spec().Has(op.EventualOnly):
+	case c.Op.Spec().Has(op.EventualOnly) && !strongwrite.ChangesExpiry(c):
 		return p, client.ErrTypes(t.name)
 	case c.Watch.Contents():
 		return p, fmt.Errorf("%w: %s is strong; to get the contents of a strong keyspace at one revision, list it", client.ErrNeedsEventual, t.name)

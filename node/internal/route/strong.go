@@ -1,7 +1,6 @@
 package route
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -98,11 +97,11 @@ func (r *Router) createConfigured(ctx context.Context, name string) error {
 	return err
 }
 
-// forwardStrongWrite forwards a Put or a Delete as a transaction with a request ID.
+// forwardStrongWrite forwards a Put, Delete or Update as a primitive call with a request ID.
 // That makes the write idempotent, so it can be retried at another server after a timeout.
 func (t *target) forwardStrongWrite(ctx context.Context, c *client.Call) (client.Reply, error) {
 	version := t.router.cfg.ProtocolVersion
-	if err := cmp.Or(c.Check(client.ModeStrong), strong.CheckValue(c.Value, version)); err != nil {
+	if err := strong.CheckValue(c.Value, version); err != nil {
 		return client.Reply{}, err
 	}
 	h, err := t.router.Strong(t.name)

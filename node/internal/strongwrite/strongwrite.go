@@ -1,5 +1,5 @@
-// Package strongwrite implements Put and Delete on a strong keyspace in terms of the
-// primitive calls: a transaction. While the cluster has nodes of version 0.2 or earlier, a
+// Package strongwrite implements Put, Delete and changes of expiry on a strong keyspace in
+// terms of the primitive calls. While the cluster has nodes of version 0.2 or earlier, a
 // Put with a TTL first needs a lease grant.
 //
 // It is the only implementation of these writes. A local replica, a forwarding node and
@@ -34,8 +34,12 @@ type Options struct {
 	Legacy bool
 }
 
-// Do executes c, which is a client.OpPut or a client.OpDelete. It does not modify c.
+// Do executes c, which is a client.OpPut, a client.OpDelete, or a call for which
+// ChangesExpiry is true. It does not modify c.
 func Do(ctx context.Context, exec Executor, c *client.Call, o Options) (client.Reply, error) {
+	if ChangesExpiry(c) {
+		return changeExpiry(ctx, exec, c, o)
+	}
 	if err := cmp.Or(c.Check(client.ModeStrong), client.CheckKey(c.Key)); err != nil {
 		return client.Reply{}, err
 	}
