@@ -66,11 +66,12 @@ func New(now time.Time, leases []machine.Lease) *Keeper {
 		queue: btree.NewBTreeGOptions((*task).before, btree.Options{NoLocks: true}),
 	}
 	for _, l := range leases {
-		d := &task{lease: l.ID, ttl: milliseconds(l.TTL), maybeCheckpointed: l.Left > 0, checkpointed: l.Left > 0, recordedAt: now}
+		d := &task{lease: l.ID, ttl: milliseconds(l.TTL), maybeCheckpointed: l.Left > 0, checkpointed: l.Left > 0}
 		d.deadline = now.Add(d.ttl)
 		if l.Left > 0 {
 			d.deadline = now.Add(milliseconds(l.Left))
 		}
+		d.recordedAt = now
 		k.sessions[l.ID] = d
 		k.enqueue(d)
 	}
@@ -115,7 +116,7 @@ func (k *Keeper) KeepAlive(now time.Time, id machine.LeaseID) (ttl time.Duration
 	if d == nil || !now.Before(d.deadline) {
 		return 0, Gone
 	}
-	d.deadline, d.recordedAt, ack = now.Add(d.ttl), now, Alive
+	d.deadline, ack = now.Add(d.ttl), Alive
 	if d.maybeCheckpointed {
 		ack = Marked
 		// If a proposal that clears the checkpoint is already in flight, it covers this
@@ -124,7 +125,7 @@ func (k *Keeper) KeepAlive(now time.Time, id machine.LeaseID) (ttl time.Duration
 			d.clearRequested = now
 		}
 	}
-	if d.inFlight == none {
+	if d.recordedAt = now; d.inFlight == none {
 		k.queue.Delete(d)
 		k.enqueue(d)
 	}
