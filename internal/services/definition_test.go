@@ -1,0 +1,150 @@
+package services
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/limitsdoc"
+)
+
+// An unreachedCluster is a Cluster from which the node has not heard.
+type unreachedCluster struct{ Cluster }
+
+func (unreachedCluster) Open(p Purpose) (*Replica, error) {
+	if p == IfPresent {
+		return nil, nil
+	}
+	return nil, client.ErrJoining
+}
+
+// openCatalog returns a catalog whose probes never get an answer.
+func openCatalog(t *testing.T, dir string) (*Catalog, error) {
+	c, err := New(Config{
+		Self: Member{Name: "a"}, Dir: dir, Cluster: unreachedCluster{}, Logger: slog.New(slog.DiscardHandler),
+		Dial: func(ctx context.Context, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
+	})
+	if err == nil {
+		t.Cleanup(func() { c.Close() })
+	}
+	return c, err
+}
+
+func (c *Catalog) register(s client.Service, o client.RegisterOptions) error {
+	return c.change(Unrestricted{}, &client.ServiceCall{Kind: client.ServiceRegister, Service: &s, Options: o})
+}
+
+func withChecks(name string, checks ...client.HealthCheck) client.Service {
+	return client.Service{Name: name, Checks: checks}
+}
+
+func TestInvalidDefinitions(t *testing.T) {
+	c, _ := openCatalog(t, "")
+	ttl := client.HealthCheck{ID: "taken", TTL: time.Hour}
+	if err := c.register(withChecks("other", ttl), client.RegisterOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	many := make([]client.HealthCheck, maxChecks+1)
+	for i := range many {
+		many[i].TTL = time.Hour
+	}
+	for want, s := range map[string]client.Service{
+		"service name \"\"":    {},
+		"service name \"a/b":   {Name: "a/b"},
+		"service name \"_node": {Name: nodeService},
+		"service ID":           {Name: "a", ID: "a\nb"},
+		"port separately":      {Name: "a", Address: "localhost:80"},
+		"port 65536":           {Name: "a", Port: 65536},
+		"weights":              {Name: "a", Weights: client.ServiceWeights{Warning: 1}},
+		"bytes as JSON":        {Name: "a", Tags: []string{strings.Repeat("x", maxDefinition)}},
+		"exactly one":          withChecks("a", client.HealthCheck{TTL: time.Second, TCP: "localhost:1"}),
+		"host:port":            withChecks("a", client.HealthCheck{TCP: "localhost"}),
+		"http://":              withChecks("a", client.HealthCheck{HTTP: "localhost:1/health"}),
+		"header":               withChecks("a", client.HealthCheck{HTTP: "http://localhost:1", Header: map[string][]string{"A": {"b\r\nC: d"}}}),
+		"timeout":              withChecks("a", client.HealthCheck{TCP: "localhost:1", Timeout: time.Hour}),
+		"negative":             withChecks("a", client.HealthCheck{TTL: -1}),
+		"status":               withChecks("a", client.HealthCheck{TTL: 1, Status: "ok"}),
+		"reserved":             withChecks("a", client.HealthCheck{TTL: 1, ID: membershipCheck}),
+		"two checks":           withChecks("a", ttl, ttl),
+		"already used":         withChecks("a", ttl),
+		"at most 16 checks":    withChecks("a", many...),
+	} {
+		if err := c.register(s, client.RegisterOptions{}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error with %q", err, want)
+		}
+	}
+}
+
+func TestProbesAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := openCatalog(t, "")
+		probe := client.HealthCheck{TCP: "localhost:1", Status: client.CheckPassing}
+		for i := range maxProbes + 1 {
+			if err := c.register(withChecks(fmt.Sprint("s", i), probe), client.RegisterOptions{}); errors.Is(err, client.ErrTooLarge) != (i == maxProbes) {
+				t.Fatalf("service %d: got %v", i, err)
+			}
+		}
+		time.Sleep(defaultTimeout + time.Second)
+		if _, instances := c.registry.local(c.cfg.Self); !strings.HasSuffix(instances[0].Checks[0].Output, "no response within 10s") {
+			t.Errorf("got %+v", instances[0].Checks)
+		}
+	})
+}
+
+func TestThresholds(t *testing.T) {
+	def := client.HealthCheck{TCP: "localhost:1", SuccessBeforePassing: 2, FailuresBeforeCritical: 3}
+	byLetter := map[rune]client.CheckStatus{'p': client.CheckPassing, 'w': client.CheckWarning, 'c': client.CheckCritical}
+	s, got := checkState{status: client.CheckCritical}, ""
+	for _, result := range "pcppccwpccc" {
+		s.observe(&def, byLetter[result], "")
+		got += string(s.status[:1])
+	}
+	if want := "cccpppwpppc"; got != want {
+		t.Errorf("got the statuses %s, want %s", got, want)
+	}
+}
+
+func TestStore(t *testing.T) {
+	dir := t.TempDir() + "/services"
+	c, _ := openCatalog(t, dir)
+	transient := client.HealthCheck{ID: "transient", TTL: time.Hour}
+	if err := errors.Join(
+		c.register(withChecks("web", client.HealthCheck{ID: "first", TTL: time.Hour}), client.RegisterOptions{}),
+		c.registry.registerCheck(Unrestricted{}, "web", transient, client.RegisterOptions{Transient: true}),
+		c.register(withChecks("web", client.HealthCheck{ID: "second", TTL: time.Hour}), client.RegisterOptions{KeepChecks: true}),
+		c.register(client.Service{Name: "file"}, client.RegisterOptions{}),
+		c.register(client.Service{Name: "file"}, client.RegisterOptions{Transient: true}),
+	); err != nil {
+		t.Fatal(err)
+	}
+	c, err := openCatalog(t, dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := fmt.Sprint(sortedKeys(c.registry.entries), sortedKeys(c.registry.checks)); got != "[web] [first second]" {
+		t.Errorf("after a restart: got %s", got)
+	}
+	path := c.registry.store.path("web")
+	for text, want := range map[string]string{`{"format":2}`: "newer version", `{"format":1,`: "remove the file", `{}`: "not written by meshkv"} {
+		os.WriteFile(path, []byte(text), 0o600)
+		if _, err := openCatalog(t, dir); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), path) {
+			t.Errorf("%s: got %v, want an error with %q and the path", text, err, want)
+		}
+	}
+}
+
+func TestLimitsAreDocumented(t *testing.T) {
+	limitsdoc.Check(t, "service instances of a node: %d,%03d", maxServices/1000, maxServices%1000)
+	limitsdoc.Check(t, "HTTP and TCP checks of a node: %d,%03d", maxProbes/1000, maxProbes%1000)
+	limitsdoc.Check(t, "checks of one instance, or of the node itself: %d", maxChecks)
+	limitsdoc.Check(t, "definition of an instance with its checks: %d KiB", maxDefinition>>10)
+	limitsdoc.Check(t, "output of a check: %d KiB, of which %d bytes", maxOutput>>10, maxPublishedOutput)
+}
