@@ -851,6 +851,209 @@ paths:
       x-codeSamples:
         - lang: Shell
           source: curl -X DELETE localhost:7951/v1/keyspaces/demo
+  /v1/local/services/{id}:
+    parameters:
+      - $ref: "#/components/parameters/serviceId"
+      - $ref: "#/components/parameters/timeout"
+    put:
+      summary: Register a service at this node
+      operationId: putService
+      requestBody:
+        content:
+          application/json: {schema: {$ref: "#/components/schemas/Service"}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: >-
+            curl -X PUT -d '{"name":"web","port":8080}' localhost:7951/v1/local/services/web-1
+    delete:
+      summary: Deregister a service
+      operationId: deleteService
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl -X DELETE localhost:7951/v1/local/services/web-1
+  /v1/local/services:
+    parameters:
+      - $ref: "#/components/parameters/timeout"
+    get:
+      summary: List this node's services
+      operationId: getLocalServices
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl localhost:7951/v1/local/services
+  /v1/local/checks/{id}:
+    parameters:
+      - $ref: "#/components/parameters/serviceId"
+      - $ref: "#/components/parameters/timeout"
+    put:
+      summary: Register a health check
+      operationId: putCheck
+      parameters:
+        - {name: service, in: query, description: "The ID of the instance; without it, the check belongs to the node", schema: {type: string}}
+      requestBody:
+        content:
+          application/json: {schema: {$ref: "#/components/schemas/HealthCheck"}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: >-
+            curl -X PUT -d '{"ttl":"30s"}' localhost:7951/v1/local/checks/disk
+    post:
+      summary: Update a TTL check
+      operationId: postCheck
+      requestBody:
+        content:
+          application/json: {schema: {type: object, properties: {status: {$ref: "#/components/schemas/CheckStatus"}, output: {type: string}}}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: >-
+            curl -d '{"status":"warning","output":"90% full"}' localhost:7951/v1/local/checks/disk
+    delete:
+      summary: Deregister a health check
+      operationId: deleteCheck
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl -X DELETE localhost:7951/v1/local/checks/disk
+  /v1/local/maintenance:
+    parameters:
+      - $ref: "#/components/parameters/timeout"
+    put:
+      summary: Start the maintenance of this node
+      operationId: putNodeMaintenance
+      parameters:
+        - {name: reason, in: query, description: Why the maintenance takes place, schema: {type: string}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl -X PUT localhost:7951/v1/local/maintenance
+    delete:
+      summary: End the maintenance of this node
+      operationId: deleteNodeMaintenance
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl -X DELETE localhost:7951/v1/local/maintenance
+  /v1/local/maintenance/{id}:
+    parameters:
+      - $ref: "#/components/parameters/serviceId"
+      - $ref: "#/components/parameters/timeout"
+    put:
+      summary: Start the maintenance of an instance
+      operationId: putMaintenance
+      parameters:
+        - {name: reason, in: query, description: Why the maintenance takes place, schema: {type: string}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: >-
+            curl -X PUT -d '{}' localhost:7951/v1/local/services/db --next -X PUT localhost:7951/v1/local/maintenance/db
+    delete:
+      summary: End the maintenance of an instance
+      operationId: deleteMaintenance
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl -X DELETE localhost:7951/v1/local/maintenance/db
+  /v1/services:
+    parameters:
+      - $ref: "#/components/parameters/timeout"
+    get:
+      summary: List services
+      operationId: getServices
+      parameters:
+        - $ref: "#/components/parameters/tag"
+        - $ref: "#/components/parameters/status"
+        - $ref: "#/components/parameters/node"
+        - $ref: "#/components/parameters/address"
+        - $ref: "#/components/parameters/index"
+        - $ref: "#/components/parameters/wait"
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl localhost:7951/v1/services
+  /v1/services/{name}:
+    parameters:
+      - $ref: "#/components/parameters/name"
+      - $ref: "#/components/parameters/timeout"
+    get:
+      summary: List the instances of a service
+      operationId: getService
+      parameters:
+        - $ref: "#/components/parameters/tag"
+        - $ref: "#/components/parameters/status"
+        - $ref: "#/components/parameters/node"
+        - $ref: "#/components/parameters/address"
+        - $ref: "#/components/parameters/index"
+        - $ref: "#/components/parameters/wait"
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl 'localhost:7951/v1/services/web?status=passing'
+  /v1/instances:
+    parameters:
+      - $ref: "#/components/parameters/timeout"
+    get:
+      summary: List the instances of all services
+      operationId: getInstances
+      parameters:
+        - $ref: "#/components/parameters/tag"
+        - $ref: "#/components/parameters/status"
+        - $ref: "#/components/parameters/node"
+        - $ref: "#/components/parameters/address"
+        - $ref: "#/components/parameters/index"
+        - $ref: "#/components/parameters/wait"
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl 'localhost:7951/v1/instances?node=host-1'
+  /v1/hold:
+    parameters:
+      - $ref: "#/components/parameters/timeout"
+    post:
+      summary: Keep a key or a service for as long as the request is open
+      operationId: postHold
+      parameters:
+        - {name: stream, in: query, description: "The body stays open for keepalives, and its end removes the entry", schema: {type: boolean}}
+      requestBody:
+        content:
+          application/json: {schema: {type: object, properties: {service: {$ref: "#/components/schemas/Service"}, keyspace: {type: string}, key: {type: string}, key_b64: {type: string}, value: {type: string}, value_b64: {type: string}}}}
+      responses:
+        "200": {description: A stream of events, content: {application/x-ndjson: {}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: >-
+            curl -N -d '{"keyspace":"workers","key":"host-1","value":"up"}' 'localhost:7951/v1/hold?timeout=1s'
   /v1/members:
     parameters:
       - $ref: "#/components/parameters/timeout"
@@ -1107,7 +1310,7 @@ components:
     ks: {name: ks, in: path, required: true, description: The keyspace, schema: {type: string}}
     key: {name: key, in: path, required: true, description: "The key, percent-encoded; it may contain slashes", schema: {type: string}}
     id: {name: id, in: path, required: true, description: The ID of the lease session, schema: {type: string}}
-    name: {name: name, in: path, required: true, description: "The name of the lock, election, node or client", schema: {type: string}}
+    name: {name: name, in: path, required: true, description: "The name of the lock, election, node, client or service", schema: {type: string}}
     pool: {name: pool, in: path, required: true, description: The pool, schema: {type: string}}
     server: {name: server, in: path, required: true, description: The name of a server, schema: {type: string}}
     durable: {name: durable, in: query, description: Wait until the write is on this node's disk, schema: {type: boolean}}
@@ -1141,6 +1344,13 @@ components:
     session: {name: session, in: query, description: The lease session that holds the lock or leadership, schema: {type: string}}
     token: {name: token, in: query, description: "The fencing token of the lock or leadership, or the allocation token of the block", schema: {type: integer}}
     first: {name: first, in: query, description: The first integer of the block, schema: {type: integer}}
+    serviceId: {name: id, in: path, required: true, description: The ID of the service instance or check; it may contain slashes, schema: {type: string}}
+    tag: {name: tag, in: query, description: Only instances with all of these tags, schema: {type: array, items: {type: string}}}
+    status: {name: status, in: query, description: "Only instances with one of these statuses: passing, warning, critical", schema: {type: string}}
+    node: {name: node, in: query, description: Only instances at this node, schema: {type: string}}
+    address: {name: address, in: query, description: Only instances with this address, schema: {type: string}}
+    index: {name: index, in: query, description: Wait until the result has another index than this one, schema: {type: integer}}
+    wait: {name: wait, in: query, description: "How long to wait for another index, such as 1m", schema: {type: string}}
     verbose: {name: verbose, in: query, description: "Also list the node's warnings, and the reasons why it is not ready", schema: {type: boolean}}
     timeout: {name: timeout, in: query, description: "The request timeout, such as 5s", schema: {type: string}}
   responses:
@@ -1161,6 +1371,40 @@ components:
                   acked: {type: integer}
                   want: {type: integer}
   schemas:
+    CheckStatus: {type: string, enum: [passing, warning, critical]}
+    Service:
+      type: object
+      properties:
+        name: {type: string}
+        id: {type: string}
+        tags: {type: array, items: {type: string}}
+        address: {type: string}
+        port: {type: integer}
+        meta: {type: object, additionalProperties: {type: string}}
+        weights: {type: object, properties: {passing: {type: integer}, warning: {type: integer}}}
+        checks: {type: array, items: {$ref: "#/components/schemas/HealthCheck"}}
+    HealthCheck:
+      type: object
+      description: Exactly one of ttl, http and tcp is required. Durations are strings such as 10s.
+      properties:
+        status: {$ref: "#/components/schemas/CheckStatus"}
+        header: {type: object, additionalProperties: {type: array, items: {type: string}}}
+        id: {type: string}
+        name: {type: string}
+        notes: {type: string}
+        ttl: {type: string}
+        http: {type: string}
+        method: {type: string}
+        body: {type: string}
+        tls_server_name: {type: string}
+        tcp: {type: string}
+        interval: {type: string}
+        timeout: {type: string}
+        deregister_critical_after: {type: string}
+        tls_skip_verify: {type: boolean}
+        disable_redirects: {type: boolean}
+        success_before_passing: {type: integer}
+        failures_before_critical: {type: integer}
     Written:
       type: object
       properties:
