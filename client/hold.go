@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
+	"strings"
 	"sync"
 	"time"
 
@@ -195,12 +196,12 @@ func startHold(nc net.Conn, host string, request []byte) (*holdConn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnavailable, netCause(err))
 	}
-	if resp.StatusCode == http.StatusNotFound {
-		return nil, fmt.Errorf("%w: the node runs a version that does not support holds; upgrade it", ErrBadRequest)
-	}
 	conn.events = json.NewDecoder(resp.Body)
 	first, err := conn.next()
-	if err == nil && first.Type != "held" {
+	switch {
+	case errors.Is(err, ErrNotFound) && strings.Contains(err.Error(), "no such path"):
+		err = fmt.Errorf("%w: the node runs a version that does not support holds; upgrade it", ErrBadRequest)
+	case err == nil && first.Type != "held":
 		err = fmt.Errorf("%w: the address is not a meshkv API (HTTP status %d)", ErrUnavailable, resp.StatusCode)
 	}
 	conn.keepalive = time.Duration(max(first.KeepaliveMs, 0)) * time.Millisecond

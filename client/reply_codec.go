@@ -85,6 +85,8 @@ func (r *Reply) document(c *Call) ([]byte, error) {
 		var w coder
 		w.view(&v)
 		return w.b, nil
+	case ServiceResult:
+		return v.Encodings.Get("native", func() ([]byte, error) { return msgpack.Marshal(v) })
 	case StrongReply:
 		return v.AppendBinary(nil)
 	}

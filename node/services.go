@@ -43,11 +43,12 @@ func (n *Node) openServices() (err error) {
 	}
 	address, _, _ := net.SplitHostPort(n.MeshAddr())
 	n.services, err = services.New(services.Config{
-		Self:    services.Member{Name: n.cfg.Name, Address: address, Zone: n.cfg.Zone, Status: client.MemberAlive},
-		Dir:     n.inDir(servicesDir),
-		Cluster: host,
-		Dial:    dial,
-		Logger:  n.log,
+		Self:          services.Member{Name: n.cfg.Name, Address: address, Zone: n.cfg.Zone, Status: client.MemberAlive},
+		Dir:           n.inDir(servicesDir),
+		Cluster:       host,
+		CheckCapacity: n.capacity.Check,
+		Dial:          dial,
+		Logger:        n.log,
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrDataDir, err)

@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -117,7 +118,7 @@ func (c *Catalog) prepare(p Permissions, s client.Service) (client.Service, erro
 // prepareWrite checks that p may register the service, and opens the keyspace. A node that
 // has not reached its cluster accepts registrations, and publishes them when it has.
 func (c *Catalog) prepareWrite(p Permissions, service string) error {
-	if err := p.Require(client.RightWrite, service); err != nil {
+	if err := cmp.Or(p.Require(client.RightWrite, service), c.cfg.CheckCapacity()); err != nil {
 		return err
 	}
 	if _, err := c.attach(ForWriting); !errors.Is(err, client.ErrJoining) {

@@ -67,6 +67,8 @@ type Config struct {
 	Self    Member
 	Dir     string // for the definitions; if empty, they are lost when the node stops
 	Cluster Cluster
+	// CheckCapacity returns an error while the node is too full for new registrations.
+	CheckCapacity func() error
 	// Dial opens the TCP connections of health checks.
 	Dial   func(ctx context.Context, addr string) (net.Conn, error)
 	Logger *slog.Logger

@@ -169,8 +169,9 @@ func problemOf(c *client.HealthCheck) string {
 		if u, err := url.Parse(c.HTTP); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" {
 			return "the URL must start with http:// or https:// and a host, such as http://127.0.0.1:8080/health"
 		}
-		if c.Method != "" && !tokenPattern.MatchString(c.Method) {
-			return "the HTTP method is invalid"
+		// To a server with a line-based protocol, an arbitrary method would be a command.
+		if !slices.Contains([]string{"", "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}, c.Method) {
+			return "the HTTP method must be GET, HEAD, POST, PUT, PATCH, DELETE or OPTIONS"
 		}
 		for name, values := range c.Header {
 			if !tokenPattern.MatchString(name) || strings.ContainsAny(strings.Join(values, ""), "\r\n\x00") {

@@ -29,7 +29,7 @@ func (unreachedCluster) Open(p Purpose) (*Replica, error) {
 // openCatalog returns a catalog whose probes never get an answer.
 func openCatalog(t *testing.T, dir string) (*Catalog, error) {
 	c, err := New(Config{
-		Self: Member{Name: "a"}, Dir: dir, Cluster: unreachedCluster{}, Logger: slog.New(slog.DiscardHandler),
+		Self: Member{Name: "a"}, Dir: dir, Cluster: unreachedCluster{}, CheckCapacity: func() error { return nil }, Logger: slog.New(slog.DiscardHandler),
 		Dial: func(ctx context.Context, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
 	})
 	if err == nil {
@@ -69,6 +69,7 @@ func TestInvalidDefinitions(t *testing.T) {
 		"host:port":            withChecks("a", client.HealthCheck{TCP: "localhost"}),
 		"http://":              withChecks("a", client.HealthCheck{HTTP: "localhost:1/health"}),
 		"header":               withChecks("a", client.HealthCheck{HTTP: "http://localhost:1", Header: map[string][]string{"A": {"b\r\nC: d"}}}),
+		"method":               withChecks("a", client.HealthCheck{HTTP: "http://localhost:1", Method: "SET"}),
 		"timeout":              withChecks("a", client.HealthCheck{TCP: "localhost:1", Timeout: time.Hour}),
 		"negative":             withChecks("a", client.HealthCheck{TTL: -1}),
 		"status":               withChecks("a", client.HealthCheck{TTL: 1, Status: "ok"}),

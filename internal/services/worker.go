@@ -2,6 +2,7 @@ package services
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -40,6 +41,9 @@ func (w *worker) step(now time.Time) time.Duration {
 	replica, err := w.attach(purpose)
 	if err != nil {
 		w.view.setNotReady(err)
+		w.againIn(retryInterval)
+	}
+	if errors.Is(err, client.ErrJoining) {
 		w.againIn(w.pollInterval(now))
 	}
 	membersChanged := w.membersChanged.Swap(false)

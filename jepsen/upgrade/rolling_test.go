@@ -66,6 +66,7 @@ func rollingUpgrade(t *testing.T, from release, secured bool) {
 		t.Logf("restarted %s with %s in %v", n.Name, filepath.Base(step.binary), time.Since(start).Round(time.Millisecond))
 		if step.binary == now {
 			c.checkProtocol(n, from)
+			c.checkServices(n)
 		}
 	}
 	clients.stop()

@@ -80,11 +80,16 @@ func (s *Server) postHold(ctx context.Context, w http.ResponseWriter, r *http.Re
 	}
 	out := newLineStream(w, s.opts.WriteTimeout, false)
 	cause := s.awaitHoldEnd(ctx, out, r, entry, streaming, keepalive)
+	if cause == errClientGone && remote {
+		if err := wait.Sleep(s.draining, holdGrace); err != nil {
+			cause = client.ErrDraining
+		}
+	}
 	switch {
-	case errors.Is(cause, errClientGone) && remote && wait.Sleep(s.draining, holdGrace) != nil, errors.Is(cause, client.ErrDraining):
+	case cause == client.ErrDraining:
 		h.Abandon()
 		return out.fail(client.ErrDraining)
-	case errors.Is(cause, errClientGone):
+	case cause == errClientGone:
 		return streamed(h.Close())
 	case cause != errReleased:
 		return out.fail(errors.Join(cause, h.Close()))
