@@ -128,7 +128,7 @@ func (h *remoteHold) keep(ctx context.Context, conn *holdConn) error {
 		h.c.opts.Logger.Warn("hold interrupted; creating the entry again", "err", err)
 		for delay := minBackoff; ; delay = backoff.Next(delay, minBackoff, maxHoldBackoff) {
 			if wait.Sleep(ctx, delay/2+rand.N(delay/2)) != nil {
-				h.releaseErr = fmt.Errorf("release the entry: %w", err)
+				h.releaseErr = err
 				return ErrClosed
 			}
 			if conn, err = h.open(ctx); err == nil {

@@ -81,7 +81,7 @@ const instanceColumns = [
   { title: 'Instance', cell: (i) => html`<${Text} value=${i.service.id} />${i.held && html` <span class="badge" title="Registered for as long as its process runs">held</span>`}` },
   { title: 'Status', cell: (i) => html`<${State} level=${levels[i.status] ?? 'bad'}>${i.status}<//>` },
   { title: 'Node', cell: (i) => html`<${Text} value=${i.node.name} />` },
-  { title: 'Address', cell: (i) => html`<${Text} value=${addressOf(i)} />` },
+  { title: 'Address', class: 'wide', cell: (i) => html`<span class="address"><${Text} value=${addressOf(i)} /></span>` },
   { title: 'Tags', cell: (i) => tagsOf(i.service.tags) },
   { title: 'Checks', class: 'wide', cell: checksOf },
 ]

@@ -49,6 +49,9 @@ func probe(ctx context.Context, dial dialFunc, c *client.HealthCheck) (client.Ch
 
 func probeTCP(ctx context.Context, dial dialFunc, c *client.HealthCheck) (client.CheckStatus, string, error) {
 	conn, err := dial(ctx, c.TCP)
+	if op := (*net.OpError)(nil); errors.As(err, &op) {
+		err = op.Err // the output has the address already
+	}
 	if err != nil {
 		return "", "", err
 	}
