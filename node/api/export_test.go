@@ -30,3 +30,9 @@ func Routes() (all []string) {
 	}
 	return all
 }
+
+// ShareServices returns o with the service catalog and the holds that s serves.
+func ShareServices(s *Server, o Options) Options {
+	o.Services, o.Holds = s.opts.Services, s.opts.Holds
+	return o
+}

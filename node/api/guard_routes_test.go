@@ -79,6 +79,8 @@ var routes = []route{
 	{"POST", "/v1/local/checks/c", "", "write _services/web/"},
 	{"DELETE", "/v1/local/checks/c", "", "write _services/web/"},
 	{"PUT", "/v1/local/maintenance/web-1", "", "write _services/web/"},
+	{"DELETE", "/v1/local/maintenance/web-1", "", "write _services/web/"},
+	{"PUT", "/v1/local/maintenance", "", "write _services"},
 	{"DELETE", "/v1/local/maintenance", "", "write _services"},
 	{"DELETE", "/v1/local/services/web-1", "", "write _services/web/"},
 	{"POST", "/v1/hold?timeout=1s", `{"service":{"name":"web"}}`, "write _services/web/"},

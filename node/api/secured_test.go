@@ -46,12 +46,12 @@ func must[T any](v T, err error) T {
 
 func newSecured(t *testing.T, cluster *nodetest.Cluster) *secured {
 	t.Helper()
-	m := cluster.Start(node.Config{Name: "s1", HTTP: "off", Server: true, BootstrapServers: []string{"s1"}, Durability: node.DurabilityMemory})
+	m := cluster.Start(node.Config{Name: "s1", Server: true, BootstrapServers: []string{"s1"}, Durability: node.DurabilityMemory})
 	n := m.Node
 	s := &secured{T: t, node: n, host: m.Host, web: m.HTTPClient(), vault: must(vault.Begin("", "s1", m.Host.IP(), time.Now))}
 	ln := s.listen()
 	s.addr = ln.Addr().String()
-	serve(t, ln, n, api.Options{Security: s.vault})
+	serve(t, ln, n, api.ShareServices(n.API(), api.Options{Security: s.vault}))
 	for _, name := range []string{"k", "b"} {
 		must(must(n.Keyspace(t.Context(), name)).Put(t.Context(), "key", []byte("value"), nil))
 	}
