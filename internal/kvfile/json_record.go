@@ -62,10 +62,10 @@ func (m members) isExportLine() bool {
 // A recordReader converts the objects of a JSON file that has one object per key.
 type recordReader struct {
 	*reader
-	consul, listed     int // number of records from "consul kv export" and from "meshkv ls -o json"
-	total              int
-	flagged, ephemeral tally
-	skipped            []string // names of fields that --columns does not list, up to maxSkippedNames
+	consul, listed int // number of records from "consul kv export" and from "meshkv ls -o json"
+	total          int
+	ephemeral      tally
+	skipped        []string // names of fields that --columns does not list, up to maxSkippedNames
 }
 
 const maxSkippedNames = 20
@@ -84,10 +84,10 @@ func (r *recordReader) read(raw json.RawMessage, line int) error {
 		rec.Export, err = valueOf(raw)
 	case m.has("flags"):
 		r.consul++
-		if string(m["flags"]) != "0" {
-			r.flagged.add(line)
-		}
 		rec, err = m.encodedRecord(`"consul kv export"`)
+		if err == nil && json.Unmarshal(m["flags"], &rec.Flags) != nil {
+			err = errors.New(`the object looks like the output of "consul kv export", but its flags are not an unsigned 64-bit integer; correct them, or pass --columns key,value to skip them`)
+		}
 	case m.has("version") && m.has("modified"):
 		r.listed++
 		if string(m["ephemeral"]) == "true" {
@@ -124,7 +124,6 @@ func (r *recordReader) addNotes() {
 	if len(r.skipped) > 0 {
 		r.notef("skipped fields: %s", strings.Join(r.skipped, ", "))
 	}
-	r.noteTally(r.flagged, "dropped the Consul flags of the key")
 	r.noteTally(r.ephemeral, "skipped a key that is bound to a node or a session")
 }
 

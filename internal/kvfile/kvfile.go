@@ -79,8 +79,9 @@ type Record struct {
 	Key     string
 	Value   []byte
 	Expires time.Time // zero if the key does not expire
+	Flags   uint64    // the key's flags in Consul
 	// Export is set if the record is a line of a meshkv export, and holds that line as
-	// compact JSON. Key, Value and Expires are then unused.
+	// compact JSON. The fields Key to Flags are then unused.
 	Export []byte
 }
 

@@ -17,6 +17,9 @@ func read(text string, o Options) (result string, notes []string) {
 		if !r.Expires.IsZero() {
 			s += "@" + r.Expires.UTC().Format(time.RFC3339)
 		}
+		if r.Flags != 0 {
+			s += fmt.Sprint("#", r.Flags)
+		}
 		records = append(records, s)
 		return nil
 	})
@@ -87,7 +90,7 @@ var accepted = []struct {
 	{name: "explicit object", text: `{"key":"a","b":{"c": 1}}`, options: Options{Format: Object}, want: `key=a|b={"c":1}`},
 	{name: "selected fields", text: `[{"name":"a","ip":"1","x":2}]`, options: columns("name", "ip"), want: "a=1", note: `skipped fields: "x"`},
 	{name: "export line", text: `{"verb": "set-add", "key": "a", "path": ["x"]}`, want: `={"verb":"set-add","key":"a","path":["x"]}`},
-	{name: "Consul", text: `[{"key":"b/","flags":0,"value":""},{"key":"a","flags":42,"value":"/wB4"}]`, want: "b/=|a=\xff\x00x", note: "dropped the Consul flags"},
+	{name: "Consul", text: `[{"key":"b/","flags":0,"value":""},{"key":"a","flags":42,"value":"/wB4"}]`, want: "b/=|a=\xff\x00x#42", note: "consul kv export"},
 	{name: "ls", text: listed + `{"key":"b","version":"3","modified":"x"}` + "\n" + `{"key":"c","version":"4","modified":"x","ephemeral":true}`, want: "a=1|b=", note: "line 3: skipped a key"},
 }
 
@@ -114,6 +117,7 @@ func TestRejectedFiles(t *testing.T) {
 		line    int
 		want    string
 	}{
+		{text: `[{"key":"a","flags":-1,"value":""}]`, line: 1, want: "flags are not an unsigned"},
 		{text: "host-1,Zurich office\n", line: 1, want: "--columns 1,2"},
 		{text: "host-1, 10.0.0.1\n", line: 1, want: "--columns 1,2"},
 		{text: "Host name,IP address\nweb 1,10.0.0.1\n", line: 1, want: "--columns NAME,NAME"},

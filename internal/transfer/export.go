@@ -102,13 +102,13 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *target, head export
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
-	var o client.ListOptions
+	var revision uint64
 	if c.strong != nil { // read all pages at one revision
 		r, err := c.strong.Txn(ctx, &client.Txn{})
 		if err != nil {
 			return fmt.Errorf("export: %w", err)
 		}
-		o.Revision = r.Revision
+		revision = r.Revision
 	}
 	defer t.progress("")
 	var out *exportWriter
@@ -119,7 +119,7 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *target, head export
 		if out, err = newExportWriter(buffered, head); err != nil {
 			return err
 		}
-		for k, err := range currentKeys(ctx, c.ks, &o) {
+		for k, err := range c.keys(ctx, revision) {
 			if err != nil {
 				return err
 			}

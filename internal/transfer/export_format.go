@@ -60,16 +60,19 @@ type exportLine struct {
 	ValueB64 []byte         `json:"value_b64,omitempty"`
 	N        int64          `json:"n,omitempty"`
 	Expires  *time.Time     `json:"expires,omitempty"`
+	Flags    uint64         `json:"flags,omitempty"`
 	End      *exportTrailer `json:"end,omitempty"`
 }
 
 // A keyChange is one of the changes that recreate a key.
 type keyChange struct {
 	client.Change // the expiry is stored as an absolute time in Expires, not in TTL
+
+	flags uint64 // the flags that Consul clients see; only strong keyspaces store them
 }
 
 func (p *keyChange) line() (l exportLine) {
-	l.Verb, l.N = p.Verb.String(), p.N
+	l.Verb, l.N, l.Flags = p.Verb.String(), p.N, p.flags
 	if l.Key = p.Key; !utf8.ValidString(p.Key) {
 		l.Key, l.KeyB64 = "", []byte(p.Key)
 	}
@@ -95,7 +98,7 @@ func (l *exportLine) change() (p keyChange, err error) {
 	if p.Verb, err = client.ParseVerb(l.Verb); err != nil {
 		return p, err
 	}
-	p.Key, p.Path, p.N = l.Key+string(l.KeyB64), l.Path, l.N
+	p.Key, p.Path, p.N, p.flags = l.Key+string(l.KeyB64), l.Path, l.N, l.Flags
 	for _, f := range l.PathB64 {
 		p.Path = append(p.Path, string(f))
 	}

@@ -65,6 +65,9 @@ func (t *Client) importSection(ctx context.Context, c *target, f *section, dryRu
 	if f.expired > 0 {
 		fmt.Fprintf(t.messages(), "skipped values whose expiry time has passed: %s\n", display.Thousands(f.expired))
 	}
+	if f.flagged > 0 && c.strong == nil {
+		fmt.Fprintf(t.messages(), "dropped the Consul flags of %s, because only strong keyspaces store flags\n", display.Keys(f.flagged))
+	}
 	if dryRun {
 		if err := t.preview(f); err != nil {
 			return fmt.Errorf("import: %w", err)
@@ -109,6 +112,9 @@ func (t *Client) preview(f *section) error {
 		}
 		if len(p.Value) > 60 {
 			text += fmt.Sprintf(" (%s bytes in all)", display.Thousands(len(p.Value)))
+		}
+		if p.flags != 0 {
+			text += fmt.Sprintf(", flags %d", p.flags)
 		}
 		if !p.Expires.IsZero() {
 			text += ", expires " + p.Expires.UTC().Format(time.RFC3339)

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,13 @@ type importRules struct {
 // The argument strong is true if the keyspace is strong, or will be created as strong.
 func checkImport(ctx context.Context, c *target, f *section, strong bool) (err error) {
 	rules := importRules{name: c.ks.Name(), strong: strong}
+	if c.strong != nil {
+		// The keyspace of an etcd or Consul endpoint is created on first use. Info is
+		// such a use, and the calls below are not.
+		if _, err := c.ks.Info(ctx); err != nil {
+			return err
+		}
+	}
 	if !strong && !c.absent {
 		if rules.settings, err = c.node.Settings(ctx, rules.name); err != nil {
 			return err
@@ -41,7 +49,7 @@ func checkImport(ctx context.Context, c *target, f *section, strong bool) (err e
 		err = rules.checkChangedKeys(ctx, c, f)
 	}
 	if err == nil && c.strong != nil {
-		err = checkQuota(ctx, c, f)
+		err = cmp.Or(checkQuota(ctx, c, f), checkStrongFeatures(ctx, c, f))
 	}
 	if err != nil {
 		return fmt.Errorf("import: nothing was changed: %w", err)
@@ -56,8 +64,8 @@ func (r *importRules) check(line int, p *keyChange) error {
 	}
 	size := display.Thousands(len(p.Value))
 	switch {
-	case r.strong && (p.Verb != client.VerbPut && p.Verb != client.VerbDelete || !p.Expires.IsZero()):
-		return reject(client.ErrNeedsEventual, "data types and expiry times cannot be imported into the strong keyspace %s; use an eventual keyspace", r.name)
+	case r.strong && p.Verb != client.VerbPut && p.Verb != client.VerbDelete:
+		return reject(client.ErrNeedsEventual, "data types cannot be imported into the strong keyspace %s; use an eventual keyspace", r.name)
 	case r.strong:
 		txn := client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: p.Key, Value: p.Value}}}}
 		if txn.Check() != nil { // the value must be at fault, because the key was validated when the file was opened
@@ -144,7 +152,7 @@ func checkQuota(ctx context.Context, c *target, f *section) error {
 // current state (have) and its state in the file (want). If the key does not exist yet,
 // have is the zero value.
 func eachChangedKey(ctx context.Context, c *target, f *section, fn func(have, want *keyState)) error {
-	for both, err := range mergeByKey(currentKeys(ctx, c.ks, nil), f.keys(), func(k *keyState) string { return k.key }) {
+	for both, err := range mergeByKey(c.keys(ctx, 0), c.storable(f.keys()), func(k *keyState) string { return k.key }) {
 		if err != nil {
 			return err
 		}

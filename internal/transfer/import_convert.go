@@ -51,6 +51,7 @@ type putLine struct {
 	Key     []byte    `json:"key_b64"`
 	Value   []byte    `json:"value_b64"`
 	Expires time.Time `json:"expires,omitzero"`
+	Flags   uint64    `json:"flags,omitempty"`
 }
 
 // writeRecord writes r as one line of a numbered lineFile.
@@ -67,7 +68,7 @@ func writeRecord(w io.Writer, r kvfile.Record) error {
 	if _, err := fmt.Fprintf(w, "%d ", r.Line); err != nil {
 		return err
 	}
-	return display.WriteJSON(w, putLine{append([]byte{}, r.Key...), append([]byte{}, r.Value...), r.Expires})
+	return display.WriteJSON(w, putLine{append([]byte{}, r.Key...), append([]byte{}, r.Value...), r.Expires, r.Flags})
 }
 
 // closeWithError closes f and returns err.

@@ -49,6 +49,9 @@ type section struct {
 
 	payloadBytes int64 // total size of all keys and values
 	expired      int   // changes whose expiry time had passed when the file was read
+	flagged      int   // changes that have Consul flags
+
+	needsPrograms bool // some changes have flags or expiry times; see merger.applyProgram
 }
 
 // A linePosition locates a change in a file.
@@ -224,6 +227,10 @@ func (e *importFile) scan(force bool) error {
 				return err
 			}
 			p.lines++
+			if c.flags != 0 {
+				p.flagged++
+			}
+			p.needsPrograms = p.needsPrograms || c.flags != 0 || c.Expires.After(time.Now())
 			p.payloadBytes += int64(len(c.Key) + len(c.Value))
 			if !c.Expires.IsZero() && !c.Expires.After(time.Now()) {
 				p.expired++
@@ -396,6 +403,8 @@ func parseExportLine(line []byte, n int) (l exportLine, err error) {
 // jsonForm describes the JSON type that a field requires.
 func jsonForm(field string) string {
 	switch field {
+	case "flags":
+		return "use an unsigned 64-bit integer"
 	case "n":
 		return "use an integer"
 	case "path":

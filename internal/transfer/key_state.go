@@ -84,7 +84,7 @@ func (k *keyState) add(c client.Change, expires time.Time, ephemeral bool) {
 		return
 	}
 	c.Key, c.Expires = k.key, expires
-	k.changes = append(k.changes, keyChange{c})
+	k.changes = append(k.changes, keyChange{Change: c})
 }
 
 // groupByKey groups chunks of changes, as stored in a backup or returned by
@@ -245,6 +245,6 @@ func (p *keyChange) pathID() string {
 const expiryTolerance = time.Minute
 
 func (p *keyChange) equal(o *keyChange) bool {
-	return p.Verb == o.Verb && p.N == o.N && bytes.Equal(p.Value, o.Value) &&
+	return p.Verb == o.Verb && p.N == o.N && p.flags == o.flags && bytes.Equal(p.Value, o.Value) &&
 		p.Expires.IsZero() == o.Expires.IsZero() && p.Expires.Sub(o.Expires).Abs() < expiryTolerance
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -25,8 +26,9 @@ type merger struct {
 
 	retryTimeout time.Duration // how long to retry a batch while the node is overloaded; 0 means forever
 	batch        []client.Change
-	bytes        int // estimated size of batch
-	applied      int // changes written so far
+	flags        map[string]uint64 // the nonzero flags of the keys in batch
+	bytes        int               // estimated size of batch
+	applied      int               // changes written so far
 }
 
 // result returns the counts after run.
@@ -38,7 +40,7 @@ func (m *merger) result() Result {
 func (m *merger) run(ctx context.Context, t *Client) error {
 	defer t.progress("")
 	seen := 0
-	m.retryTimeout = t.Dialer.Timeout
+	m.retryTimeout, m.flags = t.Dialer.Timeout, make(map[string]uint64)
 	have, want, total := m.sides(ctx)
 	for both, err := range mergeByKey(have, want, func(k *keyState) string { return k.key }) {
 		if err != nil {
@@ -68,9 +70,9 @@ func (m *merger) run(ctx context.Context, t *Client) error {
 func (m *merger) sides(ctx context.Context) (have, want iter.Seq2[keyState, error], total int) {
 	switch {
 	case m.backup == nil:
-		return currentKeys(ctx, m.ks, nil), m.file.keys(), m.file.trailer.Keys
+		return m.keys(ctx, 0), m.storable(m.file.keys()), m.file.trailer.Keys
 	case m.strong != nil:
-		have = currentKeys(ctx, m.ks, nil)
+		have = m.keys(ctx, 0)
 	default: // unlike currentKeys, Contents covers logs and bounded counters
 		have = groupByKey(client.Contents(ctx, m.ks))
 	}
@@ -100,6 +102,9 @@ func (m *merger) mergeKey(ctx context.Context, have, want keyState) error {
 		m.Left++
 	case len(want.changes) > 0:
 		m.Equal++
+	}
+	if len(changes) > 0 && len(want.changes) > 0 && want.changes[0].flags != 0 {
+		m.flags[want.key] = want.changes[0].flags
 	}
 	return m.add(ctx, changes)
 }
@@ -153,6 +158,7 @@ func (m *merger) flush(ctx context.Context) error {
 		m.batch, m.applied = m.batch[n:], m.applied+n
 	}
 	m.bytes = 0
+	clear(m.flags)
 	return nil
 }
 
@@ -161,6 +167,9 @@ func (m *merger) apply(ctx context.Context, changes []client.Change) error {
 	if m.strong == nil {
 		_, err := m.ks.Update(ctx, changes, &client.UpdateOptions{Override: m.override})
 		return err
+	}
+	if len(m.flags) > 0 || slices.ContainsFunc(changes, func(c client.Change) bool { return !c.Expires.IsZero() }) {
+		return m.applyProgram(ctx, changes)
 	}
 	var txn client.Txn
 	for _, c := range changes { // only puts and deletes; see importRules.check
