@@ -2,8 +2,8 @@
 // dev".
 //
 // It adds to package node what a standalone process needs: [Settings] with a TOML
-// file that can be reloaded ([Config]), the etcd and Redis endpoints, the Unix socket
-// of a secured node, logging and tracing, systemd notifications, and a graceful
+// file that can be reloaded ([Config]), the etcd, Redis and Consul endpoints, the Unix
+// socket of a secured node, logging and tracing, systemd notifications, and a graceful
 // shutdown. [Start] returns an [Agent] that already serves, and [Agent.Run] blocks
 // until it has stopped. [Check] validates settings without starting anything.
 //
@@ -79,6 +79,7 @@ type Agent struct {
 	settings    Settings
 	log         *slog.Logger
 	etcd, redis *endpoint // nil if disabled
+	consul      *endpoint // nil if disabled
 
 	tasks []func(context.Context) // background loops that Run starts
 	wg    sync.WaitGroup          // counts the tasks and the servers' goroutines
@@ -106,6 +107,10 @@ func Start(ctx context.Context, o Options) (*Agent, error) {
 		return nil, err
 	}
 	memory, err := parseMaxMemory(s.MaxMemory)
+	if err != nil {
+		return nil, err
+	}
+	fromFiles, err := s.readServiceFiles()
 	if err != nil {
 		return nil, err
 	}
@@ -143,6 +148,10 @@ func Start(ctx context.Context, o Options) (*Agent, error) {
 		a.closeEndpoints()
 		return nil, err
 	}
+	if a.consul, err = listenConsul(o.System, s); err != nil {
+		a.closeEndpoints()
+		return nil, err
+	}
 	cfg := s.nodeConfig(o.System, log)
 	if spans != nil {
 		cfg.Served = spans.Served
@@ -164,6 +173,9 @@ func Start(ctx context.Context, o Options) (*Agent, error) {
 	if err := a.serveRedis(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
+	if err := a.serveConsul(ctx, fromFiles); err != nil {
+		return nil, errors.Join(err, a.Stop(ctx))
+	}
 	a.tasks = append(a.tasks,
 		func(ctx context.Context) { runWatchdog(ctx, a.node) },
 		func(ctx context.Context) { c.reloadOn(ctx, o.Reload) })
@@ -174,7 +186,7 @@ func Start(ctx context.Context, o Options) (*Agent, error) {
 }
 
 // StartDev starts a single server that keeps its data in memory. Unlike [Start], it
-// opens no etcd or Redis endpoint and changes no process-wide settings.
+// opens no endpoint for other protocols and changes no process-wide settings.
 func StartDev(ctx context.Context, o Options) (*Agent, error) {
 	o.setDefaults()
 	s := o.Settings
@@ -213,13 +225,14 @@ type Addresses struct {
 	API  string `json:"api"`
 	Etcd string `json:"etcd,omitempty"`
 
-	Redis string `json:"redis,omitempty"`
+	Redis  string `json:"redis,omitempty"`
+	Consul string `json:"consul,omitempty"`
 }
 
 // Addresses returns the addresses on which the agent listens.
 func (a *Agent) Addresses() Addresses {
 	n := a.node
-	return Addresses{n.Name(), n.Inc(), n.MeshAddr(), n.APIAddr(), a.etcd.addr(), a.redis.addr()}
+	return Addresses{n.Name(), n.Inc(), n.MeshAddr(), n.APIAddr(), a.etcd.addr(), a.redis.addr(), a.consul.addr()}
 }
 
 // Run notifies systemd that the agent is ready, and serves until ctx is done or the
@@ -257,12 +270,13 @@ func (a *Agent) Stop(ctx context.Context) error {
 	return a.stopNode(ctx)
 }
 
-// closeEndpoints closes the etcd and Redis endpoints concurrently. They close before
+// closeEndpoints closes the endpoints concurrently. They close before
 // the node stops, so that their requests in flight can still complete.
 func (a *Agent) closeEndpoints() {
 	var wg sync.WaitGroup
 	wg.Go(a.etcd.close)
 	wg.Go(a.redis.close)
+	wg.Go(a.consul.close)
 	wg.Wait()
 }
 

@@ -21,6 +21,11 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 	}
 	errs = append(errs, s.validate(o.DefaultDataDir)...)
 	warnings = exposedSecrets(configPath, s)
+	if fromFiles, err := s.readServiceFiles(); err != nil {
+		errs = append(errs, err)
+	} else {
+		warnings = append(warnings, fromFiles.Warnings...)
+	}
 
 	// Remove the invalid settings that validate has already reported, so that
 	// node.Check does not report them again.
@@ -37,7 +42,7 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 	if len(errs) > 0 || s.Durability != "memory" && node.InUse(s.DataDir) {
 		return warnings, errs
 	}
-	for _, listen := range []func(System, *Settings) (*endpoint, error){listenEtcd, listenRedis} {
+	for _, listen := range []func(System, *Settings) (*endpoint, error){listenEtcd, listenRedis, listenConsul} {
 		e, err := listen(o.System, s)
 		if err != nil {
 			errs = append(errs, err)

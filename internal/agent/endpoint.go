@@ -16,9 +16,9 @@ import (
 	"github.com/meshkv/meshkv/node"
 )
 
-// An endpoint is a listener on which the agent serves the etcd or Redis protocol.
+// An endpoint is a listener on which the agent serves the etcd, Redis or Consul protocol.
 type endpoint struct {
-	protocol string // "etcd" or "redis"; also the name of the flag that sets the address
+	protocol string // such as "etcd"; also the name of the flag that sets the address
 	listener net.Listener
 	timeout  time.Duration // how long close waits for requests in flight
 	server   endpointServer

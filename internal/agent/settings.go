@@ -50,12 +50,16 @@ type Settings struct {
 	EtcdMaxTxnOps       int
 	Redis               EndpointSettings
 	RedisStrong         RedisDatabases
+	Consul              EndpointSettings
+	Datacenter          string
+	ServiceFiles        []string
 }
 
 // DefaultSettings returns the settings of an agent for which nothing is configured.
 func DefaultSettings() Settings {
 	return Settings{
 		Durability:      "async",
+		Datacenter:      defaultDatacenter,
 		HTTP:            "127.0.0.1:7951",
 		Keyspaces:       []string{"*"},
 		ReapAfter:       24 * time.Hour,
@@ -100,9 +104,10 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Redis.Addr, "redis", "", "HOST:PORT to listen on for Redis clients (default: disabled)")
 	f.StringVar(&s.Redis.Keyspace, "redis-keyspace", "", "keyspace for Redis database 0; database N uses this name with the suffix -N (default: redis)")
 	f.Var(&s.RedisStrong, "redis-strong", "comma-separated numbers of the Redis databases that are strong, or 'all'; they are created on first use (default: none)")
+	s.addConsulFlags(f)
 }
 
-// EndpointSettings configure the etcd or the Redis endpoint.
+// EndpointSettings configure the etcd, Redis or Consul endpoint.
 type EndpointSettings struct {
 	Addr     string // HOST:PORT to listen on; empty disables the endpoint
 	Keyspace string // keyspace that the endpoint serves; empty selects the default
@@ -140,6 +145,7 @@ func (s *Settings) validate(defaultDataDir string) (errs []error) {
 	add(err)
 	_, err = parseMaxMemory(s.MaxMemory)
 	add(err)
+	add(s.checkDatacenter())
 	_, err = parseStrongHistory(s.StrongHistory)
 	add(err)
 	return errs
@@ -161,11 +167,11 @@ func isBareToken(join string) bool {
 	return !strings.Contains(join, "@") && (strings.HasPrefix(join, "mkvs_") || strings.HasPrefix(join, "mkvj_"))
 }
 
-// shutdownTimeouts divides ShutdownTimeout between the Redis and etcd endpoints, which
+// shutdownTimeouts divides ShutdownTimeout between the endpoints, which
 // close first, and the node.
 func (s *Settings) shutdownTimeouts() (forEndpoints, forNode time.Duration) {
 	total := cmp.Or(s.ShutdownTimeout, node.DefaultShutdownTimeout)
-	if s.Etcd.Addr != "" || s.Redis.Addr != "" {
+	if s.Etcd.Addr != "" || s.Redis.Addr != "" || s.Consul.Addr != "" {
 		forEndpoints = total / 4
 	}
 	return forEndpoints, total - forEndpoints
@@ -190,6 +196,9 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 	}
 	cfg.StrongKeyspaces = append(cfg.StrongKeyspaces, s.redisOptions().StrongKeyspaces()...)
 	cfg.StrongHistory, _ = parseStrongHistory(s.StrongHistory) // validate has reported any error
+	if s.Consul.Addr != "" {
+		cfg.StrongKeyspaces = append(cfg.StrongKeyspaces, s.Consul.Keyspace)
+	}
 	_, cfg.ShutdownTimeout = s.shutdownTimeouts()
 	sys.Configure(&cfg)
 	return cfg

@@ -7,7 +7,7 @@ import (
 
 // A Request describes a request that a node has served or rejected.
 type Request struct {
-	Transport string // http, native, redis or etcd
+	Transport string // http, native, redis, etcd or consul
 	Operation string // as in the metrics; the URL path for etcd's JSON API
 	Keyspace  string // empty if the request has none
 	Parent    string // the traceparent header of the request

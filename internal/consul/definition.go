@@ -1,0 +1,78 @@
+package consul
+
+import (
+	"cmp"
+	"errors"
+	"reflect"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// Advice for the fields of definitions that meshkv does not support.
+const (
+	noServiceMesh unsupported = "meshkv has no service mesh; remove the field"
+	noCheckType   unsupported = "use an HTTP, TCP or TTL check instead"
+	noScripts     unsupported = "the agent runs no commands; run the script yourself, and report its result to a TTL check"
+	removeField   unsupported = "remove the field"
+)
+
+// A serviceDefinition is a service in Consul's JSON format, as in a registration or a
+// service file.
+type serviceDefinition struct{ client.Service }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (d *serviceDefinition) UnmarshalJSON(object []byte) error {
+	var (
+		check  checkDefinition
+		checks []checkDefinition
+	)
+	err := fields{
+		"id": &d.ID, "name": &d.Name, "tags": &d.Tags, "address": &d.Address, "port": &d.Port, "meta": &d.Meta,
+		"weights": &d.Weights, "enabletagoverride": &d.EnableTagOverride, "check": &check, "checks": &checks,
+
+		"token": new(string), // a registration has the permissions of its request, or of the agent
+
+		"kind": noServiceMesh, "connect": noServiceMesh, "proxy": noServiceMesh,
+		"taggedaddresses": unsupported("register one instance for each address"),
+		"socketpath":      removeField, "namespace": removeField, "partition": removeField, "locality": removeField,
+	}.decode(object)
+	for _, c := range append([]checkDefinition{check}, checks...) {
+		if !reflect.ValueOf(c.HealthCheck).IsZero() { // some clients send an empty object for no check
+			d.Checks = append(d.Checks, c.HealthCheck)
+		}
+	}
+	return err
+}
+
+// A checkDefinition is a health check in Consul's JSON format.
+type checkDefinition struct {
+	client.HealthCheck
+	serviceID string // the service of a check that is defined by itself; empty for the node
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (d *checkDefinition) UnmarshalJSON(object []byte) error {
+	var id, checkID string
+	err := fields{
+		"id": &id, "checkid": &checkID, "name": &d.Name, "notes": &d.Notes, "status": &d.Status, "serviceid": &d.serviceID,
+		"ttl": (*duration)(&d.TTL), "tcp": &d.TCP,
+		"http": &d.HTTP, "method": &d.Method, "header": &d.Header, "body": &d.Body,
+		"tlsskipverify": &d.TLSSkipVerify, "tlsservername": &d.TLSServerName, "disableredirects": &d.DisableRedirects,
+		"interval": (*duration)(&d.Interval), "timeout": (*duration)(&d.Timeout),
+		"successbeforepassing": &d.SuccessBeforePassing, "failuresbeforecritical": &d.FailuresBeforeCritical,
+		"deregistercriticalserviceafter": (*duration)(&d.DeregisterCriticalAfter),
+
+		"token": new(string),
+
+		"args": noScripts, "scriptargs": noScripts, "script": noScripts, "shell": noScripts, "dockercontainerid": noScripts,
+		"grpc": noCheckType, "grpcusetls": noCheckType, "h2ping": noCheckType, "h2pingusetls": noCheckType, "udp": noCheckType,
+		"osservice": noCheckType, "aliasnode": noCheckType, "aliasservice": noCheckType,
+		"tcpusetls": removeField, "failuresbeforewarning": removeField, "outputmaxsize": removeField,
+		"namespace": removeField, "partition": removeField,
+	}.decode(object)
+	if id != "" && checkID != "" && id != checkID {
+		return cmp.Or(err, errors.New("ID and CheckID differ; remove one"))
+	}
+	d.ID = cmp.Or(id, checkID)
+	return err
+}

@@ -1,0 +1,125 @@
+package consul
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/node"
+	"github.com/meshkv/meshkv/node/api"
+)
+
+// Limits of connections. They match those of the node's own HTTP API.
+const (
+	readTimeout    = 10 * time.Second // for the header of a request, and again for its body
+	writeTimeout   = 30 * time.Second
+	idleTimeout    = 620 * time.Second
+	maxHeaderBytes = 16 << 10
+)
+
+// DefaultKeyspace is the strong keyspace that holds Consul's keys and sessions, unless
+// the operator chooses another.
+const DefaultKeyspace = "consul"
+
+// A Node is the part of a *node.Node that a Server uses. Calls on it bypass permission
+// checks, so clients receive data only from calls on API.
+type Node interface {
+	client.StrongCaller
+	API() *api.Server
+	Name() string
+	CreateKeyspace(ctx context.Context, spec client.KeyspaceSpec) error
+	StrongInfo(ctx context.Context, keyspace string) (client.StrongInfo, error)
+	KeepOrderedReplica(keyspace string)
+	StrongContact(keyspace string) node.StrongContact
+}
+
+// Options configure a Server. All fields are required.
+type Options struct {
+	Keyspace   string // the strong keyspace for keys and sessions; created on first use
+	Datacenter string // the only datacenter that requests may name
+	Logger     *slog.Logger
+}
+
+// A Server serves Consul's HTTP API for one node. It is safe for concurrent use.
+type Server struct {
+	node    Node
+	opts    Options
+	http    http.Server
+	routes  routeTable
+	metrics *metrics
+	keeper  *sessionKeeper
+
+	bodyBytes atomic.Int64 // reserved for the bodies of the requests in flight
+
+	lifetime context.Context // canceled by Stop, which ends blocking queries
+	cancel   context.CancelFunc
+}
+
+// connKey is the context key of a request's net.Conn.
+type connKey struct{}
+
+// New returns a server. It does not listen until Serve is called.
+func New(n Node, o Options) (*Server, error) {
+	s := &Server{node: n, opts: o, routes: newRouteTable(), metrics: newMetrics()}
+	if err := n.API().RegisterMetrics(s.metrics.requests, s.metrics.errors, s.metrics.blocking); err != nil {
+		return nil, err
+	}
+	s.lifetime, s.cancel = context.WithCancel(context.Background())
+	s.keeper = newSessionKeeper(store{n, n, o.Keyspace}, n.Name(), o.Logger)
+	s.http = http.Server{
+		Handler:           http.HandlerFunc(s.serveHTTP),
+		ReadHeaderTimeout: readTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeaderBytes:    maxHeaderBytes,
+		ErrorLog:          slog.NewLogLogger(o.Logger.Handler(), slog.LevelDebug),
+		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+	}
+	n.KeepOrderedReplica(o.Keyspace)
+	return s, nil
+}
+
+// Serve accepts connections on ln until Stop, and closes ln. It returns nil after Stop.
+func (s *Server) Serve(ln net.Listener) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer s.cancel()
+	wg.Go(func() { s.keeper.run(s.lifetime) })
+	if err := s.http.Serve(s.node.API().WrapListener(ln, "http/1.1")); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
+}
+
+// Stop ends blocking queries immediately, and lets other requests finish until ctx is done.
+func (s *Server) Stop(ctx context.Context) {
+	s.cancel()
+	if s.http.Shutdown(ctx) != nil {
+		s.http.Close()
+	}
+}
+
+func (s *Server) serveHTTP(w http.ResponseWriter, hr *http.Request) {
+	start := time.Now()
+	route, arg := s.routes.find(hr.URL.Path)
+	r := &request{server: s, http: hr, ctx: hr.Context(), header: w.Header(), writer: w, arg: arg}
+	defer func() { s.bodyBytes.Add(-r.reserved) }()
+
+	result, err := r.serve(route)
+	status, body := r.encode(result, err)
+	// Ignore both errors. They mean that the connection has failed, so nobody is listening.
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout))
+	w.WriteHeader(status)
+	_, _ = w.Write(body)
+
+	disconnected := hr.Context().Err() != nil
+	s.metrics.record(route.label(), err != nil && !disconnected)
+	if report := s.node.API().Reporter(); report != nil {
+		report(traceOf(hr, route, start, status, disconnected))
+	}
+}
