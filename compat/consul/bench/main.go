@@ -1,0 +1,123 @@
+//go:build linux
+
+// Command bench measures service discovery in meshkv and in Consul. It runs a cluster of
+// each, with three servers and two other agents, in a network namespace that has only a
+// loopback interface. The products take turns, and each figure is the median of the rounds.
+//
+//	go -C compat/consul run ./bench -meshkv ../../bin/meshkv latency
+//
+// The benchmarks are latency, scale and dns. The programs consul and nft must be in PATH.
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"text/tabwriter"
+	"time"
+
+	"github.com/meshkv/meshkv/compat/consul/internal/testbed"
+)
+
+var (
+	meshkvBinary = flag.String("meshkv", "../../bin/meshkv", "path of the meshkv binary, which must be named meshkv")
+	rounds       = flag.Int("rounds", 5, "rounds for each product")
+	window       = flag.Duration("time", 2*time.Second, "length of one measurement")
+	services     = flag.Int("services", 1000, "services of the scale benchmark; each has 10 instances and 2 blocking queries")
+)
+
+// A figure is one result of one round.
+type figure struct {
+	name  string
+	value float64
+}
+
+// A benchmark prepares a cluster, and returns the function that measures one round.
+type benchmark func(c *testbed.Cluster) (round func() ([]figure, error), err error)
+
+// Clients write at the first agent that is not a server, and read at the second.
+const writer, reader = 3, 4
+
+func main() {
+	flag.Parse()
+	code, err := run()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "bench:", err)
+		code = 1
+	}
+	os.Exit(code)
+}
+
+func run() (code int, err error) {
+	b := map[string]benchmark{"latency": latency, "scale": scale, "dns": dnsRate}[flag.Arg(0)]
+	if b == nil || flag.NArg() != 1 || *rounds < 1 || *services < 1 {
+		return 0, errors.New("usage: bench [flags] latency|scale|dns")
+	}
+	if testbed.Isolated() {
+		if err := testbed.RaiseLoopback(); err != nil {
+			return 0, err
+		}
+		return 0, compare(b)
+	}
+	binary, err := filepath.Abs(*meshkvBinary)
+	if err != nil {
+		return 0, err
+	}
+	if _, err := os.Stat(binary); err != nil {
+		return 0, fmt.Errorf(`%w; run "make build" first`, err)
+	}
+	if err := os.Setenv("PATH", filepath.Dir(binary)+string(filepath.ListSeparator)+os.Getenv("PATH")); err != nil {
+		return 0, err
+	}
+	return testbed.Isolate()
+}
+
+// compare runs the rounds of a benchmark, and prints the medians.
+func compare(b benchmark) error {
+	products := []testbed.Product{testbed.Meshkv, testbed.Consul}
+	measure := make([]func() ([]figure, error), len(products))
+	for i, p := range products {
+		c, err := testbed.Start(p, testbed.Shape{Servers: 3, Agents: 2})
+		if err != nil {
+			return err
+		}
+		defer c.Stop()
+		if measure[i], err = b(c); err != nil {
+			return fmt.Errorf("prepare %s: %w", p, err)
+		}
+	}
+	results := make([][][]figure, len(products)) // by product and round
+	for range *rounds {
+		for i, p := range products {
+			figures, err := measure[i]()
+			if err != nil {
+				return fmt.Errorf("%s: %w", p, err)
+			}
+			results[i] = append(results[i], figures)
+		}
+	}
+	w := tabwriter.NewWriter(os.Stdout, 0, 0, 3, ' ', 0)
+	fmt.Fprintf(w, "median of %d rounds\tmeshkv\tConsul\tmeshkv/Consul\n", *rounds)
+	for row, f := range results[0][0] {
+		ours, theirs := medianOf(results[0], row), medianOf(results[1], row)
+		fmt.Fprintf(w, "%s\t%.2f\t%.2f\t%.2f\n", f.name, ours, theirs, ours/theirs)
+	}
+	return w.Flush()
+}
+
+// medianOf returns the median of one figure over all rounds.
+func medianOf(rounds [][]figure, row int) float64 {
+	var values []float64
+	for _, figures := range rounds {
+		values = append(values, figures[row].value)
+	}
+	return median(values)
+}
+
+func median(values []float64) float64 {
+	slices.Sort(values)
+	return values[len(values)/2]
+}

@@ -1,0 +1,218 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+	"golang.org/x/sys/unix"
+
+	"github.com/meshkv/meshkv/compat/consul/internal/testbed"
+)
+
+const (
+	instancesPerService = 10
+	queriesPerService   = 2
+	changesPerSecond    = 50
+)
+
+func serviceName(i int) string { return "service-" + strconv.Itoa(i) }
+
+func instanceID(service, i int) string { return fmt.Sprintf("%s-%d", serviceName(service), i) }
+
+// A scaleRun is the scale benchmark on one cluster. It fills the catalog, keeps blocking
+// queries open at one agent, and changes checks at another.
+type scaleRun struct {
+	cluster *testbed.Cluster
+	traffic trafficCounter
+	empty   float64 // bytes per second between the nodes while the catalog was empty
+	changes int     // changes so far
+
+	started, woken atomic.Int64   // blocking queries that have their first result, and later results
+	wokenBy        []atomic.Int64 // later results by service
+	failure        atomic.Pointer[error]
+}
+
+func scale(c *testbed.Cluster) (func() ([]figure, error), error) {
+	s := &scaleRun{cluster: c, traffic: trafficCounter(c.Product), wokenBy: make([]atomic.Int64, *services)}
+	err := s.traffic.install()
+	if err != nil {
+		return nil, err
+	}
+	time.Sleep(*window) // let the cluster finish forming
+	if s.empty, err = s.traffic.rate(); err != nil {
+		return nil, err
+	}
+	if err := s.register(); err != nil {
+		return nil, err
+	}
+	for service := range *services {
+		if _, err := awaitPassing(c.Nodes[reader], serviceName(service), instancesPerService, 0); err != nil {
+			return nil, err
+		}
+	}
+	for i := range *services * queriesPerService {
+		go s.follow(i % *services) // ends when the cluster stops
+	}
+	return s.round, s.await("the first results", func() bool { return s.started.Load() == int64(*services*queriesPerService) })
+}
+
+// register spreads the instances over all nodes but the reader. The first instance of
+// each service is at the writer.
+func (s *scaleRun) register() error {
+	errs := make([]error, instancesPerService)
+	var wg sync.WaitGroup
+	for i := range instancesPerService {
+		agent := s.cluster.Nodes[(writer+i)%reader].Client.Agent()
+		wg.Go(func() {
+			for service := 0; service < *services && errs[i] == nil; service++ {
+				errs[i] = agent.ServiceRegister(instance(serviceName(service), instanceID(service, i)))
+			}
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// follow repeats a blocking query on its own connection, until a request fails. It does
+// not parse the results, to leave the CPU to the agents.
+func (s *scaleRun) follow(service int) {
+	client := http.Client{Transport: &http.Transport{DisableCompression: true}}
+	url := "http://" + s.cluster.Nodes[reader].HTTP() + "/v1/health/service/" + serviceName(service) + "?stale&wait=10m&index="
+	for index := "0"; ; {
+		resp, err := client.Get(url + index)
+		if err == nil {
+			_, err = io.Copy(io.Discard, resp.Body)
+			resp.Body.Close()
+		}
+		if err == nil && resp.StatusCode != http.StatusOK {
+			err = errors.New(resp.Status)
+		}
+		if err != nil {
+			s.failure.Store(&err)
+			return
+		}
+		if index == "0" {
+			s.started.Add(1)
+		} else {
+			s.wokenBy[service].Add(1)
+			s.woken.Add(1)
+		}
+		index = resp.Header.Get("X-Consul-Index")
+	}
+}
+
+func (s *scaleRun) await(what string, done func() bool) error {
+	for deadline := time.Now().Add(2 * time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
+		if err := s.failure.Load(); err != nil {
+			return fmt.Errorf("blocking query: %w", *err)
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("timed out waiting for %s", what)
+		}
+	}
+	return nil
+}
+
+// round measures a quiet period, and then one with changes.
+func (s *scaleRun) round() ([]figure, error) {
+	idle, err := s.traffic.rate()
+	if err != nil {
+		return nil, err
+	}
+	nodes := s.cluster.Nodes
+	agentBefore, err1 := cpuTime(nodes[reader])
+	allBefore, err2 := cpuTime(nodes...)
+	woken, start := s.woken.Load(), time.Now()
+
+	count := max(1, min(*services, int(window.Seconds()*changesPerSecond)))
+	wokenBefore := make(map[int]int64, count) // by changed service
+	for i := range count {
+		time.Sleep(time.Until(start.Add(time.Duration(i) * time.Second / changesPerSecond)))
+		service, status := s.changes%*services, []string{api.HealthCritical, api.HealthPassing}[s.changes / *services % 2]
+		s.changes++
+		wokenBefore[service] = s.wokenBy[service].Load()
+		if err := nodes[writer].Client.Agent().UpdateTTL("service:"+instanceID(service, 0), "", status); err != nil {
+			return nil, err
+		}
+	}
+	for service, before := range wokenBefore {
+		if err := s.await("a change of "+serviceName(service), func() bool { return s.wokenBy[service].Load() >= before+queriesPerService }); err != nil {
+			return nil, err
+		}
+	}
+	took := time.Since(start)
+	agentAfter, err3 := cpuTime(nodes[reader])
+	allAfter, err4 := cpuTime(nodes...)
+	return []figure{
+		{"changes per second", float64(count) / took.Seconds()},
+		{fmt.Sprintf("queries woken per change, %d affected", queriesPerService), float64(s.woken.Load()-woken) / float64(count)},
+		{"CPU of the queried agent, % of a core", 100 * float64(agentAfter-agentBefore) / float64(took)},
+		{"CPU of all five nodes, % of a core", 100 * float64(allAfter-allBefore) / float64(took)},
+		{"idle traffic between nodes, empty catalog, bytes/s", s.empty},
+		{"idle traffic between nodes, full catalog, bytes/s", idle},
+	}, errors.Join(err1, err2, err3, err4)
+}
+
+// cpuTime returns the total CPU time that the nodes have used.
+func cpuTime(nodes ...*testbed.Node) (total time.Duration, err error) {
+	for _, n := range nodes {
+		var t unix.Timespec
+		if err := unix.ClockGettime(int32(^n.PID()<<3|2), &t); err != nil { // the clock ID of clock_getcpuclockid(3)
+			return 0, fmt.Errorf("read the CPU time of %s: %w", n.Name, err)
+		}
+		total += time.Duration(t.Nano())
+	}
+	return total, nil
+}
+
+// A trafficCounter counts the bytes, with IP headers, on the peer ports of a product.
+type trafficCounter testbed.Product
+
+func (c trafficCounter) install() error {
+	_, err := nft(fmt.Sprintf("add table ip %[1]s; add counter ip %[1]s peers; add chain ip %[1]s out { type filter hook output priority 0; }; "+
+		"add rule ip %[1]s out th dport {%[2]s} counter name peers accept; add rule ip %[1]s out th sport {%[2]s} counter name peers",
+		c, strings.Join(testbed.Product(c).PeerPorts(), ",")))
+	return err
+}
+
+// rate returns the bytes per second during the next measurement window.
+func (c trafficCounter) rate() (float64, error) {
+	reset := fmt.Sprintf("reset counter ip %s peers", c) // prints the old value
+	if _, err := nft(reset); err != nil {
+		return 0, err
+	}
+	time.Sleep(*window)
+	out, err := nft(reset)
+	if err != nil {
+		return 0, err
+	}
+	match := regexp.MustCompile(`bytes (\d+)`).FindStringSubmatch(out)
+	if match == nil {
+		return 0, fmt.Errorf("nft printed no byte count: %s", out)
+	}
+	bytes, err := strconv.ParseFloat(match[1], 64)
+	return bytes / window.Seconds(), err
+}
+
+func nft(commands string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, "nft", commands).CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("nft: %w: %s", err, out)
+	}
+	return string(out), nil
+}
