@@ -162,10 +162,11 @@ func (k *Keyspace) commit(ctx context.Context, now time.Time, c concern, change 
 		return err
 	}
 	k.local = true
-	before := k.rep.Replica().Seq()
 	err := change(k.env.Clock.Now(now))
 	var w *ackWaiter
-	if r := k.rep.Replica(); c.acks.Waits() && err == nil && r.Seq() > before {
+	// A write that changes nothing waits for the node's latest write, which may be the
+	// reason that there was nothing to change.
+	if r := k.rep.Replica(); c.acks.Waits() && err == nil && r.Seq() > 0 {
 		w = k.requestAcks(now, crdt.Dot{Inc: r.Inc(), Seq: r.Seq()}, c)
 	}
 	after := k.publishChanges(now)
