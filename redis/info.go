@@ -148,6 +148,10 @@ func memory(c *conn, args [][]byte) {
 // subscribe. The value is stored but has no effect, because every subscriber is
 // notified.
 func config(c *conn, args [][]byte) {
+	if err := c.api.RequireAnyPermission(); err != nil {
+		c.replyErr(err)
+		return
+	}
 	switch word := strings.ToLower(string(args[1])); {
 	case word == "get" && len(args) > 2:
 		// Redis's append-only file survives a crash of the process. With async

@@ -29,7 +29,7 @@ func newMetrics(commands map[string]*command) *metrics {
 			Name: "meshkv_api_redis_notifications_total", Help: "Notifications of changed keys that were sent to Redis clients.",
 		}),
 		missed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "meshkv_api_redis_notifications_missed_total", Help: "Times that a Redis client missed notifications, since it read them too slowly.",
+			Name: "meshkv_api_redis_notifications_missed_total", Help: "Times that a Redis client was disconnected because it read notifications too slowly.",
 		}),
 		commands: commands,
 		calls:    prometheus.NewDesc("meshkv_api_redis_commands_total", "Commands received from Redis clients.", []string{"command"}, nil),

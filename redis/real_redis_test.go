@@ -4,15 +4,17 @@ package redis_test
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/freeport"
+	"github.com/meshkv/meshkv/internal/rediscopy"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/redis"
 )
@@ -126,52 +128,38 @@ func TestRedisPrograms(t *testing.T) {
 	}
 }
 
-// The migration script in docs/redis.md copies data in both directions.
-func TestDocumentedCopyScript(t *testing.T) {
-	program(t, "redis-cli")
-	page, err := os.ReadFile("../docs/redis.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, script, _ := strings.Cut(string(page), "\ncopy() {")
-	script, _, ok := strings.Cut(script, "\n}\n")
-	if !ok {
-		t.Fatal("docs/redis.md has no function copy")
-	}
-	from, to := startRedisServer(t), serveLoopback(t)
-	second := serveLoopback(t)
-	a, ctx := dial(t, loopback(from)), t.Context()
-	binary := "line\nbreak\x00\xff\n"
-	if err := errors.Join(a.Set(ctx, "binary", binary, time.Hour).Err(), a.Set(ctx, "n", 41, 0).Err(), a.SAdd(ctx, "set", "a b", "c").Err(), a.HSet(ctx, "hash", "f", "v w", "g", "").Err()); err != nil {
-		t.Fatal(err)
-	}
-	for _, way := range [][2]string{{from, to}, {to, from}, {to, second}} {
-		_, p1, _ := net.SplitHostPort(way[0])
-		_, p2, _ := net.SplitHostPort(way[1])
-		out, err := exec.CommandContext(ctx, "bash", "-c", "copy() {"+script+"\n}\ncopy "+p1+" "+p2).CombinedOutput()
-		if err != nil || len(out) > 0 {
-			t.Fatalf("%v: %v\n%s", way, err, out)
-		}
-		b := dial(t, loopback(way[1]))
-		if got := b.Get(ctx, "binary").Val(); got != binary {
-			t.Errorf("%v: got %q, want %q", way, got, binary)
-		}
-		if got := b.TTL(ctx, "binary").Val(); got < time.Minute {
-			t.Errorf("%v: got %v to live, want about an hour", way, got)
-		}
-		if got := b.Incr(ctx, "n").Val(); got < 42 {
-			t.Errorf("%v: got %d, want 42 or more", way, got)
-		}
-		if got := b.SMembersMap(ctx, "set").Val(); len(got) != 2 {
-			t.Errorf("%v: got the elements %v, want two", way, got)
-		}
-		if got := b.HGetAll(ctx, "hash").Val(); got["f"] != "v w" || len(got) != 2 {
-			t.Errorf("%v: got the fields %v, want two", way, got)
-		}
-	}
-}
-
 // The scenarios' expected replies match those of real Redis.
 func TestScenariosOnRedis(t *testing.T) {
 	play(t, loopback(startRedisServer(t)), func(s step) (string, bool) { return s.want, true })
+}
+
+func TestStrongScenarioOnRedis(t *testing.T) {
+	playStrong(t, loopback(startRedisServer(t)), true)
+}
+
+// A copy from Redis and back keeps values and TTLs, and reports every key that it skips.
+func TestCopyFromRedis(t *testing.T) {
+	source, back, ours := loopback(startRedisServer(t)), loopback(startRedisServer(t)), loopback(serveLoopback(t))
+	long := strings.Repeat("x", 70_000)
+	openWire(t, source, `SET "line\nbreak" "\x00\xff\n" EX 3600`, "SET n 41", `SADD set "a b" c`, "EXPIRE set 3600", `HSET hash f "v w" g ""`,
+		"LPUSH list x", "SETRANGE long 70000 x", "SETRANGE huge 2000000 x", `SET "" empty`, "HSET mixed a 1", "SELECT 4", "SET elsewhere 1")
+	if err := dial(t, source).HSet(t.Context(), "mixed", "b", long).Err(); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		from, to address
+		want     string
+	}{{source, ours, "4 copied, 1 notes, skipped [ huge list long mixed]"}, {ours, back, "4 copied, 0 notes, skipped []"}} {
+		var skipped, notes []string
+		res, err := rediscopy.Copy(t.Context(), rediscopy.Endpoint{Addr: c.from.hostPort}, rediscopy.Endpoint{Addr: c.to.hostPort}, rediscopy.Options{
+			Skipped: func(key, _ string) { skipped = append(skipped, key) },
+			Note:    func(text string) { notes = append(notes, text) },
+		})
+		slices.Sort(skipped)
+		if got := fmt.Sprintf("%d copied, %d notes, skipped %v", res.Copied, len(notes), skipped); err != nil || got != c.want {
+			t.Fatalf("got %s and %v, want %s", got, err, c.want)
+		}
+		openWire(t, c.to).expect("DBSIZE", "4", `GET "line\nbreak"`, "\x00\xff\n", `TTL "line\nbreak"`, "3...", "GET n", "41", "TTL n", "-1",
+			`SMISMEMBER set "a b" c`, "[1 1]", "TTL set", "3...", "HMGET hash f g", "[v w ]")
+	}
 }

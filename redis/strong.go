@@ -11,16 +11,22 @@ import (
 
 // runStrong executes a command in a strong keyspace, as one atomic program.
 func runStrong(c *conn, args [][]byte) {
-	plan, err := rediscmd.Translate(args)
-	var out program.Outcome
-	if err == nil {
-		out, err = c.runProgram(plan.Steps, watchList{})
-	}
-	if err != nil {
+	if err := c.replyStrong(args); err != nil {
 		c.replyErr(err)
-		return
 	}
-	c.out.value(plan.Reply(out.Results, out.Now))
+}
+
+// replyStrong executes a command as a program. It writes the reply unless it returns an error.
+func (c *conn) replyStrong(args [][]byte) error {
+	plan, err := rediscmd.Translate(args)
+	if err != nil {
+		return err
+	}
+	out, err := c.runProgram(plan.Steps, watchList{})
+	if err == nil {
+		c.out.value(plan.Reply(out.Results, out.Now))
+	}
+	return err
 }
 
 // execStrong executes a MULTI block in a strong keyspace, as one atomic program.
@@ -140,43 +146,17 @@ func (c *conn) transact(compares []client.Compare, ops ...client.TxnOp) (client.
 	return r.Txn, err
 }
 
-// The commands below cover a whole keyspace, which may be larger than a program can scan.
-
-func dbsizeStrong(c *conn, _ [][]byte) {
-	read, err := c.transact(nil, client.TxnOp{Get: &client.TxnGet{End: client.PrefixEnd(""), Count: true, KeysOnly: true, Limit: 1}})
-	if err != nil {
-		c.replyErr(err)
-		return
-	}
-	c.out.integer(int64(read.Results[0].Count))
-}
-
-// keysPage is the number of keys that keysStrong reads at a time.
-const keysPage = 2048
-
-// keysStrong implements KEYS. It reads all pages at the revision of the first.
-func keysStrong(c *conn, args [][]byte) {
-	pattern := string(args[1])
-	prefix, _ := rediscmd.Literal(pattern)
-	get := client.TxnGet{Key: prefix, End: client.PrefixEnd(prefix), KeysOnly: true, Limit: keysPage}
-	var l collection
-	for more := true; more; {
-		read, err := c.transact(nil, client.TxnOp{Get: &get})
-		if err != nil {
+// scanStrong returns the strong handler of KEYS or DBSIZE. If the keyspace is too large for
+// one program, or the cluster does not support programs yet, it calls paged instead, which
+// is not atomic.
+func scanStrong(paged func(*conn, [][]byte)) func(*conn, [][]byte) {
+	return func(c *conn, args [][]byte) {
+		if err := c.replyStrong(args); errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrNotUpgraded) {
+			paged(c, args)
+		} else if err != nil {
 			c.replyErr(err)
-			return
-		}
-		for _, e := range read.Results[0].Entries {
-			if get.Key = e.Key + "\x00"; rediscmd.Match(pattern, e.Key) && l.add(e.Key, nil) != nil {
-				c.replyErr(errLongReply)
-				return
-			}
-		}
-		if more = read.Results[0].More; get.Revision == 0 {
-			get.Revision = read.Revision
 		}
 	}
-	c.out.texts(l.names)
 }
 
 // flushStrong deletes all keys of a strong keyspace atomically.

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -10,8 +11,8 @@ import (
 )
 
 // This file executes programs during a rolling upgrade, while some member of the cluster
-// does not support them. It uses only transactions, and a lease session for each TTL. That
-// is still atomic, but a TTL must be from 1s to 24h, and a contended key needs retries.
+// does not support them. It uses the transactions of meshkv's first release, and a lease
+// session for each TTL. That is still atomic, but a TTL must be from 1s to 24h, and a contended key needs retries.
 
 // maxCASAttempts limits how often a program is retried after a concurrent change to a key.
 const maxCASAttempts = 64
@@ -44,11 +45,10 @@ func txnOpsOf(steps []program.Step) (ops []client.TxnOp, ok bool) {
 		s := &steps[i]
 		var op client.TxnOp
 		switch {
-		case s.If != program.Always, s.Return != program.ReturnNothing, s.Writes() && written[s.Key], s.End != "" && len(steps) > 1:
+		case s.If != program.Always, s.Return != program.ReturnNothing, s.Writes() && written[s.Key], s.End != "" && (len(steps) > 1 || !s.Writes()):
 			return nil, false
 		case s.Op == program.OpGet, s.Op == program.OpCount:
-			counts := s.Op == program.OpCount
-			op.Get = &client.TxnGet{Key: s.Key, End: s.End, KeysOnly: s.NoValues || counts, Count: counts}
+			op.Get = &client.TxnGet{Key: s.Key}
 		case s.Op == program.OpDelete:
 			op.Delete = &client.TxnDelete{Key: s.Key, End: s.End}
 		case s.Op == program.OpSet && s.Expiry.Kind == program.Never:
@@ -64,7 +64,7 @@ func txnOpsOf(steps []program.Step) (ops []client.TxnOp, ok bool) {
 func outcomeOf(done *client.TxnResult) program.Outcome {
 	out := program.Outcome{Conflict: !done.Succeeded, Now: nowMillis()}
 	for _, r := range done.Results {
-		result := program.Result{N: int64(r.Count + r.Deleted)}
+		result := program.Result{N: int64(r.Deleted) + int64(len(r.Entries))}
 		for _, e := range r.Entries {
 			result.Entries = append(result.Entries, program.Entry{Key: e.Key, Value: e.Value, Create: e.Create, Mod: e.Mod, Session: uint64(e.Session)})
 		}
@@ -97,7 +97,7 @@ func (c *conn) attempt(steps []program.Step, watched []client.Compare) (out prog
 			ops = append(ops, client.TxnOp{Delete: &client.TxnDelete{Key: key}})
 			continue
 		}
-		put := &client.TxnPut{Key: key, Value: e.Value, KeepSession: e.Session != 0}
+		put := &client.TxnPut{Key: key, Value: e.Value, Session: client.SessionID(e.Session)}
 		if e.Session == 0 && e.Expires != 0 {
 			lease, err := c.callStrong(&client.StrongCall{Kind: client.CallGrant, TTL: e.Expires - out.Now})
 			if err != nil {
@@ -110,7 +110,18 @@ func (c *conn) attempt(steps []program.Step, watched []client.Compare) (out prog
 	if len(ops) == 0 {
 		return out, true, nil
 	}
-	commit, err := c.transact(slices.Concat(watched, before.unchanged), ops...)
+	compares := slices.Concat(watched, before.unchanged)
+	commit, err := c.transact(compares, ops...)
+	if errors.Is(err, client.ErrDenied) {
+		// A key's session may belong to another client. Every version that has session owners
+		// also has KeepSession, which is allowed then.
+		for _, op := range ops {
+			if p := op.Put; p != nil && p.Session != 0 && uint64(p.Session) == before.entries[p.Key].Session {
+				p.Session, p.KeepSession = 0, true
+			}
+		}
+		commit, err = c.transact(compares, ops...)
+	}
 	return out, commit.Succeeded, err
 }
 

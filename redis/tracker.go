@@ -2,6 +2,7 @@ package redis
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/meshkv/meshkv/client"
@@ -59,9 +60,9 @@ type tracker struct {
 
 	mu      sync.Mutex // protects the fields below
 	users   map[*invalidator]struct{}
-	readers map[string]map[*invalidator]struct{} // by key; may include former users
-	pairs   int                                  // total size of the sets in readers
-	ended   bool                                 // the tracker no longer reports changes
+	readers map[string][]*invalidator // by key; may include former users
+	pairs   int                       // total length of the lists in readers
+	ended   bool                      // the tracker no longer reports changes
 }
 
 // join adds a user. It returns false if the tracker has ended.
@@ -94,7 +95,7 @@ func (t *tracker) add(key string, user *invalidator) bool {
 	if t.ended {
 		return false
 	}
-	if _, known := t.readers[key][user]; known {
+	if slices.Contains(t.readers[key], user) {
 		return true
 	}
 	if t.pairs >= maxTrackedKeys {
@@ -103,10 +104,7 @@ func (t *tracker) add(key string, user *invalidator) bool {
 			break
 		}
 	}
-	if t.readers[key] == nil {
-		t.readers[key] = make(map[*invalidator]struct{})
-	}
-	t.readers[key][user] = struct{}{}
+	t.readers[key] = append(t.readers[key], user)
 	t.pairs++
 	return true
 }
@@ -119,7 +117,7 @@ func (t *tracker) invalidate(key string) {
 }
 
 func (t *tracker) invalidateLocked(key string) {
-	for user := range t.readers[key] {
+	for _, user := range t.readers[key] {
 		user.invalidate(key)
 	}
 	t.pairs -= len(t.readers[key])
@@ -148,7 +146,7 @@ func (s *Server) joinTracker(ctx context.Context, keyspace string, user *invalid
 	}
 	// If several connections get here at once, each starts a tracker, and later
 	// connections share the last one. That is correct, and no lock is held during I/O.
-	t = &tracker{users: map[*invalidator]struct{}{user: {}}, readers: make(map[string]map[*invalidator]struct{})}
+	t = &tracker{users: map[*invalidator]struct{}{user: {}}, readers: make(map[string][]*invalidator)}
 	var err error
 	t.follower, err = follow(ctx, s.api, keyspace, "", t.invalidate, t.end)
 	if err != nil {

@@ -131,19 +131,15 @@ func watch(c *conn, args [][]byte) {
 		c.replyErr(errorf("too many watched keys: a transaction watches at most %d keys", maxWatched))
 		return
 	}
-	var gets []client.TxnOp
-	for _, key := range args[1:] {
-		gets = append(gets, client.TxnOp{Get: &client.TxnGet{Key: string(key), KeysOnly: true}})
-	}
-	read, err := c.transact(nil, gets...)
-	if err != nil {
-		c.replyErr(err)
-		return
-	}
-	for i, r := range read.Results {
-		key := gets[i].Get.Key
+	for _, name := range args[1:] {
+		key := string(name)
+		read, err := c.transact(nil, client.TxnOp{Get: &client.TxnGet{Key: key}})
+		if err != nil {
+			c.replyErr(err)
+			return
+		}
 		c.watched.guards = append(c.watched.guards, program.Guard{Key: key, Since: read.Revision})
-		c.watched.compares = append(c.watched.compares, unchanged(key, r.Entries))
+		c.watched.compares = append(c.watched.compares, unchanged(key, read.Results[0].Entries))
 	}
 	c.out.ok()
 }

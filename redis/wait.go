@@ -82,8 +82,9 @@ func (c *conn) awaitReplicas(keyspace string, want int64, timeout time.Duration)
 		return 0, nil
 	}
 	// A replica acknowledges a write only once it has all earlier writes of the same
-	// node. So an update without a net effect serves as a barrier. Its key extends the
-	// key that the client wrote, so that the client's permissions cover it.
+	// node, and a write without effect waits for those. So deleting a key that does not
+	// exist is a barrier. It extends the key that the client wrote, so that the client's
+	// permissions cover it.
 	suffix := "\x00" + rand.Text()
 	key := string(c.written.key[:min(len(c.written.key), client.MaxKey-len(suffix))]) + suffix
 	if _, err := c.server.api.Call(op.NonBlocking, &client.Call{Op: client.OpGet, Keyspace: keyspace, Key: key}); err == op.ErrWouldBlock {
@@ -91,10 +92,7 @@ func (c *conn) awaitReplicas(keyspace string, want int64, timeout time.Duration)
 	}
 	ctx, cancel := context.WithTimeout(c.calls, timeout)
 	defer cancel()
-	_, err = c.api.Call(ctx, &client.Call{
-		Op: client.OpUpdate, Keyspace: keyspace, Update: &client.UpdateOptions{Acks: client.AckPolicy(n + 1)},
-		Steps: []client.Change{{Verb: client.VerbPut, Key: key, Value: []byte("0")}, {Verb: client.VerbDelete, Key: key}},
-	})
+	_, err = c.api.Call(ctx, &client.Call{Op: client.OpDelete, Keyspace: keyspace, Key: key, Delete: &client.DeleteOptions{Acks: client.AckPolicy(n + 1)}})
 	if short, ok := errors.AsType[*client.WriteConcernError](err); ok {
 		return short.Acked - 1, nil
 	}

@@ -38,7 +38,7 @@ func ApplyConfigFile(path string, flags *pflag.FlagSet) (errs []error) {
 			errs = append(errs, usererr.Usagef("config file %s: unknown key %q; the keys are: %s", path, key, strings.Join(configKeys(flags), ", ")))
 			continue
 		}
-		text, err := flagText(values[key])
+		text, err := flagText(values[key], f.Value.Type() == new(RedisDatabases).Type())
 		if err != nil {
 			errs = append(errs, usererr.Usagef("config file %s: %s: %v", path, key, err))
 			continue
@@ -70,8 +70,9 @@ func configKeys(flags *pflag.FlagSet) []string {
 	return keys
 }
 
-// flagText converts a TOML value into its command-line form.
-func flagText(v any) (string, error) {
+// flagText converts a TOML value into its command-line form. If numbers is true, a list may
+// contain integers.
+func flagText(v any, numbers bool) (string, error) {
 	switch v := v.(type) {
 	case string:
 		return v, nil
@@ -83,10 +84,10 @@ func flagText(v any) (string, error) {
 		parts := make([]string, 0, len(v))
 		for _, item := range v {
 			s, ok := item.(string)
-			if n, isInteger := item.(int64); isInteger {
+			if n, isInteger := item.(int64); isInteger && numbers {
 				s = strconv.FormatInt(n, 10)
 			} else if !ok {
-				return "", errors.New("a list may contain only strings and integers")
+				return "", errors.New("a list may contain only strings")
 			}
 			parts = append(parts, s)
 		}
