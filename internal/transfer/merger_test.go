@@ -45,6 +45,9 @@ func drawKey(t *rapid.T, key string) (k keyState) {
 			}
 		}
 	}
+	if len(k.changes) > 0 && k.kind != client.TypeRegister && rapid.Bool().Draw(t, "expires") {
+		k.add(client.Change{Verb: client.VerbExpire}, time.Date(2100, 1, 1, rapid.IntRange(0, 1).Draw(t, "hour"), 0, 0, 0, time.UTC), false)
+	}
 	return k
 }
 

@@ -56,6 +56,9 @@ func Run(ctx context.Context, o Options, progress io.Writer) (r *Result, err err
 	if w.Etcd {
 		cluster.Etcd = keyspace
 	}
+	if w.Redis {
+		cluster.Args = append(cluster.Args, lab.RedisArgs(keyspace)...)
+	}
 	if err := configureForFaults(ctx, &o, kinds, &cluster); err != nil {
 		return nil, err
 	}

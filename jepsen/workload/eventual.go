@@ -17,7 +17,7 @@ import (
 // eventual returns the workloads for eventual keyspaces.
 func eventual() []Workload {
 	return []Workload{
-		available(), causal(), concern(), counter(), deletes(), owner(), register(), session(), set(), ttl(), watch(),
+		available(), causal(), concern(), counter(), deletes(), owner(), redisConflicts(), register(), session(), set(), ttl(), watch(),
 	}
 }
 
