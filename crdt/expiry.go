@@ -166,7 +166,7 @@ func (d *Draft) hasAnnotations(key string, top *Cell) bool {
 }
 
 // prepare readies a key with annotations for a write of the given kind, and returns the
-// kind that the key has, or 0. A write that creates the key anew or replaces its value
+// kind that the key has, or 0. A write that creates the key again or replaces its value
 // starts without an expiry. Any other write keeps the expiry.
 func (d *Draft) prepare(key string, kind Kind) (is Kind, err error) {
 	s := d.inspect(key)

@@ -51,14 +51,14 @@ func (k *Keyspace) checkLevel(changes []client.Change, now time.Time) (hideSibli
 		case k.canAnnotate(now):
 			return true, nil
 		case annotates(c):
-			return false, fmt.Errorf("%w: %v needs meshkv 0.3 or later on every member; 'meshkv members' lists their versions", client.ErrNotUpgraded, c.Verb)
+			return false, fmt.Errorf("%w: %v needs meshkv 0.3 or later on every member; upgrade those that 'meshkv status' names, or retry if this node has just joined", client.ErrNotUpgraded, c.Verb)
 		}
 	}
 	return false, nil
 }
 
 // trimExpired removes the expired cells of a large key ahead of a write. A write that
-// creates the key anew removes them itself, but one op can remove only crdt.MaxRemoves
+// creates the key again removes them itself, but one op can remove only crdt.MaxRemoves
 // cells. The caller must hold k.mu.
 func (k *Keyspace) trimExpired(key string, now time.Time) {
 	if k.index.Family(key).Len() < crdt.MaxRemoves/2 || k.frozen() {

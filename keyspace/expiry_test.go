@@ -241,7 +241,7 @@ func TestOrphanedExpiryIsCollected(t *testing.T) {
 	}
 }
 
-// A key with more elements than one op can remove expires, and can be created anew.
+// A key with more elements than one op can remove expires, and can be created again.
 func TestLargeSetExpires(t *testing.T) {
 	p := timedPair(t)
 	for _, key := range []string{"added", "put"} {

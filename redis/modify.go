@@ -60,7 +60,7 @@ func (c *conn) add(key string, n int64) (sum int64, err error) {
 			return err
 		}
 		// The key may have expired or been deleted since it was read. The increment has
-		// then created it anew, and the reply must say so: rate limiters send EXPIRE only
+		// then created it again, and the reply must say so: rate limiters send EXPIRE only
 		// after the first increment. If this read fails, the increment still counts.
 		if v, err := c.view(key); err == nil && v.Expires.IsZero() {
 			sum = n

@@ -121,7 +121,7 @@ func (s *expirySchedule) limiter() {
 }
 
 // straggler issues an addition just before the key expires. It arrives after another
-// replica has created the key anew, and must not become part of the new key.
+// replica has created the key again, and must not become part of the new key.
 func (s *expirySchedule) straggler() {
 	if s.want.deadline == 0 {
 		return
