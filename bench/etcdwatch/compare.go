@@ -48,14 +48,16 @@ func (l *lab) close() error {
 
 // startMeshkv starts three servers and an agent, and returns the agent's etcd address.
 func (l *lab) startMeshkv(bin string) (string, error) {
-	addrs, err := freeport.Addrs(5)
+	addrs, err := freeport.Addrs(6)
 	if err != nil {
 		return "", err
 	}
 	for i, name := range []string{"s1", "s2", "s3", "agent"} {
-		args := []string{"agent", "--bind", addrs[i], "--http", "off", "--join", addrs[0], "--server", "--bootstrap-servers", "s1,s2,s3"}
+		args := []string{"agent", "--bind", addrs[i], "--join", addrs[0]}
 		if name == "agent" {
-			args = append(args[:7], "--etcd", addrs[4])
+			args = append(args, "--etcd", addrs[4], "--http", addrs[5])
+		} else {
+			args = append(args, "--server", "--bootstrap-servers", "s1,s2,s3", "--http", "off")
 		}
 		if err := l.start(name, bin, args...); err != nil {
 			return "", err
