@@ -30,9 +30,12 @@ func (s *Server) checkRead(ctx context.Context, local bool) error {
 	return err
 }
 
-// checkAlive is like a local checkRead, but ignores the failures of a node that has no
-// replica and cannot reach one, because restarting the node would not fix them.
+// checkAlive is like a local checkRead, but ignores the failures of a node that cannot
+// reach the servers, because restarting the node would not fix them.
 func (s *Server) checkAlive(ctx context.Context) error {
+	if !s.hasLeader() { // the read may have to wait for one
+		return nil
+	}
 	_, err := (&store{s, s.opts.API}).attempt(ctx, &client.StrongCall{Kind: client.CallStatus, Local: true})
 	for _, elsewhere := range [...]error{client.ErrNoKeyspace, client.ErrJoining, client.ErrUnavailable, client.ErrNoQuorum} {
 		if errors.Is(err, elsewhere) {

@@ -75,6 +75,12 @@ func (m *Manager) Keep(name string) {
 	wait.Notify(m.wake)
 }
 
+// Keeps reports whether the keyspace was passed to Keep.
+func (m *Manager) Keeps(name string) bool {
+	_, kept := m.kept.Load(name)
+	return kept
+}
+
 // Follower returns the data of the keyspace's ordered replica, or nil if there is no
 // such replica or it has not completed its initial sync.
 func (m *Manager) Follower(name string) *strong.Follower {

@@ -39,7 +39,12 @@ func (t *target) callStrong(ctx context.Context, c *client.Call) (reply client.R
 	}
 	result, _ := reply.Document.(client.StrongReply)
 	switch c.Strong.Kind {
-	case client.CallTxn, client.CallProgram, client.CallRange, client.CallRevoke, client.CallStatus, client.CallEvents:
+	case client.CallTxn, client.CallProgram, client.CallRange, client.CallRevoke, client.CallStatus:
+		r.revisions.Raise(t.name, result.Revision)
+	case client.CallEvents:
+		if r.revisions.Get(t.name) == 0 { // the reply may come from a replica that has just restarted; see restartState
+			break
+		}
 		r.revisions.Raise(t.name, result.Revision)
 	case client.CallCompact:
 		if f := t.follower(); f != nil {
@@ -68,8 +73,9 @@ func (t *target) follower() *strong.Follower {
 func (t *target) readOwnWrites(ctx context.Context, c *client.Call) (client.Reply, error) {
 	r := t.router
 	mark := r.revisions.Get(t.name)
+	replaying, onlySnapshot := t.restartState(mark)
 	stale, err := t.callLocally(ctx, c, mark, c)
-	if result, _ := stale.Document.(client.StrongReply); err != nil || result.Revision >= mark {
+	if result, _ := stale.Document.(client.StrongReply); err != nil || result.Revision >= mark && !replaying {
 		return stale, err
 	}
 	call, linearizable := *c, *c.Strong
@@ -82,12 +88,31 @@ func (t *target) readOwnWrites(ctx context.Context, c *client.Call) (client.Repl
 	switch result, _ := reply.Document.(client.StrongReply); {
 	case err == nil && result.Revision < mark: // the servers have lost writes
 		r.revisions.Clear(t.name, mark)
-	case err != nil && (limited.Err() != nil || forward.Unreached(err) || errors.Is(err, client.ErrNoQuorum)):
+	case err != nil && !onlySnapshot && (limited.Err() != nil || forward.Unreached(err) || errors.Is(err, client.ErrNoQuorum)):
 		r.revisions.Clear(t.name, mark)
 		r.cfg.Logger.Warn("local reads may miss the latest writes through this node, because no quorum is reachable", "keyspace", t.name, "revision", mark, "err", err)
 		return stale, nil
 	}
 	return reply, err
+}
+
+// restartState describes the Raft replica of a keyspace that an endpoint serves. A replica
+// starts from its last snapshot, which may be empty, and applies its log only once a leader
+// has told it what is committed. Until then, a local read would go far back in time.
+//
+// replaying is true if the replica may still be applying its log, because the node has
+// reported no revision yet. onlySnapshot is true if no leader has contacted it either.
+func (t *target) restartState(mark uint64) (replaying, onlySnapshot bool) {
+	cfg := &t.router.cfg
+	if mark != 0 || !cfg.Ordered.Keeps(t.name) {
+		return false, false
+	}
+	r, _ := cfg.Strong.Replica(t.name)
+	if r == nil {
+		return false, false
+	}
+	onlySnapshot = r.Group().LastContact().IsZero()
+	return onlySnapshot || r.Group().Leader().ID != "", onlySnapshot
 }
 
 // events executes client.CallEvents.
