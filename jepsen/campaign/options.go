@@ -95,7 +95,7 @@ func (o *Options) resolve() (w workload.Workload, kinds []nemesis.Kind, err erro
 		err = fmt.Errorf("%w: time is %v; it must be between 1s and 24h", ErrOptions, o.Time)
 	case o.Nodes < 1 || o.Nodes > 80:
 		err = fmt.Errorf("%w: %d nodes; there must be 1 to 80", ErrOptions, o.Nodes)
-	case w.Etcd && o.Plain, w.Redis && o.Plain:
+	case w.Etcd && o.Plain, w.Consul && o.Plain, w.Redis && o.Plain:
 		err = fmt.Errorf("%w: %s requires network namespaces", ErrOptions, w.Name)
 	case w.Strong && o.Nodes < 3:
 		err = fmt.Errorf("%w: %s requires at least 3 nodes", ErrOptions, w.Name)

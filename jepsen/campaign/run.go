@@ -53,6 +53,9 @@ func Run(ctx context.Context, o Options, progress io.Writer) (r *Result, err err
 		servers, args = o.Nodes, []string{"--log-level", "debug"} // the stall fault blocks on a Raft log message
 	}
 	cluster := lab.Options{Kind: "mkvjep", Nodes: o.Nodes, Servers: servers, Binary: cmp.Or(o.Binary, o.built), Dir: filepath.Join(o.Dir, "nodes"), Plain: o.Plain, Args: args, Secured: o.Secured}
+	if w.Consul {
+		cluster.Args = append(cluster.Args, lab.ConsulArgs(keyspace)...)
+	}
 	if w.Etcd {
 		cluster.Etcd = keyspace
 	}

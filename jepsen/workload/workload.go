@@ -30,6 +30,7 @@ type Workload struct {
 	About  string // one-line description of the guarantee under test
 	Strong bool   // the workload needs a strong keyspace
 	Etcd   bool   // the clients use the etcd API
+	Consul bool   // the clients use the Consul API
 	Redis  bool   // the clients use the Redis protocol
 	// Run runs the clients until ctx is done. Operations in flight at that time are
 	// allowed to complete. An error is a failure of the harness, not an anomaly.
@@ -46,7 +47,7 @@ type Workload struct {
 // All returns every workload.
 func All() []Workload {
 	return append(eventual(),
-		cas(), etcdRegisters(), redisStrong(), appends(), locks(), elections(), sessions(), bank(), strongSet(), strongWatch(), isolation(), replicas(),
+		cas(), etcdRegisters(), consulRegisters(), consulLocks(), redisStrong(), appends(), locks(), elections(), sessions(), bank(), strongSet(), strongWatch(), isolation(), replicas(),
 	)
 }
 
