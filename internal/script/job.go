@@ -53,7 +53,11 @@ func (j *job) authorize(ctx context.Context, steps []program.Step) error {
 			p.Guards = append(p.Guards, program.Guard{Key: steps[i].Key})
 		}
 	}
-	return j.Client.Authorize(ctx, &client.Call{Op: client.OpStrong, Keyspace: j.Keyspace, Strong: &client.StrongCall{Kind: client.CallProgram, Program: p}})
+	return j.Client.Authorize(ctx, j.callOf(p))
+}
+
+func (j *job) callOf(p *program.Program) *client.Call {
+	return &client.Call{Op: client.OpStrong, Keyspace: j.Keyspace, Strong: &client.StrongCall{Kind: client.CallProgram, Program: p}}
 }
 
 // An execution runs commands against a snapshot, and keeps their writes in an overlay.

@@ -40,6 +40,7 @@ const (
 type Client interface {
 	client.StrongCaller
 	Authorize(context.Context, *client.Call) error
+	Allows(context.Context, *client.Call) bool
 	Identity() string
 }
 

@@ -118,7 +118,7 @@ func (t *transaction) reserve(ctx context.Context, id string, spans []span) (can
 	j, p := t.jobs[0], &program.Program{}
 	for _, sp := range spans {
 		step := program.Step{Op: program.OpDelete, Key: sp.key, End: sp.end}
-		if j.authorize(ctx, []program.Step{step}) == nil {
+		if j.Client.Allows(ctx, j.callOf(&program.Program{Steps: []program.Step{step}})) {
 			p.Steps = append(p.Steps, step)
 		}
 	}

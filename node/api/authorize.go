@@ -16,6 +16,11 @@ func (s *Server) Authorize(ctx context.Context, c *client.Call) error {
 	return s.guard.check(ctx, c)
 }
 
+// Allows reports whether Authorize would succeed, without recording a denial.
+func (s *Server) Allows(ctx context.Context, c *client.Call) bool {
+	return s.guard == nil || s.guard.decide(ctx, s.guard.principal.permissions(), c) == nil
+}
+
 // Identity returns an opaque string that is equal for two views from [Server.For] only if
 // their clients always have the same permissions. An endpoint may combine the requests of
 // such clients into one call.
