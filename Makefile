@@ -34,12 +34,14 @@ test-all: ## adds the race detector, real processes, upgrades and real clients
 	go -C bench test -count 1 -race -cpu 1 ./strong
 	go -C bench/etcd test -count 1 -tags integration .
 	go -C compat/consul test -count 1 -tags integration ./...
+	go -C compat/redis test -count 1 -parallel 8 -tags integration .
 
 # Run "MESH_LONG=1 . .ci/tools" first.
 campaign: mutants fuzz ## everything that takes longer; several hours
 	MESH_LONG=1 go test -count 1 -tags integration -timeout 3h ./...
 	go -C bench/etcd test -count 1 -tags integration .
 	MESH_LONG=1 go -C compat/consul test -count 1 -tags integration .
+	go -C compat/redis test -count 1 -parallel 8 -tags integration .
 	go run ./jepsen/cmd/jepsen suite -budget 30m
 
 mutants: ## checks that the tests catch every deliberate bug
