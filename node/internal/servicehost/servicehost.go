@@ -92,7 +92,7 @@ func (h *Host) Open(purpose services.Purpose) (*services.Replica, error) {
 // yet, and that all members could accept it.
 func (h *Host) checkCluster() error {
 	if h.cfg.Mesh.Level() < Level {
-		return fmt.Errorf("%w: the service catalog requires meshkv %s on every member; upgrade the older ones, which \"meshkv status\" lists", client.ErrBadRequest, mesh.LevelVersion(Level))
+		return fmt.Errorf("%w: the service catalog requires meshkv %s on every member; upgrade the older ones, which \"meshkv status\" lists, and start or force-leave failed members whose version is unknown", client.ErrBadRequest, mesh.LevelVersion(Level))
 	}
 	names, _ := h.cfg.Directory.Registered(holdings.Members)
 	if set := h.cfg.Replicas; !set.CatalogSynced() || set.MayLackKeyspaces() || h.cfg.Mesh.Level(names...) < Level {
