@@ -376,3 +376,33 @@ func ExampleAllocator() {
 	fmt.Println("VLAN", block.First)
 	// Output: VLAN 100
 }
+
+// Register a service for as long as this process lives, and find it.
+func ExampleClient_Hold() {
+	n, stop := exampleNode()
+	defer stop()
+	ctx := context.Background()
+	c, err := client.Dial(ctx, n.APIAddr(), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	hold, err := c.Hold(ctx, client.HoldEntry{Service: &client.Service{Name: "web", Port: 8080}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer hold.Close()
+
+	// Wait until the service has a healthy instance. The query blocks while the index is q.Index.
+	q := client.ServiceQuery{Service: "web", Status: []client.CheckStatus{client.CheckPassing}}
+	var found client.ServiceResult
+	for len(found.Instances) == 0 {
+		if found, err = c.Services().Instances(ctx, &q); err != nil {
+			log.Fatal(err)
+		}
+		q.Index = found.Index
+	}
+	fmt.Println(found.Instances[0].Host(), found.Instances[0].Service.Port)
+	// Output: 127.0.0.1 8080
+}
