@@ -14,7 +14,7 @@ const (
 	maxReadAhead      = 64 << 20
 	maxTotalReadAhead = 256 << 20
 	// stallCheck is the interval at which a busy connection checks for a blocked write.
-	stallCheck = 50 * time.Millisecond
+	stallCheck = 250 * time.Millisecond
 	// readAheadChunk is the size of one read by the read-ahead goroutine.
 	readAheadChunk = 64 << 10
 )
