@@ -80,6 +80,7 @@ type Agent struct {
 	log         *slog.Logger
 	etcd, redis *endpoint // nil if disabled
 	consul      *endpoint // nil if disabled
+	dns         *endpoint // nil if disabled
 
 	tasks []func(context.Context) // background loops that Run starts
 	wg    sync.WaitGroup          // counts the tasks and the servers' goroutines
@@ -152,6 +153,10 @@ func Start(ctx context.Context, o Options) (*Agent, error) {
 		a.closeEndpoints()
 		return nil, err
 	}
+	if a.dns, err = listenDNS(o.System, s); err != nil {
+		a.closeEndpoints()
+		return nil, err
+	}
 	cfg := s.nodeConfig(o.System, log)
 	if spans != nil {
 		cfg.Served = spans.Served
@@ -174,6 +179,9 @@ func Start(ctx context.Context, o Options) (*Agent, error) {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
 	if err := a.serveConsul(ctx, fromFiles); err != nil {
+		return nil, errors.Join(err, a.Stop(ctx))
+	}
+	if err := a.serveDNS(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
 	a.tasks = append(a.tasks,
@@ -227,12 +235,13 @@ type Addresses struct {
 
 	Redis  string `json:"redis,omitempty"`
 	Consul string `json:"consul,omitempty"`
+	DNS    string `json:"dns,omitempty"`
 }
 
 // Addresses returns the addresses on which the agent listens.
 func (a *Agent) Addresses() Addresses {
 	n := a.node
-	return Addresses{n.Name(), n.Inc(), n.MeshAddr(), n.APIAddr(), a.etcd.addr(), a.redis.addr(), a.consul.addr()}
+	return Addresses{n.Name(), n.Inc(), n.MeshAddr(), n.APIAddr(), a.etcd.addr(), a.redis.addr(), a.consul.addr(), a.dns.addr()}
 }
 
 // Run notifies systemd that the agent is ready, and serves until ctx is done or the
@@ -277,6 +286,7 @@ func (a *Agent) closeEndpoints() {
 	wg.Go(a.etcd.close)
 	wg.Go(a.redis.close)
 	wg.Go(a.consul.close)
+	wg.Go(a.dns.close)
 	wg.Wait()
 }
 

@@ -42,7 +42,7 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 	if len(errs) > 0 || s.Durability != "memory" && node.InUse(s.DataDir) {
 		return warnings, errs
 	}
-	for _, listen := range []func(System, *Settings) (*endpoint, error){listenEtcd, listenRedis, listenConsul} {
+	for _, listen := range []func(System, *Settings) (*endpoint, error){listenEtcd, listenRedis, listenConsul, listenDNS} {
 		e, err := listen(o.System, s)
 		if err != nil {
 			errs = append(errs, err)

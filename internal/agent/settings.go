@@ -53,6 +53,7 @@ type Settings struct {
 	Consul              EndpointSettings
 	Datacenter          string
 	ServiceFiles        []string
+	DNS                 DNSSettings
 }
 
 // DefaultSettings returns the settings of an agent for which nothing is configured.
@@ -105,6 +106,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Redis.Keyspace, "redis-keyspace", "", "keyspace for Redis database 0; database N uses this name with the suffix -N (default: redis)")
 	f.Var(&s.RedisStrong, "redis-strong", "comma-separated numbers of the Redis databases that are strong, or 'all'; they are created on first use (default: none)")
 	s.addConsulFlags(f)
+	s.DNS.addFlags(f)
 }
 
 // EndpointSettings configure the etcd, Redis or Consul endpoint.

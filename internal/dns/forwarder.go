@@ -1,0 +1,172 @@
+package dns
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/miekg/dns"
+)
+
+const (
+	// maxForwards bounds the queries that wait for a forwarder. Further ones get SERVFAIL.
+	maxForwards = 512
+	// maxForwarders is how many forwarders a query tries.
+	maxForwarders = 3
+	// forwardTimeout limits the wait for one forwarder.
+	forwardTimeout = 2 * time.Second
+)
+
+// ParseForwarders parses IP addresses with optional ports.
+func ParseForwarders(texts []string) (servers []netip.AddrPort, err error) {
+	if len(texts) > maxForwarders {
+		return nil, fmt.Errorf("at most %d forwarders are allowed, not %d", maxForwarders, len(texts))
+	}
+	for _, text := range texts {
+		addr, err := parseForwarder(text)
+		if err != nil {
+			return nil, err
+		}
+		servers = append(servers, addr)
+	}
+	return servers, nil
+}
+
+func parseForwarder(text string) (netip.AddrPort, error) {
+	text = strings.TrimSpace(text)
+	addr, err := netip.ParseAddrPort(text)
+	if ip, ipErr := netip.ParseAddr(text); ipErr == nil {
+		addr, err = netip.AddrPortFrom(ip, 53), nil
+	}
+	if err != nil || addr.Port() == 0 {
+		return addr, fmt.Errorf("%q is not an IP address with an optional port", text)
+	}
+	return addr, nil
+}
+
+// ResolvConf returns the name servers in a file such as /etc/resolv.conf, or none if the
+// file cannot be read.
+func ResolvConf(path string) (servers []netip.AddrPort) {
+	config, err := dns.ClientConfigFromFile(path)
+	if err != nil {
+		return nil
+	}
+	for _, text := range config.Servers {
+		if addr, err := parseForwarder(text); err == nil {
+			servers = append(servers, addr)
+		}
+	}
+	return servers
+}
+
+// A forwarder resolves names at other servers. It has no cache.
+//
+// Concurrent identical questions share one upstream query. That also breaks loops: a
+// question that a forwarder sends back here is not forwarded again, and times out.
+type forwarder struct {
+	servers func() []netip.AddrPort
+	slots   chan struct{} // semaphore with maxForwards permits
+
+	mu      sync.Mutex // protects pending
+	pending map[question]*flight
+}
+
+// A question holds everything that affects an upstream response.
+type question struct {
+	name             string // in lower case
+	kind             uint16
+	dnssec, checking bool // the DO bit, and the inverse of the CD bit
+}
+
+// A flight is an upstream query in progress.
+type flight struct {
+	done     chan struct{}
+	response *dns.Msg // set before done is closed; nil if no server answered
+}
+
+func newForwarder(servers func() []netip.AddrPort) *forwarder {
+	return &forwarder{servers: servers, slots: make(chan struct{}, maxForwards), pending: map[question]*flight{}}
+}
+
+// admit takes a permit for one call of complete, and reports whether there was one.
+func (f *forwarder) admit() bool {
+	select {
+	case f.slots <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
+// complete resolves x.upstream, and adds the result to the response of x.
+func (f *forwarder) complete(ctx context.Context, x *exchange) {
+	defer func() { <-f.slots }()
+	edns := x.query.IsEdns0()
+	upstream := f.resolve(ctx, question{strings.ToLower(x.upstream), x.query.Question[0].Qtype, edns != nil && edns.Do(), !x.query.CheckingDisabled})
+	r := &x.response
+	if upstream == nil {
+		r.Rcode, r.Authoritative, r.Answer = dns.RcodeServerFailure, false, nil
+		return
+	}
+	upstream = upstream.Copy() // other queries share it
+	r.Rcode, r.Answer, r.Ns = upstream.Rcode, append(r.Answer, upstream.Answer...), upstream.Ns
+	r.Extra = slices.DeleteFunc(upstream.Extra, func(rr dns.RR) bool { return rr.Header().Rrtype == dns.TypeOPT })
+}
+
+func (f *forwarder) resolve(ctx context.Context, q question) *dns.Msg {
+	f.mu.Lock()
+	fl, joined := f.pending[q]
+	if !joined {
+		fl = &flight{done: make(chan struct{})}
+		f.pending[q] = fl
+	}
+	f.mu.Unlock()
+	if !joined {
+		fl.response = f.ask(ctx, q)
+		f.mu.Lock()
+		delete(f.pending, q)
+		f.mu.Unlock()
+		close(fl.done)
+	}
+	<-fl.done
+	return fl.response
+}
+
+// ask returns the first definite response of the servers, or nil.
+func (f *forwarder) ask(ctx context.Context, q question) *dns.Msg {
+	query := new(dns.Msg).SetQuestion(q.name, q.kind).SetEdns0(maxUDPSize, q.dnssec)
+	query.CheckingDisabled = !q.checking
+	servers := f.servers()
+	for _, server := range servers[:min(len(servers), maxForwarders)] {
+		r := exchangeWith(ctx, "udp", server, query)
+		if r != nil && r.Truncated {
+			r = exchangeWith(ctx, "tcp", server, query)
+		}
+		if r != nil && (r.Rcode == dns.RcodeSuccess || r.Rcode == dns.RcodeNameError) {
+			return r
+		}
+	}
+	return nil
+}
+
+// exchangeWith returns the server's response to query, or nil.
+func exchangeWith(ctx context.Context, network string, server netip.AddrPort, query *dns.Msg) *dns.Msg {
+	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
+	defer cancel()
+	c := dns.Client{Net: network}
+	conn, err := c.DialContext(ctx, server.String())
+	if err != nil {
+		return nil
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })() // the exchange honors only the deadline
+	r, _, err := c.ExchangeWithConnContext(ctx, query, conn)
+	if err != nil || len(r.Question) != 1 || !strings.EqualFold(r.Question[0].Name, query.Question[0].Name) {
+		return nil
+	}
+	return r
+}

@@ -1,0 +1,340 @@
+package dns
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+type fakeCatalog struct {
+	instances map[string][]client.ServiceInstance
+	err       error
+}
+
+var testNode = client.ServiceNode{Name: "n1", Address: "10.0.0.1"}
+
+func (c fakeCatalog) Instances(name string) ([]client.ServiceInstance, error) {
+	if name == "secret" {
+		return nil, client.ErrDenied
+	}
+	return c.instances[name], c.err
+}
+
+func (c fakeCatalog) Node(name string) (client.ServiceNode, bool, error) {
+	return testNode, name == testNode.Name && c.err == nil, c.err
+}
+
+func (c fakeCatalog) ByAddress(ip netip.Addr) (nodes []client.ServiceNode, found []client.ServiceInstance, err error) {
+	if ip.String() == testNode.Address {
+		nodes = append(nodes, testNode)
+	}
+	for _, instances := range c.instances {
+		for _, i := range instances {
+			if i.Service.Address == ip.String() {
+				found = append(found, i)
+			}
+		}
+	}
+	return nodes, found, c.err
+}
+
+func testCatalog() fakeCatalog {
+	c := fakeCatalog{instances: map[string][]client.ServiceInstance{}}
+	add := func(name, addr string, port int, status client.CheckStatus, check client.CheckType, tags ...string) {
+		c.instances[name] = append(c.instances[name], client.ServiceInstance{
+			Service: client.Service{Name: name, Address: addr, Port: port, Tags: tags, Weights: client.ServiceWeights{Passing: 5, Warning: 2}},
+			Node:    testNode, Status: status, Checks: []client.CheckResult{{Status: status, Type: check}},
+		})
+	}
+	add("web", "", 80, client.CheckPassing, client.CheckTypeTTL, "V1.2")
+	add("web", "", 81, client.CheckPassing, client.CheckTypeTTL)
+	add("web", "10.0.0.2", 82, client.CheckWarning, client.CheckTypeTTL)
+	add("web", "10.0.0.3", 83, client.CheckCritical, client.CheckTypeTTL)
+	add("six", "fd00::1", 6, client.CheckPassing, client.CheckTypeTTL)
+	add("a.b", "10.0.0.4", 1, client.CheckPassing, client.CheckTypeTTL)
+	add("db", "db.example.test", 5432, client.CheckPassing, client.CheckTypeTTL)
+	add("down", "10.0.0.5", 1, client.CheckCritical, client.CheckTypeTTL)
+	add("orphan", "10.0.0.6", 1, client.CheckCritical, client.CheckTypeMembership)
+	for i := range 200 {
+		add("many", fmt.Sprint("10.1.0.", i), 1, client.CheckPassing, client.CheckTypeTTL)
+	}
+	return c
+}
+
+func newServer(t testing.TB, o Options) *Server {
+	if o.Catalog == nil {
+		o.Catalog = testCatalog()
+	}
+	s, err := NewServer(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// serve starts a server on a loopback port.
+func serve(t *testing.T, o Options) netip.AddrPort {
+	tcp, udp := listen(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	s, done := newServer(t, o), make(chan struct{})
+	go func() { s.Serve(ctx, udp, tcp); close(done) }()
+	t.Cleanup(func() { cancel(); <-done })
+	return netip.MustParseAddrPort(tcp.Addr().String())
+}
+
+// listen finds a port that is free for both protocols.
+func listen(t *testing.T) (net.Listener, *net.UDPConn) {
+	for range 100 {
+		tcp, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if udp, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(tcp.Addr().(*net.TCPAddr).AddrPort())); err == nil {
+			return tcp, udp
+		}
+		tcp.Close()
+	}
+	t.Fatal("no free port")
+	return nil, nil
+}
+
+func send(t *testing.T, network string, server netip.AddrPort, query *dns.Msg) *dns.Msg {
+	t.Helper()
+	r, _, err := (&dns.Client{Net: network, Timeout: time.Minute}).Exchange(query, server.String())
+	if err != nil {
+		t.Fatalf("%v: %v", query.Question, err)
+	}
+	return r
+}
+
+// query parses "TYPE NAME".
+func query(text string) *dns.Msg {
+	kind, name, _ := strings.Cut(text, " ")
+	return new(dns.Msg).SetQuestion(dns.Fqdn(name), dns.StringToType[kind])
+}
+
+// summary formats a response as its code and the data of each section, sorted.
+func summary(r *dns.Msg) string {
+	text := dns.RcodeToString[r.Rcode]
+	for _, section := range [][]dns.RR{r.Answer, r.Ns, r.Extra} {
+		var data []string
+		for _, rr := range section {
+			if rr.Header().Rrtype == dns.TypeSOA {
+				data = append(data, "SOA")
+			} else {
+				data = append(data, strings.TrimPrefix(rr.String(), rr.Header().String()))
+			}
+		}
+		if slices.Sort(data); len(data) > 0 {
+			text += "; " + strings.Join(data, ", ")
+		}
+	}
+	return text
+}
+
+func expect(t *testing.T, server netip.AddrPort, want map[string]string) {
+	t.Helper()
+	for text, want := range want {
+		for _, network := range []string{"udp", "tcp"} {
+			if got := summary(send(t, network, server, query(text))); got != want {
+				t.Errorf("%s over %s:\n got %s\nwant %s", text, network, got, want)
+			}
+		}
+	}
+}
+
+func TestNames(t *testing.T) {
+	const srv = "NOERROR; 1 2 82 0a000002.addr.dc1.consul., 1 5 80 n1.node.dc1.consul., 1 5 81 n1.node.dc1.consul.; 10.0.0.1, 10.0.0.2"
+	six, _ := dns.ReverseAddr("fd00::1")
+	expect(t, serve(t, Options{}), map[string]string{
+		"A web.service.consul":           "NOERROR; 10.0.0.1, 10.0.0.2",
+		"A WEB.Service.DC1.Consul":       "NOERROR; 10.0.0.1, 10.0.0.2",
+		"A v1.2.web.service.consul":      "NOERROR; 10.0.0.1",
+		"A a.b.service.consul":           "NOERROR; 10.0.0.4",
+		"AAAA web.service.consul":        "NOERROR; SOA",
+		"AAAA six.service.consul":        "NOERROR; fd00::1",
+		"SRV web.service.consul":         srv,
+		"SRV _web._tcp.service.consul":   srv,
+		"SRV _web._tcp.consul":           srv,
+		"SRV _web._other.service.consul": "NXDOMAIN; SOA",
+		"SRV db.service.consul":          "NOERROR; 1 5 5432 db.example.test.",
+		"A db.service.consul":            "NOERROR; db.example.test.",
+		"A down.service.consul":          "NXDOMAIN; SOA",
+		"A none.service.consul":          "NXDOMAIN; SOA",
+		"A web.service.dc2.consul":       "NXDOMAIN; SOA",
+		"A secret.service.consul":        "REFUSED",
+		"A n1.node.consul":               "NOERROR; 10.0.0.1",
+		"A n2.node.consul":               "NXDOMAIN; SOA",
+		"A 0a000002.addr.dc1.consul":     "NOERROR; 10.0.0.2",
+		"A 0a000002zz.addr.consul":       "NXDOMAIN; SOA",
+		"A service.consul":               "NOERROR; SOA",
+		"SOA consul":                     "NOERROR; SOA",
+		"PTR 1.0.0.10.in-addr.arpa":      "NOERROR; n1.node.dc1.consul.",
+		"PTR " + six:                     "NOERROR; six.service.consul.",
+		"PTR 9.0.0.10.in-addr.arpa":      "NXDOMAIN",
+		"A web":                          "REFUSED",
+		"A web.service.notconsul":        "REFUSED",
+		"AXFR consul":                    "REFUSED",
+	})
+	expect(t, serve(t, Options{Domain: "Corp.Test.", Datacenter: "east", ShortNames: true}), map[string]string{
+		"A n1.node.east.corp.test": "NOERROR; 10.0.0.1",
+		"A n1.node.consul":         "REFUSED",
+		"A web":                    "NOERROR; 10.0.0.1, 10.0.0.2",
+		"AAAA web":                 "NOERROR",
+		"A orphan":                 "NOERROR; 10.0.0.6",
+		"A down":                   "NXDOMAIN",
+	})
+}
+
+func TestUnsyncedCatalogFails(t *testing.T) {
+	expect(t, serve(t, Options{Catalog: fakeCatalog{err: client.ErrJoining}, ShortNames: true}), map[string]string{
+		"A web.service.consul": "SERVFAIL", "A v1.web.service.consul": "SERVFAIL", "A n1.node.consul": "SERVFAIL",
+		"PTR 1.0.0.10.in-addr.arpa": "SERVFAIL", "A web": "SERVFAIL",
+	})
+}
+
+func TestTruncationAndShuffling(t *testing.T) {
+	server, first := serve(t, Options{}), map[string]bool{}
+	for _, c := range []struct {
+		network    string
+		edns, size uint16
+		truncated  bool
+	}{{"udp", 0, 512, true}, {"udp", 100, 512, true}, {"udp", 800, 800, true}, {"udp", 4096, maxUDPSize, true}, {"tcp", 0, 3300, false}, {"tcp", 512, 3300, false}} {
+		q := query("A many.service.consul")
+		if c.edns > 0 {
+			q.SetEdns0(c.edns, false)
+		}
+		r := send(t, c.network, server, q)
+		r.Compress = true
+		if r.Truncated != c.truncated || (r.IsEdns0() != nil) != (c.edns > 0) || c.truncated && (r.Len() > int(c.size) || r.Len() <= int(c.size)-minRecordSize) || !c.truncated && len(r.Answer) != 200 {
+			t.Errorf("%+v: got %d bytes with %d answers, truncated %v", c, r.Len(), len(r.Answer), r.Truncated)
+		}
+		first[r.Answer[0].String()] = true
+	}
+	if len(first) == 1 {
+		t.Error("all responses start with the same instance")
+	}
+}
+
+func TestInvalidQueries(t *testing.T) {
+	server := serve(t, Options{})
+	for want, edit := range map[int]func(*dns.Msg){
+		dns.RcodeFormatError:    func(q *dns.Msg) { q.Question = nil },
+		dns.RcodeNotImplemented: func(q *dns.Msg) { q.Opcode = dns.OpcodeUpdate },
+		dns.RcodeBadVers:        func(q *dns.Msg) { q.SetEdns0(512, false).IsEdns0().SetVersion(1) },
+		dns.RcodeRefused:        func(q *dns.Msg) { q.Question[0].Qclass = dns.ClassCHAOS },
+	} {
+		q := query("A web.service.consul")
+		edit(q)
+		if r := send(t, "udp", server, q); r.Rcode != want {
+			t.Errorf("got code %d, want %d", r.Rcode, want)
+		}
+	}
+}
+
+func forwardTo(servers ...netip.AddrPort) func() []netip.AddrPort {
+	return func() []netip.AddrPort { return servers }
+}
+
+func TestForwarding(t *testing.T) {
+	upstream := serve(t, Options{Domain: "test"})
+	refusing := serve(t, Options{Domain: "other"})
+	catalog := testCatalog()
+	catalog.instances["db"][0].Service.Address = "n1.node.test"
+	server := serve(t, Options{Catalog: catalog, Forwarders: forwardTo(refusing, upstream)})
+	expect(t, server, map[string]string{
+		"A n1.node.test":      "NOERROR; 10.0.0.1",
+		"A n2.node.test":      "NXDOMAIN; SOA",
+		"A unknown.example":   "SERVFAIL",
+		"A db.service.consul": "NOERROR; 10.0.0.1, n1.node.test.",
+	})
+	if r := send(t, "tcp", server, query("A many.service.test")); len(r.Answer) != 200 {
+		t.Errorf("got %d of 200 answers that the forwarder truncates over UDP", len(r.Answer))
+	}
+}
+
+func TestForwardingLoopEnds(t *testing.T) {
+	t.Parallel()
+	var self atomic.Pointer[netip.AddrPort]
+	var forwards atomic.Int32
+	server := serve(t, Options{Forwarders: func() []netip.AddrPort {
+		forwards.Add(1)
+		return []netip.AddrPort{*self.Load()}
+	}})
+	self.Store(&server)
+	if r := send(t, "udp", server, query("A loop.example")); r.Rcode != dns.RcodeServerFailure || forwards.Load() != 1 {
+		t.Errorf("got %s after %d forwards, want SERVFAIL after 1", summary(r), forwards.Load())
+	}
+}
+
+// Whether a query is forwarded depends on its sender and on the free permits. The test
+// sends no packets.
+func TestWhoMayQuery(t *testing.T) {
+	try := func(s *Server, text, from string) string {
+		packet, _ := query(text).Pack()
+		if x := s.start(packet, netip.MustParseAddr(from), false); x.upstream == "" {
+			return summary(&x.response)
+		}
+		return "forwarded"
+	}
+	open := newServer(t, Options{Forwarders: forwardTo()})
+	restricted := newServer(t, Options{Forwarders: forwardTo(), Clients: netip.MustParsePrefix("192.0.2.0/24")})
+	full := newServer(t, Options{Forwarders: forwardTo()})
+	for range maxForwards {
+		try(full, "A a.example", "10.0.0.1")
+	}
+	for i, c := range []struct {
+		s                 *Server
+		query, from, want string
+	}{
+		{open, "A a.example", "::ffff:10.0.0.1", "forwarded"},
+		{open, "A a.example", "192.0.2.1", "REFUSED"},
+		{open, "A n1.node.consul", "192.0.2.1", "NOERROR; 10.0.0.1"},
+		{restricted, "A a.example", "192.0.2.1", "forwarded"},
+		{restricted, "A n1.node.consul", "10.0.0.1", "REFUSED"},
+		{full, "A a.example", "10.0.0.1", "SERVFAIL"},
+		{full, "A n1.node.consul", "10.0.0.1", "NOERROR; 10.0.0.1"},
+	} {
+		if got := try(c.s, c.query, c.from); got != c.want {
+			t.Errorf("case %d: got %s, want %s", i, got, c.want)
+		}
+	}
+}
+
+func FuzzQuery(f *testing.F) {
+	for _, text := range []string{"A web.service.consul", "SRV _many._tcp.consul", "PTR 1.0.0.10.in-addr.arpa", "A web"} {
+		packet, _ := query(text).SetEdns0(1000, true).Pack()
+		f.Add(packet)
+		f.Add(packet[:len(packet)/2])
+	}
+	s := newServer(f, Options{ShortNames: true})
+	f.Fuzz(func(t *testing.T, packet []byte) {
+		x := s.start(packet, netip.IPv6Loopback(), false)
+		if x == nil {
+			return
+		}
+		response := s.finish(x, nil)
+		if err := new(dns.Msg).Unpack(response); err != nil || len(response) > maxUDPSize || s.start(response, netip.IPv6Loopback(), false) != nil {
+			t.Fatalf("the response %x is invalid, too large, or treated as a query: %v", response, err)
+		}
+	})
+}
+
+func BenchmarkAnswer(b *testing.B) {
+	s, buf := newServer(b, Options{}), make([]byte, maxQuerySize)
+	packet, _ := query("A web.service.consul").Pack()
+	b.ReportAllocs()
+	for b.Loop() {
+		s.finish(s.start(packet, netip.IPv6Loopback(), false), buf)
+	}
+}
