@@ -138,7 +138,7 @@ type lockedKernel struct {
 func (l *lockedKernel) Tables() (Tables, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return Tables{maps.Clone(l.k.Forwards), maps.Clone(l.k.Neighbors)}, nil
+	return Tables{Forwards: maps.Clone(l.k.Forwards), Neighbors: maps.Clone(l.k.Neighbors), Routes: maps.Clone(l.k.Routes)}, nil
 }
 
 func (l *lockedKernel) Apply(c Changes) error {
@@ -266,7 +266,7 @@ func TestAgentRepairsTheKernel(t *testing.T) {
 		expect("at the start", tables([]Node{h2}, p))
 
 		k.set(func() {
-			k.k.Forwards[Forward{DeriveMAC("stale"), h2.VTEP}] = true
+			k.k.Forwards[Forward{MAC: DeriveMAC("stale"), VTEP: h2.VTEP}] = true
 			delete(k.k.Neighbors, p.IP)
 		})
 		time.Sleep(2 * time.Second)

@@ -97,12 +97,14 @@ func (an *announcer) run(ctx context.Context) {
 }
 
 // serve announces the host under lease and executes requests until the lease is lost.
-// It then withdraws the announcements, although other hosts reject them anyway once the
-// lease has ended.
+//
+// The announcements outlive the lease. Hosts that see the lease expire reject them, and
+// hosts without a quorum do not see it expire, so the minority side of a partition
+// keeps forwarding.
 func (an *announcer) serve(ctx context.Context, lease *Lease) error {
 	an.lease, an.moved = lease, map[netip.Addr]uint64{}
 	if err := an.announce(ctx); err != nil {
-		return errors.Join(err, an.withdraw(ctx))
+		return err
 	}
 	an.agent.updateReport(func(r *Report) {
 		r.Lease = lease.Claim
@@ -113,7 +115,7 @@ func (an *announcer) serve(ctx context.Context, lease *Lease) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-lease.Lost():
-			return errors.Join(client.ErrSessionLost, an.withdraw(ctx))
+			return client.ErrSessionLost
 		case f := <-an.agent.requests:
 			f(an)
 		}
@@ -141,7 +143,7 @@ func (an *announcer) announce(ctx context.Context) error {
 			delete(an.local, key)
 			an.agent.log.Warn("endpoint lost its address", "endpoint", r.Name, "err", err)
 			an.agent.updateReport(func(r *Report) { r.Dropped++ })
-			continue
+			_, err = an.endpoints.Delete(ctx, key, nil)
 		}
 		if err != nil {
 			return fmt.Errorf("publish endpoint: %w", err)
@@ -201,19 +203,6 @@ func (a *Agent) superseded(c Claim, ip netip.Addr) bool {
 	defer a.mu.Unlock()
 	move, moved := a.claims[hostPrefix(ip)]
 	return moved && move.Node != c.Node || a.fences.Refuse(c, ip)
-}
-
-// withdraw deletes the records that announce and attach published.
-func (an *announcer) withdraw(ctx context.Context) error {
-	return cleanUp(ctx, func(ctx context.Context) error {
-		_, err := an.nodes.Delete(ctx, an.agent.cfg.Node.Name, nil)
-		errs := []error{err}
-		for key := range an.local {
-			_, err := an.endpoints.Delete(ctx, key, nil)
-			errs = append(errs, err)
-		}
-		return errors.Join(errs...)
-	})
 }
 
 // putEphemeral writes a record that disappears when this meshkv node fails or stops.

@@ -62,7 +62,7 @@ func wantAnnounced(t *testing.T, c *fakeCluster, what string, want map[string]ui
 	}
 }
 
-// An agent that loses its session withdraws its records at once, requests the same /24,
+// An agent that loses its session keeps its records, requests the same /24,
 // and announces everything again with higher tokens.
 func TestAgentLeasesAgain(t *testing.T) {
 	for _, clientOnly := range []bool{false, true} {
@@ -86,7 +86,7 @@ func testLeasesAgain(t *testing.T, clientOnly bool) {
 		before := a.Report()
 
 		c.ipam.loseSession(t, clientOnly)
-		wantAnnounced(t, c, "without a lease", nil)
+		wantAnnounced(t, c, "without a lease", map[string]uint64{"10.99.1.0/24": 1, "c1-1": 1, "c2-1": 102})
 		if r := a.Report(); r.Lease.Token != 0 {
 			t.Errorf("report without a lease: %+v", r.Lease)
 		}

@@ -14,6 +14,6 @@
 // correct database (moby #49908), the agent also rereads its tables periodically and
 // repairs them.
 //
-// The logic in record.go, claim.go, view.go and tables.go does no I/O. kernel_linux.go
-// talks to the kernel over netlink.
+// The logic in record.go, claim.go, view.go and tables.go does no I/O. The example
+// shares the code that computes, compares and programs the tables with "meshkv net".
 package overlay

@@ -1,16 +1,14 @@
 package overlay
 
 import (
-	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/overlay/vxlan"
 )
 
 // Names of the overlay's eventual keyspaces.
@@ -21,37 +19,7 @@ const (
 
 // ErrBadRecord reports a stored record that is malformed. Agents count such records and
 // otherwise ignore them.
-var ErrBadRecord = errors.New("bad overlay record")
-
-// A MAC is an Ethernet address.
-type MAC [6]byte
-
-// String formats m like 02:42:0a:63:01:02.
-func (m MAC) String() string { return net.HardwareAddr(m[:]).String() }
-
-// MarshalText implements encoding.TextMarshaler, in the format of String.
-func (m MAC) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
-
-// UnmarshalText is the inverse of MarshalText.
-func (m *MAC) UnmarshalText(text []byte) error {
-	hw, err := net.ParseMAC(string(text))
-	if err != nil || len(hw) != len(m) {
-		return fmt.Errorf("%w: MAC", ErrBadRecord)
-	}
-	copy(m[:], hw)
-	return nil
-}
-
-// DeriveMAC returns a stable MAC address for name, so that a reboot does not change it
-// (flannel #533). The address is a hash of the name, marked as locally administered and
-// unicast.
-func DeriveMAC(name string) MAC {
-	sum := sha256.Sum256([]byte(name))
-	var m MAC
-	copy(m[:], sum[:])
-	m[0] = m[0]&^1 | 2
-	return m
-}
+var ErrBadRecord = vxlan.ErrBadRecord
 
 // A Node is one host's record, stored under its name.
 type Node struct {
@@ -83,7 +51,7 @@ func DecodeNode(e client.Entry) (Node, error) {
 		return Node{}, fmt.Errorf("%w: node: %w", ErrBadRecord, err)
 	}
 	n.Name = e.Key
-	ok := n.VTEP.Is4() && n.MAC.unicast() && n.VNI > 0 && n.VNI < 1<<24 &&
+	ok := n.VTEP.Is4() && n.MAC.Unicast() && n.VNI > 0 && n.VNI < 1<<24 &&
 		n.Subnet.Addr().Is4() && n.Subnet.Bits() <= 30 && n.Subnet == n.Subnet.Masked()
 	if !ok {
 		return Node{}, fmt.Errorf("%w: node", ErrBadRecord)
@@ -134,12 +102,8 @@ func DecodeEndpoint(e client.Entry) (Endpoint, error) {
 		return Endpoint{}, err
 	}
 	p.IP, p.Node, p.Modified = ip, part[2], e.Modified
-	if !p.MAC.unicast() || p.Key() != e.Key {
+	if !p.MAC.Unicast() || p.Key() != e.Key {
 		return Endpoint{}, fmt.Errorf("%w: endpoint key", ErrBadRecord)
 	}
 	return p, nil
 }
-
-// unicast reports whether m is a unicast address. It excludes the zero address, which
-// VXLAN uses for flooding.
-func (m MAC) unicast() bool { return m[0]&1 == 0 && m != MAC{} }

@@ -1,37 +1,34 @@
 package overlay
 
 import (
-	"bytes"
 	"cmp"
-	"net/netip"
 	"slices"
+
+	"github.com/meshkv/meshkv/internal/overlay/vxlan"
 )
 
-// A Forward is an entry in the VXLAN device's forwarding table. It sends frames for MAC
-// to the tunnel endpoint VTEP.
-type Forward struct {
-	MAC  MAC
-	VTEP netip.Addr
-}
+// The kernel's tables and the logic that compares them are those of "meshkv net".
+type (
+	// A MAC is an Ethernet address.
+	MAC = vxlan.MAC
+	// A Forward sends frames for a MAC to a tunnel endpoint (VTEP).
+	Forward = vxlan.Forward
+	// A Neighbor maps an IP address to a MAC.
+	Neighbor = vxlan.Neighbor
+	// Tables holds the actual or desired entries of a VXLAN device.
+	Tables = vxlan.Tables
+	// Changes transform one state of the kernel's tables into another.
+	Changes = vxlan.Changes
+)
 
-// Compare orders by MAC, then VTEP.
-func (f Forward) Compare(g Forward) int {
-	return cmp.Or(bytes.Compare(f.MAC[:], g.MAC[:]), f.VTEP.Compare(g.VTEP))
-}
-
-// Tables holds the actual or desired entries of a VXLAN device.
-type Tables struct {
-	// Forwards is a set rather than a map from MAC, because the kernel may have several
-	// VTEPs for one MAC. Desired tables have only one.
-	Forwards map[Forward]bool
-	// Neighbors lets the device answer ARP requests itself instead of flooding them.
-	Neighbors map[netip.Addr]MAC
-}
+// DeriveMAC returns a stable MAC address for name, so that a reboot does not change it.
+func DeriveMAC(name string) MAC { return vxlan.DeriveMAC(name) }
 
 // NewTables returns empty tables.
-func NewTables() Tables {
-	return Tables{Forwards: map[Forward]bool{}, Neighbors: map[netip.Addr]MAC{}}
-}
+func NewTables() Tables { return vxlan.NewTables() }
+
+// Diff returns the changes that turn have into want, in a deterministic order.
+func Diff(want, have Tables) Changes { return vxlan.Diff(want, have) }
 
 // Refused counts the records that [Desired] ignored, by reason.
 type Refused struct {
@@ -58,27 +55,12 @@ type Records struct {
 // take part in these conflicts but produce no entries, because the local bridge reaches
 // them.
 func Desired(self string, vni int, r Records, fences Fences) (Tables, Refused) {
-	t := NewTables()
 	var refused Refused
-
 	claims := NewClaims(r.Claims)
-	known := map[string]Node{}
-	usedIP := map[netip.Addr]bool{}
-	host := map[MAC]string{} // the host that each MAC is assigned to
-	claim := func(ip netip.Addr, mac MAC, n Node) bool {
-		if h, taken := host[mac]; usedIP[ip] || taken && h != n.Name {
-			return false
-		}
-		usedIP[ip], host[mac] = true, n.Name
-		if n.Name != self {
-			t.Forwards[Forward{mac, n.VTEP}] = true
-			t.Neighbors[ip] = mac
-		}
-		return true
-	}
 
-	nodes := slices.SortedFunc(slices.Values(r.Nodes), func(a, b Node) int { return cmp.Compare(a.Name, b.Name) })
-	for _, n := range nodes {
+	var targets []vxlan.Target
+	known := map[string]Node{}
+	for _, n := range slices.SortedFunc(slices.Values(r.Nodes), func(a, b Node) int { return cmp.Compare(a.Name, b.Name) }) {
 		switch {
 		case n.VNI != vni:
 			refused.OtherVNI++
@@ -86,11 +68,14 @@ func Desired(self string, vni int, r Records, fences Fences) (Tables, Refused) {
 			refused.Unowned++
 		case fences.Refuse(n.lease(), n.Gateway()):
 			refused.Fenced++
-		case !claim(n.Gateway(), n.MAC, n):
-			refused.Outdated++
 		default:
 			known[n.Name] = n
+			targets = append(targets, vxlan.Target{Host: n.Name, VTEP: n.VTEP, IP: n.Gateway(), MAC: n.MAC})
 		}
+	}
+	_, rejected := vxlan.Desired(self, targets)
+	for _, gateway := range rejected {
+		delete(known, gateway.Host)
 	}
 
 	endpoints := slices.SortedFunc(slices.Values(r.Endpoints), func(a, b Endpoint) int {
@@ -106,60 +91,11 @@ func Desired(self string, vni int, r Records, fences Fences) (Tables, Refused) {
 			refused.Unowned++
 		case fences.Refuse(owner, p.IP):
 			refused.Fenced++
-		case !claim(p.IP, p.MAC, n):
-			refused.Outdated++
+		default:
+			targets = append(targets, vxlan.Target{Host: n.Name, VTEP: n.VTEP, IP: p.IP, MAC: p.MAC})
 		}
 	}
+	t, rejected := vxlan.Desired(self, targets)
+	refused.Outdated = len(rejected)
 	return t, refused
-}
-
-// Changes transform one state of the kernel's tables into another. Sets are applied
-// before deletes, so that an endpoint that moved is never unreachable in between.
-type Changes struct {
-	SetForward   []Forward // replaces the MAC's previous VTEP
-	SetNeighbor  []Neighbor
-	DropForward  []Forward // may already have been replaced by SetForward
-	DropNeighbor []Neighbor
-}
-
-// A Neighbor is one entry of the device's neighbor table.
-type Neighbor struct {
-	IP  netip.Addr
-	MAC MAC
-}
-
-// Len returns the total number of changes.
-func (c Changes) Len() int {
-	return len(c.SetForward) + len(c.SetNeighbor) + len(c.DropForward) + len(c.DropNeighbor)
-}
-
-// Diff returns the changes that turn have into want, in a deterministic order.
-func Diff(want, have Tables) Changes {
-	var c Changes
-	for f := range want.Forwards {
-		if !have.Forwards[f] {
-			c.SetForward = append(c.SetForward, f)
-		}
-	}
-	for f := range have.Forwards {
-		if !want.Forwards[f] {
-			c.DropForward = append(c.DropForward, f)
-		}
-	}
-	for ip, mac := range want.Neighbors {
-		if m, ok := have.Neighbors[ip]; !ok || m != mac {
-			c.SetNeighbor = append(c.SetNeighbor, Neighbor{ip, mac})
-		}
-	}
-	for ip, mac := range have.Neighbors {
-		if _, ok := want.Neighbors[ip]; !ok {
-			c.DropNeighbor = append(c.DropNeighbor, Neighbor{ip, mac})
-		}
-	}
-	byIP := func(a, b Neighbor) int { return a.IP.Compare(b.IP) }
-	slices.SortFunc(c.SetForward, Forward.Compare)
-	slices.SortFunc(c.DropForward, Forward.Compare)
-	slices.SortFunc(c.SetNeighbor, byIP)
-	slices.SortFunc(c.DropNeighbor, byIP)
-	return c
 }

@@ -53,11 +53,11 @@ func tables(hosts []Node, endpoints ...Endpoint) Tables {
 		vtep[testNode(i).Name] = testNode(i).VTEP
 	}
 	for _, n := range hosts {
-		t.Forwards[Forward{n.MAC, n.VTEP}] = true
+		t.Forwards[Forward{MAC: n.MAC, VTEP: n.VTEP}] = true
 		t.Neighbors[n.Gateway()] = n.MAC
 	}
 	for _, p := range endpoints {
-		t.Forwards[Forward{p.MAC, vtep[p.Node]}] = true
+		t.Forwards[Forward{MAC: p.MAC, VTEP: vtep[p.Node]}] = true
 		t.Neighbors[p.IP] = p.MAC
 	}
 	return t
@@ -189,35 +189,6 @@ func TestDesired(t *testing.T) {
 	}
 }
 
-func TestDiff(t *testing.T) {
-	a, b, c := DeriveMAC("a"), DeriveMAC("b"), DeriveMAC("c")
-	v1, v2 := netip.MustParseAddr("10.250.0.1"), netip.MustParseAddr("10.250.0.2")
-	ip1, ip2, ip3 := netip.MustParseAddr("10.99.0.1"), netip.MustParseAddr("10.99.0.2"), netip.MustParseAddr("10.99.0.3")
-	want := Tables{
-		Forwards:  map[Forward]bool{{a, v1}: true, {b, v2}: true},
-		Neighbors: map[netip.Addr]MAC{ip1: a, ip2: b},
-	}
-	have := Tables{
-		Forwards:  map[Forward]bool{{a, v1}: true, {b, v1}: true, {c, v1}: true},
-		Neighbors: map[netip.Addr]MAC{ip1: c, ip3: b},
-	}
-	got := Diff(want, have)
-	for _, check := range []struct {
-		what      string
-		got, want any
-	}{
-		{"set forwards", got.SetForward, []Forward{{b, v2}}},
-		{"set neighbors", got.SetNeighbor, []Neighbor{{ip1, a}, {ip2, b}}},
-		{"dropped neighbors", got.DropNeighbor, []Neighbor{{ip3, b}}},
-		{"number of dropped forwards", len(got.DropForward), 2},
-		{"length", got.Len(), 6},
-	} {
-		if !reflect.DeepEqual(check.got, check.want) {
-			t.Errorf("%s: %v, want %v", check.what, check.got, check.want)
-		}
-	}
-}
-
 // fakeKernel behaves like a VXLAN device. Setting a forward replaces one existing VTEP
 // of its MAC, and dropping a neighbor ignores the MAC.
 type fakeKernel struct{ Tables }
@@ -241,34 +212,6 @@ func (k fakeKernel) apply(c Changes) {
 	for _, n := range c.DropNeighbor {
 		delete(k.Neighbors, n.IP)
 	}
-}
-
-func genTables(t *rapid.T, name string, hosts int) Tables {
-	tb := NewTables()
-	macs := rapid.SampledFrom([]MAC{DeriveMAC("a"), DeriveMAC("b"), DeriveMAC("c")})
-	for range rapid.IntRange(0, 5).Draw(t, name+" forwards") {
-		f := Forward{macs.Draw(t, "mac"), testNode(rapid.IntRange(1, hosts).Draw(t, "vtep")).VTEP}
-		tb.Forwards[f] = true
-	}
-	for range rapid.IntRange(0, 4).Draw(t, name+" neighbors") {
-		tb.Neighbors[testEndpoint(1, rapid.IntRange(1, 3).Draw(t, "ip"), 1, 0).IP] = macs.Draw(t, "mac")
-	}
-	return tb
-}
-
-// Applying Diff makes a Linux-like kernel match the desired tables from any initial
-// state, provided that each MAC has one desired VTEP.
-func TestDiffMakesTheKernelEqual(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		want, k := genTables(t, "want", 1), fakeKernel{genTables(t, "have", 3)}
-		k.apply(Diff(want, k.Tables))
-		if !reflect.DeepEqual(k.Tables, want) {
-			t.Fatalf("the kernel holds %v, want %v", k.Tables, want)
-		}
-		if c := Diff(want, k.Tables); c.Len() != 0 {
-			t.Fatalf("equal tables differ: %+v", c)
-		}
-	})
 }
 
 // For any records in any order, Desired gives each MAC one VTEP, routes each neighbor
