@@ -43,6 +43,8 @@ nfpms:
         file_info: {mode: 0640} # it may contain a join token; postinstall.sh sets the group
       - src: packaging/systemd/meshkv.service
         dst: /usr/lib/systemd/system/meshkv.service
+      - src: packaging/systemd/meshkv-net.service
+        dst: /usr/lib/systemd/system/meshkv-net.service
       - src: packaging/systemd/meshkv-backup.service
         dst: /usr/lib/systemd/system/meshkv-backup.service
       - src: packaging/systemd/meshkv-backup.timer

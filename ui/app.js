@@ -11,6 +11,7 @@ import { Lag } from './lag.js'
 import { Locks } from './locks.js'
 import { Network } from './network.js'
 import { Nodes } from './nodes.js'
+import { Overlay } from './overlay.js'
 import { problems, Problems } from './problems.js'
 import { Services } from './services.js'
 import { decodePercent, duration, plural } from './text.js'
@@ -86,7 +87,7 @@ function View() {
     case 'services':
       return html`<${Services} name=${decodePercent(keyspace ?? '')} />`
     case 'nodes':
-      return html`<${Nodes} />`
+      return html`<${Nodes} /><${Overlay} />`
   }
   return html`<${Problems} /><${Keyspaces} /><${Network} /><${Lag} />`
 }

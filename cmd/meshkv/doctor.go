@@ -14,29 +14,35 @@ import (
 )
 
 func (a *app) doctorCommand() *cobra.Command {
-	var dir string
+	var dir, netDir string
 	cmd := &cobra.Command{
 		Use:   "doctor [--data-dir DIR]",
 		Short: "Diagnose the cluster and this machine, and suggest fixes",
 		Long: "Query every node, examine this machine, and print each problem with a suggested action. It checks:\n" +
 			doctor.DescribeSubjects() + ".\n" +
+			"On a host of the container network, it also runs the checks of 'meshkv net status'.\n" +
 			"Nodes that cannot be reached directly are queried through the one at --addr. Most checks need admin permission.\n" +
 			"Exit code 0: all is well; 1: something is wrong or could not be checked; 5: no node answers, and only this\n" +
 			"machine was examined.",
 		Example: "  meshkv doctor",
 		Args:    exactArgs(),
-		RunE:    func(cmd *cobra.Command, _ []string) error { return a.doctor(cmd.Context(), dir) },
+		RunE:    func(cmd *cobra.Command, _ []string) error { return a.doctor(cmd.Context(), dir, netDir) },
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the local node, in case that node does not respond")
+	stateDirFlag(cmd, &netDir)
 	return a.clientFlags(cmd)
 }
 
-func (a *app) doctor(ctx context.Context, dir string) error {
+func (a *app) doctor(ctx context.Context, dir, netDir string) error {
 	e, err := doctor.Examine(ctx, doctor.Options{Dialer: a.dialer(), DataDir: dir, DefaultDataDir: a.dataDir})
 	if e == nil {
 		return err
 	}
-	return cmp.Or(a.printFindings(e, doctor.Diagnose(e)), err)
+	findings := doctor.Diagnose(e)
+	if err == nil {
+		findings = append(findings, a.netFindings(ctx, netDir)...)
+	}
+	return cmp.Or(a.printFindings(e, findings), err)
 }
 
 // printFindings prints the findings, or that all is well. If there are problems, it

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -20,7 +21,8 @@ func (a *app) forceLeaveCommand() *cobra.Command {
 		Short: "Remove failed nodes from the cluster",
 		Long: "Mark failed nodes as having left, on all nodes. They no longer count toward write quorums, their ephemeral keys\n" +
 			"are deleted, and their voters are replaced if there is a spare server. A node that returns becomes a member\n" +
-			"again, with all its data. A node that is alive is refused with exit code 2; the other nodes are still removed.",
+			"again, with all its data. A node that is alive is refused with exit code 2; the other nodes are still removed.\n" +
+			"If a node has a subnet of the container network ('meshkv net'), the subnet is freed, which needs a quorum.",
 		Example: "  meshkv force-leave host-3 host-4\n  meshkv force-leave --failed",
 		Args: func(cmd *cobra.Command, args []string) error {
 			switch {
@@ -61,8 +63,12 @@ func (a *app) forceLeaveCommand() *cobra.Command {
 // forceLeave removes the named members. If a member cannot be removed because it is
 // alive or unknown, forceLeave continues with the others. It returns the last error.
 func (a *app) forceLeave(ctx context.Context, c remote.Node, names []string) (last error) {
+	owners, gone := a.subnetOwners(ctx, c), []string(nil)
 	for _, name := range names {
 		err := c.ForceLeave(ctx, name)
+		if slices.Contains(owners, name) && (err == nil || errors.Is(err, client.ErrNotFound)) { // a subnet outlives the reaping of its host
+			gone, err = append(gone, name), nil
+		}
 		if err == nil {
 			if err := a.printDone(map[string]any{"left": name}, name, display.Printable(name)+" was removed"); err != nil {
 				return err
@@ -77,5 +83,5 @@ func (a *app) forceLeave(ctx context.Context, c remote.Node, names []string) (la
 			break // the remaining names would fail in the same way
 		}
 	}
-	return last
+	return errors.Join(last, a.freeSubnets(ctx, c, gone))
 }

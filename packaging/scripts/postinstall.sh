@@ -23,4 +23,5 @@ esac
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload
 	systemctl try-restart meshkv.service
+	systemctl try-restart --no-block meshkv-net.service
 fi

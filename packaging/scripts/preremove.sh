@@ -4,7 +4,7 @@ set -e
 case "$1" in
 remove | 0)
 	if [ -d /run/systemd/system ]; then
-		systemctl disable --now meshkv-backup.timer meshkv.service || true
+		systemctl disable --now meshkv-backup.timer meshkv-net.service meshkv.service || true
 	fi
 	;;
 esac

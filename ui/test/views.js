@@ -77,6 +77,8 @@ try {
   await majority[0].send('PUT', 'local/services/web-2', '{"name":"web","port":8080,"tags":["<b>blue</b>"]}')
   await majority[1].send('PUT', 'local/services/web-3', '{"name":"web","port":8080,"checks":[{"ttl":"1h"}]}')
   await majority[1].send('POST', 'local/checks/service:web-3', '{"status":"critical","output":"the database is unreachable"}')
+  const host = { name: 'host-1', network: { range: '10.42.0.0/16' }, subnet: '10.42.0.0/24', underlay: '192.0.2.1', mtu: 1450, runtime: 'docker', problems: ['<b>DNS</b>'] }
+  await node.send('PUT', 'kv/overlay/hosts/host-1', JSON.stringify(host))
   const session = await node.send('POST', 'session/jobs', '{"ttl":"1h"}')
   await node.send('POST', 'lock/jobs/nightly-backup', JSON.stringify({ session: session.id, value: 'worker-1' }))
   const holder = await waitUntil(async () => (await node.send('GET', 'lock/jobs/nightly-backup')).holders.find((/** @type {Holder} */ h) => h.host && h.since), "the holder's host")
@@ -90,7 +92,10 @@ try {
       await row(page, /^config in sync eventual 3 alive/)
       await row(page, /^jobs healthy strong 3 of 3 voters host-\d 1 server/)
     },
-    'nodes': (page) => row(page, /^host-2 .* 127\.0\.0\.1:\d+ server zone-2 \S+ [\d.]+ (s|min) [\d.]+ MiB [\d.]+ \w+ [\d.]+ \w+$/),
+    'nodes': async (page) => {
+      await row(page, /^host-2 .* 127\.0\.0\.1:\d+ server zone-2 \S+ [\d.]+ (s|min) [\d.]+ MiB [\d.]+ \w+ [\d.]+ \w+$/)
+      await row(page, /^host-1 1 problem <b>DNS<\/b> 10\.42\.0\.0\/24 192\.0\.2\.1 docker 1450$/)
+    },
     'keys/config': async (page) => {
       await page.getByRole('button', { name: 'db/ 1 conflict 2 keys' }).waitFor()
       await page.getByRole('link', { name: 'primary conflict' }).waitFor()

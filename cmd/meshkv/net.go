@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/display"
+	"github.com/meshkv/meshkv/internal/overlay"
+	"github.com/meshkv/meshkv/internal/overlay/engine"
+	"github.com/meshkv/meshkv/internal/overlay/kernel"
+	"github.com/meshkv/meshkv/internal/remote"
+	"github.com/meshkv/meshkv/internal/usererr"
+)
+
+const (
+	// defaultNetDir is the default for --state-dir.
+	defaultNetDir = "/var/lib/meshkv-net"
+	// netTimeout is the default --timeout of the commands that wait for probes or the daemon.
+	netTimeout = 30 * time.Second
+	// subnetLookupTimeout limits how long force-leave looks for subnets.
+	subnetLookupTimeout = 3 * time.Second
+)
+
+func (a *app) netCommand() *cobra.Command {
+	return parentCommand("net", "Connect containers on different hosts (Linux)",
+		a.netInitCommand(), a.netRunCommand(), a.netStatusCommand(), a.netLeaveCommand())
+}
+
+func stateDirFlag(cmd *cobra.Command, dir *string) {
+	cmd.Flags().StringVar(dir, "state-dir", defaultNetDir, "directory in which 'meshkv net run' stores this host's subnet")
+}
+
+// withKernel calls fn with the kernel of this machine. It fails on other systems than Linux.
+func withKernel(fn func(kernel.System) error) error {
+	k, err := kernel.Open()
+	if err != nil {
+		return err
+	}
+	defer k.Close()
+	return fn(k)
+}
+
+// withKernelAndNode combines withKernel and withNode.
+func (a *app) withKernelAndNode(ctx context.Context, fn func(context.Context, kernel.System, remote.Node) error) error {
+	return withKernel(func(k kernel.System) error {
+		return a.withNode(ctx, func(ctx context.Context, c remote.Node) error { return fn(ctx, k, c) })
+	})
+}
+
+// netCatalog returns the service catalog at c, which is a connection from a [remote.Dialer].
+func netCatalog(c remote.Node) client.ServiceCatalog { return client.ServicesOf(c.(client.Caller)) }
+
+func (a *app) netInitCommand() *cobra.Command {
+	var n overlay.Network
+	cmd := &cobra.Command{
+		Use:   "init RANGE",
+		Short: "Create the container network, once per cluster",
+		Long: "Create the container network. Each host that runs 'meshkv net run' receives one subnet of RANGE, which must not\n" +
+			"overlap any network that the hosts use. The command needs a quorum of servers, and can be repeated. It changes\n" +
+			"the settings only while no host has a subnet.",
+		Example: "  meshkv net init 10.42.0.0/16",
+		Args:    exactArgs("RANGE"),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if n.Range, err = netip.ParsePrefix(args[0]); err != nil {
+				return usererr.Usagef("%q is not an address range; use the form 10.42.0.0/16", display.Printable(args[0]))
+			}
+			if err := n.Validate(); err != nil {
+				return err
+			}
+			return a.withKernelAndNode(cmd.Context(), func(ctx context.Context, k kernel.System, c remote.Node) error {
+				if a.useLocalNode { // otherwise this machine need not be one of the hosts
+					if err := k.CheckRange(n.Range); err != nil {
+						return err
+					}
+				}
+				if err := overlay.Init(ctx, c, n); err != nil {
+					return fmt.Errorf("net init: %w", err)
+				}
+				return a.printDone(map[string]any{"network": n, "max_hosts": n.Capacity()}, n.Range.String(),
+					fmt.Sprintf("the network %v has a /%d for each of %d hosts; start 'meshkv net run' on every host", n.Range, n.SubnetBits, n.Capacity()))
+			})
+		},
+	}
+	cmd.Flags().IntVar(&n.SubnetBits, "subnet-bits", overlay.DefaultSubnetBits, "prefix length of each host's subnet")
+	cmd.Flags().IntVar(&n.VNI, "vni", overlay.DefaultVNI, "VXLAN network identifier")
+	cmd.Flags().IntVar(&n.Port, "vxlan-port", overlay.DefaultPort, "UDP port for traffic between containers on different hosts")
+	return a.clientFlags(cmd)
+}
+
+func (a *app) netLeaveCommand() *cobra.Command {
+	var dir string
+	cmd := &cobra.Command{
+		Use:   "leave",
+		Short: "Take this host out of the container network, and free its subnet",
+		Long: "Stop 'meshkv net run', remove the device, routes, firewall rules and runtime network that it created, and free\n" +
+			"the subnet. The node stays in the cluster. Nothing changes if containers still use the network (exit code 4), or\n" +
+			"if the servers have no quorum (5). For a host that is gone, use 'meshkv force-leave'.",
+		Example: "  sudo meshkv net leave",
+		Args:    exactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.withKernelAndNode(cmd.Context(), func(ctx context.Context, k kernel.System, c remote.Node) error {
+				s, err := overlay.LoadState(dir)
+				if err == nil {
+					err = overlay.Leave(ctx, overlay.Options{
+						Cluster: c, Catalog: netCatalog(c), Kernel: k, Runtime: engine.Open(s.Runtime), Dir: dir, Logger: slog.New(slog.DiscardHandler),
+					})
+				}
+				if err != nil {
+					return fmt.Errorf("net leave: %w", err)
+				}
+				return a.printDone(map[string]any{"left": s.Host.Name, "subnet": s.Host.Subnet}, s.Host.Name,
+					display.Printable(s.Host.Name)+" has left the network; 'systemctl disable meshkv-net' keeps it from joining again at boot")
+			})
+		},
+	}
+	stateDirFlag(cmd, &dir)
+	return a.clientFlagsWithTimeout(cmd, netTimeout, "give up after this long; 0 never gives up")
+}
+
+// subnetOwners returns the names that have a subnet of the container network. If that is
+// unknown it only warns, because force-leave must work in a degraded cluster.
+func (a *app) subnetOwners(ctx context.Context, c remote.Node) []string {
+	ctx, cancel := context.WithTimeout(ctx, subnetLookupTimeout)
+	defer cancel()
+	owners, err := overlay.Owners(ctx, c)
+	if err != nil {
+		fmt.Fprintln(a.stderr, "warning: subnets of the container network, if there is one, are not freed:", display.OneLine(err.Error()))
+	}
+	return owners
+}
+
+// freeSubnets frees the subnets of hosts that force-leave has removed.
+func (a *app) freeSubnets(ctx context.Context, c remote.Node, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	list := display.Printable(strings.Join(names, " "))
+	if err := overlay.Remove(ctx, c, names...); err != nil {
+		return fmt.Errorf("the container subnets were not freed; repeat 'meshkv force-leave %s' later: %w", list, err)
+	}
+	fmt.Fprintln(a.stderr, "freed the container subnets of", list)
+	return nil
+}

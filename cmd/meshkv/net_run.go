@@ -1,0 +1,165 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+	"github.com/spf13/cobra"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/agent"
+	"github.com/meshkv/meshkv/internal/display"
+	"github.com/meshkv/meshkv/internal/dns"
+	"github.com/meshkv/meshkv/internal/overlay"
+	"github.com/meshkv/meshkv/internal/overlay/engine"
+	"github.com/meshkv/meshkv/internal/overlay/kernel"
+	"github.com/meshkv/meshkv/internal/remote"
+	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/wait"
+)
+
+const (
+	// agentPollInterval is how often "net run" looks for an agent that is not up yet.
+	agentPollInterval = 200 * time.Millisecond
+	// socketGrace is how long a starting agent may serve its port without its Unix socket.
+	socketGrace = 2 * time.Second
+)
+
+// netRunFlags holds the flags of "net run".
+type netRunFlags struct {
+	dir, underlay       string
+	mtu                 int
+	runtime             overlay.RuntimeSpec
+	domain, datacenter  string
+	forwarders          []string
+	logLevel, logFormat string
+}
+
+func (a *app) netRunCommand() *cobra.Command {
+	var o netRunFlags
+	cmd := &cobra.Command{
+		Use:   "run [--runtime docker|podman|cni]",
+		Short: "Join the container network, and maintain this host's part of it",
+		Long: "Allocate a subnet for this host, create the network 'meshkv' in the container runtime, and keep the routes to the\n" +
+			"other hosts, the firewall rules and the containers' names up to date. Run it as root, beside the host's agent;\n" +
+			"the package has the unit meshkv-net for it.\n" +
+			"Only the first start needs a quorum of servers. Stopping the command keeps the subnet, and containers stay\n" +
+			"connected, but they have no DNS until it runs again. Exit code 4: the subnet now belongs to another host, or the\n" +
+			"range overlaps a route of this host.",
+		Example: "  sudo meshkv net run\n  sudo meshkv net run --runtime cni --underlay wg0",
+		Args:    exactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return withKernel(func(k kernel.System) error { return a.netRun(cmd.Context(), k, o) })
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.runtime.Kind, "runtime", "", "container runtime: docker, podman or cni (default: that of the last run, or the first engine whose socket exists)")
+	f.StringVar(&o.runtime.Path, "runtime-path", "", "socket of Docker or podman, or directory for the CNI configuration (default: the runtime's usual one)")
+	f.StringVar(&o.underlay, "underlay", "", "interface or local IPv4 address at which other hosts reach this one (default: the address that the agent advertises)")
+	f.IntVar(&o.mtu, "mtu", 0, "MTU of the containers (default: 50 below that of the underlay interface)")
+	f.StringVar(&o.domain, "dns-domain", dns.DefaultDomain, "DNS domain under which containers find services and nodes")
+	f.StringVar(&o.datacenter, "datacenter", dns.DefaultDatacenter, "name of the datacenter in DNS names")
+	f.StringSliceVar(&o.forwarders, "dns-forward", nil, "comma-separated IP[:PORT] of the resolvers for other names (default: those in /etc/resolv.conf)")
+	f.StringVar(&o.logLevel, "log-level", "info", "lowest level to log: debug, info, warn or error")
+	f.StringVar(&o.logFormat, "log-format", "text", "log format: text or json")
+	stateDirFlag(cmd, &o.dir)
+	return a.clientFlags(cmd)
+}
+
+func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error {
+	a.signals.ignoreSIGPIPE()
+	log, err := agent.NewLogger(a.stderr, o.logLevel, o.logFormat)
+	if err != nil {
+		return err
+	}
+	resolver := overlay.Resolver{Listen: k.ListenDNS, Domain: o.domain, Datacenter: o.datacenter}
+	if resolver.Forwarders, err = dns.ParseForwarders(o.forwarders); err != nil {
+		return usererr.Usagef("--dns-forward: %v", err)
+	}
+	if err := (dns.Options{Domain: o.domain, Datacenter: o.datacenter}).Validate(); err != nil {
+		return usererr.Usagef("%v", err)
+	}
+	if strings.Contains(a.addr, ",") {
+		return usererr.Usagef("--addr: 'meshkv net run' talks only to this host's agent; pass a single address")
+	}
+	runtime, err := chooseRuntime(o.runtime, o.dir)
+	if err != nil {
+		return err
+	}
+	c, err := a.awaitLocalAgent(ctx, log)
+	if c == nil {
+		return err
+	}
+	defer c.Close()
+	resolver.Catalog = netCatalog(c)
+	return overlay.Run(ctx, overlay.Options{
+		Cluster: c, Catalog: resolver.Catalog, Kernel: k, Runtime: engine.Open(runtime), Dir: o.dir, Logger: log,
+		Underlay: o.underlay, MTU: o.mtu, ServeDNS: resolver.Serve,
+		Ready: func(h overlay.Host) {
+			log.Info("container network is ready", "node", h.Name, "subnet", h.Subnet, "mtu", h.MTU, "usage", netUsage(h))
+			_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // systemd treats a lost message as a slow start
+		},
+	})
+}
+
+// netUsage says how to attach a container to the network on h.
+func netUsage(h overlay.Host) string {
+	if h.Runtime == overlay.CNI {
+		return fmt.Sprintf("use the CNI network %s, with the name server %v", overlay.NetworkName, h.Gateway())
+	}
+	return fmt.Sprintf("%s run --network %s --dns %v --name NAME IMAGE", h.Runtime, overlay.NetworkName, h.Gateway())
+}
+
+// awaitLocalAgent connects to the agent, and waits for it if necessary. It returns nil
+// and no error if ctx is done first.
+func (a *app) awaitLocalAgent(ctx context.Context, log *slog.Logger) (remote.Node, error) {
+	var deniedFor time.Duration
+	for first := true; ; first = false {
+		c, err := a.dialer().Connect(ctx)
+		if err == nil {
+			if _, err = c.Status(ctx); err == nil {
+				return c, nil
+			}
+			c.Close()
+		}
+		switch {
+		case ctx.Err() != nil:
+			return nil, nil
+		case errors.Is(err, client.ErrDenied) && a.useLocalNode && deniedFor < socketGrace:
+			deniedFor += agentPollInterval
+		case exitCode(ctx, err) != codeUnavailable && exitCode(ctx, err) != codeTimeout:
+			return nil, err
+		case first:
+			log.Info("waiting for the agent", "err", err)
+		}
+		_ = wait.Sleep(ctx, agentPollInterval) // the next round checks ctx
+		a.preferSocket()
+	}
+}
+
+// chooseRuntime completes the runtime that the flags select, from the stored state or by
+// detection.
+func chooseRuntime(flags overlay.RuntimeSpec, dir string) (overlay.RuntimeSpec, error) {
+	s, err := overlay.LoadState(dir)
+	if err != nil && !errors.Is(err, overlay.ErrNotJoined) {
+		return flags, err
+	}
+	spec := overlay.RuntimeSpec{Kind: cmp.Or(flags.Kind, s.Runtime.Kind, engine.Detect()), Path: flags.Path}
+	switch {
+	case spec.Kind == "":
+		return spec, usererr.Usagef("found neither Docker's nor podman's socket; start one with 'systemctl start docker' or 'systemctl start podman.socket', or pass --runtime cni")
+	case engine.DefaultPath(spec.Kind) == "":
+		return spec, usererr.Usagef("--runtime %q: the runtimes are docker, podman and cni", display.Printable(spec.Kind))
+	case spec.Kind == s.Runtime.Kind:
+		spec.Path = cmp.Or(spec.Path, s.Runtime.Path)
+	}
+	spec.Path, err = filepath.Abs(strings.TrimPrefix(cmp.Or(spec.Path, engine.DefaultPath(spec.Kind)), "unix://"))
+	return spec, err
+}

@@ -1,0 +1,126 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshkv/meshkv/internal/display"
+	"github.com/meshkv/meshkv/internal/doctor"
+	"github.com/meshkv/meshkv/internal/overlay"
+	"github.com/meshkv/meshkv/internal/overlay/kernel"
+	"github.com/meshkv/meshkv/internal/remote"
+)
+
+func (a *app) netStatusCommand() *cobra.Command {
+	var dir string
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "List the hosts of the container network, and test the path to each",
+		Long: "List the hosts and their subnets. On a host of the network, also send packets that fill the MTU to every other\n" +
+			"host and to its containers, and name the cause of each failure. The command needs no quorum.\n" +
+			"Exit code 0: no problem was found; 1: there are problems; 3: no host has joined.",
+		Example: "  sudo meshkv net status",
+		Args:    exactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.withKernelAndNode(cmd.Context(), func(ctx context.Context, _ kernel.System, c remote.Node) error {
+				r, err := examineNet(ctx, c, dir)
+				if err != nil {
+					return fmt.Errorf("net status: %w", err)
+				}
+				if len(r.Hosts) == 0 && r.Self == "" {
+					return fmt.Errorf("%w, and no other host is: run 'meshkv net init RANGE' once, and 'meshkv net run' on every host", overlay.ErrNotJoined)
+				}
+				return a.printNetReport(r)
+			})
+		},
+	}
+	stateDirFlag(cmd, &dir)
+	return a.clientFlagsWithTimeout(cmd, netTimeout, "give up after this long; 0 never gives up")
+}
+
+// examineNet diagnoses the container network. It sends probes if dir holds a subnet.
+func examineNet(ctx context.Context, c remote.Node, dir string) (r overlay.Report, err error) {
+	s, err := overlay.LoadState(dir)
+	if errors.Is(err, overlay.ErrNotJoined) {
+		return overlay.Examine(ctx, overlay.ExamineOptions{Cluster: c})
+	} else if err != nil {
+		return r, err
+	}
+	err = withKernel(func(k kernel.System) error {
+		running, err := overlay.Running(k, dir)
+		if err == nil {
+			r, err = overlay.Examine(ctx, overlay.ExamineOptions{Cluster: c, Catalog: netCatalog(c), Local: &s, Running: running, Prober: k})
+		}
+		return err
+	})
+	return r, err
+}
+
+// netFindings returns the problems of the container network for "meshkv doctor". It returns
+// none if the cluster has no such network.
+func (a *app) netFindings(ctx context.Context, dir string) (findings []doctor.Finding) {
+	var r overlay.Report
+	err := a.withNode(ctx, func(ctx context.Context, c remote.Node) (err error) {
+		r, err = examineNet(ctx, c, dir)
+		return err
+	})
+	for _, p := range r.Problems {
+		findings = append(findings, doctor.Finding{Kind: p.Kind, Nodes: []string{p.Host}, Problem: p.Problem, Action: p.Action})
+	}
+	if _, stateErr := overlay.LoadState(dir); err != nil && !errors.Is(stateErr, overlay.ErrNotJoined) {
+		findings = append(findings, doctor.Finding{
+			Kind: overlay.KindDaemon, Nodes: []string{}, Problem: "the container network was not fully checked: " + display.OneLine(err.Error()), Action: "run 'sudo meshkv net status'",
+		})
+	}
+	return findings
+}
+
+func (a *app) printNetReport(r overlay.Report) (err error) {
+	switch a.output {
+	case formatJSON:
+		err = a.printJSON(r)
+	case formatRaw:
+		for _, h := range r.Hosts {
+			fmt.Fprintf(a.stdout, "%s\t%v\t%v\t%s\t%s\n", display.Printable(h.Name), h.Subnet, h.Gateway(), h.Agent, h.Probe)
+		}
+	default:
+		err = a.printNetTable(r)
+	}
+	if err == nil && len(r.Problems) > 0 {
+		return errSilent
+	}
+	return err
+}
+
+func (a *app) printNetTable(r overlay.Report) error {
+	usage := "this machine is not a host of the network, so no path was tested"
+	table := display.NewTable(a.stdout, "HOST", "SUBNET", "UNDERLAY", "MTU", "RUNTIME", "AGENT", "PATH")
+	for _, h := range r.Hosts {
+		path := cmp.Or(strings.TrimPrefix(h.Probe, "net-"), "-")
+		switch h.Probe {
+		case "self":
+			usage = "to attach a container: " + netUsage(h.Host)
+		case "ok":
+			path = fmt.Sprintf("ok, %.2f ms", h.RTT)
+		case "":
+		default:
+			path += " problem"
+		}
+		table.Row(display.Printable(h.Name), h.Subnet.String(), h.Underlay.String(), display.Int(h.MTU), display.Printable(h.Runtime), string(h.Agent), path)
+	}
+	if err := table.Flush(); err != nil {
+		return err
+	}
+	for _, p := range r.Problems {
+		fmt.Fprintf(a.stdout, "%s\n  -> %s\n", display.Printable(p.Problem), display.Printable(p.Action))
+	}
+	if len(r.Problems) == 0 {
+		fmt.Fprintln(a.stderr, display.Printable(usage))
+	}
+	return nil
+}
