@@ -1,0 +1,116 @@
+//go:build linux && integration
+
+package containers
+
+import (
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/overlay"
+)
+
+// rounds is the number of measurements whose median a benchmark reports.
+const rounds = 5
+
+func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
+
+// BenchmarkJoin measures the time from the start of "net run" on a new host until nine
+// others route to it. Run it with -benchtime 1x.
+func BenchmarkJoin(b *testing.B) {
+	need(b)
+	s := newSite(b)
+	for i := range 10 {
+		s.add(fmt.Sprint("h", i), overlay.CNI)
+	}
+	s.hosts[0].run("meshkv", "net", "init", testRange)
+	others, newcomer := s.hosts[:9], s.hosts[9]
+	for _, h := range others {
+		h.startDaemon()
+	}
+	var millis []float64
+	for range rounds {
+		awaitHealthy(b, others...)
+		start := time.Now()
+		newcomer.startDaemon()
+		for _, h := range others {
+			for t, _ := h.tables(); len(t.Routes) < len(others); t, _ = h.tables() {
+				if time.Sleep(time.Millisecond); time.Since(start) > awaitTimeout {
+					b.Fatalf("%s has no route to the new host", h.name)
+				}
+			}
+		}
+		millis = append(millis, time.Since(start).Seconds()*1000)
+		newcomer.run("meshkv", "net", "leave")
+	}
+	b.ReportMetric(median(millis), "ms")
+	b.ReportMetric(slices.Max(millis), "max-ms")
+	b.ReportMetric(0, "ns/op")
+}
+
+// manualScript builds by hand what "net run" builds: a routed VXLAN, and masquerading for
+// the outside. Its arguments are the numbers of this host and of the other one, and their
+// underlay addresses.
+const manualScript = `ip link add vx address 02:00:00:00:00:0$1 mtu 1450 type vxlan id 42 dstport 4789 local $3 nolearning udpcsum
+ip addr add 10.43.$1.0/32 dev vx
+ip link set vx up
+ip route add 10.43.$2.0/24 via 10.43.$2.0 dev vx onlink
+ip neigh add 10.43.$2.0 lladdr 02:00:00:00:00:0$2 dev vx nud permanent
+bridge fdb add 02:00:00:00:00:0$2 dev vx dst $4
+iptables -t nat -A POSTROUTING -s 10.43.$1.0/24 ! -d 10.43.0.0/16 -j MASQUERADE
+echo 1 >/proc/sys/net/ipv4/ip_forward`
+
+// BenchmarkThroughput alternates between TCP over "meshkv net" and over the same VXLAN
+// made by hand. Run it with -benchtime 1x.
+func BenchmarkThroughput(b *testing.B) {
+	need(b)
+	s := newSite(b)
+	var ends [4]netlab.Namespace
+	var addrs [4]netip.Addr
+	for i := range ends {
+		s.add(fmt.Sprint("h", i), overlay.CNI)
+	}
+	s.hosts[0].run("meshkv", "net", "init", testRange)
+	for i, h := range s.hosts {
+		bridge := netip.AddrFrom4([4]byte{10, 43, byte(i), 1})
+		if i < 2 {
+			h.startDaemon()
+			bridge = h.record().Gateway()
+		} else {
+			h.run("sh", "-ec", manualScript, "sh", fmt.Sprint(i), fmt.Sprint(i^1), h.addr.String(), s.hosts[i^1].addr.String())
+		}
+		h.run("sh", "-ec", fmt.Sprintf("ip link add %s up type bridge; ip addr add %v/24 dev %[1]s", overlay.BridgeName, bridge))
+		ends[i], addrs[i] = newNamespace(), bridge.Next()
+		must(b, ends[i].Create())
+		must(b, netlab.Plug(h.ns, overlay.BridgeName, netlab.Port{Name: "veth", Inside: ends[i], Link: "eth0", Addr: netip.PrefixFrom(addrs[i], 24), MTU: overlayMTU, Gateway: bridge}))
+	}
+	awaitHealthy(b, s.hosts[:2]...)
+
+	const duration = 3 * time.Second
+	gigabits := func(from int) float64 {
+		client, server := connect(b, ends[from], ends[from+1], addrs[from+1])
+		go func() {
+			client.SetDeadline(time.Now().Add(duration))
+			for buf, err := make([]byte, 128<<10), error(nil); err == nil; {
+				_, err = client.Write(buf)
+			}
+			client.Close()
+		}()
+		start := time.Now()
+		n, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, struct{ io.Reader }{server}, make([]byte, 128<<10)) // the wrappers make it use the buffer
+		must(b, err)
+		return float64(n) * 8 / 1e9 / time.Since(start).Seconds()
+	}
+	var ours, manual []float64
+	for range rounds {
+		ours, manual = append(ours, gigabits(0)), append(manual, gigabits(2))
+	}
+	b.Logf("Gbit/s: meshkv %.2f, by hand %.2f", ours, manual)
+	b.ReportMetric(median(ours), "Gbit/s")
+	b.ReportMetric(median(manual), "manual-Gbit/s")
+	b.ReportMetric(0, "ns/op")
+}

@@ -1,0 +1,101 @@
+//go:build linux && integration
+
+package containers
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/jepsen/process"
+)
+
+// cgroupEnv names the parent cgroup of all containers. It is set only in the isolated process.
+const cgroupEnv = "MESHKV_TEST_CGROUP"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(cgroupEnv) == "" {
+		if err := netlab.Probe(nil); err != nil {
+			fmt.Println("SKIPPED, NOT TESTED:", err)
+			return
+		}
+		os.Exit(runIsolated())
+	}
+	for _, err := range []error{
+		unix.Mount("", "/", "", unix.MS_PRIVATE|unix.MS_REC, ""),
+		unix.Mount("proc", "/proc", "proc", 0, ""),
+		unix.Mount("tmpfs", "/run", "tmpfs", 0, ""),
+	} {
+		if err != nil {
+			log.Fatalf("isolate the tests: %v", err)
+		}
+	}
+	m.Run()
+}
+
+// runIsolated runs the tests as the first process of new namespaces. When that process
+// exits, the kernel ends everything that the tests have started.
+func runIsolated() int {
+	dir, err := os.MkdirTemp("", "meshkv-containers-")
+	if err != nil {
+		log.Print(err)
+		return 1
+	}
+	defer os.RemoveAll(dir)
+	binary := os.Getenv("MESHKV")
+	if binary == "" {
+		if binary, err = process.Build(context.Background(), dir, ""); err != nil {
+			log.Print(err)
+			return 1
+		}
+	}
+	cgroup := filepath.Base(dir)
+	defer removeCgroups(cgroup)
+	runtime.LockOSThread() // Pdeathsig follows the thread
+	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
+	cmd.Env = append(os.Environ(), cgroupEnv+"=/"+cgroup, "MESHKV="+binary, "TMPDIR="+dir)
+	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID, Pdeathsig: unix.SIGKILL}
+	if err := cmd.Run(); err != nil {
+		log.Print(err)
+		return 1
+	}
+	return 0
+}
+
+// removeCgroups removes the named cgroup and its descendants from every hierarchy.
+func removeCgroups(name string) {
+	roots, _ := filepath.Glob("/sys/fs/cgroup/*/" + name)
+	var dirs []string
+	for _, root := range append(roots, "/sys/fs/cgroup/"+name) {
+		filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+			if err == nil && d.IsDir() {
+				dirs = append(dirs, path)
+			}
+			return nil
+		})
+	}
+	for _, dir := range slices.Backward(dirs) {
+		os.Remove(dir)
+	}
+}
+
+func need(t testing.TB, programs ...string) {
+	t.Helper()
+	for _, program := range append(programs, "nsenter", "ip", "iptables", "nft") {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skipf("SKIPPED, NOT TESTED: %s is missing; .ci/tools installs it", program)
+		}
+	}
+}
