@@ -223,7 +223,7 @@ func nested(depth int) *Txn {
 }
 
 func TestTxnCheck(t *testing.T) {
-	long := string(make([]byte, MaxKey+1))
+	long := string(make([]byte, MaxStrongKey+1))
 	put := TxnOp{Put: &TxnPut{Key: "k"}}
 	equal := Compare{Key: "k", Target: TargetMod, Relation: Equal}
 	for _, tt := range []struct {

@@ -472,7 +472,7 @@ func TestInvalidArguments(t *testing.T) {
 			"a lock without name":           lock("", nil),
 			"a lock with a long name":       lock(strings.Repeat("x", 1025), nil),
 			"a short TTL":                   lock("l", &client.LockOptions{TTL: time.Millisecond}),
-			"a long TTL":                    session(25 * time.Hour),
+			"a long TTL":                    session(client.MaxLeaseTTL + time.Second),
 			"a negative TTL":                session(-time.Second),
 			"a long delay":                  lock("l", &client.LockOptions{Delay: 25 * time.Hour}),
 			"a session and a TTL":           lock("l", &client.LockOptions{Session: foreign, TTL: time.Minute}),

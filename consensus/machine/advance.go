@@ -32,7 +32,13 @@ func (a *Advance) apply(m *Machine, res *Result) {
 		return
 	}
 	m.token = max(m.token, Token(a.Floor))
-	m.leaseOffset = max(m.nextLeaseID(), uint64(m.token)) - m.applied
+	next := m.nextLeaseID()
+	if m.level >= ProgramLevel {
+		// Raise may have started the lease IDs from a clock that was ahead, and so above
+		// Floor. Skip the IDs that the lost commands may have used.
+		next += RevisionsPerEpoch
+	}
+	m.leaseOffset = max(next, uint64(m.token)) - m.applied
 	m.level, m.floor = max(m.level, floorLevel), a.Floor
 	m.revision = max(m.revision, Revision(a.Floor)) + 1
 	(&Compact{Revision: m.revision}).apply(m, res)

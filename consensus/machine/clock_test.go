@@ -183,6 +183,20 @@ func TestLeaseIDsDoNotRepeatAfterAWipe(t *testing.T) {
 	}
 }
 
+// A recovery loses a grant. The lease IDs are already above the new floor, because they started
+// from a clock that was ahead.
+func TestLeaseIDsDoNotRepeatAfterARecovery(t *testing.T) {
+	r, now := newReplicaPair(t), Time{Clock: 1}
+	r.command(Command{Wall: 1_900_000_000_000, Body: &Raise{ProgramLevel}})
+	survivor := &replicaPair{t: t, m: restored(t, r.m.View()), twin: restored(t, r.m.View()), index: r.index}
+	r.at(now, &Tick{})
+	lost := r.at(now, &Grant{TTL: MinTTL}).Lease
+	survivor.must(&Advance{1_800_000_000_000_000})
+	if id := survivor.at(now, &Grant{TTL: MinTTL}).Lease; id <= lost {
+		t.Fatalf("lease ID %d follows %d", id, lost)
+	}
+}
+
 // The stored snapshots were written by the state machine of the previous formats, from the
 // function populated. They must be read and written unchanged, and survive a Raise.
 func TestSnapshotsOfEarlierFormats(t *testing.T) {

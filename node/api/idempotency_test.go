@@ -53,11 +53,11 @@ func TestRequestIDsInAnyOrder(t *testing.T) {
 	})
 }
 
-// A retried put with a TTL takes effect once, so its entry is bound to a single
-// session.
+// A retried put with a TTL takes effect once. Before the upgrade, its entry is therefore
+// bound to a single session.
 func TestPutOnceWithTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, addr := start(t, newStrongCluster(t), Options{})
+		_, addr := start(t, newClusterBeforeUpgrade(t), Options{})
 		run(t, addr, []step{
 			{"PUT", "/v1/kv/s/a?request-id=r&ttl=1h", "1", 200, `"version":"2"`},
 			{"PUT", "/v1/kv/s/a", "2", 200, `"version":"3"`},

@@ -29,7 +29,7 @@ func TestStrongOverHTTP(t *testing.T) {
 			{"POST", "/v1/session/s", "", 200, `"ttl":"15s"`},
 			{"POST", "/v1/session/s?request-id=one", "", 200, `"id":"5"`},
 			{"POST", "/v1/session/s?request-id=one", "", 200, `"id":"5"`},
-			{"POST", "/v1/session/s", `{"ttl":"1ms"}`, 400, `from 1s to 24h`},
+			{"POST", "/v1/session/s", `{"ttl":"1ms"}`, 400, `from 1s to`},
 			{"POST", "/v1/session/s", `{"ttl":15}`, 400, `must be a string such as`},
 			{"POST", "/v1/session/s", `{"tll":"15s"}`, 400, `unknown field`},
 			{"POST", "/v1/session/s", `{} {}`, 400, `more than one`},
@@ -139,7 +139,7 @@ func TestStrongOverHTTP(t *testing.T) {
 			{"POST", "/v1/txn/s", `{"then":[{"get":{"key":"a","revision":99}}]}`, 400, `"code":"future_revision"`},
 			{"POST", "/v1/txn/s", `{"then":[{}]}`, 400, `exactly one of`},
 			{"POST", "/v1/txn/s", `{"then":[{"put":{"key":"a","value":""},"get":{"key":"a"}}]}`, 400, `exactly one of`},
-			{"POST", "/v1/txn/s", `{"then":[{"put":{"value":"a"}}]}`, 400, `1 to 1024 bytes`},
+			{"POST", "/v1/txn/s", `{"then":[{"put":{"value":"a"}}]}`, 400, `1 to 16384 bytes`},
 			{"POST", "/v1/txn/s", `{"then":[{"get":{"prefix":"a","key":"b"}}]}`, 400, `cannot be combined`},
 			{"POST", "/v1/txn/s", `{"compare":[{"key":"a","target":"size","value":1}]}`, 400, `target must be`},
 			{"POST", "/v1/txn/s", `{"compare":[{"key":"a","target":"mod","op":">=","value":1}]}`, 400, `op must be`},
@@ -175,7 +175,7 @@ func TestStrongOverHTTP(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				_, addr := start(t, newStrongCluster(t), Options{})
+				_, addr := start(t, newClusterBeforeUpgrade(t), Options{})
 				run(t, addr, steps)
 			})
 		})
@@ -277,7 +277,7 @@ func TestStrongOutcomes(t *testing.T) {
 
 func TestElectionWatchOverHTTP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newStrongCluster(t)
+		b := newClusterBeforeUpgrade(t)
 		s, addr := start(t, b, Options{Heartbeat: 200 * time.Millisecond})
 		run(t, addr, []step{{"POST", "/v1/session/s", "", 200, `"id":"1"`}})
 		resp, lines := streamLines(t, addr, "/v1/election/s/a/e/watch")
@@ -314,7 +314,7 @@ func TestElectionWatchOverHTTP(t *testing.T) {
 // behind if its client disconnects or the server shuts down.
 func TestLockWaitsOverHTTP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newStrongCluster(t)
+		b := newClusterBeforeUpgrade(t)
 		s, addr := start(t, b, Options{Timeout: 50 * time.Millisecond}) // a request's wait is added to this timeout
 		run(t, addr, []step{
 			{"POST", "/v1/session/s", `{"ttl":"1h"}`, 200, `"id":"1"`}, {"POST", "/v1/session/s", `{"ttl":"1h"}`, 200, `"id":"2"`},
