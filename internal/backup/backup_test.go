@@ -189,3 +189,16 @@ func FuzzRead(f *testing.F) {
 		}
 	})
 }
+
+// Format 3 only gave unused fields a meaning, so a format 2 file differs in its first line alone.
+func TestFormat2IsRead(t *testing.T) {
+	current := sampleBackup(t)
+	want, err := Read(bytes.NewReader(current))
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := Read(bytes.NewReader(append([]byte("meshkv-backup/2\n"), current[len(Format):]...)))
+	if err != nil || got.Count != want.Count {
+		t.Fatalf("got %+v, %v, want %+v", got, err, want.Count)
+	}
+}

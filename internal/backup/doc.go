@@ -1,6 +1,6 @@
 // Package backup implements the file format of "meshkv backup".
 //
-// A file starts with the line "meshkv-backup/2", followed by frames as in the native protocol
+// A file starts with the line "meshkv-backup/3", followed by frames as in the native protocol
 // (package client/wire). A frame has a 4-byte big-endian header, whose lower 24 bits are the payload
 // length and whose first byte is the complement of the XOR of the other three; the CRC-32C of header
 // and payload, 4 bytes, big-endian; and the payload. The payload is a msgpack array of the frame's
@@ -11,14 +11,16 @@
 //	2  keyspace  JSON: name, mode and settings. Changes, pools and an end follow
 //	3  changes   msgpack array, sorted by key. Each change is an array of verb, key, path, value, n,
 //	             bound, to, ttl, ephemeral and, optionally, the expiry in Unix nanoseconds. Verbs are
-//	             numbered from 1, in the order of docs/http.md for /v1/update
+//	             numbered from 1, in the order of docs/http.md for /v1/update. A strong keyspace
+//	             has only puts, whose n and bound are the key's flags and lock index
 //	4  end       JSON: the number of keys and changes in the keyspace
 //	5  last      JSON: the totals. Without this frame the file is truncated
 //	6  pool      JSON: a pool and some of its blocks; a large pool takes several frames
 //	7  missing   JSON: a keyspace that could not be saved. It replaces the end of an open keyspace
 //	8  security  the records of a client.SecurityPage
 //
-// Format 1, written by version 0.2, has only kinds 1 to 5 and is still read.
+// The earlier formats are still read. In format 2, the keys of a strong keyspace have no expiry and
+// no metadata, and at most 1 KiB. Format 1, written by version 0.2, also has only kinds 1 to 5.
 //
 // Applying a keyspace's changes recreates its keys. A frame of changes fits into one Update, unless a
 // single value is larger. A reader rejects unknown kinds, because it could not restore them.
@@ -31,9 +33,10 @@ import (
 )
 
 // Format is the first line of every new file. Its number changes when older versions cannot read the file.
-const Format = "meshkv-backup/2\n"
+const Format = "meshkv-backup/3\n"
 
-const format1 = "meshkv-backup/1\n"
+// readable lists the first lines of the files that Read accepts. All have the same length.
+var readable = [...]string{Format, "meshkv-backup/2\n", "meshkv-backup/1\n"}
 
 // Frame kinds. The numbers are part of the file format, so add new kinds only at the
 // end.

@@ -126,9 +126,9 @@ func Read(r io.ReaderAt) (*File, error) {
 	magic := make([]byte, len(Format))
 	if n, err := r.ReadAt(magic, 0); err != nil && err != io.EOF {
 		return nil, err
-	} else if n < len(Format) && (strings.HasPrefix(Format, string(magic[:n])) || strings.HasPrefix(format1, string(magic[:n]))) {
+	} else if n < len(Format) && slices.ContainsFunc(readable[:], func(line string) bool { return strings.HasPrefix(line, string(magic[:n])) }) {
 		return nil, &CorruptionError{At: int64(n), Reason: errTruncated.Error()}
-	} else if string(magic[:n]) != Format && string(magic[:n]) != format1 {
+	} else if !slices.Contains(readable[:], string(magic[:n])) {
 		if version := anyFormat.Find(magic[:n]); version != nil {
 			return nil, fmt.Errorf("the backup's format is %s, which this version of meshkv cannot read", version)
 		}
@@ -258,7 +258,11 @@ func (s *verifier) changes(body []byte) error {
 	if err != nil {
 		return err
 	}
-	if err := client.CheckChanges(changes); err != nil && !errors.Is(err, client.ErrUpdateSize) { // ignore the size limit of an update, because values of strong keyspaces may be larger
+	check := client.CheckChanges
+	if s.part.Keyspace.Mode == client.StrongMode {
+		check = checkStrong
+	}
+	if err := check(changes); err != nil && !errors.Is(err, client.ErrUpdateSize) { // a single value may exceed the size limit of an update
 		return err
 	}
 	for i := range changes {

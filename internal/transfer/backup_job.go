@@ -261,7 +261,7 @@ func (j *backupJob) saveStrong(ctx context.Context, info *client.KeyspaceInfo, s
 		}
 		k.Revision, o.Revision = at.Revision, at.Revision
 	}
-	if err := j.saveKeys(k, info, strongContents(ctx, s, &o)); err != nil {
+	if err := j.saveKeys(k, info, j.strongContents(ctx, s, &o)); err != nil {
 		return err
 	}
 	saved.Stale, saved.PoolsUnknown = k.Stale, !src.hasPools
@@ -328,33 +328,6 @@ func allocations(ctx context.Context, c remote.Node, keyspace, pool string, from
 			if len(r.Allocations) == 0 || from == 0 { // the cursor overflows to 0 if a block ends at the largest integer
 				return
 			}
-		}
-	}
-}
-
-// strongContents yields the keys of a strong keyspace as encoded chunks, in the format
-// of client.PackedContents.
-func strongContents(ctx context.Context, s client.Strong, o *client.ListOptions) iter.Seq2[[]byte, error] {
-	return func(yield func([]byte, error) bool) {
-		var (
-			p      client.Portion
-			packed []byte
-		)
-		for e, err := range s.List(ctx, "", o) {
-			if err != nil {
-				yield(nil, err)
-				return
-			}
-			if c := (client.Change{Verb: client.VerbPut, Key: e.Key, Value: e.Value, Ephemeral: e.Ephemeral}); !p.Add(c) {
-				packed = p.AppendTo(packed[:0])
-				if !yield(packed, nil) {
-					return
-				}
-				p.Add(c)
-			}
-		}
-		if !p.Empty() {
-			yield(p.AppendTo(packed[:0]), nil)
 		}
 	}
 }

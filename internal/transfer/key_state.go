@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
 )
 
 // A keyState is the contents of a key, expressed as the changes that would recreate the
@@ -84,7 +85,12 @@ func (k *keyState) add(c client.Change, expires time.Time, ephemeral bool) {
 		return
 	}
 	c.Key, c.Expires = k.key, expires
-	k.changes = append(k.changes, keyChange{Change: c})
+	p := keyChange{Change: c}
+	if c.Verb == client.VerbPut { // only the backup of a strong keyspace has metadata
+		p.flags, _ = backup.Metadata(&c)
+		p.N = 0
+	}
+	k.changes = append(k.changes, p)
 }
 
 // groupByKey groups chunks of changes, as stored in a backup or returned by

@@ -168,7 +168,7 @@ func (m *merger) apply(ctx context.Context, changes []client.Change) error {
 		_, err := m.ks.Update(ctx, changes, &client.UpdateOptions{Override: m.override})
 		return err
 	}
-	if len(m.flags) > 0 || slices.ContainsFunc(changes, func(c client.Change) bool { return !c.Expires.IsZero() }) {
+	if len(m.flags) > 0 || slices.ContainsFunc(changes, func(c client.Change) bool { return !c.Expires.IsZero() || c.N != 0 || c.Bound != 0 }) {
 		return m.applyProgram(ctx, changes)
 	}
 	var txn client.Txn

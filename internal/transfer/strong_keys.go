@@ -1,10 +1,12 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"iter"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/program"
 )
 
@@ -87,7 +89,8 @@ func checkStrongFeatures(ctx context.Context, c *target, f *section) error {
 func (m *merger) applyProgram(ctx context.Context, changes []client.Change) error {
 	steps := make([]program.Step, len(changes))
 	for i, c := range changes {
-		steps[i] = program.Step{Op: program.OpSet, Key: c.Key, Value: c.Value, Flags: m.flags[c.Key]}
+		flags, lockIndex := backup.Metadata(&c) // zero unless c comes from a backup
+		steps[i] = program.Step{Op: program.OpSet, Key: c.Key, Value: c.Value, Flags: cmp.Or(m.flags[c.Key], flags), LockIndex: lockIndex}
 		if c.Verb == client.VerbDelete {
 			steps[i] = program.Step{Op: program.OpDelete, Key: c.Key}
 		} else if !c.Expires.IsZero() {
