@@ -35,7 +35,6 @@ func (a *app) addCommands(root *cobra.Command) {
 		a.counterCommand(), a.setCommand(), a.mapCommand(), a.flagCommand(), a.logCommand(), a.boundedCommand(), a.updateCommand())
 	add("data", "Back up and move data", a.backupCommand(), a.restoreCommand(), a.exportCommand(), a.importCommand(), a.copyRedisCommand())
 	add("net", "Connect containers", a.netCommand())
-	add("data", "Back up and move data", a.backupCommand(), a.restoreCommand(), a.exportCommand(), a.importCommand())
 	add("cluster", "Change a cluster",
 		a.joinTokenCommand(), a.leaveCommand(), a.forceLeaveCommand(), a.votersCommand(), a.decommissionCommand(), a.reloadCommand(), a.recoverCommand())
 	add("security", "Control access", a.tokenCommand(), a.certCommand(), a.revokeCommand(), a.caCommand())
