@@ -100,7 +100,8 @@ func (k *Keyspace) markKey(key string, nowMs int64) {
 
 // setsDeadlines reports whether other cells of c's key may expire when c does.
 func (k *Keyspace) setsDeadlines(c *crdt.Cell) bool {
-	return (c.Kind == crdt.KindExpiry || c.Kind == crdt.KindRegister) && k.resolutions.get(c.Key) != nil
+	sets := c.Kind == crdt.KindExpiry || c.Kind == crdt.KindRegister || c.Kind == crdt.KindCounter // a counter cell may be the base of increments
+	return sets && k.resolutions.get(c.Key) != nil
 }
 
 // reevaluate publishes the visibility at nowMs of c, and of the cells that depend on it.
@@ -128,7 +129,7 @@ func (k *Keyspace) garbageOf(c *crdt.Cell) (dots []crdt.Dot, again bool) {
 	if !expired(c) {
 		return nil, false // an expiry cell has extended c's life, and c will go with that cell
 	}
-	if k.setsDeadlines(c) {
+	if k.setsDeadlines(c) && c.Kind != crdt.KindCounter { // increments without a base stay hidden
 		for other := range k.index.Ascend(c.Key, "") {
 			// A register waits only for older cells, so two cells never wait for each other.
 			if other.Kind != crdt.KindExpiry && expired(other) && (other.Kind == crdt.KindCounter || other.Compare(c) < 0) {

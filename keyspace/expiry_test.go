@@ -123,8 +123,9 @@ func randomChange(r *rand.Rand) client.Change {
 // Whatever two replicas do to keys and their expiries, every way of reading a replica
 // gives the same answer, the replicas converge, and expired keys leave no cell behind.
 func TestExpiryAgreesEverywhere(t *testing.T) {
+	first := tier.Seed(t)
 	for i := range uint64(tier.Size(25, 1000)) {
-		seed := tier.Seed(t) + i
+		seed := first + i
 		synctest.Test(t, func(t *testing.T) {
 			defer func() {
 				if t.Failed() {
@@ -238,6 +239,19 @@ func TestOrphanedExpiryIsCollected(t *testing.T) {
 	p.check("after the conflict", map[string]string{"deleted": "", "replaced": "w"})
 	if n := p.a.index.Len(); n != 1 {
 		t.Errorf("%d cells remain, want 1", n)
+	}
+}
+
+// Increments expire with their base, even if its expiry cell is gone.
+func TestIncrementsExpireWithTheirBase(t *testing.T) {
+	p := timedPair(t)
+	update(t, p.a, client.Change{Verb: client.VerbCounterAdd, Key: "k", N: 1}, expireIn("k", 2*time.Second))
+	p.run(time.Second)
+	update(t, p.a, client.Change{Verb: client.VerbDelete, Key: "k"})
+	update(t, p.b, client.Change{Verb: client.VerbIncrement, Key: "k", N: 1})
+	p.run(2 * time.Second)
+	if info, err := p.a.Info(t.Context()); err != nil || info.Keys != 0 {
+		t.Errorf("Info counts %d keys, %v; want 0", info.Keys, err)
 	}
 }
 
