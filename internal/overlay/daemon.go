@@ -28,6 +28,8 @@ const (
 	confirmInterval = time.Minute
 	// callTimeout limits one attempt of a task.
 	callTimeout = 10 * time.Second
+	// lockTimeout is how long Run waits for the lock, which [Running] holds for a moment.
+	lockTimeout = time.Second
 	// optionalReadTimeout limits a read of the pool whose result is not essential.
 	optionalReadTimeout = 2 * time.Second
 )
@@ -82,7 +84,9 @@ type daemon struct {
 // configured, so traffic continues while the daemon is down. If another host has
 // received this host's subnet, Run removes the tunnel and returns ErrEvicted.
 func Run(ctx context.Context, o Options) error {
-	unlock, err := o.Kernel.Lock(o.Dir)
+	briefly, cancel := context.WithTimeout(ctx, lockTimeout)
+	unlock, err := awaitLock(briefly, o)
+	cancel()
 	if err != nil {
 		return err
 	}
@@ -97,7 +101,9 @@ func Run(ctx context.Context, o Options) error {
 	var evicted *evictedError
 	switch {
 	case errors.As(err, &evicted):
-		return errors.Join(err, d.stepDown(ctx, evicted))
+		if err := d.stepDown(ctx, evicted); err != nil {
+			o.Logger.Warn("cannot disconnect the host completely", "err", err)
+		}
 	case errors.Is(err, errLeaving):
 		o.Logger.Info("stopping because the host is leaving the network")
 		return nil

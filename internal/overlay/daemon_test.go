@@ -256,6 +256,21 @@ func TestRestore(t *testing.T) {
 	})
 }
 
+// A status command that tests the lock must not keep the daemon from starting, but a
+// second daemon must.
+func TestOneDaemonPerHost(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		h := newHosts(t, c, nodetest.Shape{Servers: 1})[0]
+		unlock, err := h.kernel.Lock("")
+		must(t, err)
+		time.AfterFunc(10*time.Millisecond, unlock)
+		h.join()
+		if err := Run(t.Context(), h.options); !errors.Is(err, ErrLocked) {
+			t.Errorf("a second daemon returned %v, want ErrLocked", err)
+		}
+	})
+}
+
 func TestInit(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 2})

@@ -14,8 +14,18 @@ import (
 	"github.com/meshkv/meshkv/internal/wait"
 )
 
-// lockPollInterval is how often Leave checks whether the daemon has exited.
+// lockPollInterval is how often awaitLock tries the lock.
 const lockPollInterval = 50 * time.Millisecond
+
+// awaitLock locks the state directory. It returns ErrLocked if ctx is done first.
+func awaitLock(ctx context.Context, o Options) (unlock func(), err error) {
+	for {
+		unlock, err = o.Kernel.Lock(o.Dir)
+		if !errors.Is(err, ErrLocked) || wait.Sleep(ctx, lockPollInterval) != nil {
+			return unlock, err
+		}
+	}
+}
 
 // Leave takes this host out of the network. It stops the daemon, removes what the daemon
 // created, and frees the subnet. Leave changes nothing if containers still use the
@@ -41,14 +51,9 @@ func Leave(ctx context.Context, o Options) error {
 	if err := durable.ReplaceFile(marker, nil); err != nil {
 		return err
 	}
-	unlock, err := o.Kernel.Lock(o.Dir)
-	for errors.Is(err, ErrLocked) {
-		if err = wait.Sleep(ctx, lockPollInterval); err == nil {
-			unlock, err = o.Kernel.Lock(o.Dir)
-		}
-	}
+	unlock, err := awaitLock(ctx, o)
 	if err != nil {
-		return fmt.Errorf("stop 'meshkv net run': %w", err)
+		return fmt.Errorf("wait for the daemon to exit: %w; repeat the command", err)
 	}
 	defer unlock()
 
