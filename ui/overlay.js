@@ -34,7 +34,7 @@ function useHosts(exists) {
     const refresh = async () => {
       try {
         const hosts = []
-        for await (const entry of stream(`keys/${keyspace}?prefix=hosts/&limit=${maxHosts}`, abort.signal)) hosts.push(decodeHost(entry))
+        for await (const entry of stream(`keys/${keyspace}?prefix=hosts/&values&limit=${maxHosts}`, abort.signal)) hosts.push(decodeHost(entry))
         setState({ hosts: hosts.filter((h) => h !== null), error: '' })
       } catch (err) {
         setState((old) => ({ ...old, error: messageOf(err) }))

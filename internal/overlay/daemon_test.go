@@ -227,17 +227,17 @@ func TestForceLeave(t *testing.T) {
 func TestRestore(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 4})
-		server, former, heir, later, fresh := hosts[0], hosts[1], hosts[2], hosts[3], hosts[4]
+		server, former, next, later, fresh := hosts[0], hosts[1], hosts[2], hosts[3], hosts[4]
 		former.join()
 		awaitAgreement(t, former)
 		var backup bytes.Buffer
 		_, err := server.Node.Backup(t.Context(), &backup, nil)
 		must(t, err)
 		must(t, former.leave())
-		heir.join()
+		next.join()
 		later.join()
-		awaitAgreement(t, heir, later)
-		subnets := []netip.Prefix{heir.subnet(), later.subnet()}
+		awaitAgreement(t, next, later)
+		subnets := []netip.Prefix{next.subnet(), later.subnet()}
 
 		later.kill() // so that only its record protects its subnet
 		must(t, server.Node.RemoveKeyspace(t.Context(), SubnetsKeyspace))
@@ -249,8 +249,8 @@ func TestRestore(t *testing.T) {
 		later.run()
 		nodetest.Settle(confirmInterval)
 		must(t, Remove(t.Context(), server.Node, former.Name())) // the restore has brought back its record
-		awaitAgreement(t, heir, later, fresh)
-		if got := []netip.Prefix{heir.subnet(), later.subnet()}; !slices.Equal(got, subnets) {
+		awaitAgreement(t, next, later, fresh)
+		if got := []netip.Prefix{next.subnet(), later.subnet()}; !slices.Equal(got, subnets) {
 			t.Errorf("the subnets changed from %v to %v", subnets, got)
 		}
 	})

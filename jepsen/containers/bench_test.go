@@ -90,7 +90,10 @@ func BenchmarkThroughput(b *testing.B) {
 	}
 	awaitHealthy(b, s.hosts[:2]...)
 
-	const duration = 3 * time.Second
+	duration := 3 * time.Second
+	if testing.Short() {
+		duration = 100 * time.Millisecond
+	}
 	gigabits := func(from int) float64 {
 		client, server := connect(b, ends[from], ends[from+1], addrs[from+1])
 		go func() {

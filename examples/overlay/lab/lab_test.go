@@ -265,6 +265,23 @@ func TestLabPartition(t *testing.T) {
 	pingAll(t, s, "after healing")
 }
 
+// Hosts that cannot renew their leases keep reaching each other.
+func TestLabMinorityKeepsForwarding(t *testing.T) {
+	needLab(t)
+	t.Parallel()
+	d, prefix := newDir(t, "m")
+	s := up(t, d, prefix, 4, 1)
+	settle(t, s, "after up", 30*time.Second)
+	if err := d.Partition(s, [][]string{{"h1", "h2"}, {"h3", "h4"}}); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(LeaseTTL + 5*time.Second)
+	if _, err := s.Settle(t.Context(), 30*time.Second); err != nil {
+		t.Fatal(err)
+	}
+	pingAll(t, s, "after the minority's leases have ended")
+}
+
 // Down cleans up after an Up that crashed at any step, and does not kill processes that
 // the lab did not start.
 func TestDownAfterCrash(t *testing.T) {
