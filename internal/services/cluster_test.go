@@ -262,8 +262,10 @@ func TestUnsyncedNodeNeverAnswersWithAnEmptyList(t *testing.T) {
 		late := c.NewMachine(node.Config{Name: "late", Join: []string{first.Node.MeshAddr()}})
 		c.Net.Isolate("late")
 		late.Start()
-		register(t, late, client.Service{Name: "db"})
-		for range 10 {
+		for i := range 10 {
+			if i == 5 {
+				register(t, late, client.Service{Name: "db"})
+			}
 			_, err := late.Node.Services().Names(t.Context(), nil)
 			wantError(t, "a query", err, client.ErrJoining)
 			_, err = late.Node.API().ServiceLookup().Instances("web")

@@ -134,6 +134,11 @@ func TestStore(t *testing.T) {
 		t.Errorf("after a restart: got %s", got)
 	}
 	path := c.registry.store.path("web")
+	os.Mkdir(path+".new", 0o700) // makes the next save fail
+	err = c.register(client.Service{Name: "web"}, client.RegisterOptions{})
+	if !errors.Is(err, client.ErrUnknownOutcome) || len(c.registry.checks) != 2 {
+		t.Errorf("after a failed save: got %v, and the checks %v", err, sortedKeys(c.registry.checks))
+	}
 	for text, want := range map[string]string{`{"format":2}`: "newer version", `{"format":1,`: "remove the file", `{}`: "not written by meshkv"} {
 		os.WriteFile(path, []byte(text), 0o600)
 		if _, err := openCatalog(t, dir); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), path) {

@@ -47,6 +47,9 @@ type holder struct{ service client.Service }
 
 // change executes one change to a definition. The function decide runs with r.mu held, and
 // returns the ID and its new definition, which is nil for a removal.
+//
+// Like a write to an eventual keyspace, the change replicates while it is being written to
+// disk. change returns once it is there. If that fails, change restores the previous definition.
 func (r *registry) change(decide func() (id string, next *definition, err error)) error {
 	r.changeMu.Lock()
 	defer r.changeMu.Unlock()
@@ -62,22 +65,24 @@ func (r *registry) change(decide func() (id string, next *definition, err error)
 	if err != nil {
 		return err
 	}
-	var stored *definition
+	var previous *definition
 	if e := r.entries[id]; e != nil {
-		stored = e.persistent()
-	}
-	if toStore := next.persistent(); !reflect.DeepEqual(stored, toStore) {
-		// Only a hold's release changes entries without changeMu, and held entries are
-		// never stored. So this entry stays as it is while mu is unlocked.
-		r.mu.Unlock()
-		err = r.store.save(id, toStore)
-		r.mu.Lock()
-		if err != nil {
-			return err
-		}
+		previous = e.definition
 	}
 	r.install(id, next)
-	return nil
+	toStore := next.persistent()
+	if reflect.DeepEqual(previous.persistent(), toStore) {
+		return nil
+	}
+	// Only a hold's release changes entries without changeMu, and held entries are never
+	// stored. So this entry stays as it is while mu is unlocked.
+	r.mu.Unlock()
+	err = r.store.save(id, toStore)
+	r.mu.Lock()
+	if err != nil {
+		r.install(id, previous)
+	}
+	return err
 }
 
 // admit returns an error if d would exceed a limit, or has a check that belongs to

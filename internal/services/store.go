@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/durable"
@@ -92,15 +91,11 @@ func (s store) save(id string, d *definition) error {
 	if s.dir == "" {
 		return nil
 	}
-	err := s.write(s.path(id), d)
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, syscall.ENOSPC):
-		return fmt.Errorf("%w: save the service definition: the disk of this node is full", client.ErrFull)
+	if err := s.write(s.path(id), d); err != nil {
+		// Other nodes may have seen the change, and the file may have been replaced before the error.
+		return fmt.Errorf("%w: save the service definition: %w", client.ErrUnknownOutcome, err)
 	}
-	// The file may have been replaced before the error, and would then count after a restart.
-	return fmt.Errorf("%w: save the service definition: %w", client.ErrUnknownOutcome, err)
+	return nil
 }
 
 func (s store) write(path string, d *definition) error {
