@@ -11,7 +11,7 @@ func TestLimitsAreDocumented(t *testing.T) {
 	limitsdoc.Check(t, "quota: %s by default", limitsdoc.Size(DefaultQuota))
 	limitsdoc.Check(t, "transaction: %s comparisons and operations, %s deep", limitsdoc.Count(MaxTxnOps), limitsdoc.Count(MaxTxnDepth))
 	limitsdoc.Check(t, "of body, %s read", limitsdoc.Size(MaxResult))
-	limitsdoc.Check(t, "Consul endpoint: %s", limitsdoc.Size(MaxLongKey))
+	limitsdoc.Check(t, "Consul endpoint: %s KiB", limitsdoc.Count(MaxLongKey>>10))
 	limitsdoc.Check(t, "block: %s steps", limitsdoc.Count(program.MaxSteps))
 	limitsdoc.Check(t, "scan %s keys and return %s", limitsdoc.Count(program.MaxVisited), limitsdoc.Size(program.MaxResult))
 	limitsdoc.Check(t, "wait for one lock: %s", limitsdoc.Count(MaxWaiters))
