@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testnet"
 	"github.com/meshkv/meshkv/redis"
 )
 
@@ -164,18 +165,17 @@ func TestScriptsOnHotKeySurviveLeaderCrash(t *testing.T) {
 func TestScriptsReadOneSnapshot(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		clients := serveScripts(t, c, 1, c.Form(nodetest.Shape{Servers: 1, Agents: 1})...)
+		server, agent := clients[0], clients[1]
+		c.Net.SetDelay(testnet.Route{}, 10*time.Millisecond) // several writes fall between two reads of the agent
 		var wg sync.WaitGroup
-		for _, rdb := range clients {
-			wg.Go(func() {
-				for range 30 {
-					wantReply(t, rdb, "0", "EVAL", `return redis.call("INCR", KEYS[1]) + redis.call("DECR", KEYS[2])`, 2, "x", "y")
-				}
-			})
-			wg.Go(func() {
-				for range 30 {
-					wantReply(t, rdb, "0", "EVAL_RO", `return (redis.call("GET", "x") or 0) + (redis.call("GET", "y") or 0)`, 0)
-				}
-			})
+		wg.Go(func() {
+			for range 100 {
+				wantReply(t, server, "0", "EVAL", `return redis.call("INCR", KEYS[1]) + redis.call("DECR", KEYS[2])`, 2, "x", "y")
+				time.Sleep(5 * time.Millisecond)
+			}
+		})
+		for range 10 {
+			wantReply(t, agent, "0", "EVAL_RO", `return (redis.call("GET", "x") or 0) + (redis.call("GET", "y") or 0)`, 0)
 		}
 		wg.Wait()
 	})
