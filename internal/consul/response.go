@@ -94,7 +94,7 @@ func errorReply(err error) reply {
 		status = own.status
 	case errors.Is(err, client.ErrUnknownOutcome):
 		message = "the write may or may not have been applied: " + message
-	case errors.Is(err, client.ErrNotUpgraded), errors.Is(err, client.ErrNoKeyspace): // not the client's mistake
+	case errors.Is(err, client.ErrNotUpgraded), errors.Is(err, client.ErrNoKeyspace): // not an error of the client
 	case errors.Is(err, client.ErrDenied):
 		status, message = http.StatusForbidden, "Permission "+message // the message starts with "denied"
 	case errors.Is(err, client.ErrNotFound):

@@ -117,7 +117,7 @@ func (r *route) handlerFor(req *request) (handler, error) {
 }
 
 // unsupportedRoute returns the error for a path that has no route. Its status is not
-// 404, which clients would mistake for an empty result.
+// 404, which clients would read as an empty result.
 func unsupportedRoute(path string) error {
 	const noMesh = "meshkv has no service mesh; connect to the instances that /v1/health/service/NAME lists"
 	advice := "docs/consul.md lists the supported routes"

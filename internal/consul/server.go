@@ -112,7 +112,7 @@ func (s *Server) serveHTTP(w http.ResponseWriter, hr *http.Request) {
 
 	result, err := r.serve(route)
 	status, body := r.encode(result, err)
-	// Ignore both errors. They mean that the connection has failed, so nobody is listening.
+	// Ignore both errors. They mean that the client has disconnected.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout))
 	w.WriteHeader(status)
 	_, _ = w.Write(body)

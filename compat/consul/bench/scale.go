@@ -139,14 +139,21 @@ func (s *scaleRun) round() ([]figure, error) {
 
 	count := max(1, min(*services, int(window.Seconds()*changesPerSecond)))
 	wokenBefore := make(map[int]int64, count) // by changed service
+	errs := make([]error, count)
+	var wg sync.WaitGroup
 	for i := range count {
 		time.Sleep(time.Until(start.Add(time.Duration(i) * time.Second / changesPerSecond)))
 		service, status := s.changes%*services, []string{api.HealthCritical, api.HealthPassing}[s.changes / *services % 2]
 		s.changes++
 		wokenBefore[service] = s.wokenBy[service].Load()
-		if err := nodes[writer].Client.Agent().UpdateTTL("service:"+instanceID(service, 0), "", status); err != nil {
-			return nil, err
-		}
+		// A slow request must not delay the next change.
+		wg.Go(func() {
+			errs[i] = nodes[writer].Client.Agent().UpdateTTL("service:"+instanceID(service, 0), "", status)
+		})
+	}
+	wg.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
 	}
 	for service, before := range wokenBefore {
 		if err := s.await("a change of "+serviceName(service), func() bool { return s.wokenBy[service].Load() >= before+queriesPerService }); err != nil {
@@ -159,8 +166,8 @@ func (s *scaleRun) round() ([]figure, error) {
 	return []figure{
 		{"changes per second", float64(count) / took.Seconds()},
 		{fmt.Sprintf("queries woken per change, %d affected", queriesPerService), float64(s.woken.Load()-woken) / float64(count)},
-		{"CPU of the queried agent, % of a core", 100 * float64(agentAfter-agentBefore) / float64(took)},
-		{"CPU of all five nodes, % of a core", 100 * float64(allAfter-allBefore) / float64(took)},
+		{"CPU time of the queried agent per change, ms", (agentAfter - agentBefore).Seconds() * 1000 / float64(count)},
+		{"CPU time of all five nodes per change, ms", (allAfter - allBefore).Seconds() * 1000 / float64(count)},
 		{"idle traffic between nodes, empty catalog, bytes/s", s.empty},
 		{"idle traffic between nodes, full catalog, bytes/s", idle},
 	}, errors.Join(err1, err2, err3, err4)
