@@ -189,6 +189,11 @@ func (r *Replicator) AskAcks(now time.Time, seq uint64, synced bool) {
 	if a.awaited == 0 {
 		r.awaitAck(a, seq)
 	}
+	// Members acknowledge a write only once. If the caller asks about an earlier write
+	// again, report the acknowledgements that have already arrived.
+	if slices.ContainsFunc(a.rows, func(row ackRow) bool { return row.Applied >= seq }) {
+		a.changed, r.acks.changed = true, true
+	}
 	r.broadcastAckRequest(a, nil, false)
 }
 

@@ -242,6 +242,33 @@ func TestDurableWriteConcern(t *testing.T) {
 	})
 }
 
+// A write that changes nothing waits for the node's earlier writes, whether or not the
+// members have acknowledged them before.
+func TestConcernOfWriteWithoutEffect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tr := newTrio(t)
+		remove := func() error {
+			_, err := tr.nodes[0].Delete(t.Context(), "k", &client.DeleteOptions{Acks: client.AcksAll})
+			return err
+		}
+		if err := <-tr.put(time.Minute, "k", client.PutOptions{Acks: client.AcksAll}); err != nil {
+			t.Fatal(err)
+		}
+		tr.cut[2].Store(true)
+		for i := range 2 {
+			if c, ok := errors.AsType[*client.WriteConcernError](remove()); !ok || c.Acked != 2 {
+				t.Errorf("delete %d during a partition: got %v, want 2 of 3 acknowledgements", i, c)
+			}
+		}
+		tr.cut[2].Store(false)
+		for i := range 2 {
+			if err := remove(); err != nil {
+				t.Errorf("delete %d after the partition: %v", i, err)
+			}
+		}
+	})
+}
+
 func TestConcernNotMet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTrio(t)
