@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/op"
 )
 
 // A command is an entry in the table of supported Redis commands.
@@ -77,14 +79,10 @@ func (s *Server) lookup(name []byte) *command {
 
 // dispatch executes a command that the client has just sent.
 func (c *conn) dispatch(args [][]byte) {
-	if c.replies == repliesOn && !bytes.EqualFold(args[0], []byte("client")) {
+	if c.replies == repliesOn {
 		c.do(args)
 	} else {
-		c.flushSets()
-		start := len(c.out.b)
-		if c.do(args); c.replies != repliesOn {
-			c.discardReply(start)
-		}
+		c.doWithoutReply(args)
 	}
 	if c.tracking != nil && c.txn == nil && !bytes.EqualFold(args[0], []byte("client")) {
 		c.tracking.exception = false
@@ -135,6 +133,9 @@ func (c *conn) execute(cmd *command, args [][]byte) {
 		c.replyErr(err)
 		return
 	}
+	if cmd == c.server.get && !c.declared && c.replyFromMemory(args[1]) {
+		return
+	}
 	if cmd.strong != nil && c.strong() {
 		c.flushSets() // in case the keyspace has only just become strong
 		cmd.strong(c, args)
@@ -144,6 +145,19 @@ func (c *conn) execute(cmd *command, args [][]byte) {
 	if c.tracking != nil {
 		c.invalidateWritten(cmd, args)
 	}
+}
+
+// replyFromMemory is the fast path of GET, which needs no lookup of the keyspace's mode: a
+// read succeeds without blocking only in a local replica of an eventual keyspace. It reports
+// whether it has replied.
+func (c *conn) replyFromMemory(key []byte) bool {
+	c.getCall.Op, c.getCall.Keyspace, c.getCall.Key = client.OpGet, c.keyspace, string(key)
+	r, err := c.api.Call(op.NonBlocking, &c.getCall)
+	if err != nil && (err == op.ErrWouldBlock || errors.Is(err, client.ErrWrongType)) { // a key of another type may be a counter
+		return false
+	}
+	c.replyValue(r.Entry.Value, err)
+	return true
 }
 
 // prepare does the checks and the bookkeeping that precede a command in either mode.

@@ -225,8 +225,8 @@ func (c *conn) flush() error {
 		return nil
 	}
 	if c.authenticated { // buffer no input for unauthenticated clients
-		c.input.setWriting(true)
-		defer c.input.setWriting(false)
+		c.input.beginWrite()
+		defer c.input.endWrite()
 	}
 	err := c.write(c.out.b)
 	if c.out.b = c.out.b[:0]; cap(c.out.b) > 2*flushThreshold {

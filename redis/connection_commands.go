@@ -175,7 +175,9 @@ func clientCommand(c *conn, args [][]byte) {
 	case word == "setinfo" && len(args) == 4:
 		c.replyOK(c.setInfo(strings.ToLower(string(args[2])), string(args[3])))
 	case word == "reply" && len(args) == 3:
-		c.replyOK(c.setReplies(strings.ToLower(string(args[2]))))
+		if err := c.setReplies(strings.ToLower(string(args[2]))); err != nil || c.replies == repliesOn {
+			c.replyOK(err)
+		}
 	case word == "tracking" && len(args) >= 3:
 		c.replyOK(c.setTracking(args[2:]))
 	case word == "caching" && len(args) == 3:
@@ -197,8 +199,8 @@ type replyMode uint8
 const (
 	repliesOn replyMode = iota
 	repliesOff
-	skipNextReply // during CLIENT REPLY SKIP itself
-	skipThisReply // during the command after it
+	skipNextReply // after CLIENT REPLY SKIP
+	skipThisReply // while the next command runs
 )
 
 func (c *conn) setReplies(word string) error {
@@ -215,15 +217,19 @@ func (c *conn) setReplies(word string) error {
 	return nil
 }
 
-// discardReply discards the reply to the last command, which starts at the given offset of
-// the buffer, because of CLIENT REPLY.
-func (c *conn) discardReply(start int) {
-	c.flushSets()
-	c.out.b = c.out.b[:min(start, len(c.out.b))] // SUBSCRIBE sends its reply at once
-	switch c.replies {
-	case skipNextReply:
+// doWithoutReply executes a command after CLIENT REPLY OFF or SKIP. It discards the reply,
+// unless the command turns replies on again.
+func (c *conn) doWithoutReply(args [][]byte) {
+	if c.replies == skipNextReply {
 		c.replies = skipThisReply
-	case skipThisReply:
+	}
+	start := len(c.out.b)
+	c.do(args)
+	c.flushSets()
+	if c.replies != repliesOn {
+		c.out.b = c.out.b[:min(start, len(c.out.b))] // SUBSCRIBE has already sent the buffer
+	}
+	if c.replies == skipThisReply {
 		c.replies = repliesOn
 	}
 }

@@ -30,19 +30,26 @@ type input struct {
 	net      net.Conn
 	total    *atomic.Int64 // bytes buffered by all connections of the server
 	progress func()        // called after each read by the goroutine
-	timer    *time.Timer   // calls checkStall; nil before the first write
 	running  sync.WaitGroup
+
+	// Until a write stalls, a request touches only these two fields, and takes no lock.
+	state atomic.Uint64 // counts the starts and ends of writes; see the constants below
+	armed atomic.Bool   // the timer is pending; changed only with mu held
 
 	mu       sync.Mutex // protects the fields below
 	changed  sync.Cond
-	armed    bool     // the timer is pending
-	writing  bool     // the connection's goroutine is writing, and so is not in Read
-	waited   bool     // the current write started before the timer was armed
-	ahead    bool     // the goroutine has taken over
-	chunks   [][]byte // input that the goroutine has read
-	buffered int      // bytes in chunks
-	err      error    // why no more input follows chunks
+	timer    *time.Timer // calls checkStall; nil before the first write
+	armedAt  uint64      // the value of state when the timer was started
+	chunks   [][]byte    // input that the goroutine has read
+	buffered int         // bytes in chunks
+	err      error       // why no more input follows chunks
 }
+
+// Bits of input.state.
+const (
+	writing   = 1       // the connection's goroutine is writing, and so is not in Read
+	takenOver = 1 << 63 // the read-ahead goroutine reads the socket from now on
+)
 
 func newInput(nc net.Conn, total *atomic.Int64, progress func()) *input {
 	in := &input{net: nc, total: total, progress: progress}
@@ -50,20 +57,23 @@ func newInput(nc net.Conn, total *atomic.Int64, progress func()) *input {
 	return in
 }
 
-// setWriting marks the start or the end of a write by the goroutine that calls Read. To
-// keep writes cheap, they share one timer, which is armed at most once per stallCheck.
-func (in *input) setWriting(writing bool) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	in.writing, in.waited = writing, false
-	if writing && !in.armed && !in.ahead {
+// beginWrite marks the start of a write by the goroutine that calls Read. To keep writes
+// cheap, they share one timer, which is started at most once per stallCheck.
+func (in *input) beginWrite() {
+	if in.state.Add(1)&takenOver == 0 && !in.armed.Load() {
+		in.mu.Lock()
+		defer in.mu.Unlock()
 		in.arm()
 	}
 }
 
+// endWrite marks the end of the write.
+func (in *input) endWrite() { in.state.Add(1) }
+
 // arm starts the timer for the current write. The caller must hold in.mu.
 func (in *input) arm() {
-	in.armed, in.waited = true, true
+	in.armed.Store(true)
+	in.armedAt = in.state.Load()
 	if in.timer == nil {
 		in.timer = time.AfterFunc(stallCheck, in.checkStall)
 		return
@@ -75,13 +85,12 @@ func (in *input) arm() {
 func (in *input) checkStall() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.armed = false
-	switch {
-	case !in.writing || in.err != nil:
-	case !in.waited:
+	in.armed.Store(false) // before loading state, so that any later write restarts the timer
+	switch state := in.state.Load(); {
+	case state&(writing|takenOver) != writing || in.err != nil:
+	case state != in.armedAt:
 		in.arm()
-	default:
-		in.ahead = true
+	case in.state.CompareAndSwap(state, state|takenOver): // fails if the write has just ended
 		in.running.Go(in.readAhead)
 	}
 }
@@ -131,11 +140,10 @@ func (in *input) count(n int) {
 
 // Read implements io.Reader.
 func (in *input) Read(b []byte) (int, error) {
-	in.mu.Lock()
-	if !in.ahead {
-		in.mu.Unlock()
+	if in.state.Load()&takenOver == 0 {
 		return in.net.Read(b)
 	}
+	in.mu.Lock()
 	defer in.mu.Unlock()
 	for len(in.chunks) == 0 {
 		if in.err != nil {

@@ -48,7 +48,7 @@ type Server struct {
 	opts     Options
 	started  time.Time
 	commands map[string]*command // never modified
-	set      *command            // the SET command, which is batched
+	get, set *command            // the commands that have a fast path
 	metrics  *metrics
 	locks    keyLocks
 	cursors  cursors
@@ -91,7 +91,7 @@ func NewServer(node *api.Server, o Options) (*Server, error) {
 	s.trackers, s.warned = make(map[string]*tracker), make(map[string]time.Time)
 	s.locks.seed = maphash.MakeSeed()
 	s.commands = newCommands()
-	s.set = s.commands["set"]
+	s.get, s.set = s.commands["get"], s.commands["set"]
 	s.metrics = newMetrics(s.commands)
 	s.notify.Store(new(string))
 	s.scripts = script.NewRunner()
