@@ -104,8 +104,16 @@ func (t *tracker) add(key string, user *invalidator) bool {
 			break
 		}
 	}
-	t.readers[key] = append(t.readers[key], user)
-	t.pairs++
+	readers := t.readers[key]
+	t.pairs -= len(readers)
+	if len(readers) == cap(readers) { // drop former users before the list grows
+		readers = slices.DeleteFunc(readers, func(reader *invalidator) bool {
+			_, current := t.users[reader]
+			return !current
+		})
+	}
+	t.readers[key] = append(readers, user)
+	t.pairs += len(readers) + 1
 	return true
 }
 

@@ -61,6 +61,12 @@ func TestTracking(t *testing.T) {
 			w.receives(">[invalidate [user:1]]")
 			w.Close()
 		}
+		// A script counts as a read of the keys that it declares.
+		w := openWire(t, addrs[2], "HELLO 3", "CLIENT TRACKING ON", "SELECT 1")
+		w.expect(`EVAL_RO "return redis.call('get', KEYS[1])" 1 scripted`, "nil")
+		openWire(t, addrs[1], "SELECT 1", "SET scripted 1")
+		w.receives(">[invalidate [scripted]]")
+
 		openWire(t, addrs[0]).expect("CLIENT TRACKING ON", "-ERR CLIENT TRACKING needs RESP3...", "CLIENT TRACKING ON REDIRECT 1", "-ERR CLIENT TRACKING does not support...")
 	})
 }
