@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"weak"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/api"
 )
 
@@ -118,6 +119,14 @@ func FuzzNextCommand(f *testing.F) {
 			rest = left
 		}
 	})
+}
+
+func TestUnknownOutcomeReply(t *testing.T) {
+	var c conn
+	c.replyErr(fmt.Errorf("%w: %w: %w", client.ErrUnknownOutcome, client.ErrUnknownOutcome, client.ErrNoQuorum))
+	if got, want := string(c.out.b), fmt.Sprintf("-ERR outcome unknown: %v\r\n", client.ErrNoQuorum); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }
 
 func TestCursors(t *testing.T) {

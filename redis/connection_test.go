@@ -112,9 +112,11 @@ func TestSmallCommands(t *testing.T) {
 			"SET r 1\r\nCLIENT REPLY OFF\r\nSET r 5\r\nBOGUS\r\nINCR r\r\nSET s 1\r\nCLIENT REPLY ON", "OK", "", "OK",
 			"CLIENT REPLY SKIP\r\nINCR r\r\nINCR r", "8",
 			"CLIENT REPLY SKIP\r\nSET r 1\r\nGET r", "1", "CLIENT REPLY NEVER", "-ERR syntax error",
+			"CLIENT REPLY SKIP\r\nCLIENT REPLY SKIP\r\nINCR r\r\nINCR r", "3", "CLIENT REPLY OFF\r\nCLIENT REPLY SKIP\r\nPING\r\nPING\r\nRESET", "RESET",
 
 			"SELECT orders", "OK", "SET key value", "OK",
 			"SELECT 1", "OK", "CONFIG GET appendonly", "[appendonly yes]", "SET key 1", "OK", "MEMORY USAGE key", "4",
+			`SET "" 1`, "-ERR bad request...", "SET "+strings.Repeat("k", 10_000)+" 1", "-ERR bad request...", // copy-redis skips a key on these errors
 			"MULTI", "OK", "SCAN 0", "-ERR 'scan' cannot be part of a transaction...", "DISCARD", "OK",
 			"FLUSHALL", "OK", "SETNX key 1", "1", "SELECT 0", "OK", "DBSIZE", "0", "SELECT orders", "OK", "DBSIZE", "1")
 		if all, err := machines[0].Node.Keyspaces(t.Context()); err != nil || strings.Contains(fmt.Sprint(all), "redis-2") {
@@ -135,10 +137,10 @@ func TestWait(t *testing.T) {
 		nodetest.Settle(5 * time.Second)
 		nodetest.AwaitConverged(t, "redis", machines...)
 		sub := openWire(t, addrs[1], "PSUBSCRIBE __keyspace@0__:*")
-		w.expect("SET a 2", "OK", "WAIT 5 0", "2")
+		w.expect("SET a 2", "OK", "WAIT 5 0", "2", "WAIT 2 0", "2") // the second WAIT needs no new acknowledgement
 		openWire(t, addrs[2]).expect("GET a", "2", "KEYS *", "[a]")
 		cluster.Net.Isolate("s3")
-		w.expect("SET a 3", "OK", "WAIT 2 1000", "1")
+		w.expect("SET a 3", "OK", "WAIT 2 1000", "1", "WAIT 2 1000", "1")
 		cluster.Net.Isolate("s1")
 		w.expect("SET a 4", "OK", "WAIT 1 1000", "0")
 		for range 2 { // the subscriber sees the writes, and nothing of WAIT

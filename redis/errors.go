@@ -3,6 +3,7 @@ package redis
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/rediscmd"
@@ -52,7 +53,9 @@ func (c *conn) replyErr(err error) {
 		c.out.fail("NOAUTH", "Authentication required: AUTH with an access token as the password. "+err.Error())
 		return
 	case errors.Is(err, client.ErrUnknownOutcome): // always plain ERR, so that clients do not retry automatically
-		c.out.fail("ERR", err.Error())
+		// Several layers add this prefix as they wrap the error. Show it once.
+		prefix := client.ErrUnknownOutcome.Error() + ": "
+		c.out.fail("ERR", prefix+strings.ReplaceAll(err.Error(), prefix, ""))
 		return
 	}
 	for _, known := range codes {

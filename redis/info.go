@@ -148,16 +148,13 @@ func memory(c *conn, args [][]byte) {
 // subscribe. The value is stored but has no effect, because every subscriber is
 // notified.
 func config(c *conn, args [][]byte) {
-	if err := c.api.RequireAnyPermission(); err != nil {
-		c.replyErr(err)
-		return
-	}
 	switch word := strings.ToLower(string(args[1])); {
 	case word == "get" && len(args) > 2:
 		// Redis's append-only file survives a crash of the process. With async
-		// durability, the last writes do not.
+		// durability, the last writes do not. CONFIG needs no authentication, so reveal
+		// the keyspace's mode only to a client that has a permission.
 		appendOnly, appendFsync := "no", "no"
-		if c.server.opts.Fsync || c.strong() {
+		if c.server.opts.Fsync || c.api.HasAnyPermission() && c.strong() {
 			appendOnly, appendFsync = "yes", "always"
 		}
 		values := [][2]string{

@@ -12,7 +12,8 @@ import (
 
 // This file executes programs during a rolling upgrade, while some member of the cluster
 // does not support them. It uses the transactions of meshkv's first release, and a lease
-// session for each TTL. That is still atomic, but a TTL must be from 1s to 24h, and a contended key needs retries.
+// session for each TTL. That is still atomic, but a TTL must be from 1s to 24h, and a
+// contended key needs retries.
 
 // maxCASAttempts limits how often a program is retried after a concurrent change to a key.
 const maxCASAttempts = 64
@@ -99,11 +100,9 @@ func (c *conn) attempt(steps []program.Step, watched []client.Compare) (out prog
 		}
 		put := &client.TxnPut{Key: key, Value: e.Value, Session: client.SessionID(e.Session)}
 		if e.Session == 0 && e.Expires != 0 {
-			lease, err := c.callStrong(&client.StrongCall{Kind: client.CallGrant, TTL: e.Expires - out.Now})
-			if err != nil {
-				return out, true, fmt.Errorf("until all nodes are upgraded, a TTL needs a lease session: %w", err)
+			if put.Session, err = c.grantSession(e.Expires - out.Now); err != nil {
+				return out, true, err
 			}
-			put.Session = lease.Session // if the write fails, the session expires by itself
 		}
 		ops = append(ops, client.TxnOp{Put: put})
 	}
@@ -123,6 +122,16 @@ func (c *conn) attempt(steps []program.Step, watched []client.Compare) (out prog
 		commit, err = c.transact(compares, ops...)
 	}
 	return out, commit.Succeeded, err
+}
+
+// grantSession creates the lease session that implements a TTL, given in milliseconds. If
+// no key is bound to the session afterward, it just expires.
+func (c *conn) grantSession(ttl int64) (client.SessionID, error) {
+	if ttl < client.MinSessionTTL.Milliseconds() || ttl > client.MaxSessionTTL.Milliseconds() {
+		return 0, errorf("until all nodes are upgraded, a TTL in a strong database must be from 1s to 24h, got %dms", ttl)
+	}
+	r, err := c.callStrong(&client.StrongCall{Kind: client.CallGrant, TTL: ttl})
+	return r.Session, err
 }
 
 // readKeys reads the keys that steps depend on. The result ok is false if a watched key

@@ -174,7 +174,8 @@ func TestDeclaredDatabaseInSecuredCluster(t *testing.T) {
 			"SET drop:a 1 EX 10", "OK", "GETSET drop:a 1", "-NOPERM...", "MGET app:a secret", "-NOPERM...",
 			"MULTI", "OK", "SET app:a 1", "QUEUED", "SET secret 1", "QUEUED", "EXEC", "-NOPERM...", "GET app:a", "nil",
 			"FLUSHALL", "-NOPERM flush database 1...", "WAIT 1 0", "0")
-		openWire(t, addrs[1], "SELECT 1").expect("SET app:a 1", "-NOAUTH...", "WAIT 0 0", "-NOAUTH...", "FLUSHALL", "-NOAUTH...")
+		openWire(t, addrs[1], "SELECT 1").expect("SET app:a 1", "-NOAUTH...", "WAIT 0 0", "-NOAUTH...", "FLUSHALL", "-NOAUTH...",
+			"CONFIG GET databases", "[databases 16]", "CONFIG GET appendonly", "[appendonly no]") // CONFIG does not reveal the mode
 
 		// Tracking does not reveal changes to a key that the client may not read.
 		tracks := openWire(t, addrs[2], auth, "HELLO 3", "CLIENT TRACKING ON", "SELECT 1")
@@ -209,8 +210,9 @@ func TestStrongBeforeUpgrade(t *testing.T) {
 		defer s.Stop(t.Context())
 		playStrong(t, addr, false)
 
+		const limit = "-ERR until all nodes are upgraded, a TTL in a strong database must be from 1s to 24h, got "
 		w := openWire(t, addr)
-		w.expect("SET short 1 PX 500", "-ERR until all nodes are upgraded...", "EXISTS short", "0", "SET k 1 EX 100", "OK", "SET p 1 EX 100", "OK", "WATCH k", "OK")
+		w.expect("SET short 1 PX 500", limit+"500ms...", "SET long 1 EX 90000", limit+"90000000ms", "EXISTS short", "0", "SET k 1 EX 100", "OK", "SET p 1 EX 100", "OK", "WATCH k", "OK")
 		openWire(t, addr).expect("INCR k", "2")
 		w.expect("MULTI", "OK", "INCR k", "QUEUED", "EXEC", "*-1")
 		var running sync.WaitGroup

@@ -6,6 +6,7 @@
 package rediscmd
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
 
@@ -78,10 +79,10 @@ func Translate(args [][]byte) (Plan, error) {
 	for i := range p.Steps {
 		// Reject an invalid step here, where it fails only its own command.
 		s := &p.Steps[i]
-		if err = s.Check(); s.End == "" && err == nil {
-			err = client.CheckKey(s.Key)
+		if s.End == "" {
+			err = client.CheckKey(s.Key) // the same error as in an eventual keyspace
 		}
-		if err != nil {
+		if err = cmp.Or(err, s.Check()); err != nil {
 			return Plan{}, errorf("%v", err)
 		}
 		p.Write = p.Write || s.Writes()
