@@ -33,9 +33,9 @@ func (a *Advance) apply(m *Machine, res *Result) {
 	}
 	m.token = max(m.token, Token(a.Floor))
 	next := m.nextLeaseID()
-	if m.level >= ProgramLevel {
-		// Raise may have started the lease IDs from a clock that was ahead, and so above
-		// Floor. Skip the IDs that the lost commands may have used.
+	if m.level >= ProgramLevel && next > a.Floor {
+		// Raise started the lease IDs from a clock that was ahead. Skip the IDs that the
+		// lost commands may have used.
 		next += RevisionsPerEpoch
 	}
 	m.leaseOffset = max(next, uint64(m.token)) - m.applied

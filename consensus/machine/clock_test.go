@@ -197,6 +197,20 @@ func TestLeaseIDsDoNotRepeatAfterARecovery(t *testing.T) {
 	}
 }
 
+// If clocks are right, a recovery does not move the high-water mark ahead of the wall time. A
+// restore would otherwise derive a floor from it that a later restore, of an older backup,
+// does not reach, and fencing tokens would go back.
+func TestRecoveryKeepsHighWaterAtTheWallTime(t *testing.T) {
+	const wall = 1_800_000_000_000
+	const floor = (wall + 60_000) * 1000
+	r := newReplicaPair(t)
+	r.command(Command{Wall: wall, Body: &Raise{ProgramLevel}})
+	r.must(&Advance{floor})
+	if got := r.m.HighWater(); got != floor+1 {
+		t.Errorf("the high-water mark is %d above the floor, want 1", got-floor)
+	}
+}
+
 // The stored snapshots were written by the state machine of the previous formats, from the
 // function populated. They must be read and written unchanged, and survive a Raise.
 func TestSnapshotsOfEarlierFormats(t *testing.T) {
