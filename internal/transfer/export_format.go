@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"hash"
 	"io"
 	"strings"
@@ -108,7 +109,12 @@ func (l *exportLine) change() (p keyChange, err error) {
 	if l.Expires != nil {
 		p.Expires = *l.Expires
 	}
-	if err = client.CheckChanges([]client.Change{p.Change}); errors.Is(err, client.ErrUpdateSize) {
+	if len(p.Key) > client.MaxStrongKey {
+		return p, fmt.Errorf("the key has %d bytes, but strong keyspaces accept at most %d, and eventual ones %d", len(p.Key), client.MaxStrongKey, client.MaxKey)
+	}
+	checked := p.Change
+	checked.Key = p.Key[:min(len(p.Key), client.MaxKey)] // importRules.check applies the keyspace's own limit
+	if err = client.CheckChanges([]client.Change{checked}); errors.Is(err, client.ErrUpdateSize) {
 		err = nil // ignore the size limit of an update, because values of strong keyspaces may be larger
 	}
 	return p, err

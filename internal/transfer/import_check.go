@@ -71,6 +71,8 @@ func (r *importRules) check(line int, p *keyChange) error {
 		if txn.Check() != nil { // the value must be at fault, because the key was validated when the file was opened
 			return reject(client.ErrTooLarge, "the value has %s bytes, but strong keyspaces accept at most 1.5 MiB; shorten or remove it", size)
 		}
+	case len(p.Key) > client.MaxKey:
+		return reject(client.ErrBadRequest, "the key has %s bytes, but eventual keyspaces accept at most %d bytes; shorten it, or use a strong keyspace", display.Thousands(len(p.Key)), client.MaxKey)
 	case len(p.Value) > keyspace.MaxValueBytes:
 		return reject(client.ErrTooLarge, "the value has %s bytes, but eventual keyspaces accept at most %s; shorten it, or use a strong keyspace", size, display.Thousands(keyspace.MaxValueBytes))
 	case r.settings.MaxValue > 0 && int64(len(p.Value)) > r.settings.MaxValue:

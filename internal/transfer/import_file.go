@@ -51,7 +51,7 @@ type section struct {
 	expired      int   // changes whose expiry time had passed when the file was read
 	flagged      int   // changes that have Consul flags
 
-	needsPrograms bool // some changes have flags or expiry times; see merger.applyProgram
+	needsPrograms bool // some changes have flags, expiry times or long keys; see checkStrongFeatures
 }
 
 // A linePosition locates a change in a file.
@@ -230,7 +230,7 @@ func (e *importFile) scan(force bool) error {
 			if c.flags != 0 {
 				p.flagged++
 			}
-			p.needsPrograms = p.needsPrograms || c.flags != 0 || c.Expires.After(time.Now())
+			p.needsPrograms = p.needsPrograms || c.flags != 0 || c.Expires.After(time.Now()) || len(c.Key) > client.MaxKey
 			p.payloadBytes += int64(len(c.Key) + len(c.Value))
 			if !c.Expires.IsZero() && !c.Expires.After(time.Now()) {
 				p.expired++

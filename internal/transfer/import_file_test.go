@@ -64,7 +64,7 @@ func TestImportOfEditedAndForeignFiles(t *testing.T) {
 		{"consul kv export of PowerShell", utf16Of(binary.LittleEndian, "[{\"key\":\"a\",\"flags\":0,\"value\":\"/wB4\"}]\r\n"), false, "a=\xff\x00x"},
 		{".env", "export B=\"x\ny\"\r\nA=1 # one\r\n", false, "A=1 B=x\ny"},
 		{"line ends of old Macs", "b=1\ra=2\r", false, "a=2 b=1"},
-		{"a long key", "a=1\n" + strings.Repeat("k", 1025) + "=1\n", false, "line 2: "},
+		{"a long key", "a=1\n" + strings.Repeat("k", 16<<10+1) + "=1\n", false, "line 2: "},
 		{"an empty key", "{\"a\":1,\n\"\":2}", false, "line 2: "},
 		{"CSV, twice", "key,value\n\na,\"1\n2\"\na,3\n", false, `line 5: duplicate key "a", first set in line 3`},
 		{"CSV without a header", "a,x y\nb,x y\n", false, "--columns 1,2"},

@@ -54,7 +54,7 @@ func withFlags(keys iter.Seq2[keyState, error], flags map[string]uint64) iter.Se
 
 // readFlags returns the nonzero flags of a strong keyspace, which a listing omits.
 func (c *target) readFlags(ctx context.Context, revision uint64) (map[string]uint64, error) {
-	const pageSize = 1000
+	const pageSize = 200 // the longest keys must fit in a result of 4 MiB
 	flags := make(map[string]uint64)
 	for from := ""; ; {
 		r, err := c.strong.Txn(ctx, &client.Txn{Then: []client.TxnOp{
@@ -76,8 +76,8 @@ func (c *target) readFlags(ctx context.Context, revision uint64) (map[string]uin
 	}
 }
 
-// checkStrongFeatures returns an error if the section needs applyProgram, and the cluster
-// has nodes that are too old for that.
+// checkStrongFeatures returns an error if the section has flags, expiry times or long keys,
+// and the cluster has nodes that are too old for them.
 func checkStrongFeatures(ctx context.Context, c *target, f *section) error {
 	if !f.needsPrograms {
 		return nil
