@@ -33,14 +33,14 @@ const (
 type lockFlags struct{ ttl, grace time.Duration }
 
 func (a *app) holdFlags(cmd *cobra.Command, f *lockFlags) *cobra.Command {
-	cmd.Flags().DurationVar(&f.ttl, "ttl", 15*time.Second, "how long the lock is kept after its holder dies, 1s to 24h")
+	cmd.Flags().DurationVar(&f.ttl, "ttl", 15*time.Second, "how long the lock is kept after its holder dies, at least 1s")
 	cmd.Flags().DurationVar(&f.grace, "grace", 0, "how long the command's child processes may keep running after it exits, before they get SIGTERM (and SIGKILL 5 s later); 0 holds the lock until they exit")
 	return a.clientFlagsWithTimeout(cmd, 0, "how long to wait for the lock or the leadership; 0 waits indefinitely")
 }
 
 func (f *lockFlags) check() error {
-	if f.ttl < time.Second || f.ttl > 24*time.Hour {
-		return usererr.Usagef("--ttl %v: must be between 1s and 24h", f.ttl)
+	if f.ttl < client.MinSessionTTL || f.ttl > client.MaxLeaseTTL {
+		return usererr.Usagef("--ttl %v: must be between 1s and 285 years", f.ttl)
 	}
 	if f.grace < 0 {
 		return usererr.Usagef("--grace %v: must not be negative", f.grace)

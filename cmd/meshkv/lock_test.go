@@ -46,7 +46,7 @@ func TestLockUsage(t *testing.T) {
 		{[]string{"lock", "locks/a", "true"}, "after --"},
 		{[]string{"lock", "locks/a", "--"}, "no command"},
 		{[]string{"lock", "locks/a", "--", "no-such-command"}, "no-such-command"},
-		{[]string{"lock", "locks/a", "--ttl", "10ms", "--", "true"}, "between 1s and 24h"},
+		{[]string{"lock", "locks/a", "--ttl", "10ms", "--", "true"}, "between 1s and 285 years"},
 		{[]string{"lock", "locks/a", "--places", "0", "--", "true"}, "at least one"},
 		{[]string{"lock", "locks/a", "--places", "2", "--shared", "--", "true"}, "choose one"},
 		{[]string{"elect", "locks/a"}, "VALUE is missing"},
