@@ -16,8 +16,8 @@ func TestObserve(t *testing.T) {
 			"table": {"no leader", "leader   one  (token 1)", "leader   two  (token 1)", "no leader"},
 			"raw":   {"", "one", "two", ""},
 			"json": {
-				`{"leader":"","known":true}`, `{"leader":"1","value":"one","token":1,"known":true}`,
-				`{"leader":"1","value":"two","token":1,"known":true}`, `{"leader":"","known":true}`,
+				`{"leader":"","known":true}`, `{"leader":"SESSION","value":"one","token":1,"known":true}`,
+				`{"leader":"SESSION","value":"two","token":1,"known":true}`, `{"leader":"","known":true}`,
 			},
 		} {
 			n, s := newMemoryStrong(t)
@@ -33,11 +33,12 @@ func TestObserve(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			next(want[1])
+			session := l.Session().String()
+			next(strings.Replace(want[1], "SESSION", session, 1))
 			if err := l.Proclaim(t.Context(), []byte("two")); err != nil {
 				t.Fatal(err)
 			}
-			next(want[2])
+			next(strings.Replace(want[2], "SESSION", session, 1))
 			if err := l.Unlock(t.Context()); err != nil {
 				t.Fatal(err)
 			}

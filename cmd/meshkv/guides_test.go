@@ -143,8 +143,8 @@ var volatile = []struct {
 	{regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`), "TIME"},
 	{regexp.MustCompile(`\b[0-9a-f]{15,16}\b`), "ID"},
 	{regexp.MustCompile(`log index \d+, term \d+`), "POSITION"},
-	{regexp.MustCompile(`\d+ +\S+ +\S+\[\d+\] .*`), "HOLDER"}, // a lock's session, real host name, process and age
-	{regexp.MustCompile(`(?m) (-|[\d.]+[µm]?s)$`), ""},        // a round-trip time, which may not be measured yet
+	{regexp.MustCompile(`ID +\S+ +\S+\[\d+\] .*`), "HOLDER"}, // a lock's session, real host name, process and age
+	{regexp.MustCompile(`(?m) (-|[\d.]+[µm]?s)$`), ""},       // a round-trip time, which may not be measured yet
 	{regexp.MustCompile(`\s+`), " "},
 }
 

@@ -14,6 +14,7 @@ import (
 var flagsOf = map[string]string{
 	"Put.TTL": "--ttl 1h", "Put.Ephemeral": "--ephemeral", "Put.Durable": "--durable", "Put.Acks": "--acks all", "Put.IfAbsent": "--if-absent",
 	"Put.IfVersion": "--if-version VERSION", "Put.After": "--after VERSION", "Put.Token": "--show-token", "Put.Session": "", "Put.Guard": "--guard 1:lock",
+	"Put.HideSiblings": "",
 	"Get.Linearizable": "--consistency linearizable", "Get.Local": "--consistency local", "Get.Revision": "--revision 1", "Get.After": "--after VERSION",
 	"Get.Token": "--show-token", "Get.Siblings": "--siblings",
 	"Delete.Durable": "--durable", "Delete.Acks": "--acks all", "Delete.IfVersion": "--if-version VERSION", "Delete.After": "--after VERSION",

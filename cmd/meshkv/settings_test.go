@@ -52,6 +52,7 @@ func TestPrecedence(t *testing.T) {
 	want := agent.Settings{
 		DataDir: "d", Durability: "async", Bind: "127.0.0.1:7950", HTTP: "off", Join: []string{"a:1", "b:2"},
 		Server: true, BootstrapServers: []string{"n1", "n2", "n3"}, LogStore: "boltdb", Zone: "from-flag", ReapAfter: 2 * time.Hour, ShutdownTimeout: 8 * time.Second, Insecure: true, LogLevel: "info", LogFormat: "text",
+		Datacenter: "dc1",
 	}
 	s.Roles = nil // an unset list is empty, not nil
 	s.Keyspaces = nil

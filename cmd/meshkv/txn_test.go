@@ -49,7 +49,7 @@ func TestTxn(t *testing.T) {
 		`{"if":[]}`:                        `"if"`,
 		`{} {}`:                            "more than one value",
 		`{"then":[{}]}`:                    "exactly one",
-		`{"then":[{"put":{"value":"x"}}]}`: "1024 bytes",
+		`{"then":[{"put":{"value":"x"}}]}`: "16384 bytes",
 		`{"compare":[{"key":"a","target":"size","op":"=","value":1}]}`:      "target must be",
 		`{"compare":[{"key":"a","target":"mod","op":"~","value":1}]}`:       "op must be",
 		`{"compare":[{"key":"a","target":"version","op":"=","value":"x"}]}`: "a number",

@@ -13,7 +13,7 @@ func TestStrongHistorySetting(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"0", "-1h", "10s", "7d"} {
-		s := Settings{Durability: "memory", StrongHistory: text}
+		s := Settings{Durability: "memory", Datacenter: defaultDatacenter, StrongHistory: text}
 		if errs := s.validate(""); len(errs) != 1 {
 			t.Errorf("%q: got %v, want one error", text, errs)
 		}
