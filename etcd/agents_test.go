@@ -212,32 +212,6 @@ func TestReadYourWritesAtEveryServer(t *testing.T) {
 	})
 }
 
-// A server that restarts without a quorum has only its last snapshot. It must not present
-// that as the keyspace.
-func TestServerRestartsAlone(t *testing.T) {
-	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		servers, _ := form(t, cluster, nodetest.Shape{Servers: 3})
-		servers[0].put(t, "1", "k")
-		cluster.Net.Isolate("s1")
-		m := servers[0].machine
-		m.Crash()
-		m.Start()
-		nodetest.Settle(time.Second)
-		restarted := serve(t, m, etcd.Options{})
-		if out, err := pb.NewKVClient(restarted).Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Serializable: true}); status.Code(err) != codes.Unavailable {
-			t.Errorf("got %v, %v; want an error", out, err)
-		}
-		if code, body := get(t, restarted.http, restarted.url+"/livez"); code != 200 {
-			t.Errorf("/livez: %d %s", code, body)
-		}
-		cluster.Net.Heal()
-		nodetest.Await(t, "the server knows a leader", func() bool { return m.Node.StrongContact(watchSpace).HasLeader })
-		if got, want := restarted.state(t), "k=1 @2"; got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
-	})
-}
-
 // A server lets only 512 calls of one agent block. Watches block at the agent instead, so
 // none of them has to poll.
 func TestManyWatchesAtAnAgent(t *testing.T) {

@@ -27,8 +27,8 @@ type Server struct {
 type Config struct {
 	// ID is this replica's Server.ID.
 	ID string
-	// Dir is the directory for snapshots. It is created if necessary, and must not be
-	// shared with another group.
+	// Dir is the directory for snapshots and the saved commit index. It is created if
+	// necessary, and must not be shared with another group.
 	Dir string
 	// Log stores the Raft log, term and vote. It must stay open until the Group is
 	// closed.

@@ -11,6 +11,7 @@
 //   - Followers learn of commits promptly, even if no further entry follows.
 //   - A leader gives up leadership when it is closed, or when its disk is full or
 //     stalled.
+//   - [Group.Replay] lets a replica that restarts without a quorum serve stale reads.
 //
 // [Open] starts one replica, a [Group], which is safe for concurrent use. The FSM is
 // called from a single goroutine. [Recover] rebuilds a group that has permanently lost

@@ -40,6 +40,8 @@ const snapshotMagic = "mkvgrp1\n"
 type applier struct {
 	fsm      FSM
 	applying chan struct{} // capacity 1; signaled when a committed entry arrives
+	// commandApplied has capacity 1, and is signaled when lastCommand changes.
+	commandApplied chan struct{}
 	// waitStored blocks until an entry is on the local disk. Its first error is kept in
 	// storeErr, and no entry is applied after that. Only Raft's FSM goroutine accesses
 	// storeErr.
@@ -52,12 +54,13 @@ type applier struct {
 
 	mu      sync.Mutex // protects the fields below
 	index   uint64     // applied index
+	command entryID    // last command that was applied since the replica started
 	waiters []waiter   // goroutines that wait for an index to be applied, one per batch of reads
 	config  Configuration
 }
 
 func newApplier(fsm FSM, waitStored func(index uint64) error) *applier {
-	return &applier{fsm: fsm, waitStored: waitStored, applying: make(chan struct{}, 1)}
+	return &applier{fsm: fsm, waitStored: waitStored, applying: make(chan struct{}, 1), commandApplied: make(chan struct{}, 1)}
 }
 
 type waiter struct {
@@ -83,7 +86,18 @@ func (a *applier) Apply(log *raft.Log) any {
 	result := a.fsm.Apply(log.Index, log.Data)
 	failpoint.Hit("raft.apply.after")
 	a.advance(log.Index)
+	a.mu.Lock()
+	a.command = entryID{log.Index, log.Term}
+	a.mu.Unlock()
+	wait.Notify(a.commandApplied)
 	return result
+}
+
+// lastCommand returns the last command that Apply has applied, or the zero entryID.
+func (a *applier) lastCommand() entryID {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.command
 }
 
 // StoreConfiguration implements raft.ConfigurationStore. It records the configuration

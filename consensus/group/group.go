@@ -24,6 +24,12 @@ type Group struct {
 	progress  *progress
 	applier   *applier
 	reads     *reader
+	snapshots *snapshotStore
+
+	opened      time.Time           // when Open started Raft
+	startCommit entryID             // the saved commit at that time, or zero; see saved_commit.go
+	replayed    atomic.Pointer[FSM] // the result of Replay, while it is needed
+	replayLock  chan struct{}       // capacity 1; full while Replay builds its result
 
 	leadership     leadership
 	leaderCtx      atomic.Pointer[leaderContext]
@@ -81,6 +87,7 @@ func Open(c Config) (*Group, error) {
 		return nil, fmt.Errorf("start raft: %w", errors.Join(err, g.transport.Close()))
 	}
 	running.Store(g.raft)
+	g.snapshots, g.opened, g.startCommit, g.replayLock = snapshots, time.Now(), readCommit(c.Dir), make(chan struct{}, 1)
 	g.leaderCtx.Store(newLeaderContext())
 	g.raft.RegisterObserver(raft.NewObserver(nil, false, g.observe))
 	g.transport.SetFastHeartbeatHandler(g.fastHeartbeat)
@@ -93,6 +100,7 @@ func Open(c Config) (*Group, error) {
 	g.work.Go(func() { g.watchLeadership(notify) })
 	g.work.Go(g.watchLog)
 	g.work.Go(g.watchDisk)
+	g.work.Go(g.saveCommits)
 	g.work.Go(func() { g.Lead(g.ctx, (&commitNotifier{g: g}).run) })
 	g.reads = newReader(g)
 	g.work.Go(g.reads.run)

@@ -39,7 +39,9 @@ func (r *Replica) Read(ctx context.Context) (*machine.View, error) {
 func (r *Replica) ReadNow(ctx context.Context, local bool) (view *machine.View, now machine.Time, err error) {
 	var res reading
 	if local {
-		res = r.state.readLocal()
+		var replayed *state
+		replayed, err = r.replayedState(ctx)
+		res = cmp.Or(replayed, r.state).readLocal()
 	} else {
 		res, err = r.read(ctx)
 	}

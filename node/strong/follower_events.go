@@ -8,8 +8,8 @@ import (
 	"github.com/meshkv/meshkv/internal/wait"
 )
 
-// scanStep is the number of changes after which a scan of a Follower's history releases
-// the lock.
+// scanStep is the number of changes after which a scan of the history checks its result,
+// and a Follower releases its lock.
 const scanStep = 1024
 
 // events executes client.CallEvents.

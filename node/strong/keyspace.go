@@ -106,10 +106,11 @@ func (s *Space) raise(ctx context.Context, level uint64) error {
 
 // view returns the state to read from. It is linearizable unless local is set.
 func (s *Space) view(ctx context.Context, local bool) (*machine.View, error) {
+	read := s.r.Read
 	if local {
-		return s.r.View(), nil
+		read = s.r.LocalView
 	}
-	v, err := s.r.Read(ctx)
+	v, err := read(ctx)
 	return v, clientError(err)
 }
 

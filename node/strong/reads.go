@@ -72,6 +72,12 @@ func (s *Space) events(ctx context.Context, c *client.StrongCall) (reply client.
 	}
 	span := machine.Span{Key: c.Range.Key, End: c.Range.End}
 	from := machine.Revision(c.Revision)
+	switch view, err := s.r.ReplayedView(ctx); {
+	case err != nil:
+		return reply, clientError(err)
+	case view != nil && from <= view.Status().Revision:
+		return eventsAt(view, c)
+	}
 	w, err := s.r.WatchSpan(span, from)
 	if errors.Is(err, machine.ErrFutureRevision) { // the revision may come from a replica that is ahead; catch up and try again
 		if _, err := s.view(ctx, false); err != nil {

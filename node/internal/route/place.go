@@ -107,6 +107,9 @@ func (r *Router) placeInMemory(c *client.Call) client.Keyspace {
 		return nil
 	}
 	if space, ok := r.cfg.Strong.Local(c.Keyspace); ok {
+		if space.Replaying() {
+			return nil
+		}
 		return space
 	}
 	if mirror, ok := r.cfg.Mirrors.Readable(c.Keyspace); ok {

@@ -96,12 +96,13 @@ func (t *target) readOwnWrites(ctx context.Context, c *client.Call) (client.Repl
 	return reply, err
 }
 
-// restartState describes the Raft replica of a keyspace that an endpoint serves. A replica
-// starts from its last snapshot, which may be empty, and applies its log only once a leader
-// has told it what is committed. Until then, a local read would go far back in time.
+// restartState describes the Raft replica of a keyspace that an endpoint serves, before the
+// node has reported any revision. A replica that has just started lacks the writes that it
+// missed. If it has no saved commit index, because it is new or was last run by an older
+// version, it has only its last snapshot, which may be empty.
 //
-// replaying is true if the replica may still be applying its log, because the node has
-// reported no revision yet. onlySnapshot is true if no leader has contacted it either.
+// replaying is true if the first read should be linearizable. onlySnapshot is true if the
+// read must fail without a quorum, because the local state may be arbitrarily old.
 func (t *target) restartState(mark uint64) (replaying, onlySnapshot bool) {
 	cfg := &t.router.cfg
 	if mark != 0 || !cfg.Ordered.Keeps(t.name) {
@@ -111,7 +112,7 @@ func (t *target) restartState(mark uint64) (replaying, onlySnapshot bool) {
 	if r == nil {
 		return false, false
 	}
-	onlySnapshot = r.Group().LastContact().IsZero()
+	onlySnapshot = r.Group().LastContact().IsZero() && !r.Group().RemembersCommit()
 	return onlySnapshot || r.Group().Leader().ID != "", onlySnapshot
 }
 
