@@ -2,15 +2,20 @@ package etcd_test
 
 import (
 	"bytes"
+	"context"
+	"errors"
+	"strings"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/meshkv/meshkv/etcd"
 	"github.com/meshkv/meshkv/internal/nodetest"
 )
 
@@ -101,5 +106,30 @@ func TestLocksAndElectionsAcrossAgents(t *testing.T) {
 		}
 		want(call(0, election+"Proclaim"), `error: "leader" field must be provided`)
 		want(call(0, election+"Resign"), `error: "leader" field must be provided`)
+	})
+}
+
+// An agent that shuts down does not wait for the clients that are waiting for a lock, and
+// withdraws their keys.
+func TestStopEndsWaitsForLocks(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		servers, _ := form(t, cluster, nodetest.Shape{Servers: 1})
+		e := servers[0]
+		lock := func() error { return e.Invoke(t.Context(), "/v3lockpb.Lock/Lock", encode("l"), &emptypb.Empty{}) }
+		if err := lock(); err != nil {
+			t.Fatal(err)
+		}
+		waiting := make(chan error, 1)
+		go func() { waiting <- lock() }()
+		nodetest.Settle(time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		e.server.Stop(ctx)
+		if err := <-waiting; ctx.Err() != nil || !errors.Is(err, rpctypes.ErrGRPCStopped) {
+			t.Errorf("the waiting client got %v; Stop's context: %v", err, ctx.Err())
+		}
+		if got := serve(t, e.machine, etcd.Options{}).state(t); strings.Count(got, "l/") != 1 {
+			t.Errorf("got %q, want only the holder's key", got)
+		}
 	})
 }

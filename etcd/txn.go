@@ -25,7 +25,7 @@ func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse,
 		ordered = ordered || get.Order != client.TxnOrder{}
 		return get
 	})
-	if ordered && errors.Is(err, client.ErrBadRequest) { // not applied: some nodes are too old to sort, so read the whole ranges
+	if ordered && errors.Is(err, client.ErrNotUpgraded) { // not applied: some nodes are too old to sort, so read the whole ranges
 		reply, err = run(txnGetOf)
 	}
 	if err != nil {
