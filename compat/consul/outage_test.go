@@ -168,9 +168,12 @@ func TestOutage(t *testing.T) {
 		}
 
 		expect(t, "a service of the other side", sides[0].resolve("alone"), "NXDOMAIN")
-		// The agent that is cut off from everyone keeps its load balancer's targets.
+		// The agent that is cut off from everyone keeps its load balancer's targets, except
+		// for those that an instance of its own can replace.
 		eventually(t, "members that the cut-off agent sees alive", "n6", func() string { return aliveMembers(agents[2]) })
-		require("cut off from everyone", sides[1].observe("old", old, nil)[:2])
+		require("cut off from everyone", sides[1].observe("shared", shared, nil))
+		require("cut off from everyone", sides[1].observe("old", old[1:], old[:1])[:2])
+		require("the other side has failed", sides[0].observe("old", old[:1], old[1:])[:2])
 		fw.heal(t)
 		require("after the partition", healed)
 	})

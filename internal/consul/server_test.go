@@ -1,6 +1,7 @@
 package consul
 
 import (
+	"context"
 	"crypto/tls"
 	"net/http"
 	"net/http/httptest"
@@ -11,6 +12,9 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/node"
+	"github.com/meshkv/meshkv/node/api"
+	"github.com/meshkv/meshkv/node/strong"
 )
 
 func TestRejectedRequests(t *testing.T) {
@@ -155,6 +159,44 @@ func TestPermissions(t *testing.T) {
 		if err := tls.Client(conn, &tls.Config{InsecureSkipVerify: true}).Handshake(); err != nil {
 			t.Errorf("TLS handshake: %v", err)
 		}
+	})
+}
+
+// A mixedNode rejects the calls that a cluster with an older member would reject.
+type mixedNode struct {
+	*node.Node
+	api *api.Server
+}
+
+func (n *mixedNode) API() *api.Server { return n.api }
+
+func (n *mixedNode) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
+	if c.Op == client.OpStrong {
+		if err := strong.CheckProtocol(c.Strong, func(...string) int { return strong.ProgramProtocol - 1 }); err != nil {
+			return client.Reply{}, err
+		}
+	}
+	return n.Node.API().Call(ctx, c)
+}
+
+func (n *mixedNode) Watch(ctx context.Context, c *client.Call) (client.Watch, error) {
+	return n.Node.API().Watch(ctx, c)
+}
+
+// Until every member is upgraded, keys can be read, and writes fail with a status that
+// makes clients retry.
+func TestDuringUpgrade(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		a := startAgents(t, c, nodetest.Shape{Servers: 1})[0]
+		a.expect("PUT kv/a old", "200 true")
+		a.stop()
+		mixed := &mixedNode{Node: a.Node}
+		mixed.api = api.New(mixed, api.Options{})
+		a.serveFor(mixed)
+		for _, write := range []string{"PUT kv/a new", "DELETE kv/a", "PUT session/create"} {
+			a.expect(write, "500 ...until all nodes...")
+		}
+		a.expect("GET kv/a?raw", "200 old")
 	})
 }
 

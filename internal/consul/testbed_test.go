@@ -49,12 +49,14 @@ func onThreeAgents(t *testing.T, test func(t *testing.T, c *nodetest.Cluster, s1
 func (a *agent) addr() string { return a.Host.Addr(8500) }
 
 // serve starts the endpoint of the machine's current node.
-func (a *agent) serve() {
+func (a *agent) serve() { a.serveFor(a.Node) }
+
+func (a *agent) serveFor(n Node) {
 	ln, err := a.Host.ListenTCP(a.addr())
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	s, err := New(a.Node, Options{Keyspace: DefaultKeyspace, Datacenter: "dc1", Logger: slog.New(slog.DiscardHandler)})
+	s, err := New(n, Options{Keyspace: DefaultKeyspace, Datacenter: "dc1", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		a.t.Fatal(err)
 	}
