@@ -61,8 +61,9 @@ type Options struct {
 	OnLinger func(group int)
 	// OnExit, if not nil, is called as soon as the command itself has exited.
 	OnExit func()
-	// Watchdog, if not nil, makes the whole group terminate even if this process is
-	// killed. It is called if that cannot be arranged, as on a system without /bin/sh.
+	// Watchdog, if not nil, starts a watchdog that terminates the whole group if this
+	// process is killed. If the watchdog cannot start, as on a system without /bin/sh, Run
+	// calls the function with the error, and runs the command anyway.
 	Watchdog func(error)
 }
 
@@ -74,6 +75,15 @@ type Options struct {
 func Run(ctx context.Context, o Options) (code int, err error) {
 	if ctx.Err() != nil {
 		return 0, context.Cause(ctx)
+	}
+	// Start the watchdog first, so that the command is not unguarded while a shell starts.
+	var dog *watchdog
+	if o.Watchdog != nil {
+		if dog, err = startWatchdog(cmp.Or(o.KillAfter, DefaultKillAfter)); err != nil {
+			o.Watchdog(err)
+		} else {
+			defer dog.dismiss()
+		}
 	}
 	cmd := exec.Command(o.Args[0], o.Args[1:]...)
 	cmd.Env = append(os.Environ(), o.Env...)
@@ -96,11 +106,9 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 	if err := <-started; err != nil {
 		return 0, fmt.Errorf("start the command: %w", err)
 	}
-	if o.Watchdog != nil {
-		if dismiss, err := startWatchdog(cmd.Process.Pid, cmp.Or(o.KillAfter, DefaultKillAfter)); err != nil {
+	if dog != nil {
+		if err := dog.watch(cmd.Process.Pid); err != nil {
 			o.Watchdog(err)
-		} else {
-			defer dismiss()
 		}
 	}
 	var (

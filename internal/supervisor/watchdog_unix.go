@@ -4,35 +4,45 @@ package supervisor
 
 import (
 	"fmt"
+	"io"
+	"os"
 	"os/exec"
 	"strconv"
 	"syscall"
 	"time"
 )
 
-// watchdogScript terminates the process group $1 if its input ends without a line, which
-// happens when the supervisor dies. It waits up to $2 seconds between SIGTERM and SIGKILL,
-// and stops early once the group is empty, because its ID could then be reused.
+// watchdogScript reads the ID of a process group. It terminates that group if its input then
+// ends without a second line, which happens when the supervisor dies. It waits up to $1
+// seconds between SIGTERM and SIGKILL, and stops early once the group is empty, because the
+// group's ID could then be reused.
 const watchdogScript = `trap '' HUP INT QUIT TERM
+read -r group && [ -n "$group" ] || exit
 read -r line && exit
-kill -s TERM -- "-$1" || exit
-kill -s CONT -- "-$1"
+kill -s TERM -- "-$group" || exit
+kill -s CONT -- "-$group"
 i=0
-while [ "$i" -lt "$2" ]; do
+while [ "$i" -lt "$1" ]; do
 	sleep 1
-	kill -s 0 -- "-$1" || exit
+	kill -s 0 -- "-$group" || exit
 	i=$((i + 1))
 done
-kill -s KILL -- "-$1"`
+kill -s KILL -- "-$group"`
 
-// startWatchdog starts a shell that terminates a process group if this process is killed.
-// Linux can signal the command itself in that case, but not its descendants, and it does not
-// follow up with SIGKILL. The caller must call dismiss.
-func startWatchdog(group int, killAfter time.Duration) (dismiss func(), err error) {
+// A watchdog is a shell that terminates a process group if this process is killed. Linux can
+// signal the command itself in that case, but not its descendants, and it does not follow up
+// with SIGKILL.
+type watchdog struct {
+	shell *exec.Cmd
+	input io.WriteCloser
+}
+
+// startWatchdog starts a watchdog. The caller must dismiss it.
+func startWatchdog(killAfter time.Duration) (*watchdog, error) {
 	seconds := int((killAfter + time.Second - 1) / time.Second)
-	cmd := exec.Command("/bin/sh", "-c", watchdogScript, "meshkv-watchdog", strconv.Itoa(group), strconv.Itoa(seconds))
-	cmd.Env = []string{"PATH=/usr/bin:/bin"}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that a signal to the supervisor's group spares it
+	cmd := exec.Command("/bin/sh", "-c", watchdogScript, "meshkv-watchdog", strconv.Itoa(seconds))
+	cmd.Env = []string{"PATH=/usr/bin:/bin:" + os.Getenv("PATH")} // NixOS has sleep in neither directory
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}         // so that a signal to the supervisor's group spares it
 	input, err := cmd.StdinPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -40,8 +50,17 @@ func startWatchdog(group int, killAfter time.Duration) (dismiss func(), err erro
 	if err != nil {
 		return nil, err
 	}
-	return func() {
-		fmt.Fprintln(input)
-		_ = cmd.Wait() // fails only if the watchdog was killed
-	}, nil
+	return &watchdog{cmd, input}, nil
+}
+
+// watch selects the group that the process pid leads. It may be called once.
+func (w *watchdog) watch(pid int) error {
+	_, err := fmt.Fprintln(w.input, pid)
+	return err
+}
+
+// dismiss ends the watchdog without signaling the group.
+func (w *watchdog) dismiss() {
+	fmt.Fprintln(w.input)
+	_ = w.shell.Wait() // the shell's exit code has no meaning
 }

@@ -1,33 +1,44 @@
 package supervisor
 
 import (
+	"runtime"
 	"time"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
 )
 
-// startWatchdog puts the command into a job object, whose processes Windows kills when this
-// process dies. The caller must call dismiss.
-func startWatchdog(pid int, _ time.Duration) (dismiss func(), err error) {
+// A watchdog is a job object, whose processes Windows kills when this process dies.
+type watchdog struct{ job windows.Handle }
+
+// startWatchdog creates a watchdog. The caller must dismiss it.
+func startWatchdog(time.Duration) (*watchdog, error) {
 	job, err := windows.CreateJobObject(nil, nil)
 	if err != nil {
 		return nil, err
 	}
-	var limits windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
+	limits := new(windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION)
 	limits.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE
-	_, err = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation, uintptr(unsafe.Pointer(&limits)), uint32(unsafe.Sizeof(limits)))
-	var process windows.Handle
-	if err == nil {
-		process, err = windows.OpenProcess(windows.PROCESS_SET_QUOTA|windows.PROCESS_TERMINATE, false, uint32(pid))
-	}
-	if err == nil {
-		err = windows.AssignProcessToJobObject(job, process)
-		windows.CloseHandle(process)
-	}
+	var pinner runtime.Pinner // the call takes a uintptr, which would not follow a stack that moves
+	pinner.Pin(limits)
+	defer pinner.Unpin()
+	_, err = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation, uintptr(unsafe.Pointer(limits)), uint32(unsafe.Sizeof(*limits)))
 	if err != nil {
 		windows.CloseHandle(job)
 		return nil, err
 	}
-	return func() { windows.CloseHandle(job) }, nil
+	return &watchdog{job}, nil
 }
+
+// watch adds the process pid to the job, and with it all processes that it starts from now on.
+func (w *watchdog) watch(pid int) error {
+	process, err := windows.OpenProcess(windows.PROCESS_SET_QUOTA|windows.PROCESS_TERMINATE, false, uint32(pid))
+	if err != nil {
+		return err
+	}
+	defer windows.CloseHandle(process)
+	return windows.AssignProcessToJobObject(w.job, process)
+}
+
+// dismiss kills the processes that remain in the job.
+func (w *watchdog) dismiss() { windows.CloseHandle(w.job) }
