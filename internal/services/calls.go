@@ -200,7 +200,7 @@ func (c *Catalog) readWhenReady(ctx context.Context, id topicID) (*result, error
 	select {
 	case <-c.view.ready:
 	case <-timer.C:
-	case <-ctx.Done(): // the reason why the view is not ready says more than a timeout
+	case <-ctx.Done(): // report why the view is not ready, which is more useful than a timeout
 	case <-c.stopped:
 		return nil, client.ErrDraining
 	}

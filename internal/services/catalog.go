@@ -36,20 +36,20 @@ type Replica struct {
 	Synced func() bool
 }
 
-// A Purpose says how far [Cluster.Open] goes to get a replica.
+// A Purpose selects what [Cluster.Open] does if the node has no replica.
 type Purpose uint8
 
 const (
-	IfPresent  Purpose = iota // use the replica that the node has
-	ForReading                // also start to replicate the keyspace, if it exists
-	ForWriting                // also create the keyspace
+	IfPresent  Purpose = iota // do nothing
+	ForReading                // start to replicate the keyspace, if it exists
+	ForWriting                // start to replicate the keyspace, and create it if necessary
 )
 
 // Cluster is what a Catalog needs from its node. It must be safe for concurrent use.
 type Cluster interface {
-	// Open returns the replica, as the same pointer for as long as the replica is not
-	// replaced. It returns nil if there is none. For reading, that means that the keyspace
-	// does not exist; the error matches client.ErrJoining if the node cannot tell yet.
+	// Open returns the replica, or nil if there is none. The pointer stays the same until
+	// the replica is replaced. With ForReading, nil means that the keyspace does not exist.
+	// The error matches client.ErrJoining if the node cannot tell yet whether it does.
 	Open(Purpose) (*Replica, error)
 	// ReplicasChanged returns a channel that is closed when the result of Open may have changed.
 	ReplicasChanged() <-chan struct{}
@@ -202,7 +202,9 @@ func (c *Catalog) watch(ctx context.Context, replica *Replica) {
 		return
 	}
 	defer w.Close()
-	for resynced := false; ; {
+	// A watch does not report the deletions from before it started or resynced, and the view
+	// may have loaded the replica before that.
+	for mayLackDeletions := true; ; {
 		ev, err := w.Next(ctx)
 		switch {
 		case err != nil:
@@ -213,9 +215,9 @@ func (c *Catalog) watch(ctx context.Context, replica *Replica) {
 				c.registry.verify(ev.Entry.Key)
 			}
 		case ev.Type == client.EventResync:
-			resynced = true
-		case ev.Type == client.EventSynced && resynced: // the watch may have missed deletions
-			resynced = false
+			mayLackDeletions = true
+		case ev.Type == client.EventSynced && mayLackDeletions:
+			mayLackDeletions = false
 			c.registry.attach(c.replica.Load())
 			c.view.refreshAll(replica)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testnet"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -251,6 +252,70 @@ func TestCutOffNodeKeepsItsTargets(t *testing.T) {
 			}
 			nodetest.Settle(3 * time.Second)
 		}
+	})
+}
+
+// Short cuts end between the timeouts of the failure detector and those of the links.
+func TestShortAndPartialCutsDropNoTarget(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Agents: 4})
+		for _, m := range m[1:] {
+			register(t, m, client.Service{Name: "web"})
+		}
+		nodetest.Settle(settled)
+		states := follow(t, m[0], "web")
+		cut := func(what string, d time.Duration, routes ...testnet.Route) {
+			for _, r := range routes {
+				c.Net.Block(r)
+			}
+			nodetest.Settle(d)
+			c.Net.Heal()
+			nodetest.Settle(30 * time.Second)
+			if got := states(); len(got) != 1 {
+				t.Fatalf("%s blocked for %v: got the states %q", what, d, got)
+			}
+		}
+		for d := 3 * time.Second; d <= 8*time.Second; d += time.Second {
+			cut("everything", d, testnet.Route{From: "a1"}, testnet.Route{To: "a1"})
+		}
+		cut("UDP", time.Minute, testnet.Route{From: "a1", Traffic: testnet.Packets}, testnet.Route{To: "a1", Traffic: testnet.Packets})
+		cut("incoming traffic", time.Minute, testnet.Route{To: "a1"})
+		cut("outgoing traffic", time.Minute, testnet.Route{From: "a1"})
+	})
+}
+
+// A node that was never in contact with a failed member cannot know that member's version.
+func TestFirstUseWaitsForAMemberOfUnknownVersion(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Agents: 3})
+		nodetest.Settle(settled)
+		for _, m := range m {
+			m.Crash()
+		}
+		m[0].Start()
+		m[1].Start()
+		nodetest.Settle(time.Minute)
+		register(t, m[0], client.Service{Name: "web"})
+		if got := instances(t, m[0], "web"); !strings.Contains(got, "member a3") || !strings.Contains(got, "force-leave") {
+			t.Errorf("got %q, want an error that names the member and the fix", got)
+		}
+		must(t, m[0].Node.ForceLeave(t.Context(), "a3"))
+		await(t, m[1], "web", "a1/web=passing")
+	})
+}
+
+func TestFirstUseWhileAMemberIsDown(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Servers: 1, Agents: 2})
+		nodetest.Settle(settled)
+		m[0].Crash()
+		nodetest.Settle(settled)
+		register(t, m[1], client.Service{Name: "web"})
+		await(t, m[1], "web", "a1/web=passing")
+		await(t, m[2], "web", "a1/web=passing")
 	})
 }
 

@@ -60,7 +60,7 @@ type definition struct {
 
 	transient       bool     // the definition is not written to disk
 	held            bool     // the definition belongs to a hold, and is transient too
-	transientChecks []string // IDs of checks that are omitted when it is
+	transientChecks []string // IDs of the checks that are not written to disk
 }
 
 func invalid(format string, args ...any) error {

@@ -102,8 +102,8 @@ func (r *registry) verify(key string) {
 	}
 }
 
-// attach makes the registry publish to replica. It must be followed by a call of verify for
-// each of the node's keys in the replica.
+// attach makes the registry publish to replica. The caller must then call verify for each of
+// the node's keys in the replica, so that the registry deletes those that it does not want.
 func (r *registry) attach(replica client.Keyspace) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

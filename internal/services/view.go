@@ -96,27 +96,28 @@ func (v *view) setNotReady(reason error) {
 }
 
 // load makes the view equal to the replica, which is nil if the keyspace does not exist,
-// and makes the view ready.
+// and makes the view ready. If the replica is replaced meanwhile, the view keeps what it has
+// read so far, and the catalog will load the new replica.
 func (v *view) load(replica *Replica, m Membership) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.replica = replica
 	v.liveness.update(m, v.hasRecords)
-	changes := newChangeSet()
+	changes, complete := newChangeSet(), true
 	if replica != nil {
 		for key := range v.records {
 			v.reread(key, changes)
 		}
 		for e, err := range replica.List(context.Background(), "", nil) {
-			if err != nil {
-				return // the replica was replaced, and the catalog will load the new one
+			if complete = err == nil; !complete {
+				break
 			}
 			v.store(e.Key, e.Value, changes)
 		}
 	}
 	v.addAllNodes(changes)
 	v.commit(changes)
-	if v.notReady != nil {
+	if complete && v.notReady != nil {
 		v.notReady = nil
 		close(v.ready)
 	}

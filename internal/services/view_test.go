@@ -212,3 +212,59 @@ func FuzzDecodeRecord(f *testing.F) {
 		}
 	})
 }
+
+// A finishedWatch reports an empty keyspace, and then that the keyspace was closed.
+type finishedWatch struct {
+	client.Watch
+	synced bool
+}
+
+func (m mapKeyspace) Watch(context.Context, string, *client.WatchOptions) (client.Watch, error) {
+	return new(finishedWatch), nil
+}
+
+func (w *finishedWatch) Close() error { return nil }
+
+func (w *finishedWatch) Next(context.Context) (client.Event, error) {
+	if w.synced {
+		return client.Event{}, client.ErrClosed
+	}
+	w.synced = true
+	return client.Event{Type: client.EventSynced}, nil
+}
+
+func TestDeletionBeforeTheWatchStartsIsNoticed(t *testing.T) {
+	v := newTestView(settledWith("a", "b"))
+	v.put(record{Node: "b", Service: client.Service{Name: "web", ID: "web"}})
+	clear(v.values)
+	c := &Catalog{view: v.view, registry: new(registry)}
+	c.replica.Store(v.replica)
+	c.watch(t.Context(), v.replica)
+	if r, err := v.read(topicID{serviceKind, "web"}); err != nil || len(r.Instances) != 0 {
+		t.Errorf("got %v, %v, want no instances", r.Instances, err)
+	}
+}
+
+// An interruptedKeyspace is closed while it is being listed.
+type interruptedKeyspace struct{ mapKeyspace }
+
+func (m interruptedKeyspace) List(ctx context.Context, prefix string, o *client.ListOptions) iter.Seq2[client.Entry, error] {
+	return func(yield func(client.Entry, error) bool) {
+		m.mapKeyspace.List(ctx, prefix, o)(yield)
+		yield(client.Entry{}, client.ErrClosed)
+	}
+}
+
+func TestInterruptedLoadLosesNoService(t *testing.T) {
+	members := settledWith("a", "b")
+	source := newTestView(members)
+	source.put(record{Node: "b", Service: client.Service{Name: "web", ID: "web"}})
+	keyspace := mapKeyspace{values: source.values}
+
+	v := newTestView(members)
+	v.load(&Replica{Keyspace: interruptedKeyspace{keyspace}}, members)
+	v.load(&Replica{Keyspace: keyspace}, members)
+	if r, err := v.read(topicID{serviceKind, "web"}); err != nil || len(r.Instances) != 1 {
+		t.Errorf("got %v, %v, want one instance", r.Instances, err)
+	}
+}

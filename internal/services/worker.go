@@ -113,9 +113,9 @@ func (w *worker) repair(now time.Time) {
 }
 
 // sweep deletes the keys of the nodes that have left or were reaped, and returns the time
-// until the next sweep. Only the first live holder does so. That saves work, and nothing
-// depends on it: two nodes can delete a key, and a node that is not gone after all
-// publishes its keys again.
+// until the next sweep. To save work, only the live replica with the lowest name sweeps.
+// Correctness does not depend on that: two nodes can delete the same key, and a node that
+// is not gone after all publishes its keys again.
 func (w *worker) sweep(replica *Replica) time.Duration {
 	if holders := w.cfg.Cluster.Holders(); len(holders) > 0 && holders[0] != w.cfg.Self.Name {
 		return sweepInterval

@@ -36,6 +36,8 @@ const (
 
 const keyspace = client.ServicesKeyspace
 
+var errNoContact = fmt.Errorf("%w: this node has not heard from its cluster yet, so it cannot tell which services exist", client.ErrJoining)
+
 // Config holds the dependencies of a Host. All fields are required.
 type Config struct {
 	Started   time.Time
@@ -64,9 +66,11 @@ func (h *Host) Open(purpose services.Purpose) (*services.Replica, error) {
 	if r := set.Get(keyspace); r != nil || purpose == services.IfPresent {
 		return h.wrap(r), nil
 	}
-	exists := set.Discover(keyspace)
-	if !exists {
-		if err := h.checkCluster(); err != nil {
+	// The order matters. If the list of keyspaces synced between a failed Discover and
+	// checkCluster, the node would take an existing catalog for an empty one.
+	err := h.checkCluster()
+	if !set.Discover(keyspace) {
+		if err != nil {
 			return nil, err
 		}
 		if purpose == services.ForReading && set.Wants(keyspace) {
@@ -88,17 +92,30 @@ func (h *Host) Open(purpose services.Purpose) (*services.Replica, error) {
 	return h.wrap(r), err
 }
 
-// checkCluster returns nil if the node knows that its cluster does not have the keyspace
-// yet, and that all members could accept it.
+// checkCluster returns nil if the node knows which keyspaces its cluster has, and that all
+// members support the service catalog.
 func (h *Host) checkCluster() error {
-	if h.cfg.Mesh.Level() < Level {
-		return fmt.Errorf("%w: the service catalog requires meshkv %s on every member; upgrade the older ones, which \"meshkv status\" lists, and start or force-leave failed members whose version is unknown", client.ErrBadRequest, mesh.LevelVersion(Level))
+	// The level comes second because its error is final. Before the sync, the keyspace may
+	// still turn out to exist, and then the level does not matter.
+	set := h.cfg.Replicas
+	switch {
+	case !set.CatalogSynced():
+		return errNoContact
+	case h.cfg.Mesh.Level() < Level:
+		return fmt.Errorf("%w: the service catalog requires meshkv %s on every member; upgrade the older ones, which \"meshkv status\" lists", client.ErrBadRequest, mesh.LevelVersion(Level))
+	case set.MayLackKeyspaces():
+		return errNoContact
 	}
 	names, _ := h.cfg.Directory.Registered(holdings.Members)
-	if set := h.cfg.Replicas; !set.CatalogSynced() || set.MayLackKeyspaces() || h.cfg.Mesh.Level(names...) < Level {
-		return fmt.Errorf("%w: this node has not heard from its cluster yet, so it cannot tell which services exist", client.ErrJoining)
+	if h.cfg.Mesh.Level(names...) >= Level {
+		return nil
 	}
-	return nil
+	for _, name := range names {
+		if h.cfg.Mesh.Level(name) < Level {
+			return fmt.Errorf("%w: the service catalog is not in use yet, and this node cannot tell whether member %s supports it; if that member is down, start it, or remove it with \"meshkv force-leave %[2]s\"", client.ErrJoining, name)
+		}
+	}
+	return errNoContact // the membership has just changed
 }
 
 func (h *Host) wrap(r *replicas.Replica) *services.Replica {
