@@ -165,8 +165,6 @@ func (e *election) campaign(ctx context.Context, name []byte, lease int64, value
 			}
 		}
 	}
-	waiting, stop := e.untilStop(ctx) // or a waiting candidate would delay the shutdown
-	defer stop()
 	for {
 		older, err := e.kv.Range(ctx, &pb.RangeRequest{
 			Key: []byte(string(name) + "/"), RangeEnd: []byte(client.PrefixEnd(string(name) + "/")), Limit: 1,
@@ -176,13 +174,13 @@ func (e *election) campaign(ctx context.Context, name []byte, lease int64, value
 			return c, older.Header, e.checkCandidate(ctx, &c)
 		}
 		if err == nil {
-			_, err = e.awaitChange(waiting, client.TxnGet{Key: string(older.Kvs[0].Key)}, older.Header.Revision+1)
+			_, err = e.awaitChange(ctx, client.TxnGet{Key: string(older.Kvs[0].Key)}, older.Header.Revision+1)
 		}
 		if err != nil { // withdraw the candidate
 			gone, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 			defer cancel()
 			_, _ = e.kv.DeleteRange(gone, &pb.DeleteRangeRequest{Key: c.Key}) // on failure, the key expires with its lease
-			return c, nil, e.unlessStopped(err)
+			return c, nil, err
 		}
 	}
 }
