@@ -72,7 +72,7 @@ func (d *Draft) Expire(key string, deadline int64) error {
 		return c.Annotation()
 	})
 	var replaced []*Cell
-	lapsed := false
+	lapsed := s.res != nil && slices.ContainsFunc(s.res.registers, func(c *Cell) bool { return passed(s.res.Deadline(c), d.nowMs) })
 	for _, e := range s.expiries() {
 		if passed(e.cell.Expires, d.nowMs) {
 			lapsed = true
@@ -83,7 +83,7 @@ func (d *Draft) Expire(key string, deadline int64) error {
 			replaced = append(replaced, e.cell)
 		}
 	}
-	if lapsed { // the cells that expired with the old deadline must not get the new one
+	if lapsed { // cells that have already expired must not get the new deadline
 		for c := range d.cellsUnder(key, "", 0) {
 			if c.Kind != KindExpiry && passed(s.res.Deadline(c), d.nowMs) {
 				replaced = append(replaced, c)

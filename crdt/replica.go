@@ -197,6 +197,9 @@ func (r *Replica) Put(w Write) ([]*Op, error) {
 	}
 	ops := one.ops[:0]
 	seen := r.cells.ByPath(r.replacedBuf[:0], w.Key, w.Path)
+	if w.Path != "" { // a set element may have the same path as an annotation
+		seen = slices.DeleteFunc(seen, (*Cell).Annotation)
+	}
 	if len(seen) > MaxRemoves {
 		dots := dotsOf(seen, nil)
 		for len(dots) > MaxRemoves {

@@ -10,12 +10,23 @@ import (
 )
 
 const (
-	// annotationLevel is the protocol level from which members understand expiry cells,
+	// AnnotationLevel is the protocol level from which members understand expiry cells,
 	// increments and crdt.FlagHidesOlder.
-	annotationLevel = 4
-	// levelTTL is how long a keyspace relies on having seen annotationLevel.
-	levelTTL = time.Second
+	AnnotationLevel = 4
+	// levelTTL is how long a keyspace caches the result of Env.Level, which scans all
+	// members.
+	levelTTL = 100 * time.Millisecond
 )
+
+// A levelCheck is a cached result of Env.Level.
+type levelCheck struct {
+	at    time.Time
+	level int
+}
+
+// Annotated reports whether the replica has held an expiry cell or an increment since it
+// was opened. Members that run version 0.2 or earlier cannot replicate such a keyspace.
+func (k *Keyspace) Annotated() bool { return k.annotated.Load() }
 
 // canAnnotate reports whether every member understands annotations. It must be called
 // without k.mu.
@@ -25,15 +36,12 @@ func (k *Keyspace) canAnnotate(now time.Time) bool {
 	if k.env.Level == nil || k.annotated.Load() {
 		return true
 	}
-	nowMs := now.UnixMilli()
-	if age := nowMs - k.levelSeenMs.Load(); age >= 0 && age < levelTTL.Milliseconds() {
-		return true
+	last := k.lastLevel.Load()
+	if last == nil || now.Sub(last.at).Abs() >= levelTTL {
+		last = &levelCheck{now, k.env.Level(k.name)}
+		k.lastLevel.Store(last)
 	}
-	if k.env.Level(k.name) < annotationLevel {
-		return false
-	}
-	k.levelSeenMs.Store(nowMs)
-	return true
+	return last.level >= AnnotationLevel
 }
 
 // annotates reports whether a change writes an annotation.

@@ -196,7 +196,7 @@ func runExpirySchedule(t *testing.T, r *rand.Rand) {
 		}
 	}
 	for _, k := range []*Keyspace{p.a, p.b} {
-		if k.index.Len()+len(k.lifetimes.hidden)+len(k.hiddenKeys)+len(k.resolutions.orphaned)+int(k.resolutions.n.Load()) > 0 {
+		if k.index.Len()+len(k.lifetimes.hidden)+k.lifetimes.hiddenPermanent+len(k.hiddenKeys)+len(k.resolutions.orphaned)+int(k.resolutions.n.Load()) != 0 {
 			for c := range k.index.All() {
 				t.Logf("%+v", *c)
 			}
@@ -287,8 +287,10 @@ func TestGetWithChangedExpiryDoesNotAllocate(t *testing.T) {
 }
 
 func TestExpiryWaitsForProtocolLevel(t *testing.T) {
-	env, level := testEnv(), annotationLevel-1
-	env.Level = func(string) int { return level }
+	env, level := testEnv(), AnnotationLevel-1
+	now, calls := time.Now(), 0
+	env.Now = func() time.Time { return now }
+	env.Level = func(string) int { calls++; return level }
 	k := openEmpty(env)
 	put(t, k, "k", "1", &client.PutOptions{TTL: time.Hour, HideSiblings: true})
 	update(t, k, client.Change{Verb: client.VerbPut, Key: "l", TTL: time.Hour, HideSiblings: true})
@@ -303,7 +305,10 @@ func TestExpiryWaitsForProtocolLevel(t *testing.T) {
 			t.Errorf("cell %+v has a flag that older members do not know", *c)
 		}
 	}
-	level = annotationLevel
+	if calls != 1 {
+		t.Errorf("Env.Level, which scans all members, was called %d times; want once", calls)
+	}
+	level, now = AnnotationLevel, now.Add(time.Second)
 	update(t, k, changes...)
 }
 
@@ -325,5 +330,34 @@ func TestExpiryErrors(t *testing.T) {
 		if !errors.Is(c.got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, c.got, c.want)
 		}
+	}
+}
+
+// Expire must not change the value of a key by reviving a newer sibling that has expired.
+func TestExpireRevivesNoSibling(t *testing.T) {
+	p := timedPair(t)
+	put(t, p.a, "k", "old", nil)
+	update(t, p.a, expireIn("k", time.Hour))
+	p.now = p.now.Add(time.Millisecond)
+	put(t, p.b, "k", "new", &client.PutOptions{TTL: time.Second})
+	p.run(2 * time.Second)
+	p.check("after the newer value has expired", map[string]string{"k": "old"})
+	update(t, p.a, expireIn("k", time.Hour))
+	p.run(time.Second)
+	p.check("after Expire", map[string]string{"k": "old"})
+}
+
+// Renew rewrites an ephemeral element, which may have the same path as an expiry cell.
+func TestRenewKeepsExpiry(t *testing.T) {
+	p := timedPair(t)
+	element := setAdd("k", "x")
+	element.Ephemeral = true
+	update(t, p.a, setAdd("k", "permanent"), element, expireIn("k", time.Second))
+	if got := p.a.Renew(p.now, p.a.env.Inc+100, CauseAge); got.Put != 1 {
+		t.Fatalf("Renew = %+v, want one rewritten cell", got)
+	}
+	p.now = p.now.Add(time.Second)
+	if v, err := p.a.View(t.Context(), "k", nil); !errors.Is(err, client.ErrNotFound) {
+		t.Errorf("after the deadline, View = %+v, %v; want ErrNotFound", v, err)
 	}
 }

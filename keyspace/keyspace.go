@@ -129,8 +129,8 @@ type Keyspace struct {
 	rules  atomic.Pointer[rules] // nil until SetSettings is called; stored with mu held
 
 	resolutions *resolutions
-	annotated   atomic.Bool  // the replica has or had an annotation; see canAnnotate
-	levelSeenMs atomic.Int64 // when Env.Level last allowed annotations, in Unix milliseconds
+	annotated   atomic.Bool                // the replica has or had an annotation; see canAnnotate
+	lastLevel   atomic.Pointer[levelCheck] // nil until canAnnotate has called Env.Level
 
 	openedEmpty  bool // the keyspace was empty when it was opened
 	partlyFilled bool // the keyspace was opened from an interrupted initial sync

@@ -30,7 +30,8 @@ type lifetimes struct {
 	due        dueHeap // upcoming expiry and collection times
 	monoMs     int64   // monotonic time of the last tick, in ms since the keyspace was opened
 
-	hiddenBytes int64 // size of the cells in hidden
+	hiddenBytes     int64 // size of the cells in hidden
+	hiddenPermanent int   // number of cells in hidden that have no TTL and are not ephemeral
 }
 
 // A dueCell is a scheduled action on a cell: hiding it when it expires or, if collect
@@ -92,7 +93,7 @@ func (l *lifetimes) schedule(c *crdt.Cell, nowMs int64) {
 // remove stops tracking a cell that is no longer live. Its heap entry is discarded when
 // it comes due, or by compact.
 func (l *lifetimes) remove(c *crdt.Cell) {
-	if len(l.hidden) > 0 {
+	if l.mayBeHidden(c) {
 		l.set(c, crdt.Shown)
 	}
 	if permanent(c) {
@@ -130,11 +131,16 @@ func (l *lifetimes) tracks(c *crdt.Cell) bool {
 
 // visible reports whether c is visible according to what has been published to watches.
 func (l *lifetimes) visible(c *crdt.Cell) bool {
-	if len(l.hidden) == 0 {
+	if !l.mayBeHidden(c) {
 		return true
 	}
 	_, hidden := l.hidden[c.Dot]
 	return !hidden
+}
+
+// mayBeHidden spares most writes of plain values a lookup in l.hidden.
+func (l *lifetimes) mayBeHidden(c *crdt.Cell) bool {
+	return l.hiddenPermanent > 0 || len(l.hidden) > 0 && !permanent(c)
 }
 
 // tick returns the cells that have expired since the last tick, and those that are due
@@ -213,8 +219,14 @@ func (l *lifetimes) set(c *crdt.Cell, v crdt.Visibility) (changed bool) {
 	switch {
 	case old == crdt.Shown && v != crdt.Shown:
 		l.hiddenBytes += cells.Bytes(c)
+		if permanent(c) {
+			l.hiddenPermanent++
+		}
 	case old != crdt.Shown && v == crdt.Shown:
 		l.hiddenBytes -= cells.Bytes(c)
+		if permanent(c) {
+			l.hiddenPermanent--
+		}
 	}
 	if (old == crdt.Shown) != (v == crdt.Shown) && c.Kind != crdt.KindRegister {
 		l.updateHiddenSum(c, v != crdt.Shown)
