@@ -175,7 +175,7 @@ func (n *Node) newSealer() *sealing.Sealer {
 
 // directoryRecord returns what this node publishes about itself in the member directory.
 func (n *Node) directoryRecord() directory.Record {
-	r := directory.Record{Inc: n.Inc(), Addr: n.MeshAddr(), API: n.APIAddr(), Zone: n.cfg.Zone, Roles: n.cfg.Roles, Catalog: n.strong.Claim()}
+	r := directory.Record{Inc: n.Inc(), Addr: n.MeshAddr(), API: n.APIAddr(), Zone: n.cfg.Zone, Roles: n.cfg.Roles, Catalog: n.strong.Claim(), Level: mesh.LatestLevel()}
 	r.SetKeyspaces(n.replicas.Wishes())
 	return r
 }

@@ -15,7 +15,8 @@ const orphanTimeout = 15 * time.Second
 
 // AddFailed adds a member to the member list as failed. It is for a member that failed
 // before this process could see it. The argument absent is how long the member has been
-// gone, and a later call may correct that duration.
+// gone, and a later call may correct that duration. Unless member.Level is at least
+// [LatestLevel], [Mesh.Level] treats the member's protocol level as unknown.
 //
 // The member can be removed with ForceLeave. It is redialed once it has been absent for
 // ten minutes, and reaped once it has been absent for ReapAfter. AddFailed has no
@@ -35,10 +36,11 @@ func (r *roster) addFailed(now time.Time, m Member, absent time.Duration) (added
 	}
 	rec := r.records[m.Name]
 	if added = rec == nil; added {
-		m.Status, m.Level = StatusFailed, r.self.level // assume our own protocol level; 0 would mark the member as running an old version
+		known := m.Level >= r.self.level
+		m.Status, m.Level = StatusFailed, r.self.level // if the level is unknown, 0 would mark the member as running an old version
 		r.updateMember(now, m)
 		rec = r.records[m.Name]
-		rec.orphaned, rec.secondhand = now, true
+		rec.orphaned, rec.secondhand, rec.levelUnknown = now, true, !known
 	}
 	if since := now.Add(-absent); rec.orphan() && rec.member.Inc == m.Inc && since.Before(rec.goneSince) {
 		rec.goneSince = since

@@ -106,9 +106,10 @@ type record struct {
 	// distrustsFailures.
 	suspectUntil time.Time
 
-	goneSince  time.Time // when the member failed or left
-	orphaned   time.Time // when serf stopped knowing the member; zero if serf knows it. See orphans.go
-	secondhand bool      // this node knows the member only from other nodes' records (AddFailed), so its protocol level is unknown
+	goneSince    time.Time // when the member failed or left
+	orphaned     time.Time // when serf stopped knowing the member; zero if serf knows it. See orphans.go
+	secondhand   bool      // this node knows the member only from other nodes' records (AddFailed)
+	levelUnknown bool      // those records do not show that the member supports this node's protocol level
 
 	unreachableInc uint64 // incarnation that could not be reached at its address; see noteUnreachable
 
@@ -226,7 +227,7 @@ func (r *roster) updateMember(now time.Time, m Member) {
 		rec.futureInc, m.Inc = m.Inc, 0
 	}
 	rec.member, rec.suspectUntil = m, time.Time{}
-	rec.orphaned, rec.secondhand = time.Time{}, false
+	rec.orphaned, rec.secondhand, rec.levelUnknown = time.Time{}, false, false
 	if m.Status != before.Status {
 		rec.goneSince = now
 	}
@@ -422,7 +423,7 @@ func (r *roster) members() []Member {
 func (r *roster) level(members ...string) int {
 	for _, name := range members {
 		rec := r.records[name]
-		if name != r.self.name && (rec == nil || rec.link == nil && (rec.member.Inc == 0 || rec.secondhand)) {
+		if name != r.self.name && (rec == nil || rec.link == nil && (rec.member.Inc == 0 || rec.levelUnknown)) {
 			return 0
 		}
 	}

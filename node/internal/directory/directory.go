@@ -44,6 +44,8 @@ type Record struct {
 	Without []string `json:"without,omitempty"`
 	// Catalog is nil unless the node is a server. Earlier versions do not send it.
 	Catalog *CatalogClaim `json:"catalog,omitempty"`
+	// Level is the node's protocol level. Version 0.2 and earlier do not send it.
+	Level int `json:"level,omitempty"`
 }
 
 // A CatalogClaim identifies the catalog (the Raft group that lists the strong

@@ -123,7 +123,7 @@ func (a *absences) directoryEntries(needed bool) map[crdt.Inc]mesh.Member {
 		var inc hex64
 		if owner == crdt.OwnerFailed && json.Unmarshal(value, &r) == nil && inc.UnmarshalText([]byte(r.Inc)) == nil {
 			slices.Sort(r.Roles)
-			members[crdt.Inc(inc)] = mesh.Member{Name: name, Inc: uint64(inc), Addr: r.Addr, APIAddr: r.API, Zone: r.Zone, Roles: r.Roles, Secured: a.cfg.Secured}
+			members[crdt.Inc(inc)] = mesh.Member{Name: name, Inc: uint64(inc), Addr: r.Addr, APIAddr: r.API, Zone: r.Zone, Roles: r.Roles, Level: r.Level, Secured: a.cfg.Secured}
 		}
 	})
 	return members
