@@ -58,6 +58,7 @@ func (r *Reporter) collectWarnings() (all []warning.Warning) {
 
 	offsets := make(map[gossip.PeerID]time.Duration)
 	var perKeyspace []warning.Warning
+	var annotated []string
 	for _, ks := range r.cfg.Replicas.Keyspaces() {
 		for _, l := range ks.Links() {
 			if l.Heard {
@@ -65,6 +66,12 @@ func (r *Reporter) collectWarnings() (all []warning.Warning) {
 			}
 		}
 		perKeyspace = append(perKeyspace, r.keyspaceWarnings(ks)...)
+		if ks.Annotated() {
+			annotated = append(annotated, ks.Name())
+		}
+	}
+	if len(annotated) > 0 {
+		all = append(all, oldMemberWarnings(r.cfg.Mesh.Members(), annotated)...)
 	}
 	if text := clockSkewWarning(slices.Collect(maps.Values(offsets))); text != "" {
 		all = append(all, warning.New("clock", text))
@@ -135,6 +142,24 @@ func (r *Reporter) keyspaceWarnings(ks *keyspace.Keyspace) (all []warning.Warnin
 		warn("differs from %s since %s: %s; 'meshkv diff %s %s %s' shows the keys", peer, d.Since.UTC().Format(time.RFC3339), d.Reason, ks.Name(), r.cfg.Name, peer)
 	}
 	return all
+}
+
+// oldMemberWarnings reports running members that are too old to replicate the given
+// keyspaces, which contain changed expiries or increments. Such members have joined, or
+// were downgraded, after the cluster's upgrade.
+func oldMemberWarnings(members []mesh.Member, keyspaces []string) []warning.Warning {
+	var old []string
+	for _, m := range members {
+		if m.Status == mesh.StatusAlive && m.Inc != 0 && m.Level < keyspace.AnnotationLevel {
+			old = append(old, m.Name)
+		}
+	}
+	if len(old) == 0 {
+		return nil
+	}
+	slices.Sort(old)
+	return []warning.Warning{warning.Newf("version", "members that are older than version 0.3 may serve stale or wrong values from keyspaces that use expire or increment (%s): upgrade or remove %s",
+		warning.List(keyspaces), warning.List(old))}
 }
 
 // descriptorWarnings warns when 80% of the file descriptors are in use. That leaves the

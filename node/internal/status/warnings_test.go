@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/node/internal/warning"
 )
 
@@ -21,6 +22,21 @@ func TestClockSkewWarning(t *testing.T) {
 		if got := clockSkewWarning(tt.offsets); got != tt.want {
 			t.Errorf("%v: got %q, want %q", tt.offsets, got, tt.want)
 		}
+	}
+}
+
+func TestOldMemberWarnings(t *testing.T) {
+	members := []mesh.Member{
+		{Name: "new", Inc: 1, Status: mesh.StatusAlive, Level: mesh.LatestLevel()},
+		{Name: "serf", Status: mesh.StatusAlive},
+		{Name: "gone", Inc: 1, Status: mesh.StatusLeft},
+		{Name: "old", Inc: 1, Status: mesh.StatusAlive, Level: 2},
+	}
+	if got := oldMemberWarnings(members[:3], []string{"redis"}); got != nil {
+		t.Errorf("without an old member: got %v", got)
+	}
+	if got := oldMemberWarnings(members, []string{"redis"}); len(got) != 1 || !strings.HasSuffix(got[0].Text, "(redis): upgrade or remove old") {
+		t.Errorf("with an old member: got %v", got)
 	}
 }
 
