@@ -46,12 +46,14 @@ type Node struct {
 	etcd      func() (*grpc.ClientConn, error) // returns the shared connection, created on first use
 	creds     *credentials                     // client credentials; nil unless the cluster is secured
 
-	mu      sync.Mutex // protects the fields below
-	proc    *proc      // nil before the first start and after the process is reaped
-	changes uint64     // counts starts, exits and signals; see State
-	stopped bool       // the process was sent SIGSTOP or SIGTERM
-	full    bool       // a fault has filled the disk
-	freeAt  time.Time  // when the node must have noticed that its disk is no longer full
+	mu         sync.Mutex // protects the fields below
+	proc       *proc      // nil before the first start and after the process is reaped
+	changes    uint64     // counts starts, exits and signals; see State
+	reaped     time.Time  // when the last process was reaped; zero before that
+	aheadUntil time.Time  // see TimestampsAheadUntil
+	stopped    bool       // the process was sent SIGSTOP or SIGTERM
+	full       bool       // a fault has filled the disk
+	freeAt     time.Time  // when the node must have noticed that its disk is no longer full
 
 	dialing sync.Mutex // protects client, and is held while dialing
 	client  *client.Client
@@ -118,7 +120,7 @@ func (c *Cluster) Start(n *Node) error {
 	}
 	l := &proc{cmd: cmd, log: log, done: make(chan struct{})}
 	n.mu.Lock()
-	n.proc, n.stopped = l, false
+	n.proc, n.stopped, n.aheadUntil = l, false, n.reaped.Add(maxTimestampLead)
 	n.changes++
 	n.mu.Unlock()
 	go func() {
@@ -185,6 +187,19 @@ func (n *Node) State() (mark uint64, runs bool) {
 	return n.changes, n.proc != nil && !n.stopped
 }
 
+// maxTimestampLead bounds how far the timestamps that a process reserves on its disk
+// extend beyond its exit.
+const maxTimestampLead = 4500 * time.Millisecond
+
+// TimestampsAheadUntil returns the time until which the node's timestamps may be ahead of
+// its clock, because a restarted node continues after the timestamps that it has
+// reserved. The nodes that receive its writes adopt those timestamps.
+func (n *Node) TimestampsAheadUntil() time.Time {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.aheadUntil
+}
+
 // freeSpaceDelay is how long a node may take to notice that its disk is no longer full.
 const freeSpaceDelay = 2 * time.Second
 
@@ -209,7 +224,7 @@ func (n *Node) Full() bool {
 func (n *Node) reap(l *proc) *proc {
 	<-l.done
 	n.mu.Lock()
-	n.proc = nil
+	n.proc, n.reaped = nil, time.Now()
 	n.changes++
 	n.mu.Unlock()
 	n.http.CloseIdleConnections()

@@ -167,6 +167,10 @@ func (s *Site) writeConflict(ctx context.Context, clients redisClients, o histor
 		if time.Since(start) > shortTTL-clockSlack {
 			return errors.New("the key may have expired between the commands")
 		}
+		ahead := func(n *lab.Node) bool { return start.Before(n.TimestampsAheadUntil()) }
+		if o.Name == conflictWrite && conflictOf(o.Key).timed && slices.ContainsFunc(s.Nodes, ahead) {
+			return errors.New("after a restart, the timestamps of the commands may not be in the order of sending")
+		}
 		for i := range commands {
 			// Redis commands have no write concern. A later write with one covers them,
 			// unless the node has restarted in between.
