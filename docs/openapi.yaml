@@ -25,6 +25,7 @@ paths:
         - $ref: "#/components/parameters/afterToken"
         - $ref: "#/components/parameters/ttl"
         - $ref: "#/components/parameters/ephemeral"
+        - $ref: "#/components/parameters/hideSiblings"
         - $ref: "#/components/parameters/ifVersion"
         - $ref: "#/components/parameters/ifAbsent"
         - $ref: "#/components/parameters/guard"
@@ -1320,6 +1321,7 @@ components:
     ttl: {name: ttl, in: query, description: "Expire the entry after this duration, such as 30s", schema: {type: string}}
     ephemeral: {name: ephemeral, in: query, description: Keep the entry visible only while the node that serves the request is alive, schema: {type: boolean}}
     ifVersion: {name: if-version, in: query, description: Write only if the key has this version (strong keyspaces), schema: {type: string}}
+    hideSiblings: {name: hide-siblings, in: query, description: Keep older concurrent values hidden after the entry has expired, schema: {type: boolean}}
     ifAbsent: {name: if-absent, in: query, description: Write only if the key does not exist (strong keyspaces), schema: {type: boolean}}
     guard: {name: guard, in: query, description: "Write only if the lock is held with the fencing token, given as TOKEN:LOCK (strong keyspaces)", schema: {type: string}}
     boundTo: {name: session, in: query, description: Delete the key when this lease session expires or is revoked (strong keyspaces), schema: {type: string}}

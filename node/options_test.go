@@ -60,6 +60,7 @@ func TestOptions(t *testing.T) {
 var httpOptions = map[string]string{
 	"Put.TTL": "ttl=1h", "Put.Ephemeral": "ephemeral", "Put.Durable": "durable", "Put.Acks": "acks=all", "Put.IfAbsent": "if-absent",
 	"Put.IfVersion": "if-version=VERSION", "Put.After": "after=VERSION", "Put.Token": "after=", "Put.Session": "session=SESSION", "Put.Guard": "guard=1:lock",
+	"Put.HideSiblings": "hide-siblings",
 	"Get.Linearizable": "consistency=linearizable", "Get.Local": "consistency=local", "Get.Revision": "revision=1", "Get.After": "after=VERSION",
 	"Get.Token": "after=", "Get.Siblings": "siblings",
 	"Delete.Durable": "durable", "Delete.Acks": "acks=all", "Delete.IfVersion": "if-version=VERSION", "Delete.After": "after=VERSION", "Delete.Token": "after=",

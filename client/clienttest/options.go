@@ -152,6 +152,8 @@ var probes = map[string]probe{
 	"Put.TTL":       putWith(client.PutOptions{TTL: time.Hour}, func(e *client.Entry) bool { return !e.Expires.IsZero() || e.Ephemeral }),
 	"Put.Ephemeral": putWith(client.PutOptions{Ephemeral: true}, func(e *client.Entry) bool { return e.Ephemeral }),
 	"Put.Durable":   putWith(client.PutOptions{Durable: true}, stored),
+	// A single node has no siblings to hide, so this checks only that the put succeeds.
+	"Put.HideSiblings": putWith(client.PutOptions{HideSiblings: true}, stored),
 	"Put.Acks": func(ctx context.Context, s *optionsTest, key string, _ client.Version) error {
 		_, err := s.Put(ctx, key, nil, &client.PutOptions{Acks: client.MaxAcks})
 		return expectError(err, client.ErrBadRequest) // the cluster has too few members

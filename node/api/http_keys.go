@@ -25,11 +25,12 @@ type writtenJSON struct {
 
 func (s *Server) putKey(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
 	o := client.PutOptions{
-		TTL:       q.duration("ttl"),
-		Ephemeral: q.bool("ephemeral"),
-		Durable:   q.bool("durable"),
-		IfAbsent:  q.bool("if-absent"),
-		Acks:      q.acks(),
+		TTL:          q.duration("ttl"),
+		Ephemeral:    q.bool("ephemeral"),
+		HideSiblings: q.bool("hide-siblings"),
+		Durable:      q.bool("durable"),
+		IfAbsent:     q.bool("if-absent"),
+		Acks:         q.acks(),
 	}
 	o.After, o.Token = q.after("after")
 	o.IfVersion = q.version("if-version")
