@@ -22,6 +22,10 @@ const (
 // maxSyntaxDepth limits the depth of a syntax tree, and with it the compiler's recursion.
 const maxSyntaxDepth = 500
 
+// maxFunctions limits the functions in a script, because the compiler allocates large
+// buffers for each one.
+const maxFunctions = 1000
+
 // An instrumenter rewrites a syntax tree so that every allocation goes through a hook:
 //
 //	a .. b .. c      (concat)(a, b, c)
@@ -32,8 +36,9 @@ const maxSyntaxDepth = 500
 // It also converts the bounds of numeric for loops to numbers, as Lua does and gopher-lua
 // does not.
 type instrumenter struct {
-	depth int
-	err   error // the first error
+	depth     int
+	functions int
+	err       error // the first error
 }
 
 func (in *instrumenter) fail(at ast.PositionHolder, text string) {
@@ -102,6 +107,13 @@ func (in *instrumenter) block(stmts []ast.Stmt) (out []ast.Stmt) {
 	return out
 }
 
+func (in *instrumenter) function(f *ast.FunctionExpr) {
+	if in.functions++; in.functions > maxFunctions {
+		in.fail(f, fmt.Sprintf("the script has more than %d functions", maxFunctions))
+	}
+	f.Stmts = in.block(f.Stmts)
+}
+
 func (in *instrumenter) statement(stmt ast.Stmt) []ast.Stmt {
 	switch s := stmt.(type) {
 	case *ast.AssignStmt:
@@ -117,7 +129,7 @@ func (in *instrumenter) statement(stmt ast.Stmt) []ast.Stmt {
 		if len(s.Names) == 1 && len(s.Exprs) == 1 {
 			// The compiler lets "local function f" refer to itself only if it sees this form.
 			if f, ok := s.Exprs[0].(*ast.FunctionExpr); ok {
-				f.Stmts = in.block(f.Stmts)
+				in.function(f)
 				return []ast.Stmt{s, hookStatement(hookClosure, s, identifier(s.Names[0], s))}
 			}
 		}
@@ -230,7 +242,7 @@ func (in *instrumenter) expr(expr ast.Expr) ast.Expr {
 	case *ast.TableExpr:
 		return in.constructor(e)
 	case *ast.FunctionExpr:
-		e.Stmts = in.block(e.Stmts)
+		in.function(e)
 		return callHook(hookClosure, e, e)
 	}
 	return expr

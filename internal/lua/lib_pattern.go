@@ -50,13 +50,10 @@ func (s *sandbox) stringFind(L *glua.LState) int {
 	m, pattern := s.newMatcher(L), checkString(L, 2)
 	start, end := m.initialOffset(), 0
 	if glua.LVAsBool(L.Get(4)) || !strings.ContainsAny(pattern, "^$*+?.([%-") {
-		offset := strings.Index(m.subject[start:], pattern)
-		if offset < 0 {
-			s.scan(L, len(m.subject)-start)
+		if start = m.index(pattern, start); start == noMatch {
 			return results(L, glua.LNil)
 		}
-		s.scan(L, offset+len(pattern))
-		start, end = start+offset, start+offset+len(pattern)
+		end = start + len(pattern)
 	} else {
 		pattern, anchored := strings.CutPrefix(pattern, "^")
 		if start, end = m.find(pattern, start, anchored); start == noMatch {
@@ -64,6 +61,24 @@ func (s *sandbox) stringFind(L *glua.LState) int {
 		}
 	}
 	return results(L, glua.LNumber(start+1), glua.LNumber(end)) + results(L, m.captured()...)
+}
+
+// index returns the offset of the first occurrence of text at or after from, or noMatch.
+// It passes only the start of text to strings.Index, which can take quadratic time and
+// cannot be interrupted.
+func (m *matcher) index(text string, from int) int {
+	head := text[:min(len(text), bytesPerStep)]
+	for ; ; from++ {
+		offset := strings.Index(m.subject[from:], head)
+		if offset < 0 {
+			m.meter.scan(m.L, len(m.subject)-from)
+			return noMatch
+		}
+		m.meter.scan(m.L, offset+len(text))
+		if from += offset; strings.HasPrefix(m.subject[from:], text) {
+			return from
+		}
+	}
 }
 
 func (s *sandbox) stringMatch(L *glua.LState) int {

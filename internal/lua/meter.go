@@ -22,6 +22,10 @@ type Limits struct {
 	Memory int
 }
 
+func (l Limits) minus(other Limits) Limits {
+	return Limits{Steps: l.Steps - other.Steps, Time: l.Time - other.Time, Memory: l.Memory - other.Memory}
+}
+
 // ErrLimit means that a script was stopped because it exceeded its Limits.
 var ErrLimit = errors.New("the script was stopped")
 

@@ -55,6 +55,7 @@ func Compile(source string) (script *Script, err error) {
 		return nil, err
 	}
 	omitArgTables(script.proto)
+	compact(script.proto)
 	return script, nil
 }
 
@@ -91,6 +92,20 @@ func omitArgTables(p *glua.FunctionProto) {
 	}
 }
 
+// compact frees the spare capacity that the compiler leaves in every function, which can be
+// a thousand times the size of the function's source.
+func compact(p *glua.FunctionProto) {
+	p.Code, p.Constants, p.FunctionPrototypes = exact(p.Code), exact(p.Constants), exact(p.FunctionPrototypes)
+	p.DbgSourcePositions, p.DbgLocals = exact(p.DbgSourcePositions), exact(p.DbgLocals)
+	p.DbgCalls, p.DbgUpvalues = exact(p.DbgCalls), exact(p.DbgUpvalues)
+	for _, inner := range p.FunctionPrototypes {
+		compact(inner)
+	}
+}
+
+// exact returns a copy of s that does not refer to its array, even if s is empty.
+func exact[T any](s []T) []T { return append([]T(nil), s...) }
+
 // Commands executes the commands of a script. It may keep args. An error reply is a result
 // like any other. An error, in contrast, stops the script, and Run returns it.
 type Commands func(args [][]byte) (rediscmd.Value, error)
@@ -100,6 +115,8 @@ type Invocation struct {
 	Keys, Args [][]byte
 	Commands   Commands
 	Limits     Limits
+	// Used, if not nil, holds what earlier runs have used of Limits. Run adds its own use.
+	Used *Limits
 }
 
 // sandboxes holds idle sandboxes, because creating one costs far more than a typical script.
@@ -112,6 +129,10 @@ var sandboxes = sync.Pool{New: func() any { return newSandbox() }}
 // cause of ctx, or was returned by in.Commands.
 func (script *Script) Run(ctx context.Context, in Invocation) (rediscmd.Value, error) {
 	m := &meter{Context: ctx, limits: in.Limits, left: in.Limits}
+	if in.Used != nil {
+		m.left = in.Limits.minus(*in.Used)
+		defer func() { *in.Used = in.Limits.minus(m.left) }()
+	}
 	defer context.AfterFunc(ctx, m.interrupt)()
 	m.resume()
 	defer m.pause()

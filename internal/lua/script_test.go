@@ -90,13 +90,33 @@ func TestSource(t *testing.T) {
 		"#!lua flags=no-writes\nerror('here')": "error: user_script:2: here",
 		"#!lua flags=fast\nreturn 1":           "error: unexpected flag",
 		"#!python\nreturn 1":                   "error: unexpected engine",
-		"goto l ::l::":                         "error: goto is not part of Lua 5.1",
-		"local t = {} t[1] = t return t":       "error: nested more than",
+		`return math.max(("0"):rep(1e6))`:      "error: number expected",
+		`local s = ("ab"):rep(40) return {(s .. s .. "c"):find(s .. "c", 1, true)}`: "[81 161]",
+		"return {" + strings.Repeat("function() end,", 1001) + "}":                  "error: more than 1000 functions",
+		"goto l ::l::":                                   "error: goto is not part of Lua 5.1",
+		"local t = {} t[1] = t return t":                 "error: nested more than",
 		"return " + strings.Repeat("not ", 10_000) + "1": "error: too many syntax levels",
 		strings.Repeat(" ", scriptcache.MaxSource+1):     "error: pass data in ARGV",
 	} {
 		checkReply(t, source, want, echo)
 	}
+}
+
+// The cache counts only the source of a script, so the compiled form must not be far larger.
+func TestCompiledScriptIsCompact(t *testing.T) {
+	const functions = 500
+	heap := func() int64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	before := heap()
+	script, err := Compile("return {" + strings.Repeat("function() end,", functions) + "}")
+	if size := (heap() - before) / functions; err != nil || size > 2048 {
+		t.Errorf("an empty function takes %d bytes; error: %v", size, err)
+	}
+	runtime.KeepAlive(script)
 }
 
 func TestCommands(t *testing.T) {
@@ -142,25 +162,26 @@ func TestRunawayScriptsAreStopped(t *testing.T) {
 		prelude   = `local big, t = ("x"):rep(50000), {} `
 	)
 	for source, want := range map[string]string{
-		`while true do end`:                                                   loops,
-		`local function f() return f() end f()`:                               loops,
-		`while true do pcall(function() while true do end end) end`:           loops,
-		`xpcall(error, function() while true do end end) return 1`:            loops,
-		`return ("a"):rep(40):find(("a*"):rep(40) .. "b")`:                    loops,
-		`return big:find(".-y")`:                                              loops,
-		`table.insert(t, -1e9, 1)`:                                            loops,
-		`while true do redis.call("PING") end`:                                allocates,
-		`return big:rep(1e18)`:                                                allocates,
-		`pcall(string.rep, "x", 1e9) return 1`:                                allocates,
-		`while true do big = big .. big end`:                                  allocates,
-		`while true do t[#t + 1] = big:upper() end`:                           allocates,
-		`for i = 1, 1e9 do t[i] = i end`:                                      allocates,
-		`for i = 1, 1e9 do t[-i], t[i + 0.5] = i, i end`:                      allocates,
-		`while true do t = {t} end`:                                           allocates,
-		`while true do local u = {} u.next = t t = u end`:                     allocates,
-		`while true do local u = t t = function() return u end end`:           allocates,
-		`while true do local u = t local function f() return u end t = f end`: allocates,
-		`while true do t = {t, unpack(t, 2, 5000)} end`:                       allocates,
+		`while true do end`:                                                                       loops,
+		`local function f() return f() end f()`:                                                   loops,
+		`while true do pcall(function() while true do end end) end`:                               loops,
+		`xpcall(error, function() while true do end end) return 1`:                                loops,
+		`return ("a"):rep(40):find(("a*"):rep(40) .. "b")`:                                        loops,
+		`return big:find(".-y")`:                                                                  loops,
+		`big = ("a" .. ("b"):rep(31)):rep(9000) return big:find(big:sub(1, 1e5) .. "c", 1, true)`: loops,
+		`table.insert(t, -1e9, 1)`:                                                                loops,
+		`while true do redis.call("PING") end`:                                                    allocates,
+		`return big:rep(1e18)`:                                                                    allocates,
+		`pcall(string.rep, "x", 1e9) return 1`:                                                    allocates,
+		`while true do big = big .. big end`:                                                      allocates,
+		`while true do t[#t + 1] = big:upper() end`:                                               allocates,
+		`for i = 1, 1e9 do t[i] = i end`:                                                          allocates,
+		`for i = 1, 1e9 do t[-i], t[i + 0.5] = i, i end`:                                          allocates,
+		`while true do t = {t} end`:                                                               allocates,
+		`while true do local u = {} u.next = t t = u end`:                                         allocates,
+		`while true do local u = t t = function() return u end end`:                               allocates,
+		`while true do local u = t local function f() return u end t = f end`:                     allocates,
+		`while true do t = {t, unpack(t, 2, 5000)} end`:                                           allocates,
 		`t[6e7] = 1`:                                  allocates,
 		`return {[6e7] = 1}`:                          allocates,
 		`rawset(t, 6e7, 1)`:                           allocates,

@@ -31,12 +31,16 @@ func formatNonFinite(n float64) (text string, ok bool) {
 
 const whitespace = " \t\n\v\f\r"
 
+// maxNumberLength limits the text of a number, in bytes. A library function may convert
+// thousands of arguments without checking the script's limits in between.
+const maxNumberLength = 1024
+
 // parseNumber parses a decimal or hexadecimal number as Lua does, which is C's strtod.
 func parseNumber(text string) (float64, bool) {
-	text = strings.Trim(text, whitespace)
-	if strings.Contains(text, "_") {
+	if len(text) > maxNumberLength || strings.Contains(text, "_") {
 		return 0, false
 	}
+	text = strings.Trim(text, whitespace)
 	if strings.ContainsAny(text, "xX") && !strings.ContainsAny(text, "pP") {
 		text += "p0" // Go requires an exponent in hexadecimal
 	}
