@@ -66,6 +66,8 @@ func TestScripts(t *testing.T) {
 		wantReply(t, agent, "!greater than number of args", "EVAL", `return 1`, 2, "a")
 		wantReply(t, agent, "!negative", "EVAL", `return 1`, -1)
 
+		wantReply(t, agent, "a  b", "EVAL", `return redis.status_reply("a\r\nb")`, 0)
+
 		// Limits.
 		wantReply(t, agent, "1", "EVAL", `for i = 1, 500000 do end return redis.call("INCR", KEYS[1])`, 1, "slow")
 		wantReply(t, agent, "!has changed nothing", "EVAL", `redis.call("INCR", KEYS[1]) return ("x"):rep(1e9)`, 1, "slow")

@@ -17,6 +17,16 @@ type CompileError struct{ cause error }
 
 func (e CompileError) Error() string { return "Error compiling script: " + e.cause.Error() }
 
+func (r *Runner) compile(source string) (*lua.Script, error) {
+	r.slots <- struct{}{}
+	defer func() { <-r.slots }()
+	script, err := lua.Compile(source)
+	if err != nil {
+		return nil, CompileError{err}
+	}
+	return script, nil
+}
+
 // Compile returns the compiled form of source. It sends the source to the leader unless this
 // agent has already done so.
 func (r *Runner) Compile(ctx context.Context, c Client, keyspace, source string) (*lua.Script, error) {
@@ -31,8 +41,8 @@ func (r *Runner) Load(ctx context.Context, c Client, keyspace, source string) (*
 	script, ok := r.cache.Get(scriptcache.Digest(source))
 	if !ok {
 		var err error
-		if script, err = lua.Compile(source); err != nil {
-			return nil, CompileError{err}
+		if script, err = r.compile(source); err != nil {
+			return nil, err
 		}
 	}
 	if _, err := call(ctx, c, keyspace, &client.StrongCall{Kind: client.CallScript, Value: []byte(source)}); err != nil {
@@ -58,9 +68,9 @@ func (r *Runner) Find(ctx context.Context, c Client, keyspace, digest string) (*
 	if err != nil || len(reply.Keys) == 0 {
 		return nil, err
 	}
-	script, err := lua.Compile(reply.Keys[0])
+	script, err := r.compile(reply.Keys[0])
 	if err != nil {
-		return nil, CompileError{err}
+		return nil, err
 	}
 	r.cache.Add(reply.Keys[0], script)
 	return script, nil

@@ -11,7 +11,7 @@
 //
 // Only the effects are replicated, so the servers need no interpreter. The commit has a
 // request ID, so it takes effect once even if it is retried at a new leader. A script that
-// exceeds its limits has written nothing, and has held no lock.
+// exceeds its limits has written nothing.
 //
 // Two mechanisms keep scripts on a hot key from conflicting forever. An agent runs the
 // scripts that declare the same keys in batches, which commit together (runner.go). And

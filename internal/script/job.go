@@ -15,7 +15,8 @@ import (
 // A job is a Request that is being executed.
 type job struct {
 	Request
-	declared []span // the keys that the commands are known to use
+	ctx      context.Context // of the caller, who waits for the job
+	declared []span          // the keys that the commands are known to use
 
 	// The goroutine that runs the job's batch owns these fields until it closes done.
 	replies []rediscmd.Value
@@ -29,7 +30,7 @@ type job struct {
 // newJob checks that the client may read the declared keys, so that one job cannot fail
 // the first read of its batch.
 func newJob(ctx context.Context, q Request) (*job, error) {
-	j := &job{Request: q, lead: make(chan struct{}), done: make(chan struct{})}
+	j := &job{Request: q, ctx: ctx, lead: make(chan struct{}), done: make(chan struct{})}
 	var reads []program.Step
 	for _, c := range q.Commands {
 		for _, key := range c.Keys {
@@ -80,19 +81,23 @@ func (e execution) atomically(f func(execution) error) error {
 	return e.snapshot.err
 }
 
-// run executes the job's commands. A script that exceeds quickLimits fails the job, so that
-// it can be repeated with fullLimits. A script that exceeds those only gets an error reply.
+// run executes the job's commands. Its scripts share the limits, because their replies and
+// writes accumulate. A script that exceeds quickLimits fails the job, so that the job can be
+// repeated with fullLimits. A script that exceeds those only gets an error reply.
 func (e execution) run(ctx context.Context, limits lua.Limits) error {
 	e.job.replies, e.job.stopped = make([]rediscmd.Value, len(e.job.Commands)), 0
-	started := time.Now()
+	started, used := time.Now(), new(lua.Limits)
 	for i, c := range e.job.Commands {
 		reply := &e.job.replies[i]
 		err := e.atomically(func(e execution) (err error) {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
 			if c.Script == nil {
 				*reply, err = e.command(ctx, c.Args, false)
 				return err
 			}
-			*reply, err = c.Script.Run(ctx, lua.Invocation{Keys: c.Keys, Args: c.Args, Limits: limits, Commands: func(args [][]byte) (rediscmd.Value, error) {
+			*reply, err = c.Script.Run(ctx, lua.Invocation{Keys: c.Keys, Args: c.Args, Limits: limits, Used: used, Commands: func(args [][]byte) (rediscmd.Value, error) {
 				if limits == quickLimits && time.Since(started) > maxQuickWait {
 					return rediscmd.Value{}, lua.ErrLimit
 				}

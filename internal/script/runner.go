@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -64,6 +65,7 @@ type Command struct {
 type Runner struct {
 	cache     scriptcache.Cache[*lua.Script]
 	sequences sequencePool
+	slots     chan struct{} // semaphore for scripts that run with quickLimits, and for the compiler
 	long      chan struct{} // semaphore for scripts that run with fullLimits
 	seed      maphash.Seed
 
@@ -88,7 +90,10 @@ type lane struct {
 
 // NewRunner returns a Runner with an empty cache.
 func NewRunner() *Runner {
-	return &Runner{long: make(chan struct{}, maxLongScripts), seed: maphash.MakeSeed(), lanes: make(map[laneID]*lane)}
+	return &Runner{
+		slots: make(chan struct{}, quickSlots()), long: make(chan struct{}, maxLongScripts),
+		seed: maphash.MakeSeed(), lanes: make(map[laneID]*lane),
+	}
 }
 
 // Conflicts returns how often a transaction has been repeated because its keys changed.
@@ -107,7 +112,7 @@ func (r *Runner) Run(ctx context.Context, q Request) ([]rediscmd.Value, error) {
 	case err != nil:
 		return nil, err
 	case len(j.declared) > 0 && len(q.Commands) == 1 && len(q.Watched) == 0:
-		r.runInLane(ctx, j)
+		r.runInLane(j)
 	default:
 		r.transact(ctx, []*job{j}, quickLimits, false)
 	}
@@ -129,8 +134,8 @@ func (r *Runner) runLong(ctx context.Context, j *job) {
 }
 
 // runInLane queues j, and returns when its batch has run. The wait is bounded by the
-// deadlines of the jobs ahead of it.
-func (r *Runner) runInLane(ctx context.Context, j *job) {
+// latest deadline in that batch.
+func (r *Runner) runInLane(j *job) {
 	id := laneID{keyspace: j.Keyspace, identity: j.Client.Identity()}
 	for _, sp := range j.declared {
 		id.keys += maphash.String(r.seed, sp.key)
@@ -156,7 +161,9 @@ func (r *Runner) runInLane(ctx context.Context, j *job) {
 	l.queue = l.queue[size:]
 	r.mu.Unlock()
 
+	ctx, cancel := batchContext(batch)
 	l.contended = r.transact(ctx, batch, quickLimits, l.contended)
+	cancel()
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -169,3 +176,35 @@ func (r *Runner) runInLane(ctx context.Context, j *job) {
 		close(l.queue[0].lead)
 	}
 }
+
+// batchContext returns a context that is done when the contexts of all jobs are, so that
+// one client's timeout or disconnection does not fail the others.
+func batchContext(batch []*job) (context.Context, context.CancelFunc) {
+	if len(batch) == 1 {
+		return batch[0].ctx, func() {}
+	}
+	var latest time.Time
+	for _, j := range batch {
+		if deadline, _ := j.ctx.Deadline(); deadline.After(latest) {
+			latest = deadline
+		}
+	}
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(batch[0].ctx), latest)
+	go func() {
+		for _, j := range batch {
+			select {
+			case <-j.ctx.Done():
+			case <-ctx.Done():
+				return
+			}
+		}
+		if time.Now().Before(latest) { // otherwise ctx reports its own deadline
+			cancel()
+		}
+	}()
+	return ctx, cancel
+}
+
+// quickSlots returns the number of scripts with quickLimits that may use the CPU at once.
+// Without this bound, thousands of busy scripts would delay gossip and Raft's heartbeats.
+func quickSlots() int { return max(runtime.GOMAXPROCS(0), 2) }

@@ -6,12 +6,16 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/lua"
 	"github.com/meshkv/meshkv/internal/program"
 )
 
 const (
 	// maxRead limits the bytes of keys and values that one snapshot holds.
 	maxRead = 32 << 20
+	// maxQuickRead replaces maxRead for scripts with quickLimits, of which any number may
+	// be waiting for the leader.
+	maxQuickRead = 4 << 20
 	// entryCost is what each key counts toward maxRead in addition to its contents.
 	entryCost = 128
 	// scanPage is the number of keys in one read of a range. That many keys of the maximum
@@ -24,6 +28,9 @@ var (
 	errConflict = errors.New("other clients kept changing the script's keys")
 	// errReadTooMuch means that a snapshot exceeded maxRead.
 	errReadTooMuch = fmt.Errorf("%w: the script was stopped because it read more than %d MiB", client.ErrTooLarge, maxRead>>20)
+	// errLongRead means that a snapshot exceeded maxQuickRead. It first splits the batch,
+	// and then repeats the job with fullLimits.
+	errLongRead = errors.Join(client.ErrTooLarge, lua.ErrLimit)
 	// ErrWatchedKeyChanged means that a guard in Request.Watched failed. Nothing was executed.
 	ErrWatchedKeyChanged = errors.New("a watched key has changed")
 )
@@ -41,6 +48,7 @@ type snapshot struct {
 	read    func(*program.Program) (client.StrongReply, error)
 	watched []program.Guard // checked by the first read
 	touched map[span]bool   // all spans that were requested, even if the read failed
+	quick   bool            // maxQuickRead applies
 
 	revision uint64 // 0 before the first read
 	now      int64
@@ -52,9 +60,13 @@ type snapshot struct {
 func (t *transaction) newSnapshot(ctx context.Context) *snapshot {
 	return &snapshot{
 		read: func(p *program.Program) (client.StrongReply, error) {
+			if t.hasSlot { // let other scripts run during the round trip
+				t.releaseSlot()
+				defer t.acquireSlot()
+			}
 			return t.execute(ctx, p, "")
 		},
-		watched: t.watched, touched: t.touched, entries: make(map[string]*program.Entry),
+		watched: t.watched, touched: t.touched, quick: t.limits == quickLimits, entries: make(map[string]*program.Entry),
 	}
 }
 
@@ -119,7 +131,10 @@ func (s *snapshot) loadSteps(steps []program.Step) {
 			}
 		}
 	}
-	if s.size > maxRead {
+	switch {
+	case s.quick && s.size > maxQuickRead:
+		s.err = errLongRead
+	case s.size > maxRead:
 		s.err = errReadTooMuch
 	}
 }

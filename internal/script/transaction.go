@@ -17,7 +17,8 @@ import (
 
 const (
 	// minHold and maxHold bound the TTL of a reservation, which doubles with each
-	// conflict. The TTL only matters if the script is slow or its agent fails.
+	// conflict. The TTL only matters if the script is slow or its agent fails. A
+	// reservation that includes a range never exceeds minHold.
 	minHold, maxHold = 250 * time.Millisecond, 2 * time.Second
 	// minBackoff and maxBackoff bound the delay before a retry.
 	minBackoff, maxBackoff = 2 * time.Millisecond, 100 * time.Millisecond
@@ -33,6 +34,26 @@ type transaction struct {
 	touched map[span]bool // the declared keys, and whatever earlier attempts used
 	// hold is the TTL of the next attempt's reservation, or 0 if it makes none.
 	hold time.Duration
+	// slow means that an attempt has reserved a range for half of minHold or longer, and
+	// still conflicted. Later attempts reserve only single keys, so that a slow script cannot
+	// stall the keyspace.
+	slow    bool
+	hasSlot bool // the transaction holds one of runner.slots
+}
+
+// acquireSlot waits until a script with quickLimits may use the CPU. The wait is short,
+// because no script holds a slot while it waits for the leader.
+func (t *transaction) acquireSlot() {
+	if t.hasSlot = t.limits == quickLimits; t.hasSlot {
+		t.runner.slots <- struct{}{}
+	}
+}
+
+func (t *transaction) releaseSlot() {
+	if t.hasSlot {
+		<-t.runner.slots
+		t.hasSlot = false
+	}
 }
 
 // transact executes jobs and sets their results. If contended is true, it reserves the keys
@@ -80,14 +101,19 @@ func (t *transaction) attempt(ctx context.Context) error {
 	defer t.runner.sequences.put(sequence)
 	id := sequence.next()
 	spans := slices.Collect(maps.Keys(t.touched))
-	cancelReservation := t.reserve(ctx, id, spans)
+	cancelReservation, hasRange := t.reserve(ctx, id, spans)
+	if reserved := time.Now(); hasRange {
+		defer func() { t.slow = time.Since(reserved) >= minHold/2 }()
+	}
 
 	s := t.newSnapshot(ctx)
 	s.load(spans...)
 	overlay := program.NewOverlay(s)
 	for _, j := range t.jobs {
 		if s.err == nil {
+			t.acquireSlot()
 			j.err = execution{j, s, overlay}.atomically(func(e execution) error { return e.run(ctx, t.limits) })
+			t.releaseSlot()
 		}
 	}
 	effects := overlay.Effects()
@@ -107,19 +133,20 @@ func (t *transaction) attempt(ctx context.Context) error {
 }
 
 // reserve reserves the spans that the client may write, for the commit with the given
-// request ID. It returns a function that cancels the reservation.
+// request ID. It returns a function that cancels the reservation, and reports whether the
+// reservation includes a range.
 //
 // Errors are ignored, because the guards of the commit detect any conflict that a
 // reservation would have prevented, and because a reservation expires by itself.
-func (t *transaction) reserve(ctx context.Context, id string, spans []span) (cancel func()) {
+func (t *transaction) reserve(ctx context.Context, id string, spans []span) (cancel func(), hasRange bool) {
 	if t.hold == 0 {
-		return func() {}
+		return func() {}, false
 	}
 	j, p := t.jobs[0], &program.Program{}
 	for _, sp := range spans {
 		step := program.Step{Op: program.OpDelete, Key: sp.key, End: sp.end}
-		if j.Client.Allows(ctx, j.callOf(&program.Program{Steps: []program.Step{step}})) {
-			p.Steps = append(p.Steps, step)
+		if (sp.end == "" || !t.slow) && j.Client.Allows(ctx, j.callOf(&program.Program{Steps: []program.Step{step}})) {
+			p.Steps, hasRange = append(p.Steps, step), hasRange || sp.end != ""
 		}
 	}
 	send := func(ttl time.Duration) {
@@ -127,8 +154,11 @@ func (t *transaction) reserve(ctx context.Context, id string, spans []span) (can
 			j.Client.StrongCall(ctx, j.Keyspace, &client.StrongCall{Kind: client.CallReserve, Request: id, Program: p, TTL: ttl.Milliseconds()})
 		}
 	}
+	if hasRange {
+		t.hold = minHold
+	}
 	send(t.hold)
-	return func() { send(0) }
+	return func() { send(0) }, hasRange
 }
 
 // execute sends a program on behalf of all jobs. The request ID is empty for a read.
