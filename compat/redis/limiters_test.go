@@ -48,8 +48,8 @@ func ululeLimiter(t *testing.T, c *cluster) limiter {
 	}
 }
 
+// This test is not parallel, because its load could make valkeyrie's suite miss its fixed timeouts.
 func TestRateLimitersCountExactly(t *testing.T) {
-	t.Parallel()
 	const clients, requests = 50, 6
 	for name, open := range limiterLibraries {
 		t.Run(name, func(t *testing.T) {
