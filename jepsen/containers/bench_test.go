@@ -27,7 +27,7 @@ func BenchmarkJoin(b *testing.B) {
 	for i := range 10 {
 		s.add(fmt.Sprint("h", i), overlay.CNI)
 	}
-	s.hosts[0].run("meshkv", "net", "init", testRange)
+	s.hosts[0].initNetwork()
 	others, newcomer := s.hosts[:9], s.hosts[9]
 	for _, h := range others {
 		h.startDaemon()
@@ -74,7 +74,7 @@ func BenchmarkThroughput(b *testing.B) {
 	for i := range ends {
 		s.add(fmt.Sprint("h", i), overlay.CNI)
 	}
-	s.hosts[0].run("meshkv", "net", "init", testRange)
+	s.hosts[0].initNetwork()
 	for i, h := range s.hosts {
 		bridge := netip.AddrFrom4([4]byte{10, 43, byte(i), 1})
 		if i < 2 {
@@ -83,10 +83,7 @@ func BenchmarkThroughput(b *testing.B) {
 		} else {
 			h.run("sh", "-ec", manualScript, "sh", fmt.Sprint(i), fmt.Sprint(i^1), h.addr.String(), s.hosts[i^1].addr.String())
 		}
-		h.run("sh", "-ec", fmt.Sprintf("ip link add %s up type bridge; ip addr add %v/24 dev %[1]s", overlay.BridgeName, bridge))
-		ends[i], addrs[i] = newNamespace(), bridge.Next()
-		must(b, ends[i].Create())
-		must(b, netlab.Plug(h.ns, overlay.BridgeName, netlab.Port{Name: "veth", Inside: ends[i], Link: "eth0", Addr: netip.PrefixFrom(addrs[i], 24), MTU: overlayMTU, Gateway: bridge}))
+		ends[i], addrs[i] = h.plugEndpoint(bridge)
 	}
 	awaitHealthy(b, s.hosts[:2]...)
 

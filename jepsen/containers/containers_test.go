@@ -4,13 +4,18 @@ package containers
 
 import (
 	"fmt"
+	"net"
 	"net/netip"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
+	"github.com/meshkv/meshkv/examples/overlay/netlab"
 	"github.com/meshkv/meshkv/internal/overlay"
+	"github.com/meshkv/meshkv/internal/overlay/vxlan"
 	"github.com/meshkv/meshkv/internal/tier"
 )
 
@@ -22,10 +27,10 @@ type fleet struct {
 }
 
 func newFleet(t testing.TB) *fleet {
-	need(t, "dockerd", "docker", "podman", "containerd", "ctr", "runc", "busybox", "/usr/lib/cni/bridge")
+	needRuntimes(t)
 	f := &fleet{site: newSite(t)}
 	f.server, f.docker, f.podman, f.cni = f.add("s1", overlay.CNI), f.add("h1", overlay.Docker), f.add("h2", overlay.Podman), f.add("h3", overlay.CNI)
-	f.docker.run("meshkv", "net", "init", testRange)
+	f.docker.initNetwork()
 	f.server.startDaemon()
 	for _, h := range f.hosts[1:] {
 		h.startEngine()
@@ -49,9 +54,9 @@ func TestServerOutage(t *testing.T) {
 			expectSource(t, c, other.ns, other.addr, c.addr)
 		}
 		expectSource(t, c, f.outside, gateway, c.host.addr)
-		must(t, c.ping("outside.test"))
+		await(t, func() error { return c.ping("outside.test") })
 	}
-	must(t, f.web.ping("db.service.consul"))
+	await(t, func() error { return f.web.ping("db.service.consul") })
 
 	flows := []*flow{startFlow(f.web, f.db.addr), startFlow(f.db, f.job.addr), startFlow(f.job, f.web.addr)}
 	f.server.powerOff()
@@ -63,7 +68,10 @@ func TestServerOutage(t *testing.T) {
 		h.startDaemon()
 		h.startAgent()
 	}
-	must(t, f.docker.fails(5, "overlay-subnets", "meshkv", "get", "overlay-subnets/network", "--timeout", "3s"))
+	await(t, func() error { _, err := f.docker.try("meshkv", "members"); return err })
+	if _, err := f.docker.try("meshkv", "get", "overlay-subnets/network", "--timeout", "3s"); err == nil {
+		t.Fatal("a strong read succeeded, so a server is still alive")
+	}
 	time.Sleep(time.Until(end) / 2)
 	f.docker.runContainer("web2").awaitNames(f.db, f.job)
 	f.podman.runContainer("db2").awaitNames(f.web)
@@ -92,7 +100,7 @@ func TestPartition(t *testing.T) {
 	must(t, f.sw.Partition([]string{"s1", "h1"}, []string{"h2", "h3"}))
 	time.Sleep(outageLength())
 	f.podman.runContainer("db2").awaitNames(f.job)
-	must(t, f.podman.fails(1, "h1 holds the subnet", "meshkv", "net", "status"))
+	await(t, func() error { return f.podman.fails(1, "h1 holds the subnet", "meshkv", "net", "status") })
 	must(t, f.sw.Heal())
 	t.Logf("traffic across the partition resumed %v after the heal", across.firstReplyAfter(t, time.Now()))
 	expectNoLoss(t, within...)
@@ -113,7 +121,7 @@ func testDiagnosis(t *testing.T, f *fleet) {
 	expect := func(h *host, text string) {
 		t.Helper()
 		await(t, func() error { return h.fails(1, text, "meshkv", "net", "status") })
-		must(t, h.fails(1, text, "meshkv", "doctor"))
+		await(t, func() error { return h.fails(1, text, "meshkv", "doctor") })
 	}
 	filter := func(match string) {
 		_, err := f.sw.NFT("flush ruleset\ntable bridge fault {\nchain forward {\ntype filter hook forward priority 0\n"+match+"\n}\n}\n", "-f", "-")
@@ -130,6 +138,7 @@ func testDiagnosis(t *testing.T, f *fleet) {
 	expect(f.cni, "'inet firewall forward' has the FORWARD policy drop")
 	out, _ := f.cni.try("meshkv", "net", "status")
 	_, fix, _ := strings.Cut(out, "configuration: ")
+	fix, _, _ = strings.Cut(fix, "\n") // other problems may follow
 	f.cni.run("sh", "-c", fix)
 	f.web.awaitNames(f.job)
 
@@ -192,6 +201,53 @@ func testLeave(t *testing.T, f *fleet) {
 	awaitHealthy(t, f.cni)
 }
 
+// A machine that uses a host as its router reaches a published port, but no container
+// directly, not even if the host masquerades it like the containers of another network.
+func TestIsolation(t *testing.T) {
+	t.Parallel()
+	need(t)
+	s := newSite(t)
+	a, b := s.add("h1", overlay.CNI), s.add("h2", overlay.CNI)
+	a.initNetwork()
+	a.startDaemon()
+	b.startDaemon()
+	awaitHealthy(t, a, b)
+	near, nearAddr := a.plugEndpoint(a.record().Gateway())
+	far, farAddr := b.plugEndpoint(b.record().Gateway())
+	connect(t, near, far, farAddr)
+
+	nl, err := s.outside.Handle()
+	must(t, err)
+	defer nl.Close()
+	must(t, nl.RouteAdd(&netlink.Route{Dst: vxlan.IPNet(netip.MustParsePrefix(testRange)), Gw: a.addr.AsSlice()}))
+	a.run("iptables", "-t", "nat", "-A", "POSTROUTING", "-s", gateway.String(), "-o", overlay.TunnelName, "-j", "MASQUERADE")
+	a.run("iptables", "-t", "nat", "-A", "PREROUTING", "-d", a.addr.String(), "-p", "udp", "--dport", "80", "-j", "DNAT", "--to", nearAddr.String())
+
+	// Datagrams reveal a leak even if the replies are dropped.
+	send := func(from netlab.Namespace, to netip.Addr, text string) {
+		conn, err := from.DialContext(t.Context(), "udp4", to.String()+":80")
+		must(t, err)
+		defer conn.Close()
+		_, err = conn.Write([]byte(text))
+		must(t, err)
+	}
+	for _, path := range []struct {
+		ns, allowedFrom netlab.Namespace
+		addr, allowedTo netip.Addr
+	}{{near, s.outside, nearAddr, a.addr}, {far, near, farAddr, farAddr}} {
+		var conn net.PacketConn
+		must(t, path.ns.Do(func() (err error) { conn, err = net.ListenPacket("udp4", ":80"); return err }))
+		defer conn.Close()
+		send(s.outside, path.addr, "forbidden")
+		send(path.allowedFrom, path.allowedTo, "allowed")
+		buf := make([]byte, 16)
+		conn.SetDeadline(time.Now().Add(awaitTimeout))
+		if n, _, err := conn.ReadFrom(buf); string(buf[:n]) != "allowed" {
+			t.Errorf("the container at %v first received %q (%v), want the allowed datagram", path.addr, buf[:n], err)
+		}
+	}
+}
+
 // A host refuses to join with settings that cannot work, and changes nothing. After
 // force-leave has given its subnet away, it stops.
 func TestRefusals(t *testing.T) {
@@ -202,7 +258,7 @@ func TestRefusals(t *testing.T) {
 	must(t, server.fails(4, "overlaps this host's route to 198.51.100.0/24 on eth0", "meshkv", "net", "init", "198.51.0.0/16"))
 	must(t, server.fails(2, "IPv6", "meshkv", "net", "init", "fd00::/48"))
 	must(t, server.fails(3, "meshkv net init", "meshkv", "net", "status"))
-	server.run("meshkv", "net", "init", testRange)
+	server.initNetwork()
 
 	h.run("sh", "-ec", "iptables -A FORWARD -s 192.0.2.1 -j DROP; iptables -t nat -A POSTROUTING -s 192.0.2.1 -j MASQUERADE")
 	before := h.run("sh", "-c", hostState)

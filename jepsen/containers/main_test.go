@@ -38,7 +38,8 @@ func TestMain(m *testing.M) {
 		unix.Mount("tmpfs", "/run", "tmpfs", 0, ""),
 	} {
 		if err != nil {
-			log.Fatalf("isolate the tests: %v", err)
+			fmt.Println("SKIPPED, NOT TESTED: cannot mount file systems in a new namespace:", err)
+			return
 		}
 	}
 	m.Run()
@@ -67,7 +68,11 @@ func runIsolated() int {
 	cmd.Env = append(os.Environ(), cgroupEnv+"=/"+cgroup, "MESHKV="+binary, "TMPDIR="+dir)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID, Pdeathsig: unix.SIGKILL}
-	if err := cmd.Run(); err != nil {
+	if err := cmd.Start(); err != nil {
+		fmt.Println("SKIPPED, NOT TESTED: cannot create namespaces:", err)
+		return 0
+	}
+	if err := cmd.Wait(); err != nil {
 		log.Print(err)
 		return 1
 	}
@@ -91,9 +96,47 @@ func removeCgroups(name string) {
 	}
 }
 
-func need(t testing.TB, programs ...string) {
+// kernelProbe uses each feature of the kernel that the hosts and the switch need.
+const kernelProbe = `ip link add probe type vxlan id 1 dstport 4789
+iptables -t nat -A POSTROUTING -j MASQUERADE
+iptables -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT
+nft add table bridge probe`
+
+// containerProbe runs a container with runc, as all three runtimes do.
+const containerProbe = `cd /run
+runc spec
+sed -i -e 's|"terminal": true|"terminal": false|' -e 's|"sh"|"/bin/sleep", "0"|' -e "s|\"linux\": {|&\"cgroupsPath\": \"$` + cgroupEnv + `/$3\",|" config.json
+runc run probe`
+
+// need skips the test unless this machine can simulate hosts.
+func need(t testing.TB) {
 	t.Helper()
-	for _, program := range append(programs, "nsenter", "ip", "iptables", "nft") {
+	needPrograms(t, "nsenter", "ip", "bridge", "iptables", "nft")
+	probe(t, "simulate hosts", kernelProbe)
+}
+
+// needRuntimes skips the test unless this machine can also run containers.
+func needRuntimes(t testing.TB) {
+	t.Helper()
+	need(t)
+	needPrograms(t, "dockerd", "docker", "podman", "containerd", "ctr", "runc", "busybox", "/usr/lib/cni/bridge")
+	probe(t, "run containers", imageScript+"\n"+containerProbe)
+}
+
+// probe runs a script in new namespaces that are set up like those of a host, and skips
+// the test if the script fails. The scripts do not use meshkv, so its bugs cause no skip.
+func probe(t testing.TB, what, script string) {
+	t.Helper()
+	cmd := exec.Command("sh", "-c", mountScript+"\n"+script, "probe", t.TempDir(), gateway.String(), newNamespace().Name)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Skipf("SKIPPED, NOT TESTED: this machine cannot %s: %v: %s", what, err, out)
+	}
+}
+
+func needPrograms(t testing.TB, programs ...string) {
+	t.Helper()
+	for _, program := range programs {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skipf("SKIPPED, NOT TESTED: %s is missing; .ci/tools installs it", program)
 		}

@@ -28,7 +28,7 @@ func TestRandomSteps(t *testing.T) {
 	for i := range 10 {
 		s.add(fmt.Sprint("h", i), overlay.CNI)
 	}
-	s.hosts[0].run("meshkv", "net", "init", testRange)
+	s.hosts[0].initNetwork()
 	running := func(p *proc) bool { return p != nil && !wait.Closed(p.done) }
 	start := func(h *host) {
 		if !running(h.agent) {

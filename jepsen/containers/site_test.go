@@ -133,9 +133,9 @@ func (s *site) add(name, runtime string) *host {
 	return h
 }
 
-// bootScript gives a host its own file systems, and then reaps orphans like init. It makes
-// the sysctls that belong to no namespace read-only.
-const bootScript = `set -e
+// mountScript gives a host its own file systems, and makes the sysctls that belong to no
+// namespace read-only. Its arguments are the host's disk and resolver.
+const mountScript = `set -e
 mount --make-rprivate /
 mount -t proc proc /proc
 for dir in kernel vm fs; do mount -o bind,ro /proc/sys/$dir /proc/sys/$dir; done
@@ -149,7 +149,10 @@ mount --bind "$1/lib" /var/lib
 rm -rf /etc/resolv.conf /etc/cni /etc/docker
 echo "nameserver $2" >/etc/resolv.conf
 ln -s /usr/lib/cni /opt/cni/bin
-ln -s "$MESHKV" /opt/bin/meshkv
+ln -s "$MESHKV" /opt/bin/meshkv`
+
+// bootScript is a host's first process. It reaps orphans like init.
+const bootScript = mountScript + `
 echo booted
 while :; do sleep 3600 & wait; done`
 
@@ -231,7 +234,8 @@ func (h *host) run(args ...string) string {
 // fails checks that a command exits with the given code, and prints the text.
 func (h *host) fails(code int, text string, args ...string) error {
 	_, err := h.try(args...)
-	if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("exit status %d:", code)) || !strings.Contains(err.Error(), text) {
+	_, output, exited := strings.Cut(fmt.Sprint(err), fmt.Sprintf("exit status %d:", code))
+	if !exited || !strings.Contains(output, text) {
 		return fmt.Errorf("%s: got %v, want exit code %d and %q", args, err, code, text)
 	}
 	return nil
@@ -266,6 +270,22 @@ func (h *host) startAgent() {
 
 func (h *host) startDaemon() {
 	h.daemon = h.start("net", "meshkv", "net", "run", "--runtime", h.runtime)
+}
+
+// initNetwork runs "net init". The command is idempotent, and may time out on a busy machine.
+func (h *host) initNetwork() {
+	h.t.Helper()
+	await(h.t, func() error { _, err := h.try("meshkv", "net", "init", testRange); return err })
+}
+
+// plugEndpoint stands in for a runtime: it creates the bridge with the given address, and
+// attaches a namespace that has the next address.
+func (h *host) plugEndpoint(bridge netip.Addr) (netlab.Namespace, netip.Addr) {
+	h.run("sh", "-ec", fmt.Sprintf("ip link add %s up type bridge; ip addr add %v/24 dev %[1]s", overlay.BridgeName, bridge))
+	ns, addr := newNamespace(), bridge.Next()
+	must(h.t, ns.Create())
+	must(h.t, netlab.Plug(h.ns, overlay.BridgeName, netlab.Port{Name: "veth", Inside: ns, Link: "eth0", Addr: netip.PrefixFrom(addr, 24), MTU: overlayMTU, Gateway: bridge}))
+	return ns, addr
 }
 
 // state returns the host's stored record.

@@ -32,9 +32,14 @@ func tablesFor(h overlay.Host) []table {
 	forward := []string{
 		fmt.Sprintf("-s %v -i %s -o %s -j ACCEPT", all, tunnel, bridge),
 		fmt.Sprintf("-s %v -i %s -o %s -j ACCEPT", own, bridge, tunnel),
-		fmt.Sprintf("-i %s -j DROP", tunnel), // the tunnel leads to this host's containers only
+		// The tunnel connects only the containers of this network. An engine's other
+		// networks would otherwise enter it, masqueraded as the tunnel's address.
+		fmt.Sprintf("-i %s -j DROP", tunnel),
+		fmt.Sprintf("-o %s -j DROP", tunnel),
+		// A neighbor that uses this host as its router reaches only published ports.
+		fmt.Sprintf("! -i %s -o %[1]s -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP", bridge),
 	}
-	if h.Runtime == overlay.CNI { // engines add such rules themselves, and isolate their networks from each other
+	if h.Runtime == overlay.CNI { // Docker and podman allow outbound traffic and published ports themselves
 		forward = append(forward,
 			fmt.Sprintf("-s %v -i %s -j ACCEPT", own, bridge),
 			fmt.Sprintf("-o %s -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT", bridge))
