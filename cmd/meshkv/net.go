@@ -127,7 +127,11 @@ func (a *app) netLeaveCommand() *cobra.Command {
 // subnetOwners returns the names that have a subnet of the container network. If that is
 // unknown it only warns, because force-leave must work in a degraded cluster.
 func (a *app) subnetOwners(ctx context.Context, c remote.Node) []string {
-	ctx, cancel := context.WithTimeout(ctx, subnetLookupTimeout)
+	timeout := subnetLookupTimeout
+	if deadline, ok := ctx.Deadline(); ok { // leave half of a short --timeout for removing the members
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	owners, err := overlay.Owners(ctx, c)
 	if err != nil {

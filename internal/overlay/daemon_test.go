@@ -215,11 +215,42 @@ func TestForceLeave(t *testing.T) {
 				t.Errorf("the error does not say why: %v", away.err)
 			}
 			away.runtime.set()
-			must(t, away.leave())
+			nodetest.AwaitNil(t, away.leave) // its agent may still be reconnecting
 			away.join()
 			awaitAgreement(t, hosts...)
 		})
 	}
+}
+
+// The only host dies between allocating and announcing its subnet.
+func TestOwnersIncludesUnannouncedHost(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 1})
+		nodetest.AwaitNil(t, func() error { return allocate(t.Context(), hosts[0].options, &Host{Name: "dead"}) })
+		nodetest.Settle(time.Second)
+		for _, h := range hosts {
+			if got, err := Owners(t.Context(), h.options.Cluster); err != nil || !slices.Equal(got, []string{"dead"}) {
+				t.Errorf("Owners at %s = %v, %v; want dead", h.Name(), got, err)
+			}
+		}
+	})
+}
+
+// A host whose subnet is freed by mistake, while it runs, reclaims the subnet before
+// another host can receive it.
+func TestLiveHostReclaimsSubnet(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 1})
+		server, agent := hosts[0], hosts[1]
+		subnet := server.join()
+		awaitAgreement(t, server)
+		nodetest.Settle(time.Second)
+		must(t, Remove(t.Context(), agent.Node, server.Name()))
+		nodetest.Settle(confirmInterval / 4)
+		if got, err := allocations(t, server.Node); got[subnet] != server.Name() {
+			t.Errorf("the pool has %v (%v), want %v for %s", got, err, subnet, server.Name())
+		}
+	})
 }
 
 // The backup lacks one subnet, and assigns another to a host that has left since. After
@@ -289,6 +320,35 @@ func TestInit(t *testing.T) {
 			t.Errorf("the third of two hosts stopped with %v, want ErrPoolExhausted", hosts[2].err)
 		}
 	})
+}
+
+// Init refuses to take over the data of an application that uses the same names.
+func TestInitKeepsApplicationData(t *testing.T) {
+	for _, test := range []struct {
+		keyspace, mode, key string
+		refused             bool
+	}{
+		{HostsKeyspace, client.EventualMode, "hosts/s1", true},
+		{HostsKeyspace, client.EventualMode, "endpoints/a", false},
+		{HostsKeyspace, client.StrongMode, "a", true},
+		{SubnetsKeyspace, client.EventualMode, "a", true},
+		{SubnetsKeyspace, client.StrongMode, networkKey, true},
+	} {
+		nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+			ctx, n := t.Context(), c.Form(nodetest.Shape{Servers: 1})[0].Node
+			must(t, n.CreateKeyspace(ctx, client.KeyspaceSpec{Name: test.keyspace, Mode: test.mode}))
+			ks, err := n.Keyspace(ctx, test.keyspace)
+			must(t, err)
+			_, err = ks.Put(ctx, test.key, []byte("mine"), nil)
+			must(t, err)
+			if err := Init(ctx, n, testNetwork); (err != nil) != test.refused {
+				t.Errorf("%+v: Init = %v", test, err)
+			}
+			if e, err := ks.Get(ctx, test.key, nil); string(e.Value) != "mine" {
+				t.Errorf("%+v: the key holds %q (%v)", test, e.Value, err)
+			}
+		})
+	}
 }
 
 func TestNetworkValidate(t *testing.T) {

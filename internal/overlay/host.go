@@ -60,20 +60,28 @@ func decodeHost(e client.Entry) (h Host, ok bool) {
 // Hosts returns the valid records, sorted by name. It needs no quorum, and does not
 // create the keyspace.
 func Hosts(ctx context.Context, c client.Cluster) ([]Host, error) {
+	hosts, _, err := listRecords(ctx, c)
+	return hosts, err
+}
+
+// listRecords is like Hosts, but also returns a key under hostPrefix that does not hold a
+// valid record, if there is one.
+func listRecords(ctx context.Context, c client.Cluster) (hosts []Host, foreign string, err error) {
 	ks, err := c.Keyspace(ctx, HostsKeyspace)
 	if err != nil {
-		return nil, fmt.Errorf("list hosts: %w", err)
+		return nil, "", fmt.Errorf("list hosts: %w", err)
 	}
-	var hosts []Host
 	for e, err := range ks.List(ctx, hostPrefix, nil) {
 		if err != nil {
-			return nil, fmt.Errorf("list hosts: %w", err)
+			return nil, "", fmt.Errorf("list hosts: %w", err)
 		}
 		if h, ok := decodeHost(e); ok {
 			hosts = append(hosts, h)
+		} else {
+			foreign = e.Key
 		}
 	}
-	return hosts, nil
+	return hosts, foreign, nil
 }
 
 // byPrecedence orders the host with the newer allocation first.

@@ -23,19 +23,24 @@ var ErrNoNetwork = fmt.Errorf("%w: the cluster has no container network; create 
 var errRaced = errors.New("another host allocated the subnet first")
 
 // Init creates the network. It is idempotent, and needs a quorum. Init replaces a
-// network with other settings only if no host has a subnet.
+// network with other settings only if no host has a subnet. It fails if an application
+// already uses the keys that the network needs.
 func Init(ctx context.Context, c client.Cluster, n Network) error {
 	if err := n.Validate(); err != nil {
 		return err
 	}
-	for _, spec := range []client.KeyspaceSpec{{Name: SubnetsKeyspace, Mode: client.StrongMode}, {Name: HostsKeyspace, Mode: client.EventualMode}} {
+	hosts, foreign, err := listRecords(ctx, c)
+	if err != nil {
+		return err
+	}
+	if foreign != "" {
+		return fmt.Errorf("%w: the network needs the prefix %s/%s for itself, but the key %q there holds other data; move such keys elsewhere",
+			client.ErrConflict, HostsKeyspace, hostPrefix, foreign)
+	}
+	for _, spec := range []client.KeyspaceSpec{{Name: HostsKeyspace, Mode: client.EventualMode}, {Name: SubnetsKeyspace, Mode: client.StrongMode}} {
 		if err := c.CreateKeyspace(ctx, spec); err != nil {
 			return fmt.Errorf("create keyspace %s: %w", spec.Name, err)
 		}
-	}
-	hosts, err := Hosts(ctx, c)
-	if err != nil {
-		return err
 	}
 	inUse := func(old Network) error {
 		return fmt.Errorf("%w: hosts already use the network %v (/%d subnets, VNI %d, port %d); to change it, first run 'meshkv net leave' on every host",
@@ -92,7 +97,7 @@ func readPool(ctx context.Context, c client.Cluster) (*pool, error) {
 	}
 	p := &pool{Allocator: strong.Allocator(poolName), version: e.Version}
 	if json.Unmarshal(e.Value, &p.network) != nil || p.network.Validate() != nil {
-		return nil, fmt.Errorf("%s/%s does not describe a network; delete the key and repeat 'meshkv net init'", SubnetsKeyspace, networkKey)
+		return nil, fmt.Errorf("%s/%s does not describe a network; move the key elsewhere, and repeat 'meshkv net init'", SubnetsKeyspace, networkKey)
 	}
 	if p.blocks, err = p.List(ctx); err != nil {
 		return nil, fmt.Errorf("list subnets: %w", err)
@@ -170,8 +175,8 @@ func (p *pool) free(ctx context.Context, b client.Allocation) error {
 	return nil
 }
 
-// Remove takes hosts that are gone out of the network. It deletes their records, which
-// removes the routes to them, and frees their subnets. It ignores names that have neither.
+// Remove takes hosts that are gone out of the network. It frees their subnets, and deletes
+// their records, which removes the routes to them. It ignores names that have neither.
 // Without a quorum it fails and changes nothing.
 //
 // A host that returns reclaims its subnet, unless another host has received it.
@@ -182,16 +187,18 @@ func Remove(ctx context.Context, c client.Cluster, names ...string) error {
 	} else if err != nil {
 		return err
 	}
-	for _, name := range names {
-		if err := withdraw(ctx, c, name); err != nil {
-			return err
-		}
-	}
+	// Delete the records last. A live host reacts to the deletion by checking the pool,
+	// so it then reclaims its subnet at once instead of after confirmInterval.
 	for _, b := range p.blocks {
 		if slices.Contains(names, b.Label) {
 			if err := p.free(ctx, b); err != nil {
 				return err
 			}
+		}
+	}
+	for _, name := range names {
+		if err := withdraw(ctx, c, name); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -201,8 +208,14 @@ func Remove(ctx context.Context, c client.Cluster, names ...string) error {
 // one, it also finds a host that died between allocating and announcing its subnet.
 func Owners(ctx context.Context, c client.Cluster) (names []string, err error) {
 	hosts, err := Hosts(ctx, c)
-	if len(hosts) == 0 { // clusters without a network must not wait for their servers
+	if err != nil {
 		return nil, err
+	}
+	if len(hosts) == 0 { // clusters without a network must not wait for their servers
+		keyspaces, err := c.Keyspaces(ctx)
+		if !slices.ContainsFunc(keyspaces, func(k client.KeyspaceInfo) bool { return k.Name == SubnetsKeyspace }) {
+			return nil, err
+		}
 	}
 	for _, h := range hosts {
 		names = append(names, h.Name)
