@@ -57,6 +57,7 @@ var rules = []rule{
 	{name: "the product needs no test code", of: []string{"/cmd...", "/node", "/node/api...", "/keyspace...", "/storage", "/gossip", "/gossip/mesh...", "/crdt", "/client"}, not: []string{"/jepsen...", "/examples...", "/bench...", "/gossip/sim...", "/storage/storagetest...", "/client/clienttest...", "/internal/strongtest...", "/internal/tcptest...", "pgregory.net/rapid"}},
 	{name: "a node and its clients need no Redis protocol and no Lua", of: []string{"/node...", "/client..."}, not: []string{"github.com/tidwall/redcon", "github.com/yuin/gopher-lua", "/redis..."}, mustMatch: true},
 	{name: "a node and its clients need no Consul protocol", of: []string{"/node...", "/client..."}, not: []string{"/internal/consul"}, mustMatch: true},
+	{name: "a node and its clients need no DNS server and no container network", of: []string{"/node...", "/client..."}, not: []string{"/internal/dns...", "/internal/overlay...", "github.com/vishvananda/netlink..."}, mustMatch: true},
 	{name: "the parts of the node do not depend on package node", of: []string{"/node/internal..."}, not: []string{"/node"}, mustMatch: true},
 	// The daemon's settings are a pflag.FlagSet, which its configuration file sets too.
 	{name: "only commands import pflag", of: []string{"/..."}, exempt: []string{"/cmd...", "/internal/agent"}, not: []string{"github.com/spf13/pflag..."}, direct: true},
