@@ -9,6 +9,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
@@ -18,6 +20,9 @@ import (
 
 // maxDefinitionFile limits the size of a service file.
 const maxDefinitionFile = 16 << 20
+
+// hclDefinition matches a line of HCL that may start the definition of a service or a check.
+var hclDefinition = regexp.MustCompile(`(?im)^[\s{]*"?(service|check)s?\b`)
 
 // Definitions are the services and checks that a set of service files defines.
 type Definitions struct {
@@ -57,7 +62,27 @@ func ReadDefinitions(paths []string) (*Definitions, error) {
 		}
 		definedIn[id] = s.path
 	}
+	d.attachChecks()
 	return d, nil
+}
+
+// attachChecks moves each separately defined check into the definition of its service.
+// A service that was registered before its check would count as healthy in between.
+func (d *Definitions) attachChecks() {
+	var unattached []fromFile[checkDefinition]
+	for _, c := range d.checks {
+		i := slices.IndexFunc(d.services, func(s fromFile[serviceDefinition]) bool {
+			return cmp.Or(s.definition.ID, s.definition.Name) == c.definition.serviceID
+		})
+		if i < 0 {
+			unattached = append(unattached, c)
+			continue
+		}
+		check, service := c.definition.HealthCheck, &d.services[i].definition
+		check.ID = cmp.Or(check.ID, check.Name) // within a service, the default would be service:ID
+		service.Checks = append(service.Checks, check)
+	}
+	d.checks = unattached
 }
 
 // definitionFiles returns path if it is a file, or else the files in it that Consul
@@ -78,12 +103,17 @@ func definitionFiles(path string) ([]string, error) {
 
 // read adds the definitions of one file.
 func (d *Definitions) read(path string) error {
-	if strings.EqualFold(filepath.Ext(path), ".hcl") {
-		return errors.New("meshkv does not read HCL; convert the file to JSON, or move it away if it defines no services")
-	}
 	text, err := readText(path)
 	if err != nil {
 		return err
+	}
+	if strings.EqualFold(filepath.Ext(path), ".hcl") {
+		if hclDefinition.Match(text) {
+			return errors.New("meshkv does not read HCL, and the file defines a service or a check; convert it to JSON")
+		}
+		// Consul's packages keep the agent's settings in consul.hcl, beside the service files.
+		d.Warnings = append(d.Warnings, path+": skipped, because meshkv does not read HCL")
+		return nil
 	}
 	object := json.RawMessage("null")
 	if err := decodeJSON(text, &object); err != nil {
@@ -98,6 +128,9 @@ func (d *Definitions) read(path string) error {
 	skipped, err := fields{"service": &service, "services": &serviceList, "check": &check, "checks": &checkList}.decodeKnown(object)
 	if err != nil {
 		return err
+	}
+	if slices.ContainsFunc(skipped, func(field string) bool { return strings.EqualFold(field, "name") }) {
+		return errors.New(`the file has a service's fields at the top level; wrap them in {"service": ...}`)
 	}
 	if service != nil {
 		serviceList = append(serviceList, *service)

@@ -33,7 +33,9 @@ const webFile = `{
 func TestReadDefinitions(t *testing.T) {
 	dir := writeFiles(t,
 		"a.json", "\ufeff"+strings.ReplaceAll(webFile, "\n", "\r\n"),
-		"b.JSON", `{"services":[{"name":"db"}],"check":{"name":"backup","service_id":"db","ttl":"1h"},"data_dir":"/var/lib/consul"}`,
+		"b.JSON", `{"services":[{"name":"db"}],"check":{"name":"disk","ttl":"1h"},"data_dir":"/var/lib/consul"}`,
+		"backup.json", `{"check":{"name":"backup","service_id":"db","ttl":"1h"}}`,
+		"consul.hcl", "# service {\ndata_dir = \"/opt/consul\"\ncheck_update_interval = \"1m\"\n",
 		"empty.json", "\n", "README", "not JSON", ".a.json", "an editor's file")
 	d, err := ReadDefinitions([]string{dir})
 	if err != nil {
@@ -44,12 +46,15 @@ func TestReadDefinitions(t *testing.T) {
 		Checks: []client.HealthCheck{{ID: "up", HTTP: "http://localhost/", Interval: 5 * time.Second, TLSSkipVerify: true, DeregisterCriticalAfter: time.Minute}},
 	}
 	if len(d.services) != 2 || !reflect.DeepEqual(d.services[0].definition.Service, want) {
-		t.Errorf("services: %+v", d.services)
+		t.Fatalf("services: %+v", d.services)
 	}
-	if len(d.checks) != 1 || d.checks[0].definition.serviceID != "db" {
+	if checks := d.services[1].definition.Checks; len(checks) != 1 || checks[0].ID != "backup" {
+		t.Errorf("db would be registered before its check: %+v", checks)
+	}
+	if len(d.checks) != 1 || d.checks[0].definition.Name != "disk" {
 		t.Errorf("checks: %+v", d.checks)
 	}
-	if len(d.Warnings) != 1 || !strings.Contains(d.Warnings[0], `b.JSON: skipped ["data_dir"]`) {
+	if len(d.Warnings) != 2 || !strings.Contains(d.Warnings[0], `b.JSON: skipped ["data_dir"]`) || !strings.Contains(d.Warnings[1], "consul.hcl: skipped") {
 		t.Errorf("warnings: %q", d.Warnings)
 	}
 }
@@ -61,6 +66,8 @@ func TestRejectedDefinitions(t *testing.T) {
 		"services: expected an array, got object":            {"a.json", `{"services":{"name":"a"}}`},
 		"service: tags: expected an array, got string":       {"a.json", `{"service":{"name":"a","tags":"x"}}`},
 		`check: meshkv does not support the field "grpc"`:    {"a.json", `{"service":{"name":"a","check":{"grpc":"localhost:1"}}}`},
+		`a.json: the file has a service's fields at the top`: {"a.json", `{"Name":"web","Check":{"Name":"up","TTL":"1h"}}`},
+		"b.hcl: meshkv does not read HCL":                    {"b.hcl", "\ufeffserver = false\r\n  checks = []\r\n"},
 		"a.hcl: meshkv does not read HCL":                    {"a.hcl", `service { name = "a" }`},
 		`b.json: the service ID "web" is already defined in`: {"a.json", webFile, "b.json", webFile},
 	} {
