@@ -120,7 +120,7 @@ func TestNoEmptyListBeforeSync(t *testing.T) {
 		a2.Disk.Wipe()
 		c.Net.Isolate("a2")
 		a2.start()
-		for _, path := range []string{"health/service/web", "catalog/service/web", "catalog/services", "health/state/any", "kv/a?stale"} {
+		for _, path := range []string{"health/service/web", "catalog/service/web", "catalog/services", "catalog/nodes", "catalog/node/a1", "health/state/any", "kv/a?stale", "kv/?keys&stale"} {
 			a2.expect("GET "+path, "500 ...")
 		}
 		c.Net.Heal()

@@ -42,6 +42,7 @@ func TestKV(t *testing.T) {
 			t.Errorf("redirected to %s", to)
 		}
 		a2.expect("PUT kv//a", "308")
+		a2.expect("DELETE kv/dir//?recurse", "400 ...repeated slashes...")
 
 		a1.expect("DELETE kv/a?cas=0", "200 false")
 		a1.expect("DELETE kv/none?cas=9", "200 true")

@@ -58,7 +58,7 @@ func (r *request) serve(route *route) (any, error) {
 		return nil, err
 	}
 	if strings.Contains(r.http.URL.Path, "//") {
-		return r.redirectToSingleSlashes(), nil
+		return r.redirectToSingleSlashes()
 	}
 	if route == nil {
 		return nil, unsupportedRoute(r.http.URL.Path)
@@ -97,16 +97,20 @@ func (r *request) authenticate() (err error) {
 
 // redirectToSingleSlashes redirects a path with repeated slashes, as Consul does. Writes
 // get status 308, because clients follow a 301 with GET and would drop the write.
-func (r *request) redirectToSingleSlashes() reply {
+func (r *request) redirectToSingleSlashes() (reply, error) {
+	// The prefix "users/ID/" with an empty ID must not become "users/".
+	if r.http.Method == http.MethodDelete && r.params.Has("recurse") {
+		return reply{}, badRequestf("nothing was deleted, because the prefix has repeated slashes: check it for an empty part")
+	}
 	to := url.URL{Path: r.http.URL.Path, RawQuery: r.http.URL.RawQuery}
 	for strings.Contains(to.Path, "//") {
 		to.Path = strings.ReplaceAll(to.Path, "//", "/")
 	}
 	r.header.Set("Location", to.String())
 	if r.http.Method == http.MethodGet {
-		return reply{status: http.StatusMovedPermanently}
+		return reply{status: http.StatusMovedPermanently}, nil
 	}
-	return reply{status: http.StatusPermanentRedirect}
+	return reply{status: http.StatusPermanentRedirect}, nil
 }
 
 // rejectUnsupportedParams rejects the parameters that select other data than the server

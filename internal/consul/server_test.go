@@ -140,8 +140,10 @@ func TestPermissions(t *testing.T) {
 
 		session := web.session("")
 		web.expect("PUT kv/app/web/lock?acquire="+session, "200 true")
+		nodetest.Settle(2 * keptSessionTTL) // the agent must be allowed to renew its client's session
 		other.expect("PUT kv/app/web/lock?release="+session, "403 ...")
 		other.expect("PUT session/destroy/"+session, "403 ...")
+		other.expect("PUT session/renew/"+session, "403 ...")
 		admin.expect("PUT session/destroy/"+session, "200 true")
 
 		// A blocking query reveals nothing after its client was removed.

@@ -66,6 +66,24 @@ func TestLocks(t *testing.T) {
 	})
 }
 
+// If an agent is cut off, its client must learn that it has lost a lock before a client
+// elsewhere can acquire the lock, even without a lock delay.
+func TestCutOffHolderIsWarnedFirst(t *testing.T) {
+	onThreeAgents(t, func(t *testing.T, c *nodetest.Cluster, _, a1, a2 *agent) {
+		holder, next := a1.session(`{"LockDelay":"0s"}`), a2.session("")
+		a1.expect("PUT kv/lock?acquire="+holder, "200 true")
+		monitor := a1.block("kv/lock?consistent")
+		c.Net.Isolate("a1")
+		a1.woken(monitor, time.Minute, "500 ...")
+		a2.expect("PUT kv/lock?acquire="+next, "200 false")
+		a2.await("PUT kv/lock?acquire="+next, "200 true")
+
+		c.Net.Heal()
+		a1.await("PUT kv/lock?acquire="+holder, "500 invalid session...")
+		a1.expect("GET kv/lock", `200 ..."Session":"`+next+`"...`)
+	})
+}
+
 func TestSessionLifetimes(t *testing.T) {
 	onThreeAgents(t, func(t *testing.T, _ *nodetest.Cluster, s1, a1, a2 *agent) {
 		alive := func(id string, want bool) {
