@@ -114,10 +114,15 @@ func needsLong(t *testing.T) {
 	}
 }
 
-// forBoth runs a scenario for meshkv, in parallel with the other tests. In the campaign,
-// it first runs the scenario for real Consul, which shows that the scenario is correct.
+// forBoth is like forEachProduct, but runs in parallel with the other tests.
 func forBoth(t *testing.T, scenario func(t *testing.T, p testbed.Product)) {
 	t.Parallel()
+	forEachProduct(t, scenario)
+}
+
+// forEachProduct runs a scenario for meshkv. In the campaign, it first runs the scenario
+// for real Consul, which shows that the scenario is correct.
+func forEachProduct(t *testing.T, scenario func(t *testing.T, p testbed.Product)) {
 	t.Run("consul", func(t *testing.T) {
 		needsLong(t)
 		needs(t, "consul")

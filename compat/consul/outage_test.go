@@ -167,7 +167,7 @@ func TestOutage(t *testing.T) {
 			return
 		}
 
-		expect(t, "a service of the other side", sides[0].resolve("alone"), "NXDOMAIN")
+		eventually(t, "a service of the other side", "NXDOMAIN", func() string { return sides[0].resolve("alone") })
 		// The agent that is cut off from everyone keeps its load balancer's targets, except
 		// for those that an instance of its own can replace.
 		eventually(t, "members that the cut-off agent sees alive", "n6", func() string { return aliveMembers(agents[2]) })
