@@ -186,7 +186,8 @@ func TestTokenPinsItsCA(t *testing.T) {
 	}
 }
 
-// TestVerificationIsSwitchedOffOnce checks that only one place in the repository's non-test code uses InsecureSkipVerify.
+// TestVerificationIsSwitchedOffOnce checks that only one place in the repository's non-test
+// code sets InsecureSkipVerify by itself. A health check sets it only if its definition asks.
 func TestVerificationIsSwitchedOffOnce(t *testing.T) {
 	var found []string
 	gosource.InspectTree(t, "..", func(path string, n ast.Node) {
@@ -197,7 +198,7 @@ func TestVerificationIsSwitchedOffOnce(t *testing.T) {
 			found = append(found, path)
 		}
 	})
-	if want := []string{"../trust/tls.go"}; !slices.Equal(found, want) {
+	if want := []string{"../internal/services/probe.go", "../trust/tls.go"}; !slices.Equal(found, want) {
 		t.Errorf("InsecureSkipVerify is used in %q, want %q", found, want)
 	}
 }

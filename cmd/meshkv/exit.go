@@ -92,7 +92,7 @@ func errorLine(ctx context.Context, err error) string {
 	line := display.OneLine(err.Error())
 	action := ""
 	switch {
-	case strings.Contains(line, "--bootstrap-servers"): // the message already suggests an action
+	case strings.Contains(line, "--bootstrap-servers"), strings.Contains(line, "--keyspaces"): // the message already suggests an action
 	case errors.Is(err, client.ErrUnknownOutcome):
 		action = "the write may or may not have been applied: read the key before writing again"
 	case errors.Is(err, client.ErrNoQuorum):

@@ -144,7 +144,7 @@ func (w *remoteWatch) Close() error {
 // another attempt.
 func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy, fn func(context.Context, *peerConn) error) error {
 	peers := f.Candidates(keyspace)
-	err := fmt.Errorf("%w: no member of keyspace %s can be reached: start a node with --keyspaces %s, or let this one join it (POST /v1/keyspaces/%s)",
+	err := fmt.Errorf("%w: no member of keyspace %s can be reached: start or reconnect one. If the keyspace has no members, start a node with --keyspaces %s, or let this one join it (POST /v1/keyspaces/%s)",
 		client.ErrUnavailable, keyspace, keyspace, keyspace)
 	maybeApplied := false // an earlier attempt may have applied the write
 	for i := 0; i < len(peers); i++ {
