@@ -285,8 +285,9 @@ func TestShortAndPartialCutsDropNoTarget(t *testing.T) {
 	})
 }
 
-// A node that was never in contact with a failed member cannot know that member's version.
-func TestFirstUseWaitsForAMemberOfUnknownVersion(t *testing.T) {
+// A node that has had no contact with a failed member since it started learns that member's
+// version from the member directory.
+func TestFirstUseAfterRestartWithFailedMember(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		m := c.Form(nodetest.Shape{Agents: 3})
@@ -298,10 +299,6 @@ func TestFirstUseWaitsForAMemberOfUnknownVersion(t *testing.T) {
 		m[1].Start()
 		nodetest.Settle(time.Minute)
 		register(t, m[0], client.Service{Name: "web"})
-		if got := instances(t, m[0], "web"); !strings.Contains(got, "member a3") || !strings.Contains(got, "force-leave") {
-			t.Errorf("got %q, want an error that names the member and the fix", got)
-		}
-		must(t, m[0].Node.ForceLeave(t.Context(), "a3"))
 		await(t, m[1], "web", "a1/web=passing")
 	})
 }
