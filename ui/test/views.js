@@ -115,8 +115,9 @@ try {
       await page.getByText('26–50 of 100').waitFor()
       await row(page, /^ip-10-0-12-40\..* v0\.2\.1-e942e4d differs/)
       await page.getByLabel('Filter nodes').fill('failed zone-2')
-      await page.locator('tbody tr').nth(3).waitFor({ state: 'detached' })
-      assert.equal(await page.locator('tbody tr').count(), 3)
+      const rows = page.locator('tbody').first().locator('tr') // the second table lists the hosts of the container network
+      await rows.nth(3).waitFor({ state: 'detached' })
+      assert.equal(await rows.count(), 3)
       await page.getByLabel('Filter nodes').fill('')
       await row(page, /^ip-10-0-12-10\..* differs/)
     },
