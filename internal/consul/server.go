@@ -41,7 +41,7 @@ type Node interface {
 
 // Options configure a Server. All fields are required.
 type Options struct {
-	Keyspace   string // the strong keyspace for keys and sessions; created on first use
+	Keyspace   string // the strong keyspace for keys and sessions; created if it does not exist
 	Datacenter string // the only datacenter that requests may name
 	Logger     *slog.Logger
 }

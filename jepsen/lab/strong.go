@@ -22,6 +22,9 @@ func (c *Cluster) CreateStrong(ctx context.Context, keyspace string, voters int,
 		if err == nil {
 			err = at.CreateKeyspace(attempt, spec)
 		}
+		if errors.Is(err, client.ErrConflict) { // the Consul endpoint has created it with the default number of voters
+			err = at.SetVoters(attempt, keyspace, voters)
+		}
 		return err == nil, err
 	}); err != nil {
 		return err
