@@ -453,6 +453,10 @@ func (l *Link) Addr() string { return l.conn.RemoteAddr().String() }
 // returns when the link was created.
 func (l *Link) Heard() time.Time { return l.created.Add(time.Duration(l.lastReceived.Load())) }
 
+// LastPong returns when the peer last answered a ping, which proves that the link works in
+// both directions. If the peer has not answered yet, it returns when the link was created.
+func (l *Link) LastPong() time.Time { return l.created.Add(time.Duration(l.lastPong.Load())) }
+
 // SentBytes returns the number of bytes written to the connection.
 func (l *Link) SentBytes() int64 { return l.sent.Load() }
 

@@ -25,10 +25,11 @@ const (
 	// Level is the protocol level that the service catalog requires. Older nodes close
 	// the link to a peer that announces its keyspace.
 	Level = 4
-	// maxSilence is how long all links may be silent while the node counts as in contact
-	// with its cluster. It is longer than the time between two pings on a link, and shorter
-	// than the time in which a node that is cut off declares the first member failed.
-	maxSilence = 3 * time.Second
+	// maxUnanswered is how long the node counts as in contact with its cluster after a peer
+	// has answered its ping. Other incoming data is no evidence, because the node may be
+	// unable to send. The value is longer than the time between this node's pings on a link,
+	// and shorter than the time in which a node that is cut off declares a member failed.
+	maxUnanswered = 3500 * time.Millisecond
 	// catchUpTimeout is how long a node that has restarted waits for a peer's data before
 	// it answers from the replica on its disk.
 	catchUpTimeout = 5 * time.Second
@@ -157,7 +158,7 @@ func (h *Host) Membership() (m services.Membership) {
 		m.Members = append(m.Members, services.Member{Name: member.Name, Address: address, Zone: member.Zone, Status: member.Status})
 	}
 	for _, p := range h.cfg.Links.All() {
-		if time.Since(p.Link.Heard()) < maxSilence {
+		if time.Since(p.Link.LastPong()) < maxUnanswered {
 			m.InContact, m.ContactFor = true, time.Since(h.cfg.Links.LinkedSince())
 			break
 		}
