@@ -23,12 +23,12 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// pages returns the Markdown files of the repository.
+// pages returns the Markdown files of the repository. It skips the directories that hold third-party programs.
 func pages(t *testing.T) []string {
 	t.Helper()
 	var found []string
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && (strings.HasPrefix(d.Name(), ".") && path != "." || d.Name() == "node_modules") {
+		if err == nil && d.IsDir() && (strings.HasPrefix(d.Name(), ".") && path != "." || path == "bin" || d.Name() == "node_modules") {
 			return filepath.SkipDir
 		}
 		if filepath.Ext(path) == ".md" {
