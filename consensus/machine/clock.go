@@ -125,7 +125,7 @@ func (m *Machine) advanceClock(c *Command) (expired []*Change, ready bool) {
 			m.delays.Delete(t)
 			m.bytes -= t.delayCost()
 		} else {
-			e, _ := m.live.Get(&Entry{Key: t.key})
+			e, _ := m.live.Get(t.key)
 			b.remove(e).Expired = true
 		}
 	}

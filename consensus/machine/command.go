@@ -123,11 +123,15 @@ func (c *Command) AppendBinary(b []byte) ([]byte, error) {
 
 // UnmarshalBinary decodes a command without retaining b. It returns ErrMalformed,
 // ErrTooLarge, ErrUnknownVersion or ErrUnknownCommand.
-func (c *Command) UnmarshalBinary(b []byte) error {
+func (c *Command) UnmarshalBinary(b []byte) error { return c.decode(new(coder), b) }
+
+// decode is UnmarshalBinary with a zero coder that the caller can reuse afterwards.
+func (c *Command) decode(r *coder, b []byte) error {
 	if c.Time, b = CutStamp(b); len(b) > MaxCommand {
 		return ErrTooLarge
 	}
-	r := newReader(b)
+	r.d.Reset(b)
+	defer func() { *r = coder{} }()
 	if c.Time != (Time{}) {
 		r.requireLevel(ProgramLevel)
 	}

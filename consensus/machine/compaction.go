@@ -25,12 +25,9 @@ func (c *Compact) apply(m *Machine, res *Result) {
 		if !ok || oldest.Revision >= c.Revision {
 			return
 		}
-		m.log.PopMin()
+		m.dropChange(oldest)
 		m.bytes -= oldest.historyCost()
 		m.history -= oldest.historyCost()
-		if oldest.Prev != nil {
-			m.past.Delete(oldest)
-		}
 	}
 }
 

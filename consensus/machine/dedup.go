@@ -74,7 +74,7 @@ func (m *Machine) deduplicate(q Request) (c *client, res Result, answered bool) 
 		return nil, Result{}, false
 	}
 	forgotten := Result{Err: ErrRequestForgotten, Revision: m.revision}
-	c, known := m.clients.Get(&client{id: q.Client})
+	c, known := m.clients.Get(q.Client)
 	if !known {
 		dropped := q.Since < m.lastEvicted
 		if q.Since == 0 {
@@ -83,10 +83,11 @@ func (m *Machine) deduplicate(q Request) (c *client, res Result, answered bool) 
 		return nil, forgotten, dropped || q.Number <= q.Floor
 	}
 	if at, ok := searchResults(c.results, q.Number); ok {
-		newReader(c.results[at].result).result(&res)
-		res.Duplicate = true
+		var recorded Result // not res, which would then escape to the heap in every call
+		newReader(c.results[at].result).result(&recorded)
+		recorded.Duplicate = true
 		m.touch(c, q)
-		return c, res, true
+		return c, recorded, true
 	}
 	return c, forgotten, q.Number <= max(c.floor, q.Floor)
 }
@@ -113,9 +114,9 @@ func (m *Machine) touch(c *client, q Request, add ...*recordedResult) *client {
 		m.results++
 	}
 	next.results = slices.Concat(kept[:at], add, kept[at:])
-	m.lru.Delete(c)
-	m.lru.Set(next)
-	m.clients.Set(next)
+	m.lru.Delete(c.lastUsed)
+	m.lru.Set(next.lastUsed, next)
+	m.clients.Set(next.id, next)
 	return next
 }
 
@@ -153,8 +154,8 @@ func (m *Machine) record(c *client, q Request, res *Result) {
 
 // evictClient removes the least recently active client from the deduplication table.
 func (m *Machine) evictClient() {
-	c, _ := m.lru.PopMin()
-	m.clients.Delete(c)
+	_, c, _ := m.lru.PopMin()
+	m.clients.Delete(c.id)
 	m.lastEvicted = c.lastUsed
 	for _, rec := range c.results {
 		m.uncountResult(rec)

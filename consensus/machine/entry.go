@@ -1,10 +1,6 @@
 package machine
 
-import (
-	"strings"
-
-	"github.com/meshkv/meshkv/crdt"
-)
+import "github.com/meshkv/meshkv/crdt"
 
 // A Revision numbers the commands that changed a keyspace's keys. In a request, 0 means
 // the current revision.
@@ -161,12 +157,4 @@ func (c *coder) span(s *Span) {
 	c.bound(&s.Key)
 	c.bound(&s.End)
 	c.check(s.Key != "" || s.End != "")
-}
-
-// byKeyRevision orders changes by the key and revision of the entry that they replaced.
-func byKeyRevision(a, b *Change) bool {
-	if c := strings.Compare(a.Prev.Key, b.Prev.Key); c != 0 {
-		return c < 0
-	}
-	return a.Prev.Mod < b.Prev.Mod
 }

@@ -21,19 +21,19 @@ func NewFollower(revision Revision) *Follower {
 // Load adds an entry of the initial state. The Follower keeps e.
 func (f *Follower) Load(e *Entry) {
 	f.m.view = nil
-	f.m.live.Set(e)
+	f.m.live.Set(e.Key, e)
 	f.m.bytes += e.cost()
 }
 
-// Apply applies the next change, and keeps c. It sets c.Seq, and replaces c.Prev with
-// the Follower's own copy of that entry. The caller must apply all changes of a revision
+// Apply applies the next change, and keeps c. It sets the Seq of c and c.Next, and
+// replaces c.Prev with the Follower's own copy of that entry. The caller must apply all changes of a revision
 // before it calls View.
 //
 // Apply returns ErrDiverged, without effect, if c is older than the last change, or if
 // c.Prev is not the key's current entry.
 func (f *Follower) Apply(c *Change) error {
 	m := f.m
-	live, _ := m.live.Get(&Entry{Key: c.Key()})
+	live, _ := m.live.Get(c.Key())
 	if c.Revision < m.revision || !sameVersion(live, c.Prev) {
 		return ErrDiverged
 	}
@@ -41,14 +41,12 @@ func (f *Follower) Apply(c *Change) error {
 	m.seq++
 	m.revision, c.Seq, c.Prev = c.Revision, m.seq, live
 	if c.Next != nil {
-		m.live.Set(c.Next)
+		c.Next.Seq = c.Seq
+		m.live.Set(c.Next.Key, c.Next)
 	} else {
-		m.live.Delete(live)
+		m.live.Delete(live.Key)
 	}
-	if live != nil {
-		m.past.Set(c)
-	}
-	m.log.Load(c) // Load is a fast append: c sorts last
+	m.appendChange(c)
 	m.bytes += c.cost()
 	m.history += c.historyCost()
 	return nil

@@ -107,7 +107,7 @@ func (r *replicaPair) checkEqual() {
 // snapshots.
 func derived(m *Machine) [12]int {
 	results := 0
-	m.clients.Scan(func(c *client) bool {
+	m.clients.Scan(func(_ string, c *client) bool {
 		results += len(c.results)
 		return true
 	})

@@ -206,7 +206,7 @@ func (m *Machine) endLeases(ids []LeaseID, expired bool, res *Result) {
 	for _, id := range ids {
 		l := m.Lease(id)
 		for _, key := range m.Attached(id) {
-			if e, _ := m.live.Get(&Entry{Key: key}); l.Options.Release {
+			if e, _ := m.live.Get(key); l.Options.Release {
 				detached := *e
 				detached.Lease = 0
 				b.put(&detached)

@@ -10,6 +10,10 @@ type Machine struct {
 	wall   int64         // Command.Wall of the command being applied
 	caller *Owned        // the client whose command is being applied; nil if there is none
 	enc    *crdt.Encoder // reused for encoding recorded results
+	// dec and res are reused by every command. As local variables, they would escape to the
+	// heap through the methods of Body.
+	dec coder
+	res Result
 }
 
 // New returns the state machine of an empty keyspace.
@@ -34,7 +38,7 @@ func (m *Machine) Apply(index uint64, cmd []byte) Result {
 	m.view = nil
 	m.applied = index
 	var c Command
-	if err := c.UnmarshalBinary(cmd); err != nil {
+	if err := c.decode(&m.dec, cmd); err != nil {
 		return Result{Err: err, Revision: m.revision}
 	}
 	if c.Level > m.level {
@@ -49,11 +53,12 @@ func (m *Machine) Apply(index uint64, cmd []byte) Result {
 		return Result{Err: ErrClock, Revision: m.revision, Changes: expired}
 	}
 	m.wall = c.Wall
-	var res Result
-	if c.Body.apply(m, &res); expired != nil {
+	res := &m.res
+	defer func() { *res = Result{} }()
+	if c.Body.apply(m, res); expired != nil {
 		res.Changes = append(expired, res.Changes...)
 	}
 	res.Revision = m.revision
-	m.record(client, c.Request, &res)
-	return res
+	m.record(client, c.Request, res)
+	return *res
 }

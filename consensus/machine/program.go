@@ -45,7 +45,7 @@ func (r *Run) apply(m *Machine, res *Result) {
 // write adds the net effect of a program on one key to the batch.
 func (b *batch) write(w *program.Write) {
 	if w.Deleted {
-		if e, ok := b.m.live.Get(&Entry{Key: w.Key}); ok {
+		if e, ok := b.m.live.Get(w.Key); ok {
 			b.remove(e)
 		}
 		return
@@ -95,7 +95,7 @@ func (v *programView) convert(e *Entry) program.Entry {
 }
 
 func (v *programView) Get(key string) (program.Entry, bool) {
-	if e, ok := v.state.live.Get(&Entry{Key: key}); ok {
+	if e, ok := v.state.live.Get(key); ok {
 		return v.convert(e), true
 	}
 	return program.Entry{}, false
@@ -111,7 +111,7 @@ func (v *programView) Changed(g program.Guard) (changed bool) {
 		return since > s.revision
 	}
 	if span.isSingleKey() {
-		if e, ok := s.live.Get(&Entry{Key: g.Key}); ok {
+		if e, ok := s.live.Get(g.Key); ok {
 			return e.Mod > since
 		}
 	}
@@ -119,7 +119,7 @@ func (v *programView) Changed(g program.Guard) (changed bool) {
 	case since+1 < s.compacted:
 		return true
 	case span.isSingleKey(): // find the key's last deletion
-		s.past.Descend(&Change{Prev: &Entry{Key: g.Key, Mod: math.MaxUint64}}, func(c *Change) bool {
+		s.past.Descend(pastPivot(g.Key, math.MaxUint64), func(c *Change) bool {
 			changed = c.Prev.Key == g.Key && c.Revision > since
 			return false
 		})

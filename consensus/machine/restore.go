@@ -123,6 +123,15 @@ func insertUnique[T any](r *coder, t *tree[T], item T) {
 	r.check(!replaced)
 }
 
+// setUnique is insertUnique for a treeMap.
+func setUnique[K string | uint64, V any](r *coder, t *treeMap[K, V], key K, value V) {
+	if r.err != nil {
+		return
+	}
+	_, replaced := t.Set(key, value)
+	r.check(!replaced)
+}
+
 func (rs *restorer) record(r *coder) {
 	n := r.array(0, 16)
 	var k recordKind
@@ -131,7 +140,7 @@ func (rs *restorer) record(r *coder) {
 	case k == recordEntry && n == 2:
 		var e *Entry
 		r.entry(&e)
-		insertUnique(r, rs.live, e)
+		setUnique(r, rs.live, e.Key, e)
 		rs.entry(r, e)
 	case k == recordChange && (n == 6 || n == 7):
 		rs.change(r, n)
@@ -153,8 +162,8 @@ func (rs *restorer) record(r *coder) {
 	case k == recordClient && n == 4:
 		c := &client{}
 		r.client(c)
-		insertUnique(r, rs.clients, c)
-		insertUnique(r, rs.lru, c)
+		setUnique(r, rs.clients, c.id, c)
+		setUnique(r, rs.lru, c.lastUsed, c)
 	case k == recordResult && n == 4:
 		rs.result(r)
 	case k == recordDelay && n == 3:
@@ -187,7 +196,6 @@ func (rs *restorer) change(r *coder, n int) {
 	insertUnique(r, rs.log, c)
 	if c.Prev != nil {
 		r.check(c.Prev.Mod < c.Revision)
-		insertUnique(r, rs.past, c)
 		rs.entry(r, c.Prev)
 	}
 	if put {
@@ -242,7 +250,7 @@ func (rs *restorer) block(r *coder) {
 func (rs *restorer) result(r *coder) {
 	rec, id := &recordedResult{}, ""
 	r.recorded(rec, &id)
-	c, ok := rs.clients.Get(&client{id: id})
+	c, ok := rs.clients.Get(id)
 	r.check(ok)
 	kept := newReader(rec.result)
 	kept.result(&Result{})
@@ -262,8 +270,8 @@ func (rs *restorer) result(r *coder) {
 	rs.resultBytes += uint64(len(rec.result))
 }
 
-// finish links changes to their entries and keys to their leases and timers, and checks
-// that the records are consistent with each other.
+// finish links changes to their entries and keys to their leases and timers, indexes the
+// history, and checks that the records are consistent with each other.
 func (rs *restorer) finish() error {
 	ok := rs.bytes == rs.total
 	for _, c := range rs.nexts {
@@ -273,7 +281,14 @@ func (rs *restorer) finish() error {
 		}
 		c.Next = e
 	}
-	rs.live.Scan(func(e *Entry) bool {
+	rs.log.Scan(func(c *Change) bool {
+		if c.indexed() {
+			_, twice := rs.past.Set(c)
+			ok = ok && !twice
+		}
+		return ok
+	})
+	rs.live.Scan(func(_ string, e *Entry) bool {
 		if e.Deadline != 0 {
 			rs.timers.Set(timer{deadline: e.Deadline, key: e.Key})
 		}

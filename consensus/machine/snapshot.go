@@ -103,7 +103,7 @@ func (s *state) writeRecords(st *snapshotWriter) {
 	records := uint64(s.records())
 	st.head(s, &s.bytes, &records)
 	st.flush()
-	s.live.Scan(func(e *Entry) bool {
+	s.live.Scan(func(_ string, e *Entry) bool {
 		st.begin(recordEntry, 2)
 		st.entry(&e)
 		return st.flush()
@@ -148,12 +148,12 @@ func (s *state) writeRecords(st *snapshotWriter) {
 		st.block(a)
 		return st.flush()
 	})
-	s.clients.Scan(func(c *client) bool {
+	s.clients.Scan(func(_ string, c *client) bool {
 		st.begin(recordClient, 4)
 		st.client(c)
 		return st.flush()
 	})
-	s.clients.Scan(func(c *client) bool {
+	s.clients.Scan(func(_ string, c *client) bool {
 		for _, rec := range c.results {
 			st.begin(recordResult, 4)
 			if st.recorded(rec, &c.id); !st.flush() {

@@ -16,6 +16,14 @@ func newTree[T any](less func(a, b T) bool) *tree[T] {
 	return btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})
 }
 
+// A treeMap is a tree that stores the keys in its nodes. Searches are faster, but nodes are
+// larger, so it is used for the trees that every put searches.
+type treeMap[K string | uint64, V any] = btree.Map[K, V]
+
+// mapDegree is half the default, so that a node of a treeMap is about as cheap to copy as a
+// node of a tree.
+const mapDegree = 16
+
 // state is the complete state of a keyspace. Snapshots and digests cover exactly these
 // fields, except for those marked as derived, which Restore recomputes.
 type state struct {
@@ -33,13 +41,13 @@ type state struct {
 	bytes       uint64 // derived: bytes that count against the quota
 	history     uint64 // derived: the part of bytes that compaction can free
 
-	live     *tree[*Entry]     // current entries, by key
-	past     *tree[*Change]    // derived: changes that replaced an entry, by that entry's key and revision
-	log      *tree[*Change]    // the history, by revision and Seq
-	leases   *tree[*Lease]     // by ID
-	attached *tree[attachment] // derived: keys that are bound to a lease, by lease
-	delays   *tree[timer]      // lock delays of keys, by key
-	timers   *tree[timer]      // derived: TTLs and lock delays of keys, by deadline
+	live     *treeMap[string, *Entry] // current entries, by key
+	past     *tree[*Change]           // derived: some of the changes, by key and revision; see history.go
+	log      *tree[*Change]           // the history, by revision and Seq
+	leases   *tree[*Lease]            // by ID
+	attached *tree[attachment]        // derived: keys that are bound to a lease, by lease
+	delays   *tree[timer]             // lock delays of keys, by key
+	timers   *tree[timer]             // derived: TTLs and lock delays of keys, by deadline
 
 	locks  *tree[*lock]  // derived: per-lock summaries, by name
 	held   *tree[*claim] // granted lock requests, by lock name and token
@@ -51,17 +59,17 @@ type state struct {
 	owned  *tree[*Allocation] // derived: blocks that have a session, by session, pool and first integer
 	free   *tree[interval]    // derived: unallocated intervals, by pool and first integer
 
-	clients     *tree[*client] // the deduplication table, by client ID
-	lru         *tree[*client] // derived: the same clients in LRU order
-	lastEvicted uint64         // index of the last command of the most recently evicted client
-	resultBytes uint64         // derived: total size of recorded results
-	results     int            // derived: number of recorded results
+	clients     *treeMap[string, *client] // the deduplication table, by client ID
+	lru         *treeMap[uint64, *client] // derived: the same clients, by the index of their last command
+	lastEvicted uint64                    // index of the last command of the most recently evicted client
+	resultBytes uint64                    // derived: total size of recorded results
+	results     int                       // derived: number of recorded results
 }
 
 func newState() state {
 	return state{
 		revision: 1, quota: DefaultQuota,
-		live: newTree(func(a, b *Entry) bool { return a.Key < b.Key }),
+		live: btree.NewMap[string, *Entry](mapDegree),
 		past: newTree(byKeyRevision),
 		log: newTree(func(a, b *Change) bool {
 			return a.Revision < b.Revision || a.Revision == b.Revision && a.Seq < b.Seq
@@ -84,8 +92,8 @@ func newState() state {
 		blocks:  newTree((*Allocation).less),
 		owned:   newTree((*Allocation).lessBySession),
 		free:    newTree(interval.less),
-		clients: newTree(func(a, b *client) bool { return a.id < b.id }),
-		lru:     newTree(func(a, b *client) bool { return a.lastUsed < b.lastUsed }),
+		clients: btree.NewMap[string, *client](mapDegree),
+		lru:     btree.NewMap[uint64, *client](mapDegree),
 	}
 }
 

@@ -17,6 +17,9 @@ type evaluation struct {
 
 func (t *Txn) apply(m *Machine, res *Result) {
 	for _, branch := range [...][]Op{t.Then, t.Else} {
+		if len(branch) == 1 && branch[0].op() != opTxn {
+			continue // one simple operation cannot change a key twice
+		}
 		if _, _, ok := collectWrites(branch); !ok {
 			res.Err = ErrDuplicateKey
 			return
@@ -100,7 +103,7 @@ func (op *Put) do(ev *evaluation, res *OpResult) {
 		next.Deadline, next.Expires = ev.m.time.Clock+int64(op.TTL), ev.m.time.Wall()+int64(op.TTL)
 	}
 	if op.KeepValue || op.KeepLease {
-		e, ok := ev.m.live.Get(&Entry{Key: op.Key})
+		e, ok := ev.m.live.Get(op.Key)
 		if !ok {
 			ev.err = ErrKeyNotFound
 			return

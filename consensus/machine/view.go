@@ -42,12 +42,16 @@ func (s *state) resolveRevision(rev Revision) (Revision, error) {
 
 // Get returns the latest version of key, or nil.
 func (v *View) Get(key string) *Entry {
-	e, _ := v.live.Get(&Entry{Key: key})
+	e, _ := v.live.Get(key)
 	return v.current(e)
 }
 
 // All iterates over the latest version of every key, in key order.
-func (v *View) All() iter.Seq[*Entry] { return v.live.Scan }
+func (v *View) All() iter.Seq[*Entry] {
+	return func(yield func(*Entry) bool) {
+		v.live.Scan(func(_ string, e *Entry) bool { return yield(e) })
+	}
+}
 
 // Range executes op against the view. Unlike in a transaction, only op.Limit bounds the
 // result. It returns ErrCompacted or ErrFutureRevision.
