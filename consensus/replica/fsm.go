@@ -34,6 +34,12 @@ func splitEntry(entry []byte, yield func(cmd []byte)) {
 	}
 }
 
+// countCommands returns the number of commands that splitEntry yields.
+func countCommands(entry []byte) (n int) {
+	splitEntry(entry, func([]byte) { n++ })
+	return n
+}
+
 // An outcome is the result of one command, with the command's index. Commands are
 // numbered consecutively from 1, independently of Raft log indexes.
 type outcome struct {
@@ -133,7 +139,7 @@ func (s *state) Apply(_ uint64, entry []byte) any {
 	if s.halted {
 		return errNewerVersion
 	}
-	var outcomes []outcome
+	outcomes := make([]outcome, 0, countCommands(entry))
 	floor, clock := s.machine.Floor(), s.machine.Time().Clock
 	splitEntry(entry, func(cmd []byte) {
 		if s.halted {

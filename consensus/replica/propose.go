@@ -45,6 +45,8 @@ const (
 	// attemptTimeout limits one RPC to the leader, because a paused process never
 	// responds.
 	attemptTimeout = 3 * time.Second
+	// typicalCommand is the initial size of a command's buffer, which fits a small put.
+	typicalCommand = 256
 	// minBackoff and maxBackoff bound the delay between attempts to reach a leader.
 	minBackoff, maxBackoff = 5 * time.Millisecond, 80 * time.Millisecond
 )
@@ -103,7 +105,7 @@ func (r *Replica) do(ctx context.Context, body machine.Body, q machine.Request) 
 // doWithRetries sends cmd to the leader until the outcome is known or ctx is done.
 // maybeApplied reports whether any attempt had an unknown outcome.
 func (r *Replica) doWithRetries(ctx context.Context, cmd *machine.Command) (d Done, maybeApplied bool, err error) {
-	encoded, err := cmd.AppendBinary(nil)
+	encoded, err := cmd.AppendBinary(make([]byte, 0, typicalCommand))
 	if err != nil {
 		return Done{}, false, fmt.Errorf("%w: %w", group.ErrNotApplied, err)
 	}

@@ -28,14 +28,17 @@ const (
 // Reservations are not replicated, and safety never depends on them: the guards of the
 // commit detect any write that got through. The zero value is ready to use.
 type reservations struct {
-	mu        sync.Mutex // protects the fields below
-	proposals map[*turn]struct{}
+	mu        sync.Mutex                // protects the fields below
+	proposals []*turn                   // in no particular order
 	reserved  map[machine.Request]*turn // by the request ID of the commit
 }
 
 // A turn is a proposal or a reservation that has not finished.
 type turn struct {
-	done chan struct{} // closed when the turn ends
+	// These fields are protected by reservations.mu.
+	ended bool
+	done  chan struct{} // closed when the turn ends; nil until another turn waits for that
+	at    int           // a proposal's position in reservations.proposals
 
 	// A proposal is decoded only if there is a reservation to compare it with.
 	decode  sync.Once
@@ -44,7 +47,12 @@ type turn struct {
 	spans   []machine.Span // sorted by key
 }
 
-func newTurn(cmd []byte) *turn { return &turn{cmd: cmd, done: make(chan struct{})} }
+// end wakes the turns that wait for t. The caller must hold reservations.mu.
+func (t *turn) end() {
+	if t.ended = true; t.done != nil {
+		close(t.done)
+	}
+}
 
 // decoded returns t after filling in request and spans.
 func (t *turn) decoded() *turn {
@@ -82,13 +90,17 @@ func overlap(a, b []machine.Span) bool {
 }
 
 // await waits until the earlier turns that overlap t have ended.
-func (t *turn) await(ctx context.Context, earlier []*turn) error {
+func (r *reservations) await(ctx context.Context, t *turn, earlier []*turn) error {
 	for _, other := range earlier {
 		if !overlap(t.decoded().spans, other.decoded().spans) {
 			continue
 		}
+		done := r.doneOf(other)
+		if done == nil {
+			continue
+		}
 		select {
-		case <-other.done:
+		case <-done:
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w: a script has reserved the keys: %w", group.ErrNotApplied, group.ErrOverloaded, context.Cause(ctx))
 		}
@@ -96,15 +108,25 @@ func (t *turn) await(ctx context.Context, earlier []*turn) error {
 	return nil
 }
 
+// doneOf returns a channel that is closed when t ends, or nil if t has ended.
+func (r *reservations) doneOf(t *turn) <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if t.ended {
+		return nil
+	}
+	if t.done == nil {
+		t.done = make(chan struct{})
+	}
+	return t.done
+}
+
 // admit waits until the encoded command may be proposed. Even if it fails, the caller must
 // pass the turn to finish, once the proposal has an outcome.
 func (r *reservations) admit(ctx context.Context, cmd []byte) (*turn, error) {
-	t := newTurn(cmd)
+	t := &turn{cmd: cmd}
 	r.mu.Lock()
-	if r.proposals == nil {
-		r.proposals = make(map[*turn]struct{})
-	}
-	r.proposals[t] = struct{}{}
+	t.at, r.proposals = len(r.proposals), append(r.proposals, t)
 	var earlier []*turn
 	if len(r.reserved) > 0 {
 		earlier = slices.Collect(maps.Values(r.reserved))
@@ -117,16 +139,19 @@ func (r *reservations) admit(ctx context.Context, cmd []byte) (*turn, error) {
 			return t, nil
 		}
 	}
-	return t, t.await(ctx, earlier)
+	return t, r.await(ctx, t, earlier)
 }
 
 // finish ends the turn of a proposal, and the reservation that was made for it.
 func (r *reservations) finish(t *turn) {
 	r.mu.Lock()
-	delete(r.proposals, t)
+	last := len(r.proposals) - 1
+	r.proposals[t.at], r.proposals[last].at = r.proposals[last], t.at
+	r.proposals = slices.Delete(r.proposals, last, last+1)
+	t.end()
 	mayBeCommit := len(r.reserved) > 0
 	r.mu.Unlock()
-	if close(t.done); mayBeCommit {
+	if mayBeCommit {
 		r.release(t.decoded().request, nil)
 	}
 }
@@ -135,7 +160,7 @@ func (r *reservations) finish(t *turn) {
 // command has the request ID of the commit, and writes the keys to reserve. The reservation
 // replaces any earlier one with that ID. If ttl is 0, reserve only cancels that one.
 func (r *reservations) reserve(ctx context.Context, cmd []byte, ttl time.Duration) error {
-	t := newTurn(cmd).decoded()
+	t := (&turn{cmd: cmd}).decoded()
 	if t.request.Client == "" {
 		return fmt.Errorf("%w: %w: a reservation needs a request ID", group.ErrNotApplied, ErrUnknownCall)
 	}
@@ -150,11 +175,11 @@ func (r *reservations) reserve(ctx context.Context, cmd []byte, ttl time.Duratio
 	if r.reserved == nil {
 		r.reserved = make(map[machine.Request]*turn)
 	}
-	earlier := slices.AppendSeq(slices.Collect(maps.Values(r.reserved)), maps.Keys(r.proposals))
+	earlier := append(slices.Collect(maps.Values(r.reserved)), r.proposals...)
 	r.reserved[t.request] = t
 	r.mu.Unlock()
 
-	if err := t.await(ctx, earlier); err != nil {
+	if err := r.await(ctx, t, earlier); err != nil {
 		r.release(t.request, t)
 		return err
 	}
@@ -168,6 +193,6 @@ func (r *reservations) release(request machine.Request, only *turn) {
 	defer r.mu.Unlock()
 	if t := r.reserved[request]; t != nil && (only == nil || t == only) {
 		delete(r.reserved, request)
-		close(t.done)
+		t.end()
 	}
 }

@@ -173,7 +173,11 @@ func (s *sharedFSM) Apply(index uint64, entry []byte) any {
 	err := eachSection(entry, func(kind byte, to target, commands []byte) {
 		switch kind {
 		case sectionCommands:
-			outcomes = append(outcomes, s.applyTo(to.id, index, commands)...)
+			if section := s.applyTo(to.id, index, commands); outcomes == nil {
+				outcomes = section // most entries have one section, which needs no copy
+			} else {
+				outcomes = append(outcomes, section...)
+			}
 		case sectionCreate:
 			// Hold the lock during create, so that the release method cannot mistake
 			// the state for a placeholder and drop it.
