@@ -34,7 +34,7 @@ func TestLearnInAnyOrder(t *testing.T) {
 			}
 			versions = append(versions, log, ks, ks.withLog(log))
 		}
-		h := &Host{identity: new(identity), entries: make(map[string]Entry), changed: make(chan struct{}), kick: make(chan struct{}, 1)}
+		h := &Host{identity: new(identity), entries: make(map[string]Entry), groups: make(map[string]string), changed: make(chan struct{}), kick: make(chan struct{}, 1)}
 		for _, e := range rapid.Permutation(versions).Draw(t, "order") {
 			h.Learn(e)
 		}

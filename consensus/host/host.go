@@ -111,6 +111,7 @@ type Host struct {
 	mu      sync.Mutex // protects the fields below
 	entries map[string]Entry
 	running map[string]*localGroup      // by group ID
+	groups  map[string]string           // group ID of each entry that is not removed, because every call needs it
 	serving map[string]*replica.Replica // keyspace replicas, by group ID (placement.Keyspace.Group)
 	stopped map[string]bool             // groups whose replica has halted and must not be reopened
 	damaged map[string]error            // by group ID: why a halted replica could not be opened
@@ -143,7 +144,8 @@ func Open(c Config) (_ *Host, err error) {
 	}
 	h := &Host{
 		cfg: c, log: c.Logger, kick: make(chan struct{}, 1), memory: availableMemory(),
-		entries: make(map[string]Entry), running: make(map[string]*localGroup), serving: make(map[string]*replica.Replica), stopped: make(map[string]bool), reporting: make(map[string]bool), changed: make(chan struct{}),
+		entries: make(map[string]Entry), groups: make(map[string]string),
+		running: make(map[string]*localGroup), serving: make(map[string]*replica.Replica), stopped: make(map[string]bool), reporting: make(map[string]bool), changed: make(chan struct{}),
 		comparisons: make(map[string]Comparison),
 		damaged:     make(map[string]error),
 		removals:    removals{asking: make(map[string]bool), confirmed: make(map[string]uint64)},
@@ -171,7 +173,7 @@ func Open(c Config) (_ *Host, err error) {
 		h.setEntry(e)
 	}
 	if file.System != nil {
-		h.entries[System] = *file.System
+		h.storeEntry(System, *file.System)
 	}
 	h.triggerReconcile()
 	h.ctx, h.cancel = context.WithCancel(context.Background())
@@ -257,14 +259,23 @@ func (h *Host) setEntry(e Entry) {
 	if log, ok := h.entries[k.Log]; ok && k.Log != "" && log.Revision >= e.LogRevision {
 		e = e.withLog(log)
 	}
-	h.entries[k.Name] = e
+	h.storeEntry(k.Name, e)
 	if !k.Shared {
 		return
 	}
 	for name, other := range h.entries {
 		if other.Keyspace.Log == k.Name && other.LogRevision < e.Revision {
-			h.entries[name] = other.withLog(e)
+			h.storeEntry(name, other.withLog(e))
 		}
+	}
+}
+
+// storeEntry updates h.entries and h.groups. The caller must hold h.mu.
+func (h *Host) storeEntry(name string, e Entry) {
+	if h.entries[name] = e; e.Keyspace.Removed {
+		delete(h.groups, name)
+	} else {
+		h.groups[name] = e.Keyspace.Group()
 	}
 }
 
@@ -286,11 +297,7 @@ func (h *Host) Entry(name string) (Entry, bool) {
 func (h *Host) Replica(name string) (*replica.Replica, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	e, ok := h.entries[name]
-	if !ok || e.Keyspace.Removed {
-		return nil, false
-	}
-	r, ok := h.serving[e.Keyspace.Group()]
+	r, ok := h.serving[h.groups[name]]
 	return r, ok
 }
 
