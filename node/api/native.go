@@ -91,14 +91,14 @@ func (s *Server) serveNative(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	conn.SetDeadline(time.Time{})
-	err = c.run(ctx, bufio.NewReaderSize(rw.Reader, readBuffer))
+	err = c.run(ctx, rw.Reader)
 	s.log.Debug("native connection ended", "peer", conn.RemoteAddr().String(), "err", err)
 }
 
 // A nativeConn is the server side of one native protocol connection. It has a reader
 // goroutine that dispatches requests, a pool of workers that execute them, one
 // goroutine per watch, and a sender. If a Get is the only request in flight, the reader
-// executes it inline.
+// executes it inline. Linearizable Gets that arrive together go to a getBatcher.
 type nativeConn struct {
 	server        *Server
 	conn          net.Conn
@@ -106,6 +106,7 @@ type nativeConn struct {
 	cancel        context.CancelCauseFunc // cancels all requests and watches
 	work          chan *job               // hands jobs to idle workers
 	in            *bufio.Reader           // owned by the current reader goroutine
+	gets          getBatcher              // owned by the current reader goroutine
 	noInlineUntil time.Time               // owned by the reader; after a slow Get, it passes Gets to workers until this time
 	readerDone    chan struct{}           // closed when reading has stopped permanently
 	err           error                   // why reading stopped; set before readerDone is closed
@@ -146,6 +147,9 @@ type job struct {
 	cancel context.CancelCauseFunc // cancels ctx; nil if the request ID was already in use
 }
 
+// deadline returns when the request times out, if it has a timeout.
+func (j *job) deadline() (time.Time, bool) { return j.arrived.Add(j.head.Timeout), j.head.Timeout > 0 }
+
 var framePool = sync.Pool{New: func() any { b := make([]byte, 0, 4<<10); return &b }}
 
 func putFrame(f *[]byte) {
@@ -156,7 +160,7 @@ func putFrame(f *[]byte) {
 
 // run serves the connection until it fails, is drained, or the client disconnects. It
 // waits for all of the connection's goroutines.
-func (c *nativeConn) run(ctx context.Context, r *bufio.Reader) error {
+func (c *nativeConn) run(ctx context.Context, r io.Reader) error {
 	defer c.wg.Wait()
 	c.wg.Go(func() {
 		err := c.sender.Run(c.conn, c.server.opts.WriteTimeout)
@@ -167,7 +171,8 @@ func (c *nativeConn) run(ctx context.Context, r *bufio.Reader) error {
 		c.sender.Close(err)
 		c.conn.Close() // unblocks the reader
 	})
-	c.in = r
+	c.gets = getBatcher{conn: c, ctx: ctx, in: r}
+	c.in = bufio.NewReaderSize(&c.gets, readBuffer)
 	c.readLoop(ctx)
 	<-c.readerDone
 	if errors.Is(c.err, wire.ErrFrame) {
@@ -184,6 +189,7 @@ func (c *nativeConn) readLoop(ctx context.Context) {
 	if err == errReaderReplaced {
 		return
 	}
+	c.gets.flush()
 	c.err = err
 	close(c.readerDone)
 	c.cancel(errClientGone)
@@ -309,12 +315,19 @@ func (c *nativeConn) dispatch(ctx context.Context, j *job) error {
 	c.replies++
 	if j.call.Op == client.OpGet { // a read from memory needs no worker, deadline or cancellation
 		c.mu.Unlock()
-		if reply, err := c.server.Call(op.NonBlocking, &j.call); err != op.ErrWouldBlock {
+		reply, err := c.server.Call(op.NonBlocking, &j.call)
+		if err != op.ErrWouldBlock {
 			return c.sendReply(ctx, j, &reply, err)
 		}
 		c.mu.Lock()
+		if from, ok := reply.Document.(strongReader); ok && c.active[j.head.ID] == nil && (!j.last || len(c.gets.batches) > 0) {
+			c.admit(ctx, j, false)
+			c.mu.Unlock()
+			c.gets.add(from, j)
+			return nil
+		}
 	}
-	c.admit(ctx, j)
+	c.admit(ctx, j, true)
 	if j.last && j.frame == nil && c.inflight == 1 && j.call.Op == client.OpGet && j.arrived.After(c.noInlineUntil) {
 		c.mu.Unlock()
 		return c.executeInline(ctx, j)
@@ -364,7 +377,7 @@ func (c *nativeConn) discardPendingJob() {
 	case j := <-c.work:
 		c.dismiss(j)
 		c.finish(j)
-		c.replied()
+		c.replied(1)
 	default:
 	}
 }
@@ -384,11 +397,11 @@ func (c *nativeConn) finish(j *job) (alone bool) {
 	return j.last && c.replies == 1
 }
 
-// replied records that a reply has been queued.
-func (c *nativeConn) replied() {
+// replied records that n replies have been queued.
+func (c *nativeConn) replied(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.replies--
+	c.replies -= n
 	c.signalQuiet()
 }
 

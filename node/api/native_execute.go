@@ -38,28 +38,46 @@ func (c *nativeConn) execute(ctx context.Context, j *job) error {
 func (c *nativeConn) sendReply(ctx context.Context, j *job, reply *client.Reply, err error) error {
 	frame := framePool.Get().(*[]byte)
 	defer putFrame(frame)
-	if err == nil {
-		*frame, err = reply.AppendReply((*frame)[:0], j.head.ID, &j.call)
-	}
-	if err != nil {
-		*frame = appendFailure((*frame)[:0], j.head.ID, err, &j.call)
-	}
-	c.server.served(overNative, operationOf(j.call.Op), j.call.Keyspace, nil, err, time.Since(j.arrived))
+	*frame = c.appendResponse((*frame)[:0], j, reply, err)
 	alone := c.finish(j)
-	defer c.replied()
+	defer c.replied(1)
 	_, err = c.sender.Send(ctx, alone, func(b []byte) []byte { return append(b, *frame...) })
 	return err
+}
+
+// appendResponse appends the response to a request that returned reply and err, and records
+// the request in the metrics.
+func (c *nativeConn) appendResponse(b []byte, j *job, reply *client.Reply, err error) []byte {
+	start := len(b)
+	if err == nil {
+		b, err = reply.AppendReply(b, j.head.ID, &j.call)
+	}
+	if err != nil {
+		b = appendFailure(b[:start], j.head.ID, err, &j.call)
+	}
+	c.server.served(overNative, operationOf(j.call.Op), j.call.Keyspace, nil, err, time.Since(j.arrived))
+	return b
 }
 
 // admit makes a request cancelable. It runs on the reader goroutine and not on the
 // worker, so that the request is registered before the next frame, which may be its
 // Cancel, is read. c.mu must be held.
-func (c *nativeConn) admit(ctx context.Context, j *job) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	if c.register(j.head.ID, &activeRequest{cancel: cancel, waits: j.call.Waits() > 0}) {
-		j.ctx, j.cancel = ctx, cancel
+//
+// If timed is set, one context serves for both cancellation and the timeout where that is
+// possible. It is not for a request that waits, which shutdown cancels with a cause.
+func (c *nativeConn) admit(ctx context.Context, j *job, timed bool) {
+	a := &activeRequest{waits: j.call.Waits() > 0}
+	if deadline, ok := j.deadline(); ok && timed && !a.waits {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline)
+		a.cancel = func(error) { cancel() }
 	} else {
-		cancel(nil)
+		ctx, a.cancel = context.WithCancelCause(ctx)
+	}
+	if c.register(j.head.ID, a) {
+		j.ctx, j.cancel = ctx, a.cancel
+	} else {
+		a.cancel(nil)
 	}
 }
 
@@ -79,9 +97,10 @@ func (c *nativeConn) callCancelable(j *job) (client.Reply, error) {
 	}
 	defer c.dismiss(j)
 	ctx := j.ctx
-	if j.head.Timeout > 0 {
+	_, timed := ctx.Deadline()
+	if deadline, ok := j.deadline(); ok && !timed {
 		var stop context.CancelFunc
-		ctx, stop = context.WithTimeout(ctx, j.head.Timeout)
+		ctx, stop = context.WithDeadline(ctx, deadline)
 		defer stop()
 	}
 	return c.server.Call(ctx, &j.call)

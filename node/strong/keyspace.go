@@ -148,6 +148,24 @@ func (s *Space) Get(ctx context.Context, key string, o *client.GetOptions) (clie
 	return entryOf(e), nil
 }
 
+// ReadKeys takes one linearizable view, and returns a function that is like Get without
+// options, but reads from that view.
+func (s *Space) ReadKeys(ctx context.Context) (get func(key string) (client.Entry, error), err error) {
+	view, err := s.view(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	return func(key string) (client.Entry, error) {
+		if err := client.CheckKey(key); err != nil {
+			return client.Entry{}, err
+		}
+		if e := view.Get(key); e != nil {
+			return entryOf(e), nil
+		}
+		return client.Entry{}, client.ErrNotFound
+	}, nil
+}
+
 // listPage is how many entries are read from the state machine at a time.
 const listPage = 512
 

@@ -75,10 +75,15 @@ func execute(ctx context.Context, ks client.Keyspace, c *client.Call) (reply cli
 }
 
 // getFromMemory executes a Get that must not block (its context is op.NonBlocking). It
-// returns op.ErrWouldBlock if the value cannot be read from local memory.
+// returns op.ErrWouldBlock if the value cannot be read from local memory. If the Get is
+// then a plain linearizable read of a local Raft replica, the reply's Document is that
+// replica, so that the endpoint can serve many such Gets from one view.
 func (r *Router) getFromMemory(ctx context.Context, c *client.Call) (reply client.Reply, err error) {
 	ks := r.placeInMemory(c)
 	if ks == nil {
+		if space := r.placeLinearizable(c); space != nil {
+			reply.Document = space
+		}
 		return reply, op.ErrWouldBlock
 	}
 	reply.Entry, err = ks.Get(ctx, c.Key, c.Get)

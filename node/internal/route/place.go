@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/catalog"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/strongwrite"
+	"github.com/meshkv/meshkv/node/strong"
 )
 
 // A target is a keyspace name as resolved by a Router. It implements client.Caller for that
@@ -116,6 +117,17 @@ func (r *Router) placeInMemory(c *client.Call) client.Keyspace {
 		return mirror
 	}
 	return nil
+}
+
+// placeLinearizable returns the local Raft replica for the Get c, if c is a linearizable read
+// without further options. Otherwise it returns nil.
+func (r *Router) placeLinearizable(c *client.Call) *strong.Space {
+	o := c.Get
+	if c.Op != client.OpGet || c.Member != "" || o != nil && (o.After != "" || o.Token != nil || o.Local || o.Revision != 0 || o.Siblings) {
+		return nil
+	}
+	space, _ := r.cfg.Strong.Voter(c.Keyspace)
+	return space
 }
 
 // awaitIsStrong reports whether the target's name refers to a strong keyspace. It

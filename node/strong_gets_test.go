@@ -1,0 +1,55 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/nodetest"
+)
+
+// Concurrent Gets on one connection are served in batches. At every server, they must see the
+// latest write, and they must fail without a quorum.
+func TestConcurrentGetsAreLinearizable(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		servers := c.Form(nodetest.Shape{Servers: 3})
+		c.CreateStrong("s", 3)
+		var handles []client.Strong
+		for _, m := range servers {
+			h, err := m.Client(nil).Strong(t.Context(), "s")
+			if err != nil {
+				t.Fatal(err)
+			}
+			handles = append(handles, h)
+		}
+		getAll := func(h client.Strong, want string, wantErr error) {
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			defer cancel()
+			var wg sync.WaitGroup
+			for range 32 {
+				wg.Go(func() {
+					if e, err := h.Get(ctx, "k", nil); string(e.Value) != want || !errors.Is(err, wantErr) {
+						t.Errorf("got %q, %v, want %q, %v", e.Value, err, want, wantErr)
+					}
+				})
+			}
+			wg.Wait()
+		}
+		getAll(handles[0], "", client.ErrNotFound)
+		for i := range 9 {
+			value := fmt.Sprint(i)
+			if _, err := handles[i%3].Put(t.Context(), "k", []byte(value), nil); err != nil {
+				t.Fatal(err)
+			}
+			getAll(handles[i/3], value, nil)
+		}
+		servers[1].Crash()
+		servers[2].Crash()
+		getAll(handles[0], "", client.ErrNoQuorum)
+	})
+}
