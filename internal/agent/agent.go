@@ -115,7 +115,7 @@ func Start(ctx context.Context, o Options) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	tuneGC(s, o.LookupEnv)
+	tuneGC(o.LookupEnv)
 	setMemoryLimit(memory, o.LookupEnv)
 	if err := failpoint.Start(); err != nil {
 		return nil, usererr.Usagef("%v", err)

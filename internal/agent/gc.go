@@ -4,6 +4,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync"
 	"time"
 )
 
@@ -11,11 +12,11 @@ const (
 	// gcPercent is the agent's baseline GOGC. It is lower than Go's default of 100,
 	// because an agent usually shares its machine with other workloads.
 	gcPercent = 50
-	// endpointGCHeadroom is the minimum heap growth between collections for an agent with
-	// an etcd or Redis endpoint. Requests to these endpoints allocate heavily. Without the
-	// headroom, an agent with a small heap would collect many times a second, using up to
-	// a third of its CPU time.
-	endpointGCHeadroom = 64 << 20
+	// With gcPercent alone, a busy agent with a small heap would collect many times a
+	// second, using up to a third of its CPU time. The heap may therefore grow by as much
+	// as the agent allocates in gcInterval, up to maxGCHeadroom.
+	gcInterval    = time.Second
+	maxGCHeadroom = 64 << 20
 	// startupGCHeadroom is the minimum heap growth between collections during the first
 	// startupPeriod. A joining node learns about all other members at once, and would
 	// otherwise collect every few hundred milliseconds.
@@ -27,46 +28,67 @@ const (
 	maxHeapForRelease = 32 << 20
 )
 
-// setGCHeadroom permanently lets the heap grow by at least the given number of bytes
-// between collections, however small the live heap is.
-func setGCHeadroom(headroom uint64) { gcTuner{headroom: headroom}.adjust() }
+// tuneGC configures the garbage collector of the process, unless the user has set GOGC.
+func tuneGC(lookupEnv func(string) (string, bool)) {
+	if _, set := lookupEnv("GOGC"); !set {
+		startGCTuner()
+	}
+}
 
-// setStartupGCHeadroom applies startupGCHeadroom for startupPeriod, and then returns
-// unused memory to the OS.
-func setStartupGCHeadroom() {
-	gcTuner{headroom: startupGCHeadroom, until: time.Now().Add(startupPeriod)}.adjust()
+var startGCTuner = sync.OnceFunc(func() {
+	first := sampleHeap()
+	gcTuner{startupEnd: first.at.Add(startupPeriod), last: first}.adjust()
+	releaseAfterStartup()
+})
+
+// releaseAfterStartup returns unused memory to the OS once, after startupPeriod.
+func releaseAfterStartup() {
 	time.AfterFunc(startupPeriod, func() {
-		if liveHeap() <= maxHeapForRelease {
+		if sampleHeap().live <= maxHeapForRelease {
 			debug.FreeOSMemory()
 		}
 	})
 }
 
-// liveHeap returns the heap bytes that were in use after the last collection.
-func liveHeap() uint64 {
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	metrics.Read(live)
-	return live[0].Value.Uint64()
+// A heapSample describes the heap at one moment.
+type heapSample struct {
+	at        time.Time
+	live      uint64 // bytes in use after the last collection
+	allocated uint64 // bytes allocated since the process started
 }
 
-// A gcTuner adjusts the GC percentage so that the heap grows by at least headroom bytes
-// between collections. The field until is the time at which the tuning stops; zero
-// means never.
+func sampleHeap() heapSample {
+	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
+	metrics.Read(s)
+	return heapSample{time.Now(), s[0].Value.Uint64(), s[1].Value.Uint64()}
+}
+
+// A gcTuner adjusts the GC percentage after each collection.
 type gcTuner struct {
-	headroom uint64
-	until    time.Time
+	startupEnd time.Time
+	last       heapSample // taken after the previous collection
+	percent    int        // the current setting
 }
 
-func (g gcTuner) expired(now time.Time) bool { return !g.until.IsZero() && now.After(g.until) }
-
-// adjust sets the GC percentage for the current live heap, and arranges to run again
-// after the next collection.
-func (g gcTuner) adjust() {
-	if g.expired(time.Now()) {
-		debug.SetGCPercent(gcPercent)
-		return
+// headroom returns the number of bytes by which the heap may grow until the next
+// collection, however small the live heap is.
+func (g gcTuner) headroom(now heapSample) uint64 {
+	elapsed := max(now.at.Sub(g.last.at), time.Millisecond)
+	bytes := uint64(min(float64(now.allocated-g.last.allocated)*float64(gcInterval)/float64(elapsed), maxGCHeadroom))
+	if now.at.Before(g.startupEnd) {
+		return max(bytes, startupGCHeadroom)
 	}
-	debug.SetGCPercent(gcPercentFor(liveHeap(), g.headroom))
+	return bytes
+}
+
+// adjust sets the GC percentage, and arranges to run again after the next collection.
+func (g gcTuner) adjust() {
+	now := sampleHeap()
+	if percent := gcPercentFor(now.live, g.headroom(now)); percent != g.percent {
+		debug.SetGCPercent(percent) // stops the world, so call it only for a change
+		g.percent = percent
+	}
+	g.last = now
 	// Allocate an object that the next collection frees. Its cleanup then calls adjust
 	// again.
 	collected := new(*byte)
@@ -78,17 +100,4 @@ func (g gcTuner) adjust() {
 // live heap below 4 MiB (for example, before the first collection) as 4 MiB.
 func gcPercentFor(live, headroom uint64) int {
 	return int(max(gcPercent, 100*headroom/max(live, 4<<20)))
-}
-
-// tuneGC configures the garbage collector for an agent with the given settings,
-// unless the user has set GOGC.
-func tuneGC(s *Settings, lookupEnv func(string) (string, bool)) {
-	if _, set := lookupEnv("GOGC"); set {
-		return
-	}
-	if s.Etcd.Addr != "" || s.Redis.Addr != "" {
-		setGCHeadroom(endpointGCHeadroom)
-	} else {
-		setStartupGCHeadroom()
-	}
 }

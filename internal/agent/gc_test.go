@@ -24,15 +24,22 @@ func TestGCPercentFor(t *testing.T) {
 	}
 }
 
-// A gcTuner expires at its deadline, or never if it has none.
-func TestGCTunerExpires(t *testing.T) {
-	now := time.Now()
+func TestGCHeadroomFollowsAllocationRate(t *testing.T) {
+	start := time.Now()
+	g := gcTuner{startupEnd: start.Add(startupPeriod)}
 	for _, c := range []struct {
-		until time.Time
-		over  bool
-	}{{time.Time{}, false}, {now.Add(time.Second), false}, {now.Add(-time.Second), true}} {
-		if got := (gcTuner{until: c.until}).expired(now); got != c.over {
-			t.Errorf("until %v: expired %v, want %v", c.until, got, c.over)
+		name            string
+		at, elapsed     time.Duration
+		allocated, want uint64
+	}{
+		{"starting", time.Second, time.Second, 1 << 20, startupGCHeadroom},
+		{"idle", time.Hour, 128 * time.Second, 4 << 20, 32 << 10},
+		{"busy", time.Hour, 250 * time.Millisecond, 5 << 20, 20 << 20},
+		{"saturated", time.Hour, 0, 5 << 20, maxGCHeadroom},
+	} {
+		g.last = heapSample{at: start.Add(c.at - c.elapsed), allocated: 1 << 30}
+		if got := g.headroom(heapSample{at: start.Add(c.at), allocated: 1<<30 + c.allocated}); got != c.want {
+			t.Errorf("%s: got %d bytes, want %d", c.name, got, c.want)
 		}
 	}
 }
@@ -53,7 +60,7 @@ func TestMemoryReleasedAfterStartup(t *testing.T) {
 				runtime.ReadMemStats(&m)
 				return m.NumForcedGC
 			}
-			setStartupGCHeadroom()
+			releaseAfterStartup()
 			before := forced()
 			time.Sleep(startupPeriod + time.Second)
 			synctest.Wait()
