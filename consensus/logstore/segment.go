@@ -38,6 +38,9 @@ const (
 	// chunkBytes is how much of a segment is read or zeroed at a time, so that commits
 	// are not starved of disk access.
 	chunkBytes = 1 << 20
+	// zeroBytes is the size of the writes that zero a new segment. Linux sizes the folios
+	// of its page cache after them, and each later commit dirties a whole folio.
+	zeroBytes = 32 << 10
 	// sealBytes is the space reserved for the frame that ends a segment.
 	sealBytes = 2 * 32
 )
@@ -92,15 +95,17 @@ func createSegment(dir string, store uint64, number uint32, size int64, sync fun
 	head = binary.LittleEndian.AppendUint64(head, store)
 	head = binary.LittleEndian.AppendUint64(head, uint64(size))
 	head = binary.LittleEndian.AppendUint32(head, crc32.Checksum(head, castagnoli))
-	chunk := make([]byte, min(size, chunkBytes))
+	chunk := make([]byte, min(size, zeroBytes))
 	copy(chunk, head)
 	for at := int64(0); at < size; at += int64(len(chunk)) {
 		chunk = chunk[:min(size-at, int64(len(chunk)))]
 		if _, err := f.WriteAt(chunk, at); err != nil {
 			return nil, err
 		}
-		if err := sync(f); err != nil {
-			return nil, err
+		if end := at + int64(len(chunk)); end%chunkBytes == 0 || end == size {
+			if err := sync(f); err != nil {
+				return nil, err
+			}
 		}
 		clear(chunk[:min(len(head), len(chunk))])
 	}
