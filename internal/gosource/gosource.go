@@ -8,6 +8,7 @@ import (
 	"go/token"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -35,7 +36,8 @@ func Inspect(t testing.TB, pattern string, visit func(ast.Node)) {
 	}
 }
 
-// InspectTree is like Inspect for all files below dir. It skips testdata and hidden directories.
+// InspectTree is like Inspect for all files below dir. It skips testdata and hidden directories, and the
+// directories that hold third-party programs.
 func InspectTree(t testing.TB, dir string, visit func(path string, n ast.Node)) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -44,7 +46,7 @@ func InspectTree(t testing.TB, dir string, visit func(path string, n ast.Node)) 
 			return err
 		case !d.IsDir():
 			inspectFile(t, path, func(n ast.Node) { visit(filepath.ToSlash(path), n) })
-		case path != dir && (d.Name() == "testdata" || strings.HasPrefix(d.Name(), ".")):
+		case path != dir && (slices.Contains([]string{"testdata", "bin", "node_modules"}, d.Name()) || strings.HasPrefix(d.Name(), ".")):
 			return fs.SkipDir
 		}
 		return nil
