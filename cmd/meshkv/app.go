@@ -65,6 +65,7 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer, env func(string) (string,
 func (a *app) run(ctx context.Context, args []string) int {
 	root := a.rootCommand()
 	root.SetArgs(args)
+	ignoreClientFlags(root, args)
 	root.SetIn(a.stdin)
 	root.SetOut(a.stdout)
 	root.SetErr(a.stderr)
@@ -109,8 +110,8 @@ func (a *app) rootCommand() *cobra.Command {
 			if cmd.Flags().Lookup("timeout") != nil {
 				a.timeout, _ = cmd.Flags().GetDuration("timeout")
 			}
-			if f := cmd.Flags().Lookup("addr"); f != nil {
-				if err := a.resolveAddr(f.Changed); err != nil {
+			if talksToNode(cmd) {
+				if err := a.resolveAddr(cmd.Flags().Changed("addr")); err != nil {
 					return err
 				}
 			}
@@ -129,7 +130,7 @@ func (a *app) rootCommand() *cobra.Command {
 	root.Flags().BoolVar(&version, "version", false, "print the version")
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if args := cmd.Flags().Args(); cmd.HasSubCommands() && cmd.Flags().Lookup("addr") == nil && len(args) > 0 {
+		if args := cmd.Flags().Args(); cmd.HasSubCommands() && !talksToNode(cmd) && len(args) > 0 {
 			return unknownCommand(cmd, args) // for "meshkv init --name a", report the unknown command, not the unknown flag
 		}
 		var wrong *pflag.InvalidValueError
