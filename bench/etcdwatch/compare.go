@@ -117,8 +117,9 @@ func compare(ctx context.Context, meshkv, etcd string, rounds int, o load) (err 
 	l := &lab{dir: dir}
 	defer func() { err = errors.Join(err, l.close()) }()
 	type target struct {
-		name, addr string
-		p50, p99   []time.Duration
+		name, addr     string
+		p50, p99       []time.Duration // until the event
+		putP50, putP99 []time.Duration // until the response to the put
 	}
 	targets := []*target{{name: "meshkv agent"}, {name: "etcd follower"}, {name: "etcd leader"}}
 	if targets[0].addr, err = l.startMeshkv(meshkv); err != nil {
@@ -145,12 +146,14 @@ func compare(ctx context.Context, meshkv, etcd string, rounds int, o load) (err 
 			if err != nil {
 				return fmt.Errorf("%s: %w", t.name, err)
 			}
-			t.p50, t.p99 = append(t.p50, quantile(took, 0.5)), append(t.p99, quantile(took, 0.99))
+			t.p50, t.p99 = append(t.p50, quantile(took.events, 0.5)), append(t.p99, quantile(took.events, 0.99))
+			t.putP50, t.putP99 = append(t.putP50, quantile(took.puts, 0.5)), append(t.putP99, quantile(took.puts, 0.99))
 		}
 	}
 	fmt.Printf("%d watches, %d puts/s, from put to event, medians of %d rounds\n", o.watches, o.rate, rounds)
 	for _, t := range targets {
-		fmt.Printf("%-14s p50 %6.2f ms  p99 %6.2f ms (%.2f to %.2f)\n", t.name, ms(quantile(t.p50, 0.5)), ms(quantile(t.p99, 0.5)), ms(slices.Min(t.p99)), ms(slices.Max(t.p99)))
+		fmt.Printf("%-14s p50 %6.2f ms  p99 %6.2f ms (%.2f to %.2f); to the put's response p50 %.2f ms, p99 %.2f ms\n", t.name,
+			ms(quantile(t.p50, 0.5)), ms(quantile(t.p99, 0.5)), ms(slices.Min(t.p99)), ms(slices.Max(t.p99)), ms(quantile(t.putP50, 0.5)), ms(quantile(t.putP99, 0.5)))
 	}
 	return nil
 }

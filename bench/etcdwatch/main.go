@@ -12,6 +12,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 	"os/signal"
 	"slices"
 	"strconv"
+	"sync"
 	"syscall"
 	"time"
 
@@ -63,8 +65,9 @@ func main() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		fmt.Printf("%d watches, %d puts/s: from put to event p50 %.2f ms, p99 %.2f ms, longest %.2f ms\n",
-			o.watches, o.rate, ms(quantile(took, 0.5)), ms(quantile(took, 0.99)), ms(quantile(took, 1)))
+		fmt.Printf("%d watches, %d puts/s: from put to event p50 %.2f ms, p99 %.2f ms, longest %.2f ms; to the put's response p50 %.2f ms, p99 %.2f ms\n",
+			o.watches, o.rate, ms(quantile(took.events, 0.5)), ms(quantile(took.events, 0.99)), ms(quantile(took.events, 1)),
+			ms(quantile(took.puts, 0.5)), ms(quantile(took.puts, 0.99)))
 	}
 }
 
@@ -80,65 +83,73 @@ func dial(addr string) (*grpc.ClientConn, error) {
 	return grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 }
 
-// measure returns the time from each put to its event. Both use the server at addr.
-func measure(ctx context.Context, addr string, o load) ([]time.Duration, error) {
+// latencies holds the times from the start of each put to its event, and to its response.
+type latencies struct{ events, puts []time.Duration }
+
+// measure opens the watches and makes the puts, both at the server at addr.
+func measure(ctx context.Context, addr string, o load) (took latencies, err error) {
 	ctx, cancel := context.WithTimeout(ctx, o.length+time.Minute)
 	defer cancel()
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
 	conn, err := dial(addr)
 	if err != nil {
-		return nil, err
+		return took, err
 	}
 	defer conn.Close()
 	stream, err := pb.NewWatchClient(conn).Watch(ctx)
 	if err != nil {
-		return nil, err
+		return took, err
 	}
 	for i := range o.watches {
 		create := &pb.WatchCreateRequest{Key: fmt.Appendf(nil, "w/%05d/", i), RangeEnd: fmt.Appendf(nil, "w/%05d0", i)}
 		if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}); err != nil {
-			return nil, err
+			return took, err
 		}
-		if _, err := stream.Recv(); err != nil {
-			return nil, err
+		created, err := stream.Recv()
+		if err != nil {
+			return took, err
+		}
+		if created.Canceled {
+			return took, fmt.Errorf("the server rejected watch %d: %s", i, created.CancelReason)
 		}
 	}
-	puts := int(o.length.Seconds() * float64(o.rate))
-	failed := make(chan error, 1)
-	go put(ctx, pb.NewKVClient(conn), o.watches, puts, o.rate, failed)
-	took := make([]time.Duration, 0, puts)
-	for len(took) < puts {
+	count := int(o.length.Seconds() * float64(o.rate))
+	puts := make(chan []time.Duration, 1)
+	go func() { puts <- put(ctx, pb.NewKVClient(conn), o, count, fail) }()
+	for len(took.events) < count {
 		a, err := stream.Recv()
 		if err != nil {
-			select {
-			case err = <-failed:
-			default:
-			}
-			return nil, fmt.Errorf("after %d of %d events: %w", len(took), puts, err)
+			return took, fmt.Errorf("after %d of %d events: %w", len(took.events), count, cmp.Or(context.Cause(ctx), err))
 		}
 		for _, ev := range a.Events {
 			sent, err := strconv.ParseInt(string(ev.Kv.Value), 10, 64)
 			if err != nil {
-				return nil, err
+				return took, err
 			}
-			took = append(took, time.Since(time.Unix(0, sent)))
+			took.events = append(took.events, time.Since(time.Unix(0, sent)))
 		}
 	}
-	return took, nil
+	took.puts = <-puts
+	return took, context.Cause(ctx)
 }
 
-// put issues puts at a fixed rate, without waiting for earlier ones to complete.
-func put(ctx context.Context, kv pb.KVClient, watches, puts, rate int, failed chan<- error) {
-	begun := time.Now()
-	for i := range puts {
-		time.Sleep(time.Until(begun.Add(time.Duration(i) * time.Second / time.Duration(rate))))
-		key := fmt.Appendf(nil, "w/%05d/%d", rand.IntN(watches), rand.IntN(keys))
-		go func() {
-			if _, err := kv.Put(ctx, &pb.PutRequest{Key: key, Value: strconv.AppendInt(nil, time.Now().UnixNano(), 10)}); err != nil {
-				select {
-				case failed <- err:
-				default:
-				}
+// put issues puts at a fixed rate, without waiting for earlier ones to complete, and returns
+// their latencies. It passes the error of each failed put to fail.
+func put(ctx context.Context, kv pb.KVClient, o load, count int, fail func(error)) []time.Duration {
+	took, begun := make([]time.Duration, count), time.Now()
+	var calls sync.WaitGroup
+	for i := 0; i < count && ctx.Err() == nil; i++ {
+		time.Sleep(time.Until(begun.Add(time.Duration(i) * time.Second / time.Duration(o.rate))))
+		key := fmt.Appendf(nil, "w/%05d/%d", rand.IntN(o.watches), rand.IntN(keys))
+		calls.Go(func() {
+			start := time.Now()
+			if _, err := kv.Put(ctx, &pb.PutRequest{Key: key, Value: strconv.AppendInt(nil, start.UnixNano(), 10)}); err != nil {
+				fail(err)
 			}
-		}()
+			took[i] = time.Since(start)
+		})
 	}
+	calls.Wait()
+	return took
 }
