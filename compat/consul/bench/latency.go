@@ -34,7 +34,8 @@ func awaitPassing(n *testbed.Node, service string, count int, index uint64) (uin
 }
 
 // latency measures the time from the start of a request that changes a service until a
-// blocking query at another agent returns the change.
+// blocking query at another agent returns the change. It also measures a request that one
+// idle agent answers from memory, which is a lower bound for those times.
 func latency(c *testbed.Cluster) (func() ([]figure, error), error) {
 	const (
 		service = "web"
@@ -77,6 +78,7 @@ func latency(c *testbed.Cluster) (func() ([]figure, error), error) {
 	}
 	return func() (figures []figure, err error) {
 		samples := make([][]float64, len(steps))
+		var roundTrips []float64
 		for end := time.Now().Add(*window); len(samples[0]) == 0 || time.Now().Before(end); {
 			for i, s := range steps {
 				took, err := timed(s.passing, s.change)
@@ -85,10 +87,16 @@ func latency(c *testbed.Cluster) (func() ([]figure, error), error) {
 				}
 				samples[i] = append(samples[i], took)
 			}
+			time.Sleep(settle)
+			start := time.Now()
+			if _, err := agent.Services(); err != nil {
+				return nil, err
+			}
+			roundTrips = append(roundTrips, time.Since(start).Seconds()*1000)
 		}
 		for i, s := range steps {
 			figures = append(figures, figure{s.name + " until seen at another agent, ms", median(samples[i])})
 		}
-		return figures, nil
+		return append(figures, figure{"one request to an idle agent, ms", median(roundTrips)}), nil
 	}, err
 }

@@ -25,7 +25,7 @@ import (
 var (
 	meshkvBinary = flag.String("meshkv", "../../bin/meshkv", "path of the meshkv binary, which must be named meshkv")
 	rounds       = flag.Int("rounds", 5, "rounds for each product")
-	window       = flag.Duration("time", 2*time.Second, "length of one measurement")
+	window       = flag.Duration("time", 2*time.Second, "length of one measurement; scale measures CPU time for 8 times as long")
 	services     = flag.Int("services", 1000, "services of the scale benchmark; each has 10 instances and 2 blocking queries")
 )
 

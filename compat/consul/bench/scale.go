@@ -26,6 +26,9 @@ const (
 	instancesPerService = 10
 	queriesPerService   = 2
 	changesPerSecond    = 50
+	// busyWindows is the length of the period with changes, in multiples of -time. Each
+	// period must be long enough to include garbage collections, or the median omits them.
+	busyWindows = 8
 )
 
 func serviceName(i int) string { return "service-" + strconv.Itoa(i) }
@@ -87,7 +90,8 @@ func (s *scaleRun) register() error {
 }
 
 // follow repeats a blocking query on its own connection, until a request fails. It does
-// not parse the results, to leave the CPU to the agents.
+// not parse the results, to leave the CPU to the agents. It accepts stale results and
+// declines gzip, both of which save Consul work.
 func (s *scaleRun) follow(service int) {
 	client := http.Client{Transport: &http.Transport{DisableCompression: true}}
 	url := "http://" + s.cluster.Nodes[reader].HTTP() + "/v1/health/service/" + serviceName(service) + "?stale&wait=10m&index="
@@ -133,12 +137,14 @@ func (s *scaleRun) round() ([]figure, error) {
 		return nil, err
 	}
 	nodes := s.cluster.Nodes
-	agentBefore, err1 := cpuTime(nodes[reader])
-	allBefore, err2 := cpuTime(nodes...)
+	before, err := cpuTimes(nodes)
+	if err != nil {
+		return nil, err
+	}
 	woken, start := s.woken.Load(), time.Now()
 
-	count := max(1, min(*services, int(window.Seconds()*changesPerSecond)))
-	wokenBefore := make(map[int]int64, count) // by changed service
+	count := max(1, min(*services, int(busyWindows*window.Seconds()*changesPerSecond))) // no service changes twice
+	wokenBefore := make(map[int]int64, count)                                           // by changed service
 	errs := make([]error, count)
 	var wg sync.WaitGroup
 	for i := range count {
@@ -161,28 +167,37 @@ func (s *scaleRun) round() ([]figure, error) {
 		}
 	}
 	took := time.Since(start)
-	agentAfter, err3 := cpuTime(nodes[reader])
-	allAfter, err4 := cpuTime(nodes...)
+	after, err := cpuTimes(nodes)
+	if err != nil {
+		return nil, err
+	}
+	perChange, total := make([]float64, len(nodes)), 0.0
+	for i := range nodes {
+		perChange[i] = (after[i] - before[i]).Seconds() * 1000 / float64(count)
+		total += perChange[i]
+	}
 	return []figure{
 		{"changes per second", float64(count) / took.Seconds()},
 		{fmt.Sprintf("queries woken per change, %d affected", queriesPerService), float64(s.woken.Load()-woken) / float64(count)},
-		{"CPU time of the queried agent per change, ms", (agentAfter - agentBefore).Seconds() * 1000 / float64(count)},
-		{"CPU time of all five nodes per change, ms", (allAfter - allBefore).Seconds() * 1000 / float64(count)},
+		{"CPU time of the queried agent per change, ms", perChange[reader]},
+		{"CPU time of the changing agent per change, ms", perChange[writer]},
+		{"CPU time of all five nodes per change, ms", total},
 		{"idle traffic between nodes, empty catalog, bytes/s", s.empty},
 		{"idle traffic between nodes, full catalog, bytes/s", idle},
-	}, errors.Join(err1, err2, err3, err4)
+	}, nil
 }
 
-// cpuTime returns the total CPU time that the nodes have used.
-func cpuTime(nodes ...*testbed.Node) (total time.Duration, err error) {
-	for _, n := range nodes {
+// cpuTimes returns the CPU time that each node has used.
+func cpuTimes(nodes []*testbed.Node) ([]time.Duration, error) {
+	times := make([]time.Duration, len(nodes))
+	for i, n := range nodes {
 		var t unix.Timespec
 		if err := unix.ClockGettime(int32(^n.PID()<<3|2), &t); err != nil { // the clock ID of clock_getcpuclockid(3)
-			return 0, fmt.Errorf("read the CPU time of %s: %w", n.Name, err)
+			return nil, fmt.Errorf("read the CPU time of %s: %w", n.Name, err)
 		}
-		total += time.Duration(t.Nano())
+		times[i] = time.Duration(t.Nano())
 	}
-	return total, nil
+	return times, nil
 }
 
 // A trafficCounter counts the bytes, with IP headers, on the peer ports of a product.
