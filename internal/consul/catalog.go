@@ -41,6 +41,9 @@ func (s *selection) hasInstance(in *client.ServiceInstance) bool {
 
 // apply returns the selected part of a result.
 func (s *selection) apply(res client.ServiceResult) client.ServiceResult {
+	if len(s.tags) == 0 && len(s.nodeMeta) == 0 && !s.passing {
+		return res
+	}
 	res.Instances, res.Nodes = keep(res.Instances, s.hasInstance), keep(res.Nodes, s.hasNode)
 	return res
 }

@@ -2,7 +2,7 @@ package consul
 
 import (
 	"crypto/sha256"
-	"fmt"
+	"encoding/hex"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -15,7 +15,13 @@ const membershipCheckID = "serfHealth"
 
 type nodeJSON struct {
 	ID, Node, Address, Datacenter string
-	TaggedAddresses, Meta         map[string]string
+	TaggedAddresses               addressesJSON
+	Meta                          map[string]string
+}
+
+type addressesJSON struct {
+	LAN string `json:"lan"`
+	WAN string `json:"wan"`
 }
 
 type serviceJSON struct {
@@ -49,7 +55,8 @@ type healthJSON struct {
 // An instanceJSON is an instance in the result of catalog/service.
 type instanceJSON struct {
 	ID, Node, Address, Datacenter string
-	TaggedAddresses, NodeMeta     map[string]string
+	TaggedAddresses               addressesJSON
+	NodeMeta                      map[string]string
 
 	ServiceID, ServiceName   string
 	ServiceTags              []string
@@ -63,13 +70,17 @@ type instanceJSON struct {
 // nodeID derives a UUID from a node's name.
 func nodeID(name string) string {
 	h := sha256.Sum256([]byte(name))
-	return fmt.Sprintf("%x-%x-%x-%x-%x", h[:4], h[4:6], h[6:8], h[8:10], h[10:16])
+	digits := hex.EncodeToString(h[:16])
+	return digits[:8] + "-" + digits[8:12] + "-" + digits[12:16] + "-" + digits[16:20] + "-" + digits[20:]
 }
+
+// noMeta encodes as an empty object. It is shared, and must not be modified.
+var noMeta = map[string]string{}
 
 // nodeMeta returns the metadata of a node in the given zone.
 func nodeMeta(zone string) map[string]string {
 	if zone == "" {
-		return map[string]string{}
+		return noMeta
 	}
 	return map[string]string{"zone": zone}
 }
@@ -77,12 +88,13 @@ func nodeMeta(zone string) map[string]string {
 func (r *request) nodeJSON(n *client.ServiceNode) nodeJSON {
 	return nodeJSON{
 		ID: nodeID(n.Name), Node: n.Name, Address: n.Address, Datacenter: r.server.opts.Datacenter,
-		TaggedAddresses: map[string]string{"lan": n.Address, "wan": n.Address}, Meta: nodeMeta(n.Zone),
+		TaggedAddresses: addressesJSON{n.Address, n.Address}, Meta: nodeMeta(n.Zone),
 	}
 }
 
 func (r *request) healthJSON(in *client.ServiceInstance) healthJSON {
-	return healthJSON{r.nodeJSON(&in.Node), serviceJSONOf(&in.Service), appendServiceChecks(appendNodeChecks(nil, &in.Node), in)}
+	checks := appendNodeChecks(make([]checkJSON, 0, len(in.Node.Checks)+len(in.Checks)), &in.Node)
+	return healthJSON{r.nodeJSON(&in.Node), serviceJSONOf(&in.Service), appendServiceChecks(checks, in)}
 }
 
 func (r *request) instanceJSON(in *client.ServiceInstance) instanceJSON {
@@ -97,7 +109,7 @@ func (r *request) instanceJSON(in *client.ServiceInstance) instanceJSON {
 func serviceJSONOf(s *client.Service) serviceJSON {
 	meta := s.Meta
 	if meta == nil {
-		meta = map[string]string{}
+		meta = noMeta
 	}
 	return serviceJSON{
 		ID: s.ID, Service: s.Name, Tags: orEmpty(s.Tags), Address: s.Address, Port: s.Port, Meta: meta,

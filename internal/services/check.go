@@ -131,11 +131,11 @@ func (r *registry) observe(c *check, status client.CheckStatus, output string) {
 	if !c.checkState.observe(&c.def, status, output) {
 		return
 	}
+	r.publishEntry(r.entries[c.serviceID]) // first, so that the change does not wait for the log
 	if c.status != before {
 		r.log.Info("health check changed status", "check", c.def.ID, "status", c.status)
 		r.scheduleRemoval(c)
 	}
-	r.publishEntry(r.entries[c.serviceID])
 }
 
 // scheduleRemoval starts or stops the countdown of DeregisterCriticalAfter according to the
