@@ -95,8 +95,21 @@ func (n *Node) leaveMesh(ctx context.Context) error {
 // ForceLeave removes a failed member from the cluster, as if it had left by itself. Its
 // ephemeral keys are deleted. If its process is in fact still running, it rejoins with
 // its data under a new incarnation (see [Node.Inc]). Removing a member that has already
-// left is not an error.
+// left is not an error. If [Config.AfterForceLeave] fails, ForceLeave returns its error,
+// and the member stays removed.
 func (n *Node) ForceLeave(ctx context.Context, name string) error {
+	err := n.removeMember(ctx, name)
+	if n.cfg.AfterForceLeave == nil || err != nil && !errors.Is(err, client.ErrNotFound) {
+		return err
+	}
+	if owned, releaseErr := n.cfg.AfterForceLeave(ctx, n, name); owned || releaseErr != nil {
+		return releaseErr
+	}
+	return err
+}
+
+// removeMember is ForceLeave without Config.AfterForceLeave.
+func (n *Node) removeMember(ctx context.Context, name string) error {
 	err := n.retryWhileStarting(ctx, func() error { return n.mesh.ForceLeave(ctx, name) })
 	switch {
 	case errors.Is(err, mesh.ErrAlive):

@@ -137,6 +137,6 @@ func (n *Node) attachSecurity() {
 		Logger:      n.log,
 		HasReplicas: n.strong.HasReplicasOn,
 		Survey:      n.health.Survey,
-		ForceLeave:  n.ForceLeave,
+		ForceLeave:  n.removeMember,
 	})
 }

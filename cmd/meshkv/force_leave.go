@@ -2,9 +2,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -60,16 +59,25 @@ func (a *app) forceLeaveCommand() *cobra.Command {
 	return a.clientFlags(cmd)
 }
 
-// forceLeave removes the named members. If a member cannot be removed because it is
-// alive or unknown, forceLeave continues with the others. It returns the last error.
+// maxConcurrentRemovals limits the calls that force-leave has in flight.
+const maxConcurrentRemovals = 64
+
+// forceLeave removes the named members, reports the outcome for each, and returns the last
+// error. The calls are concurrent, because without a quorum each one can wait for seconds
+// to free a subnet, and the remaining members must still be removed within --timeout.
 func (a *app) forceLeave(ctx context.Context, c remote.Node, names []string) (last error) {
-	owners, gone := a.subnetOwners(ctx, c), []string(nil)
-	for _, name := range names {
-		err := c.ForceLeave(ctx, name)
-		if slices.Contains(owners, name) && (err == nil || errors.Is(err, client.ErrNotFound)) { // a subnet outlives the reaping of its host
-			gone, err = append(gone, name), nil
-		}
-		if err == nil {
+	errs, slots := make([]error, len(names)), make(chan struct{}, maxConcurrentRemovals)
+	var calls sync.WaitGroup
+	for i, name := range names {
+		slots <- struct{}{}
+		calls.Go(func() {
+			errs[i] = c.ForceLeave(ctx, name)
+			<-slots
+		})
+	}
+	calls.Wait()
+	for i, name := range names {
+		if errs[i] == nil {
 			if err := a.printDone(map[string]any{"left": name}, name, display.Printable(name)+" was removed"); err != nil {
 				return err
 			}
@@ -78,10 +86,7 @@ func (a *app) forceLeave(ctx context.Context, c remote.Node, names []string) (la
 		if last != nil {
 			fmt.Fprintln(a.stderr, "meshkv:", display.OneLine(last.Error()))
 		}
-		last = fmt.Errorf("force-leave %s: %w", display.Printable(name), err)
-		if !errors.Is(err, client.ErrBadRequest) && !errors.Is(err, client.ErrNotFound) {
-			break // the remaining names would fail in the same way
-		}
+		last = fmt.Errorf("force-leave %s: %w", display.Printable(name), errs[i])
 	}
-	return errors.Join(last, a.freeSubnets(ctx, c, gone))
+	return last
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,8 +23,6 @@ const (
 	defaultNetDir = "/var/lib/meshkv-net"
 	// netTimeout is the default --timeout of the commands that wait for probes or the daemon.
 	netTimeout = 30 * time.Second
-	// subnetLookupTimeout limits how long force-leave looks for subnets.
-	subnetLookupTimeout = 3 * time.Second
 )
 
 func (a *app) netCommand() *cobra.Command {
@@ -122,33 +119,4 @@ func (a *app) netLeaveCommand() *cobra.Command {
 	}
 	stateDirFlag(cmd, &dir)
 	return a.clientFlagsWithTimeout(cmd, netTimeout, "give up after this long; 0 never gives up")
-}
-
-// subnetOwners returns the names that have a subnet of the container network. If that is
-// unknown it only warns, because force-leave must work in a degraded cluster.
-func (a *app) subnetOwners(ctx context.Context, c remote.Node) []string {
-	timeout := subnetLookupTimeout
-	if deadline, ok := ctx.Deadline(); ok { // leave half of a short --timeout for removing the members
-		timeout = min(timeout, time.Until(deadline)/2)
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	owners, err := overlay.Owners(ctx, c)
-	if err != nil {
-		fmt.Fprintln(a.stderr, "warning: subnets of the container network, if there is one, are not freed:", display.OneLine(err.Error()))
-	}
-	return owners
-}
-
-// freeSubnets frees the subnets of hosts that force-leave has removed.
-func (a *app) freeSubnets(ctx context.Context, c remote.Node, names []string) error {
-	if len(names) == 0 {
-		return nil
-	}
-	list := display.Printable(strings.Join(names, " "))
-	if err := overlay.Remove(ctx, c, names...); err != nil {
-		return fmt.Errorf("the container subnets were not freed; repeat 'meshkv force-leave %s' later: %w", list, err)
-	}
-	fmt.Fprintln(a.stderr, "freed the container subnets of", list)
-	return nil
 }

@@ -10,9 +10,7 @@ func TestForceLeaveFreesSubnet(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		addr, dir := "--addr="+bed.startServer("host-1").http, "--state-dir="+t.TempDir()
 		bed.must("net", "init", "10.42.0.0/16", addr)
-		bed.must("pool", "overlay-subnets/subnets", "alloc", "--at", "170524672", "--size", "256", "--label", "reaped", addr)
-		bed.must("put", "overlay/hosts/reaped", `{"name":"reaped","subnet":"10.42.0.0/24","token":1,"underlay":"192.0.2.1","mtu":1450,`+
-			`"network":{"range":"10.42.0.0/16","subnet_bits":24,"vni":42,"port":4789}}`, addr)
+		bed.giveSubnet(addr, "reaped", 0)
 		for _, command := range [][]string{{"net", "status"}, {"doctor"}} {
 			if r := bed.meshkv(append(command, addr, dir)...); r.code != codeError || !strings.Contains(r.stdout, "meshkv force-leave reaped") {
 				t.Errorf("%s does not suggest force-leave: %+v", command, r)

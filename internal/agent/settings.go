@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/meshkv/meshkv/consensus/logstore"
+	"github.com/meshkv/meshkv/internal/overlay"
 	"github.com/meshkv/meshkv/internal/remote"
 	"github.com/meshkv/meshkv/internal/usererr"
 	"github.com/meshkv/meshkv/node"
@@ -192,6 +193,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 		Init: s.Init, Authority: s.Authority, CertNames: s.CertNames, Insecure: s.Insecure,
 		Server: s.Server, BootstrapServers: s.BootstrapServers, LogStore: s.LogStore,
 		ReapAfter: s.ReapAfter, LeaveOnStop: s.LeaveOnTerminate, Logger: log,
+		AfterForceLeave: overlay.Release,
 	}
 	if s.Etcd.Addr != "" {
 		cfg.StrongKeyspaces = []string{s.Etcd.Keyspace}

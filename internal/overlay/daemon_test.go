@@ -172,7 +172,7 @@ func TestSubnetOutlivesMembership(t *testing.T) {
 			t.Errorf("got the problems %+v (%v), want one for each host that is gone", r.Problems, err)
 		}
 
-		must(t, Remove(t.Context(), server.Node, "a2"))
+		must(t, remove(t.Context(), server.Node, "a2"))
 		must(t, os.Remove(filepath.Join(reaped.options.Dir, stateFile)))
 		if got := reaped.join(); got != subnet {
 			t.Errorf("got %v after losing the state, want %v", got, subnet)
@@ -195,7 +195,7 @@ func TestForceLeave(t *testing.T) {
 			c.Net.Isolate(away.Name())
 			nodetest.AwaitNil(t, func() error { return server.Node.ForceLeave(t.Context(), away.Name()) })
 			must(t, server.routesTo(away))
-			must(t, Remove(t.Context(), server.Node, away.Name()))
+			must(t, remove(t.Context(), server.Node, away.Name()))
 			awaitAgreement(t, server)
 			if !givenAway {
 				c.Net.Heal()
@@ -223,14 +223,14 @@ func TestForceLeave(t *testing.T) {
 }
 
 // The only host dies between allocating and announcing its subnet.
-func TestOwnersIncludesUnannouncedHost(t *testing.T) {
+func TestUnannouncedHostOwnsSubnet(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 1})
 		nodetest.AwaitNil(t, func() error { return allocate(t.Context(), hosts[0].options, &Host{Name: "dead"}) })
 		nodetest.Settle(time.Second)
 		for _, h := range hosts {
-			if got, err := Owners(t.Context(), h.options.Cluster); err != nil || !slices.Equal(got, []string{"dead"}) {
-				t.Errorf("Owners at %s = %v, %v; want dead", h.Name(), got, err)
+			if owns, err := ownsSubnet(t.Context(), h.options.Cluster, "dead"); err != nil || !owns {
+				t.Errorf("ownsSubnet at %s = %v, %v; want true", h.Name(), owns, err)
 			}
 		}
 	})
@@ -245,7 +245,7 @@ func TestLiveHostReclaimsSubnet(t *testing.T) {
 		subnet := server.join()
 		awaitAgreement(t, server)
 		nodetest.Settle(time.Second)
-		must(t, Remove(t.Context(), agent.Node, server.Name()))
+		must(t, remove(t.Context(), agent.Node, server.Name()))
 		nodetest.Settle(confirmInterval / 4)
 		if got, err := allocations(t, server.Node); got[subnet] != server.Name() {
 			t.Errorf("the pool has %v (%v), want %v for %s", got, err, subnet, server.Name())
@@ -279,7 +279,7 @@ func TestRestore(t *testing.T) {
 		}
 		later.run()
 		nodetest.Settle(confirmInterval)
-		must(t, Remove(t.Context(), server.Node, former.Name())) // the restore has brought back its record
+		must(t, remove(t.Context(), server.Node, former.Name())) // the restore has brought back its record
 		awaitAgreement(t, next, later, fresh)
 		if got := []netip.Prefix{next.subnet(), later.subnet()}; !slices.Equal(got, subnets) {
 			t.Errorf("the subnets changed from %v to %v", subnets, got)

@@ -8,7 +8,7 @@
 // disk ([State]). It announces the subnet as a [Host] record in an eventual keyspace,
 // from which every other host derives its routes. Only allocating and freeing a subnet
 // therefore need a quorum. Neither the allocation nor the record expires: only [Leave]
-// and [Remove] delete them.
+// and [Release] delete them.
 //
 // If two hosts claim one subnet, the higher allocation token wins everywhere, and the
 // other host stops with [ErrEvicted].

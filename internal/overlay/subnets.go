@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -14,6 +15,9 @@ import (
 const (
 	networkKey = "network" // holds the Network in SubnetsKeyspace
 	poolName   = "subnets" // integers are IPv4 addresses, and labels are host names
+
+	// releaseTimeout limits Release. It is half of a client's default timeout.
+	releaseTimeout = 5 * time.Second
 )
 
 // ErrNoNetwork means that [Init] has not been called. It matches client.ErrNotFound.
@@ -175,60 +179,67 @@ func (p *pool) free(ctx context.Context, b client.Allocation) error {
 	return nil
 }
 
-// Remove takes hosts that are gone out of the network. It frees their subnets, and deletes
-// their records, which removes the routes to them. It ignores names that have neither.
-// Without a quorum it fails and changes nothing.
+// Release takes a host that force-leave has removed out of the network, and reports whether
+// the host had a subnet. It implements node.Config.AfterForceLeave. If the host has announced
+// a subnet and there is no quorum, Release fails and changes nothing.
 //
 // A host that returns reclaims its subnet, unless another host has received it.
-func Remove(ctx context.Context, c client.Cluster, names ...string) error {
+func Release(ctx context.Context, c client.Cluster, name string) (owned bool, err error) {
+	timeout := releaseTimeout
+	if deadline, ok := ctx.Deadline(); ok { // the caller must still learn that the member was removed
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if owned, err = ownsSubnet(ctx, c, name); owned {
+		err = remove(ctx, c, name)
+	}
+	if err != nil {
+		return owned, fmt.Errorf("the node is no longer a member, but its container subnet, if any, was not freed; repeat force-leave later: %w", err)
+	}
+	return owned, nil
+}
+
+// ownsSubnet reports whether the named host has a subnet. It needs no quorum; but with one,
+// it also finds a host that died between allocating and announcing its subnet.
+func ownsSubnet(ctx context.Context, c client.Cluster, name string) (bool, error) {
+	// In a cluster without a network, force-leave must not depend on any other node.
+	keyspaces, err := c.Keyspaces(ctx)
+	if !slices.ContainsFunc(keyspaces, func(k client.KeyspaceInfo) bool { return k.Name == SubnetsKeyspace }) {
+		return false, err
+	}
+	hosts, err := Hosts(ctx, c)
+	if err != nil {
+		return false, err
+	}
+	if slices.ContainsFunc(hosts, func(h Host) bool { return h.Name == name }) {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, optionalReadTimeout)
+	defer cancel()
+	p, err := readPool(ctx, c)
+	return err == nil && slices.ContainsFunc(p.blocks, func(b client.Allocation) bool { return b.Label == name }), nil
+}
+
+// remove frees the subnet of the named host, and deletes its record, which removes the
+// routes to it. Without a quorum it fails and changes nothing.
+func remove(ctx context.Context, c client.Cluster, name string) error {
 	p, err := readPool(ctx, c)
 	if errors.Is(err, ErrNoNetwork) {
 		p = &pool{}
 	} else if err != nil {
 		return err
 	}
-	// Delete the records last. A live host reacts to the deletion by checking the pool,
+	// Delete the record last. A live host reacts to the deletion by checking the pool,
 	// so it then reclaims its subnet at once instead of after confirmInterval.
 	for _, b := range p.blocks {
-		if slices.Contains(names, b.Label) {
+		if b.Label == name {
 			if err := p.free(ctx, b); err != nil {
 				return err
 			}
 		}
 	}
-	for _, name := range names {
-		if err := withdraw(ctx, c, name); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// Owners returns the names of the hosts that have a subnet. It needs no quorum; but with
-// one, it also finds a host that died between allocating and announcing its subnet.
-func Owners(ctx context.Context, c client.Cluster) (names []string, err error) {
-	hosts, err := Hosts(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-	if len(hosts) == 0 { // clusters without a network must not wait for their servers
-		keyspaces, err := c.Keyspaces(ctx)
-		if !slices.ContainsFunc(keyspaces, func(k client.KeyspaceInfo) bool { return k.Name == SubnetsKeyspace }) {
-			return nil, err
-		}
-	}
-	for _, h := range hosts {
-		names = append(names, h.Name)
-	}
-	ctx, cancel := context.WithTimeout(ctx, optionalReadTimeout)
-	defer cancel()
-	if p, err := readPool(ctx, c); err == nil {
-		for _, b := range p.blocks {
-			names = append(names, b.Label)
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names), nil
+	return withdraw(ctx, c, name)
 }
 
 // withdraw deletes the record of the named host.
