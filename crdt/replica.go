@@ -39,6 +39,8 @@ type Replica struct {
 	changes   Changes
 	annotated bool // the replica has or had an annotation
 
+	pendingPeak int // highest length of pending since the map was allocated
+
 	draft        Draft   // the current draft, reused by each call to Draft
 	replacedBuf  []*Cell // reusable buffer for the cells that Put replaces
 	maxChainPath string  // upper bound on the paths of this writer's counter totals; cached for currentChainPath
@@ -92,8 +94,17 @@ func (c *Changes) Key() (key string, one bool) {
 	return key, one
 }
 
-// Reset empties c and keeps its memory.
+// maxRetainedChanges is the highest capacity of a list that [Changes.Reset] keeps for
+// reuse, and the highest number of pending removals whose map is reused. It is enough
+// for the largest op. An anti-entropy round can change a whole keyspace at once.
+const maxRetainedChanges = 2 * MaxRemoves
+
+// Reset empties c. It keeps the memory for reuse, unless c was unusually large.
 func (c *Changes) Reset() {
+	if max(cap(c.Added), cap(c.Removed), cap(c.Clock), cap(c.PendingAdded), cap(c.PendingDiscarded)) > maxRetainedChanges {
+		*c = Changes{}
+		return
+	}
 	clear(c.Added)
 	clear(c.Removed)
 	clear(c.Rejected)
@@ -563,7 +574,11 @@ func (r *Replica) clearPending(d Dot) bool {
 	if _, ok := r.pending[d]; !ok {
 		return false
 	}
+	r.pendingPeak = max(r.pendingPeak, len(r.pending))
 	delete(r.pending, d)
+	if n := len(r.pending); r.pendingPeak > maxRetainedChanges && n < r.pendingPeak/4 { // a map never shrinks by itself
+		r.pending, r.pendingPeak = maps.Collect(maps.All(r.pending)), n
+	}
 	r.changes.PendingDiscarded = append(r.changes.PendingDiscarded, d)
 	return true
 }
