@@ -44,7 +44,7 @@ var rules = []rule{
 	{name: "crdt is pure", of: []string{"/crdt"}, not: append([]string{"time", "math/rand..."}, effects...), direct: true, mustMatch: true},
 	{name: "cores are pure", of: cores[1:], not: effects, direct: true},
 	{name: "the strong state machine is pure, except for synchronizing readers", of: cores[:1], not: effects, except: []string{"sync", "sync/atomic"}, direct: true},
-	{name: "cores import no driver", of: cores, not: []string{"/..."}, except: append([]string{"/internal/backoff", "/internal/fifo", "/internal/pulse"}, cores...)},
+	{name: "cores import no driver", of: cores, not: []string{"/..."}, except: append([]string{"/internal/backoff", "/internal/cellblock", "/internal/fifo", "/internal/pulse", "/internal/slots"}, cores...)},
 	{name: "gossip does not depend on storage, APIs or consensus", of: []string{"/gossip..."}, not: []string{"/storage...", "/consensus...", "/client...", "/keyspace...", "/node..."}},
 	{name: "consensus does not depend on gossip", of: []string{"/consensus..."}, not: []string{"/gossip...", "/client...", "/node..."}},
 	{name: "storage makes no protocol decisions", of: []string{"/storage..."}, not: []string{"/gossip...", "/consensus...", "/client...", "/node..."}},

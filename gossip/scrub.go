@@ -60,6 +60,9 @@ func (r *Replicator) tickScrub() {
 
 // holds reports whether c is live in the replica or buffered for causal order.
 func (r *Replicator) holds(c *crdt.Cell) bool {
+	if cells, ok := r.replica.Cells().(interface{ Has(crdt.Dot) bool }); ok { // unlike ByDot, Has never copies the cell
+		return cells.Has(c.Dot) || r.causal.buffered.has(c.Dot)
+	}
 	return r.replica.Cells().ByDot(c.Dot) != nil || r.causal.buffered.has(c.Dot)
 }
 

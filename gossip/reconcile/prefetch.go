@@ -37,19 +37,17 @@ func (t *Trie) warm(old, cells []*crdt.Cell) {
 			sum += uint64(items[i].low)
 		}
 	}
-	var refs [warmAtOnce]ref
+	refs := make([]ref, 0, warmAtOnce)
 	for i := range old {
 		for _, it := range leaves[i] {
 			if it.hash() == hashes[i] {
-				refs[i] = it.ref
+				refs = append(refs, it.ref)
 				break
 			}
 		}
 	}
-	for i := range old {
-		if t.cells.get(refs[i]) != nil {
-			sum++
-		}
+	for _, r := range refs {
+		sum += t.cells.dot(r).Seq
 	}
 	t.warmed = sum // store the result, or the compiler could remove the loads
 }

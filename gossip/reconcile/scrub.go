@@ -9,6 +9,7 @@ type Scrub struct {
 	trie  *Trie
 	stack []scrubNode
 	wrong int
+	buf   crdt.Cell // holds the current cell if it is in a block
 }
 
 type scrubNode struct {
@@ -24,7 +25,8 @@ func (t *Trie) Scrub() *Scrub {
 }
 
 // Step verifies about the given number of cells and reports whether the whole snapshot
-// has been verified. The function live must report whether the replica holds a cell.
+// has been verified. The function live must report whether the replica holds a cell,
+// and must not retain the cell.
 func (s *Scrub) Step(cells int, live func(*crdt.Cell) bool) (done bool) {
 	for cells > 0 && len(s.stack) > 0 {
 		last := len(s.stack) - 1
@@ -48,7 +50,7 @@ func (s *Scrub) check(at scrubNode, live func(*crdt.Cell) bool) (cells int) {
 		}
 	} else {
 		for _, it := range at.node.items {
-			c := s.trie.cells.get(it.ref)
+			c := s.trie.cells.peek(it.ref, &s.buf)
 			pos, hash := DataHash(s.trie.seed, c)
 			if it.hash() != hash || !at.under.contains(pos) || !live(c) {
 				s.wrong++

@@ -4,14 +4,15 @@ import "github.com/meshkv/meshkv/crdt"
 
 const (
 	splitAbove = 64 // a leaf with more items is split
-	mergeBelow = 16 // an inner node with fewer items is collapsed into a leaf
+	mergeBelow = 32 // an inner node with fewer items is collapsed into a leaf
 )
 
 // A Trie is a 16-ary Merkle tree over the live cells of a replica. It indexes cells by
 // the hash of their key, and keeps the [Sum] of every subtree. A leaf splits above 64
-// items and an inner node collapses below 16, so two tries with the same cells may
-// differ in shape, but never in their sums. The trie uses 24 to 36 bytes per cell.
-// Usage is highest when leaves have just split.
+// items and an inner node collapses below 32, so two tries with the same cells may
+// differ in shape, but never in their sums. The trie uses 24 to 36 bytes per cell,
+// and 9 bytes less for a cell in a block (see [Trie.Relocate]). Usage is highest when
+// leaves have just split.
 //
 // A Trie is not safe for concurrent use, but its snapshots may be read while the Trie
 // is being modified.
@@ -72,9 +73,7 @@ func (t *Trie) Snapshot() *Trie {
 		return t
 	}
 	t.epoch++
-	cells := t.cells
-	cells.free = nil
-	return &Trie{seed: t.seed, frozen: true, root: t.root, cells: cells}
+	return &Trie{seed: t.seed, frozen: true, root: t.root, cells: t.cells.snapshot()}
 }
 
 func (n *node) count() uint64 {
@@ -105,11 +104,14 @@ func (t *Trie) copyShared(n *node) {
 }
 
 // capacityFor returns the slice capacity for a leaf with n items. It rounds up to a
-// multiple of 16, a quarter of a full leaf, or of 4 for small leaves. Doubling would
-// waste a third of the memory, and smaller steps would create too much garbage.
+// multiple of 4, 8 or 16, so that a leaf grows by about a third at a time. Doubling
+// would waste a third of the memory, and smaller steps would create too much garbage.
 func capacityFor(n int) int {
-	if n <= 16 {
+	switch {
+	case n <= 16:
 		return (n + 3) &^ 3
+	case n <= 32:
+		return (n + 7) &^ 7
 	}
 	return (n + 15) &^ 15
 }
@@ -157,9 +159,7 @@ func (t *Trie) Replace(old, c *crdt.Cell) bool {
 	}
 	t.own(n)
 	n.hash += hash - was
-	r := n.items[i].ref
-	t.cells.set(t.epoch, r, c)
-	n.items[i] = newItem(hash, r)
+	n.items[i] = newItem(hash, t.cells.replace(t.epoch, n.items[i].ref, c))
 	return true
 }
 
@@ -192,7 +192,8 @@ func (t *Trie) split(n *node, depth uint8) {
 // position returns the position of an item in the hash space. It is rarely needed, so
 // it is recomputed instead of stored.
 func (t *Trie) position(it item) uint64 {
-	return keyHash(t.seed, t.cells.get(it.ref))&^(1<<32-1) | uint64(it.high)
+	var buf crdt.Cell
+	return keyHash(t.seed, t.cells.peek(it.ref, &buf))&^(1<<32-1) | uint64(it.high)
 }
 
 // Remove removes c and reports whether it was in the trie.
@@ -227,12 +228,15 @@ func (t *Trie) Remove(c *crdt.Cell) bool {
 	n.hash -= hash
 	n.items[i] = n.items[last]
 	n.items = n.items[:last]
+	if last < cap(n.items)/4 {
+		n.items = append(make([]item, 0, capacityFor(last)), n.items...)
+	}
 	return true
 }
 
 func (t *Trie) indexOf(items []item, hash uint64, d crdt.Dot) int {
 	for i, it := range items {
-		if it.hash() == hash && t.cells.get(it.ref).Dot == d {
+		if it.hash() == hash && t.cells.dot(it.ref) == d {
 			return i
 		}
 	}

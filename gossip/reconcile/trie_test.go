@@ -311,33 +311,3 @@ func BenchmarkBuild(b *testing.B) {
 		sink = trie.Root()
 	}
 }
-
-// The slab releases a removed cell and reuses its ref, even while snapshots exist.
-func TestSlabReusesRefs(t *testing.T) {
-	const n = 3 * slabCells
-	trie, cells := filledTrie(n)
-	for round := range 3 {
-		snapshot := trie.Snapshot()
-		for i, c := range cells[round:] {
-			if i%2 == 0 {
-				trie.Remove(c)
-			}
-		}
-		if got := int(trie.cells.next) - len(trie.cells.free); got != trie.Len() {
-			t.Fatalf("round %d: %d refs are in use for %d cells", round, got, trie.Len())
-		}
-		for _, r := range trie.cells.free {
-			if trie.cells.get(r) != nil {
-				t.Fatalf("round %d: a removed cell is still referenced", round)
-			}
-		}
-		for i, c := range cells[round:] {
-			if i%2 == 0 {
-				trie.Insert(c)
-			}
-		}
-		if trie.cells.next != n || snapshot.Len() != n {
-			t.Fatalf("round %d: %d refs for %d cells", round, trie.cells.next, n)
-		}
-	}
-}

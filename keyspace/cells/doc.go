@@ -1,10 +1,11 @@
 // Package cells is the in-memory index of a replica's live cells. [Index] implements
 // [crdt.Cells], and supports lookups by key and by dot, and iteration in key order. It
-// has a single writer. Point reads may run concurrently with the writer; they take no
-// lock and allocate nothing.
+// has a single writer. Point reads may run concurrently with the writer. They take no
+// lock, and [Index.Peek] allocates nothing.
 //
 //	index.go      Index, which combines the structures below
 //	slab.go       assigns each cell a 32-bit ref, so that the indexes hold no pointers
+//	compaction.go moves cells that have stopped changing into compact blocks
 //	table.go      key to ref: a hash table with lock-free reads and incremental resizing
 //	ordered.go    refs in key order
 //	dots.go       dot to ref
@@ -12,15 +13,12 @@
 //	prefetch.go   cache prefetching for batches
 //
 // General-purpose maps would need a fifth of the code. The custom structures exist to
-// save memory and garbage collection time. For a million keys (go test ./keyspace/cells
-// -run xxx -bench 'Top|IndexHeap', 2 cores):
+// save memory and garbage collection time: they take about a quarter of the memory of
+// an xsync.Map, a btree.Map and a Go map, and hold almost no pointers. Nodes that
+// receive the same writes collect garbage at the same time, so a long collection delays
+// the whole cluster. To compare the two designs, run
 //
-//	                        this package   xsync.Map, btree.Map and a Go map
-//	heap excluding cells    41 B/key       165 B/key
-//	one garbage collection  0.2 s          0.6 to 1.0 s
-//	random lookup           0.9 to 1.4 µs  0.8 to 1.1 µs
+//	go test ./keyspace/cells -run xxx -bench 'Top|IndexHeap'
 //
-// A keyspace's memory budget is 220 B/key beyond keys and values.
-// It uses 185, and would use 309 with those maps. Nodes that receive the same writes
-// collect garbage at the same time, so a long collection delays the whole cluster.
+// docs/design/replicas.md accounts for the memory that a key takes.
 package cells

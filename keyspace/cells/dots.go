@@ -163,7 +163,7 @@ func (x *Index) DotsOf(inc crdt.Inc) []crdt.Dot {
 	for _, page := range x.dots.incs[inc] {
 		for _, r := range page.refs {
 			if r != 0 {
-				dots = append(dots, x.cells.get(r).Dot)
+				dots = append(dots, x.cells.locate(r).dot())
 			}
 		}
 	}

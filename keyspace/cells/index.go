@@ -29,6 +29,7 @@ type Index struct {
 	keys          *ordered     // the newest cell of each key, in key order
 	bytes         atomic.Int64 // total size of the keys, paths and values
 	len           atomic.Int64
+	compacted     int // the last chunk of the slab that the current pass of Compact has visited
 	warmed        int // sink that stops the compiler from eliminating the reads in Warm
 }
 
@@ -51,6 +52,20 @@ func Bytes(c *crdt.Cell) int64 { return int64(len(c.Key) + len(c.Path) + len(c.V
 // Top returns the newest live cell of key, or nil. It implements crdt.Cells and is safe
 // for concurrent use.
 func (x *Index) Top(key string) *crdt.Cell { return x.newest.Load(key) }
+
+// Peek is like Top, but never allocates. If the cell has been compacted, Peek fills and
+// returns buf, whose key, path and value then share memory with up to 255 other cells.
+// It is safe for concurrent use.
+func (x *Index) Peek(key string, buf *crdt.Cell) *crdt.Cell {
+	l := x.newest.locate(key)
+	if l.block != nil {
+		return l.block.View(l.i, buf)
+	}
+	return l.standalone
+}
+
+// same reports whether a and b are copies of the same cell, or are both nil.
+func same(a, b *crdt.Cell) bool { return a == b || a != nil && b != nil && a.Dot == b.Dot }
 
 // tree returns the cellTree of key, or nil if the key has few cells. It is safe for
 // concurrent use.
@@ -118,7 +133,7 @@ func (x *Index) ByKey(key string) []*crdt.Cell {
 			return cells
 		}
 		now := x.newest.Load(key)
-		if now == top {
+		if same(now, top) {
 			break
 		}
 		top = now // the newest cell changed, so the list of the other cells may be stale; read it again
@@ -145,7 +160,7 @@ func (x *Index) Descend(key string, yield func(*crdt.Cell) bool) {
 		w.descend(yield)
 		return
 	}
-	if alone && x.Top(key) == top { // fast path: a single cell that was not replaced concurrently
+	if alone && same(x.Top(key), top) { // fast path: a single cell that was not replaced concurrently
 		if top != nil {
 			yield(top)
 		}
@@ -277,6 +292,9 @@ func (x *Index) Ascend(key, from string) iter.Seq[*crdt.Cell] {
 // ByDot implements crdt.Cells.
 func (x *Index) ByDot(d crdt.Dot) *crdt.Cell { return x.cells.get(x.dots.get(d)) }
 
+// Has reports whether there is a live cell with dot d.
+func (x *Index) Has(d crdt.Dot) bool { return x.dots.get(d) != 0 }
+
 // Keys returns the number of keys that have cells.
 func (x *Index) Keys() int { return x.keys.Len() }
 
@@ -344,6 +362,7 @@ func (x *Index) Add(c *crdt.Cell) {
 		x.dots.move(top.Dot, x.cells.put(top))
 	} else {
 		x.dots.add(c.Dot, x.cells.put(c))
+		x.cells.set(r, top) // a cell that has siblings must be standalone
 	}
 	if w := x.tree(c.Key); w != nil {
 		w.add(c)

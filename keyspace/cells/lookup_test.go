@@ -119,8 +119,8 @@ func TestSlabEqualsMap(t *testing.T) {
 			}
 		}
 		most = max(most, len(model)+1)
-		if int(x.last) != most || len(x.free) != most-len(model)-1 {
-			t.Fatalf("got %d numbers, %d of them free, want %d and %d", x.last, len(x.free), most, most-len(model)-1)
+		if got, want := len(x.changes), most/slabCells+1; got != want {
+			t.Fatalf("got %d chunks for at most %d cells, want %d", got, most, want)
 		}
 	}
 	close(done)
@@ -206,10 +206,11 @@ func TestTableEqualsMap(t *testing.T) {
 	if rebuilds < 5 {
 		t.Errorf("got %d rebuilds, want at least 5", rebuilds)
 	}
-	// The table shrinks only at its next rebuild, so it may still be sized for the
-	// roughly 2,000 cells that it held before the last deletions.
-	if slots := x.slots.Load().n; slots > 8192 {
-		t.Errorf("got %d slots for %d cells, want at most 8192", slots, len(model))
+	for key := range model {
+		x.Delete(key)
+		if slots := int(x.slots.Load().n); slots > 16*x.live+2*minTableSlots {
+			t.Fatalf("got %d slots for %d cells, want at most about 16 times as many", slots, x.live)
+		}
 	}
 }
 

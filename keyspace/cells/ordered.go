@@ -67,7 +67,7 @@ func (o *ordered) leaf(key string) (l *orderedLeaf) {
 }
 
 // key returns the key of the cell with ref r.
-func (o *ordered) key(r ref) string { return o.cells.get(r).Key }
+func (o *ordered) key(r ref) string { return o.cells.locate(r).key() }
 
 // find returns the position of key in l, or the position at which to insert it.
 func (o *ordered) find(l *orderedLeaf, key string) (i int, found bool) {

@@ -20,7 +20,7 @@ func (x *Index) Warm(n int, key func(i int) string) {
 func (x *Index) warm(n int, key func(i int) string) {
 	var hashes [warmBatch]uint32
 	var refs [warmBatch]ref
-	var cells [warmBatch]*crdt.Cell
+	var cells [warmBatch]location
 	var dots [warmBatch]crdt.Dot
 	var pages [warmBatch]*dotPage
 	slots := x.newest.slots.Load()
@@ -32,13 +32,13 @@ func (x *Index) warm(n int, key func(i int) string) {
 		refs[i] = slots.first(hashes[i])
 	}
 	for i := range n {
-		cells[i] = x.cells.get(refs[i])
+		cells[i] = x.cells.locate(refs[i])
 	}
 	sum := 0
 	for i := range n {
-		if c := cells[i]; c != nil {
-			dots[i] = c.Dot
-			sum += int(c.Key[0])
+		if l := cells[i]; l != (location{}) {
+			dots[i] = l.dot()
+			sum += int(l.key()[0])
 		}
 	}
 	for i := range n {

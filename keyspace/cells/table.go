@@ -114,25 +114,29 @@ func (t *table) hashOf(key string) uint32 {
 }
 
 // Load returns the cell of key, or nil. It is safe for concurrent use.
-func (t *table) Load(key string) *crdt.Cell {
+func (t *table) Load(key string) *crdt.Cell { return t.cells.cellAt(t.locate(key)) }
+
+// locate returns the location of the cell of key, or the zero location. It is safe for
+// concurrent use.
+func (t *table) locate(key string) location {
 	h := t.hashOf(key)
 	slots := t.slots.Load()
 	for i := slots.homeSlot(h); ; i = slots.after(i) {
 		switch hash, r := slots.at(i).load(); hash {
 		case 0:
-			return nil
+			return location{}
 		case h:
 			// Different keys can have the same hash, so compare the key.
-			c := t.cells.get(r)
-			if c == nil || c.Key != key {
+			l := t.cells.locate(r)
+			if !l.hasKey(key) {
 				continue
 			}
 			// Check that the slot and the array are unchanged. Otherwise the key may
-			// have been deleted and inserted again, and c may not be its newest cell.
+			// have been deleted and inserted again, and l may not hold its newest cell.
 			if _, now := slots.at(i).load(); now == r && t.slots.Load() == slots {
-				return c
+				return l
 			}
-			return t.Load(key)
+			return t.locate(key)
 		}
 	}
 }
@@ -156,7 +160,7 @@ func (t *table) find(a *slotArray, h uint32, key string) int {
 		case 0:
 			return -1
 		case h:
-			if c := t.cells.get(r); c != nil && c.Key == key {
+			if t.cells.locate(r).hasKey(key) {
 				return int(i)
 			}
 		}
@@ -209,15 +213,22 @@ func (t *table) Delete(key string) {
 	t.step()
 }
 
-// step advances the current rebuild, or starts one when 11/16 of the slots are used. A
-// rebuild finishes before another 1/16 can fill up, so the load factor never exceeds
-// 3/4.
+// rebuildDue reports whether a rebuild is in progress or should start. One starts when
+// 11/16 of the slots are used, and finishes before another 1/16 can fill up, so the load
+// factor never exceeds 3/4. A rebuild also starts when less than 1/8 of the slots hold
+// a ref. It then at least halves the array.
+func (t *table) rebuildDue() bool {
+	n := int(t.slots.Load().n)
+	return t.next != nil || t.used*16 > n*11 || t.live*8 < n && n > minTableSlots
+}
+
+// step starts or advances a rebuild if one is due.
 func (t *table) step() {
+	if !t.rebuildDue() {
+		return
+	}
 	slots := t.slots.Load()
 	if t.next == nil {
-		if t.used*16 <= int(slots.n)*11 {
-			return
-		}
 		// Size the new array to be at most half full when it is published, even if
 		// every write until then is an insert.
 		size := uint64(minTableSlots)

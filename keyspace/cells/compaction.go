@@ -1,0 +1,91 @@
+package cells
+
+import (
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/cellblock"
+)
+
+// maxCopiesPerChange bounds the write amplification of compaction. A chunk is examined,
+// and its block is rebuilt, only if at least one in this many of its cells has changed.
+const maxCopiesPerChange = 8
+
+// Compact performs one step of a pass that reduces the index's memory use, and reports
+// whether the pass is complete. The next call then starts a new pass. A step examines
+// about the given number of cells.
+//
+// The pass copies the small, permanent registers that were written before the given
+// time into blocks, one for each chunk of the slab. It rebuilds the blocks in which many
+// cells have been overwritten or removed. That also undoes heap fragmentation: the Go
+// runtime does not move objects, so a few surviving cells would keep the pages of all
+// their deleted neighbors in memory.
+//
+// For each block that it replaces, Compact calls moved with the old and the new block.
+// Either may be empty. Whatever else refers to the same cells should switch to the new
+// block, or the memory will not be released.
+//
+// Other methods return a copy of a compacted cell, so cells must be compared by dot
+// rather than by address. Only a cell that is alone in its key is ever in a block.
+func (x *Index) Compact(before crdt.HLC, cells int, moved func(from, to *cellblock.Block)) (done bool) {
+	// Writes advance a rebuild of the hash table, but an idle index would keep both of
+	// its arrays.
+	for ; cells > 0 && x.newest.rebuildDue(); cells-- {
+		x.newest.step()
+	}
+	for cells > 0 {
+		// Chunk 0 is skipped. Compacting it would save little, and small keyspaces are
+		// spared the cost of copying cells.
+		if x.compacted++; x.compacted >= len(x.cells.changes) {
+			x.compacted = 0
+			return true
+		}
+		n := x.compacted
+		if changes := int(x.cells.changes[n]); changes > 0 && changes*maxCopiesPerChange >= x.cells.refs.Used(n) {
+			x.compactChunk(n, before, moved)
+			cells -= slabCells
+		}
+	}
+	return false
+}
+
+// compactChunk replaces chunk n of the slab with a compacted chunk, unless too few of
+// its cells would change.
+func (x *Index) compactChunk(n int, before crdt.HLC, moved func(from, to *cellblock.Block)) {
+	s, first := x.cells, ref(n*slabCells)
+	old, next := s.chunk(n).Load(), new(slabChunk)
+	var kept, added, recent int // cells that stay in the block, enter it now, and may enter it later
+	for r := first; r < first+slabCells; r++ {
+		l := s.locate(r)
+		switch c := l.standalone; {
+		case l.block != nil:
+			kept++
+			next.inBlock.Add(uint32(r))
+		case c == nil || !cellblock.Accepts(c) || !x.Alone(c.Key):
+		case c.HLC >= before:
+			recent++
+		default:
+			added++
+			next.inBlock.Add(uint32(r))
+		}
+	}
+	if changed := added + old.block.Len() - kept; changed == 0 || changed*maxCopiesPerChange < kept {
+		s.changes[n] = uint16(changed + recent)
+		return
+	}
+	var buf [slabCells]crdt.Cell
+	cells := buf[:0]
+	for r := first; r < first+slabCells; r++ {
+		switch l := s.locate(r); {
+		case l.block != nil:
+			cells = cells[:len(cells)+1]
+			l.block.View(l.i, &cells[len(cells)-1])
+		case next.inBlock.Has(uint32(r)):
+			cells = append(cells, *l.standalone)
+		case l.standalone != nil:
+			next.set(r, l.standalone)
+		}
+	}
+	next.block = cellblock.New(cells)
+	s.chunk(n).Store(next)
+	s.changes[n] = uint16(recent)
+	moved(&old.block, &next.block)
+}
