@@ -7,6 +7,7 @@ import (
 	"github.com/puzpuzpuz/xsync/v4"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/shrink"
 )
 
 // resolutions holds the crdt.Resolution of each key that needs one, because the key has
@@ -20,11 +21,11 @@ type resolutions struct {
 	byKey *xsync.Map[string, *crdt.Resolution]
 	// orphaned holds the keys with annotations that apply to no cell. The keyspace's
 	// mutex protects it.
-	orphaned map[string]struct{}
+	orphaned shrink.Map[string, struct{}]
 }
 
 func newResolutions() *resolutions {
-	return &resolutions{byKey: xsync.NewMap[string, *crdt.Resolution](), orphaned: make(map[string]struct{})}
+	return &resolutions{byKey: xsync.NewMap[string, *crdt.Resolution]()}
 }
 
 // get returns the Resolution of key, which may be nil. It is safe for concurrent use.
@@ -38,9 +39,9 @@ func (r *resolutions) get(key string) *crdt.Resolution {
 
 // set replaces old, the Resolution of key, with res.
 func (r *resolutions) set(key string, old, res *crdt.Resolution) {
-	delete(r.orphaned, key)
+	r.orphaned.Delete(key)
 	for range res.Orphans() {
-		r.orphaned[key] = struct{}{}
+		r.orphaned.Set(key, struct{}{})
 	}
 	switch {
 	case res != nil:
@@ -146,11 +147,11 @@ func (k *Keyspace) garbageOf(c *crdt.Cell) (dots []crdt.Dot, again bool) {
 // orphans returns the annotations that this node must remove because the cells that
 // they were written for have been removed.
 func (k *Keyspace) orphans() (dots []crdt.Dot) {
-	if len(k.resolutions.orphaned) == 0 {
+	if k.resolutions.orphaned.Len() == 0 {
 		return nil
 	}
 	r, chosen := k.rep.Replica(), k.Chosen()
-	for key := range k.resolutions.orphaned {
+	for key := range k.resolutions.orphaned.Keys() {
 		for c, target := range k.resolutions.get(key).Orphans() {
 			lapsed := c.Expires != 0 && c.Expires <= k.nowMs // it still hides late arrivals; see garbageOf
 			if !lapsed && (r.Clock().Contains(target) || r.IsPending(target)) && k.collects(c, chosen) {
@@ -190,5 +191,5 @@ func (k *Keyspace) whyHidden(key string) crdt.Visibility {
 	if c == nil {
 		return crdt.Shown
 	}
-	return k.lifetimes.hidden[c.Dot]
+	return k.lifetimes.hidden.Get(c.Dot)
 }

@@ -1,7 +1,6 @@
 package keyspace
 
 import (
-	"maps"
 	"slices"
 	"time"
 
@@ -26,7 +25,7 @@ func (k *Keyspace) TransferQuota(now time.Time) (counters int) {
 // given incarnation, and returns the number of counters affected. The caller must hold
 // k.mu.
 func (k *Keyspace) moveQuota(now time.Time, to crdt.Inc) (counters int) {
-	for _, key := range slices.Sorted(maps.Keys(k.bounded)) {
+	for _, key := range slices.Sorted(k.bounded.Keys()) {
 		n := crdt.BoundedRights(k.index.Ascend(key, ""), k.rep.Replica().Inc())
 		if n == 0 {
 			continue
@@ -45,12 +44,12 @@ func (k *Keyspace) moveQuota(now time.Time, to crdt.Inc) (counters int) {
 func (k *Keyspace) trackBounded(added, removed []*crdt.Cell) {
 	for _, c := range added {
 		if c.Kind == crdt.KindBounded {
-			k.bounded[c.Key] = struct{}{}
+			k.bounded.Set(c.Key, struct{}{})
 		}
 	}
 	for _, c := range removed {
 		if c.Kind == crdt.KindBounded && k.index.Top(c.Key) == nil {
-			delete(k.bounded, c.Key)
+			k.bounded.Delete(c.Key)
 		}
 	}
 }

@@ -30,6 +30,7 @@
 //	lifetimes.go, owners.go            TTLs and ephemeral cells
 //	annotations.go                     applying and collecting expiry cells and increments
 //	siblings.go, causal.go             removing the losers of concurrent puts; causal order
+//	compaction.go                      reducing the memory of values that have stopped changing
 //	clock.go                           the hybrid logical clock
 //	next_tick.go, tick_scheduler.go    sleeping until the next tick is due
 //

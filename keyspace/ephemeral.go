@@ -1,10 +1,10 @@
 package keyspace
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/shrink"
 )
 
 const (
@@ -24,8 +24,8 @@ const (
 // write these cells again when the process switches to a new ID. ownEphemerals performs
 // no I/O and is not safe for concurrent use.
 type ownEphemerals struct {
-	cells   map[crdt.Dot]*crdt.Cell // cells that are still live
-	removed []removedCell           // cells recently removed by other nodes, oldest first
+	cells   shrink.Map[crdt.Dot, *crdt.Cell] // cells that are still live
+	removed []removedCell                    // cells recently removed by other nodes, oldest first
 }
 
 type removedCell struct {
@@ -33,12 +33,10 @@ type removedCell struct {
 	cell *crdt.Cell
 }
 
-func newOwnEphemerals() ownEphemerals { return ownEphemerals{cells: make(map[crdt.Dot]*crdt.Cell)} }
-
 // add tracks c, which this process wrote, if it is ephemeral.
 func (r *ownEphemerals) add(c *crdt.Cell) {
 	if c.Ephemeral() {
-		r.cells[c.Dot] = c
+		r.cells.Set(c.Dot, c)
 	}
 }
 
@@ -46,10 +44,10 @@ func (r *ownEphemerals) add(c *crdt.Cell) {
 // removal by another node, c is remembered, because that node may have
 // garbage-collected it by mistake.
 func (r *ownEphemerals) remove(c *crdt.Cell, local bool, nowMs int64) {
-	if !c.Ephemeral() || r.cells[c.Dot] == nil {
+	if !c.Ephemeral() || !r.cells.Has(c.Dot) {
 		return
 	}
-	delete(r.cells, c.Dot)
+	r.cells.Delete(c.Dot)
 	if !local && len(r.removed) < maxKeptRemoved {
 		r.removed = append(r.removed, removedCell{nowMs, c})
 	}
@@ -62,7 +60,7 @@ func (r *ownEphemerals) tick(nowMs int64) {
 		n++
 	}
 	if n > 0 {
-		r.removed = slices.Delete(r.removed, 0, n)
+		r.removed = shrink.Slice(slices.Delete(r.removed, 0, n))
 	}
 }
 
@@ -80,14 +78,13 @@ func (r *ownEphemerals) nextDue() (ms int64, ok bool) {
 // The caller sets it if other nodes wrongly declared this process dead and removed its
 // cells.
 func (r *ownEphemerals) take(includeRemoved bool) []*crdt.Cell {
-	out := slices.Collect(maps.Values(r.cells))
+	out := slices.Collect(r.cells.Values())
 	if includeRemoved {
 		for _, g := range r.removed {
 			out = append(out, g.cell)
 		}
 	}
-	clear(r.cells)
-	r.removed = nil
+	*r = ownEphemerals{}
 	slices.SortFunc(out, func(a, b *crdt.Cell) int { return a.Dot.Compare(b.Dot) })
 	return out
 }

@@ -196,7 +196,7 @@ func runExpirySchedule(t *testing.T, r *rand.Rand) {
 		}
 	}
 	for _, k := range []*Keyspace{p.a, p.b} {
-		if k.index.Len()+len(k.lifetimes.hidden)+k.lifetimes.hiddenPermanent+len(k.hiddenKeys)+len(k.resolutions.orphaned)+int(k.resolutions.n.Load()) != 0 {
+		if k.index.Len()+k.lifetimes.hidden.Len()+k.lifetimes.hiddenPermanent+k.hiddenKeys.Len()+k.resolutions.orphaned.Len()+int(k.resolutions.n.Load()) != 0 {
 			for c := range k.index.All() {
 				t.Logf("%+v", *c)
 			}

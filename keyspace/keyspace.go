@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/reconcile"
+	"github.com/meshkv/meshkv/internal/shrink"
 	"github.com/meshkv/meshkv/keyspace/cells"
 	"github.com/meshkv/meshkv/keyspace/feed"
 	"github.com/meshkv/meshkv/storage"
@@ -141,18 +142,19 @@ type Keyspace struct {
 	mu           sync.Mutex // protects the fields below
 	rep          *gossip.Replicator
 	lifetimes    *lifetimes
-	ephemerals   ownEphemerals       // ephemeral cells that this process wrote
-	bounded      map[string]struct{} // keys of bounded counters
+	ephemerals   ownEphemerals                // ephemeral cells that this process wrote
+	bounded      shrink.Map[string, struct{}] // keys of bounded counters
 	losers       loserTimes
-	local        bool                // the change in progress comes from a local call, not from a peer
-	lost         bool                // Env.Lost has been told that a new writer ID is needed, and Renew has not been called yet
-	nowMs        int64               // wall time of the change in progress, in Unix milliseconds
-	opened       time.Time           // when the keyspace was opened; has a monotonic reading
-	lastExpiryMs int64               // wall time of the last check for expired cells
-	hiddenKeys   map[string]struct{} // keys whose cells are all hidden
-	lastSummary  *crdt.Cell          // the last synthetic cell that represented a set, map or other multi-cell key in the feed; see summaryOf
-	changed      chan struct{}       // closed at the next change; nil if no goroutine is waiting
+	local        bool                         // the change in progress comes from a local call, not from a peer
+	lost         bool                         // Env.Lost has been told that a new writer ID is needed, and Renew has not been called yet
+	nowMs        int64                        // wall time of the change in progress, in Unix milliseconds
+	opened       time.Time                    // when the keyspace was opened; has a monotonic reading
+	lastExpiryMs int64                        // wall time of the last check for expired cells
+	hiddenKeys   shrink.Map[string, struct{}] // keys whose cells are all hidden
+	lastSummary  *crdt.Cell                   // the last synthetic cell that represented a set, map or other multi-cell key in the feed; see summaryOf
+	changed      chan struct{}                // closed at the next change; nil if no goroutine is waiting
 	sweepAt      time.Time
+	compacting   bool           // a compaction pass is in progress
 	ticket       storage.Ticket // the store's ticket for the newest change
 	diskFailed   bool           // a change could not be persisted and never will be
 	synced       bool           // the replica has matched a peer's at least once
@@ -189,9 +191,6 @@ func open(id string, origin crdt.Inc, env *Env, st storage.KeyspaceState, now ti
 		index:       cells.New(),
 		lifetimes:   newLifetimes(),
 		resolutions: newResolutions(),
-		ephemerals:  newOwnEphemerals(),
-		bounded:     make(map[string]struct{}),
-		hiddenKeys:  make(map[string]struct{}),
 		acks:        newAckTracker(),
 		tokens:      newTokenIssuer(id),
 	}
@@ -238,7 +237,7 @@ func open(id string, origin crdt.Inc, env *Env, st storage.KeyspaceState, now ti
 			k.resolve(key, nil, nowMs)
 		}
 	}
-	for d := range k.lifetimes.hidden {
+	for d := range k.lifetimes.hidden.Keys() {
 		if key := k.index.ByDot(d).Key; k.keyTakesQuota(key) {
 			k.updateHiddenKey(key, k.shownOf(key))
 		}
@@ -266,7 +265,7 @@ func (k *Keyspace) Info(context.Context) (client.KeyspaceInfo, error) {
 	return client.KeyspaceInfo{
 		Name:   k.name,
 		Mode:   "eventual",
-		Keys:   k.index.Keys() - len(k.hiddenKeys),
+		Keys:   k.index.Keys() - k.hiddenKeys.Len(),
 		Cells:  k.index.Len(),
 		Bytes:  k.index.Bytes(),
 		Digest: hexSum(data),

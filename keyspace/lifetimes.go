@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/shrink"
 	"github.com/meshkv/meshkv/keyspace/cells"
 )
 
@@ -21,18 +22,21 @@ const clockStep = time.Second
 // them watches consider hidden, and which are due for garbage collection. It never
 // changes the replica, performs no I/O, and is not safe for concurrent use.
 type lifetimes struct {
-	byOwner map[crdt.Inc]map[crdt.Dot]*crdt.Cell // tracked cells by writer
-	hidden  map[crdt.Dot]crdt.Visibility         // hidden cells, including untracked ones that a crdt.Resolution hides
+	byOwner map[crdt.Inc]*cellsByDot              // tracked cells by writer; no element is empty
+	hidden  shrink.Map[crdt.Dot, crdt.Visibility] // hidden cells, including untracked ones that a crdt.Resolution hides
 	// hiddenSums holds, for each set, map or other multi-cell key, the hash of its
 	// hidden cells. The key's version is the hash of its visible cells, which
 	// Keyspace.summaryOf computes by subtracting this hash from that of all cells.
-	hiddenSums map[string]cells.Sum
+	hiddenSums shrink.Map[string, cells.Sum]
 	due        dueHeap // upcoming expiry and collection times
 	monoMs     int64   // monotonic time of the last tick, in ms since the keyspace was opened
 
+	tracked         int   // number of cells in byOwner
 	hiddenBytes     int64 // size of the cells in hidden
 	hiddenPermanent int   // number of cells in hidden that have no TTL and are not ephemeral
 }
+
+type cellsByDot = shrink.Map[crdt.Dot, *crdt.Cell]
 
 // A dueCell is a scheduled action on a cell: hiding it when it expires or, if collect
 // is set, garbage-collecting it.
@@ -57,11 +61,7 @@ func (h *dueHeap) Pop() any {
 }
 
 func newLifetimes() *lifetimes {
-	return &lifetimes{
-		byOwner:    make(map[crdt.Inc]map[crdt.Dot]*crdt.Cell),
-		hidden:     make(map[crdt.Dot]crdt.Visibility),
-		hiddenSums: make(map[string]cells.Sum),
-	}
+	return &lifetimes{byOwner: make(map[crdt.Inc]*cellsByDot)}
 }
 
 func permanent(c *crdt.Cell) bool { return c.Expires == 0 && !c.Ephemeral() }
@@ -74,10 +74,11 @@ func (l *lifetimes) add(c *crdt.Cell, nowMs int64, owner crdt.OwnerState) {
 	}
 	cells := l.byOwner[c.Dot.Inc]
 	if cells == nil {
-		cells = make(map[crdt.Dot]*crdt.Cell)
+		cells = new(cellsByDot)
 		l.byOwner[c.Dot.Inc] = cells
 	}
-	cells[c.Dot] = c
+	cells.Set(c.Dot, c)
+	l.tracked++
 	l.set(c, crdt.Visible(c, nowMs, owner))
 	if c.Expires != 0 {
 		l.schedule(c, nowMs)
@@ -96,37 +97,31 @@ func (l *lifetimes) remove(c *crdt.Cell) {
 	if l.mayBeHidden(c) {
 		l.set(c, crdt.Shown)
 	}
-	if permanent(c) {
+	if permanent(c) || !l.tracks(c) {
 		return
 	}
 	cells := l.byOwner[c.Dot.Inc]
-	delete(cells, c.Dot)
-	if len(cells) == 0 {
+	if cells.Delete(c.Dot); cells.Len() == 0 {
 		delete(l.byOwner, c.Dot.Inc)
 	}
+	l.tracked--
 	l.compact()
 }
 
 // compact rebuilds the heap when most entries belong to removed cells. Otherwise a key
-// whose TTL is renewed repeatedly would accumulate entries.
+// whose TTL is renewed repeatedly would accumulate entries, and each entry keeps its
+// cell in memory.
 func (l *lifetimes) compact() {
-	if len(l.due) < 1024 {
+	if len(l.due) < max(16, 4*l.tracked) {
 		return
 	}
-	tracked := 0
-	for _, cells := range l.byOwner {
-		tracked += len(cells)
-	}
-	if len(l.due) < 4*tracked {
-		return
-	}
-	l.due = slices.DeleteFunc(l.due, func(d dueCell) bool { return !l.tracks(d.cell) })
+	l.due = shrink.Slice(slices.DeleteFunc(l.due, func(d dueCell) bool { return !l.tracks(d.cell) }))
 	heap.Init(&l.due)
 }
 
 func (l *lifetimes) tracks(c *crdt.Cell) bool {
-	_, ok := l.byOwner[c.Dot.Inc][c.Dot]
-	return ok
+	cells := l.byOwner[c.Dot.Inc]
+	return cells != nil && cells.Has(c.Dot)
 }
 
 // visible reports whether c is visible according to what has been published to watches.
@@ -134,13 +129,12 @@ func (l *lifetimes) visible(c *crdt.Cell) bool {
 	if !l.mayBeHidden(c) {
 		return true
 	}
-	_, hidden := l.hidden[c.Dot]
-	return !hidden
+	return !l.hidden.Has(c.Dot)
 }
 
 // mayBeHidden spares most writes of plain values a lookup in l.hidden.
 func (l *lifetimes) mayBeHidden(c *crdt.Cell) bool {
-	return l.hiddenPermanent > 0 || len(l.hidden) > 0 && !permanent(c)
+	return l.hiddenPermanent > 0 || l.hidden.Len() > 0 && !permanent(c)
 }
 
 // tick returns the cells that have expired since the last tick, and those that are due
@@ -164,6 +158,7 @@ func (l *lifetimes) tick(nowMs, monoMs int64) (expired, collect []*crdt.Cell) {
 			collect = append(collect, d.cell)
 		}
 	}
+	l.due = shrink.Slice(l.due)
 	return expired, collect
 }
 
@@ -173,7 +168,7 @@ func (l *lifetimes) rewind(nowMs int64) (early []*crdt.Cell) {
 	for i := range l.due {
 		d := &l.due[i]
 		d.at, d.collect = d.cell.Expires, false
-		if d.at > nowMs && l.hidden[d.cell.Dot] == crdt.HiddenExpired {
+		if d.at > nowMs && l.hidden.Get(d.cell.Dot) == crdt.HiddenExpired {
 			early = append(early, d.cell)
 		}
 	}
@@ -198,8 +193,11 @@ func (l *lifetimes) retryCollect(c *crdt.Cell, at int64) {
 
 // ownedBy returns the ephemeral cells of inc in ascending dot order.
 func (l *lifetimes) ownedBy(inc crdt.Inc) []*crdt.Cell {
+	if l.byOwner[inc] == nil {
+		return nil
+	}
 	var cells []*crdt.Cell
-	for _, c := range l.byOwner[inc] {
+	for c := range l.byOwner[inc].Values() {
 		if c.Ephemeral() {
 			cells = append(cells, c)
 		}
@@ -210,11 +208,11 @@ func (l *lifetimes) ownedBy(inc crdt.Inc) []*crdt.Cell {
 
 // set records the visibility of a live cell and reports whether it changed.
 func (l *lifetimes) set(c *crdt.Cell, v crdt.Visibility) (changed bool) {
-	old := l.hidden[c.Dot]
+	old := l.hidden.Get(c.Dot)
 	if v == crdt.Shown {
-		delete(l.hidden, c.Dot)
+		l.hidden.Delete(c.Dot)
 	} else {
-		l.hidden[c.Dot] = v
+		l.hidden.Set(c.Dot, v)
 	}
 	switch {
 	case old == crdt.Shown && v != crdt.Shown:
@@ -236,13 +234,15 @@ func (l *lifetimes) set(c *crdt.Cell, v crdt.Visibility) (changed bool) {
 
 // updateHiddenSum adds c to, or removes it from, the hash of its key's hidden cells.
 func (l *lifetimes) updateHiddenSum(c *crdt.Cell, hidden bool) {
-	sum := l.hiddenSums[c.Key]
+	sum := l.hiddenSums.Get(c.Key)
 	if hidden {
 		sum = sum.Plus(cells.SumOf(c.Dot))
 	} else {
 		sum = sum.Minus(cells.SumOf(c.Dot))
 	}
-	if l.hiddenSums[c.Key] = sum; sum == (cells.Sum{}) {
-		delete(l.hiddenSums, c.Key)
+	if sum == (cells.Sum{}) {
+		l.hiddenSums.Delete(c.Key)
+	} else {
+		l.hiddenSums.Set(c.Key, sum)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"runtime"
 	"testing"
 	"time"
 
@@ -20,81 +19,20 @@ const (
 
 func benchKey(i int) string { return fmt.Sprintf("endpoint/%023d", i) }
 
-// heapInUse returns the size of the reachable heap.
-func heapInUse() int64 {
-	runtime.GC()
-	runtime.GC() // frees what finalizers and pools held
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
-// heapOf reports the heap that the result of fill retains per key, excluding the key
-// and value bytes themselves.
-func heapOf(b *testing.B, n int, fill func() (keep any)) {
-	b.Helper()
-	for b.Loop() {
-		before := heapInUse()
-		keep := fill()
-		b.ReportMetric(float64(heapInUse()-before)/float64(n)-benchKeyBytes-benchValueBytes, "B/key")
-		runtime.KeepAlive(keep)
-	}
-}
-
-// BenchmarkHeap measures the memory overhead per key in a keyspace with a million
-// 32-byte keys and 100-byte values, for each way in which the keys can arrive.
+// BenchmarkHeap measures the memory overhead per key in an idle keyspace with a million
+// 32-byte keys and 100-byte values, for each way in which the keys can arrive. B/key
+// counts the live objects, and span-B/key the heap pages that hold them.
 func BenchmarkHeap(b *testing.B) {
 	const n = 1_000_000
-	now := time.Unix(1_800_000_000, 0)
-	b.Run("puts", func(b *testing.B) {
-		heapOf(b, n, func() any { return putAll(b, n) })
-	})
-	b.Run("overwrites", func(b *testing.B) {
-		heapOf(b, n, func() any {
-			k := putAll(b, n)
-			value := make([]byte, benchValueBytes)
-			for i := range n { // in scrambled order
-				if _, err := k.Put(context.Background(), benchKey(i*7919%n), value, nil); err != nil {
-					b.Fatal(err)
-				}
+	for _, way := range waysToFill {
+		b.Run(way.name, func(b *testing.B) {
+			for b.Loop() {
+				live, spans := idleHeap(func() *Keyspace { return way.fill(b, n) })
+				b.ReportMetric(live/n-benchKeyBytes-benchValueBytes, "B/key")
+				b.ReportMetric(spans/n-benchKeyBytes-benchValueBytes, "span-B/key")
 			}
-			return k
 		})
-	})
-	b.Run("ops", func(b *testing.B) {
-		heapOf(b, n, func() any {
-			from, to := openEmpty(testEnv()), openEmpty(peerEnv())
-			p := newPipe(from, to)
-			p.link()
-			value := make([]byte, benchValueBytes)
-			for i := range n {
-				if _, err := from.Put(context.Background(), benchKey(i), value, nil); err != nil {
-					b.Fatal(err)
-				}
-				if i%1000 == 0 {
-					p.move(b)
-				}
-			}
-			p.tick(2 * time.Minute) // expire the ring of recent ops
-			p.move(b)
-			if !p.equal(b) {
-				b.Fatal("ops are missing")
-			}
-			return to
-		})
-	})
-	b.Run("session", func(b *testing.B) {
-		heapOf(b, n, func() any {
-			from, to := putAll(b, n), openEmpty(peerEnv())
-			newPipe(from, to).join(b)
-			return to
-		})
-	})
-	b.Run("restart", func(b *testing.B) {
-		heapOf(b, n, func() any {
-			return Open("ks", testEnv(), storedState(b, n), now)
-		})
-	})
+	}
 }
 
 // putAll returns a keyspace with n keys.

@@ -16,6 +16,8 @@ func (k *Keyspace) NextDue(now time.Time) time.Time {
 		return now
 	case k.acks.len() > 0: // poll: membership can change without a call
 		return now
+	case k.compacting:
+		return now
 	}
 	due := k.sweepAt
 	if at, ok := k.rep.NextDue(); ok {

@@ -48,8 +48,11 @@ func stateOf(k *Keyspace) seenState {
 	data, clock := k.rep.Root()
 	s := seenState{
 		Stats: k.rep.Stats(), Links: k.rep.Links(), Data: hexSum(data) + hexSum(clock), Wakes: k.env.Waker.(*countWakes).n,
-		Queued: k.env.queues.bytes.Load(), SweepAt: k.sweepAt, Scheduled: len(k.lifetimes.due), Hidden: maps.Clone(k.lifetimes.hidden),
+		Queued: k.env.queues.bytes.Load(), SweepAt: k.sweepAt, Scheduled: len(k.lifetimes.due), Hidden: make(map[crdt.Dot]crdt.Visibility),
 		Removed: len(k.ephemerals.removed), Settled: maps.Clone(k.losers.since), Log: k.feed.Last(),
+	}
+	for d := range k.lifetimes.hidden.Keys() {
+		s.Hidden[d] = k.lifetimes.hidden.Get(d)
 	}
 	s.Total, s.Lags = k.rep.Lags(allOrigins)
 	return s

@@ -222,7 +222,7 @@ func (k *Keyspace) publishKey(key string, added, removed []*crdt.Cell, nowMs int
 	for _, c := range removed {
 		old = old.Plus(cells.SumOf(c.Dot))
 	}
-	was := k.summary(before, old.Minus(k.lifetimes.hiddenSums[key]))
+	was := k.summary(before, old.Minus(k.lifetimes.hiddenSums.Get(key)))
 	for _, c := range added {
 		k.lifetimes.add(c, nowMs, k.ownerOf(c))
 	}
@@ -230,7 +230,7 @@ func (k *Keyspace) publishKey(key string, added, removed []*crdt.Cell, nowMs int
 		k.lifetimes.remove(c)
 	}
 	k.resolve(key, added, nowMs)
-	next := k.summary(f.Highest(k.lifetimes.visible), sum.Minus(k.lifetimes.hiddenSums[key]))
+	next := k.summary(f.Highest(k.lifetimes.visible), sum.Minus(k.lifetimes.hiddenSums.Get(key)))
 	k.emit(key, was, next, before != nil && k.index.ByDot(before.Dot) == nil)
 }
 
@@ -325,9 +325,9 @@ func (k *Keyspace) shownCell(key string) (shown *crdt.Cell) {
 // key's visible cell, or nil if it has none.
 func (k *Keyspace) updateHiddenKey(key string, shown *crdt.Cell) {
 	if shown == nil && k.index.Top(key) != nil {
-		k.hiddenKeys[key] = struct{}{}
-	} else if len(k.hiddenKeys) > 0 {
-		delete(k.hiddenKeys, key)
+		k.hiddenKeys.Set(key, struct{}{})
+	} else if k.hiddenKeys.Len() > 0 {
+		k.hiddenKeys.Delete(key)
 	}
 }
 

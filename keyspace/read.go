@@ -13,7 +13,9 @@ import (
 )
 
 // Get implements client.Keyspace. It takes no lock and allocates nothing, unless
-// siblings or a consistency token are requested or the keyspace is in causal order.
+// siblings or a consistency token are requested or the keyspace is in causal order. The
+// entry of a small value may share its memory with up to 64 KiB of other keys and
+// values, so a caller that retains a few entries for long should copy them.
 //
 // The common case is inlined by hand to keep it short. With fewer instructions per
 // read, the CPU overlaps the cache misses of consecutive reads, which doubles the
@@ -25,7 +27,8 @@ func (k *Keyspace) Get(ctx context.Context, key string, o *client.GetOptions) (e
 	if o != nil {
 		return k.getWith(ctx, key, o)
 	}
-	c := k.index.Top(key)
+	var buf crdt.Cell
+	c := k.index.Peek(key, &buf)
 	if c == nil || !permanent(c) || c.Kind != crdt.KindRegister {
 		return k.getSlow(key, c)
 	}
@@ -90,7 +93,8 @@ func (k *Keyspace) getWith(ctx context.Context, key string, o *client.GetOptions
 	if o.Siblings {
 		e, err = k.getSiblings(key)
 	} else {
-		e, err = k.getSlow(key, k.index.Top(key))
+		var buf crdt.Cell
+		e, err = k.getSlow(key, k.index.Peek(key, &buf))
 	}
 	if o.Token == nil {
 		return e, err

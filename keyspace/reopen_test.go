@@ -63,8 +63,8 @@ func TestReopenAfterDamage(t *testing.T) {
 		p.check("after", map[string]string{
 			"lost": "1", "kept": "1", "deleted": "", "bound": "1", "alone": "2", "next": "3",
 		})
-		if p.a.Damaged() || len(p.a.ephemerals.cells) != 1 {
-			t.Errorf("damaged %v, %d cells bound", p.a.Damaged(), len(p.a.ephemerals.cells))
+		if p.a.Damaged() || p.a.ephemerals.cells.Len() != 1 {
+			t.Errorf("damaged %v, %d cells bound", p.a.Damaged(), p.a.ephemerals.cells.Len())
 		}
 		for _, l := range []gossip.LinkStats{p.a.Links()[0], p.b.Links()[0]} {
 			if !l.InSync {

@@ -77,11 +77,12 @@ func (k *Keyspace) step(now time.Time, call func()) (more bool) {
 	return more
 }
 
-// Tick performs periodic work: repair, expiry and garbage collection. Call it about
-// every 50 ms, skipping ticks before NextDue if desired.
+// Tick performs periodic work: repair, expiry, garbage collection and compaction. Call it
+// about every 50 ms, skipping ticks before NextDue if desired.
 func (k *Keyspace) Tick(now time.Time) {
 	k.releaseAcked() // the member list may have changed
 	k.drive(now, func() {
+		k.compact(now)
 		k.unchoke(now)
 		k.rep.AwaitAcks(now, k.acks.lowest())
 		k.rep.Tick(now)
@@ -150,7 +151,7 @@ func (k *Keyspace) OwnerChanged(now time.Time, inc crdt.Inc) {
 			// Leave an expired cell hidden. The argument now may be slightly older than
 			// the tick that expired the cell, and checking against that time would make
 			// the cell reappear.
-			if k.lifetimes.hidden[c.Dot] != crdt.HiddenExpired {
+			if k.lifetimes.hidden.Get(c.Dot) != crdt.HiddenExpired {
 				k.setVisibility(c, k.resolutions.get(c.Key).Visible(c, now.UnixMilli(), k.ownerOf(c)))
 			}
 		}
@@ -162,7 +163,7 @@ func (k *Keyspace) OwnerChanged(now time.Time, inc crdt.Inc) {
 // removes that process's ephemeral cells.
 func (k *Keyspace) CloseInc(now time.Time, inc crdt.Inc) {
 	k.drive(now, func() {
-		if k.origin != 0 || k.rep.Replica().Clock().Entry(inc).Max() == 0 && len(k.lifetimes.byOwner[inc]) == 0 {
+		if k.origin != 0 || k.rep.Replica().Clock().Entry(inc).Max() == 0 && k.lifetimes.byOwner[inc] == nil {
 			return // inc never wrote to this keyspace, so it needs no clock entry
 		}
 		k.rep.CloseInc(inc)

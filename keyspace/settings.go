@@ -176,8 +176,7 @@ func (k *Keyspace) growthOf(key string, value []byte) growth {
 
 // keyTakesQuota reports whether key has a visible cell. Called with k.mu held.
 func (k *Keyspace) keyTakesQuota(key string) bool {
-	_, hidden := k.hiddenKeys[key]
-	return !hidden && k.index.Top(key) != nil
+	return !k.hiddenKeys.Has(key) && k.index.Top(key) != nil
 }
 
 // quotaBytes returns how much of the byte quota c takes. Called with k.mu held.
@@ -221,7 +220,7 @@ func (k *Keyspace) checkLimits(now time.Time, g growth) error {
 	if r.Frozen {
 		return k.refuse(refusedFrozen, fmt.Errorf("%w: keyspace %s rejects writes; unfreeze it with 'meshkv keyspace thaw %s'", client.ErrFrozen, k.name, k.name))
 	}
-	if keys := int64(k.index.Keys() - len(k.hiddenKeys)); r.MaxKeys > 0 && g.keys > 0 && keys+g.keys > r.MaxKeys {
+	if keys := int64(k.index.Keys() - k.hiddenKeys.Len()); r.MaxKeys > 0 && g.keys > 0 && keys+g.keys > r.MaxKeys {
 		return k.refuse(refusedKeys, fmt.Errorf("%w: keyspace %s has %d keys and its limit is %d; delete keys, or raise the limit with 'meshkv keyspace set %s --max-keys'",
 			client.ErrFull, k.name, keys, r.MaxKeys, k.name))
 	}

@@ -50,7 +50,7 @@ func (k *Keyspace) Status() client.KeyspaceStatus {
 	divergences, filling := k.rep.Divergences(), k.rep.Bootstrap()
 	st := client.KeyspaceStatus{
 		Name:         k.name,
-		Keys:         k.index.Keys() - len(k.hiddenKeys),
+		Keys:         k.index.Keys() - k.hiddenKeys.Len(),
 		Cells:        k.index.Len(),
 		Pending:      s.Pending,
 		ClockEntries: s.ClockEntries,

@@ -24,7 +24,7 @@ func (k *Keyspace) summaryOf(c *crdt.Cell) *crdt.Cell {
 	if c == nil || c.Kind == crdt.KindRegister {
 		return k.summary(c, cells.Sum{})
 	}
-	return k.summary(c, k.index.Family(c.Key).Sum().Minus(k.lifetimes.hiddenSums[c.Key]))
+	return k.summary(c, k.index.Family(c.Key).Sum().Minus(k.lifetimes.hiddenSums.Get(c.Key)))
 }
 
 // summary is summaryOf for a key whose newest visible cell is c and whose visible dots
