@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/bench/internal/results"
 	"github.com/meshkv/meshkv/internal/wait"
 )
 
@@ -209,7 +210,11 @@ func (c *cluster) idle(ctx context.Context) error {
 	sum, per := after.minus(before), time.Since(begin).Seconds()*float64(len(c.agents))
 	fmt.Printf("          %.2f keyspace frames sent and %.2f beacons received per agent and second; %d times a member was declared failed\n",
 		sum.frames/per, sum.beacons/per, sum.failed)
-	return nil
+	name := fmt.Sprintf("Idle/agents=%d", len(c.agents))
+	return c.results.Append(
+		results.Result{Name: name, Value: median(percent), Unit: "%core"},
+		results.Result{Name: name, Value: median(memory) * (1 << 20), Unit: "resident-B"},
+	)
 }
 
 // squeezeCPUs restricts the agents to half of the CPUs for the -squeeze duration, and

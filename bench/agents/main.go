@@ -24,6 +24,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/freeport"
 
+	"github.com/meshkv/meshkv/bench/internal/results"
 	"github.com/meshkv/meshkv/bench/secured"
 )
 
@@ -36,6 +37,7 @@ type options struct {
 	window, squeeze      time.Duration
 	kill, watched        int
 	keep, secured        bool
+	results              results.File
 }
 
 func main() {
@@ -56,6 +58,7 @@ func main() {
 	flag.IntVar(&o.processors, "processors", runtime.NumCPU(), "number of CPUs on which the agents run")
 	flag.BoolVar(&o.keep, "keep", false, "keep the directory with logs and data")
 	flag.BoolVar(&o.secured, "secured", false, "run the agents as servers of a secured cluster; for servers of an open cluster, use -args --server")
+	o.results.RegisterFlag()
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -17,13 +17,16 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/freeport"
 
+	"github.com/meshkv/meshkv/bench/internal/results"
 	"github.com/meshkv/meshkv/bench/secured"
 	"github.com/meshkv/meshkv/client"
 )
@@ -34,6 +37,7 @@ type options struct {
 	joins                              int
 	interval                           time.Duration
 	secured, useSocket                 bool
+	results                            results.File
 }
 
 func main() {
@@ -49,9 +53,12 @@ func main() {
 	flag.IntVar(&o.zones, "zones", 0, "number of zones to spread the agents over; 0 for no zones")
 	flag.BoolVar(&o.secured, "secured", false, "run the agents as servers of a secured cluster; for servers of an open cluster, use -args --server")
 	flag.BoolVar(&o.useSocket, "beside", false, "with -secured: connect to each agent's Unix socket, as local applications do, instead of over TLS")
+	o.results.RegisterFlag()
 	flag.Parse()
 	o.agents = max(o.agents, 3)
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	if err := run(ctx, o); err != nil {
 		fmt.Fprintln(os.Stderr, "cluster:", err)
@@ -95,7 +102,7 @@ func (a *agent) start(ctx context.Context, log string) error {
 func (a *agent) dial(ctx context.Context, token string) error {
 	var cause error
 	err := until(ctx, 20*time.Second, "dial "+a.api, func() bool {
-		a.c, cause = client.Dial(ctx, a.clientAddr, &client.DialOptions{AccessToken: token})
+		a.c, cause = secured.Dial(ctx, a.clientAddr, token, client.DialOptions{})
 		return cause == nil
 	})
 	if err != nil {
@@ -195,7 +202,7 @@ func run(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	if err := propagation(ctx, agents, o.puts, o.interval); err != nil {
+	if err := propagation(ctx, agents, o.puts, o.interval, o.results); err != nil {
 		return fmt.Errorf("propagation: %w", err)
 	}
 	if o.zones > 0 {
@@ -237,7 +244,7 @@ func open(ctx context.Context, a *agent) (client.Keyspace, error) {
 
 // propagation measures the time from calling Put on the first node until the watches on
 // all other nodes have the event.
-func propagation(ctx context.Context, agents []*agent, puts int, interval time.Duration) error {
+func propagation(ctx context.Context, agents []*agent, puts int, interval time.Duration, out results.File) error {
 	ks, err := open(ctx, agents[0])
 	if err != nil {
 		return err
@@ -302,6 +309,10 @@ func propagation(ctx context.Context, agents []*agent, puts int, interval time.D
 	}
 	fmt.Printf("put call, remote client, %d agents, %d spaced puts of 100 B: p50 %.2f ms, p99 %.2f ms\n", len(agents), puts, percentile(call, 50), percentile(call, 99))
 	fmt.Printf("put to the last other node's watch: p50 %.2f ms, p99 %.2f ms, max %.2f ms\n", percentile(last, 50), percentile(last, 99), slices.Max(last))
+	name := fmt.Sprintf("Propagation/agents=%d", len(agents))
+	if err := out.Append(results.Result{Name: name, Value: percentile(last, 50) * 1e6, Unit: "p50-ns"}); err != nil {
+		return err
+	}
 	return awaitEqualDigests(ctx, agents, "digests equal")
 }
 

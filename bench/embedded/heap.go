@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime"
 
+	"github.com/meshkv/meshkv/bench/internal/results"
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node"
 )
@@ -20,15 +21,19 @@ func (b bench) heap(n int) error {
 	}
 	defer source.Stop(context.Background())
 	const keyBytes = 32
-	report := func(how string, used int64) {
+	report := func(id, how string, used int64) error {
+		perKey := float64(used) / float64(n)
 		fmt.Printf("heap, %d keys of %d B with %d B, %s: %.0f B a key beyond key and value\n",
-			n, keyBytes, valueBytes, how, float64(used)/float64(n)-keyBytes-valueBytes)
+			n, keyBytes, valueBytes, how, perKey-keyBytes-valueBytes)
+		return b.results.Append(results.Result{Name: fmt.Sprintf("Heap/%s/keys=%d", id, n), Value: perKey, Unit: "B/key"})
 	}
 	if err := load(ks, keys(n), loadWriters); err != nil {
 		return err
 	}
 	loaded := heapInUse()
-	report("put here", loaded-before)
+	if err := report("written", "put here", loaded-before); err != nil {
+		return err
+	}
 	joiner, copied, err := b.startJoiner(source, "joiner")
 	if err != nil {
 		return err
@@ -37,8 +42,7 @@ func (b bench) heap(n int) error {
 	if err := awaitEqual(ks, copied); err != nil {
 		return err
 	}
-	report("received by anti-entropy", heapInUse()-loaded)
-	return nil
+	return report("synced", "received by anti-entropy", heapInUse()-loaded)
 }
 
 // heapInUse returns the bytes of reachable heap. By then, the benchmark's own slice of

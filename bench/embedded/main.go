@@ -22,6 +22,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/bench/internal/results"
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node"
 )
@@ -36,21 +37,29 @@ type bench struct {
 	runs     int
 	duration time.Duration
 	dir      string
+	keys     int
+	results  results.File
 }
 
 func main() {
 	only := flag.String("only", "get,put,restart,heap,join", "comma-separated measurements to run: get, put, restart, heap, join")
-	runs := flag.Int("runs", 5, "runs of each read measurement; the median is printed")
-	duration := flag.Duration("duration", 30*time.Second, "length of each write measurement")
-	dir := flag.String("dir", "", "parent of the data directories (default: a new temporary directory)")
+	var b bench
+	flag.IntVar(&b.keys, "keys", 1_000_000, "number of keys for get, put, restart and heap; put also runs with a tenth of them")
+	flag.IntVar(&b.runs, "runs", 5, "runs of each read measurement; the median is printed")
+	flag.DurationVar(&b.duration, "duration", 30*time.Second, "length of each write measurement")
+	flag.StringVar(&b.dir, "dir", "", "parent of the data directories (default: a new temporary directory)")
+	b.results.RegisterFlag()
 	flag.Parse()
-	if err := run(strings.Split(*only, ","), bench{*runs, *duration, *dir}); err != nil {
+	if err := run(strings.Split(*only, ","), b); err != nil {
 		fmt.Fprintln(os.Stderr, "embedded:", err)
 		os.Exit(1)
 	}
 }
 
 func run(only []string, b bench) error {
+	if b.keys < 10 || b.runs < 1 {
+		return errors.New("-keys must be at least 10, and -runs at least 1")
+	}
 	if b.dir == "" {
 		dir, err := os.MkdirTemp("", "meshkv-bench-")
 		if err != nil {
@@ -64,13 +73,13 @@ func run(only []string, b bench) error {
 		var err error
 		switch what {
 		case "get":
-			err = b.get(1_000_000)
+			err = b.get(b.keys)
 		case "put":
 			err = b.puts()
 		case "restart":
-			err = b.restart(1_000_000)
+			err = b.restart(b.keys)
 		case "heap":
-			err = b.heap(1_000_000)
+			err = b.heap(b.keys)
 		case "join":
 			err = b.join()
 		default:
@@ -186,15 +195,15 @@ func (b bench) get(n int) error {
 		}
 		return len(e.Value) + int(e.Value[0]) + int(e.Value[valueBytes-1]), nil
 	}
-	const reads = 2_000_000
+	reads := 2 * n
 	picks := make([]int32, reads)
 	order := make([]string, reads)
 	pick := func(i int) string { return all[picks[i]] }
 	prepared := func(i int) string { return order[i] }
 	for _, how := range []struct {
-		name string
-		key  func(i int) string
-	}{{"picked from a slice", pick}, {"prepared in order", prepared}} {
+		id, name string
+		key      func(i int) string
+	}{{"random", "picked from a slice", pick}, {"ordered", "prepared in order", prepared}} {
 		var ours, theirs, ratios []float64
 		var allocs uint64
 		for range b.runs {
@@ -214,7 +223,11 @@ func (b bench) get(n int) error {
 			ours, theirs, ratios = append(ours, mine), append(theirs, base), append(ratios, mine/base)
 		}
 		fmt.Printf("get, %d random keys, %s: %.0f ns; map+RWMutex %.0f ns; ratio %.2f (medians of %d); allocations per Get %.4f\n",
-			n, how.name, median(ours), median(theirs), median(ratios), b.runs, float64(allocs)/reads)
+			n, how.name, median(ours), median(theirs), median(ratios), b.runs, float64(allocs)/float64(reads))
+		name := fmt.Sprintf("Get/%s/keys=%d", how.id, n)
+		if err := b.results.Append(results.Result{Name: name, Value: median(ours), Unit: "ns/op"}); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -246,10 +259,10 @@ func (b bench) puts() error {
 		keys       int
 		writers    int
 	}{
-		{node.DurabilityMemory, 1_000_000, 8},
-		{node.DurabilityAsync, 100_000, 8},
-		{node.DurabilityAsync, 1_000_000, 8},
-		{node.DurabilityFsync, 100_000, 256},
+		{node.DurabilityMemory, b.keys, 8},
+		{node.DurabilityAsync, b.keys / 10, 8},
+		{node.DurabilityAsync, b.keys, 8},
+		{node.DurabilityFsync, b.keys / 10, 256},
 	} {
 		if err := b.put(c.durability, c.keys, c.writers); err != nil {
 			return fmt.Errorf("%s, %d keys: %w", c.durability, c.keys, err)
@@ -320,12 +333,13 @@ func (b bench) put(durability node.Durability, n, writers int) error {
 		return err
 	default:
 	}
-	fmt.Printf("put, %s, %d random keys, %d writers, %.0f s: %.0f puts/s; refused %d", durability, n, writers, took.Seconds(), float64(done.Load())/took.Seconds(), refused.Load())
+	rate := float64(done.Load()) / took.Seconds()
+	fmt.Printf("put, %s, %d random keys, %d writers, %.0f s: %.0f puts/s; refused %d", durability, n, writers, took.Seconds(), rate, refused.Load())
 	if durability != node.DurabilityMemory {
 		fmt.Printf("; persistence lag median %.0f ms, max %.0f ms", median(lags)*1000, float64(maxLag.Milliseconds()))
 	}
 	fmt.Println()
-	return nil
+	return b.results.Append(results.Result{Name: fmt.Sprintf("Put/%s/keys=%d", durability, n), Value: rate, Unit: "ops/s"})
 }
 
 // restart measures the time from Start to the first successful read, with n keys on

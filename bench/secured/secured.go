@@ -1,3 +1,5 @@
+//go:build !nosecurity
+
 // Package secured has helpers for running the benchmarks against a secured cluster.
 package secured
 
@@ -40,6 +42,12 @@ func Token(ctx context.Context, dir string) (string, error) {
 		case <-tick.C:
 		}
 	}
+}
+
+// Dial connects to an agent with an access token, which is empty for an open cluster.
+func Dial(ctx context.Context, addr, token string, o client.DialOptions) (*client.Client, error) {
+	o.AccessToken = token
+	return client.Dial(ctx, addr, &o)
 }
 
 func newToken(ctx context.Context, dir string) (string, error) {

@@ -21,6 +21,12 @@ const (
 	maxErrors = 1000
 )
 
+// Names of figures.
+const (
+	serverCPU = "server CPU per operation"
+	clientCPU = "client CPU per operation"
+)
+
 // A figure is one measurement from one run.
 type figure struct {
 	name  string
@@ -44,7 +50,7 @@ func (r *runner) load(ctx context.Context, c *cluster, clients int, what string,
 		wg.Go(func() {
 			for n := 0; ctx.Err() == nil && failed.Load() < maxErrors; n++ {
 				opCtx, done := context.WithTimeout(ctx, opTimeout)
-				counted, begin := counting.Load(), time.Now()
+				begin := time.Now()
 				err := op(opCtx, i, n)
 				done()
 				switch {
@@ -52,7 +58,9 @@ func (r *runner) load(ctx context.Context, c *cluster, clients int, what string,
 					failed.Add(1)
 					last.Store(&err)
 					wait.Sleep(ctx, 10*time.Millisecond) // on cancellation, the loop exits too
-				case err == nil && counted && counting.Load():
+				case err == nil && counting.Load():
+					// Count operations that started during the warm-up too. Omitting them would
+					// understate the throughput of a system in proportion to its latency.
 					took[i] = append(took[i], ms(time.Since(begin)))
 				}
 			}
@@ -98,8 +106,8 @@ func (r *runner) load(ctx context.Context, c *cluster, clients int, what string,
 		{what, float64(len(all)) / window.Seconds(), "1/s"},
 		{"p50", quantile(all, 0.50), "ms"},
 		{"p99", quantile(all, 0.99), "ms"},
-		{"CPU of the members for each", float64(after-before) / 1e3 / float64(len(all)), "µs"},
-		{"CPU of the client for each", float64(ownAfter-ownBefore) / 1e3 / float64(len(all)), "µs"},
+		{serverCPU, float64(after-before) / 1e3 / float64(len(all)), "µs"},
+		{clientCPU, float64(ownAfter-ownBefore) / 1e3 / float64(len(all)), "µs"},
 	}
 	if n := failed.Load(); n > 0 {
 		figures = append(figures, figure{"errors", float64(n), ""})

@@ -41,7 +41,7 @@ func requireDisk(dir string) error {
 		return fmt.Errorf("file system of %s: %w", dir, err)
 	}
 	if t := uint32(st.Type); t == tmpfs || t == ramfs {
-		return fmt.Errorf("%s is on an in-memory file system; use -dir to choose a directory on a disk", dir)
+		return fmt.Errorf("%s is on an in-memory file system; set TMPDIR to a directory on a disk", dir)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@
 //
 //	go -C bench run ./strong -rounds 5 -doc /tmp/strong.md
 //	go -C bench run ./strong -systems meshkv,meshkv-secured -only writes,reads
+//	go -C bench run ./strong -systems meshkv,baseline -bin baseline=/tmp/meshkv-0.1.0
 //
 // All data is on one disk, every write is synced, and this process runs all clients.
 // Each round runs the systems in turn on new clusters, and the order rotates between
@@ -20,6 +21,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/meshkv/meshkv/bench/internal/results"
 )
 
 func main() {
@@ -28,7 +31,9 @@ func main() {
 	dir := flag.String("dir", "", "parent of the temporary data directories (default: the system's temporary directory)")
 	doc := flag.String("doc", "", "also write the Markdown report to this file")
 	list := flag.Bool("list", false, "list the benchmarks and exit")
-	var r runner
+	r := runner{bins: make(binaries)}
+	flag.Func("bin", "use a prebuilt server, as `NAME=PATH`; NAME is meshkv, etcd, nats, rawraft, or baseline for another meshkv to compare with; may be repeated", r.bins.set)
+	r.results.RegisterFlag()
 	flag.IntVar(&r.rounds, "rounds", 5, "runs of each benchmark")
 	flag.DurationVar(&r.length, "time", 5*time.Second, "length of a run")
 	flag.DurationVar(&r.warm, "warm", time.Second, "warm-up time before each run")
@@ -101,10 +106,21 @@ type runner struct {
 	rounds, kills          int
 	length, warm, idleTime time.Duration
 	agent                  []string // extra flags for meshkv agents
+	bins                   binaries
+	results                results.File
 	report                 *report
 }
 
 func (r *runner) run(ctx context.Context, parent string, only, systemNames []string, doc string) (err error) {
+	chosen, err := selectSystems(systemNames, r.bins)
+	if err != nil {
+		return err
+	}
+	for _, prefix := range only {
+		if !slices.ContainsFunc(benchmarks(), func(b benchmark) bool { return strings.HasPrefix(b.name, prefix) }) {
+			return fmt.Errorf("no benchmark starts with %q; -list prints their names", prefix)
+		}
+	}
 	dir, err := os.MkdirTemp(parent, "meshkv-strong-")
 	if err != nil {
 		return fmt.Errorf("create a temporary directory: %w", err)
@@ -113,12 +129,9 @@ func (r *runner) run(ctx context.Context, parent string, only, systemNames []str
 	if err := requireDisk(dir); err != nil {
 		return err
 	}
-	bins := make(map[string]string)
-	for i := range systems {
-		if s := &systems[i]; systemNames == nil || slices.Contains(systemNames, s.name) {
-			if bins[s.name], err = s.build(ctx, dir); err != nil {
-				return err
-			}
+	for _, s := range chosen {
+		if err := r.bins.build(ctx, s.server, dir); err != nil {
+			return err
 		}
 	}
 	groups := make(map[string][]benchmark)
@@ -137,12 +150,8 @@ func (r *runner) run(ctx context.Context, parent string, only, systemNames []str
 			if err := r.report.probe(dir); err != nil {
 				return err
 			}
-			for i := range systems {
-				s := &systems[(i+round)%len(systems)]
-				if bins[s.name] == "" {
-					continue
-				}
-				r.runGroup(ctx, s, bins[s.name], dir, round, groups[group])
+			for i := range chosen {
+				r.runGroup(ctx, chosen[(i+round)%len(chosen)], dir, round, groups[group])
 				if ctx.Err() != nil {
 					return ctx.Err()
 				}
@@ -157,21 +166,26 @@ func (r *runner) run(ctx context.Context, parent string, only, systemNames []str
 			return fmt.Errorf("write report: %w", err)
 		}
 		r.report.write(f)
-		return f.Close()
+		if err := f.Close(); err != nil {
+			return fmt.Errorf("write report: %w", err)
+		}
 	}
-	return nil
+	if r.report.failed() {
+		return errors.New("some runs failed; see the notes below the table")
+	}
+	return r.results.Append(r.report.results()...)
 }
 
 // runGroup runs the benchmarks of a group on a new cluster. Failures are recorded in
 // the report.
-func (r *runner) runGroup(ctx context.Context, s *system, bin, dir string, round int, group []benchmark) {
+func (r *runner) runGroup(ctx context.Context, s *system, dir string, round int, group []benchmark) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
 	var more []string
 	if s.name == ours || s.secured {
 		more = r.agent
 	}
-	cl, err := newCluster(ctx, s, bin, dir, more)
+	cl, err := newCluster(ctx, s, r.bins[s.server], dir, more)
 	if err != nil {
 		r.report.add(group[0].name, s.name, nil, err)
 		fmt.Fprintf(os.Stderr, "%s %d/%d %s: %v\n", group[0].name, round+1, r.rounds, s.name, err)
@@ -181,6 +195,10 @@ func (r *runner) runGroup(ctx context.Context, s *system, bin, dir string, round
 	for _, c := range group {
 		figures, err := c.run(r, ctx, cl)
 		r.report.add(c.name, s.name, figures, err)
-		fmt.Fprintf(os.Stderr, "%s %d/%d %s: %s %v\n", c.name, round+1, r.rounds, s.name, brief(figures), err)
+		outcome := brief(figures)
+		if err != nil {
+			outcome = err.Error()
+		}
+		fmt.Fprintf(os.Stderr, "%s %d/%d %s: %s\n", c.name, round+1, r.rounds, s.name, outcome)
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/meshkv/meshkv/bench/internal/results"
 )
 
 // A report collects the measurements of all runs.
@@ -64,6 +66,33 @@ func (r *report) add(name, system string, figures []figure, err error) {
 		}
 		t.values[system][f.name] = append(t.values[system][f.name], f.value)
 	}
+}
+
+// failed reports whether any run has failed.
+func (r *report) failed() bool {
+	return slices.ContainsFunc(r.names, func(name string) bool { return len(r.tables[name].notes) > 0 })
+}
+
+// results returns the throughput and the CPU time per operation of every run. If a
+// benchmark measures several rates, the first is its throughput.
+func (r *report) results() []results.Result {
+	var all []results.Result
+	for _, name := range r.names {
+		t := r.tables[name]
+		for _, s := range systems {
+			add := func(figure string, scale float64, unit string) {
+				for _, v := range t.values[s.name][figure] {
+					all = append(all, results.Result{Name: "Strong/" + s.name + "/" + name, Value: v * scale, Unit: unit})
+				}
+			}
+			if i := slices.IndexFunc(t.figures, func(f figure) bool { return f.unit == "1/s" }); i >= 0 {
+				add(t.figures[i].name, 1, "ops/s")
+			}
+			add(serverCPU, 1e3, "server-cpu-ns/op")
+			add(clientCPU, 1e3, "client-cpu-ns/op")
+		}
+	}
+	return all
 }
 
 func firstLine(err error) string {

@@ -72,7 +72,7 @@ func connectWith(ctx context.Context, specs []voter.Spec, token string) (store, 
 // immediately while its agent is down, so that callers can switch to another member.
 func dialMeshkv(ctx context.Context, spec voter.Spec, token string) (*client.Client, error) {
 	for {
-		c, err := client.Dial(ctx, spec.Client, &client.DialOptions{AccessToken: token, FailFast: true, MaxBackoff: 100 * time.Millisecond})
+		c, err := secured.Dial(ctx, spec.Client, token, client.DialOptions{FailFast: true, MaxBackoff: 100 * time.Millisecond})
 		if err == nil {
 			return c, nil
 		}
