@@ -103,9 +103,10 @@ func verifyChecksum(context uint32, key, value []byte) (body []byte, ok bool) {
 	return value[4:], true
 }
 
-// openCellFile opens the bbolt file. Callers must first open it read-only and run
-// checkPages, because opening it for writing walks all pages to rebuild the freelist,
-// and a damaged page can then crash the process.
+// openCellFile opens the bbolt file. Opening it for writing walks all pages to rebuild
+// the freelist, and a damaged page can then crash the process. Callers must therefore
+// first open it read-only and run checkPages, unless they have just written or copied
+// the whole file.
 func openCellFile(dir string, readOnly bool) (*bolt.DB, error) {
 	path := filepath.Join(dir, cellFileName)
 	info, err := os.Stat(path)
@@ -125,7 +126,6 @@ func openCellFile(dir string, readOnly bool) (*bolt.DB, error) {
 			ReadOnly:       readOnly,
 			NoFreelistSync: true,
 			FreelistType:   bolt.FreelistMapType,
-			NoStatistics:   true,
 			OpenFile: func(name string, flag int, mode os.FileMode) (f *os.File, err error) {
 				opened, err = os.OpenFile(name, flag, mode)
 				return opened, err
@@ -151,6 +151,19 @@ func openCellFile(dir string, readOnly bool) (*bolt.DB, error) {
 	return nil, fmt.Errorf("open %s: %w", path, err)
 }
 
+// openForCheckpoints opens the bbolt file for writing, and returns its page usage.
+func openForCheckpoints(dir string) (*bolt.DB, pageUsage, error) {
+	db, err := openCellFile(dir, false)
+	if err != nil {
+		return nil, pageUsage{}, err
+	}
+	pages, err := settle(db)
+	if err != nil {
+		return nil, pageUsage{}, errors.Join(err, db.Close())
+	}
+	return db, pages, nil
+}
+
 // catchFaults runs fn, which reads memory-mapped pages that may be corrupt, and
 // converts a panic or memory fault into a DamageError.
 func catchFaults(path string, fn func() error) (err error) {
@@ -163,14 +176,26 @@ func catchFaults(path string, fn func() error) (err error) {
 	return fn()
 }
 
+// createNewCellFile creates an empty bbolt file under the temporary name.
+func createNewCellFile(dir string) (*bolt.DB, error) {
+	if err := removeNewCellFile(dir); err != nil {
+		return nil, err
+	}
+	return bolt.Open(filepath.Join(dir, newCellFileName), 0o600, &bolt.Options{NoFreelistSync: true, FreelistType: bolt.FreelistMapType})
+}
+
+// removeNewCellFile removes the file with the temporary name, if it exists.
+func removeNewCellFile(dir string) error {
+	if err := os.Remove(filepath.Join(dir, newCellFileName)); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
 // createCellFile creates the bbolt file of an empty store. It writes a temporary file
 // and renames it once it is complete.
 func createCellFile(dir, nodeID string, next uint64) error {
-	temp := filepath.Join(dir, newCellFileName)
-	if err := os.Remove(temp); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	db, err := bolt.Open(temp, 0o600, &bolt.Options{NoFreelistSync: true, FreelistType: bolt.FreelistMapType})
+	db, err := createNewCellFile(dir)
 	if err != nil {
 		return err
 	}
@@ -191,7 +216,7 @@ func createCellFile(dir, nodeID string, next uint64) error {
 		return err
 	}
 	failpoint.Hit("storage.cells.before-rename")
-	if err := os.Rename(temp, filepath.Join(dir, cellFileName)); err != nil {
+	if err := os.Rename(filepath.Join(dir, newCellFileName), filepath.Join(dir, cellFileName)); err != nil {
 		return err
 	}
 	failpoint.Hit("storage.cells.after-rename")

@@ -31,7 +31,11 @@ type checkpoint struct {
 	stuckTx bool   // a transaction could not be rolled back, so closing db would block forever
 }
 
-// Size limits of one checkpoint transaction.
+// denseFill is how full bbolt makes the pages that it splits. Most keys arrive in
+// ascending order, so a page rarely needs space for later insertions.
+const denseFill = 0.9
+
+// Size limits of one transaction of a checkpoint or compaction.
 const (
 	maxTxChanges = 4096
 	maxTxBytes   = 2 << 20
@@ -183,7 +187,7 @@ func (c *checkpoint) writeCells(ctx context.Context, name string, changes []cell
 			return err
 		}
 		cells := ks.Bucket(bucketCells)
-		cells.FillPercent = 0.9 // most keys arrive in ascending order, so pack the pages densely
+		cells.FillPercent = denseFill
 		p := bucketWriter{bucket: cells, cursor: cells.Cursor(), context: checksumContext(name, bucketCells), total: &t.cells}
 		p.last, _ = p.cursor.Last()
 		p.last = append([]byte{}, p.last...) // put skips its lookup for keys above last, but only if last is non-nil

@@ -10,8 +10,9 @@ import (
 	"github.com/meshkv/meshkv/internal/wait"
 )
 
-// checkpointLoop runs a checkpoint whenever the log exceeds the threshold or the store
-// has been idle for CheckpointIdle.
+// checkpointLoop runs a checkpoint whenever the log exceeds the threshold, the store has
+// been idle for CheckpointIdle, or half of its cells have been deleted. It also compacts
+// the bbolt file.
 func (s *disk) checkpointLoop(ctx context.Context) {
 	var idle <-chan time.Time
 	if s.opts.CheckpointIdle > 0 {
@@ -26,12 +27,12 @@ func (s *disk) checkpointLoop(ctx context.Context) {
 			return
 		case <-s.kick:
 		case <-idle:
-			due = s.idle()
+			due = s.dueEarly()
 		}
-		if !due {
-			continue
+		var err error
+		if due {
+			err = s.checkpoint(ctx)
 		}
-		err := s.checkpoint(ctx)
 		if errors.Is(err, ErrFull) { // the checkpoint could not start; the log is unchanged, so retry later
 			s.markFull()
 			if wait.Sleep(ctx, fullRetryInterval) == nil {
@@ -39,11 +40,16 @@ func (s *disk) checkpointLoop(ctx context.Context) {
 			}
 			continue
 		}
+		if err != nil {
+			err = fmt.Errorf("checkpoint: copy the write-ahead log into the database file: %w", err)
+		} else if err = s.compactIfSparse(ctx); err != nil {
+			err = fmt.Errorf("compact the database file: %w", err)
+		}
 		if err != nil && ctx.Err() == nil {
 			s.mu.Lock()
-			_ = s.fail(fmt.Errorf("checkpoint: copy the write-ahead log into the database file: %w", err)) // all later calls return this error
+			_ = s.fail(err) // all later calls return this error
 			s.mu.Unlock()
-			s.log.Error("checkpoint failed: cannot copy the write-ahead log into the database file, so the store rejects further writes", "dir", s.dir, "err", err)
+			s.log.Error("cannot update the database file, so the store rejects further writes", "dir", s.dir, "err", err)
 			return
 		}
 	}
@@ -60,12 +66,14 @@ func (s *disk) markFull() {
 	s.spaceChanged = make(chan struct{})
 }
 
-// idle reports whether the log is non-empty and there has been no commit for
-// CheckpointIdle.
-func (s *disk) idle() bool {
+// dueEarly reports whether a checkpoint should run although the log is below the
+// threshold, because the store is idle or the checkpoint would free much of its space.
+func (s *disk) dueEarly() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.wal.empty() && time.Since(s.lastCommit) >= s.opts.CheckpointIdle
+	idle := time.Since(s.lastCommit) >= s.opts.CheckpointIdle
+	shrunk := s.cells.halved() && s.dataSize+s.wal.size() >= minReclaimBytes
+	return !s.wal.empty() && (idle || shrunk)
 }
 
 // checkpoint writes the current content of the log to the bbolt file, and then deletes
@@ -83,6 +91,9 @@ func (s *disk) checkpoint(ctx context.Context) error {
 		s.mu.Lock()
 		s.stuckTx = c.stuckTx
 		s.mu.Unlock()
+		return err
+	}
+	if s.pages, err = settle(s.db); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -129,17 +140,18 @@ func (s *disk) freeze() (*checkpoint, error) {
 		pause:  p.pause,
 		onFull: s.markFull,
 	}
+	s.cells.resetPeak()
 	s.dirty = newDirtySet()
 	s.dirty.hlcBound = c.end.hlcBound
 	return c, nil
 }
 
-// A throttle slows a checkpoint down so that it does not starve commits of disk and CPU
-// time. It sleeps after each transaction in proportion to the transaction's duration,
-// unless the log is growing so fast that the checkpoint must hurry.
+// A throttle slows a checkpoint or compaction down so that it does not starve commits of
+// disk and CPU time. It sleeps after each transaction in proportion to the transaction's
+// duration, unless the log is growing so fast that the work must hurry.
 type throttle struct {
 	store *disk
-	start int64 // size of the log when the checkpoint started
+	start int64 // size of the log when the work started
 	since time.Time
 }
 

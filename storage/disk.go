@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/durable"
 	"github.com/meshkv/meshkv/internal/failpoint"
 	"github.com/meshkv/meshkv/internal/iomutex"
 	"github.com/meshkv/meshkv/internal/wait"
@@ -20,23 +21,31 @@ import (
 
 // disk is the on-disk Store: a write-ahead log in front of a bbolt file.
 type disk struct {
-	dir  string
-	opts Options
-	log  *slog.Logger
-	lock *os.File
+	dir   string
+	opts  Options
+	log   *slog.Logger
+	lock  *os.File
+	space func(dir string) (free, size int64) // durable.Space, except in tests
 
 	kick   chan struct{} // capacity 1; requests a checkpoint
 	cancel context.CancelFunc
 	done   sync.WaitGroup // waits for checkpointLoop
 
-	// fileMu is held by a checkpoint or Load for as long as it uses the bbolt file. It
-	// is acquired before mu.
-	fileMu iomutex.Mutex
+	// fileMu is held by a checkpoint, a compaction or Load for as long as it uses the
+	// bbolt file. It is acquired first, and protects the next two fields.
+	fileMu       iomutex.Mutex
+	pages        pageUsage // as of the latest checkpoint
+	compactAfter time.Time // earliest time at which a failed compaction is retried
+
+	// swapMu is held while a compaction replaces the bbolt file, and while raiseFormat
+	// writes to it. It is acquired before mu.
+	swapMu iomutex.Mutex
 
 	mu           iomutex.Mutex // protects the fields below
-	db           *bolt.DB      // nil before the first Load
+	db           *bolt.DB      // nil before the first Load; fileMu or swapMu also suffices for reading it after that
 	wal          *wal          // nil before the first Load
 	dirty        *dirtySet
+	cells        cellCount
 	spaceChanged chan struct{} // closed and replaced to wake the commits that wait in waitForSpace
 	full         bool          // the latest checkpoint failed because the disk is full
 	failed       error
@@ -61,7 +70,7 @@ const (
 // Open creates dir if needed and locks it. The files are not read until Load. The error
 // matches ErrLocked if another process holds the lock.
 func Open(dir string, o *Options) (Store, error) {
-	s := &disk{dir: dir, kick: make(chan struct{}, 1), spaceChanged: make(chan struct{})}
+	s := &disk{dir: dir, space: durable.Space, kick: make(chan struct{}, 1), spaceChanged: make(chan struct{})}
 	if o != nil {
 		s.opts = *o
 	}
@@ -170,6 +179,9 @@ func (s *disk) recover(ctx context.Context) (State, error) {
 	if err := errors.Join(err, verify.Close()); err != nil {
 		return State{}, err
 	}
+	if err := removeNewCellFile(s.dir); err != nil {
+		return State{}, fmt.Errorf("remove the file of an interrupted compaction: %w", err)
+	}
 	log, err := s.reopenLog(st.NodeID, r)
 	if err != nil {
 		return State{}, fmt.Errorf("reopen the write-ahead log: %w", err)
@@ -181,20 +193,19 @@ func (s *disk) recover(ctx context.Context) (State, error) {
 	if err != nil {
 		return State{}, errors.Join(fmt.Errorf("rewrite the meta pages of the database file %s: %w", cellFileName, err), log.close())
 	}
-	db, err := openCellFile(s.dir, false)
+	db, pages, err := openForCheckpoints(s.dir)
 	if err != nil {
 		return State{}, errors.Join(err, log.close())
 	}
-	s.wal, s.db, s.dirty = log, db, r.set
+	s.wal, s.db, s.pages, s.dirty, s.cells = log, db, pages, r.set, newCellCount(st)
 	s.dirty.replaying = false // safe, because s.read has dropped the replayed changes that are already in the file
 	s.dirty.hlcBound = st.HLCBound
 	s.lastCommit = time.Now()
 	s.updateDataSize()
-	var cells int
-	for _, ks := range st.Keyspaces {
-		cells += len(ks.Cells)
+	for _, ks := range s.dirty.keyspaces {
+		s.cells.peak += len(ks.drops) // these cells still take space in the file
 	}
-	s.log.Debug("store loaded", "dir", s.dir, "cells", cells, "log_bytes", log.size(), "torn_tail", r.last.torn)
+	s.log.Debug("store loaded", "dir", s.dir, "cells", s.cells.total, "log_bytes", log.size(), "torn_tail", r.last.torn)
 
 	runCtx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // runs until Close
 	s.cancel = cancel
@@ -299,6 +310,7 @@ func (s *disk) Commit(ctx context.Context, b Batch) error {
 		return s.fail(fmt.Errorf("write log record to the write-ahead log: %w", err))
 	}
 	s.dirty.apply(&b)
+	s.cells.apply(&b)
 	s.stats.Commits++
 	s.stats.CommittedBytes += uint64(n)
 	s.lastCommit = time.Now()
@@ -386,7 +398,7 @@ func (s *disk) Stats() Stats {
 	return st
 }
 
-// Close implements Store. It interrupts a running checkpoint.
+// Close implements Store. It interrupts a running checkpoint or compaction.
 func (s *disk) Close() error {
 	s.mu.Lock()
 	if s.closed {

@@ -12,7 +12,8 @@
 //
 // There are two implementations of [Store], both tested by package storagetest. One is
 // in memory. The other is a write-ahead log of batches, fsynced on each commit, in
-// front of a bbolt file that a background checkpoint keeps up to date.
+// front of a bbolt file that a background checkpoint keeps up to date. Once half of
+// that file is free, the store replaces it with a compact copy.
 // docs/design/storage.md explains this design.
 //
 // A [Writer] implements group commit on top of a Store: it combines the small changes

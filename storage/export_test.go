@@ -3,6 +3,7 @@ package storage
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"os"
 	"path/filepath"
@@ -100,6 +101,11 @@ func DamageCellFile(t *testing.T, s Store, first, last int) {
 	}
 }
 
+// SetFreeSpace makes a store that is not loaded yet call free for the disk's free space.
+func SetFreeSpace(s Store, free func() int64) {
+	s.(*disk).space = func(string) (int64, int64) { return free(), 1 << 40 }
+}
+
 // Kick requests a checkpoint.
 func Kick(s Store) { wait.Notify(s.(*disk).kick) }
 
@@ -174,4 +180,27 @@ func TreePages(t *testing.T, dir, bucket string) (levels [][]uint64, pageSize in
 		}
 		levels = append(levels, below)
 	}
+}
+
+// StoredFormat returns the format version in the bbolt file of an idle store.
+func StoredFormat(t *testing.T, s Store) (version uint32) {
+	t.Helper()
+	err := s.(*disk).db.View(func(tx *bolt.Tx) error {
+		version = binary.LittleEndian.Uint32(tx.Bucket(bucketMeta).Get(keyFormat))
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return version
+}
+
+// LogBufferBytes returns the capacity of the buffer that an idle store retains for encoding
+// log records.
+func LogBufferBytes(s Store) int {
+	l := s.(*disk).wal
+	if l.enc != nil {
+		return cap(l.enc.Bytes())
+	}
+	return cap(l.buf)
 }

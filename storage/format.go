@@ -28,8 +28,10 @@ func (s *disk) raiseFormat(b *Batch) error {
 	if s.closed || s.failed != nil || s.db == nil {
 		return nil // the commit fails anyway
 	}
-	c := checkpoint{db: s.db}
 	s.mu.Unlock()
+	s.swapMu.Lock()
+	defer s.swapMu.Unlock()
+	c := checkpoint{db: s.db}
 	err := wrapDiskFull(c.tryUpdate(func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketMeta).Put(keyFormat, binary.LittleEndian.AppendUint32(nil, annotatedFormat))
 	}))

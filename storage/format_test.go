@@ -1,10 +1,7 @@
 package storage
 
 import (
-	"encoding/binary"
 	"testing"
-
-	bolt "go.etcd.io/bbolt"
 
 	"github.com/meshkv/meshkv/crdt"
 )
@@ -33,14 +30,8 @@ func TestFormatRisesWithFirstAnnotation(t *testing.T) {
 		if err := s.Commit(t.Context(), Batch{Keyspaces: []KeyspaceBatch{{Name: "ks", Put: []*crdt.Cell{step.put}}}}); err != nil {
 			t.Fatal(err)
 		}
-		err = s.(*disk).db.View(func(tx *bolt.Tx) error {
-			if got := binary.LittleEndian.Uint32(tx.Bucket(bucketMeta).Get(keyFormat)); got != step.want {
-				t.Errorf("step %d: format %d, want %d", i, got, step.want)
-			}
-			return nil
-		})
-		if err != nil {
-			t.Fatal(err)
+		if got := StoredFormat(t, s); got != step.want {
+			t.Errorf("step %d: format %d, want %d", i, got, step.want)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)

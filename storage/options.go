@@ -15,7 +15,9 @@ type Options struct {
 	// single batch may exceed it. Default: 1 GiB.
 	MaxLogBytes int64
 	// CheckpointIdle is the time without a commit after which a checkpoint runs
-	// regardless of the log's size. A negative value disables this. Default: 10 s.
+	// regardless of the log's size. At the same interval, the store checks whether
+	// deletions call for a checkpoint or a compaction. A negative value disables both.
+	// Default: 10 s.
 	CheckpointIdle time.Duration
 	// Files is the file system used for the log. Default: the operating system's.
 	Files Files

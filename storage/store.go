@@ -139,6 +139,7 @@ type Stats struct {
 	Checkpoints      uint64  // number of completed checkpoints
 	CheckpointSecs   float64 // total duration of checkpoints, including their pauses
 	CheckpointWrites uint64  // elements written or deleted by checkpoints
+	Compactions      uint64  // times that the bbolt file was replaced with a smaller copy
 	ThrottledCommits uint64  // commits that waited because the log had reached MaxLogBytes
 	RefusedCommits   uint64  // commits and checkpoint transactions that failed on a full disk
 }

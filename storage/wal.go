@@ -98,6 +98,7 @@ func (l *wal) startSegment() error {
 	}
 	failpoint.Hit("storage.segment.after-seal")
 	l.file = f
+	l.releaseBuffer() // an idle store starts a segment too, and must not retain the buffer of a burst
 	l.segments = append(l.segments, segment{path: path, first: l.next, size: segmentHeaderSize})
 	return nil
 }
@@ -138,14 +139,14 @@ func (l *wal) append(b *Batch) (int64, error) {
 	l.buf = l.enc.Bytes()
 	if len(l.buf) > maxRecordBytes {
 		n := len(l.buf)
-		l.buf = nil
+		l.releaseBuffer()
 		return 0, fmt.Errorf("%w: a batch of %d bytes is too large for one log record in the write-ahead log", ErrInvalid, n)
 	}
 	l.buf = finishRecord(l.buf, recordBatch, l.next)
 	n := int64(len(l.buf))
 	err := l.write(l.buf)
 	if cap(l.buf) > maxRetainedBuffer {
-		l.buf = nil
+		l.releaseBuffer()
 	}
 	if err != nil {
 		return 0, err
@@ -153,6 +154,9 @@ func (l *wal) append(b *Batch) (int64, error) {
 	l.next++
 	return n, nil
 }
+
+// releaseBuffer drops the encoding buffer, and the encoder that also refers to it.
+func (l *wal) releaseBuffer() { l.buf, l.enc = nil, nil }
 
 func (l *wal) write(record []byte) error {
 	if err := failpoint.Err("storage.log.before-write"); err != nil {

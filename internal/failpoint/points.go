@@ -34,6 +34,9 @@ var Points = []Point{
 	{Name: "storage.checkpoint.after-commit", Where: "a checkpoint transaction is on disk, and more may follow"},
 	{Name: "storage.checkpoint.before-remove", Where: "the checkpoint is complete, but an obsolete segment still exists"},
 	{Name: "storage.checkpoint.after-remove", Where: "the obsolete segments are deleted, but the directory is not synced"},
+	{Name: "storage.compaction.before-commit", Where: "the compact copy of the checkpoint (cell) file is incomplete"},
+	{Name: "storage.compaction.before-rename", Where: "the compact copy is complete but has its temporary name"},
+	{Name: "storage.compaction.after-rename", Where: "the compact copy has replaced the checkpoint (cell) file, but the directory is not synced"},
 
 	// Eventual keyspaces.
 	{Name: "keyspace.bound.before-persist", Where: "the hybrid logical clock is about to exceed its persisted upper bound"},

@@ -123,8 +123,11 @@ func (h *harness) crashAndCheck(ctx context.Context, p scenario) (violations []s
 	ctx, cancel := context.WithTimeout(ctx, scenarioTimeout)
 	defer cancel()
 	try, size := attemptTimeout, 20
-	if p.trigger == byLargeWrites {
+	switch p.trigger {
+	case byLargeWrites:
 		try, size = scenarioTimeout, largeValue
+	case byMassDeletion:
+		try = scenarioTimeout
 	}
 	stop := h.startLoad(ctx, size)
 	defer stop()
@@ -213,6 +216,8 @@ func (h *harness) kill(ctx context.Context, n *lab.Node, p scenario) (proof stri
 			}
 			provoke = call("POST", "/v1/keyspaces/"+scratch, `{"join":true}`)
 		}
+	case byMassDeletion:
+		provoke = func(ctx context.Context) error { return h.fillAndRemove(ctx, n) }
 	case byElection:
 		leaderNode, _, err := h.AwaitLeader(ctx, strongKeyspace, scenarioTimeout)
 		if err != nil {

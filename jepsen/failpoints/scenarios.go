@@ -6,16 +6,17 @@ package failpoints
 type trigger int
 
 const (
-	byWrites      trigger = iota // clients write small values
-	byLargeWrites                // clients write large values, which forces log rotation and checkpoints
-	atRestart                    // the node restarts with existing data
-	atFirstStart                 // the node starts for the first time
-	byLeaving                    // the node leaves a keyspace
-	byJoining                    // the node joins a keyspace
-	byRemoval                    // a keyspace is removed
-	byElection                   // the leader is killed, which forces an election
-	byStop                       // the node is the leader and receives SIGTERM
-	byLeaseExpiry                // a lease session expires
+	byWrites       trigger = iota // clients write small values
+	byLargeWrites                 // clients write large values, which forces log rotation and checkpoints
+	byMassDeletion                // most of the stored data is deleted, which forces a compaction
+	atRestart                     // the node restarts with existing data
+	atFirstStart                  // the node starts for the first time
+	byLeaving                     // the node leaves a keyspace
+	byJoining                     // the node joins a keyspace
+	byRemoval                     // a keyspace is removed
+	byElection                    // the leader is killed, which forces an election
+	byStop                        // the node is the leader and receives SIGTERM
+	byLeaseExpiry                 // a lease session expires
 )
 
 // A scenario describes how to crash a node at one failpoint.
@@ -59,6 +60,10 @@ var singleNodeScenarios = []scenario{
 	{"storage.segment.after-sync", byLargeWrites, 1, anyNode},
 	{"storage.segment.before-seal", byLargeWrites, 1, anyNode},
 	{"storage.segment.after-seal", byLargeWrites, 1, anyNode},
+
+	{"storage.compaction.before-commit", byMassDeletion, 2, anyNode},
+	{"storage.compaction.before-rename", byMassDeletion, 1, anyNode},
+	{"storage.compaction.after-rename", byMassDeletion, 1, anyNode},
 
 	{"storage.reopen.before-sync", atRestart, 1, anyNode},
 	{"node.incarnation.before-write", atRestart, 1, anyNode},
