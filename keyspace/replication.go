@@ -81,6 +81,7 @@ func (k *Keyspace) step(now time.Time, call func()) (more bool) {
 // about every 50 ms, skipping ticks before NextDue if desired.
 func (k *Keyspace) Tick(now time.Time) {
 	k.releaseAcked() // the member list may have changed
+	swept := false
 	k.drive(now, func() {
 		k.compact(now)
 		k.unchoke(now)
@@ -93,8 +94,12 @@ func (k *Keyspace) Tick(now time.Time) {
 			k.sweep(now)
 			k.remove(now, k.orphans())
 			k.settleSiblings(now)
+			swept = true
 		}
 	})
+	if swept {
+		k.feed.Trim(now)
+	}
 }
 
 // expire hides the cells that have expired, and garbage-collects those that expired

@@ -8,6 +8,7 @@
 //
 //	feed.go       Feed, the keyspace's API; cursors and events
 //	log.go        the bounded log of recent changes
+//	trim.go       releasing the old changes that no watch can use
 //	watch.go      a watch's position and its Next loop
 //	snapshot.go   the initial snapshot of a watch
 //	join.go       watches on a replica that is still in its initial sync

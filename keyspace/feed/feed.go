@@ -38,6 +38,10 @@ type Feed struct {
 	watches atomic.Int64
 
 	log changeLog // modified only with owner held
+
+	// The fields below are protected by owner.
+	cursors cursorRange
+	aged    uint64 // number of the newest change that Trim has processed
 }
 
 // New returns an empty Feed. owner is the keyspace's mutex.
@@ -116,6 +120,7 @@ func (f *Feed) WatchJoining(prefix string, o *client.WatchOptions, join Join) (c
 		}
 	}
 	w.ready = w.seen
+	f.cursors.open(w.next-1, f.Oldest())
 	if w.join = join; join.Done != nil && (!join.HoldSynced || w.phase == phaseChanges) {
 		w.staleSince.Store(new(time.Now()))
 	}

@@ -203,6 +203,7 @@ func (w *watch) Close() error {
 	w.feed.owner.Lock()
 	defer w.feed.owner.Unlock()
 	w.feed.hub.unregister(w)
+	w.feed.cursors.close(w.feed.Last())
 	return nil
 }
 
