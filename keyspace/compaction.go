@@ -6,22 +6,39 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 )
 
+// compactAfter is the age at which a value is compacted. The delay keeps keys that are
+// written often from being copied again and again.
+const compactAfter = 10 * time.Second
+
+// The numbers of cells that one tick compacts, chosen to take a millisecond or two. A
+// pass over a million new cells takes about 25 s.
 const (
-	// compactAfter is the age at which a value is compacted. The delay keeps keys that
-	// are written often from being copied again and again.
-	compactAfter = 10 * time.Second
-	// compactCells is the number of cells that one tick compacts. A step takes about a
-	// millisecond, and a pass over a million new cells takes 25 s.
-	compactCells = 2048
+	compactIndexCells = 2048
+	compactTreeCells  = 32 << 10
 )
 
-// compact advances the compaction of the index; see [cells.Index.Compact]. A pass starts
-// with each sweep, and continues on every tick until it is complete.
+// A compactionPhase is the part of a compaction pass that is in progress.
+type compactionPhase uint8
+
+const (
+	notCompacting compactionPhase = iota
+	compactingIndex
+	compactingMerkleTree
+)
+
+// compact performs one step of the compaction of the index and the Merkle tree. A pass
+// starts with each sweep, and continues on every tick until it is complete.
 //
 // The caller must hold k.mu. All changes must have been published, because
 // publishChanges recognizes the added cells in the index by their addresses.
 func (k *Keyspace) compact(now time.Time) {
-	if k.compacting || !now.Before(k.sweepAt) {
-		k.compacting = !k.index.Compact(crdt.HLCAt(now.Add(-compactAfter).UnixMilli()), compactCells, k.rep.Relocate)
+	if k.compaction == notCompacting && !now.Before(k.sweepAt) {
+		k.compaction = compactingIndex
+	}
+	if k.compaction == compactingIndex && k.index.Compact(crdt.HLCAt(now.Add(-compactAfter).UnixMilli()), compactIndexCells, k.rep.Relocate) {
+		k.compaction = compactingMerkleTree
+	}
+	if k.compaction == compactingMerkleTree && k.rep.Compact(compactTreeCells) {
+		k.compaction = notCompacting
 	}
 }

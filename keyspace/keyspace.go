@@ -154,7 +154,7 @@ type Keyspace struct {
 	lastSummary  *crdt.Cell                   // the last synthetic cell that represented a set, map or other multi-cell key in the feed; see summaryOf
 	changed      chan struct{}                // closed at the next change; nil if no goroutine is waiting
 	sweepAt      time.Time
-	compacting   bool           // a compaction pass is in progress
+	compaction   compactionPhase
 	ticket       storage.Ticket // the store's ticket for the newest change
 	diskFailed   bool           // a change could not be persisted and never will be
 	synced       bool           // the replica has matched a peer's at least once

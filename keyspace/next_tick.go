@@ -16,7 +16,7 @@ func (k *Keyspace) NextDue(now time.Time) time.Time {
 		return now
 	case k.acks.len() > 0: // poll: membership can change without a call
 		return now
-	case k.compacting:
+	case k.compaction != notCompacting:
 		return now
 	}
 	due := k.sweepAt

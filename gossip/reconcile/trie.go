@@ -11,8 +11,8 @@ const (
 // the hash of their key, and keeps the [Sum] of every subtree. A leaf splits above 64
 // items and an inner node collapses below 32, so two tries with the same cells may
 // differ in shape, but never in their sums. The trie uses 24 to 36 bytes per cell,
-// and 9 bytes less for a cell in a block (see [Trie.Relocate]). Usage is highest when
-// leaves have just split.
+// and less after [Trie.Relocate] and [Trie.Compact]. Usage is highest when leaves have
+// just split.
 //
 // A Trie is not safe for concurrent use, but its snapshots may be read while the Trie
 // is being modified.
@@ -27,6 +27,9 @@ type Trie struct {
 	root   node
 	cells  slab
 	warmed uint64 // sink that keeps the compiler from removing the loads in Warm
+
+	scattered bool // a leaf may have gained spare capacity since the last pass of Compact began
+	compacted int  // number of subtrees that the current pass of Compact has visited
 }
 
 // A node is an inner node if kids is not nil, and a leaf otherwise.
@@ -99,8 +102,14 @@ func (t *Trie) copyShared(n *node) {
 		c := *n.kids
 		n.kids = &c
 	} else {
-		n.items = append(make([]item, 0, capacityFor(len(n.items)+1)), n.items...)
+		t.growLeaf(n)
 	}
+}
+
+// growLeaf moves the items of n to a new array with room for at least one more.
+func (t *Trie) growLeaf(n *node) {
+	n.items = append(make([]item, 0, capacityFor(len(n.items)+1)), n.items...)
+	t.scattered = true
 }
 
 // capacityFor returns the slice capacity for a leaf with n items. It rounds up to a
@@ -130,7 +139,7 @@ func (t *Trie) Insert(c *crdt.Cell) {
 	t.own(n)
 	n.hash += hash
 	if len(n.items) == cap(n.items) {
-		n.items = append(make([]item, 0, capacityFor(len(n.items)+1)), n.items...)
+		t.growLeaf(n)
 	}
 	n.items = append(n.items, newItem(hash, t.cells.put(t.epoch, c)))
 	if len(n.items) > splitAbove && depth < maxDepth {
@@ -219,6 +228,7 @@ func (t *Trie) Remove(c *crdt.Cell) bool {
 		n = &n.kids.nodes[nibble(pos, depth)]
 	}
 	t.cells.drop(t.epoch, r)
+	t.scattered = true
 	last := len(n.items) - 1
 	if last == 0 {
 		*n = node{}
@@ -228,9 +238,6 @@ func (t *Trie) Remove(c *crdt.Cell) bool {
 	n.hash -= hash
 	n.items[i] = n.items[last]
 	n.items = n.items[:last]
-	if last < cap(n.items)/4 {
-		n.items = append(make([]item, 0, capacityFor(last)), n.items...)
-	}
 	return true
 }
 

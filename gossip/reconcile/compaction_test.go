@@ -93,3 +93,59 @@ func TestRelocate(t *testing.T) {
 		t.Errorf("got %d block numbers and %d chunk numbers, want them to be reused", len(trie.cells.blocks), len(trie.cells.chunks))
 	}
 }
+
+// Compact changes neither a trie nor its snapshots, even if writes are interleaved with
+// its steps, and it leaves little spare capacity.
+func TestCompact(t *testing.T) {
+	rng := rand.New(rand.NewPCG(tier.Seed(t), 1))
+	trie, cells := filledTrie(30_000)
+	seq := uint64(0)
+	write := func() {
+		for range 50 {
+			seq++
+			i, c := rng.IntN(len(cells)), cellAt(fmt.Sprint("new", seq), 2, seq)
+			if !trie.Remove(cells[i]) {
+				t.Fatalf("%s is missing", cells[i].Key)
+			}
+			trie.Insert(c)
+			cells[i] = c
+		}
+	}
+	check := func(trie *Trie, want []*crdt.Cell) {
+		t.Helper()
+		s := trie.Scrub()
+		s.Step(1<<20, func(*crdt.Cell) bool { return true })
+		if s.Wrong() != 0 || trie.Len() != len(want) || slices.ContainsFunc(want, func(c *crdt.Cell) bool { return !trie.Has(c) }) {
+			t.Fatalf("got %d cells with %d errors, want exactly the %d live cells", trie.Len(), s.Wrong(), len(want))
+		}
+	}
+	for range 3 {
+		write()
+		snapshot, then := trie.Snapshot(), slices.Clone(cells)
+		steps := 1
+		for ; !trie.Compact(1000); steps++ {
+			write()
+		}
+		if steps < 20 {
+			t.Errorf("the pass took %d steps of 1,000 cells", steps)
+		}
+		check(snapshot, then)
+		check(trie, cells)
+	}
+	for !trie.Compact(1000) {
+	}
+	var capacity func(n *node) int
+	capacity = func(n *node) int {
+		sum := cap(n.items)
+		for i := 0; n.kids != nil && i < fanout; i++ {
+			sum += capacity(&n.kids.nodes[i])
+		}
+		return sum
+	}
+	if got := capacity(&trie.root); got > len(cells)*16/15 {
+		t.Errorf("got a capacity of %d for %d cells, want at most 1/16 to be spare", got, len(cells))
+	}
+	if !trie.Compact(1) {
+		t.Error("a pass started although the trie has not changed")
+	}
+}
