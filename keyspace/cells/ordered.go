@@ -10,10 +10,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 )
 
-const (
-	leafCells = 64 // maximum number of refs in a leaf
-	leafStep  = 8  // leaves grow by this many refs; doubling would waste half of the memory
-)
+const leafCells = 64 // maximum number of refs in a leaf
 
 // An ordered is the index that sorts keys. It keeps one cell reference (ref) per key,
 // in key order, in the leaves of a B-tree. Overwriting a key does not touch this index.
@@ -41,16 +38,27 @@ type ordered struct {
 // To avoid loading whole keys during a search, hints[i] holds four bytes of the key of
 // refs[i], starting at offset skip. All keys in the leaf share their first skip bytes,
 // so the hints are sorted like the keys.
+//
+// A leaf is a single allocation of a fixed size. Growing refs as needed would save few
+// bytes, and would fragment the heap.
 type orderedLeaf struct {
 	fence string
-	refs  []ref // sorted by key
+	refs  []ref // sorted by key; a prefix of buf
 	skip  int   // length of the keys' common prefix; at most len(fence)
 	hints [leafCells]uint32
+	buf   [leafCells]ref
+}
+
+// newLeaf returns a leaf with a copy of refs. Its hints are not set.
+func newLeaf(fence string, refs []ref) *orderedLeaf {
+	l := &orderedLeaf{fence: fence}
+	l.refs = append(l.buf[:0], refs...)
+	return l
 }
 
 func newOrdered(cells *slab) *ordered {
 	o := &ordered{cells: cells, fences: btree.NewMap[string, *orderedLeaf](32)}
-	o.fences.Set("", &orderedLeaf{})
+	o.fences.Set("", newLeaf("", nil))
 	return o
 }
 
@@ -118,9 +126,6 @@ func (o *ordered) rebuildHints(l *orderedLeaf, was []uint32, skip int) {
 // insert inserts r, the ref of the new key, at position i of l.
 func (o *ordered) insert(l *orderedLeaf, i int, key string, r ref) {
 	n := len(l.refs)
-	if n == cap(l.refs) {
-		l.refs = append(make([]ref, 0, n+leafStep), l.refs...)
-	}
 	l.refs = slices.Insert(l.refs, i, r)
 	if !l.hasPrefix(key) {
 		o.rebuildHints(l, nil, 0)
@@ -158,13 +163,8 @@ func (o *ordered) split(l *orderedLeaf, i int) (right *orderedLeaf, at int) {
 		at = i - 1
 	}
 	low, high := l.refs[:at], l.refs[at:]
-	right = &orderedLeaf{fence: fenceBetween(o.key(low[at-1]), o.key(high[0]))}
-	right.refs = append(make([]ref, 0, len(high)+leafStep), high...)
-	if at > leafCells/2 {
-		l.refs = low
-	} else {
-		l.refs = append(make([]ref, 0, at+leafStep), low...)
-	}
+	right = newLeaf(fenceBetween(o.key(low[at-1]), o.key(high[0])), high)
+	l.refs = low
 	was, skip := l.hints, l.skip
 	o.rebuildHints(l, was[:at], skip)
 	o.rebuildHints(right, was[at:], skip)
@@ -202,15 +202,11 @@ func (o *ordered) Delete(key string) {
 	}
 }
 
-// shrink merges the sparse leaf l with a sparse neighbor. If there is none, it releases
-// l's excess capacity.
+// shrink merges the sparse leaf l with a sparse neighbor, if it has one.
 func (o *ordered) shrink(l *orderedLeaf) {
 	type iter = btree.MapIter[string, *orderedLeaf]
-	if o.merge(o.neighbor(l, (*iter).Prev), l) || o.merge(l, o.neighbor(l, (*iter).Next)) {
-		return
-	}
-	if n := len(l.refs); cap(l.refs) > 2*n+leafStep {
-		l.refs = append(make([]ref, 0, n+leafStep), l.refs...)
+	if !o.merge(o.neighbor(l, (*iter).Prev), l) {
+		o.merge(l, o.neighbor(l, (*iter).Next))
 	}
 }
 
@@ -220,7 +216,7 @@ func (o *ordered) merge(low, high *orderedLeaf) bool {
 	if low == nil || high == nil || len(low.refs)+len(high.refs) > leafCells/2 {
 		return false
 	}
-	low.refs = append(append(make([]ref, 0, leafCells/2), low.refs...), high.refs...)
+	low.refs = append(low.refs, high.refs...)
 	o.rebuildHints(low, nil, 0)
 	o.fences.Delete(high.fence)
 	return true

@@ -41,7 +41,7 @@ func TestOrderedEqualsSortedMap(t *testing.T) {
 		}
 		cells := 0
 		x.fences.Scan(func(fence string, l *orderedLeaf) bool {
-			if fence != "" && len(l.refs) == 0 || len(l.refs) > leafCells || cap(l.refs) > 2*len(l.refs)+leafCells {
+			if fence != "" && len(l.refs) == 0 || len(l.refs) > leafCells || &l.refs[:1][0] != &l.buf[0] {
 				t.Fatalf("leaf %q of %d cells, room for %d", fence, len(l.refs), cap(l.refs))
 			}
 			for i, r := range l.refs {
