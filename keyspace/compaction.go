@@ -11,7 +11,7 @@ import (
 const compactAfter = 10 * time.Second
 
 // The numbers of cells that one tick compacts, chosen to take a millisecond or two. A
-// pass over a million new cells takes about 25 s.
+// pass over a million new cells takes about 30 s.
 const (
 	compactIndexCells = 2048
 	compactTreeCells  = 32 << 10

@@ -24,6 +24,9 @@ func (t *Trie) Relocate(from, to *cellblock.Block) {
 			t.cells.drop(t.epoch, unused)
 		}
 	}
+	if !slices.Contains(t.cells.blocks, from) {
+		return
+	}
 	// A live cell leaves its block if, for example, its key gets a sibling. That one
 	// cell must not keep the whole block in memory.
 	for i := range from.Len() {

@@ -9,8 +9,12 @@ import (
 // and its block is rebuilt, only if at least one in this many of its cells has changed.
 const maxCopiesPerChange = 8
 
+// visitCost is the approximate cost of examining a chunk, in copies of a cell. Copying is
+// dominated by the caller's work for each moved cell.
+const visitCost = slabCells / 8
+
 // Compact performs one step of a pass that reduces the index's memory use, and reports
-// whether the pass is complete. The next call then starts a new pass. A step examines
+// whether the pass is complete. The next call then starts a new pass. A step copies
 // about the given number of cells.
 //
 // The pass copies the small, permanent registers that were written before the given
@@ -40,16 +44,15 @@ func (x *Index) Compact(before crdt.HLC, cells int, moved func(from, to *cellblo
 		}
 		n := x.compacted
 		if changes := int(x.cells.changes[n]); changes > 0 && changes*maxCopiesPerChange >= x.cells.refs.Used(n) {
-			x.compactChunk(n, before, moved)
-			cells -= slabCells
+			cells -= visitCost + x.compactChunk(n, before, moved)
 		}
 	}
 	return false
 }
 
 // compactChunk replaces chunk n of the slab with a compacted chunk, unless too few of
-// its cells would change.
-func (x *Index) compactChunk(n int, before crdt.HLC, moved func(from, to *cellblock.Block)) {
+// its cells would change. It returns the number of cells that it copied.
+func (x *Index) compactChunk(n int, before crdt.HLC, moved func(from, to *cellblock.Block)) (copied int) {
 	s, first := x.cells, ref(n*slabCells)
 	old, next := s.chunk(n).Load(), new(slabChunk)
 	var kept, added, recent int // cells that stay in the block, enter it now, and may enter it later
@@ -69,7 +72,7 @@ func (x *Index) compactChunk(n int, before crdt.HLC, moved func(from, to *cellbl
 	}
 	if changed := added + old.block.Len() - kept; changed == 0 || changed*maxCopiesPerChange < kept {
 		s.changes[n] = uint16(changed + recent)
-		return
+		return 0
 	}
 	var buf [slabCells]crdt.Cell
 	cells := buf[:0]
@@ -88,4 +91,5 @@ func (x *Index) compactChunk(n int, before crdt.HLC, moved func(from, to *cellbl
 	s.chunk(n).Store(next)
 	s.changes[n] = uint16(recent)
 	moved(&old.block, &next.block)
+	return len(cells)
 }
