@@ -3,6 +3,7 @@ package testnet
 import (
 	"bytes"
 	"io"
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -14,6 +15,11 @@ import (
 // BufferSize is how many unread bytes one direction of a stream holds before
 // writes block.
 const BufferSize = 256 << 10
+
+const (
+	segmentSize = 1448                   // TCP payload of an Ethernet frame
+	minRTO      = 200 * time.Millisecond // what Linux adds to the round-trip time before it retransmits
+)
 
 // A pipe is one direction of a stream. The network's mutex protects its fields.
 type pipe struct {
@@ -46,6 +52,17 @@ func (p *pipe) delivers(size int) bool { return !p.severed && p.flow.from.networ
 
 // arrival returns when data that is sent now arrives.
 func (p *pipe) arrival() time.Time { return time.Now().Add(p.flow.from.network.delay.get(p.flow)) }
+
+// retransmissionDelay decides whether a write of size bytes loses a segment, and
+// returns the resulting delay.
+func (p *pipe) retransmissionDelay(size int) time.Duration {
+	n := p.flow.from.network
+	loss := n.streamLoss.get(p.flow)
+	if loss == 0 || n.rand.Float64() < math.Pow(1-loss, math.Ceil(float64(size)/segmentSize)) {
+		return 0
+	}
+	return 2*n.delay.get(p.flow) + minRTO
+}
 
 func (p *pipe) read(b []byte) (int, error) {
 	for {
@@ -105,7 +122,7 @@ func (p *pipe) write(b []byte) (n int, err error) {
 			waitUntil(p.changed, p.writeDeadline)
 		default:
 			data := bytes.Clone(b[n:min(n+free, len(b))])
-			p.segments = append(p.segments, segment{data, p.arrival()})
+			p.segments = append(p.segments, segment{data, p.arrival().Add(p.retransmissionDelay(len(data)))})
 			p.buffered += len(data)
 			n += len(data)
 			p.changed.Broadcast()

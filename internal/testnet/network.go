@@ -20,11 +20,12 @@ type Network struct {
 	rand    *rand.Rand
 	changed chan struct{} // closed and replaced when a fault changes
 
-	group   map[string]int // side of the partition by host name; 0 if not listed
-	blocked rules[bool]
-	delay   rules[time.Duration]
-	loss    rules[float64]
-	mtu     rules[int]
+	group      map[string]int // side of the partition by host name; 0 if not listed
+	blocked    rules[bool]
+	delay      rules[time.Duration]
+	loss       rules[float64]
+	streamLoss rules[float64]
+	mtu        rules[int]
 }
 
 // New returns a network without hosts, faults or delay. The seed drives packet
@@ -100,8 +101,14 @@ func (n *Network) Unblock(r Route) { n.change(func() { n.blocked.set(r, false) }
 // SetDelay sets the one-way delay of r for data that is sent from now on.
 func (n *Network) SetDelay(r Route, d time.Duration) { n.change(func() { n.delay.set(r, d) }) }
 
-// SetLoss drops each packet of r with probability p. Streams lose nothing.
+// SetLoss drops each packet of r with probability p. It does not affect streams.
 func (n *Network) SetLoss(r Route, p float64) { n.change(func() { n.loss.set(r, p) }) }
+
+// SetStreamLoss makes the streams of r lose each segment of 1,448 bytes with
+// probability p. The write that contains the segment arrives late by one
+// retransmission timeout, which is the round-trip time plus 200 ms as on Linux,
+// and holds up the later writes. There is no congestion control.
+func (n *Network) SetStreamLoss(r Route, p float64) { n.change(func() { n.streamLoss.set(r, p) }) }
 
 // SetMTU makes r a black hole for anything larger than size bytes: such a packet
 // is dropped, and such a write stalls its stream until the limit is lifted. Zero
@@ -110,7 +117,7 @@ func (n *Network) SetMTU(r Route, size int) { n.change(func() { n.mtu.set(r, siz
 
 // Heal removes the partition and all blocks, loss and MTU limits. Delays remain.
 func (n *Network) Heal() {
-	n.change(func() { n.group, n.blocked, n.loss, n.mtu = nil, nil, nil, nil })
+	n.change(func() { n.group, n.blocked, n.loss, n.streamLoss, n.mtu = nil, nil, nil, nil, nil })
 }
 
 // Sever permanently silences both directions of the open connections that dialer

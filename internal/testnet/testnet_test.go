@@ -273,3 +273,20 @@ func TestLoopbackIgnoresFaults(t *testing.T) {
 		}
 	})
 }
+
+// A lost segment delays its write by a retransmission timeout, and holds up later writes.
+func TestStreamLoss(t *testing.T) {
+	run(t, func(t *testing.T, l *link) {
+		l.SetDelay(testnet.Route{}, 10*time.Millisecond)
+		start := time.Now()
+		l.SetStreamLoss(testnet.Route{}, 1)
+		l.dialed.Write([]byte("a"))
+		l.Heal()
+		l.dialed.Write([]byte("b"))
+		got := make([]byte, 2)
+		_, err := io.ReadFull(l.accepted, got)
+		if took, want := time.Since(start), (10+20+200)*time.Millisecond; err != nil || string(got) != "ab" || took != want {
+			t.Errorf("read %q, %v after %v; want \"ab\" after %v", got, err, took, want)
+		}
+	})
+}
