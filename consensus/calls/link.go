@@ -142,6 +142,7 @@ func (l *link) connect(ctx context.Context, dial func(ctx context.Context) (net.
 		return nil, fmt.Errorf("dial: %w", err)
 	}
 	stop := context.AfterFunc(dialing, func() { _ = conn.Close() })
+	start := time.Now()
 	if err := handshake(conn, true, l.opt.ClusterID(), l.opt.DialTimeout); err != nil {
 		_ = conn.Close()
 		return nil, fmt.Errorf("handshake: %w", err)
@@ -149,6 +150,9 @@ func (l *link) connect(ctx context.Context, dial func(ctx context.Context) (net.
 	if !stop() {
 		return nil, fmt.Errorf("handshake: %w", context.Cause(dialing))
 	}
+	// The handshake took one round trip. A ping can take several, behind a large request
+	// or a lost packet.
+	l.silence += min(4*time.Since(start), 3*l.opt.Silence)
 	return conn, nil
 }
 

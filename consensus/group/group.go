@@ -24,6 +24,7 @@ type Group struct {
 	progress  *progress
 	applier   *applier
 	reads     *reader
+	roundTrip roundTripCache
 	snapshots *snapshotStore
 
 	opened      time.Time           // when Open started Raft

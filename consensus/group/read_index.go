@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/meshkv/meshkv/internal/wait"
 )
 
 const (
@@ -18,6 +20,9 @@ const (
 	maxQueuedReads = 1024
 	// confirmTimeout limits the duration of one ReadIndex round.
 	confirmTimeout = time.Second
+	// roundSpacing is the least time between the starts of overlapping rounds. Together
+	// with confirmTimeout, it bounds their number.
+	roundSpacing = 5 * time.Millisecond
 )
 
 // ReadIndex waits until the local FSM has applied everything that was committed before
@@ -69,7 +74,9 @@ type readRequest struct {
 	done  chan struct{}
 }
 
-// A reader runs ReadIndex rounds, one at a time, in its own goroutine.
+// A reader runs ReadIndex rounds, one at a time, in its own goroutine. If the quorum is far
+// away (see WideArea), the rounds overlap instead, so that a read costs one round trip and
+// does not also wait for the previous round.
 type reader struct {
 	g        *Group
 	queue    chan *readRequest
@@ -78,7 +85,7 @@ type reader struct {
 	committedTerm  atomic.Uint64 // latest term in which this leader is known to have committed an entry
 	appliedThrough atomic.Uint64 // all commands up to this index are applied, as last verified by waitApplied
 	probes         sync.Map      // voter ID → *voterProbe
-	turn           int           // rotates which voter is probed first
+	turn           atomic.Uint32 // rotates which voter is probed first
 
 	fastMu      sync.Mutex // held by tryFastRound; protects the fields below
 	fastVoter   int        // selects the voter that tryFastRound probes
@@ -109,11 +116,27 @@ func (r *reader) run() {
 		for len(batch) < maxQueuedReads && len(r.queue) > 0 {
 			batch = append(batch, <-r.queue)
 		}
-		index, err := r.round()
-		for _, b := range batch {
-			b.index, b.err = index, err
-			close(b.done)
+		if !r.overlaps() {
+			r.serve(batch)
+			continue
 		}
+		reads := slices.Clone(batch)
+		r.g.work.Go(func() { r.serve(reads) })
+		if wait.Sleep(r.g.ctx, roundSpacing) != nil {
+			return
+		}
+	}
+}
+
+// overlaps reports whether rounds may overlap.
+func (r *reader) overlaps() bool { return r.g.QuorumRoundTrip() >= WideArea }
+
+// serve runs one round for the reads, which must have started before the call.
+func (r *reader) serve(reads []*readRequest) {
+	index, err := r.round()
+	for _, b := range reads {
+		b.index, b.err = index, err
+		close(b.done)
 	}
 }
 
@@ -123,7 +146,7 @@ func (r *reader) run() {
 // would take. If ok is false, the caller must queue the read for the reader goroutine.
 func (r *reader) tryFastRound() (index uint64, ok bool) {
 	term, leads := r.g.leaderTerm()
-	if !leads || r.committedTerm.Load() != term || r.g.cfg.Heartbeats == nil || len(r.queue) > 0 || !r.fastMu.TryLock() {
+	if !leads || r.committedTerm.Load() != term || r.g.cfg.Heartbeats == nil || len(r.queue) > 0 || r.overlaps() || !r.fastMu.TryLock() {
 		return 0, false
 	}
 	defer r.fastMu.Unlock()
@@ -227,11 +250,18 @@ func (r *reader) confirm(ctx context.Context, term uint64) error {
 	}
 	answers, roundDone := make(chan bool, len(others)), make(chan struct{})
 	defer close(roundDone)
+	overlaps := r.overlaps()
 	ask := func(some []Server) {
 		for _, v := range some {
 			// Calling Go cannot race with the Wait in Close: the current goroutine
 			// belongs to the same WaitGroup, so the counter is above zero.
-			r.g.work.Go(func() { r.probe(v, term, answers, roundDone) })
+			r.g.work.Go(func() {
+				if overlaps {
+					r.probe(v, term, answers)
+				} else {
+					r.probeInTurn(v, term, answers, roundDone)
+				}
+			})
 		}
 	}
 	// Send heartbeats to only as many voters as a quorum needs, because the main cost
@@ -239,6 +269,9 @@ func (r *reader) confirm(ctx context.Context, term uint64) error {
 	// responsive ones are preferred. If a response is slow, ask the remaining voters
 	// too.
 	first := min(need, len(others))
+	if overlaps { // every response is slow
+		first = len(others)
+	}
 	ask(others[:first])
 	slow := time.NewTimer(hedgeDelay)
 	defer slow.Stop()
@@ -273,8 +306,7 @@ const (
 
 // probeOrder returns the other voters in the order in which they should be probed.
 func (r *reader) probeOrder(voters []Server) []Server {
-	r.turn++
-	at := r.turn % max(len(voters), 1)
+	at := r.turn.Add(1) % uint32(max(len(voters), 1))
 	others := slices.DeleteFunc(slices.Concat(voters[at:], voters[:at]), func(v Server) bool { return v.ID == r.g.cfg.ID })
 	silent := func(v Server) int {
 		if r.probeOf(v).unresponsive.Load() {
@@ -294,11 +326,9 @@ func (r *reader) probeOf(v Server) *voterProbe {
 	return a.(*voterProbe)
 }
 
-// probe sends a heartbeat to a voter, and sends the result on the channel answers: true
-// if the voter's term is no higher than the given term. It sends no result if the voter
-// is unreachable. Before the heartbeat, probe waits up to probeWait for the previous
-// probe to that voter, and gives up if the round ends in the meantime.
-func (r *reader) probe(to Server, term uint64, answers chan<- bool, roundDone <-chan struct{}) {
+// probeInTurn is like probe, but first waits up to probeWait for the previous probe to the
+// voter, and gives up if the round ends in the meantime.
+func (r *reader) probeInTurn(to Server, term uint64, answers chan<- bool, roundDone <-chan struct{}) {
 	a := r.probeOf(to)
 	select {
 	case a.inFlight <- struct{}{}:
@@ -307,6 +337,14 @@ func (r *reader) probe(to Server, term uint64, answers chan<- bool, roundDone <-
 	case <-roundDone:
 		return
 	}
+	r.probe(to, term, answers)
+}
+
+// probe sends a heartbeat to a voter, and sends the result on the channel answers: true
+// if the voter's term is no higher than the given term. It sends no result if the voter
+// is unreachable.
+func (r *reader) probe(to Server, term uint64, answers chan<- bool) {
+	a := r.probeOf(to)
 	a.unresponsive.Store(true) // prefer other voters until this one responds
 	req := r.g.appendRequest(term)
 	var resp raft.AppendEntriesResponse

@@ -79,10 +79,14 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 		return nil
 	}
 	t.progress.beats.Add(1)
+	start := time.Now()
 	err := t.Member.AppendEntries(id, to, req, resp)
 	if err != nil {
 		t.progress.markUnreachable(id, req.Term)
 		return err
+	}
+	if t.heartbeats != nil {
+		t.heartbeats.ObserveRoundTrip(string(to), time.Since(start))
 	}
 	t.progress.markReachable(id)
 	return nil
@@ -176,7 +180,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 		return nil, err
 	}
 	p := inner.(*raftnet.Pipeline)
-	return &pipeline{p, id, t, t.forwardHeartbeatAcks(p, id, to)}, nil
+	return &pipeline{p, id, to, t, t.forwardHeartbeatAcks(p, id, to)}, nil
 }
 
 // appendRequest returns an AppendEntries request from this replica as the leader of
@@ -194,6 +198,7 @@ func (g *Group) appendRequest(term uint64) raft.AppendEntriesRequest {
 type pipeline struct {
 	*raftnet.Pipeline
 	to       raft.ServerID
+	addr     raft.ServerAddress
 	t        *transport
 	stopAcks func() // stops the delivery of heartbeat responses
 }
@@ -215,5 +220,6 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 		return nil, nil
 	}
 	p.t.progress.sent.Add(1)
+	p.SetRoundTrip(p.t.roundTrip(string(p.addr)))
 	return p.Pipeline.AppendEntries(req, resp)
 }

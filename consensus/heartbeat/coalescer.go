@@ -32,8 +32,8 @@ const (
 	// window is the interval between two messages to a node. It must be much shorter
 	// than the election timeout.
 	window = 150 * time.Millisecond
-	// timeout limits one call. If a call times out, each group sends its heartbeats
-	// over its own transport.
+	// timeout limits one call to a nearby node; see path.callTimeout for distant ones. If
+	// a call times out, each group sends its heartbeats over its own transport.
 	//
 	// This fallback must start before the leader steps down, which it does after 500 ms
 	// without contact with a quorum. So this timeout, the interval between messages
@@ -58,7 +58,8 @@ type Coalescer struct {
 
 	mu      sync.Mutex // protects the fields below and all repeatingBeats
 	lines   map[string]*Line
-	looping bool // sendLoop is running, which it does while any heartbeat repeats
+	paths   map[string]*path // by node
+	looping bool             // sendLoop is running, which it does while any heartbeat repeats
 }
 
 // A repeatingBeat is a heartbeat that is included in every message to its node.
@@ -87,7 +88,7 @@ type reply struct {
 
 // New returns a Coalescer that sends its messages with call.
 func New(call Caller) *Coalescer {
-	c := &Coalescer{call: call, lines: make(map[string]*Line)}
+	c := &Coalescer{call: call, lines: make(map[string]*Line), paths: make(map[string]*path)}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }
@@ -213,9 +214,14 @@ func (l *Line) Close() {
 // message interval plus one call timeout after the last consumed answer. Only one Send
 // per node may wait at a time.
 //
+// From a failed call to node until the next successful one, Send returns ErrUnanswered
+// without waiting, and the periodic messages only probe the node. Otherwise every
+// heartbeat would spend a timeout here and a round trip on the group's own transport, and
+// on a wide-area link their sum exceeds the leader's lease.
+//
 // The error matches ErrUnanswered or ErrClosed, or comes from the Caller. After an
-// error the heartbeat no longer repeats, but it may have been received. Send takes no
-// context because Raft's transport has none; Close interrupts it.
+// error the heartbeat may still have been received. Send takes no context because Raft's
+// transport has none; Close interrupts it.
 func (l *Line) Send(node string, b Beat) (Answer, error) {
 	w := make(chan reply, 1)
 	if err := l.coalescer.register(node, l, b, w); err != nil {
@@ -253,12 +259,13 @@ func (l *Line) Ask(node string, b Beat, maxWait time.Duration) (Answer, error) {
 	if err == nil {
 		c.work.Add(1)
 	}
+	maxWait = min(maxWait, c.path(node).callTimeout())
 	c.mu.Unlock()
 	if err != nil {
 		return Answer{}, err
 	}
 	defer c.work.Done()
-	answers, err := c.send(node, []groupBeat{{l.name, b}}, min(maxWait, timeout))
+	answers, err := c.send(node, []groupBeat{{l.name, b}}, maxWait)
 	switch {
 	case err != nil:
 		return Answer{}, err
@@ -300,6 +307,9 @@ func (c *Coalescer) register(node string, l *Line, b Beat, w chan reply) error {
 		l.repeating[node] = s
 	}
 	s.waiter, s.lastSend, s.unawaited = w, time.Now(), 0
+	if c.path(node).failing {
+		s.complete(Answer{}, ErrUnanswered)
+	}
 	if !c.looping {
 		c.looping = true
 		c.work.Go(c.sendLoop)
@@ -316,8 +326,9 @@ func (s *repeatingBeat) drop(node string) {
 
 // A batch holds the heartbeats that one message carries to one node.
 type batch struct {
-	node  string
-	beats []*repeatingBeat // at most maxBeats
+	node    string
+	beats   []*repeatingBeat // at most maxBeats
+	timeout time.Duration
 }
 
 // sendLoop sends the repeating heartbeats to all nodes concurrently, once per window,
@@ -375,7 +386,7 @@ func (c *Coalescer) collect() (batches []batch, more bool) {
 	}
 	for node, all := range due {
 		for part := range slices.Chunk(all, maxBeats) {
-			batches = append(batches, batch{node, part})
+			batches = append(batches, batch{node, part, c.path(node).callTimeout()})
 		}
 	}
 	c.looping = len(batches) > 0
@@ -390,9 +401,14 @@ func (c *Coalescer) sendBatch(b batch) {
 	for i, s := range b.beats {
 		beats[i] = s.groupBeat
 	}
-	answers, err := c.send(b.node, beats, timeout)
+	answers, err := c.send(b.node, beats, b.timeout)
+	took := time.Since(start)
 	var intercepted []interception
 	c.mu.Lock()
+	p := c.path(b.node)
+	if p.failing = err != nil; !p.failing {
+		p.observe(took)
+	}
 	for i, s := range b.beats {
 		switch {
 		case start.Before(s.lastSend): // this message predates the latest Send, which needs a newer answer

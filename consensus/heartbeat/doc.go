@@ -15,6 +15,9 @@
 // own transport. A follower answers here only if it needs no disk access, and otherwise
 // declines at once, so that it does not delay other groups.
 //
+// Heartbeats also measure the round-trip time to each node ([Line.RoundTrip]). The timeout
+// of a call grows with it, and so do the windows of a Raft leader.
+//
 // Numbers and lengths on the wire are unsigned varints. A message is
 //
 //	version u8 (1), number of heartbeats, then for each: group, term, leader, address

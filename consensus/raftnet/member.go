@@ -12,8 +12,11 @@ import (
 )
 
 const (
-	// rpcTimeout limits each RPC to another replica.
+	// rpcTimeout limits each RPC to another replica. A large request gets another second
+	// for every minRate bytes. Otherwise a follower behind a slow link would never receive
+	// a full chunk in time, and could not catch up.
 	rpcTimeout = 2 * time.Second
+	minRate    = 128 << 10
 	// chunkBytes limits the size of the log entries in one message, so that a large
 	// append does not hold up other groups on the connection. A single larger entry is
 	// sent alone.
@@ -116,11 +119,17 @@ func IsHeartbeat(req *raft.AppendEntriesRequest) bool {
 	return req.PrevLogEntry == 0 && req.PrevLogTerm == 0 && len(req.Entries) == 0 && req.LeaderCommitIndex == 0
 }
 
-// roundTrip sends req and decodes the response into resp. It waits at most rpcTimeout.
+// timeoutFor returns the time limit for an RPC with a request of the given size.
+func timeoutFor(bytes int) time.Duration {
+	return rpcTimeout + time.Duration(bytes/minRate)*time.Second
+}
+
+// roundTrip sends req and decodes the response into resp.
 func roundTrip[Q, A any](m *Member, to raft.ServerAddress, kind calls.Kind, req *Q, describeReq func(*coder, *Q), resp *A, describeResp func(*coder, *A)) error {
-	ctx, cancel := context.WithTimeout(m.ctx, rpcTimeout)
+	body := encode(nil, req, describeReq)
+	ctx, cancel := context.WithTimeout(m.ctx, timeoutFor(len(body)))
 	defer cancel()
-	answer, err := m.net.client.Call(ctx, string(to), m.nameAt(string(to)), kind, encode(nil, req, describeReq))
+	answer, err := m.net.client.Call(ctx, string(to), m.nameAt(string(to)), kind, body)
 	if err != nil {
 		return err
 	}

@@ -8,13 +8,18 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/wait"
 )
 
 const (
-	// maxInFlight limits a pipeline's unanswered requests. Raft batches all entries
-	// that arrive while it waits, so a higher limit would only make the batches
+	// minWindow limits the unanswered requests to a nearby follower. Raft batches all
+	// entries that arrive while it waits, so a higher limit would only make the batches
 	// smaller.
-	maxInFlight = 2
+	minWindow = 2
+	// The window grows by one request for each windowStep of round-trip time, up to
+	// maxWindow. All requests must fit in the follower's queue (appendQueueSize).
+	windowStep = 10 * time.Millisecond
+	maxWindow  = 24
 	// maxUnread limits the responses that Raft has not yet consumed. Exceeding it fails
 	// the pipeline.
 	maxUnread = 64
@@ -27,15 +32,19 @@ const (
 // 1.8.0, which stops consuming responses at that point, but would send another request
 // and wait forever for a free slot.
 type Pipeline struct {
-	m       *Member
-	to      raft.Server
-	name    string
-	slots   chan struct{} // semaphore for requests in flight
-	answers chan raft.AppendFuture
-	failed  atomic.Bool
-	closed  chan struct{}
-	closing sync.Once
-	buf     []byte // encoding buffer; used only by AppendEntries, which one goroutine calls
+	m        *Member
+	to       raft.Server
+	name     string
+	inFlight atomic.Int32  // unanswered requests
+	answered chan struct{} // capacity 1; signaled when inFlight decreases
+	answers  chan raft.AppendFuture
+	failed   atomic.Bool
+	closed   chan struct{}
+	closing  sync.Once
+
+	// These fields belong to the goroutine that calls AppendEntries.
+	window    int32 // limit for inFlight
+	lastBytes int   // size of the last request
 }
 
 // An appendFuture is the result of a pipelined request. It is complete, and safe to
@@ -56,8 +65,15 @@ func (f *appendFuture) Response() *raft.AppendEntriesResponse { return f.resp }
 func (m *Member) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
 	return &Pipeline{
 		m: m, to: raft.Server{ID: id, Address: to}, name: m.nameAt(string(to)),
-		slots: make(chan struct{}, maxInFlight), answers: make(chan raft.AppendFuture, maxUnread), closed: make(chan struct{}),
+		window: minWindow, answered: make(chan struct{}, 1), answers: make(chan raft.AppendFuture, maxUnread), closed: make(chan struct{}),
 	}, nil
+}
+
+// SetRoundTrip sizes the pipeline's window for a follower that is rtt away, so that new
+// entries need not wait for the responses to earlier ones. Only the goroutine that calls
+// AppendEntries may call it.
+func (p *Pipeline) SetRoundTrip(rtt time.Duration) {
+	p.window = int32(min(minWindow+rtt/windowStep, maxWindow))
 }
 
 // Consumer implements raft.AppendPipeline.
@@ -88,9 +104,9 @@ func (p *Pipeline) ReportHeartbeat(req *raft.AppendEntriesRequest, resp *raft.Ap
 	}
 }
 
-// AppendEntries implements raft.AppendPipeline. It waits at most rpcTimeout for a free
-// slot. The returned future does not block; Raft only reads it after receiving it from
-// Consumer.
+// AppendEntries implements raft.AppendPipeline. While the window is full, it waits for
+// a response, at most as long as an RPC would. The returned future does not block; Raft
+// only reads it after receiving it from Consumer.
 func (p *Pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	if err := p.acquireSlot(); err != nil {
 		return nil, err
@@ -106,12 +122,12 @@ func (p *Pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 		}
 	}
 	f := &appendFuture{start: time.Now(), req: req, resp: resp}
-	p.buf = encode(p.buf[:0], last, (*coder).append)
+	buf := encodeBuffers.Get().(*[]byte)
+	defer encodeBuffers.Put(buf)
+	*buf = encode((*buf)[:0], last, (*coder).append)
+	p.lastBytes = len(*buf)
 	failpoint.Hit("raftnet.append.before-send")
-	err := p.m.net.client.Start(string(p.to.Address), p.name, kindAppend, p.buf, func(answer []byte, err error) { p.handleResponse(f, answer, err) })
-	if cap(p.buf) > maxRetainedBuffer {
-		p.buf = nil
-	}
+	err := p.m.net.client.Start(string(p.to.Address), p.name, kindAppend, *buf, func(answer []byte, err error) { p.handleResponse(f, answer, err) })
 	if err != nil {
 		p.failed.Store(true)
 		return nil, fmt.Errorf("send Raft log entries to replica %s: %w", p.to.ID, err)
@@ -119,41 +135,49 @@ func (p *Pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	return f, nil
 }
 
-// maxRetainedBuffer is the capacity of the largest encoding buffer that a pipeline
-// reuses.
-const maxRetainedBuffer = 16 << 10
+// encodeBuffers lets busy pipelines reuse their encoding buffers, which idle pipelines
+// would otherwise retain.
+var encodeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// acquireSlot waits until fewer than maxInFlight requests are unanswered.
+// acquireSlot waits until the window has room for another request.
 func (p *Pipeline) acquireSlot() error {
+	if p.inFlight.Load() >= p.window {
+		if err := p.awaitWindow(); err != nil {
+			return err
+		}
+	}
 	if p.failed.Load() {
 		return raft.ErrPipelineShutdown
 	}
-	select {
-	case p.slots <- struct{}{}:
-		return nil
-	default:
-	}
-	timer := time.NewTimer(rpcTimeout)
+	p.inFlight.Add(1)
+	return nil
+}
+
+// awaitWindow waits until the window is no longer full, or the pipeline has failed.
+func (p *Pipeline) awaitWindow() error {
+	timeout := timeoutFor(p.lastBytes)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
-	select {
-	case p.slots <- struct{}{}:
-		if p.failed.Load() {
+	for p.inFlight.Load() >= p.window && !p.failed.Load() {
+		select {
+		case <-p.answered:
+		case <-timer.C:
+			p.failed.Store(true)
+			return fmt.Errorf("send Raft log entries to replica %s: no answer after %v", p.to.ID, timeout)
+		case <-p.closed:
+			return raft.ErrPipelineShutdown
+		case <-p.m.ctx.Done():
 			return raft.ErrPipelineShutdown
 		}
-		return nil
-	case <-timer.C:
-		p.failed.Store(true)
-		return fmt.Errorf("send Raft log entries to replica %s: no answer after %v", p.to.ID, rpcTimeout)
-	case <-p.closed:
-	case <-p.m.ctx.Done():
 	}
-	return raft.ErrPipelineShutdown
+	return nil
 }
 
 // handleResponse completes f and queues it for Raft. While the connection lasts, it is
 // called in the order of the requests.
 func (p *Pipeline) handleResponse(f *appendFuture, answer []byte, err error) {
-	<-p.slots
+	p.inFlight.Add(-1)
+	wait.Notify(p.answered)
 	if p.failed.Load() {
 		return // Raft no longer consumes responses
 	}

@@ -538,3 +538,39 @@ func TestShortSnapshot(t *testing.T) {
 		}
 	})
 }
+
+// The window of a pipeline grows with the round-trip time, but never beyond what the
+// follower can queue.
+func TestPipelineWindowFollowsRoundTrip(t *testing.T) {
+	for rtt, want := range map[time.Duration]int{time.Millisecond: 2, 80 * time.Millisecond: 10, time.Minute: 24} {
+		run(t, func(t *testing.T, r *fixture) {
+			p, _ := r.a.AppendEntriesPipeline("b", "b")
+			p.(*raftnet.Pipeline).SetRoundTrip(rtt)
+			sent := 0
+			for ; sent < 100; sent++ {
+				if _, err := p.AppendEntries(request(sent+1, 1, 1), new(raft.AppendEntriesResponse)); err != nil {
+					break
+				}
+			}
+			if refused := r.b.Refused.Load(); sent != want || refused > 0 {
+				t.Errorf("round trip of %v: %d requests in flight and %d refused, want %d and 0", rtt, sent, refused, want)
+			}
+		})
+	}
+}
+
+// A large append may take longer than a small one.
+func TestTimeoutGrowsWithSize(t *testing.T) {
+	for size, wantOK := range map[int]bool{100: false, 1 << 20: true} {
+		run(t, func(t *testing.T, r *fixture) {
+			r.serve(func(raft.RPC) (any, error) {
+				time.Sleep(5 * time.Second)
+				return &raft.AppendEntriesResponse{Success: true}, nil
+			})
+			if err := r.a.AppendEntries("b", "b", request(1, 1, size), new(raft.AppendEntriesResponse)); (err == nil) != wantOK {
+				t.Errorf("append of %d bytes that takes 5 s: got %v, want success: %v", size, err, wantOK)
+			}
+			time.Sleep(5 * time.Second) // let the follower finish
+		})
+	}
+}

@@ -11,8 +11,8 @@ import (
 )
 
 // appendQueueSize limits the incoming AppendEntries requests that may wait for one
-// replica. Further requests are rejected. The limit is generous: a leader has at most
-// maxInFlight appends and one commit index update outstanding.
+// replica. Further requests are rejected. The limit is sufficient: a leader has at most
+// maxWindow appends and one commit index update outstanding.
 const appendQueueSize = 32
 
 // A queuedAppend is a received AppendEntries request, with the callback that sends its

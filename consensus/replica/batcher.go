@@ -19,12 +19,20 @@ const (
 	// largeBytes is the size from which a command goes through the separate batcher for
 	// large commands.
 	largeBytes = 64 << 10
+	// entrySpacing is the least time between two entries that are in flight together, and
+	// maxEntriesInFlight limits their number.
+	entrySpacing       = 10 * time.Millisecond
+	maxEntriesInFlight = 32
 )
 
 // A batcher implements group commit: it proposes the commands of many callers as one
 // log entry. One entry is in flight at a time, and commands that arrive meanwhile are
 // queued for the next. An entry costs much more than a command, on the leader, on the
 // network and on every disk. Keyspaces that share a log also share entries.
+//
+// If the quorum is far away (see group.WideArea), waiting for the previous entry would
+// double the latency of a write. The batcher then proposes entries at a fixed interval
+// instead, without waiting for their outcomes.
 //
 // Large commands go through a second batcher with its own queue and lingerPolicy. A
 // small command may therefore wait for one large entry in the log, but not for the
@@ -38,7 +46,9 @@ type batcher struct {
 	mu          sync.Mutex // protects the fields below
 	queue       []*proposal
 	bytes       int
-	inFlight    bool // an entry has been proposed and has no outcome yet
+	inFlight    int           // entries that have been proposed and have no outcome yet
+	launched    time.Time     // when the last entry was proposed
+	roundTrip   time.Duration // the group's QuorumRoundTrip when the last entry finished
 	linger      lingerPolicy
 	lingerTimer *time.Timer    // fires when the queued batch has lingered long enough; nil if not lingering
 	work        sync.WaitGroup // goroutines that propose entries
@@ -120,17 +130,35 @@ func (b *batcher) withdraw(p *proposal) bool {
 	return false
 }
 
-// launch proposes the queued commands, unless an entry is already in flight. If the
-// batch is still small, launch starts the linger timer instead, to wait for more
-// commands. The argument waited is true if that timer has expired. The caller must hold
-// mu.
-func (b *batcher) launch(waited bool) {
-	if len(b.queue) == 0 || b.inFlight {
-		return
+// nextLaunch returns how long the queued commands should wait for more. The result ok is
+// false if they must wait for the outcome of an entry instead. The argument waited is true
+// if the linger timer has expired. The caller must hold mu.
+func (b *batcher) nextLaunch(waited bool) (delay time.Duration, ok bool) {
+	if b.roundTrip >= group.WideArea {
+		// A follower syncs each append separately, so entries must not arrive faster than
+		// its disk can store them. The disks account for the rest of the commit latency.
+		spacing := max(entrySpacing, b.linger.baseline-b.roundTrip)
+		return spacing - time.Since(b.launched), b.inFlight < maxEntriesInFlight
 	}
 	if len(b.queue) < b.linger.want && b.bytes < batchBytes && !waited {
+		delay = b.linger.delay
+	}
+	return delay, b.inFlight == 0
+}
+
+// launch proposes the queued commands, or starts the linger timer if nextLaunch says that
+// they should wait. The caller must hold mu.
+func (b *batcher) launch(waited bool) {
+	if len(b.queue) == 0 {
+		return
+	}
+	delay, ok := b.nextLaunch(waited)
+	if !ok {
+		return
+	}
+	if delay > 0 {
 		if b.lingerTimer == nil {
-			b.lingerTimer = time.AfterFunc(b.linger.delay, b.lingerExpired)
+			b.lingerTimer = time.AfterFunc(delay, b.lingerExpired)
 		}
 		return
 	}
@@ -151,8 +179,10 @@ func (b *batcher) launch(waited bool) {
 	b.queue = append(b.queue[:0], b.queue[n:]...)
 	clear(b.queue[len(b.queue):cap(b.queue)])
 	b.bytes -= size
-	b.inFlight = true
+	b.inFlight++
+	b.launched = time.Now()
 	b.work.Go(func() { b.proposeBatch(batch, entry) })
+	b.launch(false) // commands that did not fit need a timer
 }
 
 // lingerExpired proposes the queued commands, however few they are.
@@ -176,8 +206,10 @@ func (b *batcher) proposeBatch(batch []*proposal, entry []byte) {
 	if err == nil && (!ok || len(outcomes) != len(batch)) {
 		err = fmt.Errorf("%w: %w", group.ErrUnknownOutcome, errNewerVersion)
 	}
+	roundTrip := b.group.QuorumRoundTrip()
 	b.mu.Lock()
-	b.inFlight = false
+	b.inFlight--
+	b.roundTrip = roundTrip
 	b.linger.observe(time.Since(start), len(batch), len(b.queue))
 	b.launch(b.closed)
 	b.mu.Unlock()

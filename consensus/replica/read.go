@@ -16,8 +16,9 @@ const (
 	// maxQueuedReads is the number of reads that can queue for the next round. Further
 	// reads block until there is space.
 	maxQueuedReads = 4096
-	// roundsInFlight limits the number of concurrent read rounds.
-	roundsInFlight = 4
+	// roundsInFlight limits the number of concurrent read rounds. Rounds start roundStagger
+	// apart, so the limit delays no read unless a round takes more than 320 ms.
+	roundsInFlight = 32
 	// roundStagger is how long a new round waits for the previous one, collecting reads
 	// meanwhile. A round that takes longer is probably limited by network latency, so
 	// the next one starts concurrently.

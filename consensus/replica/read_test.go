@@ -76,7 +76,7 @@ func TestReadsShareRounds(t *testing.T) {
 				t.Fatalf("read %q after \"new\" was written: %v", g.value, g.err)
 			}
 		}
-		if n := r.callCount() - calledBefore; n > 1+2*roundsInFlight {
+		if n := r.callCount() - calledBefore; n > 10 {
 			t.Errorf("%d calls for 1,001 reads", n)
 		}
 	})
