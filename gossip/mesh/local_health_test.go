@@ -47,6 +47,7 @@ func TestRosterSuspectsNoPeerWhileOverloaded(t *testing.T) {
 	drain(r)
 	r.health.fired(epoch.Add(-lateThreshold), epoch)
 	expect(t, "late", kinds(r.tick(epoch, 9)), []string{"dial x:1"})
+	r.dialed(epoch, "x", false)
 	now := epoch
 	for ; now.Before(epoch.Add(30 * time.Second)); now = now.Add(controlTick) {
 		r.health.fired(now.Add(-lateThreshold), now)

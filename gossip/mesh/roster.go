@@ -15,7 +15,7 @@ import (
 const (
 	dialBackoff            = 100 * time.Millisecond // first retry delay for a live member; doubles up to Redial
 	higherNameDelay        = time.Second            // the node with the higher name waits this long for the other to dial first
-	suspectAfter           = time.Second            // a live member becomes suspect if a wanted link to it has been missing for this long
+	suspectAfter           = time.Second            // a live member becomes suspect if a wanted link to it has been missing for this long, and a dial has failed
 	joinBackoff            = time.Second            // first retry delay for a push/pull with a linked peer
 	maxJoinBackoff         = 8 * time.Second        // maximum delay between push/pulls with a peer that has a link but is unknown to serf
 	maxPulls               = 8                      // maximum push/pulls started in one joinBackoff interval, across all peers

@@ -249,7 +249,9 @@ func (r *roster) tickLinkless(now time.Time, rec *record, belowLimit bool) bool 
 	if r.overloaded {
 		rec.linklessSince = now
 	}
-	if !rec.suspect && !rec.full && now.Sub(rec.linklessSince) >= suspectAfter {
+	// Wait for a dial to fail, because a handshake with a distant member can outlast
+	// suspectAfter.
+	if !rec.suspect && !rec.full && rec.fails > 0 && now.Sub(rec.linklessSince) >= suspectAfter {
 		rec.suspect = true
 		r.queueEvent(rec)
 	}

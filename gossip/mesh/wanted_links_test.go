@@ -121,6 +121,8 @@ func TestRosterSurplus(t *testing.T) {
 	r.setWant([]string{"a"})
 	r.tick(now, 9)
 	expect(t, "wanted again", kinds(r.tick(now.Add(higherNameDelay), 9)), []string{"dial a:1"})
+	r.dialed(now.Add(higherNameDelay), "a", false)
+	r.tick(now.Add(higherNameDelay), 9)
 	expect(t, "suspect a second later", drain(r), []string{"a suspect 1"})
 	r.setWant(nil)
 	r.tick(now.Add(higherNameDelay), 9)
