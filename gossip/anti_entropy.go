@@ -56,6 +56,7 @@ type syncRound struct {
 	core         *reconcile.Session
 	outbound     bool
 	bootstrap    bool // this replica was empty when the round started
+	bulk         bool // the peer had many more cells when the round started; see bulkCells
 	paced        bool
 	peerComplete bool // the peer had finished its own initial sync when the round started
 	// behind means that the round must make up for ops that were dropped from the send
@@ -139,7 +140,8 @@ func (r *Replicator) startRounds() {
 // mayStart reports whether l needs an anti-entropy round and is allowed to start one
 // now.
 func (r *Replicator) mayStart(l *link) bool {
-	return l.need != needNone && l.round == nil && l.gotHello && !l.broken && !l.choked && !r.choked && !r.tooOld && r.nowNs >= l.needAt
+	return l.need != needNone && l.round == nil && l.gotHello && !l.broken && !l.choked && !r.choked && !r.tooOld && r.nowNs >= l.needAt &&
+		!r.defersDistantRound(l)
 }
 
 // summaryStale reports whether either replica may have changed since the peer last sent
@@ -160,6 +162,8 @@ func (r *Replicator) summaryStale(l *link) bool {
 // attachRound makes round the active anti-entropy round of l.
 func (r *Replicator) attachRound(l *link, round *syncRound) {
 	round.bootstrap = r.replica.Cells().Len() == 0
+	round.bulk = r.lacksBulk(l)
+	round.core.ScaleWindow(l.windowScale())
 	round.paced = !round.bootstrap && !l.peerEmpty
 	round.peerComplete = l.gotSummary && !l.peerJoining
 	round.behind, l.behind = l.behind, false
@@ -253,7 +257,7 @@ func (r *Replicator) acceptRound(l *link, id uint64) *syncRound {
 	if l.round != nil {
 		r.failRound(l)
 	}
-	if !r.acquireRoundSlot(false) {
+	if r.defersDistantRound(l) || !r.acquireRoundSlot(false) {
 		l.busyDue, l.busyID = true, id
 		l.divergence.busyAt = r.nowNs
 		l.busyMs = busyMs + r.cfg.Rand.Uint64N(3*busyMs)

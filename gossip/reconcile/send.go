@@ -61,10 +61,14 @@ func (s *Session) Ready() bool {
 // arrive.
 func (s *Session) window() int {
 	if s.greeted && s.roots.Data.Count == 0 {
-		return 4 * s.limits.flight
+		return 4 * s.windowScale * s.limits.flight
 	}
-	return s.limits.flight
+	return s.windowScale * s.limits.flight
 }
+
+// ScaleWindow lets this side have factor times as many bytes of cells in flight, which a
+// link with a long round-trip time needs to reach the same rate. The peer need not agree.
+func (s *Session) ScaleWindow(factor int) { s.windowScale = max(factor, 1) }
 
 // mayQuery reports whether the initiator has a query to send and the limits allow
 // sending it.

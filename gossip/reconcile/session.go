@@ -102,6 +102,8 @@ type Session struct {
 	dec       *crdt.Decoder
 	scratch   []byte
 
+	windowScale int // see ScaleWindow
+
 	// What is known about the peer's snapshot.
 	greeted    bool       // the peer's greeting has arrived
 	roots      Root       // the peer's root sums, from its greeting
@@ -186,7 +188,7 @@ func accept(id, seed uint64, snap Snapshot, l limits) *Session {
 		enc: crdt.NewEncoder(), dec: crdt.NewDecoder(),
 		known: crdt.Known{Clock: snap.Clock.Clone()},
 		added: make(map[crdt.Dot]struct{}), listed: make(map[crdt.Dot]bool),
-		greet: true, pending: snap.Pending,
+		greet: true, pending: snap.Pending, windowScale: 1,
 	}
 }
 

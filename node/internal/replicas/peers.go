@@ -127,6 +127,7 @@ func (s *Set) attach(now time.Time, e holdings.Up) {
 	st.attached[e.ID.Name] = a
 	r.Keyspace.LinkUp(now, p.ID, a.role)
 	r.Keyspace.SetNear(p.ID, a.sameZone)
+	r.Keyspace.SetRTT(p.ID, p.Link.RTT())
 }
 
 // detach stops replicating a keyspace over a link. The caller holds s.mu.
