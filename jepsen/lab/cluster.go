@@ -71,7 +71,7 @@ type Options struct {
 type Cluster struct {
 	Switch     netlab.Switch // zero if the cluster is plain
 	Nodes      []*Node
-	guests     []*Node // nodes outside Nodes, created by Namesake and NewForeignNode
+	guests     []*Node // nodes outside Nodes, created by Namesake, NewForeignNode and NewJoiner
 	guestCount int     // number of guests created so far
 	options    Options
 	starter    *process.Starter

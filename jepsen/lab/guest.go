@@ -45,6 +45,12 @@ func (c *Cluster) NewForeignNode(name string, seed, at *Node) (*Node, error) {
 	return c.newGuest(at, append(args, c.options.Args...))
 }
 
+// NewJoiner creates a guest that joins this cluster, which must be unsecured, as a new
+// member. Its only seed is the given node.
+func (c *Cluster) NewJoiner(name string, seed *Node) (*Node, error) {
+	return c.NewForeignNode(name, seed, nil)
+}
+
 // newGuest creates a guest on a new machine, or on host's machine if host is not nil.
 func (c *Cluster) newGuest(host *Node, args []string) (*Node, error) {
 	number := firstGuest + c.guestCount%maxGuests
