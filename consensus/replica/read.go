@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/group"
@@ -19,9 +20,9 @@ const (
 	// roundsInFlight limits the number of concurrent read rounds. Rounds start roundStagger
 	// apart, so the limit delays no read unless a round takes more than 320 ms.
 	roundsInFlight = 32
-	// roundStagger is how long a new round waits for the previous one, collecting reads
-	// meanwhile. A round that takes longer is probably limited by network latency, so
-	// the next one starts concurrently.
+	// roundStagger is how long a round may run before the next one starts concurrently.
+	// Until then, the next round collects reads. A round that takes longer is probably
+	// limited by network latency.
 	roundStagger = 10 * time.Millisecond
 )
 
@@ -116,12 +117,15 @@ type reader struct {
 	queue chan *readRequest
 	slots chan struct{} // semaphore with one element per round in flight
 	ended chan struct{} // capacity 1; signaled when a round ends
+
+	created time.Time
+	started atomic.Int64 // when the latest round started, as a Duration since created
 }
 
 func newReader(r *Replica) *reader {
 	return &reader{
 		r: r, queue: make(chan *readRequest, maxQueuedReads),
-		slots: make(chan struct{}, roundsInFlight), ended: make(chan struct{}, 1),
+		slots: make(chan struct{}, roundsInFlight), ended: make(chan struct{}, 1), created: time.Now(),
 	}
 }
 
@@ -138,6 +142,7 @@ func (rd *reader) tryAcquireIdle() bool {
 	}
 	select {
 	case rd.slots <- struct{}{}:
+		rd.started.Store(int64(time.Since(rd.created)))
 		return true
 	default:
 		return false
@@ -191,11 +196,11 @@ func (rd *reader) run() {
 	}
 }
 
-// acquireSlot waits until no round is in flight or roundStagger has passed, and then
-// acquires a slot. It returns false if the replica is closed.
+// acquireSlot waits until no round is in flight or the latest has run for roundStagger,
+// and then acquires a slot. It returns false if the replica is closed.
 func (rd *reader) acquireSlot() bool {
 	if len(rd.slots) > 0 {
-		timer := time.NewTimer(roundStagger)
+		timer := time.NewTimer(time.Duration(rd.started.Load()) + roundStagger - time.Since(rd.created))
 		defer timer.Stop()
 		for late := false; len(rd.slots) > 0 && !late; {
 			select {
@@ -211,6 +216,7 @@ func (rd *reader) acquireSlot() bool {
 	case <-rd.r.ctx.Done():
 		return false
 	case rd.slots <- struct{}{}:
+		rd.started.Store(int64(time.Since(rd.created)))
 		return true
 	}
 }
