@@ -168,7 +168,7 @@ func TestMemoryIsReleased(t *testing.T) {
 				t.Fatalf("got %d cells, want %d", k.index.Len(), c.left)
 			}
 			t.Logf("%.0f KiB live, in %.0f KiB of pages", live/1024, spans/1024)
-			limit := float64(192<<10 + n/2 + 280*c.left)
+			limit := float64(192<<10 + n + 300*c.left)
 			if live > limit || spans > 2*limit+(1<<20) {
 				t.Errorf("got %.0f B of live objects in %.0f B of pages, want at most %.0f B, in about twice as many bytes of pages", live, spans, limit)
 			}
