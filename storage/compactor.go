@@ -52,6 +52,9 @@ func (s *disk) compactIfSparse(ctx context.Context) error {
 	if !s.pages.sparse() || time.Now().Before(s.compactAfter) {
 		return nil
 	}
+	if err := s.failure(); err != nil { // a failed store may have a stuck transaction, which would block the copy
+		return err
+	}
 	before, start := s.pages, time.Now()
 	err := errors.Join(s.compact(ctx), removeNewCellFile(s.dir))
 	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrFailed) || ctx.Err() != nil {
@@ -123,11 +126,8 @@ func (s *disk) compactionPause() func(context.Context) error {
 // The two files have the same content, so a crash may leave either. s.fileMu and s.swapMu
 // must be held.
 func (s *disk) swapCellFile() error {
-	s.mu.Lock()
-	failed := s.failed
-	s.mu.Unlock()
-	if failed != nil {
-		return failed
+	if err := s.failure(); err != nil {
+		return err
 	}
 	if err := s.db.Close(); err != nil { // Windows cannot replace an open file
 		return fmt.Errorf("%w: %w", ErrFailed, err)

@@ -366,6 +366,13 @@ func (s *disk) fail(err error) error {
 	return s.failed
 }
 
+// failure returns the error with which the store has failed, or nil. s.mu must not be held.
+func (s *disk) failure() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failed
+}
+
 // threshold returns the log size at which a checkpoint starts. It grows with the bbolt
 // file. A checkpoint may rewrite every page of the file, so a larger file needs more
 // changes per checkpoint to amortize the cost.
