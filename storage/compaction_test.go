@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -22,6 +23,7 @@ type bulkStore struct {
 	storage.Store
 	t     *testing.T
 	dir   string
+	mu    sync.Mutex // serializes updates of model, which hooks make from the store's goroutine
 	model *storagetest.Model
 	files *hookedFiles
 	// onCompact is called when a compaction starts, and returns the free disk space.
@@ -77,6 +79,8 @@ func (s *bulkStore) commit(b storage.Batch) {
 	if err := s.Commit(context.Background(), b); err != nil {
 		s.t.Error(err)
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.model.Apply(b)
 }
 
