@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 	"github.com/meshkv/meshkv/internal/failpoint"
@@ -45,12 +46,10 @@ type applier struct {
 	// waitStored blocks until an entry is on the local disk. Its first error is kept in
 	// storeErr, and no entry is applied after that. Only Raft's FSM goroutine accesses
 	// storeErr.
-	waitStored func(index uint64) error
-	storeErr   error
-	// restored is the applied index of the last restored snapshot. Raft's FSM goroutine
-	// owns it.
-	restored      uint64
-	forceSnapshot bool // take a snapshot even if nothing was applied since Restore
+	waitStored    func(index uint64) error
+	storeErr      error
+	restored      atomic.Uint64 // applied index of the last restored snapshot
+	forceSnapshot bool          // take a snapshot even if nothing was applied since Restore
 
 	mu      sync.Mutex // protects the fields below
 	index   uint64     // applied index
@@ -166,6 +165,12 @@ func (a *applier) wait(ctx context.Context, index uint64) error {
 	return context.Cause(ctx)
 }
 
+// unchangedSinceRestore reports whether the FSM still has the state of a restored snapshot.
+func (a *applier) unchangedSinceRestore() bool {
+	at := a.applied()
+	return at > 0 && at == a.restored.Load()
+}
+
 func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 	if a.storeErr != nil { // Apply has skipped entries, so a snapshot would claim to include changes that it lacks
 		return nil, a.storeErr
@@ -173,7 +178,7 @@ func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 	// Skip the snapshot if nothing was applied since the last restore. Raft would
 	// otherwise take the same snapshot repeatedly, because it keeps asking for one
 	// while its log is empty.
-	if at := a.applied(); at > 0 && at == a.restored && !a.forceSnapshot {
+	if a.unchangedSinceRestore() && !a.forceSnapshot {
 		return nil, raft.ErrNothingNewToSnapshot
 	}
 	s, err := a.fsm.Snapshot()
@@ -203,8 +208,8 @@ func (a *applier) Restore(r io.ReadCloser) (err error) {
 	}
 	failpoint.Hit("raft.restore.after")
 	a.configure(meta.ConfigurationIndex, meta.Configuration)
-	a.restored = binary.LittleEndian.Uint64(head[len(snapshotMagic):])
-	a.advance(a.restored)
+	a.restored.Store(binary.LittleEndian.Uint64(head[len(snapshotMagic):]))
+	a.advance(a.restored.Load())
 	return nil
 }
 

@@ -102,6 +102,9 @@ func Open(c Config) (*Group, error) {
 	g.work.Go(g.watchLog)
 	g.work.Go(g.watchDisk)
 	g.work.Go(g.saveCommits)
+	if fsm, ok := c.FSM.(Sizer); ok {
+		g.work.Go(func() { g.reclaimSpace(fsm) })
+	}
 	g.work.Go(func() { g.Lead(g.ctx, (&commitNotifier{g: g}).run) })
 	g.reads = newReader(g)
 	g.work.Go(g.reads.run)

@@ -193,6 +193,15 @@ func (s *snapshotStore) newest() uint64 {
 	return list[0].Index
 }
 
+// largest returns the size of the largest snapshot in bytes, or 0 if there is none.
+func (s *snapshotStore) largest() (size uint64) {
+	list, _ := s.List() // Raft reports the same error
+	for _, m := range list {
+		size = max(size, uint64(m.Size))
+	}
+	return size
+}
+
 // keyRequiredSnapshot is the StableStore key that requireSnapshot writes.
 var keyRequiredSnapshot = []byte("RequiredSnapshot")
 
