@@ -4,11 +4,14 @@
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 FUZZTIME ?= 100000x
 
+# Runs of each benchmark in bench-compare.
+ROUNDS ?= 5
+
 # Nodes of the largest simulation, and of the scenarios.
 SIM_NODES ?= 10000
 SIM_SIZE ?= 256
 
-.PHONY: build demo test test-all campaign mutants race fuzz lint api bench sim overlay-lab clean
+.PHONY: build demo test test-all campaign mutants race fuzz lint api bench bench-compare sim overlay-lab clean
 
 # The same flags as a release. The tag leaves out gRPC's debug pages (4.5 MB).
 build: ## bin/meshkv, one static file
@@ -31,7 +34,7 @@ test: ## unit, property and whole-cluster tests; needs only Go
 test-all: ## adds the race detector, real processes, upgrades and real clients
 	go test -count 1 -race -cpu 1 -parallel 4 -timeout 20m -tags integration ./...
 	go -C valkeyrie test -count 1 -race -cpu 1 ./...
-	go -C bench test -count 1 -race -cpu 1 ./strong
+	go -C bench test -count 1 -race -cpu 1 ./strong ./compare
 	go -C bench/etcd test -count 1 -tags integration .
 	go -C compat/consul test -count 1 -tags integration ./...
 	go -C compat/redis test -count 1 -parallel 8 -tags integration .
@@ -42,6 +45,7 @@ campaign: mutants fuzz ## everything that takes longer; several hours
 	go -C bench/etcd test -count 1 -tags integration .
 	MESH_LONG=1 go -C compat/consul test -count 1 -tags integration .
 	go -C compat/redis test -count 1 -parallel 8 -tags integration .
+	go -C bench run ./compare -base f258ae5 -rounds 1
 	go run ./jepsen/cmd/jepsen suite -budget 30m
 
 mutants: ## checks that the tests catch every deliberate bug
@@ -64,6 +68,7 @@ lint: ## gofmt, go vet, staticcheck, ruff, oxlint
 	cd valkeyrie && go vet ./... && go run $(STATICCHECK) ./...
 	cd compat/consul && go vet -tags integration ./... && go run $(STATICCHECK) -tags integration ./...
 	cd compat/redis && go vet -tags integration ./... && go run $(STATICCHECK) -tags integration ./...
+	cd bench && go vet ./... && go run $(STATICCHECK) ./...
 	cd .ci/apidiff && go vet ./... && go run $(STATICCHECK) ./...
 	if command -v ruff >/dev/null; then ruff check --no-cache --select E4,E7,E9,F,B bench compat; else echo "SKIPPED: ruff is not installed"; fi
 	if command -v oxlint >/dev/null; then oxlint --deny-warnings bench compat; else echo "SKIPPED: oxlint is not installed"; fi
@@ -74,6 +79,9 @@ api: ## fails if the Go API is incompatible with the last release
 bench: build ## an embedded node and three agents; see docs/benchmarks.md
 	go -C bench run ./embedded
 	go -C bench run ./cluster -meshkv ../bin/meshkv
+
+bench-compare: ## the working tree against the commit BASE; see CONTRIBUTING.md
+	go -C bench run ./compare -base '$(BASE)' -only '$(ONLY)' -rounds '$(ROUNDS)'
 
 sim: ## the tables and figures of docs/sim, about 10 minutes
 	go run ./gossip/sim/campaign -nodes $(SIM_NODES) -size $(SIM_SIZE) -out docs/sim

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"time"
 
 	"github.com/meshkv/meshkv/bench/internal/results"
 	"github.com/meshkv/meshkv/client"
@@ -12,7 +13,7 @@ import (
 
 // heap measures the per-key heap overhead of an in-memory node, excluding keys and
 // values. It does so on the node that made the puts, and on one that received them
-// through anti-entropy.
+// through anti-entropy. With -rest, it measures again after both have been idle.
 func (b bench) heap(n int) error {
 	before := heapInUse()
 	source, ks, err := b.start(node.DurabilityMemory, "")
@@ -42,7 +43,11 @@ func (b bench) heap(n int) error {
 	if err := awaitEqual(ks, copied); err != nil {
 		return err
 	}
-	return report("synced", "received by anti-entropy", heapInUse()-loaded)
+	if err := report("synced", "received by anti-entropy", heapInUse()-loaded); err != nil || b.rest == 0 {
+		return err
+	}
+	time.Sleep(b.rest)
+	return report("idle", fmt.Sprintf("mean of both nodes after %s", b.rest), (heapInUse()-before)/2)
 }
 
 // heapInUse returns the bytes of reachable heap. By then, the benchmark's own slice of

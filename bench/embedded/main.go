@@ -36,6 +36,7 @@ const (
 type bench struct {
 	runs     int
 	duration time.Duration
+	rest     time.Duration
 	dir      string
 	keys     int
 	results  results.File
@@ -47,6 +48,7 @@ func main() {
 	flag.IntVar(&b.keys, "keys", 1_000_000, "number of keys for get, put, restart and heap; put also runs with a tenth of them")
 	flag.IntVar(&b.runs, "runs", 5, "runs of each read measurement; the median is printed")
 	flag.DurationVar(&b.duration, "duration", 30*time.Second, "length of each write measurement")
+	flag.DurationVar(&b.rest, "rest", 0, "idle time in which the node can compact its values; get waits this long before it reads, and heap measures again after it")
 	flag.StringVar(&b.dir, "dir", "", "parent of the data directories (default: a new temporary directory)")
 	b.results.RegisterFlag()
 	flag.Parse()
@@ -176,6 +178,7 @@ func (b bench) get(n int) error {
 	if err := load(ks, all, loadWriters); err != nil {
 		return err
 	}
+	time.Sleep(b.rest)
 	var mu sync.RWMutex
 	plain := make(map[string][]byte)
 	for _, k := range all {
@@ -225,6 +228,9 @@ func (b bench) get(n int) error {
 		fmt.Printf("get, %d random keys, %s: %.0f ns; map+RWMutex %.0f ns; ratio %.2f (medians of %d); allocations per Get %.4f\n",
 			n, how.name, median(ours), median(theirs), median(ratios), b.runs, float64(allocs)/float64(reads))
 		name := fmt.Sprintf("Get/%s/keys=%d", how.id, n)
+		if b.rest > 0 {
+			name += "/idle"
+		}
 		if err := b.results.Append(results.Result{Name: name, Value: median(ours), Unit: "ns/op"}); err != nil {
 			return err
 		}
