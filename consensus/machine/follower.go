@@ -26,8 +26,8 @@ func (f *Follower) Load(e *Entry) {
 }
 
 // Apply applies the next change, and keeps c. It sets the Seq of c and c.Next, and
-// replaces c.Prev with the Follower's own copy of that entry. The caller must apply all changes of a revision
-// before it calls View.
+// replaces c.Prev with the Follower's own copy of that entry. The caller must apply all
+// changes of a revision before it calls View.
 //
 // Apply returns ErrDiverged, without effect, if c is older than the last change, or if
 // c.Prev is not the key's current entry.

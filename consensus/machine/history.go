@@ -14,9 +14,11 @@ import "strings"
 // indexStride is the longest walk along a key's versions.
 const indexStride = 8
 
-// indexed reports whether c belongs in state.past.
+// indexed reports whether c belongs in state.past. It depends on the new version's number,
+// because a program that deletes a key and writes it again makes a single change, which
+// resets that number to 1.
 func (c *Change) indexed() bool {
-	return c.Prev != nil && (c.Next == nil || c.Prev.Version%indexStride == 0)
+	return c.Prev != nil && (c.Next == nil || c.Next.Version%indexStride == 1)
 }
 
 // byKeyRevision orders indexed changes by key and revision.
@@ -65,8 +67,8 @@ func (s *state) rewind(key string, live *Entry, rev Revision) *Entry {
 		}
 		return false
 	})
-	// The key was not deleted between rev and e, so if the walk reaches the key's creation,
-	// the key did not exist at rev.
+	// Every deletion is indexed, so the key was not deleted between rev and e. If the walk
+	// reaches the key's creation, the key therefore did not exist at rev.
 	var pivot Change
 	for e != nil && e.Mod > rev {
 		pivot.Revision, pivot.Seq = e.Mod, e.Seq

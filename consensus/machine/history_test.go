@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/program"
 )
 
 // Keys here get many more versions than indexStride, which the short runs of
@@ -80,4 +82,28 @@ func TestHistoryIndexIsSparse(t *testing.T) {
 	if n := r.m.past.Len(); n != 1 {
 		t.Errorf("after compaction, the index has %d changes, want that of the current revision", n)
 	}
+}
+
+// A key that programs keep deleting and writing again never gets past version 1. Without
+// index entries, a read of an old revision would walk through the key's whole history.
+func TestHistoryIndexCoversRecreatedKeys(t *testing.T) {
+	r, now := newProgramPair(t), Time{Clock: 1}
+	values := map[Revision]string{}
+	for i := range 3 * indexStride {
+		value := fmt.Sprint(i)
+		res := r.at(now, run(program.Step{Op: program.OpDelete, Key: "k"}, program.Step{Op: program.OpSet, Key: "k", Value: []byte(value)}))
+		wantErr(t, res.Err, nil)
+		values[res.Revision] = value
+	}
+	if got, want := r.m.past.Len(), len(values)-1; got != want {
+		t.Errorf("the index has %d changes, want %d", got, want)
+	}
+	for rev, want := range values {
+		if e := r.m.at("k", rev); e == nil || string(e.Value) != want || e.Version != 1 {
+			t.Errorf("revision %d: got %+v, want version 1 with the value %q", rev, e, want)
+		}
+	}
+	r.restoreTwin()
+	wantErr(t, r.at(now, &Compact{r.m.revision}).Err, nil)
+	r.restoreTwin()
 }

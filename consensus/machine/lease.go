@@ -209,7 +209,7 @@ func (m *Machine) endLeases(ids []LeaseID, expired bool, res *Result) {
 			if e, _ := m.live.Get(key); l.Options.Release {
 				detached := *e
 				detached.Lease = 0
-				b.put(&detached)
+				b.put(&detached, false)
 			} else {
 				b.remove(e)
 			}

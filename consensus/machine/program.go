@@ -57,9 +57,7 @@ func (b *batch) write(w *program.Write) {
 	if w.Expires != 0 {
 		e.Deadline, e.Expires = w.Expires-b.m.time.Offset, w.Expires
 	}
-	if b.put(e); w.Created {
-		e.Create, e.Version = e.Mod, 1
-	}
+	b.put(e, w.Created)
 }
 
 // At returns v as the state that read-only programs run against at the given time. The

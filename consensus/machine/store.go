@@ -12,10 +12,11 @@ type batch struct {
 }
 
 // put stores e as the new version of its key, and returns the previous one. It sets the
-// revisions, version and timestamp of e. e.Lease must be 0 or exist.
-func (b *batch) put(e *Entry) (prev *Entry) {
+// revisions, version and timestamp of e. e.Lease must be 0 or exist. If recreate is set, e
+// counts as a new key even if it replaces an entry.
+func (b *batch) put(e *Entry, recreate bool) (prev *Entry) {
 	e.Create, e.Mod, e.Version = b.m.revision+1, b.m.revision+1, 1
-	if prev, _ = b.m.live.Set(e.Key, e); prev != nil { // e can still be modified, because no reader has seen it
+	if prev, _ = b.m.live.Set(e.Key, e); prev != nil && !recreate { // e can still be modified, because no reader has seen it
 		e.Create, e.Version = prev.Create, prev.Version+1
 	}
 	b.add(&Change{Prev: prev, Next: e, Revision: e.Mod})

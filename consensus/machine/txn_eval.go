@@ -120,7 +120,7 @@ func (op *Put) do(ev *evaluation, res *OpResult) {
 			return
 		}
 	}
-	if prev := ev.put(next); op.Prev && prev != nil {
+	if prev := ev.put(next, false); op.Prev && prev != nil {
 		ev.appendEntry(prev, res)
 	}
 }
