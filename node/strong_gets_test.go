@@ -10,7 +10,31 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/node/strong"
 )
+
+// A batch ignores the options of its Gets, so only plain linearizable Gets may join one.
+func TestOnlyPlainGetsAreBatched(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		server := c.Form(nodetest.Shape{Servers: 1})[0].Node.API()
+		c.CreateStrong("s", 1)
+		if _, err := server.Call(t.Context(), &client.Call{Op: client.OpPut, Keyspace: "s", Key: "k"}); err != nil {
+			t.Fatal(err)
+		}
+		for options, want := range map[client.GetOptions]bool{
+			{}: true, {Linearizable: true}: true,
+			{Local: true}: false, {Local: true, Linearizable: true}: false, {Revision: 1}: false,
+			{After: "token"}: false, {Token: new(client.Token)}: false, {Siblings: true}: false,
+		} {
+			reply, _ := server.Call(op.NonBlocking, &client.Call{Op: client.OpGet, Keyspace: "s", Key: "k", Get: &options})
+			if _, got := reply.Document.(*strong.Space); got != want {
+				t.Errorf("%+v: batched is %v, want %v", options, got, want)
+			}
+		}
+	})
+}
 
 // Concurrent Gets on one connection are served in batches. At every server, they must see the
 // latest write, and they must fail without a quorum.

@@ -35,11 +35,12 @@ const (
 	// maxSegmentBytes is the largest file that is accepted as a segment. It fits all
 	// groups with all their stable values, plus the largest commit.
 	maxSegmentBytes = 512 << 20
-	// chunkBytes is how much of a segment is read or zeroed at a time, so that commits
-	// are not starved of disk access.
+	// chunkBytes is how much of a segment is read at a time, or zeroed between two syncs,
+	// so that commits are not starved of disk access.
 	chunkBytes = 1 << 20
-	// zeroBytes is the size of the writes that zero a new segment. Linux sizes the folios
-	// of its page cache after them, and each later commit dirties a whole folio.
+	// zeroBytes is the size of the writes that zero a new segment. Linux caches a file in
+	// units (folios) as large as the writes that filled it, and each later commit marks a
+	// whole folio as dirty.
 	zeroBytes = 32 << 10
 	// sealBytes is the space reserved for the frame that ends a segment.
 	sealBytes = 2 * 32

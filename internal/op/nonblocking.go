@@ -6,7 +6,9 @@ import (
 )
 
 // ErrWouldBlock is returned by a non-blocking Get that the node cannot answer from memory.
-// Nothing was executed. The endpoint repeats the call with an ordinary context.
+// Nothing was executed. The endpoint repeats the call with an ordinary context. If the Get is
+// a linearizable read of a local Raft replica, the reply's Document is that replica, which can
+// serve several Gets from one view.
 var ErrWouldBlock = errors.New("read would block")
 
 // NonBlocking is the context for a Get that must be answered from memory or fail at

@@ -320,6 +320,7 @@ func (c *nativeConn) dispatch(ctx context.Context, j *job) error {
 			return c.sendReply(ctx, j, &reply, err)
 		}
 		c.mu.Lock()
+		// A lone Get is faster without a batch. One whose ID is in use fails below.
 		if from, ok := reply.Document.(strongReader); ok && c.active[j.head.ID] == nil && (!j.last || len(c.gets.batches) > 0) {
 			c.admit(ctx, j, false)
 			c.mu.Unlock()

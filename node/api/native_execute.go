@@ -63,8 +63,10 @@ func (c *nativeConn) appendResponse(b []byte, j *job, reply *client.Reply, err e
 // worker, so that the request is registered before the next frame, which may be its
 // Cancel, is read. c.mu must be held.
 //
-// If timed is set, one context serves for both cancellation and the timeout where that is
-// possible. It is not for a request that waits, which shutdown cancels with a cause.
+// If timed is set, the request's context also has its deadline, which saves callCancelable a
+// second context. A batched Get needs no timer of its own, and passes false. A request that
+// may block for long never gets the deadline here, because shutdown must be able to cancel
+// it with a cause.
 func (c *nativeConn) admit(ctx context.Context, j *job, timed bool) {
 	a := &activeRequest{waits: j.call.Waits() > 0}
 	if deadline, ok := j.deadline(); ok && timed && !a.waits {

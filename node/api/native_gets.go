@@ -61,8 +61,9 @@ func (b *getBatcher) flush() {
 	clear(b.batches)
 }
 
-// executeGets answers a batch of Gets from one view. If there is none by the earliest of
-// their deadlines, each Get continues by itself, and so gets its own timeout and error.
+// executeGets answers a batch of Gets from one view. If the view is not available by the
+// earliest of their deadlines, each Get is executed separately, so that it has its own
+// timeout and error.
 func (c *nativeConn) executeGets(ctx context.Context, from strongReader, jobs []*job) {
 	deadline := time.Now().Add(maxSharedWait)
 	for _, j := range jobs {

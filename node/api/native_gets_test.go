@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -114,5 +115,27 @@ func TestGetsOfABatchKeepTheirOwnTimeouts(t *testing.T) {
 		c.write(t, slices.Concat(getFrame(t, 4, "a", 0), getFrame(t, 5, "b", 0)))
 		c.signal(t, wire.Head{ID: 5, Type: wire.Cancel})
 		expect(5, true, maxSharedWait)
+	})
+}
+
+// The replies to a batch are passed to the sender in several parts if they are large.
+func TestEveryGetOfALargeBatchIsAnswered(t *testing.T) {
+	withSlowReplica(t, func(t *testing.T, r *slowReplica, c rawConn) {
+		const keyBytes = 1000 // a reply has the key twice
+		const gets = maxSharedReplies / keyBytes
+		close(r.confirm)
+		var frames []byte
+		for id := range uint64(gets) {
+			frames = append(frames, getFrame(t, id+1, strings.Repeat("k", keyBytes), 0)...)
+		}
+		c.write(t, frames)
+		answered := map[uint64]bool{}
+		for range gets {
+			got := c.receive(t)
+			if got.Type != wire.Found || answered[got.ID] {
+				t.Fatalf("got %+v after %d replies", got, len(answered))
+			}
+			answered[got.ID] = true
+		}
 	})
 }
