@@ -10,7 +10,8 @@ import (
 // ignoreClientFlags lets the command that args select accept and ignore the flags of
 // [app.clientFlags], if it only prints information about the CLI. An alias such as
 // "meshkv --addr HOST" then also works with "help", "version" and "set --help". Other
-// commands that talk to no node still reject the flags, because "agent --addr" is a mistake.
+// commands that talk to no node still reject the flags: the user of "agent --addr" expects
+// the flag to have an effect.
 func ignoreClientFlags(root *cobra.Command, args []string) {
 	root.InitDefaultHelpCmd()
 	cmd, _, err := root.Find(args)
