@@ -14,6 +14,7 @@ import (
 // while no server is reachable. *node.Node implements it.
 type localNode interface {
 	KeepOrderedReplica(keyspace string)
+	AfterStrongChange(ctx context.Context, keyspace string, c *client.StrongCall, resume func(revision uint64)) bool
 	StrongContact(keyspace string) node.StrongContact
 	StrongServers(keyspace string) []string
 }

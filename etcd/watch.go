@@ -31,9 +31,9 @@ func newWatchService(s *Server) *watchService {
 	return &watchService{Server: s, leader: leaderCheck{turn: make(chan struct{}, 1)}}
 }
 
-// A watchStream serves the watches of one gRPC stream. Each watch has a goroutine, its
-// follower, that polls the keyspace and hands the events to the stream's goroutine. A
-// client that stops reading therefore also stops the polling.
+// A watchStream serves the watches of one gRPC stream. Each watch has a follower that
+// polls the keyspace, in at most one goroutine at a time, and hands the events to the
+// stream's goroutine. A client that stops reading therefore also stops the polling.
 //
 // Only the stream's goroutine sends responses, and only it uses the fields below steps.
 type watchStream struct {
@@ -166,7 +166,7 @@ func (w *watchStream) begin(r *pb.WatchCreateRequest, f *follower, revision uint
 	f.watch, f.stop = watch, stop
 	w.followers[watch.id] = f
 	from := watch.delivered + 1
-	w.work.Go(func() { w.follow(ctx, f, from) })
+	w.work.Go(func() { w.follow(ctx, f, from, eventsWait) })
 }
 
 // stop ends the watch of the follower f if it is still open, and then calls last to

@@ -42,16 +42,44 @@ func (w *watchStream) revision(ctx context.Context, f *follower, local bool) (ui
 // events returns the changes in the watched range, starting at the given revision. If
 // there are none yet, it blocks for at most the given duration.
 func (w *watchStream) events(ctx context.Context, f *follower, from uint64, wait time.Duration) (client.StrongReply, error) {
-	return w.st.call(ctx, &client.StrongCall{Kind: client.CallEvents, Range: &f.span, Revision: from, Wait: wait.Milliseconds()})
+	return w.st.call(ctx, f.poll(from, wait))
+}
+
+func (f *follower) poll(from uint64, wait time.Duration) *client.StrongCall {
+	return &client.StrongCall{Kind: client.CallEvents, Range: &f.span, Revision: from, Wait: wait.Milliseconds()}
+}
+
+// park lets an idle watch wait without a goroutine, and reports whether that is possible. A
+// new goroutine then continues to follow the watch. A blocked poll has a stack of 32 KiB, and
+// thousands of them make every garbage collection slow enough to delay events.
+//
+// The node checks no permissions here, but the client learns nothing until the next poll.
+func (w *watchStream) park(ctx context.Context, f *follower, from uint64) bool {
+	if w.s.node == nil {
+		return false
+	}
+	w.work.Add(1)
+	parked := w.s.node.AfterStrongChange(ctx, w.s.opts.Keyspace, f.poll(from, eventsWait), func(from uint64) {
+		defer w.work.Done()
+		if ctx.Err() == nil {
+			w.follow(ctx, f, from, 0)
+		}
+	})
+	if !parked {
+		w.work.Done()
+	}
+	return parked
 }
 
 // follow polls for the events of a watch and hands them to the stream, until ctx is
-// done.
-func (w *watchStream) follow(ctx context.Context, f *follower, from uint64) {
-	delay := minBackoff
-	for {
+// done or the watch is parked. The first poll blocks for at most the given duration.
+func (w *watchStream) follow(ctx context.Context, f *follower, from uint64, block time.Duration) {
+	for delay := minBackoff; ; block = eventsWait {
+		if block > 0 && w.park(ctx, f, from) {
+			return
+		}
 		asked := time.Now()
-		reply, err := w.events(ctx, f, from, eventsWait)
+		reply, err := w.events(ctx, f, from, block)
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -72,7 +100,7 @@ func (w *watchStream) follow(ctx context.Context, f *follower, from uint64) {
 				}
 			})
 			from = max(from, reply.Revision+1)
-			if len(reply.Changes) > 0 || time.Since(asked) > maxBackoff {
+			if len(reply.Changes) > 0 || block == 0 || time.Since(asked) > maxBackoff {
 				delay = minBackoff
 				continue
 			}

@@ -1,8 +1,10 @@
 package node
 
 import (
+	"context"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/node/internal/ordered"
 )
@@ -33,6 +35,18 @@ func (n *Node) newOrdered() *ordered.Manager {
 //
 // Low-level API: protocol endpoints use this, and most applications do not need it.
 func (n *Node) KeepOrderedReplica(keyspace string) { n.ordered.Keep(keyspace) }
+
+// AfterStrongChange waits like c, a call of kind client.CallEvents, but occupies no goroutine
+// meanwhile. It calls resume once, in a new goroutine, when c would have returned. The caller
+// can then fetch the changes, starting at the revision that resume receives. AfterStrongChange
+// returns false, and never calls resume, if c might not block, or if the node has no ordered
+// replica of the keyspace (see [Node.KeepOrderedReplica]).
+//
+// Low-level API: protocol endpoints use this, and most applications do not need it.
+func (n *Node) AfterStrongChange(ctx context.Context, keyspace string, c *client.StrongCall, resume func(revision uint64)) bool {
+	f := n.ordered.Follower(keyspace)
+	return f != nil && c.Range != nil && f.AfterChange(ctx, c, resume)
+}
 
 // A StrongContact describes a node's contact with the servers of a strong keyspace.
 type StrongContact struct {

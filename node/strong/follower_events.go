@@ -30,10 +30,11 @@ func (f *Follower) events(ctx context.Context, c *client.StrongCall) (reply clie
 			f.mu.Unlock()
 			return client.StrongReply{}, ErrDeclined
 		case from > st.Revision:
-			w := f.waiters.add(span)
+			woken := make(chan struct{}, 1)
+			w := f.waiters.add(span, func() { wait.Notify(woken) })
 			f.mu.Unlock()
 			var revision machine.Revision
-			if from, revision, err = f.awaitChange(waiting, w); from == 0 {
+			if from, revision, err = f.awaitChange(waiting, w, woken); from == 0 {
 				if reply.Revision = uint64(revision); err == nil {
 					err = clientError(ctx.Err())
 				}
@@ -59,9 +60,9 @@ func (f *Follower) events(ctx context.Context, c *client.StrongCall) (reply clie
 // awaitChange blocks until w is woken or ctx ends, and then removes w. It returns the
 // revision of the first change in w's span, or 0 if there has been none up to the
 // current revision, which it also returns.
-func (f *Follower) awaitChange(ctx context.Context, w *waiter) (first, current machine.Revision, err error) {
+func (f *Follower) awaitChange(ctx context.Context, w *waiter, woken <-chan struct{}) (first, current machine.Revision, err error) {
 	select {
-	case <-w.woken:
+	case <-woken:
 	case <-ctx.Done():
 	}
 	f.mu.Lock()
@@ -77,7 +78,7 @@ func (f *Follower) awaitChange(ctx context.Context, w *waiter) (first, current m
 type waiter struct {
 	span  machine.Span
 	first machine.Revision // revision of the first change in the span, or 0
-	woken chan struct{}    // capacity 1
+	wake  func()           // must not block; may be called more than once
 }
 
 // A waiterSet indexes waiters by the common prefix of their keys, so that a change costs
@@ -91,8 +92,8 @@ func newWaiterSet() waiterSet {
 	return waiterSet{make(map[string]map[*waiter]struct{}), make(map[int]int)}
 }
 
-func (s *waiterSet) add(span machine.Span) *waiter {
-	w, prefix := &waiter{span: span, woken: make(chan struct{}, 1)}, span.Prefix()
+func (s *waiterSet) add(span machine.Span, wake func()) *waiter {
+	w, prefix := &waiter{span: span, wake: wake}, span.Prefix()
 	if s.byPrefix[prefix] == nil {
 		s.byPrefix[prefix] = make(map[*waiter]struct{})
 		s.lengths[len(prefix)]++
@@ -122,7 +123,7 @@ func (s *waiterSet) wake(c *machine.Change) {
 		for w := range s.byPrefix[key[:n]] {
 			if w.first == 0 && w.span.Contains(key) {
 				w.first = c.Revision
-				wait.Notify(w.woken)
+				w.wake()
 			}
 		}
 	}
@@ -131,7 +132,7 @@ func (s *waiterSet) wake(c *machine.Change) {
 func (s *waiterSet) wakeAll() {
 	for _, waiters := range s.byPrefix {
 		for w := range waiters {
-			wait.Notify(w.woken)
+			w.wake()
 		}
 	}
 }
