@@ -17,6 +17,11 @@ import (
 // gets a frame of its own.
 const MaxFrame = 64 << 10
 
+// newLinkPeriod is how long a new link passes its round-trip time to a keyspace with every
+// frame. The node otherwise does so about once a second, which is too late for a new
+// replica: it chooses the source of its data as soon as the first frames arrive.
+const newLinkPeriod = 2 * time.Second
+
 // A Handler connects links to the local replicas. The goroutines of all links call it
 // concurrently.
 type Handler interface {
@@ -147,6 +152,7 @@ func (p *Peer) sendInterest(h Handler) error {
 // waiting for the disk, so that the stream's flow control slows the peer down.
 func (t *Table) receive(ctx context.Context, p *Peer, h Handler) error {
 	var buf []byte
+	start := time.Now()
 	for {
 		frame, err := p.Link.ReadFrame(buf)
 		if err != nil {
@@ -169,6 +175,9 @@ func (t *Table) receive(ctx context.Context, p *Peer, h Handler) error {
 		if ks == nil { // the replica was dropped while the frame was in flight
 			t.drops.Add("keyspace_not_held")
 			continue
+		}
+		if time.Since(start) < newLinkPeriod {
+			ks.SetRTT(p.ID, p.Link.RTT())
 		}
 		failpoint.Hit("node.link.before-apply")
 		if err := ks.Step(t.now(), p.ID, payload); err != nil {
