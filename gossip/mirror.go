@@ -127,6 +127,10 @@ func (r *Replicator) StopFeeding() {
 	r.expediteWants()
 }
 
+// Feeding reports whether the mirror gets its cells from this node, through Feed or
+// SupplyState, rather than from peers.
+func (r *Replicator) Feeding() bool { return r.mirror.isFeeder || r.mirror.load != nil }
+
 // originates reports whether ops with the writer ID inc start their broadcast at this
 // node. That is true for this replica's own writes, and for the ops of a mirror that
 // this node supplies through Feed.

@@ -35,10 +35,21 @@ func (k *Keyspace) compact(now time.Time) {
 	if k.compaction == notCompacting && !now.Before(k.sweepAt) {
 		k.compaction = compactingIndex
 	}
-	if k.compaction == compactingIndex && k.index.Compact(crdt.HLCAt(now.Add(-compactAfter).UnixMilli()), compactIndexCells, k.rep.Relocate) {
+	if k.compaction == compactingIndex && k.index.Compact(k.compactBefore(now), compactIndexCells, k.rep.Relocate) {
 		k.compaction = compactingMerkleTree
 	}
 	if k.compaction == compactingMerkleTree && k.rep.Compact(compactTreeCells) {
 		k.compaction = notCompacting
 	}
+}
+
+// compactBefore returns the time before which a value must have been written to be
+// compacted. It returns 0, which means never, for the mirror of a voter. Those cells
+// share their keys and values with the Raft state machine, so a copy would take more
+// memory than it saves.
+func (k *Keyspace) compactBefore(now time.Time) crdt.HLC {
+	if k.rep.Feeding() {
+		return 0
+	}
+	return crdt.HLCAt(now.Add(-compactAfter).UnixMilli())
 }

@@ -5,11 +5,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"reflect"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/tier"
 )
@@ -135,5 +137,36 @@ func TestGetOfCompactedValueDoesNotAllocate(t *testing.T) {
 		if allocs != 0 {
 			t.Errorf("options %v: got %v allocations, want none", o, allocs)
 		}
+	}
+}
+
+// A voter's mirror shares its keys and values with the Raft state machine, so compaction
+// would add a second copy. The mirror of any other node is compacted.
+func TestMirrorIsCompactedOnlyIfItOwnsItsValues(t *testing.T) {
+	const n = 1000
+	voter, follower := openMirror(t, testEnv()), openMirror(t, peerEnv())
+	src := &strongSource{t, machine.New()}
+	for i := range n {
+		feedMirror(t, voter, src.put(benchKey(i), fmt.Sprint(i)))
+	}
+	newPipe(voter, follower).join(t)
+	idle(voter, time.Minute)
+	idle(follower, time.Minute)
+	compacted := 0
+	for i := range n {
+		key := benchKey(i)
+		if isCompacted(voter, key) {
+			t.Fatalf("the voter's mirror has copied %s", key)
+		}
+		if isCompacted(follower, key) {
+			compacted++
+		}
+		want, _ := voter.Get(t.Context(), key, nil)
+		if got, err := follower.Get(t.Context(), key, nil); err != nil || !reflect.DeepEqual(got, want) {
+			t.Fatalf("got %+v and error %v, want %+v", got, err, want)
+		}
+	}
+	if compacted < n/2 {
+		t.Errorf("the other mirror has compacted %d of %d values, want most", compacted, n)
 	}
 }

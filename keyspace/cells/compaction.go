@@ -21,14 +21,14 @@ const visitCost = slabCells / 8
 // time into blocks, one for each chunk of the slab. It rebuilds the blocks in which many
 // cells have been overwritten or removed. That also undoes heap fragmentation: the Go
 // runtime does not move objects, so a few surviving cells would keep the pages of all
-// their deleted neighbors in memory.
+// their deleted neighbors in memory. If before is 0, the pass only rebuilds blocks, and
+// later passes ignore the cells that it skipped until their chunk changes again.
 //
 // For each block that it replaces, Compact calls moved with the old and the new block.
 // Either may be empty. Whatever else refers to the same cells should switch to the new
 // block, or the memory will not be released.
 //
-// Other methods return a copy of a compacted cell, so cells must be compared by dot
-// rather than by address. Only a cell that is alone in its key is ever in a block.
+// Only a cell that is alone in its key is ever in a block.
 func (x *Index) Compact(before crdt.HLC, cells int, moved func(from, to *cellblock.Block)) (done bool) {
 	// Writes advance a rebuild of the hash table, but an idle index would keep both of
 	// its arrays.
@@ -62,7 +62,7 @@ func (x *Index) compactChunk(n int, before crdt.HLC, moved func(from, to *cellbl
 		case l.block != nil:
 			kept++
 			next.inBlock.Add(uint32(r))
-		case c == nil || !cellblock.Accepts(c) || !x.Alone(c.Key):
+		case c == nil || before == 0 || !cellblock.Accepts(c) || !x.Alone(c.Key):
 		case c.HLC >= before:
 			recent++
 		default:

@@ -127,6 +127,14 @@ func TestCompactionCopiesOnlyWhatPays(t *testing.T) {
 	pass("few removals", math.MaxUint64, 0)
 	remove(10, 40)
 	pass("many removals", math.MaxUint64, slabCells-40)
+	for i := 40; i < 100; i++ {
+		old := x.Top(fmt.Sprint(slabCells + i))
+		x.Replace(old, register(old.Key, uint64(1000+i)))
+	}
+	pass("overwrites that must stay standalone", 0, slabCells-100)
+	if n := x.cells.changes[1]; n != 0 {
+		t.Errorf("%d changes remain, so every pass would examine the chunk again", n)
+	}
 }
 
 // Concurrent readers never miss a key or see an outdated value, while cells move into

@@ -17,6 +17,9 @@ import (
 // A key keeps the same ref for as long as it has cells, and that ref always points to
 // its newest cell. Its other cells have refs of their own.
 //
+// After [Index.Compact], two lookups of a cell may return different copies of it, so
+// compare cells by dot rather than by address.
+//
 // Methods may be called only by the replica's single writer, unless they are documented
 // as safe for concurrent use.
 type Index struct {
@@ -430,7 +433,7 @@ func (x *Index) promote(r ref, next *crdt.Cell) (free ref) {
 // Replace implements crdt.Cells.
 func (x *Index) Replace(old, c *crdt.Cell) {
 	if !x.Alone(c.Key) {
-		if x.Top(c.Key) != old || c.Compare(old) < 0 {
+		if !same(x.Top(c.Key), old) || c.Compare(old) < 0 {
 			x.Add(c)
 			x.Remove(old)
 			return
