@@ -9,7 +9,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testnet"
 )
 
-// A client does not mistake a distant server for a silent one, even if a ping takes longer
+// A client does not treat a distant server as silent, even if a ping takes longer
 // than Options.Silence.
 func TestSilenceAllowsForDistance(t *testing.T) {
 	slow := func(context.Context, string, calls.Kind, []byte) ([]byte, error) {

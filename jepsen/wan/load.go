@@ -24,6 +24,7 @@ const (
 
 // latencies holds the samples of one load, by the zone of the client.
 type latencies struct {
+	localPut    []time.Duration             // of eventual puts in all zones; involves no network, so it shows whether the machine is overloaded
 	propagation [len(zones)][]time.Duration // from the start of an eventual put until the last agent has delivered it
 	strongPut   [len(zones)][]time.Duration
 	strongGet   [len(zones)][]time.Duration
@@ -95,6 +96,7 @@ func (l *load) run(ctx context.Context, agents []agent, rate float64, d time.Dur
 	}
 	for i := range agents {
 		generate(rate*float64(len(zones))/float64(len(agents)), func(ctx context.Context, n int) error {
+			defer l.record(&l.latencies.localPut, time.Now())
 			_, err := eventual[i].Put(ctx, fmt.Sprint(prefix, i, "/", n%keysPerWriter), l.track(i, len(agents)), nil)
 			return err
 		})

@@ -18,6 +18,9 @@
 // that is farthest from it. That is the direct path. The path from a through b to c is
 // shorter, but meshkv does not route around slow links.
 //
+// The agents and the switch need an otherwise idle machine. The report starts with the
+// latency of local puts, which is far above a millisecond if they are short of CPU time.
+//
 // With -soak, the command only applies the load, for the given time.
 //
 // Exit codes: 0 success; 1 an error, or a member was declared failed or the leader changed

@@ -33,6 +33,8 @@ func (r *report) addLatencies(l latencies) {
 			r.add(fmt.Sprintf("%s zone %s, p%d", what, zones[zone], p), percentile(samples, p), baseline)
 		}
 	}
+	r.add("local put, p50", percentile(l.localPut, 50), 0)
+	r.add("local put, p99", percentile(l.localPut, 99), 0)
 	for zone := range zones {
 		add("propagation from", zone, l.propagation[zone], farthest(zone))
 	}
