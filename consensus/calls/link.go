@@ -151,8 +151,9 @@ func (l *link) connect(ctx context.Context, dial func(ctx context.Context) (net.
 		return nil, fmt.Errorf("handshake: %w", context.Cause(dialing))
 	}
 	// The handshake took one round trip. A ping can take several, behind a large request
-	// or a lost packet.
-	l.silence += min(4*time.Since(start), 3*l.opt.Silence)
+	// or a lost packet. The limit is low because a busy server also delays the handshake,
+	// and the result applies for as long as the connection lasts.
+	l.silence += min(4*time.Since(start), l.opt.Silence)
 	return conn, nil
 }
 

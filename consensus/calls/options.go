@@ -64,7 +64,7 @@ type Options struct {
 	DialTimeout time.Duration
 	// Silence is how long a connection with calls in flight may receive nothing before
 	// it sends a ping, and also how long the peer has to answer the ping. After that,
-	// the connection is closed with ErrSilent. A client allows up to four times as long
+	// the connection is closed with ErrSilent. A client allows up to twice as long
 	// if the server is far away. Default 2 s.
 	Silence time.Duration
 	// Ended is called by a client when its connection to node has closed. It runs after
