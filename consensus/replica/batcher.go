@@ -210,7 +210,9 @@ func (b *batcher) proposeBatch(batch []*proposal, entry []byte) {
 	b.mu.Lock()
 	b.inFlight--
 	b.roundTrip = roundTrip
-	b.linger.observe(time.Since(start), len(batch), len(b.queue))
+	if err == nil { // a rejection is instant, and would pass for the fastest commit
+		b.linger.observe(time.Since(start), len(batch), len(b.queue))
+	}
 	b.launch(b.closed)
 	b.mu.Unlock()
 	for i, p := range batch {
