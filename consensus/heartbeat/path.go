@@ -52,7 +52,7 @@ func (c *Coalescer) path(node string) *path {
 }
 
 // RoundTrip returns the network's round-trip time to node, or 0 if no heartbeat has
-// measured it. Heartbeats do not wait for the disk, so the time excludes fsyncs.
+// measured it. Routine heartbeats do not wait for the disk, so the time excludes fsyncs.
 func (l *Line) RoundTrip(node string) time.Duration {
 	l.coalescer.mu.Lock()
 	defer l.coalescer.mu.Unlock()
