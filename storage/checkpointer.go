@@ -93,7 +93,7 @@ func (s *disk) checkpoint(ctx context.Context) error {
 		s.mu.Unlock()
 		return err
 	}
-	if s.pages, err = settle(s.db); err != nil {
+	if err := s.settleFile(); err != nil {
 		return err
 	}
 	s.mu.Lock()

@@ -278,3 +278,40 @@ func TestFormatRisesDuringCompaction(t *testing.T) {
 		s.check()
 	})
 }
+
+// Close does not block if the store finds the damage only after it has abandoned a compaction.
+func TestDamageUnderAbandonedCompaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBulkStore(t, storage.Options{})
+		s.onCompact.Store(new(func() int64 {
+			storage.DamageCellFile(t, s.Store, 0, -1)
+			return 0
+		}))
+		s.thin(5)
+		s.pass(15*time.Second, 0)
+		if err := s.Commit(t.Context(), overwrite(1)); !errors.Is(err, storage.ErrDamaged) {
+			t.Errorf("got %v, want ErrDamaged", err)
+		}
+		if err := s.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A compaction does not move the database file back from the disk that an operator chose.
+func TestCompactionKeepsSymbolicLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBulkStore(t, storage.Options{})
+		link, target := filepath.Join(s.dir, "meshkv.db"), filepath.Join(s.dir, "elsewhere")
+		if err := errors.Join(os.Rename(link, target), os.Symlink(target, link)); err != nil {
+			t.Skipf("cannot replace an open file with a symbolic link on this system: %v", err)
+		}
+		s.thin(5)
+		s.pass(15*time.Second, 0)
+		s.commit(overwrite(1))
+		s.check()
+		if got, err := os.Readlink(link); got != target {
+			t.Errorf("got the link %q (%v), want %q", got, err, target)
+		}
+	})
+}

@@ -43,6 +43,16 @@ func settle(db *bolt.DB) (u pageUsage, err error) {
 	return u, err
 }
 
+// settleFile calls settle for the open bbolt file and updates s.pages. s.fileMu must be held.
+func (s *disk) settleFile() (err error) {
+	if s.pages, err = settle(s.db); errors.Is(err, ErrDamaged) { // bbolt panicked while starting the transaction
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.stuckTx = true
+	}
+	return err
+}
+
 // compactIfSparse compacts the bbolt file if that is due. It returns only the errors that
 // leave the store unusable. After any other error, such as a full disk, the store keeps the
 // old file and tries again later.
@@ -66,13 +76,16 @@ func (s *disk) compactIfSparse(ctx context.Context) error {
 	}
 	s.compactAfter = time.Now().Add(compactionRetryInterval)
 	s.log.Warn("cannot compact the database file; will retry", "dir", s.dir, "reclaimable_bytes", before.free, "err", err)
-	s.pages, err = settle(s.db)
-	return err
+	return s.settleFile()
 }
 
 // compact replaces the bbolt file with a copy that has no free pages. s.fileMu must be
 // held. Commits continue in the meantime, because they write only to the log.
 func (s *disk) compact(ctx context.Context) error {
+	// Replacing a link would move the data to another disk, and leave the old file behind.
+	if target, err := os.Readlink(filepath.Join(s.dir, cellFileName)); err == nil {
+		return fmt.Errorf("%s is a symbolic link to %s; link the whole data directory instead", cellFileName, target)
+	}
 	// The copy may take only half of the free space, so that the log can keep growing.
 	if free, size := s.space(s.dir); size > 0 && free < 2*s.pages.used {
 		return fmt.Errorf("%w: the compaction requires %d bytes of free space, but only %d are available", ErrFull, 2*s.pages.used, free)
