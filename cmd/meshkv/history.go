@@ -28,8 +28,9 @@ func (a *app) historyCommand() *cobra.Command {
 		Short: "Print the history of a key",
 		Long: "Print the history of a key, newest first.\n\n" +
 			"In an eventual keyspace, this is the history at the target node. The node forgets who deleted a value after a minute, and\n" +
-			"old values after 65,536 changes to the keyspace or a restart. For current values it always knows which node\n" +
-			"wrote them and when. LAG is the time that a write took to reach the target node, measured with both nodes' clocks.\n\n" +
+			"old values after a restart or after 65,536 changes to the keyspace. If no client watches the keyspace at this node,\n" +
+			"it may forget them after 4,096 changes. For current values it always knows which node wrote them and when.\n" +
+			"LAG is the time that a write took to reach the target node, measured with both nodes' clocks.\n\n" +
 			"In a strong keyspace, it lists the key's versions back to its creation or to the last compaction.\n" +
 			"For a deleted key, pass --revision with a revision at which the key existed.",
 		Example: "  meshkv history config/greeting --limit 5",
