@@ -15,7 +15,7 @@ const (
 	// With gcPercent alone, a busy agent with a small heap would collect many times a
 	// second, using up to a third of its CPU time. The heap may therefore grow by as much
 	// as the agent allocates in gcInterval, up to maxGCHeadroom.
-	gcInterval    = time.Second
+	gcInterval    = 4 * time.Second
 	maxGCHeadroom = 64 << 20
 	// startupGCHeadroom is the minimum heap growth between collections during the first
 	// startupPeriod. A joining node learns about all other members at once, and would

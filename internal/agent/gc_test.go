@@ -33,8 +33,8 @@ func TestGCHeadroomFollowsAllocationRate(t *testing.T) {
 		allocated, want uint64
 	}{
 		{"starting", time.Second, time.Second, 1 << 20, startupGCHeadroom},
-		{"idle", time.Hour, 128 * time.Second, 4 << 20, 32 << 10},
-		{"busy", time.Hour, 250 * time.Millisecond, 5 << 20, 20 << 20},
+		{"idle", time.Hour, 128 * time.Second, 4 << 20, 128 << 10},
+		{"busy", time.Hour, time.Second, 5 << 20, 20 << 20},
 		{"saturated", time.Hour, 0, 5 << 20, maxGCHeadroom},
 	} {
 		g.last = heapSample{at: start.Add(c.at - c.elapsed), allocated: 1 << 30}
