@@ -12,12 +12,14 @@ type Machine struct {
 	enc    *crdt.Encoder // reused for encoding recorded results
 	// dec and res are reused by every command. As local variables, they would escape to the
 	// heap through the methods of Body.
-	dec coder
-	res Result
+	dec *coder
+	res *Result
 }
 
 // New returns the state machine of an empty keyspace.
-func New() *Machine { return &Machine{state: newState(), enc: crdt.NewEncoder()} }
+func New() *Machine {
+	return &Machine{state: newState(), enc: crdt.NewEncoder(), dec: new(coder), res: new(Result)}
+}
 
 // View returns an immutable snapshot of the current state. It is cheap, and returns the
 // same View until the next command is applied.
@@ -38,7 +40,7 @@ func (m *Machine) Apply(index uint64, cmd []byte) Result {
 	m.view = nil
 	m.applied = index
 	var c Command
-	if err := c.decode(&m.dec, cmd); err != nil {
+	if err := c.decode(m.dec, cmd); err != nil {
 		return Result{Err: err, Revision: m.revision}
 	}
 	if c.Level > m.level {
@@ -53,7 +55,7 @@ func (m *Machine) Apply(index uint64, cmd []byte) Result {
 		return Result{Err: ErrClock, Revision: m.revision, Changes: expired}
 	}
 	m.wall = c.Wall
-	res := &m.res
+	res := m.res
 	defer func() { *res = Result{} }()
 	if c.Body.apply(m, res); expired != nil {
 		res.Changes = append(expired, res.Changes...)
