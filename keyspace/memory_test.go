@@ -91,7 +91,7 @@ func putBenchKey(tb testing.TB, k *Keyspace, i int, o *client.PutOptions) {
 // heapTestKeys returns the number of keys for a test of the heap's size.
 func heapTestKeys(t *testing.T) int {
 	if tier.Race {
-		t.Skip("a measurement")
+		t.Skip("the race detector changes the size of the heap")
 	}
 	return tier.Size(30_000, 1_000_000)
 }

@@ -209,7 +209,7 @@ func TestTrieReplace(t *testing.T) {
 
 func TestTrieMemory(t *testing.T) {
 	if tier.Race {
-		t.Skip("a measurement")
+		t.Skip("the race detector changes the size of the heap")
 	}
 	const n = 300_000 // the worst case, in which most leaves have just split
 	cells := make([]*crdt.Cell, n)
