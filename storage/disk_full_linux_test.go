@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -17,17 +18,31 @@ import (
 	"github.com/meshkv/meshkv/storage/storagetest"
 )
 
+// retainingFiles moves removed log segments to dir, where they keep occupying space. A
+// checkpoint that finishes just after a test has filled the disk would otherwise free
+// enough space for the next commits.
+type retainingFiles struct {
+	storage.Files
+	dir     string
+	removed atomic.Int64
+}
+
+func (f *retainingFiles) Remove(path string) error {
+	return os.Rename(path, filepath.Join(f.dir, fmt.Sprint("removed-", f.removed.Add(1))))
+}
+
 // On a completely full file system, the writer and the checkpoints wait, and they
 // resume when space is freed. A writer that is stopped while the disk is full returns
 // ErrFull.
 func TestWriterOnFullDisk(t *testing.T) {
 	dir := t.TempDir()
-	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=48m"); err != nil {
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=64m"); err != nil {
 		t.Skipf("mounting a tmpfs requires root: %v", err)
 	}
 	defer syscall.Unmount(dir, syscall.MNT_DETACH)
 	data := filepath.Join(dir, "data")
-	s := mustOpen(t, data, &storage.Options{CheckpointBytes: 64 << 10, MaxLogBytes: 8 << 20})
+	files := &retainingFiles{Files: storage.MachineFiles(), dir: dir}
+	s := mustOpen(t, data, &storage.Options{Files: files, CheckpointBytes: 64 << 10, MaxLogBytes: 8 << 20})
 	mustLoad(t, s)
 	w := storage.NewWriter(s, nil)
 	ctx, stop := context.WithCancel(context.Background())
@@ -48,11 +63,12 @@ func TestWriterOnFullDisk(t *testing.T) {
 	}
 	clock := crdt.NewClock()
 	seq := uint64(0)
+	value := string(make([]byte, 5000)) // larger than a page, so that no record fits into the log's last page
 	grow := func(values int) (last storage.Ticket) {
 		for range values {
 			seq++
 			clock.Add(crdt.Span{Inc: 1, Lo: seq, Hi: seq})
-			ch := crdt.Changes{Added: []*crdt.Cell{storagetest.Cell(1, seq, fmt.Sprint(seq), string(make([]byte, 4000)))}, Clock: []crdt.Inc{1}}
+			ch := crdt.Changes{Added: []*crdt.Cell{storagetest.Cell(1, seq, fmt.Sprint(seq), value)}, Clock: []crdt.Inc{1}}
 			var err error
 			if last, err = w.Append("ks", &ch, clock); err != nil {
 				t.Fatal(err)
