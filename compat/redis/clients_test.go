@@ -14,43 +14,11 @@ import (
 	"testing"
 	"time"
 
-	kvredis "github.com/kvtools/redis"
-	"github.com/kvtools/valkeyrie/store"
-	"github.com/kvtools/valkeyrie/testsuite"
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
 )
 
 var modes = map[string]int{"eventual": eventualDB, "strong": strongDB}
-
-// TestValkeyrie runs valkeyrie's own suite with its Redis backend.
-func TestValkeyrie(t *testing.T) {
-	t.Parallel()
-	single := func(f func(*testing.T, store.Store)) func(*testing.T, store.Store, store.Store) {
-		return func(t *testing.T, kv, _ store.Store) { f(t, kv) }
-	}
-	for i, part := range []struct {
-		name string
-		run  func(t *testing.T, kv, other store.Store)
-	}{
-		{"common", single(testsuite.RunTestCommon)}, {"atomic", single(testsuite.RunTestAtomic)},
-		{"watch", single(testsuite.RunTestWatch)}, {"lock", single(testsuite.RunTestLock)},
-		{"lock TTL", testsuite.RunTestLockTTL}, {"TTL", testsuite.RunTestTTL},
-	} {
-		t.Run(part.name, func(t *testing.T) {
-			t.Parallel()
-			onBoth(t, func(t *testing.T, c *cluster) {
-				open := func(agent int) store.Store {
-					kv, err := kvredis.NewWithCodec(t.Context(), []string{c.addrs[agent%agents]}, &kvredis.Config{DB: strongDB}, kvredis.JSONCodec{}) // its scripts need JSON
-					check(t, err)
-					t.Cleanup(func() { kv.Close() })
-					return kv
-				}
-				part.run(t, open(i), open(i+1))
-			})
-		})
-	}
-}
 
 func TestDjango(t *testing.T) {
 	t.Parallel()

@@ -48,7 +48,7 @@ func ululeLimiter(t *testing.T, c *cluster) limiter {
 	}
 }
 
-// This test is not parallel, because its load could make valkeyrie's suite miss its fixed timeouts.
+// This test is not parallel, because its load could make the lock tests miss their short TTLs.
 func TestRateLimitersCountExactly(t *testing.T) {
 	const clients, requests = 50, 6
 	for name, open := range limiterLibraries {
