@@ -65,6 +65,7 @@ func goTest(t *testing.T, pkg string, tests []string, flags ...string) string {
 	args := []string{"test", "-tags", "integration", "-vet=off", "-count=1", "-v", "-timeout", "3m", "-run", "^(" + strings.Join(tests, "|") + ")$"}
 	cmd := exec.CommandContext(t.Context(), "go", append(append(args, pkg), flags...)...)
 	cmd.Dir = filepath.Join("..", "..")
+	cmd.Env = append(cmd.Environ(), "RAPID_SEED=1") // as in "make test"; with a new seed, a property test may miss the bug
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return string(out) + err.Error()
