@@ -29,3 +29,18 @@ func TestAddrs(t *testing.T) {
 		}
 	}
 }
+
+// Separate calls return different ports, although no server has bound any of them yet.
+func TestAddrsAreReserved(t *testing.T) {
+	seen := make(map[string]bool)
+	for range 500 {
+		addrs, err := Addrs(1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if seen[addrs[0]] {
+			t.Fatalf("%s was returned twice", addrs[0])
+		}
+		seen[addrs[0]] = true
+	}
+}
