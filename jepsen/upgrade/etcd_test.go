@@ -5,7 +5,6 @@ package upgrade
 import (
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/meshkv/meshkv/internal/freeport"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
@@ -24,13 +24,12 @@ func TestEtcdDuringUpgrade(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, lab.Options{Nodes: 2, Servers: 1, Binary: releasedBinary(t, v020.commit), Plain: true})
 	server, agent := c.Nodes[0], c.Nodes[1]
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addrs, err := freeport.Addrs(1)
 	must(t, err)
-	must(t, l.Close())
-	agent.Binary, agent.Args = currentBinary(t), []string{"--etcd", l.Addr().String(), "--etcd-keyspace", strong}
+	agent.Binary, agent.Args = currentBinary(t), []string{"--etcd", addrs[0], "--etcd-keyspace", strong}
 	must(t, c.StartAll(c.ctx))
 	must(t, c.CreateStrong(c.ctx, strong, 1, waitTimeout))
-	conn, err := grpc.NewClient(l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
+	conn, err := grpc.NewClient(addrs[0], grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
 	must(t, err)
 	defer conn.Close()
 	kv, prefix, end := pb.NewKVClient(conn), []byte("k/"), []byte("k0")

@@ -5,7 +5,6 @@ package upgrade
 import (
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/freeport"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
@@ -34,13 +34,12 @@ func expiryDuringUpgrade(t *testing.T, from release) {
 	upgraded, old := c.Nodes[0], c.Nodes[1]
 	c.meshkv(old, currentBinary(t), "put", "redis/created", "yes")
 	c.converge("redis")
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addrs, err := freeport.Addrs(1)
 	must(t, err)
-	must(t, l.Close())
-	upgraded.Args = []string{"--redis", l.Addr().String()}
+	upgraded.Args = []string{"--redis", addrs[0]}
 	c.restart(upgraded, currentBinary(t))
 	c.awaitMembers(c.Nodes)
-	redis := goredis.NewClient(&goredis.Options{Addr: l.Addr().String(), ReadTimeout: waitTimeout})
+	redis := goredis.NewClient(&goredis.Options{Addr: addrs[0], ReadTimeout: waitTimeout})
 	defer redis.Close()
 	must(t, c.Await(c.ctx, c.Nodes[:1], waitTimeout, "serve Redis clients", func(*lab.Node) (bool, error) {
 		err := redis.Get(c.ctx, "created").Err()

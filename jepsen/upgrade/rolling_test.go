@@ -65,6 +65,7 @@ func rollingUpgrade(t *testing.T, from release, secured bool) {
 		clients.progress()
 		t.Logf("restarted %s with %s in %v", n.Name, filepath.Base(step.binary), time.Since(start).Round(time.Millisecond))
 		if step.binary == now {
+			c.awaitReady(n)
 			c.checkProtocol(n, from)
 			c.checkServices(n)
 		}
@@ -72,6 +73,21 @@ func rollingUpgrade(t *testing.T, from release, secured bool) {
 	clients.stop()
 	c.checkHistories()
 	clients.checkWrites()
+}
+
+// awaitReady waits until the shared client has reconnected to the restarted node n, and n
+// has synced with its peers. Until then, calls fail at once, and n accepts services without
+// checking the versions of the members.
+func (c *cluster) awaitReady(n *lab.Node) {
+	c.t.Helper()
+	must(c.t, c.Await(c.ctx, []*lab.Node{n}, waitTimeout, "become ready", func(n *lab.Node) (bool, error) {
+		at, err := n.Client(c.ctx)
+		if err != nil {
+			return false, err
+		}
+		st, err := at.Status(c.ctx)
+		return err == nil && st.Ready, err
+	}))
 }
 
 // checkProtocol checks that the status of an upgraded node reports the cluster's
