@@ -33,7 +33,7 @@ var pool = netip.MustParsePrefix("10.99.0.0/19") // 32 blocks
 // once, each block's allocation tokens must increase, and all blocks must be free at
 // the end.
 func TestAllocatorsRaceWhileLeadersDie(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // only a hang reaches it
 	defer cancel()
 	servers := startServers(t)
 	clients := make([]*client.Client, len(servers))

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/freeport"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -122,7 +123,11 @@ func startServers(t *testing.T) []*server {
 	t.Helper()
 	var servers []*server
 	for _, name := range serverNames {
-		s := &server{name: name, dir: t.TempDir(), bind: "127.0.0.1:0", api: "127.0.0.1:0", log: &logBuffer{}}
+		addrs, err := freeport.Addrs(2) // another process could take an ephemeral port while the server is down
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := &server{name: name, dir: t.TempDir(), bind: addrs[0], api: addrs[1], log: &logBuffer{}}
 		for _, o := range servers {
 			s.join = append(s.join, o.bind)
 		}
