@@ -34,7 +34,10 @@ var ErrNotReached = errors.New("failpoint was not reached")
 func KillAt(ctx context.Context, n *lab.Node, dir, point string, hit int, provoke func(context.Context) error) (proof string, err error) {
 	c := failpoint.Client{Dir: dir, Pid: n.Pid()}
 	if err := c.Arm(ctx, point, fmt.Sprintf("kill@%d", hit)); err != nil {
-		return "", fmt.Errorf("%s: %w", n.Name, err)
+		// Under load, the node can reach the point and die before it has replied.
+		if killedAt, _, _ := c.Killed(); killedAt != point {
+			return "", fmt.Errorf("%s: %w", n.Name, err)
+		}
 	}
 	var provokeErr error
 	if provoke != nil {
