@@ -138,7 +138,7 @@ func startCluster(ctx context.Context, dir, bin, program string) (*cluster, erro
 			"--secure-port", port(addrs[1]), "--service-account-private-key-file", key, "--controllers", "*,-node-lifecycle-controller"),
 		newProcess(dir, "scheduler", paths["kube-scheduler"], "--kubeconfig", config, "--leader-elect=false", "--bind-address", "127.0.0.1", "--secure-port", port(addrs[2])),
 	}
-	ready, cancel := context.WithTimeout(ctx, time.Minute)
+	ready, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()
 	if err := c.startStore(ready, urls); err != nil {
 		c.stop()

@@ -45,7 +45,13 @@ func (s *script) setUp(ctx context.Context) error {
 	if _, err := s.c.run(ctx, definition, "apply", "-f", "-"); err != nil {
 		return err
 	}
-	if _, err := s.c.run(ctx, "", "wait", "--for=condition=Established", "--timeout=60s", "crd/things.example.com"); err != nil {
+	// "kubectl wait" fails instead of waiting while the definition has no conditions yet.
+	limit, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	if err := until(limit, "the custom resource is not established", func() error {
+		_, err := s.c.run(limit, "", "wait", "--for=condition=Established", "--timeout=60s", "crd/things.example.com")
+		return err
+	}); err != nil {
 		return err
 	}
 	if s.manifests == "" {
