@@ -48,23 +48,24 @@ type put struct {
 
 // applyLoad makes rate eventual puts, strong puts and strong gets per second in each zone,
 // for the duration d. It returns their latencies, and the alarms that the cluster raised
-// meanwhile. Any failed call or undelivered put is an error.
+// meanwhile. Any failed call or undelivered put is an error. The seed determines the times of
+// the calls.
 //
 // All agents make eventual puts. Strong calls go to an agent that is not a server.
-func applyLoad(ctx context.Context, agents []agent, rate float64, d time.Duration) (latencies, alarms, error) {
+func applyLoad(ctx context.Context, agents []agent, rate float64, d time.Duration, seed uint64) (latencies, alarms, error) {
 	before, err := countAlarms(ctx, agents)
 	if err != nil {
 		return latencies{}, alarms{}, err
 	}
 	l := &load{inFlight: make(map[uint64]*put)}
-	if err := l.run(ctx, agents, rate, d); err != nil {
+	if err := l.run(ctx, agents, rate, d, seed); err != nil {
 		return latencies{}, alarms{}, fmt.Errorf("load: %w", err)
 	}
 	after, err := countAlarms(ctx, agents)
 	return l.latencies, after.minus(before), err
 }
 
-func (l *load) run(ctx context.Context, agents []agent, rate float64, d time.Duration) error {
+func (l *load) run(ctx context.Context, agents []agent, rate float64, d time.Duration, seed uint64) error {
 	var watchers, callers sync.WaitGroup
 	defer watchers.Wait()
 	ctx, l.fail = context.WithCancelCause(ctx)
@@ -90,9 +91,10 @@ func (l *load) run(ctx context.Context, agents []agent, rate float64, d time.Dur
 		return err
 	}
 
-	end := time.Now().Add(d)
+	end, streams := time.Now().Add(d), rand.New(rand.NewPCG(seed, 0))
 	generate := func(rate float64, call func(ctx context.Context, n int) error) {
-		callers.Go(func() { l.generate(ctx, rate, end, call) })
+		random := rand.New(rand.NewPCG(seed, streams.Uint64()))
+		callers.Go(func() { l.generate(ctx, random, rate, end, call) })
 	}
 	for i := range agents {
 		generate(rate*float64(len(zones))/float64(len(agents)), func(ctx context.Context, n int) error {
@@ -121,11 +123,11 @@ func (l *load) run(ctx context.Context, agents []agent, rate float64, d time.Dur
 // generate starts calls at random times (a Poisson process) until end, and waits for them.
 // It does not wait for one call before it starts the next, so a stall shows in the
 // latencies of all the calls that it delays.
-func (l *load) generate(ctx context.Context, rate float64, end time.Time, call func(ctx context.Context, n int) error) {
+func (l *load) generate(ctx context.Context, random *rand.Rand, rate float64, end time.Time, call func(ctx context.Context, n int) error) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	for n, next := 0, time.Now(); ; n++ {
-		next = next.Add(time.Duration(rand.ExpFloat64() / rate * float64(time.Second)))
+		next = next.Add(time.Duration(random.ExpFloat64() / rate * float64(time.Second)))
 		if next.After(end) || wait.Sleep(ctx, time.Until(next)) != nil {
 			return
 		}

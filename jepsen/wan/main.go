@@ -120,7 +120,7 @@ func benchmark(ctx context.Context, o options, out, progress io.Writer) (err err
 		if err := c.placeLeader(ctx, o.leader); err != nil {
 			return err
 		}
-		l, raised, err := applyLoad(ctx, c.agents, o.rate, o.duration)
+		l, raised, err := applyLoad(ctx, c.agents, o.rate, o.duration, uint64(i))
 		if err != nil {
 			return err
 		}

@@ -97,7 +97,7 @@ func leaderOf(t *testing.T, machines []*nodetest.Machine, at *nodetest.Machine) 
 // checkLoad applies the load, and fails the test if the cluster raises an alarm.
 func checkLoad(t *testing.T, agents []agent, rate float64, d time.Duration) latencies {
 	t.Helper()
-	l, raised, err := applyLoad(t.Context(), agents, rate, d)
+	l, raised, err := applyLoad(t.Context(), agents, rate, d, tier.Seed(t))
 	if err != nil {
 		t.Fatal(err)
 	}
