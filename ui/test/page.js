@@ -52,6 +52,7 @@ try {
   await page.getByText('4 keys, live').waitFor()
   for (const key of Object.keys(odd)) {
     await page.locator(`.keys a[href$="${key}"]`).click()
+    await page.locator(`.keys a[href$="${key}"][aria-current]`).waitFor() // until then, the previous key's value is shown
     await page.locator('.detail pre').waitFor()
     assert.equal(await page.locator('.detail :is(img, script)').count(), 0)
     await checkNothingCutOff(page, key)

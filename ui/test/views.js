@@ -56,6 +56,7 @@ async function checkViews(scenario, views, mock) {
       if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png`, fullPage: true })
     }
   }
+  page.removeAllListeners('console') // the page keeps polling, and without the mocks its requests for mocked members fail
   await page.unrouteAll({ behavior: 'ignoreErrors' })
   await page.context().close()
   logStep(scenario)
