@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // asProgram is a shell script that provides the "meshkv" command. It makes commands
@@ -66,10 +65,10 @@ func TestHowTo(t *testing.T) {
 				commands.WriteString(strings.TrimPrefix(block, "sh\n"))
 			}
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		cmd := exec.CommandContext(ctx, bash, "-euc", strings.ReplaceAll(commands.String(), "10.0.0.8", a.API))
-		cmd.Dir, cmd.WaitDelay = dir, time.Second
-		cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "HOME="+dir, raceOptions, "MESHKV_ADDR="+a.API)
+		cmd.Dir, cmd.WaitDelay = dir, waitTimeout // an observer holds stderr open until it has handled its signal
+		cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "HOME="+dir, raceOptions, "MESHKV_ADDR="+a.API, "MESHKV_TIMEOUT=60s")
 		out, err := cmd.CombinedOutput()
 		cancel()
 		if err != nil || commands.Len() == 0 {

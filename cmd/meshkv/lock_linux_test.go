@@ -55,7 +55,8 @@ func TestLockOnTerminal(t *testing.T) {
 		want         string // expected last line
 	}{
 		{"read", "echo ready; read x; echo got $x", "hello\n", codeOK, "got hello"},
-		{"interrupt", "trap 'echo int; exit 8' INT; echo ready; read x", "\x03", 8, "int"},
+		// A shell that gets a signal just before it blocks in read does not run the trap, so loop instead.
+		{"interrupt", "trap 'echo int; exit 8' INT; echo ready; for i in $(seq 120); do sleep 1; done", "\x03", 8, "int"},
 		{"suspend", "echo ready; read x; echo got $x", "\x1ahello\n", codeOK, "got hello"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -196,7 +196,9 @@ func TestLockChild(t *testing.T) {
 		l.wantEnd("term\n", codeConflict, released+lost)
 	})
 	t.Run("meshkv is killed", func(t *testing.T) {
-		l := lock(t, "trap 'echo term; exit 0' TERM; echo ready; "+forever)
+		// Linux can send the parent-death signal once for each thread of meshkv, so the trap
+		// ignores further signals.
+		l := lock(t, `trap 'trap "" TERM; echo term; exit 0' TERM; echo ready; `+forever)
 		l.wantLine("ready")
 		l.signal(syscall.SIGKILL)
 		l.wantEnd("term\n", -1, "")

@@ -47,10 +47,11 @@ func TestUnderServiceManager(t *testing.T) {
 	hears("READY=1")
 	hears("WATCHDOG=1")
 	hears("WATCHDOG=1")
-	if r := a.stopWith(syscall.SIGTERM); r.code != codeOK {
+	a.signal(syscall.SIGTERM)
+	hears("STOPPING=1") // read before waiting: the agent blocks if unread keep-alives fill the socket's queue
+	if r := a.wait(); r.code != codeOK {
 		t.Errorf("SIGTERM: code %d", r.code)
 	}
-	hears("STOPPING=1")
 }
 
 // An agent that root starts in another user's data directory switches to that user, so
