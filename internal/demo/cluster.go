@@ -22,6 +22,8 @@ const (
 	waitTimeout = 60 * time.Second
 	// pollInterval is how often the demo checks the nodes' state while it waits.
 	pollInterval = 2 * time.Millisecond
+	// anyPort is a loopback address whose port the kernel chooses.
+	anyPort = "127.0.0.1:0"
 )
 
 // A demoNode is one node of the demo cluster. It keeps its name, addresses and data
@@ -48,7 +50,7 @@ func newCluster(nodes int, dir string, log *slog.Logger) *cluster {
 	for i := 1; i <= nodes; i++ {
 		name := fmt.Sprintf("host-%d", i)
 		c.nodes = append(c.nodes, &demoNode{
-			number: i, name: name, dir: filepath.Join(dir, name), bind: "127.0.0.1:0", http: "127.0.0.1:0",
+			number: i, name: name, dir: filepath.Join(dir, name), bind: anyPort, http: anyPort,
 		})
 	}
 	return c
@@ -105,7 +107,8 @@ func (c *cluster) kill(ctx context.Context, n *demoNode) error {
 	return err
 }
 
-// restart starts a killed node with its old data directory.
+// restart starts a killed node with its old data directory. The node keeps its addresses
+// unless one of them is now in use.
 func (c *cluster) restart(ctx context.Context, n *demoNode) error {
 	if err := c.faults.restore(n.name); err != nil {
 		return err
@@ -114,7 +117,12 @@ func (c *cluster) restart(ctx context.Context, n *demoNode) error {
 	for _, other := range c.running() {
 		join = append(join, other.bind)
 	}
-	return c.startOne(ctx, n, join...)
+	err := c.startOne(ctx, n, join...)
+	if errors.Is(err, node.ErrAddrInUse) { // the kernel has reassigned a port while the node was down
+		n.bind, n.http = anyPort, anyPort
+		err = c.startOne(ctx, n, join...)
+	}
+	return err
 }
 
 // partition cuts the network between the given nodes and all other nodes. Nodes on the

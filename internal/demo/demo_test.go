@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"io"
 	"log/slog"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -71,6 +72,32 @@ func TestTourPartitionsAfterInitialSync(t *testing.T) {
 				t.Error(err)
 			}
 		})
+	}
+}
+
+// A node restarts and catches up even if another socket has taken its port meanwhile.
+func TestRestartWithTakenPort(t *testing.T) {
+	t.Parallel()
+	c := newCluster(3, t.TempDir(), slog.New(slog.DiscardHandler))
+	defer c.stop(t.Context())
+	if err := c.start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	n := c.nodes[2]
+	if err := c.kill(t.Context(), n); err != nil {
+		t.Fatal(err)
+	}
+	if l, err := net.Listen("tcp", n.bind); err == nil { // otherwise the port is already taken
+		defer l.Close()
+	}
+	if err := c.nodes[0].put(t.Context(), routesKeyspace, "missed", []byte("x"), false); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.restart(t.Context(), n); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.waitEqual(t.Context(), c.nodes, routesKeyspace); err != nil {
+		t.Fatal(err)
 	}
 }
 
