@@ -176,6 +176,7 @@ func TestRestartKeepsServicesAndTheirStatus(t *testing.T) {
 		must(t, catalog.Register(t.Context(), client.Service{Name: "file"}, &client.RegisterOptions{Transient: true}))
 		register(t, m[0], client.Service{Name: "db"})
 		must(t, catalog.SetMaintenance(t.Context(), "db", true, "upgrade"))
+		await(t, m[1], "web", "a1/a/b:c=passing")
 		states := follow(t, m[1], "web")
 		m[0].Crash()
 		m[0].Start()
