@@ -286,6 +286,37 @@ func TestShortAndPartialCutsDropNoTarget(t *testing.T) {
 	})
 }
 
+// A node whose links have survived a cut distrusts its failure detector for settleTime, like
+// a node that has had to link again.
+func TestCutShorterThanLinkTimeoutDropsNoTarget(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Agents: 4})
+		for _, m := range m[1:] {
+			register(t, m, client.Service{Name: "web"})
+		}
+		nodetest.Settle(settled)
+		states := follow(t, m[0], "web")
+		c.Net.Isolate("a1")
+		var failed string
+		nodetest.Await(t, "a1 counts a member as failed", func() bool {
+			members, err := m[0].Node.Members(t.Context())
+			must(t, err)
+			for _, member := range members {
+				if member.Status == client.MemberFailed {
+					failed = member.Name
+				}
+			}
+			return failed != ""
+		})
+		c.Net.Heal()
+		c.Net.Isolate(failed) // this member is the last to return
+		nodetest.Settle(3 * time.Second)
+		c.Net.Heal()
+		wantStates(t, states(), "a2/web=passing a3/web=passing a4/web=passing")
+	})
+}
+
 // A node that has had no contact with a failed member since it started learns that member's
 // version from the member directory.
 func TestFirstUseAfterRestartWithFailedMember(t *testing.T) {

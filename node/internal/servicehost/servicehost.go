@@ -56,6 +56,7 @@ type Host struct {
 	mu      sync.Mutex // protects the fields below
 	source  *replicas.Replica
 	wrapped *services.Replica // what Open returns for source
+	cutOff  time.Time         // when Membership last found the node out of contact
 }
 
 // New returns a Host.
@@ -157,11 +158,15 @@ func (h *Host) Membership() (m services.Membership) {
 		address, _, _ := net.SplitHostPort(member.Addr)
 		m.Members = append(m.Members, services.Member{Name: member.Name, Address: address, Zone: member.Zone, Status: member.Status})
 	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	for _, p := range h.cfg.Links.All() {
 		if time.Since(p.Link.LastPong()) < maxUnanswered {
-			m.InContact, m.ContactFor = true, time.Since(h.cfg.Links.LinkedSince())
-			break
+			// A link can survive a partition that is long enough for members to count as failed.
+			m.InContact, m.ContactFor = true, min(time.Since(h.cfg.Links.LinkedSince()), time.Since(h.cutOff))
+			return m
 		}
 	}
+	h.cutOff = time.Now()
 	return m
 }
