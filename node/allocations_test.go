@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/alloctest"
@@ -20,7 +21,10 @@ func TestAllocationsOfEventualCalls(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		cluster.Net.SetDelay(testnet.Route{}, 0)
 		m := startInMemory(cluster, node.Config{Name: "n"})
-		limitPutAndGet(t, "embedded", open(t, m, "ks"), 2, 0)
+		ks := open(t, m, "ks")
+		mustPut(t, ks, "some/key", "", nil)
+		synctest.Wait() // do not count the goroutines that start with the node and the keyspace
+		limitPutAndGet(t, "embedded", ks, 2, 0)
 		remote, err := m.Client(nil).Keyspace(t.Context(), "ks")
 		if err != nil {
 			t.Fatal(err)

@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testnet"
@@ -21,6 +22,7 @@ func TestLowDiskSpace(t *testing.T) {
 		}
 		free := int64(capacity.DiskReserve)
 		pending := int64(0)
+		synctest.Wait() // the status reporter reads these fields
 		n.capacity.Disk.Stat = func(string) (int64, int64) { return free, 1 << 40 }
 		n.capacity.Disk.Pending = func() int64 { return pending }
 		for _, name := range []string{"strong", "eventual"} {
@@ -87,6 +89,7 @@ func TestMemoryLimit(t *testing.T) {
 			}
 			put := func(inUse int64, want error) {
 				t.Helper()
+				synctest.Wait() // the status reporter reads this field
 				n.capacity.Memory.InUse = func() int64 { return inUse }
 				n.capacity.Invalidate()
 				if _, err := ks.Put(ctx, "key", []byte("value"), nil); !errors.Is(err, want) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/nodetest"
@@ -39,6 +40,8 @@ func TestStartOnAFullDisk(t *testing.T) {
 				for i := 0; pageLeft(t, n.Disk.Dir) > 40; i++ { // fill the log's last page, or it could still grow on a full disk
 					mustPut(t, ks, "filler", strings.Repeat("x", i%30), &client.PutOptions{Durable: true})
 				}
+				synctest.Wait() // a file that the node renames during the copy would make the copy fail
+
 				crashed := filepath.Join(disk, "data") // a copy of the running node's directory simulates a crash
 				if err := os.CopyFS(crashed, os.DirFS(n.Disk.Dir)); err != nil {
 					t.Fatal(err)
