@@ -33,7 +33,7 @@ type rule struct {
 }
 
 // cores are the deterministic state machines, which do no I/O.
-var cores = []string{"/consensus/machine", "/crdt", "/gossip", "/gossip/overlay", "/gossip/reconcile", "/consensus/placement", "/consensus/bridge", "/consensus/keeper", "/node/holdings", "/internal/program"}
+var cores = []string{"/consensus/machine", "/crdt", "/gossip", "/gossip/overlay", "/gossip/reconcile", "/consensus/placement", "/consensus/bridge", "/consensus/keeper", "/node/holdings", "/internal/model/program"}
 
 // effects are the standard packages for I/O, concurrency and nondeterminism, which a
 // core must not import.
@@ -44,27 +44,27 @@ var rules = []rule{
 	{name: "crdt is pure", of: []string{"/crdt"}, not: append([]string{"time", "math/rand..."}, effects...), direct: true, mustMatch: true},
 	{name: "cores are pure", of: cores[1:], not: effects, direct: true},
 	{name: "the strong state machine is pure, except for synchronizing readers", of: cores[:1], not: effects, except: []string{"sync", "sync/atomic"}, direct: true},
-	{name: "cores import no driver", of: cores, not: []string{"/..."}, except: append([]string{"/internal/backoff", "/internal/cellblock", "/internal/fifo", "/internal/pulse", "/internal/slots"}, cores...)},
+	{name: "cores import no driver", of: cores, not: []string{"/..."}, except: append([]string{"/internal/base/backoff", "/internal/model/cellblock", "/internal/base/container/fifo", "/internal/base/pulse", "/internal/base/container/slots"}, cores...)},
 	{name: "gossip does not depend on storage, APIs or consensus", of: []string{"/gossip..."}, not: []string{"/storage...", "/consensus...", "/client...", "/keyspace...", "/node..."}},
 	{name: "consensus does not depend on gossip", of: []string{"/consensus..."}, not: []string{"/gossip...", "/client...", "/node..."}},
 	{name: "storage makes no protocol decisions", of: []string{"/storage..."}, not: []string{"/gossip...", "/consensus...", "/client...", "/node..."}},
 	{name: "trust depends only on crdt", of: []string{"/trust", "/trust/join"}, not: []string{"/..."}, except: []string{"/crdt"}, mustMatch: true},
-	{name: "the vault depends only on trust and file helpers", of: []string{"/trust/vault"}, not: []string{"/..."}, except: []string{"/crdt", "/trust", "/trust/join", "/internal/durable", "/internal/failpoint"}, mustMatch: true},
+	{name: "the vault depends only on trust and file helpers", of: []string{"/trust/vault"}, not: []string{"/..."}, except: []string{"/crdt", "/trust", "/trust/join", "/internal/base/durable", "/internal/base/failpoint"}, mustMatch: true},
 	{name: "client does not depend on the node", of: []string{"/client..."}, not: []string{"/node...", "/gossip...", "/storage...", "/consensus...", "/keyspace..."}, mustMatch: true},
 	{name: "lower layers do not depend on the node or the CLI", of: []string{"/crdt...", "/gossip...", "/consensus...", "/storage...", "/keyspace...", "/client..."}, not: []string{"/node...", "/cmd..."}},
 	{name: "a node and its clients need no gRPC", of: []string{"/node...", "/client..."}, not: []string{"google.golang.org/grpc...", "go.etcd.io/etcd..."}},
 	{name: "the product needs no etcd client", of: []string{"/cmd...", "/etcd"}, not: []string{"go.etcd.io/etcd/client..."}, mustMatch: true},
-	{name: "the product needs no test code", of: []string{"/cmd...", "/node", "/node/api...", "/keyspace...", "/storage", "/gossip", "/gossip/mesh...", "/crdt", "/client"}, not: []string{"/jepsen...", "/examples...", "/bench...", "/gossip/sim...", "/storage/storagetest...", "/client/clienttest...", "/internal/strongtest...", "/internal/tcptest...", "pgregory.net/rapid"}},
+	{name: "the product needs no test code", of: []string{"/cmd...", "/node", "/node/api...", "/keyspace...", "/storage", "/gossip", "/gossip/mesh...", "/crdt", "/client"}, not: []string{"/jepsen...", "/examples...", "/bench...", "/gossip/sim...", "/storage/storagetest...", "/client/clienttest...", "/internal/testutil/strongtest...", "/internal/testutil/tcptest...", "pgregory.net/rapid"}},
 	{name: "a node and its clients need no Redis protocol and no Lua", of: []string{"/node...", "/client..."}, not: []string{"github.com/tidwall/redcon", "github.com/yuin/gopher-lua", "/redis..."}, mustMatch: true},
-	{name: "a node and its clients need no Consul protocol", of: []string{"/node...", "/client..."}, not: []string{"/internal/consul"}, mustMatch: true},
-	{name: "a node and its clients need no DNS server and no container network", of: []string{"/node...", "/client..."}, not: []string{"/internal/dns...", "/internal/overlay...", "github.com/vishvananda/netlink..."}, mustMatch: true},
+	{name: "a node and its clients need no Consul protocol", of: []string{"/node...", "/client..."}, not: []string{"/internal/endpoint/consul"}, mustMatch: true},
+	{name: "a node and its clients need no DNS server and no container network", of: []string{"/node...", "/client..."}, not: []string{"/internal/endpoint/dns...", "/internal/containernet...", "github.com/vishvananda/netlink..."}, mustMatch: true},
 	{name: "the parts of the node do not depend on package node", of: []string{"/node/internal..."}, not: []string{"/node"}, mustMatch: true},
 	// The daemon's settings are a pflag.FlagSet, which its configuration file sets too.
-	{name: "only commands import pflag", of: []string{"/..."}, exempt: []string{"/cmd...", "/internal/agent"}, not: []string{"github.com/spf13/pflag..."}, direct: true},
+	{name: "only commands import pflag", of: []string{"/..."}, exempt: []string{"/cmd...", "/internal/cli/agent"}, not: []string{"github.com/spf13/pflag..."}, direct: true},
 	{name: "only commands depend on cobra", of: []string{"/..."}, exempt: []string{"/cmd..."}, not: []string{"github.com/spf13/cobra..."}},
 	// Only direct imports are checked, because hashicorp/raft itself imports testing.
-	{name: "the product does not import testing", of: []string{"/cmd...", "/internal/agent", "/internal/transfer", "/internal/doctor", "/internal/demo", "/internal/supervisor", "/node...", "/keyspace...", "/storage", "/gossip", "/gossip/mesh...", "/crdt", "/client", "/consensus..."}, not: []string{"testing..."}, direct: true},
-	{name: "the packages behind the CLI do not depend on it", of: []string{"/internal/agent", "/internal/transfer", "/internal/doctor", "/internal/demo", "/internal/supervisor"}, not: []string{"/cmd...", "github.com/spf13/cobra..."}, mustMatch: true},
+	{name: "the product does not import testing", of: []string{"/cmd...", "/internal/cli/agent", "/internal/cli/transfer", "/internal/cli/doctor", "/internal/cli/demo", "/internal/cli/supervisor", "/node...", "/keyspace...", "/storage", "/gossip", "/gossip/mesh...", "/crdt", "/client", "/consensus..."}, not: []string{"testing..."}, direct: true},
+	{name: "the packages behind the CLI do not depend on it", of: []string{"/internal/cli/agent", "/internal/cli/transfer", "/internal/cli/doctor", "/internal/cli/demo", "/internal/cli/supervisor"}, not: []string{"/cmd...", "github.com/spf13/cobra..."}, mustMatch: true},
 }
 
 // matches reports whether the import path matches pattern.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client/wire"
-	"github.com/meshkv/meshkv/internal/alloctest"
+	"github.com/meshkv/meshkv/internal/testutil/alloctest"
 )
 
 func TestAllocationsOfCallCodec(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // X

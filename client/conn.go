@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client/wire"
-	streams "github.com/meshkv/meshkv/internal/stream"
+	streams "github.com/meshkv/meshkv/internal/base/stream"
 )
 
 // errNotSent and errLost report that the connection failed before or after a request

@@ -3,7 +3,7 @@ package client
 import (
 	"fmt"
 
-	"github.com/meshkv/meshkv/internal/token"
+	"github.com/meshkv/meshkv/internal/model/token"
 )
 
 // MaxTokenBytes bounds the length of a Token.

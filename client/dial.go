@@ -20,9 +20,9 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client/wire"
-	"github.com/meshkv/meshkv/internal/backoff"
-	"github.com/meshkv/meshkv/internal/nowait"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/nowait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // DialOptions configure [Dial]. A nil pointer and zero fields select the defaults.

@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/backoff"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A HoldEntry is what a [Hold] keeps in existence: either a service instance, or a key.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"github.com/meshkv/meshkv/internal/backoff"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A MapChange describes how one key of a [Map] changed. Prev is nil for a new key, and

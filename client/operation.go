@@ -5,7 +5,7 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // An Operation identifies what a Call does. The numbers are part of the native protocol

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client/wire"
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // declaredOperations returns the exported constants of type Operation in the package's source.

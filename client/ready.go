@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/backoff"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // maxReadyPoll caps the delay between two status requests of WaitReady.

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // Call implements Caller. If ctx has no deadline, the call times out after

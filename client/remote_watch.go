@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/backoff"
+	"github.com/meshkv/meshkv/internal/base/backoff"
 )
 
 // Watch implements Caller. It returns once the node has accepted the watch.

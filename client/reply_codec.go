@@ -2,7 +2,7 @@ package client
 
 import (
 	"fmt"
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/model/op"
 	"slices"
 
 	"github.com/vmihailenco/msgpack/v5"

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/meshkv/meshkv/internal/token"
+	"github.com/meshkv/meshkv/internal/model/token"
 )
 
 // sessionSlots is how many operations of a RoamingSession may run concurrently in one

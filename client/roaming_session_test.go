@@ -10,7 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/token"
+	"github.com/meshkv/meshkv/internal/model/token"
 )
 
 // seenToken returns a token for every second write of one incarnation. It is so large

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/memo"
+	"github.com/meshkv/meshkv/internal/base/memo"
 )
 
 // A ServiceCatalog registers services at one node, and queries the services of the whole

@@ -3,7 +3,7 @@ package client
 import (
 	"context"
 
-	"github.com/meshkv/meshkv/internal/program"
+	"github.com/meshkv/meshkv/internal/model/program"
 )
 
 // A StrongCaller executes the primitive calls on which [Strong] is built. An embedded

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/strongtest"
+	"github.com/meshkv/meshkv/internal/testutil/strongtest"
 )
 
 // delayFirstClaim is a caller whose first claim times out, and is delivered only later.

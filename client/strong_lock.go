@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/backoff"
+	"github.com/meshkv/meshkv/internal/base/backoff"
 )
 
 const (

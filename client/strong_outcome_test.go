@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/strongtest"
+	"github.com/meshkv/meshkv/internal/testutil/strongtest"
 )
 
 // A call whose reply is lost takes effect exactly once, whether or not the first

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/backoff"
-	"github.com/meshkv/meshkv/internal/sessionlabel"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/sessionlabel"
 )
 
 const (

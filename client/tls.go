@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/nowait"
+	"github.com/meshkv/meshkv/internal/base/nowait"
 	"github.com/meshkv/meshkv/trust"
 )
 

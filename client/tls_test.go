@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client/wire"
-	"github.com/meshkv/meshkv/internal/nowait"
+	"github.com/meshkv/meshkv/internal/base/nowait"
 	"github.com/meshkv/meshkv/trust"
 )
 

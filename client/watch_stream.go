@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/meshkv/meshkv/client/wire"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A stream is the part of a watch that runs on one connection. It queues the events

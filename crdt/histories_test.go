@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 var (

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"unicode"
 
-	"github.com/meshkv/meshkv/internal/gosource"
+	"github.com/meshkv/meshkv/internal/testutil/gosource"
 )
 
 // TestMain runs the tests in the repository root, because the paths that the pages mention are relative to it.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/gosource"
+	"github.com/meshkv/meshkv/internal/testutil/gosource"
 )
 
 // TestWhere checks that every file named in docs/design/where.md exists and contains the identifiers that

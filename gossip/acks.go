@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/backoff"
+	"github.com/meshkv/meshkv/internal/base/backoff"
 )
 
 // This file implements acknowledgements, which tell a writer (the origin) which members

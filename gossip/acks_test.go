@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 var ackSchedules = flag.Int("ack-schedules", tier.Size(6, 24), "number of random schedules to run in the acknowledgement test")

@@ -7,7 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/reconcile"
-	"github.com/meshkv/meshkv/internal/backoff"
+	"github.com/meshkv/meshkv/internal/base/backoff"
 )
 
 // A need is the reason why a link needs an anti-entropy round.

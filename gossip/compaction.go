@@ -1,6 +1,6 @@
 package gossip
 
-import "github.com/meshkv/meshkv/internal/cellblock"
+import "github.com/meshkv/meshkv/internal/model/cellblock"
 
 // Relocate tells the Replicator that the replica's cell store has copied live cells into
 // the block to, which replaces the block from. The Merkle tree then releases its

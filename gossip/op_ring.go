@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/fifo"
+	"github.com/meshkv/meshkv/internal/base/container/fifo"
 )
 
 // A ringEntry is one op in the ring. The entry holds copies of the op's fields that

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/reconcile"
-	"github.com/meshkv/meshkv/internal/pulse"
+	"github.com/meshkv/meshkv/internal/base/pulse"
 )
 
 // quietSummaryFactor multiplies the interval between summaries (Merkle roots) on a link

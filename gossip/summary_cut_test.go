@@ -10,7 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/reconcile"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // A traffic is a testCluster under load: its links take up to 20 ms, and a random node

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/alloctest"
+	"github.com/meshkv/meshkv/internal/testutil/alloctest"
 )
 
 // Each write is measured from the Put until a watch at another replica has delivered it.

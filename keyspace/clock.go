@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/storage"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/storage"
 )
 

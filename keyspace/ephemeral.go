@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/shrink"
+	"github.com/meshkv/meshkv/internal/base/container/shrink"
 )
 
 const (

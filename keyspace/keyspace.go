@@ -18,7 +18,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/reconcile"
-	"github.com/meshkv/meshkv/internal/shrink"
+	"github.com/meshkv/meshkv/internal/base/container/shrink"
 	"github.com/meshkv/meshkv/keyspace/cells"
 	"github.com/meshkv/meshkv/keyspace/feed"
 	"github.com/meshkv/meshkv/storage"

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/shrink"
+	"github.com/meshkv/meshkv/internal/base/container/shrink"
 	"github.com/meshkv/meshkv/keyspace/cells"
 )
 

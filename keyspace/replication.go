@@ -6,8 +6,8 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
-	"github.com/meshkv/meshkv/internal/failpoint"
-	"github.com/meshkv/meshkv/internal/pulse"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
+	"github.com/meshkv/meshkv/internal/base/pulse"
 )
 
 // sweepEvery is the interval between scans for ephemeral cells whose writers have ended

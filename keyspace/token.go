@@ -12,7 +12,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/reconcile"
-	"github.com/meshkv/meshkv/internal/token"
+	"github.com/meshkv/meshkv/internal/model/token"
 )
 
 // maxTokenSpans is the maximum number of spans of dots that a consistency token lists.

@@ -6,9 +6,9 @@ import (
 	"testing/synctest"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/alloctest"
-	"github.com/meshkv/meshkv/internal/nodetest"
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/alloctest"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/node"
 )
 

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/optnames"
-	"github.com/meshkv/meshkv/internal/transfer"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/optnames"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/node/internal/selfdial"
 )
 

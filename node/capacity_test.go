@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/node/internal/capacity"
 )
 

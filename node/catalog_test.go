@@ -9,7 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/overlay"
-	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
 

@@ -1,6 +1,6 @@
 package node
 
-import "github.com/meshkv/meshkv/internal/optnames"
+import "github.com/meshkv/meshkv/internal/base/optnames"
 
 // fieldNames replaces the CLI flags in error messages with the corresponding fields of
 // Config, for applications that embed a node.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 // ForceLeave closes the incarnation of a failed member on all nodes, so its ephemeral

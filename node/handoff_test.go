@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 func putAlone(t *testing.T, n *Node) error {

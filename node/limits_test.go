@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/limitsdoc"
+	"github.com/meshkv/meshkv/internal/testutil/limitsdoc"
 	"github.com/meshkv/meshkv/node/internal/capacity"
 	"github.com/meshkv/meshkv/node/internal/catalog"
 	"github.com/meshkv/meshkv/node/internal/replicas"

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/nodetest"
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 func TestMTUBlackHoleWarning(t *testing.T) {

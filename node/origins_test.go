@@ -3,7 +3,7 @@ package node_test
 import (
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 // Removing or leaving a provisional keyspace takes it off the persisted list.

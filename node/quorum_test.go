@@ -7,7 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/placement"
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 // quorumGrace is how long after its start a node begins to warn about lost quorums.

@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 )
 

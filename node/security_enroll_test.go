@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/join"
 )

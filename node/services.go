@@ -6,8 +6,8 @@ import (
 	"net"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/hold"
 	"github.com/meshkv/meshkv/internal/services"
+	"github.com/meshkv/meshkv/internal/services/hold"
 	"github.com/meshkv/meshkv/node/internal/servicehost"
 )
 

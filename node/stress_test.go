@@ -13,9 +13,9 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/client/clienttest"
-	"github.com/meshkv/meshkv/internal/nodetest"
-	"github.com/meshkv/meshkv/internal/testnet"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/node"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/logstore"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/catalog"
 	"github.com/meshkv/meshkv/node/internal/healthcheck"
 	"github.com/meshkv/meshkv/node/internal/hostport"

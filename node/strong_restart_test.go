@@ -10,8 +10,8 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/placement"
-	"github.com/meshkv/meshkv/internal/testnet"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 // A restarted node must know its strong keyspaces before it accepts the first write. Otherwise

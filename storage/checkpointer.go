@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/failpoint"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // checkpointLoop runs a checkpoint whenever the log exceeds the threshold, the store has

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
 	bolt "go.etcd.io/bbolt"
 )
 

@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/durable"
-	"github.com/meshkv/meshkv/internal/failpoint"
-	"github.com/meshkv/meshkv/internal/iomutex"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
+	"github.com/meshkv/meshkv/internal/base/iomutex"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	bolt "go.etcd.io/bbolt"
 )
 

@@ -6,7 +6,7 @@ import (
 	"math"
 	"os"
 
-	"github.com/meshkv/meshkv/internal/durable"
+	"github.com/meshkv/meshkv/internal/base/durable"
 )
 
 // Files is the file system interface used for the log, so that tests can inject faults.

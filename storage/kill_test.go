@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/storage"
 )
 

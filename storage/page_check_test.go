@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/storage"
 	"github.com/meshkv/meshkv/storage/storagetest"
 )

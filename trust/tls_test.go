@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/gosource"
+	"github.com/meshkv/meshkv/internal/testutil/gosource"
 )
 
 func clockAt(t time.Time) Clock { return func() time.Time { return t } }

@@ -22,7 +22,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/freeport"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 
 	"github.com/meshkv/meshkv/bench/internal/results"
 	"github.com/meshkv/meshkv/bench/secured"

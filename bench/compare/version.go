@@ -30,7 +30,7 @@ var (
 	benchPackages = []string{"bench/internal/results", "bench/peer/voter", "bench/rawraft/wire", "bench/secured"}
 	// helperPackages are added only if the base commit lacks them, because meshkv itself
 	// may import them.
-	helperPackages = []string{"internal/freeport", "internal/wait"}
+	helperPackages = []string{"internal/testutil/freeport", "internal/base/wait"}
 )
 
 // resolve returns the root of the repository, and the hash of the commit that revision

@@ -13,8 +13,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/meshkv/meshkv/internal/freeport"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 )
 
 // A lab runs the processes of one comparison on loopback, with their files in dir.

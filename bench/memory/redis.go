@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"net"
 
-	"github.com/meshkv/meshkv/internal/freeport"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 )
 
 // redisPipeline is the number of commands that are sent before their replies are read.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/bench/peer"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A figure is one measurement from one run. The report shows the median of the figures

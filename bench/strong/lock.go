@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // lockers opens a lease session for each client. Calling closeAll closes them.

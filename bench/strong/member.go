@@ -15,11 +15,11 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/freeport"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 
 	"github.com/meshkv/meshkv/bench/peer/voter"
 	"github.com/meshkv/meshkv/bench/secured"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // members is the number of servers of every cluster.

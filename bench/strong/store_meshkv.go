@@ -9,7 +9,7 @@ import (
 	"github.com/meshkv/meshkv/bench/peer/voter"
 	"github.com/meshkv/meshkv/bench/secured"
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 func meshkvArgs(s voter.Spec) []string {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/bench/peer/voter"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 )

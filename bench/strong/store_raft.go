@@ -12,7 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/bench/peer/voter"
 	"github.com/meshkv/meshkv/bench/rawraft/wire"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // errConnection means that the connection to a member was lost.

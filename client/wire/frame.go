@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/meshkv/meshkv/internal/stream"
+	"github.com/meshkv/meshkv/internal/base/stream"
 )
 
 const lengthBytes = 4

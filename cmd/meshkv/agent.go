@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/agent"
+	"github.com/meshkv/meshkv/internal/cli/agent"
 )
 
 func (a *app) agentCommand() *cobra.Command {

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/agent"
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // checkAgent runs "agent --check". It prints all errors in the environment, the

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/agent"
+	"github.com/meshkv/meshkv/internal/cli/agent"
 )
 
 // An agent survives SIGHUP, which reloads its configuration, and a closed stderr.

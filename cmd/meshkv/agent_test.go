@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/agent"
+	"github.com/meshkv/meshkv/internal/cli/agent"
 )
 
 func TestThreeAgents(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/agent"
-	"github.com/meshkv/meshkv/internal/display"
+	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/node"
 )
 

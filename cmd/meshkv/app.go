@@ -16,9 +16,9 @@ import (
 	"golang.org/x/term"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/remote"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // defaultAPIAddr is the default for --addr.

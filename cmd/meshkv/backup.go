@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/transfer"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/transfer"
 )
 
 func (a *app) backupCommand() *cobra.Command {

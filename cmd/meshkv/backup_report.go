@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/transfer"
+	"github.com/meshkv/meshkv/internal/cli/transfer"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 func (a *app) printReport(w io.Writer, r *transfer.Report) error {

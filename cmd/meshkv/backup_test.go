@@ -17,7 +17,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup"
-	"github.com/meshkv/meshkv/internal/remote"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 )
 
 // contentsOf returns the changes that recreate a keyspace.

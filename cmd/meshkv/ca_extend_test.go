@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 func TestExtendCommand(t *testing.T) {

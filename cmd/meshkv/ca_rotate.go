@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/remote"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 )
 
 func (a *app) caRotateCommand() *cobra.Command {

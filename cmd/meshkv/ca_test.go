@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/trust"
 )
 

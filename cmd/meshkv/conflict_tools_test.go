@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 // An operator's workflow for conflicts and limits: two nodes write concurrently, get

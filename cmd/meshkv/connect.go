@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/remote"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 )
 
 // dialer returns a Dialer for the command's --addr, access token and --timeout.

@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/display"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 func (a *app) counterCommand() *cobra.Command {

@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/doctor"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/doctor"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 func (a *app) debugCommand() *cobra.Command {

@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/keypath"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // deletePrefix implements "del --prefix". Deleting all keys of a keyspace requires

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/agent"
-	"github.com/meshkv/meshkv/internal/demo"
-	"github.com/meshkv/meshkv/internal/display"
+	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/cli/demo"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 func (a *app) demoCommand() *cobra.Command {

@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/meshkv/meshkv/internal/agent"
-	"github.com/meshkv/meshkv/internal/gosource"
-	"github.com/meshkv/meshkv/internal/health"
+	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/model/health"
+	"github.com/meshkv/meshkv/internal/testutil/gosource"
 )
 
 // readDoc returns the text of a page under docs/, or "" if the page does not exist.
@@ -119,7 +119,7 @@ func TestVariablesAreDocumented(t *testing.T) {
 	got := firstCells(table)
 	var want []string
 	variable := regexp.MustCompile(`^(GO|OTEL_)[A-Z_]+$`)
-	for _, files := range []string{"*.go", "../../internal/agent/*.go", "../../internal/traces/*.go"} {
+	for _, files := range []string{"*.go", "../../internal/cli/agent/*.go", "../../internal/cli/traces/*.go"} {
 		gosource.Inspect(t, files, func(n ast.Node) {
 			if s, ok := gosource.String(n); ok && variable.MatchString(s) {
 				want = append(want, s)
@@ -156,7 +156,7 @@ func TestFindingsAreDocumented(t *testing.T) {
 	documented := firstCells(regexp.MustCompile(`(?m)^\|[^|]*`).ReplaceAllString(tables, ""))
 	var found, explained, warned, nodeWords []string
 	found = []string{health.KindUnknown, health.KindMajority, health.KindVoter, health.KindChange, health.KindFew, health.KindZone}
-	gosource.Inspect(t, "../../internal/doctor/*.go", func(n ast.Node) {
+	gosource.Inspect(t, "../../internal/cli/doctor/*.go", func(n ast.Node) {
 		found = append(found, kindsOf(n, "Finding")...)
 		if call, ok := n.(*ast.CallExpr); ok && strings.HasSuffix(types.ExprString(call.Fun), ".explain") {
 			explained = append(explained, firstWord(call.Args[1]))

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/doctor"
+	"github.com/meshkv/meshkv/internal/cli/doctor"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 func (a *app) doctorCommand() *cobra.Command {

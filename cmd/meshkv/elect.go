@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/keypath"
+	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 func (a *app) electCommand() *cobra.Command {

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 )
 
 func TestExitCode(t *testing.T) {

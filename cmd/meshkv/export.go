@@ -3,9 +3,9 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/keypath"
-	"github.com/meshkv/meshkv/internal/transfer"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/transfer"
 )
 
 func (a *app) exportCommand() *cobra.Command {

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/nodetest"
-	"github.com/meshkv/meshkv/internal/transfer"
+	"github.com/meshkv/meshkv/internal/cli/transfer"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 // exportText returns an export of a keyspace with a valid trailer. Each change is a

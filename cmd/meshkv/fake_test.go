@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/remote"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 )
 
 // A fakeNode is a node whose responses the test defines. Calls without a defined

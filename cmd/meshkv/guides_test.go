@@ -20,8 +20,8 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/nodetest"
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 func TestTutorial(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/display"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // printEventualHistory prints a node's history of a key in an eventual keyspace. Its

@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/keypath"
-	"github.com/meshkv/meshkv/internal/supervisor"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/supervisor"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // holdHelp describes what "hold" and "service run" have in common.

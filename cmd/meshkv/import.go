@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/transfer"
+	"github.com/meshkv/meshkv/internal/cli/transfer"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 const dryRunUsage = "only count what would be changed"

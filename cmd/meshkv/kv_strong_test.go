@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/strongtest"
+	"github.com/meshkv/meshkv/internal/testutil/strongtest"
 )
 
 // A fakeKeyspace records the options of the most recent call, and returns err from it.

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/freeport"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 )
 
 // Every query in the alert rules and the dashboard returns data from a real Prometheus

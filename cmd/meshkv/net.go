@@ -10,12 +10,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/overlay"
-	"github.com/meshkv/meshkv/internal/overlay/engine"
-	"github.com/meshkv/meshkv/internal/overlay/kernel"
-	"github.com/meshkv/meshkv/internal/remote"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/containernet/engine"
+	"github.com/meshkv/meshkv/internal/containernet/kernel"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 const (
@@ -55,7 +55,7 @@ func (a *app) withKernelAndNode(ctx context.Context, fn func(context.Context, ke
 func netCatalog(c remote.Node) client.ServiceCatalog { return client.ServicesOf(c.(client.Caller)) }
 
 func (a *app) netInitCommand() *cobra.Command {
-	var n overlay.Network
+	var n containernet.Network
 	cmd := &cobra.Command{
 		Use:   "init RANGE",
 		Short: "Create the container network, once per cluster",
@@ -77,7 +77,7 @@ func (a *app) netInitCommand() *cobra.Command {
 						return err
 					}
 				}
-				if err := overlay.Init(ctx, c, n); err != nil {
+				if err := containernet.Init(ctx, c, n); err != nil {
 					return fmt.Errorf("net init: %w", err)
 				}
 				return a.printDone(map[string]any{"network": n, "max_hosts": n.Capacity()}, n.Range.String(),
@@ -85,9 +85,9 @@ func (a *app) netInitCommand() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().IntVar(&n.SubnetBits, "subnet-bits", overlay.DefaultSubnetBits, "prefix length of each host's subnet")
-	cmd.Flags().IntVar(&n.VNI, "vni", overlay.DefaultVNI, "VXLAN network identifier")
-	cmd.Flags().IntVar(&n.Port, "vxlan-port", overlay.DefaultPort, "UDP port for traffic between containers on different hosts")
+	cmd.Flags().IntVar(&n.SubnetBits, "subnet-bits", containernet.DefaultSubnetBits, "prefix length of each host's subnet")
+	cmd.Flags().IntVar(&n.VNI, "vni", containernet.DefaultVNI, "VXLAN network identifier")
+	cmd.Flags().IntVar(&n.Port, "vxlan-port", containernet.DefaultPort, "UDP port for traffic between containers on different hosts")
 	return a.clientFlags(cmd)
 }
 
@@ -103,9 +103,9 @@ func (a *app) netLeaveCommand() *cobra.Command {
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withKernelAndNode(cmd.Context(), func(ctx context.Context, k kernel.System, c remote.Node) error {
-				s, err := overlay.LoadState(dir)
+				s, err := containernet.LoadState(dir)
 				if err == nil {
-					err = overlay.Leave(ctx, overlay.Options{
+					err = containernet.Leave(ctx, containernet.Options{
 						Cluster: c, Catalog: netCatalog(c), Kernel: k, Runtime: engine.Open(s.Runtime), Dir: dir, Logger: slog.New(slog.DiscardHandler),
 					})
 				}

@@ -14,15 +14,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/agent"
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/dns"
-	"github.com/meshkv/meshkv/internal/overlay"
-	"github.com/meshkv/meshkv/internal/overlay/engine"
-	"github.com/meshkv/meshkv/internal/overlay/kernel"
-	"github.com/meshkv/meshkv/internal/remote"
-	"github.com/meshkv/meshkv/internal/usererr"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/containernet/engine"
+	"github.com/meshkv/meshkv/internal/containernet/kernel"
+	"github.com/meshkv/meshkv/internal/endpoint/dns"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 const (
@@ -36,7 +36,7 @@ const (
 type netRunFlags struct {
 	dir, underlay       string
 	mtu                 int
-	runtime             overlay.RuntimeSpec
+	runtime             containernet.RuntimeSpec
 	domain, datacenter  string
 	forwarders          []string
 	logLevel, logFormat string
@@ -79,7 +79,7 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 	if err != nil {
 		return err
 	}
-	resolver := overlay.Resolver{Listen: k.ListenDNS, Domain: o.domain, Datacenter: o.datacenter}
+	resolver := containernet.Resolver{Listen: k.ListenDNS, Domain: o.domain, Datacenter: o.datacenter}
 	if resolver.Forwarders, err = dns.ParseForwarders(o.forwarders); err != nil {
 		return usererr.Usagef("--dns-forward: %v", err)
 	}
@@ -99,10 +99,10 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 	}
 	defer c.Close()
 	resolver.Catalog = netCatalog(c)
-	return overlay.Run(ctx, overlay.Options{
+	return containernet.Run(ctx, containernet.Options{
 		Cluster: c, Catalog: resolver.Catalog, Kernel: k, Runtime: engine.Open(runtime), Dir: o.dir, Logger: log,
 		Underlay: o.underlay, MTU: o.mtu, ServeDNS: resolver.Serve,
-		Ready: func(h overlay.Host) {
+		Ready: func(h containernet.Host) {
 			log.Info("container network is ready", "node", h.Name, "subnet", h.Subnet, "mtu", h.MTU, "usage", netUsage(h))
 			_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // systemd treats a lost message as a slow start
 		},
@@ -110,11 +110,11 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 }
 
 // netUsage says how to attach a container to the network on h.
-func netUsage(h overlay.Host) string {
-	if h.Runtime == overlay.CNI {
-		return fmt.Sprintf("use the CNI network %s, with the name server %v", overlay.NetworkName, h.Gateway())
+func netUsage(h containernet.Host) string {
+	if h.Runtime == containernet.CNI {
+		return fmt.Sprintf("use the CNI network %s, with the name server %v", containernet.NetworkName, h.Gateway())
 	}
-	return fmt.Sprintf("%s run --network %s --dns %v --name NAME IMAGE", h.Runtime, overlay.NetworkName, h.Gateway())
+	return fmt.Sprintf("%s run --network %s --dns %v --name NAME IMAGE", h.Runtime, containernet.NetworkName, h.Gateway())
 }
 
 // awaitLocalAgent connects to the agent, and waits for it if necessary. It returns nil
@@ -146,12 +146,12 @@ func (a *app) awaitLocalAgent(ctx context.Context, log *slog.Logger) (remote.Nod
 
 // chooseRuntime completes the runtime that the flags select, from the stored state or by
 // detection.
-func chooseRuntime(flags overlay.RuntimeSpec, dir string) (overlay.RuntimeSpec, error) {
-	s, err := overlay.LoadState(dir)
-	if err != nil && !errors.Is(err, overlay.ErrNotJoined) {
+func chooseRuntime(flags containernet.RuntimeSpec, dir string) (containernet.RuntimeSpec, error) {
+	s, err := containernet.LoadState(dir)
+	if err != nil && !errors.Is(err, containernet.ErrNotJoined) {
 		return flags, err
 	}
-	spec := overlay.RuntimeSpec{Kind: cmp.Or(flags.Kind, s.Runtime.Kind, engine.Detect()), Path: flags.Path}
+	spec := containernet.RuntimeSpec{Kind: cmp.Or(flags.Kind, s.Runtime.Kind, engine.Detect()), Path: flags.Path}
 	switch {
 	case spec.Kind == "":
 		return spec, usererr.Usagef("found neither Docker's nor podman's socket; start one with 'systemctl start docker' or 'systemctl start podman.socket', or pass --runtime cni")

@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/doctor"
-	"github.com/meshkv/meshkv/internal/overlay"
-	"github.com/meshkv/meshkv/internal/overlay/kernel"
-	"github.com/meshkv/meshkv/internal/remote"
+	"github.com/meshkv/meshkv/internal/cli/doctor"
+	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/containernet/kernel"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 func (a *app) netStatusCommand() *cobra.Command {
@@ -33,7 +33,7 @@ func (a *app) netStatusCommand() *cobra.Command {
 					return fmt.Errorf("net status: %w", err)
 				}
 				if len(r.Hosts) == 0 && r.Self == "" {
-					return fmt.Errorf("%w, and no other host is: run 'meshkv net init RANGE' once, and 'meshkv net run' on every host", overlay.ErrNotJoined)
+					return fmt.Errorf("%w, and no other host is: run 'meshkv net init RANGE' once, and 'meshkv net run' on every host", containernet.ErrNotJoined)
 				}
 				return a.printNetReport(r)
 			})
@@ -44,17 +44,17 @@ func (a *app) netStatusCommand() *cobra.Command {
 }
 
 // examineNet diagnoses the container network. It sends probes if dir holds a subnet.
-func examineNet(ctx context.Context, c remote.Node, dir string) (r overlay.Report, err error) {
-	s, err := overlay.LoadState(dir)
-	if errors.Is(err, overlay.ErrNotJoined) {
-		return overlay.Examine(ctx, overlay.ExamineOptions{Cluster: c})
+func examineNet(ctx context.Context, c remote.Node, dir string) (r containernet.Report, err error) {
+	s, err := containernet.LoadState(dir)
+	if errors.Is(err, containernet.ErrNotJoined) {
+		return containernet.Examine(ctx, containernet.ExamineOptions{Cluster: c})
 	} else if err != nil {
 		return r, err
 	}
 	err = withKernel(func(k kernel.System) error {
-		running, err := overlay.Running(k, dir)
+		running, err := containernet.Running(k, dir)
 		if err == nil {
-			r, err = overlay.Examine(ctx, overlay.ExamineOptions{Cluster: c, Catalog: netCatalog(c), Local: &s, Running: running, Prober: k})
+			r, err = containernet.Examine(ctx, containernet.ExamineOptions{Cluster: c, Catalog: netCatalog(c), Local: &s, Running: running, Prober: k})
 		}
 		return err
 	})
@@ -64,7 +64,7 @@ func examineNet(ctx context.Context, c remote.Node, dir string) (r overlay.Repor
 // netFindings returns the problems of the container network for "meshkv doctor". It returns
 // none if the cluster has no such network.
 func (a *app) netFindings(ctx context.Context, dir string) (findings []doctor.Finding) {
-	var r overlay.Report
+	var r containernet.Report
 	err := a.withNode(ctx, func(ctx context.Context, c remote.Node) (err error) {
 		r, err = examineNet(ctx, c, dir)
 		return err
@@ -72,15 +72,15 @@ func (a *app) netFindings(ctx context.Context, dir string) (findings []doctor.Fi
 	for _, p := range r.Problems {
 		findings = append(findings, doctor.Finding{Kind: p.Kind, Nodes: []string{p.Host}, Problem: p.Problem, Action: p.Action})
 	}
-	if _, stateErr := overlay.LoadState(dir); err != nil && !errors.Is(stateErr, overlay.ErrNotJoined) {
+	if _, stateErr := containernet.LoadState(dir); err != nil && !errors.Is(stateErr, containernet.ErrNotJoined) {
 		findings = append(findings, doctor.Finding{
-			Kind: overlay.KindDaemon, Nodes: []string{}, Problem: "the container network was not fully checked: " + display.OneLine(err.Error()), Action: "run 'sudo meshkv net status'",
+			Kind: containernet.KindDaemon, Nodes: []string{}, Problem: "the container network was not fully checked: " + display.OneLine(err.Error()), Action: "run 'sudo meshkv net status'",
 		})
 	}
 	return findings
 }
 
-func (a *app) printNetReport(r overlay.Report) (err error) {
+func (a *app) printNetReport(r containernet.Report) (err error) {
 	switch a.output {
 	case formatJSON:
 		err = a.printJSON(r)
@@ -97,7 +97,7 @@ func (a *app) printNetReport(r overlay.Report) (err error) {
 	return err
 }
 
-func (a *app) printNetTable(r overlay.Report) error {
+func (a *app) printNetTable(r containernet.Report) error {
 	usage := "this machine is not a host of the network, so no path was tested"
 	table := display.NewTable(a.stdout, "HOST", "SUBNET", "UNDERLAY", "MTU", "RUNTIME", "AGENT", "PATH")
 	for _, h := range r.Hosts {

@@ -4,8 +4,8 @@ import (
 	"bufio"
 	"unicode/utf8"
 
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // Output formats, selected with -o.

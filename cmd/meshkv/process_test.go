@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/agent"
-	"github.com/meshkv/meshkv/internal/remote"
+	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 )
 
 // runAsProgram is the environment variable that makes the test binary act as meshkv, so

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/display"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 const (

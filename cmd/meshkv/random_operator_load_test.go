@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/operator"
+	"github.com/meshkv/meshkv/internal/testutil/operator"
 )
 
 const (

@@ -2,7 +2,7 @@ package main
 
 // The random operator performs seeded sequences of documented procedures on a cluster
 // under client load, with the real commands and in virtual time. Package
-// internal/operator has the plans and the oracle. See jepsen/README.md.
+// internal/testutil/operator has the plans and the oracle. See jepsen/README.md.
 
 import (
 	"flag"
@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/nodetest"
-	"github.com/meshkv/meshkv/internal/operator"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/operator"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 var (

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/rediscopy"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/rediscopy"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // A redisSide holds the flags for the source or the destination of copy-redis.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/remote"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 )
 
 func (a *app) reloadCommand() *cobra.Command {

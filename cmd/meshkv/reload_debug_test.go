@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 // unpackArchive returns the files of a possibly truncated debug archive, keyed by their

@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/transfer"
+	"github.com/meshkv/meshkv/internal/cli/transfer"
 )
 
 func (a *app) restoreCommand() *cobra.Command {

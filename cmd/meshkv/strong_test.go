@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/agent"
+	"github.com/meshkv/meshkv/internal/cli/agent"
 )
 
 // The commands for strong keyspaces work with a real node.

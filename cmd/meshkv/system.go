@@ -5,8 +5,8 @@ import (
 	"net"
 	"os"
 
-	"github.com/meshkv/meshkv/internal/agent"
-	"github.com/meshkv/meshkv/internal/doctor"
+	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/cli/doctor"
 )
 
 // A system provides the sockets and the service journal of the machine that a

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/agent"
-	"github.com/meshkv/meshkv/internal/display"
-	"github.com/meshkv/meshkv/internal/remote"
-	"github.com/meshkv/meshkv/internal/usererr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/doctor"
+	"github.com/meshkv/meshkv/internal/cli/doctor"
 )
 
 // twoSurveys returns two surveys of a cluster, taken two seconds apart. In between,

@@ -124,10 +124,10 @@ func TestRunawayScript(t *testing.T) {
 	}
 }
 
-// TestScriptReplies checks the replies that the tests of internal/lua expect.
+// TestScriptReplies checks the replies that the tests of internal/endpoint/redis/lua expect.
 func TestScriptReplies(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../../internal/lua/testdata/replies.txt")
+	text, err := os.ReadFile("../../internal/endpoint/redis/lua/testdata/replies.txt")
 	check(t, err)
 	onBoth(t, func(t *testing.T, c *cluster) {
 		rdb := goredis.NewClient(&goredis.Options{Addr: c.addrs[0], DB: strongDB, Protocol: 2, ReadTimeout: timeout})

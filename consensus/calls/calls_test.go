@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/calls"
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 type handlerFunc func(ctx context.Context, group string, kind calls.Kind, body []byte) ([]byte, error)

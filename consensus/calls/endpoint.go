@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/stream"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/stream"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // writeTimeout is how long a write of 256 KiB may block before the connection fails.

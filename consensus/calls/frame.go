@@ -9,7 +9,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/stream"
+	"github.com/meshkv/meshkv/internal/base/stream"
 )
 
 type frameType uint8

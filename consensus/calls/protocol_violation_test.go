@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/meshkv/meshkv/consensus/calls"
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 // violations lists protocol violations that a peer may send after a valid handshake.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/calls"
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 // A sequencer takes the calls of kind 1 and holds them until the test answers them.

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // StallTimeout is how long a write to the log may take before the disk counts as

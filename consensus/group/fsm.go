@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
-	"github.com/meshkv/meshkv/internal/failpoint"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // An FSM is the replicated state machine. Apply, Snapshot and Restore are called from

@@ -3,7 +3,7 @@ package group
 import (
 	"errors"
 
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A Sizer is an FSM that reports its size. When such an FSM has shrunk, its group returns the

@@ -12,7 +12,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/consensus/replica"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 const (

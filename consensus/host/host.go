@@ -19,8 +19,8 @@ import (
 	"github.com/meshkv/meshkv/consensus/raftnet"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/consensus/streams"
-	"github.com/meshkv/meshkv/internal/iomutex"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/iomutex"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // Config configures a Host. Name, Dir, Listener, Dial and Alive are required.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/placement"
-	"github.com/meshkv/meshkv/internal/durable"
+	"github.com/meshkv/meshkv/internal/base/durable"
 )
 
 // ErrIdentity means that the identity file cannot be read or written, or does not match

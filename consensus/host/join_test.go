@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A logWatcher is a slog.Handler that closes seen when a record's message starts with

@@ -11,7 +11,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/consensus/replica"
-	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
 )
 
 // A recovery is a request to restart a group that lost its quorum from one surviving

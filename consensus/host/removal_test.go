@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A catalog entry alone does not close a replica. The server first confirms its removal

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/placement"
-	"github.com/meshkv/meshkv/internal/health"
+	"github.com/meshkv/meshkv/internal/model/health"
 )
 
 const (

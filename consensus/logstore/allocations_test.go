@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/consensus/logstore"
-	"github.com/meshkv/meshkv/internal/alloctest"
+	"github.com/meshkv/meshkv/internal/testutil/alloctest"
 )
 
 // The counts include the store's background goroutines, and vary by one between runs.

@@ -16,7 +16,7 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
-	"github.com/meshkv/meshkv/internal/durable"
+	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/storage"
 )
 

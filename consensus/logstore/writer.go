@@ -9,7 +9,7 @@ import (
 	"runtime"
 	"slices"
 
-	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/storage"
 )
 

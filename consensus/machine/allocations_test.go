@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/alloctest"
+	"github.com/meshkv/meshkv/internal/testutil/alloctest"
 )
 
 func TestAllocationsOfPut(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/program"
+	"github.com/meshkv/meshkv/internal/model/program"
 )
 
 func run(steps ...program.Step) *Run { return &Run{&program.Program{Steps: steps}} }

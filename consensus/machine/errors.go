@@ -3,7 +3,7 @@ package machine
 import (
 	"errors"
 
-	"github.com/meshkv/meshkv/internal/program"
+	"github.com/meshkv/meshkv/internal/model/program"
 )
 
 // Errors returned by commands and reads. A command that fails has no effect.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/program"
+	"github.com/meshkv/meshkv/internal/model/program"
 )
 
 // Keys here get many more versions than indexStride, which the short runs of

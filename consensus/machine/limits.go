@@ -1,6 +1,6 @@
 package machine
 
-import "github.com/meshkv/meshkv/internal/program"
+import "github.com/meshkv/meshkv/internal/model/program"
 
 // Limits. All replicas must enforce the same limits, so they are not configurable.
 const (

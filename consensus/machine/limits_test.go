@@ -3,8 +3,8 @@ package machine
 import (
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/limitsdoc"
-	"github.com/meshkv/meshkv/internal/program"
+	"github.com/meshkv/meshkv/internal/model/program"
+	"github.com/meshkv/meshkv/internal/testutil/limitsdoc"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {

@@ -3,7 +3,7 @@ package machine
 import (
 	"math"
 
-	"github.com/meshkv/meshkv/internal/program"
+	"github.com/meshkv/meshkv/internal/model/program"
 )
 
 // Run executes an atomic program, and returns its outcome in Result.Outcome. It fails with

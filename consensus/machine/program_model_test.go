@@ -10,7 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/meshkv/meshkv/internal/program"
+	"github.com/meshkv/meshkv/internal/model/program"
 )
 
 // A modelKey is a key of a programModel. Its expiry is on the keyspace's clock.

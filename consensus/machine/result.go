@@ -3,7 +3,7 @@ package machine
 import (
 	"slices"
 
-	"github.com/meshkv/meshkv/internal/program"
+	"github.com/meshkv/meshkv/internal/model/program"
 )
 
 // A Result is the outcome of a command. Fields that do not apply to the command are

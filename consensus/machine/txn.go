@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/meshkv/meshkv/internal/program"
+	"github.com/meshkv/meshkv/internal/model/program"
 )
 
 // A Txn is a transaction. If all Compares hold, it runs Then, and otherwise Else.

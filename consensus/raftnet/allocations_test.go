@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/meshkv/meshkv/internal/alloctest"
+	"github.com/meshkv/meshkv/internal/testutil/alloctest"
 )
 
 func TestAllocationsOfAppendEntriesCodec(t *testing.T) {

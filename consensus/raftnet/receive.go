@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/meshkv/meshkv/consensus/calls"
-	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
 )
 
 // appendQueueSize limits the incoming AppendEntries requests that may wait for one

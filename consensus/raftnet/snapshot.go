@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/meshkv/meshkv/internal/stream"
+	"github.com/meshkv/meshkv/internal/base/stream"
 )
 
 // Each snapshot is sent over its own stream:

@@ -3,7 +3,7 @@ package replica
 import (
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/limitsdoc"
+	"github.com/meshkv/meshkv/internal/testutil/limitsdoc"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {

@@ -2,7 +2,7 @@ package replica
 
 import (
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A notifier wakes goroutines that wait for a change in the state machine: key watches,

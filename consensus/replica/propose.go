@@ -11,8 +11,8 @@ import (
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/internal/backoff"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/storage"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/internal/scriptcache"
+	"github.com/meshkv/meshkv/internal/model/scriptcache"
 )
 
 // A Caller sends RPCs to the same group's replicas on other nodes; see calls.Client.

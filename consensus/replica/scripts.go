@@ -10,7 +10,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/internal/scriptcache"
+	"github.com/meshkv/meshkv/internal/model/scriptcache"
 )
 
 // The RPCs that support scripts, with their request → response formats. They use only the

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/group"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A target identifies one of the keyspaces that share a Raft log. The field epoch

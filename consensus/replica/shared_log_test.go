@@ -16,7 +16,7 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 // applyTo applies a batch to a shared log. It sorts batch by keyspace, and returns the

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // ErrWatchClosed means that the watcher or its replica was closed.

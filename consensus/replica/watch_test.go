@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // A collector records the changes that one watcher delivers.

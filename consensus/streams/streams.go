@@ -20,7 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/nowait"
+	"github.com/meshkv/meshkv/internal/base/nowait"
 )
 
 // Errors returned by this package. Match them with errors.Is.

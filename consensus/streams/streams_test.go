@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/streams"
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 // start runs a Mux at addr, and returns it with a function that stops it.

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/freeport"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 )
 
 // programs lists the Kubernetes binaries that the test needs.

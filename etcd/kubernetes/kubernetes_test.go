@@ -5,7 +5,7 @@ package main
 import (
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	build "github.com/meshkv/meshkv/jepsen/process"
 )
 

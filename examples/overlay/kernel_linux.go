@@ -3,7 +3,7 @@ package overlay
 import (
 	"github.com/vishvananda/netlink"
 
-	"github.com/meshkv/meshkv/internal/overlay/vxlan"
+	"github.com/meshkv/meshkv/internal/containernet/vxlan"
 )
 
 // A Device is a VXLAN device, programmed over netlink. It implements [Kernel].

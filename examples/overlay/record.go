@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/overlay/vxlan"
+	"github.com/meshkv/meshkv/internal/containernet/vxlan"
 )
 
 // Names of the overlay's eventual keyspaces.

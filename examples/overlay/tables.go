@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/meshkv/meshkv/internal/overlay/vxlan"
+	"github.com/meshkv/meshkv/internal/containernet/vxlan"
 )
 
 // The kernel's tables and the logic that compares them are those of "meshkv net".

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A Network holds the faults between a set of named nodes. Create one with [New]. It is

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/pulse"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/pulse"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A running node follows a change of its IP address in three steps. First, watchAddress

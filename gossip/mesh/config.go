@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/pulse"
+	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/trust/vault"
 )
 

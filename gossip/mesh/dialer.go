@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/pulse"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/pulse"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/trust"
 )
 

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/nowait"
+	"github.com/meshkv/meshkv/internal/base/nowait"
 	"github.com/meshkv/meshkv/trust"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/testnet"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // incNow returns an incarnation dated now.

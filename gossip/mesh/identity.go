@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A NodeID is a random ID that is generated when a data directory is created, and is

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/durable"
-	"github.com/meshkv/meshkv/internal/pulse"
+	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/pulse"
 )
 
 // The known-members file is small and is replaced atomically. Each line has one of

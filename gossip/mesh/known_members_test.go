@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/durable"
+	"github.com/meshkv/meshkv/internal/base/durable"
 )
 
 func TestKnownFile(t *testing.T) {

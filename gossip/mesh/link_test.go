@@ -19,8 +19,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/meshkv/meshkv/internal/nowait"
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/base/nowait"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/trust"
 )
 

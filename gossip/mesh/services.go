@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/nowait"
+	"github.com/meshkv/meshkv/internal/base/nowait"
 )
 
 // A service is a type of connection, other than a link, that peers open on the mesh

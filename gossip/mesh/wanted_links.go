@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // fullRetryInterval is the time between dials of a peer that is at its link limit.

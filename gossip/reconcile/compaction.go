@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/cellblock"
+	"github.com/meshkv/meshkv/internal/model/cellblock"
 )
 
 // Relocate makes the trie share the cells of the block to, instead of keeping their old

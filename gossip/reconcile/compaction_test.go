@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/cellblock"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/model/cellblock"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // Relocate changes neither a trie nor its snapshots. The trie then shares the new block,

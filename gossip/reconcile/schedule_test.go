@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 var (

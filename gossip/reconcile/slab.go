@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/cellblock"
-	"github.com/meshkv/meshkv/internal/slots"
+	"github.com/meshkv/meshkv/internal/base/container/slots"
+	"github.com/meshkv/meshkv/internal/model/cellblock"
 )
 
 // A ref identifies a cell in a slab. For a standalone cell, it is the index of a slot

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 func cellAt(key string, inc, seq uint64) *crdt.Cell {

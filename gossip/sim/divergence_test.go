@@ -3,7 +3,7 @@ package sim
 import (
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // The faults of a random schedule are repaired automatically, and never raise a

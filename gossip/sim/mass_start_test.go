@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // A hundred nodes start on two cores. With the first release's behavior, late replies

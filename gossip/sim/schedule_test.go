@@ -3,7 +3,7 @@ package sim
 import (
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // Random swarm schedules converge to the state that the ledger expects, and the same

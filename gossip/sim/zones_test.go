@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // An op crosses into each other zone once, whatever the number of nodes. The first

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/iomutex"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/iomutex"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 const (

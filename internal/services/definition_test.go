@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/limitsdoc"
+	"github.com/meshkv/meshkv/internal/testutil/limitsdoc"
 )
 
 // An unreachedCluster is a Cluster from which the node has not heard.

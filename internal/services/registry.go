@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/iomutex"
+	"github.com/meshkv/meshkv/internal/base/iomutex"
 )
 
 // A registry holds the services and checks of this node. It is safe for concurrent use.

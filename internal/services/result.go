@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/memo"
+	"github.com/meshkv/meshkv/internal/base/memo"
 )
 
 // A result is the immutable answer for one topic at one index.

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/durable"
+	"github.com/meshkv/meshkv/internal/base/durable"
 )
 
 // storeFormat is the version of the files in a store.

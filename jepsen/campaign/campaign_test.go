@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/jepsen/mutants"

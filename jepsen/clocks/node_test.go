@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/jepsen/clocks"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
-	"github.com/meshkv/meshkv/internal/overlay"
+	"github.com/meshkv/meshkv/internal/containernet"
 )
 
 // rounds is the number of measurements whose median a benchmark reports.
@@ -25,7 +25,7 @@ func BenchmarkJoin(b *testing.B) {
 	need(b)
 	s := newSite(b)
 	for i := range 10 {
-		s.add(fmt.Sprint("h", i), overlay.CNI)
+		s.add(fmt.Sprint("h", i), containernet.CNI)
 	}
 	s.hosts[0].initNetwork()
 	others, newcomer := s.hosts[:9], s.hosts[9]
@@ -72,7 +72,7 @@ func BenchmarkThroughput(b *testing.B) {
 	var ends [4]netlab.Namespace
 	var addrs [4]netip.Addr
 	for i := range ends {
-		s.add(fmt.Sprint("h", i), overlay.CNI)
+		s.add(fmt.Sprint("h", i), containernet.CNI)
 	}
 	s.hosts[0].initNetwork()
 	for i, h := range s.hosts {

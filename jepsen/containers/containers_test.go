@@ -14,9 +14,9 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
-	"github.com/meshkv/meshkv/internal/overlay"
-	"github.com/meshkv/meshkv/internal/overlay/vxlan"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // A fleet has a server, and one host with one container for each runtime.
@@ -29,7 +29,7 @@ type fleet struct {
 func newFleet(t testing.TB) *fleet {
 	needRuntimes(t)
 	f := &fleet{site: newSite(t)}
-	f.server, f.docker, f.podman, f.cni = f.add("s1", overlay.CNI), f.add("h1", overlay.Docker), f.add("h2", overlay.Podman), f.add("h3", overlay.CNI)
+	f.server, f.docker, f.podman, f.cni = f.add("s1", containernet.CNI), f.add("h1", containernet.Docker), f.add("h2", containernet.Podman), f.add("h3", containernet.CNI)
 	f.docker.initNetwork()
 	f.server.startDaemon()
 	for _, h := range f.hosts[1:] {
@@ -191,7 +191,7 @@ func testLeave(t *testing.T, f *fleet) {
 			t.Errorf("the daemon of %s ended with %v", h.name, h.daemon.cmd.ProcessState)
 		}
 		left := h.run("sh", "-c", hostState)
-		if h.runtime != overlay.CNI {
+		if h.runtime != containernet.CNI {
 			left += h.run(h.runtime, "network", "ls")
 		}
 		if strings.Contains(strings.ToLower(left), "meshkv") || strings.Contains(left, "10.42.") || strings.Contains(left, "state.json") {
@@ -207,7 +207,7 @@ func TestIsolation(t *testing.T) {
 	t.Parallel()
 	need(t)
 	s := newSite(t)
-	a, b := s.add("h1", overlay.CNI), s.add("h2", overlay.CNI)
+	a, b := s.add("h1", containernet.CNI), s.add("h2", containernet.CNI)
 	a.initNetwork()
 	a.startDaemon()
 	b.startDaemon()
@@ -220,7 +220,7 @@ func TestIsolation(t *testing.T) {
 	must(t, err)
 	defer nl.Close()
 	must(t, nl.RouteAdd(&netlink.Route{Dst: vxlan.IPNet(netip.MustParsePrefix(testRange)), Gw: a.addr.AsSlice()}))
-	a.run("iptables", "-t", "nat", "-A", "POSTROUTING", "-s", gateway.String(), "-o", overlay.TunnelName, "-j", "MASQUERADE")
+	a.run("iptables", "-t", "nat", "-A", "POSTROUTING", "-s", gateway.String(), "-o", containernet.TunnelName, "-j", "MASQUERADE")
 	a.run("iptables", "-t", "nat", "-A", "PREROUTING", "-d", a.addr.String(), "-p", "udp", "--dport", "80", "-j", "DNAT", "--to", nearAddr.String())
 
 	// Datagrams reveal a leak even if the replies are dropped.
@@ -254,7 +254,7 @@ func TestRefusals(t *testing.T) {
 	t.Parallel()
 	need(t)
 	s := newSite(t)
-	server, h := s.add("s1", overlay.CNI), s.add("h1", overlay.CNI)
+	server, h := s.add("s1", containernet.CNI), s.add("h1", containernet.CNI)
 	must(t, server.fails(4, "overlaps this host's route to 198.51.100.0/24 on eth0", "meshkv", "net", "init", "198.51.0.0/16"))
 	must(t, server.fails(2, "IPv6", "meshkv", "net", "init", "fd00::/48"))
 	must(t, server.fails(3, "meshkv net init", "meshkv", "net", "status"))

@@ -12,21 +12,21 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/overlay"
-	"github.com/meshkv/meshkv/internal/overlay/vxlan"
-	"github.com/meshkv/meshkv/internal/tier"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // TestRandomSteps is the counterpart, with real kernels, of the test of that name in
-// internal/overlay.
+// internal/containernet.
 func TestRandomSteps(t *testing.T) {
 	tier.RequireLong(t)
 	t.Parallel()
 	need(t)
 	random, s := rand.New(rand.NewPCG(tier.Seed(t), 0)), newSite(t)
 	for i := range 10 {
-		s.add(fmt.Sprint("h", i), overlay.CNI)
+		s.add(fmt.Sprint("h", i), containernet.CNI)
 	}
 	s.hosts[0].initNetwork()
 	running := func(p *proc) bool { return p != nil && !wait.Closed(p.done) }
@@ -111,11 +111,11 @@ func (h *host) kernelMatchesStore() error {
 	if err != nil {
 		return err
 	}
-	var report struct{ Hosts []overlay.Host }
+	var report struct{ Hosts []containernet.Host }
 	must(h.t, json.Unmarshal([]byte(out), &report))
-	self := report.Hosts[slices.IndexFunc(report.Hosts, func(r overlay.Host) bool { return r.Name == h.name })]
+	self := report.Hosts[slices.IndexFunc(report.Hosts, func(r containernet.Host) bool { return r.Name == h.name })]
 	have, err := h.tables()
-	if diff := vxlan.Diff(overlay.Desired(self, report.Hosts), have); err == nil && diff.Len() > 0 {
+	if diff := vxlan.Diff(containernet.Desired(self, report.Hosts), have); err == nil && diff.Len() > 0 {
 		err = fmt.Errorf("the kernel of %s needs the changes %+v", h.name, diff)
 	}
 	return err
@@ -125,7 +125,7 @@ func (h *host) tables() (vxlan.Tables, error) {
 	nl, err := h.ns.Handle()
 	must(h.t, err)
 	defer nl.Close()
-	d, err := vxlan.OpenDevice(nl, overlay.TunnelName)
+	d, err := vxlan.OpenDevice(nl, containernet.TunnelName)
 	if err != nil {
 		return vxlan.Tables{}, err
 	}

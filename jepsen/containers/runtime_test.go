@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
-	"github.com/meshkv/meshkv/internal/overlay"
+	"github.com/meshkv/meshkv/internal/containernet"
 )
 
 // imageScript creates the only image: a static busybox.
@@ -36,9 +36,9 @@ func (h *host) startEngine() {
 	h.run("sh", "-c", imageScript)
 	ready := []string{h.runtime, "import", "/run/image.tar", "localhost/box"}
 	switch h.runtime {
-	case overlay.Docker:
+	case containernet.Docker:
 		h.start("engine", "dockerd", "--storage-driver", "vfs", "--cgroup-parent", os.Getenv(cgroupEnv), "--exec-opt", "native.cgroupdriver=cgroupfs")
-	case overlay.Podman:
+	case containernet.Podman:
 		h.run("mkdir", "-p", "/run/podman")
 		h.start("engine", "podman", "system", "service", "--time", "0")
 		await(h.t, func() error { _, err := os.Stat(h.path("/run/podman/podman.sock")); return err })
@@ -64,7 +64,7 @@ func (h *host) runContainer(name string) *container {
 	c := &container{host: h, name: name, id: name, ns: newNamespace()}
 	resolver, cgroup := h.record().Gateway().String(), os.Getenv(cgroupEnv)
 	var pid string
-	if h.runtime == overlay.CNI {
+	if h.runtime == containernet.CNI {
 		c.name = "default-" + name // ctr prefixes its namespace
 		await(h.t, func() error { _, err := os.Stat(h.path("/etc/cni/net.d/10-meshkv.conflist")); return err })
 		must(h.t, os.WriteFile(h.path("/run/rootfs/etc/resolv.conf"), []byte("nameserver "+resolver+"\n"), 0o644))
@@ -100,7 +100,7 @@ func (c *container) remove() {
 // ping runs ping in the container, with a packet that fills the MTU.
 func (c *container) ping(name string) error {
 	exec := []string{c.host.runtime, "exec", c.id}
-	if c.host.runtime == overlay.CNI {
+	if c.host.runtime == containernet.CNI {
 		exec = []string{"ctr", "task", "exec", "--exec-id", newNamespace().Name, c.id}
 	}
 	_, err := c.host.try(append(exec, "/bin/ping", "-c", "1", "-W", "5", "-s", fmt.Sprint(overlayMTU-28), name)...)

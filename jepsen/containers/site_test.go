@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
-	"github.com/meshkv/meshkv/internal/overlay"
+	"github.com/meshkv/meshkv/internal/containernet"
 )
 
 const (
@@ -281,21 +281,21 @@ func (h *host) initNetwork() {
 // plugEndpoint stands in for a runtime: it creates the bridge with the given address, and
 // attaches a namespace that has the next address.
 func (h *host) plugEndpoint(bridge netip.Addr) (netlab.Namespace, netip.Addr) {
-	h.run("sh", "-ec", fmt.Sprintf("ip link add %s up type bridge; ip addr add %v/24 dev %[1]s", overlay.BridgeName, bridge))
+	h.run("sh", "-ec", fmt.Sprintf("ip link add %s up type bridge; ip addr add %v/24 dev %[1]s", containernet.BridgeName, bridge))
 	ns, addr := newNamespace(), bridge.Next()
 	must(h.t, ns.Create())
-	must(h.t, netlab.Plug(h.ns, overlay.BridgeName, netlab.Port{Name: "veth", Inside: ns, Link: "eth0", Addr: netip.PrefixFrom(addr, 24), MTU: overlayMTU, Gateway: bridge}))
+	must(h.t, netlab.Plug(h.ns, containernet.BridgeName, netlab.Port{Name: "veth", Inside: ns, Link: "eth0", Addr: netip.PrefixFrom(addr, 24), MTU: overlayMTU, Gateway: bridge}))
 	return ns, addr
 }
 
 // state returns the host's stored record.
-func (h *host) state() (overlay.Host, error) {
-	s, err := overlay.LoadState(filepath.Join(h.disk, "lib/meshkv-net"))
+func (h *host) state() (containernet.Host, error) {
+	s, err := containernet.LoadState(filepath.Join(h.disk, "lib/meshkv-net"))
 	return s.Host, err
 }
 
 // record waits until the host has a subnet.
-func (h *host) record() (r overlay.Host) {
+func (h *host) record() (r containernet.Host) {
 	h.t.Helper()
 	await(h.t, func() (err error) { r, err = h.state(); return err })
 	return r

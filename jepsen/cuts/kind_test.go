@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/segment"
 )
 

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/jepsen/clocks"
 	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/trust"

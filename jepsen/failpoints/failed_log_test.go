@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
 )
 
 // If a write to its Raft log fails, a server exits cleanly and reports the error. If it

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/jepsen/process"
 )

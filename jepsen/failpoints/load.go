@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 

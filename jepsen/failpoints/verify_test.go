@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/failpoint"
+	"github.com/meshkv/meshkv/internal/base/failpoint"
 )
 
 func pointNames(scenarios ...[]scenario) (points []string) {

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/freeport"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 	"github.com/meshkv/meshkv/node"
 )
 

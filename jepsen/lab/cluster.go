@@ -26,7 +26,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/freeport"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
 	"github.com/meshkv/meshkv/jepsen/clocks"

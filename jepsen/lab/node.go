@@ -22,7 +22,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/examples/overlay/netlab"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/clocks"
 	"github.com/meshkv/meshkv/jepsen/lossyfs"
 	"github.com/meshkv/meshkv/jepsen/process"

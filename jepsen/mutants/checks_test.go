@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/gosource"
+	"github.com/meshkv/meshkv/internal/testutil/gosource"
 	"github.com/meshkv/meshkv/jepsen/mutants"
 )
 

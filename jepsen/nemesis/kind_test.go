@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/jepsen/process"
 )

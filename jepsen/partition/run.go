@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/campaign"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"

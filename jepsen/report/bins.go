@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/plot"
+	"github.com/meshkv/meshkv/internal/base/plot"
 )
 
 // bins divides a run into n time intervals of equal width. The run may end partway

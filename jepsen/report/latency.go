@@ -3,7 +3,7 @@ package report
 import (
 	"math"
 
-	"github.com/meshkv/meshkv/internal/plot"
+	"github.com/meshkv/meshkv/internal/base/plot"
 	"github.com/meshkv/meshkv/jepsen/history"
 )
 

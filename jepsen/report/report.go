@@ -14,7 +14,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/plot"
+	"github.com/meshkv/meshkv/internal/base/plot"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
 )

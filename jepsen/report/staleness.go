@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/plot"
+	"github.com/meshkv/meshkv/internal/base/plot"
 	"github.com/meshkv/meshkv/jepsen/history"
 )
 

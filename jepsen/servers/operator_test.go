@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/operator"
+	"github.com/meshkv/meshkv/internal/testutil/operator"
 	"github.com/meshkv/meshkv/jepsen/history"
 	"github.com/meshkv/meshkv/jepsen/job"
 	"github.com/meshkv/meshkv/jepsen/lab"

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
 	"github.com/meshkv/meshkv/jepsen/lab"

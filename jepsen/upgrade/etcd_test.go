@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/meshkv/meshkv/internal/freeport"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 

@@ -12,7 +12,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/freeport"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 

@@ -2,7 +2,7 @@ package cells
 
 import (
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/cellblock"
+	"github.com/meshkv/meshkv/internal/model/cellblock"
 )
 
 // maxCopiesPerChange bounds the write amplification of compaction. A chunk is examined,

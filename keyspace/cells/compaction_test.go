@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/cellblock"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/model/cellblock"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // register returns a plain value whose HLC equals its sequence number.

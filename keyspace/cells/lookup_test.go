@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // A dotIndex matches a map, with both dense and sparse pages, and frees all pages once

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/cpu"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/cellblock"
-	"github.com/meshkv/meshkv/internal/slots"
+	"github.com/meshkv/meshkv/internal/base/container/slots"
+	"github.com/meshkv/meshkv/internal/model/cellblock"
 )
 
 // A ref is the index of a cell in a slab. Refs start at 1, and 0 means no cell. 32 bits

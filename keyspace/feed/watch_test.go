@@ -14,7 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // A watch allocates no buffer for changes outside its prefix, because there may be

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/nowait"
+	"github.com/meshkv/meshkv/internal/base/nowait"
 )
 
 const (

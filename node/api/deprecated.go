@@ -11,8 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/body"
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/format/body"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // NewServer returns a Server for b. It detects the optional interfaces that b implements, such as

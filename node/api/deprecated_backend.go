@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/node/internal/missing"
 )
 

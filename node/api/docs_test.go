@@ -15,7 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/body"
+	"github.com/meshkv/meshkv/internal/format/body"
 )
 
 func httpPage(t *testing.T) string {

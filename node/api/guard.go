@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/audit"
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/base/audit"
+	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/trust"
 )
 

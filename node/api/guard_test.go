@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/audit"
-	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/base/audit"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/trust"
 )

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/body"
-	"github.com/meshkv/meshkv/internal/hold"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/format/body"
+	"github.com/meshkv/meshkv/internal/services/hold"
 )
 
 // A hold is one HTTP request that stays open. The kernel closes the connection of a process

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 // The lock listing shows holders and waiters, and the session listing shows their

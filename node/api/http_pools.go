@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/body"
+	"github.com/meshkv/meshkv/internal/format/body"
 )
 
 func (s *Server) putPool(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {

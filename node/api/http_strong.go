@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/body"
-	"github.com/meshkv/meshkv/internal/sessionlabel"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/format/body"
+	"github.com/meshkv/meshkv/internal/model/sessionlabel"
 )
 
 const (

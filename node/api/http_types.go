@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/body"
+	"github.com/meshkv/meshkv/internal/format/body"
 )
 
 // maxElements is the default and maximum number of elements in one response.

@@ -14,9 +14,9 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/client/wire"
-	"github.com/meshkv/meshkv/internal/nowait"
-	"github.com/meshkv/meshkv/internal/op"
-	"github.com/meshkv/meshkv/internal/stream"
+	"github.com/meshkv/meshkv/internal/base/nowait"
+	"github.com/meshkv/meshkv/internal/base/stream"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 const (

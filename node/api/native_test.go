@@ -19,7 +19,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/client/clienttest"
 	"github.com/meshkv/meshkv/client/wire"
-	"github.com/meshkv/meshkv/internal/stream"
+	"github.com/meshkv/meshkv/internal/base/stream"
 )
 
 // start serves b on the network of t until the test ends.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 // A loopback is the private network of one test, with a single host.

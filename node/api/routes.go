@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/body"
+	"github.com/meshkv/meshkv/internal/format/body"
 )
 
 // A handler serves one route. If it returns an error before writing anything, the

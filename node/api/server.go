@@ -15,9 +15,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/audit"
-	"github.com/meshkv/meshkv/internal/hold"
+	"github.com/meshkv/meshkv/internal/base/audit"
 	"github.com/meshkv/meshkv/internal/services"
+	"github.com/meshkv/meshkv/internal/services/hold"
 	"github.com/meshkv/meshkv/trust/vault"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A lineStream writes JSON values as lines, or as server-sent events.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/strongtest"
+	"github.com/meshkv/meshkv/internal/testutil/strongtest"
 )
 
 // A strongCluster is a cluster that also has the strong keyspace s.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/nowait"
+	"github.com/meshkv/meshkv/internal/base/nowait"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/tcptest"
+	"github.com/meshkv/meshkv/internal/testutil/tcptest"
 	"github.com/meshkv/meshkv/trust/vault"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // A run simulates a few nodes under a random schedule. Catalog entries arrive late,

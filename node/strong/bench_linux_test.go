@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/strongtest"
+	"github.com/meshkv/meshkv/internal/testutil/strongtest"
 )
 
 // BenchmarkEvents measures the CPU time per put, at 1,000 puts per second, while many

@@ -12,7 +12,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/program"
+	"github.com/meshkv/meshkv/internal/model/program"
 )
 
 // followerHistory bounds the history of a Follower, in bytes. When the history exceeds

@@ -5,7 +5,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/internal/sessionlabel"
+	"github.com/meshkv/meshkv/internal/model/sessionlabel"
 )
 
 // addOrigins fills in where the session of each lock holder and waiter was created (its

@@ -8,7 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/internal/scriptcache"
+	"github.com/meshkv/meshkv/internal/model/scriptcache"
 )
 
 func isScriptCall(kind client.StrongCallKind) bool {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/strongtest"
+	"github.com/meshkv/meshkv/internal/testutil/strongtest"
 )
 
 // A session reports its remaining TTL. When it expires or is revoked, all of its keys

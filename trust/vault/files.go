@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/meshkv/meshkv/internal/durable"
+	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/trust"
 )
 

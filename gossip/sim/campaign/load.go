@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/sim"
-	"github.com/meshkv/meshkv/internal/plot"
+	"github.com/meshkv/meshkv/internal/base/plot"
 )
 
 // crossings measures how often an op crosses between zones, for several cluster sizes.

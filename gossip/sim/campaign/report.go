@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/sim"
-	"github.com/meshkv/meshkv/internal/plot"
+	"github.com/meshkv/meshkv/internal/base/plot"
 )
 
 const ours = "meshkv"

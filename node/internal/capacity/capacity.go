@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/durable"
+	"github.com/meshkv/meshkv/internal/base/durable"
 )
 
 // sampleTTL is how long a measurement of the disk or the memory is reused.

@@ -19,7 +19,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // AttemptTimeout bounds one attempt at a short read or an idempotent write, as long as

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/catalog"
 	"github.com/meshkv/meshkv/node/internal/deadline"
 	"github.com/meshkv/meshkv/node/internal/replicas"

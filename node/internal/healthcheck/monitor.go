@@ -20,7 +20,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/health"
+	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/deadline"
 	"github.com/meshkv/meshkv/node/internal/directory"

@@ -13,7 +13,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/gossip"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
 )
 

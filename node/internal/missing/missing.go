@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // Is reports whether err, from the lookup of a keyspace, means that the keyspace does not

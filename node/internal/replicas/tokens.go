@@ -9,7 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/token"
+	"github.com/meshkv/meshkv/internal/model/token"
 	"github.com/meshkv/meshkv/keyspace"
 )
 

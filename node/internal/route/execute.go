@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/missing"

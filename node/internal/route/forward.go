@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // A listState is kept between the pages of a forwarded List on a strong keyspace.

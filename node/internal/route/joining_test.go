@@ -3,7 +3,7 @@ package route_test
 import (
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/node/internal/route"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace/feed"
 	"github.com/meshkv/meshkv/node/internal/catalog"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/keyspace/feed"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/catalog"

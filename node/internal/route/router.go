@@ -24,7 +24,7 @@ import (
 	"sync/atomic"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/op"
+	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/capacity"
 	"github.com/meshkv/meshkv/node/internal/forward"

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/nodetest"
-	"github.com/meshkv/meshkv/internal/op"
-	"github.com/meshkv/meshkv/internal/tier"
+	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/node/internal/route"
 )

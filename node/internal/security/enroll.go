@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/join"
 )

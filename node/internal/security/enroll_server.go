@@ -6,8 +6,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/audit"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/audit"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/join"
 	"github.com/meshkv/meshkv/trust/vault"

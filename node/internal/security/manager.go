@@ -9,8 +9,8 @@ import (
 	"sync"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/audit"
-	"github.com/meshkv/meshkv/internal/health"
+	"github.com/meshkv/meshkv/internal/base/audit"
+	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/directory"
 	"github.com/meshkv/meshkv/node/internal/drops"

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/audit"
-	"github.com/meshkv/meshkv/internal/pulse"
+	"github.com/meshkv/meshkv/internal/base/audit"
+	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/node/internal/link"
 	"github.com/meshkv/meshkv/trust"
 )

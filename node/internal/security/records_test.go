@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/link"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/backoff"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/clockcheck"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/join"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/trust/vault"
 )
 

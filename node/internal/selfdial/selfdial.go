@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/remote"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 )
 
 const defaultTimeout = 10 * time.Second

@@ -9,8 +9,8 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/internal/health"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/health"
 )
 
 const (

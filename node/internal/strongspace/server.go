@@ -14,7 +14,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/wait"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/directory"
 	"github.com/meshkv/meshkv/node/internal/nodeerr"
 	"github.com/meshkv/meshkv/node/strong"

@@ -3,7 +3,7 @@ package topology
 import (
 	"time"
 
-	"github.com/meshkv/meshkv/internal/backoff"
+	"github.com/meshkv/meshkv/internal/base/backoff"
 )
 
 const (

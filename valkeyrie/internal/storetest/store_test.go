@@ -1,5 +1,5 @@
 // Package storetest tests the store against a cluster. The tests are not in the store's own package because "go mod tidy" in a user's
-// module resolves the test imports of that package, and the meshkv version that users get may lack internal/nodetest.
+// module resolves the test imports of that package, and the meshkv version that users get may lack internal/testutil/nodetest.
 package storetest
 
 import (
@@ -15,7 +15,7 @@ import (
 	"github.com/kvtools/valkeyrie/testsuite"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	meshkv "github.com/meshkv/meshkv/valkeyrie"
 )
 

@@ -1,0 +1,307 @@
+// Package agent runs a node as a daemon, and implements "meshkv agent" and "meshkv
+// dev".
+//
+// It adds to package node what a standalone process needs: [Settings] with a TOML
+// file that can be reloaded ([Config]), the etcd, Redis and Consul endpoints, the Unix
+// socket of a secured node, logging and tracing, systemd notifications, and a graceful
+// shutdown. [Start] returns an [Agent] that already serves, and [Agent.Run] blocks
+// until it has stopped. [Check] validates settings without starting anything.
+//
+// Start assumes that the agent owns the process. It tunes the garbage collector and
+// the memory limit unless GOGC and GOMEMLIMIT are set, and as root it switches to the
+// user who owns the data directory. Error messages name settings by their flags.
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"sync"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+
+	"github.com/meshkv/meshkv/internal/base/failpoint"
+	"github.com/meshkv/meshkv/internal/base/optnames"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/cli/traces"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/node"
+)
+
+// Options configure [Start], [StartDev] and [Check].
+type Options struct {
+	// Settings configure the node and its endpoints.
+	Settings Settings
+	// Config records where Settings came from, which enables reloading. If it is nil,
+	// only the log level can change at run time.
+	Config *Config
+	// DefaultDataDir is used if Settings.DataDir is empty.
+	DefaultDataDir string
+	// Log receives the log. Default: discard.
+	Log io.Writer
+	// QuietIfSecured raises the log level to warn if the node is secured. Set it if the
+	// caller prints its own summary of the startup.
+	QuietIfSecured bool
+	// Reload triggers a reload of the configuration file for each value that it
+	// delivers, typically SIGHUP. It may be nil.
+	Reload <-chan os.Signal
+	// LookupEnv reads GOGC, GOMEMLIMIT and the OpenTelemetry variables. Default:
+	// [os.LookupEnv].
+	LookupEnv func(name string) (string, bool)
+	// System opens the listeners. Default: [OSSystem].
+	System System
+}
+
+func (o *Options) setDefaults() {
+	if o.Config == nil {
+		o.Config = newConfig("")
+	}
+	if o.Log == nil {
+		o.Log = io.Discard
+	}
+	if o.LookupEnv == nil {
+		o.LookupEnv = os.LookupEnv
+	}
+	if o.System == nil {
+		o.System = OSSystem{}
+	}
+}
+
+// An Agent is a running node with its endpoints. The caller must call either
+// [Agent.Run] or [Agent.Stop], exactly once.
+type Agent struct {
+	node        *node.Node
+	settings    Settings
+	log         *slog.Logger
+	etcd, redis *endpoint // nil if disabled
+	consul      *endpoint // nil if disabled
+	dns         *endpoint // nil if disabled
+
+	tasks []func(context.Context) // background loops that Run starts
+	wg    sync.WaitGroup          // counts the tasks and the servers' goroutines
+}
+
+// Start validates the settings, starts a node, and starts serving its endpoints. ctx
+// limits only the startup. Invalid settings yield a [*usererr.UsageError].
+func Start(ctx context.Context, o Options) (*Agent, error) {
+	o.setDefaults()
+	a := &Agent{settings: o.Settings}
+	s, c := &a.settings, o.Config
+	log, err := newLogger(c.logTo(o.Log), s.LogLevel, s.LogFormat, c.level)
+	if err != nil {
+		return nil, err
+	}
+	a.log, c.log = log, log
+	if err := cmp.Or(s.validate(o.DefaultDataDir)...); err != nil {
+		return nil, err
+	}
+	for _, warning := range exposedSecrets(c.path, s) {
+		log.Warn(warning)
+	}
+	group, err := groupID(s.SocketGroup)
+	if err != nil {
+		return nil, err
+	}
+	memory, err := parseMaxMemory(s.MaxMemory)
+	if err != nil {
+		return nil, err
+	}
+	fromFiles, err := s.readServiceFiles()
+	if err != nil {
+		return nil, err
+	}
+	tuneGC(o.LookupEnv)
+	setMemoryLimit(memory, o.LookupEnv)
+	if err := failpoint.Start(); err != nil {
+		return nil, usererr.Usagef("%v", err)
+	}
+	if o.QuietIfSecured && s.secured() {
+		c.level.Set(slog.LevelWarn)
+	}
+	spans, err := traces.New(func(name string) string {
+		value, _ := o.LookupEnv(name)
+		return value
+	}, node.Version(), log)
+	if err != nil { // not fatal: the variables may be meant for other applications
+		log.Warn("tracing is disabled because of an invalid OpenTelemetry configuration", "err", err)
+	}
+	if s.Durability != "memory" {
+		wasRoot := os.Geteuid() == 0
+		if err := switchToDirOwner(s.DataDir); err != nil {
+			return nil, err
+		}
+		if uid := os.Geteuid(); wasRoot && uid != 0 {
+			if err := checkAuthorityAccess(s, uid, os.ReadFile); err != nil {
+				return nil, err
+			}
+		}
+	}
+
+	if a.etcd, err = listenEtcd(o.System, s); err != nil {
+		return nil, err
+	}
+	if a.redis, err = listenRedis(o.System, s); err != nil {
+		a.closeEndpoints()
+		return nil, err
+	}
+	if a.consul, err = listenConsul(o.System, s); err != nil {
+		a.closeEndpoints()
+		return nil, err
+	}
+	if a.dns, err = listenDNS(o.System, s); err != nil {
+		a.closeEndpoints()
+		return nil, err
+	}
+	cfg := s.nodeConfig(o.System, log)
+	if spans != nil {
+		cfg.Served = spans.Served
+	}
+	cfg.MaxMemory, cfg.Agent = memory, c
+	if a.node, err = startNode(ctx, cfg); err != nil {
+		a.closeEndpoints()
+		return nil, err
+	}
+	c.onMaxMemory(func(memory int64) {
+		setMemoryLimit(memory, o.LookupEnv)
+		a.node.SetMaxMemory(memory)
+	})
+
+	if a.node.Secured() && s.Durability != "memory" {
+		a.serveSocket(o.System, group)
+	}
+	a.serveEtcd()
+	if err := a.serveRedis(); err != nil {
+		return nil, errors.Join(err, a.Stop(ctx))
+	}
+	if err := a.serveConsul(ctx, fromFiles); err != nil {
+		return nil, errors.Join(err, a.Stop(ctx))
+	}
+	if err := a.serveDNS(); err != nil {
+		return nil, errors.Join(err, a.Stop(ctx))
+	}
+	a.tasks = append(a.tasks,
+		func(ctx context.Context) { runWatchdog(ctx, a.node) },
+		func(ctx context.Context) { c.reloadOn(ctx, o.Reload) })
+	if spans != nil {
+		a.tasks = append(a.tasks, func(ctx context.Context) { spans.Run(ctx, a.node.Name()) })
+	}
+	return a, nil
+}
+
+// StartDev starts a single server that keeps its data in memory. Unlike [Start], it
+// opens no endpoint for other protocols and changes no process-wide settings.
+func StartDev(ctx context.Context, o Options) (*Agent, error) {
+	o.setDefaults()
+	s := o.Settings
+	s.Durability, s.Server, s.BootstrapServers = "memory", true, []string{s.Name}
+	log, err := NewLogger(o.Log, s.LogLevel, s.LogFormat)
+	if err != nil {
+		return nil, err
+	}
+	n, err := startNode(ctx, s.nodeConfig(o.System, log))
+	if err != nil {
+		return nil, err
+	}
+	return &Agent{node: n, settings: s, log: log}, nil
+}
+
+// startNode starts a node, and reports an invalid configuration as a usage error.
+func startNode(ctx context.Context, cfg node.Config) (*node.Node, error) {
+	n, err := node.Start(ctx, cfg)
+	err = optnames.Original(err) // recover the error text that names CLI flags instead of Go fields
+	if errors.Is(err, node.ErrConfig) || errors.Is(err, node.ErrOtherCluster) {
+		return nil, usererr.Usagef("%s", display.OneLine(err.Error()))
+	}
+	return n, err
+}
+
+// Node returns the agent's node.
+func (a *Agent) Node() *node.Node { return a.node }
+
+// Addresses identify a running agent and its listeners, for the process that started
+// it. Inc is the node's incarnation, an ID that distinguishes this run of the node from
+// earlier ones.
+type Addresses struct {
+	Name string `json:"name"`
+	Inc  string `json:"inc"`
+	Mesh string `json:"mesh"`
+	API  string `json:"api"`
+	Etcd string `json:"etcd,omitempty"`
+
+	Redis  string `json:"redis,omitempty"`
+	Consul string `json:"consul,omitempty"`
+	DNS    string `json:"dns,omitempty"`
+}
+
+// Addresses returns the addresses on which the agent listens.
+func (a *Agent) Addresses() Addresses {
+	n := a.node
+	return Addresses{n.Name(), n.Inc(), n.MeshAddr(), n.APIAddr(), a.etcd.addr(), a.redis.addr(), a.consul.addr(), a.dns.addr()}
+}
+
+// Run notifies systemd that the agent is ready, and serves until ctx is done or the
+// node stops by itself. It returns nil after a graceful shutdown or after the node
+// has left the cluster, and an error if the node failed.
+func (a *Agent) Run(ctx context.Context) error {
+	defer a.wg.Wait()
+	// Keep the background tasks running after ctx is done, until the endpoints have
+	// drained. The watchdog and tracing then also cover the last requests.
+	tasksCtx, stopTasks := context.WithCancel(context.WithoutCancel(ctx))
+	for _, task := range a.tasks {
+		a.wg.Go(func() { task(tasksCtx) })
+	}
+	select {
+	case <-ctx.Done():
+	case <-a.node.Done():
+	}
+	a.closeEndpoints()
+	stopTasks()
+	if !wait.Closed(a.node.Done()) {
+		return a.stopNode(ctx)
+	}
+	if err := a.node.Err(); err != nil {
+		return fmt.Errorf("the node stopped: %w", err)
+	}
+	a.log.Info("node has left and stopped", "node", a.node.Name())
+	return nil
+}
+
+// Stop shuts down an agent that was started but will not be run. It takes at most
+// Settings.ShutdownTimeout, even if ctx is already done.
+func (a *Agent) Stop(ctx context.Context) error {
+	defer a.wg.Wait()
+	a.closeEndpoints()
+	return a.stopNode(ctx)
+}
+
+// closeEndpoints closes the endpoints concurrently. They close before
+// the node stops, so that their requests in flight can still complete.
+func (a *Agent) closeEndpoints() {
+	var wg sync.WaitGroup
+	wg.Go(a.etcd.close)
+	wg.Go(a.redis.close)
+	wg.Go(a.consul.close)
+	wg.Go(a.dns.close)
+	wg.Wait()
+}
+
+// stopNode stops the node gracefully, even if ctx is already done.
+func (a *Agent) stopNode(ctx context.Context) error {
+	notifySystemd(daemon.SdNotifyStopping)
+	a.log.Info("node is stopping", "node", a.node.Name())
+	_, timeout := a.settings.shutdownTimeouts()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	defer cancel()
+	if err := a.node.Stop(ctx); errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("the node did not stop in time, so its latest writes may not be on disk; check the disk, or raise --shutdown-timeout: %w", err)
+	} else if err != nil {
+		return fmt.Errorf("stop: %w", err)
+	}
+	a.log.Info("node has stopped", "node", a.node.Name())
+	return nil
+}

@@ -1,0 +1,53 @@
+package agent
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"slices"
+
+	"github.com/meshkv/meshkv/internal/base/optnames"
+	"github.com/meshkv/meshkv/node"
+)
+
+// Check returns all errors that would keep an agent with these options from starting,
+// without starting it. It also returns warnings about secrets that other users can
+// read, in the configuration file at configPath (if not empty) or in the CA file.
+func Check(ctx context.Context, o Options, configPath string) (warnings []string, errs []error) {
+	o.setDefaults()
+	s := &o.Settings
+	if _, err := NewLogger(io.Discard, s.LogLevel, s.LogFormat); err != nil {
+		errs = append(errs, err)
+	}
+	errs = append(errs, s.validate(o.DefaultDataDir)...)
+	warnings = exposedSecrets(configPath, s)
+	if fromFiles, err := s.readServiceFiles(); err != nil {
+		errs = append(errs, err)
+	} else {
+		warnings = append(warnings, fromFiles.Warnings...)
+	}
+
+	// Remove the invalid settings that validate has already reported, so that
+	// node.Check does not report them again.
+	s.Join = slices.DeleteFunc(slices.Clone(s.Join), isBareToken)
+	if s.DataDir == "" || !slices.Contains([]string{"async", "fsync"}, s.Durability) {
+		s.Durability = "memory"
+	}
+	for _, err := range node.Check(ctx, s.nodeConfig(o.System, slog.New(slog.DiscardHandler))) {
+		errs = append(errs, optnames.Original(err)) // recover the error text that names CLI flags instead of Go fields
+	}
+
+	// Do not test the endpoints' ports if an agent is already running in this data
+	// directory, because that agent has bound them.
+	if len(errs) > 0 || s.Durability != "memory" && node.InUse(s.DataDir) {
+		return warnings, errs
+	}
+	for _, listen := range []func(System, *Settings) (*endpoint, error){listenEtcd, listenRedis, listenConsul, listenDNS} {
+		e, err := listen(o.System, s)
+		if err != nil {
+			errs = append(errs, err)
+		}
+		e.close()
+	}
+	return warnings, errs
+}

@@ -1,0 +1,113 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/BurntSushi/toml"
+	"github.com/spf13/pflag"
+
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/format/display"
+)
+
+// ApplyConfigFile sets each flag that is not set yet from the TOML file at path. It
+// returns all errors in the file.
+func ApplyConfigFile(path string, flags *pflag.FlagSet) (errs []error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		var perr *fs.PathError
+		if errors.As(err, &perr) {
+			err = perr.Err
+		}
+		return []error{usererr.Usagef("config file %s: %v", path, err)}
+	}
+	values := map[string]any{}
+	if _, err := toml.Decode(string(text), &values); err != nil {
+		return []error{usererr.Usagef("config file %s: %s", path, strings.TrimPrefix(display.OneLine(err.Error()), "toml: "))}
+	}
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		f := flags.Lookup(key)
+		if f == nil || !IsSetting(key) {
+			errs = append(errs, usererr.Usagef("config file %s: unknown key %q; the keys are: %s", path, key, strings.Join(configKeys(flags), ", ")))
+			continue
+		}
+		text, err := flagText(values[key], f.Value.Type() == new(RedisDatabases).Type())
+		if err != nil {
+			errs = append(errs, usererr.Usagef("config file %s: %s: %v", path, key, err))
+			continue
+		}
+		if f.Changed {
+			continue
+		}
+		if err := flags.Set(key, text); err != nil {
+			errs = append(errs, usererr.Usagef("config file %s: %s = %q is not a valid value (%s)", path, key, text, f.Usage))
+		}
+	}
+	return errs
+}
+
+// IsSetting reports whether a flag may appear in the configuration file. The other
+// flags control the command itself.
+func IsSetting(flag string) bool {
+	return flag != "config" && flag != "check" && flag != "help" && flag != "output"
+}
+
+// configKeys returns the keys that a configuration file may contain.
+func configKeys(flags *pflag.FlagSet) []string {
+	var keys []string
+	flags.VisitAll(func(f *pflag.Flag) {
+		if IsSetting(f.Name) {
+			keys = append(keys, f.Name)
+		}
+	})
+	return keys
+}
+
+// flagText converts a TOML value into its command-line form. If numbers is true, a list may
+// contain integers.
+func flagText(v any, numbers bool) (string, error) {
+	switch v := v.(type) {
+	case string:
+		return v, nil
+	case bool:
+		return strconv.FormatBool(v), nil
+	case int64:
+		return strconv.FormatInt(v, 10), nil
+	case []any:
+		parts := make([]string, 0, len(v))
+		for _, item := range v {
+			s, ok := item.(string)
+			if n, isInteger := item.(int64); isInteger && numbers {
+				s = strconv.FormatInt(n, 10)
+			} else if !ok {
+				return "", errors.New("a list may contain only strings")
+			}
+			parts = append(parts, s)
+		}
+		return strings.Join(parts, ","), nil
+	}
+	return "", fmt.Errorf("a value of type %T is not supported; use a string, integer, boolean or list of strings", v)
+}
+
+// tomlValue converts a flag's string value into a TOML string or array of strings.
+func tomlValue(text string) string {
+	inner, list := strings.CutPrefix(text, "[")
+	inner, ends := strings.CutSuffix(inner, "]")
+	if !list || !ends {
+		return strconv.Quote(text)
+	}
+	var items []string
+	for item := range strings.SplitSeq(inner, ",") {
+		if item != "" {
+			items = append(items, strconv.Quote(item))
+		}
+	}
+	return "[" + strings.Join(items, ", ") + "]"
+}

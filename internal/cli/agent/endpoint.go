@@ -1,0 +1,93 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/node"
+)
+
+// An endpoint is a listener on which the agent serves the etcd, Redis or Consul protocol.
+type endpoint struct {
+	protocol string // such as "etcd"; also the name of the flag that sets the address
+	listener net.Listener
+	timeout  time.Duration // how long close waits for requests in flight
+	server   endpointServer
+}
+
+// An endpointServer serves the connections of an endpoint.
+type endpointServer interface {
+	// Serve accepts connections until Stop is called, and then returns nil.
+	Serve(ln net.Listener) error
+	// Stop ends long-lived streams immediately, and cancels requests in flight when ctx
+	// is done.
+	Stop(ctx context.Context)
+}
+
+// openEndpoint binds an endpoint's address, before the node starts. It rejects a
+// non-loopback address unless the node is secured or s.Insecure is set.
+func openEndpoint(sys System, protocol, addr string, s *Settings) (*endpoint, error) {
+	host, _, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, usererr.Usagef("--%s %q: use HOST:PORT", protocol, display.Printable(addr))
+	}
+	ip, err := netip.ParseAddr(host)
+	switch {
+	case s.HTTP == "off" && !s.secured():
+		return nil, usererr.Usagef("--%s requires the node's API; set --http to an address instead of off", protocol)
+	case !s.Insecure && !s.secured() && host != "localhost" && (err != nil || !ip.IsLoopback()):
+		return nil, usererr.Usagef("--%s %q is not loopback, and this node is not secured: create a secured cluster with --init, join one with --join TOKEN@HOST, or pass --insecure if the whole network is trusted", protocol, display.Printable(addr))
+	}
+	ln, err := sys.Listen(addr)
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return nil, fmt.Errorf("%w: %s address %s is taken: stop the other process or choose another with --%s", node.ErrAddrInUse, protocol, addr, protocol)
+	}
+	if err != nil {
+		return nil, usererr.Usagef("--%s %q: %v", protocol, display.Printable(addr), err)
+	}
+	timeout, _ := s.shutdownTimeouts()
+	return &endpoint{protocol: protocol, listener: ln, timeout: timeout}, nil
+}
+
+// serve starts serving the endpoint's clients on a goroutine of wg.
+func (e *endpoint) serve(wg *sync.WaitGroup, server endpointServer, log *slog.Logger) {
+	e.server = server
+	log.Info("serving "+e.protocol+" clients", "addr", e.listener.Addr().String())
+	wg.Go(func() {
+		if err := server.Serve(e.listener); err != nil {
+			log.Error("stopped serving "+e.protocol+" clients", "err", err)
+		}
+	})
+}
+
+// addr returns the endpoint's address, or "" if e is nil.
+func (e *endpoint) addr() string {
+	if e == nil {
+		return ""
+	}
+	return e.listener.Addr().String()
+}
+
+// close stops the endpoint's server, or only closes the listener if serve was never
+// called. It does nothing if e is nil.
+func (e *endpoint) close() {
+	if e == nil {
+		return
+	}
+	if e.server == nil {
+		e.listener.Close()
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), e.timeout)
+	defer cancel()
+	e.server.Stop(ctx)
+}

@@ -1,0 +1,94 @@
+// Package demo implements "meshkv demo": a cluster that runs in one process, on
+// loopback ports, with a network that can be partitioned and delayed.
+//
+// [RunShell] lets a user read, write and inject faults interactively. [RunTour]
+// runs a fixed script that checks convergence after a partition and a crash. Both
+// use temporary data directories, which they delete before they return.
+package demo
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/ui"
+)
+
+// MaxNodes limits the size of a demo cluster, because all its nodes share one process.
+const MaxNodes = 16
+
+// Options configure a demo cluster.
+type Options struct {
+	// Nodes is the size of the cluster, from 3 to MaxNodes.
+	Nodes int
+	// Logger receives the logs of all nodes. Default: discard.
+	Logger *slog.Logger
+}
+
+// RunTour starts a cluster, runs the scripted tour, and returns how long its steps
+// took. It calls report after each step, and stops at the first step that fails.
+func RunTour(ctx context.Context, o Options, report func(StepResult) error) (took time.Duration, err error) {
+	err = withCluster(ctx, o, func(c *cluster) error {
+		start := time.Now()
+		err := newTour(c).run(ctx, report)
+		took = time.Since(start)
+		return err
+	})
+	return took, err
+}
+
+// RunShell starts a cluster with sample data, and runs an interactive shell until
+// the user quits. The shell reads from the process's terminal and writes to out.
+// If openUI is not nil, it is called with the web UI's URL once the cluster is ready.
+func RunShell(ctx context.Context, o Options, out io.Writer, openUI func(url string)) error {
+	return withCluster(ctx, o, func(c *cluster) error {
+		start := time.Now()
+		if err := c.start(ctx); err != nil {
+			return err
+		}
+		if err := c.announceAll(ctx); err != nil {
+			return err
+		}
+		if err := c.createLocks(ctx); err != nil {
+			return err
+		}
+		if _, err := c.waitEqual(ctx, c.running(), sampleKeyspaces...); err != nil {
+			return err
+		}
+		api := "http://" + c.nodes[0].http
+		url := api + ui.Path
+		fmt.Fprintf(out, "Started %d nodes in %v, with sample records of an overlay network.\n", o.Nodes, display.Duration(time.Since(start)))
+		fmt.Fprintf(out, "host-1 to host-%d are servers, and replicate the strong keyspace %q.\n\n", servers, locksKeyspace)
+		fmt.Fprintf(out, "  Web UI:               %s\n", url)
+		fmt.Fprintf(out, "  In another terminal:  export MESHKV_ADDR=%s\n", api)
+		fmt.Fprintf(out, "                        meshkv elect %s/scheduler me\n\n", locksKeyspace)
+		fmt.Fprintf(out, "Try 'ls endpoints', 'kill 3' and 'ls endpoints' again, or 'lock %s/backup' and 'locks'.\n"+
+			"'help' lists the commands, and 'quit' exits.\n", locksKeyspace)
+		if openUI != nil {
+			openUI(url)
+		}
+		return runTerminalShell(ctx, c, out)
+	})
+}
+
+// withCluster calls fn with a cluster that is not started yet. Afterwards it stops
+// the nodes and deletes their data.
+func withCluster(ctx context.Context, o Options, fn func(*cluster) error) (err error) {
+	if o.Nodes < 3 || o.Nodes > MaxNodes {
+		return usererr.Usagef("--nodes %d: a demo has 3 to %d nodes", o.Nodes, MaxNodes)
+	}
+	dir, err := os.MkdirTemp("", "meshkv-demo-")
+	if err != nil {
+		return fmt.Errorf("create a directory for the demo's data: %w", err)
+	}
+	defer os.RemoveAll(dir)
+	c := newCluster(o.Nodes, dir, cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
+	defer func() { err = cmp.Or(err, c.stop(context.WithoutCancel(ctx))) }()
+	return fn(c)
+}

@@ -1,0 +1,118 @@
+package doctor
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/health"
+)
+
+// maxGoneFindings is the largest number of failed members that are reported
+// individually. Beyond it, a single finding lists them all.
+const maxGoneFindings = 3
+
+// uncheckedWithoutAdmin lists what a node hides from callers without admin permission.
+const uncheckedWithoutAdmin = "the warnings of the nodes, addresses, clocks, free disk space, open files, memory, certificates, names and the voters of strong keyspaces"
+
+// checkVoters reports the problems of the Raft groups, as seen by the node that doctor
+// connected to first.
+func (e *Survey) checkVoters() (all []Finding) {
+	if e.Cluster.Health == nil {
+		return nil
+	}
+	for _, p := range e.Cluster.Health.Problems {
+		all = append(all, Finding{p.Kind, append([]string{}, p.Servers...), p.Problem, p.Action})
+		if p.Kind != health.KindMajority {
+			continue
+		}
+		// Each node also warns about the lost quorum, in less detail. Mark those
+		// warnings as explained, so that they are not reported a second time.
+		for _, n := range e.responding() {
+			if n.NodeStatus.Diagnosis == nil {
+				continue
+			}
+			for _, cause := range n.NodeStatus.Diagnosis.Causes {
+				if strings.HasPrefix(cause, health.KindMajority+" ") {
+					e.explain(n.Name, cause)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// checkCoverage reports what doctor could not examine, so that a lack of findings is
+// not mistaken for health.
+func (e *Survey) checkCoverage() []Finding {
+	hasServers := slices.ContainsFunc(e.Nodes, func(n Node) bool { return slices.Contains(n.Roles, "server") })
+	switch {
+	case IsRedacted(e.Cluster):
+		return []Finding{{
+			"unchecked", []string{}, "without admin permission, doctor could not check " + uncheckedWithoutAdmin,
+			"run doctor as root on a server, or with an access token that has admin permission on * (all keyspaces)",
+		}}
+	case e.Cluster.Health == nil && hasServers:
+		return []Finding{{
+			"unchecked", []string{e.firstNode}, fmt.Sprintf("%s runs an older version, so doctor could not check the voters of strong keyspaces", e.firstNode),
+			"upgrade that node, or pass the address of an upgraded server to --addr",
+		}}
+	}
+	return nil
+}
+
+// Checked returns the areas, such as "clocks" and "disks", that doctor was able to
+// check.
+func (e *Survey) Checked() []string {
+	if IsRedacted(e.Cluster) {
+		return []string{"who reaches whom", "versions"}
+	}
+	return subjects
+}
+
+// summarizeGone merges the findings about many failed members into one.
+func summarizeGone(all []Finding) []Finding {
+	if len(all) <= maxGoneFindings {
+		return all
+	}
+	var names []string
+	for _, f := range all {
+		names = append(names, f.Nodes...)
+	}
+	return []Finding{{
+		"gone", names, fmt.Sprintf("%d members do not answer any other node: %s", len(names), formatNames(names)),
+		"start their agents, or repair the network to them. If they are gone permanently: meshkv force-leave --failed",
+	}}
+}
+
+// DescribeTolerance summarizes how many server failures the cluster can survive. It
+// returns "" if the cluster has no servers, or the node is too old to report this.
+func DescribeTolerance(st client.Status) string {
+	if st.FailureTolerance == nil {
+		if st.Health == nil || st.SafeToStop {
+			return ""
+		}
+		return "unknown; not safe to stop a server"
+	}
+	var text string
+	switch n := *st.FailureTolerance; {
+	case n < 0:
+		return fmt.Sprintf("%d servers: a quorum is lost", n)
+	case st.Health != nil && st.Health.SurvivesZoneLoss:
+		text = display.Plural(n, "server") + " or one zone"
+	default:
+		text = display.Plural(n, "server")
+	}
+	if st.SafeToStop {
+		return text + "; safe to stop a server"
+	}
+	return text + "; not safe to stop a server"
+}
+
+// IsRedacted reports whether the node omitted warnings and diagnostics from its status
+// because the caller is not an administrator. A missing Diagnosis field can also mean that
+// the node runs version 0.1.0, which never sends it. That version is recognized by its
+// missing Speaks field.
+func IsRedacted(st client.Status) bool { return st.Diagnosis == nil && st.Speaks != "" }

@@ -1,0 +1,186 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/keyspace"
+)
+
+// An import writes in batches and is not atomic. To avoid failing halfway, it checks
+// before the first batch that the keyspace will accept every write.
+
+// importRules are the limits that the target keyspace applies to each write.
+type importRules struct {
+	name     string
+	strong   bool
+	settings client.KeyspaceSettings // zero for a strong keyspace
+	schema   *keyspace.Schema        // nil if values are not validated
+}
+
+// checkImport returns an error if the keyspace would reject any part of the section f.
+// The argument strong is true if the keyspace is strong, or will be created as strong.
+func checkImport(ctx context.Context, c *target, f *section, strong bool) (err error) {
+	rules := importRules{name: c.ks.Name(), strong: strong}
+	if c.strong != nil {
+		// The keyspace of an etcd or Consul endpoint is created on first use. Info is
+		// such a use, and the calls below are not.
+		if _, err := c.ks.Info(ctx); err != nil {
+			return err
+		}
+	}
+	if !strong && !c.absent {
+		if rules.settings, err = c.node.Settings(ctx, rules.name); err != nil {
+			return err
+		}
+	}
+	if rules.settings.Schema != "" {
+		rules.schema, _ = keyspace.ReadSchema(rules.settings.Schema) // ignore a schema that cannot be parsed, as the nodes do
+	}
+	if rules.settings == (client.KeyspaceSettings{}) {
+		err = f.eachChange(func(line int, p keyChange) error { return rules.check(line, &p) })
+	} else {
+		err = rules.checkChangedKeys(ctx, c, f)
+	}
+	if err == nil && c.strong != nil {
+		err = cmp.Or(checkQuota(ctx, c, f), checkStrongFeatures(ctx, c, f))
+	}
+	if err != nil {
+		return fmt.Errorf("import: nothing was changed: %w", err)
+	}
+	return nil
+}
+
+// check validates one line of the file.
+func (r *importRules) check(line int, p *keyChange) error {
+	reject := func(cause error, format string, args ...any) error {
+		return &usererr.Error{Text: fmt.Sprintf("line %d: key %.60q: ", line, p.Key) + fmt.Sprintf(format, args...), Cause: cause}
+	}
+	size := display.Thousands(len(p.Value))
+	switch {
+	case r.strong && p.Verb != client.VerbPut && p.Verb != client.VerbDelete:
+		return reject(client.ErrNeedsEventual, "data types cannot be imported into the strong keyspace %s; use an eventual keyspace", r.name)
+	case r.strong:
+		txn := client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: p.Key, Value: p.Value}}}}
+		if txn.Check() != nil { // the value must be at fault, because the key was validated when the file was opened
+			return reject(client.ErrTooLarge, "the value has %s bytes, but strong keyspaces accept at most 1.5 MiB; shorten or remove it", size)
+		}
+	case len(p.Key) > client.MaxKey:
+		return reject(client.ErrBadRequest, "the key has %s bytes, but eventual keyspaces accept at most %d bytes; shorten it, or use a strong keyspace", display.Thousands(len(p.Key)), client.MaxKey)
+	case len(p.Value) > keyspace.MaxValueBytes:
+		return reject(client.ErrTooLarge, "the value has %s bytes, but eventual keyspaces accept at most %s; shorten it, or use a strong keyspace", size, display.Thousands(keyspace.MaxValueBytes))
+	case r.settings.MaxValue > 0 && int64(len(p.Value)) > r.settings.MaxValue:
+		return reject(client.ErrTooLarge, `the value has %s bytes, but the keyspace accepts at most %s; shorten it, or run "meshkv keyspace set %s --max-value %d"`,
+			size, display.Thousands(r.settings.MaxValue), r.name, len(p.Value))
+	case r.schema != nil && p.Verb == client.VerbPut:
+		if err := r.schema.Check(p.Value); err != nil {
+			return reject(err, `%v; correct the value ("meshkv keyspace info %s -o json" prints the schema)`, err, r.name)
+		}
+	}
+	return nil
+}
+
+// checkChangedKeys checks the keys that the import would write against the settings of
+// an eventual keyspace. Keys that already match the file are not checked, because they
+// may have been written before the settings took effect.
+func (r *importRules) checkChangedKeys(ctx context.Context, c *target, f *section) error {
+	info, err := c.ks.Info(ctx)
+	if err != nil {
+		return err
+	}
+	keyCount, byteCount := int64(info.Keys), info.Bytes
+	var neededKeys, neededBytes int64 // peak key count and peak size that the import would grow the keyspace to
+	changed := make(map[string]bool)
+	err = eachChangedKey(ctx, c, f, func(have, want *keyState) {
+		changed[want.key] = true
+		if have.key == "" {
+			keyCount++
+			neededKeys = keyCount
+		}
+		growth := want.payloadBytes() - have.payloadBytes()
+		if byteCount += growth; growth > 0 {
+			neededBytes = max(neededBytes, byteCount)
+		}
+	})
+	switch s := r.settings; {
+	case err != nil:
+		return err
+	case s.Frozen && len(changed) > 0:
+		return fmt.Errorf(`%w: run "meshkv keyspace thaw %s" first`, client.ErrFrozen, r.name)
+	case s.MaxKeys > 0 && neededKeys > s.MaxKeys:
+		return fmt.Errorf(`%w: the keyspace would have %s, but allows %s; run "meshkv keyspace set %s --max-keys %d"`,
+			client.ErrFull, display.Keys(int(neededKeys)), display.Thousands(s.MaxKeys), r.name, neededKeys)
+	case s.MaxBytes > 0 && neededBytes > s.MaxBytes:
+		return fmt.Errorf(`%w: the keyspace would have at least %s bytes, but allows %s; raise the limit with "meshkv keyspace set %s --max-bytes SIZE"`,
+			client.ErrFull, display.Thousands(neededBytes), display.Thousands(s.MaxBytes), r.name)
+	}
+	return f.eachChange(func(line int, p keyChange) error {
+		if !changed[p.Key] {
+			return nil
+		}
+		return r.check(line, &p)
+	})
+}
+
+// checkQuota rejects an import that would exceed the storage quota of a strong
+// keyspace. It counts only the bytes of keys and values, so per-entry overhead may
+// still push an accepted import over the quota.
+func checkQuota(ctx context.Context, c *target, f *section) error {
+	info, err := c.node.StrongInfo(ctx, c.ks.Name())
+	if errors.Is(err, client.ErrDenied) {
+		return nil // skip the check: a client may have permission to write but not to read the quota
+	}
+	if err != nil || info.Quota == 0 || info.Bytes+uint64(f.payloadBytes) <= info.Quota {
+		return err
+	}
+	var added int64 // only additions count: overwritten values stay in the history and still use quota
+	if err := eachChangedKey(ctx, c, f, func(_, want *keyState) { added += want.payloadBytes() }); err != nil {
+		return err
+	}
+	if added > 0 && info.Bytes+uint64(added) > info.Quota {
+		return fmt.Errorf("%w: the import adds %s to the current %s, but the quota of %s is %s; import into a keyspace with a larger quota",
+			client.ErrFull, display.Size(added), display.Size(int64(info.Bytes)), c.ks.Name(), display.Size(int64(info.Quota)))
+	}
+	return nil
+}
+
+// eachChangedKey calls fn for each key that the import would write, with the key's
+// current state (have) and its state in the file (want). If the key does not exist yet,
+// have is the zero value.
+func eachChangedKey(ctx context.Context, c *target, f *section, fn func(have, want *keyState)) error {
+	for both, err := range mergeByKey(c.keys(ctx, 0), c.storable(f.keys()), func(k *keyState) string { return k.key }) {
+		if err != nil {
+			return err
+		}
+		if both[1] == nil {
+			continue
+		}
+		now := time.Now()
+		have, want := keyState{}, both[1].withoutExpired(now)
+		if both[0] != nil {
+			have = both[0].withoutExpired(now)
+		}
+		if len(want.changes) > 0 && len(have.changesTo(want, now)) > 0 {
+			fn(&have, &want)
+		}
+	}
+	return nil
+}
+
+// payloadBytes returns the total size of the key name, paths and values in k's changes,
+// without storage overhead.
+func (k *keyState) payloadBytes() (n int64) {
+	for _, p := range k.changes {
+		n += int64(len(p.Key) + len(p.Value))
+		for _, field := range p.Path {
+			n += int64(len(field))
+		}
+	}
+	return n
+}

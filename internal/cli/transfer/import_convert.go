@@ -1,0 +1,78 @@
+package transfer
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/format/kvfile"
+)
+
+// convert returns f in a form that importFile.scan can read, and takes ownership of f.
+// A UTF-8 export is used as is. Any other file is translated into a temporary file of
+// export lines, each prefixed with its line number in the original.
+func (t *Client) convert(f *os.File, o kvfile.Options) (*importFile, error) {
+	start := make([]byte, 4096)
+	n, err := f.ReadAt(start, 0)
+	if err != nil && err != io.EOF {
+		return nil, closeWithError(err, f)
+	}
+	start = start[:n]
+	if isSnapshot(start) {
+		if f, err = t.convertEtcdSnapshot(f); err != nil {
+			return nil, err
+		}
+		return &importFile{lineFile: lineFile{f: f}}, nil
+	}
+	if bytes.HasPrefix(bytes.TrimLeft(start, "\ufeff \t\r\n"), []byte(`{"format":"meshkv-export/`)) {
+		return &importFile{lineFile: lineFile{f: f}}, nil
+	}
+	defer f.Close()
+	out, err := createUnlinkedTemp()
+	if err != nil {
+		return nil, err
+	}
+	w := bufio.NewWriter(out)
+	notes, err := kvfile.Read(f, o, func(r kvfile.Record) error { return writeRecord(w, r) })
+	if err = errors.Join(err, w.Flush()); err != nil {
+		return nil, closeWithError(err, out)
+	}
+	return &importFile{lineFile: lineFile{f: out, numbered: true}, notes: notes}, nil
+}
+
+// A putLine is an export line that puts a value. Unlike exportLine, it keeps an empty
+// value in its JSON.
+type putLine struct {
+	Key     []byte    `json:"key_b64"`
+	Value   []byte    `json:"value_b64"`
+	Expires time.Time `json:"expires,omitzero"`
+	Flags   uint64    `json:"flags,omitempty"`
+}
+
+// writeRecord writes r as one line of a numbered lineFile.
+func writeRecord(w io.Writer, r kvfile.Record) error {
+	// Check the size here, where the line number in the user's file is known. A
+	// lineReader could only report the position in the temporary file.
+	if n := len(r.Key) + len(r.Value) + len(r.Export); n > maxExportRecord {
+		return fmt.Errorf("line %d: the record has %s bytes, more than any keyspace accepts; shorten or remove it", r.Line, display.Thousands(n))
+	}
+	if r.Export != nil {
+		_, err := fmt.Fprintf(w, "%d %s\n", r.Line, r.Export)
+		return err
+	}
+	if _, err := fmt.Fprintf(w, "%d ", r.Line); err != nil {
+		return err
+	}
+	return display.WriteJSON(w, putLine{append([]byte{}, r.Key...), append([]byte{}, r.Value...), r.Expires, r.Flags})
+}
+
+// closeWithError closes f and returns err.
+func closeWithError(err error, f *os.File) error {
+	f.Close()
+	return err
+}

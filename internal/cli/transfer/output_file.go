@@ -1,0 +1,92 @@
+package transfer
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/meshkv/meshkv/internal/base/usererr"
+)
+
+// IncompleteSuffix is appended to the name of an incomplete backup, so that it does not
+// replace an earlier file.
+const IncompleteSuffix = ".incomplete"
+
+// writeAtomically calls write with a temporary file, and renames that file to name if
+// write succeeds. It follows symbolic links. If name is a pipe or a device, it writes
+// there directly.
+//
+// If write reports that the backup is incomplete and name already exists, the old file
+// is kept. The backup is then stored under name+IncompleteSuffix, which is returned as
+// diverted.
+func writeAtomically(name string, write func(io.Writer) (complete bool, err error)) (diverted string, err error) {
+	info, err := os.Stat(name)
+	exists := err == nil
+	if exists && info.IsDir() {
+		return "", usererr.Usagef("%s is a directory, not a file", name)
+	} else if exists && !info.Mode().IsRegular() {
+		f, err := os.OpenFile(name, os.O_WRONLY, 0)
+		if err != nil {
+			return "", err
+		}
+		_, err = write(f)
+		return "", errors.Join(err, f.Close())
+	}
+	if name, err = resolveSymlinks(name); err != nil {
+		return "", err
+	}
+	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".partial-")
+	if err != nil {
+		return "", err
+	}
+	defer func() {
+		if err != nil {
+			f.Close()
+			os.Remove(f.Name())
+		}
+	}()
+	complete, err := write(f)
+	if err != nil {
+		return "", err
+	}
+	if exists && !complete {
+		name += IncompleteSuffix
+		diverted = name
+	}
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		return "", err
+	}
+	if err := os.Rename(f.Name(), name); err != nil {
+		return "", err
+	}
+	if dir, err := os.Open(filepath.Dir(name)); err == nil { // sync the directory to persist the rename; this fails on Windows
+		defer dir.Close()
+		_ = dir.Sync() // best effort: the file's contents are already synced
+	}
+	return diverted, nil
+}
+
+// resolveSymlinks returns the path that name finally points to. Unlike
+// filepath.EvalSymlinks, it does not require that file to exist.
+func resolveSymlinks(name string) (string, error) {
+	for range 40 { // a longer chain is treated as a loop
+		if to, err := filepath.EvalSymlinks(name); err == nil {
+			return to, nil
+		}
+		to, err := os.Readlink(name)
+		if err != nil {
+			return name, nil // name does not exist yet
+		}
+		if !filepath.IsAbs(to) {
+			dir, err := filepath.EvalSymlinks(filepath.Dir(name))
+			if err != nil {
+				return "", err
+			}
+			to = filepath.Join(dir, to)
+		}
+		name = to
+	}
+	return "", fmt.Errorf("%s: too many levels of symbolic links", name)
+}

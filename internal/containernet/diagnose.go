@@ -1,0 +1,240 @@
+package containernet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+)
+
+const (
+	smallProbe = 64 // bytes
+	// maxConcurrentPeers bounds how many peers are probed at once.
+	maxConcurrentPeers = 128
+	// maxProbedContainers bounds how many containers of one peer are probed.
+	maxProbedContainers = 3
+	// mtuResolution is the precision, in bytes, to which the path MTU is measured.
+	mtuResolution = 8
+)
+
+// A Prober tests the network from one host. It changes nothing.
+type Prober interface {
+	// Ping sends ICMP echo requests of the given IP packet size, without fragmentation.
+	// It is safe for concurrent use.
+	Ping(ctx context.Context, to netip.Addr, size int) (rtt time.Duration, replied bool, err error)
+	// ForwardingBlocked describes a setting that keeps h, the local host, from forwarding
+	// its containers' packets. The problem is empty if there is none.
+	ForwardingBlocked(ctx context.Context, h Host) (problem, action string, err error)
+}
+
+// The kinds of a [Problem].
+const (
+	KindDaemon  = "net-daemon"  // the daemon is stopped, or one of its tasks fails
+	KindHost    = "net-host"    // a host is down or gone
+	KindVXLAN   = "net-vxlan"   // the tunnel to a live host carries nothing
+	KindMTU     = "net-mtu"     // the tunnel carries only small packets
+	KindForward = "net-forward" // a host does not forward to its containers
+)
+
+// A Problem is a fault of the network, and the suggested action.
+type Problem struct {
+	Kind    string `json:"kind"`
+	Host    string `json:"host"`
+	Problem string `json:"problem"`
+	Action  string `json:"remedy"`
+}
+
+// A HostStatus is a host's record, and what [Examine] found out about it.
+type HostStatus struct {
+	Host
+	// Agent is the status of the host's node, or "unknown" if it is not a member.
+	Agent client.MemberStatus `json:"agent"`
+	// Probe is "self", "ok", the kind of the problem, or empty if the host was not probed.
+	Probe string  `json:"probe"`
+	RTT   float64 `json:"rtt_ms,omitempty"` // of a packet that fills the MTU
+}
+
+// A Report describes the network as one host sees it.
+type Report struct {
+	Self     string       `json:"self"` // name of the probing host; empty if nothing was probed
+	Hosts    []HostStatus `json:"hosts"`
+	Problems []Problem    `json:"problems"`
+}
+
+// ExamineOptions configure [Examine].
+type ExamineOptions struct {
+	Cluster client.Cluster
+	// Local is the state of this host. If it is nil, Examine only reads the records, and
+	// ignores the remaining fields.
+	Local *State
+	// Running reports whether this host's daemon runs.
+	Running bool
+	Prober  Prober
+	Catalog client.ServiceCatalog // provides containers to probe
+}
+
+// Examine lists the hosts, and probes the path from this host to each of the others. It
+// needs no quorum.
+func Examine(ctx context.Context, o ExamineOptions) (Report, error) {
+	r := Report{Hosts: []HostStatus{}, Problems: []Problem{}}
+	hosts, err := Hosts(ctx, o.Cluster)
+	if err != nil || len(hosts) == 0 && o.Local == nil {
+		return r, err
+	}
+	members, err := o.Cluster.Members(ctx)
+	if err != nil {
+		return r, fmt.Errorf("list members: %w", err)
+	}
+	for _, h := range hosts {
+		s := HostStatus{Host: h, Agent: "unknown"}
+		if i := slices.IndexFunc(members, func(m client.Member) bool { return m.Name == h.Name }); i >= 0 {
+			s.Agent = members[i].Status
+		}
+		r.Hosts = append(r.Hosts, s)
+		for _, p := range h.Problems {
+			r.Problems = append(r.Problems, Problem{KindDaemon, h.Name, h.Name + " reports: " + p, "see 'journalctl -u meshkv-net' on " + h.Name})
+		}
+	}
+	if o.Local != nil {
+		err = r.probe(ctx, o)
+	}
+	for _, h := range r.Hosts {
+		if h.Probe == "" && (h.Agent == client.MemberLeft || h.Agent == "unknown") {
+			r.Problems = append(r.Problems, hostDown(h))
+		}
+	}
+	return r, err
+}
+
+func hostDown(h HostStatus) Problem {
+	return Problem{KindHost, h.Name, fmt.Sprintf("%s holds the subnet %v, but its agent is %s", h.Name, h.Subnet, h.Agent),
+		fmt.Sprintf("start the host, or repair the network to it. If it is gone permanently, free the subnet: meshkv force-leave %s", h.Name)}
+}
+
+// probe checks this host, and then its peers.
+func (r *Report) probe(ctx context.Context, o ExamineOptions) error {
+	self := o.Local.Host
+	r.Self = self.Name
+	if o.Local.Evicted != "" {
+		r.Problems = append(r.Problems, Problem{KindDaemon, self.Name, self.Name + " has lost its subnet: " + o.Local.Evicted, evictedAction})
+		return nil
+	}
+	if !o.Running {
+		r.Problems = append(r.Problems, Problem{KindDaemon, self.Name, "'meshkv net run' is not running on " + self.Name + ", so routes are not updated and containers have no DNS", "systemctl start meshkv-net"})
+	}
+	if _, up, err := o.Prober.Ping(ctx, self.TunnelAddr(), smallProbe); err != nil {
+		return err
+	} else if !up { // then no probe says anything about a peer
+		r.Problems = append(r.Problems, Problem{KindDaemon, self.Name, "the device " + TunnelName + " of " + self.Name + " is missing or does not answer", "start 'meshkv net run', and read its log"})
+		return nil
+	}
+	if problem, action, err := o.Prober.ForwardingBlocked(ctx, self); err != nil {
+		return err
+	} else if problem != "" {
+		r.Problems = append(r.Problems, Problem{KindForward, self.Name, "on " + self.Name + ", " + problem, action})
+	}
+
+	containers, err := containerAddrs(ctx, o.Catalog)
+	if err != nil { // the tunnels can still be probed
+		r.Problems = append(r.Problems, Problem{KindDaemon, self.Name, "containers were not probed: " + err.Error(), "check the agent with 'meshkv status'"})
+	}
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, maxConcurrentPeers)
+	problems, errs := make([]Problem, len(r.Hosts)), make([]error, len(r.Hosts))
+	for i := range r.Hosts {
+		switch h := &r.Hosts[i]; {
+		case h.Name == self.Name:
+			h.Probe = "self"
+		case h.Network == self.Network:
+			slots <- struct{}{}
+			wg.Go(func() {
+				defer func() { <-slots }()
+				p := pinger{Prober: o.Prober}
+				if problems[i] = p.examine(ctx, self, h, containers); p.err != nil {
+					problems[i], errs[i] = Problem{}, p.err
+				} else if h.Probe = problems[i].Kind; h.Probe == "" {
+					h.Probe = "ok"
+				}
+			})
+		}
+	}
+	wg.Wait()
+	r.Problems = append(r.Problems, slices.DeleteFunc(problems, func(p Problem) bool { return p.Kind == "" })...)
+	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
+		return fmt.Errorf("probe %s: %w", r.Hosts[i].Name, errs[i])
+	}
+	return nil
+}
+
+// A pinger probes one peer. After an error, its results are meaningless.
+type pinger struct {
+	Prober
+	rtt time.Duration // of the last reply
+	err error
+}
+
+func (p *pinger) reaches(ctx context.Context, to netip.Addr, size int) (replied bool) {
+	if p.err == nil {
+		p.rtt, replied, p.err = p.Ping(ctx, to, size)
+	}
+	return replied
+}
+
+// examine narrows down the cause of a failure with three probes: a small packet to the
+// peer's tunnel, one that fills the MTU, and one that the peer must forward to a container.
+func (p *pinger) examine(ctx context.Context, self Host, peer *HostStatus, containers []netip.Addr) Problem {
+	if !p.reaches(ctx, peer.TunnelAddr(), smallProbe) {
+		if !p.reaches(ctx, peer.Underlay, smallProbe) && peer.Agent != client.MemberAlive {
+			return hostDown(*peer)
+		}
+		return Problem{KindVXLAN, peer.Name,
+			fmt.Sprintf("%s is up, but does not answer through the tunnel: the VXLAN port (UDP %d) is probably blocked between %v and %v", peer.Name, self.Network.Port, self.Underlay, peer.Underlay),
+			fmt.Sprintf("allow UDP port %d in both directions, and check that 'meshkv net run' is running on %s", self.Network.Port, peer.Name)}
+	}
+
+	mtu := min(self.MTU, peer.MTU)
+	if !p.reaches(ctx, peer.TunnelAddr(), mtu) {
+		passes, fails := smallProbe, mtu
+		for fails-passes > mtuResolution {
+			if size := (passes + fails) / 2; p.reaches(ctx, peer.TunnelAddr(), size) {
+				passes = size
+			} else {
+				fails = size
+			}
+		}
+		return Problem{KindMTU, peer.Name,
+			fmt.Sprintf("wrong MTU: packets of %d bytes reach %s, but those of %d bytes do not", passes, peer.Name, mtu),
+			fmt.Sprintf("raise the MTU between %v and %v to %d, or use 'meshkv net run --mtu %d' on all hosts", self.Underlay, peer.Underlay, mtu+vxlan.Overhead, passes)}
+	}
+	peer.RTT = float64(p.rtt.Microseconds()) / 1000
+	if self.MTU != peer.MTU {
+		return Problem{KindMTU, peer.Name, fmt.Sprintf("wrong MTU: %s uses %d, but %s uses %d", peer.Name, peer.MTU, self.Name, self.MTU),
+			fmt.Sprintf("use 'meshkv net run --mtu %d' on all hosts", mtu)}
+	}
+
+	there := slices.DeleteFunc(slices.Clone(containers), func(ip netip.Addr) bool { return !peer.Subnet.Contains(ip) })
+	there = there[:min(len(there), maxProbedContainers)]
+	if len(there) == 0 || slices.ContainsFunc(there, func(ip netip.Addr) bool { return p.reaches(ctx, ip, mtu) }) {
+		return Problem{}
+	}
+	return Problem{KindForward, peer.Name,
+		fmt.Sprintf("%s answers through the tunnel, but its container at %v does not: a FORWARD policy or rule on %[1]s probably drops the packets", peer.Name, there[0]),
+		fmt.Sprintf("run 'meshkv net status' on %s, which names the chain", peer.Name)}
+}
+
+// Running reports whether a daemon uses the state directory.
+func Running(k Kernel, dir string) (bool, error) {
+	unlock, err := k.Lock(dir)
+	if err == nil {
+		unlock()
+	} else if errors.Is(err, ErrLocked) {
+		return true, nil
+	}
+	return false, err
+}

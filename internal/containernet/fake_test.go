@@ -1,0 +1,324 @@
+package containernet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+var testNetwork = Network{Range: netip.MustParsePrefix("10.42.0.0/16"), SubnetBits: 24, VNI: DefaultVNI, Port: DefaultPort}
+
+// A fakeKernel keeps the tunnel's tables in memory.
+type fakeKernel struct {
+	addr netip.Addr
+
+	mu      sync.Mutex // protects the fields below
+	locked  bool
+	tunnel  *vxlan.Tables // nil without a tunnel
+	dropped int           // routes that Apply has deleted
+}
+
+func (k *fakeKernel) with(f func()) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	f()
+}
+
+func (k *fakeKernel) Lock(string) (unlock func(), err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.locked {
+		return nil, ErrLocked
+	}
+	k.locked = true
+	return func() { k.with(func() { k.locked = false }) }, nil
+}
+
+func (k *fakeKernel) Underlay(string) (netip.Addr, int, error) { return k.addr, 1500, nil }
+func (k *fakeKernel) CheckRange(netip.Prefix) error            { return nil }
+func (k *fakeKernel) Remove(context.Context, Host) error       { return k.RemoveTunnel() }
+
+func (k *fakeKernel) RemoveTunnel() error {
+	k.with(func() { k.tunnel = nil })
+	return nil
+}
+
+func (k *fakeKernel) Configure(context.Context, Host) ([]string, error) {
+	k.with(func() {
+		if k.tunnel == nil {
+			k.tunnel = new(vxlan.NewTables())
+		}
+	})
+	return nil, nil
+}
+
+var errNoTunnel = errors.New("no tunnel")
+
+func (k *fakeKernel) Tables() (vxlan.Tables, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.tunnel == nil {
+		return vxlan.Tables{}, errNoTunnel
+	}
+	return vxlan.Tables{Forwards: maps.Clone(k.tunnel.Forwards), Neighbors: maps.Clone(k.tunnel.Neighbors), Routes: maps.Clone(k.tunnel.Routes)}, nil
+}
+
+func (k *fakeKernel) Apply(c vxlan.Changes) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	t := k.tunnel
+	if t == nil {
+		return errNoTunnel
+	}
+	for _, f := range c.SetForward {
+		t.Forwards[f] = true
+	}
+	for _, n := range c.SetNeighbor {
+		t.Neighbors[n.IP] = n.MAC
+	}
+	for _, r := range c.SetRoute {
+		t.Routes[r] = true
+	}
+	maps.DeleteFunc(t.Forwards, func(f vxlan.Forward, _ bool) bool { return slices.Contains(c.DropForward, f) })
+	maps.DeleteFunc(t.Neighbors, func(ip netip.Addr, mac vxlan.MAC) bool {
+		return slices.Contains(c.DropNeighbor, vxlan.Neighbor{IP: ip, MAC: mac})
+	})
+	maps.DeleteFunc(t.Routes, func(r vxlan.Route, _ bool) bool { return slices.Contains(c.DropRoute, r) })
+	k.dropped += len(c.DropRoute)
+	return nil
+}
+
+// A fakeRuntime has the containers that a test sets.
+type fakeRuntime struct {
+	events chan struct{}
+
+	mu         sync.Mutex // protects the fields below
+	exists     bool
+	containers []Container
+}
+
+func (r *fakeRuntime) with(f func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f()
+}
+
+func (r *fakeRuntime) set(containers ...Container) {
+	r.with(func() { r.containers = containers })
+	wait.Notify(r.events)
+}
+
+func (r *fakeRuntime) Spec() RuntimeSpec { return RuntimeSpec{Kind: Docker} }
+
+func (r *fakeRuntime) Inspect(context.Context, Host) (exists bool, err error) {
+	r.with(func() { exists = r.exists })
+	return exists, nil
+}
+
+func (r *fakeRuntime) Create(context.Context, Host) error {
+	r.with(func() { r.exists = true })
+	return nil
+}
+
+func (r *fakeRuntime) Remove(context.Context) error {
+	r.with(func() { r.exists = false })
+	return nil
+}
+
+func (r *fakeRuntime) Containers(context.Context) (containers []Container, err error) {
+	r.with(func() { containers = slices.Clone(r.containers) })
+	return containers, nil
+}
+
+func (r *fakeRuntime) Watch(ctx context.Context, changed func()) error {
+	for {
+		changed()
+		select {
+		case <-r.events:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// A testHost is a machine with a real agent and a daemon, in virtual time.
+type testHost struct {
+	*nodetest.Machine
+	t       *testing.T
+	kernel  *fakeKernel
+	runtime *fakeRuntime
+	options Options
+
+	cancel context.CancelFunc
+	done   chan struct{} // closed when the daemon has returned err
+	err    error
+}
+
+func newHost(t *testing.T, m *nodetest.Machine, number int) *testHost {
+	h := &testHost{
+		Machine: m, t: t, cancel: func() {}, done: make(chan struct{}),
+		kernel: &fakeKernel{addr: netip.AddrFrom4([4]byte{192, 0, 2, byte(number)})}, runtime: &fakeRuntime{events: make(chan struct{}, 1)},
+	}
+	close(h.done)
+	h.options = Options{
+		Kernel: h.kernel, Runtime: h.runtime, Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)).With("host", m.Name()),
+		Ready:    func(Host) {},
+		ServeDNS: func(ctx context.Context, _ Host, _ func()) error { <-ctx.Done(); return nil },
+	}
+	h.connect(m)
+	t.Cleanup(h.kill)
+	return h
+}
+
+// connect makes m the host's agent.
+func (h *testHost) connect(m *nodetest.Machine) {
+	c := m.Client(nil)
+	h.Machine, h.options.Cluster, h.options.Catalog = m, c, c.Services()
+}
+
+// newHosts forms a cluster with a network. No daemon runs yet.
+func newHosts(t *testing.T, c *nodetest.Cluster, shape nodetest.Shape) (hosts []*testHost) {
+	for i, m := range c.Form(shape) {
+		hosts = append(hosts, newHost(t, m, i+1))
+	}
+	must(t, Init(t.Context(), hosts[0].Node, testNetwork))
+	nodetest.AwaitVoters(t, SubnetsKeyspace, shape.Servers, hosts[0].Machine)
+	return hosts
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// run starts the agent and the daemon, unless they are running.
+func (h *testHost) run() {
+	if !h.Running() {
+		h.Start()
+	}
+	if !wait.Closed(h.done) {
+		return
+	}
+	var ctx context.Context
+	ctx, h.cancel = context.WithCancel(h.t.Context())
+	h.done = make(chan struct{})
+	go func() {
+		defer close(h.done)
+		h.err = Run(ctx, h.options)
+	}()
+}
+
+// join runs the host, and waits until it has a subnet.
+func (h *testHost) join() netip.Prefix {
+	h.t.Helper()
+	h.run()
+	nodetest.Await(h.t, h.Name()+" has a subnet", func() bool { return h.subnet().IsValid() })
+	return h.subnet()
+}
+
+// kill stops the daemon wherever it is. The daemon does nothing when it is stopped, so
+// this equals kill -9.
+func (h *testHost) kill() {
+	h.cancel()
+	<-h.done
+}
+
+// powerOff stops the daemon and the agent, and clears the kernel.
+func (h *testHost) powerOff() {
+	h.kill()
+	if h.Running() {
+		h.Crash()
+	}
+	h.kernel.RemoveTunnel()
+}
+
+func (h *testHost) leave() error {
+	ctx, cancel := context.WithTimeout(h.t.Context(), 3*time.Second)
+	defer cancel()
+	return Leave(ctx, h.options)
+}
+
+// subnet returns the subnet on the host's disk, if any.
+func (h *testHost) subnet() netip.Prefix {
+	s, _ := LoadState(h.options.Dir)
+	return s.Host.Subnet
+}
+
+// expectEvicted waits until the daemon has stopped because it lost its subnet.
+func (h *testHost) expectEvicted() {
+	h.t.Helper()
+	nodetest.Await(h.t, h.Name()+" has stopped", func() bool { return wait.Closed(h.done) })
+	if _, err := h.kernel.Tables(); !errors.Is(h.err, ErrEvicted) || err != errNoTunnel {
+		h.t.Fatalf("%s stopped with %v, and reading its tunnel gives %v; want ErrEvicted and no tunnel", h.Name(), h.err, err)
+	}
+}
+
+// routesTo checks that the host's kernel has exactly the entries for the other hosts. The
+// expectation comes from their disks, and not from the store.
+func (h *testHost) routesTo(hosts ...*testHost) error {
+	want := vxlan.NewTables()
+	for _, other := range hosts {
+		if subnet, mac := other.subnet(), vxlan.DeriveMAC(other.Name()); other != h {
+			want.Forwards[vxlan.Forward{MAC: mac, VTEP: other.kernel.addr}] = true
+			want.Neighbors[subnet.Addr()] = mac
+			want.Routes[vxlan.Route{Subnet: subnet, Via: subnet.Addr()}] = true
+		}
+	}
+	have, err := h.kernel.Tables()
+	if diff := vxlan.Diff(want, have); err != nil || diff.Len() > 0 {
+		return fmt.Errorf("the kernel of %s needs %+v (%v)", h.Name(), diff, err)
+	}
+	return nil
+}
+
+// awaitAgreement waits until the network consists of exactly these hosts, according to
+// every kernel, the records at every agent, and the pool.
+func awaitAgreement(t *testing.T, hosts ...*testHost) {
+	t.Helper()
+	nodetest.AwaitNil(t, func() error {
+		want := map[netip.Prefix]string{}
+		for _, h := range hosts {
+			if err := h.routesTo(hosts...); err != nil {
+				return err
+			}
+			want[h.subnet()] = h.Name()
+		}
+		for _, h := range hosts {
+			records, err := Hosts(t.Context(), h.options.Cluster)
+			if err != nil || len(records) != len(hosts) || slices.ContainsFunc(records, func(r Host) bool { return want[r.Subnet] != r.Name || len(r.Problems) > 0 }) {
+				return fmt.Errorf("%s has the records %+v (%v), want %v", h.Name(), records, err, want)
+			}
+		}
+		got, err := allocations(t, hosts[0].options.Cluster)
+		if err != nil || !maps.Equal(got, want) {
+			return fmt.Errorf("the pool has %v (%v), want %v", got, err, want)
+		}
+		return nil
+	})
+}
+
+func allocations(t *testing.T, c client.Cluster) (map[netip.Prefix]string, error) {
+	p, err := readPool(t.Context(), c)
+	if err != nil {
+		return nil, err
+	}
+	owners := map[netip.Prefix]string{}
+	for _, b := range p.blocks {
+		owners[p.network.subnetAt(b.First)] = b.Label
+	}
+	return owners, nil
+}

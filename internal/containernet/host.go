@@ -1,0 +1,120 @@
+package containernet
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+)
+
+// hostPrefix precedes the host's name in the key of its record.
+const hostPrefix = "hosts/"
+
+// The range of a container's MTU.
+const (
+	MinMTU = 576
+	MaxMTU = 65535 - vxlan.Overhead
+)
+
+// A Host is the record with which a host announces its subnet. Only that host writes
+// it. The record is not ephemeral, because containers keep running while their host's
+// agent is down.
+type Host struct {
+	Name     string       `json:"name"` // name of the host's node
+	Network  Network      `json:"network"`
+	Subnet   netip.Prefix `json:"subnet"`
+	Token    uint64       `json:"token"`    // allocation token of Subnet
+	Underlay netip.Addr   `json:"underlay"` // address of the host's tunnel endpoint
+	MTU      int          `json:"mtu"`      // of the tunnel and the containers
+	Runtime  string       `json:"runtime"`
+	Problems []string     `json:"problems,omitempty"` // what the host's daemon currently fails to do
+}
+
+// TunnelAddr returns the address of the host's VXLAN device, the first of its subnet.
+func (h Host) TunnelAddr() netip.Addr { return h.Subnet.Addr() }
+
+// Gateway returns the address of the host's bridge, which also serves DNS.
+func (h Host) Gateway() netip.Addr { return h.Subnet.Addr().Next() }
+
+// MAC returns the MAC address of the host's VXLAN device.
+func (h Host) MAC() vxlan.MAC { return vxlan.DeriveMAC(h.Name) }
+
+// valid reports whether h describes a usable subnet of a usable network.
+func (h Host) valid() bool {
+	return h.Name != "" && h.Network.Validate() == nil && h.Underlay.Is4() && h.MTU >= MinMTU && h.MTU <= MaxMTU &&
+		h.Subnet == h.Subnet.Masked() && h.Subnet.Bits() == h.Network.SubnetBits && h.Network.Range.Contains(h.Subnet.Addr())
+}
+
+// decodeHost decodes a record, and reports whether it is valid.
+func decodeHost(e client.Entry) (h Host, ok bool) {
+	err := json.Unmarshal(e.Value, &h)
+	return h, err == nil && e.Key == hostPrefix+h.Name && h.valid()
+}
+
+// Hosts returns the valid records, sorted by name. It needs no quorum, and does not
+// create the keyspace.
+func Hosts(ctx context.Context, c client.Cluster) ([]Host, error) {
+	hosts, _, err := listRecords(ctx, c)
+	return hosts, err
+}
+
+// listRecords is like Hosts, but also returns a key under hostPrefix that does not hold a
+// valid record, if there is one.
+func listRecords(ctx context.Context, c client.Cluster) (hosts []Host, foreign string, err error) {
+	ks, err := c.Keyspace(ctx, HostsKeyspace)
+	if err != nil {
+		return nil, "", fmt.Errorf("list hosts: %w", err)
+	}
+	for e, err := range ks.List(ctx, hostPrefix, nil) {
+		if err != nil {
+			return nil, "", fmt.Errorf("list hosts: %w", err)
+		}
+		if h, ok := decodeHost(e); ok {
+			hosts = append(hosts, h)
+		} else {
+			foreign = e.Key
+		}
+	}
+	return hosts, foreign, nil
+}
+
+// byPrecedence orders the host with the newer allocation first.
+func byPrecedence(a, b Host) int {
+	return cmp.Or(cmp.Compare(b.Token, a.Token), strings.Compare(a.Name, b.Name))
+}
+
+// Desired returns the tables with which self reaches the other hosts of its network.
+// If several hosts announce one subnet, the newest allocation wins.
+func Desired(self Host, hosts []Host) vxlan.Tables {
+	all := append(peersOf(self, hosts), self)
+	slices.SortFunc(all, byPrecedence)
+	targets := make([]vxlan.Target, len(all))
+	for i, h := range all {
+		targets[i] = vxlan.Target{Host: h.Name, VTEP: h.Underlay, IP: h.TunnelAddr(), MAC: h.MAC(), Subnet: h.Subnet}
+	}
+	tables, _ := vxlan.Desired(self.Name, targets) // rejected hosts evict themselves
+	return tables
+}
+
+// peersOf returns the other hosts of self's network.
+func peersOf(self Host, hosts []Host) []Host {
+	return slices.DeleteFunc(slices.Clone(hosts), func(h Host) bool { return h.Name == self.Name || h.Network != self.Network })
+}
+
+// successor returns a host whose newer allocation supersedes that of self: another host
+// with the same subnet, or a machine that took over the name with another subnet.
+func successor(self Host, hosts []Host) (Host, bool) {
+	for _, h := range hosts {
+		sameName, sameSubnet := h.Name == self.Name, h.Subnet == self.Subnet
+		if h.Network == self.Network && sameName != sameSubnet && byPrecedence(h, self) < 0 {
+			return h, true
+		}
+	}
+	return Host{}, false
+}

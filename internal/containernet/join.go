@@ -1,0 +1,158 @@
+package containernet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+)
+
+// maxRaces bounds how often other hosts may allocate the chosen subnet first.
+const maxRaces = 4096
+
+// join returns the host's state. It allocates a subnet unless one is stored on disk.
+func join(ctx context.Context, o Options) (State, error) {
+	if leaving(o.Dir) {
+		return State{}, fmt.Errorf("%w: 'meshkv net leave' has not finished on this host; run it again", client.ErrConflict)
+	}
+	s, err := LoadState(o.Dir)
+	isNew := errors.Is(err, ErrNotJoined)
+	switch {
+	case err != nil && !isNew:
+		return s, err
+	case s.Evicted != "":
+		return s, &evictedError{s.Evicted}
+	case !isNew && s.Runtime.Kind != o.Runtime.Spec().Kind:
+		return s, fmt.Errorf("%w: this host joined the network with %s; to switch to %s, run 'meshkv net leave' first", client.ErrConflict, s.Runtime.Kind, o.Runtime.Spec().Kind)
+	}
+	var node client.Member
+	if err := retry(ctx, o, "waiting for the agent", func(ctx context.Context) (err error) {
+		node, err = localMember(ctx, o.Cluster)
+		return err
+	}); err != nil {
+		return s, err
+	}
+	if !isNew && s.Host.Name != node.Name {
+		return s, fmt.Errorf("%w: the subnet in %s belongs to node %s, but the agent is %s; if this machine was renamed or cloned, run 'meshkv net leave' first",
+			client.ErrConflict, o.Dir, s.Host.Name, node.Name)
+	}
+	s.Runtime = o.Runtime.Spec()
+	s.Host.Name, s.Host.Runtime = node.Name, s.Runtime.Kind
+	if err := chooseUnderlay(o, node, &s.Host); err != nil {
+		return s, err
+	}
+	if isNew {
+		if _, err := containersOf(ctx, o.Runtime); err != nil { // fail before allocating
+			return s, err
+		}
+		if err := retry(ctx, o, "waiting to allocate a subnet", func(ctx context.Context) error { return allocate(ctx, o, &s.Host) }); err != nil {
+			return s, err
+		}
+	}
+	return s, s.save(o.Dir)
+}
+
+// localMember returns the member that serves c.
+func localMember(ctx context.Context, c client.Cluster) (client.Member, error) {
+	status, err := c.Status(ctx)
+	if err != nil {
+		return client.Member{}, err
+	}
+	members, err := c.Members(ctx)
+	if err != nil {
+		return client.Member{}, err
+	}
+	i := slices.IndexFunc(members, func(m client.Member) bool { return m.Name == status.Name })
+	if i < 0 {
+		return client.Member{}, client.ErrJoining
+	}
+	return members[i], nil
+}
+
+// chooseUnderlay sets the underlay address and the MTU of h.
+func chooseUnderlay(o Options, node client.Member, h *Host) error {
+	advertised, _, _ := net.SplitHostPort(node.Addr)
+	addr, mtu, err := o.Kernel.Underlay(cmp.Or(o.Underlay, advertised))
+	if err != nil {
+		return fmt.Errorf("%w: choose the tunnel endpoint: %w; select the address or interface at which other hosts reach this one with --underlay", client.ErrBadRequest, err)
+	}
+	limit := min(mtu-vxlan.Overhead, MaxMTU)
+	h.Underlay, h.MTU = addr, cmp.Or(o.MTU, limit)
+	if h.MTU < MinMTU || h.MTU > limit {
+		return fmt.Errorf("%w: the MTU must be between %d and %d, because the interface of %v has MTU %d and VXLAN needs %d bytes",
+			client.ErrBadRequest, MinMTU, limit, addr, mtu, vxlan.Overhead)
+	}
+	return nil
+}
+
+// allocate makes one attempt to allocate a subnet, and stores the result in h.
+func allocate(ctx context.Context, o Options, h *Host) error {
+	// An agent that is still joining may not know which subnets are announced.
+	if status, err := o.Cluster.Status(ctx); err != nil {
+		return err
+	} else if !status.Ready {
+		return fmt.Errorf("%w: %s", client.ErrJoining, strings.Join(status.NotReady, "; "))
+	}
+	p, err := readPool(ctx, o.Cluster)
+	if err != nil {
+		return err
+	}
+	if err := o.Kernel.CheckRange(p.network.Range); err != nil {
+		return err
+	}
+	hosts, err := Hosts(ctx, o.Cluster)
+	if err != nil {
+		return err
+	}
+	h.Network = p.network
+	if h.Subnet, err = p.choose(h.Name, hosts); err != nil {
+		return err
+	}
+	h.Token, err = p.claim(ctx, *h)
+	return err
+}
+
+// retry calls attempt until it succeeds, fails permanently, or ctx is done. It logs msg
+// whenever the error changes.
+func retry(ctx context.Context, o Options, msg string, attempt func(context.Context) error) error {
+	var delay time.Duration
+	var logged string
+	for races := 0; ; {
+		limited, cancel := context.WithTimeout(ctx, callTimeout)
+		err := attempt(limited)
+		cancel()
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case errors.Is(err, errRaced) && races < maxRaces: // another host made progress, so retry at once
+			races++
+			continue
+		case !temporary(err):
+			return err
+		case err.Error() != logged:
+			logged = err.Error()
+			o.Logger.Info(msg, "err", err)
+		}
+		delay = backoff.Next(delay, 20*time.Millisecond, repairInterval)
+		if wait.Sleep(ctx, delay) != nil {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// temporary reports whether err may go away without a change on this host.
+func temporary(err error) bool {
+	return slices.ContainsFunc([]error{
+		ErrNoNetwork, client.ErrNoQuorum, client.ErrUnavailable, client.ErrJoining, client.ErrDraining,
+		client.ErrOverloaded, client.ErrTimeout, client.ErrUnknownOutcome, context.DeadlineExceeded,
+	}, func(target error) bool { return errors.Is(err, target) })
+}

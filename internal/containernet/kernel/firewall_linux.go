@@ -1,0 +1,103 @@
+package kernel
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/containernet"
+)
+
+// commandTimeout limits one run of iptables or nft, including the wait for its lock.
+const commandTimeout = 10 * time.Second
+
+func run(ctx context.Context, stdin, program string, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
+	out, err := cmd.Output()
+	if errors.Is(err, exec.ErrNotFound) {
+		return "", fmt.Errorf("%w; install it", err)
+	} else if err != nil {
+		return "", fmt.Errorf("%s: %w: %s", program, err, bytes.TrimSpace(stderr.Bytes()))
+	}
+	return string(out), nil
+}
+
+func (t table) list(ctx context.Context) (string, error) {
+	return run(ctx, "", "iptables", "-w", "-t", t.name, "-S")
+}
+
+// edit atomically runs the commands that plan returns for each chain, and reports
+// whether there were any.
+func (t table) edit(ctx context.Context, plan func(c chain, listing string) []string) (edited bool, err error) {
+	listing, err := t.list(ctx)
+	if err != nil {
+		return false, err
+	}
+	var commands []string
+	for _, c := range t.chains {
+		commands = append(commands, plan(c, listing)...)
+	}
+	if len(commands) == 0 {
+		return false, nil
+	}
+	_, err = run(ctx, "*"+t.name+"\n"+strings.Join(commands, "\n")+"\nCOMMIT\n", "iptables-restore", "-w", "--noflush")
+	return err == nil, err
+}
+
+func configureFirewall(ctx context.Context, h containernet.Host, changed func(string)) error {
+	for _, t := range tablesFor(h) {
+		edited, err := t.edit(ctx, chain.repairs)
+		if err != nil {
+			return err
+		}
+		if edited {
+			changed("install the " + t.name + " rules")
+		}
+	}
+	return nil
+}
+
+func removeFirewall(ctx context.Context) error {
+	for _, t := range tablesFor(containernet.Host{}) { // only the names matter
+		if _, err := t.edit(ctx, chain.removal); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ForwardingBlocked implements containernet.Prober.
+func (linux) ForwardingBlocked(ctx context.Context, h containernet.Host) (problem, action string, err error) {
+	const restart = "start 'meshkv net run', which repairs this"
+	if on, err := forwardingEnabled(); err != nil {
+		return "", "", err
+	} else if !on {
+		return "IP forwarding is disabled (net.ipv4.ip_forward is 0)", restart, nil
+	}
+	filter := tablesFor(h)[0]
+	listing, err := filter.list(ctx)
+	if err != nil {
+		return "", "", err
+	}
+	if forward := filter.chains[0]; hasLine(listing, "-P FORWARD DROP") && len(forward.repairs(listing)) > 0 {
+		return "the policy of the FORWARD chain is DROP, and the rules of " + forward.name() + " are not in place", restart, nil
+	}
+	ruleset, err := run(ctx, "", "nft", "list", "ruleset")
+	if errors.Is(err, exec.ErrNotFound) { // then the host has no firewall that is managed with nft
+		return "", "", nil
+	}
+	if name, found := droppingChain(ruleset); found {
+		return fmt.Sprintf("the nftables chain '%s' has the FORWARD policy drop, and no exception for the network", name),
+			fmt.Sprintf(`allow it, and add the rule to the firewall's configuration: nft 'insert rule %s iifname "meshkv*" accept'; `+
+				`nft 'insert rule %[1]s oifname "meshkv*" ct state established,related accept'`, name), nil
+	}
+	return "", "", err
+}

@@ -1,0 +1,130 @@
+package kernel
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/meshkv/meshkv/internal/containernet"
+)
+
+// A chain is one of the network's iptables chains. A built-in chain jumps to it.
+type chain struct {
+	parent string
+	rules  []string // as "iptables -S" prints them, so that they can be compared as text
+}
+
+func (c chain) name() string { return "MESHKV-" + c.parent }
+
+// A table holds the network's chains in one iptables table.
+type table struct {
+	name   string
+	chains []chain
+}
+
+// tablesFor returns the firewall rules of h.
+//
+// The rules use iptables rather than nftables because Docker sets the policy of
+// iptables' FORWARD chain to DROP, which a rule in another table cannot override.
+func tablesFor(h containernet.Host) []table {
+	const tunnel, bridge = containernet.TunnelName, containernet.BridgeName
+	all, own := h.Network.Range, h.Subnet
+	forward := []string{
+		fmt.Sprintf("-s %v -i %s -o %s -j ACCEPT", all, tunnel, bridge),
+		fmt.Sprintf("-s %v -i %s -o %s -j ACCEPT", own, bridge, tunnel),
+		// The tunnel connects only the containers of this network. An engine's other
+		// networks would otherwise enter it, masqueraded as the tunnel's address.
+		fmt.Sprintf("-i %s -j DROP", tunnel),
+		fmt.Sprintf("-o %s -j DROP", tunnel),
+		// A neighbor that uses this host as its router reaches only published ports.
+		fmt.Sprintf("! -i %s -o %[1]s -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP", bridge),
+	}
+	if h.Runtime == containernet.CNI { // Docker and podman allow outbound traffic and published ports themselves
+		forward = append(forward,
+			fmt.Sprintf("-s %v -i %s -j ACCEPT", own, bridge),
+			fmt.Sprintf("-o %s -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT", bridge))
+	}
+	return []table{
+		{"filter", []chain{
+			{"FORWARD", forward},
+			{"INPUT", []string{
+				fmt.Sprintf("-d %v/32 -i %s -p udp -m udp --dport 53 -j ACCEPT", h.Gateway(), bridge),
+				fmt.Sprintf("-d %v/32 -i %s -p tcp -m tcp --dport 53 -j ACCEPT", h.Gateway(), bridge),
+				fmt.Sprintf("-d %v/32 -i %s -p icmp -j ACCEPT", h.TunnelAddr(), tunnel), // probes
+			}},
+		}},
+		{"nat", []chain{
+			{"POSTROUTING", []string{
+				fmt.Sprintf("-s %v -o %s -j ACCEPT", own, tunnel), // skips the engine's masquerading
+				fmt.Sprintf("-s %v ! -d %v ! -o %s -j MASQUERADE", own, all, bridge),
+			}},
+		}},
+	}
+}
+
+// rulesOf returns the rules of one chain in the output of "iptables -S".
+func rulesOf(listing, chain string) (rules []string) {
+	for line := range strings.Lines(listing) {
+		if rule, ok := strings.CutPrefix(strings.TrimSpace(line), "-A "+chain+" "); ok {
+			rules = append(rules, rule)
+		}
+	}
+	return rules
+}
+
+func hasLine(listing, line string) bool { return slices.Contains(strings.Split(listing, "\n"), line) }
+
+// repairs returns the iptables-restore commands that install c, given the listing of
+// its table. It returns none if c is in place.
+func (c chain) repairs(listing string) (commands []string) {
+	if !slices.Equal(rulesOf(listing, c.name()), c.rules) {
+		commands = append(commands, ":"+c.name()+" - [0:0]") // creates or flushes the chain
+		for _, rule := range c.rules {
+			commands = append(commands, "-A "+c.name()+" "+rule)
+		}
+	}
+	// The jump must precede the engines' rules, but not the chain that Docker reserves
+	// for the administrator.
+	jump, parent := "-j "+c.name(), rulesOf(listing, c.parent)
+	others := slices.DeleteFunc(slices.Clone(parent), func(rule string) bool { return rule == jump })
+	position := slices.Index(others, "-j DOCKER-USER") + 1
+	if len(parent) == len(others)+1 && parent[position] == jump {
+		return commands
+	}
+	return append(append(commands, c.deleteJumps(listing)...), fmt.Sprintf("-I %s %d %s", c.parent, position+1, jump))
+}
+
+// removal returns the iptables-restore commands that delete c.
+func (c chain) removal(listing string) []string {
+	if !hasLine(listing, "-N "+c.name()) {
+		return nil
+	}
+	return append(c.deleteJumps(listing), "-F "+c.name(), "-X "+c.name())
+}
+
+func (c chain) deleteJumps(listing string) (commands []string) {
+	for _, rule := range rulesOf(listing, c.parent) {
+		if rule == "-j "+c.name() {
+			commands = append(commands, "-D "+c.parent+" "+rule)
+		}
+	}
+	return commands
+}
+
+// droppingChain finds an IPv4 forward chain with the policy "drop" in the output of "nft
+// list ruleset". It skips tables that mention the network's devices or chains, since
+// those make an exception for it.
+func droppingChain(ruleset string) (name string, found bool) {
+	for text := range strings.SplitSeq("\n"+ruleset, "\ntable ") {
+		table, _, _ := strings.Cut(text, " {")
+		if !strings.HasPrefix(table, "ip ") && !strings.HasPrefix(table, "inet ") || strings.Contains(strings.ToLower(text), "meshkv") {
+			continue
+		}
+		for body := range strings.SplitSeq(text, "\tchain ") {
+			if chain, _, _ := strings.Cut(body, " {"); strings.Contains(body, "hook forward") && strings.Contains(body, "policy drop") {
+				return table + " " + chain, true
+			}
+		}
+	}
+	return "", false
+}

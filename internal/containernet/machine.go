@@ -1,0 +1,70 @@
+package containernet
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+
+	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+)
+
+// ErrLocked means that another process, normally the daemon, uses the state directory.
+var ErrLocked = errors.New("'meshkv net run' is already running on this host")
+
+// A Kernel is the operating system of one host.
+type Kernel interface {
+	// Lock creates and locks the state directory, or returns ErrLocked.
+	Lock(dir string) (unlock func(), err error)
+	// Underlay resolves an interface name or a local address to an IPv4 address and
+	// the MTU of its interface.
+	Underlay(nameOrAddr string) (addr netip.Addr, mtu int, err error)
+	// CheckRange returns an error if r overlaps a route that the network did not create.
+	CheckRange(r netip.Prefix) error
+	// Configure creates or repairs the tunnel device and the firewall rules of h, and
+	// describes the changes that it made.
+	Configure(ctx context.Context, h Host) (changes []string, err error)
+	// Tables reads the tunnel's entries.
+	Tables() (vxlan.Tables, error)
+	// Apply changes the tunnel's entries. It continues after a change fails.
+	Apply(vxlan.Changes) error
+	// RemoveTunnel deletes the tunnel device, if it exists.
+	RemoveTunnel() error
+	// Remove deletes everything that Configure created, and the bridge.
+	Remove(ctx context.Context, h Host) error
+}
+
+// The supported container runtimes.
+const (
+	Docker = "docker"
+	Podman = "podman"
+	CNI    = "cni"
+)
+
+// A RuntimeSpec identifies a container runtime.
+type RuntimeSpec struct {
+	Kind string `json:"kind"` // Docker, Podman or CNI
+	Path string `json:"path"` // the engine's socket, or the directory of CNI configurations
+}
+
+// A Container is a running container on the network.
+type Container struct {
+	Name string
+	Addr netip.Addr
+}
+
+// A Runtime is the container runtime of one host. It is safe for concurrent use.
+type Runtime interface {
+	Spec() RuntimeSpec
+	// Inspect reports whether the runtime has a network named NetworkName. If that
+	// network does not match h, Inspect also returns an error.
+	Inspect(ctx context.Context, h Host) (exists bool, err error)
+	// Create creates the network for h.
+	Create(ctx context.Context, h Host) error
+	// Remove deletes the network, if it exists and Create made it.
+	Remove(ctx context.Context) error
+	// Containers lists the running containers on the network.
+	Containers(ctx context.Context) ([]Container, error)
+	// Watch calls changed once it is watching, and whenever the network or its containers
+	// may have changed. It returns when ctx is done or the runtime stops.
+	Watch(ctx context.Context, changed func()) error
+}

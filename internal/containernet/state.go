@@ -1,0 +1,93 @@
+package containernet
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/durable"
+)
+
+const (
+	stateFile   = "state.json"
+	stateFormat = 1
+	// leavingFile exists from the start to the end of Leave. It makes the daemon exit.
+	leavingFile = "leaving"
+)
+
+// ErrNotJoined means that a state directory holds no subnet. It matches
+// client.ErrNotFound.
+var ErrNotJoined = fmt.Errorf("%w: this host is not part of the container network", client.ErrNotFound)
+
+// State is what a host stores on disk, so that it can restart without a quorum.
+type State struct {
+	Format  int         `json:"format"`
+	Host    Host        `json:"host"`
+	Runtime RuntimeSpec `json:"runtime"`
+	Evicted string      `json:"evicted,omitempty"` // how the host lost its subnet, if it did
+}
+
+// LoadState reads the state in dir, or returns ErrNotJoined.
+func LoadState(dir string) (State, error) {
+	var s State
+	path := filepath.Join(dir, stateFile)
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return s, ErrNotJoined
+	} else if err != nil {
+		return s, err
+	}
+	err = json.Unmarshal(text, &s)
+	switch {
+	case s.Format > stateFormat:
+		return State{}, fmt.Errorf("%s has format %d, which a newer version of meshkv wrote; upgrade meshkv", path, s.Format)
+	case err != nil || !s.Host.valid():
+		return State{}, fmt.Errorf("%s is damaged; delete it, and 'meshkv net run' recovers the subnet from the servers", path)
+	}
+	return s, nil
+}
+
+// save replaces the state in dir atomically.
+func (s State) save(dir string) error {
+	s.Format, s.Host.Problems = stateFormat, nil
+	text, err := json.MarshalIndent(s, "", "\t")
+	if err == nil {
+		err = durable.ReplaceFile(filepath.Join(dir, stateFile), append(text, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("save the subnet: %w", err)
+	}
+	return nil
+}
+
+// leaving reports whether Leave has started and not finished.
+func leaving(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, leavingFile))
+	return err == nil
+}
+
+// ErrEvicted means that the host's subnet was freed and given to another host. It
+// matches client.ErrConflict.
+var ErrEvicted = fmt.Errorf("%w: this host has lost its subnet", client.ErrConflict)
+
+const evictedAction = "remove the containers on the network, run 'meshkv net leave', and start 'meshkv net run' again to get a new subnet"
+
+// An evictedError is an ErrEvicted with its reason.
+type evictedError struct{ reason string }
+
+func evictedBy(self, successor Host) *evictedError {
+	if successor.Name == self.Name {
+		return &evictedError{fmt.Sprintf("another machine has joined as %s since, with the subnet %v", self.Name, successor.Subnet)}
+	}
+	return &evictedError{fmt.Sprintf("%v was freed while this host was away, and now belongs to %s", self.Subnet, successor.Name)}
+}
+
+func (e *evictedError) Error() string {
+	return fmt.Sprintf("%v: %s; %s", ErrEvicted, e.reason, evictedAction)
+}
+
+func (e *evictedError) Unwrap() error { return ErrEvicted }

@@ -1,0 +1,307 @@
+// Package dns answers DNS queries from the service catalog, with the names that Consul
+// uses. It serves both "meshkv agent --dns" and the containers of "meshkv net".
+//
+// A query for the catalog is answered from memory, on the goroutine that read it. Only
+// forwarded queries block.
+package dns
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/miekg/dns"
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
+	"golang.org/x/net/netutil"
+
+	"github.com/meshkv/meshkv/internal/base/wait"
+)
+
+// Defaults of [Options].
+const (
+	DefaultDomain     = "consul"
+	DefaultDatacenter = "dc1"
+)
+
+const (
+	// maxUDPSize is the largest UDP response. It avoids IP fragmentation (RFC 9715).
+	maxUDPSize = 1232
+	// maxQuerySize bounds a query over UDP.
+	maxQuerySize = 4096
+	// maxConnections bounds the open TCP connections. Further clients wait to be accepted.
+	maxConnections = 256
+	// idleTimeout closes a TCP connection on which no query arrives.
+	idleTimeout = 10 * time.Second
+	// errorDelay is the pause after a failed read or accept.
+	errorDelay = 50 * time.Millisecond
+)
+
+// Options configure a [Server].
+type Options struct {
+	Catalog Catalog
+	// Domain is the zone for which the server is authoritative. Default DefaultDomain.
+	Domain string
+	// Datacenter is the optional label before Domain. Default DefaultDatacenter.
+	Datacenter string
+	// TTL is how long resolvers may cache answers, including negative ones.
+	TTL time.Duration
+	// ShortNames resolves a name with a single label as a service, if there is one.
+	ShortNames bool
+	// Forwarders returns the resolvers for names outside Domain, in order of preference.
+	// If it is nil, the server refuses such names.
+	Forwarders func() []netip.AddrPort
+	// Clients, if valid, restricts the server to queries from these addresses. Otherwise
+	// the server answers everyone, but forwards only for private addresses.
+	Clients netip.Prefix
+}
+
+// Validate returns an error if the domain, the datacenter or the TTL is invalid.
+func (o Options) Validate() error {
+	_, err := newZone(o)
+	return err
+}
+
+// A Server answers DNS queries. It is safe for concurrent use.
+type Server struct {
+	zone      zone
+	clients   netip.Prefix
+	forwarder *forwarder // nil if forwarding is disabled
+
+	responses *prometheus.CounterVec
+	forwarded prometheus.Counter
+	byCode    map[int]prometheus.Counter // the children of responses
+}
+
+// NewServer returns a server, or the error of [Options.Validate].
+func NewServer(o Options) (*Server, error) {
+	z, err := newZone(o)
+	if err != nil {
+		return nil, err
+	}
+	s := &Server{
+		zone: z, clients: o.Clients, byCode: map[int]prometheus.Counter{},
+		responses: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "meshkv_api_dns_responses_total", Help: "Responses to DNS queries, by response code."}, []string{"code"}),
+		forwarded: prometheus.NewCounter(prometheus.CounterOpts{Name: "meshkv_api_dns_forwarded_total", Help: "DNS queries that needed a forwarder."}),
+	}
+	for code, label := range map[int]string{
+		dns.RcodeSuccess: "noerror", dns.RcodeNameError: "nxdomain", dns.RcodeServerFailure: "servfail", dns.RcodeRefused: "refused", otherCode: "other",
+	} {
+		s.byCode[code] = s.responses.WithLabelValues(label)
+	}
+	if o.Forwarders != nil {
+		s.forwarder = newForwarder(o.Forwarders)
+	}
+	return s, nil
+}
+
+// otherCode stands for the response codes that have no counter of their own.
+const otherCode = -1
+
+// Metrics returns the server's metrics.
+func (s *Server) Metrics() []prometheus.Collector {
+	return []prometheus.Collector{s.responses, s.forwarded}
+}
+
+// Serve answers queries until ctx is done, and then closes udp and tcp.
+func (s *Server) Serve(ctx context.Context, udp *net.UDPConn, tcp net.Listener) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	socket := newUDPSocket(udp)
+	for range runtime.GOMAXPROCS(0) {
+		wg.Go(func() { s.serveUDP(ctx, &wg, socket) })
+	}
+	tcp = netutil.LimitListener(tcp, maxConnections)
+	wg.Go(func() {
+		for {
+			conn, err := tcp.Accept()
+			if err == nil {
+				wg.Go(func() { s.serveTCP(ctx, conn) })
+			} else if errors.Is(err, net.ErrClosed) || wait.Sleep(ctx, errorDelay) != nil {
+				return
+			}
+		}
+	})
+	<-ctx.Done()
+	udp.Close()
+	tcp.Close()
+}
+
+// A udpSocket replies from the address at which a query arrived. If the socket is bound
+// to all addresses, that takes a control message with each packet.
+type udpSocket struct {
+	conn     *net.UDPConn
+	wildcard bool
+}
+
+// A udpClient is the sender of a query.
+type udpClient struct {
+	addr    netip.AddrPort
+	session *dns.SessionUDP // set on a wildcard socket
+}
+
+func newUDPSocket(conn *net.UDPConn) udpSocket {
+	wildcard := conn.LocalAddr().(*net.UDPAddr).IP.IsUnspecified()
+	if wildcard { // each call fails if the socket lacks that address family
+		_ = ipv4.NewPacketConn(conn).SetControlMessage(ipv4.FlagDst, true)
+		_ = ipv6.NewPacketConn(conn).SetControlMessage(ipv6.FlagDst, true)
+	}
+	return udpSocket{conn, wildcard}
+}
+
+func (u udpSocket) read(b []byte) (n int, c udpClient, err error) {
+	if !u.wildcard {
+		n, c.addr, err = u.conn.ReadFromUDPAddrPort(b)
+	} else if n, c.session, err = dns.ReadFromSessionUDP(u.conn, b); err == nil {
+		c.addr = c.session.RemoteAddr().(*net.UDPAddr).AddrPort()
+	}
+	return n, c, err
+}
+
+// write ignores errors, because the client retries a lost response.
+func (u udpSocket) write(b []byte, c udpClient) {
+	if u.wildcard {
+		_, _ = dns.WriteToSessionUDP(u.conn, b, c.session)
+	} else {
+		_, _ = u.conn.WriteToUDPAddrPort(b, c.addr)
+	}
+}
+
+func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup, socket udpSocket) {
+	in, out := make([]byte, maxQuerySize), make([]byte, maxQuerySize)
+	for {
+		n, client, err := socket.read(in)
+		if err != nil {
+			if errors.Is(err, net.ErrClosed) || wait.Sleep(ctx, errorDelay) != nil {
+				return
+			}
+			continue
+		}
+		x := s.start(in[:n], client.addr.Addr(), false)
+		switch {
+		case x == nil:
+		case x.upstream == "":
+			socket.write(s.finish(x, out), client)
+		default:
+			wg.Go(func() {
+				s.forwarder.complete(ctx, x)
+				socket.write(s.finish(x, nil), client)
+			})
+		}
+	}
+}
+
+func (s *Server) serveTCP(ctx context.Context, conn net.Conn) {
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	client, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
+	framed := &dns.Conn{Conn: conn}
+	for conn.SetDeadline(time.Now().Add(idleTimeout)) == nil {
+		packet, err := framed.ReadMsgHeader(nil)
+		if err != nil {
+			return
+		}
+		x := s.start(packet, client.Addr(), true)
+		if x == nil {
+			return
+		}
+		if x.upstream != "" {
+			s.forwarder.complete(ctx, x)
+		}
+		if conn.SetDeadline(time.Now().Add(idleTimeout)) != nil {
+			return
+		}
+		if _, err := framed.Write(s.finish(x, nil)); err != nil {
+			return
+		}
+	}
+}
+
+// An exchange is one query and its response.
+type exchange struct {
+	query, response dns.Msg
+	size            int    // limit of the response in bytes
+	upstream        string // the name that forwarder.complete must resolve, if any
+}
+
+// headerSize is the size of a DNS header, and responseBit marks a response in its third byte.
+const headerSize, responseBit = 12, 0x80
+
+// start answers a packet as far as it can without blocking. It returns nil if the packet
+// deserves no response. If the result has an upstream name, the caller must pass it to
+// forwarder.complete.
+func (s *Server) start(packet []byte, client netip.Addr, tcp bool) *exchange {
+	if len(packet) < headerSize || packet[2]&responseBit != 0 { // answering a response could start a loop
+		return nil
+	}
+	x := &exchange{size: dns.MinMsgSize}
+	err := x.query.Unpack(packet)
+	r, edns := x.response.SetReply(&x.query), x.query.IsEdns0()
+	if tcp {
+		x.size = dns.MaxMsgSize
+	} else if edns != nil {
+		x.size = min(max(int(edns.UDPSize()), dns.MinMsgSize), maxUDPSize)
+	}
+	client = client.Unmap()
+	r.RecursionAvailable = s.forwarder != nil && (s.clients.IsValid() || isPrivate(client))
+	switch {
+	case x.query.Opcode != dns.OpcodeQuery:
+		r.Rcode = dns.RcodeNotImplemented
+	case err != nil || len(x.query.Question) != 1:
+		r.Rcode = dns.RcodeFormatError
+	case edns != nil && edns.Version() != 0:
+		r.Rcode = dns.RcodeBadVers
+	case s.clients.IsValid() && !s.clients.Contains(client), !isLookup(r.Question[0]):
+		r.Rcode = dns.RcodeRefused
+	default:
+		// The zone leaves a response that is correct if nothing is forwarded.
+		if name := s.zone.answer(r, x.size); name != "" && r.RecursionAvailable {
+			s.forwarded.Inc()
+			if s.forwarder.admit() {
+				x.upstream = name
+			} else {
+				r.Rcode, r.Answer, r.Ns = dns.RcodeServerFailure, nil, nil
+			}
+		}
+	}
+	return x
+}
+
+// isLookup reports whether q is an ordinary question, and not a zone transfer.
+func isLookup(q dns.Question) bool {
+	return q.Qclass == dns.ClassINET && q.Qtype != dns.TypeAXFR && q.Qtype != dns.TypeIXFR
+}
+
+// sharedAddresses is the range of carrier-grade NAT (RFC 6598), which VPNs also use.
+var sharedAddresses = netip.MustParsePrefix("100.64.0.0/10")
+
+// isPrivate reports whether ip is not routed on the internet. Forwarding only for such
+// clients keeps the server from being an open resolver.
+func isPrivate(ip netip.Addr) bool {
+	return ip.IsLoopback() || ip.IsPrivate() || ip.IsLinkLocalUnicast() || sharedAddresses.Contains(ip)
+}
+
+// finish encodes the response of x, into buf if that is large enough.
+func (s *Server) finish(x *exchange, buf []byte) []byte {
+	r := &x.response
+	if edns := x.query.IsEdns0(); edns != nil {
+		r.SetEdns0(maxUDPSize, edns.Do())
+	}
+	r.Truncate(x.size)
+	packet, err := r.PackBuffer(buf)
+	if err != nil { // the catalog holds a name that DNS cannot represent
+		r = new(dns.Msg).SetRcode(&x.query, dns.RcodeServerFailure)
+		packet, _ = r.Pack() // holds only the question, which was decoded from a packet
+	}
+	counter, ok := s.byCode[r.Rcode]
+	if !ok {
+		counter = s.byCode[otherCode]
+	}
+	counter.Inc()
+	return packet
+}
