@@ -8,7 +8,7 @@ import (
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/link"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // A node rewrites a catalog entry concurrently with the keyspace's removal, so the
@@ -72,12 +72,12 @@ func TestHiddenRemovalIsApplied(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 3 { // several exchanges, because the write is sent only after the handshake
-			if frame, ok := catalog.NextFrame(now, "gone", nil, link.MaxFrame); ok {
+			if frame, ok := catalog.NextFrame(now, "gone", nil, peers.MaxFrame); ok {
 				if err := gone.Step(now, "n", frame); err != nil {
 					t.Fatal(err)
 				}
 			}
-			if frame, ok := gone.NextFrame(now, "n", nil, link.MaxFrame); ok {
+			if frame, ok := gone.NextFrame(now, "n", nil, peers.MaxFrame); ok {
 				if err := catalog.Step(now, "gone", frame); err != nil {
 					t.Fatal(err)
 				}

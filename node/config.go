@@ -17,16 +17,15 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/directory"
-	"github.com/meshkv/meshkv/node/internal/hostport"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
-	"github.com/meshkv/meshkv/node/internal/nodeerr"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
+	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust/vault"
 )
 
 // ErrConfig indicates an invalid [Config]. The error's text says what to change.
-var ErrConfig = nodeerr.ErrConfig
+var ErrConfig = report.ErrConfig
 
 // Durability determines when a write to an eventual keyspace is acknowledged.
 type Durability string
@@ -228,12 +227,12 @@ func (c Config) complete() (_ Config, errs []error) {
 		invalid("invalid node name %q: use 1 to 63 of A-Z a-z 0-9 . _ -, starting with a letter or digit", c.Name)
 	}
 	c.Cluster = cmp.Or(c.Cluster, "meshkv")
-	c.Bind = cmp.Or(c.Bind, "127.0.0.1:"+hostport.MeshPort)
-	c.HTTP = cmp.Or(c.HTTP, "127.0.0.1:"+hostport.APIPort)
-	c.Bind, c.Advertise, c.HTTP = hostport.IPWithPort(c.Bind, hostport.MeshPort), hostport.IPWithPort(c.Advertise, hostport.MeshPort), hostport.IPWithPort(c.HTTP, hostport.APIPort)
+	c.Bind = cmp.Or(c.Bind, "127.0.0.1:"+peers.MeshPort)
+	c.HTTP = cmp.Or(c.HTTP, "127.0.0.1:"+peers.APIPort)
+	c.Bind, c.Advertise, c.HTTP = peers.IPWithPort(c.Bind, peers.MeshPort), peers.IPWithPort(c.Advertise, peers.MeshPort), peers.IPWithPort(c.HTTP, peers.APIPort)
 	c.Join = slices.Clone(c.Join)
 	for i, seed := range c.Join {
-		c.Join[i] = hostport.IPWithPort(seed, hostport.MeshPort)
+		c.Join[i] = peers.IPWithPort(seed, peers.MeshPort)
 	}
 	if len(c.Keyspaces) == 0 {
 		c.Keyspaces = []string{holdings.Every}
@@ -253,8 +252,8 @@ func (c Config) complete() (_ Config, errs []error) {
 	case !slices.Contains(c.BootstrapServers, c.Name) && !stored: // a renamed host keeps its old node name, so the list may not have that name
 		invalid("--bootstrap-servers lists %s, but this node, %s, is not among them; add this node's name to the list", strings.Join(c.BootstrapServers, ","), c.Name)
 	}
-	if c.Server && !slices.Contains(c.Roles, directory.ServerRole) {
-		c.Roles = append(slices.Clone(c.Roles), directory.ServerRole)
+	if c.Server && !slices.Contains(c.Roles, peers.ServerRole) {
+		c.Roles = append(slices.Clone(c.Roles), peers.ServerRole)
 	}
 	if c.ReapAfter < 0 {
 		invalid("--reap-after must be positive, not %s", c.ReapAfter)

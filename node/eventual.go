@@ -9,17 +9,10 @@ import (
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/internal/catalog"
-	"github.com/meshkv/meshkv/node/internal/directory"
-	"github.com/meshkv/meshkv/node/internal/handoff"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
-	"github.com/meshkv/meshkv/node/internal/link"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
-	"github.com/meshkv/meshkv/node/internal/sealing"
-	"github.com/meshkv/meshkv/node/internal/seeds"
 	"github.com/meshkv/meshkv/node/internal/system"
-	"github.com/meshkv/meshkv/node/internal/topology"
-	"github.com/meshkv/meshkv/node/internal/watermark"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -32,9 +25,9 @@ import (
 func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceState) (awaitDrops []func(context.Context) error, err error) {
 	cfg := &n.cfg
 	dataDir := n.inDir("")
-	n.links = link.NewTable(cfg.now, &n.drops)
-	n.seeds = seeds.New(cfg.Join, cfg.Cluster, n.started)
-	n.topology = topology.New(cfg.Name, cfg.Zone)
+	n.links = peers.NewTable(cfg.now, &n.drops)
+	n.seeds = peers.NewSeeds(cfg.Join, cfg.Cluster, n.started)
+	n.topology = peers.NewTopology(cfg.Name, cfg.Zone)
 	n.incarnations = incarnation.New(incarnation.Config{
 		Name:        cfg.Name,
 		DataDir:     dataDir,
@@ -51,7 +44,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 	n.env = &keyspace.Env{
 		Name:     cfg.Name,
 		Inc:      inc,
-		Self:     link.PeerID(cfg.Name, inc),
+		Self:     peers.PeerID(cfg.Name, inc),
 		Clock:    n.clock,
 		Owners:   n.owners,
 		Writer:   n.writer,
@@ -81,8 +74,8 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		},
 	}
 	n.system = system.Open(n.env, stored, n.started)
-	n.catalog = catalog.New(n.system.Catalog, &n.drops)
-	n.directory = directory.New(directory.Config{
+	n.catalog = system.NewRegistry(n.system.Catalog, &n.drops)
+	n.directory = peers.NewDirectory(peers.DirectoryConfig{
 		Name:     cfg.Name,
 		HasSeeds: len(cfg.Join) > 0,
 		Keyspace: n.system.Members,
@@ -90,13 +83,13 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Drops:    &n.drops,
 		Members:  func() []mesh.Member { return n.mesh.Members() },
 		Self:     n.directoryRecord,
-		OnRecord: func(r *directory.Record) {
+		OnRecord: func(r *peers.Record) {
 			n.strong.NoteClaim(r.Catalog)
 			n.topology.Invalidate()
 		},
 		StrongHolders: n.strongHolders,
 	})
-	n.watermarks = watermark.NewSet(func(name string, pending bool) {
+	n.watermarks = replicas.NewWatermarks(func(name string, pending bool) {
 		if r := n.replicas.Get(name); r != nil {
 			r.BehindWatermark.Store(pending)
 		}
@@ -126,7 +119,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Dial:      n.forward.Client,
 		OnOpen:    func(r *replicas.Replica) { n.watermarks.Renotify(r.ID.Name) },
 	})
-	n.handoff = handoff.New(handoff.Config{
+	n.handoff = incarnation.NewHandoff(incarnation.HandoffConfig{
 		Name:         cfg.Name,
 		Persistent:   n.writer != nil,
 		Replicas:     n.replicas,
@@ -153,8 +146,8 @@ func (n *Node) attachMesh() {
 
 // newSealer returns the component that garbage-collects the metadata of old
 // incarnations (writer IDs).
-func (n *Node) newSealer() *sealing.Sealer {
-	return sealing.New(sealing.Config{
+func (n *Node) newSealer() *incarnation.Sealer {
+	return incarnation.NewSealer(incarnation.SealerConfig{
 		Name:         n.cfg.Name,
 		Secured:      n.Secured(),
 		SealAfter:    n.cfg.SealAfter,
@@ -174,13 +167,13 @@ func (n *Node) newSealer() *sealing.Sealer {
 }
 
 // directoryRecord returns what this node publishes about itself in the member directory.
-func (n *Node) directoryRecord() directory.Record {
-	r := directory.Record{Inc: n.Inc(), Addr: n.MeshAddr(), API: n.APIAddr(), Zone: n.cfg.Zone, Roles: n.cfg.Roles, Catalog: n.strong.Claim(), Level: mesh.LatestLevel()}
+func (n *Node) directoryRecord() peers.Record {
+	r := peers.Record{Inc: n.Inc(), Addr: n.MeshAddr(), API: n.APIAddr(), Zone: n.cfg.Zone, Roles: n.cfg.Roles, Catalog: n.strong.Claim(), Level: mesh.LatestLevel()}
 	r.SetKeyspaces(n.replicas.Wishes())
 	return r
 }
 
-// strongHolders implements [directory.Config.StrongHolders].
+// strongHolders implements [peers.DirectoryConfig.StrongHolders].
 func (n *Node) strongHolders(name string) ([]mesh.Member, bool) {
 	if e, ok := n.strong.Entry(name); ok && !e.Keyspace.Removed {
 		return n.strong.Holders(e), true

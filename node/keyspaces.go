@@ -9,7 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
-	"github.com/meshkv/meshkv/node/internal/catalog"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // maxAllowDrops is the longest time for which AllowDrops can disable the protection
@@ -21,7 +21,7 @@ const maxAllowDrops = time.Hour
 func (n *Node) Keyspaces(ctx context.Context) ([]client.KeyspaceInfo, error) {
 	infos := n.strong.Infos()
 	for _, h := range n.replicas.All() {
-		if catalog.IsReadOnly(h.ID.Name) || catalog.IsMirror(h.ID.Name) {
+		if system.IsReadOnly(h.ID.Name) || system.IsMirror(h.ID.Name) {
 			continue
 		}
 		info, err := h.Keyspace.Info(ctx) // ask the local replica directly, because the router might forward the call
@@ -42,7 +42,7 @@ func (n *Node) Keyspaces(ctx context.Context) ([]client.KeyspaceInfo, error) {
 // accepts writes at once. Reads are forwarded to another replica until its initial sync
 // is complete.
 func (n *Node) JoinKeyspace(ctx context.Context, name string) error {
-	if err := catalog.CheckUserName(name); err != nil {
+	if err := system.CheckUserName(name); err != nil {
 		return err
 	}
 	failpoint.Hit("node.join.before-record")
@@ -65,7 +65,7 @@ func (n *Node) JoinKeyspace(ctx context.Context, name string) error {
 //
 // With force, the data is deleted at once, and writes that no other node has are lost.
 func (n *Node) LeaveKeyspace(ctx context.Context, name string, force bool) error {
-	if err := catalog.CheckUserName(name); err != nil {
+	if err := system.CheckUserName(name); err != nil {
 		return err
 	}
 	return n.handoff.LeaveKeyspace(ctx, name, force)
@@ -76,7 +76,7 @@ func (n *Node) LeaveKeyspace(ctx context.Context, name string, force bool) error
 // creates a new, empty keyspace.
 func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 	base, eventual := strings.CutSuffix(name, client.EventualSuffix)
-	if err := catalog.CheckUserName(base); err != nil {
+	if err := system.CheckUserName(base); err != nil {
 		return err
 	}
 	if n.strong.Exists(base) && !eventual {
@@ -96,7 +96,7 @@ func (n *Node) Settings(ctx context.Context, name string) (client.KeyspaceSettin
 // ChangeSettings implements client.KeyspaceOperator. It works at any node, because every
 // node replicates the catalog that holds the settings.
 func (n *Node) ChangeSettings(ctx context.Context, name string, change client.SettingsChange) (s client.KeyspaceSettings, err error) {
-	if err := catalog.CheckSettings(&change); err != nil {
+	if err := system.CheckSettings(&change); err != nil {
 		return s, err
 	}
 	if err := n.checkHasSettings(name); err != nil {
@@ -108,7 +108,7 @@ func (n *Node) ChangeSettings(ctx context.Context, name string, change client.Se
 // checkHasSettings returns an error if the keyspace is a system keyspace or a strong
 // keyspace. Neither kind has settings.
 func (n *Node) checkHasSettings(name string) error {
-	if err := catalog.CheckUserName(name); err != nil {
+	if err := system.CheckUserName(name); err != nil {
 		return err
 	}
 	if n.strong.IsStrong(name) {

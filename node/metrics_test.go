@@ -15,7 +15,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
-	"github.com/meshkv/meshkv/node/internal/metrics"
+	"github.com/meshkv/meshkv/node/internal/status"
 )
 
 // startPair starts two in-memory nodes, and waits until the second has received an op from the first.
@@ -128,7 +128,7 @@ func keyspaceLabels(t *testing.T, reg *prometheus.Registry) map[string][]string 
 	return exported
 }
 
-// Beyond metrics.MaxDetailed keyspaces, only sizes, queues and alarms are exported.
+// Beyond status.MaxDetailedKeyspaces keyspaces, only sizes, queues and alarms are exported.
 func TestMetricsAreBounded(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, network *testnet.Network) {
@@ -136,7 +136,7 @@ func TestMetricsAreBounded(t *testing.T) {
 		reg := must(n.newMetricsRegistry())
 		system := len(keyspaceLabels(t, reg)["meshkv_keys"])
 		const more = 20
-		for i := range metrics.MaxDetailed + more {
+		for i := range status.MaxDetailedKeyspaces + more {
 			ks, err := n.Keyspace(t.Context(), fmt.Sprintf("ks%d", i))
 			if err != nil {
 				t.Fatal(err)
@@ -146,14 +146,14 @@ func TestMetricsAreBounded(t *testing.T) {
 			}
 		}
 		exported := keyspaceLabels(t, reg)
-		if got, want := len(exported["meshkv_keys"]), system+metrics.MaxDetailed+more; got != want {
+		if got, want := len(exported["meshkv_keys"]), system+status.MaxDetailedKeyspaces+more; got != want {
 			t.Errorf("meshkv_keys has %d series, want %d", got, want)
 		}
-		if got := len(exported["meshkv_ops_issued_total"]); got > metrics.MaxDetailed || got < metrics.MaxDetailed-system {
-			t.Errorf("meshkv_ops_issued_total has %d series, want at most %d, including the system keyspaces", got, metrics.MaxDetailed)
+		if got := len(exported["meshkv_ops_issued_total"]); got > status.MaxDetailedKeyspaces || got < status.MaxDetailedKeyspaces-system {
+			t.Errorf("meshkv_ops_issued_total has %d series, want at most %d, including the system keyspaces", got, status.MaxDetailedKeyspaces)
 		}
 		for _, alarm := range []string{"meshkv_damaged", "meshkv_scrub_differences_total", "meshkv_divergence_alarms_total"} {
-			if got, want := len(exported[alarm]), system+metrics.MaxDetailed+more; got != want {
+			if got, want := len(exported[alarm]), system+status.MaxDetailedKeyspaces+more; got != want {
 				t.Errorf("%s has %d series, want %d", alarm, got, want)
 			}
 		}

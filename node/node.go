@@ -14,26 +14,18 @@ import (
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/capacity"
-	"github.com/meshkv/meshkv/node/internal/catalog"
-	"github.com/meshkv/meshkv/node/internal/directory"
-	"github.com/meshkv/meshkv/node/internal/drops"
 	"github.com/meshkv/meshkv/node/internal/forward"
-	"github.com/meshkv/meshkv/node/internal/handoff"
-	"github.com/meshkv/meshkv/node/internal/healthcheck"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
-	"github.com/meshkv/meshkv/node/internal/link"
-	"github.com/meshkv/meshkv/node/internal/mirror"
-	"github.com/meshkv/meshkv/node/internal/ordered"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/readreplica"
 	"github.com/meshkv/meshkv/node/internal/replicas"
+	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/route"
 	"github.com/meshkv/meshkv/node/internal/security"
-	"github.com/meshkv/meshkv/node/internal/seeds"
 	"github.com/meshkv/meshkv/node/internal/status"
 	"github.com/meshkv/meshkv/node/internal/strongadmin"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
 	"github.com/meshkv/meshkv/node/internal/system"
-	"github.com/meshkv/meshkv/node/internal/topology"
-	"github.com/meshkv/meshkv/node/internal/watermark"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -55,27 +47,27 @@ type Node struct {
 	owners *keyspace.Owners
 	env    *keyspace.Env
 	mesh   *mesh.Mesh
-	drops  drops.Counter
+	drops  report.Drops
 	serve  apiServers
 
 	system       system.Keyspaces
-	catalog      *catalog.Catalog
-	directory    *directory.Directory
-	links        *link.Table
-	topology     *topology.Topology
+	catalog      *system.Registry
+	directory    *peers.Directory
+	links        *peers.Table
+	topology     *peers.Topology
 	replicas     *replicas.Set
 	incarnations *incarnation.Manager
-	handoff      *handoff.Manager
-	watermarks   *watermark.Set
+	handoff      *incarnation.Handoff
+	watermarks   *replicas.Watermarks
 	forward      *forward.Forwarder
 	strong       *strongspace.Manager
-	mirrors      *mirror.Manager
-	ordered      *ordered.Manager
+	mirrors      *readreplica.Mirrors
+	ordered      *readreplica.OrderedReplicas
 	admin        *strongadmin.Admin
 	router       *route.Router
-	health       *healthcheck.Monitor
+	health       *strongadmin.HealthMonitor
 	capacity     *capacity.Monitor
-	seeds        *seeds.List
+	seeds        *peers.Seeds
 	security     *security.Manager
 	status       *status.Reporter
 	services     *services.Catalog

@@ -6,14 +6,14 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/node/internal/ordered"
+	"github.com/meshkv/meshkv/node/internal/readreplica"
 )
 
 // orderedDir is the subdirectory of the data directory that holds the ordered replicas.
 const orderedDir = "ordered"
 
-func (n *Node) newOrdered() *ordered.Manager {
-	return ordered.New(ordered.Config{
+func (n *Node) newOrdered() *readreplica.OrderedReplicas {
+	return readreplica.NewOrderedReplicas(readreplica.OrderedConfig{
 		Name:     n.cfg.Name,
 		Dir:      n.inDir(orderedDir),
 		Strong:   n.strong,

@@ -9,7 +9,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/internal/link"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // Quota of a bounded counter can be transferred to a node as soon as there is a link to
@@ -35,7 +35,7 @@ func TestQuotaTransferToNewPeer(t *testing.T) {
 		}
 		give(client.ErrNotFound)
 		inc := crdt.NewInc(n.started.UnixMilli(), 1)
-		p := link.NewPeer(&mesh.Link{Peer: mesh.Member{Name: "peer", Inc: uint64(inc)}})
+		p := peers.NewPeer(&mesh.Link{Peer: mesh.Member{Name: "peer", Inc: uint64(inc)}})
 		n.links.Add(p)
 		defer n.links.Remove(p)
 		give(nil)

@@ -10,7 +10,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/internal/catalog"
+	"github.com/meshkv/meshkv/node/internal/system"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -83,7 +83,7 @@ func (n *Node) awaitSynced(ctx context.Context) error {
 // hasUserWrites reports whether any local replica of a user keyspace has ever had a
 // write.
 func (n *Node) hasUserWrites() bool {
-	return slices.ContainsFunc(n.replicas.Keyspaces(), func(ks *keyspace.Keyspace) bool { return !catalog.IsReadOnly(ks.Name()) && hasWrites(ks) })
+	return slices.ContainsFunc(n.replicas.Keyspaces(), func(ks *keyspace.Keyspace) bool { return !system.IsReadOnly(ks.Name()) && hasWrites(ks) })
 }
 
 func hasWrites(ks *keyspace.Keyspace) bool { return ks.OldestWriter() != 0 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/api"
-	"github.com/meshkv/meshkv/node/internal/handoff"
+	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/route"
 )
 
@@ -112,7 +112,7 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 		switch {
 		case !fromPeer:
 			err = fmt.Errorf("%w: this call is only available to other nodes", client.ErrBadRequest)
-		case c.Life == handoff.AckRequest:
+		case c.Life == incarnation.AckRequest:
 			r.Document, err = n.handoff.Acknowledge(c.Keyspace)
 		default:
 			r.Document, err = n.replicas.Known(c.Keyspace, c.Life)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/api"
-	"github.com/meshkv/meshkv/node/internal/hostport"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/security"
 )
 
@@ -68,7 +68,7 @@ func (n *Node) JoinToken(server bool, life time.Duration, names ...string) (stri
 		return "", err
 	}
 	addr := n.MeshAddr()
-	if host, port, err := net.SplitHostPort(addr); err == nil && port == hostport.MeshPort && !strings.Contains(host, ":") {
+	if host, port, err := net.SplitHostPort(addr); err == nil && port == peers.MeshPort && !strings.Contains(host, ":") {
 		addr = host
 	}
 	return reply.Document.(client.JoinToken).Token + "@" + addr, nil
@@ -120,7 +120,7 @@ func (c Config) planSecurity(ctx context.Context) (Config, *security.Plan, error
 	plan, err := security.NewPlan(ctx, c.securityOptions())
 	c.Join, c.secured = plan.Seeds, err == nil && plan.Method != security.MethodNone
 	if c.secured {
-		c.Bind = cmp.Or(c.Bind, "0.0.0.0:"+hostport.MeshPort)
+		c.Bind = cmp.Or(c.Bind, "0.0.0.0:"+peers.MeshPort)
 		c.Name = cmp.Or(c.Name, plan.StoredName())
 		c.Server = c.Server || plan.IsServer()
 	}

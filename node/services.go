@@ -8,7 +8,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/internal/services/hold"
-	"github.com/meshkv/meshkv/node/internal/servicehost"
+	"github.com/meshkv/meshkv/node/internal/replicas"
 )
 
 // servicesDir is the directory in the data directory that holds the definitions of the
@@ -32,7 +32,7 @@ func (n *Node) Hold(ctx context.Context, e client.HoldEntry) (client.Hold, error
 
 // openServices builds the service catalog and the table of holds. The router must exist.
 func (n *Node) openServices() (err error) {
-	host := servicehost.New(servicehost.Config{
+	host := replicas.NewServiceHost(replicas.ServiceHostConfig{
 		Started: n.started, Mesh: n.mesh, Links: n.links, Replicas: n.replicas, Directory: n.directory, Members: n.status.Members,
 	})
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {

@@ -19,7 +19,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/capacity"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
-	"github.com/meshkv/meshkv/node/internal/nodeerr"
+	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/security"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -27,7 +27,7 @@ import (
 // Errors that Start returns. Match them with errors.Is.
 var (
 	// ErrDataDir indicates that the data directory cannot be used.
-	ErrDataDir = nodeerr.ErrDataDir
+	ErrDataDir = report.ErrDataDir
 	// ErrAddrInUse indicates that another process has bound the mesh or API address.
 	ErrAddrInUse = errors.New("address in use")
 )

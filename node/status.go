@@ -8,8 +8,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/node/internal/metrics"
-	"github.com/meshkv/meshkv/node/internal/reachability"
 	"github.com/meshkv/meshkv/node/internal/status"
 )
 
@@ -79,7 +77,7 @@ func (n *Node) newStatusReporter() *status.Reporter {
 		Strong:       n.strong,
 		Mirrors:      n.mirrors,
 		Health:       n.health,
-		Reachability: reachability.New(n.cfg.Name, n.mesh, n.forward, n.log),
+		Reachability: status.NewReachability(n.cfg.Name, n.mesh, n.forward, n.log),
 		Security:     n.security,
 		Capacity:     n.capacity,
 		Drops:        &n.drops,
@@ -92,7 +90,7 @@ func (n *Node) newStatusReporter() *status.Reporter {
 
 // newMetricsRegistry returns the registry behind /metrics.
 func (n *Node) newMetricsRegistry() (*prometheus.Registry, error) {
-	registry, err := metrics.NewRegistry(metrics.Config{
+	registry, err := status.NewMetrics(status.MetricsConfig{
 		Version:  Version(),
 		Status:   n.status,
 		Mesh:     n.mesh,

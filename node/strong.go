@@ -9,13 +9,12 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/node/internal/catalog"
-	"github.com/meshkv/meshkv/node/internal/healthcheck"
-	"github.com/meshkv/meshkv/node/internal/hostport"
-	"github.com/meshkv/meshkv/node/internal/mirror"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/readreplica"
 	"github.com/meshkv/meshkv/node/internal/security"
 	"github.com/meshkv/meshkv/node/internal/strongadmin"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // newStrong builds the components for strong keyspaces that must exist before the replicas
@@ -34,7 +33,7 @@ func (n *Node) newStrong() {
 		Drops:     &n.drops,
 		Logger:    n.log,
 	})
-	n.mirrors = mirror.New(mirror.Config{
+	n.mirrors = readreplica.NewMirrors(readreplica.MirrorConfig{
 		Name:      n.cfg.Name,
 		Strong:    n.strong,
 		Replicas:  n.replicas,
@@ -53,7 +52,7 @@ func (n *Node) newStrong() {
 func (n *Node) attachStrong() {
 	n.strong.Attach(n.mesh)
 	n.ordered = n.newOrdered()
-	n.health = healthcheck.New(healthcheck.Config{
+	n.health = strongadmin.NewHealthMonitor(strongadmin.HealthConfig{
 		Name:      n.cfg.Name,
 		Started:   n.started,
 		Strong:    n.strong,
@@ -87,7 +86,7 @@ func (n *Node) openServer() error {
 		IdentityPath: n.inDir(identityFile),
 		Secured:      n.Secured(),
 		NewCA:        n.Began() && !n.cfg.Insecure,
-		FixedPort:    hostport.Port(n.cfg.Bind) != "0",
+		FixedPort:    peers.Port(n.cfg.Bind) != "0",
 		Zone:         n.cfg.Zone,
 		Bootstrap:    n.cfg.BootstrapServers,
 		LogStore:     logstore.Kind(n.cfg.LogStore),
@@ -116,7 +115,7 @@ func (n *Node) CreateKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 // createKeyspace implements CreateKeyspace. Its errors name CLI flags, which
 // CreateKeyspace then replaces with Config fields.
 func (n *Node) createKeyspace(ctx context.Context, spec client.KeyspaceSpec) error {
-	if err := catalog.CheckUserName(spec.Name); err != nil {
+	if err := system.CheckUserName(spec.Name); err != nil {
 		return err
 	}
 	switch spec.Mode {

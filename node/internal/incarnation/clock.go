@@ -12,7 +12,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/clockcheck"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // A node's incarnation (its writer ID, which contains a timestamp) and its hybrid
@@ -29,7 +29,7 @@ const clockCheckInterval = 8 * pulse.Beat
 
 // StartingHLC returns the value from which the HLC continues after a restart.
 func StartingHLC(persisted crdt.HLC, now time.Time, log *slog.Logger) crdt.HLC {
-	if !clockcheck.Postdated(persisted.WallMs(), now) {
+	if !peers.Postdated(persisted.WallMs(), now) {
 		return persisted
 	}
 	log.Warn("the data directory was last used with a clock that was ahead of this machine's current time; new writes get timestamps from the current time",
@@ -52,15 +52,15 @@ const (
 // of its writes.
 func (m *Manager) neededClockRepair() clockRepair {
 	now := m.cfg.Now()
-	if clockcheck.Postdated(m.deps.Env.Writing().BirthMs(), now) && m.deps.Links.Len() == 0 {
+	if peers.Postdated(m.deps.Env.Writing().BirthMs(), now) && m.deps.Links.Len() == 0 {
 		peerIsAhead := slices.ContainsFunc(m.deps.Mesh.Members(), func(peer mesh.Member) bool {
-			return peer.Name != m.cfg.Name && clockcheck.Postdated(crdt.Inc(peer.Inc).BirthMs(), now)
+			return peer.Name != m.cfg.Name && peers.Postdated(crdt.Inc(peer.Inc).BirthMs(), now)
 		})
-		if !peerIsAhead && !clockcheck.Postdated(m.next(now).BirthMs(), now) {
+		if !peerIsAhead && !peers.Postdated(m.next(now).BirthMs(), now) {
 			return repairIncarnation
 		}
 	}
-	if clockcheck.Postdated(m.deps.Env.Clock.Last().WallMs(), now) && m.peersAgreeWithClock() {
+	if peers.Postdated(m.deps.Env.Clock.Last().WallMs(), now) && m.peersAgreeWithClock() {
 		return repairHLC
 	}
 	return repairNothing

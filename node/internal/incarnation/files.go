@@ -16,7 +16,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/node/internal/nodeerr"
+	"github.com/meshkv/meshkv/node/internal/report"
 )
 
 // The files that a Manager keeps in the data directory.
@@ -63,7 +63,7 @@ func (m *Manager) persist(inc crdt.Inc) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("%w: write incarnation file: %w", nodeerr.ErrDataDir, err)
+		return fmt.Errorf("%w: write incarnation file: %w", report.ErrDataDir, err)
 	}
 	return nil
 }

@@ -1,13 +1,3 @@
-// Package incarnation tracks the incarnations under which nodes write.
-//
-// Every write is identified by an incarnation and a sequence number. A node takes a new
-// incarnation at each start, so it never reuses an identifier, even if it loses its disk.
-// An incarnation is alive, failed or closed. Ephemeral keys are hidden while their
-// incarnation is failed, and deleted when it is closed. Closing is permanent.
-//
-// A [Manager] has two jobs. It derives the states of other nodes' incarnations from SWIM
-// membership and passes them to the local replicas. It also renews this node's own
-// incarnation when that has grown old or can no longer write.
 package incarnation
 
 import (
@@ -18,11 +8,9 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/internal/directory"
-	"github.com/meshkv/meshkv/node/internal/drops"
-	"github.com/meshkv/meshkv/node/internal/link"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
-	"github.com/meshkv/meshkv/node/internal/topology"
+	"github.com/meshkv/meshkv/node/internal/report"
 )
 
 // Config holds the settings of a [Manager].
@@ -37,7 +25,7 @@ type Config struct {
 	RenewAfter time.Duration
 
 	Owners *keyspace.Owners // the states of all known incarnations, shared with the replicas
-	Drops  *drops.Counter
+	Drops  *report.Drops
 	Logger *slog.Logger
 	// Now reads the node's wall clock.
 	Now func() time.Time
@@ -49,9 +37,9 @@ type Config struct {
 type Deps struct {
 	Env       *keyspace.Env
 	Replicas  *replicas.Set
-	Directory *directory.Directory
-	Links     *link.Table
-	Topology  *topology.Topology
+	Directory *peers.Directory
+	Links     *peers.Table
+	Topology  *peers.Topology
 	Mesh      *mesh.Mesh
 	// MemberChanged, if set, is called after each membership event. It must not block.
 	MemberChanged func()

@@ -11,8 +11,8 @@ import (
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/internal/catalog"
-	"github.com/meshkv/meshkv/node/internal/clockcheck"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 const (
@@ -38,7 +38,7 @@ func (m *Manager) NoteLost() { wait.Notify(m.lost) }
 // away for too long. It implements keyspace.Env.Rejected.
 func (m *Manager) NoteRejected(name string, cells []*crdt.Cell) {
 	m.cfg.Drops.AddN("rejected_cell", len(cells))
-	if catalog.IsReadOnly(name) {
+	if system.IsReadOnly(name) {
 		return // nothing to warn of: the node rewrites its system keys automatically
 	}
 	for _, c := range cells[:min(len(cells), maxRejectedLogged)] {
@@ -140,7 +140,7 @@ func (m *Manager) belowHorizon() bool {
 // incarnation then starts at the present time.
 func (m *Manager) next(now time.Time) crdt.Inc {
 	born := now.UnixMilli()
-	if current := m.deps.Env.Writing().BirthMs(); !clockcheck.Postdated(current, now) || m.deps.Links.Len() > 0 {
+	if current := m.deps.Env.Writing().BirthMs(); !peers.Postdated(current, now) || m.deps.Links.Len() > 0 {
 		born = max(born, current+1)
 	}
 	for _, ks := range m.deps.Replicas.Keyspaces() {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/catalog"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
@@ -16,7 +15,7 @@ func (s *Set) WatchCatalog(ctx context.Context) {
 	system.Watch(ctx, s.cfg.System.Catalog, func(ev client.Event) {
 		if ev.Type == client.EventSynced { // the watch has (re)started and may have missed deleted settings
 			s.refreshAllSettings()
-		} else if id, ok := catalog.ParseSettingKey(ev.Entry.Key); ok {
+		} else if id, ok := system.ParseSettingKey(ev.Entry.Key); ok {
 			s.handleSettingEvent(id, ev.Type)
 		} else if ev.Type == client.EventPut {
 			s.applyEntry(ctx, ev.Entry.Key)
@@ -26,7 +25,7 @@ func (s *Set) WatchCatalog(ctx context.Context) {
 
 // applyEntry reads the catalog entry of a keyspace and opens or drops the replica to match.
 func (s *Set) applyEntry(ctx context.Context, name string) {
-	if !catalog.IsListed(name) {
+	if !system.IsListed(name) {
 		s.cfg.Drops.Add("catalog_malformed")
 		return
 	}
@@ -56,7 +55,7 @@ func (s *Set) applyEntry(ctx context.Context, name string) {
 // processed the entry yet. Otherwise, a keyspace that the node has just learned of
 // would be treated as new.
 func (s *Set) refreshEntry(name string) {
-	if !catalog.IsListed(name) {
+	if !system.IsListed(name) {
 		return
 	}
 	entry, _, err := s.cfg.Catalog.Read(context.Background(), name)
@@ -82,7 +81,7 @@ func (s *Set) publishEntry(name string) error {
 func (s *Set) RepairCatalog(ctx context.Context) {
 	for _, r := range s.All() {
 		name := r.ID.Name
-		if catalog.IsInternal(name) {
+		if system.IsInternal(name) {
 			continue
 		}
 		l, _, err := s.cfg.Catalog.Read(ctx, name)

@@ -18,11 +18,32 @@
 // until the catalog arrives. (Package holdings calls such a keyspace early.)
 //
 // The set also contains the system keyspaces and the mirrors, which are read-only replicas
-// of strong keyspaces. They replicate over the same links, but the catalog does not list them.
+// of strong keyspaces. They replicate over the same links, but the catalog does not list
+// them.
 //
 // # Concurrency
 //
-// Set and Replica are safe for concurrent use. [Set.Get] and the predicates of Replica take
-// no lock, because they are on the path of every local read. One mutex serializes all
+// Set and Replica are safe for concurrent use. [Set.Get] and the predicates of Replica
+// take no lock, because they are on the path of every local read. One mutex serializes all
 // changes of replicas and links; it is acquired before the mutex of any keyspace.
+//
+// # Read watermarks
+//
+// A read watermark records what a node has served from other nodes' replicas, so that its
+// clients never see time go backwards.
+//
+// A node forwards reads if it has no replica of a keyspace, or if its replica is still
+// receiving the initial data. The replica that answers the next request, remote or local,
+// may be behind the one that answered before. [Watermarks] keeps causal order across such
+// a switch. [RemoteReads] makes a local write wait for the values that it has to replace.
+//
+// These types only keep the records; package route does the waiting.
+//
+// # Services
+//
+// A [ServiceHost] gives the service catalog its replica and its view of membership.
+//
+// client.ServicesKeyspace is created by the first registration in the cluster. Like any
+// other keyspace, it is replicated by the nodes that replicate all keyspaces. A node with
+// a list of keyspaces joins it when one of the node's clients first uses the catalog.
 package replicas

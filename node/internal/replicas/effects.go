@@ -8,8 +8,8 @@ import (
 
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/catalog"
-	"github.com/meshkv/meshkv/node/internal/nodeerr"
+	"github.com/meshkv/meshkv/node/internal/report"
+	"github.com/meshkv/meshkv/node/internal/system"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -120,7 +120,7 @@ func (s *Set) execute(now time.Time, e holdings.Effect, ks *keyspace.Keyspace, o
 
 // failDataDir stops the node because a write to its data directory has failed.
 func (s *Set) failDataDir(err error) {
-	s.cfg.Lifecycle.Fail(fmt.Errorf("%w: %w", nodeerr.ErrDataDir, err))
+	s.cfg.Lifecycle.Fail(fmt.Errorf("%w: %w", report.ErrDataDir, err))
 }
 
 // openReplica adds a replica of ks, or of an empty keyspace if ks is nil. It replaces any
@@ -144,7 +144,7 @@ func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace)
 	switch {
 	case !joins && (!e.Early || s.cfg.Seeds.None()): // nothing to fetch: the keyspace is known to be new, or the node has no cluster to join
 		s.finishSync(r)
-	case !catalog.IsMirror(name):
+	case !system.IsMirror(name):
 		ks.SetJoining(now, true)
 		s.setJoinMarker(e.ID, true)
 	}

@@ -13,9 +13,9 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/keyspace/feed"
-	"github.com/meshkv/meshkv/node/internal/catalog"
-	"github.com/meshkv/meshkv/node/internal/directory"
-	"github.com/meshkv/meshkv/node/internal/warning"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/report"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // syncPollInterval is how often AwaitSync checks the state of an initial sync.
@@ -108,7 +108,7 @@ func (s *initialSync) cutOffFor(now time.Time) time.Duration {
 // keyspaces are exempt because they have no initial sync. Mirrors (read-only replicas
 // of strong keyspaces) are exempt because they persist their own progress.
 func (s *Set) finishSync(r *Replica) {
-	if !catalog.IsInternal(r.ID.Name) {
+	if !system.IsInternal(r.ID.Name) {
 		r.Keyspace.PersistEmpty()
 	}
 	s.setJoinMarker(r.ID, false)
@@ -147,7 +147,7 @@ func (s stalledSync) state() SyncState {
 
 // syncStateOf returns the state of the initial sync of r.
 func (s *Set) syncStateOf(r *Replica) SyncState {
-	if catalog.IsMirror(r.ID.Name) {
+	if system.IsMirror(r.ID.Name) {
 		if (r.Keyspace.Synced() || len(s.cfg.Directory.Holders(r.ID.Name)) == 0) && s.cfg.Strong.MirrorSynced(r.Keyspace) {
 			return SyncComplete
 		}
@@ -173,7 +173,7 @@ func (s *Set) syncStateOf(r *Replica) SyncState {
 		_, alive[name] = s.cfg.Links.LinkedTo(name)
 	}
 	for _, m := range d.Others() {
-		if _, listed := alive[m.Name]; directory.Alive(m) && (listed || d.MayHold(r.ID.Name, m.Name)) {
+		if _, listed := alive[m.Name]; peers.Alive(m) && (listed || d.MayHold(r.ID.Name, m.Name)) {
 			alive[m.Name] = true
 		}
 	}
@@ -253,10 +253,10 @@ func (s *Set) AdvanceSyncs() {
 
 // SyncWarnings returns a warning for each replica that has been unable to reach any
 // source for its initial sync for at least cutOffWarningDelay.
-func (s *Set) SyncWarnings(now time.Time) (all []warning.Warning) {
+func (s *Set) SyncWarnings(now time.Time) (all []report.Warning) {
 	for _, r := range s.All() {
 		if d := r.sync.cutOffFor(now); d >= cutOffWarningDelay && !r.Complete() {
-			all = append(all, warning.New("keyspace "+r.ID.Name+": initial sync", fmt.Sprintf(
+			all = append(all, report.Warn("keyspace "+r.ID.Name+": initial sync", fmt.Sprintf(
 				"keyspace %s: the initial sync has been cut off for %s, because no node with a complete replica is reachable. Start or reconnect the nodes that hold the keyspace, or remove those that will not return",
 				r.ID.Name, d.Round(time.Second))))
 		}

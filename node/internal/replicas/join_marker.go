@@ -5,7 +5,7 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/catalog"
+	"github.com/meshkv/meshkv/node/internal/system"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -47,7 +47,7 @@ func (s *Set) setJoinMarker(id holdings.ID, joining bool) {
 func (s *Set) loadJoinMarkers(states map[string]storage.KeyspaceState) {
 	for name := range states {
 		text, isMarker := strings.CutSuffix(name, joinMarkerSuffix)
-		id, err := catalog.ParseID(text)
+		id, err := system.ParseID(text)
 		if !isMarker || err != nil {
 			continue
 		}

@@ -10,12 +10,12 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/link"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // A peerState records which replicas replicate over one link. It is protected by Set.mu.
 type peerState struct {
-	peer     *link.Peer
+	peer     *peers.Peer
 	attached map[string]attachment // by keyspace name
 	done     chan struct{}         // closed when the peer has been removed from the set
 }
@@ -31,7 +31,7 @@ type attachment struct {
 // ServeLinks replicates keyspaces over each link that it receives from the channel,
 // until ctx is done or the channel is closed. newExchange returns the handler for a
 // link's security records, or nil if the link needs none.
-func (s *Set) ServeLinks(ctx context.Context, links <-chan *mesh.Link, newExchange func(l *mesh.Link, wake func()) link.Exchange) {
+func (s *Set) ServeLinks(ctx context.Context, links <-chan *mesh.Link, newExchange func(l *mesh.Link, wake func()) peers.Exchange) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
@@ -43,7 +43,7 @@ func (s *Set) ServeLinks(ctx context.Context, links <-chan *mesh.Link, newExchan
 				return
 			}
 			wg.Go(func() {
-				p := link.NewPeer(l)
+				p := peers.NewPeer(l)
 				if p.Exchange = newExchange(l, p.Wake); p.Exchange != nil {
 					defer p.Exchange.Close()
 				}
@@ -53,7 +53,7 @@ func (s *Set) ServeLinks(ctx context.Context, links <-chan *mesh.Link, newExchan
 	}
 }
 
-func (s *Set) servePeer(ctx context.Context, p *link.Peer) {
+func (s *Set) servePeer(ctx context.Context, p *peers.Peer) {
 	if !s.admitPeer(ctx, p) {
 		return
 	}
@@ -75,7 +75,7 @@ func (s *Set) servePeer(ctx context.Context, p *link.Peer) {
 // admitPeer adds p to the set. It returns false if p's link is already obsolete. If
 // there is an older link to the same peer, admitPeer closes that link and waits for its
 // goroutines to exit first.
-func (s *Set) admitPeer(ctx context.Context, p *link.Peer) bool {
+func (s *Set) admitPeer(ctx context.Context, p *peers.Peer) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p.Link.Err() != nil { // the mesh has already replaced the link with a newer one
@@ -101,7 +101,7 @@ func (s *Set) admitPeer(ctx context.Context, p *link.Peer) bool {
 }
 
 // addPeer registers p and attaches the system keyspaces to it. The caller holds s.mu.
-func (s *Set) addPeer(p *link.Peer) {
+func (s *Set) addPeer(p *peers.Peer) {
 	s.peers[p.ID] = &peerState{peer: p, attached: make(map[string]attachment), done: make(chan struct{})}
 	s.cfg.Links.Add(p)
 	p.Announce()
@@ -109,7 +109,7 @@ func (s *Set) addPeer(p *link.Peer) {
 }
 
 // removePeer detaches all replicas from p and unregisters it. The caller holds s.mu.
-func (s *Set) removePeer(p *link.Peer) {
+func (s *Set) removePeer(p *peers.Peer) {
 	s.apply(s.cfg.Now(), holdings.Unlink{Peer: string(p.ID)}, nil)
 	s.cfg.Links.Remove(p)
 	close(s.peers[p.ID].done)
@@ -174,7 +174,7 @@ func (s *Set) ApplyTopology(zones map[string]string) {
 	}
 }
 
-// Lookup implements link.Handler.
+// Lookup implements peers.Handler.
 func (s *Set) Lookup(id string) *keyspace.Keyspace {
 	name, _, _ := strings.Cut(id, "#")
 	if r := s.Get(name); r != nil && r.Keyspace.ID() == id {
@@ -183,15 +183,15 @@ func (s *Set) Lookup(id string) *keyspace.Keyspace {
 	return nil
 }
 
-// Interest implements link.Handler.
+// Interest implements peers.Handler.
 func (s *Set) Interest() holdings.Interest {
 	s.stateMu.Lock()
 	defer s.stateMu.Unlock()
 	return s.state.Interest()
 }
 
-// HandleInterest implements link.Handler.
-func (s *Set) HandleInterest(p *link.Peer, i *holdings.Interest) {
+// HandleInterest implements peers.Handler.
+func (s *Set) HandleInterest(p *peers.Peer, i *holdings.Interest) {
 	s.mu.Lock()
 	p.SetInterest(i)
 	s.cfg.Directory.NoteInterest(p.Name(), i)
@@ -201,7 +201,7 @@ func (s *Set) HandleInterest(p *link.Peer, i *holdings.Interest) {
 	s.cfg.Topology.Invalidate()
 }
 
-// FrameApplied implements link.Handler.
+// FrameApplied implements peers.Handler.
 func (s *Set) FrameApplied(ctx context.Context, id string) {
 	if id == holdings.Catalog { // the frame may have completed the catalog's initial sync
 		s.ConfirmProvisional(ctx)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/internal/catalog"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // maxIsolation is how long a node that has lost all its links stays ready.
@@ -73,7 +73,7 @@ func (r *Replica) blocksReadiness() bool {
 		return false
 	}
 	p := r.Keyspace.JoinProgress()
-	return len(p.Peers) > 0 && (!r.Keyspace.Synced() || !r.Complete() && !catalog.IsMirror(r.ID.Name) && !p.CaughtUp && !p.Stalled)
+	return len(p.Peers) > 0 && (!r.Keyspace.Synced() || !r.Complete() && !system.IsMirror(r.ID.Name) && !p.CaughtUp && !p.Stalled)
 }
 
 // describeProgress formats the progress of a replica's initial sync for operators.

@@ -12,8 +12,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/catalog"
-	"github.com/meshkv/meshkv/node/internal/watermark"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // A Replica is the local replica of one keyspace, from when it is opened until it is
@@ -24,7 +23,7 @@ type Replica struct {
 
 	// RemoteReads records the keys that this node has served from other replicas during
 	// the initial sync.
-	RemoteReads watermark.RemoteReads
+	RemoteReads RemoteReads
 	// BehindWatermark is set while the local replica may lack data that this node has
 	// already served to clients from a remote replica. Calls on a keyspace in causal
 	// order must wait until that data has arrived.
@@ -129,7 +128,7 @@ func (r *Replica) explain(err error) error {
 	case !errors.Is(err, client.ErrDraining) || !r.gone.Load():
 		return err
 	case r.removed.Load():
-		return catalog.ErrRemoved(r.ID.Name)
+		return system.ErrRemoved(r.ID.Name)
 	}
 	return fmt.Errorf("%w: this node no longer has a replica of keyspace %s", client.ErrUnavailable, r.ID.Name)
 }

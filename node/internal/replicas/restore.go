@@ -8,8 +8,8 @@ import (
 
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/catalog"
-	"github.com/meshkv/meshkv/node/internal/nodeerr"
+	"github.com/meshkv/meshkv/node/internal/report"
+	"github.com/meshkv/meshkv/node/internal/system"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -27,11 +27,11 @@ func (s *Set) Restore(
 ) (awaitDrops []func(context.Context) error, err error) {
 	sel, err := loadSelection(s.cfg.DataDir, s.cfg.Keyspaces)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", nodeerr.ErrDataDir, err)
+		return nil, fmt.Errorf("%w: %w", report.ErrDataDir, err)
 	}
 	provisional, err := readProvisional(s.cfg.DataDir)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", nodeerr.ErrDataDir, err)
+		return nil, fmt.Errorf("%w: %w", report.ErrDataDir, err)
 	}
 	provisional = slices.DeleteFunc(provisional, func(id holdings.ID) bool { _, stored := states[id.String()]; return !stored })
 
@@ -40,7 +40,7 @@ func (s *Set) Restore(
 	defer s.mu.Unlock()
 	s.selection = sel
 	s.loadJoinMarkers(states)
-	s.state = holdings.New(catalog.MaxKeyspaces, sel.wishes(), provisional)
+	s.state = holdings.New(system.MaxKeyspaces, sel.wishes(), provisional)
 	for _, ks := range s.cfg.System.All() {
 		s.apply(now, holdings.Adopt{ID: holdings.ID{Name: ks.Name()}}, ks)
 	}
@@ -50,16 +50,16 @@ func (s *Set) Restore(
 
 	newest := make(map[string]uint64) // the highest stored generation of each name
 	for text := range states {
-		if id, err := catalog.ParseID(text); err == nil {
+		if id, err := system.ParseID(text); err == nil {
 			newest[id.Name] = max(newest[id.Name], id.Gen)
 		}
 	}
 	for text, st := range states {
-		id, err := catalog.ParseID(text)
+		id, err := system.ParseID(text)
 		if err != nil || holdings.IsSystem(id.Name) {
 			continue
 		}
-		mirror := catalog.IsMirror(id.Name)
+		mirror := system.IsMirror(id.Name)
 		known, _ := s.Life(id.Name)
 		current := id.Gen == newest[id.Name] && (id.Gen >= known.Generation || slices.Contains(provisional, id))
 		var ks *keyspace.Keyspace

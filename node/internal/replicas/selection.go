@@ -13,7 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/catalog"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // The files that a Set keeps in the data directory.
@@ -78,7 +78,7 @@ func readProvisional(dir string) (ids []holdings.ID, err error) {
 		return nil, fmt.Errorf("read the list of keyspaces that this node created before it reached its cluster: %w", err)
 	}
 	for _, text := range strings.Fields(string(b)) {
-		if id, err := catalog.ParseID(text); err == nil {
+		if id, err := system.ParseID(text); err == nil {
 			ids = append(ids, id)
 		}
 	}

@@ -14,14 +14,9 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/catalog"
-	"github.com/meshkv/meshkv/node/internal/directory"
-	"github.com/meshkv/meshkv/node/internal/drops"
-	"github.com/meshkv/meshkv/node/internal/link"
-	"github.com/meshkv/meshkv/node/internal/nodeerr"
-	"github.com/meshkv/meshkv/node/internal/seeds"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/system"
-	"github.com/meshkv/meshkv/node/internal/topology"
 )
 
 // A testSet is a Set on a node that has no mesh and no store.
@@ -36,10 +31,10 @@ func newTestSet(t *testing.T, dataDir string) *testSet {
 	t.Helper()
 	var background sync.WaitGroup
 	t.Cleanup(background.Wait)
-	s, now, counter := new(testSet), time.Now(), new(drops.Counter)
-	log, links, inc := slog.New(slog.NewTextHandler(t.Output(), nil)), link.NewTable(time.Now, counter), crdt.NewInc(now.UnixMilli(), 1)
+	s, now, counter := new(testSet), time.Now(), new(report.Drops)
+	log, links, inc := slog.New(slog.NewTextHandler(t.Output(), nil)), peers.NewTable(time.Now, counter), crdt.NewInc(now.UnixMilli(), 1)
 	env := &keyspace.Env{
-		Name: "n", Inc: inc, Self: link.PeerID("n", inc), Clock: keyspace.NewClock(0), Owners: keyspace.NewOwners(),
+		Name: "n", Inc: inc, Self: peers.PeerID("n", inc), Clock: keyspace.NewClock(0), Owners: keyspace.NewOwners(),
 		Waker: links, Closed: func([]crdt.Inc) {}, Doze: keyspace.NewTickScheduler(time.Second), Logger: log,
 	}
 	env.Owners.Set(inc, keyspace.Owner{Name: "n", State: crdt.OwnerAlive})
@@ -47,10 +42,10 @@ func newTestSet(t *testing.T, dataDir string) *testSet {
 	s.Set = New(Config{
 		Name: "n", Keyspaces: []string{holdings.Every}, DataDir: dataDir, Started: now,
 		Env: env, System: sys, Links: links, Drops: counter, Logger: log, Now: time.Now,
-		Catalog:   catalog.New(sys.Catalog, counter),
-		Directory: directory.New(directory.Config{Name: "n", Keyspace: sys.Members, Links: links, Drops: counter}),
-		Topology:  topology.New("n", ""),
-		Seeds:     seeds.New(nil, "meshkv", now),
+		Catalog:   system.NewRegistry(sys.Catalog, counter),
+		Directory: peers.NewDirectory(peers.DirectoryConfig{Name: "n", Keyspace: sys.Members, Links: links, Drops: counter}),
+		Topology:  peers.NewTopology("n", ""),
+		Seeds:     peers.NewSeeds(nil, "meshkv", now),
 		Strong:    StrongKeyspaces{Exists: func(string) bool { return false }},
 		Lifecycle: Lifecycle{Draining: func() bool { return false }, Fail: func(err error) { s.failure = err }, Go: background.Go},
 		OnOpen:    func(*Replica) {},
@@ -77,17 +72,17 @@ func (s *testSet) mustOpen(t *testing.T, name string) {
 }
 
 // connect adds a peer that announces interest i.
-func (s *testSet) connect(i holdings.Interest) *link.Peer {
-	p := link.NewPeer(&mesh.Link{Peer: mesh.Member{Name: "peer", Inc: 1}})
+func (s *testSet) connect(i holdings.Interest) *peers.Peer {
+	p := peers.NewPeer(&mesh.Link{Peer: mesh.Member{Name: "peer", Inc: 1}})
 	s.Exclusive(func() { s.addPeer(p) })
 	s.HandleInterest(p, &i)
 	return p
 }
 
-func (s *testSet) disconnect(p *link.Peer) { s.Exclusive(func() { s.removePeer(p) }) }
+func (s *testSet) disconnect(p *peers.Peer) { s.Exclusive(func() { s.removePeer(p) }) }
 
 // replicates reports whether the named keyspace is attached to the link of p.
-func (s *testSet) replicates(p *link.Peer, name string) (ok bool) {
+func (s *testSet) replicates(p *peers.Peer, name string) (ok bool) {
 	s.Exclusive(func() { _, ok = s.peers[p.ID].attached[name] })
 	return ok
 }
@@ -128,8 +123,8 @@ func TestProvisionalFileNotWritable(t *testing.T) {
 			t.Errorf("the keyspace was not dropped; err: %v", err)
 		}
 		s.disconnect(p)
-		if !errors.Is(s.failure, nodeerr.ErrDataDir) {
-			t.Errorf("the node stopped with %v, want %v", s.failure, nodeerr.ErrDataDir)
+		if !errors.Is(s.failure, report.ErrDataDir) {
+			t.Errorf("the node stopped with %v, want %v", s.failure, report.ErrDataDir)
 		}
 	})
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/catalog"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // Settings returns the settings of an eventual keyspace. They are in effect at this node
@@ -94,7 +94,7 @@ func (s *Set) refreshAllSettings() {
 // applySettings reads the settings of r from the catalog and applies them. The caller
 // holds s.mu, so that an older read cannot be applied after a newer one.
 func (s *Set) applySettings(now time.Time, r *Replica) {
-	if catalog.IsInternal(r.ID.Name) {
+	if system.IsInternal(r.ID.Name) {
 		return
 	}
 	settings, err := s.cfg.Catalog.Settings(context.Background(), r.ID) // fails only if the context is done

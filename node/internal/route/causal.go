@@ -9,7 +9,6 @@ import (
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/replicas"
-	"github.com/meshkv/meshkv/node/internal/watermark"
 )
 
 // A replica of a causally ordered keyspace never exposes a write before the writes that
@@ -27,10 +26,10 @@ func (t *target) awaitWatermark(ctx context.Context, c *client.Call, replica *re
 		return nil
 	}
 	marks, joining := t.router.cfg.Watermarks, !replica.Serves()
-	var mark watermark.Mark
+	var mark replicas.Watermark
 	if joining {
 		mark = marks.Get(t.name)
-		if mark.Deadline = replica.WatermarkDeadline(time.Now(), watermark.Timeout); !time.Now().Before(mark.Deadline) {
+		if mark.Deadline = replica.WatermarkDeadline(time.Now(), replicas.WatermarkTimeout); !time.Now().Before(mark.Deadline) {
 			return nil
 		}
 	} else {
@@ -68,7 +67,7 @@ func (t *target) forwardCausalRead(ctx context.Context, c *client.Call) (client.
 	// behind, a second peer gets a short time to catch up.
 	for range 2 {
 		peers := cfg.Forwarder.Candidates(t.name)
-		attempt, cancel := context.WithTimeout(ctx, min(time.Until(mark.Deadline), watermark.Timeout/2))
+		attempt, cancel := context.WithTimeout(ctx, min(time.Until(mark.Deadline), replicas.WatermarkTimeout/2))
 		reply, err := t.readAfter(attempt, c, mark.Token, false)
 		timedOut := attempt.Err() != nil
 		cancel()

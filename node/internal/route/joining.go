@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/node/internal/deadline"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 )
@@ -121,7 +121,7 @@ func (t *target) awaitOverwritten(ctx context.Context, c *client.Call, replica *
 	if !readRemotely && !needsCurrentValues(c) {
 		return nil
 	}
-	ctx, cancel := deadline.WithMargin(ctx)
+	ctx, cancel := wait.WithMargin(ctx)
 	defer cancel()
 	state, err := t.router.cfg.Replicas.AwaitSync(ctx, replica, timeout)
 	switch {

@@ -8,7 +8,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace/feed"
-	"github.com/meshkv/meshkv/node/internal/catalog"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // strongPollInterval is how often a pendingWatch checks for a strong keyspace of its
@@ -97,7 +97,7 @@ func (w *pendingWatch) awaitKeyspace(ctx context.Context) error {
 			return nil
 		}
 		if l, _ := set.Life(name); l.Removed && l.Generation > w.generation {
-			return catalog.ErrRemoved(name)
+			return system.ErrRemoved(name)
 		}
 		select {
 		case <-changed:

@@ -9,9 +9,9 @@ import (
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/keyspace/feed"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/catalog"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/strongwrite"
+	"github.com/meshkv/meshkv/node/internal/system"
 	"github.com/meshkv/meshkv/node/strong"
 )
 
@@ -58,8 +58,8 @@ func (t *target) place(ctx context.Context, c *client.Call) (placement, error) {
 		}
 	}
 	switch {
-	case writes && catalog.IsReadOnly(t.name):
-		return placement{}, catalog.CheckUserName(t.name)
+	case writes && system.IsReadOnly(t.name):
+		return placement{}, system.CheckUserName(t.name)
 	case t.awaitIsStrong(ctx):
 		return t.placeStrong(ctx, c)
 	}
@@ -78,7 +78,7 @@ func (t *target) placeAtOnce(replica *replicas.Replica, writes, addsData bool) (
 		return nil, nil
 	}
 	switch {
-	case addsData && t.router.cfg.Capacity.Check() != nil, writes && catalog.IsReadOnly(t.name):
+	case addsData && t.router.cfg.Capacity.Check() != nil, writes && system.IsReadOnly(t.name):
 		// The call must be rejected. Leave that to the slow path, which returns the
 		// error.
 	case replica != nil && !t.strong && (t.shadowed || !replica.Shadowed()):
@@ -170,7 +170,7 @@ func (t *target) placeEventual(ctx context.Context, c *client.Call) (p placement
 		}
 		p.replica = set.Get(t.name) // it may have just arrived
 	case c.Watch != nil && c.Watch.From != "" && c.Watch.From != feed.EmptyCursor && set.Removed(t.name):
-		return p, catalog.ErrRemoved(t.name)
+		return p, system.ErrRemoved(t.name)
 	case !set.Discover(t.name) && !set.CatalogSynced():
 		return p, replicas.ErrCatalogNotSynced(t.name)
 	case watches && !set.Discover(t.name):

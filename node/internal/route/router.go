@@ -28,12 +28,10 @@ import (
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/capacity"
 	"github.com/meshkv/meshkv/node/internal/forward"
-	"github.com/meshkv/meshkv/node/internal/mirror"
 	"github.com/meshkv/meshkv/node/internal/missing"
-	"github.com/meshkv/meshkv/node/internal/ordered"
+	"github.com/meshkv/meshkv/node/internal/readreplica"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
-	"github.com/meshkv/meshkv/node/internal/watermark"
 )
 
 // Config holds the dependencies of a Router. All fields are required.
@@ -45,13 +43,13 @@ type Config struct {
 	// Watermarks records, for each keyspace with causal order, the newest state that
 	// this node has served from other replicas. The set must be configured to update
 	// Replica.BehindWatermark when a record changes.
-	Watermarks *watermark.Set
+	Watermarks *replicas.Watermarks
 	// Strong has the catalog of strong keyspaces and the local Raft replicas.
 	Strong *strongspace.Manager
 	// Mirrors has the local read-only replicas of strong keyspaces.
-	Mirrors *mirror.Manager
+	Mirrors *readreplica.Mirrors
 	// Ordered has the local ordered replicas of strong keyspaces.
-	Ordered   *ordered.Manager
+	Ordered   *readreplica.OrderedReplicas
 	Forwarder *forward.Forwarder
 	// Capacity rejects writes that add data while the disk or the memory is full.
 	Capacity *capacity.Monitor
@@ -71,7 +69,7 @@ type Config struct {
 // own clients; see [Router.ForPeers] for other nodes.
 type Router struct {
 	cfg       Config
-	revisions *watermark.Revisions
+	revisions *replicas.Revisions
 
 	mu            sync.Mutex                     // protects strongHandles
 	strongHandles map[string]client.StrongHandle // by keyspace; nil after Close
@@ -79,7 +77,7 @@ type Router struct {
 
 // New returns a Router. The caller must Close it.
 func New(cfg Config) *Router {
-	return &Router{cfg: cfg, revisions: watermark.NewRevisions(), strongHandles: make(map[string]client.StrongHandle)}
+	return &Router{cfg: cfg, revisions: replicas.NewRevisions(), strongHandles: make(map[string]client.StrongHandle)}
 }
 
 // Call implements client.Caller. It creates a missing keyspace only for a Put or an

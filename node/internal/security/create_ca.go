@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/node/internal/hostport"
-	"github.com/meshkv/meshkv/node/internal/nodeerr"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -67,7 +67,7 @@ func (o Options) checkNoCluster(ctx context.Context) error {
 	search, cancel := context.WithTimeout(ctx, discoveryPeriod)
 	defer cancel()
 	found := make(chan string, 1)
-	report := func(evidence string) {
+	addEvidence := func(evidence string) {
 		select {
 		case found <- evidence:
 		default:
@@ -75,13 +75,13 @@ func (o Options) checkNoCluster(ctx context.Context) error {
 		cancel()
 	}
 	var work sync.WaitGroup
-	if hostport.Port(o.Bind) != "0" {
-		work.Go(func() { o.listenForMembers(search, report) })
+	if peers.Port(o.Bind) != "0" {
+		work.Go(func() { o.listenForMembers(search, addEvidence) })
 	}
 	for _, addr := range o.Join {
 		work.Go(func() {
 			if o.answersWithTLS(search, addr) {
-				report("its node at " + addr + " answers")
+				addEvidence("its node at " + addr + " answers")
 			}
 		})
 	}
@@ -89,7 +89,7 @@ func (o Options) checkNoCluster(ctx context.Context) error {
 	select {
 	case evidence := <-found:
 		return fmt.Errorf("%w: --init would create a second CA: a secured cluster exists, and %s; replace --init with --join TOKEN@HOST ('meshkv join-token --server' prints a token on a server), "+
-			"or, to create a separate cluster, use another --bind address and no --join", nodeerr.ErrConfig, evidence)
+			"or, to create a separate cluster, use another --bind address and no --join", report.ErrConfig, evidence)
 	default:
 		return context.Cause(ctx)
 	}
@@ -97,7 +97,7 @@ func (o Options) checkNoCluster(ctx context.Context) error {
 
 // listenForMembers accepts connections on the mesh port until ctx is done, and
 // reports those from members of a secured cluster.
-func (o Options) listenForMembers(ctx context.Context, report func(evidence string)) {
+func (o Options) listenForMembers(ctx context.Context, addEvidence func(evidence string)) {
 	listen := func(addr string) (net.Listener, error) { return new(net.ListenConfig).Listen(ctx, "tcp", addr) }
 	if o.Network != nil {
 		listen = o.Network.ListenTCP
@@ -125,7 +125,7 @@ func (o Options) listenForMembers(ctx context.Context, report func(evidence stri
 			defer conn.Close()
 			if offersMeshProtocol(ctx, conn) {
 				from, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
-				report("its node at " + from + " expects a member at this address")
+				addEvidence("its node at " + from + " expects a member at this address")
 			}
 		})
 	}

@@ -12,10 +12,8 @@ import (
 	"github.com/meshkv/meshkv/internal/base/audit"
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/internal/directory"
-	"github.com/meshkv/meshkv/node/internal/drops"
-	"github.com/meshkv/meshkv/node/internal/link"
-	"github.com/meshkv/meshkv/node/internal/nodeerr"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -38,8 +36,8 @@ type Manager struct {
 // because they need the node's certificate.
 type Cluster struct {
 	Mesh   *mesh.Mesh
-	Links  *link.Table
-	Drops  *drops.Counter
+	Links  *peers.Table
+	Drops  *report.Drops
 	Logger *slog.Logger
 	// Owners knows the name of every node that has written data, including nodes that
 	// left the member list long ago.
@@ -70,7 +68,7 @@ func (p *Plan) Open(ctx context.Context, o Options) (*Manager, error) {
 	}
 	if o.DataDir != "" {
 		if m.audit, err = audit.Open(filepath.Join(o.DataDir, "audit.log"), log); err != nil {
-			return nil, fmt.Errorf("%w: %w", nodeerr.ErrDataDir, err)
+			return nil, fmt.Errorf("%w: %w", report.ErrDataDir, err)
 		}
 	}
 	return m, nil
@@ -125,7 +123,7 @@ func (m *Manager) ServerAddrs() (addrs []string) {
 // isRunning reports whether a node with that name is alive.
 func (m *Manager) isRunning(name string) bool {
 	return name == m.opts.Name || slices.ContainsFunc(m.cluster.Mesh.Members(), func(member mesh.Member) bool {
-		return member.Name == name && directory.Alive(member)
+		return member.Name == name && peers.Alive(member)
 	})
 }
 
@@ -137,4 +135,4 @@ func (m *Manager) isServerName(name string) bool {
 	})
 }
 
-func isServer(member mesh.Member) bool { return slices.Contains(member.Roles, directory.ServerRole) }
+func isServer(member mesh.Member) bool { return slices.Contains(member.Roles, peers.ServerRole) }

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/node/internal/hostport"
-	"github.com/meshkv/meshkv/node/internal/nodeerr"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -76,12 +76,12 @@ func NewPlan(ctx context.Context, o Options) (*Plan, error) {
 			p.authority, err = trust.ParseAuthority(text)
 		}
 		if err != nil {
-			return p, fmt.Errorf("%w: authority %s: cannot load this CA file: %w", nodeerr.ErrConfig, o.AuthorityFile, err)
+			return p, fmt.Errorf("%w: authority %s: cannot load this CA file: %w", report.ErrConfig, o.AuthorityFile, err)
 		}
 	}
 	var err error
 	if p.stored, err = vault.OpenReadOnly(p.dir, o.Now); err != nil && !errors.Is(err, vault.ErrNone) {
-		return p, fmt.Errorf("%w: cannot load the identity of the node: %w; choose another --data-dir, or move its directory 'security' aside and join again", nodeerr.ErrDataDir, err)
+		return p, fmt.Errorf("%w: cannot load the identity of the node: %w; choose another --data-dir, or move its directory 'security' aside and join again", report.ErrDataDir, err)
 	}
 	p.Method, err = p.decide(o)
 	if errors.Is(err, ErrOtherCluster) && p.authority == nil && p.tokenIsOfSuccessor(ctx, o) {
@@ -126,7 +126,7 @@ func (p *Plan) kind(m Method) trust.Kind {
 // CheckToken returns an error if the plan relies on a join token that has expired.
 func (p *Plan) CheckToken(now time.Time) error {
 	if expiry := p.token.Made.Add(p.token.Life); p.Method == MethodEnroll && p.token.Life > 0 && now.After(expiry) {
-		return fmt.Errorf("%w: join: the token expired on %s; %s", nodeerr.ErrConfig, expiry.UTC().Format(time.RFC3339), tokenAdvice)
+		return fmt.Errorf("%w: join: the token expired on %s; %s", report.ErrConfig, expiry.UTC().Format(time.RFC3339), tokenAdvice)
 	}
 	return nil
 }
@@ -139,23 +139,23 @@ func (p *Plan) parseJoin(addrs []string) error {
 		text, host, ok := strings.Cut(addr, "@")
 		if !ok {
 			if strings.HasPrefix(addr, "mkvj_") || strings.HasPrefix(addr, "mkvs_") {
-				return fmt.Errorf("%w: join: the token needs the address of a node: TOKEN@HOST", nodeerr.ErrConfig)
+				return fmt.Errorf("%w: join: the token needs the address of a node: TOKEN@HOST", report.ErrConfig)
 			}
 			seeds = append(seeds, addr)
 			continue
 		}
 		token, err := trust.ParseJoinToken(text)
 		if err != nil {
-			return fmt.Errorf("%w: join TOKEN@HOST: %w", nodeerr.ErrConfig, err)
+			return fmt.Errorf("%w: join TOKEN@HOST: %w", report.ErrConfig, err)
 		}
 		if host == "" {
-			return fmt.Errorf("%w: join TOKEN@HOST: the address of a node is missing after the @", nodeerr.ErrConfig)
+			return fmt.Errorf("%w: join TOKEN@HOST: the address of a node is missing after the @", report.ErrConfig)
 		}
 		if p.hasToken() && p.token.Text() != token.Text() {
-			return fmt.Errorf("%w: join: two different tokens were given; use only one", nodeerr.ErrConfig)
+			return fmt.Errorf("%w: join: two different tokens were given; use only one", report.ErrConfig)
 		}
 		p.token = token
-		p.tokenHosts = append(p.tokenHosts, hostport.WithPort(host, hostport.MeshPort))
+		p.tokenHosts = append(p.tokenHosts, peers.WithPort(host, peers.MeshPort))
 	}
 	p.Seeds = append(seeds, p.tokenHosts...)
 	return nil
@@ -166,7 +166,7 @@ func (p *Plan) parseJoin(addrs []string) error {
 func (p *Plan) decide(o Options) (Method, error) {
 	m, err := p.choose(o)
 	if m != MethodNone && o.Server && p.kind(m) != trust.Server {
-		return MethodNone, fmt.Errorf("%w: --server: this node joins or has joined as a plain member; use a server token, which 'meshkv join-token --server' prints on a server", nodeerr.ErrConfig)
+		return MethodNone, fmt.Errorf("%w: --server: this node joins or has joined as a plain member; use a server token, which 'meshkv join-token --server' prints on a server", report.ErrConfig)
 	}
 	return m, err
 }
@@ -175,11 +175,11 @@ func (p *Plan) decide(o Options) (Method, error) {
 func (p *Plan) choose(o Options) (Method, error) {
 	switch {
 	case o.Init && p.hasToken():
-		return MethodNone, fmt.Errorf("%w: --init creates a cluster, and --join TOKEN@HOST joins one; use only one of them", nodeerr.ErrConfig)
+		return MethodNone, fmt.Errorf("%w: --init creates a cluster, and --join TOKEN@HOST joins one; use only one of them", report.ErrConfig)
 	case o.Init && p.authority != nil:
-		return MethodNone, fmt.Errorf("%w: --init creates a CA, and --authority provides an existing one; use only one of them", nodeerr.ErrConfig)
+		return MethodNone, fmt.Errorf("%w: --init creates a CA, and --authority provides an existing one; use only one of them", report.ErrConfig)
 	case p.hasToken() && p.authority != nil && p.token.Authority != p.authority.Hash:
-		return MethodNone, fmt.Errorf("%w: the CA file and the join token belong to different clusters: --authority is %w", nodeerr.ErrConfig, ErrWrongCluster)
+		return MethodNone, fmt.Errorf("%w: the CA file and the join token belong to different clusters: --authority is %w", report.ErrConfig, ErrWrongCluster)
 	case p.stored != nil:
 		return p.chooseOnRestart(o)
 	case p.authority != nil:
@@ -202,7 +202,7 @@ func (p *Plan) chooseOnRestart(o Options) (Method, error) {
 	var unusable error // why the stored certificate cannot be used
 	switch expired := !now.Before(p.stored.Identity().Expires); {
 	case name != id.Name:
-		unusable = fmt.Errorf("%w: the certificate in this directory is for the node %s, not for %s", nodeerr.ErrConfig, id.Name, name)
+		unusable = fmt.Errorf("%w: the certificate in this directory is for the node %s, not for %s", report.ErrConfig, id.Name, name)
 	case p.stored.Revoked():
 		unusable = fmt.Errorf("%w: %s was revoked", ErrNotAdmitted, id.Name)
 	case expired && p.stored.Authority() != nil:
@@ -263,15 +263,15 @@ func (p *Plan) newerAuthority() *trust.Authority {
 // certificate.
 func (p *Plan) validate(o Options) error {
 	if err := trust.CheckNames(o.CertNames); err != nil {
-		return fmt.Errorf("%w: cert-names: %w", nodeerr.ErrConfig, err)
+		return fmt.Errorf("%w: cert-names: %w", report.ErrConfig, err)
 	}
 	if len(o.CertNames) > 0 && !p.IsServer() {
-		return fmt.Errorf("%w: cert-names is for servers of a secured cluster; other nodes get their names from 'meshkv join-token --dns NAME'", nodeerr.ErrConfig)
+		return fmt.Errorf("%w: cert-names is for servers of a secured cluster; other nodes get their names from 'meshkv join-token --dns NAME'", report.ErrConfig)
 	}
 	switch p.Method {
 	case MethodInit:
 		if err := trust.CheckClock(o.Now()); err != nil {
-			return fmt.Errorf("%w: create the cluster's CA: %w", nodeerr.ErrConfig, err)
+			return fmt.Errorf("%w: create the cluster's CA: %w", report.ErrConfig, err)
 		}
 	case MethodSign:
 		return p.prepareAuthority(o.Now())
@@ -284,7 +284,7 @@ func (p *Plan) validate(o Options) error {
 // could create such a certificate on a machine whose clock read 1970.
 func (p *Plan) prepareAuthority(now time.Time) (err error) {
 	if err := p.authority.CheckClock(now); err != nil {
-		return fmt.Errorf("%w: sign this server's certificate: %w", nodeerr.ErrConfig, err)
+		return fmt.Errorf("%w: sign this server's certificate: %w", report.ErrConfig, err)
 	}
 	if now.Before(p.authority.Certificate().NotAfter) {
 		return nil
@@ -326,7 +326,7 @@ func (p *Plan) execute(ctx context.Context, o Options) (v *vault.Vault, err erro
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", nodeerr.ErrDataDir, err)
+		return nil, fmt.Errorf("%w: %w", report.ErrDataDir, err)
 	}
 	return v, nil
 }

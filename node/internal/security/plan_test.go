@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/node/internal/nodeerr"
+	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/join"
 	"github.com/meshkv/meshkv/trust/vault"
@@ -63,12 +63,12 @@ func TestPlanMethod(t *testing.T) {
 		{name: "nothing", want: MethodNone},
 		{name: "init", opts: Options{Init: true}, want: MethodInit},
 		{name: "token", token: token(a, trust.Member), want: MethodEnroll},
-		{name: "member token as a server", token: token(a, trust.Member), opts: Options{Server: true}, err: nodeerr.ErrConfig},
+		{name: "member token as a server", token: token(a, trust.Member), opts: Options{Server: true}, err: report.ErrConfig},
 		{name: "server token as a server", token: token(a, trust.Server), opts: Options{Server: true}, want: MethodEnroll},
 		{name: "authority", ca: a, want: MethodSign},
 		{name: "authority and its token", ca: a, token: token(a, trust.Member), want: MethodSign},
 		{name: "authority and another token", ca: a, token: token(other, trust.Member), err: ErrWrongCluster},
-		{name: "init and token", opts: Options{Init: true}, token: token(a, trust.Member), err: nodeerr.ErrConfig},
+		{name: "init and token", opts: Options{Init: true}, token: token(a, trust.Member), err: report.ErrConfig},
 
 		{name: "member", stored: member, want: MethodStored},
 		{name: "member and init", stored: member, opts: Options{Init: true}, want: MethodStored},
@@ -77,13 +77,13 @@ func TestPlanMethod(t *testing.T) {
 		{name: "member and authority", stored: member, ca: a, want: MethodSign},
 		{name: "member and another token", stored: member, token: token(other, trust.Member), err: ErrOtherCluster},
 		{name: "member and another authority", stored: member, ca: other, err: ErrOtherCluster},
-		{name: "member as a server", stored: member, opts: Options{Server: true}, err: nodeerr.ErrConfig},
-		{name: "member under another name", stored: member, opts: Options{Name: "m"}, err: nodeerr.ErrConfig},
+		{name: "member as a server", stored: member, opts: Options{Server: true}, err: report.ErrConfig},
+		{name: "member under another name", stored: member, opts: Options{Name: "m"}, err: report.ErrConfig},
 		{name: "member under another name, and token", stored: member, opts: Options{Name: "m"}, token: token(a, trust.Member), want: MethodEnroll},
 
 		{name: "expired", stored: expired, err: ErrNotAdmitted},
 		{name: "expired, and token", stored: expired, token: token(a, trust.Member), want: MethodEnroll},
-		{name: "expired, and token, as a server", stored: expired, token: token(a, trust.Member), opts: Options{Server: true}, err: nodeerr.ErrConfig},
+		{name: "expired, and token, as a server", stored: expired, token: token(a, trust.Member), opts: Options{Server: true}, err: report.ErrConfig},
 		{name: "revoked", stored: revoked, err: ErrNotAdmitted},
 		{name: "revoked, and authority", stored: revoked, ca: a, err: ErrNotAdmitted},
 		{name: "revoked, and token", stored: revoked, token: token(a, trust.Member), want: MethodEnroll},

@@ -11,7 +11,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/audit"
 	"github.com/meshkv/meshkv/internal/base/pulse"
-	"github.com/meshkv/meshkv/node/internal/link"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -32,7 +32,7 @@ const (
 )
 
 // A RecordExchange replicates trust records over one encrypted link. It implements
-// [link.Exchange]. The link's sending goroutine calls Pending and Send, and its receiving
+// [peers.Exchange]. The link's sending goroutine calls Pending and Send, and its receiving
 // goroutine calls Receive.
 type RecordExchange struct {
 	m    *Manager
@@ -57,7 +57,7 @@ type outgoing struct {
 
 // NewExchange starts replicating trust records over l. The exchange calls wake whenever it
 // has something to send. NewExchange returns nil if the link is not encrypted.
-func (m *Manager) NewExchange(l *mesh.Link, wake func()) link.Exchange {
+func (m *Manager) NewExchange(l *mesh.Link, wake func()) peers.Exchange {
 	peer, ok := l.Proven()
 	if !ok {
 		return nil
@@ -188,7 +188,7 @@ func (x *RecordExchange) send(write func(frame []byte) error) error {
 	}
 	for len(records) > 0 {
 		frame := []byte{0, frameRecords}
-		for len(records) > 0 && len(frame) < link.MaxFrame {
+		for len(records) > 0 && len(frame) < peers.MaxFrame {
 			frame, records = trust.AppendRecords(frame, records[:1]), records[1:]
 		}
 		if err := write(frame); err != nil {
@@ -204,14 +204,14 @@ func (x *RecordExchange) Receive(kind byte, payload []byte) error {
 	switch kind {
 	case frameDigest:
 		if len(payload) != digestSize {
-			return fmt.Errorf("%w: the peer sent a security record digest of %d bytes, which is not a valid length", link.ErrMalformed, len(payload))
+			return fmt.Errorf("%w: the peer sent a security record digest of %d bytes, which is not a valid length", peers.ErrMalformed, len(payload))
 		}
 		if trust.Digest(payload) != x.m.vault.Digest() {
 			x.enqueue(func(o *outgoing) { o.digestList = true })
 		}
 	case frameDigestList:
 		if len(payload)%digestSize != 0 {
-			return fmt.Errorf("%w: the peer sent a list of security record digests of %d bytes, which is not a valid length", link.ErrMalformed, len(payload))
+			return fmt.Errorf("%w: the peer sent a list of security record digests of %d bytes, which is not a valid length", peers.ErrMalformed, len(payload))
 		}
 		var has []trust.Digest
 		for d := range slices.Chunk(payload, digestSize) {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/node/internal/link"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -64,7 +64,7 @@ func TestRevokedNodeGetsNoSecret(t *testing.T) {
 func TestRecordsAreSentFrameByFrame(t *testing.T) {
 	m := newTestManager()
 	records := 0
-	for size := 0; size < 3*link.MaxFrame; records++ {
+	for size := 0; size < 3*peers.MaxFrame; records++ {
 		r := must(m.vault.Change(func(s *trust.Store, a *trust.Authority) (*trust.Record, error) {
 			grant := trust.Grant{Right: trust.Read, Keyspace: "net", Prefix: strings.Repeat("x", 1000)}
 			return s.Change(a, trust.Statement{About: trust.AboutClient, Name: fmt.Sprint("c", records), Grants: trust.Grants{grant}}, m.vault.Now())
@@ -75,7 +75,7 @@ func TestRecordsAreSentFrameByFrame(t *testing.T) {
 	x.queued = outgoing{missing: true}
 	broken, frames := errors.New("link broken"), 0
 	if err := x.send(func(frame []byte) error {
-		if frames++; len(frame) > link.MaxFrame+trust.MaxRecordBytes+8 {
+		if frames++; len(frame) > peers.MaxFrame+trust.MaxRecordBytes+8 {
 			t.Errorf("frame of %d bytes is too large", len(frame))
 		}
 		return broken

@@ -11,7 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/node/internal/clockcheck"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/join"
 )
@@ -32,7 +32,7 @@ func (m *Manager) renewLoop(ctx context.Context) {
 	terms := m.vault.Identity().Terms()
 	// Also renew a certificate that was issued while the clock was ahead, so that it no
 	// longer has an issue date in the future. This happens only once.
-	outdated := terms.Addr != addr.Addr() || clockcheck.Postdated(m.vault.Issued().UnixMilli(), m.vault.Now()) || !slices.Equal(m.certNames(), terms.Names)
+	outdated := terms.Addr != addr.Addr() || peers.Postdated(m.vault.Issued().UnixMilli(), m.vault.Now()) || !slices.Equal(m.certNames(), terms.Names)
 	delay := renewRetryDelay
 	for {
 		addrChanged := m.cluster.Mesh.AddrChanged()

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/node/internal/directory"
-	"github.com/meshkv/meshkv/node/internal/warning"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -49,7 +49,7 @@ func (m *Manager) startRotation(compromised bool) error {
 func (m *Manager) finishRotation(ctx context.Context) error {
 	if ca := m.vault.Authority(); ca != nil && !ca.Apart() {
 		if behind := m.membersWithoutCA(ctx, ca.Hash); len(behind) > 0 {
-			return fmt.Errorf("%w: cannot finish the CA rotation because of these nodes: %s: no certificate from the new CA yet; wait a minute, or restart those nodes with a new --join TOKEN@HOST", client.ErrConflict, warning.List(behind))
+			return fmt.Errorf("%w: cannot finish the CA rotation because of these nodes: %s: no certificate from the new CA yet; wait a minute, or restart those nodes with a new --join TOKEN@HOST", client.ErrConflict, report.List(behind))
 		}
 	}
 	retired, err := m.vault.Finish()
@@ -72,7 +72,7 @@ func (m *Manager) membersWithoutCA(ctx context.Context, ca trust.KeyHash) (names
 	var probes sync.WaitGroup
 	permits := make(chan struct{}, maxCertificateProbes)
 	for _, member := range m.cluster.Mesh.Members() {
-		if member.Name == m.opts.Name || !directory.Alive(member) {
+		if member.Name == m.opts.Name || !peers.Alive(member) {
 			continue
 		}
 		permits <- struct{}{}

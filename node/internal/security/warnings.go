@@ -8,8 +8,8 @@ import (
 
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/node/api"
-	"github.com/meshkv/meshkv/node/internal/directory"
-	"github.com/meshkv/meshkv/node/internal/warning"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -27,7 +27,7 @@ const (
 // Warnings reports expiring certificates, an unfinished CA replacement, an unfinished
 // migration from an unsecured cluster, and a shortage of servers. clients is the node's
 // API server, or nil if the node has none yet.
-func (m *Manager) Warnings(clients *api.Server) []warning.Warning {
+func (m *Manager) Warnings(clients *api.Server) []report.Warning {
 	if m.vault == nil {
 		return nil
 	}
@@ -36,7 +36,7 @@ func (m *Manager) Warnings(clients *api.Server) []warning.Warning {
 	// Skip this warning if the certificate expires together with the CA. Renewing it
 	// would not help, and the CA has its own warning.
 	if expiry := own.Expires; expiry.Sub(m.vault.Now()) < certWarningPeriod && expiry.Before(own.Authority().NotAfter) {
-		all = append(all, warning.Newf("certificate", "the certificate of this node expires on %s, and no server has renewed it; start a server, or join again with --join TOKEN@HOST",
+		all = append(all, report.Warnf("certificate", "the certificate of this node expires on %s, and no server has renewed it; start a server, or join again with --join TOKEN@HOST",
 			expiry.UTC().Format(time.DateOnly)))
 	}
 	all = append(all, m.replacementWarnings()...)
@@ -51,14 +51,14 @@ func (m *Manager) Warnings(clients *api.Server) []warning.Warning {
 		}
 	}
 	if len(members) >= RecommendedServers && servers < RecommendedServers {
-		all = append(all, warning.Newf("servers", "the cluster has %d of the %d servers needed to survive the loss of one; add servers with the command that 'meshkv join-token --server' prints", servers, RecommendedServers))
+		all = append(all, report.Warnf("servers", "the cluster has %d of the %d servers needed to survive the loss of one; add servers with the command that 'meshkv join-token --server' prints", servers, RecommendedServers))
 	}
 	return all
 }
 
 // caExpiryWarnings warns during the last caWarningPeriod of the CA certificate, or during
 // the second half of a shorter lifetime. chain is the result of trust.Identity.Chain.
-func caExpiryWarnings(chain []*x509.Certificate, now time.Time) []warning.Warning {
+func caExpiryWarnings(chain []*x509.Certificate, now time.Time) []report.Warning {
 	ca := chain[0]
 	if ca.NotAfter.Sub(now) >= min(caWarningPeriod, ca.NotAfter.Sub(ca.NotBefore)/2) {
 		return nil
@@ -67,12 +67,12 @@ func caExpiryWarnings(chain []*x509.Certificate, now time.Time) []warning.Warnin
 	if trust.External(chain) {
 		fix = "have your own CA sign the cluster's CA certificate again; see 'meshkv ca extend --help' for the steps"
 	}
-	return []warning.Warning{warning.Newf("authority expiry", "the cluster's CA certificate expires on %s, and the certificates of all nodes with it: %s", ca.NotAfter.UTC().Format(time.DateOnly), fix)}
+	return []report.Warning{report.Warnf("authority expiry", "the cluster's CA certificate expires on %s, and the certificates of all nodes with it: %s", ca.NotAfter.UTC().Format(time.DateOnly), fix)}
 }
 
 // replacementWarnings reports the nodes that must enroll again while a compromised CA is
 // being replaced. It covers this node and its linked peers.
-func (m *Manager) replacementWarnings() []warning.Warning {
+func (m *Manager) replacementWarnings() []report.Warning {
 	own := trust.HashOf(m.vault.Identity().Authority())
 	var ownReplaced, inProgress bool
 	m.vault.Trust(func(records *trust.Store) {
@@ -80,7 +80,7 @@ func (m *Manager) replacementWarnings() []warning.Warning {
 		inProgress = slices.ContainsFunc(records.Authorities(), func(a *x509.Certificate) bool { return records.Replaced(trust.HashOf(a)) })
 	})
 	if ownReplaced {
-		return []warning.Warning{warning.New("authority", "the cluster's CA was replaced; restart this node with --join TOKEN@HOST, or it will be locked out. To get the token, run 'meshkv join-token' on a server that has the new CA")}
+		return []report.Warning{report.Warn("authority", "the cluster's CA was replaced; restart this node with --join TOKEN@HOST, or it will be locked out. To get the token, run 'meshkv join-token' on a server that has the new CA")}
 	}
 	if !inProgress {
 		return nil
@@ -92,17 +92,17 @@ func (m *Manager) replacementWarnings() []warning.Warning {
 		}
 	}
 	if len(behind) == 0 {
-		return []warning.Warning{warning.New("authority", "the previous CA is still trusted; retire it with 'meshkv ca rotate --finish'")}
+		return []report.Warning{report.Warn("authority", "the previous CA is still trusted; retire it with 'meshkv ca rotate --finish'")}
 	}
 	slices.Sort(behind)
-	return []warning.Warning{warning.Newf("authority", "members that 'meshkv ca rotate --finish' would lock out: %s; restart each with --join TOKEN@HOST", warning.List(slices.Compact(behind)))}
+	return []report.Warning{report.Warnf("authority", "members that 'meshkv ca rotate --finish' would lock out: %s; restart each with --join TOKEN@HOST", report.List(slices.Compact(behind)))}
 }
 
 // readmissionWarnings reports the servers whose version would let a revoked node enroll again.
-func (m *Manager) readmissionWarnings(members []mesh.Member) []warning.Warning {
+func (m *Manager) readmissionWarnings(members []mesh.Member) []report.Warning {
 	var old []string
 	for _, member := range members {
-		if isServer(member) && directory.Alive(member) && member.Level < readmissionLevel {
+		if isServer(member) && peers.Alive(member) && member.Level < readmissionLevel {
 			old = append(old, member.Name)
 		}
 	}
@@ -113,12 +113,12 @@ func (m *Manager) readmissionWarnings(members []mesh.Member) []warning.Warning {
 	if !exposed {
 		return nil
 	}
-	return []warning.Warning{warning.Newf("servers that readmit", "a revoked node can enroll again with its old join token at servers of an older version (%s): upgrade them, or void all join tokens with 'meshkv join-token --rotate'", warning.List(old))}
+	return []report.Warning{report.Warnf("servers that readmit", "a revoked node can enroll again with its old join token at servers of an older version (%s): upgrade them, or void all join tokens with 'meshkv join-token --rotate'", report.List(old))}
 }
 
 // permissiveWarnings lists the members and clients that would be rejected if this secured
 // node were restarted without --insecure. If there are none, it recommends that restart.
-func permissiveWarnings(members []mesh.Member, clients []api.UnauthorizedClient, now time.Time) (all []warning.Warning) {
+func permissiveWarnings(members []mesh.Member, clients []api.UnauthorizedClient, now time.Time) (all []report.Warning) {
 	var unsecured, remote, local []string
 	for _, m := range members {
 		if !m.Secured && m.Status != mesh.StatusLeft {
@@ -139,7 +139,7 @@ func permissiveWarnings(members []mesh.Member, clients []api.UnauthorizedClient,
 	}
 	add := func(key, problem string, names []string, fix string) {
 		if len(names) > 0 {
-			all = append(all, warning.Newf(key, "%s: %s: %s", problem, warning.List(names), fix))
+			all = append(all, report.Warnf(key, "%s: %s: %s", problem, report.List(names), fix))
 		}
 	}
 	add("plain members", "members without a certificate", unsecured,
@@ -149,7 +149,7 @@ func permissiveWarnings(members []mesh.Member, clients []api.UnauthorizedClient,
 	add("local clients", "applications on this machine without the permissions they use, which this node will reject without --insecure", local,
 		"'meshkv token local --read KEYSPACE --write KEYSPACE' grants them")
 	if len(all) == 0 {
-		all = append(all, warning.New("permissive", "this node accepts unencrypted connections and clients without credentials; restart it without --insecure once no node warns about members or clients"))
+		all = append(all, report.Warn("permissive", "this node accepts unencrypted connections and clients without credentials; restart it without --insecure once no node warns about members or clients"))
 	}
 	return all
 }

@@ -1,9 +1,3 @@
-// Package status assembles what a node reports about itself: its readiness, its warnings and
-// its status document.
-//
-// The [Reporter] only reads from the other components, and sends no requests on behalf of a
-// caller. [Reporter.Run] performs the checks that need a background loop, and logs each
-// warning when it appears and when it clears. A Reporter is safe for concurrent use.
 package status
 
 import (
@@ -21,14 +15,12 @@ import (
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/capacity"
-	"github.com/meshkv/meshkv/node/internal/drops"
-	"github.com/meshkv/meshkv/node/internal/healthcheck"
-	"github.com/meshkv/meshkv/node/internal/link"
-	"github.com/meshkv/meshkv/node/internal/mirror"
-	"github.com/meshkv/meshkv/node/internal/reachability"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/readreplica"
 	"github.com/meshkv/meshkv/node/internal/replicas"
+	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/security"
-	"github.com/meshkv/meshkv/node/internal/seeds"
+	"github.com/meshkv/meshkv/node/internal/strongadmin"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -46,16 +38,16 @@ type Config struct {
 	Writer *storage.Writer // nil if the node persists nothing
 
 	Mesh         *mesh.Mesh
-	Links        *link.Table
-	Seeds        *seeds.List
+	Links        *peers.Table
+	Seeds        *peers.Seeds
 	Replicas     *replicas.Set
 	Strong       *strongspace.Manager
-	Mirrors      *mirror.Manager
-	Health       *healthcheck.Monitor
-	Reachability *reachability.Monitor
+	Mirrors      *readreplica.Mirrors
+	Health       *strongadmin.HealthMonitor
+	Reachability *Reachability
 	Security     *security.Manager
 	Capacity     *capacity.Monitor
-	Drops        *drops.Counter
+	Drops        *report.Drops
 
 	// API returns the server for clients, or nil if there is none.
 	API      func() *api.Server

@@ -8,7 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/node/internal/warning"
+	"github.com/meshkv/meshkv/node/internal/report"
 )
 
 const (
@@ -65,11 +65,11 @@ type loggedWarning struct {
 
 // update records the current warnings. It returns those that are new, and those that have been
 // absent for clearDelay.
-func (l loggedWarnings) update(now time.Time, current []warning.Warning) (appeared, cleared []warning.Warning) {
+func (l loggedWarnings) update(now time.Time, current []report.Warning) (appeared, cleared []report.Warning) {
 	for _, w := range current {
 		if old := l[w.Key]; old != nil {
 			old.text, old.lastSeen = w.Text, now
-		} else if len(l) < warning.Max {
+		} else if len(l) < report.MaxWarnings {
 			l[w.Key] = &loggedWarning{w.Text, now}
 			appeared = append(appeared, w)
 		}
@@ -77,9 +77,9 @@ func (l loggedWarnings) update(now time.Time, current []warning.Warning) (appear
 	for key, old := range l {
 		if now.Sub(old.lastSeen) >= clearDelay {
 			delete(l, key)
-			cleared = append(cleared, warning.New(key, old.text))
+			cleared = append(cleared, report.Warn(key, old.text))
 		}
 	}
-	slices.SortFunc(cleared, func(a, b warning.Warning) int { return strings.Compare(a.Key, b.Key) })
+	slices.SortFunc(cleared, func(a, b report.Warning) int { return strings.Compare(a.Key, b.Key) })
 	return appeared, cleared
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/internal/catalog"
-	"github.com/meshkv/meshkv/node/internal/warning"
+	"github.com/meshkv/meshkv/node/internal/report"
+	"github.com/meshkv/meshkv/node/internal/system"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -20,29 +20,29 @@ import (
 // manager typically restarts it again and again.
 const nameConflictTTL = 10 * time.Minute
 
-// Warnings returns the texts of the node's current warnings, truncated to warning.Max, and the
+// Warnings returns the texts of the node's current warnings, truncated to report.MaxWarnings, and the
 // cause of each.
 func (r *Reporter) Warnings() (texts, causes []string) {
 	all := r.collectWarnings()
-	for _, w := range all[:min(len(all), warning.Max)] {
+	for _, w := range all[:min(len(all), report.MaxWarnings)] {
 		texts, causes = append(texts, w.Text), append(causes, w.Cause())
 	}
-	if over := len(all) - warning.Max; over > 0 {
+	if over := len(all) - report.MaxWarnings; over > 0 {
 		texts, causes = append(texts, fmt.Sprintf("and %d more", over)), append(causes, "more")
 	}
 	return texts, causes
 }
 
 // collectWarnings returns the warnings of all components. Root causes come before their symptoms.
-func (r *Reporter) collectWarnings() (all []warning.Warning) {
+func (r *Reporter) collectWarnings() (all []report.Warning) {
 	if err := r.cfg.Capacity.Disk.Check(); err != nil {
-		all = append(all, warning.New("disk", err.Error()))
+		all = append(all, report.Warn("disk", err.Error()))
 	}
 	if err := r.cfg.Capacity.Memory.Check(); err != nil {
-		all = append(all, warning.New("memory", err.Error()))
+		all = append(all, report.Warn("memory", err.Error()))
 	}
 	if other := r.cfg.Mesh.Namesake(); other != nil && time.Since(other.Seen) <= nameConflictTTL {
-		all = append(all, warning.Newf("name", "a second node at %s is also named %s, and exits for that reason: give it another name (--name). If its data directory is a copy of this node's, also give it an empty data directory", other.Addr, r.cfg.Name))
+		all = append(all, report.Warnf("name", "a second node at %s is also named %s, and exits for that reason: give it another name (--name). If its data directory is a copy of this node's, also give it an empty data directory", other.Addr, r.cfg.Name))
 	}
 	all = append(all, r.cfg.Security.Warnings(r.cfg.API())...)
 	if clock := r.wrongClockWarnings(); len(clock) > 0 {
@@ -57,7 +57,7 @@ func (r *Reporter) collectWarnings() (all []warning.Warning) {
 	all = append(all, r.cfg.Health.QuorumWarnings(time.Now())...)
 
 	offsets := make(map[gossip.PeerID]time.Duration)
-	var perKeyspace []warning.Warning
+	var perKeyspace []report.Warning
 	var annotated []string
 	for _, ks := range r.cfg.Replicas.Keyspaces() {
 		for _, l := range ks.Links() {
@@ -74,15 +74,15 @@ func (r *Reporter) collectWarnings() (all []warning.Warning) {
 		all = append(all, oldMemberWarnings(r.cfg.Mesh.Members(), annotated)...)
 	}
 	if text := clockSkewWarning(slices.Collect(maps.Values(offsets))); text != "" {
-		all = append(all, warning.New("clock", text))
+		all = append(all, report.Warn("clock", text))
 	}
 	return slices.Concat(all, r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings())
 }
 
 // wrongClockWarnings reports a wall clock that is so wrong that nodes refuse to connect.
-func (r *Reporter) wrongClockWarnings() []warning.Warning {
+func (r *Reporter) wrongClockWarnings() []report.Warning {
 	if now := r.cfg.Now(); trust.CheckClock(now) != nil {
-		return []warning.Warning{warning.Newf("clock", "the clock of this machine reads %s, which cannot be right: set it, for example with NTP", now.UTC().Format(time.RFC3339))}
+		return []report.Warning{report.Warnf("clock", "the clock of this machine reads %s, which cannot be right: set it, for example with NTP", now.UTC().Format(time.RFC3339))}
 	}
 	c, ok := r.cfg.Mesh.ClockConflict()
 	if !ok {
@@ -90,9 +90,9 @@ func (r *Reporter) wrongClockWarnings() []warning.Warning {
 	}
 	const fix = "compare the clocks of the two machines and correct the wrong one; the nodes then reconnect by themselves"
 	if c.Ahead == 0 {
-		return []warning.Warning{warning.Newf("clock", "%s refuses this node, whose clock is more than %v ahead of that peer's: %s", c.Peer, mesh.MaxClockAhead, fix)}
+		return []report.Warning{report.Warnf("clock", "%s refuses this node, whose clock is more than %v ahead of that peer's: %s", c.Peer, mesh.MaxClockAhead, fix)}
 	}
-	return []warning.Warning{warning.Newf("clock", "this node refuses %s, whose clock is at least %v ahead of this node's: %s", c.Peer, c.Ahead.Round(time.Minute), fix)}
+	return []report.Warning{report.Warnf("clock", "this node refuses %s, whose clock is at least %v ahead of this node's: %s", c.Peer, c.Ahead.Round(time.Minute), fix)}
 }
 
 // clockSkewWarning returns a warning if this node's clock differs too much from the
@@ -112,10 +112,10 @@ func clockSkewWarning(offsets []time.Duration) string {
 }
 
 // keyspaceWarnings reports the problems of one local replica of an eventual keyspace or mirror.
-func (r *Reporter) keyspaceWarnings(ks *keyspace.Keyspace) (all []warning.Warning) {
+func (r *Reporter) keyspaceWarnings(ks *keyspace.Keyspace) (all []report.Warning) {
 	warn := func(format string, args ...any) {
 		prefix := "keyspace " + ks.Name() + ": "
-		all = append(all, warning.New(prefix+format, prefix+fmt.Sprintf(format, args...)))
+		all = append(all, report.Warn(prefix+format, prefix+fmt.Sprintf(format, args...)))
 	}
 	s := ks.Stats()
 	// Skip this warning for mirrors (read-only replicas of strong keyspaces). Their
@@ -147,7 +147,7 @@ func (r *Reporter) keyspaceWarnings(ks *keyspace.Keyspace) (all []warning.Warnin
 // oldMemberWarnings reports running members that are too old to replicate the given
 // keyspaces, which contain changed expiries or increments. Such members have joined, or
 // were downgraded, after the cluster's upgrade.
-func oldMemberWarnings(members []mesh.Member, keyspaces []string) []warning.Warning {
+func oldMemberWarnings(members []mesh.Member, keyspaces []string) []report.Warning {
 	var old []string
 	for _, m := range members {
 		if m.Status == mesh.StatusAlive && m.Inc != 0 && m.Level < keyspace.AnnotationLevel {
@@ -158,17 +158,17 @@ func oldMemberWarnings(members []mesh.Member, keyspaces []string) []warning.Warn
 		return nil
 	}
 	slices.Sort(old)
-	return []warning.Warning{warning.Newf("version", "members that are older than version 0.3 may serve stale or wrong values from keyspaces that use expire or increment (%s): upgrade or remove %s",
-		warning.List(keyspaces), warning.List(old))}
+	return []report.Warning{report.Warnf("version", "members that are older than version 0.3 may serve stale or wrong values from keyspaces that use expire or increment (%s): upgrade or remove %s",
+		report.List(keyspaces), report.List(old))}
 }
 
 // descriptorWarnings warns when 80% of the file descriptors are in use. That leaves the
 // operator time to act before the node can no longer accept connections or open files.
-func descriptorWarnings(open, limit int) []warning.Warning {
+func descriptorWarnings(open, limit int) []report.Warning {
 	if limit == 0 || open < limit-limit/5 {
 		return nil
 	}
-	return []warning.Warning{warning.Newf("descriptors", "%d of %d file descriptors are in use; when they run out, clients and other nodes cannot connect: raise the limit (LimitNOFILE of the service, or ulimit -n) and restart the node, or close connections",
+	return []report.Warning{report.Warnf("descriptors", "%d of %d file descriptors are in use; when they run out, clients and other nodes cannot connect: raise the limit (LimitNOFILE of the service, or ulimit -n) and restart the node, or close connections",
 		open, limit)}
 }
 
@@ -197,7 +197,7 @@ func (g *recentGrowth) observe(counter string, value int64, now time.Time) bool 
 		return false
 	}
 	if g.samples[counter].value != value {
-		if g.samples == nil || len(g.samples) > catalog.MaxKeyspaces { // discard the samples of removed keyspaces, which would otherwise accumulate
+		if g.samples == nil || len(g.samples) > system.MaxKeyspaces { // discard the samples of removed keyspaces, which would otherwise accumulate
 			g.samples = make(map[string]counterSample)
 		}
 		g.samples[counter] = counterSample{value, now}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/node/internal/warning"
+	"github.com/meshkv/meshkv/node/internal/report"
 )
 
 func TestClockSkewWarning(t *testing.T) {
@@ -43,24 +43,24 @@ func TestOldMemberWarnings(t *testing.T) {
 func TestWarningsAreLoggedOnce(t *testing.T) {
 	logged := make(loggedWarnings)
 	now := time.Unix(1_000_000, 0)
-	step := func(after time.Duration, appeared, cleared int, all ...warning.Warning) {
+	step := func(after time.Duration, appeared, cleared int, all ...report.Warning) {
 		t.Helper()
 		now = now.Add(after)
 		if a, c := logged.update(now, all); len(a) != appeared || len(c) != cleared {
 			t.Errorf("got %v appeared and %v cleared, want %d and %d", a, c, appeared, cleared)
 		}
 	}
-	step(0, 1, 0, warning.New("clock", "1 s"))
-	step(time.Second, 0, 0, warning.New("clock", "2 s"))
+	step(0, 1, 0, report.Warn("clock", "1 s"))
+	step(time.Second, 0, 0, report.Warn("clock", "2 s"))
 	step(time.Second, 0, 0)
-	step(time.Second, 1, 0, warning.New("clock", "3 s"), warning.New("disk", "full"))
-	step(clearDelay, 0, 1, warning.New("clock", "4 s"))
+	step(time.Second, 1, 0, report.Warn("clock", "3 s"), report.Warn("disk", "full"))
+	step(clearDelay, 0, 1, report.Warn("clock", "4 s"))
 	step(clearDelay, 0, 1)
-	var many []warning.Warning
-	for i := range 2 * warning.Max {
-		many = append(many, warning.Warning{Key: strings.Repeat("x", i)})
+	var many []report.Warning
+	for i := range 2 * report.MaxWarnings {
+		many = append(many, report.Warning{Key: strings.Repeat("x", i)})
 	}
-	step(0, warning.Max, 0, many...)
+	step(0, report.MaxWarnings, 0, many...)
 }
 
 func TestDescriptorWarnings(t *testing.T) {

@@ -1,12 +1,3 @@
-// Package strongadmin implements the administrative operations on strong keyspaces: creating
-// and removing them, changing their voters, decommissioning servers, and recovering from the
-// loss of a quorum.
-//
-// Any node accepts these operations. A server executes them on its own [host.Host], and any
-// other node forwards them to a live server. The methods of client.Client document the
-// operations in detail.
-//
-// An Admin has no mutable state, and is safe for concurrent use.
 package strongadmin
 
 import (
@@ -24,23 +15,22 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/internal/catalog"
-	"github.com/meshkv/meshkv/node/internal/directory"
 	"github.com/meshkv/meshkv/node/internal/forward"
-	"github.com/meshkv/meshkv/node/internal/healthcheck"
-	"github.com/meshkv/meshkv/node/internal/mirror"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/readreplica"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // Config holds the dependencies of an Admin.
 type Config struct {
 	Name      string // name of this node
 	Strong    *strongspace.Manager
-	Mirrors   *mirror.Manager
-	Health    *healthcheck.Monitor
+	Mirrors   *readreplica.Mirrors
+	Health    *HealthMonitor
 	Published *keyspace.Keyspace // a system keyspace; its link statistics include each peer's clock offset
 	Mesh      *mesh.Mesh
-	Directory *directory.Directory
+	Directory *peers.Directory
 	Peers     *forward.Forwarder
 	Draining  func() bool      // reports whether the node is shutting down or leaving
 	Stopped   <-chan struct{}  // closed when the node starts to shut down
@@ -120,7 +110,7 @@ func (a *Admin) runOnKeyspace(ctx context.Context, name string, local func(*host
 
 // Create creates a strong keyspace, and waits until the live nodes know of it.
 func (a *Admin) Create(ctx context.Context, spec client.KeyspaceSpec) error {
-	if err := catalog.CheckUserName(spec.Name); err != nil {
+	if err := system.CheckUserName(spec.Name); err != nil {
 		return err
 	}
 	if a.cfg.Strong.IsEventual(spec.Name) {

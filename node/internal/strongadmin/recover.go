@@ -12,8 +12,8 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/node/internal/catalog"
-	"github.com/meshkv/meshkv/node/internal/directory"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // Recovering or restoring a keyspace starts a new epoch of that keyspace. The new epoch
@@ -131,7 +131,7 @@ func groupRecovery(g host.LostGroup, force bool) client.GroupRecovery {
 // they may return.
 func (a *Admin) oldServers() (old []string) {
 	for _, m := range a.cfg.Mesh.Members() {
-		if m.Status != mesh.StatusLeft && m.Level < floorLevel && slices.Contains(m.Roles, directory.ServerRole) {
+		if m.Status != mesh.StatusLeft && m.Level < floorLevel && slices.Contains(m.Roles, peers.ServerRole) {
 			old = append(old, m.Name)
 		}
 	}
@@ -177,7 +177,7 @@ func (a *Admin) peerClockOffset() time.Duration {
 // fencing tokens continue above a new lower bound. It returns that bound, the floor.
 // The keyspace's Raft group may not have applied the floor yet when StartEpoch returns.
 func (a *Admin) StartEpoch(ctx context.Context, spec client.KeyspaceSpec, o client.EpochOptions) (floor uint64, err error) {
-	if err := catalog.CheckUserName(spec.Name); err != nil {
+	if err := system.CheckUserName(spec.Name); err != nil {
 		return 0, err
 	}
 	err = a.runOnKeyspace(ctx, spec.Name, func(h *host.Host) error {

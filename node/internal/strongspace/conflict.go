@@ -18,7 +18,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/internal/directory"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // Two catalogs can meet in one cluster if a wiped server bootstraps while it is
@@ -45,7 +45,7 @@ const (
 // The map claims holds the catalog that each server advertises. A server of an older
 // version advertises none, and has a nil claim. It counts for every catalog whose Raft
 // group lists it as a member, according to the map systems.
-func chooseCatalog(claims map[string]*directory.CatalogClaim, systems map[string]host.Entry, superseded map[string]bool) string {
+func chooseCatalog(claims map[string]*peers.CatalogClaim, systems map[string]host.Entry, superseded map[string]bool) string {
 	type support struct {
 		id      string
 		servers int
@@ -90,7 +90,7 @@ func chooseCatalog(claims map[string]*directory.CatalogClaim, systems map[string
 // superseded catalog are presumed lost and do not count. Its running servers still
 // count, so that a restore into an accidental second catalog cannot displace a working
 // cluster.
-func supersededCatalogs(claims map[string]*directory.CatalogClaim) map[string]bool {
+func supersededCatalogs(claims map[string]*peers.CatalogClaim) map[string]bool {
 	var lastRestore int64
 	lastEvent := make(map[string]int64) // by catalog ID
 	for _, claim := range claims {
@@ -157,7 +157,7 @@ func (m *Manager) CatalogID() string { return m.choice.chosen() }
 // NoteClaim is called with the catalog (list of strong keyspaces) that a server
 // advertises in the member directory. It reevaluates which catalog this node uses, if
 // the claim could change that choice.
-func (m *Manager) NoteClaim(claim *directory.CatalogClaim) {
+func (m *Manager) NoteClaim(claim *peers.CatalogClaim) {
 	if claim != nil && claim.ID != "" && claim.ID != m.choice.chosen() {
 		wait.Notify(m.choice.changed)
 	}
@@ -165,13 +165,13 @@ func (m *Manager) NoteClaim(claim *directory.CatalogClaim) {
 
 // Claim returns the description of this server's catalog that the node advertises in
 // the member directory. It returns nil if the node is not a server.
-func (m *Manager) Claim() *directory.CatalogClaim {
+func (m *Manager) Claim() *peers.CatalogClaim {
 	h := m.host.Load()
 	if h == nil {
 		return nil
 	}
 	id, joined := h.Catalog()
-	claim := &directory.CatalogClaim{ID: id, Joined: joined.UnixMilli(), Cluster: m.clusterID()}
+	claim := &peers.CatalogClaim{ID: id, Joined: joined.UnixMilli(), Cluster: m.clusterID()}
 	// A rebuilt cluster accepts the nodes of its predecessor only if it has the same CA.
 	// In an unsecured cluster, a second catalog is always an accident, restored or not.
 	if m.secured {
@@ -193,11 +193,11 @@ func (m *Manager) clusterID() string {
 // partition nor a restart changes the choice of catalog. It excludes failed servers
 // with another cluster ID. Such a server was never a member here: its record was
 // brought in by a node that moved from that cluster.
-func (m *Manager) claims() map[string]*directory.CatalogClaim {
-	claims, cluster := make(map[string]*directory.CatalogClaim), m.clusterID()
+func (m *Manager) claims() map[string]*peers.CatalogClaim {
+	claims, cluster := make(map[string]*peers.CatalogClaim), m.clusterID()
 	m.cfg.Members.EachCell(func(name string, value []byte, owner crdt.OwnerState) {
-		var r directory.Record
-		if owner == crdt.OwnerClosed || json.Unmarshal(value, &r) != nil || !slices.Contains(r.Roles, directory.ServerRole) {
+		var r peers.Record
+		if owner == crdt.OwnerClosed || json.Unmarshal(value, &r) != nil || !slices.Contains(r.Roles, peers.ServerRole) {
 			return
 		}
 		foreign := r.Catalog != nil && r.Catalog.Cluster != "" && r.Catalog.Cluster != cluster
@@ -208,7 +208,7 @@ func (m *Manager) claims() map[string]*directory.CatalogClaim {
 	for _, member := range m.mesh.Members() {
 		if r, ok := m.cfg.Directory.Record(member.Name); member.Status == mesh.StatusLeft {
 			delete(claims, member.Name)
-		} else if ok && slices.Contains(r.Roles, directory.ServerRole) { // r is from the member's newest incarnation
+		} else if ok && slices.Contains(r.Roles, peers.ServerRole) { // r is from the member's newest incarnation
 			claims[member.Name] = r.Catalog
 		}
 	}
@@ -221,12 +221,12 @@ func (m *Manager) claims() map[string]*directory.CatalogClaim {
 
 // dropLostServers deletes from claims the failed servers whose catalog (list of strong
 // keyspaces) has been replaced by a restore.
-func (m *Manager) dropLostServers(claims map[string]*directory.CatalogClaim, superseded map[string]bool) {
+func (m *Manager) dropLostServers(claims map[string]*peers.CatalogClaim, superseded map[string]bool) {
 	running := map[string]bool{m.cfg.Name: true}
 	for _, member := range m.cfg.Directory.Others() {
-		running[member.Name] = directory.Alive(member)
+		running[member.Name] = peers.Alive(member)
 	}
-	maps.DeleteFunc(claims, func(server string, claim *directory.CatalogClaim) bool {
+	maps.DeleteFunc(claims, func(server string, claim *peers.CatalogClaim) bool {
 		return claim != nil && superseded[claim.ID] && !running[server]
 	})
 }
@@ -289,7 +289,7 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 			return
 		}
 	}
-	var advertised directory.CatalogClaim
+	var advertised peers.CatalogClaim
 	for again := true; ; {
 		if !again {
 			select {

@@ -10,7 +10,6 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/catalog"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
@@ -176,7 +175,7 @@ func (m *Manager) publishedNames() (names []string) {
 		if err != nil {
 			break // unreachable: List fails only if its context is done
 		}
-		if !catalog.IsMirror(e.Key) { // package mirror keeps its own keys in the same keyspace
+		if !system.IsMirror(e.Key) { // mirrors keep their own keys in the same keyspace
 			names = append(names, e.Key)
 		}
 	}
@@ -186,7 +185,7 @@ func (m *Manager) publishedNames() (names []string) {
 // watchPublished caches catalog entries as they arrive, until ctx is done.
 func (m *Manager) watchPublished(ctx context.Context) {
 	system.Watch(ctx, m.cfg.Published, func(ev client.Event) {
-		if ev.Type != client.EventPut || catalog.IsMirror(ev.Entry.Key) {
+		if ev.Type != client.EventPut || system.IsMirror(ev.Entry.Key) {
 			return
 		}
 		e, err := m.ReadPublished(ev.Entry.Key)

@@ -15,8 +15,8 @@ import (
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/node/internal/directory"
-	"github.com/meshkv/meshkv/node/internal/nodeerr"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/strong"
 )
 
@@ -61,10 +61,10 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 	m.dataDir, m.secured = c.DataDir, c.Secured
 	if c.DataDir == "" {
 		if m.tempDir, err = os.MkdirTemp("", "meshkv-strong-"); err != nil {
-			return fmt.Errorf("%w: %w", nodeerr.ErrDataDir, err)
+			return fmt.Errorf("%w: %w", report.ErrDataDir, err)
 		}
 	}
-	diskError := func(err error) error { return fmt.Errorf("%w: strong keyspaces: %w", nodeerr.ErrDataDir, err) }
+	diskError := func(err error) error { return fmt.Errorf("%w: strong keyspaces: %w", report.ErrDataDir, err) }
 	failed := func(err error) {
 		// Ignore the error of the listener, which closes when the mesh stops. The mesh
 		// reports the real cause, such as a revocation, and only the first reported
@@ -238,7 +238,7 @@ func (m *Manager) AliveSince(name string) (bool, time.Time) {
 	alive, left, listed := name == m.cfg.Name, false, false
 	for _, member := range m.mesh.Members() {
 		if member.Name == name && !alive {
-			alive, left, listed = directory.Alive(member), member.Status == mesh.StatusLeft, true
+			alive, left, listed = peers.Alive(member), member.Status == mesh.StatusLeft, true
 		}
 	}
 	if !alive && !listed { // SWIM does not list nodes that left before this node started, so ask the member directory

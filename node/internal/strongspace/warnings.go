@@ -9,13 +9,13 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/warning"
+	"github.com/meshkv/meshkv/node/internal/report"
 )
 
 // Warnings reports a blocked bootstrap, conflicting catalogs, faults of the Raft storage,
 // diverged replicas, and eventual data that a strong keyspace shadows.
-func (m *Manager) Warnings() (all []warning.Warning) {
-	add := func(text string) { all = append(all, warning.New(text, text)) }
+func (m *Manager) Warnings() (all []report.Warning) {
+	add := func(text string) { all = append(all, report.Warn(text, text)) }
 	h := m.host.Load()
 	if h != nil {
 		if err := h.Stuck(); err != nil {

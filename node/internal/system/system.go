@@ -1,6 +1,3 @@
-// Package system opens the system keyspaces: the eventual keyspaces that every node
-// replicates and in which the cluster stores its own metadata. Users can read them,
-// but not write to them.
 package system
 
 import (

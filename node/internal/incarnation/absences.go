@@ -1,0 +1,186 @@
+package incarnation
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/system"
+)
+
+// The SWIM membership protocol removes (reaps) a member that has been failed for
+// ReapAfter. But its timers exist only in memory, and a node that starts later never
+// learns of members that have already failed. If the surviving nodes restart more often
+// than ReapAfter, a dead member would never be reaped.
+//
+// To fix that, one node publishes the time at which each member went absent. Every node
+// uses those times to list the absent members as failed, and to reap them after
+// ReapAfter.
+
+const (
+	// absencesKey is the key of the absenceRecord in the system keyspace _seals. The
+	// other keys there are keyspace IDs. Older versions therefore read this key as the
+	// ID of a system keyspace that they do not know, and ignore it.
+	absencesKey = "_absences"
+	// maxAbsences is the maximum number of entries in the record, which keeps it below
+	// the size limit of a value. Any further absent members are added once older
+	// entries have been reaped.
+	maxAbsences = 1500
+	// absencesInterval is the minimum time between two updates of the record.
+	absencesInterval = time.Minute
+	// absencesLevel is the lowest protocol version at which nodes publish the
+	// absenceRecord.
+	absencesLevel = 3
+)
+
+// An absenceRecord holds the time at which each incarnation became absent, in Unix
+// milliseconds.
+type absenceRecord struct {
+	Since map[hex64]int64 `json:"since"`
+}
+
+// absences tracks the incarnations (runs of nodes) that have failed but have not been
+// removed from the cluster yet. It is used by one goroutine.
+type absences struct {
+	cfg       *SealerConfig
+	noticed   map[crdt.Inc]time.Time // when this process first found each incarnation absent
+	published time.Time              // when this node last published the record
+}
+
+// step updates the shared record of absent incarnations (runs of nodes). It lists each
+// absent incarnation as a failed member. Once an incarnation has been absent for
+// ReapAfter, step marks it as permanently ended instead.
+func (a *absences) step(ctx context.Context, now time.Time) error {
+	shared, err := a.read(ctx)
+	if err != nil {
+		return err
+	}
+	noticed, since := make(map[crdt.Inc]time.Time), make(map[hex64]int64)
+	for _, inc := range a.cfg.System.Members.Unclosed() {
+		if a.cfg.Env.Owners.Get(inc).State != crdt.OwnerFailed {
+			continue
+		}
+		at, again := a.noticed[inc]
+		if !again || at.After(now) {
+			at = now
+		}
+		noticed[inc] = at
+		ms, recorded := shared[hex64(inc)]
+		if !recorded || ms > at.UnixMilli() || ms < inc.BirthMs() { // ignore a recorded time that predates the incarnation; it came from a wrong clock
+			ms = at.UnixMilli()
+		}
+		if again || recorded { // skip a member seen absent for the first time, since SWIM may be about to report it
+			since[hex64(inc)] = ms
+		}
+	}
+	confirmed := a.noticed
+	a.noticed = noticed
+	members, known := a.directoryEntries(len(since) > 0), a.cfg.Mesh.Members()
+	for key, ms := range since {
+		inc, absent := crdt.Inc(key), now.Sub(time.UnixMilli(ms))
+		if _, ok := confirmed[inc]; !ok {
+			continue
+		}
+		if absent >= a.cfg.ReapAfter && !a.cfg.Env.Owners.Has(inc) {
+			a.cfg.Logger.Info("reaped an incarnation (one run of a node) that failed before this node started: it stayed down for longer than --reap-after, and no longer counts as a member", "peer_inc", inc.String())
+			a.cfg.Incarnations.Close(now, inc, inc.String())
+		} else if m, ok := members[inc]; ok && superseded(m, known) {
+			a.cfg.Incarnations.Close(now, inc, m.Name) // the node has restarted, so this earlier run must not stay listed as failed
+		} else if ok {
+			a.cfg.Mesh.AddFailed(m, absent)
+		}
+	}
+	return a.publish(ctx, now, shared, since)
+}
+
+// superseded reports whether membership knows a successor of the absent member m. The
+// successor has a later incarnation, unless the node lost its disk and its clock went back.
+// An earlier incarnation therefore counts too, if it is alive.
+func superseded(m mesh.Member, known []mesh.Member) bool {
+	return slices.ContainsFunc(known, func(other mesh.Member) bool {
+		return other.Name == m.Name && (other.Inc > m.Inc || other.Inc < m.Inc && other.Inc != 0 && other.Status == mesh.StatusAlive)
+	})
+}
+
+// directoryEntries returns the failed members in the member directory, by incarnation.
+// If needed is false, it skips the scan and returns nil.
+func (a *absences) directoryEntries(needed bool) map[crdt.Inc]mesh.Member {
+	if !needed {
+		return nil
+	}
+	members := make(map[crdt.Inc]mesh.Member)
+	a.cfg.System.Members.EachCell(func(name string, value []byte, owner crdt.OwnerState) {
+		var r peers.Record
+		var inc hex64
+		if owner == crdt.OwnerFailed && json.Unmarshal(value, &r) == nil && inc.UnmarshalText([]byte(r.Inc)) == nil {
+			slices.Sort(r.Roles)
+			members[crdt.Inc(inc)] = mesh.Member{Name: name, Inc: uint64(inc), Addr: r.Addr, APIAddr: r.API, Zone: r.Zone, Roles: r.Roles, Level: r.Level, Secured: a.cfg.Secured}
+		}
+	})
+	return members
+}
+
+// read returns the shared record. If there are concurrent versions, the earliest times win.
+func (a *absences) read(ctx context.Context) (map[hex64]int64, error) {
+	e, err := a.cfg.System.Seals.Get(ctx, absencesKey, &client.GetOptions{Siblings: true})
+	if errors.Is(err, client.ErrNotFound) {
+		return nil, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("read the record of absent members: %w", err)
+	}
+	values := [][]byte{e.Value}
+	for _, s := range e.Siblings {
+		values = append(values, s.Value)
+	}
+	since := make(map[hex64]int64)
+	for _, value := range values {
+		var r absenceRecord
+		if json.Unmarshal(value, &r) != nil {
+			a.cfg.Drops.Add("seal_malformed")
+			continue
+		}
+		for inc, ms := range r.Since {
+			if had, ok := since[inc]; !ok || ms < had {
+				since[inc] = ms
+			}
+		}
+	}
+	return since, nil
+}
+
+// publish replaces the shared absenceRecord with the times in since. Only one node in
+// the cluster publishes (see isAbsencePublisher); on other nodes, publish does nothing.
+func (a *absences) publish(ctx context.Context, now time.Time, shared, since map[hex64]int64) error {
+	if len(since) > maxAbsences {
+		oldestFirst := slices.SortedFunc(maps.Keys(since), func(x, y hex64) int { return cmp.Or(cmp.Compare(since[x], since[y]), cmp.Compare(x, y)) })
+		for _, inc := range oldestFirst[maxAbsences:] {
+			delete(since, inc)
+		}
+	}
+	tooSoon := now.Sub(a.published).Abs() < min(absencesInterval, a.cfg.ReapAfter/4)
+	if maps.Equal(shared, since) || tooSoon || !isAbsencePublisher(a.cfg.Name, a.cfg.Mesh.Members()) {
+		return nil
+	}
+	a.published = now
+	if err := system.PutJSON(ctx, a.cfg.System.Seals, absencesKey, absenceRecord{since}, nil); err != nil {
+		return fmt.Errorf("publish the record of absent members: %w", err)
+	}
+	return nil
+}
+
+// isAbsencePublisher reports whether the node named self is responsible for publishing
+// the absenceRecord. The publisher is the live member with the oldest incarnation,
+// among the members whose version supports the record.
+func isAbsencePublisher(self string, members []mesh.Member) bool {
+	able := slices.DeleteFunc(members, func(m mesh.Member) bool { return !peers.Alive(m) || m.Level < absencesLevel })
+	return len(able) > 0 && slices.MinFunc(able, func(x, y mesh.Member) int { return cmp.Compare(x.Inc, y.Inc) }).Name == self
+}

@@ -1,0 +1,55 @@
+// Package incarnation tracks the incarnations under which nodes write.
+//
+// Every write is identified by an incarnation and a sequence number. A node takes a new
+// incarnation at each start, so it never reuses an identifier, even if it loses its disk.
+// An incarnation is alive, failed or closed. Ephemeral keys are hidden while their
+// incarnation is failed, and deleted when it is closed. Closing is permanent.
+//
+// A [Manager] has two jobs. It derives the states of other nodes' incarnations from SWIM
+// membership and passes them to the local replicas. It also renews this node's own
+// incarnation when that has grown old or can no longer write.
+//
+// # Sealing
+//
+// Sealing garbage-collects the incarnations of nodes that have restarted, left or died, so
+// that the causal clocks of keyspaces do not grow without bound.
+//
+// An incarnation is sealed once it is closed and all replicas agree on which of its writes
+// exist. Each node publishes a survey, a digest of what its replica has from closed
+// incarnations. When all surveys match, one node records an agreement, which every node
+// applies. [keyspace.Seals] is the state machine of that protocol, and a [Sealer] drives
+// it for every local replica; see docs/design/replicas.md.
+//
+// The Sealer also closes dead incarnations that SWIM membership cannot report, because
+// they would block sealing forever.
+//
+// The shared state is in the system keyspace _seals:
+//
+//	ID/NODE    the node's latest survey of the keyspace with that ID, as an ephemeral key
+//	ID         the latest agreement for that keyspace
+//	_absences  since when each failed incarnation has been absent
+//
+// These keys change only after an incarnation has ended, so a stable cluster has no
+// sealing traffic.
+//
+// # Handoff
+//
+// A [Handoff] makes sure that a node's eventual writes survive when the node leaves a
+// keyspace or the cluster.
+//
+// A node drops a replica only after another node has acknowledged two things. First, the
+// other node has all of the replica's data, and has it on disk if the leaving node has a
+// disk. Second, the other node is not leaving the keyspace itself. Anti-entropy moves the
+// data; the Handoff only asks for acknowledgements.
+//
+// A leaving node first stops giving acknowledgements, and only then asks for one. Nodes
+// that leave at the same time therefore never rely on each other, not even in a cycle. If
+// node A acknowledged the data of node B, then A had not started to leave yet, so the
+// acknowledgement that A later needs must also cover B's data. If two nodes wait for each
+// other, the node whose name sorts later backs off.
+//
+// The final check runs after the replica has been detached from its links. That matters
+// for nodes of protocol version 0, which hand off data without asking for an
+// acknowledgement. Their data either arrived before the replica was detached, and is
+// covered by the final check, or was never accepted.
+package incarnation

@@ -1,0 +1,83 @@
+package peers
+
+import (
+	"cmp"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/puzpuzpuz/xsync/v4"
+
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip"
+	"github.com/meshkv/meshkv/node/internal/report"
+)
+
+// A Table holds the peers to which a node has an established link. Lookups take no lock.
+type Table struct {
+	now         func() time.Time
+	drops       *report.Drops
+	peers       *xsync.Map[gossip.PeerID, *Peer]
+	everLinked  atomic.Bool
+	linkedSince atomic.Pointer[time.Time] // when a link was last added to an empty table
+	pacer       pacer                     // shared by the senders of all peers
+}
+
+// NewTable returns an empty table. The function now reads the node's wall clock, and
+// the counter records discarded frames.
+func NewTable(now func() time.Time, drops *report.Drops) *Table {
+	return &Table{now: now, drops: drops, peers: xsync.NewMap[gossip.PeerID, *Peer]()}
+}
+
+// Add inserts p into the table.
+func (t *Table) Add(p *Peer) {
+	if t.peers.Size() == 0 {
+		now := time.Now()
+		t.linkedSince.Store(&now)
+	}
+	t.peers.Store(p.ID, p)
+	t.everLinked.Store(true)
+}
+
+// Remove deletes p from the table.
+func (t *Table) Remove(p *Peer) { t.peers.Delete(p.ID) }
+
+// Len returns the number of established links.
+func (t *Table) Len() int { return t.peers.Size() }
+
+// EverLinked reports whether the node has had a link since it started.
+func (t *Table) EverLinked() bool { return t.everLinked.Load() }
+
+// LinkedSince returns since when the node has always had at least one link. It requires
+// that the node has had a link.
+func (t *Table) LinkedSince() time.Time { return *t.linkedSince.Load() }
+
+// All returns the peers, sorted by ID.
+func (t *Table) All() []*Peer {
+	all := make([]*Peer, 0, t.peers.Size())
+	t.peers.Range(func(_ gossip.PeerID, p *Peer) bool {
+		all = append(all, p)
+		return true
+	})
+	slices.SortFunc(all, func(a, b *Peer) int { return cmp.Compare(a.ID, b.ID) })
+	return all
+}
+
+// LinkedTo returns the newest incarnation of the named node to which there is a link.
+func (t *Table) LinkedTo(name string) (inc crdt.Inc, ok bool) {
+	t.peers.Range(func(_ gossip.PeerID, p *Peer) bool {
+		if p.Name() == name {
+			inc, ok = max(inc, crdt.Inc(p.Link.Peer.Inc)), true
+		}
+		return true
+	})
+	return inc, ok
+}
+
+// Wake implements keyspace.Waker. It notifies a peer's sender that the keyspace with the
+// given ID has data for that peer.
+func (t *Table) Wake(keyspace string, peer gossip.PeerID) {
+	if p, ok := t.peers.Load(peer); ok {
+		p.markDirty(keyspace)
+	}
+}

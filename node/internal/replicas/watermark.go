@@ -1,0 +1,107 @@
+package replicas
+
+import (
+	"sync"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// WatermarkTimeout bounds the total time that requests wait for a replica to reach a watermark.
+// Writes that have not arrived by then are lost or behind a partition, and the node
+// continues without them.
+const WatermarkTimeout = time.Second
+
+// maxKeyspaces bounds the size of [Watermarks], which is cleared when it is full.
+const maxKeyspaces = 4096
+
+// A Watermark is a read watermark: the newest state of a keyspace that this node has served
+// from a remote replica. The zero Watermark means that there is nothing to wait for.
+type Watermark struct {
+	// Token is the consistency token that covers all those reads.
+	Token client.Token
+	// Peer is the node that served all of them, or "" if several nodes did.
+	Peer string
+	// Deadline is when requests stop waiting for Token. It is zero until a request
+	// first waits.
+	Deadline time.Time
+}
+
+// Watermarks holds the watermarks of the causally ordered keyspaces. It is safe for concurrent use.
+type Watermarks struct {
+	notify func(keyspace string, pending bool)
+
+	mu    sync.Mutex // protects marks, and orders the calls of notify
+	marks map[string]Watermark
+}
+
+// NewWatermarks returns an empty set, which calls notify, with its lock held, whenever a
+// keyspace gains or loses its watermark. This lets the local replica keep that state in
+// an atomic flag, so that local reads need no lock.
+func NewWatermarks(notify func(keyspace string, pending bool)) *Watermarks {
+	return &Watermarks{notify: notify, marks: make(map[string]Watermark)}
+}
+
+// Get returns the watermark of keyspace.
+func (s *Watermarks) Get(keyspace string) Watermark {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.marks[keyspace]
+}
+
+// StartWait is like Get, but first sets the deadline of the watermark if it has none.
+func (s *Watermarks) StartWait(keyspace string) Watermark {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	m, ok := s.marks[keyspace]
+	if ok && m.Deadline.IsZero() {
+		m.Deadline = time.Now().Add(WatermarkTimeout)
+		s.marks[keyspace] = m
+	}
+	return m
+}
+
+// Advance records a read that the named peer served. The argument after is the
+// consistency token that the read waited for, and the argument seen is the token in its
+// reply. Advance must be called before the client gets the reply.
+func (s *Watermarks) Advance(keyspace, peer string, after, seen client.Token) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if old := s.marks[keyspace]; old.Token != after {
+		// The read did not wait for the current watermark, so merge both tokens. Join
+		// fails only if dozens of replicas answered concurrently; in that case, keep
+		// just the newest token.
+		if both, err := old.Token.Join(seen); err == nil {
+			seen = both
+		}
+		if old.Token != "" && old.Peer != peer {
+			peer = ""
+		}
+	}
+	if len(s.marks) >= maxKeyspaces {
+		clear(s.marks)
+	}
+	s.marks[keyspace] = Watermark{Token: seen, Peer: peer}
+	s.notify(keyspace, true)
+}
+
+// Clear removes the watermark of a keyspace, provided that the watermark still equals
+// the given token. Call it when the local replica has caught up with that token, or
+// after giving up waiting for it.
+func (s *Watermarks) Clear(keyspace string, token client.Token) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.marks[keyspace].Token != token {
+		return
+	}
+	delete(s.marks, keyspace)
+	s.notify(keyspace, false)
+}
+
+// Renotify calls the notify function with the current state of a keyspace. Call it when
+// a replica is opened, because the replica has missed earlier notifications.
+func (s *Watermarks) Renotify(keyspace string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.notify(keyspace, s.marks[keyspace].Token != "")
+}

@@ -1,0 +1,77 @@
+package status
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// newNodeCollector exports the node's readiness, links, members, memory and storage.
+func newNodeCollector(cfg MetricsConfig) prometheus.Collector {
+	perLink, storage := linkMeasures(), storageMeasures()
+	return prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) {
+		gauge := func(d *prometheus.Desc, v float64, labels ...string) {
+			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
+		}
+		links, clock := cfg.Status.Links(cfg.Replicas.Keyspaces())
+		gauge(describe("links", "Established links."), float64(len(links)))
+		gauge(describe("clock_offset_seconds", "How far the median peer's clock is ahead of this node's."), clock.Offset.Seconds())
+		linkBytes := describe("link_bytes", "Bytes transferred over the current link to a peer.", "peer", "direction")
+		seen := make(map[string]bool, len(links)) // a restarting peer may briefly have two links
+		for i := range links {
+			if l := &links[i]; !seen[l.Peer] {
+				seen[l.Peer] = true
+				gauge(linkBytes, float64(l.SentBytes), l.Peer, "sent")
+				gauge(linkBytes, float64(l.RecvBytes), l.Peer, "received")
+				for _, m := range perLink {
+					m.collect(ch, l, l.Peer)
+				}
+			}
+		}
+
+		byStatus := map[client.MemberStatus]int{client.MemberAlive: 0, client.MemberSuspect: 0, client.MemberFailed: 0, client.MemberLeft: 0}
+		for _, m := range cfg.Status.Members() {
+			byStatus[m.Status]++
+		}
+		members := describe("members", "Members by status.", "status")
+		for status, n := range byStatus {
+			gauge(members, float64(n), string(status))
+		}
+
+		warnings, _ := cfg.Status.Warnings()
+		gauge(describe("ready", "1 if the node is ready."), oneIf(len(cfg.Status.NotReady()) == 0))
+		gauge(describe("warnings", "Conditions that need an operator's attention. The node's status lists them."), float64(len(warnings)))
+		gauge(describe("memory_bytes", "Memory that the process uses, excluding garbage."), float64(cfg.Capacity.Memory.InUse()))
+		gauge(describe("memory_max_bytes", "Memory limit of the process; 0 if there is none."), float64(cfg.Capacity.Memory.Limit()))
+		if st, ok := cfg.Status.Storage(); ok {
+			for _, m := range storage {
+				m.collect(ch, &st)
+			}
+		}
+		drops := describe("drops_total", "Frames, records and requests that this node discarded, by reason. Drops within a keyspace are counted separately.", "reason")
+		for reason, n := range cfg.Status.Drops() {
+			ch <- prometheus.MustNewConstMetric(drops, prometheus.CounterValue, float64(n), reason)
+		}
+	})
+}
+
+func linkMeasures() (all []measure[client.LinkStatus]) {
+	add := func(name, help string, read func(*client.LinkStatus) float64) {
+		all = append(all, measure[client.LinkStatus]{describe(name, help, "peer"), prometheus.GaugeValue, read})
+	}
+	add("link_rtt_seconds", "Smoothed round-trip time of a link; 0 until it is known.", func(l *client.LinkStatus) float64 { return l.RTT.Seconds() })
+	add("link_queued_ops", "Write operations (ops) waiting to be sent to a peer, summed over all keyspaces.", func(l *client.LinkStatus) float64 { return float64(l.Queued) })
+	add("link_queued_bytes", "Bytes queued on a link, over all keyspaces.", func(l *client.LinkStatus) float64 { return float64(l.QueuedBytes) })
+	return all
+}
+
+func storageMeasures() (all []measure[client.StorageStatus]) {
+	add := func(kind prometheus.ValueType, name, help string, read func(*client.StorageStatus) float64) {
+		all = append(all, measure[client.StorageStatus]{describe(name, help), kind, read})
+	}
+	add(prometheus.GaugeValue, "store_bytes", "Size of the store's files.", func(s *client.StorageStatus) float64 { return float64(s.Bytes) })
+	add(prometheus.GaugeValue, "store_backlog_bytes", "Bytes of accepted changes that are not on disk yet.", func(s *client.StorageStatus) float64 { return float64(s.Backlog) })
+	add(prometheus.GaugeValue, "store_lag_seconds", "Age of the oldest change that is not on disk yet.", func(s *client.StorageStatus) float64 { return s.Lag.Seconds() })
+	add(prometheus.CounterValue, "store_commits_total", "Batches of changes that the store has committed to disk.", func(s *client.StorageStatus) float64 { return float64(s.Commits) })
+	return all
+}

@@ -1,0 +1,168 @@
+package status
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/node/internal/forward"
+	"github.com/meshkv/meshkv/node/internal/report"
+)
+
+const (
+	// suspectAfter is how long a member must stay suspect before the monitor blames the
+	// network. A member that has crashed is declared failed sooner.
+	suspectAfter = 8 * time.Second
+	// clearAfter is how long a linked member must stay free of suspicion before the
+	// monitor forgets its earlier suspicion. The delay is needed because an unreachable
+	// member looks alive for a few seconds each time it rejoins.
+	clearAfter = 20 * time.Second
+
+	pollInterval   = 6 * time.Second // minimum time between two polls of peers
+	pollTimeout    = 2 * time.Second // for one poll of all peers
+	maxPolledPeers = 3
+)
+
+// A Reachability tracks which members cannot reach each other. One goroutine calls Check, and any
+// goroutine may call Warnings.
+type Reachability struct {
+	self  string
+	mesh  *mesh.Mesh
+	peers *forward.Forwarder
+	log   *slog.Logger
+
+	suspicions suspicions
+	views      []peerView // result of the last poll
+	lastPoll   time.Time
+
+	mu       sync.Mutex // protects warnings
+	warnings []report.Warning
+}
+
+// A peerView is the member list of another node.
+type peerView struct {
+	from    string
+	members []client.Member
+}
+
+// NewReachability returns a monitor for the node named self.
+func NewReachability(self string, m *mesh.Mesh, peers *forward.Forwarder, log *slog.Logger) *Reachability {
+	return &Reachability{self: self, mesh: m, peers: peers, log: log, suspicions: make(suspicions)}
+}
+
+// Warnings returns the result of the last Check.
+func (m *Reachability) Warnings() []report.Warning {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.warnings)
+}
+
+// Check updates the warnings. It may block for up to two seconds while it polls peers.
+func (m *Reachability) Check(ctx context.Context, now time.Time) {
+	members := m.mesh.Members()
+	unresponsive, noUDP, cannotReachUs := m.suspicions.update(now, members), m.mesh.WithoutUDP(), m.mesh.NotReachedBy()
+	unresponsive = union(unresponsive, m.mesh.Silent())
+
+	// An MTU problem also makes a member look unreachable. Remove such members from the
+	// other lists, so that they do not get a misleading firewall warning too.
+	stalling := m.mesh.Stalling()
+	explained := func(name string) bool { return slices.Contains(stalling, name) }
+	unresponsive, cannotReachUs = slices.DeleteFunc(unresponsive, explained), slices.DeleteFunc(cannotReachUs, explained)
+
+	switch {
+	case len(unresponsive)+len(noUDP)+len(cannotReachUs) == 0:
+		m.views = nil
+	case now.Sub(m.lastPoll) >= pollInterval:
+		m.views, m.lastPoll = m.pollPeers(ctx, members), now
+	}
+
+	var all []report.Warning
+	if m.mesh.AddressLost() {
+		all = append(all, report.Warnf("own address", "this machine no longer has the address of %s, which this node advertises to other nodes. Restore the address or the route to the other nodes, or restart the node with a different --bind address",
+			m.mesh.Addr()))
+	}
+	if len(stalling) > 0 {
+		all = append(all, report.Warnf("MTU", "connections between this node and %s open and then hang while small packets pass. Most likely, the network drops large packets (an MTU black hole): lower the MTU of the interfaces to that of the path, or let ICMP \"packet too big\" messages through",
+			joinNames(stalling)))
+	}
+	all = slices.Concat(all, addressWarnings(m.self, members, localAddrs), firewallWarnings(m.self, members, unresponsive, noUDP, cannotReachUs, m.views))
+	m.mu.Lock()
+	m.warnings = all
+	m.mu.Unlock()
+}
+
+// pollPeers fetches the member lists of up to maxPolledPeers linked peers.
+func (m *Reachability) pollPeers(ctx context.Context, members []mesh.Member) []peerView {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	var (
+		wg     sync.WaitGroup
+		mu     sync.Mutex // protects views
+		views  []peerView
+		polled int
+	)
+	for _, peer := range members {
+		if peer.Name == m.self || peer.RTT == 0 || peer.Inc == 0 || peer.Status != mesh.StatusAlive || polled == maxPolledPeers {
+			continue
+		}
+		polled++
+		wg.Go(func() {
+			err := m.peers.Client(ctx, peer.Name, func(ctx context.Context, c *client.Client) error {
+				seen, err := c.Members(ctx)
+				if err == nil {
+					mu.Lock()
+					views = append(views, peerView{peer.Name, seen})
+					mu.Unlock()
+				}
+				return err
+			})
+			if err != nil {
+				m.log.Debug("cannot fetch the member list of a peer", "peer", peer.Name, "err", err)
+			}
+		})
+	}
+	wg.Wait()
+	slices.SortFunc(views, func(a, b peerView) int { return strings.Compare(a.from, b.from) })
+	return views
+}
+
+// suspicions tracks, by member name, how long the failure detector has suspected each member.
+type suspicions map[string]*suspicion
+
+// A suspicion is a period in which one incarnation of a member was repeatedly suspect.
+type suspicion struct {
+	inc         uint64
+	first, last time.Time // when the member was first and last seen as suspect
+	linked      bool      // this node had a link to the member when the member was last seen as suspect
+}
+
+// update records the current state of the members, and returns the sorted names of those
+// that have been suspect for at least suspectAfter.
+func (s suspicions) update(now time.Time, members []mesh.Member) (names []string) {
+	for _, m := range members {
+		old := s[m.Name]
+		switch {
+		case m.Status == mesh.StatusSuspect && (old == nil || old.inc != m.Inc):
+			s[m.Name] = &suspicion{m.Inc, now, now, m.RTT > 0}
+		case m.Status == mesh.StatusSuspect:
+			old.last, old.linked = now, m.RTT > 0
+		case m.Status != mesh.StatusAlive || old != nil && (old.inc != m.Inc || !old.linked):
+			delete(s, m.Name)
+		}
+	}
+	for name, period := range s { // includes members that are no longer listed
+		switch {
+		case now.Sub(period.last) >= clearAfter:
+			delete(s, name)
+		case period.last.Sub(period.first) >= suspectAfter:
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}

@@ -1,0 +1,138 @@
+package status
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/report"
+)
+
+// addressWarnings reports advertised addresses that other machines cannot dial. The
+// argument self is this node's name, and the function local returns the IP addresses of
+// this machine.
+func addressWarnings(self string, members []mesh.Member, local func() map[netip.Addr]bool) (all []report.Warning) {
+	i := slices.IndexFunc(members, func(m mesh.Member) bool { return m.Name == self })
+	if i < 0 {
+		return nil
+	}
+	own := ipOf(members[i].Addr)
+	var isLocal map[netip.Addr]bool
+	for _, m := range members {
+		ip := ipOf(m.Addr)
+		if m.Name == self || !peers.Alive(m) || !ip.IsValid() {
+			continue
+		}
+		switch {
+		case ip.IsUnspecified():
+			all = append(all, report.Warnf("address of "+m.Name, "%s advertises %s, which cannot be dialed: set --advertise of that node to the HOST:PORT at which others reach it", m.Name, m.Addr))
+		case own.IsLoopback() && !ip.IsLoopback():
+			if isLocal == nil {
+				isLocal = local()
+			}
+			if !isLocal[ip] {
+				return []report.Warning{report.Warnf("own address", "this node advertises %s, which %s at %s cannot reach: bind the mesh to an address of this machine (--bind), or set --advertise", members[i].Addr, m.Name, m.Addr)}
+			}
+		case ip.IsLoopback() && !own.IsLoopback() && m.Status == mesh.StatusSuspect:
+			all = append(all, report.Warnf("address of "+m.Name, "%s advertises %s, which only its own machine can reach: set --bind or --advertise of that node to an address of its machine", m.Name, m.Addr))
+		}
+	}
+	return all
+}
+
+// ipOf returns the IP address of an IP:port pair, or the zero Addr for a host name.
+func ipOf(addr string) netip.Addr {
+	parsed, _ := netip.ParseAddrPort(addr)
+	return parsed.Addr().Unmap()
+}
+
+func localAddrs() map[netip.Addr]bool {
+	local := make(map[netip.Addr]bool)
+	addrs, _ := net.InterfaceAddrs() // on error, every address counts as remote
+	for _, a := range addrs {
+		if p, err := netip.ParsePrefix(a.String()); err == nil {
+			local[p.Addr().Unmap()] = true
+		}
+	}
+	return local
+}
+
+// firewallWarnings reports which nodes cannot reach each other. It takes three lists of
+// member names:
+//
+//   - unresponsive: members that are suspect or do not answer at their address
+//   - noUDP: members that answer only over TCP
+//   - cannotReachUs: members that have failed to dial this node
+func firewallWarnings(self string, members []mesh.Member, unresponsive, noUDP, cannotReachUs []string, views []peerView) (all []report.Warning) {
+	byName := make(map[string]mesh.Member, len(members))
+	for _, m := range members {
+		byName[m.Name] = m
+	}
+	linkedPeer := make(map[string]string) // for each member, a polled peer that has a link to it
+	for _, v := range views {
+		for _, m := range v.members {
+			switch {
+			case m.Name == self && m.Status != client.MemberAlive && m.Status != client.MemberLeft:
+				cannotReachUs = union(cannotReachUs, []string{v.from})
+			case m.RTT > 0 && linkedPeer[m.Name] == "":
+				linkedPeer[m.Name] = v.from
+			}
+		}
+	}
+	port := peers.Port(byName[self].Addr)
+	if len(cannotReachUs) > 0 {
+		all = append(all, report.Warnf("not reached", "%s cannot reach this node at %s, the address that it advertises: correct --advertise, or open port %s of this machine for TCP and UDP",
+			joinNames(cannotReachUs), byName[self].Addr, port))
+	}
+	noUDP = slices.DeleteFunc(slices.Clone(noUDP), func(name string) bool {
+		return slices.Contains(cannotReachUs, name) || slices.Contains(unresponsive, name)
+	})
+	if len(noUDP) > 0 && len(cannotReachUs) == 0 {
+		all = append(all, report.Warnf("no UDP", "UDP does not pass between this node and others (%s), though TCP does: open UDP port %s in the firewalls between them, in both directions",
+			joinNames(noUDP), port))
+	}
+	for _, name := range unresponsive {
+		m := byName[name]
+		switch ip := ipOf(m.Addr); {
+		case ip.IsUnspecified(), ip.IsLoopback() && !ipOf(byName[self].Addr).IsLoopback(): // reported by addressWarnings
+		case m.RTT > 0:
+			all = append(all, report.Warnf("member "+name, "%s does not answer at %s, the address that it advertises, though it has connected to this node: correct --advertise of %s, or open port %s of its machine for TCP and UDP",
+				name, m.Addr, name, peers.Port(m.Addr)))
+		default:
+			evidence := "others reach it"
+			if linkedPeer[name] != "" {
+				evidence = linkedPeer[name] + " has one"
+			}
+			all = append(all, report.Warnf("member "+name, "no link to %s at %s, though %s: open TCP and UDP port %s between this machine and that one, in both directions",
+				name, m.Addr, evidence, peers.Port(m.Addr)))
+		}
+	}
+	return all
+}
+
+// union returns the sorted union of a and b.
+func union(a, b []string) []string {
+	all := slices.Concat(a, b)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// joinNames formats names as "a, b and c", and truncates a long list with "and N more".
+func joinNames(all []string) string {
+	const limit = 5
+	switch n := len(all); {
+	case n == 0:
+		return "no node"
+	case n == 1:
+		return all[0]
+	case n <= limit:
+		return strings.Join(all[:n-1], ", ") + " and " + all[n-1]
+	default:
+		return fmt.Sprintf("%s and %d more", strings.Join(all[:limit], ", "), n-limit)
+	}
+}

@@ -1,0 +1,21 @@
+// Package system opens the system keyspaces: the eventual keyspaces that every node
+// replicates and in which the cluster stores its own metadata. Users can read them, but
+// not write to them.
+//
+// # The keyspace registry
+//
+// A [Registry] reads and writes the list of eventual keyspaces. This package also defines
+// which keyspace names and IDs are valid.
+//
+// The registry is the system keyspace _keyspaces, which every node replicates:
+//
+//	NAME        the keyspace's generation and whether it is removed, as a JSON [holdings.Life]
+//	ID/SETTING  one setting of one generation of a keyspace, as text
+//
+// Removing a keyspace increments its generation, so its data and settings never carry over
+// to a later keyspace of the same name. Concurrent writes of an entry become siblings,
+// which readers merge with [holdings.Life.Merge].
+//
+// A Registry only stores entries. Package replicas opens and drops local replicas in
+// response to them.
+package system

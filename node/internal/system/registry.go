@@ -1,0 +1,67 @@
+package system
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/keyspace"
+	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/report"
+)
+
+// A Registry is a node's replica of the catalog. It is safe for concurrent use.
+type Registry struct {
+	ks    *keyspace.Keyspace
+	drops *report.Drops
+}
+
+// NewRegistry returns the catalog that is stored in ks. Settings that this version cannot
+// parse are counted in drops.
+func NewRegistry(ks *keyspace.Keyspace, drops *report.Drops) *Registry {
+	return &Registry{ks: ks, drops: drops}
+}
+
+// Read returns the catalog entry of a keyspace in two forms, because an entry can have
+// several concurrently written values. The result merged combines all of them. The
+// result visible is the value with the latest timestamp, which is what a plain Get or a
+// watch reports. The two differ if an outdated value has the latest timestamp.
+func (c *Registry) Read(ctx context.Context, name string) (merged, visible holdings.Life, err error) {
+	e, err := c.ks.Get(ctx, name, &client.GetOptions{Siblings: true})
+	if err != nil {
+		return merged, visible, err
+	}
+	err = json.Unmarshal(e.Value, &visible)
+	merged = visible
+	for _, sibling := range e.Siblings {
+		var other holdings.Life
+		if json.Unmarshal(sibling.Value, &other) == nil {
+			merged = merged.Merge(other)
+		}
+	}
+	return merged, visible, err
+}
+
+// Write replaces the entry of a keyspace. It overwrites all concurrent values of the
+// entry that this node has received.
+func (c *Registry) Write(name string, l holdings.Life) error {
+	if err := PutJSON(context.Background(), c.ks, name, l, nil); err != nil {
+		return fmt.Errorf("write the catalog entry of keyspace %s (its entry in the cluster's list of keyspaces): %w", name, err)
+	}
+	return nil
+}
+
+// Each calls f with the merged entry of every keyspace, in name order. It skips
+// malformed entries.
+func (c *Registry) Each(f func(name string, l holdings.Life)) {
+	ctx := context.Background()
+	for e, err := range c.ks.List(ctx, "", &client.ListOptions{KeysOnly: true}) {
+		if err != nil {
+			return // unreachable: List fails only when its context is done
+		}
+		if l, _, err := c.Read(ctx, e.Key); err == nil && IsListed(e.Key) {
+			f(e.Key, l)
+		}
+	}
+}

@@ -1,0 +1,160 @@
+package system
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/keyspace"
+	"github.com/meshkv/meshkv/node/holdings"
+)
+
+// Each setting has its own key, ID/SETTING, so concurrent changes of different settings
+// are both kept. Resetting a setting deletes its key; a concurrent change of the same
+// setting survives that delete.
+
+// settingKey returns the catalog key of one setting of a keyspace.
+func settingKey(id holdings.ID, setting string) string { return id.String() + "/" + setting }
+
+// ParseSettingKey returns the keyspace that a catalog key configures. It reports false if
+// key is not the key of a setting.
+func ParseSettingKey(key string) (id holdings.ID, ok bool) {
+	text, _, ok := strings.Cut(key, "/")
+	if !ok {
+		return holdings.ID{}, false
+	}
+	id, err := ParseID(text)
+	if err != nil {
+		return holdings.ID{}, false
+	}
+	return id, true
+}
+
+// Settings returns the settings of a keyspace. It skips and counts settings that are
+// malformed or come from a newer version.
+func (c *Registry) Settings(ctx context.Context, id holdings.ID) (s client.KeyspaceSettings, err error) {
+	prefix := settingKey(id, "")
+	for e, err := range c.ks.List(ctx, prefix, nil) {
+		if err != nil {
+			return s, err
+		}
+		if !decodeSetting(&s, strings.TrimPrefix(e.Key, prefix), string(e.Value)) {
+			c.drops.Add("setting_not_understood")
+		}
+	}
+	return s, nil
+}
+
+// IsCausal reports whether a keyspace is configured for causal order.
+func (c *Registry) IsCausal(id holdings.ID) bool {
+	e, err := c.ks.Get(context.Background(), settingKey(id, "order"), nil)
+	return err == nil && client.Order(e.Value) == client.OrderCausal
+}
+
+// CheckSettings returns an error if the given change of settings is invalid for an
+// eventual keyspace.
+func CheckSettings(change *client.SettingsChange) error {
+	if err := change.Check(); err != nil {
+		return err
+	}
+	if change.MaxValue != nil && *change.MaxValue > keyspace.MaxValueBytes {
+		return fmt.Errorf("%w: max_value is at most %d in an eventual keyspace, got %d", client.ErrBadRequest, keyspace.MaxValueBytes, *change.MaxValue)
+	}
+	if change.Schema != nil && *change.Schema != "" {
+		if _, err := keyspace.ReadSchema(*change.Schema); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ChangeSettings writes each setting that the given change specifies, one at a time.
+// The caller must have validated the change with [CheckSettings].
+func (c *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *client.SettingsChange) (err error) {
+	texts := encodeSettings(change)
+	for _, setting := range slices.Sorted(maps.Keys(texts)) {
+		if text := texts[setting]; text == "" {
+			_, err = c.ks.Delete(ctx, settingKey(id, setting), nil)
+		} else {
+			_, err = c.ks.Put(ctx, settingKey(id, setting), []byte(text), nil)
+		}
+		if err != nil {
+			return fmt.Errorf("change setting %s of keyspace %s: %w", setting, id.Name, err)
+		}
+	}
+	return nil
+}
+
+// DeleteSettings deletes all settings of a removed keyspace. It takes no context, because
+// the cleanup should finish even if the caller that removed the keyspace stops waiting.
+func (c *Registry) DeleteSettings(id holdings.ID) error {
+	ctx := context.Background()
+	for e, err := range c.ks.List(ctx, settingKey(id, ""), &client.ListOptions{KeysOnly: true}) {
+		if err == nil {
+			_, err = c.ks.Delete(ctx, e.Key, nil)
+		}
+		if err != nil {
+			return fmt.Errorf("delete the settings of keyspace %s: %w", id.Name, err)
+		}
+	}
+	return nil
+}
+
+// encodeSettings returns the catalog values of the settings that c specifies, by setting
+// name. An empty value means that the setting is reset.
+func encodeSettings(c *client.SettingsChange) map[string]string {
+	texts := make(map[string]string)
+	if c.Frozen != nil {
+		texts["frozen"] = ""
+		if *c.Frozen {
+			texts["frozen"] = "true"
+		}
+	}
+	for name, n := range map[string]*int64{
+		"max_value": c.MaxValue, "max_keys": c.MaxKeys, "max_bytes": c.MaxBytes, "rate": c.Rate, "settle_after_ms": c.SettleAfterMs,
+	} {
+		if n == nil {
+			continue
+		}
+		texts[name] = ""
+		if *n != 0 {
+			texts[name] = strconv.FormatInt(*n, 10)
+		}
+	}
+	if c.Schema != nil {
+		texts["schema"] = *c.Schema
+	}
+	if c.Order != nil {
+		texts["order"] = string(*c.Order)
+	}
+	return texts
+}
+
+// decodeSetting parses the catalog value of the named setting into s. It reports false
+// if this version does not know the setting or cannot parse the value.
+func decodeSetting(s *client.KeyspaceSettings, name, text string) bool {
+	number := map[string]*int64{
+		"max_value": &s.MaxValue, "max_keys": &s.MaxKeys, "max_bytes": &s.MaxBytes, "rate": &s.Rate, "settle_after_ms": &s.SettleAfterMs,
+	}[name]
+	switch {
+	case name == "frozen":
+		s.Frozen = true
+	case name == "schema":
+		s.Schema = text
+	case name == "order" && client.Order(text) == client.OrderCausal:
+		s.Order = client.OrderCausal
+	case number != nil:
+		n, err := strconv.ParseInt(text, 10, 64)
+		if err != nil || n <= 0 {
+			return false
+		}
+		*number = n
+	default:
+		return false
+	}
+	return true
+}
