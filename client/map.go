@@ -55,9 +55,9 @@ type Map struct {
 	synced chan struct{} // closed when the first snapshot is complete
 
 	mu         sync.RWMutex // protects the fields below
-	entries    btree.Map[string, *Entry]
-	view       *view     // applies watch events to entries
-	staleSince time.Time // when the map became stale; zero while it is up to date
+	entries    entryIndex   // a B-tree; see treeOf
+	view       *view        // applies watch events to entries
+	staleSince time.Time    // when the map became stale; zero while it is up to date
 	watch      Watch
 	err        error
 }
@@ -77,7 +77,8 @@ func NewMap(ks Keyspace, prefix string, o *MapOptions) *Map {
 	}
 	m := &Map{ks: ks, prefix: prefix, opts: opts, cancel: cancel, staleSince: time.Now(),
 		done: make(chan struct{}), synced: make(chan struct{}), view: newView(first)}
-	m.view.tracks, m.view.entries = true, &m.entries // the Map stores the entries, so its watches need not keep a second copy
+	m.entries = new(btree.Map[string, *Entry])
+	m.view.tracks, m.view.entries = true, m.entries // the Map stores the entries, so its watches need not keep a second copy
 	go func() {
 		defer close(m.done)
 		m.follow(ctx)
@@ -105,11 +106,15 @@ func (m *Map) Get(key string) (Entry, bool) {
 	return *e, true
 }
 
+// treeOf returns the entries of m. The field has an interface type, and this is not a
+// method, so that importers do not compile the B-tree again (golang/go#56718).
+func treeOf(m *Map) *btree.Map[string, *Entry] { return m.entries.(*btree.Map[string, *Entry]) }
+
 // Len returns the number of entries.
 func (m *Map) Len() int {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return m.entries.Len()
+	return treeOf(m).Len()
 }
 
 // Range yields the entries under prefix in byte order of their keys. It iterates over a
@@ -117,7 +122,7 @@ func (m *Map) Len() int {
 func (m *Map) Range(prefix string) iter.Seq[Entry] {
 	return func(yield func(Entry) bool) {
 		m.mu.Lock()
-		entries := m.entries.Copy() // cheap: the tree is copy-on-write
+		entries := treeOf(m).Copy() // cheap: the tree is copy-on-write
 		m.mu.Unlock()
 		entries.Ascend(prefix, func(key string, e *Entry) bool {
 			return strings.HasPrefix(key, prefix) && yield(*e)

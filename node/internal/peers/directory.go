@@ -7,11 +7,10 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/puzpuzpuz/xsync/v4"
-
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/container/syncmap"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/report"
@@ -87,13 +86,13 @@ type DirectoryConfig struct {
 // A Directory is a node's view of the member directory. It is safe for concurrent use.
 type Directory struct {
 	cfg        DirectoryConfig
-	records    *xsync.Map[string, *Record] // by node name; the records are immutable
+	records    syncmap.Map[string, *Record] // by node name; the records are immutable
 	registered registeredCache
 }
 
 // NewDirectory returns a directory that has no records until Run is called.
 func NewDirectory(cfg DirectoryConfig) *Directory {
-	return &Directory{cfg: cfg, records: xsync.NewMap[string, *Record]()}
+	return &Directory{cfg: cfg, records: syncmap.New[string, *Record]()}
 }
 
 // Run keeps the records up to date until ctx is done.

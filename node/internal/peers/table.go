@@ -6,10 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/puzpuzpuz/xsync/v4"
-
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
+	"github.com/meshkv/meshkv/internal/base/container/syncmap"
 	"github.com/meshkv/meshkv/node/internal/report"
 )
 
@@ -17,7 +16,7 @@ import (
 type Table struct {
 	now         func() time.Time
 	drops       *report.Drops
-	peers       *xsync.Map[gossip.PeerID, *Peer]
+	peers       syncmap.Map[gossip.PeerID, *Peer]
 	everLinked  atomic.Bool
 	linkedSince atomic.Pointer[time.Time] // when a link was last added to an empty table
 	pacer       pacer                     // shared by the senders of all peers
@@ -26,7 +25,7 @@ type Table struct {
 // NewTable returns an empty table. The function now reads the node's wall clock, and
 // the counter records discarded frames.
 func NewTable(now func() time.Time, drops *report.Drops) *Table {
-	return &Table{now: now, drops: drops, peers: xsync.NewMap[gossip.PeerID, *Peer]()}
+	return &Table{now: now, drops: drops, peers: syncmap.New[gossip.PeerID, *Peer]()}
 }
 
 // Add inserts p into the table.

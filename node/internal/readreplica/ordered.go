@@ -10,8 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/puzpuzpuz/xsync/v4"
-
+	"github.com/meshkv/meshkv/internal/base/container/syncmap"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/forward"
@@ -43,13 +42,13 @@ type OrderedConfig struct {
 // OrderedReplicas runs the ordered replicas of one node. It is safe for concurrent use.
 type OrderedReplicas struct {
 	cfg  OrderedConfig
-	kept *xsync.Map[string, *orderedReplica] // by keyspace; nil while no replica runs, and only Run stores others
-	wake chan struct{}                       // capacity 1; makes Run reconcile now
+	kept syncmap.Map[string, *orderedReplica] // by keyspace; nil while no replica runs, and only Run stores others
+	wake chan struct{}                        // capacity 1; makes Run reconcile now
 }
 
 // NewOrderedReplicas returns a set of ordered replicas that keeps no keyspace.
 func NewOrderedReplicas(cfg OrderedConfig) *OrderedReplicas {
-	return &OrderedReplicas{cfg: cfg, kept: xsync.NewMap[string, *orderedReplica](), wake: make(chan struct{}, 1)}
+	return &OrderedReplicas{cfg: cfg, kept: syncmap.New[string, *orderedReplica](), wake: make(chan struct{}, 1)}
 }
 
 // Keep makes the node run an ordered replica of the keyspace whenever the keyspace exists,

@@ -3,18 +3,18 @@ package replicas
 import (
 	"sync/atomic"
 
-	"github.com/puzpuzpuz/xsync/v4"
+	"github.com/meshkv/meshkv/internal/base/container/syncmap"
 )
 
 // Revisions records, for each strong keyspace, the highest revision that this node has
 // reported to a client. Reads from a local replica wait for that revision, so a client of
 // one node reads its own writes. It is safe for concurrent use.
 type Revisions struct {
-	byKeyspace *xsync.Map[string, *atomic.Uint64]
+	byKeyspace syncmap.Map[string, *atomic.Uint64]
 }
 
 // NewRevisions returns an empty Revisions.
-func NewRevisions() *Revisions { return &Revisions{xsync.NewMap[string, *atomic.Uint64]()} }
+func NewRevisions() *Revisions { return &Revisions{syncmap.New[string, *atomic.Uint64]()} }
 
 // Get returns the watermark of a keyspace, or 0.
 func (r *Revisions) Get(keyspace string) uint64 {
