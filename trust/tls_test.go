@@ -191,7 +191,7 @@ func TestTokenPinsItsCA(t *testing.T) {
 func TestVerificationIsSwitchedOffOnce(t *testing.T) {
 	var found []string
 	gosource.InspectTree(t, "..", func(path string, n ast.Node) {
-		if strings.HasPrefix(path, "../etcd/kubernetes/") { // a test harness
+		if strings.HasPrefix(path, "../compat/kubernetes/") { // a test harness
 			return
 		}
 		if id, ok := n.(*ast.Ident); ok && id.Name == "InsecureSkipVerify" {

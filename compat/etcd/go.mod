@@ -1,4 +1,4 @@
-module github.com/meshkv/meshkv/bench/etcd
+module github.com/meshkv/meshkv/compat/etcd
 
 go 1.26.0
 

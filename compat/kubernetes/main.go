@@ -2,9 +2,9 @@
 // creates and reads thousands of objects, lets the controllers and the scheduler work,
 // and deletes everything again.
 //
-//	go run ./etcd/kubernetes -store bin/meshkv                      three agents, one round
-//	go run ./etcd/kubernetes -store bin/meshkv -time 10m -kill 20s
-//	go run ./etcd/kubernetes -store DIR/etcd                        three etcd members, for comparison
+//	go run ./compat/kubernetes -store bin/meshkv                      three agents, one round
+//	go run ./compat/kubernetes -store bin/meshkv -time 10m -kill 20s
+//	go run ./compat/kubernetes -store DIR/etcd                        three etcd members, for comparison
 //
 // It needs kube-apiserver, kube-controller-manager, kube-scheduler and kubectl, and
 // exits with status 77 if one is missing. It listens only on loopback.

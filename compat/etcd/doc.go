@@ -3,7 +3,7 @@
 // behave the same. It builds etcd from source, and is a separate module so that meshkv
 // does not depend on that.
 //
-//	go -C bench/etcd test -tags integration .
+//	go -C compat/etcd test -tags integration .
 //
 // Tests whose external programs are not installed are skipped, as -v shows. ".
 // .ci/tools" installs them.
