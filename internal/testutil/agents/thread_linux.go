@@ -1,0 +1,41 @@
+package agents
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// tieToParent makes the kernel kill cmd when the thread that starts it exits.
+func tieToParent(cmd *exec.Cmd) {
+	var attr syscall.SysProcAttr
+	if cmd.SysProcAttr != nil {
+		attr = *cmd.SysProcAttr
+	}
+	attr.Pdeathsig = syscall.SIGKILL
+	attr.Setpgid = !attr.Setsid // a new session has a new process group already
+	cmd.SysProcAttr = &attr
+}
+
+// lockThread dedicates the current thread to the calling goroutine, and moves it to the
+// named network namespace unless netns is empty. The thread exits with the goroutine.
+func lockThread(netns string) error {
+	runtime.LockOSThread()
+	if netns == "" {
+		return nil
+	}
+	f, err := os.Open(filepath.Join("/run/netns", netns))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := unix.Setns(int(f.Fd()), unix.CLONE_NEWNET); err != nil {
+		return fmt.Errorf("enter network namespace %s: %w", netns, err)
+	}
+	return nil
+}
