@@ -34,9 +34,13 @@ type Agent struct {
 // Start starts a new process on the agent's data directory. It does not wait for the
 // agent to become ready.
 func (a *Agent) Start() error {
+	a.setArgs()
+	return a.Daemon.Start()
+}
+
+func (a *Agent) setArgs() {
 	args := []string{"agent", "--name", a.Name, "--data-dir", a.Data, "--bind", a.Mesh, "--http", a.API}
 	a.Args = slices.Concat(args, a.cluster.joinFlags(a), a.Flags)
-	return a.Daemon.Start()
 }
 
 // Socket returns the path of the agent's admin socket, which exists in a secured cluster.

@@ -21,6 +21,7 @@ type Daemon struct {
 	Args   []string
 	Prefix []string             // a command that executes the program, such as taskset -c 0
 	Env    []string             // added to this process's environment
+	Dir    string               // working directory; default: that of this process
 	Log    string               // file to which the output is appended; default: standard error
 	NetNS  string               // name of its network namespace; see [Start]
 	Attr   *syscall.SysProcAttr // optional, for example to set the group ID
@@ -35,7 +36,8 @@ func (d *Daemon) Start() error {
 	}
 	line := slices.Concat(d.Prefix, []string{d.Binary}, d.Args)
 	cmd := exec.Command(line[0], line[1:]...)
-	cmd.Env, cmd.SysProcAttr = append(os.Environ(), d.Env...), d.Attr
+	cmd.Dir, cmd.SysProcAttr = d.Dir, d.Attr
+	cmd.Env = append(cmd.Environ(), d.Env...)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	if d.Log != "" {
 		log, err := os.OpenFile(d.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)

@@ -77,9 +77,12 @@ func (p *Process) State() *os.ProcessState {
 	return p.cmd.ProcessState
 }
 
-// Kill sends SIGKILL, unless the process has exited, and waits for it to exit.
+// Kill sends SIGKILL to the process, unless it has exited, and waits for it to exit. On
+// Linux, it kills the whole process group.
 func (p *Process) Kill() {
-	p.cmd.Process.Kill() // fails only if the process has exited
+	if !p.Exited() {
+		killGroup(p.cmd.Process)
+	}
 	<-p.done
 }
 

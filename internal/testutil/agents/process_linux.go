@@ -22,6 +22,12 @@ func tieToParent(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &attr
 }
 
+// killGroup kills the process group of p, which tieToParent has made its leader.
+func killGroup(p *os.Process) {
+	syscall.Kill(-p.Pid, syscall.SIGKILL) // fails only if the whole group has exited
+	p.Kill()                              // in case p has left the group
+}
+
 // lockThread dedicates the current thread to the calling goroutine, and moves it to the
 // named network namespace unless netns is empty. The thread exits with the goroutine.
 func lockThread(netns string) error {
