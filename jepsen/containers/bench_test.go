@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
 	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
 // rounds is the number of measurements whose median a benchmark reports.

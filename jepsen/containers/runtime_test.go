@@ -17,8 +17,8 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
 	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
 // imageScript creates the only image: a static busybox.

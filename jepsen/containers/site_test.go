@@ -20,8 +20,8 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
 	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
 const (

@@ -18,7 +18,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
 // An Action is what a fault does to a matching frame.

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/jepsen/segment"
 )
 

@@ -28,7 +28,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/testutil/freeport"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/jepsen/clocks"
 	"github.com/meshkv/meshkv/jepsen/lossyfs"
 	"github.com/meshkv/meshkv/jepsen/process"

@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/jepsen/clocks"
 	"github.com/meshkv/meshkv/jepsen/lossyfs"
 	"github.com/meshkv/meshkv/jepsen/process"

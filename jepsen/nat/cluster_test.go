@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/jepsen/process"
 )
 

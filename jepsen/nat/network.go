@@ -11,7 +11,7 @@ import (
 	"net/netip"
 	"os"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/jepsen/process"
 )
 

@@ -17,7 +17,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/jepsen/mutants"
 	"github.com/vishvananda/netns"
 )

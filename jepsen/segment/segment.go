@@ -12,7 +12,7 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/jepsen/process"
 )
 

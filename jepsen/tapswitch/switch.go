@@ -22,7 +22,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/jepsen/cuts"
 	"golang.org/x/sys/unix"
 )

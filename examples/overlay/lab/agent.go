@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay"
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/node"
 	"github.com/vishvananda/netlink"
 )

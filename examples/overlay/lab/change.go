@@ -8,7 +8,7 @@ import (
 	"net/url"
 
 	"github.com/meshkv/meshkv/examples/overlay"
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
 // Move moves a container to another host, keeping its addresses. First the new host

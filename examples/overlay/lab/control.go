@@ -17,7 +17,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/examples/overlay"
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
 // attachment is the request body of POST /endpoints on the control port.

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/vishvananda/netlink"
 )
 

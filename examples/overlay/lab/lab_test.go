@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay"
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
 // TestMain lets the test binary double as the agent process.

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"golang.org/x/net/icmp"
 	"golang.org/x/net/ipv4"
 )

@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay/lab"
-	"github.com/meshkv/meshkv/examples/overlay/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
 const usage = `usage: overlay-lab [--dir DIR] COMMAND
