@@ -16,7 +16,7 @@ import (
 var (
 	allOrders   = flag.Int("orders", 3, "check all delivery orders of all histories of up to this many ops, at most 6")
 	plainOrders = flag.Int("plain-orders", 2, "compare with unreduced histories of up to this many ops")
-	wholeRounds = flag.Int("whole-sessions", 3, "check anti-entropy rounds of up to this many ops whole, rather than one removed dot at a time")
+	wholeRounds = flag.Int("whole-rounds", 3, "check anti-entropy rounds of up to this many ops whole, rather than one removed dot at a time")
 	allNames    = flag.Bool("all-names", false, "also check 6-op map histories under all replica renamings (64 million histories)")
 	someOrder   = flag.Int("histories", 5, "random histories of 6 ops to check for each type, in all delivery orders")
 )
@@ -45,7 +45,7 @@ const maxEvents = 6
 //     signature. Each signature is checked once, whichever type produced it.
 //   - An anti-entropy round treats each dot independently, according to whether each
 //     side knows it, holds it or has it pending. Rounds with many ops (see
-//     -whole-sessions) are therefore checked with one removed dot at a time.
+//     -whole-rounds) are therefore checked with one removed dot at a time.
 //
 // TestReductionLosesNothing validates the reductions against a full enumeration.
 type explorer struct {

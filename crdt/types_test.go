@@ -184,7 +184,7 @@ func TestCounterSumsAddsNotReset(t *testing.T) {
 		var backups []State
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
 			i := rapid.IntRange(0, 2).Draw(t, "replica")
-			switch rapid.SampledFrom([]string{"add", "add", "add", "reset", "deliver", "deliver", "session", "restart", "backup", "twice"}).Draw(t, "what") {
+			switch rapid.SampledFrom([]string{"add", "add", "add", "reset", "deliver", "deliver", "anti-entropy", "restart", "backup", "twice"}).Draw(t, "what") {
 			case "add", "twice":
 				for range 2 {
 					delta := rapid.Int64Range(-1<<40, 1<<40).Draw(t, "delta")
@@ -210,7 +210,7 @@ func TestCounterSumsAddsNotReset(t *testing.T) {
 				}
 			case "deliver":
 				w.deliver()
-			case "session":
+			case "anti-entropy":
 				w.antiEntropy(i, (i+1)%3)
 			case "backup":
 				backups = append(backups, w.state(i))
@@ -247,7 +247,7 @@ func TestBoundedCounterKeepsItsBound(t *testing.T) {
 		w.apply(2, w.ops[0])
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
 			i := rapid.IntRange(0, 2).Draw(t, "replica")
-			switch rapid.SampledFrom([]string{"add", "take", "take", "transfer", "deliver", "deliver", "session", "restart"}).Draw(t, "what") {
+			switch rapid.SampledFrom([]string{"add", "take", "take", "transfer", "deliver", "deliver", "anti-entropy", "restart"}).Draw(t, "what") {
 			case "add", "take":
 				delta := rapid.Int64Range(-12, 6).Draw(t, "delta")
 				before, _, err := BoundedValue(w.replicas[i].cells.Ascend("k", ""))
@@ -267,7 +267,7 @@ func TestBoundedCounterKeepsItsBound(t *testing.T) {
 				_ = w.change(i, func(d *Draft) error { return d.BoundedTransfer("k", to, uint64(rapid.IntRange(1, 9).Draw(t, "n"))) })
 			case "deliver":
 				w.deliver()
-			case "session":
+			case "anti-entropy":
 				w.antiEntropy(i, (i+1)%3)
 			case "restart":
 				w.start(i, w.state(i))
@@ -306,7 +306,7 @@ func TestBatchesOfAllTypes(t *testing.T) {
 		}
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
 			i := rapid.IntRange(0, 2).Draw(t, "replica")
-			switch rapid.SampledFrom([]string{"batch", "batch", "batch", "deliver", "deliver", "session", "restart"}).Draw(t, "what") {
+			switch rapid.SampledFrom([]string{"batch", "batch", "batch", "deliver", "deliver", "anti-entropy", "restart"}).Draw(t, "what") {
 			case "batch":
 				type edit struct {
 					key, path string
@@ -386,7 +386,7 @@ func TestBatchesOfAllTypes(t *testing.T) {
 				}
 			case "deliver":
 				w.deliver()
-			case "session":
+			case "anti-entropy":
 				w.antiEntropy(i, (i+1)%3)
 			case "restart":
 				w.start(i, w.state(i))

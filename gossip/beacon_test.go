@@ -118,7 +118,7 @@ func TestBeaconsFollowWrites(t *testing.T) {
 	}
 }
 
-// In a sparse overlay, beacons are forwarded hop by hop, at most once per link.
+// In a sparse topology, beacons are forwarded hop by hop, at most once per link.
 func TestBeaconsCrossTrees(t *testing.T) {
 	names := []PeerID{"a", "b", "c", "d"}
 	var all []*Replicator

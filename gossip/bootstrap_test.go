@@ -63,8 +63,8 @@ func TestBootstrapSourceSelection(t *testing.T) {
 			for _, r := range full {
 				equalRoots(t, m, r)
 				st := r.Stats()
-				if sessions := st.SessionsOpened + st.SessionsAccepted; (sessions > 0) != (r.cfg.Self == test.want) {
-					t.Errorf("%d rounds with %s, want rounds only with %s", sessions, r.cfg.Self, test.want)
+				if rounds := st.SessionsOpened + st.SessionsAccepted; (rounds > 0) != (r.cfg.Self == test.want) {
+					t.Errorf("%d rounds with %s, want rounds only with %s", rounds, r.cfg.Self, test.want)
 				}
 			}
 		})

@@ -15,8 +15,9 @@ import (
 	"github.com/meshkv/meshkv/gossip/overlay"
 )
 
-// A testCluster is a set of replicators linked by an overlay. A frame takes one step to
-// arrive. Each link preserves order, but different links are served in random order.
+// A testCluster is a set of replicators linked in a computed topology. A frame takes
+// one step to arrive. Each link preserves order, but different links are served in
+// random order.
 type testCluster struct {
 	t        testing.TB
 	now      time.Time
@@ -24,7 +25,7 @@ type testCluster struct {
 	stepSize time.Duration // virtual time per step
 	rng      *rand.Rand
 	nodes    []*Replicator
-	peers    [][]int // overlay neighbors of each node
+	peers    [][]int // neighbors of each node
 	down     map[[2]int]bool
 	lost     func(from, to int, frame []byte) bool
 }
@@ -243,7 +244,7 @@ func TestTreeSurvivesAnyLinkFailure(t *testing.T) {
 	}
 }
 
-// For any overlay, set of writers, and sequence of link failures and pauses, every node
+// For any topology, set of writers, and sequence of link failures and pauses, every node
 // eventually receives every op.
 func TestTreesUnderLoss(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {

@@ -159,7 +159,7 @@ func TestFullCausalBufferAcceptsDependency(t *testing.T) {
 	all, now := causalReplicators(Limits{EarlyOps: 3}, "a", "b"), start
 	a, b := all[0], all[1]
 	exchange(t, &now, time.Second, all...)
-	sessions := b.Stats().SessionsConcluded
+	rounds := b.Stats().SessionsConcluded
 	mustPut(t, a, now, "0")
 	lose(a, now, "b")
 	for i := range 3 {
@@ -167,8 +167,8 @@ func TestFullCausalBufferAcceptsDependency(t *testing.T) {
 	}
 	exchange(t, &now, 10*time.Second, all...)
 	wantKeys(t, "after the GRAFT", b, "0", "1", "2", "3")
-	if st := b.Stats(); st.DropEarly != 0 || st.SessionsConcluded != sessions {
-		t.Errorf("%d ops dropped and %d anti-entropy rounds, want none", st.DropEarly, st.SessionsConcluded-sessions)
+	if st := b.Stats(); st.DropEarly != 0 || st.SessionsConcluded != rounds {
+		t.Errorf("%d ops dropped and %d anti-entropy rounds, want none", st.DropEarly, st.SessionsConcluded-rounds)
 	}
 }
 

@@ -9,7 +9,7 @@
 //
 // # Broadcast
 //
-// In a full mesh, the origin pushes each op to every peer. In a sparse overlay (see
+// In a full mesh, the origin pushes each op to every peer. In a sparse topology (see
 // package gossip/overlay), ops follow one broadcast tree per origin, as in Plumtree
 // (Leitão et al. 2007, "Epidemic Broadcast Trees"). A node that receives a duplicate
 // op sends PRUNE, and from then on that link only announces the origin's ops, with

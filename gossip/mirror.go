@@ -434,7 +434,7 @@ func (r *Replicator) Announce(now time.Time, seq, revision uint64) {
 // keyspace that this replica mirrors. It records the position, and forwards the beacon
 // on links other than from.
 //
-// In a sparse overlay, the beacon is forwarded on every such link. Within a full mesh
+// In a sparse topology, the beacon is forwarded on every such link. Within a full mesh
 // it is not forwarded, because the first member to get it sends it to all others.
 func (r *Replicator) handlePosition(from *link, b beacon) {
 	if !b.position.newer(r.mirror.newest) {

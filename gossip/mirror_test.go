@@ -511,7 +511,7 @@ func TestMirrorPosition(t *testing.T) {
 	}
 }
 
-// Position announcements reach all nodes of a sparse overlay.
+// Position announcements reach all nodes of a sparse topology.
 func TestMirrorPositionInATree(t *testing.T) {
 	f := newTestCluster(t, 40, 1, Limits{})
 	for _, r := range f.nodes {

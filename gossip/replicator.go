@@ -339,7 +339,7 @@ func (r *Replicator) SetRole(peer PeerID, role Role) {
 	if l == nil || l.role == role {
 		return
 	}
-	// The peer was not an overlay neighbor until now (RoleQuiet), so a pending
+	// The peer was not a topology neighbor until now (RoleQuiet), so a pending
 	// anti-entropy round may have been scheduled with a long delay. Shorten the delay.
 	if l.role == RoleQuiet && l.need != needRetry && l.need != needConfirm && l.need != needStart {
 		l.needAt = min(l.needAt, r.nowNs+int64(r.cfg.Limits.SummaryEvery))

@@ -10,10 +10,10 @@ const (
 	// writes and ops that enter from another zone are pushed. Other ops are only
 	// announced.
 	RoleDirect Role = iota
-	// RoleTree is a link to a neighbor in a sparse overlay. A writer's ops are pushed
+	// RoleTree is a link to a neighbor in a sparse topology. A writer's ops are pushed
 	// on it until the peer asks to stop (PRUNE), and are only announced from then on.
 	RoleTree
-	// RoleQuiet is a link to a peer that is not an overlay neighbor. No ops are pushed
+	// RoleQuiet is a link to a peer that is not a topology neighbor. No ops are pushed
 	// or announced on it; it is used only for anti-entropy.
 	RoleQuiet
 	// RoleBridge is the primary link to another zone. Ops are pushed, except ops that

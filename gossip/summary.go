@@ -9,7 +9,7 @@ import (
 )
 
 // quietSummaryFactor multiplies the interval between summaries (Merkle roots) on a link
-// to a peer that is not an overlay neighbor. The longer interval reduces the load on
+// to a peer that is not a topology neighbor. The longer interval reduces the load on
 // seed nodes. Nodes that start together all keep a link to their seed, so a seed can
 // have hundreds of such links.
 const quietSummaryFactor = 5

@@ -63,13 +63,13 @@ func newTraffic(t testing.TB, nodes, keys int) *traffic {
 	return f
 }
 
-func (f *traffic) counted() (sessions, summaries int64) {
+func (f *traffic) counted() (rounds, summaries int64) {
 	for _, r := range f.nodes {
 		s := r.Stats()
-		sessions += s.SessionsOpened + s.SessionsAccepted
+		rounds += s.SessionsOpened + s.SessionsAccepted
 		summaries += s.SummariesReceived
 	}
-	return sessions, summaries
+	return rounds, summaries
 }
 
 // Ops in flight do not trigger anti-entropy, but an op that was silently lost among

@@ -16,13 +16,13 @@ import (
 // unit.
 const chunkPairs = 512
 
-// readCells verifies the bbolt file, and returns its content with overlay applied on
-// top. The argument overlay holds the changes replayed from the write-ahead log.
+// readCells verifies the bbolt file, and returns its content with the changes that were
+// replayed from the write-ahead log applied on top.
 //
-// readCells also removes the changes that the file already reflects from overlay:
+// readCells also removes from replayed the changes that the file already reflects:
 // values that an interrupted checkpoint wrote, and deletions of values that are not in
 // the file.
-func readCells(ctx context.Context, db *bolt.DB, overlay *dirtySet) (State, position, error) {
+func readCells(ctx context.Context, db *bolt.DB, replayed *dirtySet) (State, position, error) {
 	st := State{Keyspaces: make(map[string]KeyspaceState)}
 	var p position
 	err := catchFaults(db.Path(), func() error {
@@ -41,7 +41,7 @@ func readCells(ctx context.Context, db *bolt.DB, overlay *dirtySet) (State, posi
 					return &DamageError{File: db.Path(), Reason: "corrupt data: a keyspace is listed in the database file, but has no bucket"}
 				}
 				found++
-				over := overlay.keyspaces[string(name)]
+				over := replayed.keyspaces[string(name)]
 				if over != nil && over.reset {
 					return nil
 				}
@@ -60,8 +60,8 @@ func readCells(ctx context.Context, db *bolt.DB, overlay *dirtySet) (State, posi
 	if err != nil {
 		return State{}, p, err
 	}
-	st.NodeID, st.HLCBound = p.nodeID, max(p.hlcBound, overlay.hlcBound)
-	for name, over := range overlay.keyspaces {
+	st.NodeID, st.HLCBound = p.nodeID, max(p.hlcBound, replayed.hlcBound)
+	for name, over := range replayed.keyspaces {
 		if over.gone {
 			continue
 		}
@@ -74,13 +74,13 @@ func readCells(ctx context.Context, db *bolt.DB, overlay *dirtySet) (State, posi
 		for inc, en := range over.clock {
 			ks.Clock.Set(inc, en)
 		}
-		ks.Pending = overlayPending(ks.Pending, over.pending)
+		ks.Pending = mergePending(ks.Pending, over.pending)
 		st.Keyspaces[name] = ks
 	}
 	return st, p, nil
 }
 
-func overlayPending(have crdt.Dots, over map[crdt.Dot]bool) crdt.Dots {
+func mergePending(have crdt.Dots, over map[crdt.Dot]bool) crdt.Dots {
 	if len(over) == 0 {
 		return have
 	}
@@ -217,7 +217,7 @@ func (r *cellReader) read(ctx context.Context, bucket *bolt.Bucket, count uint64
 		return total{}, walkErr
 	}
 	if r.over != nil {
-		r.applyOverlay()
+		r.applyReplayed()
 	}
 	return r.total, nil
 }
@@ -289,9 +289,9 @@ func (r *cellReader) fail(err error) {
 	}
 }
 
-// applyOverlay adds the log's puts to r.cells, and reduces r.over to the changes that
+// applyReplayed adds the log's puts to r.cells, and reduces r.over to the changes that
 // the file still lacks.
-func (r *cellReader) applyOverlay() {
+func (r *cellReader) applyReplayed() {
 	var drops []crdt.Dot
 	for _, d := range r.present {
 		if !r.over.puts.remove(d) {

@@ -18,7 +18,7 @@ import (
 // recovery collects one from each server; see census.
 type inventory struct {
 	ID       string                  `json:"id"`       // the server's replica ID
-	Entries  []Entry                 `json:"entries"`  // the catalog entries that the server knows
+	Entries  []Entry                 `json:"entries"`  // the placement entries that the server knows
 	Replicas map[string]replicaState `json:"replicas"` // by keyspace name and generation; empty and damaged replicas are omitted
 	Now      time.Time               `json:"now"`      // the server's wall clock
 
@@ -106,7 +106,7 @@ func (h *Host) takeCensus(ctx context.Context, servers []string) census {
 }
 
 // collectInventories fetches the inventories of the given servers, and of all servers
-// that hold a replica. The catalog entries in each inventory are passed to Learn. If
+// that hold a replica. The placement entries in each inventory are passed to Learn. If
 // those entries name further servers, these servers are asked too.
 func (h *Host) collectInventories(ctx context.Context, servers []string) census {
 	all := make(census)
@@ -139,8 +139,8 @@ func (h *Host) collectInventories(ctx context.Context, servers []string) census 
 }
 
 // askInventory fetches one server's inventory. The argument ids lists the replica IDs
-// that the catalog has for that server. They are used to identify a server that is too
-// old to send an inventory.
+// that the placement table has for that server. They are used to identify a server that
+// is too old to send an inventory.
 func (h *Host) askInventory(ctx context.Context, server string, ids []string) inventory {
 	inv, err := ask[inventory](ctx, h, server, callInventory, nil)
 	switch {
@@ -231,8 +231,8 @@ func (s census) diagnose(k *placement.Keyspace) (d diagnosis) {
 			state, ok = replicaState{Group: k.Group()}, true
 		}
 		// Also count a replica whose epoch (its number of recoveries) is one higher
-		// than the catalog's. That replica was recovered, but the recovery was
-		// interrupted before the catalog recorded it.
+		// than the placement table's. That replica was recovered, but the recovery was
+		// interrupted before the table recorded it.
 		if ok && (state.Group == k.Group() || epochOf(state.Group) == k.Epoch+1) {
 			d.survivors = append(d.survivors, survivor{placement.Replica{Server: name, ID: inv.ID}, state})
 			d.hasLeader = d.hasLeader || state.HasLeader && state.Group == k.Group()
@@ -242,7 +242,7 @@ func (s census) diagnose(k *placement.Keyspace) (d diagnosis) {
 		return cmp.Or(cmp.Compare(epochOf(b.Group), epochOf(a.Group)), b.Last.Compare(a.Last), strings.Compare(a.ID, b.ID))
 	})
 	if len(d.survivors) > 0 && len(d.survivors[0].Voters) > 0 {
-		// Prefer the replica's own configuration, because the catalog records a
+		// Prefer the replica's own configuration, because the placement table records a
 		// membership change only after it has happened.
 		voters = d.survivors[0].Voters
 	}

@@ -32,19 +32,19 @@ const (
 	stepTimeout = 10 * time.Second
 )
 
-// controlLoop runs followCatalog whenever this server has a replica of the catalog.
+// controlLoop runs followTable whenever this server has a replica of the placement table.
 func (h *Host) controlLoop() {
 	for h.ctx.Err() == nil {
 		var r *replica.Replica
 		if h.await(h.ctx, func() bool { r = h.runningSystem(); return r != nil }) != nil {
 			return
 		}
-		h.followCatalog(r)
+		h.followTable(r)
 	}
 }
 
-// runningSystem returns the local replica of the catalog, or nil. The caller must hold
-// h.mu.
+// runningSystem returns the local replica of the placement table, or nil. The caller
+// must hold h.mu.
 func (h *Host) runningSystem() *replica.Replica {
 	e, ok := h.entries[System]
 	if !ok {
@@ -53,10 +53,10 @@ func (h *Host) runningSystem() *replica.Replica {
 	return h.serving[e.Keyspace.Group()]
 }
 
-// followCatalog passes each change in the local catalog replica r to Learn. While r is
-// the leader, followCatalog also runs a controller, which manages the members of all
-// Raft groups. It returns when r is closed.
-func (h *Host) followCatalog(r *replica.Replica) {
+// followTable passes each change in r, the local replica of the placement table, to
+// Learn. While r is the leader, followTable also runs a controller, which manages the
+// members of all Raft groups. It returns when r is closed.
+func (h *Host) followTable(r *replica.Replica) {
 	ctx, cancel := context.WithCancel(h.ctx)
 	var work sync.WaitGroup
 	defer work.Wait()
@@ -66,14 +66,14 @@ func (h *Host) followCatalog(r *replica.Replica) {
 		// stop it too, but r may remain the leader until its leadership transfer
 		// finishes.
 		defer cancel()
-		h.learnCatalog(ctx, r)
+		h.learnTable(ctx, r)
 	})
 	r.Group().Lead(ctx, func(ctx context.Context, _ uint64) { newController(h, r).run(ctx) })
 }
 
-// learnCatalog watches the local catalog replica and passes every entry to Learn, until
-// ctx is done or r is closed.
-func (h *Host) learnCatalog(ctx context.Context, r *replica.Replica) {
+// learnTable watches the local replica of the placement table and passes every entry to
+// Learn, until ctx is done or r is closed.
+func (h *Host) learnTable(ctx context.Context, r *replica.Replica) {
 	for ctx.Err() == nil {
 		// After a restart, Raft replays old entries. Wait for a linearizable read, so
 		// that we start from the current state.
@@ -85,7 +85,7 @@ func (h *Host) learnCatalog(ctx context.Context, r *replica.Replica) {
 		view, w := r.WatchState(keyspacesPrefix)
 		all, err := h.entriesOf(view)
 		if err != nil {
-			h.log.Error("failed to read the catalog of strong keyspaces", "err", err)
+			h.log.Error("failed to read the placement table", "err", err)
 		}
 		for _, e := range all {
 			h.Learn(e)
@@ -101,7 +101,7 @@ func (h *Host) learnCatalog(ctx context.Context, r *replica.Replica) {
 				}
 				e, err := h.entryOf(c.Next)
 				if err != nil {
-					h.log.Error("failed to read the catalog of strong keyspaces", "err", err)
+					h.log.Error("failed to read the placement table", "err", err)
 					continue
 				}
 				h.Learn(e)
@@ -111,8 +111,8 @@ func (h *Host) learnCatalog(ctx context.Context, r *replica.Replica) {
 	}
 }
 
-// A controller runs on the catalog's Raft leader. It publishes the catalog entries to
-// all nodes, and executes the membership changes that placement.Policy decides.
+// A controller runs on the placement leader. It publishes the placement entries to all
+// nodes, and executes the membership changes that placement.Policy decides.
 //
 // The goroutine that calls run owns the controller's fields. Each check of a group runs
 // in a goroutine of its own, and sends its result on the channel results.
@@ -120,7 +120,7 @@ type controller struct {
 	h               *Host
 	r               *replica.Replica
 	started         time.Time
-	current         bool // entries and servers are up to date with the catalog
+	current         bool // entries and servers are up to date with the placement table
 	entries         []Entry
 	servers         []placement.Server
 	lastFullPublish time.Time
@@ -170,7 +170,7 @@ func (c *controller) run(ctx context.Context) {
 			case res := <-c.results:
 				c.finishCheck(res)
 				// A check asks to be repeated immediately if it changed the entry or
-				// the group, so read the catalog again.
+				// the group, so read the placement table again.
 				if again = !res.next.After(time.Now()); !again {
 					c.startDueChecks(ctx, time.Now(), &work)
 				}
@@ -203,7 +203,7 @@ func (c *controller) pollLiveness() {
 }
 
 // isDue reports whether the controller has work to do: loading or publishing the
-// catalog, or checking a group.
+// placement table, or checking a group.
 func (c *controller) isDue(now time.Time) bool {
 	return !c.current || !c.initialized || c.republishDue(now) || slices.ContainsFunc(c.entries, func(e Entry) bool { return c.needsCheck(now, e) })
 }
@@ -225,7 +225,7 @@ func (c *controller) nextIdleCheck(now time.Time) time.Time {
 	return c.started.Add(now.Sub(c.started).Truncate(idleCheckInterval) + idleCheckInterval)
 }
 
-// watch returns a channel that is signaled whenever the catalog changes. The caller
+// watch returns a channel that is signaled whenever the placement table changes. The caller
 // must close the watcher.
 func (c *controller) watch(ctx context.Context, work *sync.WaitGroup) (*replica.Watcher, <-chan struct{}) {
 	_, w := c.r.WatchState("")
@@ -248,7 +248,7 @@ func (c *controller) finishCheck(res checkResult) {
 	}
 }
 
-// initialize performs the first tasks of a new catalog leader. After a failure, run
+// initialize performs the first tasks of a new placement leader. After a failure, run
 // calls it again.
 func (c *controller) initialize(ctx context.Context, view *machine.View) {
 	err := c.storeSystemEntry(ctx)
@@ -256,15 +256,15 @@ func (c *controller) initialize(ctx context.Context, view *machine.View) {
 		err = c.renew(ctx, view)
 	}
 	if err != nil && ctx.Err() == nil {
-		c.h.log.Warn("failed to initialize the catalog of strong keyspaces after becoming its leader; will retry", "err", err)
+		c.h.log.Warn("failed to initialize the placement table after becoming its leader; will retry", "err", err)
 	}
 	c.initialized = err == nil
 }
 
-// renew rewrites the catalog entries after a disaster recovery of the catalog itself.
-// The recovery may have lost recent updates that other servers still have cached.
-// Rewriting gives each entry a higher revision, so that it supersedes those cached
-// versions. renew also adds the entries that the catalog lost entirely but this server
+// renew rewrites the placement entries after a disaster recovery of the placement table
+// itself. The recovery may have lost recent updates that other servers still have
+// cached. Rewriting gives each entry a higher revision, so that it supersedes those
+// cached versions. renew also adds the entries that the table lost entirely but this server
 // knows.
 func (c *controller) renew(ctx context.Context, view *machine.View) error {
 	all, err := c.h.entriesOf(view)
@@ -272,14 +272,14 @@ func (c *controller) renew(ctx context.Context, view *machine.View) error {
 		return err
 	}
 	now := uint64(view.Status().Revision)
-	inCatalog := map[string]bool{System: true}
+	inTable := map[string]bool{System: true}
 	for _, e := range all {
-		inCatalog[e.Keyspace.Name] = true
+		inTable[e.Keyspace.Name] = true
 		if machine.SameEpoch(e.Revision, now) {
 			continue
 		}
-		// This server may know a version of the entry that the catalog lost, and other
-		// servers may have acted on that version. Keep the newer of the two.
+		// This server may know a version of the entry that the placement table lost,
+		// and other servers may have acted on that version. Keep the newer of the two.
 		k := e.Keyspace
 		if known, ok := c.h.Entry(k.Name); ok {
 			if own := known.Keyspace.WithoutLog(); isNewer(&own, &k) {
@@ -291,7 +291,7 @@ func (c *controller) renew(ctx context.Context, view *machine.View) error {
 		}
 	}
 	for _, e := range c.h.sortedEntries() {
-		if inCatalog[e.Keyspace.Name] || machine.SameEpoch(e.Revision, now) {
+		if inTable[e.Keyspace.Name] || machine.SameEpoch(e.Revision, now) {
 			continue
 		}
 		if _, _, err := c.h.writeEntry(ctx, c.r, e.Keyspace, 0); err != nil {
@@ -314,8 +314,8 @@ func isNewer(a, b *placement.Keyspace) bool {
 		cmp.Compare(a.Floor.Value, b.Floor.Value)) > 0
 }
 
-// storeSystemEntry writes the entry that describes the catalog's own Raft group to the
-// catalog, unless it was already written since the last recovery.
+// storeSystemEntry writes the entry that describes the system group to the placement
+// table, unless it was already written since the last recovery.
 func (c *controller) storeSystemEntry(ctx context.Context) error {
 	e, ok := c.h.Entry(System)
 	if !ok {
@@ -330,8 +330,8 @@ func (c *controller) storeSystemEntry(ctx context.Context) error {
 	return err
 }
 
-// round loads the catalog from view, publishes new entries, and starts the checks that
-// are due.
+// round loads the placement table from view, publishes new entries, and starts the
+// checks that are due.
 func (c *controller) round(ctx context.Context, view *machine.View, work *sync.WaitGroup) {
 	now := time.Now()
 	all, err := c.h.entriesOf(view)
@@ -340,7 +340,7 @@ func (c *controller) round(ctx context.Context, view *machine.View, work *sync.W
 		servers, err = serversOf(view)
 	}
 	if err != nil {
-		c.h.log.Error("failed to read the catalog of strong keyspaces", "err", err)
+		c.h.log.Error("failed to read the placement table", "err", err)
 		return
 	}
 	if !slices.Equal(servers, c.servers) {
@@ -367,13 +367,13 @@ func (c *controller) round(ctx context.Context, view *machine.View, work *sync.W
 			c.published[name] = e
 		}
 	}
-	c.growCatalog(ctx)
+	c.growSystemGroup(ctx)
 	c.startDueChecks(ctx, now, work)
 }
 
-// growCatalog raises the catalog's own voter count to placement.CatalogVoters. A
+// growSystemGroup raises the system group's voter count to placement.CatalogVoters. A
 // failed write is retried in the next round.
-func (c *controller) growCatalog(ctx context.Context) {
+func (c *controller) growSystemGroup(ctx context.Context) {
 	i := slices.IndexFunc(c.entries, func(e Entry) bool { return e.Keyspace.Name == System })
 	if i < 0 {
 		return
@@ -389,7 +389,7 @@ func (c *controller) growCatalog(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	if _, _, err := c.h.writeEntry(ctx, c.r, k, c.entries[i].Revision); err != nil {
-		c.h.log.Warn("failed to increase the number of Raft voters that store the catalog (the list of strong keyspaces); will retry", "voters", k.Voters, "err", err)
+		c.h.log.Warn("failed to increase the number of Raft voters that store the placement table; will retry", "voters", k.Voters, "err", err)
 	}
 }
 
@@ -428,8 +428,8 @@ func (c *controller) plan(ctx context.Context, k placement.Keyspace, observed pl
 }
 
 // startDueChecks starts a check of each group that is due, using the entries from the
-// last round. A stale entry is harmless, because catalog writes are conditional on its
-// revision.
+// last round. A stale entry is harmless, because writes to the placement table are
+// conditional on its revision.
 func (c *controller) startDueChecks(ctx context.Context, now time.Time, work *sync.WaitGroup) {
 	servers := c.servers
 	for _, e := range c.entries {
@@ -472,7 +472,7 @@ func (c *controller) check(ctx context.Context, e Entry, servers []placement.Ser
 		return next
 	case placement.Record:
 		if _, _, err := c.h.writeEntry(ctx, c.r, a.Keyspace, e.Revision); err != nil {
-			c.h.log.Warn("failed to update the catalog entry of a strong keyspace; will retry", "keyspace", e.Keyspace.Name, "err", err)
+			c.h.log.Warn("failed to update the placement entry of a strong keyspace; will retry", "keyspace", e.Keyspace.Name, "err", err)
 			return soon
 		}
 		return time.Now() // the next step can follow immediately

@@ -34,7 +34,7 @@ func (d damagedReplica) planRemoval(k placement.Keyspace) (placement.Keyspace, e
 	case k.Change != nil && !added:
 		return k, ErrBusy
 	}
-	// Mark the change as an operator command. After such a command, the catalog leader
+	// Mark the change as an operator command. After such a command, the placement leader
 	// waits for Policy.Settle before it adds a voter. That gives the damaged replica's
 	// server time to add itself again.
 	k.Change = &placement.Change{Why: "replica " + d.ID + " is damaged", Remove: []string{d.ID}, Command: true}
@@ -46,8 +46,8 @@ func (d damagedReplica) isBeingRemoved(k *placement.Keyspace) bool {
 	return k.Change != nil && slices.Contains(k.Change.Remove, d.ID)
 }
 
-// removeDamaged records the removal of a damaged replica in the catalog. It runs on a
-// server that has a replica of the catalog.
+// removeDamaged records the removal of a damaged replica in the placement table. It
+// runs on a server that has a replica of the table.
 func (h *Host) removeDamaged(ctx context.Context, d damagedReplica) (Entry, error) {
 	return h.updateEntry(ctx, d.Keyspace, func(_ *machine.View, old Entry, existed bool) (placement.Keyspace, error) {
 		if !existed {
@@ -69,8 +69,8 @@ func (h *Host) quarantine(name, group, store string, why error) {
 	h.work.Go(func() { h.replaceDamaged(name, group, store) })
 }
 
-// replaceDamaged asks the catalog to remove the damaged replica from its group, then
-// deletes its files and adds this server to the group again.
+// replaceDamaged asks the placement table to remove the damaged replica from its group,
+// then deletes its files and adds this server to the group again.
 func (h *Host) replaceDamaged(name, group, store string) {
 	d := damagedReplica{Keyspace: name, ID: h.identity.server(h.cfg.Zone).Replica().ID}
 	var lastLogged time.Time

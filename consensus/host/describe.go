@@ -10,7 +10,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/placement"
 )
 
-// A Description is the catalog entry and the current status of a strong keyspace.
+// A Description is the placement entry and the current status of a strong keyspace.
 type Description struct {
 	Entry  Entry  `json:"entry"`
 	Leader string `json:"leader"` // server name; empty if unknown
@@ -103,10 +103,10 @@ func (h *Host) AwaitDrained(ctx context.Context, server string) error {
 	})
 }
 
-// awaitEntries polls the catalog until its entries satisfy ok.
+// awaitEntries polls the placement table until its entries satisfy ok.
 func (h *Host) awaitEntries(ctx context.Context, ok func([]Entry) bool) error {
 	for {
-		all, err := atCatalog[[]Entry](ctx, h, callEntries, nil)
+		all, err := askTable[[]Entry](ctx, h, callEntries, nil)
 		if err == nil && ok(all) {
 			return nil
 		}
@@ -116,10 +116,10 @@ func (h *Host) awaitEntries(ctx context.Context, ok func([]Entry) bool) error {
 	}
 }
 
-// readEntries serves callEntries: it returns all catalog entries from a linearizable
+// readEntries serves callEntries: it returns all placement entries from a linearizable
 // read.
 func (h *Host) readEntries(ctx context.Context) ([]Entry, error) {
-	_, v, err := h.readCatalog(ctx)
+	_, v, err := h.readTable(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -11,24 +11,23 @@ import (
 	"github.com/meshkv/meshkv/consensus/placement"
 )
 
-// System is the name of the keyspace that holds the catalog.
+// System is the name of the keyspace that holds the placement table.
 const System = "_system"
 
-// Key prefixes in the catalog.
+// Key prefixes in the placement table.
 const (
 	serversPrefix   = "servers/"
 	keyspacesPrefix = "keyspaces/"
 )
 
-// An Entry is the committed catalog record of one strong keyspace, with the catalog
-// revision that wrote it. Of two entries for a keyspace, the later one wins; see
+// An Entry is the committed record of one strong keyspace in the placement table, with
+// the revision that wrote it. Of two entries for a keyspace, the later one wins; see
 // [Entry.After].
 type Entry struct {
 	Revision uint64 `json:"revision"`
 	// LogRevision is set if the keyspace shares its Raft group with others. The group
-	// then has a catalog record of its own, from which the members and group ID are
-	// copied into this entry. LogRevision is the revision of that record, or 0 if
-	// nothing was copied.
+	// then has an entry of its own, from which the members and group ID are copied into
+	// this entry. LogRevision is the revision of that record, or 0 if nothing was copied.
 	LogRevision uint64             `json:"log_revision,omitempty"`
 	Cluster     string             `json:"cluster"` // cluster ID; entries of other clusters are ignored
 	Keyspace    placement.Keyspace `json:"keyspace"`
@@ -42,7 +41,7 @@ func (e Entry) After(o Entry) bool {
 }
 
 // withLog returns e with the members and group ID of the Raft group that it shares with
-// other keyspaces. The argument log is that group's catalog entry.
+// other keyspaces. The argument log is that group's placement entry.
 func (e Entry) withLog(log Entry) Entry {
 	e.Keyspace, e.LogRevision = e.Keyspace.WithLog(&log.Keyspace), log.Revision
 	return e
@@ -55,16 +54,16 @@ func MarshalEntry(e Entry) ([]byte, error) { return json.Marshal(e) }
 func ParseEntry(b []byte) (Entry, error) {
 	var e Entry
 	if err := json.Unmarshal(b, &e); err != nil {
-		return Entry{}, fmt.Errorf("parse catalog entry (the description of a strong keyspace): %w", err)
+		return Entry{}, fmt.Errorf("parse the placement entry of a strong keyspace: %w", err)
 	}
 	if e.Keyspace.Name == "" || e.Revision == 0 || e.Cluster == "" {
-		return Entry{}, errors.New("parse catalog entry: the description of a strong keyspace is corrupt: the keyspace name, revision or cluster ID is missing")
+		return Entry{}, errors.New("the placement entry of a strong keyspace is corrupt: the keyspace name, revision or cluster ID is missing")
 	}
 	return e, nil
 }
 
-// entryAt reads the entry of the named keyspace from a view of the catalog. ok is false
-// if there is none.
+// entryAt reads the entry of the named keyspace from a view of the placement table. ok
+// is false if there is none.
 func (h *Host) entryAt(v *machine.View, name string) (e Entry, ok bool, err error) {
 	m := v.Get(keyspacesPrefix + name)
 	if m == nil {
@@ -77,17 +76,17 @@ func (h *Host) entryAt(v *machine.View, name string) (e Entry, ok bool, err erro
 func (h *Host) entryOf(m *machine.Entry) (Entry, error) {
 	e := Entry{Revision: uint64(m.Mod), Cluster: h.identity.get().Cluster}
 	if err := json.Unmarshal(m.Value, &e.Keyspace); err != nil {
-		return Entry{}, fmt.Errorf("the catalog of strong keyspaces has a corrupt record: decode catalog key %s: %w", m.Key, err)
+		return Entry{}, fmt.Errorf("the placement table has a corrupt record: decode key %s: %w", m.Key, err)
 	}
 	return e, nil
 }
 
-// entriesOf returns all entries in a view of the catalog, sorted by name.
+// entriesOf returns all entries in a view of the placement table, sorted by name.
 func (h *Host) entriesOf(v *machine.View) ([]Entry, error) {
 	return valuesOf(v, keyspacesPrefix, h.entryOf)
 }
 
-// serversOf returns all servers in a view of the catalog, sorted by name.
+// serversOf returns all servers in a view of the placement table, sorted by name.
 func serversOf(v *machine.View) ([]placement.Server, error) {
 	return valuesOf(v, serversPrefix, func(m *machine.Entry) (s placement.Server, err error) {
 		err = json.Unmarshal(m.Value, &s)
@@ -103,7 +102,7 @@ func valuesOf[T any](v *machine.View, prefix string, parse func(*machine.Entry) 
 	for _, m := range res.Entries {
 		t, err := parse(m)
 		if err != nil {
-			return nil, fmt.Errorf("read catalog key %s: %w", strings.TrimPrefix(m.Key, prefix), err)
+			return nil, fmt.Errorf("read key %s of the placement table: %w", strings.TrimPrefix(m.Key, prefix), err)
 		}
 		all = append(all, t)
 	}

@@ -75,7 +75,7 @@ func (h *Host) StartEpoch(ctx context.Context, s Spec, r EpochRequest) (Entry, e
 }
 
 // raiseFloor implements StartEpoch for an existing keyspace. It runs on a server that
-// has a replica of the catalog.
+// has a replica of the placement table.
 func (h *Host) raiseFloor(ctx context.Context, s Spec) (Entry, error) {
 	e, err := h.updateEntry(ctx, s.Name, func(_ *machine.View, old Entry, existed bool) (k placement.Keyspace, err error) {
 		if !existed || old.Keyspace.Removed {
@@ -102,7 +102,7 @@ func (h *Host) createWithEpoch(ctx context.Context, s Spec) (Entry, error) {
 	if s.Epoch == nil {
 		return h.create(ctx, s)
 	}
-	_, v, err := h.readCatalog(ctx)
+	_, v, err := h.readTable(ctx)
 	if err != nil {
 		return Entry{}, err
 	}
@@ -122,7 +122,7 @@ func (h *Host) createWithEpoch(ctx context.Context, s Spec) (Entry, error) {
 
 // floorOf returns the replica.Config.Floor function for a replica of k. The function
 // returns the minimum value for the keyspace's revisions, according to the newest
-// catalog entry. It ignores the entry if the keyspace has since been re-created or
+// placement entry. It ignores the entry if the keyspace has since been re-created or
 // recovered, because the entry then describes a different replica.
 func (h *Host) floorOf(k *placement.Keyspace) func() uint64 {
 	name, gen, epoch := k.Name, k.Gen, k.Epoch
@@ -137,14 +137,14 @@ func (h *Host) floorOf(k *placement.Keyspace) func() uint64 {
 	}
 }
 
-// LastRestore returns when a keyspace of this server's catalog last got a new
+// LastRestore returns when a keyspace of this server's placement table last got a new
 // [placement.Floor]. That happens in a restore or a recovery, and when a keyspace that had a
 // floor is created again. LastRestore returns the Unix epoch if there was no such event, or
 // none since the server last started with [Config.Newcomer].
 func (h *Host) LastRestore() time.Time { return time.UnixMilli(h.identity.get().Restored) }
 
 // persistLastRestore advances LastRestore to the time of k's floor. The time is stored
-// because a restarted server must advertise it before it has loaded the catalog.
+// because a restarted server must advertise it before it has loaded the placement table.
 func (h *Host) persistLastRestore(k *placement.Keyspace) error {
 	at := time.UnixMicro(k.Floor.Time).UnixMilli()
 	if file := h.identity.get(); at <= max(file.Restored, file.Yielded) {

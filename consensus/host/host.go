@@ -36,23 +36,24 @@ type Config struct {
 	// Alive reports a node's state according to gossip membership.
 	Alive placement.Alive
 
-	// Bootstrap lists the servers that together create the catalog of strong keyspaces,
-	// including this one. The list must be the same on each of them. If it is empty,
-	// the server joins an existing catalog.
+	// Bootstrap lists the servers that together create the placement table, including
+	// this one. The list must be the same on each of them. If it is empty, the server
+	// joins an existing table.
 	Bootstrap []string
 	// MayBootstrap, if set, is polled before this server acts on Bootstrap. It returns an
-	// error while the server cannot rule out that a catalog exists; see ErrDiscovering.
+	// error while the server cannot rule out that a placement table exists; see
+	// ErrDiscovering.
 	MayBootstrap func() error
 	// Newcomer means that the node is about to join a cluster for the first time. The
-	// node may already have a catalog of strong keyspaces of its own. When two catalogs
-	// meet, the older or the restored one takes precedence. Newcomer therefore resets the
-	// times that Host.Catalog and Host.LastRestore report, so that the cluster's catalog wins.
+	// node may already have a placement table of its own. When two tables meet, the
+	// older or the restored one takes precedence. Newcomer therefore resets the times
+	// that Host.Catalog and Host.LastRestore report, so that the cluster's table wins.
 	Newcomer bool
 	// Changed, if set, is called when the result of Catalog or LastRestore changes.
 	// It must not block.
 	Changed func()
-	// SystemVoters is the desired number of voters in the catalog's Raft group, if this
-	// server takes part in creating it. Default: the number of bootstrap servers.
+	// SystemVoters is the desired number of voters in the system group, if this server
+	// takes part in creating it. Default: the number of bootstrap servers.
 	SystemVoters int
 	// LogStore selects the implementation of the Raft log store.
 	LogStore logstore.Kind
@@ -61,7 +62,7 @@ type Config struct {
 	// CompareEvery is how often this server compares the replicas of the keyspaces that
 	// it leads. Default 1 hour.
 	CompareEvery time.Duration
-	// Publish distributes a committed entry to all nodes. The catalog leader calls it
+	// Publish distributes a committed entry to all nodes. The placement leader calls it
 	// for each change, and periodically for all entries. It must not block for long.
 	Publish func(Entry)
 	// Failed is called at most once, after a fatal error such as a failure of the log
@@ -101,7 +102,7 @@ type Host struct {
 	// lifecycle is held while replicas are opened, closed or recovered. It also
 	// protects reporting and removals.
 	lifecycle iomutex.Mutex
-	reporting map[string]bool // replicas whose recovery is being reported to the catalog, by store name
+	reporting map[string]bool // replicas whose recovery is being reported to the placement table, by store name
 	removals  removals
 	boot      bootstrapState
 	leave     atomic.Int32 // leaveNone, leaveStarted or leaveAborted
@@ -227,12 +228,12 @@ func (h *Host) fail(err error) {
 // triggerReconcile makes reconcileLoop process all entries again. It does not block.
 func (h *Host) triggerReconcile() { wait.Notify(h.kick) }
 
-// Learn records a committed catalog entry from any source, such as the local catalog
-// replica, gossip or an RPC. It ignores an entry that is not newer than the known one,
-// or that belongs to another cluster.
+// Learn records a committed placement entry from any source, such as the local replica
+// of the placement table, gossip or an RPC. It ignores an entry that is not newer than
+// the known one, or that belongs to another cluster.
 func (h *Host) Learn(e Entry) {
 	if own := h.identity.get().Cluster; own != "" && own != e.Cluster {
-		h.log.Warn("ignoring a catalog entry from another cluster: a node announced a strong keyspace whose cluster ID differs from that of this server", "keyspace", e.Keyspace.Name, "cluster", e.Cluster)
+		h.log.Warn("ignoring a placement entry from another cluster: a node announced a strong keyspace whose cluster ID differs from that of this server", "keyspace", e.Keyspace.Name, "cluster", e.Cluster)
 		return
 	}
 	if e.Keyspace.Name == System && !h.matchesPromise(e) {
@@ -285,7 +286,7 @@ func (h *Host) notifyChanged() {
 	h.changed = make(chan struct{})
 }
 
-// Entry returns the newest catalog entry that this server knows for a keyspace.
+// Entry returns the newest placement entry that this server knows for a keyspace.
 func (h *Host) Entry(name string) (Entry, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

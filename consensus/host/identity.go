@@ -46,22 +46,23 @@ const (
 type identityFile struct {
 	Name string `json:"name"`
 	Disk string `json:"disk"`
-	// Cluster is the ID of the cluster's catalog of strong keyspaces. It is empty until
-	// this server has created or joined a catalog.
+	// Cluster is the ID of the cluster's placement table. It is empty until this server
+	// has created or joined one.
 	Cluster string `json:"cluster,omitempty"`
-	// Joined is when this server joined the catalog, in Unix milliseconds. It is 0 if
-	// the server joined while running an earlier version of meshkv. See Host.Catalog.
+	// Joined is when this server joined the placement table, in Unix milliseconds. It
+	// is 0 if the server joined while running an earlier version of meshkv. See
+	// Host.Catalog.
 	Joined int64 `json:"joined,omitempty"`
 	// Restored is the result of Host.LastRestore, in Unix milliseconds.
 	Restored int64 `json:"restored,omitempty"`
-	// Yielded is when this server, then alone in its own catalog, was last started to join
-	// other nodes, in Unix milliseconds. Host.LastRestore ignores earlier restores.
+	// Yielded is when this server, then alone in its own placement table, was last
+	// started to join other nodes, in Unix milliseconds. Host.LastRestore ignores
+	// earlier restores.
 	Yielded int64 `json:"yielded,omitempty"`
 	// Leaving is set while this server is draining because it is leaving the cluster,
 	// rather than because an operator drained it. See Host.SetLeaving.
 	Leaving bool `json:"leaving,omitempty"`
-	// System is the newest entry that this server has seen for the catalog's own Raft
-	// group.
+	// System is the newest entry that this server has seen for the system group.
 	System *Entry `json:"system,omitempty"`
 	// Left lists the groups whose local replica was removed. This server never
 	// bootstraps them again.
@@ -76,17 +77,17 @@ type identityFile struct {
 	// Logs is true for each store whose Raft log must exist, and false while the store
 	// is being deleted. Earlier versions of meshkv do not write this field.
 	Logs map[string]bool `json:"logs,omitempty"`
-	// Entries holds the last catalog entry that this server acted on, by keyspace.
-	// Older entries, which reappear through gossip or when the catalog's log is
+	// Entries holds the last placement entry that this server acted on, by keyspace.
+	// Older entries, which reappear through gossip or when the placement table's log is
 	// replayed, are ignored.
 	Entries map[string]Entry `json:"entries,omitempty"`
 	// Recoveries holds, by store name, the recoveries that this server has performed
-	// but that the catalog may not have recorded yet.
+	// but that the placement table may not have recorded yet.
 	Recoveries map[string]recovery `json:"recoveries,omitempty"`
 	// LogStore is the kind of log store that holds the Raft logs.
 	LogStore logstore.Kind `json:"log_store"`
 	// Bootstrap is the encoded placement.Promise: the set of servers with which this
-	// server has agreed to create the catalog. It is empty if there is no such
+	// server has agreed to create the placement table. It is empty if there is no such
 	// agreement.
 	Bootstrap json.RawMessage `json:"bootstrap,omitempty"`
 }
@@ -184,8 +185,8 @@ func (id *identity) recordRecovery(store, group string, r recovery) error {
 	return id.update(func(f *identityFile) { f.Stores[store], f.Recoveries[store] = group, r })
 }
 
-// clearRecovery deletes the local record of a recovery, once the catalog has recorded
-// that recovery.
+// clearRecovery deletes the local record of a recovery, once the placement table has
+// recorded that recovery.
 func (id *identity) clearRecovery(store string) error {
 	if _, ok := id.get().Recoveries[store]; !ok {
 		return nil
@@ -235,7 +236,7 @@ func (id *identity) clearRemoved(store string) error {
 	return id.update(func(f *identityFile) { delete(f.Ended, store) })
 }
 
-// server returns this server's record for the catalog.
+// server returns this server's record for the placement table.
 func (id *identity) server(zone string) placement.Server {
 	f := id.get()
 	return placement.Server{Name: f.Name, Disk: f.Disk, Zone: zone}

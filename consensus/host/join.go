@@ -16,26 +16,26 @@ const (
 	// statementEvery is how often a bootstrapping server sends its state (a
 	// placement.Statement) to the other bootstrap servers.
 	statementEvery = 200 * time.Millisecond
-	// registerEvery is the delay between two attempts to register in the catalog.
+	// registerEvery is the delay between two attempts to register in the placement table.
 	registerEvery = time.Second
 	// reregisterEvery is how often a registered server repeats its registration.
 	reregisterEvery = time.Minute
 	// problemLogInterval is the minimum time between two log records about a persistent
 	// problem.
 	problemLogInterval = 10 * time.Second
-	// catalogSearchTimeout is how long a server without a bootstrap list looks for a
-	// catalog before Stuck reports an error.
-	catalogSearchTimeout = 10 * time.Second
+	// tableSearchTimeout is how long a server without a bootstrap list looks for a
+	// placement table before Stuck reports an error.
+	tableSearchTimeout = 10 * time.Second
 )
 
-// A bootstrapState is this server's progress in creating or joining the catalog.
+// A bootstrapState is this server's progress in creating or joining the placement table.
 type bootstrapState struct {
 	mu   sync.Mutex // protects the fields below
 	core *placement.Bootstrap
 	err  error // returned by Host.Stuck
 }
 
-var errNoCatalog = errors.New("this server has not found a catalog of strong keyspaces. Check that it can reach the other servers. If no server was ever started with --bootstrap-servers NAME,..., choose 1, 3 or 5 servers and restart each with that flag, listing the same names")
+var errNoPlacementTable = errors.New("this server has not found the placement table, which lists the servers and strong keyspaces. Check that it can reach the other servers. If no server was ever started with --bootstrap-servers NAME,..., choose 1, 3 or 5 servers and restart each with that flag, listing the same names")
 
 func (s *bootstrapState) setErr(err error) {
 	s.mu.Lock()
@@ -43,15 +43,16 @@ func (s *bootstrapState) setErr(err error) {
 	s.err = err
 }
 
-// Stuck returns the reason why this server cannot create or join the catalog of strong
-// keyspaces without an operator's help, or nil.
+// Stuck returns the reason why this server cannot create or join the placement table
+// without an operator's help, or nil.
 func (h *Host) Stuck() error {
 	h.boot.mu.Lock()
 	defer h.boot.mu.Unlock()
 	return h.boot.err
 }
 
-// join creates or discovers the catalog, and then keeps this server registered in it.
+// join creates or discovers the placement table, and then keeps this server registered
+// in it.
 func (h *Host) join() {
 	returned := h.identity.get().Leaving
 	if returned {
@@ -60,16 +61,16 @@ func (h *Host) join() {
 	if len(h.cfg.Bootstrap) > 0 && h.awaitDiscovery() {
 		if err := h.bootstrap(); err != nil {
 			if h.ctx.Err() == nil {
-				h.log.Error("cannot bootstrap the catalog of strong keyspaces", "err", err)
+				h.log.Error("cannot bootstrap the placement table of strong keyspaces", "err", err)
 				h.boot.setErr(err)
 			}
 		}
 	}
 	known := func() bool { _, ok := h.entries[System]; return ok }
 	if len(h.cfg.Bootstrap) == 0 {
-		soon, cancel := context.WithTimeout(h.ctx, catalogSearchTimeout)
+		soon, cancel := context.WithTimeout(h.ctx, tableSearchTimeout)
 		if h.await(soon, known) != nil {
-			h.boot.setErr(errNoCatalog)
+			h.boot.setErr(errNoPlacementTable)
 		}
 		cancel()
 	}
@@ -88,7 +89,7 @@ func (h *Host) join() {
 var ErrDiscovering = errors.New("still looking for an existing cluster")
 
 // awaitDiscovery waits until Config.MayBootstrap allows this server to bootstrap. It
-// returns false if the server learns of a catalog first, or is closed.
+// returns false if the server learns of a placement table first, or is closed.
 func (h *Host) awaitDiscovery() bool {
 	// A server that has already agreed to bootstrap need not wait again. It passed this
 	// wait before it was restarted.
@@ -96,7 +97,7 @@ func (h *Host) awaitDiscovery() bool {
 	for {
 		var err error
 		if h.cfg.MayBootstrap != nil && !promised {
-			// Call MayBootstrap before h.Entry, because MayBootstrap may pass catalog
+			// Call MayBootstrap before h.Entry, because MayBootstrap may pass placement
 			// entries to Learn.
 			err = h.cfg.MayBootstrap()
 		}
@@ -117,9 +118,9 @@ func (h *Host) awaitDiscovery() bool {
 	}
 }
 
-// keepRegistered registers this server in the catalog, and repeats that periodically.
-// The record can be lost in a disaster recovery, or overwritten by another process that
-// used the same name.
+// keepRegistered registers this server in the placement table, and repeats that
+// periodically. The record can be lost in a disaster recovery, or overwritten by
+// another process that used the same name.
 //
 // The argument returned is true if the server restarted while it was leaving the
 // cluster. In that case keepRegistered also clears the server's draining mark.
@@ -130,7 +131,7 @@ func (h *Host) keepRegistered(returned bool) {
 	for {
 		e, _ := h.Entry(System)
 		ctx, cancel := context.WithTimeout(h.ctx, stepTimeout)
-		_, err := atCatalog[any](ctx, h, callRegister, self)
+		_, err := askTable[any](ctx, h, callRegister, self)
 		if err == nil && returned {
 			err = h.undoLeave(ctx)
 			returned = err != nil
@@ -153,7 +154,7 @@ func (h *Host) keepRegistered(returned bool) {
 			cancel()
 		case (refused || !registered) && time.Since(lastLogged) >= problemLogInterval && h.ctx.Err() == nil:
 			lastLogged = time.Now()
-			h.log.Warn("server not registered in the catalog of strong keyspaces; will retry", "err", err)
+			h.log.Warn("server not registered in the placement table; will retry", "err", err)
 		}
 		if h.sleep(h.ctx, registerEvery) != nil {
 			return
@@ -161,8 +162,8 @@ func (h *Host) keepRegistered(returned bool) {
 	}
 }
 
-// bootstrap runs the protocol that creates the catalog. It returns once the catalog's
-// Raft group has started on this server, or is known to have started elsewhere.
+// bootstrap runs the protocol that creates the placement table. It returns once the
+// system group has started on this server, or is known to have started elsewhere.
 func (h *Host) bootstrap() error {
 	file := h.identity.get()
 	self := placement.Identity{Name: file.Name, Disk: file.Disk}
@@ -193,9 +194,9 @@ func (h *Host) bootstrap() error {
 		if time.Since(lastLogged) >= problemLogInterval {
 			lastLogged = time.Now()
 			if err != nil {
-				h.log.Error("bootstrap of the catalog is stuck: the servers cannot form their first Raft group, so strong keyspaces are unavailable until the error is fixed", "err", err)
+				h.log.Error("bootstrap of the placement table is stuck: the servers cannot form their first Raft group, so strong keyspaces are unavailable until the error is fixed", "err", err)
 			} else {
-				h.log.Info("waiting for the other bootstrap servers before creating the catalog of strong keyspaces", "waiting", waiting)
+				h.log.Info("waiting for the other bootstrap servers before creating the placement table of strong keyspaces", "waiting", waiting)
 			}
 		}
 		if err := h.sleep(h.ctx, statementEvery); err != nil {
@@ -205,8 +206,8 @@ func (h *Host) bootstrap() error {
 }
 
 // exchangeStatements exchanges bootstrap state with the other servers in the bootstrap
-// list. Their replies also reveal whether the catalog is already running without this
-// server, as happens after this server has lost its disk.
+// list. Their replies also reveal whether the placement table is already running
+// without this server, as happens after this server has lost its disk.
 func (h *Host) exchangeStatements() {
 	ctx, cancel := context.WithTimeout(h.ctx, time.Second)
 	defer cancel()
@@ -235,7 +236,7 @@ func (h *Host) exchangeStatements() {
 }
 
 // A statementReply answers another server's bootstrap message. It holds the responder's
-// own bootstrap state, the entry of the catalog's Raft group if that is known, or both.
+// own bootstrap state, the system group's entry if that is known, or both.
 type statementReply struct {
 	Statement *placement.Statement `json:"statement,omitempty"`
 	System    *Entry               `json:"system,omitempty"`
@@ -256,7 +257,7 @@ func (h *Host) serveStatement(s placement.Statement) (statementReply, error) {
 		answer.System = &e
 	}
 	if answer.Statement == nil && answer.System == nil {
-		return statementReply{}, fmt.Errorf("%w: server %s has no bootstrap list (--bootstrap-servers), so it cannot take part in creating the catalog of strong keyspaces", ErrNotReady, h.cfg.Name)
+		return statementReply{}, fmt.Errorf("%w: server %s has no bootstrap list (--bootstrap-servers), so it cannot take part in creating the placement table of strong keyspaces", ErrNotReady, h.cfg.Name)
 	}
 	return answer, nil
 }
@@ -272,9 +273,9 @@ func (h *Host) handleStatement(s placement.Statement) {
 	}
 }
 
-// matchesPromise checks e, the entry of the catalog's own Raft group. If this server
-// has agreed to bootstrap a catalog with a different cluster ID, matchesPromise logs an
-// error and returns false.
+// matchesPromise checks e, the entry of the system group. If this server has agreed to
+// bootstrap a placement table with a different cluster ID, matchesPromise logs an error
+// and returns false.
 func (h *Host) matchesPromise(e Entry) bool {
 	file := h.identity.get()
 	if len(file.Bootstrap) == 0 {
@@ -282,15 +283,15 @@ func (h *Host) matchesPromise(e Entry) bool {
 	}
 	var p placement.Promise
 	if err := json.Unmarshal(file.Bootstrap, &p); err != nil || p.Cluster != e.Cluster {
-		h.log.Error("ignoring a running catalog of strong keyspaces: its cluster ID differs from the one that this server agreed to bootstrap", "promised", p.Cluster, "runs", e.Cluster)
+		h.log.Error("ignoring a running placement table: its cluster ID differs from the one that this server agreed to bootstrap", "promised", p.Cluster, "runs", e.Cluster)
 		return false
 	}
 	return true
 }
 
 // advanceBootstrap executes the steps of the bootstrap protocol until it has to wait
-// for other servers. The result done is true if the catalog's Raft group has started on
-// this server, or if a disk write failed.
+// for other servers. The result done is true if the system group has started on this
+// server, or if a disk write failed.
 func (h *Host) advanceBootstrap() (done bool, waiting []string, err error) {
 	h.boot.mu.Lock()
 	defer h.boot.mu.Unlock()
@@ -314,7 +315,7 @@ func (h *Host) advanceBootstrap() (done bool, waiting []string, err error) {
 		case d.Start != nil:
 			failpoint.Hit("host.system.before-begin")
 			core.MarkStarted()
-			h.log.Info("bootstrapping the catalog of strong keyspaces", "cluster", d.Start.Cluster, "servers", d.Start.Servers)
+			h.log.Info("bootstrapping the placement table of strong keyspaces", "cluster", d.Start.Cluster, "servers", d.Start.Servers)
 			h.Learn(Entry{Revision: 1, Cluster: d.Start.Cluster, Keyspace: d.Start.System(h.cfg.SystemVoters)})
 			return true, nil, nil
 		default:
@@ -323,8 +324,8 @@ func (h *Host) advanceBootstrap() (done bool, waiting []string, err error) {
 	}
 }
 
-// persistSystemEntry stores the entry of the catalog's own Raft group in the identity
-// file, so that this server can find the catalog after a restart.
+// persistSystemEntry stores the entry of the system group in the identity file, so that
+// this server can find the placement table after a restart.
 func (h *Host) persistSystemEntry(e Entry) error {
 	if old := h.identity.get().System; old != nil && old.Revision >= e.Revision {
 		return nil
@@ -342,10 +343,10 @@ func (h *Host) persistSystemEntry(e Entry) error {
 	return err
 }
 
-// Catalog returns the ID of the catalog that this server's replicas belong to, and when
-// the server joined that catalog. The ID is empty until the server has joined a
-// catalog. The time is the Unix epoch if the server joined while running an earlier
-// version of meshkv.
+// Catalog returns the ID of the placement table that this server's replicas belong to,
+// and when the server joined that table. The ID is empty until the server has joined
+// one. The time is the Unix epoch if the server joined while running an earlier version
+// of meshkv.
 func (h *Host) Catalog() (id string, joined time.Time) {
 	file := h.identity.get()
 	return file.Cluster, time.UnixMilli(file.Joined)

@@ -84,7 +84,7 @@ func TestDuplicateServerNameIsRejected(t *testing.T) {
 }
 
 // A lone server without a bootstrap list reports an error, until another server
-// bootstraps the catalog.
+// bootstraps the placement table.
 func TestServerWithoutBootstrapListReportsError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

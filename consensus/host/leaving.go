@@ -34,7 +34,7 @@ func (h *Host) SetLeaving(leaving bool) error {
 }
 
 // AbortLeave undoes the drain that SetLeaving has recorded, if there is one. It returns at
-// once, and retries in the background until the catalog is reachable.
+// once, and retries in the background until the placement table is reachable.
 func (h *Host) AbortLeave() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

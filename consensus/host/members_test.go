@@ -156,14 +156,14 @@ func TestLostDiskReplaced(t *testing.T) {
 	})
 }
 
-// awaitRegistered waits until the catalog has at least n servers.
+// awaitRegistered waits until the placement table has at least n servers.
 func (c *cluster) awaitRegistered(ctx context.Context, n int) {
 	for len(c.servers(ctx)) < n {
 		wait.Sleep(ctx, 20*time.Millisecond)
 	}
 }
 
-// servers returns the keys of the servers in the catalog.
+// servers returns the keys of the servers in the placement table.
 func (c *cluster) servers(ctx context.Context) []string {
 	c.t.Helper()
 	r := replicaOf(c.t, ctx, c.hosts["a"], host.System)
@@ -289,8 +289,9 @@ func TestDrainWhileVotersSettle(t *testing.T) {
 	})
 }
 
-// A server stops watching the catalog once its replica of the system group is closed.
-func TestDrainedServerStopsWatchingCatalog(t *testing.T) { // not parallel, because it counts goroutines
+// A server stops watching the placement table once its replica of the system group is
+// closed.
+func TestDrainedServerStopsWatchingPlacementTable(t *testing.T) { // not parallel, because it counts goroutines
 	synctest.Test(t, func(t *testing.T) {
 		ctx := testContext(t)
 		c := newCluster(t)
@@ -304,7 +305,7 @@ func TestDrainedServerStopsWatchingCatalog(t *testing.T) { // not parallel, beca
 			if err := pprof.Lookup("goroutine").WriteTo(&stacks, 2); err != nil {
 				t.Fatal(err)
 			}
-			return strings.Count(stacks.String(), "\ngithub.com/meshkv/meshkv/consensus/host.(*Host).learnCatalog(")
+			return strings.Count(stacks.String(), "\ngithub.com/meshkv/meshkv/consensus/host.(*Host).learnTable(")
 		}
 		if err := c.hosts["a"].Drain(ctx, "c"); err != nil {
 			t.Fatal(err)
@@ -315,7 +316,7 @@ func TestDrainedServerStopsWatchingCatalog(t *testing.T) { // not parallel, beca
 		for followers() != 3 { // one for each voter, with d in place of c
 			select {
 			case <-ctx.Done():
-				t.Fatalf("%d servers follow the catalog, want the 3 voters of the system group", followers())
+				t.Fatalf("%d servers follow the placement table, want the 3 voters of the system group", followers())
 			case <-time.After(20 * time.Millisecond):
 			}
 		}
@@ -400,7 +401,7 @@ func TestRecoverAfterPermanentQuorumLoss(t *testing.T) {
 }
 
 // A server that is killed after the first step of a recovery completes the recovery on
-// restart, before the catalog records it.
+// restart, before the placement table records it.
 func TestInterruptedRecovery(t *testing.T) {
 	t.Parallel()
 	t.Run("shared log", func(t *testing.T) { testInterruptedRecovery(t, false) })

@@ -145,8 +145,8 @@ func (h *Host) replaceIdentity(cause error) error {
 	}
 	h.log.Error("Raft state is incomplete: this server rejoins under a new disk ID, with no data. The remaining files were moved to an archive directory, which you can delete once this server is a voter again",
 		"err", cause, "old_disk", old.Disk, "disk", id.get().Disk, "archive", archive)
-	// Keep the record of the existing catalog, so that the server does not bootstrap a
-	// second one.
+	// Keep the record of the existing placement table, so that the server does not
+	// bootstrap a second one.
 	return id.update(func(f *identityFile) { f.Cluster, f.System, f.Joined = old.Cluster, old.System, old.Joined })
 }
 

@@ -141,7 +141,7 @@ func TestWholeRaftStateKeepsItsDiskID(t *testing.T) {
 }
 
 // The only server must not bootstrap again after it has lost its logs.
-func TestLostSegmentCreatesNoSecondCatalog(t *testing.T) {
+func TestLostSegmentCreatesNoSecondPlacementTable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx := testContext(t)
@@ -151,7 +151,7 @@ func TestLostSegmentCreatesNoSecondCatalog(t *testing.T) {
 		for range 2 { // the first segment holds 1 MiB
 			putKey(t, ctx, replicaOf(t, ctx, h, "ks"), "key", strings.Repeat("v", 600<<10))
 		}
-		catalog, _ := h.Catalog()
+		table, _ := h.Catalog()
 		c.stop("a")
 		disk := c.identityFile("a")["disk"]
 		c.files("a", "raft-log/00000002.seg")
@@ -159,8 +159,8 @@ func TestLostSegmentCreatesNoSecondCatalog(t *testing.T) {
 
 		h = c.start("a", "a")
 		time.Sleep(2 * time.Second)
-		if now, _ := h.Catalog(); now != catalog || len(h.Groups()) > 0 || c.identityFile("a")["disk"] == disk {
-			t.Errorf("catalog %s with groups %v; want %s, no group and a new disk ID", now, h.Groups(), catalog)
+		if now, _ := h.Catalog(); now != table || len(h.Groups()) > 0 || c.identityFile("a")["disk"] == disk {
+			t.Errorf("placement table %s with groups %v; want %s, no group and a new disk ID", now, h.Groups(), table)
 		}
 	})
 }

@@ -17,10 +17,10 @@ import (
 // A recovery is a request to restart a group that lost its quorum from one surviving
 // replica. The survivor also persists it, so that it can resume after a crash.
 type recovery struct {
-	Entry Entry              `json:"entry"` // the catalog entry before the recovery
+	Entry Entry              `json:"entry"` // the placement entry before the recovery
 	Next  placement.Keyspace `json:"next"`  // the entry after the recovery
-	// Done is set once the local replica is the group's only member. The catalog must
-	// not be updated before that.
+	// Done is set once the local replica is the group's only member. The placement
+	// table must not be updated before that.
 	Done bool `json:"done,omitempty"`
 }
 
@@ -54,10 +54,10 @@ func (h *Host) RecoverFrom(ctx context.Context, name, survivor string, o Recover
 	if name != System {
 		if system, ok := h.Entry(System); ok {
 			if d := s.diagnose(&system.Keyspace); d.lostQuorum() && !d.uncertain() {
-				return Recovered{}, fmt.Errorf("%w: the catalog has lost its quorum too, and must be recovered before any keyspace; run 'meshkv recover', which recovers everything in the right order", ErrNoQuorum)
+				return Recovered{}, fmt.Errorf("%w: the placement table has lost its quorum too, and must be recovered before any keyspace; run 'meshkv recover', which recovers everything in the right order", ErrNoQuorum)
 			}
 		}
-		all, err := atCatalog[[]Entry](ctx, h, callEntries, nil)
+		all, err := askTable[[]Entry](ctx, h, callEntries, nil)
 		if err != nil {
 			return Recovered{}, err
 		}
@@ -99,8 +99,8 @@ func (s census) checkRecovery(k *placement.Keyspace, server string) (placement.R
 	return d.survivors[i].Replica, nil
 }
 
-// recoverLocal recovers a group from this server's replica, and records that in the catalog. It may be
-// repeated if it was interrupted.
+// recoverLocal recovers a group from this server's replica, and records that in the
+// placement table. It may be repeated if it was interrupted.
 func (h *Host) recoverLocal(ctx context.Context, r recovery) (Recovered, error) {
 	k := r.Entry.Keyspace
 	store, next := storeOf(&k), r.Next.Group()
@@ -214,12 +214,12 @@ func (h *Host) doRecovery(store string, r recovery) (group.Recovered, error) {
 }
 
 // finishRecovery resumes a disaster recovery that was started on this server but is not
-// in the catalog yet. It always returns an error, so that reconcileLoop keeps calling
-// it until the catalog has recorded the recovery. The caller must hold h.lifecycle.
+// in the placement table yet. It always returns an error, so that reconcileLoop keeps
+// calling it until the table has recorded the recovery. The caller must hold h.lifecycle.
 func (h *Host) finishRecovery(store string) error {
 	r, ok := h.identity.get().Recoveries[store]
 	if !ok {
-		return fmt.Errorf("cannot open the replica of keyspace %s: its data seems to come from a disaster recovery, but neither this server nor the catalog of strong keyspaces has a record of that recovery", store)
+		return fmt.Errorf("cannot open the replica of keyspace %s: its data seems to come from a disaster recovery, but neither this server nor the placement table has a record of that recovery", store)
 	}
 	if !r.Done {
 		if _, err := h.doRecovery(store, r); err != nil {
@@ -227,7 +227,7 @@ func (h *Host) finishRecovery(store string) error {
 		}
 	}
 	h.reportRecovery(store, r)
-	return fmt.Errorf("this server has recovered Raft group %s, but the catalog of strong keyspaces has not recorded the recovery yet", r.Next.Group())
+	return fmt.Errorf("this server has recovered Raft group %s, but the placement table has not recorded the recovery yet", r.Next.Group())
 }
 
 // reportRecovery calls recordRecovery in the background, unless a call for the store is
@@ -245,16 +245,16 @@ func (h *Host) reportRecovery(store string, r recovery) {
 		defer h.lifecycle.Unlock()
 		delete(h.reporting, store)
 		if err != nil {
-			h.log.Warn("failed to record a recovery in the catalog of strong keyspaces; will retry", "keyspace", r.Next.Name, "err", err)
+			h.log.Warn("failed to record a recovery in the placement table; will retry", "keyspace", r.Next.Name, "err", err)
 		}
 	})
 }
 
-// recordRecovery writes the entry of a recovered group to the catalog.
+// recordRecovery writes the entry of a recovered group to the placement table.
 //
-// If the recovered group is the one that stores the catalog, there is nowhere to write
-// yet, so the entry is only cached on this server. Its revision is chosen to be above
-// any that the old group can have written, and below any that the new group will write.
+// If the system group itself was recovered, there is nowhere to write yet, so the entry
+// is only cached on this server. Its revision is chosen to be above any that the old
+// group can have written, and below any that the new group will write.
 func (h *Host) recordRecovery(ctx context.Context, r recovery) (Entry, error) {
 	if r.Next.Name == System {
 		e := Entry{Revision: r.Next.Epoch * machine.RevisionsPerEpoch, Cluster: h.identity.get().Cluster, Keyspace: r.Next}
@@ -265,7 +265,7 @@ func (h *Host) recordRecovery(ctx context.Context, r recovery) (Entry, error) {
 }
 
 // applyRecovery serves callRecovered: it writes the entry of a recovered group to the
-// catalog.
+// placement table.
 func (h *Host) applyRecovery(ctx context.Context, r recovery) (Entry, error) {
 	return h.updateEntry(ctx, r.Next.Name, func(_ *machine.View, old Entry, existed bool) (placement.Keyspace, error) {
 		switch {

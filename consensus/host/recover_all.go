@@ -15,7 +15,8 @@ import (
 
 // RecoverOptions control RecoverAll and RecoverFrom.
 type RecoverOptions struct {
-	// Servers are the names of the live servers, in addition to those that the catalog lists.
+	// Servers are the names of the live servers, in addition to those that the
+	// placement table lists.
 	Servers []string
 	// DryRun returns the plan and changes nothing.
 	DryRun bool
@@ -36,7 +37,7 @@ type RecoverOptions struct {
 
 // A LostGroup is a Raft group without a quorum, and the plan or outcome of its recovery.
 type LostGroup struct {
-	Entry     Entry    // the group's catalog entry; if Done is set, the entry after the recovery
+	Entry     Entry    // the group's placement entry; if Done is set, the entry after the recovery
 	Keyspaces []string // the user keyspaces that the group serves
 	Voters    int
 	Missing   []string       // IDs of the voters that are gone or have lost their state
@@ -46,12 +47,12 @@ type LostGroup struct {
 }
 
 // RecoverAll recovers every Raft group that has lost its quorum, starting with the
-// catalog's group. Each group is recovered from its most up-to-date surviving replica.
+// system group. Each group is recovered from its most up-to-date surviving replica.
 // RecoverAll returns the lost groups even if it also returns an error. Repeating the
 // call continues an interrupted recovery, and leaves working groups alone.
 //
 // Without o.Force, a group that has no surviving replica is skipped. If that group is
-// the catalog's, all groups are skipped. The error matches ErrNotReady if a server that
+// the system group, all groups are skipped. The error matches ErrNotReady if a server that
 // could change the outcome is alive but does not answer.
 func (h *Host) RecoverAll(ctx context.Context, o RecoverOptions) ([]LostGroup, error) {
 	if err := o.check(); err != nil {
@@ -59,7 +60,7 @@ func (h *Host) RecoverAll(ctx context.Context, o RecoverOptions) ([]LostGroup, e
 	}
 	s := h.takeCensus(ctx, o.Servers)
 	if _, ok := h.Entry(System); !ok {
-		return nil, fmt.Errorf("%w: no server knows of a catalog of strong keyspaces, so there is nothing to recover; bootstrap the cluster and restore a backup", ErrNotReady)
+		return nil, fmt.Errorf("%w: no server knows of a placement table, which lists the strong keyspaces, so there is nothing to recover; bootstrap the cluster and restore a backup", ErrNotReady)
 	}
 	lost, err := h.lostGroups(s)
 	if err != nil || o.DryRun || len(lost) == 0 {
@@ -72,18 +73,18 @@ func (h *Host) RecoverAll(ctx context.Context, o RecoverOptions) ([]LostGroup, e
 		return lost, err
 	}
 	var done []LostGroup
-	if catalog := &lost[0]; catalog.Entry.Keyspace.Name == System {
-		if err := h.recoverGroup(ctx, s, catalog, o); err != nil || !catalog.Done {
+	if system := &lost[0]; system.Entry.Keyspace.Name == System {
+		if err := h.recoverGroup(ctx, s, system, o); err != nil || !system.Done {
 			return lost, err
 		}
-		if err := h.awaitRenewed(ctx, catalog.Entry); err != nil {
-			return lost, fmt.Errorf("%w: the recovered catalog is not ready yet: %w", ErrNotReady, err)
+		if err := h.awaitRenewed(ctx, system.Entry); err != nil {
+			return lost, fmt.Errorf("%w: the recovered placement table is not ready yet: %w", ErrNotReady, err)
 		}
-		done = []LostGroup{*catalog}
+		done = []LostGroup{*system}
 	}
-	// Read the catalog again. It may have entries that were never published to the
+	// Read the placement table again. It may have entries that were never published to the
 	// servers, because it had no leader.
-	entries, err := atCatalog[[]Entry](ctx, h, callEntries, nil)
+	entries, err := askTable[[]Entry](ctx, h, callEntries, nil)
 	if err != nil {
 		return lost, err
 	}
@@ -118,7 +119,7 @@ func (o *RecoverOptions) check() error {
 }
 
 // lostGroups returns the groups that have no quorum according to the servers'
-// inventories s. The catalog's own group comes first.
+// inventories s. The system group comes first.
 func (h *Host) lostGroups(s census) (lost []LostGroup, err error) {
 	for _, e := range h.sortedEntries() {
 		k := &e.Keyspace
@@ -175,11 +176,11 @@ func (h *Host) recoverGroup(ctx context.Context, s census, g *LostGroup, o Recov
 		}
 	}
 	// Send this server's cached entries to the server that will lead the recovered
-	// catalog. That server adds any entries that its own replica lacks.
+	// placement table. That server adds any entries that its own replica lacks.
 	if k.Name == System {
 		for _, e := range h.sortedEntries() {
 			if _, err := ask[any](ctx, h, server, callLearn, e); err != nil {
-				return fmt.Errorf("%w: send the catalog to server %s: %w", ErrNotReady, server, err)
+				return fmt.Errorf("%w: send the placement table to server %s: %w", ErrNotReady, server, err)
 			}
 		}
 	}
@@ -214,9 +215,9 @@ func (h *Host) recoverGroup(ctx context.Context, s census, g *LostGroup, o Recov
 // recoveryFloor returns the value (floor) above which k's revisions, fencing tokens and
 // lease IDs continue after a recovery.
 //
-// The catalog gets no floor, because clients never see its revisions. While some server
-// is too old to support floors, k gets one only if k, or a keyspace that shares its
-// Raft group, already has one.
+// The placement table gets no floor, because clients never see its revisions. While
+// some server is too old to support floors, k gets one only if k, or a keyspace that
+// shares its Raft group, already has one.
 func (h *Host) recoveryFloor(k placement.Keyspace, o RecoverOptions) (placement.Floor, error) {
 	earlier := []placement.Keyspace{k}
 	for _, e := range h.sortedEntries() {
@@ -231,7 +232,7 @@ func (h *Host) recoveryFloor(k placement.Keyspace, o RecoverOptions) (placement.
 	return h.floorFor(s, earlier...)
 }
 
-// awaitRenewed waits until the leader of the recovered catalog has rewritten all
+// awaitRenewed waits until the leader of the recovered placement table has rewritten all
 // entries. Their new revisions supersede any versions that servers cached before the
 // recovery.
 func (h *Host) awaitRenewed(ctx context.Context, system Entry) error {

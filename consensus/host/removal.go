@@ -20,15 +20,15 @@ const (
 // removals tracks the confirmation of this server's removals from Raft groups. It is
 // protected by Host.lifecycle.
 //
-// A catalog entry alone never closes a replica or deletes its data, because the entry
-// may be stale or come from a catalog that lost updates. Only the group's committed
+// A placement entry alone never closes a replica or deletes its data, because the entry
+// may be stale or come from a placement table that lost updates. Only the group's committed
 // configuration is authoritative.
 type removals struct {
 	asking    map[string]bool   // by store name: a query to the group's leader is in flight
-	confirmed map[string]uint64 // by store name: the catalog entry revision for which the group confirmed the removal
+	confirmed map[string]uint64 // by store name: the revision of the entry for which the group confirmed the removal
 }
 
-// reconcileRemoval handles a catalog entry that no longer lists this server, while the
+// reconcileRemoval handles a placement entry that no longer lists this server, while the
 // server still has the group's data. The group itself must confirm the removal twice.
 // After the first confirmation, the replica is closed. After the second, keepRemoved
 // later, the data is deleted.
@@ -87,7 +87,7 @@ func (h *Host) confirmRemoval(e Entry, store string) {
 			return
 		}
 		if err == nil {
-			h.log.Warn("keeping a replica until its Raft group confirms that it was removed: the catalog does not list this server, but the Raft group does", "group", e.Keyspace.Group())
+			h.log.Warn("keeping a replica until its Raft group confirms that it was removed: the placement table does not list this server, but the Raft group does", "group", e.Keyspace.Group())
 		}
 		time.AfterFunc(reconcileRetryInterval, h.triggerReconcile)
 	})

@@ -13,7 +13,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
-// A catalog entry alone does not close a replica. The server first confirms its removal
+// A placement entry alone does not close a replica. The server first confirms its removal
 // with the Raft group.
 func TestEntryAloneDoesNotCloseReplica(t *testing.T) {
 	t.Parallel()

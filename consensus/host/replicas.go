@@ -61,7 +61,7 @@ func (r *localGroup) close(ctx context.Context) error {
 	return errors.Join(append(errs, r.shared.Close(ctx))...)
 }
 
-// reconcileLoop opens, closes and deletes local replicas to match the catalog entries.
+// reconcileLoop opens, closes and deletes local replicas to match the placement entries.
 // It runs a pass whenever an entry changes, and retries after errors.
 func (h *Host) reconcileLoop() {
 	retry := time.NewTicker(reconcileRetryInterval)
@@ -112,7 +112,7 @@ func (h *Host) sortedEntries() []Entry {
 }
 
 // reconcile opens, closes or deletes this server's replica of one keyspace or shared
-// Raft group, as its catalog entry e requires.
+// Raft group, as its placement entry e requires.
 func (h *Host) reconcile(e Entry) error {
 	h.lifecycle.Lock()
 	defer h.lifecycle.Unlock()
@@ -140,7 +140,7 @@ func (h *Host) reconcile(e Entry) error {
 	current, store := k.Group(), storeOf(k)
 	duty := k.Duty(h.identity.server(h.cfg.Zone))
 	storedGroup := h.identity.storeGroup(store)
-	if epochOf(storedGroup) > k.Epoch && !k.Removed { // this server has recovered the group, but the catalog has not recorded that yet
+	if epochOf(storedGroup) > k.Epoch && !k.Removed { // this server has recovered the group, but the placement table has not recorded that yet
 		return h.finishRecovery(store)
 	}
 	if err := h.identity.clearRecovery(store); err != nil {

@@ -19,7 +19,8 @@ type report struct {
 	Stopping bool `json:"stopping,omitempty"`
 	// Groups is keyed by group ID.
 	Groups map[string]groupReport `json:"groups"`
-	// Registered lists the servers in this server's replica of the catalog, as of CatalogRevision.
+	// Registered lists the servers in this server's replica of the placement table, as
+	// of CatalogRevision.
 	Registered      []placement.Server `json:"registered,omitempty"`
 	CatalogRevision uint64             `json:"catalog_revision,omitempty"`
 
@@ -64,11 +65,11 @@ func (h *Host) report() (report, error) {
 		g.Pending = len(voters) != len(st.Voters)
 		r.Groups[run.group] = g
 	}
-	catalog, ok := h.Replica(System)
+	table, ok := h.Replica(System)
 	if !ok {
 		return r, nil
 	}
-	view := catalog.View()
+	view := table.View()
 	servers, err := serversOf(view)
 	r.Registered, r.CatalogRevision = servers, uint64(view.Status().Revision)
 	return r, err

@@ -11,9 +11,9 @@ import (
 	"github.com/meshkv/meshkv/consensus/replica"
 )
 
-// After a restart, the catalog's log is replayed from its last snapshot. Entries from
-// before a server became a voter must not make it delete the writes that it has
-// acknowledged since.
+// After a restart, the placement table's log is replayed from its last snapshot.
+// Entries from before a server became a voter must not make it delete the writes that
+// it has acknowledged since.
 func TestReplayedEntriesDeleteNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -38,7 +38,7 @@ func TestReplayedEntriesDeleteNothing(t *testing.T) {
 		}
 		early, late := others[0], others[1]
 		add(early)
-		for _, name := range names { // snapshot the catalog while the server late is not a voter
+		for _, name := range names { // snapshot the placement table while the server late is not a voter
 			if err := replicaOf(t, ctx, c.hosts[name], host.System).Group().Snapshot(); err != nil {
 				t.Fatal(err)
 			}

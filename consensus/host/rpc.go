@@ -63,16 +63,16 @@ const (
 	refusedUnknown
 )
 
-// Errors returned by catalog operations. Match them with errors.Is.
+// Errors returned by operations on the placement table. Match them with errors.Is.
 var (
-	// ErrNotReady means that the catalog has not been bootstrapped, or that none of its
-	// replicas can serve the request.
-	ErrNotReady = errors.New("the catalog of strong keyspaces cannot be reached")
+	// ErrNotReady means that the placement table has not been bootstrapped, or that
+	// none of its replicas can serve the request.
+	ErrNotReady = errors.New("the placement table of strong keyspaces cannot be reached")
 	// ErrConflict means that the request conflicts with the current state, such as an
 	// existing keyspace with other settings.
 	ErrConflict = errors.New("refused")
 	// ErrNotFound means that no keyspace or server has the given name.
-	ErrNotFound = errors.New("not in the catalog")
+	ErrNotFound = errors.New("not in the placement table")
 	// ErrNoServer means that no server is eligible to hold a replica.
 	ErrNoServer = errors.New("no server can hold a replica")
 	// ErrInvalid means that the request is invalid, or that the server does not know
@@ -259,9 +259,9 @@ func ask[T any](ctx context.Context, h *Host, node string, kind calls.Kind, body
 	return answer, nil
 }
 
-// isRetryable reports whether a catalog call that failed with err may be sent to
-// another server. That includes unknown outcomes, because every catalog call is safe to
-// repeat.
+// isRetryable reports whether a call to the placement table that failed with err may be
+// sent to another server. That includes unknown outcomes, because every such call is
+// safe to repeat.
 func isRetryable(err error) bool {
 	return errors.Is(err, calls.ErrNotSent) || errors.Is(err, ErrNotReady) || errors.Is(err, group.ErrNotApplied) || isUnknownOutcome(err)
 }

@@ -24,7 +24,7 @@ const (
 	logKeyspaces = 64
 )
 
-// logOf returns the name of the catalog entry that describes a keyspace's Raft group.
+// logOf returns the name of the placement entry that describes a keyspace's Raft group.
 // That is the keyspace's own name, unless it shares a group with other keyspaces.
 func (h *Host) logOf(name string) string {
 	if e, ok := h.Entry(name); ok && e.Keyspace.Log != "" {
@@ -67,7 +67,7 @@ func (h *Host) logFor(ctx context.Context, s Spec) (string, error) {
 	if s.OwnLog {
 		return "", nil
 	}
-	_, v, err := h.readCatalog(ctx)
+	_, v, err := h.readTable(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -133,7 +133,7 @@ func (h *Host) createLog(ctx context.Context, name string, voters int) error {
 		if existed { // a concurrent request created it
 			return old.Keyspace, nil
 		}
-		// If this server has cached an entry that the catalog lacks, a disaster
+		// If this server has cached an entry that the placement table lacks, a disaster
 		// recovery must have dropped it, because shared Raft groups are never removed.
 		// Restore it from the cache.
 		if known, ok := h.Entry(name); ok {
@@ -234,10 +234,10 @@ func (h *Host) isRemoved(id string) bool {
 	return err == nil && (k.Gen > n || k.Gen == n && k.Removed)
 }
 
-// checkExists asks the catalog whether the keyspace with the given ID exists, and
+// checkExists asks the placement table whether the keyspace with the given ID exists, and
 // returns an error unless it does.
 func (h *Host) checkExists(ctx context.Context, id string) error {
-	all, err := atCatalog[[]Entry](ctx, h, callEntries, nil)
+	all, err := askTable[[]Entry](ctx, h, callEntries, nil)
 	if err == nil && !slices.ContainsFunc(all, func(e Entry) bool { return e.Keyspace.ID() == id && !e.Keyspace.Removed }) {
 		err = fmt.Errorf("%w: keyspace %s", ErrNotFound, id)
 	}

@@ -67,20 +67,20 @@ func TestSharedLog(t *testing.T) {
 	})
 }
 
-// startInThreeZones starts the catalog servers a, b and c in one zone, and d and e in a
+// startInThreeZones starts the bootstrap servers a, b and c in one zone, and d and e in a
 // zone each. Every other three-voter group therefore has replicas on both d and e.
-func (c *cluster) startInThreeZones(ctx context.Context) (catalog []string) {
-	catalog = []string{"a", "b", "c"}
+func (c *cluster) startInThreeZones(ctx context.Context) (bootstrap []string) {
+	bootstrap = []string{"a", "b", "c"}
 	c.zones = map[string]string{"a": "x", "b": "x", "c": "x", "d": "y", "e": "z"}
-	for _, name := range catalog {
-		c.start(name, catalog...)
+	for _, name := range bootstrap {
+		c.start(name, bootstrap...)
 	}
 	c.start("d")
 	c.start("e")
 	for len(c.servers(ctx)) < 5 {
 		wait.Sleep(ctx, 20*time.Millisecond)
 	}
-	return catalog
+	return bootstrap
 }
 
 // A keyspace is not created in a log that has lost its majority.
@@ -138,9 +138,9 @@ func TestRecoveryOfKeyspaceUnknownToSurvivor(t *testing.T) {
 	})
 }
 
-// After two of three servers are lost, the catalog is recovered first, and then the
+// After two of three servers are lost, the placement table is recovered first, and then the
 // shared log with all its keyspaces.
-func TestRecoveryOfCatalogAndLog(t *testing.T) {
+func TestRecoveryOfPlacementTableAndLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx := testContext(t)

@@ -29,8 +29,8 @@ var catchUpDelays = [...]time.Duration{10 * time.Millisecond, 50 * time.Millisec
 // of every Raft group. All facts are collected during the call; none are cached. Survey
 // needs no quorum, and takes about a second if a server does not answer.
 //
-// It asks the servers that the catalog lists, and any additional servers named in the
-// arguments.
+// It asks the servers that the placement table lists, and any additional servers named
+// in the arguments.
 func (h *Host) Survey(ctx context.Context, also ...string) health.Facts {
 	f := h.survey(ctx, also).facts()
 	for i := range f.Servers {
@@ -44,7 +44,7 @@ func (h *Host) Survey(ctx context.Context, also ...string) health.Facts {
 // server answers from memory with a [report], so a survey is cheap enough to run often.
 // In contrast, a [census] inspects the servers' disks, for disaster recovery.
 type survey struct {
-	entries []Entry // the catalog entries that this server knows, sorted by name
+	entries []Entry // the placement entries that this server knows, sorted by name
 	// reports is keyed by server name. The value is nil if the server did not answer.
 	reports map[string]*report
 	// later holds newer reports of servers that were lagging at first.
@@ -127,7 +127,8 @@ func (s *survey) serverNames() (names []string) {
 	return names
 }
 
-// registered returns the servers in the newest replica of the catalog that answered.
+// registered returns the servers in the newest replica of the placement table that
+// answered.
 func (s *survey) registered() (servers []placement.Server) {
 	var revision uint64
 	for _, r := range s.reports {
@@ -179,7 +180,7 @@ func (s *survey) facts() (f health.Facts) {
 			add(k.Group(), k)
 		}
 	}
-	// Add the groups that a server reported but for which this server has no catalog
+	// Add the groups that a server reported but for which this server has no placement
 	// entry yet. That happens if the group or this server is very new.
 	for _, name := range slices.Sorted(maps.Keys(s.reports)) {
 		if r := s.reports[name]; r != nil {
@@ -195,7 +196,7 @@ func (s *survey) facts() (f health.Facts) {
 	return f
 }
 
-// servers merges the catalog's list of servers with those that answered.
+// servers merges the placement table's list of servers with those that answered.
 func (s *survey) servers() []health.Server {
 	servers := make(map[string]health.Server)
 	for _, listed := range s.registered() {
@@ -218,7 +219,7 @@ func (s *survey) servers() []health.Server {
 }
 
 // group evaluates the reports about one group. It takes the members from the newest
-// committed configuration, which a replica may know before the catalog does.
+// committed configuration, which a replica may know before the placement table does.
 func (s *survey) group(id string, k *placement.Keyspace, zones map[string]string) health.Group {
 	g := health.Group{Name: k.Name, Wanted: k.Voters}
 	if k.Change != nil {

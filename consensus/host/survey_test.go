@@ -8,7 +8,8 @@ import (
 	"github.com/meshkv/meshkv/consensus/placement"
 )
 
-// healthySurvey is a survey of a catalog whose voters a, b and c are caught up with their leader a.
+// healthySurvey is a survey of a system group whose voters a, b and c are caught up
+// with their leader a.
 func healthySurvey() (s *survey, group string) {
 	k := placement.Keyspace{Name: System, Gen: 1, Voters: 3, Index: 1}
 	var members []placement.Member

@@ -18,7 +18,7 @@ type voterCount struct {
 }
 
 // SetVoters sets the number of voters of a keyspace, and of all keyspaces that share
-// its log. It returns the entry of the Raft group once the catalog has the new
+// its log. It returns the entry of the Raft group once the placement table has the new
 // count; see [Host.AwaitVoterCount].
 //
 // The request is refused with ErrConflict if there are too few servers, and with
@@ -34,9 +34,9 @@ func (h *Host) SetVoters(ctx context.Context, keyspace string, voters int) (Entr
 	return e, err
 }
 
-// setVoters executes SetVoters at a member of the catalog.
+// setVoters executes SetVoters at a member of the system group.
 func (h *Host) setVoters(ctx context.Context, c voterCount) (Entry, error) {
-	_, v, err := h.readCatalog(ctx)
+	_, v, err := h.readTable(ctx)
 	if err != nil {
 		return Entry{}, err
 	}

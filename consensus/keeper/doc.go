@@ -1,7 +1,7 @@
-// Package keeper decides when the leases (client sessions) and lock delays of a strong
-// keyspace expire. It runs on the Raft leader and tracks keep-alives, which are not
-// written to the log. The leader creates a [Keeper] once it has applied all entries of
-// earlier leaders, and discards it when it loses leadership. A Keeper is a
+// Package keeper decides when the leases (also called lease sessions) and lock delays
+// of a strong keyspace expire. It runs on the Raft leader and tracks keep-alives, which
+// are not written to the log. The leader creates a [Keeper] once it has applied all
+// entries of earlier leaders, and discards it when it loses leadership. A Keeper is a
 // deterministic state machine: the caller passes in the time, proposes the [Effects]
 // that it returns, and serializes access to it.
 //

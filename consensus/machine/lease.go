@@ -3,9 +3,9 @@ package machine
 import "slices"
 
 // A Lease is a TTL to which keys, lock requests and allocations can be bound. They are
-// released when the lease ends. A client session is a lease. Only the leader knows the
-// remaining time: it receives the keep-alives, and proposes Expire and Checkpoint. A
-// Lease must not be modified.
+// released when the lease ends. Clients know a lease as a lease session. Only the
+// leader knows the remaining time: it receives the keep-alives, and proposes Expire and
+// Checkpoint. A Lease must not be modified.
 type Lease struct {
 	ID  LeaseID
 	TTL uint64 // milliseconds, MinTTL to MaxLongTTL

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// SystemKeyspace is the name of the strong keyspace that holds the catalog. Its Raft
-// group is called the system group.
+// SystemKeyspace is the name of the strong keyspace that holds the placement table. Its
+// Raft group is called the system group.
 const SystemKeyspace = "_system"
 
 // A Bootstrap is one server's state in the protocol that creates the system group. It
@@ -33,9 +33,9 @@ type Bootstrap struct {
 
 	statements map[string]Statement // latest statement of each other listed server
 	agreed     map[string]bool      // listed servers known to have made the same promise as this one
-	// peerStarted is set once another server has started the catalog's Raft group with
-	// the servers and disks that this server agreed to. That proves that all listed
-	// servers have agreed to them.
+	// peerStarted is set once another server has started the system group with the
+	// servers and disks that this server agreed to. That proves that all listed servers
+	// have agreed to them.
 	peerStarted bool
 	// unlisted holds the messages of servers that have this server in their bootstrap
 	// list, but are not in this server's list. A single such mismatch blocks the
@@ -55,7 +55,7 @@ type Statement struct {
 	Identity
 	List    []string `json:"list"` // the sender's bootstrap list, sorted
 	Promise *Promise `json:"promise,omitempty"`
-	Started bool     `json:"started,omitempty"` // the sender has started the catalog's Raft group
+	Started bool     `json:"started,omitempty"` // the sender has started the system group
 }
 
 // A Decision is the next bootstrap step for a server. At most one of Promise and Start
@@ -64,8 +64,8 @@ type Decision struct {
 	// Promise must be persisted, and only then passed to Bootstrap.Promised. If the
 	// write fails, the node must stop, because the contents of the disk are unknown.
 	Promise *Promise
-	// Start tells the server to start the catalog's Raft group with these voters, and
-	// then to call Bootstrap.MarkStarted.
+	// Start tells the server to start the system group with these voters, and then to
+	// call Bootstrap.MarkStarted.
 	Start *Promise
 	// Waiting lists the servers whose statement or promise is still missing.
 	Waiting []string
@@ -153,7 +153,7 @@ func (b *Bootstrap) Promised(p *Promise) {
 	}
 }
 
-// MarkStarted records that this server has started the catalog's Raft group.
+// MarkStarted records that this server has started the system group.
 func (b *Bootstrap) MarkStarted() { b.started = true }
 
 // Decide returns the next step. The result changes only after a call to Receive, Promised
@@ -259,9 +259,9 @@ func (b *Bootstrap) others() []string {
 	return slices.DeleteFunc(slices.Clone(b.list), func(name string) bool { return name == b.self.Name })
 }
 
-// System returns the initial entry of the catalog's own Raft group. It is identical on
-// all servers that agreed to p and pass the same voter count. If voters exceeds the
-// number of bootstrap servers, the group grows as other servers join.
+// System returns the initial entry of the system group. It is identical on all servers
+// that agreed to p and pass the same voter count. If voters exceeds the number of
+// bootstrap servers, the group grows as other servers join.
 func (p *Promise) System(voters int) Keyspace {
 	k := Keyspace{Name: SystemKeyspace, Gen: 1, Epoch: 1, Voters: max(voters, len(p.Servers))}
 	for _, s := range p.Servers {

@@ -12,7 +12,7 @@ var (
 	ErrVoters = errors.New("a keyspace has 1, 3 or 5 voters")
 	// ErrNoServer means that no server is eligible to hold a replica.
 	ErrNoServer = errors.New("no server can hold a replica")
-	// ErrUnknownServer means that the catalog has no server of that name.
+	// ErrUnknownServer means that the placement table has no server of that name.
 	ErrUnknownServer = errors.New("unknown server")
 	// ErrDraining means that the server is being decommissioned and accepts no
 	// replicas.

@@ -42,13 +42,14 @@ func SetVoters(k Keyspace, n int, servers []Server, alive Alive) (Keyspace, erro
 	return k, nil
 }
 
-// CatalogVoters returns the voter count that the catalog should have, given all of its
-// entries. Every change of voters needs the catalog's quorum, so the catalog gets at
-// least DefaultVoters, and at least as many voters as any keyspace. The count is never
-// lowered automatically. Once an operator has set the count, it is not changed at all.
-func CatalogVoters(catalog Keyspace, all []Keyspace) int {
-	if catalog.Pinned {
-		return catalog.Voters
+// CatalogVoters returns the voter count that the system group should have, given its
+// own entry and all entries of the placement table. Every change of voters needs the
+// system group's quorum, so that group gets at least DefaultVoters, and at least as
+// many voters as any keyspace. The count is never lowered automatically. Once an
+// operator has set the count, it is not changed at all.
+func CatalogVoters(system Keyspace, all []Keyspace) int {
+	if system.Pinned {
+		return system.Voters
 	}
 	used := map[string]bool{} // groups that hold a keyspace
 	for _, k := range all {
@@ -60,7 +61,7 @@ func CatalogVoters(catalog Keyspace, all []Keyspace) int {
 			used[k.Name] = true
 		}
 	}
-	n := max(catalog.Voters, DefaultVoters)
+	n := max(system.Voters, DefaultVoters)
 	for _, k := range all {
 		if used[k.Name] {
 			n = max(n, k.Voters)

@@ -22,7 +22,7 @@ func TestSetVoters(t *testing.T) {
 		{"nor does a draining one", scenario{voters: "a b c", servers: "d e-"}, 5, ErrTooFewServers},
 		{"an even count", scenario{voters: "a b c"}, 2, ErrVoters},
 	} {
-		k, err := SetVoters(c.keyspace(), c.n, c.catalog(), c.alive)
+		k, err := SetVoters(c.keyspace(), c.n, c.registered(), c.alive)
 		if !errors.Is(err, c.err) || err == nil && (k.Voters != c.n || !k.Settle.IsZero()) {
 			t.Errorf("%s: got %+v, %v; want error %v", c.name, k, err, c.err)
 		}
@@ -32,10 +32,10 @@ func TestSetVoters(t *testing.T) {
 func TestCatalogVoters(t *testing.T) {
 	log := Keyspace{Name: "_log-3-1", Shared: true, Voters: 5}
 	for _, c := range []struct {
-		name    string
-		catalog Keyspace
-		all     []Keyspace
-		want    int
+		name   string
+		system Keyspace
+		all    []Keyspace
+		want   int
 	}{
 		{"bootstrapped with one server", Keyspace{Voters: 1}, nil, 3},
 		{"bootstrapped with five", Keyspace{Voters: 5}, []Keyspace{{Name: "ks", Voters: 3}}, 5},
@@ -44,7 +44,7 @@ func TestCatalogVoters(t *testing.T) {
 		{"empty log", Keyspace{Voters: 3}, []Keyspace{log, {Name: "ks", Voters: 5, Log: log.Name, Removed: true}}, 3},
 		{"set by an operator", Keyspace{Voters: 1, Pinned: true}, []Keyspace{{Name: "ks", Voters: 5}}, 1},
 	} {
-		if got := CatalogVoters(c.catalog, c.all); got != c.want {
+		if got := CatalogVoters(c.system, c.all); got != c.want {
 			t.Errorf("%s: %d voters, want %d", c.name, got, c.want)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 // MaxVoters is the largest voter count that a keyspace can be configured with.
 const MaxVoters = 5
 
-// A Server is the catalog's record of a node that may hold replicas. Its key in the
-// catalog is "servers/" followed by its name.
+// A Server is the placement table's record of a node that may hold replicas. Its key is
+// "servers/" followed by its name.
 type Server struct {
 	Name string `json:"name"`
 	// Disk is the disk ID, a random value that is created with the data directory. A
@@ -37,7 +37,7 @@ func NodeOf(id string) string {
 	return id
 }
 
-// A Replica is a member of a Raft group, as recorded in the catalog.
+// A Replica is a member of a Raft group, as recorded in the placement table.
 type Replica struct {
 	Server string `json:"server"`
 	// ID is the Raft server ID: the server's name, a slash and its disk ID. A server
@@ -46,9 +46,9 @@ type Replica struct {
 	Learner bool   `json:"learner,omitempty"` // receives the log but does not vote
 }
 
-// A Keyspace is the catalog entry of a strong keyspace, or of a shared log (a Raft
-// group that several keyspaces use). Its key in the catalog is "keyspaces/" followed by
-// its name. The catalog has such an entry for itself too.
+// A Keyspace is the placement table's entry for a strong keyspace, or for a shared log
+// (a Raft group that several keyspaces use). Its key is "keyspaces/" followed by its
+// name. The table has such an entry for itself too.
 //
 // The entry of a removed keyspace is retained, so that the next keyspace of that name
 // gets a higher Gen and no Raft group is bootstrapped twice.
@@ -78,9 +78,9 @@ type Keyspace struct {
 	// the next command.
 	Settle time.Time `json:"settle,omitzero"`
 	// Log names the Raft group that the keyspace shares with others (a shared log), or
-	// is empty if the keyspace has its own group. In the catalog, only the shared log's
-	// entry has the members. When the keyspace's entry is published, [Keyspace.WithLog]
-	// copies them in and sets LogGroup to the group's ID.
+	// is empty if the keyspace has its own group. In the placement table, only the
+	// shared log's entry has the members. When the keyspace's entry is published,
+	// [Keyspace.WithLog] copies them in and sets LogGroup to the group's ID.
 	Log      string `json:"log,omitempty"`
 	LogGroup string `json:"log_group,omitempty"`
 	// LogEpoch is the Epoch (count of recoveries) of the Raft group that the keyspace
@@ -95,7 +95,7 @@ type Keyspace struct {
 	// Shared is set if the entry describes a Raft group that several keyspaces share,
 	// rather than a keyspace.
 	Shared bool `json:"shared,omitempty"`
-	// Pinned is set only on the catalog's own entry. It means that an operator has
+	// Pinned is set only on the placement table's own entry. It means that an operator has
 	// chosen Voters, so CatalogVoters does not raise the number.
 	Pinned bool `json:"pinned,omitempty"`
 	// Avoid lists the servers that an operator removed from the voters. They are chosen
@@ -157,8 +157,8 @@ func (k Keyspace) WithLog(log *Keyspace) Keyspace {
 	return k
 }
 
-// WithoutLog undoes [Keyspace.WithLog]: it returns k as the catalog stores it, without
-// the fields that were copied from its shared Raft group.
+// WithoutLog undoes [Keyspace.WithLog]: it returns k as the placement table stores it,
+// without the fields that were copied from its shared Raft group.
 func (k Keyspace) WithoutLog() Keyspace {
 	if k.Log != "" {
 		k.Epoch, k.LogEpoch, k.LogFloor = k.Epoch-k.LogEpoch, 0, Floor{}

@@ -9,10 +9,10 @@ import (
 )
 
 // Next returns the next action for the keyspace k, given the state of its Raft group
-// and all servers in the catalog.
+// and all servers in the placement table.
 //
 // A voter is replaced if its server has been dead for ReplaceAfter, has left, is
-// draining, is no longer in the catalog, or has returned with another disk (see
+// draining, is no longer in the placement table, or has returned with another disk (see
 // NewDiskAfter). A voter whose disk answers is never considered dead or lost. The new
 // replica is a learner until it has caught up, and the old one is removed after the new
 // one votes. If no server can replace a voter, the group may shrink instead. A healthy
@@ -83,7 +83,7 @@ func (pl *planner) member(id string) (Member, bool) {
 	return Member{}, false
 }
 
-// updatedEntry returns the catalog entry updated with the observed configuration and
+// updatedEntry returns the placement entry updated with the observed configuration and
 // with a completed change cleared. It also reports whether anything changed.
 func (pl *planner) updatedEntry() (k Keyspace, changed bool) {
 	k = pl.k
@@ -339,12 +339,12 @@ func (pl *planner) brokenVoters() (broken []brokenVoter, later time.Time) {
 			broken = append(broken, brokenVoter{m, 0, "server " + m.Server + " has another disk"})
 			continue
 		case !listed && m.Heard:
-			// The voter answers, but is not registered in the catalog yet. Do not
+			// The voter answers, but is not registered in the placement table yet. Do not
 			// replace it: one of the bootstrap servers may simply register later than
 			// the others.
 			continue
 		case !listed:
-			broken = append(broken, brokenVoter{m, 1, "server " + m.Server + " was removed from the catalog"})
+			broken = append(broken, brokenVoter{m, 1, "server " + m.Server + " was removed from the placement table"})
 			continue
 		case s.Replica().ID != m.ID:
 			due = pl.now.Add(pollInterval) // the old disk may have been unreachable only briefly

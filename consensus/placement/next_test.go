@@ -40,8 +40,8 @@ type scenario struct {
 	wanted  int    // desired voter count; 0 means 3
 	voters  string // the first is the leader
 	learner string // learners in the group; the suffix "…" marks one that lags
-	servers string // the catalog: "a", "a/2", or "a-" if draining; voters are implied
-	gone    string // servers that are missing from the catalog
+	servers string // the placement table: "a", "a/2", or "a-" if draining; voters are implied
+	gone    string // servers that are missing from the placement table
 	dead    map[string]time.Duration
 	left    string // servers that have left the cluster
 	heard   string // members that answer RPCs
@@ -94,7 +94,7 @@ func (s scenario) observation() Observation {
 	return o
 }
 
-func (s scenario) catalog() (servers []Server) {
+func (s scenario) registered() (servers []Server) {
 	add := func(name string) {
 		name, draining := strings.CutSuffix(name, "-")
 		name, disk, ok := strings.Cut(name, "/")
@@ -124,7 +124,7 @@ func (s scenario) alive(name string) (bool, time.Time) {
 }
 
 func (s scenario) next() Action {
-	return Policy{}.Next(noon, s.keyspace(), s.observation(), s.catalog(), s.alive)
+	return Policy{}.Next(noon, s.keyspace(), s.observation(), s.registered(), s.alive)
 }
 
 func TestNext(t *testing.T) {
@@ -178,7 +178,7 @@ func TestNext(t *testing.T) {
 		{name: "another disk, and the voter is briefly unreachable", scenario: scenario{voters: "a b c", servers: "c/2 d", silent: map[string]time.Duration{"c": 4 * time.Second}}, why: Dead, wait: time.Second},
 		{name: "another disk, and the voter's state is unknown", scenario: scenario{voters: "a b c", servers: "c/2 d", silent: map[string]time.Duration{"c": 0}}, why: Dead, wait: time.Second},
 		{name: "dead in membership, but the voter answers", scenario: scenario{voters: "a b c", servers: "d", dead: dead("c"), heard: "c"}},
-		{name: "not in the catalog", scenario: scenario{voters: "a b c", servers: "d", gone: "c"}, do: Record, to: replace},
+		{name: "not in the placement table", scenario: scenario{voters: "a b c", servers: "d", gone: "c"}, do: Record, to: replace},
 		{name: "not registered yet", scenario: scenario{voters: "a b c", servers: "d", gone: "c", heard: "c"}},
 		{name: "the dead one before the draining one", scenario: scenario{voters: "a b c", servers: "a- d", dead: dead("c")}, do: Record, to: replace},
 
@@ -255,7 +255,7 @@ func TestNextRecordsObservedConfiguration(t *testing.T) {
 	t.Run("a group that started", func(t *testing.T) {
 		fresh := k
 		fresh.Started, fresh.Index, fresh.Members = false, 0, nil
-		if a := (Policy{}).Next(noon, fresh, o, s.catalog(), s.alive); a.Do != Record || !reflect.DeepEqual(a.Keyspace, k) {
+		if a := (Policy{}).Next(noon, fresh, o, s.registered(), s.alive); a.Do != Record || !reflect.DeepEqual(a.Keyspace, k) {
 			t.Errorf("got %+v, want %+v", a, k)
 		}
 	})
@@ -263,7 +263,7 @@ func TestNextRecordsObservedConfiguration(t *testing.T) {
 		later := o
 		later.Index = 9
 		later.Members = append(slices.Clone(o.Members), Member{ID: "d/1", Server: "d"})
-		a := Policy{}.Next(noon, k, later, s.catalog(), s.alive)
+		a := Policy{}.Next(noon, k, later, s.registered(), s.alive)
 		if a.Do != Record || a.Keyspace.Index != 9 || len(a.Keyspace.Members) != 4 || !a.Keyspace.Members[3].Learner {
 			t.Errorf("got %+v", a)
 		}
@@ -271,14 +271,14 @@ func TestNextRecordsObservedConfiguration(t *testing.T) {
 	t.Run("an older configuration", func(t *testing.T) {
 		older := o
 		older.Index = 6
-		if a := (Policy{}).Next(noon, k, older, s.catalog(), s.alive); a.Do != None || a.Why != Outdated {
+		if a := (Policy{}).Next(noon, k, older, s.registered(), s.alive); a.Do != None || a.Why != Outdated {
 			t.Errorf("got %+v", a)
 		}
 	})
 	t.Run("removed", func(t *testing.T) {
 		removed := k
 		removed.Removed = true
-		if a := (Policy{}).Next(noon, removed, o, s.catalog(), s.alive); a.Do != None || a.Why != Gone {
+		if a := (Policy{}).Next(noon, removed, o, s.registered(), s.alive); a.Do != None || a.Why != Gone {
 			t.Errorf("got %+v", a)
 		}
 	})
@@ -349,7 +349,7 @@ func TestCommands(t *testing.T) {
 			if c.command[0] == '-' {
 				command = RemoveVoter
 			}
-			k, err := command(c.keyspace(), c.command[1:], c.catalog())
+			k, err := command(c.keyspace(), c.command[1:], c.registered())
 			if !errors.Is(err, c.err) || (err == nil) != (c.err == nil) {
 				t.Fatalf("error %v, want %v", err, c.err)
 			}
@@ -378,29 +378,29 @@ func TestCommands(t *testing.T) {
 // such servers is bounded.
 func TestAvoid(t *testing.T) {
 	s := scenario{voters: "a b c", servers: "d e f"}
-	k, err := RemoveVoter(s.keyspace(), "a", s.catalog())
+	k, err := RemoveVoter(s.keyspace(), "a", s.registered())
 	if err != nil {
 		t.Fatal(err)
 	}
 	after := scenario{voters: "b c", servers: "a d"}
 	k.Change = nil
 	k.Members = after.keyspace().Members
-	a := Policy{}.Next(noon, k, after.observation(), after.catalog(), after.alive)
+	a := Policy{}.Next(noon, k, after.observation(), after.registered(), after.alive)
 	if a.Do != Record || !reflect.DeepEqual(a.Keyspace.Change.Add, replicas("d")) {
 		t.Errorf("got %+v, %+v", a, a.Keyspace.Change)
 	}
-	if k, err := AddVoter(k, "a", after.catalog()); err != nil || len(k.Avoid) != 0 {
+	if k, err := AddVoter(k, "a", after.registered()); err != nil || len(k.Avoid) != 0 {
 		t.Errorf("added again: %+v, %v", k, err)
 	}
 	k.Avoid = append(k.Avoid, strings.Fields("g h i j k l m n")...)
 	k.Members = s.keyspace().Members
-	if k, err := RemoveVoter(k, "b", s.catalog()); err != nil || !slices.Equal(k.Avoid, strings.Fields("h i j k l m n b")) {
+	if k, err := RemoveVoter(k, "b", s.registered()); err != nil || !slices.Equal(k.Avoid, strings.Fields("h i j k l m n b")) {
 		t.Errorf("avoids %v, %v", k.Avoid, err)
 	}
 }
 
 func TestPlace(t *testing.T) {
-	all := scenario{servers: "a b c d e f-"}.catalog()
+	all := scenario{servers: "a b c d e f-"}.registered()
 	for _, c := range []struct {
 		servers, voters, want int
 		err                   error
@@ -421,7 +421,7 @@ func TestPlace(t *testing.T) {
 }
 
 func TestDuty(t *testing.T) {
-	fresh, err := Place(Keyspace{Name: "ks", Voters: 3}, scenario{servers: "a b c"}.catalog())
+	fresh, err := Place(Keyspace{Name: "ks", Voters: 3}, scenario{servers: "a b c"}.registered())
 	if err != nil {
 		t.Fatal(err)
 	}

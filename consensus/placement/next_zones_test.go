@@ -35,7 +35,7 @@ func TestRebalance(t *testing.T) {
 		{name: "a command is settling", scenario: scenario{wanted: 5, voters: "a b c", servers: "d e", settle: time.Minute}, uptime: time.Minute, wait: time.Minute},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			k, servers := c.keyspace(), c.catalog()
+			k, servers := c.keyspace(), c.registered()
 			k.Avoid = c.avoid
 			for i := range servers {
 				servers[i].Zone = zones[servers[i].Name]

@@ -57,11 +57,11 @@ func (p Policy) YieldsToNewDisk(m Member) bool {
 const pollInterval = time.Second
 
 // An Observation is the state of a keyspace's Raft group as reported by its leader. It
-// must describe the same group as the catalog entry, not one from before or after a
+// must describe the same group as the placement entry, not one from before or after a
 // recovery.
 //
 // The configuration must be committed, and the leader must have confirmed its
-// leadership (a read index is enough). Otherwise the catalog could record a
+// leadership (a read index is enough). Otherwise the placement table could record a
 // configuration that another leader later reverts.
 type Observation struct {
 	Leader  string // the leader's replica ID; if empty, the other fields are ignored
@@ -76,8 +76,8 @@ type Member struct {
 	Voter  bool
 	Lag    uint64 // log entries behind the leader, or UnknownLag
 	// Heard is set if the replica answers RPCs addressed to its ID. This is more
-	// reliable than gossip membership or the catalog, which go by a server name that
-	// another process may have taken. Silent is how long the replica has not answered,
+	// reliable than gossip membership or the placement table, which go by a server name
+	// that another process may have taken. Silent is how long the replica has not answered,
 	// or 0 if that is unknown.
 	Heard  bool
 	Silent time.Duration
@@ -100,7 +100,7 @@ type Step uint8
 // its outcome is unknown, the next Observation reveals it.
 const (
 	None           Step = iota
-	Record              // write Action.Keyspace to the catalog, unless the entry has changed
+	Record              // write Action.Keyspace to the placement table, unless the entry has changed
 	AddLearner          // add Action.Replica to the group as a learner
 	Promote             // make Action.Replica a voter
 	Remove              // remove Action.Replica from the group

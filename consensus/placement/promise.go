@@ -38,7 +38,7 @@ var (
 func listError(server string, list []string, other string, otherList []string) error {
 	mine, theirs := strings.Join(list, ","), strings.Join(otherList, ",")
 	if server == other {
-		return fmt.Errorf("%w: server %s is configured with [%s], but promised [%s] before: it saved that list when it began the bootstrap, and cannot change it. Restore the earlier list. If the catalog of strong keyspaces never started on any server, you can empty this server's data directory instead", ErrListsDiffer, server, mine, theirs)
+		return fmt.Errorf("%w: server %s is configured with [%s], but promised [%s] before: it saved that list when it began the bootstrap, and cannot change it. Restore the earlier list. If the placement table never started on any server, you can empty this server's data directory instead", ErrListsDiffer, server, mine, theirs)
 	}
 	return fmt.Errorf("%w: %s has [%s], %s has [%s]; configure all servers with the same list", ErrListsDiffer, server, mine, other, theirs)
 }
@@ -46,13 +46,13 @@ func listError(server string, list []string, other string, otherList []string) e
 // diskError reports that a server's disk ID differs from the ID that the bootstrap
 // servers agreed on.
 func diskError(server, promised, present string) error {
-	return fmt.Errorf("%w: its data directory was replaced during the bootstrap: server %s was promised with disk %s but has disk %s. If the catalog of strong keyspaces is running on any server in the bootstrap list, do nothing: it will add %s again. If it never ran, empty the data directory of every listed server and restart them all",
+	return fmt.Errorf("%w: its data directory was replaced during the bootstrap: server %s was promised with disk %s but has disk %s. If the placement table is running on any server in the bootstrap list, do nothing: it will add %s again. If it never ran, empty the data directory of every listed server and restart them all",
 		ErrDiskLost, server, promised, present, server)
 }
 
 // promiseError reports that another server has promised a different set of disks.
 func promiseError(mine []Identity, other string, theirs []Identity) error {
-	return fmt.Errorf("%w: this server agreed to bootstrap with the servers and disk IDs %v, but server %s agreed to %v, so one of these lists is left over from an earlier start. Empty the data directory of every bootstrap server whose list names a lost disk, and restart those servers. If the catalog of strong keyspaces is already running, do not empty any of its servers",
+	return fmt.Errorf("%w: this server agreed to bootstrap with the servers and disk IDs %v, but server %s agreed to %v, so one of these lists is left over from an earlier start. Empty the data directory of every bootstrap server whose list names a lost disk, and restart those servers. If the placement table is already running, do not empty any of its servers",
 		ErrPromised, mine, other, theirs)
 }
 
@@ -65,9 +65,9 @@ type Identity struct {
 // String returns the server's replica ID.
 func (i Identity) String() string { return i.Name + "/" + i.Disk }
 
-// A Promise is a server's commitment to create the catalog's Raft group with exactly
-// these servers and disks, and never with any others. It is persisted before it is sent
-// to other servers.
+// A Promise is a server's commitment to create the system group with exactly these
+// servers and disks, and never with any others. It is persisted before it is sent to
+// other servers.
 type Promise struct {
 	Servers []Identity `json:"servers"` // sorted by name
 	Cluster string     `json:"cluster"` // equals ClusterID(Servers)

@@ -23,21 +23,21 @@ type machine struct {
 	Server // with its current disk ID
 	up     bool
 	since  time.Time // when up last changed
-	listed bool      // registered in the catalog
+	listed bool      // registered in the placement table
 }
 
 // A cluster is a minimal simulation of one Raft group (only its configuration), the
-// group's catalog entry, and the servers.
+// group's placement entry, and the servers.
 type cluster struct {
-	t         fatal
-	now       time.Time
-	machines  []*machine
-	catalog   []Server // the servers as they last registered
-	entry     Keyspace
-	group     Observation
-	older     []Observation        // earlier configurations
-	minVoters int                  // minimum number of voters during the current change
-	quiet     map[string]time.Time // when each replica stopped answering, by ID
+	t          fatal
+	now        time.Time
+	machines   []*machine
+	registered []Server // the servers as they last registered
+	entry      Keyspace
+	group      Observation
+	older      []Observation        // earlier configurations
+	minVoters  int                  // minimum number of voters during the current change
+	quiet      map[string]time.Time // when each replica stopped answering, by ID
 }
 
 func newCluster(t fatal, zones []string, initial, voters int) *cluster {
@@ -45,7 +45,7 @@ func newCluster(t fatal, zones []string, initial, voters int) *cluster {
 	for range initial {
 		c.join(zones[len(c.machines)%len(zones)])
 	}
-	entry, err := Place(Keyspace{Name: "ks", Gen: 1, Epoch: 1, Voters: voters}, c.catalog)
+	entry, err := Place(Keyspace{Name: "ks", Gen: 1, Epoch: 1, Voters: voters}, c.registered)
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
@@ -64,11 +64,11 @@ func (c *cluster) join(zone string) {
 	c.start(m)
 }
 
-// start boots a machine and registers it in the catalog.
+// start boots a machine and registers it in the placement table.
 func (c *cluster) start(m *machine) {
 	m.up, m.since, m.listed = true, c.now, true
-	c.catalog = slices.DeleteFunc(c.catalog, func(s Server) bool { return s.Name == m.Name })
-	c.catalog = append(c.catalog, m.Server)
+	c.registered = slices.DeleteFunc(c.registered, func(s Server) bool { return s.Name == m.Name })
+	c.registered = append(c.registered, m.Server)
 }
 
 func (c *cluster) stop(m *machine) {
@@ -148,7 +148,7 @@ func (c *cluster) next(seen Observation) Action {
 	if err := json.Unmarshal(encoded, &entry); err != nil {
 		c.t.Fatalf("%v", err)
 	}
-	return Policy{}.Next(c.now, entry, seen, c.catalog, c.alive)
+	return Policy{}.Next(c.now, entry, seen, c.registered, c.alive)
 }
 
 // apply executes an action and checks the safety invariants.
@@ -164,7 +164,7 @@ func (c *cluster) apply(a Action) {
 	}
 	change := c.entry.Change
 	if change == nil {
-		c.t.Fatalf("%v %v without a change in the catalog", a.Do, a.Replica)
+		c.t.Fatalf("%v %v without a change in the placement table", a.Do, a.Replica)
 	}
 	members := slices.Clone(c.group.Members)
 	at := slices.IndexFunc(members, func(m Member) bool { return m.ID == a.Replica.ID })
@@ -204,7 +204,7 @@ func (c *cluster) apply(a Action) {
 	}
 }
 
-// record stores k as the catalog entry.
+// record stores k as the placement entry.
 func (c *cluster) record(k Keyspace) {
 	c.t.Helper()
 	if c.entry.Change == nil && k.Change != nil {
@@ -304,7 +304,7 @@ func (c *cluster) converge() {
 		c.t.Fatalf("a learner is left: %v", c.group.Members)
 	}
 	able := map[string]Server{}
-	for _, s := range c.catalog {
+	for _, s := range c.registered {
 		if !s.Draining && c.machine(s.Name).up {
 			able[s.Name] = s
 		}
@@ -317,7 +317,7 @@ func (c *cluster) converge() {
 	}
 	c.checkZones(able)
 	if good > 0 && slices.ContainsFunc(c.voters(), func(m Member) bool { return c.machine(m.Server).listed && c.machine(m.Server).Draining }) {
-		c.t.Fatalf("a draining server still votes: %v, %v", c.voters(), c.catalog)
+		c.t.Fatalf("a draining server still votes: %v, %v", c.voters(), c.registered)
 	}
 	if len(able) >= c.entry.Voters && (good != c.entry.Voters || len(c.voters()) != c.entry.Voters) || good < min(c.entry.Voters, len(able))-1 {
 		c.t.Fatalf("%d of the voters %v are on servers that may have some, want %d on %v: %+v", good, c.voters(), c.entry.Voters, able, last)
@@ -325,7 +325,7 @@ func (c *cluster) converge() {
 }
 
 // TestNextSimulation runs the policy under random events. Servers fail, return, lose
-// disks, drain, join and are removed from the catalog; operators issue commands;
+// disks, drain, join and are removed from the placement table; operators issue commands;
 // actions are lost or repeated; and observations are stale.
 //
 // Provided that only a minority of the voters is down at any time, the group must keep
@@ -352,7 +352,7 @@ func TestNextSimulation(t *testing.T) {
 				c.apply(repeated)
 			case "lose":
 				c.next(c.group)
-			case "repeat": // a deposed catalog leader repeats its last action
+			case "repeat": // a deposed placement leader repeats its last action
 				if repeated.Do != Record || reflect.DeepEqual(repeatedEntry, c.entry) {
 					if repeated.Do != None && repeated.Index == c.group.Index && repeated.Do != TransferLeader && repeated.Do != Record {
 						t.Fatalf("%+v is still possible after it was done", repeated)
@@ -384,9 +384,9 @@ func TestNextSimulation(t *testing.T) {
 				}
 			case "drain", "undrain":
 				m.Draining = what == "drain"
-				for i := range c.catalog {
-					if c.catalog[i].Name == m.Name {
-						c.catalog[i].Draining = m.Draining
+				for i := range c.registered {
+					if c.registered[i].Name == m.Name {
+						c.registered[i].Draining = m.Draining
 					}
 				}
 			case "join":
@@ -396,7 +396,7 @@ func TestNextSimulation(t *testing.T) {
 			case "forget":
 				if !m.up {
 					m.listed = false
-					c.catalog = slices.DeleteFunc(c.catalog, func(s Server) bool { return s.Name == m.Name })
+					c.registered = slices.DeleteFunc(c.registered, func(s Server) bool { return s.Name == m.Name })
 				}
 			case "force-leave":
 				if !m.up {
@@ -426,11 +426,11 @@ func (c *cluster) command(what string, m *machine, n int) {
 	k, err := c.entry, error(nil)
 	switch what {
 	case "add":
-		k, err = AddVoter(c.entry, m.Name, c.catalog)
+		k, err = AddVoter(c.entry, m.Name, c.registered)
 	case "remove":
-		k, err = RemoveVoter(c.entry, m.Name, c.catalog)
+		k, err = RemoveVoter(c.entry, m.Name, c.registered)
 	case "voters":
-		k, err = SetVoters(c.entry, n, c.catalog, c.alive)
+		k, err = SetVoters(c.entry, n, c.registered, c.alive)
 		c.minVoters = min(c.minVoters, n)
 	}
 	if err != nil {

@@ -18,7 +18,7 @@ func incNow(i int) uint64 { return uint64(crdt.NewInc(time.Now().UnixMilli(), ui
 
 // form starts n nodes on the default port, each with the first three as seeds. With
 // more than 9 nodes, each wants links only to its 4 ring neighbors on either side, like
-// a sparse overlay.
+// a sparse topology.
 func (c *cluster) form(n int, edit func(*Config)) []*node {
 	nodes := make([]*node, n)
 	for i := range nodes {

@@ -16,7 +16,7 @@ const fullRetryInterval = 10 * time.Second
 //
 // Each side of a link notifies the other whether it wants the link. A link is closed
 // once neither side has wanted it for the duration LinkSurplus. The delay avoids new
-// handshakes on every change of the overlay. Inbound links are accepted whether or not
+// handshakes on every change of the topology. Inbound links are accepted whether or not
 // this node wants them. The absence of an unwanted link does not make a member suspect.
 func (m *Mesh) Want(names []string) {
 	m.mu.Lock()

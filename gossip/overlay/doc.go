@@ -16,14 +16,14 @@
 // joins or leaves changes the neighbors of at most 8 others.
 //
 // [Zones] is a two-level topology for members in several zones. Each zone has its own
-// overlay, and a further overlay connects the zones. In each zone, a hash selects three
+// [Overlay], and a further one connects the zones. In each zone, a hash selects three
 // gateway members. Between two neighboring zones, the first gateways form the bridge
 // that carries ops, and the second and third form reserve links. An op therefore enters
 // each zone once, however many members the zone has. Members without a zone form a zone
 // of their own. If every zone has only one member, zones are ignored, because bridges
 // would save nothing.
 //
-// Two alternatives were rejected. With a single overlay in which all four rings are
+// Two alternatives were rejected. With a single [Overlay] in which all four rings are
 // ordered by zone, an op crossed between zones 6 to 8 times at 30 to 100 nodes. With
 // different gateways for each pair of zones, an op enters a zone at two members, and
 // each of them treats the other's copy as the duplicate.

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// Filtering an overlay with Among gives the same neighbors as building an overlay of
+// Filtering a topology with Among gives the same neighbors as building a topology of
 // the filtered members.
-func TestAmongIsTheOverlayOfTheView(t *testing.T) {
+func TestAmongIsTheTopologyOfTheView(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{1, 2, 9, 17, 18, 19, 40, 200} {
 		var members []Member

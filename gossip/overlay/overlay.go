@@ -7,7 +7,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Sizes of an overlay.
+// Sizes of a topology.
 const (
 	rings      = 4
 	zonedRings = 2 // the first zonedRings rings keep the members of each zone adjacent
@@ -50,14 +50,14 @@ func mix(h, key uint64) uint64 {
 	return h ^ h>>31
 }
 
-// An Overlay arranges a set of members on hash rings, which determine their neighbors.
-// It is safe for concurrent reads.
+// An Overlay is a topology that arranges a set of members on hash rings, which
+// determine their neighbors. It is safe for concurrent reads.
 type Overlay struct {
 	rings [rings][]position // each ring is sorted
 	zones map[string]string
 }
 
-// New returns the overlay of members, whose order does not matter. If a name occurs
+// New returns the topology of members, whose order does not matter. If a name occurs
 // more than once, the last entry wins.
 func New(members []Member) *Overlay {
 	o := &Overlay{zones: make(map[string]string, len(members))}

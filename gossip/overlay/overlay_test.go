@@ -98,7 +98,7 @@ func TestEachRingHasAllMembers(t *testing.T) {
 	})
 }
 
-// Adding members one by one, in any order, gives the same overlay as New.
+// Adding members one by one, in any order, gives the same topology as New.
 func TestIncremental(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		members := genMembers(t)
@@ -165,7 +165,7 @@ func TestPartner(t *testing.T) {
 		}
 	})
 	if got := New(nil).Partner("a", 1); got != "" {
-		t.Fatalf("got partner %q in an empty overlay", got)
+		t.Fatalf("got partner %q in an empty topology", got)
 	}
 	if names, complete := New(nil).Among("a", all); names != nil || complete {
 		t.Fatal("a non-member has neighbors")
@@ -179,7 +179,7 @@ func big(n int) (members []Member) {
 	return members
 }
 
-func TestDegreeOfALargeOverlay(t *testing.T) {
+func TestDegreeOfALargeTopology(t *testing.T) {
 	const n = 10_000
 	members := big(n)
 	o := New(members)

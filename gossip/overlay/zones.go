@@ -10,24 +10,24 @@ const bridges = 3
 // and no name appears in more than one.
 type Links struct {
 	Direct   []string // full mesh: each writer pushes its ops to every member
-	Tree     []string // sparse overlay: ops are forwarded along broadcast trees
+	Tree     []string // sparse topology: ops are forwarded along broadcast trees
 	Bridge   []string // primary links to other zones, when the zones form a full mesh
 	Reserve  []string // backup links to other zones, on which ops are only announced
 	Complete bool     // true if the list Direct contains all other members
 }
 
-// Zones is a two-level overlay for members in several zones. It has one overlay within
+// Zones is a two-level topology for members in several zones. It has one Overlay within
 // each zone, and one that connects the zones through gateway members. It is safe for
 // concurrent reads.
 type Zones struct {
 	bridged bool
 	all     *Overlay
 	within  map[string]*Overlay
-	among   *Overlay // overlay whose members are the zones
+	among   *Overlay // its members are the zones
 }
 
-// NewZones returns the zone-aware overlay of the given members, in any order. If the
-// argument bridged is false, all members share a single overlay regardless of zone, as
+// NewZones returns the zone-aware topology of the given members, in any order. If the
+// argument bridged is false, all members share a single topology regardless of zone, as
 // in the first meshkv release.
 func NewZones(members []Member, bridged bool) *Zones {
 	z := &Zones{bridged: bridged, all: New(members), within: make(map[string]*Overlay), among: New(nil)}
@@ -35,8 +35,7 @@ func NewZones(members []Member, bridged bool) *Zones {
 	return z
 }
 
-// buildZones builds the overlay of each zone. If there is only one zone, it shares
-// z.all.
+// buildZones builds the Overlay of each zone. If there is only one zone, it shares z.all.
 func (z *Zones) buildZones() {
 	byZone := make(map[string][]Member)
 	for name, zone := range z.all.zones {
@@ -120,7 +119,7 @@ func (l *Links) add(names []string, complete bool) {
 func (z *Zones) Partner(self string, draw uint64) string { return z.all.Partner(self, draw) }
 
 // usesBridges reports whether the members that the filter function accepts should use
-// one overlay per zone, connected by bridges. That requires at least two zones, and at
+// one topology per zone, connected by bridges. That requires at least two zones, and at
 // least one zone with several members. If each member has its own zone, every hop
 // crosses zones anyway.
 func (z *Zones) usesBridges(in func(name string) bool) bool {

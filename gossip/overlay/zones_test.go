@@ -25,8 +25,8 @@ func genView(t *rapid.T) (members, seen []Member, in func(string) bool) {
 	return members, append(seen, members[0]), func(name string) bool { return !hidden[name] }
 }
 
-// The zone overlays and bridges connect all members, both ends of a link agree on its
-// role, and each pair of zones has exactly one bridge.
+// The links within zones and the bridges connect all members, both ends of a link agree
+// on its role, and each pair of zones has exactly one bridge.
 func TestZones(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		members := genMembers(t)
@@ -84,8 +84,8 @@ func TestReservesReplaceBridges(t *testing.T) {
 	})
 }
 
-// Links for a partial view equals Links in an overlay of only the visible members. That
-// also holds for an overlay built with Add.
+// Links for a partial view equals Links in a topology of only the visible members. That
+// also holds for a topology built with Add.
 func TestZonesInView(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		members, seen, in := genView(t)

@@ -63,7 +63,7 @@ func TestAbort(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	if _, ok := sb.NextMessage(nil, 1000); ok || sb.Done() {
-		t.Error("an aborted session still sends, or reports Done")
+		t.Error("an aborted round still sends, or reports Done")
 	}
 	if err := sb.Step(m); !errors.Is(err, ErrAborted) {
 		t.Errorf("%v", err)
@@ -74,7 +74,7 @@ func TestAbort(t *testing.T) {
 	}
 }
 
-// message encodes fields as a payload of the session with ID 1.
+// message encodes fields as a payload of the round with ID 1.
 func message(fields ...any) []byte {
 	e := crdt.NewEncoder()
 	e.Reset(nil)
@@ -160,7 +160,7 @@ func TestProtocolViolations(t *testing.T) {
 	}
 }
 
-// FuzzStep checks that corrupt payloads never cause a panic or an endless session.
+// FuzzStep checks that corrupt payloads never cause a panic or an endless round.
 func FuzzStep(f *testing.F) {
 	a, b := newSite(1), newSite(2)
 	for i := range 60 {
@@ -190,7 +190,7 @@ func FuzzStep(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, toInitiator bool, payload []byte, at uint16, flip byte) {
 		// Deliver the fuzzed payload after a valid greeting, and as the first payload.
-		// Then run a valid session with one byte of its traffic changed.
+		// Then run a valid round with one byte of its traffic changed.
 		fuzzed := Accept(1, testSeed, b.snapshot())
 		peer := kindOpen
 		if toInitiator {
@@ -225,16 +225,16 @@ func drain(t fatal, s *Session) {
 	}
 }
 
-// corrupted runs a session between a and b in which the byte at offset at on the wire
-// is XORed with flip.
+// corrupted runs a round between a and b in which the byte at offset at on the wire is
+// XORed with flip.
 func corrupted(t fatal, a, b *site, at int, flip byte) {
-	sessions := [2]*Session{Open(1, testSeed, a.snapshot()), Accept(1, testSeed, b.snapshot())}
+	rounds := [2]*Session{Open(1, testSeed, a.snapshot()), Accept(1, testSeed, b.snapshot())}
 	for i, moved := 0, true; moved; i++ {
 		if i > 1<<12 {
-			t.Fatalf("endless session")
+			t.Fatalf("endless round")
 		}
 		moved = false
-		for side, s := range sessions {
+		for side, s := range rounds {
 			m, ok := s.NextMessage(nil, 4096)
 			if !ok {
 				continue
@@ -244,10 +244,10 @@ func corrupted(t fatal, a, b *site, at int, flip byte) {
 				m[at] ^= flip
 			}
 			at -= len(m)
-			if sessions[1-side].Step(m) != nil {
+			if rounds[1-side].Step(m) != nil {
 				return
 			}
-			for _, s := range sessions {
+			for _, s := range rounds {
 				s.TakeProvided()
 				s.Concluded()
 			}

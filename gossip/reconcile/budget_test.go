@@ -14,7 +14,7 @@ func overhead(s *Session) int {
 	return int(st.SentBytes + st.ReceivedBytes - st.SentCellBytes - st.ReceivedCellBytes)
 }
 
-// An outcome is the result of one side of a session.
+// An outcome is the result of one side of a round.
 type outcome struct {
 	provided []*crdt.Cell
 	lacks    []crdt.Dot
@@ -22,14 +22,14 @@ type outcome struct {
 	largest  int // size of the largest payload sent
 }
 
-// exchange runs a complete session between two snapshots, without applying the results
-// to any replica.
-func exchange(t fatal, a, b Snapshot, limit int) (sides [2]outcome, sessions [2]*Session) {
+// exchange runs a complete round between two snapshots, without applying the results to
+// any replica.
+func exchange(t fatal, a, b Snapshot, limit int) (sides [2]outcome, rounds [2]*Session) {
 	t.Helper()
-	sessions = [2]*Session{Open(1, testSeed, a), Accept(1, testSeed, b)}
+	rounds = [2]*Session{Open(1, testSeed, a), Accept(1, testSeed, b)}
 	for moved := true; moved; {
 		moved = false
-		for i, s := range sessions {
+		for i, s := range rounds {
 			for {
 				m, ok := s.NextMessage(nil, limit)
 				if !ok {
@@ -37,22 +37,22 @@ func exchange(t fatal, a, b Snapshot, limit int) (sides [2]outcome, sessions [2]
 				}
 				moved = true
 				sides[i].largest = max(sides[i].largest, len(m))
-				if err := sessions[1-i].Step(m); err != nil {
+				if err := rounds[1-i].Step(m); err != nil {
 					t.Fatalf("side %d: %v", 1-i, err)
 				}
-				sides[1-i].provided = append(sides[1-i].provided, sessions[1-i].TakeProvided()...)
+				sides[1-i].provided = append(sides[1-i].provided, rounds[1-i].TakeProvided()...)
 			}
-			for j, s := range sessions {
+			for j, s := range rounds {
 				if known, lacks, ok := s.Concluded(); ok {
 					sides[j].known, sides[j].lacks = known, lacks
 				}
 			}
 		}
 	}
-	if !sessions[0].Done() || !sessions[1].Done() {
+	if !rounds[0].Done() || !rounds[1].Done() {
 		t.Fatalf("stuck")
 	}
-	return sides, sessions
+	return sides, rounds
 }
 
 var testIncs = func() (incs [5]crdt.Inc) {
@@ -99,7 +99,7 @@ func TestByteBudget(t *testing.T) {
 			}
 			now := Snapshot{Data: trie.Snapshot(), Clock: clock.Clone()}
 			for _, order := range [][2]Snapshot{{now, old}, {old, now}} {
-				sides, sessions := exchange(t, order[0], order[1], 64<<10)
+				sides, rounds := exchange(t, order[0], order[1], 64<<10)
 				stale := 0
 				if order[0].Data == now.Data {
 					stale = 1
@@ -113,9 +113,9 @@ func TestByteBudget(t *testing.T) {
 				if other := sides[1-stale]; len(other.provided)+len(other.lacks) > 0 {
 					t.Errorf("the newer side changes")
 				}
-				got := overhead(sessions[0])
+				got := overhead(rounds[0])
 				t.Logf("%d keys, %d differences: %d B, %d payloads", n, test.differences, got,
-					sessions[0].Stats().SentPayloads+sessions[1].Stats().SentPayloads)
+					rounds[0].Stats().SentPayloads+rounds[1].Stats().SentPayloads)
 				if got > test.budget {
 					t.Errorf("%d keys, %d differences: %d B, budget %d", n, test.differences, got, test.budget)
 				}
@@ -146,7 +146,7 @@ func TestBootstrapBudget(t *testing.T) {
 		"a few": {Data: own.Snapshot(), Clock: ownClock},
 	} {
 		for bootstrapped, order := range [][2]Snapshot{{empty, all}, {all, empty}} {
-			sides, sessions := exchange(t, order[0], order[1], limit)
+			sides, rounds := exchange(t, order[0], order[1], limit)
 			got := sides[bootstrapped]
 			if len(got.provided) != n || len(sides[1-bootstrapped].provided) != empty.Data.Len() || len(got.lacks) != 0 {
 				t.Fatalf("%s: %d cells provided, %d back, %d dropped", name, len(got.provided), len(sides[1-bootstrapped].provided), len(got.lacks))
@@ -154,7 +154,7 @@ func TestBootstrapBudget(t *testing.T) {
 			if !got.known.Clock.Equal(clock) {
 				t.Fatalf("%s: clock", name)
 			}
-			if over := overhead(sessions[0]); over > 2*n {
+			if over := overhead(rounds[0]); over > 2*n {
 				t.Errorf("%s: %d B of overhead", name, over)
 			}
 			if sides[0].largest > limit || sides[1].largest > limit {
@@ -164,7 +164,7 @@ func TestBootstrapBudget(t *testing.T) {
 	}
 }
 
-// BenchmarkBootstrap measures both sides of a session that fills an empty replica with
+// BenchmarkBootstrap measures both sides of a round that fills an empty replica with
 // 100,000 cells of 100 B.
 func BenchmarkBootstrap(b *testing.B) {
 	const n = 100_000
@@ -177,11 +177,11 @@ func BenchmarkBootstrap(b *testing.B) {
 	b.ResetTimer()
 	defer reportCPU(b, cpuTime())
 	for range b.N {
-		sides, sessions := exchange(b, Snapshot{Data: NewTrie(testSeed), Clock: crdt.NewClock()}, all, 64<<10)
+		sides, rounds := exchange(b, Snapshot{Data: NewTrie(testSeed), Clock: crdt.NewClock()}, all, 64<<10)
 		if len(sides[0].provided) != n {
 			b.Fatal("incomplete")
 		}
-		b.SetBytes(int64(sessions[0].Stats().ReceivedBytes))
+		b.SetBytes(int64(rounds[0].Stats().ReceivedBytes))
 	}
 }
 
@@ -227,8 +227,8 @@ func TestBudgetAfterResizing(t *testing.T) {
 		later.Add(crdt.Span{Inc: is.Dot.Inc, Lo: is.Dot.Seq, Hi: is.Dot.Seq})
 		trie.Remove(was)
 		trie.Insert(&is)
-		_, sessions := exchange(t, old, Snapshot{Data: trie.Snapshot(), Clock: later}, 64<<10)
-		return overhead(sessions[0])
+		_, rounds := exchange(t, old, Snapshot{Data: trie.Snapshot(), Clock: later}, 64<<10)
+		return overhead(rounds[0])
 	}
 	if a, b := cost(grown), cost(fresh); a != b || a > 1<<10 {
 		t.Errorf("one difference costs %d B after shrinking, %d B in a trie of that size", a, b)

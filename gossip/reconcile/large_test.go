@@ -41,7 +41,7 @@ func TestLargeClocks(t *testing.T) {
 	} {
 		a := Snapshot{Data: NewTrie(testSeed), Clock: pair[0], Pending: pending}
 		b := Snapshot{Data: NewTrie(testSeed), Clock: pair[1], Pending: pending[:100]}
-		sides, sessions := exchange(t, a, b, limit)
+		sides, rounds := exchange(t, a, b, limit)
 		if !sides[0].known.Clock.Equal(pair[1]) || !sides[1].known.Clock.Equal(pair[0]) {
 			t.Errorf("%s: clocks", name)
 		}
@@ -49,7 +49,7 @@ func TestLargeClocks(t *testing.T) {
 			t.Errorf("%s: wrong pending removals", name)
 		}
 		// A piece of an entry cannot be split, so it may exceed the limit.
-		if most := 18 * sessions[0].limits.islands; sides[0].largest > most+limit || sides[1].largest > most+limit {
+		if most := 18 * rounds[0].limits.islands; sides[0].largest > most+limit || sides[1].largest > most+limit {
 			t.Errorf("%s: payloads of %d and %d B", name, sides[0].largest, sides[1].largest)
 		}
 	}
@@ -111,7 +111,7 @@ func TestLargeCells(t *testing.T) {
 	}
 }
 
-// A session's memory use stays within its limits even if every cell differs.
+// A round's memory use stays within its limits even if every cell differs.
 func TestBoundedWalk(t *testing.T) {
 	const n = 60_000
 	snaps := [2]Snapshot{}

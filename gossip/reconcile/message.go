@@ -9,8 +9,8 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 )
 
-// Message kinds. A payload is the session ID followed by messages. Each message is a
-// kind followed by the fields listed below.
+// Message kinds. A payload is the round ID followed by messages. Each message is a kind
+// followed by the fields listed below.
 //
 // The initiator's messages with sums or lists, and its kindAnswer and kindAsk messages,
 // are called queries. The responder handles queries in order. After sending all replies
@@ -34,7 +34,7 @@ const (
 	kindEnd                  // number of queries that the responder has finished
 	kindNothing              // no-op; the sender is still scanning
 	kindDone                 // the initiator has sent and received everything
-	kindAbort                // the sender has abandoned the session
+	kindAbort                // the sender has abandoned the round
 )
 
 const (

@@ -37,7 +37,7 @@ func (s *Session) step(payload []byte) error {
 	return nil
 }
 
-// advance starts the second phase of the session, the comparison of cells, once the
+// advance starts the second phase of the round, the comparison of cells, once the
 // clocks have been exchanged. Only the initiator does so.
 func (s *Session) advance() {
 	if !s.initiator || s.clocksDone || !s.greeted || s.spans > 0 ||

@@ -18,7 +18,7 @@ var (
 )
 
 // tinyLimits returns random limits that are usually so small that a few cells exercise
-// all the code paths of a large session.
+// all the code paths of a large round.
 func tinyLimits(r *rand.Rand) limits {
 	if r.IntN(4) == 0 {
 		return defaultLimits()
@@ -31,7 +31,7 @@ func tinyLimits(r *rand.Rand) limits {
 }
 
 // A full is a complete copy of a replica's state, used to compute the expected result
-// of a session by brute force.
+// of a round by brute force.
 type full struct {
 	live    map[crdt.Dot]bool
 	clock   *crdt.Clock
@@ -46,19 +46,19 @@ func (s *site) full() full {
 	return f
 }
 
-// A link is a running session, with its payloads in flight and the full state of each
+// A link is a running round, with its payloads in flight and the full state of each
 // side at the time of its snapshot.
 type link struct {
-	sites    [2]*site
-	sessions [2]*Session // the initiator's and the responder's; the latter is nil until its first payload
-	start    [2]full
-	flight   [2][][]byte // to the initiator, to the responder
-	ended    [2]bool
-	limit    int
+	sites  [2]*site
+	rounds [2]*Session // the initiator's and the responder's; the latter is nil until its first payload
+	start  [2]full
+	flight [2][][]byte // to the initiator, to the responder
+	ended  [2]bool
+	limit  int
 }
 
-// A world is a randomized simulation of several sites that exchange ops and run
-// sessions, with a reference model of the expected cells.
+// A world is a randomized simulation of several sites that exchange ops and run rounds,
+// with a reference model of the expected cells.
 type world struct {
 	t       *testing.T
 	r       *rand.Rand
@@ -93,7 +93,7 @@ func newWorld(t *testing.T, seed uint64, sites int) *world {
 func (w *world) spread(from *site, op *crdt.Op) {
 	for i, s := range w.sites {
 		if s == from || w.r.IntN(3) == 0 {
-			continue // drop the op; a session must repair the loss
+			continue // drop the op; a round must repair the loss
 		}
 		if n := len(w.order[i]); n > 0 && w.r.IntN(2) == 0 {
 			k := w.r.IntN(n)
@@ -160,20 +160,20 @@ func (w *world) open() {
 	l := &link{sites: [2]*site{w.sites[i], w.sites[j]}, limit: []int{20, 100, 1000, 64 << 10}[w.r.IntN(4)]}
 	a := l.sites[0]
 	l.start[0] = a.full()
-	l.sessions[0] = open(uint64(len(w.links)), testSeed, a.snapshot(), w.limits)
-	a.sessions = append(a.sessions, l.sessions[0])
+	l.rounds[0] = open(uint64(len(w.links)), testSeed, a.snapshot(), w.limits)
+	a.rounds = append(a.rounds, l.rounds[0])
 	w.links = append(w.links, l)
 }
 
 // move lets one side of a link send or receive one payload, and reports whether
 // it did anything.
 func (w *world) move(l *link, side int, send bool) bool {
-	s, session := l.sites[side], l.sessions[side]
+	s, round := l.sites[side], l.rounds[side]
 	if send {
-		if session == nil {
+		if round == nil {
 			return false
 		}
-		m, ok := session.NextMessage(nil, l.limit)
+		m, ok := round.NextMessage(nil, l.limit)
 		if ok {
 			l.flight[1-side] = append(l.flight[1-side], m)
 			w.counts["payloads"]++
@@ -185,13 +185,13 @@ func (w *world) move(l *link, side int, send bool) bool {
 	}
 	m := l.flight[side][0]
 	l.flight[side] = l.flight[side][1:]
-	if session == nil {
+	if round == nil {
 		l.start[side] = s.full()
-		session = accept(l.sessions[0].id, testSeed, s.snapshot(), w.limits)
-		l.sessions[side] = session
-		s.sessions = append(s.sessions, session)
+		round = accept(l.rounds[0].id, testSeed, s.snapshot(), w.limits)
+		l.rounds[side] = round
+		s.rounds = append(s.rounds, round)
 	}
-	if err := session.Step(m); err != nil {
+	if err := round.Step(m); err != nil {
 		w.fatalf("side %d: %v", side, err)
 	}
 	w.settle(l, side)
@@ -201,13 +201,13 @@ func (w *world) move(l *link, side int, send bool) bool {
 // settle applies the cells that one side of l has received. When that side concludes,
 // settle checks the result against a brute-force comparison with the peer's snapshot.
 func (w *world) settle(l *link, side int) bool {
-	s, session := l.sites[side], l.sessions[side]
-	for _, c := range session.TakeProvided() {
+	s, round := l.sites[side], l.rounds[side]
+	for _, c := range round.TakeProvided() {
 		s.replica.Provide(c)
 		s.sync()
 		w.counts["provided"]++
 	}
-	known, lacks, ok := session.Concluded()
+	known, lacks, ok := round.Concluded()
 	if !ok {
 		return false
 	}
@@ -267,18 +267,18 @@ func (w *world) settle(l *link, side int) bool {
 
 func (w *world) close(l *link) {
 	for side, s := range l.sites {
-		s.close(l.sessions[side])
+		s.close(l.rounds[side])
 	}
 	w.links = slices.DeleteFunc(w.links, func(x *link) bool { return x == l })
 }
 
 // done reports whether a link has nothing more to do.
 func (l *link) done() bool {
-	return l.ended[0] && l.ended[1] && l.sessions[0].Done() && l.sessions[1].Done()
+	return l.ended[0] && l.ended[1] && l.rounds[0].Done() && l.rounds[1].Done()
 }
 
-// round advances a random link by one step.
-func (w *world) round() {
+// stepAny advances a random link by one step.
+func (w *world) stepAny() {
 	if len(w.links) == 0 {
 		return
 	}
@@ -289,7 +289,7 @@ func (w *world) round() {
 	}
 }
 
-// finish runs the session on l to completion.
+// finish runs the round on l to completion.
 func (w *world) finish(l *link) {
 	for !l.done() {
 		moved := false
@@ -302,7 +302,7 @@ func (w *world) finish(l *link) {
 			}
 		}
 		if !moved && !l.done() {
-			w.fatalf("stuck session")
+			w.fatalf("stuck round")
 		}
 	}
 	w.close(l)
@@ -333,18 +333,18 @@ func (w *world) run(steps int) {
 			w.deliver()
 		case n < 24:
 			w.open()
-		case n < 25 && len(w.links) > 0 && w.r.IntN(2) == 0: // abort a session at an arbitrary point
+		case n < 25 && len(w.links) > 0 && w.r.IntN(2) == 0: // abort a round at an arbitrary point
 			w.close(w.links[w.r.IntN(len(w.links))])
 			w.counts["aborted"]++
 		default:
-			w.round()
+			w.stepAny()
 		}
 	}
 	for len(w.links) > 0 {
 		w.finish(w.links[0])
 	}
 	w.check()
-	// Discard the undelivered ops. Two passes of sessions between all pairs must then
+	// Discard the undelivered ops. Two passes of rounds between all pairs must then
 	// make the sites converge.
 	for range 2 {
 		for i := range w.sites {

@@ -147,7 +147,7 @@ func (s *Session) writeEnds() {
 	s.ends = 0
 }
 
-// writeGreeting writes the first message of the session, which carries the protocol
+// writeGreeting writes the first message of the round, which carries the protocol
 // version and the root sums.
 func (s *Session) writeGreeting() {
 	s.greet = false

@@ -8,19 +8,19 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 )
 
-// Errors returned by a Session. After any error the session is unusable. The caller
+// Errors returned by a Session. After any error the Session is unusable. The caller
 // should discard it and, unless the error is ErrAborted, notify the peer. Errors for
 // malformed input wrap crdt.ErrCodec.
 var (
 	// ErrProtocol means that the peer sent a message that the protocol does not allow.
 	ErrProtocol = errors.New("reconciliation protocol violated")
-	// ErrAborted means that the peer abandoned the session.
-	ErrAborted = errors.New("session aborted by the peer")
+	// ErrAborted means that the peer abandoned the round.
+	ErrAborted = errors.New("anti-entropy round aborted by the peer")
 )
 
-// limits holds a session's memory and flow control limits, and the thresholds at which
-// it lists items instead of comparing sums. Both sides must use the same values. Tests
-// use very small ones.
+// limits holds a round's memory and flow control limits, and the thresholds at which it
+// lists items instead of comparing sums. Both sides must use the same values. Tests use
+// very small ones.
 type limits struct {
 	queries   int    // maximum unfinished queries; enforced by the responder
 	stack     int    // maximum unsent queries on the initiator's stack
@@ -59,7 +59,7 @@ type Snapshot struct {
 // removal.
 func (s Snapshot) has(d crdt.Dot) bool { return s.Clock.Contains(d) || s.Pending.Contains(d) }
 
-// Stats holds the traffic counters of one session.
+// Stats holds the traffic counters of one round.
 type Stats struct {
 	SentBytes, ReceivedBytes         uint64 // total payload bytes, including cells
 	SentCellBytes, ReceivedCellBytes uint64 // the part of the payload bytes that encodes cells
@@ -163,8 +163,8 @@ type query struct {
 	seen   uint16 // bitmap of the child prefixes for which a reply has arrived
 }
 
-// Open starts a session as the initiator. id must be unique among the sessions on the
-// same link. Every payload includes it, so small values save space.
+// Open starts an anti-entropy round as the initiator. id must be unique among the
+// rounds on the same link. Every payload includes it, so small values save space.
 func Open(id, seed uint64, snap Snapshot) *Session { return open(id, seed, snap, defaultLimits()) }
 
 func open(id, seed uint64, snap Snapshot, l limits) *Session {
@@ -178,8 +178,8 @@ func open(id, seed uint64, snap Snapshot, l limits) *Session {
 	return s
 }
 
-// Accept starts the responder's side of a session. Call it when the initiator's first
-// payload arrives, and then pass that payload to Step.
+// Accept starts the responder's side of an anti-entropy round. Call it when the
+// initiator's first payload arrives, and then pass that payload to Step.
 func Accept(id, seed uint64, snap Snapshot) *Session { return accept(id, seed, snap, defaultLimits()) }
 
 func accept(id, seed uint64, snap Snapshot, l limits) *Session {
@@ -193,11 +193,11 @@ func accept(id, seed uint64, snap Snapshot, l limits) *Session {
 }
 
 // Added reports that the cell with dot d has become live in the local replica since the
-// snapshot. It must be called for every such cell, including those that this session
+// snapshot. It must be called for every such cell, including those that this round
 // provided.
 func (s *Session) Added(d crdt.Dot) {
 	if s.concluded || s.clocksDone && !s.known.Has(d) {
-		return // d cannot affect the session's result
+		return // d cannot affect the round's result
 	}
 	if _, ok := s.listed[d]; !ok {
 		s.added[d] = struct{}{}
@@ -248,8 +248,8 @@ func (s *Session) finishClockPhase() {
 	}
 }
 
-// Concluded returns the result of the session once this side has received every cell
-// that it lacked. It returns ok == true exactly once. The result known holds the peer's
+// Concluded returns the result of the round once this side has received every cell that
+// it lacked. It returns ok == true exactly once. The result known holds the peer's
 // clock and pending removals. The result lacks lists the local cells that the peer has
 // seen but no longer holds. The caller must pass both results to its replica's Conclude
 // before the replica changes again. The peer may still need data, so keep exchanging
@@ -283,5 +283,5 @@ func (s *Session) Done() bool { return s.concluded && s.finished && s.err == nil
 // first message.
 func (s *Session) PeerCells() uint64 { return s.roots.Data.Count }
 
-// Stats returns the session's traffic counters.
+// Stats returns the round's traffic counters.
 func (s *Session) Stats() Stats { return s.stats }

@@ -12,15 +12,14 @@ import (
 
 const testSeed = 0x5eed
 
-// A site is a replica with its trie and sessions, driven as gossip.Replicator drives
-// them.
+// A site is a replica with its trie and rounds, driven as gossip.Replicator drives them.
 type site struct {
-	cells    *crdt.MapCells
-	replica  *crdt.Replica
-	trie     *Trie
-	sum      *ClockSum
-	sessions []*Session
-	hlc      crdt.HLC
+	cells   *crdt.MapCells
+	replica *crdt.Replica
+	trie    *Trie
+	sum     *ClockSum
+	rounds  []*Session
+	hlc     crdt.HLC
 }
 
 func newSite(inc crdt.Inc) *site {
@@ -33,14 +32,13 @@ func newSite(inc crdt.Inc) *site {
 	}
 }
 
-// sync applies the replica's changes to the trie, the clock sum and the running
-// sessions.
+// sync applies the replica's changes to the trie, the clock sum and the running rounds.
 func (s *site) sync() {
 	ch := s.replica.Changes()
 	for _, c := range ch.Added {
 		s.trie.Insert(c)
-		for _, session := range s.sessions {
-			session.Added(c.Dot)
+		for _, round := range s.rounds {
+			round.Added(c.Dot)
 		}
 	}
 	for _, c := range ch.Removed {
@@ -82,47 +80,46 @@ func (s *site) apply(op *crdt.Op) {
 	s.sync()
 }
 
-func (s *site) step(session *Session, payload []byte) error {
-	if err := session.Step(payload); err != nil {
+func (s *site) step(round *Session, payload []byte) error {
+	if err := round.Step(payload); err != nil {
 		return err
 	}
-	s.settle(session)
+	s.settle(round)
 	return nil
 }
 
-// settle applies the cells that session has received, and its result if it has
-// concluded.
-func (s *site) settle(session *Session) {
-	for _, c := range session.TakeProvided() {
+// settle applies the cells that the round has received, and its result if it has concluded.
+func (s *site) settle(round *Session) {
+	for _, c := range round.TakeProvided() {
 		s.replica.Provide(c)
 		s.sync()
 	}
-	if known, lacks, ok := session.Concluded(); ok {
+	if known, lacks, ok := round.Concluded(); ok {
 		s.replica.Conclude(known, slices.Values(lacks))
 		s.sync()
 	}
 }
 
-func (s *site) next(session *Session, limit int) ([]byte, bool) {
-	payload, ok := session.NextMessage(nil, limit)
-	s.settle(session)
+func (s *site) next(round *Session, limit int) ([]byte, bool) {
+	payload, ok := round.NextMessage(nil, limit)
+	s.settle(round)
 	return payload, ok
 }
 
 func (s *site) open(id uint64) *Session {
-	session := Open(id, testSeed, s.snapshot())
-	s.sessions = append(s.sessions, session)
-	return session
+	round := Open(id, testSeed, s.snapshot())
+	s.rounds = append(s.rounds, round)
+	return round
 }
 
 func (s *site) accept(id uint64) *Session {
-	session := Accept(id, testSeed, s.snapshot())
-	s.sessions = append(s.sessions, session)
-	return session
+	round := Accept(id, testSeed, s.snapshot())
+	s.rounds = append(s.rounds, round)
+	return round
 }
 
-func (s *site) close(session *Session) {
-	s.sessions = slices.DeleteFunc(s.sessions, func(x *Session) bool { return x == session })
+func (s *site) close(round *Session) {
+	s.rounds = slices.DeleteFunc(s.rounds, func(x *Session) bool { return x == round })
 }
 
 // fatal is the subset of methods that *testing.T and *rapid.T share.
@@ -131,7 +128,7 @@ type fatal interface {
 	Fatalf(format string, args ...any)
 }
 
-// run reconciles a and b in one uninterrupted session.
+// run reconciles a and b in one uninterrupted round.
 func run(t fatal, a, b *site) (sa, sb *Session) {
 	t.Helper()
 	const id = 7
@@ -195,7 +192,7 @@ func dots(cells iter.Seq[*crdt.Cell]) iter.Seq[crdt.Dot] {
 	}
 }
 
-func TestSessionBothWays(t *testing.T) {
+func TestRoundBothWays(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{0, 1, 5, 30, 300, 5000} {
 		a, b := newSite(1), newSite(2)

@@ -25,7 +25,7 @@
 //   - Membership: each node independently detects a failure after 3 to 6 s, and a start
 //     after 0.2 to 1.5 s. After a partition, a node rediscovers the first former member
 //     within 15 s, and the others at 250 per second. SWIM's packets are not simulated.
-//     Links open and close as the overlay requires.
+//     Links open and close as the topology requires.
 //   - Idle time in long partitions is skipped, so their traffic corresponds to about
 //     five minutes.
 //   - Other gossip protocols are modeled from their published rules on the same network

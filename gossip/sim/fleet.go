@@ -39,7 +39,7 @@ type Config struct {
 	Writers int
 
 	// Cables, if not nil, connects every pair of nodes with an unreliable link.
-	// Otherwise the links follow the overlay and each node's view of the membership.
+	// Otherwise the links follow the topology and each node's view of the membership.
 	Cables *Cables
 	// Skew is the maximum offset of a node's clock, in either direction.
 	Skew time.Duration
@@ -71,15 +71,15 @@ const tick = 50 * time.Millisecond
 
 // A Fleet is a simulated cluster. It is not safe for concurrent use.
 type Fleet struct {
-	cfg     Config
-	lan     LAN
-	rng     *rand.Rand
-	now     int64 // virtual time since the start, in nanoseconds
-	skipped int64 // total time passed to Skip; added to the nodes' clocks
-	queue   queue
-	nodes   []*node
-	ids     map[string]int32
-	overlay *overlay.Zones
+	cfg      Config
+	lan      LAN
+	rng      *rand.Rand
+	now      int64 // virtual time since the start, in nanoseconds
+	skipped  int64 // total time passed to Skip; added to the nodes' clocks
+	queue    queue
+	nodes    []*node
+	ids      map[string]int32
+	topology *overlay.Zones
 
 	splits    []*split
 	oneWay    map[[2]int32]bool
@@ -126,7 +126,7 @@ func New(cfg Config) *Fleet {
 	for i := range members {
 		members[i] = f.addNode()
 	}
-	f.overlay = overlay.NewZones(members, !cfg.Released)
+	f.topology = overlay.NewZones(members, !cfg.Released)
 	full := f.preload()
 	for i, n := range f.nodes {
 		n.behindNAT = i >= cfg.Nodes-cfg.Hidden

@@ -84,7 +84,7 @@ func TestPartitionSeparates(t *testing.T) {
 	settled(t, f, time.Minute)
 }
 
-// A failed neighbor is dropped from the overlay once the failure is detected, and is
+// A failed neighbor is dropped from the topology once the failure is detected, and is
 // linked again after it restarts.
 func TestLinksFollowTheView(t *testing.T) {
 	f := New(small(40))

@@ -130,7 +130,7 @@ func (f *Fleet) pollView(n *node) {
 
 // refresh recomputes the links that n needs from its current membership view.
 func (f *Fleet) refresh(n *node) {
-	links := f.overlay.Links(n.name, f.view(n))
+	links := f.topology.Links(n.name, f.view(n))
 	wanted, roles := n.spare[:0], make([]gossip.Role, 0, 2*overlay.MaxComplete)
 	add := func(names []string, role gossip.Role) {
 		for _, name := range names {
@@ -181,7 +181,7 @@ func (f *Fleet) rotatePartner(n *node, run int) {
 		return
 	}
 	n.partner = -1
-	if name := f.overlay.Partner(n.name, f.rng.Uint64()); name != "" {
+	if name := f.topology.Partner(n.name, f.rng.Uint64()); name != "" {
 		n.partner = f.ids[name]
 	}
 	f.refresh(n)

@@ -6,7 +6,7 @@ import "github.com/meshkv/meshkv/gossip/overlay"
 // package mesh.
 const relayCount = 3
 
-// relays returns the nodes that n keeps as relays, in addition to its overlay
+// relays returns the nodes that n keeps as relays, in addition to its topology
 // neighbors. It returns nil unless n is behind NAT.
 func (f *Fleet) relays(n *node) (ids []int32) {
 	if !n.behindNAT {

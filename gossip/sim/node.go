@@ -144,7 +144,7 @@ func (f *Fleet) start(n *node, from image, after time.Duration) {
 // Join adds an empty node and returns its index. The new node knows the other members
 // at once, and they learn of it after a short delay.
 func (f *Fleet) Join() int {
-	f.overlay.Add(f.addNode())
+	f.topology.Add(f.addNode())
 	n := f.nodes[len(f.nodes)-1]
 	for _, p := range f.splits {
 		if p.to == 0 { // it joins those that are in no group

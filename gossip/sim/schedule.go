@@ -61,7 +61,7 @@ func Random(seed uint64) Schedule {
 }
 
 // RandomSwarm derives a schedule from seed for a fleet of up to maxNodes nodes that
-// uses the overlay and the membership model.
+// uses the topology and the membership model.
 func RandomSwarm(seed uint64, maxNodes int) Schedule {
 	rng := rand.New(rand.NewPCG(seed, 0x737761726d))
 	pick := pickWith(rng)

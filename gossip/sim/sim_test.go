@@ -213,9 +213,9 @@ func TestOverflowCostsOneRound(t *testing.T) {
 	}
 	must(t, s.heal(time.Minute))
 	st := s.Replicator(0).Stats()
-	sessions := st.SessionsOpened + s.Replicator(1).Stats().SessionsOpened - before
-	if st.Overflows == 0 || sessions == 0 || sessions > 2 {
-		t.Fatalf("%d overflows, %d anti-entropy rounds", st.Overflows, sessions)
+	rounds := st.SessionsOpened + s.Replicator(1).Stats().SessionsOpened - before
+	if st.Overflows == 0 || rounds == 0 || rounds > 2 {
+		t.Fatalf("%d overflows, %d anti-entropy rounds", st.Overflows, rounds)
 	}
 }
 

@@ -49,7 +49,7 @@ func SurveyRules(rules Rules, cfg Config, puts int) (Outcome, []*Probe) {
 	if e.Known > 0 {
 		out.Copies = float64(e.Copies) / float64(e.Known)
 	}
-	out.Traffic.Bytes[kindOp], out.Traffic.Bytes[kindSession] = bytes, syncs
+	out.Traffic.Bytes[kindOp], out.Traffic.Bytes[kindRound] = bytes, syncs
 	return out, probes
 }
 

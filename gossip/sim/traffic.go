@@ -9,8 +9,8 @@ var kinds = [...]string{
 
 // Message kinds under which the traffic of the other modeled protocols is reported too.
 const (
-	kindOp      = 2
-	kindSession = 6
+	kindOp    = 2
+	kindRound = 6
 )
 
 // KindName returns the name of a message kind.

@@ -43,8 +43,8 @@ type (
 		Early []ID
 		Next  Input
 	}
-	// Confirm turns a provisional keyspace (one created before the catalog had synced)
-	// into a regular keyspace, which peers may replicate.
+	// Confirm turns a provisional keyspace (one created before the keyspace registry
+	// had synced) into a regular keyspace, which peers may replicate.
 	Confirm struct{ ID ID }
 	// Move moves the writes of a provisional keyspace to a new ID. It is needed when
 	// this node created a keyspace while offline from its cluster, and then learns that
@@ -72,8 +72,7 @@ const (
 	// Unwanted means that the node is not configured to replicate the keyspace.
 	Unwanted
 	// Unheard means that a peer has announced a keyspace that was removed and created
-	// again, but this node's catalog (its list of keyspaces) does not show the new
-	// keyspace yet.
+	// again, but this node's keyspace registry does not show the new keyspace yet.
 	Unheard
 )
 

@@ -8,10 +8,10 @@ import (
 
 // The names of the system keyspaces, which every node replicates.
 const (
-	Members = "_members"
-	Catalog = "_keyspaces"
-	Strong  = "_strong"
-	Seals   = "_seals"
+	Members = "_members"   // the member directory
+	Catalog = "_keyspaces" // the keyspace registry
+	Strong  = "_strong"    // a gossiped copy of the placement entries
+	Seals   = "_seals"     // which writes each ended incarnation made
 )
 
 // System returns the sorted names of the system keyspaces.
@@ -48,13 +48,12 @@ func (id ID) Compare(other ID) int {
 	return cmp.Or(strings.Compare(id.Name, other.Name), cmp.Compare(id.Gen, other.Gen))
 }
 
-// inCatalog reports whether id is a user's eventual keyspace, the only kind that the
-// catalog (the cluster's list of keyspaces) contains. It returns false for system
-// keyspaces, and for mirrors (read-only replicas of strong keyspaces), which it
-// recognizes by the "~" in their names.
-func (id ID) inCatalog() bool { return !IsSystem(id.Name) && !strings.Contains(id.Name, "~") }
+// inRegistry reports whether id is a user's eventual keyspace, the only kind that the
+// keyspace registry contains. It returns false for system keyspaces, and for mirrors
+// (read-only replicas of strong keyspaces), which it recognizes by the "~" in their names.
+func (id ID) inRegistry() bool { return !IsSystem(id.Name) && !strings.Contains(id.Name, "~") }
 
-// A Life is the catalog entry of a keyspace name. Generation counts how often the
+// A Life is the registry entry of a keyspace name. Generation counts how often the
 // keyspace has been removed. Removed is true until the keyspace is created again.
 type Life struct {
 	Generation uint64 `json:"generation"`
@@ -76,7 +75,7 @@ func (l Life) Merge(other Life) Life {
 	return l
 }
 
-// Before reports whether l is an earlier catalog entry than the argument, in the order
+// Before reports whether l is an earlier registry entry than the argument, in the order
 // that Merge uses.
 func (l Life) Before(other Life) bool {
 	return l.Generation < other.Generation || l.Generation == other.Generation && l.Removed && !other.Removed

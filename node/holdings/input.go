@@ -19,12 +19,12 @@ type (
 		Peer     string
 		Interest *Interest
 	}
-	// Entry reports a catalog entry. The state opens or drops the replica to match it.
+	// Entry reports a registry entry. The state opens or drops the replica to match it.
 	Entry struct {
 		Name string
 		Life Life
 	}
-	// Recall reports a catalog entry that was read from disk at startup. Unlike
+	// Recall reports a registry entry that was read from disk at startup. Unlike
 	// [Entry], it opens no replica, because the stored replicas have not all been
 	// restored yet.
 	Recall struct {
@@ -35,7 +35,7 @@ type (
 	// exist.
 	Ask struct {
 		Name      string
-		Met       bool // the node has received the list of keyspaces from a peer
+		Met       bool // the node has received the keyspace registry from a peer
 		persisted bool // set when this input is replayed after PersistProvisional has succeeded
 	}
 	// Adopt adds a replica that the driver has already opened, for example from disk.
@@ -57,9 +57,9 @@ type (
 		Name string
 		On   bool
 	}
-	// CatalogSynced reports that the catalog (the list of keyspaces) has synced with a
-	// peer. If this node created keyspaces before that sync, the caller must first pass
-	// an [Entry] for each of them to [State.Step].
+	// CatalogSynced reports that the keyspace registry has synced with a peer. If this
+	// node created keyspaces before that sync, the caller must first pass an [Entry]
+	// for each of them to [State.Step].
 	CatalogSynced struct {
 		persisted bool // set when this input is replayed after PersistProvisional has succeeded
 	}
@@ -105,12 +105,12 @@ func (in PeerInterest) step(s *State) {
 	}
 	p.interest = in.Interest
 	for _, id := range in.Interest.IDs() {
-		if !id.inCatalog() {
+		if !id.inRegistry() {
 			continue
 		}
 		// The peer has a later generation of the keyspace. Switching to it would delete
 		// this node's current replica, so a peer's announcement is not enough. Wait
-		// until the catalog lists that generation.
+		// until the keyspace registry lists that generation.
 		if id.Gen > s.entries[id.Name].Generation {
 			s.emit(Refuse{id.Name, Unheard})
 			continue
@@ -156,7 +156,7 @@ func (in Adopt) step(s *State) {
 	if former := s.replicas[in.ID.Name]; former != nil {
 		s.disconnect(former)
 	}
-	if in.ID.inCatalog() {
+	if in.ID.inRegistry() {
 		s.mergeEntry(in.ID.Name, Life{Generation: in.ID.Gen})
 	}
 	s.open(in.ID, in.Joins)
@@ -164,9 +164,9 @@ func (in Adopt) step(s *State) {
 
 func (in Remove) step(s *State) {
 	if r := s.replicas[in.Name]; r != nil {
-		// A provisional replica (one created before the catalog synced) normally keeps
-		// its writes across a removal. This removal was requested here, after those
-		// writes, so it must delete them.
+		// A provisional replica (one created before the keyspace registry synced)
+		// normally keeps its writes across a removal. This removal was requested here,
+		// after those writes, so it must delete them.
 		r.provisional = false
 	}
 	l := s.entries[in.Name]

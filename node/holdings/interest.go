@@ -33,7 +33,7 @@ func (i *Interest) Epoch(id ID) (epoch uint64, holds bool) {
 	if e, ok := i.Held[id]; ok {
 		return e, true
 	}
-	if !i.All || slices.Contains(i.Without, id.Name) || !id.inCatalog() { // i.All does not cover system keyspaces or mirrors of strong keyspaces
+	if !i.All || slices.Contains(i.Without, id.Name) || !id.inRegistry() { // i.All does not cover system keyspaces or mirrors of strong keyspaces
 		return 0, false
 	}
 	for other := range i.Held {

@@ -24,7 +24,7 @@ func TestInterestEpoch(t *testing.T) {
 	}
 }
 
-// Of two concurrent catalog entries, the later one wins, in whichever order they are
+// Of two concurrent registry entries, the later one wins, in whichever order they are
 // merged.
 func TestLifeMerge(t *testing.T) {
 	for _, c := range []struct{ a, b, want Life }{

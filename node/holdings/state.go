@@ -11,9 +11,9 @@ import (
 type State struct {
 	max         int // maximum number of replicas, not counting system keyspaces
 	wishes      Wishes
-	entries     map[string]Life // the newest known catalog entry, by keyspace name
+	entries     map[string]Life // the newest known registry entry, by keyspace name
 	replicas    map[string]*replica
-	provisional []ID // sorted IDs of the keyspaces created before the catalog synced, as last persisted
+	provisional []ID // sorted IDs of the keyspaces created before the keyspace registry synced, as last persisted
 	peers       map[string]*peer
 	epoch       uint64 // the last epoch (instance number) that was given to a replica
 	stopping    bool
@@ -66,14 +66,14 @@ func (s *State) Life(name string) (l Life, exists bool) {
 }
 
 // IsEarly reports whether the node's replica of the keyspace is provisional: it was
-// created before the catalog had synced, and is not replicated yet.
+// created before the keyspace registry had synced, and is not replicated yet.
 func (s *State) IsEarly(name string) bool {
 	r := s.replicas[name]
 	return r != nil && r.provisional
 }
 
 // WasEarly reports whether id is in the list that [PersistProvisional] last wrote. The
-// list holds the keyspaces that were created before the catalog had synced.
+// list holds the keyspaces that were created before the keyspace registry had synced.
 func (s *State) WasEarly(id ID) bool { return slices.Contains(s.provisional, id) }
 
 // Interest returns the announcement that the node sends to its peers.
@@ -103,7 +103,7 @@ func inOrder[V any](m map[string]V) []V {
 	return all
 }
 
-// mergeEntry merges a catalog entry into the known one, and returns the result.
+// mergeEntry merges a registry entry into the known one, and returns the result.
 func (s *State) mergeEntry(name string, entry Life) Life {
 	if known, ok := s.entries[name]; ok {
 		entry = known.Merge(entry)
@@ -112,7 +112,7 @@ func (s *State) mergeEntry(name string, entry Life) Life {
 	return entry
 }
 
-// reconcile merges a catalog entry, and then drops or opens the replica to match the
+// reconcile merges a registry entry, and then drops or opens the replica to match the
 // result.
 func (s *State) reconcile(name string, entry Life) {
 	known := s.mergeEntry(name, entry)

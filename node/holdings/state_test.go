@@ -11,13 +11,13 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
-// A run simulates a few nodes under a random schedule. Catalog entries arrive late,
+// A run simulates a few nodes under a random schedule. Registry entries arrive late,
 // twice and out of order, links come and go, and announcements are delayed.
 type run struct {
 	t            *testing.T
 	rand         *rand.Rand
 	nodes        []*node
-	entries      []Entry // every entry that was ever written to the catalog
+	entries      []Entry // every entry that was ever written to the keyspace registry
 	steps        []string
 	reliableDisk bool // disk writes no longer fail
 }
@@ -140,8 +140,8 @@ func (n *node) ask(name string) {
 	}
 }
 
-// syncCatalog passes all unread catalog entries to the node, followed by CatalogSynced.
-func (n *node) syncCatalog() {
+// syncRegistry passes all unread registry entries to the node, followed by CatalogSynced.
+func (n *node) syncRegistry() {
 	for ; n.read < len(n.entries); n.read++ {
 		n.step(n.entries[n.read])
 	}
@@ -213,7 +213,7 @@ func (r *run) randomStep() {
 		}
 	case 8:
 		if r.rand.IntN(4) == 0 {
-			n.syncCatalog()
+			n.syncRegistry()
 		}
 	case 9:
 		n.step(Stop{r.rand.IntN(2) == 0})
@@ -238,7 +238,7 @@ func (r *run) settle() {
 		again = false
 		for _, n := range r.nodes {
 			again = again || n.read < len(r.entries)
-			n.syncCatalog()
+			n.syncRegistry()
 			for _, p := range r.nodes {
 				for n.receive(p) {
 					again = true
@@ -248,7 +248,7 @@ func (r *run) settle() {
 	}
 }
 
-// model returns the catalog that all nodes should converge to: the merge of all
+// model returns the keyspace registry that all nodes should converge to: the merge of all
 // entries.
 func (r *run) model() map[string]Life {
 	lives := make(map[string]Life)

@@ -1,4 +1,3 @@
-// Package deadline leaves a request handler time to reply before its caller's deadline.
 package wait
 
 import (

@@ -21,9 +21,9 @@ import (
 const (
 	// maxKeyspaces limits the strong keyspaces of a cluster, including removed ones.
 	maxKeyspaces = 4096
-	// catalogTries limits the attempts of a catalog update that keeps conflicting with
-	// concurrent updates.
-	catalogTries = 10
+	// maxUpdateAttempts limits the attempts of an update of the placement table that
+	// keeps conflicting with concurrent updates.
+	maxUpdateAttempts = 10
 	// memberTimeout limits one call to a server, after which the next server is tried.
 	memberTimeout = 5 * time.Second
 	// createAttempts limits how often Create repeats its request while the new group
@@ -67,20 +67,20 @@ func (h *Host) Remove(ctx context.Context, name string) (Entry, error) {
 	return changeEntry(ctx, h, callRemove, name)
 }
 
-// changeEntry sends a call that updates one catalog entry, and passes the resulting
+// changeEntry sends a call that updates one placement entry, and passes the resulting
 // entry to Learn.
 func changeEntry(ctx context.Context, h *Host, kind calls.Kind, body any) (Entry, error) {
-	e, err := atCatalog[Entry](ctx, h, kind, body)
+	e, err := askTable[Entry](ctx, h, kind, body)
 	if err == nil {
 		h.Learn(e)
 	}
 	return e, err
 }
 
-// atCatalog sends a call to a server that has a replica of the catalog, preferring this
-// server. While no such server can serve it, atCatalog retries with backoff until ctx
-// is done.
-func atCatalog[T any](ctx context.Context, h *Host, kind calls.Kind, body any) (answer T, err error) {
+// askTable sends a call to a server that has a replica of the placement table,
+// preferring this server. While no such server can serve it, askTable retries with
+// backoff until ctx is done.
+func askTable[T any](ctx context.Context, h *Host, kind calls.Kind, body any) (answer T, err error) {
 	maybeApplied := false // an earlier attempt may have taken effect
 	var delay time.Duration
 	for {
@@ -117,8 +117,8 @@ func atCatalog[T any](ctx context.Context, h *Host, kind calls.Kind, body any) (
 	}
 }
 
-// systemServers returns the servers that have a replica of the catalog, in the order to
-// try them: this server first if its replica is running, and dead servers last.
+// systemServers returns the servers that have a replica of the placement table, in the
+// order to try them: this server first if its replica is running, and dead servers last.
 func (h *Host) systemServers() (nodes []string) {
 	e, ok := h.Entry(System)
 	if !ok {
@@ -145,19 +145,19 @@ func (h *Host) deadRank(node string) int {
 	return 1
 }
 
-// catalog returns this server's replica of the catalog of strong keyspaces, or
-// ErrNotReady if it has none.
-func (h *Host) catalog() (*replica.Replica, error) {
+// tableReplica returns this server's replica of the placement table, or ErrNotReady if
+// it has none.
+func (h *Host) tableReplica() (*replica.Replica, error) {
 	r, ok := h.Replica(System)
 	if !ok {
-		return nil, fmt.Errorf("%w: server %s has no replica of the catalog of strong keyspaces", ErrNotReady, h.cfg.Name)
+		return nil, fmt.Errorf("%w: server %s has no replica of the placement table", ErrNotReady, h.cfg.Name)
 	}
 	return r, nil
 }
 
-// readCatalog returns the local catalog replica and a linearizable view of it.
-func (h *Host) readCatalog(ctx context.Context) (*replica.Replica, *machine.View, error) {
-	r, err := h.catalog()
+// readTable returns the local replica of the placement table and a linearizable view of it.
+func (h *Host) readTable(ctx context.Context) (*replica.Replica, *machine.View, error) {
+	r, err := h.tableReplica()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -168,13 +168,13 @@ func (h *Host) readCatalog(ctx context.Context) (*replica.Replica, *machine.View
 	return r, v, nil
 }
 
-// updateEntry performs a read-modify-write of the named keyspace's catalog entry, and
+// updateEntry performs a read-modify-write of the named keyspace's placement entry, and
 // retries on conflict. The function change receives the current entry, and a flag that
 // is false if there is none. It returns the new entry. If the new entry equals the
 // current one, nothing is written.
 func (h *Host) updateEntry(ctx context.Context, name string, change func(v *machine.View, old Entry, existed bool) (placement.Keyspace, error)) (Entry, error) {
-	for range catalogTries {
-		r, v, err := h.readCatalog(ctx)
+	for range maxUpdateAttempts {
+		r, v, err := h.readTable(ctx)
 		if err != nil {
 			return Entry{}, err
 		}
@@ -203,7 +203,7 @@ func sameEntry(a, b placement.Keyspace) bool {
 	return errX == nil && errY == nil && string(x) == string(y)
 }
 
-// writeEntry stores k in the catalog if k's entry still has the given revision, and
+// writeEntry stores k in the placement table if k's entry still has the given revision, and
 // passes the result to Learn. It returns false if the entry has changed since.
 func (h *Host) writeEntry(ctx context.Context, r *replica.Replica, k placement.Keyspace, revision uint64) (Entry, bool, error) {
 	written, err := compareAndPut(ctx, r, keyspacesPrefix+k.Name, k.WithoutLog(), revision)
@@ -216,9 +216,9 @@ func (h *Host) writeEntry(ctx context.Context, r *replica.Replica, k placement.K
 	return e, true, nil
 }
 
-// compareAndPut stores value as JSON under a catalog key, if the key's mod revision
-// equals revision (0 means that the key is absent). It returns the new revision, or 0
-// if the comparison failed.
+// compareAndPut stores value as JSON under a key of the placement table, if the key's
+// mod revision equals revision (0 means that the key is absent). It returns the new
+// revision, or 0 if the comparison failed.
 func compareAndPut(ctx context.Context, r *replica.Replica, key string, value any, revision uint64) (uint64, error) {
 	b, err := json.Marshal(value)
 	if err != nil {
@@ -264,9 +264,9 @@ func (h *Host) create(ctx context.Context, s Spec) (Entry, error) {
 			return placement.Keyspace{}, err
 		}
 		// The generation number distinguishes keyspaces that have had the same name,
-		// and must never repeat. A disaster recovery may have made the catalog forget a
-		// generation whose data other nodes still hold. So also check the entry that
-		// this server has cached.
+		// and must never repeat. A disaster recovery may have made the placement table
+		// forget a generation whose data other nodes still hold. So also check the
+		// entry that this server has cached.
 		known, _ := h.Entry(s.Name)
 		k := placement.Keyspace{Name: s.Name, Gen: max(old.Keyspace.Gen, known.Keyspace.Gen) + 1, Voters: s.Voters, Quota: s.Quota}
 		if k.Gen > 1 { // the name was used before: skip ahead, so that the old keyspace's revisions and fencing tokens are not reissued
@@ -305,8 +305,8 @@ func place(k placement.Keyspace, servers []placement.Server) (placement.Keyspace
 	return k, err
 }
 
-// candidates returns the servers that are registered in the catalog and alive. Just
-// after the bootstrap, some of the servers that replicate the catalog may not have
+// candidates returns the servers that are registered in the placement table and alive.
+// Just after the bootstrap, some of the servers that replicate the table may not have
 // registered yet. The list would then be incomplete, so candidates returns ErrNotReady.
 func (h *Host) candidates(v *machine.View) ([]placement.Server, error) {
 	servers, err := serversOf(v)
@@ -328,7 +328,7 @@ func (h *Host) candidates(v *machine.View) ([]placement.Server, error) {
 
 // awaitLeader waits until the Raft group of e has a leader.
 func (h *Host) awaitLeader(ctx context.Context, e Entry) error {
-	// The members would also learn of the entry from the catalog leader, but sending it
+	// The members would also learn of the entry from the placement leader, but sending it
 	// directly is faster.
 	h.sendToMembers(ctx, e)
 	var delay time.Duration
@@ -430,14 +430,14 @@ func (h *Host) changeVoter(ctx context.Context, c voterChange) (Entry, error) {
 // Drain marks a server as draining, so that all its replicas are moved away. See
 // [Host.AwaitDrained].
 func (h *Host) Drain(ctx context.Context, server string) error {
-	_, err := atCatalog[any](ctx, h, callDrain, server)
+	_, err := askTable[any](ctx, h, callDrain, server)
 	return err
 }
 
 // TakeBack undoes Drain, so that the server may hold replicas again. No replica is
 // moved to it immediately.
 func (h *Host) TakeBack(ctx context.Context, server string) error {
-	_, err := atCatalog[any](ctx, h, callTakeBack, server)
+	_, err := askTable[any](ctx, h, callTakeBack, server)
 	return err
 }
 
@@ -454,9 +454,9 @@ func (h *Host) setDraining(ctx context.Context, name string, draining bool) erro
 	})
 }
 
-// register adds a server to the catalog, or updates its record. If the name is
+// register adds a server to the placement table, or updates its record. If the name is
 // registered with another disk ID (another data directory), the record is replaced only
-// after the old process has stopped answering. The catalog leader then replaces the
+// after the old process has stopped answering. The placement leader then replaces the
 // replicas that were on the old disk.
 func (h *Host) register(ctx context.Context, s placement.Server) error {
 	return h.updateServer(ctx, s.Name, func(old placement.Server, existed bool) (placement.Server, error) {
@@ -472,17 +472,17 @@ func (h *Host) register(ctx context.Context, s placement.Server) error {
 }
 
 // checkReplaceable returns nil if the server s has been unreachable long enough for a
-// server with the same name and a new disk to replace it. Only the catalog leader can
+// server with the same name and a new disk to replace it. Only the placement leader can
 // tell, because it is in constant contact with the other servers. Any other server
 // would have to connect by name, and might reach the new process instead of the old
 // one.
 func (h *Host) checkReplaceable(ctx context.Context, s placement.Server) error {
-	r, err := h.catalog()
+	r, err := h.tableReplica()
 	if err != nil {
 		return err
 	}
 	if now, _ := r.Group().Leadership(); !now.Leads {
-		return fmt.Errorf("%w: server %s is registering with a new data directory; only the Raft leader of the catalog can approve that, and this server is not the leader", ErrNotReady, s.Name)
+		return fmt.Errorf("%w: server %s is registering with a new data directory; only the Raft leader of the placement table can approve that, and this server is not the leader", ErrNotReady, s.Name)
 	}
 	m := placement.Member{ID: s.Replica().ID}
 	m.Heard, m.Silent = h.probe(ctx, m.ID)
@@ -496,8 +496,8 @@ func (h *Host) checkReplaceable(ctx context.Context, s placement.Server) error {
 }
 
 func (h *Host) updateServer(ctx context.Context, name string, change func(old placement.Server, existed bool) (placement.Server, error)) error {
-	for range catalogTries {
-		r, v, err := h.readCatalog(ctx)
+	for range maxUpdateAttempts {
+		r, v, err := h.readTable(ctx)
 		if err != nil {
 			return err
 		}
@@ -507,7 +507,7 @@ func (h *Host) updateServer(ctx context.Context, name string, change func(old pl
 		if m != nil {
 			revision = uint64(m.Mod)
 			if err := json.Unmarshal(m.Value, &old); err != nil {
-				return fmt.Errorf("the catalog of strong keyspaces has a corrupt record: decode catalog key %s: %w", m.Key, err)
+				return fmt.Errorf("the placement table has a corrupt record: decode key %s: %w", m.Key, err)
 			}
 		}
 		next, err := change(old, m != nil)
