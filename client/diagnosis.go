@@ -5,8 +5,12 @@ import "time"
 // A Diagnosis holds troubleshooting data about a node's machine and its connectivity.
 // Unknown values are zero.
 type Diagnosis struct {
-	// Causes holds the subject of each entry in Status.Warnings, such as "disk" or
-	// "member host-3". Unlike the warning's text, its cause does not change while the
+	// Problems holds the fields behind each entry in Status.Warnings. It is nil if the
+	// node, or a node that relayed its status, runs version 0.3 or earlier. Call
+	// [Status.Problems], which also covers those versions.
+	Problems []Problem `json:"-" msgpack:",omitempty"`
+	// Causes holds a name for each entry in Status.Warnings, such as "disk" or
+	// "member host-3". Unlike the warning's text, its name does not change while the
 	// problem lasts.
 	Causes []string `json:"causes"`
 

@@ -3,8 +3,8 @@ package client
 import "context"
 
 // Health describes the Raft groups of the cluster: those of the strong keyspaces, and
-// that of the catalog (the cluster's list of keyspaces). It is not cached: the node
-// queries the servers after it receives the request.
+// that of the placement table (the cluster's list of servers and strong keyspaces). It
+// is not cached: the node queries the servers after it receives the request.
 type Health struct {
 	// FailureTolerance is how many more servers can fail before a group loses its
 	// quorum. It is negative if a quorum is already lost, and nil if it is unknown or
@@ -34,7 +34,7 @@ type HealthProblem struct {
 // GroupHealth describes one Raft group.
 type GroupHealth struct {
 	// Name is the name of a keyspace, of a Raft log that several keyspaces share, or
-	// "_system" for the group that stores the list of keyspaces.
+	// "_system" for the group that stores the placement table.
 	Name             string          `json:"name"`
 	Keyspaces        []string        `json:"keyspaces,omitempty"`
 	FailureTolerance int             `json:"failure_tolerance"`

@@ -19,7 +19,7 @@ type Status struct {
 	Storage   StorageStatus
 	Clock     ClockStatus
 	Drops     map[string]uint64 // dropped items by reason; KeyspaceStatus.Drops has those of each keyspace
-	Warnings  []string          // problems that an operator should investigate
+	Warnings  []string          // problems that an operator should investigate, as sentences; see Status.Problems
 	ClusterID string            // in hex; the same on all members; empty until this node learns it
 	NodeID    string            // ID of the data directory, in hex; empty for a memory-only node
 	Seeds     []SeedStatus      // configured join addresses, excluding the node's own
@@ -57,7 +57,7 @@ type LinkStatus struct {
 	QueuedBytes int           `json:"queued_bytes"`
 	// Roles counts keyspaces by how they use this link to broadcast writes. The keys
 	// are "direct" (the link is part of a full mesh), "tree" (it is part of a sparse
-	// overlay), "quiet" (it carries no broadcasts), "bridge" (it carries them to another
+	// topology), "quiet" (it carries no broadcasts), "bridge" (it carries them to another
 	// zone) and "reserve" (it is the backup of a bridge).
 	Roles    map[string]int `json:"roles"`
 	InSync   int            `json:"in_sync"`  // keyspaces whose Merkle roots matched the peer's at the last check

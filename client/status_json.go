@@ -21,6 +21,7 @@ func (s Status) MarshalJSON() ([]byte, error) {
 		Clock     ClockStatus          `json:"clock"`
 		Drops     map[string]uint64    `json:"drops"`
 		Warnings  []string             `json:"warnings"`
+		Problems  []Problem            `json:"problems"`
 		ClusterID string               `json:"cluster_id"`
 		Cluster   string               `json:"cluster_name,omitempty"`
 		NodeID    string               `json:"node_id"`
@@ -33,7 +34,7 @@ func (s Status) MarshalJSON() ([]byte, error) {
 		Diagnosis *Diagnosis           `json:"diagnosis,omitempty"`
 	}{
 		s.Name, s.Inc, s.Version, s.MeshAddr, s.APIAddr, s.Uptime.Seconds(), s.Ready, list(s.NotReady),
-		dict(s.Members), list(s.Links), list(s.Keyspaces), list(s.Strong), s.Storage, s.Clock, dict(s.Drops), list(s.Warnings),
+		dict(s.Members), list(s.Links), list(s.Keyspaces), list(s.Strong), s.Storage, s.Clock, dict(s.Drops), list(s.Warnings), list(s.Problems()),
 		s.ClusterID, s.ClusterName, s.NodeID, list(s.Seeds), s.Speaks, list(s.Older), s.FailureTolerance, s.SafeToStop, s.Health, s.Diagnosis,
 	})
 }

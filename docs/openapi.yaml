@@ -1078,7 +1078,15 @@ paths:
       parameters:
         - {name: member, in: query, description: Return this member's response instead of the target node's, schema: {type: string}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200":
+          description: "The status: docs/metrics.md lists all its fields"
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  problems: {type: array, description: Empty without admin permission, items: {$ref: "#/components/schemas/Problem"}}
+                  warnings: {type: array, description: "The same problems, each as one sentence", items: {type: string}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1373,6 +1381,15 @@ components:
                   acked: {type: integer}
                   want: {type: integer}
   schemas:
+    Problem:
+      type: object
+      required: [code, cause]
+      properties:
+        code: {type: string, description: "The kind of problem: docs/troubleshooting.md lists the codes"}
+        subject: {type: string, description: "Distinguishes problems with the same code, for example by naming a member or a keyspace"}
+        nodes: {type: array, description: "The nodes concerned, unless that is only the reporting node", items: {type: string}}
+        cause: {type: string, description: What is wrong}
+        fix: {type: string, description: What to do}
     CheckStatus: {type: string, enum: [passing, warning, critical]}
     Service:
       type: object

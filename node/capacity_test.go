@@ -113,6 +113,9 @@ func TestMemoryLimit(t *testing.T) {
 		if err != nil || len(st.Warnings) != 1 || st.Diagnosis.Causes[0] != "memory" || st.Diagnosis.MaxMemory != 1<<40 {
 			t.Errorf("status: %v, warnings %q, diagnosis %+v", err, st.Warnings, st.Diagnosis)
 		}
+		if p := st.Problems(); len(p) != 1 || p[0].Code != "memory" || p[0].Fix != "delete some data, or raise the limit" || st.Warnings[0] != p[0].Cause+"; "+p[0].Fix {
+			t.Errorf("got the problems %#v for the warnings %q", p, st.Warnings)
+		}
 
 		// Writes from other nodes are still replicated.
 		at, err := other.Keyspace(ctx, "eventual")

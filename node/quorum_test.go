@@ -23,7 +23,7 @@ func learnUnreachableKeyspace(n *Node, started bool) {
 func wantQuorumWarning(t *testing.T, n *Node) {
 	t.Helper()
 	got := n.health.QuorumWarnings(n.started.Add(quorumGrace))
-	if len(got) != 1 || !strings.Contains(got[0].Text, "(locks)") || !strings.Contains(got[0].Text, "no answer from s1, s2 and s3") {
+	if len(got) != 1 || !strings.Contains(got[0].String(), "(locks)") || !strings.Contains(got[0].String(), "no answer from s1, s2 and s3") {
 		t.Errorf("got warnings %q, want one that names the keyspace and its voters", got)
 	}
 }

@@ -35,9 +35,13 @@ func Version() string {
 func (n *Node) NotReady() []string { return n.status.NotReady() }
 
 // Warnings returns the conditions that need an operator's attention, each with a suggested
-// fix. A node with warnings may still be ready.
+// fix. A node with warnings may still be ready. [client.Status.Problems] returns the same
+// conditions with the code, the cause and the fix as separate fields.
 func (n *Node) Warnings() []string {
-	texts, _ := n.status.Warnings()
+	var texts []string
+	for _, p := range n.status.Warnings() {
+		texts = append(texts, p.String())
+	}
 	return texts
 }
 

@@ -2,7 +2,7 @@
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { messageOf } from './api.js'
 import { cluster, dictionary, fetchStatus } from './cluster.js'
-import { dash, Section, State, Table, Text } from './common.js'
+import { dash, Message, Section, State, Table, Text } from './common.js'
 import { html } from './html.js'
 import { duration, plural, size } from './text.js'
 
@@ -50,8 +50,9 @@ function stateOf({ status, report }) {
   if (status !== 'alive') return html`<${State} level=${status === 'failed' ? 'bad' : 'warn'}>${status}<//>`
   if (report?.error) return html`<${State} level="warn">no status<//><small>${report.error}</small>`
   if (report?.status?.ready === false) return html`<${State} level="warn">not ready<//>`
-  const warnings = report?.status?.warnings ?? []
-  if (warnings.length) return html`<details><summary><${State} level="warn">${plural(warnings.length, 'warning')}<//></summary>${warnings.map((w) => html`<small>${w}</small>`)}</details>`
+  const warnings = report?.status?.problems ?? []
+  if (warnings.length) return html`<details><summary><${State} level="warn">${plural(warnings.length, 'warning')}<//></summary>
+    ${warnings.map((w) => html`<small><b><${Message} value=${w.cause} /></b></small>${w.fix && html`<small><${Message} value=${w.fix} /></small>`}`)}</details>`
   return html`<${State} level="good">alive<//>`
 }
 

@@ -4,20 +4,20 @@ import { Message, Section } from './common.js'
 import { html } from './html.js'
 import { plural } from './text.js'
 
-/** @typedef {{level: 'bad' | 'warn', text: string, action: string, reporters: string[]}} Problem */
+/** @typedef {{level: 'bad' | 'warn', cause: string, fix: string, reporters: string[]}} Item */
 
 /** Joins names for a sentence, abbreviating a long list. @param {string[]} names */
 const joinNames = (names) => names.length > 5 ? `${names.slice(0, 5).join(', ')} and ${names.length - 5} more` : names.join(names.length === 2 ? ' and ' : ', ')
 
-/** Returns all problems, errors first. Identical reports from several nodes are merged. @returns {Problem[]} */
+/** Returns all problems, errors first. Identical reports from several nodes are merged. @returns {Item[]} */
 export function problems() {
-  /** @type {Map<string, Problem>} */
+  /** @type {Map<string, Item>} */
   const byText = new Map()
-  /** @param {'bad' | 'warn'} level @param {string[]} reporters @param {string} text @param {string} [action] */
-  const add = (level, reporters, text, action = '') => {
-    const existing = byText.get(text)
+  /** @param {'bad' | 'warn'} level @param {string[]} reporters @param {string} cause @param {string} [fix] */
+  const add = (level, reporters, cause, fix = '') => {
+    const existing = byText.get(cause + fix)
     if (existing) existing.reporters.push(...reporters)
-    else byText.set(text, { level, text, action, reporters: [...reporters] })
+    else byText.set(cause + fix, { level, cause, fix, reporters: [...reporters] })
   }
   const self = [cluster.status?.name ?? '']
   const failed = cluster.members.filter((m) => m.status === 'failed').map((m) => m.name)
@@ -28,10 +28,10 @@ export function problems() {
   }
   const health = cluster.status?.health
   for (const p of health?.problems ?? []) add(p.kind === 'majority' ? 'bad' : 'warn', self, p.problem, p.action)
-  const repeatsHealth = (/** @type {string} */ warning) => health?.problems.some((p) => warning.startsWith(p.problem))
+  const repeatsHealth = (/** @type {Problem} */ { cause }) => health?.problems.some((p) => p.problem === cause)
   for (const [name, view] of Object.entries(cluster.views)) {
     for (const reason of view.status?.not_ready ?? []) add('bad', [name], `Not ready: ${reason}`)
-    for (const warning of view.status?.warnings ?? []) if (!repeatsHealth(warning)) add('warn', [name], warning)
+    for (const p of view.status?.problems ?? []) if (!repeatsHealth(p)) add('warn', [name], p.cause, p.fix)
     if (view.error && !failed.includes(name)) add('warn', self, `Cannot get the status of ${name}: ${view.error}`)
   }
   if (!health && (cluster.status?.failure_tolerance ?? 0) < 0) {
@@ -54,10 +54,10 @@ export function Problems() {
   const found = problems()
   if (!found.length) return html`<${Section} id="problems" title="No problems found"><p class="quiet"><${Message} value=${allClear()} /></p><//>`
   return html`<${Section} id="problems" title=${plural(found.length, 'problem')}>
-    <ul class="problems">${found.map((p) => html`<li key=${p.text} class=${p.level}>
-      <p><span class="hidden">${p.level === 'bad' ? 'Error' : 'Warning'}: </span><b><${Message} value=${p.text} /></b></p>
+    <ul class="problems">${found.map((p) => html`<li key=${p.cause + p.fix} class=${p.level}>
+      <p><span class="hidden">${p.level === 'bad' ? 'Error' : 'Warning'}: </span><b><${Message} value=${p.cause} /></b></p>
       <p class="quiet">reported by ${p.reporters.length > 3 ? `${p.reporters.length} nodes` : joinNames(p.reporters)}</p>
-      ${p.action && html`<p class="action"><${Message} value=${p.action} /></p>`}
+      ${p.fix && html`<p class="fix"><${Message} value=${p.fix} /></p>`}
     </li>`)}</ul>
   <//>`
 }

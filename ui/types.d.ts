@@ -10,9 +10,10 @@ interface KeyspaceStatus {
 interface StrongStatus { name: string; role: string; leader?: string; revision: number; behind: number; age_seconds: number | null }
 interface Health { survives_zone_loss: boolean; reasons: string[]; problems: { kind: string; problem: string; action: string }[]; groups?: GroupHealth[] }
 interface GroupHealth { name: string; keyspaces?: string[]; failure_tolerance: number }
+interface Problem { code: string; subject?: string; nodes?: string[]; cause: string; fix?: string }
 interface Diagnosis { memory_bytes?: number; disk_bytes?: number; disk_free_bytes?: number }
 interface Status {
-  name: string; version: string; cluster_id: string; cluster_name?: string; uptime_seconds: number; ready: boolean; not_ready: string[]; warnings: string[]
+  name: string; version: string; cluster_id: string; cluster_name?: string; uptime_seconds: number; ready: boolean; not_ready: string[]; problems: Problem[]
   links: { peer: string; rtt_ms: number }[]; keyspaces: KeyspaceStatus[]; strong: StrongStatus[]
   failure_tolerance?: number | null; safe_to_stop?: boolean; health?: Health; diagnosis?: Diagnosis; storage: { path: string; bytes: number }
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"go/ast"
-	"go/types"
 	"io"
 	"os"
 	"path/filepath"
@@ -16,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/meshkv/meshkv/internal/cli/agent"
-	"github.com/meshkv/meshkv/internal/model/health"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/testutil/gosource"
 )
 
@@ -148,82 +147,34 @@ func TestExitCodesAreDocumented(t *testing.T) {
 	}
 }
 
-// TestFindingsAreDocumented compares the kinds that 'meshkv doctor' prints with the tables of docs/troubleshooting.md: its own
-// findings, and the warnings of nodes that no finding explains.
-func TestFindingsAreDocumented(t *testing.T) {
-	_, tables, _ := strings.Cut(readDoc(t, "troubleshooting.md"), "\n## Warnings\n")
-	// The kinds are in the second column, so remove the first.
+// TestProblemsAreDocumented compares the codes of problems, and the kinds that 'meshkv doctor' prints for them, with the tables of
+// docs/troubleshooting.md.
+func TestProblemsAreDocumented(t *testing.T) {
+	_, section, _ := strings.Cut(readDoc(t, "troubleshooting.md"), "\n## Warnings\n")
+	tables, kindTable, _ := strings.Cut(section, "\n### Kinds\n")
+	// The codes are in the second column, so remove the first.
 	documented := firstCells(regexp.MustCompile(`(?m)^\|[^|]*`).ReplaceAllString(tables, ""))
-	var found, explained, warned, nodeWords []string
-	found = []string{health.KindUnknown, health.KindMajority, health.KindVoter, health.KindChange, health.KindFew, health.KindZone}
-	gosource.Inspect(t, "../../internal/cli/doctor/*.go", func(n ast.Node) {
-		found = append(found, kindsOf(n, "Finding")...)
-		if call, ok := n.(*ast.CallExpr); ok && strings.HasSuffix(types.ExprString(call.Fun), ".explain") {
-			explained = append(explained, firstWord(call.Args[1]))
+	var codes []string
+	gosource.Inspect(t, "../../internal/model/problem/code.go", func(n ast.Node) {
+		if spec, ok := n.(*ast.ValueSpec); ok {
+			code, _ := gosource.String(spec.Values[0])
+			codes = append(codes, code)
 		}
 	})
-	for _, files := range []string{"../../node/*.go", "../../node/internal/*/*.go"} {
-		gosource.Inspect(t, files, func(n ast.Node) {
-			if call, ok := n.(*ast.CallExpr); ok && types.ExprString(call.Fun) == "warning.New" {
-				if kind := firstWord(call.Args[0]); kind != "" {
-					warned = append(warned, kind)
-				}
-			}
-			if lit, ok := n.(*ast.BasicLit); ok { // some causes reach their warning through a variable or a table
-				nodeWords = append(nodeWords, firstWord(lit))
-			}
-		})
-	}
-	if len(found) == 0 || len(warned) == 0 {
-		t.Fatalf("found %d kinds of findings and %d kinds of warnings in the source", len(found), len(warned))
-	}
-	for _, kind := range append(warned, found...) {
-		if !slices.Contains(documented, kind) && !slices.Contains(explained, kind) {
-			t.Errorf("docs/troubleshooting.md has no row for %s", kind)
+	for _, code := range codes {
+		if !slices.Contains(documented, code) {
+			t.Errorf("docs/troubleshooting.md has no row for %s", code)
+		}
+		kind := problem.Kind(problem.Problem{Code: problem.Code(code)})
+		if row := regexp.MustCompile("(?m)^\\| `" + kind + "` \\|.*`" + code + "`"); kind != code && !row.MatchString(kindTable) {
+			t.Errorf("docs/troubleshooting.md does not say that %s has the kind %s", code, kind)
 		}
 	}
-	for _, kind := range documented {
-		if !slices.Contains(found, kind) && !slices.Contains(nodeWords, kind) {
-			t.Errorf("docs/troubleshooting.md names %s, which doctor does not find and no node warns of", kind)
+	for _, code := range documented {
+		if !slices.Contains(codes, code) {
+			t.Errorf("docs/troubleshooting.md names %s, which is not the code of a problem", code)
 		}
 	}
-}
-
-// kindsOf returns the first word of the first field if n is a literal of the named struct type, or those of all elements if n is
-// a slice literal of that type. It skips fields that do not start with a string literal.
-func kindsOf(n ast.Node, typeName string) (kinds []string) {
-	lit, ok := n.(*ast.CompositeLit)
-	if !ok || lit.Type == nil {
-		return nil
-	}
-	var values []ast.Expr
-	switch types.ExprString(lit.Type) {
-	case typeName:
-		values = []ast.Expr{lit}
-	case "[]" + typeName:
-		values = lit.Elts
-	}
-	for _, value := range values {
-		if value, ok := value.(*ast.CompositeLit); ok && len(value.Elts) > 0 {
-			if kind := firstWord(value.Elts[0]); kind != "" {
-				kinds = append(kinds, kind)
-			}
-		}
-	}
-	return kinds
-}
-
-// firstWord returns the first word of a string literal, or of a concatenation that starts with one. Otherwise it returns "".
-func firstWord(e ast.Expr) string {
-	switch e := e.(type) {
-	case *ast.BinaryExpr:
-		return firstWord(e.X)
-	case *ast.KeyValueExpr:
-		return firstWord(e.Value)
-	}
-	s, _ := gosource.String(e)
-	word, _, _ := strings.Cut(s, " ")
-	return word
 }
 
 // TestExamplesNameCommands checks that every example in the docs uses an existing

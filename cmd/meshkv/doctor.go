@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/cli/doctor"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 func (a *app) doctorCommand() *cobra.Command {
@@ -38,16 +40,16 @@ func (a *app) doctor(ctx context.Context, dir, netDir string) error {
 	if e == nil {
 		return err
 	}
-	findings := doctor.Diagnose(e)
+	problems := doctor.Diagnose(e)
 	if err == nil {
-		findings = append(findings, a.netFindings(ctx, netDir)...)
+		problems = append(problems, a.netProblems(ctx, netDir)...)
 	}
-	return cmp.Or(a.printFindings(e, findings), err)
+	return cmp.Or(a.printFindings(e, problems), err)
 }
 
 // printFindings prints the findings, or that all is well. If there are problems, it
 // returns errSilent to set the exit code.
-func (a *app) printFindings(e *doctor.Survey, all []doctor.Finding) error {
+func (a *app) printFindings(e *doctor.Survey, all []problem.Problem) error {
 	type nodeJSON struct {
 		Name  string `json:"name"`
 		Asked bool   `json:"asked"`
@@ -67,19 +69,17 @@ func (a *app) printFindings(e *doctor.Survey, all []doctor.Finding) error {
 	switch a.output {
 	case formatJSON:
 		if err := a.printJSON(map[string]any{
-			"well": well, "findings": append([]doctor.Finding{}, all...), "nodes": nodes, "checked": e.Checked(),
+			"well": well, "findings": doctor.Findings(all), "nodes": nodes, "checked": e.Checked(),
 			"failure_tolerance": e.Cluster.FailureTolerance, "safe_to_stop": e.Cluster.SafeToStop,
 		}); err != nil {
 			return err
 		}
 	case formatRaw:
-		for _, f := range all {
-			fmt.Fprintf(a.stdout, "%s\t%s\t%s\t%s\n", f.Kind, strings.Join(f.Nodes, ","), display.Printable(f.Problem), display.Printable(f.Action))
+		for _, p := range all {
+			fmt.Fprintf(a.stdout, "%s\t%s\t%s\t%s\n", problem.Kind(p), strings.Join(p.Nodes, ","), display.Printable(p.Cause), display.Printable(p.Fix))
 		}
 	default:
-		for _, f := range all {
-			fmt.Fprintf(a.stdout, "%s\n  -> %s\n", display.Printable(f.Problem), display.Printable(f.Action))
-		}
+		printProblems(a.stdout, all)
 		if well {
 			fmt.Fprintf(a.stdout, "all is well. Checked on %s: %s\n", display.Plural(asked, "node"), doctor.DescribeSubjects())
 		}
@@ -87,7 +87,7 @@ func (a *app) printFindings(e *doctor.Survey, all []doctor.Finding) error {
 			fmt.Fprintln(a.stdout, "failure tolerance:", tolerance)
 		}
 		for _, n := range nodes {
-			if !n.Asked && !slices.ContainsFunc(all, func(f doctor.Finding) bool { return slices.Contains(f.Nodes, n.Name) }) {
+			if !n.Asked && !slices.ContainsFunc(all, func(p problem.Problem) bool { return slices.Contains(p.Nodes, n.Name) }) {
 				fmt.Fprintf(a.stderr, "%s could not be queried: %s\n", display.Printable(n.Name), n.Error)
 			}
 		}
@@ -96,4 +96,11 @@ func (a *app) printFindings(e *doctor.Survey, all []doctor.Finding) error {
 		return errSilent
 	}
 	return nil
+}
+
+// printProblems prints the cause of each problem, and its fix on a second line.
+func printProblems(w io.Writer, all []problem.Problem) {
+	for _, p := range all {
+		fmt.Fprintf(w, "%s\n  -> %s\n", display.Printable(p.Cause), display.Printable(p.Fix))
+	}
 }

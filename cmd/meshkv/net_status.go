@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/internal/cli/doctor"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/containernet"
 	"github.com/meshkv/meshkv/internal/containernet/kernel"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 func (a *app) netStatusCommand() *cobra.Command {
@@ -61,29 +61,44 @@ func examineNet(ctx context.Context, c remote.Node, dir string) (r containernet.
 	return r, err
 }
 
-// netFindings returns the problems of the container network for "meshkv doctor". It returns
+// netProblems returns the problems of the container network for "meshkv doctor". It returns
 // none if the cluster has no such network.
-func (a *app) netFindings(ctx context.Context, dir string) (findings []doctor.Finding) {
+func (a *app) netProblems(ctx context.Context, dir string) []problem.Problem {
 	var r containernet.Report
 	err := a.withNode(ctx, func(ctx context.Context, c remote.Node) (err error) {
 		r, err = examineNet(ctx, c, dir)
 		return err
 	})
-	for _, p := range r.Problems {
-		findings = append(findings, doctor.Finding{Kind: p.Kind, Nodes: []string{p.Host}, Problem: p.Problem, Action: p.Action})
-	}
 	if _, stateErr := containernet.LoadState(dir); err != nil && !errors.Is(stateErr, containernet.ErrNotJoined) {
-		findings = append(findings, doctor.Finding{
-			Kind: containernet.KindDaemon, Nodes: []string{}, Problem: "the container network was not fully checked: " + display.OneLine(err.Error()), Action: "run 'sudo meshkv net status'",
+		return append(r.Problems, problem.Problem{
+			Code: problem.NetDaemon, Cause: "the container network was not fully checked: " + display.OneLine(err.Error()), Fix: "run 'sudo meshkv net status'",
 		})
 	}
-	return findings
+	return r.Problems
+}
+
+// netReportJSON returns r in the JSON format of "meshkv net status".
+func netReportJSON(r containernet.Report) any {
+	type problemJSON struct {
+		Kind    problem.Code `json:"kind"`
+		Host    string       `json:"host"`
+		Problem string       `json:"problem"`
+		Remedy  string       `json:"remedy"`
+	}
+	problems := make([]problemJSON, len(r.Problems))
+	for i, p := range r.Problems {
+		problems[i] = problemJSON{p.Code, p.Nodes[0], p.Cause, p.Fix}
+	}
+	return struct {
+		containernet.Report
+		Problems []problemJSON `json:"problems"`
+	}{r, problems}
 }
 
 func (a *app) printNetReport(r containernet.Report) (err error) {
 	switch a.output {
 	case formatJSON:
-		err = a.printJSON(r)
+		err = a.printJSON(netReportJSON(r))
 	case formatRaw:
 		for _, h := range r.Hosts {
 			fmt.Fprintf(a.stdout, "%s\t%v\t%v\t%s\t%s\n", display.Printable(h.Name), h.Subnet, h.Gateway(), h.Agent, h.Probe)
@@ -116,9 +131,7 @@ func (a *app) printNetTable(r containernet.Report) error {
 	if err := table.Flush(); err != nil {
 		return err
 	}
-	for _, p := range r.Problems {
-		fmt.Fprintf(a.stdout, "%s\n  -> %s\n", display.Printable(p.Problem), display.Printable(p.Action))
-	}
+	printProblems(a.stdout, r.Problems)
 	if len(r.Problems) == 0 {
 		fmt.Fprintln(a.stderr, display.Printable(usage))
 	}

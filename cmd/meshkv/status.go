@@ -157,7 +157,7 @@ func printHealth(t *display.Table, st client.Status) {
 		return
 	}
 	for _, p := range st.Health.Problems {
-		if !slices.ContainsFunc(st.Warnings, func(w string) bool { return strings.HasPrefix(w, p.Problem) }) {
+		if !slices.ContainsFunc(st.Problems(), func(w client.Problem) bool { return w.Cause == p.Problem }) {
 			t.Row("PROBLEM", p.Problem+". "+capitalized(p.Action))
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/placement"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // A damagedReplica identifies a replica whose files cannot be read. It has lost entries
@@ -63,7 +64,12 @@ func (h *Host) quarantine(name, group, store string, why error) {
 	h.log.Error("replica is damaged: its group will remove it and then rebuild it from the other replicas", "keyspace", name, "group", group, "err", why)
 	h.mu.Lock()
 	h.stopped[group] = true
-	h.damaged[group] = fmt.Errorf("the replica of %s does not vote, because its files on this server are damaged (%w). It is rebuilt automatically if the other voters have a majority. Otherwise, restore its files in %s", name, why, h.groupDir(store))
+	h.damaged[group] = &problem.Error{Err: why, Problem: problem.Problem{
+		Code:    problem.ReplicaDamaged,
+		Subject: name,
+		Cause:   fmt.Sprintf("the replica of %s does not vote, because its files on this server are damaged (%v)", name, why),
+		Fix:     "It is rebuilt automatically if the other voters have a majority. Otherwise, restore its files in " + h.groupDir(store),
+	}}
 	h.notifyChanged()
 	h.mu.Unlock()
 	h.work.Go(func() { h.replaceDamaged(name, group, store) })

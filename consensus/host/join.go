@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 const (
@@ -35,7 +36,11 @@ type bootstrapState struct {
 	err  error // returned by Host.Stuck
 }
 
-var errNoPlacementTable = errors.New("this server has not found the placement table, which lists the servers and strong keyspaces. Check that it can reach the other servers. If no server was ever started with --bootstrap-servers NAME,..., choose 1, 3 or 5 servers and restart each with that flag, listing the same names")
+var errNoPlacementTable = &problem.Error{Problem: problem.Problem{
+	Code:  problem.NoPlacementTable,
+	Cause: "this server has not found the placement table, which lists the servers and strong keyspaces",
+	Fix:   "Check that it can reach the other servers. If no server was ever started with --bootstrap-servers NAME,..., choose 1, 3 or 5 servers and restart each with that flag, listing the same names",
+}}
 
 func (s *bootstrapState) setErr(err error) {
 	s.mu.Lock()

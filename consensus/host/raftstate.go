@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -193,7 +194,12 @@ func (id *identity) claimLogStore(kind logstore.Kind) error {
 // repair advice.
 func (h *Host) Faults() (faults []error) {
 	if h.DiskStalled() {
-		faults = append(faults, fmt.Errorf("a write to the Raft log in %s has been pending for over %v, so this server cannot lead or acknowledge writes; check its disk", h.cfg.Dir, group.StallTimeout))
+		faults = append(faults, &problem.Error{Problem: problem.Problem{
+			Code:    problem.RaftStalled,
+			Subject: h.cfg.Dir,
+			Cause:   fmt.Sprintf("a write to the Raft log in %s has been pending for over %v, so this server cannot lead or acknowledge writes", h.cfg.Dir, group.StallTimeout),
+			Fix:     "check its disk",
+		}})
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -65,7 +65,7 @@ const (
 
 var refusals = [...]string{
 	refusedVersion:     "unsupported handshake version",
-	refusedCluster:     "another cluster", // package node matches this text to add a hint
+	refusedCluster:     "another cluster",
 	refusedName:        "a live node already has this name",
 	refusedSelf:        "the node dialed itself",
 	refusedSuperseded:  "a newer process with this node name is already connected",

@@ -8,8 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/crdt"
 	"pgregory.net/rapid"
+
+	"github.com/meshkv/meshkv/crdt"
 )
 
 var epoch = time.Unix(1_700_000_000, 0)
@@ -186,7 +187,7 @@ func TestRosterRedialsFailed(t *testing.T) {
 			}
 			last[k] = now
 			if a.kind == actSeed {
-				r.seedDialed(now, a.seed, nil, "")
+				r.seedDialed(now, a.seed, nil, nil)
 			} else {
 				r.dialed(now, a.name, false)
 			}
@@ -206,7 +207,7 @@ func TestRosterSeeds(t *testing.T) {
 	answer := func(i int, addr, name string) {
 		seed := r.seeds[i]
 		r.nextSeedAddrs(seed, []string{addr})
-		r.seedDialed(epoch, seed, []seedAnswer{{addr: addr, name: name}}, "")
+		r.seedDialed(epoch, seed, []seedAnswer{{addr: addr, name: name}}, nil)
 	}
 	answer(0, "127.0.0.1:9", "a")
 	answer(1, "m:1", "m")

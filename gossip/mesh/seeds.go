@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -37,7 +38,7 @@ type seed struct {
 	dialing   bool
 	next      time.Time
 	refreshAt time.Time // when to resolve the host name again
-	problem   string    // why the last attempt to reach the seed failed
+	err       error     // why the last attempt to reach the seed failed
 }
 
 // A SeedStatus reports whether an entry of Config.Join has been reached.
@@ -49,7 +50,13 @@ type SeedStatus struct {
 	// Problem is a human-readable reason why the seed was not reached. It is empty
 	// before the first attempt.
 	Problem string
+	// Err is the error that Problem describes. It matches [ErrOtherCluster], or wraps the
+	// error from resolving or dialing the seed, where that is the reason.
+	Err error
 }
+
+// ErrOtherCluster indicates that a seed belongs to a cluster with another name.
+var ErrOtherCluster = errors.New("another cluster")
 
 // Seeds returns the status of each seed.
 func (m *Mesh) Seeds() []SeedStatus {
@@ -57,9 +64,9 @@ func (m *Mesh) Seeds() []SeedStatus {
 	defer m.mu.Unlock()
 	out := make([]SeedStatus, 0, len(m.roster.seeds))
 	for _, s := range m.roster.seeds {
-		st := SeedStatus{Addr: s.addr, Reached: m.roster.seedReached(s), Problem: s.problem}
-		if st.Reached {
-			st.Problem = ""
+		st := SeedStatus{Addr: s.addr, Reached: m.roster.seedReached(s)}
+		if !st.Reached && s.err != nil {
+			st.Problem, st.Err = s.err.Error(), s.err
 		}
 		out = append(out, st)
 	}
@@ -70,7 +77,7 @@ func (m *Mesh) Seeds() []SeedStatus {
 type seedAnswer struct {
 	addr      string
 	name      string // name of the node that answered; empty if unknown
-	problem   string
+	err       error
 	retrySoon bool // the refusal is temporary, so retry after a short delay
 }
 
@@ -151,12 +158,12 @@ func (r *roster) nextSeedAddrs(s *seed, resolved []string) (try []string) {
 
 // seedDialed records the result of an attempt to resolve and dial the seed s, and
 // schedules the next attempt. The argument start is the time at which the attempt
-// began. The argument problem is non-empty if the host name could not be resolved.
-func (r *roster) seedDialed(start time.Time, s *seed, answers []seedAnswer, problem string) {
+// began. The argument err is non-nil if the host name could not be resolved.
+func (r *roster) seedDialed(start time.Time, s *seed, answers []seedAnswer, err error) {
 	s.dialing = false
-	s.problem = problem
+	s.err = err
 	s.next = start.Add(r.healDelay(r.timing.Redial, r.alive))
-	if host, _, _ := net.SplitHostPort(s.addr); problem == "" && net.ParseIP(host) == nil {
+	if host, _, _ := net.SplitHostPort(s.addr); err == nil && net.ParseIP(host) == nil {
 		s.refreshAt = start.Add(r.healDelay(seedRefreshInterval, r.alive))
 	}
 	for _, a := range answers {
@@ -165,8 +172,8 @@ func (r *roster) seedDialed(start time.Time, s *seed, answers []seedAnswer, prob
 		} else {
 			delete(s.answered, a.addr)
 		}
-		if a.problem != "" {
-			s.problem = a.problem
+		if a.err != nil {
+			s.err = a.err
 		}
 		if a.retrySoon {
 			s.next = start.Add(r.jitter(min(r.timing.Redial, 2*dialBackoff)))
@@ -189,7 +196,7 @@ func (m *Mesh) dialSeed(ctx context.Context, s *seed, work *sync.WaitGroup) {
 	resolved, err := m.resolve(ctx, s.addr)
 	if err != nil {
 		m.mu.Lock()
-		m.roster.seedDialed(start, s, nil, "cannot resolve the host name: "+describeDialError(err))
+		m.roster.seedDialed(start, s, nil, seedError(err, "cannot resolve the host name: "+describeDialError(err), ""))
 		m.mu.Unlock()
 		return
 	}
@@ -211,7 +218,7 @@ func (m *Mesh) dialSeed(ctx context.Context, s *seed, work *sync.WaitGroup) {
 	}
 	dials.Wait()
 	m.mu.Lock()
-	m.roster.seedDialed(start, s, answers, "")
+	m.roster.seedDialed(start, s, answers, nil)
 	m.mu.Unlock()
 }
 
@@ -233,35 +240,41 @@ func (m *Mesh) dialSeedAt(ctx context.Context, addr string) (*Link, seedAnswer) 
 	var refused *refusedError
 	switch {
 	case errors.As(err, &refused):
-		a.name, a.problem = refused.name, "refused by "+refused.name+": "+refused.code.String()
+		a.name, a.err = refused.name, fmt.Errorf("refused by %s: %v", refused.name, refused.code)
 		switch refused.code {
+		case refusedCluster:
+			a.err = fmt.Errorf("refused by %s: %w", refused.name, ErrOtherCluster)
 		case refusedSelf:
-			a.name, a.problem = m.self.name, ""
+			a.name, a.err = m.self.name, nil
 		case refusedFull: // the seed has no room for a link, but can still exchange member lists with us
 			m.requestJoin(addr)
-			a.problem = ""
+			a.err = nil
 		case refusedDuplicate:
-			a.problem = ""
+			a.err = nil
 		case refusedSeeking, refusedTaken, refusedClosing:
 			a.retrySoon = true
 		}
 	case errors.Is(err, errDial):
-		a.problem = addr + ": " + describeDialError(err)
+		a.err = seedError(err, addr+": "+describeDialError(err), "")
 	case isHandshakeRejected(err):
-		a.problem = addr + " does not accept the certificate of this node: " + describeDialError(err)
+		a.err = errors.New(addr + " does not accept the certificate of this node: " + describeDialError(err))
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		a.problem = addr + " accepts connections but does not respond: the node is hung, or another program, such as a node's API, is listening there"
+		a.err = errors.New(addr + " accepts connections but does not respond: the node is hung, or another program, such as a node's API, is listening there")
 	case errors.Is(err, errHello):
-		a.problem = addr + " is served by another program: use the node's mesh address, not its API address"
+		a.err = seedError(nil, addr+" is served by another program", "use the node's mesh address, not its API address")
 	default:
 		m.requestJoin(addr) // the peer does not understand our hello, but may be a stock serf node
-		a.problem = addr + " closed the connection: either the cluster is secured and this node needs a join token, or another program is listening there"
+		a.err = errors.New(addr + " closed the connection: either the cluster is secured and this node needs a join token, or another program is listening there")
 	}
 	return nil, a
 }
 
+// seedError returns an error for SeedStatus.Err that wraps err, which may be nil.
+func seedError(err error, cause, fix string) error {
+	return &problem.Error{Problem: problem.Problem{Code: problem.Seed, Cause: cause, Fix: fix}, Err: err}
+}
+
 // describeDialError returns a short, human-readable root cause of a network error.
-// Package node matches some of these texts to add hints.
 func describeDialError(err error) string {
 	var dns *net.DNSError
 	switch {

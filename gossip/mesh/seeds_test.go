@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -36,9 +37,9 @@ func TestSeedOfManyAddresses(t *testing.T) {
 		expect(t, "tried", got, want)
 		return got
 	}
-	end := func(answers ...seedAnswer) { r.seedDialed(at, r.seeds[0], answers, "") }
+	end := func(answers ...seedAnswer) { r.seedDialed(at, r.seeds[0], answers, nil) }
 	try("a:1", "b:1")
-	end(seedAnswer{addr: "a:1", problem: "a:1: no answer"}, seedAnswer{addr: "b:1", name: "b"})
+	end(seedAnswer{addr: "a:1", err: errors.New("a:1: no answer")}, seedAnswer{addr: "b:1", name: "b"})
 	r.updateMember(at, member("b", 1, StatusAlive))
 	r.linkUp(at, peer("b", 1), true)
 	try("a:1")

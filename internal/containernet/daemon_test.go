@@ -168,7 +168,7 @@ func TestSubnetOutlivesMembership(t *testing.T) {
 		})
 		server.join()
 		nodetest.AwaitNil(t, func() error { return server.routesTo(hosts...) })
-		if r, err := Examine(t.Context(), ExamineOptions{Cluster: server.Node}); err != nil || len(r.Problems) != 2 || !strings.HasSuffix(r.Problems[0].Action, "force-leave a1") {
+		if r, err := Examine(t.Context(), ExamineOptions{Cluster: server.Node}); err != nil || len(r.Problems) != 2 || !strings.HasSuffix(r.Problems[0].Fix, "force-leave a1") {
 			t.Errorf("got the problems %+v (%v), want one for each host that is gone", r.Problems, err)
 		}
 

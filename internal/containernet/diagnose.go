@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 const (
@@ -29,25 +30,13 @@ type Prober interface {
 	// It is safe for concurrent use.
 	Ping(ctx context.Context, to netip.Addr, size int) (rtt time.Duration, replied bool, err error)
 	// ForwardingBlocked describes a setting that keeps h, the local host, from forwarding
-	// its containers' packets. The problem is empty if there is none.
-	ForwardingBlocked(ctx context.Context, h Host) (problem, action string, err error)
+	// its containers' packets. The cause is empty if there is none.
+	ForwardingBlocked(ctx context.Context, h Host) (cause, fix string, err error)
 }
 
-// The kinds of a [Problem].
-const (
-	KindDaemon  = "net-daemon"  // the daemon is stopped, or one of its tasks fails
-	KindHost    = "net-host"    // a host is down or gone
-	KindVXLAN   = "net-vxlan"   // the tunnel to a live host carries nothing
-	KindMTU     = "net-mtu"     // the tunnel carries only small packets
-	KindForward = "net-forward" // a host does not forward to its containers
-)
-
-// A Problem is a fault of the network, and the suggested action.
-type Problem struct {
-	Kind    string `json:"kind"`
-	Host    string `json:"host"`
-	Problem string `json:"problem"`
-	Action  string `json:"remedy"`
+// hostProblem returns a problem that concerns one host.
+func hostProblem(code problem.Code, host, cause, fix string) problem.Problem {
+	return problem.Problem{Code: code, Nodes: []string{host}, Cause: cause, Fix: fix}
 }
 
 // A HostStatus is a host's record, and what [Examine] found out about it.
@@ -55,16 +44,16 @@ type HostStatus struct {
 	Host
 	// Agent is the status of the host's node, or "unknown" if it is not a member.
 	Agent client.MemberStatus `json:"agent"`
-	// Probe is "self", "ok", the kind of the problem, or empty if the host was not probed.
+	// Probe is "self", "ok", the code of the problem, or empty if the host was not probed.
 	Probe string  `json:"probe"`
 	RTT   float64 `json:"rtt_ms,omitempty"` // of a packet that fills the MTU
 }
 
 // A Report describes the network as one host sees it.
 type Report struct {
-	Self     string       `json:"self"` // name of the probing host; empty if nothing was probed
-	Hosts    []HostStatus `json:"hosts"`
-	Problems []Problem    `json:"problems"`
+	Self     string            `json:"self"` // name of the probing host; empty if nothing was probed
+	Hosts    []HostStatus      `json:"hosts"`
+	Problems []problem.Problem `json:"-"` // each concerns exactly one host
 }
 
 // ExamineOptions configure [Examine].
@@ -82,7 +71,7 @@ type ExamineOptions struct {
 // Examine lists the hosts, and probes the path from this host to each of the others. It
 // needs no quorum.
 func Examine(ctx context.Context, o ExamineOptions) (Report, error) {
-	r := Report{Hosts: []HostStatus{}, Problems: []Problem{}}
+	r := Report{Hosts: []HostStatus{}}
 	hosts, err := Hosts(ctx, o.Cluster)
 	if err != nil || len(hosts) == 0 && o.Local == nil {
 		return r, err
@@ -98,7 +87,7 @@ func Examine(ctx context.Context, o ExamineOptions) (Report, error) {
 		}
 		r.Hosts = append(r.Hosts, s)
 		for _, p := range h.Problems {
-			r.Problems = append(r.Problems, Problem{KindDaemon, h.Name, h.Name + " reports: " + p, "see 'journalctl -u meshkv-net' on " + h.Name})
+			r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, h.Name, h.Name+" reports: "+p, "see 'journalctl -u meshkv-net' on "+h.Name))
 		}
 	}
 	if o.Local != nil {
@@ -112,9 +101,9 @@ func Examine(ctx context.Context, o ExamineOptions) (Report, error) {
 	return r, err
 }
 
-func hostDown(h HostStatus) Problem {
-	return Problem{KindHost, h.Name, fmt.Sprintf("%s holds the subnet %v, but its agent is %s", h.Name, h.Subnet, h.Agent),
-		fmt.Sprintf("start the host, or repair the network to it. If it is gone permanently, free the subnet: meshkv force-leave %s", h.Name)}
+func hostDown(h HostStatus) problem.Problem {
+	return hostProblem(problem.NetHost, h.Name, fmt.Sprintf("%s holds the subnet %v, but its agent is %s", h.Name, h.Subnet, h.Agent),
+		fmt.Sprintf("start the host, or repair the network to it. If it is gone permanently, free the subnet: meshkv force-leave %s", h.Name))
 }
 
 // probe checks this host, and then its peers.
@@ -122,31 +111,31 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions) error {
 	self := o.Local.Host
 	r.Self = self.Name
 	if o.Local.Evicted != "" {
-		r.Problems = append(r.Problems, Problem{KindDaemon, self.Name, self.Name + " has lost its subnet: " + o.Local.Evicted, evictedAction})
+		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, self.Name+" has lost its subnet: "+o.Local.Evicted, evictedAction))
 		return nil
 	}
 	if !o.Running {
-		r.Problems = append(r.Problems, Problem{KindDaemon, self.Name, "'meshkv net run' is not running on " + self.Name + ", so routes are not updated and containers have no DNS", "systemctl start meshkv-net"})
+		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, "'meshkv net run' is not running on "+self.Name+", so routes are not updated and containers have no DNS", "systemctl start meshkv-net"))
 	}
 	if _, up, err := o.Prober.Ping(ctx, self.TunnelAddr(), smallProbe); err != nil {
 		return err
 	} else if !up { // then no probe says anything about a peer
-		r.Problems = append(r.Problems, Problem{KindDaemon, self.Name, "the device " + TunnelName + " of " + self.Name + " is missing or does not answer", "start 'meshkv net run', and read its log"})
+		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, "the device "+TunnelName+" of "+self.Name+" is missing or does not answer", "start 'meshkv net run', and read its log"))
 		return nil
 	}
-	if problem, action, err := o.Prober.ForwardingBlocked(ctx, self); err != nil {
+	if cause, fix, err := o.Prober.ForwardingBlocked(ctx, self); err != nil {
 		return err
-	} else if problem != "" {
-		r.Problems = append(r.Problems, Problem{KindForward, self.Name, "on " + self.Name + ", " + problem, action})
+	} else if cause != "" {
+		r.Problems = append(r.Problems, hostProblem(problem.NetForward, self.Name, "on "+self.Name+", "+cause, fix))
 	}
 
 	containers, err := containerAddrs(ctx, o.Catalog)
 	if err != nil { // the tunnels can still be probed
-		r.Problems = append(r.Problems, Problem{KindDaemon, self.Name, "containers were not probed: " + err.Error(), "check the agent with 'meshkv status'"})
+		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, "containers were not probed: "+err.Error(), "check the agent with 'meshkv status'"))
 	}
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, maxConcurrentPeers)
-	problems, errs := make([]Problem, len(r.Hosts)), make([]error, len(r.Hosts))
+	problems, errs := make([]problem.Problem, len(r.Hosts)), make([]error, len(r.Hosts))
 	for i := range r.Hosts {
 		switch h := &r.Hosts[i]; {
 		case h.Name == self.Name:
@@ -157,15 +146,15 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions) error {
 				defer func() { <-slots }()
 				p := pinger{Prober: o.Prober}
 				if problems[i] = p.examine(ctx, self, h, containers); p.err != nil {
-					problems[i], errs[i] = Problem{}, p.err
-				} else if h.Probe = problems[i].Kind; h.Probe == "" {
+					problems[i], errs[i] = problem.Problem{}, p.err
+				} else if h.Probe = string(problems[i].Code); h.Probe == "" {
 					h.Probe = "ok"
 				}
 			})
 		}
 	}
 	wg.Wait()
-	r.Problems = append(r.Problems, slices.DeleteFunc(problems, func(p Problem) bool { return p.Kind == "" })...)
+	r.Problems = append(r.Problems, slices.DeleteFunc(problems, func(p problem.Problem) bool { return p.Code == "" })...)
 	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
 		return fmt.Errorf("probe %s: %w", r.Hosts[i].Name, errs[i])
 	}
@@ -188,14 +177,14 @@ func (p *pinger) reaches(ctx context.Context, to netip.Addr, size int) (replied 
 
 // examine narrows down the cause of a failure with three probes: a small packet to the
 // peer's tunnel, one that fills the MTU, and one that the peer must forward to a container.
-func (p *pinger) examine(ctx context.Context, self Host, peer *HostStatus, containers []netip.Addr) Problem {
+func (p *pinger) examine(ctx context.Context, self Host, peer *HostStatus, containers []netip.Addr) problem.Problem {
 	if !p.reaches(ctx, peer.TunnelAddr(), smallProbe) {
 		if !p.reaches(ctx, peer.Underlay, smallProbe) && peer.Agent != client.MemberAlive {
 			return hostDown(*peer)
 		}
-		return Problem{KindVXLAN, peer.Name,
+		return hostProblem(problem.NetVXLAN, peer.Name,
 			fmt.Sprintf("%s is up, but does not answer through the tunnel: the VXLAN port (UDP %d) is probably blocked between %v and %v", peer.Name, self.Network.Port, self.Underlay, peer.Underlay),
-			fmt.Sprintf("allow UDP port %d in both directions, and check that 'meshkv net run' is running on %s", self.Network.Port, peer.Name)}
+			fmt.Sprintf("allow UDP port %d in both directions, and check that 'meshkv net run' is running on %s", self.Network.Port, peer.Name))
 	}
 
 	mtu := min(self.MTU, peer.MTU)
@@ -208,24 +197,24 @@ func (p *pinger) examine(ctx context.Context, self Host, peer *HostStatus, conta
 				fails = size
 			}
 		}
-		return Problem{KindMTU, peer.Name,
+		return hostProblem(problem.NetMTU, peer.Name,
 			fmt.Sprintf("wrong MTU: packets of %d bytes reach %s, but those of %d bytes do not", passes, peer.Name, mtu),
-			fmt.Sprintf("raise the MTU between %v and %v to %d, or use 'meshkv net run --mtu %d' on all hosts", self.Underlay, peer.Underlay, mtu+vxlan.Overhead, passes)}
+			fmt.Sprintf("raise the MTU between %v and %v to %d, or use 'meshkv net run --mtu %d' on all hosts", self.Underlay, peer.Underlay, mtu+vxlan.Overhead, passes))
 	}
 	peer.RTT = float64(p.rtt.Microseconds()) / 1000
 	if self.MTU != peer.MTU {
-		return Problem{KindMTU, peer.Name, fmt.Sprintf("wrong MTU: %s uses %d, but %s uses %d", peer.Name, peer.MTU, self.Name, self.MTU),
-			fmt.Sprintf("use 'meshkv net run --mtu %d' on all hosts", mtu)}
+		return hostProblem(problem.NetMTU, peer.Name, fmt.Sprintf("wrong MTU: %s uses %d, but %s uses %d", peer.Name, peer.MTU, self.Name, self.MTU),
+			fmt.Sprintf("use 'meshkv net run --mtu %d' on all hosts", mtu))
 	}
 
 	there := slices.DeleteFunc(slices.Clone(containers), func(ip netip.Addr) bool { return !peer.Subnet.Contains(ip) })
 	there = there[:min(len(there), maxProbedContainers)]
 	if len(there) == 0 || slices.ContainsFunc(there, func(ip netip.Addr) bool { return p.reaches(ctx, ip, mtu) }) {
-		return Problem{}
+		return problem.Problem{}
 	}
-	return Problem{KindForward, peer.Name,
+	return hostProblem(problem.NetForward, peer.Name,
 		fmt.Sprintf("%s answers through the tunnel, but its container at %v does not: a FORWARD policy or rule on %[1]s probably drops the packets", peer.Name, there[0]),
-		fmt.Sprintf("run 'meshkv net status' on %s, which names the chain", peer.Name)}
+		fmt.Sprintf("run 'meshkv net status' on %s, which names the chain", peer.Name))
 }
 
 // Running reports whether a daemon uses the state directory.

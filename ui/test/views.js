@@ -1,5 +1,5 @@
 // Checks every view, in both themes and at desktop and phone width, for console errors, axe violations and cut-off text.
-// It covers a healthy cluster, the minority side of a partition, and 100 nodes. SCREENSHOTS=DIR saves a picture of each view.
+// It covers a healthy cluster, a warning, the minority side of a partition, and 100 nodes. SCREENSHOTS=DIR saves a picture of each view.
 import assert from 'node:assert/strict'
 import { checkAccessibility, checkNothingCutOff, failures, launchBrowser, logStep, Node, openPage, waitUntil } from './harness.js'
 
@@ -23,6 +23,13 @@ const mockConflict = (page) => page.route(/\/v1\/(keys|kv)\/config.*siblings/, a
   const sibling = { value: btoa('10.0.0.7'), version: '1-1', origin: 'host-2', modified: new Date().toISOString() }
   const entries = (await response.text()).split('\n').filter(Boolean).map((line) => JSON.parse(line))
   await route.fulfill({ response, body: entries.map((e) => `${JSON.stringify(e.key === 'db/primary' ? { ...e, siblings: [sibling] } : e)}\n`).join('') })
+})
+
+const problem = { code: 'no_udp', cause: 'UDP does not pass. TCP does: the link is up', fix: "open the port; then: run 'meshkv doctor'" }
+
+/** Adds a problem to the status of host-3. @param {Page} page */
+const mockProblem = (page) => page.route('**/v1/status?member=host-3*', async (route) => {
+  await route.fulfill({ json: { ...await (await route.fetch()).json(), problems: [problem] } })
 })
 
 /** Adds 97 members with long names to the node's responses. Seven have failed, and some run another version. @param {Page} page */
@@ -107,6 +114,18 @@ try {
     'services/web': (page) => row(page, /^web-3 critical host-3 127\.0\.0\.1:8080 .*the database is unreachable/),
     'help': (page) => page.getByText('Fencing token').waitFor(),
   }, mockConflict)
+
+  await checkViews('problem', {
+    '': async (page) => {
+      await page.locator('.problems b').getByText(problem.cause, { exact: true }).waitFor()
+      await page.locator('.problems .fix').getByText('open the port; then: run meshkv doctor', { exact: true }).waitFor()
+    },
+    'nodes': async (page) => {
+      await page.getByText('1 warning').click()
+      await page.getByText(problem.cause, { exact: true }).waitFor()
+      await page.getByText('open the port; then: run meshkv doctor', { exact: true }).waitFor()
+    },
+  }, mockProblem)
 
   await checkViews('large', {
     '': (page) => page.getByText('Showing 16 of 100 nodes').first().waitFor(),

@@ -60,7 +60,7 @@ func collectBundle(ctx context.Context, p *archive, o BundleOptions) {
 	e, err := Collect(queryCtx, o.Dialer)
 	p.addMissing("the cluster", err)
 	e.machine = examineMachine(e, e.localNode(o.Dialer.Addr), "", o.DefaultDataDir)
-	p.addJSON("findings.json", append([]Finding{}, Diagnose(e)...))
+	p.addJSON("findings.json", Findings(Diagnose(e)))
 	members := []client.Member{}
 	for i := range e.Nodes {
 		n := &e.Nodes[i]

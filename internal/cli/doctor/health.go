@@ -3,11 +3,10 @@ package doctor
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/display"
-	"github.com/meshkv/meshkv/internal/model/health"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // maxGoneFindings is the largest number of failed members that are reported
@@ -19,24 +18,21 @@ const uncheckedWithoutAdmin = "the warnings of the nodes, addresses, clocks, fre
 
 // checkVoters reports the problems of the Raft groups, as seen by the node that doctor
 // connected to first.
-func (e *Survey) checkVoters() (all []Finding) {
+func (e *Survey) checkVoters() (all []problem.Problem) {
 	if e.Cluster.Health == nil {
 		return nil
 	}
 	for _, p := range e.Cluster.Health.Problems {
-		all = append(all, Finding{p.Kind, append([]string{}, p.Servers...), p.Problem, p.Action})
-		if p.Kind != health.KindMajority {
+		all = append(all, newProblem(problem.Code(p.Kind), p.Servers, p.Problem, p.Action))
+		if problem.Code(p.Kind) != problem.Majority {
 			continue
 		}
 		// Each node also warns about the lost quorum, in less detail. Mark those
 		// warnings as explained, so that they are not reported a second time.
 		for _, n := range e.responding() {
-			if n.NodeStatus.Diagnosis == nil {
-				continue
-			}
-			for _, cause := range n.NodeStatus.Diagnosis.Causes {
-				if strings.HasPrefix(cause, health.KindMajority+" ") {
-					e.explain(n.Name, cause)
+			for _, w := range n.warnings {
+				if w.Code == problem.Majority {
+					e.explain(n, w.Code, w.Subject)
 				}
 			}
 		}
@@ -46,19 +42,19 @@ func (e *Survey) checkVoters() (all []Finding) {
 
 // checkCoverage reports what doctor could not examine, so that a lack of findings is
 // not mistaken for health.
-func (e *Survey) checkCoverage() []Finding {
+func (e *Survey) checkCoverage() []problem.Problem {
 	hasServers := slices.ContainsFunc(e.Nodes, func(n Node) bool { return slices.Contains(n.Roles, "server") })
 	switch {
 	case IsRedacted(e.Cluster):
-		return []Finding{{
-			"unchecked", []string{}, "without admin permission, doctor could not check " + uncheckedWithoutAdmin,
+		return []problem.Problem{newProblem(
+			problem.Unchecked, nil, "without admin permission, doctor could not check "+uncheckedWithoutAdmin,
 			"run doctor as root on a server, or with an access token that has admin permission on * (all keyspaces)",
-		}}
+		)}
 	case e.Cluster.Health == nil && hasServers:
-		return []Finding{{
-			"unchecked", []string{e.firstNode}, fmt.Sprintf("%s runs an older version, so doctor could not check the voters of strong keyspaces", e.firstNode),
+		return []problem.Problem{newProblem(
+			problem.Unchecked, []string{e.firstNode}, fmt.Sprintf("%s runs an older version, so doctor could not check the voters of strong keyspaces", e.firstNode),
 			"upgrade that node, or pass the address of an upgraded server to --addr",
-		}}
+		)}
 	}
 	return nil
 }
@@ -73,7 +69,7 @@ func (e *Survey) Checked() []string {
 }
 
 // summarizeGone merges the findings about many failed members into one.
-func summarizeGone(all []Finding) []Finding {
+func summarizeGone(all []problem.Problem) []problem.Problem {
 	if len(all) <= maxGoneFindings {
 		return all
 	}
@@ -81,10 +77,10 @@ func summarizeGone(all []Finding) []Finding {
 	for _, f := range all {
 		names = append(names, f.Nodes...)
 	}
-	return []Finding{{
-		"gone", names, fmt.Sprintf("%d members do not answer any other node: %s", len(names), formatNames(names)),
+	return []problem.Problem{newProblem(
+		problem.Gone, names, fmt.Sprintf("%d members do not answer any other node: %s", len(names), formatNames(names)),
 		"start their agents, or repair the network to them. If they are gone permanently: meshkv force-leave --failed",
-	}}
+	)}
 }
 
 // DescribeTolerance summarizes how many server failures the cluster can survive. It

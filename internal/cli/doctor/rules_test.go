@@ -3,11 +3,13 @@ package doctor
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // healthy returns the survey of a healthy cluster of n nodes, named n1, n2 and so on.
@@ -34,7 +36,7 @@ func healthy(n int) *Survey {
 	return e
 }
 
-// warn adds a warning with the given cause to the node's status.
+// warn adds a warning to the node's status, as a node of version 0.2 or 0.3 reports it.
 func (n *Node) warn(cause, text string) {
 	n.NodeStatus.Warnings = append(n.NodeStatus.Warnings, text)
 	n.NodeStatus.Diagnosis.Causes = append(n.NodeStatus.Diagnosis.Causes, cause)
@@ -148,7 +150,7 @@ func TestDiagnose(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			e := healthy(c.nodes)
 			c.do(e, e.Nodes)
-			got := Diagnose(e)
+			got := Findings(Diagnose(e))
 			if len(got) != len(c.want) {
 				t.Fatalf("got %d findings, want %d: %+v", len(got), len(c.want), got)
 			}
@@ -156,6 +158,9 @@ func TestDiagnose(t *testing.T) {
 				head, text, _ := strings.Cut(want, ": ")
 				problem, action, _ := strings.Cut(text, " | ")
 				f := got[i]
+				if f.Code == "" || f.Nodes == nil {
+					t.Errorf("got %#v, want a code and a list of nodes", f)
+				}
 				if f.Kind+" "+strings.Join(f.Nodes, ",") != head || !strings.Contains(f.Problem, problem) || !strings.Contains(f.Action, action) {
 					t.Errorf("got %+v, want %s", f, want)
 				}
@@ -172,8 +177,44 @@ func TestDoctorSummarizesFailedMembers(t *testing.T) {
 		n.setUnreachable()
 		e.Nodes[0].members[n.Name] = n.Member
 	}
-	got := Diagnose(e)
+	got := Findings(Diagnose(e))
 	if len(got) != 1 || len(got[0].Nodes) != 39 || len(fmt.Sprint(got[0].Problem, got[0].Action)) > 300 || !strings.Contains(got[0].Action, "force-leave --failed") {
 		t.Errorf("got %+v, want one short finding about 39 members", got)
+	}
+}
+
+// report adds a problem to the node's status, as a current node reports it.
+func (n *Node) report(p problem.Problem) {
+	n.warn(problem.Name(p), p.String())
+	n.NodeStatus.Diagnosis.Problems = append(n.NodeStatus.Diagnosis.Problems, p)
+}
+
+func TestFixWithPunctuationStaysIntact(t *testing.T) {
+	const cause, fix = "one thing. Another: a third; a fourth", "do this. Then: 'meshkv diff a b'; or do that"
+	e := healthy(1)
+	e.Nodes[0].report(problem.Problem{Code: problem.NameConflict, Cause: cause, Fix: fix})
+	want := []Finding{{problem.NameConflict, "name", []string{"n1"}, cause, fix}}
+	if got := Findings(Diagnose(e)); !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestOlderNodeSharesAFinding(t *testing.T) {
+	p := problem.Problem{Code: problem.CAExpiry, Cause: "the CA expires", Fix: "replace it"}
+	e := healthy(2)
+	e.Nodes[0].warn("authority expiry", "the CA expires: replace it")
+	e.Nodes[1].report(p)
+	p.Nodes = []string{"n1", "n2"}
+	if got := Diagnose(e); !reflect.DeepEqual(got, []problem.Problem{p}) {
+		t.Errorf("got %#v, want %#v", got, p)
+	}
+}
+
+func TestEachProblemOfAKeyspaceIsReported(t *testing.T) {
+	e := healthy(1)
+	e.Nodes[0].report(problem.Problem{Code: problem.WritesAhead, Subject: "hosts", Cause: "a clock is ahead"})
+	e.Nodes[0].report(problem.Problem{Code: problem.Diverged, Subject: "hosts", Cause: "replicas differ", Fix: "compare them"})
+	if got := Diagnose(e); len(got) != 2 || got[0].Fix != defaultFix || got[1].Fix != "compare them" {
+		t.Errorf("got %#v, want both problems, each with a fix", got)
 	}
 }

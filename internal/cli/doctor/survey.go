@@ -3,7 +3,7 @@
 //
 // Collection and diagnosis are separate. [Collect] and [Examine] query all members
 // concurrently and return a [Survey]. [Diagnose] applies rules to a survey, without
-// I/O, and returns each problem as a [Finding] with a suggested action. The rules
+// I/O, and returns the problems, each with its cause and a suggested fix. The rules
 // compare the views of different nodes to find one root cause, such as a firewall
 // that blocks one direction, for warnings that several nodes report. [WriteBundle]
 // saves the findings together with each node's logs, metrics and profiles.
@@ -48,7 +48,7 @@ type Survey struct {
 	// groups.
 	Cluster client.Status
 
-	explained map[[2]string]bool // the {node name, cause} of each node warning that a finding already explains
+	explained map[warning]bool // the node warnings whose root cause a rule has found
 }
 
 // A Node is a cluster member and its responses to doctor's queries.
@@ -56,6 +56,7 @@ type Node struct {
 	client.Member                          // as reported by the node that provided the member list, or by a peer if that list lacks the member
 	Err           error                    // why the node could not be queried; if set, the fields below are empty
 	NodeStatus    client.Status            // the node's own status
+	warnings      []client.Problem         // NodeStatus.Problems(), which Diagnose computes once
 	members       map[string]client.Member // the node's view of the other members, by name
 	clockOffset   time.Duration            // how far the node's clock is ahead of this machine's
 	clockError    time.Duration            // error bound of clockOffset: half the round-trip time

@@ -75,7 +75,7 @@ func removeFirewall(ctx context.Context) error {
 }
 
 // ForwardingBlocked implements containernet.Prober.
-func (linux) ForwardingBlocked(ctx context.Context, h containernet.Host) (problem, action string, err error) {
+func (linux) ForwardingBlocked(ctx context.Context, h containernet.Host) (cause, fix string, err error) {
 	const restart = "start 'meshkv net run', which repairs this"
 	if on, err := forwardingEnabled(); err != nil {
 		return "", "", err

@@ -36,10 +36,10 @@ func (f *Facts) CheckDeparture(server string) error {
 		stays := func(r Replica) bool { return r.Server != server && !f.Server(r.Server).Draining }
 		learns := slices.ContainsFunc(g.Replicas, func(r Replica) bool { return !r.Voter && stays(r) && !r.State.Missing() })
 		switch {
-		// Skip groups without a replica on this server. The exception is the catalog (the
-		// Raft group that records where replicas are placed): it coordinates every replica
+		// Skip groups without a replica on this server. The exception is the system group,
+		// which stores the placement table: it coordinates every replica
 		// move, so it must have a leader in any case.
-		case !g.Holds(server) && g.Name != Catalog:
+		case !g.Holds(server) && g.Name != SystemGroup:
 		case g.Leader == "" || g.QuorumLost():
 			leaderless = append(leaderless, g)
 		case !g.Holds(server), learns, slices.ContainsFunc(f.spares(g), func(s Server) bool { return s.Registered }):
@@ -107,8 +107,7 @@ func (f *Facts) Server(name string) Server {
 }
 
 // AwaitsRegistration reports whether the server's disk was replaced while it held a voting
-// replica, and the new disk is not yet listed in the catalog (the cluster's registry of
-// servers).
+// replica, and the new disk is not yet listed in the placement table.
 func (f *Facts) AwaitsRegistration(server string) bool {
 	return !f.Server(server).Registered && slices.ContainsFunc(f.Groups, func(g Group) bool {
 		return g.countVoters(func(r Replica) bool { return r.Server == server && r.State == Wiped }) > 0

@@ -12,8 +12,9 @@ package health
 
 import "slices"
 
-// Catalog is the name of the Raft group that stores the list of strong keyspaces.
-const Catalog = "_system"
+// SystemGroup is the name of the Raft group that stores the placement table, which
+// lists the servers and the strong keyspaces.
+const SystemGroup = "_system"
 
 // Facts is the state of all Raft groups at one moment, as seen from one node.
 type Facts struct {
@@ -22,13 +23,13 @@ type Facts struct {
 }
 
 // A Server is a node that can hold Raft replicas. It is either registered in the
-// catalog of servers and keyspaces, or it answered the health survey.
+// placement table, or it answered the health survey.
 type Server struct {
 	Name string
 	Zone string
 	// Up reports that the server answered and is not shutting down.
 	Up bool
-	// Registered reports that the catalog lists the server with its current disk.
+	// Registered reports that the placement table lists the server with its current disk.
 	Registered bool
 	// Draining reports that the server was decommissioned and takes no replicas.
 	Draining bool
@@ -39,7 +40,7 @@ type Server struct {
 // A Group is one Raft group.
 type Group struct {
 	// Name is the name of a keyspace, the name of a Raft log that several keyspaces
-	// share, or [Catalog].
+	// share, or [SystemGroup].
 	Name string
 	// Keyspaces are the user keyspaces that the group stores, sorted.
 	Keyspaces []string

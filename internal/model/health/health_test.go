@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
@@ -23,7 +24,7 @@ func randomFacts(r *rand.Rand) (f Facts) {
 	}
 	bad := []State{Unknown, Behind, Stopped, Unreachable, Wiped}
 	sickness := r.Float64() * r.Float64()
-	for _, name := range []string{Catalog, "a", "b"}[:1+r.IntN(3)] {
+	for _, name := range []string{SystemGroup, "a", "b"}[:1+r.IntN(3)] {
 		g := Group{Name: name, Keyspaces: []string{name}, Wanted: 3}
 		for n, i := range r.Perm(modelServers)[:1+r.IntN(modelServers)] {
 			s := f.Servers[i]
@@ -68,6 +69,11 @@ func TestToleranceMatchesModel(t *testing.T) {
 	for range tier.Size(2000, 200_000) {
 		f := randomFacts(r)
 		led := !slices.ContainsFunc(f.Groups, func(g Group) bool { return g.Leader == "" })
+		for _, p := range f.Problems() {
+			if p.Code == "" || p.Cause == "" || p.Fix == "" {
+				t.Fatalf("incomplete problem: %#v", p)
+			}
+		}
 		fatal := modelServers // size of the smallest set of servers that stops a group
 		for set := range uint(1 << modelServers) {
 			if !led || !hasMajorities(f, func(r Replica) bool { return r.State == Healthy && set>>(r.Server[0]-'0')&1 == 0 }) {
@@ -104,11 +110,11 @@ func TestToleranceMatchesModel(t *testing.T) {
 	}
 }
 
-// scene builds facts in which the catalog and the keyspace "locks" have the same
+// scene builds facts in which the system group and the keyspace "locks" have the same
 // voters. Each server is written NAME[@ZONE][:STATE]. The state "spare" marks a
 // server without replicas, "down" such a server that does not answer, and "draining" a healthy voter that was decommissioned.
 func scene(servers string) (f Facts) {
-	g := Group{Name: Catalog, Wanted: 3}
+	g := Group{Name: SystemGroup, Wanted: 3}
 	for word := range strings.FieldsSeq(servers) {
 		word, state, _ := strings.Cut(word, ":")
 		name, zone, _ := strings.Cut(word, "@")
@@ -160,7 +166,7 @@ func TestProblems(t *testing.T) {
 	} {
 		f, got := scene(servers), ""
 		for _, p := range f.Problems() {
-			got += fmt.Sprintf("%s: %s; %s\n", p.Kind, p.Text, p.Action)
+			got += fmt.Sprintf("%s: %s; %s\n", p.Code, p.Cause, p.Fix)
 		}
 		if !containsInOrder(got, want) || want == "" && got != "" {
 			t.Errorf("%s: got %q, want %q", servers, got, want)
@@ -184,7 +190,7 @@ func TestZoneActionWithoutSpare(t *testing.T) {
 		f := scene(c.servers)
 		f.Groups = f.Groups[:1]
 		f.Groups[0].Wanted = c.wanted
-		if got := f.Problems(); len(got) != 1 || got[0].Kind != KindZone || !containsInOrder(got[0].Action, c.want) {
+		if got := f.Problems(); len(got) != 1 || got[0].Code != problem.Zone || !containsInOrder(got[0].Fix, c.want) {
 			t.Errorf("%s: got %q, want a zone problem with the action %q", c.servers, got, c.want)
 		}
 	}
@@ -207,7 +213,7 @@ func TestSuggestedDecommissionIsAccepted(t *testing.T) {
 		{"the spare is down", scene("a b:unreachable c d:down"), "'meshkv decommission d'"},
 	} {
 		problems := c.facts.Problems()
-		action := problems[slices.IndexFunc(problems, func(p Problem) bool { return p.Kind == KindVoter })].Action
+		action := problems[slices.IndexFunc(problems, func(p problem.Problem) bool { return p.Code == problem.Voter })].Fix
 		if c.facts.CheckDeparture("b") == nil || strings.Contains(action, "decommission b") || !strings.Contains(action, c.want) {
 			t.Errorf("%s: got %q, want %q instead of a decommission of b", c.name, action, c.want)
 		}
@@ -216,9 +222,9 @@ func TestSuggestedDecommissionIsAccepted(t *testing.T) {
 
 func TestUnknownIsNotHealthy(t *testing.T) {
 	f := scene("a b c")
-	f.Groups = f.Groups[1:] // without the catalog, there may be any number of other groups
-	if _, known := f.Tolerance(); known || f.SafeToStop() || f.SurvivesZoneLoss() || f.Problems()[0].Kind != KindUnknown {
-		t.Errorf("facts without the catalog look healthy: %+v", f.Problems())
+	f.Groups = f.Groups[1:] // without the system group, there may be any number of other groups
+	if _, known := f.Tolerance(); known || f.SafeToStop() || f.SurvivesZoneLoss() || f.Problems()[0].Code != problem.HealthUnknown {
+		t.Errorf("facts without the system group look healthy: %+v", f.Problems())
 	}
 }
 

@@ -5,37 +5,21 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-)
 
-// The kinds of problems. They appear in the JSON output of "status" and "doctor".
-const (
-	KindUnknown  = "health_unknown" // the state of the groups could not be determined
-	KindMajority = "majority"       // a group has lost its quorum or has no leader
-	KindVoter    = "voter"          // a voter is missing or behind
-	KindChange   = "voter_change"   // a membership change is in progress
-	KindFew      = "few_voters"     // a group has fewer voters than configured, although servers are available
-	KindZone     = "zone"           // the loss of one zone would stop a group
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
-
-// A Problem is something that an operator should know about, with the suggested action.
-type Problem struct {
-	Kind    string
-	Servers []string // the servers concerned, sorted
-	Text    string
-	Action  string
-}
 
 // A problemSet merges the problems that differ only in the group they affect.
 type problemSet struct {
-	problems []Problem
+	problems []problem.Problem
 	groups   [][]*Group // groups[i] lists the groups that problem i affects
 }
 
 // groupsPlaceholder marks where the text of a merged problem lists its groups.
 const groupsPlaceholder = "\x00"
 
-func (s *problemSet) add(g *Group, p Problem) {
-	i := slices.IndexFunc(s.problems, func(o Problem) bool { return o.Text == p.Text && o.Action == p.Action })
+func (s *problemSet) add(g *Group, p problem.Problem) {
+	i := slices.IndexFunc(s.problems, func(o problem.Problem) bool { return o.Cause == p.Cause && o.Fix == p.Fix })
 	if i < 0 {
 		i = len(s.problems)
 		s.problems, s.groups = append(s.problems, p), append(s.groups, nil)
@@ -45,16 +29,16 @@ func (s *problemSet) add(g *Group, p Problem) {
 
 // list returns the problems. In the text of each, it replaces groupsPlaceholder with
 // the result of calling describe on the affected groups.
-func (s *problemSet) list(describe func([]*Group) string) []Problem {
+func (s *problemSet) list(describe func([]*Group) string) []problem.Problem {
 	for i := range s.problems {
-		s.problems[i].Text = strings.Replace(s.problems[i].Text, groupsPlaceholder, describe(s.groups[i]), 1)
+		s.problems[i].Cause = strings.Replace(s.problems[i].Cause, groupsPlaceholder, describe(s.groups[i]), 1)
 	}
 	return s.problems
 }
 
 // Problems returns the problems of the Raft groups, the most serious first. Having too
 // few servers to survive a failure does not count as a problem by itself.
-func (f *Facts) Problems() []Problem {
+func (f *Facts) Problems() []problem.Problem {
 	var rest problemSet
 	for i := range f.Groups {
 		g := &f.Groups[i]
@@ -65,14 +49,14 @@ func (f *Facts) Problems() []Problem {
 		if !g.Changing() {
 			f.addLayoutProblems(&rest, g)
 		} else if g.countVoters(func(r Replica) bool { return r.State == Wiped }) == 0 {
-			rest.add(g, Problem{Kind: KindChange, Text: changeText(g), Action: "wait until the change is complete; 'meshkv status' shows the progress"})
+			rest.add(g, problem.Problem{Code: problem.VoterChange, Cause: changeText(g), Fix: "wait until the change is complete; 'meshkv status' shows the progress"})
 		}
 	}
 	all := slices.Concat(f.Outages(), rest.list(Describe))
 	if _, known := f.Tolerance(); !known {
-		all = append(all, Problem{
-			Kind: KindUnknown, Text: "the failure tolerance is unknown, because the catalog of strong keyspaces has not been found",
-			Action: "start all servers that --bootstrap-servers lists, and check that they reach each other",
+		all = append(all, problem.Problem{
+			Code: problem.HealthUnknown, Cause: "the failure tolerance is unknown, because the catalog of strong keyspaces has not been found",
+			Fix: "start all servers that --bootstrap-servers lists, and check that they reach each other",
 		})
 	}
 	return all
@@ -87,7 +71,7 @@ func changeText(g *Group) string {
 
 // Outages returns the problems of groups that have no leader. Groups whose outage has
 // the same cause share one problem.
-func (f *Facts) Outages() []Problem {
+func (f *Facts) Outages() []problem.Problem {
 	lastResort := "run 'meshkv recover', which continues from the surviving replicas and may lose the latest writes"
 	if slices.ContainsFunc(f.Groups, func(g Group) bool { return g.countVoters(func(r Replica) bool { return !r.State.Missing() }) == 0 }) {
 		lastResort = "run 'meshkv recover --force' at a server, which restarts the keyspaces that have no surviving replica as empty ones, and restore a backup"
@@ -107,14 +91,15 @@ func (f *Facts) Outages() []Problem {
 }
 
 // outage explains why a group has no leader.
-func outage(g *Group, lastResort string) Problem {
+func outage(g *Group, lastResort string) problem.Problem {
 	silent := g.servers(func(s State) bool { return s == Unreachable || s == Stopped })
 	wiped := g.servers(func(s State) bool { return s == Wiped })
 	left := g.servers(func(s State) bool { return !s.Missing() })
-	p := Problem{Kind: KindMajority, Servers: g.servers(State.Missing)}
+	missing := g.servers(State.Missing)
+	p := problem.Problem{Code: problem.Majority, Subject: strings.Join(missing, " "), Nodes: missing}
 	if !g.QuorumLost() {
-		p.Text = fmt.Sprintf("%s: there is no leader, although a majority of the voters is running (%s)", groupsPlaceholder, List(left))
-		p.Action = "If this lasts longer than an election, check the disks of these servers and look for a firewall between them"
+		p.Cause = fmt.Sprintf("%s: there is no leader, although a majority of the voters is running (%s)", groupsPlaceholder, List(left))
+		p.Fix = "If this lasts longer than an election, check the disks of these servers and look for a firewall between them"
 		return p
 	}
 	var causes []string
@@ -124,11 +109,11 @@ func outage(g *Group, lastResort string) Problem {
 	if len(wiped) > 0 {
 		causes = append(causes, "the Raft state of "+List(wiped)+" was lost")
 	}
-	p.Text = fmt.Sprintf("%s: the quorum is lost, because %s", groupsPlaceholder, strings.Join(causes, " and "))
+	p.Cause = fmt.Sprintf("%s: the quorum is lost, because %s", groupsPlaceholder, strings.Join(causes, " and "))
 	if len(left)+len(silent) >= g.quorum() {
-		p.Action = "Start what is down, or repair the network to it; only if it is lost permanently, " + lastResort
+		p.Fix = "Start what is down, or repair the network to it; only if it is lost permanently, " + lastResort
 	} else {
-		p.Action = "Restart the servers with their old data directories if these still exist; otherwise " + lastResort
+		p.Fix = "Restart the servers with their old data directories if these still exist; otherwise " + lastResort
 	}
 	return p
 }
@@ -148,24 +133,24 @@ func (g *Group) servers(match func(State) bool) (names []string) {
 // addVoterProblems reports each voter that is not healthy.
 func (f *Facts) addVoterProblems(set *problemSet, g *Group) {
 	for _, r := range g.Voters() {
-		p := Problem{Kind: KindVoter, Servers: []string{r.Server}}
+		p := problem.Problem{Code: problem.Voter, Nodes: []string{r.Server}}
 		switch r.State {
 		case Healthy:
 			continue
 		case Wiped:
-			p.Text = "has lost its Raft state and does not vote yet in"
-			p.Action = "wait until it is ready, and do not stop another server before that; it rejoins by itself"
+			p.Cause = "has lost its Raft state and does not vote yet in"
+			p.Fix = "wait until it is ready, and do not stop another server before that; it rejoins by itself"
 		case Behind:
-			p.Text = "is not caught up with the leader of"
-			p.Action = "wait; if it does not catch up, check its disk and its link to the leader"
+			p.Cause = "is not caught up with the leader of"
+			p.Fix = "wait; if it does not catch up, check its disk and its link to the leader"
 		case Stopped:
-			p.Text = "is not running its replica of"
-			p.Action = "if it is not starting or stopping right now, look for the cause in its log"
+			p.Cause = "is not running its replica of"
+			p.Fix = "if it is not starting or stopping right now, look for the cause in its log"
 		default:
-			p.Text = "does not answer, and is a voter of"
-			p.Action = "start it, or repair the network to it; if it is lost permanently, " + f.lostServerAction(r.Server)
+			p.Cause = "does not answer, and is a voter of"
+			p.Fix = "start it, or repair the network to it; if it is lost permanently, " + f.lostServerAction(r.Server)
 		}
-		p.Text = fmt.Sprintf("server %s %s %s", r.Server, p.Text, groupsPlaceholder)
+		p.Cause = fmt.Sprintf("server %s %s %s", r.Server, p.Cause, groupsPlaceholder)
 		set.add(g, p)
 	}
 }
@@ -189,15 +174,15 @@ func (f *Facts) addLayoutProblems(set *problemSet, g *Group) {
 	voters, spares := len(g.Voters()), f.spares(g)
 	possible := min(g.Wanted, voters+len(spares))
 	if possible -= 1 - possible%2; voters < possible { // round down to an odd count: 2k voters tolerate no more failures than 2k-1
-		p := Problem{
-			Kind:   KindFew,
-			Text:   fmt.Sprintf("only %d of %d possible voters hold %s", voters, possible, groupsPlaceholder),
-			Action: "wait until the cluster adds voters, which happens automatically",
+		p := problem.Problem{
+			Code:  problem.FewVoters,
+			Cause: fmt.Sprintf("only %d of %d possible voters hold %s", voters, possible, groupsPlaceholder),
+			Fix:   "wait until the cluster adds voters, which happens automatically",
 		}
 		// Also suggest the command that sets the voter count. If a manual change has
 		// paused the automatic placement of voters, that command resumes it.
 		if possible == g.Wanted {
-			p.Action += fmt.Sprintf(", or run 'meshkv voters %s %d'", g.Name, g.Wanted)
+			p.Fix += fmt.Sprintf(", or run 'meshkv voters %s %d'", g.Name, g.Wanted)
 		}
 		set.add(g, p)
 		return
@@ -206,10 +191,10 @@ func (f *Facts) addLayoutProblems(set *problemSet, g *Group) {
 	if !critical || voters < 3 || len(f.zones()) < 3 { // with fewer than three zones, no placement survives the loss of any one zone
 		return
 	}
-	set.add(g, Problem{
-		Kind:   KindZone,
-		Text:   fmt.Sprintf("the loss of zone %q would stop %s", zone, groupsPlaceholder),
-		Action: g.zoneAction(zone, spares),
+	set.add(g, problem.Problem{
+		Code:  problem.Zone,
+		Cause: fmt.Sprintf("the loss of zone %q would stop %s", zone, groupsPlaceholder),
+		Fix:   g.zoneAction(zone, spares),
 	})
 }
 
@@ -287,8 +272,8 @@ func (f *Facts) UnsafeReasons() (reasons []string) {
 		return nil
 	}
 	for _, p := range f.Problems() {
-		if p.Kind != KindZone {
-			reasons = append(reasons, p.Text)
+		if p.Code != problem.Zone {
+			reasons = append(reasons, p.Cause)
 		}
 	}
 	var small problemSet
@@ -306,10 +291,10 @@ func (f *Facts) UnsafeReasons() (reasons []string) {
 		if voters == 2 {
 			count = "two voters"
 		}
-		small.add(g, Problem{Text: fmt.Sprintf("with %s, %s can never survive the loss of a server; %s", count, groupsPlaceholder, fix)})
+		small.add(g, problem.Problem{Cause: fmt.Sprintf("with %s, %s can never survive the loss of a server; %s", count, groupsPlaceholder, fix)})
 	}
 	for _, p := range small.list(Describe) {
-		reasons = append(reasons, p.Text)
+		reasons = append(reasons, p.Cause)
 	}
 	return reasons
 }
@@ -317,7 +302,7 @@ func (f *Facts) UnsafeReasons() (reasons []string) {
 // Describe names groups the way users know them, such as "the catalog and keyspace locks".
 func Describe(groups []*Group) string {
 	var parts []string
-	if slices.ContainsFunc(groups, func(g *Group) bool { return g.Name == Catalog }) {
+	if slices.ContainsFunc(groups, func(g *Group) bool { return g.Name == SystemGroup }) {
 		parts = append(parts, "the catalog")
 	}
 	switch keyspaces := keyspacesOf(groups); {

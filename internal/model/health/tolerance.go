@@ -47,14 +47,14 @@ func (g *Group) Changing() bool {
 }
 
 // Tolerance returns the cluster's failure tolerance, which is the minimum over its Raft
-// groups. The result known is false unless f includes the [Catalog] group, which lists
+// groups. The result known is false unless f includes the [SystemGroup] group, which lists
 // all the other groups.
 func (f *Facts) Tolerance() (servers int, known bool) {
 	for i := range f.Groups {
 		if t := f.Groups[i].Tolerance(); i == 0 || t < servers {
 			servers = t
 		}
-		known = known || f.Groups[i].Name == Catalog
+		known = known || f.Groups[i].Name == SystemGroup
 	}
 	return servers, known
 }

@@ -10,7 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // sampleTTL is how long a measurement of the disk or the memory is reused.
@@ -42,6 +44,11 @@ func (m *Monitor) Check() error {
 		return err
 	}
 	return m.Memory.Check()
+}
+
+// errFull returns the error with which a check rejects writes. The node also reports it as a warning.
+func errFull(code problem.Code, cause, fix string) error {
+	return &problem.Error{Problem: problem.Problem{Code: code, Cause: client.ErrFull.Error() + ": " + cause, Fix: fix}, Err: client.ErrFull}
 }
 
 // Invalidate discards the cached measurements.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 const (
@@ -50,7 +50,7 @@ func (d *Disk) Check() error {
 		d.lowFree.Store(free)
 	}
 	if free := d.lowFree.Load(); free >= 0 {
-		return fmt.Errorf("%w: the disk of this node has only %d MiB left; free some disk space", client.ErrFull, free>>20)
+		return errFull(problem.DiskFull, fmt.Sprintf("the disk of this node has only %d MiB left", free>>20), "free some disk space")
 	}
 	return nil
 }

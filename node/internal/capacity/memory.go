@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 const (
@@ -57,7 +57,8 @@ func (m *Memory) Check() error {
 		m.fullAt.Store(used)
 	}
 	if used := m.fullAt.Load(); used > 0 {
-		return fmt.Errorf("%w: this node uses %d MiB of memory, and with --max-memory %dMiB it accepts no new data above %d MiB; delete some data, or raise the limit", client.ErrFull, used>>20, limit>>20, threshold>>20)
+		return errFull(problem.Memory, fmt.Sprintf("this node uses %d MiB of memory, and with --max-memory %dMiB it accepts no new data above %d MiB", used>>20, limit>>20, threshold>>20),
+			"delete some data, or raise the limit")
 	}
 	return nil
 }

@@ -1,14 +1,19 @@
 package peers
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"net"
+	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/node/internal/report"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // gracePeriod is how long after the node's start its seeds may still be starting too.
@@ -45,7 +50,7 @@ func (l *Seeds) Addrs() []string { return l.addrs }
 func (l *Seeds) Statuses() (all []client.SeedStatus) {
 	for _, seed := range l.mesh.Seeds() {
 		if slices.Contains(l.addrs, seed.Addr) {
-			all = append(all, client.SeedStatus(seed))
+			all = append(all, client.SeedStatus{Addr: seed.Addr, Reached: seed.Reached, Problem: seed.Problem})
 		}
 	}
 	return all
@@ -53,40 +58,43 @@ func (l *Seeds) Statuses() (all []client.SeedStatus) {
 
 // Warnings returns a warning for each unreachable seed. It skips the addresses of known
 // members, whose failures are reported by membership.
-func (l *Seeds) Warnings() (all []report.Warning) {
+func (l *Seeds) Warnings() (all []problem.Problem) {
 	members := l.mesh.Members()
-	for _, seed := range l.Statuses() {
+	for _, seed := range l.mesh.Seeds() {
 		known := slices.ContainsFunc(members, func(m mesh.Member) bool { return m.Addr == seed.Addr })
-		if seed.Problem != "" && !known {
-			all = append(all, report.Warn("seed "+seed.Addr, describe(seed, l.cluster)))
+		if seed.Err != nil && !known && slices.Contains(l.addrs, seed.Addr) {
+			all = append(all, seedProblem(seed.Addr, seed.Err, l.cluster))
 		}
 	}
 	return all
 }
 
 // OverdueWarnings is like Warnings, but returns nothing until the seeds have had time to start.
-func (l *Seeds) OverdueWarnings() []report.Warning {
+func (l *Seeds) OverdueWarnings() []problem.Problem {
 	if time.Since(l.started) < gracePeriod {
 		return nil
 	}
 	return l.Warnings()
 }
 
-// describe returns the problem with a seed, followed by a suggested fix if one is known.
-func describe(s client.SeedStatus, cluster string) string {
-	text := "seed " + s.Problem
-	if !strings.HasPrefix(s.Problem, s.Addr) {
-		text = "seed " + s.Addr + ": " + s.Problem
+// seedProblem describes the failure to reach the seed at addr, with a fix if one is known.
+func seedProblem(addr string, err error, cluster string) problem.Problem {
+	p := problem.FromError(err, problem.Seed)
+	if !strings.HasPrefix(p.Cause, addr) { // do not print the address twice
+		p.Cause = addr + ": " + p.Cause
 	}
-	for _, hint := range [][2]string{
-		{"another cluster", fmt.Sprintf(", and this node belongs to cluster %q: correct --cluster or --join", cluster)},
-		{"nothing listens there", ": start its node, or correct --join"},
-		{"no answer", ": is that machine up, and does its firewall allow TCP and UDP port " + Port(s.Addr) + "?"},
-		{"no such host", ": correct --join, or the DNS name"},
-	} {
-		if strings.HasSuffix(text, hint[0]) {
-			return text + hint[1]
-		}
+	p.Subject, p.Cause = addr, "seed "+p.Cause
+	var dns *net.DNSError
+	switch {
+	case errors.Is(err, mesh.ErrOtherCluster):
+		p.Cause += fmt.Sprintf(", and this node belongs to cluster %q", cluster)
+		p.Fix = "correct --cluster or --join"
+	case errors.Is(err, syscall.ECONNREFUSED):
+		p.Fix = "start its node, or correct --join"
+	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
+		p.Fix = "is that machine up, and does its firewall allow TCP and UDP port " + Port(addr) + "?"
+	case errors.As(err, &dns) && dns.IsNotFound:
+		p.Fix = "correct --join, or the DNS name"
 	}
-	return text
+	return p
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/keyspace/feed"
 	"github.com/meshkv/meshkv/node/internal/peers"
-	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
@@ -253,12 +253,15 @@ func (s *Set) AdvanceSyncs() {
 
 // SyncWarnings returns a warning for each replica that has been unable to reach any
 // source for its initial sync for at least cutOffWarningDelay.
-func (s *Set) SyncWarnings(now time.Time) (all []report.Warning) {
+func (s *Set) SyncWarnings(now time.Time) (all []problem.Problem) {
 	for _, r := range s.All() {
 		if d := r.sync.cutOffFor(now); d >= cutOffWarningDelay && !r.Complete() {
-			all = append(all, report.Warn("keyspace "+r.ID.Name+": initial sync", fmt.Sprintf(
-				"keyspace %s: the initial sync has been cut off for %s, because no node with a complete replica is reachable. Start or reconnect the nodes that hold the keyspace, or remove those that will not return",
-				r.ID.Name, d.Round(time.Second))))
+			all = append(all, problem.Problem{
+				Code:    problem.InitialSync,
+				Subject: r.ID.Name,
+				Cause:   fmt.Sprintf("keyspace %s: the initial sync has been cut off for %s, because no node with a complete replica is reachable", r.ID.Name, d.Round(time.Second)),
+				Fix:     "Start or reconnect the nodes that hold the keyspace, or remove those that will not return",
+			})
 		}
 	}
 	return all

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
@@ -27,7 +28,7 @@ const (
 // Warnings reports expiring certificates, an unfinished CA replacement, an unfinished
 // migration from an unsecured cluster, and a shortage of servers. clients is the node's
 // API server, or nil if the node has none yet.
-func (m *Manager) Warnings(clients *api.Server) []report.Warning {
+func (m *Manager) Warnings(clients *api.Server) []problem.Problem {
 	if m.vault == nil {
 		return nil
 	}
@@ -36,8 +37,11 @@ func (m *Manager) Warnings(clients *api.Server) []report.Warning {
 	// Skip this warning if the certificate expires together with the CA. Renewing it
 	// would not help, and the CA has its own warning.
 	if expiry := own.Expires; expiry.Sub(m.vault.Now()) < certWarningPeriod && expiry.Before(own.Authority().NotAfter) {
-		all = append(all, report.Warnf("certificate", "the certificate of this node expires on %s, and no server has renewed it; start a server, or join again with --join TOKEN@HOST",
-			expiry.UTC().Format(time.DateOnly)))
+		all = append(all, problem.Problem{
+			Code:  problem.Certificate,
+			Cause: fmt.Sprintf("the certificate of this node expires on %s, and no server has renewed it", expiry.UTC().Format(time.DateOnly)),
+			Fix:   "start a server, or join again with --join TOKEN@HOST",
+		})
 	}
 	all = append(all, m.replacementWarnings()...)
 	members, servers := m.cluster.Mesh.Members(), 0
@@ -51,14 +55,18 @@ func (m *Manager) Warnings(clients *api.Server) []report.Warning {
 		}
 	}
 	if len(members) >= RecommendedServers && servers < RecommendedServers {
-		all = append(all, report.Warnf("servers", "the cluster has %d of the %d servers needed to survive the loss of one; add servers with the command that 'meshkv join-token --server' prints", servers, RecommendedServers))
+		all = append(all, problem.Problem{
+			Code:  problem.FewServers,
+			Cause: fmt.Sprintf("the cluster has %d of the %d servers needed to survive the loss of one", servers, RecommendedServers),
+			Fix:   "add servers with the command that 'meshkv join-token --server' prints",
+		})
 	}
 	return all
 }
 
 // caExpiryWarnings warns during the last caWarningPeriod of the CA certificate, or during
 // the second half of a shorter lifetime. chain is the result of trust.Identity.Chain.
-func caExpiryWarnings(chain []*x509.Certificate, now time.Time) []report.Warning {
+func caExpiryWarnings(chain []*x509.Certificate, now time.Time) []problem.Problem {
 	ca := chain[0]
 	if ca.NotAfter.Sub(now) >= min(caWarningPeriod, ca.NotAfter.Sub(ca.NotBefore)/2) {
 		return nil
@@ -67,12 +75,16 @@ func caExpiryWarnings(chain []*x509.Certificate, now time.Time) []report.Warning
 	if trust.External(chain) {
 		fix = "have your own CA sign the cluster's CA certificate again; see 'meshkv ca extend --help' for the steps"
 	}
-	return []report.Warning{report.Warnf("authority expiry", "the cluster's CA certificate expires on %s, and the certificates of all nodes with it: %s", ca.NotAfter.UTC().Format(time.DateOnly), fix)}
+	return []problem.Problem{{
+		Code:  problem.CAExpiry,
+		Cause: fmt.Sprintf("the cluster's CA certificate expires on %s, and the certificates of all nodes with it", ca.NotAfter.UTC().Format(time.DateOnly)),
+		Fix:   fix,
+	}}
 }
 
 // replacementWarnings reports the nodes that must enroll again while a compromised CA is
 // being replaced. It covers this node and its linked peers.
-func (m *Manager) replacementWarnings() []report.Warning {
+func (m *Manager) replacementWarnings() []problem.Problem {
 	own := trust.HashOf(m.vault.Identity().Authority())
 	var ownReplaced, inProgress bool
 	m.vault.Trust(func(records *trust.Store) {
@@ -80,7 +92,11 @@ func (m *Manager) replacementWarnings() []report.Warning {
 		inProgress = slices.ContainsFunc(records.Authorities(), func(a *x509.Certificate) bool { return records.Replaced(trust.HashOf(a)) })
 	})
 	if ownReplaced {
-		return []report.Warning{report.Warn("authority", "the cluster's CA was replaced; restart this node with --join TOKEN@HOST, or it will be locked out. To get the token, run 'meshkv join-token' on a server that has the new CA")}
+		return []problem.Problem{{
+			Code:  problem.CAReplacement,
+			Cause: "the cluster's CA was replaced",
+			Fix:   "restart this node with --join TOKEN@HOST, or it will be locked out. To get the token, run 'meshkv join-token' on a server that has the new CA",
+		}}
 	}
 	if !inProgress {
 		return nil
@@ -92,14 +108,18 @@ func (m *Manager) replacementWarnings() []report.Warning {
 		}
 	}
 	if len(behind) == 0 {
-		return []report.Warning{report.Warn("authority", "the previous CA is still trusted; retire it with 'meshkv ca rotate --finish'")}
+		return []problem.Problem{{Code: problem.CAReplacement, Cause: "the previous CA is still trusted", Fix: "retire it with 'meshkv ca rotate --finish'"}}
 	}
 	slices.Sort(behind)
-	return []report.Warning{report.Warnf("authority", "members that 'meshkv ca rotate --finish' would lock out: %s; restart each with --join TOKEN@HOST", report.List(slices.Compact(behind)))}
+	return []problem.Problem{{
+		Code:  problem.CAReplacement,
+		Cause: "members that 'meshkv ca rotate --finish' would lock out: " + report.List(slices.Compact(behind)),
+		Fix:   "restart each with --join TOKEN@HOST",
+	}}
 }
 
 // readmissionWarnings reports the servers whose version would let a revoked node enroll again.
-func (m *Manager) readmissionWarnings(members []mesh.Member) []report.Warning {
+func (m *Manager) readmissionWarnings(members []mesh.Member) []problem.Problem {
 	var old []string
 	for _, member := range members {
 		if isServer(member) && peers.Alive(member) && member.Level < readmissionLevel {
@@ -113,12 +133,16 @@ func (m *Manager) readmissionWarnings(members []mesh.Member) []report.Warning {
 	if !exposed {
 		return nil
 	}
-	return []report.Warning{report.Warnf("servers that readmit", "a revoked node can enroll again with its old join token at servers of an older version (%s): upgrade them, or void all join tokens with 'meshkv join-token --rotate'", report.List(old))}
+	return []problem.Problem{{
+		Code:  problem.Readmission,
+		Cause: fmt.Sprintf("a revoked node can enroll again with its old join token at servers of an older version (%s)", report.List(old)),
+		Fix:   "upgrade them, or void all join tokens with 'meshkv join-token --rotate'",
+	}}
 }
 
 // permissiveWarnings lists the members and clients that would be rejected if this secured
 // node were restarted without --insecure. If there are none, it recommends that restart.
-func permissiveWarnings(members []mesh.Member, clients []api.UnauthorizedClient, now time.Time) (all []report.Warning) {
+func permissiveWarnings(members []mesh.Member, clients []api.UnauthorizedClient, now time.Time) (all []problem.Problem) {
 	var unsecured, remote, local []string
 	for _, m := range members {
 		if !m.Secured && m.Status != mesh.StatusLeft {
@@ -137,19 +161,23 @@ func permissiveWarnings(members []mesh.Member, clients []api.UnauthorizedClient,
 			remote = append(remote, text)
 		}
 	}
-	add := func(key, problem string, names []string, fix string) {
+	add := func(code problem.Code, cause string, names []string, fix string) {
 		if len(names) > 0 {
-			all = append(all, report.Warnf(key, "%s: %s: %s", problem, report.List(names), fix))
+			all = append(all, problem.Problem{Code: code, Cause: cause + ": " + report.List(names), Fix: fix})
 		}
 	}
-	add("plain members", "members without a certificate", unsecured,
+	add(problem.PlainMembers, "members without a certificate", unsecured,
 		"restart them one at a time with --join TOKEN@HOST --insecure; 'meshkv join-token' prints the token on a server (add --server for servers)")
-	add("plain clients", "clients without an access token, which this node will reject without --insecure", remote,
+	add(problem.PlainClients, "clients without an access token, which this node will reject without --insecure", remote,
 		"create one with 'meshkv token NAME --read KEYSPACE --write KEYSPACE'")
-	add("local clients", "applications on this machine without the permissions they use, which this node will reject without --insecure", local,
+	add(problem.LocalClients, "applications on this machine without the permissions they use, which this node will reject without --insecure", local,
 		"'meshkv token local --read KEYSPACE --write KEYSPACE' grants them")
 	if len(all) == 0 {
-		all = append(all, report.Warn("permissive", "this node accepts unencrypted connections and clients without credentials; restart it without --insecure once no node warns about members or clients"))
+		all = append(all, problem.Problem{
+			Code:  problem.Permissive,
+			Cause: "this node accepts unencrypted connections and clients without credentials",
+			Fix:   "restart it without --insecure once no node warns about members or clients",
+		})
 	}
 	return all
 }

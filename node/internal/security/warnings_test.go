@@ -31,8 +31,8 @@ func TestPermissiveWarnings(t *testing.T) {
 			continue
 		}
 		for i, want := range tt.want {
-			if !strings.Contains(got[i].Text, want) {
-				t.Errorf("%s: got %q, want %q", tt.name, got[i].Text, want)
+			if !strings.Contains(got[i].String(), want) {
+				t.Errorf("%s: got %q, want %q", tt.name, got[i].String(), want)
 			}
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // newMembershipCollector exports counters of the work that membership changes cause,
 // such as dials and joins. They grow faster on a machine that is short of CPU time.
 func newMembershipCollector(m *mesh.Mesh, t *peers.Topology) prometheus.Collector {
-	overlays := describe("overlays_total", "Times that this node recomputed which peers to link to. This happens at most once every 2 seconds while membership changes.")
+	topologies := describe("overlays_total", "Times that this node recomputed which peers to link to. This happens at most once every 2 seconds while membership changes.")
 	var measures []measure[mesh.Stats]
 	add := func(kind prometheus.ValueType, name, help string, read func(*mesh.Stats) int64) {
 		measures = append(measures, measure[mesh.Stats]{describe(name, help), kind, func(s *mesh.Stats) float64 { return float64(read(s)) }})
@@ -39,6 +39,6 @@ func newMembershipCollector(m *mesh.Mesh, t *peers.Topology) prometheus.Collecto
 		for _, each := range measures {
 			each.collect(ch, &s)
 		}
-		ch <- prometheus.MustNewConstMetric(overlays, prometheus.CounterValue, float64(t.Computations()))
+		ch <- prometheus.MustNewConstMetric(topologies, prometheus.CounterValue, float64(t.Computations()))
 	})
 }

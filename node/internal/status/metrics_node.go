@@ -38,9 +38,8 @@ func newNodeCollector(cfg MetricsConfig) prometheus.Collector {
 			gauge(members, float64(n), string(status))
 		}
 
-		warnings, _ := cfg.Status.Warnings()
 		gauge(describe("ready", "1 if the node is ready."), oneIf(len(cfg.Status.NotReady()) == 0))
-		gauge(describe("warnings", "Conditions that need an operator's attention. The node's status lists them."), float64(len(warnings)))
+		gauge(describe("warnings", "Conditions that need an operator's attention. The node's status lists them."), float64(len(cfg.Status.Warnings())))
 		gauge(describe("memory_bytes", "Memory that the process uses, excluding garbage."), float64(cfg.Capacity.Memory.InUse()))
 		gauge(describe("memory_max_bytes", "Memory limit of the process; 0 if there is none."), float64(cfg.Capacity.Memory.Limit()))
 		if st, ok := cfg.Status.Storage(); ok {

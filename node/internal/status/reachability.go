@@ -2,6 +2,7 @@ package status
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -10,8 +11,8 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node/internal/forward"
-	"github.com/meshkv/meshkv/node/internal/report"
 )
 
 const (
@@ -41,7 +42,7 @@ type Reachability struct {
 	lastPoll   time.Time
 
 	mu       sync.Mutex // protects warnings
-	warnings []report.Warning
+	warnings []problem.Problem
 }
 
 // A peerView is the member list of another node.
@@ -56,7 +57,7 @@ func NewReachability(self string, m *mesh.Mesh, peers *forward.Forwarder, log *s
 }
 
 // Warnings returns the result of the last Check.
-func (m *Reachability) Warnings() []report.Warning {
+func (m *Reachability) Warnings() []problem.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.warnings)
@@ -81,14 +82,20 @@ func (m *Reachability) Check(ctx context.Context, now time.Time) {
 		m.views, m.lastPoll = m.pollPeers(ctx, members), now
 	}
 
-	var all []report.Warning
+	var all []problem.Problem
 	if m.mesh.AddressLost() {
-		all = append(all, report.Warnf("own address", "this machine no longer has the address of %s, which this node advertises to other nodes. Restore the address or the route to the other nodes, or restart the node with a different --bind address",
-			m.mesh.Addr()))
+		all = append(all, problem.Problem{
+			Code:  problem.AddressLost,
+			Cause: fmt.Sprintf("this machine no longer has the address of %s, which this node advertises to other nodes", m.mesh.Addr()),
+			Fix:   "Restore the address or the route to the other nodes, or restart the node with a different --bind address",
+		})
 	}
 	if len(stalling) > 0 {
-		all = append(all, report.Warnf("MTU", "connections between this node and %s open and then hang while small packets pass. Most likely, the network drops large packets (an MTU black hole): lower the MTU of the interfaces to that of the path, or let ICMP \"packet too big\" messages through",
-			joinNames(stalling)))
+		all = append(all, problem.Problem{
+			Code:  problem.MTU,
+			Cause: fmt.Sprintf("connections between this node and %s open and then hang while small packets pass. Most likely, the network drops large packets (an MTU black hole)", joinNames(stalling)),
+			Fix:   `lower the MTU of the interfaces to that of the path, or let ICMP "packet too big" messages through`,
+		})
 	}
 	all = slices.Concat(all, addressWarnings(m.self, members, localAddrs), firewallWarnings(m.self, members, unresponsive, noUDP, cannotReachUs, m.views))
 	m.mu.Lock()

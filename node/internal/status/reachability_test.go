@@ -9,7 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/node/internal/report"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // newMember returns a member as this node sees it. A linked member has a round-trip time.
@@ -22,12 +22,12 @@ func newMember(name, addr string, s mesh.Status, linked bool) mesh.Member {
 }
 
 // wantTexts checks each warning against an element of want, which lists substrings separated by "…".
-func wantTexts(t *testing.T, name string, got []report.Warning, want []string) {
+func wantTexts(t *testing.T, name string, got []problem.Problem, want []string) {
 	t.Helper()
 	ok := len(got) == len(want)
 	for i := 0; ok && i < len(want); i++ {
 		for _, part := range strings.Split(want[i], "…") {
-			ok = ok && strings.Contains(got[i].Text, part)
+			ok = ok && strings.Contains(got[i].String(), part)
 		}
 	}
 	if !ok {

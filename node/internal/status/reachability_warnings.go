@@ -9,14 +9,14 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node/internal/peers"
-	"github.com/meshkv/meshkv/node/internal/report"
 )
 
 // addressWarnings reports advertised addresses that other machines cannot dial. The
 // argument self is this node's name, and the function local returns the IP addresses of
 // this machine.
-func addressWarnings(self string, members []mesh.Member, local func() map[netip.Addr]bool) (all []report.Warning) {
+func addressWarnings(self string, members []mesh.Member, local func() map[netip.Addr]bool) (all []problem.Problem) {
 	i := slices.IndexFunc(members, func(m mesh.Member) bool { return m.Name == self })
 	if i < 0 {
 		return nil
@@ -30,16 +30,30 @@ func addressWarnings(self string, members []mesh.Member, local func() map[netip.
 		}
 		switch {
 		case ip.IsUnspecified():
-			all = append(all, report.Warnf("address of "+m.Name, "%s advertises %s, which cannot be dialed: set --advertise of that node to the HOST:PORT at which others reach it", m.Name, m.Addr))
+			all = append(all, problem.Problem{
+				Code:    problem.Address,
+				Subject: m.Name,
+				Cause:   fmt.Sprintf("%s advertises %s, which cannot be dialed", m.Name, m.Addr),
+				Fix:     "set --advertise of that node to the HOST:PORT at which others reach it",
+			})
 		case own.IsLoopback() && !ip.IsLoopback():
 			if isLocal == nil {
 				isLocal = local()
 			}
 			if !isLocal[ip] {
-				return []report.Warning{report.Warnf("own address", "this node advertises %s, which %s at %s cannot reach: bind the mesh to an address of this machine (--bind), or set --advertise", members[i].Addr, m.Name, m.Addr)}
+				return []problem.Problem{{
+					Code:  problem.OwnAddress,
+					Cause: fmt.Sprintf("this node advertises %s, which %s at %s cannot reach", members[i].Addr, m.Name, m.Addr),
+					Fix:   "bind the mesh to an address of this machine (--bind), or set --advertise",
+				}}
 			}
 		case ip.IsLoopback() && !own.IsLoopback() && m.Status == mesh.StatusSuspect:
-			all = append(all, report.Warnf("address of "+m.Name, "%s advertises %s, which only its own machine can reach: set --bind or --advertise of that node to an address of its machine", m.Name, m.Addr))
+			all = append(all, problem.Problem{
+				Code:    problem.Address,
+				Subject: m.Name,
+				Cause:   fmt.Sprintf("%s advertises %s, which only its own machine can reach", m.Name, m.Addr),
+				Fix:     "set --bind or --advertise of that node to an address of its machine",
+			})
 		}
 	}
 	return all
@@ -68,7 +82,7 @@ func localAddrs() map[netip.Addr]bool {
 //   - unresponsive: members that are suspect or do not answer at their address
 //   - noUDP: members that answer only over TCP
 //   - cannotReachUs: members that have failed to dial this node
-func firewallWarnings(self string, members []mesh.Member, unresponsive, noUDP, cannotReachUs []string, views []peerView) (all []report.Warning) {
+func firewallWarnings(self string, members []mesh.Member, unresponsive, noUDP, cannotReachUs []string, views []peerView) (all []problem.Problem) {
 	byName := make(map[string]mesh.Member, len(members))
 	for _, m := range members {
 		byName[m.Name] = m
@@ -86,30 +100,44 @@ func firewallWarnings(self string, members []mesh.Member, unresponsive, noUDP, c
 	}
 	port := peers.Port(byName[self].Addr)
 	if len(cannotReachUs) > 0 {
-		all = append(all, report.Warnf("not reached", "%s cannot reach this node at %s, the address that it advertises: correct --advertise, or open port %s of this machine for TCP and UDP",
-			joinNames(cannotReachUs), byName[self].Addr, port))
+		all = append(all, problem.Problem{
+			Code:  problem.NotReached,
+			Cause: fmt.Sprintf("%s cannot reach this node at %s, the address that it advertises", joinNames(cannotReachUs), byName[self].Addr),
+			Fix:   fmt.Sprintf("correct --advertise, or open port %s of this machine for TCP and UDP", port),
+		})
 	}
 	noUDP = slices.DeleteFunc(slices.Clone(noUDP), func(name string) bool {
 		return slices.Contains(cannotReachUs, name) || slices.Contains(unresponsive, name)
 	})
 	if len(noUDP) > 0 && len(cannotReachUs) == 0 {
-		all = append(all, report.Warnf("no UDP", "UDP does not pass between this node and others (%s), though TCP does: open UDP port %s in the firewalls between them, in both directions",
-			joinNames(noUDP), port))
+		all = append(all, problem.Problem{
+			Code:  problem.NoUDP,
+			Cause: fmt.Sprintf("UDP does not pass between this node and others (%s), though TCP does", joinNames(noUDP)),
+			Fix:   fmt.Sprintf("open UDP port %s in the firewalls between them, in both directions", port),
+		})
 	}
 	for _, name := range unresponsive {
 		m := byName[name]
 		switch ip := ipOf(m.Addr); {
 		case ip.IsUnspecified(), ip.IsLoopback() && !ipOf(byName[self].Addr).IsLoopback(): // reported by addressWarnings
 		case m.RTT > 0:
-			all = append(all, report.Warnf("member "+name, "%s does not answer at %s, the address that it advertises, though it has connected to this node: correct --advertise of %s, or open port %s of its machine for TCP and UDP",
-				name, m.Addr, name, peers.Port(m.Addr)))
+			all = append(all, problem.Problem{
+				Code:    problem.Member,
+				Subject: name,
+				Cause:   fmt.Sprintf("%s does not answer at %s, the address that it advertises, though it has connected to this node", name, m.Addr),
+				Fix:     fmt.Sprintf("correct --advertise of %s, or open port %s of its machine for TCP and UDP", name, peers.Port(m.Addr)),
+			})
 		default:
 			evidence := "others reach it"
 			if linkedPeer[name] != "" {
 				evidence = linkedPeer[name] + " has one"
 			}
-			all = append(all, report.Warnf("member "+name, "no link to %s at %s, though %s: open TCP and UDP port %s between this machine and that one, in both directions",
-				name, m.Addr, evidence, peers.Port(m.Addr)))
+			all = append(all, problem.Problem{
+				Code:    problem.Member,
+				Subject: name,
+				Cause:   fmt.Sprintf("no link to %s at %s, though %s", name, m.Addr, evidence),
+				Fix:     fmt.Sprintf("open TCP and UDP port %s between this machine and that one, in both directions", peers.Port(m.Addr)),
+			})
 		}
 	}
 	return all

@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/capacity"
@@ -79,7 +80,7 @@ func (r *Reporter) NotReady() []string {
 	if !r.cfg.Seeds.None() && !r.cfg.Links.EverLinked() {
 		reasons := []string{"no seed reached yet: " + strings.Join(r.cfg.Seeds.Addrs(), ", ")}
 		for _, w := range r.cfg.Seeds.Warnings() {
-			reasons = append(reasons, w.Text)
+			reasons = append(reasons, w.String())
 		}
 		return reasons
 	}
@@ -125,13 +126,15 @@ func (r *Reporter) Local() client.Status {
 	s.Strong = r.strongStatuses(time.Now())
 	s.Links, s.Clock = r.Links(all)
 	s.Diagnosis = r.diagnosis()
-	s.Warnings, s.Diagnosis.Causes = r.Warnings()
+	for _, p := range s.Diagnosis.Problems {
+		s.Warnings, s.Diagnosis.Causes = append(s.Warnings, p.String()), append(s.Diagnosis.Causes, problem.Name(p))
+	}
 	return s
 }
 
 // diagnosis returns the resource usage and other facts that "meshkv doctor" examines.
 func (r *Reporter) diagnosis() *client.Diagnosis {
-	d := &client.Diagnosis{Time: r.cfg.Now(), Heard: r.cfg.Mesh.Heard()}
+	d := &client.Diagnosis{Problems: r.Warnings(), Time: r.cfg.Now(), Heard: r.cfg.Mesh.Heard()}
 	d.OpenFiles, d.MaxFiles = int(r.openFiles.Load()), int(r.maxFiles.Load())
 	d.Memory, d.MaxMemory = r.cfg.Capacity.Memory.InUse(), r.cfg.Capacity.Memory.Limit()
 	d.DiskFree, d.DiskSize = r.cfg.Capacity.Disk.Space()

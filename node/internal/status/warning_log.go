@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node/internal/report"
 )
 
@@ -44,10 +45,10 @@ func (r *Reporter) Run(ctx context.Context) {
 		}
 		appeared, cleared := logged.update(time.Now(), all)
 		for _, w := range appeared {
-			r.cfg.Logger.Warn("warning", "text", w.Text)
+			r.cfg.Logger.Warn("warning", "text", w.String())
 		}
 		for _, w := range cleared {
-			r.cfg.Logger.Info("warning is over", "text", w.Text)
+			r.cfg.Logger.Info("warning is over", "text", w.String())
 		}
 		if wait.Sleep(ctx, pulse.Until(time.Now(), checkInterval)) != nil {
 			return
@@ -56,30 +57,30 @@ func (r *Reporter) Run(ctx context.Context) {
 }
 
 // loggedWarnings holds, by key, the warnings that have been logged and have not cleared yet.
-type loggedWarnings map[string]*loggedWarning
+type loggedWarnings map[problem.Key]*loggedWarning
 
 type loggedWarning struct {
-	text     string
+	problem.Problem
 	lastSeen time.Time
 }
 
 // update records the current warnings. It returns those that are new, and those that have been
 // absent for clearDelay.
-func (l loggedWarnings) update(now time.Time, current []report.Warning) (appeared, cleared []report.Warning) {
+func (l loggedWarnings) update(now time.Time, current []problem.Problem) (appeared, cleared []problem.Problem) {
 	for _, w := range current {
-		if old := l[w.Key]; old != nil {
-			old.text, old.lastSeen = w.Text, now
+		if old := l[problem.KeyOf(w)]; old != nil {
+			old.Problem, old.lastSeen = w, now
 		} else if len(l) < report.MaxWarnings {
-			l[w.Key] = &loggedWarning{w.Text, now}
+			l[problem.KeyOf(w)] = &loggedWarning{w, now}
 			appeared = append(appeared, w)
 		}
 	}
 	for key, old := range l {
 		if now.Sub(old.lastSeen) >= clearDelay {
 			delete(l, key)
-			cleared = append(cleared, report.Warn(key, old.text))
+			cleared = append(cleared, old.Problem)
 		}
 	}
-	slices.SortFunc(cleared, func(a, b report.Warning) int { return strings.Compare(a.Key, b.Key) })
+	slices.SortFunc(cleared, func(a, b problem.Problem) int { return strings.Compare(a.Cause, b.Cause) })
 	return appeared, cleared
 }

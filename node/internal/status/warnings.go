@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -20,29 +21,29 @@ import (
 // manager typically restarts it again and again.
 const nameConflictTTL = 10 * time.Minute
 
-// Warnings returns the texts of the node's current warnings, truncated to report.MaxWarnings, and the
-// cause of each.
-func (r *Reporter) Warnings() (texts, causes []string) {
+// Warnings returns the node's current problems, truncated to report.MaxWarnings.
+func (r *Reporter) Warnings() []problem.Problem {
 	all := r.collectWarnings()
-	for _, w := range all[:min(len(all), report.MaxWarnings)] {
-		texts, causes = append(texts, w.Text), append(causes, w.Cause())
-	}
 	if over := len(all) - report.MaxWarnings; over > 0 {
-		texts, causes = append(texts, fmt.Sprintf("and %d more", over)), append(causes, "more")
+		all = append(all[:report.MaxWarnings], problem.Problem{Code: problem.More, Cause: fmt.Sprintf("and %d more", over)})
 	}
-	return texts, causes
+	return all
 }
 
 // collectWarnings returns the warnings of all components. Root causes come before their symptoms.
-func (r *Reporter) collectWarnings() (all []report.Warning) {
+func (r *Reporter) collectWarnings() (all []problem.Problem) {
 	if err := r.cfg.Capacity.Disk.Check(); err != nil {
-		all = append(all, report.Warn("disk", err.Error()))
+		all = append(all, problem.FromError(err, problem.DiskFull))
 	}
 	if err := r.cfg.Capacity.Memory.Check(); err != nil {
-		all = append(all, report.Warn("memory", err.Error()))
+		all = append(all, problem.FromError(err, problem.Memory))
 	}
 	if other := r.cfg.Mesh.Namesake(); other != nil && time.Since(other.Seen) <= nameConflictTTL {
-		all = append(all, report.Warnf("name", "a second node at %s is also named %s, and exits for that reason: give it another name (--name). If its data directory is a copy of this node's, also give it an empty data directory", other.Addr, r.cfg.Name))
+		all = append(all, problem.Problem{
+			Code:  problem.NameConflict,
+			Cause: fmt.Sprintf("a second node at %s is also named %s, and exits for that reason", other.Addr, r.cfg.Name),
+			Fix:   "give it another name (--name). If its data directory is a copy of this node's, also give it an empty data directory",
+		})
 	}
 	all = append(all, r.cfg.Security.Warnings(r.cfg.API())...)
 	if clock := r.wrongClockWarnings(); len(clock) > 0 {
@@ -57,7 +58,7 @@ func (r *Reporter) collectWarnings() (all []report.Warning) {
 	all = append(all, r.cfg.Health.QuorumWarnings(time.Now())...)
 
 	offsets := make(map[gossip.PeerID]time.Duration)
-	var perKeyspace []report.Warning
+	var perKeyspace []problem.Problem
 	var annotated []string
 	for _, ks := range r.cfg.Replicas.Keyspaces() {
 		for _, l := range ks.Links() {
@@ -73,49 +74,53 @@ func (r *Reporter) collectWarnings() (all []report.Warning) {
 	if len(annotated) > 0 {
 		all = append(all, oldMemberWarnings(r.cfg.Mesh.Members(), annotated)...)
 	}
-	if text := clockSkewWarning(slices.Collect(maps.Values(offsets))); text != "" {
-		all = append(all, report.Warn("clock", text))
-	}
-	return slices.Concat(all, r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings())
+	return slices.Concat(all, clockSkewWarnings(slices.Collect(maps.Values(offsets))), r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings())
 }
 
 // wrongClockWarnings reports a wall clock that is so wrong that nodes refuse to connect.
-func (r *Reporter) wrongClockWarnings() []report.Warning {
+func (r *Reporter) wrongClockWarnings() []problem.Problem {
 	if now := r.cfg.Now(); trust.CheckClock(now) != nil {
-		return []report.Warning{report.Warnf("clock", "the clock of this machine reads %s, which cannot be right: set it, for example with NTP", now.UTC().Format(time.RFC3339))}
+		return []problem.Problem{{
+			Code:  problem.Clock,
+			Cause: fmt.Sprintf("the clock of this machine reads %s, which cannot be right", now.UTC().Format(time.RFC3339)),
+			Fix:   "set it, for example with NTP",
+		}}
 	}
 	c, ok := r.cfg.Mesh.ClockConflict()
 	if !ok {
 		return nil
 	}
-	const fix = "compare the clocks of the two machines and correct the wrong one; the nodes then reconnect by themselves"
+	cause := fmt.Sprintf("this node refuses %s, whose clock is at least %v ahead of this node's", c.Peer, c.Ahead.Round(time.Minute))
 	if c.Ahead == 0 {
-		return []report.Warning{report.Warnf("clock", "%s refuses this node, whose clock is more than %v ahead of that peer's: %s", c.Peer, mesh.MaxClockAhead, fix)}
+		cause = fmt.Sprintf("%s refuses this node, whose clock is more than %v ahead of that peer's", c.Peer, mesh.MaxClockAhead)
 	}
-	return []report.Warning{report.Warnf("clock", "this node refuses %s, whose clock is at least %v ahead of this node's: %s", c.Peer, c.Ahead.Round(time.Minute), fix)}
+	return []problem.Problem{{Code: problem.Clock, Cause: cause, Fix: "compare the clocks of the two machines and correct the wrong one; the nodes then reconnect by themselves"}}
 }
 
-// clockSkewWarning returns a warning if this node's clock differs too much from the
-// median of its peers' clocks, and "" otherwise. Each offset is how far one peer's
-// clock is ahead of this node's. The threshold is half of keyspace.MaxClockDrift, so
-// that the operator is warned before nodes start to ignore each other's timestamps.
-func clockSkewWarning(offsets []time.Duration) string {
+// clockSkewWarnings returns a warning if this node's clock differs too much from the
+// median of its peers' clocks. Each offset is how far one peer's clock is ahead of this
+// node's. The threshold is half of keyspace.MaxClockDrift, so that the operator is
+// warned before nodes start to ignore each other's timestamps.
+func clockSkewWarnings(offsets []time.Duration) []problem.Problem {
 	median, skewed := gossip.ClockOff(offsets, keyspace.MaxClockDrift/2)
 	if !skewed {
-		return ""
+		return nil
 	}
 	direction := "behind"
 	if median < 0 {
 		direction = "ahead of"
 	}
-	return fmt.Sprintf("the clock of this node is %s %s those of its %d neighbors: set it", median.Abs().Round(100*time.Millisecond), direction, len(offsets))
+	return []problem.Problem{{
+		Code:  problem.Clock,
+		Cause: fmt.Sprintf("the clock of this node is %s %s those of its %d neighbors", median.Abs().Round(100*time.Millisecond), direction, len(offsets)),
+		Fix:   "set it",
+	}}
 }
 
 // keyspaceWarnings reports the problems of one local replica of an eventual keyspace or mirror.
-func (r *Reporter) keyspaceWarnings(ks *keyspace.Keyspace) (all []report.Warning) {
-	warn := func(format string, args ...any) {
-		prefix := "keyspace " + ks.Name() + ": "
-		all = append(all, report.Warn(prefix+format, prefix+fmt.Sprintf(format, args...)))
+func (r *Reporter) keyspaceWarnings(ks *keyspace.Keyspace) (all []problem.Problem) {
+	warn := func(code problem.Code, cause, fix string) {
+		all = append(all, problem.Problem{Code: code, Subject: ks.Name(), Cause: "keyspace " + ks.Name() + ": " + cause, Fix: fix})
 	}
 	s := ks.Stats()
 	// Skip this warning for mirrors (read-only replicas of strong keyspaces). Their
@@ -123,23 +128,25 @@ func (r *Reporter) keyspaceWarnings(ks *keyspace.Keyspace) (all []report.Warning
 	// can stay ahead after a wrong clock was corrected. That is harmless, because a
 	// mirror never uses timestamps to resolve conflicts.
 	if mirror := ks.Origin() != 0; !mirror && r.farAhead.observe(ks.Name(), s.OpsFarAhead, time.Now()) {
-		warn("%d writes came from a clock that is more than %s ahead of ours", s.OpsFarAhead, keyspace.MaxClockDrift)
+		warn(problem.WritesAhead, fmt.Sprintf("%d writes came from a clock that is more than %s ahead of ours", s.OpsFarAhead, keyspace.MaxClockDrift), "")
 	}
 	if s.FuseHeld > 0 {
-		warn("an anti-entropy round that would delete %d cells is waiting for a second round to confirm it (a cell is a stored value)", s.FuseHeld)
+		warn(problem.MassDeletion, fmt.Sprintf("an anti-entropy round that would delete %d cells is waiting for a second round to confirm it (a cell is a stored value)", s.FuseHeld), "")
 	}
 	switch {
 	case s.Damaged > 0:
-		warn("a value that the Merkle tree covers is missing from memory, because of a bug or failing memory; anti-entropy is disabled until the replica is rebuilt from a peer, or reloaded from disk by a restart")
+		warn(problem.ValueMissing, "a value that the Merkle tree covers is missing from memory, because of a bug or failing memory",
+			"anti-entropy is disabled until the replica is rebuilt from a peer, or reloaded from disk by a restart")
 	case s.ScrubDifferences > 0:
-		warn("%d Merkle tree hashes did not match the data and were repaired; this indicates a bug or failing memory", s.ScrubDifferences)
+		warn(problem.HashesRepaired, fmt.Sprintf("%d Merkle tree hashes did not match the data and were repaired; this indicates a bug or failing memory", s.ScrubDifferences), "")
 	}
 	if err := ks.SchemaError(); err != nil {
-		warn("values are not checked, because the schema cannot be read here: %v; set it again with 'meshkv keyspace set'", err)
+		warn(problem.Schema, "values are not checked, because the schema cannot be read here: "+err.Error(), "set it again with 'meshkv keyspace set'")
 	}
 	for _, d := range ks.Divergences() {
 		peer := keyspace.PeerName(d.Peer)
-		warn("differs from %s since %s: %s; 'meshkv diff %s %s %s' shows the keys", peer, d.Since.UTC().Format(time.RFC3339), d.Reason, ks.Name(), r.cfg.Name, peer)
+		warn(problem.Diverged, fmt.Sprintf("differs from %s since %s: %s", peer, d.Since.UTC().Format(time.RFC3339), d.Reason),
+			fmt.Sprintf("'meshkv diff %s %s %s' shows the keys", ks.Name(), r.cfg.Name, peer))
 	}
 	return all
 }
@@ -147,7 +154,7 @@ func (r *Reporter) keyspaceWarnings(ks *keyspace.Keyspace) (all []report.Warning
 // oldMemberWarnings reports running members that are too old to replicate the given
 // keyspaces, which contain changed expiries or increments. Such members have joined, or
 // were downgraded, after the cluster's upgrade.
-func oldMemberWarnings(members []mesh.Member, keyspaces []string) []report.Warning {
+func oldMemberWarnings(members []mesh.Member, keyspaces []string) []problem.Problem {
 	var old []string
 	for _, m := range members {
 		if m.Status == mesh.StatusAlive && m.Inc != 0 && m.Level < keyspace.AnnotationLevel {
@@ -158,18 +165,24 @@ func oldMemberWarnings(members []mesh.Member, keyspaces []string) []report.Warni
 		return nil
 	}
 	slices.Sort(old)
-	return []report.Warning{report.Warnf("version", "members that are older than version 0.3 may serve stale or wrong values from keyspaces that use expire or increment (%s): upgrade or remove %s",
-		report.List(keyspaces), report.List(old))}
+	return []problem.Problem{{
+		Code:  problem.Version,
+		Cause: fmt.Sprintf("members that are older than version 0.3 may serve stale or wrong values from keyspaces that use expire or increment (%s)", report.List(keyspaces)),
+		Fix:   "upgrade or remove " + report.List(old),
+	}}
 }
 
 // descriptorWarnings warns when 80% of the file descriptors are in use. That leaves the
 // operator time to act before the node can no longer accept connections or open files.
-func descriptorWarnings(open, limit int) []report.Warning {
+func descriptorWarnings(open, limit int) []problem.Problem {
 	if limit == 0 || open < limit-limit/5 {
 		return nil
 	}
-	return []report.Warning{report.Warnf("descriptors", "%d of %d file descriptors are in use; when they run out, clients and other nodes cannot connect: raise the limit (LimitNOFILE of the service, or ulimit -n) and restart the node, or close connections",
-		open, limit)}
+	return []problem.Problem{{
+		Code:  problem.Files,
+		Cause: fmt.Sprintf("%d of %d file descriptors are in use; when they run out, clients and other nodes cannot connect", open, limit),
+		Fix:   "raise the limit (LimitNOFILE of the service, or ulimit -n) and restart the node, or close connections",
+	}}
 }
 
 // recentPeriod is how long a warning about an event lasts after the event.

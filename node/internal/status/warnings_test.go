@@ -1,11 +1,13 @@
 package status
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node/internal/report"
 )
 
@@ -19,7 +21,7 @@ func TestClockSkewWarning(t *testing.T) {
 		{[]time.Duration{-3 * time.Second, -4 * time.Second, 0}, "the clock of this node is 3s ahead of those of its 3 neighbors: set it"},
 		{[]time.Duration{-time.Hour, time.Second, 2 * time.Second}, ""},
 	} {
-		if got := clockSkewWarning(tt.offsets); got != tt.want {
+		if got := fmt.Sprint(clockSkewWarnings(tt.offsets)); got != "["+tt.want+"]" {
 			t.Errorf("%v: got %q, want %q", tt.offsets, got, tt.want)
 		}
 	}
@@ -35,7 +37,7 @@ func TestOldMemberWarnings(t *testing.T) {
 	if got := oldMemberWarnings(members[:3], []string{"redis"}); got != nil {
 		t.Errorf("without an old member: got %v", got)
 	}
-	if got := oldMemberWarnings(members, []string{"redis"}); len(got) != 1 || !strings.HasSuffix(got[0].Text, "(redis): upgrade or remove old") {
+	if got := oldMemberWarnings(members, []string{"redis"}); len(got) != 1 || !strings.HasSuffix(got[0].String(), "(redis): upgrade or remove old") {
 		t.Errorf("with an old member: got %v", got)
 	}
 }
@@ -43,22 +45,23 @@ func TestOldMemberWarnings(t *testing.T) {
 func TestWarningsAreLoggedOnce(t *testing.T) {
 	logged := make(loggedWarnings)
 	now := time.Unix(1_000_000, 0)
-	step := func(after time.Duration, appeared, cleared int, all ...report.Warning) {
+	step := func(after time.Duration, appeared, cleared int, all ...problem.Problem) {
 		t.Helper()
 		now = now.Add(after)
 		if a, c := logged.update(now, all); len(a) != appeared || len(c) != cleared {
 			t.Errorf("got %v appeared and %v cleared, want %d and %d", a, c, appeared, cleared)
 		}
 	}
-	step(0, 1, 0, report.Warn("clock", "1 s"))
-	step(time.Second, 0, 0, report.Warn("clock", "2 s"))
+	clock := func(cause string) problem.Problem { return problem.Problem{Code: problem.Clock, Cause: cause} }
+	step(0, 1, 0, clock("1 s"))
+	step(time.Second, 0, 0, clock("2 s"))
 	step(time.Second, 0, 0)
-	step(time.Second, 1, 0, report.Warn("clock", "3 s"), report.Warn("disk", "full"))
-	step(clearDelay, 0, 1, report.Warn("clock", "4 s"))
+	step(time.Second, 1, 0, clock("3 s"), problem.Problem{Code: problem.DiskFull, Cause: "full"})
+	step(clearDelay, 0, 1, clock("4 s"))
 	step(clearDelay, 0, 1)
-	var many []report.Warning
+	var many []problem.Problem
 	for i := range 2 * report.MaxWarnings {
-		many = append(many, report.Warning{Key: strings.Repeat("x", i)})
+		many = append(many, problem.Problem{Code: problem.Member, Subject: strings.Repeat("x", i)})
 	}
 	step(0, report.MaxWarnings, 0, many...)
 }
@@ -71,7 +74,7 @@ func TestDescriptorWarnings(t *testing.T) {
 		t.Errorf("unknown limit: got %q, want none", got)
 	}
 	got := descriptorWarnings(820, 1024)
-	if len(got) != 1 || !strings.Contains(got[0].Text, "820 of 1024 file descriptors") || !strings.Contains(got[0].Text, "LimitNOFILE") {
+	if len(got) != 1 || !strings.Contains(got[0].Cause, "820 of 1024 file descriptors") || !strings.Contains(got[0].Fix, "LimitNOFILE") {
 		t.Errorf("at the threshold: got %q, want one warning with the counts and the fix", got)
 	}
 }

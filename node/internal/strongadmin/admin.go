@@ -119,7 +119,7 @@ func (a *Admin) Create(ctx context.Context, spec client.KeyspaceSpec) error {
 	err := a.run(ctx, func(h *host.Host) error {
 		e, err := h.Create(ctx, hostSpec(spec))
 		if err == nil {
-			a.cfg.Strong.Publish(e) // publish now, because announce below needs the entry and the catalog's leader may be slower
+			a.cfg.Strong.Publish(e) // publish now, because announce below needs the entry and the placement leader may be slower
 		}
 		return err
 	}, func(ctx context.Context, c *client.Client) error { return c.CreateKeyspace(ctx, spec) })

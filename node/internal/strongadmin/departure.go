@@ -21,7 +21,7 @@ const (
 	// departureRetry is the interval of the checks during departureGrace.
 	departureRetry = 250 * time.Millisecond
 	// registrationTimeout is how long a decommission waits for a server that restarted
-	// with an empty disk to register that disk in the catalog.
+	// with an empty disk to register that disk in the placement table.
 	registrationTimeout = 15 * time.Second
 	// drainCheckInterval is how often a running drain checks that it can still finish.
 	drainCheckInterval = 2 * time.Second

@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/health"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -48,8 +49,8 @@ type HealthConfig struct {
 type HealthMonitor struct {
 	cfg HealthConfig
 
-	lastSurvey     atomic.Pointer[timedFacts] // nil before the first survey
-	catalogChecked atomic.Bool                // set once this server knows whether it has lost Raft state; see checkCatalog
+	lastSurvey  atomic.Pointer[timedFacts] // nil before the first survey
+	wipeChecked atomic.Bool                // set once this server knows whether it has lost Raft state; see checkWiped
 
 	mu      sync.Mutex    // protects the fields below
 	running chan struct{} // closed when the check in progress ends; nil if there is none
@@ -194,7 +195,7 @@ func unknownHealth(why string) client.Health {
 	text := "the failure tolerance is unknown, because " + why
 	return client.Health{
 		Reasons:  []string{text},
-		Problems: []client.HealthProblem{{Kind: health.KindUnknown, Problem: text, Action: "start the servers, or repair the network to them"}},
+		Problems: []client.HealthProblem{{Kind: string(problem.HealthUnknown), Problem: text, Action: "start the servers, or repair the network to them"}},
 	}
 }
 
@@ -205,7 +206,7 @@ func summarize(f *health.Facts) client.Health {
 		h.FailureTolerance = &tolerance
 	}
 	for _, p := range f.Problems() {
-		h.Problems = append(h.Problems, client.HealthProblem{Kind: p.Kind, Servers: p.Servers, Problem: p.Text, Action: p.Action})
+		h.Problems = append(h.Problems, client.HealthProblem{Kind: string(p.Code), Servers: p.Nodes, Problem: p.Cause, Action: p.Fix})
 	}
 	h.Reasons, h.Problems = h.Reasons[:min(len(h.Reasons), report.MaxWarnings)], h.Problems[:min(len(h.Problems), report.MaxWarnings)]
 	for _, g := range f.Groups {

@@ -10,8 +10,8 @@ import (
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/health"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node/internal/peers"
-	"github.com/meshkv/meshkv/node/internal/report"
 )
 
 const (
@@ -32,7 +32,7 @@ func (m *HealthMonitor) Run(ctx context.Context) {
 	if h == nil {
 		return
 	}
-	m.checkCatalog(ctx, h)
+	m.checkWiped(ctx, h)
 	for wait.Sleep(ctx, pulse.Until(time.Now(), watchInterval)) == nil {
 		if len(m.stalledGroups(time.Now()).Groups) > 0 || len(h.Displaced()) > 0 {
 			m.Survey(ctx)
@@ -44,7 +44,7 @@ func (m *HealthMonitor) Run(ctx context.Context) {
 // sends no requests, but combines this node's own view with the servers' answers to the
 // latest Survey. Those answers are needed because a server that has lost its disk looks
 // alive in the member list, although it can no longer vote.
-func (m *HealthMonitor) QuorumWarnings(now time.Time) (all []report.Warning) {
+func (m *HealthMonitor) QuorumWarnings(now time.Time) []problem.Problem {
 	if now.Sub(m.cfg.Started) < quorumGrace { // the node may not have reached the other members yet
 		return nil
 	}
@@ -58,10 +58,7 @@ func (m *HealthMonitor) QuorumWarnings(now time.Time) (all []report.Warning) {
 			}
 		}
 	}
-	for _, p := range facts.Outages() {
-		all = append(all, report.Warn(health.KindMajority+" "+strings.Join(p.Servers, " "), p.Text+". "+p.Action))
-	}
-	return all
+	return facts.Outages()
 }
 
 // stalledGroups returns the groups whose local replica has had no leader for quorumGrace, and
@@ -89,7 +86,7 @@ func (m *HealthMonitor) stalledGroups(now time.Time) (stalled health.Facts) {
 		for _, r := range local.Members {
 			g.Replicas = append(g.Replicas, replica(r.ID, r.Server, r.Voter))
 		}
-		if len(g.Replicas) == 0 { // just after a restart, Raft reports no members; use those in the keyspace's catalog entry
+		if len(g.Replicas) == 0 { // just after a restart, Raft reports no members; use those in the keyspace's placement entry
 			e, _ := m.cfg.Strong.Entry(g.Name)
 			for _, r := range e.Keyspace.Members {
 				g.Replicas = append(g.Replicas, replica(r.ID, r.Server, !r.Learner))

@@ -17,7 +17,7 @@ import (
 // destroy a majority.
 //
 // A server with an empty disk cannot tell whether it is new or was wiped. It is
-// therefore not ready until it has checked whether the catalog of strong keyspaces
+// therefore not ready until it has checked whether the placement table
 // already lists it as a replica. That check needs no quorum and ends in bounded time,
 // so it does not keep a new cluster from forming.
 
@@ -27,9 +27,9 @@ const (
 	// they find a wiped server even if it has no addresses to join.
 	discoveryTime = 6 * time.Second
 
-	// The catalog check is retried with exponential backoff between these delays.
-	minCatalogCheckDelay = 10 * time.Millisecond
-	maxCatalogCheckDelay = 200 * time.Millisecond
+	// checkWiped retries with exponential backoff between these delays.
+	minWipeCheckDelay = 10 * time.Millisecond
+	maxWipeCheckDelay = 200 * time.Millisecond
 )
 
 // NotReady returns the reasons why this node is not ready as a server. It returns nil on other nodes.
@@ -38,7 +38,7 @@ func (m *HealthMonitor) NotReady() []string {
 	if h == nil {
 		return nil
 	}
-	checked := m.catalogChecked.Load() // read first: until the check is done, the result of h.Displaced may be incomplete
+	checked := m.wipeChecked.Load() // read first: until the check is done, the result of h.Displaced may be incomplete
 	if groups := h.Displaced(); len(groups) > 0 {
 		return []string{fmt.Sprintf("this server has lost its Raft state and does not vote yet in %s; if this persists, run 'meshkv doctor'", health.List(groups))}
 	}
@@ -48,34 +48,34 @@ func (m *HealthMonitor) NotReady() []string {
 	return nil
 }
 
-// checkCatalog waits until this server knows whether it has lost its Raft state, or
-// until ctx is done. The server has lost its state if an entry in the catalog of strong
-// keyspaces lists the server's name with a different disk ID.
-func (m *HealthMonitor) checkCatalog(ctx context.Context, h *host.Host) {
+// checkWiped waits until this server knows whether it has lost its Raft state, or
+// until ctx is done. The server has lost its state if an entry in the placement
+// table lists the server's name with a different disk ID.
+func (m *HealthMonitor) checkWiped(ctx context.Context, h *host.Host) {
 	var delay time.Duration
-	for !m.syncCatalog(ctx, h) {
-		delay = backoff.Next(delay, minCatalogCheckDelay, maxCatalogCheckDelay)
+	for !m.tryCheckWiped(ctx, h) {
+		delay = backoff.Next(delay, minWipeCheckDelay, maxWipeCheckDelay)
 		if wait.Sleep(ctx, delay) != nil {
 			return
 		}
 	}
-	m.catalogChecked.Store(true)
+	m.wipeChecked.Store(true)
 }
 
-// syncCatalog makes one attempt of checkCatalog, and reports whether it was conclusive.
-func (m *HealthMonitor) syncCatalog(ctx context.Context, h *host.Host) bool {
+// tryCheckWiped makes one attempt of checkWiped, and reports whether it was conclusive.
+func (m *HealthMonitor) tryCheckWiped(ctx context.Context, h *host.Host) bool {
 	if _, votes := h.Replica(host.System); votes {
 		return true // this server has a Raft replica, so the cluster already knows its current disk
 	}
 	waited := time.Since(m.cfg.Started) >= discoveryTime
 	if !m.cfg.Published.Synced() {
-		// The catalog has not arrived yet. Keep waiting if the node has a link, or has
-		// seeds that it has yet to reach, because the catalog will then arrive soon.
+		// The placement table has not arrived yet. Keep waiting if the node has a link, or has
+		// seeds that it has yet to reach, because the table will then arrive soon.
 		return waited && m.cfg.Links.Len() == 0 && (m.cfg.Seeds.None() || m.cfg.Links.EverLinked())
 	}
 	m.cfg.Strong.Recall() // entries may have arrived that are not cached yet
 
-	// The catalog may be empty only because it came from a peer that is new too. Ask
+	// The table may be empty only because it came from a peer that is new too. Ask
 	// the servers directly whether they consider this server wiped.
 	servers := m.cfg.Directory.Servers()
 	facts := h.Survey(ctx, servers...)

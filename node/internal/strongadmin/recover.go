@@ -95,7 +95,7 @@ func (a *Admin) RecoverKeyspace(ctx context.Context, name, survivor string) (rep
 	return report, err
 }
 
-// publishGroup gossips the catalog entries of the recovered keyspaces at once.
+// publishGroup gossips the placement entries of the recovered keyspaces at once.
 // Otherwise, this node might route the caller's next request to the old Raft group.
 func (a *Admin) publishGroup(h *host.Host, names []string) {
 	for _, name := range names {

@@ -1,12 +1,12 @@
 package strongspace
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // A server with an empty disk cannot tell whether its bootstrap flags are meant for a
@@ -69,7 +69,11 @@ func (g *bootstrapGate) checkPeersAsked(uptime time.Duration) error {
 		case uptime < seedAttempt:
 			return host.ErrDiscovering
 		case seed.Problem != "": // an unreached seed without a Problem is this node's own address, and is skipped
-			return fmt.Errorf("join address %s has not answered, and may belong to an existing cluster; start that node, or remove it from --join", seed.Addr)
+			return &problem.Error{Problem: problem.Problem{
+				Code:  problem.Bootstrap,
+				Cause: fmt.Sprintf("join address %s has not answered, and may belong to an existing cluster", seed.Addr),
+				Fix:   "start that node, or remove it from --join",
+			}}
 		}
 	}
 	alone := cfg.Links.Len() == 0 && len(cfg.Directory.Others()) == 0
@@ -79,7 +83,11 @@ func (g *bootstrapGate) checkPeersAsked(uptime time.Duration) error {
 	case uptime < seedAttempt:
 		return host.ErrDiscovering
 	}
-	return errors.New("this server has not completed the initial sync with any member, so it cannot rule out that a catalog exists (the cluster's list of strong keyspaces) and will not create a new one; start another member")
+	return &problem.Error{Problem: problem.Problem{
+		Code:  problem.Bootstrap,
+		Cause: "this server has not completed the initial sync with any member, so it cannot rule out that a catalog exists (the cluster's list of strong keyspaces) and will not create a new one",
+		Fix:   "start another member",
+	}}
 }
 
 // reachesMostSeeds reports whether more than half of the join addresses answer,

@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
@@ -352,13 +353,18 @@ func (m *Manager) FencedReason() string {
 	if !m.choice.fenced.Load() {
 		return ""
 	}
-	return m.fencedText()
+	return m.fencedProblem().String()
 }
 
-func (m *Manager) fencedText() string {
+func (m *Manager) fencedProblem() problem.Problem {
 	fix := "restart it"
 	if m.dataDir != "" {
 		fix = "stop it, move " + filepath.Join(m.dataDir, "strong") + " aside, and start it again"
 	}
-	return "this server has a second catalog of strong keyspaces, from a leftover bootstrap flag or another cluster, and does not serve it; " + fix
+	return problem.Problem{
+		Code:    problem.SecondTable,
+		Subject: m.cfg.Name,
+		Cause:   "this server has a second catalog of strong keyspaces, from a leftover bootstrap flag or another cluster, and does not serve it",
+		Fix:     fix,
+	}
 }

@@ -8,18 +8,19 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/report"
 )
 
 // Warnings reports a blocked bootstrap, conflicting catalogs, faults of the Raft storage,
 // diverged replicas, and eventual data that a strong keyspace shadows.
-func (m *Manager) Warnings() (all []report.Warning) {
-	add := func(text string) { all = append(all, report.Warn(text, text)) }
+func (m *Manager) Warnings() (all []problem.Problem) {
 	h := m.host.Load()
 	if h != nil {
 		if err := h.Stuck(); err != nil {
-			add("strong keyspaces cannot begin: " + err.Error())
+			p := problem.FromError(err, problem.Bootstrap)
+			p.Cause = "strong keyspaces cannot begin: " + p.Cause
+			all = append(all, p)
 		}
 	}
 	m.choice.mu.Lock()
@@ -27,30 +28,48 @@ func (m *Manager) Warnings() (all []report.Warning) {
 	m.choice.mu.Unlock()
 	for _, server := range ignored {
 		if server == m.cfg.Name {
-			add(m.fencedText())
+			all = append(all, m.fencedProblem())
 		} else {
-			add(fmt.Sprintf("server %s has a second catalog of strong keyspaces, which the cluster ignores; stop it, move the directory 'strong' out of its data directory, and start it again", server))
+			all = append(all, problem.Problem{
+				Code:    problem.SecondTable,
+				Subject: server,
+				Cause:   fmt.Sprintf("server %s has a second catalog of strong keyspaces, which the cluster ignores", server),
+				Fix:     "stop it, move the directory 'strong' out of its data directory, and start it again",
+			})
 		}
 	}
 	if h != nil {
 		for _, fault := range h.Faults() {
-			add(fault.Error())
+			all = append(all, problem.FromError(fault, problem.ReplicaDamaged))
 		}
 		alone := m.cfg.Seeds.None() && !m.cfg.Links.EverLinked() && len(m.cfg.Directory.Others()) == 0
 		if alone && m.refusals.observe(m.mesh.Stats()) {
-			add("this server is alone in its cluster, and refuses connections from nodes of another one; if the server belongs to that other cluster, a leftover --init or --bootstrap-servers " +
-				"has created a second cluster: stop it, empty its data directory, and start it with --join instead of that flag")
+			all = append(all, problem.Problem{
+				Code: problem.SecondCluster,
+				Cause: "this server is alone in its cluster, and refuses connections from nodes of another one; if the server belongs to that other cluster, a leftover --init or --bootstrap-servers " +
+					"has created a second cluster",
+				Fix: "stop it, empty its data directory, and start it with --join instead of that flag",
+			})
 		}
 		for _, c := range h.Comparisons() {
 			if servers := c.Differing(); len(servers) > 0 {
-				add(fmt.Sprintf("keyspace %s: the replica at %s differs from the others, because of a bug or failing memory; restart that server with an empty directory to rebuild it",
-					c.Keyspace, strings.Join(servers, ", ")))
+				all = append(all, problem.Problem{
+					Code:    problem.Diverged,
+					Subject: c.Keyspace,
+					Cause:   fmt.Sprintf("keyspace %s: the replica at %s differs from the others, because of a bug or failing memory", c.Keyspace, strings.Join(servers, ", ")),
+					Fix:     "restart that server with an empty directory to rebuild it",
+				})
 			}
 		}
 	}
 	for _, r := range m.cfg.Replicas.All() {
 		if name := r.ID.Name; !holdings.IsSystem(name) && m.Exists(name) {
-			add(fmt.Sprintf("keyspace %s is strong, and there is eventual data of that name: read the eventual data as keyspace %s%s, and remove it under that name", name, name, client.EventualSuffix))
+			all = append(all, problem.Problem{
+				Code:    problem.Shadowed,
+				Subject: name,
+				Cause:   fmt.Sprintf("keyspace %s is strong, and there is eventual data of that name", name),
+				Fix:     fmt.Sprintf("read the eventual data as keyspace %s%s, and remove it under that name", name, client.EventualSuffix),
+			})
 		}
 	}
 	return all
