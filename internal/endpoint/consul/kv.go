@@ -67,7 +67,7 @@ func (r *request) setKeyspaceHeaders(index uint64) {
 		r.setQueryHeaders(index, true, 0)
 		return
 	}
-	contact := r.server.node.StrongContact(r.server.opts.Keyspace)
+	contact := r.server.keyspace.Contact()
 	r.setQueryHeaders(index, contact.HasLeader, contact.Age)
 }
 
@@ -144,7 +144,7 @@ func (r *request) write(op kvOp) (any, error) {
 	}
 	status := program.NoSession
 	if !op.hasForeignSession() {
-		reply, err := r.store().run(r.ctx, false, step)
+		reply, err := r.runProgram(false, step)
 		if err != nil {
 			return nil, err
 		}

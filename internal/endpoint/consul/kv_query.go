@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 )
 
 const (
-	// eventsWait is the longest wait of one call for changes.
-	eventsWait = 30 * time.Second
 	// confirmInterval is how often a blocking query with ?consistent repeats its read.
 	// The holder of a Consul lock watches its key with such a query, and relies on the
 	// query to fail when its agent is cut off from the servers.
@@ -76,8 +76,8 @@ func (q *keyQuery) changedSinceIndex(res keyResult) bool {
 func (q *keyQuery) mayHaveLostKeys(revision uint64) bool {
 	const catchUp = 10 * time.Millisecond // the history may come from a replica that lags
 	deadline, readable := time.Now().Add(eventsTimeout), q.readableSpans()
-	for seen := q.index; seen < revision; {
-		history, err := q.events(seen, catchUp)
+	for feed := q.feed(q.index); feed.Next() <= revision; {
+		history, err := feed.Poll(q.ctx, catchUp)
 		if err != nil || history.Compacted != 0 || time.Now().After(deadline) {
 			return true
 		}
@@ -86,7 +86,9 @@ func (q *keyQuery) mayHaveLostKeys(revision uint64) bool {
 				return true
 			}
 		}
-		seen = max(seen, history.Revision)
+		if feed.Next() <= revision && feed.Backoff(q.ctx) != nil {
+			return true
+		}
 	}
 	return false
 }
@@ -101,7 +103,7 @@ func (q *keyQuery) awaitChange(old keyResult) (res keyResult, changed bool, err 
 			until = time.Now().Add(confirmInterval)
 		}
 		seen := res.revision
-		woken := q.awaitEvent(seen, until)
+		changedAt, waitErr := q.feed(seen).Await(q.ctx, until)
 		if res, err = q.read(); err != nil {
 			return res, false, err
 		}
@@ -109,37 +111,24 @@ func (q *keyQuery) awaitChange(old keyResult) (res keyResult, changed bool, err 
 		if changed || !time.Now().Before(deadline) {
 			return res, changed, nil
 		}
-		if woken && res.revision <= seen { // the wait failed, and would fail again immediately
-			if err := sleep(q.ctx, rereadDelay); err != nil {
+		if (changedAt != 0 || waitErr != nil) && res.revision <= seen { // the next wait would end immediately too
+			if err := wait.Sleep(q.ctx, rereadDelay); err != nil {
 				return res, false, err
 			}
 		}
 	}
 }
 
-// awaitEvent blocks until the query's keys may have changed after the given revision,
-// and returns true. It returns false if the time until comes first.
-func (q *keyQuery) awaitEvent(after uint64, until time.Time) bool {
-	for time.Until(until) >= time.Millisecond {
-		reply, err := q.events(after, min(time.Until(until), eventsWait))
-		if err != nil || reply.Compacted != 0 || len(reply.Changes) > 0 {
-			return true
-		}
-		after = max(after, reply.Revision)
-	}
-	return sleep(q.ctx, time.Until(until)) != nil
-}
-
-// events returns the changes to the query's keys after the given revision. It bypasses
-// the client's permissions, which may cover only some of the keys, so the changes must
-// not be sent to the client.
-func (q *keyQuery) events(after uint64, wait time.Duration) (client.StrongReply, error) {
-	ctx, cancel := context.WithTimeout(q.ctx, wait+eventsTimeout)
-	defer cancel()
-	span := spanOf(q.key, q.prefix)
-	return q.server.node.StrongCall(ctx, q.server.opts.Keyspace, &client.StrongCall{
-		Kind: client.CallEvents, Range: &span, Revision: after + 1, Wait: wait.Milliseconds(),
-	})
+// feed returns a feed of the changes to the query's keys after the given revision. It
+// bypasses the client's permissions, which may cover only some of the keys, so the changes
+// must not be sent to the client.
+func (q *keyQuery) feed(after uint64) *strongkv.Feed {
+	s := q.server
+	return s.keyspace.Feed(func(ctx context.Context, c *client.StrongCall) (client.StrongReply, error) {
+		ctx, cancel := context.WithTimeout(ctx, time.Duration(c.Wait)*time.Millisecond+eventsTimeout)
+		defer cancel()
+		return s.node.StrongCall(ctx, s.opts.Keyspace, c)
+	}, spanOf(q.key, q.prefix), after+1)
 }
 
 func spanOf(key string, prefix bool) client.TxnGet {
@@ -174,20 +163,13 @@ func (q *keyQuery) readableSpans() []client.TxnGet {
 // read reads the keys that the client may see. All pages come from one revision.
 func (q *keyQuery) read() (res keyResult, err error) {
 	for _, span := range q.readableSpans() {
-		for more := true; more; {
-			span.KeysOnly, span.Revision = q.keysOnly, res.revision
-			reply, err := q.store().call(q.ctx, &client.StrongCall{Kind: client.CallRange, Range: &span, Local: q.stale})
-			if err != nil {
-				return keyResult{}, err
-			}
-			if res.revision == 0 {
-				res.revision = reply.Revision
-			}
-			page := reply.Txn.Results[0]
-			res.entries = append(res.entries, page.Entries...)
-			if more = page.More; more {
-				span.Key = page.Entries[len(page.Entries)-1].Key + "\x00"
-			}
+		span.KeysOnly, span.Revision = q.keysOnly, res.revision
+		res.revision, err = strongkv.Scan(q.ctx, q.callStrong, span, q.stale, func(page []client.StrongEntry) error {
+			res.entries = append(res.entries, page...)
+			return nil
+		})
+		if err != nil {
+			return keyResult{}, err
 		}
 	}
 	return res, nil

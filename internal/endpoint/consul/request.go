@@ -245,6 +245,3 @@ func (r *request) decodeBody(v any) error {
 
 // services returns the service catalog with the client's permissions.
 func (r *request) services() client.ServiceCatalog { return client.ServicesOf(r.api) }
-
-// store returns the strong keyspace with the client's permissions.
-func (r *request) store() store { return store{r.api, r.server.node, r.server.opts.Keyspace} }

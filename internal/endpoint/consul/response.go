@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -92,6 +93,7 @@ func errorReply(err error) reply {
 	switch {
 	case errors.As(err, &own):
 		status = own.status
+	case errors.Is(err, strongkv.ErrCreate): // the wrapped error is not about the client's call
 	case errors.Is(err, client.ErrUnknownOutcome):
 		message = "the write may or may not have been applied: " + message
 	case errors.Is(err, client.ErrNotUpgraded), errors.Is(err, client.ErrNoKeyspace): // not an error of the client

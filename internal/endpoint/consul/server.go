@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/node"
+	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 	"github.com/meshkv/meshkv/node/api"
 )
 
@@ -30,13 +30,11 @@ const DefaultKeyspace = "consul"
 // A Node is the part of a *node.Node that a Server uses. Calls on it bypass permission
 // checks, so clients receive data only from calls on API.
 type Node interface {
+	strongkv.Node
 	client.StrongCaller
 	API() *api.Server
 	Name() string
-	CreateKeyspace(ctx context.Context, spec client.KeyspaceSpec) error
 	StrongInfo(ctx context.Context, keyspace string) (client.StrongInfo, error)
-	KeepOrderedReplica(keyspace string)
-	StrongContact(keyspace string) node.StrongContact
 }
 
 // Options configure a Server. All fields are required.
@@ -48,12 +46,13 @@ type Options struct {
 
 // A Server serves Consul's HTTP API for one node. It is safe for concurrent use.
 type Server struct {
-	node    Node
-	opts    Options
-	http    http.Server
-	routes  routeTable
-	metrics *metrics
-	keeper  *sessionKeeper
+	node     Node
+	keyspace *strongkv.Keyspace
+	opts     Options
+	http     http.Server
+	routes   routeTable
+	metrics  *metrics
+	keeper   *sessionKeeper
 
 	bodyBytes atomic.Int64 // reserved for the bodies of the requests in flight
 
@@ -71,7 +70,8 @@ func New(n Node, o Options) (*Server, error) {
 		return nil, err
 	}
 	s.lifetime, s.cancel = context.WithCancel(context.Background())
-	s.keeper = newSessionKeeper(store{n, n, o.Keyspace}, n.Name(), o.Logger)
+	s.keyspace = strongkv.Open(n, o.Keyspace)
+	s.keeper = newSessionKeeper(s.keyspace, n, o.Logger)
 	s.http = http.Server{
 		Handler:           http.HandlerFunc(s.serveHTTP),
 		ReadHeaderTimeout: readTimeout,
@@ -80,7 +80,6 @@ func New(n Node, o Options) (*Server, error) {
 		ErrorLog:          slog.NewLogLogger(o.Logger.Handler(), slog.LevelDebug),
 		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 	}
-	n.KeepOrderedReplica(o.Keyspace)
 	return s, nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // sessionPollInterval is how often a blocking query on sessions repeats its read. The
@@ -25,7 +26,7 @@ func createSession(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	reply, err := r.store().call(r.ctx, grant)
+	reply, err := r.callStrong(r.ctx, grant)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +43,7 @@ func (r *request) callSession(kind client.StrongCallKind) (client.StrongReply, e
 	if !ok {
 		return client.StrongReply{}, client.ErrSessionLost
 	}
-	return r.store().call(r.ctx, &client.StrongCall{Kind: kind, Session: id})
+	return r.callStrong(r.ctx, &client.StrongCall{Kind: kind, Session: id})
 }
 
 func renewSession(r *request) (any, error) {
@@ -81,7 +82,7 @@ func describeSession(r *request) (any, error) {
 // it lists only the sessions of that node.
 func listSessions(r *request) (any, error) {
 	ids, err := r.pollSessions(func() ([]client.SessionID, error) {
-		reply, err := r.store().call(r.ctx, &client.StrongCall{Kind: client.CallSessions})
+		reply, err := r.callStrong(r.ctx, &client.StrongCall{Kind: client.CallSessions})
 		return reply.Sessions, err
 	})
 	if err != nil {
@@ -89,7 +90,7 @@ func listSessions(r *request) (any, error) {
 	}
 	found := []sessionJSON{}
 	for _, id := range ids {
-		reply, err := r.store().call(r.ctx, &client.StrongCall{Kind: client.CallSession, Session: id})
+		reply, err := r.callStrong(r.ctx, &client.StrongCall{Kind: client.CallSession, Session: id})
 		switch session := sessionJSONOf(reply); {
 		case errors.Is(err, client.ErrSessionLost), errors.Is(err, client.ErrDenied):
 		case err != nil:
@@ -113,7 +114,7 @@ func (r *request) pollSessions(read func() ([]client.SessionID, error)) ([]clien
 			r.setQueryHeaders(index, true, 0)
 			return ids, nil
 		}
-		if err := sleep(r.ctx, min(sessionPollInterval, time.Until(deadline))); err != nil {
+		if err := wait.Sleep(r.ctx, min(sessionPollInterval, time.Until(deadline))); err != nil {
 			return nil, err
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 )
 
 const (
@@ -24,16 +26,16 @@ const (
 // ends when its agent fails; here it is a lease that expires when the agent stops
 // renewing it. After a restart, the keeper finds its sessions in the keyspace.
 type sessionKeeper struct {
-	store store
-	agent string // the node's name
-	log   *slog.Logger
+	keyspace *strongkv.Keyspace
+	node     Node
+	log      *slog.Logger
 
 	mu       sync.Mutex // protects sessions
 	sessions map[client.SessionID]struct{}
 }
 
-func newSessionKeeper(s store, agent string, log *slog.Logger) *sessionKeeper {
-	return &sessionKeeper{store: s, agent: agent, log: log, sessions: make(map[client.SessionID]struct{})}
+func newSessionKeeper(keyspace *strongkv.Keyspace, n Node, log *slog.Logger) *sessionKeeper {
+	return &sessionKeeper{keyspace: keyspace, node: n, log: log, sessions: make(map[client.SessionID]struct{})}
 }
 
 // add keeps a session alive until it is destroyed. It returns false if the keeper is full.
@@ -55,7 +57,7 @@ func (k *sessionKeeper) run(ctx context.Context) {
 		ids := slices.Collect(maps.Keys(k.sessions))
 		k.mu.Unlock()
 		k.callEach(ctx, client.CallKeepAlive, ids, func(client.StrongReply) {})
-		if sleep(ctx, keepAliveInterval) != nil {
+		if wait.Sleep(ctx, keepAliveInterval) != nil {
 			return
 		}
 	}
@@ -64,9 +66,9 @@ func (k *sessionKeeper) run(ctx context.Context) {
 // adopt adds the sessions that the agent created before its restart, and reports whether
 // it has examined all sessions.
 func (k *sessionKeeper) adopt(ctx context.Context) bool {
-	all, err := k.store.callExisting(ctx, &client.StrongCall{Kind: client.CallSessions})
+	all, err := k.keyspace.CallExisting(ctx, k.node, &client.StrongCall{Kind: client.CallSessions})
 	return err == nil && k.callEach(ctx, client.CallSession, all.Sessions, func(s client.StrongReply) {
-		if info := sessionInfoOf(s.Spec); info.keptAlive() && info.Node == k.agent {
+		if info := sessionInfoOf(s.Spec); info.keptAlive() && info.Node == k.node.Name() {
 			k.add(s.Session)
 		}
 	})
@@ -86,7 +88,7 @@ func (k *sessionKeeper) callEach(ctx context.Context, kind client.StrongCallKind
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			switch reply, err := k.store.callExisting(ctx, &client.StrongCall{Kind: kind, Session: id}); {
+			switch reply, err := k.keyspace.CallExisting(ctx, k.node, &client.StrongCall{Kind: kind, Session: id}); {
 			case errors.Is(err, client.ErrSessionLost):
 				k.mu.Lock()
 				defer k.mu.Unlock()

@@ -128,7 +128,7 @@ func runTxn(r *request) (any, error) {
 	}
 	out := txnJSON{Errors: rejected}
 	if len(steps) > 0 && rejected == nil {
-		reply, err := r.store().run(r.ctx, r.stale, steps...)
+		reply, err := r.runProgram(r.stale, steps...)
 		if err != nil {
 			return nil, err
 		}

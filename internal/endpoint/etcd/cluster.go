@@ -34,10 +34,6 @@ func (s *clusterService) MemberList(ctx context.Context, _ *pb.MemberListRequest
 		return nil, grpcError(err)
 	}
 	s.refreshTerm(ctx)
-	var servers []string
-	if s.node != nil {
-		servers = s.node.StrongServers(s.opts.Keyspace)
-	}
 	usesTLS := s.connInfoOf(ctx).TLS != nil
 	url := func(addr string) string {
 		if usesTLS || s.opts.API.RequiresTLS() && !isLoopback(addr) {
@@ -45,7 +41,7 @@ func (s *clusterService) MemberList(ctx context.Context, _ *pb.MemberListRequest
 		}
 		return "http://" + addr
 	}
-	return &pb.MemberListResponse{Header: s.latest(0), Members: listMembers(members, servers, s.opts.Name, url)}, nil
+	return &pb.MemberListResponse{Header: s.latest(0), Members: listMembers(members, s.keyspace.Servers(), s.opts.Name, url)}, nil
 }
 
 // listMembers returns etcd's member list for the clients of the node named self. Clients

@@ -3,6 +3,7 @@ package etcd
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -15,7 +16,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // defaultLockLeaseTTL is the TTL, in seconds, of the lease that is created for a lock
@@ -185,7 +185,7 @@ func (e *election) campaign(ctx context.Context, name []byte, lease int64, value
 	}
 }
 
-// keepAlive renews a session until ctx is done.
+// keepAlive renews a lease session until ctx is done.
 func (e *election) keepAlive(ctx context.Context, id client.SessionID) {
 	ticker := time.NewTicker(time.Duration(defaultLockLeaseTTL) * time.Second / 3)
 	defer ticker.Stop()
@@ -212,20 +212,11 @@ func (e *election) checkCandidate(ctx context.Context, c *candidate) error {
 // awaitChange blocks until a key in span changes at or after the given revision. It
 // returns the revision of that change, or 0 if the history has been compacted.
 func (e *election) awaitChange(ctx context.Context, span client.TxnGet, since int64) (int64, error) {
-	for {
-		asked := time.Now()
-		reply, err := e.store(ctx).call(ctx, &client.StrongCall{Kind: client.CallEvents, Range: &span, Revision: uint64(since), Wait: eventsWait.Milliseconds()})
-		if err != nil || reply.Compacted != 0 {
-			return 0, grpcError(err)
-		}
-		if len(reply.Changes) > 0 {
-			return int64(reply.Changes[0].Revision), nil
-		}
-		since = max(since, int64(reply.Revision)+1)
-		if time.Since(asked) < maxBackoff { // the call returned without blocking, so back off to avoid a busy loop
-			_ = wait.Sleep(ctx, maxBackoff) // the next call reports a done ctx
-		}
+	revision, err := e.store(ctx).feed(span, uint64(since)).Await(ctx, time.Time{})
+	if errors.Is(err, client.ErrCompacted) {
+		return 0, nil
 	}
+	return int64(revision), grpcError(err)
 }
 
 // asLeader executes the given operation only if c is still a candidate, that is, if its

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 )
 
 var (
@@ -19,6 +20,7 @@ var (
 
 // errorMap maps client errors to etcd's errors. etcd clients match on their texts.
 var errorMap = [...]struct{ err, as error }{
+	{strongkv.ErrQuorumTimeout, rpctypes.ErrGRPCTimeout}, // first, because it wraps another error
 	{client.ErrCompacted, rpctypes.ErrGRPCCompacted},
 	{client.ErrFutureRevision, rpctypes.ErrGRPCFutureRev},
 	{client.ErrNoKeyspace, rpctypes.ErrGRPCNoLeader}, // the keyspace is being removed or created
@@ -30,7 +32,6 @@ var errorMap = [...]struct{ err, as error }{
 	{client.ErrOverloaded, rpctypes.ErrGRPCRequestTooManyRequests},
 	{client.ErrNoQuorum, rpctypes.ErrGRPCNoLeader},
 	{client.ErrUnknownOutcome, rpctypes.ErrGRPCTimeout},
-	{errQuorumTimeout, rpctypes.ErrGRPCTimeout},
 }
 
 // grpcError converts err to the gRPC error that etcd would return.

@@ -36,7 +36,7 @@ func (s *Server) checkAlive(ctx context.Context) error {
 	if !s.hasLeader() { // the read may have to wait for one
 		return nil
 	}
-	_, err := (&store{s, s.opts.API}).attempt(ctx, &client.StrongCall{Kind: client.CallStatus, Local: true})
+	_, err := s.keyspace.CallExisting(ctx, s.opts.API, &client.StrongCall{Kind: client.CallStatus, Local: true})
 	for _, elsewhere := range [...]error{client.ErrNoKeyspace, client.ErrJoining, client.ErrUnavailable, client.ErrNoQuorum} {
 		if errors.Is(err, elsewhere) {
 			return nil

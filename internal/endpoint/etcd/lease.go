@@ -18,7 +18,7 @@ const (
 	maxTTL = 9_000_000_000
 )
 
-// A leaseService implements etcd's leases as sessions.
+// A leaseService implements etcd's leases as lease sessions.
 type leaseService struct {
 	pb.UnimplementedLeaseServer
 	*Server

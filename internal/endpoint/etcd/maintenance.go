@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 )
 
 // The etcd versions that the server reports. Clients use them to decide which features
@@ -61,7 +62,7 @@ func (s *Server) describe(ctx context.Context) (info client.StrongInfo, err erro
 	}
 	info, err = s.groupInfo(ctx)
 	if errors.Is(err, client.ErrNotFound) {
-		if err = s.create(ctx); err == nil {
+		if err = s.keyspace.Create(ctx); err == nil {
 			info, err = s.groupInfo(ctx)
 		}
 	}
@@ -115,15 +116,9 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 		at = uint64(r.Revision)
 	}
 	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
-	get := &client.TxnGet{Key: "\x00", End: "\x00", Revision: at}
-	for more := true; more; {
-		reply, err := st.call(ctx, &client.StrongCall{Kind: client.CallRange, Range: get, Local: true})
-		if err != nil {
-			return nil, grpcError(err)
-		}
-		page := &reply.Txn.Results[0]
-		for i := range page.Entries {
-			e := &page.Entries[i]
+	_, err = strongkv.Scan(ctx, st.call, allKeysAt(at), true, func(page []client.StrongEntry) error {
+		for i := range page {
+			e := &page[i]
 			var b []byte
 			for _, n := range [...]uint64{uint64(len(e.Key)), uint64(len(e.Value)), e.Create, e.Mod, e.Version, uint64(e.Session)} {
 				b = binary.BigEndian.AppendUint64(b, n)
@@ -131,9 +126,10 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 			sum.Write(append(b, e.Key...))
 			sum.Write(e.Value)
 		}
-		if more = page.More && len(page.Entries) > 0; more {
-			get.Key = page.Entries[len(page.Entries)-1].Key + "\x00"
-		}
+		return nil
+	})
+	if err != nil {
+		return nil, grpcError(err)
 	}
 	return &pb.HashKVResponse{Header: s.header(status.Revision), Hash: sum.Sum32(), CompactRevision: int64(status.Compacted), HashRevision: int64(at)}, nil
 }

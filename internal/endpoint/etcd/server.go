@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 	"github.com/meshkv/meshkv/node/api"
 )
 
@@ -49,11 +50,11 @@ type Options struct {
 
 // A Server serves one strong keyspace to etcd clients. It is safe for concurrent use.
 type Server struct {
-	opts Options
-	node localNode // nil if opts.Cluster is not a node
-	grpc *grpc.Server
-	web  *httpServer
-	ids  headerState
+	opts     Options
+	keyspace *strongkv.Keyspace
+	grpc     *grpc.Server
+	web      *httpServer
+	ids      headerState
 
 	lastInfo atomic.Pointer[client.StrongInfo] // the Raft group's last known status; never nil
 
@@ -69,17 +70,14 @@ var errStopped = rpctypes.ErrGRPCStopped
 // New returns a server. It does not listen until Serve is called.
 func New(o Options) *Server {
 	o.MaxTxnOps = cmp.Or(o.MaxTxnOps, defaultMaxTxnOps)
-	s := &Server{opts: o, snapshots: make(chan struct{}, 1)}
+	s := &Server{opts: o, keyspace: strongkv.Open(o.Cluster, o.Keyspace), snapshots: make(chan struct{}, 1)}
 	s.lifetime, s.end = context.WithCancel(context.Background())
-	if s.node, _ = o.Cluster.(localNode); s.node != nil {
-		s.node.KeepOrderedReplica(o.Keyspace)
-	}
 	s.lastInfo.Store(&client.StrongInfo{})
 	s.ids.member = memberID(o.Name)
 	s.ids.term.Store(1)
 	services := newGateway(s)
 	s.web = newHTTPServer(services)
-	m := newMetrics(func() float64 { return s.contact().Age.Seconds() })
+	m := newMetrics(func() float64 { return s.keyspace.Contact().Age.Seconds() })
 	if err := o.API.RegisterMetrics(m.requests, m.errors, m.age); err != nil && o.Logger != nil {
 		o.Logger.Warn("cannot register the etcd request metrics", "err", err)
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 )
 
 // snapshotChunk is the number of snapshot bytes in one message.
@@ -145,16 +146,11 @@ func initSnapshot(tx *bbolt.Tx, revision uint64) error {
 // copyKeys writes all keys as of revision to db, and adds the IDs of their leases to
 // the leases map.
 func (st *store) copyKeys(ctx context.Context, db *bbolt.DB, revision uint64, leases map[client.SessionID]bool) error {
-	get, n := &client.TxnGet{Key: "\x00", End: "\x00", Revision: revision}, uint64(0)
-	for more := true; more; {
-		reply, err := st.call(ctx, &client.StrongCall{Kind: client.CallRange, Range: get})
-		if err != nil {
-			return err
-		}
-		page := &reply.Txn.Results[0]
-		err = db.Update(func(tx *bbolt.Tx) error {
-			for i := range page.Entries {
-				e := &page.Entries[i]
+	var n uint64
+	_, err := strongkv.Scan(ctx, st.call, allKeysAt(revision), false, func(page []client.StrongEntry) error {
+		return db.Update(func(tx *bbolt.Tx) error {
+			for i := range page {
+				e := &page[i]
 				if e.Session != 0 {
 					leases[e.Session] = true
 				}
@@ -169,14 +165,13 @@ func (st *store) copyKeys(ctx context.Context, db *bbolt.DB, revision uint64, le
 			}
 			return nil
 		})
-		if err != nil {
-			return err
-		}
-		if more = page.More && len(page.Entries) > 0; more {
-			get.Key = page.Entries[len(page.Entries)-1].Key + "\x00"
-		}
-	}
-	return nil
+	})
+	return err
+}
+
+// allKeysAt returns the range of all keys at a revision.
+func allKeysAt(revision uint64) client.TxnGet {
+	return client.TxnGet{Key: "\x00", End: "\x00", Revision: revision}
 }
 
 // revisionKey returns etcd's database key for a change: the revision, and a

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 )
 
 const (
@@ -165,8 +166,8 @@ func (w *watchStream) begin(r *pb.WatchCreateRequest, f *follower, revision uint
 	ctx, stop := context.WithCancel(w.ctx)
 	f.watch, f.stop = watch, stop
 	w.followers[watch.id] = f
-	from := watch.delivered + 1
-	w.work.Go(func() { w.follow(ctx, f, from, eventsWait) })
+	feed := w.st.feed(f.span, watch.delivered+1)
+	w.work.Go(func() { w.follow(ctx, f, feed, strongkv.MaxWait) })
 }
 
 // stop ends the watch of the follower f if it is still open, and then calls last to

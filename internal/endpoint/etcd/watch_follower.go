@@ -8,20 +8,12 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/backoff"
-	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 )
 
-const (
-	// eventsWait is how long one poll for events blocks in the keyspace.
-	eventsWait = 30 * time.Second
-	// minBackoff and maxBackoff bound the exponential backoff between polls that fail
-	// or do not block.
-	minBackoff, maxBackoff = 20 * time.Millisecond, time.Second
-	// leaderCheckInterval is how often streams that require a leader check for one, and
-	// leaderTimeout limits one check.
-	leaderCheckInterval, leaderTimeout = 2 * time.Second, 3 * time.Second
-)
+// leaderCheckInterval is how often streams that require a leader check for one, and
+// leaderTimeout limits one check.
+const leaderCheckInterval, leaderTimeout = 2 * time.Second, 3 * time.Second
 
 // A follower polls the keyspace for the events of one watch.
 type follower struct {
@@ -39,30 +31,15 @@ func (w *watchStream) revision(ctx context.Context, f *follower, local bool) (ui
 	return reply.Revision, err
 }
 
-// events returns the changes in the watched range, starting at the given revision. If
-// there are none yet, it blocks for at most the given duration.
-func (w *watchStream) events(ctx context.Context, f *follower, from uint64, wait time.Duration) (client.StrongReply, error) {
-	return w.st.call(ctx, f.poll(from, wait))
-}
-
-func (f *follower) poll(from uint64, wait time.Duration) *client.StrongCall {
-	return &client.StrongCall{Kind: client.CallEvents, Range: &f.span, Revision: from, Wait: wait.Milliseconds()}
-}
-
 // park lets an idle watch wait without a goroutine, and reports whether that is possible. A
 // new goroutine then continues to follow the watch. A blocked poll has a stack of 32 KiB, and
 // thousands of them make every garbage collection slow enough to delay events.
-//
-// The node checks no permissions here, but the client learns nothing until the next poll.
-func (w *watchStream) park(ctx context.Context, f *follower, from uint64) bool {
-	if w.s.node == nil {
-		return false
-	}
+func (w *watchStream) park(ctx context.Context, f *follower, feed *strongkv.Feed) bool {
 	w.work.Add(1)
-	parked := w.s.node.AfterStrongChange(ctx, w.s.opts.Keyspace, f.poll(from, eventsWait), func(from uint64) {
+	parked := feed.Park(ctx, func() {
 		defer w.work.Done()
 		if ctx.Err() == nil {
-			w.follow(ctx, f, from, 0)
+			w.follow(ctx, f, feed, 0)
 		}
 	})
 	if !parked {
@@ -73,17 +50,14 @@ func (w *watchStream) park(ctx context.Context, f *follower, from uint64) bool {
 
 // follow polls for the events of a watch and hands them to the stream, until ctx is
 // done or the watch is parked. The first poll blocks for at most the given duration.
-func (w *watchStream) follow(ctx context.Context, f *follower, from uint64, block time.Duration) {
-	for delay := minBackoff; ; block = eventsWait {
-		if block > 0 && w.park(ctx, f, from) {
-			return
-		}
-		asked := time.Now()
-		reply, err := w.events(ctx, f, from, block)
+func (w *watchStream) follow(ctx context.Context, f *follower, feed *strongkv.Feed, block time.Duration) {
+	for ; block == 0 || !w.park(ctx, f, feed); block = strongkv.MaxWait {
+		reply, err := feed.Poll(ctx, block)
 		switch {
 		case ctx.Err() != nil:
 			return
 		case errors.Is(err, client.ErrFutureRevision): // the keyspace was recreated, so the client's revision is from the old one
+			from := feed.Next()
 			w.do(func() { w.stop(f, func(id int64) { w.order.cancelCompacted(id, from) }) })
 			return
 		case err != nil && isFinal(err):
@@ -99,19 +73,10 @@ func (w *watchStream) follow(ctx context.Context, f *follower, from uint64, bloc
 					w.checkProgress()
 				}
 			})
-			from = max(from, reply.Revision+1)
-			if len(reply.Changes) > 0 || block == 0 || time.Since(asked) > maxBackoff {
-				delay = minBackoff
-				continue
-			}
-			// The poll returned no events without blocking. That happens if another
-			// node has served it, either because too many calls are blocked there already,
-			// or because the local replica lacks the revision. Back off.
 		}
-		if wait.Sleep(ctx, delay) != nil {
+		if feed.Backoff(ctx) != nil {
 			return
 		}
-		delay = backoff.Next(delay, minBackoff, maxBackoff)
 	}
 }
 
@@ -171,7 +136,7 @@ func (w *watchStream) checkFollowers(delivered map[*follower]uint64) (goal uint6
 		if revision >= goal {
 			continue
 		}
-		if reply, err := w.events(w.ctx, f, revision+1, 0); err == nil && len(reply.Changes) == 0 && reply.Compacted == 0 {
+		if reply, err := w.st.feed(f.span, revision+1).Poll(w.ctx, 0); err == nil && len(reply.Changes) == 0 && reply.Compacted == 0 {
 			delivered[f] = max(revision, reply.Revision)
 		}
 	}
