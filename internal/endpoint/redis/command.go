@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 	"github.com/meshkv/meshkv/internal/model/op"
 )
 
@@ -104,7 +105,7 @@ func (c *conn) do(args [][]byte) {
 	deferred := c.sets.deferred
 	switch {
 	case cmd.arity >= 0 && len(args) != cmd.arity, len(args) < -cmd.arity:
-		c.out.fail("ERR", fmt.Sprintf("wrong number of arguments for '%s' command", cmd.name))
+		c.replyErr(rediscmd.ArityError(cmd.name))
 		if c.txn != nil {
 			c.txn.broken = true
 		}

@@ -2,7 +2,6 @@ package redis
 
 import (
 	"strings"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
@@ -10,13 +9,12 @@ import (
 
 // newCommands returns the supported commands by name. docs/redis.md lists them.
 func newCommands() map[string]*command {
-	const ms = time.Millisecond
 	all := make(map[string]*command)
 	for _, cmd := range []*command{
 		{name: "get", arity: 2, keys: oneKey, do: get},
 		{name: "set", arity: -3, keys: oneKey, write: true, do: set},
-		{name: "setex", arity: 4, keys: oneKey, write: true, do: setWithTTL(time.Second)},
-		{name: "psetex", arity: 4, keys: oneKey, write: true, do: setWithTTL(ms)},
+		{name: "setex", arity: 4, keys: oneKey, write: true, do: setex},
+		{name: "psetex", arity: 4, keys: oneKey, write: true, do: setex},
 		{name: "setnx", arity: 3, keys: oneKey, write: true, do: strongOnly},
 		{name: "getset", arity: 3, keys: oneKey, write: true, do: getset},
 		{name: "getdel", arity: 2, keys: oneKey, write: true, do: getdel},
@@ -38,15 +36,15 @@ func newCommands() map[string]*command {
 		{name: "exists", arity: -2, keys: allKeys, do: exists},
 		{name: "touch", arity: -2, keys: allKeys, do: exists},
 		{name: "type", arity: 2, keys: oneKey, do: typeOf},
-		{name: "expire", arity: -3, keys: oneKey, write: true, do: expire(time.Second, false)},
-		{name: "pexpire", arity: -3, keys: oneKey, write: true, do: expire(ms, false)},
-		{name: "expireat", arity: -3, keys: oneKey, write: true, do: expire(time.Second, true)},
-		{name: "pexpireat", arity: -3, keys: oneKey, write: true, do: expire(ms, true)},
+		{name: "expire", arity: -3, keys: oneKey, write: true, do: expire},
+		{name: "pexpire", arity: -3, keys: oneKey, write: true, do: expire},
+		{name: "expireat", arity: -3, keys: oneKey, write: true, do: expire},
+		{name: "pexpireat", arity: -3, keys: oneKey, write: true, do: expire},
 		{name: "persist", arity: 2, keys: oneKey, write: true, do: persist},
-		{name: "ttl", arity: 2, keys: oneKey, do: ttl(time.Second, false)},
-		{name: "pttl", arity: 2, keys: oneKey, do: ttl(ms, false)},
-		{name: "expiretime", arity: 2, keys: oneKey, do: ttl(time.Second, true)},
-		{name: "pexpiretime", arity: 2, keys: oneKey, do: ttl(ms, true)},
+		{name: "ttl", arity: 2, keys: oneKey, do: ttl},
+		{name: "pttl", arity: 2, keys: oneKey, do: ttl},
+		{name: "expiretime", arity: 2, keys: oneKey, do: ttl},
+		{name: "pexpiretime", arity: 2, keys: oneKey, do: ttl},
 		{name: "keys", arity: 2, scans: true, do: keysLike, strong: scanStrong(keysLike)},
 		{name: "scan", arity: -2, scans: true, do: scan},
 		{name: "dbsize", arity: 1, scans: true, do: dbsize, strong: scanStrong(dbsize)},

@@ -11,7 +11,7 @@ import (
 func ping(c *conn, args [][]byte) {
 	switch {
 	case len(args) > 2:
-		c.out.fail("ERR", "wrong number of arguments for 'ping' command")
+		c.replyErr(rediscmd.ArityError("ping"))
 	case len(c.subs.all) > 0 && !c.out.v3:
 		c.out.array(2)
 		c.out.text("pong")
@@ -54,7 +54,7 @@ func reset(c *conn, _ [][]byte) {
 // auth implements AUTH [name] password. The password is an access token.
 func auth(c *conn, args [][]byte) {
 	if len(args) > 3 {
-		c.out.fail("ERR", textSyntax)
+		c.replyErr(rediscmd.ErrSyntax)
 		return
 	}
 	name := ""
@@ -104,8 +104,8 @@ func checkName(name string) error {
 func hello(c *conn, args [][]byte) {
 	v3 := c.out.v3
 	if len(args) > 1 {
-		version, ok := parseInteger(args[1])
-		if !ok || version < 2 || version > 3 {
+		version, err := rediscmd.ParseInteger(args[1])
+		if err != nil || version < 2 || version > 3 {
 			c.out.fail("NOPROTO", "unsupported protocol version")
 			return
 		}
@@ -210,7 +210,7 @@ func (c *conn) setReplies(word string) error {
 	case word == "off":
 		c.replies = repliesOff
 	case word != "skip":
-		return errorf(textSyntax)
+		return rediscmd.ErrSyntax
 	case c.replies != repliesOff:
 		c.replies = skipNextReply
 	}

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 )
 
 // databases is the number of numbered databases. Any other keyspace can be selected by
@@ -127,8 +127,8 @@ func (c *conn) warn(message string, attrs ...any) {
 // flushall implements FLUSHALL. It flushes the numbered databases one after another, and
 // leaves all other keyspaces alone.
 func flushall(c *conn, args [][]byte) {
-	if len(args) > 2 || len(args) == 2 && !strings.EqualFold(string(args[1]), "sync") && !strings.EqualFold(string(args[1]), "async") {
-		c.out.fail("ERR", textSyntax)
+	if err := rediscmd.CheckFlushMode(args[1:]); err != nil {
+		c.replyErr(err)
 		return
 	}
 	defer c.selectKeyspace(c.keyspace, c.db)

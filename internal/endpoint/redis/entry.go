@@ -193,17 +193,6 @@ func (c *conn) remove(key string) (bool, error) {
 	return r.Deleted, err
 }
 
-// parseInteger parses b as an int64. Like Redis, it accepts only the canonical form,
-// without a plus sign or leading zeros.
-func parseInteger(b []byte) (int64, bool) {
-	if len(b) == 0 || len(b) > 20 {
-		return 0, false
-	}
-	n, err := strconv.ParseInt(string(b), 10, 64)
-	var again [20]byte
-	return n, err == nil && string(strconv.AppendInt(again[:0], n, 10)) == string(b)
-}
-
 func isAbsent(err error) bool { return errors.Is(err, client.ErrNotFound) }
 
 // remainingTTL returns the time until expires, at least 1ms, or 0 if expires is zero.

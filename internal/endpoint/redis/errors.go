@@ -2,7 +2,6 @@ package redis
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
@@ -12,15 +11,10 @@ import (
 // Error texts that Redis clients match on. They must not change.
 const (
 	textWrongType  = "Operation against a key holding the wrong kind of value"
-	textSyntax     = "syntax error"
-	textNoInteger  = "value is not an integer or out of range"
-	textOverflow   = "increment or decrement would overflow"
 	textNoPassword = "AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?"
 )
 
-func errorf(format string, args ...any) error {
-	return &rediscmd.Error{Code: "ERR", Text: fmt.Sprintf(format, args...)}
-}
+func errorf(format string, args ...any) error { return rediscmd.Errorf(format, args...) }
 
 // codes maps client errors to Redis error codes. Redis clients retry automatically on
 // LOADING, TRYAGAIN and CLUSTERDOWN. The table is never modified.

@@ -1,10 +1,12 @@
 package redis
 
 import (
-	"strings"
+	"math"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
+	"github.com/meshkv/meshkv/internal/model/program"
 )
 
 // A keyExpiry describes when a key expires.
@@ -38,149 +40,133 @@ func (c *conn) elementExpiry(key string, t client.Type) (expires time.Time, err 
 	return expires, err
 }
 
-// ttl returns the handler of TTL and PTTL. If the argument at is true, it returns the
-// handler of EXPIRETIME and PEXPIRETIME instead.
-func ttl(unit time.Duration, at bool) func(*conn, [][]byte) {
-	return func(c *conn, args [][]byte) {
-		k, err := c.expiry(string(args[1]))
-		switch {
-		case err != nil:
-			c.replyErr(err)
-		case !k.found:
-			c.out.integer(-2)
-		case k.expires.IsZero():
-			c.out.integer(-1)
-		case at:
-			c.out.integer(k.expires.UnixMilli() / unit.Milliseconds())
-		default:
-			c.out.integer(int64((remainingTTL(k.expires) + unit/2) / unit))
-		}
+// ttl implements TTL, PTTL, EXPIRETIME and PEXPIRETIME.
+func ttl(c *conn, args [][]byte) {
+	switch k, err := c.expiry(string(args[1])); {
+	case err != nil:
+		c.replyErr(err)
+	case !k.found:
+		c.out.integer(-2)
+	case k.expires.IsZero():
+		c.out.integer(-1)
+	default:
+		expires := k.expires.UnixMilli()
+		now := min(nowMillis(), expires-1) // the key still exists, so it has time left
+		c.out.integer(rediscmd.FormatExpiry(c.server.lookup(args[0]).name, expires, now))
 	}
 }
 
-// An expiryCondition holds the options of EXPIRE. The node evaluates them on its own
-// replica.
-type expiryCondition struct{ nx, xx, gt, lt bool }
-
-func parseExpiryCondition(args [][]byte) (o expiryCondition, err error) {
-	for _, arg := range args {
-		switch strings.ToLower(string(arg)) {
-		case "nx":
-			o.nx = true
-		case "xx":
-			o.xx = true
-		case "gt":
-			o.gt = true
-		case "lt":
-			o.lt = true
-		default:
-			return o, errorf("Unsupported option %.64s", arg)
-		}
-	}
-	switch {
-	case o.nx && (o.xx || o.gt || o.lt):
-		return o, errorf("NX and XX, GT or LT options at the same time are not compatible")
-	case o.gt && o.lt:
-		return o, errorf("GT and LT options at the same time are not compatible")
-	}
-	return o, nil
+// A newExpiry is the expiry that a command gives a key, relative to the node's clock.
+type newExpiry struct {
+	ttl  time.Duration // 0 means no expiry, unless past is set
+	past bool          // the expiry time has already passed
 }
 
-// allows reports whether a key that expires at old may get a deadline that is ttl from
-// now. A zero old means never.
-func (o expiryCondition) allows(old time.Time, ttl time.Duration) bool {
-	if old.IsZero() {
-		return !o.xx && !o.gt
+// resolveExpiry converts the expiry that a command specifies. It rejects a time that does not
+// fit in a time.Duration.
+func resolveExpiry(command string, e program.Expiry) (newExpiry, error) {
+	if e.Kind != program.After && e.Kind != program.At {
+		return newExpiry{}, nil
 	}
-	was, next := old.UnixMilli(), time.Now().Add(ttl).UnixMilli()
-	return !o.nx && !(o.gt && next <= was) && !(o.lt && next >= was)
+	if e.Millis > math.MaxInt64/int64(time.Millisecond) {
+		return newExpiry{}, rediscmd.ExpireTimeError(command)
+	}
+	ttl := time.Duration(e.Millis) * time.Millisecond
+	if e.Kind == program.At {
+		ttl = time.Until(time.UnixMilli(e.Millis))
+	}
+	return newExpiry{ttl: max(ttl, 0), past: ttl <= 0}, nil
 }
 
-// expire returns the handler of EXPIRE and PEXPIRE. If the argument at is true, it
-// returns the handler of EXPIREAT and PEXPIREAT instead.
-func expire(unit time.Duration, at bool) func(*conn, [][]byte) {
-	return func(c *conn, args [][]byte) {
-		only, err := parseExpiryCondition(args[3:])
-		n, ok := parseInteger(args[2])
-		if err == nil && !ok {
-			err = errorf(textNoInteger)
-		}
-		var l expiryOption
-		if err == nil {
-			err = l.set(n, unit, at, strings.ToLower(string(args[0])))
-		}
-		var done bool
-		if err == nil {
-			done, err = c.expire(string(args[1]), l, only)
-		}
-		c.replyBool(done, err)
+// satisfies reports whether a key that expires at old may get the expiry e under the options
+// of EXPIRE. A zero old means never.
+func (e newExpiry) satisfies(when program.When, old time.Time) bool {
+	holds := program.WhenExpiring
+	switch was, next := old.UnixMilli(), time.Now().Add(e.ttl).UnixMilli(); {
+	case old.IsZero():
+		holds = program.WhenPermanent | program.WhenEarlier
+	case next > was:
+		holds |= program.WhenLater
+	case next < was:
+		holds |= program.WhenEarlier
 	}
+	return when&^holds == 0
+}
+
+// expire implements EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT.
+func expire(c *conn, args [][]byte) {
+	name := c.server.lookup(args[0]).name
+	e, when, err := rediscmd.ParseExpire(name, args[2:])
+	var to newExpiry
+	if err == nil {
+		to, err = resolveExpiry(name, e)
+	}
+	if err != nil {
+		c.replyErr(err)
+		return
+	}
+	c.replyBool(c.expire(string(args[1]), to, when))
 }
 
 func persist(c *conn, args [][]byte) {
-	done, err := c.expire(string(args[1]), expiryOption{}, expiryCondition{xx: true})
-	c.replyBool(done, err)
+	c.replyBool(c.expire(string(args[1]), newExpiry{}, program.WhenExpiring))
 }
 
-// expire gives key the expiry l, if the key exists and the condition holds.
-func (c *conn) expire(key string, l expiryOption, only expiryCondition) (done bool, err error) {
+// expire gives key a new expiry, if the key exists and the condition holds in the replica
+// that this node reads.
+func (c *conn) expire(key string, to newExpiry, when program.When) (done bool, err error) {
 	err = c.lock(c.server.locks.stripe(key), func() error {
 		k, err := c.expiry(key)
-		if err != nil || !k.found || !only.allows(k.expires, l.ttl) {
+		if err != nil || !k.found || !to.satisfies(when, k.expires) {
 			return err
 		}
-		done, err = c.setExpiry(key, k, l)
+		done, err = c.setExpiry(key, k, to)
 		return err
 	})
 	return done && err == nil, err
 }
 
-// setExpiry changes the expiry of key from k to l, and reports whether the key still
+// setExpiry changes the expiry of key, which is now k, and reports whether the key still
 // existed. The caller must hold the key's lock.
-func (c *conn) setExpiry(key string, k keyExpiry, l expiryOption) (bool, error) {
-	if l.past {
+func (c *conn) setExpiry(key string, k keyExpiry, to newExpiry) (bool, error) {
+	if to.past {
 		return c.remove(key)
 	}
-	step := client.Change{Verb: client.VerbExpire, Key: key, TTL: l.ttl}
-	if l.ttl == 0 {
+	step := client.Change{Verb: client.VerbExpire, Key: key, TTL: to.ttl}
+	if to.ttl == 0 {
 		step.Verb = client.VerbPersist
 	}
 	r, err := c.call(&client.Call{Op: client.OpUpdate, Steps: []client.Change{step}})
 	switch {
 	case needsUpgrade(err):
-		return true, c.expireByRewriting(key, k.kind, l.ttl)
+		return true, c.expireByRewriting(key, k.kind, to.ttl)
 	case err == nil && k.perElement:
 		err = c.rewriteElements(key, k.kind, 0) // from now on, the elements expire with the key
 	}
 	return !r.Version.IsZero(), err
 }
 
-// getex implements GETEX key [EX seconds | PX milliseconds | EXAT time | PXAT time |
-// PERSIST].
 func getex(c *conn, args [][]byte) {
-	var l expiryOption
-	persist := len(args) == 3 && strings.EqualFold(string(args[2]), "persist")
-	if len(args) > 2 && !persist {
-		n, err := l.parse(strings.ToLower(string(args[2])), args[3:], "getex")
-		if err == nil && (l.keep || len(args) != 3+n) {
-			err = errorf(textSyntax)
-		}
-		if err != nil {
-			c.replyErr(err)
-			return
-		}
-	}
-	if !l.given && !persist {
+	if len(args) == 2 {
 		get(c, args)
+		return
+	}
+	option, err := rediscmd.ParseGetex(args[2:])
+	var to newExpiry
+	if err == nil {
+		to, err = resolveExpiry("getex", option)
+	}
+	if err != nil {
+		c.replyErr(err)
 		return
 	}
 	key := string(args[1])
 	var e client.Entry
-	err := c.lock(c.server.locks.stripe(key), func() (err error) {
-		if e, err = c.getString(key); err != nil || persist && e.Expires.IsZero() {
+	err = c.lock(c.server.locks.stripe(key), func() (err error) {
+		if e, err = c.getString(key); err != nil || option.Kind == program.Never && e.Expires.IsZero() {
 			return err
 		}
-		_, err = c.setExpiry(key, keyExpiry{found: true, kind: e.Type, expires: e.Expires}, l)
+		_, err = c.setExpiry(key, keyExpiry{found: true, kind: e.Type, expires: e.Expires}, to)
 		return err
 	})
 	c.replyValue(e.Value, err)

@@ -1,6 +1,9 @@
 package redis
 
-import "github.com/meshkv/meshkv/client"
+import (
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
+)
 
 func typeOf(c *conn, args [][]byte) {
 	t, found, err := c.typeOf(string(args[1]))
@@ -76,7 +79,13 @@ func (b *updateBatcher) flush() error {
 }
 
 // flushdb implements FLUSHDB. It is not atomic.
-func flushdb(c *conn, _ [][]byte) { c.replyOK(c.flushEventual()) }
+func flushdb(c *conn, args [][]byte) {
+	err := rediscmd.CheckFlushMode(args[1:])
+	if err == nil {
+		err = c.flushEventual()
+	}
+	c.replyOK(err)
+}
 
 // flushEventual deletes all keys of the selected keyspace.
 func (c *conn) flushEventual() error {

@@ -1,10 +1,10 @@
 package redis
 
 import (
-	"fmt"
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 )
 
 // hset implements HSET, which replies with the number of new fields, and HMSET, which
@@ -12,7 +12,7 @@ import (
 func hset(c *conn, args [][]byte) {
 	name := strings.ToLower(string(args[0]))
 	if len(args)%2 != 0 {
-		c.out.fail("ERR", fmt.Sprintf("wrong number of arguments for '%s' command", name))
+		c.replyErr(rediscmd.ArityError(name))
 		return
 	}
 	var fields, values [][]byte

@@ -119,7 +119,7 @@ func memory(c *conn, args [][]byte) {
 		return
 	}
 	if len(args) != 3 && (len(args) != 5 || !strings.EqualFold(string(args[3]), "samples")) {
-		c.out.fail("ERR", textSyntax)
+		c.replyErr(rediscmd.ErrSyntax)
 		return
 	}
 	key := string(args[2])

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 )
 
 // A change describes the edit that conn.modify applies to a string key.
@@ -41,9 +42,8 @@ func (c *conn) add(key string, n int64) (sum int64, err error) {
 		var before int64
 		e, err := c.getString(key)
 		if err == nil {
-			var ok bool
-			if before, ok = parseInteger(e.Value); !ok {
-				return errorf(textNoInteger)
+			if before, err = rediscmd.ParseInteger(e.Value); err != nil {
+				return err
 			}
 			old = &e
 		} else if !isAbsent(err) {

@@ -81,7 +81,7 @@ func parseScan(args [][]byte) (o scanOptions, err error) {
 			continue
 		}
 		if i++; i == len(args) {
-			return o, errorf(textSyntax)
+			return o, rediscmd.ErrSyntax
 		}
 		switch word {
 		case "match":
@@ -89,16 +89,16 @@ func parseScan(args [][]byte) (o scanOptions, err error) {
 		case "type":
 			o.kind = strings.ToLower(string(args[i]))
 		case "count":
-			n, ok := parseInteger(args[i])
-			if !ok {
-				return o, errorf(textNoInteger)
+			n, err := rediscmd.ParseInteger(args[i])
+			if err != nil {
+				return o, err
 			}
 			if n < 1 {
-				return o, errorf(textSyntax)
+				return o, rediscmd.ErrSyntax
 			}
 			o.count = int(min(n, maxScan))
 		default:
-			return o, errorf(textSyntax)
+			return o, rediscmd.ErrSyntax
 		}
 	}
 	return o, nil

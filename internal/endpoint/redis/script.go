@@ -39,7 +39,7 @@ func (c *conn) parseEval(args [][]byte) (call script.Command, err error) {
 	keys, err := strconv.Atoi(string(args[2]))
 	switch {
 	case err != nil:
-		return call, errorf(textNoInteger)
+		return call, rediscmd.ErrNotInteger
 	case keys < 0:
 		return call, errorf("Number of keys can't be negative")
 	case keys > len(args)-3:
@@ -114,26 +114,17 @@ func (c *conn) execWithScripts(queue [][][]byte, watched watchList) error {
 	} else if err != nil {
 		return err
 	}
-	c.out.array(len(queue))
-	for i, args := range queue {
-		cmd := c.server.lookup(args[0])
-		switch c.out.failed = false; {
+	c.replyToExec(queue, func(i int, cmd *command) {
+		switch {
 		case rejected[i] != nil:
 			c.replyErr(rejected[i])
 		case cmd.isEval(), rediscmd.Supports(cmd.name):
 			c.out.value(replies[0])
 			replies = replies[1:]
 		default:
-			cmd.do(c, args)
+			cmd.do(c, queue[i])
 		}
-		if c.out.failed {
-			cmd.failures.Add(1)
-		}
-		if c.report(cmd, c.out.failed); c.tracking != nil {
-			c.invalidateWritten(cmd, args)
-		}
-	}
-	c.out.failed = false // EXEC itself has succeeded
+	})
 	return nil
 }
 
@@ -149,7 +140,7 @@ func scriptCommand(c *conn, args [][]byte) {
 		}
 	case sub == "exists" && len(args) > 0:
 		err = c.scriptExists(args)
-	case sub == "flush" && (len(args) == 0 || len(args) == 1 && slices.Contains([]string{"sync", "async"}, strings.ToLower(string(args[0])))):
+	case sub == "flush" && rediscmd.CheckFlushMode(args) == nil:
 		if err = c.server.scripts.Flush(c.context(), c.api, c.keyspace); err == nil {
 			c.out.ok()
 		}

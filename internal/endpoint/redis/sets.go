@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 )
 
 // changeElements adds elements to a set or map, or removes them. It returns how many
@@ -135,10 +136,10 @@ func srandmember(c *conn, args [][]byte) {
 		c.out.text(names[rand.IntN(len(names))])
 		return
 	}
-	n, ok := parseInteger(args[2])
+	n, err := rediscmd.ParseInteger(args[2])
 	switch {
-	case !ok || n < -maxCollected/32:
-		c.out.fail("ERR", textNoInteger)
+	case err != nil || n < -maxCollected/32:
+		c.replyErr(rediscmd.ErrNotInteger)
 	case len(names) == 0:
 		c.out.array(0)
 	case n < 0:

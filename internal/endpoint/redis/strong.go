@@ -60,15 +60,27 @@ func (c *conn) execStrong(queue [][][]byte, watched watchList) error {
 		c.out.nullArray()
 		return nil
 	}
+	c.replyToExec(queue, func(i int, cmd *command) {
+		if plans[i].Reply == nil {
+			cmd.do(c, queue[i])
+			return
+		}
+		n := len(plans[i].Steps)
+		c.out.value(plans[i].Reply(out.Results[:n], out.Now))
+		out.Results = out.Results[n:]
+	})
+	return nil
+}
+
+// replyToExec replies to a MULTI block that has been committed. For each command in order, it
+// calls reply, and then updates the metrics, the traces and the clients that track keys.
+func (c *conn) replyToExec(queue [][][]byte, reply func(i int, cmd *command)) {
 	c.out.array(len(queue))
 	for i, args := range queue {
-		cmd, n := c.server.lookup(args[0]), len(plans[i].Steps)
-		if c.out.failed = false; plans[i].Reply == nil {
-			cmd.do(c, args)
-		} else {
-			c.out.value(plans[i].Reply(out.Results[:n], out.Now))
-		}
-		if out.Results = out.Results[n:]; c.out.failed {
+		cmd := c.server.lookup(args[0])
+		c.out.failed = false
+		reply(i, cmd)
+		if c.out.failed {
 			cmd.failures.Add(1)
 		}
 		if c.report(cmd, c.out.failed); c.tracking != nil {
@@ -76,7 +88,6 @@ func (c *conn) execStrong(queue [][][]byte, watched watchList) error {
 		}
 	}
 	c.out.failed = false // EXEC itself has succeeded
-	return nil
 }
 
 // checkInStrongMulti rejects a command that cannot be part of an atomic program.
@@ -124,11 +135,10 @@ func (c *conn) addSessionExpiry(e *program.Entry, now int64) error {
 	}
 	// The session may belong to another client, so ask with the node's permissions.
 	call := &client.StrongCall{Kind: client.CallSession, Session: client.SessionID(e.Session)}
-	r, err := c.server.api.Call(c.context(), &client.Call{Op: client.OpStrong, Keyspace: c.keyspace, Strong: call})
+	session, err := c.server.api.StrongCall(c.context(), c.keyspace, call)
 	if errors.Is(err, client.ErrSessionLost) {
 		err = nil // the key expired after it was read
 	}
-	session, _ := r.Document.(client.StrongReply)
 	e.Expires = now + max(session.Left, 1)
 	return err
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 )
 
 // maxTrackedKeyspaces limits the keyspaces from which one connection caches keys.
@@ -44,7 +45,7 @@ func parseTracking(args [][]byte) (o trackingOptions, err error) {
 		case word == "redirect":
 			return o, errorf("CLIENT TRACKING does not support REDIRECT. Use RESP3 (HELLO 3), which delivers invalidations on the same connection")
 		default:
-			return o, errorf(textSyntax)
+			return o, rediscmd.ErrSyntax
 		}
 	}
 	switch {
@@ -70,7 +71,7 @@ func (c *conn) setTracking(args [][]byte) error {
 		c.stopTracking()
 		return nil
 	case word != "on":
-		return errorf(textSyntax)
+		return rediscmd.ErrSyntax
 	case !c.out.v3:
 		return errorf("CLIENT TRACKING needs RESP3: send HELLO 3 first")
 	}
@@ -117,7 +118,7 @@ func (c *conn) setCaching(word string) error {
 	case word == "no" && !t.optOut:
 		return errorf("CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.")
 	case word != "yes" && word != "no":
-		return errorf(textSyntax)
+		return rediscmd.ErrSyntax
 	}
 	c.tracking.exception = true
 	return nil

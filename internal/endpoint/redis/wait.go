@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 	"github.com/meshkv/meshkv/internal/model/op"
 )
 
@@ -19,13 +20,13 @@ type lastWrite struct {
 // waitCommand implements WAIT numreplicas timeout. It replies with the number of other replicas
 // that are known to have the connection's writes to the keyspace that it wrote last.
 func waitCommand(c *conn, args [][]byte) {
-	want, ok1 := parseInteger(args[1])
-	ms, ok2 := parseInteger(args[2])
+	want, wantErr := rediscmd.ParseInteger(args[1])
+	ms, msErr := rediscmd.ParseInteger(args[2])
 	switch {
-	case !ok1:
-		c.out.fail("ERR", textNoInteger)
+	case wantErr != nil:
+		c.replyErr(wantErr)
 		return
-	case !ok2:
+	case msErr != nil:
 		c.out.fail("ERR", "timeout is not an integer or out of range")
 		return
 	case ms < 0:

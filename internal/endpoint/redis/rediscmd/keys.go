@@ -1,8 +1,6 @@
 package rediscmd
 
 import (
-	"strings"
-
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/program"
 )
@@ -49,8 +47,8 @@ func dbsize(name string, _ [][]byte) (Plan, error) {
 }
 
 func flushdb(name string, args [][]byte) (Plan, error) {
-	if len(args) > 1 || len(args) == 1 && !strings.EqualFold(string(args[0]), "sync") && !strings.EqualFold(string(args[0]), "async") {
-		return Plan{}, errSyntax
+	if err := CheckFlushMode(args); err != nil {
+		return Plan{}, err
 	}
 	return single(name, program.Step{Op: program.OpDelete, End: client.PrefixEnd("")}, replyOK)
 }

@@ -1,10 +1,6 @@
 package rediscmd
 
 import (
-	"cmp"
-	"math"
-	"strings"
-
 	"github.com/meshkv/meshkv/internal/model/program"
 )
 
@@ -37,57 +33,24 @@ func strlen(name string, args [][]byte) (Plan, error) {
 	})
 }
 
-// getrange translates GETRANGE key start end. Both offsets are inclusive, and count from
-// the end if they are negative.
 func getrange(name string, args [][]byte) (Plan, error) {
-	start, err1 := parseInteger(args[1])
-	end, err2 := parseInteger(args[2])
-	if err := cmp.Or(err1, err2); err != nil {
+	part, err := ParseRange(args[1], args[2])
+	if err != nil {
 		return Plan{}, err
 	}
 	return single(name, program.Step{Op: program.OpGet, Key: string(args[0])}, func(r *program.Result) Value {
-		value := replyValue(r).Bytes
-		n, from, to := int64(len(value)), start, end
-		if from < 0 {
-			from = max(from+n, 0)
-		}
-		if to < 0 {
-			to = max(to+n, 0)
-		}
-		if to = min(to, n-1); from > to || end < start && start < 0 {
-			return bulk(nil)
-		}
-		return bulk(value[from : to+1])
+		return bulk(part.Of(replyValue(r).Bytes))
 	})
 }
 
-// set translates SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT time |
-// PXAT time | KEEPTTL].
 func set(name string, args [][]byte) (Plan, error) {
-	step := program.Step{Op: program.OpSet, Key: string(args[0]), Value: args[1]}
-	var option expiryOption
-	for rest := args[2:]; len(rest) > 0; {
-		word, n := strings.ToLower(string(rest[0])), 1
-		switch {
-		case word == "nx" && step.If != program.IfExists:
-			step.If = program.IfAbsent
-		case word == "xx" && step.If != program.IfAbsent:
-			step.If = program.IfExists
-		case word == "get":
-			step.Return = program.ReturnOld
-		default:
-			if n = option.take(rest, "keepttl"); n == 0 {
-				return Plan{}, errSyntax
-			}
-		}
-		rest = rest[n:]
-	}
-	var err error
-	if step.Expiry, err = option.expiry(name); err != nil {
+	o, err := ParseSet(args[2:])
+	if err != nil {
 		return Plan{}, err
 	}
-	step.KeepSession = step.Expiry.Kind == program.Keep
-	if step.Return == program.ReturnOld {
+	step := program.Step{Op: program.OpSet, Key: string(args[0]), Value: args[1], If: o.If, Expiry: o.Expiry, KeepSession: o.Expiry.Kind == program.Keep}
+	if o.Get {
+		step.Return = program.ReturnOld
 		return single(name, step, replyValue)
 	}
 	return single(name, step, func(r *program.Result) Value {
@@ -98,15 +61,13 @@ func set(name string, args [][]byte) (Plan, error) {
 	})
 }
 
-// setex returns the translator of SETEX or PSETEX.
-func setex(unit int64) translator {
-	return func(name string, args [][]byte) (Plan, error) {
-		expiry, err := parsePositiveExpiry(name, args[1], unit, program.After)
-		if err != nil {
-			return Plan{}, err
-		}
-		return single(name, program.Step{Op: program.OpSet, Key: string(args[0]), Value: args[2], Expiry: expiry}, replyOK)
+// setex translates SETEX and PSETEX.
+func setex(name string, args [][]byte) (Plan, error) {
+	expiry, err := ParseSetex(name, args[1])
+	if err != nil {
+		return Plan{}, err
 	}
+	return single(name, program.Step{Op: program.OpSet, Key: string(args[0]), Value: args[2], Expiry: expiry}, replyOK)
 }
 
 func setnx(name string, args [][]byte) (Plan, error) {
@@ -121,21 +82,11 @@ func getdel(name string, args [][]byte) (Plan, error) {
 	return single(name, program.Step{Op: program.OpDelete, Key: string(args[0]), Return: program.ReturnOld}, replyValue)
 }
 
-// getex translates GETEX key [EX seconds | PX milliseconds | EXAT time | PXAT time |
-// PERSIST].
 func getex(name string, args [][]byte) (Plan, error) {
 	if len(args) == 1 {
 		return get(name, args)
 	}
-	var option expiryOption
-	for rest := args[1:]; len(rest) > 0; {
-		n := option.take(rest, "persist")
-		if n == 0 {
-			return Plan{}, errSyntax
-		}
-		rest = rest[n:]
-	}
-	expiry, err := option.expiry(name)
+	expiry, err := ParseGetex(args[1:])
 	if err != nil {
 		return Plan{}, err
 	}
@@ -153,7 +104,7 @@ func appendTo(name string, args [][]byte) (Plan, error) {
 
 func mset(name string, args [][]byte) (Plan, error) {
 	if len(args)%2 != 0 {
-		return Plan{}, errArity(name)
+		return Plan{}, ArityError(name)
 	}
 	steps := make([]program.Step, len(args)/2)
 	for i := range steps {
@@ -179,17 +130,12 @@ func msetnx(name string, args [][]byte) (Plan, error) {
 // incr returns the translator of INCR and INCRBY if sign is 1, or of DECR and DECRBY if
 // it is -1.
 func incr(sign int64) translator {
-	return func(name string, args [][]byte) (p Plan, err error) {
-		n := int64(1)
-		if len(args) > 1 {
-			if n, err = parseInteger(args[1]); err != nil {
-				return p, err
-			}
+	return func(name string, args [][]byte) (Plan, error) {
+		n, err := ParseIncrement(sign, args[1:])
+		if err != nil {
+			return Plan{}, err
 		}
-		if sign < 0 && n == math.MinInt64 {
-			return p, errorf("decrement would overflow")
-		}
-		return single(name, program.Step{Op: program.OpAdd, Key: string(args[0]), N: sign * n}, replyNumber)
+		return single(name, program.Step{Op: program.OpAdd, Key: string(args[0]), N: n}, replyNumber)
 	}
 }
 

@@ -2,7 +2,8 @@
 // strong keyspace, and the results of those steps into replies.
 //
 // The package is pure. A single command, a command in a MULTI block and a command that a
-// script calls all use the same [Plan], and so behave alike.
+// script calls all use the same [Plan], and so behave alike. Eventual keyspaces execute no
+// programs, but share the parsers of the arguments, such as [ParseSet], and their errors.
 package rediscmd
 
 import (
@@ -28,8 +29,6 @@ type Plan struct {
 // is in lower case, and args does not include it.
 type translator func(name string, args [][]byte) (Plan, error)
 
-const second, millisecond = 1000, 1
-
 // commands lists the commands by name. The arity counts the name, and -N means at least N.
 // The table is never modified.
 var commands = map[string]struct {
@@ -37,7 +36,7 @@ var commands = map[string]struct {
 	translate translator
 }{
 	"get": {2, get}, "mget": {-2, mget}, "strlen": {2, strlen}, "getrange": {4, getrange},
-	"set": {-3, set}, "setex": {4, setex(second)}, "psetex": {4, setex(millisecond)}, "setnx": {3, setnx},
+	"set": {-3, set}, "setex": {4, setex}, "psetex": {4, setex}, "setnx": {3, setnx},
 	"getset": {3, getset}, "getdel": {2, getdel}, "getex": {-2, getex}, "append": {3, appendTo},
 	"mset": {-3, mset}, "msetnx": {-3, msetnx},
 	"incr": {2, incr(1)}, "decr": {2, incr(-1)}, "incrby": {3, incr(1)}, "decrby": {3, incr(-1)}, "incrbyfloat": {3, incrByFloat},
@@ -46,11 +45,8 @@ var commands = map[string]struct {
 	"exists": {-2, total(program.OpCount)}, "touch": {-2, total(program.OpCount)},
 	"type": {2, typeOf}, "keys": {2, keys}, "dbsize": {1, dbsize}, "flushdb": {-1, flushdb},
 
-	"expire": {-3, expire(second, program.After)}, "pexpire": {-3, expire(millisecond, program.After)},
-	"expireat": {-3, expire(second, program.At)}, "pexpireat": {-3, expire(millisecond, program.At)},
-	"ttl": {2, ttl(second, program.After)}, "pttl": {2, ttl(millisecond, program.After)},
-	"expiretime": {2, ttl(second, program.At)}, "pexpiretime": {2, ttl(millisecond, program.At)},
-	"persist": {2, persist},
+	"expire": {-3, expire}, "pexpire": {-3, expire}, "expireat": {-3, expire}, "pexpireat": {-3, expire},
+	"ttl": {2, ttl}, "pttl": {2, ttl}, "expiretime": {2, ttl}, "pexpiretime": {2, ttl}, "persist": {2, persist},
 
 	"time": {1, timeOf}, "ping": {-1, echo}, "echo": {2, echo},
 }
@@ -68,9 +64,9 @@ func Translate(args [][]byte) (Plan, error) {
 	cmd, known := commands[name]
 	switch {
 	case !known:
-		return Plan{}, errorf("unknown command %.128q, or one that cannot be part of an atomic step in a strong keyspace", name)
+		return Plan{}, Errorf("unknown command %.128q, or one that cannot be part of an atomic step in a strong keyspace", name)
 	case cmd.arity >= 0 && len(args) != cmd.arity, len(args) < -cmd.arity:
-		return Plan{}, errArity(name)
+		return Plan{}, ArityError(name)
 	}
 	p, err := cmd.translate(name, args[1:])
 	if err != nil {
@@ -83,7 +79,7 @@ func Translate(args [][]byte) (Plan, error) {
 			err = client.CheckKey(s.Key) // the same error as in an eventual keyspace
 		}
 		if err = cmp.Or(err, s.Check()); err != nil {
-			return Plan{}, errorf("%v", err)
+			return Plan{}, Errorf("%v", err)
 		}
 		p.Write = p.Write || s.Writes()
 	}
@@ -107,19 +103,19 @@ func stepError(name string, op program.Op, s program.Status) error {
 	case s == program.OK, s == program.Unmet:
 		return nil
 	case s == program.NotInteger:
-		return errNotInteger
+		return ErrNotInteger
 	case s == program.NotFloat:
-		return errorf("value is not a valid float")
+		return Errorf("value is not a valid float")
 	case s == program.ValueTooLong:
-		return errorf("string exceeds maximum allowed size (%d bytes)", program.MaxValue)
+		return Errorf("string exceeds maximum allowed size (%d bytes)", program.MaxValue)
 	case s != program.Overflow:
-		return errorf("the key is bound to a lease session that this client cannot use")
+		return Errorf("the key is bound to a lease session that this client cannot use")
 	case op == program.OpAdd:
-		return errorf("increment or decrement would overflow")
+		return ErrOverflow
 	case op == program.OpAddFloat:
-		return errorf("increment would produce NaN or Infinity")
+		return Errorf("increment would produce NaN or Infinity")
 	}
-	return errExpireTime(name)
+	return ExpireTimeError(name)
 }
 
 // Replies that many commands share.
@@ -135,16 +131,6 @@ func replyValue(r *program.Result) Value {
 	return bulk(r.Entries[0].Value)
 }
 
-// parseInteger parses b as an int64. Like Redis, it accepts only the canonical form,
-// without a plus sign or leading zeros.
-func parseInteger(b []byte) (int64, error) {
-	n, err := strconv.ParseInt(string(b), 10, 64)
-	if err != nil || strconv.FormatInt(n, 10) != string(b) {
-		return 0, errNotInteger
-	}
-	return n, nil
-}
-
 // timeOf translates TIME. It reports the clock that decides when keys expire.
 func timeOf(string, [][]byte) (Plan, error) {
 	return Plan{Reply: func(_ []program.Result, now int64) Value {
@@ -157,7 +143,7 @@ func echo(name string, args [][]byte) (Plan, error) {
 	v := status("PONG")
 	switch {
 	case len(args) > 1:
-		return Plan{}, errArity(name)
+		return Plan{}, ArityError(name)
 	case len(args) == 1:
 		v = bulk(args[0])
 	}

@@ -42,7 +42,8 @@ type Error struct{ Code, Text string }
 
 func (e *Error) Error() string { return e.Text }
 
-func errorf(format string, args ...any) error { return &Error{"ERR", fmt.Sprintf(format, args...)} }
+// Errorf returns an *Error with the code ERR.
+func Errorf(format string, args ...any) error { return &Error{"ERR", fmt.Sprintf(format, args...)} }
 
 // ErrorValue returns the reply for an error. The code is ERR unless err is an *Error.
 func ErrorValue(err error) Value {
@@ -55,10 +56,13 @@ func ErrorValue(err error) Value {
 
 // Errors whose texts Redis clients match on.
 var (
-	errSyntax     = errorf("syntax error")
-	errNotInteger = errorf("value is not an integer or out of range")
+	ErrSyntax     = Errorf("syntax error")
+	ErrNotInteger = Errorf("value is not an integer or out of range")
+	ErrOverflow   = Errorf("increment or decrement would overflow")
 )
 
-func errArity(name string) error { return errorf("wrong number of arguments for '%s' command", name) }
+// ArityError returns the error for a command with the wrong number of arguments.
+func ArityError(name string) error { return Errorf("wrong number of arguments for '%s' command", name) }
 
-func errExpireTime(name string) error { return errorf("invalid expire time in '%s' command", name) }
+// ExpireTimeError returns the error for a command whose expiry time is out of range.
+func ExpireTimeError(name string) error { return Errorf("invalid expire time in '%s' command", name) }
