@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"context"
 	"regexp"
-	"strings"
 
 	"github.com/spf13/pflag"
 
-	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/endpoint/consul"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -42,8 +40,8 @@ func listenConsul(sys System, s *Settings) (*endpoint, error) {
 		return nil, nil
 	}
 	s.Consul.Keyspace = cmp.Or(s.Consul.Keyspace, consul.DefaultKeyspace)
-	if err := client.CheckKeyspaceName(s.Consul.Keyspace); err != nil || strings.HasPrefix(s.Consul.Keyspace, "_") {
-		return nil, usererr.Usagef("--consul-keyspace %q: use 1 to 63 of a-z 0-9 . _ -, starting with a letter or digit", display.Printable(s.Consul.Keyspace))
+	if err := checkEndpointKeyspace("consul", s.Consul.Keyspace, ""); err != nil {
+		return nil, err
 	}
 	return openEndpoint(sys, "consul", s.Consul.Addr, s)
 }

@@ -7,10 +7,12 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/node"
@@ -31,6 +33,15 @@ type endpointServer interface {
 	// Stop ends long-lived streams immediately, and cancels requests in flight when ctx
 	// is done.
 	Stop(ctx context.Context)
+}
+
+// checkEndpointKeyspace validates the value of the flag --PROTOCOL-keyspace. The name must
+// leave space for suffix, the longest one that the endpoint appends.
+func checkEndpointKeyspace(protocol, name, suffix string) error {
+	if client.CheckKeyspaceName(name+suffix) != nil || strings.HasPrefix(name, "_") {
+		return usererr.Usagef("--%s-keyspace %q: use 1 to %d of a-z 0-9 . _ -, starting with a letter or digit", protocol, display.Printable(name), 63-len(suffix))
+	}
+	return nil
 }
 
 // openEndpoint binds an endpoint's address, before the node starts. It rejects a

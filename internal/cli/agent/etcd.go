@@ -2,12 +2,10 @@ package agent
 
 import (
 	"cmp"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/endpoint/etcd"
-	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // listenEtcd binds the etcd endpoint, or returns nil if the endpoint is disabled. It
@@ -18,8 +16,8 @@ func listenEtcd(sys System, s *Settings) (*endpoint, error) {
 		return nil, nil
 	}
 	s.Etcd.Keyspace = cmp.Or(s.Etcd.Keyspace, "etcd")
-	if err := client.CheckKeyspaceName(s.Etcd.Keyspace); err != nil || strings.HasPrefix(s.Etcd.Keyspace, "_") {
-		return nil, usererr.Usagef("--etcd-keyspace %q: use 1 to 63 of a-z 0-9 . _ -, starting with a letter or digit", display.Printable(s.Etcd.Keyspace))
+	if err := checkEndpointKeyspace("etcd", s.Etcd.Keyspace, ""); err != nil {
+		return nil, err
 	}
 	if s.EtcdMaxTxnOps < 0 || s.EtcdMaxTxnOps > client.MaxTxnOps {
 		return nil, usererr.Usagef("--etcd-max-txn-ops %d: use a number from 1 to %d", s.EtcdMaxTxnOps, client.MaxTxnOps)

@@ -7,10 +7,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/endpoint/redis"
-	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -62,10 +59,8 @@ func listenRedis(sys System, s *Settings) (*endpoint, error) {
 		return nil, nil
 	}
 	s.Redis.Keyspace = cmp.Or(s.Redis.Keyspace, redis.DefaultKeyspace)
-	// Redis database N is stored in the keyspace NAME-N, so the name must still be
-	// valid with the longest suffix.
-	if err := client.CheckKeyspaceName(s.Redis.Keyspace + "-15"); err != nil || strings.HasPrefix(s.Redis.Keyspace, "_") {
-		return nil, usererr.Usagef("--redis-keyspace %q: use 1 to 60 of a-z 0-9 . _ -, starting with a letter or digit", display.Printable(s.Redis.Keyspace))
+	if err := checkEndpointKeyspace("redis", s.Redis.Keyspace, "-15"); err != nil { // database N is the keyspace NAME-N
+		return nil, err
 	}
 	return openEndpoint(sys, "redis", s.Redis.Addr, s)
 }
