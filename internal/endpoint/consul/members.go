@@ -95,7 +95,7 @@ const leaderTimeout = time.Second
 
 // describeLeader returns the address of the leader of the servers' own Raft group. If
 // there is none, it returns the agent's address. Clients take an empty result to mean
-// that discovery is down, but the catalog needs no leader.
+// that discovery is down, but the service catalog needs no leader.
 func describeLeader(r *request) (any, error) {
 	members, self, err := r.members()
 	if err != nil || !slices.ContainsFunc(members, func(m client.Member) bool { return isServer(m) && m.Status == client.MemberAlive }) {

@@ -8,8 +8,8 @@
 // replicates by gossip like any other. A node holds a mirror if it is configured to hold
 // the strong keyspace (--keyspaces, or a join) and has no Raft replica of it; such a node
 // is a reader. While a reader exists, the members of the Raft group hold the mirror too,
-// and feed it from their state machines. Both sets follow from the catalog and the member
-// directory, so all nodes agree on who holds a mirror.
+// and feed it from their state machines. Both sets follow from the placement table and the
+// member directory, so all nodes agree on who holds a mirror.
 //
 // [Mirrors.Run] opens, feeds, audits and releases the local mirrors. The other methods of
 // [Mirrors] are safe for concurrent use.

@@ -55,8 +55,8 @@ const (
 )
 
 // resyncsKey and checksumsKey return the keys in MirrorConfig.Published that hold a
-// keyspace's resync counter and its checksums. That system keyspace also holds catalog
-// entries. The suffix keeps these keys from being parsed as entries.
+// keyspace's resync counter and its checksums. That system keyspace also holds the entries
+// of the placement table. The suffix keeps these keys from being parsed as entries.
 func resyncsKey(name string) string   { return name + "~resyncs" + keyspace.MirrorSuffix }
 func checksumsKey(name string) string { return name + "~checksums" + keyspace.MirrorSuffix }
 

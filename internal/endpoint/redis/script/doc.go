@@ -5,7 +5,7 @@
 //
 //  1. The agent reads the declared keys with one linearizable read. Other keys are read
 //     when the script first uses them, as of the same revision (snapshot.go).
-//  2. The script runs, and its writes go to an overlay in memory (job.go).
+//  2. The script runs, and its writes go to a buffer in memory (job.go).
 //  3. One program commits the writes, provided that no key that was read has changed.
 //     Otherwise, the script runs again (transaction.go).
 //

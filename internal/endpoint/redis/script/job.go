@@ -61,21 +61,21 @@ func (j *job) callOf(p *program.Program) *client.Call {
 	return &client.Call{Op: client.OpStrong, Keyspace: j.Keyspace, Strong: &client.StrongCall{Kind: client.CallProgram, Program: p}}
 }
 
-// An execution runs commands against a snapshot, and keeps their writes in an overlay.
+// An execution runs commands against a snapshot, and buffers their writes.
 type execution struct {
 	job      *job
 	snapshot *snapshot
-	overlay  *program.Overlay
+	buffer   *program.Overlay
 }
 
-// atomically runs f with a nested overlay, and keeps the writes only if f succeeds.
+// atomically runs f with a nested write buffer, and keeps the writes only if f succeeds.
 func (e execution) atomically(f func(execution) error) error {
-	nested := execution{e.job, e.snapshot, program.NewOverlay(e.overlay)}
+	nested := execution{e.job, e.snapshot, program.NewOverlay(e.buffer)}
 	if err := f(nested); err != nil {
 		return err
 	}
-	// The guards are not needed, because the reads have passed through e.overlay.
-	if _, err := e.overlay.Run(&program.Program{Steps: nested.overlay.Effects().Steps}); err != nil {
+	// The guards are not needed, because the reads have passed through e.buffer.
+	if _, err := e.buffer.Run(&program.Program{Steps: nested.buffer.Effects().Steps}); err != nil {
 		return fmt.Errorf("%w: %w", client.ErrTooLarge, err)
 	}
 	return e.snapshot.err
@@ -139,7 +139,7 @@ func (e execution) command(ctx context.Context, args [][]byte, readOnly bool) (r
 		spans[i] = span{step.Key, step.End}
 	}
 	e.snapshot.load(spans...)
-	outcome, err := e.overlay.Run(p)
+	outcome, err := e.buffer.Run(p)
 	switch {
 	case e.snapshot.err != nil:
 		return rediscmd.Value{}, e.snapshot.err

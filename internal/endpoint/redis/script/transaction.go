@@ -108,15 +108,15 @@ func (t *transaction) attempt(ctx context.Context) error {
 
 	s := t.newSnapshot(ctx)
 	s.load(spans...)
-	overlay := program.NewOverlay(s)
+	buffer := program.NewOverlay(s)
 	for _, j := range t.jobs {
 		if s.err == nil {
 			t.acquireSlot()
-			j.err = execution{j, s, overlay}.atomically(func(e execution) error { return e.run(ctx, t.limits) })
+			j.err = execution{j, s, buffer}.atomically(func(e execution) error { return e.run(ctx, t.limits) })
 			t.releaseSlot()
 		}
 	}
-	effects := overlay.Effects()
+	effects := buffer.Effects()
 	if s.err != nil || !effects.Writes() { // a read-only transaction took effect at the snapshot's revision
 		cancelReservation()
 		return s.err
@@ -126,7 +126,7 @@ func (t *transaction) attempt(ctx context.Context) error {
 	switch {
 	case err != nil:
 		cancelReservation()
-	case reply.Outcome.Conflict, reply.Outcome.Aborted: // Aborted: a key's session has ended
+	case reply.Outcome.Conflict, reply.Outcome.Aborted: // Aborted: a key's lease session has ended
 		return errConflict
 	}
 	return err
