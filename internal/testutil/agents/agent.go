@@ -96,13 +96,13 @@ func (a *Agent) dial(ctx context.Context, network, addr string) (conn net.Conn, 
 	if a.cluster.Secured() {
 		return d.DialContext(ctx, "unix", a.Socket())
 	}
-	if a.NetNS == "" {
-		return d.DialContext(ctx, network, addr)
-	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if err = lockThread(a.NetNS); err == nil {
+		var unlock func()
+		unlock, err = lockThread(a.NetNS)
+		defer unlock()
+		if err == nil {
 			conn, err = d.DialContext(ctx, network, addr)
 		}
 	}()

@@ -3,6 +3,7 @@ package agents
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -22,6 +23,35 @@ func Binary(ctx context.Context, dir string) (string, error) {
 		return filepath.Abs(binary)
 	}
 	return Build(ctx, dir, BuildOptions{})
+}
+
+// ErrMissingCommit reports that the clone's history does not contain a commit.
+var ErrMissingCommit = errors.New(`the commit is not in this clone; run "git fetch --unshallow"`)
+
+// BuildCommit builds meshkv at a commit, such as that of a release, into dir. The source
+// comes from the Git repository that contains the working directory.
+func BuildCommit(ctx context.Context, dir, commit string) (string, error) {
+	root, err := Output(exec.CommandContext(ctx, "git", "rev-parse", "--show-toplevel"))
+	if err == nil {
+		_, err = Output(exec.CommandContext(ctx, "git", "cat-file", "-e", commit+"^{commit}"))
+	}
+	if err != nil {
+		return "", fmt.Errorf("build %s: %w: %w", commit, ErrMissingCommit, err)
+	}
+	// Because of -trimpath, the build cache does not depend on the name of this directory.
+	source, err := os.MkdirTemp("", "meshkv-source-")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(source)
+	archive := filepath.Join(source, "source.tar")
+	if _, err := Output(exec.CommandContext(ctx, "git", "-C", root, "archive", "--output", archive, commit)); err != nil {
+		return "", err
+	}
+	if _, err := Output(exec.CommandContext(ctx, "tar", "-xf", archive, "-C", source)); err != nil {
+		return "", err
+	}
+	return Build(ctx, filepath.Join(dir, commit), BuildOptions{Source: source})
 }
 
 // BuildOptions select what [Build] compiles. The zero value is meshkv.

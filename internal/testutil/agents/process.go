@@ -19,7 +19,8 @@ type Process struct {
 }
 
 // Start starts cmd in the network namespace with the name netns, as "ip netns" lists it,
-// or in the caller's namespace if netns is empty. The caller must not call cmd.Wait.
+// or in the caller's namespace if netns is empty. Start calls cmd.Wait, which closes a pipe
+// from cmd.StdoutPipe as soon as the process exits. To read all output, use [os.Pipe].
 //
 // On Linux, the kernel kills the process when this program exits, for whatever reason.
 // The process has its own process group, so a Ctrl-C reaches only this program.
@@ -30,7 +31,8 @@ func Start(cmd *exec.Cmd, netns string) (*Process, error) {
 	go func() {
 		// The kernel kills the child when the thread that forked it exits, so this goroutine
 		// keeps its thread for as long as the child runs.
-		err := lockThread(netns)
+		unlock, err := lockThread(netns)
+		defer unlock()
 		if err == nil {
 			err = cmd.Start()
 		}

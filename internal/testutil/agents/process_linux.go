@@ -28,20 +28,21 @@ func killGroup(p *os.Process) {
 	p.Kill()                              // in case p has left the group
 }
 
-// lockThread dedicates the current thread to the calling goroutine, and moves it to the
-// named network namespace unless netns is empty. The thread exits with the goroutine.
-func lockThread(netns string) error {
+// lockThread dedicates the current thread to the calling goroutine until it calls unlock,
+// which is never nil. Unless netns is empty, the thread enters that network namespace, and
+// then stays locked, so that it exits with the goroutine.
+func lockThread(netns string) (unlock func(), err error) {
 	runtime.LockOSThread()
 	if netns == "" {
-		return nil
+		return runtime.UnlockOSThread, nil
 	}
 	f, err := os.Open(filepath.Join("/run/netns", netns))
+	if err == nil {
+		defer f.Close()
+		err = unix.Setns(int(f.Fd()), unix.CLONE_NEWNET)
+	}
 	if err != nil {
-		return err
+		return runtime.UnlockOSThread, fmt.Errorf("enter network namespace %s: %w", netns, err)
 	}
-	defer f.Close()
-	if err := unix.Setns(int(f.Fd()), unix.CLONE_NEWNET); err != nil {
-		return fmt.Errorf("enter network namespace %s: %w", netns, err)
-	}
-	return nil
+	return func() {}, nil
 }

@@ -13,9 +13,9 @@ func tieToParent(*exec.Cmd) {}
 
 func killGroup(p *os.Process) { p.Kill() }
 
-func lockThread(netns string) error {
+func lockThread(netns string) (unlock func(), err error) {
 	if netns != "" {
-		return errors.New("network namespaces require Linux")
+		err = errors.New("network namespaces require Linux")
 	}
-	return nil
+	return func() {}, err
 }

@@ -1,6 +1,50 @@
 package agents
 
-import "testing"
+import (
+	"context"
+	"os"
+	"sync"
+	"testing"
+)
+
+// A SharedBinary is built at most once, for all tests of a package:
+//
+//	var binary agents.SharedBinary
+//
+//	func TestMain(m *testing.M) {
+//		defer binary.Remove()
+//		m.Run()
+//	}
+type SharedBinary struct {
+	// Build builds the binary into dir, and returns its path. Default: [Binary].
+	Build func(ctx context.Context, dir string) (string, error)
+
+	once      sync.Once
+	dir, path string
+	err       error
+}
+
+// Path returns the path of the binary, which the first call builds. It fails the test if
+// the build has failed.
+func (b *SharedBinary) Path(t testing.TB) string {
+	t.Helper()
+	b.once.Do(func() {
+		build := b.Build
+		if build == nil {
+			build = Binary
+		}
+		if b.dir, b.err = os.MkdirTemp("", "meshkv-binary-"); b.err == nil {
+			b.path, b.err = build(t.Context(), b.dir)
+		}
+	})
+	if b.err != nil {
+		t.Fatal(b.err)
+	}
+	return b.path
+}
+
+// Remove deletes the binary, if Path has built it.
+func (b *SharedBinary) Remove() { os.RemoveAll(b.dir) }
 
 // StartForTest starts the daemon, and fails the test if it cannot. When the test ends, the
 // daemon is killed, and the end of its log is printed if the test has failed.

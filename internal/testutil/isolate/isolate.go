@@ -38,6 +38,8 @@ type Options struct {
 	// It can build binaries into dir, and set environment variables for main. The temporary
 	// directory dir is removed after main has returned.
 	Prepare func(dir string) error
+	// Cleanup, if not nil, runs last, in the original process, unless Prepare has failed.
+	Cleanup func()
 }
 
 // The environment of the re-executed process.
@@ -79,6 +81,9 @@ func Run(o Options, main func(dir string) int) (code int, err error) {
 		if err := o.Prepare(dir); err != nil {
 			return 1, err
 		}
+	}
+	if o.Cleanup != nil {
+		defer o.Cleanup()
 	}
 	code, err = reexecute(o, dir)
 	if o.Optional && errors.Is(err, ErrUnsupported) {
