@@ -15,7 +15,6 @@ import (
 	"bytes"
 	"context"
 	_ "embed"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -23,59 +22,40 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/mutants"
-	"github.com/meshkv/meshkv/jepsen/process"
 )
 
 //go:embed wall.go.txt
 var wall []byte
 
-// Build is like [process.Build], but compiles meshkv with the patched time package so
-// that a [Clock] can control it.
-func Build(ctx context.Context, dir, mutant string, flags ...string) (binary string, err error) {
+// Build compiles meshkv into dir with the patched time package, so that a [Clock] can
+// control it, and returns the path of the binary. If mutant is not empty, it names another
+// patch to apply.
+func Build(ctx context.Context, dir, mutant string) (string, error) {
+	return build(ctx, dir, mutant, "")
+}
+
+// build is like [Build], but compiles the main package pkg unless that is empty.
+func build(ctx context.Context, dir, mutant, pkg string) (binary string, err error) {
 	replace := map[string]string{}
 	if mutant != "" {
-		file, err := mutants.Overlay(ctx, mutant, dir)
-		if err != nil {
-			return "", err
-		}
-		if replace, err = readOverlay(file); err != nil {
+		if replace, err = mutants.PatchedSource(ctx, mutant, dir); err != nil {
 			return "", err
 		}
 	}
 	if err := replaceTime(ctx, dir, replace); err != nil {
 		return "", err
 	}
-	document, err := json.Marshal(overlay{replace})
+	file, err := mutants.WriteBuildOverlay(dir, replace)
 	if err != nil {
 		return "", err
 	}
-	file := filepath.Join(dir, "clocks.json")
-	if err := os.WriteFile(file, document, 0o644); err != nil {
-		return "", err
-	}
-	return process.Build(ctx, dir, "", append(flags, "-overlay", file)...)
-}
-
-// An overlay is the JSON file that "go build -overlay" reads. It maps source paths to
-// replacement files.
-type overlay struct{ Replace map[string]string }
-
-func readOverlay(file string) (map[string]string, error) {
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	var o overlay
-	if err := json.Unmarshal(text, &o); err != nil {
-		return nil, fmt.Errorf("read %s: %w", file, err)
-	}
-	return o.Replace, nil
+	return agents.Build(ctx, dir, agents.BuildOptions{Package: pkg, Flags: []string{"-overlay", file}})
 }
 
 // replaceTime writes a patched copy of the standard time package to dir, and adds its
-// files to the overlay map replace. In the copy, time.Now calls skewWall from
-// wall.go.txt.
+// files to replace. In the copy, time.Now calls skewWall from wall.go.txt.
 func replaceTime(ctx context.Context, dir string, replace map[string]string) error {
 	out, err := exec.CommandContext(ctx, "go", "env", "GOROOT").Output()
 	if err != nil {

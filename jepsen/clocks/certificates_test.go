@@ -32,10 +32,7 @@ const day = 24 * time.Hour
 func TestCertificateLifetime(t *testing.T) {
 	tier.RequireLong(t) // patching package time forces a rebuild of every dependency
 	ctx := t.Context()
-	binary, err := buildBinary()
-	if err != nil {
-		t.Fatal(err)
-	}
+	binary := sharedBinary.Path(t)
 	c, err := lab.New(lab.Options{Kind: "mkvclk", Nodes: 3, Binary: binary, Dir: t.TempDir(), Plain: true, Clocks: true, Secured: true})
 	if c != nil {
 		defer func() {

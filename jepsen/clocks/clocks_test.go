@@ -3,7 +3,6 @@
 package clocks
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -20,20 +19,9 @@ import (
 func TestClock(t *testing.T) {
 	tier.RequireLong(t) // patching package time forces a rebuild of every dependency
 	dir := t.TempDir()
-	replace := map[string]string{}
-	if err := replaceTime(t.Context(), dir, replace); err != nil {
-		t.Fatal(err)
-	}
-	document, err := json.Marshal(overlay{replace})
+	program, err := build(t.Context(), dir, "", "./testdata/probe")
 	if err != nil {
 		t.Fatal(err)
-	}
-	file, program := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "probe")
-	if err := os.WriteFile(file, document, 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if text, err := exec.CommandContext(t.Context(), "go", "build", "-overlay", file, "-o", program, "./testdata/probe").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, text)
 	}
 	c, err := New(filepath.Join(dir, "clock"))
 	if err != nil {

@@ -5,33 +5,24 @@ package clocks_test
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/jepsen/clocks"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
-// buildBinary builds meshkv with the patched clock, once for all tests, and returns its
-// path.
-var buildBinary func() (string, error)
+// sharedBinary is meshkv with the patched clock.
+var sharedBinary = agents.SharedBinary{Build: func(ctx context.Context, dir string) (string, error) { return clocks.Build(ctx, dir, "") }}
 
 func TestMain(m *testing.M) {
-	dir, err := os.MkdirTemp("", "meshkv-clocks-test-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	buildBinary = sync.OnceValues(func() (string, error) { return clocks.Build(context.Background(), dir, "") })
-	code := m.Run()
-	os.RemoveAll(dir)
-	os.Exit(code)
+	defer sharedBinary.Remove()
+	m.Run()
 }
 
 // A real node with a wrong clock warns about it, and still replicates writes in both
@@ -39,11 +30,7 @@ func TestMain(m *testing.M) {
 func TestNodeWithWrongClock(t *testing.T) {
 	tier.RequireLong(t) // patching package time forces a rebuild of every dependency
 	ctx := t.Context()
-	binary, err := buildBinary()
-	if err != nil {
-		t.Fatal(err)
-	}
-	c, err := lab.New(lab.Options{Kind: "mkvclk", Nodes: 4, Binary: binary, Dir: t.TempDir(), Plain: true, Clocks: true})
+	c, err := lab.New(lab.Options{Kind: "mkvclk", Nodes: 4, Binary: sharedBinary.Path(t), Dir: t.TempDir(), Plain: true, Clocks: true})
 	if c != nil {
 		defer func() {
 			if err := c.Close(); err != nil {

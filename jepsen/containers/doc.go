@@ -5,6 +5,6 @@
 // and /var/lib, so that all programs use their default paths. The default gateway and the
 // resolver of the hosts are mocks on the same switch.
 //
-// MESH_LONG=1 selects outages of 10 minutes and 200 random steps. MESHKV=PATH tests an
-// existing binary.
+// MESH_LONG=1 selects outages of 10 minutes and 200 random steps. MESH_BINARY=PATH tests
+// an existing binary.
 package containers

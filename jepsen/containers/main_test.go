@@ -4,79 +4,43 @@ package containers
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
-	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
+	"github.com/meshkv/meshkv/internal/testutil/isolate"
 	"github.com/meshkv/meshkv/internal/testutil/netlab"
-	"github.com/meshkv/meshkv/jepsen/process"
 )
 
-// cgroupEnv names the parent cgroup of all containers. It is set only in the isolated process.
+// cgroupEnv names the parent cgroup of all containers.
 const cgroupEnv = "MESHKV_TEST_CGROUP"
 
+// TestMain runs the tests as the first process of new namespaces. When that process exits,
+// the kernel ends everything that the tests have started.
 func TestMain(m *testing.M) {
-	if os.Getenv(cgroupEnv) == "" {
-		if err := netlab.Probe(nil); err != nil {
-			fmt.Println("SKIPPED, NOT TESTED:", err)
-			return
-		}
-		os.Exit(runIsolated())
+	if err := netlab.Probe(nil); err != nil {
+		fmt.Println("SKIPPED, NOT TESTED:", err)
+		return
 	}
-	for _, err := range []error{
-		unix.Mount("", "/", "", unix.MS_PRIVATE|unix.MS_REC, ""),
-		unix.Mount("proc", "/proc", "proc", 0, ""),
-		unix.Mount("tmpfs", "/run", "tmpfs", 0, ""),
-	} {
-		if err != nil {
-			fmt.Println("SKIPPED, NOT TESTED: cannot mount file systems in a new namespace:", err)
-			return
-		}
-	}
-	m.Run()
-}
-
-// runIsolated runs the tests as the first process of new namespaces. When that process
-// exits, the kernel ends everything that the tests have started.
-func runIsolated() int {
-	dir, err := os.MkdirTemp("", "meshkv-containers-")
-	if err != nil {
-		log.Print(err)
-		return 1
-	}
-	defer os.RemoveAll(dir)
-	binary := os.Getenv("MESHKV")
-	if binary == "" {
-		if binary, err = process.Build(context.Background(), dir, ""); err != nil {
-			log.Print(err)
-			return 1
-		}
-	}
-	cgroup := filepath.Base(dir)
-	defer removeCgroups(cgroup)
-	runtime.LockOSThread() // Pdeathsig follows the thread
-	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), cgroupEnv+"=/"+cgroup, "MESHKV="+binary, "TMPDIR="+dir)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID, Pdeathsig: unix.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		fmt.Println("SKIPPED, NOT TESTED: cannot create namespaces:", err)
-		return 0
-	}
-	if err := cmd.Wait(); err != nil {
-		log.Print(err)
-		return 1
-	}
-	return 0
+	var cgroup string
+	isolate.Main(isolate.Options{
+		PIDs: true,
+		Prepare: func(dir string) error {
+			cgroup = filepath.Base(dir)
+			binary, err := agents.Binary(context.Background(), dir)
+			return errors.Join(err, os.Setenv(agents.BinaryEnv, binary), os.Setenv(cgroupEnv, "/"+cgroup), os.Setenv("TMPDIR", dir))
+		},
+		Cleanup: func() { removeCgroups(cgroup) },
+	}, func(string) int { return m.Run() })
 }
 
 // removeCgroups removes the named cgroup and its descendants from every hierarchy.

@@ -5,6 +5,7 @@ package containers
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"fmt"
 	"net"
 	"net/netip"
@@ -21,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
@@ -50,15 +52,7 @@ func must(t testing.TB, err error) {
 // await waits until check succeeds.
 func await(t testing.TB, check func() error) {
 	t.Helper()
-	for end := time.Now().Add(awaitTimeout); ; time.Sleep(200 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("after %v: %v", awaitTimeout, err)
-		}
-	}
+	must(t, agents.Await(context.Background(), awaitTimeout, "the hosts", func(context.Context) error { return check() }))
 }
 
 // A site is a switch with hosts and a gateway.
@@ -118,8 +112,7 @@ func (s *site) add(name, runtime string) *host {
 		if s.t.Failed() {
 			logs, _ := filepath.Glob(filepath.Join(h.disk, "*.log"))
 			for _, path := range logs {
-				text, _ := os.ReadFile(path)
-				s.t.Logf("end of %s on %s:\n%s", filepath.Base(path), name, text[max(0, len(text)-1500):])
+				s.t.Logf("end of %s on %s:\n%s", filepath.Base(path), name, agents.Tail(path))
 			}
 		}
 	})
@@ -149,7 +142,7 @@ mount --bind "$1/lib" /var/lib
 rm -rf /etc/resolv.conf /etc/cni /etc/docker
 echo "nameserver $2" >/etc/resolv.conf
 ln -s /usr/lib/cni /opt/cni/bin
-ln -s "$MESHKV" /opt/bin/meshkv`
+ln -s "$MESH_BINARY" /opt/bin/meshkv`
 
 // bootScript is a host's first process. It reaps orphans like init.
 const bootScript = mountScript + `
@@ -192,7 +185,8 @@ func (h *host) path(file string) string {
 	return fmt.Sprintf("/proc/%d/root%s", h.init.Process.Pid, file)
 }
 
-// launch starts a command on the host.
+// launch starts a command on the host. It cannot use [agents.Start], because a child with a
+// parent-death signal kills itself if its parent is outside its PID namespace.
 func (h *host) launch(args []string, configure func(*exec.Cmd)) (*exec.Cmd, error) {
 	pid := h.init.Process.Pid
 	cmd := exec.Command("nsenter", append([]string{fmt.Sprintf("--mount=/proc/%d/ns/mnt", pid)}, args...)...)

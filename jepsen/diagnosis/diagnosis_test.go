@@ -5,37 +5,26 @@ package diagnosis
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/jepsen/cuts"
 	"github.com/meshkv/meshkv/jepsen/lab"
-	"github.com/meshkv/meshkv/jepsen/process"
 )
 
 // warningTimeout bounds the wait for a warning. Nodes normally need less than 30 s, but
 // a busy machine may need more.
 const warningTimeout = 2 * time.Minute
 
-func TestMain(m *testing.M) {
-	dir, err := os.MkdirTemp("", "meshkv-diagnosis-test-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	buildBinary = sync.OnceValues(func() (string, error) { return process.Build(context.Background(), dir, "") })
-	code := m.Run()
-	os.RemoveAll(dir)
-	os.Exit(code)
-}
+var sharedBinary agents.SharedBinary
 
-// buildBinary builds meshkv, once for all tests, and returns its path.
-var buildBinary func() (string, error)
+func TestMain(m *testing.M) {
+	defer sharedBinary.Remove()
+	m.Run()
+}
 
 // newCluster creates a cluster in which every node but the last is a server. It does
 // not start the nodes. The cluster is closed when the test ends.
@@ -44,11 +33,7 @@ func newCluster(t *testing.T, nodes int, args ...string) *lab.Cluster {
 	if err := lab.Probe(); errors.Is(err, netlab.ErrUnsupported) {
 		t.Skip("SKIPPED:", err)
 	}
-	binary, err := buildBinary()
-	if err != nil {
-		t.Fatal(err)
-	}
-	c, err := lab.New(lab.Options{Kind: "mkvdia", Nodes: nodes, Servers: nodes - 1, Binary: binary, Dir: t.TempDir(), Args: args})
+	c, err := lab.New(lab.Options{Kind: "mkvdia", Nodes: nodes, Servers: nodes - 1, Binary: sharedBinary.Path(t), Dir: t.TempDir(), Args: args})
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)

@@ -3,6 +3,7 @@
 package diagnosis
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/jepsen/clocks"
@@ -36,25 +38,18 @@ type finding struct {
 // exit code.
 func runDoctor(ctx context.Context, binary string, n *lab.Node) (all []finding, code int, err error) {
 	cmd := exec.CommandContext(ctx, binary, "doctor", "-o", "json", "--addr", n.API)
-	run := func() error {
-		out, err := cmd.Output()
-		var exit *exec.ExitError
-		if err != nil && !errors.As(err, &exit) {
-			return err
-		}
-		code = cmd.ProcessState.ExitCode()
-		var report struct{ Findings []finding }
-		if err := json.Unmarshal(out, &report); err != nil {
-			return fmt.Errorf("doctor exited with code %d: %w", code, err)
-		}
-		all = report.Findings
-		return nil
+	var out bytes.Buffer
+	cmd.Stdout = &out
+	p, err := agents.Start(cmd, n.Namespace.Name)
+	if err != nil {
+		return nil, 0, err
 	}
-	if n.Namespace.Name == "" {
-		return all, code, run()
+	code = p.State().ExitCode()
+	var report struct{ Findings []finding }
+	if err := json.Unmarshal(out.Bytes(), &report); err != nil {
+		return nil, code, fmt.Errorf("doctor exited with code %d: %w", code, err)
 	}
-	err = n.Namespace.Do(run)
-	return all, code, err
+	return report.Findings, code, nil
 }
 
 // A fault describes an injected fault and the finding that doctor must report for it.

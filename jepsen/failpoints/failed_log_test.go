@@ -30,7 +30,7 @@ func TestRaftLogFailureStopsNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A single server reaches the eighth log write while it bootstraps the catalog.
+	// A single server reaches the eighth log write while it bootstraps the placement table.
 	agent := exec.CommandContext(ctx, binary, "agent", "--name", "s", "--bind", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir", filepath.Join(dir, "data"), "--server", "--bootstrap-servers", "s")
 	agent.Env = append(os.Environ(), failpoint.Environment(dir, "raftlog.commit.before-write=error@8")...)
 	var out bytes.Buffer

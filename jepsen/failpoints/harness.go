@@ -16,6 +16,7 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
@@ -77,15 +78,12 @@ func (h *harness) initialize(ctx context.Context) error {
 	if err := h.awaitReady(ctx, h.Nodes); err != nil || !h.strong {
 		return err
 	}
-	for {
-		err := h.Nodes[0].Do(ctx, "POST", "/v1/keyspaces/"+strongKeyspace, `{"mode":"strong","voters":3}`, nil)
-		if err == nil {
-			return h.AwaitServing(ctx, strongKeyspace, scenarioTimeout)
-		}
-		if wait.Sleep(ctx, 100*time.Millisecond) != nil {
-			return fmt.Errorf("create the strong keyspace: %w", err)
-		}
+	if err := agents.Await(ctx, scenarioTimeout, "the strong keyspace", func(ctx context.Context) error {
+		return h.Nodes[0].Do(ctx, "POST", "/v1/keyspaces/"+strongKeyspace, `{"mode":"strong","voters":3}`, nil)
+	}); err != nil {
+		return err
 	}
+	return h.AwaitServing(ctx, strongKeyspace, scenarioTimeout)
 }
 
 func (h *harness) awaitReady(ctx context.Context, nodes []*lab.Node) error {
@@ -174,7 +172,7 @@ func (h *harness) victim(ctx context.Context, p scenario) (*lab.Node, error) {
 		return h.Nodes[h.random.IntN(len(h.Nodes))], nil
 	}
 	keyspace := strongKeyspace
-	if p.role == catalogLeader {
+	if p.role == placementLeader {
 		keyspace = host.System
 	}
 	leaderNode, _, err := h.AwaitLeader(ctx, keyspace, scenarioTimeout)
@@ -234,8 +232,8 @@ func (h *harness) kill(ctx context.Context, n *lab.Node, p scenario) (proof stri
 }
 
 // createScratch creates a keyspace with one key, for a trigger to leave, join or
-// remove. On servers it is a strong keyspace, so that its removal goes through the Raft
-// catalog.
+// remove. On servers it is a strong keyspace, so that its removal goes through the
+// placement table.
 func (h *harness) createScratch(ctx context.Context, n *lab.Node, name string) error {
 	if h.strong {
 		if err := n.Do(ctx, "POST", "/v1/keyspaces/"+name, `{"mode":"strong","voters":3}`, nil); err != nil {

@@ -16,7 +16,7 @@ import (
 // Build compiles meshkv with failpoints enabled. If mutant is not empty, it applies
 // that patch file first.
 func Build(ctx context.Context, dir, mutant string) (binary string, err error) {
-	return process.Build(ctx, dir, mutant, "-tags", "failpoints")
+	return process.Build(ctx, dir, mutant, "failpoints")
 }
 
 // Enable configures the stopped node n to open a failpoint control socket in dir on

@@ -34,7 +34,7 @@ const (
 	anyNode role = iota
 	leader
 	follower
-	catalogLeader // leader of the catalog's Raft group instead
+	placementLeader // leader of the placement table's Raft group instead
 )
 
 // singleNodeScenarios covers the failpoints that a node without peers can reach.
@@ -126,7 +126,7 @@ var serverScenarios = []scenario{
 	{"raftnet.append.before-send", byWrites, 40, leader},
 	{"replica.batch.before-propose", byWrites, 40, leader},
 	{"replica.batch.before-answer", byWrites, 40, leader},
-	{"host.catalog.after-write", byRemoval, 1, catalogLeader},
+	{"host.catalog.after-write", byRemoval, 1, placementLeader},
 
 	{"raft.handover.before", byStop, 1, leader},
 	{"raft.handover.after", byStop, 1, leader},

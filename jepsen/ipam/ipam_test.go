@@ -8,13 +8,16 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"strconv"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/examples/overlay"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 const (
@@ -22,6 +25,8 @@ const (
 	kills      = 5
 	ttl        = 3 * time.Second
 	blockSize  = 256
+	// waitTimeout bounds every wait. Only a failing test reaches it.
+	waitTimeout = 50 * time.Second
 )
 
 // pool has fewer blocks than there are allocators, which forces contention.
@@ -38,7 +43,7 @@ func TestAllocatorsRaceWhileLeadersDie(t *testing.T) {
 	servers := startServers(t)
 	clients := make([]*client.Client, len(servers))
 	for i, s := range servers {
-		c, err := client.Dial(ctx, s.api, &client.DialOptions{MaxBackoff: 200 * time.Millisecond})
+		c, err := client.Dial(ctx, s.API, &client.DialOptions{MaxBackoff: 200 * time.Millisecond})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,7 +61,7 @@ func TestAllocatorsRaceWhileLeadersDie(t *testing.T) {
 	for i := range allocators {
 		wg.Go(func() {
 			a := &allocator{name: fmt.Sprintf("a%d", i), reg: reg, rand: rand.New(rand.NewPCG(1, uint64(i)))}
-			a.run(racing, t, servers[i%len(servers)].api)
+			a.run(racing, t, servers[i%len(servers)].API)
 		})
 	}
 	progress := func(what string) {
@@ -75,22 +80,27 @@ func TestAllocatorsRaceWhileLeadersDie(t *testing.T) {
 		await(t, ctx, "there is a leader", func(ctx context.Context) error {
 			info, err := clients[kill%len(clients)].StrongInfo(ctx, overlay.IPAMKeyspace)
 			for i, s := range servers {
-				if s.name == info.Leader {
+				if s.Name == info.Leader {
 					victim = i
 					return nil
 				}
 			}
 			return fmt.Errorf("leader %q: %w", info.Leader, err)
 		})
-		servers[victim].kill(t)
-		progress(fmt.Sprintf("allocators work without %s", servers[victim].name))
-		servers[victim].start(t)
+		p := servers[victim].Process()
+		if p.Kill(); p.State().Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
+			t.Fatalf("%s exited before it was killed: %v", servers[victim].Name, p.State())
+		}
+		progress(fmt.Sprintf("allocators work without %s", servers[victim].Name))
+		if err := servers[victim].Start(); err != nil {
+			t.Fatal(err)
+		}
 		await(t, ctx, "the killed server is back", func(ctx context.Context) error {
 			_, err := clients[victim].StrongInfo(ctx, overlay.IPAMKeyspace)
 			return err
 		})
 		uses, _, _, _ := reg.counts()
-		t.Logf("kill %d: %s; %d uses so far", kill+1, servers[victim].name, uses)
+		t.Logf("kill %d: %s; %d uses so far", kill+1, servers[victim].Name, uses)
 	}
 	stop()
 	wg.Wait()
@@ -204,17 +214,12 @@ func (a *allocator) abandon(ctx context.Context, c *client.Client) error {
 // await retries f until it succeeds, and fails the test after waitTimeout.
 func await(t *testing.T, ctx context.Context, what string, f func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	for {
+	err := agents.Await(ctx, waitTimeout, strconv.Quote(what), func(ctx context.Context) error {
 		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
-		err := f(attempt)
-		cancel()
-		if err == nil {
-			return
-		}
-		if wait.Sleep(ctx, 20*time.Millisecond) != nil {
-			t.Fatalf("wait until %s: timed out after %v: %v", what, waitTimeout, err)
-		}
+		defer cancel()
+		return f(attempt)
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }

@@ -4,11 +4,12 @@ package lab
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // CatchUp waits until each of nodes is ready and has applied every write to an eventual
@@ -25,7 +26,7 @@ func (c *Cluster) CatchUp(ctx context.Context, keyspace string, nodes, others []
 		}); err != nil {
 			return err
 		}
-		if err := c.Await(ctx, nodes, timeout, "catch up with "+other.Name+" knew", func(n *Node) (bool, error) {
+		if err := c.Await(ctx, nodes, timeout, "catch up with "+other.Name, func(n *Node) (bool, error) {
 			err := n.readAfter(ctx, keyspace, known, nil)
 			return err == nil, err
 		}); err != nil {
@@ -57,14 +58,13 @@ func (n *Node) readAfter(ctx context.Context, keyspace string, after client.Toke
 }
 
 // AwaitSynced waits until every node has a replica of the keyspace that has completed its
-// initial sync. Reads do not show that, because a joining replica forwards them.
+// initial sync.
 func (c *Cluster) AwaitSynced(ctx context.Context, keyspace string, timeout time.Duration) error {
 	return c.Await(ctx, c.Nodes, timeout, "complete the initial sync of "+keyspace, func(n *Node) (bool, error) {
-		at, err := n.Client(ctx)
-		if err != nil {
+		var status json.RawMessage
+		if err := n.JSON(ctx, "GET", "/v1/status", "", &status); err != nil {
 			return false, err
 		}
-		status, err := at.Status(ctx)
-		return slices.ContainsFunc(status.Keyspaces, func(k client.KeyspaceStatus) bool { return k.Name == keyspace && !k.Joining }), err
+		return true, agents.CheckSynced(status, keyspace)
 	})
 }

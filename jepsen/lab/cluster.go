@@ -14,6 +14,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/freeport"
 
 	"github.com/meshkv/meshkv/internal/testutil/netlab"
@@ -74,12 +76,11 @@ type Cluster struct {
 	guests     []*Node // nodes outside Nodes, created by Namesake, NewForeignNode and NewJoiner
 	guestCount int     // number of guests created so far
 	options    Options
-	starter    *process.Starter
 
-	creds     *credentials // client credentials; nil unless the cluster is secured
-	joinToken string       // current join token of a secured cluster
-	rekeyed   int          // number of calls to Rekey
-	renewed   int          // number of CA rotations
+	creds   *credentials // client credentials; nil unless the cluster is secured
+	ca      agents.CA    // of a secured cluster, with its current join token
+	rekeyed int          // number of calls to Rekey
+	renewed int          // number of CA rotations
 }
 
 // Probe returns an error that wraps netlab.ErrUnsupported if this machine or user
@@ -98,10 +99,11 @@ func Probe() error {
 // cluster is not nil, the caller must close it, even after an error.
 func New(o Options) (*Cluster, error) {
 	prefix := fmt.Sprintf("%s%d-", process.NamePrefix(o.Kind), clusters.Add(1))
-	c := &Cluster{options: o, starter: process.NewStarter()}
+	c := &Cluster{options: o}
 	if o.Secured {
 		c.creds = &credentials{}
-		if err := c.initCA(); err != nil {
+		var err error
+		if c.ca, err = agents.NewCA(context.Background(), o.Binary, filepath.Join(o.Dir, "ca")); err != nil {
 			return c, err
 		}
 	}
@@ -215,26 +217,24 @@ func (c *Cluster) AwaitMembers(ctx context.Context, timeout time.Duration) error
 
 // Await polls each node in turn until cond returns true for it. It fails if a node
 // exits, or with cond's last error when the timeout expires. The argument what
-// completes the message "n1 did not ...".
+// completes the message "wait for n1 to ...".
 func (c *Cluster) Await(ctx context.Context, nodes []*Node, timeout time.Duration, what string, cond func(*Node) (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	deadline := time.Now().Add(timeout)
 	for _, n := range nodes {
-		for {
+		err := agents.Await(ctx, time.Until(deadline), n.Name+" to "+what, func(context.Context) error {
 			ok, err := cond(n)
 			if ok && err == nil {
-				break
+				return nil
 			}
 			if why, exited := n.exited(); exited {
-				return fmt.Errorf("%s exited: %v\n%s", n.Name, why, process.Tail(n.Log()))
+				cancel(fmt.Errorf("%s exited: %v\n%s", n.Name, why, agents.Tail(n.Log())))
 			}
-			select {
-			case <-ctx.Done():
-				return fmt.Errorf("%s did not %s within %v (last error: %v)", n.Name, what, timeout, err)
-			case <-tick.C:
-			}
+			return cmp.Or(err, errors.New("the condition is false"))
+		})
+		if err != nil {
+			return err
 		}
 	}
 	return nil
@@ -244,12 +244,7 @@ func (c *Cluster) Await(ctx context.Context, nodes []*Node, timeout time.Duratio
 // a keyspace. It returns how long after since the digests, and then the clocks, first
 // matched.
 func (c *Cluster) Converge(ctx context.Context, nodes []*Node, keyspace string, since time.Time, timeout time.Duration) (contents, clocks time.Duration, err error) {
-	ctx, cancel := context.WithDeadline(ctx, since.Add(timeout))
-	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	var last []Digest
-	for {
+	err = agents.Await(ctx, time.Until(since.Add(timeout)), "convergence", func(ctx context.Context) error {
 		digests := make([]Digest, len(nodes))
 		errs := make([]error, len(nodes))
 		var wg sync.WaitGroup
@@ -257,29 +252,20 @@ func (c *Cluster) Converge(ctx context.Context, nodes []*Node, keyspace string, 
 			wg.Go(func() { digests[i], errs[i] = n.Digest(ctx, keyspace) })
 		}
 		wg.Wait()
-		sameContents, sameClocks := errors.Join(errs...) == nil, true
-		if sameContents {
-			last = digests
+		if err := errors.Join(errs...); err != nil {
+			return err
 		}
-		for _, d := range digests {
-			sameContents = sameContents && d.Digest == digests[0].Digest
-			sameClocks = sameClocks && d.Clock == digests[0].Clock
+		if slices.ContainsFunc(digests, func(d Digest) bool { return d.Digest != digests[0].Digest }) {
+			return fmt.Errorf("the digests differ: %v", digests)
 		}
-		if sameContents && contents == 0 {
-			contents = time.Since(since)
+		contents = cmp.Or(contents, time.Since(since))
+		if slices.ContainsFunc(digests, func(d Digest) bool { return d.Clock != digests[0].Clock }) {
+			return fmt.Errorf("the clocks differ: %v", digests)
 		}
-		if sameContents && sameClocks {
-			return contents, time.Since(since), nil
-		}
-		select {
-		case <-ctx.Done():
-			if contents == 0 {
-				contents = time.Since(since)
-			}
-			return contents, time.Since(since), fmt.Errorf("digests or clocks still differ after %v: %v", timeout, last)
-		case <-tick.C:
-		}
-	}
+		return nil
+	})
+	clocks = time.Since(since)
+	return cmp.Or(contents, clocks), clocks, err
 }
 
 // Close stops the nodes and removes the network.
@@ -300,7 +286,6 @@ func (c *Cluster) Close() error {
 		}
 		errs = append(errs, c.Switch.Delete())
 	}
-	c.starter.Close()
 	return errors.Join(append(errs, guests)...)
 }
 
@@ -320,10 +305,4 @@ func Names(nodes []*Node) (names []string) {
 		names = append(names, n.Name)
 	}
 	return names
-}
-
-// StartInNamespace starts another command in a node's network namespace. The process is
-// killed when the cluster is closed.
-func (c *Cluster) StartInNamespace(n *Node, cmd *exec.Cmd) error {
-	return c.starter.Start(cmd, n.Namespace)
 }

@@ -6,10 +6,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"syscall"
 	"time"
 
-	"github.com/meshkv/meshkv/jepsen/process"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // AwaitDeath waits until the node's process kills itself with SIGKILL, and reaps it. It
@@ -20,8 +19,8 @@ func (n *Node) AwaitDeath(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if ws, ok := l.cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || ws.Signal() != syscall.SIGKILL {
-		return fmt.Errorf("%s did not kill itself: %w\n%s", n.Name, l.err, process.Tail(n.Log()))
+	if !l.killed() {
+		return fmt.Errorf("%s did not kill itself: %w\n%s", n.Name, l.err, agents.Tail(n.Log()))
 	}
 	return nil
 }
@@ -50,7 +49,7 @@ func (n *Node) awaitExit(ctx context.Context) (*proc, error) {
 // when it cannot write to its disk, and returns its exit status. It returns "" if the
 // node is running. If the node is about to exit, ReapIfExited waits for that.
 func (n *Node) ReapIfExited(ctx context.Context) (status string) {
-	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
+	ctx, cancel := context.WithTimeout(ctx, agents.StopTimeout)
 	defer cancel()
 	for ctx.Err() == nil && n.mayBeExiting(ctx) {
 		time.Sleep(20 * time.Millisecond)
@@ -59,7 +58,7 @@ func (n *Node) ReapIfExited(ctx context.Context) (status string) {
 		return ""
 	}
 	if l := n.current(); l != nil {
-		return n.reap(l).cmd.ProcessState.String()
+		return n.reap(l).State().String()
 	}
 	return "not running"
 }

@@ -77,7 +77,7 @@ func (c *Cluster) newGuest(host *Node, args []string) (*Node, error) {
 func (c *Cluster) RemoveGuest(g *Node) error {
 	c.guests = slices.DeleteFunc(c.guests, func(other *Node) bool { return other == g })
 	if l := g.current(); l != nil {
-		l.cmd.Process.Kill() // fails harmlessly if the process has exited
+		l.Kill()
 		g.reap(l)
 	}
 	if c.options.Plain || slices.ContainsFunc(c.Nodes, func(n *Node) bool { return n.Namespace == g.Namespace }) {

@@ -13,7 +13,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -22,10 +21,10 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/jepsen/clocks"
 	"github.com/meshkv/meshkv/jepsen/lossyfs"
-	"github.com/meshkv/meshkv/jepsen/process"
 )
 
 // A Node is one meshkv node, across restarts of its process. One goroutine at a time
@@ -61,11 +60,14 @@ type Node struct {
 
 // A proc is one process of a node, from start to exit.
 type proc struct {
-	cmd  *exec.Cmd
+	*agents.Process
 	log  *logPipe
 	done chan struct{} // closed when the process has exited and its log is complete; err is valid afterward
 	err  error
 }
+
+// killed reports whether the process, which must have exited, was ended by SIGKILL.
+func (l *proc) killed() bool { return l.State().Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL }
 
 func newNode(name, home string) *Node {
 	n := &Node{Name: name, home: home}
@@ -80,23 +82,15 @@ const maxSeeds = 64
 // arguments returns the command line of the i-th node.
 func (c *Cluster) arguments(i int) []string {
 	n, o := c.Nodes[i], c.options
-	var seeds, first []string
+	var seeds []string
 	for j, other := range c.Nodes {
 		if j != i && len(seeds) < maxSeeds {
 			seeds = append(seeds, other.Mesh)
 		}
-		if j < min(o.Servers, 3) {
-			first = append(first, other.Name)
-		}
 	}
 	args := []string{"agent", "--name", n.Name, "--data-dir", n.Data(), "--bind", n.Mesh, "--http", n.API}
 	args = append(args, c.joinArgs(i, seeds)...)
-	if i < o.Servers {
-		args = append(args, "--server")
-	}
-	if i < len(first) { // these nodes bootstrap the cluster, and the others join it
-		args = append(args, "--bootstrap-servers", strings.Join(first, ","))
-	}
+	args = append(args, agents.ServerFlags(i, o.Servers)...)
 	if o.Etcd != "" {
 		args = append(args, "--etcd", etcdAddr, "--etcd-keyspace", o.Etcd)
 	}
@@ -115,16 +109,17 @@ func (c *Cluster) Start(n *Node) error {
 	if n.Clock != nil {
 		cmd.Env = append(cmd.Env, n.Clock.Env())
 	}
-	if err := errors.Join(c.starter.Start(cmd, n.Namespace), write.Close()); err != nil {
+	p, err := agents.Start(cmd, n.Namespace.Name)
+	if err := errors.Join(err, write.Close()); err != nil {
 		return fmt.Errorf("start %s: %w", n.Name, err)
 	}
-	l := &proc{cmd: cmd, log: log, done: make(chan struct{})}
+	l := &proc{Process: p, log: log, done: make(chan struct{})}
 	n.mu.Lock()
 	n.proc, n.stopped, n.aheadUntil = l, false, n.reaped.Add(maxTimestampLead)
 	n.changes++
 	n.mu.Unlock()
 	go func() {
-		l.err = errors.Join(cmd.Wait(), log.wait())
+		l.err = errors.Join(p.Wait(), log.wait())
 		close(l.done)
 	}()
 	return nil
@@ -140,7 +135,7 @@ func (n *Node) Log() string { return filepath.Join(n.home, "agent.log") }
 // Pid returns the ID of the node's process, or 0 if it has none.
 func (n *Node) Pid() int {
 	if l := n.current(); l != nil {
-		return l.cmd.Process.Pid
+		return l.PID()
 	}
 	return 0
 }
@@ -175,7 +170,7 @@ func (n *Node) Signal(sig syscall.Signal) error {
 	defer n.mu.Unlock()
 	n.changes++
 	n.stopped = sig == syscall.SIGSTOP
-	return l.cmd.Process.Signal(sig)
+	return l.Signal(sig)
 }
 
 // State reports whether the node is running, along with a counter that changes with
@@ -239,25 +234,21 @@ func (n *Node) Kill() error { return Kill(n) }
 func Kill(nodes ...*Node) error {
 	for _, n := range nodes {
 		if err := n.Signal(syscall.SIGKILL); err != nil {
-			return fmt.Errorf("kill %s: it has already exited: %w\n%s", n.Name, err, process.Tail(n.Log()))
+			return fmt.Errorf("kill %s: it has already exited: %w\n%s", n.Name, err, agents.Tail(n.Log()))
 		}
 	}
 	for _, n := range nodes {
 		l := n.reap(n.current())
-		if ws, ok := l.cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || ws.Signal() != syscall.SIGKILL {
-			return fmt.Errorf("%s exited, but not from SIGKILL: %w\n%s", n.Name, l.err, process.Tail(n.Log()))
+		if !l.killed() {
+			return fmt.Errorf("%s exited, but not from SIGKILL: %w\n%s", n.Name, l.err, agents.Tail(n.Log()))
 		}
 	}
 	return nil
 }
 
-const (
-	// exitInterrupted is the exit code of a node that receives SIGTERM while it is
-	// still starting.
-	exitInterrupted = 130
-	// stopTimeout is how long a graceful shutdown may take.
-	stopTimeout = 20 * time.Second
-)
+// exitInterrupted is the exit code of a node that receives SIGTERM while it is still
+// starting.
+const exitInterrupted = 130
 
 // Stop shuts the node down with SIGTERM. It returns an error if the node exits with an
 // error or takes too long.
@@ -268,16 +259,12 @@ func (n *Node) Stop() error {
 	}
 	n.mu.Lock()
 	n.changes++
-	n.stopped = true                      // the node may reject requests from now on; see State
-	l.cmd.Process.Signal(syscall.SIGTERM) // if the process has already exited, its status is checked below
+	n.stopped = true // the node may reject requests from now on; see State
 	n.mu.Unlock()
-	late := time.AfterFunc(stopTimeout, func() { l.cmd.Process.Kill() })
+	err := l.Stop()
 	n.reap(l)
-	switch {
-	case !late.Stop():
-		return fmt.Errorf("%s did not exit within %v of SIGTERM: %w", n.Name, stopTimeout, l.err)
-	case l.err != nil && l.cmd.ProcessState.ExitCode() != exitInterrupted:
-		return fmt.Errorf("%s exited with an error after SIGTERM: %w\n%s", n.Name, l.err, process.Tail(n.Log()))
+	if err = cmp.Or(err, l.err); err != nil && l.State().ExitCode() != exitInterrupted {
+		return fmt.Errorf("stop %s: %w\n%s", n.Name, err, agents.Tail(n.Log()))
 	}
 	return nil
 }
@@ -304,7 +291,7 @@ func (n *Node) closeProcess() error {
 	if l == nil {
 		return nil
 	}
-	l.cmd.Process.Signal(syscall.SIGCONT) // an interrupted pause fault may have left the process stopped
+	l.Signal(syscall.SIGCONT) // an interrupted pause fault may have left the process stopped
 	return n.Stop()
 }
 
@@ -339,7 +326,7 @@ func (n *Node) Client(ctx context.Context) (*client.Client, error) {
 			return c, nil
 		}
 		if wait.Sleep(ctx, 20*time.Millisecond) != nil {
-			return nil, fmt.Errorf("%s: %w\n%s", n.Name, err, process.Tail(n.Log()))
+			return nil, fmt.Errorf("%s: %w\n%s", n.Name, err, agents.Tail(n.Log()))
 		}
 	}
 }

@@ -3,7 +3,6 @@
 package lab
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -17,6 +16,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -57,45 +57,20 @@ func (n *Node) dialTLS(ctx context.Context, network, address string) (net.Conn, 
 	return secured, nil
 }
 
-// meshkv runs the cluster's binary with args and returns its standard output.
-func (c *Cluster) meshkv(ctx context.Context, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, c.options.Binary, args...)
-	var problem bytes.Buffer
-	cmd.Stderr = &problem
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("meshkv %s: %w: %s", args[0], err, bytes.TrimSpace(problem.Bytes()))
-	}
-	return strings.TrimSpace(string(out)), nil
-}
-
-// caDir returns the output directory of "meshkv ca init".
-func (c *Cluster) caDir() string { return filepath.Join(c.options.Dir, "ca") }
-
-// initCA creates the cluster's CA. It must run before any node starts.
-func (c *Cluster) initCA() error {
-	if _, err := c.meshkv(context.Background(), "ca", "init", "--out", c.caDir()); err != nil {
-		return err
-	}
-	token, err := os.ReadFile(filepath.Join(c.caDir(), "join-token"))
-	c.joinToken = strings.TrimSpace(string(token))
-	return err
-}
-
 // joinArgs returns the flags with which the i-th node joins the cluster. The seeds are
 // the addresses of the other nodes.
 func (c *Cluster) joinArgs(i int, seeds []string) []string {
 	if !c.options.Secured {
 		return []string{"--join", strings.Join(seeds, ","), "--insecure"}
 	}
-	if i < c.signers() {
-		return []string{"--join", strings.Join(seeds, ","), "--authority", filepath.Join(c.caDir(), "authority.pem")}
+	signer := i < c.signers()
+	if !signer {
+		seeds = nil
+		for _, n := range c.Signers() {
+			seeds = append(seeds, n.Mesh)
+		}
 	}
-	var invited []string
-	for _, n := range c.Signers() {
-		invited = append(invited, c.joinToken+"@"+n.Mesh)
-	}
-	return []string{"--join", strings.Join(invited, ",")}
+	return c.ca.JoinFlags(signer, seeds)
 }
 
 // signers returns the number of nodes, counted from the first, that hold the CA key.
@@ -116,7 +91,7 @@ func (c *Cluster) adminCommand(ctx context.Context, n *Node, args ...string) (st
 	if err != nil {
 		return "", err
 	}
-	return c.meshkv(ctx, slices.Concat(args, []string{"--addr", "unix://" + socket, "-o", "raw"})...)
+	return agents.Output(exec.CommandContext(ctx, c.options.Binary, slices.Concat(args, []string{"--addr", "unix://" + socket, "-o", "raw"})...))
 }
 
 func (n *Node) socket() string { return filepath.Join(n.Data(), "meshkv.sock") }
@@ -165,7 +140,7 @@ func (c *Cluster) newJoinToken(ctx context.Context, at *Node, flags ...string) e
 	if err != nil {
 		return err
 	}
-	c.joinToken, _, _ = strings.Cut(join, "@")
+	c.ca.JoinToken, _, _ = strings.Cut(join, "@")
 	for i, n := range c.Nodes {
 		n.args = c.arguments(i)
 	}
@@ -191,7 +166,7 @@ func (c *Cluster) Renew(ctx context.Context, at *Node) (times int, err error) {
 	}
 	text, err := os.ReadFile(filepath.Join(at.Data(), "security", "authority.pem"))
 	if err == nil {
-		err = os.WriteFile(filepath.Join(c.caDir(), "authority.pem"), text, 0o600)
+		err = os.WriteFile(c.ca.File, text, 0o600)
 	}
 	return c.renewed, errors.Join(err, c.newJoinToken(ctx, at))
 }

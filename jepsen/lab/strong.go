@@ -6,9 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // CreateStrong creates a strong keyspace, retrying until the cluster has formed, and
@@ -58,32 +60,22 @@ func (c *Cluster) AwaitServing(ctx context.Context, keyspace string, timeout tim
 
 // AwaitLeader waits until a node outside except reports a leader of the strong keyspace
 // that is also outside except, and returns that leader.
-func (c *Cluster) AwaitLeader(ctx context.Context, keyspace string, timeout time.Duration, except ...*Node) (*Node, client.StrongInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
+func (c *Cluster) AwaitLeader(ctx context.Context, keyspace string, timeout time.Duration, except ...*Node) (leader *Node, info client.StrongInfo, err error) {
 	candidates := c.Others(except...)
-	for {
+	err = agents.Await(ctx, timeout, "a leader of "+keyspace, func(ctx context.Context) error {
 		last := errors.New("no node reports a leader")
 		for _, n := range candidates {
-			info, err := n.strongInfo(ctx, keyspace)
+			reported, err := n.strongInfo(ctx, keyspace)
 			if err != nil {
 				last = err
-				continue
-			}
-			for _, leader := range candidates {
-				if leader.Name == info.Leader {
-					return leader, info, nil
-				}
+			} else if i := slices.IndexFunc(candidates, func(n *Node) bool { return n.Name == reported.Leader }); i >= 0 {
+				leader, info = candidates[i], reported
+				return nil
 			}
 		}
-		select {
-		case <-ctx.Done():
-			return nil, client.StrongInfo{}, fmt.Errorf("no leader of %s after %v: %w", keyspace, timeout, last)
-		case <-tick.C:
-		}
-	}
+		return last
+	})
+	return leader, info, err
 }
 
 func (n *Node) strongInfo(ctx context.Context, keyspace string) (client.StrongInfo, error) {

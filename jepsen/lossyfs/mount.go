@@ -10,11 +10,12 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
+
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // ErrUnsupported reports that this machine or user cannot mount a FUSE file system.
@@ -36,12 +37,7 @@ func Probe() error {
 
 // Build compiles the server, cmd/lossyfs, into dir and returns the path of the binary.
 func Build(ctx context.Context, dir string) (string, error) {
-	program := filepath.Join(dir, fsType)
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", program, "github.com/meshkv/meshkv/jepsen/lossyfs/cmd/lossyfs")
-	if text, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w\n%s", fsType, err, text)
-	}
-	return program, nil
+	return agents.Build(ctx, dir, agents.BuildOptions{Package: "github.com/meshkv/meshkv/jepsen/lossyfs/cmd/lossyfs"})
 }
 
 // A Mount controls a mounted file system. Its methods are safe for concurrent use. A

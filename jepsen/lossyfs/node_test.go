@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/jepsen/lossyfs"
-	"github.com/meshkv/meshkv/jepsen/process"
 )
 
 var (
@@ -34,7 +34,7 @@ func TestNodeLosesPower(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	binary, err := process.Build(ctx, dir, "")
+	binary, err := agents.Binary(ctx, dir)
 	if err != nil {
 		t.Fatal(err)
 	}

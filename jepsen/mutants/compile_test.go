@@ -18,6 +18,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/mutants"
 )
 
@@ -30,18 +31,13 @@ func TestMutantsCompile(t *testing.T) {
 	var mutations []mutation
 	dirs := make(map[string]bool)
 	for _, patch := range patches(t) {
-		overlay, err := mutants.Overlay(t.Context(), patch, t.TempDir())
+		replace, err := mutants.PatchedSource(t.Context(), patch, t.TempDir())
 		if err != nil {
 			t.Error(err)
 			continue
 		}
-		text, err := os.ReadFile(overlay)
-		var document struct{ Replace map[string]string }
-		if err = errors.Join(err, json.Unmarshal(text, &document)); err != nil {
-			t.Fatal(err)
-		}
-		mutations = append(mutations, mutation{patch, document.Replace})
-		for file := range document.Replace {
+		mutations = append(mutations, mutation{patch, replace})
+		for file := range replace {
 			dirs[filepath.Dir(file)] = true
 		}
 	}
@@ -80,19 +76,18 @@ type pkg struct {
 // directory, and their export data files by import path.
 func list(t *testing.T, dirs map[string]bool) (packages map[string]pkg, exports map[string]string) {
 	t.Helper()
-	args := []string{"list", "-export", "-deps", "-json=ImportPath,Name,Dir,Export,GoFiles"}
+	args := []string{"list", "-trimpath", "-tags", "grpcnotrace", "-export", "-deps", "-json=ImportPath,Name,Dir,Export,GoFiles"}
 	for dir := range dirs {
 		args = append(args, dir)
 	}
 	cmd := exec.Command("go", args...)
-	var stderr strings.Builder
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
+	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0")
+	out, err := agents.Output(cmd)
 	if err != nil {
-		t.Fatalf("go list: %v\n%s", err, &stderr)
+		t.Fatal(err)
 	}
 	packages, exports = make(map[string]pkg), make(map[string]string)
-	for dec := json.NewDecoder(strings.NewReader(string(out))); ; {
+	for dec := json.NewDecoder(strings.NewReader(out)); ; {
 		var p pkg
 		if err := dec.Decode(&p); errors.Is(err, io.EOF) {
 			return packages, exports

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/mutants"
 )
 
@@ -48,11 +49,11 @@ func TestChecksAreNeeded(t *testing.T) {
 			if !hasResult(control[c.Package], "PASS", c.Test) {
 				t.Fatalf("MISSED %s: %s does not run and pass on the unmodified product:\n%s", c.Name, c.Test, control[c.Package])
 			}
-			overlay, err := mutants.Overlay(t.Context(), c.File, t.TempDir())
+			patched, err := mutants.BuildOverlay(t.Context(), c.File, t.TempDir())
 			if err != nil {
 				t.Fatal(err)
 			}
-			if out := goTest(t, c.Package, []string{c.Test}, "-failfast", "-overlay", overlay); !hasResult(out, "FAIL", c.Test) {
+			if out := goTest(t, c.Package, []string{c.Test}, "-failfast", "-overlay", patched); !hasResult(out, "FAIL", c.Test) {
 				t.Fatalf("MISSED %s: %s\n%s does not fail:\n%s", c.Name, c.What, c.Test, out)
 			}
 			t.Logf("CAUGHT %s by %s %s", c.Name, c.Package, c.Test)
@@ -62,10 +63,14 @@ func TestChecksAreNeeded(t *testing.T) {
 
 // goTest runs tests of a package and returns their verbose output, followed by the error of the go command, if any.
 func goTest(t *testing.T, pkg string, tests []string, flags ...string) string {
-	args := []string{"test", "-tags", "integration", "-vet=off", "-count=1", "-v", "-timeout", "3m", "-run", "^(" + strings.Join(tests, "|") + ")$"}
+	args := []string{"test", "-trimpath", "-tags", "integration,grpcnotrace", "-vet=off", "-count=1", "-v", "-timeout", "3m", "-run", "^(" + strings.Join(tests, "|") + ")$"}
 	cmd := exec.CommandContext(t.Context(), "go", append(append(args, pkg), flags...)...)
 	cmd.Dir = filepath.Join("..", "..")
-	cmd.Env = append(cmd.Environ(), "RAPID_SEED=1") // as in "make test"; with a new seed, a property test may miss the bug
+	cmd.Env = append(cmd.Environ(),
+		"CGO_ENABLED=0",
+		"RAPID_SEED=1",       // as in "make test"; with a new seed, a property test may miss the bug
+		agents.BinaryEnv+"=", // a prebuilt binary would lack the patch
+	)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return string(out) + err.Error()

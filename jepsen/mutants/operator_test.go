@@ -36,11 +36,11 @@ func TestOperatorCatchesMutants(t *testing.T) {
 			if out := run(t, c); !hasResult(out, "PASS", c.Test) {
 				t.Fatalf("MISSED %s: seed %s does not pass on the unmodified product:\n%s", c.Name, c.Seed, out)
 			}
-			overlay, err := mutants.Overlay(t.Context(), c.File, t.TempDir())
+			patched, err := mutants.BuildOverlay(t.Context(), c.File, t.TempDir())
 			if err != nil {
 				t.Fatal(err)
 			}
-			out := run(t, c, "-overlay", overlay)
+			out := run(t, c, "-overlay", patched)
 			found := violation.FindStringSubmatch(out)
 			if found == nil || !hasResult(out, "FAIL", c.Test) {
 				t.Fatalf("MISSED %s: %s\n%s", c.Name, c.What, out)

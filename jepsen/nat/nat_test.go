@@ -3,14 +3,14 @@
 package nat
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/testutil/netlab"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/lab"
-	"github.com/meshkv/meshkv/jepsen/process"
 )
 
 var (
@@ -30,7 +30,7 @@ func TestBehindNAT(t *testing.T) {
 	}
 	if *binary == "" {
 		var err error
-		if *binary, err = process.Build(t.Context(), t.TempDir(), ""); err != nil {
+		if *binary, err = agents.Binary(t.Context(), t.TempDir()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -38,13 +38,13 @@ func TestBehindNAT(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, *binary, secured)
 			for _, a := range c.agents {
-				c.await(a.name+" serves", a.announce)
+				c.await(a.Name+" to serve", a.announce)
 			}
-			c.await("all nodes see each other", c.checkViews)
+			c.await("all nodes to see each other", c.checkViews)
 			checks, failures := 0, 0
 			for end := time.Now().Add(*watch); time.Now().Before(end); time.Sleep(2 * time.Second) {
 				checks++
-				if err := c.checkViews(); err != nil {
+				if err := c.checkViews(t.Context()); err != nil {
 					failures++
 					t.Errorf("%v before the end: %v", time.Until(end), err)
 				}
@@ -52,12 +52,12 @@ func TestBehindNAT(t *testing.T) {
 			t.Logf("checked all nodes %d times, with %d failures", checks, failures)
 
 			victim := c.agents[3]
-			victim.cutPower()
+			victim.cutPower(t)
 			running, _ := c.running()
-			took := c.await("the failure of "+victim.name+" is detected", func() error {
+			took := c.await("the detection of the failure of "+victim.Name, func(ctx context.Context) error {
 				for _, a := range running {
-					if states, err := a.members(); err != nil || len(states["failed"]) != 1 {
-						return fmt.Errorf("%s sees %v, %w", a.name, states, err)
+					if states, err := a.Members(ctx); err != nil || len(states["failed"]) != 1 {
+						return fmt.Errorf("%s sees %v, %w", a.Name, states, err)
 					}
 				}
 				return nil
@@ -65,12 +65,9 @@ func TestBehindNAT(t *testing.T) {
 			if *watch > 0 && took > 7*time.Second {
 				t.Errorf("detecting the failure took %v, want at most 7s", took)
 			}
-			if err := netlab.Turn(victim.switchNS, victim.name, true); err != nil {
-				t.Fatal(err)
-			}
-			victim.start()
-			c.await(victim.name+" serves", victim.announce)
-			c.await("all nodes see each other", c.checkViews)
+			victim.restorePower(t)
+			c.await(victim.Name+" to serve", victim.announce)
+			c.await("all nodes to see each other", c.checkViews)
 		})
 	}
 }

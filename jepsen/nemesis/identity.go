@@ -11,10 +11,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/cuts"
 	"github.com/meshkv/meshkv/jepsen/damage"
 	"github.com/meshkv/meshkv/jepsen/lab"
-	"github.com/meshkv/meshkv/jepsen/process"
 )
 
 const (
@@ -139,7 +139,7 @@ func (s *Scene) runDuplicate(ctx context.Context, n, g *lab.Node, disk string, c
 				g.LogContains("node name taken"): // with a slow disk, it detects the conflict before it has finished starting
 				fate = "was rejected"
 			default:
-				return "", fmt.Errorf("pid %d did not start as a node:\n%s", pid, process.Tail(g.Log()))
+				return "", fmt.Errorf("pid %d did not start as a node:\n%s", pid, agents.Tail(g.Log()))
 			}
 			return fmt.Sprintf("pid %d %s as %s, accepted %d writes, and %s", pid, fate, n.Name, len(acked), how), nil
 		},

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/jepsen/process"
 )
@@ -27,7 +28,7 @@ func TestFaults(t *testing.T) {
 	if err := lab.Probe(); err != nil {
 		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)
 	}
-	binary, err := process.Build(t.Context(), t.TempDir(), "")
+	binary, err := agents.Binary(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -51,7 +51,7 @@ func command(ctx context.Context, args []string, out, progress io.Writer) int {
 	flags.DurationVar(&o.duration, "duration", 60*time.Second, "how long the fault lasts")
 	flags.IntVar(&o.nodes, "nodes", 5, "number of nodes, 2 to 80")
 	flags.Uint64Var(&o.seed, "seed", 0, "seed for the sides and the workload (0: random, printed)")
-	flags.StringVar(&o.binary, "binary", "", "meshkv binary (default: go build ./cmd/meshkv)")
+	flags.StringVar(&o.binary, "binary", "", "meshkv binary (default: $MESH_BINARY, or go build ./cmd/meshkv)")
 	flags.IntVar(&o.clients, "clients", 3, "clients per node, 0 to 10, in addition to one that probes its availability")
 	flags.DurationVar(&o.pace, "pace", 50*time.Millisecond, "delay between a client's operations")
 	flags.BoolVar(&o.strong, "strong", false, "also write to a strong keyspace with 5 voters during the partition; no effect with --trouble")

@@ -4,31 +4,19 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"flag"
-	"fmt"
 	"math/rand/v2"
-	"os"
-	"sync"
 	"testing"
 
-	"github.com/meshkv/meshkv/jepsen/process"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
-func TestMain(m *testing.M) {
-	dir, err := os.MkdirTemp("", "meshkv-partition-test-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	buildBinary = sync.OnceValues(func() (string, error) { return process.Build(context.Background(), dir, "") })
-	code := m.Run()
-	os.RemoveAll(dir)
-	os.Exit(code)
-}
+var sharedBinary agents.SharedBinary
 
-// buildBinary builds meshkv, once for all tests.
-var buildBinary func() (string, error)
+func TestMain(m *testing.M) {
+	defer sharedBinary.Remove()
+	m.Run()
+}
 
 var seedFlag = flag.Uint64("partition-seed", 0, "seed for the choice of fault, the sides and the workload (0: random)")
 

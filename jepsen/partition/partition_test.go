@@ -17,11 +17,7 @@ import (
 // mustPass runs a scenario on five real nodes, and fails the test unless the verdict is PASS.
 func mustPass(t *testing.T, o options) coverage {
 	t.Helper()
-	binary, err := buildBinary()
-	if err != nil {
-		t.Fatal(err)
-	}
-	o.nodes, o.clients, o.pace, o.binary = 5, 3, 50*time.Millisecond, binary
+	o.nodes, o.clients, o.pace, o.binary = 5, 3, 50*time.Millisecond, sharedBinary.Path(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	var progress, report strings.Builder

@@ -11,9 +11,11 @@ import (
 	"os/exec"
 	"strings"
 
-	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/meshkv/meshkv/internal/testutil/isolate"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
 // A Capability is a kernel feature or tool that some faults need, with the result of
@@ -54,8 +56,8 @@ func Probe() []Capability {
 }
 
 func describeUser() string {
-	if uid, ok := os.LookupEnv(envUID); ok {
-		return "user " + uid + " is root in a user namespace"
+	if isolate.Inside() {
+		return "user " + isolate.OuterUID() + " is root in a user namespace"
 	}
 	return fmt.Sprintf("user %d", os.Geteuid())
 }

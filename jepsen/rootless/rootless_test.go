@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/jepsen/cuts"
-	"github.com/meshkv/meshkv/jepsen/process"
 	"github.com/meshkv/meshkv/jepsen/rootless"
 	"github.com/meshkv/meshkv/jepsen/segment"
 	"github.com/meshkv/meshkv/jepsen/tapswitch"
@@ -110,7 +110,7 @@ func network() error {
 func waitForever() error {
 	sleeper := exec.Command("sleep", "600")
 	sleeper.Stdout = os.Stdout
-	if err := process.NewStarter().Start(sleeper, netlab.Namespace{}); err != nil {
+	if _, err := agents.Start(sleeper, ""); err != nil {
 		return err
 	}
 	fmt.Println("waits")

@@ -4,16 +4,13 @@ package servers
 
 import (
 	"context"
-	"fmt"
-	"os"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/lab"
-	"github.com/meshkv/meshkv/jepsen/process"
 )
 
 const (
@@ -21,31 +18,19 @@ const (
 	servingTimeout = time.Minute
 )
 
-func TestMain(m *testing.M) {
-	dir, err := os.MkdirTemp("", "meshkv-servers-test-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	buildBinary = sync.OnceValues(func() (string, error) { return process.Build(context.Background(), dir, "") })
-	_, _ = buildBinary() // build before any test's deadline starts; newCluster reports the error
-	code := m.Run()
-	os.RemoveAll(dir)
-	os.Exit(code)
-}
+var sharedBinary agents.SharedBinary
 
-// buildBinary builds meshkv, once for all tests, and returns its path.
-var buildBinary func() (string, error)
+func TestMain(m *testing.M) {
+	defer sharedBinary.Remove()
+	sharedBinary.Get(context.Background()) // build before any test's deadline starts; newCluster reports an error
+	m.Run()
+}
 
 // newCluster creates n servers without starting them. They are stopped when the test
 // ends.
 func newCluster(t *testing.T, n int, plain bool) *lab.Cluster {
 	t.Helper()
-	binary, err := buildBinary()
-	if err != nil {
-		t.Fatal(err)
-	}
-	c, err := lab.New(lab.Options{Kind: "mkvsrv", Nodes: n, Servers: n, Binary: binary, Dir: t.TempDir(), Plain: plain})
+	c, err := lab.New(lab.Options{Kind: "mkvsrv", Nodes: n, Servers: n, Binary: sharedBinary.Path(t), Dir: t.TempDir(), Plain: plain})
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)

@@ -66,7 +66,7 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 	before := strongInfo(t, ctx, c)
 	i := slices.IndexFunc(c.Nodes, func(n *lab.Node) bool { return !slices.Contains(voterNames(before), n.Name) })
 	added := c.Nodes[i].Name
-	// await is needed because a node's view of the catalog can lag behind a change.
+	// await is needed because a node's view of the placement table can lag behind a change.
 	await := func(what string, cond func() bool) {
 		t.Helper()
 		if err := c.Await(ctx, c.Nodes[:1], servingTimeout, "see that "+what, func(*lab.Node) (bool, error) { return cond(), nil }); err != nil {

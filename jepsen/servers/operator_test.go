@@ -45,8 +45,7 @@ func startSite(t *testing.T) *site {
 // meshkv runs a command against a node, and returns its output and exit code.
 func (s *site) meshkv(at *lab.Node, args ...string) (output string, code int) {
 	s.t.Helper()
-	binary, _ := buildBinary() // newCluster has checked the error
-	cmd := exec.CommandContext(s.ctx, binary, append(args, "--addr", at.API)...)
+	cmd := exec.CommandContext(s.ctx, sharedBinary.Path(s.t), append(args, "--addr", at.API)...)
 	out, err := cmd.CombinedOutput()
 	if err != nil && !errors.As(err, new(*exec.ExitError)) {
 		s.t.Fatal(err)

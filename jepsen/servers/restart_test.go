@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
@@ -55,23 +56,19 @@ func TestReadAfterRestart(t *testing.T) {
 	t.Logf("%d restarts, %d of them of the leader", *restartsFlag, led)
 }
 
-// retryAt runs op against node n until it succeeds. It fails the test when ctx is done.
+// retryAt runs op against node n until it succeeds. It fails the test after a timeout.
 func retryAt(t *testing.T, ctx context.Context, n *lab.Node, op func(context.Context, client.Strong) error) {
 	t.Helper()
-	for {
+	err := agents.Await(ctx, agents.Timeout, n.Name, func(ctx context.Context) error {
 		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
 		ks, err := clientOf(t, ctx, n).Strong(attempt, keyspace)
-		if err == nil {
-			err = op(attempt, ks)
+		if err != nil {
+			return err
 		}
-		cancel()
-		if err == nil {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("%s: %v", n.Name, err)
-		case <-time.After(5 * time.Millisecond):
-		}
+		return op(attempt, ks)
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }

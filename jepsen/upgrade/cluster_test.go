@@ -6,14 +6,15 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/job"
 	"github.com/meshkv/meshkv/jepsen/lab"
-	"github.com/meshkv/meshkv/jepsen/process"
 )
 
 // Keyspaces of clusters under load.
@@ -42,40 +43,18 @@ const currentProtocol = "0.3"
 
 // Each binary is built at most once, by the first test that needs it.
 var (
-	buildCurrent  func() (string, error)
-	buildReleased = make(map[string]func() (string, error)) // by commit
+	current  agents.SharedBinary
+	released = make(map[string]*agents.SharedBinary) // by commit
 )
 
 func TestMain(m *testing.M) {
-	dir, err := os.MkdirTemp("", "meshkv-upgrade-test-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	buildCurrent = sync.OnceValues(func() (string, error) { return process.Build(context.Background(), dir, "") })
+	defer current.Remove()
 	for _, r := range []release{v010, v020} {
-		buildReleased[r.commit] = sync.OnceValues(func() (string, error) { return buildCommit(context.Background(), dir, r.commit) })
+		b := &agents.SharedBinary{Build: func(ctx context.Context, dir string) (string, error) { return agents.BuildCommit(ctx, dir, r.commit) }}
+		defer b.Remove()
+		released[r.commit] = b
 	}
-	code := m.Run()
-	os.RemoveAll(dir)
-	os.Exit(code)
-}
-
-// currentBinary returns the path of the binary built from the working tree.
-func currentBinary(t *testing.T) string {
-	t.Helper()
-	binary, err := buildCurrent()
-	must(t, err)
-	return binary
-}
-
-// releasedBinary returns the path of the binary built from a released commit. The
-// test fails if the clone does not have the commit.
-func releasedBinary(t *testing.T, commit string) string {
-	t.Helper()
-	binary, err := buildReleased[commit]()
-	must(t, err)
-	return binary
+	m.Run()
 }
 
 // A cluster is a set of node processes and the workloads that run against them.
@@ -122,7 +101,7 @@ func (c *cluster) meshkv(n *lab.Node, binary string, args ...string) string {
 	if _, err := os.Stat(socket); err == nil {
 		addr = "unix://" + socket
 	}
-	out, err := run(c.ctx, "", binary, append(args, "--addr", addr)...)
+	out, err := agents.Output(exec.CommandContext(c.ctx, binary, append(args, "--addr", addr)...))
 	must(c.t, err)
 	return out
 }
@@ -207,7 +186,7 @@ func (c *cluster) checkHistories() {
 	wg.Wait()
 	if c.t.Failed() {
 		for _, n := range c.Nodes {
-			c.t.Logf("%s\n%s", filepath.Base(n.Log()), process.Tail(n.Log()))
+			c.t.Logf("%s\n%s", filepath.Base(n.Log()), agents.Tail(n.Log()))
 		}
 	}
 }

@@ -22,11 +22,11 @@ import (
 // down. The requests that need a newer server fall back, or fail with the cause.
 func TestEtcdDuringUpgrade(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, lab.Options{Nodes: 2, Servers: 1, Binary: releasedBinary(t, v020.commit), Plain: true})
+	c := newCluster(t, lab.Options{Nodes: 2, Servers: 1, Binary: released[v020.commit].Path(t), Plain: true})
 	server, agent := c.Nodes[0], c.Nodes[1]
 	addrs, err := freeport.Addrs(1)
 	must(t, err)
-	agent.Binary, agent.Args = currentBinary(t), []string{"--etcd", addrs[0], "--etcd-keyspace", strong}
+	agent.Binary, agent.Args = current.Path(t), []string{"--etcd", addrs[0], "--etcd-keyspace", strong}
 	must(t, c.StartAll(c.ctx))
 	must(t, c.CreateStrong(c.ctx, strong, 1, waitTimeout))
 	conn, err := grpc.NewClient(addrs[0], grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
@@ -96,7 +96,7 @@ func TestEtcdDuringUpgrade(t *testing.T) {
 	must(t, server.Stop())
 	await("read without a server", func() error { return newest(true) })
 
-	server.Binary = currentBinary(t)
+	server.Binary = current.Path(t)
 	must(t, c.Start(server))
 	for name, request := range needUpgrade {
 		await(name, request)

@@ -30,14 +30,14 @@ func TestExpiryDuringUpgrade(t *testing.T) {
 }
 
 func expiryDuringUpgrade(t *testing.T, from release) {
-	c := startCluster(t, lab.Options{Nodes: 2, Binary: releasedBinary(t, from.commit), Plain: true})
+	c := startCluster(t, lab.Options{Nodes: 2, Binary: released[from.commit].Path(t), Plain: true})
 	upgraded, old := c.Nodes[0], c.Nodes[1]
-	c.meshkv(old, currentBinary(t), "put", "redis/created", "yes")
+	c.meshkv(old, current.Path(t), "put", "redis/created", "yes")
 	c.converge("redis")
 	addrs, err := freeport.Addrs(1)
 	must(t, err)
 	upgraded.Args = []string{"--redis", addrs[0]}
-	c.restart(upgraded, currentBinary(t))
+	c.restart(upgraded, current.Path(t))
 	c.awaitMembers(c.Nodes)
 	redis := goredis.NewClient(&goredis.Options{Addr: addrs[0], ReadTimeout: waitTimeout})
 	defer redis.Close()
@@ -73,11 +73,11 @@ func expiryDuringUpgrade(t *testing.T, from release) {
 		t.Errorf("Expire with an old member: got %v, want ErrNotUpgraded", err)
 	}
 	c.converge("redis")
-	if got := strings.TrimSpace(c.meshkv(old, currentBinary(t), "get", "redis/n", "-o", "raw")); got != "7" {
+	if got := strings.TrimSpace(c.meshkv(old, current.Path(t), "get", "redis/n", "-o", "raw")); got != "7" {
 		t.Errorf("the old member reads %q, want 7", got)
 	}
 
-	c.restart(old, currentBinary(t))
+	c.restart(old, current.Path(t))
 	c.awaitMembers(c.Nodes)
 	must(t, c.Await(c.ctx, c.Nodes[:1], waitTimeout, "accept Expire", func(*lab.Node) (bool, error) {
 		err := expire()

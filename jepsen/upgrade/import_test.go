@@ -17,7 +17,7 @@ func TestImportReleasedExports(t *testing.T) {
 	t.Parallel()
 	for _, d := range datasets {
 		t.Run(d.name, func(t *testing.T) {
-			now := currentBinary(t)
+			now := current.Path(t)
 			c := newCluster(t, lab.Options{Nodes: 1, Servers: 1, Binary: now, Plain: true})
 			must(t, c.StartAll(c.ctx))
 			must(t, c.CreateStrong(c.ctx, "locks", 1, waitTimeout))
@@ -43,7 +43,7 @@ func TestRestoreReleasedBackups(t *testing.T) {
 			continue
 		}
 		t.Run(d.name, func(t *testing.T) {
-			now := currentBinary(t)
+			now := current.Path(t)
 			c := startCluster(t, lab.Options{Nodes: 3, Servers: 3, Binary: now, Plain: true})
 			c.meshkv(c.Nodes[0], now, "restore", d.path("all.backup"))
 			c.compareContents(d, []string{"things", "ordered", "limited", "locks", "own"},
@@ -86,7 +86,7 @@ func (c *cluster) compareContents(d dataset, keyspaces, routes []string, omitted
 // During a rolling upgrade no epoch can start, but a restore still works, at an old server and at a new one.
 func TestRestoreInMixedCluster(t *testing.T) {
 	t.Parallel()
-	before, now := releasedBinary(t, v020.commit), currentBinary(t)
+	before, now := released[v020.commit].Path(t), current.Path(t)
 	c := startCluster(t, lab.Options{Nodes: 3, Servers: 3, Binary: before, Plain: true})
 	file := filepath.Join(t.TempDir(), "backup")
 	c.meshkv(c.Nodes[0], before, "put", strong+"/k", "saved")

@@ -34,7 +34,7 @@ func TestUpgradeDuringPartition(t *testing.T) {
 				tier.RequireLong(t)
 			}
 			t.Parallel()
-			before, now := releasedBinary(t, tc.from.commit), currentBinary(t)
+			before, now := released[tc.from.commit].Path(t), current.Path(t)
 			upgradePartitioned(startCluster(t, lab.Options{Nodes: tc.nodes, Servers: tc.servers, Binary: before}), now)
 		})
 	}

@@ -13,12 +13,14 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
@@ -127,7 +129,7 @@ type recorder struct {
 }
 
 func recordDataset(t *testing.T, d dataset) {
-	o := lab.Options{Nodes: 2, Servers: 1, Binary: releasedBinary(t, d.commit), Plain: true, Secured: d.secured}
+	o := lab.Options{Nodes: 2, Servers: 1, Binary: released[d.commit].Path(t), Plain: true, Secured: d.secured}
 	if d.snapshotVersion > 0 {
 		o.Nodes, o.Servers = 4, 3
 	}
@@ -175,7 +177,7 @@ func recordDataset(t *testing.T, d dataset) {
 		} else if n != r.server && n != r.member {
 			continue
 		}
-		_, err := run(c.ctx, "", "tar", "-czf", d.path(n.Name+".tar.gz"), "--owner=0", "--group=0", "--exclude=meshkv.sock", "-C", n.Data(), dir)
+		_, err := agents.Output(exec.CommandContext(c.ctx, "tar", "-czf", d.path(n.Name+".tar.gz"), "--owner=0", "--group=0", "--exclude=meshkv.sock", "-C", n.Data(), dir))
 		must(t, err)
 	}
 

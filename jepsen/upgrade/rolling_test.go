@@ -3,7 +3,6 @@
 package upgrade
 
 import (
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -38,7 +37,7 @@ func TestRollingUpgrade(t *testing.T) {
 }
 
 func rollingUpgrade(t *testing.T, from release, secured bool) {
-	before, now := releasedBinary(t, from.commit), currentBinary(t)
+	before, now := released[from.commit].Path(t), current.Path(t)
 	type step struct {
 		node   int // 0 to 2 are servers
 		binary string
@@ -63,7 +62,7 @@ func rollingUpgrade(t *testing.T, from release, secured bool) {
 		c.awaitMembers(c.Nodes)
 		c.progress()
 		clients.progress()
-		t.Logf("restarted %s with %s in %v", n.Name, filepath.Base(step.binary), time.Since(start).Round(time.Millisecond))
+		t.Logf("restarted %s with %s in %v", n.Name, step.binary, time.Since(start).Round(time.Millisecond))
 		if step.binary == now {
 			c.awaitReady(n)
 			c.checkProtocol(n, from)

@@ -27,22 +27,22 @@ import (
 func TestOpenClusterBecomesSecured(t *testing.T) {
 	t.Parallel()
 	from := func(t *testing.T, before string) {
-		now := currentBinary(t)
+		now := current.Path(t)
 		secure(startCluster(t, lab.Options{Nodes: tier.Size(3, 5), Servers: 3, Binary: before, Plain: true}), now)
 	}
 	t.Run(v010.name, func(t *testing.T) {
 		t.Parallel()
-		from(t, releasedBinary(t, v010.commit))
+		from(t, released[v010.commit].Path(t))
 	})
 	t.Run(v020.name, func(t *testing.T) {
 		tier.RequireLong(t)
 		t.Parallel()
-		from(t, releasedBinary(t, v020.commit))
+		from(t, released[v020.commit].Path(t))
 	})
 	t.Run("current", func(t *testing.T) {
 		tier.RequireLong(t)
 		t.Parallel()
-		from(t, currentBinary(t))
+		from(t, current.Path(t))
 	})
 }
 

@@ -25,11 +25,11 @@ func TestStrongTTLDuringUpgrade(t *testing.T) {
 }
 
 func strongTTLDuringUpgrade(t *testing.T, from release) {
-	c := startCluster(t, lab.Options{Nodes: 4, Servers: 3, Binary: releasedBinary(t, from.commit), Plain: true})
+	c := startCluster(t, lab.Options{Nodes: 4, Servers: 3, Binary: released[from.commit].Path(t), Plain: true})
 	server, old, agent := c.Nodes[0], c.Nodes[2], c.Nodes[3]
 	upgrade := func(nodes ...*lab.Node) {
 		for _, n := range nodes {
-			c.restart(n, currentBinary(t))
+			c.restart(n, current.Path(t))
 			c.awaitMembers(c.Nodes)
 		}
 	}

@@ -28,7 +28,7 @@ func TestUpgradeInZones(t *testing.T) {
 }
 
 func upgradeInZones(t *testing.T, from release) {
-	before, now := releasedBinary(t, from.commit), currentBinary(t)
+	before, now := released[from.commit].Path(t), current.Path(t)
 	c := newCluster(t, lab.Options{Nodes: 6, Binary: before, Plain: true})
 	ctx := c.ctx
 	for i, n := range c.Nodes {

@@ -20,7 +20,7 @@ type agent struct {
 type alarms struct {
 	suspicions int // times that an agent marked a member as suspect
 	failures   int // times that an agent marked a member as failed
-	terms      int // Raft terms of the strong keyspace and the catalog; each election starts one
+	terms      int // Raft terms of the strong keyspace and the placement table; each election starts one
 }
 
 func (a alarms) plus(b alarms) alarms {

@@ -57,7 +57,7 @@ func command(ctx context.Context, args []string, out, progress io.Writer) int {
 	var o options
 	flags := flag.NewFlagSet("wan", flag.ContinueOnError)
 	flags.SetOutput(progress)
-	flags.StringVar(&o.binary, "binary", "", "meshkv binary (default: go build ./cmd/meshkv)")
+	flags.StringVar(&o.binary, "binary", "", "meshkv binary (default: $MESH_BINARY, or go build ./cmd/meshkv)")
 	flags.IntVar(&o.runs, "runs", 5, fmt.Sprint("number of runs, 1 to ", maxRuns))
 	flags.IntVar(&o.keys, "keys", 100_000, "keys that a joining agent must copy")
 	flags.Float64Var(&o.rate, "rate", 30, "eventual puts, strong puts and strong gets per second, each, in each zone")

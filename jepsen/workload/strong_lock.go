@@ -18,6 +18,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
 	"github.com/meshkv/meshkv/jepsen/lab"
@@ -114,15 +115,19 @@ func (w *lockRun) runHolder(ctx context.Context, id int, at *lab.Node, cmd *exec
 	if err != nil {
 		return err
 	}
-	out, err := cmd.StdoutPipe()
+	out, write, err := os.Pipe()
 	if err != nil {
 		return err
 	}
+	defer out.Close()
 	var text strings.Builder
-	cmd.Stderr = &text
-	if err := w.s.StartInNamespace(at, cmd); err != nil {
+	cmd.Stdout, cmd.Stderr = write, &text
+	p, err := agents.Start(cmd, at.Namespace.Name)
+	write.Close()
+	if err != nil {
 		return err
 	}
+	defer p.Kill()
 	stop := context.AfterFunc(ctx, func() { in.Close() })
 	defer stop()
 	h := holderRecorder{w: w, op: history.Op{Client: id, Node: at.Name, Key: lockName}}
@@ -132,12 +137,12 @@ func (w *lockRun) runHolder(ctx context.Context, id int, at *lab.Node, cmd *exec
 			return fmt.Errorf("holder: %w", err)
 		}
 		r.At -= w.offset
-		if h.handle(ctx, r, cmd.Process) {
+		if h.handle(ctx, r, p) {
 			io.WriteString(in, "done\n") // fails only if the holder has exited
 		}
 	}
 	h.flushGrant()
-	if err := cmd.Wait(); err != nil && ctx.Err() == nil {
+	if err := p.Wait(); err != nil && ctx.Err() == nil {
 		return fmt.Errorf("holder: %w\n%s", err, text.String())
 	}
 	return nil
@@ -152,7 +157,7 @@ type holderRecorder struct {
 }
 
 // handle records an event, and reports whether the holder is waiting for a reply.
-func (h *holderRecorder) handle(ctx context.Context, r holderEvent, p *os.Process) bool {
+func (h *holderRecorder) handle(ctx context.Context, r holderEvent, p *agents.Process) bool {
 	switch r.Kind {
 	case "call":
 		h.flushGrant()
@@ -198,7 +203,7 @@ func (w *lockRun) write(token uint64) bool {
 }
 
 // maybePause pauses a holder for longer than its session TTL, if the next pause is due.
-func (w *lockRun) maybePause(ctx context.Context, p *os.Process) {
+func (w *lockRun) maybePause(ctx context.Context, p *agents.Process) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if time.Now().Before(w.nextPause) || ctx.Err() != nil || p.Signal(syscall.SIGSTOP) != nil {

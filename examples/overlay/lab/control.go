@@ -17,6 +17,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/examples/overlay"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
@@ -145,52 +146,27 @@ func (h hostClient) report(ctx context.Context) (overlay.Report, error) {
 }
 
 // awaitLease waits until the agent has a lease, and returns it.
-func (h hostClient) awaitLease(ctx context.Context, within time.Duration) (overlay.Claim, error) {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
+func (h hostClient) awaitLease(ctx context.Context, within time.Duration) (lease overlay.Claim, err error) {
+	err = agents.Await(ctx, within, "the lease of "+h.Name, func(ctx context.Context) error {
 		r, err := h.report(ctx)
-		if err == nil && r.Lease.Token > 0 {
-			return r.Lease, nil
+		if lease = r.Lease; err == nil && lease.Token == 0 {
+			err = errors.New("the host has no lease")
 		}
-		select {
-		case <-ctx.Done():
-			return overlay.Claim{}, errors.Join(fmt.Errorf("host %s has no lease after %v", h.Name, within), err)
-		case <-tick.C:
-		}
-	}
+		return err
+	})
+	return lease, err
 }
 
 // awaitSynced waits until the host's node has completed the initial sync of the overlay's
 // eventual keyspaces. Until then, the node cannot list them during a partition.
 func (h hostClient) awaitSynced(ctx context.Context, within time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		var status struct {
-			Keyspaces []struct {
-				Name    string
-				Joining bool
-			}
+	return agents.Await(ctx, within, "host "+h.Name, func(ctx context.Context) error {
+		var status json.RawMessage
+		if err := h.call(ctx, "GET", APIPort, "/v1/status", nil, &status); err != nil {
+			return err
 		}
-		err := h.call(ctx, "GET", APIPort, "/v1/status", nil, &status)
-		synced := make(map[string]bool)
-		for _, k := range status.Keyspaces {
-			synced[k.Name] = !k.Joining
-		}
-		if synced[overlay.NodesKeyspace] && synced[overlay.EndpointsKeyspace] {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return errors.Join(fmt.Errorf("host %s has not completed its initial sync after %v", h.Name, within), err)
-		case <-tick.C:
-		}
-	}
+		return agents.CheckSynced(status, overlay.NodesKeyspace, overlay.EndpointsKeyspace)
+	})
 }
 
 // attach asks the agent to announce a container.

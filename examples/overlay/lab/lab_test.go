@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/examples/overlay"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
@@ -54,9 +55,7 @@ func newDir(t *testing.T, kind string) (Dir, string) {
 		s, _ := d.Load()
 		if t.Failed() && s != nil {
 			for _, h := range s.Hosts {
-				if log, err := os.ReadFile(filepath.Join(d.HostDir(h.Name), "agent.log")); err == nil {
-					t.Logf("log of %s:\n%s", h.Name, log[max(0, len(log)-3000):])
-				}
+				t.Logf("log of %s:\n%s", h.Name, agents.Tail(d.logFile(h.Name)))
 			}
 		}
 		for range 2 {

@@ -24,26 +24,31 @@ type SharedBinary struct {
 	err       error
 }
 
-// Path returns the path of the binary, which the first call builds. It fails the test if
-// the build has failed.
-func (b *SharedBinary) Path(t testing.TB) string {
-	t.Helper()
+// Get returns the path of the binary, which the first call builds.
+func (b *SharedBinary) Get(ctx context.Context) (string, error) {
 	b.once.Do(func() {
 		build := b.Build
 		if build == nil {
 			build = Binary
 		}
 		if b.dir, b.err = os.MkdirTemp("", "meshkv-binary-"); b.err == nil {
-			b.path, b.err = build(t.Context(), b.dir)
+			b.path, b.err = build(ctx, b.dir)
 		}
 	})
-	if b.err != nil {
-		t.Fatal(b.err)
-	}
-	return b.path
+	return b.path, b.err
 }
 
-// Remove deletes the binary, if Path has built it.
+// Path is like [SharedBinary.Get], but fails the test on an error.
+func (b *SharedBinary) Path(t testing.TB) string {
+	t.Helper()
+	path, err := b.Get(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// Remove deletes the binary, if it has been built.
 func (b *SharedBinary) Remove() { os.RemoveAll(b.dir) }
 
 // StartForTest starts the daemon, and fails the test if it cannot. When the test ends, the

@@ -15,11 +15,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/netlab"
 	"github.com/meshkv/meshkv/jepsen/campaign"
 	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/jepsen/mutants"
-	"github.com/meshkv/meshkv/jepsen/process"
 )
 
 // mutantsVerb tests mutants: the checker must detect each one, and pass the unmodified product under the same options.
@@ -70,7 +70,8 @@ func mutantsVerb(ctx context.Context, args []string, out, progress io.Writer) (i
 		return 0, err
 	}
 	if o.Binary == "" {
-		if o.Binary, err = process.Build(ctx, o.Dir, ""); err != nil {
+		// The control must come from the same source as the mutants, so it is never prebuilt.
+		if o.Binary, err = agents.Build(ctx, o.Dir, agents.BuildOptions{}); err != nil {
 			return 0, err
 		}
 		defer os.Remove(o.Binary)

@@ -2,8 +2,8 @@
 // injects a known bug into meshkv, which a checker or a test must then detect.
 //
 // The patches in this directory ([Mutant]) name a workload and faults. Those in checks/
-// and operator/ ([Check]) name a Go test. [Overlay] applies a patch through "go build
-// -overlay", so the source tree is never modified.
+// and operator/ ([Check]) name a Go test. [BuildOverlay] applies a patch through "go
+// build -overlay", so the source tree is never modified.
 package mutants
 
 import (
@@ -16,36 +16,50 @@ import (
 	"strings"
 )
 
-// Overlay writes patched copies of the files that patch changes into dir, and returns
-// the path of an overlay file for "go build -overlay". It does not modify the source
-// tree.
-func Overlay(ctx context.Context, patch, dir string) (file string, err error) {
-	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "github.com/meshkv/meshkv").Output()
-	if err != nil {
-		return "", fmt.Errorf("find the module: %w", err)
-	}
-	root, copies := strings.TrimSpace(string(out)), filepath.Join(dir, "mutant")
-	sources, err := Apply(root, patch)
+// BuildOverlay combines [PatchedSource] and [WriteBuildOverlay].
+func BuildOverlay(ctx context.Context, patch, dir string) (file string, err error) {
+	replace, err := PatchedSource(ctx, patch, dir)
 	if err != nil {
 		return "", err
 	}
-	replace := make(map[string]string)
-	for name, source := range sources {
-		to := filepath.Join(copies, name)
-		if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
-			return "", err
-		}
-		if err := os.WriteFile(to, []byte(source), 0o644); err != nil {
-			return "", err
-		}
-		replace[filepath.Join(root, name)] = to
-	}
+	return WriteBuildOverlay(dir, replace)
+}
+
+// WriteBuildOverlay writes a file for "go build -overlay" to dir, and returns its path. The
+// map replace gives the replacement for each source file.
+func WriteBuildOverlay(dir string, replace map[string]string) (file string, err error) {
 	document, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
 		return "", err
 	}
-	file = filepath.Join(dir, "overlay.json")
+	file = filepath.Join(dir, "build-overlay.json")
 	return file, os.WriteFile(file, document, 0o644)
+}
+
+// PatchedSource writes patched copies of the files that patch changes into dir, and returns
+// their paths by the paths of the originals. It does not modify the source tree.
+func PatchedSource(ctx context.Context, patch, dir string) (replace map[string]string, err error) {
+	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "github.com/meshkv/meshkv").Output()
+	if err != nil {
+		return nil, fmt.Errorf("find the module: %w", err)
+	}
+	root, copies := strings.TrimSpace(string(out)), filepath.Join(dir, "mutant")
+	sources, err := Apply(root, patch)
+	if err != nil {
+		return nil, err
+	}
+	replace = make(map[string]string)
+	for name, source := range sources {
+		to := filepath.Join(copies, name)
+		if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
+			return nil, err
+		}
+		if err := os.WriteFile(to, []byte(source), 0o644); err != nil {
+			return nil, err
+		}
+		replace[filepath.Join(root, name)] = to
+	}
+	return replace, nil
 }
 
 // Apply applies a unified diff in memory to the files under root, and returns the changed files by their names in the patch.
