@@ -16,8 +16,8 @@ import (
 	"github.com/meshkv/meshkv/node"
 )
 
-// catalogID returns the ID of the catalog on a server's disk, or "".
-func catalogID(m *nodetest.Machine) string {
+// placementID returns the ID of the placement table on a server's disk, or "".
+func placementID(m *nodetest.Machine) string {
 	var file struct{ Cluster string }
 	if err := json.Unmarshal(must(os.ReadFile(filepath.Join(m.Disk.Dir, "strong", "server.json"))), &file); err != nil {
 		panic(err)
@@ -25,10 +25,10 @@ func catalogID(m *nodetest.Machine) string {
 	return file.Cluster
 }
 
-func awaitCatalogID(t *testing.T, m *nodetest.Machine) string {
+func awaitPlacementID(t *testing.T, m *nodetest.Machine) string {
 	t.Helper()
-	nodetest.Await(t, m.Name()+" has a catalog", func() bool { return catalogID(m) != "" })
-	return catalogID(m)
+	nodetest.Await(t, m.Name()+" has a placement table", func() bool { return placementID(m) != "" })
+	return placementID(m)
 }
 
 func hasWarningWith(m *nodetest.Machine, text string) bool {
@@ -44,7 +44,7 @@ func removeFromDisk(t *testing.T, m *nodetest.Machine, names ...string) {
 	}
 }
 
-func TestLeftoverBootstrapFlagCreatesNoCatalog(t *testing.T) {
+func TestLeftoverBootstrapFlagCreatesNoPlacementTable(t *testing.T) {
 	t.Parallel()
 	for name, restart := range map[string]func(*testing.T, *nodetest.Cluster, *nodetest.Machine){
 		"the others reconnect": func(_ *testing.T, _ *nodetest.Cluster, s1 *nodetest.Machine) { s1.Start() },
@@ -63,9 +63,9 @@ func TestLeftoverBootstrapFlagCreatesNoCatalog(t *testing.T) {
 			t.Parallel()
 			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 				s1 := c.Form(nodetest.Shape{Servers: 1, Agents: 1})[0]
-				want := catalogID(s1)
+				want := placementID(s1)
 				entries := open(t, c.Machines()[1], "_strong")
-				nodetest.AwaitNil(t, func() error { // the agent must remember the catalog
+				nodetest.AwaitNil(t, func() error { // the agent must remember the placement table
 					_, err := entries.Get(t.Context(), "_system", nil)
 					return err
 				})
@@ -73,8 +73,8 @@ func TestLeftoverBootstrapFlagCreatesNoCatalog(t *testing.T) {
 				s1.Disk.Wipe()
 				nodetest.Settle(10 * time.Second)
 				restart(t, c, s1)
-				if got := awaitCatalogID(t, s1); got != want {
-					t.Errorf("s1 has catalog %s, want %s", got, want)
+				if got := awaitPlacementID(t, s1); got != want {
+					t.Errorf("s1 has placement table %s, want %s", got, want)
 				}
 			})
 		})
@@ -92,33 +92,33 @@ func TestServersWithIdenticalFlags(t *testing.T) {
 			c.Start(node.Config{Name: name, Server: true, BootstrapServers: names, Join: join})
 		}
 		start, all := time.Now(), c.Machines()
-		want := awaitCatalogID(t, all[0])
+		want := awaitPlacementID(t, all[0])
 		if took := time.Since(start); took > 5*time.Second {
-			t.Errorf("the catalog was created %v after the last start, want at most 5s", took)
+			t.Errorf("the placement table was created %v after the last start, want at most 5s", took)
 		}
 		nodetest.AwaitVoters(t, "_system", 3, all...)
 		all[0].Crash()
 		all[0].Disk.Wipe()
 		all[0].Start()
-		if got := awaitCatalogID(t, all[0]); got != want {
-			t.Errorf("the replaced pod has catalog %s, want %s", got, want)
+		if got := awaitPlacementID(t, all[0]); got != want {
+			t.Errorf("the replaced pod has placement table %s, want %s", got, want)
 		}
 	})
 }
 
 // A shared configuration may list machines that are not running yet, or have been
 // retired.
-func TestSilentMinorityOfJoinAddressesOnlyDelaysTheCatalog(t *testing.T) {
+func TestSilentMinorityOfJoinAddressesOnlyDelaysThePlacementTable(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		join := []string{"s1:7950", "a1:7950", "a2:7950"}
 		s1 := c.Start(node.Config{Name: "s1", Server: true, BootstrapServers: []string{"s1"}, Join: join})
 		nodetest.Settle(40 * time.Second)
-		if catalogID(s1) != "" {
-			t.Fatal("s1 has created a catalog although it reaches no other node")
+		if placementID(s1) != "" {
+			t.Fatal("s1 has created a placement table although it reaches no other node")
 		}
 		c.Start(node.Config{Name: "a1", Join: join})
-		awaitCatalogID(t, s1)
+		awaitPlacementID(t, s1)
 	})
 }
 
@@ -154,7 +154,7 @@ func TestSecondClusterOfIsolatedServerIsReported(t *testing.T) {
 				s1.Disk.Wipe()
 				c.Net.Isolate("s1")
 				s1.Start()
-				awaitCatalogID(t, s1)
+				awaitPlacementID(t, s1)
 				s1.Restart()
 				const warning = "has created a second cluster"
 				if hasWarningWith(s1, warning) {
@@ -167,7 +167,8 @@ func TestSecondClusterOfIsolatedServerIsReported(t *testing.T) {
 	}
 }
 
-// checkFenced checks that only the cluster's catalog is served, and that the fix works.
+// checkFenced checks that only the cluster's placement table is served, and that the
+// fix works.
 func checkFenced(t *testing.T, stray, server *nodetest.Machine) {
 	t.Helper()
 	nodetest.Await(t, "both sides report the second catalog", func() bool {
@@ -189,8 +190,8 @@ func checkFenced(t *testing.T, stray, server *nodetest.Machine) {
 	stray.Stop()
 	removeFromDisk(t, stray, "strong")
 	stray.Start()
-	if got, want := awaitCatalogID(t, stray), catalogID(server); got != want {
-		t.Errorf("after the fix the server has catalog %s, want %s", got, want)
+	if got, want := awaitPlacementID(t, stray), placementID(server); got != want {
+		t.Errorf("after the fix the server has placement table %s, want %s", got, want)
 	}
 	nodetest.Await(t, "the warnings are gone", func() bool {
 		return !hasWarningWith(stray, "second catalog") && !hasWarningWith(server, "second catalog")
@@ -208,14 +209,14 @@ func createOwned(t *testing.T, m *nodetest.Machine, owner string, keyspaces ...s
 	}
 }
 
-func TestSecondCatalogOfIsolatedServerIsFenced(t *testing.T) {
+func TestSecondPlacementTableOfIsolatedServerIsFenced(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		s1 := c.Start(node.Config{Name: "s1", Server: true, BootstrapServers: []string{"s1"}})
 		createOwned(t, s1, "cluster", "locks")
 		s2 := c.Start(node.Config{Name: "s2", Server: true, Join: []string{s1.JoinAddr(true)}})
-		awaitCatalogID(t, s2)
-		nodetest.Settle(2 * time.Second) // let s2 register in the catalog
+		awaitPlacementID(t, s2)
+		nodetest.Settle(2 * time.Second) // let s2 register in the placement table
 		s2.Crash()
 		s2.Disk.Wipe()
 		c.Net.Isolate("s2")
@@ -227,8 +228,8 @@ func TestSecondCatalogOfIsolatedServerIsFenced(t *testing.T) {
 	})
 }
 
-// The stray catalog is the older one, and its entries have higher revisions.
-func TestCatalogOfStrayInitIsNotMerged(t *testing.T) {
+// The stray placement table is the older one, and its entries have higher revisions.
+func TestPlacementTableOfStrayInitIsNotMerged(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		stray := c.Start(node.Config{Name: "s2", Init: true})

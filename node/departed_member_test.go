@@ -9,8 +9,8 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
-// A restarted node no longer lists a server that has left. The catalog must not wait
-// for that server as a spare.
+// A restarted node no longer lists a server that has left. The placement table must not
+// wait for that server as a spare.
 func TestDepartedServerIsNoSpare(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {

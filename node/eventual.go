@@ -74,7 +74,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		},
 	}
 	n.system = system.Open(n.env, stored, n.started)
-	n.catalog = system.NewRegistry(n.system.Catalog, &n.drops)
+	n.registry = system.NewRegistry(n.system.Registry, &n.drops)
 	n.directory = peers.NewDirectory(peers.DirectoryConfig{
 		Name:     cfg.Name,
 		HasSeeds: len(cfg.Join) > 0,
@@ -84,7 +84,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Members:  func() []mesh.Member { return n.mesh.Members() },
 		Self:     n.directoryRecord,
 		OnRecord: func(r *peers.Record) {
-			n.strong.NoteClaim(r.Catalog)
+			n.strong.NoteClaim(r.Placement)
 			n.topology.Invalidate()
 		},
 		StrongHolders: n.strongHolders,
@@ -102,7 +102,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Started:   n.started,
 		Env:       n.env,
 		System:    n.system,
-		Catalog:   n.catalog,
+		Registry:  n.registry,
 		Directory: n.directory,
 		Links:     n.links,
 		Topology:  n.topology,
@@ -168,7 +168,7 @@ func (n *Node) newSealer() *incarnation.Sealer {
 
 // directoryRecord returns what this node publishes about itself in the member directory.
 func (n *Node) directoryRecord() peers.Record {
-	r := peers.Record{Inc: n.Inc(), Addr: n.MeshAddr(), API: n.APIAddr(), Zone: n.cfg.Zone, Roles: n.cfg.Roles, Catalog: n.strong.Claim(), Level: mesh.LatestLevel()}
+	r := peers.Record{Inc: n.Inc(), Addr: n.MeshAddr(), API: n.APIAddr(), Zone: n.cfg.Zone, Roles: n.cfg.Roles, Placement: n.strong.Claim(), Level: mesh.LatestLevel()}
 	r.SetKeyspaces(n.replicas.Wishes())
 	return r
 }

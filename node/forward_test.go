@@ -159,7 +159,7 @@ func TestSystemKeyspacesAreReadOnly(t *testing.T) {
 			return strings.Contains(value(open(t, nodes[0], "_members"), "n2"), `"keyspaces":["*"]`)
 		})
 		mustPut(t, open(t, nodes[0], "ks"), "k", "v", nil)
-		nodetest.Await(t, "the catalog is everywhere", func() bool {
+		nodetest.Await(t, "the keyspace registry is everywhere", func() bool {
 			return strings.HasPrefix(value(open(t, nodes[1], "_keyspaces"), "ks"), "{")
 		})
 		if _, err := open(t, nodes[0], "_members").Put(t.Context(), "n1", nil, nil); !errors.Is(err, client.ErrDenied) {

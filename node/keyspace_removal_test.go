@@ -24,8 +24,8 @@ func TestRemovalOutlivesItsCall(t *testing.T) {
 		if err := n.Node.RemoveKeyspace(ctx, "ks"); err != nil {
 			t.Error(err)
 		}
-		if left := inCatalog(t, n, "ks/"); len(left) > 0 {
-			t.Errorf("settings left in the catalog: %q", left)
+		if left := inRegistry(t, n, "ks/"); len(left) > 0 {
+			t.Errorf("settings left in the keyspace registry: %q", left)
 		}
 	})
 }

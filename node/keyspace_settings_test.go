@@ -83,7 +83,7 @@ func TestSettingsEverywhere(t *testing.T) {
 		all := []*nodetest.Machine{nodes[0], nodes[1], third, out}
 		for _, n := range all {
 			nodetest.Await(t, "removed at "+n.Name(), func() bool { return !holds(t, n, "ks") })
-			nodetest.Await(t, "no settings are left at "+n.Name(), func() bool { return len(inCatalog(t, n, "ks/")) == 0 })
+			nodetest.Await(t, "no settings are left at "+n.Name(), func() bool { return len(inRegistry(t, n, "ks/")) == 0 })
 		}
 		mustPut(t, open(t, nodes[1], "ks"), "new", "1", nil)
 		nodetest.AwaitConverged(t, "ks", all...)
@@ -94,8 +94,8 @@ func TestSettingsEverywhere(t *testing.T) {
 			}
 		}
 		change(t, nodes[1].Node, "ks", client.SettingsChange{Rate: ptr(int64(9))})
-		if got := inCatalog(t, nodes[1], "ks"); !slices.Equal(got, []string{"ks", "ks#1/rate"}) {
-			t.Errorf("entries of the catalog: got %q", got)
+		if got := inRegistry(t, nodes[1], "ks"); !slices.Equal(got, []string{"ks", "ks#1/rate"}) {
+			t.Errorf("entries of the keyspace registry: got %q", got)
 		}
 		change(t, nodes[1].Node, "ks", client.SettingsChange{SettleAfterMs: ptr(int64(1500))})
 		nodetest.Await(t, "the setting has replicated", func() bool {
@@ -104,12 +104,12 @@ func TestSettingsEverywhere(t *testing.T) {
 		})
 		change(t, nodes[1].Node, "ks", client.SettingsChange{SettleAfterMs: ptr(int64(0))})
 		if n := drops(t, nodes[0], "catalog_malformed") + drops(t, nodes[0], "setting_not_understood"); n != 0 {
-			t.Errorf("%d entries of the catalog were not understood", n)
+			t.Errorf("%d entries of the keyspace registry were not understood", n)
 		}
 	})
 }
 
-func inCatalog(t *testing.T, n *nodetest.Machine, prefix string) (keys []string) {
+func inRegistry(t *testing.T, n *nodetest.Machine, prefix string) (keys []string) {
 	t.Helper()
 	ks, err := n.Node.Lookup("_keyspaces")
 	if err != nil {

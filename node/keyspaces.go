@@ -94,7 +94,7 @@ func (n *Node) Settings(ctx context.Context, name string) (client.KeyspaceSettin
 }
 
 // ChangeSettings implements client.KeyspaceOperator. It works at any node, because every
-// node replicates the catalog that holds the settings.
+// node replicates the keyspace registry, which holds the settings.
 func (n *Node) ChangeSettings(ctx context.Context, name string, change client.SettingsChange) (s client.KeyspaceSettings, err error) {
 	if err := system.CheckSettings(&change); err != nil {
 		return s, err

@@ -51,7 +51,7 @@ type Node struct {
 	serve  apiServers
 
 	system       system.Keyspaces
-	catalog      *system.Registry
+	registry     *system.Registry
 	directory    *peers.Directory
 	links        *peers.Table
 	topology     *peers.Topology

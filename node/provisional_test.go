@@ -12,9 +12,9 @@ import (
 	"github.com/meshkv/meshkv/node"
 )
 
-// A new node accepts writes before its catalog has synced. They must survive even if a
-// keyspace of that name was removed earlier, and even if the node restarts.
-func TestWriteBeforeCatalogSync(t *testing.T) {
+// A new node accepts writes before its keyspace registry has synced. They must survive
+// even if a keyspace of that name was removed earlier, and even if the node restarts.
+func TestWriteBeforeRegistrySync(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ remade, restarted bool }{
 		"removed":                           {},
@@ -41,7 +41,7 @@ func TestWriteBeforeCatalogSync(t *testing.T) {
 				mustPut(t, session.Keyspace(open(t, b, "ks")), "mine", "2", nil)
 				far, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 				if _, err := session.Keyspace(openAt(t, a.Client(nil), "ks")).Get(far, "mine", nil); !errors.Is(err, client.ErrNotCaughtUp) {
-					t.Errorf("session read at a node that lacks the write: got %v, want ErrNotCaughtUp", err)
+					t.Errorf("client session read at a node that lacks the write: got %v, want ErrNotCaughtUp", err)
 				}
 				cancel()
 				if c.restarted {
@@ -49,7 +49,7 @@ func TestWriteBeforeCatalogSync(t *testing.T) {
 				}
 				cluster.Net.Heal()
 				if v := value(session.Keyspace(openAt(t, a.Client(nil), "ks")), "mine"); v != "2" {
-					t.Errorf("session read at the other node: %s", v)
+					t.Errorf("client session read at the other node: %s", v)
 				}
 				mustPut(t, open(t, b, "ks"), "later", "4", nil)
 				want["later"] = "4"
@@ -68,9 +68,9 @@ func TestWriteBeforeCatalogSync(t *testing.T) {
 	}
 }
 
-// A new node opens a keyspace before its catalog has synced, but does not write to it.
-// That must not resurrect the keyspace or its data after a removal.
-func TestOpenBeforeCatalogSync(t *testing.T) {
+// A new node opens a keyspace before its keyspace registry has synced, but does not
+// write to it. That must not resurrect the keyspace or its data after a removal.
+func TestOpenBeforeRegistrySync(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		a := startInMemory(cluster, node.Config{Name: "a"})

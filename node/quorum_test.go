@@ -41,8 +41,8 @@ func TestNoQuorumWarningRightAfterStart(t *testing.T) {
 	})
 }
 
-// If the voters fail before the catalog has marked their keyspace as started, it never will.
-// The node must warn anyway.
+// If the voters fail before the placement table has marked their keyspace as started,
+// it never will. The node must warn anyway.
 func TestQuorumWarningForUnstartedKeyspace(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, network *testnet.Network) {

@@ -74,7 +74,7 @@ func (n *Node) startTasks(ctx context.Context, tasks *sync.WaitGroup) {
 	tasks.Go(func() { n.incarnations.WatchMembers(ctx) })
 	tasks.Go(func() { n.tick(ctx, extend) })
 	tasks.Go(func() { n.directory.Run(ctx) })
-	tasks.Go(func() { n.replicas.WatchCatalog(ctx) })
+	tasks.Go(func() { n.replicas.WatchRegistry(ctx) })
 	tasks.Go(func() { n.topology.Run(ctx, n.mesh, n.directory, n.replicas) })
 	tasks.Go(func() {
 		if err := n.incarnations.RunRenewals(ctx); err != nil {

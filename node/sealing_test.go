@@ -104,7 +104,7 @@ func TestF4IncarnationsAreForgotten(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := st.Drops["rejected_cell"]; got < 2 { // the value and its catalog entry, which the other nodes had written too
+		if got := st.Drops["rejected_cell"]; got < 2 { // the value and its registry entry, which the other nodes had written too
 			t.Errorf("got %d rejected cells, want 2 or more", got)
 		}
 		if got := keyspaceStatus(t, third, "ks").Rejected; got != 1 {

@@ -59,7 +59,7 @@ func TestSecuredCluster(t *testing.T) {
 	})
 }
 
-// The next two servers to join a new secured cluster become voters of the catalog.
+// The next two servers to join a new secured cluster become voters of the placement table.
 func TestServersBecomeVoters(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {

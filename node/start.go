@@ -78,7 +78,7 @@ func start(ctx context.Context, cfg Config) (*Node, error) {
 		}
 		return nil, err
 	}
-	n.replicas.RepairCatalog(ctx)
+	n.replicas.RepairRegistry(ctx)
 	n.log.Info("node started", "mesh", n.MeshAddr(), "api", n.APIAddr(), "data_dir", cfg.DataDir, "durability", cfg.Durability)
 	return n, nil
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
-// If two nodes publish the catalog entry of a keyspace concurrently, the older entry may be
-// written last. A server that knows the newer entry must publish it again.
+// If two nodes publish the placement entry of a keyspace concurrently, the older entry
+// may be written last. A server that knows the newer entry must publish it again.
 func TestOlderEntryIsReplaced(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, network *testnet.Network) {
@@ -47,8 +47,8 @@ func TestOlderEntryIsReplaced(t *testing.T) {
 	})
 }
 
-// A newer catalog entry may arrive as a hidden sibling of a concurrently written older one, in
-// which case it triggers no watch. The node must learn it anyway.
+// A newer placement entry may arrive as a hidden sibling of a concurrently written
+// older one, in which case it triggers no watch. The node must learn it anyway.
 func TestHiddenEntryIsLearned(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, network *testnet.Network) {
@@ -60,8 +60,8 @@ func TestHiddenEntryIsLearned(t *testing.T) {
 				return ok && !e.After(known)
 			}
 		}
-		await(t, "the catalog exists", func() bool { return server.strong.Exists(host.System) })
-		older := host.Entry{Revision: 1, Cluster: server.strong.CatalogID(), Keyspace: placement.Keyspace{Name: "locks", Removed: true}}
+		await(t, "the placement table exists", func() bool { return server.strong.Exists(host.System) })
+		older := host.Entry{Revision: 1, Cluster: server.strong.PlacementID(), Keyspace: placement.Keyspace{Name: "locks", Removed: true}}
 		server.strong.Publish(older)
 		await(t, "the agent knows the older entry", knows(older))
 

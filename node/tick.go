@@ -66,7 +66,7 @@ func (n *Node) housekeep(ctx context.Context, now, wall time.Time, keyspaces []*
 	n.forward.Sweep(now)
 	n.replicas.CheckIsolation(now)
 	n.replicas.RebuildDamaged(wall)
-	n.replicas.RepairCatalog(ctx)
+	n.replicas.RepairRegistry(ctx)
 	for _, p := range n.links.All() {
 		for _, ks := range keyspaces {
 			ks.SetRTT(p.ID, p.Link.RTT())

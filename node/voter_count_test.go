@@ -30,7 +30,7 @@ func replicaIDs(t *testing.T, at *nodetest.Machine, keyspace string) (ids []stri
 	return ids
 }
 
-// awaitReplicasAt waits until the catalog and the keyspace "locks" have one replica
+// awaitReplicasAt waits until the placement table and the keyspace "locks" have one replica
 // on each of the servers, which must be sorted, and returns how long that took.
 func awaitReplicasAt(t *testing.T, at *nodetest.Machine, servers ...string) time.Duration {
 	t.Helper()
@@ -66,7 +66,7 @@ func TestVoterCountsFollowTheCluster(t *testing.T) {
 		}
 		addServer(c, s1, "s4", "")
 		addServer(c, s1, "s5", "")
-		nodetest.Settle(3 * time.Second) // let the new servers register in the catalog
+		nodetest.Settle(3 * time.Second) // let the new servers register in the placement table
 		if err := s1.Client(nil).SetVoters(ctx, "locks", 5); err != nil {
 			t.Fatal(err)
 		}
@@ -83,8 +83,8 @@ func TestVoterCountsFollowTheCluster(t *testing.T) {
 				}
 			}
 			nodetest.Settle(2 * time.Second)
-			if locks, catalog := replicaIDs(t, s1, "locks"), replicaIDs(t, s1, "_system"); len(locks) != n || len(catalog) != n {
-				t.Fatalf("replicas are %v and %v, want %d of each", locks, catalog, n)
+			if locks, system := replicaIDs(t, s1, "locks"), replicaIDs(t, s1, "_system"); len(locks) != n || len(system) != n {
+				t.Fatalf("replicas are %v and %v, want %d of each", locks, system, n)
 			}
 		}
 	})

@@ -8,7 +8,7 @@ import (
 
 const (
 	// minDelay is how long the node waits after a change of members or replicas before
-	// it recomputes its overlays (the sets of peers to link to). Changes tend to come
+	// it recomputes its topology (the sets of peers to link to). Changes tend to come
 	// in bursts, and the wait lets one computation cover a whole burst.
 	minDelay = 200 * time.Millisecond
 	// maxDelay is the limit to which the delay grows while changes continue.
@@ -23,7 +23,7 @@ const (
 )
 
 // A debouncer computes the delay between a change and the next computation of the
-// overlays. An isolated change gets a short delay. While changes continue, the delay
+// topology. An isolated change gets a short delay. While changes continue, the delay
 // doubles.
 type debouncer struct {
 	delay    time.Duration // the previous delay

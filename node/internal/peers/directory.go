@@ -31,20 +31,21 @@ type Record struct {
 	Keyspaces []string `json:"keyspaces"`
 	// Without lists the keyspaces that the node has left. It overrides Keyspaces.
 	Without []string `json:"without,omitempty"`
-	// Catalog is nil unless the node is a server. Earlier versions do not send it.
-	Catalog *CatalogClaim `json:"catalog,omitempty"`
+	// Placement is nil unless the node is a server. Earlier versions do not send it.
+	Placement *PlacementClaim `json:"catalog,omitempty"`
 	// Level is the node's protocol level. Version 0.2 and earlier do not send it.
 	Level int `json:"level,omitempty"`
 }
 
-// A CatalogClaim identifies the catalog (the Raft group that lists the strong
-// keyspaces) to which a server belongs. A cluster should have only one catalog, so
-// nodes compare the claims of all servers to detect a second one.
-type CatalogClaim struct {
+// A PlacementClaim identifies the placement table to which a server belongs. A cluster
+// should have only one table, so nodes compare the claims of all servers to detect a
+// second one.
+type PlacementClaim struct {
 	ID     string `json:"id,omitempty"`
-	Joined int64  `json:"joined,omitempty"` // when the server joined the catalog, in Unix milliseconds
-	// Restored is when a keyspace of the catalog was last restored or recovered, in Unix
-	// milliseconds. It is 0 if none ever was, and in an unsecured cluster.
+	Joined int64  `json:"joined,omitempty"` // when the server joined the placement table, in Unix milliseconds
+	// Restored is when a keyspace of the placement table was last restored or
+	// recovered, in Unix milliseconds. It is 0 if none ever was, and in an unsecured
+	// cluster.
 	Restored int64 `json:"restored,omitempty"`
 	// Cluster is the server's cluster ID when it made the claim, or "" if it knew none.
 	Cluster string `json:"cluster,omitempty"`

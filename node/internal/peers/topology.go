@@ -22,7 +22,8 @@ type Replicas interface {
 	ApplyTopology(zones map[string]string)
 }
 
-// A Topology holds the current overlays of a node. It is safe for concurrent use.
+// A Topology holds a node's current neighbors, for the cluster and for each keyspace.
+// It is safe for concurrent use.
 type Topology struct {
 	self         overlay.Member
 	current      atomic.Pointer[snapshot]
@@ -30,8 +31,8 @@ type Topology struct {
 	computations atomic.Int64
 }
 
-// NewTopology returns the topology of the named node. Until Run has computed the first overlay,
-// every link has the role gossip.RoleDirect.
+// NewTopology returns the topology of the named node. Until Run has computed the
+// neighbors for the first time, every link has the role gossip.RoleDirect.
 func NewTopology(name, zone string) *Topology {
 	t := &Topology{self: overlay.Member{Name: name, Zone: zone}, invalidated: make(chan struct{}, 1)}
 	t.current.Store(&snapshot{cluster: table{links: overlay.Links{Complete: true}}})
@@ -41,7 +42,7 @@ func NewTopology(name, zone string) *Topology {
 // Invalidate schedules a new computation. It never blocks.
 func (t *Topology) Invalidate() { wait.Notify(t.invalidated) }
 
-// Computations returns how often the overlays have been computed.
+// Computations returns how often the topology has been computed.
 func (t *Topology) Computations() int64 { return t.computations.Load() }
 
 // Role returns the role of the link to the named peer in a keyspace.
@@ -63,7 +64,7 @@ func (t *Topology) Members(keyspace string) []string {
 	return s.keyspaces[keyspace].members
 }
 
-// Run recomputes the overlays after every Invalidate until ctx is done. It passes the
+// Run recomputes the topology after every Invalidate until ctx is done. It passes the
 // wanted links to m, and notifies replicas of each result.
 func (t *Topology) Run(ctx context.Context, m *mesh.Mesh, dir *Directory, replicas Replicas) {
 	timer := time.NewTimer(0)

@@ -7,13 +7,14 @@ import (
 	"github.com/meshkv/meshkv/gossip/overlay"
 )
 
-// A snapshot is the immutable result of one computation of all overlays.
+// A snapshot is the immutable result of one computation of the topology.
 type snapshot struct {
-	cluster   table            // the overlay over all live nodes; also used for keyspaces that are not in the map below
+	cluster   table            // the topology of all live nodes; also used for keyspaces that are not in the map below
 	keyspaces map[string]table // by keyspace name
 }
 
-// A table describes one overlay: its members, and which of them are this node's neighbors.
+// A table describes the topology of one set of nodes: its members, and which of them
+// are this node's neighbors.
 type table struct {
 	members []string // sorted names of the live members, including this node
 	links   overlay.Links
@@ -29,12 +30,12 @@ func newTable(self string, members []overlay.Member, zones *overlay.Zones) table
 	return t
 }
 
-// neighbors returns the peers to which the overlay needs a link.
+// neighbors returns the peers to which the topology needs a link.
 func (t table) neighbors() []string {
 	return slices.Concat(t.links.Direct, t.links.Tree, t.links.Bridge, t.links.Reserve)
 }
 
-// role returns the role of the link to peer in the overlay.
+// role returns the role of the link to peer in the topology.
 func (t table) role(peer string) gossip.Role {
 	among := func(names []string) bool {
 		_, found := slices.BinarySearch(names, peer)

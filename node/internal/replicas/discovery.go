@@ -15,16 +15,17 @@ import (
 // A node that has just started does not know which keyspaces exist. If it created an
 // eventual keyspace under the name of an existing strong keyspace, it would acknowledge
 // writes that readers never see. Calls on an unknown name therefore wait until the node
-// has received both catalogs (the lists of eventual and of strong keyspaces) from a
-// peer. A node that reaches no peer stops waiting after a while, and works alone.
+// has received both the keyspace registry and the placement entries of the strong
+// keyspaces from a peer. A node that reaches no peer stops waiting after a while, and
+// works alone.
 
 const (
 	// aloneAfter is how long after its start a node without links assumes that it is alone.
 	aloneAfter = 5 * time.Second
-	// catalogPollInterval is how often AwaitCatalog checks whether the catalogs have synced.
-	catalogPollInterval = 20 * time.Millisecond
-	// catalogTimeout bounds AwaitCatalog.
-	catalogTimeout = 10 * time.Second
+	// discoveryPollInterval is how often AwaitCatalog checks CatalogSynced.
+	discoveryPollInterval = 20 * time.Millisecond
+	// discoveryTimeout bounds AwaitCatalog.
+	discoveryTimeout = 10 * time.Second
 	// keyspacePollInterval is how often AwaitKeyspace checks again even if nothing has
 	// notified it. A node that was unreachable at the previous check may be reachable
 	// now.
@@ -32,31 +33,31 @@ const (
 )
 
 // CatalogSynced reports whether this node knows as much as it can about which keyspaces
-// exist. That is the case once the catalogs of eventual and of strong keyspaces have
-// both synced with a peer, or if the node has no peer to sync with.
+// exist. That is the case once the keyspace registry and the gossiped placement entries
+// have both synced with a peer, or if the node has no peer to sync with.
 func (s *Set) CatalogSynced() bool {
-	if s.cfg.System.Strong.Synced() && s.cfg.System.Catalog.Synced() {
+	if s.cfg.System.Strong.Synced() && s.cfg.System.Registry.Synced() {
 		return true
 	}
 	if s.cfg.Links.Len() == 0 && (s.cfg.Links.EverLinked() || time.Since(s.cfg.Started) > aloneAfter) {
-		return true // the node is cut off from all peers, so waiting for the catalogs would not help
+		return true // the node is cut off from all peers, so waiting would not help
 	}
 	names, _ := s.cfg.Directory.Registered(holdings.Strong)
 	return s.cfg.Seeds.None() && len(names) == 1
 }
 
 // MayLackKeyspaces reports whether the cluster may have keyspaces that this node has
-// not heard of. Shortly after startup, an empty list of keyspaces from a peer is not
+// not heard of. Shortly after startup, an empty keyspace registry from a peer is not
 // trusted, because that peer may have just started too. MayLackKeyspaces then still
 // returns true.
 func (s *Set) MayLackKeyspaces() bool {
-	catalog := s.cfg.System.Catalog
-	return !s.cfg.Seeds.None() && (!catalog.Synced() || time.Since(s.cfg.Started) < aloneAfter && !catalog.Touched())
+	registry := s.cfg.System.Registry
+	return !s.cfg.Seeds.None() && (!registry.Synced() || time.Since(s.cfg.Started) < aloneAfter && !registry.Touched())
 }
 
 // Discover reports whether an eventual or strong keyspace of that name is known to
-// exist. Catalog entries are processed asynchronously, so before it returns false,
-// Discover checks for entries that have arrived but are not processed yet.
+// exist. Registry and placement entries are processed asynchronously, so before it
+// returns false, Discover checks for entries that have arrived but are not processed yet.
 func (s *Set) Discover(name string) bool {
 	if s.Get(name) != nil || s.cfg.Strong.Exists(name) {
 		return true
@@ -72,13 +73,13 @@ func (s *Set) AwaitCatalog(ctx context.Context, name string) error {
 	if s.Discover(name) || s.CatalogSynced() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, catalogTimeout)
+	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 	for !s.CatalogSynced() && !s.Discover(name) {
 		switch {
 		case wait.Closed(s.cfg.Lifecycle.Stopping):
 			return client.ErrDraining
-		case wait.Sleep(ctx, catalogPollInterval) != nil:
+		case wait.Sleep(ctx, discoveryPollInterval) != nil:
 			return ErrCatalogNotSynced(name)
 		}
 	}
@@ -87,13 +88,14 @@ func (s *Set) AwaitCatalog(ctx context.Context, name string) error {
 }
 
 // ErrCatalogNotSynced returns the error for a call on an unknown keyspace at a node that
-// has not synced its catalogs yet.
+// has not learned yet which keyspaces exist.
 func ErrCatalogNotSynced(name string) error {
 	return fmt.Errorf("%w: this node has not synced with a peer yet, so it cannot tell whether keyspace %s exists", client.ErrJoining, name)
 }
 
 // MissingError returns the error for a call on a keyspace that this node does not know.
-// It matches client.ErrNoKeyspace, or client.ErrJoining until the catalogs have synced.
+// It matches client.ErrNoKeyspace, or client.ErrJoining until the node has learned
+// which keyspaces exist.
 func (s *Set) MissingError(name string) error {
 	if !s.CatalogSynced() {
 		return ErrCatalogNotSynced(name)

@@ -3,23 +3,24 @@
 //
 // Package holdings is the pure state machine that decides which replicas exist and which
 // links they replicate over. A [Set] is its driver: it feeds the state machine with client
-// requests, catalog entries and peer announcements, and executes the resulting effects.
+// requests, registry entries and peer announcements, and executes the resulting effects.
 //
 // # Life of a replica
 //
-// A [Replica] is opened when a client first writes to a keyspace, when the catalog or a
-// peer reports a keyspace that the node is configured to replicate, or when it is found on
-// disk at startup. If other nodes already have data, the replica is joining: it accepts
-// writes, but does not serve reads until its initial sync is complete. It is dropped when
-// the keyspace is removed or the node leaves it.
+// A [Replica] is opened when a client first writes to a keyspace, when the keyspace
+// registry or a peer reports a keyspace that the node is configured to replicate, or
+// when it is found on disk at startup. If other nodes already have data, the replica is
+// joining: it accepts writes, but does not serve reads until its initial sync is
+// complete. It is dropped when the keyspace is removed or the node leaves it.
 //
-// A keyspace that a node creates before its catalog has synced with a peer is provisional,
-// because the cluster may know the name under a later generation. It is not replicated
-// until the catalog arrives. (Package holdings calls such a keyspace early.)
+// A keyspace that a node creates before its keyspace registry has synced with a peer is
+// provisional, because the cluster may know the name under a later generation. It is
+// not replicated until the registry arrives. (Package holdings calls such a keyspace
+// early.)
 //
 // The set also contains the system keyspaces and the mirrors, which are read-only replicas
-// of strong keyspaces. They replicate over the same links, but the catalog does not list
-// them.
+// of strong keyspaces. They replicate over the same links, but the keyspace registry does
+// not list them.
 //
 // # Concurrency
 //
@@ -45,5 +46,5 @@
 //
 // client.ServicesKeyspace is created by the first registration in the cluster. Like any
 // other keyspace, it is replicated by the nodes that replicate all keyspaces. A node with
-// a list of keyspaces joins it when one of the node's clients first uses the catalog.
+// a list of keyspaces joins it when one of the node's clients first uses the service catalog.
 package replicas

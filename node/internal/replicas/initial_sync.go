@@ -207,7 +207,7 @@ func (s *Set) isNewKeyspace(name string) bool {
 	if s.IsProvisional(name) {
 		return false
 	}
-	e, err := s.cfg.System.Catalog.Get(context.Background(), name, &client.GetOptions{Siblings: true})
+	e, err := s.cfg.System.Registry.Get(context.Background(), name, &client.GetOptions{Siblings: true})
 	if err != nil {
 		return false
 	}

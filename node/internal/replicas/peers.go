@@ -148,7 +148,7 @@ func (s *Set) SetDisconnected(r *Replica, disconnected bool) {
 	s.cfg.Topology.Invalidate()
 }
 
-// ApplyTopology implements topology.Replicas. It updates the role and the zone of each
+// ApplyTopology implements peers.Replicas. It updates the role and the zone of each
 // link in each replica.
 func (s *Set) ApplyTopology(zones map[string]string) {
 	now := s.cfg.Now()
@@ -203,7 +203,7 @@ func (s *Set) HandleInterest(p *peers.Peer, i *holdings.Interest) {
 
 // FrameApplied implements peers.Handler.
 func (s *Set) FrameApplied(ctx context.Context, id string) {
-	if id == holdings.Catalog { // the frame may have completed the catalog's initial sync
+	if id == holdings.Catalog { // the frame may have completed the keyspace registry's initial sync
 		s.ConfirmProvisional(ctx)
 	}
 }

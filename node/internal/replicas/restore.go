@@ -44,7 +44,7 @@ func (s *Set) Restore(
 	for _, ks := range s.cfg.System.All() {
 		s.apply(now, holdings.Adopt{ID: holdings.ID{Name: ks.Name()}}, ks)
 	}
-	s.cfg.Catalog.Each(func(name string, l holdings.Life) {
+	s.cfg.Registry.Each(func(name string, l holdings.Life) {
 		s.apply(now, holdings.Recall{Name: name, Life: l}, nil)
 	})
 

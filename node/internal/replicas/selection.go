@@ -19,7 +19,7 @@ import (
 // The files that a Set keeps in the data directory.
 const (
 	selectionFile   = "keyspaces" // the keyspaces joined and left at run time, as a JSON holdings.Changes
-	provisionalFile = "early"     // the IDs of the keyspaces created before the catalog synced, one per line
+	provisionalFile = "early"     // the IDs of the keyspaces created before the keyspace registry synced, one per line
 )
 
 // MaxSelected is the maximum number of keyspace names in a node's configuration. It is

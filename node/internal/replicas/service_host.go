@@ -59,8 +59,8 @@ func (h *ServiceHost) Open(purpose services.Purpose) (*services.Replica, error) 
 	if r := set.Get(client.ServicesKeyspace); r != nil || purpose == services.IfPresent {
 		return h.wrap(r), nil
 	}
-	// The order matters. If the list of keyspaces synced between a failed Discover and
-	// checkCluster, the node would take an existing catalog for an empty one.
+	// The order matters. If the keyspace registry synced between a failed Discover and
+	// checkCluster, the node would take an existing service catalog for an empty one.
 	err := h.checkCluster()
 	if !set.Discover(client.ServicesKeyspace) {
 		if err != nil {

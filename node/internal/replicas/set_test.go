@@ -25,8 +25,9 @@ type testSet struct {
 	failure error // the error with which the set has stopped its node
 }
 
-// newTestSet returns a set that replicates all keyspaces and watches its catalog. It keeps
-// its own files in dataDir, unless that is "". It must be called in a synctest bubble.
+// newTestSet returns a set that replicates all keyspaces and watches the keyspace
+// registry. It keeps its own files in dataDir, unless that is "". It must be called in
+// a synctest bubble.
 func newTestSet(t *testing.T, dataDir string) *testSet {
 	t.Helper()
 	var background sync.WaitGroup
@@ -42,7 +43,7 @@ func newTestSet(t *testing.T, dataDir string) *testSet {
 	s.Set = New(Config{
 		Name: "n", Keyspaces: []string{holdings.Every}, DataDir: dataDir, Started: now,
 		Env: env, System: sys, Links: links, Drops: counter, Logger: log, Now: time.Now,
-		Catalog:   system.NewRegistry(sys.Catalog, counter),
+		Registry:  system.NewRegistry(sys.Registry, counter),
 		Directory: peers.NewDirectory(peers.DirectoryConfig{Name: "n", Keyspace: sys.Members, Links: links, Drops: counter}),
 		Topology:  peers.NewTopology("n", ""),
 		Seeds:     peers.NewSeeds(nil, "meshkv", now),
@@ -53,7 +54,7 @@ func newTestSet(t *testing.T, dataDir string) *testSet {
 	if _, err := s.Restore(nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	background.Go(func() { s.WatchCatalog(t.Context()) })
+	background.Go(func() { s.WatchRegistry(t.Context()) })
 	return s
 }
 
@@ -87,8 +88,8 @@ func (s *testSet) replicates(p *peers.Peer, name string) (ok bool) {
 	return ok
 }
 
-// A provisional keyspace is not replicated until the catalog has synced. A node that has
-// removed the keyspace therefore cannot have seen the provisional writes.
+// A provisional keyspace is not replicated until the keyspace registry has synced. A
+// node that has removed the keyspace therefore cannot have seen the provisional writes.
 func TestProvisionalKeyspaceIsNotReplicated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestSet(t, "")
@@ -98,7 +99,7 @@ func TestProvisionalKeyspaceIsNotReplicated(t *testing.T) {
 			t.Error("the provisional keyspace is attached to the link")
 		}
 		if err := s.input(holdings.CatalogSynced{}); err != nil || !s.replicates(p, "ks") {
-			t.Errorf("the keyspace is not attached to the link after the catalog has synced; err: %v", err)
+			t.Errorf("the keyspace is not attached to the link after the keyspace registry has synced; err: %v", err)
 		}
 		s.disconnect(p)
 	})

@@ -17,7 +17,7 @@ func (s *Set) Settings(ctx context.Context, name string) (client.KeyspaceSetting
 	if !exists {
 		return client.KeyspaceSettings{}, errNotFound(name)
 	}
-	settings, err := s.cfg.Catalog.Settings(ctx, id)
+	settings, err := s.cfg.Registry.Settings(ctx, id)
 	s.refreshSettings(id)
 	return settings, err
 }
@@ -39,18 +39,18 @@ func (s *Set) ChangeSettings(ctx context.Context, name string, change *client.Se
 	if s.cfg.Lifecycle.Draining() {
 		return client.KeyspaceSettings{}, client.ErrDraining
 	}
-	if err := s.cfg.Catalog.ChangeSettings(ctx, id, change); err != nil {
+	if err := s.cfg.Registry.ChangeSettings(ctx, id, change); err != nil {
 		return client.KeyspaceSettings{}, err
 	}
 	s.refreshSettings(id)
-	return s.cfg.Catalog.Settings(ctx, id)
+	return s.cfg.Registry.Settings(ctx, id)
 }
 
 // IsCausal reports whether a keyspace is configured for causal order. The node need not
 // have a replica of it.
 func (s *Set) IsCausal(name string) bool {
 	id, exists := s.currentID(name)
-	return exists && s.cfg.Catalog.IsCausal(id)
+	return exists && s.cfg.Registry.IsCausal(id)
 }
 
 // currentID returns the newest known ID of the named keyspace. The ID changes each time
@@ -71,8 +71,8 @@ func (s *Set) handleSettingEvent(id holdings.ID, event client.EventType) {
 	s.refreshSettings(id)
 }
 
-// refreshSettings applies the catalog's settings to the replica with the given ID, if the
-// node has it.
+// refreshSettings applies the settings in the keyspace registry to the replica with the
+// given ID, if the node has it.
 func (s *Set) refreshSettings(id holdings.ID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,7 +81,7 @@ func (s *Set) refreshSettings(id holdings.ID) {
 	}
 }
 
-// refreshAllSettings applies the catalog's settings to every replica.
+// refreshAllSettings applies the settings in the keyspace registry to every replica.
 func (s *Set) refreshAllSettings() {
 	now := s.cfg.Now()
 	s.mu.Lock()
@@ -91,13 +91,13 @@ func (s *Set) refreshAllSettings() {
 	}
 }
 
-// applySettings reads the settings of r from the catalog and applies them. The caller
-// holds s.mu, so that an older read cannot be applied after a newer one.
+// applySettings reads the settings of r from the keyspace registry and applies them.
+// The caller holds s.mu, so that an older read cannot be applied after a newer one.
 func (s *Set) applySettings(now time.Time, r *Replica) {
 	if system.IsInternal(r.ID.Name) {
 		return
 	}
-	settings, err := s.cfg.Catalog.Settings(context.Background(), r.ID) // fails only if the context is done
+	settings, err := s.cfg.Registry.Settings(context.Background(), r.ID) // fails only if the context is done
 	old := r.Keyspace.Settings()
 	if err != nil || settings == old {
 		return
@@ -115,10 +115,10 @@ func (s *Set) applySettings(now time.Time, r *Replica) {
 // only one designated node in the cluster does this. If that node misses some settings,
 // they waste space but have no effect.
 func (s *Set) deleteOrphanedSettings(id holdings.ID) {
-	if !s.cfg.System.Catalog.Chosen() {
+	if !s.cfg.System.Registry.Chosen() {
 		return
 	}
-	if err := s.cfg.Catalog.DeleteSettings(id); err != nil {
+	if err := s.cfg.Registry.DeleteSettings(id); err != nil {
 		s.log.Debug("failed to delete the settings of a removed keyspace", "keyspace", id.Name, "err", err)
 	}
 }

@@ -11,9 +11,8 @@ import (
 
 // A server with an empty disk cannot tell whether its bootstrap flags are meant for a
 // new cluster, or are left over from before it lost its disk. So before it creates a
-// new catalog (the Raft group that lists the strong keyspaces), it looks for an
-// existing cluster. It contacts its join addresses, and waits for members that remember
-// it to reconnect.
+// new placement table, it looks for an existing cluster. It contacts its join
+// addresses, and waits for members that remember it to reconnect.
 
 const (
 	// discoveryPeriod is how long a server waits for members to reconnect. They redial a
@@ -27,8 +26,8 @@ const (
 	seedTimeout = 30 * time.Second
 )
 
-// A bootstrapGate decides when a server may create a new catalog of strong keyspaces,
-// which it must not do if the cluster already has one. It is used by one goroutine.
+// A bootstrapGate decides when a server may create a new placement table, which it must
+// not do if the cluster already has one. It is used by one goroutine.
 type bootstrapGate struct {
 	m                *Manager
 	newCA, fixedPort bool      // from ServerConfig
@@ -44,7 +43,7 @@ func (g *bootstrapGate) check() error {
 		return err
 	}
 	g.m.Refresh(host.System)
-	exists := g.m.CatalogID() != ""
+	exists := g.m.PlacementID() != ""
 	if exists || now.Sub(g.lastBlocked) < syncPeriod || uptime < discoveryPeriod && g.reachable() {
 		return host.ErrDiscovering
 	}
@@ -60,7 +59,7 @@ func (g *bootstrapGate) reachable() bool {
 }
 
 // checkPeersAsked returns nil once this server has heard from every node that might
-// know of an existing catalog, and an error until then.
+// know of an existing placement table, and an error until then.
 func (g *bootstrapGate) checkPeersAsked(uptime time.Duration) error {
 	cfg := &g.m.cfg
 	for _, seed := range cfg.Seeds.Statuses() {
@@ -85,7 +84,7 @@ func (g *bootstrapGate) checkPeersAsked(uptime time.Duration) error {
 	}
 	return &problem.Error{Problem: problem.Problem{
 		Code:  problem.Bootstrap,
-		Cause: "this server has not completed the initial sync with any member, so it cannot rule out that a catalog exists (the cluster's list of strong keyspaces) and will not create a new one",
+		Cause: "this server has not completed the initial sync with any member, so it cannot rule out that a placement table exists and will not create a new one",
 		Fix:   "start another member",
 	}}
 }

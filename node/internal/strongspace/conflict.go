@@ -22,36 +22,36 @@ import (
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
-// Two catalogs can meet in one cluster if a wiped server bootstraps while it is
+// Two placement tables can meet in one cluster if a wiped server bootstraps while it is
 // isolated, if a server joins with the data directory of another cluster, or if a node
 // of a lost cluster returns after that cluster was restored from a backup. To detect
-// this, each server advertises the ID of its catalog in the member directory; that
-// record is its claim. From the claims, every node chooses the same catalog, and
-// ignores the entries of all other catalogs. A server whose catalog was not chosen is
-// fenced: it is not ready, and its replicas serve no client. Fencing deletes nothing,
-// and ends if the choice changes.
+// this, each server advertises the ID of its table in the member directory; that record
+// is its claim. From the claims, every node chooses the same table, and ignores the
+// entries of all other tables. A server whose table was not chosen is fenced: it is not
+// ready, and its replicas serve no client. Fencing deletes nothing, and ends if the
+// choice changes.
 
 const (
 	// conflictInterval is how often the choice is reevaluated during a conflict.
 	conflictInterval = time.Second
-	// maxCatalogs limits the size of catalogChoice.systems.
-	maxCatalogs = 8
+	// maxTables limits the size of tableChoice.systems.
+	maxTables = 8
 )
 
-// chooseCatalog decides which catalog (list of strong keyspaces) the cluster uses if
-// there are several. It returns the ID of the catalog with the most servers, or "" if
-// no catalog has a server. In a tie, it prefers a catalog that no restore has
-// superseded, and then the catalog that a server joined first.
+// chooseTable decides which placement table the cluster uses if there are several. It
+// returns the ID of the table with the most servers, or "" if no table has a server. In
+// a tie, it prefers a table that no restore has superseded, and then the table that a
+// server joined first.
 //
-// The map claims holds the catalog that each server advertises. A server of an older
-// version advertises none, and has a nil claim. It counts for every catalog whose Raft
+// The map claims holds the placement table that each server advertises. A server of an
+// older version advertises none, and has a nil claim. It counts for every table whose Raft
 // group lists it as a member, according to the map systems.
-func chooseCatalog(claims map[string]*peers.CatalogClaim, systems map[string]host.Entry, superseded map[string]bool) string {
+func chooseTable(claims map[string]*peers.PlacementClaim, systems map[string]host.Entry, superseded map[string]bool) string {
 	type support struct {
 		id      string
 		servers int
 		joined  int64
-		penalty int // 1 if the catalog is superseded, else 0
+		penalty int // 1 if the placement table is superseded, else 0
 	}
 	byID := make(map[string]support)
 	add := func(id string, joined int64) {
@@ -82,18 +82,17 @@ func chooseCatalog(claims map[string]*peers.CatalogClaim, systems map[string]hos
 	}).id
 }
 
-// supersededCatalogs returns the IDs of the catalogs (lists of strong keyspaces) that a
-// restore has replaced. Catalog A is superseded if another catalog was restored or
-// recovered after A's latest known event. An event is a server joining A, or a restore
-// or recovery in A.
+// supersededTables returns the IDs of the placement tables that a restore has replaced.
+// Table A is superseded if another table was restored or recovered after A's latest
+// known event. An event is a server joining A, or a restore or recovery in A.
 //
-// When the cluster chooses a catalog by its number of servers, the failed servers of a
-// superseded catalog are presumed lost and do not count. Its running servers still
-// count, so that a restore into an accidental second catalog cannot displace a working
+// When the cluster chooses a placement table by its number of servers, the failed
+// servers of a superseded table are presumed lost and do not count. Its running servers
+// still count, so that a restore into an accidental second table cannot displace a working
 // cluster.
-func supersededCatalogs(claims map[string]*peers.CatalogClaim) map[string]bool {
+func supersededTables(claims map[string]*peers.PlacementClaim) map[string]bool {
 	var lastRestore int64
-	lastEvent := make(map[string]int64) // by catalog ID
+	lastEvent := make(map[string]int64) // by placement table ID
 	for _, claim := range claims {
 		if claim != nil && claim.ID != "" {
 			lastRestore = max(lastRestore, claim.Restored)
@@ -109,36 +108,36 @@ func supersededCatalogs(claims map[string]*peers.CatalogClaim) map[string]bool {
 	return superseded
 }
 
-// catalogChoice tracks which catalog (list of strong keyspaces) a node uses, in case
-// the cluster has several. It is safe for concurrent use.
-type catalogChoice struct {
-	id      atomic.Pointer[string] // ID of the chosen catalog; nil until the first entry or claim is seen
-	fenced  atomic.Bool            // this node is a server whose own catalog is not the chosen catalog
-	foreign atomic.Bool            // an entry of another catalog was seen since the last evictForeign
+// tableChoice tracks which placement table a node uses, in case the cluster has
+// several. It is safe for concurrent use.
+type tableChoice struct {
+	id      atomic.Pointer[string] // ID of the chosen placement table; nil until the first entry or claim is seen
+	fenced  atomic.Bool            // this node is a server whose own placement table is not the chosen one
+	foreign atomic.Bool            // an entry of another placement table was seen since the last evictForeign
 	changed chan struct{}          // capacity 1; asks resolveConflicts to reevaluate the choice
 
 	mu      sync.Mutex            // protects the fields below
-	systems map[string]host.Entry // each catalog's entry for its own Raft group, by catalog ID
-	ignored []string              // servers with other catalogs, sorted
+	systems map[string]host.Entry // each placement table's entry for its own Raft group, by table ID
+	ignored []string              // servers with other placement tables, sorted
 }
 
-// chosen returns the ID of the chosen catalog, or "".
-func (c *catalogChoice) chosen() string {
+// chosen returns the ID of the chosen placement table, or "".
+func (c *tableChoice) chosen() string {
 	if id := c.id.Load(); id != nil {
 		return *id
 	}
 	return ""
 }
 
-// admit records that e was seen, and reports whether it is from the chosen catalog. A node
-// that has not chosen yet chooses the catalog of e.
-func (c *catalogChoice) admit(e host.Entry) bool {
+// admit records that e was seen, and reports whether it is from the chosen placement
+// table. A node that has not chosen yet chooses the table of e.
+func (c *tableChoice) admit(e host.Entry) bool {
 	c.id.CompareAndSwap(nil, &e.Cluster)
 	if e.Keyspace.Name == host.System {
 		c.mu.Lock()
 		if had, ok := c.systems[e.Cluster]; e.After(had) {
-			if !ok && len(c.systems) >= maxCatalogs || c.systems == nil {
-				c.systems = make(map[string]host.Entry) // catalogs that still exist will publish their entry again
+			if !ok && len(c.systems) >= maxTables || c.systems == nil {
+				c.systems = make(map[string]host.Entry) // placement tables that still exist will publish their entry again
 			}
 			c.systems[e.Cluster] = e
 		}
@@ -152,29 +151,31 @@ func (c *catalogChoice) admit(e host.Entry) bool {
 	return true
 }
 
-// CatalogID returns the ID of the catalog that this node has chosen, or "" if it knows none.
-func (m *Manager) CatalogID() string { return m.choice.chosen() }
+// PlacementID returns the ID of the placement table that this node has chosen, or "" if
+// it knows none.
+func (m *Manager) PlacementID() string { return m.choice.chosen() }
 
-// NoteClaim is called with the catalog (list of strong keyspaces) that a server
-// advertises in the member directory. It reevaluates which catalog this node uses, if
-// the claim could change that choice.
-func (m *Manager) NoteClaim(claim *peers.CatalogClaim) {
+// NoteClaim is called with the placement table that a server advertises in the member
+// directory. It reevaluates which table this node uses, if the claim could change that
+// choice.
+func (m *Manager) NoteClaim(claim *peers.PlacementClaim) {
 	if claim != nil && claim.ID != "" && claim.ID != m.choice.chosen() {
 		wait.Notify(m.choice.changed)
 	}
 }
 
-// Claim returns the description of this server's catalog that the node advertises in
-// the member directory. It returns nil if the node is not a server.
-func (m *Manager) Claim() *peers.CatalogClaim {
+// Claim returns the description of this server's placement table that the node
+// advertises in the member directory. It returns nil if the node is not a server.
+func (m *Manager) Claim() *peers.PlacementClaim {
 	h := m.host.Load()
 	if h == nil {
 		return nil
 	}
 	id, joined := h.Catalog()
-	claim := &peers.CatalogClaim{ID: id, Joined: joined.UnixMilli(), Cluster: m.clusterID()}
+	claim := &peers.PlacementClaim{ID: id, Joined: joined.UnixMilli(), Cluster: m.clusterID()}
 	// A rebuilt cluster accepts the nodes of its predecessor only if it has the same CA.
-	// In an unsecured cluster, a second catalog is always an accident, restored or not.
+	// In an unsecured cluster, a second placement table is always an accident, restored
+	// or not.
 	if m.secured {
 		claim.Restored = h.LastRestore().UnixMilli()
 	}
@@ -189,28 +190,28 @@ func (m *Manager) clusterID() string {
 	return ""
 }
 
-// claims returns the catalog (list of strong keyspaces) that each server advertises,
-// for all servers that have not left. It includes failed servers, so that neither a
-// partition nor a restart changes the choice of catalog. It excludes failed servers
-// with another cluster ID. Such a server was never a member here: its record was
-// brought in by a node that moved from that cluster.
-func (m *Manager) claims() map[string]*peers.CatalogClaim {
-	claims, cluster := make(map[string]*peers.CatalogClaim), m.clusterID()
+// claims returns the placement table that each server advertises, for all servers that
+// have not left. It includes failed servers, so that neither a partition nor a restart
+// changes the choice of table. It excludes failed servers with another cluster ID. Such
+// a server was never a member here: its record was brought in by a node that moved from
+// that cluster.
+func (m *Manager) claims() map[string]*peers.PlacementClaim {
+	claims, cluster := make(map[string]*peers.PlacementClaim), m.clusterID()
 	m.cfg.Members.EachCell(func(name string, value []byte, owner crdt.OwnerState) {
 		var r peers.Record
 		if owner == crdt.OwnerClosed || json.Unmarshal(value, &r) != nil || !slices.Contains(r.Roles, peers.ServerRole) {
 			return
 		}
-		foreign := r.Catalog != nil && r.Catalog.Cluster != "" && r.Catalog.Cluster != cluster
+		foreign := r.Placement != nil && r.Placement.Cluster != "" && r.Placement.Cluster != cluster
 		if owner == crdt.OwnerAlive || !foreign {
-			claims[name] = r.Catalog
+			claims[name] = r.Placement
 		}
 	})
 	for _, member := range m.mesh.Members() {
 		if r, ok := m.cfg.Directory.Record(member.Name); member.Status == mesh.StatusLeft {
 			delete(claims, member.Name)
 		} else if ok && slices.Contains(r.Roles, peers.ServerRole) { // r is from the member's newest incarnation
-			claims[member.Name] = r.Catalog
+			claims[member.Name] = r.Placement
 		}
 	}
 	delete(claims, m.cfg.Name)
@@ -220,29 +221,29 @@ func (m *Manager) claims() map[string]*peers.CatalogClaim {
 	return claims
 }
 
-// dropLostServers deletes from claims the failed servers whose catalog (list of strong
-// keyspaces) has been replaced by a restore.
-func (m *Manager) dropLostServers(claims map[string]*peers.CatalogClaim, superseded map[string]bool) {
+// dropLostServers deletes from claims the failed servers whose placement table has been
+// replaced by a restore.
+func (m *Manager) dropLostServers(claims map[string]*peers.PlacementClaim, superseded map[string]bool) {
 	running := map[string]bool{m.cfg.Name: true}
 	for _, member := range m.cfg.Directory.Others() {
 		running[member.Name] = peers.Alive(member)
 	}
-	maps.DeleteFunc(claims, func(server string, claim *peers.CatalogClaim) bool {
+	maps.DeleteFunc(claims, func(server string, claim *peers.PlacementClaim) bool {
 		return claim != nil && superseded[claim.ID] && !running[server]
 	})
 }
 
-// choose decides again which catalog (list of strong keyspaces) this node uses, and
-// reports whether any server advertises a different one.
+// choose decides again which placement table this node uses, and reports whether any
+// server advertises a different one.
 func (m *Manager) choose() (conflict bool) {
 	c, claims := &m.choice, m.claims()
-	superseded := supersededCatalogs(claims)
+	superseded := supersededTables(claims)
 	if len(superseded) > 0 {
 		m.dropLostServers(claims, superseded)
 	}
 	c.mu.Lock()
 	was := c.chosen()
-	id := cmp.Or(chooseCatalog(claims, c.systems, superseded), was)
+	id := cmp.Or(chooseTable(claims, c.systems, superseded), was)
 	c.ignored = nil
 	for _, server := range slices.Sorted(maps.Keys(claims)) {
 		if claim := claims[server]; claim != nil && claim.ID != "" && claim.ID != id {
@@ -254,17 +255,17 @@ func (m *Manager) choose() (conflict bool) {
 	c.mu.Unlock()
 	if id != was {
 		if was != "" {
-			m.cfg.Logger.Warn("the cluster's servers use another catalog (list of strong keyspaces) than this node did; forgetting the strong keyspaces of the previous one", "catalog", id, "previous", was)
+			m.cfg.Logger.Warn("the cluster's servers use another placement table than this node did; forgetting the strong keyspaces of the previous one", "table", id, "previous", was)
 		}
-		m.switchCatalog(id)
+		m.switchTable(id)
 	}
 	return conflict
 }
 
-// switchCatalog replaces the cached entries with those of another catalog.
-func (m *Manager) switchCatalog(id string) {
+// switchTable replaces the cached entries with those of another placement table.
+func (m *Manager) switchTable(id string) {
 	m.choice.id.Store(&id)
-	m.Recall() // load the new entries first, so that a keyspace in both catalogs never appears to be missing
+	m.Recall() // load the new entries first, so that a keyspace in both placement tables never appears to be missing
 	for name := range m.Entries() {
 		m.entries.Compute(name, func(e host.Entry, ok bool) (host.Entry, xsync.ComputeOp) {
 			if ok && e.Cluster != id {
@@ -279,18 +280,18 @@ func (m *Manager) switchCatalog(id string) {
 	}
 }
 
-// resolveConflicts advertises this server's claim and keeps the choice of catalog current
-// until ctx is done.
+// resolveConflicts advertises this server's claim and keeps the choice of placement
+// table current until ctx is done.
 func (m *Manager) resolveConflicts(ctx context.Context) {
-	// If this server has not joined a catalog yet, the entries on its disk may be from
-	// another cluster. Do not act on them until the member directory has synced, which
-	// shows the catalog that this cluster uses.
+	// If this server has not joined a placement table yet, the entries on its disk may
+	// be from another cluster. Do not act on them until the member directory has
+	// synced, which shows the table that this cluster uses.
 	for m.Claim() != nil && m.Claim().ID == "" && m.HasEntries() && !m.cfg.Members.Synced() {
 		if wait.Sleep(ctx, conflictInterval/10) != nil {
 			return
 		}
 	}
-	var advertised peers.CatalogClaim
+	var advertised peers.PlacementClaim
 	for again := true; ; {
 		if !again {
 			select {
@@ -303,15 +304,15 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 		m.passEntriesToHost()
 		if claim := m.Claim(); claim != nil && *claim != advertised {
 			if err := m.cfg.Directory.Register(ctx); err != nil {
-				m.cfg.Logger.Debug("failed to advertise this server's catalog; will retry", "err", err)
+				m.cfg.Logger.Debug("failed to advertise this server's placement table; will retry", "err", err)
 				again = true
 			} else {
 				advertised = *claim
 			}
 		}
-		// The servers' advertised catalogs and the catalogs' entries arrive
-		// independently, so the choice of catalog may still change. Delete the entries
-		// of other catalogs only after the choice has been stable for conflictInterval.
+		// The servers' claims and the placement entries arrive independently, so the
+		// choice of placement table may still change. Delete the entries of other
+		// tables only after the choice has been stable for conflictInterval.
 		id := m.choice.chosen()
 		if !again && !m.choice.foreign.Load() {
 			continue
@@ -326,8 +327,8 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 	}
 }
 
-// evictForeign replaces or deletes the published entries of other catalogs, so that nodes
-// that join later do not see them. Only the servers of the chosen catalog do this.
+// evictForeign replaces or deletes the published entries of other placement tables, so
+// that nodes that join later do not see them. Only the servers of the chosen table do this.
 func (m *Manager) evictForeign(ctx context.Context) {
 	if claim := m.Claim(); claim == nil || claim.ID != m.choice.chosen() || !m.cfg.Members.Synced() {
 		return
@@ -335,7 +336,7 @@ func (m *Manager) evictForeign(ctx context.Context) {
 	for _, name := range m.publishedNames() {
 		if _, own := m.entries.Load(name); !own && m.readKey(name).foreign {
 			if _, err := m.cfg.Published.Delete(ctx, name, nil); err != nil {
-				m.cfg.Logger.Debug("failed to delete an entry of another catalog", "keyspace", name, "err", err)
+				m.cfg.Logger.Debug("failed to delete an entry of another placement table", "keyspace", name, "err", err)
 			}
 		}
 	}
@@ -347,8 +348,8 @@ func (m *Manager) evictForeign(ctx context.Context) {
 }
 
 // FencedReason explains why this server's replicas serve no client, if the server is
-// fenced because the cluster uses a different catalog. It returns "" if the server is
-// not fenced.
+// fenced because the cluster uses a different placement table. It returns "" if the
+// server is not fenced.
 func (m *Manager) FencedReason() string {
 	if !m.choice.fenced.Load() {
 		return ""

@@ -19,15 +19,16 @@ const spreadTimeout = 5 * time.Second
 
 var (
 	errMisplacedEntry = errors.New("a gossiped description of a strong keyspace is stored under the name of a different keyspace")
-	errForeignEntry   = errors.New("a gossiped description of a strong keyspace comes from servers that this cluster does not use (another catalog)")
+	errForeignEntry   = errors.New("a gossiped description of a strong keyspace comes from servers that this cluster does not use (another placement table)")
 )
 
-// Publish gossips the catalog entry e to every node. If this node knows a newer entry
+// Publish gossips the placement entry e to every node. If this node knows a newer entry
 // of the same keyspace, it gossips that one instead.
 //
 // A key can have several concurrent values, of which watches report only one. Publish
 // therefore skips the write only if the entry is already that visible value. It does
-// not touch a key that holds an entry of another catalog; evictForeign handles those.
+// not touch a key that holds an entry of another placement table; evictForeign handles
+// those.
 func (m *Manager) Publish(e host.Entry) {
 	if !m.choice.admit(e) {
 		return
@@ -49,7 +50,7 @@ func (m *Manager) overwrite(e host.Entry) {
 		_, err = m.cfg.Published.Put(context.Background(), e.Keyspace.Name, b, nil)
 	}
 	if err != nil {
-		m.cfg.Logger.Debug("failed to publish the catalog entry of a strong keyspace", "keyspace", e.Keyspace.Name, "err", err)
+		m.cfg.Logger.Debug("failed to publish the placement entry of a strong keyspace", "keyspace", e.Keyspace.Name, "err", err)
 	}
 }
 
@@ -93,8 +94,8 @@ func (m *Manager) AwaitCreated(ctx context.Context, name string) error {
 	}
 }
 
-// ReadPublished returns the newest gossiped catalog entry of a keyspace, bypassing the
-// cache. It ignores entries of catalogs that this node does not use.
+// ReadPublished returns the newest gossiped placement entry of a keyspace, bypassing
+// the cache. It ignores entries of placement tables that this node does not use.
 func (m *Manager) ReadPublished(name string) (host.Entry, error) {
 	p := m.readKey(name)
 	return p.newest, p.err
@@ -109,7 +110,7 @@ func (m *Manager) Refresh(name string) {
 	}
 }
 
-// Recall loads all gossiped catalog entries into the cache. After a restart, it must
+// Recall loads all gossiped placement entries into the cache. After a restart, it must
 // run before the node serves calls. Otherwise a put to a strong keyspace would find the
 // name unknown, and would create an eventual keyspace.
 func (m *Manager) Recall() {
@@ -119,11 +120,11 @@ func (m *Manager) Recall() {
 }
 
 // publishedKey summarizes the concurrent values of one key in Config.Published. Each
-// value is a catalog entry of the same keyspace.
+// value is a placement entry of the same keyspace.
 type publishedKey struct {
-	newest  host.Entry // the newest value from the catalog that this node uses
-	visible host.Entry // the value that Get returns, if it is from the catalog that this node uses
-	foreign bool       // at least one value is from another catalog
+	newest  host.Entry // the newest value from the placement table that this node uses
+	visible host.Entry // the value that Get returns, if it is from the placement table that this node uses
+	foreign bool       // at least one value is from another placement table
 	err     error      // why the field newest is not set
 }
 
@@ -182,7 +183,7 @@ func (m *Manager) publishedNames() (names []string) {
 	return names
 }
 
-// watchPublished caches catalog entries as they arrive, until ctx is done.
+// watchPublished caches placement entries as they arrive, until ctx is done.
 func (m *Manager) watchPublished(ctx context.Context) {
 	system.Watch(ctx, m.cfg.Published, func(ev client.Event) {
 		if ev.Type != client.EventPut || system.IsMirror(ev.Entry.Key) {

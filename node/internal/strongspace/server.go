@@ -101,9 +101,9 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 	}
 	m.host.Store(h)
 
-	// Pass the cached catalog entries to the host now, with one exception. If this
-	// server has join addresses and has not joined a catalog yet, its entries may be
-	// left over from another cluster. In that case, resolveConflicts passes them on
+	// Pass the cached placement entries to the host now, with one exception. If this
+	// server has join addresses and has not joined a placement table yet, its entries
+	// may be left over from another cluster. In that case, resolveConflicts passes them on
 	// later, after the node has synced with its peers.
 	m.choose()
 	if m.Claim().ID != "" || m.cfg.Seeds.None() {
@@ -113,7 +113,7 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 }
 
 // passEntriesToHost passes all cached entries to the host. It does nothing if this
-// server is fenced because the cluster uses a different catalog.
+// server is fenced because the cluster uses a different placement table.
 func (m *Manager) passEntriesToHost() {
 	if h := m.host.Load(); h != nil && !m.choice.fenced.Load() {
 		for _, e := range m.Entries() {
@@ -197,8 +197,8 @@ func (m *Manager) Voter(name string) (*strong.Space, bool) {
 	return m.Local(name)
 }
 
-// AwaitLocal is like Local, but waits up to openTimeout if the catalog has assigned a replica
-// to this server that is not open yet.
+// AwaitLocal is like Local, but waits up to openTimeout if the placement table has
+// assigned a replica to this server that is not open yet.
 func (m *Manager) AwaitLocal(ctx context.Context, name string) (*strong.Space, bool) {
 	space, ok := m.Local(name)
 	if h := m.host.Load(); !ok && h != nil {
@@ -210,7 +210,7 @@ func (m *Manager) AwaitLocal(ctx context.Context, name string) (*strong.Space, b
 	return space, ok
 }
 
-// Replica returns the local Raft replica of a keyspace, and the keyspace's catalog
+// Replica returns the local Raft replica of a keyspace, and the keyspace's placement
 // entry. It returns nil if there is no local replica, or if this server is fenced (see
 // [Manager.FencedReason]).
 func (m *Manager) Replica(name string) (*replica.Replica, host.Entry) {

@@ -12,8 +12,8 @@ import (
 	"github.com/meshkv/meshkv/node/holdings"
 )
 
-// Warnings reports a blocked bootstrap, conflicting catalogs, faults of the Raft storage,
-// diverged replicas, and eventual data that a strong keyspace shadows.
+// Warnings reports a blocked bootstrap, conflicting placement tables, faults of the
+// Raft storage, diverged replicas, and eventual data that a strong keyspace shadows.
 func (m *Manager) Warnings() (all []problem.Problem) {
 	h := m.host.Load()
 	if h != nil {

@@ -25,8 +25,9 @@ func CheckUserName(name string) error {
 // IsReadOnly reports whether only nodes write to the keyspace, and users may just read it.
 func IsReadOnly(name string) bool { return holdings.IsSystem(name) || name == client.ServicesKeyspace }
 
-// IsListed reports whether the catalog may have an entry with this name. Besides the
-// keyspaces of users, it lists client.ServicesKeyspace, which is created on first use too.
+// IsListed reports whether the keyspace registry may have an entry with this name.
+// Besides the keyspaces of users, it lists client.ServicesKeyspace, which is created on
+// first use too.
 func IsListed(name string) bool { return name == client.ServicesKeyspace || CheckUserName(name) == nil }
 
 // IsMirror reports whether name is the internal name of a mirror, which is a read-only
@@ -34,7 +35,8 @@ func IsListed(name string) bool { return name == client.ServicesKeyspace || Chec
 func IsMirror(name string) bool { return strings.HasSuffix(name, keyspace.MirrorSuffix) }
 
 // IsInternal reports whether name belongs to a system keyspace or to a mirror (a
-// read-only replica of a strong keyspace). The catalog lists only the other keyspaces.
+// read-only replica of a strong keyspace). The keyspace registry lists only the other
+// keyspaces.
 func IsInternal(name string) bool { return holdings.IsSystem(name) || IsMirror(name) }
 
 // ParseID parses the output of [holdings.ID.String].

@@ -11,19 +11,19 @@ import (
 	"github.com/meshkv/meshkv/node/internal/report"
 )
 
-// A Registry is a node's replica of the catalog. It is safe for concurrent use.
+// A Registry is a node's replica of the keyspace registry. It is safe for concurrent use.
 type Registry struct {
 	ks    *keyspace.Keyspace
 	drops *report.Drops
 }
 
-// NewRegistry returns the catalog that is stored in ks. Settings that this version cannot
-// parse are counted in drops.
+// NewRegistry returns the keyspace registry that is stored in ks. Settings that this
+// version cannot parse are counted in drops.
 func NewRegistry(ks *keyspace.Keyspace, drops *report.Drops) *Registry {
 	return &Registry{ks: ks, drops: drops}
 }
 
-// Read returns the catalog entry of a keyspace in two forms, because an entry can have
+// Read returns the registry entry of a keyspace in two forms, because an entry can have
 // several concurrently written values. The result merged combines all of them. The
 // result visible is the value with the latest timestamp, which is what a plain Get or a
 // watch reports. The two differ if an outdated value has the latest timestamp.
@@ -47,7 +47,7 @@ func (c *Registry) Read(ctx context.Context, name string) (merged, visible holdi
 // entry that this node has received.
 func (c *Registry) Write(name string, l holdings.Life) error {
 	if err := PutJSON(context.Background(), c.ks, name, l, nil); err != nil {
-		return fmt.Errorf("write the catalog entry of keyspace %s (its entry in the cluster's list of keyspaces): %w", name, err)
+		return fmt.Errorf("write the entry of keyspace %s in the keyspace registry: %w", name, err)
 	}
 	return nil
 }

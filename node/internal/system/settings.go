@@ -17,10 +17,10 @@ import (
 // are both kept. Resetting a setting deletes its key; a concurrent change of the same
 // setting survives that delete.
 
-// settingKey returns the catalog key of one setting of a keyspace.
+// settingKey returns the registry key of one setting of a keyspace.
 func settingKey(id holdings.ID, setting string) string { return id.String() + "/" + setting }
 
-// ParseSettingKey returns the keyspace that a catalog key configures. It reports false if
+// ParseSettingKey returns the keyspace that a registry key configures. It reports false if
 // key is not the key of a setting.
 func ParseSettingKey(key string) (id holdings.ID, ok bool) {
 	text, _, ok := strings.Cut(key, "/")
@@ -104,7 +104,7 @@ func (c *Registry) DeleteSettings(id holdings.ID) error {
 	return nil
 }
 
-// encodeSettings returns the catalog values of the settings that c specifies, by setting
+// encodeSettings returns the registry values of the settings that c specifies, by setting
 // name. An empty value means that the setting is reset.
 func encodeSettings(c *client.SettingsChange) map[string]string {
 	texts := make(map[string]string)
@@ -134,7 +134,7 @@ func encodeSettings(c *client.SettingsChange) map[string]string {
 	return texts
 }
 
-// decodeSetting parses the catalog value of the named setting into s. It reports false
+// decodeSetting parses the registry value of the named setting into s. It reports false
 // if this version does not know the setting or cannot parse the value.
 func decodeSetting(s *client.KeyspaceSettings, name, text string) bool {
 	number := map[string]*int64{

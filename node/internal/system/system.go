@@ -14,26 +14,26 @@ import (
 // Keyspaces holds the local replicas of the system keyspaces. Unlike other replicas,
 // they are never dropped or replaced while the node runs.
 type Keyspaces struct {
-	Members *keyspace.Keyspace // the member directory
-	Catalog *keyspace.Keyspace // the catalog of eventual keyspaces
-	Strong  *keyspace.Keyspace // a gossiped copy of the catalog of strong keyspaces
-	Seals   *keyspace.Keyspace // the state of the protocol that garbage-collects closed incarnations
+	Members  *keyspace.Keyspace // the member directory
+	Registry *keyspace.Keyspace // the keyspace registry
+	Strong   *keyspace.Keyspace // a gossiped copy of the placement entries
+	Seals    *keyspace.Keyspace // the state of the protocol that garbage-collects closed incarnations
 }
 
 // Open opens the system keyspaces from the stored states, which are keyed by keyspace ID.
 func Open(env *keyspace.Env, states map[string]storage.KeyspaceState, now time.Time) Keyspaces {
 	open := func(name string) *keyspace.Keyspace { return keyspace.Open(name, env, states[name], now) }
 	return Keyspaces{
-		Catalog: open(holdings.Catalog),
-		Members: open(holdings.Members),
-		Seals:   open(holdings.Seals),
-		Strong:  open(holdings.Strong),
+		Registry: open(holdings.Catalog),
+		Members:  open(holdings.Members),
+		Seals:    open(holdings.Seals),
+		Strong:   open(holdings.Strong),
 	}
 }
 
 // All returns the system keyspaces, sorted by name.
 func (k Keyspaces) All() []*keyspace.Keyspace {
-	return []*keyspace.Keyspace{k.Catalog, k.Members, k.Seals, k.Strong}
+	return []*keyspace.Keyspace{k.Registry, k.Members, k.Seals, k.Strong}
 }
 
 // PutJSON stores the JSON encoding of v under key.

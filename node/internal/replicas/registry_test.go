@@ -8,7 +8,7 @@ import (
 	"github.com/meshkv/meshkv/node/holdings"
 )
 
-// If a node with stale information overwrites a catalog entry, a node that knows the newer
+// If a node with stale information overwrites a registry entry, a node that knows the newer
 // entry writes it again.
 func TestStaleEntryIsRepaired(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -24,12 +24,12 @@ func TestStaleEntryIsRepaired(t *testing.T) {
 				if err := s.input(holdings.Recall{Name: "ks", Life: c.known}); err != nil {
 					t.Fatal(err)
 				}
-				if _, err := s.cfg.System.Catalog.Put(t.Context(), "ks", []byte(c.wrote), nil); err != nil {
+				if _, err := s.cfg.System.Registry.Put(t.Context(), "ks", []byte(c.wrote), nil); err != nil {
 					t.Fatal(err)
 				}
-				time.Sleep(time.Second) // for WatchCatalog
-				if l, _, err := s.cfg.Catalog.Read(t.Context(), "ks"); err != nil || l != c.known {
-					t.Errorf("the catalog has %+v, %v; want %+v", l, err, c.known)
+				time.Sleep(time.Second) // for WatchRegistry
+				if l, _, err := s.cfg.Registry.Read(t.Context(), "ks"); err != nil || l != c.known {
+					t.Errorf("the keyspace registry has %+v, %v; want %+v", l, err, c.known)
 				}
 			})
 		})

@@ -10,9 +10,10 @@ import (
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
-// WatchCatalog opens, drops and configures replicas as the catalog changes, until ctx is done.
-func (s *Set) WatchCatalog(ctx context.Context) {
-	system.Watch(ctx, s.cfg.System.Catalog, func(ev client.Event) {
+// WatchRegistry opens, drops and configures replicas as the keyspace registry changes,
+// until ctx is done.
+func (s *Set) WatchRegistry(ctx context.Context) {
+	system.Watch(ctx, s.cfg.System.Registry, func(ev client.Event) {
 		if ev.Type == client.EventSynced { // the watch has (re)started and may have missed deleted settings
 			s.refreshAllSettings()
 		} else if id, ok := system.ParseSettingKey(ev.Entry.Key); ok {
@@ -23,13 +24,14 @@ func (s *Set) WatchCatalog(ctx context.Context) {
 	})
 }
 
-// applyEntry reads the catalog entry of a keyspace and opens or drops the replica to match.
+// applyEntry reads the registry entry of a keyspace and opens or drops the replica to
+// match.
 func (s *Set) applyEntry(ctx context.Context, name string) {
 	if !system.IsListed(name) {
 		s.cfg.Drops.Add("catalog_malformed")
 		return
 	}
-	l, visible, err := s.cfg.Catalog.Read(ctx, name)
+	l, visible, err := s.cfg.Registry.Read(ctx, name)
 	if err != nil {
 		s.cfg.Drops.Add("catalog_malformed")
 		return
@@ -51,16 +53,16 @@ func (s *Set) applyEntry(ctx context.Context, name string) {
 	}
 }
 
-// refreshEntry applies the catalog entry of a keyspace, in case WatchCatalog has not
+// refreshEntry applies the registry entry of a keyspace, in case WatchRegistry has not
 // processed the entry yet. Otherwise, a keyspace that the node has just learned of
 // would be treated as new.
 func (s *Set) refreshEntry(name string) {
 	if !system.IsListed(name) {
 		return
 	}
-	entry, _, err := s.cfg.Catalog.Read(context.Background(), name)
+	entry, _, err := s.cfg.Registry.Read(context.Background(), name)
 	if err != nil {
-		return // there is no entry, or WatchCatalog will count it as malformed
+		return // there is no entry, or WatchRegistry will count it as malformed
 	}
 	if known, exists := s.Life(name); known.Before(entry) || !exists && !known.Removed {
 		s.applyEntry(context.Background(), name)
@@ -68,25 +70,25 @@ func (s *Set) refreshEntry(name string) {
 }
 
 // publishEntry writes the newest entry that this node knows for a keyspace to the
-// catalog. The caller must not hold s.mu.
+// keyspace registry. The caller must not hold s.mu.
 func (s *Set) publishEntry(name string) error {
 	l, _ := s.Life(name)
-	return s.cfg.Catalog.Write(name, l)
+	return s.cfg.Registry.Write(name, l)
 }
 
-// RepairCatalog reconciles the local replicas with the catalog (the cluster's list of
-// keyspaces). It adds an entry for each local keyspace that lacks one. That happens if
-// an older version created the keyspace, or if writing the entry failed. It also
-// applies entries that WatchCatalog has missed.
-func (s *Set) RepairCatalog(ctx context.Context) {
+// RepairRegistry reconciles the local replicas with the keyspace registry. It adds an
+// entry for each local keyspace that lacks one. That happens if an older version
+// created the keyspace, or if writing the entry failed. It also applies entries that
+// WatchRegistry has missed.
+func (s *Set) RepairRegistry(ctx context.Context) {
 	for _, r := range s.All() {
 		name := r.ID.Name
 		if system.IsInternal(name) {
 			continue
 		}
-		l, _, err := s.cfg.Catalog.Read(ctx, name)
+		l, _, err := s.cfg.Registry.Read(ctx, name)
 		if err == nil && l.Generation > r.ID.Gen && !s.IsProvisional(name) {
-			s.applyEntry(ctx, name) // WatchCatalog gets no event for an entry that is hidden by a concurrent value
+			s.applyEntry(ctx, name) // WatchRegistry gets no event for an entry that is hidden by a concurrent value
 			continue
 		}
 		if err == nil && (l.Generation > r.ID.Gen || l.Generation == r.ID.Gen && !l.Removed) {
@@ -103,15 +105,15 @@ func (s *Set) RepairCatalog(ctx context.Context) {
 }
 
 // ConfirmProvisional starts to replicate the provisional keyspaces, which this node
-// created before its catalog had synced with a peer. It does nothing if the catalog
-// still has not synced.
+// created before its keyspace registry had synced with a peer. It does nothing if the
+// registry still has not synced.
 func (s *Set) ConfirmProvisional(ctx context.Context) {
 	provisional := slices.DeleteFunc(s.All(), func(r *Replica) bool { return !s.IsProvisional(r.ID.Name) })
-	if len(provisional) == 0 || !s.cfg.System.Catalog.Synced() {
+	if len(provisional) == 0 || !s.cfg.System.Registry.Synced() {
 		return
 	}
 	for _, r := range provisional {
-		s.applyEntry(ctx, r.ID.Name) // WatchCatalog may not have seen the entry yet
+		s.applyEntry(ctx, r.ID.Name) // WatchRegistry may not have seen the entry yet
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -139,5 +141,5 @@ func (s *Set) Remove(name string) error {
 	if err := s.publishEntry(name); err != nil {
 		return err
 	}
-	return s.cfg.Catalog.DeleteSettings(holdings.ID{Name: name, Gen: l.Generation})
+	return s.cfg.Registry.DeleteSettings(holdings.ID{Name: name, Gen: l.Generation})
 }

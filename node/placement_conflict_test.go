@@ -35,8 +35,8 @@ func TestMovedNodeDoesNotFenceItsNewCluster(t *testing.T) {
 						t.Fatalf("warnings of n1: %q", server.Node.Warnings())
 					}
 				}
-				if moved.Config.Server && catalogID(moved) != catalogID(server) {
-					t.Errorf("the moved server has catalog %q, want %s", catalogID(moved), catalogID(server))
+				if moved.Config.Server && placementID(moved) != placementID(server) {
+					t.Errorf("the moved server has placement table %q, want %s", placementID(moved), placementID(server))
 				}
 				if got := value(open(t, moved, "locks"), "owner"); got != "cluster" {
 					t.Errorf("owner at the moved node is %q", got)
@@ -68,7 +68,7 @@ func loseAndRestore(t *testing.T, c *nodetest.Cluster) (lost []*nodetest.Machine
 	nodetest.Settle(time.Minute)
 
 	server = c.Start(node.Config{Name: "n1", Authority: savedCA, BootstrapServers: []string{"n1"}})
-	awaitCatalogID(t, server)
+	awaitPlacementID(t, server)
 	startEpoch(t, server, "locks")
 	mustPut(t, open(t, server, "locks"), "owner", "cluster", nil)
 	for _, m := range lost {
@@ -79,8 +79,8 @@ func loseAndRestore(t *testing.T, c *nodetest.Cluster) (lost []*nodetest.Machine
 
 // A cluster that is rebuilt with its saved CA accepts the nodes of the lost cluster. Such a
 // node brings along the directory records of all the old servers, which must not outvote
-// the restored catalog.
-func TestOldNodeDoesNotDisplaceRestoredCatalog(t *testing.T) {
+// the restored placement table.
+func TestOldNodeDoesNotDisplaceRestoredPlacementTable(t *testing.T) {
 	t.Parallel()
 	for name, returns := range map[string]int{"server": 2, "agent": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -116,7 +116,7 @@ func TestOldNodeDoesNotDisplaceRestoredCatalog(t *testing.T) {
 
 // A running majority of the lost cluster wins, but the restored data is served again once
 // the operator stops those servers.
-func TestRestoredCatalogReturnsWhenOldServersStop(t *testing.T) {
+func TestRestoredPlacementTableReturnsWhenOldServersStop(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		lost, server := loseAndRestore(t, c)
@@ -134,9 +134,10 @@ func TestRestoredCatalogReturnsWhenOldServersStop(t *testing.T) {
 	})
 }
 
-// A restore supersedes another catalog only in a cluster that was rebuilt with its saved CA.
-// A lone server that is restored and then sent to join another server must yield to it.
-func TestRestoredNewcomerDoesNotDisplaceCatalog(t *testing.T) {
+// A restore supersedes another placement table only in a cluster that was rebuilt with
+// its saved CA. A lone server that is restored and then sent to join another server
+// must yield to it.
+func TestRestoredNewcomerDoesNotDisplacePlacementTable(t *testing.T) {
 	t.Parallel()
 	for name, secured := range map[string]bool{"open": false, "shared CA": true} {
 		t.Run(name, func(t *testing.T) {

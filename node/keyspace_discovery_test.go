@@ -78,8 +78,8 @@ func TestCreatedKeyspaceIsKnownEverywhere(t *testing.T) {
 	})
 }
 
-// A missing keyspace has an error of its own, which a node returns only once its
-// catalog has synced.
+// A missing keyspace has an error of its own, which a node returns only once the
+// keyspace registry has synced.
 func TestNoKeyspace(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
