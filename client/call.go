@@ -8,7 +8,14 @@ import (
 	"github.com/meshkv/meshkv/internal/model/op"
 )
 
-// X
+// A Caller executes calls on keyspaces and on the cluster. Every layer between an
+// application and a replica implements it: the remote [Client], a [RoamingSession], a
+// node's router, and the connection to another member.
+//
+// A Caller must be safe for concurrent use. It must not modify the Call, except to
+// store results through the output pointers in its options, such as GetOptions.Token.
+//
+// Low-level API: most applications do not need this.
 type Caller interface {
 	// Call executes any operation except OpWatch. For OpList and OpElements it returns
 	// one page.
@@ -224,9 +231,9 @@ func (c *Call) Scopes() []Scope {
 		return scopes
 	case op.ScopeStrong:
 		return c.Strong.scopes(c.Keyspace)
-	case op.ScopeAnyClient:
+	case op.ScopeService:
 		if c.Changes() {
-			return []Scope{{Right: RightWrite, Keyspace: ServicesKeyspace}} // enough for every change; the service catalog accepts less
+			return []Scope{{Right: RightWrite, Keyspace: ServicesKeyspace}} // enough for every change; a node also accepts permission on only the affected service
 		}
 	case op.ScopeAllKeyspaces:
 		return []Scope{{Right: RightRead, Keyspace: "*"}}

@@ -107,9 +107,9 @@ var operations = [256]row{
 	OpInspect:      {"inspect", op.Read, op.ScopeAdmin, op.AtNode, op.Long, op.ReqAdmin, rawBytes, "admin", op.Relayable},
 	OpReload:       {"reload", op.Write, op.ScopeCluster, op.AtNode, op.Long, op.ReqAdmin, document[Reloaded](), "admin", 0},
 
-	// The service catalog, which checks the permissions for each service itself.
-	OpQueryServices:  {"query services", op.Read, op.ScopeAnyClient, op.AtNode, op.Long, op.ReqService, document[ServiceResult](), "services", 0},
-	OpChangeServices: {"change services", op.Write, op.ScopeAnyClient, op.AtNode, op.Long, op.ReqService, noResult, "register", 0},
+	// The service catalog.
+	OpQueryServices:  {"query services", op.Read, op.ScopeService, op.AtNode, op.Long, op.ReqService, document[ServiceResult](), "services", 0},
+	OpChangeServices: {"change services", op.Write, op.ScopeService, op.AtNode, op.Long, op.ReqService, noResult, "register", 0},
 
 	// Administration of keyspaces.
 	OpSettings:        {"settings", op.Varies, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqSettings, document[KeyspaceSettings](), "admin", 0},

@@ -108,6 +108,8 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 			return r, errNoOptions(c)
 		}
 		r.Document, err = n.Recover(ctx, *c.Recover)
+	case client.OpQueryServices, client.OpChangeServices:
+		return n.services.Call(ctx, c)
 	case client.OpKnown:
 		switch {
 		case !fromPeer:

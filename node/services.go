@@ -23,7 +23,7 @@ func (n *Node) Services() client.ServiceCatalog { return client.ServicesOf(n.ser
 // process dies, other nodes notice when the node counts as failed: a held key is then
 // hidden, and a held service is critical. ctx limits only the creation.
 func (n *Node) Hold(ctx context.Context, e client.HoldEntry) (client.Hold, error) {
-	h, err := n.holds.Open(ctx, services.Unrestricted{}, e)
+	h, err := n.holds.Open(ctx, e)
 	if err != nil {
 		return nil, err
 	}

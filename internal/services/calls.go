@@ -16,81 +16,82 @@ import (
 // query at a node, which makes the node build the view, and perhaps copy the keyspace.
 const readyTimeout = 2 * time.Second
 
-// Permissions are what one client may do. In each method, the empty service name stands for
-// all services. An error matches client.ErrDenied.
-type Permissions interface {
-	// Allows reports whether the client has the permission on a service.
-	Allows(right client.Right, service string) bool
-	// AllowsAny reports whether the client has the permission on at least one service.
-	AllowsAny(right client.Right) bool
-	// Require is like Allows, but treats a missing permission as a denied request.
-	Require(right client.Right, service string) error
-	// RequireAny is like AllowsAny, but treats a missing permission as a denied request.
-	RequireAny(right client.Right) error
+// An Authorizer returns an error if the caller of a change may not write the named service.
+// The empty name stands for the node itself, whose checks and maintenance affect all of its
+// services. It may run under the registry's lock, so it must not call the Catalog.
+type Authorizer func(service string) error
+
+type authorizerKey struct{}
+
+// WithAuthorizer returns a context that makes [Catalog.Call] consult allow before a change.
+//
+// A change names an instance or a check by its ID, and a concurrent registration can give
+// that ID to another service. So the permission cannot be checked ahead of the call.
+func WithAuthorizer(ctx context.Context, allow Authorizer) context.Context {
+	return context.WithValue(ctx, authorizerKey{}, allow)
 }
 
-// Unrestricted are the Permissions of a client that may do everything.
-type Unrestricted struct{}
+// allowAll is the Authorizer of a caller that may write every service.
+func allowAll(string) error { return nil }
 
-func (Unrestricted) Allows(client.Right, string) bool   { return true }
-func (Unrestricted) AllowsAny(client.Right) bool        { return true }
-func (Unrestricted) Require(client.Right, string) error { return nil }
-func (Unrestricted) RequireAny(client.Right) error      { return nil }
-
-// Call executes client.OpQueryServices or client.OpChangeServices for a client with the
-// permissions p.
-func (c *Catalog) Call(ctx context.Context, p Permissions, call *client.Call) (r client.Reply, err error) {
+// Call executes client.OpQueryServices or client.OpChangeServices. The result of a query is
+// complete; see [Restrict].
+func (c *Catalog) Call(ctx context.Context, call *client.Call) (r client.Reply, err error) {
 	switch {
 	case call.Service == nil:
 		err = invalid("a Call with operation %v must set Call.Service", call.Op)
 	case call.Op == client.OpChangeServices:
-		err = c.change(p, call.Service)
+		allow, restricted := ctx.Value(authorizerKey{}).(Authorizer)
+		if !restricted {
+			allow = allowAll
+		}
+		err = c.change(allow, call.Service)
 	case call.Service.Kind == client.ServiceLocal:
-		r.Document, err = c.local(p)
+		node, instances := c.registry.local(c.cfg.Self)
+		r.Document = client.ServiceResult{Index: 1, Nodes: []client.ServiceNode{node}, Instances: instances}
 	default:
-		r.Document, err = c.query(ctx, p, call.Service.Kind, call.Service.Query)
+		r.Document, err = c.query(ctx, call.Service.Kind, call.Service.Query)
 	}
 	return r, err
 }
 
-func (c *Catalog) change(p Permissions, call *client.ServiceCall) error {
+func (c *Catalog) change(allow Authorizer, call *client.ServiceCall) error {
 	r := c.registry
 	switch {
 	case call.Kind == client.ServiceRegister && call.Service != nil:
-		s, err := c.prepare(p, *call.Service)
+		s, err := c.prepare(allow, *call.Service)
 		if err != nil {
 			return err
 		}
-		return r.register(p, s, call.Options)
+		return r.register(allow, s, call.Options)
 	case call.Kind == client.ServiceRegisterCheck && call.Check != nil:
 		check, err := normalizeCheck(*call.Check)
 		if err == nil && call.ID == "" {
-			err = c.prepareWrite(p, "")
+			err = c.prepareWrite(allow, "")
 		}
 		if err != nil {
 			return err
 		}
-		return r.registerCheck(p, call.ID, check, call.Options)
+		return r.registerCheck(allow, call.ID, check, call.Options)
 	case call.Kind == client.ServiceMaintenance:
 		if call.ID == "" && call.On {
-			if err := c.prepareWrite(p, ""); err != nil {
+			if err := c.prepareWrite(allow, ""); err != nil {
 				return err
 			}
 		}
-		return r.setMaintenance(p, call.ID, call.On, call.Text)
+		return r.setMaintenance(allow, call.ID, call.On, call.Text)
 	case call.Kind == client.ServiceDeregister:
-		return r.deregister(p, call.ID)
+		return r.deregister(allow, call.ID)
 	case call.Kind == client.ServiceDeregisterCheck:
-		return r.deregisterCheck(p, call.ID)
+		return r.deregisterCheck(allow, call.ID)
 	case call.Kind == client.ServiceUpdateCheck:
-		return r.updateCheck(p, call.ID, call.Status, call.Text)
+		return r.updateCheck(allow, call.ID, call.Status, call.Text)
 	}
 	return invalid("the change %.40q to the service catalog is unknown or lacks its definition", call.Kind)
 }
 
-// Hold registers s for a client with the permissions p, until release is called. The
-// caller must call release at most once.
-func (c *Catalog) Hold(p Permissions, s client.Service) (release func(), err error) {
+// Hold registers s until release is called. The caller must call release at most once.
+func (c *Catalog) Hold(s client.Service) (release func(), err error) {
 	if s.ID == "" { // several processes of one service often share a node
 		s.ID = s.Name
 		if s.Address != "" {
@@ -100,44 +101,31 @@ func (c *Catalog) Hold(p Permissions, s client.Service) (release func(), err err
 			s.ID += "-" + strconv.Itoa(s.Port)
 		}
 	}
-	if s, err = c.prepare(p, s); err != nil {
+	if s, err = c.prepare(allowAll, s); err != nil {
 		return nil, err
 	}
 	return c.registry.hold(s)
 }
 
 // prepare normalizes s, and calls prepareWrite for it.
-func (c *Catalog) prepare(p Permissions, s client.Service) (client.Service, error) {
+func (c *Catalog) prepare(allow Authorizer, s client.Service) (client.Service, error) {
 	s, err := normalizeService(s)
 	if err != nil {
 		return s, err
 	}
-	return s, c.prepareWrite(p, s.Name)
+	return s, c.prepareWrite(allow, s.Name)
 }
 
-// prepareWrite checks that p may register the service, and opens the keyspace. A node that
+// prepareWrite authorizes a registration of the service, and opens the keyspace. A node that
 // has not reached its cluster accepts registrations, and publishes them when it has.
-func (c *Catalog) prepareWrite(p Permissions, service string) error {
-	if err := cmp.Or(p.Require(client.RightWrite, service), c.cfg.CheckCapacity()); err != nil {
+func (c *Catalog) prepareWrite(allow Authorizer, service string) error {
+	if err := cmp.Or(allow(service), c.cfg.CheckCapacity()); err != nil {
 		return err
 	}
 	if _, err := c.attach(ForWriting); !errors.Is(err, client.ErrJoining) {
 		return err
 	}
 	return nil
-}
-
-func (c *Catalog) local(p Permissions) (client.ServiceResult, error) {
-	if !p.AllowsAny(client.RightWrite) {
-		if err := p.RequireAny(client.RightRead); err != nil {
-			return client.ServiceResult{}, err
-		}
-	}
-	node, instances := c.registry.local(c.cfg.Self)
-	instances = filter(instances, func(i *client.ServiceInstance) bool {
-		return p.Allows(client.RightRead, i.Service.Name) || p.Allows(client.RightWrite, i.Service.Name)
-	})
-	return client.ServiceResult{Index: 1, Nodes: []client.ServiceNode{node}, Instances: instances}, nil
 }
 
 // topicOf validates a query, and returns the topic that answers it.
@@ -162,31 +150,32 @@ func topicOf(kind client.ServiceCallKind, q *client.ServiceQuery) (topicID, erro
 	return topicID{kind: allKind}, nil
 }
 
-func (c *Catalog) query(ctx context.Context, p Permissions, kind client.ServiceCallKind, q client.ServiceQuery) (client.ServiceResult, error) {
+// QueriedService returns the lower-case name of the only service that a query reads, or ""
+// if the query spans services. It fails for a query that the catalog rejects.
+func QueriedService(call *client.ServiceCall) (string, error) {
+	if call.Kind == client.ServiceLocal {
+		return "", nil
+	}
+	id, err := topicOf(call.Kind, &call.Query)
+	if id.kind != serviceKind {
+		return "", err
+	}
+	return id.name, err
+}
+
+func (c *Catalog) query(ctx context.Context, kind client.ServiceCallKind, q client.ServiceQuery) (client.ServiceResult, error) {
 	id, err := topicOf(kind, &q)
-	if err == nil {
-		err = requireRead(p, id)
+	if err != nil {
+		return client.ServiceResult{}, err
 	}
-	var r *result
-	if err == nil {
-		r, err = c.readWhenReady(ctx, id)
-	}
+	r, err := c.readWhenReady(ctx, id)
 	if err == nil && q.Index >= r.Index {
-		if r, err = c.view.await(ctx, id, q.Index, q.MaxWait(), c.stopped); err == nil {
-			err = requireRead(p, id) // the permission may have been revoked meanwhile
-		}
+		r, err = c.view.await(ctx, id, q.Index, q.MaxWait(), c.stopped)
 	}
 	if err != nil {
 		return client.ServiceResult{}, err
 	}
-	return selectFrom(r, p, id, kind, &q), nil
-}
-
-func requireRead(p Permissions, id topicID) error {
-	if id.kind == serviceKind {
-		return p.Require(client.RightRead, id.name)
-	}
-	return p.RequireAny(client.RightRead)
+	return selectFrom(r, id, kind, &q), nil
 }
 
 // readWhenReady reads a topic. If the view is not ready, it waits for a short time.
@@ -207,27 +196,37 @@ func (c *Catalog) readWhenReady(ctx context.Context, id topicID) (*result, error
 	return c.view.read(id)
 }
 
-// selectFrom returns the part of r that q selects and p may read. If that is all of r, the
-// answer is the shared one, with its cache of encodings.
-func selectFrom(r *result, p Permissions, id topicID, kind client.ServiceCallKind, q *client.ServiceQuery) client.ServiceResult {
-	readsAll := id.kind == serviceKind || id.kind == nodesKind || p.Allows(client.RightRead, "")
+// selectFrom returns the part of r that q selects. If that is all of r, the answer is the
+// shared one, with its cache of encodings.
+func selectFrom(r *result, id topicID, kind client.ServiceCallKind, q *client.ServiceQuery) client.ServiceResult {
 	filtered := id.kind != namesKind && id.kind != nodesKind &&
 		(len(q.Tags) > 0 || len(q.Status) > 0 || q.Address != "" || q.Service != "" && q.Node != "")
 	switch {
-	case readsAll && !filtered && kind == client.ServiceSummaries:
+	case !filtered && kind == client.ServiceSummaries:
 		return r.summarized()
-	case readsAll && !filtered:
+	case !filtered:
 		return r.ServiceResult
 	}
 	q.Address = canonicalHost(q.Address)
-	instances := filter(r.Instances, func(i *client.ServiceInstance) bool {
-		return matches(q, i) && (readsAll || p.Allows(client.RightRead, i.Service.Name))
-	})
+	instances := filter(r.Instances, func(i *client.ServiceInstance) bool { return matches(q, i) })
 	if kind == client.ServiceSummaries {
 		return client.ServiceResult{Index: r.Index, Services: summarize(instances)}
 	}
-	names := filter(r.Services, func(s *client.ServiceSummary) bool { return p.Allows(client.RightRead, s.Name) })
-	return client.ServiceResult{Index: r.Index, Instances: instances, Services: names, Nodes: r.Nodes}
+	return client.ServiceResult{Index: r.Index, Instances: instances, Nodes: r.Nodes}
+}
+
+// Restrict returns r with only the services for which visible returns true. It does not
+// modify r, which other clients may share.
+func Restrict(r client.ServiceResult, visible func(service string) bool) client.ServiceResult {
+	if r.Instances == nil && r.Services == nil {
+		return r // keep the shared encodings of a list of nodes
+	}
+	return client.ServiceResult{
+		Index:     r.Index,
+		Instances: filter(r.Instances, func(i *client.ServiceInstance) bool { return visible(i.Service.Name) }),
+		Services:  filter(r.Services, func(s *client.ServiceSummary) bool { return visible(s.Name) }),
+		Nodes:     r.Nodes,
+	}
 }
 
 // contextError returns the error of a query whose context is done.

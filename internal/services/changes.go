@@ -1,51 +1,48 @@
 package services
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
 )
 
-// This file has the changes that clients can make to a registry. Each checks the client's
-// permission while it holds the registry's lock, because the permission depends on the
-// name under which an ID is registered at that moment.
+// This file has the changes that clients can make to a registry. Each calls its Authorizer
+// while it holds the registry's lock, because the permission depends on the name under
+// which an ID is registered at that moment.
 
-// find returns a copy of the definition with the given ID, if p may change it. The empty
-// ID selects the node's own definition. The caller holds r.mu.
-func (r *registry) find(p Permissions, id string) (definition, error) {
+// find returns a copy of the definition with the given ID, if the caller may change it. The
+// empty ID selects the node's own definition. The caller holds r.mu.
+func (r *registry) find(allow Authorizer, id string) (definition, error) {
 	switch e := r.entries[id]; {
 	case e != nil:
-		return *e.definition, p.Require(client.RightWrite, e.Service.Name)
+		return *e.definition, allow(e.Service.Name)
 	case id == "":
-		return definition{}, p.Require(client.RightWrite, "")
+		return definition{}, allow("")
 	}
-	return definition{}, cmp.Or(p.RequireAny(client.RightWrite),
-		fmt.Errorf("%w: no service with the ID %.60q is registered at node %s", client.ErrNotFound, id, r.node))
+	return definition{}, fmt.Errorf("%w: no service with the ID %.60q is registered at node %s", client.ErrNotFound, id, r.node)
 }
 
 // findCheck is like find for the definition that has the given check.
-func (r *registry) findCheck(p Permissions, checkID string) (definition, error) {
+func (r *registry) findCheck(allow Authorizer, checkID string) (definition, error) {
 	if c := r.checks[checkID]; c != nil {
-		return r.find(p, c.serviceID)
+		return r.find(allow, c.serviceID)
 	}
-	return definition{}, cmp.Or(p.RequireAny(client.RightWrite),
-		fmt.Errorf("%w: no check with the ID %.60q is registered at node %s", client.ErrNotFound, checkID, r.node))
+	return definition{}, fmt.Errorf("%w: no check with the ID %.60q is registered at node %s", client.ErrNotFound, checkID, r.node)
 }
 
 func errHeld(id string) error {
 	return fmt.Errorf("%w: the service ID %q is held by a running process; stop that process, or put the service into maintenance", client.ErrConflict, id)
 }
 
-// register installs s, which is normalized and which p may register.
-func (r *registry) register(p Permissions, s client.Service, o client.RegisterOptions) error {
+// register installs s, which is normalized and whose name has been authorized.
+func (r *registry) register(allow Authorizer, s client.Service, o client.RegisterOptions) error {
 	return r.change(func() (string, *definition, error) {
 		next := definition{Service: s, transient: o.Transient}
 		if r.entries[s.ID] == nil {
 			return s.ID, &next, nil
 		}
-		old, err := r.find(p, s.ID)
+		old, err := r.find(allow, s.ID)
 		if err == nil && old.held {
 			err = errHeld(s.ID)
 		}
@@ -59,12 +56,12 @@ func (r *registry) register(p Permissions, s client.Service, o client.RegisterOp
 	})
 }
 
-func (r *registry) deregister(p Permissions, id string) error {
+func (r *registry) deregister(allow Authorizer, id string) error {
 	if id == "" {
 		return invalid("the service ID is empty")
 	}
 	return r.change(func() (string, *definition, error) {
-		old, err := r.find(p, id)
+		old, err := r.find(allow, id)
 		if err == nil && old.held {
 			err = errHeld(id)
 		}
@@ -72,9 +69,9 @@ func (r *registry) deregister(p Permissions, id string) error {
 	})
 }
 
-func (r *registry) setMaintenance(p Permissions, id string, on bool, reason string) error {
+func (r *registry) setMaintenance(allow Authorizer, id string, on bool, reason string) error {
 	return r.change(func() (string, *definition, error) {
-		d, err := r.find(p, id)
+		d, err := r.find(allow, id)
 		if d.Maintenance, d.Reason = on, ""; on {
 			d.Reason = truncate(reason, maxPublishedOutput)
 		}
@@ -83,9 +80,9 @@ func (r *registry) setMaintenance(p Permissions, id string, on bool, reason stri
 }
 
 // registerCheck adds c, which is normalized, to the definition with the given ID.
-func (r *registry) registerCheck(p Permissions, id string, c client.HealthCheck, o client.RegisterOptions) error {
+func (r *registry) registerCheck(allow Authorizer, id string, c client.HealthCheck, o client.RegisterOptions) error {
 	return r.change(func() (string, *definition, error) {
-		d, err := r.find(p, id)
+		d, err := r.find(allow, id)
 		if err == nil && c.DeregisterCriticalAfter != 0 && (id == "" || d.held) {
 			err = invalid("check %q: a check of a node or of a held service cannot deregister anything when it is critical", c.ID)
 		}
@@ -94,15 +91,15 @@ func (r *registry) registerCheck(p Permissions, id string, c client.HealthCheck,
 	})
 }
 
-func (r *registry) deregisterCheck(p Permissions, checkID string) error {
+func (r *registry) deregisterCheck(allow Authorizer, checkID string) error {
 	return r.change(func() (string, *definition, error) {
-		d, err := r.findCheck(p, checkID)
+		d, err := r.findCheck(allow, checkID)
 		d = d.withoutCheck(checkID)
 		return d.Service.ID, &d, err
 	})
 }
 
-func (r *registry) updateCheck(p Permissions, checkID string, status client.CheckStatus, output string) error {
+func (r *registry) updateCheck(allow Authorizer, checkID string, status client.CheckStatus, output string) error {
 	if err := checkStatus(status); err != nil {
 		return err
 	}
@@ -111,7 +108,7 @@ func (r *registry) updateCheck(p Permissions, checkID string, status client.Chec
 	if r.closed {
 		return client.ErrDraining
 	}
-	if _, err := r.findCheck(p, checkID); err != nil {
+	if _, err := r.findCheck(allow, checkID); err != nil {
 		return err
 	}
 	c := r.checks[checkID]

@@ -39,7 +39,7 @@ func openCatalog(t *testing.T, dir string) (*Catalog, error) {
 }
 
 func (c *Catalog) register(s client.Service, o client.RegisterOptions) error {
-	return c.change(Unrestricted{}, &client.ServiceCall{Kind: client.ServiceRegister, Service: &s, Options: o})
+	return c.change(allowAll, &client.ServiceCall{Kind: client.ServiceRegister, Service: &s, Options: o})
 }
 
 func withChecks(name string, checks ...client.HealthCheck) client.Service {
@@ -119,7 +119,7 @@ func TestStore(t *testing.T) {
 	transient := client.HealthCheck{ID: "transient", TTL: time.Hour}
 	if err := errors.Join(
 		c.register(withChecks("web", client.HealthCheck{ID: "first", TTL: time.Hour}), client.RegisterOptions{}),
-		c.registry.registerCheck(Unrestricted{}, "web", transient, client.RegisterOptions{Transient: true}),
+		c.registry.registerCheck(allowAll, "web", transient, client.RegisterOptions{Transient: true}),
 		c.register(withChecks("web", client.HealthCheck{ID: "second", TTL: time.Hour}), client.RegisterOptions{KeepChecks: true}),
 		c.register(client.Service{Name: "file"}, client.RegisterOptions{}),
 		c.register(client.Service{Name: "file"}, client.RegisterOptions{Transient: true}),

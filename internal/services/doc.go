@@ -9,5 +9,6 @@
 //   - The view is the decoded content of the whole keyspace, combined with membership.
 //     It answers queries, and is not built until the first one arrives.
 //
-// The package has nothing to do with the catalogs that list a cluster's keyspaces.
+// The package knows no clients. The API's guard checks their permissions, and filters the
+// results of their queries.
 package services

@@ -20,23 +20,16 @@ type Lookup interface {
 	ByAddress(netip.Addr) ([]client.ServiceNode, []client.ServiceInstance, error)
 }
 
-// Lookup returns a Lookup that checks p at every call. It makes the node build its view.
-func (c *Catalog) Lookup(p Permissions) Lookup {
+// Lookup returns a Lookup of all services. It makes the node build its view.
+func (c *Catalog) Lookup() Lookup {
 	c.activate()
-	return viewLookup{c.view, p}
+	return viewLookup{c.view}
 }
 
-type viewLookup struct {
-	view        *view
-	permissions Permissions
-}
+type viewLookup struct{ view *view }
 
 func (l viewLookup) Instances(service string) ([]client.ServiceInstance, error) {
-	service = strings.ToLower(service)
-	if err := l.permissions.Require(client.RightRead, service); err != nil {
-		return nil, err
-	}
-	r, err := l.view.read(topicID{serviceKind, service})
+	r, err := l.view.read(topicID{serviceKind, strings.ToLower(service)})
 	if err != nil {
 		return nil, err
 	}
@@ -44,9 +37,6 @@ func (l viewLookup) Instances(service string) ([]client.ServiceInstance, error) 
 }
 
 func (l viewLookup) Node(name string) (client.ServiceNode, bool, error) {
-	if err := l.permissions.RequireAny(client.RightRead); err != nil {
-		return client.ServiceNode{}, false, err
-	}
 	v := l.view
 	v.mu.RLock()
 	defer v.mu.RUnlock()
@@ -57,17 +47,11 @@ func (l viewLookup) Node(name string) (client.ServiceNode, bool, error) {
 }
 
 func (l viewLookup) ByAddress(addr netip.Addr) ([]client.ServiceNode, []client.ServiceInstance, error) {
-	if err := l.permissions.RequireAny(client.RightRead); err != nil {
-		return nil, nil, err
-	}
 	r, err := l.view.read(topicID{kind: allKind})
 	if err != nil {
 		return nil, nil, err
 	}
-	nodes, instances, err := r.indexed().ByAddress(addr)
-	return nodes, filter(instances, func(i *client.ServiceInstance) bool {
-		return l.permissions.Allows(client.RightRead, i.Service.Name)
-	}), err
+	return r.indexed().ByAddress(addr)
 }
 
 // A Snapshot is a Lookup on the result of one query. Its methods never fail.

@@ -214,7 +214,7 @@ func (r *registry) local(self Member) (client.ServiceNode, []client.ServiceInsta
 		own = r.recordOf(e, true)
 	}
 	node := nodeOf(self, alive, own)
-	instances := make([]client.ServiceInstance, 0, len(r.entries))
+	var instances []client.ServiceInstance
 	for _, e := range slices.SortedFunc(maps.Values(r.entries), func(a, b *entry) int { return strings.Compare(a.key, b.key) }) {
 		if e.Service.ID != "" {
 			instances = append(instances, r.recordOf(e, true).instance(&node))

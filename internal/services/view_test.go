@@ -185,7 +185,7 @@ func TestBlockingQueries(t *testing.T) {
 			t.Error("a query for a missing service left a topic behind")
 		}
 
-		lookup := viewLookup{v.view, Unrestricted{}}
+		lookup := viewLookup{v.view}
 		_, byAddress, _ := lookup.ByAddress(netip.MustParseAddr("::ffff:127.0.0.2"))
 		byName, _ := lookup.Instances("WEB")
 		if n, ok, _ := lookup.Node("A"); !ok || n.Name != "a" || len(byName) != 1 || !reflect.DeepEqual(byName, byAddress) {

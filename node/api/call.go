@@ -18,9 +18,6 @@ import (
 // Call implements client.Caller. On a secured node, it first checks that the client
 // bound to s (see [Server.For]) has the required permissions.
 func (s *Server) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
-	if c.Op == client.OpQueryServices || c.Op == client.OpChangeServices {
-		return s.callServices(ctx, c)
-	}
 	if s.guard != nil {
 		return s.guard.Call(ctx, c)
 	}
@@ -38,10 +35,12 @@ func (s *Server) Watch(ctx context.Context, c *client.Call) (client.Watch, error
 // Call implements client.Caller. It executes the operations on credentials, and passes all others to the node. A write
 // that times out fails with client.ErrUnknownOutcome.
 func (s *service) Call(ctx context.Context, c *client.Call) (r client.Reply, err error) {
-	switch {
+	switch spec := c.Op.Spec(); {
+	case spec.Scope == op.ScopeService:
+		r, err = s.callServices(ctx, c)
 	case c.Member != "":
 		r, err = s.node.Call(ctx, c)
-	case c.Op.Spec().Route == op.AtEndpoint:
+	case spec.Route == op.AtEndpoint:
 		r, err = s.administer(ctx, c)
 	case c.Op == client.OpLeave, c.Op == client.OpLeaveByForce:
 		err = s.leave(ctx, c)

@@ -1,10 +1,13 @@
 package api
 
 import (
+	"context"
 	"net/http/httptest"
 	"reflect"
 	"runtime"
 	"strings"
+
+	"github.com/meshkv/meshkv/client"
 )
 
 // HandlerOf returns the name of the method that serves a request, or "" if no route
@@ -31,8 +34,22 @@ func Routes() (all []string) {
 	return all
 }
 
-// ShareServices returns o with the service catalog and the holds that s serves.
-func ShareServices(s *Server, o Options) Options {
-	o.Services, o.Holds = s.opts.Services, s.opts.Holds
-	return o
+// ShareServices makes the server to offer the service catalog and the holds of from, which a
+// Backend cannot provide.
+func ShareServices(from, to *Server) {
+	to.opts.Services, to.opts.Holds = from.opts.Services, from.opts.Holds
+	to.node = splitCaller{to.node, from.node}
+}
+
+// A splitCaller sends the operations of the service catalog to a separate Caller.
+type splitCaller struct {
+	client.Caller
+	services client.Caller
+}
+
+func (s splitCaller) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
+	if c.Service != nil {
+		return s.services.Call(ctx, c)
+	}
+	return s.Caller.Call(ctx, c)
 }

@@ -55,6 +55,9 @@ func (g *guard) Call(ctx context.Context, c *client.Call) (client.Reply, error) 
 	if c.Op == client.OpPut && c.Put != nil && c.Put.Session != 0 && g.principal.permissions().owner() != "" {
 		return g.putInSession(ctx, c)
 	}
+	if c.Op == client.OpChangeServices {
+		return g.changeServices(ctx, c)
+	}
 	r, err := g.next.Call(ctx, g.withOwner(c))
 	if g.next.opts.Audit != nil && isAdminCall(c) {
 		g.auditCall(c, err)
@@ -68,8 +71,10 @@ func (g *guard) Call(ctx context.Context, c *client.Call) (client.Reply, error) 
 		}
 	}
 	if r.Document != nil {
-		g.principal.permissions().redact(&r)
-		g.principal.permissions().hideSessionKeys(c, &r)
+		s := g.principal.permissions()
+		s.redact(&r)
+		s.hideSessionKeys(c, &r)
+		s.hideServices(c, &r)
 	}
 	return r, nil
 }
@@ -77,30 +82,30 @@ func (g *guard) Call(ctx context.Context, c *client.Call) (client.Reply, error) 
 // check returns an error that matches client.ErrDenied if the principal may not make
 // the call, and records the denial in the audit log.
 func (g *guard) check(ctx context.Context, c *client.Call) error {
-	s := g.principal.permissions()
-	if s.strict != nil && g.decide(ctx, s.strict, c) != nil {
-		g.next.unauthorized.record(g.principal, s, time.Now())
-	}
-	err := g.decide(ctx, s, c)
+	err := g.evaluate(func(s *permissions) error { return g.decide(ctx, s, c) })
 	if err != nil {
-		e := g.event(c.Op.String(), c.Keyspace)
-		e.Subject = auditSubject(c)
-		g.next.opts.Audit.Deny(e)
+		g.auditDenial(c)
 	}
 	return err
 }
 
 // requireAnyPermission rejects a principal that has no permissions at all.
 func (g *guard) requireAnyPermission() error {
-	s := g.principal.permissions()
-	if s.strict != nil && s.strict.requireAny() != nil {
-		g.next.unauthorized.record(g.principal, s, time.Now())
-	}
-	err := s.requireAny()
+	err := g.evaluate((*permissions).requireAny)
 	if err != nil {
 		g.next.opts.Audit.Deny(g.event("any", ""))
 	}
 	return err
+}
+
+// evaluate applies a rule to the principal's current permissions. It records a principal
+// that passes only because the node is in permissive mode.
+func (g *guard) evaluate(rule func(*permissions) error) error {
+	s := g.principal.permissions()
+	if s.strict != nil && rule(s.strict) != nil {
+		g.next.unauthorized.record(g.principal, s, time.Now())
+	}
+	return rule(s)
 }
 
 func (g *guard) decide(ctx context.Context, s *permissions, c *client.Call) error {
@@ -121,6 +126,9 @@ func (g *guard) decide(ctx context.Context, s *permissions, c *client.Call) erro
 	}
 	if required == op.ScopeAnyClient || s.allowsBackup(c) {
 		return nil
+	}
+	if required == op.ScopeService {
+		return s.decideServiceCall(c)
 	}
 	if right := sessionRight(c); right != 0 {
 		if s.allowsAnyKey(right, c.Keyspace) {
@@ -145,7 +153,7 @@ func (g *guard) decide(ctx context.Context, s *permissions, c *client.Call) erro
 
 // isAdminCall reports whether c requires admin permission.
 func isAdminCall(c *client.Call) bool {
-	if scope := c.Op.Spec().Scope; scope == op.ScopeKey || scope == op.ScopePrefix { // never administrative; skip c.Scopes, which allocates
+	if scope := c.Op.Spec().Scope; scope == op.ScopeKey || scope == op.ScopePrefix || scope == op.ScopeService { // never administrative; skip c.Scopes, which allocates
 		return false
 	}
 	return slices.ContainsFunc(c.Scopes(), func(s client.Scope) bool { return s.Right == client.RightAdmin })
@@ -162,6 +170,17 @@ func (g *guard) event(call, keyspace string) audit.Event {
 		e.Keyspace = "" // an invalid name is arbitrary client input; keep it out of the log
 	}
 	return e
+}
+
+// auditDenial records a denied call in the audit log.
+func (g *guard) auditDenial(c *client.Call) {
+	keyspace := c.Keyspace
+	if c.Op.Spec().Scope == op.ScopeService {
+		keyspace = client.ServicesKeyspace
+	}
+	e := g.event(c.Op.String(), keyspace)
+	e.Subject = auditSubject(c)
+	g.next.opts.Audit.Deny(e)
 }
 
 // auditCall records an administrative call in the audit log.

@@ -135,7 +135,7 @@ func (s *Server) openHold(ctx context.Context, e client.HoldEntry) (*hold.Hold, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.opts.Timeout)
 	defer cancel()
-	return s.opts.Holds.Open(ctx, s.servicePermissions(), e)
+	return s.opts.Holds.Open(ctx, e)
 }
 
 // checkHold returns an error unless the client may write the entry.
@@ -144,7 +144,7 @@ func (s *Server) checkHold(ctx context.Context, e client.HoldEntry) error {
 	case s.guard == nil:
 		return nil
 	case e.Service != nil:
-		return s.servicePermissions().Require(client.RightWrite, e.Service.Name)
+		return s.guard.checkServiceWrite(e.Service.Name)
 	case e.Keyspace == "":
 		return nil // the entry is invalid, and Table.Open says why
 	}

@@ -225,8 +225,14 @@ func (s *permissions) errMissing(right trust.Right, keyspace string) error {
 	case client.CheckKeyspaceAddress(keyspace) != nil:
 		where, pattern = "any keyspace", "KEYSPACE"
 	}
-	err := fmt.Errorf("%w: client %s lacks %v permission for this request in %s: grant it with \"meshkv token %s --%v %s\"",
-		client.ErrDenied, s.name, right, where, s.name, right, pattern)
+	return s.errLacks(right, "this request in "+where, pattern)
+}
+
+// errLacks returns the error for a missing permission on subject, which a grant for pattern
+// would give.
+func (s *permissions) errLacks(right trust.Right, subject, pattern string) error {
+	err := fmt.Errorf("%w: client %s lacks %v permission for %s: grant it with \"meshkv token %s --%v %s\"",
+		client.ErrDenied, s.name, right, subject, s.name, right, pattern)
 	if s.via == viaLocal {
 		return errUnauthenticated{err}
 	}

@@ -51,7 +51,7 @@ func newSecured(t *testing.T, cluster *nodetest.Cluster) *secured {
 	s := &secured{T: t, node: n, host: m.Host, web: m.HTTPClient(), vault: must(vault.Begin("", "s1", m.Host.IP(), time.Now))}
 	ln := s.listen()
 	s.addr = ln.Addr().String()
-	serve(t, ln, n, api.ShareServices(n.API(), api.Options{Security: s.vault}))
+	serve(t, ln, n, api.Options{Security: s.vault})
 	for _, name := range []string{"k", "b"} {
 		must(must(n.Keyspace(t.Context(), name)).Put(t.Context(), "key", []byte("value"), nil))
 	}
@@ -82,6 +82,7 @@ func (s *secured) dialTLS(ctx context.Context, addr string, config *tls.Config) 
 func serve(t *testing.T, ln net.Listener, n *node.Node, o api.Options) *api.Server {
 	t.Helper()
 	server := api.NewServer(backend{n}, o)
+	api.ShareServices(n.API(), server)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(ln) }()
 	t.Cleanup(func() {

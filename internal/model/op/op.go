@@ -42,6 +42,7 @@ const (
 	ScopePrefix                        // read on all keys with the prefix Call.Key
 	ScopeSteps                         // write on the key of each of Call.Steps
 	ScopeStrong                        // depends on Call.Strong
+	ScopeService                       // read or write on the service that Call.Service concerns
 	ScopeKeyspace                      // read permission on the whole keyspace; admin permission for a write
 	ScopeAllKeyspaces                  // read on all keyspaces
 	ScopeCluster                       // read permission on the cluster's status; admin permission for a write

@@ -42,8 +42,8 @@ type Table struct {
 // NewTable returns an empty table. The caller must Close it.
 func NewTable(cfg Config) *Table { return &Table{cfg: cfg, holds: make(map[*Hold]bool)} }
 
-// Open creates an entry. It checks p for a service; the caller checks the permission for a key.
-func (t *Table) Open(ctx context.Context, p services.Permissions, e client.HoldEntry) (*Hold, error) {
+// Open creates an entry. The caller checks the permission to write it.
+func (t *Table) Open(ctx context.Context, e client.HoldEntry) (*Hold, error) {
 	h := &Hold{table: t, done: make(chan struct{})}
 	switch isKey := e.Keyspace != "" || e.Key != "" || len(e.Value) > 0; {
 	case isKey == (e.Service != nil):
@@ -55,7 +55,7 @@ func (t *Table) Open(ctx context.Context, p services.Permissions, e client.HoldE
 		}
 		h.stop, h.remove = k.stop, k.remove
 	default:
-		release, err := t.cfg.Services.Hold(p, *e.Service)
+		release, err := t.cfg.Services.Hold(*e.Service)
 		if err != nil {
 			return nil, err
 		}

@@ -43,7 +43,7 @@ func TestEveryOperationIsExecuted(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				_, err := n.API().Call(ctx, &client.Call{Op: o, Keyspace: "ks", Key: "key", Strong: &client.StrongCall{Kind: client.CallStatus}})
-				if errors.Is(err, errors.ErrUnsupported) || err != nil && strings.Contains(err.Error(), "does not know "+o.String()) {
+				if errors.Is(err, errors.ErrUnsupported) || err != nil && strings.Contains(err.Error(), "this node does not know") {
 					t.Errorf("the operation has no implementation: %v", err)
 				}
 			})
