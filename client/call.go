@@ -248,29 +248,26 @@ func (c *Call) Scopes() []Scope {
 }
 
 func (c *StrongCall) scopes(keyspace string) []Scope {
-	if c.Kind == CallTxn && c.Txn != nil {
+	s := Scope{Right: RightRead, Keyspace: keyspace}
+	switch scope := c.Kind.Spec().Scope; {
+	case scope == op.StrongTxn && c.Txn != nil:
 		if touched := c.Txn.scopes(keyspace, nil); len(touched) > 0 {
 			return touched
 		}
-		return []Scope{{Right: RightRead, Keyspace: keyspace}} // even an empty transaction reveals the revision
-	}
-	if (c.Kind == CallProgram || c.Kind == CallReserve) && c.Program != nil {
+		return []Scope{s} // even an empty transaction reveals the revision
+	case scope == op.StrongProgram && c.Program != nil:
 		return programScopes(keyspace, c.Program)
-	}
-	s := Scope{Right: RightRead, Keyspace: keyspace}
-	switch c.Kind {
-	case CallRange, CallEvents:
+	case scope == op.StrongAdmin:
+		return []Scope{{Right: RightAdmin, Keyspace: keyspace}}
+	case scope == op.StrongRange:
 		if c.Range != nil {
 			s.Key, s.End = c.Range.Key, c.Range.End
 		}
-	case CallLocks, CallSessions, CallStatus, CallNextPool: // these calls need read permission on the whole keyspace
-	case CallCompact, CallLoadPool:
-		s.Right = RightAdmin
-	default: // a lock, an election or a pool
+	case scope != op.StrongKeyspace:
 		s.Key = c.Name
-		if c.Changes() {
-			s.Right = RightWrite
-		}
+	}
+	if c.Changes() {
+		s.Right = RightWrite
 	}
 	return []Scope{s}
 }

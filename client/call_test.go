@@ -75,6 +75,7 @@ func TestCallProperties(t *testing.T) {
 		"locks, with a name":          {strong(StrongCall{Kind: CallLocks, Name: "mine", Range: mine}), false, 0, []Scope{read("", "")}},
 		"sessions, with a name":       {strong(StrongCall{Kind: CallSessions, Name: "mine", Range: mine}), false, 0, []Scope{read("", "")}},
 		"revision, with a name":       {strong(StrongCall{Kind: CallStatus, Name: "mine", Range: mine}), false, 0, []Scope{read("", "")}},
+		"flush scripts, with a name":  {strong(StrongCall{Kind: CallFlushScripts, Name: "mine"}), true, 0, []Scope{write("", "")}},
 		"compact, with a name":        {strong(StrongCall{Kind: CallCompact, Name: "mine", Range: mine}), true, 0, []Scope{admin}},
 	} {
 		t.Run(name, func(t *testing.T) {

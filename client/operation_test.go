@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -13,37 +14,53 @@ import (
 	"github.com/meshkv/meshkv/internal/model/op"
 )
 
-// declaredOperations returns the exported constants of type Operation in the package's source.
-func declaredOperations(t *testing.T) map[string]Operation {
+// declaredConstants returns the declarations of the exported constants in the package's
+// source that have the named type, explicitly or by repeating the previous line.
+func declaredConstants(t *testing.T, typeName string) (specs []*ast.ValueSpec) {
 	t.Helper()
 	paths, err := filepath.Glob("*.go")
 	if err != nil {
 		t.Fatal(err)
 	}
-	declared := make(map[string]Operation)
 	for _, path := range paths {
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for node := range ast.Preorder(file) {
-			spec, ok := node.(*ast.ValueSpec)
-			if !ok || !spec.Names[0].IsExported() || len(spec.Values) != 1 {
+		for _, decl := range file.Decls {
+			block, ok := decl.(*ast.GenDecl)
+			if !ok || block.Tok != token.CONST {
 				continue
 			}
-			if typ, ok := spec.Type.(*ast.Ident); !ok || typ.Name != "Operation" {
-				continue
+			var typ *ast.Ident
+			for _, spec := range block.Specs {
+				spec := spec.(*ast.ValueSpec)
+				if spec.Values != nil {
+					typ, _ = spec.Type.(*ast.Ident)
+				}
+				if typ != nil && typ.Name == typeName && spec.Names[0].IsExported() {
+					specs = append(specs, spec)
+				}
 			}
-			literal, ok := spec.Values[0].(*ast.BasicLit)
-			if !ok {
-				t.Fatalf("%s must be declared with a literal number", spec.Names[0])
-			}
-			number, err := strconv.ParseUint(literal.Value, 0, 8)
-			if err != nil {
-				t.Fatal(err)
-			}
-			declared[spec.Names[0].Name] = Operation(number)
 		}
+	}
+	return specs
+}
+
+// declaredOperations returns the exported constants of type Operation.
+func declaredOperations(t *testing.T) map[string]Operation {
+	t.Helper()
+	declared := make(map[string]Operation)
+	for _, spec := range declaredConstants(t, "Operation") {
+		var literal string
+		if len(spec.Values) == 1 {
+			literal = types.ExprString(spec.Values[0])
+		}
+		number, err := strconv.ParseUint(literal, 0, 8)
+		if err != nil {
+			t.Fatalf("%s must be declared with a literal number: %v", spec.Names[0], err)
+		}
+		declared[spec.Names[0].Name] = Operation(number)
 	}
 	return declared
 }

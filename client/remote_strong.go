@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 const (
@@ -63,15 +65,13 @@ func (c *Client) closeStrong() {
 
 // Changes reports whether the call may modify the keyspace.
 func (c *StrongCall) Changes() bool {
-	switch c.Kind {
-	case CallLockInfo, CallListPool, CallStatus, CallRange, CallEvents, CallSessions, CallSession, CallLocks, CallNextPool, CallScript:
-		return false
-	case CallTxn:
+	switch spec := c.Kind.Spec(); {
+	case spec.Effect != op.Varies:
+		return spec.Effect != op.Read
+	case spec.Scope == op.StrongTxn:
 		return c.Txn != nil && c.Txn.Changes()
-	case CallProgram:
-		return c.Program != nil && c.Program.Writes()
 	}
-	return true
+	return c.Program != nil && c.Program.Writes()
 }
 
 // Changes reports whether either branch of the transaction contains a write.
@@ -91,13 +91,9 @@ func (c *Client) StrongCall(ctx context.Context, keyspace string, call *StrongCa
 	if err := CheckKeyspaceAddress(keyspace); err != nil {
 		return StrongReply{}, err
 	}
-	ask := func(call *StrongCall) (StrongReply, error) {
+	return WholeEvents(call, func(call *StrongCall) (StrongReply, error) {
 		return documentOf[StrongReply](c.Call(ctx, &Call{Op: OpStrong, Keyspace: keyspace, Strong: call}))
-	}
-	if call.Kind == CallEvents {
-		return WholeEvents(call, ask)
-	}
-	return ask(call)
+	})
 }
 
 // CreateKeyspace implements StrongAdmin.

@@ -2,7 +2,7 @@ package client
 
 import "slices"
 
-// WholeEvents executes c, a call of kind CallEvents, by calling ask, and returns only
+// WholeEvents executes c by calling ask. For a call of kind CallEvents, it returns only
 // complete transactions. One transaction can delete any number of keys, so its changes
 // may not fit in one reply. If the reply ends in the middle of a transaction,
 // WholeEvents makes further calls to fetch the rest.

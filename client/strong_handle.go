@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 const (
@@ -113,21 +114,9 @@ func (s *strongHandle) Close(ctx context.Context) error {
 	return errors.Join(all...)
 }
 
-// needsRequestID reports whether the call needs a Request ID to take effect only once.
-// CallAcquire needs none, because its Claim field already makes it idempotent. An ID
-// would even be harmful: a retry would get the cached result of the first attempt, and
-// miss that the lock has been granted since.
-func (c *StrongCall) needsRequestID() bool {
-	switch c.Kind {
-	case CallAcquire, CallKeepAlive, CallCompact:
-		return false
-	}
-	return c.Changes()
-}
-
 // call executes c with retries, under a fresh request ID if it needs one.
 func (s *strongHandle) call(ctx context.Context, c *StrongCall) (StrongReply, error) {
-	if c.needsRequestID() {
+	if c.Kind.Spec().Retry != op.Idempotent && c.Changes() {
 		r := s.requests.begin()
 		defer s.requests.end(r)
 		c.Request = r.text()

@@ -130,7 +130,7 @@ func (g *guard) decide(ctx context.Context, s *permissions, c *client.Call) erro
 	if required == op.ScopeService {
 		return s.decideServiceCall(c)
 	}
-	if right := sessionRight(c); right != 0 {
+	if right := rightOnAnyKey(c); right != 0 {
 		if s.allowsAnyKey(right, c.Keyspace) {
 			return nil
 		}
@@ -200,19 +200,17 @@ func (g *guard) record(e audit.Event, err error) {
 	g.next.opts.Audit.Note(e)
 }
 
-// sessionRight returns the permission that a call on a lease session requires, or 0 for
-// other calls. A session is not tied to a key, so having the permission on any part of
-// the keyspace is enough. Whether the caller owns the session is checked later, by the
-// keyspace.
-func sessionRight(c *client.Call) trust.Right {
+// rightOnAnyKey returns the permission that a strong call requires on some part of its
+// keyspace, if the call is not tied to a key. It returns 0 for all other calls.
+func rightOnAnyKey(c *client.Call) trust.Right {
 	if c.Op != client.OpStrong {
 		return 0
 	}
-	switch c.Strong.Kind {
-	case client.CallGrant, client.CallKeepAlive, client.CallRevoke, client.CallSession:
-		return trust.Write
-	case client.CallScript: // a script is not tied to a key either
+	switch c.Strong.Kind.Spec().Scope {
+	case op.StrongAnyReadable:
 		return trust.Read
+	case op.StrongAnyWritable:
+		return trust.Write
 	}
 	return 0
 }

@@ -24,7 +24,7 @@ func (s *permissions) allowsBackup(c *client.Call) bool {
 // a lease session. This is needed because describing a session requires only write
 // permission.
 func (s *permissions) hideSessionKeys(c *client.Call, r *client.Reply) {
-	if c.Op != client.OpStrong || c.Strong.Kind != client.CallSession || s.all || s.peer != 0 {
+	if rightOnAnyKey(c) != trust.Write || s.all || s.peer != 0 {
 		return
 	}
 	if session, ok := r.Document.(client.StrongReply); ok {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 const (
@@ -36,6 +37,9 @@ func (s *Space) Call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 
 func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongReply, error) {
 	q, err := requestOf(c.Request)
+	if err == nil && c.Kind.Spec().Scope == op.StrongName {
+		err = checkName(c.Name)
+	}
 	if err != nil {
 		return client.StrongReply{}, err
 	}
@@ -64,9 +68,6 @@ func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 	case client.CallRevoke:
 		return s.simpleCommand(ctx, owned(c, &machine.Revoke{ID: machine.LeaseID(c.Session)}), q)
 	case client.CallLockInfo:
-		if err := checkName(c.Name); err != nil {
-			return client.StrongReply{}, err
-		}
 		return s.lockInfo(ctx, c)
 	case client.CallListPool:
 		return s.listPool(ctx, c)
@@ -91,11 +92,6 @@ func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 		return s.locks(ctx, c)
 	case client.CallNextPool:
 		return s.nextPool(ctx, c)
-	}
-	if err := checkName(c.Name); err != nil {
-		return client.StrongReply{}, err
-	}
-	switch c.Kind {
 	case client.CallAcquire:
 		return s.acquire(ctx, c, q)
 	case client.CallRelease:
@@ -304,9 +300,6 @@ func (s *Space) allocate(ctx context.Context, c *client.StrongCall, q machine.Re
 }
 
 func (s *Space) listPool(ctx context.Context, c *client.StrongCall) (client.StrongReply, error) {
-	if err := checkName(c.Name); err != nil {
-		return client.StrongReply{}, err
-	}
 	view, err := s.view(ctx, c.Local)
 	if err != nil {
 		return client.StrongReply{}, err

@@ -27,6 +27,9 @@ func (s *Space) nextPool(ctx context.Context, c *client.StrongCall) (client.Stro
 // loadPool executes client.CallLoadPool, which restores an allocation pool and its
 // blocks from a backup.
 func (s *Space) loadPool(ctx context.Context, c *client.StrongCall, q machine.Request) (client.StrongReply, error) {
+	if err := checkName(c.Name); err != nil {
+		return client.StrongReply{}, err
+	}
 	var blocks []client.SavedBlock
 	if err := json.Unmarshal(c.Value, &blocks); err != nil {
 		return client.StrongReply{}, fmt.Errorf("%w: cannot parse the saved blocks of pool %s: %w", client.ErrBadRequest, c.Name, err)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/internal/model/program"
 )
 
@@ -54,7 +55,7 @@ var errNotUpgraded = fmt.Errorf("%w: atomic commands, scripts, TTLs without a se
 // cluster's, which the function version returns. A node calls it before it forwards c,
 // because an older server would report the call as malformed.
 func CheckProtocol(c *client.StrongCall, version func(nodes ...string) int) error {
-	needs := c.Kind == client.CallProgram || isScriptCall(c.Kind) || c.Spec != client.SessionSpec{} ||
+	needs := c.Kind.Spec().Has(op.NeedsPrograms) || c.Spec != client.SessionSpec{} ||
 		c.Kind == client.CallGrant && c.TTL > machine.MaxTTL ||
 		c.Txn != nil && txnNeedsProgramLevel(c.Txn)
 	if needs && version() < ProgramProtocol {

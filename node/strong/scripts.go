@@ -11,11 +11,7 @@ import (
 	"github.com/meshkv/meshkv/internal/model/scriptcache"
 )
 
-func isScriptCall(kind client.StrongCallKind) bool {
-	return kind == client.CallReserve || kind == client.CallScript || kind == client.CallFlushScripts
-}
-
-// scriptCall executes a call for which isScriptCall is true.
+// scriptCall executes client.CallReserve, client.CallScript and client.CallFlushScripts.
 func (s *Space) scriptCall(ctx context.Context, c *client.StrongCall, q machine.Request) (reply client.StrongReply, err error) {
 	if err := cmp.Or(CheckProtocol(c, s.level), c.Check()); err != nil {
 		return reply, err

@@ -1,8 +1,9 @@
 // Package op defines the properties of an API operation, such as whether it writes,
 // which permission it needs and how it is encoded.
 //
-// The table in client/operation.go has one [Spec] for each client.Operation. Encoding,
-// permission checks and request routing all consult that table instead of keeping their
+// The table in client/operation.go has one [Spec] for each client.Operation, and the table
+// in client/strong_kind.go has one [StrongSpec] for each client.StrongCallKind. Encoding,
+// permission checks and request routing all consult these tables instead of keeping their
 // own lists. The types live here, and not in package client, to keep them out of the
 // public API.
 package op
@@ -41,7 +42,7 @@ const (
 	ScopeKey          Scope = iota + 1 // read or write on Call.Key
 	ScopePrefix                        // read on all keys with the prefix Call.Key
 	ScopeSteps                         // write on the key of each of Call.Steps
-	ScopeStrong                        // depends on Call.Strong
+	ScopeStrong                        // see the StrongSpec of Call.Strong.Kind
 	ScopeService                       // read or write on the service that Call.Service concerns
 	ScopeKeyspace                      // read permission on the whole keyspace; admin permission for a write
 	ScopeAllKeyspaces                  // read on all keyspaces

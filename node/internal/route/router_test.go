@@ -51,6 +51,25 @@ func TestEveryOperationIsExecuted(t *testing.T) {
 	}
 }
 
+// Likewise, every kind in the table of strong calls reaches an implementation.
+func TestEveryStrongKindIsExecuted(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		n := cluster.Form(nodetest.Shape{Servers: 1})[0].Node
+		if err := n.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: "ks", Mode: "strong", Voters: 1}); err != nil {
+			t.Fatal(err)
+		}
+		for i := range 256 {
+			kind := client.StrongCallKind(i)
+			_, err := n.StrongCall(t.Context(), "ks", &client.StrongCall{Kind: kind, Name: "name"})
+			executed := err == nil || !strings.Contains(err.Error(), "this node does not know")
+			if listed := kind.Spec().Name != ""; executed != listed {
+				t.Errorf("kind %d: has a row: %v, but has an implementation: %v (error: %v)", kind, listed, executed, err)
+			}
+		}
+	})
+}
+
 // A forwarded read that carried no consistency tokens would silently lose causal order.
 func TestEveryReadOfKeysCarriesTokens(t *testing.T) {
 	for _, o := range operations() {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/strong"
 )
@@ -38,15 +39,12 @@ func (t *target) callStrong(ctx context.Context, c *client.Call) (reply client.R
 		return reply, err
 	}
 	result, _ := reply.Document.(client.StrongReply)
-	switch c.Strong.Kind {
-	case client.CallTxn, client.CallProgram, client.CallRange, client.CallRevoke, client.CallStatus:
+	switch kind := c.Strong.Kind; {
+	case kind == client.CallEvents && r.revisions.Get(t.name) == 0:
+		// The reply may come from a replica that has just restarted; see restartState.
+	case kind.Spec().Has(op.RaisesWatermark):
 		r.revisions.Raise(t.name, result.Revision)
-	case client.CallEvents:
-		if r.revisions.Get(t.name) == 0 { // the reply may come from a replica that has just restarted; see restartState
-			break
-		}
-		r.revisions.Raise(t.name, result.Revision)
-	case client.CallCompact:
+	case kind == client.CallCompact:
 		if f := t.follower(); f != nil {
 			f.Observe(result.Term, c.Strong.Revision)
 		}

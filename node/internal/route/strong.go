@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/node/internal/strongwrite"
 	"github.com/meshkv/meshkv/node/strong"
 )
@@ -114,13 +115,13 @@ func (t *target) forwardStrongWrite(ctx context.Context, c *client.Call) (client
 	return strongwrite.Do(ctx, exec, c, strongwrite.Options{Legacy: version() == 0})
 }
 
-// forwardStrongCall forwards client.OpStrong. Like forwardStrongWrite, it gives a program that
-// writes a request ID, if it has none, and retries it.
+// forwardStrongCall forwards client.OpStrong. Like forwardStrongWrite, it gives a write with the
+// flag op.RouterRetries a request ID, if it has none, and retries it.
 func (t *target) forwardStrongCall(ctx context.Context, c *client.Call) (reply client.Reply, err error) {
 	if err := strong.CheckProtocol(c.Strong, t.router.cfg.ProtocolVersion); err != nil {
 		return reply, err
 	}
-	if c.Strong.Kind != client.CallProgram || c.Strong.Request != "" || !c.Changes() {
+	if !c.Strong.Kind.Spec().Has(op.RouterRetries) || c.Strong.Request != "" || !c.Changes() {
 		return t.send(ctx, c, false)
 	}
 	h, err := t.router.Strong(t.name)
