@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"github.com/meshkv/meshkv/internal/model/op"
 
 	"github.com/meshkv/meshkv/client/wire"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // This file encodes and decodes requests of the native protocol.

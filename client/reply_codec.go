@@ -2,12 +2,12 @@ package client
 
 import (
 	"fmt"
-	"github.com/meshkv/meshkv/internal/model/op"
 	"slices"
 
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/meshkv/meshkv/client/wire"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // AppendReply appends r, the reply to c, to b as one frame. If the reply does not fit,

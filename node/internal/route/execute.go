@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/missing"
 	"github.com/meshkv/meshkv/node/internal/replicas"
+	"github.com/meshkv/meshkv/node/internal/strongwrite"
 	"github.com/meshkv/meshkv/node/strong"
 )
 
@@ -23,11 +24,13 @@ func (t *target) Call(ctx context.Context, c *client.Call) (reply client.Reply, 
 	cfg := &t.router.cfg
 	for range maxPlacements {
 		p, err := t.place(ctx, c)
-		switch {
+		switch space, _ := p.local.(*strong.Space); {
 		case err != nil:
 			return reply, err
 		case p.missing:
 			return missing.Reply(c, cfg.Replicas.MissingError(t.name))
+		case space != nil && writesKeys(c):
+			return t.writeStrong(ctx, space.Call, c, strongwrite.Options{})
 		case p.local != nil:
 			if err = t.awaitOverwritten(ctx, c, p.replica); err == nil {
 				err = t.awaitWatermark(ctx, c, p.replica)

@@ -22,7 +22,7 @@ type listState struct {
 // strong.
 func (t *target) forward(ctx context.Context, c *client.Call, strong bool) (reply client.Reply, err error) {
 	switch {
-	case strong && (c.Op == client.OpPut || c.Op == client.OpDelete || c.Op == client.OpUpdate):
+	case strong && writesKeys(c):
 		return t.forwardStrongWrite(ctx, c)
 	case c.Op == client.OpStrong:
 		return t.forwardStrongCall(ctx, c)

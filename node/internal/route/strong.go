@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -98,13 +99,23 @@ func (r *Router) createConfigured(ctx context.Context, name string) error {
 	return err
 }
 
+// writesKeys reports whether c is a Put, a Delete or an Update.
+func writesKeys(c *client.Call) bool {
+	return c.Op == client.OpPut || c.Op == client.OpDelete || c.Op == client.OpUpdate
+}
+
+// writeStrong executes a Put, Delete or Update on a strong keyspace, by passing primitive
+// calls to exec.
+func (t *target) writeStrong(ctx context.Context, exec strongwrite.Executor, c *client.Call, o strongwrite.Options) (client.Reply, error) {
+	if err := cmp.Or(c.Put.Check(client.ModeStrong), strong.CheckValue(c.Value, t.router.cfg.ProtocolVersion)); err != nil {
+		return client.Reply{}, err
+	}
+	return strongwrite.Do(ctx, exec, c, o)
+}
+
 // forwardStrongWrite forwards a Put, Delete or Update as a primitive call with a request ID.
 // That makes the write idempotent, so it can be retried at another server after a timeout.
 func (t *target) forwardStrongWrite(ctx context.Context, c *client.Call) (client.Reply, error) {
-	version := t.router.cfg.ProtocolVersion
-	if err := strong.CheckValue(c.Value, version); err != nil {
-		return client.Reply{}, err
-	}
 	h, err := t.router.Strong(t.name)
 	if err != nil {
 		return client.Reply{}, err
@@ -112,7 +123,7 @@ func (t *target) forwardStrongWrite(ctx context.Context, c *client.Call) (client
 	exec := func(ctx context.Context, call *client.StrongCall) (client.StrongReply, error) {
 		return h.(client.StrongCaller).StrongCall(ctx, t.name, call) // assigns the request ID, and retries
 	}
-	return strongwrite.Do(ctx, exec, c, strongwrite.Options{Legacy: version() == 0})
+	return t.writeStrong(ctx, exec, c, strongwrite.Options{Legacy: t.router.cfg.ProtocolVersion() == 0})
 }
 
 // forwardStrongCall forwards client.OpStrong. Like forwardStrongWrite, it gives a write with the
