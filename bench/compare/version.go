@@ -27,7 +27,7 @@ func (v *version) results() results.File { return results.File(filepath.Join(v.d
 // and node, which they measure.
 var (
 	// benchPackages replace those of the base commit, as the programs themselves do.
-	benchPackages = []string{"bench/internal/results", "bench/peer/voter", "bench/rawraft/wire", "bench/secured"}
+	benchPackages = []string{"bench/internal/results", "bench/peer/voter", "bench/secured"}
 	// helperPackages are added only if the base commit lacks them, because meshkv itself
 	// may import them.
 	helperPackages = []string{"internal/testutil/freeport", "internal/base/wait"}

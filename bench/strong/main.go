@@ -32,7 +32,7 @@ func main() {
 	doc := flag.String("doc", "", "also write the Markdown report to this file")
 	list := flag.Bool("list", false, "list the benchmarks and exit")
 	r := runner{bins: make(binaries)}
-	flag.Func("bin", "use a prebuilt server, as `NAME=PATH`; NAME is meshkv, etcd, nats, rawraft, or baseline for another meshkv to compare with; may be repeated", r.bins.set)
+	flag.Func("bin", "use a prebuilt server, as `NAME=PATH`; NAME is meshkv, etcd, nats, or baseline for another meshkv to compare with; may be repeated", r.bins.set)
 	r.results.RegisterFlag()
 	flag.IntVar(&r.rounds, "rounds", 5, "runs of each benchmark")
 	flag.DurationVar(&r.length, "time", 5*time.Second, "length of a run")

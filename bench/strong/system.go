@@ -31,11 +31,10 @@ type server struct {
 
 // servers lists the server binaries by the name that -bin uses for them.
 var servers = map[string]server{
-	ours:      {"..", "./cmd/meshkv"},
-	baseline:  {}, // cannot be built; its path must be given with -bin
-	"etcd":    {"quorum", "./etcd"},
-	"nats":    {"quorum", "./nats"},
-	"rawraft": {".", "./rawraft"},
+	ours:     {"..", "./cmd/meshkv"},
+	baseline: {}, // cannot be built; its path must be given with -bin
+	"etcd":   {"quorum", "./etcd"},
+	"nats":   {"quorum", "./nats"},
 }
 
 // baseline is the name of another build of meshkv, such as an earlier release.
@@ -73,10 +72,6 @@ var systems = []system{
 	{
 		name: "NATS", server: "nats", args: voter.Spec.Args, connect: connectNATS,
 		config: "nats-server v2.15.2, JetStream key-value buckets with 3 replicas and `sync_interval: always`; reads are those of the stream's leader, which asks no majority; it has no locks",
-	},
-	{
-		name: "raft", server: "rawraft", args: voter.Spec.Args, connect: connectRaft,
-		config: "hashicorp/raft v1.8.0 and raft-boltdb v2.3.0 under a map and a binary protocol, clients at the leader; BatchApplyCh, MaxAppendEntries 512, else the defaults (election 1 s); reads after VerifyLeader; it has no locks",
 	},
 }
 
