@@ -4,78 +4,62 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"runtime"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/bench/internal/measure"
 	"github.com/meshkv/meshkv/bench/internal/results"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // A cluster is the set of agents under test.
 type cluster struct {
 	options
-	agents        []*agent
-	securityFlags []string  // agent flags for a secured cluster
-	started       time.Time // when the first agent was started
+	agents  []*agents.Agent // excludes those that were killed
+	started time.Time       // when the first agent was started
+	starts  []time.Time     // when each agent was started
 }
 
-func (c *cluster) stop() {
-	for _, a := range c.agents {
-		a.kill()
-	}
-}
-
-func (c *cluster) start(ctx context.Context, dir string) error {
-	var seeds []string
+func (c *cluster) start(ctx context.Context) error {
 	c.started = time.Now()
 	for i, a := range c.agents {
-		if i > 0 {
-			if err := wait.Sleep(ctx, time.Until(c.started.Add(time.Duration(i)*c.apart))); err != nil {
-				return err
-			}
+		if err := wait.Sleep(ctx, time.Until(c.started.Add(time.Duration(i)*c.apart))); err != nil {
+			return err
 		}
-		if err := a.start(c.bin, dir, seeds, slices.Concat(c.securityFlags, strings.Fields(c.args))); err != nil {
+		c.starts = append(c.starts, time.Now())
+		if err := a.Start(); err != nil {
 			return err
 		}
 		if c.processors < runtime.NumCPU() {
-			if err := a.setAffinity(c.processors); err != nil {
+			if err := setAffinity(a, c.processors); err != nil {
 				return err
 			}
-		}
-		if len(seeds) < c.seeds {
-			seeds = append(seeds, a.mesh)
 		}
 	}
 	return nil
 }
 
-// settle waits until all agents are ready and their CPU use has dropped below -calm.
+// settle waits until all agents are ready and their CPU use has dropped below -calm. It
+// polls at a fixed, low rate, because the polls compete with the agents for the CPUs.
 func (c *cluster) settle(ctx context.Context) error {
-	ready := 0
-	for deadline := time.Now().Add(c.limit); ready < len(c.agents); {
-		if time.Now().After(deadline) {
-			fmt.Printf("ready     %d of %d after %.1f s\n", ready, len(c.agents), time.Since(c.started).Seconds())
-			break
-		}
-		if err := wait.Sleep(ctx, 100*time.Millisecond); err != nil {
-			return err
-		}
-		ready = 0
-		for _, a := range c.agents {
-			if a.checkReady(ctx) {
-				ready++
+	probing, cancel := context.WithTimeout(ctx, c.limit)
+	defer cancel()
+	ready := make(map[*agents.Agent]float64) // seconds from its own start
+	for len(ready) < len(c.agents) && wait.Sleep(probing, 100*time.Millisecond) == nil {
+		for i, a := range c.agents {
+			if ready[a] == 0 && a.Ready(probing) == nil {
+				ready[a] = time.Since(c.starts[i]).Seconds()
 			}
 		}
 	}
-	if ready == len(c.agents) {
-		var each []float64
-		for _, a := range c.agents {
-			each = append(each, a.readyAfter.Seconds())
-		}
+	if each := slices.Collect(maps.Values(ready)); len(each) == len(c.agents) {
 		fmt.Printf("ready     all %d after %.1f s; an agent after its own start: median %.2f s, last %.2f s\n",
-			len(c.agents), time.Since(c.started).Seconds(), median(each), slices.Max(each))
+			len(each), time.Since(c.started).Seconds(), measure.Median(each), slices.Max(each))
+	} else {
+		fmt.Printf("ready     %d of %d after %.1f s\n", len(each), len(c.agents), time.Since(c.started).Seconds())
 	}
 	return c.awaitIdle(ctx, c.started, "the first start")
 }
@@ -104,7 +88,7 @@ func (c *cluster) awaitIdle(ctx context.Context, since time.Time, what string) e
 // cpuPercent waits for d and returns the average CPU use per agent during that time, in
 // percent of a core.
 func (c *cluster) cpuPercent(ctx context.Context, d time.Duration) (float64, error) {
-	before, err := c.cpu()
+	before, err := measure.CPU(c.agents...)
 	if err != nil {
 		return 0, err
 	}
@@ -112,41 +96,17 @@ func (c *cluster) cpuPercent(ctx context.Context, d time.Duration) (float64, err
 	if err := wait.Sleep(ctx, d); err != nil {
 		return 0, err
 	}
-	after, err := c.cpu()
+	after, err := measure.CPU(c.agents...)
 	if err != nil {
 		return 0, err
 	}
-	return 100 * float64(after-before) / float64(time.Since(begin)) / float64(c.running()), nil
-}
-
-func (c *cluster) cpu() (sum time.Duration, err error) {
-	for _, a := range c.agents {
-		if a.cmd != nil {
-			used, err := a.cpu()
-			if err != nil {
-				return 0, err
-			}
-			sum += used
-		}
-	}
-	return sum, nil
-}
-
-func (c *cluster) running() (n int) {
-	for _, a := range c.agents {
-		if a.cmd != nil {
-			n++
-		}
-	}
-	return n
+	return 100 * float64(after-before) / float64(time.Since(begin)) / float64(len(c.agents)), nil
 }
 
 func (c *cluster) counts(ctx context.Context) (sum counts, err error) {
 	for _, a := range c.agents {
-		if a.cmd != nil {
-			if err := sum.add(ctx, a); err != nil {
-				return sum, err
-			}
+		if err := sum.add(ctx, a); err != nil {
+			return sum, err
 		}
 	}
 	return sum, nil
@@ -159,12 +119,12 @@ func (c *cluster) report(ctx context.Context, when string) error {
 	if err != nil {
 		return err
 	}
-	used, err := c.cpu()
+	used, err := measure.CPU(c.agents...)
 	if err != nil {
 		return err
 	}
 	fmt.Printf("          %s: %d times a member was declared failed, %.0f packets dropped by a full queue, %.2f s of CPU time each\n",
-		when, sum.failed, sum.overflows, used.Seconds()/float64(c.running()))
+		when, sum.failed, sum.overflows, used.Seconds()/float64(len(c.agents)))
 	return nil
 }
 
@@ -199,30 +159,30 @@ func (c *cluster) idle(ctx context.Context) error {
 	}
 	var memory []float64
 	for _, a := range c.agents {
-		m, err := a.rss()
+		m, err := measure.ResidentMiB(a)
 		if err != nil {
 			return err
 		}
 		memory = append(memory, m)
 	}
 	fmt.Printf("idle      %.3f %% of a core each (%.3f-%.3f; %d windows of %s, from %.0f s after the first start); %.1f MiB resident (%.1f-%.1f)\n",
-		median(percent), slices.Min(percent), slices.Max(percent), c.windows, c.window, from.Seconds(), median(memory), slices.Min(memory), slices.Max(memory))
+		measure.Median(percent), slices.Min(percent), slices.Max(percent), c.windows, c.window, from.Seconds(), measure.Median(memory), slices.Min(memory), slices.Max(memory))
 	sum, per := after.minus(before), time.Since(begin).Seconds()*float64(len(c.agents))
 	fmt.Printf("          %.2f keyspace frames sent and %.2f beacons received per agent and second; %d times a member was declared failed\n",
 		sum.frames/per, sum.beacons/per, sum.failed)
 	name := fmt.Sprintf("Idle/agents=%d", len(c.agents))
 	return c.results.Append(
-		results.Result{Name: name, Value: median(percent), Unit: "%core"},
-		results.Result{Name: name, Value: median(memory) * (1 << 20), Unit: "resident-B"},
+		results.Result{Name: name, Value: measure.Median(percent), Unit: "%core"},
+		results.Result{Name: name, Value: measure.Median(memory) * (1 << 20), Unit: "resident-B"},
 	)
 }
 
 // squeezeCPUs restricts the agents to half of the CPUs for the -squeeze duration, and
 // prints how many live members were declared failed.
 func (c *cluster) squeezeCPUs(ctx context.Context) error {
-	setAffinity := func(processors int) error {
+	restrict := func(processors int) error {
 		for _, a := range c.agents {
-			if err := a.setAffinity(processors); err != nil {
+			if err := setAffinity(a, processors); err != nil {
 				return err
 			}
 		}
@@ -236,7 +196,7 @@ func (c *cluster) squeezeCPUs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := setAffinity(half); err != nil {
+	if err := restrict(half); err != nil {
 		return err
 	}
 	percent, err := c.cpuPercent(ctx, c.squeeze)
@@ -247,7 +207,7 @@ func (c *cluster) squeezeCPUs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := setAffinity(c.processors); err != nil {
+	if err := restrict(c.processors); err != nil {
 		return err
 	}
 	back := time.Now()
@@ -265,18 +225,18 @@ func (c *cluster) measureDetection(ctx context.Context) error {
 		victim := c.agents[len(c.agents)-1]
 		c.agents = c.agents[:len(c.agents)-1]
 		killed := time.Now()
-		victim.kill()
+		victim.Kill()
 		var took []float64
 		for deadline := killed.Add(c.limit); len(took) < len(c.agents); {
 			if time.Now().After(deadline) {
-				return fmt.Errorf("only %d of %d agents detected within %s that %s was killed", len(took), len(c.agents), c.limit, victim.name)
+				return fmt.Errorf("only %d of %d agents detected within %s that %s was killed", len(took), len(c.agents), c.limit, victim.Name)
 			}
 			if err := wait.Sleep(ctx, time.Second); err != nil {
 				return err
 			}
 			took = took[:0]
 			for _, a := range c.agents {
-				at, err := a.failedAt(victim.name, killed)
+				at, err := failedAt(a, victim.Name, killed)
 				if err != nil {
 					return err
 				}
@@ -285,16 +245,11 @@ func (c *cluster) measureDetection(ctx context.Context) error {
 				}
 			}
 		}
-		medians, last = append(medians, median(took)), append(last, slices.Max(took))
+		medians, last = append(medians, measure.Median(took)), append(last, slices.Max(took))
 	}
 	if c.kill > 0 {
 		fmt.Printf("killed    %d, one after another: the median agent declares it failed after %.2f s (%.2f-%.2f), the last after %.2f s (%.2f-%.2f)\n",
-			c.kill, median(medians), slices.Min(medians), slices.Max(medians), median(last), slices.Min(last), slices.Max(last))
+			c.kill, measure.Median(medians), slices.Min(medians), slices.Max(medians), measure.Median(last), slices.Min(last), slices.Max(last))
 	}
 	return nil
-}
-
-func median(v []float64) float64 {
-	s := slices.Sorted(slices.Values(v))
-	return (s[(len(s)-1)/2] + s[len(s)/2]) / 2
 }

@@ -17,15 +17,13 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"runtime"
+	"strings"
 	"syscall"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/testutil/freeport"
-
 	"github.com/meshkv/meshkv/bench/internal/results"
-	"github.com/meshkv/meshkv/bench/secured"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 type options struct {
@@ -72,37 +70,28 @@ func run(ctx context.Context, o options) error {
 	if o.n < 1 || o.seeds < 1 || o.windows < 0 || o.processors < 1 || o.kill >= o.n || o.watched >= o.n {
 		return errors.New("-n, -seeds and -processors must be positive, -windows must not be negative, and -kill and -watched must be less than -n")
 	}
-	dir, err := os.MkdirTemp("", "meshkv-agents-")
-	if err != nil {
-		return fmt.Errorf("create a temporary directory: %w", err)
-	}
-	if o.keep {
-		fmt.Println("directory", dir)
-	} else {
-		defer os.RemoveAll(dir)
-	}
-	addrs, err := freeport.Addrs(2 * o.n)
+	launcher, err := agents.New(ctx, agents.Options{Binary: o.bin, Secured: o.secured, Flags: strings.Fields(o.args)})
 	if err != nil {
 		return err
 	}
-	c := &cluster{options: o}
-	defer c.stop()
-	for i := range o.n {
-		name := fmt.Sprintf("n%03d", i+1)
-		c.agents = append(c.agents, &agent{name: name, mesh: addrs[2*i], api: addrs[2*i+1], log: filepath.Join(dir, name+".log")})
+	if o.keep { // the agents exit with this process
+		fmt.Println("directory", launcher.Dir)
+	} else {
+		defer launcher.Close()
 	}
-	if o.secured {
-		if c.securityFlags, err = secured.CreateCA(ctx, o.bin, dir); err != nil {
+	for i := range o.n {
+		a, err := launcher.Add(fmt.Sprintf("n%03d", i+1))
+		if err != nil {
 			return err
 		}
-	}
-	if err := c.start(ctx, dir); err != nil {
-		return err
-	}
-	if o.secured { // reading the metrics requires permissions
-		if _, err := secured.Token(ctx, filepath.Join(dir, c.agents[0].name)); err != nil {
-			return fmt.Errorf("%w: %s", err, c.agents[0].logTail())
+		a.Signer = true
+		for _, seed := range launcher.Agents[:min(i, o.seeds)] {
+			a.Join = append(a.Join, seed.Mesh)
 		}
+	}
+	c := &cluster{options: o, agents: launcher.Agents}
+	if err := c.start(ctx); err != nil {
+		return err
 	}
 	if err := c.settle(ctx); err != nil {
 		return err

@@ -3,12 +3,13 @@
 // expiry time is restored, and that all nodes have equal digests.
 //
 //	make build && go -C bench run ./backup -meshkv ../bin/meshkv
+//
+// It requires Linux.
 package main
 
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -16,17 +17,17 @@ import (
 	"log"
 	"math/rand/v2"
 	"os"
-	"os/exec"
+	"os/signal"
 	"path/filepath"
-	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/meshkv/meshkv/bench/internal/measure"
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 func main() {
@@ -34,70 +35,93 @@ func main() {
 	binary := flag.String("meshkv", "../bin/meshkv", "path of the meshkv binary")
 	keys := flag.Int("keys", 1_000_000, "number of keys")
 	rate := flag.Int("rate", 5000, "writes per second during the backup")
-	agents := flag.Int("agents", 3, "number of agents")
+	n := flag.Int("agents", 3, "number of agents")
 	profiles := flag.String("profiles", "", "directory for the agents' CPU and heap profiles, for 'go tool pprof'")
 	flag.Parse()
-	path, err := filepath.Abs(*binary)
-	if err != nil {
-		log.Fatal(err)
+	if *n < 1 || *rate < 1 || *keys < 1000 {
+		log.Fatal("-agents and -rate must be positive, and -keys at least 1000")
 	}
-	if err := measure(path, *agents, *keys, *rate, *profiles); err != nil {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx, *binary, *n, *keys, *rate, *profiles); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func measure(binary string, agents, keys, rate int, profiles string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+func run(ctx context.Context, binary string, n, keys, rate int, profiles string) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
-	dir, err := os.MkdirTemp("", "meshkv-backup-")
+	c, err := agents.New(ctx, agents.Options{Binary: binary, Agents: n})
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
-	file := filepath.Join(dir, "all.backup")
-
+	defer c.Close()
+	first, file, again := c.Agents[0], filepath.Join(c.Dir, "all.backup"), filepath.Join(c.Dir, "again.backup")
 	if err := generate(file, keys); err != nil {
 		return err
 	}
-	c, err := startCluster(ctx, binary, dir, 17300, agents)
+	if err := c.Start(ctx); err != nil {
+		return err
+	}
+	conn, err := client.Dial(ctx, first.API, &client.DialOptions{Timeout: time.Minute})
 	if err != nil {
 		return err
 	}
-	defer c.stop()
-	profiled := c.profile(ctx, profiles, "restore")
-	began, used := time.Now(), c.cpu()
-	if err := c.run(ctx, "restore", file); err != nil {
+	defer conn.Close()
+	ks, err := conn.Keyspace(ctx, keyspace)
+	if err != nil {
 		return err
 	}
-	restored := time.Since(began)
-	profiled()
-	if err := c.run(ctx, "wait", "--synced", keyspace, "--timeout", "120s"); err != nil {
+
+	restored, restoreCPU, err := timeCommand(ctx, c, profiles, "restore", file)
+	if err != nil {
+		return err
+	}
+	synced, syncCPU, err := timeCommand(ctx, c, "", "wait", "--synced", keyspace, "--timeout", "120s")
+	if err != nil {
 		return err
 	}
 	fmt.Printf("restore of %d keys: %.1f s, equal digests at all nodes after %.1f s; CPU of the agents %.1f s\n",
-		keys, restored.Seconds(), time.Since(began).Seconds(), (c.cpu() - used).Seconds())
-	again := filepath.Join(dir, "again.backup")
-	if err := c.run(ctx, "backup", again); err != nil {
+		keys, restored.Seconds(), (restored + synced).Seconds(), (restoreCPU + syncCPU).Seconds())
+	if _, err := first.Run(ctx, "backup", again); err != nil {
 		return err
 	}
 	if err := compare(file, again); err != nil {
 		return err
 	}
 
-	w := &writers{ks: c.ks, keys: keys, rate: rate}
+	w := &writers{ks: ks, keys: keys, rate: rate}
 	stop := w.start(ctx)
 	defer stop()
-	time.Sleep(10 * time.Second)
-	baseline := w.take()
-	profiled = c.profile(ctx, profiles, "backup")
-	began, used = time.Now(), c.cpu()
-	if err := c.run(ctx, "backup", again); err != nil {
+	if err := wait.Sleep(ctx, 10*time.Second); err != nil {
 		return err
 	}
-	took := time.Since(began)
-	profiled()
-	fmt.Printf("backup: %.1f s; CPU of the agents %.1f s\nwrites before it: %s\nwrites during it: %s\n", took.Seconds(), (c.cpu() - used).Seconds(), baseline, w.take())
+	baseline := w.take()
+	took, cpu, err := timeCommand(ctx, c, profiles, "backup", again)
+	if err != nil {
+		return err
+	}
+	fmt.Printf("backup: %.1f s; CPU of the agents %.1f s\nwrites before it: %s\nwrites during it: %s\n", took.Seconds(), cpu.Seconds(), baseline, w.take())
 	return nil
+}
+
+// timeCommand runs a meshkv command at the first agent. It returns the command's duration,
+// and the CPU time that all agents used meanwhile. It profiles the agents unless profiles
+// is empty.
+func timeCommand(ctx context.Context, c *agents.Cluster, profiles string, args ...string) (took, cpu time.Duration, err error) {
+	stop := profile(ctx, c, profiles, args[0])
+	defer stop()
+	before, err := measure.CPU(c.Agents...)
+	if err != nil {
+		return 0, 0, err
+	}
+	began := time.Now()
+	if _, err := c.Agents[0].Run(ctx, args...); err != nil {
+		return 0, 0, err
+	}
+	took = time.Since(began)
+	after, err := measure.CPU(c.Agents...)
+	return took, after - before, err
 }
 
 const keyspace = "bench"
@@ -209,97 +233,8 @@ func (w *writers) start(ctx context.Context) (stop func()) {
 func (w *writers) take() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	slices.Sort(w.times)
-	at := func(q float64) float64 { return float64(w.times[int(q*float64(len(w.times)-1))].Microseconds()) / 1000 }
-	text := fmt.Sprintf("%d, p50 %.2f ms, p99 %.2f ms, %d failed", len(w.times), at(0.5), at(0.99), w.failed)
+	at := func(p int) float64 { return measure.Millis(measure.Percentile(w.times, p)) }
+	text := fmt.Sprintf("%d, p50 %.2f ms, p99 %.2f ms, %d failed", len(w.times), at(50), at(99), w.failed)
 	w.times, w.failed = nil, 0
 	return text
-}
-
-// A cluster is a set of local agent processes.
-type cluster struct {
-	binary, api string
-	apis        []string // API addresses of all agents; api is the first
-	agents      []*exec.Cmd
-	node        *client.Client
-	ks          client.Keyspace
-}
-
-func startCluster(ctx context.Context, binary, dir string, port, agents int) (*cluster, error) {
-	c := &cluster{binary: binary, api: fmt.Sprintf("127.0.0.1:%d", port+1)}
-	for i := range agents {
-		c.apis = append(c.apis, fmt.Sprintf("127.0.0.1:%d", port+10*i+1))
-		args := []string{"agent", "--insecure", "--name", fmt.Sprintf("n%d", i), "--data-dir", filepath.Join(dir, fmt.Sprint(i)),
-			"--bind", fmt.Sprintf("127.0.0.1:%d", port+10*i), "--http", c.apis[i]}
-		if i > 0 {
-			args = append(args, "--join", fmt.Sprintf("127.0.0.1:%d", port))
-		}
-		agent := exec.CommandContext(ctx, binary, args...)
-		if err := agent.Start(); err != nil {
-			c.stop()
-			return nil, err
-		}
-		c.agents = append(c.agents, agent)
-	}
-	err := c.run(ctx, "wait", "--timeout", "60s")
-	for err == nil { // wait until the first agent sees all members
-		out, merr := c.command(ctx, "members", "-o", "json").Output()
-		var members struct{ Members []json.RawMessage }
-		if merr == nil && json.Unmarshal(out, &members) == nil && len(members.Members) == agents {
-			break
-		}
-		time.Sleep(50 * time.Millisecond)
-		err = ctx.Err()
-	}
-	if err == nil {
-		c.node, err = client.Dial(ctx, c.api, &client.DialOptions{Timeout: time.Minute})
-	}
-	if err == nil {
-		c.ks, err = c.node.Keyspace(ctx, keyspace)
-	}
-	if err != nil {
-		c.stop()
-	}
-	return c, err
-}
-
-func (c *cluster) command(ctx context.Context, args ...string) *exec.Cmd {
-	return exec.CommandContext(ctx, c.binary, append(args, "--addr", "http://"+c.api)...)
-}
-
-func (c *cluster) run(ctx context.Context, args ...string) error {
-	if out, err := c.command(ctx, args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("meshkv %s: %w: %s", args[0], err, out)
-	}
-	return nil
-}
-
-// cpu returns the total CPU time that the agents have used.
-func (c *cluster) cpu() (sum time.Duration) {
-	for _, agent := range c.agents {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", agent.Process.Pid))
-		if err != nil {
-			continue // not on Linux
-		}
-		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		for _, ticks := range fields[11:13] {
-			n, _ := strconv.Atoi(ticks) // always a number; see proc(5)
-			sum += time.Duration(n) * 10 * time.Millisecond
-		}
-	}
-	return sum
-}
-
-// stop terminates the agents and waits for them. It may be called more than once.
-func (c *cluster) stop() {
-	if c.node != nil {
-		c.node.Close()
-	}
-	for _, agent := range c.agents {
-		_ = agent.Process.Signal(syscall.SIGTERM) // it may have exited already
-	}
-	for _, agent := range c.agents {
-		_ = agent.Wait()
-	}
-	c.agents = nil
 }

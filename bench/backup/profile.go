@@ -8,20 +8,21 @@ import (
 	"sync"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // profile writes consecutive CPU profiles of each agent to dir until the returned
 // function is called, and then a heap profile. It does nothing if dir is empty.
-func (c *cluster) profile(ctx context.Context, dir, phase string) (stop func()) {
+func profile(ctx context.Context, c *agents.Cluster, dir, phase string) (stop func()) {
 	if dir == "" {
 		return func() {}
 	}
 	parent := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	var working sync.WaitGroup
-	for i, api := range c.apis {
+	for i, a := range c.Agents {
 		working.Go(func() {
-			node, err := client.Dial(parent, api, nil)
+			node, err := client.Dial(parent, a.API, nil)
 			if err != nil {
 				return
 			}

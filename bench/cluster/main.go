@@ -14,21 +14,18 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net/http"
 	"os"
-	"os/exec"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/testutil/freeport"
-
+	"github.com/meshkv/meshkv/bench/internal/measure"
 	"github.com/meshkv/meshkv/bench/internal/results"
 	"github.com/meshkv/meshkv/bench/secured"
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 type options struct {
@@ -66,147 +63,83 @@ func main() {
 	}
 }
 
-// An agent is one meshkv process.
-type agent struct {
-	args       []string
-	api        string
-	clientAddr string // the address that the client dials: api or a Unix socket
-	cmd        *exec.Cmd
-	c          *client.Client
+// waitLimit bounds each wait for a connection or for data.
+const waitLimit = 30 * time.Second
+
+// A node is an agent and a client of it.
+type node struct {
+	*agents.Agent
+	client *client.Client
 }
 
-// start starts the process and waits until it reports that it is ready.
-func (a *agent) start(ctx context.Context, log string) error {
-	a.cmd = exec.Command(a.args[0], a.args[1:]...)
-	f, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return fmt.Errorf("open log: %w", err)
+// start starts the agent, and waits until it is ready.
+func (n *node) start(ctx context.Context) error {
+	if err := n.Start(); err != nil {
+		return err
 	}
-	defer f.Close()
-	a.cmd.Stderr, a.cmd.Stdout = f, f
-	if err := a.cmd.Start(); err != nil {
-		return fmt.Errorf("start agent: %w", err)
+	return n.AwaitReady(ctx)
+}
+
+// dial connects over TLS if there is an access token, and otherwise to [agents.Agent.Addr].
+// It retries, because a new agent may not know the access token yet.
+func (n *node) dial(ctx context.Context, token string) error {
+	addr := n.Addr()
+	if token != "" {
+		addr = n.API
 	}
-	return until(ctx, 20*time.Second, "agent "+a.api+" ready", func() bool {
-		resp, err := http.Get("http://" + a.api + "/readyz")
-		if err != nil {
-			return false
-		}
-		resp.Body.Close()
-		return resp.StatusCode == http.StatusOK
+	return n.Await(ctx, waitLimit, "a connection", func(ctx context.Context) (err error) {
+		n.client, err = secured.Dial(ctx, addr, token, client.DialOptions{})
+		return err
 	})
-}
-
-// dial connects to the agent. It retries, because a new agent may not know the access
-// token yet.
-func (a *agent) dial(ctx context.Context, token string) error {
-	var cause error
-	err := until(ctx, 20*time.Second, "dial "+a.api, func() bool {
-		a.c, cause = secured.Dial(ctx, a.clientAddr, token, client.DialOptions{})
-		return cause == nil
-	})
-	if err != nil {
-		return fmt.Errorf("%w: %w", err, cause)
-	}
-	return nil
-}
-
-func (a *agent) kill() {
-	if a.cmd != nil && a.cmd.Process != nil {
-		a.cmd.Process.Kill()
-		a.cmd.Wait()
-		a.cmd = nil
-	}
-}
-
-// until polls cond every 5 ms until it holds. It returns an error after limit.
-func until(ctx context.Context, limit time.Duration, what string, cond func() bool) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !cond() {
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("%s: timed out after %s", what, limit)
-		case <-tick.C:
-		}
-	}
-	return nil
 }
 
 func run(ctx context.Context, o options) error {
-	dir, err := os.MkdirTemp("", "meshkv-bench-")
-	if err != nil {
-		return fmt.Errorf("create a temporary directory: %w", err)
-	}
-	defer os.RemoveAll(dir)
-	more := strings.Fields(o.args)
-	if o.secured {
-		keys, err := secured.CreateCA(ctx, o.bin, dir)
-		if err != nil {
-			return err
-		}
-		more = append(more, keys...)
-	}
-	addrs, err := freeport.Addrs(2 * (o.agents + o.joins))
+	c, err := agents.New(ctx, agents.Options{Binary: o.bin, Agents: o.agents + o.joins, Secured: o.secured, Flags: strings.Fields(o.args)})
 	if err != nil {
 		return err
 	}
-	agents := make([]*agent, o.agents+o.joins)
-	var seed, token string
-	for i := range agents {
-		mesh, api := addrs[2*i], addrs[2*i+1]
-		name := fmt.Sprintf("n%d", i+1)
-		a := &agent{api: api, clientAddr: api, args: []string{o.bin, "agent", "--name", name, "--data-dir", filepath.Join(dir, name), "--bind", mesh, "--http", api}}
-		a.args = append(a.args, more...)
-		if o.useSocket {
-			a.clientAddr = "unix://" + filepath.Join(dir, name, "meshkv.sock")
-		}
-		if i == 0 {
-			seed = mesh
-		} else {
-			a.args = append(a.args, "--join", seed)
+	defer c.Close()
+	var nodes []*node
+	for i, a := range c.Agents {
+		a.Signer = true
+		if i > 0 {
+			a.Join = []string{c.Agents[0].Mesh}
 		}
 		if o.zones > 0 {
-			a.args = append(a.args, "--zone", fmt.Sprint("z", i%o.zones))
+			a.Flags = append(a.Flags, "--zone", fmt.Sprint("z", i%o.zones))
 		}
-		agents[i] = a
-		defer a.kill()
-		if i >= o.agents {
-			continue
-		}
-		if err := a.start(ctx, filepath.Join(dir, name+".log")); err != nil {
+		nodes = append(nodes, &node{Agent: a})
+	}
+	nodes, joiners := nodes[:o.agents], nodes[o.agents:]
+	var token string
+	for i, n := range nodes {
+		if err := n.start(ctx); err != nil {
 			return err
 		}
-		if o.secured && i == 0 {
-			if token, err = secured.Token(ctx, filepath.Join(dir, name)); err != nil {
+		if i == 0 && !o.useSocket {
+			if token, err = c.AccessToken(ctx, "bench"); err != nil {
 				return err
 			}
 		}
-		if o.useSocket { // the Unix socket needs no access token
-			token = ""
-		}
-		if err := a.dial(ctx, token); err != nil {
+		if err := n.dial(ctx, token); err != nil {
 			return err
 		}
-		defer a.c.Close()
+		defer n.client.Close()
 	}
-	agents, joiners := agents[:o.agents], agents[o.agents:]
 	if o.zones > 0 {
-		if err := settle(ctx, agents); err != nil {
+		if err := settle(ctx, nodes); err != nil {
 			return err
 		}
 	}
-	before, err := traffic(agents)
+	before, err := traffic(ctx, nodes)
 	if err != nil {
 		return err
 	}
-	if err := propagation(ctx, agents, o.puts, o.interval, o.results); err != nil {
+	if err := propagation(ctx, nodes, o.puts, o.interval, o.results); err != nil {
 		return fmt.Errorf("propagation: %w", err)
 	}
 	if o.zones > 0 {
-		after, err := traffic(agents)
+		after, err := traffic(ctx, nodes)
 		if err != nil {
 			return err
 		}
@@ -215,112 +148,92 @@ func run(ctx context.Context, o options) error {
 			o.zones, (after.ops-before.ops)/n, (after.bytes-before.bytes)/n)
 	}
 	if o.burst > 0 {
-		if err := bursts(ctx, agents, o.burst); err != nil {
+		if err := bursts(ctx, nodes, o.burst); err != nil {
 			return fmt.Errorf("burst: %w", err)
 		}
 	}
-	for i, a := range joiners {
-		if err := join(ctx, a, agents[0], token, filepath.Join(dir, fmt.Sprintf("joiner%d.log", i))); err != nil {
+	for _, n := range joiners {
+		if err := join(ctx, n, nodes[0], token); err != nil {
 			return fmt.Errorf("join: %w", err)
 		}
-		defer a.c.Close()
+		defer n.client.Close()
 	}
 	if o.missed == 0 {
 		return nil
 	}
-	if err := catchUp(ctx, agents, dir, o.missed); err != nil {
+	if err := catchUp(ctx, nodes, o.missed); err != nil {
 		return fmt.Errorf("catch up: %w", err)
 	}
 	return nil
 }
 
-func open(ctx context.Context, a *agent) (client.Keyspace, error) {
-	ks, err := a.c.Keyspace(ctx, "bench")
+func (n *node) open(ctx context.Context) (client.Keyspace, error) {
+	ks, err := n.client.Keyspace(ctx, "bench")
 	if err != nil {
 		return nil, fmt.Errorf("open keyspace: %w", err)
 	}
 	return ks, nil
 }
 
-// propagation measures the time from calling Put on the first node until the watches on
-// all other nodes have the event.
-func propagation(ctx context.Context, agents []*agent, puts int, interval time.Duration, out results.File) error {
-	ks, err := open(ctx, agents[0])
+func openAll(ctx context.Context, nodes []*node) (all []client.Keyspace, err error) {
+	for _, n := range nodes {
+		ks, err := n.open(ctx)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, ks)
+	}
+	return all, nil
+}
+
+// awaitDigest waits until the node has the data that want summarizes.
+func (n *node) awaitDigest(ctx context.Context, want client.Digest) error {
+	ks, err := n.open(ctx)
 	if err != nil {
 		return err
 	}
-	seen := make(chan string, 16)
-	errs := make(chan error, len(agents))
-	for _, a := range agents[1:] {
-		other, err := open(ctx, a)
-		if err != nil {
-			return err
+	return n.Await(ctx, waitLimit, "all data", func(ctx context.Context) error {
+		d, err := ks.Digest(ctx)
+		if err == nil && d.Digest != want.Digest {
+			err = errors.New("its digest differs")
 		}
-		w, err := other.Watch(ctx, "p/", nil)
-		if err != nil {
-			return fmt.Errorf("watch: %w", err)
-		}
-		defer w.Close()
-		for {
-			ev, err := w.Next(ctx)
-			if err != nil {
-				return fmt.Errorf("watch: %w", err)
-			}
-			if ev.Type == client.EventSynced {
-				break
-			}
-		}
-		go func() {
-			for {
-				ev, err := w.Next(ctx)
-				if err != nil {
-					errs <- err
-					return
-				}
-				if ev.Type == client.EventPut {
-					seen <- ev.Entry.Key
-				}
-			}
-		}()
-	}
-	value := make([]byte, 100)
-	var last, call []float64
-	for i := range puts {
-		key := fmt.Sprintf("p/%06d", i)
-		start := time.Now()
-		if _, err := ks.Put(ctx, key, value, nil); err != nil {
-			return fmt.Errorf("put: %w", err)
-		}
-		call = append(call, ms(time.Since(start)))
-		for range agents[1:] {
-			select {
-			case got := <-seen:
-				if got != key {
-					return fmt.Errorf("saw %s while waiting for %s", got, key)
-				}
-			case err := <-errs:
-				return fmt.Errorf("watch: %w", err)
-			case <-ctx.Done():
-				return fmt.Errorf("put %d never arrived: %w", i, ctx.Err())
-			}
-		}
-		last = append(last, ms(time.Since(start)))
-		time.Sleep(interval) // measure isolated puts, not batches
-	}
-	fmt.Printf("put call, remote client, %d agents, %d spaced puts of 100 B: p50 %.2f ms, p99 %.2f ms\n", len(agents), puts, percentile(call, 50), percentile(call, 99))
-	fmt.Printf("put to the last other node's watch: p50 %.2f ms, p99 %.2f ms, max %.2f ms\n", percentile(last, 50), percentile(last, 99), slices.Max(last))
-	name := fmt.Sprintf("Propagation/agents=%d", len(agents))
-	if err := out.Append(results.Result{Name: name, Value: percentile(last, 50) * 1e6, Unit: "p50-ns"}); err != nil {
+		return err
+	})
+}
+
+// propagation measures the time from calling Put on the first node until the watches on
+// all other nodes have the event.
+func propagation(ctx context.Context, nodes []*node, puts int, interval time.Duration, out results.File) error {
+	keyspaces, err := openAll(ctx, nodes)
+	if err != nil {
 		return err
 	}
-	return awaitEqualDigests(ctx, agents, "digests equal")
+	p, err := measure.NewPropagation(ctx, keyspaces[0], keyspaces[1:])
+	if err != nil {
+		return err
+	}
+	defer p.Close()
+	call, last := make([]float64, puts), make([]float64, puts)
+	for i := range puts {
+		if call[i], last[i], err = p.Put(ctx, waitLimit); err != nil {
+			return err
+		}
+		time.Sleep(interval) // measure isolated puts, not batches
+	}
+	fmt.Printf("put call, remote client, %d agents, %d spaced puts of 100 B: p50 %.2f ms, p99 %.2f ms\n", len(nodes), puts, measure.Percentile(call, 50), measure.Percentile(call, 99))
+	fmt.Printf("put to the last other node's watch: p50 %.2f ms, p99 %.2f ms, max %.2f ms\n", measure.Percentile(last, 50), measure.Percentile(last, 99), measure.Percentile(last, 100))
+	name := fmt.Sprintf("Propagation/agents=%d", len(nodes))
+	if err := out.Append(results.Result{Name: name, Value: measure.Percentile(last, 50) * 1e6, Unit: "p50-ns"}); err != nil {
+		return err
+	}
+	return awaitEqualDigests(ctx, nodes, "digests equal")
 }
 
 // bursts measures the time from the first put of a burst at one node until all nodes
 // have all of its puts.
-func bursts(ctx context.Context, agents []*agent, puts int) error {
+func bursts(ctx context.Context, nodes []*node, puts int) error {
 	const writers, rounds = 64, 3
-	ks, err := open(ctx, agents[0])
+	ks, err := nodes[0].open(ctx)
 	if err != nil {
 		return err
 	}
@@ -347,18 +260,18 @@ func bursts(ctx context.Context, agents []*agent, puts int) error {
 			return failed
 		}
 		written := time.Since(start)
-		if err := awaitEqualDigests(ctx, agents, "digests equal"); err != nil {
+		if err := awaitEqualDigests(ctx, nodes, "digests equal"); err != nil {
 			return err
 		}
-		fmt.Printf("burst of %d puts by %d writers: written after %.0f ms, at all %d agents after %.0f ms\n", puts, writers, ms(written), len(agents), ms(time.Since(start)))
+		fmt.Printf("burst of %d puts by %d writers: written after %.0f ms, at all %d agents after %.0f ms\n", puts, writers, measure.Millis(written), len(nodes), measure.Millis(time.Since(start)))
 	}
 	return nil
 }
 
-// join starts the empty agent a, and measures how long it takes to get all the data
+// join starts the empty agent n, and measures how long it takes to get all the data
 // that other has.
-func join(ctx context.Context, a, other *agent, token, log string) error {
-	ks, err := open(ctx, other)
+func join(ctx context.Context, n, other *node, token string) error {
+	ks, err := other.open(ctx)
 	if err != nil {
 		return err
 	}
@@ -367,70 +280,58 @@ func join(ctx context.Context, a, other *agent, token, log string) error {
 		return err
 	}
 	begin := time.Now()
-	if err := a.start(ctx, log); err != nil {
+	if err := n.start(ctx); err != nil {
 		return err
 	}
-	if err := a.dial(ctx, token); err != nil {
+	if err := n.dial(ctx, token); err != nil {
 		return err
 	}
-	own, err := open(ctx, a)
-	if err != nil {
+	if err := n.awaitDigest(ctx, want); err != nil {
 		return err
 	}
-	err = until(ctx, 30*time.Second, "initial sync of the new agent", func() bool {
-		d, err := own.Digest(ctx)
-		return err == nil && d.Digest == want.Digest
-	})
-	if err != nil {
-		return err
-	}
-	fmt.Printf("an agent joins: synced after %.0f ms\n", ms(time.Since(begin)))
+	fmt.Printf("an agent joins: synced after %.0f ms\n", measure.Millis(time.Since(begin)))
 	return nil
-}
-
-func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
-
-func percentile(v []float64, p int) float64 {
-	s := slices.Sorted(slices.Values(v))
-	return s[min(len(s)-1, len(s)*p/100)]
 }
 
 // awaitEqualDigests waits until all agents report the same digest, and prints how long
 // that took.
-func awaitEqualDigests(ctx context.Context, agents []*agent, what string) error {
+func awaitEqualDigests(ctx context.Context, nodes []*node, what string) error {
 	start := time.Now()
-	err := until(ctx, 30*time.Second, what, func() bool {
+	err := agents.Await(ctx, waitLimit, "equal digests", func(ctx context.Context) error {
 		var first client.Digest
-		for i, a := range agents {
-			ks, err := a.c.Keyspace(ctx, "bench")
+		for i, n := range nodes {
+			ks, err := n.open(ctx)
 			if err != nil {
-				return false
+				return err
 			}
 			d, err := ks.Digest(ctx)
-			if err != nil || i > 0 && (d.Digest != first.Digest || d.Clock != first.Clock) {
-				return false
+			if err != nil {
+				return err
+			}
+			if i > 0 && (d.Digest != first.Digest || d.Clock != first.Clock) {
+				return fmt.Errorf("the digest of %s differs", n.Name)
 			}
 			first = d
 		}
-		return true
+		return nil
 	})
 	if err != nil {
 		return err
 	}
-	fmt.Printf("%s: after %.0f ms\n", what, ms(time.Since(start)))
+	fmt.Printf("%s: after %.0f ms\n", what, measure.Millis(time.Since(start)))
 	return nil
 }
 
 // catchUp kills the third agent, makes puts that it misses, restarts it, and measures
 // how long it takes to catch up.
-func catchUp(ctx context.Context, agents []*agent, dir string, missed int) error {
-	ks, err := open(ctx, agents[0])
+func catchUp(ctx context.Context, nodes []*node, missed int) error {
+	ks, err := nodes[0].open(ctx)
 	if err != nil {
 		return err
 	}
 	var took []float64
 	for round := range 5 {
-		agents[2].kill()
+		nodes[2].Kill()
 		value := make([]byte, 100)
 		for i := range missed {
 			if _, err := ks.Put(ctx, fmt.Sprintf("m/%02d/%08d", round, i), value, nil); err != nil {
@@ -442,22 +343,15 @@ func catchUp(ctx context.Context, agents []*agent, dir string, missed int) error
 			return fmt.Errorf("digest: %w", err)
 		}
 		begin := time.Now()
-		if err := agents[2].start(ctx, filepath.Join(dir, "n3.log")); err != nil {
+		if err := nodes[2].start(ctx); err != nil {
 			return err
 		}
-		third, err := open(ctx, agents[2])
-		if err != nil {
+		if err := nodes[2].awaitDigest(ctx, want); err != nil {
 			return err
 		}
-		if err := until(ctx, 30*time.Second, "catch up", func() bool {
-			d, err := third.Digest(ctx)
-			return err == nil && d.Digest == want.Digest
-		}); err != nil {
-			return err
-		}
-		took = append(took, ms(time.Since(begin)))
+		took = append(took, measure.Millis(time.Since(begin)))
 	}
 	fmt.Printf("killed with -9, missed %d puts, started again: equal after p50 %.0f ms, max %.0f ms, process start included (%d rounds)\n",
-		missed, percentile(took, 50), slices.Max(took), len(took))
-	return awaitEqualDigests(ctx, agents, "all digests equal")
+		missed, measure.Percentile(took, 50), slices.Max(took), len(took))
+	return awaitEqualDigests(ctx, nodes, "all digests equal")
 }

@@ -1,13 +1,10 @@
 package main
 
 import (
-	"bufio"
 	"context"
-	"fmt"
-	"net/http"
-	"strconv"
-	"strings"
 	"time"
+
+	"github.com/meshkv/meshkv/bench/internal/measure"
 )
 
 // zoneTraffic holds totals over all agents: the ops issued, and the ops and bytes sent
@@ -15,9 +12,9 @@ import (
 type zoneTraffic struct{ issued, ops, bytes float64 }
 
 // traffic reads the totals from the agents' metrics for the benchmark keyspace.
-func traffic(agents []*agent) (sum zoneTraffic, err error) {
-	for _, a := range agents {
-		values, err := metrics(a)
+func traffic(ctx context.Context, nodes []*node) (sum zoneTraffic, err error) {
+	for _, n := range nodes {
+		values, err := measure.Metrics(ctx, n.Agent)
 		if err != nil {
 			return sum, err
 		}
@@ -28,30 +25,10 @@ func traffic(agents []*agent) (sum zoneTraffic, err error) {
 	return sum, nil
 }
 
-// metrics scrapes an agent and returns the values by series name.
-func metrics(a *agent) (map[string]float64, error) {
-	resp, err := http.Get("http://" + a.api + "/metrics")
-	if err != nil {
-		return nil, fmt.Errorf("read metrics: %w", err)
-	}
-	defer resp.Body.Close()
-	values := make(map[string]float64)
-	lines := bufio.NewScanner(resp.Body)
-	for lines.Scan() {
-		series, value, _ := strings.Cut(lines.Text(), " ")
-		if v, err := strconv.ParseFloat(value, 64); err == nil {
-			values[series] = v
-		}
-	}
-	return values, lines.Err()
-}
-
 // settle opens the keyspace on every agent, and waits for the topology to stabilize.
-func settle(ctx context.Context, agents []*agent) error {
-	for _, a := range agents {
-		if _, err := open(ctx, a); err != nil {
-			return err
-		}
+func settle(ctx context.Context, nodes []*node) error {
+	if _, err := openAll(ctx, nodes); err != nil {
+		return err
 	}
 	time.Sleep(15 * time.Second) // unneeded links are closed after 10 s
 	return nil

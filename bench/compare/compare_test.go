@@ -104,10 +104,13 @@ func TestCancelKillsChildren(t *testing.T) {
 	}
 }
 
-// If a benchmark program imports another package of this repository, export must copy
-// that package, or the program no longer builds against older commits.
+// If a benchmark program or a copied package imports another package of this repository,
+// export must copy that one too, or the program no longer builds against older commits.
 func TestExportCopiesAllImports(t *testing.T) {
 	args := append([]string{"list", "-f", `{{join .Imports "\n"}}`}, programs(benchmarks)...)
+	for _, p := range slices.Concat(benchPackages, helperPackages) {
+		args = append(args, "github.com/meshkv/meshkv/"+p)
+	}
 	imports, err := workspace(t.TempDir()).run(t.Context(), "..", "go", args...)
 	if err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/meshkv/meshkv/bench/internal/measure"
 	"github.com/meshkv/meshkv/bench/internal/results"
 )
 
@@ -67,9 +68,7 @@ func writeRatios(out io.Writer, baseLabel string, base, tree []results.Result) e
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(table, "benchmark\tunit\ttree ÷ %s\trange\tall rounds\n", baseLabel)
 	for _, m := range order {
-		sorted := slices.Sorted(slices.Values(ratios[m]))
-		n := len(sorted)
-		median, lowest, highest := (sorted[(n-1)/2]+sorted[n/2])/2, sorted[0], sorted[n-1]
+		median, lowest, highest := measure.Median(ratios[m]), slices.Min(ratios[m]), slices.Max(ratios[m])
 		fmt.Fprintf(table, "%s\t%s\t%.2f\t%.2f–%.2f\t%s\n", m.name, m.unit, median, lowest, highest, trend(m.unit, lowest, highest))
 	}
 	return table.Flush()

@@ -27,10 +27,13 @@ func (v *version) results() results.File { return results.File(filepath.Join(v.d
 // and node, which they measure.
 var (
 	// benchPackages replace those of the base commit, as the programs themselves do.
-	benchPackages = []string{"bench/internal/results", "bench/peer/voter", "bench/secured"}
+	benchPackages = []string{
+		"bench/internal/measure", "bench/internal/results", "bench/peer/voter", "bench/secured",
+		"internal/testutil/agents", "internal/testutil/freeport",
+	}
 	// helperPackages are added only if the base commit lacks them, because meshkv itself
 	// may import them.
-	helperPackages = []string{"internal/testutil/freeport", "internal/base/wait"}
+	helperPackages = []string{"internal/base/wait"}
 )
 
 // resolve returns the root of the repository, and the hash of the commit that revision
@@ -68,7 +71,7 @@ func (w workspace) export(ctx context.Context, root, commit string) (*version, e
 		return errors.Is(err, fs.ErrNotExist)
 	}
 	if missing("trust") {
-		v.benchFlags = append(v.benchFlags, "-tags=nosecurity") // see bench/secured
+		v.benchFlags = append(v.benchFlags, buildTags+",nosecurity") // see bench/secured
 	}
 	packages := slices.Clone(benchPackages)
 	for _, program := range programs(benchmarks) {
@@ -101,11 +104,14 @@ func programs(benchmarks []benchmark) []string {
 	return slices.Compact(all)
 }
 
+// buildTags is the Makefile's -tags flag. A later -tags flag replaces it.
+const buildTags = "-tags=grpcnotrace"
+
 // build compiles the agent and the programs of the benchmarks into v.dir.
 func (w workspace) build(ctx context.Context, v *version, chosen []benchmark) error {
-	// With -trimpath, the build cache is not keyed by the directory, so a later comparison
-	// reuses the compiled packages. Omitting DWARF speeds up the link.
-	build := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags=-w", "-o", v.dir + "/"}
+	// These are the Makefile's flags, so all builds share the build cache. With -trimpath,
+	// the cache is not keyed by the directory. Omitting DWARF speeds up the link.
+	build := []string{"build", "-trimpath", buildTags, "-buildvcs=false", "-ldflags=-w", "-o", v.dir + "/"}
 	if _, err := w.run(ctx, v.source, "go", append(build, "./cmd/meshkv")...); err != nil {
 		return err
 	}

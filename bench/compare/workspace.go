@@ -20,11 +20,12 @@ func (w workspace) path(name string) string { return filepath.Join(string(w), na
 
 // run executes a command in dir and returns its standard output. The error includes the
 // command's standard error. The command has its own process group, which run kills
-// before it returns, so the agents of an interrupted or crashed benchmark exit too.
+// before it returns, so the children of an interrupted or crashed command exit too. Agents
+// have their own groups, and the kernel kills them with their benchmark.
 func (w workspace) run(ctx context.Context, dir, name string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "TMPDIR="+string(w), "GOBIN="+string(w), "GOWORK=off")
+	cmd.Env = append(os.Environ(), "TMPDIR="+string(w), "GOBIN="+string(w), "GOWORK=off", "CGO_ENABLED=0")
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

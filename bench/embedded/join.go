@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/bench/internal/measure"
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node"
 )
@@ -66,7 +67,7 @@ func (b bench) join() error {
 			}
 		}
 		fmt.Printf("join, %d keys: equal %.3f s after the link, %.3f s after the start (medians of %d; max %.3f and %.3f s)\n",
-			n, median(links), median(starts), b.runs, slices.Max(links), slices.Max(starts))
+			n, measure.Median(links), measure.Median(starts), b.runs, slices.Max(links), slices.Max(starts))
 		if err := source.Stop(context.Background()); err != nil {
 			return err
 		}

@@ -22,6 +22,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/bench/internal/measure"
 	"github.com/meshkv/meshkv/bench/internal/results"
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node"
@@ -157,11 +158,6 @@ func load(ks client.Keyspace, all []string, writers int) error {
 	}
 }
 
-func median[T int64 | float64](v []T) T {
-	slices.Sort(v)
-	return v[len(v)/2]
-}
-
 // get compares random reads with those of a map behind an RWMutex, alternating between
 // the two. It uses two access patterns. In the first, each key is picked at random from
 // a slice, as in an application that stores its keys somewhere. In the second, the keys
@@ -226,12 +222,12 @@ func (b bench) get(n int) error {
 			ours, theirs, ratios = append(ours, mine), append(theirs, base), append(ratios, mine/base)
 		}
 		fmt.Printf("get, %d random keys, %s: %.0f ns; map+RWMutex %.0f ns; ratio %.2f (medians of %d); allocations per Get %.4f\n",
-			n, how.name, median(ours), median(theirs), median(ratios), b.runs, float64(allocs)/float64(reads))
+			n, how.name, measure.Median(ours), measure.Median(theirs), measure.Median(ratios), b.runs, float64(allocs)/float64(reads))
 		name := fmt.Sprintf("Get/%s/keys=%d", how.id, n)
 		if b.rest > 0 {
 			name += "/idle"
 		}
-		if err := b.results.Append(results.Result{Name: name, Value: median(ours), Unit: "ns/op"}); err != nil {
+		if err := b.results.Append(results.Result{Name: name, Value: measure.Median(ours), Unit: "ns/op"}); err != nil {
 			return err
 		}
 	}
@@ -342,7 +338,7 @@ func (b bench) put(durability node.Durability, n, writers int) error {
 	rate := float64(done.Load()) / took.Seconds()
 	fmt.Printf("put, %s, %d random keys, %d writers, %.0f s: %.0f puts/s; refused %d", durability, n, writers, took.Seconds(), rate, refused.Load())
 	if durability != node.DurabilityMemory {
-		fmt.Printf("; persistence lag median %.0f ms, max %.0f ms", median(lags)*1000, float64(maxLag.Milliseconds()))
+		fmt.Printf("; persistence lag median %.0f ms, max %.0f ms", measure.Median(lags)*1000, float64(maxLag.Milliseconds()))
 	}
 	fmt.Println()
 	return b.results.Append(results.Result{Name: fmt.Sprintf("Put/%s/keys=%d", durability, n), Value: rate, Unit: "ops/s"})
@@ -385,7 +381,7 @@ func (b bench) restart(n int) error {
 			return err
 		}
 	}
-	fmt.Printf("restart with %d keys on disk: serving after %.2f s (median of %d, max %.2f s)\n", n, median(took), b.runs, slices.Max(took))
+	fmt.Printf("restart with %d keys on disk: serving after %.2f s (median of %d, max %.2f s)\n", n, measure.Median(took), b.runs, slices.Max(took))
 	return nil
 }
 

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -13,77 +11,41 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/bench/internal/measure"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/freeport"
 )
 
-// A lab runs the processes of one comparison on loopback, with their files in dir.
-type lab struct {
-	dir       string
-	processes []*exec.Cmd
-}
-
-func (l *lab) start(name, bin string, args ...string) error {
-	log, err := os.Create(filepath.Join(l.dir, name+".log"))
-	if err != nil {
-		return err
-	}
-	defer log.Close()
-	cmd := exec.Command(bin, append(args, "--name", name, "--data-dir", filepath.Join(l.dir, name))...)
-	cmd.Stdout, cmd.Stderr = log, log
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	l.processes = append(l.processes, cmd)
-	return nil
-}
-
-func (l *lab) close() error {
-	for _, cmd := range l.processes {
-		cmd.Process.Kill()
-		cmd.Wait()
-	}
-	return os.RemoveAll(l.dir)
-}
-
-// startMeshkv starts three servers and an agent, and returns the agent's etcd address.
-func (l *lab) startMeshkv(bin string) (string, error) {
-	addrs, err := freeport.Addrs(6)
+// startMeshkv starts a cluster whose last agent serves the etcd API, and returns the address
+// of that endpoint.
+func startMeshkv(ctx context.Context, c *agents.Cluster) (string, error) {
+	addrs, err := freeport.Addrs(1)
 	if err != nil {
 		return "", err
 	}
-	for i, name := range []string{"s1", "s2", "s3", "agent"} {
-		args := []string{"agent", "--bind", addrs[i], "--join", addrs[0]}
-		if name == "agent" {
-			args = append(args, "--etcd", addrs[4], "--http", addrs[5])
-		} else {
-			args = append(args, "--server", "--bootstrap-servers", "s1,s2,s3", "--http", "off")
-		}
-		if err := l.start(name, bin, args...); err != nil {
-			return "", err
-		}
-	}
-	return addrs[4], nil
+	last := c.Agents[len(c.Agents)-1]
+	last.Flags = append(last.Flags, "--etcd", addrs[0])
+	return addrs[0], c.Start(ctx)
 }
 
-// startEtcd starts three members, and returns their client addresses.
-func (l *lab) startEtcd(bin string) ([]string, error) {
-	addrs, err := freeport.Addrs(6)
-	if err != nil {
-		return nil, err
+// etcdMembers returns three members, which are not started yet, and their client addresses.
+func etcdMembers(bin, dir string) (members []*agents.Daemon, addrs []string, err error) {
+	if addrs, err = freeport.Addrs(6); err != nil {
+		return nil, nil, err
 	}
-	var members []string
+	var cluster []string
 	for i, peer := range addrs[3:] {
-		members = append(members, fmt.Sprintf("e%d=http://%s", i, peer))
+		cluster = append(cluster, fmt.Sprintf("e%d=http://%s", i, peer))
 	}
-	for i := range members {
-		client, peer := "http://"+addrs[i], "http://"+addrs[3+i]
-		if err := l.start(fmt.Sprint("e", i), bin, "--listen-client-urls", client, "--advertise-client-urls", client,
-			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(members, ",")); err != nil {
-			return nil, err
-		}
+	for i := range cluster {
+		name, client, peer := fmt.Sprint("e", i), "http://"+addrs[i], "http://"+addrs[3+i]
+		data := filepath.Join(dir, name)
+		members = append(members, &agents.Daemon{Name: name, Binary: bin, Log: data + ".log", Args: []string{
+			"--name", name, "--data-dir", data, "--listen-client-urls", client, "--advertise-client-urls", client,
+			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(cluster, ","),
+		}})
 	}
-	return addrs[:3], nil
+	return members, addrs[:3], nil
 }
 
 // awaitLeader waits until addr accepts a write, and reports whether it is the leader.
@@ -95,13 +57,12 @@ func awaitLeader(ctx context.Context, addr string) (leads bool, err error) {
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for {
-		if _, err = pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("ready")}); err == nil {
-			break
-		}
-		if wait.Sleep(ctx, 200*time.Millisecond) != nil {
-			return false, fmt.Errorf("%s accepts no write: %w", addr, err)
-		}
+	err = agents.Await(ctx, time.Minute, addr+" to accept a write", func(ctx context.Context) error {
+		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("ready")})
+		return err
+	})
+	if err != nil {
+		return false, err
 	}
 	status, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
 	return status.GetLeader() == status.GetHeader().GetMemberId(), err
@@ -110,26 +71,31 @@ func awaitLeader(ctx context.Context, addr string) (leads bool, err error) {
 // compare measures a meshkv agent that is not a server, an etcd follower and the etcd leader
 // in turn, and prints the medians of the rounds.
 func compare(ctx context.Context, meshkv, etcd string, rounds int, o load) (err error) {
-	dir, err := os.MkdirTemp("", "etcdwatch-")
+	c, err := agents.New(ctx, agents.Options{Binary: meshkv, Agents: 4, Servers: 3})
 	if err != nil {
 		return err
 	}
-	l := &lab{dir: dir}
-	defer func() { err = errors.Join(err, l.close()) }()
+	defer func() { err = errors.Join(err, c.Close()) }()
 	type target struct {
 		name, addr     string
-		p50, p99       []time.Duration // until the event
-		putP50, putP99 []time.Duration // until the response to the put
+		p50, p99       []float64 // until the event
+		putP50, putP99 []float64 // until the response to the put
 	}
 	targets := []*target{{name: "meshkv agent"}, {name: "etcd follower"}, {name: "etcd leader"}}
-	if targets[0].addr, err = l.startMeshkv(meshkv); err != nil {
+	if targets[0].addr, err = startMeshkv(ctx, c); err != nil {
 		return err
 	}
-	members, err := l.startEtcd(etcd)
+	members, addrs, err := etcdMembers(etcd, c.Dir)
 	if err != nil {
 		return err
 	}
-	for _, addr := range append(members, targets[0].addr) {
+	for _, m := range members {
+		if err := m.Start(); err != nil {
+			return err
+		}
+		defer m.Kill()
+	}
+	for _, addr := range append(addrs, targets[0].addr) {
 		switch leads, err := awaitLeader(ctx, addr); {
 		case err != nil:
 			return err
@@ -142,18 +108,18 @@ func compare(ctx context.Context, meshkv, etcd string, rounds int, o load) (err 
 	for round := range rounds {
 		for i := range targets {
 			t := targets[(i+round)%len(targets)]
-			took, err := measure(ctx, t.addr, o)
+			took, err := o.run(ctx, t.addr)
 			if err != nil {
 				return fmt.Errorf("%s: %w", t.name, err)
 			}
-			t.p50, t.p99 = append(t.p50, quantile(took.events, 0.5)), append(t.p99, quantile(took.events, 0.99))
-			t.putP50, t.putP99 = append(t.putP50, quantile(took.puts, 0.5)), append(t.putP99, quantile(took.puts, 0.99))
+			t.p50, t.p99 = append(t.p50, measure.Percentile(took.events, 50)), append(t.p99, measure.Percentile(took.events, 99))
+			t.putP50, t.putP99 = append(t.putP50, measure.Percentile(took.puts, 50)), append(t.putP99, measure.Percentile(took.puts, 99))
 		}
 	}
 	fmt.Printf("%d watches, %d puts/s, from put to event, medians of %d rounds\n", o.watches, o.rate, rounds)
 	for _, t := range targets {
 		fmt.Printf("%-14s p50 %6.2f ms  p99 %6.2f ms (%.2f to %.2f); to the put's response p50 %.2f ms, p99 %.2f ms\n", t.name,
-			ms(quantile(t.p50, 0.5)), ms(quantile(t.p99, 0.5)), ms(slices.Min(t.p99)), ms(slices.Max(t.p99)), ms(quantile(t.putP50, 0.5)), ms(quantile(t.putP99, 0.5)))
+			measure.Median(t.p50), measure.Median(t.p99), slices.Min(t.p99), slices.Max(t.p99), measure.Median(t.putP50), measure.Median(t.putP99))
 	}
 	return nil
 }

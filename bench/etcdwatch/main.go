@@ -20,7 +20,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/signal"
-	"slices"
 	"strconv"
 	"sync"
 	"syscall"
@@ -29,6 +28,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/meshkv/meshkv/bench/internal/measure"
 )
 
 const keys = 10 // number of keys in each watched range
@@ -61,33 +62,26 @@ func main() {
 			log.Fatal(err)
 		}
 	default:
-		took, err := measure(ctx, *addr, o)
+		took, err := o.run(ctx, *addr)
 		if err != nil {
 			log.Fatal(err)
 		}
 		fmt.Printf("%d watches, %d puts/s: from put to event p50 %.2f ms, p99 %.2f ms, longest %.2f ms; to the put's response p50 %.2f ms, p99 %.2f ms\n",
-			o.watches, o.rate, ms(quantile(took.events, 0.5)), ms(quantile(took.events, 0.99)), ms(quantile(took.events, 1)),
-			ms(quantile(took.puts, 0.5)), ms(quantile(took.puts, 0.99)))
+			o.watches, o.rate, measure.Percentile(took.events, 50), measure.Percentile(took.events, 99), measure.Percentile(took.events, 100),
+			measure.Percentile(took.puts, 50), measure.Percentile(took.puts, 99))
 	}
 }
-
-// quantile sorts samples and returns their q-quantile.
-func quantile(samples []time.Duration, q float64) time.Duration {
-	slices.Sort(samples)
-	return samples[int(q*float64(len(samples)-1))]
-}
-
-func ms(d time.Duration) float64 { return d.Seconds() * 1000 }
 
 func dial(addr string) (*grpc.ClientConn, error) {
 	return grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 }
 
-// latencies holds the times from the start of each put to its event, and to its response.
-type latencies struct{ events, puts []time.Duration }
+// latencies holds the times from the start of each put to its event, and to its response,
+// in milliseconds.
+type latencies struct{ events, puts []float64 }
 
-// measure opens the watches and makes the puts, both at the server at addr.
-func measure(ctx context.Context, addr string, o load) (took latencies, err error) {
+// run opens the watches and makes the puts, both at the server at addr.
+func (o load) run(ctx context.Context, addr string) (took latencies, err error) {
 	ctx, cancel := context.WithTimeout(ctx, o.length+time.Minute)
 	defer cancel()
 	ctx, fail := context.WithCancelCause(ctx)
@@ -115,7 +109,7 @@ func measure(ctx context.Context, addr string, o load) (took latencies, err erro
 		}
 	}
 	count := int(o.length.Seconds() * float64(o.rate))
-	puts := make(chan []time.Duration, 1)
+	puts := make(chan []float64, 1)
 	go func() { puts <- put(ctx, pb.NewKVClient(conn), o, count, fail) }()
 	for len(took.events) < count {
 		a, err := stream.Recv()
@@ -127,7 +121,7 @@ func measure(ctx context.Context, addr string, o load) (took latencies, err erro
 			if err != nil {
 				return took, err
 			}
-			took.events = append(took.events, time.Since(time.Unix(0, sent)))
+			took.events = append(took.events, measure.Millis(time.Since(time.Unix(0, sent))))
 		}
 	}
 	took.puts = <-puts
@@ -135,9 +129,9 @@ func measure(ctx context.Context, addr string, o load) (took latencies, err erro
 }
 
 // put issues puts at a fixed rate, without waiting for earlier ones to complete, and returns
-// their latencies. It passes the error of each failed put to fail.
-func put(ctx context.Context, kv pb.KVClient, o load, count int, fail func(error)) []time.Duration {
-	took, begun := make([]time.Duration, count), time.Now()
+// their latencies in milliseconds. It passes the error of each failed put to fail.
+func put(ctx context.Context, kv pb.KVClient, o load, count int, fail func(error)) []float64 {
+	took, begun := make([]float64, count), time.Now()
 	var calls sync.WaitGroup
 	for i := 0; i < count && ctx.Err() == nil; i++ {
 		time.Sleep(time.Until(begun.Add(time.Duration(i) * time.Second / time.Duration(o.rate))))
@@ -147,7 +141,7 @@ func put(ctx context.Context, kv pb.KVClient, o load, count int, fail func(error
 			if _, err := kv.Put(ctx, &pb.PutRequest{Key: key, Value: strconv.AppendInt(nil, start.UnixNano(), 10)}); err != nil {
 				fail(err)
 			}
-			took[i] = time.Since(start)
+			took[i] = measure.Millis(time.Since(start))
 		})
 	}
 	calls.Wait()

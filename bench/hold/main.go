@@ -9,21 +9,20 @@
 package main
 
 import (
-	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
 
+	"github.com/meshkv/meshkv/bench/internal/measure"
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // missedAfter is how long a watcher waits before the round counts as missed.
@@ -53,39 +52,25 @@ type scenario struct {
 }
 
 func run(ctx context.Context, bin string, rounds int) error {
-	dir, err := os.MkdirTemp("", "meshkv-hold-")
+	c, err := agents.New(ctx, agents.Options{Binary: bin, Agents: 3, Flags: []string{"--log-level", "error"}})
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
-	var agents []addresses
-	for i := range 3 {
-		args := []string{"agent", "-o", "json", "--log-level", "error", "--name", fmt.Sprint("n", i), "--data-dir", filepath.Join(dir, fmt.Sprint(i)), "--bind", "127.0.0.1:0", "--http", "127.0.0.1:0"}
-		if i > 0 {
-			args = append(args, "--join", agents[0].Mesh)
-		}
-		var at addresses
-		cmd, err := start(bin, args, &at)
-		if err != nil {
-			return fmt.Errorf("start an agent: %w", err)
-		}
-		defer kill(cmd)
-		agents = append(agents, at)
+	defer c.Close()
+	if err := c.Start(ctx); err != nil {
+		return err
 	}
-	watcher, err := client.Dial(ctx, agents[2].API, nil)
+	watcher, err := client.Dial(ctx, c.Agents[2].API, nil)
 	if err != nil {
 		return err
 	}
 	defer watcher.Close()
-	if err := watcher.WaitReady(ctx); err != nil {
-		return err
-	}
 	awaitKey, err := keyWatcher(ctx, watcher)
 	if err != nil {
 		return err
 	}
-	service := []string{"service", "run", "web", "--port", "8080", "--addr", agents[0].API}
-	key := []string{"hold", "workers/1", "up", "--addr", agents[0].API}
+	service := []string{"service", "run", "web", "--port", "8080", "--addr", c.Agents[0].API}
+	key := []string{"hold", "workers/1", "up", "--addr", c.Agents[0].API}
 	scenarios := []*scenario{
 		{name: "service run, command killed", args: service, await: serviceWatcher(watcher)},
 		{name: "service run, wrapper killed", args: service, await: serviceWatcher(watcher), killWrapper: true},
@@ -101,67 +86,48 @@ func run(ctx context.Context, bin string, rounds int) error {
 	}
 	fmt.Printf("%-30s %7s %7s %10s %10s %10s\n", "case", "rounds", "missed", "p50", "p99", "max")
 	for _, s := range scenarios {
-		slices.Sort(s.latencies)
-		at := func(percent int) time.Duration {
-			return s.latencies[(len(s.latencies)*percent+99)/100-1].Round(10 * time.Microsecond)
-		}
+		at := func(p int) time.Duration { return measure.Percentile(s.latencies, p).Round(10 * time.Microsecond) }
 		fmt.Printf("%-30s %7d %7d %10v %10v %10v\n", s.name, len(s.latencies), s.missed, at(50), at(99), at(100))
 	}
 	return nil
 }
 
-type addresses struct{ Mesh, API string }
-
-// start starts meshkv, and decodes the first line of its output as JSON.
-func start(bin string, args []string, first any) (*exec.Cmd, error) {
-	cmd := exec.Command(bin, args...)
+// start starts the wrapper, and returns it and the process ID of its command.
+func (s *scenario) start(bin string) (wrapper *agents.Process, pid int, err error) {
+	cmd := exec.Command(bin, slices.Concat(s.args, []string{"--", "sh", "-c", "echo $$; exec sleep 60"})...)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
-	if err == nil {
-		err = cmd.Start()
-	}
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	line, err := bufio.NewReader(out).ReadBytes('\n')
-	if err == nil {
-		err = json.Unmarshal(line, first)
+	if wrapper, err = agents.Start(cmd, ""); err != nil {
+		return nil, 0, err
 	}
-	if err != nil {
-		kill(cmd)
-		return nil, err
+	if _, err := fmt.Fscanln(out, &pid); err != nil {
+		wrapper.Kill()
+		return nil, 0, fmt.Errorf("read the command's process ID: %w", err)
 	}
-	return cmd, nil
-}
-
-func kill(cmd *exec.Cmd) {
-	cmd.Process.Kill() // fails if the process has exited
-	cmd.Wait()
+	return wrapper, pid, nil
 }
 
 func (s *scenario) round(ctx context.Context, bin string) error {
-	var pid int
-	wrapper, err := start(bin, append(slices.Clone(s.args), "--", "sh", "-c", "echo $$; exec sleep 60"), &pid)
+	wrapper, pid, err := s.start(bin)
 	if err != nil {
 		return err
 	}
-	defer kill(wrapper)
+	defer wrapper.Kill()
 	appearing, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	if err := s.await(appearing, true); err != nil {
 		return fmt.Errorf("wait for the entry: %w", err)
 	}
-	victim := wrapper.Process
-	if !s.killWrapper {
-		if victim, err = os.FindProcess(pid); err != nil {
-			return err
-		}
-		defer victim.Release()
+	if s.killWrapper {
+		pid = wrapper.PID()
 	}
 	vanishing, cancel := context.WithTimeout(ctx, missedAfter)
 	defer cancel()
 	killed := time.Now()
-	if err := victim.Kill(); err != nil {
+	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		return err
 	}
 	err = s.await(vanishing, false)

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -16,7 +17,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/internal/testutil/freeport"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 const (
@@ -33,46 +34,48 @@ func entry(i int) (key string, value []byte) {
 	return string(text[:keyBytes]), text[len(text)-valueBytes:]
 }
 
-// An agent is one "meshkv agent" process, and a client that stays connected to it.
+// An agent is a "meshkv agent" process, and a client that stays connected to it.
 type agent struct {
-	process
+	*agents.Agent
 	client *client.Client
 	ks     client.Keyspace
 }
 
 // A cluster is a set of agents. Its first agent receives the writes.
 type cluster struct {
+	name     string // prefix of the names of its profiles
+	launcher *agents.Cluster
 	agents   []*agent
 	watching sync.WaitGroup
 }
 
 // start starts n agents. The caller must stop the cluster even if start fails.
-func (c *cluster) start(ctx context.Context, b *bench, dir string, n int) error {
-	addrs, err := freeport.Addrs(2 * n)
-	if err != nil {
+func (c *cluster) start(ctx context.Context, b *bench, n int) (err error) {
+	o := agents.Options{Binary: b.meshkv, Agents: n, Flags: []string{"--log-level", "error"}}
+	if b.strong {
+		o.Servers = 1
+	}
+	if c.launcher, err = agents.New(ctx, o); err != nil {
 		return err
 	}
-	for i := range n {
-		a, name := new(agent), fmt.Sprintf("n%d", i+1)
-		c.agents = append(c.agents, a)
-		data := dir + "-" + name
-		args := []string{"agent", "--name", name, "--data-dir", data, "--bind", addrs[2*i], "--http", addrs[2*i+1], "--log-level", "error"}
-		if i > 0 {
-			args = append(args, "--join", addrs[0])
-		} else if b.strong {
-			args = append(args, "--server", "--bootstrap-servers", name)
-		}
-		if err := a.start(data, b.meshkv, args...); err != nil {
+	if err := c.launcher.Start(ctx); err != nil {
+		return err
+	}
+	for _, started := range c.launcher.Agents {
+		a := &agent{Agent: started}
+		if a.client, err = client.Dial(ctx, a.API, nil); err != nil {
 			return err
 		}
-		if err := a.connect(ctx, addrs[2*i+1]); err != nil {
+		c.agents = append(c.agents, a)
+		if a.ks, err = a.client.Keyspace(ctx, keyspace); err != nil {
 			return err
 		}
 	}
-	first := c.agents[0]
-	if b.strong {
-		spec := client.KeyspaceSpec{Name: keyspace, Mode: client.StrongMode}
-		if err := retry(ctx, func(ctx context.Context) error { return first.client.CreateKeyspace(ctx, spec) }); err != nil {
+	if first := c.agents[0]; b.strong {
+		err := first.Await(ctx, time.Minute, "the strong keyspace", func(ctx context.Context) error {
+			return first.client.CreateKeyspace(ctx, client.KeyspaceSpec{Name: keyspace, Mode: client.StrongMode})
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -80,20 +83,6 @@ func (c *cluster) start(ctx context.Context, b *bench, dir string, n int) error 
 		return c.watch(ctx)
 	}
 	return nil
-}
-
-func (a *agent) connect(ctx context.Context, addr string) error {
-	err := retry(ctx, func(ctx context.Context) (err error) {
-		a.client, err = client.Dial(ctx, addr, nil)
-		return err
-	})
-	if err == nil {
-		err = retry(ctx, a.client.WaitReady)
-	}
-	if err == nil {
-		a.ks, err = a.client.Keyspace(ctx, keyspace)
-	}
-	return err
 }
 
 // watch reads and discards the events of the whole keyspace until the cluster stops.
@@ -113,12 +102,12 @@ func (c *cluster) watch(ctx context.Context) error {
 
 func (c *cluster) stop() {
 	for _, a := range c.agents {
-		if a.client != nil {
-			a.client.Close()
-		}
-		a.stop()
+		a.client.Close()
 	}
 	c.watching.Wait()
+	if c.launcher != nil {
+		c.launcher.Close()
+	}
 }
 
 func (c *cluster) putAll(ctx context.Context, keys int) error {
@@ -168,16 +157,32 @@ func (a *agent) checkKeys(ctx context.Context, want int) error {
 	return err
 }
 
-// saveProfiles writes the agent's heap profile and metrics to dir.
-func (a *agent) saveProfiles(ctx context.Context, dir, phase string) error {
+// saveProfiles writes the agent's heap profile and metrics to files whose paths start
+// with prefix.
+func (a *agent) saveProfiles(ctx context.Context, prefix string) error {
 	for _, what := range []string{client.InspectMetrics, "heap"} {
 		data, err := a.client.Inspect(ctx, what)
 		if err == nil {
-			err = os.WriteFile(filepath.Join(dir, filepath.Base(a.dir)+"-"+phase+"."+what), data, 0o644)
+			err = os.WriteFile(prefix+"."+what, data, 0o644)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// dataMiB returns the total size of the files in the agent's data directory.
+func (a *agent) dataMiB() (size float64, err error) {
+	err = filepath.WalkDir(a.Data, func(_ string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		info, err := e.Info()
+		if err == nil {
+			size += float64(info.Size()) / (1 << 20)
+		}
+		return err
+	})
+	return size, err
 }

@@ -23,7 +23,9 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/meshkv/meshkv/bench/internal/measure"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // A bench holds the flags, and the state that the runs share.
@@ -69,18 +71,13 @@ func (b *bench) runAll(ctx context.Context) error {
 	if b.keys < 1 || b.agents < 1 || b.runs < 1 {
 		return errors.New("-keys, -agents and -runs must be positive")
 	}
-	dir, err := os.MkdirTemp("", "meshkv-memory-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	results := make([]result, b.runs)
 	var runs sync.WaitGroup
 	for i := range results {
 		runs.Go(func() {
-			if err := b.run(ctx, filepath.Join(dir, strconv.Itoa(i+1)), &results[i]); err != nil {
+			if err := b.run(ctx, strconv.Itoa(i+1), &results[i]); err != nil {
 				cancel(fmt.Errorf("run %d: %w", i+1, err))
 			}
 		})
@@ -93,44 +90,46 @@ func (b *bench) runAll(ctx context.Context) error {
 }
 
 // run measures one cluster, one agent that stays empty, and one redis-server.
-func (b *bench) run(ctx context.Context, dir string, r *result) error {
-	var empty, loaded cluster
-	var redis process
+func (b *bench) run(ctx context.Context, name string, r *result) error {
+	empty, loaded := cluster{}, cluster{name: name}
+	redis := &agents.Daemon{Name: "redis-server", Binary: b.redis}
 	defer empty.stop()
 	defer loaded.stop()
-	defer redis.stop()
-	err := b.exclusively(func() error {
-		if err := empty.start(ctx, b, dir+"-empty", 1); err != nil {
+	defer redis.Kill()
+	err := b.exclusively(func() (err error) {
+		if err := empty.start(ctx, b, 1); err != nil {
 			return err
 		}
-		if err := loaded.start(ctx, b, dir, b.agents); err != nil {
+		if err := loaded.start(ctx, b, b.agents); err != nil {
 			return err
 		}
-		if err := loadRedis(ctx, &redis, b.redis, dir+"-redis", b.keys); err != nil {
+		if err := loadRedis(ctx, redis, loaded.launcher.Dir, b.keys); err != nil {
 			return err
 		}
 		if err := loaded.putAll(ctx, b.keys); err != nil {
 			return err
 		}
-		return loaded.agents[0].resident(&r.loaded)
+		r.loaded, err = measure.ResidentMiB(loaded.agents[0])
+		return err
 	})
 	if err != nil {
 		return err
 	}
-	if err := b.measureIdle(ctx, &loaded, "loaded", b.keys, &r.idle, &r.dirIdle); err != nil {
+	if r.idle, r.dirIdle, err = b.measureIdle(ctx, &loaded, "loaded", b.keys); err != nil {
 		return err
 	}
-	if err := redis.resident(&r.redis); err != nil {
+	if r.redis, err = measure.ResidentMiB(redis); err != nil {
 		return err
 	}
-	redis.stop()
+	redis.Kill()
 	if err := b.exclusively(func() error { return loaded.deleteAll(ctx, b.keys) }); err != nil {
 		return err
 	}
-	if err := b.measureIdle(ctx, &loaded, "deleted", 0, &r.deleted, &r.dirDeleted); err != nil {
+	if r.deleted, r.dirDeleted, err = b.measureIdle(ctx, &loaded, "deleted", 0); err != nil {
 		return err
 	}
-	return empty.agents[0].resident(&r.empty)
+	r.empty, err = measure.ResidentMiB(empty.agents[0])
+	return err
 }
 
 func (b *bench) exclusively(f func() error) error {
@@ -141,24 +140,27 @@ func (b *bench) exclusively(f func() error) error {
 
 // measureIdle waits for the idle period, and measures the first agent of c. It then checks
 // that every agent has the given number of keys.
-func (b *bench) measureIdle(ctx context.Context, c *cluster, phase string, keys int, resident, dir *float64) error {
+func (b *bench) measureIdle(ctx context.Context, c *cluster, phase string, keys int) (resident, data float64, err error) {
 	if err := wait.Sleep(ctx, b.idle); err != nil {
-		return err
+		return 0, 0, err
 	}
-	if err := errors.Join(c.agents[0].resident(resident), c.agents[0].diskSpace(dir)); err != nil {
-		return err
+	if resident, err = measure.ResidentMiB(c.agents[0]); err != nil {
+		return 0, 0, err
+	}
+	if data, err = c.agents[0].dataMiB(); err != nil {
+		return 0, 0, err
 	}
 	for _, a := range c.agents {
 		if b.profiles != "" {
-			if err := a.saveProfiles(ctx, b.profiles, phase); err != nil {
-				return err
+			if err := a.saveProfiles(ctx, filepath.Join(b.profiles, c.name+"-"+a.Name+"-"+phase)); err != nil {
+				return 0, 0, err
 			}
 		}
 		if err := a.checkKeys(ctx, keys); err != nil {
-			return err
+			return 0, 0, err
 		}
 	}
-	return nil
+	return resident, data, nil
 }
 
 // report prints the median and the range of each figure.
@@ -170,8 +172,7 @@ func (b *bench) report(results []result) error {
 		for _, r := range results {
 			v = append(v, figure(r))
 		}
-		slices.Sort(v)
-		fmt.Fprintf(w, "%s\t%.2f\t%.2f\t%.2f\n", name, v[len(v)/2], v[0], v[len(v)-1])
+		fmt.Fprintf(w, "%s\t%.2f\t%.2f\t%.2f\n", name, measure.Median(v), slices.Min(v), slices.Max(v))
 	}
 	row("agent right after loading, MiB", func(r result) float64 { return r.loaded })
 	row("idle agent, MiB", func(r result) float64 { return r.idle })

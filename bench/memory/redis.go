@@ -5,25 +5,28 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"time"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/freeport"
 )
 
 // redisPipeline is the number of commands that are sent before their replies are read.
 const redisPipeline = 1000
 
-// loadRedis starts redis-server as p, without persistence, and stores the keys in it.
-func loadRedis(ctx context.Context, p *process, binary, dir string, keys int) error {
+// loadRedis starts redis-server without persistence, and stores the keys in it.
+func loadRedis(ctx context.Context, redis *agents.Daemon, dir string, keys int) error {
 	addrs, err := freeport.Addrs(1)
 	if err != nil {
 		return err
 	}
 	host, port, _ := net.SplitHostPort(addrs[0])
-	if err := p.start(dir, binary, "--bind", host, "--port", port, "--dir", dir, "--save", "", "--loglevel", "nothing"); err != nil {
+	redis.Args = []string{"--bind", host, "--port", port, "--dir", dir, "--save", "", "--loglevel", "nothing"}
+	if err := redis.Start(); err != nil {
 		return err
 	}
 	var conn net.Conn
-	err = retry(ctx, func(ctx context.Context) (err error) {
+	err = redis.Await(ctx, time.Minute, "a connection", func(ctx context.Context) (err error) {
 		conn, err = new(net.Dialer).DialContext(ctx, "tcp", addrs[0])
 		return err
 	})

@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// Main serves requests on stdin and stdout until it is told to stop. It exits the
+// Main serves requests on stdin and stdout until stdin is closed. It exits the
 // process on an error.
 func Main(start StartFunc) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)

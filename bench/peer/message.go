@@ -9,7 +9,6 @@ const (
 	OpForget   = "forget"   // discard the recorded arrivals of keys with Prefix
 	OpUsage    = "usage"    // return the resource usage of the process and its network namespace
 	OpStats    = "stats"    // return the system's own counters for each node
-	OpStop     = "stop"     // stop the nodes and exit
 )
 
 // A NodeSpec describes a node to start.

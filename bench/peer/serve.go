@@ -36,8 +36,8 @@ type server struct {
 	recs  []*Recorder
 }
 
-// Serve reads requests from in and writes replies to out, until OpStop or the end of
-// in. It then stops all nodes. Canceling ctx aborts the running request.
+// Serve reads requests from in and writes replies to out, until the end of in. It then
+// stops all nodes. Canceling ctx aborts the running request.
 func Serve(ctx context.Context, in io.Reader, out io.Writer, start StartFunc) (err error) {
 	s := &server{start: start}
 	defer func() {
@@ -59,9 +59,6 @@ func Serve(ctx context.Context, in io.Reader, out io.Writer, start StartFunc) (e
 		}
 		if err := enc.Encode(reply); err != nil {
 			return fmt.Errorf("write reply: %w", err)
-		}
-		if req.Op == OpStop {
-			return nil
 		}
 	}
 	return requests.Err()
@@ -110,8 +107,6 @@ func (s *server) handle(ctx context.Context, req *Request) (*Reply, error) {
 			reply.Stats[s.specs[i].Name] = n.Stats()
 		}
 		return reply, nil
-	case OpStop:
-		return &Reply{}, nil
 	default:
 		return nil, fmt.Errorf("unknown operation %q", req.Op)
 	}

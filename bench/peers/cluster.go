@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshkv/meshkv/bench/peer"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // inOneProcess is the cluster size from which all nodes share one process. In smaller
@@ -29,7 +30,7 @@ type cluster struct {
 	maxProcs int // GOMAXPROCS of each process
 	started  int // number of nodes started so far, including killed ones
 	nodes    []nodeRef
-	procs    []*peer.Process
+	procs    []*process
 }
 
 // A nodeRef locates a node: an index into cluster.procs, and an index among that
@@ -40,10 +41,8 @@ type nodeRef struct {
 }
 
 func ip(args ...string) error {
-	if out, err := exec.Command("ip", args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("ip %v: %w: %s", args, err, out)
-	}
-	return nil
+	_, err := agents.Output(exec.Command("ip", args...))
+	return err
 }
 
 // newCluster starts n nodes and waits until writes propagate between all of them.
@@ -77,7 +76,9 @@ func newCluster(ctx context.Context, s *system, bin, netns string, n, keys int) 
 // CPUs, as in a container with a CPU limit. Otherwise each Go runtime would wake
 // threads for CPUs that the other processes keep busy.
 func (c *cluster) add(count int) error {
-	p, err := peer.Run(c.netns, c.log, "env", "GOMAXPROCS="+strconv.Itoa(c.maxProcs), c.bin)
+	cmd := exec.Command(c.bin)
+	cmd.Env = append(cmd.Environ(), "GOMAXPROCS="+strconv.Itoa(c.maxProcs))
+	p, err := startProcess(cmd, c.netns, c.log)
 	if err != nil {
 		return err
 	}
@@ -92,7 +93,7 @@ func (c *cluster) add(count int) error {
 		c.nodes = append(c.nodes, nodeRef{proc: len(c.procs) - 1, index: i, spec: spec})
 		req.Nodes = append(req.Nodes, spec)
 	}
-	_, err = p.Ask(req, time.Minute+time.Duration(count)*2*time.Second)
+	_, err = p.ask(req, time.Minute+time.Duration(count)*2*time.Second)
 	return err
 }
 
@@ -141,7 +142,7 @@ func (c *cluster) awaitConnected(ctx context.Context) error {
 func (c *cluster) put(node int, req *peer.Request, limit time.Duration) (*peer.Reply, error) {
 	at := c.nodes[node]
 	req.Op, req.Node = peer.OpPut, at.index
-	return c.procs[at.proc].Ask(req, limit)
+	return c.procs[at.proc].ask(req, limit)
 }
 
 // putAll runs the put request on all nodes concurrently, and returns the start time of
@@ -154,12 +155,12 @@ func (c *cluster) putAll(req peer.Request, limit time.Duration) (map[string]int6
 	for i := range c.nodes {
 		r := req
 		r.Op, r.Prefix = peer.OpPut, fmt.Sprintf("%s%d/", req.Prefix, i)
-		if err := c.procs[i].Send(&r); err != nil {
+		if err := c.procs[i].send(&r); err != nil {
 			return nil, err
 		}
 	}
 	for i := range c.nodes {
-		reply, err := c.procs[i].Receive(limit)
+		reply, err := c.procs[i].receive(limit)
 		if err != nil {
 			return nil, err
 		}
@@ -174,12 +175,12 @@ func (c *cluster) putAll(req peer.Request, limit time.Duration) (map[string]int6
 func (c *cluster) ask(req *peer.Request) ([]*peer.Reply, error) {
 	var replies []*peer.Reply
 	for _, p := range c.procs {
-		if err := p.Send(req); err != nil {
+		if err := p.send(req); err != nil {
 			return nil, err
 		}
 	}
 	for _, p := range c.procs {
-		r, err := p.Receive(time.Minute)
+		r, err := p.receive(time.Minute)
 		if err != nil {
 			return nil, err
 		}
@@ -221,7 +222,7 @@ func (c *cluster) await(ctx context.Context, prefix string, n int, limit time.Du
 }
 
 // awaitKeys is like await for the n keys that fillKeys puts, and polls only procs.
-func (c *cluster) awaitKeys(ctx context.Context, procs []*peer.Process, n int, limit time.Duration) (last int64, share float64, err error) {
+func (c *cluster) awaitKeys(ctx context.Context, procs []*process, n int, limit time.Duration) (last int64, share float64, err error) {
 	for deadline := time.Now().Add(limit); ; {
 		sum := 0
 		for _, p := range procs {
@@ -229,7 +230,7 @@ func (c *cluster) awaitKeys(ctx context.Context, procs []*peer.Process, n int, l
 			if c.sys.lossyWatch {
 				req = &peer.Request{Op: peer.OpStats}
 			}
-			reply, err := p.Ask(req, time.Minute)
+			reply, err := p.ask(req, time.Minute)
 			if err != nil {
 				return 0, 0, err
 			}

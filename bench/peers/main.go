@@ -16,6 +16,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 func main() {
@@ -67,7 +69,7 @@ func run(ctx context.Context, only, systemNames []string, rounds int, doc string
 		if !selected(s.name, systemNames) {
 			continue
 		}
-		if bins[s.name], err = s.build(ctx, dir); err != nil {
+		if bins[s.name], err = agents.Build(ctx, dir, agents.BuildOptions{Source: s.module, Package: s.pkg}); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/meshkv/meshkv/bench/internal/measure"
 )
 
 // A report collects the measurements of all runs.
@@ -91,7 +93,7 @@ func (r *report) write(w io.Writer, args string) {
 		for _, f := range t.figures {
 			cells := make([]string, len(cols))
 			for i, c := range cols {
-				cells[i] = summary(t.values[c][f.name])
+				cells[i] = measure.Summary(t.values[c][f.name])
 			}
 			label := f.name
 			if f.unit != "" {
@@ -102,31 +104,5 @@ func (r *report) write(w io.Writer, args string) {
 		for _, n := range t.notes {
 			fmt.Fprintf(w, "\n%s.\n", n)
 		}
-	}
-}
-
-func summary(values []float64) string {
-	if len(values) == 0 {
-		return "—"
-	}
-	slices.Sort(values)
-	mid := values[len(values)/2]
-	if n := len(values); n%2 == 0 {
-		mid = (values[n/2-1] + values[n/2]) / 2
-	}
-	return fmt.Sprintf("%s (%s–%s; %d)", number(mid), number(values[0]), number(values[len(values)-1]), len(values))
-}
-
-// number formats v with a precision that suits its magnitude.
-func number(v float64) string {
-	switch {
-	case v == 0:
-		return "0"
-	case v >= 1000:
-		return fmt.Sprintf("%.0f", v)
-	case v >= 10:
-		return fmt.Sprintf("%.1f", v)
-	default:
-		return fmt.Sprintf("%.2f", v)
 	}
 }

@@ -3,9 +3,9 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/bench/internal/measure"
 	"github.com/meshkv/meshkv/bench/peer"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
@@ -131,14 +131,14 @@ func propagation(ctx context.Context, c *cluster) ([]figure, error) {
 		return nil, err
 	}
 	return []figure{
-		{"last node p50", quantile(lags, 0.50), "ms"},
-		{"last node p99", quantile(lags, 0.99), "ms"},
-		{"last node max", quantile(lags, 1), "ms"},
+		{"last node p50", measure.Percentile(lags, 50), "ms"},
+		{"last node p99", measure.Percentile(lags, 99), "ms"},
+		{"last node max", measure.Percentile(lags, 100), "ms"},
 		{"puts that some node missed", float64(missing), ""},
 	}, nil
 }
 
-// lags returns, sorted, the milliseconds that each put took to reach all nodes, and the
+// lags returns the milliseconds that each put took to reach all nodes, and the
 // number of puts that did not reach all of them.
 func (c *cluster) lags(prefix string, puts map[string]int64) (lags []float64, missing int, err error) {
 	seen, err := c.seen(peer.OpArrivals, prefix)
@@ -161,16 +161,7 @@ func (c *cluster) lags(prefix string, puts map[string]int64) (lags []float64, mi
 		}
 		lags = append(lags, float64(last-at)/1e6)
 	}
-	slices.Sort(lags)
 	return lags, missing, nil
-}
-
-// quantile returns the q-quantile of sorted values, or 0 if there are none.
-func quantile(sorted []float64, q float64) float64 {
-	if len(sorted) == 0 {
-		return 0
-	}
-	return sorted[min(int(q*float64(len(sorted))), len(sorted)-1)]
 }
 
 // burst makes puts at one node as fast as possible, and measures the time until all
@@ -228,8 +219,8 @@ func sustained(ctx context.Context, c *cluster, rate int, length time.Duration) 
 		return nil, err
 	}
 	figures := []figure{
-		{"last node p50", quantile(lags, 0.50), "ms"},
-		{"last node p99", quantile(lags, 0.99), "ms"},
+		{"last node p50", measure.Percentile(lags, 50), "ms"},
+		{"last node p99", measure.Percentile(lags, 99), "ms"},
 		{"puts that all nodes have", 100 * float64(len(lags)) / float64(len(lags)+missing), "%"},
 		{"CPU of all nodes", float64(after.CPUNs-before.CPUNs) / 1e9, "s"},
 		{"bytes at the device", float64(after.NetBytes-before.NetBytes) / 1e6, "MB"},
@@ -351,8 +342,8 @@ func idle(ctx context.Context, c *cluster, keys int) ([]figure, error) {
 // copies measures how many copies of each op a node receives once the broadcast trees
 // have formed.
 func copies(ctx context.Context, c *cluster) ([]figure, error) {
-	const learn, measure = 100, 500
-	for i, count := range []int{learn, measure} {
+	const learn, measured = 100, 500
+	for i, count := range []int{learn, measured} {
 		before, err := c.stats()
 		if err != nil {
 			return nil, err

@@ -1,11 +1,6 @@
 package main
 
 import (
-	"context"
-	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"time"
 )
 
@@ -13,7 +8,7 @@ import (
 type system struct {
 	name         string
 	module       string        // directory of its Go module, relative to bench/
-	pkg          string        // its main package, relative to module
+	pkg          string        // its main package
 	config       string        // description of its settings, for the report
 	stateful     bool          // it stores state that a new node can fetch
 	lossyWatch   bool          // its watch drops events under load, so large key sets are counted in its store
@@ -32,23 +27,11 @@ var systems = []system{
 		config: "libnetwork/networkdb v28.5.2, DefaultConfig with addresses; one network, one table; CreateEntry, Watch",
 	},
 	{
-		name: "dskit", module: "dskit", pkg: ".", stateful: true, lossyWatch: true, putInterval: 700 * time.Millisecond, burstTimeout: 120 * time.Second,
+		name: "dskit", module: "dskit", pkg: "github.com/meshkv/meshkv/bench/dskit", stateful: true, lossyWatch: true, putInterval: 700 * time.Millisecond, burstTimeout: 120 * time.Second,
 		config: "dskit kv/memberlist v0.0.0-20260703122047 with the memberlist fork that its go.mod names, defaults of its flags; one value a key; CAS, WatchPrefix",
 	},
 	{
 		name: "serf", module: "rivals", pkg: "./serf", putInterval: 700 * time.Millisecond, burstTimeout: 60 * time.Second,
 		config: "serf v0.11.0, DefaultConfig (LAN); a put is a user event, not coalesced; no state",
 	},
-}
-
-// build compiles the system's binary into dir and returns its path.
-func (s *system) build(ctx context.Context, dir string) (string, error) {
-	bin := filepath.Join(dir, s.name)
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", bin, s.pkg)
-	cmd.Dir = s.module
-	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
-	if err := cmd.Run(); err != nil {
-		return "", fmt.Errorf("build %s: %w", s.name, err)
-	}
-	return bin, nil
 }

@@ -19,21 +19,22 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/meshkv/meshkv/bench/internal/measure"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 )
 
-const agents, clients = 3, 50
+const nodes, clients = 3, 50
 
 // A bench holds the flags.
 type bench struct {
 	meshkv, baseline string
 	requests, rounds int
-	port             int
 }
 
 func main() {
@@ -42,7 +43,7 @@ func main() {
 	flag.StringVar(&b.baseline, "baseline", "", "compare an eventual database with this binary")
 	flag.IntVar(&b.requests, "n", 45_000, "requests per load and round")
 	flag.IntVar(&b.rounds, "rounds", 5, "rounds")
-	flag.IntVar(&b.port, "port", 17900, "the first of 18 free ports on loopback")
+	flag.Int("port", 0, "deprecated and ignored: the agents use free ports")
 	flag.Parse()
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt)
 	err := b.run(ctx)
@@ -57,43 +58,41 @@ func (b *bench) run(ctx context.Context) error {
 	if b.requests < clients || b.rounds < 1 {
 		return fmt.Errorf("-n must be at least %d, and -rounds at least 1", clients)
 	}
-	dir, err := os.MkdirTemp("", "meshkv-bench-redis")
-	if err != nil {
+	if _, err := exec.LookPath("redis-cli"); err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
 	if b.baseline == "" {
-		return b.strong(ctx, dir)
+		return b.strong(ctx)
 	}
-	return b.eventual(ctx, dir)
+	return b.eventual(ctx)
 }
 
-func (b *bench) strong(ctx context.Context, dir string) error {
-	c, err := start(ctx, b.meshkv, dir, b.port, "--server", "--bootstrap-servers", "n0,n1,n2", "--redis-strong", "0")
-	defer c.stop()
+func (b *bench) strong(ctx context.Context) error {
+	c, ports, err := start(ctx, agents.Options{Binary: b.meshkv, Servers: nodes, Flags: []string{"--redis-strong", "0"}})
 	if err != nil {
 		return err
 	}
-	err = b.compare(ctx, load{"INCR on one key", c.ports, b.requests, "INCR hot"}, load{"SET on distinct keys", c.ports, b.requests, "SET key:__rand_int__ 1"})
+	defer c.Close()
+	err = b.compare(ctx, load{"INCR on one key", ports, b.requests, "INCR hot"}, load{"SET on distinct keys", ports, b.requests, "SET key:__rand_int__ 1"})
 	if err != nil {
 		return err
 	}
-	got, err := cli(ctx, c.ports[0], "GET", "hot")
-	if want := strconv.Itoa(b.requests / agents * agents * b.rounds); err == nil && got != want {
+	got, err := cli(ctx, ports[0], "GET", "hot")
+	if want := strconv.Itoa(b.requests / nodes * nodes * b.rounds); err == nil && got != want {
 		err = fmt.Errorf("the counter is %s, want %s", got, want)
 	}
 	return err
 }
 
-func (b *bench) eventual(ctx context.Context, dir string) error {
+func (b *bench) eventual(ctx context.Context) error {
 	var ports [2][]string
 	for i, binary := range []string{b.meshkv, b.baseline} {
-		c, err := start(ctx, binary, filepath.Join(dir, strconv.Itoa(i)), b.port+3*agents*i)
-		defer c.stop()
+		c, all, err := start(ctx, agents.Options{Binary: binary})
 		if err != nil {
 			return err
 		}
-		ports[i] = c.ports[:1]
+		defer c.Close()
+		ports[i] = all[:1]
 	}
 	set := "SET key:__rand_int__ " + strings.Repeat("x", 100)
 	for _, l := range []load{{"SET", nil, b.requests, set}, {"GET", nil, b.requests, "GET key:__rand_int__"}, {"pipelined SET", nil, 4 * b.requests, "-P 16 " + set}} {
@@ -116,8 +115,8 @@ func (b *bench) compare(ctx context.Context, first, second load) error {
 			rates[i] = append(rates[i], rate)
 		}
 	}
-	median := func(i int) float64 { return slices.Sorted(slices.Values(rates[i]))[b.rounds/2] }
-	fmt.Printf("%s: %.0f/s, %s: %.0f/s, ratio %.2f\n", first.name, median(0), second.name, median(1), median(0)/median(1))
+	firstRate, secondRate := measure.Median(rates[0]), measure.Median(rates[1])
+	fmt.Printf("%s: %.0f/s, %s: %.0f/s, ratio %.2f\n", first.name, firstRate, second.name, secondRate, firstRate/secondRate)
 	return nil
 }
 
@@ -146,48 +145,37 @@ func (l load) run(ctx context.Context) (float64, error) {
 	return float64(l.requests) / time.Since(began).Seconds(), errors.Join(errs...)
 }
 
-// A cluster is a set of agent processes.
-type cluster struct {
-	processes []*exec.Cmd
-	ports     []string // of the Redis endpoints
-}
-
-// start starts a cluster, and waits until a write at each agent has reached the first. The
-// caller must stop the cluster even if start fails.
-func start(ctx context.Context, binary, dir string, port int, flags ...string) (*cluster, error) {
-	c := new(cluster)
-	addr := func(i int) string { return "127.0.0.1:" + strconv.Itoa(port+i) }
-	for i := range agents {
-		name := "n" + strconv.Itoa(i)
-		cmd := exec.Command(binary, append([]string{"agent", "--name", name, "--data-dir", filepath.Join(dir, name), "--log-level", "error",
-			"--bind", addr(3 * i), "--http", addr(3*i + 1), "--redis", addr(3*i + 2), "--join", addr(0)}, flags...)...)
-		cmd.Stderr = os.Stderr
-		if err := cmd.Start(); err != nil {
-			return c, err
-		}
-		c.processes, c.ports = append(c.processes, cmd), append(c.ports, strconv.Itoa(port+3*i+2))
+// start starts a cluster, and returns it and the ports of its Redis endpoints. It waits
+// until a write at each agent has reached the first.
+func start(ctx context.Context, o agents.Options) (_ *agents.Cluster, ports []string, err error) {
+	addrs, err := freeport.Addrs(nodes)
+	if err != nil {
+		return nil, nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	for _, p := range c.ports {
-		for ; ; time.Sleep(200 * time.Millisecond) {
-			out, err := cli(ctx, p, "SET", "ready", p)
-			if got, _ := cli(ctx, c.ports[0], "GET", "ready"); got == p {
-				break
+	o.Agents = nodes
+	c, err := agents.New(ctx, o)
+	if err != nil {
+		return nil, nil, err
+	}
+	for i, a := range c.Agents {
+		a.Flags = append(a.Flags, "--log-level", "error", "--redis", addrs[i])
+		_, port, _ := strings.Cut(addrs[i], ":")
+		ports = append(ports, port)
+	}
+	err = c.Start(ctx)
+	for i := 0; i < nodes && err == nil; i++ {
+		err = c.Agents[i].Await(ctx, time.Minute, "a write to reach the first agent", func(ctx context.Context) error {
+			reply, setErr := cli(ctx, ports[i], "SET", "ready", ports[i])
+			if got, getErr := cli(ctx, ports[0], "GET", "ready"); got != ports[i] {
+				return errors.Join(fmt.Errorf("SET returned %q, and GET %q", reply, got), setErr, getErr)
 			}
-			if ctx.Err() != nil || errors.Is(err, exec.ErrNotFound) {
-				return c, fmt.Errorf("the agent at port %s is not ready: %s: %w", p, out, errors.Join(err, ctx.Err()))
-			}
-		}
+			return nil
+		})
 	}
-	return c, nil
-}
-
-func (c *cluster) stop() {
-	for _, cmd := range c.processes {
-		cmd.Process.Kill()
-		cmd.Wait()
+	if err != nil {
+		return nil, nil, errors.Join(err, c.Close())
 	}
+	return c, ports, nil
 }
 
 // cli sends one command with redis-cli.

@@ -8,7 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshkv/meshkv/bench/internal/measure"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 const (
@@ -30,18 +32,16 @@ func (r *runner) failover(ctx context.Context, c *cluster) ([]figure, error) {
 		if err != nil {
 			return figures, fmt.Errorf("find the leader: %w", err)
 		}
-		all, worst, err := killLeader(ctx, c, c.members[leader])
+		server := &c.Agents[leader].Daemon // restarts with the same arguments
+		all, worst, err := killLeader(ctx, c, server)
 		if err != nil {
 			return figures, err
 		}
-		figures = append(figures, figure{"no write succeeds for", ms(all), "ms"}, figure{"the unluckiest client waits", ms(worst), "ms"})
-		if err := c.members[leader].start(); err != nil {
+		figures = append(figures, figure{"no write succeeds for", measure.Millis(all), "ms"}, figure{"the unluckiest client waits", measure.Millis(worst), "ms"})
+		if err := server.Start(); err != nil {
 			return figures, err
 		}
-		readyCtx, cancel := context.WithTimeout(ctx, time.Minute)
-		err = c.ready(readyCtx, target{leader, mainSpace})
-		cancel()
-		if err != nil {
+		if err := c.ready(ctx, target{leader, mainSpace}); err != nil {
 			return figures, fmt.Errorf("after the restart: %w", err)
 		}
 		if err := wait.Sleep(ctx, 3*time.Second); err != nil { // let the restarted member catch up
@@ -54,7 +54,7 @@ func (r *runner) failover(ctx context.Context, c *cluster) ([]figure, error) {
 // killLeader kills the leader under a write load, and returns the longest gap between
 // successful writes across all clients and for the worst single client. It measures
 // from just before the kill until every client has written again.
-func killLeader(ctx context.Context, c *cluster, leader *member) (all, worst time.Duration, err error) {
+func killLeader(ctx context.Context, c *cluster, leader *agents.Daemon) (all, worst time.Duration, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var mu sync.Mutex // protects killed, successes and recovered
@@ -92,7 +92,7 @@ func killLeader(ctx context.Context, c *cluster, leader *member) (all, worst tim
 	if err := wait.Sleep(ctx, 2*time.Second); err != nil {
 		return 0, 0, err
 	}
-	leader.kill()
+	leader.Kill()
 	mu.Lock()
 	killed = time.Now()
 	mu.Unlock()

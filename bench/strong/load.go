@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/bench/internal/measure"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -61,7 +62,7 @@ func (r *runner) load(ctx context.Context, c *cluster, clients int, what string,
 				case err == nil && counting.Load():
 					// Count operations that started during the warm-up too. Omitting them would
 					// understate the throughput of a system in proportion to its latency.
-					took[i] = append(took[i], ms(time.Since(begin)))
+					took[i] = append(took[i], measure.Millis(time.Since(begin)))
 				}
 			}
 		})
@@ -69,11 +70,11 @@ func (r *runner) load(ctx context.Context, c *cluster, clients int, what string,
 	if err := wait.Sleep(ctx, r.warm); err != nil {
 		return nil, err
 	}
-	before, err := c.cpu()
+	before, err := measure.CPU(c.Agents...)
 	if err != nil {
 		return nil, err
 	}
-	ownBefore, err := ownCPU()
+	ownBefore, err := measure.OwnCPU()
 	if err != nil {
 		return nil, err
 	}
@@ -84,11 +85,11 @@ func (r *runner) load(ctx context.Context, c *cluster, clients int, what string,
 	}
 	counting.Store(false)
 	window := time.Since(begin)
-	after, err := c.cpu()
+	after, err := measure.CPU(c.Agents...)
 	if err != nil {
 		return nil, err
 	}
-	ownAfter, err := ownCPU()
+	ownAfter, err := measure.OwnCPU()
 	if err != nil {
 		return nil, err
 	}
@@ -101,11 +102,10 @@ func (r *runner) load(ctx context.Context, c *cluster, clients int, what string,
 	if len(all) == 0 {
 		return nil, errors.New("no operation completed during the run")
 	}
-	slices.Sort(all)
 	figures := []figure{
 		{what, float64(len(all)) / window.Seconds(), "1/s"},
-		{"p50", quantile(all, 0.50), "ms"},
-		{"p99", quantile(all, 0.99), "ms"},
+		{"p50", measure.Percentile(all, 50), "ms"},
+		{"p99", measure.Percentile(all, 99), "ms"},
 		{serverCPU, float64(after-before) / 1e3 / float64(len(all)), "µs"},
 		{clientCPU, float64(ownAfter-ownBefore) / 1e3 / float64(len(all)), "µs"},
 	}
@@ -113,16 +113,6 @@ func (r *runner) load(ctx context.Context, c *cluster, clients int, what string,
 		figures = append(figures, figure{"errors", float64(n), ""})
 	}
 	return figures, nil
-}
-
-func ms(d time.Duration) float64 { return float64(d) / 1e6 }
-
-// quantile returns the q-quantile of sorted values, or 0 if there are none.
-func quantile(sorted []float64, q float64) float64 {
-	if len(sorted) == 0 {
-		return 0
-	}
-	return sorted[min(int(q*float64(len(sorted))), len(sorted)-1)]
 }
 
 // key returns the key for a client's n-th call. Clients never share a key.
@@ -201,16 +191,15 @@ func (r *runner) memory(ctx context.Context, c *cluster) ([]figure, error) {
 }
 
 func resident(c *cluster) ([]figure, error) {
-	all, err := c.rss()
-	if err != nil {
-		return nil, err
+	var sum, largest float64
+	for _, a := range c.Agents {
+		mib, err := measure.ResidentMiB(a)
+		if err != nil {
+			return nil, err
+		}
+		sum, largest = sum+mib, max(largest, mib)
 	}
-	slices.Sort(all)
-	sum := 0.0
-	for _, b := range all {
-		sum += b
-	}
-	return []figure{{"RSS of all members", sum / (1 << 20), "MiB"}, {"RSS of the largest", all[len(all)-1] / (1 << 20), "MiB"}}, nil
+	return []figure{{"RSS of all members", sum, "MiB"}, {"RSS of the largest", largest, "MiB"}}, nil
 }
 
 // many compares writes spread over 50 keyspaces with writes to one, using the same
@@ -248,7 +237,7 @@ func createKeyspaces(ctx context.Context, c *cluster) ([]string, error) {
 		return nil, err
 	}
 	for _, space := range spaces {
-		for i := range c.members {
+		for i := range members {
 			if err := c.ready(ctx, target{i, space}); err != nil {
 				return nil, err
 			}
@@ -265,7 +254,7 @@ func (r *runner) idle(ctx context.Context, c *cluster) ([]figure, error) {
 	if err := wait.Sleep(ctx, 10*time.Second); err != nil { // let the activity caused by creating them finish
 		return nil, err
 	}
-	before, err := c.cpu()
+	before, err := measure.CPU(c.Agents...)
 	if err != nil {
 		return nil, err
 	}
@@ -273,7 +262,7 @@ func (r *runner) idle(ctx context.Context, c *cluster) ([]figure, error) {
 	if err := wait.Sleep(ctx, r.idleTime); err != nil {
 		return nil, err
 	}
-	after, err := c.cpu()
+	after, err := measure.CPU(c.Agents...)
 	if err != nil {
 		return nil, err
 	}

@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/meshkv/meshkv/bench/internal/measure"
 )
 
 func loadAverage() string {
@@ -46,8 +47,7 @@ func requireDisk(dir string) error {
 	return nil
 }
 
-// probeFsync returns the sorted latencies, in milliseconds, of 200 synced 4 KiB
-// appends.
+// probeFsync returns the latencies, in milliseconds, of 200 synced 4 KiB appends.
 func probeFsync(dir string) (all []float64, err error) {
 	path := filepath.Join(dir, "fsync")
 	f, err := os.Create(path)
@@ -64,8 +64,7 @@ func probeFsync(dir string) (all []float64, err error) {
 		if err := f.Sync(); err != nil {
 			return nil, fmt.Errorf("probe fsync: %w", err)
 		}
-		all = append(all, ms(time.Since(begin)))
+		all = append(all, measure.Millis(time.Since(begin)))
 	}
-	slices.Sort(all)
 	return all, nil
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/bench/internal/measure"
 	"github.com/meshkv/meshkv/bench/internal/results"
 )
 
@@ -102,10 +103,9 @@ func firstLine(err error) string {
 
 // write prints everything as Markdown.
 func (r *report) write(w io.Writer) {
-	slices.Sort(r.fsync)
 	fmt.Fprintf(w, "## Strong keyspaces beside other stores\n\n`go -C bench run ./strong %s`, %s, %s, %d cores, %s. Load average before %s, after %s.\n",
 		strings.Join(os.Args[1:], " "), r.began.Format("2006-01-02"), cpuModel(), runtime.NumCPU(), runtime.Version(), r.before, r.after)
-	fmt.Fprintf(w, "An append of 4 KiB with fsync took p50 %s ms, p99 %s ms meanwhile (%d probes).\n\n", number(quantile(r.fsync, 0.5)), number(quantile(r.fsync, 0.99)), len(r.fsync))
+	fmt.Fprintf(w, "An append of 4 KiB with fsync took p50 %s ms, p99 %s ms meanwhile (%d probes).\n\n", measure.Format(measure.Percentile(r.fsync, 50)), measure.Format(measure.Percentile(r.fsync, 99)), len(r.fsync))
 	fmt.Fprintf(w, "Three servers, each a process, and one client process, all on this machine and its one disk, every write synced; values of %d B, %d keys; clients wait for each answer. Median (least to most; runs).\n\n", valueBytes, keys)
 	var cols []system
 	for _, s := range systems {
@@ -128,7 +128,7 @@ func (r *report) write(w io.Writer) {
 			}
 			fmt.Fprintf(w, "| %s | %s |", label, title(f))
 			for _, s := range cols {
-				fmt.Fprintf(w, " %s |", summary(t.values[s.name][f.name]))
+				fmt.Fprintf(w, " %s |", measure.Summary(t.values[s.name][f.name]))
 			}
 			fmt.Fprintln(w)
 		}
@@ -151,33 +151,7 @@ func title(f figure) string {
 func brief(figures []figure) string {
 	words := make([]string, len(figures))
 	for i, f := range figures {
-		words[i] = fmt.Sprintf("%s %s", title(f), number(f.value))
+		words[i] = fmt.Sprintf("%s %s", title(f), measure.Format(f.value))
 	}
 	return strings.Join(words, "; ")
-}
-
-func summary(values []float64) string {
-	if len(values) == 0 {
-		return "—"
-	}
-	slices.Sort(values)
-	mid := values[len(values)/2]
-	if n := len(values); n%2 == 0 {
-		mid = (values[n/2-1] + values[n/2]) / 2
-	}
-	return fmt.Sprintf("%s (%s–%s; %d)", number(mid), number(values[0]), number(values[len(values)-1]), len(values))
-}
-
-// number formats v with a precision that suits its magnitude.
-func number(v float64) string {
-	switch {
-	case v == 0:
-		return "0"
-	case v >= 1000:
-		return fmt.Sprintf("%.0f", v)
-	case v >= 10:
-		return fmt.Sprintf("%.1f", v)
-	default:
-		return fmt.Sprintf("%.2f", v)
-	}
 }

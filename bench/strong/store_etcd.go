@@ -10,34 +10,33 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/meshkv/meshkv/bench/peer/voter"
-	"github.com/meshkv/meshkv/internal/base/wait"
-	"go.etcd.io/etcd/client/v3"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
+
+	"github.com/meshkv/meshkv/bench/peer/voter"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // An etcdStore has a client for each member.
 type etcdStore struct{ clients []*clientv3.Client }
 
-func connectEtcd(ctx context.Context, specs []voter.Spec) (store, error) {
-	return dialEtcd(ctx, specs, func(spec voter.Spec) (string, *tls.Config, error) { return spec.Client, nil, nil })
+func connectEtcd(ctx context.Context, c *cluster) (store, error) {
+	return dialEtcd(ctx, c.specs, func(spec voter.Spec) (string, *tls.Config, error) { return spec.Client, nil, nil })
 }
 
 // connectSecuredEtcd connects with TLS, trusting each member's self-signed certificate.
-func connectSecuredEtcd(ctx context.Context, specs []voter.Spec) (store, error) {
-	return dialEtcd(ctx, specs, func(spec voter.Spec) (string, *tls.Config, error) {
-		own := filepath.Join(spec.Dir, "fixtures", "client", "cert.pem")
-		for {
-			text, err := os.ReadFile(own)
-			roots := x509.NewCertPool()
-			if err == nil && roots.AppendCertsFromPEM(text) {
-				return "https://" + spec.Client, &tls.Config{RootCAs: roots}, nil
+func connectSecuredEtcd(ctx context.Context, c *cluster) (store, error) {
+	return dialEtcd(ctx, c.specs, func(spec voter.Spec) (string, *tls.Config, error) {
+		roots := x509.NewCertPool()
+		err := agents.Await(ctx, agents.Timeout, "the certificate of "+spec.Name, func(context.Context) error {
+			text, err := os.ReadFile(filepath.Join(spec.Dir, "fixtures", "client", "cert.pem"))
+			if err == nil && !roots.AppendCertsFromPEM(text) {
+				err = errors.New("the file is incomplete")
 			}
-			if wait.Sleep(ctx, 20*time.Millisecond) != nil {
-				return "", nil, fmt.Errorf("certificate of %s: %w", spec.Name, errors.Join(err, context.Cause(ctx)))
-			}
-		}
+			return err
+		})
+		return "https://" + spec.Client, &tls.Config{RootCAs: roots}, err
 	})
 }
 

@@ -3,35 +3,28 @@ package main
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/bench/peer/voter"
 	"github.com/meshkv/meshkv/bench/secured"
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
-func meshkvArgs(s voter.Spec) []string {
-	var names, others []string
+// startMeshkv starts an agent that has the other servers as its seeds.
+func startMeshkv(a *agents.Agent, s voter.Spec) error {
 	for _, p := range s.Cluster {
-		names = append(names, p.Name)
 		if p.Name != s.Name {
-			others = append(others, p.Addr)
+			a.Join = append(a.Join, p.Addr)
 		}
 	}
-	return []string{
-		"agent", "--name", s.Name, "--data-dir", s.Dir, "--bind", s.Peer, "--http", s.Client, "--join", strings.Join(others, ","),
-		"--server", "--bootstrap-servers", strings.Join(names, ","),
-	}
+	return a.Start()
 }
 
-// endpointArgs returns the arguments of an agent that serves the etcd protocol on its
-// client address.
-func endpointArgs(s voter.Spec) []string {
-	etcd := s.Client
-	s.Client = "127.0.0.1:0"
-	return append(meshkvArgs(s), "--etcd", etcd)
+// startEndpoint starts an agent that serves the etcd protocol on its client address.
+func startEndpoint(a *agents.Agent, s voter.Spec) error {
+	a.API, a.Flags = "127.0.0.1:0", append(a.Flags, "--etcd", s.Client)
+	return startMeshkv(a, s)
 }
 
 // A meshkvStore has a client and a set of keyspace handles for each member.
@@ -41,59 +34,45 @@ type meshkvStore struct {
 	handles []map[string]client.Strong // by member, then name
 }
 
-func connectMeshkv(ctx context.Context, specs []voter.Spec) (store, error) {
-	return connectWith(ctx, specs, "")
-}
-
-func connectSecured(ctx context.Context, specs []voter.Spec) (store, error) {
-	token, err := secured.Token(ctx, specs[0].Dir)
+func connectMeshkv(ctx context.Context, c *cluster) (store, error) {
+	var token string
+	err := c.Agents[0].Await(ctx, agents.Timeout, "an access token", func(ctx context.Context) (err error) {
+		token, err = c.AccessToken(ctx, "bench")
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	return connectWith(ctx, specs, token)
-}
-
-// connectWith connects with an access token, which is empty for an open cluster.
-func connectWith(ctx context.Context, specs []voter.Spec, token string) (store, error) {
-	s := &meshkvStore{specs: specs}
-	for _, spec := range specs {
-		c, err := dialMeshkv(ctx, spec, token)
+	// Calls fail immediately while the agent is down, so that callers can switch to another member.
+	options := client.DialOptions{FailFast: true, MaxBackoff: 100 * time.Millisecond}
+	s := &meshkvStore{specs: c.specs}
+	for _, a := range c.Agents {
+		var conn *client.Client
+		// The access token may not have reached the agent yet.
+		err := a.Await(ctx, agents.Timeout, "a connection", func(ctx context.Context) (err error) {
+			conn, err = secured.Dial(ctx, a.API, token, options)
+			return err
+		})
 		if err != nil {
 			s.close()
 			return nil, err
 		}
-		s.clients = append(s.clients, c)
+		s.clients = append(s.clients, conn)
 		s.handles = append(s.handles, make(map[string]client.Strong))
 	}
 	return s, nil
 }
 
-// dialMeshkv retries until the agent accepts a connection. The client fails calls
-// immediately while its agent is down, so that callers can switch to another member.
-func dialMeshkv(ctx context.Context, spec voter.Spec, token string) (*client.Client, error) {
-	for {
-		c, err := secured.Dial(ctx, spec.Client, token, client.DialOptions{FailFast: true, MaxBackoff: 100 * time.Millisecond})
-		if err == nil {
-			return c, nil
-		}
-		if wait.Sleep(ctx, 20*time.Millisecond) != nil {
-			return nil, err
-		}
-	}
-}
-
 func (s *meshkvStore) create(ctx context.Context, spaces []string) error {
 	for _, space := range spaces {
-		for {
-			attemptCtx, cancel := context.WithTimeout(ctx, opTimeout)
-			err := s.clients[0].CreateKeyspace(attemptCtx, client.KeyspaceSpec{Name: space, Mode: "strong", Voters: members})
-			cancel()
-			if err == nil {
-				break
-			}
-			if wait.Sleep(ctx, 20*time.Millisecond) != nil { // the cluster may not have formed yet
-				return fmt.Errorf("keyspace %s: %w", space, err)
-			}
+		// The cluster may not have formed yet.
+		err := agents.Await(ctx, agents.Timeout, "keyspace "+space, func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, opTimeout)
+			defer cancel()
+			return s.clients[0].CreateKeyspace(ctx, client.KeyspaceSpec{Name: space, Mode: "strong", Voters: members})
+		})
+		if err != nil {
+			return err
 		}
 		for i, c := range s.clients {
 			h, err := c.Strong(ctx, space)

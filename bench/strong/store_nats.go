@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/meshkv/meshkv/bench/peer/voter"
-	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/meshkv/meshkv/bench/peer/voter"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // A natsStore has a connection and a set of bucket handles for each member.
@@ -19,10 +20,15 @@ type natsStore struct {
 	buckets []map[string]jetstream.KeyValue // by member, then name
 }
 
-func connectNATS(ctx context.Context, specs []voter.Spec) (store, error) {
-	s := &natsStore{specs: specs}
-	for _, spec := range specs {
-		c, err := connectOneNATS(ctx, spec)
+func connectNATS(ctx context.Context, cl *cluster) (store, error) {
+	s := &natsStore{specs: cl.specs}
+	for i, a := range cl.Agents {
+		var c *nats.Conn
+		err := a.Await(ctx, agents.Timeout, "a connection", func(context.Context) (err error) {
+			c, err = nats.Connect("nats://"+cl.specs[i].Client, nats.DontRandomize(), nats.IgnoreDiscoveredServers(), nats.MaxReconnects(-1),
+				nats.ReconnectWait(100*time.Millisecond), nats.ReconnectBufSize(-1), nats.Timeout(time.Second))
+			return err
+		})
 		if err != nil {
 			s.close()
 			return nil, err
@@ -39,19 +45,6 @@ func connectNATS(ctx context.Context, specs []voter.Spec) (store, error) {
 	return s, nil
 }
 
-func connectOneNATS(ctx context.Context, spec voter.Spec) (*nats.Conn, error) {
-	for {
-		c, err := nats.Connect("nats://"+spec.Client, nats.DontRandomize(), nats.IgnoreDiscoveredServers(), nats.MaxReconnects(-1),
-			nats.ReconnectWait(100*time.Millisecond), nats.ReconnectBufSize(-1), nats.Timeout(time.Second))
-		if err == nil {
-			return c, nil
-		}
-		if wait.Sleep(ctx, 20*time.Millisecond) != nil {
-			return nil, err
-		}
-	}
-}
-
 // create creates buckets with three replicas whose reads go to the leader. By default,
 // any replica would serve possibly stale reads.
 func (s *natsStore) create(ctx context.Context, spaces []string) error {
@@ -60,16 +53,15 @@ func (s *natsStore) create(ctx context.Context, spaces []string) error {
 			Name: "KV_" + space, Subjects: []string{"$KV." + space + ".>"}, Storage: jetstream.FileStorage, Replicas: members,
 			MaxMsgsPerSubject: 1, Discard: jetstream.DiscardNew, AllowRollup: true, DenyDelete: true, MaxMsgs: -1, MaxBytes: -1, MaxConsumers: -1,
 		}
-		for {
-			attempt, cancel := context.WithTimeout(ctx, 10*time.Second)
-			_, err := s.js[0].CreateOrUpdateStream(attempt, cfg)
-			cancel()
-			if err == nil {
-				break
-			}
-			if wait.Sleep(ctx, 50*time.Millisecond) != nil { // the cluster may not have formed yet
-				return fmt.Errorf("bucket %s: %w", space, err)
-			}
+		// The cluster may not have formed yet.
+		err := agents.Await(ctx, agents.Timeout, "bucket "+space, func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+			defer cancel()
+			_, err := s.js[0].CreateOrUpdateStream(ctx, cfg)
+			return err
+		})
+		if err != nil {
+			return err
 		}
 		for i, js := range s.js {
 			kv, err := js.KeyValue(ctx, space)
