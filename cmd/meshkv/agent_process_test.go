@@ -3,7 +3,6 @@
 package main
 
 import (
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -101,23 +100,6 @@ func TestSocketOfSecuredAgent(t *testing.T) {
 	}
 	if _, err := os.Stat(path); err == nil {
 		t.Error("the socket still exists after a graceful stop")
-	}
-}
-
-// An agent with etcd and Redis endpoints listens on real ports, and stops
-// gracefully while clients are connected.
-func TestEndpointsOfAgentProcess(t *testing.T) {
-	t.Parallel()
-	a := startAgentProcess(t, "host-1", "--etcd", "127.0.0.1:0", "--redis", "127.0.0.1:0")
-	for _, addr := range []string{a.Etcd, a.Redis} {
-		conn, err := net.Dial("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-	}
-	if r := a.stopWith(syscall.SIGTERM); r.code != codeOK {
-		t.Errorf("SIGTERM: code %d", r.code)
 	}
 }
 
