@@ -5,9 +5,7 @@ package main
 import (
 	"io"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -21,16 +19,8 @@ func TestDemoShellOnTerminal(t *testing.T) {
 	}
 	cmd := program(t, "demo", "--nodes", "3")
 	cmd.Env = append(cmd.Env, "TERM=xterm")
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = tty, tty, tty
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	timer := time.AfterFunc(waitTimeout, func() {
-		cmd.Process.Kill()
-		user.Close()
-	})
-	defer timer.Stop()
+	cmd.Stderr = tty
+	p := startOnTerminal(t, cmd, tty)
 	var seen strings.Builder
 	for _, step := range []struct{ await, typed string }{
 		{"host-1> ", "put net/a half"}, {"half", "\x03"}, {"host-1> ", "put net/a  two   words\r"},
@@ -49,8 +39,7 @@ func TestDemoShellOnTerminal(t *testing.T) {
 		}
 	}
 	go io.Copy(io.Discard, user) // returns when the terminal is closed
-	cmd.Wait()                   // the exit code is checked below
-	if code := cmd.ProcessState.ExitCode(); code != 0 {
+	if code := p.wait().code; code != 0 {
 		t.Errorf("code %d after %q", code, seen.String())
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"io"
 	"os"
+	"os/exec"
 	"strconv"
 	"strings"
 	"syscall"
@@ -15,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openTerminal returns both ends of a new pseudo-terminal. It skips the test if none is
-// available.
+// openTerminal returns both ends of a new pseudo-terminal. Reads and writes at the user's
+// end fail after waitTimeout. It skips the test if no terminal is available.
 func openTerminal(t *testing.T) (user, program *os.File) {
 	t.Helper()
 	user, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
@@ -41,7 +42,18 @@ func openTerminal(t *testing.T) (user, program *os.File) {
 		t.Skip(err)
 	}
 	t.Cleanup(func() { program.Close() })
+	if err := user.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+		t.Fatal(err)
+	}
 	return user, program
+}
+
+// startOnTerminal starts cmd with tty as its controlling terminal, stdin and stdout.
+func startOnTerminal(t *testing.T, cmd *exec.Cmd, tty *os.File) *process {
+	t.Helper()
+	cmd.Stdin, cmd.Stdout = tty, tty
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	return startProcess(t, cmd)
 }
 
 // A command that runs on a terminal can read from it and receives its Ctrl-C. It
@@ -63,16 +75,7 @@ func TestLockOnTerminal(t *testing.T) {
 			user, tty := openTerminal(t)
 			cmd := program(t, "lock", "locks/a", "--", "sh", "-c", c.script)
 			cmd.Env = append(cmd.Env, runAsProgram+"="+withFake, "PATH=/usr/bin:/bin")
-			cmd.Stdin, cmd.Stdout = tty, tty
-			cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-			if err := cmd.Start(); err != nil {
-				t.Fatal(err)
-			}
-			timer := time.AfterFunc(waitTimeout, func() {
-				cmd.Process.Kill()
-				user.Close()
-			})
-			defer timer.Stop()
+			p := startOnTerminal(t, cmd, tty)
 			lines := bufio.NewReader(user)
 			next := func() string {
 				for {
@@ -95,8 +98,7 @@ func TestLockOnTerminal(t *testing.T) {
 			if line := next(); !strings.HasSuffix(line, c.want) {
 				t.Errorf("got %q, want %q", line, c.want)
 			}
-			cmd.Wait() // the exit code is checked below
-			if got := cmd.ProcessState.ExitCode(); got != c.code {
+			if got := p.wait().code; got != c.code {
 				t.Errorf("code %d, want %d", got, c.code)
 			}
 		})

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -45,11 +44,8 @@ func TestUnlockFails(t *testing.T) {
 
 // A lockProcess is a meshkv process that holds a lock on a fake node.
 type lockProcess struct {
-	t      *testing.T
-	cmd    *exec.Cmd
-	stdin  io.WriteCloser
-	stdout *bufio.Reader
-	stderr *output
+	*process
+	stdin io.WriteCloser
 }
 
 func startLocked(t *testing.T, args ...string) *lockProcess {
@@ -60,62 +56,28 @@ func startLocked(t *testing.T, args ...string) *lockProcess {
 func runLocked(t *testing.T, cmd *exec.Cmd) *lockProcess {
 	t.Helper()
 	cmd.Env = append(cmd.Env, runAsProgram+"="+withFake, "PATH=/usr/bin:/bin")
-	l := &lockProcess{t: t, cmd: cmd, stderr: &output{}}
-	if cmd.Stderr == nil {
-		cmd.Stderr = l.stderr
-	}
-	var err error
-	if l.stdin, err = cmd.StdinPipe(); err != nil {
-		t.Fatal(err)
-	}
-	stdout, err := cmd.StdoutPipe()
+	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.stdout = bufio.NewReader(stdout)
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	timer := time.AfterFunc(waitTimeout, func() {
-		cmd.Process.Kill()
-		stdout.Close() // its child may still be running
-	})
-	t.Cleanup(func() {
-		timer.Stop()
-		cmd.Process.Kill() // fails if the process has already exited
-		cmd.Wait()
-	})
-	return l
+	return &lockProcess{startProcess(t, cmd), stdin}
 }
 
 func (l *lockProcess) wantLine(want string) {
 	l.t.Helper()
-	if got, err := l.stdout.ReadString('\n'); got != want+"\n" {
-		l.t.Fatalf("on stdout: got %q, %v; want %q", got, err, want)
+	if got := l.stdout.nextLine(l.t); got != want {
+		l.t.Fatalf("on stdout: got %q, want %q", got, want)
 	}
 }
 
-func (l *lockProcess) signal(s syscall.Signal) {
-	l.t.Helper()
-	if err := l.cmd.Process.Signal(s); err != nil {
-		l.t.Fatal(err)
-	}
-}
-
-// wantEnd reads stdout until all child processes have closed it, and then checks
-// meshkv's output and exit code.
+// wantEnd waits until meshkv and all its descendants have exited, and then checks the
+// rest of stdout, the exit code and stderr.
 func (l *lockProcess) wantEnd(stdout string, code int, stderr string) {
 	l.t.Helper()
-	rest, err := io.ReadAll(l.stdout)
-	if err != nil || string(rest) != stdout {
-		l.t.Errorf("on stdout: got %q, %v; want %q", rest, err, stdout)
-	}
-	l.cmd.Wait() // the exit code is checked below
-	if got := l.cmd.ProcessState.ExitCode(); got != code {
-		l.t.Errorf("code %d, want %d", got, code)
-	}
-	if got := l.stderr.String(); got != stderr {
-		l.t.Errorf("on stderr: got %q, want %q", got, stderr)
+	got := l.wait()
+	got.stdout = got.stdout[l.stdout.consumed:]
+	if want := (result{code, stdout, stderr}); got != want {
+		l.t.Errorf("got %#v, want %#v", got, want)
 	}
 }
 

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/freeport"
 )
 
@@ -52,7 +54,7 @@ func TestMonitoring(t *testing.T) {
 	}
 	addr := startPrometheus(t, path, own)
 
-	for end := time.Now().Add(waitTimeout); ; time.Sleep(500 * time.Millisecond) {
+	err = agents.Await(t.Context(), waitTimeout, "data for every query", func(context.Context) error {
 		must(t, "put", "net/a", time.Now().String(), "--addr", two.socket()) // produces replication lag samples
 		var empty []string
 		for _, q := range queries {
@@ -61,12 +63,13 @@ func TestMonitoring(t *testing.T) {
 				empty = append(empty, fmt.Sprintf("%s (%v)", q, err))
 			}
 		}
-		if len(empty) == 0 {
-			break
+		if len(empty) > 0 {
+			return fmt.Errorf("no data for:\n%s", strings.Join(empty, "\n"))
 		}
-		if time.Now().After(end) {
-			t.Fatalf("no data for:\n%s", strings.Join(empty, "\n"))
-		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 	var loaded struct {
 		Data struct {

@@ -3,17 +3,21 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // runAsProgram is the environment variable that makes the test binary act as meshkv, so
@@ -42,7 +46,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// program prepares a meshkv process that is killed when the test ends.
+// program prepares a meshkv process with a minimal environment.
 func program(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
@@ -62,42 +66,41 @@ func finish(t *testing.T, cmd *exec.Cmd) result {
 
 // A process is meshkv running in the background as a child process.
 type process struct {
+	*agents.Process
 	stdout, stderr output
 
-	t    *testing.T
-	cmd  *exec.Cmd
-	done chan struct{}
+	t   *testing.T
+	cmd *exec.Cmd
 }
 
-// startProcess starts cmd, and kills it when the test ends. It collects stdout
-// and, unless cmd has its own, stderr.
+// startProcess starts cmd, and kills it when the test ends. It collects stdout and
+// stderr, unless cmd has its own.
 func startProcess(t *testing.T, cmd *exec.Cmd) *process {
 	t.Helper()
-	p := &process{t: t, cmd: cmd, done: make(chan struct{})}
-	cmd.Stdout = &p.stdout
+	p := &process{t: t, cmd: cmd}
+	if cmd.Stdout == nil {
+		cmd.Stdout = &p.stdout
+	}
 	if cmd.Stderr == nil {
 		cmd.Stderr = &p.stderr
 	}
-	if err := cmd.Start(); err != nil {
+	var err error
+	if p.Process, err = agents.Start(cmd, ""); err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(p.Kill)
 	go func() {
-		defer close(p.done)
-		cmd.Wait() // the exit code is in cmd.ProcessState
+		<-p.Done()
 		p.stdout.close()
 		p.stderr.close()
 	}()
-	t.Cleanup(func() {
-		cmd.Process.Kill() // fails if it has exited
-		<-p.done
-	})
 	return p
 }
 
 // signal sends a signal to the process.
 func (p *process) signal(s syscall.Signal) {
 	p.t.Helper()
-	if err := p.cmd.Process.Signal(s); err != nil {
+	if err := p.Signal(s); err != nil {
 		p.t.Fatalf("send %v: %v", s, err)
 	}
 }
@@ -109,15 +112,16 @@ func (p *process) stopWith(s syscall.Signal) result {
 	return p.wait()
 }
 
-// wait waits until the process exits. The code is -1 if a signal killed it.
+// wait waits until the process has exited, and all its descendants have closed the
+// collected streams. The code is -1 if a signal killed the process.
 func (p *process) wait() result {
 	p.t.Helper()
 	select {
-	case <-p.done:
+	case <-p.Done():
 	case <-time.After(waitTimeout):
 		p.t.Fatalf("%v: still running after %v\n%s%s", p.cmd, waitTimeout, &p.stdout, &p.stderr)
 	}
-	return result{p.cmd.ProcessState.ExitCode(), p.stdout.String(), p.stderr.String()}
+	return result{p.State().ExitCode(), p.stdout.String(), p.stderr.String()}
 }
 
 // An agentProcess is "meshkv agent" as a child process.
@@ -159,9 +163,13 @@ func (a *agentProcess) socket() string {
 // that has no event.
 func poll(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for end := time.Now().Add(waitTimeout); !cond(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not true after %v: %s", waitTimeout, what)
+	err := agents.Await(t.Context(), waitTimeout, strconv.Quote(what), func(context.Context) error {
+		if !cond() {
+			return errors.New("not true")
 		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }

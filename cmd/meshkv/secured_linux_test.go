@@ -5,9 +5,7 @@ package main
 import (
 	"bufio"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 )
 
 // On a terminal, "agent --init" prints join commands that work for other nodes. Ctrl-C
@@ -16,16 +14,8 @@ func TestInitOnTerminal(t *testing.T) {
 	t.Parallel()
 	user, tty := openTerminal(t)
 	cmd := program(t, "agent", "--init", "--name", "host-1", "--data-dir", t.TempDir(), "--bind", "127.0.0.1:0", "--http", "off")
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = tty, tty, tty
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	timer := time.AfterFunc(waitTimeout, func() {
-		cmd.Process.Kill()
-		user.Close()
-	})
-	defer timer.Stop()
+	cmd.Stderr = tty
+	p := startOnTerminal(t, cmd, tty)
 	var seen []string
 	var joins []string
 	for lines := bufio.NewScanner(user); lines.Scan(); {
@@ -49,8 +39,7 @@ func TestInitOnTerminal(t *testing.T) {
 	if _, err := user.WriteString("\x03"); err != nil {
 		t.Fatal(err)
 	}
-	cmd.Wait() // the exit code is checked below
-	if code := cmd.ProcessState.ExitCode(); code != 0 {
+	if code := p.wait().code; code != 0 {
 		t.Errorf("code %d after Ctrl-C", code)
 	}
 }
