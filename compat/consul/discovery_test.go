@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/compat/consul/internal/testbed"
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
 // A traefik is the address of a running Traefik.
@@ -17,8 +18,8 @@ type traefik string
 
 // startTraefik runs Traefik with the catalog and KV providers of the given node.
 func startTraefik(t *testing.T, n *testbed.Node) traefik {
-	addr := newAddr()
-	background(t, exec.Command("traefik", "--global.checknewversion=false", "--global.sendanonymoususage=false",
+	addr := newAddr(t)
+	suite.Background(t, exec.Command("traefik", "--global.checknewversion=false", "--global.sendanonymoususage=false",
 		"--entrypoints.web.address="+addr, "--providers.providersthrottleduration=100ms",
 		"--providers.consulcatalog.endpoint.address="+n.HTTP(), "--providers.consulcatalog.exposedbydefault=false",
 		"--providers.consulcatalog.watch=true", "--providers.consul.endpoints="+n.HTTP()))
@@ -32,13 +33,13 @@ const routed = "traefik.enable=true"
 func (tr traefik) backends(host string) string {
 	var seen []string
 	for range 6 {
-		seen = append(seen, fetch("http://"+string(tr), host))
+		seen = append(seen, suite.Fetch("http://"+string(tr), host))
 	}
 	return set(seen)
 }
 
 func TestTraefik(t *testing.T) {
-	needs(t, "traefik")
+	suite.Needs(t, "traefik")
 	onBoth(t, func(t *testing.T, c *testbed.Cluster) {
 		const server = "traefik/http/services/kv/loadbalancer/servers/0/url"
 		put(t, c.Nodes[0], server, fmt.Sprintf("http://127.0.0.1:%d", backend(t, "first")))
@@ -47,16 +48,16 @@ func TestTraefik(t *testing.T) {
 		tr := startTraefik(t, c.Nodes[2])
 
 		fromKV := func() string { return tr.backends("kv") }
-		eventually(t, "route from the KV store", "first", fromKV)
+		suite.Eventually(t, "route from the KV store", "first", fromKV)
 		put(t, c.Nodes[1], server, fmt.Sprintf("http://127.0.0.1:%d", backend(t, "second")))
-		eventually(t, "changed route", "second", fromKV)
+		suite.Eventually(t, "changed route", "second", fromKV)
 
 		fromCatalog := func() string { return tr.backends("routed") }
 		register(t, c.Nodes[0], instance(t, "routed", "r-1", routed))
 		register(t, c.Nodes[1], instance(t, "routed", "r-2", routed))
-		eventually(t, "route from the catalog", "r-1 r-2", fromCatalog)
+		suite.Eventually(t, "route from the catalog", "r-1 r-2", fromCatalog)
 		failCheck(t, c.Nodes[0], "r-1")
-		eventually(t, "after a failed check", "r-2", fromCatalog)
+		suite.Eventually(t, "after a failed check", "r-2", fromCatalog)
 	})
 }
 
@@ -65,7 +66,7 @@ type prometheus string
 
 // startPrometheus runs Prometheus, which discovers services at the given node.
 func startPrometheus(t *testing.T, n *testbed.Node) prometheus {
-	dir, addr := t.TempDir(), newAddr()
+	dir, addr := t.TempDir(), newAddr(t)
 	config := writeFile(t, dir, "prometheus.yml", fmt.Sprintf(`
 scrape_configs:
   - job_name: services
@@ -73,7 +74,7 @@ scrape_configs:
       - server: %s
         refresh_interval: 1s
 `, n.HTTP()))
-	background(t, exec.Command("prometheus", "--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+addr))
+	suite.Background(t, exec.Command("prometheus", "--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+addr))
 	return prometheus(addr)
 }
 
@@ -84,7 +85,7 @@ func (p prometheus) targets(service string) string {
 			ActiveTargets []struct{ DiscoveredLabels map[string]string }
 		}
 	}
-	body := fetch("http://"+string(p)+"/api/v1/targets", "")
+	body := suite.Fetch("http://"+string(p)+"/api/v1/targets", "")
 	if json.Unmarshal([]byte(body), &reply) != nil {
 		return body
 	}
@@ -98,15 +99,15 @@ func (p prometheus) targets(service string) string {
 }
 
 func TestPrometheus(t *testing.T) {
-	needs(t, "prometheus")
+	suite.Needs(t, "prometheus")
 	onBoth(t, func(t *testing.T, c *testbed.Cluster) {
 		p := startPrometheus(t, c.Nodes[1])
 		targets := func() string { return p.targets("scraped") }
 		register(t, c.Nodes[0], instance(t, "scraped", "s-1"))
 		register(t, c.Nodes[2], instance(t, "scraped", "s-2"))
-		eventually(t, "targets", "s-1=passing s-2=passing", targets)
+		suite.Eventually(t, "targets", "s-1=passing s-2=passing", targets)
 		failCheck(t, c.Nodes[0], "s-1")
 		check(t, c.Nodes[2].Client.Agent().ServiceDeregister("s-2"))
-		eventually(t, "targets after a failed check and a deregistration", "s-1=critical", targets)
+		suite.Eventually(t, "targets after a failed check and a deregistration", "s-1=critical", targets)
 	})
 }

@@ -6,5 +6,5 @@
 //
 // With MESH_LONG=1, each test also runs against real Consul, as a control. Tests whose
 // external programs are not installed are skipped, as -v shows. ". .ci/tools" installs
-// them.
+// them. Set MESH_BINARY to test that binary instead of the working tree.
 package consul

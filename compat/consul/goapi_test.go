@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/consul/api/watch"
 
 	"github.com/meshkv/meshkv/compat/consul/internal/testbed"
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
 func TestGoKV(t *testing.T) {
@@ -196,22 +197,22 @@ func TestGoWatchPlans(t *testing.T) {
 			each(func(e *api.ServiceEntry) string { return e.Service.ID }))
 		checks := follow(t, watcher, map[string]any{"type": "checks", "service": "watched"}, each(func(c *api.HealthCheck) string { return c.Status }))
 
-		eventually(t, "key", "missing", key)
-		eventually(t, "nodes", "n1 n2 n3", nodes)
+		suite.Eventually(t, "key", "missing", key)
+		suite.Eventually(t, "nodes", "n1 n2 n3", nodes)
 		put(t, writer, "go/watch/a", "1")
 		put(t, writer, "go/watch/b", "2")
-		eventually(t, "key", "1", key)
-		eventually(t, "prefix", "go/watch/a go/watch/b", prefix)
+		suite.Eventually(t, "key", "1", key)
+		suite.Eventually(t, "prefix", "go/watch/a go/watch/b", prefix)
 		_, err := writer.Client.KV().Delete("go/watch/a", nil)
 		check(t, err)
-		eventually(t, "deleted key", "missing", key)
-		eventually(t, "prefix", "go/watch/b", prefix)
+		suite.Eventually(t, "deleted key", "missing", key)
+		suite.Eventually(t, "prefix", "go/watch/b", prefix)
 
 		register(t, writer, instance(t, "watched", "watched-1", "v1"))
-		eventually(t, "tags", "v1", tags)
-		eventually(t, "passing instances", "watched-1", passing)
+		suite.Eventually(t, "tags", "v1", tags)
+		suite.Eventually(t, "passing instances", "watched-1", passing)
 		failCheck(t, writer, "watched-1")
-		eventually(t, "passing instances", "", passing)
-		eventually(t, "checks", "critical", checks)
+		suite.Eventually(t, "passing instances", "", passing)
+		suite.Eventually(t, "checks", "critical", checks)
 	})
 }

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
 // A guide runs the examples of docs/discovery.md in a working directory of its own.
@@ -36,13 +38,13 @@ func (g *guide) shell(script string) []string {
 
 // start runs a block until the test ends.
 func (g *guide) start(contains string) {
-	background(g.t, exec.Command("env", g.shell(g.block(contains))...))
+	suite.Background(g.t, exec.Command("env", g.shell(g.block(contains))...))
 }
 
 // expect repeats a script until it succeeds with the given output.
 func (g *guide) expect(script, want string) {
 	g.t.Helper()
-	eventually(g.t, script, want, func() string {
+	suite.Eventually(g.t, script, want, func() string {
 		out, err := output(g.t, "env", g.shell(script)...)
 		if err != nil {
 			return err.Error()
@@ -63,7 +65,7 @@ func (g *guide) console(contains string) {
 // TestGuide runs the commands of the service discovery guide as they are written.
 func TestGuide(t *testing.T) {
 	needsLong(t)
-	needs(t, "curl", "jq", "dig", "python3", "traefik", "prometheus")
+	suite.Needs(t, "curl", "jq", "dig", "python3", "traefik", "prometheus")
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/discovery.md")
 	check(t, err)

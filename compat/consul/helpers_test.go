@@ -3,9 +3,7 @@
 package consul
 
 import (
-	"bytes"
 	"context"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -15,7 +13,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -23,20 +20,9 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"github.com/meshkv/meshkv/compat/consul/internal/testbed"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 )
-
-// timeout limits every wait. It is generous, because all tests share the machine.
-const timeout = 2 * time.Minute
-
-// needs skips the test unless the named programs are installed. .ci/tools installs them.
-func needs(t *testing.T, names ...string) {
-	t.Helper()
-	for _, name := range names {
-		if _, err := exec.LookPath(name); err != nil {
-			t.Skipf("SKIPPED, NOT TESTED: %s is not installed", name)
-		}
-	}
-}
 
 // needsRoot skips the test unless it may switch users and groups. Being root of a user
 // namespace is not enough.
@@ -63,27 +49,13 @@ func expect[T comparable](t *testing.T, what string, got, want T) {
 	}
 }
 
-// eventually calls ask until it returns want.
-func eventually(t *testing.T, what, want string, ask func() string) {
-	t.Helper()
-	for deadline := time.Now().Add(timeout); ; time.Sleep(250 * time.Millisecond) {
-		got := ask()
-		if got == want {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: got %q, want %q", what, got, want)
-		}
-	}
-}
-
 // receive returns the next value of a channel.
 func receive[T any](t *testing.T, what string, c <-chan T) T {
 	t.Helper()
 	select {
 	case v := <-c:
 		return v
-	case <-time.After(timeout):
+	case <-time.After(agents.Timeout):
 		t.Fatalf("timed out waiting for %s", what)
 		panic("unreachable")
 	}
@@ -92,49 +64,21 @@ func receive[T any](t *testing.T, what string, c <-chan T) T {
 // output runs a program and returns its trimmed standard output. An error includes the
 // program's standard error.
 func output(t *testing.T, name string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), agents.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.WaitDelay = time.Second
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		err = fmt.Errorf("%s %s: %w\n%s%s", name, strings.Join(args, " "), err, out, &stderr)
-	}
-	return strings.TrimSpace(string(out)), err
+	return agents.Output(cmd)
 }
 
 // mustOutput is like output, but fails the test on an error.
 func mustOutput(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	out, err := output(t, name, args...)
-	check(t, err)
-	return out
-}
-
-// background runs cmd and its children until the test ends. It logs their output if the
-// test fails.
-func background(t *testing.T, cmd *exec.Cmd) {
-	t.Helper()
-	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
-	check(t, err)
-	defer log.Close()
-	cmd.Stdout, cmd.Stderr = log, log
-	if cmd.SysProcAttr == nil {
-		cmd.SysProcAttr = new(syscall.SysProcAttr)
+	if err != nil {
+		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
 	}
-	cmd.SysProcAttr.Pdeathsig, cmd.SysProcAttr.Setpgid = syscall.SIGKILL, true
-	check(t, cmd.Start())
-	t.Cleanup(func() {
-		if cmd.ProcessState == nil {
-			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // fails only if the group has exited
-			_ = cmd.Wait()
-		}
-		if text, _ := os.ReadFile(log.Name()); t.Failed() {
-			t.Logf("output of %s:\n%s", cmd, text[max(0, len(text)-4000):])
-		}
-	})
+	return out
 }
 
 func writeFile(t *testing.T, dir, name, text string) string {
@@ -144,31 +88,12 @@ func writeFile(t *testing.T, dir, name, text string) string {
 	return path
 }
 
-// ports counts the ports that newPort has returned. They are below the kernel's
-// ephemeral range, and nothing else runs in the namespace, so they are free.
-var ports atomic.Int32
-
-func newPort() int { return 20_000 + int(ports.Add(1)) }
-
-func newAddr() string { return fmt.Sprintf("127.0.0.1:%d", newPort()) }
-
-// fetch returns the body of a successful response, or else a description of the failure.
-func fetch(url, host string) string {
-	r, err := http.NewRequest(http.MethodGet, url, nil)
-	if err != nil {
-		return err.Error()
-	}
-	r.Host = host
-	resp, err := (&http.Client{Timeout: 10 * time.Second}).Do(r)
-	if err != nil {
-		return err.Error()
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != http.StatusOK {
-		return resp.Status
-	}
-	return string(body)
+// newAddr returns a free loopback address.
+func newAddr(t *testing.T) string {
+	t.Helper()
+	addrs, err := freeport.Addrs(1)
+	check(t, err)
+	return addrs[0]
 }
 
 // backend starts a web server that responds with the given text, and returns its port.

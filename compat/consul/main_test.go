@@ -3,107 +3,33 @@
 package consul
 
 import (
-	"errors"
 	"flag"
-	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 
 	"github.com/meshkv/meshkv/compat/consul/internal/testbed"
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
-
-var meshkvBinary = flag.String("meshkv", "", "path of the meshkv binary to test (default: build it)")
 
 func TestMain(m *testing.M) {
 	// The tests mostly wait for other processes, so run all of them at once.
 	if err := flag.Set("test.parallel", "32"); err != nil {
 		panic(err)
 	}
-	flag.Parse()
-	run := buildAndIsolate
-	if testbed.Isolated() {
-		run = func() (int, error) { return runTests(m) }
-	}
-	code, err := run()
-	switch {
-	case errors.Is(err, testbed.ErrNoNamespace):
-		fmt.Fprintln(os.Stderr, "SKIPPED, NOT TESTED:", err)
-	case err != nil:
-		fmt.Fprintln(os.Stderr, err)
-		code = 1
-	}
-	os.Exit(code)
-}
-
-// buildAndIsolate builds the Go programs, which may need the network, and then reruns
-// the tests in a namespace without one.
-func buildAndIsolate() (int, error) {
-	bin, err := os.MkdirTemp("", "meshkv-compat-bin")
-	if err != nil {
-		return 0, err
-	}
-	defer os.RemoveAll(bin)
-	if err := errors.Join(installMeshkv(bin), installConsulTemplate(bin)); err != nil {
-		return 0, err
-	}
-	if err := os.Setenv("PATH", bin+string(filepath.ListSeparator)+os.Getenv("PATH")); err != nil {
-		return 0, err
-	}
-	return testbed.Isolate()
-}
-
-func installMeshkv(bin string) error {
-	target := filepath.Join(bin, "meshkv")
-	if *meshkvBinary != "" {
-		path, err := filepath.Abs(*meshkvBinary)
-		return errors.Join(err, os.Symlink(path, target))
-	}
-	if out, err := exec.Command("go", "-C", "../..", "build", "-o", target, "./cmd/meshkv").CombinedOutput(); err != nil {
-		return fmt.Errorf("build meshkv: %w\n%s", err, out)
-	}
-	return nil
-}
-
-func installConsulTemplate(bin string) error {
-	out, err := exec.Command("go", "tool", "-n", "consul-template").Output() // builds it if needed
-	if err != nil {
-		return fmt.Errorf("build consul-template: %w", err)
-	}
-	return os.Symlink(strings.TrimSpace(string(out)), filepath.Join(bin, "consul-template"))
+	os.Setenv("CHECKPOINT_DISABLE", "1") // HashiCorp's programs must not check for updates
+	suite.Main(suite.Options{Tools: map[string]string{"consul-template": "github.com/hashicorp/consul-template"}}, m.Run)
 }
 
 // shared returns the cluster of each product that the client tests share: one server and
 // two other agents. The first test that needs a cluster starts it.
-var shared = make(map[testbed.Product]func() (*testbed.Cluster, error))
+var shared = map[testbed.Product]func() (*testbed.Cluster, error){
+	testbed.Consul: startOnce(testbed.Consul),
+	testbed.Meshkv: startOnce(testbed.Meshkv),
+}
 
-func runTests(m *testing.M) (int, error) {
-	if err := testbed.RaiseLoopback(); err != nil {
-		return 0, fmt.Errorf("bring up the loopback interface: %w", err)
-	}
-	products := []testbed.Product{testbed.Consul, testbed.Meshkv}
-	started := make(chan *testbed.Cluster, len(products))
-	for _, p := range products {
-		shared[p] = sync.OnceValues(func() (*testbed.Cluster, error) {
-			c, err := testbed.Start(p, testbed.Shape{Servers: 1, Agents: 2})
-			if err == nil {
-				started <- c
-			}
-			return c, err
-		})
-	}
-	code := m.Run()
-	close(started)
-	for c := range started {
-		if code != 0 {
-			fmt.Fprint(os.Stderr, c.Logs())
-		}
-		c.Stop()
-	}
-	return code, nil
+func startOnce(p testbed.Product) func() (*testbed.Cluster, error) {
+	return sync.OnceValues(func() (*testbed.Cluster, error) { return testbed.Start(p, testbed.Shape{Servers: 1, Agents: 2}) })
 }
 
 // needsLong skips the test unless it runs as part of the campaign.
@@ -125,7 +51,7 @@ func forBoth(t *testing.T, scenario func(t *testing.T, p testbed.Product)) {
 func forEachProduct(t *testing.T, scenario func(t *testing.T, p testbed.Product)) {
 	t.Run("consul", func(t *testing.T) {
 		needsLong(t)
-		needs(t, "consul")
+		suite.Needs(t, "consul")
 		scenario(t, testbed.Consul)
 	})
 	t.Run("meshkv", func(t *testing.T) { scenario(t, testbed.Meshkv) })

@@ -14,6 +14,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/meshkv/meshkv/compat/consul/internal/testbed"
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
 // A firewall cuts one node off from its peers. Clients can still reach the node.
@@ -99,17 +100,12 @@ func (s *side) observe(service string, passing, critical []*api.AgentServiceRegi
 // the other two. Service discovery must keep working on both sides. For Consul, the test
 // only logs what the clients see.
 func TestOutage(t *testing.T) {
-	needs(t, "traefik", "prometheus", "nft")
+	suite.Needs(t, "traefik", "prometheus", "nft")
 	needsRoot(t, "to tell the agents' connections apart")
 	forBoth(t, func(t *testing.T, p testbed.Product) {
 		c, err := testbed.Start(p, testbed.Shape{Servers: 3, Agents: 3, OwnGroups: true})
 		check(t, err)
-		t.Cleanup(func() {
-			if t.Failed() {
-				t.Log(c.Logs())
-			}
-			c.Stop()
-		})
+		t.Cleanup(c.Stop)
 		servers, agents := c.Nodes[:3], c.Nodes[3:]
 		fw := newFirewall(t, p, agents[2])
 		sides := []*side{{name: "pair", writer: agents[0], reader: agents[1]}, {name: "alone", writer: agents[2], reader: agents[2]}}
@@ -118,7 +114,7 @@ func TestOutage(t *testing.T) {
 		require := func(step string, all []observation) {
 			t.Helper()
 			for _, o := range all {
-				eventually(t, step+": "+o.client, o.want, o.ask)
+				suite.Eventually(t, step+": "+o.client, o.want, o.ask)
 			}
 		}
 		during := require
@@ -167,10 +163,10 @@ func TestOutage(t *testing.T) {
 			return
 		}
 
-		eventually(t, "a service of the other side", "NXDOMAIN", func() string { return sides[0].resolve("alone") })
+		suite.Eventually(t, "a service of the other side", "NXDOMAIN", func() string { return sides[0].resolve("alone") })
 		// The agent that is cut off from everyone keeps its load balancer's targets, except
 		// for those that an instance of its own can replace.
-		eventually(t, "members that the cut-off agent sees alive", "n6", func() string { return aliveMembers(agents[2]) })
+		suite.Eventually(t, "members that the cut-off agent sees alive", "n6", func() string { return aliveMembers(agents[2]) })
 		require("cut off from everyone", sides[1].observe("shared", shared, nil))
 		require("cut off from everyone", sides[1].observe("old", old[1:], old[:1])[:2])
 		require("the other side has failed", sides[0].observe("old", old[:1], old[1:])[:2])

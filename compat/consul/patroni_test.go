@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"github.com/meshkv/meshkv/compat/consul/internal/testbed"
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
 const patroniConfig = `
@@ -51,23 +52,21 @@ func startPatroni(t *testing.T, name, binDir string, n *testbed.Node) (stop func
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	check(t, os.Chown(dir, uid, gid))
 
-	cmd := exec.Command("patroni", writeFile(t, dir, "patroni.yml", fmt.Sprintf(patroniConfig, name, newAddr(), n.HTTP(), newAddr(), binDir, dir)))
+	cmd := exec.Command("patroni", writeFile(t, dir, "patroni.yml", fmt.Sprintf(patroniConfig, name, newAddr(t), n.HTTP(), newAddr(t), binDir, dir)))
 	cmd.Dir, cmd.Env = dir, []string{"PATH=/usr/bin:/bin", "HOME=" + dir}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}}
-	background(t, cmd)
+	p := suite.Background(t, cmd)
 	// PostgreSQL leaves Patroni's process group, so only Patroni can stop it.
 	stop = func() {
-		if cmd.ProcessState == nil {
-			_ = cmd.Process.Signal(syscall.SIGTERM) // fails only if Patroni has exited
-			_ = cmd.Wait()
-		}
+		_ = p.Signal(syscall.SIGTERM) // fails only if Patroni has exited
+		<-p.Done()
 	}
 	t.Cleanup(stop)
 	return stop
 }
 
 func TestPatroni(t *testing.T) {
-	needs(t, "patroni")
+	suite.Needs(t, "patroni")
 	needsRoot(t, "to run PostgreSQL as the user postgres")
 	installed, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb") // the pattern is valid
 	if len(installed) == 0 {
@@ -85,12 +84,12 @@ func TestPatroni(t *testing.T) {
 			}
 		}
 		stopFirst := startPatroni(t, "first", filepath.Dir(installed[0]), c.Nodes[1])
-		eventually(t, "primary", "pg/first", withRole("primary"))
+		suite.Eventually(t, "primary", "pg/first", withRole("primary"))
 		startPatroni(t, "second", filepath.Dir(installed[0]), c.Nodes[2])
-		eventually(t, "replica", "pg/second", withRole("replica"))
+		suite.Eventually(t, "replica", "pg/second", withRole("replica"))
 
 		stopFirst()
-		eventually(t, "primary after the failover", "pg/second", withRole("primary"))
+		suite.Eventually(t, "primary after the failover", "pg/second", withRole("primary"))
 		leader, _, err := observer.KV().Get("service/pg/leader", nil)
 		check(t, err)
 		expect(t, "leader key", string(leader.Value), "second")

@@ -13,10 +13,11 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"github.com/meshkv/meshkv/compat/consul/internal/testbed"
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
 func TestCLI(t *testing.T) {
-	needs(t, "consul")
+	suite.Needs(t, "consul")
 	onBoth(t, func(t *testing.T, c *testbed.Cluster) {
 		// at runs a consul command at the node with the given index.
 		at := func(node int, args ...string) string {
@@ -46,18 +47,18 @@ func TestCLI(t *testing.T) {
 		expect(t, "semaphore", at(2, "lock", "-n=2", "cli/semaphore", "echo held"), "held")
 
 		at(1, "services", "register", "-name=cli-web", "-port=80", "-tag=v1")
-		eventually(t, "services of n2", "true", func() string {
+		suite.Eventually(t, "services of n2", "true", func() string {
 			return fmt.Sprint(strings.Contains(at(2, "catalog", "services", "-node=n2"), "cli-web"))
 		})
 		at(1, "maint", "-enable", "-service=cli-web", "-reason=upgrade")
 		contains(at(1, "maint"), "cli-web", "upgrade")
 		at(1, "services", "deregister", "-id=cli-web")
-		eventually(t, "watch", "[]", func() string { return at(0, "watch", "-type=service", "-service=cli-web") })
+		suite.Eventually(t, "watch", "[]", func() string { return at(0, "watch", "-type=service", "-service=cli-web") })
 	})
 }
 
 func TestDig(t *testing.T) {
-	needs(t, "dig")
+	suite.Needs(t, "dig")
 	onBoth(t, func(t *testing.T, c *testbed.Cluster) {
 		dig := func(args ...string) func() string {
 			return func() string {
@@ -74,12 +75,12 @@ func TestDig(t *testing.T) {
 				Name: "dug", Port: 5432, Tags: []string{"at-" + n.Name}, Check: &api.AgentServiceCheck{TTL: "1h", Status: api.HealthPassing},
 			})
 		}
-		eventually(t, "A", first.IP+" "+second.IP, dig("dug.service.consul"))
-		eventually(t, "A of a tag, over TCP", second.IP, dig("+tcp", "at-n2.dug.service.dc1.consul"))
-		eventually(t, "node", first.IP, dig("n1.node.consul"))
-		eventually(t, "PTR", "n2.node.dc1.consul.", dig("-x", second.IP))
+		suite.Eventually(t, "A", first.IP+" "+second.IP, dig("dug.service.consul"))
+		suite.Eventually(t, "A of a tag, over TCP", second.IP, dig("+tcp", "at-n2.dug.service.dc1.consul"))
+		suite.Eventually(t, "node", first.IP, dig("n1.node.consul"))
+		suite.Eventually(t, "PTR", "n2.node.dc1.consul.", dig("-x", second.IP))
 		failCheck(t, second, "dug")
-		eventually(t, "SRV", "1 1 5432 n1.node.dc1.consul.", dig("dug.service.consul", "SRV"))
+		suite.Eventually(t, "SRV", "1 1 5432 n1.node.dc1.consul.", dig("dug.service.consul", "SRV"))
 	})
 }
 
@@ -90,26 +91,26 @@ func TestConsulTemplate(t *testing.T) {
 			`{{ range service "v1.templated" }}{{ .ID }}@{{ .Node }},{{ end }};{{ range services }}{{ if eq .Name "templated" }}listed{{ end }}{{ end }};`+
 			`{{ len nodes }};{{ with node }}{{ .Node.Node }}{{ end }};{{ range datacenters }}{{ . }}{{ end }}`)
 		out := filepath.Join(dir, "out")
-		background(t, exec.Command("consul-template", "-consul-addr", c.Nodes[2].HTTP(), "-template", in+":"+out))
+		suite.Background(t, exec.Command("consul-template", "-consul-addr", c.Nodes[2].HTTP(), "-template", in+":"+out))
 		rendered := func() string {
 			text, _ := os.ReadFile(out) // missing until the first rendering
 			return string(text)
 		}
-		eventually(t, "first rendering", "unset;;;;3;n3;dc1", rendered)
+		suite.Eventually(t, "first rendering", "unset;;;;3;n3;dc1", rendered)
 		put(t, c.Nodes[1], "template/a", "set")
 		register(t, c.Nodes[0], instance(t, "templated", "t-1", "v1"))
 		register(t, c.Nodes[1], instance(t, "templated", "t-2", "v1"))
 		register(t, c.Nodes[1], instance(t, "templated", "t-3", "v2"))
-		eventually(t, "after registering", "set;a,;t-1@n1,t-2@n2,;listed;3;n3;dc1", rendered)
+		suite.Eventually(t, "after registering", "set;a,;t-1@n1,t-2@n2,;listed;3;n3;dc1", rendered)
 		failCheck(t, c.Nodes[0], "t-1")
 		_, err := c.Nodes[0].Client.KV().Delete("template/a", nil)
 		check(t, err)
-		eventually(t, "after a failed check and a deletion", "unset;;t-2@n2,;listed;3;n3;dc1", rendered)
+		suite.Eventually(t, "after a failed check and a deletion", "unset;;t-2@n2,;listed;3;n3;dc1", rendered)
 	})
 }
 
 func TestOpenTofu(t *testing.T) {
-	needs(t, "tofu")
+	suite.Needs(t, "tofu")
 	onBoth(t, func(t *testing.T, c *testbed.Cluster) {
 		// workdir initializes a working directory whose backend is the given node.
 		workdir := func(n *testbed.Node) string {
@@ -135,15 +136,15 @@ output "greeting" { value = terraform_data.greeting.output }
 		check(t, err)
 		_, err = lock.Lock(nil)
 		check(t, err)
-		if _, err := output(t, "tofu", second, "apply", "-auto-approve"); err == nil || !strings.Contains(err.Error(), "state lock") {
-			t.Errorf("apply while the state is locked: %v", err)
+		if out, err := output(t, "tofu", second, "apply", "-auto-approve"); err == nil || !strings.Contains(out+err.Error(), "state lock") {
+			t.Errorf("apply while the state is locked: %v\n%s", err, out)
 		}
 		check(t, lock.Unlock())
 	})
 }
 
 func TestNPM(t *testing.T) {
-	needs(t, "node")
+	suite.Needs(t, "node")
 	if _, err := output(t, "node", "-e", "require('consul')"); err != nil {
 		t.Skip("SKIPPED, NOT TESTED: the npm package consul is not in NODE_PATH")
 	}

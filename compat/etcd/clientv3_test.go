@@ -10,17 +10,18 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.etcd.io/etcd/client/v3/leasing"
+
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
-// testContext returns a context that expires after a minute.
+// testContext returns a context that expires after [agents.Timeout].
 func testContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), agents.Timeout)
 	t.Cleanup(cancel)
 	return ctx
 }

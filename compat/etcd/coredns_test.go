@@ -3,17 +3,19 @@
 package etcd
 
 import (
-	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/meshkv/meshkv/compat/internal/suite"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // TestCoreDNS runs the CoreDNS service discovery example in docs/coming-from.md.
 func TestCoreDNS(t *testing.T) {
-	needs(t, "coredns", "dig")
+	suite.Needs(t, "coredns", "dig")
 	needsIsolation(t)
 	corefile, puts, digs := example(t, "coming-from.md", "etcd mesh.local"), example(t, "coming-from.md", "put etcd//dns"), example(t, "coming-from.md", "dig +short")
 	onBoth(t, func(t *testing.T, c *cluster) {
@@ -23,12 +25,14 @@ func TestCoreDNS(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.shell(t, puts)
-		run(t, dir, "coredns")
+		coredns := exec.Command("coredns")
+		coredns.Dir = dir
+		suite.Background(t, coredns)
 		answers := func(command, want string) {
 			t.Helper()
-			eventually(t, command, want, func(ctx context.Context) string {
-				out, _ := exec.CommandContext(ctx, "bash", "-c", command).Output() // fails until CoreDNS is listening
-				return strings.TrimSpace(string(out))
+			suite.Eventually(t, command, want, func() string {
+				out, _ := agents.Output(exec.CommandContext(t.Context(), "bash", "-c", command)) // fails until CoreDNS is listening
+				return out
 			})
 		}
 		for line := range strings.Lines(digs) {

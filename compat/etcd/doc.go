@@ -5,6 +5,7 @@
 //
 //	go -C compat/etcd test -tags integration .
 //
-// Tests whose external programs are not installed are skipped, as -v shows. ".
-// .ci/tools" installs them.
+// Tests whose external programs are not installed are skipped, as -v shows.
+// ". .ci/tools" installs them. Set MESH_BINARY to test that binary instead of the
+// working tree.
 package etcd

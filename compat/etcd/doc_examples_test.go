@@ -3,7 +3,6 @@
 package etcd
 
 import (
-	"bytes"
 	"context"
 	"io"
 	"net"
@@ -12,27 +11,18 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
-)
 
-// needs skips the test unless the named programs are installed. .ci/tools installs
-// them.
-func needs(t *testing.T, names ...string) {
-	t.Helper()
-	for _, name := range names {
-		if _, err := exec.LookPath(name); err != nil {
-			t.Skipf("SKIPPED, NOT TESTED: %s is not installed", name)
-		}
-	}
-}
+	"github.com/meshkv/meshkv/internal/testutil/agents"
+	"github.com/meshkv/meshkv/internal/testutil/isolate"
+)
 
 // needsIsolation skips the test unless it runs in its own network namespace. Use it for
 // programs that phone home and examples with fixed ports.
 func needsIsolation(t *testing.T) {
 	t.Helper()
-	if os.Getenv(isolatedEnv) == "" {
+	if !isolate.Inside() {
 		t.Skip("SKIPPED, NOT TESTED: cannot create a network namespace on this machine")
 	}
 }
@@ -55,28 +45,22 @@ func example(t *testing.T, page, contains string) string {
 	return ""
 }
 
-// shell runs commands from the docs and returns their output. For a real etcd or Redis,
-// "meshkv put" is redefined to use that server's own CLI.
-func (c *cluster) shell(t *testing.T, commands string) string {
+// shell runs commands from the docs. For a real etcd or Redis, "meshkv put" is redefined
+// to use that server's own CLI.
+func (c *cluster) shell(t *testing.T, commands string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
 	switch c.name {
 	case "etcd":
 		commands = `meshkv() { etcdctl put "${2#etcd/}" "$3"; }` + "\n" + commands
 	case "redis":
 		commands = `meshkv() { redis-cli set "${2#redis/}" "$3"; }` + "\n" + commands
 	}
-	cmd := exec.CommandContext(ctx, "bash", "-euc", commands)
+	cmd := exec.CommandContext(testContext(t), "bash", "-euc", commands)
 	cmd.Env = append(os.Environ(), "MESHKV_ADDR="+c.api)
 	cmd.WaitDelay = time.Second
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("%s\n%v\n%s%s", commands, err, out, stderr.Bytes())
+	if out, err := agents.Output(cmd); err != nil {
+		t.Fatalf("%s\n%v\n%s", commands, err, out)
 	}
-	return string(out)
 }
 
 // proxy forwards connections from addr, a fixed address used in the docs, to server
@@ -113,43 +97,4 @@ func proxy(t *testing.T, addr, server string) {
 		ln.Close()
 		all.Wait()
 	})
-}
-
-// run runs a program in the background until the test ends. Its output is logged if the
-// test fails.
-func run(t *testing.T, dir, name string, args ...string) {
-	t.Helper()
-	cmd := exec.Command(name, args...)
-	cmd.Dir = dir
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	var output bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &output, &output
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		cmd.Process.Kill()
-		cmd.Wait()
-		if t.Failed() {
-			t.Logf("%s said:\n%s", name, output.String())
-		}
-	})
-}
-
-// eventually calls ask until it returns want, and fails the test after 30 seconds.
-func eventually(t *testing.T, what, want string, ask func(ctx context.Context) string) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	for {
-		got := ask(ctx)
-		if got == want {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("%s: got %q, want %q", what, got, want)
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
 }

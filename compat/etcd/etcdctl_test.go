@@ -3,12 +3,14 @@
 package etcd
 
 import (
-	"context"
 	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
+
+	"go.etcd.io/etcd/client/v3"
+
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
 // TestEtcdctl checks that the same etcdctl commands print the same output for etcd and
@@ -106,6 +108,12 @@ func TestHashes(t *testing.T) {
 	}
 	sums := make(map[uint32]bool)
 	for _, e := range c.endpoints {
+		// HashKV reads the local replica, which may not have applied the put yet.
+		replica := (&cluster{endpoints: []string{e}}).client(t)
+		suite.Await(t, "the put at "+e, func() error {
+			_, err := replica.Get(t.Context(), "hashed", clientv3.WithSerializable(), clientv3.WithRev(put.Header.Revision))
+			return err
+		})
 		r, err := cli.HashKV(t.Context(), e, put.Header.Revision)
 		if err != nil {
 			t.Fatal(err)
@@ -123,9 +131,7 @@ func TestEtcdctlLockAndElect(t *testing.T) {
 		if out, err := c.etcdctl(t, "", "lock", "door", "echo", "inside"); err != nil || !strings.Contains(out, "inside") {
 			t.Errorf("lock: %v %q", err, out)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-		defer cancel()
-		leader := exec.CommandContext(ctx, "etcdctl", "--endpoints="+strings.Join(c.endpoints, ","), "elect", "office", "ada")
+		leader := exec.CommandContext(testContext(t), "etcdctl", "--endpoints="+strings.Join(c.endpoints, ","), "elect", "office", "ada")
 		stdout, err := leader.StdoutPipe()
 		if err != nil {
 			t.Fatal(err)

@@ -3,11 +3,12 @@
 package etcd
 
 import (
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/meshkv/meshkv/compat/internal/suite"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // TestImportSnapshot saves a snapshot of a real etcd, and checks that meshkv imports
@@ -26,33 +27,26 @@ func TestImportSnapshot(t *testing.T) {
 	if out, err := from.etcdctl(t, "", "snapshot", "save", file); err != nil {
 		t.Fatalf("snapshot: %v\n%s", err, out)
 	}
-	ports, err := freePorts(2)
-	if err != nil {
-		t.Fatal(err)
+	to, err := suite.NewCluster(agents.Options{Agents: 1, Flags: []string{"--durability=memory", "--log-level=warn"}})
+	if err == nil {
+		err = to.Start(t.Context())
 	}
-	if err := launch("meshkv", "agent", "--name=importer", "--durability=memory", "--bind="+ports[0], "--http="+ports[1], "--log-level=warn"); err != nil {
+	if err != nil {
 		t.Fatal(err)
 	}
 	meshkv := func(args ...string) string {
 		t.Helper()
-		out, err := exec.Command("meshkv", append(args, "--addr=http://"+ports[1], "--timeout=1m")...).CombinedOutput()
+		out, err := to.Agents[0].Run(t.Context(), append(args, "--timeout=1m")...)
 		if err != nil {
-			t.Fatalf("meshkv %s: %v\n%s", args[0], err, out)
+			t.Fatal(err)
 		}
-		return string(out)
-	}
-	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		if exec.Command("meshkv", "wait", "--addr=http://"+ports[1]).Run() == nil {
-			break
-		} else if time.Now().After(end) {
-			t.Fatal("the agent is not ready")
-		}
+		return out
 	}
 	meshkv("import", "config", file)
 	if got := strings.Fields(meshkv("ls", "config", "-o", "raw")); strings.Join(got, " ") != "a/1 b" {
 		t.Errorf("got keys %q", got)
 	}
-	if got := strings.TrimSpace(meshkv("get", "config/b")); got != "new" {
+	if got := meshkv("get", "config/b"); got != "new" {
 		t.Errorf("got %q, want the newest value", got)
 	}
 }

@@ -3,7 +3,6 @@
 package etcd
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -11,12 +10,14 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
 // TestGoRedis connects three clients to three agents, or to one Redis server, and
 // checks that each sees the writes of the others.
 func TestGoRedis(t *testing.T) {
-	needs(t, "redis-server")
+	suite.Needs(t, "redis-server")
 	onEach(t, realRedis, func(t *testing.T, c *cluster) {
 		ctx := testContext(t)
 		var clients [3]*goredis.Client
@@ -24,7 +25,7 @@ func TestGoRedis(t *testing.T) {
 			clients[i] = goredis.NewClient(&goredis.Options{Addr: c.redis[i%len(c.redis)]})
 			defer clients[i].Close()
 		}
-		eventually(t, "ping", "PONG", func(ctx context.Context) string { return clients[0].Ping(ctx).Val() })
+		suite.Eventually(t, "ping", "PONG", func() string { return clients[0].Ping(ctx).Val() })
 
 		sub := clients[1].PSubscribe(ctx, "__keyspace@0__:go:*")
 		defer sub.Close()
@@ -62,7 +63,7 @@ func TestGoRedis(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, one := range clients {
-			eventually(t, fmt.Sprint("client ", i), "one 150 5 map[f:v g:w] 4", func(ctx context.Context) string {
+			suite.Eventually(t, fmt.Sprint("client ", i), "one 150 5 map[f:v g:w] 4", func() string {
 				keys := 0
 				for all := one.Scan(ctx, 0, "go:*", 2).Iterator(); all.Next(ctx); {
 					keys++
@@ -80,7 +81,7 @@ func TestGoRedis(t *testing.T) {
 		}); err != nil {
 			t.Error(err)
 		}
-		eventually(t, "keys after their deletion", "0", func(ctx context.Context) string {
+		suite.Eventually(t, "keys after their deletion", "0", func() string {
 			return fmt.Sprint(clients[0].Exists(ctx, "go:text", "go:set", "go:hash", "go:count").Val())
 		})
 	})

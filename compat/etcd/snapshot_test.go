@@ -3,11 +3,14 @@
 package etcd
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 
 	"go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
 // TestSnapshotRestore saves a snapshot with etcdctl, restores it into a real etcd, and
@@ -32,7 +35,11 @@ func TestSnapshotRestore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		dir := t.TempDir()
+		name := "restored-from-" + c.name
+		dir, err := os.MkdirTemp(suite.Dir(), name) // not t.TempDir, because the server outlives the test
+		if err != nil {
+			t.Fatal(err)
+		}
 		file, data := filepath.Join(dir, "file"), filepath.Join(dir, "data")
 		one := &cluster{name: c.name, endpoints: c.endpoints[:1]} // etcdctl takes a snapshot from a single endpoint
 		if out, err := one.etcdctl(t, "", "snapshot", "save", file); err != nil {
@@ -42,13 +49,7 @@ func TestSnapshotRestore(t *testing.T) {
 			t.Fatal(err, out)
 		}
 
-		ports, err := freePorts(2)
-		if err != nil {
-			t.Fatal(err)
-		}
-		at, peer := "http://"+ports[0], "http://"+ports[1]
-		run(t, dir, "etcd", "--data-dir="+data, "--listen-client-urls="+at, "--advertise-client-urls="+at, "--listen-peer-urls="+peer, "--log-level=error", "--unsafe-no-fsync")
-		again, err := await("the restored etcd", ports[:1], nil)
+		again, err := startEtcdIn(name, data)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -3,19 +3,20 @@
 package etcd
 
 import (
-	"context"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
 // TestTraefik runs the Traefik routing example in docs/coming-from.md, with both the
 // etcd and the Redis provider.
 func TestTraefik(t *testing.T) {
-	needs(t, "traefik", "redis-server", "redis-cli")
+	suite.Needs(t, "traefik", "redis-server", "redis-cli")
 	needsIsolation(t)
 	startCmd, puts := example(t, "coming-from.md", "traefik --"), example(t, "coming-from.md", "put etcd/traefik")
 	for addr, name := range map[string]string{"127.0.0.1:8080": "the first", "127.0.0.1:8081": "the second"} {
@@ -27,29 +28,15 @@ func TestTraefik(t *testing.T) {
 		go web.Serve(ln)
 		defer web.Close()
 	}
-	fetch := func(ctx context.Context) string {
-		r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://127.0.0.1/", nil)
-		if err != nil {
-			return err.Error()
-		}
-		r.Host = "web.mesh.local"
-		answer, err := http.DefaultClient.Do(r)
-		if err != nil {
-			return err.Error()
-		}
-		defer answer.Body.Close()
-		body, err := io.ReadAll(answer.Body)
-		if err != nil || answer.StatusCode != http.StatusOK {
-			return fmt.Sprint(answer.Status, err)
-		}
-		return string(body)
-	}
+	fetch := func() string { return suite.Fetch("http://127.0.0.1/", "web.mesh.local") }
 	routes := func(t *testing.T, c *cluster, startCmd, puts string) {
-		run(t, t.TempDir(), "bash", "-c", "exec "+startCmd)
+		traefik := exec.Command("bash", "-c", "exec "+startCmd)
+		traefik.Dir = t.TempDir()
+		suite.Background(t, traefik)
 		c.shell(t, puts)
-		eventually(t, "web.mesh.local", "the first", fetch)
+		suite.Eventually(t, "web.mesh.local", "the first", fetch)
 		c.shell(t, strings.ReplaceAll(puts, ":8080", ":8081"))
-		eventually(t, "web.mesh.local, changed", "the second", fetch)
+		suite.Eventually(t, "web.mesh.local, changed", "the second", fetch)
 	}
 	t.Run("provider etcd", func(t *testing.T) {
 		onBoth(t, func(t *testing.T, c *cluster) {

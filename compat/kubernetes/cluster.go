@@ -8,12 +8,15 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/freeport"
 )
 
@@ -40,8 +43,8 @@ func find(bin, name string) (string, error) {
 // A cluster is a Kubernetes control plane, without kubelets, backed by meshkv or etcd.
 type cluster struct {
 	dir     string
-	store   []*process // the meshkv or etcd processes; one at a time may be killed
-	plane   []*process
+	store   []*agents.Daemon // the meshkv or etcd processes; one at a time may be killed
+	plane   []*agents.Daemon
 	api     *api
 	kubectl string
 }
@@ -49,56 +52,78 @@ type cluster struct {
 // members is the number of meshkv agents or etcd members.
 const members = 3
 
-// newStore returns the processes of a meshkv or etcd cluster, depending on program, and
-// their etcd client URLs.
-func newStore(dir, program string) (all []*process, urls []string, err error) {
-	arguments := agentArgs
-	if filepath.Base(program) == "etcd" {
-		arguments = etcdArgs
-	}
-	addrs, err := freeport.Addrs(3 * members)
-	if err != nil {
-		return nil, nil, err
-	}
-	clients, others := addrs[:members], addrs[members:]
-	for i, addr := range clients {
-		name := memberName(i)
-		all = append(all, newProcess(dir, name, program, arguments(i, filepath.Join(dir, name), addr, others)...))
-		urls = append(urls, "http://"+addr)
-	}
-	return all, urls, nil
+// startTimeout bounds the start of each program.
+const startTimeout = 3 * time.Minute
+
+// daemon returns a program that logs to a file in the cluster's directory.
+func (c *cluster) daemon(name, binary string, args ...string) *agents.Daemon {
+	return &agents.Daemon{Name: name, Binary: binary, Args: args, Log: filepath.Join(c.dir, name+".log")}
 }
 
-func memberName(i int) string { return fmt.Sprintf("s%d", i+1) }
+// startStore starts a meshkv or etcd cluster, depending on binary, and returns its etcd
+// client URLs. It waits until every member is healthy, so that its startup does not count
+// toward the measured latencies.
+func (c *cluster) startStore(ctx context.Context, binary string) (urls []string, err error) {
+	start := c.startAgents
+	if filepath.Base(binary) == "etcd" {
+		start = c.startEtcd
+	}
+	clients, err := freeport.Addrs(members)
+	if err != nil {
+		return nil, err
+	}
+	if err := start(ctx, binary, clients); err != nil {
+		return nil, err
+	}
+	for i, d := range c.store {
+		store := newAPI("http://"+clients[i], "")
+		if err := d.Await(ctx, startTimeout, "health", func(ctx context.Context) error { return store.do(ctx, "GET", "/health", nil, nil) }); err != nil {
+			return nil, err
+		}
+		urls = append(urls, store.url)
+	}
+	return urls, nil
+}
 
-// agentArgs returns the arguments of the i-th meshkv agent, which serves etcd clients
-// at addr. others holds the mesh addresses of all agents, followed by their HTTP
-// addresses.
-func agentArgs(i int, data, addr string, others []string) []string {
-	args := []string{"agent", "--name", memberName(i), "--data-dir", data, "--server", "--bootstrap-servers", "s1,s2,s3",
-		"--bind", others[i], "--http", others[members+i], "--etcd", addr}
-	for j := range members {
-		if j != i {
-			args = append(args, "--join", others[j])
+// startAgents starts meshkv agents that serve etcd clients at the given addresses.
+func (c *cluster) startAgents(ctx context.Context, binary string, clients []string) error {
+	mesh, err := agents.New(ctx, agents.Options{Binary: binary, Agents: members, Servers: members, Parent: c.dir})
+	if err != nil {
+		return err
+	}
+	for i, a := range mesh.Agents {
+		a.Flags = append(a.Flags, "--etcd", clients[i])
+		c.store = append(c.store, &a.Daemon)
+	}
+	return mesh.Start(ctx)
+}
+
+// startEtcd starts etcd members that serve clients at the given addresses.
+func (c *cluster) startEtcd(_ context.Context, binary string, clients []string) error {
+	peers, err := freeport.Addrs(members)
+	if err != nil {
+		return err
+	}
+	name := func(i int) string { return fmt.Sprintf("n%d", i+1) }
+	var initial []string
+	for i, addr := range peers {
+		initial = append(initial, name(i)+"=http://"+addr)
+	}
+	for i := range members {
+		client, peer := "http://"+clients[i], "http://"+peers[i]
+		d := c.daemon(name(i), binary, "--name", name(i), "--data-dir", filepath.Join(c.dir, name(i)), "--listen-client-urls", client, "--advertise-client-urls", client,
+			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(initial, ","))
+		c.store = append(c.store, d)
+		if err := d.Start(); err != nil {
+			return err
 		}
 	}
-	return args
-}
-
-// etcdArgs returns the arguments of the i-th etcd member, which serves clients at addr.
-func etcdArgs(i int, data, addr string, others []string) []string {
-	var cluster []string
-	for j := range members {
-		cluster = append(cluster, memberName(j)+"=http://"+others[j])
-	}
-	client, peer := "http://"+addr, "http://"+others[i]
-	return []string{"--name", memberName(i), "--data-dir", data, "--listen-client-urls", client, "--advertise-client-urls", client,
-		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(cluster, ",")}
+	return nil
 }
 
 // startCluster starts the store and the control plane, and waits until the API server
 // is ready.
-func startCluster(ctx context.Context, dir, bin, program string) (*cluster, error) {
+func startCluster(ctx context.Context, dir, bin, program string) (_ *cluster, err error) {
 	paths := make(map[string]string)
 	for _, name := range programs {
 		path, err := find(bin, name)
@@ -108,9 +133,13 @@ func startCluster(ctx context.Context, dir, bin, program string) (*cluster, erro
 		paths[name] = path
 	}
 	c := &cluster{dir: dir, kubectl: paths["kubectl"]}
-	var urls []string
-	var err error
-	if c.store, urls, err = newStore(dir, program); err != nil {
+	defer func() {
+		if err != nil {
+			c.stop()
+		}
+	}()
+	urls, err := c.startStore(ctx, program)
+	if err != nil {
 		return nil, err
 	}
 	addrs, err := freeport.Addrs(3)
@@ -129,60 +158,36 @@ func startCluster(ctx context.Context, dir, bin, program string) (*cluster, erro
 		return nil, err
 	}
 	c.api = newAPI("https://"+addrs[0], token)
-	c.plane = []*process{
-		newProcess(dir, "apiserver", paths["kube-apiserver"], "--etcd-servers", strings.Join(urls, ","), "--bind-address", "127.0.0.1", "--secure-port", port(addrs[0]),
+	c.plane = []*agents.Daemon{
+		c.daemon("apiserver", paths["kube-apiserver"], "--etcd-servers", strings.Join(urls, ","), "--bind-address", "127.0.0.1", "--secure-port", port(addrs[0]),
 			"--cert-dir", filepath.Join(dir, "certificates"), "--token-auth-file", filepath.Join(dir, "tokens"), "--authorization-mode", "RBAC",
 			"--service-cluster-ip-range", "10.0.0.0/24", "--endpoint-reconciler-type", "none",
 			"--service-account-issuer", "https://kubernetes", "--service-account-key-file", key, "--service-account-signing-key-file", key),
-		newProcess(dir, "controllers", paths["kube-controller-manager"], "--kubeconfig", config, "--leader-elect=false", "--bind-address", "127.0.0.1",
+		c.daemon("controllers", paths["kube-controller-manager"], "--kubeconfig", config, "--leader-elect=false", "--bind-address", "127.0.0.1",
 			"--secure-port", port(addrs[1]), "--service-account-private-key-file", key, "--controllers", "*,-node-lifecycle-controller"),
-		newProcess(dir, "scheduler", paths["kube-scheduler"], "--kubeconfig", config, "--leader-elect=false", "--bind-address", "127.0.0.1", "--secure-port", port(addrs[2])),
+		c.daemon("scheduler", paths["kube-scheduler"], "--kubeconfig", config, "--leader-elect=false", "--bind-address", "127.0.0.1", "--secure-port", port(addrs[2])),
 	}
-	ready, cancel := context.WithTimeout(ctx, 3*time.Minute)
-	defer cancel()
-	if err := c.startStore(ready, urls); err != nil {
-		c.stop()
+	if err := c.plane[0].Start(); err != nil {
 		return nil, err
 	}
-	if err := c.plane[0].start(); err != nil {
-		c.stop()
+	if err := c.plane[0].Await(ctx, startTimeout, "readiness", func(ctx context.Context) error { return c.api.do(ctx, "GET", "/readyz", nil, nil) }); err != nil {
 		return nil, err
 	}
-	err = until(ready, "API server is not ready", func() error { return c.api.do(ready, "GET", "/readyz", nil, nil) })
-	if err == nil {
-		err = errors.Join(c.plane[1].start(), c.plane[2].start())
-	}
-	if err != nil {
-		err = fmt.Errorf("%w\n%s", err, c.plane[0].tail())
-		c.stop()
+	if err := errors.Join(c.plane[1].Start(), c.plane[2].Start()); err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
-// startStore starts the store and waits until every member is healthy, so that its
-// startup does not count toward the measured latencies.
-func (c *cluster) startStore(ctx context.Context, urls []string) error {
-	for _, p := range c.store {
-		if err := p.start(); err != nil {
-			return err
-		}
-	}
-	for i, url := range urls {
-		store := newAPI(url, "")
-		if err := until(ctx, "store is not healthy", func() error { return store.do(ctx, "GET", "/health", nil, nil) }); err != nil {
-			return fmt.Errorf("%w\n%s", err, c.store[i].tail())
-		}
-	}
-	return nil
+func port(addr string) string {
+	_, p, _ := net.SplitHostPort(addr)
+	return p
 }
 
 // stop kills all processes, the control plane first.
 func (c *cluster) stop() {
-	for _, all := range [][]*process{c.plane, c.store} {
-		for _, p := range all {
-			p.kill()
-		}
+	for _, d := range slices.Concat(c.plane, c.store) {
+		d.Kill()
 	}
 }
 

@@ -5,8 +5,8 @@ package main
 import (
 	"testing"
 
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
-	build "github.com/meshkv/meshkv/jepsen/process"
 )
 
 // TestKubernetes runs a Kubernetes control plane on three agents through one round of the script, and has its API server validate
@@ -17,7 +17,7 @@ func TestKubernetes(t *testing.T) {
 			t.Skipf("SKIPPED, NOT TESTED: %v; .ci/tools installs it", err)
 		}
 	}
-	binary, err := build.Build(t.Context(), t.TempDir(), "")
+	binary, err := agents.Binary(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,9 +2,9 @@
 // creates and reads thousands of objects, lets the controllers and the scheduler work,
 // and deletes everything again.
 //
-//	go run ./compat/kubernetes -store bin/meshkv                      three agents, one round
+//	go run ./compat/kubernetes -store bin/meshkv    # three agents, one round
 //	go run ./compat/kubernetes -store bin/meshkv -time 10m -kill 20s
-//	go run ./compat/kubernetes -store DIR/etcd                        three etcd members, for comparison
+//	go run ./compat/kubernetes -store DIR/etcd      # three etcd members, for comparison
 //
 // It needs kube-apiserver, kube-controller-manager, kube-scheduler and kubectl, and
 // exits with status 77 if one is missing. It listens only on loopback.
@@ -21,7 +21,12 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
+
+// roundTimeout bounds one round of the script.
+const roundTimeout = 5 * time.Minute
 
 // options holds the command-line flags.
 type options struct {
@@ -87,17 +92,18 @@ func run(ctx context.Context, o options, out io.Writer) error {
 		return err
 	}
 	work.Go(func() { fakeKubelet(background, c.api) })
-	kills := 0
+	var kills int
+	var restartErr error
 	if o.kill > 0 {
-		work.Go(func() { kills = killInTurn(background, c.store, o.kill) })
+		work.Go(func() { kills, restartErr = killInTurn(background, c.store, o.kill) })
 	}
 	for i := 1; i == 1 || time.Since(start) < o.time; i++ {
-		round, end := context.WithTimeout(ctx, 5*time.Minute)
+		round, end := context.WithTimeout(ctx, roundTimeout)
 		err := s.round(round, fmt.Sprintf("round-%d", i))
 		end()
 		for _, p := range c.plane {
-			if p.exited() {
-				err = errors.Join(err, fmt.Errorf("%s has exited:\n%s", p.name, p.tail()))
+			if !p.Running() {
+				err = errors.Join(err, fmt.Errorf("%s has exited:\n%s", p.Name, p.Tail()))
 			}
 		}
 		if err != nil {
@@ -106,6 +112,9 @@ func run(ctx context.Context, o options, out io.Writer) error {
 	}
 	cancel()
 	work.Wait()
+	if restartErr != nil {
+		return restartErr
+	}
 	if o.kill > 0 {
 		fmt.Fprintf(out, "%d processes of the store were killed\n", kills)
 	}
@@ -114,16 +123,19 @@ func run(ctx context.Context, o options, out io.Writer) error {
 
 // killInTurn kills the processes in rotation until ctx is done, and returns the number
 // of kills. It restarts each one after half an interval.
-func killInTurn(ctx context.Context, all []*process, every time.Duration) (kills int) {
-	for {
-		p := all[kills%len(all)]
-		for _, step := range []func(){func() { p.kill(); kills++ }, func() { _ = p.start() }} {
-			select {
-			case <-ctx.Done():
-				return kills
-			case <-time.After(every / 2):
-			}
-			step()
+func killInTurn(ctx context.Context, all []*agents.Daemon, every time.Duration) (kills int, err error) {
+	for down := false; err == nil; down = !down {
+		select {
+		case <-ctx.Done():
+			return kills, nil
+		case <-time.After(every / 2):
+		}
+		if down {
+			err = all[(kills-1)%len(all)].Start()
+		} else {
+			all[kills%len(all)].Kill()
+			kills++
 		}
 	}
+	return kills, err
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // A script is the workload. Each round runs it in a new namespace.
@@ -48,7 +50,7 @@ func (s *script) setUp(ctx context.Context) error {
 	// "kubectl wait" fails instead of waiting while the definition has no conditions yet.
 	limit, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	if err := until(limit, "the custom resource is not established", func() error {
+	if err := until(limit, "the custom resource to be established", func() error {
 		_, err := s.c.run(limit, "", "wait", "--for=condition=Established", "--timeout=60s", "crd/things.example.com")
 		return err
 	}); err != nil {
@@ -82,7 +84,7 @@ func (s *script) round(ctx context.Context, ns string) error {
 }
 
 func (s *script) namespace(ctx context.Context, ns string) error {
-	return until(ctx, "not made", func() error {
+	return until(ctx, "the creation of the namespace", func() error {
 		return ignoreExists(s.c.api.do(ctx, "POST", "/api/v1/namespaces", m{"metadata": m{"name": ns}}, nil))
 	})
 }
@@ -115,7 +117,7 @@ func (s *script) configMaps(ctx context.Context, ns string) error {
 			var first error
 			for name := range names {
 				body := m{"metadata": m{"name": name}, "data": m{"text": strings.Repeat(name+" ", 40)}}
-				if err := until(ctx, name, func() error { return ignoreExists(s.c.api.do(ctx, "POST", path, body, nil)) }); err != nil && first == nil {
+				if err := until(ctx, "the creation of "+name, func() error { return ignoreExists(s.c.api.do(ctx, "POST", path, body, nil)) }); err != nil && first == nil {
 					first = err
 				}
 			}
@@ -135,16 +137,16 @@ func (s *script) configMaps(ctx context.Context, ns string) error {
 	}
 	for i := range 20 {
 		one := fmt.Sprintf("%s/c%05d", path, i)
-		if err := until(ctx, one, func() error { return s.c.api.do(ctx, "PATCH", one, m{"data": m{"text": "new"}}, nil) }); err != nil {
+		if err := until(ctx, "the update of "+one, func() error { return s.c.api.do(ctx, "PATCH", one, m{"data": m{"text": "new"}}, nil) }); err != nil {
 			return err
 		}
 	}
-	if err := until(ctx, "delete", func() error { return ignoreNotFound(s.c.api.do(ctx, "DELETE", path+"/c00000", nil, nil)) }); err != nil {
+	if err := until(ctx, "the deletion of a config map", func() error { return ignoreNotFound(s.c.api.do(ctx, "DELETE", path+"/c00000", nil, nil)) }); err != nil {
 		return err
 	}
 	limit, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	return until(limit, "the watch's state differs from a list", func() error {
+	return until(limit, "the watch's state to match a list", func() error {
 		want := make(map[string]string)
 		if _, err := s.read(limit, path, 0, func(o *object) { want[o.Metadata.Name] = o.Metadata.ResourceVersion }); err != nil {
 			return err
@@ -175,7 +177,7 @@ func (s *script) read(ctx context.Context, path string, limit int, each func(*ob
 }
 
 func (s *script) pages(ctx context.Context, ns string) error {
-	return until(ctx, "pages", func() error {
+	return until(ctx, "a paginated list", func() error {
 		names := make(map[string]bool)
 		pages, err := s.read(ctx, "/api/v1/namespaces/"+ns+"/configmaps", 100, func(o *object) { names[o.Metadata.Name] = true })
 		// One config map was deleted, but each namespace has an extra one with the API
@@ -192,7 +194,7 @@ func (s *script) things(ctx context.Context, ns string) error {
 	for i := range 20 {
 		fmt.Fprintf(&text, "---\napiVersion: example.com/v1\nkind: Thing\nmetadata: {name: t%d, namespace: %s}\nspec: {size: %d}\n", i, ns, i)
 	}
-	return until(ctx, "things", func() error {
+	return until(ctx, "the custom resources", func() error {
 		if _, err := s.c.run(ctx, text.String(), "apply", "-f", "-"); err != nil {
 			return err
 		}
@@ -212,10 +214,10 @@ func (s *script) deployment(ctx context.Context, ns string) error {
 		"spec":     m{"containers": []m{{"name": "c", "image": "none"}}, "tolerations": []m{{"operator": "Exists"}}},
 	}}}
 	path := "/apis/apps/v1/namespaces/" + ns + "/deployments"
-	if err := until(ctx, "make", func() error { return ignoreExists(s.c.api.do(ctx, "POST", path, body, nil)) }); err != nil {
+	if err := until(ctx, "the creation of the deployment", func() error { return ignoreExists(s.c.api.do(ctx, "POST", path, body, nil)) }); err != nil {
 		return err
 	}
-	return until(ctx, "rollout", func() error {
+	return until(ctx, "the rollout", func() error {
 		_, err := s.c.run(ctx, "", "rollout", "status", "-n", ns, "deployment/web", "--timeout=60s")
 		return err
 	})
@@ -224,12 +226,12 @@ func (s *script) deployment(ctx context.Context, ns string) error {
 // deletion deletes the deployment and its dependents, and then the namespace.
 func (s *script) deletion(ctx context.Context, ns string) error {
 	path := "/apis/apps/v1/namespaces/" + ns + "/deployments/web"
-	if err := until(ctx, "deployment", func() error {
+	if err := until(ctx, "the deletion of the deployment", func() error {
 		return ignoreNotFound(s.c.api.do(ctx, "DELETE", path, m{"propagationPolicy": "Foreground"}, nil))
 	}); err != nil {
 		return err
 	}
-	err := until(ctx, "pods are left", func() error {
+	err := until(ctx, "the deletion of the pods", func() error {
 		var left list
 		err := s.c.api.do(ctx, "GET", "/api/v1/namespaces/"+ns+"/pods", nil, &left)
 		if err == nil && len(left.Items) > 0 {
@@ -240,7 +242,7 @@ func (s *script) deletion(ctx context.Context, ns string) error {
 	if err != nil {
 		return err
 	}
-	return until(ctx, "namespace", func() error {
+	return until(ctx, "the deletion of the namespace", func() error {
 		_, err := s.c.run(ctx, "", "delete", "namespace", ns, "--ignore-not-found", "--timeout=60s")
 		return err
 	})
@@ -297,4 +299,10 @@ func (f *follower) now() map[string]string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return maps.Clone(f.state)
+}
+
+// until repeats a step until it succeeds, because a request can fail while the store is
+// killed, and controllers work in the background.
+func until(ctx context.Context, what string, step func() error) error {
+	return agents.Await(ctx, roundTimeout, what, func(context.Context) error { return step() })
 }

@@ -3,15 +3,21 @@
 package redis
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/meshkv/meshkv/compat/internal/suite"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 )
 
 // A bridge is a small HTTP server that makes the libraries of another language available to
@@ -19,8 +25,8 @@ import (
 type bridge func() (base string, err error)
 
 var (
-	npmBridge    = newBridge("npm", 8001, npmCommand)
-	pythonBridge = newBridge("python", 8002, func() ([]string, error) { return pythonCommand("python/bridge.py") })
+	npmBridge    = newBridge("npm", npmCommand)
+	pythonBridge = newBridge("python", func() ([]string, error) { return pythonCommand("python/bridge.py") })
 )
 
 // A missingError means that the libraries of a language are not installed.
@@ -51,17 +57,23 @@ func pythonCommand(script string) ([]string, error) {
 	return []string{findPython(), script}, nil
 }
 
-func newBridge(name string, port int, command func() ([]string, error)) bridge {
+func newBridge(name string, command func() ([]string, error)) bridge {
 	return sync.OnceValues(func() (string, error) {
 		args, err := command()
-		if err == nil {
-			_, err = start(name, args[0], append(args[1:], fmt.Sprint(port))...)
-		}
 		if err != nil {
 			return "", err
 		}
-		base := fmt.Sprintf("http://127.0.0.1:%d/", port)
-		return base, await(func() error {
+		addrs, err := freeport.Addrs(1)
+		if err != nil {
+			return "", err
+		}
+		_, port, _ := strings.Cut(addrs[0], ":")
+		d := suite.NewServer(name, args[0], append(args[1:], port)...)
+		if err := d.Start(); err != nil {
+			return "", err
+		}
+		base := "http://" + addrs[0] + "/"
+		return base, d.Await(context.Background(), agents.Timeout, "readiness", func(context.Context) error {
 			_, err := httpGet(base + "ready")
 			return err
 		})
@@ -110,7 +122,7 @@ func (b bridge) limiter(library string) func(*testing.T, *cluster) limiter {
 	return func(t *testing.T, c *cluster) limiter {
 		base := b.open(t)
 		return func(client int, key string) (bool, error) {
-			query := url.Values{"library": {library}, "url": {c.url(client%agents, strongDB)}, "client": {fmt.Sprint(client)}, "key": {key}, "limit": {fmt.Sprint(limit)}}
+			query := url.Values{"library": {library}, "url": {c.url(client%members, strongDB)}, "client": {fmt.Sprint(client)}, "key": {key}, "limit": {fmt.Sprint(limit)}}
 			reply, err := httpGet(base + "hit?" + query.Encode())
 			return reply == "allowed", err
 		}

@@ -16,6 +16,9 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
+
+	"github.com/meshkv/meshkv/compat/internal/suite"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 var modes = map[string]int{"eventual": eventualDB, "strong": strongDB}
@@ -39,10 +42,10 @@ func TestConnectRedisNeverUndoesLogout(t *testing.T) {
 			base := npmBridge.open(t)
 			onBoth(t, func(t *testing.T, c *cluster) {
 				visit := func(agent int, page string, cookie ...string) (string, error) {
-					return httpGet(base+"session/"+page+"?url="+url.QueryEscape(c.url(agent%agents, db)), cookie...)
+					return httpGet(base+"session/"+page+"?url="+url.QueryEscape(c.url(agent%members, db)), cookie...)
 				}
 				everywhere := func(cookie, want string) error {
-					for agent := range agents {
+					for agent := range members {
 						if got, err := visit(agent, "whoami", cookie); got != want {
 							return fmt.Errorf("at agent %d, the user is %q (error: %v), want %q", agent, got, err, want)
 						}
@@ -53,10 +56,10 @@ func TestConnectRedisNeverUndoesLogout(t *testing.T) {
 				for user := range cookies {
 					cookie, err := visit(user, "login")
 					check(t, err)
-					check(t, await(func() error { return everywhere(cookie, "user") }))
-					var errs [agents]error
+					suite.Await(t, "the login", func() error { return everywhere(cookie, "user") })
+					var errs [members]error
 					var wg sync.WaitGroup
-					for i, page := range [agents]string{"whoami", "logout", "whoami"} {
+					for i, page := range [members]string{"whoami", "logout", "whoami"} {
 						wg.Go(func() { _, errs[i] = visit(user+i, page, cookie) })
 					}
 					wg.Wait()
@@ -64,7 +67,7 @@ func TestConnectRedisNeverUndoesLogout(t *testing.T) {
 					cookies[user] = cookie
 				}
 				for _, cookie := range cookies {
-					check(t, await(func() error { return everywhere(cookie, "anonymous") }))
+					suite.Await(t, "the logout", func() error { return everywhere(cookie, "anonymous") })
 				}
 			})
 		})
@@ -77,7 +80,7 @@ func TestRueidis(t *testing.T) {
 	for mode, db := range modes {
 		t.Run(mode, func(t *testing.T) {
 			onBoth(t, func(t *testing.T, c *cluster) {
-				var clients [agents]rueidis.Client
+				var clients [members]rueidis.Client
 				for i := range clients {
 					var err error
 					clients[i], err = rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{c.addrs[i]}, SelectDB: db})
@@ -89,13 +92,13 @@ func TestRueidis(t *testing.T) {
 					want := strconv.Itoa(i)
 					check(t, writer.Do(ctx, writer.B().Set().Key(key).Value(want).Build()).Error())
 					for _, reader := range clients {
-						check(t, await(func() error {
+						suite.Await(t, "the new value", func() error {
 							reply := reader.DoCache(ctx, reader.B().Get().Key(key).Cache(), time.Hour)
 							if got, err := reply.ToString(); got != want || !reply.IsCacheHit() {
 								return fmt.Errorf("got %q (cached: %v, error: %v), want %q from the cache", got, reply.IsCacheHit(), err, want)
 							}
 							return nil
-						}))
+						})
 					}
 				}
 			})
@@ -115,7 +118,7 @@ func TestRunawayScript(t *testing.T) {
 	}()
 	for want, last := 1, false; !last; want++ {
 		last = len(stopped) > 0
-		if got, err := clients[want%agents].Eval(ctx, `return redis.call("INCR", KEYS[1])`, []string{"runaway"}).Int(); got != want {
+		if got, err := clients[want%members].Eval(ctx, `return redis.call("INCR", KEYS[1])`, []string{"runaway"}).Int(); got != want {
 			t.Fatalf("got %d, %v; want %d", got, err, want)
 		}
 	}
@@ -130,7 +133,7 @@ func TestScriptReplies(t *testing.T) {
 	text, err := os.ReadFile("../../internal/endpoint/redis/lua/testdata/replies.txt")
 	check(t, err)
 	onBoth(t, func(t *testing.T, c *cluster) {
-		rdb := goredis.NewClient(&goredis.Options{Addr: c.addrs[0], DB: strongDB, Protocol: 2, ReadTimeout: timeout})
+		rdb := goredis.NewClient(&goredis.Options{Addr: c.addrs[0], DB: strongDB, Protocol: 2, ReadTimeout: agents.Timeout})
 		defer rdb.Close()
 		for line := range strings.Lines(string(text)) {
 			source, want, ok := strings.Cut(strings.TrimSpace(line), " --> ")

@@ -4,37 +4,38 @@ package redis
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"os/exec"
-	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/meshkv/meshkv/compat/internal/suite"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
+	"github.com/meshkv/meshkv/internal/testutil/freeport"
 )
 
+func TestMain(m *testing.M) { suite.Main(suite.Options{}, m.Run) }
+
 const (
-	// agents is the number of agents, all of which are servers.
-	agents = 3
+	// members is the number of agents, all of which are servers.
+	members = 3
 	// The databases of each mode.
 	eventualDB, strongDB = 0, 1
-	// timeout bounds every wait. It is generous, because CI machines are slow.
-	timeout = 2 * time.Minute
 )
 
 // A cluster is what the clients are tested against: Redis, or meshkv.
 type cluster struct {
-	name   string
-	addrs  [agents]string    // all equal for Redis
-	agents [agents]*exec.Cmd // nil for Redis
+	name  string
+	addrs [members]string // all equal for Redis
+	mesh  *agents.Cluster // nil for Redis
 }
 
 // Each cluster is started by the first test that needs it, and shared by all of them.
@@ -62,57 +63,39 @@ func onBoth(t *testing.T, scenario func(*testing.T, *cluster)) {
 	}
 }
 
-// start runs a program until the tests exit, and appends its output to the file NAME.log.
-func start(name, program string, args ...string) (*exec.Cmd, error) {
-	log, err := os.OpenFile(filepath.Join(workDir, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	defer log.Close()
-	cmd := exec.Command(program, args...)
-	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	return cmd, cmd.Start()
-}
-
 func startRedis() (*cluster, error) {
-	const addr = "127.0.0.1:6379"
-	c := &cluster{name: "redis", addrs: [agents]string{addr, addr, addr}}
-	if _, err := start("redis", "redis-server", "--bind", "127.0.0.1", "--save", "", "--dir", workDir, "--loglevel", "warning"); err != nil {
-		return nil, err
-	}
-	return c, c.awaitReady()
+	addr, err := suite.StartRedis()
+	return &cluster{name: "redis", addrs: [members]string{addr, addr, addr}}, err
 }
 
 func startMeshkv() (*cluster, error) {
-	c := &cluster{name: "meshkv"}
-	for i := range agents {
-		if err := c.startAgent(i); err != nil {
-			return nil, err
-		}
+	mesh, err := suite.NewCluster(agents.Options{Agents: members, Servers: members, Flags: []string{fmt.Sprint("--redis-strong=", strongDB), "--log-level=warn"}})
+	if err != nil {
+		return nil, err
 	}
-	return c, c.awaitReady()
+	addrs, err := freeport.Addrs(members)
+	if err != nil {
+		return nil, err
+	}
+	for i, a := range mesh.Agents {
+		a.Flags = append(a.Flags, "--redis", addrs[i])
+	}
+	c := &cluster{name: "meshkv", addrs: [members]string(addrs), mesh: mesh}
+	return c, c.startAgents()
 }
 
-func agentName(i int) string   { return fmt.Sprintf("n%d", i+1) }
-func httpAddress(i int) string { return fmt.Sprintf("127.0.0.1:%d", 7961+i) }
-
-func (c *cluster) startAgent(i int) (err error) {
-	name := agentName(i)
-	c.addrs[i] = fmt.Sprintf("127.0.0.1:%d", 6381+i)
-	c.agents[i], err = start(name, filepath.Join(workDir, "meshkv"), "agent", "--name="+name, "--data-dir="+filepath.Join(workDir, name),
-		fmt.Sprintf("--bind=127.0.0.1:%d", 7951+i), "--join=127.0.0.1:7951,127.0.0.1:7952,127.0.0.1:7953", "--http="+httpAddress(i),
-		"--server", "--bootstrap-servers=n1,n2,n3", "--redis="+c.addrs[i], fmt.Sprint("--redis-strong=", strongDB), "--log-level=warn")
-	return err
-}
-
-// awaitReady waits until every agent accepts writes in both modes.
-func (c *cluster) awaitReady() error {
-	return await(func() (err error) {
-		for i := range agents {
+// startAgents starts the agents that are not running, and waits until every agent accepts
+// writes in both modes.
+func (c *cluster) startAgents() error {
+	ctx := context.Background()
+	if err := c.mesh.Start(ctx); err != nil {
+		return err
+	}
+	return agents.Await(ctx, agents.Timeout, "writes", func(ctx context.Context) (err error) {
+		for _, addr := range c.addrs {
 			for _, db := range []int{eventualDB, strongDB} {
-				rdb := goredis.NewClient(&goredis.Options{Addr: c.addrs[i], DB: db})
-				err = errors.Join(err, rdb.Del(context.Background(), "ready").Err(), rdb.Set(context.Background(), "ready", 1, time.Second).Err(), rdb.Close())
+				rdb := goredis.NewClient(&goredis.Options{Addr: addr, DB: db})
+				err = errors.Join(err, rdb.Del(ctx, "ready").Err(), rdb.Set(ctx, "ready", 1, time.Second).Err(), rdb.Close())
 			}
 		}
 		return err
@@ -122,35 +105,28 @@ func (c *cluster) awaitReady() error {
 // killLeader kills the leader of the strong database with SIGKILL, and returns its index.
 // The agent restarts when the test ends.
 func (c *cluster) killLeader(t *testing.T) (leader int) {
-	check(t, await(func() error {
+	suite.Await(t, "a leader and all voters", func() error {
 		var info struct {
 			Leader string
 			Voters []struct{ Role string }
 		}
-		text, err := httpGet(fmt.Sprintf("http://%s/v1/keyspaces/redis-%d/strong", httpAddress(0), strongDB))
-		if err = errors.Join(err, json.Unmarshal([]byte(text), &info)); err != nil {
+		if err := c.mesh.Agents[0].Get(t.Context(), fmt.Sprintf("/v1/keyspaces/redis-%d/strong", strongDB), &info); err != nil {
 			return err
 		}
 		voters := 0
-		for i, v := range info.Voters {
+		for _, v := range info.Voters {
 			if v.Role == "voter" {
 				voters++
 			}
-			if agentName(i) == info.Leader {
-				leader = i
-			}
 		}
-		if info.Leader == "" || voters != agents {
-			return fmt.Errorf("the keyspace lacks a leader or a voter: %s", text)
+		leader = slices.IndexFunc(c.mesh.Agents, func(a *agents.Agent) bool { return a.Name == info.Leader })
+		if leader < 0 || voters != members {
+			return fmt.Errorf("got %+v", info)
 		}
 		return nil
-	}))
-	check(t, c.agents[leader].Process.Kill())
-	c.agents[leader].Wait() // reports the signal as an error
-	t.Cleanup(func() {
-		check(t, c.startAgent(leader))
-		check(t, c.awaitReady())
 	})
+	c.mesh.Agents[leader].Kill()
+	t.Cleanup(func() { check(t, c.startAgents()) })
 	return leader
 }
 
@@ -158,22 +134,13 @@ func (c *cluster) killLeader(t *testing.T) (leader int) {
 func (c *cluster) url(agent, db int) string { return fmt.Sprintf("redis://%s/%d", c.addrs[agent], db) }
 
 // clients returns one go-redis client per agent.
-func (c *cluster) clients(t *testing.T, db int) (clients [agents]*goredis.Client) {
+func (c *cluster) clients(t *testing.T, db int) (clients [members]*goredis.Client) {
 	for i := range clients {
 		// A retry could count a request twice, and would hide an error.
-		clients[i] = goredis.NewClient(&goredis.Options{Addr: c.addrs[i], DB: db, PoolSize: 20, ReadTimeout: timeout, MaxRetries: -1})
+		clients[i] = goredis.NewClient(&goredis.Options{Addr: c.addrs[i], DB: db, PoolSize: 20, ReadTimeout: agents.Timeout, MaxRetries: -1})
 		t.Cleanup(func() { clients[i].Close() })
 	}
 	return clients
-}
-
-// await polls until f succeeds, and returns its last error if it does not within timeout.
-func await(f func() error) error {
-	for deadline := time.Now().Add(timeout); ; time.Sleep(20 * time.Millisecond) {
-		if err := f(); err == nil || time.Now().After(deadline) {
-			return err
-		}
-	}
 }
 
 func check(t *testing.T, err error) {
@@ -191,7 +158,7 @@ func httpGet(url string, cookie ...string) (string, error) {
 		return "", err
 	}
 	request.Header["Cookie"] = cookie
-	response, err := (&http.Client{Timeout: timeout}).Do(request)
+	response, err := (&http.Client{Timeout: agents.Timeout}).Do(request)
 	if err != nil {
 		return "", err
 	}

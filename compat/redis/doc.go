@@ -8,5 +8,5 @@
 //	. .ci/tools
 //	go -C compat/redis test -tags integration .
 //
-// Set MESHKV to the path of a binary to test it instead of the working tree.
+// Set MESH_BINARY to the path of a binary to test it instead of the working tree.
 package redis

@@ -8,10 +8,10 @@ require (
 	github.com/go-redsync/redsync/v4 v4.18.1
 	github.com/kvtools/redis v1.2.1
 	github.com/kvtools/valkeyrie v1.0.0
+	github.com/meshkv/meshkv v0.0.0
 	github.com/redis/go-redis/v9 v9.24.1
 	github.com/redis/rueidis v1.0.80
 	github.com/ulule/limiter/v3 v3.11.2
-	golang.org/x/sys v0.50.0
 )
 
 require (
@@ -20,4 +20,7 @@ require (
 	github.com/stretchr/testify v1.12.1 // indirect
 	go.uber.org/atomic v1.12.0 // indirect
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
+	golang.org/x/sys v0.50.0 // indirect
 )
+
+replace github.com/meshkv/meshkv => ../..

@@ -16,7 +16,7 @@ import (
 // limit is the number of requests that a limiter allows in an hour.
 const limit = 200
 
-// A limiter counts one request of a client, which uses the agent client%agents.
+// A limiter counts one request of a client, which uses the agent client%members.
 type limiter func(client int, key string) (allowed bool, err error)
 
 var limiterLibraries = map[string]func(*testing.T, *cluster) limiter{
@@ -30,20 +30,20 @@ var limiterLibraries = map[string]func(*testing.T, *cluster) limiter{
 func redisRateLimiter(t *testing.T, c *cluster) limiter {
 	clients := c.clients(t, strongDB)
 	return func(client int, key string) (bool, error) {
-		result, err := redis_rate.NewLimiter(clients[client%agents]).Allow(t.Context(), key, redis_rate.Limit{Rate: 1, Period: time.Hour, Burst: limit})
+		result, err := redis_rate.NewLimiter(clients[client%members]).Allow(t.Context(), key, redis_rate.Limit{Rate: 1, Period: time.Hour, Burst: limit})
 		return err == nil && result.Allowed == 1, err
 	}
 }
 
 func ululeLimiter(t *testing.T, c *cluster) limiter {
-	var limiters [agents]*ulule.Limiter
+	var limiters [members]*ulule.Limiter
 	for i, rdb := range c.clients(t, strongDB) {
 		store, err := ululeredis.NewStore(rdb)
 		check(t, err)
 		limiters[i] = ulule.New(store, ulule.Rate{Period: time.Hour, Limit: limit})
 	}
 	return func(client int, key string) (bool, error) {
-		result, err := limiters[client%agents].Get(t.Context(), key)
+		result, err := limiters[client%members].Get(t.Context(), key)
 		return !result.Reached, err
 	}
 }

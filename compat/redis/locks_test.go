@@ -14,6 +14,8 @@ import (
 	"github.com/bsm/redislock"
 	"github.com/go-redsync/redsync/v4"
 	redsyncredis "github.com/go-redsync/redsync/v4/redis/goredis/v9"
+
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
 // A locker tries once to acquire a lock at an agent. It returns nil if the lock is held.
@@ -67,12 +69,12 @@ func redislockLocker(t *testing.T, c *cluster) locker {
 // acquire waits for a lock.
 func (try locker) acquire(t *testing.T, agent int, name string, ttl time.Duration) (l *lock) {
 	t.Helper()
-	check(t, await(func() (err error) {
+	suite.Await(t, "the lock", func() (err error) {
 		if l, err = try(agent, name, ttl); l == nil && err == nil {
 			return fmt.Errorf("%s is still held", name)
 		}
 		return err
-	}))
+	})
 	return l
 }
 
@@ -91,14 +93,14 @@ func TestLocks(t *testing.T) {
 			t.Parallel()
 			onBoth(t, func(t *testing.T, c *cluster) {
 				try := open(t, c)
-				for agent := range agents {
+				for agent := range members {
 					l, err := try(agent, name, time.Hour)
 					if l == nil {
 						t.Fatal("cannot acquire a free lock:", err)
 					}
-					try.checkHeld(t, (agent+1)%agents, name)
+					try.checkHeld(t, (agent+1)%members, name)
 					check(t, l.extend())
-					try.checkHeld(t, (agent+2)%agents, name)
+					try.checkHeld(t, (agent+2)%members, name)
 					check(t, l.release())
 				}
 
@@ -117,10 +119,10 @@ func TestLocks(t *testing.T) {
 type contest struct {
 	try      locker
 	name     string
-	acquired [agents]atomic.Int64
+	acquired [members]atomic.Int64
 
 	mu        sync.Mutex // protects heldUntil
-	heldUntil [agents]time.Time
+	heldUntil [members]time.Time
 }
 
 // contestTTL is how long a lock stays held after its holder's agent was killed.
@@ -155,14 +157,14 @@ func (c *contest) hold(t *testing.T, agent int, until time.Time) {
 
 // awaitProgress waits until the client at each agent except dead has held the lock twice more.
 func (c *contest) awaitProgress(t *testing.T, dead int) {
-	for agent := range agents {
+	for agent := range members {
 		want := c.acquired[agent].Load() + 2
-		check(t, await(func() error {
+		suite.Await(t, "progress", func() error {
 			if agent != dead && c.acquired[agent].Load() < want {
 				return fmt.Errorf("%s: the client at agent %d does not get the lock", c.name, agent)
 			}
 			return nil
-		}))
+		})
 	}
 }
 
@@ -181,8 +183,8 @@ func TestLocksExcludeWhileLeaderIsKilled(t *testing.T) {
 			}
 			one := &contest{try: open(t, c), name: "contest/" + name}
 			contests = append(contests, one)
-			one.try.acquire(t, len(contests)%agents, one.name+"/long", time.Hour)
-			for agent := range agents {
+			one.try.acquire(t, len(contests)%members, one.name+"/long", time.Hour)
+			for agent := range members {
 				clients.Go(func() { one.compete(ctx, t, agent) })
 			}
 		}
@@ -190,13 +192,13 @@ func TestLocksExcludeWhileLeaderIsKilled(t *testing.T) {
 		for _, one := range contests {
 			one.awaitProgress(t, dead)
 		}
-		if c.agents[0] != nil {
+		if c.mesh != nil {
 			dead = c.killLeader(t)
 		}
 		for _, one := range contests {
 			one.awaitProgress(t, dead)
-			one.try.checkHeld(t, (dead+1)%agents, one.name+"/long")
-			one.try.checkHeld(t, (dead+2)%agents, one.name+"/long")
+			one.try.checkHeld(t, (dead+1)%members, one.name+"/long")
+			one.try.checkHeld(t, (dead+2)%members, one.name+"/long")
 		}
 	})
 }

@@ -29,7 +29,7 @@ func TestValkeyrie(t *testing.T) {
 			t.Parallel()
 			onBoth(t, func(t *testing.T, c *cluster) {
 				open := func(agent int) store.Store {
-					kv, err := kvredis.NewWithCodec(t.Context(), []string{c.addrs[agent%agents]}, &kvredis.Config{DB: strongDB}, kvredis.JSONCodec{}) // its scripts need JSON
+					kv, err := kvredis.NewWithCodec(t.Context(), []string{c.addrs[agent%members]}, &kvredis.Config{DB: strongDB}, kvredis.JSONCodec{}) // its scripts need JSON
 					check(t, err)
 					t.Cleanup(func() { kv.Close() })
 					return kv

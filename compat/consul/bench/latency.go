@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"github.com/meshkv/meshkv/compat/consul/internal/testbed"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // instance returns the registration of a passing instance with a TTL check.
@@ -20,7 +21,7 @@ func instance(service, id string) *api.AgentServiceRegistration {
 // awaitPassing follows a blocking query until a service has the given number of passing
 // instances. It starts at the given index, and returns the last one.
 func awaitPassing(n *testbed.Node, service string, count int, index uint64) (uint64, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), agents.Timeout)
 	defer cancel()
 	for {
 		entries, meta, err := n.Client.Health().Service(service, "", true, (&api.QueryOptions{WaitIndex: index}).WithContext(ctx))

@@ -4,29 +4,28 @@
 // each, with three servers and two other agents, in a network namespace that has only a
 // loopback interface. The products take turns, and each figure is the median of the rounds.
 //
-//	go -C compat/consul run ./bench -meshkv ../../bin/meshkv latency
+//	go -C compat/consul run ./bench latency
 //
 // The benchmarks are latency, scale and dns. The programs consul and nft must be in PATH.
+// Set MESH_BINARY to measure that binary instead of the working tree.
 package main
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"text/tabwriter"
 	"time"
 
 	"github.com/meshkv/meshkv/compat/consul/internal/testbed"
+	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
 var (
-	meshkvBinary = flag.String("meshkv", "../../bin/meshkv", "path of the meshkv binary, which must be named meshkv")
-	rounds       = flag.Int("rounds", 5, "rounds for each product")
-	window       = flag.Duration("time", 2*time.Second, "length of one measurement; scale measures CPU time for 8 times as long")
-	services     = flag.Int("services", 1000, "services of the scale benchmark; each has 10 instances and 2 blocking queries")
+	rounds   = flag.Int("rounds", 5, "rounds for each product")
+	window   = flag.Duration("time", 2*time.Second, "length of one measurement; scale measures CPU time for 8 times as long")
+	services = flag.Int("services", 1000, "services of the scale benchmark; each has 10 instances and 2 blocking queries")
 )
 
 // A figure is one result of one round.
@@ -43,36 +42,18 @@ const writer, reader = 3, 4
 
 func main() {
 	flag.Parse()
-	code, err := run()
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "bench:", err)
-		code = 1
-	}
-	os.Exit(code)
-}
-
-func run() (code int, err error) {
 	b := map[string]benchmark{"latency": latency, "scale": scale, "dns": dnsRate}[flag.Arg(0)]
 	if b == nil || flag.NArg() != 1 || *rounds < 1 || *services < 1 {
-		return 0, errors.New("usage: bench [flags] latency|scale|dns")
+		fmt.Fprintln(os.Stderr, "usage: bench [flags] latency|scale|dns")
+		os.Exit(1)
 	}
-	if testbed.Isolated() {
-		if err := testbed.RaiseLoopback(); err != nil {
-			return 0, err
+	suite.Main(suite.Options{}, func() int {
+		if err := compare(b); err != nil {
+			fmt.Fprintln(os.Stderr, "bench:", err)
+			return 1
 		}
-		return 0, compare(b)
-	}
-	binary, err := filepath.Abs(*meshkvBinary)
-	if err != nil {
-		return 0, err
-	}
-	if _, err := os.Stat(binary); err != nil {
-		return 0, fmt.Errorf(`%w; run "make build" first`, err)
-	}
-	if err := os.Setenv("PATH", filepath.Dir(binary)+string(filepath.ListSeparator)+os.Getenv("PATH")); err != nil {
-		return 0, err
-	}
-	return testbed.Isolate()
+		return 0
+	})
 }
 
 // compare runs the rounds of a benchmark, and prints the medians.
@@ -84,7 +65,6 @@ func compare(b benchmark) error {
 		if err != nil {
 			return err
 		}
-		defer c.Stop()
 		if measure[i], err = b(c); err != nil {
 			return fmt.Errorf("prepare %s: %w", p, err)
 		}

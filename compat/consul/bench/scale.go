@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/meshkv/meshkv/compat/consul/internal/testbed"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 const (
@@ -45,11 +46,14 @@ type scaleRun struct {
 
 	started, woken atomic.Int64   // blocking queries that have their first result, and later results
 	wokenBy        []atomic.Int64 // later results by service
-	failure        atomic.Pointer[error]
+
+	failed context.Context // done once a blocking query has failed
+	fail   context.CancelCauseFunc
 }
 
 func scale(c *testbed.Cluster) (func() ([]figure, error), error) {
 	s := &scaleRun{cluster: c, traffic: trafficCounter(c.Product), wokenBy: make([]atomic.Int64, *services)}
+	s.failed, s.fail = context.WithCancelCause(context.Background())
 	err := s.traffic.install()
 	if err != nil {
 		return nil, err
@@ -69,7 +73,7 @@ func scale(c *testbed.Cluster) (func() ([]figure, error), error) {
 	for i := range *services * queriesPerService {
 		go s.follow(i % *services) // ends when the cluster stops
 	}
-	return s.round, s.await("the first results", func() bool { return s.started.Load() == int64(*services*queriesPerService) })
+	return s.round, s.await("the first results", &s.started, int64(*services*queriesPerService))
 }
 
 // register spreads the instances over all nodes but the reader. The first instance of
@@ -105,7 +109,7 @@ func (s *scaleRun) follow(service int) {
 			err = errors.New(resp.Status)
 		}
 		if err != nil {
-			s.failure.Store(&err)
+			s.fail(fmt.Errorf("blocking query: %w", err))
 			return
 		}
 		if index == "0" {
@@ -118,16 +122,14 @@ func (s *scaleRun) follow(service int) {
 	}
 }
 
-func (s *scaleRun) await(what string, done func() bool) error {
-	for deadline := time.Now().Add(2 * time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
-		if err := s.failure.Load(); err != nil {
-			return fmt.Errorf("blocking query: %w", *err)
+// await waits until a counter of results has reached want, or a blocking query fails.
+func (s *scaleRun) await(what string, results *atomic.Int64, want int64) error {
+	return agents.Await(s.failed, agents.Timeout, what, func(context.Context) error {
+		if got := results.Load(); got < want {
+			return fmt.Errorf("got %d of %d results", got, want)
 		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("timed out waiting for %s", what)
-		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // round measures a quiet period, and then one with changes.
@@ -162,7 +164,7 @@ func (s *scaleRun) round() ([]figure, error) {
 		return nil, err
 	}
 	for service, before := range wokenBefore {
-		if err := s.await("a change of "+serviceName(service), func() bool { return s.wokenBy[service].Load() >= before+queriesPerService }); err != nil {
+		if err := s.await("a change of "+serviceName(service), &s.wokenBy[service], before+queriesPerService); err != nil {
 			return nil, err
 		}
 	}
@@ -232,9 +234,5 @@ func (c trafficCounter) rate() (float64, error) {
 func nft(commands string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, "nft", commands).CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("nft: %w: %s", err, out)
-	}
-	return string(out), nil
+	return agents.Output(exec.CommandContext(ctx, "nft", commands))
 }
