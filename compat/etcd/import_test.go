@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshkv/meshkv/compat/internal/suite"
 	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
@@ -27,11 +26,8 @@ func TestImportSnapshot(t *testing.T) {
 	if out, err := from.etcdctl(t, "", "snapshot", "save", file); err != nil {
 		t.Fatalf("snapshot: %v\n%s", err, out)
 	}
-	to, err := suite.NewCluster(agents.Options{Agents: 1, Flags: []string{"--durability=memory", "--log-level=warn"}})
-	if err == nil {
-		err = to.Start(t.Context())
-	}
-	if err != nil {
+	to := agents.NewForTest(t, agents.Options{Binary: "meshkv", Agents: 1, Flags: []string{"--durability=memory", "--log-level=warn"}})
+	if err := to.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	meshkv := func(args ...string) string {

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
@@ -42,10 +41,7 @@ func Background(t *testing.T, cmd *exec.Cmd) *agents.Process {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if !p.Exited() {
-			_ = syscall.Kill(-p.PID(), syscall.SIGKILL) // fails only if the group has exited
-			<-p.Done()
-		}
+		p.Kill()
 		if t.Failed() {
 			t.Logf("output of %s:\n%s", cmd, agents.Tail(log.Name()))
 		}

@@ -50,7 +50,7 @@ func Main(o Options, run func() int) {
 		defer mu.Unlock()
 		for _, d := range servers {
 			if code != 0 {
-				fmt.Fprintf(os.Stderr, "--- log of %s\n%s", d.Name, d.Tail())
+				fmt.Fprintf(os.Stderr, "--- end of %s\n%s", d.Log, d.Tail())
 			}
 			d.Kill()
 		}
