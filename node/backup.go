@@ -9,10 +9,9 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/optnames"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/transfer"
-	"github.com/meshkv/meshkv/node/internal/selfdial"
 )
 
 // BackupOptions configure [Node.Backup]. A nil pointer and zero fields select the defaults.
@@ -114,8 +113,10 @@ func (n *Node) Backup(ctx context.Context, w io.Writer, o *BackupOptions) (*Back
 	if o == nil {
 		o = new(BackupOptions)
 	}
-	return n.runTransfer(o.Timeout, backupNames, func(t *transfer.Client) (*transfer.Report, error) {
-		return t.Backup(ctx, transfer.Output{Path: "the writer", Writer: w}, transfer.BackupOptions{Keyspaces: o.Keyspaces, AllowStale: o.AllowStale})
+	return n.runBulk(o.Timeout, func(c *bulk.Conn) (*transfer.Report, error) {
+		return transfer.Save(ctx, c, transfer.Output{Path: "the writer", Writer: w}, transfer.SaveOptions{
+			Keyspaces: o.Keyspaces, AllowStale: o.AllowStale, Version: Version(), Names: backupNames,
+		})
 	})
 }
 
@@ -131,44 +132,65 @@ func (n *Node) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (*Ba
 	if o == nil {
 		o = new(RestoreOptions)
 	}
-	return n.runTransfer(o.Timeout, restoreNames, func(t *transfer.Client) (*transfer.Report, error) {
-		return t.Restore(ctx, transfer.Input{Path: "the input", Reader: r}, transfer.RestoreOptions{
+	return n.runBulk(o.Timeout, func(c *bulk.Conn) (*transfer.Report, error) {
+		restore, err := transfer.OpenRestore(bulk.Input{Path: "the input", Reader: r}, transfer.RestoreOptions{
 			Keyspaces: o.Keyspaces, As: o.As, Wins: string(o.Wins), Exact: o.Exact, DryRun: o.DryRun,
-			Floor: o.Floor, NoEpoch: o.NoEpoch, NoSecurity: o.NoSecurity,
+			Floor: o.Floor, NoEpoch: o.NoEpoch, NoSecurity: o.NoSecurity, Names: restoreNames,
 		})
+		if err != nil {
+			return nil, err
+		}
+		defer restore.Close()
+		return restore.Run(ctx, c)
 	})
 }
 
-// Package transfer names CLI flags in its messages. These tables replace each flag with
-// the corresponding Go field.
+// The messages of Backup and Restore name the fields of their options.
 var (
-	backupNames = optnames.New(map[string]string{
-		"--allow-stale": "BackupOptions.AllowStale",
-		"--keyspaces":   "BackupOptions.Keyspaces",
-	})
-	restoreNames = optnames.New(map[string]string{
-		"--as":                              "RestoreOptions.As",
-		"--exact":                           "RestoreOptions.Exact",
-		"--floor":                           "RestoreOptions.Floor",
-		"--keyspaces":                       "RestoreOptions.Keyspaces",
-		"--no-epoch":                        "RestoreOptions.NoEpoch",
-		"--no-security":                     "RestoreOptions.NoSecurity",
-		"--wins":                            "RestoreOptions.Wins",
-		"--wins backup":                     "RestoreOptions.Wins = WinsBackup",
-		"--wins backup, missing or present": "WinsBackup, WinsMissing or WinsPresent in RestoreOptions.Wins",
-		"'meshkv restore --wins backup'":    "RestoreOptions.Wins = WinsBackup",
-	})
+	backupNames  = transfer.OptionNames{Keyspaces: "BackupOptions.Keyspaces", AllowStale: "BackupOptions.AllowStale"}
+	restoreNames = transfer.OptionNames{
+		Keyspaces:   "RestoreOptions.Keyspaces",
+		As:          "RestoreOptions.As",
+		Wins:        "RestoreOptions.Wins",
+		Exact:       "RestoreOptions.Exact",
+		Floor:       "RestoreOptions.Floor",
+		NoEpoch:     "RestoreOptions.NoEpoch",
+		NoSecurity:  "RestoreOptions.NoSecurity",
+		WinsBackup:  "RestoreOptions.Wins = WinsBackup",
+		WinsChoices: "WinsBackup, WinsMissing or WinsPresent in RestoreOptions.Wins",
+		Resume:      "RestoreOptions.Wins = WinsBackup",
+	}
 )
 
-// runTransfer executes op on this node, and converts its report and error to the public form.
-func (n *Node) runTransfer(timeout time.Duration, names *optnames.Table, op func(*transfer.Client) (*transfer.Report, error)) (*BackupReport, error) {
+// defaultBulkTimeout is the default of BackupOptions.Timeout and RestoreOptions.Timeout.
+const defaultBulkTimeout = 10 * time.Second
+
+// A timeoutCaller gives each call its own deadline. Watches have none.
+type timeoutCaller struct {
+	client.Caller
+	timeout time.Duration
+}
+
+func (c timeoutCaller) Call(ctx context.Context, call *client.Call) (client.Reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	return c.Caller.Call(ctx, call)
+}
+
+// runBulk executes op on this node with all permissions, and converts its report and error
+// to the public form. Where the node's own errors name CLI flags, it substitutes the fields
+// of Config.
+func (n *Node) runBulk(timeout time.Duration, op func(*bulk.Conn) (*transfer.Report, error)) (*BackupReport, error) {
+	if timeout <= 0 {
+		timeout = defaultBulkTimeout
+	}
 	var messages strings.Builder
-	result, err := op(&transfer.Client{Dialer: selfdial.New(n, n.serve.local, timeout), Version: Version(), Messages: &messages})
+	result, err := op(&bulk.Conn{Caller: timeoutCaller{n.serve.local, timeout}, Reporter: bulk.Reporter{Messages: &messages}, RetryTimeout: timeout})
 	if _, ok := errors.AsType[*usererr.UsageError](err); ok {
 		err = fmt.Errorf("%w: %w", client.ErrBadRequest, err)
 	}
 	if result == nil {
-		return nil, names.Error(err)
+		return nil, fieldNames.Error(err)
 	}
 	report := &BackupReport{Keys: result.Keys, SecurityRecords: result.SecurityRecords, Security: result.Security}
 	for _, k := range result.Keyspaces {
@@ -182,10 +204,10 @@ func (n *Node) runTransfer(timeout time.Duration, names *optnames.Table, op func
 		if report.Missing == nil {
 			report.Missing = make(map[string]string)
 		}
-		report.Missing[m.Name] = names.Text(m.Reason)
+		report.Missing[m.Name] = fieldNames.Text(m.Reason)
 	}
 	for line := range strings.Lines(messages.String()) {
-		report.Warnings = append(report.Warnings, names.Text(strings.TrimPrefix(strings.TrimSpace(line), "warning: ")))
+		report.Warnings = append(report.Warnings, fieldNames.Text(strings.TrimPrefix(strings.TrimSpace(line), "warning: ")))
 	}
-	return report, names.Error(err)
+	return report, fieldNames.Error(err)
 }

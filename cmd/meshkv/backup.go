@@ -2,16 +2,36 @@ package main
 
 import (
 	"cmp"
+	"context"
+	"fmt"
 	"os"
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/transfer"
+	"github.com/meshkv/meshkv/node"
 )
 
+// backupFlagNames makes the messages of backup and restore name the flags.
+var backupFlagNames = transfer.OptionNames{
+	Keyspaces:   "--keyspaces",
+	AllowStale:  "--allow-stale",
+	As:          "--as",
+	Wins:        "--wins",
+	Exact:       "--exact",
+	Floor:       "--floor",
+	NoEpoch:     "--no-epoch",
+	NoSecurity:  "--no-security",
+	WinsBackup:  "--wins backup",
+	WinsChoices: "--wins backup, missing or present",
+	Resume:      "'meshkv restore --wins backup'",
+}
+
 func (a *app) backupCommand() *cobra.Command {
-	var o transfer.BackupOptions
+	o := transfer.SaveOptions{Version: node.Version(), KeyspacesOf: a.keyspacesOf, Names: backupFlagNames}
 	cmd := &cobra.Command{
 		Use:   "backup FILE|-",
 		Short: "Save a cluster's keyspaces, permissions and revocations to a file",
@@ -30,7 +50,15 @@ func (a *app) backupCommand() *cobra.Command {
 				}
 				out.Writer, reportTo = a.stdout, a.stderr
 			}
-			r, err := a.transferClient().Backup(cmd.Context(), out, o)
+			if err := keypath.CheckKeyspaces(o.Keyspaces); err != nil {
+				return err
+			}
+			c, closer, err := a.transferClient().Connect(cmd.Context())
+			if err != nil {
+				return fmt.Errorf("backup: %w", err)
+			}
+			defer closer.Close()
+			r, err := transfer.Save(cmd.Context(), c, out, o)
 			if r == nil {
 				return err
 			}
@@ -42,6 +70,17 @@ func (a *app) backupCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&o.AllowStale, "allow-stale", false, "if a strong keyspace has lost its quorum, save it from a single replica, which may lack recent writes")
 	disableEnv(cmd, "keyspaces")
 	return a.bulkClientFlags(cmd)
+}
+
+// keyspacesOf lists the keyspaces that member m replicates. It dials m directly if the
+// target node cannot relay the call.
+func (a *app) keyspacesOf(ctx context.Context, m client.Member) ([]client.KeyspaceInfo, error) {
+	c, err := a.dialer().ConnectMember(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	return c.Keyspaces(ctx)
 }
 
 // isStdout reports whether name refers to the same file as stdout, as /dev/stdout does.

@@ -5,12 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
-	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
 // contentsOf returns the changes that recreate a keyspace.
@@ -107,7 +105,7 @@ func TestBackupRoundTrip(t *testing.T) {
 		if s, err := c2.Settings(ctx2, "net"); err != nil || s.MaxKeys != 50 {
 			t.Errorf("settings: got %+v, %v", s, err)
 		}
-		if i, err := c2.StrongInfo(ctx2, "locks"); err != nil || strings.HasPrefix(i.Group, remote.SharedLogPrefix) {
+		if i, err := c2.StrongInfo(ctx2, "locks"); err != nil || reply.IsSharedLog(i.Group) {
 			t.Errorf("strong keyspace: got %+v, %v", i, err)
 		}
 	})
@@ -172,15 +170,37 @@ func TestRestoreIntoExistingKeys(t *testing.T) {
 	})
 }
 
-// A brokenKeyspace sends one chunk of its contents and then fails.
-type brokenKeyspace struct{ client.Keyspace }
-
-func (brokenKeyspace) Watch(context.Context, string, *client.WatchOptions) (client.Watch, error) {
-	return &brokenWatch{}, nil
+// A listedNode is a fake node named host-1. It lists its members and keyspaces, but loses
+// the connection after the first chunk of a keyspace's contents.
+type listedNode struct {
+	fakeNode
+	status    client.Status
+	members   []client.Member
+	keyspaces []client.KeyspaceInfo
+	directory []client.Entry // the _members keyspace
 }
 
-func (brokenKeyspace) List(context.Context, string, *client.ListOptions) iter.Seq2[client.Entry, error] {
-	return func(func(client.Entry, error) bool) {}
+func (n *listedNode) Call(_ context.Context, c *client.Call) (r client.Reply, err error) {
+	switch c.Op {
+	case client.OpKeyspaces:
+		r.Document = n.keyspaces
+	case client.OpMembers:
+		r.Document = n.members
+	case client.OpStatus:
+		n.status.Name = "host-1"
+		r.Document = n.status
+	case client.OpList:
+		r.Entries = n.directory
+	case client.OpBackupSecurity:
+		r.Document = client.SecurityPage{}
+	default:
+		panic("unexpected operation " + c.Op.String())
+	}
+	return r, nil
+}
+
+func (n *listedNode) Watch(context.Context, *client.Call) (client.Watch, error) {
+	return &brokenWatch{}, nil
 }
 
 type brokenWatch struct{ sent bool }
@@ -196,18 +216,10 @@ func (w *brokenWatch) Next(context.Context) (client.Event, error) {
 
 func (w *brokenWatch) Close() error { return nil }
 
-type brokenNode struct{ fakeNode }
-
-func (n *brokenNode) Keyspaces(context.Context) ([]client.KeyspaceInfo, error) {
-	return []client.KeyspaceInfo{{Name: "net", Mode: modeEventual}}, nil
-}
-func (n *brokenNode) Status(context.Context) (client.Status, error)    { return client.Status{}, nil }
-func (n *brokenNode) Members(context.Context) ([]client.Member, error) { return nil, nil }
-
 // A failed backup leaves the existing file unchanged and creates no other. When it is
 // written to stdout it lacks its trailer, so a restore rejects it.
 func TestBrokenBackupLeavesNoFile(t *testing.T) {
-	n := &brokenNode{fakeNode{keyspace: brokenKeyspace{}}}
+	n := &listedNode{keyspaces: []client.KeyspaceInfo{{Name: "net", Mode: modeEventual}}}
 	dir := t.TempDir()
 	file := filepath.Join(dir, "all.backup")
 	if err := os.WriteFile(file, []byte("old backup"), 0o600); err != nil {
@@ -240,43 +252,6 @@ func TestBrokenBackupLeavesNoFile(t *testing.T) {
 	}
 }
 
-// A listedNode is a fake node named host-1. Every keyspace that it opens is the
-// _members directory.
-type listedNode struct {
-	fakeNode
-	status    client.Status
-	members   []client.Member
-	keyspaces []client.KeyspaceInfo
-	directory memberDirectory
-}
-
-func (n *listedNode) Keyspaces(context.Context) ([]client.KeyspaceInfo, error) {
-	return n.keyspaces, nil
-}
-func (n *listedNode) Members(context.Context) ([]client.Member, error) { return n.members, nil }
-func (n *listedNode) Status(context.Context) (client.Status, error) {
-	n.status.Name = "host-1"
-	return n.status, nil
-}
-func (n *listedNode) Keyspace(context.Context, string) (client.Keyspace, error) {
-	return n.directory, nil
-}
-
-type memberDirectory struct {
-	client.Keyspace
-	of map[string]string
-}
-
-func (d memberDirectory) List(context.Context, string, *client.ListOptions) iter.Seq2[client.Entry, error] {
-	return func(yield func(client.Entry, error) bool) {
-		for _, name := range slices.Sorted(maps.Keys(d.of)) {
-			if !yield(client.Entry{Key: name, Value: []byte(d.of[name])}, nil) {
-				return
-			}
-		}
-	}
-}
-
 // A backup warns when it may lack keyspaces.
 func TestBackupWarnsAboutUnreachableMembers(t *testing.T) {
 	const every = `{"keyspaces":["*"]}`
@@ -296,7 +271,7 @@ func TestBackupWarnsAboutUnreachableMembers(t *testing.T) {
 			status:    client.Status{Ready: tt.notReady == "", NotReady: []string{tt.notReady}},
 			keyspaces: []client.KeyspaceInfo{{Name: "other", Mode: modeEventual}},
 			members:   []client.Member{{Name: "host-1", Inc: "1", Status: client.MemberAlive}, {Name: "host-2", Inc: "2", Status: client.MemberSuspect}},
-			directory: memberDirectory{of: map[string]string{"host-1": tt.self, "host-2": tt.suspect}},
+			directory: []client.Entry{{Key: "host-1", Value: []byte(tt.self)}, {Key: "host-2", Value: []byte(tt.suspect)}},
 		}
 		if tt.failed {
 			n.members = append(n.members, client.Member{Name: "host-3", Inc: "3", Status: client.MemberFailed})

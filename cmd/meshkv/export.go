@@ -41,8 +41,9 @@ func (a *app) exportCommand() *cobra.Command {
 			}
 			name := "--all"
 			if !all {
-				if name = args[0]; keypath.CheckKeyspace(name) != nil {
-					return keypath.CheckKeyspace(name)
+				name = args[0]
+				if err := keypath.CheckKeyspace(name); err != nil {
+					return err
 				}
 			}
 			if isTerminal(a.stdout) {

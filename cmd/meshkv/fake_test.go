@@ -15,6 +15,7 @@ import (
 // response panic.
 type fakeNode struct {
 	otherMethods
+	client.Caller
 	client.StrongAdmin
 	client.KeyspaceOperator
 	strong   client.Strong

@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
 const (
@@ -34,7 +35,7 @@ const (
 // log's own name, because a log can outlive all its keyspaces. If such a log loses its
 // quorum, it must still be recovered before its voters can be moved.
 func isSystemGroup(name string) bool {
-	return name == systemGroup || strings.HasPrefix(name, remote.SharedLogPrefix)
+	return name == systemGroup || reply.IsSharedLog(name)
 }
 
 // checkStrongKeyspace returns a usage error unless name is a valid name for a strong

@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
 // recoverTimeout is the default limit for a recovery, which replays the log of each group.
@@ -113,7 +114,7 @@ func (a *app) requestRecovery(ctx context.Context, o client.RecoverOptions) (r c
 		r, err = rc.Recover(ctx, o)
 		return err
 	})
-	if remote.IsUnknownOperation(err) {
+	if reply.IsUnknownOperation(err) {
 		err = &usererr.Error{Cause: err, Text: "the server is too old for this command; upgrade it, or run 'meshkv keyspace recover' for _system and then for each keyspace"}
 	}
 	return r, err

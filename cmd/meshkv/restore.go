@@ -1,13 +1,16 @@
 package main
 
 import (
+	"fmt"
+
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/transfer"
 )
 
 func (a *app) restoreCommand() *cobra.Command {
-	var o transfer.RestoreOptions
+	o := transfer.RestoreOptions{Names: backupFlagNames}
 	cmd := &cobra.Command{
 		Use:   "restore FILE|-",
 		Short: "Restore a file written by 'meshkv backup'",
@@ -22,7 +25,20 @@ func (a *app) restoreCommand() *cobra.Command {
 		Example: "  meshkv restore /var/backups/meshkv.backup\n  meshkv restore meshkv.backup --keyspaces config --wins backup --dry-run",
 		Args:    exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r, err := a.transferClient().Restore(cmd.Context(), a.input(args[0]), o)
+			if err := keypath.CheckKeyspaces(o.Keyspaces); err != nil {
+				return err
+			}
+			restore, err := transfer.OpenRestore(a.input(args[0]), o)
+			if err != nil {
+				return err
+			}
+			defer restore.Close()
+			c, closer, err := a.transferClient().Connect(cmd.Context())
+			if err != nil {
+				return fmt.Errorf("restore: %w", err)
+			}
+			defer closer.Close()
+			r, err := restore.Run(cmd.Context(), c)
 			if err != nil {
 				return err
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
 func (a *app) serviceCommand() *cobra.Command {
@@ -33,7 +34,7 @@ func (a *app) withServices(ctx context.Context, fn func(ctx context.Context, s c
 			return errors.New("this connection does not support the service catalog")
 		}
 		err := fn(ctx, node.Services())
-		if remote.IsUnknownOperation(err) {
+		if reply.IsUnknownOperation(err) {
 			return &usererr.Error{Text: "the target node runs a version without the service catalog; upgrade it", Cause: err}
 		}
 		return err

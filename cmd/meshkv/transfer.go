@@ -3,8 +3,8 @@ package main
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/cli/transfer"
-	"github.com/meshkv/meshkv/node"
 )
 
 // bulkClientFlags is like clientFlags for commands that send many requests. --timeout
@@ -20,16 +20,14 @@ func (a *app) transferClient() *transfer.Client {
 	progress := newStatusLine(a.stderr)
 	return &transfer.Client{
 		Dialer:   a.dialer(),
-		Version:  node.Version(),
-		Messages: progress,
-		Progress: func(line string) { progress.show(truncateLine(line)) },
+		Reporter: bulk.Reporter{Messages: progress, Progress: func(line string) { progress.show(truncateLine(line)) }},
 	}
 }
 
 // input returns the file with the given name, or stdin if the name is "-".
-func (a *app) input(name string) transfer.Input {
+func (a *app) input(name string) bulk.Input {
 	if name == "-" {
-		return transfer.Input{Path: name, Reader: a.stdin}
+		return bulk.Input{Path: name, Reader: a.stdin}
 	}
-	return transfer.Input{Path: name}
+	return bulk.Input{Path: name}
 }

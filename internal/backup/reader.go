@@ -330,3 +330,13 @@ func (p *Part) Pools() iter.Seq2[Pool, error] {
 		}
 	}
 }
+
+// checkStrong validates the changes of a strong keyspace.
+func checkStrong(changes []client.Change) error {
+	for i := range changes {
+		if c := &changes[i]; c.Verb != client.VerbPut || c.Key == "" || len(c.Key) > client.MaxStrongKey {
+			return fmt.Errorf("the backup is damaged: a strong keyspace has a %v of a key of %d bytes", c.Verb, len(c.Key))
+		}
+	}
+	return nil
+}

@@ -47,3 +47,13 @@ func CheckKeyspace(name string) error {
 	}
 	return nil
 }
+
+// CheckKeyspaces returns the error of [CheckKeyspace] for the first invalid name.
+func CheckKeyspaces(names []string) error {
+	for _, name := range names {
+		if err := CheckKeyspace(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -3,12 +3,11 @@
 // A [Dialer] holds the address, credential and timeout that the user chose. It
 // opens connections to that address, or through it to any other member. The meshkv
 // command, package transfer and package doctor reach nodes only through a Dialer,
-// so tests and embedders can substitute their own transport.
+// so tests can substitute their own transport.
 package remote
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -18,6 +17,7 @@ import (
 
 // A Node is a connection to a meshkv node.
 type Node interface {
+	client.Caller
 	client.Cluster
 	client.KeyspaceOperator
 	Close() error
@@ -42,10 +42,6 @@ const (
 
 // MaxConcurrentQueries limits how many members are queried at once.
 const MaxConcurrentQueries = 16
-
-// SharedLogPrefix starts the names of the Raft groups that several strong keyspaces
-// share.
-const SharedLogPrefix = "_log-"
 
 // A DialFunc opens a connection. addrs is a comma-separated list of addresses in
 // the format of [ParseAddr].
@@ -165,13 +161,4 @@ func Digest(ctx context.Context, c client.Cluster, keyspace string) (client.Dige
 		return client.Digest{}, err
 	}
 	return ks.Digest(ctx)
-}
-
-// IsUnknownOperation reports whether a node of version 0.2 or earlier rejected a call
-// that it does not implement.
-func IsUnknownOperation(err error) bool {
-	if !errors.Is(err, client.ErrBadRequest) && !errors.Is(err, client.ErrDenied) {
-		return false
-	}
-	return strings.Contains(err.Error(), "does not know") || strings.Contains(err.Error(), "is for nodes of the cluster")
 }

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/base/usererr"
-	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -27,7 +27,7 @@ type ExportOptions struct {
 
 // Export writes all keys of a keyspace to w, and a summary to t.Messages.
 func (t *Client) Export(ctx context.Context, w io.Writer, keyspace string, o ExportOptions) error {
-	return t.withTarget(ctx, keyspace, func(ctx context.Context, c *target) error {
+	return t.withTarget(ctx, keyspace, func(c *bulk.Target) error {
 		return t.export(ctx, w, c, exportHeader{Partial: o.Partial})
 	})
 }
@@ -36,17 +36,17 @@ func (t *Client) Export(ctx context.Context, w io.Writer, keyspace string, o Exp
 // and settings needed to recreate it. It skips keyspaces that the client may not read,
 // and then returns an error that names them.
 func (t *Client) ExportAll(ctx context.Context, w io.Writer, o ExportOptions) error {
-	node, err := t.Dialer.Connect(ctx)
+	node, closer, err := t.Connect(ctx)
 	if err != nil {
 		return err
 	}
-	defer node.Close()
+	defer closer.Close()
 	all, err := node.Keyspaces(ctx)
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
 	if !readsAllKeyspaces(ctx, node) {
-		fmt.Fprintln(t.messages(), "warning: this client lacks read permission on '*'; keyspaces that it may not read in full are skipped")
+		t.Notef("warning: this client lacks read permission on '*'; keyspaces that it may not read in full are skipped")
 	}
 	var denied []string
 	if len(all) == 0 {
@@ -63,16 +63,14 @@ func (t *Client) ExportAll(ctx context.Context, w io.Writer, o ExportOptions) er
 				return fmt.Errorf("export: %w", err)
 			}
 		}
-		started := false
-		err := t.withTarget(ctx, info.Name, func(ctx context.Context, c *target) error {
-			// The client may read this keyspace: withTarget has read its settings,
-			// which requires the same permission as reading its keys.
-			started = true
-			return t.export(ctx, w, c, head)
-		})
-		if !started && errors.Is(err, client.ErrDenied) {
+		c, err := node.Open(ctx, info.Name)
+		if errors.Is(err, client.ErrDenied) { // Open reads the settings, which requires the same permission as reading the keys
 			denied = append(denied, info.Name)
+			continue
 		} else if err != nil {
+			return err
+		}
+		if err := t.export(ctx, w, c, head); err != nil {
 			return err
 		}
 	}
@@ -86,31 +84,38 @@ func (t *Client) ExportAll(ctx context.Context, w io.Writer, o ExportOptions) er
 // keyspaces cannot answer this, because the node silently omits unreadable ones. Instead,
 // readsAllKeyspaces asks for a keyspace with a made-up name. The node denies that request
 // unless the client has read permission on "*".
-func readsAllKeyspaces(ctx context.Context, node remote.Node) bool {
+func readsAllKeyspaces(ctx context.Context, node *bulk.Conn) bool {
 	_, err := node.Settings(ctx, "export-permission-check")
 	return !errors.Is(err, client.ErrDenied)
 }
 
+// exportRevision returns the revision at which an export reads all pages of c, or 0 if c
+// is eventual. It fails if c does not exist, because an empty export of a mistyped name
+// would look like success.
+func exportRevision(ctx context.Context, c *bulk.Target) (uint64, error) {
+	if c.Absent {
+		return 0, fmt.Errorf("keyspace %s: %w", c.Name(), client.ErrNotFound)
+	}
+	if c.Strong == nil {
+		return 0, nil
+	}
+	r, err := c.Strong.Txn(ctx, &client.Txn{})
+	return r.Revision, err
+}
+
 // export writes the keyspace c to w as one export. It fills in the format, keyspace,
 // node and time of head, and writes head as the first line.
-func (t *Client) export(ctx context.Context, w io.Writer, c *target, head exportHeader) error {
-	name := c.ks.Name()
-	if c.absent { // fail, because an empty export of a mistyped name would look like success
-		return fmt.Errorf("export: keyspace %s: %w", name, client.ErrNotFound)
-	}
-	st, err := c.node.Status(ctx)
+func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head exportHeader) error {
+	name := c.Name()
+	revision, err := exportRevision(ctx, c)
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
-	var revision uint64
-	if c.strong != nil { // read all pages at one revision
-		r, err := c.strong.Txn(ctx, &client.Txn{})
-		if err != nil {
-			return fmt.Errorf("export: %w", err)
-		}
-		revision = r.Revision
+	st, err := c.Conn.Status(ctx)
+	if err != nil {
+		return fmt.Errorf("export: %w", err)
 	}
-	defer t.progress("")
+	defer t.ShowProgress("")
 	var out *exportWriter
 	skipped := 0
 	buffered := bufio.NewWriterSize(w, 64<<10)
@@ -119,21 +124,21 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *target, head export
 		if out, err = newExportWriter(buffered, head); err != nil {
 			return err
 		}
-		for k, err := range c.keys(ctx, revision) {
+		for k, err := range c.Keys(ctx, revision) {
 			if err != nil {
 				return err
 			}
-			if k.unexportable != "" {
-				if !head.Partial && k.unexportable != boundToNode {
-					return fmt.Errorf("%s/%s is %s, which cannot be imported; --partial skips such keys", name, display.Printable(k.key), k.unexportable)
+			if k.Unexportable != "" {
+				if !head.Partial && k.Unexportable != bulk.BoundToNode {
+					return fmt.Errorf("%s/%s is %s, which cannot be imported; --partial skips such keys", name, display.Printable(k.Key), k.Unexportable)
 				}
 				skipped++
 			}
 			if err := out.add(&k); err != nil {
 				return err
 			}
-			if out.trailer.Keys%progressInterval == 0 {
-				t.progress(display.Keys(out.trailer.Keys))
+			if out.trailer.Keys%bulk.ProgressInterval == 0 {
+				t.ShowProgress(display.Keys(out.trailer.Keys))
 			}
 		}
 		return out.close()
@@ -141,15 +146,15 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *target, head export
 	if err = cmp.Or(err, buffered.Flush()); err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
-	t.progress("")
-	fmt.Fprintf(t.messages(), "%s: %s", name, display.Keys(out.trailer.Keys))
+	t.ShowProgress("")
+	summary := name + ": " + display.Keys(out.trailer.Keys)
 	if skipped > 0 {
 		what := "ephemeral values"
 		if head.Partial {
 			what += ", logs and bounded counters"
 		}
-		fmt.Fprintf(t.messages(), "; skipped in %s: %s", display.Keys(skipped), what)
+		summary += "; skipped in " + display.Keys(skipped) + ": " + what
 	}
-	fmt.Fprintln(t.messages())
+	t.Notef("%s", summary)
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -22,7 +23,7 @@ import (
 // Data types and binary data do not fit in a cell. They make the export fail, unless
 // o.Partial skips them.
 func (t *Client) ExportCSV(ctx context.Context, w io.Writer, keyspace string, o ExportOptions) error {
-	return t.withTarget(ctx, keyspace, func(ctx context.Context, c *target) error {
+	return t.withTarget(ctx, keyspace, func(c *bulk.Target) error {
 		if err := t.exportCSV(ctx, w, c, o); err != nil {
 			return fmt.Errorf("export: %w", err)
 		}
@@ -30,26 +31,19 @@ func (t *Client) ExportCSV(ctx context.Context, w io.Writer, keyspace string, o 
 	})
 }
 
-func (t *Client) exportCSV(ctx context.Context, w io.Writer, c *target, o ExportOptions) error {
-	name := c.ks.Name()
-	if c.absent {
-		return fmt.Errorf("keyspace %s: %w", name, client.ErrNotFound)
+func (t *Client) exportCSV(ctx context.Context, w io.Writer, c *bulk.Target, o ExportOptions) error {
+	name := c.Name()
+	revision, err := exportRevision(ctx, c)
+	if err != nil {
+		return err
 	}
-	var list client.ListOptions
-	if c.strong != nil { // read all pages at one revision
-		r, err := c.strong.Txn(ctx, &client.Txn{})
-		if err != nil {
-			return err
-		}
-		list.Revision = r.Revision
-	}
-	defer t.progress("")
+	defer t.ShowProgress("")
 	out := csv.NewWriter(w)
 	if err := out.Write([]string{"key", "value", "expires"}); err != nil {
 		return err
 	}
 	var rows, skipped, escaped int
-	for e, err := range c.ks.List(ctx, "", &list) {
+	for e, err := range c.Keyspace.List(ctx, "", &client.ListOptions{Revision: revision}) {
 		if err != nil {
 			return err
 		}
@@ -72,14 +66,14 @@ func (t *Client) exportCSV(ctx context.Context, w io.Writer, c *target, o Export
 		if err := out.Write(row); err != nil {
 			return err
 		}
-		if rows++; rows%progressInterval == 0 {
-			t.progress(display.Keys(rows))
+		if rows++; rows%bulk.ProgressInterval == 0 {
+			t.ShowProgress(display.Keys(rows))
 		}
 	}
 	if out.Flush(); out.Error() != nil {
 		return out.Error()
 	}
-	t.progress("")
+	t.ShowProgress("")
 	summary := name + ": " + display.Keys(rows)
 	if skipped > 0 {
 		summary += "; skipped " + display.Keys(skipped) + " with data types or binary data"
@@ -87,7 +81,7 @@ func (t *Client) exportCSV(ctx context.Context, w io.Writer, c *target, o Export
 	if escaped > 0 {
 		summary += "; put an apostrophe before " + display.Plural(escaped, "cell") + " that a spreadsheet would run as a formula (an import keeps the apostrophe)"
 	}
-	fmt.Fprintln(t.messages(), summary)
+	t.Notef("%s", summary)
 	return nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -65,15 +66,8 @@ type exportLine struct {
 	End      *exportTrailer `json:"end,omitempty"`
 }
 
-// A keyChange is one of the changes that recreate a key.
-type keyChange struct {
-	client.Change // the expiry is stored as an absolute time in Expires, not in TTL
-
-	flags uint64 // the flags that Consul clients see; only strong keyspaces store them
-}
-
-func (p *keyChange) line() (l exportLine) {
-	l.Verb, l.N, l.Flags = p.Verb.String(), p.N, p.flags
+func lineOf(p *bulk.KeyChange) (l exportLine) {
+	l.Verb, l.N, l.Flags = p.Verb.String(), p.N, p.Flags
 	if l.Key = p.Key; !utf8.ValidString(p.Key) {
 		l.Key, l.KeyB64 = "", []byte(p.Key)
 	}
@@ -95,11 +89,11 @@ func (p *keyChange) line() (l exportLine) {
 	return l
 }
 
-func (l *exportLine) change() (p keyChange, err error) {
+func (l *exportLine) change() (p bulk.KeyChange, err error) {
 	if p.Verb, err = client.ParseVerb(l.Verb); err != nil {
 		return p, err
 	}
-	p.Key, p.Path, p.N, p.flags = l.Key+string(l.KeyB64), l.Path, l.N, l.Flags
+	p.Key, p.Path, p.N, p.Flags = l.Key+string(l.KeyB64), l.Path, l.N, l.Flags
 	for _, f := range l.PathB64 {
 		p.Path = append(p.Path, string(f))
 	}
@@ -134,12 +128,12 @@ func newExportWriter(w io.Writer, head exportHeader) (*exportWriter, error) {
 
 func (e *exportWriter) line(v any) error { return display.WriteJSON(io.MultiWriter(e.w, e.sum), v) }
 
-func (e *exportWriter) add(k *keyState) error {
-	if len(k.changes) > 0 {
+func (e *exportWriter) add(k *bulk.KeyState) error {
+	if len(k.Changes) > 0 {
 		e.trailer.Keys++
 	}
-	for i := range k.changes {
-		if err := e.line(k.changes[i].line()); err != nil {
+	for i := range k.Changes {
+		if err := e.line(lineOf(&k.Changes[i])); err != nil {
 			return err
 		}
 	}

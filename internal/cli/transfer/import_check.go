@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/keyspace"
 )
 
@@ -26,17 +28,17 @@ type importRules struct {
 
 // checkImport returns an error if the keyspace would reject any part of the section f.
 // The argument strong is true if the keyspace is strong, or will be created as strong.
-func checkImport(ctx context.Context, c *target, f *section, strong bool) (err error) {
-	rules := importRules{name: c.ks.Name(), strong: strong}
-	if c.strong != nil {
+func checkImport(ctx context.Context, c *bulk.Target, f *section, strong bool) (err error) {
+	rules := importRules{name: c.Name(), strong: strong}
+	if c.Strong != nil {
 		// The keyspace of an etcd or Consul endpoint is created on first use. Info is
 		// such a use, and the calls below are not.
-		if _, err := c.ks.Info(ctx); err != nil {
+		if _, err := c.Keyspace.Info(ctx); err != nil {
 			return err
 		}
 	}
-	if !strong && !c.absent {
-		if rules.settings, err = c.node.Settings(ctx, rules.name); err != nil {
+	if !strong && !c.Absent {
+		if rules.settings, err = c.Conn.Settings(ctx, rules.name); err != nil {
 			return err
 		}
 	}
@@ -44,11 +46,11 @@ func checkImport(ctx context.Context, c *target, f *section, strong bool) (err e
 		rules.schema, _ = keyspace.ReadSchema(rules.settings.Schema) // ignore a schema that cannot be parsed, as the nodes do
 	}
 	if rules.settings == (client.KeyspaceSettings{}) {
-		err = f.eachChange(func(line int, p keyChange) error { return rules.check(line, &p) })
+		err = f.eachChange(func(line int, p bulk.KeyChange) error { return rules.check(line, &p) })
 	} else {
 		err = rules.checkChangedKeys(ctx, c, f)
 	}
-	if err == nil && c.strong != nil {
+	if err == nil && c.Strong != nil {
 		err = cmp.Or(checkQuota(ctx, c, f), checkStrongFeatures(ctx, c, f))
 	}
 	if err != nil {
@@ -58,7 +60,7 @@ func checkImport(ctx context.Context, c *target, f *section, strong bool) (err e
 }
 
 // check validates one line of the file.
-func (r *importRules) check(line int, p *keyChange) error {
+func (r *importRules) check(line int, p *bulk.KeyChange) error {
 	reject := func(cause error, format string, args ...any) error {
 		return &usererr.Error{Text: fmt.Sprintf("line %d: key %.60q: ", line, p.Key) + fmt.Sprintf(format, args...), Cause: cause}
 	}
@@ -89,21 +91,21 @@ func (r *importRules) check(line int, p *keyChange) error {
 // checkChangedKeys checks the keys that the import would write against the settings of
 // an eventual keyspace. Keys that already match the file are not checked, because they
 // may have been written before the settings took effect.
-func (r *importRules) checkChangedKeys(ctx context.Context, c *target, f *section) error {
-	info, err := c.ks.Info(ctx)
+func (r *importRules) checkChangedKeys(ctx context.Context, c *bulk.Target, f *section) error {
+	info, err := c.Keyspace.Info(ctx)
 	if err != nil {
 		return err
 	}
 	keyCount, byteCount := int64(info.Keys), info.Bytes
 	var neededKeys, neededBytes int64 // peak key count and peak size that the import would grow the keyspace to
 	changed := make(map[string]bool)
-	err = eachChangedKey(ctx, c, f, func(have, want *keyState) {
-		changed[want.key] = true
-		if have.key == "" {
+	err = eachChangedKey(ctx, c, f, func(have, want *bulk.KeyState) {
+		changed[want.Key] = true
+		if have.Key == "" {
 			keyCount++
 			neededKeys = keyCount
 		}
-		growth := want.payloadBytes() - have.payloadBytes()
+		growth := payloadBytes(want) - payloadBytes(have)
 		if byteCount += growth; growth > 0 {
 			neededBytes = max(neededBytes, byteCount)
 		}
@@ -120,7 +122,7 @@ func (r *importRules) checkChangedKeys(ctx context.Context, c *target, f *sectio
 		return fmt.Errorf(`%w: the keyspace would have at least %s bytes, but allows %s; raise the limit with "meshkv keyspace set %s --max-bytes SIZE"`,
 			client.ErrFull, display.Thousands(neededBytes), display.Thousands(s.MaxBytes), r.name)
 	}
-	return f.eachChange(func(line int, p keyChange) error {
+	return f.eachChange(func(line int, p bulk.KeyChange) error {
 		if !changed[p.Key] {
 			return nil
 		}
@@ -131,8 +133,8 @@ func (r *importRules) checkChangedKeys(ctx context.Context, c *target, f *sectio
 // checkQuota rejects an import that would exceed the storage quota of a strong
 // keyspace. It counts only the bytes of keys and values, so per-entry overhead may
 // still push an accepted import over the quota.
-func checkQuota(ctx context.Context, c *target, f *section) error {
-	info, err := c.node.StrongInfo(ctx, c.ks.Name())
+func checkQuota(ctx context.Context, c *bulk.Target, f *section) error {
+	info, err := c.Conn.StrongInfo(ctx, c.Name())
 	if errors.Is(err, client.ErrDenied) {
 		return nil // skip the check: a client may have permission to write but not to read the quota
 	}
@@ -140,12 +142,12 @@ func checkQuota(ctx context.Context, c *target, f *section) error {
 		return err
 	}
 	var added int64 // only additions count: overwritten values stay in the history and still use quota
-	if err := eachChangedKey(ctx, c, f, func(_, want *keyState) { added += want.payloadBytes() }); err != nil {
+	if err := eachChangedKey(ctx, c, f, func(_, want *bulk.KeyState) { added += payloadBytes(want) }); err != nil {
 		return err
 	}
 	if added > 0 && info.Bytes+uint64(added) > info.Quota {
 		return fmt.Errorf("%w: the import adds %s to the current %s, but the quota of %s is %s; import into a keyspace with a larger quota",
-			client.ErrFull, display.Size(added), display.Size(int64(info.Bytes)), c.ks.Name(), display.Size(int64(info.Quota)))
+			client.ErrFull, display.Size(added), display.Size(int64(info.Bytes)), c.Name(), display.Size(int64(info.Quota)))
 	}
 	return nil
 }
@@ -153,34 +155,32 @@ func checkQuota(ctx context.Context, c *target, f *section) error {
 // eachChangedKey calls fn for each key that the import would write, with the key's
 // current state (have) and its state in the file (want). If the key does not exist yet,
 // have is the zero value.
-func eachChangedKey(ctx context.Context, c *target, f *section, fn func(have, want *keyState)) error {
-	for both, err := range mergeByKey(c.keys(ctx, 0), c.storable(f.keys()), func(k *keyState) string { return k.key }) {
-		if err != nil {
-			return err
-		}
-		if both[1] == nil {
-			continue
-		}
-		now := time.Now()
-		have, want := keyState{}, both[1].withoutExpired(now)
-		if both[0] != nil {
-			have = both[0].withoutExpired(now)
-		}
-		if len(want.changes) > 0 && len(have.changesTo(want, now)) > 0 {
+func eachChangedKey(ctx context.Context, c *bulk.Target, f *section, fn func(have, want *bulk.KeyState)) error {
+	return bulk.Compare(c.Keys(ctx, 0), c.Storable(f.keys()), func(have, want bulk.KeyState, now time.Time) error {
+		if len(want.Changes) > 0 && len(have.ChangesTo(want, now)) > 0 {
 			fn(&have, &want)
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // payloadBytes returns the total size of the key name, paths and values in k's changes,
 // without storage overhead.
-func (k *keyState) payloadBytes() (n int64) {
-	for _, p := range k.changes {
+func payloadBytes(k *bulk.KeyState) (n int64) {
+	for _, p := range k.Changes {
 		n += int64(len(p.Key) + len(p.Value))
 		for _, field := range p.Path {
 			n += int64(len(field))
 		}
 	}
 	return n
+}
+
+// checkStrongFeatures returns an error if the section has flags, expiry times or long keys,
+// and the cluster has nodes that are too old for them.
+func checkStrongFeatures(ctx context.Context, c *bulk.Target, f *section) error {
+	if !f.needsPrograms {
+		return nil
+	}
+	return c.RunProgram(ctx, program.Step{Op: program.OpCount, Key: "\x00"})
 }

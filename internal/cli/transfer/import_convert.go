@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/kvfile"
 )
@@ -33,7 +34,7 @@ func (t *Client) convert(f *os.File, o kvfile.Options) (*importFile, error) {
 		return &importFile{lineFile: lineFile{f: f}}, nil
 	}
 	defer f.Close()
-	out, err := createUnlinkedTemp()
+	out, err := bulk.CreateUnlinkedTemp()
 	if err != nil {
 		return nil, err
 	}

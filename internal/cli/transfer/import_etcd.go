@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -41,7 +42,7 @@ func (t *Client) convertEtcdSnapshot(f *os.File) (*os.File, error) {
 		return nil, closeWithError(fmt.Errorf("cannot open the etcd snapshot: %w", err), f)
 	}
 	defer db.Close() // also closes f
-	out, err := createUnlinkedTemp()
+	out, err := bulk.CreateUnlinkedTemp()
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +56,7 @@ func (t *Client) convertEtcdSnapshot(f *os.File) (*os.File, error) {
 		return nil, closeWithError(err, out)
 	}
 	if leased > 0 {
-		fmt.Fprintf(t.messages(), "skipped keys that were attached to a lease: %s\n", display.Thousands(leased))
+		t.Notef("skipped keys that were attached to a lease: %s", display.Thousands(leased))
 	}
 	return out, nil
 }

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"go.etcd.io/bbolt"
+
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 )
 
 // snapshotOf builds a file in the format of "etcdctl snapshot save" from a list of
@@ -78,14 +80,14 @@ func TestImportOfAnEtcdSnapshot(t *testing.T) {
 		for _, in := range inputs(t, string(c.file)) {
 			var stderr bytes.Buffer
 			got := ""
-			if e, err := (&Client{Messages: &stderr}).openImport(in, &ImportOptions{}); err != nil {
+			if e, err := (&Client{Reporter: bulk.Reporter{Messages: &stderr}}).openImport(in, &ImportOptions{}); err != nil {
 				got = err.Error()
 			} else {
 				for k, err := range e.sections[0].keys() {
 					if err != nil {
 						t.Fatal(err)
 					}
-					got += fmt.Sprintf("%s=%s ", k.key, k.changes[0].Value)
+					got += fmt.Sprintf("%s=%s ", k.Key, k.Changes[0].Value)
 				}
 				e.close()
 				if !strings.Contains(stderr.String(), "attached to a lease: 1") {
@@ -93,7 +95,7 @@ func TestImportOfAnEtcdSnapshot(t *testing.T) {
 				}
 			}
 			if !strings.Contains(got, c.want) {
-				t.Errorf("%s, from %s: got %s, want %s", c.name, in.name(), got, c.want)
+				t.Errorf("%s, from %s: got %s, want %s", c.name, in.Name(), got, c.want)
 			}
 		}
 	}

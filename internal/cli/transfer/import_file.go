@@ -20,6 +20,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/kvfile"
@@ -71,12 +72,12 @@ type importFile struct {
 func (e *importFile) close() { e.f.Close() }
 
 // openImport opens an input, converts it if needed, and validates it.
-func (t *Client) openImport(in Input, o *ImportOptions) (*importFile, error) {
+func (t *Client) openImport(in bulk.Input, o *ImportOptions) (*importFile, error) {
 	syntax := kvfile.Options{Format: kvfile.Format(o.Format), Columns: o.Columns, Delimiter: o.Delimiter}
 	if err := syntax.Check(); err != nil {
 		return nil, usererr.Usagef("%v", err)
 	}
-	f, err := in.open()
+	f, err := in.Open()
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +88,7 @@ func (t *Client) openImport(in Input, o *ImportOptions) (*importFile, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s cannot be imported, and nothing was changed: %w", in.name(), err)
+		return nil, fmt.Errorf("%s cannot be imported, and nothing was changed: %w", in.Name(), err)
 	}
 	return e, nil
 }
@@ -227,10 +228,10 @@ func (e *importFile) scan(force bool) error {
 				return err
 			}
 			p.lines++
-			if c.flags != 0 {
+			if c.Flags != 0 {
 				p.flagged++
 			}
-			p.needsPrograms = p.needsPrograms || c.flags != 0 || c.Expires.After(time.Now()) || len(c.Key) > client.MaxKey
+			p.needsPrograms = p.needsPrograms || c.Flags != 0 || c.Expires.After(time.Now()) || len(c.Key) > client.MaxKey
 			p.payloadBytes += int64(len(c.Key) + len(c.Value))
 			if !c.Expires.IsZero() && !c.Expires.After(time.Now()) {
 				p.expired++
@@ -269,20 +270,20 @@ func (e *section) sort() error {
 }
 
 // change parses the next line.
-func (l *lineReader) change() (keyChange, error) {
+func (l *lineReader) change() (bulk.KeyChange, error) {
 	line, err := l.read()
 	if err != nil {
-		return keyChange{}, err
+		return bulk.KeyChange{}, err
 	}
 	x, err := parseExportLine(line, l.n)
 	if err != nil {
-		return keyChange{}, err
+		return bulk.KeyChange{}, err
 	}
 	return x.change()
 }
 
 // eachChange calls fn for each change in file order, until fn returns an error.
-func (e *section) eachChange(fn func(line int, p keyChange) error) error {
+func (e *section) eachChange(fn func(line int, p bulk.KeyChange) error) error {
 	r := e.reader(e.from, e.line)
 	for range e.lines {
 		p, err := r.change()
@@ -297,8 +298,8 @@ func (e *section) eachChange(fn func(line int, p keyChange) error) error {
 }
 
 // keys yields the keys in byte order.
-func (e *section) keys() iter.Seq2[keyState, error] {
-	return func(yield func(keyState, error) bool) {
+func (e *section) keys() iter.Seq2[bulk.KeyState, error] {
+	return func(yield func(bulk.KeyState, error) bool) {
 		var keys keyGrouper
 		r := e.reader(e.from, e.line)
 		for i := range e.lines {
@@ -307,12 +308,12 @@ func (e *section) keys() iter.Seq2[keyState, error] {
 			}
 			p, err := r.change()
 			if err != nil {
-				yield(keyState{}, fmt.Errorf("the file changed while it was being read: %w", err))
+				yield(bulk.KeyState{}, fmt.Errorf("the file changed while it was being read: %w", err))
 				return
 			}
 			complete, err := keys.add(p, r.n)
 			if err != nil {
-				yield(keyState{}, err)
+				yield(bulk.KeyState{}, err)
 				return
 			}
 			if complete != nil && !yield(*complete, nil) {
@@ -327,7 +328,7 @@ func (e *section) keys() iter.Seq2[keyState, error] {
 
 // A keyGrouper groups consecutive changes by key.
 type keyGrouper struct {
-	k        keyState       // the current key
+	k        bulk.KeyState  // the current key
 	n        int            // keys so far, including the current one
 	lines    map[string]int // line numbers of the current key's changes, by path
 	unsorted bool           // the keys are not sorted
@@ -335,27 +336,27 @@ type keyGrouper struct {
 
 // add adds the change p to the current key. If p belongs to a different key, add starts
 // that key and returns the previous key, which is now complete.
-func (g *keyGrouper) add(p keyChange, line int) (complete *keyState, err error) {
-	if g.n == 0 || p.Key != g.k.key {
+func (g *keyGrouper) add(p bulk.KeyChange, line int) (complete *bulk.KeyState, err error) {
+	if g.n == 0 || p.Key != g.k.Key {
 		if g.n > 0 {
 			before := g.k
 			complete = &before
-			g.unsorted = g.unsorted || p.Key < g.k.key
+			g.unsorted = g.unsorted || p.Key < g.k.Key
 		}
-		g.k, g.lines = keyState{key: p.Key, kind: kindOf(p.Verb)}, make(map[string]int, 1)
+		g.k, g.lines = bulk.KeyState{Key: p.Key, Kind: bulk.KindOf(p.Verb)}, make(map[string]int, 1)
 		g.n++
 	}
-	first, twice := g.lines[p.pathID()]
+	first, twice := g.lines[p.PathID()]
 	switch {
 	case twice:
 		return nil, fmt.Errorf("line %d: duplicate key %.60q, first set in line %d; remove one of them", line, p.Key, first)
-	case p.Verb == client.VerbPersist, p.Verb == client.VerbIncrement, p.Verb == client.VerbExpire && g.k.kind == client.TypeRegister:
+	case p.Verb == client.VerbPersist, p.Verb == client.VerbIncrement, p.Verb == client.VerbExpire && g.k.Kind == client.TypeRegister:
 		return nil, fmt.Errorf(`line %d: key %.60q: %v cannot be imported here; use counter-add for a counter, "expires" for a plain value, and expire only after the other lines of a key`, line, p.Key, p.Verb)
-	case kindOf(p.Verb) != g.k.kind && p.Verb != client.VerbExpire:
-		return nil, fmt.Errorf("line %d: key %.60q is both a %s and a %s; use one type per key", line, p.Key, g.k.kind, kindOf(p.Verb))
+	case bulk.KindOf(p.Verb) != g.k.Kind && p.Verb != client.VerbExpire:
+		return nil, fmt.Errorf("line %d: key %.60q is both a %s and a %s; use one type per key", line, p.Key, g.k.Kind, bulk.KindOf(p.Verb))
 	}
-	g.lines[p.pathID()] = line
-	g.k.changes = append(g.k.changes, p)
+	g.lines[p.PathID()] = line
+	g.k.Changes = append(g.k.Changes, p)
 	return complete, nil
 }
 

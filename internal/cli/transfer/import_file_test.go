@@ -81,11 +81,11 @@ func TestImportOfEditedAndForeignFiles(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					for _, p := range k.changes {
+					for _, p := range k.Changes {
 						if p.Verb == client.VerbPut {
-							keys = append(keys, k.key+"="+string(p.Value))
+							keys = append(keys, k.Key+"="+string(p.Value))
 						} else {
-							keys = append(keys, k.key+":"+strings.Join(p.Path, "/"))
+							keys = append(keys, k.Key+":"+strings.Join(p.Path, "/"))
 						}
 					}
 				}
@@ -93,7 +93,7 @@ func TestImportOfEditedAndForeignFiles(t *testing.T) {
 				e.close()
 			}
 			if got != c.want && (!strings.Contains(got, "nothing was changed") || !strings.Contains(got, c.want)) {
-				t.Errorf("%s, from %s: got %s, want %s", c.name, in.name(), got, c.want)
+				t.Errorf("%s, from %s: got %s, want %s", c.name, in.Name(), got, c.want)
 			}
 		}
 	}

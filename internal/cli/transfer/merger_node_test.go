@@ -3,6 +3,7 @@ package transfer_test
 import (
 	"testing"
 
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
@@ -17,6 +18,6 @@ func TestMergerMatchesFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		transfer.CheckMergerMatchesFile(t, ks)
+		transfer.CheckMergerMatchesFile(t, &bulk.Target{Conn: new(bulk.Conn), Keyspace: ks})
 	})
 }

@@ -10,6 +10,13 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 )
 
+// An Output is the destination of a backup: Writer if it is not nil, and otherwise the
+// file at Path. With a Writer, Path only names the output in reports.
+type Output struct {
+	Path   string
+	Writer io.Writer
+}
+
 // IncompleteSuffix is appended to the name of an incomplete backup, so that it does not
 // replace an earlier file.
 const IncompleteSuffix = ".incomplete"

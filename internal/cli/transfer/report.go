@@ -45,3 +45,10 @@ func (r *Report) add(k KeyspaceReport) {
 	r.Keyspaces = append(r.Keyspaces, k)
 	r.Keys += k.Keys
 }
+
+// States of a keyspace before it is restored, as reported in KeyspaceReport.State.
+const (
+	StateNew      = "new"
+	StateEmpty    = "empty"
+	StateOccupied = "present"
+)

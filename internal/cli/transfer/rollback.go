@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -18,13 +19,13 @@ type RollbackOptions struct {
 
 // Rollback makes a frozen eventual keyspace equal to an export of it: it puts the keys
 // that differ, and deletes those that are not in the export.
-func (t *Client) Rollback(ctx context.Context, keyspace string, in Input, o RollbackOptions) (res Result, err error) {
-	err = t.withSection(ctx, keyspace, in, &ImportOptions{}, func(ctx context.Context, c *target, f *section) error {
-		m := merger{target: c, file: f, dryRun: o.DryRun, exact: true, override: true}
-		if err := t.rollback(ctx, &m); err != nil {
+func (t *Client) Rollback(ctx context.Context, keyspace string, in bulk.Input, o RollbackOptions) (res Result, err error) {
+	err = t.withSection(ctx, keyspace, in, &ImportOptions{}, func(c *bulk.Target, f *section) error {
+		m := bulk.Merger{Target: c, DryRun: o.DryRun, Exact: true, Override: true}
+		if err := rollback(ctx, &m, f); err != nil {
 			return fmt.Errorf("rollback: %w", err)
 		}
-		res = m.result()
+		res = resultOf(&m)
 		return nil
 	})
 	return res, err
@@ -33,32 +34,32 @@ func (t *Client) Rollback(ctx context.Context, keyspace string, in Input, o Roll
 // rollback checks the preconditions and runs the merger m. It then compares the
 // keyspace with the export again, to verify that no other writes have arrived in the
 // meantime.
-func (t *Client) rollback(ctx context.Context, m *merger) error {
-	name := m.ks.Name()
+func rollback(ctx context.Context, m *bulk.Merger, f *section) error {
+	name := m.Name()
 	switch {
-	case m.file.header.Format == "":
+	case f.header.Format == "":
 		return usererr.Usagef("the file has no export header; a rollback requires one, because it deletes all keys that are not in the file")
-	case m.file.header.Keyspace != name:
-		return usererr.Usagef("the file is an export of keyspace %s, not of %s; use 'meshkv import' to load it into another keyspace", display.Printable(m.file.header.Keyspace), name)
-	case m.strong != nil:
+	case f.header.Keyspace != name:
+		return usererr.Usagef("the file is an export of keyspace %s, not of %s; use 'meshkv import' to load it into another keyspace", display.Printable(f.header.Keyspace), name)
+	case m.Strong != nil:
 		return fmt.Errorf("%w: %s is strong, and cannot be rolled back; 'meshkv import' restores the keys in the file, and 'meshkv history' shows a key's earlier values", client.ErrNeedsEventual, name)
-	case m.absent:
+	case m.Absent:
 		return fmt.Errorf("keyspace %s: %w; 'meshkv import' creates it", name, client.ErrNotFound)
-	case !m.frozen && !m.dryRun:
+	case !m.Settings.Frozen && !m.DryRun:
 		return fmt.Errorf("%w: %s is not frozen; run 'meshkv keyspace freeze %s' first, so that no writes interfere with the rollback", client.ErrConflict, name, name)
 	}
 	// Require a ready node. A node that is still copying the keyspace from its peers
 	// would not delete the keys that it has not received yet.
-	if st, err := m.node.Status(ctx); err != nil {
+	if st, err := m.Conn.Status(ctx); err != nil {
 		return err
 	} else if !st.Ready {
 		return &usererr.Error{Text: "the node is not ready: " + strings.Join(st.NotReady, ", "), Cause: client.ErrJoining}
 	}
-	if err := m.run(ctx, t); err != nil || m.dryRun {
+	if err := f.merge(ctx, m); err != nil || m.DryRun {
 		return err
 	}
-	again := merger{target: m.target, file: m.file, exact: true, override: true, dryRun: true}
-	if err := again.run(ctx, t); err != nil {
+	again := bulk.Merger{Target: m.Target, Exact: true, DryRun: true}
+	if err := f.merge(ctx, &again); err != nil {
 		return err
 	}
 	if n := again.Put + again.Deleted; n > 0 {

@@ -13,126 +13,43 @@
 package transfer
 
 import (
-	"errors"
-	"fmt"
+	"context"
 	"io"
-	"os"
 
-	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/usererr"
-	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 )
 
-// A Client transfers data to and from one cluster. It is safe for concurrent use if
-// Messages and Progress are.
+// A Client transfers data to and from one cluster. It is safe for concurrent use if its
+// Reporter is.
 type Client struct {
 	// Dialer connects to the cluster. Its Timeout limits each request, and how long
 	// writes are retried while the node is overloaded.
 	Dialer *remote.Dialer
-	// Version is the version of meshkv that is recorded in the header of a backup.
-	Version string
-	// Messages receives warnings and notes for the user, one per line. Default:
-	// discard.
-	Messages io.Writer
-	// Progress, if not nil, receives a line that describes the progress of the current
-	// operation. An empty line means that the operation has ended.
-	Progress func(line string)
+	bulk.Reporter
 }
 
-func (t *Client) messages() io.Writer {
-	if t.Messages == nil {
-		return io.Discard
-	}
-	return t.Messages
-}
-
-func (t *Client) progress(line string) {
-	if t.Progress != nil {
-		t.Progress(line)
-	}
-}
-
-// progressInterval is the number of keys between two progress updates.
-const progressInterval = 1000
-
-// Keyspace modes, as they are spelled in the API and in files.
-const (
-	modeEventual = string(client.ModeEventual)
-	modeStrong   = string(client.ModeStrong)
-)
-
-// An Output is the destination of a backup: Writer if it is not nil, and otherwise the
-// file at Path. With a Writer, Path only names the output in reports.
-type Output struct {
-	Path   string
-	Writer io.Writer
-}
-
-// An Input is the source of a restore or an import: Reader if it is not nil, and
-// otherwise the file at Path. With a Reader, Path only names the input in messages,
-// where "-" is shown as "stdin".
-type Input struct {
-	Path   string
-	Reader io.Reader
-}
-
-func (in Input) name() string {
-	if in.Path == "-" {
-		return "stdin"
-	}
-	return in.Path
-}
-
-// open returns the input as a file that can be read repeatedly. It copies a Reader or
-// a pipe to a temporary file.
-func (in Input) open() (*os.File, error) {
-	from := in.Reader
-	if from == nil {
-		f, err := os.Open(in.Path)
-		if err != nil {
-			return nil, usererr.Usagef("%v", err)
-		}
-		info, err := f.Stat()
-		switch {
-		case err == nil && info.Mode().IsRegular():
-			return f, nil
-		case err == nil && info.IsDir():
-			err = errors.New("is a directory")
-		}
-		defer f.Close()
-		if err != nil {
-			return nil, usererr.Usagef("%s: %v", in.Path, err)
-		}
-		from = f
-	}
-	f, err := createUnlinkedTemp()
+// Connect opens a connection for bulk operations. The caller must close it with the
+// returned Closer.
+func (t *Client) Connect(ctx context.Context) (*bulk.Conn, io.Closer, error) {
+	node, err := t.Dialer.Connect(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	if _, err := io.Copy(f, from); err != nil {
-		f.Close()
-		return nil, fmt.Errorf("read %s: %w", in.Path, err)
-	}
-	return f, nil
+	return &bulk.Conn{Caller: node, Reporter: t.Reporter, RetryTimeout: t.Dialer.Timeout}, node, nil
 }
 
-// createUnlinkedTemp creates a temporary file and unlinks it, so that it disappears
-// when it is closed.
-func createUnlinkedTemp() (*os.File, error) {
-	f, err := os.CreateTemp("", "meshkv-import-")
-	if err == nil {
-		os.Remove(f.Name())
+// withTarget connects to the node and calls fn with the named keyspace, which may be
+// strong or eventual.
+func (t *Client) withTarget(ctx context.Context, name string, fn func(c *bulk.Target) error) error {
+	conn, closer, err := t.Connect(ctx)
+	if err != nil {
+		return err
 	}
-	return f, err
-}
-
-// checkKeyspaces returns a usage error for the first invalid keyspace name.
-func checkKeyspaces(names []string) error {
-	for _, name := range names {
-		if err := keypath.CheckKeyspace(name); err != nil {
-			return err
-		}
+	defer closer.Close()
+	c, err := conn.Open(ctx, name)
+	if err != nil {
+		return err
 	}
-	return nil
+	return fn(c)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 )
 
 // writeFile creates a temporary file and returns its path.
@@ -22,13 +23,13 @@ func writeFile(t testing.TB, text string) string {
 }
 
 // inputs returns text as a file and as a stream.
-func inputs(t testing.TB, text string) []Input {
-	return []Input{{Path: writeFile(t, text)}, {Path: "-", Reader: strings.NewReader(text)}}
+func inputs(t testing.TB, text string) []bulk.Input {
+	return []bulk.Input{{Path: writeFile(t, text)}, {Path: "-", Reader: strings.NewReader(text)}}
 }
 
 // openSection opens an export of a single keyspace.
 func openSection(name string) (*section, error) {
-	e, err := new(Client).openImport(Input{Path: name}, &ImportOptions{})
+	e, err := new(Client).openImport(bulk.Input{Path: name}, &ImportOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +38,7 @@ func openSection(name string) (*section, error) {
 
 // writeExport writes an export of the given keys to a temporary file, and returns its
 // path.
-func writeExport(t testing.TB, keyspace string, keys ...keyState) string {
+func writeExport(t testing.TB, keyspace string, keys ...bulk.KeyState) string {
 	t.Helper()
 	var b bytes.Buffer
 	w, err := newExportWriter(&b, exportHeader{Format: exportFormat, Keyspace: keyspace})
@@ -55,10 +56,10 @@ func writeExport(t testing.TB, keyspace string, keys ...keyState) string {
 	return writeFile(t, b.String())
 }
 
-func newKeyState(key string, changes ...client.Change) keyState {
-	k := keyState{key: key, kind: kindOf(changes[0].Verb)}
+func newKeyState(key string, changes ...client.Change) bulk.KeyState {
+	k := bulk.KeyState{Key: key, Kind: bulk.KindOf(changes[0].Verb)}
 	for _, c := range changes {
-		k.add(c, time.Time{}, false)
+		k.Add(c, time.Time{}, false)
 	}
 	return k
 }

@@ -1,12 +1,7 @@
 package transfer_test
 
 import (
-	"bytes"
-	"context"
-	"errors"
-	"fmt"
 	"math"
-	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
@@ -14,7 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
@@ -52,16 +47,19 @@ func TestStrongKeysSurviveABackup(t *testing.T) {
 			program.Step{Op: program.OpSet, Key: long})
 		want := []program.Entry{{Key: "expiring", Expires: expires}, {Key: "flagged", Flags: math.MaxUint64}, {Key: "released", LockIndex: 1}, {Key: long}}
 
-		tool := transfer.Client{Dialer: &remote.Dialer{Addr: "http://127.0.0.1:7951", Dial: func(context.Context, string, *client.DialOptions) (remote.Node, error) {
-			return server.Client(nil), nil
-		}}}
-		if r, err := tool.Backup(ctx, transfer.Output{Path: file}, transfer.BackupOptions{}); err != nil || r.Keyspaces[0].Bound != 1 {
+		conn := &bulk.Conn{Caller: server.Client(nil)}
+		if r, err := transfer.Save(ctx, conn, transfer.Output{Path: file}, transfer.SaveOptions{}); err != nil || r.Keyspaces[0].Bound != 1 {
 			t.Fatalf("backup: %+v, %v", r, err)
 		}
 		time.Sleep(6 * time.Second)
 		restore := func(what string, wantEqual int) {
 			t.Helper()
-			r, err := tool.Restore(ctx, transfer.Input{Path: file}, transfer.RestoreOptions{Keyspaces: []string{"ks"}, As: "copy", Wins: transfer.WinsBackup})
+			job, err := transfer.OpenRestore(bulk.Input{Path: file}, transfer.RestoreOptions{Keyspaces: []string{"ks"}, As: "copy", Wins: transfer.WinsBackup})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer job.Close()
+			r, err := job.Run(ctx, conn)
 			if err != nil || r.Keyspaces[0].Equal != wantEqual {
 				t.Fatalf("%s: %+v, %v", what, r, err)
 			}
@@ -77,39 +75,5 @@ func TestStrongKeysSurviveABackup(t *testing.T) {
 		restore("unchanged keyspace", len(want))
 		run("copy", program.Step{Op: program.OpSet, Key: "expiring"}, program.Step{Op: program.OpSet, Key: "flagged"}, program.Step{Op: program.OpDelete, Key: "released"})
 		restore("changed keyspace", 1)
-	})
-}
-
-// The export of a strong keyspace with long keys can be imported into another strong keyspace. An
-// eventual keyspace rejects it before the first write.
-func TestLongKeysSurviveAnExport(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "export")
-	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-		ctx, server := t.Context(), c.Form(nodetest.Shape{Servers: 1})[0]
-		c.CreateStrong("ks", 1)
-		c.CreateStrong("copy", 1)
-		const keys = 300 // more than fit in one transaction's result
-		for i := range keys {
-			key := fmt.Sprintf("%0*d", client.MaxStrongKey, i)
-			step := program.Step{Op: program.OpSet, Key: key}
-			if _, err := server.Node.StrongCall(ctx, "ks", &client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Steps: []program.Step{step}}}); err != nil {
-				t.Fatal(err)
-			}
-		}
-		tool := transfer.Client{Dialer: &remote.Dialer{Addr: "http://127.0.0.1:7951", Dial: func(context.Context, string, *client.DialOptions) (remote.Node, error) {
-			return server.Client(nil), nil
-		}}}
-		var export bytes.Buffer
-		if err := errors.Join(tool.Export(ctx, &export, "ks", transfer.ExportOptions{}), os.WriteFile(file, export.Bytes(), 0o600)); err != nil {
-			t.Fatal(err)
-		}
-		for _, wantEqual := range []int{0, keys} {
-			if r, err := tool.Import(ctx, "copy", transfer.Input{Path: file}, transfer.ImportOptions{}); err != nil || r.Equal != wantEqual {
-				t.Fatalf("got %+v, %v, want %d equal keys", r, err, wantEqual)
-			}
-		}
-		if _, err := tool.Import(ctx, "eventual", transfer.Input{Path: file}, transfer.ImportOptions{}); err == nil || !strings.Contains(err.Error(), "use a strong keyspace") {
-			t.Errorf("import into an eventual keyspace: %v", err)
-		}
 	})
 }

@@ -1,0 +1,265 @@
+package bulk
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// A KeyState is the contents of a key, expressed as the changes that would recreate the
+// key in an empty keyspace.
+type KeyState struct {
+	Key          string
+	Kind         client.Type
+	Changes      []KeyChange
+	Unexportable string // describes contents that changes cannot recreate, such as "a log"; empty if there are none
+}
+
+// A KeyChange is one of the changes that recreate a key.
+type KeyChange struct {
+	client.Change // the expiry is stored as an absolute time in Expires, not in TTL
+
+	Flags uint64 // the flags that Consul clients see; only strong keyspaces store them
+}
+
+// BoundToNode is the KeyState.Unexportable of a key that has ephemeral contents.
+const BoundToNode = "bound to the node that wrote it"
+
+// currentKeys yields the keys that are visible in ks, in byte order.
+func currentKeys(ctx context.Context, ks client.Keyspace, o *client.ListOptions) iter.Seq2[KeyState, error] {
+	return func(yield func(KeyState, error) bool) {
+		for e, err := range ks.List(ctx, "", o) {
+			k := KeyState{Key: e.Key, Kind: e.Type}
+			if err == nil {
+				if err = k.read(ctx, ks, &e); errors.Is(err, client.ErrNotFound) {
+					continue // deleted since it was listed
+				}
+			}
+			if !yield(k, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+func (k *KeyState) read(ctx context.Context, ks client.Keyspace, e *client.Entry) error {
+	switch k.Kind {
+	case client.TypeRegister:
+		k.Add(client.Change{Verb: client.VerbPut, Value: e.Value}, e.Expires, e.Ephemeral)
+	case client.TypeCounter, client.TypeFlag, client.TypeInverseFlag:
+		v, err := ks.View(ctx, k.Key, nil)
+		if err == nil && v.Type != k.Kind {
+			err = client.WrongType(v.Type, k.Kind)
+		}
+		if err != nil {
+			return err
+		}
+		c := client.Change{Verb: client.VerbCounterAdd, N: v.Number}
+		if k.Kind != client.TypeCounter {
+			c.Verb = client.FlagVerb(k.Kind == client.TypeInverseFlag, v.Enabled)
+		}
+		k.Add(c, time.Time{}, false)
+	case client.TypeSet, client.TypeMap:
+		verb := client.VerbSetAdd
+		if k.Kind == client.TypeMap {
+			verb = client.VerbMapPut
+		}
+		for e, err := range ks.Elements(ctx, k.Key, &client.ElementsOptions{Type: k.Kind}) {
+			if err != nil {
+				return err
+			}
+			k.Add(client.Change{Verb: verb, Path: e.Path, Value: e.Value}, e.Expires, e.Ephemeral)
+		}
+	default: // logs and bounded counters cannot be recreated, because reads do not expose their cap or quotas
+		k.Unexportable = "a " + k.Kind.String()
+	}
+	if k.Kind != client.TypeRegister && len(k.Changes) > 0 && !e.Expires.IsZero() {
+		k.Add(client.Change{Verb: client.VerbExpire}, e.Expires, false)
+	}
+	return nil
+}
+
+// Add appends c to the changes of k, with the given expiry time. An ephemeral change only
+// marks k as unexportable.
+func (k *KeyState) Add(c client.Change, expires time.Time, ephemeral bool) {
+	if ephemeral {
+		k.Unexportable = BoundToNode
+		return
+	}
+	c.Key, c.Expires = k.Key, expires
+	p := KeyChange{Change: c}
+	if c.Verb == client.VerbPut { // only the backup of a strong keyspace has metadata
+		p.Flags, _ = metadata(&c)
+		p.N = 0
+	}
+	k.Changes = append(k.Changes, p)
+}
+
+// GroupByKey groups chunks of changes, as stored in a backup or returned by
+// client.Contents, into keys.
+func GroupByKey(chunks iter.Seq2[[]client.Change, error]) iter.Seq2[KeyState, error] {
+	return func(yield func(KeyState, error) bool) {
+		var k KeyState
+		for changes, err := range chunks {
+			if err != nil {
+				yield(KeyState{}, err)
+				return
+			}
+			for _, c := range changes {
+				if c.Key != k.Key {
+					if k.Key != "" && !yield(k, nil) {
+						return
+					}
+					k = KeyState{Key: c.Key, Kind: KindOf(c.Verb)}
+				}
+				k.Add(c, c.Expires, c.Ephemeral)
+			}
+		}
+		if k.Key != "" {
+			yield(k, nil)
+		}
+	}
+}
+
+// KindOf returns the type of the key that an exported change with verb v creates.
+func KindOf(v client.Verb) client.Type {
+	switch v {
+	case client.VerbCounterAdd:
+		return client.TypeCounter
+	case client.VerbFlagEnable, client.VerbFlagDisable:
+		return client.TypeFlag
+	case client.VerbInverseFlagEnable, client.VerbInverseFlagDisable:
+		return client.TypeInverseFlag
+	case client.VerbSetAdd:
+		return client.TypeSet
+	case client.VerbMapPut:
+		return client.TypeMap
+	case client.VerbLogAppend, client.VerbLogCap:
+		return client.TypeLog
+	case client.VerbBoundedCreate:
+		return client.TypeBounded
+	}
+	return client.TypeRegister
+}
+
+// withoutExpired returns k without the changes that have expired by now.
+func (k KeyState) withoutExpired(now time.Time) KeyState {
+	var parts []KeyChange
+	for _, p := range k.Changes {
+		if p.Expires.IsZero() || p.Expires.After(now) {
+			parts = append(parts, p)
+		} else if p.Verb == client.VerbExpire { // the whole key has expired
+			parts = nil
+			break
+		}
+	}
+	if len(parts) == 1 && parts[0].Verb == client.VerbExpire { // all elements have expired
+		parts = nil
+	}
+	k.Changes = parts
+	return k
+}
+
+// ChangesTo returns the changes that turn the key's current state k into the desired
+// state want. If want is empty, the changes delete the key. Contents that an export
+// cannot represent, such as ephemeral elements, are kept unless the key's type changes.
+func (k KeyState) ChangesTo(want KeyState, now time.Time) (out []client.Change) {
+	if len(want.Changes) == 0 {
+		want.Kind = k.Kind
+	}
+	if want.Kind == client.TypeLog || want.Kind == client.TypeBounded {
+		return k.replaceWith(want)
+	}
+	current, wanted := k.byPath(), want.byPath()
+	persist := false
+	for _, p := range k.Changes {
+		switch _, stays := wanted[p.PathID()]; {
+		case stays && k.Kind == want.Kind:
+		case p.Verb == client.VerbExpire:
+			persist = k.Kind == want.Kind && len(want.Changes) > 0
+		case k.Kind == client.TypeSet: // remove elements one by one, because a Delete removes only a limited number of them
+			out = append(out, client.Change{Verb: client.VerbSetRemove, Key: k.Key, Path: p.Path})
+		case k.Kind == client.TypeMap:
+			out = append(out, client.Change{Verb: client.VerbMapRemove, Key: k.Key, Path: p.Path})
+		case len(want.Changes) == 0:
+			out = append(out, client.Change{Verb: client.VerbDelete, Key: k.Key})
+		}
+	}
+	if k.Key != "" && k.Kind != want.Kind {
+		out = append(out, client.Change{Verb: client.VerbDelete, Key: k.Key})
+		current = nil
+	}
+	for _, p := range want.Changes {
+		old, exists := current[p.PathID()]
+		// Earlier changes may have emptied the key, which also removes its expiry.
+		if exists && p.equal(old) && (p.Verb != client.VerbExpire || len(out) == 0) {
+			continue
+		}
+		if exists && p.Verb == client.VerbCounterAdd {
+			out = append(out, client.Change{Verb: client.VerbCounterReset, Key: p.Key})
+		}
+		c := p.Change
+		if !p.Expires.IsZero() {
+			c.TTL = p.Expires.Sub(now)
+		}
+		out = append(out, c)
+	}
+	if persist {
+		out = append(out, client.Change{Verb: client.VerbPersist, Key: k.Key})
+	}
+	return out
+}
+
+// replaceWith implements ChangesTo for logs and bounded counters, which can only be
+// replaced as a whole.
+func (k *KeyState) replaceWith(want KeyState) (out []client.Change) {
+	same := func(a, b KeyChange) bool { return a.equal(&b) && a.Bound == b.Bound }
+	if k.Kind == want.Kind && slices.EqualFunc(k.Changes, want.Changes, same) {
+		return nil
+	}
+	if k.Key != "" {
+		out = append(out, client.Change{Verb: client.VerbDelete, Key: k.Key})
+	}
+	for i := range want.Changes {
+		out = append(out, want.Changes[i].Change)
+	}
+	return out
+}
+
+func (k *KeyState) byPath() map[string]*KeyChange {
+	at := make(map[string]*KeyChange, len(k.Changes))
+	for i := range k.Changes {
+		at[k.Changes[i].PathID()] = &k.Changes[i]
+	}
+	return at
+}
+
+// PathID encodes the change's path, which identifies the element or field within its
+// key. The key's expiry has an ID of its own.
+func (p *KeyChange) PathID() string {
+	if p.Verb == client.VerbExpire {
+		return "expiry"
+	}
+	var b strings.Builder
+	for _, f := range p.Path {
+		b.WriteString(strconv.Itoa(len(f)) + ":" + f)
+	}
+	return b.String()
+}
+
+// expiryTolerance is how far apart two expiry times may be and still count as equal. An
+// imported expiry time is never exact: the import sends a TTL, and the node adds it to
+// its own clock.
+const expiryTolerance = time.Minute
+
+func (p *KeyChange) equal(o *KeyChange) bool {
+	return p.Verb == o.Verb && p.N == o.N && p.Flags == o.Flags && bytes.Equal(p.Value, o.Value) &&
+		p.Expires.IsZero() == o.Expires.IsZero() && p.Expires.Sub(o.Expires).Abs() < expiryTolerance
+}

@@ -1,0 +1,122 @@
+package bulk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
+)
+
+// A Target is an open keyspace to read from or write into. It may be an eventual
+// keyspace that does not exist yet.
+type Target struct {
+	Conn     *Conn
+	Keyspace client.Keyspace
+	Strong   client.Strong           // nil for an eventual keyspace
+	Settings client.KeyspaceSettings // as of Open; zero for a strong keyspace
+	Absent   bool                    // the keyspace did not exist when it was opened
+}
+
+// Open opens the named keyspace, which may be strong or eventual. It does not create a
+// missing keyspace: a dry run must change nothing, and a new eventual keyspace would
+// prevent restoring a strong keyspace of the same name.
+func (c *Conn) Open(ctx context.Context, name string) (*Target, error) {
+	t := &Target{Conn: c, Keyspace: client.NewKeyspace(c, name)}
+	base, shadowed := strings.CutSuffix(name, client.EventualSuffix)
+	settings, err := c.Settings(ctx, base)
+	switch {
+	case shadowed && errors.Is(err, client.ErrNeedsEventual):
+		// If a strong keyspace has taken the name of an eventual keyspace, the old
+		// eventual keyspace stays readable under that name plus a suffix. This name has
+		// the suffix, so the keyspace is read-only and has no settings.
+		if _, err := t.Keyspace.Info(ctx); err != nil {
+			return nil, err
+		}
+	case shadowed && (err == nil || errors.Is(err, client.ErrNotFound)):
+		return nil, fmt.Errorf("%w: there is no %s, because %s is not a strong keyspace (the suffix selects an older eventual keyspace whose name a strong keyspace has taken)", client.ErrNotFound, name, base)
+	case errors.Is(err, client.ErrNeedsEventual):
+		t.Strong = c.Strong(name)
+	case errors.Is(err, client.ErrNotFound):
+		t.Absent = true
+	case err != nil:
+		return nil, err
+	default:
+		t.Settings = settings
+	}
+	return t, nil
+}
+
+// Name returns the name of the keyspace.
+func (t *Target) Name() string { return t.Keyspace.Name() }
+
+// Mode returns the mode of the keyspace.
+func (t *Target) Mode() client.Mode {
+	if t.Strong != nil {
+		return client.ModeStrong
+	}
+	return client.ModeEventual
+}
+
+// HasSettings reports whether the keyspace had non-default settings when it was opened.
+func (t *Target) HasSettings() bool { return t.Settings != client.KeyspaceSettings{} }
+
+// Create creates the absent keyspace as spec describes.
+func (t *Target) Create(ctx context.Context, spec client.KeyspaceSpec) error {
+	_, err := t.Conn.Call(ctx, &client.Call{Op: client.OpCreateKeyspace, Keyspace: spec.Name, Spec: &spec})
+	if err == nil && spec.Mode == client.StrongMode {
+		t.Strong = t.Conn.Strong(spec.Name)
+	}
+	return err
+}
+
+// ChangeSettings changes the settings of an eventual keyspace. Call it after writing the
+// keys, because a freeze or a limit might reject them.
+func (t *Target) ChangeSettings(ctx context.Context, change *client.SettingsChange) error {
+	_, err := t.Conn.Call(ctx, &client.Call{Op: client.OpSettings, Keyspace: t.Name(), Settings: change})
+	return err
+}
+
+// apply writes changes atomically, as an update or as a transaction. flags holds the
+// nonzero flags of strong keys. override is as in client.UpdateOptions.
+func (t *Target) apply(ctx context.Context, changes []client.Change, flags map[string]uint64, override bool) error {
+	if t.Strong == nil {
+		_, err := t.Keyspace.Update(ctx, changes, &client.UpdateOptions{Override: override})
+		return err
+	}
+	if len(flags) > 0 || slices.ContainsFunc(changes, func(c client.Change) bool { return !c.Expires.IsZero() || c.N != 0 || c.Bound != 0 }) {
+		return t.applyProgram(ctx, changes, flags)
+	}
+	var txn client.Txn
+	for _, c := range changes { // the source of a strong keyspace has only puts and deletes
+		if c.Verb == client.VerbDelete {
+			txn.Then = append(txn.Then, client.TxnOp{Delete: &client.TxnDelete{Key: c.Key}})
+		} else {
+			txn.Then = append(txn.Then, client.TxnOp{Put: &client.TxnPut{Key: c.Key, Value: c.Value}})
+		}
+	}
+	_, err := t.Strong.Txn(ctx, &txn)
+	return err
+}
+
+// overloadRetryDelay is the pause before retrying a write that an overloaded node rejected.
+const overloadRetryDelay = 20 * time.Millisecond
+
+// retryOverloaded calls put repeatedly while it fails with ErrOverloaded. Retrying is
+// safe, because that error guarantees that the write was not applied. The retries stop
+// after timeout; 0 means no limit.
+func retryOverloaded(ctx context.Context, timeout time.Duration, put func() error) error {
+	for start := time.Now(); ; {
+		err := put()
+		if err == nil || !errors.Is(err, client.ErrOverloaded) || errors.Is(err, client.ErrUnknownOutcome) || timeout > 0 && time.Since(start) > timeout {
+			return err
+		}
+		if err := wait.Sleep(ctx, overloadRetryDelay); err != nil {
+			return err
+		}
+	}
+}

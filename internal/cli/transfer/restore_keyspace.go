@@ -1,0 +1,178 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+)
+
+// A keyspaceRestore restores one keyspace: check examines it, and run writes it.
+type keyspaceRestore struct {
+	opts  RestoreOptions
+	part  *backup.Part
+	saved time.Time // when the backup was taken
+
+	target *bulk.Target
+	report KeyspaceReport
+	// epochErr is the reason why the keyspace's revision counter cannot be raised (see
+	// startEpoch): a server is too old, or the caller lacks permission.
+	epochErr error
+}
+
+// check finds the state of the keyspace in the cluster, and returns an error if the
+// keyspace cannot be restored. It changes nothing.
+func (k *keyspaceRestore) check(ctx context.Context, c *bulk.Conn) (err error) {
+	saved := &k.part.Keyspace
+	k.report = KeyspaceReport{Name: saved.Name, Mode: saved.Mode, Keys: k.part.Count.Keys, Stale: saved.Stale}
+	if k.target, err = c.Open(ctx, saved.Name); err != nil {
+		return err
+	}
+	if k.report.State, err = k.state(ctx); err != nil || !k.startsEpoch() {
+		return err
+	}
+	if _, err = k.startEpoch(ctx, true); k.opts.Floor == 0 && (isTooOld(err) || errors.Is(err, client.ErrDenied)) {
+		k.epochErr, err = err, nil
+	}
+	return err
+}
+
+// state returns StateNew, StateEmpty or StateOccupied. It fails if the keyspace has a
+// different mode than in the backup.
+func (k *keyspaceRestore) state(ctx context.Context) (string, error) {
+	if k.target.Absent {
+		return StateNew, nil
+	}
+	if mode := string(k.target.Mode()); mode != k.part.Keyspace.Mode {
+		return "", fmt.Errorf("%w: the keyspace is %s here, but %s in the backup; remove the existing keyspace, or exclude it with %s",
+			client.ErrConflict, mode, k.part.Keyspace.Mode, k.opts.Names.Keyspaces)
+	}
+	for _, err := range k.target.Keyspace.List(ctx, "", &client.ListOptions{Limit: 1, KeysOnly: true}) {
+		if err != nil {
+			return "", err
+		}
+		return StateOccupied, nil
+	}
+	return StateEmpty, nil
+}
+
+// skipped reports whether the restore leaves the keyspace as it is.
+func (k *keyspaceRestore) skipped() bool {
+	return k.report.State == StateOccupied && k.opts.Wins == WinsPresent
+}
+
+// startsEpoch reports whether the restore raises the keyspace's counters, so that
+// revisions and fencing tokens from before the backup are never issued again.
+func (k *keyspaceRestore) startsEpoch() bool {
+	return k.part.Keyspace.Mode == client.StrongMode && !k.opts.NoEpoch && !k.skipped()
+}
+
+func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
+	if k.skipped() {
+		k.report.Kept = k.report.Keys
+		return nil
+	}
+	// Open the keyspace again. A client may have created it or changed its settings while
+	// the earlier keyspaces were being restored.
+	if k.target, err = c.Open(ctx, k.report.Name); err != nil {
+		return err
+	}
+	switch {
+	case k.opts.DryRun:
+	case k.startsEpoch():
+		k.report.Floor, err = k.startEpoch(ctx, false)
+	case k.target.Absent:
+		err = k.create(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	// Restore the allocation pools before the keys. Until the pools are back, a client
+	// could be given a block of integers that was already allocated in the backup.
+	if err := k.restorePools(ctx); err != nil {
+		return err
+	}
+	if err := k.restoreKeys(ctx); err != nil {
+		return err
+	}
+	return k.restoreSettings(ctx)
+}
+
+func (k *keyspaceRestore) restoreKeys(ctx context.Context) (err error) {
+	t, r := k.target, &k.report
+	if r.State == StateOccupied {
+		have := t.Keys(ctx, 0)
+		if t.Strong == nil { // unlike Keys, Contents covers logs and bounded counters
+			have = bulk.GroupByKey(client.Contents(ctx, t.Keyspace))
+		}
+		m := bulk.Merger{Target: t, Exact: k.opts.Exact, OnlyMissing: k.opts.Wins == WinsMissing, Override: t.HasSettings(), DryRun: k.opts.DryRun}
+		err = m.Run(ctx, have, bulk.GroupByKey(k.part.Changes()), r.Keys)
+		r.Put, r.Deleted, r.Equal, r.Kept = m.Put, m.Deleted, m.Equal, m.Left
+		return err
+	}
+	r.Put = r.Keys
+	if k.opts.DryRun {
+		return nil
+	}
+	if r.Expired, err = t.Load(ctx, k.part.Changes(), k.part.Count.Changes); err != nil {
+		return fmt.Errorf("%w: the restore is incomplete; resume it with %s", err, k.opts.Names.Resume)
+	}
+	return nil
+}
+
+func (k *keyspaceRestore) restoreSettings(ctx context.Context) error {
+	s := k.part.Keyspace.Settings
+	if k.opts.DryRun || k.target.Strong != nil || k.report.State == StateOccupied && k.opts.Wins != WinsBackup || s == nil && !k.target.HasSettings() {
+		return nil
+	}
+	if err := k.target.ChangeSettings(ctx, allSettings(s)); err != nil {
+		return fmt.Errorf("the keys were restored, but not the keyspace's settings: %w", err)
+	}
+	return nil
+}
+
+// allSettings returns a change that assigns every setting, so that settings absent from
+// the backup are cleared.
+func allSettings(s *client.KeyspaceSettings) *client.SettingsChange {
+	if s == nil {
+		s = &client.KeyspaceSettings{}
+	}
+	return &client.SettingsChange{
+		Frozen: &s.Frozen, MaxValue: &s.MaxValue, MaxKeys: &s.MaxKeys, MaxBytes: &s.MaxBytes, Rate: &s.Rate,
+		SettleAfterMs: &s.SettleAfterMs, Schema: &s.Schema, Order: &s.Order,
+	}
+}
+
+// spec returns the specification for recreating the saved keyspace. A strong
+// keyspace gets the number of Raft voters that it had, if the cluster has enough
+// servers.
+func (k *keyspaceRestore) spec(ctx context.Context) (client.KeyspaceSpec, error) {
+	saved := &k.part.Keyspace
+	spec := client.KeyspaceSpec{Name: saved.Name, Mode: saved.Mode, Quota: saved.Quota, OwnLog: saved.OwnLog}
+	if saved.Mode != client.StrongMode {
+		return spec, nil
+	}
+	members, err := k.target.Conn.Members(ctx)
+	servers := slices.DeleteFunc(members, func(m client.Member) bool {
+		return m.Status != client.MemberAlive || !slices.Contains(m.Roles, "server")
+	})
+	if saved.Voters <= len(servers) && saved.Voters%2 == 1 { // a format 1 backup taken during a membership change may have an even count
+		spec.Voters = saved.Voters
+	}
+	return spec, err
+}
+
+// create creates the saved keyspace. Unlike startEpoch, it does not raise the keyspace's
+// revision and token counters.
+func (k *keyspaceRestore) create(ctx context.Context) error {
+	spec, err := k.spec(ctx)
+	if err != nil {
+		return err
+	}
+	return k.target.Create(ctx, spec)
+}

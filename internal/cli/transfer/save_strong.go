@@ -1,0 +1,254 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"sync"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/format/reply"
+)
+
+// concurrentProbes limits how many strong keyspaces are checked for a quorum at once. It
+// equals the maximum number of keyspaces in one Raft group. If a group has lost its
+// quorum, the checks of all its keyspaces can therefore time out together, instead of one
+// after another.
+const concurrentProbes = 64
+
+// A strongSource is the result of probing a strong keyspace before its backup.
+type strongSource struct {
+	head backup.Keyspace
+	// hasPools is true if the keyspace's allocation pools can be listed. It is false if
+	// the servers are too old to list pools, or if only a read-only replica is
+	// reachable.
+	hasPools bool
+	err      error
+}
+
+// probeAll probes the strong keyspaces. The probes run concurrently, because a probe of
+// a keyspace without a quorum blocks until it times out.
+func (j *saveJob) probeAll(ctx context.Context, all []client.KeyspaceInfo) []strongSource {
+	sources := make([]strongSource, len(all))
+	permits := make(chan struct{}, concurrentProbes)
+	var work sync.WaitGroup
+	for i, info := range all {
+		if info.Mode == client.StrongMode {
+			permits <- struct{}{}
+			work.Go(func() {
+				sources[i] = j.probe(ctx, info.Name)
+				<-permits
+			})
+		}
+	}
+	work.Wait()
+	return sources
+}
+
+// probe finds out whether a strong keyspace has a quorum, and reads its configuration.
+func (j *saveJob) probe(ctx context.Context, name string) (src strongSource) {
+	src.head = backup.Keyspace{Name: name, Mode: client.StrongMode}
+	_, src.err = j.conn.StrongCall(ctx, name, &client.StrongCall{Kind: client.CallStatus})
+	if src.head.Stale = j.opts.AllowStale && isUnavailable(src.err); src.err != nil && !src.head.Stale {
+		return src
+	}
+	group, err := j.conn.StrongInfo(ctx, name)
+	if src.err = nil; err != nil {
+		// With AllowStale, continue even if no server can report the keyspace's
+		// configuration. A restore then uses the defaults.
+		if !src.head.Stale {
+			src.err = err
+		}
+		return src
+	}
+	src.head.Quota, src.head.OwnLog, src.hasPools = group.Quota, !reply.IsSharedLog(group.Group), true
+	voters := slices.DeleteFunc(group.Voters, func(v client.StrongVoter) bool { return v.Role != "voter" })
+	src.head.Voters = cmp.Or(group.WantedVoters, len(voters))
+	return src
+}
+
+func (j *saveJob) saveStrong(ctx context.Context, info *client.KeyspaceInfo, src *strongSource, saved *KeyspaceReport) error {
+	if src.err != nil {
+		return src.err
+	}
+	k := src.head
+	s := j.conn.Strong(k.Name)
+	if src.hasPools {
+		r, err := j.conn.StrongCall(ctx, k.Name, &client.StrongCall{Kind: client.CallNextPool, Local: k.Stale})
+		if err != nil && !errors.Is(err, client.ErrBadRequest) && !(k.Stale && isUnavailable(err)) {
+			return err
+		}
+		k.Revision, k.HighWater, src.hasPools = r.Revision, uint64(r.Token), err == nil
+	}
+	o := client.ListOptions{Local: k.Stale}
+	if !k.Stale {
+		at, err := s.Txn(ctx, &client.Txn{})
+		if err != nil {
+			return err
+		}
+		k.Revision, o.Revision = at.Revision, at.Revision
+	}
+	if err := j.saveKeys(k, info, j.strongContents(ctx, s, &o)); err != nil {
+		return err
+	}
+	saved.Stale, saved.PoolsUnknown = k.Stale, !src.hasPools
+	// Unlike keys, allocation pools cannot be read at a past revision. Read them after
+	// the keys, so that the backup includes every allocated block that a saved key may
+	// refer to.
+	if src.hasPools {
+		if err := j.savePools(ctx, &k, saved); err != nil {
+			return fmt.Errorf("save allocation pools: %w", err)
+		}
+	}
+	return j.end(saved)
+}
+
+func (j *saveJob) savePools(ctx context.Context, k *backup.Keyspace, saved *KeyspaceReport) error {
+	for name := ""; ; saved.Pools++ {
+		r, err := j.conn.StrongCall(ctx, k.Name, &client.StrongCall{Kind: client.CallNextPool, Name: name, Local: k.Stale})
+		if err != nil || len(r.Keys) == 0 {
+			return err
+		}
+		name = r.Keys[0]
+		pool := backup.Pool{Name: []byte(name), First: r.First, Last: r.First + r.Size}
+		for a, err := range allocations(ctx, j.conn, k.Name, name, 0, k.Stale) {
+			switch {
+			case errors.Is(err, client.ErrNotFound): // the pool was removed concurrently
+				continue
+			case err != nil:
+				return err
+			case a.Session != 0:
+				saved.Bound++
+				continue
+			case len(pool.Blocks) == client.MaxSavedBlocks:
+				if err := j.out.Pool(pool); err != nil {
+					return err
+				}
+				pool.Blocks = pool.Blocks[:0]
+			}
+			pool.First, pool.Last = min(pool.First, a.First), max(pool.Last, a.First+a.Size-1) // the pool may have grown concurrently
+			pool.Blocks = append(pool.Blocks, client.SavedBlock{First: a.First, Size: a.Size, Token: a.Token, Label: []byte(a.Label)})
+			saved.Blocks++
+		}
+		if err := j.out.Pool(pool); err != nil {
+			return err
+		}
+	}
+}
+
+// allocations yields the allocated blocks of a pool in ascending order, starting with
+// the first block at or above from. The iteration ends after the first error.
+func allocations(ctx context.Context, c *bulk.Conn, keyspace, pool string, from uint64, local bool) iter.Seq2[client.Allocation, error] {
+	return func(yield func(client.Allocation, error) bool) {
+		for {
+			r, err := c.StrongCall(ctx, keyspace, &client.StrongCall{Kind: client.CallListPool, Name: pool, First: from, Local: local})
+			if err != nil {
+				yield(client.Allocation{}, err)
+				return
+			}
+			for _, a := range r.Allocations {
+				if !yield(a, nil) {
+					return
+				}
+				from = a.First + a.Size
+			}
+			if len(r.Allocations) == 0 || from == 0 { // the cursor overflows to 0 if a block ends at the largest integer
+				return
+			}
+		}
+	}
+}
+
+// strongContents yields the keys of a strong keyspace as encoded chunks, in the format of
+// client.PackedContents.
+func (j *saveJob) strongContents(ctx context.Context, s client.Strong, o *client.ListOptions) iter.Seq2[[]byte, error] {
+	releasing := sync.OnceValues(func() ([]client.SessionID, error) {
+		r, err := j.conn.StrongCall(ctx, s.Name(), &client.StrongCall{Kind: client.CallSessions, Spec: client.SessionSpec{Release: true}, Local: o.Local})
+		if o.Local && isUnavailable(err) {
+			err = nil // the keys of all sessions are then reported as skipped
+		}
+		return r.Sessions, err
+	})
+	return func(yield func([]byte, error) bool) {
+		var (
+			p      client.Portion
+			packed []byte
+		)
+		for e, err := range j.strongEntries(ctx, s, o) {
+			if err == nil && e.Session != 0 && e.LockIndex > 0 { // a Consul lock, whose key may outlive its session
+				var ids []client.SessionID
+				if ids, err = releasing(); slices.Contains(ids, e.Session) {
+					e.Session = 0
+				}
+			}
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			if c := bulk.StrongChange(&e); !p.Add(c) {
+				packed = p.AppendTo(packed[:0])
+				if !yield(packed, nil) {
+					return
+				}
+				p.Add(c)
+			}
+		}
+		if !p.Empty() {
+			yield(p.AppendTo(packed[:0]), nil)
+		}
+	}
+}
+
+// strongEntries yields all entries of a strong keyspace. The iteration ends after the first
+// error.
+func (j *saveJob) strongEntries(ctx context.Context, s client.Strong, o *client.ListOptions) iter.Seq2[client.StrongEntry, error] {
+	return func(yield func(client.StrongEntry, error) bool) {
+		for from := ""; ; {
+			get := &client.TxnGet{Key: from, End: "\x00", Revision: o.Revision}
+			r, err := j.conn.StrongCall(ctx, s.Name(), &client.StrongCall{Kind: client.CallRange, Range: get, Local: o.Local})
+			switch {
+			case from == "" && o.Local && isUnavailable(err):
+				j.conn.Notef("warning: %s is saved without the flags and lock indexes of Consul clients, because only a listing is available", s.Name())
+				fallthrough
+			case from == "" && errors.Is(err, client.ErrBadRequest): // version 0.1 has neither CallRange nor metadata
+				listedEntries(ctx, s, o, yield)
+				return
+			case err != nil:
+				yield(client.StrongEntry{}, err)
+				return
+			}
+			page := r.Txn.Results[0]
+			for _, e := range page.Entries {
+				if !yield(e, nil) {
+					return
+				}
+				from = e.Key + "\x00"
+			}
+			if !page.More {
+				return
+			}
+		}
+	}
+}
+
+// listedEntries is like strongEntries, but uses List. It cannot report metadata, and reports a
+// placeholder for the ID of a session.
+func listedEntries(ctx context.Context, s client.Strong, o *client.ListOptions, yield func(client.StrongEntry, error) bool) {
+	for e, err := range s.List(ctx, "", o) {
+		out := client.StrongEntry{Key: e.Key, Value: e.Value}
+		if e.Ephemeral {
+			out.Session = 1
+		}
+		if !e.Expires.IsZero() {
+			out.ExpiresMillis = e.Expires.UnixMilli()
+		}
+		if !yield(out, err) {
+			return
+		}
+	}
+}

@@ -1,0 +1,33 @@
+// Package reply interprets the parts of a node's replies that have no Go type of their own:
+// untyped documents, error texts and the names of Raft groups.
+package reply
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// Document returns the document in the result of [client.Caller.Call] as a T.
+func Document[T any](r client.Reply, err error) (T, error) {
+	doc, ok := r.Document.(T)
+	if err == nil && !ok {
+		err = fmt.Errorf("malformed reply from the node: the result has type %T, want %T", r.Document, doc)
+	}
+	return doc, err
+}
+
+// IsSharedLog reports whether group names a Raft group that several strong keyspaces
+// share.
+func IsSharedLog(group string) bool { return strings.HasPrefix(group, "_log-") }
+
+// IsUnknownOperation reports whether a node of version 0.2 or earlier rejected a call
+// that it does not implement.
+func IsUnknownOperation(err error) bool {
+	if !errors.Is(err, client.ErrBadRequest) && !errors.Is(err, client.ErrDenied) {
+		return false
+	}
+	return strings.Contains(err.Error(), "does not know") || strings.Contains(err.Error(), "is for nodes of the cluster")
+}
