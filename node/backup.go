@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/base/usererr"
-	"github.com/meshkv/meshkv/internal/cli/transfer"
 )
 
 // BackupOptions configure [Node.Backup]. A nil pointer and zero fields select the defaults.
@@ -31,9 +31,9 @@ type RestorePolicy string
 
 // The policies. With the zero RestorePolicy, Restore changes nothing and returns [client.ErrConflict].
 const (
-	WinsBackup  RestorePolicy = transfer.WinsBackup  // overwrite the keys that are in the backup
-	WinsMissing RestorePolicy = transfer.WinsMissing // add only the keys that are missing
-	WinsPresent RestorePolicy = transfer.WinsPresent // skip the keyspace
+	WinsBackup  RestorePolicy = backup.WinsBackup  // overwrite the keys that are in the backup
+	WinsMissing RestorePolicy = backup.WinsMissing // add only the keys that are missing
+	WinsPresent RestorePolicy = backup.WinsPresent // skip the keyspace
 )
 
 // RestoreOptions configure [Node.Restore]. A nil pointer and zero fields select the defaults.
@@ -113,8 +113,8 @@ func (n *Node) Backup(ctx context.Context, w io.Writer, o *BackupOptions) (*Back
 	if o == nil {
 		o = new(BackupOptions)
 	}
-	return n.runBulk(o.Timeout, func(c *bulk.Conn) (*transfer.Report, error) {
-		return transfer.Save(ctx, c, transfer.Output{Path: "the writer", Writer: w}, transfer.SaveOptions{
+	return n.runBulk(o.Timeout, func(c *bulk.Conn) (*backup.Report, error) {
+		return backup.Save(ctx, c, backup.Output{Path: "the writer", Writer: w}, backup.SaveOptions{
 			Keyspaces: o.Keyspaces, AllowStale: o.AllowStale, Version: Version(), Names: backupNames,
 		})
 	})
@@ -132,8 +132,8 @@ func (n *Node) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (*Ba
 	if o == nil {
 		o = new(RestoreOptions)
 	}
-	return n.runBulk(o.Timeout, func(c *bulk.Conn) (*transfer.Report, error) {
-		restore, err := transfer.OpenRestore(bulk.Input{Path: "the input", Reader: r}, transfer.RestoreOptions{
+	return n.runBulk(o.Timeout, func(c *bulk.Conn) (*backup.Report, error) {
+		restore, err := backup.OpenRestore(bulk.Input{Path: "the input", Reader: r}, backup.RestoreOptions{
 			Keyspaces: o.Keyspaces, As: o.As, Wins: string(o.Wins), Exact: o.Exact, DryRun: o.DryRun,
 			Floor: o.Floor, NoEpoch: o.NoEpoch, NoSecurity: o.NoSecurity, Names: restoreNames,
 		})
@@ -147,8 +147,8 @@ func (n *Node) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (*Ba
 
 // The messages of Backup and Restore name the fields of their options.
 var (
-	backupNames  = transfer.OptionNames{Keyspaces: "BackupOptions.Keyspaces", AllowStale: "BackupOptions.AllowStale"}
-	restoreNames = transfer.OptionNames{
+	backupNames  = backup.OptionNames{Keyspaces: "BackupOptions.Keyspaces", AllowStale: "BackupOptions.AllowStale"}
+	restoreNames = backup.OptionNames{
 		Keyspaces:   "RestoreOptions.Keyspaces",
 		As:          "RestoreOptions.As",
 		Wins:        "RestoreOptions.Wins",
@@ -180,7 +180,7 @@ func (c timeoutCaller) Call(ctx context.Context, call *client.Call) (client.Repl
 // runBulk executes op on this node with all permissions, and converts its report and error
 // to the public form. Where the node's own errors name CLI flags, it substitutes the fields
 // of Config.
-func (n *Node) runBulk(timeout time.Duration, op func(*bulk.Conn) (*transfer.Report, error)) (*BackupReport, error) {
+func (n *Node) runBulk(timeout time.Duration, op func(*bulk.Conn) (*backup.Report, error)) (*BackupReport, error) {
 	if timeout <= 0 {
 		timeout = defaultBulkTimeout
 	}

@@ -9,14 +9,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
-	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/node"
 )
 
 // backupFlagNames makes the messages of backup and restore name the flags.
-var backupFlagNames = transfer.OptionNames{
+var backupFlagNames = backup.OptionNames{
 	Keyspaces:   "--keyspaces",
 	AllowStale:  "--allow-stale",
 	As:          "--as",
@@ -31,7 +31,7 @@ var backupFlagNames = transfer.OptionNames{
 }
 
 func (a *app) backupCommand() *cobra.Command {
-	o := transfer.SaveOptions{Version: node.Version(), KeyspacesOf: a.keyspacesOf, Names: backupFlagNames}
+	o := backup.SaveOptions{Version: node.Version(), KeyspacesOf: a.keyspacesOf, Names: backupFlagNames}
 	cmd := &cobra.Command{
 		Use:   "backup FILE|-",
 		Short: "Save a cluster's keyspaces, permissions and revocations to a file",
@@ -39,11 +39,11 @@ func (a *app) backupCommand() *cobra.Command {
 			"point-in-time snapshot, and writers are not blocked. If FILE is -, the backup goes to stdout. Values bound to a node or a session are omitted.\n" +
 			"The backup of a secured cluster includes revocations and permissions, but no private keys. It requires read on '*'.\n\n" +
 			"The file is replaced atomically. If some keyspaces are unavailable, the others are saved and the exit code is 5; an existing\n" +
-			"FILE is then kept, and the backup is written to FILE" + transfer.IncompleteSuffix + ".",
+			"FILE is then kept, and the backup is written to FILE" + backup.IncompleteSuffix + ".",
 		Example: "  meshkv backup /var/backups/meshkv.backup\n  meshkv backup - --keyspaces config,net | zstd > config.zst",
 		Args:    exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			out, reportTo := transfer.Output{Path: args[0]}, a.stdout
+			out, reportTo := backup.Output{Path: args[0]}, a.stdout
 			if (args[0] == "-" || a.isStdout(args[0])) && !o.DryRun {
 				if isTerminal(a.stdout) {
 					return usererr.Usagef("refusing to write a backup to a terminal; redirect it: meshkv backup - > FILE")
@@ -58,7 +58,7 @@ func (a *app) backupCommand() *cobra.Command {
 				return fmt.Errorf("backup: %w", err)
 			}
 			defer closer.Close()
-			r, err := transfer.Save(cmd.Context(), c, out, o)
+			r, err := backup.Save(cmd.Context(), c, out, o)
 			if r == nil {
 				return err
 			}

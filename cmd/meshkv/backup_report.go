@@ -7,14 +7,14 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/cli/transfer"
+	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
-func (a *app) printReport(w io.Writer, r *transfer.Report) error {
+func (a *app) printReport(w io.Writer, r *backup.Report) error {
 	switch a.output {
 	case formatJSON:
-		r.Keyspaces = append([]transfer.KeyspaceReport{}, r.Keyspaces...)
+		r.Keyspaces = append([]backup.KeyspaceReport{}, r.Keyspaces...)
 		return display.WriteJSON(w, r)
 	case formatRaw:
 		_, err := fmt.Fprintln(w, r.Keys)
@@ -47,12 +47,12 @@ func (a *app) printReport(w io.Writer, r *transfer.Report) error {
 // keyspaceLine summarizes the backup or restore of one keyspace. The argument would is
 // a prefix for each verb: "would be " in a dry run (as in "would be saved"), and empty
 // otherwise.
-func keyspaceLine(k *transfer.KeyspaceReport, would string) string {
+func keyspaceLine(k *backup.KeyspaceReport, would string) string {
 	text := fmt.Sprintf("%s %ssaved", display.Keys(k.Keys), would)
 	switch k.State {
-	case transfer.StateNew:
+	case backup.StateNew:
 		text = fmt.Sprintf("%screated, %s %[1]sput", would, display.Keys(k.Put))
-	case transfer.StateEmpty, transfer.StateOccupied:
+	case backup.StateEmpty, backup.StateOccupied:
 		text = fmt.Sprintf("%s %sput", display.Keys(k.Put), would)
 	}
 	var also []string

@@ -5,12 +5,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
-	"github.com/meshkv/meshkv/internal/cli/transfer"
 )
 
 func (a *app) restoreCommand() *cobra.Command {
-	o := transfer.RestoreOptions{Names: backupFlagNames}
+	o := backup.RestoreOptions{Names: backupFlagNames}
 	cmd := &cobra.Command{
 		Use:   "restore FILE|-",
 		Short: "Restore a file written by 'meshkv backup'",
@@ -28,7 +28,7 @@ func (a *app) restoreCommand() *cobra.Command {
 			if err := keypath.CheckKeyspaces(o.Keyspaces); err != nil {
 				return err
 			}
-			restore, err := transfer.OpenRestore(a.input(args[0]), o)
+			restore, err := backup.OpenRestore(a.input(args[0]), o)
 			if err != nil {
 				return err
 			}

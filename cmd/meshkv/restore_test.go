@@ -12,7 +12,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup"
-	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
@@ -148,7 +147,7 @@ func TestRestorePools(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if r := decode[transfer.Report](t, bed.mustOn(first, "backup", file, "-o", "json")); r.Keyspaces[0].Pools != 2 || r.Keyspaces[0].Blocks != blocks {
+		if r := decode[backup.Report](t, bed.mustOn(first, "backup", file, "-o", "json")); r.Keyspaces[0].Pools != 2 || r.Keyspaces[0].Blocks != blocks {
 			t.Errorf("backup: %+v, want 2 pools and %d blocks", r, blocks)
 		}
 
@@ -157,7 +156,7 @@ func TestRestorePools(t *testing.T) {
 		bed.mustOn(second, "keyspace", "create", "net", "--mode", "strong", "--quota", "1GiB")
 		bed.mustOn(second, "pool", "net/ips", "define", "1", "10")
 		bed.mustOn(second, "pool", "net/ips", "alloc", "--label", "new")
-		if r := decode[transfer.Report](t, bed.mustOn(second, "restore", file, "-o", "json")); r.Keyspaces[0].Blocks != blocks-1 || r.Keyspaces[0].BlocksInUse != 1 {
+		if r := decode[backup.Report](t, bed.mustOn(second, "restore", file, "-o", "json")); r.Keyspaces[0].Blocks != blocks-1 || r.Keyspaces[0].BlocksInUse != 1 {
 			t.Errorf("restore: %+v, want one block in use and the others restored", r)
 		}
 		if list, err := pool(second).List(ctx); err != nil || len(list) != blocks || list[0].Label != "new" || list[blocks-1] != a {
@@ -173,7 +172,7 @@ func TestRestorePools(t *testing.T) {
 		bed.mustOn(second, "backup", file+"2")
 
 		third := bed.singleServer("third")
-		if r := decode[transfer.Report](t, bed.mustOn(third, "restore", file, "--no-epoch", "-o", "json")); r.Keyspaces[0].Blocks != blocks || r.Keyspaces[0].Floor != 0 {
+		if r := decode[backup.Report](t, bed.mustOn(third, "restore", file, "--no-epoch", "-o", "json")); r.Keyspaces[0].Blocks != blocks || r.Keyspaces[0].Floor != 0 {
 			t.Errorf("restore --no-epoch: %+v, want all blocks and no floor", r)
 		}
 	})
@@ -209,7 +208,7 @@ func TestBackupWithoutQuorum(t *testing.T) {
 		if old, _ := os.ReadFile(file); string(old) != "yesterday's backup" {
 			t.Error("an incomplete backup replaced the earlier file")
 		}
-		if f := read(file + transfer.IncompleteSuffix); len(f.Parts) != 1 || f.Parts[0].Keyspace.Name != "net" || len(f.Missing) != 1 {
+		if f := read(file + backup.IncompleteSuffix); len(f.Parts) != 1 || f.Parts[0].Keyspace.Name != "net" || len(f.Missing) != 1 {
 			t.Errorf("the incomplete backup has %+v", f)
 		}
 
@@ -223,7 +222,7 @@ func TestBackupWithoutQuorum(t *testing.T) {
 			m.Crash()
 		}
 		fresh := bed.singleServer("fresh")
-		if out := bed.mustOn(fresh, "restore", file+transfer.IncompleteSuffix); !strings.Contains(out, "jobs: MISSING") {
+		if out := bed.mustOn(fresh, "restore", file+backup.IncompleteSuffix); !strings.Contains(out, "jobs: MISSING") {
 			t.Errorf("restore does not mention the missing keyspace:\n%s", out)
 		}
 		if out := bed.mustOn(fresh, "restore", file, "--keyspaces", "jobs"); !strings.Contains(out, "STALE") {
@@ -332,7 +331,7 @@ func TestRestoreSecurityRecords(t *testing.T) {
 		one.stop()
 
 		fresh := bed.newAgent("host-9").withFlags("--authority", writeFile(t, string(authority)), "--bootstrap-servers", "host-9").start()
-		r := decode[transfer.Report](t, bed.must("restore", file, "-o", "json", "--addr", fresh.socket()))
+		r := decode[backup.Report](t, bed.must("restore", file, "-o", "json", "--addr", fresh.socket()))
 		if s := r.Security; s == nil || s.Clients < 3+extra || s.RevokedNodes != 1 || !s.JoinTokensVoided || s.OtherCA {
 			t.Errorf("restored security records: %+v", s)
 		}
@@ -352,7 +351,7 @@ func TestRestoreSecurityRecords(t *testing.T) {
 		bed.newAgent("host-4", fresh.joinLine()).start().awaitAlive(2)
 
 		other := bed.startSecured("host-2") // under another CA, the revocation of this name does not apply
-		r = decode[transfer.Report](t, bed.must("restore", file, "-o", "json", "--addr", other.socket()))
+		r = decode[backup.Report](t, bed.must("restore", file, "-o", "json", "--addr", other.socket()))
 		if s := r.Security; !s.OtherCA || s.RevokedNodes != 0 || len(s.SkippedMembers) != 1 {
 			t.Errorf("restored under another CA: %+v", s)
 		}

@@ -1,4 +1,10 @@
-// Package backup implements the file format of "meshkv backup".
+// Package backup saves a cluster to a file and restores it, for the meshkv command and for
+// an embedded node. A backup covers keys of every type, settings, pools and security records.
+//
+// [Save] and [Restore.Run] reach the cluster only through the client.Caller of a [bulk.Conn].
+// [Writer] and [Read] implement the file format.
+//
+// # File format
 //
 // A file starts with the line "meshkv-backup/3", followed by frames as in the native protocol
 // (package client/wire). A frame has a 4-byte big-endian header, whose lower 24 bits are the payload

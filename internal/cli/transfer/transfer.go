@@ -1,15 +1,10 @@
-// Package transfer moves data between a cluster and files. It implements the meshkv
-// commands backup, restore, export, import, keyspace rollback and diff.
+// Package transfer moves the keys of a keyspace between a cluster and text files. It
+// implements the meshkv commands export, import, keyspace rollback and diff.
 //
-// There are two file formats. A backup (package backup) is binary, and covers a whole
-// cluster: keys of every type, settings, pools and security records. An export is JSON
-// lines that can be edited, and covers the keys of a keyspace. An import also reads
-// etcd snapshots and the formats of package kvfile, by converting them to export lines.
-//
-// All operations are methods of [Client]. Those that write to a cluster validate
-// their whole input first. To write into a keyspace that has keys, they merge the
-// sorted file with a sorted listing and send only the differences, so an interrupted
-// operation can be repeated. Error messages name options by their CLI flags.
+// Unlike a backup (package backup), an export is JSON lines that can be edited. An import
+// also reads etcd snapshots and the formats of package kvfile, by converting them to export
+// lines. Operations that write to a cluster validate their whole input first. Error
+// messages name options by their CLI flags.
 package transfer
 
 import (

@@ -1,4 +1,4 @@
-package transfer_test
+package backup_test
 
 import (
 	"math"
@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
-	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
@@ -48,13 +48,13 @@ func TestStrongKeysSurviveABackup(t *testing.T) {
 		want := []program.Entry{{Key: "expiring", Expires: expires}, {Key: "flagged", Flags: math.MaxUint64}, {Key: "released", LockIndex: 1}, {Key: long}}
 
 		conn := &bulk.Conn{Caller: server.Client(nil)}
-		if r, err := transfer.Save(ctx, conn, transfer.Output{Path: file}, transfer.SaveOptions{}); err != nil || r.Keyspaces[0].Bound != 1 {
+		if r, err := backup.Save(ctx, conn, backup.Output{Path: file}, backup.SaveOptions{}); err != nil || r.Keyspaces[0].Bound != 1 {
 			t.Fatalf("backup: %+v, %v", r, err)
 		}
 		time.Sleep(6 * time.Second)
 		restore := func(what string, wantEqual int) {
 			t.Helper()
-			job, err := transfer.OpenRestore(bulk.Input{Path: file}, transfer.RestoreOptions{Keyspaces: []string{"ks"}, As: "copy", Wins: transfer.WinsBackup})
+			job, err := backup.OpenRestore(bulk.Input{Path: file}, backup.RestoreOptions{Keyspaces: []string{"ks"}, As: "copy", Wins: backup.WinsBackup})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,4 +1,4 @@
-package transfer
+package backup
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
 )
@@ -69,7 +68,7 @@ func (k *keyspaceRestore) restorePools(ctx context.Context) error {
 }
 
 // loadPool restores blocks with their original allocation tokens.
-func (k *keyspaceRestore) loadPool(ctx context.Context, pool backup.Pool) error {
+func (k *keyspaceRestore) loadPool(ctx context.Context, pool Pool) error {
 	blocks, err := json.Marshal(pool.Blocks)
 	if err != nil {
 		return err
@@ -81,7 +80,7 @@ func (k *keyspaceRestore) loadPool(ctx context.Context, pool backup.Pool) error 
 // reallocate restores a pool by allocating each saved block again. It replaces loadPool
 // when the token counters were not raised (NoEpoch). The blocks get new allocation
 // tokens, and an existing pool keeps its bounds.
-func (k *keyspaceRestore) reallocate(ctx context.Context, pool backup.Pool) error {
+func (k *keyspaceRestore) reallocate(ctx context.Context, pool Pool) error {
 	p := k.target.Strong.Allocator(string(pool.Name))
 	_, err := k.target.Conn.StrongCall(ctx, k.report.Name, &client.StrongCall{Kind: client.CallListPool, Name: string(pool.Name), First: pool.Last})
 	if errors.Is(err, client.ErrNotFound) {
@@ -101,7 +100,7 @@ func (k *keyspaceRestore) reallocate(ctx context.Context, pool backup.Pool) erro
 
 // countRestored adds the saved blocks that the pool now contains to report.Blocks. The
 // remaining blocks overlap a different allocation, and are added to report.BlocksInUse.
-func (k *keyspaceRestore) countRestored(ctx context.Context, pool backup.Pool) error {
+func (k *keyspaceRestore) countRestored(ctx context.Context, pool Pool) error {
 	saved := make(map[uint64]client.SavedBlock, len(pool.Blocks))
 	for _, b := range pool.Blocks {
 		saved[b.First] = b

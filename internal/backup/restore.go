@@ -1,4 +1,4 @@
-package transfer
+package backup
 
 import (
 	"context"
@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -74,8 +73,8 @@ func (o *RestoreOptions) validate() error {
 type Restore struct {
 	opts   RestoreOptions
 	input  *os.File
-	file   *backup.File
-	parts  []*backup.Part // the keyspaces to restore
+	file   *File
+	parts  []*Part // the keyspaces to restore
 	report *Report
 }
 
@@ -102,14 +101,14 @@ func OpenRestore(in bulk.Input, o RestoreOptions) (_ *Restore, err error) {
 // Close closes the backup file.
 func (r *Restore) Close() { r.input.Close() }
 
-// verify is like [backup.Read], but its errors name the input and tell the user what to do.
-func verify(input io.ReaderAt, name string) (*backup.File, error) {
-	f, err := backup.Read(input)
-	var corrupt *backup.CorruptionError
+// verify is like [Read], but its errors name the input and tell the user what to do.
+func verify(input io.ReaderAt, name string) (*File, error) {
+	f, err := Read(input)
+	var corrupt *CorruptionError
 	switch {
 	case errors.As(err, &corrupt):
 		return nil, fmt.Errorf("%s is corrupt, and nothing was changed: %s", name, display.Printable(corrupt.Error()))
-	case errors.Is(err, backup.ErrFormat):
+	case errors.Is(err, ErrFormat):
 		return nil, fmt.Errorf("%s: %w; use 'meshkv import' for exports and files from other tools", name, err)
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -118,17 +117,17 @@ func verify(input io.ReaderAt, name string) (*backup.File, error) {
 }
 
 // selectParts returns the keyspaces to restore, and adds those that cannot be restored to the report.
-func selectParts(b *backup.File, o *RestoreOptions, r *Report) (parts []*backup.Part, err error) {
+func selectParts(b *File, o *RestoreOptions, r *Report) (parts []*Part, err error) {
 	for _, m := range b.Missing {
 		if slices.Contains(o.Keyspaces, m.Name) {
 			return nil, fmt.Errorf("%w: keyspace %s could not be saved when the backup was taken: %q", client.ErrNotFound, m.Name, m.Reason)
 		}
 		if len(o.Keyspaces) == 0 {
-			r.Missing = append(r.Missing, backup.Missing{Name: m.Name, Reason: "not in the backup: " + m.Reason})
+			r.Missing = append(r.Missing, Missing{Name: m.Name, Reason: "not in the backup: " + m.Reason})
 		}
 	}
 	for _, name := range o.Keyspaces {
-		if !slices.ContainsFunc(b.Parts, func(p *backup.Part) bool { return p.Keyspace.Name == name }) {
+		if !slices.ContainsFunc(b.Parts, func(p *Part) bool { return p.Keyspace.Name == name }) {
 			return nil, fmt.Errorf("%w: the backup has no keyspace %s", client.ErrNotFound, name)
 		}
 	}
@@ -144,7 +143,7 @@ func selectParts(b *backup.File, o *RestoreOptions, r *Report) (parts []*backup.
 			if len(o.Keyspaces) > 0 {
 				return nil, usererr.Usagef("%s", reason)
 			}
-			r.Missing = append(r.Missing, backup.Missing{Name: name, Reason: reason})
+			r.Missing = append(r.Missing, Missing{Name: name, Reason: reason})
 			continue
 		}
 		parts = append(parts, p)

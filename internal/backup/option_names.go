@@ -1,4 +1,4 @@
-package transfer
+package backup
 
 // OptionNames are the words by which errors and warnings refer to the options of a backup
 // or a restore. The CLI passes its flags, and an embedded node passes its Go fields.

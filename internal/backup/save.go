@@ -1,4 +1,4 @@
-package transfer
+package backup
 
 import (
 	"bufio"
@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -77,7 +76,7 @@ type saveJob struct {
 	opts   SaveOptions
 	report *Report
 
-	out    *backup.Writer
+	out    *Writer
 	causes []error // the error for each entry of report.Missing
 }
 
@@ -111,7 +110,7 @@ func (j *saveJob) write(ctx context.Context, w io.Writer, all []client.KeyspaceI
 		return err
 	}
 	buffered := bufio.NewWriterSize(w, 64<<10)
-	if j.out, err = backup.NewWriter(buffered, backup.Head{Node: st.Name, Program: j.opts.Version, At: time.Now().UTC()}); err != nil {
+	if j.out, err = NewWriter(buffered, Head{Node: st.Name, Program: j.opts.Version, At: time.Now().UTC()}); err != nil {
 		return err
 	}
 	if err := j.saveSecurity(ctx); err != nil {
@@ -133,7 +132,7 @@ func (j *saveJob) write(ctx context.Context, w io.Writer, all []client.KeyspaceI
 		if ctx.Err() != nil || !isUnreadable(err) {
 			return fmt.Errorf("keyspace %s: %w", info.Name, err)
 		}
-		missing := backup.Missing{Name: info.Name, Reason: err.Error()}
+		missing := Missing{Name: info.Name, Reason: err.Error()}
 		j.report.Missing, j.causes = append(j.report.Missing, missing), append(j.causes, err)
 		if err := j.out.Missing(missing); err != nil {
 			return err
@@ -193,7 +192,7 @@ func (j *saveJob) saveSecurity(ctx context.Context) error {
 }
 
 func (j *saveJob) saveEventual(ctx context.Context, info *client.KeyspaceInfo, saved *KeyspaceReport) error {
-	k := backup.Keyspace{Name: info.Name, Mode: info.Mode}
+	k := Keyspace{Name: info.Name, Mode: info.Mode}
 	if info.Settings != (client.KeyspaceSettings{}) {
 		k.Settings = &info.Settings
 	}
@@ -204,7 +203,7 @@ func (j *saveJob) saveEventual(ctx context.Context, info *client.KeyspaceInfo, s
 }
 
 // saveKeys starts a keyspace's section of the backup and writes its keys.
-func (j *saveJob) saveKeys(k backup.Keyspace, info *client.KeyspaceInfo, chunks iter.Seq2[[]byte, error]) error {
+func (j *saveJob) saveKeys(k Keyspace, info *client.KeyspaceInfo, chunks iter.Seq2[[]byte, error]) error {
 	if err := j.out.Begin(k); err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package transfer
+package backup
 
 import (
 	"cmp"
@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/format/reply"
 )
@@ -23,7 +22,7 @@ const concurrentProbes = 64
 
 // A strongSource is the result of probing a strong keyspace before its backup.
 type strongSource struct {
-	head backup.Keyspace
+	head Keyspace
 	// hasPools is true if the keyspace's allocation pools can be listed. It is false if
 	// the servers are too old to list pools, or if only a read-only replica is
 	// reachable.
@@ -52,7 +51,7 @@ func (j *saveJob) probeAll(ctx context.Context, all []client.KeyspaceInfo) []str
 
 // probe finds out whether a strong keyspace has a quorum, and reads its configuration.
 func (j *saveJob) probe(ctx context.Context, name string) (src strongSource) {
-	src.head = backup.Keyspace{Name: name, Mode: client.StrongMode}
+	src.head = Keyspace{Name: name, Mode: client.StrongMode}
 	_, src.err = j.conn.StrongCall(ctx, name, &client.StrongCall{Kind: client.CallStatus})
 	if src.head.Stale = j.opts.AllowStale && isUnavailable(src.err); src.err != nil && !src.head.Stale {
 		return src
@@ -108,14 +107,14 @@ func (j *saveJob) saveStrong(ctx context.Context, info *client.KeyspaceInfo, src
 	return j.end(saved)
 }
 
-func (j *saveJob) savePools(ctx context.Context, k *backup.Keyspace, saved *KeyspaceReport) error {
+func (j *saveJob) savePools(ctx context.Context, k *Keyspace, saved *KeyspaceReport) error {
 	for name := ""; ; saved.Pools++ {
 		r, err := j.conn.StrongCall(ctx, k.Name, &client.StrongCall{Kind: client.CallNextPool, Name: name, Local: k.Stale})
 		if err != nil || len(r.Keys) == 0 {
 			return err
 		}
 		name = r.Keys[0]
-		pool := backup.Pool{Name: []byte(name), First: r.First, Last: r.First + r.Size}
+		pool := Pool{Name: []byte(name), First: r.First, Last: r.First + r.Size}
 		for a, err := range allocations(ctx, j.conn, k.Name, name, 0, k.Stale) {
 			switch {
 			case errors.Is(err, client.ErrNotFound): // the pool was removed concurrently

@@ -1,8 +1,7 @@
-package transfer
+package backup
 
 import (
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/backup"
 )
 
 // A Report describes the result of a backup or a restore.
@@ -12,7 +11,7 @@ type Report struct {
 	Keyspaces []KeyspaceReport `json:"keyspaces"`
 	Keys      int              `json:"keys"`
 
-	Missing         []backup.Missing         `json:"missing,omitempty"`          // keyspaces that were not saved or restored
+	Missing         []Missing                `json:"missing,omitempty"`          // keyspaces that were not saved or restored
 	SecurityRecords int                      `json:"security_records,omitempty"` // number of saved client and node revocation records
 	Security        *client.RestoredSecurity `json:"security,omitempty"`
 }

@@ -1,4 +1,4 @@
-package transfer
+package backup
 
 import (
 	"context"
@@ -8,14 +8,13 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 )
 
 // A keyspaceRestore restores one keyspace: check examines it, and run writes it.
 type keyspaceRestore struct {
 	opts  RestoreOptions
-	part  *backup.Part
+	part  *Part
 	saved time.Time // when the backup was taken
 
 	target *bulk.Target
