@@ -82,7 +82,7 @@ type KeyspaceReport struct {
 	Name      string
 	Mode      client.Mode
 	Keys      int // number of keys in the backup
-	Ephemeral int // values that Backup skipped because they are bound to a node or session
+	Ephemeral int // values that Backup skipped because they are bound to a node or lease session
 
 	// These fields are set only for strong keyspaces.
 	Pools, Blocks int    // allocation pools, and their allocated blocks
@@ -100,8 +100,8 @@ type KeyspaceReport struct {
 
 // Backup writes a backup of the cluster to w, in the format of "meshkv backup". It holds a
 // point-in-time snapshot of each keyspace with its settings and allocation pools, and the
-// revocations and permissions of a secured cluster. It omits ephemeral keys, sessions, locks
-// and the CA's private key.
+// revocations and permissions of a secured cluster. It omits ephemeral keys, lease sessions,
+// locks and the CA's private key.
 //
 // If only some keyspaces are unavailable, Backup writes a valid backup of the others, and
 // returns both a report and an error. After any other error the report is nil, and the output

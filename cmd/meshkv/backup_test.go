@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -89,13 +90,7 @@ func TestBackupRoundTrip(t *testing.T) {
 		}
 		bed.must("restore", file, "--addr", second.http)
 		ctx2, c2 := second.connect()
-		want := contentsOf(t, ctx, c, "net")
-		for i := range want {
-			if want[i].Ephemeral {
-				want = append(want[:i], want[i+1:]...)
-				break
-			}
-		}
+		want := slices.DeleteFunc(contentsOf(t, ctx, c, "net"), func(c client.Change) bool { return c.Key == "bound" })
 		if got := contentsOf(t, ctx2, c2, "net"); !reflect.DeepEqual(got, want) {
 			t.Errorf("restored:\n%.3000v\nwant\n%.3000v", got, want)
 		}

@@ -29,13 +29,16 @@ type Part struct {
 	Keyspace Keyspace
 	Count    Count
 
-	r             io.ReaderAt
-	changesOffset int64  // file offset of the first frame of changes
-	changesSeq    uint64 // sequence number of that frame
+	r        io.ReaderAt
+	changes  position // the first frame of changes
+	pools    position // the first pool frame; zero if there is none
+	maxToken uint64   // highest allocation token among the saved pool blocks
+}
 
-	poolsOffset int64 // file offset of the first pool frame; 0 if there is none
-	poolsSeq    uint64
-	maxToken    uint64 // highest token among the saved pool blocks; each allocation gets a unique token
+// A position locates a frame in a file.
+type position struct {
+	offset int64
+	seq    uint64
 }
 
 // HighWater returns an upper bound of the revisions, fencing tokens and lease IDs that a strong
@@ -178,7 +181,7 @@ func (s *verifier) step() error {
 	case frameHead:
 		return json.Unmarshal(body, &s.file.Head)
 	case frameKeyspace:
-		s.part, s.count, s.key = &Part{r: s.r, changesOffset: s.nextOffset, changesSeq: s.nextSeq}, Count{}, ""
+		s.part, s.count, s.key = &Part{r: s.r, changes: position{s.nextOffset, s.nextSeq}}, Count{}, ""
 		k := &s.part.Keyspace
 		if err := json.Unmarshal(body, k); err != nil {
 			return err
@@ -231,21 +234,21 @@ func (s *verifier) allows(kind uint64) bool {
 	case frameHead, frameKeyspace, frameLast, frameSecurity:
 		return s.part == nil
 	case frameChanges:
-		return s.part != nil && s.part.poolsOffset == 0
+		return s.part != nil && s.part.pools.offset == 0
 	}
 	return s.part != nil
 }
 
 func (s *verifier) pool(body []byte) error {
-	var p Pool
-	if err := json.Unmarshal(body, &p); err != nil {
+	p, err := decodePool(body)
+	if err != nil {
 		return err
 	}
 	if len(p.Name) == 0 || p.First > p.Last || len(p.Blocks) > client.MaxSavedBlocks {
 		return fmt.Errorf("the backup is damaged: allocation pool %q is invalid: it has no name, reversed bounds or too many blocks", p.Name)
 	}
-	if s.part.poolsOffset == 0 {
-		s.part.poolsOffset, s.part.poolsSeq = s.offset, s.nextSeq-1
+	if s.part.pools.offset == 0 {
+		s.part.pools = position{s.offset, s.nextSeq - 1}
 	}
 	for _, b := range p.Blocks {
 		s.part.maxToken = max(s.part.maxToken, uint64(b.Token))
@@ -281,50 +284,41 @@ func (s *verifier) changes(body []byte) error {
 // Changes yields the keyspace's changes in the chunks in which they were written. The
 // caller may retain them. The iteration ends after the first error.
 func (p *Part) Changes() iter.Seq2[[]client.Change, error] {
-	return func(yield func([]client.Change, error) bool) {
-		f := newFrameReader(p.r, p.changesOffset, p.changesSeq)
-		for {
-			f.buf = nil // do not reuse the buffer: the yielded values point into it
-			kind, body, err := f.read()
-			var changes []client.Change
-			if err == nil {
-				if kind != frameChanges {
-					return
-				}
-				changes, err = client.ReadChanges(body)
-			}
-			if err != nil {
-				yield(nil, fmt.Errorf("the file changed while it was being read: %w", err))
-				return
-			}
-			if !yield(changes, nil) {
-				return
-			}
-		}
-	}
+	return readFrames(p.r, p.changes, frameChanges, client.ReadChanges)
 }
 
 // Pools yields the pools of a strong keyspace. A large pool is yielded several times in a row, each
 // time with further blocks. The iteration ends after the first error.
 func (p *Part) Pools() iter.Seq2[Pool, error] {
-	return func(yield func(Pool, error) bool) {
-		if p.poolsOffset == 0 {
+	return readFrames(p.r, p.pools, framePool, decodePool)
+}
+
+func decodePool(body []byte) (p Pool, err error) {
+	err = json.Unmarshal(body, &p)
+	return p, err
+}
+
+// readFrames decodes the consecutive frames of one kind that start at from. It yields
+// nothing if from is zero.
+func readFrames[T any](r io.ReaderAt, from position, want uint64, decode func([]byte) (T, error)) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		if from == (position{}) {
 			return
 		}
-		for f := newFrameReader(p.r, p.poolsOffset, p.poolsSeq); ; {
-			var pool Pool
+		for f := newFrameReader(r, from.offset, from.seq); ; {
+			f.buf = nil // do not reuse the buffer: the yielded values may point into it
 			kind, body, err := f.read()
+			var v T
 			if err == nil {
-				if kind != framePool {
+				if kind != want {
 					return
 				}
-				err = json.Unmarshal(body, &pool)
+				v, err = decode(body)
 			}
 			if err != nil {
-				yield(Pool{}, fmt.Errorf("the file changed while it was being read: %w", err))
-				return
+				err = fmt.Errorf("the file changed while it was being read: %w", err)
 			}
-			if !yield(pool, nil) {
+			if !yield(v, err) || err != nil {
 				return
 			}
 		}

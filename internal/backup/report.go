@@ -21,7 +21,7 @@ type KeyspaceReport struct {
 	Name  string `json:"name"`
 	Mode  string `json:"mode"`
 	Keys  int    `json:"keys"`            // number of keys in the backup
-	Bound int    `json:"bound,omitempty"` // ephemeral values, which were skipped because they expire with a node or session
+	Bound int    `json:"bound,omitempty"` // ephemeral values, which were skipped because they expire with a node or lease session
 
 	// These fields are set only for strong keyspaces.
 	Pools        int    `json:"pools,omitempty"`

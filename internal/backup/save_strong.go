@@ -169,7 +169,7 @@ func (j *saveJob) strongContents(ctx context.Context, s client.Strong, o *client
 	releasing := sync.OnceValues(func() ([]client.SessionID, error) {
 		r, err := j.conn.StrongCall(ctx, s.Name(), &client.StrongCall{Kind: client.CallSessions, Spec: client.SessionSpec{Release: true}, Local: o.Local})
 		if o.Local && isUnavailable(err) {
-			err = nil // the keys of all sessions are then reported as skipped
+			err = nil // the keys of all lease sessions are then reported as skipped
 		}
 		return r.Sessions, err
 	})
@@ -179,7 +179,7 @@ func (j *saveJob) strongContents(ctx context.Context, s client.Strong, o *client
 			packed []byte
 		)
 		for e, err := range j.strongEntries(ctx, s, o) {
-			if err == nil && e.Session != 0 && e.LockIndex > 0 { // a Consul lock, whose key may outlive its session
+			if err == nil && e.Session != 0 && e.LockIndex > 0 { // a Consul lock, whose key may outlive its lease session
 				var ids []client.SessionID
 				if ids, err = releasing(); slices.Contains(ids, e.Session) {
 					e.Session = 0
@@ -236,7 +236,7 @@ func (j *saveJob) strongEntries(ctx context.Context, s client.Strong, o *client.
 }
 
 // listedEntries is like strongEntries, but uses List. It cannot report metadata, and reports a
-// placeholder for the ID of a session.
+// placeholder for the ID of a lease session.
 func listedEntries(ctx context.Context, s client.Strong, o *client.ListOptions, yield func(client.StrongEntry, error) bool) {
 	for e, err := range s.List(ctx, "", o) {
 		out := client.StrongEntry{Key: e.Key, Value: e.Value}

@@ -57,8 +57,8 @@ func (w *Writer) Begin(k Keyspace) error {
 
 // Changes writes one chunk of the changes that recreate the keyspace. The chunk must
 // fit into an Update. Keys must be in ascending order, with the changes of each key
-// adjacent. Ephemeral changes, which are bound to a node or a session, are counted and
-// skipped.
+// adjacent. Ephemeral changes, which are bound to a node or a lease session, are counted
+// and skipped.
 func (w *Writer) Changes(changes []client.Change) error {
 	kept := slices.DeleteFunc(slices.Clone(changes), func(c client.Change) bool { return c.Ephemeral })
 	w.count.Bound += len(changes) - len(kept)

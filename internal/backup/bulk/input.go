@@ -1,6 +1,7 @@
 package bulk
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"io"
@@ -47,23 +48,29 @@ func (in Input) Open() (*os.File, error) {
 		}
 		from = f
 	}
-	f, err := CreateUnlinkedTemp()
+	return Spool(func(w io.Writer) error {
+		if _, err := io.Copy(w, from); err != nil {
+			return fmt.Errorf("read %s: %w", in.Path, err)
+		}
+		return nil
+	})
+}
+
+// Spool returns a temporary file with the output of write. The file is unlinked, so it
+// disappears when it is closed.
+func Spool(write func(io.Writer) error) (*os.File, error) {
+	f, err := os.CreateTemp("", "meshkv-import-")
 	if err != nil {
 		return nil, err
 	}
-	if _, err := io.Copy(f, from); err != nil {
+	os.Remove(f.Name())
+	w := bufio.NewWriter(f)
+	if err = write(w); err == nil {
+		err = w.Flush()
+	}
+	if err != nil {
 		f.Close()
-		return nil, fmt.Errorf("read %s: %w", in.Path, err)
+		return nil, err
 	}
 	return f, nil
-}
-
-// CreateUnlinkedTemp creates a temporary file and unlinks it, so that it disappears
-// when it is closed.
-func CreateUnlinkedTemp() (*os.File, error) {
-	f, err := os.CreateTemp("", "meshkv-import-")
-	if err == nil {
-		os.Remove(f.Name())
-	}
-	return f, err
 }

@@ -1,5 +1,5 @@
-// Package usererr defines the error types that the meshkv command and the packages
-// behind it share, so that those packages need not know about exit codes.
+// Package usererr defines the error types that the meshkv command shares with the packages
+// behind it, including package backup, so that they need not know about exit codes.
 package usererr
 
 import "fmt"

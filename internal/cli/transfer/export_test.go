@@ -1,4 +1,4 @@
-package transfer_test
+package transfer
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/cli/remote"
-	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
@@ -29,19 +28,19 @@ func TestLongKeysSurviveAnExport(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		tool := transfer.Client{Dialer: &remote.Dialer{Addr: "http://127.0.0.1:7951", Dial: func(context.Context, string, *client.DialOptions) (remote.Node, error) {
+		tool := Client{Dialer: &remote.Dialer{Addr: "http://127.0.0.1:7951", Dial: func(context.Context, string, *client.DialOptions) (remote.Node, error) {
 			return server.Client(nil), nil
 		}}}
 		var export strings.Builder
-		if err := tool.Export(ctx, &export, "ks", transfer.ExportOptions{}); err != nil {
+		if err := tool.Export(ctx, &export, "ks", ExportOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		for _, wantEqual := range []int{0, keys} {
-			if r, err := tool.Import(ctx, "copy", bulk.Input{Reader: strings.NewReader(export.String())}, transfer.ImportOptions{}); err != nil || r.Equal != wantEqual {
+			if r, err := tool.Import(ctx, "copy", bulk.Input{Reader: strings.NewReader(export.String())}, ImportOptions{}); err != nil || r.Equal != wantEqual {
 				t.Fatalf("got %+v, %v, want %d equal keys", r, err, wantEqual)
 			}
 		}
-		if _, err := tool.Import(ctx, "eventual", bulk.Input{Reader: strings.NewReader(export.String())}, transfer.ImportOptions{}); err == nil || !strings.Contains(err.Error(), "use a strong keyspace") {
+		if _, err := tool.Import(ctx, "eventual", bulk.Input{Reader: strings.NewReader(export.String())}, ImportOptions{}); err == nil || !strings.Contains(err.Error(), "use a strong keyspace") {
 			t.Errorf("import into an eventual keyspace: %v", err)
 		}
 	})

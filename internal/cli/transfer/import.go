@@ -52,17 +52,14 @@ func (t *Client) Import(ctx context.Context, keyspace string, in bulk.Input, o I
 		if err := checkImport(ctx, c, f, c.Strong != nil); err != nil {
 			return err
 		}
-		return t.importSection(ctx, c, f, o.DryRun, func(r Result) error {
-			res = r
-			return nil
-		})
+		res, err = t.importSection(ctx, c, f, o.DryRun)
+		return err
 	})
 	return res, err
 }
 
-// importSection writes the keys of a section that has passed checkImport, and passes
-// the result to the callback done.
-func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, dryRun bool, done func(Result) error) error {
+// importSection writes the keys of a section that has passed checkImport.
+func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, dryRun bool) (Result, error) {
 	if f.expired > 0 {
 		t.Notef("skipped values whose expiry time has passed: %s", display.Thousands(f.expired))
 	}
@@ -71,17 +68,17 @@ func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, 
 	}
 	if dryRun {
 		if err := t.preview(f); err != nil {
-			return fmt.Errorf("import: %w", err)
+			return Result{}, fmt.Errorf("import: %w", err)
 		}
 	}
 	m := bulk.Merger{Target: c, DryRun: dryRun}
 	if err := f.merge(ctx, &m); err != nil {
 		if m.Applied > 0 {
-			return fmt.Errorf("import stopped after writing %s values, and can safely be repeated: %w", display.Thousands(m.Applied), err)
+			return Result{}, fmt.Errorf("import stopped after writing %s values, and can safely be repeated: %w", display.Thousands(m.Applied), err)
 		}
-		return fmt.Errorf("import: %w", err)
+		return Result{}, fmt.Errorf("import: %w", err)
 	}
-	return done(resultOf(&m))
+	return resultOf(&m), nil
 }
 
 // previewLines is the number of changes that a dry run shows.
@@ -174,14 +171,18 @@ func (t *Client) ImportAll(ctx context.Context, in bulk.Input, o ImportOptions, 
 }
 
 // importKeyspace is like importSection, but also creates a missing keyspace with the
-// export's mode and settings.
+// export's mode and settings. It passes the result to the callback done.
 func (t *Client) importKeyspace(ctx context.Context, c *bulk.Target, f *section, dryRun bool, done func(Result) error) error {
 	if c.Absent && !dryRun && f.header.Mode == client.StrongMode {
 		if err := c.Create(ctx, client.KeyspaceSpec{Name: c.Name(), Mode: client.StrongMode}); err != nil {
 			return err
 		}
 	}
-	if err := t.importSection(ctx, c, f, dryRun, done); err != nil {
+	res, err := t.importSection(ctx, c, f, dryRun)
+	if err != nil {
+		return err
+	}
+	if err := done(res); err != nil {
 		return err
 	}
 	if c.Absent && !dryRun && f.header.Settings != nil && !f.header.Settings.Empty() {

@@ -1,9 +1,7 @@
 package transfer
 
 import (
-	"bufio"
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -34,14 +32,13 @@ func (t *Client) convert(f *os.File, o kvfile.Options) (*importFile, error) {
 		return &importFile{lineFile: lineFile{f: f}}, nil
 	}
 	defer f.Close()
-	out, err := bulk.CreateUnlinkedTemp()
+	var notes []string
+	out, err := bulk.Spool(func(w io.Writer) (err error) {
+		notes, err = kvfile.Read(f, o, func(r kvfile.Record) error { return writeRecord(w, r) })
+		return err
+	})
 	if err != nil {
 		return nil, err
-	}
-	w := bufio.NewWriter(out)
-	notes, err := kvfile.Read(f, o, func(r kvfile.Record) error { return writeRecord(w, r) })
-	if err = errors.Join(err, w.Flush()); err != nil {
-		return nil, closeWithError(err, out)
 	}
 	return &importFile{lineFile: lineFile{f: out, numbered: true}, notes: notes}, nil
 }

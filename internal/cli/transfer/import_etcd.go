@@ -1,7 +1,6 @@
 package transfer
 
 import (
-	"bufio"
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
@@ -42,23 +41,15 @@ func (t *Client) convertEtcdSnapshot(f *os.File) (*os.File, error) {
 		return nil, closeWithError(fmt.Errorf("cannot open the etcd snapshot: %w", err), f)
 	}
 	defer db.Close() // also closes f
-	out, err := bulk.CreateUnlinkedTemp()
-	if err != nil {
-		return nil, err
-	}
-	w := bufio.NewWriter(out)
-	leased := 0
-	err = db.View(func(tx *bbolt.Tx) (err error) {
-		leased, err = writeLatestKeys(tx, w)
-		return err
+	return bulk.Spool(func(w io.Writer) error {
+		return db.View(func(tx *bbolt.Tx) error {
+			leased, err := writeLatestKeys(tx, w)
+			if leased > 0 {
+				t.Notef("skipped keys that were attached to a lease: %s", display.Thousands(leased))
+			}
+			return err
+		})
 	})
-	if err = errors.Join(err, w.Flush()); err != nil {
-		return nil, closeWithError(err, out)
-	}
-	if leased > 0 {
-		t.Notef("skipped keys that were attached to a lease: %s", display.Thousands(leased))
-	}
-	return out, nil
 }
 
 // checkSnapshot verifies a snapshot's checksum. A corrupt database must not be opened,

@@ -12,6 +12,8 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/node"
 )
 
 // drawKey draws a key of any exportable type. The key has no changes if it should not
@@ -48,10 +50,20 @@ func drawKey(t *rapid.T, key string) (k bulk.KeyState) {
 	return k
 }
 
-// CheckMergerMatchesFile is the body of TestMergerMatchesFile. That test is in the external
-// test package, because it starts a node, and package node imports this one.
-func CheckMergerMatchesFile(t *testing.T, c *bulk.Target) {
+// From any initial state, a merge makes the keyspace match the file, and a second merge
+// changes nothing. Without exact, other keys are kept.
+func TestMergerMatchesFile(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, checkMergerMatchesFile)
+}
+
+func checkMergerMatchesFile(t *testing.T, cluster *nodetest.Cluster) {
 	ctx := t.Context()
+	ks, err := cluster.Start(node.Config{Name: "host-1"}).Node.Keyspace(ctx, "net")
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &bulk.Target{Conn: new(bulk.Conn), Keyspace: ks}
 	merge := func(t *rapid.T, file string, exact bool) bulk.Counts {
 		f, err := openSection(file)
 		if err != nil {
