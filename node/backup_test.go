@@ -98,6 +98,7 @@ func TestRestoreErrorsNameGoFields(t *testing.T) {
 			{node.RestoreOptions{Exact: true}, client.ErrBadRequest, "RestoreOptions.Exact"},
 			{node.RestoreOptions{As: "x"}, client.ErrBadRequest, "RestoreOptions.Keyspaces"},
 			{node.RestoreOptions{Floor: 1, NoEpoch: true}, client.ErrBadRequest, "RestoreOptions.NoEpoch"},
+			{node.RestoreOptions{Keyspaces: []string{"No Name"}}, client.ErrBadRequest, "No Name"},
 			{node.RestoreOptions{Keyspaces: []string{"none"}}, client.ErrNotFound, "none"},
 		} {
 			if err := restore(file.Bytes(), c.o); !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.text) || strings.Contains(err.Error(), "--") {
@@ -110,6 +111,21 @@ func TestRestoreErrorsNameGoFields(t *testing.T) {
 		}
 		if err := restore(file.Bytes(), overwrite); err != nil || getSample(t, m, "ks") != "saved" {
 			t.Errorf("WinsBackup returned %v, and left the value %q", err, getSample(t, m, "ks"))
+		}
+	})
+}
+
+// The errors of the node itself name the fields of Config.
+func TestRestoreErrorsNameConfigFields(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		old := cluster.Form(nodetest.Shape{Servers: 1})[0]
+		cluster.CreateStrong("jobs", 1)
+		var file bytes.Buffer
+		must(old.Node.Backup(t.Context(), &file, nil))
+		alone := cluster.Start(node.Config{Name: "alone", Server: true})
+		_, err := alone.Node.Restore(t.Context(), &file, &node.RestoreOptions{NoEpoch: true})
+		if !errors.Is(err, client.ErrNoQuorum) || !strings.Contains(err.Error(), "Config.BootstrapServers") {
+			t.Errorf("got %v, want ErrNoQuorum with Config.BootstrapServers", err)
 		}
 	})
 }
