@@ -35,7 +35,7 @@ func (r *Router) Keyspace(name string) (client.Keyspace, error) {
 
 // Lookup is like Keyspace, but never creates a keyspace. If this node is configured to replicate
 // the keyspace and does not know it, the error matches client.ErrNoKeyspace, or client.ErrJoining
-// until the catalog has synced.
+// until the keyspace registry has synced.
 func (r *Router) Lookup(name string) (client.Keyspace, error) {
 	t, err := r.resolveExisting(name, false)
 	if err != nil {

@@ -44,7 +44,7 @@ type Config struct {
 	// this node has served from other replicas. The set must be configured to update
 	// Replica.BehindWatermark when a record changes.
 	Watermarks *replicas.Watermarks
-	// Strong has the catalog of strong keyspaces and the local Raft replicas.
+	// Strong has the placement table and the local Raft replicas.
 	Strong *strongspace.Manager
 	// Mirrors has the local read-only replicas of strong keyspaces.
 	Mirrors *readreplica.Mirrors
