@@ -12,11 +12,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+	"pgregory.net/rapid"
+
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/storage"
-	"pgregory.net/rapid"
 )
 
 const tinySegment = logstore.SegmentHead + 1<<10
@@ -73,48 +75,33 @@ func (files image) with(name string, b []byte) image {
 func filled(t *testing.T, closed bool, segment int64) (path string, files image) {
 	t.Helper()
 	path = newPath(t)
-	s := open(t, path, logstore.WithSegmentSize(logstore.Options{}, segment))
-	for _, name := range []string{"a", "b"} {
-		g := group(t, s, name)
-		for i := range uint64(8) {
-			mustStore(t, g, entries(3*i+1, 3, "some data"))
+	synctest.Test(t, func(t *testing.T) {
+		s := open(t, path, logstore.WithSegmentSize(logstore.Options{}, segment))
+		for _, name := range []string{"a", "b"} {
+			g := group(t, s, name)
+			for i := range uint64(8) {
+				mustStore(t, g, entries(3*i+1, 3, "some data"))
+			}
+			if err := g.SetUint64([]byte("CurrentTerm"), 77); err != nil {
+				t.Fatal(err)
+			}
 		}
-		if err := g.SetUint64([]byte("CurrentTerm"), 77); err != nil {
+		synctest.Wait() // until the store has preallocated its next segment
+		var err error
+		if closed {
+			err = s.Close()
+		}
+		if err == nil {
+			files, err = imageOf(path)
+		}
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	crashed, err := stableImageOf(path)
-	if err == nil {
-		err = s.Close()
-	}
-	if err == nil && !closed {
-		return path, crashed
-	}
-	files, err2 := imageOf(path)
-	if err := errors.Join(err, err2); err != nil {
-		t.Fatal(err)
-	}
+	})
 	if len(files) < 3 && segment == tinySegment {
 		t.Fatalf("invalid test setup: only %d segments", len(files))
 	}
 	return path, files
-}
-
-// stableImageOf repeats imageOf until the files stop changing. A single pass could miss
-// a segment that is being preallocated, yet include a later one.
-func stableImageOf(path string) (image, error) {
-	before, err := imageOf(path)
-	for range 1000 {
-		if err != nil {
-			return nil, err
-		}
-		var after image
-		if after, err = imageOf(path); err == nil && maps.EqualFunc(before, after, bytes.Equal) {
-			return after, nil
-		}
-		before = after
-	}
-	return nil, errors.New("the store's files keep changing")
 }
 
 // readBack opens the store at path, and returns the last index and term of both groups.
