@@ -34,11 +34,12 @@ type clientLoad struct {
 	nodes     map[string]*client.Client
 	keyspaces []string // names of the strong keyspaces
 	lastKey   int
+	random    *rand.Rand
 	nextBurst chan struct{} // closed and replaced by burst
 }
 
-func newClientLoad(oracle *operator.Oracle) *clientLoad {
-	return &clientLoad{oracle: oracle, cancel: func() {}, nodes: make(map[string]*client.Client), nextBurst: make(chan struct{})}
+func newClientLoad(oracle *operator.Oracle, random *rand.Rand) *clientLoad {
+	return &clientLoad{oracle: oracle, random: random, cancel: func() {}, nodes: make(map[string]*client.Client), nextBurst: make(chan struct{})}
 }
 
 // start starts a strong writer, an eventual writer and two contenders for one lock.
@@ -100,8 +101,14 @@ func (l *clientLoad) pick() (node string, c *client.Client, keyspace string) {
 	if len(l.nodes) == 0 {
 		return "", nil, ""
 	}
-	node = slices.Collect(maps.Keys(l.nodes))[rand.IntN(len(l.nodes))]
-	return node, l.nodes[node], l.keyspaces[rand.IntN(len(l.keyspaces))]
+	node = slices.Sorted(maps.Keys(l.nodes))[l.random.IntN(len(l.nodes))]
+	return node, l.nodes[node], l.keyspaces[l.random.IntN(len(l.keyspaces))]
+}
+
+func (l *clientLoad) intN(n int) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.random.IntN(n)
 }
 
 // The clients ignore errors: a failed write promises nothing. The checks after each
@@ -115,7 +122,7 @@ func (l *clientLoad) writeStrong(ctx context.Context) {
 
 func (l *clientLoad) writeEventual(ctx context.Context) {
 	if node, c, _ := l.pick(); c != nil {
-		_ = l.write(ctx, node, c, eventualSpace, []operator.Concern{operator.Local, operator.Quorum}[rand.IntN(2)])
+		_ = l.write(ctx, node, c, eventualSpace, []operator.Concern{operator.Local, operator.Quorum}[l.intN(2)])
 	}
 }
 
@@ -150,7 +157,7 @@ func (l *clientLoad) write(ctx context.Context, node string, c *client.Client, k
 
 func (l *clientLoad) holdLock(ctx context.Context) {
 	if node, c, _ := l.pick(); c != nil {
-		l.lock(ctx, node, c, mainSpace, time.Second+rand.N(3*time.Second))
+		l.lock(ctx, node, c, mainSpace, time.Duration(1000+l.intN(3000))*time.Millisecond)
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/operator"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // The keyspaces of every run.
@@ -62,7 +63,7 @@ type operatorRun struct {
 
 func newOperatorRun(bed *testbed, plan operator.Plan) *operatorRun {
 	oracle := new(operator.Oracle)
-	return &operatorRun{bed: bed, plan: plan, oracle: oracle, load: newClientLoad(oracle), destroyed: make(map[string]bool)}
+	return &operatorRun{bed: bed, plan: plan, oracle: oracle, load: newClientLoad(oracle, tier.Rand(bed.t)), destroyed: make(map[string]bool)}
 }
 
 func (r *operatorRun) execute() {

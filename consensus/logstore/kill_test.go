@@ -6,7 +6,6 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"strconv"
@@ -17,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/meshkv/meshkv/consensus/logstore"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 const crashEnv = "MESHKV_LOGSTORE_CRASH_PATH"
@@ -86,6 +86,7 @@ func crashWrites(s *logstore.Store, n int, out *sync.Mutex) error {
 func TestKilledProcess(t *testing.T) {
 	path := newPath(t)
 	var acked [crashGroups]uint64
+	random := tier.Rand(t)
 	for round := range 6 {
 		cmd := exec.Command(os.Args[0])
 		cmd.Env = append(os.Environ(), crashEnv+"="+path)
@@ -96,7 +97,7 @@ func TestKilledProcess(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		left := rand.IntN(1500)
+		left := random.IntN(1500)
 		for lines := bufio.NewScanner(out); lines.Scan(); left-- {
 			name, count, _ := strings.Cut(lines.Text(), " ")
 			n, err1 := strconv.Atoi(name)

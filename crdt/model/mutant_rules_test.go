@@ -5,7 +5,6 @@ package model
 import (
 	"encoding/json"
 	"flag"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 var mutants = flag.Int("mutants", 2, "rule mutants to try, drawn at random; -1 tries all")
@@ -21,7 +22,7 @@ var mutants = flag.Int("mutants", 2, "rule mutants to try, drawn at random; -1 t
 func TestMutantRules(t *testing.T) {
 	patches := patchFiles(t)
 	if n := *mutants; n >= 0 && n < len(patches) {
-		rand.Shuffle(len(patches), func(i, j int) { patches[i], patches[j] = patches[j], patches[i] })
+		tier.Rand(t).Shuffle(len(patches), func(i, j int) { patches[i], patches[j] = patches[j], patches[i] })
 		patches = patches[:n]
 	}
 	first := mutantSeed()

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // A seed name resolves to all nodes, including this one. It is dialed until a live
@@ -113,38 +114,42 @@ func TestSeedProblems(t *testing.T) {
 var starts = flag.Int("starts", scaled(1, 4, 20), "random orders of start in TestOneClusterInAnyOrder")
 
 // manyHosts is an in-memory host whose resolver returns the addresses of all hosts, in
-// random order, for any name.
+// an order that depends on the seed and the time, for any name.
 type manyHosts struct {
 	*testnet.Host
-	all []netip.Addr
+	all  []netip.Addr
+	seed uint64
 }
 
 func (h manyHosts) LookupNetIP(context.Context, string, string) ([]netip.Addr, error) {
 	out := slices.Clone(h.all)
-	rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
+	random := rand.New(rand.NewPCG(h.seed, uint64(time.Now().UnixNano())))
+	random.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
 	return out, nil
 }
 
 // All nodes share one seed name, which resolves to each of them and to one unused
 // address. In any start order, they form one cluster soon after the last start.
 func TestOneClusterInAnyOrder(t *testing.T) {
+	random := tier.Rand(t)
 	for run := range *starts {
 		t.Run(fmt.Sprint(run), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t)
-				n := 2 + rand.IntN(19)
+				n := 2 + random.IntN(19)
 				var all []netip.Addr
 				for i := range n + 1 { // the last address stays unused
 					all = append(all, c.net.Host(nameOf(i)).IP())
 				}
 				nodes := make([]*node, n)
-				for _, i := range rand.Perm(n) {
+				for _, i := range random.Perm(n) {
+					resolver := manyHosts{c.net.Host(nameOf(i)), all, random.Uint64()}
 					nodes[i] = c.startAt(i, incNow(i), meshPort, func(cfg *Config) {
-						cfg.Network = manyHosts{c.net.Host(nameOf(i)), all}
+						cfg.Network = resolver
 					}, "peers:7950")
 					go nodes[i].bootstrapIfAlone()
-					if rand.IntN(2) == 0 {
-						time.Sleep(time.Duration(rand.IntN(6000)) * time.Millisecond)
+					if random.IntN(2) == 0 {
+						time.Sleep(time.Duration(random.IntN(6000)) * time.Millisecond)
 					}
 				}
 				last := time.Now()

@@ -15,3 +15,9 @@ func Seed(t testing.TB) uint64 {
 	t.Logf("seed %d", seed)
 	return seed
 }
+
+// Rand returns a generator that is seeded by [Seed].
+func Rand(t testing.TB) *rand.Rand {
+	t.Helper()
+	return rand.New(rand.NewPCG(Seed(t), 1))
+}
