@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -17,19 +18,110 @@ type pkg struct {
 	ImportPath string
 	Imports    []string // direct imports
 	Deps       []string // transitive imports
+	Export     string   // the compiled archive, with the flag -export
 }
 
-// A rule forbids some packages to depend on others. A pattern is a path within this
-// module ("/crdt") or any other import path ("net"). A trailing "..." also matches all
-// packages below that path. The packages that a rule applies to may import each other.
+// layers is the architecture, from top to bottom. A package may import only packages that
+// match its own pattern, or a pattern in a lower row. Patterns in one row are therefore
+// independent of each other. If several patterns match a package, the longest applies.
+// docs/design/overview.md describes the layers.
+var layers = [][]string{
+	{"/", "/docs", "/jepsen...", "/compat..."},
+	{"/examples..."},
+	{"/internal/testutil..."},
+	{"/cmd...", "/etcd", "/redis"},
+	{"/internal/cli..."},
+	{"/internal/containernet..."},
+	{"/internal/endpoint..."},
+	{"/node"},
+	{"/node/internal..."},
+	{"/node/api", "/node/strong", "/node/holdings"},
+	// The one exception to the directory tree: these rules are shared by the router and
+	// by released APIs that work without a router.
+	{"/node/internal/missing", "/node/internal/strongwrite"},
+	{"/internal/services...", "/internal/backup..."},
+	{"/internal/format..."},
+	{"/keyspace...", "/ui"},
+	{"/consensus...", "/gossip..."},
+	{"/storage...", "/client..."},
+	{"/trust..."},
+	{"/internal/model..."},
+	{"/internal/base..."},
+	{"/crdt..."},
+}
+
+// place returns the row and the pattern of a package in layers. The pattern is empty if the
+// package has no place.
+func place(path string) (row int, pattern string) {
+	for i, patterns := range layers {
+		for _, p := range patterns {
+			if matches(p, path) && len(p) > len(pattern) {
+				row, pattern = i, p
+			}
+		}
+	}
+	return row, pattern
+}
+
+// layerViolations describes how p departs from layers.
+func layerViolations(p pkg) (found []string) {
+	row, pattern := place(p.ImportPath)
+	if pattern == "" {
+		return []string{p.ImportPath + " has no place in layers"}
+	}
+	for _, to := range p.Imports {
+		if toRow, toPattern := place(to); toPattern != "" && toPattern != pattern && toRow <= row {
+			found = append(found, p.ImportPath+" imports "+to+", which is not in a lower layer")
+		}
+	}
+	return found
+}
+
+func TestImportsGoDown(t *testing.T) {
+	unused := make(map[string]bool)
+	for _, pattern := range slices.Concat(layers...) {
+		unused[pattern] = true
+	}
+	for _, p := range listPackages(t, "./...") {
+		for _, violation := range layerViolations(p) {
+			t.Error(violation)
+		}
+		_, pattern := place(p.ImportPath)
+		delete(unused, pattern)
+	}
+	for pattern := range unused {
+		t.Errorf("no package matches %s: update layers", pattern)
+	}
+}
+
+func TestLayersDetectViolations(t *testing.T) {
+	for _, c := range []struct {
+		name, from, to string
+		want           int
+	}{
+		{"down", "/node", "/client", 0},
+		{"within a directory", "/gossip/mesh", "/gossip/overlay", 0},
+		{"up", "/client", "/node", 1},
+		{"up within node", "/node/api", "/node/internal/route", 1},
+		{"sideways", "/consensus/host", "/gossip", 1},
+		{"no place", "/internal/new", "/crdt", 1},
+	} {
+		p := pkg{ImportPath: module + c.from, Imports: []string{module + c.to}}
+		if got := layerViolations(p); len(got) != c.want {
+			t.Errorf("%s: got %q, want %d violations", c.name, got, c.want)
+		}
+	}
+}
+
+// A rule forbids dependencies that layers would allow. The packages that a rule applies
+// to may import each other.
 type rule struct {
-	name      string
-	of        []string // the packages that the rule applies to
-	exempt    []string // exceptions to of
-	not       []string // forbidden dependencies
-	except    []string // exceptions to not
-	direct    bool     // check only direct imports
-	mustMatch bool     // fail if no package matches of, for example after a rename
+	name   string
+	of     []string // the packages that the rule applies to
+	exempt []string // exceptions to of
+	not    []string // forbidden dependencies
+	except []string // exceptions to not
+	direct bool     // check only direct imports
 }
 
 // cores are the deterministic state machines, which do no I/O.
@@ -40,37 +132,30 @@ var cores = []string{"/consensus/machine", "/crdt", "/gossip", "/gossip/overlay"
 var effects = []string{"context", "crypto/rand", "io/fs...", "log...", "net...", "os...", "runtime...", "sync...", "syscall..."}
 
 var rules = []rule{
-	{name: "crdt depends on no other meshkv package", of: []string{"/crdt"}, not: []string{"/..."}, mustMatch: true},
-	{name: "crdt is pure", of: []string{"/crdt"}, not: append([]string{"time", "math/rand..."}, effects...), direct: true, mustMatch: true},
+	{name: "crdt is pure", of: []string{"/crdt"}, not: append([]string{"time", "math/rand..."}, effects...), direct: true},
 	{name: "cores are pure", of: cores[1:], not: effects, direct: true},
 	{name: "the strong state machine is pure, except for synchronizing readers", of: cores[:1], not: effects, except: []string{"sync", "sync/atomic"}, direct: true},
 	{name: "cores import no driver", of: cores, not: []string{"/..."}, except: append([]string{"/internal/base/backoff", "/internal/model/cellblock", "/internal/base/container/fifo", "/internal/base/pulse", "/internal/base/container/slots"}, cores...)},
-	{name: "gossip does not depend on storage, APIs or consensus", of: []string{"/gossip..."}, not: []string{"/storage...", "/consensus...", "/client...", "/keyspace...", "/node..."}},
-	{name: "consensus does not depend on gossip", of: []string{"/consensus..."}, not: []string{"/gossip...", "/client...", "/node..."}},
-	{name: "storage makes no protocol decisions", of: []string{"/storage..."}, not: []string{"/gossip...", "/consensus...", "/client...", "/node..."}},
-	{name: "trust depends only on crdt", of: []string{"/trust", "/trust/join"}, not: []string{"/..."}, except: []string{"/crdt"}, mustMatch: true},
-	{name: "the vault depends only on trust and file helpers", of: []string{"/trust/vault"}, not: []string{"/..."}, except: []string{"/crdt", "/trust", "/trust/join", "/internal/base/durable", "/internal/base/failpoint"}, mustMatch: true},
-	{name: "client does not depend on the node", of: []string{"/client..."}, not: []string{"/node...", "/gossip...", "/storage...", "/consensus...", "/keyspace..."}, mustMatch: true},
-	{name: "lower layers do not depend on the node or the CLI", of: []string{"/crdt...", "/gossip...", "/consensus...", "/storage...", "/keyspace...", "/client..."}, not: []string{"/node...", "/cmd..."}},
-	{name: "a node and its clients need no gRPC", of: []string{"/node...", "/client..."}, not: []string{"google.golang.org/grpc...", "go.etcd.io/etcd..."}},
-	{name: "the product needs no etcd client", of: []string{"/cmd...", "/etcd"}, not: []string{"go.etcd.io/etcd/client..."}, mustMatch: true},
-	{name: "the product needs no test code", of: []string{"/cmd...", "/node", "/node/api...", "/keyspace...", "/storage", "/gossip", "/gossip/mesh...", "/crdt", "/client"}, not: []string{"/jepsen...", "/examples...", "/bench...", "/gossip/sim...", "/storage/storagetest...", "/client/clienttest...", "/internal/testutil/strongtest...", "/internal/testutil/tcptest...", "pgregory.net/rapid"}},
-	{name: "a node and its clients need no Redis protocol and no Lua", of: []string{"/node...", "/client..."}, not: []string{"github.com/tidwall/redcon", "github.com/yuin/gopher-lua", "/redis..."}, mustMatch: true},
-	{name: "a node and its clients need no Consul protocol", of: []string{"/node...", "/client..."}, not: []string{"/internal/endpoint/consul"}, mustMatch: true},
-	{name: "a node and its clients need no DNS server and no container network", of: []string{"/node...", "/client..."}, not: []string{"/internal/endpoint/dns...", "/internal/containernet...", "github.com/vishvananda/netlink..."}, mustMatch: true},
-	{name: "the parts of the node do not depend on package node", of: []string{"/node/internal..."}, not: []string{"/node"}, mustMatch: true},
+	{name: "replication and storage do not depend on the API", of: []string{"/gossip...", "/consensus...", "/storage..."}, not: []string{"/client..."}},
+	{name: "gossip does not depend on storage", of: []string{"/gossip..."}, not: []string{"/storage..."}},
+	{name: "trust depends only on crdt", of: []string{"/trust", "/trust/join"}, not: []string{"/..."}, except: []string{"/crdt"}},
+	{name: "the vault depends only on trust and file helpers", of: []string{"/trust/vault"}, not: []string{"/..."}, except: []string{"/crdt", "/trust", "/trust/join", "/internal/base/durable", "/internal/base/failpoint"}},
+	{name: "a node and its clients need no library of an endpoint or of the container network", of: []string{"/node...", "/client..."}, not: []string{"google.golang.org/grpc...", "go.etcd.io/etcd...", "github.com/tidwall/redcon", "github.com/yuin/gopher-lua", "github.com/vishvananda/netlink..."}},
+	{name: "the product needs no etcd client", of: []string{"/cmd...", "/etcd"}, not: []string{"go.etcd.io/etcd/client..."}},
+	{name: "the product needs no test code", of: []string{"/cmd...", "/etcd", "/redis"}, not: []string{"/gossip/sim...", "/storage/storagetest...", "/client/clienttest...", "pgregory.net/rapid"}},
 	// The daemon's settings are a pflag.FlagSet, which its configuration file sets too.
 	{name: "only commands import pflag", of: []string{"/..."}, exempt: []string{"/cmd...", "/internal/cli/agent"}, not: []string{"github.com/spf13/pflag..."}, direct: true},
 	{name: "only commands depend on cobra", of: []string{"/..."}, exempt: []string{"/cmd..."}, not: []string{"github.com/spf13/cobra..."}},
 	// Only direct imports are checked, because hashicorp/raft itself imports testing.
-	{name: "the product does not import testing", of: []string{"/cmd...", "/internal/cli/agent", "/internal/cli/transfer", "/internal/cli/doctor", "/internal/cli/demo", "/internal/cli/supervisor", "/node...", "/keyspace...", "/storage", "/gossip", "/gossip/mesh...", "/crdt", "/client", "/consensus..."}, not: []string{"testing..."}, direct: true},
-	{name: "the packages behind the CLI do not depend on it", of: []string{"/internal/cli/agent", "/internal/cli/transfer", "/internal/cli/doctor", "/internal/cli/demo", "/internal/cli/supervisor"}, not: []string{"/cmd...", "github.com/spf13/cobra..."}, mustMatch: true},
+	{name: "the product does not import testing", of: []string{"/..."}, exempt: []string{"/internal/testutil...", "/jepsen...", "/compat...", "/storage/storagetest", "/client/clienttest"}, not: []string{"testing..."}, direct: true},
 }
 
-// matches reports whether the import path matches pattern.
+// matches reports whether the import path matches pattern. A pattern is a path within this
+// module ("/crdt") or any other import path ("net"). A trailing "..." also matches all
+// packages below that path.
 func matches(pattern, path string) bool {
 	if strings.HasPrefix(pattern, "/") {
-		pattern = module + pattern
+		pattern = strings.TrimSuffix(module+pattern, "/")
 	}
 	if base, all := strings.CutSuffix(pattern, "..."); all {
 		base = strings.TrimSuffix(base, "/")
@@ -110,11 +195,11 @@ func (r rule) violations(pkgs []pkg) (found []string, seen int) {
 }
 
 func TestImportRules(t *testing.T) {
-	pkgs := listPackages(t)
+	pkgs := listPackages(t, "./...")
 	for _, r := range rules {
 		t.Run(r.name, func(t *testing.T) {
 			found, seen := r.violations(pkgs)
-			if r.mustMatch && seen == 0 {
+			if seen == 0 {
 				t.Errorf("no package matches %v: update the rule", r.of)
 			}
 			for _, f := range found {
@@ -147,11 +232,11 @@ func TestRulesDetectViolations(t *testing.T) {
 	}
 }
 
-// listPackages lists the module's packages. It needs no network, because all
+// listPackages runs "go list" with args. It needs no network, because all
 // dependencies were downloaded to build the tests.
-func listPackages(t *testing.T) []pkg {
+func listPackages(t *testing.T, args ...string) []pkg {
 	t.Helper()
-	cmd := exec.Command("go", "list", "-e", "-json=ImportPath,Imports,Deps", "./...")
+	cmd := exec.Command("go", append([]string{"list", "-e", "-json=ImportPath,Imports,Deps,Export"}, args...)...)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
