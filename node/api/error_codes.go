@@ -89,7 +89,7 @@ func writeFailure(err error) error {
 }
 
 // errUnsupported is the error for an operation that this node does not implement.
-// Other nodes match on "does not know"; see remote.IsUnknownOperation.
+// Other nodes match on "does not know"; see reply.IsUnknownOperation.
 func errUnsupported(o client.Operation) error {
 	return fmt.Errorf("%w: this node does not know %v; it may run an older version of meshkv that lacks this operation", client.ErrBadRequest, o)
 }

@@ -118,7 +118,7 @@ func (g *guard) decide(ctx context.Context, s *permissions, c *client.Call) erro
 	case c.Op == client.OpGet && c.Keyspace != "" && s.grants.AllowKey(trust.Read, c.Keyspace, c.Key): // fast path: a Get needs only read permission on its key
 		return nil
 	case required == op.ScopePeers, required == 0: // 0 means an unknown operation
-		// Other nodes match on this text; see remote.IsUnknownOperation.
+		// Other nodes match on this text; see reply.IsUnknownOperation.
 		return fmt.Errorf("%w: clients may not make this request: %v is for nodes of the cluster only, or is unknown to this node", client.ErrDenied, c.Op)
 	}
 	if err := s.requireAny(); err != nil {
