@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	released = "e942e4d3aa7b3b85a939eacc073eb283b6f1c66b" // 0.2.0
+	released = "137307f1004d68cf59c34532e9373428e7c57285" // 0.3.0
 	module   = "github.com/meshkv/meshkv"
 	root     = "../.."
 )
