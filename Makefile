@@ -1,7 +1,18 @@
-# Every target is a plain command that can be typed as well.
+# All targets compile with the flags of a release, so that they share the build cache,
+# even across clones. The tag leaves out gRPC's debug pages (4.5 MB).
+export CGO_ENABLED = 0
+export GOFLAGS := $(shell go env GOFLAGS) -trimpath -tags=grpcnotrace
+INTEGRATION = -tags integration,grpcnotrace
 
-# A pinned version, so that a new check never fails an old commit.
+# The race detector needs cgo. It crashes when a synctest bubble runs on several CPUs
+# (golang/go#78156), hence -cpu 1.
+RACE = CGO_ENABLED=1 go test -race -cpu 1 -parallel 4 -timeout 20m
+
+# Pinned versions, so that a new check never fails an old commit.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
+GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.11.0
+LINTED = . valkeyrie bench compat/consul compat/etcd compat/redis .ci/apidiff
+
 FUZZTIME ?= 100000x
 
 # Runs of each benchmark in bench-compare.
@@ -11,65 +22,78 @@ ROUNDS ?= 5
 SIM_NODES ?= 10000
 SIM_SIZE ?= 256
 
-.PHONY: build demo test test-all campaign mutants race fuzz lint api bench bench-compare sim overlay-lab clean
+.PHONY: build demo test test-race test-smoke test-clients test-all campaign mutants race fuzz vulnerabilities lint api
+.PHONY: bench bench-compare sim overlay-lab clean
 
-# The same flags as a release. The tag leaves out gRPC's debug pages (4.5 MB).
 build: ## bin/meshkv, one static file
-	CGO_ENABLED=0 go build -trimpath -tags grpcnotrace -ldflags='-s -w' -o bin/meshkv ./cmd/meshkv
+	go build -ldflags='-s -w' -o bin/meshkv ./cmd/meshkv
 
 demo: build ## a cluster of 5 nodes in one process, with a shell
 	bin/meshkv demo --nodes 5
 
 # The tiers of tests; see docs/design/testing.md. Property tests draw new seeds
 # only in the campaign, so that a commit that passes once keeps passing.
-test test-all: export RAPID_SEED ?= 1
+test test-race test-smoke test-all: export RAPID_SEED ?= 1
 
 test: ## unit, property and whole-cluster tests; needs only Go
 	go test -count 1 ./...
 	go -C valkeyrie test -count 1 ./...
 
-# Run ". .ci/tools" first to install the external programs. The race detector
-# crashes when a synctest bubble runs on several CPUs (golang/go#78156),
-# hence -cpu 1.
-test-all: ## adds the race detector, real processes, upgrades and real clients
-	go test -count 1 -race -cpu 1 -parallel 4 -timeout 20m -tags integration ./...
-	go -C valkeyrie test -count 1 -race -cpu 1 ./...
-	go -C bench test -count 1 -race -cpu 1 ./strong ./compare
-	go -C bench/etcd test -count 1 -tags integration .
-	go -C compat/consul test -count 1 -tags integration ./...
-	go -C compat/redis test -count 1 -parallel 8 -tags integration .
+# A package that imports neither context nor sync is a pure core or a simulator.
+CONCURRENT = {{range .Imports}}{{if eq . "context" "sync"}}{{println $$.ImportPath}}{{end}}{{end}}
+
+test-race: ## the concurrent packages under the race detector, with fewer random cases
+	RAPID_CHECKS=20 $(RACE) -count 1 $$(go list -f '$(CONCURRENT)' ./... | uniq)
+
+SMOKE = EndpointsOfAgentProcess AgentSurvivesSIGHUPAndSIGPIPE KilledAgentKeepsDurablePuts CommandAsProcess \
+	SocketOfSecuredAgent RollingUpgrade/0.2.0-secured ContainersAreCompiledOnlyWhereUsed MutantsCompile
+
+test-smoke: ## one real-process test per endpoint, signals, and a rolling upgrade
+	.ci/real-time $(SMOKE)
+
+# Run ". .ci/tools" first to install the external programs.
+test-all: test ## adds the race detector, real processes, upgrades and real clients
+	$(RACE) -count 1 ./...
+	cd valkeyrie && $(RACE) -count 1 ./...
+	cd bench && $(RACE) -count 1 ./...
+	.ci/real-time
+	$(MAKE) test-clients
+
+test-clients: ## third-party clients of etcd, Consul and Redis
+	go -C compat/etcd test -count 1 $(INTEGRATION) .
+	go -C compat/consul test -count 1 -p 1 $(INTEGRATION) ./...
+	go -C compat/redis test -count 1 -parallel 8 $(INTEGRATION) .
 
 # Run "MESH_LONG=1 . .ci/tools" first.
-campaign: mutants fuzz ## everything that takes longer; several hours
-	MESH_LONG=1 go test -count 1 -tags integration -timeout 3h ./...
-	go -C bench/etcd test -count 1 -tags integration .
-	MESH_LONG=1 go -C compat/consul test -count 1 -tags integration .
-	go -C compat/redis test -count 1 -parallel 8 -tags integration .
+campaign: mutants fuzz vulnerabilities ## everything that takes longer or draws new seeds; several hours
+	MESH_LONG=1 go test -count 1 -p 1 $(INTEGRATION) -timeout 3h ./...
+	MESH_LONG=1 $(MAKE) test-clients
 	go -C bench run ./compare -base f258ae5 -rounds 1
 	go run ./jepsen/cmd/jepsen suite -budget 30m
 
 mutants: ## checks that the tests catch every deliberate bug
-	go test -count 1 -tags integration -timeout 1h ./crdt/model -run TestMutantRules -mutants -1
-	go test -count 1 -tags integration -timeout 1h ./jepsen/mutants -run TestChecksAreNeeded -mutant all
-	go test -count 1 -tags integration -timeout 1h ./jepsen/mutants -run TestOperatorCatchesMutants -mutant all
+	go test -count 1 $(INTEGRATION) -timeout 1h ./crdt/model -run TestMutantRules -mutants -1
+	go test -count 1 $(INTEGRATION) -timeout 1h ./jepsen/mutants -run TestChecksAreNeeded -mutant all
+	go test -count 1 $(INTEGRATION) -timeout 1h ./jepsen/mutants -run TestOperatorCatchesMutants -mutant all
 	go run ./jepsen/cmd/jepsen mutants -jobs 3
 
 race: ## the default tests five times under the race detector
-	go test -count 5 -race -cpu 1 -timeout 30m ./...
+	$(RACE) -count 5 -timeout 30m ./...
 
 fuzz: ## every fuzz target, for FUZZTIME inputs
 	.ci/fuzz $(FUZZTIME)
 
-# The test programs in Python and JavaScript need linters from ". .ci/tools".
-lint: ## gofmt, go vet, staticcheck, ruff, oxlint
+# Not part of the gate, because a finding can appear on any day.
+vulnerabilities: ## known vulnerabilities in dependencies; needs the internet
+	go run $(GOVULNCHECK) ./...
+
+# The linters for Python and JavaScript come from ". .ci/tools".
+lint: ## gofmt, go vet, staticcheck, ruff, oxlint, and the types of the web UI
 	! gofmt -l . | grep .
-	go vet -tags integration ./...
-	go run $(STATICCHECK) -tags integration ./...
-	cd valkeyrie && go vet ./... && go run $(STATICCHECK) ./...
-	cd compat/consul && go vet -tags integration ./... && go run $(STATICCHECK) -tags integration ./...
-	cd compat/redis && go vet -tags integration ./... && go run $(STATICCHECK) -tags integration ./...
-	cd bench && go vet ./... && go run $(STATICCHECK) ./...
-	cd .ci/apidiff && go vet ./... && go run $(STATICCHECK) ./...
+	for module in $(LINTED); do \
+		go -C $$module vet $(INTEGRATION) ./... && go -C $$module run $(STATICCHECK) $(INTEGRATION) ./... || exit; \
+	done
+	if [ -d ui/node_modules ]; then npm --prefix ui run --silent types; else echo "SKIPPED: TypeScript is not installed"; fi
 	if command -v ruff >/dev/null; then ruff check --no-cache --select E4,E7,E9,F,B bench compat; else echo "SKIPPED: ruff is not installed"; fi
 	if command -v oxlint >/dev/null; then oxlint --deny-warnings bench compat; else echo "SKIPPED: oxlint is not installed"; fi
 
