@@ -8,15 +8,20 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"log"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strings"
 
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/go/packages"
@@ -33,6 +38,10 @@ var moduleDirs = []string{".", "valkeyrie"}
 
 // exempt matches the import paths that carry no compatibility promise.
 var exempt = regexp.MustCompile(`/internal(/|$)|^` + regexp.QuoteMeta(module) + `/(jepsen|bench|examples)(/|$)`)
+
+// implementations maps each package that consists of aliases to the package that defines
+// its types.
+var implementations = map[string]string{"etcd": "internal/endpoint/etcd", "redis": "internal/endpoint/redis"}
 
 func main() {
 	log.SetFlags(0)
@@ -64,9 +73,19 @@ func check() error {
 	if err != nil {
 		return fmt.Errorf("load working tree: %w", err)
 	}
+	changes := apidiff.ModuleChanges(&apidiff.Module{Path: module, Packages: public(before)}, &apidiff.Module{Path: module, Packages: public(after)}).Changes
+	for aliases, implementation := range implementations { // apidiff does not compare the fields and methods behind an alias
+		old := cmp.Or(before[module+"/"+implementation], before[module+"/"+aliases])
+		for _, change := range apidiff.Changes(old, after[module+"/"+implementation]).Changes {
+			if name := firstName.FindString(change.Message); before[module+"/"+aliases].Scope().Lookup(name) != nil {
+				change.Message = "./" + aliases + "." + change.Message
+				changes = append(changes, change)
+			}
+		}
+	}
 	incompatible := 0
-	for _, change := range apidiff.ModuleChanges(before, after).Changes {
-		if !change.Compatible {
+	for _, change := range changes {
+		if !change.Compatible && !onlyMoved(change.Message) {
 			fmt.Println(change.Message)
 			incompatible++
 		}
@@ -74,13 +93,47 @@ func check() error {
 	if incompatible > 0 {
 		return fmt.Errorf("incompatible changes since %.8s: %d; keep the released API, and mark it deprecated if it is obsolete", released, incompatible)
 	}
-	fmt.Printf("ok: all %d packages released at %.8s are compatible\n", len(before.Packages), released)
+	fmt.Printf("ok: all %d packages released at %.8s are compatible\n", len(public(before)), released)
 	return nil
 }
 
-// load type-checks the library packages of the source tree in dir.
-func load(dir string) (*apidiff.Module, error) {
-	api := &apidiff.Module{Path: module}
+var (
+	firstName   = regexp.MustCompile(`\w+`)
+	changedType = regexp.MustCompile(`^\./([^.]+)\.\S+: changed from (.+)$`)
+	internalDir = regexp.MustCompile(regexp.QuoteMeta(module) + `/internal/(\w+/)*`)
+)
+
+// onlyMoved reports whether an apidiff message describes a type that has only moved into or
+// within internal/. Programs cannot name an internal package, so they do not notice that.
+func onlyMoved(message string) bool {
+	m := changedType.FindStringSubmatch(message)
+	if m == nil {
+		return false
+	}
+	pkg, both := m[1], m[2] // both is "OLD to NEW", and either may contain " to " as well
+	if implementation, ok := implementations[pkg]; ok {
+		both = strings.ReplaceAll(both, module+"/"+implementation+".", "")
+	} else if !internalDir.MatchString(both) {
+		return false
+	}
+	both = internalDir.ReplaceAllString(both, "")
+	old := both[:(len(both)-len(" to "))/2]
+	return both == old+" to "+old
+}
+
+// public returns the packages that carry the compatibility promise.
+func public(all map[string]*types.Package) (pkgs []*types.Package) {
+	for _, path := range slices.Sorted(maps.Keys(all)) {
+		if all[path].Name() != "main" && !exempt.MatchString(path) {
+			pkgs = append(pkgs, all[path])
+		}
+	}
+	return pkgs
+}
+
+// load type-checks the packages of the source tree in dir, and returns them by import path.
+func load(dir string) (map[string]*types.Package, error) {
+	api := make(map[string]*types.Package)
 	for _, sub := range moduleDirs {
 		// With NeedDeps, types come from source, which is far cheaper than compiling the tree.
 		mode := packages.NeedName | packages.NeedTypes | packages.NeedImports | packages.NeedDeps
@@ -104,9 +157,7 @@ func load(dir string) (*apidiff.Module, error) {
 			}
 		}
 		for _, p := range pkgs {
-			if p.Name != "main" && !exempt.MatchString(p.PkgPath) {
-				api.Packages = append(api.Packages, p.Types)
-			}
+			api[p.PkgPath] = p.Types
 		}
 	}
 	return api, nil
