@@ -12,7 +12,7 @@ import (
 
 // newStrongCollector exports the state of a server's Raft groups.
 func newStrongCollector(spaces *strongspace.Manager, monitor *strongadmin.HealthMonitor) prometheus.Collector {
-	sessions := describe("strong_sessions", "Open client sessions of a strong keyspace with a replica on this node.", "keyspace")
+	sessions := describe("strong_sessions", "Open lease sessions of a strong keyspace with a replica on this node.", "keyspace")
 	differs := describe("strong_differing_replicas", "Replicas of a strong keyspace that differed from the majority in this node's last comparison. Alert if not 0.", "keyspace")
 	var measures []measure[host.GroupStatus]
 	add := func(kind prometheus.ValueType, name, help string, read func(*host.GroupStatus) float64) {

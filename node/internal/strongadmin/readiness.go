@@ -17,9 +17,9 @@ import (
 // destroy a majority.
 //
 // A server with an empty disk cannot tell whether it is new or was wiped. It is
-// therefore not ready until it has checked whether the placement table
-// already lists it as a replica. That check needs no quorum and ends in bounded time,
-// so it does not keep a new cluster from forming.
+// therefore not ready until it has checked whether the placement table already lists it
+// as a replica. That check needs no quorum and ends in bounded time, so it does not
+// keep a new cluster from forming.
 
 const (
 	// discoveryTime is how long a server with an empty disk waits to be contacted by an
