@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
@@ -18,10 +17,7 @@ import (
 // reissues a revision.
 func TestChurn(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
-		defer cancel()
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := c.startAll("a", "b", "c")
 		c.create(ctx, "a", "first", 3)
 		var work sync.WaitGroup

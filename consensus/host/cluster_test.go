@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
@@ -55,6 +56,16 @@ func newCluster(t *testing.T) *cluster {
 		t: t, network: network, dir: t.TempDir(),
 		addrs: make(map[string]string), down: make(map[string]time.Time), hosts: make(map[string]*host.Host),
 	}
+}
+
+// withCluster runs test in a synctest bubble, with a cluster without servers and a
+// context that limits the whole test.
+func withCluster(t *testing.T, test func(t *testing.T, ctx context.Context, c *cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
+		defer cancel()
+		test(t, ctx, newCluster(t))
+	})
 }
 
 // dialer connects one server to the others.
@@ -200,10 +211,39 @@ func (c *cluster) leaderOf(ctx context.Context, at, keyspace string) string {
 		if err == nil && d.Leader != "" && d.Term > 0 {
 			return d.Leader
 		}
-		if ctx.Err() != nil {
-			c.t.Fatalf("no leader of %s: %v", keyspace, err)
-		}
-		wait.Sleep(ctx, 20*time.Millisecond)
+		c.sleepOrFail(ctx, "no leader of %s: %v", keyspace, err)
+	}
+}
+
+// sleepOrFail is the pause of a polling loop. Once ctx is done, it fails the test with
+// the given message instead.
+func (c *cluster) sleepOrFail(ctx context.Context, format string, args ...any) {
+	c.t.Helper()
+	if ctx.Err() != nil {
+		c.t.Fatalf(format, args...)
+	}
+	wait.Sleep(ctx, 20*time.Millisecond)
+}
+
+// addVoter asks the server at to make server a voter of a keyspace, and waits until it is.
+func (c *cluster) addVoter(ctx context.Context, at, keyspace, server string) {
+	c.t.Helper()
+	if _, err := c.hosts[at].AddVoter(ctx, keyspace, server); err != nil {
+		c.t.Fatal(err)
+	}
+	if err := c.hosts[at].AwaitVoter(ctx, keyspace, server, true); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// drain asks the server at to drain server, and waits until it is drained.
+func (c *cluster) drain(ctx context.Context, at, server string) {
+	c.t.Helper()
+	if err := c.hosts[at].Drain(ctx, server); err != nil {
+		c.t.Fatal(err)
+	}
+	if err := c.hosts[at].AwaitDrained(ctx, server); err != nil {
+		c.t.Fatalf("drain %s: %v", server, err)
 	}
 }
 

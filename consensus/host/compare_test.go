@@ -1,24 +1,21 @@
 package host_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A comparison under write load detects a single flipped bit in one replica, and names
 // its server.
 func TestCompareFindsCorruptReplica(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		alarm := watchLogs("replicas of a strong keyspace differ")
 		c.logs = alarm
 		c.startAll("a", "b", "c")
@@ -26,20 +23,8 @@ func TestCompareFindsCorruptReplica(t *testing.T) {
 		replicaOf(t, ctx, c.hosts["c"], "ks") // wait for it to open
 		a, b := replicaOf(t, ctx, c.hosts["a"], "ks"), replicaOf(t, ctx, c.hosts["b"], "ks")
 		putKey(t, ctx, a, "key", "value")
-		stop, stopped := make(chan struct{}), make(chan struct{})
-		go func() {
-			defer close(stopped)
-			for {
-				select {
-				case <-stop:
-					return
-				default:
-					putKey(t, ctx, a, "load", "x")
-					time.Sleep(latency)
-				}
-			}
-		}()
-		defer func() { close(stop); <-stopped }()
+		stopWriting := keepWriting(t, ctx, a, latency)
+		defer stopWriting()
 		compare := func(at string) host.Comparison {
 			t.Helper()
 			got, err := c.hosts[at].Compare(ctx, "ks")
@@ -83,17 +68,12 @@ func TestCompareFindsCorruptReplica(t *testing.T) {
 // The leader of a keyspace compares its replicas periodically.
 func TestLeaderCompares(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.compareEvery = 50 * time.Millisecond
 		c.start("a", "a")
 		c.create(ctx, "a", "ks", 1)
 		for !slices.ContainsFunc(c.hosts["a"].Comparisons(), func(c host.Comparison) bool { return c.Keyspace == "ks" }) {
-			if ctx.Err() != nil {
-				t.Fatal("nothing was compared")
-			}
-			wait.Sleep(ctx, 20*time.Millisecond)
+			c.sleepOrFail(ctx, "nothing was compared")
 		}
 	})
 }
@@ -101,9 +81,7 @@ func TestLeaderCompares(t *testing.T) {
 // An unreachable replica is listed without a digest, and the others are still compared.
 func TestCompareSkipsUnreachableReplica(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.startAll("a", "b", "c")
 		c.create(ctx, "a", "ks", 3)
 		replicaOf(t, ctx, c.hosts["c"], "ks") // wait for it to open
@@ -127,9 +105,7 @@ func TestCompareSkipsUnreachableReplica(t *testing.T) {
 // how to do that.
 func TestUndrain(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.ownLog = true
 		names := c.startAll("a", "b", "c")
 		c.awaitRegistered(ctx, 3)
@@ -145,12 +121,7 @@ func TestUndrain(t *testing.T) {
 		if err := h.TakeBack(ctx, other); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := h.AddVoter(ctx, "ks", other); err != nil {
-			t.Fatal(err)
-		}
-		if err := h.AwaitVoter(ctx, "ks", other, true); err != nil {
-			t.Fatal(err)
-		}
+		c.addVoter(ctx, first, "ks", other)
 		if err := h.TakeBack(ctx, "unknown"); !errors.Is(err, host.ErrNotFound) {
 			t.Errorf("unknown server: got %v, want ErrNotFound", err)
 		}

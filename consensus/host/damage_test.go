@@ -1,12 +1,12 @@
 package host_test
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/logstore"
@@ -17,9 +17,7 @@ import (
 // replicas. The server's other groups keep running.
 func TestDamagedReplica(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := c.startAll("a", "b", "c")
 		c.awaitRegistered(ctx, len(names))
 		for _, ks := range []string{"spoiled", "whole"} {

@@ -1,13 +1,12 @@
 package host_test
 
 import (
+	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // groupOf returns h's status of the group that serves a keyspace.
@@ -27,9 +26,7 @@ func groupOf(t *testing.T, h *host.Host, keyspace string) host.GroupStatus {
 // Groups reports the leader, the lease sessions, and the loss and return of the quorum.
 func TestGroupsReportQuorum(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := c.startAll("a", "b", "c")
 		c.create(ctx, "a", "ks", 3)
 		r := replicaOf(t, ctx, c.hosts["a"], "ks")
@@ -46,10 +43,7 @@ func TestGroupsReportQuorum(t *testing.T) {
 		c.stop("b")
 		c.stop("c")
 		for g.Quorum {
-			if ctx.Err() != nil {
-				t.Fatalf("with one of three: %+v", g)
-			}
-			wait.Sleep(ctx, 20*time.Millisecond)
+			c.sleepOrFail(ctx, "with one of three: %+v", g)
 			g = groupOf(t, c.hosts["a"], "ks")
 		}
 		if g.Leader != "" || g.Since.IsZero() {
@@ -57,10 +51,7 @@ func TestGroupsReportQuorum(t *testing.T) {
 		}
 		c.start("b", names...)
 		for !g.Quorum {
-			if ctx.Err() != nil {
-				t.Fatalf("with two of three again: %+v", g)
-			}
-			wait.Sleep(ctx, 20*time.Millisecond)
+			c.sleepOrFail(ctx, "with two of three again: %+v", g)
 			g = groupOf(t, c.hosts["a"], "ks")
 		}
 		if g.Elections == 0 {

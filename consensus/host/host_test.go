@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/machine"
@@ -27,6 +28,30 @@ func putKey(t *testing.T, ctx context.Context, r *replica.Replica, key, value st
 		t.Fatalf("put %s: %v, %v", key, err, d.Err)
 	}
 	return d
+}
+
+// keepWriting writes to r until stop is called, which returns the number of writes. It
+// pauses after each write, because a single voter commits without advancing virtual time.
+func keepWriting(t *testing.T, ctx context.Context, r *replica.Replica, pause time.Duration) (stop func() int) {
+	done, written := make(chan struct{}), make(chan int, 1)
+	go func() {
+		n := 0
+		defer func() { written <- n }()
+		for {
+			select {
+			case <-done:
+				return
+			default:
+				putKey(t, ctx, r, "load", "x")
+				n++
+				time.Sleep(pause)
+			}
+		}
+	}()
+	return func() int {
+		close(done)
+		return <-written
+	}
 }
 
 func TestThreeServersBootstrapAndServeKeyspace(t *testing.T) {

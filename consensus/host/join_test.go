@@ -8,11 +8,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A logWatcher is a slog.Handler that closes seen when a record's message starts with
@@ -42,9 +40,7 @@ func (l logWatcher) Handle(_ context.Context, r slog.Record) error {
 // though dialing that name now reaches it. The voters do not change.
 func TestDuplicateServerNameIsRejected(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.policy = quick
 		names := c.startAll("a", "b", "c")
 		c.awaitRegistered(ctx, 3)
@@ -65,10 +61,7 @@ func TestDuplicateServerNameIsRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		for !errors.Is(duplicate.Stuck(), host.ErrConflict) {
-			if ctx.Err() != nil {
-				t.Fatalf("the duplicate server was not rejected: %v", duplicate.Stuck())
-			}
-			wait.Sleep(ctx, 20*time.Millisecond)
+			c.sleepOrFail(ctx, "the duplicate server was not rejected: %v", duplicate.Stuck())
 		}
 		if err := duplicate.Close(ctx); err != nil {
 			t.Error(err)
@@ -87,16 +80,11 @@ func TestDuplicateServerNameIsRejected(t *testing.T) {
 // bootstraps the placement table.
 func TestServerWithoutBootstrapListReportsError(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		h := c.start("late")
 		stuck := func(want bool) {
 			for (h.Stuck() != nil) != want {
-				if ctx.Err() != nil {
-					t.Fatalf("stuck: %v, want %v", h.Stuck(), want)
-				}
-				wait.Sleep(ctx, 20*time.Millisecond)
+				c.sleepOrFail(ctx, "stuck: %v, want %v", h.Stuck(), want)
 			}
 		}
 		stuck(true)

@@ -2,15 +2,11 @@ package host_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"os"
-	"path/filepath"
 	"runtime/pprof"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/group"
@@ -22,12 +18,6 @@ import (
 
 // quick is a policy with short timeouts for replacing dead voters.
 var quick = placement.Policy{ReplaceAfter: 300 * time.Millisecond, GiveUpAfter: 2 * time.Second}
-
-func testContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
-	t.Cleanup(cancel)
-	return ctx
-}
 
 func members(e host.Entry) (names []string) {
 	for _, m := range e.Keyspace.Members {
@@ -50,9 +40,7 @@ func (c *cluster) create(ctx context.Context, at, name string, voters int) host.
 
 func TestDataSurvivesRestart(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := c.startAll("a", "b", "c")
 		c.create(ctx, "a", "ks", 3)
 		putKey(t, ctx, replicaOf(t, ctx, c.hosts["a"], "ks"), "key", "before")
@@ -76,9 +64,7 @@ func TestDataSurvivesRestart(t *testing.T) {
 
 func TestLeaderGone(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := c.startAll("a", "b", "c")
 		c.create(ctx, "a", "ks", 3)
 		for range 3 {
@@ -102,9 +88,7 @@ func TestLeaderGone(t *testing.T) {
 // data.
 func TestDeadVoterReplaced(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.policy = quick
 		c.startAll("a", "b", "c")
 		c.create(ctx, "a", "ks", 3)
@@ -128,9 +112,7 @@ func TestDeadVoterReplaced(t *testing.T) {
 // replica is removed. It does not bootstrap the group again.
 func TestLostDiskReplaced(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.policy = quick
 		names := c.startAll("a", "b", "c")
 		before := members(c.create(ctx, "a", "ks", 3))
@@ -144,10 +126,7 @@ func TestLostDiskReplaced(t *testing.T) {
 			if len(now) == 3 && e.Keyspace.Change == nil && !slices.Equal(now, before) {
 				break
 			}
-			if ctx.Err() != nil {
-				t.Fatalf("members are %v, before %v, change %+v", now, before, e.Keyspace.Change)
-			}
-			wait.Sleep(ctx, 50*time.Millisecond)
+			c.sleepOrFail(ctx, "members are %v, before %v, change %+v", now, before, e.Keyspace.Change)
 		}
 		v, err := replicaOf(t, ctx, c.hosts["c"], "ks").Read(ctx)
 		if err != nil || string(v.Get("key").Value) != "value" {
@@ -184,43 +163,20 @@ func (c *cluster) servers(ctx context.Context) []string {
 
 func TestVotersByCommand(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := c.startAll("a", "b", "c")
 		c.create(ctx, "a", "ks", 1)
 		e, _ := c.hosts["a"].Entry("ks")
 		first := placement.NodeOf(members(e)[0])
 		r := replicaOf(t, ctx, c.hosts[first], "ks")
-		stop := make(chan struct{})
-		written := make(chan int)
-		go func() { // write continuously while the members change
-			n := 0
-			for {
-				select {
-				case <-stop:
-					written <- n
-					return
-				default:
-					putKey(t, ctx, r, "load", "x")
-					n++
-					time.Sleep(10 * time.Millisecond) // a single voter commits without advancing virtual time
-				}
-			}
-		}()
+		stopWriting := keepWriting(t, ctx, r, 10*time.Millisecond)
 		for _, name := range names {
 			if name == first {
 				continue
 			}
-			if _, err := c.hosts["b"].AddVoter(ctx, "ks", name); err != nil {
-				t.Fatal(err)
-			}
-			if err := c.hosts["b"].AwaitVoter(ctx, "ks", name, true); err != nil {
-				t.Fatal(err)
-			}
+			c.addVoter(ctx, "b", "ks", name)
 		}
-		close(stop)
-		if n := <-written; n == 0 {
+		if stopWriting() == 0 {
 			t.Fatal("no write succeeded during the membership changes")
 		}
 		if _, err := c.hosts["a"].AddVoter(ctx, "ks", "unknown"); !errors.Is(err, host.ErrNotFound) {
@@ -232,9 +188,7 @@ func TestVotersByCommand(t *testing.T) {
 // If the response to a removal is lost, the caller gets an unknown outcome rather than
 // ErrNotFound from the retry.
 func TestRemovalWithLostAnswer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := []string{"a", "b", "c", "d"}
 		for _, name := range names {
 			c.start(name, names[:3]...)
@@ -263,9 +217,7 @@ func TestRemovalWithLostAnswer(t *testing.T) {
 // Draining does not wait for the settling period, even if a command left the keyspace
 // with one voter too many and there is no spare server.
 func TestDrainWhileVotersSettle(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := []string{"a", "b", "c"}
 		for _, name := range append(names, "d") {
 			c.start(name, names...)
@@ -273,28 +225,16 @@ func TestDrainWhileVotersSettle(t *testing.T) {
 		c.awaitRegistered(ctx, 4)
 		c.create(ctx, "a", "ks", 3)
 		for _, name := range append(names, "d") {
-			if _, err := c.hosts["a"].AddVoter(ctx, "ks", name); err != nil {
-				t.Fatal(err)
-			}
-			if err := c.hosts["a"].AwaitVoter(ctx, "ks", name, true); err != nil {
-				t.Fatal(err)
-			}
+			c.addVoter(ctx, "a", "ks", name)
 		}
-		if err := c.hosts["a"].Drain(ctx, "b"); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.hosts["a"].AwaitDrained(ctx, "b"); err != nil {
-			t.Fatal(err)
-		}
+		c.drain(ctx, "a", "b")
 	})
 }
 
 // A server stops watching the placement table once its replica of the system group is
 // closed.
 func TestDrainedServerStopsWatchingPlacementTable(t *testing.T) { // not parallel, because it counts goroutines
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := []string{"a", "b", "c"}
 		for _, name := range append(names, "d") {
 			c.start(name, names...)
@@ -307,18 +247,9 @@ func TestDrainedServerStopsWatchingPlacementTable(t *testing.T) { // not paralle
 			}
 			return strings.Count(stacks.String(), "\ngithub.com/meshkv/meshkv/consensus/host.(*Host).learnTable(")
 		}
-		if err := c.hosts["a"].Drain(ctx, "c"); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.hosts["a"].AwaitDrained(ctx, "c"); err != nil {
-			t.Fatal(err)
-		}
+		c.drain(ctx, "a", "c")
 		for followers() != 3 { // one for each voter, with d in place of c
-			select {
-			case <-ctx.Done():
-				t.Fatalf("%d servers follow the placement table, want the 3 voters of the system group", followers())
-			case <-time.After(20 * time.Millisecond):
-			}
+			c.sleepOrFail(ctx, "%d servers follow the placement table, want the 3 voters of the system group", followers())
 		}
 	})
 }
@@ -328,21 +259,10 @@ func TestDrainedServerStopsWatchingPlacementTable(t *testing.T) { // not paralle
 // rejoin as new members.
 func TestRecoverAfterPermanentQuorumLoss(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
-		names := []string{"a", "b", "c"}
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		// With one replica in each zone, two of the keyspace's three voters are outside
 		// the system group.
-		c.zones = map[string]string{"a": "x", "b": "x", "c": "x", "d": "y", "e": "z"}
-		for _, name := range append(names, "d", "e") {
-			if name == "d" || name == "e" {
-				c.start(name)
-			} else {
-				c.start(name, names...)
-			}
-		}
-		c.awaitRegistered(ctx, 5)
+		c.startInThreeZones(ctx)
 		c.create(ctx, "a", "ks", 3)
 		e, _ := c.hosts["a"].Entry("ks")
 		voters := members(e)
@@ -373,10 +293,7 @@ func TestRecoverAfterPermanentQuorumLoss(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, err = c.hosts[survivor].AwaitReplica(ctx, "ks")
-		if err != nil {
-			t.Fatal(err)
-		}
+		r = replicaOf(t, ctx, c.hosts[survivor], "ks")
 		after := putKey(t, ctx, r, "key2", "value")
 		if after.Revision <= before.Revision || got.Entry.Keyspace.Epoch == e.Keyspace.Epoch {
 			t.Fatalf("revision %d after %d, epoch %d after %d", after.Revision, before.Revision, got.Entry.Keyspace.Epoch, e.Keyspace.Epoch)
@@ -391,10 +308,7 @@ func TestRecoverAfterPermanentQuorumLoss(t *testing.T) {
 				if run, ok := h.Replica("ks"); !ok || run.View().Get("key2") != nil {
 					break
 				}
-				if ctx.Err() != nil {
-					t.Fatalf("%s still runs its old replica", name)
-				}
-				wait.Sleep(ctx, 20*time.Millisecond)
+				c.sleepOrFail(ctx, "%s still runs its old replica", name)
 			}
 		}
 	})
@@ -409,9 +323,7 @@ func TestInterruptedRecovery(t *testing.T) {
 }
 
 func testInterruptedRecovery(t *testing.T, ownLog bool) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.ownLog = ownLog
 		names := c.startInThreeZones(ctx)
 		e := c.create(ctx, "a", "ks", 3)
@@ -428,32 +340,16 @@ func testInterruptedRecovery(t *testing.T, ownLog bool) {
 				e = now
 				break
 			}
-			if ctx.Err() != nil {
-				t.Fatal("the keyspace was never recorded as started")
-			}
-			wait.Sleep(ctx, 20*time.Millisecond)
+			c.sleepOrFail(ctx, "the keyspace was never recorded as started")
 		}
 		c.stop("d")
 		c.stop("e")
 		c.stop(self.Server)
 		next := placement.Recover(e.Keyspace, self)
-		path := filepath.Join(c.dir, self.Server, "server.json")
-		b, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var file map[string]any
-		if err := json.Unmarshal(b, &file); err != nil {
-			t.Fatal(err)
-		}
+		file := c.identityFile(self.Server)
 		file["stores"].(map[string]any)[log+"#1"] = next.Group()
 		file["recoveries"] = map[string]any{log + "#1": map[string]any{"entry": e, "next": next}}
-		if b, err = json.Marshal(file); err == nil {
-			err = os.WriteFile(path, b, 0o600)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		c.writeIdentityFile(self.Server, file)
 		c.start(self.Server, names...)
 		r := replicaOf(t, ctx, c.hosts[self.Server], "ks")
 		after := putKey(t, ctx, r, "key2", "value")

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
@@ -49,13 +48,18 @@ func (c *cluster) identityFile(server string, without ...string) (file map[strin
 	return file
 }
 
-// downgrade rewrites the identity file as the released versions wrote it.
-func (c *cluster) downgrade(server string) {
+func (c *cluster) writeIdentityFile(server string, file map[string]any) {
 	c.t.Helper()
-	b, err := json.Marshal(c.identityFile(server, "logs", "joined"))
+	b, err := json.Marshal(file)
 	if err := errors.Join(err, os.WriteFile(c.files(server, "server.json")[0], b, 0o600)); err != nil {
 		c.t.Fatal(err)
 	}
+}
+
+// downgrade rewrites the identity file as the released versions wrote it.
+func (c *cluster) downgrade(server string) {
+	c.t.Helper()
+	c.writeIdentityFile(server, c.identityFile(server, "logs", "joined"))
 }
 
 // A write is on a and b only. If b loses part of its Raft state and then votes for c,
@@ -76,9 +80,7 @@ func TestServerWithoutItsRaftStateDoesNotVote(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				ctx := testContext(t)
-				c := newCluster(t)
+			withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 				c.ownLog, c.logStore, c.policy.GiveUpAfter = true, test.kind, time.Second
 				names := c.startAll("a", "b", "c")
 				c.create(ctx, "a", "ks", 3)
@@ -115,9 +117,7 @@ func TestServerWithoutItsRaftStateDoesNotVote(t *testing.T) {
 
 func TestWholeRaftStateKeepsItsDiskID(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.ownLog = true
 		c.start("a", "a")
 		c.create(ctx, "a", "ks", 1)
@@ -143,9 +143,7 @@ func TestWholeRaftStateKeepsItsDiskID(t *testing.T) {
 // The only server must not bootstrap again after it has lost its logs.
 func TestLostSegmentCreatesNoSecondPlacementTable(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		h := c.start("a", "a")
 		c.create(ctx, "a", "ks", 1)
 		for range 2 { // the first segment holds 1 MiB
@@ -167,9 +165,8 @@ func TestLostSegmentCreatesNoSecondPlacementTable(t *testing.T) {
 
 func TestTruncatedSegmentErrorNamesTheFix(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t)
-		replicaOf(t, testContext(t), c.start("a", "a"), host.System)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
+		replicaOf(t, ctx, c.start("a", "a"), host.System)
 		c.stop("a")
 		if err := os.Truncate(c.files("a", "raft-log/*.seg")[0], 8192); err != nil {
 			t.Fatal(err)
@@ -184,9 +181,7 @@ func TestTruncatedSegmentErrorNamesTheFix(t *testing.T) {
 // A replica whose log starts after a snapshot that is gone does not run.
 func TestReplicaWithoutItsSnapshotsIsReported(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.ownLog = true
 		c.start("a", "a")
 		c.create(ctx, "a", "ks", 1)

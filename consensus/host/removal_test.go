@@ -6,27 +6,19 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A placement entry alone does not close a replica. The server first confirms its removal
 // with the Raft group.
 func TestEntryAloneDoesNotCloseReplica(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.ownLog = true
-		names := []string{"a", "b", "c"}
 		refuted := watchLogs("keeping a replica until its Raft group confirms")
 		c.logs = refuted
-		for _, name := range names {
-			c.start(name, names...)
-		}
+		c.startAll("a", "b", "c")
 		e := c.create(ctx, "a", "ks", 3)
 		r := replicaOf(t, ctx, c.hosts["c"], "ks")
 		putKey(t, ctx, r, "key", "value")
@@ -52,9 +44,7 @@ func TestEntryAloneDoesNotCloseReplica(t *testing.T) {
 // again.
 func TestRemovedVoterIsAddedAgain(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.ownLog = true
 		names := c.startAll("a", "b", "c")
 		c.awaitRegistered(ctx, 3)
@@ -83,10 +73,7 @@ func TestRemovedVoterIsAddedAgain(t *testing.T) {
 		has("before")
 		change((*host.Host).RemoveVoter, false)
 		for _, ok := c.hosts[other].Replica("ks"); ok; _, ok = c.hosts[other].Replica("ks") {
-			if ctx.Err() != nil {
-				t.Fatal("the removed replica is still running")
-			}
-			wait.Sleep(ctx, 20*time.Millisecond)
+			c.sleepOrFail(ctx, "the removed replica is still running")
 		}
 		if _, err := os.Stat(filepath.Join(c.dir, other, "groups", "ks#1")); err != nil {
 			t.Errorf("the removed replica's data was deleted immediately: %v", err)

@@ -1,10 +1,10 @@
 package host_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/logstore"
@@ -16,9 +16,7 @@ import (
 // it has acknowledged since.
 func TestReplayedEntriesDeleteNothing(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := c.startAll("a", "b", "c")
 		first := c.create(ctx, "a", "ks", 1).Keyspace.Members[0].Server
 		var others []string
@@ -27,23 +25,14 @@ func TestReplayedEntriesDeleteNothing(t *testing.T) {
 				others = append(others, name)
 			}
 		}
-		add := func(server string) {
-			t.Helper()
-			if _, err := c.hosts[first].AddVoter(ctx, "ks", server); err != nil {
-				t.Fatal(err)
-			}
-			if err := c.hosts[first].AwaitVoter(ctx, "ks", server, true); err != nil {
-				t.Fatal(err)
-			}
-		}
 		early, late := others[0], others[1]
-		add(early)
+		c.addVoter(ctx, first, "ks", early)
 		for _, name := range names { // snapshot the placement table while the server late is not a voter
 			if err := replicaOf(t, ctx, c.hosts[name], host.System).Group().Snapshot(); err != nil {
 				t.Fatal(err)
 			}
 		}
-		add(late)
+		c.addVoter(ctx, first, "ks", late)
 		c.stop(early) // so that the servers first and late acknowledge the next write
 		putKey(t, ctx, replicaOf(t, ctx, c.hosts[first], "ks"), "key", "acknowledged")
 		c.stop(first)
@@ -64,9 +53,7 @@ func TestReplayedEntriesDeleteNothing(t *testing.T) {
 // not find their logs and votes.
 func TestLogStoreKindCannotChange(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.start("a", "a")
 		c.create(ctx, "a", "ks", 1)
 		c.stop("a")
@@ -80,9 +67,7 @@ func TestLogStoreKindCannotChange(t *testing.T) {
 // A watch returns ErrWatchClosed when its replica is closed.
 func TestWatchEndsWithItsReplica(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.start("a", "a")
 		c.create(ctx, "a", "ks", 1)
 		_, w := replicaOf(t, ctx, c.hosts["a"], "ks").WatchState("")
@@ -98,9 +83,7 @@ func TestWatchEndsWithItsReplica(t *testing.T) {
 // After a restart, AwaitOpen waits until the replica is open.
 func TestReplicaIsAwaitedAfterAStart(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		for _, own := range []bool{false, true} {
 			c.ownLog = own
 			name := fmt.Sprint("own-log-", own)

@@ -5,22 +5,17 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/placement"
-	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // Keyspaces in a shared log have separate data and revisions. A keyspace that is
 // removed and re-created starts empty, in the same log.
 func TestSharedLog(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := c.startAll("a", "b", "c")
 		log := ""
 		for i := range 5 {
@@ -70,25 +65,18 @@ func TestSharedLog(t *testing.T) {
 // startInThreeZones starts the bootstrap servers a, b and c in one zone, and d and e in a
 // zone each. Every other three-voter group therefore has replicas on both d and e.
 func (c *cluster) startInThreeZones(ctx context.Context) (bootstrap []string) {
-	bootstrap = []string{"a", "b", "c"}
 	c.zones = map[string]string{"a": "x", "b": "x", "c": "x", "d": "y", "e": "z"}
-	for _, name := range bootstrap {
-		c.start(name, bootstrap...)
-	}
+	bootstrap = c.startAll("a", "b", "c")
 	c.start("d")
 	c.start("e")
-	for len(c.servers(ctx)) < 5 {
-		wait.Sleep(ctx, 20*time.Millisecond)
-	}
+	c.awaitRegistered(ctx, 5)
 	return bootstrap
 }
 
 // A keyspace is not created in a log that has lost its majority.
 func TestCreateSkipsLogWithoutMajority(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.startInThreeZones(ctx)
 		first := c.create(ctx, "a", "first", 3)
 		c.stop("d")
@@ -105,9 +93,7 @@ func TestCreateSkipsLogWithoutMajority(t *testing.T) {
 // recovery, and reissues no revision.
 func TestRecoveryOfKeyspaceUnknownToSurvivor(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := c.startInThreeZones(ctx)
 		e := c.create(ctx, "a", "first", 3)
 		i := slices.IndexFunc(e.Keyspace.Members, func(m placement.Replica) bool { return slices.Contains(names, m.Server) })
@@ -122,16 +108,11 @@ func TestRecoveryOfKeyspaceUnknownToSurvivor(t *testing.T) {
 		c.stop("d")
 		c.stop("e")
 		c.start(survivor, names...)
-		if _, err := c.hosts[survivor].AwaitReplica(ctx, "late"); err != nil {
-			t.Fatal(err)
-		}
+		replicaOf(t, ctx, c.hosts[survivor], "late")
 		if _, err := c.hosts[survivor].Recover(ctx, "first", survivor); err != nil {
 			t.Fatal(err)
 		}
-		r, err := c.hosts[survivor].AwaitReplica(ctx, "late")
-		if err != nil {
-			t.Fatal(err)
-		}
+		r = replicaOf(t, ctx, c.hosts[survivor], "late")
 		if after := putKey(t, ctx, r, "key", "new"); after.Revision <= before.Revision {
 			t.Errorf("revision %d is not above %d from before the recovery", after.Revision, before.Revision)
 		}
@@ -142,9 +123,7 @@ func TestRecoveryOfKeyspaceUnknownToSurvivor(t *testing.T) {
 // shared log with all its keyspaces.
 func TestRecoveryOfPlacementTableAndLog(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := c.startAll("a", "b", "c")
 		before := make(map[string]machine.Revision)
 		for _, ks := range []string{"one", "two"} {
@@ -175,10 +154,7 @@ func TestRecoveryOfPlacementTableAndLog(t *testing.T) {
 				if e, ok := d.Entry(name); ok && e.Keyspace.Epoch > 0 && e.After(host.Entry{Revision: 2 * machine.RevisionsPerEpoch}) {
 					break
 				}
-				if ctx.Err() != nil {
-					t.Fatalf("the recovery of %s was not published", name)
-				}
-				wait.Sleep(ctx, 20*time.Millisecond)
+				c.sleepOrFail(ctx, "the recovery of %s was not published", name)
 			}
 		}
 		for _, name := range []string{"b", "c"} {
@@ -187,10 +163,7 @@ func TestRecoveryOfPlacementTableAndLog(t *testing.T) {
 				if r, ok := h.Replica("one"); !ok || r.View().Get("more") != nil {
 					break
 				}
-				if ctx.Err() != nil {
-					t.Fatalf("%s still runs its old replica", name)
-				}
-				wait.Sleep(ctx, 20*time.Millisecond)
+				c.sleepOrFail(ctx, "%s still runs its old replica", name)
 			}
 		}
 	})

@@ -1,10 +1,10 @@
 package host_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
@@ -13,21 +13,14 @@ import (
 // Draining servers one after another shrinks every group, down to a single voter.
 func TestDrainWithoutSpareShrinksGroups(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := c.startAll("a", "b", "c", "d", "e")
 		c.awaitRegistered(ctx, 5)
 		c.create(ctx, "a", "ks", 5)
 		a := c.hosts["a"]
 		putKey(t, ctx, replicaOf(t, ctx, a, "ks"), "key", "value")
 		for _, name := range names[1:] {
-			if err := a.Drain(ctx, name); err != nil {
-				t.Fatal(err)
-			}
-			if err := a.AwaitDrained(ctx, name); err != nil {
-				t.Fatalf("drain %s: %v", name, err)
-			}
+			c.drain(ctx, "a", name)
 			c.stop(name)
 		}
 		if v, err := replicaOf(t, ctx, a, "ks").Read(ctx); err != nil || v.Get("key") == nil {
@@ -38,9 +31,7 @@ func TestDrainWithoutSpareShrinksGroups(t *testing.T) {
 
 func TestSetVotersNeedsAQuorum(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		names := c.startAll("a", "b", "c")
 		c.awaitRegistered(ctx, 3)
 		voter := c.create(ctx, "a", "ks", 1).Keyspace.Members[0].Server
@@ -60,9 +51,7 @@ func TestSetVotersNeedsAQuorum(t *testing.T) {
 // not added as a learner.
 func TestUnreachableSpareIsNotAdded(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx := testContext(t)
-		c := newCluster(t)
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
 		c.start("a", "a")
 		c.start("b")
 		c.awaitRegistered(ctx, 2)
