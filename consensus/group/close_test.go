@@ -41,7 +41,6 @@ func TestRefusedEntries(t *testing.T) {
 			refuse[cfg.ID] = new(atomic.Bool)
 			cfg.Log = refusingLog{cfg.Log, refuse[cfg.ID]}
 		})
-		defer c.stop()
 		leader := c.put("g", "a=1")
 		follower := c.without(leader)[0]
 		for round := range 10 {
@@ -67,7 +66,6 @@ func TestRefusedEntries(t *testing.T) {
 func TestCloseDuringSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) { cfg.TrailingLogs = 1; cfg.Election = 10 * time.Second })
-		defer c.stop()
 		leader := c.put("g", "a=1")
 		c.waitConverged("g")
 		late := c.without(leader)[0]
@@ -99,7 +97,6 @@ func TestCloseDuringSnapshot(t *testing.T) {
 func TestCloseIsolatedLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) { cfg.Election = 10 * time.Second })
-		defer c.stop()
 		leader := c.put("g", "a=1")
 		c.waitConverged("g")
 		c.isolate(leader)

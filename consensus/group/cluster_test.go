@@ -113,8 +113,8 @@ type node struct {
 	stop   func()
 }
 
-// newCluster starts n nodes. It must be called in a synctest bubble, and cluster.stop
-// must be called in the same bubble.
+// newCluster starts n nodes, which are stopped when the test ends. It must be called in
+// a synctest bubble.
 func newCluster(t *testing.T, n int, names []string, config func(*group.Config)) *cluster {
 	t.Helper()
 	return startCluster(t, n, names, config, false)
@@ -140,6 +140,7 @@ func startCluster(t *testing.T, n int, names []string, config func(*group.Config
 	for _, n := range c.nodes {
 		c.start(n)
 	}
+	t.Cleanup(c.stop)
 	return c
 }
 
@@ -270,6 +271,24 @@ func (c *cluster) stop() {
 	}
 }
 
+func mustStatus(t *testing.T, g *group.Group) group.Status {
+	t.Helper()
+	s, err := g.Status()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func mustReadIndex(t *testing.T, g *group.Group) uint64 {
+	t.Helper()
+	index, err := g.ReadIndex(context.Background())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return index
+}
+
 // await polls cond until it is true, for up to a minute of virtual time.
 func await(t *testing.T, what string, cond func() bool) {
 	t.Helper()
@@ -291,10 +310,7 @@ func (c *cluster) leader(name string, among ...*node) *node {
 	await(c.t, "a leader of "+name, func() bool {
 		leader = nil
 		for _, n := range among {
-			s, err := n.groups[name].Status()
-			if err != nil {
-				c.t.Fatal(err)
-			}
+			s := mustStatus(c.t, n.groups[name])
 			if s.State == "Leader" {
 				leader = n
 			}

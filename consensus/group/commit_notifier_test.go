@@ -13,7 +13,6 @@ func TestFollowersLearnOfCommits(t *testing.T) {
 	const oneWay = 3 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		leader := c.put("g", "a=0")
 		c.waitConverged("g")
 		for _, o := range c.without(leader) {
@@ -48,7 +47,6 @@ func TestWaitingFollowerIsNotifiedImmediately(t *testing.T) {
 	const oneWay = 3 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		leader := c.put("g", "a=0")
 		c.waitConverged("g")
 		for _, o := range c.without(leader) {
@@ -57,10 +55,7 @@ func TestWaitingFollowerIsNotifiedImmediately(t *testing.T) {
 		}
 		for i := range 20 {
 			c.put("g", fmt.Sprint("a=", i))
-			s, err := leader.groups["g"].Status()
-			if err != nil {
-				t.Fatal(err)
-			}
+			s := mustStatus(t, leader.groups["g"])
 			asks := c.without(leader)[i%2]
 			start := time.Now()
 			leader.groups["g"].NotifyCommit(asks.id, s.Commit)
@@ -79,7 +74,6 @@ func TestWaitingFollowerIsNotifiedImmediately(t *testing.T) {
 func TestFollowersLearnWithoutNotice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		leader := c.put("g", "a=0")
 		c.waitConverged("g")
 		time.Sleep(time.Second)
@@ -108,7 +102,6 @@ func TestFollowersLearnWithoutNotice(t *testing.T) {
 func TestCatchUpAfterLongOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		leader := c.put("g", "a=0")
 		c.waitConverged("g")
 		late := c.without(leader)[0]
@@ -130,16 +123,11 @@ func TestCatchUpAfterLongOutage(t *testing.T) {
 func TestIdleGroupIsQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		leader := c.put("g", "a=0")
 		c.waitConverged("g")
 		time.Sleep(time.Second)
 		sent := func() uint64 {
-			s, err := leader.groups["g"].Status()
-			if err != nil {
-				t.Fatal(err)
-			}
-			return s.Appends
+			return mustStatus(t, leader.groups["g"]).Appends
 		}
 		before := sent()
 		time.Sleep(time.Minute)

@@ -46,7 +46,6 @@ func snapshotFiles(t *testing.T, n *node) []string {
 func TestDamagedSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, []string{"g"}, func(cfg *group.Config) { cfg.TrailingLogs = 1 })
-		defer c.stop()
 		n := c.nodes[0]
 		for round := range 3 {
 			for i := range 5 {

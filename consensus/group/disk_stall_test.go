@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/logstore"
 )
@@ -46,7 +47,6 @@ func newDelayedCluster(t *testing.T, size int) (*cluster, map[string]*delayedLog
 		for _, l := range logs {
 			l.delay.Store(0)
 		}
-		c.stop()
 	})
 	return c, logs
 }

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/storage"
@@ -71,7 +72,6 @@ func TestLogFails(t *testing.T) {
 					logs[cfg.ID], failed[cfg.ID] = l, called
 					cfg.Log, cfg.Failed = l, func(err error) { called <- err }
 				})
-				defer c.stop()
 				leader := c.put("g", "a=1")
 				c.waitConverged("g")
 				n := c.without(leader)[0]
@@ -109,7 +109,6 @@ func TestLogFailsOnOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log *failingLog
 		c := newCluster(t, 1, []string{"g"}, func(cfg *group.Config) { log = &failingLog{Log: cfg.Log}; cfg.Log = log })
-		defer c.stop()
 		c.put("g", "a=1")
 		n := c.nodes[0]
 		if err := n.groups["g"].Close(background); err != nil {

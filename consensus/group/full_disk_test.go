@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/storage"
@@ -84,7 +85,6 @@ func TestFullDisk(t *testing.T) {
 					cfg.Failed = func(err error) { t.Errorf("%s failed: %v", cfg.ID, err) }
 					cfg.Reopen = func() { reopen[cfg.ID] <- struct{}{} }
 				})
-				defer c.stop()
 				leader := c.put("g", "a=1")
 				c.waitConverged("g")
 				n := fill(c, logs, leader)
@@ -130,7 +130,6 @@ func TestFullDisksEverywhere(t *testing.T) {
 				l := &fullLog{Log: cfg.Log}
 				cfg.Log, logs = l, append(logs, l)
 			})
-			defer c.stop()
 			c.put("g", "a=1")
 			for _, l := range logs {
 				l.warns.Store(true)
@@ -162,7 +161,6 @@ func TestFullDiskAfterTruncation(t *testing.T) {
 			logs[cfg.ID], reopen[cfg.ID] = l, called
 			cfg.Log, cfg.Reopen = l, func() { called <- struct{}{} }
 		})
-		defer c.stop()
 		old := c.put("g", "a=1")
 		c.waitConverged("g")
 		c.isolate(old)
@@ -194,7 +192,6 @@ func TestFullDiskNeedsNoSnapshot(t *testing.T) {
 			logs[cfg.ID] = &fullLog{Log: cfg.Log}
 			cfg.Log, cfg.TrailingLogs = logs[cfg.ID], 1
 		})
-		defer c.stop()
 		for i := range 5 {
 			c.put("g", fmt.Sprint("a=", i))
 		}

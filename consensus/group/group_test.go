@@ -22,7 +22,6 @@ func TestProposals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		names := []string{"a", "b", "system"}
 		c := newCluster(t, 3, names, nil)
-		defer c.stop()
 		for _, name := range names {
 			g := c.leader(name).groups[name]
 			var wg sync.WaitGroup
@@ -64,7 +63,6 @@ func TestLeaderKilled(t *testing.T) {
 		t.Run(fmt.Sprint("coalesced ", coalesced), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, 3, []string{"g"}, nil, coalesced)
-				defer c.stop()
 				var took []time.Duration
 				for i := range 20 {
 					old := c.put("g", fmt.Sprintf("k%02d=%d", i, i))
@@ -97,7 +95,6 @@ func TestLeaderKilled(t *testing.T) {
 func TestPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		old := c.put("g", "before=1")
 		c.waitConverged("g")
 		c.isolate(old)
@@ -130,7 +127,6 @@ func TestPartition(t *testing.T) {
 func TestDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) { cfg.Election = 10 * time.Second })
-		defer c.stop()
 		n := c.put("g", "a=1")
 		for _, o := range c.without(n) {
 			c.network.Block(requests(n, o))
@@ -157,7 +153,6 @@ func TestRestart(t *testing.T) {
 		t.Run(fmt.Sprint("snapshot ", snapshot), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, []string{"g", "other"}, nil)
-				defer c.stop()
 				for i := range 10 {
 					c.put("g", fmt.Sprintf("k%d=%d", i, i))
 				}
@@ -178,9 +173,7 @@ func TestRestart(t *testing.T) {
 					c.start(n)
 				}
 				leader := c.leader("g")
-				if _, err := leader.groups["g"].ReadIndex(background); err != nil {
-					t.Fatal(err)
-				}
+				mustReadIndex(t, leader.groups["g"])
 				if got := leader.fsms["g"].state(); got != want {
 					t.Errorf("got %q, want %q", got, want)
 				}
@@ -188,9 +181,7 @@ func TestRestart(t *testing.T) {
 					t.Errorf("restored from a snapshot: %v", !snapshot)
 				}
 				c.waitConverged("g")
-				if _, err := c.leader("other").groups["other"].ReadIndex(background); err != nil {
-					t.Fatal(err)
-				}
+				mustReadIndex(t, c.leader("other").groups["other"])
 				if state := c.leader("other").fsms["other"].state(); state != "x=1 1" {
 					t.Errorf("the other group has %q", state)
 				}
@@ -204,7 +195,6 @@ func TestRestart(t *testing.T) {
 func TestSnapshotCatchUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) { cfg.TrailingLogs = 1 })
-		defer c.stop()
 		leader := c.put("g", "a=1")
 		c.waitConverged("g")
 		late := c.without(leader)[0]
@@ -236,7 +226,6 @@ func TestSnapshotCatchUp(t *testing.T) {
 func TestOverloaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) { cfg.MaxInFlight = 100; cfg.Election = 10 * time.Second })
-		defer c.stop()
 		n := c.put("g", "a=1")
 		c.waitConverged("g")
 		for _, o := range c.without(n) {
@@ -276,7 +265,6 @@ func TestOverloaded(t *testing.T) {
 func TestCloseTransfersLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) { cfg.Election = 10 * time.Second })
-		defer c.stop()
 		old := c.put("g", "a=1")
 		c.waitConverged("g")
 		g := old.groups["g"]

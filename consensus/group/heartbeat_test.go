@@ -13,10 +13,7 @@ func (c *cluster) separateHeartbeats(names ...string) (alone uint64, terms strin
 	c.t.Helper()
 	for _, name := range names {
 		for _, n := range c.nodes {
-			s, err := n.groups[name].Status()
-			if err != nil {
-				c.t.Fatal(err)
-			}
+			s := mustStatus(c.t, n.groups[name])
 			alone += s.Beats
 			terms += fmt.Sprint(s.Term, " ")
 		}
@@ -33,7 +30,6 @@ func TestCoalescedHeartbeats(t *testing.T) {
 			names = append(names, fmt.Sprint("g", i))
 		}
 		c := newCoalescingCluster(t, 3, names, nil)
-		defer c.stop()
 		for _, name := range names {
 			c.put(name, "a=1")
 			c.waitConverged(name)
@@ -69,7 +65,6 @@ func TestHeartbeatFallback(t *testing.T) {
 		t.Run(fmt.Sprint("hanging ", hanging), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCoalescingCluster(t, 3, []string{"g"}, nil)
-				defer c.stop()
 				c.put("g", "a=1")
 				c.waitConverged("g")
 				time.Sleep(time.Second)
@@ -95,7 +90,6 @@ func TestHeartbeatFallback(t *testing.T) {
 func TestReopenedBetweenHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoalescingCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		leader := c.put("g", "a=1")
 		c.waitConverged("g")
 		time.Sleep(time.Second)
@@ -117,14 +111,11 @@ func TestReadsSkipHeartbeatBatching(t *testing.T) {
 	const oneWay = time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoalescingCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		leader := c.put("g", "a=1")
 		c.waitConverged("g")
 		g := leader.groups["g"]
 		for range 4 { // commit the barrier, and open a stream to each voter, which are probed in rotation
-			if _, err := g.ReadIndex(background); err != nil {
-				t.Fatal(err)
-			}
+			mustReadIndex(t, g)
 		}
 		for _, o := range c.without(leader) {
 			c.network.SetDelay(requests(leader, o), oneWay)
@@ -133,9 +124,7 @@ func TestReadsSkipHeartbeatBatching(t *testing.T) {
 		for range 10 {
 			time.Sleep(33 * time.Millisecond)
 			start := time.Now()
-			if _, err := g.ReadIndex(background); err != nil {
-				t.Fatal(err)
-			}
+			mustReadIndex(t, g)
 			if took := time.Since(start); took > 2*oneWay {
 				t.Errorf("a read took %v", took)
 			}
@@ -147,7 +136,6 @@ func TestReadsSkipHeartbeatBatching(t *testing.T) {
 func TestNoHeartbeatsOfFormerLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoalescingCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		leader := c.put("g", "a=1")
 		c.waitConverged("g")
 		time.Sleep(time.Second)

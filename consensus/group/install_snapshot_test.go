@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/group"
 )
 
@@ -18,7 +19,6 @@ func TestSnapshotForAFollowerAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		configs := make(map[string]group.Config)
 		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) { configs[cfg.ID] = *cfg })
-		defer c.stop()
 		leader := c.put("g", "a=1")
 		if err := leader.groups["g"].Snapshot(); err != nil {
 			t.Fatal(err)
@@ -26,10 +26,7 @@ func TestSnapshotForAFollowerAhead(t *testing.T) {
 		c.put("g", "b=1")
 		want := c.waitConverged("g")
 		ahead := c.without(leader)[0]
-		before, err := ahead.groups["g"].Status()
-		if err != nil {
-			t.Fatal(err)
-		}
+		before := mustStatus(t, ahead.groups["g"])
 		store, err := raft.NewFileSnapshotStore(filepath.Join(leader.dir, "g"), 1, io.Discard)
 		if err != nil {
 			t.Fatal(err)
@@ -76,7 +73,6 @@ func TestSnapshotForALogThatConflicts(t *testing.T) {
 			reopen[cfg.ID] = asked
 			cfg.TrailingLogs, cfg.Reopen = 1, func() { close(asked) }
 		})
-		defer c.stop()
 		old := c.put("g", "a=1")
 		c.waitConverged("g")
 		c.isolate(old)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/logstore"
 )
@@ -51,7 +52,6 @@ func TestLeaderAndFollowersWriteInParallel(t *testing.T) {
 	const latency = 10 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := diskCluster(t, latency)
-		defer c.stop()
 		c.put("g", "a=0")
 		c.waitConverged("g")
 		time.Sleep(time.Second)
@@ -71,13 +71,10 @@ func TestLeaderAndFollowersWriteInParallel(t *testing.T) {
 func TestCommitWaitsForTheLeadersDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, disks := diskCluster(t, 0)
-		defer c.stop()
 		leader := c.put("g", "a=0")
 		c.waitConverged("g")
 		g, hangs := leader.groups["g"], make(chan struct{})
-		if _, err := g.ReadIndex(context.Background()); err != nil { // the first read of a term writes a barrier
-			t.Fatal(err)
-		}
+		mustReadIndex(t, g) // the first read of a term writes a barrier
 		disks[leader.id].hangs.Store(&hangs)
 		got := make(chan error, 1)
 		go func() {
@@ -85,10 +82,7 @@ func TestCommitWaitsForTheLeadersDisk(t *testing.T) {
 			got <- err
 		}()
 		time.Sleep(group.StallTimeout - time.Second) // after that, the leader resigns
-		before, err := g.ReadIndex(context.Background())
-		if err != nil {
-			t.Fatal(err)
-		}
+		before := mustReadIndex(t, g)
 		for _, n := range c.nodes {
 			if v := n.fsms["g"].get("a"); v != "0" {
 				t.Errorf("%s has %s", n.id, v)
@@ -120,7 +114,6 @@ func TestCommitWaitsForTheLeadersDisk(t *testing.T) {
 func TestLeadersDiskFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, disks := diskCluster(t, 0)
-		defer c.stop()
 		leader := c.put("g", "a=0")
 		c.waitConverged("g")
 		disks[leader.id].broken.Store(true)

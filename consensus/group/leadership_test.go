@@ -14,7 +14,6 @@ import (
 func TestLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		var mu sync.Mutex // protects led
 		led := make(map[uint64]string)
 		follow := func(n *node) {
@@ -60,10 +59,7 @@ func TestLeadership(t *testing.T) {
 		}
 		mu.Unlock()
 		for _, n := range c.nodes { // fresh calls that have not followed the changes
-			s, err := n.groups["g"].Status()
-			if err != nil {
-				t.Fatal(err)
-			}
+			s := mustStatus(t, n.groups["g"])
 			var want group.Leadership
 			if n == leader {
 				want = group.Leadership{Leads: true, Term: s.Term}

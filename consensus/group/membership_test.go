@@ -57,7 +57,6 @@ func TestReplaceVoter(t *testing.T) {
 		t.Run(fmt.Sprint("by snapshot ", bySnapshot), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 4, []string{"g"}, func(cfg *group.Config) { spare(cfg); cfg.TrailingLogs = 1 })
-				defer c.stop()
 				old, fresh := c.nodes[:3], c.nodes[3]
 				for i := range 20 {
 					c.put("g", fmt.Sprintf("k%02d=%d", i, i))
@@ -120,7 +119,6 @@ func TestReplaceVoter(t *testing.T) {
 func TestConcurrentChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, []string{"g"}, spare)
-		defer c.stop()
 		leader := c.put("g", "a=1")
 		g := leader.groups["g"]
 		index := c.waitConfiguration("g", c.nodes[:3]...).Index
@@ -154,7 +152,6 @@ func TestConcurrentChanges(t *testing.T) {
 func TestRefusedChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) { spare(cfg); cfg.Election = 10 * time.Second })
-		defer c.stop()
 		leader := c.put("g", "a=1")
 		g := leader.groups["g"]
 		other := c.nodes[0]
@@ -207,7 +204,6 @@ func TestRefusedChanges(t *testing.T) {
 func TestConfigurationAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) { cfg.TrailingLogs = 1 })
-		defer c.stop()
 		for i := range 5 {
 			c.put("g", fmt.Sprint("a=", i))
 		}
@@ -231,7 +227,6 @@ func TestConfigurationAfterRestart(t *testing.T) {
 func TestTransferTo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) { cfg.Election = 10 * time.Second })
-		defer c.stop()
 		for i := range 5 {
 			old := c.put("g", fmt.Sprint("a=", i))
 			g := old.groups["g"]
@@ -270,7 +265,6 @@ func TestTransferTo(t *testing.T) {
 func TestRemoveLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		leader := c.put("g", "a=1")
 		others := c.without(leader)
 		if err := leader.groups["g"].Remove(background, leader.id, c.waitConfiguration("g", c.nodes...).Index); err != nil {

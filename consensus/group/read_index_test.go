@@ -17,19 +17,17 @@ import (
 	"github.com/meshkv/meshkv/consensus/logstore"
 )
 
-// newDeposedCluster returns a cluster in which node a believes that it is the leader,
+// newDeposedCluster starts a cluster in which node a believes that it is the leader,
 // although b has been elected and has committed x=2. The responses to an earlier
 // heartbeat from a are held back until release is called.
-func newDeposedCluster(t *testing.T, coalesced bool) (c *cluster, a, b *node, release func()) {
+func newDeposedCluster(t *testing.T, coalesced bool) (a, b *node, release func()) {
 	t.Helper()
 	// The long timeout keeps A from stepping down while it receives no responses.
-	c = startCluster(t, 3, []string{"g"}, func(cfg *group.Config) { cfg.Election = 20 * time.Second }, coalesced)
+	c := startCluster(t, 3, []string{"g"}, func(cfg *group.Config) { cfg.Election = 20 * time.Second }, coalesced)
 	a = c.put("g", "x=1")
 	c.waitConverged("g")
-	if _, err := a.groups["g"].ReadIndex(background); err != nil { // commits the term's barrier
-		t.Fatal(err)
-	}
-	synctest.Wait() // both followers have acknowledged all entries
+	mustReadIndex(t, a.groups["g"]) // commits the term's barrier
+	synctest.Wait()                 // both followers have acknowledged all entries
 	others := c.without(a)
 	b = others[0]
 	for _, o := range others {
@@ -44,7 +42,7 @@ func newDeposedCluster(t *testing.T, coalesced bool) (c *cluster, a, b *node, re
 	if s, err := a.groups["g"].Status(); err != nil || s.State != "Leader" {
 		t.Fatalf("invalid test setup: A is %v, %v, want Leader", s.State, err)
 	}
-	return c, a, b, func() {
+	return a, b, func() {
 		for _, o := range others {
 			c.network.Unblock(replies(o, a))
 		}
@@ -60,8 +58,7 @@ func TestNoStaleRead(t *testing.T) {
 
 func testNoStaleRead(t *testing.T, coalesced bool) {
 	synctest.Test(t, func(t *testing.T) {
-		c, a, b, release := newDeposedCluster(t, coalesced)
-		defer c.stop()
+		a, b, release := newDeposedCluster(t, coalesced)
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			if _, err := a.groups["g"].ReadIndex(background); !errors.Is(err, group.ErrNotLeader) {
@@ -82,8 +79,7 @@ func testNoStaleRead(t *testing.T, coalesced bool) {
 // hashicorp/raft may have fixed the bug.
 func TestVerifyLeaderIsNotEnough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, a, _, release := newDeposedCluster(t, false)
-		defer c.stop()
+		a, _, release := newDeposedCluster(t, false)
 		verified := group.VerifyLeader(a.groups["g"])
 		synctest.Wait()
 		release()
@@ -105,7 +101,6 @@ func TestReadsUnderFaults(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				coalesced := seed%2 == 1
 				c := startCluster(t, 3, []string{"g"}, func(cfg *group.Config) { cfg.Election = 200 * time.Millisecond }, coalesced)
-				defer c.stop()
 				c.put("g", "x=0")
 				c.waitConverged("g")
 				ctx, cancel := context.WithCancel(background)
@@ -194,13 +189,10 @@ func TestReadsUnderFaults(t *testing.T) {
 func TestReadsShareARound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		n := c.put("g", "x=1")
 		c.waitConverged("g")
 		g, fsm := n.groups["g"], n.fsms["g"]
-		if _, err := g.ReadIndex(background); err != nil { // commits the term's barrier
-			t.Fatal(err)
-		}
+		mustReadIndex(t, g) // commits the term's barrier
 		block := make(chan struct{})
 		fsm.mu.Lock()
 		fsm.block = block
@@ -211,10 +203,7 @@ func TestReadsShareARound(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		before, err := g.Status()
-		if err != nil {
-			t.Fatal(err)
-		}
+		before := mustStatus(t, g)
 		await(t, "the command to be committed", func() bool {
 			s, err := g.Status()
 			return err == nil && s.Commit > before.Commit
@@ -229,10 +218,7 @@ func TestReadsShareARound(t *testing.T) {
 		}
 		close(block)
 		wg.Wait()
-		after, err := g.Status()
-		if err != nil {
-			t.Fatal(err)
-		}
+		after := mustStatus(t, g)
 		if rounds := after.Confirms - before.Confirms; rounds != 2 {
 			t.Errorf("got %d rounds for 50 reads, want 2", rounds)
 		}
@@ -265,7 +251,6 @@ func TestNewLeaderServesNoStaleRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &gate{open: make(chan struct{})}
 		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) { cfg.Log = slowLog{cfg.Log, slow} })
-		defer c.stop()
 		old := c.put("g", "x=1")
 		c.waitConverged("g")
 		synctest.Wait()
@@ -299,7 +284,6 @@ func TestNewLeaderServesNoStaleRead(t *testing.T) {
 func TestProbesDoNotPileUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		leader := c.put("g", "x=1")
 		c.waitConverged("g")
 		others := c.without(leader)
@@ -310,9 +294,7 @@ func TestProbesDoNotPileUp(t *testing.T) {
 		synctest.Wait()
 		before := runtime.NumGoroutine()
 		for reads := range 50 {
-			if _, err := leader.groups["g"].ReadIndex(background); err != nil {
-				t.Fatal(err)
-			}
+			mustReadIndex(t, leader.groups["g"])
 			synctest.Wait()
 			if more := runtime.NumGoroutine() - before; more > 20 {
 				t.Fatalf("%d goroutines more after %d reads", more, reads)

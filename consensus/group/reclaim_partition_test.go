@@ -23,7 +23,6 @@ func TestPartitionedReplicaDefersReclaiming(t *testing.T) {
 			cfg.FSM = sizedFSM{cfg.FSM, size}
 			sizes[cfg.ID], configs[cfg.ID] = size, *cfg
 		})
-		defer c.stop()
 		time.Sleep(40 * time.Second) // until the replicas have seen the peak size
 		old := c.put("g", "a=1")
 		c.waitConverged("g")

@@ -32,7 +32,6 @@ func TestShrunkenGroupReclaimsSpace(t *testing.T) {
 			cfg.FSM = sizedFSM{cfg.FSM, &size}
 			last = *cfg
 		})
-		defer c.stop()
 		for i := range 50 {
 			c.put("g", fmt.Sprintf("k%d=v", i), c.nodes...)
 		}

@@ -44,16 +44,12 @@ func TestRecover(t *testing.T) {
 		t.Run(fmt.Sprint("snapshot ", snapshot), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 4, []string{"g"}, func(cfg *group.Config) { spare(cfg); cfg.TrailingLogs = 1 })
-				defer c.stop()
 				for i := range 10 {
 					c.put("g", fmt.Sprintf("k%02d=%d", i, i))
 				}
 				left := c.nodes[0]
 				c.waitConverged("g", c.nodes[:3]...)
-				before, err := left.groups["g"].Status()
-				if err != nil {
-					t.Fatal(err)
-				}
+				before := mustStatus(t, left.groups["g"])
 				if snapshot {
 					if err := left.groups["g"].Snapshot(); err != nil {
 						t.Fatal(err)
@@ -106,7 +102,6 @@ func TestRecover(t *testing.T) {
 func TestRecoverEmptyReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2, []string{"g"}, spare)
-		defer c.stop()
 		n := c.nodes[1]
 		c.close(n)
 		cfg, end := c.recoverConfig(n, "g")

@@ -15,10 +15,7 @@ const wideAreaRTT = 200 * time.Millisecond
 
 func statusOf(t *testing.T, g *group.Group) group.Status {
 	t.Helper()
-	s, err := g.Status()
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := mustStatus(t, g)
 	return s
 }
 
@@ -26,7 +23,6 @@ func statusOf(t *testing.T, g *group.Group) group.Status {
 func runWideArea(t *testing.T, test func(t *testing.T, c *cluster, leader *node)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoalescingCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		c.network.SetDelay(testnet.Route{}, wideAreaRTT/2)
 		c.put("g", "x=1")
 		time.Sleep(5 * time.Second)
@@ -83,9 +79,7 @@ func TestQuorumRoundTrip(t *testing.T) {
 func TestWideAreaRequestsOverlap(t *testing.T) {
 	runWideArea(t, func(t *testing.T, _ *cluster, leader *node) {
 		g := leader.groups["g"]
-		if _, err := g.ReadIndex(background); err != nil { // commits the term's barrier
-			t.Fatal(err)
-		}
+		mustReadIndex(t, g) // commits the term's barrier
 		var calls sync.WaitGroup
 		for range 30 {
 			for name, call := range map[string]func() error{
@@ -110,9 +104,7 @@ func TestWideAreaRequestsOverlap(t *testing.T) {
 func TestOverlappingRoundsServeNoUnconfirmedRead(t *testing.T) {
 	runWideArea(t, func(t *testing.T, c *cluster, leader *node) {
 		g := leader.groups["g"]
-		if _, err := g.ReadIndex(background); err != nil {
-			t.Fatal(err)
-		}
+		mustReadIndex(t, g)
 		var early sync.WaitGroup
 		defer early.Wait()
 		early.Go(func() {

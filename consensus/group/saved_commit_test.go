@@ -17,7 +17,6 @@ import (
 func TestReplay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, []string{"g"}, nil)
-		defer c.stop()
 		c.put("g", "a=1", c.nodes...)
 		c.waitConverged("g", c.nodes...)
 		c.compact("g", c.nodes...)

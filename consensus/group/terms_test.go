@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/heartbeat"
 	"github.com/meshkv/meshkv/consensus/logstore"
@@ -24,7 +25,6 @@ func TestDeposedLeaderStoresNothing(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			configs := make(map[string]group.Config)
 			c := startCluster(t, 3, []string{"g"}, func(cfg *group.Config) { configs[cfg.ID] = *cfg }, coalesced)
-			defer c.stop()
 			leader := c.put("g", "a=1")
 			c.waitConverged("g")
 			g := leader.groups["g"]
@@ -80,7 +80,6 @@ func TestHeartbeatsOfABusyFollower(t *testing.T) {
 			cfg.Log = logs[cfg.ID]
 			configs[cfg.ID] = *cfg
 		})
-		defer c.stop()
 		leader := c.put("g", "a=1")
 		c.waitConverged("g")
 		now, _ := leader.groups["g"].Leadership()
