@@ -29,9 +29,7 @@ func filled(t *testing.T, checkpointed, n uint64) string {
 				put(t, s, seq)
 			}
 			waitLogTruncated(t, s)
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			mustClose(t, s)
 		})
 	}
 	s := mustOpen(t, dir, &storage.Options{CheckpointIdle: -1})
@@ -39,9 +37,7 @@ func filled(t *testing.T, checkpointed, n uint64) string {
 	for seq := checkpointed + 1; seq <= n; seq++ {
 		put(t, s, seq)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	mustClose(t, s)
 	return dir
 }
 
@@ -118,9 +114,7 @@ func TestTornTailAtEveryByte(t *testing.T) {
 				t.Fatalf("cut at %d of %d, zeros %v: %v", cut, len(whole), zeros, err)
 			}
 			put(t, s, 4)
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			mustClose(t, s)
 			st, err = loadDir(t, at)
 			if err == nil {
 				err = checkOverwritten(st, 4)

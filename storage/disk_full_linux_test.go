@@ -108,9 +108,7 @@ func TestWriterOnFullDisk(t *testing.T) {
 	if err := <-ended; !errors.Is(err, storage.ErrFull) {
 		t.Errorf("ended with %v, want ErrFull", err)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	mustClose(t, s)
 	if err := os.Remove(ballast); err != nil {
 		t.Fatal(err)
 	}

@@ -43,9 +43,7 @@ func TestCommitOnFullDisk(t *testing.T) {
 				put(t, s, 2)
 				waitCheckpoints(t, s, 1)
 				put(t, s, 3)
-				if err := s.Close(); err != nil {
-					t.Fatal(err)
-				}
+				mustClose(t, s)
 				st, err := loadDir(t, dir)
 				if err == nil {
 					err = checkOverwritten(st, 3)

@@ -49,9 +49,7 @@ func TestDropWithInterruptedCheckpoint(t *testing.T) {
 					m.Apply(b)
 				}
 				reopen := func() {
-					if err := s.Close(); err != nil {
-						t.Fatal(err)
-					}
+					mustClose(t, s)
 					s = mustOpen(t, dir, o)
 					if err := m.Check(mustLoad(t, s)); err != nil {
 						t.Fatalf("%s, interrupted after %d transactions: %v", name, cuts, err)
@@ -75,9 +73,7 @@ func TestDropWithInterruptedCheckpoint(t *testing.T) {
 				storage.Kick(s)
 				waitCheckpoints(t, s, 1)
 				reopen()
-				if err := s.Close(); err != nil {
-					t.Fatal(err)
-				}
+				mustClose(t, s)
 			}
 		}
 	})

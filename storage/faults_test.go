@@ -92,17 +92,13 @@ func TestOpenSyncsParents(t *testing.T) {
 	if want := []string{root, a, filepath.Join(a, "b")}; !slices.Equal(layer.synced, want) {
 		t.Errorf("synced %q, want %q", layer.synced, want)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	mustClose(t, s)
 	layer.synced = nil
 	s = mustOpen(t, dir, &storage.Options{Files: layer})
 	if len(layer.synced) != 0 {
 		t.Errorf("synced %q for a directory that already existed", layer.synced)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	mustClose(t, s)
 	file := filepath.Join(root, "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -164,9 +160,7 @@ func TestFailedWrites(t *testing.T) {
 			if _, err := s.Load(context.Background()); !errors.Is(err, storage.ErrFailed) {
 				t.Fatalf("load after a failure: got %v, want ErrFailed", err)
 			}
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			mustClose(t, s)
 			want := uint64(1)
 			if c.persisted {
 				want = 2
@@ -220,9 +214,7 @@ func TestFailedRotation(t *testing.T) {
 					defer layer.mu.Unlock()
 					return step >= min(fail, 4)
 				})
-				if err := s.Close(); err != nil {
-					t.Fatal(err)
-				}
+				mustClose(t, s)
 				for seq := uint64(2); seq <= 3; seq++ {
 					s = mustOpen(t, dir, &storage.Options{CheckpointIdle: -1})
 					st, err := s.Load(context.Background())
@@ -235,9 +227,7 @@ func TestFailedRotation(t *testing.T) {
 					if seq == 2 {
 						put(t, s, 3)
 					}
-					if err := s.Close(); err != nil {
-						t.Fatal(err)
-					}
+					mustClose(t, s)
 				}
 			}
 		}
@@ -260,9 +250,7 @@ func TestPartialCheckpoint(t *testing.T) {
 				put(t, s, seq)
 			}
 			for range 2 {
-				if err := s.Close(); err != nil {
-					t.Fatal(err)
-				}
+				mustClose(t, s)
 				s = mustOpen(t, dir, &storage.Options{CheckpointIdle: 5 * time.Millisecond})
 				if err := checkOverwritten(mustLoad(t, s), 3+cells); err != nil {
 					t.Fatal(err)
@@ -272,9 +260,7 @@ func TestPartialCheckpoint(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			mustClose(t, s)
 		}
 	})
 }
@@ -344,9 +330,7 @@ func TestDamageUnderCheckpoint(t *testing.T) {
 					storage.Kick(s)
 					synctest.Wait()
 				}
-				if err := s.Close(); err != nil {
-					t.Fatal(err)
-				}
+				mustClose(t, s)
 				if c.stuckTx {
 					return
 				}

@@ -52,9 +52,7 @@ func newPageFixture(t *testing.T) *pageFixture {
 			t.Fatal(err)
 		}
 		waitCheckpoints(t, s, 1)
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		mustClose(t, s)
 	})
 	f.model.Apply(batch)
 	storage.RepageCellFile(t, f.dir, 512)

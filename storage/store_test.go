@@ -3,6 +3,7 @@ package storage_test
 import (
 	"context"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -29,9 +30,7 @@ func TestDisk(t *testing.T) {
 				Open: func(t *testing.T) storage.Store { return mustOpen(t, fastDir(t), o) },
 				Reopen: func(t *testing.T, s storage.Store) storage.Store {
 					dir := s.Stats().Path
-					if err := s.Close(); err != nil {
-						t.Fatal(err)
-					}
+					mustClose(t, s)
 					return mustOpen(t, dir, o)
 				},
 			})
@@ -79,6 +78,13 @@ func mustLoad(t *testing.T, s storage.Store) storage.State {
 	return st
 }
 
+func mustClose(t testing.TB, c io.Closer) {
+	t.Helper()
+	if err := c.Close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestLockedDirectory(t *testing.T) {
 	dir := t.TempDir()
 	s := mustOpen(t, dir, nil)
@@ -107,9 +113,7 @@ func TestDiscardKeepsEverything(t *testing.T) {
 	s := mustOpen(t, dir, nil)
 	id := mustLoad(t, s).NodeID
 	put(t, s, 1)
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	mustClose(t, s)
 	for n, want := range []string{"damaged-1", "damaged-2"} {
 		to, err := storage.Discard(dir)
 		if err != nil || filepath.Base(to) != want {
@@ -119,9 +123,7 @@ func TestDiscardKeepsEverything(t *testing.T) {
 		if st := mustLoad(t, s); len(st.Keyspaces) != 0 || st.NodeID == id {
 			t.Fatalf("got %+v, want a new store", st)
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		mustClose(t, s)
 	}
 	s = mustOpen(t, filepath.Join(dir, "damaged-1"), nil)
 	defer s.Close()

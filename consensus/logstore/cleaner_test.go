@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -53,15 +54,11 @@ func TestFilesAreBounded(t *testing.T) {
 			if n, err := idle.GetUint64([]byte("CurrentTerm")); n != 3 || err != nil {
 				t.Errorf("term: got %d, %v, want 3", n, err)
 			}
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			mustClose(t, s)
 			s = open(t, path, o)
 			idle = group(t, s, "idle")
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		mustClose(t, s)
 	})
 }
 
@@ -89,9 +86,7 @@ func TestManyGroups(t *testing.T) {
 		if got := s.Stats().MovedBytes - before; got > 100_000 {
 			t.Errorf("%d bytes were moved for one entry", got)
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		mustClose(t, s)
 		s = open(t, path, o)
 		for i := range groups {
 			last := uint64(2)
@@ -100,9 +95,7 @@ func TestManyGroups(t *testing.T) {
 			}
 			checkBounds(t, group(t, s, fmt.Sprint("group ", i)), 1, last)
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		mustClose(t, s)
 	})
 }
 
@@ -121,9 +114,7 @@ func TestLargeEntries(t *testing.T) {
 	if got := s.Stats().Commits - before; got != 3 {
 		t.Errorf("got %d commits, want 3", got)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	mustClose(t, s)
 	s = open(t, path, nil)
 	g = group(t, s, "g")
 	checkBounds(t, g, 1, 5)
@@ -159,8 +150,6 @@ func TestNoNextSegment(t *testing.T) {
 	if _, err := g.LastIndex(); !errors.Is(err, storage.ErrFailed) {
 		t.Errorf("got %v, want ErrFailed", err)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	mustClose(t, s)
 	checkBounds(t, group(t, open(t, moved, nil), "g"), 1, last)
 }

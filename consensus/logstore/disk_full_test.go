@@ -75,9 +75,7 @@ func TestFullDisk(t *testing.T) {
 		if got := fill(t, g, last); got != last {
 			t.Errorf("%d commands used the reserved space", got-last)
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		mustClose(t, s)
 		s = open(t, path, fullDiskOptions(&full))
 		g, other = group(t, s, "g"), group(t, s, "other")
 		checkBounds(t, g, 3, last)
@@ -155,9 +153,7 @@ func TestCommitFailsWithENOSPC(t *testing.T) {
 	}
 	mustStore(t, g, entries(4, 1, "entry"))
 	check()
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	mustClose(t, s)
 	s = open(t, path, nil)
 	g, removed = group(t, s, "g"), group(t, s, "removed")
 	check()

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -57,9 +58,7 @@ func TestEngines(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := e.Close(); err != nil {
-				t.Fatal(err)
-			}
+			mustClose(t, e)
 			e = openEngine()
 			check(e, "system", 3, 9)
 			check(e, "locks/1", 4, 9)
@@ -74,9 +73,7 @@ func TestEngines(t *testing.T) {
 			check(e, "system", 0, 0)
 			check(e, "locks/1", 4, 9)
 			for range 2 {
-				if err := e.Close(); err != nil {
-					t.Fatal(err)
-				}
+				mustClose(t, e)
 			}
 			if _, err := e.Group("system"); !errors.Is(err, storage.ErrClosed) {
 				t.Errorf("got %v, want ErrClosed", err)

@@ -51,9 +51,7 @@ func TestFailedCommit(t *testing.T) {
 					t.Errorf("%s: got %v, want ErrFailed", what, err)
 				}
 			}
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			mustClose(t, s)
 			last := uint64(3)
 			if persisted {
 				last = 4
@@ -119,7 +117,5 @@ func TestPanicDuringACommit(t *testing.T) {
 	if err := g.StoreLogs(entries(1, 1, "entry")); !errors.Is(err, storage.ErrFailed) {
 		t.Errorf("got %v, want ErrFailed", err)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	mustClose(t, s)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -69,6 +71,13 @@ func entries(first uint64, n int, data string) []*raft.Log {
 	return logs
 }
 
+func mustClose(t testing.TB, c io.Closer) {
+	t.Helper()
+	if err := c.Close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func mustStore(t testing.TB, g *logstore.Group, logs []*raft.Log) {
 	t.Helper()
 	if err := g.StoreLogs(logs); err != nil {
@@ -122,9 +131,7 @@ func TestGroupCommit(t *testing.T) {
 		if got := s.Stats().Commits - before; got != 2 {
 			t.Errorf("got %d commits, want 2", got)
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		mustClose(t, s)
 	})
 }
 
@@ -156,9 +163,7 @@ func TestBatchesAreBounded(t *testing.T) {
 		if got := s.Stats().Commits - before; got != 4 {
 			t.Errorf("got %d commits, want 4: a single change, two full batches, and a single change", got)
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		mustClose(t, s)
 	})
 }
 
@@ -247,15 +252,11 @@ func TestRejectedChangeDoesNotAffectBatch(t *testing.T) {
 			if err := a.GetLog(4, &log); err != nil || string(log.Data) != "after 4" {
 				t.Errorf("got %q, %v, want what was stored last", log.Data, err)
 			}
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			mustClose(t, s)
 			s = open(t, path, nil)
 			a, b = group(t, s, "a"), group(t, s, "b")
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		mustClose(t, s)
 	})
 }
 
@@ -289,9 +290,7 @@ func TestRemove(t *testing.T) {
 		t.Errorf("the term of the new group is %d, %v", n, err)
 	}
 	mustStore(t, recreated, entries(1, 2, "new"))
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	mustClose(t, s)
 	s = open(t, path, nil)
 	checkBounds(t, group(t, s, "g"), 1, 2)
 	checkBounds(t, group(t, s, "other"), 3, 6)
@@ -339,9 +338,7 @@ func TestOpenTwice(t *testing.T) {
 		t.Error("Group returned a different *Group for the same name")
 	}
 	for range 2 {
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		mustClose(t, s)
 	}
 	_, err := s.Group("h")
 	for what, err := range map[string]error{"Group": err, "StoreLogs": g.StoreLogs(entries(1, 1, "x")), "GetLog": g.GetLog(1, new(raft.Log))} {
