@@ -165,15 +165,11 @@ func TestAcksStopAtAGap(t *testing.T) {
 	e := crdt.NewEncoder()
 	appendAckRequest(e, ackRequest{origin: 1, generation: 1, applied: 2, synced: 2})
 	appendOp(e, second)
-	if err := r.Step(start, "b", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, r, start, "b", e.Bytes())
 	if dots := r.TakeUnsynced(); len(dots) > 0 || len(r.acks.get(1).rows) > 0 {
 		t.Fatalf("acknowledged above a gap: %v, %v", dots, r.acks.get(1).rows)
 	}
-	if err := r.Step(start, "b", encoded(first)); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, r, start, "b", encoded(first))
 	if dots := r.TakeUnsynced(); len(dots) != 1 || len(r.acks.get(1).rows) != 1 || r.acks.get(1).rows[0].Ack != (Ack{9, 2, 0}) {
 		t.Fatalf("%v, %v", dots, r.acks.get(1).rows)
 	}
@@ -379,9 +375,7 @@ func TestAcksAreBounded(t *testing.T) {
 	for i := range maxAckRows + 10 {
 		appendRows(e, crdt.Inc(100+maxAckOrigins), []Ack{{Member: crdt.Inc(1000 + i), Applied: 1}})
 	}
-	if err := r.Step(start, "b", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, r, start, "b", e.Bytes())
 	if n := len(r.acks.origins); n != maxAckOrigins {
 		t.Errorf("%d origins are tracked, want maxAckOrigins", n)
 	}

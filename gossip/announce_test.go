@@ -20,9 +20,7 @@ func announce(t *testing.T, r *Replicator, peer PeerID, inc crdt.Inc, seq uint64
 	}
 	e := crdt.NewEncoder()
 	appendDots(e, kindIHave, dots)
-	if err := r.Step(start, peer, e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, r, start, peer, e.Bytes())
 }
 
 // However many dots are announced, a GRAFT never requests more spans than the peer
@@ -70,9 +68,7 @@ func TestAnnouncementOfOwnDotProvesNothing(t *testing.T) {
 	twin := newWriter(2)
 	e := crdt.NewEncoder()
 	appendOp(e, twin.put(t, "k", ""))
-	if err := b.Step(start, "a", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, b, start, "a", e.Bytes())
 	if !b.Lost() {
 		t.Fatal("an op under our Inc was not noticed")
 	}
@@ -163,9 +159,7 @@ func TestNoGraftWhileOriginLinkIsUp(t *testing.T) {
 		}
 		f.lost = nil
 		for _, x := range held {
-			if err := f.nodes[x.to].Step(f.now, f.nodes[x.from].cfg.Self, x.frame); err != nil {
-				t.Fatal(err)
-			}
+			mustStep(t, f.nodes[x.to], f.now, f.nodes[x.from].cfg.Self, x.frame)
 		}
 		if !f.nodes[1].replica.Clock().Contains(d) {
 			t.Error("the delayed op was not applied")

@@ -13,9 +13,7 @@ func carry(t testing.TB, now time.Time, a, b *Replicator, limit int) bool {
 	t.Helper()
 	frame, ok := a.NextFrame(now, b.cfg.Self, nil, limit)
 	if ok {
-		if err := b.Step(now, a.cfg.Self, frame); err != nil {
-			t.Fatal(err)
-		}
+		mustStep(t, b, now, a.cfg.Self, frame)
 	}
 	return ok
 }
@@ -76,9 +74,7 @@ func TestClockIsMergedOnlyAtConclusion(t *testing.T) {
 	kill := origin.Delete("dead", 1)[0]
 	b.LinkUp(start, "origin", RoleDirect)
 	for _, op := range []*crdt.Op{dead, kill} {
-		if err := b.Step(start, "origin", encoded(op)); err != nil {
-			t.Fatal(err)
-		}
+		mustStep(t, b, start, "origin", encoded(op))
 	}
 	for i := range 2_000 {
 		mustPut(t, b, start, fmt.Sprint("b", i))
@@ -94,9 +90,7 @@ func TestClockIsMergedOnlyAtConclusion(t *testing.T) {
 	if n := a.Replica().Clock().Len(); n != 1 {
 		t.Fatalf("the clock has %d incarnations during the round, want 1", n)
 	}
-	if err := a.Step(start, "origin", encoded(dead)); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, a, start, "origin", encoded(dead))
 	if !live(a, dead.Dot) || a.Stats().SessionsConcluded != 0 {
 		t.Fatal("the late op was not applied during the round")
 	}
@@ -127,9 +121,7 @@ func TestRoundEndsWithItsLink(t *testing.T) {
 		}
 	}
 	hello, _ := a.NextFrame(start, "b", nil, 1<<16) // a's hello and the first message of the round
-	if err := b.Step(start, "a", hello); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, b, start, "a", hello)
 	if b.Stats().SessionsAccepted != 1 {
 		t.Fatal("the round did not start")
 	}
@@ -139,9 +131,7 @@ func TestRoundEndsWithItsLink(t *testing.T) {
 	}
 	carry(t, start, a, b, 1<<16)
 	accepted := b.Stats().SessionsAccepted
-	if err := b.Step(start, "a", hello); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, b, start, "a", hello)
 	if st := b.Stats(); st.SessionsAccepted != accepted && st.DropStaleSession == 0 {
 		t.Fatalf("a message from an earlier link started a round: %+v", st)
 	}
@@ -169,9 +159,7 @@ func TestStaleTokenIsDropped(t *testing.T) {
 	appendRoundMessage(e, envelope{link: 5, id: 1}, []byte{1})
 	appendUints[uint64](e, kindAbort, 5, 1)
 	appendUints[uint64](e, kindBusy, 1, 1)
-	if err := b.Step(start, "a", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, b, start, "a", e.Bytes())
 	if st := b.Stats(); st.DropStaleSession != 3 || st.SessionsAccepted != 0 {
 		t.Fatalf("%d dropped, %d accepted", st.DropStaleSession, st.SessionsAccepted)
 	}
@@ -275,9 +263,7 @@ func TestBreakerBlocksEmptiedPeer(t *testing.T) {
 	now := start
 	run := func(d time.Duration) {
 		for end := now.Add(d); now.Before(end); now = now.Add(50 * time.Millisecond) {
-			a.Tick(now)
-			b.Tick(now)
-			pump(t, now, a, b)
+			tickAndPump(t, now, a, b)
 		}
 	}
 	run(9 * time.Second)

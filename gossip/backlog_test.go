@@ -35,9 +35,7 @@ func TestStalledLinkDrainsFast(t *testing.T) {
 					break
 				}
 				at := time.Now()
-				if err := way[1].Step(now, way[0].cfg.Self, frame); err != nil {
-					t.Fatal(err)
-				}
+				mustStep(t, way[1], now, way[0].cfg.Self, frame)
 				slowest = max(slowest, time.Since(at))
 				islands = max(islands, len(b.Replica().Clock().Entry(1).Islands))
 			}

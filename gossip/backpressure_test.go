@@ -97,9 +97,7 @@ func TestGraftAtOnceWithoutParent(t *testing.T) {
 		"behind": {lose: func(r *Replicator) {
 			e := crdt.NewEncoder()
 			appendUints(e, uint64(kindBehind))
-			if err := r.Step(start.Add(time.Millisecond), "parent", e.Bytes()); err != nil {
-				t.Fatal(err)
-			}
+			mustStep(t, r, start.Add(time.Millisecond), "parent", e.Bytes())
 		}},
 		"another link down": {lose: func(r *Replicator) { r.LinkDown("x"); r.Tick(start.Add(time.Millisecond)) }, later: true},
 	} {
@@ -109,15 +107,11 @@ func TestGraftAtOnceWithoutParent(t *testing.T) {
 				for _, p := range []PeerID{"parent", "other", "x"} {
 					r.LinkUp(start, p, RoleTree)
 				}
-				if err := r.Step(start, "parent", encoded(newWriter(1).put(t, "k", ""))); err != nil {
-					t.Fatal(err)
-				}
+				mustStep(t, r, start, "parent", encoded(newWriter(1).put(t, "k", "")))
 				announced := func() {
 					e := crdt.NewEncoder()
 					appendIHave(e, crdt.Dots{{Inc: 1, Lo: 2, Hi: 3}}, false)
-					if err := r.Step(start.Add(time.Millisecond), "other", e.Bytes()); err != nil {
-						t.Fatal(err)
-					}
+					mustStep(t, r, start.Add(time.Millisecond), "other", e.Bytes())
 				}
 				if before {
 					announced()
@@ -154,9 +148,7 @@ func TestBusyParentIsWaitedFor(t *testing.T) {
 		for ms := range 2500 {
 			now := start.Add(time.Duration(ms) * time.Millisecond)
 			if ms == 0 || every > 0 && ms%every == 0 {
-				if err := r.Step(now, "parent", encoded(w.put(t, "k", ""))); err != nil {
-					t.Fatal(err)
-				}
+				mustStep(t, r, now, "parent", encoded(w.put(t, "k", "")))
 			}
 			if ms == 1 {
 				announceLater(t, r, now)
@@ -177,9 +169,7 @@ func announceLater(t *testing.T, r *Replicator, now time.Time) {
 	t.Helper()
 	e := crdt.NewEncoder()
 	appendIHave(e, crdt.Dots{{Inc: 1, Lo: 1 << 20, Hi: 1 << 20}}, false)
-	if err := r.Step(now, "other", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, r, now, "other", e.Bytes())
 }
 
 // A link that becomes quiet notifies the peer, and relearns its broadcast trees when it
@@ -291,9 +281,7 @@ func TestRepliesDoNotStarveTheQueue(t *testing.T) {
 	pump(t, start, a, b)
 	e := crdt.NewEncoder()
 	appendDots(e, kindGraft, crdt.Dots{{Inc: 1, Lo: 1, Hi: 1000}})
-	if err := a.Step(start, "b", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, a, start, "b", e.Bytes())
 	d := mustPut(t, a, start, "new")
 	carry(t, start, a, b, 1000)
 	if !live(b, d) || len(a.links["b"].replies) == 0 {
@@ -368,15 +356,11 @@ func TestChokedNodeStartsNoRound(t *testing.T) {
 	r := newReplicator("a", 1, Limits{})
 	r.LinkUp(start, "b", RoleTree)
 	r.LinkUp(start, "c", RoleTree)
-	if err := r.Step(start, "b", opOf(9, 1)); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, r, start, "b", opOf(9, 1))
 	e := crdt.NewEncoder()
 	e.Reset(nil)
 	appendDots(e, kindIHave, crdt.Dots{{Inc: 9, Lo: 2, Hi: 2}})
-	if err := r.Step(start, "c", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, r, start, "c", e.Bytes())
 	r.SetChoked(start, true)
 	now := start
 	for range 200 {
@@ -388,9 +372,7 @@ func TestChokedNodeStartsNoRound(t *testing.T) {
 	}
 	r.SetChoked(now, false)
 	r.Tick(now)
-	if err := r.Step(now, "b", opOf(9, 2)); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, r, now, "b", opOf(9, 2))
 	r.Tick(now.Add(10 * time.Second))
 	if need := r.links["c"].need; need != needNone {
 		t.Errorf("an anti-entropy round was requested (need %d)", need)

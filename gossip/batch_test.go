@@ -96,9 +96,7 @@ func TestLargestBatch(t *testing.T) {
 	now := start
 	for range 20 { // large ops are announced and requested, which takes time
 		now = now.Add(time.Second)
-		a.Tick(now)
-		b.Tick(now)
-		pump(t, now, a, b)
+		tickAndPump(t, now, a, b)
 	}
 	if n := b.Replica().Cells().Len(); n != crdt.MaxBatchCells {
 		t.Fatalf("%d cells", n)
@@ -141,9 +139,7 @@ func TestLargeSetCostsItsChanges(t *testing.T) {
 					if frame, ok := p[0].NextFrame(now, p[1].cfg.Self, nil, 64<<10); ok {
 						moved = true
 						bytes += len(frame)
-						if err := p[1].Step(now, p[0].cfg.Self, frame); err != nil {
-							t.Fatal(err)
-						}
+						mustStep(t, p[1], now, p[0].cfg.Self, frame)
 					}
 				}
 			}
@@ -159,9 +155,7 @@ func TestLargeSetCostsItsChanges(t *testing.T) {
 	if !ok || len(frame) > 300 {
 		t.Errorf("one more element sends %d bytes", len(frame))
 	}
-	if err := b.Step(now, "a", frame); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, b, now, "a", frame)
 	settle()
 	a.LinkDown("b")
 	b.LinkDown("a")

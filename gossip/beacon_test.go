@@ -79,10 +79,7 @@ func run(t testing.TB, now time.Time, d time.Duration, all ...*Replicator) time.
 	t.Helper()
 	for end := now.Add(d); now.Before(end); {
 		now = now.Add(50 * time.Millisecond)
-		for _, r := range all {
-			r.Tick(now)
-		}
-		pump(t, now, all...)
+		tickAndPump(t, now, all...)
 	}
 	return now
 }

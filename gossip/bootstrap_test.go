@@ -33,10 +33,7 @@ func copies(t *testing.T, n int, names ...PeerID) (all []*Replicator) {
 func runTicks(t *testing.T, now time.Time, d time.Duration, all ...*Replicator) time.Time {
 	t.Helper()
 	for end := now.Add(d); now.Before(end); now = now.Add(50 * time.Millisecond) {
-		for _, r := range all {
-			r.Tick(now)
-		}
-		pump(t, now, all...)
+		tickAndPump(t, now, all...)
 	}
 	return now
 }

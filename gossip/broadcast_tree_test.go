@@ -93,9 +93,7 @@ func (f *testCluster) run(ms int) {
 			return cmp.Compare(at(a), at(b))
 		})
 		for _, x := range flights {
-			if err := f.nodes[x.to].Step(f.now, f.nodes[x.from].cfg.Self, x.frame); err != nil {
-				f.t.Fatal(err)
-			}
+			mustStep(f.t, f.nodes[x.to], f.now, f.nodes[x.from].cfg.Self, x.frame)
 		}
 	}
 }
@@ -359,9 +357,7 @@ func (f *testCluster) oneFrame(limit int) {
 	}
 	f.rng.Shuffle(len(flights), func(a, b int) { flights[a], flights[b] = flights[b], flights[a] })
 	for _, x := range flights {
-		if err := f.nodes[x.to].Step(f.now, f.nodes[x.from].cfg.Self, x.frame); err != nil {
-			f.t.Fatal(err)
-		}
+		mustStep(f.t, f.nodes[x.to], f.now, f.nodes[x.from].cfg.Self, x.frame)
 	}
 }
 
@@ -472,9 +468,7 @@ func TestParents(t *testing.T) {
 			}
 			r.links["origin"].peerInc = 7
 			for _, x := range tc.arrivals {
-				if err := r.Step(start, x.peer, encoded(ops[x.seq-1])); err != nil {
-					t.Fatal(err)
-				}
+				mustStep(t, r, start, x.peer, encoded(ops[x.seq-1]))
 			}
 			o := r.tree.origins[7]
 			if p := o.parentLink(); p == nil || p.peer != tc.parent {
@@ -498,9 +492,7 @@ func TestPruneAgain(t *testing.T) {
 	op := newWriter(7).put(t, "k", "")
 	step := func(now time.Time, p PeerID, op *crdt.Op) {
 		t.Helper()
-		if err := r.Step(now, p, encoded(op)); err != nil {
-			t.Fatal(err)
-		}
+		mustStep(t, r, now, p, encoded(op))
 	}
 	step(start, "a", op)
 	step(start, "b", op)

@@ -93,9 +93,7 @@ func TestPastListsRecentWriters(t *testing.T) {
 	write := func(w writer, to ...*Replicator) {
 		op := encoded(w.put(t, "k", ""))
 		for _, r := range to {
-			if err := r.Step(start, "w", op); err != nil {
-				t.Fatal(err)
-			}
+			mustStep(t, r, start, "w", op)
 		}
 	}
 	for _, w := range writers {

@@ -183,9 +183,7 @@ func TestSealUnblocksLostDependency(t *testing.T) {
 	e := crdt.NewEncoder()
 	appendOp(e, &crdt.Op{Dot: reply, Key: "reply", Cell: &crdt.Cell{Key: "reply", Dot: reply, Kind: crdt.KindRegister},
 		Seen: &crdt.Dots{{Inc: 1, Lo: 1, Hi: 1}}})
-	if err := r.Step(start, "b", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, r, start, "b", e.Bytes())
 	cells := r.Replica().Cells().(*crdt.MapCells)
 	for _, inc := range []crdt.Inc{lost.Inc, reply.Inc} {
 		r.CloseInc(inc)

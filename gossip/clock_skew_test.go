@@ -47,9 +47,7 @@ func TestClockOffsetOfPeer(t *testing.T) {
 	b.LinkUp(ahead, "a", RoleDirect)
 	a.SetRTT("b", 100*time.Millisecond)
 	frame, _ := b.NextFrame(ahead, "a", nil, 1<<16)
-	if err := a.Step(start, "b", frame); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, a, start, "b", frame)
 	if l := a.Links()[0]; !l.Heard || l.ClockOffset != 7050*time.Millisecond {
 		t.Fatalf("offset %s, want 7.05 s", l.ClockOffset)
 	}

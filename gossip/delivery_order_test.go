@@ -38,9 +38,7 @@ func TestF10AllOrdersOfShortHistories(t *testing.T) {
 			r.LinkUp(start, "p", RoleDirect)
 			for _, op := range order {
 				for range 2 {
-					if err := r.Step(start, "p", encoded(op)); err != nil {
-						t.Fatal(err)
-					}
+					mustStep(t, r, start, "p", encoded(op))
 				}
 			}
 			var got []crdt.Dot

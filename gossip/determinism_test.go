@@ -42,9 +42,7 @@ func TestConclusionIsDeterministic(t *testing.T) {
 			moved := carry(t, now, a, b, 1<<10)
 			if k == 0 {
 				for _, op := range late {
-					if err := a.Step(now, "c", encoded(op)); err != nil {
-						t.Fatal(err)
-					}
+					mustStep(t, a, now, "c", encoded(op))
 				}
 			}
 			if back := carry(t, now, b, a, 1<<10); !moved && !back {
@@ -52,9 +50,7 @@ func TestConclusionIsDeterministic(t *testing.T) {
 			}
 		}
 		now = now.Add(time.Second)
-		a.Tick(now)
-		b.Tick(now)
-		pump(t, now, a, b)
+		tickAndPump(t, now, a, b)
 		for _, c := range a.Changes().Removed {
 			keys = append(keys, c.Key)
 		}

@@ -108,9 +108,7 @@ func TestMirrorRefusesLateCells(t *testing.T) {
 	now := start
 	for range 600 {
 		now = now.Add(50 * time.Millisecond)
-		behind.Tick(now)
-		ahead.Tick(now)
-		pump(t, now, behind, ahead)
+		tickAndPump(t, now, behind, ahead)
 		if got := visibleSeq(ahead, "k"); got != 0 {
 			t.Fatalf("deleted value %d is visible again", got)
 		}
@@ -270,10 +268,7 @@ func TestMirrorSendsEachOpOnce(t *testing.T) {
 					pump(t, now, all...)
 				}
 				now = now.Add(10 * time.Millisecond)
-				for _, r := range all {
-					r.Tick(now)
-				}
-				pump(t, now, all...)
+				tickAndPump(t, now, all...)
 			}
 			for i := range 400 { // warm up until the trees have formed and repeated PRUNEs have taken effect
 				if i == 150 { // reset some links, so that they must be pruned again
@@ -316,10 +311,7 @@ func TestMirrorStalledFeeder(t *testing.T) {
 			mustFeed(t, all[1], now, op)
 		}
 		now = now.Add(20 * time.Millisecond)
-		for _, r := range all {
-			r.Tick(now)
-		}
-		pump(t, now, all...)
+		tickAndPump(t, now, all...)
 	}
 	if got := all[1].MirrorPosition().Seq; got+10 < w.seq {
 		t.Errorf("at %d of %d", got, w.seq)
@@ -367,9 +359,7 @@ func TestMirrorRejectsForeignData(t *testing.T) {
 	pump(t, start, m, plain)
 	for i := range 40 { // let anti-entropy offer the cell too
 		now := start.Add(time.Duration(i) * 100 * time.Millisecond)
-		m.Tick(now)
-		plain.Tick(now)
-		pump(t, now, m, plain)
+		tickAndPump(t, now, m, plain)
 	}
 	if n := m.Replica().Cells().Len(); n != 0 {
 		t.Errorf("%d cells", n)

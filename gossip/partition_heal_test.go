@@ -50,9 +50,7 @@ func (c *chain) step(writers []*Replicator) {
 		}
 	}
 	for _, h := range hops {
-		if err := h.to.Step(c.now, h.from.cfg.Self, h.frame); err != nil {
-			c.t.Fatal(err)
-		}
+		mustStep(c.t, h.to, c.now, h.from.cfg.Self, h.frame)
 	}
 }
 

@@ -31,9 +31,7 @@ func TestPruneFlood(t *testing.T) {
 	appendPrune(e, []crdt.Inc{1})
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if err := a.Step(start, "b", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, a, start, "b", e.Bytes())
 	runtime.ReadMemStats(&after)
 	if got := after.TotalAlloc - before.TotalAlloc; got > 20*8*waiting {
 		t.Errorf("a frame of %d PRUNEs allocated %d bytes, as much as %d queue scans", prunes, got, got/(8*waiting))
@@ -60,9 +58,7 @@ func TestPruneCannotWipeTrees(t *testing.T) {
 	}
 	appendPrune(e, incs)
 	appendDots(e, kindGraft, dots)
-	if err := a.Step(start, "b", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, a, start, "b", e.Bytes())
 	if a.tree.origins[2] == nil {
 		t.Error("b's broadcast tree was evicted")
 	}
@@ -78,19 +74,13 @@ func TestPrunedPeerCanBecomeParent(t *testing.T) {
 	for _, p := range []PeerID{"b", "c", "d"} {
 		a.LinkUp(start, p, RoleTree)
 	}
-	step := func(now time.Time, peer PeerID, frame []byte) {
-		t.Helper()
-		if err := a.Step(now, peer, frame); err != nil {
-			t.Fatal(err)
-		}
-	}
-	step(start, "b", opOf(9, 1))
-	step(start, "c", opOf(9, 1)) // a duplicate, so c is pruned
+	mustStep(t, a, start, "b", opOf(9, 1))
+	mustStep(t, a, start, "c", opOf(9, 1)) // a duplicate, so c is pruned
 	a.LinkDown("b")
 	now := start.Add(time.Minute)
 	for i := range 3 {
 		now = now.Add(100 * time.Millisecond)
-		step(now, "c", opOf(9, uint64(i+2)))
+		mustStep(t, a, now, "c", opOf(9, uint64(i+2)))
 	}
 	if p := a.tree.origins[9].parentLink(); p != a.links["c"] {
 		t.Fatal("the only link that delivers the origin's ops is not its parent")
@@ -98,7 +88,7 @@ func TestPrunedPeerCanBecomeParent(t *testing.T) {
 	e := crdt.NewEncoder()
 	e.Reset(nil)
 	appendDots(e, kindIHave, crdt.Dots{{Inc: 9, Lo: 60, Hi: 60}})
-	step(now, "d", e.Bytes())
+	mustStep(t, a, now, "d", e.Bytes())
 	if len(a.links["d"].graft) > 0 {
 		t.Error("a GRAFT was sent to d at once, although c would push the op")
 	}
@@ -113,9 +103,7 @@ func TestPruneIsRepeatedPerLink(t *testing.T) {
 	now := start
 	told := func(peer PeerID) int {
 		t.Helper()
-		if err := a.Step(now, peer, opOf(9, 1)); err != nil {
-			t.Fatal(err)
-		}
+		mustStep(t, a, now, peer, opOf(9, 1))
 		n := len(a.links[peer].prune)
 		a.links[peer].prune = nil
 		return n
@@ -146,9 +134,7 @@ func TestDeadLinksAreCollectable(t *testing.T) {
 	for i := range links {
 		a.LinkUp(start, "b", RoleTree)
 		runtime.AddCleanup(a.links["b"], func(struct{}) { gone <- struct{}{} }, struct{}{})
-		if err := a.Step(start, "b", opOf(crdt.Inc(100+i), 1)); err != nil {
-			t.Fatal(err)
-		}
+		mustStep(t, a, start, "b", opOf(crdt.Inc(100+i), 1))
 		a.LinkDown("b")
 	}
 	a.TakeWakes()

@@ -39,9 +39,7 @@ func TestQuietLinksSendFewerSummaries(t *testing.T) {
 		b.LinkUp(start, "a", role)
 		for now := start; now.Before(start.Add(30 * time.Second)); now = now.Add(100 * time.Millisecond) {
 			mustPut(t, a, now, "k")
-			a.Tick(now)
-			b.Tick(now)
-			pump(t, now, a, b)
+			tickAndPump(t, now, a, b)
 		}
 		sent[role] = a.Stats().SummariesSent
 	}

@@ -27,6 +27,22 @@ func mustPut(t testing.TB, r *Replicator, now time.Time, key string) crdt.Dot {
 	return d
 }
 
+func mustStep(t testing.TB, r *Replicator, now time.Time, from PeerID, frame []byte) {
+	t.Helper()
+	if err := r.Step(now, from, frame); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// tickAndPump ticks every replicator, and then delivers their frames.
+func tickAndPump(t testing.TB, now time.Time, all ...*Replicator) {
+	t.Helper()
+	for _, r := range all {
+		r.Tick(now)
+	}
+	pump(t, now, all...)
+}
+
 // pump delivers frames between linked replicators until none has anything to send.
 func pump(t testing.TB, now time.Time, all ...*Replicator) {
 	t.Helper()
@@ -179,9 +195,7 @@ func TestUnknownMessagesAndElementsAreSkipped(t *testing.T) {
 	e.ArrayLen(1)
 	e.Uint(1)
 	appendOp(e, newWriter(1).put(t, "k", ""))
-	if err := b.Step(start, "a", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, b, start, "a", e.Bytes())
 	if b.Replica().Cells().Len() != 1 || b.Stats().DropUnknownKind != 1 || !b.links["a"].gotHello {
 		t.Fatal("the known messages were not handled")
 	}
@@ -247,18 +261,14 @@ func TestAnnouncementOfManyDoesNotWait(t *testing.T) {
 	for i := range 30 {
 		issue(newWriter(crdt.Inc(100 + i)))
 	}
-	if err := b.Step(start, "origin", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, b, start, "origin", e.Bytes())
 	pump(t, start, b, c)
 	if st := c.Stats(); st.IHavesReceived != 0 {
 		t.Fatalf("%d dots of 31 spans announced at once", st.IHavesReceived)
 	}
 	e.Reset(nil)
 	issue(newWriter(200))
-	if err := b.Step(start, "origin", e.Bytes()); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, b, start, "origin", e.Bytes())
 	pump(t, start, b, c)
 	if st := c.Stats(); st.IHavesReceived != 1031 {
 		t.Fatalf("%d dots announced", st.IHavesReceived)
@@ -271,16 +281,12 @@ func TestGraftTriesOnePeerAtATime(t *testing.T) {
 		r.LinkUp(start, p, RoleDirect)
 		_, _ = r.NextFrame(start, p, nil, 1<<16)
 	}
-	if err := r.Step(start, "origin", encoded(newWriter(1).put(t, "k", ""))); err != nil {
-		t.Fatal(err)
-	}
+	mustStep(t, r, start, "origin", encoded(newWriter(1).put(t, "k", "")))
 	e := crdt.NewEncoder()
 	e.Reset(nil)
 	appendDots(e, kindIHave, crdt.Dots{{Inc: 1, Lo: 1, Hi: 1 << 60}})
 	for _, p := range []PeerID{"a", "b"} {
-		if err := r.Step(start, p, e.Bytes()); err != nil {
-			t.Fatal(err)
-		}
+		mustStep(t, r, start, p, e.Bytes())
 	}
 	at := func(d time.Duration) (asked []int) {
 		now := start.Add(d)
@@ -316,9 +322,7 @@ func TestInSyncCostsFewBytes(t *testing.T) {
 	before := a.Stats().BytesSent
 	for range 30 * 20 {
 		now = now.Add(50 * time.Millisecond)
-		a.Tick(now)
-		b.Tick(now)
-		pump(t, now, a, b)
+		tickAndPump(t, now, a, b)
 	}
 	st := a.Stats()
 	if got := st.BytesSent - before; got > 2*32 {
@@ -345,9 +349,7 @@ func TestF14HLCFarAhead(t *testing.T) {
 		}
 		e.Reset(nil)
 		appendOp(e, ops[0])
-		if err := r.Step(start, "a", e.Bytes()); err != nil {
-			t.Fatal(err)
-		}
+		mustStep(t, r, start, "a", e.Bytes())
 	}
 	if st := r.Stats(); r.MaxHLC() != near || st.OpsFarAhead != 1 || st.MaxAheadMs != 5_001 || st.Cells != 2 {
 		t.Fatalf("max %s, stats %+v", r.MaxHLC(), st)

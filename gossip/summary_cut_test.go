@@ -32,9 +32,7 @@ func (f *traffic) run(d time.Duration) {
 		arrive := f.due[f.steps%len(f.due)]
 		f.due[f.steps%len(f.due)] = nil
 		for _, x := range arrive {
-			if err := f.nodes[x.to].Step(f.now, f.nodes[x.from].cfg.Self, x.frame); err != nil {
-				f.t.Fatal(err)
-			}
+			mustStep(f.t, f.nodes[x.to], f.now, f.nodes[x.from].cfg.Self, x.frame)
 		}
 		for i, r := range f.nodes {
 			if f.steps%10 == i%10 {

@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -118,6 +119,25 @@ func (c *cluster) start(name string, inc uint64, edit func(*Config), seeds ...st
 	}()
 	c.t.Cleanup(n.kill)
 	return n
+}
+
+// startPair starts a and b with the incarnations 11 and 12, and waits until they are linked.
+func (c *cluster) startPair(edit func(*Config)) (a, b *node) {
+	c.t.Helper()
+	a = c.start("a", 11, edit)
+	b = c.start("b", 12, edit, a.Addr())
+	waitFullMesh(waitTimeout, a, b)
+	return a, b
+}
+
+// startTrio is like startPair, with a third node d whose incarnation is 13.
+func (c *cluster) startTrio(edit func(*Config)) (a, b, d *node) {
+	c.t.Helper()
+	a = c.start("a", 11, edit)
+	b = c.start("b", 12, edit, a.Addr())
+	d = c.start("d", 13, edit, a.Addr())
+	waitFullMesh(waitTimeout, a, b, d)
+	return a, b, d
 }
 
 // nameOf returns the name of the i-th node, which is also that of its host.
@@ -238,6 +258,20 @@ func (n *node) knows(within time.Duration, name string, inc uint64) time.Duratio
 	return n.until("new incarnation of "+name, within, func() bool {
 		return n.latest[name].Inc == inc && n.latest[name].Status == StatusAlive
 	})
+}
+
+// losesNameTo waits until Run returns ErrNameTaken with the address of winner.
+func (n *node) losesNameTo(within time.Duration, winner *node) {
+	n.t.Helper()
+	select {
+	case err := <-n.result:
+		n.result <- err
+		if !errors.Is(err, ErrNameTaken) || !strings.Contains(err.Error(), winner.Addr()) {
+			n.t.Errorf("Run returned %v, want ErrNameTaken with the address %s", err, winner.Addr())
+		}
+	case <-time.After(within):
+		n.t.Fatalf("both processes named %s are still running", n.self.name)
+	}
 }
 
 // waitFullMesh waits until every node sees all others as alive and has a link to each.

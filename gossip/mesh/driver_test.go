@@ -265,9 +265,7 @@ func TestGarbage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		a := c.start("a", 11, nil)
-		b := c.start("b", 12, nil, a.Addr())
-		waitFullMesh(waitTimeout, a, b)
+		a, _ := c.startPair(nil)
 		c.send(a.Addr(), []byte{magicByte, 1, 2})
 		c.send(a.Addr(), []byte{99, 1, 2})
 		c.send(a.Addr(), []byte{3, 1, 2}) // a malformed memberlist message
@@ -293,9 +291,7 @@ func TestLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		c.net.SetDelay(testnet.Route{}, 40*time.Millisecond)
-		a := c.start("a", 11, nil)
-		b := c.start("b", 12, nil, a.Addr())
-		waitFullMesh(waitTimeout, a, b)
+		a, _ := c.startPair(nil)
 		a.until("round trip", waitTimeout, func() bool {
 			for _, m := range a.Members() {
 				if m.Name == "b" && m.RTT == 80*time.Millisecond {

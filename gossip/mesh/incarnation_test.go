@@ -12,10 +12,7 @@ func TestSetInc(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		a := c.start("a", 11, nil)
-		b := c.start("b", 12, nil, a.Addr())
-		d := c.start("d", 13, nil, a.Addr())
-		waitFullMesh(waitTimeout, a, b, d)
+		a, b, d := c.startTrio(nil)
 		a.Want([]string{"b"})
 		d.Want([]string{"b"})
 		a.until("no link to d", waitTimeout, func() bool { return a.links["d"] == nil })

@@ -48,10 +48,7 @@ func TestKilledAndBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		a := c.start("a", 11, nil)
-		b := c.start("b", 12, nil, a.Addr())
-		d := c.start("d", 13, nil, a.Addr())
-		waitFullMesh(waitTimeout, a, b, d)
+		a, b, d := c.startTrio(nil)
 		d.kill()
 		a.sees(waitTimeout, StatusFailed, "d")
 		b.sees(waitTimeout, StatusFailed, "d")
@@ -73,10 +70,7 @@ func TestRestartSupersedes(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t)
 				slow := func(c *Config) { c.Timings.SuspicionMult = 8 } // failure detection takes at least 4.8 s
-				a := c.start("a", 11, slow)
-				b := c.start("b", 12, slow, a.Addr())
-				d := c.start("d", 13, slow, a.Addr())
-				waitFullMesh(waitTimeout, a, b, d)
+				a, b, d := c.startTrio(slow)
 				d.kill()
 				bind := "127.0.0.1:0"
 				if same {
@@ -139,9 +133,7 @@ func TestPartitionBeyondReap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		reap := func(c *Config) { c.ReapAfter = 400 * time.Millisecond }
-		a := c.start("a", 11, reap)
-		b := c.start("b", 12, reap, a.Addr())
-		waitFullMesh(waitTimeout, a, b)
+		a, b := c.startPair(reap)
 		c.net.Partition([]string{"a"}, []string{"b"})
 		a.sees(waitTimeout, StatusReaped, "b")
 		b.sees(waitTimeout, StatusReaped, "a")
@@ -158,10 +150,7 @@ func TestLeave(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		a := c.start("a", 11, nil)
-		b := c.start("b", 12, nil, a.Addr())
-		d := c.start("d", 13, nil, a.Addr())
-		waitFullMesh(waitTimeout, a, b, d)
+		a, b, d := c.startTrio(nil)
 		if err := d.Leave(context.Background()); err != nil {
 			t.Fatal(err)
 		}
@@ -189,15 +178,7 @@ func TestNameTaken(t *testing.T) {
 		// The twin's incarnation is so much newer that a suspects the original b, which
 		// refutes that.
 		twin := c.start("b", uint64(crdt.NewInc(time.Now().Add(5*time.Second).UnixMilli(), 13)), nil, a.Addr())
-		select {
-		case err := <-twin.result:
-			twin.result <- err
-			if !errors.Is(err, ErrNameTaken) || !strings.Contains(err.Error(), b.Addr()) {
-				t.Errorf("got %v", err)
-			}
-		case <-time.After(waitTimeout):
-			t.Fatal("the twin is still running")
-		}
+		twin.losesNameTo(waitTimeout, b)
 		a.knows(waitTimeout, "b", first) // the original process keeps the name
 		waitFullMesh(waitTimeout, a, b)
 	})

@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"errors"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,19 +16,9 @@ func TestDuplicateNameExits(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t)
-				a := c.start("a", 11, nil)
-				b := c.start("b", 12, nil, a.Addr())
-				waitFullMesh(waitTimeout, a, b)
+				a, b := c.startPair(nil)
 				twin := c.start("b", inc, nil, a.Addr())
-				select {
-				case err := <-twin.result:
-					twin.result <- err
-					if !errors.Is(err, ErrNameTaken) || !strings.Contains(err.Error(), b.Addr()) {
-						t.Errorf("got %v", err)
-					}
-				case <-time.After(waitTimeout):
-					t.Fatal("the twin is still running")
-				}
+				twin.losesNameTo(waitTimeout, b)
 				if met := b.Namesake(); met == nil || met.Addr != twin.Addr() {
 					t.Errorf("Namesake() = %v, want the twin at %s", met, twin.Addr())
 				}
@@ -60,15 +49,7 @@ func TestNameConflictAfterPartition(t *testing.T) {
 		}, nodes[0].Addr())
 		waitFullMesh(time.Minute, nodes[0], nodes[1], successor)
 		c.net.Heal()
-		select {
-		case err := <-cut.result:
-			cut.result <- err
-			if !errors.Is(err, ErrNameTaken) || !strings.Contains(err.Error(), successor.Addr()) {
-				t.Errorf("got %v", err)
-			}
-		case <-time.After(10 * time.Second):
-			t.Fatal("both processes with the same name are still running")
-		}
+		cut.losesNameTo(10*time.Second, successor)
 		waitFullMesh(time.Minute, nodes[0], nodes[1], successor)
 	})
 }
@@ -79,9 +60,7 @@ func TestDialingDuplicateName(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		a := c.start("a", 11, nil)
-		b := c.start("b", 12, nil, a.Addr())
-		waitFullMesh(waitTimeout, a, b)
+		a, _ := c.startPair(nil)
 		twin := c.start("b", 13, nil)
 		_, err := a.dial(t.Context(), twin.Addr(), "", true)
 		var refused *refusedError
@@ -97,9 +76,7 @@ func TestSuccessorWaits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		a := c.start("a", 11, nil)
-		b := c.start("b", 12, nil, a.Addr())
-		waitFullMesh(waitTimeout, a, b)
+		a, b := c.startPair(nil)
 		b.Ending()
 		successor := c.start("b", 13, nil, a.Addr())
 		b.until("the successor has retried", waitTimeout, func() bool { return b.Stats().LinksRefused > 1 })

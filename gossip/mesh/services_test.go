@@ -94,9 +94,7 @@ func TestAPIHelloIsChecked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		a := c.start("a", 11, nil)
-		b := c.start("b", 12, nil, a.Addr())
-		waitFullMesh(waitTimeout, a, b)
+		a, _ := c.startPair(nil)
 		good := hello{cluster: "test", name: "x", inc: 5, addr: "127.0.0.1:1"}
 		for name, tc := range map[string]struct {
 			edit func(*hello)

@@ -43,10 +43,7 @@ func TestBlockedUDPIsNoticed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		a := c.start("a", 11, nil)
-		b := c.start("b", 12, nil, a.Addr())
-		d := c.start("d", 13, nil, a.Addr())
-		waitFullMesh(waitTimeout, a, b, d)
+		a, _, _ := c.startTrio(nil)
 		c.net.Block(testnet.Route{To: "b", Traffic: testnet.Packets})
 		a.until("b is without UDP", waitTimeout, func() bool { return slices.Equal(a.WithoutUDP(), []string{"b"}) })
 		c.net.Heal()

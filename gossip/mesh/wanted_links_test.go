@@ -27,10 +27,7 @@ func TestWantedLinks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		a := c.start("a", 11, nil)
-		b := c.start("b", 12, nil, a.Addr())
-		d := c.start("d", 13, nil, a.Addr())
-		waitFullMesh(waitTimeout, a, b, d)
+		a, b, _ := c.startTrio(nil)
 
 		a.Want([]string{"d", "unknown"}) // b still wants a
 		b.Want([]string{"d", "a"})

@@ -80,10 +80,7 @@ func TestByteBudget(t *testing.T) {
 	sizes := tier.Size([]int{100_000}, []int{100_000, 1_000_000})
 	for _, n := range sizes {
 		cells, clock := shared(n)
-		trie := NewTrie(testSeed)
-		for _, c := range cells {
-			trie.Insert(c)
-		}
+		trie := trieOf(cells)
 		old := Snapshot{Data: trie.Snapshot(), Clock: clock.Clone()}
 		changed := 0
 		for _, test := range []struct{ differences, budget int }{
@@ -130,10 +127,7 @@ func TestBootstrapBudget(t *testing.T) {
 	const limit = 64 << 10
 	n := tier.Size(20_000, 100_000)
 	cells, clock := shared(n)
-	trie := NewTrie(testSeed)
-	for _, c := range cells {
-		trie.Insert(c)
-	}
+	trie := trieOf(cells)
 	own := NewTrie(testSeed)
 	ownClock := crdt.NewClock()
 	ownClock.Add(crdt.Span{Inc: 9, Lo: 1, Hi: 3})

@@ -29,6 +29,14 @@ func (m model) sum(p prefix) (s Sum) {
 	return s
 }
 
+func trieOf(cells []*crdt.Cell) *Trie {
+	trie := NewTrie(testSeed)
+	for _, c := range cells {
+		trie.Insert(c)
+	}
+	return trie
+}
+
 // checkTrie compares the sum, the cells and the children of p with the model, and
 // recurses into populated children.
 func checkTrie(t fatal, trie *Trie, m model, p prefix) {
@@ -198,10 +206,7 @@ func TestTrieReplace(t *testing.T) {
 			t.Fatalf("subtree %d differs", i)
 		}
 	}
-	again := NewTrie(testSeed)
-	for _, c := range cells {
-		again.Insert(c)
-	}
+	again := trieOf(cells)
 	if before.Root() != again.Root() || trie.Root() != want.Root() {
 		t.Error("the roots differ")
 	}
@@ -219,10 +224,7 @@ func TestTrieMemory(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
-	trie := NewTrie(testSeed)
-	for _, c := range cells {
-		trie.Insert(c)
-	}
+	trie := trieOf(cells)
 	runtime.GC()
 	runtime.ReadMemStats(&after)
 	per := float64(after.HeapAlloc-before.HeapAlloc) / n
