@@ -15,9 +15,7 @@ import (
 func causalPair(t *testing.T) *pair {
 	p := newPair(t)
 	for _, k := range []*Keyspace{p.a, p.b} {
-		if err := k.SetSettings(p.now, client.KeyspaceSettings{Order: client.OrderCausal}); err != nil {
-			t.Fatal(err)
-		}
+		mustSetSettings(t, k, p.now, client.KeyspaceSettings{Order: client.OrderCausal})
 	}
 	return p
 }
@@ -36,17 +34,12 @@ func TestWatchInCausalOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := causalPair(t)
 		p.run(time.Second)
-		w, err := p.b.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		w := mustWatch(t, p.b, "", &client.WatchOptions{UpdatesOnly: true})
 		defer w.Close()
 		next(t, w) // synced
 		put(t, p.a, "z", "post", nil)
 		put(t, p.a, "a", "reply", nil)
-		if _, err := p.a.Delete(t.Context(), "z", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustDelete(t, p.a, "z")
 		put(t, p.a, "a", "gone", nil)
 		p.run(200 * time.Millisecond)
 		want := []string{"z=post", "a=reply", "z=", "a=gone"}
@@ -65,10 +58,7 @@ func TestAntiEntropyInCausalOrder(t *testing.T) {
 		put(t, p.a, "common", "1", nil)
 		p.run(3 * time.Second)
 		p.cut()
-		w, err := p.b.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		w := mustWatch(t, p.b, "", &client.WatchOptions{UpdatesOnly: true})
 		defer w.Close()
 		next(t, w)
 		var want []string
@@ -101,9 +91,7 @@ func TestAntiEntropyInCausalOrder(t *testing.T) {
 					if _, err := p.b.Put(t.Context(), "k99", []byte("unseen"), nil); err != nil {
 						t.Fatal(err)
 					}
-					if _, err := p.b.Delete(t.Context(), "k99", nil); err != nil {
-						t.Fatal(err)
-					}
+					mustDelete(t, p.b, "k99")
 				}
 			}
 		}
@@ -138,9 +126,7 @@ func TestCausalOrderEnds(t *testing.T) {
 		if got := get(t, p.b, "2"); got != "" {
 			t.Fatalf("shown early: %q", got)
 		}
-		if err := p.b.SetSettings(p.now, client.KeyspaceSettings{}); err != nil {
-			t.Fatal(err)
-		}
+		mustSetSettings(t, p.b, p.now, client.KeyspaceSettings{})
 		if got := get(t, p.b, "2"); got != "v" {
 			t.Errorf("got %q when the order ended", got)
 		}

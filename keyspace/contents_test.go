@@ -59,9 +59,7 @@ func TestContentsRecreateEveryType(t *testing.T) {
 	update(t, k, want...)
 	update(t, k, client.Change{Verb: client.VerbCounterAdd, Key: "counter", N: 2}, client.Change{Verb: client.VerbCounterAdd, Key: "counter", N: -2},
 		client.Change{Verb: client.VerbPut, Key: "gone", Value: []byte("x")})
-	if _, err := k.Delete(t.Context(), "gone", nil); err != nil {
-		t.Fatal(err)
-	}
+	mustDelete(t, k, "gone")
 	got, _ := contentsOf(t, k)
 	if !reflect.DeepEqual(got, want) {
 		t.Fatalf("got\n%+v\nwant\n%+v", got, want)

@@ -40,10 +40,7 @@ func TestDrop(t *testing.T) {
 	k := openEmpty(env)
 	put(t, k, "a", "1", nil)
 	put(t, k, "b", "2", &client.PutOptions{Durable: true})
-	w, err := k.Watch(t.Context(), "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := mustWatch(t, k, "", nil)
 	defer w.Close()
 	for range 2 {
 		if err := k.Drop()(t.Context()); err != nil {
@@ -55,6 +52,7 @@ func TestDrop(t *testing.T) {
 	if _, err := k.Put(t.Context(), "c", nil, nil); !errors.Is(err, client.ErrUnavailable) {
 		t.Errorf("put: got %v, want ErrUnavailable", err)
 	}
+	var err error
 	for err == nil {
 		_, err = w.Next(t.Context())
 	}

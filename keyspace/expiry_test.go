@@ -140,10 +140,7 @@ func TestExpiryAgreesEverywhere(t *testing.T) {
 func runExpirySchedule(t *testing.T, r *rand.Rand) {
 	p := timedPair(t)
 	defer p.a.Close()
-	w, err := p.a.Watch(t.Context(), "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := mustWatch(t, p.a, "", nil)
 	defer w.Close()
 	seen := make(map[string]client.Entry)
 	catchUp(t, w, seen)
@@ -151,6 +148,7 @@ func runExpirySchedule(t *testing.T, r *rand.Rand) {
 		for range 1 + r.IntN(5) {
 			k := []*Keyspace{p.a, p.b}[r.IntN(2)]
 			changes := []client.Change{randomChange(r), randomChange(r)}[:1+r.IntN(2)]
+			var err error
 			if c := changes[0]; c.Verb == client.VerbPut && len(changes) == 1 {
 				_, err = k.Put(t.Context(), c.Key, c.Value, &client.PutOptions{TTL: c.TTL, HideSiblings: c.HideSiblings})
 			} else {

@@ -68,9 +68,7 @@ func TestHistoryAlone(t *testing.T) {
 		put(t, k, "other", "x", nil)
 		time.Sleep(time.Second)
 		put(t, k, "k", "two", nil)
-		if _, err := k.Delete(t.Context(), "k", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustDelete(t, k, "k")
 		put(t, k, "k", "three", &client.PutOptions{TTL: time.Second})
 		time.Sleep(2 * time.Second)
 		k.Tick(time.Now())
@@ -152,9 +150,7 @@ func TestHistoryOfConflict(t *testing.T) {
 		if e := h.Events[0]; len(e.Removes) != 2 || e.Lag() != 20*time.Millisecond {
 			t.Errorf("resolved at b: got %+v, lag %v", e, e.Lag())
 		}
-		if _, err := p.b.Delete(t.Context(), "k", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustDelete(t, p.b, "k")
 		p.runWithClock(time.Second)
 		for _, k := range []*Keyspace{p.a, p.b} {
 			lines, h := historyLines(t, k, "k", nil)

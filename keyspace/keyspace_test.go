@@ -46,6 +46,29 @@ func put(t *testing.T, k *Keyspace, key, value string, o *client.PutOptions) cli
 	return v
 }
 
+func mustDelete(t *testing.T, k *Keyspace, key string) {
+	t.Helper()
+	if _, err := k.Delete(t.Context(), key, nil); err != nil {
+		t.Fatalf("delete %q: %v", key, err)
+	}
+}
+
+func mustSetSettings(t testing.TB, k *Keyspace, now time.Time, s client.KeyspaceSettings) {
+	t.Helper()
+	if err := k.SetSettings(now, s); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func mustWatch(t *testing.T, k *Keyspace, prefix string, o *client.WatchOptions) client.Watch {
+	t.Helper()
+	w, err := k.Watch(t.Context(), prefix, o)
+	if err != nil {
+		t.Fatalf("watch %q: %v", prefix, err)
+	}
+	return w
+}
+
 func next(t *testing.T, w client.Watch) client.Event {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -135,10 +158,7 @@ func TestGetDuringOverwrites(t *testing.T) {
 func TestExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := openEmpty(testEnv())
-		w, err := k.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		w := mustWatch(t, k, "", &client.WatchOptions{UpdatesOnly: true})
 		defer w.Close()
 		if ev := next(t, w); ev.Type != client.EventSynced {
 			t.Fatalf("got %+v, want synced", ev)
@@ -174,10 +194,7 @@ func TestExpiry(t *testing.T) {
 // never causes its removal.
 func TestClockAheadRemovesNothing(t *testing.T) {
 	k := openEmpty(testEnv())
-	w, err := k.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := mustWatch(t, k, "", &client.WatchOptions{UpdatesOnly: true})
 	defer w.Close()
 	next(t, w)
 	put(t, k, "k", "v", &client.PutOptions{TTL: time.Hour})
@@ -250,10 +267,7 @@ func TestEphemeralFollowsItsOwner(t *testing.T) {
 	clock := crdt.NewClock()
 	clock.Add(crdt.Span{Inc: other, Lo: 1, Hi: 1})
 	k := Open("ks", env, storage.KeyspaceState{Cells: []*crdt.Cell{ephemeral(other, 1, "k")}, Clock: clock}, time.Now())
-	w, err := k.Watch(t.Context(), "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := mustWatch(t, k, "", nil)
 	defer w.Close()
 	if ev := next(t, w); ev.Type != client.EventSynced {
 		t.Fatalf("owner unknown: got %+v, want an empty snapshot", ev)
@@ -305,13 +319,8 @@ func TestWatchResumesExactly(t *testing.T) {
 	if _, err := w.Next(t.Context()); !errors.Is(err, client.ErrClosed) {
 		t.Errorf("after Close: %v", err)
 	}
-	if _, err := k.Delete(t.Context(), "a", nil); err != nil {
-		t.Fatal(err)
-	}
-	w, err := k.Watch(t.Context(), "", &client.WatchOptions{From: cursor})
-	if err != nil {
-		t.Fatal(err)
-	}
+	mustDelete(t, k, "a")
+	w = mustWatch(t, k, "", &client.WatchOptions{From: cursor})
 	defer w.Close()
 	if ev := next(t, w); ev.Type != client.EventPut || ev.Entry.Key != "b" {
 		t.Errorf("got %+v, want put b", ev)
@@ -320,10 +329,7 @@ func TestWatchResumesExactly(t *testing.T) {
 		t.Errorf("got %+v, want delete a", ev)
 	}
 	// A cursor of another node, or of an earlier start, cannot be resumed.
-	w2, err := k.Watch(t.Context(), "", &client.WatchOptions{From: "00000000deadbeef-3"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	w2 := mustWatch(t, k, "", &client.WatchOptions{From: "00000000deadbeef-3"})
 	defer w2.Close()
 	for i, want := range []client.EventType{client.EventResync, client.EventPut, client.EventSynced} {
 		if ev := next(t, w2); ev.Type != want {
@@ -402,10 +408,7 @@ func TestListPagesInOrder(t *testing.T) {
 func TestSyncedUnderSteadyWrites(t *testing.T) {
 	k := openEmpty(testEnv())
 	put(t, k, "a", "v", nil)
-	w, err := k.Watch(t.Context(), "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := mustWatch(t, k, "", nil)
 	defer w.Close()
 	for range 10 {
 		if next(t, w).Type == client.EventSynced {
@@ -421,15 +424,9 @@ func TestCursorOfAnotherKeyspace(t *testing.T) {
 	a, b := openEmpty(env), Open("other", env, storage.KeyspaceState{}, time.Now())
 	put(t, a, "k", "v", nil)
 	put(t, b, "k", "v", nil)
-	w, err := a.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := mustWatch(t, a, "", &client.WatchOptions{UpdatesOnly: true})
 	defer w.Close()
-	wb, err := b.Watch(t.Context(), "", &client.WatchOptions{From: next(t, w).Cursor})
-	if err != nil {
-		t.Fatal(err)
-	}
+	wb := mustWatch(t, b, "", &client.WatchOptions{From: next(t, w).Cursor})
 	defer wb.Close()
 	if ev := next(t, wb); ev.Type != client.EventResync {
 		t.Errorf("got %+v, want a resync", ev)

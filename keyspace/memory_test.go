@@ -117,9 +117,7 @@ func TestMemoryIsReleased(t *testing.T) {
 	n := heapTestKeys(t)
 	remove := func(t *testing.T, k *Keyspace, keys []int) *Keyspace {
 		for _, i := range keys {
-			if _, err := k.Delete(t.Context(), benchKey(i), nil); err != nil {
-				t.Fatal(err)
-			}
+			mustDelete(t, k, benchKey(i))
 		}
 		return k
 	}

@@ -229,10 +229,7 @@ func TestWatchOfAMirror(t *testing.T) {
 	k, src := openMirror(t, testEnv()), &strongSource{t, machine.New()}
 	feedMirror(t, k, src.put("a", "1"))
 	feedMirror(t, k, src.put("b", "1"))
-	w, err := k.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := mustWatch(t, k, "", &client.WatchOptions{UpdatesOnly: true})
 	defer func() { _ = w.Close() }()
 	if ev := next(t, w); ev.Type != client.EventSynced {
 		t.Fatalf("got %+v", ev)

@@ -246,9 +246,7 @@ func TestTickSchedulerLosesNoWakeup(t *testing.T) {
 	}{
 		{"put", func() { put(t, k, "k", "v", &client.PutOptions{TTL: time.Minute}) }},
 		{"delete", func() {
-			if _, err := k.Delete(t.Context(), "k", nil); err != nil {
-				t.Fatal(err)
-			}
+			mustDelete(t, k, "k")
 		}},
 		{"link up", func() { k.LinkUp(now, "b", gossip.RoleDirect) }},
 		{"frame", func() { k.NextFrame(now, "b", nil, 64<<10) }},

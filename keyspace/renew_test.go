@@ -112,9 +112,7 @@ func TestRenewRestoresOnlyWhenClosed(t *testing.T) {
 			p := newPair(t)
 			put(t, p.a, "svc", "a", &client.PutOptions{Ephemeral: true})
 			p.run(time.Second)
-			if _, err := p.b.Delete(t.Context(), "svc", nil); err != nil {
-				t.Fatal(err)
-			}
+			mustDelete(t, p.b, "svc")
 			p.run(time.Second)
 			next := incA + 1
 			p.a.env.Owners.Set(next, Owner{Name: "a"})
@@ -191,19 +189,13 @@ func TestRenew(t *testing.T) {
 				}
 				put(t, p.a, "plain", "a", nil)
 				put(t, p.a, "ttl", "a", &client.PutOptions{Ephemeral: true, TTL: time.Minute})
-				if _, err := p.a.Delete(t.Context(), "gone", nil); err != nil {
-					t.Fatal(err)
-				}
+				mustDelete(t, p.a, "gone")
 				p.run(3 * time.Second)
-				if _, err := p.b.Delete(t.Context(), "late", nil); err != nil {
-					t.Fatal(err)
-				}
+				mustDelete(t, p.b, "late")
 				p.run(2 * time.Minute) // long enough for the removal of "late" to be forgotten, and for "ttl" to expire
 				p.check("before", map[string]string{"svc/1": "a", "leader": "a", "plain": "a", "late": "", "gone": ""})
 
-				if _, err := p.a.Delete(t.Context(), "dropped", nil); err != nil { // a local delete is final
-					t.Fatal(err)
-				}
+				mustDelete(t, p.a, "dropped") // a local delete is final
 				p.run(time.Second)
 				if cutOff {
 					p.cut()
@@ -263,9 +255,7 @@ func TestRenewWithoutClosing(t *testing.T) {
 		put(t, p.a, "svc", "a", &client.PutOptions{Ephemeral: true})
 		put(t, p.a, "deleted", "a", &client.PutOptions{Ephemeral: true})
 		p.run(3 * time.Second)
-		if _, err := p.b.Delete(t.Context(), "deleted", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustDelete(t, p.b, "deleted")
 		p.run(time.Second)
 		next := crdt.Inc(3 << 22)
 		for _, k := range []*Keyspace{p.a, p.b} {
@@ -346,9 +336,7 @@ func TestBornBelowTheHorizon(t *testing.T) {
 				t.Errorf("%s rejected %d values", k.env.Name, k.Rejected())
 			}
 		}
-		if _, err := p.b.Delete(t.Context(), "plain", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustDelete(t, p.b, "plain")
 		p.run(5 * time.Second)
 		p.check("deleted", map[string]string{"plain": ""})
 	})

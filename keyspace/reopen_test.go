@@ -38,9 +38,7 @@ func TestReopenAfterDamage(t *testing.T) {
 		}
 		p.cut()
 		last := put(t, p.a, "alone", "2", nil)
-		if _, err := p.b.Delete(t.Context(), "deleted", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustDelete(t, p.b, "deleted")
 
 		former := p.a
 		next, err := former.Reopen(p.now, former.ID())

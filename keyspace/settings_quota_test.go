@@ -17,9 +17,7 @@ func TestExpiredValuesTakeNoQuota(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				k := openEmpty(testEnv())
 				defer k.Close()
-				if err := k.SetSettings(time.Now(), settings); err != nil {
-					t.Fatal(err)
-				}
+				mustSetSettings(t, k, time.Now(), settings)
 				wantFull := func(key string) {
 					t.Helper()
 					if _, err := k.Put(t.Context(), key, []byte("1234567"), nil); !errors.Is(err, client.ErrFull) {

@@ -45,9 +45,7 @@ func TestSettingsRefuse(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			k := openEmpty(testEnv())
 			put(t, k, "there", "value", nil)
-			if err := k.SetSettings(time.Now(), c.settings); err != nil {
-				t.Fatal(err)
-			}
+			mustSetSettings(t, k, time.Now(), c.settings)
 			before, _ := k.Digest(t.Context())
 			_, err := k.Put(t.Context(), c.key, []byte(c.value), nil)
 			if !errors.Is(err, c.want) || err != nil && !strings.Contains(err.Error(), c.says) {
@@ -71,9 +69,7 @@ func TestSettingsRefuse(t *testing.T) {
 			if want := c.settings.Frozen; errors.Is(err, client.ErrFrozen) != want || !want && err != nil {
 				t.Errorf("delete: got %v, frozen %v", err, want)
 			}
-			if err := k.SetSettings(time.Now(), client.KeyspaceSettings{}); err != nil {
-				t.Fatal(err)
-			}
+			mustSetSettings(t, k, time.Now(), client.KeyspaceSettings{})
 			put(t, k, c.key, "whatever", nil)
 		})
 	}
@@ -144,9 +140,7 @@ func TestSchemaNumbers(t *testing.T) {
 func TestSettingsRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := openEmpty(testEnv())
-		if err := k.SetSettings(time.Now(), client.KeyspaceSettings{Rate: 5}); err != nil {
-			t.Fatal(err)
-		}
+		mustSetSettings(t, k, time.Now(), client.KeyspaceSettings{Rate: 5})
 		for range 5 {
 			put(t, k, "k", "v", nil)
 		}
@@ -172,13 +166,8 @@ func TestFrozenConverges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t)
 		s := client.KeyspaceSettings{Frozen: true, MaxValue: 3, MaxKeys: 1, Schema: `{"type":"integer"}`}
-		if err := p.a.SetSettings(time.Now(), s); err != nil {
-			t.Fatal(err)
-		}
-		w, err := p.a.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		mustSetSettings(t, p.a, time.Now(), s)
+		w := mustWatch(t, p.a, "", &client.WatchOptions{UpdatesOnly: true})
 		defer w.Close()
 		next(t, w)
 		put(t, p.b, "fits", "12", nil)
@@ -236,9 +225,7 @@ func TestOnlyRemoteValuesAreValidated(t *testing.T) {
 	env := testEnv()
 	old := &crdt.Cell{Key: "old", Dot: crdt.Dot{Inc: testInc + 1, Seq: 1}, Kind: crdt.KindRegister, Value: []byte("12345")}
 	k := Open("ks", env, storage.KeyspaceState{Cells: []*crdt.Cell{old}}, time.Now())
-	if err := k.SetSettings(time.Now(), client.KeyspaceSettings{MaxValue: 3}); err != nil {
-		t.Fatal(err)
-	}
+	mustSetSettings(t, k, time.Now(), client.KeyspaceSettings{MaxValue: 3})
 	put(t, k, "own", "123", nil)
 	other := *old
 	other.Dot.Seq++

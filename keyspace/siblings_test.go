@@ -10,9 +10,7 @@ import (
 
 func set(t testing.TB, k *Keyspace, s client.KeyspaceSettings) {
 	t.Helper()
-	if err := k.SetSettings(time.Now(), s); err != nil {
-		t.Fatal(err)
-	}
+	mustSetSettings(t, k, time.Now(), s)
 }
 
 // With SettleAfterMs set, the writer of the winning value removes the losing siblings

@@ -36,9 +36,7 @@ func TestTokenOfNotFound(t *testing.T) {
 		put(t, tr.nodes[0], "k", "v", nil)
 		time.Sleep(time.Second)
 		tr.cut[2].Store(true)
-		if _, err := tr.nodes[0].Delete(t.Context(), "k", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustDelete(t, tr.nodes[0], "k")
 		_, token, err := getSeen(t, tr.nodes[0], "k", "")
 		if !errors.Is(err, client.ErrNotFound) || token == "" {
 			t.Fatalf("token %q, %v", token, err)

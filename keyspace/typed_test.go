@@ -103,10 +103,7 @@ func TestLargeSetSpreadsElementByElement(t *testing.T) {
 func TestElementsExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t)
-		w, err := p.a.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		w := mustWatch(t, p.a, "", &client.WatchOptions{UpdatesOnly: true})
 		defer w.Close()
 		next(t, w) // synced
 		s := client.SetOf(p.a, "s")

@@ -18,10 +18,7 @@ func TestCursorOfDroppedKeyspace(t *testing.T) {
 	env := testEnv()
 	first := openEmpty(env)
 	put(t, first, "gone", "v", nil)
-	w, err := first.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := mustWatch(t, first, "", &client.WatchOptions{UpdatesOnly: true})
 	defer w.Close()
 	cursor := next(t, w).Cursor
 	if err := first.Drop()(t.Context()); err != nil {
@@ -30,10 +27,7 @@ func TestCursorOfDroppedKeyspace(t *testing.T) {
 	second := openEmpty(env)
 	put(t, second, "a", "v", nil)
 	put(t, second, "b", "v", nil)
-	again, err := second.Watch(t.Context(), "", &client.WatchOptions{From: cursor})
-	if err != nil {
-		t.Fatal(err)
-	}
+	again := mustWatch(t, second, "", &client.WatchOptions{From: cursor})
 	defer again.Close()
 	if ev := next(t, again); ev.Type != client.EventResync {
 		t.Errorf("got %+v, want a resync", ev)
@@ -47,10 +41,7 @@ func TestWatchNotMine(t *testing.T) {
 		k := openEmpty(testEnv())
 		defer k.Close()
 		put(t, k, "before", "v", nil)
-		w, err := k.Watch(t.Context(), "", &client.WatchOptions{NotMine: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		w := mustWatch(t, k, "", &client.WatchOptions{NotMine: true})
 		defer w.Close()
 		if ev := next(t, w); ev.Type != client.EventPut || ev.Entry.Key != "before" {
 			t.Errorf("got %+v, want the state", ev)
@@ -75,10 +66,7 @@ func TestWatchUpdateOfSeveralKeys(t *testing.T) {
 	for _, key := range []string{"c", "deleted", "b", "a"} {
 		put(t, k, key, "old "+key, nil)
 	}
-	w, err := k.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := mustWatch(t, k, "", &client.WatchOptions{UpdatesOnly: true})
 	defer w.Close()
 	next(t, w) // synced
 	if _, err := k.Update(t.Context(), []client.Change{
@@ -123,10 +111,7 @@ func TestWatchOfManyUpdatesAtOnce(t *testing.T) {
 			from, to := openEmpty(testEnv()), openEmpty(peerEnv())
 			p := newPipe(from, to)
 			p.join(t)
-			w, err := to.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-			if err != nil {
-				t.Fatal(err)
-			}
+			w := mustWatch(t, to, "", &client.WatchOptions{UpdatesOnly: true})
 			defer w.Close()
 			next(t, w) // synced
 			for round := range 8 {
@@ -193,10 +178,7 @@ func TestWatchOfSiblingsInOneFrame(t *testing.T) {
 					p.tick(50 * time.Millisecond)
 				}
 			}
-			w, err := to.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-			if err != nil {
-				t.Fatal(err)
-			}
+			w := mustWatch(t, to, "", &client.WatchOptions{UpdatesOnly: true})
 			defer w.Close()
 			next(t, w) // synced
 			put(t, nodes[0], "a", "1", nil)

@@ -106,10 +106,7 @@ func follow(t *rapid.T, k *fakeKeyspace, b *backlog, n uint64, state map[string]
 // lateWatch returns a watch on prefix that has consumed everything in a newly filled
 // backlog.
 func lateWatch(t *testing.T, k *fakeKeyspace, prefix string, o *client.WatchOptions) client.Watch {
-	w, err := k.Watch(t.Context(), prefix, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := mustWatch(t, k, prefix, o)
 	t.Cleanup(func() { w.Close() })
 	next(t, w)
 	const changes = 4 * pageChanges
@@ -197,10 +194,7 @@ func TestLateWatchOfOneType(t *testing.T) {
 func TestLateWatchOfFewKeys(t *testing.T) {
 	k := newFakeKeyspace()
 	defer k.Close()
-	w, err := k.Watch(t.Context(), "mine/", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	w := mustWatch(t, k, "mine/", &client.WatchOptions{UpdatesOnly: true})
 	defer w.Close()
 	next(t, w)
 	const versions = 3

@@ -113,6 +113,15 @@ func put(t *testing.T, b *fakeKeyspace, key, value string) {
 	b.set(crdt.KindRegister, key, []byte(value))
 }
 
+func mustWatch(t *testing.T, k *fakeKeyspace, prefix string, o *client.WatchOptions) client.Watch {
+	t.Helper()
+	w, err := k.Watch(t.Context(), prefix, o)
+	if err != nil {
+		t.Fatalf("watch %q: %v", prefix, err)
+	}
+	return w
+}
+
 func next(t *testing.T, w client.Watch) client.Event {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -16,10 +16,7 @@ func TestWritersSkipRoutingDuringBurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newFakeKeyspace()
 		defer k.Close()
-		w, err := k.Watch(t.Context(), "quiet/", &client.WatchOptions{UpdatesOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		w := mustWatch(t, k, "quiet/", &client.WatchOptions{UpdatesOnly: true})
 		defer w.Close()
 		next(t, w)
 		for i := range 2 * burstChanges { // no time passes between these writes
@@ -53,10 +50,7 @@ func TestManyWatchesOfOnePrefixAreWoken(t *testing.T) {
 		const watches = 10*wakeBatch + 1
 		received := make(chan string, watches)
 		for range watches {
-			w, err := k.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-			if err != nil {
-				t.Fatal(err)
-			}
+			w := mustWatch(t, k, "", &client.WatchOptions{UpdatesOnly: true})
 			next(t, w)
 			go func() {
 				defer w.Close()
@@ -80,10 +74,7 @@ func TestWindowEndsBeforeLogOverflows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newFakeKeyspace()
 		defer k.Close()
-		w, err := k.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		w := mustWatch(t, k, "", &client.WatchOptions{UpdatesOnly: true})
 		defer w.Close()
 		next(t, w)
 		for i := range 2 * burstChanges {

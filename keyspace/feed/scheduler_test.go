@@ -16,10 +16,7 @@ func TestStaleBacklogIsReleased(t *testing.T) {
 	defer k.Close()
 	lateWatch(t, k, "", &client.WatchOptions{UpdatesOnly: true})
 	overrun(t, k)
-	cw, err := k.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	cw := mustWatch(t, k, "", &client.WatchOptions{UpdatesOnly: true})
 	defer cw.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -37,10 +34,7 @@ func TestNoTurnForClosedWatches(t *testing.T) {
 	defer k.Close()
 	var all []*watch
 	for range 3 {
-		w, err := k.Watch(t.Context(), "", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		w := mustWatch(t, k, "", nil)
 		defer w.Close()
 		all = append(all, w.(*watch))
 	}
@@ -57,10 +51,7 @@ func TestNoBacklogInCausalOrder(t *testing.T) {
 	k := newFakeKeyspace()
 	defer k.Close()
 	k.causal.Store(true)
-	cw, err := k.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	cw := mustWatch(t, k, "", &client.WatchOptions{UpdatesOnly: true})
 	defer cw.Close()
 	next(t, cw)
 	for range backlogLag + 2*pageChanges {

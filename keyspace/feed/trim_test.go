@@ -28,11 +28,7 @@ func TestTrim(t *testing.T) {
 	old := time.Unix(1000, 0)
 	now := old.Add(historyAge + time.Second)
 	watch := func(t *testing.T, b *fakeKeyspace) client.Watch {
-		w, err := b.Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return w
+		return mustWatch(t, b, "", &client.WatchOptions{UpdatesOnly: true})
 	}
 	for name, c := range map[string]struct {
 		run  func(*testing.T, *fakeKeyspace)
@@ -124,10 +120,7 @@ func TestTrimReleasesDeletedCells(t *testing.T) {
 	b := newFakeKeyspace()
 	defer b.Close()
 	read := func() client.Event {
-		w, err := b.Watch(t.Context(), "", &client.WatchOptions{From: b.Start()})
-		if err != nil {
-			t.Fatal(err)
-		}
+		w := mustWatch(t, b, "", &client.WatchOptions{From: b.Start()})
 		return next(t, w)
 	}
 	deleted := &crdt.Cell{Key: "k", Value: fmt.Appendf(nil, "%100d", 1), Dot: crdt.Dot{Inc: 1, Seq: 1}}

@@ -21,10 +21,7 @@ import (
 // thousands of narrow watches.
 func TestWatchIgnoresOtherPrefixes(t *testing.T) {
 	k := newFakeKeyspace()
-	cw, err := k.Watch(t.Context(), "mine/", &client.WatchOptions{UpdatesOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	cw := mustWatch(t, k, "mine/", &client.WatchOptions{UpdatesOnly: true})
 	defer cw.Close()
 	next(t, cw)
 	w := cw.(*watch)
@@ -287,10 +284,7 @@ func TestStalledWatchIsBounded(t *testing.T) {
 	for i := range 3 * pageKeys {
 		put(t, k, fmt.Sprintf("k%03d", i), big)
 	}
-	cw, err := k.Watch(t.Context(), "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	cw := mustWatch(t, k, "", nil)
 	defer cw.Close()
 	w := cw.(*watch)
 	for i := range 3 * pageKeys { // stall repeatedly during the snapshot
@@ -349,10 +343,7 @@ func TestLateWatchSkipsVersions(t *testing.T) {
 			for i := range keys {
 				write(i)
 			}
-			w, err := k.Watch(t.Context(), c.prefix, c.o)
-			if err != nil {
-				t.Fatal(err)
-			}
+			w := mustWatch(t, k, c.prefix, c.o)
 			defer w.Close()
 			events := 0
 			take := func() {
@@ -394,10 +385,7 @@ func TestGroupIsBounded(t *testing.T) {
 	k := newFakeKeyspace()
 	defer k.Close()
 	for _, prefix := range []string{"", "k"} {
-		w, err := k.Watch(t.Context(), prefix, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		w := mustWatch(t, k, prefix, nil)
 		defer w.Close()
 	}
 	for i := range 3 * maxNumbers {
