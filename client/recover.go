@@ -21,7 +21,7 @@ type RecoverOptions struct {
 type Recovery struct {
 	DryRun bool `json:"dry_run,omitempty"`
 	// Groups are the Raft groups that had lost their quorum. The group that stores the
-	// list of keyspaces ("_system") comes first.
+	// placement table ("_system") comes first.
 	Groups []GroupRecovery `json:"groups"`
 }
 
@@ -58,7 +58,7 @@ type GroupRecovery struct {
 
 // Recover restores service after a quorum was lost permanently. It restarts every Raft
 // group that has no quorum from the group's most up-to-date surviving replica,
-// beginning with the group that stores the list of keyspaces. Acknowledged writes that
+// beginning with the group that stores the placement table. Acknowledged writes that
 // only the lost voters had are lost. Recover does not touch working groups, so it is
 // safe to repeat. After an error, call it again to continue.
 //

@@ -416,7 +416,7 @@ type StrongAdmin interface {
 	// RemoveKeyspace permanently deletes a keyspace of either mode.
 	RemoveKeyspace(ctx context.Context, name string) error
 	// StrongInfo describes the Raft group of a strong keyspace. The name "_system"
-	// selects the group that stores the cluster's list of keyspaces.
+	// selects the group that stores the placement table.
 	StrongInfo(ctx context.Context, name string) (StrongInfo, error)
 	// AddVoter and RemoveVoter add the named server to a keyspace's voters or remove
 	// it. Both return when the change is complete, or with ErrTimeout while it

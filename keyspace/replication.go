@@ -39,7 +39,7 @@ func (k *Keyspace) Step(now time.Time, peer gossip.PeerID, frame []byte) (err er
 		}
 		err = k.rep.Step(now, peer, frame)
 		if failpoint.Enabled && k.rep.Stats().SessionsConcluded > before {
-			failpoint.Hit("keyspace.session.after-conclusion")
+			failpoint.Hit("keyspace.round.after-conclusion")
 		}
 		k.env.Clock.Observe(now, k.rep.MaxHLC())
 	})

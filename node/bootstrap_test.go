@@ -171,8 +171,8 @@ func TestSecondClusterOfIsolatedServerIsReported(t *testing.T) {
 // fix works.
 func checkFenced(t *testing.T, stray, server *nodetest.Machine) {
 	t.Helper()
-	nodetest.Await(t, "both sides report the second catalog", func() bool {
-		return hasWarningWith(stray, filepath.Join(stray.Disk.Dir, "strong")) && hasWarningWith(server, "server "+stray.Name()+" has a second catalog")
+	nodetest.Await(t, "both sides report the second placement table", func() bool {
+		return hasWarningWith(stray, filepath.Join(stray.Disk.Dir, "strong")) && hasWarningWith(server, "server "+stray.Name()+" has a second placement table")
 	})
 	if len(stray.Node.NotReady()) == 0 || len(server.Node.NotReady()) > 0 {
 		t.Errorf("stray server is not ready because %q, cluster's server because %q; want reasons only for the stray one", stray.Node.NotReady(), server.Node.NotReady())
@@ -184,7 +184,7 @@ func checkFenced(t *testing.T, stray, server *nodetest.Machine) {
 		}
 	}
 	if _, err := open(t, server, "_strong").Get(t.Context(), "stray-only", nil); !errors.Is(err, client.ErrNotFound) {
-		t.Errorf("entry of the second catalog: got %v, want it deleted", err)
+		t.Errorf("entry of the second placement table: got %v, want it deleted", err)
 	}
 
 	stray.Stop()
@@ -194,7 +194,7 @@ func checkFenced(t *testing.T, stray, server *nodetest.Machine) {
 		t.Errorf("after the fix the server has placement table %s, want %s", got, want)
 	}
 	nodetest.Await(t, "the warnings are gone", func() bool {
-		return !hasWarningWith(stray, "second catalog") && !hasWarningWith(server, "second catalog")
+		return !hasWarningWith(stray, "second placement table") && !hasWarningWith(server, "second placement table")
 	})
 }
 

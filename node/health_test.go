@@ -212,7 +212,7 @@ func TestWipedMajority(t *testing.T) {
 
 		start := time.Now()
 		err := servers[0].Node.Leave(t.Context())
-		if !errors.Is(err, client.ErrNoQuorum) || !strings.Contains(err.Error(), "only copy of the catalog and keyspace locks") || time.Since(start) > time.Second {
+		if !errors.Is(err, client.ErrNoQuorum) || !strings.Contains(err.Error(), "only copy of the placement table and keyspace locks") || time.Since(start) > time.Second {
 			t.Errorf("leave at the survivor: got %v after %v", err, time.Since(start))
 		}
 	})
@@ -269,7 +269,7 @@ func TestLeaveKeepsStrongData(t *testing.T) {
 			code        int
 		}{
 			{"", "last voter", http.StatusConflict},
-			{"?force=true", "loses the only copy of the catalog and keyspace locks", http.StatusOK},
+			{"?force=true", "loses the only copy of the placement table and keyspace locks", http.StatusOK},
 		} {
 			resp := must(spare.HTTPClient().Post("http://"+spare.Node.APIAddr()+"/v1/leave"+c.query, "", nil))
 			body := string(must(io.ReadAll(resp.Body)))

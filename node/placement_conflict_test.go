@@ -31,7 +31,7 @@ func TestMovedNodeDoesNotFenceItsNewCluster(t *testing.T) {
 				moved.Start()
 				for range 100 {
 					nodetest.Settle(100 * time.Millisecond)
-					if hasWarningWith(server, "second catalog") {
+					if hasWarningWith(server, "second placement table") {
 						t.Fatalf("warnings of n1: %q", server.Node.Warnings())
 					}
 				}
@@ -93,7 +93,7 @@ func TestOldNodeDoesNotDisplaceRestoredPlacementTable(t *testing.T) {
 					t.Helper()
 					for range 100 {
 						nodetest.Settle(100 * time.Millisecond)
-						if hasWarningWith(server, "this server has a second catalog") {
+						if hasWarningWith(server, "this server has a second placement table") {
 							t.Fatalf("warnings of n1: %q", server.Node.Warnings())
 						}
 					}
@@ -106,7 +106,7 @@ func TestOldNodeDoesNotDisplaceRestoredPlacementTable(t *testing.T) {
 				checkServed()
 				if old.Config.Server {
 					checkFenced(t, old, server)
-				} else if hasWarningWith(server, "second catalog") {
+				} else if hasWarningWith(server, "second placement table") {
 					t.Errorf("n1 warns of servers that are not running: %q", server.Node.Warnings())
 				}
 			})
@@ -122,11 +122,11 @@ func TestRestoredPlacementTableReturnsWhenOldServersStop(t *testing.T) {
 		lost, server := loseAndRestore(t, c)
 		lost[0].Start()
 		lost[1].Start()
-		nodetest.Await(t, "n1 is fenced", func() bool { return hasWarningWith(server, "this server has a second catalog") })
+		nodetest.Await(t, "n1 is fenced", func() bool { return hasWarningWith(server, "this server has a second placement table") })
 		nodetest.Settle(time.Minute)
 		lost[0].Stop()
 		lost[1].Stop()
-		nodetest.Await(t, "n1 serves again", func() bool { return !hasWarningWith(server, "second catalog") })
+		nodetest.Await(t, "n1 serves again", func() bool { return !hasWarningWith(server, "second placement table") })
 		nodetest.Settle(time.Minute)
 		if got := value(open(t, server, "locks"), "owner"); got != "cluster" {
 			t.Errorf("owner is %q", got)

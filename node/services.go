@@ -58,7 +58,7 @@ func (n *Node) openServices() (err error) {
 		Services: n.services,
 		Cluster:  n,
 		IsStrong: func(ctx context.Context, name string) bool {
-			return n.replicas.AwaitCatalog(ctx, name) == nil && n.IsStrong(name)
+			return n.replicas.AwaitDiscovery(ctx, name) == nil && n.IsStrong(name)
 		},
 		Replicates: n.replicas.Wants,
 		Logger:     n.log,

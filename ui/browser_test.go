@@ -6,7 +6,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/meshkv/meshkv/jepsen/process"
+	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
 // TestBrowser type-checks the web UI and drives it in headless Chromium against real agents.
@@ -16,7 +16,7 @@ func TestBrowser(t *testing.T) {
 			t.Skipf("SKIPPED, NOT TESTED: %s is missing; .ci/tools installs it", program)
 		}
 	}
-	binary, err := process.Build(t.Context(), t.TempDir(), "")
+	binary, err := agents.Binary(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

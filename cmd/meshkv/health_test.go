@@ -37,7 +37,7 @@ func TestHealthCommandsFollowTheVoters(t *testing.T) {
 		wantResult(t, at("force-leave", "s3"), codeOK)
 		wantResult(t, at("wait", "--safe-to-stop", "--timeout", "2s"), codeTimeout, "server s3 does not answer")
 		wantResult(t, at("doctor"), codeError, "server s3 does not answer", "'meshkv decommission s3'", "failure tolerance: 0 servers")
-		wantResult(t, at("leave"), codeConflict, "too few voters", "loses the quorum of the catalog")
+		wantResult(t, at("leave"), codeConflict, "too few voters", "loses the quorum of the placement table")
 
 		wantResult(t, at("decommission", "s3"), codeOK, "not safe to stop")
 		wantResult(t, at("doctor"), codeOK, "all is well", "not safe to stop")
@@ -59,7 +59,7 @@ func TestOnlyServer(t *testing.T) {
 		}
 
 		wantResult(t, at("leave"), codeConflict, "s1 is the last voter")
-		wantResult(t, at("leave", "--force"), codeOK, "loses the only copy of the catalog and keyspace locks", "s1 has left")
+		wantResult(t, at("leave", "--force"), codeOK, "loses the only copy of the placement table and keyspace locks", "s1 has left")
 		s.exitCode()
 	})
 }

@@ -22,14 +22,13 @@ import (
 const (
 	modeEventual = "eventual"
 	modeStrong   = "strong"
-	// systemGroup is the name of the internal Raft group that stores the catalog (the
-	// list of strong keyspaces and their servers). The info and recover commands accept
-	// it like a keyspace name.
+	// systemGroup is the name of the internal Raft group that stores the placement
+	// table. The info and recover commands accept it like a keyspace name.
 	systemGroup = "_system"
 )
 
 // isSystemGroup reports whether name refers to an internal Raft group rather than a user's
-// keyspace: either the catalog of keyspaces, or a Raft log that several keyspaces share.
+// keyspace: either the placement table, or a Raft log that several keyspaces share.
 //
 // Commands normally identify a shared log by one of its keyspaces. They also accept the
 // log's own name, because a log can outlive all its keyspaces. If such a log loses its

@@ -158,9 +158,9 @@ func (r *operatorRun) checkHealthy() {
 	}
 	for _, n := range r.nodes {
 		r.retry(operator.FalseHealth, maxWritePause, func(ctx context.Context) error {
-			info, err := n.conn.StrongInfo(ctx, catalogSpace)
-			if want := groups[catalogSpace].Group; err != nil || info.Group != want {
-				return fmt.Errorf("%s uses catalog %q instead of %q (error: %v)", n.name, info.Group, want, err)
+			info, err := n.conn.StrongInfo(ctx, placementTable)
+			if want := groups[placementTable].Group; err != nil || info.Group != want {
+				return fmt.Errorf("%s uses placement table %q instead of %q (error: %v)", n.name, info.Group, want, err)
 			}
 			if err := r.load.write(ctx, n.name, n.conn, r.strong[len(r.strong)-1], operator.Strong); err != nil {
 				return fmt.Errorf("strong write at %s: %w", n.name, err)

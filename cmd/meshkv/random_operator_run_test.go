@@ -24,9 +24,9 @@ import (
 
 // The keyspaces of every run.
 const (
-	catalogSpace  = "_system"
-	mainSpace     = "data" // a strong keyspace
-	eventualSpace = "events"
+	placementTable = "_system"
+	mainSpace      = "data" // a strong keyspace
+	eventualSpace  = "events"
 )
 
 var zoneNames = []string{"a", "b", "c"}
@@ -47,7 +47,7 @@ type operatorRun struct {
 
 	nodes        []*managedNode  // the operator's inventory, oldest first
 	named        int             // number of node names assigned so far
-	strong       []string        // strong keyspaces, without the catalog
+	strong       []string        // strong keyspaces, without the placement table
 	destroyed    map[string]bool // IDs of replicas whose Raft state was deleted
 	accessToken  string          // empty unless the cluster is secured
 	backup       *savedBackup
@@ -438,11 +438,11 @@ func (r *operatorRun) retry(rule operator.Rule, timeout time.Duration, try func(
 	}
 }
 
-// groups returns the Raft groups of the catalog and the strong keyspaces, each as its
-// leader describes it.
+// groups returns the Raft groups of the placement table and the strong keyspaces, each
+// as its leader describes it.
 func (r *operatorRun) groups(rule operator.Rule) map[string]client.StrongInfo {
 	groups := make(map[string]client.StrongInfo)
-	for _, keyspace := range append([]string{catalogSpace}, r.strong...) {
+	for _, keyspace := range append([]string{placementTable}, r.strong...) {
 		r.retry(rule, time.Minute, func(ctx context.Context) (err error) {
 			groups[keyspace], err = r.askLeader(ctx, keyspace)
 			return err

@@ -520,7 +520,7 @@ func (r *operatorRun) revoke(s operator.Step) (skipped string) {
 }
 
 // create asks every server for the same new keyspace, and every node for its lock. If
-// the servers disagree about the catalog, the lock gets two holders.
+// the servers disagree about the placement table, the lock gets two holders.
 func (r *operatorRun) create(s operator.Step) (skipped string) {
 	if len(r.strong) >= maxStrong {
 		return "too many keyspaces"

@@ -41,7 +41,7 @@ func (a *app) recoverCommand() *cobra.Command {
 		Use:   "recover",
 		Short: "Restore service after a majority of servers was lost permanently",
 		Long: "Restart every Raft group that has lost its quorum from its most up-to-date surviving replica.\n" +
-			"The catalog, which lists the strong keyspaces and their servers, is recovered first.\n" +
+			"The placement table, which lists the strong keyspaces, is recovered first.\n" +
 			"Acknowledged writes that only the lost servers had are lost, so restart those servers instead if you can.\n" +
 			partitionWarning + "\n" +
 			"The command shows its plan and asks for confirmation. It leaves working groups alone, and is safe to run again.\n\n" +
@@ -121,8 +121,8 @@ func (a *app) requestRecovery(ctx context.Context, o client.RecoverOptions) (r c
 }
 
 // canRecover reports whether executing the recovery plan r would change anything. All
-// Raft groups depend on the system group, which stores the catalog of keyspaces. If it
-// has no surviving replica, nothing can be recovered.
+// Raft groups depend on the system group, which stores the placement table. If it has
+// no surviving replica, nothing can be recovered.
 func canRecover(r client.Recovery) bool {
 	for _, g := range r.Groups {
 		if g.Action != client.RecoverNoSurvivor {
@@ -138,7 +138,7 @@ func canRecover(r client.Recovery) bool {
 func groupTitle(g client.GroupRecovery) string {
 	switch {
 	case g.Name == systemGroup:
-		return g.Name + " (the catalog)"
+		return g.Name + " (the placement table)"
 	case !isSystemGroup(g.Name):
 		return display.Printable(g.Name)
 	case len(g.Keyspaces) == 0:

@@ -78,8 +78,8 @@ func replaceDisks(machines ...*nodetest.Machine) {
 	nodetest.Settle(10 * time.Second)
 }
 
-// Two of three servers return with empty disks, so all names are alive. One command recovers the
-// catalog, a shared log and a keyspace with its own log.
+// Two of three servers return with empty disks, so all names are alive. One command recovers
+// the placement table, a shared log and a keyspace with its own log.
 func TestRecoverAfterDisksWereReplaced(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Servers: 3})
@@ -96,7 +96,7 @@ func TestRecoverAfterDisksWereReplaced(t *testing.T) {
 
 		plan := decode[client.Recovery](t, bed.mustOn(s2, "recover", "--dry-run", "-o", "json"))
 		if len(plan.Groups) != 3 || plan.Groups[0].Name != systemGroup {
-			t.Fatalf("plan = %+v, want three groups, the catalog first", plan)
+			t.Fatalf("plan = %+v, want three groups, the placement table first", plan)
 		}
 		for _, g := range plan.Groups {
 			if g.Survivor != "s1" || len(g.Lost) != 2 || g.Done {
@@ -107,7 +107,7 @@ func TestRecoverAfterDisksWereReplaced(t *testing.T) {
 			t.Errorf("recover without --yes: got %+v, want the plan and code %d", r, codeUsage)
 		}
 		if r := bed.on(s1, "keyspace", "recover", "jobs", "--survivor", "s1", "--yes"); r.code != codeUnavailable || !strings.Contains(r.stderr, "'meshkv recover'") {
-			t.Errorf("keyspace recover before the catalog: got %+v, want a pointer to meshkv recover", r)
+			t.Errorf("keyspace recover before the placement table: got %+v, want a pointer to meshkv recover", r)
 		}
 		s2.SkewClock(2 * time.Hour)
 		if r := bed.on(s2, "recover", "--yes"); r.code != codeConflict || !strings.Contains(r.stderr, "clock") {
@@ -180,7 +180,7 @@ func TestRecoverTwiceFromOneImage(t *testing.T) {
 	})
 }
 
-// All servers lose their disks while an agent remembers the catalog.
+// All servers lose their disks while an agent remembers the placement table.
 func TestRecoverWithoutSurvivor(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Servers: 3, Agents: 1})

@@ -26,7 +26,7 @@ func (a *app) votersCommand() *cobra.Command {
 		Short: "List or change the voters of a strong keyspace",
 		Long: "List the voters of a strong keyspace, set their number, or add or remove one server. A new voter first receives\n" +
 			"all data; the command returns when the change is complete. The change also applies to the keyspaces that share\n" +
-			"the same Raft log. The name _system selects the catalog. Exit code 4 if there are too few servers.",
+			"the same Raft log. The name _system selects the placement table. Exit code 4 if there are too few servers.",
 		Example: "  meshkv voters locks\n  meshkv voters locks 5\n  meshkv voters locks add host-4\n  meshkv voters locks rm host-2",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) <= 1 {

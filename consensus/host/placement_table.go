@@ -210,7 +210,7 @@ func (h *Host) writeEntry(ctx context.Context, r *replica.Replica, k placement.K
 	if err != nil || written == 0 {
 		return Entry{}, false, err
 	}
-	failpoint.Hit("host.catalog.after-write")
+	failpoint.Hit("host.placement.after-write")
 	e := Entry{Revision: written, Cluster: h.identity.get().Cluster, Keyspace: k}
 	h.Learn(e)
 	return e, true, nil

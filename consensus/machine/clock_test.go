@@ -85,7 +85,8 @@ func TestGuardsAfterCompaction(t *testing.T) {
 	}
 }
 
-// The effects of an overlay are rejected if anything that it read has changed or expired.
+// The effects of a write buffer are rejected if anything that it read has changed or
+// expired.
 func TestStaleEffectsConflict(t *testing.T) {
 	for name, c := range map[string]struct {
 		between  Body
@@ -97,7 +98,7 @@ func TestStaleEffectsConflict(t *testing.T) {
 	} {
 		r, now := newProgramPair(t), Time{Clock: 1000}
 		r.at(now, &Txn{Then: []Op{expiring("lock", 10)}})
-		o := program.NewOverlay(r.m.View().At(now))
+		o := program.NewWriteBuffer(r.m.View().At(now))
 		if _, err := o.Run(run(program.Step{Op: program.OpGet, Key: "lock"}, program.Step{Op: program.OpCount, Key: "dir/", End: "dir0"},
 			program.Step{Op: program.OpSet, Key: "n", Expiry: program.Expiry{Kind: program.After, Millis: 7}}).Program); err != nil {
 			t.Fatal(err)

@@ -294,7 +294,7 @@ func (m *programModel) check(t *rapid.T, v *View) {
 }
 
 // The state machine agrees with the model, whether it runs a program itself or commits the
-// effects of an overlay, and across snapshots and steps of the wall clock.
+// effects of a write buffer, and across snapshots and steps of the wall clock.
 func TestProgramsMatchTheModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := newProgramPair(t)
@@ -312,7 +312,7 @@ func TestProgramsMatchTheModel(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"run": run, "run again": run,
 			"script": func(t *rapid.T) {
-				whole, o := m.drawProgram(t), program.NewOverlay(r.m.View().At(m.now))
+				whole, o := m.drawProgram(t), program.NewWriteBuffer(r.m.View().At(m.now))
 				whole.Guards = nil
 				var got []program.Result
 				for i := range whole.Steps {
@@ -324,7 +324,7 @@ func TestProgramsMatchTheModel(t *testing.T) {
 					got = append(got, out.Results...)
 				}
 				if want := m.run(whole).Results; !reflect.DeepEqual(got, want) {
-					t.Fatalf("the overlay returned\n%+v\nwant\n%+v", got, want)
+					t.Fatalf("the write buffer returned\n%+v\nwant\n%+v", got, want)
 				}
 				if res := r.at(m.now, &Run{o.Effects()}); res.Err != nil || res.Outcome.Conflict || res.Outcome.Aborted {
 					t.Fatalf("the effects were not committed: %+v, %v", res.Outcome, res.Err)

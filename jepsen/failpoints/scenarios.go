@@ -110,7 +110,7 @@ var serverScenarios = []scenario{
 	{"raftlog.segment.after-seal", byLargeWrites, 1, anyNode},
 
 	{"host.replica.before-open", atRestart, 1, anyNode},
-	{"keyspace.session.after-conclusion", atRestart, 1, anyNode},
+	{"keyspace.round.after-conclusion", atRestart, 1, anyNode},
 
 	{"host.promise.before-write", atFirstStart, 1, anyNode},
 	{"host.promise.after-write", atFirstStart, 1, anyNode},
@@ -126,7 +126,7 @@ var serverScenarios = []scenario{
 	{"raftnet.append.before-send", byWrites, 40, leader},
 	{"replica.batch.before-propose", byWrites, 40, leader},
 	{"replica.batch.before-answer", byWrites, 40, leader},
-	{"host.catalog.after-write", byRemoval, 1, placementLeader},
+	{"host.placement.after-write", byRemoval, 1, placementLeader},
 
 	{"raft.handover.before", byStop, 1, leader},
 	{"raft.handover.after", byStop, 1, leader},

@@ -40,7 +40,7 @@ metadata:
 spec:
   serviceName: meshkv
   replicas: 3
-  podManagementPolicy: Parallel # the catalog of strong keyspaces is created when all three are running
+  podManagementPolicy: Parallel # the placement table is created when all three are running
   selector:
     matchLabels: {app.kubernetes.io/name: meshkv, app.kubernetes.io/component: server}
   template:

@@ -46,7 +46,7 @@ var Points = []Point{
 	{Name: "keyspace.write.after-apply", Where: "a write is readable and may be replicating, but its caller is still waiting"},
 	{Name: "keyspace.write.before-acks", Where: "a write has the requested local durability, but may still need acknowledgments from peers"},
 	{Name: "keyspace.synced.before-ack", Where: "changes from peers are on disk but not acknowledged"},
-	{Name: "keyspace.session.after-conclusion", Where: "an anti-entropy round has merged the peer's clock in memory, but not in storage"},
+	{Name: "keyspace.round.after-conclusion", Where: "an anti-entropy round has merged the peer's clock in memory, but not in storage"},
 	{Name: "keyspace.collect.before-remove", Where: "values that have expired, or whose writer's incarnation has ended, are about to be removed cluster-wide"},
 	{Name: "keyspace.collect.after-remove", Where: "the garbage-collected values are removed in memory"},
 	{Name: "keyspace.seal.before-agree", Where: "all members agree on the writes of a node's ended incarnation, but this replica has not finalized (sealed) it"},
@@ -113,11 +113,11 @@ var Points = []Point{
 	{Name: "replica.expiry.after-apply", Where: "the expiry is applied, or is left to another leader"},
 	{Name: "replica.compact.before-propose", Where: "a compaction of history is about to be proposed"},
 
-	// The catalog of strong keyspaces, and their replicas.
+	// The placement table, and the replicas of strong keyspaces.
 	{Name: "host.promise.before-write", Where: "a server is about to persist the set of servers with which it will bootstrap the system group"},
 	{Name: "host.promise.after-write", Where: "the server has persisted its promise to bootstrap with those servers, but has not announced it"},
 	{Name: "host.system.before-begin", Where: "all servers have promised to bootstrap together, but the system Raft group is not running on this server"},
-	{Name: "host.catalog.after-write", Where: "a catalog entry is committed but not published"},
+	{Name: "host.placement.after-write", Where: "a placement entry is committed but not published"},
 	{Name: "host.replica.before-open", Where: "the identity file maps a store to its group, but the group's log may not exist"},
 	{Name: "host.discard.before-log", Where: "a server has permanently left a group, but still has all its data"},
 	{Name: "host.discard.before-snapshots", Where: "the group's log is deleted, but its snapshots are not"},

@@ -81,7 +81,7 @@ func (c *conn) attempt(steps []program.Step, watched []client.Compare) (out prog
 	if err != nil || !ok {
 		return program.Outcome{Conflict: true}, true, err
 	}
-	after := program.NewOverlay(before)
+	after := program.NewWriteBuffer(before)
 	if out, err = after.Run(&program.Program{Steps: steps}); err != nil {
 		return out, true, err
 	}

@@ -151,7 +151,7 @@ func TestProblems(t *testing.T) {
 		"a b:spare":                  "",
 		"a b c d:spare":              "",
 		"a@x b@y c@z":                "",
-		"a b c:unreachable":          "voter: server c does not answer…the catalog and keyspace locks…'meshkv decommission c'",
+		"a b c:unreachable":          "voter: server c does not answer…the placement table and keyspace locks…'meshkv decommission c'",
 		"a b c:wiped":                "voter: server c has lost its Raft state",
 		"a b c:behind":               "voter: server c is not caught up",
 		"a b:stopped c:unreachable":  "majority: …(locks)…no answer from b and c…Start what is down…'meshkv recover'",
@@ -182,7 +182,7 @@ func TestZoneActionWithoutSpare(t *testing.T) {
 		wanted  int
 		want    string
 	}{
-		{"a@x b@x c@y d@z", 5, "wait until the catalog removes a voter"},
+		{"a@x b@x c@y d@z", 5, "wait until the cluster removes a voter"},
 		{"a@x b@x c@x d@y e@z", 5, "start more servers…'meshkv voters _system 3'"},
 		{"a@x b@x c@x d@x e@y f@z", 7, "start more servers…'meshkv voters _system 3'"},
 		{"a@x b@x c@x d@x e@y f@y g@z", 7, "start more servers…'meshkv voters _system 5'"},
@@ -236,8 +236,8 @@ func TestCheckDeparture(t *testing.T) {
 	}{
 		{"a b c d:spare", nil, ""},
 		{"a b c", nil, ""},
-		{"a b", nil, "the quorum of the catalog and keyspace locks"},
-		{"a b:spare", nil, "the only copy of the catalog and keyspace locks"},
+		{"a b", nil, "the quorum of the placement table and keyspace locks"},
+		{"a b:spare", nil, "the only copy of the placement table and keyspace locks"},
 		{"a:spare b c:unreachable", nil, ""},
 		{"b c a:unreachable", nil, ""},
 		{"a b c d:down", ErrNeeded, ""},

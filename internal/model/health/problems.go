@@ -55,7 +55,7 @@ func (f *Facts) Problems() []problem.Problem {
 	all := slices.Concat(f.Outages(), rest.list(Describe))
 	if _, known := f.Tolerance(); !known {
 		all = append(all, problem.Problem{
-			Code: problem.HealthUnknown, Cause: "the failure tolerance is unknown, because the catalog of strong keyspaces has not been found",
+			Code: problem.HealthUnknown, Cause: "the failure tolerance is unknown, because the placement table has not been found",
 			Fix: "start all servers that --bootstrap-servers lists, and check that they reach each other",
 		})
 	}
@@ -203,7 +203,7 @@ func (f *Facts) addLayoutProblems(set *problemSet, g *Group) {
 func (g *Group) zoneAction(crowded string, spares []Server) string {
 	voters := len(g.Voters())
 	if to, ok := g.betterZone(crowded, spares); ok {
-		return fmt.Sprintf("wait until the catalog spreads the voters, or run 'meshkv voters %s add %s' and then 'meshkv voters %s %d'", g.Name, to.Name, g.Name, min(g.Wanted, voters-1+voters%2))
+		return fmt.Sprintf("wait until the cluster spreads the voters, or run 'meshkv voters %s add %s' and then 'meshkv voters %s %d'", g.Name, to.Name, g.Name, min(g.Wanted, voters-1+voters%2))
 	}
 	const addServers = "start more servers in the other zones, so that no zone holds half of the voters or more"
 	switch n := g.zoneSafeVoters(); {
@@ -212,7 +212,7 @@ func (g *Group) zoneAction(crowded string, spares []Server) string {
 	// The cluster will remove the one surplus voter automatically, so the user need not
 	// lower the configured count.
 	case n == voters-1 && voters < g.Wanted:
-		return "wait until the catalog removes a voter in that zone, or " + addServers
+		return "wait until the cluster removes a voter in that zone, or " + addServers
 	default:
 		n = min(n, g.Wanted)
 		return fmt.Sprintf("%s; or, if %d voters are enough, run 'meshkv voters %s %d'", addServers, n, g.Name, n)
@@ -299,11 +299,12 @@ func (f *Facts) UnsafeReasons() (reasons []string) {
 	return reasons
 }
 
-// Describe names groups the way users know them, such as "the catalog and keyspace locks".
+// Describe names groups the way users know them, such as "the placement table and
+// keyspace locks".
 func Describe(groups []*Group) string {
 	var parts []string
 	if slices.ContainsFunc(groups, func(g *Group) bool { return g.Name == SystemGroup }) {
-		parts = append(parts, "the catalog")
+		parts = append(parts, "the placement table")
 	}
 	switch keyspaces := keyspacesOf(groups); {
 	case len(keyspaces) == 1:

@@ -7,7 +7,7 @@
 //
 // The package is pure. [Evaluate] runs a program against a read-only [View] and returns
 // its writes, which the state machine commits. A script interpreter instead runs each call
-// of a script against an [Overlay]. It then proposes [Overlay.Effects], a program that
+// of a script against a [WriteBuffer]. It then proposes [WriteBuffer.Effects], a program that
 // repeats the writes if nothing that the script read has changed.
 //
 // All replicas must evaluate a program identically. Changing the encoding, a limit or

@@ -82,7 +82,7 @@ func TestLimitsFailTheWholeProgram(t *testing.T) {
 		"set of a range": {[]Step{{Op: OpSet, Key: "a", End: "b"}}, ErrInvalid},
 		"unknown step":   {[]Step{{Op: OpRelease + 1, Key: "k"}}, ErrInvalid},
 	} {
-		o := NewOverlay(emptyView{})
+		o := NewWriteBuffer(emptyView{})
 		if _, err := o.Run(&Program{Steps: c.steps}); !errors.Is(err, c.want) || o.Effects().Writes() != (c.want == nil) {
 			t.Errorf("%s: got error %v and %d effects, want %v", name, err, len(o.Effects().Steps), c.want)
 		}

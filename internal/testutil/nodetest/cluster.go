@@ -61,8 +61,8 @@ type Shape struct {
 }
 
 // Form creates a cluster the way an operator would, and returns its machines,
-// servers first. It waits until every node is ready and sees all others, and
-// until the servers vote in the catalog of strong keyspaces.
+// servers first. It waits until every node is ready and sees all others, and until the
+// servers vote in the placement table.
 func (c *Cluster) Form(s Shape) []*Machine {
 	c.t.Helper()
 	servers := names("s", s.Servers)

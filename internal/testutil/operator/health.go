@@ -19,7 +19,7 @@ type Facts struct {
 	Down        []string        // members that are not running
 	WrongClocks []string        // running nodes whose clocks are wrong
 	Destroyed   map[string]bool // IDs of the replicas whose Raft state was deleted
-	Voters      []Voter         // the voters of all strong keyspaces and of the catalog
+	Voters      []Voter         // the voters of all strong keyspaces and of the placement table
 }
 
 // Problems returns the reasons why the cluster is not healthy.

@@ -46,7 +46,7 @@ type Contact struct {
 type orderedReplica struct {
 	cfg     *OrderedConfig
 	name    string
-	history string // identifies the keyspace's history; see mirror.Manager.History
+	history string // identifies the keyspace's history; see Mirrors.History
 	log     *slog.Logger
 	stop    func() // stops the replica and waits for its goroutines
 

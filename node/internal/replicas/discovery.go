@@ -22,9 +22,9 @@ import (
 const (
 	// aloneAfter is how long after its start a node without links assumes that it is alone.
 	aloneAfter = 5 * time.Second
-	// discoveryPollInterval is how often AwaitCatalog checks CatalogSynced.
+	// discoveryPollInterval is how often AwaitDiscovery checks KnowsKeyspaces.
 	discoveryPollInterval = 20 * time.Millisecond
-	// discoveryTimeout bounds AwaitCatalog.
+	// discoveryTimeout bounds AwaitDiscovery.
 	discoveryTimeout = 10 * time.Second
 	// keyspacePollInterval is how often AwaitKeyspace checks again even if nothing has
 	// notified it. A node that was unreachable at the previous check may be reachable
@@ -32,10 +32,10 @@ const (
 	keyspacePollInterval = 500 * time.Millisecond
 )
 
-// CatalogSynced reports whether this node knows as much as it can about which keyspaces
+// KnowsKeyspaces reports whether this node knows as much as it can about which keyspaces
 // exist. That is the case once the keyspace registry and the gossiped placement entries
 // have both synced with a peer, or if the node has no peer to sync with.
-func (s *Set) CatalogSynced() bool {
+func (s *Set) KnowsKeyspaces() bool {
 	if s.cfg.System.Strong.Synced() && s.cfg.System.Registry.Synced() {
 		return true
 	}
@@ -68,28 +68,28 @@ func (s *Set) Discover(name string) bool {
 	return exists || s.cfg.Strong.Exists(name)
 }
 
-// AwaitCatalog waits until this node knows whether the named keyspace exists.
-func (s *Set) AwaitCatalog(ctx context.Context, name string) error {
-	if s.Discover(name) || s.CatalogSynced() {
+// AwaitDiscovery waits until this node knows whether the named keyspace exists.
+func (s *Set) AwaitDiscovery(ctx context.Context, name string) error {
+	if s.Discover(name) || s.KnowsKeyspaces() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
-	for !s.CatalogSynced() && !s.Discover(name) {
+	for !s.KnowsKeyspaces() && !s.Discover(name) {
 		switch {
 		case wait.Closed(s.cfg.Lifecycle.Stopping):
 			return client.ErrDraining
 		case wait.Sleep(ctx, discoveryPollInterval) != nil:
-			return ErrCatalogNotSynced(name)
+			return NotSyncedError(name)
 		}
 	}
 	s.Discover(name) // apply the entries that arrived with the sync
 	return nil
 }
 
-// ErrCatalogNotSynced returns the error for a call on an unknown keyspace at a node that
+// NotSyncedError returns the error for a call on an unknown keyspace at a node that
 // has not learned yet which keyspaces exist.
-func ErrCatalogNotSynced(name string) error {
+func NotSyncedError(name string) error {
 	return fmt.Errorf("%w: this node has not synced with a peer yet, so it cannot tell whether keyspace %s exists", client.ErrJoining, name)
 }
 
@@ -97,8 +97,8 @@ func ErrCatalogNotSynced(name string) error {
 // It matches client.ErrNoKeyspace, or client.ErrJoining until the node has learned
 // which keyspaces exist.
 func (s *Set) MissingError(name string) error {
-	if !s.CatalogSynced() {
-		return ErrCatalogNotSynced(name)
+	if !s.KnowsKeyspaces() {
+		return NotSyncedError(name)
 	}
 	return fmt.Errorf("%w: %s", client.ErrNoKeyspace, name)
 }

@@ -92,7 +92,7 @@ func (h *ServiceHost) checkCluster() error {
 	// still turn out to exist, and then the level does not matter.
 	set := h.cfg.Replicas
 	switch {
-	case !set.CatalogSynced():
+	case !set.KnowsKeyspaces():
 		return errNoContact
 	case h.cfg.Mesh.Level() < ServicesLevel:
 		return fmt.Errorf("%w: the service catalog requires meshkv %s on every member; upgrade the older ones, which \"meshkv status\" lists", client.ErrBadRequest, mesh.LevelVersion(ServicesLevel))

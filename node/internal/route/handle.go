@@ -23,7 +23,7 @@ func (r *Router) Keyspace(name string) (client.Keyspace, error) {
 		return r.Lookup(name)
 	}
 	h := &handle{target: target{router: r, name: name, strong: r.cfg.Strong.IsStrong(name)}}
-	if !h.target.strong && set.Wants(name) && name != client.ServicesKeyspace && (known || set.CatalogSynced()) { // if the node cannot tell yet whether the keyspace exists, the handle's first call opens it
+	if !h.target.strong && set.Wants(name) && name != client.ServicesKeyspace && (known || set.KnowsKeyspaces()) { // if the node cannot tell yet whether the keyspace exists, the handle's first call opens it
 		replica, err := set.Open(name)
 		if err != nil {
 			return nil, err

@@ -142,7 +142,7 @@ func (t *target) awaitIsStrong(ctx context.Context) bool {
 	case t.shadowed || holdings.IsSystem(t.name):
 		return false
 	case cfg.Replicas.Get(t.name) == nil && !t.fromPeer:
-		_ = cfg.Replicas.AwaitCatalog(ctx, t.name) // ignore the error: placeEventual will detect and report the same problem
+		_ = cfg.Replicas.AwaitDiscovery(ctx, t.name) // ignore the error: placeEventual will detect and report the same problem
 	}
 	return cfg.Strong.IsStrong(t.name)
 }
@@ -171,8 +171,8 @@ func (t *target) placeEventual(ctx context.Context, c *client.Call) (p placement
 		p.replica = set.Get(t.name) // it may have just arrived
 	case c.Watch != nil && c.Watch.From != "" && c.Watch.From != feed.EmptyCursor && set.Removed(t.name):
 		return p, system.ErrRemoved(t.name)
-	case !set.Discover(t.name) && !set.CatalogSynced():
-		return p, replicas.ErrCatalogNotSynced(t.name)
+	case !set.Discover(t.name) && !set.KnowsKeyspaces():
+		return p, replicas.NotSyncedError(t.name)
 	case watches && !set.Discover(t.name):
 		return placement{missing: true}, nil
 	default:

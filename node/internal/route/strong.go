@@ -85,7 +85,7 @@ func (r *Router) callStrong(ctx context.Context, c *client.Call, fromPeer bool) 
 // awaitStrongExists reports whether the strong keyspace exists. If the name is unknown,
 // it first waits until the node has received the list of keyspaces from a peer.
 func (r *Router) awaitStrongExists(ctx context.Context, name string) bool {
-	return r.cfg.Strong.Exists(name) || r.cfg.Replicas.AwaitCatalog(ctx, name) == nil && r.cfg.Strong.Exists(name)
+	return r.cfg.Strong.Exists(name) || r.cfg.Replicas.AwaitDiscovery(ctx, name) == nil && r.cfg.Strong.Exists(name)
 }
 
 // createConfigured creates a missing strong keyspace if the node is configured to create it

@@ -365,7 +365,7 @@ func (m *Manager) fencedProblem() problem.Problem {
 	return problem.Problem{
 		Code:    problem.SecondTable,
 		Subject: m.cfg.Name,
-		Cause:   "this server has a second catalog of strong keyspaces, from a leftover bootstrap flag or another cluster, and does not serve it",
+		Cause:   "this server has a second placement table of strong keyspaces, from a leftover bootstrap flag or another cluster, and does not serve it",
 		Fix:     fix,
 	}
 }

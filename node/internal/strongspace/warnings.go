@@ -33,7 +33,7 @@ func (m *Manager) Warnings() (all []problem.Problem) {
 			all = append(all, problem.Problem{
 				Code:    problem.SecondTable,
 				Subject: server,
-				Cause:   fmt.Sprintf("server %s has a second catalog of strong keyspaces, which the cluster ignores", server),
+				Cause:   fmt.Sprintf("server %s has a second placement table of strong keyspaces, which the cluster ignores", server),
 				Fix:     "stop it, move the directory 'strong' out of its data directory, and start it again",
 			})
 		}

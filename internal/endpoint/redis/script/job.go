@@ -65,12 +65,12 @@ func (j *job) callOf(p *program.Program) *client.Call {
 type execution struct {
 	job      *job
 	snapshot *snapshot
-	buffer   *program.Overlay
+	buffer   *program.WriteBuffer
 }
 
 // atomically runs f with a nested write buffer, and keeps the writes only if f succeeds.
 func (e execution) atomically(f func(execution) error) error {
-	nested := execution{e.job, e.snapshot, program.NewOverlay(e.buffer)}
+	nested := execution{e.job, e.snapshot, program.NewWriteBuffer(e.buffer)}
 	if err := f(nested); err != nil {
 		return err
 	}

@@ -108,7 +108,7 @@ func (t *transaction) attempt(ctx context.Context) error {
 
 	s := t.newSnapshot(ctx)
 	s.load(spans...)
-	buffer := program.NewOverlay(s)
+	buffer := program.NewWriteBuffer(s)
 	for _, j := range t.jobs {
 		if s.err == nil {
 			t.acquireSlot()

@@ -2,24 +2,24 @@ package program
 
 import "slices"
 
-// An Overlay runs programs against a View without committing them, and records which keys
-// they read. It is itself a View that includes their writes, so overlays can be nested.
-// It is not safe for concurrent use.
-type Overlay struct {
+// A WriteBuffer runs programs against a View without committing them, and records which
+// keys they read. It is itself a View that includes their writes, so write buffers can
+// be nested. It is not safe for concurrent use.
+type WriteBuffer struct {
 	layer
 	guards  []Guard // what was read from the base view, in order
 	guarded map[Guard]bool
 }
 
-// NewOverlay returns an overlay without writes.
-func NewOverlay(v View) *Overlay {
-	return &Overlay{layer: layer{base: v}, guarded: make(map[Guard]bool)}
+// NewWriteBuffer returns a write buffer without writes.
+func NewWriteBuffer(v View) *WriteBuffer {
+	return &WriteBuffer{layer: layer{base: v}, guarded: make(map[Guard]bool)}
 }
 
 // Run evaluates p, and keeps its writes for later programs and for Effects. If the error
 // is not nil, it matches ErrInvalid or ErrTooLarge, and p has written nothing. The
-// overlay retains the values in p.
-func (o *Overlay) Run(p *Program) (Outcome, error) {
+// write buffer retains the values in p.
+func (o *WriteBuffer) Run(p *Program) (Outcome, error) {
 	if err := p.Check(); err != nil {
 		return Outcome{}, err
 	}
@@ -36,14 +36,14 @@ func (o *Overlay) Run(p *Program) (Outcome, error) {
 	return out, err
 }
 
-// Effects returns a program that repeats the overlay's writes, provided that no key that
-// was read has changed or expired since. A relative expiry counts from when that program
-// runs, so a key never expires earlier than its writer expects. The result may exceed
-// MaxSteps.
+// Effects returns a program that repeats the write buffer's writes, provided that no
+// key that was read has changed or expired since. A relative expiry counts from when
+// that program runs, so a key never expires earlier than its writer expects. The result
+// may exceed MaxSteps.
 //
 // The program does not check sessions or lock delays again, except that a session to which
 // it binds a key must still exist.
-func (o *Overlay) Effects() *Program {
+func (o *WriteBuffer) Effects() *Program {
 	p := &Program{Guards: slices.Clone(o.guards)}
 	for i := range o.writes {
 		w := &o.writes[i]
@@ -63,7 +63,7 @@ func (o *Overlay) Effects() *Program {
 }
 
 // noteRead records that a key or range was read from the base view.
-func (o *Overlay) noteRead(key, end string) {
+func (o *WriteBuffer) noteRead(key, end string) {
 	if g := (Guard{key, end, o.base.Revision()}); !o.guarded[g] {
 		o.guarded[g] = true
 		o.guards = append(o.guards, g)
@@ -71,13 +71,13 @@ func (o *Overlay) noteRead(key, end string) {
 }
 
 // Now implements View.
-func (o *Overlay) Now() int64 { return o.base.Now() }
+func (o *WriteBuffer) Now() int64 { return o.base.Now() }
 
 // Revision implements View.
-func (o *Overlay) Revision() uint64 { return o.base.Revision() }
+func (o *WriteBuffer) Revision() uint64 { return o.base.Revision() }
 
 // Get implements View.
-func (o *Overlay) Get(key string) (Entry, bool) {
+func (o *WriteBuffer) Get(key string) (Entry, bool) {
 	if w := o.find(key); w != nil {
 		return w.Entry, !w.Deleted
 	}
@@ -86,13 +86,13 @@ func (o *Overlay) Get(key string) (Entry, bool) {
 }
 
 // Scan implements View.
-func (o *Overlay) Scan(key, end string, yield func(Entry) bool) {
+func (o *WriteBuffer) Scan(key, end string, yield func(Entry) bool) {
 	o.noteRead(key, end)
 	o.scan(key, end, yield)
 }
 
-// Changed implements View. The overlay's own writes count as changes.
-func (o *Overlay) Changed(g Guard) bool {
+// Changed implements View. The write buffer's own writes count as changes.
+func (o *WriteBuffer) Changed(g Guard) bool {
 	o.noteRead(g.Key, g.End)
 	if g.End == "" {
 		return o.find(g.Key) != nil || o.base.Changed(g)
@@ -101,7 +101,7 @@ func (o *Overlay) Changed(g Guard) bool {
 }
 
 // Session implements View.
-func (o *Overlay) Session(id uint64) Status { return o.base.Session(id) }
+func (o *WriteBuffer) Session(id uint64) Status { return o.base.Session(id) }
 
 // Delayed implements View.
-func (o *Overlay) Delayed(key string) bool { return o.base.Delayed(key) }
+func (o *WriteBuffer) Delayed(key string) bool { return o.base.Delayed(key) }
