@@ -46,7 +46,8 @@ test-race: ## the concurrent packages under the race detector, with fewer random
 	RAPID_CHECKS=20 $(RACE) -count 1 $$(go list -f '$(CONCURRENT)' ./... | uniq)
 
 SMOKE = EndpointsOfAgentProcess AgentSurvivesSIGHUPAndSIGPIPE KilledAgentKeepsDurablePuts CommandAsProcess \
-	SocketOfSecuredAgent RollingUpgrade/0.2.0-secured ContainersAreCompiledOnlyWhereUsed MutantsCompile
+	SocketOfSecuredAgent UnderServiceManager LockChild LockChildWithNode LockIsHeldForWorkers \
+	RollingUpgrade/0.2.0-secured ContainersAreCompiledOnlyWhereUsed MutantsCompile
 
 test-smoke: ## one real-process test per endpoint, signals, and a rolling upgrade
 	.ci/real-time $(SMOKE)

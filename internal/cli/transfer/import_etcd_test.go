@@ -16,7 +16,7 @@ import (
 )
 
 // snapshotOf builds a file in the format of "etcdctl snapshot save" from a list of
-// changes. A key without a value is a deletion, and a lease follows an @. bench/etcd
+// changes. A key without a value is a deletion, and a lease follows an @. compat/etcd
 // tests with a snapshot of a real etcd.
 func snapshotOf(t *testing.T, changes ...string) []byte {
 	t.Helper()
