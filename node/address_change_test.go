@@ -78,19 +78,6 @@ func (s movingSocket) WriteTo(b []byte, to net.Addr) (int, error) {
 	return s.socket().WriteTo(b, to)
 }
 
-// listedMember returns a member as at lists it, or the zero Member.
-func listedMember(t *testing.T, at *nodetest.Machine, name string) client.Member {
-	t.Helper()
-	members, err := at.Node.Members(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if i := slices.IndexFunc(members, func(m client.Member) bool { return m.Name == name }); i >= 0 {
-		return members[i]
-	}
-	return client.Member{}
-}
-
 // Two of three running servers get new addresses, and then have a quorum without the third.
 func TestRunningServersChangeTheirAddress(t *testing.T) {
 	t.Parallel()
@@ -124,12 +111,8 @@ func TestRunningServersChangeTheirAddress(t *testing.T) {
 		nodetest.Settle(30 * time.Second)
 		nodetest.AwaitReady(t, all...)
 		s1.Stop()
-		ks, err := all[1].Node.Keyspace(t.Context(), "locks")
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
+		ks := open(t, all[1], "locks")
+		ctx := within(t, 10*time.Second)
 		if _, err := ks.Put(ctx, "key", []byte("value"), nil); err != nil {
 			t.Fatalf("write without s1: %v", err)
 		}

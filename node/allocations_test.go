@@ -25,10 +25,7 @@ func TestAllocationsOfEventualCalls(t *testing.T) {
 		mustPut(t, ks, "some/key", "", nil)
 		synctest.Wait() // do not count the goroutines that start with the node and the keyspace
 		limitPutAndGet(t, "embedded", ks, 2, 0)
-		remote, err := m.Client(nil).Keyspace(t.Context(), "ks")
-		if err != nil {
-			t.Fatal(err)
-		}
+		remote := openAt(t, m.Client(nil), "ks")
 		limitPutAndGet(t, "remote", remote, 27, 20)
 	})
 }
@@ -44,10 +41,7 @@ func TestAllocationsOfStrongCalls(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			ks, err := c.Strong(t.Context(), "ks")
-			if err != nil {
-				t.Fatal(err)
-			}
+			ks := openStrong(t, c, "ks")
 			if m.Name() == info.Leader {
 				limitPutAndGet(t, "leader", ks, 300, 86)
 			} else {

@@ -202,9 +202,7 @@ func checkFenced(t *testing.T, stray, server *nodetest.Machine) {
 func createOwned(t *testing.T, m *nodetest.Machine, owner string, keyspaces ...string) {
 	t.Helper()
 	for _, name := range keyspaces {
-		if err := m.Node.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: name, Mode: "strong", Voters: 1}); err != nil {
-			t.Fatal(err)
-		}
+		createStrong(t, m.Node, name, 1)
 		mustPut(t, open(t, m, name), "owner", owner, nil)
 	}
 }

@@ -2,12 +2,14 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"os"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
@@ -54,6 +56,36 @@ func started(t *testing.T, network *testnet.Network, cfg Config) *Node {
 		}
 	})
 	return n
+}
+
+// startedAll starts one node for each configuration. They are named n0, n1, ..., and all join n0.
+func startedAll(t *testing.T, network *testnet.Network, configs ...Config) (nodes []*Node) {
+	t.Helper()
+	for i, cfg := range configs {
+		cfg.Name = fmt.Sprint("n", i)
+		if i > 0 {
+			cfg.Join = []string{nodes[0].MeshAddr()}
+		}
+		nodes = append(nodes, started(t, network, cfg))
+	}
+	return nodes
+}
+
+func open(t *testing.T, n *Node, name string) client.Keyspace {
+	t.Helper()
+	ks, err := n.Keyspace(t.Context(), name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ks
+}
+
+// createStrong creates a strong keyspace with one voter.
+func createStrong(t *testing.T, n *Node, name string) {
+	t.Helper()
+	if err := n.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: name, Mode: "strong", Voters: 1}); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // await advances virtual time until cond holds, for at most 30 seconds.

@@ -17,19 +17,14 @@ func TestLowDiskSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T, network *testnet.Network) {
 		n := started(t, network, Config{Name: "s", HTTP: "off", DataDir: t.TempDir(), Server: true, BootstrapServers: []string{"s"}})
 		ctx := t.Context()
-		if err := n.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "strong", Mode: "strong", Voters: 1}); err != nil {
-			t.Fatal(err)
-		}
+		createStrong(t, n, "strong")
 		free := int64(capacity.DiskReserve)
 		pending := int64(0)
 		synctest.Wait() // the status reporter reads these fields
 		n.capacity.Disk.Stat = func(string) (int64, int64) { return free, 1 << 40 }
 		n.capacity.Disk.Pending = func() int64 { return pending }
 		for _, name := range []string{"strong", "eventual"} {
-			ks, err := n.Keyspace(ctx, name)
-			if err != nil {
-				t.Fatal(err)
-			}
+			ks := open(t, n, name)
 			put := func(want error) {
 				t.Helper()
 				n.capacity.Invalidate()
@@ -78,15 +73,10 @@ func TestMemoryLimit(t *testing.T) {
 		n := started(t, network, Config{Name: "s", HTTP: "off", DataDir: t.TempDir(), Server: true, BootstrapServers: []string{"s"}, MaxMemory: 1 << 40})
 		other := started(t, network, Config{Name: "other", HTTP: "off", Join: []string{n.MeshAddr()}})
 		ctx := t.Context()
-		if err := n.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "strong", Mode: "strong", Voters: 1}); err != nil {
-			t.Fatal(err)
-		}
+		createStrong(t, n, "strong")
 		const threshold = 1 << 40 / 4 * 3
 		for _, name := range []string{"strong", "eventual"} {
-			ks, err := n.Keyspace(ctx, name)
-			if err != nil {
-				t.Fatal(err)
-			}
+			ks := open(t, n, name)
 			put := func(inUse int64, want error) {
 				t.Helper()
 				synctest.Wait() // the status reporter reads this field
@@ -118,14 +108,8 @@ func TestMemoryLimit(t *testing.T) {
 		}
 
 		// Writes from other nodes are still replicated.
-		at, err := other.Keyspace(ctx, "eventual")
-		if err != nil {
-			t.Fatal(err)
-		}
-		here, err := n.Keyspace(ctx, "eventual")
-		if err != nil {
-			t.Fatal(err)
-		}
+		at := open(t, other, "eventual")
+		here := open(t, n, "eventual")
 		w, err := here.Watch(ctx, "", nil)
 		if err != nil {
 			t.Fatal(err)

@@ -100,9 +100,7 @@ func TestRepliesAcrossNodes(t *testing.T) {
 					return err == nil && value(open(t, n, name), "k") == "v" && (info.Settings.Order == client.OrderCausal) == (name == "causal")
 				})
 			}
-			if _, err := open(t, nodes[0], name).Delete(t.Context(), "k", nil); err != nil {
-				t.Fatal(err)
-			}
+			mustDelete(t, open(t, nodes[0], name), "k")
 			nodetest.AwaitConverged(t, name, nodes...)
 		}
 		if n := orphans("causal"); n > 0 {

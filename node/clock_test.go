@@ -29,9 +29,9 @@ func awaitWarningWith(t *testing.T, m *nodetest.Machine, text string) {
 // at to with a timestamp that is not in the future.
 func awaitCurrentWriter(t *testing.T, from, to *nodetest.Machine) {
 	t.Helper()
-	mustPut(t, must(from.Node.Keyspace(t.Context(), "app")), "probe", from.Node.Inc(), &client.PutOptions{Ephemeral: true})
+	mustPut(t, open(t, from, "app"), "probe", from.Node.Inc(), &client.PutOptions{Ephemeral: true})
 	nodetest.AwaitNil(t, func() error {
-		e, err := must(to.Node.Keyspace(t.Context(), "app")).Get(t.Context(), "probe", nil)
+		e, err := open(t, to, "app").Get(t.Context(), "probe", nil)
 		if err != nil || string(e.Value) != from.Node.Inc() || e.Modified.After(time.Now().Add(time.Minute)) {
 			return fmt.Errorf("%s has %q, modified at %v: %v", to.Name(), e.Value, e.Modified, err)
 		}
@@ -50,7 +50,7 @@ func TestNodeRejoinsAfterItsClockWasAhead(t *testing.T) {
 				bad.Stop()
 				bad.SkewClock(2 * time.Hour)
 				bad.Start()
-				mustPut(t, must(bad.Node.Keyspace(t.Context(), "app")), "early", "1", nil)
+				mustPut(t, open(t, bad, "app"), "early", "1", nil)
 				awaitWarningWith(t, bad, "a1 refuses this node, whose clock")
 				awaitWarningWith(t, good, "this node refuses a2, whose clock")
 				if restart {
@@ -62,7 +62,7 @@ func TestNodeRejoinsAfterItsClockWasAhead(t *testing.T) {
 				}
 				nodetest.AwaitReady(t, all...)
 				awaitCurrentWriter(t, bad, good)
-				if _, err := must(good.Node.Keyspace(t.Context(), "app")).Get(t.Context(), "early", nil); err != nil {
+				if _, err := open(t, good, "app").Get(t.Context(), "early", nil); err != nil {
 					t.Errorf("the write from the time with the wrong clock: %v", err)
 				}
 			})

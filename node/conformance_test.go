@@ -55,10 +55,7 @@ func TestReadsOverAPICreateNoKeyspace(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		n := startInMemory(cluster, node.Config{Name: "n1"})
 		c := n.Client(nil)
-		ks, err := c.Keyspace(t.Context(), "none")
-		if err != nil {
-			t.Fatal(err)
-		}
+		ks := openAt(t, c, "none")
 		if _, err := ks.Get(t.Context(), "a", nil); !errors.Is(err, client.ErrNotFound) {
 			t.Errorf("Get: got %v", err)
 		}

@@ -21,9 +21,7 @@ func TestTypesForwarded(t *testing.T) {
 		mustPut(t, open(t, member, "k"), "there", "1", nil)
 		ks := open(t, out, "k")
 		nodetest.Await(t, "the node reads the key from the replica", func() bool { return value(ks, "there") == "1" })
-		if _, err := ks.Delete(t.Context(), "there", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustDelete(t, ks, "there")
 		return ks
 	})
 }
@@ -94,8 +92,7 @@ func TestQuotaOutlivesItsNode(t *testing.T) {
 func TestTypesOfStrongKeyspace(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
+		ctx := within(t, 2*time.Minute)
 		servers, agent := strongCluster(t, cluster, "locks")
 		for _, n := range []*nodetest.Machine{servers[0], agent} {
 			ks := open(t, n, "locks")

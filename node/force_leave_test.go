@@ -25,7 +25,7 @@ func TestForceLeave(t *testing.T) {
 			t.Errorf("unknown: got %v, want ErrNotFound", err)
 		}
 		nodes[2].Stop()
-		nodetest.Await(t, "n3 has failed", func() bool { return memberStatus(t, nodes[0], "n3") == client.MemberFailed })
+		nodetest.Await(t, "n3 has failed", func() bool { return listedMember(t, nodes[0], "n3").Status == client.MemberFailed })
 		if err := nodes[0].Node.ForceLeave(t.Context(), "n3"); err != nil {
 			t.Fatal(err)
 		}

@@ -21,11 +21,9 @@ func TestForwardedWriteOfUnknownOutcome(t *testing.T) {
 		gone := startInMemory(cluster, node.Config{Name: "gone", Join: []string{member.Node.MeshAddr()}})
 		limit, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
-		there, err := member.Node.Keyspace(t.Context(), "ks")
-		if err != nil {
-			t.Fatal(err)
-		}
+		there := open(t, member, "ks")
 		var v client.Version
+		var err error
 		nodetest.Await(t, "the other replica is known", func() bool {
 			v, err = there.Put(limit, "first", nil, &client.PutOptions{Acks: 2})
 			return !errors.Is(err, client.ErrBadRequest)
@@ -34,15 +32,8 @@ func TestForwardedWriteOfUnknownOutcome(t *testing.T) {
 			t.Fatal(err)
 		}
 		gone.Stop()
-		arrives, err := there.Watch(t.Context(), "second", &client.WatchOptions{UpdatesOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer arrives.Close()
-		ks, err := other.Node.Keyspace(t.Context(), "ks")
-		if err != nil {
-			t.Fatal(err)
-		}
+		arrives := mustWatch(t, there, "second", &client.WatchOptions{UpdatesOnly: true})
+		ks := open(t, other, "ks")
 		if _, err := ks.Get(limit, "first", &client.GetOptions{After: v.Token()}); err != nil {
 			t.Fatal(err)
 		}

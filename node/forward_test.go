@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/client/clienttest"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/node"
@@ -34,7 +35,7 @@ func TestNonMember(t *testing.T) {
 		if holds(t, out, "b") {
 			t.Error("the node has a replica of the keyspace")
 		}
-		if n := drops(t, out, "keyspace_not_held"); n != 0 {
+		if n := statusOf(t, out).Drops["keyspace_not_held"]; n != 0 {
 			t.Errorf("%d frames of the keyspace reached the node", n)
 		}
 		if got := received(t, out) - before; got > 200_000 {
@@ -71,11 +72,7 @@ func TestNonMember(t *testing.T) {
 
 func received(t *testing.T, n *nodetest.Machine) (bytes uint64) {
 	t.Helper()
-	st, err := n.Node.Status(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, l := range st.Links {
+	for _, l := range statusOf(t, n).Links {
 		bytes += l.RecvBytes
 	}
 	return bytes
@@ -94,17 +91,9 @@ func TestForwardedWatchMoves(t *testing.T) {
 		// moment earlier.
 		joining := must(open(t, nodes[2], "b").Watch(t.Context(), "", nil))
 		defer joining.Close()
-		if err := nextOf(t, joining, synced); err != nil {
-			t.Fatal(err)
-		}
+		skipToSynced(t, joining)
 		remote := open(t, out, "b")
-		var w client.Watch
-		nodetest.Await(t, "watch opened", func() (ok bool) {
-			var err error
-			w, err = remote.Watch(t.Context(), "", nil)
-			return err == nil
-		})
-		defer w.Close()
+		w := awaitWatch(t, remote)
 		shown := make(map[string]string)
 		follow := func(key, want string) {
 			t.Helper()
@@ -115,14 +104,7 @@ func TestForwardedWatchMoves(t *testing.T) {
 				if err != nil {
 					t.Fatalf("%s: %v", key, err)
 				}
-				switch ev.Type {
-				case client.EventPut:
-					shown[ev.Entry.Key] = string(ev.Entry.Value)
-				case client.EventDelete:
-					delete(shown, ev.Entry.Key)
-				case client.EventResync:
-					clear(shown)
-				}
+				clienttest.Apply(shown, ev)
 			}
 		}
 		follow("k1", "1")
@@ -187,9 +169,7 @@ func TestForwardedPutCreatesKeyspace(t *testing.T) {
 			if v := value(open(t, holder, "b"), "k"); v != "1" {
 				t.Errorf("at the member: %s", v)
 			}
-			if err := holder.Node.RemoveKeyspace(t.Context(), "b"); err != nil {
-				t.Fatal(err)
-			}
+			mustRemove(t, holder.Node, "b")
 		}
 	})
 }
@@ -207,18 +187,14 @@ func TestJoiningReadsWhatItWrote(t *testing.T) {
 		ks := open(t, b, "ks")
 		nodetest.Await(t, "read at the member", func() bool { return value(ks, "old/1") == "v" })
 		cluster.Net.SetDelay(testnet.Route{}, 30*time.Millisecond)
-		if err := b.Node.JoinKeyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
-		}
+		mustJoin(t, b, "ks")
 		for i := range 8 { // the first iterations run during the initial sync
 			key := fmt.Sprint("new/", i)
 			mustPut(t, ks, key, "v", nil)
 			if got := value(ks, key); got != "v" {
 				t.Fatalf("after the put of %s: %s", key, got)
 			}
-			if _, err := ks.Delete(t.Context(), key, nil); err != nil {
-				t.Fatal(err)
-			}
+			mustDelete(t, ks, key)
 			if got := value(ks, key); got == "v" {
 				t.Fatalf("%s is there after its deletion", key)
 			}

@@ -27,11 +27,7 @@ func TestStartOnAFullDisk(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-				disk := t.TempDir()
-				if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=64m"); err != nil {
-					t.Skipf("cannot mount a tmpfs: %v", err)
-				}
-				t.Cleanup(func() { syscall.Unmount(disk, syscall.MNT_DETACH) })
+				disk := mountSmallDisk(t)
 				cfg.Name = "a"
 				n := cluster.Start(cfg)
 				ks := open(t, n, "ks")
@@ -47,10 +43,7 @@ func TestStartOnAFullDisk(t *testing.T) {
 					t.Fatal(err)
 				}
 				n.Stop()
-				ballast := filepath.Join(disk, "ballast")
-				if err := os.WriteFile(ballast, make([]byte, 64<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
-					t.Fatalf("fill the disk: %v", err)
-				}
+				ballast := fillDisk(t, disk)
 
 				n.Config.DataDir = crashed
 				n.Start()
@@ -99,4 +92,26 @@ func pageLeft(t *testing.T, dir string) int64 {
 	}
 	page := int64(os.Getpagesize())
 	return (page - info.Size()%page) % page
+}
+
+// mountSmallDisk returns the root of an empty file system of 64 MiB. It skips the test if
+// it cannot mount one.
+func mountSmallDisk(t *testing.T) string {
+	t.Helper()
+	disk := t.TempDir()
+	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=64m"); err != nil {
+		t.Skipf("cannot mount a tmpfs: %v", err)
+	}
+	t.Cleanup(func() { syscall.Unmount(disk, syscall.MNT_DETACH) })
+	return disk
+}
+
+// fillDisk takes all free space of a small disk with one file, and returns its path.
+func fillDisk(t *testing.T, disk string) string {
+	t.Helper()
+	ballast := filepath.Join(disk, "ballast")
+	if err := os.WriteFile(ballast, make([]byte, 64<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatalf("fill the disk: %v", err)
+	}
+	return ballast
 }

@@ -10,11 +10,8 @@ import (
 
 func putAlone(t *testing.T, n *Node) error {
 	t.Helper()
-	ks, err := n.Keyspace(t.Context(), "left")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = ks.Put(t.Context(), "k", []byte("v"), nil)
+	ks := open(t, n, "left")
+	_, err := ks.Put(t.Context(), "k", []byte("v"), nil)
 	return err
 }
 

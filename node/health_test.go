@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -31,7 +30,7 @@ func awaitSafeToStop(t *testing.T, m *nodetest.Machine) {
 func wantUnsafe(t *testing.T, tolerance int, text string, machines ...*nodetest.Machine) {
 	t.Helper()
 	for _, m := range machines {
-		st := must(m.Node.Status(t.Context()))
+		st := statusOf(t, m)
 		if st.SafeToStop || st.FailureTolerance == nil || *st.FailureTolerance != tolerance || !strings.Contains(strings.Join(st.Health.Reasons, "\n"), text) {
 			t.Errorf("at %s: got %+v, want tolerance %d because of %q", m.Name(), st.Health, tolerance, text)
 		}
@@ -47,16 +46,6 @@ func followerOfAll(t *testing.T, servers []*nodetest.Machine) (follower, other *
 	return servers[i], servers[(i+1)%len(servers)]
 }
 
-func getSafeToStop(t *testing.T, m *nodetest.Machine) (code int, body string) {
-	t.Helper()
-	resp, err := m.HTTPClient().Get("http://" + m.Node.APIAddr() + "/safe-to-stop")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	return resp.StatusCode, string(must(io.ReadAll(resp.Body)))
-}
-
 // SafeToStop is false immediately after a failure, before the failure detector has
 // noticed it.
 func TestSafeToStopUsesFreshEvidence(t *testing.T) {
@@ -64,13 +53,13 @@ func TestSafeToStopUsesFreshEvidence(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		servers, agent := strongCluster(t, cluster, "locks")
 		awaitSafeToStop(t, agent)
-		if code, body := getSafeToStop(t, agent); code != http.StatusOK {
+		if code, body := callHTTP(t, agent, "GET", "/safe-to-stop", ""); code != http.StatusOK {
 			t.Errorf("healthy cluster: got %d %s", code, body)
 		}
 		victim, other := followerOfAll(t, servers)
 		cluster.Net.Isolate(victim.Name())
 		wantUnsafe(t, 0, victim.Name()+" does not answer", other, agent)
-		if code, body := getSafeToStop(t, agent); code != http.StatusServiceUnavailable || !strings.Contains(body, victim.Name()) {
+		if code, body := callHTTP(t, agent, "GET", "/safe-to-stop", ""); code != http.StatusServiceUnavailable || !strings.Contains(body, victim.Name()) {
 			t.Errorf("isolated server: got %d %s", code, body)
 		}
 		cluster.Net.Heal()
@@ -271,10 +260,8 @@ func TestLeaveKeepsStrongData(t *testing.T) {
 			{"", "last voter", http.StatusConflict},
 			{"?force=true", "loses the only copy of the placement table and keyspace locks", http.StatusOK},
 		} {
-			resp := must(spare.HTTPClient().Post("http://"+spare.Node.APIAddr()+"/v1/leave"+c.query, "", nil))
-			body := string(must(io.ReadAll(resp.Body)))
-			if resp.Body.Close(); resp.StatusCode != c.code || !strings.Contains(body, c.want) {
-				t.Fatalf("POST /v1/leave%s: got %d %s", c.query, resp.StatusCode, body)
+			if code, body := callHTTP(t, spare, "POST", "/v1/leave"+c.query, ""); code != c.code || !strings.Contains(body, c.want) {
+				t.Fatalf("POST /v1/leave%s: got %d %s", c.query, code, body)
 			}
 		}
 		<-spare.Node.Done()
@@ -341,9 +328,7 @@ func TestClockAheadWarningClears(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		nodes := cluster.Form(nodetest.Shape{Agents: 2})
-		warns := func() bool {
-			return strings.Contains(strings.Join(nodes[0].Node.Warnings(), "\n"), "writes came from a clock")
-		}
+		warns := func() bool { return hasWarningWith(nodes[0], "writes came from a clock") }
 		nodes[1].SkewClock(10 * time.Second)
 		mustPut(t, open(t, nodes[1], "ks"), "k", "1", nil)
 		nodetest.Await(t, "the warning appears", warns)
@@ -382,9 +367,7 @@ func TestRefusedLeaveUndoesDrain(t *testing.T) {
 		awaitSafeToStop(t, servers[0])
 		leaver := servers[2]
 		agent := cluster.Start(node.Config{Name: "a", Join: []string{leaver.Node.MeshAddr()}})
-		if err := leaver.Node.JoinKeyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
-		}
+		mustJoin(t, leaver, "ks")
 		mustPut(t, open(t, leaver, "ks"), "first", "1", nil)
 		nodetest.AwaitConverged(t, "ks", leaver, agent)
 		nodetest.Settle(2 * time.Second)

@@ -4,7 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -23,13 +27,16 @@ func startInMemory(cluster *nodetest.Cluster, cfg node.Config) *nodetest.Machine
 // returns before their initial sync, so tests also cover calls on a node that is still
 // joining.
 func startNodes(cluster *nodetest.Cluster, count int) []*nodetest.Machine {
-	var nodes []*nodetest.Machine
-	for i := range count {
-		cfg := node.Config{Name: fmt.Sprint("n", i+1)}
-		if i > 0 {
-			cfg.Join = []string{nodes[0].Node.MeshAddr()}
-		}
-		nodes = append(nodes, cluster.Start(cfg))
+	return startNodesWith(cluster, count, node.Config{})
+}
+
+// startNodesWith is like startNodes, and bases each node's configuration on cfg.
+func startNodesWith(cluster *nodetest.Cluster, count int, cfg node.Config) []*nodetest.Machine {
+	nodes := make([]*nodetest.Machine, count)
+	for i := range nodes {
+		cfg.Name = fmt.Sprint("n", i+1)
+		nodes[i] = cluster.Start(cfg)
+		cfg.Join = []string{nodes[0].Node.MeshAddr()}
 	}
 	return nodes
 }
@@ -40,9 +47,7 @@ func startServer(t *testing.T, cluster *nodetest.Cluster) *nodetest.Machine {
 	t.Helper()
 	s := cluster.Start(node.Config{Name: "s1", Server: true, BootstrapServers: []string{"s1"}})
 	mustPut(t, open(t, s, "eventual"), "a", "1", nil)
-	if err := s.Node.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: "strong", Mode: "strong", Voters: 1}); err != nil {
-		t.Fatal(err)
-	}
+	createStrong(t, s.Node, "strong", 1)
 	return s
 }
 
@@ -52,9 +57,7 @@ func strongCluster(t *testing.T, cluster *nodetest.Cluster, keyspace string) (se
 	t.Helper()
 	all := cluster.Form(nodetest.Shape{Servers: 3, Agents: 1})
 	servers, agent = all[:3:3], all[3]
-	if err := agent.Node.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: keyspace, Mode: "strong", Voters: 3}); err != nil {
-		t.Fatal(err)
-	}
+	createStrong(t, agent.Node, keyspace, 3)
 	return servers, agent
 }
 
@@ -155,40 +158,6 @@ func holds(t *testing.T, n *nodetest.Machine, name string) bool {
 	return false
 }
 
-// drops returns the node's count of discarded frames, records and requests for the given reason.
-func drops(t *testing.T, n *nodetest.Machine, reason string) uint64 {
-	t.Helper()
-	st, err := n.Node.Status(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return st.Drops[reason]
-}
-
-// memberStatus returns the status of the named member as n sees it, or "" if n does not know it.
-func memberStatus(t *testing.T, n *nodetest.Machine, name string) (s client.MemberStatus) {
-	t.Helper()
-	members, err := n.Node.Members(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range members {
-		if m.Name == name {
-			return m.Status
-		}
-	}
-	return ""
-}
-
-func openAt(t *testing.T, c client.Cluster, name string) client.Keyspace {
-	t.Helper()
-	ks, err := c.Keyspace(t.Context(), name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return ks
-}
-
 // nextOf reads events from w until one satisfies cond. It returns the error if the
 // watch fails first.
 func nextOf(t *testing.T, w client.Watch, cond func(client.Event) bool) error {
@@ -210,4 +179,122 @@ func within(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	t.Cleanup(cancel)
 	return ctx
+}
+
+// listedMember returns a member as at lists it, or the zero Member.
+func listedMember(t *testing.T, at *nodetest.Machine, name string) client.Member {
+	t.Helper()
+	members, err := at.Node.Members(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if i := slices.IndexFunc(members, func(m client.Member) bool { return m.Name == name }); i >= 0 {
+		return members[i]
+	}
+	return client.Member{}
+}
+
+func openAt(t *testing.T, c client.Cluster, name string) client.Keyspace {
+	t.Helper()
+	ks, err := c.Keyspace(t.Context(), name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ks
+}
+
+func openStrong(t *testing.T, c client.Cluster, name string) client.Strong {
+	t.Helper()
+	s, err := c.Strong(t.Context(), name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// createStrong creates a strong keyspace. Unlike Cluster.CreateStrong, it does not wait
+// for the other nodes.
+func createStrong(t *testing.T, c client.Cluster, name string, voters int) {
+	t.Helper()
+	if err := c.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: name, Mode: "strong", Voters: voters}); err != nil {
+		t.Fatalf("create keyspace %s: %v", name, err)
+	}
+}
+
+func mustJoin(t *testing.T, m *nodetest.Machine, keyspace string) {
+	t.Helper()
+	if err := m.Node.JoinKeyspace(t.Context(), keyspace); err != nil {
+		t.Fatalf("join keyspace %s at %s: %v", keyspace, m.Name(), err)
+	}
+}
+
+func mustRemove(t *testing.T, c client.Cluster, keyspace string) {
+	t.Helper()
+	if err := c.RemoveKeyspace(t.Context(), keyspace); err != nil {
+		t.Fatalf("remove keyspace %s: %v", keyspace, err)
+	}
+}
+
+func mustDelete(t *testing.T, ks client.Keyspace, key string) {
+	t.Helper()
+	if _, err := ks.Delete(t.Context(), key, nil); err != nil {
+		t.Fatalf("delete %s: %v", key, err)
+	}
+}
+
+// mustWatch opens a watch, and closes it when the test ends.
+func mustWatch(t *testing.T, ks client.Keyspace, prefix string, o *client.WatchOptions) client.Watch {
+	t.Helper()
+	w, err := ks.Watch(t.Context(), prefix, o)
+	if err != nil {
+		t.Fatalf("watch %q: %v", prefix, err)
+	}
+	t.Cleanup(func() { w.Close() })
+	return w
+}
+
+// awaitWatch is like mustWatch of all keys, but retries until a replica serves the watch.
+func awaitWatch(t *testing.T, ks client.Keyspace) (w client.Watch) {
+	t.Helper()
+	nodetest.AwaitNil(t, func() (err error) {
+		w, err = ks.Watch(t.Context(), "", nil)
+		return err
+	})
+	t.Cleanup(func() { w.Close() })
+	return w
+}
+
+// skipToSynced discards the events of w up to and including EventSynced.
+func skipToSynced(t *testing.T, w client.Watch) {
+	t.Helper()
+	if err := nextOf(t, w, synced); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// awaitValue waits until key has the value want.
+func awaitValue(t *testing.T, ks client.Keyspace, key, want string) {
+	t.Helper()
+	nodetest.Await(t, key+" is "+want, func() bool { return value(ks, key) == want })
+}
+
+func statusOf(t *testing.T, m *nodetest.Machine) client.Status {
+	t.Helper()
+	st, err := m.Node.Status(t.Context())
+	if err != nil {
+		t.Fatalf("status of %s: %v", m.Name(), err)
+	}
+	return st
+}
+
+// callHTTP sends a request to the node's HTTP API, and returns the response's status and body.
+func callHTTP(t *testing.T, m *nodetest.Machine, method, path, body string) (code int, text string) {
+	t.Helper()
+	req := must(http.NewRequestWithContext(t.Context(), method, "http://"+m.Node.APIAddr()+path, strings.NewReader(body)))
+	resp, err := m.HTTPClient().Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	return resp.StatusCode, string(must(io.ReadAll(resp.Body)))
 }

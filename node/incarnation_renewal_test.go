@@ -19,14 +19,7 @@ import (
 func TestF6ClosedWhileItLived(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		var nodes []*nodetest.Machine
-		for i := range 3 {
-			cfg := node.Config{Name: fmt.Sprint("n", i+1), ReapAfter: time.Second}
-			if i > 0 {
-				cfg.Join = []string{nodes[0].Node.MeshAddr()}
-			}
-			nodes = append(nodes, cluster.Start(cfg))
-		}
+		nodes := startNodesWith(cluster, 3, node.Config{ReapAfter: time.Second})
 		partitioned, others := nodes[2], nodes[:2]
 		mustPut(t, open(t, nodes[0], "ks"), "of-n1", "v", &client.PutOptions{Ephemeral: true})
 		mustPut(t, open(t, partitioned, "ks"), "bound", "v", &client.PutOptions{Ephemeral: true})
@@ -41,7 +34,7 @@ func TestF6ClosedWhileItLived(t *testing.T) {
 
 		cluster.Net.Partition([]string{"n1", "n2"}, []string{"n3"})
 		for _, n := range others {
-			nodetest.Await(t, "n3 is reaped", func() bool { return memberStatus(t, n, "n3") == "" })
+			nodetest.Await(t, "n3 is reaped", func() bool { return listedMember(t, n, "n3").Status == "" })
 			nodetest.Await(t, "the ephemeral key of n3 is deleted", func() bool {
 				info, err := open(t, n, "ks").Info(t.Context())
 				return err == nil && info.Cells == 2
@@ -66,15 +59,12 @@ func TestF6ClosedWhileItLived(t *testing.T) {
 		if partitioned.Node.Inc() == former {
 			t.Error("n3 still writes under the closed incarnation")
 		}
-		nodetest.Await(t, "n3 accepts writes", func() bool {
-			_, err := open(t, partitioned, "ks").Put(t.Context(), "after", []byte("v"), nil)
-			return err == nil
-		})
+		nodetest.Await(t, "n3 accepts writes", func() bool { return tryPut(open(t, partitioned, "ks"), "after") == nil })
 		for _, n := range others {
 			nodetest.Await(t, "the write of n3 has replicated", func() bool { return value(open(t, n, "ks"), "after") == "v" })
 			nodetest.Await(t, "the directory has the new incarnation of n3", func() bool {
 				e, err := open(t, n, "_members").Get(t.Context(), "n3", nil)
-				return err == nil && memberStatus(t, n, "n3") == client.MemberAlive && strings.Contains(string(e.Value), partitioned.Node.Inc())
+				return err == nil && listedMember(t, n, "n3").Status == client.MemberAlive && strings.Contains(string(e.Value), partitioned.Node.Inc())
 			})
 		}
 		nodetest.AwaitConverged(t, "ks", nodes...)
@@ -110,10 +100,7 @@ func TestRenewedWhenOld(t *testing.T) {
 			e, err := ks.Get(t.Context(), "bound", nil)
 			return err == nil && fmt.Sprintf("%016x", e.Version.Inc) != born
 		})
-		nodetest.Await(t, "n2 accepts writes", func() bool {
-			_, err := open(t, old, "ks").Put(t.Context(), "plain", []byte("v"), nil)
-			return err == nil
-		})
+		nodetest.Await(t, "n2 accepts writes", func() bool { return tryPut(open(t, old, "ks"), "plain") == nil })
 		nodetest.Await(t, "the write of n2 has replicated", func() bool { return value(ks, "plain") == "v" })
 		if _, err := seats.Add(t.Context(), -10); err != nil {
 			t.Errorf("n2 has lost its quota of the bounded counter: %v", err)

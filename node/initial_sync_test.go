@@ -196,23 +196,28 @@ func TestMapAtJoiningNodeIsCompleteWhenSynced(t *testing.T) {
 	}
 }
 
+// joinWithoutReplica isolates the node a, which has the only replica of "ks" with one key.
+// It returns two other nodes, which have then joined the keyspace.
+func joinWithoutReplica(t *testing.T, cluster *nodetest.Cluster) (joiners []*nodetest.Machine) {
+	t.Helper()
+	a := startEmbedded(cluster, "a")
+	mustPut(t, open(t, a, "ks"), "k", "v", nil)
+	for _, name := range []string{"b", "c"} {
+		joiners = append(joiners, startInMemory(cluster, node.Config{Name: name, Join: []string{a.Node.MeshAddr()}, Keyspaces: []string{"none"}}))
+	}
+	nodetest.AwaitReady(t, a, joiners[0], joiners[1])
+	cluster.Net.Isolate("a")
+	for _, m := range joiners {
+		mustJoin(t, m, "ks")
+	}
+	return joiners
+}
+
 // Two empty replicas are equal, which must not complete their initial sync.
 func TestJoinersDoNotCompleteEachOther(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		a := startEmbedded(cluster, "a")
-		mustPut(t, open(t, a, "ks"), "k", "v", nil)
-		var joiners []*nodetest.Machine
-		for _, name := range []string{"b", "c"} {
-			joiners = append(joiners, startInMemory(cluster, node.Config{Name: name, Join: []string{a.Node.MeshAddr()}, Keyspaces: []string{"none"}}))
-		}
-		nodetest.AwaitReady(t, a, joiners[0], joiners[1])
-		cluster.Net.Isolate("a")
-		for _, m := range joiners {
-			if err := m.Node.JoinKeyspace(t.Context(), "ks"); err != nil {
-				t.Fatal(err)
-			}
-		}
+		joiners := joinWithoutReplica(t, cluster)
 		m := client.NewMap(open(t, joiners[0], "ks"), "", nil)
 		defer m.Close()
 		nodetest.Settle(time.Minute)
@@ -221,7 +226,7 @@ func TestJoinersDoNotCompleteEachOther(t *testing.T) {
 			t.Fatalf("synced with %d keys while the only complete replica is unreachable", m.Len())
 		default:
 		}
-		if !slices.ContainsFunc(must(joiners[0].Node.Status(t.Context())).Keyspaces, func(k client.KeyspaceStatus) bool { return k.Name == "ks" && k.Joining }) {
+		if !slices.ContainsFunc(statusOf(t, joiners[0]).Keyspaces, func(k client.KeyspaceStatus) bool { return k.Name == "ks" && k.Joining }) {
 			t.Error("the status does not report the keyspace as joining")
 		}
 		mustPut(t, open(t, joiners[0], "ks"), "own", "v", nil)
@@ -239,19 +244,7 @@ func TestJoinersDoNotCompleteEachOther(t *testing.T) {
 func TestJoinersWaitForReturningReplica(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		a := startEmbedded(cluster, "a")
-		mustPut(t, open(t, a, "ks"), "k", "v", nil)
-		var joiners []*nodetest.Machine
-		for _, name := range []string{"b", "c"} {
-			joiners = append(joiners, startInMemory(cluster, node.Config{Name: name, Join: []string{a.Node.MeshAddr()}, Keyspaces: []string{"none"}}))
-		}
-		nodetest.AwaitReady(t, a, joiners[0], joiners[1])
-		cluster.Net.Isolate("a")
-		for _, m := range joiners {
-			if err := m.Node.JoinKeyspace(t.Context(), "ks"); err != nil {
-				t.Fatal(err)
-			}
-		}
+		joiners := joinWithoutReplica(t, cluster)
 		nodetest.Settle(2 * time.Minute)
 		cluster.Net.SetDelay(testnet.Route{From: "a"}, 400*time.Millisecond) // a link takes several round trips
 		cluster.Net.Heal()
@@ -431,24 +424,28 @@ func TestUnwrittenKeyspaceIsCompleteAfterRestart(t *testing.T) {
 	})
 }
 
+// joinAfterReplicaStopped returns a stopped node a, which has the only replica of "ks" with
+// the key "k", and a node b that has joined the keyspace since. Both have a disk.
+func joinAfterReplicaStopped(t *testing.T, cluster *nodetest.Cluster) (a, b *nodetest.Machine) {
+	t.Helper()
+	a = cluster.Start(node.Config{Name: "a"})
+	mustPut(t, open(t, a, "ks"), "k", "v", nil)
+	b = cluster.Start(node.Config{Name: "b", Join: []string{a.Node.MeshAddr()}, Keyspaces: []string{"none"}})
+	nodetest.AwaitReady(t, a, b)
+	nodetest.Settle(2 * time.Second)
+	a.Stop()
+	mustJoin(t, b, "ks")
+	return a, b
+}
+
 // A replica that has received nothing is still joining after a restart, and its node warns
 // for as long as the only complete replica is down.
 func TestCutOffSyncSurvivesRestartAndWarns(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		a := cluster.Start(node.Config{Name: "a"})
-		mustPut(t, open(t, a, "ks"), "k", "v", nil)
-		b := cluster.Start(node.Config{Name: "b", Join: []string{a.Node.MeshAddr()}, Keyspaces: []string{"none"}})
-		nodetest.AwaitReady(t, a, b)
-		nodetest.Settle(2 * time.Second)
-		a.Stop()
-		if err := b.Node.JoinKeyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
-		}
+		a, b := joinAfterReplicaStopped(t, cluster)
 		b.Restart()
-		warns := func() bool {
-			return strings.Contains(strings.Join(b.Node.Warnings(), "\n"), "keyspace ks: the initial sync")
-		}
+		warns := func() bool { return hasWarningWith(b, "keyspace ks: the initial sync") }
 		nodetest.Settle(30 * time.Second)
 		if _, err := open(t, b, "ks").Get(t.Context(), "k", nil); !errors.Is(err, client.ErrJoining) {
 			t.Errorf("Get = %v, want ErrJoining", err)
@@ -473,15 +470,7 @@ func TestCutOffSyncSurvivesRestartAndWarns(t *testing.T) {
 func TestJoiningReplicaWithOwnWritesSurvivesRestart(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		a := cluster.Start(node.Config{Name: "a"})
-		mustPut(t, open(t, a, "ks"), "k", "v", nil)
-		b := cluster.Start(node.Config{Name: "b", Join: []string{a.Node.MeshAddr()}, Keyspaces: []string{"none"}})
-		nodetest.AwaitReady(t, a, b)
-		nodetest.Settle(2 * time.Second)
-		a.Stop()
-		if err := b.Node.JoinKeyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
-		}
+		a, b := joinAfterReplicaStopped(t, cluster)
 		mustPut(t, open(t, b, "ks"), "own", "v", &client.PutOptions{Durable: true})
 		b.Restart()
 		nodetest.Settle(30 * time.Second)

@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -18,18 +17,15 @@ import (
 func TestNewNodeFindsStrongKeyspace(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
+		ctx := within(t, 2*time.Minute)
 		s := startServer(t, cluster)
 		for i := range 10 {
 			n := startInMemory(cluster, node.Config{Name: fmt.Sprintf("n%d", i), Join: []string{s.Node.MeshAddr()}})
 			for name, c := range map[string]client.Cluster{"embedded": n.Node, "remote": n.Client(nil)} {
-				ks, err := c.Keyspace(ctx, "strong")
-				if err != nil {
-					t.Fatal(err)
-				}
+				ks := openAt(t, c, "strong")
 				want := n.Name() + name
 				var v client.Version
+				var err error
 				nodetest.Await(t, "the node knows a server", func() bool {
 					v, err = ks.Put(ctx, "key", []byte(want), nil)
 					return !errors.Is(err, client.ErrUnavailable)
@@ -56,8 +52,7 @@ func TestNewNodeFindsStrongKeyspace(t *testing.T) {
 func TestCreatedKeyspaceIsKnownEverywhere(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
+		ctx := within(t, 2*time.Minute)
 		s := startServer(t, cluster)
 		var nodes []*nodetest.Machine
 		for i := range 3 {
@@ -66,9 +61,7 @@ func TestCreatedKeyspaceIsKnownEverywhere(t *testing.T) {
 		nodetest.AwaitReady(t, cluster.Machines()...)
 		for i := range 20 {
 			name := fmt.Sprintf("ks%d", i)
-			if err := nodes[0].Node.CreateKeyspace(ctx, client.KeyspaceSpec{Name: name, Mode: "strong", Voters: 1}); err != nil {
-				t.Fatal(err)
-			}
+			createStrong(t, nodes[0].Node, name, 1)
 			for _, n := range nodes[1:] {
 				if v, err := open(t, n, name).Put(ctx, "key", nil, nil); err != nil || v.Inc != 0 {
 					t.Errorf("put into %s at %s: version %v, %v; want a revision", name, n.Name(), v, err)
@@ -85,10 +78,7 @@ func TestNoKeyspace(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		a := startInMemory(cluster, node.Config{Name: "a"})
 		for name, c := range map[string]client.Cluster{"embedded": a.Node, "remote": a.Client(nil)} {
-			s, err := c.Strong(t.Context(), "none")
-			if err != nil {
-				t.Fatal(err)
-			}
+			s := openStrong(t, c, "none")
 			if _, err := s.Get(t.Context(), "key", nil); !errors.Is(err, client.ErrNoKeyspace) || !errors.Is(err, client.ErrNotFound) {
 				t.Errorf("%s: got %v, want ErrNoKeyspace", name, err)
 			}

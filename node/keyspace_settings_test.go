@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -59,9 +58,7 @@ func TestSettingsEverywhere(t *testing.T) {
 			}
 		}
 		nodetest.Await(t, "forwarded writes are rejected", func() bool { return refused(tryPut(open(t, out, "ks"), "k")) })
-		if err := out.Node.JoinKeyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
-		}
+		mustJoin(t, out, "ks")
 		if err := tryPut(open(t, out, "ks"), "k"); !refused(err) {
 			t.Errorf("the first put after it was joined: %v", err)
 		}
@@ -77,9 +74,7 @@ func TestSettingsEverywhere(t *testing.T) {
 		nodetest.Await(t, "thawed elsewhere", func() bool { return tryPut(open(t, nodes[1], "ks"), "k") == nil })
 
 		change(t, third.Node, "ks", client.SettingsChange{Frozen: ptr(true)})
-		if err := nodes[0].Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, nodes[0].Node, "ks")
 		all := []*nodetest.Machine{nodes[0], nodes[1], third, out}
 		for _, n := range all {
 			nodetest.Await(t, "removed at "+n.Name(), func() bool { return !holds(t, n, "ks") })
@@ -103,7 +98,7 @@ func TestSettingsEverywhere(t *testing.T) {
 			return err == nil && s == client.KeyspaceSettings{Rate: 9, SettleAfterMs: 1500}
 		})
 		change(t, nodes[1].Node, "ks", client.SettingsChange{SettleAfterMs: ptr(int64(0))})
-		if n := drops(t, nodes[0], "catalog_malformed") + drops(t, nodes[0], "setting_not_understood"); n != 0 {
+		if n := statusOf(t, nodes[0]).Drops["catalog_malformed"] + statusOf(t, nodes[0]).Drops["setting_not_understood"]; n != 0 {
 			t.Errorf("%d entries of the keyspace registry were not understood", n)
 		}
 	})
@@ -192,23 +187,13 @@ func TestSettingsAndHistoryOverAPI(t *testing.T) {
 			t.Errorf("history: got %+v remote, %+v embedded, %v", h, embedded, err)
 		}
 
-		web := n.HTTPClient()
 		call := func(method, path, body string, status int, into any) {
 			t.Helper()
-			req, err := http.NewRequestWithContext(t.Context(), method, "http://"+n.Node.APIAddr()+path, strings.NewReader(body))
-			if err != nil {
-				t.Fatal(err)
+			code, text := callHTTP(t, n, method, path, body)
+			if code != status {
+				t.Fatalf("%s %s: %d %s; want %d", method, path, code, text, status)
 			}
-			resp, err := web.Do(req)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer resp.Body.Close()
-			text, err := io.ReadAll(resp.Body)
-			if err != nil || resp.StatusCode != status {
-				t.Fatalf("%s %s: %d %s, %v; want %d", method, path, resp.StatusCode, text, err, status)
-			}
-			if err := json.Unmarshal(text, into); err != nil {
+			if err := json.Unmarshal([]byte(text), into); err != nil {
 				t.Fatalf("%s %s: %s: %v", method, path, text, err)
 			}
 		}
@@ -233,10 +218,7 @@ func TestSettingsAndHistoryOverAPI(t *testing.T) {
 			t.Errorf("frozen: got %+v", failed)
 		}
 		call("DELETE", "/v1/kv/ks/k", "", 409, &failed)
-		remote, err := c.Keyspace(t.Context(), "ks")
-		if err != nil {
-			t.Fatal(err)
-		}
+		remote := openAt(t, c, "ks")
 		if _, err := remote.Put(t.Context(), "k", []byte("1"), nil); !errors.Is(err, client.ErrFrozen) {
 			t.Errorf("frozen, native: got %v", err)
 		}
@@ -312,10 +294,7 @@ func TestPutResolvesSiblings(t *testing.T) {
 		two.Start()
 		nodetest.AwaitConverged(t, "ks", one, two)
 		c := one.Client(nil)
-		remote, err := c.Keyspace(t.Context(), "ks")
-		if err != nil {
-			t.Fatal(err)
-		}
+		remote := openAt(t, c, "ks")
 		local := open(t, one, "ks")
 		siblings := func(ks client.Keyspace, key string) int {
 			t.Helper()
@@ -339,16 +318,10 @@ func TestPutResolvesSiblings(t *testing.T) {
 		}
 		mustPut(t, local, "embedded", "resolved", nil)
 		mustPut(t, remote, "native", "resolved", nil)
-		req, err := http.NewRequestWithContext(t.Context(), "PUT", "http://"+one.Node.APIAddr()+"/v1/kv/ks/http", strings.NewReader("resolved"))
-		if err != nil {
-			t.Fatal(err)
+		if code, text := callHTTP(t, one, "PUT", "/v1/kv/ks/http", "resolved"); code != http.StatusOK {
+			t.Fatalf("put over HTTP: %d %s", code, text)
 		}
-		if resp, err := one.HTTPClient().Do(req); err != nil || resp.Body.Close() != nil || resp.StatusCode != 200 {
-			t.Fatalf("put over HTTP: %v, %v", resp, err)
-		}
-		if _, err := remote.Delete(t.Context(), "delete", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustDelete(t, remote, "delete")
 		nodetest.AwaitConverged(t, "ks", one, two)
 		for _, n := range []*nodetest.Machine{one, two} {
 			for _, key := range apis[:3] {

@@ -29,11 +29,9 @@ func startHolders(t *testing.T, cluster *nodetest.Cluster, names ...string) []*n
 }
 
 // tryLeave makes n leave the keyspace ks, with a timeout.
-func tryLeave(t *testing.T, n *nodetest.Machine, within time.Duration) error {
+func tryLeave(t *testing.T, n *nodetest.Machine, timeout time.Duration) error {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), within)
-	defer cancel()
-	return n.Node.LeaveKeyspace(ctx, "ks", false)
+	return n.Node.LeaveKeyspace(within(t, timeout), "ks", false)
 }
 
 // A node does not leave a keyspace while its peer is unreachable. It keeps its writes

@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"io"
 	"os"
 	"strings"
 	"testing"
@@ -18,10 +17,9 @@ func TestIdleNodeExportsReleasedSeries(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		m := cluster.Start(node.Config{Name: "n1"})
 		mustPut(t, open(t, m, "ks"), "k", "v", nil)
-		resp := must(m.HTTPClient().Get("http://" + m.Node.APIAddr() + "/metrics"))
-		defer resp.Body.Close()
+		_, page := callHTTP(t, m, "GET", "/metrics", "")
 		exported := make(map[string]bool)
-		for line := range strings.Lines(string(must(io.ReadAll(resp.Body)))) {
+		for line := range strings.Lines(page) {
 			series, _, _ := strings.Cut(line, " ")
 			exported[series] = true
 		}

@@ -19,31 +19,19 @@ import (
 )
 
 // startPair starts two in-memory nodes, and waits until the second has received an op from the first.
-func startPair(t *testing.T, network *testnet.Network) [2]*Node {
+func startPair(t *testing.T, network *testnet.Network) []*Node {
 	t.Helper()
-	var nodes [2]*Node
-	for i := range nodes {
-		cfg := Config{Name: fmt.Sprintf("n%d", i+1), Durability: DurabilityMemory}
-		if i > 0 {
-			cfg.Join = []string{nodes[0].MeshAddr()}
-		}
-		nodes[i] = started(t, network, cfg)
-	}
+	cfg := Config{Durability: DurabilityMemory}
+	nodes := startedAll(t, network, cfg, cfg)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	at, err := nodes[1].Keyspace(ctx, "hosts")
-	if err != nil {
-		t.Fatal(err)
-	}
+	at := open(t, nodes[1], "hosts")
 	w, err := at.Watch(ctx, "", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer w.Close()
-	from, err := nodes[0].Keyspace(ctx, "hosts")
-	if err != nil {
-		t.Fatal(err)
-	}
+	from := open(t, nodes[0], "hosts")
 	for _, key := range []string{"before", "after"} { // the first may arrive by anti-entropy, the second arrives as an op
 		if _, err := from.Put(ctx, key, []byte("v"), nil); err != nil {
 			t.Fatal(err)
@@ -137,10 +125,7 @@ func TestMetricsAreBounded(t *testing.T) {
 		system := len(keyspaceLabels(t, reg)["meshkv_keys"])
 		const more = 20
 		for i := range status.MaxDetailedKeyspaces + more {
-			ks, err := n.Keyspace(t.Context(), fmt.Sprintf("ks%d", i))
-			if err != nil {
-				t.Fatal(err)
-			}
+			ks := open(t, n, fmt.Sprintf("ks%d", i))
 			if _, err := ks.Put(t.Context(), "k", []byte("v"), nil); err != nil {
 				t.Fatal(err)
 			}

@@ -17,9 +17,7 @@ func TestServerFeedsMirror(t *testing.T) {
 		n := started(t, network, Config{Name: "s1", Server: true, BootstrapServers: []string{"s1"}})
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
-		if err := n.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "ks", Mode: "strong", Voters: 1}); err != nil {
-			t.Fatal(err)
-		}
+		createStrong(t, n, "ks")
 		strong := must(n.Strong(ctx, "ks"))
 		must(strong.Put(ctx, "a", []byte("a"), nil))
 

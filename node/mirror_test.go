@@ -17,11 +17,7 @@ import (
 // keyspace, or the zero value if it has neither.
 func strongStatus(t *testing.T, n *nodetest.Machine, keyspace string) client.StrongStatus {
 	t.Helper()
-	st, err := n.Node.Status(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, s := range st.Strong {
+	for _, s := range statusOf(t, n).Strong {
 		if s.Name == keyspace {
 			return s
 		}
@@ -33,10 +29,7 @@ func strongStatus(t *testing.T, n *nodetest.Machine, keyspace string) client.Str
 // version of each key, or nil on error.
 func localEntries(t *testing.T, n *nodetest.Machine, keyspace string) map[string]string {
 	t.Helper()
-	ks, err := n.Node.Keyspace(t.Context(), keyspace)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ks := open(t, n, keyspace)
 	all := make(map[string]string)
 	for e, err := range ks.List(t.Context(), "", &client.ListOptions{Local: true}) {
 		if err != nil {
@@ -47,26 +40,30 @@ func localEntries(t *testing.T, n *nodetest.Machine, keyspace string) map[string
 	return all
 }
 
+// awaitMirror waits until the node has opened its mirror of the keyspace "conf".
+func awaitMirror(t *testing.T, n *nodetest.Machine) (mirror client.Keyspace) {
+	t.Helper()
+	nodetest.AwaitNil(t, func() (err error) {
+		mirror, err = n.Node.Lookup("conf~strong")
+		return err
+	})
+	return mirror
+}
+
 // A node without a Raft replica holds a mirror. The mirror follows the keyspace,
 // supports watches, serves local reads while all servers are down, and survives a
 // restart.
 func TestMirrorOnANodeWithoutReplica(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
+		ctx := within(t, 2*time.Minute)
 		servers, agent := strongCluster(t, cluster, "conf")
-		ks, err := agent.Node.Strong(ctx, "conf")
-		if err != nil {
-			t.Fatal(err)
-		}
+		ks := openStrong(t, agent.Node, "conf")
 		want := make(map[string]string)
 		for i := range 40 {
 			key := fmt.Sprint("key", i%30)
 			if i%3 == 2 {
-				if _, err := ks.Delete(ctx, key, nil); err != nil {
-					t.Fatal(err)
-				}
+				mustDelete(t, ks, key)
 				delete(want, key)
 				continue
 			}
@@ -76,30 +73,15 @@ func TestMirrorOnANodeWithoutReplica(t *testing.T) {
 			}
 			want[key] = fmt.Sprintf("%d %v", i, v)
 		}
-		mirror := func() client.Keyspace {
-			t.Helper()
-			var m client.Keyspace
-			nodetest.Await(t, "the mirror is open", func() bool {
-				var err error
-				m, err = agent.Node.Lookup("conf~strong")
-				return err == nil
-			})
-			return m
-		}()
-		w, err := mirror.Watch(ctx, "", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { w.Close() })
+		mirror := awaitMirror(t, agent)
+		w := mustWatch(t, mirror, "", nil)
 		if _, err := ks.Put(ctx, "last", []byte("x"), nil); err != nil {
 			t.Fatal(err)
 		}
 		if err := nextOf(t, w, func(ev client.Event) bool { return ev.Type == client.EventPut && ev.Entry.Key == "last" }); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := ks.Delete(ctx, "last", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustDelete(t, ks, "last")
 		nodetest.Await(t, "the mirror has the servers' data", func() bool { return maps.Equal(localEntries(t, agent, "conf"), want) })
 		nodetest.Await(t, "all nodes report the same revision and a known age", func() bool {
 			have := strongStatus(t, agent, "conf")
@@ -145,8 +127,7 @@ func TestMirrorOnANodeWithoutReplica(t *testing.T) {
 func TestMirrorIsReleasedWithoutReaders(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
+		ctx := within(t, 2*time.Minute)
 		servers, agent := strongCluster(t, cluster, "conf")
 		held := func(n *nodetest.Machine) bool {
 			_, err := n.Node.Lookup("conf~strong")
@@ -159,9 +140,7 @@ func TestMirrorIsReleasedWithoutReaders(t *testing.T) {
 		nodetest.Await(t, "all nodes have released the mirror", func() bool {
 			return !held(agent) && !held(servers[0]) && !held(servers[1]) && !held(servers[2])
 		})
-		if err := agent.Node.JoinKeyspace(ctx, "conf"); err != nil {
-			t.Fatal(err)
-		}
+		mustJoin(t, agent, "conf")
 		nodetest.Await(t, "all nodes hold the mirror again", func() bool { return held(agent) && held(servers[0]) && held(servers[1]) && held(servers[2]) })
 		if st, err := agent.Node.Status(ctx); err != nil || len(st.Warnings) > 0 {
 			t.Errorf("warnings %q, %v", st.Warnings, err)
@@ -178,16 +157,13 @@ func TestMirrorIsReleasedWithoutReaders(t *testing.T) {
 func TestUnsyncedMirrorServesNoReads(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
+		ctx := within(t, 2*time.Minute)
 		server := startInMemory(cluster, node.Config{Name: "s", Server: true, BootstrapServers: []string{"s"}})
 		var agents []*nodetest.Machine
 		for _, name := range []string{"a", "b"} {
 			agents = append(agents, startInMemory(cluster, node.Config{Name: name, Keyspaces: []string{"other"}, Join: []string{server.Node.MeshAddr()}}))
 		}
-		if err := server.Node.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "conf", Mode: "strong", Voters: 1}); err != nil {
-			t.Fatal(err)
-		}
+		createStrong(t, server.Node, "conf", 1)
 		if _, err := open(t, server, "conf").Put(ctx, "key", []byte("value"), nil); err != nil {
 			t.Fatal(err)
 		}
@@ -200,15 +176,10 @@ func TestUnsyncedMirrorServesNoReads(t *testing.T) {
 		nodetest.Await(t, "both agents can read through the server", func() bool { return get(agents[0]) == nil && get(agents[1]) == nil })
 		cluster.Net.Partition([]string{"s"}, []string{"a", "b"})
 		for _, n := range agents {
-			if err := n.Node.JoinKeyspace(ctx, "conf"); err != nil {
-				t.Fatal(err)
-			}
+			mustJoin(t, n, "conf")
 		}
 		for _, n := range agents {
-			nodetest.Await(t, "the mirror is open", func() bool {
-				_, err := n.Node.Lookup("conf~strong")
-				return err == nil
-			})
+			awaitMirror(t, n)
 		}
 		for end := time.Now().Add(5 * time.Second); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 			if err := get(agents[0]); errors.Is(err, client.ErrNotFound) {

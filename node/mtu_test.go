@@ -3,7 +3,6 @@ package node_test
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -17,13 +16,8 @@ func TestMTUBlackHoleWarning(t *testing.T) {
 			t.Parallel()
 			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 				all := c.Form(nodetest.Shape{Servers: 1, Agents: 1, Secured: secured})
-				warning := func(m *nodetest.Machine) bool {
-					return slices.ContainsFunc(m.Node.Warnings(), func(text string) bool { return strings.Contains(text, "MTU") })
-				}
-				ks, err := all[0].Node.Keyspace(t.Context(), "cfg")
-				if err != nil {
-					t.Fatal(err)
-				}
+				warning := func(m *nodetest.Machine) bool { return hasWarningWith(m, "MTU") }
+				ks := open(t, all[0], "cfg")
 				c.Net.SetMTU(testnet.Route{To: "a1"}, 1300)
 				if _, err := ks.Put(t.Context(), "big", make([]byte, 4000), nil); err != nil {
 					t.Fatal(err)

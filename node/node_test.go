@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -33,9 +32,7 @@ func TestPutIsReadEverywhere(t *testing.T) {
 			e, err := open(t, nodes[2], "ks").Get(t.Context(), "k0", nil)
 			return err == nil && e.Origin == "n1"
 		})
-		if _, err := open(t, nodes[1], "ks").Delete(t.Context(), "k0", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustDelete(t, open(t, nodes[1], "ks"), "k0")
 		nodetest.AwaitConverged(t, "ks", nodes...)
 		for _, n := range nodes {
 			if v := value(open(t, n, "ks"), "k0"); v != "error: not found" {
@@ -92,20 +89,9 @@ func TestLeaveClosesEphemeralKeys(t *testing.T) {
 		nodes := startNodes(cluster, 2)
 		mustPut(t, open(t, nodes[1], "ks"), "mine", "v", &client.PutOptions{Ephemeral: true})
 		nodetest.Await(t, "the ephemeral key is visible", func() bool { return value(open(t, nodes[0], "ks"), "mine") == "v" })
-		w, err := open(t, nodes[0], "ks").Watch(t.Context(), "", &client.WatchOptions{UpdatesOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer w.Close()
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
-		for synced := false; !synced; { // skip the events that the watch reports during the initial sync
-			ev, err := w.Next(ctx)
-			if err != nil {
-				t.Fatal(err)
-			}
-			synced = ev.Type == client.EventSynced
-		}
+		w := mustWatch(t, open(t, nodes[0], "ks"), "", &client.WatchOptions{UpdatesOnly: true})
+		ctx := within(t, 2*time.Minute)
+		skipToSynced(t, w) // the watch reports events during the initial sync
 		if err := nodes[1].Node.Leave(ctx); err != nil {
 			t.Fatalf("leave: %v", err)
 		}
@@ -150,9 +136,7 @@ func TestRolledBackDirectoryIsHarmless(t *testing.T) {
 		backup := third.Disk.Snapshot()
 		third.Start()
 		ks = open(t, third, "ks")
-		if _, err := ks.Delete(t.Context(), "old", nil); err != nil {
-			t.Fatal(err)
-		}
+		mustDelete(t, ks, "old")
 		mustPut(t, ks, "new", "2", nil)
 		nodetest.AwaitConverged(t, "ks", nodes[0], nodes[1], third)
 		third.Stop()

@@ -118,10 +118,7 @@ func TestOptionsOverHTTP(t *testing.T) {
 					version = client.Version{Inc: 1, Seq: 1}
 				}
 				if tt.mode == client.ModeStrong {
-					s, err := n.Node.Strong(t.Context(), tt.keyspace)
-					if err != nil {
-						t.Fatal(err)
-					}
+					s := openStrong(t, n.Node, tt.keyspace)
 					x, err := s.NewSession(t.Context(), nil)
 					if err != nil {
 						t.Fatal(err)

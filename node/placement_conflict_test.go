@@ -45,7 +45,7 @@ func TestMovedNodeDoesNotFenceItsNewCluster(t *testing.T) {
 				// The clusters stay apart, both before and after the former members are redialed.
 				for _, d := range []time.Duration{time.Minute, 11 * time.Minute} {
 					nodetest.Settle(d)
-					if alive := must(server.Node.Status(t.Context())).Members[client.MemberAlive]; alive != 2 {
+					if alive := statusOf(t, server).Members[client.MemberAlive]; alive != 2 {
 						t.Fatalf("n1 sees %d alive members, want only itself and the moved node", alive)
 					}
 				}

@@ -26,9 +26,7 @@ func TestWriteBeforeRegistrySync(t *testing.T) {
 			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 				a := startInMemory(cluster, node.Config{Name: "a"})
 				mustPut(t, open(t, a, "ks"), "old", "1", nil)
-				if err := a.Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
-					t.Fatal(err)
-				}
+				mustRemove(t, a.Node, "ks")
 				want := map[string]string{"old": "error: not found", "mine": "2"}
 				if c.remade {
 					mustPut(t, open(t, a, "ks"), "new", "3", nil)
@@ -59,9 +57,7 @@ func TestWriteBeforeRegistrySync(t *testing.T) {
 						nodetest.Await(t, fmt.Sprintf("%s at %s is %s", key, n.Name(), v), func() bool { return value(open(t, n, "ks"), key) == v })
 					}
 				}
-				if err := a.Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
-					t.Fatal(err)
-				}
+				mustRemove(t, a.Node, "ks")
 				nodetest.Await(t, "removed at both", func() bool { return !holds(t, a, "ks") && !holds(t, b, "ks") })
 			})
 		})
@@ -77,17 +73,9 @@ func TestOpenBeforeRegistrySync(t *testing.T) {
 		mustPut(t, open(t, a, "ks"), "k", "1", nil)
 		cluster.Net.Partition([]string{"a"}, []string{"b"})
 		b := startInMemory(cluster, node.Config{Name: "b", Join: []string{a.Node.MeshAddr()}})
-		w, err := open(t, b, "ks").Watch(t.Context(), "", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer w.Close()
-		if err := nextOf(t, w, synced); err != nil {
-			t.Fatal(err)
-		}
-		if err := a.Node.RemoveKeyspace(t.Context(), "ks"); err != nil { // a does not know b yet
-			t.Fatal(err)
-		}
+		w := mustWatch(t, open(t, b, "ks"), "", nil)
+		skipToSynced(t, w)
+		mustRemove(t, a.Node, "ks") // a does not know b yet
 		cluster.Net.Heal()
 		nodetest.Await(t, "b has applied the removal", func() bool {
 			if v := value(open(t, b, "_keyspaces"), "ks"); v == `{"generation":1}` {

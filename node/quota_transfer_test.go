@@ -19,10 +19,7 @@ func TestQuotaTransferToNewPeer(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, network *testnet.Network) {
 		n := started(t, network, Config{Name: "n", HTTP: "off"})
-		ks, err := n.Keyspace(t.Context(), "ks")
-		if err != nil {
-			t.Fatal(err)
-		}
+		ks := open(t, n, "ks")
 		b := client.BoundedOf(ks, "b")
 		if _, err := b.Create(t.Context(), 0, 10); err != nil {
 			t.Fatal(err)

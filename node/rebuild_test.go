@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -17,20 +16,11 @@ import (
 func TestRebuildKeepsValues(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, network *testnet.Network) {
-		var nodes []*Node
-		for i := range 2 {
-			cfg := Config{Name: fmt.Sprint("n", i), HTTP: "off", DataDir: filepath.Join(t.TempDir(), "data")}
-			if i > 0 {
-				cfg.Join = []string{nodes[0].MeshAddr()}
-			}
-			nodes = append(nodes, started(t, network, cfg))
-		}
-		ks, err := nodes[1].Keyspace(t.Context(), "ks")
-		if err != nil {
-			t.Fatal(err)
-		}
+		nodes := startedAll(t, network, Config{HTTP: "off", DataDir: t.TempDir()}, Config{HTTP: "off", DataDir: t.TempDir()})
+		ks := open(t, nodes[1], "ks")
 		const keys = 50
 		var last client.Version
+		var err error
 		for i := range keys {
 			if last, err = ks.Put(t.Context(), fmt.Sprint("k", i), []byte("v"), nil); err != nil {
 				t.Fatal(err)
@@ -77,10 +67,7 @@ func TestRebuildDuringCalls(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, network *testnet.Network) {
 		n := started(t, network, Config{Name: "n", HTTP: "off", DataDir: t.TempDir()})
-		ks, err := n.Keyspace(t.Context(), "ks")
-		if err != nil {
-			t.Fatal(err)
-		}
+		ks := open(t, n, "ks")
 		until, end := context.WithCancel(t.Context())
 		var calls sync.WaitGroup
 		defer calls.Wait()

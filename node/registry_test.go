@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -23,9 +22,7 @@ func TestRemovedKeyspaceStaysRemoved(t *testing.T) {
 		mustPut(t, open(t, third, "ks"), "old", "1", nil)
 		nodetest.AwaitConverged(t, "ks", nodes[0], nodes[1], third)
 		third.Stop()
-		if err := nodes[0].Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, nodes[0].Node, "ks")
 		nodetest.Await(t, "both running nodes have dropped the keyspace", func() bool { return !holds(t, nodes[0], "ks") && !holds(t, nodes[1], "ks") })
 		third.Start()
 		nodetest.Await(t, "the restarted node has dropped the keyspace", func() bool { return !holds(t, third, "ks") })
@@ -50,16 +47,12 @@ func TestJoinAndLeave(t *testing.T) {
 		mustPut(t, open(t, nodes[0], "ks"), "k", "1", nil)
 		nodetest.AwaitConverged(t, "ks", nodes...)
 		third := cluster.Start(node.Config{Name: "n3", Join: []string{nodes[0].Node.MeshAddr()}, Keyspaces: []string{"other"}})
-		if err := third.Node.JoinKeyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
-		}
+		mustJoin(t, third, "ks")
 		nodetest.AwaitConverged(t, "ks", nodes[0], nodes[1], third)
 		mustPut(t, open(t, third, "ks"), "mine", "2", nil)
 		leave := func() {
 			t.Helper()
-			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-			defer cancel()
-			if err := third.Node.LeaveKeyspace(ctx, "ks", false); err != nil {
+			if err := tryLeave(t, third, 2*time.Minute); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -71,9 +64,7 @@ func TestJoinAndLeave(t *testing.T) {
 			t.Fatalf("read of a write from before the leave: %s", v)
 		}
 		nodetest.Await(t, "reads are forwarded", func() bool { return value(open(t, third, "ks"), "k") == "1" })
-		if err := third.Node.JoinKeyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
-		}
+		mustJoin(t, third, "ks")
 		mustPut(t, open(t, third, "ks"), "again", "3", nil) // must not reuse a dot from before the leave
 		nodetest.AwaitConverged(t, "ks", nodes[0], nodes[1], third)
 		for key, want := range map[string]string{"k": "1", "mine": "2", "again": "3"} {
@@ -94,8 +85,7 @@ func TestLeaveNeedsAMember(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		n := startInMemory(cluster, node.Config{Name: "n1"})
 		mustPut(t, open(t, n, "ks"), "k", "1", nil)
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		defer cancel()
+		ctx := within(t, 100*time.Millisecond)
 		if err := n.Node.LeaveKeyspace(ctx, "ks", false); !errors.Is(err, client.ErrUnavailable) {
 			t.Fatalf("got %v", err)
 		}
@@ -112,14 +102,7 @@ func TestRings(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		const count = overlay.MaxComplete + 1
-		var nodes []*nodetest.Machine
-		for i := range count {
-			cfg := node.Config{Name: fmt.Sprintf("r%02d", i)}
-			if i > 0 {
-				cfg.Join = []string{nodes[0].Node.MeshAddr()}
-			}
-			nodes = append(nodes, startInMemory(cluster, cfg))
-		}
+		nodes := startNodesWith(cluster, count, node.Config{Durability: node.DurabilityMemory})
 		for i, n := range nodes {
 			mustPut(t, open(t, n, "ks"), fmt.Sprintf("k%d", i), n.Name(), nil)
 		}

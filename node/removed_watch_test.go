@@ -23,13 +23,7 @@ func TestWatchOfRemovedKeyspace(t *testing.T) {
 		var cursors []client.Cursor
 		opened := func(ks client.Keyspace) {
 			t.Helper()
-			var w client.Watch
-			nodetest.Await(t, "watch opened", func() bool {
-				var err error
-				w, err = ks.Watch(t.Context(), "", nil)
-				return err == nil
-			})
-			t.Cleanup(func() { w.Close() })
+			w := awaitWatch(t, ks)
 			var cursor client.Cursor
 			if err := nextOf(t, w, func(ev client.Event) bool { cursor = ev.Cursor; return synced(ev) }); err != nil {
 				t.Fatal(err)
@@ -44,9 +38,7 @@ func TestWatchOfRemovedKeyspace(t *testing.T) {
 		opened(open(t, out, "ks"))
 		opened(remotes[0])
 		opened(remotes[1])
-		if err := nodes[1].Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, nodes[1].Node, "ks")
 		for i, w := range watches {
 			if err := nextOf(t, w, func(client.Event) bool { return false }); !errors.Is(err, client.ErrNotFound) {
 				t.Errorf("watch %d ends with %v, want ErrNotFound", i, err)
@@ -73,14 +65,8 @@ func TestWatchResumesAfterLeave(t *testing.T) {
 		third := cluster.Start(node.Config{Name: "n3", Join: []string{nodes[0].Node.MeshAddr()}})
 		mustPut(t, open(t, nodes[0], "ks"), "k", "1", nil)
 		nodetest.AwaitConverged(t, "ks", nodes[0], nodes[1], third)
-		w, err := open(t, third, "ks").Watch(t.Context(), "", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer w.Close()
-		if err := nextOf(t, w, synced); err != nil {
-			t.Fatal(err)
-		}
+		w := mustWatch(t, open(t, third, "ks"), "", nil)
+		skipToSynced(t, w)
 		if err := third.Node.LeaveKeyspace(t.Context(), "ks", true); err != nil {
 			t.Fatal(err)
 		}

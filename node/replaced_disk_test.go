@@ -18,9 +18,7 @@ func replaceWithEarlierIncarnation(t *testing.T, m *nodetest.Machine) {
 	putEphemeral := func(key string) {
 		t.Helper()
 		nodetest.Settle(2 * time.Second) // the node links to its peer
-		if _, err := open(t, m, "app").Put(t.Context(), key, nil, &client.PutOptions{Ephemeral: true}); err != nil {
-			t.Fatal(err)
-		}
+		mustPut(t, open(t, m, "app"), key, "", &client.PutOptions{Ephemeral: true})
 		nodetest.Settle(time.Second)
 	}
 	m.Stop()

@@ -35,13 +35,13 @@ func rescue(t *testing.T, cluster *nodetest.Cluster, secured bool) {
 	partitioned.Start()
 	mustPut(t, open(t, a, "net"), "before", "1", nil)
 	nodetest.Await(t, "both nodes have the key and list each other as alive", func() bool {
-		return has(t, partitioned, "before") && memberStatus(t, a, "b") == client.MemberAlive && memberStatus(t, partitioned, "a") == client.MemberAlive
+		return has(t, partitioned, "before") && listedMember(t, a, "b").Status == client.MemberAlive && listedMember(t, partitioned, "a").Status == client.MemberAlive
 	})
 	cluster.Net.Partition([]string{"a", "b"}, []string{"cut"})
 	mustPut(t, open(t, partitioned, "net"), "meanwhile", "1", nil)
-	nodetest.Await(t, "b has failed", func() bool { return memberStatus(t, a, "b") == client.MemberFailed })
+	nodetest.Await(t, "b has failed", func() bool { return listedMember(t, a, "b").Status == client.MemberFailed })
 	b := startInMemory(cluster, node.Config{Name: "b", Join: join})
-	nodetest.Await(t, "the new b has joined", func() bool { return memberStatus(t, a, "b") == client.MemberAlive && has(t, b, "before") })
+	nodetest.Await(t, "the new b has joined", func() bool { return listedMember(t, a, "b").Status == client.MemberAlive && has(t, b, "before") })
 	cluster.Net.Heal()
 	select {
 	case <-partitioned.Node.Done():

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -235,12 +236,8 @@ func (r *roamer) run(ctx context.Context, limit int64, hand, take chan sessionSt
 			r.violation("a token of %d bytes", len(t))
 		}
 		if r.rand.IntN(50) == 0 {
-			floor := make(map[string]int, len(r.floor))
-			for k, v := range r.floor {
-				floor[k] = v
-			}
 			select {
-			case hand <- sessionState{r.session.Token("k"), floor, r.total}:
+			case hand <- sessionState{r.session.Token("k"), maps.Clone(r.floor), r.total}:
 			default:
 			}
 		}
@@ -274,29 +271,17 @@ func TestRoamingSessions(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		r := &roamers{t: t, hadSiblings: make(map[string]bool)}
+		cfg := node.Config{Keyspaces: []string{"k"}, Durability: node.DurabilityMemory}
+		r.nodes = startNodesWith(cluster, *roamNodes, cfg)
 		var names []string
-		var seed string
-		boot := func(name string) *nodetest.Machine {
-			cfg := node.Config{Name: name, Keyspaces: []string{"k"}}
-			if seed != "" {
-				cfg.Join = []string{seed}
-			}
-			n := startInMemory(cluster, cfg)
-			if seed == "" {
-				seed = n.Node.MeshAddr()
-			}
-			return n
-		}
-		for i := range *roamNodes {
-			names = append(names, fmt.Sprintf("n%02d", i))
-			r.nodes = append(r.nodes, boot(names[i]))
-		}
-		for i, n := range r.nodes {
-			mustPut(t, open(t, n, "k"), names[i], "", nil)
+		for _, n := range r.nodes {
+			names = append(names, n.Name())
+			mustPut(t, open(t, n, "k"), n.Name(), "", nil)
 			r.handles = append(r.handles, open(t, n, "k"))
 		}
 		for i := range *roamStart { // leave behind incarnations that no longer write
-			n := boot(fmt.Sprintf("gone%03d", i))
+			cfg.Name, cfg.Join = fmt.Sprintf("gone%03d", i), []string{r.nodes[0].Node.MeshAddr()}
+			n := cluster.Start(cfg)
 			mustPut(t, open(t, n, "k"), fmt.Sprint("old/", i), "", nil)
 			nodetest.Await(t, "the write has replicated", func() bool { return value(r.handles[0], fmt.Sprint("old/", i)) == "" })
 			if err := n.Node.Leave(t.Context()); err != nil {
@@ -390,9 +375,7 @@ func TestSessionIsAheadOfTheKeyspace(t *testing.T) {
 		nodetest.Await(t, "both nodes have a replica", func() bool { return holds(t, b, "ks") })
 		s := client.NewSession()
 		there := s.Keyspace(open(t, b, "ks"))
-		if err := a.Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, a.Node, "ks")
 		nodetest.Await(t, "both nodes have removed the keyspace", func() bool { return !holds(t, b, "ks") })
 		cluster.Net.Partition([]string{"a"}, []string{"b"})
 		mustPut(t, s.Keyspace(open(t, a, "ks")), "k", "v", nil)
@@ -428,9 +411,7 @@ func TestSessionAfterRemoval(t *testing.T) {
 		here := open(t, a, "ks")
 		mustPut(t, s.Keyspace(here), "k", "v", nil)
 		after := s.Token("ks")
-		if err := a.Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, a.Node, "ks")
 		places := make(map[string]client.Keyspace)
 		for _, n := range []*nodetest.Machine{a, b} {
 			c := n.Client(nil)

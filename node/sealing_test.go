@@ -14,11 +14,7 @@ import (
 
 func keyspaceStatus(t *testing.T, n *nodetest.Machine, name string) client.KeyspaceStatus {
 	t.Helper()
-	st, err := n.Node.Status(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, ks := range st.Keyspaces {
+	for _, ks := range statusOf(t, n).Keyspaces {
 		if ks.Name == name {
 			return ks
 		}
@@ -100,10 +96,7 @@ func TestF4IncarnationsAreForgotten(t *testing.T) {
 				t.Errorf("%s: a value below the horizon is back", n.Name())
 			}
 		}
-		st, err := third.Node.Status(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		st := statusOf(t, third)
 		if got := st.Drops["rejected_cell"]; got < 2 { // the value and its registry entry, which the other nodes had written too
 			t.Errorf("got %d rejected cells, want 2 or more", got)
 		}

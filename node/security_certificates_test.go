@@ -82,7 +82,7 @@ func TestExpiredNodeJoinsAgain(t *testing.T) {
 		a := startInMemory(cluster, node.Config{Name: "a", Init: true})
 		withToken := []string{a.JoinAddr(false)}
 		b := cluster.Start(node.Config{Name: "b", Join: withToken})
-		must(must(b.Node.Keyspace(t.Context(), "endpoints")).Put(t.Context(), "web", []byte("1"), nil))
+		must(open(t, b, "endpoints").Put(t.Context(), "web", []byte("1"), nil))
 		b.Stop()
 		authority := node.VaultOf(a.Node).Authority()
 		old := must(authority.Node("b", trust.Terms{Kind: trust.Member}, time.Now().AddDate(0, -13, 0)))
@@ -97,7 +97,7 @@ func TestExpiredNodeJoinsAgain(t *testing.T) {
 		}
 		b.Config.Join = withToken
 		b.Start()
-		if e, err := must(b.Node.Keyspace(t.Context(), "endpoints")).Get(t.Context(), "web", nil); err != nil || string(e.Value) != "1" || !b.Node.Joined() {
+		if e, err := open(t, b, "endpoints").Get(t.Context(), "web", nil); err != nil || string(e.Value) != "1" || !b.Node.Joined() {
 			t.Errorf("with a token: got %q, %v, joined %v", e.Value, err, b.Node.Joined())
 		}
 		nodetest.Await(t, "b is linked to a", func() bool { return node.PeerCount(a.Node) == 1 })

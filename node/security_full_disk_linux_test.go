@@ -4,10 +4,8 @@ package node_test
 
 import (
 	"errors"
-	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
@@ -20,11 +18,7 @@ import (
 func TestPermissionsOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		disk := t.TempDir()
-		if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=64m"); err != nil {
-			t.Skipf("cannot mount a tmpfs: %v", err)
-		}
-		t.Cleanup(func() { syscall.Unmount(disk, syscall.MNT_DETACH) })
+		disk := mountSmallDisk(t)
 		n := cluster.Start(node.Config{Name: "a", Init: true, DataDir: filepath.Join(disk, "data")})
 		all := open(t, n, "net")
 		for _, key := range []string{"net1/a", "net10/a"} {
@@ -34,13 +28,8 @@ func TestPermissionsOnAFullDisk(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		own, err := n.Client(&client.DialOptions{AccessToken: web.Token}).Keyspace(t.Context(), "net")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(disk, "ballast"), make([]byte, 64<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
-			t.Fatalf("fill the disk: %v", err)
-		}
+		own := openAt(t, n.Client(&client.DialOptions{AccessToken: web.Token}), "net")
+		fillDisk(t, disk)
 		nodetest.Await(t, "writes fail with ErrFull", func() bool {
 			_, err := own.Put(t.Context(), "net1/a", []byte(strings.Repeat("x", 4<<10)), nil)
 			return errors.Is(err, client.ErrFull)

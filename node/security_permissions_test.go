@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -20,24 +19,18 @@ import (
 func TestPermissionsAcrossNodes(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
+		ctx := within(t, 2*time.Minute)
 		server := cluster.Start(node.Config{Name: "s1", Init: true})
 		member := cluster.Start(node.Config{Name: "n1", Join: []string{server.JoinAddr(false)}})
 		operator, local := socketClient(t, server), socketClient(t, member)
-		if err := operator.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "s", Mode: "strong", Voters: 1}); err != nil {
-			t.Fatal(err)
-		}
+		createStrong(t, operator, "s", 1)
 		access, err := operator.ChangeAccess(ctx, "web", client.AccessChange{Read: []string{"s"}, Write: []string{"s/mine/"}, Admin: []string{"s"}, Token: true})
 		if err != nil {
 			t.Fatal(err)
 		}
 		nodetest.Settle(time.Second) // the access token reaches the member
 		web := member.Client(&client.DialOptions{AccessToken: access.Token, FailFast: true})
-		s, err := web.Keyspace(ctx, "s")
-		if err != nil {
-			t.Fatal(err)
-		}
+		s := openAt(t, web, "s")
 		if _, err := s.Put(ctx, "mine/a", []byte("a value"), nil); err != nil {
 			t.Errorf("an allowed put: %v", err)
 		}

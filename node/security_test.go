@@ -10,6 +10,17 @@ import (
 	"github.com/meshkv/meshkv/node"
 )
 
+// awaitClusterID waits until the node's status has a cluster ID, and returns it.
+func awaitClusterID(t *testing.T, n *nodetest.Machine) (id string) {
+	t.Helper()
+	nodetest.Await(t, n.Name()+" knows the cluster ID", func() bool {
+		st, err := n.Node.Status(t.Context())
+		id = st.ClusterID
+		return err == nil && id != ""
+	})
+	return id
+}
+
 // A server creates a secured cluster, and another server and a plain member enroll.
 func TestSecuredCluster(t *testing.T) {
 	t.Parallel()
@@ -24,23 +35,14 @@ func TestSecuredCluster(t *testing.T) {
 		}
 		mustPut(t, open(t, c, "endpoints"), "web", "1", nil)
 		for _, n := range []*nodetest.Machine{a, b} {
-			nodetest.Await(t, n.Name()+" has what c wrote", func() bool {
-				e, err := open(t, n, "endpoints").Get(t.Context(), "web", nil)
-				return err == nil && string(e.Value) == "1"
-			})
+			awaitValue(t, open(t, n, "endpoints"), "web", "1")
 		}
 		if _, err := c.Node.JoinToken(false, 0); !errors.Is(err, client.ErrDenied) {
 			t.Errorf("JoinToken at a plain member: got %v, want ErrDenied", err)
 		}
 		ids := map[string]bool{}
 		for _, n := range []*nodetest.Machine{a, b, c} {
-			nodetest.Await(t, n.Name()+" knows the cluster ID", func() bool {
-				st, err := n.Node.Status(t.Context())
-				if err == nil && st.ClusterID != "" {
-					ids[st.ClusterID] = true
-				}
-				return err == nil && st.ClusterID != ""
-			})
+			ids[awaitClusterID(t, n)] = true
 		}
 		if len(ids) != 1 {
 			t.Errorf("the nodes have different cluster IDs: %v", ids)
@@ -52,10 +54,7 @@ func TestSecuredCluster(t *testing.T) {
 		if c.Node.Name() != "c" || !c.Node.Secured() {
 			t.Errorf("after a restart: got name %q, secured %v; want c, true", c.Node.Name(), c.Node.Secured())
 		}
-		nodetest.Await(t, "c has its data", func() bool {
-			e, err := open(t, c, "endpoints").Get(t.Context(), "web", nil)
-			return err == nil && string(e.Value) == "1"
-		})
+		awaitValue(t, open(t, c, "endpoints"), "web", "1")
 	})
 }
 
@@ -120,24 +119,16 @@ func TestSecuredRefusals(t *testing.T) {
 func TestInitKeepsExistingData(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		clusterID := func(n *nodetest.Machine) (id string) {
-			nodetest.Await(t, "the node knows its cluster", func() bool {
-				st, err := n.Node.Status(t.Context())
-				id = st.ClusterID
-				return err == nil && id != ""
-			})
-			return id
-		}
 		n := cluster.Start(node.Config{Name: "a"})
 		mustPut(t, open(t, n, "endpoints"), "web", "1", nil)
-		want := clusterID(n)
+		want := awaitClusterID(t, n)
 		if n.Node.Secured() || n.Node.ClusterID() != "" {
 			t.Error("a node without a certificate reports that it is secured")
 		}
 		n.Config.Name, n.Config.Init = "", true
 		n.Restart()
-		if !n.Node.Began() || n.Node.ClusterID() != want || clusterID(n) != want {
-			t.Errorf("began %v, cluster %s, %s, want %s", n.Node.Began(), n.Node.ClusterID(), clusterID(n), want)
+		if !n.Node.Began() || n.Node.ClusterID() != want || awaitClusterID(t, n) != want {
+			t.Errorf("began %v, cluster %s, %s, want %s", n.Node.Began(), n.Node.ClusterID(), awaitClusterID(t, n), want)
 		}
 		if e, err := open(t, n, "endpoints").Get(t.Context(), "web", nil); err != nil || string(e.Value) != "1" {
 			t.Errorf("got %q, %v, want the value from before", e.Value, err)
@@ -161,30 +152,23 @@ func TestInsecureClusterBecomesSecured(t *testing.T) {
 			m.Config.Init, m.Config.Insecure, m.Config.Join = cfg.Init, cfg.Insecure, cfg.Join
 			m.Restart()
 		}
-		has := func(n *nodetest.Machine, key string) {
-			t.Helper()
-			nodetest.Await(t, n.Name()+" has "+key, func() bool {
-				_, err := open(t, n, "endpoints").Get(t.Context(), key, nil)
-				return err == nil
-			})
-		}
 		a := traffic.start(cluster, node.Config{Name: "a"})
 		b := traffic.start(cluster, node.Config{Name: "b", Join: []string{a.Node.MeshAddr()}})
 		mustPut(t, open(t, a, "endpoints"), "plain", "1", nil)
-		has(b, "plain")
+		awaitValue(t, open(t, b, "endpoints"), "plain", "1")
 
 		restart(a, node.Config{Init: true, Insecure: true, Join: []string{b.Node.MeshAddr()}})
 		mustPut(t, open(t, a, "endpoints"), "half", "1", nil)
-		has(b, "half")
+		awaitValue(t, open(t, b, "endpoints"), "half", "1")
 		join := a.JoinAddr(false)
 		restart(b, node.Config{Insecure: true, Join: []string{join}})
 		mustPut(t, open(t, b, "endpoints"), "permissive", "1", nil)
-		has(a, "permissive")
+		awaitValue(t, open(t, a, "endpoints"), "permissive", "1")
 
 		restart(a, node.Config{Join: []string{b.Node.MeshAddr()}})
 		restart(b, node.Config{Join: []string{a.Node.MeshAddr()}})
 		mustPut(t, open(t, b, "endpoints"), "sealed-at-last", "1", nil)
-		has(a, "sealed-at-last")
+		awaitValue(t, open(t, a, "endpoints"), "sealed-at-last", "1")
 		if !traffic.has("plain") || traffic.has("sealed-at-last") {
 			t.Error("want keys in cleartext on the wire before the migration, and none after it")
 		}

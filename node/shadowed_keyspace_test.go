@@ -48,9 +48,7 @@ func TestEventualKeyspaceShadowedByStrong(t *testing.T) {
 		}
 		node.SetServes(b.Node, "ks", true)
 
-		if err := c.RemoveKeyspace(t.Context(), "ks"+client.EventualSuffix); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, c, "ks"+client.EventualSuffix)
 		if _, err := shadowed.Get(t.Context(), "key", nil); !errors.Is(err, client.ErrNoKeyspace) {
 			t.Errorf("after its removal: %v", err)
 		}

@@ -34,15 +34,10 @@ func TestShutdownHasOneDeadline(t *testing.T) {
 				}
 				defer slow.Close()
 				fmt.Fprint(slow, "PUT /v1/kv/cfg/key HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\nhalf")
-				ks, err := a1.Node.Keyspace(t.Context(), "cfg")
-				if err != nil {
-					t.Fatal(err)
-				}
+				ks := open(t, a1, "cfg")
 				nodetest.Settle(time.Second)
 				c.Net.Isolate("a1")
-				if _, err := ks.Put(t.Context(), "unsent", nil, nil); err != nil {
-					t.Fatal(err)
-				}
+				mustPut(t, ks, "unsent", "", nil)
 
 				start := time.Now()
 				a1.Stop()

@@ -56,11 +56,7 @@ func TestF7ParallelJoins(t *testing.T) {
 			t.Errorf("%d entries, want %d", d.Entries, keys+200)
 		}
 		for _, n := range append(all, first) {
-			st, err := n.Node.Status(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, k := range st.Keyspaces {
+			for _, k := range statusOf(t, n).Keyspaces {
 				if len(k.Divergences) > 0 {
 					t.Errorf("%s: the initial sync was reported as a divergence: %+v", n.Name(), k.Divergences)
 				}
@@ -124,15 +120,8 @@ func TestF9ClientMapEqualsStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		remote, err := c.Keyspace(ctx, "k")
-		if err != nil {
-			t.Fatal(err)
-		}
-		w, err := remote.Watch(ctx, "net1/", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer w.Close()
+		remote := openAt(t, c, "k")
+		w := mustWatch(t, remote, "net1/", nil)
 
 		mirrored := make(map[string]string)
 		read := func(limit int) { // applies up to limit pending events
@@ -152,9 +141,7 @@ func TestF9ClientMapEqualsStore(t *testing.T) {
 				mustPut(t, store, "net1/once", "v", nil)
 				nodetest.Await(t, "the reader saw it", func() bool { read(1000); return mirrored["net1/once"] != "" })
 				served.Stop()
-				if _, err := store.Delete(ctx, "net1/once", nil); err != nil { // the watch never gets an event for this delete
-					t.Fatal(err)
-				}
+				mustDelete(t, store, "net1/once") // the watch never gets an event for this delete
 				served.Start()
 				nodetest.AwaitReady(t, writer, served)
 			}

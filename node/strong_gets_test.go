@@ -45,10 +45,7 @@ func TestConcurrentGetsAreLinearizable(t *testing.T) {
 		c.CreateStrong("s", 3)
 		var handles []client.Strong
 		for _, m := range servers {
-			h, err := m.Client(nil).Strong(t.Context(), "s")
-			if err != nil {
-				t.Fatal(err)
-			}
+			h := openStrong(t, m.Client(nil), "s")
 			handles = append(handles, h)
 		}
 		getAll := func(h client.Strong, want string, wantErr error) {

@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -19,8 +18,7 @@ import (
 func TestLargestStrongValue(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
+		ctx := within(t, 2*time.Minute)
 		servers, agent := strongCluster(t, cluster, "ks")
 		value := make([]byte, strong.MaxValueBytes)
 		rand.NewChaCha8([32]byte{1}).Read(value)

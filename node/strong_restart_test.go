@@ -23,9 +23,7 @@ func TestRestartedNodeKnowsStrongKeyspaces(t *testing.T) {
 		defer cancel()
 		cfg := Config{Name: "s", DataDir: t.TempDir(), Server: true, BootstrapServers: []string{"s"}}
 		n := started(t, network, cfg)
-		if err := n.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "z", Mode: "strong", Voters: 1}); err != nil {
-			t.Fatal(err)
-		}
+		createStrong(t, n, "z")
 		e, err := n.strong.ReadPublished("z")
 		if err != nil {
 			t.Fatal(err)

@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -14,24 +13,17 @@ import (
 func TestStrongKeyspaceFromEveryNode(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
+		ctx := within(t, 2*time.Minute)
 		servers, agent := strongCluster(t, cluster, "locks")
 		nodes := append(servers, agent)
 		for _, n := range nodes {
-			ks, err := n.Node.Strong(ctx, "locks")
-			if err != nil {
-				t.Fatal(err)
-			}
+			ks := openStrong(t, n.Node, "locks")
 			v, err := ks.Put(ctx, "key", []byte(n.Name()), nil)
 			if err != nil {
 				t.Fatalf("put at %s: %v", n.Name(), err)
 			}
 			for _, other := range nodes {
-				ks, err := other.Node.Keyspace(ctx, "locks")
-				if err != nil {
-					t.Fatal(err)
-				}
+				ks := open(t, other, "locks")
 				e, err := ks.Get(ctx, "key", nil)
 				if err != nil || string(e.Value) != n.Name() || e.Version != v {
 					t.Fatalf("get at %s: %q %v, %v; want %q %v", other.Name(), e.Value, e.Version, err, n.Name(), v)
@@ -64,8 +56,7 @@ func TestStrongKeyspaceFromEveryNode(t *testing.T) {
 func TestStrongWatchShowsAcknowledgedPuts(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
+		ctx := within(t, 2*time.Minute)
 		servers, agent := strongCluster(t, cluster, "ks")
 		for i := range 60 {
 			writer, reader := servers[i%3], append(servers, agent)[i%4]
@@ -90,8 +81,7 @@ func TestStrongWatchShowsAcknowledgedPuts(t *testing.T) {
 func TestStrongListReadsOneRevision(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
+		ctx := within(t, 2*time.Minute)
 		servers, agent := strongCluster(t, cluster, "ks")
 		const keys = 40
 		value := make([]byte, 32<<10) // large enough for several pages
@@ -101,10 +91,7 @@ func TestStrongListReadsOneRevision(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		s, err := servers[0].Node.Strong(ctx, "ks")
-		if err != nil {
-			t.Fatal(err)
-		}
+		s := openStrong(t, servers[0].Node, "ks")
 		var at uint64
 		n := 0
 		for e, err := range open(t, agent, "ks").List(ctx, "key", &client.ListOptions{At: &at}) {

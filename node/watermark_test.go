@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -19,13 +18,7 @@ import (
 // disconnects the second node's replica, which it also returns.
 func startWithStaleReplica(t *testing.T, network *testnet.Network, others ...Config) (nodes []*Node, second *replicas.Replica) {
 	t.Helper()
-	for i, cfg := range append([]Config{{}, {}}, others...) {
-		cfg.Name, cfg.HTTP = fmt.Sprint("n", i), "off"
-		if i > 0 {
-			cfg.Join = []string{nodes[0].MeshAddr()}
-		}
-		nodes = append(nodes, started(t, network, cfg))
-	}
+	nodes = startedAll(t, network, append([]Config{{HTTP: "off"}, {HTTP: "off"}}, others...)...)
 	causal := client.OrderCausal
 	if _, err := nodes[0].ChangeSettings(t.Context(), "ks", client.SettingsChange{Order: &causal}); err != nil {
 		t.Fatal(err)
@@ -45,11 +38,7 @@ func startWithStaleReplica(t *testing.T, network *testnet.Network, others ...Con
 
 func putAt(t *testing.T, n *Node, key string) {
 	t.Helper()
-	ks, err := n.Keyspace(t.Context(), "ks")
-	if err == nil {
-		_, err = ks.Put(t.Context(), key, nil, nil)
-	}
-	if err != nil {
+	if _, err := open(t, n, "ks").Put(t.Context(), key, nil, nil); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -64,10 +53,7 @@ func reads(ctx context.Context, n *Node, key string) error {
 
 func lists(t *testing.T, n *Node, key string) bool {
 	t.Helper()
-	ks, err := n.Keyspace(t.Context(), "ks")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ks := open(t, n, "ks")
 	for e, err := range ks.List(t.Context(), "", nil) {
 		if err == nil && e.Key == key {
 			return true
@@ -95,10 +81,7 @@ func TestLocalReplicaWaitsForWatermark(t *testing.T) {
 		if _, err := nodes[1].router.Call(op.NonBlocking, &client.Call{Op: client.OpGet, Keyspace: "ks", Key: "reply"}); err != op.ErrWouldBlock {
 			t.Error("a non-blocking Get ignored the watermark")
 		}
-		ks, err := nodes[1].Keyspace(t.Context(), "ks")
-		if err != nil {
-			t.Fatal(err)
-		}
+		ks := open(t, nodes[1], "ks")
 		if _, err := ks.Put(short, "another reply", nil, nil); !errors.Is(err, client.ErrNotCaughtUp) {
 			t.Errorf("write behind the watermark: got %v, want ErrNotCaughtUp", err)
 		}
@@ -116,7 +99,7 @@ func TestLocalReplicaWaitsForWatermark(t *testing.T) {
 func TestForwardedReadSkipsStaleReplica(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, network *testnet.Network) {
-		nodes, _ := startWithStaleReplica(t, network, Config{Keyspaces: []string{"none"}})
+		nodes, _ := startWithStaleReplica(t, network, Config{HTTP: "off", Keyspaces: []string{"none"}})
 		out := nodes[2]
 		await(t, "the node knows that the keyspace is causal", func() bool { return out.replicas.IsCausal("ks") })
 		putAt(t, nodes[0], "reply")
@@ -161,12 +144,9 @@ func TestWatermarkTimeout(t *testing.T) {
 func TestFailedReadKeepsTheToken(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, network *testnet.Network) {
-		nodes, _ := startWithStaleReplica(t, network, Config{Keyspaces: []string{"none"}})
+		nodes, _ := startWithStaleReplica(t, network, Config{HTTP: "off", Keyspaces: []string{"none"}})
 		await(t, "the node knows that the keyspace is causal", func() bool { return nodes[2].replicas.IsCausal("ks") })
-		ks, err := nodes[2].Keyspace(t.Context(), "ks")
-		if err != nil {
-			t.Fatal(err)
-		}
+		ks := open(t, nodes[2], "ks")
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		token := client.Token("kept")
