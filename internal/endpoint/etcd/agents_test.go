@@ -66,6 +66,13 @@ func (e *endpoint) state(t *testing.T) string {
 	return fmt.Sprintf("%s@%d", &text, out.Header.Revision)
 }
 
+func (e *endpoint) expectState(t *testing.T, want string) {
+	t.Helper()
+	if got := e.state(t); got != want {
+		t.Errorf("%s has %q, want %q", e.machine.Name(), got, want)
+	}
+}
+
 func (e *endpoint) awaitState(t *testing.T, want string) {
 	t.Helper()
 	nodetest.AwaitNil(t, func() error {
@@ -103,9 +110,7 @@ func TestAgentWithoutServers(t *testing.T) {
 		cluster.Net.Isolate("s1")
 		var w watcher
 		for range 2 {
-			if got, want := agent.state(t), "a=2 b=1 @3"; got != want {
-				t.Errorf("got %q, want %q", got, want)
-			}
+			agent.expectState(t, "a=2 b=1 @3")
 			kv := pb.NewKVClient(agent)
 			old := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("a"), Revision: 2, Serializable: true}}}
 			if out, err := kv.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{old}}); err != nil || string(out.Responses[0].GetResponseRange().Kvs[0].Value) != "1" {
@@ -121,9 +126,7 @@ func TestAgentWithoutServers(t *testing.T) {
 			first := w.stream == nil
 			w = watch(t, agent)
 			w.create(watchAll(2))
-			if got, want := summary(w.next()), "+a +b +a"; got != want {
-				t.Errorf("watch: got %q, want %q", got, want)
-			}
+			w.expect("+a +b +a")
 			w.send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
 			if a := w.next(); a.WatchId != -1 || a.Header.Revision != 3 {
 				t.Errorf("progress: got %v", a)
@@ -140,9 +143,7 @@ func TestAgentWithoutServers(t *testing.T) {
 		}
 		server.put(t, "3", "c")
 		cluster.Net.Heal()
-		if got, want := summary(w.next()), "+c"; got != want {
-			t.Errorf("after the partition: got %q, want %q", got, want)
-		}
+		w.expect("+c")
 	})
 }
 
@@ -302,12 +303,8 @@ func TestWatchFromBeforeTheAgentJoined(t *testing.T) {
 		nodetest.Await(t, "the agent has an ordered replica", func() bool { return agent.machine.Node.StrongContact(watchSpace).Age > 0 })
 		w := watch(t, agent)
 		w.create(watchAll(1))
-		if got := summary(w.next()); got != "+a +b" {
-			t.Errorf("got %q", got)
-		}
+		w.expect("+a +b")
 		change(t, n, remove("a"))
-		if got := summary(w.next()); got != "-a" {
-			t.Errorf("got %q", got)
-		}
+		w.expect("-a")
 	})
 }

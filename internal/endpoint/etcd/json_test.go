@@ -3,7 +3,6 @@ package etcd_test
 import (
 	"bufio"
 	"encoding/json"
-	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/meshkv/meshkv/internal/endpoint/etcd"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
-	"github.com/meshkv/meshkv/node"
 )
 
 // normal normalizes a JSON response: it removes protojson's random whitespace, and the
@@ -48,7 +46,7 @@ func normal(t *testing.T, text string) string {
 // and as numbers, and compares without a result field.
 func TestJSON(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		_, conn := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		_, conn := watchNode(t, cluster, strongNode())
 		url := conn.url
 		for _, step := range []struct {
 			path, body string
@@ -89,13 +87,8 @@ func TestJSON(t *testing.T) {
 			}
 		}
 		for path, want := range map[string]string{"/health": `"health":"true"`, "/version": `"etcdserver":"3.`} {
-			answer, err := conn.http.Get(url + path)
-			if err != nil {
-				t.Fatal(err)
-			}
-			line, _ := bufio.NewReader(answer.Body).ReadString('\n')
-			answer.Body.Close()
-			if got := normal(t, line); !strings.Contains(got, want) {
+			_, body := get(t, conn.http, url+path)
+			if got := normal(t, body); !strings.Contains(got, want) {
 				t.Errorf("%s: %s", path, got)
 			}
 		}
@@ -106,14 +99,8 @@ func TestJSON(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		_, conn := watchNode(t, cluster, strongNode())
-		answer, err := conn.http.Get(conn.url + "/metrics")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer answer.Body.Close()
-		text, err := io.ReadAll(answer.Body)
-		if err != nil || !strings.Contains(string(text), "\nprocess_resident_memory_bytes ") {
-			t.Errorf("got %v and %.200s", err, text)
+		if _, text := get(t, conn.http, conn.url+"/metrics"); !strings.Contains(text, "\nprocess_resident_memory_bytes ") {
+			t.Errorf("got %.200s", text)
 		}
 	})
 }
@@ -121,7 +108,7 @@ func TestMetrics(t *testing.T) {
 // TestJSONWatch reads a watch line by line.
 func TestJSONWatch(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		server, conn := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		server, conn := watchNode(t, cluster, strongNode())
 		change(t, server, put("a", "1"))
 		answer, err := conn.http.Post(conn.url+"/v3/watch", "application/json", strings.NewReader(`{"create_request": {"key": "YQ==", "start_revision": "2"}}`))
 		if err != nil {
@@ -165,7 +152,7 @@ func post(conn *endpoint, path, body string) string {
 // created for it.
 func TestJSONLockWithoutLease(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		_, conn := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		_, conn := watchNode(t, cluster, strongNode())
 		post(conn, "/v3/lease/grant", `{"TTL": 600, "ID": 10}`)
 		post(conn, "/v3/lock/lock", `{"name": "bA==", "lease": 10}`)
 		second := make(chan string, 1)
@@ -184,7 +171,7 @@ func TestJSONLockWithoutLease(t *testing.T) {
 // TestJSONLock has two clients lock the same name, and elect a leader.
 func TestJSONLock(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		_, conn := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		_, conn := watchNode(t, cluster, strongNode())
 		post := func(path, body string) string { return post(conn, path, body) }
 		want := func(path, body, want string) {
 			t.Helper()
@@ -228,7 +215,7 @@ func TestJSONLock(t *testing.T) {
 // Cross-site browser requests are rejected.
 func TestJSONRejectsCrossSiteRequests(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		_, conn := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		_, conn := watchNode(t, cluster, strongNode())
 		for _, c := range []struct {
 			host, origin string
 			status       int

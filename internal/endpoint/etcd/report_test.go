@@ -27,11 +27,7 @@ func TestRequestsAreReported(t *testing.T) {
 			t.Fatal("a put with an unknown lease succeeded")
 		}
 		post(conn, "/v3/kv/range", `{"key": "YQ=="}`)
-		if resp, err := conn.http.Get("http://" + n.APIAddr() + "/v1/kv/" + watchSpace + "/missing"); err != nil {
-			t.Fatal(err)
-		} else {
-			resp.Body.Close()
-		}
+		get(t, conn.http, "http://"+n.APIAddr()+"/v1/kv/"+watchSpace+"/missing")
 		synctest.Wait()
 		var got []string
 		for len(reported) > 0 {

@@ -30,9 +30,7 @@ func TestServerRestartsAlone(t *testing.T) {
 		m.Crash()
 		m.Start()
 		restarted := serve(t, m, etcd.Options{})
-		if got, want := restarted.state(t), "a=2 b=1 @3"; got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
+		restarted.expectState(t, "a=2 b=1 @3")
 		ks, err := m.Node.Strong(t.Context(), watchSpace)
 		if err != nil {
 			t.Fatal(err)
@@ -46,16 +44,12 @@ func TestServerRestartsAlone(t *testing.T) {
 		}
 		w := watch(t, restarted)
 		w.create(watchAll(2))
-		if got, want := summary(w.next()), "+a +b +a"; got != want {
-			t.Errorf("watch: got %q, want %q", got, want)
-		}
+		w.expect("+a +b +a")
 
 		nodetest.Settle(20 * time.Second) // the watch outlasts its calls' timeouts
 		servers[1].put(t, "3", "c")
 		cluster.Net.Heal()
-		if got, want := summary(w.next()), "+c"; got != want {
-			t.Errorf("watch after the partition: got %q, want %q", got, want)
-		}
+		w.expect("+c")
 		restarted.awaitState(t, "a=2 b=1 c=3 @4")
 	})
 }
@@ -86,8 +80,6 @@ func TestServerRestartsAloneWithoutCommitIndex(t *testing.T) {
 		}
 		cluster.Net.Heal()
 		nodetest.Await(t, "the server knows a leader", func() bool { return m.Node.StrongContact(watchSpace).HasLeader })
-		if got, want := restarted.state(t), "k=1 @2"; got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
+		restarted.expectState(t, "k=1 @2")
 	})
 }

@@ -22,7 +22,7 @@ import (
 // compactions. The test inspects all goroutines, so it must not run in parallel with others.
 func TestIdleWatchesAtAgent(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		server, _ := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		server, _ := watchNode(t, cluster, strongNode())
 		_, conn := watchNode(t, cluster, node.Config{Name: "n2", Join: []string{server.MeshAddr()}})
 		nodetest.Settle(5 * time.Second) // until the agent has its ordered replica
 		const watches = 8

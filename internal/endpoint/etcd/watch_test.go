@@ -132,6 +132,14 @@ func (w watcher) next() *pb.WatchResponse {
 	return a
 }
 
+// expect checks the summary of the next response.
+func (w watcher) expect(want string) {
+	w.t.Helper()
+	if got := summary(w.next()); got != want {
+		w.t.Errorf("got the events %q, want %q", got, want)
+	}
+}
+
 // summary formats the events of a response as keys, with + for a put and - for a
 // delete.
 func summary(a *pb.WatchResponse) string {
@@ -170,7 +178,7 @@ func remove(key string) client.TxnOp { return client.TxnOp{Delete: &client.TxnDe
 // stream, on nodes with and without a replica.
 func TestWatch(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		server, near := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		server, near := watchNode(t, cluster, strongNode())
 		_, far := watchNode(t, cluster, node.Config{Name: "n2", Join: []string{server.MeshAddr()}})
 		for i, conn := range []*endpoint{near, far} {
 			t.Log("watching at", conn.machine.Name())
@@ -218,7 +226,7 @@ func TestWatch(t *testing.T) {
 // exactly once.
 func TestWatchLargeTransaction(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		server, conn := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		server, conn := watchNode(t, cluster, strongNode())
 		for i := range 4 {
 			change(t, server, put(fmt.Sprint("a/", i), strings.Repeat("x", 1<<20)))
 		}
@@ -241,7 +249,7 @@ func TestWatchLargeTransaction(t *testing.T) {
 // not changed.
 func TestWatchProgress(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		server, near := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		server, near := watchNode(t, cluster, strongNode())
 		_, far := watchNode(t, cluster, node.Config{Name: "n2", Join: []string{server.MeshAddr()}})
 		for _, conn := range []*endpoint{near, far} {
 			w := watch(t, conn)
@@ -275,7 +283,7 @@ func TestWatchProgress(t *testing.T) {
 // TestWatchCompacted starts watches below and at the oldest retained revision.
 func TestWatchCompacted(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		server, conn := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		server, conn := watchNode(t, cluster, strongNode())
 		w := watch(t, conn)
 		w.create(&pb.WatchCreateRequest{Key: []byte("z")})
 		nodetest.Settle(time.Millisecond) // until the watch is polling, so that the compaction does not end it

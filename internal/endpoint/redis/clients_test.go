@@ -216,12 +216,7 @@ func TestStrongKeyspace(t *testing.T) {
 			{"MSET a 1 b 2", "OK", ""}, {"MGET a b none", "[1 2 nil]", ""}, {"EXPIRE a 100", "1", ""}, {"TTL a", "100", ""}, {"INCR a", "2", ""}, {"TTL a", "100", ""},
 			{"PERSIST a", "1", ""}, {"TTL a", "-1", ""}, {"DBSIZE", "4", ""}, {"TYPE a", "string", ""}, {"SADD s x", "ERR a set needs an eventual keyspace, and orders is strong: it has strings only", ""},
 		} {
-			var args []any
-			for _, word := range strings.Fields(s.command) {
-				args = append(args, word)
-			}
-			v, err := c.Do(ctx, args...).Result()
-			if got := text(s.command, v, err); got != s.want {
+			if got, _ := send(ctx, c, s.command); got != s.want {
 				t.Errorf("%s: got %q, want %q", s.command, got, s.want)
 			}
 		}
@@ -259,12 +254,7 @@ func TestStrongKeyspace(t *testing.T) {
 			{"SELECT Orders", `ERR bad request: keyspace name "Orders": use 1 to 63 of a-z 0-9 . _ -, beginning with a letter or digit`, ""},
 			{"RESET", "RESET", ""}, {"SET b 12", "OK", ""}, {"MULTI", "OK", ""}, {"SET b 13", "QUEUED", ""}, {"EXEC", "[OK]", ""},
 		} {
-			var args []any
-			for _, word := range strings.Fields(s.command) {
-				args = append(args, word)
-			}
-			v, err := one.Do(ctx, args...).Result()
-			if got := text(s.command, v, err); got != s.want {
+			if got, _ := send(ctx, one, s.command); got != s.want {
 				t.Errorf("%s: got %q, want %q", s.command, got, s.want)
 			}
 		}
@@ -277,11 +267,7 @@ func TestPermissions(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		m := cluster.Start(node.Config{Name: "n1", Init: true})
 		ctx := t.Context()
-		r, err := m.Node.API().For(apiVisitOfSocket()).Call(ctx, &client.Call{Op: client.OpChangeAccess, Key: "shop", Access: &client.AccessChange{Read: []string{"redis"}, Write: []string{"redis/cart:"}, Token: true}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		token := r.Document.(client.Access).Token
+		token := newToken(t, m, "shop", client.AccessChange{Read: []string{"redis"}, Write: []string{"redis/cart:"}})
 		addr := serve(t, m, redis.Options{})
 		anonymous := dial(t, addr, func(o *goredis.Options) { o.Protocol = 2 })
 		if err := anonymous.Get(ctx, "a").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOAUTH") {
@@ -335,20 +321,12 @@ func TestStopWithConnections(t *testing.T) {
 		if _, err := sub.Receive(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		half, err := addr.connect(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer half.Close()
+		half := openWire(t, addr)
 		fmt.Fprint(half, "PING\r\n*2\r\n$3\r\nGET\r\n$100\r\nabc")
 		if _, err := half.Read(make([]byte, 7)); err != nil {
 			t.Fatal(err)
 		}
-		deaf, err := addr.connect(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer deaf.Close()
+		deaf := openWire(t, addr)
 		if err := c.Set(t.Context(), "long", strings.Repeat("x", 60_000), 0).Err(); err != nil {
 			t.Fatal(err)
 		}

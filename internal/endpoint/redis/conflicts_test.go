@@ -2,7 +2,6 @@ package redis_test
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -52,12 +51,7 @@ func runTrio(t *testing.T, test func(*trio)) {
 
 // do sends a command to node i, and returns the reply.
 func (x *trio) do(i int, command string) string {
-	var args []any
-	for word := range strings.FieldsSeq(command) {
-		args = append(args, word)
-	}
-	v, err := x.clients[i].Do(x.t.Context(), args...).Result()
-	reply := text(command, v, err)
+	reply, err := send(x.t.Context(), x.clients[i], command)
 	if err != nil && reply != "nil" {
 		x.t.Fatalf("%s: %s", command, reply)
 	}

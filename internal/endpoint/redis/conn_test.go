@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"net"
 	"runtime"
 	"strconv"
 	"strings"
@@ -14,7 +13,6 @@ import (
 	"weak"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/node/api"
 )
 
 func TestNextCommand(t *testing.T) {
@@ -69,14 +67,7 @@ func TestIdleConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := &fakeNode{&fullKeyspace{keys: make(map[string]string)}}
 		keyspace := weak.Make(node.keyspace.(*fullKeyspace))
-		s, err := NewServer(api.New(node, api.Options{}), Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer s.Stop(t.Context())
-		near, far := net.Pipe()
-		defer near.Close()
-		s.startConn(far)
+		near := connect(t, newFakeServer(t, node))
 		answers := bufio.NewReader(near)
 		for _, step := range []struct{ command, want string }{{"SET a 1", "+OK"}, {"GET a", "$1"}, {"", "1"}} {
 			if step.command != "" {

@@ -4,14 +4,12 @@ import (
 	"bufio"
 	"context"
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/node/api"
 )
 
 // A busyKeyspace rejects a given number of puts with a given error.
@@ -55,14 +53,7 @@ func TestBusyNode(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				keyspace := &busyKeyspace{err: c.err, left: c.left}
-				s, err := NewServer(api.New(&fakeNode{keyspace: keyspace}, api.Options{}), Options{})
-				if err != nil {
-					t.Fatal(err)
-				}
-				near, far := net.Pipe()
-				s.startConn(far)
-				defer s.Stop(t.Context())
-				defer near.Close()
+				near := connect(t, newFakeServer(t, &fakeNode{keyspace}))
 				begun := time.Now()
 				fmt.Fprint(near, "SET a 1\r\n")
 				got, err := bufio.NewReader(near).ReadString('\n')
@@ -83,13 +74,8 @@ func TestBusyNode(t *testing.T) {
 // Stop interrupts commands that are waiting for an overloaded node.
 func TestStopInterruptsRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, err := NewServer(api.New(&fakeNode{keyspace: &busyKeyspace{err: client.ErrOverloaded, left: 1 << 30}}, api.Options{}), Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		near, far := net.Pipe()
-		defer near.Close()
-		s.startConn(far)
+		s := newFakeServer(t, &fakeNode{&busyKeyspace{err: client.ErrOverloaded, left: 1 << 30}})
+		near := connect(t, s)
 		fmt.Fprint(near, "SET a 1\r\n")
 		synctest.Wait()
 		begun := time.Now()

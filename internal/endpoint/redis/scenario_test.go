@@ -1,6 +1,7 @@
 package redis_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -275,6 +276,22 @@ var scenarios = []struct {
 	}},
 }
 
+// A doer is a go-redis client, or one of its connections.
+type doer interface {
+	Do(context.Context, ...any) *goredis.Cmd
+}
+
+// send splits a command at its spaces and sends it. It returns the reply as text formats
+// it, and the error that the reply stands for.
+func send(ctx context.Context, c doer, command string) (string, error) {
+	var args []any
+	for word := range strings.FieldsSeq(command) {
+		args = append(args, word)
+	}
+	v, err := c.Do(ctx, args...).Result()
+	return text(command, v, err), err
+}
+
 // text formats a reply for comparison. It sorts sets, which have no order.
 func text(command string, v any, err error) string {
 	var own goredis.Error
@@ -313,12 +330,7 @@ func play(t *testing.T, addr address, wants func(s step) (want string, whole boo
 	for _, s := range scenarios {
 		begun := time.Now()
 		for _, step := range s.steps {
-			var args []any
-			for _, word := range strings.Fields(step.command) {
-				args = append(args, word)
-			}
-			v, err := c.Do(t.Context(), args...).Result()
-			got := text(step.command, v, err)
+			got, _ := send(t.Context(), c, step.command)
 			want, whole := wants(step)
 			if strings.HasPrefix(step.command, "TTL ") && isLeft(got, want, time.Since(begun)) {
 				continue

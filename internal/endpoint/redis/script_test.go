@@ -1,7 +1,6 @@
 package redis_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -31,9 +30,7 @@ func serveScripts(t *testing.T, c *nodetest.Cluster, voters int, machines ...*no
 
 // wantReply checks a reply as fmt prints it. If want starts with "!", the rest must be
 // part of an error.
-func wantReply(t *testing.T, c interface {
-	Do(context.Context, ...any) *goredis.Cmd
-}, want string, args ...any) {
+func wantReply(t *testing.T, c doer, want string, args ...any) {
 	t.Helper()
 	got, err := c.Do(t.Context(), args...).Result()
 	if errors.Is(err, goredis.Nil) {
@@ -189,12 +186,8 @@ func TestScriptsHaveCallersPermissions(t *testing.T) {
 		c.CreateStrong(scriptKeyspace, 1)
 		addr := serve(t, m, redis.Options{Keyspace: scriptKeyspace})
 		login := func(name string, change client.AccessChange) *goredis.Client {
-			change.Token = true
-			reply, err := m.Node.API().For(apiVisitOfSocket()).Call(t.Context(), &client.Call{Op: client.OpChangeAccess, Key: name, Access: &change})
-			if err != nil {
-				t.Fatal(err)
-			}
-			return dial(t, addr, func(o *goredis.Options) { o.Password = reply.Document.(client.Access).Token })
+			token := newToken(t, m, name, change)
+			return dial(t, addr, func(o *goredis.Options) { o.Password = token })
 		}
 		owner := login("owner", client.AccessChange{Read: []string{"scripts"}, Write: []string{"scripts"}})
 		app := login("app", client.AccessChange{Read: []string{"scripts/app/", "scripts/config"}, Write: []string{"scripts/app/", "scripts/inbox"}})

@@ -8,6 +8,7 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/endpoint/redis"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
@@ -74,6 +75,14 @@ func dial(t *testing.T, addr address, change ...func(*goredis.Options)) *goredis
 	return c
 }
 
-// apiVisitOfSocket returns the Visit of a Unix socket client, which has all
-// permissions.
-func apiVisitOfSocket() api.Visit { return api.Visit{Local: &net.UnixAddr{Net: "unix", Name: "s"}} }
+// newToken gives a client of a secured cluster permissions, and returns its access token.
+func newToken(t *testing.T, m *nodetest.Machine, name string, change client.AccessChange) string {
+	t.Helper()
+	change.Token = true
+	socket := api.Visit{Local: &net.UnixAddr{Net: "unix", Name: "s"}} // has all permissions
+	reply, err := m.Node.API().For(socket).Call(t.Context(), &client.Call{Op: client.OpChangeAccess, Key: name, Access: &change})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return reply.Document.(client.Access).Token
+}

@@ -63,27 +63,34 @@ func (n *fakeNode) Watch(ctx context.Context, c *client.Call) (client.Watch, err
 	return n.keyspace.Watch(ctx, c.Key, c.Watch)
 }
 
-func newFullServer(t *testing.T) (*Server, *fullKeyspace) {
+// newFakeServer returns a server for n, and stops it when the test ends.
+func newFakeServer(t *testing.T, n *fakeNode) *Server {
 	t.Helper()
-	keyspace := &fullKeyspace{keys: make(map[string]string)}
-	s, err := NewServer(api.New(&fakeNode{keyspace: keyspace}, api.Options{}), Options{})
+	s, err := NewServer(api.New(n, api.Options{}), Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return s, keyspace
+	t.Cleanup(func() { s.Stop(context.Background()) })
+	return s
+}
+
+// connect returns the client's end of a new connection, and closes it when the test ends.
+func connect(t *testing.T, s *Server) net.Conn {
+	near, far := net.Pipe()
+	t.Cleanup(func() { near.Close() })
+	s.startConn(far)
+	return near
 }
 
 // A rejected SET does not affect the concurrent SETs of other connections.
 func TestConcurrentSetsFailIndependently(t *testing.T) {
-	s, keyspace := newFullServer(t)
-	defer s.Stop(t.Context())
+	keyspace := &fullKeyspace{keys: make(map[string]string)}
+	s := newFakeServer(t, &fakeNode{keyspace})
 	const clients, each = 16, 50
 	var work sync.WaitGroup
 	for i := range clients {
 		work.Go(func() {
-			near, far := net.Pipe()
-			defer near.Close()
-			s.startConn(far)
+			near := connect(t, s)
 			answers := bufio.NewReader(near)
 			for n := range each {
 				key, want := fmt.Sprintf("%d-%d", i, n), "+OK"

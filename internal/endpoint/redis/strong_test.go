@@ -157,13 +157,8 @@ func TestStrongNotifications(t *testing.T) {
 func TestDeclaredDatabaseInSecuredCluster(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		machines, addrs := formAgents(t, cluster, nodetest.Shape{Servers: 1, Agents: 2, Secured: true})
-		access := &client.AccessChange{Read: []string{"redis-1/app:"}, Write: []string{"redis-1/app:", "redis-1/drop:"}, Token: true}
-		r, err := machines[0].Node.API().For(apiVisitOfSocket()).Call(t.Context(), &client.Call{Op: client.OpChangeAccess, Key: "app", Access: access})
-		if err != nil {
-			t.Fatal(err)
-		}
+		auth := "AUTH " + newToken(t, machines[0], "app", client.AccessChange{Read: []string{"redis-1/app:"}, Write: []string{"redis-1/app:", "redis-1/drop:"}})
 		nodetest.Settle(5 * time.Second)
-		auth := "AUTH " + r.Document.(client.Access).Token
 		var running sync.WaitGroup
 		for _, addr := range addrs {
 			w := openWire(t, addr, auth, "SELECT 1")
