@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -18,22 +19,22 @@ func TestLowDiskSpace(t *testing.T) {
 		n := started(t, network, Config{Name: "s", HTTP: "off", DataDir: t.TempDir(), Server: true, BootstrapServers: []string{"s"}})
 		ctx := t.Context()
 		createStrong(t, n, "strong")
-		free := int64(capacity.DiskReserve)
-		pending := int64(0)
+		var free, pending atomic.Int64 // the status reporter reads them too
+		free.Store(capacity.DiskReserve)
 		synctest.Wait() // the status reporter reads these fields
-		n.capacity.Disk.Stat = func(string) (int64, int64) { return free, 1 << 40 }
-		n.capacity.Disk.Pending = func() int64 { return pending }
+		n.capacity.Disk.Stat = func(string) (int64, int64) { return free.Load(), 1 << 40 }
+		n.capacity.Disk.Pending = pending.Load
 		for _, name := range []string{"strong", "eventual"} {
 			ks := open(t, n, name)
 			put := func(want error) {
 				t.Helper()
 				n.capacity.Invalidate()
 				if _, err := ks.Put(ctx, "key", []byte("value"), nil); !errors.Is(err, want) {
-					t.Errorf("%s: put with %d bytes free: %v, want %v", name, free, err, want)
+					t.Errorf("%s: put with %d bytes free: %v, want %v", name, free.Load(), err, want)
 				}
 			}
 			put(nil)
-			free--
+			free.Add(-1)
 			put(client.ErrFull)
 			if _, err := ks.Get(ctx, "key", nil); err != nil {
 				t.Errorf("%s: get: %v", name, err)
@@ -41,13 +42,13 @@ func TestLowDiskSpace(t *testing.T) {
 			if d, err := ks.Delete(ctx, "key", nil); err != nil || !d.Deleted {
 				t.Errorf("%s: delete: %+v, %v", name, d, err)
 			}
-			free++
+			free.Add(1)
 			put(nil)
-			pending++
+			pending.Add(1)
 			put(client.ErrFull)
-			pending--
+			pending.Add(-1)
 		}
-		free = 0
+		free.Store(0)
 		n.capacity.Invalidate()
 		s, err := n.Strong(ctx, "strong")
 		if err != nil {
