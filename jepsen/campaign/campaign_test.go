@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -28,11 +27,11 @@ func needLab(t *testing.T) {
 	}
 }
 
-// runThreeNodes executes a run of three nodes with a new seed.
+// runThreeNodes executes a run of three nodes.
 func runThreeNodes(t *testing.T, o Options) *Result {
 	t.Helper()
 	needLab(t)
-	o.Seed, o.Nodes, o.Clients, o.Pace, o.Dir = rand.Uint64(), 3, 2, 10*time.Millisecond, t.TempDir()
+	o.Seed, o.Nodes, o.Clients, o.Pace, o.Dir = tier.Seed(t), 3, 2, 10*time.Millisecond, t.TempDir()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
 	var progress strings.Builder

@@ -15,7 +15,7 @@ import (
 
 var (
 	pointsFlag = flag.String("points", tier.Size("", "all"), "comma-separated points at which nodes are killed, or all (empty: a handful chosen by the seed)")
-	seedFlag   = flag.Uint64("failpoints-seed", 0, "seed for the choice of failpoints (0: random)")
+	seedFlag   = flag.Uint64("failpoints-seed", 0, "seed for the choice of failpoints (0: the test tier's seed)")
 	mutantFlag = flag.String("mutant", "", "patch file that injects a bug; the test should then fail")
 )
 
@@ -23,7 +23,7 @@ var (
 func TestNothingIsLostAtPoints(t *testing.T) {
 	seed := *seedFlag
 	if seed == 0 {
-		seed = rand.Uint64()
+		seed = tier.Seed(t)
 	}
 	random := rand.New(rand.NewPCG(seed, 1))
 	singlePoints, serverPoints := pointNames(singleNodeScenarios), pointNames(serverScenarios)

@@ -6,12 +6,12 @@ package job
 
 import (
 	"context"
-	"math/rand/v2"
 	"path/filepath"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
 	"github.com/meshkv/meshkv/jepsen/lab"
@@ -50,9 +50,7 @@ func Of(t *testing.T, ctx context.Context, c *lab.Cluster, keyspace string, w wo
 	if err != nil {
 		t.Fatal(err)
 	}
-	seed := rand.Uint64()
-	t.Logf("%s: seed %d", w.Name, seed)
-	j.site = &workload.Site{Cluster: c, History: h, Keyspace: keyspace, Seed: seed, Clients: 1, Pace: 20 * time.Millisecond}
+	j.site = &workload.Site{Cluster: c, History: h, Keyspace: keyspace, Seed: tier.Seed(t), Clients: 1, Pace: 20 * time.Millisecond}
 	working, end := context.WithCancel(ctx)
 	j.cancel = end
 	j.wg.Go(func() {

@@ -3,7 +3,6 @@
 package nemesis
 
 import (
-	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -15,11 +14,12 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/testutil/agents"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/jepsen/process"
 )
 
-var seedFlag = flag.Uint64("nemesis-seed", 0, "seed for the choice of target nodes (0: random)")
+var seedFlag = flag.Uint64("nemesis-seed", 0, "seed for the choice of target nodes (0: the test tier's seed)")
 
 // Every network, identity and security fault can be injected, proved and healed in a
 // cluster under load. The fault's own guarantees hold, and the cluster reconverges
@@ -69,7 +69,10 @@ func tryFaults(t *testing.T, binary string, secured bool, kinds []Kind) {
 			}
 		})
 	}
-	seed := cmp.Or(*seedFlag, rand.Uint64())
+	seed := *seedFlag
+	if seed == 0 {
+		seed = tier.Seed(t)
+	}
 	t.Logf("again: go test -tags integration ./jepsen/nemesis -run %s -args -nemesis-seed %d", t.Name(), seed)
 	scene := &Scene{Cluster: c, Rand: rand.New(rand.NewPCG(seed, 1))}
 	for _, k := range kinds {

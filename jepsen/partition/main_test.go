@@ -3,12 +3,11 @@
 package main
 
 import (
-	"cmp"
 	"flag"
-	"math/rand/v2"
 	"testing"
 
 	"github.com/meshkv/meshkv/internal/testutil/agents"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 var sharedBinary agents.SharedBinary
@@ -18,11 +17,14 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-var seedFlag = flag.Uint64("partition-seed", 0, "seed for the choice of fault, the sides and the workload (0: random)")
+var seedFlag = flag.Uint64("partition-seed", 0, "seed for the choice of fault, the sides and the workload (0: the test tier's seed)")
 
 // testSeed returns the seed of a test, and logs the command that repeats it.
 func testSeed(t *testing.T) uint64 {
-	seed := cmp.Or(*seedFlag, rand.Uint64())
+	seed := *seedFlag
+	if seed == 0 {
+		seed = tier.Seed(t)
+	}
 	t.Logf("again: go test -tags integration ./jepsen/partition -run %s -args -partition-seed %d", t.Name(), seed)
 	return seed
 }

@@ -5,7 +5,6 @@ package servers
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -40,8 +39,7 @@ func TestThousandsOfWatchers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &workload.Site{Cluster: c, History: h, Keyspace: keyspace, Seed: rand.Uint64()}
-	t.Logf("seed %d", s.Seed)
+	s := &workload.Site{Cluster: c, History: h, Keyspace: keyspace, Seed: tier.Seed(t)}
 	before, started := residentBytes(t, c), time.Now()
 
 	var following sync.WaitGroup
