@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/internal/backup"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 )
 
@@ -33,11 +34,15 @@ func (a *app) restoreCommand() *cobra.Command {
 				return err
 			}
 			defer restore.Close()
-			c, closer, err := a.transferClient().Connect(cmd.Context())
-			if err != nil {
-				return fmt.Errorf("restore: %w", err)
+			var c *bulk.Conn
+			if !restore.Empty() {
+				conn, closer, err := a.transferClient().Connect(cmd.Context())
+				if err != nil {
+					return fmt.Errorf("restore: %w", err)
+				}
+				defer closer.Close()
+				c = conn
 			}
-			defer closer.Close()
 			r, err := restore.Run(cmd.Context(), c)
 			if err != nil {
 				return err

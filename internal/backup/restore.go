@@ -151,8 +151,16 @@ func selectParts(b *File, o *RestoreOptions, r *Report) (parts []*Part, err erro
 	return parts, nil
 }
 
+// Empty reports whether there is nothing to write into the cluster.
+func (r *Restore) Empty() bool { return len(r.parts) == 0 && !r.restoresSecurity() }
+
+// restoresSecurity reports whether the backup has security records that the options select.
+func (r *Restore) restoresSecurity() bool {
+	return len(r.file.Security) > 0 && len(r.opts.Keyspaces) == 0 && !r.opts.NoSecurity
+}
+
 // Run writes the backup into a new or an existing cluster. It checks all keyspaces before
-// it changes anything. Call it only once.
+// it changes anything. Call it only once. If the restore is [Restore.Empty], c may be nil.
 func (r *Restore) Run(ctx context.Context, c *bulk.Conn) (*Report, error) {
 	if err := r.run(ctx, c); err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
@@ -187,7 +195,7 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 			return fmt.Errorf("keyspace %s: %w (%s skips this step, but revisions and fencing tokens may then repeat)", k.report.Name, k.epochErr, o.Names.NoEpoch)
 		}
 	}
-	if len(o.Keyspaces) == 0 && !o.NoSecurity { // restore permissions and revocations before the keys, so that a revoked node never receives the data
+	if r.restoresSecurity() { // restore permissions and revocations before the keys, so that a revoked node never receives the data
 		r.report.Security, err = restoreSecurity(ctx, c, r.file.Security, o.DryRun)
 		if hasData && (isTooOld(err) || errors.Is(err, client.ErrDenied)) {
 			c.Notef("warning: revocations and permissions are not restored: %s", display.Printable(err.Error()))
@@ -209,12 +217,8 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	return nil
 }
 
-// restoreSecurity restores the pages of a backup's revocations and clients. It returns nil
-// if there are none.
+// restoreSecurity restores the pages of a backup's revocations and clients.
 func restoreSecurity(ctx context.Context, c client.Caller, pages [][]byte, dryRun bool) (*client.RestoredSecurity, error) {
-	if len(pages) == 0 {
-		return nil, nil
-	}
 	var all client.RestoredSecurity
 	for _, records := range pages {
 		call := &client.Call{Op: client.OpRestoreSecurity, Security: &client.SecurityRestore{Records: records, DryRun: dryRun}}
