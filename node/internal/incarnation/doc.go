@@ -1,4 +1,5 @@
-// Package incarnation tracks the incarnations under which nodes write.
+// Package incarnation tracks the incarnations under which nodes write, garbage-collects
+// those that have ended, and hands off a node's writes before the node leaves.
 //
 // Every write is identified by an incarnation and a sequence number. A node takes a new
 // incarnation at each start, so it never reuses an identifier, even if it loses its disk.

@@ -29,9 +29,9 @@ const (
 	// finalAckTimeout is how long a replica that is detached from its links waits for an
 	// acknowledgement of its last writes.
 	finalAckTimeout = 2 * time.Second
-	// retryDelay is the pause after a failed handoff attempt. The replica accepts
+	// handoffRetryDelay is the pause after a failed handoff attempt. The replica accepts
 	// writes during the pause.
-	retryDelay = 250 * time.Millisecond
+	handoffRetryDelay = 250 * time.Millisecond
 	// flushTimeout bounds the wait for peers to take the queued ops.
 	flushTimeout = time.Second
 )
@@ -63,11 +63,11 @@ func NewHandoff(cfg HandoffConfig) *Handoff { return &Handoff{cfg} }
 
 // Acknowledge answers a node that is about to drop its replica of the keyspace with the given
 // ID. The answer describes the data that this node has. It is empty if this node is leaving too.
-func (m *Handoff) Acknowledge(id string) ([]byte, error) {
+func (h *Handoff) Acknowledge(id string) ([]byte, error) {
 	name, _, _ := strings.Cut(id, "#")
-	r := m.cfg.Replicas.Get(name)
-	if r == nil || r.ID.String() != id || m.cfg.Replicas.IsProvisional(name) {
-		return nil, fmt.Errorf("%w: there is no replica of keyspace %s at node %s", client.ErrNotFound, id, m.cfg.Name)
+	r := h.cfg.Replicas.Get(name)
+	if r == nil || r.ID.String() != id || h.cfg.Replicas.IsProvisional(name) {
+		return nil, fmt.Errorf("%w: there is no replica of keyspace %s at node %s", client.ErrNotFound, id, h.cfg.Name)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), ackTimeout)
 	defer cancel()
@@ -75,7 +75,7 @@ func (m *Handoff) Acknowledge(id string) ([]byte, error) {
 	// Compute ack first, and only then check whether this node is leaving. If this node
 	// starts to leave after the check, it must hand off its own data, which by then
 	// includes everything in ack. The acknowledged data is therefore still safe.
-	if r.Leaving() || !m.cfg.Persistent && wait.Closed(m.cfg.Stopping) {
+	if r.Leaving() || !h.cfg.Persistent && wait.Closed(h.cfg.Stopping) {
 		return nil, nil
 	}
 	return ack, err
@@ -88,32 +88,32 @@ func (m *Handoff) Acknowledge(id string) ([]byte, error) {
 // Set keepsData if the data directory will be left intact, so that the data cannot be
 // lost. handOff then also succeeds in two weaker cases: no other replica exists, or the
 // other node runs protocol version 0, whose confirmation guarantees less.
-func (m *Handoff) handOff(ctx context.Context, r *replicas.Replica, keepsData bool) error {
+func (h *Handoff) handOff(ctx context.Context, r *replicas.Replica, keepsData bool) error {
 	for {
 		r.SetLeaving(true)
-		err := m.awaitAck(ctx, r, keepsData)
+		err := h.awaitAck(ctx, r, keepsData)
 		if err == nil {
-			m.TransferQuota(ctx, r.Keyspace)        // irreversible, so done only after another node has acknowledged
-			m.cfg.Replicas.Flush(ctx, flushTimeout) // also send the last writes to the peers that were not asked to acknowledge
-			m.cfg.Replicas.SetDisconnected(r, true)
+			h.TransferQuota(ctx, r.Keyspace)        // irreversible, so done only after another node has acknowledged
+			h.cfg.Replicas.Flush(ctx, flushTimeout) // also send the last writes to the peers that were not asked to acknowledge
+			h.cfg.Replicas.SetDisconnected(r, true)
 			final, cancel := context.WithTimeout(ctx, finalAckTimeout)
-			err = m.awaitAck(final, r, keepsData)
+			err = h.awaitAck(final, r, keepsData)
 			cancel()
 			if err == nil {
 				return nil
 			}
-			m.cfg.Replicas.SetDisconnected(r, false)
+			h.cfg.Replicas.SetDisconnected(r, false)
 		}
 		r.SetLeaving(false)
-		if wait.Sleep(ctx, retryDelay) != nil {
+		if wait.Sleep(ctx, handoffRetryDelay) != nil {
 			return err
 		}
 	}
 }
 
 // abort puts r back into service after a successful handOff.
-func (m *Handoff) abort(r *replicas.Replica) {
-	m.cfg.Replicas.SetDisconnected(r, false)
+func (h *Handoff) abort(r *replicas.Replica) {
+	h.cfg.Replicas.SetDisconnected(r, false)
 	r.SetLeaving(false)
 }
 
@@ -121,16 +121,16 @@ func (m *Handoff) abort(r *replicas.Replica) {
 // other nodes, and waits briefly for the transfers to be sent. A share belongs to the
 // node's current incarnation (writer ID), which changes at every start, so the node
 // could not use the share after a restart.
-func (m *Handoff) TransferQuota(ctx context.Context, keyspaces ...*keyspace.Keyspace) {
-	if m.cfg.Incarnations.Cause() != keyspace.CauseAge {
+func (h *Handoff) TransferQuota(ctx context.Context, keyspaces ...*keyspace.Keyspace) {
+	if h.cfg.Incarnations.Cause() != keyspace.CauseAge {
 		return // this incarnation can no longer write, so it cannot transfer anything
 	}
 	var counters int
 	for _, ks := range keyspaces {
-		counters += ks.TransferQuota(m.cfg.Now())
+		counters += ks.TransferQuota(h.cfg.Now())
 	}
 	if counters > 0 {
-		m.cfg.Logger.Info("transferred the quota of bounded counters to other nodes, so that they can use this node's share", "counters", counters)
-		m.cfg.Replicas.Flush(ctx, flushTimeout)
+		h.cfg.Logger.Info("transferred the quota of bounded counters to other nodes, so that they can use this node's share", "counters", counters)
+		h.cfg.Replicas.Flush(ctx, flushTimeout)
 	}
 }

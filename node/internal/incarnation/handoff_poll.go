@@ -36,10 +36,10 @@ var (
 )
 
 // awaitAck waits until another node has acknowledged all the data that r has now.
-func (m *Handoff) awaitAck(ctx context.Context, r *replicas.Replica, keepsData bool) error {
+func (h *Handoff) awaitAck(ctx context.Context, r *replicas.Replica, keepsData bool) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	p := poll{cfg: &m.cfg, replica: r, inventory: r.Keyspace.Inventory(), keepsData: keepsData, candidates: make(map[string]*candidate)}
+	p := poll{cfg: &h.cfg, replica: r, inventory: r.Keyspace.Inventory(), keepsData: keepsData, candidates: make(map[string]*candidate)}
 	var wg sync.WaitGroup
 	for range pollWorkers {
 		wg.Go(func() { cancel(p.run(ctx)) })

@@ -23,9 +23,9 @@ const (
 
 // LeaveKeyspace hands off the local replica of a keyspace, drops it, and stops replicating
 // the keyspace. With force, it skips the handoff.
-func (m *Handoff) LeaveKeyspace(ctx context.Context, name string, force bool) error {
+func (h *Handoff) LeaveKeyspace(ctx context.Context, name string, force bool) error {
 	for {
-		left, err := m.tryLeaveKeyspace(ctx, name, force)
+		left, err := h.tryLeaveKeyspace(ctx, name, force)
 		if left || err != nil {
 			return err
 		}
@@ -34,8 +34,8 @@ func (m *Handoff) LeaveKeyspace(ctx context.Context, name string, force bool) er
 
 // tryLeaveKeyspace makes one attempt to leave. It returns false and no error if the replica
 // was replaced meanwhile, for example because the keyspace was removed and created again.
-func (m *Handoff) tryLeaveKeyspace(ctx context.Context, name string, force bool) (left bool, err error) {
-	r := m.cfg.Replicas.Get(name)
+func (h *Handoff) tryLeaveKeyspace(ctx context.Context, name string, force bool) (left bool, err error) {
+	r := h.cfg.Replicas.Get(name)
 	if r != nil && !force {
 		if !r.HandoffMu.TryLock() {
 			return false, fmt.Errorf("%w: this node is already leaving keyspace %s", client.ErrUnavailable, name)
@@ -43,16 +43,16 @@ func (m *Handoff) tryLeaveKeyspace(ctx context.Context, name string, force bool)
 		defer r.HandoffMu.Unlock()
 		handoffCtx, cancel := wait.WithMargin(ctx)
 		defer cancel()
-		if err := m.handOff(handoffCtx, r, false); err != nil {
+		if err := h.handOff(handoffCtx, r, false); err != nil {
 			return false, fmt.Errorf("%w; retry later, or leave by force and lose the writes that only this node has", err)
 		}
 		defer func() {
 			if !left {
-				m.abort(r)
+				h.abort(r)
 			}
 		}()
 	}
-	awaitDrops, left, err := m.cfg.Replicas.Leave(name, r, force)
+	awaitDrops, left, err := h.cfg.Replicas.Leave(name, r, force)
 	if !left {
 		return false, err
 	}
@@ -64,14 +64,14 @@ func (m *Handoff) tryLeaveKeyspace(ctx context.Context, name string, force bool)
 			return true, err
 		}
 	}
-	return true, m.cfg.Directory.Register(ctx)
+	return true, h.cfg.Directory.Register(ctx)
 }
 
 // HandOffAll hands off every user keyspace before the node leaves the cluster. A keyspace
 // that no other node replicates just stays in the data directory.
 //
 // On success, the replicas reject writes until undo is called. On failure, nothing has changed.
-func (m *Handoff) HandOffAll(ctx context.Context) (undo func(), err error) {
+func (h *Handoff) HandOffAll(ctx context.Context) (undo func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, clusterLeaveTimeout)
 	defer cancel()
 	var mu sync.Mutex // protects done and firstErr
@@ -79,14 +79,14 @@ func (m *Handoff) HandOffAll(ctx context.Context) (undo func(), err error) {
 	var firstErr error
 	var wg sync.WaitGroup
 	permits := make(chan struct{}, maxConcurrentHandoffs)
-	for _, r := range m.cfg.Replicas.All() {
+	for _, r := range h.cfg.Replicas.All() {
 		if system.IsInternal(r.ID.Name) || r.ID.Name == client.ServicesKeyspace || !r.Keyspace.Touched() { // this node's services leave with it
 			continue
 		}
 		permits <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-permits }()
-			err := m.lockAndHandOff(ctx, r)
+			err := h.lockAndHandOff(ctx, r)
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {
@@ -99,23 +99,23 @@ func (m *Handoff) HandOffAll(ctx context.Context) (undo func(), err error) {
 	wg.Wait()
 	undo = func() {
 		for _, r := range done {
-			m.abort(r)
+			h.abort(r)
 			r.HandoffMu.Unlock()
 		}
 	}
 	if firstErr != nil {
 		undo()
-		return nil, fmt.Errorf("%w; retry later, or stop the node, which keeps its data directory, and run 'meshkv force-leave %s' at another node", firstErr, m.cfg.Name)
+		return nil, fmt.Errorf("%w; retry later, or stop the node, which keeps its data directory, and run 'meshkv force-leave %s' at another node", firstErr, h.cfg.Name)
 	}
 	return undo, nil
 }
 
 // lockAndHandOff waits until the other replicas of the keyspace are known, and hands off r.
 // On success, it leaves r.HandoffMu locked.
-func (m *Handoff) lockAndHandOff(ctx context.Context, r *replicas.Replica) error {
+func (h *Handoff) lockAndHandOff(ctx context.Context, r *replicas.Replica) error {
 	for {
-		names, complete := m.cfg.Directory.Registered(r.ID.Name)
-		if complete || len(names) == 1 && m.cfg.Seeds.None() {
+		names, complete := h.cfg.Directory.Registered(r.ID.Name)
+		if complete || len(names) == 1 && h.cfg.Seeds.None() {
 			break
 		}
 		if wait.Sleep(ctx, directoryPollInterval) != nil {
@@ -125,7 +125,7 @@ func (m *Handoff) lockAndHandOff(ctx context.Context, r *replicas.Replica) error
 	if !r.HandoffMu.TryLock() {
 		return fmt.Errorf("%w: this node is already leaving keyspace %s", client.ErrUnavailable, r.ID.Name)
 	}
-	err := m.handOff(ctx, r, true)
+	err := h.handOff(ctx, r, true)
 	if err != nil {
 		r.HandoffMu.Unlock()
 	}

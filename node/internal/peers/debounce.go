@@ -7,14 +7,14 @@ import (
 )
 
 const (
-	// minDelay is how long the node waits after a change of members or replicas before
+	// minDebounce is how long the node waits after a change of members or replicas before
 	// it recomputes its topology (the sets of peers to link to). Changes tend to come
 	// in bursts, and the wait lets one computation cover a whole burst.
-	minDelay = 200 * time.Millisecond
-	// maxDelay is the limit to which the delay grows while changes continue.
+	minDebounce = 200 * time.Millisecond
+	// maxDebounce is the limit to which the delay grows while changes continue.
 	// Recomputing less often saves work, because each computation may open and close
 	// links.
-	maxDelay = 2 * time.Second
+	maxDebounce = 2 * time.Second
 	// A timer that fires late shows that the machine is short of CPU time, so
 	// recomputing should wait longer. The delay is then at least overloadFactor times
 	// the timer's lateness, up to maxOverloadDelay.
@@ -38,13 +38,13 @@ func (d *debouncer) fired(due, now time.Time) { d.timerLag, d.firedAt = now.Sub(
 
 // next returns the delay for a change that happens at now.
 func (d *debouncer) next(now time.Time) time.Duration {
-	if now.Sub(d.delayEnd) >= maxDelay {
+	if now.Sub(d.delayEnd) >= maxDebounce {
 		d.delay = 0
 	}
 	if now.Sub(d.firedAt) >= maxOverloadDelay { // the lag is too old to indicate overload
 		d.timerLag = 0
 	}
-	d.delay = backoff.Next(d.delay, minDelay, maxDelay)
+	d.delay = backoff.Next(d.delay, minDebounce, maxDebounce)
 	d.delay = max(d.delay, min(overloadFactor*d.timerLag, maxOverloadDelay))
 	d.delayEnd = now.Add(d.delay)
 	return d.delay

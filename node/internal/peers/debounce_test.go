@@ -17,7 +17,7 @@ func TestDebouncer(t *testing.T) {
 	if want := []time.Duration{200, 400, 800, 1600, 2000}; !slices.Equal(got, want) {
 		t.Errorf("delays during continuous changes: %v ms, want %v", got, want)
 	}
-	if d := p.next(now.Add(maxDelay)); d != minDelay {
+	if d := p.next(now.Add(maxDebounce)); d != minDebounce {
 		t.Errorf("a single change: %v", d)
 	}
 }
@@ -26,8 +26,8 @@ func TestDebouncer(t *testing.T) {
 func TestDebouncerUnderOverload(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	for _, c := range []struct{ late, want time.Duration }{
-		{0, minDelay},
-		{time.Millisecond, minDelay},
+		{0, minDebounce},
+		{time.Millisecond, minDebounce},
 		{200 * time.Millisecond, 2 * time.Second},
 		{time.Minute, maxOverloadDelay},
 	} {
@@ -37,11 +37,11 @@ func TestDebouncerUnderOverload(t *testing.T) {
 		if d := p.next(soon); d != c.want {
 			t.Errorf("%s late: %s, want %s", c.late, d, c.want)
 		}
-		if d := p.next(soon.Add(time.Hour)); d != minDelay {
+		if d := p.next(soon.Add(time.Hour)); d != minDebounce {
 			t.Errorf("an hour later: %s", d)
 		}
 		p.fired(soon.Add(time.Hour), soon.Add(time.Hour))
-		if d := p.next(soon.Add(time.Hour + 3*time.Second)); d != minDelay {
+		if d := p.next(soon.Add(time.Hour + 3*time.Second)); d != minDebounce {
 			t.Errorf("after a punctual timer: %s", d)
 		}
 	}

@@ -26,8 +26,7 @@
 //
 // # Links
 //
-// The package multiplexes the replication traffic of all keyspaces over the mesh links of
-// a node.
+// The replication traffic of all keyspaces is multiplexed over the mesh links of a node.
 //
 // A [Peer] is one established link. It runs a sender, which polls the keyspaces that have
 // data for the peer round-robin, and a receiver, which dispatches frames to their

@@ -16,8 +16,8 @@ import (
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
-// gracePeriod is how long after the node's start its seeds may still be starting too.
-const gracePeriod = 5 * time.Second
+// seedGracePeriod is how long after the node's start its seeds may still be starting too.
+const seedGracePeriod = 5 * time.Second
 
 // Seeds holds a node's seeds. It is safe for concurrent use once Attach has returned.
 type Seeds struct {
@@ -27,29 +27,29 @@ type Seeds struct {
 	mesh    *mesh.Mesh
 }
 
-// NewSeeds returns the list for a node that joins the named cluster through addrs.
+// NewSeeds returns the seeds of a node that joins the named cluster through addrs.
 func NewSeeds(addrs []string, cluster string, started time.Time) *Seeds {
 	return &Seeds{addrs: slices.Clone(addrs), cluster: cluster, started: started}
 }
 
-// Attach connects the list to the mesh. It also removes this node's own addresses from
-// the list: the mesh's address and those in own. Only None and Addrs may be called
-// before Attach.
-func (l *Seeds) Attach(m *mesh.Mesh, own ...string) {
-	l.mesh = m
-	l.addrs = slices.DeleteFunc(l.addrs, func(a string) bool { return a == m.Addr() || slices.Contains(own, a) })
+// Attach sets the mesh that dials the seeds. It also discards the seeds that are this
+// node's own addresses: the mesh's address and those in own. Only None and Addrs may be
+// called before Attach.
+func (s *Seeds) Attach(m *mesh.Mesh, own ...string) {
+	s.mesh = m
+	s.addrs = slices.DeleteFunc(s.addrs, func(a string) bool { return a == m.Addr() || slices.Contains(own, a) })
 }
 
 // None reports whether the node has no seeds.
-func (l *Seeds) None() bool { return len(l.addrs) == 0 }
+func (s *Seeds) None() bool { return len(s.addrs) == 0 }
 
 // Addrs returns the addresses of the seeds. The caller must not modify the result.
-func (l *Seeds) Addrs() []string { return l.addrs }
+func (s *Seeds) Addrs() []string { return s.addrs }
 
 // Statuses returns the result of the latest attempt to reach each seed.
-func (l *Seeds) Statuses() (all []client.SeedStatus) {
-	for _, seed := range l.mesh.Seeds() {
-		if slices.Contains(l.addrs, seed.Addr) {
+func (s *Seeds) Statuses() (all []client.SeedStatus) {
+	for _, seed := range s.mesh.Seeds() {
+		if slices.Contains(s.addrs, seed.Addr) {
 			all = append(all, client.SeedStatus{Addr: seed.Addr, Reached: seed.Reached, Problem: seed.Problem})
 		}
 	}
@@ -58,23 +58,23 @@ func (l *Seeds) Statuses() (all []client.SeedStatus) {
 
 // Warnings returns a warning for each unreachable seed. It skips the addresses of known
 // members, whose failures are reported by membership.
-func (l *Seeds) Warnings() (all []problem.Problem) {
-	members := l.mesh.Members()
-	for _, seed := range l.mesh.Seeds() {
+func (s *Seeds) Warnings() (all []problem.Problem) {
+	members := s.mesh.Members()
+	for _, seed := range s.mesh.Seeds() {
 		known := slices.ContainsFunc(members, func(m mesh.Member) bool { return m.Addr == seed.Addr })
-		if seed.Err != nil && !known && slices.Contains(l.addrs, seed.Addr) {
-			all = append(all, seedProblem(seed.Addr, seed.Err, l.cluster))
+		if seed.Err != nil && !known && slices.Contains(s.addrs, seed.Addr) {
+			all = append(all, seedProblem(seed.Addr, seed.Err, s.cluster))
 		}
 	}
 	return all
 }
 
 // OverdueWarnings is like Warnings, but returns nothing until the seeds have had time to start.
-func (l *Seeds) OverdueWarnings() []problem.Problem {
-	if time.Since(l.started) < gracePeriod {
+func (s *Seeds) OverdueWarnings() []problem.Problem {
+	if time.Since(s.started) < seedGracePeriod {
 		return nil
 	}
-	return l.Warnings()
+	return s.Warnings()
 }
 
 // seedProblem describes the failure to reach the seed at addr, with a fix if one is known.

@@ -35,7 +35,7 @@ type Topology struct {
 // neighbors for the first time, every link has the role gossip.RoleDirect.
 func NewTopology(name, zone string) *Topology {
 	t := &Topology{self: overlay.Member{Name: name, Zone: zone}, invalidated: make(chan struct{}, 1)}
-	t.current.Store(&snapshot{cluster: table{links: overlay.Links{Complete: true}}})
+	t.current.Store(&snapshot{cluster: neighborhood{links: overlay.Links{Complete: true}}})
 	return t
 }
 
@@ -48,8 +48,8 @@ func (t *Topology) Computations() int64 { return t.computations.Load() }
 // Role returns the role of the link to the named peer in a keyspace.
 func (t *Topology) Role(keyspace, peer string) gossip.Role {
 	s := t.current.Load()
-	if tab, ok := s.keyspaces[keyspace]; ok {
-		return tab.role(peer)
+	if n, ok := s.keyspaces[keyspace]; ok {
+		return n.role(peer)
 	}
 	return s.cluster.role(peer)
 }
@@ -107,7 +107,7 @@ func (t *Topology) compute(m *mesh.Mesh, dir *Directory, replicas Replicas, rand
 	}
 	bridged := m.Level() >= 1 // bridges between zones need nodes that relay writes, which protocol version 0 does not do in small clusters
 	zones := overlay.NewZones(all, bridged)
-	s := &snapshot{cluster: newTable(self.Name, all, zones), keyspaces: make(map[string]table)}
+	s := &snapshot{cluster: newNeighborhood(self.Name, all, zones), keyspaces: make(map[string]neighborhood)}
 	wanted := s.cluster.neighbors()
 	for _, name := range replicas.Names() {
 		if holdings.IsSystem(name) {
@@ -119,12 +119,12 @@ func (t *Topology) compute(m *mesh.Mesh, dir *Directory, replicas Replicas, rand
 				members = append(members, overlay.Member{Name: other.Name, Zone: zone})
 			}
 		}
-		tab := s.cluster
+		n := s.cluster
 		if len(members) < len(all) {
-			tab = newTable(self.Name, members, overlay.NewZones(members, bridged))
-			wanted = append(wanted, tab.neighbors()...)
+			n = newNeighborhood(self.Name, members, overlay.NewZones(members, bridged))
+			wanted = append(wanted, n.neighbors()...)
 		}
-		s.keyspaces[name] = tab
+		s.keyspaces[name] = n
 	}
 	if name := random.current(zones, self.Name, zoneOf); name != "" {
 		wanted = append(wanted, name)

@@ -53,34 +53,34 @@ func NewOrderedReplicas(cfg OrderedConfig) *OrderedReplicas {
 
 // Keep makes the node run an ordered replica of the keyspace whenever the keyspace exists,
 // the node is configured to replicate it, and the node has no Raft replica of it.
-func (m *OrderedReplicas) Keep(name string) {
-	m.kept.LoadOrStore(name, nil)
-	wait.Notify(m.wake)
+func (o *OrderedReplicas) Keep(name string) {
+	o.kept.LoadOrStore(name, nil)
+	wait.Notify(o.wake)
 }
 
 // Keeps reports whether the keyspace was passed to Keep.
-func (m *OrderedReplicas) Keeps(name string) bool {
-	_, kept := m.kept.Load(name)
+func (o *OrderedReplicas) Keeps(name string) bool {
+	_, kept := o.kept.Load(name)
 	return kept
 }
 
 // Follower returns the data of the keyspace's ordered replica, or nil if there is no
 // such replica or it has not completed its initial sync.
-func (m *OrderedReplicas) Follower(name string) *strong.Follower {
-	r, kept := m.kept.Load(name)
+func (o *OrderedReplicas) Follower(name string) *strong.Follower {
+	r, kept := o.kept.Load(name)
 	if r != nil {
 		return r.data.Load()
 	}
-	if kept && m.cfg.Replicas.Wants(name) { // the keyspace was probably just created
-		wait.Notify(m.wake)
+	if kept && o.cfg.Replicas.Wants(name) { // the keyspace was probably just created
+		wait.Notify(o.wake)
 	}
 	return nil
 }
 
 // Contact returns what the keyspace's ordered replica last heard from the servers. It
 // returns false if there is no such replica or it has no data yet.
-func (m *OrderedReplicas) Contact(name string) (Contact, bool) {
-	r, _ := m.kept.Load(name)
+func (o *OrderedReplicas) Contact(name string) (Contact, bool) {
+	r, _ := o.kept.Load(name)
 	if r == nil || r.data.Load() == nil {
 		return Contact{}, false
 	}
@@ -88,22 +88,22 @@ func (m *OrderedReplicas) Contact(name string) (Contact, bool) {
 }
 
 // Run starts and stops replicas until ctx is done.
-func (m *OrderedReplicas) Run(ctx context.Context) {
+func (o *OrderedReplicas) Run(ctx context.Context) {
 	sweep, tick := time.NewTimer(sweepAfter), time.NewTimer(orderedInterval)
 	defer sweep.Stop()
 	defer tick.Stop()
 	for {
-		for name, r := range m.kept.Range {
-			m.reconcile(ctx, name, r)
+		for name, r := range o.kept.Range {
+			o.reconcile(ctx, name, r)
 			tick.Reset(pulse.Until(time.Now(), orderedInterval))
 		}
 		select {
-		case <-m.wake:
+		case <-o.wake:
 		case <-tick.C:
 		case <-sweep.C:
-			m.sweep()
+			o.sweep()
 		case <-ctx.Done():
-			for _, r := range m.kept.Range {
+			for _, r := range o.kept.Range {
 				if r != nil {
 					r.stop()
 				}
@@ -114,48 +114,48 @@ func (m *OrderedReplicas) Run(ctx context.Context) {
 }
 
 // reconcile starts or stops the replica of one keyspace. r is the running replica, or nil.
-func (m *OrderedReplicas) reconcile(ctx context.Context, name string, r *orderedReplica) {
-	e, known := m.cfg.Strong.Entry(name)
+func (o *OrderedReplicas) reconcile(ctx context.Context, name string, r *orderedReplica) {
+	e, known := o.cfg.Strong.Entry(name)
 	if !known { // just after startup, the node may not have learned of the keyspace yet
 		return
 	}
-	wanted := !e.Keyspace.Removed && m.cfg.Replicas.Wants(name) && !strongspace.HasReplica(e, m.cfg.Name)
-	history := fmt.Sprint(uint64(m.cfg.Mirrors.History(e)))
+	wanted := !e.Keyspace.Removed && o.cfg.Replicas.Wants(name) && !strongspace.HasReplica(e, o.cfg.Name)
+	history := fmt.Sprint(uint64(o.cfg.Mirrors.History(e)))
 	if r != nil {
 		if wanted && r.history == history {
 			return
 		}
-		m.kept.Store(name, nil)
+		o.kept.Store(name, nil)
 		r.stop()
-		m.remove(name)
+		o.remove(name)
 	}
 	if wanted {
-		m.kept.Store(name, startReplica(ctx, &m.cfg, name, history))
+		o.kept.Store(name, startReplica(ctx, &o.cfg, name, history))
 	}
 }
 
 // sweep removes the files that belong to no running replica.
-func (m *OrderedReplicas) sweep() {
-	if m.cfg.Dir == "" {
+func (o *OrderedReplicas) sweep() {
+	if o.cfg.Dir == "" {
 		return
 	}
-	files, _ := os.ReadDir(m.cfg.Dir) // the directory usually does not exist
+	files, _ := os.ReadDir(o.cfg.Dir) // the directory usually does not exist
 	for _, file := range files {
 		name := keyspaceOfFile(file.Name())
-		if r, _ := m.kept.Load(name); r == nil {
-			m.remove(name)
+		if r, _ := o.kept.Load(name); r == nil {
+			o.remove(name)
 		}
 	}
 }
 
 // remove deletes the files of a keyspace.
-func (m *OrderedReplicas) remove(name string) {
-	if m.cfg.Dir == "" {
+func (o *OrderedReplicas) remove(name string) {
+	if o.cfg.Dir == "" {
 		return
 	}
 	for _, file := range [...]string{name, name + tempSuffix} {
-		if err := os.Remove(filepath.Join(m.cfg.Dir, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			m.cfg.Logger.Warn("cannot remove the file of an ordered replica that is no longer needed", "keyspace", name, "err", err)
+		if err := os.Remove(filepath.Join(o.cfg.Dir, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			o.cfg.Logger.Warn("cannot remove the file of an ordered replica that is no longer needed", "keyspace", name, "err", err)
 		}
 	}
 }

@@ -49,15 +49,15 @@ var errOtherHistory = errors.New("the file belongs to another history of the key
 
 func keyspaceOfFile(name string) string { return strings.TrimSuffix(name, tempSuffix) }
 
-// A file persists one replica.
-type file struct {
+// An orderedFile persists one replica.
+type orderedFile struct {
 	path    string
 	history string
 	level   func(nodes ...string) int
 }
 
 // restore loads the replica's data from f, if f is usable.
-func (r *orderedReplica) restore(f *file) {
+func (r *orderedReplica) restore(f *orderedFile) {
 	data, written, err := f.read()
 	switch {
 	case err == nil:
@@ -70,7 +70,7 @@ func (r *orderedReplica) restore(f *file) {
 
 // persist keeps f up to date with the replica's data until ctx is done. It reads the data
 // like a watch, so a slow disk never delays the replica.
-func (r *orderedReplica) persist(ctx context.Context, f *file) {
+func (r *orderedReplica) persist(ctx context.Context, f *orderedFile) {
 	for ctx.Err() == nil {
 		data := r.data.Load()
 		err := strong.ErrDeclined
@@ -95,7 +95,7 @@ func (r *orderedReplica) persist(ctx context.Context, f *file) {
 }
 
 // read returns the last complete state in the file, and when the file was last written.
-func (f *file) read() (data *strong.Follower, written time.Time, err error) {
+func (f *orderedFile) read() (data *strong.Follower, written time.Time, err error) {
 	in, err := os.Open(f.path)
 	if err != nil {
 		return nil, written, err
@@ -134,12 +134,12 @@ func (f *file) read() (data *strong.Follower, written time.Time, err error) {
 	}
 }
 
-func (f *file) header() string { return headerPrefix + f.history + "\n" }
+func (f *orderedFile) header() string { return headerPrefix + f.history + "\n" }
 
 // write replaces the file with the contents of data, and then appends each change. It
 // returns nil when the file should be written again: when the appended changes have
 // outgrown the rest, or when data no longer has the next changes.
-func (f *file) write(ctx context.Context, data *strong.Follower) error {
+func (f *orderedFile) write(ctx context.Context, data *strong.Follower) error {
 	revision, size, err := f.rewrite(ctx, data)
 	if err != nil {
 		return err
@@ -171,7 +171,7 @@ func (f *file) write(ctx context.Context, data *strong.Follower) error {
 
 // rewrite atomically replaces the file with the contents of data. It returns their
 // revision and the file's size.
-func (f *file) rewrite(ctx context.Context, data *strong.Follower) (revision uint64, size int, err error) {
+func (f *orderedFile) rewrite(ctx context.Context, data *strong.Follower) (revision uint64, size int, err error) {
 	if err := os.MkdirAll(filepath.Dir(f.path), 0o700); err != nil {
 		return 0, 0, err
 	}

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	// checkInterval is how often a replica asks the servers for the leader.
-	checkInterval = 2 * pulse.Beat
-	// checkTimeout limits that question at one server.
-	checkTimeout = 3 * time.Second
+	// leaderCheckInterval is how often a replica asks the servers for the leader.
+	leaderCheckInterval = 2 * pulse.Beat
+	// leaderCheckTimeout limits that question at one server.
+	leaderCheckTimeout = 3 * time.Second
 	// pollWait is how long one poll for changes blocks at the server, and callTimeout
 	// limits a poll or the read of one page.
 	pollWait, callTimeout = 30 * time.Second, time.Minute
@@ -71,7 +71,7 @@ func startReplica(ctx context.Context, cfg *OrderedConfig, name, history string)
 	}
 	work.Go(func() {
 		if cfg.Dir != "" {
-			f := &file{path: filepath.Join(cfg.Dir, name), history: history, level: cfg.Level}
+			f := &orderedFile{path: filepath.Join(cfg.Dir, name), history: history, level: cfg.Level}
 			r.restore(f)
 			work.Go(func() { r.persist(ctx, f) })
 		}
@@ -102,7 +102,7 @@ func (r *orderedReplica) run(ctx context.Context) {
 			r.cfg.Peers.Prefer(r.name, server)
 		}
 		r.record(ctx, asked, &info)
-		timer := time.NewTimer(pulse.Until(time.Now(), checkInterval))
+		timer := time.NewTimer(pulse.Until(time.Now(), leaderCheckInterval))
 		select {
 		case <-timer.C:
 		case <-r.failed:
@@ -125,7 +125,7 @@ func (r *orderedReplica) chooseServer(ctx context.Context, current string) (best
 			continue
 		}
 		asked[server] = true
-		limited, cancel := context.WithTimeout(ctx, checkTimeout)
+		limited, cancel := context.WithTimeout(ctx, leaderCheckTimeout)
 		reply, err := r.cfg.Peers.CallPeer(limited, server, &client.Call{Op: client.OpStrongInfo, Keyspace: r.name})
 		cancel()
 		info, ok := reply.Document.(client.StrongInfo)
@@ -148,7 +148,7 @@ func (r *orderedReplica) record(ctx context.Context, asked time.Time, info *clie
 	if data := r.data.Load(); data == nil {
 		contact.CurrentAt = asked // the initial sync, which is about to start or under way, reads a recent state
 	} else {
-		limited, cancel := context.WithTimeout(ctx, checkInterval/2)
+		limited, cancel := context.WithTimeout(ctx, leaderCheckInterval/2)
 		defer cancel()
 		if contact.HasLeader && data.Await(limited, info.Revision) {
 			contact.CurrentAt = asked

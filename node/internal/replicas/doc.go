@@ -46,5 +46,5 @@
 //
 // client.ServicesKeyspace is created by the first registration in the cluster. Like any
 // other keyspace, it is replicated by the nodes that replicate all keyspaces. A node with
-// a list of keyspaces joins it when one of the node's clients first uses the service catalog.
+// a list of keyspaces joins it when one of its clients first uses the service catalog.
 package replicas

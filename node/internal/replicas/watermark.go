@@ -12,8 +12,8 @@ import (
 // continues without them.
 const WatermarkTimeout = time.Second
 
-// maxKeyspaces bounds the size of [Watermarks], which is cleared when it is full.
-const maxKeyspaces = 4096
+// maxWatermarks bounds the size of [Watermarks], which is cleared when it is full.
+const maxWatermarks = 4096
 
 // A Watermark is a read watermark: the newest state of a keyspace that this node has served
 // from a remote replica. The zero Watermark means that there is nothing to wait for.
@@ -43,20 +43,20 @@ func NewWatermarks(notify func(keyspace string, pending bool)) *Watermarks {
 }
 
 // Get returns the watermark of keyspace.
-func (s *Watermarks) Get(keyspace string) Watermark {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.marks[keyspace]
+func (w *Watermarks) Get(keyspace string) Watermark {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.marks[keyspace]
 }
 
 // StartWait is like Get, but first sets the deadline of the watermark if it has none.
-func (s *Watermarks) StartWait(keyspace string) Watermark {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	m, ok := s.marks[keyspace]
+func (w *Watermarks) StartWait(keyspace string) Watermark {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	m, ok := w.marks[keyspace]
 	if ok && m.Deadline.IsZero() {
 		m.Deadline = time.Now().Add(WatermarkTimeout)
-		s.marks[keyspace] = m
+		w.marks[keyspace] = m
 	}
 	return m
 }
@@ -64,10 +64,10 @@ func (s *Watermarks) StartWait(keyspace string) Watermark {
 // Advance records a read that the named peer served. The argument after is the
 // consistency token that the read waited for, and the argument seen is the token in its
 // reply. Advance must be called before the client gets the reply.
-func (s *Watermarks) Advance(keyspace, peer string, after, seen client.Token) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if old := s.marks[keyspace]; old.Token != after {
+func (w *Watermarks) Advance(keyspace, peer string, after, seen client.Token) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if old := w.marks[keyspace]; old.Token != after {
 		// The read did not wait for the current watermark, so merge both tokens. Join
 		// fails only if dozens of replicas answered concurrently; in that case, keep
 		// just the newest token.
@@ -78,30 +78,30 @@ func (s *Watermarks) Advance(keyspace, peer string, after, seen client.Token) {
 			peer = ""
 		}
 	}
-	if len(s.marks) >= maxKeyspaces {
-		clear(s.marks)
+	if len(w.marks) >= maxWatermarks {
+		clear(w.marks)
 	}
-	s.marks[keyspace] = Watermark{Token: seen, Peer: peer}
-	s.notify(keyspace, true)
+	w.marks[keyspace] = Watermark{Token: seen, Peer: peer}
+	w.notify(keyspace, true)
 }
 
 // Clear removes the watermark of a keyspace, provided that the watermark still equals
 // the given token. Call it when the local replica has caught up with that token, or
 // after giving up waiting for it.
-func (s *Watermarks) Clear(keyspace string, token client.Token) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.marks[keyspace].Token != token {
+func (w *Watermarks) Clear(keyspace string, token client.Token) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.marks[keyspace].Token != token {
 		return
 	}
-	delete(s.marks, keyspace)
-	s.notify(keyspace, false)
+	delete(w.marks, keyspace)
+	w.notify(keyspace, false)
 }
 
 // Renotify calls the notify function with the current state of a keyspace. Call it when
 // a replica is opened, because the replica has missed earlier notifications.
-func (s *Watermarks) Renotify(keyspace string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.notify(keyspace, s.marks[keyspace].Token != "")
+func (w *Watermarks) Renotify(keyspace string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.notify(keyspace, w.marks[keyspace].Token != "")
 }

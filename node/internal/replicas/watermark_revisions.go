@@ -28,7 +28,7 @@ func (r *Revisions) Get(keyspace string) uint64 {
 func (r *Revisions) Raise(keyspace string, revision uint64) {
 	mark, ok := r.byKeyspace.Load(keyspace)
 	if !ok {
-		if r.byKeyspace.Size() >= maxKeyspaces {
+		if r.byKeyspace.Size() >= maxWatermarks {
 			r.byKeyspace.Clear()
 		}
 		mark, _ = r.byKeyspace.LoadOrStore(keyspace, new(atomic.Uint64))

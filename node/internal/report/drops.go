@@ -13,21 +13,21 @@ type Drops struct {
 }
 
 // Add counts one dropped item.
-func (c *Drops) Add(reason string) { c.AddN(reason, 1) }
+func (d *Drops) Add(reason string) { d.AddN(reason, 1) }
 
 // AddN counts n dropped items.
-func (c *Drops) AddN(reason string, n int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.counts == nil {
-		c.counts = make(map[string]uint64)
+func (d *Drops) AddN(reason string, n int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.counts == nil {
+		d.counts = make(map[string]uint64)
 	}
-	c.counts[reason] += uint64(n)
+	d.counts[reason] += uint64(n)
 }
 
 // Snapshot returns a copy of the counts, or nil if nothing was dropped.
-func (c *Drops) Snapshot() map[string]uint64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return maps.Clone(c.counts)
+func (d *Drops) Snapshot() map[string]uint64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return maps.Clone(d.counts)
 }

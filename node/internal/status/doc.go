@@ -1,5 +1,5 @@
-// Package status assembles what a node reports about itself: its readiness, its warnings
-// and its status document.
+// Package status assembles what a node reports about itself: its readiness, its warnings,
+// its status document and its metrics.
 //
 // The [Reporter] only reads from the other components, and sends no requests on behalf of
 // a caller. [Reporter.Run] performs the checks that need a background loop, and logs each

@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// suspectAfter is how long a member must stay suspect before the monitor blames the
+	// suspectAfter is how long a member must stay suspect before Check blames the
 	// network. A member that has crashed is declared failed sooner.
 	suspectAfter = 8 * time.Second
-	// clearAfter is how long a linked member must stay free of suspicion before the
-	// monitor forgets its earlier suspicion. The delay is needed because an unreachable
+	// clearAfter is how long a linked member must stay free of suspicion before
+	// Check forgets its earlier suspicion. The delay is needed because an unreachable
 	// member looks alive for a few seconds each time it rejoins.
 	clearAfter = 20 * time.Second
 
@@ -51,42 +51,42 @@ type peerView struct {
 	members []client.Member
 }
 
-// NewReachability returns a monitor for the node named self.
+// NewReachability returns a Reachability for the node named self.
 func NewReachability(self string, m *mesh.Mesh, peers *forward.Forwarder, log *slog.Logger) *Reachability {
 	return &Reachability{self: self, mesh: m, peers: peers, log: log, suspicions: make(suspicions)}
 }
 
 // Warnings returns the result of the last Check.
-func (m *Reachability) Warnings() []problem.Problem {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return slices.Clone(m.warnings)
+func (r *Reachability) Warnings() []problem.Problem {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.warnings)
 }
 
 // Check updates the warnings. It may block for up to two seconds while it polls peers.
-func (m *Reachability) Check(ctx context.Context, now time.Time) {
-	members := m.mesh.Members()
-	unresponsive, noUDP, cannotReachUs := m.suspicions.update(now, members), m.mesh.WithoutUDP(), m.mesh.NotReachedBy()
-	unresponsive = union(unresponsive, m.mesh.Silent())
+func (r *Reachability) Check(ctx context.Context, now time.Time) {
+	members := r.mesh.Members()
+	unresponsive, noUDP, cannotReachUs := r.suspicions.update(now, members), r.mesh.WithoutUDP(), r.mesh.NotReachedBy()
+	unresponsive = union(unresponsive, r.mesh.Silent())
 
 	// An MTU problem also makes a member look unreachable. Remove such members from the
 	// other lists, so that they do not get a misleading firewall warning too.
-	stalling := m.mesh.Stalling()
+	stalling := r.mesh.Stalling()
 	explained := func(name string) bool { return slices.Contains(stalling, name) }
 	unresponsive, cannotReachUs = slices.DeleteFunc(unresponsive, explained), slices.DeleteFunc(cannotReachUs, explained)
 
 	switch {
 	case len(unresponsive)+len(noUDP)+len(cannotReachUs) == 0:
-		m.views = nil
-	case now.Sub(m.lastPoll) >= pollInterval:
-		m.views, m.lastPoll = m.pollPeers(ctx, members), now
+		r.views = nil
+	case now.Sub(r.lastPoll) >= pollInterval:
+		r.views, r.lastPoll = r.pollPeers(ctx, members), now
 	}
 
 	var all []problem.Problem
-	if m.mesh.AddressLost() {
+	if r.mesh.AddressLost() {
 		all = append(all, problem.Problem{
 			Code:  problem.AddressLost,
-			Cause: fmt.Sprintf("this machine no longer has the address of %s, which this node advertises to other nodes", m.mesh.Addr()),
+			Cause: fmt.Sprintf("this machine no longer has the address of %s, which this node advertises to other nodes", r.mesh.Addr()),
 			Fix:   "Restore the address or the route to the other nodes, or restart the node with a different --bind address",
 		})
 	}
@@ -97,14 +97,14 @@ func (m *Reachability) Check(ctx context.Context, now time.Time) {
 			Fix:   `lower the MTU of the interfaces to that of the path, or let ICMP "packet too big" messages through`,
 		})
 	}
-	all = slices.Concat(all, addressWarnings(m.self, members, localAddrs), firewallWarnings(m.self, members, unresponsive, noUDP, cannotReachUs, m.views))
-	m.mu.Lock()
-	m.warnings = all
-	m.mu.Unlock()
+	all = slices.Concat(all, addressWarnings(r.self, members, localAddrs), firewallWarnings(r.self, members, unresponsive, noUDP, cannotReachUs, r.views))
+	r.mu.Lock()
+	r.warnings = all
+	r.mu.Unlock()
 }
 
 // pollPeers fetches the member lists of up to maxPolledPeers linked peers.
-func (m *Reachability) pollPeers(ctx context.Context, members []mesh.Member) []peerView {
+func (r *Reachability) pollPeers(ctx context.Context, members []mesh.Member) []peerView {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	var (
@@ -114,12 +114,12 @@ func (m *Reachability) pollPeers(ctx context.Context, members []mesh.Member) []p
 		polled int
 	)
 	for _, peer := range members {
-		if peer.Name == m.self || peer.RTT == 0 || peer.Inc == 0 || peer.Status != mesh.StatusAlive || polled == maxPolledPeers {
+		if peer.Name == r.self || peer.RTT == 0 || peer.Inc == 0 || peer.Status != mesh.StatusAlive || polled == maxPolledPeers {
 			continue
 		}
 		polled++
 		wg.Go(func() {
-			err := m.peers.Client(ctx, peer.Name, func(ctx context.Context, c *client.Client) error {
+			err := r.peers.Client(ctx, peer.Name, func(ctx context.Context, c *client.Client) error {
 				seen, err := c.Members(ctx)
 				if err == nil {
 					mu.Lock()
@@ -129,7 +129,7 @@ func (m *Reachability) pollPeers(ctx context.Context, members []mesh.Member) []p
 				return err
 			})
 			if err != nil {
-				m.log.Debug("cannot fetch the member list of a peer", "peer", peer.Name, "err", err)
+				r.log.Debug("cannot fetch the member list of a peer", "peer", peer.Name, "err", err)
 			}
 		})
 	}

@@ -1,12 +1,12 @@
 // Package strongadmin implements the administrative operations on strong keyspaces:
 // creating and removing them, changing their voters, decommissioning servers, and
-// recovering from the loss of a quorum.
+// recovering from the loss of a quorum. It also monitors the health of their Raft groups.
 //
 // Any node accepts these operations. A server executes them on its own [host.Host], and
 // any other node forwards them to a live server. The methods of client.Client document the
 // operations in detail.
 //
-// An Admin has no mutable state, and is safe for concurrent use.
+// An [Admin] has no mutable state, and is safe for concurrent use.
 //
 // # Health
 //

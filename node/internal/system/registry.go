@@ -27,8 +27,8 @@ func NewRegistry(ks *keyspace.Keyspace, drops *report.Drops) *Registry {
 // several concurrently written values. The result merged combines all of them. The
 // result visible is the value with the latest timestamp, which is what a plain Get or a
 // watch reports. The two differ if an outdated value has the latest timestamp.
-func (c *Registry) Read(ctx context.Context, name string) (merged, visible holdings.Life, err error) {
-	e, err := c.ks.Get(ctx, name, &client.GetOptions{Siblings: true})
+func (r *Registry) Read(ctx context.Context, name string) (merged, visible holdings.Life, err error) {
+	e, err := r.ks.Get(ctx, name, &client.GetOptions{Siblings: true})
 	if err != nil {
 		return merged, visible, err
 	}
@@ -45,8 +45,8 @@ func (c *Registry) Read(ctx context.Context, name string) (merged, visible holdi
 
 // Write replaces the entry of a keyspace. It overwrites all concurrent values of the
 // entry that this node has received.
-func (c *Registry) Write(name string, l holdings.Life) error {
-	if err := PutJSON(context.Background(), c.ks, name, l, nil); err != nil {
+func (r *Registry) Write(name string, l holdings.Life) error {
+	if err := PutJSON(context.Background(), r.ks, name, l, nil); err != nil {
 		return fmt.Errorf("write the entry of keyspace %s in the keyspace registry: %w", name, err)
 	}
 	return nil
@@ -54,13 +54,13 @@ func (c *Registry) Write(name string, l holdings.Life) error {
 
 // Each calls f with the merged entry of every keyspace, in name order. It skips
 // malformed entries.
-func (c *Registry) Each(f func(name string, l holdings.Life)) {
+func (r *Registry) Each(f func(name string, l holdings.Life)) {
 	ctx := context.Background()
-	for e, err := range c.ks.List(ctx, "", &client.ListOptions{KeysOnly: true}) {
+	for e, err := range r.ks.List(ctx, "", &client.ListOptions{KeysOnly: true}) {
 		if err != nil {
 			return // unreachable: List fails only when its context is done
 		}
-		if l, _, err := c.Read(ctx, e.Key); err == nil && IsListed(e.Key) {
+		if l, _, err := r.Read(ctx, e.Key); err == nil && IsListed(e.Key) {
 			f(e.Key, l)
 		}
 	}

@@ -36,22 +36,22 @@ func ParseSettingKey(key string) (id holdings.ID, ok bool) {
 
 // Settings returns the settings of a keyspace. It skips and counts settings that are
 // malformed or come from a newer version.
-func (c *Registry) Settings(ctx context.Context, id holdings.ID) (s client.KeyspaceSettings, err error) {
+func (r *Registry) Settings(ctx context.Context, id holdings.ID) (s client.KeyspaceSettings, err error) {
 	prefix := settingKey(id, "")
-	for e, err := range c.ks.List(ctx, prefix, nil) {
+	for e, err := range r.ks.List(ctx, prefix, nil) {
 		if err != nil {
 			return s, err
 		}
 		if !decodeSetting(&s, strings.TrimPrefix(e.Key, prefix), string(e.Value)) {
-			c.drops.Add("setting_not_understood")
+			r.drops.Add("setting_not_understood")
 		}
 	}
 	return s, nil
 }
 
 // IsCausal reports whether a keyspace is configured for causal order.
-func (c *Registry) IsCausal(id holdings.ID) bool {
-	e, err := c.ks.Get(context.Background(), settingKey(id, "order"), nil)
+func (r *Registry) IsCausal(id holdings.ID) bool {
+	e, err := r.ks.Get(context.Background(), settingKey(id, "order"), nil)
 	return err == nil && client.Order(e.Value) == client.OrderCausal
 }
 
@@ -74,13 +74,13 @@ func CheckSettings(change *client.SettingsChange) error {
 
 // ChangeSettings writes each setting that the given change specifies, one at a time.
 // The caller must have validated the change with [CheckSettings].
-func (c *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *client.SettingsChange) (err error) {
+func (r *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *client.SettingsChange) (err error) {
 	texts := encodeSettings(change)
 	for _, setting := range slices.Sorted(maps.Keys(texts)) {
 		if text := texts[setting]; text == "" {
-			_, err = c.ks.Delete(ctx, settingKey(id, setting), nil)
+			_, err = r.ks.Delete(ctx, settingKey(id, setting), nil)
 		} else {
-			_, err = c.ks.Put(ctx, settingKey(id, setting), []byte(text), nil)
+			_, err = r.ks.Put(ctx, settingKey(id, setting), []byte(text), nil)
 		}
 		if err != nil {
 			return fmt.Errorf("change setting %s of keyspace %s: %w", setting, id.Name, err)
@@ -91,11 +91,11 @@ func (c *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *c
 
 // DeleteSettings deletes all settings of a removed keyspace. It takes no context, because
 // the cleanup should finish even if the caller that removed the keyspace stops waiting.
-func (c *Registry) DeleteSettings(id holdings.ID) error {
+func (r *Registry) DeleteSettings(id holdings.ID) error {
 	ctx := context.Background()
-	for e, err := range c.ks.List(ctx, settingKey(id, ""), &client.ListOptions{KeysOnly: true}) {
+	for e, err := range r.ks.List(ctx, settingKey(id, ""), &client.ListOptions{KeysOnly: true}) {
 		if err == nil {
-			_, err = c.ks.Delete(ctx, e.Key, nil)
+			_, err = r.ks.Delete(ctx, e.Key, nil)
 		}
 		if err != nil {
 			return fmt.Errorf("delete the settings of keyspace %s: %w", id.Name, err)
