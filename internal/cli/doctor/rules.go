@@ -318,7 +318,7 @@ const defaultFix = "see the warnings in docs/troubleshooting.md"
 
 // perNode lists the codes of warnings that concern only the reporting node. If several
 // nodes report one, these are separate problems.
-var perNode = []problem.Code{problem.Memory, problem.Certificate, problem.NameConflict, problem.ReplicaDamaged}
+var perNode = []problem.Code{problem.Memory, problem.Certificate, problem.NameConflict, problem.RaftStalled, problem.ReplicaDamaged}
 
 // remainingWarnings returns the node warnings that no rule has explained. A warning that
 // several nodes share becomes one problem.

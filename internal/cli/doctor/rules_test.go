@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -216,5 +217,22 @@ func TestEachProblemOfAKeyspaceIsReported(t *testing.T) {
 	e.Nodes[0].report(problem.Problem{Code: problem.Diverged, Subject: "hosts", Cause: "replicas differ", Fix: "compare them"})
 	if got := Diagnose(e); len(got) != 2 || got[0].Fix != defaultFix || got[1].Fix != "compare them" {
 		t.Errorf("got %#v, want both problems, each with a fix", got)
+	}
+}
+
+// Only the cause and the fix are printed for people, so they must name the affected server.
+func TestFindingsNameTheServer(t *testing.T) {
+	e := healthy(2)
+	e.Nodes[0].report(problem.Problem{Code: problem.SecondTable, Subject: "n1", Cause: "this server has a second table"})
+	e.Nodes[1].report(problem.Problem{Code: problem.SecondTable, Subject: "n1", Cause: "server n1 has a second table"})
+	for i := range e.Nodes {
+		e.Nodes[i].report(problem.Problem{Code: problem.RaftStalled, Subject: "/data", Cause: "this server cannot lead"})
+	}
+	var got []string
+	for _, p := range Diagnose(e) {
+		got = append(got, p.Cause)
+	}
+	if want := []string{"n1 has a second table", "n1 cannot lead", "n2 cannot lead"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

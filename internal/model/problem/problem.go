@@ -20,7 +20,7 @@ type Problem struct {
 	// concerns that node.
 	Nodes []string `json:"nodes,omitempty" msgpack:",omitempty"`
 	// Cause says what is wrong. Like Fix, it is for people, and its wording may change.
-	// Both call the reporting node "this node".
+	// Both call the reporting node "this node" or "this server".
 	Cause string `json:"cause"`
 	// Fix says what to do. It is empty if there is no specific advice.
 	Fix string `json:"fix,omitempty" msgpack:",omitempty"`
@@ -38,7 +38,7 @@ func KeyOf(p Problem) Key { return Key{p.Code, p.Subject} }
 // ReportedBy returns p for display beside the problems of other nodes: it concerns the
 // given node, and its text calls that node by name.
 func ReportedBy(node string, p Problem) Problem {
-	named := strings.NewReplacer("this node", node)
+	named := strings.NewReplacer("this node", node, "this server", node)
 	p.Nodes, p.Cause, p.Fix = []string{node}, named.Replace(p.Cause), named.Replace(p.Fix)
 	return p
 }
