@@ -99,7 +99,7 @@ func (m *Map) Close() error {
 func (m *Map) Get(key string) (Entry, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	e, ok := m.entries.Get(key)
+	e, ok := treeOf(m).Get(key)
 	if !ok {
 		return Entry{}, false
 	}
@@ -108,7 +108,12 @@ func (m *Map) Get(key string) (Entry, bool) {
 
 // treeOf returns the entries of m. The field has an interface type, and this is not a
 // method, so that importers do not compile the B-tree again (golang/go#56718).
-func treeOf(m *Map) *btree.Map[string, *Entry] { return m.entries.(*btree.Map[string, *Entry]) }
+func treeOf(m *Map) *btree.Map[string, *Entry] {
+	if m.entries == nil { // the zero Map is empty
+		return new(btree.Map[string, *Entry])
+	}
+	return m.entries.(*btree.Map[string, *Entry])
+}
 
 // Len returns the number of entries.
 func (m *Map) Len() int {
