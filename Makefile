@@ -47,7 +47,7 @@ test-race: ## the concurrent packages under the race detector, with fewer random
 
 SMOKE = EndpointsOfAgentProcess AgentSurvivesSIGHUPAndSIGPIPE KilledAgentKeepsDurablePuts CommandAsProcess \
 	SocketOfSecuredAgent UnderServiceManager LockChild LockChildWithNode LockIsHeldForWorkers \
-	RollingUpgrade/0.2.0-secured ContainersAreCompiledOnlyWhereUsed MutantsCompile
+	RollingUpgrade/0.3.0-secured ContainersAreCompiledOnlyWhereUsed MutantsCompile
 
 test-smoke: ## one real-process test per endpoint, signals, and a rolling upgrade
 	.ci/real-time $(SMOKE)

@@ -36,6 +36,7 @@ type release struct {
 var (
 	v010 = release{"0.1.0", Released, "0.1"}
 	v020 = release{"0.2.0", released020, "0.2"}
+	v030 = release{"0.3.0", released030, "0.3"}
 )
 
 // currentProtocol is the protocol version of the working tree.
@@ -49,7 +50,7 @@ var (
 
 func TestMain(m *testing.M) {
 	defer current.Remove()
-	for _, r := range []release{v010, v020} {
+	for _, r := range []release{v010, v020, v030} {
 		b := &agents.SharedBinary{Build: func(ctx context.Context, dir string) (string, error) { return agents.BuildCommit(ctx, dir, r.commit) }}
 		defer b.Remove()
 		released[r.commit] = b

@@ -12,4 +12,6 @@ const (
 	Released = "f258ae5aec3ac96536aa56a496bfb7ace15c9553"
 	// released020 is version 0.2.0.
 	released020 = "e942e4d3aa7b3b85a939eacc073eb283b6f1c66b"
+	// released030 is version 0.3.0.
+	released030 = "137307f1004d68cf59c34532e9373428e7c57285"
 )

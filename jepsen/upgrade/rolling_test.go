@@ -25,6 +25,7 @@ func TestRollingUpgrade(t *testing.T) {
 		{name: "0.1.0", from: v010},
 		{name: "0.2.0-secured", from: v020, secured: true},
 		{name: "0.2.0", from: v020, long: true},
+		{name: "0.3.0-secured", from: v030, secured: true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if tc.long {
@@ -66,7 +67,7 @@ func rollingUpgrade(t *testing.T, from release, secured bool) {
 		if step.binary == now {
 			c.awaitReady(n)
 			c.checkProtocol(n, from)
-			c.checkServices(n)
+			c.checkServices(n, from)
 		}
 	}
 	clients.stop()
