@@ -66,11 +66,12 @@ test-clients: ## third-party clients of etcd, Consul and Redis
 	go -C compat/redis test -count 1 -parallel 8 $(INTEGRATION) .
 
 # Run "MESH_LONG=1 . .ci/tools" first.
-campaign: mutants fuzz vulnerabilities ## everything that takes longer or draws new seeds; several hours
+campaign: mutants fuzz ## everything that takes longer or draws new seeds; several hours
 	MESH_LONG=1 go test -count 1 -p 1 $(INTEGRATION) -timeout 3h ./...
 	MESH_LONG=1 $(MAKE) test-clients
 	go -C bench run ./compare -base f258ae5 -rounds 1
 	go run ./jepsen/cmd/jepsen suite -budget 30m
+	$(MAKE) vulnerabilities
 
 mutants: ## checks that the tests catch every deliberate bug
 	go test -count 1 $(INTEGRATION) -timeout 1h ./crdt/model -run TestMutantRules -mutants -1
