@@ -5,8 +5,8 @@ export GOFLAGS := $(shell go env GOFLAGS) -trimpath -tags=grpcnotrace
 INTEGRATION = -tags integration,grpcnotrace
 
 # The race detector needs cgo. It crashes when a synctest bubble runs on several CPUs
-# (golang/go#78156), hence -cpu 1.
-RACE = CGO_ENABLED=1 go test -race -cpu 1 -parallel 4 -timeout 20m
+# (golang/go#78156), hence -cpu 1. "make test" has already run go vet on the same code.
+RACE = CGO_ENABLED=1 go test -race -cpu 1 -vet=off -parallel 4 -timeout 20m
 
 # Pinned versions, so that a new check never fails an old commit.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
