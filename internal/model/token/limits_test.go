@@ -7,5 +7,5 @@ import (
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	limitsdoc.Check(t, "token of a session: %s bytes", limitsdoc.Count(MaxBytes))
+	limitsdoc.Check(t, "consistency token of a client session: %s bytes", limitsdoc.Count(MaxBytes))
 }
