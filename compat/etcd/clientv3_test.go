@@ -205,11 +205,9 @@ func TestLease(t *testing.T) {
 			t.Errorf("keep alive: %v %v", err, r)
 		}
 		var gone []string
-		for r := range cli.Watch(ctx, "leased/", clientv3.WithPrefix(), clientv3.WithRev(revision+1)) {
-			for _, e := range r.Events {
-				gone = append(gone, string(e.Kv.Key))
-			}
-			break
+		first := <-cli.Watch(ctx, "leased/", clientv3.WithPrefix(), clientv3.WithRev(revision+1))
+		for _, e := range first.Events {
+			gone = append(gone, string(e.Kv.Key))
 		}
 		if got := strings.Join(gone, " "); got != "leased/a leased/b" {
 			t.Errorf("the lease's expiry deleted %q, want both keys", got)

@@ -65,7 +65,7 @@ func TestGoRedis(t *testing.T) {
 		for i, one := range clients {
 			suite.Eventually(t, fmt.Sprint("client ", i), "one 150 5 map[f:v g:w] 4", func() string {
 				keys := 0
-				for all := one.Scan(ctx, 0, "go:*", 2).Iterator(); all.Next(ctx); {
+				for range one.Scan(ctx, 0, "go:*", 2).Iterator().Vals(ctx) {
 					keys++
 				}
 				return fmt.Sprintf("%s %s %d %v %d", one.Get(ctx, "go:text").Val(), one.Get(ctx, "go:count").Val(), one.SCard(ctx, "go:set").Val(), one.HGetAll(ctx, "go:hash").Val(), keys)
