@@ -42,8 +42,8 @@ test: ## unit, property and whole-cluster tests; needs only Go
 # A package that imports neither context nor sync is a pure core or a simulator.
 CONCURRENT = {{range .Imports}}{{if eq . "context" "sync"}}{{println $$.ImportPath}}{{end}}{{end}}
 
-test-race: ## the concurrent packages under the race detector, with fewer random cases
-	RAPID_CHECKS=20 $(RACE) -count 1 $$(go list -f '$(CONCURRENT)' ./... | uniq)
+test-race: ## the concurrent packages under the race detector
+	$(RACE) -count 1 $$(go list -f '$(CONCURRENT)' ./... | uniq)
 
 SMOKE = EndpointsOfAgentProcess AgentSurvivesSIGHUPAndSIGPIPE KilledAgentKeepsDurablePuts CommandAsProcess \
 	SocketOfSecuredAgent UnderServiceManager LockChild LockChildWithNode LockIsHeldForWorkers \
