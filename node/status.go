@@ -3,27 +3,12 @@ package node
 import (
 	"context"
 	"errors"
-	"runtime/debug"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/internal/status"
 )
-
-// release is the version of a packaged binary. The linker sets it.
-var release string
-
-// Version returns the version of meshkv that the binary was built from.
-func Version() string {
-	if release != "" {
-		return release
-	}
-	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" {
-		return info.Main.Version
-	}
-	return "(devel)"
-}
 
 // NotReady returns the reasons why the node is not ready, or nothing if it is ready.
 //
