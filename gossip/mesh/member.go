@@ -71,7 +71,7 @@ type MemberEvent struct {
 const Level = 2
 
 // levelVersions holds the first version that supports each protocol level.
-var levelVersions = [...]string{"0.1", "0.2", "0.2", "0.3", "0.3"}
+var levelVersions = [...]string{"0.1", "0.2", "0.2", "0.3", "0.3", "0.4"}
 
 // LatestLevel returns the protocol level of this meshkv version. The level identifies
 // the frames, records and commands that a version understands. Version 0.1.0 has level
