@@ -50,6 +50,11 @@ func start(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(cfg.Join) == 0 {
+		if cfg.Join, err = cfg.enrollmentSeeds(plan); err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrDataDir, err)
+		}
+	}
 	cfg, err = cfg.withDefaults()
 	if err != nil {
 		return nil, err
@@ -195,7 +200,7 @@ func (n *Node) meshConfig(inc crdt.Inc) mesh.Config {
 		Roles:     cfg.Roles,
 		APIAddr:   n.APIAddr(),
 		// After a restart, the mesh dials the members in this file as well as the seeds.
-		SnapshotPath: n.inDir("members"),
+		SnapshotPath: n.inDir(membersFile),
 		IdentityPath: n.inDir(identityFile),
 		ReapAfter:    cfg.ReapAfter,
 		Network:      cfg.Network,

@@ -1,14 +1,20 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/cli/packaged"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/trust/vault"
 )
 
 func (a *app) agentCommand() *cobra.Command {
@@ -24,13 +30,17 @@ func (a *app) agentCommand() *cobra.Command {
 			"--leave-on-terminate is set. A second signal stops it at once.\n" +
 			"SIGHUP reloads the --config file, like 'meshkv reload'. Every flag can also be set in the\n" +
 			"environment (MESHKV_DATA_DIR for --data-dir) or in the TOML file given by --config (data-dir = \"...\"). The command line\n" +
-			"takes precedence over the environment, and the environment over the file.",
+			"takes precedence over the environment, and the environment over the file.\n\n" +
+			"On a host with the packaged service, use 'meshkv init' or 'meshkv join' instead.",
 		Example: "  meshkv agent --init\n" +
 			"  meshkv agent --join TOKEN@HOST\n" +
 			"  meshkv agent --name host-1 --data-dir data/host-1\n" +
 			"  meshkv agent --name host-2 --data-dir data/host-2 --bind 127.0.0.1:7960 --http 127.0.0.1:7961 --join 127.0.0.1:7950",
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !cmd.Flags().Changed("config") && s.Durability != "memory" {
+				config = a.impliedConfig(s.DataDir)
+			}
 			if check {
 				return a.checkAgent(cmd, config, &s)
 			}
@@ -44,11 +54,35 @@ func (a *app) agentCommand() *cobra.Command {
 			return a.runAgent(cmd.Context(), o)
 		},
 	}
-	cmd.Flags().StringVar(&config, "config", "", "TOML configuration file")
+	cmd.Flags().StringVar(&config, "config", "", "TOML configuration file (default: /etc/meshkv.toml, if the agent uses the data directory of the packaged service)")
 	cmd.Flags().BoolVar(&check, "check", false, "validate the settings, addresses, data directory and certificates, report all errors, and exit with code 0 or 2")
 	s.AddFlags(cmd.Flags())
 	disableEnv(cmd, "check")
 	return cmd
+}
+
+// impliedConfig returns the configuration file of an agent without --config: the service's
+// file if the agent uses the service's data directory, so that both run the same node.
+// Otherwise it returns "". dataDir is the value of --data-dir.
+func (a *app) impliedConfig(dataDir string) string {
+	if !a.service.HasConfig() || a.sys.canSudo() && dataDir == "" && a.dataDir != packaged.StateDir {
+		return "" // other users have their own default directory
+	}
+	dir := cmp.Or(dataDir, a.dataDir)
+	s, err := agent.ReadSettings(a.service.Config)
+	if err == nil && s.Name != "" {
+		if v, _ := vault.OpenReadOnly(dir, time.Now); v != nil && v.ID().Name != s.Name { // Start reports an unreadable certificate
+			err = fmt.Errorf("it names the node %s, but the certificate in %s is for %s", s.Name, dir, v.ID().Name)
+		}
+	}
+	switch {
+	case err != nil && dir == a.dataDir:
+		fmt.Fprintf(a.stderr, "warning: ignoring %s, with which the service cannot start: %s\n", a.service.Config, display.OneLine(err.Error()))
+	case err != nil:
+	case filepath.Clean(dir) == filepath.Clean(cmp.Or(s.DataDir, a.dataDir)), dataDir == "" && !agent.HasNode(dir):
+		return a.service.Config
+	}
+	return ""
 }
 
 // agentOptions returns the options for an agent with the settings s. Call it after
@@ -68,7 +102,7 @@ func (a *app) runAgent(ctx context.Context, o agent.Options) error {
 	progress := newStatusLine(a.stderr)
 	o.Log, o.Reload = progress, a.signals.hangups()
 
-	progress.show(truncateLine(enrollmentStatus(o.Settings.Join)))
+	progress.show(truncateLine(o.Settings.EnrollmentStatus()))
 	ag, err := agent.Start(ctx, o)
 	progress.show("")
 	if err != nil {

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -22,6 +23,13 @@ func (a *app) checkAgent(cmd *cobra.Command, config string, s *agent.Settings) e
 	warnings, invalid := agent.Check(cmd.Context(), a.agentOptions(cmd, *s), config)
 	for _, warning := range warnings {
 		fmt.Fprintln(a.stderr, "warning:", warning)
+	}
+	if path, err := filepath.Abs(config); err == nil && config != "" && path == a.service.Config {
+		if unit, err := a.service.Unit(cmd.Context()); err != nil {
+			fmt.Fprintln(a.stderr, "warning: cannot check the settings against the sandbox of meshkv.service:", err)
+		} else if unit != nil {
+			invalid = append(invalid, agent.CheckUnit(*s, unit)...)
+		}
 	}
 	return a.printCheckErrors(append(errs, invalid...))
 }

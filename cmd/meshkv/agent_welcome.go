@@ -20,21 +20,11 @@ const (
 	memberTokenTTL = 24 * time.Hour
 )
 
-// enrollmentStatus returns the progress line to show while the agent requests its
-// certificate. The line names the HOST of each seed that has the form TOKEN@HOST, and
-// omits the secret token. It is empty if no seed has that form.
-func enrollmentStatus(seeds []string) string {
-	var hosts []string
-	for _, join := range seeds {
-		if _, host, ok := strings.Cut(join, "@"); ok {
-			hosts = append(hosts, host)
-		}
-	}
-	if len(hosts) == 0 {
-		return ""
-	}
-	return "waiting for " + strings.Join(hosts, ", ") + " to enroll this node"
-}
+// Labels of the two printed join commands.
+const (
+	forServers = "two more servers, within an hour:"
+	forMembers = "all other machines, for 24 hours:"
+)
 
 // printWelcome tells the user on a terminal that the node has created or joined a
 // secured cluster. It prints nothing without a terminal, because join tokens must not
@@ -58,13 +48,13 @@ func (a *app) printWelcome(stderr *statusLine, n *node.Node, s agent.Settings) {
 			who    string
 			server bool
 			valid  time.Duration
-		}{{"two more servers, within an hour:", true, serverTokenTTL}, {"all other machines, for 24 hours:", false, memberTokenTTL}} {
+		}{{forServers, true, serverTokenTTL}, {forMembers, false, memberTokenTTL}} {
 			join, err := n.JoinToken(line.server, line.valid)
 			if err != nil {
 				fmt.Fprintf(out, "  cannot create a join token: %s\n", display.OneLine(err.Error()))
 				continue
 			}
-			fmt.Fprintf(out, "  %-36s %s\n", line.who, joinCommand(join))
+			fmt.Fprintf(out, "  %-36s %s\n", line.who, a.joinCommandLine(join))
 		}
 	case s.Init:
 		fmt.Fprintf(out, "%s (%s) already belongs to cluster %s; 'meshkv join-token' prints the command for other machines\n", n.Name(), host, n.ClusterID())
@@ -81,12 +71,19 @@ func (a *app) printWelcome(stderr *statusLine, n *node.Node, s agent.Settings) {
 // that owns its data directory.
 var startedAsRoot = os.Geteuid() == 0
 
-// joinCommand returns the command that adds another machine. It includes sudo if this
-// process was started as root.
-func joinCommand(join string) string {
-	line := "meshkv agent --join " + join
-	if startedAsRoot {
-		line = "sudo " + line
+// joinCommandLine returns the command that adds another machine, which is assumed to be
+// installed like this one: with the packaged service, or without.
+func (a *app) joinCommandLine(join string) string {
+	if a.service.HasConfig() {
+		return "sudo meshkv join " + join
 	}
-	return line
+	return sudoIfRoot("meshkv agent --join " + join)
+}
+
+// sudoIfRoot prefixes a command with sudo if this process was started as root.
+func sudoIfRoot(command string) string {
+	if startedAsRoot {
+		return "sudo " + command
+	}
+	return command
 }

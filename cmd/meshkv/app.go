@@ -17,6 +17,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -36,6 +37,8 @@ type app struct {
 	addr         string // --addr
 	useLocalNode bool   // no address was given, so commands use this machine's node
 	dataDir      string // default data directory of this machine's node
+
+	service packaged.Service // this machine's packaged service, which need not be installed
 
 	accessToken string        // credential for a secured cluster; empty if there is none
 	tokenFile   string        // --token-file
@@ -131,7 +134,7 @@ func (a *app) rootCommand() *cobra.Command {
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		if args := cmd.Flags().Args(); cmd.HasSubCommands() && !talksToNode(cmd) && len(args) > 0 {
-			return unknownCommand(cmd, args) // for "meshkv init --name a", report the unknown command, not the unknown flag
+			return unknownCommand(cmd, args) // for "meshkv serve --name a", report the unknown command, not the unknown flag
 		}
 		var wrong *pflag.InvalidValueError
 		if errors.As(err, &wrong) && wrong.GetFlag().Value.Type() == "duration" {

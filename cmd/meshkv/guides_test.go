@@ -54,7 +54,7 @@ func TestRunbooks(t *testing.T) {
 			steps := parseSteps(t, section)
 			runTestbed(t, func(t *testing.T, bed *testbed) {
 				r := newReader(bed)
-				r.script("host-1$ sudo meshkv agent --init")
+				r.script("host-1$ sudo meshkv init\n…")
 				r.join("mkvs_", "host-2", "host-3")
 				r.script(`host-1$ sudo meshkv wait --safe-to-stop --timeout 1m
 …
@@ -142,6 +142,7 @@ var volatile = []struct {
 	{regexp.MustCompile(`\d+\.\d+\.\d+\.\d+`), "IP"},
 	{regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`), "TIME"},
 	{regexp.MustCompile(`\b[0-9a-f]{15,16}\b`), "ID"},
+	{regexp.MustCompile(`cluster [0-9a-f]{8}\b`), "cluster ID"},
 	{regexp.MustCompile(`log index \d+, term \d+`), "POSITION"},
 	{regexp.MustCompile(`ID +\S+ +\S+\[\d+\] .*`), "HOLDER"}, // a lock's session, real host name, process and age
 	{regexp.MustCompile(`(?m) (-|[\d.]+[µm]?s)$`), ""},       // a round-trip time, which may not be measured yet
@@ -170,8 +171,7 @@ type reader struct {
 
 // A readerHost is a machine on which the reader has a shell.
 type readerHost struct {
-	*testAgent
-	running    bool              // the agent has been started and not stopped
+	*packagedHost
 	exported   map[string]string // variables of the shell
 	foreground *command          // a command that is still running in the shell, or nil
 }
@@ -183,7 +183,7 @@ func newReader(bed *testbed) *reader {
 // host returns the host of that name, and creates it on first use.
 func (r *reader) host(name string) *readerHost {
 	if r.hosts[name] == nil {
-		r.hosts[name] = &readerHost{testAgent: r.bed.newAgent(name), exported: make(map[string]string)}
+		r.hosts[name] = &readerHost{packagedHost: r.bed.newPackagedHost(name), exported: make(map[string]string)}
 	}
 	return r.hosts[name]
 }
@@ -194,11 +194,11 @@ func (r *reader) script(block string) {
 	r.follow(parseSteps(r.t, "```console\n"+block+"\n```"))
 }
 
-// join starts agents with the latest join token that has the given prefix.
+// join adds hosts with the latest join token that has the given prefix.
 func (r *reader) join(prefix string, hosts ...string) {
 	r.t.Helper()
 	for _, name := range hosts {
-		r.script(name + "$ sudo meshkv agent --join " + prefix + "…")
+		r.script(name + "$ sudo meshkv join " + prefix + "…\n…")
 	}
 }
 
@@ -220,8 +220,6 @@ func (r *reader) follow(steps []step) {
 			args = args[1:]
 		}
 		switch {
-		case args[0] == "meshkv" && args[1] == "agent":
-			r.agent(h, s, args[2:])
 		case args[0] == "meshkv":
 			r.meshkv(h, s, args[1:], sudo)
 		case args[0] == "curl":
@@ -247,21 +245,6 @@ func (r *reader) expand(h *readerHost, args []string) []string {
 	return args
 }
 
-// agent runs "meshkv agent" until it is ready. Its output is not compared, because an
-// agent prints it only on a terminal.
-func (r *reader) agent(h *readerHost, s step, flags []string) {
-	r.t.Helper()
-	h.flags, h.running = flags, true
-	h.start()
-	r.bed.must("wait", "--timeout", "1m", "--addr", h.socket())
-	if slices.Contains(flags, "--init") {
-		r.tokens["mkvs_"], r.tokens["mkvj_"] = h.joinLine("--server"), h.joinLine()
-	}
-	if s.interrupt {
-		h.stopIfRunning()
-	}
-}
-
 func (h *readerHost) stopIfRunning() {
 	if h.running {
 		h.stop()
@@ -274,7 +257,7 @@ func (h *readerHost) stopIfRunning() {
 func (r *reader) meshkv(h *readerHost, s step, args []string, sudo bool) {
 	r.t.Helper()
 	prepare := func() *command {
-		c := h.sys.command(args...)
+		c := h.command(args...)
 		c.app.stderr = &c.stdout // interleaved, as on a terminal
 		if sudo {
 			return c.withEnv(map[string]string{"MESHKV_ADDR": h.socket()})
@@ -340,9 +323,9 @@ func (r *reader) shell(h *readerHost, s step, args []string) {
 	case args[0] == "export":
 		name, value, _ := strings.Cut(last, "=")
 		h.exported[name] = value
-	case line == "systemctl enable --now meshkv", line == "systemctl restart meshkv":
+	case line == "systemctl restart meshkv":
 		h.stopIfRunning()
-		h.flags, h.running = nil, true // the service gets no flags
+		h.running = true
 		h.start()
 	case line == "systemctl stop meshkv", line == "systemctl disable --now meshkv":
 		h.stopIfRunning()
@@ -350,19 +333,12 @@ func (r *reader) shell(h *readerHost, s step, args []string) {
 		h.sys.machine.Disk.Wipe()
 	case line == "install bin/meshkv /usr/bin/meshkv":
 		// A test bed has only one version. Package jepsen/upgrade tests real upgrades.
-	case args[0] == "cp", strings.HasPrefix(line, "install -o meshkv -m 0600 "):
+	case args[0] == "cp":
 		data, err := os.ReadFile(args[len(args)-2])
-		if err == nil {
-			err = os.MkdirAll(filepath.Dir(last), 0o700) // a package creates the data directory
-		}
 		if err == nil {
 			err = os.WriteFile(last, data, 0o600)
 		}
 		if err != nil {
-			r.t.Fatalf("%s: %v", s, err)
-		}
-	case args[0] == "rm" && filepath.Dir(last) == h.dir:
-		if err := os.Remove(last); err != nil {
 			r.t.Fatalf("%s: %v", s, err)
 		}
 	case strings.HasPrefix(line, "ip route add blackhole 10.0.0."), strings.HasPrefix(line, "ip route del blackhole 10.0.0."):

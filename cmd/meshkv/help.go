@@ -25,7 +25,7 @@ func (a *app) addCommands(root *cobra.Command) {
 	}
 	add("keys", "Read and write keys",
 		a.putCommand(), a.getCommand(), a.lsCommand(), a.delCommand(), a.expireCommand(), a.watchCommand(), a.historyCommand(), a.keyspaceCommand())
-	add("run", "Run nodes", a.demoCommand(), a.devCommand(), a.agentCommand())
+	add("run", "Run nodes", a.demoCommand(), a.devCommand(), a.initCommand(), a.joinCommand(), a.agentCommand())
 	add("monitor", "Check a cluster",
 		a.statusCommand(), a.membersCommand(), a.doctorCommand(), a.topCommand(), a.uiCommand(), a.waitCommand())
 	add("strong", "Locks, elections and transactions (strong keyspaces)",
@@ -117,16 +117,16 @@ var commandSuggestions = map[string][]string{
 	"incr": {"add", "counter add"}, "increment": {"add", "counter add"}, "subscribe": {"watch"}, "tail": {"watch"},
 	"kv": {"get"}, "kv export": {"export"}, "kv import": {"import"},
 	"server": {"agent"}, "serve": {"agent"}, "start": {"agent"}, "run": {"agent"}, "up": {"agent"},
-	"init": {"agent --init"}, "bootstrap": {"agent --init"}, "join": {"agent --join TOKEN@HOST"}, "validate": {"agent --check"},
+	"bootstrap": {"init"}, "validate": {"agent --check"},
 	"nodes": {"members"}, "node": {"members"}, "peers": {"members"}, "member": {"members"}, "cluster": {"status"},
-	"member add": {"join-token"}, "member remove": {"force-leave"}, "cluster init": {"agent --init"}, "cluster join": {"agent --join TOKEN@HOST"},
+	"member add": {"join-token"}, "member remove": {"force-leave"}, "cluster init": {"init"}, "cluster join": {"join TOKEN@HOST"},
 	"health": {"status"}, "info": {"status"}, "ping": {"status"}, "endpoint": {"status"}, "monitor": {"top"}, "stats": {"top"},
 	"web": {"ui"}, "dashboard": {"ui"}, "operator": {"voters"}, "raft": {"voters"},
 	"keyspaces": {"keyspace ls"}, "namespace": {"keyspace"}, "bucket": {"keyspace"},
 	"dump": {"backup"}, "save": {"backup"}, "load": {"restore"}, "snapshot": {"backup"}, "snapshot restore": {"restore"},
 	"unlock": {"release", "locks release"}, "release": {"locks release"}, "break": {"release"},
 	"session": {"sessions ls"}, "lease": {"sessions ls"}, "leases": {"sessions ls"}, "election": {"elect"}, "leader": {"elect"},
-	"acl": {"token"}, "auth": {"token"}, "user": {"token"}, "role": {"token"}, "tls": {"ca"}, "keygen": {"agent --init"},
+	"acl": {"token"}, "auth": {"token"}, "user": {"token"}, "role": {"token"}, "tls": {"ca"}, "keygen": {"init"},
 }
 
 // unknownCommand returns the error for args, which name no subcommand of cmd.

@@ -17,11 +17,13 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"github.com/meshkv/meshkv/internal/cli/packaged"
 )
 
 func main() {
 	a := newApp(os.Stdin, os.Stdout, os.Stderr, os.LookupEnv)
-	a.dataDir = defaultDataDir()
+	a.dataDir, a.service = defaultDataDir(), packaged.Default()
 	os.Exit(a.runProcess())
 }
 

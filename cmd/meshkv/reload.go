@@ -2,16 +2,26 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 func (a *app) reloadCommand() *cobra.Command {
-	var level string
+	var (
+		level, config string
+		pid           int
+	)
 	cmd := &cobra.Command{
 		Use:   "reload [--log-level L]",
 		Short: "Reload an agent's configuration file, or set its log level",
@@ -21,7 +31,13 @@ func (a *app) reloadCommand() *cobra.Command {
 		Example: "  meshkv reload\n  meshkv reload --log-level debug",
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
+			if (pid > 0) != (config != "") || pid < 0 || pid > 0 && level != "" {
+				return usererr.Usagef("use --config FILE and --pid PID together, and without --log-level")
+			}
+			if _, err := agent.ReadSettings(config); err != nil {
+				return fmt.Errorf("not reloaded; the settings are unchanged: %w", err)
+			}
+			err := a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
 				done, err := c.(remote.Inspector).Reload(ctx, level)
 				if err != nil {
 					return fmt.Errorf("reload: %w", err)
@@ -35,9 +51,29 @@ func (a *app) reloadCommand() *cobra.Command {
 				}
 				return a.printDone(done, strings.Join(done.Restart, ","), text)
 			})
+			if pid > 0 && (errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrDenied)) {
+				return a.reloadBySignal(pid, err)
+			}
+			return err
 		},
 	}
 	cmd.Flags().StringVar(&level, "log-level", "", "set the log level instead of reloading the file: debug, info, warn or error")
-	disableEnv(cmd, "log-level")
+	cmd.Flags().StringVar(&config, "config", "", "with --pid: the agent's configuration file, which is validated first")
+	cmd.Flags().IntVar(&pid, "pid", 0, "for service managers: send SIGHUP to this process if the agent's API is off or out of reach")
+	disableEnv(cmd, "log-level", "config", "pid")
 	return a.clientFlags(cmd)
+}
+
+// reloadBySignal reloads an agent whose API has failed with the error cause. The agent
+// then reports the result only in its log.
+func (a *app) reloadBySignal(pid int, cause error) error {
+	p, err := os.FindProcess(pid)
+	if err == nil {
+		err = p.Signal(syscall.SIGHUP)
+	}
+	if err != nil {
+		return fmt.Errorf("reload: send SIGHUP to process %d: %w", pid, err)
+	}
+	fmt.Fprintf(a.stderr, "sent SIGHUP, because the agent's API is out of reach (%s); the agent's log has the result\n", display.OneLine(cause.Error()))
+	return nil
 }

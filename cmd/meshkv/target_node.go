@@ -1,16 +1,20 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -24,13 +28,17 @@ const (
 // set. It returns "" if the user has no home directory.
 func defaultDataDir() string {
 	if os.Geteuid() == 0 {
-		return "/var/lib/meshkv"
+		return packaged.StateDir
 	}
 	home, err := os.UserHomeDir()
 	if err != nil {
 		return ""
 	}
-	return filepath.Join(home, ".local", "share", "meshkv")
+	dir := filepath.Join(home, ".local", "share", "meshkv")
+	if home == packaged.StateDir && !agent.HasNode(dir) { // the service's user shares root's default
+		return home
+	}
+	return dir
 }
 
 // resolveAddr chooses the node address and the credentials for a client command. The
@@ -53,18 +61,39 @@ func (a *app) resolveAddr(addrSet bool) error {
 }
 
 // preferSocket switches a.addr to the local node's Unix socket if that socket accepts
-// connections. It does nothing if the user chose an address.
+// connections. If no node is at the default places, it tries those in the service's
+// configuration file. It does nothing if the user chose an address.
 func (a *app) preferSocket() {
 	if !a.useLocalNode {
 		return
 	}
 	dir, _ := a.env(dataDirEnv)
-	if dir == "" {
-		dir = a.dataDir
+	socket := a.probeSocket(cmp.Or(dir, a.dataDir))
+	if socket == "" && a.service.HasConfig() {
+		s, _ := agent.ReadSettings(a.service.Config) // most users may not read the file
+		if dir == "" {
+			socket = a.probeSocket(s.DataDir)
+		}
+		if api := localAPIAddr(s.HTTP); socket == "" && api != "" && "http://"+api != defaultAPIAddr && !a.accepts("tcp", strings.TrimPrefix(defaultAPIAddr, "http://")) {
+			a.addr = "http://" + api
+		}
 	}
-	if socket := a.probeSocket(dir); socket != "" {
+	if socket != "" {
 		a.addr = remote.UnixScheme + socket
 	}
+}
+
+// localAPIAddr returns the address at which this machine reaches an API that listens on
+// the address listen. It returns "" if listen is not HOST:PORT.
+func localAPIAddr(listen string) string {
+	host, port, err := net.SplitHostPort(listen)
+	if err != nil {
+		return ""
+	}
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host = "127.0.0.1"
+	}
+	return net.JoinHostPort(host, port)
 }
 
 // readAccessToken loads the access token, if any, from --token-file or the environment.
@@ -76,7 +105,7 @@ func (a *app) readAccessToken() error {
 		a.accessToken = strings.TrimSpace(token)
 		return nil
 	}
-	text, err := os.ReadFile(a.tokenFile)
+	text, err := textfile.ReadFile(a.tokenFile)
 	var path *fs.PathError
 	if errors.As(err, &path) {
 		err = path.Err
@@ -97,15 +126,19 @@ func (a *app) probeSocket(dir string) string {
 		return ""
 	}
 	path, err := filepath.Abs(filepath.Join(dir, agent.SocketFile))
-	if err != nil {
+	if err != nil || !a.accepts("unix", path) {
 		return ""
 	}
+	return path
+}
+
+// accepts reports whether this user can connect to an address on this machine.
+func (a *app) accepts(network, addr string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	nc, err := a.sys.dial(ctx, "unix", path)
-	if err != nil {
-		return ""
+	nc, err := a.sys.dial(ctx, network, addr)
+	if err == nil {
+		nc.Close()
 	}
-	nc.Close()
-	return path
+	return err == nil
 }

@@ -3,6 +3,7 @@ package mesh
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -15,6 +16,10 @@ import (
 // advertiseTimeout limits how long DNS lookups for the advertised address may delay
 // startup.
 const advertiseTimeout = 5 * time.Second
+
+// ErrNoAddress means that the mesh is bound to a wildcard, and the machine has no address
+// to advertise, for example because DHCP has not assigned one yet.
+var ErrNoAddress = errors.New("this node is bound to all interfaces, but none has an address that peers can reach")
 
 // A host provides the DNS, routing and interface information that is needed to choose
 // an advertised address. Tests substitute a fake.
@@ -197,7 +202,7 @@ func onlyAddr(h host) (netip.Addr, error) {
 				ErrConfig, strings.Join(names, ", "))
 		}
 	}
-	return netip.Addr{}, fmt.Errorf("%w: this node is bound to all interfaces, but none has an address that peers can reach; set the advertised address (--advertise)", ErrConfig)
+	return netip.Addr{}, fmt.Errorf("%w: %w; set the advertised address (--advertise)", ErrConfig, ErrNoAddress)
 }
 
 // checkLoopback returns an error if this node advertises a loopback address and has a

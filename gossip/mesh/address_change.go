@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -47,7 +48,20 @@ func (m *Mesh) AddressLost() bool {
 }
 
 // watchAddress checks the advertised address until ctx is done.
+//
+// If no route chose the initial address, it is only a guess: on a machine that is still
+// booting, it may be that of a container bridge. The first route then overrules it.
 func (m *Mesh) watchAddress(ctx context.Context) {
+	routed := func() (netip.Addr, error) {
+		m.mu.Lock()
+		peers := m.roster.membersToSave(nil)
+		m.mu.Unlock()
+		ip, _, err := advertiseAddrContext(ctx, m.cfg, peers, m.transport.tcp.Addr(), routesOnly{m.host})
+		addr, _ := netip.AddrFromSlice(ip)
+		return addr, err
+	}
+	_, err := routed()
+	guessed := errors.Is(err, ErrNoAddress)
 	for {
 		select {
 		case <-ctx.Done():
@@ -60,6 +74,13 @@ func (m *Mesh) watchAddress(ctx context.Context) {
 		m.mu.Unlock()
 		initial, _ := netip.AddrFromSlice(m.transport.ip)
 		next, lost := nextAddress(ctx, &m.cfg, initial, current.Addr(), peers, m.transport.tcp.Addr(), m.host)
+		if guessed {
+			if addr, err := routed(); err == nil && addr == current.Addr() {
+				guessed = false
+			} else if err == nil {
+				next, lost = addr, false
+			}
+		}
 		m.mu.Lock()
 		m.addressing.next, m.addressing.lost = netip.AddrPortFrom(next, current.Port()), lost
 		m.mu.Unlock()

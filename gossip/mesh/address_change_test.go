@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -83,4 +84,43 @@ func TestOrphansFailAndAreReaped(t *testing.T) {
 			t.Errorf("after %v: the orphan is %v, want %v; the other member is %v", step.after, got, step.want, r.records["alive"].member.Status)
 		}
 	}
+}
+
+// A wildcardListener is a listener of which only the address is used.
+type wildcardListener struct{ net.Listener }
+
+func (wildcardListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4zero, Port: 7950} }
+
+// A bootingHost has only its container bridge until the time of its DHCP lease.
+type bootingHost struct {
+	dhcpHost
+	lease time.Time
+}
+
+func (h bootingHost) source(to netip.Addr) (netip.Addr, error) {
+	if time.Now().Before(h.lease) {
+		return dhcpHost{}.source(to)
+	}
+	return h.dhcpHost.source(to)
+}
+
+// A node that starts while only a container bridge is up moves to the address that comes later.
+func TestGuessedAddressYieldsToRoute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &Mesh{
+			cfg:       Config{Bind: "0.0.0.0:7950", Network: systemNetwork{}},
+			host:      bootingHost{dhcpHost{routed: "10.0.0.1"}, time.Now().Add(time.Minute)},
+			transport: &transport{tcp: wildcardListener{}, ip: net.IP{172, 17, 0, 1}},
+			me:        Member{Addr: "172.17.0.1:7950"},
+			roster:    &roster{},
+			moved:     make(chan struct{}, 1),
+		}
+		go m.watchAddress(t.Context())
+		time.Sleep(2 * time.Minute)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if got := m.addressing.next.String(); got != "10.0.0.1:7950" {
+			t.Errorf("the next address is %s, want 10.0.0.1:7950", got)
+		}
+	})
 }

@@ -89,6 +89,23 @@ func (k knownFile) text() []byte {
 	return b.Bytes()
 }
 
+// SavedSeeds returns the seeds that are saved for a mesh with the given [Config.SnapshotPath].
+func SavedSeeds(snapshotPath string) ([]string, error) {
+	k, err := readKnownFile(snapshotPath + knownExt)
+	return k.seeds, err
+}
+
+// SaveSeeds saves seeds as a run with them in [Config.Join] would. No mesh may be running
+// with this [Config.SnapshotPath].
+func SaveSeeds(snapshotPath string, seeds []string) error {
+	k, err := readKnownFile(snapshotPath + knownExt)
+	if err != nil {
+		return err
+	}
+	k.seeds = seeds
+	return durable.ReplaceFile(snapshotPath+knownExt, k.text())
+}
+
 // loadSavedMembers loads the members and seeds saved by earlier runs. The saved seeds
 // are used only if none are configured, so that a node that once had seeds can rejoin
 // without them.

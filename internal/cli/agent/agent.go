@@ -25,11 +25,9 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/meshkv/meshkv/internal/base/failpoint"
-	"github.com/meshkv/meshkv/internal/base/optnames"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/cli/traces"
-	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -89,6 +87,14 @@ type Agent struct {
 // Start validates the settings, starts a node, and starts serving its endpoints. ctx
 // limits only the startup. Invalid settings yield a [*usererr.UsageError].
 func Start(ctx context.Context, o Options) (*Agent, error) {
+	a, err := start(ctx, o)
+	if err != nil {
+		notifyStatus(err.Error())
+	}
+	return a, err
+}
+
+func start(ctx context.Context, o Options) (*Agent, error) {
 	o.setDefaults()
 	a := &Agent{settings: o.Settings}
 	s, c := &a.settings, o.Config
@@ -142,28 +148,21 @@ func Start(ctx context.Context, o Options) (*Agent, error) {
 		}
 	}
 
-	if a.etcd, err = listenEtcd(o.System, s); err != nil {
-		return nil, err
-	}
-	if a.redis, err = listenRedis(o.System, s); err != nil {
-		a.closeEndpoints()
-		return nil, err
-	}
-	if a.consul, err = listenConsul(o.System, s); err != nil {
-		a.closeEndpoints()
-		return nil, err
-	}
-	if a.dns, err = listenDNS(o.System, s); err != nil {
-		a.closeEndpoints()
-		return nil, err
-	}
-	cfg := s.nodeConfig(o.System, log)
-	if spans != nil {
-		cfg.Served = spans.Served
-	}
-	cfg.MaxMemory, cfg.Agent = memory, c
-	if a.node, err = startNode(ctx, cfg); err != nil {
-		a.closeEndpoints()
+	err = a.openPatiently(ctx, o, func() (err error) {
+		if err = a.listen(o.System); err == nil {
+			cfg := s.nodeConfig(o.System, log)
+			if spans != nil {
+				cfg.Served = spans.Served
+			}
+			cfg.MaxMemory, cfg.Agent = memory, c
+			a.node, err = startNode(ctx, cfg)
+		}
+		if err != nil {
+			a.closeEndpoints()
+		}
+		return err
+	})
+	if err != nil {
 		return nil, err
 	}
 	c.onMaxMemory(func(memory int64) {
@@ -213,11 +212,23 @@ func StartDev(ctx context.Context, o Options) (*Agent, error) {
 // startNode starts a node, and reports an invalid configuration as a usage error.
 func startNode(ctx context.Context, cfg node.Config) (*node.Node, error) {
 	n, err := node.Start(ctx, cfg)
-	err = optnames.Original(err) // recover the error text that names CLI flags instead of Go fields
-	if errors.Is(err, node.ErrConfig) || errors.Is(err, node.ErrOtherCluster) {
-		return nil, usererr.Usagef("%s", display.OneLine(err.Error()))
+	return n, nodeError(err)
+}
+
+// listen binds the addresses of the enabled endpoints.
+func (a *Agent) listen(sys System) (err error) {
+	s := &a.settings
+	if a.etcd, err = listenEtcd(sys, s); err != nil {
+		return err
 	}
-	return n, err
+	if a.redis, err = listenRedis(sys, s); err != nil {
+		return err
+	}
+	if a.consul, err = listenConsul(sys, s); err != nil {
+		return err
+	}
+	a.dns, err = listenDNS(sys, s)
+	return err
 }
 
 // Node returns the agent's node.
@@ -265,6 +276,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		return a.stopNode(ctx)
 	}
 	if err := a.node.Err(); err != nil {
+		notifyStatus(err.Error())
 		return fmt.Errorf("the node stopped: %w", err)
 	}
 	a.log.Info("node has left and stopped", "node", a.node.Name())

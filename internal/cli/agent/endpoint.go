@@ -63,7 +63,7 @@ func openEndpoint(sys System, protocol, addr string, s *Settings) (*endpoint, er
 		return nil, fmt.Errorf("%w: %s address %s is taken: stop the other process or choose another with --%s", node.ErrAddrInUse, protocol, addr, protocol)
 	}
 	if err != nil {
-		return nil, usererr.Usagef("--%s %q: %v", protocol, display.Printable(addr), err)
+		return nil, usageError(err, "--%s %q: %v", protocol, display.Printable(addr), err)
 	}
 	timeout, _ := s.shutdownTimeouts()
 	return &endpoint{protocol: protocol, listener: ln, timeout: timeout}, nil

@@ -160,6 +160,10 @@ func (s *Settings) secured() bool {
 	if s.Init || s.Authority != "" || slices.ContainsFunc(s.Join, func(join string) bool { return strings.Contains(join, "@") }) {
 		return true
 	}
+	return s.hasCertificate()
+}
+
+func (s *Settings) hasCertificate() bool {
 	_, err := os.Stat(filepath.Join(s.DataDir, securityDir, "node.pem"))
 	return s.DataDir != "" && err == nil
 }

@@ -28,6 +28,7 @@ type Options struct {
 	Join          []string // addresses of other nodes; NewPlan also accepts TOKEN@HOST
 	Init          bool     // create a CA unless the node has a certificate
 	AuthorityFile string   // file with the key and certificate of an existing CA
+	First         bool     // a new node with AuthorityFile creates the first Raft group, as with Init
 	CertNames     []string // additional host names for a server's certificate
 	Server        bool     // the node is configured as a server
 	Permissive    bool     // the node also accepts unencrypted connections
@@ -100,6 +101,9 @@ func PlanWith(v *vault.Vault) *Plan { return &Plan{Method: MethodStored, stored:
 func (p *Plan) HasCredentials() bool { return p.stored != nil || p.hasToken() }
 
 func (p *Plan) hasToken() bool { return p.token.Text() != "" }
+
+// Stored returns the credentials in the data directory, or nil if there are none.
+func (p *Plan) Stored() *vault.Vault { return p.stored }
 
 // StoredName returns the node name in the stored certificate, or "" if there is none.
 func (p *Plan) StoredName() string {
@@ -315,7 +319,11 @@ func (p *Plan) execute(ctx context.Context, o Options) (v *vault.Vault, err erro
 		}
 		v, err = createCA(o)
 	case MethodSign:
-		v, err = vault.Found(p.dir, p.authority, o.Name, netip.Addr{}, o.Now)
+		sign := vault.Found
+		if o.First && p.stored == nil {
+			sign = vault.BeginWith
+		}
+		v, err = sign(p.dir, p.authority, o.Name, netip.Addr{}, o.Now)
 	case MethodEnroll:
 		w, enrollErr := p.enroll(ctx, o)
 		if enrollErr != nil {

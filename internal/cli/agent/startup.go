@@ -1,0 +1,124 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/optnames"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/cli/packaged"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/node"
+)
+
+const (
+	// addressTimeout is how long an agent waits for the machine to get its address.
+	addressTimeout = 2 * time.Minute
+	// addressRetryInterval is the shortest pause between two attempts to start.
+	addressRetryInterval = time.Second
+)
+
+// openPatiently calls open, which binds the agent's addresses and starts its node. It
+// retries while the machine lacks an address, as it may after a boot, and reports each
+// wait to systemd.
+//
+// The first start of an agent outside systemd is not retried, because a mistyped
+// address is then more likely than a late one.
+func (a *Agent) openPatiently(ctx context.Context, o Options, open func() error) error {
+	s := &a.settings
+	_, supervised := o.LookupEnv("NOTIFY_SOCKET")
+	patient := supervised || HasNode(s.DataDir)
+	deadline := time.Now().Add(addressTimeout)
+	for first := true; ; first = false {
+		if status := s.EnrollmentStatus(); status != "" {
+			notifyStatus(status)
+		}
+		began := time.Now()
+		err := open()
+		if err == nil {
+			notifyStatus("")
+			return nil
+		}
+		if !patient || !lacksAddress(err) || time.Now().After(deadline) {
+			if supervised {
+				return withSandboxAdvice(err, s.DataDir)
+			}
+			return err
+		}
+		if first {
+			a.log.Warn("waiting for a network address", "for", addressTimeout, "err", err)
+		}
+		notifyStatus("waiting for a network address: " + err.Error())
+		// Each attempt loads the node's data, so a large node pauses for longer.
+		if err := wait.Sleep(ctx, max(addressRetryInterval, time.Since(began))); err != nil {
+			return err
+		}
+	}
+}
+
+// lacksAddress reports whether err can go away when the machine's network comes up.
+func lacksAddress(err error) bool {
+	return errors.Is(err, mesh.ErrNoAddress) || errors.Is(err, syscall.EADDRNOTAVAIL) || errors.As(err, new(*net.DNSError))
+}
+
+// withSandboxAdvice adds the fix to an error that the unit's sandbox may have caused.
+func withSandboxAdvice(err error, dataDir string) error {
+	var op *net.OpError
+	switch denied := errors.Is(err, fs.ErrPermission); {
+	case errors.Is(err, node.ErrDataDir) && dataDir != packaged.StateDir && (denied || errors.Is(err, syscall.EROFS)):
+		return fmt.Errorf("%w; or, under systemd, %s", err, packaged.DataDirAdvice(dataDir))
+	case denied && errors.As(err, &op) && op.Op == "listen":
+		return fmt.Errorf("%w; for a port below 1024 under systemd, %s", err, packaged.PortAdvice)
+	}
+	return err
+}
+
+// HasNode reports whether a node has used dir as its data directory.
+func HasNode(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, "lock"))
+	return dir != "" && err == nil
+}
+
+// EnrollmentStatus describes what an agent with a join token waits for at its first start. It
+// omits the secret token. It is empty if there is no token, or if the node has a certificate.
+func (s *Settings) EnrollmentStatus() string {
+	var hosts []string
+	for _, join := range s.Join {
+		if _, host, ok := strings.Cut(join, "@"); ok {
+			hosts = append(hosts, host)
+		}
+	}
+	if len(hosts) == 0 || s.hasCertificate() {
+		return ""
+	}
+	return "waiting for " + strings.Join(hosts, ", ") + " to enroll this node"
+}
+
+// notifyStatus sets the text that "systemctl status" shows.
+func notifyStatus(text string) { notifySystemd("STATUS=" + display.OneLine(text)) }
+
+// usageError returns a [*usererr.UsageError] with the given text that also wraps cause.
+func usageError(cause error, format string, args ...any) error {
+	usage := usererr.Usagef(format, args...)
+	return &usererr.Error{Text: usage.Error(), Cause: errors.Join(usage, cause)}
+}
+
+// nodeError converts an error of package node. The result names CLI flags instead of Go
+// fields, and is a usage error if the configuration is invalid.
+func nodeError(err error) error {
+	err = optnames.Original(err)
+	if errors.Is(err, node.ErrConfig) || errors.Is(err, node.ErrOtherCluster) {
+		return usageError(err, "%s", display.OneLine(err.Error()))
+	}
+	return err
+}
