@@ -59,6 +59,7 @@ type syncRound struct {
 	bulk         bool // the peer had many more cells when the round started; see bulkCells
 	paced        bool
 	peerComplete bool // the peer had finished its own initial sync when the round started
+	peerCurrent  bool // the peer was complete and not stale when the round started
 	// behind means that the round must make up for ops that were dropped from the send
 	// queue. It is copied back to link.behind if the round fails.
 	behind         bool
@@ -165,7 +166,7 @@ func (r *Replicator) attachRound(l *link, round *syncRound) {
 	round.bulk = r.lacksBulk(l)
 	round.core.ScaleWindow(l.windowScale())
 	round.paced = !round.bootstrap && !l.peerEmpty
-	round.peerComplete = l.gotSummary && !l.peerJoining
+	round.peerComplete, round.peerCurrent = l.gotSummary && !l.peerJoining, l.peerCurrent()
 	round.behind, l.behind = l.behind, false
 	round.activeAt, round.checkedAt = r.nowNs, r.nowNs
 	l.need, l.checking, l.round = needNone, false, round
@@ -332,7 +333,7 @@ func (r *Replicator) conclude(l *link, round *syncRound) error {
 	r.announceLearned(l, learned)
 	r.processChanges()
 	l.concludedAt, l.deletesHeld = r.nowNs, false
-	r.join.caughtUp = r.join.caughtUp || round.peerComplete
+	r.noteMerged(l, round.peerComplete, round.peerCurrent)
 	if round.bootstrap {
 		r.recheckAfterBootstrap(l)
 	}

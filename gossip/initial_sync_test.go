@@ -29,3 +29,23 @@ func TestMatchingCutDoesNotCompleteNewLink(t *testing.T) {
 		t.Error("a replica never catches up under steady writes")
 	}
 }
+
+// Two replicas that missed the same writes match each other, which makes neither current.
+func TestStalePeerDoesNotMakeCurrent(t *testing.T) {
+	r := newReplicator("b", 2, Limits{})
+	r.SetStale(true)
+	r.LinkUp(start, "a", RoleDirect)
+	s := summary{root: r.root(), wallMs: uint64(start.UnixMilli()), stale: true}
+	r.handleSummary(r.links["a"], s)
+	if p := r.JoinProgress(); p.Current || !p.Exhausted || !p.CaughtUp {
+		t.Errorf("after a match with a stale peer: %+v, want Exhausted and CaughtUp, but not Current", p)
+	}
+	s.stale = false
+	r.handleSummary(r.links["a"], s)
+	if p := r.JoinProgress(); !p.Current || p.Exhausted {
+		t.Errorf("after a match with a current peer: %+v, want Current", p)
+	}
+	if r.SetStale(true); r.JoinProgress().Current {
+		t.Error("a replica that was marked as stale is still current")
+	}
+}

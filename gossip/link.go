@@ -79,6 +79,8 @@ type link struct {
 	divergence    divergenceState
 
 	peerJoining bool // the peer's last summary said that its initial sync is not finished
+	peerStale   bool // the peer's last summary said that it may have missed writes
+	merged      bool // this replica has received everything that the peer had at some time on this link
 	deletesHeld bool // the circuit breaker held back the deletes of the last anti-entropy round
 
 	clockOffset time.Duration // how far the peer's clock was ahead of ours at its last summary

@@ -77,6 +77,7 @@ type summary struct {
 	cut    *cut   // the sender's root without its most recent ops; nil if there are no recent ops
 
 	joining bool // the sender has not completed its initial sync
+	stale   bool // the sender may have missed writes while it was down or cut off; version 0.3 and earlier never set it
 }
 
 // appendUints encodes numbers as an array. It is also used for messages that consist
@@ -133,7 +134,9 @@ func appendSummary(e *crdt.Encoder, s summary) {
 	if s.cut != nil {
 		fields += cutFields
 	}
-	if s.joining {
+	if s.stale {
+		fields += 2
+	} else if s.joining {
 		fields++
 	}
 	e.ArrayLen(fields)
@@ -145,7 +148,10 @@ func appendSummary(e *crdt.Encoder, s summary) {
 		e.Uint(uint64(s.cut.last))
 		appendRoot(e, s.cut.root)
 	}
-	if s.joining {
+	if s.joining || s.stale {
+		e.Bool(s.joining)
+	}
+	if s.stale {
 		e.Bool(true)
 	}
 }
@@ -238,6 +244,10 @@ func decodeSummary(d *crdt.Decoder, more *int) (s summary, err error) {
 	if err == nil && *more > 0 {
 		*more--
 		s.joining, err = d.Bool()
+	}
+	if err == nil && *more > 0 {
+		*more--
+		s.stale, err = d.Bool()
 	}
 	return s, err
 }

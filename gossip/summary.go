@@ -48,7 +48,7 @@ func (r *Replicator) tickSummaries() {
 // sendSummary appends this replica's summary to the current frame for l.
 func (r *Replicator) sendSummary(l *link) {
 	s := r.root()
-	appendSummary(r.enc, summary{root: s, cut: r.lastCut(), ask: l.ask, wallMs: uint64(r.wallNs / int64(time.Millisecond)), joining: r.join.joining})
+	appendSummary(r.enc, summary{root: s, cut: r.lastCut(), ask: l.ask, wallMs: uint64(r.wallNs / int64(time.Millisecond)), joining: r.join.joining, stale: r.join.stale})
 	r.stats.SummariesSent++
 	l.summaryDue, l.ask = false, false
 	l.sentRoot, l.sentAt = s, r.nowNs
@@ -101,7 +101,9 @@ func (r *Replicator) markConverged(l *link) {
 		l.need = needNone
 	}
 	r.everSynced, l.deletesHeld = true, false
-	r.join.caughtUp = r.join.caughtUp || !l.peerJoining && r.lacksOnlyInFlight(l)
+	if r.lacksOnlyInFlight(l) {
+		r.noteMerged(l, !l.peerJoining, l.peerCurrent())
+	}
 	l.divergence = divergenceState{settledAt: l.divergence.settledAt, busyAt: l.divergence.busyAt}
 }
 
@@ -112,7 +114,8 @@ func (r *Replicator) handleSummary(l *link, s summary) {
 	first := !l.gotSummary
 	// A peer repeats an unchanged summary early only if it believes that the replicas differ.
 	repeated := !first && s.root == l.rootAtSummary && r.nowNs-l.summaryAt < int64(r.cfg.Limits.SummaryIdle)/2
-	l.gotSummary, l.summaryAt, l.peerJoining = true, r.nowNs, s.joining
+	wasCurrent := l.peerCurrent()
+	l.gotSummary, l.summaryAt, l.peerJoining, l.peerStale = true, r.nowNs, s.joining, s.stale
 	l.rootAtSummary = r.root()
 	if l.checking {
 		l.checking, l.needAt = false, min(l.needAt, r.nowNs)
@@ -168,6 +171,8 @@ func (r *Replicator) handleSummary(l *link, s summary) {
 		r.requestRound(l, needStart, 0)
 	case first: // the peer sees the same mismatch and will start the round
 		r.requestRound(l, needStart, r.cfg.Limits.SummaryEvery)
+	case r.join.stale && !r.join.current && !wasCurrent && l.peerCurrent(): // the peer has just caught up, and this replica is waiting for such a peer
+		r.requestRound(l, needStart, 0)
 	case l.unequal >= threshold && r.nowNs >= l.cooldownEnd:
 		r.requestRound(l, needSummary, 0)
 	}

@@ -16,6 +16,13 @@ func (k *Keyspace) SetJoining(now time.Time, joining bool) {
 	k.drive(now, func() { k.rep.SetJoining(joining) })
 }
 
+// SetStale sets whether this replica may have missed writes, for example because its node was
+// down. While that is so, a peer does not become current by syncing with this replica; see
+// [gossip.JoinProgress].
+func (k *Keyspace) SetStale(now time.Time, stale bool) {
+	k.drive(now, func() { k.rep.SetStale(stale) })
+}
+
 // PersistEmpty adds the keyspace to the store if the keyspace has never been written
 // to. After a restart, the store then reports the keyspace as empty rather than absent.
 // PersistEmpty does not wait for the disk.

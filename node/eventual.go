@@ -110,14 +110,16 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Strong: replicas.StrongKeyspaces{ // closures, because n.strong and n.mirrors do not exist yet
 			Exists:       func(name string) bool { return n.strong.Exists(name) },
 			Refresh:      func(name string) { n.strong.Refresh(name) },
+			RefreshAll:   func() { n.strong.Recall() },
 			MirrorSynced: func(ks *keyspace.Keyspace) bool { return n.mirrors.Synced(ks) },
 		},
-		Lifecycle: replicas.Lifecycle{Draining: n.end.draining.Load, Stopping: n.end.stopC, Fail: n.end.cancel, Go: n.end.background.Go},
-		Drops:     &n.drops,
-		Logger:    n.log,
-		Now:       cfg.now,
-		Dial:      n.forward.Client,
-		OnOpen:    func(r *replicas.Replica) { n.watermarks.Renotify(r.ID.Name) },
+		Lifecycle:      replicas.Lifecycle{Draining: n.end.draining.Load, Stopping: n.end.stopC, Fail: n.end.cancel, Go: n.end.background.Go},
+		Drops:          &n.drops,
+		Logger:         n.log,
+		Now:            cfg.now,
+		Dial:           n.forward.Client,
+		MembersApplied: n.incarnations.MembersApplied,
+		OnOpen:         func(r *replicas.Replica) { n.watermarks.Renotify(r.ID.Name) },
 	})
 	n.handoff = incarnation.NewHandoff(incarnation.HandoffConfig{
 		Name:         cfg.Name,

@@ -31,3 +31,6 @@ func Revoke(t *testing.T, n *Node, name string) {
 		t.Fatal(err)
 	}
 }
+
+// RecordJoin performs only the first step of JoinKeyspace, which opens no replica.
+func RecordJoin(n *Node, keyspace string) error { return n.replicas.Join(keyspace) }

@@ -16,8 +16,12 @@ const (
 	maxReadyPoll = 100 * time.Millisecond
 )
 
-// WaitReady blocks until the node is ready: it has reached one of the nodes in [Config.Join]
-// and completed the initial sync of its keyspaces. [Node.NotReady] has the exact conditions.
+// WaitReady blocks until the node is ready: it has caught up with its cluster, or is the only
+// member. [Node.NotReady] has the exact conditions. A node that cannot reach the nodes in
+// [Config.Join], or any member that it remembers from an earlier run, is not ready. It still
+// serves its stored data, so an application that can work with stale data should limit ctx
+// and continue after the error.
+//
 // Readiness does not imply that strong keyspaces have a quorum; see [Node.Health] for that.
 //
 // If ctx is done first, the error matches both [client.ErrUnavailable] and ctx.Err(), and

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -64,7 +65,6 @@ func (n *Node) tick(ctx context.Context, extend chan<- struct{}) {
 // the system's clock, and wall is the current time by Config.Now.
 func (n *Node) housekeep(ctx context.Context, now, wall time.Time, keyspaces []*keyspace.Keyspace) {
 	n.forward.Sweep(now)
-	n.replicas.CheckIsolation(now)
 	n.replicas.RebuildDamaged(wall)
 	n.replicas.RepairRegistry(ctx)
 	for _, p := range n.links.All() {
@@ -82,8 +82,11 @@ func (n *Node) nextDue(now time.Time) time.Time {
 			due = at
 		}
 	}
+	if n.replicas.MemberList() == knowledge.NotSynced {
+		return now
+	}
 	for _, h := range n.replicas.All() {
-		if !h.Serves() && !h.Gone() { // a replica in its initial sync has no deadline, so poll it at every tick
+		if (!h.Serves() || h.State() == knowledge.NotSynced) && !h.Gone() { // a sync has no deadline, so poll it at every tick
 			return now
 		}
 		if at := h.Keyspace.NextDue(now); at.Before(due) {

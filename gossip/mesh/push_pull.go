@@ -3,10 +3,43 @@ package mesh
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"strings"
 
+	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
 )
+
+// A mergeCounter wraps serf's memberlist delegate to count completed push/pulls.
+type mergeCounter struct {
+	memberlist.Delegate
+	count *counters
+}
+
+// MergeRemoteState implements memberlist.Delegate. memberlist calls it after it has merged the
+// peer's member list.
+func (g mergeCounter) MergeRemoteState(state []byte, join bool) {
+	g.Delegate.MergeRemoteState(state, join)
+	g.count.inc(&g.count.Merges)
+}
+
+// MembersSynced reports whether this node has received a peer's member list, and
+// [Mesh.Members] lists every live member that it has heard of.
+func (m *Mesh) MembersSynced() bool {
+	m.mu.Lock()
+	s := m.serf
+	m.mu.Unlock()
+	if s == nil || m.count.stats().Merges == 0 {
+		return false
+	}
+	live := s.Memberlist().Members() // their events reach the roster asynchronously
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return !slices.ContainsFunc(live, func(n *memberlist.Node) bool {
+		rec := m.roster.records[n.Name]
+		return n.Name != m.self.name && (rec == nil || rec.member.Status == StatusUnknown)
+	})
+}
 
 // requestJoin queues a push/pull (a full exchange of member lists) with the node at
 // addr, which is "host:port" or "name/host:port".

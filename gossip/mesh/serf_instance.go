@@ -35,7 +35,7 @@ func (m *Mesh) startSerf(ctx context.Context) (*serfInstance, error) {
 	config.MemberlistConfig.Transport = &serfTransport{transport: m.transport, ip: addr.Addr().AsSlice(), final: ctx.Done(), prepare: func() {
 		c := config.MemberlistConfig
 		c.Delegate.MergeRemoteState(clockFloor(self.inc), false)
-		c.Delegate = &metaDelegate{c.Delegate, &m.meta}
+		c.Delegate = &metaDelegate{mergeCounter{c.Delegate, &m.count}, &m.meta}
 		c.Ping = pingDelegate{c.Ping, &m.pings}
 		c.Conflict = &conflictDelegate{out: m.conflicts}
 		c.Alive = newAliveCache(c.Alive, &m.clusterSnapshot)

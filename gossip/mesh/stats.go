@@ -14,6 +14,7 @@ type Stats struct {
 
 	Dials, DialFailures  int64
 	Joins                int64 // exchanges of member lists (push/pulls) started by this package rather than by memberlist
+	Merges               int64 // member lists received and merged, whichever side started the exchange
 	JoinsDropped         int64 // push/pull requests dropped because the queue was full
 	Late                 bool  // true while this node is short of CPU time (its timers fire late), so failure detection is suspended
 	TimersLate           int64 // control loop timers that fired at least 200 ms late, a sign of CPU starvation

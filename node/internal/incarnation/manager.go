@@ -3,6 +3,7 @@ package incarnation
 import (
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -57,6 +58,8 @@ type Manager struct {
 	diskFull chan struct{} // the incarnation file could not be written
 	closed   chan struct{} // pendingClosed may have grown
 	recheck  chan struct{} // incarnations were closed, so WatchMembers should retry its deferred events
+
+	observing atomic.Bool // a membership event is being applied
 
 	mu            sync.Mutex // protects pendingClosed
 	pendingClosed []crdt.Inc // ended incarnations that one local replica has learned of, and the others have not

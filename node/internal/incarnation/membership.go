@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // staleEventTimeout is how long a membership event may contradict a later incarnation of
@@ -66,6 +67,16 @@ func (m *Manager) WatchMembers(ctx context.Context) {
 	}
 }
 
+// MembersApplied reports whether this node has received a peer's member list, and the replicas
+// know the incarnation of every live member in it. Until then, they hide the ephemeral keys of
+// such a member.
+func (m *Manager) MembersApplied() bool {
+	unknown := func(member mesh.Member) bool {
+		return peers.Alive(member) && !m.cfg.Owners.Has(crdt.Inc(member.Inc))
+	}
+	return m.deps.Mesh.MembersSynced() && !slices.ContainsFunc(m.deps.Directory.Others(), unknown) && !m.observing.Load()
+}
+
 // observe applies a membership event. It returns false, and does nothing, if the event
 // seems stale because the same member is alive under a later incarnation (writer ID).
 // If force is set, it closes that later incarnation instead.
@@ -77,6 +88,8 @@ func (m *Manager) observe(member mesh.Member, force bool) bool {
 	if name == m.cfg.Name {
 		return true // this node's own state does not depend on what other nodes report
 	}
+	m.observing.Store(true)
+	defer m.observing.Store(false)
 	defer m.deps.Topology.Invalidate()
 	now := m.cfg.Now()
 	for _, other := range m.cfg.Owners.Named(name) {

@@ -3,6 +3,7 @@ package peers
 import (
 	"slices"
 
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/node/holdings"
 )
@@ -16,6 +17,15 @@ func (d *Directory) Others() []mesh.Member {
 	return slices.DeleteFunc(d.cfg.Members(), func(m mesh.Member) bool {
 		return m.Name == d.cfg.Name || m.Inc == 0 || m.Status == mesh.StatusLeft
 	})
+}
+
+// Remembers reports whether the directory has an entry of another node that has not left and
+// was not reaped. Unlike the member list, these entries survive a restart.
+func (d *Directory) Remembers() (others bool) {
+	d.cfg.Keyspace.EachCell(func(name string, _ []byte, owner crdt.OwnerState) {
+		others = others || name != d.cfg.Name && owner != crdt.OwnerClosed
+	})
+	return others
 }
 
 // LiveCount returns the number of live nodes, including this one.

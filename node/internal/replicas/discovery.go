@@ -8,8 +8,8 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/token"
-	"github.com/meshkv/meshkv/node/holdings"
 )
 
 // A node that has just started does not know which keyspaces exist. If it created an
@@ -36,14 +36,10 @@ const (
 // exist. That is the case once the keyspace registry and the gossiped placement entries
 // have both synced with a peer, or if the node has no peer to sync with.
 func (s *Set) KnowsKeyspaces() bool {
-	if s.cfg.System.Strong.Synced() && s.cfg.System.Registry.Synced() {
-		return true
+	if s.MemberList() == knowledge.NotSynced && time.Since(s.cfg.Started) <= aloneAfter {
+		return false
 	}
-	if s.cfg.Links.Len() == 0 && (s.cfg.Links.EverLinked() || time.Since(s.cfg.Started) > aloneAfter) {
-		return true // the node is cut off from all peers, so waiting would not help
-	}
-	names, _ := s.cfg.Directory.Registered(holdings.Strong)
-	return s.cfg.Seeds.None() && len(names) == 1
+	return s.cfg.System.Strong.Synced() && s.cfg.System.Registry.Synced() || s.cfg.Links.Len() == 0 || s.alone()
 }
 
 // MayLackKeyspaces reports whether the cluster may have keyspaces that this node has
@@ -51,8 +47,19 @@ func (s *Set) KnowsKeyspaces() bool {
 // trusted, because that peer may have just started too. MayLackKeyspaces then still
 // returns true.
 func (s *Set) MayLackKeyspaces() bool {
-	registry := s.cfg.System.Registry
-	return !s.cfg.Seeds.None() && (!registry.Synced() || time.Since(s.cfg.Started) < aloneAfter && !registry.Touched())
+	return s.MemberList() != knowledge.Synced ||
+		!s.cfg.Seeds.None() && time.Since(s.cfg.Started) < aloneAfter && !s.cfg.System.Registry.Touched()
+}
+
+// Missing reports whether this node is configured to replicate the keyspace, and knows of no
+// eventual keyspace of that name. Having no replica is not enough, because the node may be
+// about to join an existing keyspace, or may have just left it.
+func (s *Set) Missing(name string) bool {
+	if _, exists := s.Life(name); !exists {
+		return s.Get(name) == nil && s.Wants(name)
+	}
+	s.Exclusive(func() {}) // a replica may be opening; wait for it, so that the caller's next Get finds it
+	return false
 }
 
 // Discover reports whether an eventual or strong keyspace of that name is known to
@@ -104,7 +111,7 @@ func (s *Set) MissingError(name string) error {
 }
 
 // Changed returns a channel that is closed the next time a keyspace may have been opened
-// or removed.
+// or removed, or the state of the member list or of a replica changes.
 func (s *Set) Changed() <-chan struct{} { return s.changes.next() }
 
 // AwaitKeyspace waits until found returns true. It serves a client that presents a

@@ -22,6 +22,11 @@
 // of strong keyspaces. They replicate over the same links, but the keyspace registry does
 // not list them.
 //
+// # What the node knows
+//
+// Each replica, and the member list, has a knowledge.State. [Set.Reassess] is the only code
+// that changes these states, and [Set.NotReady] derives the node's readiness from them.
+//
 // # Concurrency
 //
 // Set and Replica are safe for concurrent use. [Set.Get] and the predicates of Replica

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/report"
@@ -136,17 +137,21 @@ func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace)
 			s.setJoinMarker(old.ID, false)
 		}
 	}
-	r := &Replica{ID: e.ID, Keyspace: ks, openedAfterReady: s.ready(), sync: newInitialSync()}
+	r := &Replica{ID: e.ID, Keyspace: ks, sync: newInitialSync()}
 	joins := e.Joins || ks.PartlyFilled() && !holdings.IsSystem(name)
 	if !joins {
 		r.startServing()
 	}
 	switch {
-	case !joins && (!e.Early || s.cfg.Seeds.None()): // nothing to fetch: the keyspace is known to be new, or the node has no cluster to join
+	case !joins && (!e.Early || s.cfg.Seeds.None() && !s.cfg.Directory.Remembers()): // nothing to fetch: the keyspace is known to be new, or the node has no cluster to join
 		s.finishSync(r)
+		r.state.store(s.view.node.load())
 	case !system.IsMirror(name):
 		ks.SetJoining(now, true)
 		s.setJoinMarker(e.ID, true)
+	}
+	if r.State() != knowledge.Synced && !system.IsMirror(name) {
+		ks.SetStale(now, true)
 	}
 	if e.Early {
 		ks.SetProvisional(true)

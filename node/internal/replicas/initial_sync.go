@@ -161,13 +161,32 @@ func (s *Set) syncStateOf(r *Replica) SyncState {
 		r.sync.stalledFor(time.Now(), false, nil)
 		return SyncRunning
 	}
-	stalled := stalledSync{nodeLinked: s.cfg.Links.Len() > 0}
+	others := s.countReplicas(r, progress.Peers)
+	stalled := stalledSync{
+		duration: r.sync.stalledFor(time.Now(), true, others.unlinked), membersKnown: others.complete, nodeLinked: s.cfg.Links.Len() > 0,
+		linked: others.linked, unlinked: len(others.unlinked), failed: others.failed,
+	}
+	if stalled.failed > 0 && r.Serves() && s.isNewKeyspace(r.ID.Name) {
+		stalled.failed = 0 // the keyspace is new, so failed replicas cannot have older data to wait for
+	}
+	return stalled.state()
+}
 
-	// Count a node as a replica if the member list, the directory or the links say so.
-	// Each of them learns of a new replica at a different time.
+// A replicaCount describes the other replicas of a keyspace.
+type replicaCount struct {
+	complete bool     // the node knows which nodes hold the keyspace
+	linked   int      // replicate with this node
+	unlinked []string // are alive, but do not replicate with this node
+	failed   int
+}
+
+// countReplicas counts the other replicas of r's keyspace, given the peers with which r
+// replicates. It counts a node if the member list, the directory or the links say so, because
+// each of them learns of a new replica at a different time.
+func (s *Set) countReplicas(r *Replica, linked []gossip.PeerID) (c replicaCount) {
 	d := s.cfg.Directory
 	registered, known := d.Registered(r.ID.Name)
-	stalled.membersKnown = known || s.cfg.Seeds.None() && len(registered) == 1
+	c.complete = known || s.cfg.Seeds.None() && len(registered) == 1
 	alive := make(map[string]bool)
 	for _, name := range registered {
 		_, alive[name] = s.cfg.Links.LinkedTo(name)
@@ -178,22 +197,17 @@ func (s *Set) syncStateOf(r *Replica) SyncState {
 		}
 	}
 	delete(alive, s.cfg.Name)
-	var unlinked []string
 	for name, isAlive := range alive {
 		switch {
-		case slices.ContainsFunc(progress.Peers, func(p gossip.PeerID) bool { return keyspace.PeerName(p) == name }):
-			stalled.linked++
+		case slices.ContainsFunc(linked, func(p gossip.PeerID) bool { return keyspace.PeerName(p) == name }):
+			c.linked++
 		case isAlive:
-			unlinked = append(unlinked, name)
+			c.unlinked = append(c.unlinked, name)
 		default:
-			stalled.failed++
+			c.failed++
 		}
 	}
-	stalled.unlinked, stalled.duration = len(unlinked), r.sync.stalledFor(time.Now(), true, unlinked)
-	if stalled.failed > 0 && r.Serves() && s.isNewKeyspace(r.ID.Name) {
-		stalled.failed = 0 // the keyspace is new, so failed replicas cannot have older data to wait for
-	}
-	return stalled.state()
+	return c
 }
 
 // isNewKeyspace is for a keyspace that this node created before it reached its cluster.
@@ -243,12 +257,14 @@ func (s *Set) advanceSync(r *Replica) SyncState {
 // AdvanceSyncs checks whether each replica has finished its initial sync. During that
 // sync, the node records which reads it forwarded to other nodes (see
 // [Replica.RemoteReads]). AdvanceSyncs lets those records expire once the sync is over.
+// It then calls Reassess.
 func (s *Set) AdvanceSyncs() {
 	for _, r := range s.All() {
 		if !r.Gone() && s.advanceSync(r) == SyncComplete {
 			r.RemoteReads.Expire(time.Now())
 		}
 	}
+	s.Reassess()
 }
 
 // SyncWarnings returns a warning for each replica that has been unable to reach any

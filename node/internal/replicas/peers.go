@@ -106,6 +106,7 @@ func (s *Set) addPeer(p *peers.Peer) {
 	s.cfg.Links.Add(p)
 	p.Announce()
 	s.apply(s.cfg.Now(), holdings.Link{Peer: string(p.ID)}, nil)
+	s.cfg.Env.Doze.Notify(nil) // wake the tick loop: a node that was cut off can sync again
 }
 
 // removePeer detaches all replicas from p and unregisters it. The caller holds s.mu.

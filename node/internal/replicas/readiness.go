@@ -2,31 +2,36 @@ package replicas
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/gossip"
+	"github.com/meshkv/meshkv/internal/model/health"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/internal/system"
+	"github.com/meshkv/meshkv/node/holdings"
 )
-
-// maxIsolation is how long a node that has lost all its links stays ready.
-const maxIsolation = 30 * time.Second
 
 // NotReady returns the reasons why the replicas may be too stale or incomplete to serve
 // clients, or nothing if they are not.
 func (s *Set) NotReady() (reasons []string) {
-	if s.cfg.Links.Len() == 0 {
-		if since := s.isolatedSince.Load(); since != 0 {
-			if d := time.Since(time.Unix(0, since)); d > maxIsolation {
-				reasons = append(reasons, fmt.Sprintf("this node has had no link to any known node for %s: the view may be stale", d.Round(time.Second)))
+	s.view.mu.Lock()
+	defer s.view.mu.Unlock()
+	now := time.Now()
+	s.reassess(now)
+	all := s.All()
+	switch state := s.view.node.load(); {
+	case state == knowledge.Synced:
+	case !s.view.isolatedSince.IsZero():
+		return []string{s.describeIsolation(state, now.Sub(s.view.isolatedSince))}
+	default:
+		for _, r := range all {
+			if r.State() == knowledge.NotSynced {
+				reasons = append(reasons, "keyspace "+r.ID.Name+": "+describeProgress(r.Keyspace.Bootstrap()))
 			}
 		}
-		return reasons
-	}
-	all := s.All()
-	for _, r := range all {
-		if r.blocksReadiness() {
-			reasons = append(reasons, "keyspace "+r.ID.Name+": "+describeProgress(r.Keyspace.Bootstrap()))
+		if len(reasons) == 0 {
+			reasons = append(reasons, "the member list is not synced with a peer yet")
 		}
 	}
 	for _, r := range all {
@@ -40,40 +45,18 @@ func (s *Set) NotReady() (reasons []string) {
 	return reasons
 }
 
-// CheckIsolation records for NotReady whether the node is isolated: it knows other nodes,
-// but has no link to any of them. It must be called periodically.
-func (s *Set) CheckIsolation(now time.Time) {
-	switch isolated := s.cfg.Links.Len() == 0 && len(s.cfg.Directory.Others()) > 0; {
-	case !isolated:
-		s.isolatedSince.Store(0)
-	case s.isolatedSince.Load() == 0:
-		s.isolatedSince.Store(now.UnixNano())
+// describeIsolation explains why a node that has had no link for the duration d is not ready.
+func (s *Set) describeIsolation(state knowledge.State, d time.Duration) string {
+	names, _ := s.cfg.Directory.Registered(holdings.Members)
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == s.cfg.Name })
+	switch {
+	case len(names) == 0:
+		return "the link to the cluster was lost before this node had synced"
+	case state == knowledge.NotSynced:
+		return "no member reached yet: " + health.List(names)
 	}
-}
-
-// ready reports whether the node has reached its cluster and no replica blocks its
-// readiness. The caller holds s.mu.
-func (s *Set) ready() bool {
-	if !s.restored || !s.cfg.Seeds.None() && !s.cfg.Links.EverLinked() {
-		return false
-	}
-	ready := true
-	s.replicas.Range(func(_ string, r *Replica) bool {
-		ready = !r.blocksReadiness()
-		return ready
-	})
-	return ready
-}
-
-// blocksReadiness reports whether the replica keeps the node from being ready. It does
-// so if it has links but has not synced with a peer yet, or if it is still receiving
-// its initial data.
-func (r *Replica) blocksReadiness() bool {
-	if r.openedAfterReady {
-		return false
-	}
-	p := r.Keyspace.JoinProgress()
-	return len(p.Peers) > 0 && (!r.Keyspace.Synced() || !r.Complete() && !system.IsMirror(r.ID.Name) && !p.CaughtUp && !p.Stalled)
+	return fmt.Sprintf("cut off: this node has had no link to any known node (%s) for %s, so its data may be stale; start one of them or repair the network, or remove each node that will not return with 'meshkv force-leave NAME'",
+		health.List(names), d.Round(time.Second))
 }
 
 // describeProgress formats the progress of a replica's initial sync for operators.

@@ -69,6 +69,19 @@ func (s *Set) refreshEntry(name string) {
 	}
 }
 
+// applyRegistry applies everything in the keyspace registry that WatchRegistry has not
+// processed yet.
+func (s *Set) applyRegistry() {
+	s.cfg.Registry.Each(func(name string, l holdings.Life) {
+		if !l.Removed && s.Get(name) == nil && s.Wants(name) {
+			s.applyEntry(context.Background(), name)
+		} else {
+			s.refreshEntry(name)
+		}
+	})
+	s.refreshAllSettings()
+}
+
 // publishEntry writes the newest entry that this node knows for a keyspace to the
 // keyspace registry. The caller must not hold s.mu.
 func (s *Set) publishEntry(name string) error {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -31,7 +32,7 @@ type Replica struct {
 	// HandoffMu is held while the replica's data is being handed off to other nodes.
 	HandoffMu sync.Mutex
 
-	openedAfterReady  bool         // opened after the node became ready; its initial sync does not affect readiness
+	state             stateCell    // see State
 	serves            atomic.Bool  // the replica answers reads
 	gone              atomic.Bool  // the replica has been dropped or replaced
 	removed           atomic.Bool  // the keyspace was removed from the whole cluster; set before r.gone
@@ -40,8 +41,13 @@ type Replica struct {
 	watermarkDeadline atomic.Int64 // see WatermarkDeadline; in Unix nanoseconds, or 0 if unset
 	sync              *initialSync
 
-	damagedAt time.Time // when Set.RebuildDamaged first found the replica damaged; used only there
+	exhaustedAt time.Time // when the linked peers first had nothing more to send; protected by view.mu
+	recountAt   time.Time // when to count the other replicas again while cut off; protected by view.mu
+	damagedAt   time.Time // when Set.RebuildDamaged first found the replica damaged; used only there
 }
+
+// State returns how current the replica is. It takes no lock.
+func (r *Replica) State() knowledge.State { return r.state.load() }
 
 // Serves reports whether the replica answers reads. It returns false during the initial
 // sync, and after the replica has been dropped or replaced.

@@ -86,6 +86,5 @@ func (s *Set) Restore(
 		unsynced = unsynced || s.joinMarkers[id] && !slices.Contains(provisional, id)
 		s.apply(now, holdings.Adopt{ID: id, Joins: unsynced}, ks)
 	}
-	s.restored = true
 	return awaitDrops, nil
 }

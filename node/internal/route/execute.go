@@ -2,9 +2,11 @@ package route
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/forward"
@@ -36,7 +38,7 @@ func (t *target) Call(ctx context.Context, c *client.Call) (reply client.Reply, 
 				err = t.awaitWatermark(ctx, c, p.replica)
 			}
 			if err == nil {
-				reply, err = execute(ctx, p.local, c)
+				reply, err = executeSynced(ctx, cfg.Replicas, p, c)
 			}
 		case p.replica != nil:
 			reply, err = t.readWhileJoining(ctx, c, p.replica)
@@ -59,6 +61,30 @@ func (t *target) Call(ctx context.Context, c *client.Call) (reply client.Reply, 
 		}
 	}
 	return reply, fmt.Errorf("%w: keyspace %s was removed repeatedly during the call; retry the call", client.ErrUnavailable, t.name)
+}
+
+// executeSynced runs c on p.local. If a replica that has not synced since the node's start
+// finds nothing, the data may just not have arrived. executeSynced then waits briefly for the
+// sync, and repeats the read.
+func executeSynced(ctx context.Context, set *replicas.Set, p placement, c *client.Call) (client.Reply, error) {
+	unsure := p.replica != nil && p.replica.State() == knowledge.NotSynced
+	reply, err := execute(ctx, p.local, c)
+	if unsure && foundNothing(c, &reply, err) {
+		set.AwaitKnown(ctx, p.replica)
+		return execute(ctx, p.local, c)
+	}
+	return reply, err
+}
+
+// foundNothing reports whether c is a read of keys whose result is "not found" or an empty list.
+func foundNothing(c *client.Call, reply *client.Reply, err error) bool {
+	switch c.Op {
+	case client.OpGet, client.OpView:
+		return errors.Is(err, client.ErrNotFound)
+	case client.OpList, client.OpElements:
+		return errors.Is(err, client.ErrNotFound) || err == nil && len(reply.Entries)+len(reply.Elements) == 0
+	}
+	return false
 }
 
 // execute runs c on a local keyspace. An operation that is not a method of

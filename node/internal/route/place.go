@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/keyspace/feed"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -82,7 +83,7 @@ func (t *target) placeAtOnce(replica *replicas.Replica, writes, addsData bool) (
 		// The call must be rejected. Leave that to the slow path, which returns the
 		// error.
 	case replica != nil && !t.strong && (t.shadowed || !replica.Shadowed()):
-		if !replica.BehindWatermark.Load() && (writes && !replica.Leaving() || !writes && replica.Serves()) {
+		if !replica.BehindWatermark.Load() && (writes && !replica.Leaving() || !writes && replica.Serves() && replica.State() != knowledge.NotSynced) {
 			return replica.Keyspace, replica
 		}
 	case !t.shadowed:
@@ -202,15 +203,14 @@ func (t *target) placeEventual(ctx context.Context, c *client.Call) (p placement
 	return p, nil
 }
 
-// awaitMissing reports whether the keyspace is missing: this node is configured to
-// replicate it, but has no replica.
+// awaitMissing reports whether the keyspace is missing; see [replicas.Set.Missing].
 //
 // If the caller has a consistency token (the argument after), the keyspace must have
 // been created somewhere. awaitMissing then waits for the keyspace to appear, and
 // returns true only if it has been removed since.
 func (t *target) awaitMissing(ctx context.Context, after client.Token) (bool, error) {
 	set := t.router.cfg.Replicas
-	found := func() bool { return set.Get(t.name) != nil || !set.Wants(t.name) }
+	found := func() bool { return !set.Missing(t.name) }
 	if after == "" || found() {
 		return !found(), nil
 	}

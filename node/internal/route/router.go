@@ -189,7 +189,7 @@ func (r *Router) resolveForWrite(name string, fromPeer bool) (target, error) {
 }
 
 // resolveExisting returns the target for a keyspace that must exist. If this node is
-// configured to replicate the keyspace but has no replica, it returns an error for
+// configured to replicate the keyspace but does not know it, it returns an error for
 // which [missing.Is] reports true.
 func (r *Router) resolveExisting(name string, fromPeer bool) (target, error) {
 	if base, ok := strings.CutSuffix(name, client.EventualSuffix); ok {
@@ -209,9 +209,9 @@ func (r *Router) resolveExisting(name string, fromPeer bool) (target, error) {
 		return target{}, err
 	}
 	switch {
-	case set.Wants(name):
+	case set.Missing(name):
 		return target{}, set.MissingError(name)
-	case fromPeer:
+	case fromPeer && set.Get(name) == nil:
 		return target{}, replicas.ErrNotHeld
 	}
 	return t, nil
