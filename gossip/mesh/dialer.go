@@ -140,11 +140,11 @@ func (m *Mesh) act(ctx context.Context, a action, work *sync.WaitGroup) {
 	}
 }
 
-// refreshLinkLiveness rechecks the peers that SWIM reports as failed but whose links
-// have been carrying traffic. It tells the roster when each of those links last
-// received data. m.mu must be held.
+// refreshLinkLiveness rechecks the peers that SWIM reports as failed but that have a
+// link. It tells the roster when each of those links last received data. m.mu must be
+// held.
 func (m *Mesh) refreshLinkLiveness(now time.Time) {
-	for _, name := range m.roster.failedWithLiveLink() {
+	for _, name := range m.roster.failedWithLink() {
 		if l := m.byName[name]; l != nil {
 			m.roster.checkLinkLiveness(now, name, l.Heard())
 		}

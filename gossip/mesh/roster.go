@@ -329,25 +329,25 @@ func (rec *record) hasLiveLink() bool { return rec.link != nil && rec.link.live 
 
 // checkLinkLiveness decides whether a member's link still shows that the member is
 // alive, although SWIM reports it as failed. The argument at is when the link last
-// received data. If that was more than linkQuiet ago, the link stops counting as
-// evidence. (The link closes later, after LinkSilence.)
+// received data. If that was more than linkQuiet ago, the link does not count as
+// evidence until data arrives again. (The link closes later, after LinkSilence.)
 //
 // With the default timings, this check does not delay the detection of a crash: the
 // link has been quiet for long enough by the time SWIM declares the member failed.
 func (r *roster) checkLinkLiveness(now time.Time, name string, at time.Time) {
 	rec := r.records[name]
-	if rec == nil || rec.link == nil || !rec.link.live || now.Sub(at) <= r.timing.linkQuiet() {
+	if rec == nil || rec.link == nil {
 		return
 	}
-	rec.link.live = false
+	rec.link.live = now.Sub(at) <= r.timing.linkQuiet()
 	r.queueEvent(rec)
 }
 
-// failedWithLiveLink returns the peers that SWIM reports as failed but whose links
-// count as live. The Mesh calls checkLinkLiveness for each of these peers.
-func (r *roster) failedWithLiveLink() (names []string) {
+// failedWithLink returns the peers that SWIM reports as failed but that have a link.
+// The Mesh calls checkLinkLiveness for each of these peers.
+func (r *roster) failedWithLink() (names []string) {
 	for _, rec := range r.order {
-		if rec.member.Status == StatusFailed && rec.hasLiveLink() {
+		if rec.member.Status == StatusFailed && rec.link != nil {
 			names = append(names, rec.member.Name)
 		}
 	}

@@ -249,7 +249,7 @@ func TestRosterForceLeave(t *testing.T) {
 }
 
 // A member that SWIM declares failed is reported as suspect while its link is active,
-// and as failed once the link goes quiet or closes.
+// and as failed while the link is quiet or closed.
 func TestRosterLiveLinkOverridesFailure(t *testing.T) {
 	r := testRoster("m", 5)
 	r.updateMember(epoch, member("a", 1, StatusAlive))
@@ -258,8 +258,8 @@ func TestRosterLiveLinkOverridesFailure(t *testing.T) {
 	r.checkLinkLiveness(epoch, "a", epoch)
 	r.updateMember(epoch, member("a", 1, StatusFailed))
 	expect(t, "speaks", drain(r), []string{"a suspect 1"})
-	if got := r.failedWithLiveLink(); !slices.Equal(got, []string{"a"}) {
-		t.Errorf("failedWithLiveLink() = %v", got)
+	if got := r.failedWithLink(); !slices.Equal(got, []string{"a"}) {
+		t.Errorf("failedWithLink() = %v", got)
 	}
 	// Push/pulls with the member are retried with exponential backoff.
 	joins, last, pause := 0, epoch, time.Duration(0)
@@ -278,8 +278,11 @@ func TestRosterLiveLinkOverridesFailure(t *testing.T) {
 	expect(t, "link still active", drain(r), nil)
 	r.checkLinkLiveness(now, "a", now.Add(-r.timing.linkQuiet()-1))
 	expect(t, "silent", drain(r), []string{"a failed 1"})
+	expect(t, "a silent link is still checked", r.failedWithLink(), []string{"a"})
 	r.checkLinkLiveness(now, "a", now)
-	expect(t, "only serf or a new link revives the member", drain(r), nil)
+	expect(t, "traffic after the silence", drain(r), []string{"a suspect 1"})
+	r.checkLinkLiveness(now, "a", now.Add(-r.timing.linkQuiet()-1))
+	expect(t, "silent again", drain(r), []string{"a failed 1"})
 	r.linkUp(now, peer("a", 1), false)
 	expect(t, "a new link", drain(r), []string{"a suspect 1"})
 	r.linkDown(now, "a")
