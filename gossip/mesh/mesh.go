@@ -83,6 +83,8 @@ type Mesh struct {
 	addressing addressing
 	stalls     stalls
 
+	lastIndirectPing uint32 // sequence number of the last probe that indirectPingOverLink handled
+
 	joinMu  iomutex.Mutex // serializes joins through serf; see serfJoin
 	leaveMu iomutex.Mutex // held while a leave is in progress, so that serf is not shut down during the leave
 }
@@ -122,6 +124,7 @@ func New(cfg Config) (*Mesh, error) {
 		return nil, err
 	}
 	m.transport = t
+	t.deaths.refutationPeriod = time.Duration(cfg.Timings.SuspicionMult) * cfg.Timings.ProbeInterval // the shortest suspicion timeout
 	if cfg.Security != nil {
 		t.secure(&cfg)
 	}
@@ -203,7 +206,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 	var work sync.WaitGroup // goroutines that keep running when serf is restarted
 	m.transport.onRevoked = m.refuseRevoked
 	m.transport.onLink = func(c net.Conn, identified func()) { m.handleInbound(ctx, c, identified) }
-	m.transport.canProxyAck = m.canProxyAck
+	m.transport.canProxyAck, m.transport.onIndirectPing = m.canProxyAck, m.indirectPingOverLink
 	m.transport.reverseDial, m.transport.onReverseDial = m.reverseDial, m.rendezvous.enqueue
 	m.transport.start()
 	s, err := m.startSerf(ctx)

@@ -52,7 +52,10 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 		return time.Time{}, errOverloaded
 	}
 	if kind == indirectPingMessage {
-		if ack, _ := t.proxyAck(b); ack != nil && t.inject(ack) && !hasPiggyback(b) {
+		switch ack, _ := t.proxyAck(b); {
+		case ack == nil && t.onIndirectPing != nil:
+			t.onIndirectPing(b)
+		case ack != nil && t.inject(ack) && !hasPiggyback(b):
 			return time.Now(), nil
 		}
 	}
@@ -138,6 +141,7 @@ func (t *transport) handlePacket(b []byte, from net.Addr, at time.Time) {
 			return
 		}
 		p := &memberlist.Packet{Buf: bytes.Clone(b), From: from, Timestamp: at}
+		t.deaths.filter(p.Buf, at)
 		select {
 		case t.packets <- p:
 		default:

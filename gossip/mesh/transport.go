@@ -50,6 +50,9 @@ type transport struct {
 	dedup        *dedupFilter
 	canProxyAck  func(name, addr string) bool // reports whether this node may ack a ping on a member's behalf; nil means never
 
+	deaths         deathFilter
+	onIndirectPing func(packet []byte) // called for each indirect ping that this node requests; must not retain the packet
+
 	routes        atomic.Pointer[routeTable] // nil if all members are reached directly
 	nextRelay     atomic.Uint32              // round-robin counter for choosing a relay
 	onReverseDial func(token, at uint64)

@@ -1,0 +1,118 @@
+package mesh
+
+import (
+	"bytes"
+	"encoding/binary"
+	"hash/crc32"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/vmihailenco/msgpack/v5"
+)
+
+// SWIM assumes that every member reaches most others. A member that does not will
+// suspect healthy members, miss their refutations, and declare them dead. This file has
+// two defenses: indirectPingOverLink keeps such a member from raising the suspicion,
+// and deathFilter keeps the others from believing its report.
+
+// indirectPingOverLink sends a copy of the indirect ping in packet b to one linked
+// peer, once per probe. memberlist picks its intermediaries at random, so this node may
+// reach none of them. With the copy, a probe fails only if a peer that this node does
+// reach gets no ack either.
+func (m *Mesh) indirectPingOverLink(b []byte) {
+	var p indirectPing
+	if msgpack.Unmarshal(firstMessage(b)[1:], &p) != nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.lastIndirectPing == p.SeqNo {
+		return
+	}
+	m.lastIndirectPing = p.SeqNo
+	var usable []*Link
+	for name, l := range m.byName {
+		if name != p.Node && l.Peer.Level >= levelRelays && l.active() {
+			usable = append(usable, l)
+		}
+	}
+	if len(usable) > 0 {
+		usable[rand.IntN(len(usable))].enqueue(framePacket, bytes.Clone(b)) // best effort, like any datagram
+	}
+}
+
+// active reports whether the link is open and has received data recently.
+func (l *Link) active() bool { return l.Err() == nil && time.Since(l.Heard()) <= l.timing.linkQuiet() }
+
+// maxSuspicions is the maximum number of members in a deathFilter. A full filter is
+// cleared, which at worst makes this node wait for its own suspicion timeouts.
+const maxSuspicions = 4096
+
+// A deathFilter turns a report that a member is dead into a suspicion, unless the
+// member has had time to refute one. memberlist believes such a report at once and
+// passes it on, even if the reporter's suspicion never reached the member.
+//
+// The filter does not delay the detection of a crash, because the suspicion then
+// precedes the report. It is safe for concurrent use.
+type deathFilter struct {
+	refutationPeriod time.Duration
+
+	mu         sync.Mutex           // protects the map below
+	suspicions map[uint64]suspected // by memberID
+}
+
+// suspected records when the first suspicion of a SWIM incarnation arrived.
+type suspected struct {
+	incarnation uint32
+	since       time.Time
+}
+
+// filter rewrites the premature reports in memberlist packet b, in place.
+func (f *deathFilter) filter(b []byte, now time.Time) {
+	inner := b
+	if len(b) > 5 && b[0] == crcMessage {
+		if inner = b[5:]; crc32.ChecksumIEEE(inner) != binary.BigEndian.Uint32(b[1:]) {
+			return // memberlist drops the packet
+		}
+	}
+	changed := f.filterMessage(inner, now)
+	if inner[0] == compoundMessage && len(inner) >= 2 && len(inner) >= 2+2*int(inner[1]) {
+		lengths, rest := inner[2:2+2*int(inner[1])], inner[2+2*int(inner[1]):]
+		for ; len(lengths) > 0 && int(binary.BigEndian.Uint16(lengths)) <= len(rest); lengths = lengths[2:] {
+			n := binary.BigEndian.Uint16(lengths)
+			changed = f.filterMessage(rest[:n], now) || changed
+			rest = rest[n:]
+		}
+	}
+	if changed && len(inner) < len(b) {
+		binary.BigEndian.PutUint32(b[1:], crc32.ChecksumIEEE(inner))
+	}
+}
+
+// filterMessage handles one message, and reports whether it rewrote the message.
+func (f *deathFilter) filterMessage(b []byte, now time.Time) bool {
+	if len(b) == 0 || b[0] != suspectMessageType && b[0] != deadMessageType {
+		return false
+	}
+	var report suspectMessage // both types have the same fields
+	if msgpack.Unmarshal(b[1:], &report) != nil || report.From == report.Node {
+		return false // a member that leaves reports itself as dead
+	}
+	id := memberID(report.Node)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s, known := f.suspicions[id]
+	if !known || s.incarnation < report.Incarnation {
+		if f.suspicions == nil || !known && len(f.suspicions) >= maxSuspicions {
+			f.suspicions = make(map[uint64]suspected)
+		}
+		s = suspected{report.Incarnation, now}
+		f.suspicions[id] = s
+	}
+	if b[0] != deadMessageType || s.incarnation == report.Incarnation && now.Sub(s.since) >= f.refutationPeriod {
+		return false
+	}
+	b[0] = suspectMessageType
+	return true
+}

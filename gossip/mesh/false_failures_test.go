@@ -1,0 +1,118 @@
+package mesh
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
+)
+
+// restrict lets the named host exchange traffic only with the given peers.
+func (c *cluster) restrict(name string, peers ...string) {
+	c.net.Block(testnet.Route{From: name})
+	c.net.Block(testnet.Route{To: name})
+	for _, peer := range peers {
+		c.net.Unblock(testnet.Route{From: name, To: peer})
+		c.net.Unblock(testnet.Route{From: peer, To: name})
+	}
+}
+
+// formSettled is like form, and returns once all nodes have finished their warmup.
+func (c *cluster) formSettled(n int) []*node {
+	nodes := c.form(n, nil)
+	time.Sleep(warmupPeriod + 5*time.Second)
+	return nodes
+}
+
+// failures returns how often the nodes have reported a member as failed, apart from the
+// members named in except.
+func failures(nodes []*node, except ...string) (count int) {
+	for _, n := range nodes {
+		n.mu.Lock()
+		for _, m := range n.events {
+			if m.Status == StatusFailed && !slices.Contains(except, m.Name) {
+				count++
+			}
+		}
+		n.mu.Unlock()
+	}
+	return count
+}
+
+// A node that reaches only its seed makes no healthy node fail, and does not delay the
+// detection of a real crash.
+func TestNodeThatReachesOnlyItsSeed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		n := scaled(20, 30, 30)
+		healthy := c.formSettled(n)
+		c.restrict(nameOf(n), nameOf(0))
+		outside := c.startAt(n, incNow(n), meshPort, nil, healthy[0].Addr())
+		time.Sleep(tier.Size(time.Minute, 10*time.Minute))
+		if count := failures(append(healthy, outside), nameOf(n)); count > 0 {
+			t.Errorf("%d reports that a healthy node has failed", count)
+		}
+
+		c.net.Isolate(nameOf(5))
+		start := time.Now()
+		for _, o := range slices.Delete(healthy, 5, 6) {
+			o.sees(waitTimeout, StatusFailed, nameOf(5))
+		}
+		t.Logf("all nodes detected a power loss after %v", time.Since(start))
+	})
+}
+
+// A node that was cut off has declared others dead, which had no chance to refute that.
+// Its reports must not be believed when it is back.
+func TestReportOfDeathCanBeRefuted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		nodes := c.formSettled(12)
+		const anyIncarnation = 1 << 31
+		c.send(nodes[0].Addr(), memberlistMessage(deadMessageType, suspectMessage{Incarnation: anyIncarnation, Node: nameOf(6), From: nameOf(1)}))
+		time.Sleep(waitTimeout)
+		if count := failures(nodes); count > 0 {
+			t.Errorf("%d reports that a healthy node has failed", count)
+		}
+		if nodes[6].Stats().Refutations == 0 {
+			t.Error("the report did not reach the accused node")
+		}
+	})
+}
+
+func TestDeathFilter(t *testing.T) {
+	report := func(kind byte, incarnation uint32, from string) string {
+		return string(memberlistMessage(kind, suspectMessage{Incarnation: incarnation, Node: "a", From: from}))
+	}
+	const dead, suspect = deadMessageType, suspectMessageType
+	f := deathFilter{refutationPeriod: 3 * time.Second}
+	for _, c := range []struct {
+		name        string
+		at          time.Duration
+		kind, want  byte
+		incarnation uint32
+		from        string
+	}{
+		{"never suspected", 0, dead, suspect, 1, "b"},
+		{"repeated too soon", 2 * time.Second, dead, suspect, 1, "b"},
+		{"not refuted in time", 3 * time.Second, dead, dead, 1, "b"},
+		{"refuted, and accused again", 4 * time.Second, dead, suspect, 2, "b"},
+		{"suspected", 5 * time.Second, suspect, suspect, 3, "b"},
+		{"crashed", 8 * time.Second, dead, dead, 3, "c"},
+		{"outdated", 8 * time.Second, dead, suspect, 2, "b"},
+		{"leaving", 8 * time.Second, dead, dead, 4, "a"},
+	} {
+		for _, checksum := range []bool{false, true} {
+			got := packetOf(checksum, "\x04news", report(c.kind, c.incarnation, c.from))
+			f.filter(got, epoch.Add(c.at))
+			if want := packetOf(checksum, "\x04news", report(c.want, c.incarnation, c.from)); !slices.Equal(got, want) {
+				t.Errorf("%s: got % x, want % x", c.name, got, want)
+			}
+		}
+	}
+}
