@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client/wire"
+	"github.com/meshkv/meshkv/internal/base/jsonlimit"
 	"github.com/meshkv/meshkv/internal/model/op"
 )
 
@@ -399,6 +400,12 @@ func (c *coder) adminOptions(v *Call) any {
 	return nil
 }
 
+// maxOptionObjects limits the JSON objects in the options of a call, which a node decodes
+// before it checks the caller's permissions.
+const maxOptionObjects = 4096
+
+var errOptionObjects = fmt.Errorf("the call has more than %d JSON objects, such as health checks", maxOptionObjects)
+
 // options encodes or decodes v, the options of an administrative call, as a trailing
 // JSON field.
 func (c *coder) options(v any) {
@@ -410,7 +417,7 @@ func (c *coder) options(v any) {
 		text, _ = json.Marshal(v)
 	}
 	if c.data(&text); c.decode {
-		j := json.NewDecoder(bytes.NewReader(text))
+		j := json.NewDecoder(jsonlimit.Objects(bytes.NewReader(text), maxOptionObjects, errOptionObjects))
 		j.DisallowUnknownFields() // an unknown field may restrict a permission, so ignoring it could grant too much
 		c.invalid = j.Decode(v)
 	}

@@ -41,3 +41,24 @@ func TestSessionKeysRequireRead(t *testing.T) {
 		}
 	})
 }
+
+// A body says which permission it needs, so its limits must hold before it is decoded.
+func TestLimitsPrecedeDecoding(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		token, objects := s.client("web", "read k"), "["+strings.Repeat("{},", 70_000)+"0]"
+		for _, c := range [][4]string{
+			{"PUT", "/v1/local/services/a", `{"checks":` + objects + "}", "JSON objects"},
+			{"POST", "/v1/hold", `{"service":{"checks":` + objects + "}}", "JSON objects"},
+			{"POST", "/v1/txn/k", `{"then":` + objects + "}", "at most 4096"},
+		} {
+			if _, body := s.http(c[0], c[1], c[2], &token); !strings.Contains(body, c[3]) {
+				t.Errorf("%s %s: got %s, want %q", c[0], c[1], body, c[3])
+			}
+		}
+		err := must(s.dial(token)).Services().Register(t.Context(), client.Service{Name: "a", Checks: make([]client.HealthCheck, 5000)}, nil)
+		if err == nil || !strings.Contains(err.Error(), "JSON objects") {
+			t.Errorf("the native protocol: got %v", err)
+		}
+	})
+}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/jsonlimit"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/format/body"
 	"github.com/meshkv/meshkv/internal/services/hold"
@@ -112,12 +113,14 @@ func (s *Server) readHold(w http.ResponseWriter, r *http.Request, c *call, strea
 	rc := http.NewResponseController(w)
 	_ = rc.SetReadDeadline(time.Now().Add(s.opts.Timeout))
 	var b holdBody
-	d := json.NewDecoder(io.LimitReader(r.Body, maxStrongBody))
+	d := json.NewDecoder(jsonlimit.Objects(io.LimitReader(r.Body, maxStrongBody), maxServiceObjects, errServiceObjects))
 	d.DisallowUnknownFields()
 	if err = d.Decode(&b); err == nil && !streaming && d.More() { // More also reads to the end, which starts the detection of a disconnect
 		err = errors.New("the body has more than one value; send a single JSON object")
 	}
-	if err != nil {
+	if errors.Is(err, errServiceObjects) {
+		return e, err
+	} else if err != nil {
 		return e, fmt.Errorf("%w: the body must be %s: %w", client.ErrBadRequest, holdShape, body.Explain(nil, err))
 	}
 	_ = rc.SetReadDeadline(time.Time{})

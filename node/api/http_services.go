@@ -108,7 +108,7 @@ func checkSameID(inBody, inPath string) error {
 
 func (s *Server) putService(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
 	var service client.Service
-	if err := s.readJSON(w, r, c, q, &service, serviceShape); err != nil {
+	if err := s.readJSON(w, withObjectLimit(r, maxServiceObjects, errServiceObjects), c, q, &service, serviceShape); err != nil {
 		return err
 	}
 	if err := checkSameID(service.ID, c.key); err != nil {

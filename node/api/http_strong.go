@@ -60,6 +60,8 @@ func (s *Server) readJSON(w http.ResponseWriter, r *http.Request, c *call, q *qu
 		return nil
 	case errors.As(err, &large):
 		return fmt.Errorf("%w: the request body is larger than %d bytes", client.ErrTooLarge, maxStrongBody)
+	case errors.Is(err, errServiceObjects):
+		return err
 	case err == nil:
 		err = errors.New("the body has more than one value; send a single JSON object")
 	}
@@ -88,7 +90,7 @@ func always(v map[string]any) func(*client.StrongReply) any {
 func (s *Server) postTxn(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
 	id := q.requestID()
 	var req body.Txn
-	if err := s.readJSON(w, r, c, q, &req, body.TxnShape); err != nil {
+	if err := s.readJSON(w, withObjectLimit(r, maxTxnObjects, errTxnObjects), c, q, &req, body.TxnShape); err != nil {
 		return err
 	}
 	txn, err := req.Txn()

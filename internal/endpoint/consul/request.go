@@ -1,6 +1,7 @@
 package consul
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -14,18 +15,24 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/jsonlimit"
 	"github.com/meshkv/meshkv/node/api"
 )
 
 const (
 	// maxBody limits a request body. It has room for the largest value in base64.
 	maxBody = 1 << 20
+	// maxObjects limits the objects in a JSON body, which is decoded before the client's
+	// permissions can be checked. No valid request comes close.
+	maxObjects = 4096
 	// maxBodiesInFlight limits the total size of the request bodies in flight.
 	maxBodiesInFlight = 256 << 20
 
 	// defaultWait and maxWait are the default and the limit of a blocking query's wait.
 	defaultWait, maxWait = 5 * time.Minute, 10 * time.Minute
 )
+
+var errTooManyObjects = statusErrorf(http.StatusRequestEntityTooLarge, "the request has too many operations or checks: it has more than %d JSON objects", maxObjects)
 
 // A request is one HTTP request and the state of its response.
 type request struct {
@@ -235,6 +242,9 @@ func (r *request) body(limit int64) ([]byte, error) {
 func (r *request) decodeBody(v any) error {
 	body, err := r.body(maxBody)
 	if err != nil {
+		return err
+	}
+	if _, err := io.Copy(io.Discard, jsonlimit.Objects(bytes.NewReader(body), maxObjects, errTooManyObjects)); err != nil {
 		return err
 	}
 	if err := decodeJSON(body, v); err != nil {

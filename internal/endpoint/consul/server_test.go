@@ -54,6 +54,9 @@ func TestRejectedRequests(t *testing.T) {
 			{"PUT kv/" + strings.Repeat("k", client.MaxKey+1), "400 ...1024 bytes..."},
 			{"PUT kv/a " + strings.Repeat("v", maxValue+1), "413 ...too large..."},
 
+			{`PUT agent/service/register {"Name":"a","Checks":[` + strings.Repeat("{},", maxObjects) + "{}]}", "413 ...JSON objects"},
+			{"PUT txn [" + strings.Repeat("null,", maxObjects) + "{}]", "413 ...JSON objects"},
+
 			{"PUT agent/service/register", "400 ..."},
 			{`PUT agent/service/register {"Name":"a","Prot":1}`, `400 invalid request body: unknown field "Prot"...`},
 			{`PUT agent/service/register {"Name":"a","Port":"80"}`, "400 invalid request body: Port: expected an integer, got string"},

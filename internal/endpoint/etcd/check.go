@@ -53,13 +53,13 @@ func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	if err := checkNested(r, maxOps); err != nil {
 		return err
 	}
+	if proto.Size(r) > maxReqBytes { // before the comparison of all pairs of writes
+		return rpctypes.ErrGRPCRequestTooLarge
+	}
 	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {
 		if _, err := writesOf(ops); err != nil {
 			return err
 		}
-	}
-	if proto.Size(r) > maxReqBytes {
-		return rpctypes.ErrGRPCRequestTooLarge
 	}
 	return nil
 }

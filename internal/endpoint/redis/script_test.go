@@ -200,6 +200,7 @@ func TestScriptsHaveCallersPermissions(t *testing.T) {
 		}
 		wantReply(t, app, "!NOPERM", "EVAL", "return 1", 1, "secret")
 		wantReply(t, app, "!NOPERM", "SCRIPT", "FLUSH")
+		wantReply(t, login("other", client.AccessChange{Read: []string{"other"}}), "!NOPERM", "EVAL", "denied before it is compiled", 0)
 		wantReply(t, dial(t, addr, func(o *goredis.Options) { o.Protocol = 2 }), "!NOAUTH", "EVAL", "return 1", 0)
 
 		// Concurrent scripts on one key keep their own permissions.

@@ -38,14 +38,18 @@ func (r *Runner) Compile(ctx context.Context, c Client, keyspace, source string)
 
 // Load is like Compile, but always sends the source, which a new leader may lack.
 func (r *Runner) Load(ctx context.Context, c Client, keyspace, source string) (*lua.Script, error) {
+	send := &client.StrongCall{Kind: client.CallScript, Value: []byte(source)}
 	script, ok := r.cache.Get(scriptcache.Digest(source))
 	if !ok {
-		var err error
-		if script, err = r.compile(source); err != nil {
+		err := c.Authorize(ctx, &client.Call{Op: client.OpStrong, Keyspace: keyspace, Strong: send}) // compiling is expensive
+		if err == nil {
+			script, err = r.compile(source)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
-	if _, err := call(ctx, c, keyspace, &client.StrongCall{Kind: client.CallScript, Value: []byte(source)}); err != nil {
+	if _, err := call(ctx, c, keyspace, send); err != nil {
 		return nil, err
 	}
 	r.cache.Add(source, script)
