@@ -294,7 +294,15 @@ func TestKeyspaceChangesAreAudited(t *testing.T) {
 			s.http("POST", "/v1/keyspaces/b", body, &token)
 		}
 		s.http("DELETE", "/v1/keyspaces/b", "", &token)
+		for _, body := range []string{`{"join":true}`, `{"allow_drops":"1m"}`, `{"leave":true}`} {
+			s.http("POST", "/v1/keyspaces/other", body, &token)
+		}
 		text := string(must(os.ReadFile(path)))
+		for _, call := range []string{"join keyspace", "allow drops", "leave keyspace"} {
+			if !strings.Contains(text, `"call":"`+call+`","keyspace":"other","outcome":"denied"`) {
+				t.Errorf("the denial of %s is not in the audit log: %s", call, text)
+			}
+		}
 		for _, call := range []string{"join keyspace", "allow drops", "remove keyspace"} {
 			if !strings.Contains(text, `"call":"`+call+`","keyspace":"b","outcome":"done"`) {
 				t.Errorf("%s is not in the audit log: %s", call, text)

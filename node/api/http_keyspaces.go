@@ -27,11 +27,13 @@ type KeyspaceAdmin interface {
 }
 
 // admin runs change, an administrative action that has no client.Operation of its own.
-// The caller needs the same permission as for op. The audit log records the action
-// under the name what.
+// The caller needs the same permission as for op. The audit log records the action,
+// or its denial, under the name what.
 func (s *Server) admin(ctx context.Context, op client.Operation, keyspace, what string, change func(KeyspaceAdmin) error) error {
 	if s.guard != nil {
-		if err := s.guard.check(ctx, &client.Call{Op: op, Keyspace: keyspace}); err != nil {
+		call := &client.Call{Op: op, Keyspace: keyspace}
+		if err := s.guard.evaluate(func(p *permissions) error { return s.guard.decide(ctx, p, call) }); err != nil {
+			s.opts.Audit.Deny(s.guard.event(what, keyspace))
 			return err
 		}
 	}
