@@ -2,12 +2,12 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/trust"
@@ -27,7 +27,7 @@ func (a *app) caExtendCommand() *cobra.Command {
 			"  meshkv agent --authority ca/authority.pem",
 		Args: exactArgs("FILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
-			text, err := os.ReadFile(args[0])
+			text, err := textfile.ReadFile(args[0])
 			if err != nil {
 				return usererr.Usagef("ca extend: %v", err)
 			}
@@ -54,7 +54,7 @@ func (a *app) caExtendCommand() *cobra.Command {
 
 // extendCA replaces the certificate in file with the one in signedFile.
 func (a *app) extendCA(file string, authority *trust.Authority, signedFile string) error {
-	text, err := os.ReadFile(signedFile)
+	text, err := textfile.ReadFile(signedFile)
 	if err != nil {
 		return usererr.Usagef("ca extend: --signed: %v", err)
 	}

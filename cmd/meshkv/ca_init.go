@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -116,7 +117,7 @@ func (a *app) writeCSR(dir string, now time.Time) error {
 // signedFile.
 func (a *app) importSignedCA(dir, signedFile string, now time.Time) error {
 	unsigned := filepath.Join(dir, unsignedFile)
-	text, err := os.ReadFile(unsigned)
+	text, err := textfile.ReadFile(unsigned)
 	if errors.Is(err, fs.ErrNotExist) {
 		return usererr.Usagef("ca init: %s does not exist; run with --csr first", unsigned)
 	}
@@ -127,7 +128,7 @@ func (a *app) importSignedCA(dir, signedFile string, now time.Time) error {
 	if err != nil {
 		return fmt.Errorf("ca init: %s: %w", unsigned, err)
 	}
-	if text, err = os.ReadFile(signedFile); err != nil {
+	if text, err = textfile.ReadFile(signedFile); err != nil {
 		return usererr.Usagef("ca init: --signed: %v", err)
 	}
 	if authority, err = authority.Signed(text, now); err != nil {

@@ -90,6 +90,9 @@ func errorLine(ctx context.Context, err error) string {
 		return "interrupted"
 	}
 	line := display.OneLine(err.Error())
+	if errors.Is(err, client.ErrNoQuorum) || errors.Is(err, client.ErrTimeout) || errors.Is(err, client.ErrUnavailable) {
+		line = strings.ReplaceAll(line, ": "+context.DeadlineExceeded.Error(), "") // the line already has a cause
+	}
 	action := ""
 	switch {
 	case strings.Contains(line, "--bootstrap-servers"), strings.Contains(line, "--keyspaces"): // the message already suggests an action
@@ -101,8 +104,12 @@ func errorLine(ctx context.Context, err error) string {
 		action = "'meshkv keyspace create KEYSPACE --mode strong' creates one"
 	case errors.Is(err, client.ErrFull):
 		action = "deletes still work"
-	case errors.Is(err, client.ErrUnavailable):
+	case errors.As(err, new(remote.UnreachableError)):
 		action = "is the node running? 'meshkv dev' starts one; --addr or MESHKV_ADDR selects another"
+	case errors.Is(err, client.ErrUnavailable):
+		if !errors.As(err, new(*usererr.Error)) { // such a message has its own advice
+			action = "'meshkv doctor' shows which nodes are down or not ready; --addr selects another node"
+		}
 	case errors.Is(err, client.ErrTimeout), errors.Is(err, context.DeadlineExceeded):
 		action = "a larger --timeout allows more time"
 	case errors.Is(err, client.ErrJoining):

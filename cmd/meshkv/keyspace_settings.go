@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/remote"
@@ -177,7 +178,7 @@ func (a *app) readSchema(name string) (string, error) {
 		defer f.Close()
 		r = f
 	}
-	text, err := io.ReadAll(io.LimitReader(r, client.MaxSchema+1))
+	text, err := textfile.Read(r, client.MaxSchema)
 	switch {
 	case err != nil:
 		return "", fmt.Errorf("read the schema: %w", err)

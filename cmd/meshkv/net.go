@@ -91,6 +91,17 @@ func (a *app) netInitCommand() *cobra.Command {
 	return a.clientFlags(cmd)
 }
 
+// printNetLeft reports that node has left the network. Its state described host, which is
+// another node if the machine was cloned or renamed.
+func (a *app) printNetLeft(node string, host containernet.Host) error {
+	doc, text := map[string]any{"left": node, "subnet": host.Subnet}, display.Printable(node)+" has left the network"
+	if node != host.Name {
+		doc["kept_by"] = host.Name
+		text = fmt.Sprintf("%s has discarded the network state of %s, which keeps the subnet %v", display.Printable(node), display.Printable(host.Name), host.Subnet)
+	}
+	return a.printDone(doc, node, text+"; 'systemctl disable meshkv-net' keeps this machine from joining again at boot")
+}
+
 func (a *app) netLeaveCommand() *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
@@ -103,17 +114,17 @@ func (a *app) netLeaveCommand() *cobra.Command {
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withKernelAndNode(cmd.Context(), func(ctx context.Context, k kernel.System, c remote.Node) error {
+				var node string
 				s, err := containernet.LoadState(dir)
 				if err == nil {
-					err = containernet.Leave(ctx, containernet.Options{
+					node, err = containernet.Leave(ctx, containernet.Options{
 						Cluster: c, Catalog: netCatalog(c), Kernel: k, Runtime: engine.Open(s.Runtime), Dir: dir, Logger: slog.New(slog.DiscardHandler),
 					})
 				}
 				if err != nil {
 					return fmt.Errorf("net leave: %w", err)
 				}
-				return a.printDone(map[string]any{"left": s.Host.Name, "subnet": s.Host.Subnet}, s.Host.Name,
-					display.Printable(s.Host.Name)+" has left the network; 'systemctl disable meshkv-net' keeps it from joining again at boot")
+				return a.printNetLeft(node, s.Host)
 			})
 		},
 	}

@@ -4,12 +4,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/rediscopy"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -78,8 +78,8 @@ func (a *app) redisEndpoint(name, url string, side redisSide) (rediscopy.Endpoin
 	e.Timeout, e.Dial = a.timeout, a.sys.dial
 	flag := "--" + strings.ToLower(name)
 	if side.passwordFile != "" {
-		text, err := os.ReadFile(side.passwordFile)
-		if e.Password = strings.TrimRight(strings.TrimPrefix(string(text), "\ufeff"), "\r\n"); err == nil && e.Password == "" {
+		text, err := textfile.ReadFile(side.passwordFile)
+		if e.Password = strings.TrimRight(string(text), "\r\n"); err == nil && e.Password == "" {
 			err = errors.New("the file is empty")
 		}
 		if err != nil {
@@ -87,11 +87,11 @@ func (a *app) redisEndpoint(name, url string, side redisSide) (rediscopy.Endpoin
 		}
 	}
 	if side.caFile != "" {
-		text, err := os.ReadFile(side.caFile)
+		text, err := textfile.ReadFile(side.caFile)
 		switch e.Roots = x509.NewCertPool(); {
 		case err != nil:
 			return e, usererr.Usagef("%s-ca-file: %v", flag, err)
-		case !e.Roots.AppendCertsFromPEM([]byte(strings.TrimPrefix(string(text), "\ufeff"))):
+		case !e.Roots.AppendCertsFromPEM(text):
 			return e, usererr.Usagef("%s-ca-file: the file has no PEM certificate", flag)
 		case !e.TLS:
 			return e, usererr.Usagef("%s-ca-file needs TLS: start %s with rediss://", flag, name)

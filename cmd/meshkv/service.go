@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -139,14 +140,34 @@ func (a *app) serviceRegisterCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.changeService(cmd.Context(), "registered", cmp.Or(s.ID, s.Name), func(ctx context.Context, catalog client.ServiceCatalog) error {
-				return catalog.Register(ctx, s, nil)
-			})
+			return a.registerService(cmd.Context(), s)
 		},
 	}
 	f.add(cmd, "NAME")
 	cmd.Flags().DurationVar(&f.remove, "deregister-after", 0, "deregister the instance once a check has been critical for this long; 0 never does")
 	return a.clientFlags(cmd)
+}
+
+// registerService registers s, and says so if that replaces an instance.
+func (a *app) registerService(ctx context.Context, s client.Service) error {
+	id := cmp.Or(s.ID, s.Name)
+	return a.changeService(ctx, "registered", id, func(ctx context.Context, catalog client.ServiceCatalog) error {
+		local, err := catalog.Local(ctx)
+		if err == nil || errors.Is(err, client.ErrDenied) { // Register's denial names the exact permission
+			err = catalog.Register(ctx, s, nil)
+		}
+		at := slices.IndexFunc(local.Instances, func(i client.ServiceInstance) bool { return i.Service.ID == id })
+		if err != nil || at < 0 {
+			return err
+		}
+		old := &local.Instances[at]
+		note := fmt.Sprintf("replaced the instance of %s at %s, which had the same ID", old.Service.Name, addressOf(old))
+		if old.Service.Name != s.Name || old.Service.Address != s.Address || old.Service.Port != s.Port {
+			note += "; to keep both, give each its own --id"
+		}
+		fmt.Fprintln(a.stderr, display.Printable(note))
+		return nil
+	})
 }
 
 // changeService executes a change to the service or check with the given ID, and reports

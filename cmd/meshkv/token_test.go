@@ -2,6 +2,7 @@ package main
 
 import (
 	"crypto/tls"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -28,6 +29,9 @@ func TestClientLifecycle(t *testing.T) {
 		}
 		if r := asWeb("put", "net/a", "1"); r.code != codeDenied {
 			t.Errorf("put without write permission: %+v", r)
+		}
+		if r := asWeb("backup", filepath.Join(t.TempDir(), "b")); r.code != codeDenied || strings.Contains(r.stderr, "--admin") || !strings.Contains(r.stderr, "--read '*'") {
+			t.Errorf("backup without read permission on all keyspaces: %+v", r)
 		}
 		if got := bed.must("token", "web", "--write", "net", admin); got != "" {
 			t.Errorf("adding a permission printed %q, want no new token", got)

@@ -4,11 +4,11 @@ import (
 	"bufio"
 	"context"
 	"fmt"
-	"io"
 
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/format/body"
@@ -37,7 +37,7 @@ func (a *app) txnCommand() *cobra.Command {
 			if isTerminal(a.stdin) {
 				return usererr.Usagef("the transaction is read from stdin, so redirect it from a file: meshkv txn %s < ops.json", args[0])
 			}
-			text, err := io.ReadAll(io.LimitReader(a.stdin, maxTxnInput+1))
+			text, err := textfile.Read(a.stdin, maxTxnInput)
 			switch {
 			case err != nil:
 				return fmt.Errorf("read the transaction from stdin: %w", err)

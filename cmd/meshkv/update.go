@@ -2,11 +2,11 @@ package main
 
 import (
 	"fmt"
-	"io"
 
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/format/body"
@@ -33,7 +33,7 @@ func (a *app) updateCommand() *cobra.Command {
 			if isTerminal(a.stdin) {
 				return usererr.Usagef("no changes were given; pass them on stdin: meshkv update %s < changes.json", args[0])
 			}
-			text, err := io.ReadAll(io.LimitReader(a.stdin, maxUpdateInput+1))
+			text, err := textfile.Read(a.stdin, maxUpdateInput)
 			switch {
 			case err != nil:
 				return fmt.Errorf("read the changes from stdin: %w", err)

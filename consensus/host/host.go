@@ -233,7 +233,7 @@ func (h *Host) triggerReconcile() { wait.Notify(h.kick) }
 // the known one, or that belongs to another cluster.
 func (h *Host) Learn(e Entry) {
 	if own := h.identity.get().Cluster; own != "" && own != e.Cluster {
-		h.log.Warn("ignoring a placement entry from another cluster: a node announced a strong keyspace whose cluster ID differs from that of this server", "keyspace", e.Keyspace.Name, "cluster", e.Cluster)
+		h.log.Warn("ignoring a placement entry from another cluster: a node announced a strong keyspace whose placement table is not that of this server", "keyspace", e.Keyspace.Name, "placement_table", e.Cluster)
 		return
 	}
 	if e.Keyspace.Name == System && !h.matchesPromise(e) {

@@ -320,7 +320,7 @@ func (h *Host) advanceBootstrap() (done bool, waiting []string, err error) {
 		case d.Start != nil:
 			failpoint.Hit("host.system.before-begin")
 			core.MarkStarted()
-			h.log.Info("bootstrapping the placement table of strong keyspaces", "cluster", d.Start.Cluster, "servers", d.Start.Servers)
+			h.log.Info("bootstrapping the placement table of strong keyspaces", "placement_table", d.Start.Cluster, "servers", d.Start.Servers)
 			h.Learn(Entry{Revision: 1, Cluster: d.Start.Cluster, Keyspace: d.Start.System(h.cfg.SystemVoters)})
 			return true, nil, nil
 		default:

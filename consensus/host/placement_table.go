@@ -106,6 +106,9 @@ func askTable[T any](ctx context.Context, h *Host, kind calls.Kind, body any) (a
 			switch {
 			case maybeApplied && !isUnknownOutcome(err):
 				err = fmt.Errorf("%w: %w", group.ErrUnknownOutcome, err)
+			case !maybeApplied && errors.Is(err, calls.ErrNotSent): // the last of many attempts explains little
+				h.log.Debug("failed to reach the placement table", "err", err)
+				err = ErrNotReady
 			case !maybeApplied && !errors.Is(err, ErrNotReady):
 				err = fmt.Errorf("%w: %w", ErrNotReady, err)
 			}

@@ -33,7 +33,8 @@ func (j *saveJob) selectKeyspaces(ctx context.Context) ([]client.KeyspaceInfo, e
 		}
 		var unreachable []string
 		if all, unreachable, err = j.discoverKeyspaces(ctx, st.Name, all); errors.Is(err, client.ErrDenied) {
-			return nil, fmt.Errorf("%w; a full backup requires read permission on all keyspaces; grant it (meshkv token NAME --read '*'), or select keyspaces with %s", err, j.opts.Names.Keyspaces)
+			// Omit the node's text, in which versions up to 0.3 advise admin permission.
+			return nil, &usererr.Error{Cause: err, Text: `denied: a full backup requires read permission on all keyspaces; grant it with "meshkv token NAME --read '*'", or select keyspaces with ` + j.opts.Names.Keyspaces}
 		} else if err != nil {
 			return nil, err
 		}

@@ -249,7 +249,8 @@ func (h *testHost) powerOff() {
 func (h *testHost) leave() error {
 	ctx, cancel := context.WithTimeout(h.t.Context(), 3*time.Second)
 	defer cancel()
-	return Leave(ctx, h.options)
+	_, err := Leave(ctx, h.options)
+	return err
 }
 
 // subnet returns the subnet on the host's disk, if any.

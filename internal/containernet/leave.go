@@ -31,53 +31,55 @@ func awaitLock(ctx context.Context, o Options) (unlock func(), err error) {
 // created, and frees the subnet. Leave changes nothing if containers still use the
 // network or if there is no quorum. If it is interrupted, the daemon refuses to start
 // until Leave has been repeated.
-func Leave(ctx context.Context, o Options) error {
+//
+// Leave returns the name of the node. If the state names another one, that node keeps the subnet.
+func Leave(ctx context.Context, o Options) (nodeName string, err error) {
 	s, err := LoadState(o.Dir)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if err := requireNoContainers(ctx, o.Runtime); err != nil {
-		return err
+		return "", err
 	}
 	if _, err := readPool(ctx, o.Cluster); err != nil && !errors.Is(err, ErrNoNetwork) {
-		return err
+		return "", err
 	}
 	node, err := localMember(ctx, o.Cluster)
 	if err != nil {
-		return err
+		return "", err
 	}
 
 	marker := filepath.Join(o.Dir, leavingFile)
 	if err := durable.ReplaceFile(marker, nil); err != nil {
-		return err
+		return "", err
 	}
 	unlock, err := awaitLock(ctx, o)
 	if err != nil {
-		return fmt.Errorf("wait for the daemon to exit: %w; repeat the command", err)
+		return "", fmt.Errorf("wait for the daemon to exit: %w; repeat the command", err)
 	}
 	defer unlock()
 
 	// Stop using the subnet before another host can receive it.
 	if err := o.Runtime.Remove(ctx); err != nil {
-		return err
+		return "", err
 	}
 	if err := o.Kernel.Remove(ctx, s.Host); err != nil {
-		return err
+		return "", err
 	}
 	if err := publishNames(ctx, o.Catalog, nil, o.Logger); err != nil {
-		return err
+		return "", err
 	}
 	// State that was copied from another machine must not free that machine's subnet.
 	if node.Name == s.Host.Name {
 		if err := release(ctx, o.Cluster, s.Host); err != nil {
-			return err
+			return "", err
 		}
 	}
 	// If the process dies between these two steps, the daemon only reclaims the subnet.
 	if err := errors.Join(os.Remove(marker), os.Remove(filepath.Join(o.Dir, stateFile))); err != nil {
-		return err
+		return "", err
 	}
-	return durable.SyncDir(o.Dir)
+	return node.Name, durable.SyncDir(o.Dir)
 }
 
 func requireNoContainers(ctx context.Context, r Runtime) error {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/BurntSushi/toml"
 	"github.com/spf13/pflag"
 
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -20,7 +20,7 @@ import (
 // ApplyConfigFile sets each flag that is not set yet from the TOML file at path. It
 // returns all errors in the file.
 func ApplyConfigFile(path string, flags *pflag.FlagSet) (errs []error) {
-	text, err := os.ReadFile(path)
+	text, err := textfile.ReadFile(path)
 	if err != nil {
 		var perr *fs.PathError
 		if errors.As(err, &perr) {

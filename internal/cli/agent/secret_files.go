@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -21,7 +22,7 @@ func exposedSecrets(config string, s *Settings) (warnings []string) {
 		agent = os.Geteuid()
 	}
 	if mode, exposed := worldReadable(config); exposed {
-		if text, err := os.ReadFile(config); err == nil && display.ContainsToken(text) {
+		if text, err := textfile.ReadFile(config); err == nil && display.ContainsToken(text) {
 			warnings = append(warnings, exposedWarning(config, "a join token", mode, agent))
 		}
 	}

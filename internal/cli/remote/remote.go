@@ -8,6 +8,7 @@ package remote
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -61,7 +62,19 @@ type Dialer struct {
 }
 
 // Connect opens a connection to d.Addr.
-func (d *Dialer) Connect(ctx context.Context) (Node, error) { return d.ConnectTo(ctx, d.Addr) }
+func (d *Dialer) Connect(ctx context.Context) (Node, error) {
+	c, err := d.ConnectTo(ctx, d.Addr)
+	if errors.Is(err, client.ErrUnavailable) {
+		err = UnreachableError{err}
+	}
+	return c, err
+}
+
+// An UnreachableError means that the target node did not answer. Other errors that match
+// client.ErrUnavailable may come from a target node that could not reach another node.
+type UnreachableError struct{ error }
+
+func (e UnreachableError) Unwrap() error { return e.error }
 
 // ConnectTo is like [Dialer.Connect], but uses addr instead of d.Addr.
 func (d *Dialer) ConnectTo(ctx context.Context, addr string) (Node, error) {

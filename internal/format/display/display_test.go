@@ -1,6 +1,9 @@
 package display
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestPrintable(t *testing.T) {
 	for in, want := range map[string]string{
@@ -42,5 +45,13 @@ func TestParseSize(t *testing.T) {
 		if got, err := ParseSize(in); err == nil {
 			t.Errorf("%q: got %d", in, got)
 		}
+	}
+}
+
+func TestWriteJSONEscapesInvisibleCharacters(t *testing.T) {
+	var b strings.Builder
+	err := WriteJSON(&b, map[string]string{"\u202e": "<é😀\x7f\u009b\U000e0001>"})
+	if want := `{"\u202e":"<é😀\u007f\u009b\udb40\udc01>"}` + "\n"; err != nil || b.String() != want {
+		t.Errorf("got %q, %v, want %q", b.String(), err, want)
 	}
 }

@@ -4,6 +4,7 @@
 package display
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
+	"unicode/utf16"
 	"unicode/utf8"
 )
 
@@ -72,9 +74,33 @@ func RedactTokens(text []byte) []byte {
 // ContainsToken reports whether text contains a join token or an access token.
 func ContainsToken(text []byte) bool { return tokenPattern.Match(text) }
 
-// WriteJSON writes v as one line of JSON, without escaping HTML characters.
+// WriteJSON writes v as one line of JSON. It escapes the characters that could control a
+// terminal or reorder the text on it, but not HTML characters.
 func WriteJSON(w io.Writer, v any) error {
-	enc := json.NewEncoder(w)
+	enc := json.NewEncoder(jsonEscaper{w})
 	enc.SetEscapeHTML(false)
 	return enc.Encode(v)
+}
+
+// A jsonEscaper escapes the invisible characters that encoding/json leaves raw. They can occur
+// only within strings. Each write must consist of whole characters, as an Encoder's does.
+type jsonEscaper struct{ to io.Writer }
+
+func (e jsonEscaper) Write(text []byte) (int, error) {
+	invisible := func(r rune) bool { return r > '~' && !unicode.IsGraphic(r) }
+	out, rest := []byte(nil), text
+	for at := bytes.IndexFunc(rest, invisible); at >= 0; at = bytes.IndexFunc(rest, invisible) {
+		r, size := utf8.DecodeRune(rest[at:])
+		out, rest = append(out, rest[:at]...), rest[at+size:]
+		for _, unit := range utf16.AppendRune(nil, r) {
+			out = fmt.Appendf(out, `\u%04x`, unit)
+		}
+	}
+	if out != nil {
+		rest = append(out, rest...)
+	}
+	if _, err := e.to.Write(rest); err != nil {
+		return 0, err
+	}
+	return len(text), nil
 }

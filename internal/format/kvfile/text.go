@@ -2,14 +2,15 @@ package kvfile
 
 import (
 	"bytes"
-	"encoding/binary"
+	"compress/gzip"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"strings"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/meshkv/meshkv/internal/base/textfile"
 )
 
 // maxText limits the size of files that are read into memory.
@@ -30,12 +31,14 @@ func OpenText(file io.ReaderAt) (*io.SectionReader, error) {
 	switch {
 	case has(byteOrderMark):
 		return from(int64(len(byteOrderMark))), nil
-	case has("\xff\xfe\x00\x00"), has("\x00\x00\xfe\xff"):
-		return nil, errors.New("the file is UTF-32; save it as UTF-8")
-	case has("\xff\xfe"):
-		return decodeUTF16(from(2), binary.LittleEndian)
-	case has("\xfe\xff"):
-		return decodeUTF16(from(2), binary.BigEndian)
+	case has("\xff\xfe"), has("\xfe\xff"), has("\x00\x00\xfe\xff"):
+		text, err := readAll(from(0))
+		if err == nil {
+			text, err = textfile.Decode(text)
+		}
+		return io.NewSectionReader(bytes.NewReader(text), 0, int64(len(text))), err
+	case isConsulSnapshot(from(0), has("\x1f\x8b")):
+		return nil, errors.New(`the file is a Consul snapshot, which meshkv cannot read; import the output of "consul kv export" instead`)
 	case has("\x1f\x8b"), has("\x28\xb5\x2f\xfd"), has("\xfd7zXZ"):
 		return nil, errors.New("the file is compressed; decompress it first, or pipe it in, as in: zcat FILE | meshkv import KEYSPACE -")
 	case has("PK\x03\x04"), has("\xd0\xcf\x11\xe0"):
@@ -52,29 +55,18 @@ func readAll(r io.Reader) ([]byte, error) {
 	return text, err
 }
 
-func decodeUTF16(r io.Reader, order binary.ByteOrder) (*io.SectionReader, error) {
-	in, err := readAll(r)
-	if err != nil {
-		return nil, err
-	}
-	var out []byte
-	for len(in) >= 2 {
-		c := rune(order.Uint16(in))
-		if utf16.IsSurrogate(c) {
-			if len(in) < 4 {
-				break
-			}
-			if c = utf16.DecodeRune(c, rune(order.Uint16(in[2:]))); c == utf8.RuneError {
-				break
-			}
-			in = in[2:]
+// isConsulSnapshot reports whether r is a tar archive that starts like those of "consul snapshot save".
+func isConsulSnapshot(r io.Reader, gzipped bool) bool {
+	if gzipped {
+		var err error
+		if r, err = gzip.NewReader(r); err != nil {
+			return false
 		}
-		out, in = utf8.AppendRune(out, c), in[2:]
 	}
-	if len(in) > 0 {
-		return nil, atLine(1+bytes.Count(out, []byte("\n")), errors.New("invalid or truncated UTF-16; save the file as UTF-8"))
-	}
-	return io.NewSectionReader(bytes.NewReader(out), 0, int64(len(out))), nil
+	const firstFile = "meta.json\x00" // a tar header starts with the name
+	start := make([]byte, len(firstFile))
+	_, err := io.ReadFull(r, start)
+	return err == nil && string(start) == firstFile
 }
 
 // readLines splits text at LF, CRLF or CR.

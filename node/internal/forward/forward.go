@@ -14,11 +14,13 @@ import (
 	"log/slog"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/model/op"
 )
 
@@ -185,7 +187,12 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 			peers = append([]string{peer}, others...)
 		}
 		if err = peerErr; !noQuorum {
-			err = fmt.Errorf("%w: forward the request for keyspace %s to node %s: %w", client.ErrUnavailable, keyspace, peer, peerErr)
+			// The peer's error usually repeats that a node is not reachable.
+			text := peerErr.Error()
+			if _, cause, ok := strings.Cut(text, client.ErrUnavailable.Error()+": "); ok {
+				text = cause
+			}
+			err = fmt.Errorf("%w: forward the request for keyspace %s to node %s: %w", client.ErrUnavailable, keyspace, peer, &usererr.Error{Text: text, Cause: peerErr})
 		}
 	}
 	return withOutcome(maybeApplied, err)

@@ -1,0 +1,21 @@
+package kvfile
+
+import (
+	"bytes"
+	"compress/gzip"
+	"strings"
+	"testing"
+)
+
+func TestConsulSnapshotIsNamed(t *testing.T) {
+	archive := []byte("meta.json\x00\x00\x00")
+	var snapshot bytes.Buffer
+	w := gzip.NewWriter(&snapshot)
+	w.Write(archive)
+	w.Close()
+	for _, file := range [][]byte{snapshot.Bytes(), archive} {
+		if _, err := OpenText(bytes.NewReader(file)); err == nil || !strings.Contains(err.Error(), "consul kv export") {
+			t.Errorf("%q: got %v", file, err)
+		}
+	}
+}
