@@ -47,6 +47,9 @@ func (r *reader) readEnv(lines []string) error {
 			return atLine(i+1, fmt.Errorf("the key %.60q contains a quote or markup; pass --format env if that is intended", key))
 		}
 		v, err := parseEnvValue(text, lines[i+1:])
+		if value := strings.TrimSpace(text); err != nil && r.Format == "" && startsWithQuotedWord(value) {
+			v, err = envValue{raw: value}, nil
+		}
 		if err == nil && r.Format == "" {
 			err = v.checkUnambiguous(defined)
 		}
@@ -106,6 +109,13 @@ func parseEnvValue(text string, following []string) (envValue, error) {
 	return envValue{raw: strings.Join(append(parts, line[:end]), "\n"), quote: quote, comment: rest}, nil
 }
 
+// startsWithQuotedWord reports whether only the first word of a value is quoted, as in a command
+// line such as "/opt/my app" --verbose.
+func startsWithQuotedWord(value string) bool {
+	end := closingQuote(value[1:], value[0]) + 1
+	return end > 0 && strings.HasPrefix(value[end+1:], " ")
+}
+
 // closingQuote returns the index of the first unescaped quote, or -1. Single quotes have no escapes.
 func closingQuote(line string, quote byte) int {
 	for i := 0; i < len(line); i++ {
@@ -153,8 +163,8 @@ func (v envValue) checkUnambiguous(defined map[string]bool) error {
 		}
 	case v.comment != "" && (len(v.comment) > 1 && !strings.ContainsAny(v.comment[1:2], " \t#") || strings.Count(v.raw, `"`)%2 == 1):
 		return errors.New("cannot tell whether the # starts a comment or belongs to the value; " + envOrPlain)
-	case strings.HasPrefix(v.raw, "="):
-		return errors.New("the value starts with =, so the line may be the end of an unquoted multi-line value; " + envOrPlain)
+	case v.raw == "=":
+		return errors.New("the value is only =, so the line may be the end of an unquoted multi-line value; " + envOrPlain)
 	case strings.HasSuffix(v.raw, `\`) && !windowsDirectory.MatchString(v.raw):
 		return errors.New("the value ends with a backslash, but continuation lines are not supported; " + envOrPlain)
 	}

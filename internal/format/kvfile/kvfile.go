@@ -147,12 +147,12 @@ func (r *reader) detect(lines []string) error {
 	if t := r.findHeader(lines); t != nil {
 		return r.readRows(t, lines)
 	}
-	suspect := suspectSeparators(slices.DeleteFunc(slices.Clone(lines), isBlankOrComment))
+	delimiters := tableDelimiters(slices.DeleteFunc(slices.Clone(lines), isBlankOrComment))
 	for i, line := range lines {
 		if isBlankOrComment(line) {
 			continue
 		}
-		if err := checkKeyValueLine(line, i == first, suspect); err != nil {
+		if err := checkKeyValueLine(line, i == first, delimiters); err != nil {
 			return atLine(i+1, err)
 		}
 	}

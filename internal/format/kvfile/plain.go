@@ -58,51 +58,45 @@ func isSingleValue(text string) bool {
 	return urlOrBase64.MatchString(text) || strings.IndexAny(text, "{[") == 0 && json.Valid([]byte(text))
 }
 
-// isTabSeparated reports whether every line is a key and a value separated by tabs, and
-// the first line is clearly data rather than a header.
-func isTabSeparated(lines []string) bool {
-	for i, line := range lines {
-		key, value := cutWord(line)
-		if value == "" || strings.Contains(value, "\t") || !strings.HasPrefix(strings.TrimSpace(line), key+"\t") {
-			return false
-		}
-		if i == 0 && !unicode.IsDigit(rune(value[0])) && !isSingleValue(value) {
-			return false
-		}
-	}
-	return true
-}
-
-// suspectSeparators returns the characters that might be the file's real separator between
-// key and value. If there is one, splitting lines at the first space would be wrong. A
-// character is returned if it occurs in at least half of the lines; title lines may lack
-// it.
-func suspectSeparators(lines []string) (suspect string) {
-	if isTabSeparated(lines) {
-		return ""
-	}
-	for _, c := range ",;|=" {
-		count := 0
+// tableDelimiters returns the delimiters at which the lines seem to be split into the cells of a
+// table, so that splitting them at the first space would be wrong. Values of KEY VALUE lines may
+// contain any delimiter, so it must occur in at least half of the lines, and there must be a
+// further sign: a header, a first word that contains it or is repeated, or a third column.
+func tableDelimiters(lines []string) (found string) {
+	for _, c := range commonDelimiters {
+		count, sign, keys := 0, len(lines) > 1 && isHeader(lines[0], c) && !isHeader(lines[1], c), make(map[string]bool)
 		for _, line := range lines {
-			if _, value := cutWord(line); strings.ContainsRune(value, c) && !isSingleValue(value) {
-				count++
+			key, value := cutWord(line)
+			if !strings.ContainsRune(strings.TrimSpace(line), c) {
+				continue
 			}
+			count++
+			sign = sign || strings.ContainsRune(key, c) || keys[key] || c == '\t' && strings.ContainsRune(value, c) && !isSingleValue(value)
+			keys[key] = true
 		}
-		if 2*count >= len(lines) {
-			suspect += string(c)
+		if sign && 2*count >= len(lines) {
+			found += string(c)
 		}
 	}
-	return suspect + "\t"
+	return found
 }
 
-// checkKeyValueLine returns an error unless KEY VALUE is the only plausible reading of
-// a line. The argument suspect is the result of suspectSeparators for the file.
-func checkKeyValueLine(line string, first bool, suspect string) error {
+var columnName = regexp.MustCompile(`^\s*\p{Lu}[\pL _.-]*$`)
+
+// isHeader reports whether line consists of capitalized names that c separates.
+func isHeader(line string, c rune) bool {
+	cells := strings.Split(strings.TrimSpace(line), string(c))
+	return len(cells) > 1 && !slices.ContainsFunc(cells, func(cell string) bool { return !columnName.MatchString(cell) })
+}
+
+// shellAssignment matches the assignments of shells other than sh.
+var shellAssignment = regexp.MustCompile(`^\s*(?i:set|setx|export|declare( -\w+)?)\s+\w+=`)
+
+// checkKeyValueLine returns an error if reading a line as KEY VALUE would be a mistake. The
+// argument delimiters is the result of tableDelimiters for the file.
+func checkKeyValueLine(line string, first bool, delimiters string) error {
 	key, value := cutWord(line)
 	second, _ := cutWord(value)
-	isSplitAt := func(c rune) bool {
-		return strings.ContainsRune(key, c) || strings.ContainsRune(suspect, c) && strings.ContainsRune(strings.TrimSpace(line), c)
-	}
 	switch {
 	case key[0] == '{' || key[0] == '[':
 		return errors.New("the line looks like JSON, but the lines above it do not; remove everything above the JSON, including comments")
@@ -112,15 +106,20 @@ func checkKeyValueLine(line string, first bool, suspect string) error {
 		return errors.New("the file looks like XML or HTML, which is not supported; convert it to CSV or JSON")
 	case key == "---", key == "-", strings.HasSuffix(key, ":"), second == ":":
 		return errors.New(`the file looks like YAML, which is not supported; write KEY=VALUE, or convert it with "yq -o json"`)
-	case slices.ContainsFunc(commonDelimiters, isSplitAt):
+	case strings.ContainsAny(strings.TrimSpace(line), delimiters):
 		return errors.New("the file looks like a table without a key,value header; " + tableHint + ", or --format plain for KEY VALUE lines")
 	case value == "":
 		return errNoValue(key)
-	case first && (strings.EqualFold(key, "key") || strings.EqualFold(second, "value")):
+	case first && strings.EqualFold(second, "value") && (second != "value" || key == "key" || key == "name"):
 		return errors.New(`the line looks like the header of a space-aligned table; use CSV, or the output of "meshkv ls -o json" or "meshkv export"`)
-	case isSplitAt('='), strings.IndexAny(key, `"'`) == 0, strings.IndexAny(value, `"'=`) == 0,
-		!isSingleValue(value) && (strings.Contains(value, "  ") || strings.Contains(value, " #") || strings.Count(line, `"`)%2 == 1):
+	case strings.Contains(key, "="), value[0] == '=', shellAssignment.MatchString(line), strings.IndexAny(key, `"'`) == 0, isQuoted(value),
+		!isSingleValue(value) && (strings.Contains(value, " # ") || strings.Contains(value, `,"`) && strings.Count(value, `"`)%2 == 1):
 		return errors.New("cannot tell where the key and the value start and end; write KEY=VALUE, or pass --format plain to use the first word as the key and the rest as the value")
 	}
 	return nil
+}
+
+// isQuoted reports whether text starts and ends with the same quote.
+func isQuoted(text string) bool {
+	return len(text) > 1 && (text[0] == '"' || text[0] == '\'') && text[len(text)-1] == text[0]
 }
