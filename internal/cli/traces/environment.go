@@ -74,8 +74,6 @@ func endpointOf(getenv func(string) string) (*url.URL, error) {
 	}
 	u, err := url.Parse(strings.TrimSpace(getenv(name)))
 	switch {
-	case lookup(getenv, "OTEL_EXPORTER_OTLP_PROTOCOL") == "grpc":
-		return nil, fmt.Errorf("OTLP over gRPC is not supported; set the protocol to http/protobuf, and %s to the collector's HTTP port, usually 4318", name)
 	case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https":
 		return nil, fmt.Errorf("%s is not a URL such as http://localhost:4318", name) // omit err, which could reveal a password in the URL
 	case name == base:
@@ -97,14 +95,13 @@ func checkEnvironment(environ []string, endpoint *url.URL) (warnings []string) {
 		switch valid := supported[general.Replace(name)]; {
 		case valid == nil:
 			warnings = append(warnings, fmt.Sprintf("ignoring %s: meshkv does not support this variable", name))
+		case value == "grpc" && !valid(value):
+			warnings = append(warnings, fmt.Sprintf("ignoring %s=grpc: meshkv sends spans over HTTP, so the endpoint must be the collector's HTTP port, usually 4318", name))
 		case !valid(value): // printing the value is safe: variables that may hold secrets always pass validation
 			warnings = append(warnings, fmt.Sprintf("ignoring %s=%q: meshkv does not support this value", name, value))
 		case endpoint == nil && value != "none":
 			warnings = append(warnings, fmt.Sprintf("ignoring %s: tracing is disabled; set OTEL_EXPORTER_OTLP_ENDPOINT to enable it", name))
 		}
-	}
-	if endpoint != nil && endpoint.RawQuery != "" {
-		warnings = append(warnings, "ignoring the query string of the OTLP endpoint; pass API keys in OTEL_EXPORTER_OTLP_HEADERS")
 	}
 	return warnings
 }

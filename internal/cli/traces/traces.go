@@ -71,15 +71,33 @@ func New(getenv func(string) string, version string, log *slog.Logger) (*Exporte
 		func(_, text string) { log.Warn("ignoring an invalid OTEL_* variable", "detail", text) },
 		funcr.Options{RenderArgsHook: func([]any) []any { return nil }}, // omit the log arguments, because they include secret header values
 	))
-	options := []otlptracehttp.Option{otlptracehttp.WithEndpointURL(endpoint.String()), otlptracehttp.WithRetry(retry)}
-	if endpoint.User != nil {
-		options = append(options, otlptracehttp.WithHeaders(headersWithBasicAuth(getenv, endpoint.User)))
-	}
-	client, err := otlptracehttp.New(context.Background(), options...)
+	client, err := newClient(getenv, endpoint, log)
 	if err != nil {
 		return nil, err
 	}
 	return &Exporter{client: client, endpoint: endpoint, version: version, log: log, queue: make(chan api.Request, maxQueued)}, nil
+}
+
+// newClient returns the OTLP client for the configured protocol.
+func newClient(getenv func(string) string, endpoint *url.URL, log *slog.Logger) (sdk.SpanExporter, error) {
+	hc, transport, err := newHTTPClient(getenv, endpoint)
+	if err != nil {
+		return nil, err
+	}
+	options := []otlptracehttp.Option{otlptracehttp.WithEndpointURL(endpoint.String()), otlptracehttp.WithRetry(retry), otlptracehttp.WithHTTPClient(hc)}
+	if endpoint.User != nil {
+		options = append(options, otlptracehttp.WithHeaders(headersWithBasicAuth(getenv, endpoint.User)))
+	}
+	const protocol = "OTEL_EXPORTER_OTLP_PROTOCOL"
+	if supported[protocol](lookup(getenv, protocol)) {
+		return otlptracehttp.New(context.Background(), options...)
+	}
+	n := &negotiator{transport: transport, log: log}
+	if n.protobuf, err = otlptracehttp.New(context.Background(), append(options, otlptracehttp.WithEncoding(otlptracehttp.EncodingProtobuf))...); err != nil {
+		return nil, err
+	}
+	n.json, err = otlptracehttp.New(context.Background(), append(options, otlptracehttp.WithEncoding(otlptracehttp.EncodingJSON))...)
+	return n, err
 }
 
 // Served queues a request. It never blocks: if the queue is full, the request is dropped and counted.

@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"context"
 	"encoding/hex"
+	"encoding/pem"
 	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -153,6 +155,7 @@ func TestUnusedVariablesAreReported(t *testing.T) {
 		"OTEL_METRICS_EXPORTER=none":                 "",
 		"OTEL_METRICS_EXPORTER=otlp":                 "this value",
 		"OTEL_EXPORTER_OTLP_PROTOCOL=thrift":         "this value",
+		"OTEL_EXPORTER_OTLP_PROTOCOL=grpc":           "HTTP port",
 		"OTEL_BSP_SCHEDULE_DELAY=5s":                 "this value",
 		"OTEL_PROPAGATORS=b3":                        "this value",
 		"OTEL_EXPORTER_OTLP_METRICS_HEADERS=secret":  "this variable",
@@ -175,7 +178,7 @@ func TestDisabledOrInvalid(t *testing.T) {
 	}{
 		{env: nil},
 		{env: map[string]string{endpoint: "http://a", "OTEL_SDK_DISABLED": "TRUE"}},
-		{env: map[string]string{endpoint: "http://a", "OTEL_EXPORTER_OTLP_PROTOCOL": "grpc"}, invalid: true},
+		{env: map[string]string{endpoint: "https://a", "OTEL_EXPORTER_OTLP_CERTIFICATE": "missing.pem"}, invalid: true},
 		{env: map[string]string{endpoint: "localhost:4318"}, invalid: true},
 		{env: map[string]string{endpoint: "http://me:secret@ho st"}, invalid: true},
 	} {
@@ -187,7 +190,7 @@ func TestDisabledOrInvalid(t *testing.T) {
 }
 
 func TestSecretsAreSentButNotLogged(t *testing.T) {
-	c := newCollector(t, http.StatusBadRequest)
+	c := newCollector(t, http.StatusForbidden)
 	host := strings.TrimPrefix(c.URL, "http://")
 	t.Setenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "http://me:secret@"+host+"/secret?key=secret")
 	t.Setenv("OTEL_EXPORTER_OTLP_HEADERS", "x-key=1,secret")
@@ -197,5 +200,39 @@ func TestSecretsAreSentButNotLogged(t *testing.T) {
 	export(t, api.Request{})
 	if user, password, _ := c.request.BasicAuth(); user != "me" || password != "secret" || c.request.Header.Get("X-Key") != "1" {
 		t.Errorf("got the headers %v", c.request.Header)
+	}
+}
+
+// A collector that reads only JSON gets JSON unless a protocol is set, at the whole URL.
+func TestCollectorThatReadsOnlyJSON(t *testing.T) {
+	const path = "/a%2Fb?tenant=blue"
+	for protocol, want := range map[string]string{"": "x-protobuf json json", "grpc": "x-protobuf json json", "http/json": "json json", "http/protobuf": "x-protobuf x-protobuf"} {
+		encodings := make(chan string, 8)
+		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			encoding := strings.TrimPrefix(r.Header.Get("Content-Type"), "application/")
+			if encodings <- encoding; encoding != "json" {
+				w.WriteHeader(http.StatusUnsupportedMediaType)
+			}
+			if r.RequestURI != path {
+				t.Errorf("got a request for %s, want %s", r.RequestURI, path)
+			}
+		}))
+		ca := filepath.Join(t.TempDir(), "ca.pem")
+		if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		t.Setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", ca)
+		t.Setenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", server.URL+path)
+		t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)
+		t.Setenv("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "1")
+		log := export(t, api.Request{}, api.Request{})
+		server.Close()
+		var got []string
+		for range len(encodings) {
+			got = append(got, <-encodings)
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("protocol %q: got requests in %q, want %q; log: %s", protocol, got, want, log)
+		}
 	}
 }
