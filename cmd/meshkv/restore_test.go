@@ -360,3 +360,38 @@ func TestRestoreSecurityRecords(t *testing.T) {
 		}
 	})
 }
+
+// As in version 0.2, an administrator can restore at a node that is not a server.
+func TestRestoreAtMember(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		file := filepath.Join(t.TempDir(), "backup")
+		server := bed.startSecured("host-1")
+		server.joinLine("--rotate") // a revocation for the backup
+		token := strings.TrimSpace(bed.must("token", "admin", "--read", "*", "--write", "*", "--admin", "*", "-o", "raw", "--addr", server.socket()))
+		member := bed.newAgent("host-2", server.joinLine()).start()
+		server.awaitAlive(2)
+		bed.must("keyspace", "create", "jobs", "--mode", "strong", "--addr", server.socket())
+		bed.must("put", "jobs/k", "v", "--addr", server.socket())
+		bed.must("backup", file, "--addr", server.socket())
+		for addr, env := range map[string]map[string]string{member.socket(): nil, "https://" + member.http: {accessTokenEnv: token}} {
+			bed.must("keyspace", "rm", "jobs", "--addr", server.socket())
+			nodetest.Settle(3 * time.Second)
+			if r := bed.command("restore", file, "--floor", "7000000000000000", "--addr", addr).withEnv(env).run(); r.code != codeDenied {
+				t.Errorf("restore --floor at %s: got %+v, want code %d", addr, r, codeDenied)
+			}
+			r := bed.command("restore", file, "-o", "json", "--addr", addr).withEnv(env).run()
+			if r.code != codeOK || decode[backup.Report](t, r.stdout).Keyspaces[0].Floor == 0 {
+				t.Fatalf("restore at %s: got %+v, want a new epoch", addr, r)
+			}
+			bed.must("get", "jobs/k", "--addr", server.socket())
+		}
+
+		// Only a server can restore a revocation that the cluster lacks.
+		other := bed.startSecured("host-8")
+		member = bed.newAgent("host-9", other.joinLine()).start()
+		other.awaitAlive(2)
+		if r := bed.command("restore", file, "--addr", member.socket()).run(); r.code != codeDenied || !strings.Contains(r.stderr, "--no-security") {
+			t.Errorf("restore at a member of a new cluster: got %+v, want code %d and the way out", r, codeDenied)
+		}
+	})
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
+	"github.com/meshkv/meshkv/trust"
 )
 
 // Values of RestoreOptions.Wins, which decides what happens if a keyspace already has
@@ -189,6 +190,7 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	// restoring permissions and revocations. In a new cluster both steps are essential, so
 	// the restore fails without that permission. A cluster that already has data normally
 	// has its own counters and permissions, so the restore only warns and skips the steps.
+	// So does a restore that would leave only clients missing, since that admits nobody.
 	hasData := len(occupied) > 0
 	for _, k := range all {
 		if k.epochErr != nil && !isTooOld(k.epochErr) && (!hasData || k.report.State == StateNew) {
@@ -197,7 +199,7 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	}
 	if r.restoresSecurity() { // restore permissions and revocations before the keys, so that a revoked node never receives the data
 		r.report.Security, err = restoreSecurity(ctx, c, r.file.Security, o.DryRun)
-		if hasData && (isTooOld(err) || errors.Is(err, client.ErrDenied)) {
+		if (isTooOld(err) || errors.Is(err, client.ErrDenied)) && (hasData || hasRevocations(ctx, c, r.file.Security)) {
 			c.Notef("warning: revocations and permissions are not restored: %s", display.Printable(err.Error()))
 		} else if err != nil {
 			return fmt.Errorf("cannot restore client permissions and other security records: %w (%s restores only the keyspaces)", err, o.Names.NoSecurity)
@@ -233,6 +235,46 @@ func restoreSecurity(ctx context.Context, c client.Caller, pages [][]byte, dryRu
 		all.SkippedMembers = slices.Concat(all.SkippedMembers, page.SkippedMembers)
 	}
 	return &all, nil
+}
+
+// hasRevocations reports whether the cluster is known to have every revocation of a node or of
+// join tokens that the pages of a backup contain.
+func hasRevocations(ctx context.Context, c client.Caller, pages [][]byte) bool {
+	type subject struct {
+		about trust.Subject
+		name  string
+	}
+	missing := make(map[subject]uint64)
+	for _, page := range pages {
+		records, err := trust.ParseRecords(page)
+		if err != nil {
+			return false
+		}
+		for _, r := range records {
+			if r.About != trust.AboutClient && r.Revocations > 0 {
+				missing[subject{r.About, r.Name}] = r.Revocations
+			}
+		}
+	}
+	for cursor := ""; len(missing) > 0; {
+		page, err := reply.Document[client.SecurityPage](c.Call(ctx, &client.Call{Op: client.OpBackupSecurity, Key: cursor}))
+		if err != nil {
+			return false
+		}
+		records, err := trust.ParseRecords(page.Records)
+		if err != nil {
+			return false
+		}
+		for _, r := range records {
+			if s := (subject{r.About, r.Name}); r.Revocations >= missing[s] {
+				delete(missing, s)
+			}
+		}
+		if cursor = page.Next; cursor == "" {
+			break
+		}
+	}
+	return len(missing) == 0
 }
 
 var errOldServer = fmt.Errorf("%w: the server is older than version 0.3; upgrade it", client.ErrConflict)

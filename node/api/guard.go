@@ -145,7 +145,7 @@ func (g *guard) decide(ctx context.Context, s *permissions, c *client.Call) erro
 			return s.errMissing(right, keyspace)
 		}
 	}
-	if isAdminCall(c) && c.Op != client.OpCreateKeyspace && !g.next.isServer() {
+	if isAdminCall(c) && !anyNodeMayForward(c) && !g.next.isServer() {
 		return g.next.errNotServer(ctx)
 	}
 	return nil
@@ -158,6 +158,26 @@ func isAdminCall(c *client.Call) bool {
 	}
 	return slices.ContainsFunc(c.Scopes(), func(s client.Scope) bool { return s.Right == client.RightAdmin })
 }
+
+// anyNodeMayForward reports whether servers accept the administrative call c from a node that
+// is not a server. Such a node can already change all data, so it may also create a keyspace and
+// restore it. It may not push the keyspace's counters ahead of the clock, which could exhaust them.
+func anyNodeMayForward(c *client.Call) bool {
+	if c.Op != client.OpStartEpoch {
+		return c.Op == client.OpCreateKeyspace
+	}
+	e := c.Epoch
+	if e == nil || e.Floor != 0 {
+		return false
+	}
+	// Counters advance by less than one per microsecond, so those of a backup are below its
+	// time. The server rejects a time that is in the future.
+	return e.Seen <= uint64(max(0, e.SeenAt.Add(maxCounterLead).UnixMicro()))
+}
+
+// maxCounterLead is how far repeated restores and skewed clocks may have moved the counters of a
+// backup ahead of its time, before restoring it requires a server.
+const maxCounterLead = time.Hour
 
 // event returns an audit log entry for a call by the guard's principal.
 func (g *guard) event(call, keyspace string) audit.Event {

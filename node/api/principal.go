@@ -256,7 +256,7 @@ func (s *permissions) checkPeer(c *client.Call) error {
 	if c.Op == client.OpLeave || c.Op == client.OpLeaveByForce {
 		return fmt.Errorf("%w: a node cannot be made to leave by another node", client.ErrDenied)
 	}
-	if s.peer == trust.Server || c.Op == client.OpCreateKeyspace {
+	if s.peer == trust.Server || anyNodeMayForward(c) {
 		return nil
 	}
 	if isAdminCall(c) {
