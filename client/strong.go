@@ -290,7 +290,9 @@ type TxnOpResult struct {
 	Txn     *TxnResult    `json:"txn,omitempty"`
 }
 
-// A StrongEntry is one version of a key of a strong keyspace.
+// A StrongEntry is one version of a key of a strong keyspace. In the result of Strong.Txn and
+// in JSON, a key with a TTL has a Session too: renewing it restarts the TTL, and revoking it
+// deletes the key.
 type StrongEntry struct {
 	Key            string
 	Value          []byte

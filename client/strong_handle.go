@@ -231,7 +231,20 @@ func (s *strongHandle) Txn(ctx context.Context, txn *Txn) (TxnResult, error) {
 		return TxnResult{}, err
 	}
 	reply, err := s.call(ctx, &StrongCall{Kind: CallTxn, Txn: txn})
+	reportSessions(&reply.Txn)
 	return reply.Txn, err
+}
+
+// reportSessions sets the session of each entry in t that has a TTL.
+func reportSessions(t *TxnResult) {
+	for _, r := range t.Results {
+		for i := range r.Entries {
+			r.Entries[i].Session = r.Entries[i].reportedSession()
+		}
+		if r.Txn != nil {
+			reportSessions(r.Txn)
+		}
+	}
 }
 
 func (s *strongHandle) LockInfo(ctx context.Context, name string) (LockInfo, error) {

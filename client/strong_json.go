@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"time"
 	"unicode/utf8"
+
+	"github.com/meshkv/meshkv/internal/model/keysession"
 )
 
 // String returns the decimal form that the HTTP API and the CLI use.
@@ -62,7 +64,7 @@ func (e StrongEntry) MarshalJSON() ([]byte, error) {
 		Expires  time.Time `json:"expires,omitzero"`
 	}{
 		keyJSON: keyOf(e.Key), Value: append([]byte{}, e.Value...), Version: Version{Seq: e.Mod}.String(),
-		Create: e.Create, Mod: e.Mod, Puts: e.Version, Session: sessionJSON(e.Session),
+		Create: e.Create, Mod: e.Mod, Puts: e.Version, Session: sessionJSON(e.reportedSession()),
 		Modified: timeOf(e.ModifiedMillis * int64(time.Millisecond)).UTC(), Expires: e.Expires().UTC(),
 	})
 }
@@ -71,6 +73,14 @@ func (e StrongEntry) MarshalJSON() ([]byte, error) {
 // Entry.Expires on the wire, the result is capped at the year 2262.
 func (e *StrongEntry) Expires() time.Time {
 	return timeOf(min(e.ExpiresMillis, math.MaxInt64/int64(time.Millisecond)) * int64(time.Millisecond))
+}
+
+// reportedSession returns the session that applications see; see package keysession.
+func (e *StrongEntry) reportedSession() SessionID {
+	if e.Session == 0 && e.ExpiresMillis != 0 {
+		return SessionID(keysession.ID(e.Key, e.Mod))
+	}
+	return e.Session
 }
 
 func sessionJSON(id SessionID) string {

@@ -111,3 +111,54 @@ func TestRequestOfAnOperator(t *testing.T) {
 		}
 	})
 }
+
+// A key with a TTL reports a session, as in version 0.2. Clients that may write the whole keyspace
+// can renew and revoke that session.
+func TestSessionOfKeyWithTTL(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s, ctx := newSecured(t, cluster), t.Context()
+		owner := must(s.dial(s.client("owner", "read s", "write s")))
+		other := must(s.dial(s.client("other", "read s/b/", "write s/b/")))
+		ks := must(owner.Strong(ctx, "s"))
+		put := func(key string) client.SessionID {
+			must(ks.Put(ctx, key, []byte("v"), &client.PutOptions{TTL: 10 * time.Second}))
+			return must(ks.Txn(ctx, &client.Txn{Then: []client.TxnOp{{Get: &client.TxnGet{Key: key}}}})).Results[0].Entries[0].Session
+		}
+		check := func(c *client.Client, kind client.StrongCallKind, id client.SessionID, want error) {
+			t.Helper()
+			r, err := c.StrongCall(ctx, "s", &client.StrongCall{Kind: kind, Session: id})
+			if !errors.Is(err, want) || err == nil && kind == client.CallKeepAlive && r.TTL != 10_000 {
+				t.Errorf("%v: got TTL %d, %v; want %v", kind, r.TTL, err, want)
+			}
+		}
+		exists := func(key string, want bool) {
+			t.Helper()
+			if e, err := ks.Get(ctx, key, nil); (err == nil && string(e.Value) == "v") != want {
+				t.Errorf("%s: got %q, %v; want it to exist: %v", key, e.Value, err, want)
+			}
+		}
+		renewed, revoked, expired, replaced := put("a/renewed"), put("a/revoked"), put("a/expired"), put("a/replaced")
+		check(other, client.CallKeepAlive, renewed, client.ErrDenied)
+		check(other, client.CallRevoke, revoked, client.ErrDenied)
+		check(owner, client.CallRevoke, revoked, nil)
+		exists("a/revoked", false)
+		check(owner, client.CallKeepAlive, revoked, client.ErrSessionLost)
+
+		current := put("a/replaced")
+		check(owner, client.CallRevoke, replaced, client.ErrSessionLost)
+		must(ks.Put(ctx, "a/replaced", []byte("v"), &client.PutOptions{Session: current}))
+		exists("a/replaced", true)
+
+		for range 4 {
+			time.Sleep(6 * time.Second)
+			check(owner, client.CallKeepAlive, renewed, nil)
+		}
+		exists("a/renewed", true)
+		exists("a/expired", false)
+		exists("a/replaced", false)
+		check(owner, client.CallKeepAlive, expired, client.ErrSessionLost)
+		check(other, client.CallRevoke, renewed, client.ErrDenied)
+		check(owner, client.CallRevoke, renewed, nil)
+		exists("a/renewed", false)
+	})
+}

@@ -57,6 +57,9 @@ func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 		}
 		return client.StrongReply{Session: client.SessionID(lease), TTL: c.TTL}, err
 	case client.CallKeepAlive:
+		if err := s.createKeySession(ctx, c, c.Session); err != nil {
+			return client.StrongReply{}, err
+		}
 		if err := s.checkOwner(ctx, c); err != nil {
 			return client.StrongReply{}, err
 		}
@@ -66,7 +69,7 @@ func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 		}
 		return client.StrongReply{Session: c.Session, TTL: ttl.Milliseconds()}, clientError(err)
 	case client.CallRevoke:
-		return s.simpleCommand(ctx, owned(c, &machine.Revoke{ID: machine.LeaseID(c.Session)}), q)
+		return s.revoke(ctx, c, q)
 	case client.CallLockInfo:
 		return s.lockInfo(ctx, c)
 	case client.CallListPool:
@@ -168,6 +171,9 @@ func (s *Space) txn(ctx context.Context, c *client.StrongCall, q machine.Request
 	}
 	txn, err := s.txnOf(c.Txn)
 	if err != nil {
+		return client.StrongReply{}, err
+	}
+	if err := s.createKeySessions(ctx, c, c.Txn); err != nil {
 		return client.StrongReply{}, err
 	}
 	d, err := s.do(ctx, owned(c, txn), q)
