@@ -42,23 +42,40 @@ type Agreement struct {
 // Survey summarizes what the replica holds from closed incarnations. The argument a
 // must describe the replica's live cells.
 func (r *Replica) Survey(a Authors) Survey {
-	s := Survey{Floor: r.inc}
+	s := Survey{Floor: r.floor(a)}
 	for _, inc := range r.clock.Incs() {
-		e := r.clock.entries[inc]
-		switch {
-		case inc == horizonInc:
-		case e.Closed:
+		if e := r.clock.entries[inc]; e.Closed {
 			s.Digest = mixEntry(s.Digest, inc, r.withProvisional(a, inc, e), a.HasCells(inc))
-		default:
-			s.Floor = min(s.Floor, inc)
+		}
+	}
+	return s
+}
+
+// floor returns the oldest incarnation that may still write; see [Survey.Floor].
+func (r *Replica) floor(a Authors) Inc {
+	floor := r.inc
+	for inc, e := range r.clock.entries {
+		if inc != horizonInc && !e.Closed {
+			floor = min(floor, inc)
 		}
 	}
 	for _, inc := range a.Authors() {
 		if _, ok := r.clock.entries[inc]; !ok {
-			s.Floor = min(s.Floor, inc)
+			floor = min(floor, inc)
 		}
 	}
-	return s
+	return floor
+}
+
+// seal makes the set of dots of inc final, if inc is closed. The caller must then call
+// purgePending.
+func (r *Replica) seal(inc Inc, a Authors) {
+	if e := r.clock.entries[inc]; e.Closed && !e.Sealed {
+		e = r.withProvisional(a, inc, e)
+		e.Sealed = true
+		r.clock.entries[inc] = e
+		r.changes.Clock = append(r.changes.Clock, inc)
+	}
 }
 
 // withProvisional returns the clock entry e of incarnation inc as it will be once inc
@@ -117,12 +134,7 @@ func (r *Replica) Agree(a Agreement, cells Authors) bool {
 		return false
 	}
 	for _, inc := range r.clock.Incs() {
-		if e := r.clock.entries[inc]; e.Closed && !e.Sealed {
-			e = r.withProvisional(cells, inc, e)
-			e.Sealed = true
-			r.clock.entries[inc] = e
-			r.changes.Clock = append(r.changes.Clock, inc)
-		}
+		r.seal(inc, cells)
 	}
 	if r.clock.raiseHorizon(a.Horizon) {
 		r.changes.Clock = append(r.changes.Clock, horizonInc)

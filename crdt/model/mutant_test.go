@@ -23,6 +23,7 @@ func TestMutantUsage(t *testing.T) {
 		bugCellsLater, bugClockLater, bugDropEarly, bugConcludeEarly, bugHideProvisional, bugRoundSurvives,
 		bugKeepInc, bugKeepCleanInc, bugSeqRestarts, bugLeaveAtOnce, bugLocalExpiry, bugCloseEvent,
 		bugClockWithoutCells, bugForgetPending, bugCountAnswers, bugSkipClosed, bugSurveyEmpty,
+		bugSkipSilent, bugAnyAck,
 	} {
 		t.Run(string(b), func(t *testing.T) {
 			from := first

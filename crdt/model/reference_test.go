@@ -110,12 +110,7 @@ func (s refState) purge() {
 // agree applies a matching agreement with horizon h.
 func (s *refState) agree(h crdt.Inc) {
 	for inc := range s.closed {
-		for d := range s.S {
-			if d.Inc == inc && !s.sealed[inc] {
-				s.C[d] = true
-			}
-		}
-		s.sealed[inc] = true
+		s.seal(inc)
 	}
 	s.H = max(s.H, h)
 	s.purge()
@@ -128,6 +123,27 @@ func (s *refState) agree(h crdt.Inc) {
 			s.retire(inc)
 		}
 	}
+}
+
+// adopt applies a matching proposal.
+func (s *refState) adopt(p crdt.Proposal) {
+	for _, inc := range p.Seal {
+		s.seal(inc)
+	}
+	for _, inc := range p.Retire {
+		s.H = max(s.H, inc+1)
+		s.retire(inc)
+	}
+	s.purge()
+}
+
+func (s *refState) seal(inc crdt.Inc) {
+	for d := range s.S {
+		if d.Inc == inc && !s.sealed[inc] {
+			s.C[d] = true
+		}
+	}
+	s.sealed[inc] = true
 }
 
 func (s *refState) retire(inc crdt.Inc) {

@@ -81,4 +81,6 @@ const (
 	bugCountAnswers      bug = "a member without a survey is ignored"
 	bugSkipClosed        bug = "a member whose incarnation is closed counts as gone while it is listed"
 	bugSurveyEmpty       bug = "a replica takes part in sealing before its initial sync"
+	bugSkipSilent        bug = "a proposal is adopted without the members that have not answered"
+	bugAnyAck            bug = "the acceptance of an earlier proposal counts"
 )

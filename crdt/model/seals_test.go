@@ -117,6 +117,14 @@ func (w *world) idlePeriod() {
 		w.refresh()
 		w.publish()
 	}
+	if w.votes != nil && w.chance(80) {
+		w.propose()
+		for range 3 * len(w.nodes) {
+			w.vote()
+		}
+		w.adopt()
+		return
+	}
 	for range w.nodes {
 		w.decide()
 		w.agree()

@@ -56,6 +56,7 @@ type world struct {
 	bounds  []int // cumulative weights of actions
 	tally   tally
 	seals
+	votes *votes // nil if the schedule seals only by surveys, as versions before 0.4 do
 }
 
 // A tally counts the events in schedules, so that the test can verify that every kind
@@ -65,6 +66,7 @@ type tally struct {
 	Provided, Refused, Concluded, Aborted, DiedWithProcess                                                   int
 	RestartsFromLast, RestartsFromOlder, RestartsFromNothing                                                 int
 	Left, Closed, Renewed, Quiesced                                                                          int
+	Proposed, Accepted, Withdrawn, Adopted, AdoptedWithoutAll, RetiredByProposal                             int
 	Published, Decided, Agreed, Retired, Reaped, Rejected                                                    int
 }
 
@@ -89,15 +91,21 @@ func newWorld(seed uint64, b bug) *world {
 	// Each schedule draws its own action weights, so that some schedules concentrate on
 	// a few actions.
 	total := 0
-	for _, a := range []struct {
+	type action struct {
 		weight int
 		do     func()
-	}{
+	}
+	actions := []action{
 		{100, w.put}, {25, w.delete}, {40, w.batch}, {10, w.collect}, {120, w.deliver}, {60, w.coalesce},
 		{25, w.openRound}, {100, w.advanceRound}, {10, w.abortRound},
 		{20, w.save}, {8, w.restart}, {4, w.leave}, {20, w.close}, {15, w.tick}, {1, w.quiesce},
 		{60, w.publish}, {30, w.decide}, {60, w.agree}, {2, w.reap}, {20, w.refresh}, {8, w.idlePeriod},
-	} {
+	}
+	if seed%2 == 0 && b != bugSkipClosed && b != bugSurveyEmpty { // these bugs are rare enough without proposals
+		w.votes = &votes{acks: make([]uint64, len(w.nodes))}
+		actions = append(actions, action{20, w.propose}, action{80, w.vote}, action{40, w.adopt})
+	}
+	for _, a := range actions {
 		total += a.weight * []int{0, 1, 2, 2, 4}[w.rng.IntN(5)]
 		w.actions, w.bounds = append(w.actions, a.do), append(w.bounds, total)
 	}
