@@ -172,87 +172,118 @@ func TestFullCausalBufferAcceptsDependency(t *testing.T) {
 	}
 }
 
+// A sealFunc seals the closed incarnations of at, if at agrees with the replica from.
+type sealFunc func(now time.Time, from, at *Replicator) bool
+
+// withEachSealing runs test with both protocols for sealing.
+func withEachSealing(t *testing.T, test func(*testing.T, sealFunc)) {
+	cells := func(r *Replicator) crdt.Authors { return r.Replica().Cells().(*crdt.MapCells) }
+	t.Run("survey", func(t *testing.T) {
+		test(t, func(now time.Time, from, at *Replicator) bool {
+			return at.Agree(now, crdt.Agreement{Digest: from.Survey(cells(from)).Digest}, cells(at))
+		})
+	})
+	t.Run("proposal", func(t *testing.T) {
+		test(t, func(now time.Time, from, at *Replicator) bool {
+			p, _ := from.Backlog(0, cells(from))
+			p, _ = from.replica.Propose(p, from.authors(cells(from)))
+			return at.Adopt(now, p, cells(at))
+		})
+	})
+}
+
 // A reply depends on a post that was lost with its writer. The reply becomes visible
 // only when the members agree to seal that writer's incarnation, not when it is merely
 // closed.
 func TestSealUnblocksLostDependency(t *testing.T) {
-	r := newReplicator("a", 9, Limits{})
-	r.SetCausal(start, true)
-	r.LinkUp(start, "b", RoleDirect)
-	lost, reply := crdt.Dot{Inc: 1, Seq: 1}, crdt.Dot{Inc: 2, Seq: 1}
-	e := crdt.NewEncoder()
-	appendOp(e, &crdt.Op{Dot: reply, Key: "reply", Cell: &crdt.Cell{Key: "reply", Dot: reply, Kind: crdt.KindRegister},
-		Seen: &crdt.Dots{{Inc: 1, Lo: 1, Hi: 1}}})
-	mustStep(t, r, start, "b", e.Bytes())
-	cells := r.Replica().Cells().(*crdt.MapCells)
-	for _, inc := range []crdt.Inc{lost.Inc, reply.Inc} {
-		r.CloseInc(inc)
-		if r.Deliver(start) {
-			t.Fatal("the reply was delivered before the seal")
+	withEachSealing(t, func(t *testing.T, seal sealFunc) {
+		r := newReplicator("a", 9, Limits{})
+		r.SetCausal(start, true)
+		r.LinkUp(start, "b", RoleDirect)
+		lost, reply := crdt.Dot{Inc: 1, Seq: 1}, crdt.Dot{Inc: 2, Seq: 1}
+		e := crdt.NewEncoder()
+		appendOp(e, &crdt.Op{Dot: reply, Key: "reply", Cell: &crdt.Cell{Key: "reply", Dot: reply, Kind: crdt.KindRegister},
+			Seen: &crdt.Dots{{Inc: 1, Lo: 1, Hi: 1}}})
+		mustStep(t, r, start, "b", e.Bytes())
+		cells := r.Replica().Cells().(*crdt.MapCells)
+		for _, inc := range []crdt.Inc{lost.Inc, reply.Inc} {
+			r.CloseInc(inc)
+			if r.Deliver(start) {
+				t.Fatal("the reply was delivered before the seal")
+			}
 		}
-	}
-	if !r.Agree(start, crdt.Agreement{Digest: r.Survey(cells).Digest}, cells) {
-		t.Fatal("Agree rejected the replica's own digest")
-	}
-	for r.Deliver(start) {
-	}
-	wantKeys(t, "after the agreement", r, "reply")
+		if _, blocking := r.Backlog(0, cells); !blocking {
+			t.Error("Backlog does not report that a write is blocked")
+		}
+		if !seal(start, r, r) {
+			t.Fatal("the replica rejected its own digest")
+		}
+		for r.Deliver(start) {
+		}
+		wantKeys(t, "after the agreement", r, "reply")
+	})
 }
 
 // A buffered cell from an interrupted anti-entropy round becomes visible when the
 // members agree to seal its writer.
 func TestSealReleasesBufferedCells(t *testing.T) {
-	r := newReplicator("a", 9, Limits{})
-	r.SetCausal(start, true)
-	d := crdt.Dot{Inc: 2, Seq: 1}
-	r.provide(&crdt.Cell{Key: "k", Dot: d, Kind: crdt.KindRegister})
-	cells := r.Replica().Cells().(*crdt.MapCells)
-	r.CloseInc(d.Inc)
-	wantKeys(t, "during the round", r)
-	other := newReplicator("b", 8, Limits{})
-	other.CloseInc(d.Inc)
-	if r.Agree(start, crdt.Agreement{Digest: other.Survey(crdt.NewMapCells()).Digest}, cells) {
-		t.Fatal("Agree accepted the digest of a member that lacks the cell")
-	}
-	wantKeys(t, "after the rejected agreement", r)
-	if !r.Agree(start, crdt.Agreement{Digest: r.Survey(cells).Digest}, cells) {
-		t.Fatal("Agree rejected the replica's own digest")
-	}
-	wantKeys(t, "after the agreement", r, "k")
-	if !r.Replica().Clock().Contains(d) || r.BufferedCells() != 0 || r.data.Len() != 1 {
-		t.Errorf("clock %v, %d cells buffered, %d in the Merkle tree", r.Replica().Clock().Entry(d.Inc), r.BufferedCells(), r.data.Len())
-	}
-	if a := &r.causal.buffered; a.index != nil || a.cells != nil {
-		t.Error("the empty cell buffer was not freed")
-	}
+	withEachSealing(t, func(t *testing.T, seal sealFunc) {
+		r := newReplicator("a", 9, Limits{})
+		r.SetCausal(start, true)
+		d := crdt.Dot{Inc: 2, Seq: 1}
+		r.provide(&crdt.Cell{Key: "k", Dot: d, Kind: crdt.KindRegister})
+		cells := r.Replica().Cells().(*crdt.MapCells)
+		r.CloseInc(d.Inc)
+		wantKeys(t, "during the round", r)
+		other := newReplicator("b", 8, Limits{})
+		other.CloseInc(d.Inc)
+		if _, blocking := r.Backlog(0, cells); !blocking {
+			t.Error("Backlog does not report that a cell is buffered")
+		}
+		if seal(start, other, r) {
+			t.Fatal("the replica accepted the digest of a member that lacks the cell")
+		}
+		wantKeys(t, "after the rejected agreement", r)
+		if !seal(start, r, r) {
+			t.Fatal("the replica rejected its own digest")
+		}
+		wantKeys(t, "after the agreement", r, "k")
+		if !r.Replica().Clock().Contains(d) || r.BufferedCells() != 0 || r.data.Len() != 1 {
+			t.Errorf("clock %v, %d cells buffered, %d in the Merkle tree", r.Replica().Clock().Entry(d.Inc), r.BufferedCells(), r.data.Len())
+		}
+		if a := &r.causal.buffered; a.index != nil || a.cells != nil {
+			t.Error("the empty cell buffer was not freed")
+		}
+	})
 }
 
 // Sealing a writer does not release its buffered cells while a peer may still send
 // their dependencies.
 func TestBufferedCellsWaitForDependencies(t *testing.T) {
-	all, now := causalReplicators(Limits{}, "a", "b"), start
-	a, b := all[0], all[1]
-	exchange(t, &now, time.Second, all...)
-	mustPut(t, b, now, "post")
-	lose(b, now, "a")
-	c := &crdt.Cell{Key: "reply", Dot: crdt.Dot{Inc: 7, Seq: 1}, Kind: crdt.KindRegister}
-	b.apply(&crdt.Op{Dot: c.Dot, Key: c.Key, Cell: c, Seen: &crdt.Dots{{Inc: b.Replica().Inc(), Lo: 1, Hi: 1}}})
-	b.processChanges()
-	a.provide(c) // as if from an interrupted anti-entropy round
-	a.requestRound(a.links["b"], needRetry, 0)
-	for _, r := range all {
-		r.CloseInc(c.Dot.Inc)
-	}
-	cells := a.Replica().Cells().(*crdt.MapCells)
-	if a.Agree(now, crdt.Agreement{Digest: a.Survey(cells).Digest}, cells) {
-		t.Error("Agree succeeded before the next round")
-	}
-	wantKeys(t, "before the next round", a)
-	exchange(t, &now, 10*time.Second, all...)
-	wantKeys(t, "after the next round", a, "post", "reply")
-	if !a.Agree(now, crdt.Agreement{Digest: a.Survey(cells).Digest}, cells) {
-		t.Error("Agree failed after all dependencies had arrived")
-	}
+	withEachSealing(t, func(t *testing.T, seal sealFunc) {
+		all, now := causalReplicators(Limits{}, "a", "b"), start
+		a, b := all[0], all[1]
+		exchange(t, &now, time.Second, all...)
+		mustPut(t, b, now, "post")
+		lose(b, now, "a")
+		c := &crdt.Cell{Key: "reply", Dot: crdt.Dot{Inc: 7, Seq: 1}, Kind: crdt.KindRegister}
+		b.apply(&crdt.Op{Dot: c.Dot, Key: c.Key, Cell: c, Seen: &crdt.Dots{{Inc: b.Replica().Inc(), Lo: 1, Hi: 1}}})
+		b.processChanges()
+		a.provide(c) // as if from an interrupted anti-entropy round
+		a.requestRound(a.links["b"], needRetry, 0)
+		for _, r := range all {
+			r.CloseInc(c.Dot.Inc)
+		}
+		if seal(now, a, a) {
+			t.Error("sealing succeeded before the next round")
+		}
+		wantKeys(t, "before the next round", a)
+		exchange(t, &now, 10*time.Second, all...)
+		wantKeys(t, "after the next round", a, "post", "reply")
+		if !seal(now, a, a) {
+			t.Error("sealing failed after all dependencies had arrived")
+		}
+	})
 }
 
 // After ops have released all buffered cells one by one, the buffer is compacted and

@@ -161,6 +161,7 @@ type Keyspace struct {
 	tokens       tokenIssuer
 	survey       crdt.Survey // cached result of Survey, valid if surveyed is set
 	surveyed     bool
+	proposed     uint64 // the digest that Propose last computed; 0 if the replica has changed since
 	done         bool
 	dropped      bool // the keyspace is closed and has also been removed from the store
 	suspended    bool // local writes are rejected; see Suspend

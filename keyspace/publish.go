@@ -35,7 +35,7 @@ func (k *Keyspace) publishChanges(now time.Time) (after afterUnlock) {
 	k.nowMs = now.UnixMilli()
 	ch := k.rep.Changes()
 	if !ch.Empty() {
-		k.surveyed = false
+		k.surveyed, k.proposed = false, 0
 		k.tokens.changed()
 		clock := k.rep.Replica().Clock()
 		if k.env.Writer != nil {

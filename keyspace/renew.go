@@ -75,7 +75,7 @@ func (k *Keyspace) Renew(now time.Time, inc crdt.Inc, why Cause) (out Renewal) {
 			k.moveQuota(now, inc)
 		}
 		k.rep.Renew(inc)
-		k.surveyed = false
+		k.surveyed, k.proposed = false, 0
 		if len(untaken) > 0 {
 			k.ephemerals.take(false) // the list untaken already includes the ephemeral cells
 			n, err := k.rep.Reissue(now, untaken)

@@ -22,7 +22,7 @@ func (k *Keyspace) Survey(alone bool) (s crdt.Survey, ok bool) {
 	synced := alone || k.Synced()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.origin != 0 || !synced || k.done || k.rep.Lost() || k.rep.AwaitsDependencies() {
+	if !k.seals() || !synced || k.rep.AwaitsDependencies() {
 		return crdt.Survey{}, false
 	}
 	if !k.surveyed || k.rep.BufferedCells() > 0 { // recompute only if needed: a survey may scan every cell

@@ -130,9 +130,10 @@ type Config struct {
 	// only after the set has stayed unchanged for SealAfter. Default 1 minute.
 	SealAfter time.Duration
 	// RetireAfter is the age at which the cluster forgets an incarnation (a writer ID;
-	// see [Node.Inc]) that is no longer in use and has no values left. A node that has
-	// been offline for longer than RetireAfter may have to discard writes that it never
-	// replicated. Default 30 days.
+	// see [Node.Inc]) that is no longer in use and has no values left. An incarnation
+	// writes until it is RenewAfter old, so a node that has been offline for longer than
+	// the difference may have to discard writes that it never replicated. The default is
+	// 30 days more than RenewAfter.
 	RetireAfter time.Duration
 	// Insecure lets a node without a certificate listen on addresses other than
 	// loopback. Its traffic is neither encrypted nor authenticated, so use this only on
@@ -268,7 +269,7 @@ func (c Config) complete() (_ Config, errs []error) {
 	c.ReapAfter = cmp.Or(c.ReapAfter, 24*time.Hour)
 	c.RenewAfter = cmp.Or(c.RenewAfter, 7*24*time.Hour)
 	c.SealAfter = cmp.Or(c.SealAfter, time.Minute)
-	c.RetireAfter = cmp.Or(c.RetireAfter, 30*24*time.Hour)
+	c.RetireAfter = cmp.Or(c.RetireAfter, c.RenewAfter+30*24*time.Hour)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

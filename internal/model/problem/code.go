@@ -69,6 +69,7 @@ const (
 	HashesRepaired Code = "hashes_repaired" // Merkle tree hashes did not match the data
 	Schema         Code = "schema"          // the schema cannot be read
 	Diverged       Code = "diverged"        // replicas differ although they have seen the same writes
+	SealingStalled Code = "sealing_stalled" // the version vector grows, because closed incarnations are not sealed
 	Shadowed       Code = "shadowed"        // a strong keyspace hides eventual data of the same name
 )
 

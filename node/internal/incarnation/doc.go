@@ -16,19 +16,22 @@
 // that the causal clocks of keyspaces do not grow without bound.
 //
 // An incarnation is sealed once it is closed and all replicas agree on which of its writes
-// exist. Each node publishes a survey, a digest of what its replica has from closed
-// incarnations. When all surveys match, one node records an agreement, which every node
-// applies. [keyspace.Seals] is the state machine of that protocol, and a [Sealer] drives
-// it for every local replica; see docs/design/replicas.md.
+// exist. One member publishes a [crdt.Proposal] that lists incarnations to seal or retire,
+// and adopts it when all members have accepted it. A [Sealer] drives that protocol for
+// every local replica; see docs/design/replicas.md. While a member is older than version
+// 0.4, the Sealer drives [keyspace.Seals] instead, in which members compare surveys of all
+// closed incarnations.
 //
 // The Sealer also closes dead incarnations that SWIM membership cannot report, because
 // they would block sealing forever.
 //
 // The shared state is in the system keyspace _seals:
 //
-//	ID/NODE    the node's latest survey of the keyspace with that ID, as an ephemeral key
-//	ID         the latest agreement for that keyspace
-//	_absences  since when each failed incarnation has been absent
+//	_proposals/ID       the standing proposal for the keyspace with that ID
+//	_proposals/ID/NODE  the node's acceptance of a proposal
+//	_absences           since when each failed incarnation has been absent
+//	ID/NODE             the node's latest survey of the keyspace, as an ephemeral key
+//	ID                  the latest agreement that was reached from surveys
 //
 // These keys change only after an incarnation has ended, so a stable cluster has no
 // sealing traffic.

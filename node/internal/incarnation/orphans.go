@@ -48,6 +48,8 @@ func (s *Sealer) closeOrphans(now time.Time, o orphans) {
 		for _, inc := range ks.Unclosed() {
 			if !s.cfg.Env.Owners.Has(inc) {
 				unknown[inc] = true
+			} else if s.cfg.Env.Owners.Get(inc).State == crdt.OwnerClosed {
+				ks.CloseInc(now, inc) // its first write to this keyspace arrived after it had been closed
 			}
 		}
 	}

@@ -2,20 +2,20 @@ package incarnation
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
-	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -24,26 +24,8 @@ import (
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
-// sealInterval is how often the sealing protocol takes a step. Each step publishes a
-// digest of the replica's writes from stopped nodes, so that digest can be stale for up
-// to this long. A stale digest is harmless: before a node applies an agreement that was
-// based on the digests, it checks the agreement against its own replica.
+// sealInterval is how often a [Sealer] wakes up.
 const sealInterval = 8 * pulse.Beat
-
-// A surveyRecord is the stored form of a [keyspace.Published]: one node's digest of the
-// writes that it has from stopped nodes.
-type surveyRecord struct {
-	Inc    hex64 `json:"inc"`
-	Digest hex64 `json:"digest"`
-	Floor  hex64 `json:"floor"`
-}
-
-// An agreementRecord is the stored form of a [crdt.Agreement], which records that all
-// replicas have the same writes from stopped nodes.
-type agreementRecord struct {
-	Digest  hex64 `json:"digest"`
-	Horizon hex64 `json:"horizon"`
-}
 
 // A hex64 is encoded as a hex string, because JSON numbers cannot portably hold 64 bits.
 type hex64 uint64
@@ -63,7 +45,7 @@ type SealerConfig struct {
 	Name    string // this node's name
 	Secured bool   // whether the cluster is secured
 	// SealAfter is how long a replica's set of writes from stopped nodes must stay
-	// unchanged before this node publishes a digest of that set (a survey).
+	// unchanged before this node vouches for it.
 	SealAfter time.Duration
 	// RetireAfter is the age at which an incarnation is forgotten, provided that all
 	// replicas agree on its writes (it is sealed) and none of its values remain.
@@ -86,196 +68,164 @@ type SealerConfig struct {
 	Draining func() bool
 }
 
-// A Sealer runs the sealing protocol for all local replicas. Its state belongs to the
-// goroutine that calls Run.
+// A Sealer runs the sealing protocol for all local replicas. Warnings is safe for
+// concurrent use. All other state belongs to the goroutine that calls Run.
 type Sealer struct {
-	cfg   SealerConfig
-	byID  map[string]*keyspace.Seals // the protocol state of each replica, by keyspace ID
-	swept time.Time                  // when sweep last ran
+	cfg     SealerConfig
+	rounds  map[string]*round          // by keyspace ID
+	surveys map[string]*keyspace.Seals // by keyspace ID; empty unless a member is below proposalLevel
+	stalled atomic.Pointer[[]problem.Problem]
 }
 
 // NewSealer returns a sealer.
 func NewSealer(cfg SealerConfig) *Sealer {
-	return &Sealer{cfg: cfg, byID: make(map[string]*keyspace.Seals)}
+	s := &Sealer{cfg: cfg, surveys: make(map[string]*keyspace.Seals)}
+	s.stalled.Store(new([]problem.Problem))
+	return s
 }
+
+// Warnings returns a problem for each keyspace whose sealing has stalled. Only the member
+// that is responsible for sealing a keyspace reports it.
+func (s *Sealer) Warnings() []problem.Problem { return *s.stalled.Load() }
 
 // Run periodically garbage-collects the incarnations of stopped nodes, until ctx is
 // done or the node starts to leave or stop.
 func (s *Sealer) Run(ctx context.Context) {
-	orphaned, orphansChecked, absent := make(orphans), s.cfg.Now(), absences{cfg: &s.cfg}
+	orphaned, absent := make(orphans), absences{cfg: &s.cfg}
+	checkOrphans := every(min(orphanCheckInterval, s.cfg.ReapAfter/4))
+	step, sweep := every(s.cfg.SealAfter/4), every(s.cfg.SealAfter)
+	forget := every(max(s.cfg.RetireAfter/30, s.cfg.SealAfter))
 	for wait.Sleep(ctx, pulse.Until(time.Now(), min(sealInterval, s.cfg.SealAfter))) == nil && !s.cfg.Draining() {
 		now := s.cfg.Now()
-		if now.Sub(orphansChecked) >= min(orphanCheckInterval, s.cfg.ReapAfter/4) {
-			orphansChecked = now
+		if checkOrphans() {
 			s.closeOrphans(now, orphaned)
 		}
-		if err := absent.step(ctx, now); err != nil && ctx.Err() == nil {
-			s.cfg.Logger.Debug("failed to check how long the failed members have been absent; will retry", "err", err)
+		if forget() {
+			s.forgetOwners(now)
 		}
-		if err := s.step(ctx, now); err != nil && ctx.Err() == nil {
-			s.cfg.Logger.Debug("failed to agree with other members on the final writes of stopped nodes, which is needed to garbage-collect their metadata; will retry", "err", err)
+		err := absent.step(ctx, now)
+		if step() {
+			err = errors.Join(err, s.step(ctx, now))
+		}
+		if sweep() {
+			err = errors.Join(err, s.sweep(ctx))
+		}
+		if err != nil && ctx.Err() == nil {
+			s.cfg.Logger.Debug("failed to garbage-collect the metadata of stopped nodes; will retry", "err", err)
 		}
 	}
 }
 
-// step advances the protocol once for every local replica.
+// every returns a function that reports true at most once per interval, starting an
+// interval from now.
+func every(interval time.Duration) func() bool {
+	last := time.Now()
+	return func() bool {
+		if time.Since(last) < interval {
+			return false
+		}
+		last = time.Now()
+		return true
+	}
+}
+
+// step advances sealing once for every local replica.
 func (s *Sealer) step(ctx context.Context, now time.Time) error {
-	surveys, agreed, err := s.read(ctx)
-	if err != nil {
-		return err
-	}
-	members := s.cfg.Mesh.Members()
 	local := s.cfg.Replicas.All()
-	ids := make(map[string]bool, len(local))
+	c := cluster{members: s.cfg.Mesh.Members(), level: s.cfg.Mesh.Level(), limit: s.retirable(now)}
+	for _, m := range c.members {
+		if m.Inc != 0 && m.Status != mesh.StatusLeft {
+			c.size, c.limit = c.size+1, min(c.limit, crdt.Inc(m.Inc))
+		}
+	}
+	var (
+		err     error
+		stalled []problem.Problem
+	)
+	rounds := make(map[string]*round, len(local))
 	for _, r := range local {
+		if !r.Keyspace.Synced() || r.Leaving() || r.Gone() {
+			continue
+		}
 		id := r.ID.String()
-		ids[id] = true
-		seals := s.byID[id]
-		if seals == nil {
-			seals = &keyspace.Seals{SettleAfter: s.cfg.SealAfter, RetireAfter: s.cfg.RetireAfter}
-			s.byID[id] = seals
+		if rounds[id] = s.rounds[id]; rounds[id] == nil {
+			rounds[id] = new(round)
 		}
-		v := s.view(r, members)
-		v.Surveys, v.Agreed = surveys[id], agreed[id]
-		if err := s.execute(ctx, now, r, id, seals.Step(now, v), v); err != nil {
-			delete(s.byID, id) // start over, because the state machine assumes that its actions succeeded
-			return err
+		err = errors.Join(err, s.advance(ctx, now, r, rounds[id], c))
+		if rounds[id].overdue(time.Now()) > s.stallAfter() && r.Keyspace.Chosen() {
+			stalled = append(stalled, s.stalledProblem(ctx, r, rounds[id], c))
 		}
 	}
-	for id := range s.byID {
-		if !ids[id] { // the replica was dropped
-			delete(s.byID, id)
-			if err := s.withdraw(ctx, id); err != nil {
-				return err
-			}
-		}
+	s.rounds = rounds
+	s.stalled.Store(&stalled)
+	if c.level >= proposalLevel {
+		local = nil
 	}
-	if now.Sub(s.swept) > time.Minute {
-		s.swept = now
-		return s.sweep(ctx, agreed)
-	}
-	return nil
+	return errors.Join(err, s.survey(ctx, now, local, c.members))
 }
 
-// view returns the input of the sealing state machine for r. The caller must add the
-// digests and the agreement that the nodes have published.
-func (s *Sealer) view(r *replicas.Replica, members []mesh.Member) keyspace.SealView {
-	v := keyspace.SealView{
-		OwnInc: s.cfg.Env.Writing(), Decides: r.Keyspace.Chosen(),
-		Members: make(map[string]crdt.Inc), Closed: make(map[crdt.Inc]bool),
-	}
-	// Pass false for "this node is alone", even if it has no peers now. It may have
-	// seeds that it has not reached yet, or may become part of a cluster later.
-	v.Own, v.OwnOK = r.Keyspace.Survey(false)
-	v.OwnOK = v.OwnOK && !r.Leaving() && !r.Gone()
+// retirable returns the limit below which incarnations are old enough to be forgotten.
+func (s *Sealer) retirable(now time.Time) crdt.Inc {
+	return crdt.NewInc(max(now.Add(-s.cfg.RetireAfter).UnixMilli(), 0), 0)
+}
+
+// holders returns the members, including failed ones and this node, that may replicate
+// the keyspace of r.
+func (s *Sealer) holders(r *replicas.Replica, members []mesh.Member) (holders []mesh.Member) {
 	for _, m := range members {
-		if m.Name == s.cfg.Name || m.Inc == 0 || m.Status == mesh.StatusLeft || !s.cfg.Directory.MayHold(r.ID.Name, m.Name) {
-			continue
-		}
-		inc := crdt.Inc(m.Inc)
-		v.Members[m.Name] = inc
-		if s.cfg.Env.Owners.Get(inc).State == crdt.OwnerClosed {
-			v.Closed[inc] = true
+		if m.Name == s.cfg.Name || m.Inc != 0 && m.Status != mesh.StatusLeft && s.cfg.Directory.MayHold(r.ID.Name, m.Name) {
+			holders = append(holders, m)
 		}
 	}
-	return v
+	return holders
 }
 
-// execute performs the actions that the state machine has returned for r.
-func (s *Sealer) execute(ctx context.Context, now time.Time, r *replicas.Replica, id string, out keyspace.SealStep, v keyspace.SealView) error {
-	if out.Withdraw {
-		if err := s.withdraw(ctx, id); err != nil {
-			return err
-		}
-	}
-	if out.Publish {
-		survey := surveyRecord{Inc: hex64(v.OwnInc), Digest: hex64(out.Survey.Digest), Floor: hex64(out.Survey.Floor)}
-		if err := system.PutJSON(ctx, s.cfg.System.Seals, s.surveyKey(id), survey, &client.PutOptions{Ephemeral: true}); err != nil {
-			return fmt.Errorf("publish this node's digest of the writes of stopped nodes: %w", err)
-		}
-	}
-	if out.Record {
-		agreement := agreementRecord{Digest: hex64(out.Agreed.Digest), Horizon: hex64(out.Agreed.Horizon)}
-		if err := system.PutJSON(ctx, s.cfg.System.Seals, id, agreement, nil); err != nil {
-			return fmt.Errorf("record the members' agreement on the writes of stopped nodes: %w", err)
-		}
-	}
-	if out.Apply && r.Keyspace.Agree(now, v.Agreed) {
-		s.cfg.Logger.Info("sealed closed incarnations: all replicas agree on the final writes of stopped nodes", "keyspace", r.ID.Name, "horizon", v.Agreed.Horizon)
-	}
-	return nil
+// forgetOwners forgets the state and node name of old incarnations that no local replica
+// refers to.
+func (s *Sealer) forgetOwners(now time.Time) {
+	local := s.cfg.Replicas.Keyspaces()
+	s.cfg.Env.Owners.Forget(s.retirable(now), func(inc crdt.Inc) bool {
+		return slices.ContainsFunc(local, func(ks *keyspace.Keyspace) bool { return ks.HasWriter(inc) })
+	})
 }
 
-// surveyKey returns the key under which this node publishes its survey (its digest of
-// the writes of stopped nodes) for the keyspace with the given ID.
-func (s *Sealer) surveyKey(id string) string { return id + "/" + s.cfg.Name }
-
-// withdraw deletes the digest that this node has published for the keyspace with the
-// given ID.
-func (s *Sealer) withdraw(ctx context.Context, id string) error {
-	if _, err := s.cfg.System.Seals.Delete(ctx, s.surveyKey(id), nil); err != nil {
-		return fmt.Errorf("withdraw this node's digest of the writes of stopped nodes: %w", err)
-	}
-	return nil
-}
-
-// read returns what the nodes have published about the writes of stopped nodes: each
-// node's digest, by keyspace ID and node name, and the agreements that were reached, by
-// keyspace ID.
-func (s *Sealer) read(ctx context.Context) (map[string]map[string]keyspace.Published, map[string]crdt.Agreement, error) {
-	surveys, agreed := make(map[string]map[string]keyspace.Published), make(map[string]crdt.Agreement)
-	for e, err := range s.cfg.System.Seals.List(ctx, "", nil) {
-		if err != nil {
-			return nil, nil, err
-		}
-		if e.Key == absencesKey {
-			continue
-		}
-		id, node, survey := strings.Cut(e.Key, "/")
-		if !survey {
-			var a agreementRecord
-			if err := json.Unmarshal(e.Value, &a); err != nil {
-				s.cfg.Drops.Add("seal_malformed")
-				continue
-			}
-			agreed[id] = crdt.Agreement{Digest: uint64(a.Digest), Horizon: crdt.Inc(a.Horizon)}
-			continue
-		}
-		var r surveyRecord
-		if err := json.Unmarshal(e.Value, &r); err != nil {
-			s.cfg.Drops.Add("seal_malformed")
-			continue
-		}
-		if surveys[id] == nil {
-			surveys[id] = make(map[string]keyspace.Published)
-		}
-		surveys[id][node] = keyspace.Published{Inc: crdt.Inc(r.Inc), Survey: crdt.Survey{Digest: uint64(r.Digest), Floor: crdt.Inc(r.Floor)}}
-	}
-	return surveys, agreed, nil
-}
-
-// sweep deletes the published garbage collection state (the agreements) of removed
-// keyspaces. Only one designated node of the cluster does so.
-func (s *Sealer) sweep(ctx context.Context, agreed map[string]crdt.Agreement) error {
+// sweep deletes the records of removed keyspaces, and the acceptances of proposals that no
+// longer stand. Only one designated node of the cluster does so.
+func (s *Sealer) sweep(ctx context.Context) error {
 	ks := s.cfg.System.Seals
 	if !ks.Chosen() {
 		return nil
 	}
 	var obsolete []string
-	for text := range agreed {
-		id, err := system.ParseID(text)
-		if err != nil || holdings.IsSystem(id.Name) {
-			continue
+	standing := make(map[string]hex64) // by keyspace ID; a proposal is listed before its acceptances
+	for e, err := range ks.List(ctx, "", nil) {
+		if err != nil {
+			return err
 		}
-		if l, exists := s.cfg.Replicas.Life(id.Name); l.Generation > id.Gen || l.Generation == id.Gen && !exists && l.Removed {
-			obsolete = append(obsolete, text)
+		key, proposed := strings.CutPrefix(e.Key, proposalsPrefix)
+		id, _, ofNode := strings.Cut(key, "/")
+		switch {
+		case ofNode && !proposed: // a survey, which is ephemeral
+		case s.removed(id), ofNode && standing[id] != digestOf(e.Value):
+			obsolete = append(obsolete, e.Key)
+		case proposed && !ofNode:
+			standing[id] = digestOf(e.Value)
 		}
 	}
-	slices.Sort(obsolete)
 	for _, key := range obsolete {
-		if _, err := ks.Delete(ctx, key, nil); err != nil && !errors.Is(err, client.ErrNotFound) {
-			return fmt.Errorf("delete the garbage collection state of a removed keyspace: %w", err)
+		if _, err := ks.Delete(ctx, key, nil); err != nil {
+			return fmt.Errorf("delete an obsolete sealing record: %w", err)
 		}
 	}
 	return nil
+}
+
+// removed reports whether the keyspace with the given ID has been removed.
+func (s *Sealer) removed(text string) bool {
+	id, err := system.ParseID(text)
+	if err != nil || holdings.IsSystem(id.Name) {
+		return false
+	}
+	l, exists := s.cfg.Replicas.Life(id.Name)
+	return l.Generation > id.Gen || l.Generation == id.Gen && !exists && l.Removed
 }
