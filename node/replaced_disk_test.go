@@ -2,11 +2,15 @@ package node_test
 
 import (
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/node"
 )
 
 // replaceWithEarlierIncarnation gives m a new disk and corrects its fast clock, so that
@@ -76,6 +80,53 @@ func TestRemovedMemberDoesNotReturnAsItsPredecessor(t *testing.T) {
 				if m := listedMember(t, stays, goes.Name()); m.Name != "" {
 					t.Errorf("the removed member is listed again: %+v", m)
 				}
+			})
+		})
+	}
+}
+
+// A server that was replaced starts again while its replacement is stopped. It must not
+// take back the name or the vote, even if the cluster has no quorum to decide that.
+func TestReplacedServerStaysOut(t *testing.T) {
+	t.Parallel()
+	for _, quorum := range []bool{true, false} {
+		t.Run(fmt.Sprint("quorum=", quorum), func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				ms := c.Form(nodetest.Shape{Servers: 3, Secured: true})
+				s1, s2, retired := ms[0], ms[1], ms[2]
+				retired.Stop()
+				replacement := c.NewMachineOn(c.Net.Host("replacement"), node.Config{Name: "s3", Join: []string{s1.JoinAddr(true)}})
+				replacement.Start()
+				nodetest.AwaitReady(t, s1, s2, replacement)
+				nodetest.AwaitVoters(t, "_system", 3, s1, s2, replacement)
+				replacement.Stop()
+				if !quorum {
+					s2.Stop()
+				}
+				nodetest.Settle(25 * time.Second)
+
+				retired.Start()
+				nodetest.Settle(25 * time.Second)
+				if retired.Running() || !errors.Is(retired.Node.Err(), client.ErrConflict) {
+					t.Fatalf("the retired server: running %v, error %v; want a conflict", retired.Running(), retired.Node.Err())
+				}
+				if err := retired.TryStart(); !errors.Is(err, client.ErrConflict) {
+					t.Fatalf("its next start: got %v, want a conflict", err)
+				}
+				replacement.Start()
+				if !quorum {
+					s2.Start()
+				}
+				nodetest.AwaitVoters(t, "_system", 3, s1, s2, replacement)
+
+				// The error's advice makes the retired machine a replacement in turn.
+				replacement.Stop()
+				if err := os.RemoveAll(filepath.Join(retired.Disk.Dir, "strong")); err != nil {
+					t.Fatal(err)
+				}
+				retired.Start()
+				nodetest.AwaitReady(t, s1, s2, retired)
+				nodetest.AwaitVoters(t, "_system", 3, s1, s2, retired)
 			})
 		})
 	}

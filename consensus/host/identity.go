@@ -62,6 +62,8 @@ type identityFile struct {
 	// Leaving is set while this server is draining because it is leaving the cluster,
 	// rather than because an operator drained it. See Host.SetLeaving.
 	Leaving bool `json:"leaving,omitempty"`
+	// Replaced is set once the placement table has refused this disk; see ErrReplaced.
+	Replaced bool `json:"replaced,omitempty"`
 	// System is the newest entry that this server has seen for the system group.
 	System *Entry `json:"system,omitempty"`
 	// Left lists the groups whose local replica was removed. This server never

@@ -142,6 +142,10 @@ func (h *Host) keepRegistered(returned bool) {
 			returned = err != nil
 		}
 		cancel()
+		if errors.Is(err, ErrReplaced) {
+			h.retire()
+			return
+		}
 		refused := errors.Is(err, ErrConflict)
 		if refused {
 			h.boot.setErr(err)

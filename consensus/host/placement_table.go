@@ -462,13 +462,20 @@ func (h *Host) setDraining(ctx context.Context, name string, draining bool) erro
 // after the old process has stopped answering. The placement leader then replaces the
 // replicas that were on the old disk.
 func (h *Host) register(ctx context.Context, s placement.Server) error {
+	if err := h.checkNotReplacedLocally(s); err != nil {
+		return err
+	}
 	return h.updateServer(ctx, s.Name, func(old placement.Server, existed bool) (placement.Server, error) {
 		if existed && old.Disk == s.Disk {
-			s.Draining = old.Draining
+			s.Draining, s.FormerDisks = old.Draining, old.FormerDisks
 		} else if existed {
+			if err := checkNotReplaced(s, old); err != nil {
+				return old, err
+			}
 			if err := h.checkReplaceable(ctx, old); err != nil {
 				return old, err
 			}
+			s.FormerDisks = formerDisksAfter(old)
 		}
 		return s, nil
 	})

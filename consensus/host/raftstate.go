@@ -58,6 +58,9 @@ func (h *Host) openWholeState() (err error) {
 	if h.identity, err = openIdentity(dir, h.cfg.Name); err != nil {
 		return err
 	}
+	if h.identity.get().Replaced {
+		return h.replacedError()
+	}
 	if err := h.identity.claimLogStore(h.cfg.LogStore); err != nil {
 		return err
 	}

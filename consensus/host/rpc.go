@@ -61,6 +61,7 @@ const (
 	refusedBusy
 	refusedFailed
 	refusedUnknown
+	refusedReplaced // earlier versions treat this code like refusedFailed
 )
 
 // Errors returned by operations on the placement table. Match them with errors.Is.
@@ -86,7 +87,7 @@ var (
 
 var hostErrors = map[uint8]error{
 	refusedRetry: ErrNotReady, refusedConflict: ErrConflict, refusedNotFound: ErrNotFound, refusedNoServer: ErrNoServer,
-	refusedInvalid: ErrInvalid, refusedNoQuorum: ErrNoQuorum, refusedBusy: ErrBusy,
+	refusedInvalid: ErrInvalid, refusedNoQuorum: ErrNoQuorum, refusedBusy: ErrBusy, refusedReplaced: ErrReplaced,
 }
 
 // isUnknownOutcome reports whether an operation that failed with err may still have

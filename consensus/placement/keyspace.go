@@ -21,6 +21,9 @@ type Server struct {
 	// Draining means that the server gets no new replicas, and its existing ones are
 	// moved away.
 	Draining bool `json:"draining,omitempty"`
+	// FormerDisks lists the disk IDs that this name had before, separated by spaces, which
+	// keeps Server comparable. Versions before 0.4 do not record them.
+	FormerDisks string `json:"former_disks,omitempty"`
 }
 
 // Replica returns the identity that the server has, or would have, as a member of a

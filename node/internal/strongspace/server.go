@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/replica"
@@ -64,7 +65,12 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 			return fmt.Errorf("%w: %w", report.ErrDataDir, err)
 		}
 	}
-	diskError := func(err error) error { return fmt.Errorf("%w: strong keyspaces: %w", report.ErrDataDir, err) }
+	diskError := func(err error) error {
+		if errors.Is(err, host.ErrReplaced) {
+			return fmt.Errorf("%w: %w", client.ErrConflict, err)
+		}
+		return fmt.Errorf("%w: strong keyspaces: %w", report.ErrDataDir, err)
+	}
 	failed := func(err error) {
 		// Ignore the error of the listener, which closes when the mesh stops. The mesh
 		// reports the real cause, such as a revocation, and only the first reported
