@@ -8,6 +8,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -119,6 +120,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Now:            cfg.now,
 		Dial:           n.forward.Client,
 		MembersApplied: n.incarnations.MembersApplied,
+		ServiceCatalog: func() knowledge.State { return n.services.State() },
 		OnOpen:         func(r *replicas.Replica) { n.watermarks.Renotify(r.ID.Name) },
 	})
 	n.handoff = incarnation.NewHandoff(incarnation.HandoffConfig{
@@ -143,7 +145,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 func (n *Node) attachMesh() {
 	n.seeds.Attach(n.mesh, n.cfg.Bind, n.cfg.Advertise)
 	n.incarnations.Attach(incarnation.Deps{Env: n.env, Replicas: n.replicas, Directory: n.directory, Links: n.links, Topology: n.topology, Mesh: n.mesh,
-		MemberChanged: func() { n.services.MembersChanged() }})
+		MemberChanged: func(m mesh.Member) { n.services.MemberChanged(replicas.ServiceMember(m)) }})
 }
 
 // newSealer returns the component that garbage-collects the metadata of old

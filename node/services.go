@@ -33,7 +33,7 @@ func (n *Node) Hold(ctx context.Context, e client.HoldEntry) (client.Hold, error
 // openServices builds the service catalog and the table of holds. The router must exist.
 func (n *Node) openServices() (err error) {
 	host := replicas.NewServiceHost(replicas.ServiceHostConfig{
-		Started: n.started, Mesh: n.mesh, Links: n.links, Replicas: n.replicas, Directory: n.directory, Members: n.status.Members,
+		Mesh: n.mesh, Links: n.links, Replicas: n.replicas, Directory: n.directory,
 	})
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", addr)
@@ -41,9 +41,8 @@ func (n *Node) openServices() (err error) {
 	if n.cfg.Network != nil {
 		dial = n.cfg.Network.DialTCP
 	}
-	address, _, _ := net.SplitHostPort(n.MeshAddr())
 	n.services, err = services.New(services.Config{
-		Self:          services.Member{Name: n.cfg.Name, Address: address, Zone: n.cfg.Zone, Status: client.MemberAlive},
+		Self:          services.Member{Name: n.cfg.Name, Address: host.Address(), Zone: n.cfg.Zone, Inc: n.Inc(), Status: client.MemberAlive},
 		Dir:           n.inDir(servicesDir),
 		Cluster:       host,
 		CheckCapacity: n.capacity.Check,

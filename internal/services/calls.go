@@ -1,7 +1,6 @@
 package services
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,9 +64,12 @@ func (c *Catalog) change(allow Authorizer, call *client.ServiceCall) error {
 		}
 		return r.register(allow, s, call.Options)
 	case call.Kind == client.ServiceRegisterCheck && call.Check != nil:
+		if err := r.authorize(allow, call.ID); err != nil {
+			return err
+		}
 		check, err := normalizeCheck(*call.Check)
 		if err == nil && call.ID == "" {
-			err = c.prepareWrite(allow, "")
+			err = c.prepareWrite()
 		}
 		if err != nil {
 			return err
@@ -75,7 +77,10 @@ func (c *Catalog) change(allow Authorizer, call *client.ServiceCall) error {
 		return r.registerCheck(allow, call.ID, check, call.Options)
 	case call.Kind == client.ServiceMaintenance:
 		if call.ID == "" && call.On {
-			if err := c.prepareWrite(allow, ""); err != nil {
+			if err := allow(""); err != nil {
+				return err
+			}
+			if err := c.prepareWrite(); err != nil {
 				return err
 			}
 		}
@@ -107,19 +112,25 @@ func (c *Catalog) Hold(s client.Service) (release func(), err error) {
 	return c.registry.hold(s)
 }
 
-// prepare normalizes s, and calls prepareWrite for it.
+// prepare authorizes a registration of s, normalizes s, and calls prepareWrite.
 func (c *Catalog) prepare(allow Authorizer, s client.Service) (client.Service, error) {
-	s, err := normalizeService(s)
+	err := checkName(s.Name)
+	if err == nil {
+		err = allow(s.Name)
+	}
+	if err == nil {
+		s, err = normalizeService(s)
+	}
 	if err != nil {
 		return s, err
 	}
-	return s, c.prepareWrite(allow, s.Name)
+	return s, c.prepareWrite()
 }
 
-// prepareWrite authorizes a registration of the service, and opens the keyspace. A node that
-// has not reached its cluster accepts registrations, and publishes them when it has.
-func (c *Catalog) prepareWrite(allow Authorizer, service string) error {
-	if err := cmp.Or(allow(service), c.cfg.CheckCapacity()); err != nil {
+// prepareWrite opens the keyspace for a registration. A node that has not reached its cluster
+// accepts registrations, and publishes them when it has.
+func (c *Catalog) prepareWrite() error {
+	if err := c.cfg.CheckCapacity(); err != nil {
 		return err
 	}
 	if _, err := c.attach(ForWriting); !errors.Is(err, client.ErrJoining) {
@@ -184,16 +195,24 @@ func (c *Catalog) readWhenReady(ctx context.Context, id topicID) (*result, error
 	if r, err := c.view.read(id); err == nil {
 		return r, nil
 	}
+	if err := c.awaitView(ctx); err != nil {
+		return nil, err
+	}
+	return c.view.read(id)
+}
+
+// awaitView waits for a short time until the view is ready. It fails only if the catalog is closed.
+func (c *Catalog) awaitView(ctx context.Context) error {
 	timer := time.NewTimer(readyTimeout)
 	defer timer.Stop()
 	select {
 	case <-c.view.ready:
 	case <-timer.C:
-	case <-ctx.Done(): // report why the view is not ready, which is more useful than a timeout
+	case <-ctx.Done(): // the caller reports why the view is not ready, which is more useful than a timeout
 	case <-c.stopped:
-		return nil, client.ErrDraining
+		return client.ErrDraining
 	}
-	return c.view.read(id)
+	return nil
 }
 
 // selectFrom returns the part of r that q selects. If that is all of r, the answer is the

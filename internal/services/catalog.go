@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,28 +14,18 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 )
 
-const (
-	// restartGrace is how long the held and transient services of the node's previous run
-	// stay published, so that their clients can register them again without a gap.
-	restartGrace = 5 * time.Second
-	// syncPoll is how often the catalog checks whether an initial sync is complete.
-	syncPoll = 50 * time.Millisecond
-	// retryInterval is how often the catalog does other pending work. It also limits the
-	// rate of repairs, in case two processes claim the same keys.
-	retryInterval = time.Second
-)
-
-// errNotSynced is the answer to a query before the initial sync. An empty list would make
-// load balancers drop their targets.
-var errNotSynced = fmt.Errorf("%w: this node has not received the service catalog from its cluster yet", client.ErrJoining)
+// retryInterval is how often the catalog does pending work. It also limits the rate of
+// repairs, in case two processes claim the same keys.
+const retryInterval = time.Second
 
 // A Replica is the node's replica of client.ServicesKeyspace.
 type Replica struct {
 	client.Keyspace
-	// Synced reports whether the replica has the data that the node can get from its peers.
-	Synced func() bool
+	// State returns what the replica knows. It is CutOff only if the replica has data to serve.
+	State func() knowledge.State
 }
 
 // A Purpose selects what [Cluster.Open] does if the node has no replica.
@@ -51,12 +43,19 @@ type Cluster interface {
 	// the replica is replaced. With ForReading, nil means that the keyspace does not exist.
 	// The error matches client.ErrJoining if the node cannot tell yet whether it does.
 	Open(Purpose) (*Replica, error)
-	// ReplicasChanged returns a channel that is closed when the result of Open may have changed.
+	// ReplicasChanged returns a channel that is closed when the result of Open or a state may
+	// have changed.
 	ReplicasChanged() <-chan struct{}
 	// Holders returns the sorted names of the live nodes that have a replica.
 	Holders() []string
-	// Membership returns the members. The node calls [Catalog.MembersChanged] when they change.
-	Membership() Membership
+	// MemberList returns what the node knows of its cluster's members and keyspaces. It is
+	// Synced only while the failure of a member cannot be due to this node's own isolation.
+	MemberList() knowledge.State
+	// Members returns all members, including those that failed before the node started. The
+	// node calls [Catalog.MemberChanged] when one changes.
+	Members() []Member
+	// Address returns the node's own address, which can change.
+	Address() string
 	// Forgotten reports whether a node that is not a member is known to have left or to
 	// have been reaped.
 	Forgotten(node string) bool
@@ -81,11 +80,14 @@ type Catalog struct {
 	registry *registry
 	view     *view
 
-	active         atomic.Bool   // a query has arrived, so the view must be kept up to date
-	membersChanged atomic.Bool   // the membership has changed since the worker read it
-	wake           chan struct{} // tells the worker that it has work; capacity 1
-	stopped        chan struct{} // closed by Close
-	stop           sync.Once
+	active     atomic.Bool   // a query has arrived, so the view must be kept up to date
+	everSynced atomic.Bool   // State has been Synced
+	wake       chan struct{} // tells the worker that it has work; capacity 1
+	stopped    chan struct{} // closed by Close
+	stop       sync.Once
+
+	changedMu sync.Mutex        // protects changed
+	changed   map[string]Member // the members that changed since the worker last took them
 
 	attachMu iomutex.Mutex // serializes changes to replica
 	replica  atomic.Pointer[Replica]
@@ -97,36 +99,55 @@ func New(cfg Config) (*Catalog, error) {
 	c := &Catalog{cfg: cfg, metrics: newMetrics(), wake: make(chan struct{}, 1), stopped: make(chan struct{})}
 	c.view = newView(cfg.Self.Name, c.metrics)
 	r := &registry{
-		node: cfg.Self.Name, store: store{cfg.Dir}, dial: cfg.Dial, log: cfg.Logger, metrics: c.metrics,
+		node: cfg.Self.Name, store: store{cfg.Dir}, dial: cfg.Dial, log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
 		entries: make(map[string]*entry), checks: make(map[string]*check),
 		publisher: publisher{
-			address: cfg.Self.Address, graceEnds: time.Now().Add(restartGrace), stale: make(map[string]bool),
+			address: cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool),
 			written: func(key string) { c.view.refresh(c.replica.Load(), key) },
 			failed:  func() { wait.Notify(c.wake) },
 		},
 	}
 	c.registry = r
-	stored, err := r.store.load()
-	if err == nil {
-		_, err = c.attach(IfPresent)
-	}
-	if err != nil {
-		return nil, err
-	}
-	r.mu.Lock()
-	for _, d := range stored {
-		if err = r.admit(d); err != nil {
-			err = fmt.Errorf("load the registered service in %s: %w", r.store.path(d.Service.ID), err)
-			break
-		}
-		r.install(d.Service.ID, d)
-	}
-	r.mu.Unlock()
-	if err != nil {
+	if err := c.restore(time.Now()); err != nil {
 		c.Close()
 		return nil, err
 	}
 	return c, nil
+}
+
+// restore loads what the node's previous run left on disk.
+func (c *Catalog) restore(now time.Time) error {
+	r := c.registry
+	stored, err := r.store.load()
+	if err != nil {
+		return err
+	}
+	replica, err := c.attach(IfPresent)
+	if err != nil {
+		return err
+	}
+	for _, name := range stored.down {
+		c.view.liveness.down[name] = true
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.previousRun = previousRun{
+		downtime:  downtimeOf(now, stored.heartbeat, stored.hasHeartbeat, replica != nil),
+		graceEnds: now.Add(restartGrace), deleted: make(map[string]*record), additions: stored.additions,
+	}
+	r.keepsRecords = r.downtime < shortRestart
+	if c.cfg.Dir == "" {
+		// Without a disk, every restart may have been short. The node leaves its records to
+		// peers that did not see it fail, but does not vouch for them itself.
+		r.keepsRecords, c.view.liveness.returned[r.node] = true, now.Add(reconfirmTimeout)
+	}
+	for _, d := range stored.definitions {
+		if err := r.admit(d); err != nil {
+			return fmt.Errorf("load the registered service in %s: %w", r.store.path(d), err)
+		}
+		r.install(d.Service.ID, d)
+	}
+	return nil
 }
 
 // Close stops the health checks and ends the blocking queries. The node's services stay in
@@ -137,17 +158,31 @@ func (c *Catalog) Close() error {
 	return nil
 }
 
-// MembersChanged tells the catalog to read the membership again. It does not block.
-func (c *Catalog) MembersChanged() {
-	c.membersChanged.Store(true)
+// MemberChanged tells the catalog the new state of a member. It does not block.
+func (c *Catalog) MemberChanged(m Member) {
+	c.changedMu.Lock()
+	if c.changed == nil {
+		c.changed = make(map[string]Member)
+	}
+	c.changed[m.Name] = m
+	c.changedMu.Unlock()
 	wait.Notify(c.wake)
 }
 
-// activate makes the catalog build its view.
-func (c *Catalog) activate() {
-	if !c.active.Load() && !c.active.Swap(true) {
+func (c *Catalog) takeChangedMembers() []Member {
+	c.changedMu.Lock()
+	defer c.changedMu.Unlock()
+	changed := slices.Collect(maps.Values(c.changed))
+	c.changed = nil
+	return changed
+}
+
+// activate makes the catalog build its view. It reports whether this is the first such call.
+func (c *Catalog) activate() (first bool) {
+	if first = !c.active.Load() && !c.active.Swap(true); first {
 		wait.Notify(c.wake)
 	}
+	return first
 }
 
 // attach opens the replica for the given purpose, and hands a new one to the registry.
@@ -168,7 +203,10 @@ func (c *Catalog) Run(ctx context.Context) {
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	w := worker{Catalog: c, started: time.Now()}
+	if c.cfg.Dir != "" {
+		wg.Go(func() { c.prepareNextRun(ctx) })
+	}
+	w := worker{Catalog: c}
 	var watched *Replica
 	timer := time.NewTimer(0)
 	defer timer.Stop()

@@ -23,6 +23,18 @@ func (r *registry) find(allow Authorizer, id string) (definition, error) {
 	return definition{}, fmt.Errorf("%w: no service with the ID %.60q is registered at node %s", client.ErrNotFound, id, r.node)
 }
 
+// authorize returns an error if the caller may not change the definition with the given ID. It
+// lets a call fail before its arguments are examined. The change itself checks again.
+func (r *registry) authorize(allow Authorizer, id string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.entries[id] == nil && id != "" {
+		return nil // the change reports an invalid argument first, and then the unknown ID
+	}
+	_, err := r.find(allow, id)
+	return err
+}
+
 // findCheck is like find for the definition that has the given check.
 func (r *registry) findCheck(allow Authorizer, checkID string) (definition, error) {
 	if c := r.checks[checkID]; c != nil {
@@ -40,6 +52,9 @@ func (r *registry) register(allow Authorizer, s client.Service, o client.Registe
 	return r.change(func() (string, *definition, error) {
 		next := definition{Service: s, transient: o.Transient}
 		if r.entries[s.ID] == nil {
+			if o.Transient {
+				next = r.withAdditions(next)
+			}
 			return s.ID, &next, nil
 		}
 		old, err := r.find(allow, s.ID)
@@ -49,7 +64,8 @@ func (r *registry) register(allow Authorizer, s client.Service, o client.Registe
 		next.Maintenance, next.Reason = old.Maintenance, old.Reason
 		for _, c := range old.Service.Checks {
 			if o.KeepChecks && indexOfCheck(s.Checks, c.ID) < 0 {
-				next = next.withCheck(c, slices.Contains(old.transientChecks, c.ID))
+				transient := slices.Contains(old.transientChecks, c.ID) || old.transient && next.transient && !slices.Contains(old.addedChecks, c.ID)
+				next = next.withCheck(c, transient)
 			}
 		}
 		return s.ID, &next, err

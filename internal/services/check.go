@@ -17,6 +17,7 @@ type checkState struct {
 	publishedOutput string // of the result that changed the status
 	// The number of latest results in a row that were critical, or were not.
 	failures, successes int
+	placeholder         bool // the output only says that there is no result yet
 }
 
 // observe records one result of the check def, and reports whether the published state changed.
@@ -32,7 +33,7 @@ func (s *checkState) observe(def *client.HealthCheck, status client.CheckStatus,
 		confirmed = s.successes >= def.SuccessBeforePassing || s.status != client.CheckCritical
 	}
 	// A check starts critical. If its first result is critical too, publish the reason.
-	explains := first && status == s.status && s.publishedOutput == "" && output != ""
+	explains := first && status == s.status && (s.publishedOutput == "" || s.placeholder) && output != ""
 	if changed = status != s.status && (confirmed || def.TTL > 0) || explains; changed {
 		s.status, s.publishedOutput = status, truncate(output, maxPublishedOutput)
 	}

@@ -58,9 +58,11 @@ type definition struct {
 	Maintenance bool           `json:"maintenance,omitempty"`
 	Reason      string         `json:"reason,omitempty"` // for the maintenance
 
-	transient       bool     // the definition is not written to disk
+	transient       bool     // the registration is not written to disk
 	held            bool     // the definition belongs to a hold, and is transient too
+	restored        bool     // the definition was read from disk
 	transientChecks []string // IDs of the checks that are not written to disk
+	addedChecks     []string // IDs of the checks of a transient definition that are written to disk
 }
 
 func invalid(format string, args ...any) error {
@@ -88,7 +90,7 @@ func checkID(kind, id string, limit int) error {
 // normalizeService validates s, and returns a deep copy with all defaults filled in.
 func normalizeService(s client.Service) (client.Service, error) {
 	s.ID = cmp.Or(s.ID, s.Name)
-	if err := cmp.Or(checkName(s.Name), checkID("service", s.ID, maxID)); err != nil {
+	if err := cmp.Or(checkName(s.Name), checkID("service", s.ID, maxID), checkCount(s.Checks)); err != nil {
 		return s, err
 	}
 	s.Address = canonicalHost(s.Address)
@@ -189,10 +191,17 @@ func checkStatus(s client.CheckStatus) error {
 	return nil
 }
 
+func checkCount(checks []client.HealthCheck) error {
+	if len(checks) > maxChecks {
+		return fmt.Errorf("%w: a service or a node can have at most %d checks, got %d", client.ErrTooLarge, maxChecks, len(checks))
+	}
+	return nil
+}
+
 // checkSize bounds a definition so that its record always fits in a value.
 func (d *definition) checkSize() error {
-	if n := len(d.Service.Checks); n > maxChecks {
-		return fmt.Errorf("%w: a service or a node can have at most %d checks, got %d", client.ErrTooLarge, maxChecks, n)
+	if err := checkCount(d.Service.Checks); err != nil {
+		return err
 	}
 	if text, _ := json.Marshal(d.Service); len(text) > maxDefinition { // a Service always marshals
 		return fmt.Errorf("%w: the definition is %d bytes as JSON, the limit is %d bytes; shorten its tags, metadata or checks", client.ErrTooLarge, len(text), maxDefinition)
@@ -210,6 +219,8 @@ func (d definition) withCheck(c client.HealthCheck, transient bool) definition {
 	d.Service.Checks = slices.Insert(d.Service.Checks, at, c)
 	if transient {
 		d.transientChecks = append(d.transientChecks, c.ID)
+	} else if d.transient {
+		d.addedChecks = append(d.addedChecks, c.ID)
 	}
 	return d
 }
@@ -217,16 +228,26 @@ func (d definition) withCheck(c client.HealthCheck, transient bool) definition {
 // withoutCheck returns a copy of d that lacks the check with the given ID.
 func (d definition) withoutCheck(id string) definition {
 	d.Service.Checks = slices.DeleteFunc(slices.Clone(d.Service.Checks), func(c client.HealthCheck) bool { return c.ID == id })
-	d.transientChecks = slices.DeleteFunc(slices.Clone(d.transientChecks), func(other string) bool { return other == id })
+	isID := func(other string) bool { return other == id }
+	d.transientChecks = slices.DeleteFunc(slices.Clone(d.transientChecks), isID)
+	d.addedChecks = slices.DeleteFunc(slices.Clone(d.addedChecks), isID)
 	return d
 }
 
-// persistent returns the part of d that belongs on disk, or nil if there is none.
+// persistent returns the part of d that belongs on disk, or nil if there is none. Of a
+// transient definition, that is its additions: the checks and the maintenance that clients
+// have added, which apply again when the next run registers the service.
 func (d *definition) persistent() *definition {
-	if d == nil || d.transient {
+	if d == nil || d.held || d.transient && len(d.addedChecks) == 0 && !d.Maintenance {
 		return nil
 	}
 	stored := *d
+	stored.restored, stored.addedChecks = false, nil
+	if d.transient {
+		added := filter(d.Service.Checks, func(c *client.HealthCheck) bool { return slices.Contains(d.addedChecks, c.ID) })
+		stored.Service, stored.transientChecks = client.Service{ID: d.Service.ID, Name: d.Service.Name, Checks: added}, nil
+		return &stored
+	}
 	for _, id := range d.transientChecks {
 		stored = stored.withoutCheck(id)
 	}

@@ -84,6 +84,70 @@ func TestInvalidDefinitions(t *testing.T) {
 	}
 }
 
+func TestPermissionAndLimitsPrecedeValidation(t *testing.T) {
+	c, _ := openCatalog(t, "")
+	if err := c.register(client.Service{Name: "db"}, client.RegisterOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	s := withChecks("web", make([]client.HealthCheck, 60_000)...) // each check is invalid
+	for _, call := range []client.ServiceCall{
+		{Kind: client.ServiceRegister, Service: &s},
+		{Kind: client.ServiceRegisterCheck, ID: "db", Check: &s.Checks[0]},
+		{Kind: client.ServiceRegisterCheck, Check: &s.Checks[0]},
+	} {
+		if err := c.change(func(string) error { return client.ErrDenied }, &call); !errors.Is(err, client.ErrDenied) {
+			t.Errorf("%s at %q without permission: got %v", call.Kind, call.ID, err)
+		}
+	}
+	if err := c.register(s, client.RegisterOptions{}); !errors.Is(err, client.ErrTooLarge) {
+		t.Errorf("with permission: got %v", err)
+	}
+}
+
+func TestAdditionsToATransientServiceSurviveRestarts(t *testing.T) {
+	dir := t.TempDir() + "/services"
+	// restart registers the service as its file does, and returns its checks.
+	restart := func(checks ...client.HealthCheck) (c *Catalog, got string) {
+		c, err := openCatalog(t, dir)
+		if err == nil {
+			err = c.register(withChecks("web", checks...), client.RegisterOptions{Transient: true})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, instances := c.registry.local(c.cfg.Self)
+		for _, check := range instances[0].Checks {
+			got += fmt.Sprintf("%s=%s ", check.ID, check.Status)
+		}
+		return c, got
+	}
+	add := func(c *Catalog) {
+		check := client.HealthCheck{ID: "api", TTL: time.Hour, Status: client.CheckPassing}
+		if err := errors.Join(c.registry.registerCheck(allowAll, "web", check, client.RegisterOptions{}), c.registry.setMaintenance(allowAll, "web", true, "")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c, _ := restart(client.HealthCheck{ID: "file", TTL: time.Hour})
+	add(c)
+	for range 2 {
+		if _, got := restart(); got != "api=critical _service_maintenance:web=critical " {
+			t.Errorf("after a restart: got %q", got)
+		}
+	}
+	c, _ = restart()
+	err := c.registry.deregister(allowAll, "web")
+	if c, got := restart(); err != nil || got != "" {
+		t.Errorf("after a deregistration: got %q, %v", got, err)
+	} else {
+		add(c)
+	}
+	c, _ = openCatalog(t, dir) // the file was deleted
+	err = c.registry.dropAdditions()
+	if _, got := restart(); err != nil || got != "" || len(c.registry.entries) > 0 {
+		t.Errorf("after a run without the service: got %q, %v", got, err)
+	}
+}
+
 func TestProbesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := openCatalog(t, "")
@@ -133,7 +197,7 @@ func TestStore(t *testing.T) {
 	if got := fmt.Sprint(sortedKeys(c.registry.entries), sortedKeys(c.registry.checks)); got != "[web] [first second]" {
 		t.Errorf("after a restart: got %s", got)
 	}
-	path := c.registry.store.path("web")
+	path := c.registry.store.path(c.registry.entries["web"].definition)
 	os.Mkdir(path+".new", 0o700) // makes the next save fail
 	err = c.register(client.Service{Name: "web"}, client.RegisterOptions{})
 	if !errors.Is(err, client.ErrUnknownOutcome) || len(c.registry.checks) != 2 {

@@ -6,23 +6,26 @@ import (
 	"github.com/meshkv/meshkv/client"
 )
 
-// settleTime is how long a node must have been in contact with its cluster before it
-// trusts its failure detector. After a partition heals, the other members return one by one.
-const settleTime = 10 * time.Second
+// reconfirmTimeout is how long the records of a node's earlier run stay critical after the
+// node has returned from a failure. The node normally rewrites or deletes them at once. The
+// limit is needed because a node can also change its incarnation without a restart.
+const reconfirmTimeout = 10 * time.Second
 
 // A Member is a node as the failure detector sees it.
 type Member struct {
 	Name, Address, Zone string
-	Status              client.MemberStatus
+	Inc                 string              // incarnation, which every restart changes
+	Status              client.MemberStatus // empty if the member was removed from the list
+	// Unmonitored marks a failed member that only the member directory lists. The node does
+	// not call [Catalog.MemberChanged] when such a member is removed.
+	Unmonitored bool
 }
 
-// Membership is a node's current view of its cluster.
-type Membership struct {
-	Members []Member // including the node itself
-	// InContact reports that the node can reach at least one other member, and ContactFor
-	// for how long it has been able to.
-	InContact  bool
-	ContactFor time.Duration
+// A membership is an update of a node's view of its cluster.
+type membership struct {
+	members []Member
+	partial bool // members has only the members that changed
+	synced  bool // the node's failure detector can be trusted; see [Cluster.MemberList]
 }
 
 // A verdict is what the catalog reports about a node.
@@ -33,53 +36,104 @@ const (
 	alive                      // alive or suspect
 	failed                     // the node failed while this one could reach others
 	unreachable                // the node counts as failed, but this one may be the one that is cut off
-	unknown                    // the node has records, and this one may not have heard of it as a member yet
+	unknown                    // the node has records, and this one is cut off and does not list it as a member
 )
 
 // liveness turns membership into verdicts. A node that is cut off sees all others fail,
-// and cannot tell that from their real failure. So a failure counts only if this node
-// observes it while it is in contact with the cluster. It does no I/O and reads no clock.
+// and cannot tell that from their real failure. So a failure counts only if the member list
+// shows it while that list is synced. It does no I/O and reads no clock.
 type liveness struct {
 	members map[string]Member
-	// confirmed holds the nodes that have failed or left for certain.
-	confirmed map[string]bool
-	settled   bool
+	synced  bool
+	// down holds the nodes that have failed or left for certain. downVersion counts its changes.
+	down        map[string]bool
+	downVersion uint64
+	// returned holds the nodes that have restarted after being down, and when their
+	// reconfirmTimeout ends.
+	returned map[string]time.Time
 }
 
-// update replaces the membership. hasRecords reports whether a node has any records, so
-// that liveness can forget the nodes that have none.
-func (l *liveness) update(m Membership, hasRecords func(node string) bool) {
-	l.settled = m.InContact && m.ContactFor >= settleTime
-	l.members = make(map[string]Member, len(m.Members))
-	if l.confirmed == nil {
-		l.confirmed = make(map[string]bool)
-	}
-	for _, member := range m.Members {
-		l.members[member.Name] = member
-		switch {
-		case member.Status == client.MemberLeft, member.Status == client.MemberFailed && l.settled:
-			l.confirmed[member.Name] = true
-		case member.Status != client.MemberFailed:
-			delete(l.confirmed, member.Name)
+func newLiveness() liveness {
+	return liveness{members: make(map[string]Member), down: make(map[string]bool), returned: make(map[string]time.Time)}
+}
+
+// update applies m, and returns the nodes whose verdict may have changed, or all = true.
+// Unless the member list becomes synced or ceases to be, a partial update takes time only for
+// the members in it. hasRecords reports whether a node has any records, so that liveness can
+// forget the nodes that have none.
+func (l *liveness) update(now time.Time, m membership, hasRecords func(node string) bool) (changed []string, all bool) {
+	all, l.synced = !m.partial || m.synced != l.synced, m.synced
+	for name, until := range l.returned {
+		if !now.Before(until) {
+			delete(l.returned, name)
+			changed = append(changed, name)
 		}
 	}
-	for name := range l.confirmed {
-		if _, listed := l.members[name]; !listed && !hasRecords(name) {
-			delete(l.confirmed, name)
+	previous := l.members
+	if !m.partial {
+		l.members = make(map[string]Member, len(m.members))
+	}
+	for _, member := range m.members {
+		name, old := member.Name, previous[member.Name]
+		if member != old {
+			changed = append(changed, name)
+		}
+		if member.Status == "" {
+			delete(l.members, name)
+			l.forget(name, hasRecords)
+			continue
+		}
+		l.members[name] = member
+		wasDown := l.down[name]
+		if l.judge(member); wasDown && !l.down[name] && old.Inc != "" && old.Inc != member.Inc {
+			l.returned[name] = now.Add(reconfirmTimeout)
 		}
 	}
+	if all {
+		for _, member := range l.members {
+			l.judge(member)
+		}
+		for name := range l.down {
+			l.forget(name, hasRecords)
+		}
+	}
+	return changed, all
+}
+
+// judge records whether a member is down for certain.
+func (l *liveness) judge(m Member) {
+	if m.Status != client.MemberFailed || l.synced {
+		l.setDown(m.Name, m.Status == client.MemberFailed || m.Status == client.MemberLeft)
+	}
+}
+
+// forget drops a node that is neither a member nor has records.
+func (l *liveness) forget(name string, hasRecords func(node string) bool) {
+	if _, listed := l.members[name]; !listed && l.synced && !hasRecords(name) {
+		l.setDown(name, false)
+	}
+}
+
+func (l *liveness) setDown(name string, down bool) {
+	if l.down[name] == down {
+		return
+	}
+	if l.down[name] = down; !down {
+		delete(l.down, name)
+	}
+	l.downVersion++
 }
 
 func (l *liveness) verdict(name string) verdict {
 	m, listed := l.members[name]
 	switch {
-	case !listed && !l.settled && !l.confirmed[name]:
+	case !listed && !l.synced && !l.down[name]:
 		return unknown
 	case !listed, m.Status == client.MemberLeft:
 		return gone
 	case m.Status != client.MemberFailed:
 		return alive
-	case l.confirmed[name]:
+	case l.down[name]:
 		return failed
 	}
 	return unreachable

@@ -1,6 +1,7 @@
 package services
 
 import (
+	"context"
 	"net/netip"
 	"strings"
 
@@ -20,9 +21,12 @@ type Lookup interface {
 	ByAddress(netip.Addr) ([]client.ServiceNode, []client.ServiceInstance, error)
 }
 
-// Lookup returns a Lookup of all services. It makes the node build its view.
+// Lookup returns a Lookup of all services. The first call makes the node build its view, and
+// waits for that if the node may already have reported that it is ready.
 func (c *Catalog) Lookup() Lookup {
-	c.activate()
+	if c.activate() && c.everSynced.Load() {
+		_ = c.awaitView(context.Background()) // a closed catalog's Lookup fails by itself
+	}
 	return viewLookup{c.view}
 }
 

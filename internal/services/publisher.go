@@ -16,10 +16,9 @@ import (
 type publisher struct {
 	replica client.Keyspace // nil until the node has a replica
 	address string          // of this node
+	inc     string          // with which this node started
 	running bool            // the node can write to its keyspaces
-	// Until graceEnds, the keys of the node's previous run stay; see restartGrace.
-	graceEnds time.Time
-	stale     map[string]bool // keys that may differ from the entries
+	stale   map[string]bool // keys that may differ from the entries
 
 	written func(key string) // called after each write
 	failed  func()           // called when a key becomes stale
@@ -45,16 +44,6 @@ func (r *registry) published(key string) ([]byte, error) {
 		err = nil
 	}
 	return e.Value, err
-}
-
-// leftover returns the record that the node's previous run published under key, if the
-// node has just restarted. The caller holds r.mu.
-func (r *registry) leftover(key string) *record {
-	if !time.Now().Before(r.graceEnds) {
-		return nil
-	}
-	value, _ := r.published(key) // without a replica there is no record
-	return decodeRecord(key, value)
 }
 
 // publishEntry publishes the current state of e. The caller holds r.mu.
@@ -119,12 +108,38 @@ func (r *registry) repair() (remain bool) {
 	defer r.mu.Unlock()
 	r.running = true
 	restarting := time.Now().Before(r.graceEnds)
+	if !restarting {
+		clear(r.deleted)
+	}
 	for key := range r.stale {
-		if r.replica != nil && (!restarting || r.wanted(key) != nil) {
-			r.publish(key)
+		if r.replica == nil {
+			break
 		}
+		if restarting && r.wanted(key) == nil {
+			if r.keepsRecords {
+				continue
+			}
+			if previous := r.leftover(key); previous != nil && previous.Inc != r.inc {
+				r.deleted[key] = previous
+			}
+		}
+		r.publish(key)
 	}
 	return len(r.stale) > 0
+}
+
+// reconcile makes the node's keys in replica equal to its entries now, without waiting for
+// the watch to report them.
+func (r *registry) reconcile(replica client.Keyspace) {
+	for e, err := range replica.List(context.Background(), "", &client.ListOptions{KeysOnly: true}) {
+		if err != nil {
+			break // the replica was closed or replaced
+		}
+		if ownerOf(e.Key) == r.node {
+			r.verify(e.Key)
+		}
+	}
+	r.repair()
 }
 
 // counts returns the number of instances, of stale keys, and of checks in each status.

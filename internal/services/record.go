@@ -21,6 +21,8 @@ type record struct {
 	Service     client.Service       `json:"service"` // without the definitions of its checks
 	Checks      []client.CheckResult `json:"checks,omitempty"`
 	Held        bool                 `json:"held,omitempty"`
+	// Inc is the incarnation with which the writer started. Version 0.3 does not set it.
+	Inc string `json:"inc,omitempty"`
 }
 
 // keyOf returns the key SERVICE/NODE/ID. Only the ID can contain slashes.

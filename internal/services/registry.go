@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A registry holds the services and checks of this node. It is safe for concurrent use.
@@ -21,6 +23,7 @@ type registry struct {
 	log     *slog.Logger
 	metrics *metrics
 	probing sync.WaitGroup // the goroutines of HTTP and TCP checks
+	unsaved chan struct{}  // wakes Catalog.prepareNextRun; capacity 1
 
 	// changeMu serializes changes to definitions. It is held while a change is written to
 	// disk, so that check results, which need only mu, do not wait for that.
@@ -32,6 +35,7 @@ type registry struct {
 	probes  int               // number of HTTP and TCP checks
 	closed  bool
 	publisher
+	previousRun
 }
 
 // An entry is an installed definition.
@@ -69,18 +73,22 @@ func (r *registry) change(decide func() (id string, next *definition, err error)
 	if e := r.entries[id]; e != nil {
 		previous = e.definition
 	}
+	stored, toStore := cmp.Or(previous.persistent(), r.additions[id]), (*definition)(nil)
 	r.install(id, next)
-	toStore := next.persistent()
-	if reflect.DeepEqual(previous.persistent(), toStore) {
-		return nil
+	if e := r.entries[id]; e != nil {
+		toStore = e.persistent()
 	}
-	// Only a hold's release changes entries without changeMu, and held entries are never
-	// stored. So this entry stays as it is while mu is unlocked.
-	r.mu.Unlock()
-	err = r.store.save(id, toStore)
-	r.mu.Lock()
+	if !reflect.DeepEqual(stored, toStore) {
+		// Only a hold's release changes entries without changeMu, and held entries are never
+		// stored. So this entry stays as it is while mu is unlocked.
+		r.mu.Unlock()
+		err = r.store.save(stored, toStore)
+		r.mu.Lock()
+	}
 	if err != nil {
 		r.install(id, previous)
+	} else if stored == r.additions[id] {
+		delete(r.additions, id)
 	}
 	return err
 }
@@ -136,6 +144,9 @@ func (r *registry) install(id string, next *definition) {
 	states := make(map[string]checkState)
 	if old == nil {
 		r.inherit(e, states)
+		if len(r.entries) == 1 {
+			wait.Notify(r.unsaved) // start the heartbeats
+		}
 	} else {
 		e.holders = old.holders
 		for _, def := range old.Service.Checks {
@@ -161,31 +172,10 @@ func (r *registry) install(id string, next *definition) {
 	}
 }
 
-// inherit takes over the state that the node's previous run published for e, so that a
-// restart does not make a healthy instance critical. It stores the states of checks in
-// states. The caller holds r.mu.
-func (r *registry) inherit(e *entry, states map[string]checkState) {
-	previous := r.leftover(e.key)
-	if previous == nil {
-		return
-	}
-	for _, c := range previous.Checks {
-		switch {
-		case c.Type != client.CheckTypeMaintenance:
-			if checkStatus(c.Status) == nil {
-				states[c.ID] = checkState{status: c.Status, output: c.Output, publishedOutput: c.Output}
-			}
-		case e.transient: // otherwise the disk has the truth
-			d := *e.definition
-			d.Maintenance, d.Reason, e.definition = true, c.Notes, &d
-		}
-	}
-}
-
 // recordOf returns the current state of e. If latest is false, the checks have the output
 // that is replicated. The caller holds r.mu.
 func (r *registry) recordOf(e *entry, latest bool) *record {
-	rec := &record{Node: r.node, NodeAddress: r.address, Service: e.Service, Held: e.held, Checks: []client.CheckResult{}}
+	rec := &record{Node: r.node, NodeAddress: r.address, Service: e.Service, Held: e.held, Inc: r.inc, Checks: []client.CheckResult{}}
 	rec.Service.Checks = nil
 	for _, def := range e.Service.Checks {
 		c := r.checks[def.ID]

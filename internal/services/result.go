@@ -78,7 +78,10 @@ func (v *view) instancesOf(service string) []client.ServiceInstance {
 	for _, r := range records {
 		if n := v.nodes[r.Node]; n != nil {
 			i := r.instance(&n.reported)
-			if instances = append(instances, i); !v.liveness.settled && r.Node == v.self && i.Status == client.CheckPassing {
+			if n.returnedAs != "" && r.Inc != "" && r.Inc != n.returnedAs {
+				i = r.instance(&n.asFailed)
+			}
+			if instances = append(instances, i); !v.liveness.synced && r.Node == v.self && i.Status == client.CheckPassing {
 				replacements = append(replacements, i)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/durable"
@@ -18,10 +19,27 @@ import (
 // storeFormat is the version of the files in a store.
 const storeFormat = 1
 
+// The files of a store. Version 0.3 reads only those with definitionExt.
+const (
+	definitionExt = ".json"
+	additionsExt  = ".added"    // the additions to a transient definition
+	heartbeatFile = "heartbeat" // when the node last ran with services
+	downFile      = "down"      // the nodes that are known to have failed or left, one per line
+)
+
 // A store keeps one JSON file for each definition in a directory, which it creates on
 // first use. Only the owner can read the files, because checks may have secret headers.
 // A store without a directory keeps nothing.
 type store struct{ dir string }
+
+// storeContents is what a store holds.
+type storeContents struct {
+	definitions  []*definition
+	additions    map[string]*definition // by service ID
+	hasHeartbeat bool
+	heartbeat    time.Time // zero if the file is damaged
+	down         []string
+}
 
 type storedDefinition struct {
 	Format int `json:"format"`
@@ -29,33 +47,50 @@ type storedDefinition struct {
 }
 
 // path hashes the ID, which may be too long for a file name or contain slashes.
-func (s store) path(id string) string {
-	sum := sha256.Sum256([]byte(id))
-	return filepath.Join(s.dir, hex.EncodeToString(sum[:16])+".json")
+func (s store) path(d *definition) string {
+	sum, ext := sha256.Sum256([]byte(d.Service.ID)), definitionExt
+	if d.transient {
+		ext = additionsExt
+	}
+	return filepath.Join(s.dir, hex.EncodeToString(sum[:16])+ext)
 }
 
-// load returns all definitions.
-func (s store) load() ([]*definition, error) {
+func (s store) load() (c storeContents, err error) {
 	if s.dir == "" {
-		return nil, nil
+		return c, nil
 	}
 	files, err := os.ReadDir(s.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read the registered services: %w", err)
+		return c, fmt.Errorf("read the registered services: %w", err)
 	}
-	var all []*definition
+	c.additions = make(map[string]*definition)
 	for _, f := range files {
-		if !strings.HasSuffix(f.Name(), ".json") {
-			continue // left by an interrupted save
-		}
 		path := filepath.Join(s.dir, f.Name())
-		d, err := s.read(path)
-		if err != nil {
-			return nil, fmt.Errorf("read the registered service in %s: %w; to start without this service, remove the file", path, err)
+		switch ext := filepath.Ext(path); { // any other file was left by an interrupted save
+		case ext == definitionExt || ext == additionsExt:
+			d, err := s.read(path)
+			if err != nil {
+				return c, fmt.Errorf("read the registered service in %s: %w; to start without this service, remove the file", path, err)
+			}
+			if d.transient {
+				c.additions[d.Service.ID] = d
+			} else {
+				d.restored, c.definitions = true, append(c.definitions, d)
+			}
+		case f.Name() == heartbeatFile || f.Name() == downFile:
+			text, err := os.ReadFile(path)
+			if err != nil {
+				return c, fmt.Errorf("read the state of the service catalog: %w", err)
+			}
+			if f.Name() == downFile {
+				c.down = strings.Fields(string(text))
+				continue
+			}
+			c.hasHeartbeat = true
+			c.heartbeat, _ = time.Parse(heartbeatLayout, string(text)) // a power loss may have damaged it
 		}
-		all = append(all, d)
 	}
-	return all, nil
+	return c, nil
 }
 
 func (s store) read(path string) (*definition, error) {
@@ -65,12 +100,13 @@ func (s store) read(path string) (*definition, error) {
 	}
 	var stored storedDefinition
 	err = json.Unmarshal(text, &stored)
+	stored.transient = filepath.Ext(path) == additionsExt
 	switch d := &stored.definition; {
 	case stored.Format > storeFormat:
 		return nil, fmt.Errorf("the file has format %d, which a newer version of meshkv wrote", stored.Format)
 	case err != nil:
 		return nil, err
-	case stored.Format != storeFormat || s.path(d.Service.ID) != path:
+	case stored.Format != storeFormat || s.path(d) != path:
 		return nil, errors.New("the file was not written by meshkv")
 	case d.Service.ID != "":
 		d.Service, err = normalizeService(d.Service)
@@ -85,26 +121,49 @@ func (s store) read(path string) (*definition, error) {
 	}
 }
 
-// save makes d the stored definition for id, or removes the stored one if d is nil. It
-// returns once the change is on disk.
-func (s store) save(id string, d *definition) error {
+// save replaces the stored definition old with next. Either may be nil. It returns once the
+// change is on disk.
+func (s store) save(old, next *definition) (err error) {
 	if s.dir == "" {
 		return nil
 	}
-	if err := s.write(s.path(id), d); err != nil {
+	if next != nil {
+		text, _ := json.Marshal(storedDefinition{storeFormat, *next}) // a definition always marshals
+		err = s.replace(s.path(next), append(text, '\n'))
+	}
+	if err == nil && old != nil && (next == nil || next.transient != old.transient) {
+		if err = os.Remove(s.path(old)); err == nil || errors.Is(err, fs.ErrNotExist) {
+			err = durable.SyncDir(s.dir)
+		}
+	}
+	if err != nil {
 		// Other nodes may have seen the change, and the file may have been replaced before the error.
 		return fmt.Errorf("%w: save the service definition: %w", client.ErrUnknownOutcome, err)
 	}
 	return nil
 }
 
-func (s store) write(path string, d *definition) error {
-	if d == nil {
-		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return durable.SyncDir(s.dir)
+// heartbeatLayout has a fixed length, so that a heartbeat can overwrite the previous one.
+const heartbeatLayout = "2006-01-02T15:04:05.000Z\n"
+
+// saveHeartbeat records that the node runs at the given time. It waits for the disk only to
+// create the file: losing a later heartbeat merely makes the downtime seem longer.
+func (s store) saveHeartbeat(now time.Time) error {
+	path, text := filepath.Join(s.dir, heartbeatFile), now.UTC().AppendFormat(nil, heartbeatLayout)
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return s.replace(path, text)
 	}
+	_, err = f.Write(text)
+	return errors.Join(err, f.Close())
+}
+
+func (s store) saveDown(names []string) error {
+	return s.replace(filepath.Join(s.dir, downFile), []byte(strings.Join(names, "\n")+"\n"))
+}
+
+// replace writes a file of the store durably.
+func (s store) replace(path string, text []byte) error {
 	err := os.Mkdir(s.dir, 0o700)
 	if err == nil {
 		err = durable.SyncDir(filepath.Dir(s.dir))
@@ -112,9 +171,5 @@ func (s store) write(path string, d *definition) error {
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	text, err := json.Marshal(storedDefinition{storeFormat, *d})
-	if err != nil {
-		return err
-	}
-	return durable.ReplaceFile(path, append(text, '\n'))
+	return durable.ReplaceFile(path, text)
 }

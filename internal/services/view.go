@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -64,7 +65,10 @@ func (x recordIndex) set(name, key string, r *record) {
 type viewNode struct {
 	verdict  verdict
 	reported client.ServiceNode
-	asFailed client.ServiceNode // set if the verdict is unreachable
+	asFailed client.ServiceNode // set if the verdict is unreachable, or returnedAs is set
+	// returnedAs is the node's incarnation if it has just restarted after being down. The
+	// records that other incarnations wrote are then still critical.
+	returnedAs string
 }
 
 // A changeSet collects the consequences of one update of the view.
@@ -82,7 +86,7 @@ func newView(self string, m *metrics) *view {
 		self: self, metrics: m, notReady: errNotSynced, ready: make(chan struct{}),
 		records: make(map[string]*storedRecord), byService: make(recordIndex), byNode: make(recordIndex),
 		nodes: make(map[string]*viewNode), spelling: make(map[string]string),
-		names: make(map[string]client.ServiceSummary), topics: newTopics(),
+		names: make(map[string]client.ServiceSummary), topics: newTopics(), liveness: newLiveness(),
 	}
 }
 
@@ -98,11 +102,10 @@ func (v *view) setNotReady(reason error) {
 // load makes the view equal to the replica, which is nil if the keyspace does not exist,
 // and makes the view ready. If the replica is replaced meanwhile, the view keeps what it has
 // read so far, and the catalog will load the new replica.
-func (v *view) load(replica *Replica, m Membership) {
+func (v *view) load(replica *Replica) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.replica = replica
-	v.liveness.update(m, v.hasRecords)
 	changes, complete := newChangeSet(), true
 	if replica != nil {
 		for key := range v.records {
@@ -151,16 +154,35 @@ func (v *view) refreshAll(replica *Replica) {
 	}
 }
 
-// setMembership updates the nodes, and reports whether the verdicts are final until the
-// membership changes again.
-func (v *view) setMembership(m Membership) (settled bool) {
+// setMembership updates the nodes. It reports whether the set of nodes that are down has
+// changed, and whether a verdict will change with time alone.
+func (v *view) setMembership(now time.Time, m membership) (downChanged, pending bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.liveness.update(m, v.hasRecords)
-	changes := newChangeSet()
-	v.addAllNodes(changes)
-	v.commit(changes)
-	return v.liveness.settled
+	before := v.liveness.downVersion
+	changed, all := v.liveness.update(now, m, v.hasRecords)
+	if v.notReady == nil { // otherwise load will derive the nodes
+		changes := newChangeSet()
+		for _, name := range changed {
+			changes.nodes[name] = false
+		}
+		if all {
+			v.addAllNodes(changes)
+		}
+		v.commit(changes)
+	}
+	return v.liveness.downVersion != before, len(v.liveness.returned) > 0
+}
+
+// downSince returns the version of the set of nodes that are down, and the set if that
+// version differs from the given one.
+func (v *view) downSince(known uint64) (names []string, version uint64) {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	if version = v.liveness.downVersion; version != known {
+		names = sortedKeys(v.liveness.down)
+	}
+	return names, version
 }
 
 func (v *view) hasRecords(node string) bool { return v.byNode[strings.ToLower(node)] != nil }
@@ -237,7 +259,7 @@ func (v *view) commit(changes changeSet) {
 		if structural {
 			v.updateName(name)
 		}
-		if v.liveness.settled {
+		if v.liveness.synced {
 			continue
 		}
 		for _, r := range v.byService[name] { // see view.instancesOf
@@ -283,7 +305,10 @@ func (v *view) describeNode(name string) *viewNode {
 		member = Member{Name: name, Address: records[slices.Min(slices.Collect(maps.Keys(records)))].NodeAddress}
 	}
 	own := records[keyOf(name, &client.Service{})]
-	if n.reported = nodeOf(member, n.verdict, own); n.verdict == unreachable {
+	if _, returned := v.liveness.returned[name]; returned {
+		n.returnedAs = member.Inc
+	}
+	if n.reported = nodeOf(member, n.verdict, own); n.verdict == unreachable || n.returnedAs != "" {
 		n.asFailed = nodeOf(member, failed, own)
 	}
 	return n

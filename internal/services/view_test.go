@@ -46,9 +46,10 @@ type testView struct {
 	values map[string][]byte
 }
 
-func newTestView(m Membership) testView {
+func newTestView(m membership) testView {
 	v := testView{newView("a", newMetrics()), make(map[string][]byte)}
-	v.load(&Replica{Keyspace: mapKeyspace{values: v.values}}, m)
+	v.setMembership(time.Time{}, m)
+	v.load(&Replica{Keyspace: mapKeyspace{values: v.values}})
 	return v
 }
 
@@ -58,10 +59,10 @@ func (v testView) put(r record) {
 	v.refresh(v.replica, key)
 }
 
-func settledWith(names ...string) Membership {
-	m := Membership{InContact: true, ContactFor: settleTime}
+func settledWith(names ...string) membership {
+	m := membership{synced: true}
 	for _, name := range names {
-		m.Members = append(m.Members, Member{Name: name, Address: "127.0.0.1", Status: client.MemberAlive})
+		m.members = append(m.members, Member{Name: name, Address: "127.0.0.1", Status: client.MemberAlive})
 	}
 	return m
 }
@@ -84,9 +85,9 @@ func TestViewMatchesARebuiltOne(t *testing.T) {
 			}
 			return all
 		}
-		before := readAll(v.view)
+		before, now, incs := readAll(v.view), time.Time{}, rapid.SampledFrom([]string{"1", "2"})
 		for range rapid.IntRange(1, 25).Draw(t, "steps") {
-			r := record{Node: rapid.SampledFrom(nodes).Draw(t, "node"), Checks: []client.CheckResult{{Status: rapid.SampledFrom(statuses[:]).Draw(t, "status")}}}
+			r := record{Node: rapid.SampledFrom(nodes).Draw(t, "node"), Inc: incs.Draw(t, "writer"), Checks: []client.CheckResult{{Status: rapid.SampledFrom(statuses[:]).Draw(t, "status")}}}
 			if r.Service.Name = rapid.SampledFrom([]string{"web", "Web", "db", ""}).Draw(t, "name"); r.Service.Name != "" {
 				r.Service.ID, r.Service.Tags = rapid.SampledFrom([]string{"1", "2"}).Draw(t, "id"), rapid.SampledFrom([][]string{nil, {"x"}}).Draw(t, "tags")
 			}
@@ -94,13 +95,15 @@ func TestViewMatchesARebuiltOne(t *testing.T) {
 			onlyWeb := r.Service.Name == "web" && len(v.byNode[nodeTopic(r.Node).name]) > 1 && v.byService["db"] != nil
 			switch rapid.IntRange(0, 3).Draw(t, "step") {
 			case 0:
-				m := Membership{InContact: rapid.Bool().Draw(t, "contact"), ContactFor: settleTime, Members: settledWith("a").Members}
+				m := membership{synced: rapid.Bool().Draw(t, "synced"), partial: rapid.Bool().Draw(t, "partial"), members: settledWith("a").members}
 				for _, name := range nodes[1:] {
-					if s := rapid.SampledFrom([]client.MemberStatus{client.MemberAlive, client.MemberFailed, client.MemberLeft, ""}).Draw(t, "member"); s != "" {
-						m.Members = append(m.Members, Member{Name: name, Status: s})
+					if rapid.Bool().Draw(t, "listed") {
+						s := rapid.SampledFrom([]client.MemberStatus{client.MemberAlive, client.MemberFailed, client.MemberLeft, ""}).Draw(t, "member")
+						m.members = append(m.members, Member{Name: name, Status: s, Inc: incs.Draw(t, "inc")})
 					}
 				}
-				v.setMembership(m)
+				now = now.Add(reconfirmTimeout / 2)
+				v.setMembership(now, m)
 				onlyWeb = false
 			case 1:
 				delete(v.values, key)
@@ -139,6 +142,24 @@ func TestViewMatchesARebuiltOne(t *testing.T) {
 			before = after
 		}
 	})
+}
+
+func TestMemberUpdateCostIsIndependentOfClusterSize(t *testing.T) {
+	allocations := func(size int) float64 {
+		names := []string{"a"}
+		for i := range size {
+			names = append(names, fmt.Sprint("n", i))
+		}
+		v := newTestView(settledWith(names...))
+		return testing.AllocsPerRun(10, func() {
+			for _, s := range []client.MemberStatus{client.MemberFailed, client.MemberAlive} {
+				v.setMembership(time.Time{}, membership{synced: true, partial: true, members: []Member{{Name: "n0", Status: s}}})
+			}
+		})
+	}
+	if small, large := allocations(3), allocations(1000); large > 2*small {
+		t.Errorf("an update allocates %v times with 1,000 members, and %v times with 3", large, small)
+	}
 }
 
 func TestBlockingQueries(t *testing.T) {
@@ -262,8 +283,8 @@ func TestInterruptedLoadLosesNoService(t *testing.T) {
 	keyspace := mapKeyspace{values: source.values}
 
 	v := newTestView(members)
-	v.load(&Replica{Keyspace: interruptedKeyspace{keyspace}}, members)
-	v.load(&Replica{Keyspace: keyspace}, members)
+	v.load(&Replica{Keyspace: interruptedKeyspace{keyspace}})
+	v.load(&Replica{Keyspace: keyspace})
 	if r, err := v.read(topicID{serviceKind, "web"}); err != nil || len(r.Instances) != 1 {
 		t.Errorf("got %v, %v, want one instance", r.Instances, err)
 	}

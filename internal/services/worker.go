@@ -2,28 +2,38 @@ package services
 
 import (
 	"context"
-	"errors"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 )
 
-// sweepInterval is how often a node looks for the keys of nodes that are gone, in addition
-// to doing so after each change of membership.
-const sweepInterval = 5 * time.Minute
+const (
+	// sweepInterval is how often a node looks for the keys of nodes that are gone, in addition
+	// to doing so after a member has failed or left.
+	sweepInterval = 5 * time.Minute
+	// relistInterval is how often the worker reads all members while some are unmonitored.
+	relistInterval = 10 * time.Second
+)
 
 // A worker does the background work of a Catalog. Catalog.Run owns it. In a cluster that
 // has no services, it never asks to be called again.
 type worker struct {
 	*Catalog
-	started time.Time
 
-	loaded     bool // the view has loaded the replica loadedFrom, which may be nil
-	loadedFrom *Replica
-	settled    bool // the verdicts on nodes cannot change without a change of membership
-	repaired   time.Time
-	sweepAt    time.Time
-	swept      time.Time
+	loaded       bool // the view has loaded the replica loadedFrom, which may be nil
+	loadedFrom   *Replica
+	loadedSynced bool // the sources were synced at the time
+
+	listed     bool      // the view has the member list
+	listSynced bool      // the member list was synced at the latest step
+	relistAt   time.Time // zero unless the list has unmonitored members
+
+	repaired time.Time
+	sweepAt  time.Time
+	swept    time.Time
 
 	delay time.Duration // the result of step
 }
@@ -32,27 +42,36 @@ type worker struct {
 // latest. Zero means only after a notification.
 func (w *worker) step(now time.Time) time.Duration {
 	w.delay = 0
-	purpose := IfPresent
+	purpose, active := IfPresent, w.active.Load()
 	if !w.registry.isEmpty() {
 		purpose = ForWriting
-	} else if w.active.Load() {
+	} else if active {
 		purpose = ForReading
 	}
+	// Read the state first: it must not be newer than the replica or the members that it vouches for.
+	members := w.cfg.Cluster.MemberList()
 	replica, err := w.attach(purpose)
 	if err != nil {
 		w.view.setNotReady(err)
 		w.againIn(retryInterval)
 	}
-	if errors.Is(err, client.ErrJoining) {
-		w.againIn(w.pollInterval(now))
-	}
-	membersChanged := w.membersChanged.Swap(false)
-	if w.active.Load() {
-		w.updateView(now, replica, err == nil, membersChanged)
+	changed, departed := w.takeChangedMembers(), false
+	if replica != nil || purpose != IfPresent {
+		departed = w.updateMembers(now, members, changed)
+	} else {
+		w.listed = false
 	}
 	w.repair(now)
+	state := sourceState(members, replica)
+	if active {
+		w.updateView(state, replica, err == nil)
+	}
+	// An error of Open now needs an operator, and must not keep the node from being ready.
+	if state == knowledge.Synced && active == w.active.Load() {
+		w.everSynced.Store(true)
+	}
 	if replica != nil {
-		if membersChanged || w.sweepAt.IsZero() {
+		if departed || w.sweepAt.IsZero() {
 			w.sweepAt = w.swept.Add(retryInterval)
 		}
 		if !now.Before(w.sweepAt) {
@@ -69,32 +88,49 @@ func (w *worker) againIn(d time.Duration) {
 	}
 }
 
-// pollInterval returns how soon to check again for a sync. A node that is still waiting
-// long after its start and is cut off need not hurry.
-func (w *worker) pollInterval(now time.Time) time.Duration {
-	if now.Sub(w.started) > settleTime && !w.cfg.Cluster.Membership().InContact {
-		return retryInterval
+// updateMembers passes the members that changed on to the view, and reports whether a member
+// may have departed. It does so even before the first query, because a node that is cut off
+// later must know which members had failed.
+func (w *worker) updateMembers(now time.Time, state knowledge.State, changed []Member) (departed bool) {
+	self := w.cfg.Self
+	self.Address = w.cfg.Cluster.Address()
+	m := membership{members: append(changed, self), partial: true, synced: state == knowledge.Synced}
+	if !w.listed || m.synced && !w.listSynced || !w.relistAt.IsZero() && !now.Before(w.relistAt) {
+		m.members, m.partial, w.relistAt = append(w.cfg.Cluster.Members(), self), false, time.Time{}
+		if slices.ContainsFunc(m.members, func(m Member) bool { return m.Unmonitored }) {
+			w.relistAt = now.Add(relistInterval)
+		}
 	}
-	return syncPoll
+	w.listed, w.listSynced = true, m.synced
+	downChanged, pending := w.view.setMembership(now, m)
+	if downChanged {
+		wait.Notify(w.registry.unsaved)
+	}
+	if pending || !m.synced {
+		w.againIn(retryInterval)
+	}
+	if !w.relistAt.IsZero() {
+		w.againIn(w.relistAt.Sub(now))
+	}
+	return !m.partial || slices.ContainsFunc(changed, func(m Member) bool { return m.Status != client.MemberAlive })
 }
 
-// updateView loads a replica into the view once it has synced, and passes on the membership.
+// updateView loads a replica into the view once the catalog's sources are synced or cut off.
 // Until a replica that replaces another has synced, the view keeps its old content. If opened
 // is true, a nil replica means that the keyspace does not exist.
-func (w *worker) updateView(now time.Time, replica *Replica, opened, membersChanged bool) {
+func (w *worker) updateView(state knowledge.State, replica *Replica, opened bool) {
+	synced := state == knowledge.Synced
 	switch {
-	case !opened, w.loaded && (replica == w.loadedFrom || replica == nil):
-	case replica != nil && !replica.Synced():
+	case !opened, w.loaded && replica == nil:
+	case w.loaded && replica == w.loadedFrom && (w.loadedSynced || !synced):
+	case state == knowledge.NotSynced:
 		w.view.setNotReady(errNotSynced)
-		w.againIn(w.pollInterval(now))
-	default:
-		w.view.load(replica, w.cfg.Cluster.Membership())
-		w.loaded, w.loadedFrom, w.settled = true, replica, false
-	}
-	if w.loaded && (membersChanged || !w.settled) {
-		if w.settled = w.view.setMembership(w.cfg.Cluster.Membership()); !w.settled {
-			w.againIn(retryInterval)
+	default: // also when a view that was loaded from disk is first synced, because the watch may lag
+		if replica != nil {
+			w.registry.reconcile(replica)
 		}
+		w.view.load(replica)
+		w.loaded, w.loadedFrom, w.loadedSynced = true, replica, synced
 	}
 }
 
@@ -120,12 +156,11 @@ func (w *worker) sweep(replica *Replica) time.Duration {
 	if holders := w.cfg.Cluster.Holders(); len(holders) > 0 && holders[0] != w.cfg.Self.Name {
 		return sweepInterval
 	}
-	m := w.cfg.Cluster.Membership()
-	isGone := make(map[string]bool, len(m.Members))
-	for _, member := range m.Members {
+	isGone := make(map[string]bool)
+	for _, member := range w.cfg.Cluster.Members() {
 		isGone[member.Name] = member.Status == client.MemberLeft && member.Name != w.cfg.Self.Name
 	}
-	next, ctx := sweepInterval, context.Background()
+	ctx := context.Background()
 	for e, err := range replica.List(ctx, "", &client.ListOptions{KeysOnly: true}) {
 		if err != nil {
 			break // the replica was closed or replaced
@@ -133,17 +168,14 @@ func (w *worker) sweep(replica *Replica) time.Duration {
 		owner := ownerOf(e.Key)
 		if _, decided := isGone[owner]; !decided {
 			// A node that is cut off reaps all others in the end, and must keep their keys.
-			settled := m.InContact && m.ContactFor >= settleTime
-			if isGone[owner] = settled && w.cfg.Cluster.Forgotten(owner); m.InContact && !settled {
-				next = settleTime
-			}
+			isGone[owner] = w.listSynced && w.cfg.Cluster.Forgotten(owner)
 		}
 		if isGone[owner] {
 			if _, err := replica.Delete(ctx, e.Key, nil); err != nil {
 				w.cfg.Logger.Debug("failed to delete a service of a node that is gone; retrying later", "peer", owner, "err", err)
-				return settleTime
+				return relistInterval
 			}
 		}
 	}
-	return next
+	return sweepInterval
 }

@@ -43,7 +43,7 @@ type Deps struct {
 	Topology  *peers.Topology
 	Mesh      *mesh.Mesh
 	// MemberChanged, if set, is called after each membership event. It must not block.
-	MemberChanged func()
+	MemberChanged func(mesh.Member)
 }
 
 // A Manager tracks the incarnations of all nodes, and renews that of its own node. It is

@@ -54,7 +54,7 @@ func (m *Manager) WatchMembers(ctx context.Context) {
 			}
 			apply(deferredEvent{ev.Member, time.Now().Add(staleEventTimeout)})
 			if m.deps.MemberChanged != nil {
-				m.deps.MemberChanged()
+				m.deps.MemberChanged(ev.Member)
 			}
 			continue
 		case <-m.recheck:

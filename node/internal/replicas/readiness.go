@@ -22,6 +22,9 @@ func (s *Set) NotReady() (reasons []string) {
 	all := s.All()
 	switch state := s.view.node.load(); {
 	case state == knowledge.Synced:
+		if s.cfg.ServiceCatalog() == knowledge.NotSynced {
+			reasons = append(reasons, "the service catalog is not yet synced")
+		}
 	case !s.view.isolatedSince.IsZero():
 		return []string{s.describeIsolation(state, now.Sub(s.view.isolatedSince))}
 	default:

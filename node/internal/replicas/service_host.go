@@ -2,13 +2,17 @@ package replicas
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -23,21 +27,19 @@ const (
 	// unable to send. The value is longer than the time between this node's pings on a link,
 	// and shorter than the time in which a node that is cut off declares a member failed.
 	maxUnanswered = 3500 * time.Millisecond
-	// catchUpTimeout is how long a node that has restarted waits for a peer's data before
-	// it answers from the replica on its disk.
-	catchUpTimeout = 5 * time.Second
+	// settleTime is how long a node that has regained contact with its cluster distrusts its
+	// failure detector. After a partition heals, the other members return one by one.
+	settleTime = 10 * time.Second
 )
 
 var errNoContact = fmt.Errorf("%w: this node has not heard from its cluster yet, so it cannot tell which services exist", client.ErrJoining)
 
 // ServiceHostConfig holds the dependencies of a ServiceHost. All fields are required.
 type ServiceHostConfig struct {
-	Started   time.Time
 	Mesh      *mesh.Mesh
 	Links     *peers.Table
 	Replicas  *Set
 	Directory *peers.Directory
-	Members   func() []client.Member
 }
 
 // A ServiceHost implements services.Cluster. It is safe for concurrent use.
@@ -47,7 +49,8 @@ type ServiceHost struct {
 	mu      sync.Mutex // protects the fields below
 	source  *Replica
 	wrapped *services.Replica // what Open returns for source
-	cutOff  time.Time         // when Membership last found the node out of contact
+	synced  time.Time         // when MemberList first returned Synced
+	cutOff  time.Time         // when MemberList last found the node out of contact
 }
 
 // NewServiceHost returns a ServiceHost.
@@ -61,7 +64,7 @@ func (h *ServiceHost) Open(purpose services.Purpose) (*services.Replica, error) 
 	}
 	// The order matters. If the keyspace registry synced between a failed Discover and
 	// checkCluster, the node would take an existing service catalog for an empty one.
-	err := h.checkCluster()
+	err := h.checkCluster(purpose)
 	if !set.Discover(client.ServicesKeyspace) {
 		if err != nil {
 			return nil, err
@@ -87,28 +90,42 @@ func (h *ServiceHost) Open(purpose services.Purpose) (*services.Replica, error) 
 
 // checkCluster returns nil if the node knows which keyspaces its cluster has, and that all
 // members support the service catalog.
-func (h *ServiceHost) checkCluster() error {
+func (h *ServiceHost) checkCluster(purpose services.Purpose) error {
 	// The level comes second because its error is final. Before the sync, the keyspace may
 	// still turn out to exist, and then the level does not matter.
 	set := h.cfg.Replicas
-	switch {
-	case !set.KnowsKeyspaces():
+	switch state := set.MemberList(); {
+	case state == knowledge.NotSynced:
 		return errNoContact
 	case h.cfg.Mesh.Level() < ServicesLevel:
 		return fmt.Errorf("%w: the service catalog requires meshkv %s on every member; upgrade the older ones, which \"meshkv status\" lists", client.ErrBadRequest, mesh.LevelVersion(ServicesLevel))
-	case set.MayLackKeyspaces():
+	case state == knowledge.CutOff && !set.cfg.System.Registry.Synced():
 		return errNoContact
+	case purpose == services.ForReading && set.Wants(client.ServicesKeyspace):
+		return nil // the node will announce nothing that an older member could reject
 	}
 	names, _ := h.cfg.Directory.Registered(holdings.Members)
 	if h.cfg.Mesh.Level(names...) >= ServicesLevel {
 		return nil
 	}
+	supports := make(map[string]bool) // the directory knows the level of a member that is down
+	h.eachRecord(func(name string, r *peers.Record) { supports[name] = r.Level >= ServicesLevel })
 	for _, name := range names {
-		if h.cfg.Mesh.Level(name) < ServicesLevel {
+		if !supports[name] && h.cfg.Mesh.Level(name) < ServicesLevel {
 			return fmt.Errorf("%w: the service catalog is not in use yet, and this node cannot tell whether member %s supports it; if that member is down, start it, or remove it with \"meshkv force-leave %[2]s\"", client.ErrJoining, name)
 		}
 	}
-	return errNoContact // the membership has just changed
+	return nil
+}
+
+// eachRecord calls f for each member in the directory, including those that have failed.
+func (h *ServiceHost) eachRecord(f func(name string, r *peers.Record)) {
+	h.cfg.Replicas.cfg.System.Members.EachCell(func(name string, value []byte, owner crdt.OwnerState) {
+		var r peers.Record
+		if owner != crdt.OwnerClosed && json.Unmarshal(value, &r) == nil { // Directory.Run counts malformed records
+			f(name, &r)
+		}
+	})
 }
 
 func (h *ServiceHost) wrap(r *Replica) *services.Replica {
@@ -118,20 +135,18 @@ func (h *ServiceHost) wrap(r *Replica) *services.Replica {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.source != r {
-		h.source, h.wrapped = r, &services.Replica{Keyspace: r.Keyspace, Synced: func() bool { return h.synced(r) }}
+		h.source, h.wrapped = r, &services.Replica{Keyspace: r.Keyspace, State: func() knowledge.State { return servingState(r) }}
 	}
 	return h.wrapped
 }
 
-func (h *ServiceHost) synced(r *Replica) bool {
+// servingState returns the state of r, except that a replica without its initial data has
+// nothing to serve when it is cut off.
+func servingState(r *Replica) knowledge.State {
 	if !r.Complete() {
-		return false
+		return knowledge.NotSynced
 	}
-	if r.Keyspace.Synced() || time.Since(h.cfg.Started) >= catchUpTimeout {
-		return true
-	}
-	holders, known := h.cfg.Directory.Registered(client.ServicesKeyspace)
-	return known && len(holders) == 1
+	return r.State()
 }
 
 // ReplicasChanged implements services.Cluster.
@@ -143,21 +158,68 @@ func (h *ServiceHost) Holders() []string { return h.cfg.Replicas.MemberNames(cli
 // Forgotten implements services.Cluster.
 func (h *ServiceHost) Forgotten(node string) bool { return h.cfg.Directory.Lacks(node) }
 
-// Membership implements services.Cluster.
-func (h *ServiceHost) Membership() (m services.Membership) {
-	for _, member := range h.cfg.Members() {
-		address, _, _ := net.SplitHostPort(member.Addr)
-		m.Members = append(m.Members, services.Member{Name: member.Name, Address: address, Zone: member.Zone, Status: member.Status})
+// Address implements services.Cluster.
+func (h *ServiceHost) Address() string { return hostOf(h.cfg.Mesh.Addr()) }
+
+// Members implements services.Cluster. SWIM does not tell a node of the members that failed
+// before it started, so those come from the member directory.
+func (h *ServiceHost) Members() (all []services.Member) {
+	listed := make(map[string]bool)
+	for _, m := range h.cfg.Mesh.Members() {
+		all, listed[m.Name] = append(all, ServiceMember(m)), true
 	}
+	h.eachRecord(func(name string, r *peers.Record) {
+		if !listed[name] {
+			listed[name] = true
+			all = append(all, services.Member{Name: name, Address: hostOf(r.Addr), Zone: r.Zone, Inc: r.Inc, Status: client.MemberFailed, Unmonitored: true})
+		}
+	})
+	return all
+}
+
+// ServiceMember converts m for the service catalog.
+func ServiceMember(m mesh.Member) services.Member {
+	member := services.Member{Name: m.Name, Address: hostOf(m.Addr), Zone: m.Zone, Inc: crdt.Inc(m.Inc).String()}
+	switch m.Status {
+	case mesh.StatusAlive, mesh.StatusSuspect:
+		member.Status = client.MemberAlive
+	case mesh.StatusFailed:
+		member.Status = client.MemberFailed
+	case mesh.StatusLeft:
+		member.Status = client.MemberLeft
+	}
+	return member
+}
+
+func hostOf(addr string) string {
+	host, _, _ := net.SplitHostPort(addr) // a member's address always has a port
+	return host
+}
+
+// MemberList implements services.Cluster. It is stricter than [Set.MemberList], because the
+// catalog must notice the node's isolation before the failure detector blames other members.
+func (h *ServiceHost) MemberList() knowledge.State {
+	state, links, now := h.cfg.Replicas.MemberList(), h.cfg.Links, time.Now()
+	answered := func(p *peers.Peer) bool { return now.Sub(p.Link.LastPong()) < maxUnanswered }
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, p := range h.cfg.Links.All() {
-		if time.Since(p.Link.LastPong()) < maxUnanswered {
-			// A link can survive a partition that is long enough for members to count as failed.
-			m.InContact, m.ContactFor = true, min(time.Since(h.cfg.Links.LinkedSince()), time.Since(h.cutOff))
-			return m
+	if h.synced.IsZero() {
+		if state != knowledge.Synced {
+			return state
 		}
+		h.synced = now // the peers have just told the node which members are alive
 	}
-	h.cutOff = time.Now()
-	return m
+	if !links.EverLinked() {
+		return state
+	}
+	if !slices.ContainsFunc(links.All(), answered) {
+		h.cutOff = now
+		return knowledge.CutOff
+	}
+	// A link can survive a partition that is long enough for members to count as failed.
+	regained := func(t time.Time) bool { return t.After(h.synced) && now.Sub(t) < settleTime }
+	if state != knowledge.Synced || regained(links.LinkedSince()) || regained(h.cutOff) {
+		return knowledge.CutOff
+	}
+	return knowledge.Synced
 }

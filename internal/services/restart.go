@@ -1,0 +1,176 @@
+package services
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/pulse"
+)
+
+// This file decides what one run of a node takes over from the previous one. The rule is that
+// a result stays valid across a restart for as long as it would have without one.
+
+const (
+	// shortRestart is the longest downtime after which the processes on the node's machine
+	// are presumed to be still running.
+	shortRestart = 10 * time.Second
+	// restartGrace is how long the held and transient services of the node's previous run
+	// stay published after a short restart, so that their clients can register them again
+	// without a gap.
+	restartGrace = 5 * time.Second
+	// additionsTimeout is how long after its start the node keeps the additions to a transient
+	// service that has not been registered again.
+	additionsTimeout = 10 * time.Minute
+	// heartbeatInterval is how often a node that has services records that it is running.
+	heartbeatInterval = 2 * pulse.Beat
+
+	unknownDowntime = time.Duration(math.MaxInt64)
+)
+
+// A previousRun is the part of a registry that describes the node's previous run.
+// registry.mu protects it.
+type previousRun struct {
+	downtime  time.Duration
+	graceEnds time.Time // until then, new entries inherit from the records of the previous run
+	// keepsRecords is set if those records stay published until graceEnds. Otherwise they
+	// are deleted at once, and deleted holds them for inherit.
+	keepsRecords bool
+	deleted      map[string]*record     // by key
+	additions    map[string]*definition // by service ID; see definition.persistent
+}
+
+// downtimeOf returns for how long the node was down, given its last heartbeat.
+func downtimeOf(now, heartbeat time.Time, found, hasReplica bool) time.Duration {
+	switch {
+	case !found && hasReplica: // an upgrade from version 0.3, which wrote no heartbeats
+		return 0
+	case !found, heartbeat.After(now):
+		return unknownDowntime
+	}
+	return now.Sub(heartbeat)
+}
+
+// leftover returns the record that the node's previous run published under key, if the
+// node has just restarted. The caller holds r.mu.
+func (r *registry) leftover(key string) *record {
+	if !time.Now().Before(r.graceEnds) {
+		return nil
+	}
+	if rec := r.deleted[key]; rec != nil {
+		delete(r.deleted, key)
+		return rec
+	}
+	value, _ := r.published(key) // without a replica there is no record
+	return decodeRecord(key, value)
+}
+
+// inherit takes over the state that the node's previous run published for e, so that a
+// short restart does not make a healthy instance critical. It stores the states of checks in
+// states. The caller holds r.mu.
+func (r *registry) inherit(e *entry, states map[string]checkState) {
+	if previous := r.leftover(e.key); previous != nil {
+		for _, c := range previous.Checks {
+			switch {
+			case c.Type != client.CheckTypeMaintenance:
+				if checkStatus(c.Status) == nil {
+					states[c.ID] = checkState{status: c.Status, output: c.Output, publishedOutput: c.Output}
+				}
+			case e.transient: // otherwise the disk has the truth
+				d := *e.definition
+				d.Maintenance, d.Reason, e.definition = true, c.Notes, &d
+			}
+		}
+	}
+	for _, def := range e.Service.Checks {
+		if r.downtime < cmp.Or(def.TTL, max(def.Interval, shortRestart)) {
+			continue
+		}
+		delete(states, def.ID)
+		// The initial status in a definition from the disk is as old as any result.
+		if e.restored || slices.Contains(e.addedChecks, def.ID) {
+			const output = "No result since the node started."
+			states[def.ID] = checkState{status: client.CheckCritical, output: output, publishedOutput: output, placeholder: true}
+		}
+	}
+}
+
+// withAdditions returns d, which is transient, with the checks and the maintenance that
+// clients added to it during the previous run. The caller holds r.mu.
+func (r *registry) withAdditions(d definition) definition {
+	added := r.additions[d.Service.ID]
+	if added == nil || added.Service.Name != d.Service.Name {
+		return d
+	}
+	d.Maintenance, d.Reason = added.Maintenance, added.Reason
+	for _, c := range added.Service.Checks {
+		if indexOfCheck(d.Service.Checks, c.ID) >= 0 {
+			continue
+		}
+		next := d.withCheck(c, false)
+		if err := r.admit(&next); err != nil {
+			r.log.Warn("failed to restore a check that was added to a service; register the check again", "service", d.Service.ID, "check", c.ID, "err", err)
+			continue
+		}
+		d = next
+	}
+	return d
+}
+
+// dropAdditions deletes the additions to the services that were not registered again.
+func (r *registry) dropAdditions() error {
+	r.changeMu.Lock()
+	defer r.changeMu.Unlock()
+	r.mu.Lock()
+	unclaimed := slices.Collect(maps.Values(r.additions))
+	clear(r.additions)
+	r.mu.Unlock()
+	for _, d := range unclaimed {
+		r.log.Info("dropped the checks and maintenance of a service that was not registered again after the restart", "service", d.Service.ID)
+		if err := r.store.save(d, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// prepareNextRun keeps on disk what the node's next run needs to know: when this run ended,
+// and which nodes were down. It returns when ctx is done. It has a goroutine of its own, so
+// that a slow disk does not delay the view.
+func (c *Catalog) prepareNextRun(ctx context.Context) {
+	r, savedVersion, failing := c.registry, uint64(0), false
+	additionsEnd := time.After(additionsTimeout)
+	for {
+		var err error
+		var heartbeat <-chan time.Time
+		if now := time.Now(); !r.isEmpty() {
+			err, heartbeat = r.store.saveHeartbeat(now), time.After(pulse.Until(now, heartbeatInterval))
+		}
+		if down, version := c.view.downSince(savedVersion); version != savedVersion && c.replica.Load() != nil {
+			if failure := r.store.saveDown(down); failure != nil {
+				err = failure
+			} else {
+				savedVersion = version
+			}
+		}
+		if err != nil && !failing {
+			r.log.Warn("failed to save the state of the service catalog; after a restart, this node may report outdated statuses", "err", err)
+		}
+		if failing = err != nil; ctx.Err() != nil {
+			return
+		}
+		select {
+		case <-ctx.Done(): // save once more
+		case <-heartbeat:
+		case <-r.unsaved:
+		case <-additionsEnd:
+			if err := r.dropAdditions(); err != nil {
+				r.log.Warn("failed to delete the checks of a service that no longer exists", "err", err)
+			}
+		}
+	}
+}
