@@ -39,8 +39,11 @@ var (
 	v030 = release{"0.3.0", released030, "0.3"}
 )
 
+// releases lists the releases, oldest first.
+var releases = []release{v010, v020, v030}
+
 // currentProtocol is the protocol version of the working tree.
-const currentProtocol = "0.3"
+const currentProtocol = "0.4"
 
 // Each binary is built at most once, by the first test that needs it.
 var (
@@ -50,7 +53,7 @@ var (
 
 func TestMain(m *testing.M) {
 	defer current.Remove()
-	for _, r := range []release{v010, v020, v030} {
+	for _, r := range releases {
 		b := &agents.SharedBinary{Build: func(ctx context.Context, dir string) (string, error) { return agents.BuildCommit(ctx, dir, r.commit) }}
 		defer b.Remove()
 		released[r.commit] = b

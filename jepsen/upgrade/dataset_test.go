@@ -21,14 +21,20 @@ type dataset struct {
 	// snapshotVersion is the version of the Raft snapshots that the server has.
 	// It is 0 if there are none, and all strong data is in the journal.
 	snapshotVersion int
-	secured         bool
-	backup          bool // the release has "meshkv backup"
+	// ownSnapshotVersion replaces snapshotVersion for the keyspace with its own log.
+	ownSnapshotVersion int
+	secured            bool
+	backup             bool // the release has "meshkv backup"
+	// extended means that the dataset has what version 0.3.0 added: changed expiries, strong
+	// keys with a TTL or flags, a service, an ordered replica and a container network.
+	extended bool
 }
 
 var datasets = []dataset{
 	{name: "0.1.0", commit: Released},
 	{name: "0.1.0-snapshot", commit: Released, snapshotVersion: 1},
 	{name: "0.2.0-secured", commit: released020, snapshotVersion: 2, secured: true, backup: true},
+	{name: "0.3.0-secured", commit: released030, snapshotVersion: 4, ownSnapshotVersion: 3, secured: true, backup: true, extended: true},
 }
 
 // revokedNode is the node that a secured dataset has revoked. Only its key and

@@ -3,6 +3,7 @@ package upgrade
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/containernet"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/trust"
@@ -29,11 +32,59 @@ func TestOpenReleasedDirectories(t *testing.T) {
 				s := reopen(t, c, d)
 				s.checkAnswers()
 				s.checkStrongState()
+				if d.extended {
+					s.checkService()
+				}
 				if d.secured {
 					s.checkSecurityRecords()
 				}
 			})
 		})
+	}
+}
+
+// A member serves its stored ordered replica while no server is running.
+func TestOpenReleasedOrderedReplicas(t *testing.T) {
+	for _, d := range datasets {
+		if !d.extended {
+			continue
+		}
+		nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+			s := &reopened{t: t, cluster: c, dataset: d, info: d.info(t)}
+			time.Sleep(time.Until(s.info.Recorded.Add(time.Hour)))
+			m := s.machine(node.Config{Name: s.info.Member})
+			m.Start()
+			m.Node.KeepOrderedReplica("locks")
+			read := &client.StrongCall{Kind: client.CallTxn, Local: true, Txn: &client.Txn{Then: []client.TxnOp{{Get: &client.TxnGet{Key: "flagged"}}}}}
+			nodetest.AwaitNil(t, func() error {
+				r, err := m.Node.StrongCall(t.Context(), "locks", read)
+				if err != nil {
+					return err
+				}
+				if e := r.Txn.Results[0].Entries; len(e) != 1 || string(e[0].Value) != "1" || e[0].Flags != 42 {
+					return fmt.Errorf("%s: got %+v, want the value 1 with the flags 42", d.name, e)
+				}
+				return nil
+			})
+		})
+	}
+}
+
+// The state file of "meshkv net run" keeps every field.
+func TestOpenReleasedNetworkState(t *testing.T) {
+	for _, d := range datasets {
+		if !d.extended {
+			continue
+		}
+		stored, err := os.ReadFile(d.path("state.json"))
+		must(t, err)
+		state, err := containernet.LoadState(d.path(""))
+		must(t, err)
+		loaded, err := json.Marshal(state)
+		must(t, err)
+		if err := compareAnswers(answer{Body: string(stored)}, answer{Body: string(loaded)}, "format"); err != nil {
+			t.Errorf("%s: %v", d.name, err)
+		}
 	}
 }
 
@@ -97,12 +148,15 @@ func (s *reopened) checkSnapshotVersion() {
 		must(s.t, err)
 		// The magic is followed by a 4-byte length and a msgpack array [kind, version, ...].
 		prefix, head, _ := bytes.Cut(data, []byte("meshkvSM"))
-		if len(head) > 6 && int(head[6]) == s.dataset.snapshotVersion && !strings.Contains(file, "_system") {
-			if bytes.Contains(prefix, []byte("mkvlogs1")) {
-				shared = true
-			} else {
-				own = true
-			}
+		if len(head) > 6 && head[4] == 0xdc { // an array of 16 or more elements has a longer header
+			head = head[2:]
+		}
+		switch {
+		case len(head) <= 6 || strings.Contains(file, "_system"):
+		case bytes.Contains(prefix, []byte("mkvlogs1")):
+			shared = shared || int(head[6]) == s.dataset.snapshotVersion
+		default:
+			own = own || int(head[6]) == cmp.Or(s.dataset.ownSnapshotVersion, s.dataset.snapshotVersion)
 		}
 	}
 	if !own || !shared {
@@ -156,6 +210,15 @@ func (s *reopened) checkAnswers() {
 		if err := compareAnswers(want, got, "clock", "rights", "origin"); err != nil {
 			s.t.Errorf("%s at %s: %v", want.Path, want.Node, err)
 		}
+	}
+}
+
+// checkService checks that the server has registered its stored service again.
+func (s *reopened) checkService() {
+	const want = `{"instances":[{"service":{"id":"web-1","name":"web","port":8080,"tags":["v1"],"meta":{"zone":"a"}},"checks":[{"id":"service:web-1"}]}]}`
+	got := s.request(s.server, s.info.AdminToken, "GET", "/v1/local/services", "")
+	if err := compareAnswers(answer{Status: http.StatusOK, Body: want}, got); err != nil {
+		s.t.Errorf("stored service: %v in %s", err, got.Body)
 	}
 }
 

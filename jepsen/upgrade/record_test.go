@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -139,6 +140,9 @@ func recordDataset(t *testing.T, d dataset) {
 	must(t, c.StartAll(c.ctx))
 	must(t, c.CreateStrong(c.ctx, "locks", o.Servers, waitTimeout))
 	r.write(datasetWrites...)
+	if d.extended {
+		r.writeExtensions()
+	}
 	if d.snapshotVersion > 0 {
 		r.writeSnapshots(d.snapshotVersion)
 	}
@@ -168,6 +172,9 @@ func recordDataset(t *testing.T, d dataset) {
 	if d.backup {
 		r.cli("backup", d.path("all.backup"))
 	}
+	if d.extended {
+		recordNetworkState(t, d, r.binary)
+	}
 	must(t, r.server.Kill())
 	must(t, r.member.Stop())
 	for _, n := range all {
@@ -181,14 +188,19 @@ func recordDataset(t *testing.T, d dataset) {
 		must(t, err)
 	}
 
-	var compressed bytes.Buffer
-	w := gzip.NewWriter(&compressed)
-	must(t, errors.Join(json.NewEncoder(w).Encode(answers), w.Close()))
-	must(t, os.WriteFile(d.path("answers.json.gz"), compressed.Bytes(), 0o644))
+	writeCompressed(t, d.path("answers.json.gz"), answers)
 	info.Recorded = time.Now().UTC()
 	text, err := json.MarshalIndent(info, "", " ")
 	must(t, err)
 	must(t, os.WriteFile(d.path("cluster.json"), append(text, '\n'), 0o644))
+}
+
+// writeCompressed writes v to a file as gzipped JSON.
+func writeCompressed(t *testing.T, path string, v any) {
+	var compressed bytes.Buffer
+	w := gzip.NewWriter(&compressed)
+	must(t, errors.Join(json.NewEncoder(w).Encode(v), w.Close()))
+	must(t, os.WriteFile(path, compressed.Bytes(), 0o644))
 }
 
 // cli runs a command of the released binary against the server.
@@ -212,6 +224,48 @@ func (r *recorder) write(calls ...call) {
 	}
 }
 
+// writeExtensions writes what version 0.3.0 added; see dataset.extended.
+func (r *recorder) writeExtensions() {
+	r.write(
+		call{"POST", "/v1/counter/things/expiring-counter", `{"add":1}`},
+		call{"POST", "/v1/update/things", `{"changes":[{"verb":"expire","key":"expiring-counter","ttl":"876000h"}]}`}, // store format 2
+		call{"PUT", "/v1/kv/locks/expires?ttl=876000h", "in a hundred years"},
+		call{"PUT", "/v1/local/services/web-1", `{"name":"web","port":8080,"tags":["v1"],"meta":{"zone":"a"},"checks":[{"ttl":"24h"}]}`},
+	)
+	file := filepath.Join(r.t.TempDir(), "consul.json")
+	must(r.t, os.WriteFile(file, []byte(`[{"key":"flagged","flags":42,"value":"MQ=="}]`), 0o600))
+	r.cli("import", "locks", file)
+	r.paths = append(slices.Clone(r.paths), "/v1/counter/things/expiring-counter")
+	// From its next start, the member keeps an ordered replica for the etcd endpoint.
+	r.member.Args = []string{"--etcd", "127.0.0.1:0", "--etcd-keyspace", "locks"}
+}
+
+// networkScript runs a container network of one host in an empty network namespace, until the
+// host has stored its state in the directory net.
+const networkScript = `
+ip link set lo up
+ip link add underlay type veth peer name peer
+ip addr add 192.0.2.1/24 dev underlay
+ip link set underlay up
+ip link set peer up
+"$0" agent --name n1 --data-dir data --server --bootstrap-servers n1 &
+"$0" wait --timeout 1m
+"$0" net init 10.42.0.0/16 --timeout 1m
+"$0" net run --runtime cni --runtime-path /run/cni --underlay underlay --state-dir net &
+until [ -s net/state.json ]; do kill -0 $!; sleep 0.1; done
+`
+
+// recordNetworkState stores the state file of "meshkv net run". It needs root.
+func recordNetworkState(t *testing.T, d dataset, binary string) {
+	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", "mount -t tmpfs tmpfs /run"+networkScript, binary)
+	cmd.Dir = t.TempDir()
+	_, err := agents.Output(cmd)
+	must(t, err)
+	state, err := os.ReadFile(filepath.Join(cmd.Dir, "net", "state.json"))
+	must(t, err)
+	must(t, os.WriteFile(d.path("state.json"), state, 0o644))
+}
+
 // writeSnapshots makes the server snapshot a shared Raft log and a keyspace's
 // own log, which have different formats. A regular snapshot needs thousands of
 // log entries, too many for testdata. Recovery writes one at once, so the other
@@ -226,6 +280,11 @@ func (r *recorder) writeSnapshots(version int) {
 		}
 		r.write(call{"PUT", "/v1/kv/" + ks + "/in-snapshot", "before"})
 		must(r.t, r.AwaitServing(r.ctx, ks, waitTimeout))
+	}
+	if version >= 3 { // a restore starts an epoch, which moves "own" to version 3
+		file := filepath.Join(r.t.TempDir(), "backup")
+		r.cli("backup", file, "--keyspaces", "own")
+		r.cli("restore", file, "--wins", "backup")
 	}
 	r.converge("things")
 

@@ -26,6 +26,7 @@ func TestRollingUpgrade(t *testing.T) {
 		{name: "0.2.0-secured", from: v020, secured: true},
 		{name: "0.2.0", from: v020, long: true},
 		{name: "0.3.0-secured", from: v030, secured: true},
+		{name: "0.3.0", from: v030},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if tc.long {
