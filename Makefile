@@ -47,9 +47,9 @@ test-race: ## the concurrent packages under the race detector
 
 SMOKE = EndpointsOfAgentProcess AgentSurvivesSIGHUPAndSIGPIPE KilledAgentKeepsDurablePuts CommandAsProcess \
 	SocketOfSecuredAgent UnderServiceManager LockChild LockChildWithNode LockIsHeldForWorkers \
-	RollingUpgrade/0.3.0-secured ContainersAreCompiledOnlyWhereUsed MutantsCompile
+	RollingUpgrade/0.3.0-secured Replay ContainersAreCompiledOnlyWhereUsed MutantsCompile
 
-test-smoke: ## one real-process test per endpoint, signals, and a rolling upgrade
+test-smoke: ## one real-process test per endpoint, signals, a rolling upgrade, and the releases' calls
 	.ci/real-time $(SMOKE)
 
 # Run ". .ci/tools" first to install the external programs.
