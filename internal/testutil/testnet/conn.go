@@ -124,6 +124,7 @@ func (p *pipe) write(b []byte) (n int, err error) {
 			data := bytes.Clone(b[n:min(n+free, len(b))])
 			p.segments = append(p.segments, segment{data, p.arrival().Add(p.retransmissionDelay(len(data)))})
 			p.buffered += len(data)
+			p.flow.from.network.count(p.flow, len(data))
 			n += len(data)
 			p.changed.Broadcast()
 		}

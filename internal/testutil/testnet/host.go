@@ -25,6 +25,7 @@ type Host struct {
 	conns     map[*conn]struct{}
 	lastPort  uint16
 	killed    bool
+	source    netip.Addr // the address from which peers see the host dial
 }
 
 func newHost(n *Network, name string, ip netip.Addr) *Host {
@@ -32,6 +33,7 @@ func newHost(n *Network, name string, ip netip.Addr) *Host {
 		network:   n,
 		name:      name,
 		ip:        ip,
+		source:    ip,
 		listeners: make(map[uint16]*listener),
 		sockets:   make(map[uint16]*packetConn),
 		conns:     make(map[*conn]struct{}),
@@ -46,6 +48,10 @@ func (h *Host) IP() netip.Addr { return h.ip }
 
 // Addr returns the host's address with the given port, as ip:port.
 func (h *Host) Addr(port uint16) string { return netip.AddrPortFrom(h.ip, port).String() }
+
+// Masquerade makes the host's later streams appear to come from ip, as behind NAT. Block
+// or filter the traffic that the NAT would not let in.
+func (h *Host) Masquerade(ip netip.Addr) { h.network.change(func() { h.source = ip }) }
 
 // Kill closes all sockets of the host, as the kernel does when a process dies.
 // Until Revive, the host cannot listen or dial, and it refuses connections.

@@ -72,7 +72,7 @@ func (h *Host) dial(ctx context.Context, addr string) (*conn, error) {
 		}
 		local := h.ephemeralAddr()
 		requests, replies := newPipe(n, out), newPipe(n, back)
-		l.pending = append(l.pending, newConn(peer, remote, local, requests, replies))
+		l.pending = append(l.pending, newConn(peer, remote, netip.AddrPortFrom(h.source, local.Port()), requests, replies))
 		l.changed.Broadcast()
 		return newConn(h, local, remote, replies, requests), nil
 	}

@@ -26,6 +26,9 @@ type Network struct {
 	loss       rules[float64]
 	streamLoss rules[float64]
 	mtu        rules[int]
+	filters    []*Filter
+
+	sent uint64 // bytes that hosts have written to other hosts
 }
 
 // New returns a network without hosts, faults or delay. The seed drives packet
@@ -115,7 +118,8 @@ func (n *Network) SetStreamLoss(r Route, p float64) { n.change(func() { n.stream
 // means no limit.
 func (n *Network) SetMTU(r Route, size int) { n.change(func() { n.mtu.set(r, size) }) }
 
-// Heal removes the partition and all blocks, loss and MTU limits. Delays remain.
+// Heal removes the partition and all blocks, loss and MTU limits. Delays and filters
+// remain.
 func (n *Network) Heal() {
 	n.change(func() { n.group, n.blocked, n.loss, n.streamLoss, n.mtu = nil, nil, nil, nil, nil })
 }
@@ -155,5 +159,20 @@ func (n *Network) passes(f flow, size int) bool {
 	if mtu := n.mtu.get(f); mtu > 0 && size > mtu {
 		return false
 	}
-	return n.group[f.from.name] == n.group[f.to.name] && !n.blocked.get(f)
+	return n.group[f.from.name] == n.group[f.to.name] && !n.blocked.get(f) && !n.filtered(f, size)
+}
+
+// Sent returns the number of bytes that hosts have written to other hosts, whether or
+// not they arrived.
+func (n *Network) Sent() uint64 {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.sent
+}
+
+// count adds size bytes along f to Sent. n.mu must be held.
+func (n *Network) count(f flow, size int) {
+	if f.from != f.to {
+		n.sent += uint64(size)
+	}
 }

@@ -84,6 +84,7 @@ func (c *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 		return len(b), nil
 	}
 	f, socket := flow{c.host, peer, Packets}, peer.sockets[to.Port()]
+	n.count(f, len(b))
 	if socket != nil && n.passes(f, len(b)) && n.rand.Float64() >= n.loss.get(f) {
 		socket.enqueue(packet{bytes.Clone(b), c.addr, time.Now().Add(n.delay.get(f))})
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"os"
 	"syscall"
 	"testing"
@@ -287,6 +288,35 @@ func TestStreamLoss(t *testing.T) {
 		_, err := io.ReadFull(l.accepted, got)
 		if took, want := time.Since(start), (10+20+200)*time.Millisecond; err != nil || string(got) != "ab" || took != want {
 			t.Errorf("read %q, %v after %v; want \"ab\" after %v", got, err, took, want)
+		}
+	})
+}
+
+func TestFilters(t *testing.T) {
+	run(t, func(t *testing.T, l *link) {
+		packets := l.AddFilter(func(r testnet.Route, _ int) bool {
+			return r == testnet.Route{From: "a", To: "b", Traffic: testnet.Packets}
+		})
+		large := l.AddFilter(func(_ testnet.Route, size int) bool { return size > 100 })
+		if got, want := l.reach(1000), (reach{dial: true}); got != want {
+			t.Errorf("with both filters: got %+v, want %+v", got, want)
+		}
+		large.Remove()
+		if got, want := l.reach(1000), (reach{request: true, reply: true, dial: true, packetBack: true}); got != want {
+			t.Errorf("with one filter: got %+v, want %+v", got, want)
+		}
+		if hits, sent := packets.Hits(), l.Sent(); hits != 2 || sent != 8000 {
+			t.Errorf("got %d hits and %d bytes, want 2 and 8000", hits, sent)
+		}
+	})
+}
+
+func TestMasquerade(t *testing.T) {
+	run(t, func(t *testing.T, l *link) {
+		l.a.Masquerade(netip.MustParseAddr("127.2.0.1"))
+		must(l.a.DialTCP(t.Context(), "b:80"))
+		if from := must(l.listener.Accept()).RemoteAddr().(*net.TCPAddr); from.IP.String() != "127.2.0.1" {
+			t.Errorf("the stream comes from %v", from)
 		}
 	})
 }
