@@ -226,7 +226,10 @@ func TestForceLeave(t *testing.T) {
 func TestUnannouncedHostOwnsSubnet(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 1})
-		nodetest.AwaitNil(t, func() error { return allocate(t.Context(), hosts[0].options, &Host{Name: "dead"}) })
+		nodetest.AwaitNil(t, func() error {
+			o := hosts[0].options
+			return Allocate(t.Context(), o.Cluster, o.Kernel.CheckRange, &Host{Name: "dead"})
+		})
 		nodetest.Settle(time.Second)
 		for _, h := range hosts {
 			if owns, err := ownsSubnet(t.Context(), h.options.Cluster, "dead"); err != nil || !owns {

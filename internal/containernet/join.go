@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -54,7 +55,9 @@ func join(ctx context.Context, o Options) (State, error) {
 		if _, err := containersOf(ctx, o.Runtime); err != nil { // fail before allocating
 			return s, err
 		}
-		if err := retry(ctx, o, "waiting to allocate a subnet", func(ctx context.Context) error { return allocate(ctx, o, &s.Host) }); err != nil {
+		if err := retry(ctx, o, "waiting to allocate a subnet", func(ctx context.Context) error {
+			return Allocate(ctx, o.Cluster, o.Kernel.CheckRange, &s.Host)
+		}); err != nil {
 			return s, err
 		}
 	}
@@ -94,22 +97,23 @@ func chooseUnderlay(o Options, node client.Member, h *Host) error {
 	return nil
 }
 
-// allocate makes one attempt to allocate a subnet, and stores the result in h.
-func allocate(ctx context.Context, o Options, h *Host) error {
+// Allocate makes one attempt to allocate a subnet to h.Name, and stores the result in h. It
+// first passes the network's range to checkRange, and returns any error from it.
+func Allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefix) error, h *Host) error {
 	// An agent that is still joining may not know which subnets are announced.
-	if status, err := o.Cluster.Status(ctx); err != nil {
+	if status, err := c.Status(ctx); err != nil {
 		return err
 	} else if !status.Ready {
 		return fmt.Errorf("%w: %s", client.ErrJoining, strings.Join(status.NotReady, "; "))
 	}
-	p, err := readPool(ctx, o.Cluster)
+	p, err := readPool(ctx, c)
 	if err != nil {
 		return err
 	}
-	if err := o.Kernel.CheckRange(p.network.Range); err != nil {
+	if err := checkRange(p.network.Range); err != nil {
 		return err
 	}
-	hosts, err := Hosts(ctx, o.Cluster)
+	hosts, err := Hosts(ctx, c)
 	if err != nil {
 		return err
 	}

@@ -7,9 +7,10 @@ import (
 	"slices"
 	"testing"
 
+	"pgregory.net/rapid"
+
 	"github.com/meshkv/meshkv/jepsen/nemesis"
 	"github.com/meshkv/meshkv/jepsen/workload"
-	"pgregory.net/rapid"
 )
 
 // checkPlan verifies that each workload is combined exactly once with each fault that

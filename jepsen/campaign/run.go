@@ -69,13 +69,13 @@ func Run(ctx context.Context, o Options, progress io.Writer) (r *Result, err err
 		defer os.Remove(cluster.Lossy)
 	}
 	t := &scheduler{kinds: kinds, required: w.RequiredFault, exact: o.Exact, time: o.Time, progress: progress}
-	execErr := Execute(ctx, cluster, a.history(), func(s *workload.Site) error {
+	execErr := Execute(ctx, cluster, a.history(), func(c *lab.Cluster, s *workload.Site) error {
 		s.Seed, s.Clients, s.Pace, s.Faults = o.Seed, o.Clients, o.Pace, o.Faults
 		if slices.ContainsFunc(kinds, func(k nemesis.Kind) bool { return k.LosesData }) {
 			s.Acks = client.AcksQuorum
 		}
 		fmt.Fprintf(progress, "%s: %d nodes, %d clients each, seed %d\n", w.Name, o.Nodes, o.Clients, o.Seed)
-		if err := errors.Join(runWorkload(ctx, s, w, t), a.writeFaults(t.injected)); err != nil {
+		if err := errors.Join(runWorkload(ctx, c, s, w, t), a.writeFaults(t.injected)); err != nil {
 			return err
 		}
 		r = &Result{Options: o, Counts: s.History.Counts(), Faults: t.injected, Skipped: t.skipped}
@@ -91,11 +91,11 @@ func Run(ctx context.Context, o Options, progress io.Writer) (r *Result, err err
 	return r, errors.Join(execErr, a.writeResult(r))
 }
 
-// Execute starts a cluster, calls test with a Site that records a history in historyFile,
+// Execute starts a cluster, calls test with it and a Site that records a history in historyFile,
 // and then shuts the cluster down. If the cluster has servers, the Site's keyspace is
 // created as a strong keyspace with up to five voters. The test sets the Site's remaining
 // fields.
-func Execute(ctx context.Context, cluster lab.Options, historyFile string, test func(*workload.Site) error) (err error) {
+func Execute(ctx context.Context, cluster lab.Options, historyFile string, test func(*lab.Cluster, *workload.Site) error) (err error) {
 	c, err := lab.New(cluster)
 	if c != nil {
 		defer func() { err = errors.Join(err, c.Close()) }()
@@ -119,23 +119,23 @@ func Execute(ctx context.Context, cluster lab.Options, historyFile string, test 
 	if err != nil {
 		return err
 	}
-	err = test(&workload.Site{Cluster: c, History: h, Keyspace: keyspace})
+	err = test(c, &workload.Site{Nodes: workload.NodesOf(c.Nodes), History: h, Keyspace: keyspace})
 	return errors.Join(err, h.Close())
 }
 
 // runWorkload runs the workload and the nemesis, waits for the cluster to recover, and
 // performs the workload's final reads.
-func runWorkload(ctx context.Context, s *workload.Site, w workload.Workload, t *scheduler) error {
+func runWorkload(ctx context.Context, c *lab.Cluster, s *workload.Site, w workload.Workload, t *scheduler) error {
 	working, stop := context.WithCancel(ctx)
 	defer stop()
 	done := make(chan error, 1)
 	go func() { done <- w.Run(working, s) }()
-	err := t.run(ctx, s, w.Strong)
+	err := t.run(ctx, c, s, w.Strong)
 	stop()
 	if err = errors.Join(err, <-done, ctx.Err()); err != nil {
 		return err
 	}
-	awaitRecovery(ctx, s, w.Strong)
+	awaitRecovery(ctx, c, s, w.Strong)
 	if w.Finish == nil {
 		return nil
 	}
@@ -144,23 +144,23 @@ func runWorkload(ctx context.Context, s *workload.Site, w workload.Workload, t *
 
 // awaitRecovery waits until the cluster has converged, and records the wait in the
 // history, where check.Run evaluates it.
-func awaitRecovery(ctx context.Context, s *workload.Site, strong bool) {
+func awaitRecovery(ctx context.Context, c *lab.Cluster, s *workload.Site, strong bool) {
 	began := time.Now()
 	s.History.Do(history.Op{Client: -1, Name: check.HealedOp}, nil, func() (any, history.Outcome, error) {
-		err := s.AwaitMembers(ctx, healTimeout)
+		err := c.AwaitMembers(ctx, healTimeout)
 		if err == nil { // a fail-fast client needs a moment to reconnect
-			err = s.Await(ctx, s.Nodes, healTimeout, "respond to its clients", func(n *lab.Node) (bool, error) {
-				c, err := n.Client(ctx)
+			err = c.Await(ctx, c.Nodes, healTimeout, "respond to its clients", func(n *lab.Node) (bool, error) {
+				at, err := n.Client(ctx)
 				if err == nil {
-					_, err = c.Status(ctx)
+					_, err = at.Status(ctx)
 				}
 				return err == nil, err
 			})
 		}
 		if err == nil && strong {
-			err = s.AwaitServing(ctx, s.Keyspace, healTimeout)
+			err = c.AwaitServing(ctx, s.Keyspace, healTimeout)
 		} else if err == nil {
-			_, _, err = s.Converge(ctx, s.Nodes, s.Keyspace, time.Now(), healTimeout)
+			_, _, err = c.Converge(ctx, c.Nodes, s.Keyspace, time.Now(), healTimeout)
 		}
 		if err != nil {
 			return nil, history.Failed, err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/history"
+	"github.com/meshkv/meshkv/jepsen/lab"
 	"github.com/meshkv/meshkv/jepsen/nemesis"
 	"github.com/meshkv/meshkv/jepsen/workload"
 )
@@ -28,14 +29,14 @@ type scheduler struct {
 }
 
 // run injects faults until the run's time is up.
-func (t *scheduler) run(ctx context.Context, s *workload.Site, strong bool) error {
-	scene := &nemesis.Scene{Cluster: s.Cluster}
+func (t *scheduler) run(ctx context.Context, c *lab.Cluster, s *workload.Site, strong bool) error {
+	scene := &nemesis.Scene{Cluster: c}
 	if strong {
 		scene.Keyspace = s.Keyspace
 	} else {
 		scene.Eventual = s.Keyspace
 	}
-	kinds, until := t.supportedKinds(s), s.History.Now()+t.time
+	kinds, until := t.supportedKinds(c), s.History.Now()+t.time
 	next := randomSchedule(kinds, t.required, s.Rand(-1))
 	if len(t.exact) > 0 {
 		next = fixedSchedule(kinds, t.exact)
@@ -100,10 +101,10 @@ func fixedSchedule(kinds []nemesis.Kind, faults []Exact) func(time.Duration) (Ex
 
 // supportedKinds returns the kinds that can be injected into the cluster, and records
 // the others as skipped.
-func (t *scheduler) supportedKinds(s *workload.Site) (kinds []nemesis.Kind) {
+func (t *scheduler) supportedKinds(c *lab.Cluster) (kinds []nemesis.Kind) {
 	for _, k := range t.kinds {
 		if k.Requires != nil {
-			if why := k.Requires(s.Cluster); why != nil {
+			if why := k.Requires(c); why != nil {
 				t.skipped = append(t.skipped, fmt.Sprintf("%s: %v", k.Name, why))
 				continue
 			}

@@ -9,8 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/jepsen/history"
 	"pgregory.net/rapid"
+
+	"github.com/meshkv/meshkv/jepsen/history"
 )
 
 // The simulated run fails if it has certain faults, time for them, and enough nodes and

@@ -29,6 +29,19 @@ func (k Kind) Minority(n int) int {
 	return n / 2
 }
 
+// Selects evaluates k.Match without nftables, for a UDP packet or a TCP write of the given size.
+func (k Kind) Selects(isUDP bool, size int) bool {
+	switch k.Match {
+	case udp:
+		return isUDP
+	case tcp, established:
+		return !isUDP
+	case oversized:
+		return size > 150
+	}
+	return true
+}
+
 const (
 	udp = "ip protocol udp"
 	tcp = "ip protocol tcp"
@@ -46,6 +59,7 @@ func Kinds() []Kind {
 		{Name: "split", About: "a majority and a minority cannot reach each other", Pairs: BothWays},
 		{Name: "ring", About: "each node reaches a different majority", Pairs: Ring, Nodes: 4},
 		{Name: "bridge", About: "two sides reach each other only through one node", Pairs: Bridge, Nodes: 3},
+		{Name: "seed-only", About: "one node reaches only one other node", One: true, Pairs: Bridge, Nodes: 3},
 		{Name: "cut", About: "one node is cut off from all others", One: true, Pairs: BothWays},
 		{Name: "one-way-pair", About: "frames from one node to another are dropped", Pairs: OnePair},
 		{Name: "one-way-halves", About: "frames from a minority to the majority are dropped", Pairs: Across},

@@ -50,7 +50,7 @@ func Of(t *testing.T, ctx context.Context, c *lab.Cluster, keyspace string, w wo
 	if err != nil {
 		t.Fatal(err)
 	}
-	j.site = &workload.Site{Cluster: c, History: h, Keyspace: keyspace, Seed: tier.Seed(t), Clients: 1, Pace: 20 * time.Millisecond}
+	j.site = &workload.Site{Nodes: workload.NodesOf(c.Nodes), History: h, Keyspace: keyspace, Seed: tier.Seed(t), Clients: 1, Pace: 20 * time.Millisecond}
 	working, end := context.WithCancel(ctx)
 	j.cancel = end
 	j.wg.Go(func() {
@@ -97,9 +97,7 @@ func (j *Job) Progress(n int) {
 func (j *Job) Judge(remaining []*lab.Node) {
 	j.t.Helper()
 	j.Stop()
-	cluster := *j.site.Cluster
-	cluster.Nodes = remaining
-	j.site.Cluster = &cluster
+	j.site.Nodes = workload.NodesOf(remaining)
 	if j.w.Finish != nil {
 		if err := j.w.Finish(j.ctx, j.site); err != nil {
 			j.t.Error(err)

@@ -125,6 +125,18 @@ func (c *Cluster) Start(n *Node) error {
 	return nil
 }
 
+// String returns the node's name.
+func (n *Node) String() string { return n.Name }
+
+// Skewed reports whether the node's most recent clock reading was skewed.
+func (n *Node) Skewed() bool {
+	if n.Clock == nil {
+		return false
+	}
+	_, off := n.Clock.Reads()
+	return off != 0
+}
+
 // Data returns the node's data directory.
 func (n *Node) Data() string { return filepath.Join(n.home, "data") }
 

@@ -8,10 +8,11 @@ import (
 	"slices"
 	"testing"
 
+	"pgregory.net/rapid"
+
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"pgregory.net/rapid"
 )
 
 var twoSides = [2][]string{{"n1"}, {"n2"}}

@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/history"
 	"github.com/meshkv/meshkv/jepsen/lab"
+	"github.com/meshkv/meshkv/jepsen/workload"
 )
 
 // Names of the operations in the history. Lists return a map from keys to values.
@@ -48,25 +49,24 @@ func (t *test) seedValue(key string) string { return fmt.Sprintf("%s before %x",
 
 // seedKeys writes the initial keys, spread over all nodes, and waits until every node has them all.
 func (t *test) seedKeys(ctx context.Context) ([]string, error) {
-	s := t.site
 	keys := make([]string, int(min(max(t.duration.Seconds()*30, 200), 3000)))
 	for i := range keys {
 		keys[i] = fmt.Sprintf("seed/%d", i)
 	}
-	errs := make([]error, len(s.Nodes))
-	s.EachNode(ctx, func(ctx context.Context, n *lab.Node) {
-		i := slices.Index(s.Nodes, n)
-		for j := i; j < len(keys) && errs[i] == nil; j += len(s.Nodes) {
+	errs := make([]error, len(t.cluster.Nodes))
+	t.eachNode(ctx, func(ctx context.Context, n *lab.Node) {
+		i := slices.Index(t.cluster.Nodes, n)
+		for j := i; j < len(keys) && errs[i] == nil; j += len(t.cluster.Nodes) {
 			errs[i] = t.write(ctx, history.Op{Client: harness, Name: seedOp, Key: keys[j]}, n, t.seedValue(keys[j]))
 		}
 	})
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("write the seed keys: %w", err)
 	}
-	if err := s.AwaitSynced(ctx, keyspaceName, 30*time.Second); err != nil {
+	if err := t.cluster.AwaitSynced(ctx, keyspaceName, 30*time.Second); err != nil {
 		return nil, err
 	}
-	return keys, s.Await(ctx, s.Nodes, 30*time.Second, "receive every seed key", func(n *lab.Node) (bool, error) {
+	return keys, t.cluster.Await(ctx, t.cluster.Nodes, 30*time.Second, "receive every seed key", func(n *lab.Node) (bool, error) {
 		values, err := t.list(ctx, n, "")
 		return len(values) == len(keys), err
 	})
@@ -261,7 +261,7 @@ func (t *test) get(ctx context.Context, id int, n *lab.Node, key, justWritten st
 
 // listAll records a list of all keys at every node, as an operation with the given name.
 func (t *test) listAll(ctx context.Context, name string) {
-	t.site.EachNode(ctx, func(ctx context.Context, n *lab.Node) {
+	t.eachNode(ctx, func(ctx context.Context, n *lab.Node) {
 		t.site.RecordRead(ctx, history.Op{Client: harness, Name: name}, n, nil, func(client.Keyspace) (any, error) { return t.list(ctx, n, "") })
 	})
 }
@@ -299,4 +299,9 @@ func repeat(ctx context.Context, interval time.Duration, f func(i int)) {
 		case <-tick.C:
 		}
 	}
+}
+
+// eachNode calls f concurrently for every node, and waits for all calls to return.
+func (t *test) eachNode(ctx context.Context, f func(context.Context, *lab.Node)) {
+	t.site.EachNode(ctx, func(ctx context.Context, n workload.Node) { f(ctx, n.(*lab.Node)) })
 }

@@ -70,7 +70,8 @@ func (o *options) healLimit() time.Duration {
 // the history.
 type test struct {
 	options
-	site *workload.Site // on the eventual keyspace
+	cluster *lab.Cluster
+	site    *workload.Site // on the eventual keyspace
 
 	// With --strong, the replicas workload runs on the strong keyspace, one client per node.
 	strongSite     *workload.Site
@@ -101,7 +102,8 @@ func run(ctx context.Context, o options, progress io.Writer) (v check.Verdict, c
 		cluster.Servers = strongVoters
 	}
 	t, historyFile := &test{options: o}, filepath.Join(dir, "history.jsonl")
-	if err := campaign.Execute(ctx, cluster, historyFile, func(s *workload.Site) error {
+	if err := campaign.Execute(ctx, cluster, historyFile, func(c *lab.Cluster, s *workload.Site) error {
+		t.cluster = c
 		s.Seed, s.Clients, s.Pace = o.seed, 1, o.pace
 		eventual := *s
 		eventual.Keyspace = keyspaceName
@@ -137,8 +139,8 @@ func (t *test) script(ctx context.Context, progress io.Writer) error {
 	defer monitors.Wait()
 	defer stopMonitors()
 	if t.scenario != partition {
-		monitors.Go(func() { s.EachNode(monitoring, t.monitorHeartbeats) })
-		monitors.Go(func() { s.EachNode(monitoring, t.monitorMembers) })
+		monitors.Go(func() { t.eachNode(monitoring, t.monitorHeartbeats) })
+		monitors.Go(func() { t.eachNode(monitoring, t.monitorMembers) })
 	}
 
 	kind, known := nemesis.Find(t.scenario.fault)
@@ -147,10 +149,10 @@ func (t *test) script(ctx context.Context, progress io.Writer) error {
 	}
 	var before repairs
 	var faultErr error
-	scene := &nemesis.Scene{Cluster: s.Cluster, Rand: s.Rand(-1), Eventual: keyspaceName}
+	scene := &nemesis.Scene{Cluster: t.cluster, Rand: s.Rand(-1), Eventual: keyspaceName}
 	t.fault, err = campaign.Inject(ctx, s.History, scene, kind, progress, func(f nemesis.Fault) {
 		fmt.Fprintln(progress, f.What)
-		for _, n := range s.Nodes {
+		for _, n := range t.cluster.Nodes {
 			side := 0
 			if t.scenario.divides && slices.Contains(f.Sides[1], n.Name) {
 				side = 1
@@ -222,7 +224,7 @@ func (t *test) checkSidesConverge(ctx context.Context) {
 		if len(side) == 0 {
 			continue
 		}
-		took, _, err := t.site.Converge(ctx, side, keyspaceName, lastWrite, t.relaxed(recoveryLimit))
+		took, _, err := t.cluster.Converge(ctx, side, keyspaceName, lastWrite, t.relaxed(recoveryLimit))
 		if err != nil {
 			t.verdict.AddAnomaly("differ", nil, "%s, during the fault: %v", nodeList(side), err)
 		} else if len(side) > 1 {
@@ -238,7 +240,7 @@ func (t *test) checkReadiness(ctx context.Context) error {
 	if !t.scenario.isolates || elapsed < notReadyLimit {
 		return nil
 	}
-	for _, n := range t.site.Nodes {
+	for _, n := range t.cluster.Nodes {
 		ready, readyErr := n.Ready(ctx)
 		alive, aliveErr := n.Alive(ctx)
 		if err := errors.Join(readyErr, aliveErr); err != nil {
@@ -259,12 +261,12 @@ func (t *test) awaitRecovery(ctx context.Context) error {
 	var strongTook time.Duration
 	if t.strongSite != nil {
 		strong.Go(func() {
-			strongErr = s.AwaitServing(ctx, t.strongSite.Keyspace, strongRecoveryLimit)
+			strongErr = t.cluster.AwaitServing(ctx, t.strongSite.Keyspace, strongRecoveryLimit)
 			strongTook = time.Since(healed)
 		})
 	}
 	s.History.Do(history.Op{Client: harness, Name: check.HealedOp}, nil, func() (any, history.Outcome, error) {
-		digests, clocks, err := s.Converge(ctx, s.Nodes, keyspaceName, healed, time.Minute)
+		digests, clocks, err := t.cluster.Converge(ctx, t.cluster.Nodes, keyspaceName, healed, time.Minute)
 		t.verdict.Note("healed: digests equal after %v, clocks after %v (limit %v)", digests.Round(time.Millisecond), clocks.Round(time.Millisecond), t.healLimit())
 		if digests > t.healLimit() {
 			t.verdict.AddAnomaly("slow recovery", nil, "digests differed for %v after healing; the limit is %v", digests, t.healLimit())
@@ -278,12 +280,12 @@ func (t *test) awaitRecovery(ctx context.Context) error {
 
 	switch {
 	case t.scenario != partition:
-		if err := s.AwaitMembers(ctx, max(0, recoveryLimit-time.Since(healed))+time.Second); err != nil {
+		if err := t.cluster.AwaitMembers(ctx, max(0, recoveryLimit-time.Since(healed))+time.Second); err != nil {
 			t.verdict.AddAnomaly("not healed", nil, "%v", err)
 		} else {
 			t.verdict.Note("members: all see each other %v after healing", time.Since(healed).Round(time.Millisecond))
 		}
-		if err := s.Await(ctx, s.Nodes, recoveryLimit, "become ready", func(n *lab.Node) (bool, error) { return n.Ready(ctx) }); err != nil {
+		if err := t.cluster.Await(ctx, t.cluster.Nodes, recoveryLimit, "become ready", func(n *lab.Node) (bool, error) { return n.Ready(ctx) }); err != nil {
 			t.verdict.AddAnomaly("not healed", nil, "%v", err)
 		}
 	case strongErr != nil:
@@ -303,7 +305,7 @@ type repairs struct{ ops, rounds uint64 }
 func (t *test) countRepairs(ctx context.Context) (sum repairs, err error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	for _, n := range t.site.Nodes {
+	for _, n := range t.cluster.Nodes {
 		c, err := n.Client(ctx)
 		if err != nil {
 			return sum, err
@@ -325,7 +327,7 @@ func (t *test) countRepairs(ctx context.Context) (sum repairs, err error) {
 // check runs the checkers on the history and merges their verdicts with the script's.
 func (t *test) check(ops []history.Op) (v check.Verdict, c coverage) {
 	sides := [2][]string{lab.Names(t.sides[0]), lab.Names(t.sides[1])}
-	v = checkAvailability(ops, lab.Names(t.site.Nodes), t.start, t.duration, t.slack)
+	v = checkAvailability(ops, lab.Names(t.cluster.Nodes), t.start, t.duration, t.slack)
 	keys, c := checkKeys(ops, sides, t.scenario.receives)
 	v.Merge(keys)
 

@@ -23,7 +23,7 @@ import (
 func puts() workload.Workload {
 	return workload.Workload{Name: "puts", Strong: true, Run: func(ctx context.Context, s *workload.Site) error {
 		written := make([]int, len(s.Nodes))
-		s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+		s.EachClient(ctx, func(ctx context.Context, id int, at workload.Node, rng *rand.Rand) {
 			written[id]++
 			s.Write(ctx, id, at, check.Changes{fmt.Sprintf("k/%d", rng.IntN(50)): fmt.Sprintf("%d.%d", id, written[id])})
 		})

@@ -39,7 +39,7 @@ func TestThousandsOfWatchers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &workload.Site{Cluster: c, History: h, Keyspace: keyspace, Seed: tier.Seed(t)}
+	s := &workload.Site{Nodes: workload.NodesOf(c.Nodes), History: h, Keyspace: keyspace, Seed: tier.Seed(t)}
 	before, started := residentBytes(t, c), time.Now()
 
 	var following sync.WaitGroup

@@ -14,13 +14,12 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 // A nodeState describes the node's process during an operation. It is recorded as the
 // operation's argument, and is complete only when the operation returns.
 type nodeState struct {
-	Mark uint64 `json:"mark"` // the counter from lab.Node.State, which changes with every start, exit and signal
+	Mark uint64 `json:"mark"` // the counter from Node.State, which changes with every start, exit and signal
 	// Disrupted is set if the node was not running throughout, or rejected the write
 	// because a fault had filled its disk.
 	Disrupted bool `json:"upset,omitempty"`
@@ -33,7 +32,7 @@ func available() Workload {
 		Name:  "available",
 		About: "every live node serves 99.9% of local reads and writes, in any partition",
 		Run: func(ctx context.Context, s *Site) error {
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				key := fmt.Sprintf("available/%d", rng.IntN(1000))
 				value := []byte(fmt.Sprint(rng.Uint64()))
 				switch rng.IntN(4) {
@@ -62,11 +61,11 @@ func available() Workload {
 
 // localOp performs and records one local operation, along with whether the node was
 // running.
-func (s *Site) localOp(ctx context.Context, id int, at *lab.Node, name string, do func(client.Keyspace) error) {
+func (s *Site) localOp(ctx context.Context, id int, at Node, name string, do func(client.Keyspace) error) {
 	before, ran := at.State()
 	full := at.Full()
 	in := &nodeState{Mark: before, Disrupted: !ran}
-	s.record(ctx, history.Op{Client: id, Node: at.Name, Name: name}, in, func() (any, history.Outcome, error) {
+	s.record(ctx, history.Op{Client: id, Node: at.String(), Name: name}, in, func() (any, history.Outcome, error) {
 		ks, err := s.At(ctx, at)
 		if err == nil {
 			err = do(ks)

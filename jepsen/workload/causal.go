@@ -14,7 +14,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -51,7 +50,7 @@ func causal() Workload {
 				seen          *client.RoamingSession
 			}
 			writers := make([]writer, s.Clients*len(s.Nodes))
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				if rng.IntN(2) == 0 {
 					s.readTwice(ctx, id, s.Nodes[rng.IntN(len(s.Nodes))])
 					return
@@ -87,7 +86,7 @@ func causal() Workload {
 }
 
 // readTwice reads the whole board twice at the same node.
-func (s *Site) readTwice(ctx context.Context, id int, at *lab.Node) {
+func (s *Site) readTwice(ctx context.Context, id int, at Node) {
 	s.RecordRead(ctx, history.Op{Client: id, Name: pairOp}, at, nil, func(ks client.Keyspace) (any, error) {
 		pid := at.Pid()
 		first, err := readBoard(ctx, ks)
@@ -113,7 +112,7 @@ func (s *Site) enableCausalOrder(ctx context.Context) error {
 	if _, err := first.ChangeSettings(ctx, s.Keyspace, client.SettingsChange{Order: &causal}); err != nil {
 		return err
 	}
-	return s.Await(ctx, s.Nodes, time.Minute, "apply the causal order setting", func(n *lab.Node) (bool, error) {
+	return s.Await(ctx, s.Nodes, time.Minute, "apply the causal order setting", func(n Node) (bool, error) {
 		c, err := n.Client(ctx)
 		if err != nil {
 			return false, err

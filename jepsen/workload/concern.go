@@ -14,7 +14,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 // concern returns a workload that checks write concerns: an acknowledged write survives
@@ -25,7 +24,7 @@ func concern() Workload {
 		About: "a write acknowledged by a majority survives the loss of any minority's disks; use it with wipe",
 		Run: func(ctx context.Context, s *Site) error {
 			var names atomic.Int64
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				options := client.PutOptions{Durable: rng.IntN(4) > 0, Acks: client.AckPolicy(rng.IntN(2+len(s.Nodes)) - 2)}
 				if rng.IntN(2) == 0 {
 					options.Acks = client.AcksQuorum
@@ -44,7 +43,7 @@ func concern() Workload {
 			return nil
 		},
 		Finish: func(ctx context.Context, s *Site) error {
-			s.EachNode(ctx, func(ctx context.Context, at *lab.Node) {
+			s.EachNode(ctx, func(ctx context.Context, at Node) {
 				for acks := client.AcksAll; int(acks) < len(s.Nodes); acks++ {
 					for _, durable := range []bool{false, true} {
 						s.listKeys(ctx, at, concernPrefix(&client.PutOptions{Durable: durable, Acks: acks}))

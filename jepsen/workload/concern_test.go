@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 func TestSurvivesFaults(t *testing.T) {
@@ -29,7 +28,7 @@ func TestSurvivesFaults(t *testing.T) {
 		{"all in memory, all killed", memory(client.AcksAll), []string{"wipe", "kill-all"}, true, false},
 		{"quorum in memory, unknown fault", memory(client.AcksQuorum), []string{"flood"}, false, false},
 	} {
-		s := &Site{Cluster: &lab.Cluster{Nodes: make([]*lab.Node, 5)}, Faults: tt.faults}
+		s := &Site{Nodes: make([]Node, 5), Faults: tt.faults}
 		if tt.lost {
 			s.Acks = client.AcksQuorum
 		}

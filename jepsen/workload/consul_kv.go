@@ -47,8 +47,8 @@ type consulOp struct {
 
 // recordConsul calls call, and records it. Consul's errors do not say whether a write was
 // applied, so it is indeterminate unless it was never sent or its error is a noEffect.
-func (s *Site) recordConsul(ctx context.Context, id int, at *lab.Node, name, key string, in any, call func() (any, error)) history.Outcome {
-	return s.record(ctx, history.Op{Client: id, Node: at.Name, Name: name, Key: key}, in, func() (any, history.Outcome, error) {
+func (s *Site) recordConsul(ctx context.Context, id int, at Node, name, key string, in any, call func() (any, error)) history.Outcome {
+	return s.record(ctx, history.Op{Client: id, Node: at.String(), Name: name, Key: key}, in, func() (any, history.Outcome, error) {
 		switch out, err := call(); {
 		case err == nil:
 			return out, history.OK, nil
@@ -64,8 +64,8 @@ func (s *Site) recordConsul(ctx context.Context, id int, at *lab.Node, name, key
 
 // askConsul sends a request, and decodes a response with status 200 into out. The
 // statuses in also are not errors either.
-func askConsul(ctx context.Context, at *lab.Node, method, path, body string, out any, also ...int) (lab.ConsulResponse, error) {
-	r, err := at.Consul(ctx, method, path, body)
+func askConsul(ctx context.Context, at Node, method, path, body string, out any, also ...int) (lab.ConsulResponse, error) {
+	r, err := inLab(at).Consul(ctx, method, path, body)
 	switch {
 	case err != nil || slices.Contains(also, r.Status):
 		return r, err
@@ -77,7 +77,7 @@ func askConsul(ctx context.Context, at *lab.Node, method, path, body string, out
 
 // getConsul reads a key in Consul's default consistency mode. It returns the zero entry if
 // the key does not exist.
-func getConsul(ctx context.Context, at *lab.Node, key string) (consulEntry, error) {
+func getConsul(ctx context.Context, at Node, key string) (consulEntry, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	var entries []consulEntry
@@ -88,7 +88,7 @@ func getConsul(ctx context.Context, at *lab.Node, key string) (consulEntry, erro
 }
 
 // invokeConsul performs and records one register operation through the Consul API.
-func (c *registerClient) invokeConsul(ctx context.Context, s *Site, id int, at *lab.Node, name string, in check.RegisterArgs) (out check.RegisterResult, version client.Version, outcome history.Outcome) {
+func (c *registerClient) invokeConsul(ctx context.Context, s *Site, id int, at Node, name string, in check.RegisterArgs) (out check.RegisterResult, version client.Version, outcome history.Outcome) {
 	outcome = s.recordConsul(ctx, id, at, name, c.key, in, func() (_ any, err error) {
 		out, err = c.callConsul(ctx, at, name, in)
 		return out, err
@@ -98,7 +98,7 @@ func (c *registerClient) invokeConsul(ctx context.Context, s *Site, id int, at *
 
 // callConsul performs one register operation. Writes are transactions, because the KV route
 // does not return the index of a write.
-func (c *registerClient) callConsul(ctx context.Context, at *lab.Node, name string, in check.RegisterArgs) (out check.RegisterResult, err error) {
+func (c *registerClient) callConsul(ctx context.Context, at Node, name string, in check.RegisterArgs) (out check.RegisterResult, err error) {
 	key := c.key + "." // so that no key is a prefix of another
 	set := consulOp{Verb: "set", Key: key, Value: []byte(in.Value)}
 	var ops []consulOp

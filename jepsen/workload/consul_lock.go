@@ -15,7 +15,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -52,7 +51,7 @@ func consulLocks() Workload {
 		Strong: true,
 		Consul: true,
 		Run: func(ctx context.Context, s *Site) error {
-			s.EachTurn(ctx, func(id, _ int, at *lab.Node, rng *rand.Rand) { contendForConsulLock(ctx, s, id, at, rng) })
+			s.EachTurn(ctx, func(id, _ int, at Node, rng *rand.Rand) { contendForConsulLock(ctx, s, id, at, rng) })
 			return nil
 		},
 		Check: checkConsulLock,
@@ -61,7 +60,7 @@ func consulLocks() Workload {
 
 // contendForConsulLock creates a session and tries to acquire the lock with it. A holder
 // then releases the lock, destroys its session, or lets the session expire.
-func contendForConsulLock(ctx context.Context, s *Site, id int, at *lab.Node, rng *rand.Rand) {
+func contendForConsulLock(ctx context.Context, s *Site, id int, at Node, rng *rand.Rand) {
 	do := func(name string, in any, call func(context.Context) (any, error)) bool {
 		op, cancel := context.WithTimeout(context.WithoutCancel(ctx), opTimeout)
 		defer cancel()

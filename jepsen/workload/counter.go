@@ -12,7 +12,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -40,7 +39,7 @@ func counter() Workload {
 		Run: func(ctx context.Context, s *Site) error {
 			shared := newKeyRotation(sumKeys + resetKeys)
 			var known incrementLog
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				slot := rng.IntN(sumKeys)
 				if rng.IntN(2) == 0 {
 					slot = sumKeys + rng.IntN(resetKeys)
@@ -75,7 +74,7 @@ func counter() Workload {
 			return nil
 		},
 		Finish: func(ctx context.Context, s *Site) error {
-			s.EachNode(ctx, func(ctx context.Context, at *lab.Node) { s.readCounters(ctx, at) })
+			s.EachNode(ctx, func(ctx context.Context, at Node) { s.readCounters(ctx, at) })
 			return nil
 		},
 		Check: checkCounter,
@@ -127,7 +126,7 @@ func (a *incrementLog) get(key string) (seen client.Token, added []int64) {
 }
 
 // readCounters reads all counters at a node.
-func (s *Site) readCounters(ctx context.Context, at *lab.Node) {
+func (s *Site) readCounters(ctx context.Context, at Node) {
 	s.RecordRead(ctx, history.Op{Client: finalClient, Name: valueOp}, at, nil, func(ks client.Keyspace) (any, error) {
 		all := make(map[string]int64)
 		for e, err := range ks.List(ctx, "counter/", &client.ListOptions{KeysOnly: true}) {

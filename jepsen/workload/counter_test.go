@@ -5,8 +5,9 @@ package workload
 import (
 	"testing"
 
-	"github.com/meshkv/meshkv/jepsen/history"
 	"pgregory.net/rapid"
+
+	"github.com/meshkv/meshkv/jepsen/history"
 )
 
 func TestCheckCounter(t *testing.T) {

@@ -12,7 +12,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -39,7 +38,7 @@ func deletes() Workload {
 			}
 			var names atomic.Int64
 			mine := make([][]writtenKey, s.Clients*len(s.Nodes)) // each client's keys, oldest first
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				if len(mine[id]) > 0 && time.Since(mine[id][0].at) > deleteAge && rng.IntN(3) > 0 {
 					k := mine[id][0]
 					mine[id] = mine[id][1:]
@@ -61,7 +60,7 @@ func deletes() Workload {
 		},
 		Finish: func(ctx context.Context, s *Site) error {
 			for range 2 {
-				s.EachNode(ctx, func(ctx context.Context, at *lab.Node) { s.listKeys(ctx, at, "old/") })
+				s.EachNode(ctx, func(ctx context.Context, at Node) { s.listKeys(ctx, at, "old/") })
 				wait.Sleep(ctx, quietTime)
 			}
 			return nil
@@ -72,7 +71,7 @@ func deletes() Workload {
 
 // putKey puts an item as a key whose value is its name, and returns a consistency token
 // for the write.
-func (s *Site) putKey(ctx context.Context, id int, at *lab.Node, prefix string, t item, o *client.PutOptions) (seen client.Token, outcome history.Outcome) {
+func (s *Site) putKey(ctx context.Context, id int, at Node, prefix string, t item, o *client.PutOptions) (seen client.Token, outcome history.Outcome) {
 	outcome = s.RecordWrite(ctx, history.Op{Client: id, Name: addOp, Key: prefix}, at, t, func(ks client.Keyspace) (any, error) {
 		version, err := ks.Put(ctx, prefix+t.Name, []byte(t.Name), o)
 		seen = version.Token()
@@ -84,7 +83,7 @@ func (s *Site) putKey(ctx context.Context, id int, at *lab.Node, prefix string, 
 // putSibling puts a key again at a node that may not have the first put, which can
 // create a sibling. It returns a consistency token that covers both puts, so that a
 // later delete removes both.
-func (s *Site) putSibling(ctx context.Context, id int, at *lab.Node, prefix, name string, seen client.Token) (both client.Token, outcome history.Outcome) {
+func (s *Site) putSibling(ctx context.Context, id int, at Node, prefix, name string, seen client.Token) (both client.Token, outcome history.Outcome) {
 	outcome = s.RecordWrite(ctx, history.Op{Client: id, Name: "put beside", Key: prefix}, at, item{Name: name}, func(ks client.Keyspace) (any, error) {
 		version, err := ks.Put(ctx, prefix+name, []byte(name), s.durablePut())
 		if err == nil {
@@ -96,7 +95,7 @@ func (s *Site) putSibling(ctx context.Context, id int, at *lab.Node, prefix, nam
 }
 
 // deleteKey deletes a key, after waiting until the node has the writes covered by seen.
-func (s *Site) deleteKey(ctx context.Context, id int, at *lab.Node, prefix string, t item, seen client.Token) {
+func (s *Site) deleteKey(ctx context.Context, id int, at Node, prefix string, t item, seen client.Token) {
 	s.RecordWrite(ctx, history.Op{Client: id, Name: removeOp, Key: prefix}, at, t, func(ks client.Keyspace) (any, error) {
 		_, err := ks.Delete(ctx, prefix+t.Name, &client.DeleteOptions{Durable: true, Acks: s.Acks, After: seen})
 		return nil, err
@@ -105,7 +104,7 @@ func (s *Site) deleteKey(ctx context.Context, id int, at *lab.Node, prefix strin
 
 // listKeys records a final read of the keys under prefix. A key whose value differs
 // from its name is listed as "name = value".
-func (s *Site) listKeys(ctx context.Context, at *lab.Node, prefix string) {
+func (s *Site) listKeys(ctx context.Context, at Node, prefix string) {
 	s.RecordRead(ctx, history.Op{Client: finalClient, Name: listOp, Key: prefix}, at, nil, func(ks client.Keyspace) (any, error) {
 		all := []string{}
 		for e, err := range ks.List(ctx, prefix, nil) {

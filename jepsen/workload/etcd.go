@@ -14,7 +14,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 // etcdRegisters returns the cas workload, run through the etcd API.
@@ -33,9 +32,9 @@ func etcdRegisters() Workload {
 }
 
 // invokeEtcd performs and records one register operation through the etcd API.
-func (c *registerClient) invokeEtcd(ctx context.Context, s *Site, id int, at *lab.Node, name string, in check.RegisterArgs) (out check.RegisterResult, version client.Version, outcome history.Outcome) {
-	outcome = s.record(ctx, history.Op{Client: id, Node: at.Name, Name: name, Key: c.key}, in, func() (any, history.Outcome, error) {
-		ctx, conn, err := at.Etcd(ctx)
+func (c *registerClient) invokeEtcd(ctx context.Context, s *Site, id int, at Node, name string, in check.RegisterArgs) (out check.RegisterResult, version client.Version, outcome history.Outcome) {
+	outcome = s.record(ctx, history.Op{Client: id, Node: at.String(), Name: name, Key: c.key}, in, func() (any, history.Outcome, error) {
+		ctx, conn, err := inLab(at).Etcd(ctx)
 		if err != nil {
 			return nil, history.Failed, err
 		}

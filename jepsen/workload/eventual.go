@@ -11,13 +11,12 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 // eventual returns the workloads for eventual keyspaces.
 func eventual() []Workload {
 	return []Workload{
-		available(), causal(), concern(), counter(), deletes(), owner(), redisConflicts(), register(), session(), set(), ttl(), watch(),
+		available(), causal(), concern(), counter(), deletes(), holds(), owner(), redisConflicts(), register(), services(), session(), set(), ttl(), watch(),
 	}
 }
 
@@ -45,8 +44,8 @@ func (s *Site) update(ctx context.Context, ks client.Keyspace, c client.Change) 
 
 // RecordWrite calls do with the eventual keyspace at a node, and records the call as
 // the operation o with the arguments in.
-func (s *Site) RecordWrite(ctx context.Context, o history.Op, at *lab.Node, in any, do func(client.Keyspace) (out any, err error)) history.Outcome {
-	o.Node = at.Name
+func (s *Site) RecordWrite(ctx context.Context, o history.Op, at Node, in any, do func(client.Keyspace) (out any, err error)) history.Outcome {
+	o.Node = at.String()
 	return s.record(ctx, o, in, func() (any, history.Outcome, error) {
 		ks, err := s.At(ctx, at)
 		if err != nil {
@@ -58,7 +57,7 @@ func (s *Site) RecordWrite(ctx context.Context, o history.Op, at *lab.Node, in a
 }
 
 // RecordRead is like RecordWrite, but treats client.ErrNotFound as a successful result.
-func (s *Site) RecordRead(ctx context.Context, o history.Op, at *lab.Node, in any, do func(client.Keyspace) (out any, err error)) history.Outcome {
+func (s *Site) RecordRead(ctx context.Context, o history.Op, at Node, in any, do func(client.Keyspace) (out any, err error)) history.Outcome {
 	return s.RecordWrite(ctx, o, at, in, func(ks client.Keyspace) (any, error) {
 		out, err := do(ks)
 		if errors.Is(err, client.ErrNotFound) {
@@ -75,7 +74,7 @@ func (s *Site) RecordRead(ctx context.Context, o history.Op, at *lab.Node, in an
 // Anti-entropy can make a value visible before the node's clock covers it. If that
 // value is removed in the meantime, the removal is pending until the clock catches up.
 // While a node has pending removals, unaware therefore returns false.
-func (s *Site) unaware(ctx context.Context, at *lab.Node, of client.Token) bool {
+func (s *Site) unaware(ctx context.Context, at Node, of client.Token) bool {
 	ctx, cancel := context.WithTimeout(ctx, unawareTimeout)
 	defer cancel()
 	c, err := at.Client(ctx)
@@ -102,7 +101,7 @@ func confirmsUnaware(err error) bool {
 }
 
 // EachNode calls f concurrently for every node and waits for all calls to return.
-func (s *Site) EachNode(ctx context.Context, f func(ctx context.Context, at *lab.Node)) {
+func (s *Site) EachNode(ctx context.Context, f func(ctx context.Context, at Node)) {
 	var wg sync.WaitGroup
 	for _, n := range s.Nodes {
 		wg.Go(func() { f(ctx, n) })

@@ -15,7 +15,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -57,20 +56,20 @@ func owner() Workload {
 				seen client.Token
 			}
 			idle := make([][]entry, s.Clients*len(s.Nodes)) // each client's idle keys, oldest first
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				if rng.IntN(4) == 0 {
 					s.readOwned(ctx, id, at)
 					return
 				}
 				puts[id]++
-				key, makeIdle := fmt.Sprintf("%s%s/%d.%d", ownerPrefix, at.Name, id, rng.IntN(4)), rng.IntN(idleKeyEvery) == 0
+				key, makeIdle := fmt.Sprintf("%s%s/%d.%d", ownerPrefix, at.String(), id, rng.IntN(4)), rng.IntN(idleKeyEvery) == 0
 				if makeIdle && len(idle[id]) == idleKeys {
 					e := idle[id][0]
 					idle[id] = idle[id][1:]
 					s.deleteEphemeral(ctx, id, s.Nodes[rng.IntN(len(s.Nodes))], e.key, e.seen)
 				}
 				if makeIdle {
-					key = fmt.Sprintf("%s%s/%d.left.%d", ownerPrefix, at.Name, id, puts[id])
+					key = fmt.Sprintf("%s%s/%d.left.%d", ownerPrefix, at.String(), id, puts[id])
 				}
 				if seen, o := s.putEphemeral(ctx, id, at, key, puts[id]); makeIdle && o == history.OK {
 					idle[id] = append(idle[id], entry{key, seen})
@@ -80,7 +79,7 @@ func owner() Workload {
 		},
 		Finish: func(ctx context.Context, s *Site) error {
 			wait.Sleep(ctx, quietTime) // news of a process's exit spreads a moment after news of its successor
-			s.EachNode(ctx, func(ctx context.Context, at *lab.Node) { s.readOwned(ctx, finalClient, at) })
+			s.EachNode(ctx, func(ctx context.Context, at Node) { s.readOwned(ctx, finalClient, at) })
 			return nil
 		},
 		Check: checkOwner,
@@ -88,7 +87,7 @@ func owner() Workload {
 }
 
 // putEphemeral puts an ephemeral entry and returns a consistency token for the write.
-func (s *Site) putEphemeral(ctx context.Context, id int, at *lab.Node, key string, value int) (seen client.Token, outcome history.Outcome) {
+func (s *Site) putEphemeral(ctx context.Context, id int, at Node, key string, value int) (seen client.Token, outcome history.Outcome) {
 	in := &ownedPutArgs{Value: fmt.Sprint(value), Pid: at.Pid()}
 	outcome = s.RecordWrite(ctx, history.Op{Client: id, Name: putOp, Key: key}, at, in, func(ks client.Keyspace) (any, error) {
 		options := s.durablePut()
@@ -105,7 +104,7 @@ func (s *Site) putEphemeral(ctx context.Context, id int, at *lab.Node, key strin
 
 // deleteEphemeral deletes an ephemeral entry at a node that has it but may be hiding
 // it. The entry must not reappear when its owner returns.
-func (s *Site) deleteEphemeral(ctx context.Context, id int, at *lab.Node, key string, seen client.Token) {
+func (s *Site) deleteEphemeral(ctx context.Context, id int, at Node, key string, seen client.Token) {
 	ctx, cancel := context.WithTimeout(ctx, roamTimeout)
 	defer cancel()
 	s.RecordWrite(ctx, history.Op{Client: id, Name: deleteOp, Key: key}, at, ownedPutArgs{}, func(ks client.Keyspace) (any, error) {
@@ -114,9 +113,9 @@ func (s *Site) deleteEphemeral(ctx context.Context, id int, at *lab.Node, key st
 	})
 }
 
-func (s *Site) readOwned(ctx context.Context, id int, at *lab.Node) {
+func (s *Site) readOwned(ctx context.Context, id int, at Node) {
 	s.RecordRead(ctx, history.Op{Client: id, Name: lookOp}, at, nil, func(ks client.Keyspace) (any, error) {
-		status, err := at.Members(ctx)
+		status, err := membersAt(ctx, at)
 		if err != nil {
 			return nil, err
 		}

@@ -12,17 +12,16 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 // redisClients holds a Redis client for each node.
-type redisClients map[*lab.Node]*goredis.Client
+type redisClients map[Node]*goredis.Client
 
 func (s *Site) redisClients() redisClients {
 	logging.Disable() // go-redis would log every failed dial; the history has the errors
 	all := make(redisClients)
 	for _, n := range s.Nodes {
-		all[n] = n.Redis()
+		all[n] = inLab(n).Redis()
 	}
 	return all
 }

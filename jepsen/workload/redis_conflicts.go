@@ -17,7 +17,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 // A conflict is one of the conflict rules in docs/expiry.md. Its commands have the same
@@ -71,14 +70,14 @@ func redisConflicts() Workload {
 			clients := s.redisClients()
 			defer clients.close()
 			written = nil
-			rules := slices.DeleteFunc(slices.Clone(conflicts), func(c conflict) bool { return c.timed && s.Nodes[0].Clock != nil })
+			rules := slices.DeleteFunc(slices.Clone(conflicts), func(c conflict) bool { return c.timed && inLab(s.Nodes[0]).Clock != nil })
 			n := s.Clients * len(s.Nodes)
 			backlog, turns := make([][]string, n), make([]int, n)
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				turns[id]++
 				c := rules[rng.IntN(len(rules))]
 				key := fmt.Sprintf("%s/%d/%d", c.name, id, turns[id])
-				if s.writeConflict(ctx, clients, history.Op{Client: id, Name: conflictSetup, Key: key}, []*lab.Node{at}, [][]redisCommand{{c.setup}}) {
+				if s.writeConflict(ctx, clients, history.Op{Client: id, Name: conflictSetup, Key: key}, []Node{at}, [][]redisCommand{{c.setup}}) {
 					backlog[id] = append(backlog[id], key)
 				}
 				if len(backlog[id]) < min(turns[id]/2+1, conflictBacklog) {
@@ -87,7 +86,7 @@ func redisConflicts() Workload {
 				key, backlog[id] = backlog[id][0], backlog[id][1:]
 				nodes := s.Others(at)
 				rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-				if s.writeConflict(ctx, clients, history.Op{Client: id, Name: conflictWrite, Key: key}, append([]*lab.Node{at}, nodes...), conflictOf(key).commands) {
+				if s.writeConflict(ctx, clients, history.Op{Client: id, Name: conflictWrite, Key: key}, append([]Node{at}, nodes...), conflictOf(key).commands) {
 					mu.Lock()
 					defer mu.Unlock()
 					written = append(written, key)
@@ -99,9 +98,9 @@ func redisConflicts() Workload {
 			wait.Sleep(ctx, shortTTL)
 			clients := s.redisClients()
 			defer clients.close()
-			s.EachNode(ctx, func(ctx context.Context, at *lab.Node) {
+			s.EachNode(ctx, func(ctx context.Context, at Node) {
 				for _, key := range written {
-					s.record(ctx, history.Op{Client: finalClient, Node: at.Name, Name: conflictRead, Key: key}, nil, func() (any, history.Outcome, error) {
+					s.record(ctx, history.Op{Client: finalClient, Node: at.String(), Name: conflictRead, Key: key}, nil, func() (any, history.Outcome, error) {
 						replies, err := clients.send(ctx, at, key, conflictOf(key).read)
 						return replies, redisOutcome(err), err
 					})
@@ -125,7 +124,7 @@ func conflictOf(key string) conflict {
 }
 
 // send sends commands for key to a node, and returns the replies separated by spaces.
-func (all redisClients) send(ctx context.Context, at *lab.Node, key string, commands []redisCommand) (string, error) {
+func (all redisClients) send(ctx context.Context, at Node, key string, commands []redisCommand) (string, error) {
 	var replies []string
 	for _, command := range commands {
 		args := command.args()
@@ -142,9 +141,9 @@ func (all redisClients) send(ctx context.Context, at *lab.Node, key string, comm
 // writeConflict sends each list of commands to the next of nodes, makes the writes
 // survive the faults of the run, and records all that as the operation o. It reports
 // whether it succeeded.
-func (s *Site) writeConflict(ctx context.Context, clients redisClients, o history.Op, nodes []*lab.Node, commands [][]redisCommand) bool {
-	o.Node = nodes[0].Name
-	nodeOf := func(i int) *lab.Node { return nodes[i%len(nodes)] }
+func (s *Site) writeConflict(ctx context.Context, clients redisClients, o history.Op, nodes []Node, commands [][]redisCommand) bool {
+	o.Node = nodes[0].String()
+	nodeOf := func(i int) Node { return nodes[i%len(nodes)] }
 	write := func() error {
 		marks := make([]uint64, len(commands))
 		for i := range marks {
@@ -167,7 +166,7 @@ func (s *Site) writeConflict(ctx context.Context, clients redisClients, o histor
 		if time.Since(start) > shortTTL-clockSlack {
 			return errors.New("the key may have expired between the commands")
 		}
-		ahead := func(n *lab.Node) bool { return start.Before(n.TimestampsAheadUntil()) }
+		ahead := func(n Node) bool { return start.Before(inLab(n).TimestampsAheadUntil()) }
 		if o.Name == conflictWrite && conflictOf(o.Key).timed && slices.ContainsFunc(s.Nodes, ahead) {
 			return errors.New("after a restart, the timestamps of the commands may not be in the order of sending")
 		}
@@ -176,13 +175,13 @@ func (s *Site) writeConflict(ctx context.Context, clients redisClients, o histor
 			// unless the node has restarted in between.
 			ks, err := s.At(ctx, nodeOf(i))
 			if err == nil {
-				_, err = s.update(ctx, ks, client.Change{Verb: client.VerbPut, Key: "barrier/" + nodeOf(i).Name})
+				_, err = s.update(ctx, ks, client.Change{Verb: client.VerbPut, Key: "barrier/" + nodeOf(i).String()})
 			}
 			if err != nil {
 				return err
 			}
 			if mark, _ := nodeOf(i).State(); mark != marks[i] {
-				return fmt.Errorf("%s was restarted or paused during the commands", nodeOf(i).Name)
+				return fmt.Errorf("%s was restarted or paused during the commands", nodeOf(i).String())
 			}
 		}
 		return nil

@@ -12,7 +12,6 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 // The operations of the redis workload. They are the ways to send commands atomically.
@@ -45,14 +44,14 @@ func redisStrong() Workload {
 			defer clients.close()
 			groups := make([]registerGroup, (s.Clients*len(s.Nodes)+registerClients-1)/registerClients)
 			mustRead := make([]bool, s.Clients*len(s.Nodes)) // spares the checker a run of indeterminate writes
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				g := &groups[id/registerClients]
 				pair := fmt.Sprintf("r/%d/%d/", id/registerClients, g.next())
 				name, commands := randomRedisOp(pair, rng)
 				if mustRead[id] {
 					name, commands = redisSingle, []redisCommand{getBoth(pair)}
 				}
-				outcome := s.record(ctx, history.Op{Client: id, Node: at.Name, Name: name, Key: pair}, commands, func() (any, history.Outcome, error) {
+				outcome := s.record(ctx, history.Op{Client: id, Node: at.String(), Name: name, Key: pair}, commands, func() (any, history.Outcome, error) {
 					replies, err := sendAtomically(ctx, clients[at], name, pair, commands)
 					return replies, redisOutcome(err), err
 				})

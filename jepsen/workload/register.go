@@ -12,7 +12,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -79,7 +78,7 @@ func registers(name, about string, roam bool) Workload {
 				count int
 			}
 			sessions := make([]clientSession, s.Clients*len(s.Nodes))
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				if !roam && len(s.Nodes) > 1 && rng.IntN(25) == 0 {
 					key := name + "/duel." + fmt.Sprint(values.Add(1))
 					concurrent.Lock()
@@ -121,7 +120,7 @@ func registers(name, about string, roam bool) Workload {
 			for _, key := range shared.keys() {
 				keys = append(keys, name+"/"+key)
 			}
-			s.EachNode(ctx, func(ctx context.Context, at *lab.Node) {
+			s.EachNode(ctx, func(ctx context.Context, at Node) {
 				for _, key := range keys {
 					a := registerCall{Site: s, id: finalClient, at: at, key: key, through: noSession}
 					a.get(ctx, lastOp)
@@ -136,7 +135,7 @@ func registers(name, about string, roam bool) Workload {
 // concurrentPuts puts the same key at two nodes. If the second node confirms that it
 // has not received the first value, as during a partition, the puts are concurrent and
 // both values must survive.
-func (s *Site) concurrentPuts(ctx context.Context, id int, first, second *lab.Node, key string) {
+func (s *Site) concurrentPuts(ctx context.Context, id int, first, second Node, key string) {
 	in := registerArgs{Value: "first", Durable: s.disksSurvive()}
 	var of client.Token
 	if s.RecordWrite(ctx, history.Op{Client: id, Name: putOp, Key: key}, first, in, func(ks client.Keyspace) (any, error) {
@@ -166,7 +165,7 @@ func noSession(ks client.Keyspace) client.Keyspace { return ks }
 type registerCall struct {
 	*Site
 	id      int
-	at      *lab.Node
+	at      Node
 	key     string
 	in      registerArgs
 	through func(client.Keyspace) client.Keyspace

@@ -7,10 +7,11 @@ import (
 	"slices"
 	"testing"
 
+	"pgregory.net/rapid"
+
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"pgregory.net/rapid"
 )
 
 func TestCheckRegister(t *testing.T) {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 // setKeys is the number of sets that clients share.
@@ -25,7 +24,7 @@ func set() Workload {
 		Run: func(ctx context.Context, s *Site) error {
 			var added atomic.Int64
 			mine := make([][]element, s.Clients*len(s.Nodes)) // the elements that each client added
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				newElement := func() element {
 					return element{key: fmt.Sprintf("set/%d", rng.IntN(setKeys)), value: fmt.Sprintf("%d.%d", id, added.Add(1))}
 				}
@@ -48,7 +47,7 @@ func set() Workload {
 			return nil
 		},
 		Finish: func(ctx context.Context, s *Site) error {
-			s.EachNode(ctx, func(ctx context.Context, at *lab.Node) {
+			s.EachNode(ctx, func(ctx context.Context, at Node) {
 				for k := range setKeys {
 					s.listElements(ctx, at, fmt.Sprintf("set/%d", k))
 				}
@@ -67,7 +66,7 @@ type element struct {
 }
 
 // add adds an element and stores the consistency token of the addition in e.
-func (s *Site) add(ctx context.Context, id int, at *lab.Node, e *element) history.Outcome {
+func (s *Site) add(ctx context.Context, id int, at Node, e *element) history.Outcome {
 	return s.RecordWrite(ctx, history.Op{Client: id, Name: addOp, Key: e.key}, at, item{Name: e.value}, func(ks client.Keyspace) (any, error) {
 		version, err := s.update(ctx, ks, client.Change{Verb: client.VerbSetAdd, Key: e.key, Path: []string{e.value}})
 		e.seen = version.Token()
@@ -76,7 +75,7 @@ func (s *Site) add(ctx context.Context, id int, at *lab.Node, e *element) histor
 }
 
 // removeSeen removes an element, after waiting until the node has its addition.
-func (s *Site) removeSeen(ctx context.Context, id int, at *lab.Node, e element) {
+func (s *Site) removeSeen(ctx context.Context, id int, at Node, e element) {
 	s.RecordWrite(ctx, history.Op{Client: id, Name: removeOp, Key: e.key}, at, item{Name: e.value, Seen: true}, func(ks client.Keyspace) (any, error) {
 		_, err := ks.Update(ctx, []client.Change{{Verb: client.VerbSetRemove, Key: e.key, Path: []string{e.value}}},
 			&client.UpdateOptions{Durable: true, Acks: s.Acks, After: e.seen})
@@ -87,7 +86,7 @@ func (s *Site) removeSeen(ctx context.Context, id int, at *lab.Node, e element) 
 // concurrentAddRemove adds an element at one node, adds it again at a second node, and
 // removes it at the first. If the first node confirms that it has not received the
 // second addition, as during a partition, the addition wins and the element must stay.
-func (s *Site) concurrentAddRemove(ctx context.Context, id int, other, at *lab.Node, e element) {
+func (s *Site) concurrentAddRemove(ctx context.Context, id int, other, at Node, e element) {
 	if s.add(ctx, id, other, &e) != history.OK {
 		return
 	}
@@ -109,7 +108,7 @@ func (s *Site) concurrentAddRemove(ctx context.Context, id int, other, at *lab.N
 
 // removeAny reads some elements at one node, whichever client added them, and removes
 // one of them at another node.
-func (s *Site) removeAny(ctx context.Context, id int, key string, from, at *lab.Node, rng *rand.Rand) {
+func (s *Site) removeAny(ctx context.Context, id int, key string, from, at Node, rng *rand.Rand) {
 	ctx, cancel := context.WithTimeout(ctx, roamTimeout)
 	defer cancel()
 	ks, err := s.At(ctx, from)
@@ -131,7 +130,7 @@ func (s *Site) removeAny(ctx context.Context, id int, key string, from, at *lab.
 }
 
 // listElements records a final read of a whole set.
-func (s *Site) listElements(ctx context.Context, at *lab.Node, key string) {
+func (s *Site) listElements(ctx context.Context, at Node, key string) {
 	s.RecordRead(ctx, history.Op{Client: finalClient, Name: listOp, Key: key}, at, nil, func(ks client.Keyspace) (any, error) {
 		all := []string{}
 		for e, err := range client.SetOf(ks, key).Elements(ctx) {

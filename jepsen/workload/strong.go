@@ -11,7 +11,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 // finishTimeout bounds an operation of Workload.Finish. All faults are healed by then,
@@ -19,7 +18,7 @@ import (
 const finishTimeout = 20 * time.Second
 
 // Strong returns the strong keyspace at a node.
-func (s *Site) Strong(ctx context.Context, n *lab.Node) (client.Strong, error) {
+func (s *Site) Strong(ctx context.Context, n Node) (client.Strong, error) {
 	c, err := n.Client(ctx)
 	if err != nil {
 		return nil, err
@@ -30,8 +29,8 @@ func (s *Site) Strong(ctx context.Context, n *lab.Node) (client.Strong, error) {
 // recordStrong calls call with the strong keyspace at a node, and records it. Errors
 // are classified as for a write, which may have been applied even if its response was
 // lost, unless they are wrapped in noEffect.
-func (s *Site) recordStrong(ctx context.Context, id int, at *lab.Node, name, key string, in any, call func(client.Strong) (any, error)) history.Outcome {
-	return s.record(ctx, history.Op{Client: id, Node: at.Name, Name: name, Key: key}, in, func() (any, history.Outcome, error) {
+func (s *Site) recordStrong(ctx context.Context, id int, at Node, name, key string, in any, call func(client.Strong) (any, error)) history.Outcome {
+	return s.record(ctx, history.Op{Client: id, Node: at.String(), Name: name, Key: key}, in, func() (any, history.Outcome, error) {
 		ks, err := s.Strong(ctx, at)
 		if err != nil {
 			return nil, history.Failed, err
@@ -52,7 +51,7 @@ func (e noEffect) Unwrap() error { return e.error }
 // retry repeats call at the first node until it succeeds, without recording it. It is
 // meant for setup and final steps.
 func (s *Site) retry(ctx context.Context, what string, call func(context.Context, client.Strong) error) error {
-	return s.Await(ctx, s.Nodes[:1], finishTimeout, what, func(n *lab.Node) (bool, error) {
+	return s.Await(ctx, s.Nodes[:1], finishTimeout, what, func(n Node) (bool, error) {
 		attempt, cancel := context.WithTimeout(ctx, opTimeout)
 		defer cancel()
 		ks, err := s.Strong(attempt, n)

@@ -13,7 +13,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -35,7 +34,7 @@ func appends() Workload {
 		About:  "transactions over several keys are strictly serializable",
 		Strong: true,
 		Run: func(ctx context.Context, s *Site) error {
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				steps := make([]check.Step, 1+rng.IntN(4))
 				for i := range steps {
 					steps[i].List = fmt.Sprintf("l/%d", appended.Load()/listLength+rng.Int64N(openLists))
@@ -62,7 +61,7 @@ func appends() Workload {
 				})
 				cancel()
 				if outcome != history.OK {
-					return fmt.Errorf("final read of %s at %s failed", steps[0].List, at.Name)
+					return fmt.Errorf("final read of %s at %s failed", steps[0].List, at.String())
 				}
 			}
 			return nil

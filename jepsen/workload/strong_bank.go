@@ -11,7 +11,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -44,7 +43,7 @@ func bank() Workload {
 			}); err != nil {
 				return err
 			}
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				if rng.IntN(2) == 0 {
 					s.balances(ctx, id, at, rng.IntN(3))
 					return
@@ -99,7 +98,7 @@ func (t transfer) execute(ctx context.Context, ks client.Strong) error {
 
 // balances reads all accounts. If how is 0 it uses a transaction, if 1 a list, and if 2
 // a read at a past revision.
-func (s *Site) balances(ctx context.Context, id int, at *lab.Node, how int) {
+func (s *Site) balances(ctx context.Context, id int, at Node, how int) {
 	name := [...]string{"balances", "balances by list", "balances of the past"}[how]
 	s.recordStrong(ctx, id, at, name, "", nil, func(ks client.Strong) (any, error) {
 		all := map[string]int{}

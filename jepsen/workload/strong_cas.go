@@ -13,7 +13,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -47,13 +46,13 @@ func cas() Workload {
 func runRegisterClients(ctx context.Context, s *Site, invoke registerInvoker) {
 	clients := make([]registerClient, s.Clients*len(s.Nodes))
 	groups := make([]registerGroup, (len(clients)+registerClients-1)/registerClients)
-	s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+	s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 		clients[id].step(ctx, s, id, at, &groups[id/registerClients], rng, invoke)
 	})
 }
 
 // A registerInvoker performs and records one register operation at a node.
-type registerInvoker func(c *registerClient, ctx context.Context, s *Site, id int, at *lab.Node, name string, in check.RegisterArgs) (check.RegisterResult, client.Version, history.Outcome)
+type registerInvoker func(c *registerClient, ctx context.Context, s *Site, id int, at Node, name string, in check.RegisterArgs) (check.RegisterResult, client.Version, history.Outcome)
 
 // A registerGroup is a group of clients that share a register.
 type registerGroup struct {
@@ -95,7 +94,7 @@ type registerClient struct {
 }
 
 // step performs one random operation.
-func (c *registerClient) step(ctx context.Context, s *Site, id int, at *lab.Node, g *registerGroup, rng *rand.Rand, invoke registerInvoker) {
+func (c *registerClient) step(ctx context.Context, s *Site, id int, at Node, g *registerGroup, rng *rand.Rand, invoke registerInvoker) {
 	key := fmt.Sprintf("r/%d/%d", id/registerClients, g.next())
 	if c.key != key {
 		c.key, c.value = key, ""
@@ -131,7 +130,7 @@ func (c *registerClient) step(ctx context.Context, s *Site, id int, at *lab.Node
 }
 
 // invoke performs and records one register operation through the native client.
-func (c *registerClient) invoke(ctx context.Context, s *Site, id int, at *lab.Node, name string, in check.RegisterArgs) (out check.RegisterResult, version client.Version, outcome history.Outcome) {
+func (c *registerClient) invoke(ctx context.Context, s *Site, id int, at Node, name string, in check.RegisterArgs) (out check.RegisterResult, version client.Version, outcome history.Outcome) {
 	outcome = s.recordStrong(ctx, id, at, name, c.key, in, func(ks client.Strong) (any, error) {
 		var err error
 		out, version, err = c.call(ctx, ks, name, in)

@@ -13,7 +13,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -41,7 +40,7 @@ func elections() Workload {
 			for i, at := range s.Nodes {
 				wg.Go(func() { s.observe(ctx, s.Clients*len(s.Nodes)+i, at) })
 			}
-			s.EachTurn(ctx, func(id, turn int, at *lab.Node, rng *rand.Rand) {
+			s.EachTurn(ctx, func(id, turn int, at Node, rng *rand.Rand) {
 				s.campaign(ctx, id, at, fmt.Sprintf("c%d/%d", id, turn), rng)
 			})
 			wg.Wait()
@@ -57,8 +56,8 @@ func elections() Workload {
 
 // campaign wins the election once, and leads for a random time or until it loses the
 // leadership.
-func (s *Site) campaign(ctx context.Context, id int, at *lab.Node, claim string, rng *rand.Rand) {
-	o := history.Op{Client: id, Node: at.Name, Name: check.Hold, Key: electionName}
+func (s *Site) campaign(ctx context.Context, id int, at Node, claim string, rng *rand.Rand) {
+	o := history.Op{Client: id, Node: at.String(), Name: check.Hold, Key: electionName}
 	g := &check.Grant{Claim: claim}
 	s.History.Do(o, g, func() (any, history.Outcome, error) {
 		waiting, cancel := context.WithTimeout(ctx, campaignTimeout)
@@ -100,7 +99,7 @@ func (s *Site) campaign(ctx context.Context, id int, at *lab.Node, claim string,
 
 // observe records every leader that an observer at a node is notified of, until ctx is
 // done.
-func (s *Site) observe(ctx context.Context, id int, at *lab.Node) {
+func (s *Site) observe(ctx context.Context, id int, at Node) {
 	for ctx.Err() == nil {
 		ks, err := s.Strong(ctx, at)
 		if err != nil {
@@ -111,7 +110,7 @@ func (s *Site) observe(ctx context.Context, id int, at *lab.Node) {
 			return
 		}
 		for err == nil {
-			s.History.Do(history.Op{Client: id, Node: at.Name, Name: observed, Key: electionName}, nil, func() (any, history.Outcome, error) {
+			s.History.Do(history.Op{Client: id, Node: at.String(), Name: observed, Key: electionName}, nil, func() (any, history.Outcome, error) {
 				var l client.Leader
 				if l, err = o.Next(ctx); err != nil {
 					return nil, history.Failed, err

@@ -14,7 +14,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -39,9 +38,10 @@ type isolationArgs struct {
 // writes return within their deadline.
 func isolation() Workload {
 	return Workload{
-		Name:   "isolation",
-		About:  "without a quorum, strong writes fail in time with a specific error, and eventual keyspaces keep serving",
-		Strong: true,
+		Name:      "isolation",
+		About:     "without a quorum, strong writes fail in time with a specific error, and eventual keyspaces keep serving",
+		Processes: true,
+		Strong:    true,
 
 		RequiredFault: "kill-majority",
 		Run: func(ctx context.Context, s *Site) error {
@@ -54,14 +54,14 @@ func isolation() Workload {
 				wg.Go(func() { monitors[i].run(monitoring, s, n) })
 			}
 			written := make([]int, s.Clients*len(s.Nodes))
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				written[id]++
 				value := &isolationArgs{Value: fmt.Sprintf("%d.%d", id, written[id])}
 				call, name, key := s.writeEventual, "eventual", fmt.Sprintf("f/%d", id)
 				if rng.IntN(4) == 0 {
 					call, name, key = s.writeStrong, "strong", fmt.Sprintf("q/%d/%d", id, written[id])
 				}
-				o := history.Op{Client: id, Node: at.Name, Name: name, Key: key}
+				o := history.Op{Client: id, Node: at.String(), Name: name, Key: key}
 				s.record(ctx, o, value, func() (any, history.Outcome, error) {
 					begin := s.History.Now()
 					err := call(ctx, at, key, value.Value)
@@ -92,7 +92,7 @@ func isolation() Workload {
 }
 
 // writeEventual writes to the eventual keyspace at a node and reads the value back.
-func (s *Site) writeEventual(ctx context.Context, at *lab.Node, key, value string) error {
+func (s *Site) writeEventual(ctx context.Context, at Node, key, value string) error {
 	c, err := at.Client(ctx)
 	if err != nil {
 		return err
@@ -112,7 +112,7 @@ func (s *Site) writeEventual(ctx context.Context, at *lab.Node, key, value strin
 }
 
 // writeStrong writes to the strong keyspace.
-func (s *Site) writeStrong(ctx context.Context, at *lab.Node, key, value string) error {
+func (s *Site) writeStrong(ctx context.Context, at Node, key, value string) error {
 	ks, err := s.Strong(ctx, at)
 	if err == nil {
 		_, err = ks.Put(ctx, key, []byte(value), nil)
@@ -129,15 +129,15 @@ type downtimeMonitor struct {
 
 // run polls the node until ctx is done. A process that has just started or resumed
 // counts as down until it is ready.
-func (a *downtimeMonitor) run(ctx context.Context, s *Site, n *lab.Node) {
-	served := uint64(0) // the lab.Node.State counter at which the node was last ready
+func (a *downtimeMonitor) run(ctx context.Context, s *Site, n Node) {
+	served := uint64(0) // the Node.State counter at which the node was last ready
 	for ctx.Err() == nil {
 		now := s.History.Now()
 		state, runs := n.State()
 		a.note(now, runs && served == state)
 		if runs && served != state {
 			attempt, cancel := context.WithTimeout(ctx, time.Second)
-			if ready, err := n.Ready(attempt); ready && err == nil {
+			if ready, err := inLab(n).Ready(attempt); ready && err == nil {
 				served = state
 			}
 			cancel()

@@ -21,7 +21,6 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -38,9 +37,10 @@ const (
 // resource must reject its writes.
 func locks() Workload {
 	return Workload{
-		Name:   "lock",
-		About:  "a lock has one holder at a time, is granted in FIFO order, and its fencing tokens identify the current holder",
-		Strong: true,
+		Name:      "lock",
+		About:     "a lock has one holder at a time, is granted in FIFO order, and its fencing tokens identify the current holder",
+		Strong:    true,
+		Processes: true,
 		Run: func(ctx context.Context, s *Site) error {
 			return (&lockRun{s: s, offset: monotonic() - s.History.Now(), nextPause: time.Now().Add(time.Second)}).run(ctx)
 		},
@@ -91,7 +91,7 @@ func (w *lockRun) run(ctx context.Context) error {
 	n := w.s.Clients * len(w.s.Nodes)
 	errs := make(chan error, n)
 	for i := range n {
-		at := w.s.Nodes[i%len(w.s.Nodes)]
+		at := inLab(w.s.Nodes[i%len(w.s.Nodes)])
 		spec, err := json.Marshal(holderSpec{fmt.Sprintf("h%d", i), at.API, at.AccessToken(), w.s.Keyspace, lockName, lockTTL})
 		if err != nil {
 			return err
@@ -110,7 +110,7 @@ func (w *lockRun) run(ctx context.Context) error {
 
 // runHolder runs one holder process, records its events, and answers its writes to the
 // resource.
-func (w *lockRun) runHolder(ctx context.Context, id int, at *lab.Node, cmd *exec.Cmd) error {
+func (w *lockRun) runHolder(ctx context.Context, id int, at Node, cmd *exec.Cmd) error {
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func (w *lockRun) runHolder(ctx context.Context, id int, at *lab.Node, cmd *exec
 	defer out.Close()
 	var text strings.Builder
 	cmd.Stdout, cmd.Stderr = write, &text
-	p, err := agents.Start(cmd, at.Namespace.Name)
+	p, err := agents.Start(cmd, inLab(at).Namespace.Name)
 	write.Close()
 	if err != nil {
 		return err
@@ -130,7 +130,7 @@ func (w *lockRun) runHolder(ctx context.Context, id int, at *lab.Node, cmd *exec
 	defer p.Kill()
 	stop := context.AfterFunc(ctx, func() { in.Close() })
 	defer stop()
-	h := holderRecorder{w: w, op: history.Op{Client: id, Node: at.Name, Key: lockName}}
+	h := holderRecorder{w: w, op: history.Op{Client: id, Node: at.String(), Key: lockName}}
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		var r holderEvent
 		if err := json.Unmarshal(lines.Bytes(), &r); err != nil {

@@ -12,9 +12,10 @@ import (
 	"os"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"golang.org/x/sys/unix"
 )
 
 // holderEnv is the environment variable that turns this binary into a lock holder: a

@@ -13,7 +13,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -43,11 +42,11 @@ func replicas() Workload {
 		Strong: true,
 		Run: func(ctx context.Context, s *Site) error {
 			puts := make([]int, s.Clients*len(s.Nodes))
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, _ *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, _ *rand.Rand) {
 				puts[id]++
 				own := fmt.Sprintf("replicas/%d/", id)
 				s.recordStrong(ctx, id, at, ReplicasPutOp, own, nil, func(ks client.Strong) (any, error) {
-					_, err := ks.Put(ctx, fmt.Sprint(own, puts[id]), []byte(at.Name), nil)
+					_, err := ks.Put(ctx, fmt.Sprint(own, puts[id]), []byte(at.String()), nil)
 					return nil, err
 				})
 			})
@@ -66,7 +65,7 @@ func replicas() Workload {
 					return err
 				}
 			}
-			s.EachNode(ctx, func(ctx context.Context, n *lab.Node) { s.readContents(ctx, n, at.Seq) })
+			s.EachNode(ctx, func(ctx context.Context, n Node) { s.readContents(ctx, n, at.Seq) })
 			return nil
 		},
 		Check: checkReplicas,
@@ -75,12 +74,12 @@ func replicas() Workload {
 
 // readContents records the contents of a node's local replica at a revision, once the
 // replica has reached it.
-func (s *Site) readContents(ctx context.Context, n *lab.Node, revision uint64) {
+func (s *Site) readContents(ctx context.Context, n Node, revision uint64) {
 	ctx, cancel := context.WithTimeout(ctx, 2*finishTimeout)
 	defer cancel()
 	s.recordStrong(ctx, finalClient, n, contentsOp, fmt.Sprint(revision), nil, func(client.Strong) (any, error) {
 		var summaries map[string]clientSummary
-		err := s.Await(ctx, []*lab.Node{n}, finishTimeout, "reach the revision", func(*lab.Node) (bool, error) {
+		err := s.Await(ctx, []Node{n}, finishTimeout, "reach the revision", func(Node) (bool, error) {
 			ks, err := s.Strong(ctx, n)
 			if err == nil {
 				summaries, err = summarizeReplica(ctx, ks, revision)

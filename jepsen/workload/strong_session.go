@@ -13,7 +13,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -43,15 +42,15 @@ func sessions() Workload {
 		About:  "lease sessions survive leader changes, and expire after their owners stop",
 		Strong: true,
 		Run: func(ctx context.Context, s *Site) error {
-			s.EachTurn(ctx, func(id, turn int, at *lab.Node, rng *rand.Rand) {
+			s.EachTurn(ctx, func(id, turn int, at Node, rng *rand.Rand) {
 				s.runSession(ctx, id, at, fmt.Sprintf("s/%d/%d", id, turn), rng)
 			})
 			return nil
 		},
 		Finish: func(ctx context.Context, s *Site) error {
-			s.History.Do(history.Op{Client: -1, Node: s.Nodes[0].Name, Name: sessionsLeft}, nil, func() (any, history.Outcome, error) {
+			s.History.Do(history.Op{Client: -1, Node: s.Nodes[0].String(), Name: sessionsLeft}, nil, func() (any, history.Outcome, error) {
 				var left []string
-				err := s.Await(ctx, s.Nodes[:1], sessionsExpireTimeout, "expire the abandoned sessions", func(n *lab.Node) (bool, error) {
+				err := s.Await(ctx, s.Nodes[:1], sessionsExpireTimeout, "expire the abandoned sessions", func(n Node) (bool, error) {
 					attempt, cancel := context.WithTimeout(ctx, opTimeout)
 					defer cancel()
 					ks, err := s.Strong(attempt, n)
@@ -80,7 +79,7 @@ func sessions() Workload {
 }
 
 // runSession creates a lease session, keeps it alive for a while, and abandons it.
-func (s *Site) runSession(ctx context.Context, id int, at *lab.Node, key string, rng *rand.Rand) {
+func (s *Site) runSession(ctx context.Context, id int, at Node, key string, rng *rand.Rand) {
 	var session client.SessionID
 	do := func(name string, call func(context.Context, client.Strong) (any, error)) bool {
 		attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), opTimeout)

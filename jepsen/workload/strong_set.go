@@ -12,7 +12,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 // strongSetSize is the number of elements that are added to a set before the clients
@@ -29,7 +28,7 @@ func strongSet() Workload {
 		About:  "a written key appears in every later list, at every node",
 		Strong: true,
 		Run: func(ctx context.Context, s *Site) error {
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				if rng.IntN(3) == 0 {
 					s.listSet(ctx, id, at, key(max(0, added.Load()-rng.Int64N(strongSetSize))))
 					return
@@ -58,7 +57,7 @@ func strongSet() Workload {
 	}
 }
 
-func (s *Site) listSet(ctx context.Context, id int, at *lab.Node, key string) history.Outcome {
+func (s *Site) listSet(ctx context.Context, id int, at Node, key string) history.Outcome {
 	return s.recordStrong(ctx, id, at, "list", key, nil, func(ks client.Strong) (any, error) {
 		all := []string{}
 		for e, err := range ks.List(ctx, key, nil) {

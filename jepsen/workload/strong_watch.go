@@ -15,7 +15,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -49,7 +48,7 @@ func strongWatch() Workload {
 				wg.Go(func() { w.Follow(ctx) })
 			}
 			written := make([]int, s.Clients*len(s.Nodes)) // number of transactions per client
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				if written[id] == maxWatched/len(written) {
 					wait.Sleep(ctx, time.Second)
 					return
@@ -86,7 +85,7 @@ func strongWatch() Workload {
 
 // Write applies changes to the strong keyspace in one transaction, and records those
 // that took effect. An empty value deletes its key.
-func (s *Site) Write(ctx context.Context, id int, at *lab.Node, w check.Changes) history.Outcome {
+func (s *Site) Write(ctx context.Context, id int, at Node, w check.Changes) history.Outcome {
 	return s.recordStrong(ctx, id, at, check.Write, "", w, func(ks client.Strong) (any, error) {
 		txn, keys := &client.Txn{}, []string{}
 		for key, value := range w {
@@ -179,7 +178,7 @@ func (w *Watcher) Follow(ctx context.Context) {
 }
 
 // watchAt watches at one node until ctx is done or the watch fails.
-func (w *Watcher) watchAt(ctx context.Context, at *lab.Node) {
+func (w *Watcher) watchAt(ctx context.Context, at Node) {
 	ks, err := w.Strong(ctx, at)
 	if err != nil {
 		return
@@ -215,17 +214,17 @@ var errResync = errors.New("unexpected resync event in an exact watch")
 
 // recordIfBroken records a compaction error or a resync, and stops the watcher. Neither
 // may happen, because nothing is compacted while watchers run.
-func (w *Watcher) recordIfBroken(at *lab.Node, err error) {
+func (w *Watcher) recordIfBroken(at Node, err error) {
 	if !errors.Is(err, client.ErrCompacted) && !errors.Is(err, errResync) {
 		return // the node is down or has ended the watch, so try another
 	}
 	w.done = true
-	w.History.Do(history.Op{Client: w.ID, Node: at.Name, Name: check.Broken, Key: w.Prefix}, nil, func() (any, history.Outcome, error) { return nil, history.Failed, err })
+	w.History.Do(history.Op{Client: w.ID, Node: at.String(), Name: check.Broken, Key: w.Prefix}, nil, func() (any, history.Outcome, error) { return nil, history.Failed, err })
 }
 
 // recordRevision records the events of one revision.
-func (w *Watcher) recordRevision(at *lab.Node, group []client.Event) {
-	w.History.Do(history.Op{Client: w.ID, Node: at.Name, Name: check.Shown, Key: w.Prefix}, nil, func() (any, history.Outcome, error) {
+func (w *Watcher) recordRevision(at Node, group []client.Event) {
+	w.History.Do(history.Op{Client: w.ID, Node: at.String(), Name: check.Shown, Key: w.Prefix}, nil, func() (any, history.Outcome, error) {
 		last := group[len(group)-1]
 		number, err := strconv.ParseUint(string(last.Cursor), 10, 64)
 		if err != nil {

@@ -13,7 +13,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -35,15 +34,6 @@ type ttlArgs struct {
 	Skewed bool `json:"wrong,omitempty"`
 }
 
-// clockSkewed reports whether the node's most recent clock reading was skewed.
-func clockSkewed(n *lab.Node) bool {
-	if n.Clock == nil {
-		return false
-	}
-	_, off := n.Clock.Reads()
-	return off != 0
-}
-
 // ttl returns a workload that checks that every node returns a key until its TTL
 // expires, and never afterward.
 func ttl() Workload {
@@ -53,7 +43,7 @@ func ttl() Workload {
 		Run: func(ctx context.Context, s *Site) error {
 			var names atomic.Int64
 			mine := make([][]expiringKey, s.Clients*len(s.Nodes))
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				for len(mine[id]) > 0 && time.Now().After(mine[id][0].forget) {
 					mine[id] = mine[id][1:]
 				}
@@ -69,12 +59,12 @@ func ttl() Workload {
 				k := expiringKey{key: "ttl/" + name}
 				expires := (minTTL + time.Duration(rng.Int64N(int64(maxTTL-minTTL)))).Truncate(time.Millisecond)
 				k.forget = time.Now().Add(expires + readAfterExpiry)
-				in := &ttlArgs{TTL: expires, Skewed: clockSkewed(at)}
+				in := &ttlArgs{TTL: expires, Skewed: at.Skewed()}
 				if s.RecordWrite(ctx, history.Op{Client: id, Name: putOp, Key: k.key}, at, in, func(ks client.Keyspace) (any, error) {
 					o := s.durablePut()
 					o.TTL = expires
 					version, err := ks.Put(ctx, k.key, []byte(name), o)
-					k.seen, in.Skewed = version.Token(), in.Skewed || clockSkewed(at)
+					k.seen, in.Skewed = version.Token(), in.Skewed || at.Skewed()
 					return nil, err
 				}) == history.OK {
 					mine[id] = append(mine[id], k)
@@ -84,7 +74,7 @@ func ttl() Workload {
 		},
 		Finish: func(ctx context.Context, s *Site) error {
 			wait.Sleep(ctx, maxTTL) // wait until every key has expired
-			s.EachNode(ctx, func(ctx context.Context, at *lab.Node) { s.listKeys(ctx, at, "ttl/") })
+			s.EachNode(ctx, func(ctx context.Context, at Node) { s.listKeys(ctx, at, "ttl/") })
 			return nil
 		},
 		Check: checkTTL,
@@ -100,13 +90,13 @@ type expiringKey struct {
 
 // getExpiring reads a key at a node, after waiting for the put if k has a consistency
 // token.
-func (s *Site) getExpiring(ctx context.Context, id int, at *lab.Node, k expiringKey) {
+func (s *Site) getExpiring(ctx context.Context, id int, at Node, k expiringKey) {
 	ctx, cancel := context.WithTimeout(ctx, roamTimeout)
 	defer cancel()
-	in := &ttlArgs{Knows: k.seen != "", Skewed: clockSkewed(at)}
+	in := &ttlArgs{Knows: k.seen != "", Skewed: at.Skewed()}
 	s.RecordRead(ctx, history.Op{Client: id, Name: getOp, Key: k.key}, at, in, func(ks client.Keyspace) (any, error) {
 		_, err := ks.Get(ctx, k.key, &client.GetOptions{After: k.seen})
-		in.Skewed = in.Skewed || clockSkewed(at)
+		in.Skewed = in.Skewed || at.Skewed()
 		return err == nil, err
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -14,7 +15,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
@@ -44,7 +44,7 @@ func watch() Workload {
 				following.Go(func() { w.run(ctx) })
 			}
 			writers := make([]watchWriter, s.Clients*len(s.Nodes))
-			s.EachClient(ctx, func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand) {
+			s.EachClient(ctx, func(ctx context.Context, id int, at Node, rng *rand.Rand) {
 				writers[id].write(ctx, s, id, at, rng)
 			})
 			return nil
@@ -52,6 +52,9 @@ func watch() Workload {
 		Finish: func(ctx context.Context, s *Site) error {
 			following.Wait()
 			for _, w := range watchers {
+				if !slices.Contains(s.Nodes, w.at) { // the node has left the cluster
+					w.at = s.Nodes[0]
+				}
 				following.Go(func() { w.finish(ctx) })
 			}
 			following.Wait()
@@ -68,7 +71,7 @@ type watchWriter struct {
 	seen          [watchKeys]client.Token
 }
 
-func (w *watchWriter) write(ctx context.Context, s *Site, id int, at *lab.Node, rng *rand.Rand) {
+func (w *watchWriter) write(ctx context.Context, s *Site, id int, at Node, rng *rand.Rand) {
 	w.n++
 	k := rng.IntN(watchKeys)
 	o := history.Op{Client: id, Name: putOp, Key: fmt.Sprintf("%d.%d.%d", id, w.generation, k)}
@@ -98,7 +101,7 @@ func (w *watchWriter) write(ctx context.Context, s *Site, id int, at *lab.Node, 
 type eventualWatcher struct {
 	*Site
 	id         int
-	at         *lab.Node
+	at         Node
 	rng        *rand.Rand
 	cursor     client.Cursor
 	view       *watchView
@@ -174,7 +177,7 @@ func (w *eventualWatcher) add(e event) {
 // flush records the batch in the history.
 func (w *eventualWatcher) flush() {
 	if len(w.batch) > 0 {
-		w.History.Do(history.Op{Client: w.id, Node: w.at.Name, Name: eventsOp}, w.from, func() (any, history.Outcome, error) { return w.batch, history.OK, nil })
+		w.History.Do(history.Op{Client: w.id, Node: w.at.String(), Name: eventsOp}, w.from, func() (any, history.Outcome, error) { return w.batch, history.OK, nil })
 	}
 	w.batch = nil
 }
@@ -199,7 +202,7 @@ func (w *eventualWatcher) finish(ctx context.Context) {
 		defer cancel()
 		state, err = w.state(readCtx)
 	}
-	w.History.Do(history.Op{Client: w.id, Node: w.at.Name, Name: stateOp}, w.from, func() (any, history.Outcome, error) {
+	w.History.Do(history.Op{Client: w.id, Node: w.at.String(), Name: stateOp}, w.from, func() (any, history.Outcome, error) {
 		if err != nil {
 			return nil, history.Failed, err
 		}

@@ -21,7 +21,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
-	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 // A Workload is a set of clients together with the checker for their history.
@@ -32,6 +31,8 @@ type Workload struct {
 	Etcd   bool   // the clients use the etcd API
 	Consul bool   // the clients use the Consul API
 	Redis  bool   // the clients use the Redis protocol
+	// Processes is set if the workload starts processes, or depends on those of the nodes.
+	Processes bool
 	// Run runs the clients until ctx is done. Operations in flight at that time are
 	// allowed to complete. An error is a failure of the harness, not an anomaly.
 	Run func(ctx context.Context, s *Site) error
@@ -44,10 +45,13 @@ type Workload struct {
 	RequiredFault string
 }
 
+// NeedsLab reports whether the workload runs only on the real processes of package lab.
+func (w Workload) NeedsLab() bool { return w.Processes || w.Etcd || w.Consul || w.Redis }
+
 // All returns every workload.
 func All() []Workload {
 	return append(eventual(),
-		cas(), etcdRegisters(), consulRegisters(), consulLocks(), redisStrong(), appends(), locks(), elections(), sessions(), bank(), strongSet(), strongWatch(), isolation(), replicas(),
+		cas(), etcdRegisters(), consulRegisters(), consulLocks(), redisStrong(), appends(), locks(), elections(), sessions(), bank(), strongSet(), strongWatch(), isolation(), replicas(), subnets(),
 	)
 }
 
@@ -64,12 +68,14 @@ func Find(name string) (w Workload, known bool) {
 // A Site is the environment of a workload: the cluster, the history, and the settings
 // of the run.
 type Site struct {
-	*lab.Cluster
+	Nodes    []Node // the nodes that have clients
 	History  *history.Recorder
 	Keyspace string
 	Seed     uint64
 	Clients  int           // number of clients per node
 	Pace     time.Duration // average delay between a client's operations
+	// Throttle, if not nil, replaces the delay of Pace. It must return when ctx is done.
+	Throttle func(ctx context.Context, rng *rand.Rand)
 	// Faults names the kinds of faults that the run may inject.
 	Faults []string
 	// Acks is the policy that lets a write to an eventual keyspace survive all faults
@@ -92,8 +98,8 @@ const (
 // EachClient starts s.Clients concurrent clients per node, each of which calls work in
 // a loop until ctx is done. Every call gets its own context with a timeout, which the
 // end of the run does not cancel.
-func (s *Site) EachClient(ctx context.Context, work func(ctx context.Context, id int, at *lab.Node, rng *rand.Rand)) {
-	s.EachTurn(ctx, func(id, _ int, at *lab.Node, rng *rand.Rand) {
+func (s *Site) EachClient(ctx context.Context, work func(ctx context.Context, id int, at Node, rng *rand.Rand)) {
+	s.EachTurn(ctx, func(id, _ int, at Node, rng *rand.Rand) {
 		op, cancel := context.WithTimeout(context.WithoutCancel(ctx), opTimeout)
 		defer cancel()
 		work(op, id, at, rng)
@@ -102,7 +108,7 @@ func (s *Site) EachClient(ctx context.Context, work func(ctx context.Context, id
 
 // EachTurn is like EachClient, for work that spans several operations and manages its
 // own contexts. The argument turn counts each client's calls from 0.
-func (s *Site) EachTurn(ctx context.Context, work func(id, turn int, at *lab.Node, rng *rand.Rand)) {
+func (s *Site) EachTurn(ctx context.Context, work func(id, turn int, at Node, rng *rand.Rand)) {
 	var wg sync.WaitGroup
 	for id := range s.Clients * len(s.Nodes) {
 		at, rng := s.Nodes[id%len(s.Nodes)], s.Rand(id)
@@ -131,17 +137,18 @@ func (s *Site) record(ctx context.Context, o history.Op, in any, call func() (ou
 	return outcome
 }
 
-// Pause sleeps for a random time that averages s.Pace.
+// Pause calls s.Throttle, or else sleeps for a random time that averages s.Pace.
 func (s *Site) Pause(ctx context.Context, rng *rand.Rand) {
-	if s.Pace == 0 {
-		return
+	if s.Throttle != nil {
+		s.Throttle(ctx, rng)
+	} else if s.Pace > 0 {
+		wait.Sleep(ctx, time.Duration(rng.Int64N(2*int64(s.Pace))))
 	}
-	wait.Sleep(ctx, time.Duration(rng.Int64N(2*int64(s.Pace))))
 }
 
 // At returns the eventual keyspace at a node. Calls fail immediately while the node is
 // down.
-func (s *Site) At(ctx context.Context, n *lab.Node) (client.Keyspace, error) {
+func (s *Site) At(ctx context.Context, n Node) (client.Keyspace, error) {
 	c, err := n.Client(ctx)
 	if err != nil {
 		return nil, err
