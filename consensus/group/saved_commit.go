@@ -168,3 +168,6 @@ func (g *Group) replayInto(fsm FSM) error {
 	}
 	return nil
 }
+
+// Uptime returns how long the replica has been running.
+func (g *Group) Uptime() time.Duration { return time.Since(g.opened) }

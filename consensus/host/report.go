@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/placement"
@@ -44,7 +45,13 @@ type groupReport struct {
 	Pending bool `json:"pending,omitempty"`
 	// Stalled is set while a write to the log hangs.
 	Stalled bool `json:"stalled,omitempty"`
+	// Starting is set for startupTime after the replica was opened.
+	Starting bool `json:"starting,omitempty"`
 }
+
+// startupTime is how long replicas that were just opened may take to elect a leader. It allows
+// for a few split votes.
+const startupTime = 5 * time.Second
 
 // report describes this server. It reads only memory.
 func (h *Host) report() (report, error) {
@@ -58,7 +65,7 @@ func (h *Host) report() (report, error) {
 		o := h.observationOf(run.raft())
 		g := groupReport{
 			Name: run.keyspace, Leader: placement.NodeOf(st.Leader.ID), Term: st.Term, Last: st.Last, Commit: st.Commit,
-			Members: o.Members, Index: o.Index, Stalled: run.raft().Stalled(),
+			Members: o.Members, Index: o.Index, Stalled: run.raft().Stalled(), Starting: run.raft().Uptime() < startupTime,
 		}
 		voters := slices.DeleteFunc(slices.Clone(o.Members), func(m placement.Member) bool { return !m.Voter })
 		// Comparing the counts is enough, because Raft changes one member at a time.

@@ -227,11 +227,18 @@ func (s *survey) group(id string, k *placement.Keyspace, zones map[string]string
 	}
 	members, index := k.Members, k.Index
 	var leader *report
+	running, starting := 0, 0
 	for name, r := range s.reports {
 		if r == nil {
 			continue
 		}
 		replica, runs := r.Groups[id]
+		if runs {
+			running++
+		}
+		if replica.Starting {
+			starting++
+		}
 		if replica.Index > index {
 			members, index = nil, replica.Index
 			for _, m := range replica.Members {
@@ -243,6 +250,7 @@ func (s *survey) group(id string, k *placement.Keyspace, zones map[string]string
 			leader, g.Leader = r, name
 		}
 	}
+	g.Starting = running > 0 && starting == running
 	if leader != nil && leader.Groups[id].Pending && g.Change == "" {
 		g.Change = "a new configuration is being committed"
 	}

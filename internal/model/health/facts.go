@@ -48,6 +48,9 @@ type Group struct {
 	Wanted int
 	// Leader is the server that answered as the leader, or empty if none did.
 	Leader string
+	// Starting reports that all running replicas were opened just now, so that they may not
+	// have held an election yet.
+	Starting bool
 	// Change describes the membership change in progress, or is empty.
 	Change   string
 	Replicas []Replica // sorted by ID
@@ -101,6 +104,12 @@ func (g *Group) Voters() []Replica {
 // Holds reports whether the group has a replica under the server's name, with any disk ID.
 func (g *Group) Holds(server string) bool {
 	return slices.ContainsFunc(g.Replicas, func(r Replica) bool { return r.Server == server })
+}
+
+// electing reports whether the group has no leader only because it is still starting, and all
+// its voters are expected to take part in its first election.
+func (g *Group) electing() bool {
+	return g.Leader == "" && g.Starting && g.countVoters(func(r Replica) bool { return r.State == Unreachable || r.State == Wiped }) == 0
 }
 
 // countVoters returns the number of voters for which match returns true.

@@ -257,3 +257,29 @@ func TestCheckDeparture(t *testing.T) {
 		}
 	}
 }
+
+func TestFirstElectionIsNoProblem(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		starting bool
+		third    State
+		want     int
+	}{
+		{"just started", true, Behind, 0},
+		{"one replica is still opening", true, Stopped, 0},
+		{"a voter is down", true, Unreachable, 1},
+		{"the election takes too long", false, Behind, 1},
+	} {
+		g := Group{Name: SystemGroup, Wanted: 3, Starting: c.starting}
+		for i, state := range []State{Behind, Behind, c.third} {
+			g.Replicas = append(g.Replicas, Replica{Server: fmt.Sprint(i), Voter: true, State: state})
+		}
+		f := Facts{Groups: []Group{g}}
+		if got := f.Problems(); len(got) != c.want {
+			t.Errorf("%s: got %v, want %d problems", c.name, got, c.want)
+		}
+		if f.SafeToStop() || len(f.UnsafeReasons()) == 0 {
+			t.Errorf("%s: want a reason why it is not safe to stop a server", c.name)
+		}
+	}
+}

@@ -69,8 +69,8 @@ func changeText(g *Group) string {
 	return fmt.Sprintf("the voters of %s are changing (%s)", groupsPlaceholder, g.Change)
 }
 
-// Outages returns the problems of groups that have no leader. Groups whose outage has
-// the same cause share one problem.
+// Outages returns the problems of groups that have no leader, unless they have only just
+// started. Groups whose outage has the same cause share one problem.
 func (f *Facts) Outages() []problem.Problem {
 	lastResort := "run 'meshkv recover', which continues from the surviving replicas and may lose the latest writes"
 	if slices.ContainsFunc(f.Groups, func(g Group) bool { return g.countVoters(func(r Replica) bool { return !r.State.Missing() }) == 0 }) {
@@ -78,7 +78,7 @@ func (f *Facts) Outages() []problem.Problem {
 	}
 	var set problemSet
 	for i := range f.Groups {
-		if g := &f.Groups[i]; g.Leader == "" {
+		if g := &f.Groups[i]; g.Leader == "" && !g.electing() {
 			set.add(g, outage(g, lastResort))
 		}
 	}
@@ -276,9 +276,12 @@ func (f *Facts) UnsafeReasons() (reasons []string) {
 			reasons = append(reasons, p.Cause)
 		}
 	}
-	var small problemSet
+	var notes problemSet
 	for i := range f.Groups {
 		g := &f.Groups[i]
+		if g.electing() {
+			notes.add(g, problem.Problem{Cause: "the first election of " + groupsPlaceholder + " is in progress"})
+		}
 		voters := len(g.Voters())
 		if voters >= 3 || g.Changing() {
 			continue
@@ -291,9 +294,9 @@ func (f *Facts) UnsafeReasons() (reasons []string) {
 		if voters == 2 {
 			count = "two voters"
 		}
-		small.add(g, problem.Problem{Cause: fmt.Sprintf("with %s, %s can never survive the loss of a server; %s", count, groupsPlaceholder, fix)})
+		notes.add(g, problem.Problem{Cause: fmt.Sprintf("with %s, %s can never survive the loss of a server; %s", count, groupsPlaceholder, fix)})
 	}
-	for _, p := range small.list(Describe) {
+	for _, p := range notes.list(Describe) {
 		reasons = append(reasons, p.Cause)
 	}
 	return reasons
