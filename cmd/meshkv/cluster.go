@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -95,8 +96,9 @@ func (a *app) waitCommand() *cobra.Command {
 		Use:   "wait [--synced KS] [--safe-to-stop] [--timeout D]",
 		Short: "Wait until a node is ready, in sync, or safe to stop",
 		Long: "Wait until the node answers and is ready. With --synced KS, also wait until that keyspace exists and all live\n" +
-			"nodes have the same writes and contents. With --safe-to-stop, also wait until any one server can be taken down:\n" +
-			"every Raft group survives one more failure, and no voter is being replaced. Exits with 124 after --timeout.",
+			"nodes have the same writes and contents; for a strong keyspace, all its live servers. With --safe-to-stop, also\n" +
+			"wait until any one server can be taken down: every Raft group survives one more failure, and no voter is being\n" +
+			"replaced. Exits with 124 after --timeout. A node that is cut off from its cluster is not ready.",
 		Example: "  meshkv wait --timeout 1m\n  meshkv wait --synced config\n  meshkv wait --safe-to-stop",
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -229,22 +231,22 @@ func (a *app) pollSynced(ctx context.Context, c client.Cluster, st client.Status
 	if err != nil {
 		return display.OneLine(err.Error()), nil
 	}
-	if i := slices.IndexFunc(st.Keyspaces, func(k client.KeyspaceStatus) bool { return k.Name == keyspace }); i < 0 {
+	for _, k := range st.Keyspaces { // the status lists neither strong keyspaces nor those of other nodes
+		switch {
+		case k.Name != keyspace:
+		case k.Joining:
+			return fmt.Sprintf("%s has not completed its initial sync of keyspace %s", st.Name, keyspace), nil
+		case k.Unequal > 0:
+			return fmt.Sprintf("a peer of %s has different contents for this keyspace", st.Name), nil
+		}
+	}
+	info, err := describeKeyspace(ctx, c, keyspace)
+	if errors.Is(err, client.ErrNotFound) {
 		return fmt.Sprintf("keyspace %s does not exist yet", keyspace), nil
-	} else if st.Keyspaces[i].Joining {
-		return fmt.Sprintf("%s has not completed its initial sync of keyspace %s", st.Name, keyspace), nil
-	} else if st.Keyspaces[i].Unequal > 0 {
-		return fmt.Sprintf("a peer of %s has different contents for this keyspace", st.Name), nil
-	}
-	ks, err := c.Keyspace(ctx, keyspace)
-	if err != nil {
-		return "", err
-	}
-	info, err := ks.Info(ctx)
-	if err != nil {
+	} else if err != nil {
 		return display.OneLine(err.Error()), nil
 	}
-	want, err := ks.Digest(ctx)
+	want, err := remote.Digest(ctx, c, keyspace)
 	if err != nil {
 		return display.OneLine(err.Error()), nil
 	}

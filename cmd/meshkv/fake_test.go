@@ -41,6 +41,9 @@ func (n *fakeNode) History(context.Context, string, string, *client.HistoryOptio
 
 func (n *fakeNode) Keyspace(_ context.Context, name string) (client.Keyspace, error) {
 	n.opened = name
+	if n.keyspace == nil {
+		return nil, client.ErrNoKeyspace
+	}
 	return n.keyspace, nil
 }
 

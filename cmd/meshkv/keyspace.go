@@ -62,8 +62,16 @@ func (a *app) keyspaceCommand() *cobra.Command {
 	return cmd
 }
 
-// keyspaceInfo prints the details of a strong or eventual keyspace. It does not open
-// the keyspace, because opening creates a keyspace that does not exist.
+// describeKeyspace returns the description of a keyspace from any of its replicas.
+func describeKeyspace(ctx context.Context, c client.Cluster, name string) (client.KeyspaceInfo, error) {
+	ks, err := c.Keyspace(ctx, name)
+	if err != nil {
+		return client.KeyspaceInfo{}, err
+	}
+	return ks.Info(ctx)
+}
+
+// keyspaceInfo prints the details of a strong or eventual keyspace.
 func (a *app) keyspaceInfo(ctx context.Context, c remote.Node, name string) error {
 	infos, err := c.Keyspaces(ctx)
 	if err != nil {
@@ -73,7 +81,10 @@ func (a *app) keyspaceInfo(ctx context.Context, c remote.Node, name string) erro
 	if i >= 0 && infos[i].Mode != modeStrong {
 		return a.printKeyspaceInfo(infos[i])
 	}
-	if i < 0 { // not listed: either the keyspace does not exist, or it is a strong (Raft) keyspace stored on other nodes
+	if i < 0 { // not listed: the keyspace does not exist, was only watched, or is stored on other nodes
+		if info, err := describeKeyspace(ctx, c, name); err == nil && info.Mode != modeStrong && len(info.Members) == 0 {
+			return a.printKeyspaceInfo(info)
+		}
 		members, err := c.Members(ctx)
 		if err != nil {
 			return fmt.Errorf("keyspace info: %w", err)

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/trust"
 )
 
 // Watch implements client.Caller. The watch fails with client.ErrDenied as soon as the
@@ -13,6 +15,9 @@ import (
 func (g *guard) Watch(ctx context.Context, c *client.Call) (client.Watch, error) {
 	if err := g.check(ctx, c); err != nil {
 		return nil, err
+	}
+	if s := g.principal.permissions(); !s.all && !s.allowsAnyKey(trust.Write, c.Keyspace) {
+		ctx = op.WithReadOnly(ctx)
 	}
 	inner, err := g.next.Watch(ctx, c)
 	if err != nil {

@@ -91,10 +91,14 @@ func readsAllKeyspaces(ctx context.Context, node *bulk.Conn) bool {
 
 // exportRevision returns the revision at which an export reads all pages of c, or 0 if c
 // is eventual. It fails if c does not exist, because an empty export of a mistyped name
-// would look like success.
+// would look like success. A keyspace that was only watched is absent, but has a description.
 func exportRevision(ctx context.Context, c *bulk.Target) (uint64, error) {
 	if c.Absent {
-		return 0, fmt.Errorf("keyspace %s: %w", c.Name(), client.ErrNotFound)
+		_, err := c.Keyspace.Info(ctx)
+		if errors.Is(err, client.ErrNotFound) {
+			err = fmt.Errorf("keyspace %s: %w", c.Name(), client.ErrNotFound)
+		}
+		return 0, err
 	}
 	if c.Strong == nil {
 		return 0, nil

@@ -45,6 +45,11 @@ func Check(c *client.Call) error {
 // and for its causal clock.
 var emptyDigest = strings.Repeat("0", 24)
 
+// Info describes an eventual keyspace that has neither writes nor replicas.
+func Info(name string) client.KeyspaceInfo {
+	return client.KeyspaceInfo{Name: name, Mode: string(client.ModeEventual), Members: []string{}, Digest: emptyDigest}
+}
+
 // Reply returns the answer to the call c, after the lookup of c's keyspace failed with
 // err. If err does not match client.ErrNotFound, Reply just returns err.
 func Reply(c *client.Call, err error) (client.Reply, error) {

@@ -156,3 +156,22 @@ func (s *Set) Remove(name string) error {
 	}
 	return s.cfg.Registry.DeleteSettings(holdings.ID{Name: name, Gen: l.Generation})
 }
+
+// NoteWatched records that a client with write permission has watched the keyspace, unless the
+// keyspace exists. A failure is only logged, because the watch works without the record.
+func (s *Set) NoteWatched(ctx context.Context, name string) {
+	if s.Discover(name) || system.IsReadOnly(name) {
+		return
+	}
+	id, _ := s.currentID(name)
+	if err := s.cfg.Registry.MarkWatched(ctx, id); err != nil {
+		s.log.Warn("failed to record the watch of a keyspace that does not exist yet", "keyspace", name, "err", err)
+	}
+}
+
+// Watched reports whether NoteWatched was called for the keyspace at any node, since the
+// keyspace was last removed.
+func (s *Set) Watched(ctx context.Context, name string) bool {
+	id, _ := s.currentID(name)
+	return s.cfg.Registry.Watched(ctx, id)
+}

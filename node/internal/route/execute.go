@@ -10,7 +10,6 @@ import (
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/forward"
-	"github.com/meshkv/meshkv/node/internal/missing"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/strongwrite"
 	"github.com/meshkv/meshkv/node/strong"
@@ -30,7 +29,7 @@ func (t *target) Call(ctx context.Context, c *client.Call) (reply client.Reply, 
 		case err != nil:
 			return reply, err
 		case p.missing:
-			return missing.Reply(c, cfg.Replicas.MissingError(t.name))
+			return t.router.replyMissing(ctx, c, cfg.Replicas.MissingError(t.name))
 		case space != nil && writesKeys(c):
 			return t.writeStrong(ctx, space.Call, c, strongwrite.Options{})
 		case p.local != nil:

@@ -17,6 +17,7 @@ package route
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -135,7 +136,7 @@ func (r *Router) call(ctx context.Context, c *client.Call, fromPeer bool) (clien
 		t, err = r.resolveForWrite(c.Keyspace, fromPeer)
 	default:
 		if t, err = r.resolveOrAwait(ctx, c, fromPeer); err != nil {
-			return missing.Reply(c, err)
+			return r.replyMissing(ctx, c, err)
 		}
 	}
 	if err != nil {
@@ -155,7 +156,20 @@ func (r *Router) watch(ctx context.Context, c *client.Call, fromPeer bool) (clie
 	}
 	call := *c // copy c, because the watch keeps it after this function returns
 	call.Keyspace = t.name
-	return t.Watch(ctx, &call)
+	w, err := t.Watch(ctx, &call)
+	if err == nil && !fromPeer && !t.strong && !op.IsReadOnly(ctx) {
+		r.cfg.Replicas.NoteWatched(ctx, t.name)
+	}
+	return w, err
+}
+
+// replyMissing answers c, whose keyspace lookup has failed with err. A missing keyspace that a
+// client has watched is described as empty and without members.
+func (r *Router) replyMissing(ctx context.Context, c *client.Call, err error) (client.Reply, error) {
+	if c.Op == client.OpInfo && errors.Is(err, client.ErrNoKeyspace) && r.cfg.Replicas.Watched(ctx, c.Keyspace) {
+		return client.Reply{Document: missing.Info(c.Keyspace)}, nil
+	}
+	return missing.Reply(c, err)
 }
 
 // relay executes a read that the client has addressed to one specific node, c.Member.

@@ -9,8 +9,9 @@
 //
 // The registry is the system keyspace _keyspaces, which every node replicates:
 //
-//	NAME        the keyspace's generation and whether it is removed, as a JSON [holdings.Life]
-//	ID/SETTING  one setting of one generation of a keyspace, as text
+//	NAME                   the keyspace's generation and whether it is removed, as a JSON [holdings.Life]
+//	ID/SETTING             one setting of one generation of a keyspace, as text
+//	_keyspaces/watched/ID  empty; a client has watched the keyspace before it was created
 //
 // Removing a keyspace increments its generation, so its data and settings never carry over
 // to a later keyspace of the same name. Concurrent writes of an entry become siblings,
