@@ -185,6 +185,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	}
 	a.tasks = append(a.tasks,
 		func(ctx context.Context) { runWatchdog(ctx, a.node) },
+		func(ctx context.Context) { reportReadiness(ctx, a.node.NotReady) },
 		func(ctx context.Context) { c.reloadOn(ctx, o.Reload) })
 	if spans != nil {
 		a.tasks = append(a.tasks, func(ctx context.Context) { spans.Run(ctx, a.node.Name()) })
