@@ -15,7 +15,7 @@ import (
 const maxReadyPoll = time.Second
 
 // WaitReady blocks until the connected node is ready, which means that it has reached its
-// cluster and completed the initial sync of its keyspaces. It keeps waiting while the node is
+// cluster and caught up with it, or is its only member. It keeps waiting while the node is
 // unreachable, so with [DialOptions.Lazy] it also waits for the node to start.
 //
 // If ctx is done first, the error matches both [ErrUnavailable] and ctx.Err(), and says why

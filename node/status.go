@@ -12,11 +12,12 @@ import (
 
 // NotReady returns the reasons why the node is not ready, or nothing if it is ready.
 //
-// A node that has seeds becomes ready after its first link and one anti-entropy round
-// for each keyspace. A keyspace that is created later does not affect readiness,
-// because another member serves its reads until its data has arrived. A server that has
-// lost its Raft state is not ready until it votes again. A node that is stopping is
-// never ready.
+// A node that has seeds, or remembers members from an earlier run, becomes ready when its
+// member list, its replicas and the service catalog have caught up with a peer. It stops
+// being ready after 30 s without a link, and keeps serving its stored data. A keyspace that
+// is created later does not affect readiness, because another member serves its reads until
+// its data has arrived. A server that has lost its Raft state is not ready until it votes
+// again. A node that is stopping is never ready. See docs/guarantees/readiness.md.
 func (n *Node) NotReady() []string { return n.status.NotReady() }
 
 // Warnings returns the conditions that need an operator's attention, each with a suggested
