@@ -3,14 +3,41 @@ package main
 import (
 	"context"
 	"fmt"
+	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 )
 
 // dialer returns a Dialer for the command's --addr, access token and --timeout.
 func (a *app) dialer() *remote.Dialer {
-	return &remote.Dialer{Addr: a.addr, AccessToken: a.accessToken, Timeout: a.timeout, Dial: a.dial}
+	return &remote.Dialer{Addr: a.addr, AccessToken: a.accessToken, Timeout: a.timeout, Dial: a.dial, Advise: a.startAdvice}
+}
+
+// unitTimeout limits the wait for systemd when a command only wants to give advice.
+const unitTimeout = 2 * time.Second
+
+// startAdvice says what to do if the target node does not answer.
+func (a *app) startAdvice() string {
+	var unit packaged.Unit
+	if a.useLocalNode || strings.HasSuffix(a.addr, strings.TrimPrefix(defaultAPIAddr, "http://")) {
+		ctx, cancel := context.WithTimeout(context.Background(), unitTimeout)
+		defer cancel()
+		unit, _ = a.service.Unit(ctx) // if systemd does not answer, the general advice remains
+	}
+	switch {
+	case unit == nil:
+		return "is the node running? 'meshkv dev' starts one; --addr or MESHKV_ADDR selects another"
+	case unit.Failed():
+		return "the meshkv service has failed; 'journalctl -u meshkv' shows why"
+	case unit.Running():
+		return "the meshkv service is running, but does not answer there; 'systemctl status meshkv' shows what it waits for, and --addr selects another address"
+	case unit.Enabled():
+		return "the meshkv service is stopped; 'sudo systemctl start meshkv' starts it"
+	}
+	return "the meshkv service is not enabled; 'sudo meshkv init' or 'sudo meshkv join' sets this host up"
 }
 
 // withNode connects to the node at --addr and calls fn. --timeout limits both.

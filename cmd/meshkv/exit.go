@@ -93,6 +93,7 @@ func errorLine(ctx context.Context, err error) string {
 	if errors.Is(err, client.ErrNoQuorum) || errors.Is(err, client.ErrTimeout) || errors.Is(err, client.ErrUnavailable) {
 		line = strings.ReplaceAll(line, ": "+context.DeadlineExceeded.Error(), "") // the line already has a cause
 	}
+	var unreachable remote.UnreachableError
 	action := ""
 	switch {
 	case strings.Contains(line, "--bootstrap-servers"), strings.Contains(line, "--keyspaces"): // the message already suggests an action
@@ -104,8 +105,8 @@ func errorLine(ctx context.Context, err error) string {
 		action = "'meshkv keyspace create KEYSPACE --mode strong' creates one"
 	case errors.Is(err, client.ErrFull):
 		action = "deletes still work"
-	case errors.As(err, new(remote.UnreachableError)):
-		action = "is the node running? 'meshkv dev' starts one; --addr or MESHKV_ADDR selects another"
+	case errors.As(err, &unreachable) && unreachable.Advise != nil:
+		action = unreachable.Advise()
 	case errors.Is(err, client.ErrUnavailable):
 		if !errors.As(err, new(*usererr.Error)) { // such a message has its own advice
 			action = "'meshkv doctor' shows which nodes are down or not ready; --addr selects another node"

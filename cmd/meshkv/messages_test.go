@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/binary"
 	"net/netip"
 	"path/filepath"
@@ -21,10 +22,12 @@ func TestTextInputsFromWindows(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		server := bed.startSecured("host-1")
 		admin := "--addr=" + server.socket()
+		token := bed.must("token", "web", "--read", "e", admin)
 		bed.must("put", "e/a", "1", admin)
 		bed.must("keyspace", "create", "s", "--mode", "strong", admin)
 		for _, encode := range []func(string) string{inUTF16, func(text string) string { return "\ufeff" + text }} {
 			file := func(text string) string { return writeFile(t, encode(text+"\r\n")) }
+			bed.must("get", "e/a", "--token-file", file(token), "--addr", "https://"+server.http)
 			bed.must("keyspace", "set", "e", "--schema", file(`{"type":"integer"}`), admin)
 			if r := bed.meshkv("agent", "--check", "--config", file("nonsense = 1")); !strings.Contains(r.stdout+r.stderr, `unknown key "nonsense"`) {
 				t.Errorf("the configuration file: %+v", r)
@@ -74,6 +77,24 @@ func TestNodeThatAnswersIsNotBlamed(t *testing.T) {
 			cause, _, _ := strings.Cut(lines[len(lines)-1], ";")
 			if r.code == codeOK || strings.Contains(r.stderr, "meshkv dev") || strings.Count(cause, ": ") > 4 {
 				t.Errorf("%s: %+v", args[0], r)
+			}
+		}
+	})
+}
+
+func TestAdviceFitsThePackagedService(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		for unit, want := range map[string]string{
+			"LoadState=not-found":               "meshkv dev",
+			"MainPID=0\nUnitFileState=enabled":  "systemctl start meshkv",
+			"MainPID=0\nUnitFileState=disabled": "meshkv init",
+			"MainPID=0\nActiveState=failed":     "journalctl",
+			"MainPID=7":                         "systemctl status meshkv",
+		} {
+			c := bed.command("get", "a/b")
+			c.app.service.Systemctl = func(context.Context, ...string) (string, error) { return unit, nil }
+			if r := c.run(); r.code != codeUnavailable || !strings.Contains(r.stderr, want) {
+				t.Errorf("%q: got %+v, want the advice %q", unit, r, want)
 			}
 		}
 	})

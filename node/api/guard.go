@@ -142,7 +142,7 @@ func (g *guard) decide(ctx context.Context, s *permissions, c *client.Call) erro
 			keyspace = clusterScope
 		}
 		if right := trust.Right(scope.Right); !s.grants.Allow(right, keyspace, keysOf(&scope)) {
-			return s.errMissing(right, keyspace)
+			return s.errMissingScope(c, right, keyspace, keysOf(&scope))
 		}
 	}
 	if isAdminCall(c) && !anyNodeMayForward(c) && !g.next.isServer() {

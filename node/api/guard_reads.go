@@ -16,8 +16,12 @@ func (s *permissions) allowsBackup(c *client.Call) bool {
 	if c.Op == client.OpBackupSecurity {
 		return s.isAdmin() // a client that is not an admin may still pass: guard.decide then checks for read permission on all keyspaces
 	}
-	needed := c.Keyspace == membersKeyspace && (c.Op == client.OpList || c.Op == client.OpGet || c.Op == client.OpInfo)
-	return needed && s.grants.Allow(trust.Read, "*", trust.Whole)
+	return readsMembers(c) && s.grants.Allow(trust.Read, "*", trust.Whole)
+}
+
+// readsMembers reports whether c only reads the member directory.
+func readsMembers(c *client.Call) bool {
+	return c.Keyspace == membersKeyspace && (c.Op == client.OpList || c.Op == client.OpGet || c.Op == client.OpInfo)
 }
 
 // hideSessionKeys removes the keys that the client may not read from the description of

@@ -42,6 +42,25 @@ func TestSessionKeysRequireRead(t *testing.T) {
 	})
 }
 
+func TestDenialNamesTheLeastPermission(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		token := s.client("web", "read k/web/")
+		for _, c := range [][3]string{
+			{"GET", "/v1/kv/k/db/host", "--read k/db/host"},
+			{"PUT", "/v1/kv/k/web/a", "--write k/web/a"},
+			{"GET", "/v1/keys/k?prefix=db/", "--read k/db/"},
+			{"GET", "/v1/keys/k", "--read k"},
+			{"GET", "/v1/kv/k~eventual/db/a%20$(b)", "--read k/db/a"},
+			{"GET", "/v1/keys/_members", "--read '*'"},
+		} {
+			if _, body := s.http(c[0], c[1], "", &token); !strings.Contains(body, "meshkv token web "+c[2]+`\"`) {
+				t.Errorf("%s %s: got %s, want the advice %s", c[0], c[1], body, c[2])
+			}
+		}
+	})
+}
+
 // A body says which permission it needs, so its limits must hold before it is decoded.
 func TestLimitsPrecedeDecoding(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {

@@ -50,6 +50,9 @@ type DialFunc func(ctx context.Context, addrs string, o *client.DialOptions) (No
 
 // A Dialer connects to the nodes of a cluster. It is safe for concurrent use.
 type Dialer struct {
+	// Advise, if set, returns the advice for an [UnreachableError].
+	Advise func() string
+
 	// Addr is the API address of a node, or a comma-separated list. A connection
 	// uses the first reachable address, and fails over to the next.
 	Addr string
@@ -65,14 +68,17 @@ type Dialer struct {
 func (d *Dialer) Connect(ctx context.Context) (Node, error) {
 	c, err := d.ConnectTo(ctx, d.Addr)
 	if errors.Is(err, client.ErrUnavailable) {
-		err = UnreachableError{err}
+		err = UnreachableError{err, d.Advise}
 	}
 	return c, err
 }
 
 // An UnreachableError means that the target node did not answer. Other errors that match
 // client.ErrUnavailable may come from a target node that could not reach another node.
-type UnreachableError struct{ error }
+type UnreachableError struct {
+	error
+	Advise func() string // may be nil
+}
 
 func (e UnreachableError) Unwrap() error { return e.error }
 

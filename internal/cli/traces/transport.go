@@ -9,13 +9,14 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
-	"os"
 	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
 
 	sdk "go.opentelemetry.io/otel/sdk/trace"
+
+	"github.com/meshkv/meshkv/internal/base/textfile"
 )
 
 // defaultTimeout is the default of OTEL_EXPORTER_OTLP_TIMEOUT.
@@ -40,12 +41,22 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
+// loadKeyPair is like tls.LoadX509KeyPair, but accepts every encoding that package textfile does.
+func loadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
+	cert, certErr := textfile.ReadFile(certFile)
+	key, keyErr := textfile.ReadFile(keyFile)
+	if err := cmp.Or(certErr, keyErr); err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
+}
+
 // newHTTPClient returns a client that uses a new transport. With such a client, the SDK does not
 // apply the variables for TLS and the timeout, although it still reports invalid ones.
 func newHTTPClient(getenv func(string) string, endpoint *url.URL) (*http.Client, *transport, error) {
 	config := new(tls.Config)
 	if file := lookup(getenv, "OTEL_EXPORTER_OTLP_CERTIFICATE"); file != "" {
-		text, err := os.ReadFile(file)
+		text, err := textfile.ReadFile(file)
 		if err != nil {
 			return nil, nil, fmt.Errorf("read OTEL_EXPORTER_OTLP_CERTIFICATE: %w", err)
 		}
@@ -55,7 +66,7 @@ func newHTTPClient(getenv func(string) string, endpoint *url.URL) (*http.Client,
 	}
 	cert, key := lookup(getenv, "OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE"), lookup(getenv, "OTEL_EXPORTER_OTLP_CLIENT_KEY")
 	if cert != "" && key != "" {
-		pair, err := tls.LoadX509KeyPair(cert, key)
+		pair, err := loadKeyPair(cert, key)
 		if err != nil {
 			return nil, nil, fmt.Errorf("read OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and its key: %w", err)
 		}

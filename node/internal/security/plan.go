@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
@@ -72,7 +72,7 @@ func NewPlan(ctx context.Context, o Options) (*Plan, error) {
 		return p, err
 	}
 	if o.AuthorityFile != "" {
-		text, err := os.ReadFile(o.AuthorityFile)
+		text, err := textfile.ReadFile(o.AuthorityFile)
 		if err == nil {
 			p.authority, err = trust.ParseAuthority(text)
 		}
