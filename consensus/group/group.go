@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -93,6 +94,7 @@ func Open(c Config) (*Group, error) {
 	g.raft.RegisterObserver(raft.NewObserver(nil, false, g.observe))
 	g.transport.SetFastHeartbeatHandler(g.fastHeartbeat)
 	g.transport.SetSnapshotFilter(g.interceptSnapshot)
+	g.transport.SetAppendFilter(g.skipCompacted)
 	if c.Heartbeats != nil {
 		c.Heartbeats.Handle(g.handleCoalescedHeartbeat)
 	}

@@ -36,6 +36,24 @@ func (g *Group) interceptSnapshot(req *raft.InstallSnapshotRequest) *raft.Instal
 	return &raft.InstallSnapshotResponse{Term: term}
 }
 
+// skipCompacted removes from an append all references to entries before the start of the log.
+//
+// hashicorp/raft 1.8.0 looks for the entry that precedes an append in the log, and considers
+// the snapshot only if no entry follows it. A replica whose log starts with an entry that
+// the leader wants to replace would therefore reject every append. The check is unnecessary
+// there: compacted entries are committed, so every current leader has the same ones (Ongaro
+// 2014, §3.6). Raft still rejects the append of a stale leader by its term.
+func (g *Group) skipCompacted(req *raft.AppendEntriesRequest) {
+	first, err := g.cfg.Log.FirstIndex()
+	if err != nil || req.PrevLogEntry >= first {
+		return // Raft encounters the same error
+	}
+	for len(req.Entries) > 0 && req.Entries[0].Index < first {
+		req.Entries = req.Entries[1:]
+	}
+	req.PrevLogEntry, req.PrevLogTerm = 0, 0 // disables the check
+}
+
 // An entryID identifies the last log entry that a snapshot includes.
 type entryID struct{ index, term uint64 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -95,4 +96,57 @@ func TestSnapshotForALogThatConflicts(t *testing.T) {
 			t.Errorf("got %q, from a snapshot: %v", got, old.fsms["g"].restored)
 		}
 	})
+}
+
+// A follower whose log starts right after a snapshot, with entries that never commit,
+// accepts the leader's replacements. The entry that precedes them is only in the snapshot.
+func TestUncommittedEntriesRightAfterASnapshot(t *testing.T) {
+	for name, installed := range map[string]bool{"trimmed log": false, "installed snapshot": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				configs := make(map[string]group.Config)
+				c := newCluster(t, 5, []string{"g"}, func(cfg *group.Config) {
+					cfg.TrailingLogs = 1
+					configs[cfg.ID] = *cfg
+				})
+				leader := c.put("g", "a=1")
+				c.waitConverged("g")
+				follower, majority := c.without(leader)[0], c.without(leader)[1:]
+				if installed {
+					c.isolate(follower)
+					for i := range 5 {
+						c.put("g", fmt.Sprintf("k%d=1", i), leader)
+					}
+					c.compact("g", leader)
+					time.Sleep(time.Minute) // until appends that were prepared before the compaction have failed
+					c.heal(follower)
+					c.waitConverged("g")
+					time.Sleep(30 * time.Second) // until the leader's backoff has ended
+				}
+				snapshot := mustStatus(t, leader.groups["g"]).Last
+				for _, n := range majority {
+					for _, cut := range []*node{leader, follower} {
+						c.network.Cut(n.id, cut.id)
+						c.network.Cut(cut.id, n.id)
+					}
+				}
+				for i := range 3 {
+					group.Apply(leader.groups["g"], fmt.Appendf(nil, "lost%d=1", i))
+				}
+				time.Sleep(100 * time.Millisecond)
+				if !installed {
+					c.compact("g", follower)
+				}
+				if first, err := configs[follower.id].Log.FirstIndex(); err != nil || first != snapshot+1 {
+					t.Fatalf("the follower's log starts at %d, %v, want %d", first, err, snapshot+1)
+				}
+				c.put("g", "b=1", majority...)
+				c.heal(leader)
+				c.heal(follower)
+				if got := c.waitConverged("g"); strings.Contains(got, "lost") {
+					t.Errorf("got %q, want no uncommitted command", got)
+				}
+			})
+		})
+	}
 }

@@ -38,12 +38,6 @@ func (g *Group) reclaimSpace(fsm Sizer) {
 		if g.Replaying() || g.applier.unchangedSinceRestore() {
 			continue // the FSM is not current yet, or Raft would reject the snapshot
 		}
-		// A partitioned replica may have more than reclaimTrailingLogs entries that the leader
-		// will resend or replace. Raft rejects an append that follows a trimmed entry, and the
-		// leader may have no snapshot to send instead.
-		if g.Leader().ID == "" {
-			continue
-		}
 		if err := g.snapshotAndTrim(); err != nil {
 			g.cfg.Logger.Debug("cannot take a snapshot to reclaim disk space; will retry", "err", err)
 			continue

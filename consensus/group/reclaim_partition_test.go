@@ -13,8 +13,8 @@ import (
 
 // A leader is partitioned with many uncommitted entries, just after its FSM has shrunk. The
 // FSMs of the majority grow again, so the new leader has no snapshot to send. The old leader
-// must therefore keep the entry after which the two logs diverge. It reclaims space later.
-func TestPartitionedReplicaDefersReclaiming(t *testing.T) {
+// catches up although it has trimmed the entry after which the two logs diverge.
+func TestPartitionedReplicaReclaims(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sizes, configs := make(map[string]*atomic.Uint64), make(map[string]group.Config)
 		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/streams"
 )
@@ -33,6 +34,7 @@ type Member struct {
 	snapshots      chan struct{} // semaphore for incoming snapshots
 	fastHeartbeat  atomic.Pointer[func(*raft.AppendEntriesRequest) *raft.AppendEntriesResponse]
 	snapshotFilter atomic.Pointer[func(*raft.InstallSnapshotRequest) *raft.InstallSnapshotResponse]
+	appendFilter   atomic.Pointer[func(*raft.AppendEntriesRequest)]
 	observer       atomic.Pointer[Observer]
 	Refused        atomic.Uint64   // incoming appends and snapshots rejected because too many were waiting
 	ctx            context.Context // canceled when the Member or its Net is closed
@@ -92,6 +94,10 @@ func (m *Member) SetHeartbeatHandler(func(raft.RPC)) {}
 func (m *Member) SetFastHeartbeatHandler(f func(*raft.AppendEntriesRequest) *raft.AppendEntriesResponse) {
 	m.fastHeartbeat.Store(&f)
 }
+
+// SetAppendFilter sets a function that may change an incoming AppendEntries request before
+// Raft receives it. Heartbeats bypass the function.
+func (m *Member) SetAppendFilter(f func(*raft.AppendEntriesRequest)) { m.appendFilter.Store(&f) }
 
 // SetSnapshotFilter sets a function that can answer an InstallSnapshot request without
 // installing the snapshot. If f returns nil, the snapshot is passed to Raft. f must not

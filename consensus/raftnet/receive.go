@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 )
@@ -53,6 +54,9 @@ func (m *Member) appendLoop() {
 			if a.req == nil {
 				a.answer(nil, errMalformed)
 				continue
+			}
+			if filter := m.appendFilter.Load(); filter != nil {
+				(*filter)(a.req)
 			}
 			answer, err := m.dispatch(m.ctx, a.req)
 			failpoint.Hit("raftnet.append.before-answer")
