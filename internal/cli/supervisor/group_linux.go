@@ -18,7 +18,7 @@ func childAttributes() *syscall.SysProcAttr {
 }
 
 // alive reports whether any process of the group is still running. kill(2) also
-// succeeds for zombies, and PID 1 of a container may never reap them, so alive checks
+// succeeds for zombies, and a foreign PID 1 may never reap them, so alive checks
 // process states in /proc.
 func (g *processGroup) alive() bool {
 	if err := syscall.Kill(-g.id, 0); err != nil {

@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"errors"
 	"os"
 	"syscall"
 )
@@ -32,3 +33,6 @@ func (g *processGroup) signal(s syscall.Signal) {
 // alive always returns false: processes that outlive the command cannot be detected on
 // Windows.
 func (g *processGroup) alive() bool { return false }
+
+// reap is never called on Windows, where no process has the ID 1.
+func reap(int) (syscall.WaitStatus, error) { return syscall.WaitStatus{}, errors.ErrUnsupported }

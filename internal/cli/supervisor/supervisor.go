@@ -5,7 +5,8 @@
 //
 // The command gets its own process group, to which signals are forwarded. On Linux
 // it also gets the terminal, with job control as in a shell. On Windows only the
-// command itself is supervised, not its descendants.
+// command itself is supervised, not its descendants. As PID 1 of a container, the
+// supervisor also reaps orphans.
 //
 // [Run] changes the process-wide handling of job control signals, so a process
 // should supervise one command at a time.
@@ -63,7 +64,8 @@ type Options struct {
 	OnExit func()
 	// Watchdog, if not nil, starts a watchdog that terminates the whole group if this
 	// process is killed. If the watchdog cannot start, as on a system without /bin/sh, Run
-	// calls the function with the error, and runs the command anyway.
+	// calls the function with the error, and runs the command anyway. PID 1 starts no
+	// watchdog, because the kernel kills all other processes when it dies.
 	Watchdog func(error)
 }
 
@@ -76,21 +78,30 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 	if ctx.Err() != nil {
 		return 0, context.Cause(ctx)
 	}
-	// Start the watchdog first, so that the command is not unguarded while a shell starts.
-	var dog *watchdog
-	if o.Watchdog != nil {
-		if dog, err = startWatchdog(cmp.Or(o.KillAfter, DefaultKillAfter)); err != nil {
-			o.Watchdog(err)
-		} else {
-			defer dog.dismiss()
-		}
-	}
 	cmd := exec.Command(o.Args[0], o.Args[1:]...)
 	cmd.Env = append(os.Environ(), o.Env...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = o.Stdin, o.Stdout, o.Stderr
 	cmd.SysProcAttr = childAttributes()
+	var (
+		dog  *watchdog
+		gate *gate
+	)
+	// On Windows the watchdog also kills the processes that outlive the command, which
+	// requires Grace.
+	if o.Watchdog != nil && !isInit() && (runtime.GOOS != "windows" || o.Grace > 0) {
+		if dog, err = startWatchdog(cmp.Or(o.KillAfter, DefaultKillAfter)); err == nil {
+			defer dog.dismiss()
+			gate, err = newGate(cmd)
+		}
+		if err != nil {
+			o.Watchdog(err)
+		} else {
+			defer gate.close()
+		}
+	}
 	terminal := lendTerminal(o.Stdin, cmd.SysProcAttr)
 	defer func() { terminal.reclaim() }()
+	var status syscall.WaitStatus // may be read after a receive from exited
 	started, exited := make(chan error, 1), make(chan error, 1)
 	go func() {
 		// Pdeathsig fires when the thread that started the child exits, so keep this
@@ -100,7 +111,8 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 		err := cmd.Start()
 		started <- err
 		if err == nil {
-			exited <- cmd.Wait()
+			status, err = wait(cmd)
+			exited <- err
 		}
 	}()
 	if err := <-started; err != nil {
@@ -110,6 +122,9 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 		if err := dog.watch(cmd.Process.Pid); err != nil {
 			o.Watchdog(err)
 		}
+	}
+	if gate != nil {
+		gate.open()
 	}
 	var (
 		group                     = processGroup{id: cmd.Process.Pid}
@@ -147,13 +162,14 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 			if o.OnExit != nil {
 				o.OnExit()
 			}
-			var exit *exec.ExitError
-			if errors.As(err, &exit) {
-				err = nil
-			} else if err != nil {
+			if err != nil {
 				err = fmt.Errorf("wait for the command: %w", err)
+			} else if gate != nil {
+				if err := gate.failure(); err != nil {
+					return 0, fmt.Errorf("start the command: %w", err)
+				}
 			}
-			code = shellExitCode(cmd.ProcessState)
+			code = shellExitCode(status)
 			if s := syscall.Signal(code - 128); ignoredInBackground(s) {
 				group.signal(syscall.SIGTERM)
 			}
@@ -169,6 +185,9 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 				grace = time.After(o.Grace)
 			}
 		case <-poll:
+			if isInit() {
+				_, _ = reap(0) // fails if there is no child
+			}
 			if !group.alive() || aborted && killed { // after an abort, do not wait for processes that survive SIGKILL
 				return code, err
 			}
@@ -179,6 +198,27 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 			}
 		}
 	}
+}
+
+// isInit reports whether this process is PID 1, which becomes the parent of all orphans.
+func isInit() bool { return os.Getpid() == 1 }
+
+// wait waits until a started command has exited. As PID 1, it reaps orphans meanwhile.
+func wait(cmd *exec.Cmd) (syscall.WaitStatus, error) {
+	if isInit() {
+		status, err := reap(cmd.Process.Pid)
+		_ = cmd.Wait() // finds no process, but still waits until the command's output is copied
+		return status, err
+	}
+	var status syscall.WaitStatus
+	err := cmd.Wait()
+	if cmd.ProcessState != nil {
+		status = cmd.ProcessState.Sys().(syscall.WaitStatus)
+	}
+	if exit := new(exec.ExitError); errors.As(err, &exit) {
+		err = nil
+	}
+	return status, err
 }
 
 // ignoredInBackground reports whether s is a signal that a shell makes its background
@@ -195,9 +235,9 @@ type processGroup struct {
 
 // shellExitCode returns the exit code as a shell reports it: 128+N for a process killed
 // by signal N.
-func shellExitCode(state *os.ProcessState) int {
-	if status, ok := state.Sys().(syscall.WaitStatus); ok && status.Signaled() {
+func shellExitCode(status syscall.WaitStatus) int {
+	if status.Signaled() {
 		return 128 + int(status.Signal())
 	}
-	return state.ExitCode()
+	return status.ExitStatus()
 }

@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"os/exec"
 	"runtime"
 	"time"
 	"unsafe"
@@ -42,3 +43,12 @@ func (w *watchdog) watch(pid int) error {
 
 // dismiss kills the processes that remain in the job.
 func (w *watchdog) dismiss() { windows.CloseHandle(w.job) }
+
+// A gate does nothing on Windows, where a process cannot replace itself with the command.
+// The command therefore runs for a moment before it joins the watchdog's job.
+type gate struct{}
+
+func newGate(*exec.Cmd) (*gate, error) { return new(gate), nil }
+func (*gate) open()                    {}
+func (*gate) failure() error           { return nil }
+func (*gate) close()                   {}

@@ -1,0 +1,90 @@
+//go:build unix
+
+package supervisor
+
+import (
+	"os"
+	"os/exec"
+	"runtime"
+	"strconv"
+	"syscall"
+)
+
+// gateName is the first argument of a process that acts as a gate.
+const gateName = "meshkv-gate"
+
+// A gate holds a command back until the watchdog knows its process group. Otherwise a
+// supervisor that is killed right after the fork would leave the command unguarded.
+//
+// Go cannot pause a child between fork and exec, so the child first executes this
+// binary, which waits on a socket and then executes the command. A shell cannot do that
+// job, because it changes the environment.
+type gate struct {
+	path       string // of the command
+	own, child int    // the two ends of the socket
+}
+
+// init runs the child's side of a gate. It is an init function because only those are
+// certain to run on the main thread, and the parent-death signal does not survive an exec
+// from another thread.
+func init() {
+	if len(os.Args) < 4 || os.Args[0] != gateName {
+		return
+	}
+	fd, err := strconv.Atoi(os.Args[1])
+	if err != nil {
+		return
+	}
+	syscall.CloseOnExec(fd)
+	socket := os.NewFile(uintptr(fd), "gate")
+	if _, err := socket.Read(make([]byte, 1)); err == nil { // otherwise the supervisor has died
+		errno, _ := syscall.Exec(os.Args[2], os.Args[3:], os.Environ()).(syscall.Errno)
+		_, _ = socket.Write([]byte{byte(errno)}) // fails only if the supervisor has died
+	}
+	os.Exit(1)
+}
+
+// newGate changes cmd so that it starts behind a gate. The caller must close the gate.
+func newGate(cmd *exec.Cmd) (*gate, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	if runtime.GOOS == "linux" {
+		self = "/proc/self/exe" // still this binary if an upgrade has replaced the file
+	}
+	// The child inherits its end under the same number. ExtraFiles would overwrite the
+	// descriptors that the user passes to the command.
+	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("socketpair", err)
+	}
+	g := &gate{path: cmd.Path, own: ends[0], child: ends[1]}
+	syscall.CloseOnExec(g.own)
+	if err := syscall.SetNonblock(g.own, true); err != nil {
+		g.close()
+		return nil, err
+	}
+	cmd.Path, cmd.Args = self, append([]string{gateName, strconv.Itoa(g.child), g.path}, cmd.Args...)
+	return g, nil
+}
+
+// open lets the command execute.
+func (g *gate) open() {
+	_, _ = syscall.Write(g.own, []byte{0}) // cannot fail: the socket is empty, and both ends are open
+}
+
+// failure returns the reason why the command could not be executed, or nil. Call it after
+// the child has exited.
+func (g *gate) failure() error {
+	var errno [1]byte
+	if n, _ := syscall.Read(g.own, errno[:]); n != 1 {
+		return nil
+	}
+	return &os.PathError{Op: "exec", Path: g.path, Err: syscall.Errno(errno[0])}
+}
+
+func (g *gate) close() {
+	syscall.Close(g.own)
+	syscall.Close(g.child)
+}
