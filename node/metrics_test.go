@@ -85,8 +85,8 @@ func TestMetricsAreDocumented(t *testing.T) {
 				t.Errorf("%s is not in docs/metrics.md", f.GetName())
 			}
 		}
-		// These metrics come from the API server, need a disk or a server, or appear with their first event.
-		conditional := regexp.MustCompile(`^meshkv_(api|store|raft|strong|build)_|^meshkv_(failure_tolerance|safe_to_stop|health_problems)$|^meshkv_((keyspace_)?drops|refused_writes|sessions|session_bytes)_total$`)
+		// These metrics come from the API server or the agent, need a disk or a server, or appear with their first event.
+		conditional := regexp.MustCompile(`^meshkv_(api|store|raft|strong|build|log)_|^meshkv_(failure_tolerance|safe_to_stop|health_problems)$|^meshkv_((keyspace_)?drops|refused_writes|sessions|session_bytes)_total$`)
 		for name := range documented {
 			if !exported[name] && !conditional.MatchString(name) {
 				t.Errorf("docs/metrics.md names %s, which is not exported", name)

@@ -98,7 +98,7 @@ func (a *app) agentOptions(cmd *cobra.Command, s agent.Settings) agent.Options {
 
 // runAgent runs an agent until it stops, and shows its startup progress on a terminal.
 func (a *app) runAgent(ctx context.Context, o agent.Options) error {
-	a.signals.ignoreSIGPIPE()
+	log := a.queueLog(o.Settings.LogFormat)
 	progress := newStatusLine(a.stderr)
 	o.Log, o.Reload = progress, a.signals.hangups()
 
@@ -107,6 +107,9 @@ func (a *app) runAgent(ctx context.Context, o agent.Options) error {
 	progress.show("")
 	if err != nil {
 		return err
+	}
+	if err := ag.ExportDroppedLines(log.Dropped); err != nil {
+		return errors.Join(err, ag.Stop(ctx))
 	}
 	if a.output == formatJSON {
 		if err := a.printJSON(ag.Addresses()); err != nil {
@@ -154,7 +157,7 @@ func (a *app) devCommand() *cobra.Command {
 }
 
 func (a *app) dev(ctx context.Context, s agent.Settings) error {
-	a.signals.ignoreSIGPIPE()
+	a.queueLog(s.LogFormat)
 	ag, err := agent.StartDev(ctx, agent.Options{Settings: s, Log: a.stderr, System: a.sys})
 	if err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/logqueue"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
@@ -66,6 +67,7 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer, env func(string) (string,
 // run executes one command line and returns the exit code. It reports an error as
 // exactly one line on stderr.
 func (a *app) run(ctx context.Context, args []string) int {
+	defer a.flushStderr()
 	root := a.rootCommand()
 	root.SetArgs(args)
 	ignoreClientFlags(root, args)
@@ -250,6 +252,9 @@ const yesUsage = "do not ask for confirmation"
 
 // isTerminal reports whether stream is a terminal.
 func isTerminal(stream any) bool {
+	if queue, ok := stream.(*logqueue.Writer); ok {
+		stream = queue.Unwrap()
+	}
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }

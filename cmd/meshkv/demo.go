@@ -38,7 +38,7 @@ func (a *app) demoCommand() *cobra.Command {
 }
 
 func (a *app) demo(ctx context.Context, nodes int, tour bool, logLevel string) error {
-	log, err := agent.NewLogger(a.stderr, logLevel, "text")
+	log, err := agent.NewLogger(a.queueStderr(), logLevel, "text")
 	if err != nil {
 		return err
 	}

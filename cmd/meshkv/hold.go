@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"time"
 
@@ -94,24 +93,8 @@ func (a *app) whileHolding(ctx context.Context, what string, h client.Hold, argv
 			return context.Cause(ctx)
 		}
 	}
-	signals := make(chan os.Signal, 8)
-	defer a.signals.divert(signals)()
-	code, err := supervisor.Run(ctx, supervisor.Options{
-		Args: argv, Env: []string{"MESHKV_ADDR=" + a.addr},
-		Stdin: a.stdin, Stdout: a.stdout, Stderr: a.stderr,
-		Signals: signals, Abort: h.Done(), Grace: time.Millisecond, KillAfter: a.killAfter,
+	return a.supervise(ctx, supervisor.Options{
+		Args: argv, Env: []string{"MESHKV_ADDR=" + a.addr}, Abort: h.Done(), Grace: time.Millisecond,
 		OnExit: func() { h.Close() }, // the caller closes it again, and reports an error
-		Watchdog: func(err error) {
-			fmt.Fprintf(a.stderr, "meshkv: the command's children will keep running if meshkv is killed: %v\n", err)
-		},
 	})
-	switch {
-	case err != nil:
-		return err
-	case ctx.Err() != nil:
-		return context.Cause(ctx)
-	case code != 0:
-		return &childExit{code: code}
-	}
-	return nil
 }

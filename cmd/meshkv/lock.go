@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"strconv"
 	"time"
@@ -178,12 +177,8 @@ func (a *app) whileHeld(ctx context.Context, h *lockRequest, held client.Held) e
 			return context.Cause(ctx)
 		}
 	}
-	signals := make(chan os.Signal, 8)
-	defer a.signals.divert(signals)()
-	code, err := supervisor.Run(ctx, supervisor.Options{
-		Args: h.argv, Env: h.environment(a.addr, held),
-		Stdin: a.stdin, Stdout: a.stdout, Stderr: a.stderr,
-		Signals: signals, Abort: held.Lost(), Grace: h.grace, KillAfter: a.killAfter,
+	return a.supervise(ctx, supervisor.Options{
+		Args: h.argv, Env: h.environment(a.addr, held), Abort: held.Lost(), Grace: h.grace,
 		OnLinger: func(group int) {
 			until := fmt.Sprintf("'kill -- -%d' terminates them, and --grace D would do so automatically", group)
 			if h.grace > 0 {
@@ -192,15 +187,6 @@ func (a *app) whileHeld(ctx context.Context, h *lockRequest, held client.Held) e
 			fmt.Fprintf(a.stderr, "meshkv: %s is still held: the command has exited, but processes that it started are still running; %s\n", h, until)
 		},
 	})
-	switch {
-	case err != nil:
-		return err
-	case ctx.Err() != nil:
-		return context.Cause(ctx)
-	case code != 0:
-		return &childExit{code: code}
-	}
-	return nil
 }
 
 // environment returns the additional environment variables for the command.

@@ -74,7 +74,7 @@ func (a *app) netRunCommand() *cobra.Command {
 }
 
 func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error {
-	a.signals.ignoreSIGPIPE()
+	a.queueLog(o.logFormat)
 	log, err := agent.NewLogger(a.stderr, o.logLevel, o.logFormat)
 	if err != nil {
 		return err

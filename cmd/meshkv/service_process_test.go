@@ -63,8 +63,6 @@ func TestEntryEndsWithTheWrapperOrItsCommand(t *testing.T) {
 
 		p, processesExited := start("trap 'echo forwarded' HUP; (trap '' HUP TERM; echo started; sleep 60; echo survived >&2) & wait; wait")
 		p.stdout.nextLine(t)
-		// The command can run before the wrapper has passed its process group to the watchdog.
-		// The wrapper forwards signals only after that.
 		p.signal(syscall.SIGHUP)
 		p.stdout.await(t, "forwarded")
 		if !exists() {

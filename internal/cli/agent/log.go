@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/meshkv/meshkv/internal/base/usererr"
 )
 
@@ -41,6 +43,17 @@ func parseLevel(text string) (l slog.Level, err error) {
 }
 
 func levelName(l slog.Level) string { return strings.ToLower(l.String()) }
+
+// ExportDroppedLines adds a metric for the lines that did not reach the reader of
+// Options.Log. It does nothing if the agent serves no metrics.
+func (a *Agent) ExportDroppedLines(count func() uint64) error {
+	if a.node.API() == nil {
+		return nil
+	}
+	return a.node.API().RegisterMetrics(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "meshkv_log_dropped_lines_total", Help: "Log lines that were lost because stderr was not read fast enough, or could not be written.",
+	}, func() float64 { return float64(count()) }))
+}
 
 // maxTail is the number of bytes of recent log output that an agent retains.
 const maxTail = 128 << 10
