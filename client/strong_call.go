@@ -87,15 +87,15 @@ type StrongReply struct {
 	Session     SessionID
 	TTL         int64 // milliseconds
 	Token       FencingToken
-	Known       bool // CallLockInfo: a quorum confirmed the state
+	Known       bool // CallLockInfo: a quorum confirmed the state. CallEvents for all keys: the leader has no later change
 	Holders     []LockHolder
 	Waiting     []LockHolder
-	First, Size uint64
+	First, Size uint64 // CallEvents, if Known: First is the oldest revision in the history
 	Allocations []Allocation
 	Changes     []StrongChange
 	Part        bool // CallEvents: the last transaction in Changes is incomplete
 	Sessions    []SessionID
-	Left        int64    // CallSession: remaining TTL in milliseconds
+	Left        int64    // CallSession: remaining TTL in milliseconds. CallEvents, if Known: the unused part of Wait
 	Keys        []string // sorted keys that are bound to a session, or names of locks
 
 	Origin SessionOrigin // CallSession: the holder of the session

@@ -86,7 +86,7 @@ func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 	case client.CallRange:
 		return s.readRange(ctx, c)
 	case client.CallEvents:
-		return s.events(ctx, c)
+		return s.poll(ctx, c)
 	case client.CallSessions:
 		return s.sessions(ctx, c)
 	case client.CallSession:

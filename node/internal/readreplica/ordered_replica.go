@@ -19,12 +19,15 @@ import (
 )
 
 const (
-	// leaderCheckInterval is how often a replica asks the servers for the leader.
+	// leaderCheckInterval is how often a replica confirms that it is current. The leader
+	// confirms that in its reply to a poll. Otherwise the replica asks the servers.
 	leaderCheckInterval = 2 * pulse.Beat
+	// confirmationTimeout is the age at which the leader's next confirmation is overdue.
+	confirmationTimeout = leaderCheckInterval + pulse.Beat/2
 	// leaderCheckTimeout limits that question at one server.
 	leaderCheckTimeout = 3 * time.Second
-	// pollWait is how long one poll for changes blocks at the server, and callTimeout
-	// limits a poll or the read of one page.
+	// pollWait is how long one poll for changes blocks at a server that sends no
+	// confirmations, and callTimeout limits a poll or the read of one page.
 	pollWait, callTimeout = 30 * time.Second, time.Minute
 	// minBackoff and maxBackoff bound the delay after a failed poll.
 	minBackoff, maxBackoff = 20 * time.Millisecond, time.Second
@@ -40,6 +43,8 @@ type Contact struct {
 	// CurrentAt is the latest time at which the replica is known to have had every
 	// committed change.
 	CurrentAt time.Time
+
+	polled bool // the leader confirmed CurrentAt in its reply to a poll
 }
 
 // An orderedReplica keeps a strong.Follower up to date.
@@ -102,15 +107,28 @@ func (r *orderedReplica) run(ctx context.Context) {
 			r.cfg.Peers.Prefer(r.name, server)
 		}
 		r.record(ctx, asked, &info)
-		timer := time.NewTimer(pulse.Until(time.Now(), leaderCheckInterval))
+		if r.awaitDoubt(ctx); ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+// awaitDoubt blocks until the replica must ask for the leader again, because a poll has
+// failed or the leader's confirmation is overdue.
+func (r *orderedReplica) awaitDoubt(ctx context.Context) {
+	timer := time.NewTimer(pulse.Until(time.Now(), leaderCheckInterval))
+	defer timer.Stop()
+	for {
 		select {
 		case <-timer.C:
+			if c := r.contact.Load(); c.polled && time.Since(c.CurrentAt) < confirmationTimeout {
+				timer.Reset(pulse.Until(time.Now(), pulse.Beat))
+				continue
+			}
 		case <-r.failed:
 		case <-ctx.Done():
 		}
-		if timer.Stop(); ctx.Err() != nil {
-			return
-		}
+		return
 	}
 }
 
@@ -144,7 +162,8 @@ func (r *orderedReplica) chooseServer(ctx context.Context, current string) (best
 
 // record updates the contact with info, which a server reported after the given time.
 func (r *orderedReplica) record(ctx context.Context, asked time.Time, info *client.StrongInfo) {
-	contact := Contact{HasLeader: info.Leader != "", CurrentAt: r.contact.Load().CurrentAt}
+	last := r.contact.Load()
+	contact := Contact{HasLeader: info.Leader != "", CurrentAt: last.CurrentAt}
 	if data := r.data.Load(); data == nil {
 		contact.CurrentAt = asked // the initial sync, which is about to start or under way, reads a recent state
 	} else {
@@ -155,7 +174,9 @@ func (r *orderedReplica) record(ctx context.Context, asked time.Time, info *clie
 		}
 		data.Observe(info.Term, info.Compacted)
 	}
-	r.contact.Store(&contact)
+	if !last.CurrentAt.After(asked) { // otherwise, and if the swap fails, a poll has brought newer information
+		r.contact.CompareAndSwap(last, &contact)
+	}
 }
 
 // startFollowing applies the changes of a server in the background, until the returned
@@ -164,8 +185,10 @@ func (r *orderedReplica) startFollowing(ctx context.Context, server string) (sto
 	ctx, cancel := context.WithCancel(ctx)
 	var work sync.WaitGroup
 	work.Go(func() {
+		confirms := true
 		for delay := minBackoff; ; {
-			err := r.step(ctx, server)
+			var err error
+			confirms, err = r.step(ctx, server, confirms)
 			if err == nil {
 				delay = minBackoff
 				continue
@@ -190,16 +213,23 @@ var errNotBlocked = errors.New("the server did not wait for a change")
 
 // step applies the server's next changes, or copies its whole state if the replica
 // cannot continue from its revision.
-func (r *orderedReplica) step(ctx context.Context, server string) error {
+//
+// If the server may send confirmations, the poll ends when the next one is due. The result
+// is the value of mayConfirm for the next step. It is false after a reply that shows that the
+// server is not the leader, or is too old.
+func (r *orderedReplica) step(ctx context.Context, server string, mayConfirm bool) (bool, error) {
 	data := r.data.Load()
 	if data == nil {
-		return r.sync(ctx, server)
+		return true, r.sync(ctx, server)
 	}
-	asked := time.Now()
-	poll := &client.StrongCall{Kind: client.CallEvents, Range: &allKeys, Revision: data.Revision() + 1, Wait: pollWait.Milliseconds()}
+	asked, block := time.Now(), pollWait
+	if mayConfirm {
+		block = min(pulse.Until(asked, leaderCheckInterval), leaderCheckInterval)
+	}
+	poll := &client.StrongCall{Kind: client.CallEvents, Range: &allKeys, Revision: data.Revision() + 1, Wait: block.Milliseconds()}
 	reply, err := client.WholeEvents(poll, func(c *client.StrongCall) (client.StrongReply, error) { return r.call(ctx, server, c) })
 	if err == nil && reply.Compacted != 0 { // the old data stays in use during the sync: it is stale, but not wrong
-		return r.sync(ctx, server)
+		return true, r.sync(ctx, server)
 	}
 	if err == nil {
 		err = data.Apply(&reply)
@@ -208,10 +238,15 @@ func (r *orderedReplica) step(ctx context.Context, server string) error {
 	case errors.Is(err, client.ErrFutureRevision), errors.Is(err, machine.ErrDiverged):
 		r.log.Warn("rebuilding the ordered replica, because it has changes that the servers have lost", "peer", server, "revision", poll.Revision-1)
 		r.replace(nil)
-	case err == nil && len(reply.Changes) == 0 && time.Since(asked) < maxBackoff:
-		return errNotBlocked
+	case err == nil && len(reply.Changes) == 0 && time.Since(asked) < min(block/2, maxBackoff):
+		err = errNotBlocked
+	case err == nil && reply.Known:
+		data.Observe(reply.Term, reply.First)
+		// Count only the time at the server, because the reply may have been delayed.
+		blocked := time.Duration(poll.Wait-reply.Left) * time.Millisecond
+		r.contact.Store(&Contact{HasLeader: true, CurrentAt: asked.Add(blocked), polled: true})
 	}
-	return err
+	return err != nil || reply.Known || len(reply.Changes) > 0, err
 }
 
 // sync replaces the replica's data with the keyspace's current state, which it reads
