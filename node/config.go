@@ -173,6 +173,9 @@ type Config struct {
 	// Served, if not nil, is called after each client request, for tracing. It must not
 	// block.
 	Served func(api.Request)
+	// SparseMetrics omits from /metrics the counters and histograms that have counted
+	// nothing, if they have a label other than keyspace or group.
+	SparseMetrics bool
 	// Logger receives the node's log. Default: discard.
 	Logger *slog.Logger
 

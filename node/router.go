@@ -33,6 +33,7 @@ func (n *Node) newRouter() *route.Router {
 // options o with the callbacks that report the state of n.
 func (n *Node) newAPIServer(caller client.Caller, o api.Options) *api.Server {
 	o.IsStrong, o.NotReady, o.Warnings, o.Keyspaces = n.IsStrong, n.NotReady, n.Warnings, n
+	o.SparseMetrics = n.cfg.SparseMetrics
 	o.ProtocolVersion = func() int { return n.mesh.Level() }
 	return api.New(caller, o)
 }

@@ -3,7 +3,6 @@ package api
 import (
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 )
 
@@ -18,7 +17,7 @@ func (s *Server) RequestStats() (requests uint64, took time.Duration) {
 				continue
 			}
 			var sample dto.Metric
-			if m, ok := s.metrics.seconds[t][op].(prometheus.Metric); !ok || m.Write(&sample) != nil {
+			if h := s.metrics.seconds[t][op].Load(); h == nil || (*h).Write(&sample) != nil {
 				continue
 			}
 			requests += sample.GetHistogram().GetSampleCount()

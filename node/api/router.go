@@ -251,6 +251,9 @@ func (s *Server) serveMetrics(w http.ResponseWriter, r *http.Request) {
 		}
 		metrics = s.guard.principal.permissions().gatherer(metrics)
 	}
+	if s.opts.SparseMetrics {
+		metrics = sparse(metrics)
+	}
 	promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }
 

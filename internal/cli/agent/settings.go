@@ -47,6 +47,7 @@ type Settings struct {
 	Insecure            bool
 	MaxMemory           string
 	LogLevel, LogFormat string
+	SparseMetrics       bool
 	Etcd                EndpointSettings
 	EtcdMaxTxnOps       int
 	Redis               EndpointSettings
@@ -100,6 +101,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.MaxMemory, "max-memory", "", "memory limit, such as 2GiB, or 'none'; near the limit, writes that add data are rejected (default: the limit of the container or service, if any)")
 	f.StringVar(&s.LogLevel, "log-level", d.LogLevel, "lowest level to log: debug, info, warn or error")
 	f.StringVar(&s.LogFormat, "log-format", d.LogFormat, "log format: text or json")
+	f.BoolVar(&s.SparseMetrics, "sparse-metrics", false, "omit from /metrics the label combinations that have never occurred")
 	f.StringVar(&s.Etcd.Addr, "etcd", "", "HOST:PORT to listen on for etcd v3 clients (default: disabled)")
 	f.StringVar(&s.Etcd.Keyspace, "etcd-keyspace", "", "strong keyspace for etcd clients, created on first use (default: etcd)")
 	f.IntVar(&s.EtcdMaxTxnOps, "etcd-max-txn-ops", 0, "most operations in one etcd transaction, up to 4096 (default: 128)")
@@ -197,7 +199,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 		Init: s.Init, Authority: s.Authority, CertNames: s.CertNames, Insecure: s.Insecure,
 		Server: s.Server, BootstrapServers: s.BootstrapServers, LogStore: s.LogStore,
 		ReapAfter: s.ReapAfter, LeaveOnStop: s.LeaveOnTerminate, Logger: log,
-		AfterForceLeave: containernet.Release,
+		AfterForceLeave: containernet.Release, SparseMetrics: s.SparseMetrics,
 	}
 	if s.Etcd.Addr != "" {
 		cfg.StrongKeyspaces = []string{s.Etcd.Keyspace}
