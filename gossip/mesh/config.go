@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/connlimit"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -52,8 +53,7 @@ const (
 	maxAddr    = 256
 	maxSeeds   = 64
 
-	defaultMaxLinks    = 256
-	defaultMaxAPIConns = 256
+	defaultMaxLinks = 256
 	// maxServerConns limits the open inbound connections of [Mesh.ServerConns]. Each
 	// Raft group on this node uses a few connections per peer.
 	maxServerConns = 4096
@@ -92,7 +92,8 @@ type Config struct {
 	// full mesh, so its nodes should choose their neighbors with Want. Default: 256.
 	MaxLinks int
 	// MaxAPIConns limits the open inbound connections of [Mesh.APIConns]. Further
-	// connections are refused. Default: 256.
+	// connections are refused. Default: a quarter of the process's file descriptors, but
+	// at most 16,384.
 	MaxAPIConns int
 
 	// ReapAfter is how long a member that failed or left stays in the member list.
@@ -207,7 +208,7 @@ func (c *Config) prepare() error {
 	c.Timings.setDefaults()
 	setDefault(&c.ReapAfter, 24*time.Hour)
 	setDefault(&c.MaxLinks, defaultMaxLinks)
-	setDefault(&c.MaxAPIConns, defaultMaxAPIConns)
+	setDefault(&c.MaxAPIConns, connlimit.OfProcess().Peers)
 	if c.Network == nil {
 		c.Network = systemNetwork{}
 	}

@@ -99,6 +99,13 @@ func (m *Mesh) dialService(ctx context.Context, p *service, name string) (net.Co
 // closed.
 func (m *Mesh) APIConns() <-chan net.Conn { return m.api.conns }
 
+// APIConnCount returns the number of open connections of APIConns, and their limit.
+func (m *Mesh) APIConnCount() (open, limit int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.api.open, m.api.limit
+}
+
 // ServerConns is like APIConns, for connections that peers open with DialServer.
 func (m *Mesh) ServerConns() <-chan net.Conn { return m.server.conns }
 
@@ -155,7 +162,7 @@ func (m *Mesh) acceptService(ctx context.Context, p *service, conn net.Conn, pee
 		return
 	}
 	m.count.inc(&p.count.Made)
-	select { // rarely blocks: the API and consensus channels can buffer p.limit connections
+	select { // blocks only while the channel's buffer is full
 	case p.conns <- c:
 	case <-ctx.Done():
 		c.Close()

@@ -6,11 +6,13 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/connlimit"
 	"github.com/meshkv/meshkv/internal/base/nowait"
 )
 
@@ -23,9 +25,15 @@ const (
 	probeSlots = 64
 	// probeTimeout is how long a connection may occupy one of the probeSlots.
 	probeTimeout = 5 * time.Second
+
+	// One client address on a port may hold addressWeight connections for each slot that is
+	// still free, and one port may hold portWeight. Alone, an address therefore gets half of
+	// the slots and a port three quarters, and several greedy ones still leave some free
+	// (dynamic thresholds; Choudhury and Hahne 1998).
+	addressWeight, portWeight = 1, 3
 )
 
-var errTooManyConns = fmt.Errorf("%w: the node has reached its connection limit; close idle connections, or use another node", client.ErrOverloaded)
+var errTooManyConns = fmt.Errorf("%w: the node, this port or this client address has reached its connection limit; close idle connections, or use another node", client.ErrOverloaded)
 
 // A connLimiter bounds the connections of all listeners of a Server, so that clients cannot lock out the operator or the health
 // probes, and unauthenticated peers cannot lock out clients. Each connection occupies a slot in one of three pools.
@@ -35,6 +43,7 @@ type connLimiter struct {
 	probes  connPool // reserve slots for health probes, used while the clients pool is full
 
 	secured bool // network connections must authenticate
+	fair    bool // ports and addresses get only their share of the clients pool
 	metrics *metrics
 	log     *slog.Logger
 
@@ -43,6 +52,23 @@ type connLimiter struct {
 	mu      sync.Mutex // protects the fields below, changes to the pools, and the mutable fields of each countedConn
 	pending map[connKey]*countedConn
 	warned  time.Time
+	// The connections in the clients pool, if it is fair. The keys of byPort have no address.
+	byPort, byAddress map[connSource]int64
+}
+
+// A connSource is a client address on one listener.
+type connSource struct {
+	listener string
+	address  netip.Addr
+}
+
+func (s connSource) port() connSource { return connSource{listener: s.listener} }
+
+func (s connSource) String() string {
+	if !s.address.IsValid() {
+		return s.listener
+	}
+	return fmt.Sprintf("%s from %v", s.listener, s.address)
 }
 
 // A connPool is a number of connection slots.
@@ -63,6 +89,7 @@ type countedConn struct {
 	limiter  *connLimiter
 	pool     *connPool
 	key      connKey
+	source   connSource
 	accepted time.Time
 
 	released bool
@@ -75,15 +102,72 @@ func newConnLimiter(o Options, m *metrics) *connLimiter {
 	l := &connLimiter{
 		secured: o.Security != nil && !o.Nodes, // connections from other nodes need not authenticate here, because the mesh port has verified them
 		metrics: m, log: o.Logger, pending: make(map[connKey]*countedConn),
+		byPort: make(map[connSource]int64), byAddress: make(map[connSource]int64),
 	}
-	l.clients.size, l.socket.size, l.probes.size = int64(o.MaxConns), int64(o.MaxConns), probeSlots
+	limits := connlimit.For(o.MaxFiles)
+	switch {
+	case o.MaxConns > 0:
+		limits.Clients, limits.Socket = o.MaxConns, o.MaxConns
+	case o.Nodes: // many nodes may share the address of a NAT or a relay
+		limits.Clients = limits.Peers
+	default:
+		l.fair = true
+	}
+	l.clients.size, l.socket.size, l.probes.size = int64(limits.Clients), int64(limits.Socket), probeSlots
 	return l
 }
 
-// admit assigns a slot to a new connection, or returns nil if no slot is available. The
-// argument probes is true if the connection may use the slots reserved for health
-// probes.
-func (l *connLimiter) admit(conn net.Conn, probes bool) *countedConn {
+// fitsLocked reports whether pool has a slot for a connection from source.
+func (l *connLimiter) fitsLocked(pool *connPool, source connSource) bool {
+	free := pool.size - pool.open.Load()
+	if pool != &l.clients {
+		return free > 0
+	}
+	return l.byAddress[source] < addressWeight*free && l.byPort[source.port()] < portWeight*free
+}
+
+// countLocked adds n to the connections of the port and the address of c.
+func (l *connLimiter) countLocked(c *countedConn, n int64) {
+	if !l.fair || c.pool != &l.clients {
+		return
+	}
+	l.byPort[c.source.port()] += n
+	if l.byAddress[c.source] += n; l.byAddress[c.source] == 0 {
+		delete(l.byAddress, c.source)
+	}
+}
+
+// ConnUsage describes how close a Server is to its connection limits. Only the node's
+// own status reports use it.
+type ConnUsage struct {
+	Clients, Socket connlimit.Usage
+	Port, Address   connlimit.Usage // of the port and the client address with the most connections
+}
+
+// ConnUsage returns the current use of the connection limits.
+func (s *Server) ConnUsage() ConnUsage {
+	l := s.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	of := func(p *connPool) connlimit.Usage { return connlimit.Usage{Open: int(p.open.Load()), Max: int(p.size)} }
+	busiest := func(counts map[connSource]int64, weight int64) connlimit.Usage {
+		var source connSource
+		var most int64
+		for s, n := range counts {
+			if n > most {
+				source, most = s, n
+			}
+		}
+		available := l.clients.size - l.clients.open.Load() + most
+		return connlimit.Usage{Open: int(most), Max: int((available*weight + weight) / (weight + 1)), Holder: source.String()}
+	}
+	return ConnUsage{of(&l.clients), of(&l.socket), busiest(l.byPort, portWeight), busiest(l.byAddress, addressWeight)}
+}
+
+// admit assigns a slot to a new connection of the listener at the given address, or returns
+// nil if no slot is available. The argument probes is true if the connection may use the
+// slots reserved for health probes.
+func (l *connLimiter) admit(conn net.Conn, listener string, probes bool) *countedConn {
 	pools := []*connPool{&l.clients}
 	switch {
 	case conn.LocalAddr().Network() == "unix":
@@ -91,14 +175,16 @@ func (l *connLimiter) admit(conn net.Conn, probes bool) *countedConn {
 	case probes:
 		pools = append(pools, &l.probes)
 	}
-	c := &countedConn{Conn: conn, limiter: l, accepted: time.Now()}
-	var evicted *countedConn
+	remote, _ := netip.ParseAddrPort(fmt.Sprint(conn.RemoteAddr())) // connections without an IP address count as one client
+	c := &countedConn{Conn: conn, limiter: l, accepted: time.Now(), source: connSource{listener, remote.Addr().Unmap()}}
+	var evicted []*countedConn
 	l.mu.Lock()
 	for _, pool := range pools {
-		if evicted = pool.victim(c.accepted); evicted != nil {
-			l.dropLocked(evicted)
+		if victim := pool.victim(c.accepted); victim != nil && !l.fitsLocked(pool, c.source) {
+			l.dropLocked(victim)
+			evicted = append(evicted, victim)
 		}
-		if pool.open.Load() < pool.size {
+		if l.fitsLocked(pool, c.source) {
 			l.addLocked(c, pool)
 			break
 		}
@@ -108,11 +194,11 @@ func (l *connLimiter) admit(conn net.Conn, probes bool) *countedConn {
 		l.warned = c.accepted
 	}
 	l.mu.Unlock()
-	if evicted != nil {
-		evicted.Conn.Close()
+	for _, victim := range evicted {
+		victim.Conn.Close()
 	}
 	if warn {
-		l.log.Warn("connection limit reached: closing unauthenticated or new connections; look for a client that leaks connections", "limit", pools[0].size)
+		l.log.Warn("connection limit reached: closing unauthenticated or new connections; look for a client that leaks connections", "limit", pools[0].size, "listener", listener, "client", c.source.address)
 	}
 	if c.pool == nil {
 		l.metrics.rejected(rejectConns)
@@ -121,9 +207,9 @@ func (l *connLimiter) admit(conn net.Conn, probes bool) *countedConn {
 	return c
 }
 
-// victim returns the connection to evict from a full pool, or nil.
+// victim returns the connection to evict if a slot is needed, or nil.
 func (p *connPool) victim(now time.Time) *countedConn {
-	if oldest := p.evictable.Front(); oldest != nil && p.open.Load() >= p.size {
+	if oldest := p.evictable.Front(); oldest != nil {
 		if c := oldest.Value.(*countedConn); now.Sub(c.accepted) >= evictAfter {
 			return c
 		}
@@ -134,6 +220,7 @@ func (p *connPool) victim(now time.Time) *countedConn {
 func (l *connLimiter) addLocked(c *countedConn, pool *connPool) {
 	c.pool = pool
 	pool.open.Add(1)
+	l.countLocked(c, 1)
 	l.metrics.connections.Inc()
 	timeout := authTimeout
 	switch {
@@ -171,6 +258,7 @@ func (l *connLimiter) releaseLocked(c *countedConn) {
 	c.released = true
 	l.clearPendingLocked(c)
 	c.pool.open.Add(-1)
+	l.countLocked(c, -1)
 	l.metrics.connections.Dec()
 	if c.pool == &l.probes && !c.probed {
 		l.metrics.rejected(rejectConns)
@@ -213,8 +301,14 @@ func (l *connLimiter) authenticate(local net.Addr, who *principal) (pending bool
 	return false
 }
 
-// isCrowded reports whether three quarters of the client slots are in use.
-func (l *connLimiter) isCrowded() bool { return l.clients.open.Load() > l.clients.size*3/4 }
+// isCrowded reports whether three quarters of the slots that one address can get are in use.
+func (l *connLimiter) isCrowded() bool {
+	size := l.clients.size
+	if l.fair {
+		size = size * addressWeight / (addressWeight + 1)
+	}
+	return l.clients.open.Load() > size*3/4
+}
 
 // expire closes a connection that is still pending after its timeout.
 func (c *countedConn) expire() {

@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -119,6 +120,50 @@ func TestUnauthenticatedConnectionsAreClosed(t *testing.T) {
 		resp.Body.Close()
 		if !resp.Close {
 			t.Error("an anonymous HTTP connection was kept alive")
+		}
+	})
+}
+
+// One address gets half of the connections and one port three quarters, so other clients and
+// the operator can still connect.
+func TestGreedyClientsLeaveRoom(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := newSecured(t, cluster)
+		port := s.listen()
+		s.addr = port.Addr().String()
+		server := serve(t, port, s.node, api.Options{MaxFiles: 32}) // 16 connections
+		ln := server.WrapListenerWithRefusal(s.listen(), []byte("full"))
+		defer ln.Close()
+		accepted := make(chan net.Conn, 16)
+		go func() {
+			for c, err := ln.Accept(); err == nil; c, err = ln.Accept() {
+				accepted <- c
+			}
+		}()
+		flood := func(name string) (admitted int) {
+			for host := cluster.Net.Host(name); ; admitted++ {
+				c := must(host.DialTCP(t.Context(), ln.Addr().String()))
+				t.Cleanup(func() { c.Close() })
+				c.SetReadDeadline(time.Now().Add(time.Second))
+				if text, _ := io.ReadAll(c); string(text) == "full" {
+					return admitted
+				}
+			}
+		}
+		if got, u := flood("a"), server.ConnUsage(); got != 8 || u.Address.Max != 8 || !u.Address.High() || u.Port.High() {
+			t.Errorf("the first address got %d connections, want 8; usage: %+v", got, u)
+		}
+		if got, u := flood("b")+flood("c"), server.ConnUsage(); got != 4 || u.Port.Max != 12 || !u.Port.High() {
+			t.Errorf("further addresses got %d connections, want 4; usage: %+v", got, u)
+		}
+		if status, body := s.http("GET", "/v1/members", "", nil); status != http.StatusOK {
+			t.Errorf("another port: got %d %s", status, body)
+		}
+		for len(accepted) > 0 {
+			(<-accepted).Close()
+		}
+		if got := flood("d"); got == 0 {
+			t.Error("closed connections were not given to another address")
 		}
 	})
 }

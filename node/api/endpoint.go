@@ -97,7 +97,14 @@ func (s *Server) RegisterMetrics(metrics ...prometheus.Collector) error {
 // within 30 s, or it is closed. To authenticate it, call [Server.For] with its
 // addresses and a valid credential.
 func (s *Server) WrapListener(ln net.Listener, protocols ...string) net.Listener {
-	ln = s.bound(ln, false)
+	return s.WrapListenerWithRefusal(ln, nil, protocols...)
+}
+
+// WrapListenerWithRefusal is like WrapListener, but sends refusal, a short error in the
+// listener's protocol, to a client that exceeds a connection limit. It is sent in plaintext,
+// so a client that uses TLS sees only a failed handshake.
+func (s *Server) WrapListenerWithRefusal(ln net.Listener, refusal []byte, protocols ...string) net.Listener {
+	ln = s.bound(ln, false, refusal)
 	if s.opts.Security != nil {
 		ln = newSecureListener(ln, s.opts.Security, s.opts.Permissive, protocols...)
 	}

@@ -53,12 +53,14 @@ func (s *Server) OutOfFiles() (count uint64, last time.Time) {
 type boundedListener struct {
 	net.Listener
 	service *service
-	probes  bool // the listener serves health probes, and may use the slots reserved for them
+	probes  bool   // the listener serves health probes, and may use the slots reserved for them
+	addr    string // the listener's address
+	refusal []byte // sent to a client before its connection is closed; may be empty
 }
 
 // bound applies the server's connection limits to ln.
-func (s *service) bound(ln net.Listener, probes bool) net.Listener {
-	return &boundedListener{Listener: ln, service: s, probes: probes}
+func (s *service) bound(ln net.Listener, probes bool, refusal []byte) net.Listener {
+	return &boundedListener{Listener: ln, service: s, probes: probes, addr: ln.Addr().String(), refusal: refusal}
 }
 
 func (l *boundedListener) Accept() (net.Conn, error) {
@@ -71,8 +73,11 @@ func (l *boundedListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err // net/http retries temporary errors with backoff
 		}
-		if counted := l.service.limiter.admit(c, l.probes); counted != nil {
+		if counted := l.service.limiter.admit(c, l.addr, l.probes); counted != nil {
 			return counted, nil
+		}
+		if len(l.refusal) > 0 {
+			_, _ = c.Write(l.refusal) // does not block, because the socket's buffer is empty
 		}
 		c.Close()
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/audit"
+	"github.com/meshkv/meshkv/internal/base/connlimit"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/internal/services/hold"
 	"github.com/meshkv/meshkv/trust/vault"
@@ -26,6 +27,9 @@ type Options struct {
 	// Registry is served at /metrics, and the server registers its own metrics in it. A
 	// registry can be used by only one Server. Default: a new registry.
 	Registry *prometheus.Registry
+	// SparseMetrics omits from /metrics the counters and histograms that have counted
+	// nothing, if they have a label other than keyspace or group.
+	SparseMetrics bool
 	// Logger receives debug messages about misbehaving connections. Default: discard.
 	Logger *slog.Logger
 	// Host is the host name on which the server listens, if any. To prevent DNS
@@ -92,10 +96,15 @@ type Options struct {
 	WriteTimeout time.Duration
 	// MaxConns bounds the network connections of Serve and WrapListener together. Unix
 	// sockets have a separate limit of the same size, and health probes have a
-	// small reserve. Default 4096.
+	// small reserve. By default, the limits derive from MaxFiles, and one port or client
+	// address gets only a share of the connections.
 	MaxConns int
+	// MaxFiles is the number of file descriptors from which the default connection limits
+	// derive. Default: the limit of the process.
+	MaxFiles int
 	// MaxWatches limits the watches on all connections together. Further ones are
-	// rejected as overloaded. Default 10,000.
+	// rejected as overloaded. Clients of a Unix socket may exceed the limit by a tenth.
+	// Default 10,000.
 	MaxWatches int
 	// MaxInflight limits the requests in flight on one native connection. Further ones
 	// are rejected as overloaded. Default 1024.
@@ -111,7 +120,7 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.IdleTimeout, 60*time.Second)
 	setDefault(&o.KeepAlive, 620*time.Second)
 	setDefault(&o.WriteTimeout, 30*time.Second)
-	setDefault(&o.MaxConns, 4096)
+	setDefault(&o.MaxFiles, connlimit.Files())
 	setDefault(&o.MaxWatches, 10_000)
 	setDefault(&o.MaxInflight, 1024)
 	setDefault(&o.MaxInflightBytes, 256<<20)
@@ -220,7 +229,7 @@ func (s *Server) Serve(ln net.Listener) error {
 	}
 	s.servers[srv] = struct{}{}
 	s.mu.Unlock()
-	ln = s.bound(ln, !s.opts.Nodes)
+	ln = s.bound(ln, !s.opts.Nodes, nil)
 	if s.opts.Security != nil && !s.opts.Nodes {
 		ln = newSecureListener(ln, s.opts.Security, s.opts.Permissive)
 	}
@@ -300,7 +309,11 @@ func (s *Server) endRequest() {
 
 // admitWatch reserves one of the MaxWatches slots, or returns an error.
 func (s *Server) admitWatch(t transport) error {
-	if s.watches.Add(1) > int64(s.opts.MaxWatches) {
+	limit := s.opts.MaxWatches
+	if s.guard != nil && s.guard.principal.via == viaSocket {
+		limit += limit / 10 // so that clients cannot lock out the operator
+	}
+	if s.watches.Add(1) > int64(limit) {
 		s.watches.Add(-1)
 		s.metrics.rejected(rejectWatches)
 		return errTooManyWatches

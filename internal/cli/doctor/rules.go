@@ -18,8 +18,8 @@ import (
 const (
 	// ClockTolerance is the largest acceptable difference between two nodes' clocks.
 	ClockTolerance = time.Second
-	// minOpenFiles is the lowest acceptable limit on open files. Clients alone may open
-	// 4,096 connections.
+	// minOpenFiles is the lowest acceptable limit on open files. The connection limits
+	// derive from it.
 	minOpenFiles = 2048
 	// maxStorageLag is the longest acceptable time for a write to reach the disk.
 	maxStorageLag = 5 * time.Second
@@ -318,7 +318,7 @@ const defaultFix = "see the warnings in docs/troubleshooting.md"
 
 // perNode lists the codes of warnings that concern only the reporting node. If several
 // nodes report one, these are separate problems.
-var perNode = []problem.Code{problem.Memory, problem.Certificate, problem.NameConflict, problem.RaftStalled, problem.ReplicaDamaged}
+var perNode = []problem.Code{problem.Memory, problem.Connections, problem.Certificate, problem.NameConflict, problem.RaftStalled, problem.ReplicaDamaged}
 
 // remainingWarnings returns the node warnings that no rule has explained. A warning that
 // several nodes share becomes one problem.

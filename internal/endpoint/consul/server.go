@@ -23,6 +23,10 @@ const (
 	maxHeaderBytes = 16 << 10
 )
 
+// tooManyConnections is the response to a client that exceeds a connection limit.
+const tooManyConnections = "HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n" +
+	"too many connections to this port or from this address; close idle connections, or use another agent\n"
+
 // DefaultKeyspace is the strong keyspace that holds Consul's keys and sessions, unless
 // the operator chooses another.
 const DefaultKeyspace = "consul"
@@ -89,7 +93,7 @@ func (s *Server) Serve(ln net.Listener) error {
 	defer wg.Wait()
 	defer s.cancel()
 	wg.Go(func() { s.keeper.run(s.lifetime) })
-	if err := s.http.Serve(s.node.API().WrapListener(ln, "http/1.1")); !errors.Is(err, http.ErrServerClosed) {
+	if err := s.http.Serve(s.node.API().WrapListenerWithRefusal(ln, []byte(tooManyConnections), "http/1.1")); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil

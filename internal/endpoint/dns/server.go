@@ -18,8 +18,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
-	"golang.org/x/net/netutil"
 
+	"github.com/meshkv/meshkv/internal/base/connlimit"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -34,8 +34,6 @@ const (
 	maxUDPSize = 1232
 	// maxQuerySize bounds a query over UDP.
 	maxQuerySize = 4096
-	// maxConnections bounds the open TCP connections. Further clients wait to be accepted.
-	maxConnections = 256
 	// idleTimeout closes a TCP connection on which no query arrives.
 	idleTimeout = 10 * time.Second
 	// errorDelay is the pause after a failed read or accept.
@@ -116,12 +114,13 @@ func (s *Server) Serve(ctx context.Context, udp *net.UDPConn, tcp net.Listener) 
 	for range runtime.GOMAXPROCS(0) {
 		wg.Go(func() { s.serveUDP(ctx, &wg, socket) })
 	}
-	tcp = netutil.LimitListener(tcp, maxConnections)
+	conns := newConnTable(connlimit.OfProcess().DNS)
 	wg.Go(func() {
 		for {
 			conn, err := tcp.Accept()
 			if err == nil {
-				wg.Go(func() { s.serveTCP(ctx, conn) })
+				conns.add(conn)
+				wg.Go(func() { s.serveTCP(ctx, conns, conn) })
 			} else if errors.Is(err, net.ErrClosed) || wait.Sleep(ctx, errorDelay) != nil {
 				return
 			}
@@ -196,8 +195,8 @@ func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup, socket udpSoc
 	}
 }
 
-func (s *Server) serveTCP(ctx context.Context, conn net.Conn) {
-	defer conn.Close()
+func (s *Server) serveTCP(ctx context.Context, conns *connTable, conn net.Conn) {
+	defer conns.remove(conn)
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	client, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
 	framed := &dns.Conn{Conn: conn}
@@ -211,8 +210,10 @@ func (s *Server) serveTCP(ctx context.Context, conn net.Conn) {
 			return
 		}
 		if x.upstream != "" {
+			conns.setIdleSince(conn, time.Time{})
 			s.forwarder.complete(ctx, x)
 		}
+		conns.setIdleSince(conn, time.Now())
 		if conn.SetDeadline(time.Now().Add(idleTimeout)) != nil {
 			return
 		}

@@ -104,7 +104,7 @@ const acceptRetryDelay = 100 * time.Millisecond
 
 // Serve accepts connections on ln until Stop, and then returns nil. It closes ln.
 func (s *Server) Serve(ln net.Listener) error {
-	ln = s.api.WrapListener(ln)
+	ln = s.api.WrapListenerWithRefusal(ln, []byte("-ERR max number of clients reached\r\n"))
 	defer ln.Close()
 	s.mu.Lock()
 	s.listeners = append(s.listeners, ln)

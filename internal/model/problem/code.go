@@ -43,6 +43,7 @@ const (
 	DiskSlow       Code = "disk_slow"       // writes take too long to reach the disk
 	DiskUnwritable Code = "disk_unwritable" // the data directory cannot be written
 	Files          Code = "files"           // file descriptors are running out
+	Connections    Code = "connections"     // the connection limit in Subject is nearly reached
 	Memory         Code = "memory"          // memory is running out
 	Version        Code = "version"         // members run different versions
 )

@@ -42,6 +42,12 @@ func newNodeCollector(cfg MetricsConfig) prometheus.Collector {
 		gauge(describe("warnings", "Conditions that need an operator's attention. The node's status lists them."), float64(len(cfg.Status.Warnings())))
 		gauge(describe("memory_bytes", "Memory that the process uses, excluding garbage."), float64(cfg.Capacity.Memory.InUse()))
 		gauge(describe("memory_max_bytes", "Memory limit of the process; 0 if there is none."), float64(cfg.Capacity.Memory.Limit()))
+		open := describe("connections_open", "Inbound connections that count toward a limit.", "limit")
+		most := describe("connections_max", "Inbound connections that a limit allows.", "limit")
+		for _, l := range cfg.Status.connectionLimits() {
+			gauge(open, float64(l.Open), l.name)
+			gauge(most, float64(l.Max), l.name)
+		}
 		if st, ok := cfg.Status.Storage(); ok {
 			for _, m := range storage {
 				m.collect(ch, &st)

@@ -45,6 +45,7 @@ func (r *Reporter) collectWarnings() (all []problem.Problem) {
 			Fix:   "give it another name (--name). If its data directory is a copy of this node's, also give it an empty data directory",
 		})
 	}
+	all = append(all, connectionWarnings(r.connectionLimits())...)
 	all = append(all, r.cfg.Security.Warnings(r.cfg.API())...)
 	if clock := r.wrongClockWarnings(); len(clock) > 0 {
 		all = append(all, clock...) // skip the reachability warnings, which would wrongly blame a firewall for the clock problem

@@ -1,0 +1,37 @@
+// Package connlimit divides the file descriptors of the process among the kinds of inbound
+// connection, so that no kind can starve another, or the node's own files and links.
+package connlimit
+
+// assumedFiles stands for the limit on systems that have none. It is the lowest limit at
+// which every kind of connection reaches its maximum.
+const assumedFiles = 65536
+
+// Limits are the numbers of inbound connections that a node accepts. Together they leave at
+// least an eighth of the file descriptors free. Each has a maximum, because connections also
+// cost memory.
+type Limits struct {
+	Clients int // over the API, etcd, Redis and Consul ports together
+	Peers   int // from other nodes, to forward calls or to follow a strong keyspace
+	Socket  int // to the Unix socket
+	DNS     int // DNS over TCP
+}
+
+// For returns the limits of a process that may open the given number of files.
+func For(files int) Limits {
+	files = min(files, assumedFiles)
+	return Limits{Clients: min(files/2, 16384), Peers: files / 4, Socket: files / 16, DNS: min(files/16, 256)}
+}
+
+// OfProcess returns the limits of this process.
+func OfProcess() Limits { return For(Files()) }
+
+// A Usage says how close a node is to one limit.
+type Usage struct {
+	Open, Max int
+	// Holder names the port or the client that Open counts. It is empty if the limit
+	// applies to all of them together.
+	Holder string
+}
+
+// High reports whether 80% of the limit is in use.
+func (u Usage) High() bool { return u.Open > 0 && u.Open*5 >= u.Max*4 }
