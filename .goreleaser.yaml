@@ -3,7 +3,15 @@ version: 2
 
 before:
   hooks:
-    - go run -tags manpages ./cmd/meshkv dist-docs
+    - >-
+      sh -c 'v=$(cat node/VERSION); case {{ .Version }} in "$v" | "$v"-*) ;;
+      *) echo "node/VERSION has $v, but the tag or snapshot.version_template has {{ .Version }}"; exit 1 ;; esac'
+    - env CGO_ENABLED=0 go run -trimpath -tags manpages,grpcnotrace ./cmd/meshkv dist-docs
+
+# Packages of snapshots sort by the time of their commit, after every earlier release and before their own. In a
+# repository without a remote, GoReleaser ignores the commit, and the time of the build stands in.
+snapshot:
+  version_template: '0.4.0-{{ if eq .ShortCommit "none" }}{{ .Timestamp }}{{ else }}{{ .CommitTimestamp }}.g{{ .ShortCommit }}{{ end }}'
 
 builds:
   - id: meshkv
@@ -14,7 +22,7 @@ builds:
     tags: [grpcnotrace]
     goos: [linux, darwin, windows]
     goarch: [amd64, arm64]
-    ldflags: ["-s -w -X github.com/meshkv/meshkv/node.release={{ .Version }}"]
+    ldflags: [-s -w]
     mod_timestamp: "{{ .CommitTimestamp }}"
 
 archives:
@@ -22,7 +30,7 @@ archives:
     format_overrides:
       - goos: windows
         formats: [zip]
-    files: [LICENSE, README.md, CHANGELOG.md, dist-docs/**/*, packaging/systemd/*]
+    files: [LICENSE, README.md, CHANGELOG.md, dist-docs/**/*, packaging/meshkv.toml, packaging/systemd/*, packaging/scripts/*, packaging/monitoring/*]
 
 nfpms:
   - package_name: meshkv
@@ -37,10 +45,22 @@ nfpms:
     bindir: /usr/bin
     section: database
     contents:
+      # postinstall.sh copies this file to /etc, so that an upgrade never changes a setting or asks about one.
       - src: packaging/meshkv.toml
-        dst: /etc/meshkv.toml
-        type: config|noreplace
-        file_info: {mode: 0640} # it may contain a join token; postinstall.sh sets the group
+        dst: /usr/share/meshkv/meshkv.toml
+      - dst: /etc/meshkv.toml # earlier packages owned it, and rpm would delete it with them
+        type: ghost
+        packager: rpm
+        file_info: {mode: 0640}
+      - src: packaging/monitoring/*
+        dst: /usr/share/meshkv/monitoring/
+      - src: LICENSE
+        dst: /usr/share/doc/meshkv/copyright
+        packager: deb
+      - src: LICENSE
+        dst: /usr/share/licenses/meshkv/LICENSE
+        type: license
+        packager: rpm
       - src: packaging/systemd/meshkv.service
         dst: /usr/lib/systemd/system/meshkv.service
       - src: packaging/systemd/meshkv-net.service
@@ -64,6 +84,7 @@ nfpms:
 
 sboms:
   - artifacts: archive
+    disable: "{{ .IsSnapshot }}" # requires syft
 
 checksum:
   name_template: checksums.txt

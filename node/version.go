@@ -8,7 +8,8 @@ import (
 	"sync"
 )
 
-// sourceVersion is the release that this source is, or will become. It is in a file of its own, which GoReleaser reads too.
+// sourceVersion is the release that this source is, or will become. It is in a file of its own, against which GoReleaser
+// checks the version of the packages.
 //
 //go:embed VERSION
 var sourceVersion string

@@ -1,10 +1,41 @@
 #!/bin/sh
-# Removing the package keeps the data. Purging it deletes the data too.
+# Removing the package keeps the data. Purging it deletes the data too, except for the backups.
 set -e
+
+# remove_network undoes what "meshkv net run" did to this host. The binary is gone by now, and so may the cluster be.
+remove_network() {
+	rm -f /etc/cni/net.d/10-meshkv.conflist
+	if [ -e /sys/class/net/meshkv-vx ]; then
+		ip link delete meshkv-vx || echo "meshkv: the device meshkv-vx remains until the next reboot"
+	fi
+	for table in filter nat; do
+		for parent in $(iptables -w -t $table -S | sed -n 's/^-N MESHKV-//p'); do
+			iptables -w -t $table -D "$parent" -j "MESHKV-$parent" || true # a firewall may have flushed the parent
+			{ iptables -w -t $table -F "MESHKV-$parent" && iptables -w -t $table -X "MESHKV-$parent"; } ||
+				echo "meshkv: the chain MESHKV-$parent remains until the next reboot"
+		done
+	done
+	echo "meshkv: this host had not left the container network. To free its subnet, run 'meshkv force-leave NODE' on another host."
+	echo "meshkv: if it runs Docker or podman, also run 'docker network rm meshkv' or 'podman network rm meshkv'."
+}
+
 if [ "$1" = purge ]; then
-	rm -rf /var/lib/meshkv /var/lib/meshkv-net
-	if getent passwd meshkv >/dev/null; then
-		userdel meshkv || true
+	if [ -e /var/lib/meshkv-net/state.json ]; then
+		remove_network
+	fi
+	# The user stays. It may own files elsewhere, such as another data directory, which would pass to the next user with its ID.
+	for dir in /var/lib/meshkv /var/lib/meshkv-net; do
+		if mountpoint -q $dir; then
+			find $dir/ -mindepth 1 -delete
+		else
+			rm -rf $dir
+		fi
+	done
+	rm -f /etc/meshkv.toml /etc/systemd/system/meshkv.service.d/data-dir.conf
+	rmdir /etc/systemd/system/meshkv.service.d 2>/dev/null || true # unless the administrator has files there
+	if [ -d /var/lib/meshkv-backup ]; then
+		chown -R root:root /var/lib/meshkv-backup
+		echo "meshkv: the backups in /var/lib/meshkv-backup are kept, and now belong to root"
 	fi
 fi
 if [ -d /run/systemd/system ]; then

@@ -8,3 +8,7 @@ remove | 0)
 	fi
 	;;
 esac
+# rpm is about to delete the configuration file, which it does not know to be one.
+if [ "$1" = 0 ] && [ -e /etc/meshkv.toml ]; then
+	cp -p /etc/meshkv.toml /etc/meshkv.toml.rpmsave
+fi
