@@ -24,7 +24,7 @@ serve() {
 	local dir=$work/proxy/$1/@v nested
 	mkdir -p "$dir"
 	echo "$2" >>"$dir/list"
-	printf '{"Version":"%s"}\n' "$2" >"$dir/$2.info"
+	printf '{"Version":"%s"}\n' "$2" | tee "$dir/$2.info" >"$dir/../@latest"
 	git ls-tree --object-only "$3" go.mod | xargs git cat-file blob >"$dir/$2.mod"
 	mapfile -t nested < <(git ls-tree -r --name-only "$3" | sed -n 's#\(.*\)/go.mod$#:(exclude)\1#p')
 	git archive --format=zip --prefix="$1@$2/" -o "$dir/$2.zip" "$3" . "${nested[@]}"
@@ -32,8 +32,7 @@ serve() {
 }
 serve "$module" "$version" HEAD
 GOPROXY=file://$work/proxy,$(go env GOPROXY)
-GOFLAGS="$(go env GOFLAGS) -mod=mod"
-export GOPROXY GOFLAGS GONOSUMDB=$module
+export GOPROXY GONOSUMDB=$module
 
 if [ "${1:-}" = valkeyrie ]; then
 	# The store must require a version that a real proxy can serve: a tag, or a commit in this history.
@@ -57,9 +56,13 @@ if [ "${1:-}" = valkeyrie ]; then
 	exit
 fi
 
+# The commands come from the manual.
+install=$(grep -m1 '^go install ' docs/install.md)
+get=$(grep -m1 '^go get ' docs/go.md)
+reported=$(git show HEAD:node/VERSION)+${version##*-}
 cd "$work"
-GOBIN=$work go install "$module/cmd/meshkv@$version"
-"$work/meshkv" --version | grep -F "$version"
+GOBIN=$work sh -c "$install"
+"$work/meshkv" --version | grep -F "$reported"
 
 mkdir program
 cd program
@@ -98,6 +101,6 @@ func main() {
 	fmt.Println(string(e.Value))
 }
 GO
-go get "$module@$version" 2>/dev/null
+sh -c "$get"
 go run . | grep -x world
 echo "the module installs, and a program embeds it"

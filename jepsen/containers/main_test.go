@@ -6,11 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"syscall"
 	"testing"
 
@@ -39,25 +37,8 @@ func TestMain(m *testing.M) {
 			binary, err := agents.Binary(context.Background(), dir)
 			return errors.Join(err, os.Setenv(agents.BinaryEnv, binary), os.Setenv(cgroupEnv, "/"+cgroup), os.Setenv("TMPDIR", dir))
 		},
-		Cleanup: func() { removeCgroups(cgroup) },
+		Cleanup: func() { isolate.RemoveCgroups(cgroup) },
 	}, func(string) int { return m.Run() })
-}
-
-// removeCgroups removes the named cgroup and its descendants from every hierarchy.
-func removeCgroups(name string) {
-	roots, _ := filepath.Glob("/sys/fs/cgroup/*/" + name)
-	var dirs []string
-	for _, root := range append(roots, "/sys/fs/cgroup/"+name) {
-		filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-			if err == nil && d.IsDir() {
-				dirs = append(dirs, path)
-			}
-			return nil
-		})
-	}
-	for _, dir := range slices.Backward(dirs) {
-		os.Remove(dir)
-	}
 }
 
 // kernelProbe uses each feature of the kernel that the hosts and the switch need.

@@ -102,9 +102,8 @@ type host struct {
 	procs         []*proc
 }
 
-// add boots a host and starts its agent. The first host is the server of a secured
-// cluster, which the others join.
-func (s *site) add(name, runtime string) *host {
+// addBare boots a host without an agent.
+func (s *site) addBare(name, runtime string) *host {
 	h := &host{t: s.t, site: s, name: name, runtime: runtime, addr: netip.AddrFrom4([4]byte{198, 51, 100, byte(len(s.hosts) + 1)}), disk: s.t.TempDir()}
 	s.hosts = append(s.hosts, h)
 	s.t.Cleanup(func() {
@@ -117,6 +116,13 @@ func (s *site) add(name, runtime string) *host {
 		}
 	})
 	h.boot()
+	return h
+}
+
+// add boots a host and starts its agent. The first host is the server of a secured
+// cluster, which the others join.
+func (s *site) add(name, runtime string) *host {
+	h := s.addBare(name, runtime)
 	h.flags = []string{"--name", name, "--advertise", h.addr.String() + ":7950", "--init"}
 	if server := s.hosts[0]; h != server {
 		h.flags[4] = "--join=" + server.run("meshkv", "join-token", "-o", "raw")

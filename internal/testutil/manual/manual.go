@@ -1,0 +1,29 @@
+// Package manual reads the code blocks of the documentation, for tests that run its commands as written.
+package manual
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+// Blocks returns the code blocks of the section with the given second-level heading, in the Markdown file at path. It fails the
+// test if there are none.
+func Blocks(t testing.TB, path, heading string) (blocks []string) {
+	t.Helper()
+	page, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	parts := strings.Split(section, "\n```")
+	for i := 1; i < len(parts); i += 2 {
+		_, code, _ := strings.Cut(parts[i], "\n") // after the name of the language
+		blocks = append(blocks, code)
+	}
+	if len(blocks) == 0 {
+		t.Fatalf("%s has no section %q with a code block", path, heading)
+	}
+	return blocks
+}
