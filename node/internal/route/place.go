@@ -87,7 +87,7 @@ func (t *target) placeAtOnce(replica *replicas.Replica, writes, addsData bool) (
 			return replica.Keyspace, replica
 		}
 	case !t.shadowed:
-		if space, ok := t.router.cfg.Strong.Voter(t.name); ok {
+		if space, ok := t.router.cfg.Strong.Voter(t.name); ok && !space.OutOfContact() {
 			return space, nil
 		}
 	}
@@ -127,8 +127,10 @@ func (r *Router) placeLinearizable(c *client.Call) *strong.Space {
 	if c.Op != client.OpGet || c.Member != "" || o != nil && (o.After != "" || o.Token != nil || o.Local || o.Revision != 0 || o.Siblings) {
 		return nil
 	}
-	space, _ := r.cfg.Strong.Voter(c.Keyspace)
-	return space
+	if space, ok := r.cfg.Strong.Voter(c.Keyspace); ok && !space.OutOfContact() {
+		return space
+	}
+	return nil
 }
 
 // awaitIsStrong reports whether the target's name refers to a strong keyspace. It
@@ -237,6 +239,9 @@ func (t *target) placeStrong(ctx context.Context, c *client.Call) (placement, er
 			space, ok = cfg.Strong.AwaitLocal(ctx, t.name)
 		}
 	}
+	if ok && !t.fromPeer && needsLeader(c) && space.OutOfContact() && cfg.Strong.MayBeCutOff(t.name) {
+		return p, nil // forward the call as an agent does, because another server may reach the leader
+	}
 	if ok {
 		p.local = space
 		return p, t.checkCapacity(c)
@@ -257,6 +262,19 @@ func (t *target) placeStrong(ctx context.Context, c *client.Call) (placement, er
 		return t.placeStrong(ctx, c)
 	}
 	return p, nil
+}
+
+// needsLeader reports whether c, a call on a strong keyspace, fails without a leader.
+func needsLeader(c *client.Call) bool {
+	switch c.Op {
+	case client.OpStrong:
+		return !strong.AcceptsStale(c.Strong)
+	case client.OpGet:
+		return c.Get == nil || !c.Get.Local
+	case client.OpList:
+		return c.List == nil || !c.List.Local
+	}
+	return c.Changes()
 }
 
 // allowsStaleRead reports whether c accepts possibly stale data, so that a read-only
