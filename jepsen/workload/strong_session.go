@@ -90,7 +90,7 @@ func (s *Site) runSession(ctx context.Context, id int, at Node, key string, rng 
 			if errors.Is(err, client.ErrSessionLost) {
 				return sessionStatus{Lost: true}, nil
 			}
-			alive = out == sessionStatus{}
+			alive = err == nil && out == sessionStatus{}
 			return out, err
 		})
 		return alive
