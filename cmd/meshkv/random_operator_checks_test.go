@@ -114,7 +114,7 @@ func (r *operatorRun) examine() (report doctorReport) {
 		r.lastVerdict = verdict
 		r.notef("doctor at %s: %s", at.name, verdict)
 	}
-	if report.Well {
+	if report.Well && !time.Now().Before(r.faultsEnd) { // doctor may not have noticed a new fault yet
 		r.checkHealthy()
 	}
 	return report
@@ -187,6 +187,7 @@ func (r *operatorRun) checkAccessToken() {
 // settle runs the commands that doctor suggests until it reports a healthy cluster.
 // All nodes of the inventory must be running, so any other member is gone permanently.
 func (r *operatorRun) settle() {
+	time.Sleep(time.Until(r.faultsEnd))
 	var (
 		deadline  = time.Now().Add(procedureTimeout)
 		firstSeen = make(map[string]time.Time) // when each suggested command first appeared

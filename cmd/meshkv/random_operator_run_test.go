@@ -8,7 +8,9 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
+	"testing"
 	"testing/synctest"
 	"time"
 
@@ -20,6 +22,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/operator"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
+	"github.com/meshkv/meshkv/node"
 )
 
 // The keyspaces of every run.
@@ -45,14 +48,18 @@ type operatorRun struct {
 	oracle *operator.Oracle
 	load   *clientLoad
 
-	nodes        []*managedNode  // the operator's inventory, oldest first
-	named        int             // number of node names assigned so far
-	strong       []string        // strong keyspaces, without the placement table
-	destroyed    map[string]bool // IDs of replicas whose Raft state was deleted
-	accessToken  string          // empty unless the cluster is secured
-	backup       *savedBackup
-	lastVerdict  string // doctor's most recent result
-	majorityLost bool   // the current step has destroyed a majority of some group
+	nodes       []*managedNode  // the operator's inventory, oldest first
+	named       int             // number of node names assigned so far
+	strong      []string        // strong keyspaces, without the placement table
+	destroyed   map[string]bool // IDs of replicas whose Raft state was deleted
+	accessToken string          // empty unless the cluster is secured
+	backup      *savedBackup
+	lastVerdict string // doctor's most recent result
+	reached     int    // number of steps that have started
+	starts      int    // number of agents started so far
+	// faultsEnd is when the last fault so far is healed.
+	faultsEnd    time.Time
+	majorityLost bool // the current step has destroyed a majority of some group
 
 	timeline  output // what the operator did
 	log       output // the timeline, interleaved with the logs of all nodes
@@ -61,13 +68,16 @@ type operatorRun struct {
 	elapsed   time.Duration
 }
 
-func newOperatorRun(bed *testbed, plan operator.Plan) *operatorRun {
+func newOperatorRun(t *testing.T, c *nodetest.Cluster, plan operator.Plan) *operatorRun {
+	bed := &testbed{t: t, cluster: c}
+	bed.operator = bed.newSystem()
 	oracle := new(operator.Oracle)
 	return &operatorRun{bed: bed, plan: plan, oracle: oracle, load: newClientLoad(oracle, tier.Rand(bed.t)), destroyed: make(map[string]bool)}
 }
 
-func (r *operatorRun) execute() {
-	start, reached := time.Now(), 0
+// execute calls script, and records the violation that ends it, if any.
+func (r *operatorRun) execute(script func()) {
+	start := time.Now()
 	defer func() {
 		r.elapsed = time.Since(start)
 		failure := recover()
@@ -78,26 +88,46 @@ func (r *operatorRun) execute() {
 				r.violation = v
 			}
 			r.notef("VIOLATION %v", v)
-			r.plan.Steps = r.plan.Steps[:reached]
+			r.plan.Steps = r.plan.Steps[:r.reached]
 		} else if failure != nil {
 			panic(failure)
 		}
 		r.load.stop()
 	}()
+	script()
+}
+
+// prepare creates the cluster and its keyspaces, and starts the clients.
+func (r *operatorRun) prepare() {
 	r.formCluster(r.plan.Servers, r.plan.Agents)
 	r.createKeyspace(mainSpace)
 	r.must(r.nodes[0], "keyspace", "create", eventualSpace)
 	r.settle()
 	r.load.start()
-	for i, step := range r.plan.Steps {
-		reached = i + 1
-		r.notef("STEP %d: %v", reached, step)
-		time.Sleep(time.Duration(100+70*step.Target) * time.Millisecond) // lets the clients work, and varies the phase of timers
-		r.perform(step)
-		r.checkData(r.nodes[i%len(r.nodes)])
-		if r.examine(); !step.Has(operator.Hurry) {
-			r.settle()
-		}
+}
+
+// beginStep announces the next step of the plan.
+func (r *operatorRun) beginStep(step operator.Step) {
+	r.reached++
+	r.notef("STEP %d: %v", r.reached, step)
+	time.Sleep(time.Duration(100+70*step.Target) * time.Millisecond) // lets the clients work, and varies the phase of timers
+}
+
+// performAndCheck executes a procedure, and checks the data and doctor's verdict.
+func (r *operatorRun) performAndCheck(step operator.Step) {
+	r.perform(step)
+	r.checkData(r.nodes[(r.reached-1)%len(r.nodes)])
+	if r.examine(); !step.Has(operator.Hurry) {
+		r.settle()
+	}
+}
+
+// operate is the script of a plan without faults.
+func (r *operatorRun) operate() {
+	r.prepare()
+	for _, step := range r.plan.Steps {
+		r.beginStep(step)
+		r.performAndCheck(step)
 	}
 	r.settle()
 	r.load.stop()
@@ -120,9 +150,11 @@ func (r *operatorRun) notef(format string, args ...any) {
 
 // A managedNode is a node in the operator's inventory.
 type managedNode struct {
-	name   string
-	server bool
-	zone   string
+	name    string
+	server  bool
+	zone    string
+	nat     bool // the node is behind NAT
+	partial bool // the node replicates only mainSpace and eventualSpace
 	// bootstrap holds the flags with which the node created the cluster. They stay in
 	// its configuration until a step removes them.
 	bootstrap []string
@@ -132,6 +164,28 @@ type managedNode struct {
 	addr  string // for --addr: the admin socket of a secured node, or else the API
 	agent *command
 	conn  *client.Client
+
+	// process is what clients know about the node. It is nil before the first start.
+	process atomic.Pointer[processState]
+}
+
+// A processState describes a node's latest process. It is immutable.
+type processState struct {
+	pid      int
+	changes  uint64 // counts the node's starts and signals
+	stopping bool   // the operator has told the process to exit
+	done     <-chan struct{}
+	conn     *client.Client
+	machine  *nodetest.Machine
+}
+
+// setStopping records whether the node's process may reject requests.
+func (n *managedNode) setStopping(stopping bool) {
+	if old := n.process.Load(); old != nil {
+		p := *old
+		p.changes, p.stopping = p.changes+1, stopping
+		n.process.Store(&p)
+	}
 }
 
 func (n *managedNode) running() bool {
@@ -165,7 +219,17 @@ func (r *operatorRun) provision(n *managedNode) {
 	if n.sys != nil {
 		r.unplug(n)
 	}
-	n.sys = r.bed.newSystem()
+	if n.sys = r.bed.newSystem(); n.nat {
+		r.hideBehindNAT(n)
+	}
+}
+
+// hideBehindNAT lets only the operator and the clients open connections to a node's machine.
+func (r *operatorRun) hideBehindNAT(n *managedNode) {
+	host, network := n.sys.machine.Host, r.bed.cluster.Net
+	host.Masquerade(network.Host("nat-" + host.Name()).IP())
+	network.Block(testnet.Route{To: host.Name(), Traffic: testnet.Requests | testnet.Packets})
+	network.Unblock(testnet.Route{From: r.bed.operator.machine.Name(), To: host.Name()})
 }
 
 // unplug makes a node's machine drop all traffic, like a terminated instance.
@@ -213,8 +277,16 @@ func (r *operatorRun) contact(except ...*managedNode) *managedNode {
 func (r *operatorRun) formCluster(servers, agents int) {
 	var founders []string
 	for i := range servers + agents {
-		if n := r.addNode(i < servers); n.server {
+		n := r.addNode(i < servers)
+		n.zone = zoneNames[i%max(r.plan.Zones, 1)%len(zoneNames)]
+		switch {
+		case n.server:
 			founders = append(founders, n.name)
+		case i < servers+r.plan.NAT:
+			n.nat = true
+			r.hideBehindNAT(n)
+		case i < servers+r.plan.NAT+r.plan.Partial:
+			n.partial = true
 		}
 	}
 	founders = founders[:servers-(servers+1)%2] // round down to an odd count: 1, 3 or 5
@@ -265,6 +337,9 @@ func (n *managedNode) agentArgs(seeds []*managedNode) []string {
 	if n.server {
 		args = append(args, "--server")
 	}
+	if n.partial {
+		args = append(args, "--keyspaces", mainSpace+","+eventualSpace)
+	}
 	return append(args, n.bootstrap...)
 }
 
@@ -274,6 +349,16 @@ func (r *operatorRun) tryStart(n *managedNode, seeds []*managedNode) bool {
 	r.notef("start %s at %v: %s", n.name, n.sys.machine.Host.IP(), strings.Join(args[7:], " "))
 	n.agent = n.sys.command(args...)
 	n.agent.app.stderr = io.MultiWriter(&n.agent.stderr, prefixWriter{n.name + " ", &r.log})
+	if r.plan.Churn || r.plan.Soak {
+		n.agent.app.sys = shortLivedSystem{n.sys}
+	}
+	// Clients can reach the process before it prints that it serves.
+	r.starts++
+	process := processState{pid: r.starts, done: n.agent.done, conn: n.conn, machine: n.sys.machine}
+	if old := n.process.Load(); old != nil {
+		process.changes = old.changes + 1
+	}
+	n.process.Store(&process)
 	serves := n.agent.start().stdout.until(func(text string) bool { return strings.HasSuffix(text, "\n") })
 	if !serves {
 		r.interrupt(n)
@@ -304,6 +389,9 @@ func (r *operatorRun) connect(n *managedNode) {
 		r.disconnect(n)
 		n.addr, n.conn = addr, r.dial(addr, "")
 		r.load.setNode(n.name, n.conn)
+		process := *n.process.Load()
+		process.conn = n.conn
+		n.process.Store(&process)
 	}
 }
 
@@ -335,6 +423,7 @@ func (r *operatorRun) stop(n *managedNode) {
 }
 
 func (r *operatorRun) interrupt(n *managedNode) {
+	n.setStopping(true)
 	n.agent.cancel(errInterrupted)
 	r.awaitExit(n)
 }
@@ -357,11 +446,7 @@ func (r *operatorRun) kill(nodes ...*managedNode) {
 		files[i] = n.disk().Snapshot()
 	}
 	for _, n := range nodes {
-		r.notef("kill %s", n.name)
-		r.oracle.Crash(n.name, time.Now())
-		n.sys.machine.Host.Kill()
-		n.disk().Fail(syscall.EIO)
-		n.agent.cancel(errInterrupted)
+		r.terminate(n)
 	}
 	for i, n := range nodes {
 		r.awaitExit(n)
@@ -370,6 +455,16 @@ func (r *operatorRun) kill(nodes ...*managedNode) {
 		n.disk().Heal()
 		n.sys.machine.Host.Revive()
 	}
+}
+
+// terminate disconnects a node's process from the network and the disk, and tells it to exit.
+func (r *operatorRun) terminate(n *managedNode) {
+	r.notef("kill %s", n.name)
+	r.oracle.Crash(n.name, time.Now())
+	n.setStopping(true)
+	n.sys.machine.Host.Kill()
+	n.disk().Fail(syscall.EIO)
+	n.agent.cancel(errInterrupted)
 }
 
 // run runs a command against a node, without a terminal.
@@ -388,14 +483,26 @@ func (r *operatorRun) query(at *managedNode, args ...string) result {
 	return result{code, c.stdout.String(), c.stderr.String()}
 }
 
-// must runs a command that has to succeed, and returns its stdout.
+// must runs a command that has to succeed, and returns its stdout. If the command fails
+// during a fault, the operator repeats it afterwards.
 func (r *operatorRun) must(at *managedNode, args ...string) string {
+	disturbed := r.disturbed(time.Now())
 	res := r.run(at, args...)
+	if res.code != codeOK && disturbed {
+		time.Sleep(time.Until(r.faultsEnd.Add(recoveryTime)))
+		res = r.run(at, args...)
+	}
 	if res.code != codeOK {
 		r.failf(operator.Stuck, "at %s: meshkv %s: exit %d: %s", at.name, strings.Join(args, " "), res.code, display.OneLine(res.stderr))
 	}
 	return res.stdout
 }
+
+// recoveryTime is how long the operator's time limits stay suspended after a fault.
+const recoveryTime = 10 * time.Second
+
+// disturbed reports whether the cluster had yet to recover from a fault at time t.
+func (r *operatorRun) disturbed(t time.Time) bool { return t.Before(r.faultsEnd.Add(recoveryTime)) }
 
 func (r *operatorRun) awaitReady(nodes ...*managedNode) {
 	for _, n := range nodes {
@@ -491,4 +598,21 @@ type prefixWriter struct {
 func (w prefixWriter) Write(b []byte) (int, error) {
 	_, err := w.to.Write(append([]byte(w.prefix), b...))
 	return len(b), err
+}
+
+// The timeouts of plans with churn. They are so short that members are reaped, and their
+// incarnations sealed and retired, within one run.
+const (
+	shortSealAfter   = time.Second
+	shortReapAfter   = 15 * time.Second
+	shortRenewAfter  = 30 * time.Second
+	shortRetireAfter = 70 * time.Second
+)
+
+// A shortLivedSystem gives its agent the short timeouts.
+type shortLivedSystem struct{ *virtualSystem }
+
+func (s shortLivedSystem) Configure(cfg *node.Config) {
+	s.virtualSystem.Configure(cfg)
+	cfg.SealAfter, cfg.ReapAfter, cfg.RenewAfter, cfg.RetireAfter = shortSealAfter, shortReapAfter, shortRenewAfter, shortRetireAfter
 }

@@ -36,10 +36,17 @@ func (r *operatorRun) perform(s operator.Step) {
 		operator.RotateCA: r.rotateCA, operator.Revoke: r.revoke,
 		operator.Create: r.create, operator.SetVoters: r.setVoters,
 	}[s.Procedure]
-	if reason := procedure(s); reason != "" {
-		r.notef("skipped: %s", reason)
-		r.skipped = append(r.skipped, fmt.Sprintf("%s (%s)", s.Procedure, reason))
+	if procedure == nil {
+		r.bed.t.Fatalf("step %v needs TestFaultPlans", s)
 	}
+	if reason := procedure(s); reason != "" {
+		r.skip(s, reason)
+	}
+}
+
+func (r *operatorRun) skip(s operator.Step, reason string) {
+	r.notef("skipped %v: %s", s, reason)
+	r.skipped = append(r.skipped, fmt.Sprintf("%v (%s)", s, reason))
 }
 
 // target returns the node that a step acts on.
@@ -118,6 +125,9 @@ func (r *operatorRun) startEmpty(n *managedNode, s operator.Step) {
 
 // checkPause checks that strong writes have continued since start.
 func (r *operatorRun) checkPause(start time.Time) {
+	if r.disturbed(start) {
+		return
+	}
 	if pause := r.oracle.LongestPause(start, time.Now()); pause > maxWritePause {
 		r.failf(operator.Unavailable, "no strong write succeeded for %v, although it was safe to stop a server", pause)
 	}
@@ -212,7 +222,7 @@ func (r *operatorRun) awaitStrongWrite(n *managedNode) {
 func (r *operatorRun) grow(s operator.Step) (skipped string) {
 	servers := len(r.servers())
 	server := !s.Has(operator.Agent)
-	if server && servers >= operator.MaxServers || !server && len(r.nodes)-servers >= maxAgents {
+	if server && servers >= operator.MaxServers || !server && len(r.nodes)-servers >= max(maxAgents, r.plan.Agents+1) {
 		return "too many nodes"
 	}
 	r.join(server, s)
@@ -260,7 +270,8 @@ func (r *operatorRun) changeVoters(at *managedNode, args ...string) bool {
 }
 
 func (r *operatorRun) leave(n *managedNode) bool {
-	if !r.changeVoters(n, "leave") {
+	if n.setStopping(true); !r.changeVoters(n, "leave") {
+		n.setStopping(false)
 		return false
 	}
 	r.awaitExit(n)
@@ -506,6 +517,7 @@ func (r *operatorRun) revoke(s operator.Step) (skipped string) {
 	}
 	admin := r.contact(n)
 	r.load.burst()
+	n.setStopping(true)
 	r.must(admin, "revoke", n.name)
 	r.awaitExit(n)
 	r.oracle.Crash(n.name, time.Now())

@@ -18,9 +18,9 @@ import (
 )
 
 var (
-	operatorSeeds  = flag.String("operator.seeds", "", "seed, or range FIRST-LAST of seeds, for TestRandomOperator")
+	operatorSeeds  = flag.String("operator.seeds", "", "seed, or range FIRST-LAST of seeds, for TestRandomOperator or TestFaultPlans")
 	operatorSteps  = flag.Int("operator.steps", 30, "steps for each seed of -operator.seeds")
-	operatorPlan   = flag.String("operator.plan", "", "plan that TestRandomOperator runs instead of seeds, as printed by a failure")
+	operatorPlan   = flag.String("operator.plan", "", "plan that TestRandomOperator or TestFaultPlans runs instead of seeds, as printed by a failure")
 	operatorTrace  = flag.Bool("operator.trace", false, "with -v, print the operator's actions in passing runs too")
 	operatorShrink = flag.Int("operator.shrink", 60, "most runs to spend on shrinking a failing plan")
 )
@@ -28,20 +28,14 @@ var (
 func TestRandomOperator(t *testing.T) {
 	t.Parallel()
 	if *operatorPlan != "" {
-		checkPlan(t, parsePlan(t, *operatorPlan))
+		checkPlan(t, parsePlan(t, *operatorPlan), runPlan)
 		return
 	}
 	first, last, steps := uint64(1), uint64(4), 4
 	switch {
 	case *operatorSeeds != "":
 		steps = *operatorSteps
-		n, _ := fmt.Sscanf(*operatorSeeds, "%d-%d", &first, &last)
-		if n == 1 {
-			last = first
-		}
-		if n == 0 || last < first {
-			t.Fatalf("-operator.seeds %q: want a number or FIRST-LAST", *operatorSeeds)
-		}
+		first, last = parseSeeds(t)
 	case tier.Long():
 		first = tier.Seed(t)
 		last, steps = first+99, *operatorSteps
@@ -53,9 +47,21 @@ func TestRandomOperator(t *testing.T) {
 			if parent.Failed() && flag.Lookup("test.failfast").Value.String() == "true" {
 				t.Skip("another seed has failed") // -failfast alone does not stop parallel subtests
 			}
-			checkPlan(t, operator.Generate(seed, steps))
+			checkPlan(t, operator.Generate(seed, steps), runPlan)
 		})
 	}
+}
+
+// parseSeeds returns the range of -operator.seeds.
+func parseSeeds(t *testing.T) (first, last uint64) {
+	n, _ := fmt.Sscanf(*operatorSeeds, "%d-%d", &first, &last)
+	if n == 1 {
+		last = first
+	}
+	if n == 0 || last < first {
+		t.Fatalf("-operator.seeds %q: want a number or FIRST-LAST", *operatorSeeds)
+	}
+	return first, last
 }
 
 func parsePlan(t *testing.T, text string) operator.Plan {
@@ -68,7 +74,7 @@ func parsePlan(t *testing.T, text string) operator.Plan {
 }
 
 // checkPlan runs a plan. If it violates a rule, checkPlan shrinks it and fails the test.
-func checkPlan(t *testing.T, plan operator.Plan) {
+func checkPlan(t *testing.T, plan operator.Plan, runPlan func(*testing.T, operator.Plan) *operatorRun) {
 	run := runPlan(t, plan)
 	if run.violation == nil {
 		if *operatorTrace {
@@ -89,17 +95,19 @@ func checkPlan(t *testing.T, plan operator.Plan) {
 		run = again
 		return true
 	})
-	t.Logf("shrunk to %d steps: %v\n%s\nlogs of all nodes: %s\nrerun with: go test ./cmd/meshkv -run 'TestRandomOperator$' -operator.plan '%v'",
-		len(run.plan.Steps), run.violation, lastLines(run.timeline.String(), 40), saveLog(t, run.log.String()), run.plan)
+	test := "TestFaultPlans"
+	if strings.HasPrefix(t.Name(), "TestRandomOperator") {
+		test = "TestRandomOperator"
+	}
+	t.Logf("shrunk to %d steps: %v\n%s\nlogs of all nodes: %s\nrerun with: go test ./cmd/meshkv -run '%s$' -operator.plan '%v'",
+		len(run.plan.Steps), run.violation, lastLines(run.timeline.String(), 40), saveLog(t, run.log.String()), test, run.plan)
 }
 
 // runPlan executes a plan until its end or its first violation.
 func runPlan(t *testing.T, plan operator.Plan) (r *operatorRun) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-		bed := &testbed{t: t, cluster: c}
-		bed.operator = bed.newSystem()
-		r = newOperatorRun(bed, plan)
-		r.execute()
+		r = newOperatorRun(t, c, plan)
+		r.execute(r.operate)
 	})
 	return r
 }

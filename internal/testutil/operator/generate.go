@@ -11,12 +11,7 @@ func Generate(seed uint64, steps int) Plan {
 	servers := p.Servers // estimated number of servers, so that the driver skips few steps
 	for range steps {
 		spec := pickProcedure(rng, servers, p.Secured)
-		s := Step{Procedure: spec.name, Target: rng.IntN(MaxServers)}
-		for _, o := range spec.options {
-			if rng.Float64() < probability(o) {
-				s.Options = append(s.Options, o)
-			}
-		}
+		s := Step{Procedure: spec.name, Target: rng.IntN(MaxServers), Options: drawOptions(rng, spec)}
 		p.Steps = append(p.Steps, s)
 		servers = serversAfter(s, servers)
 	}
@@ -34,6 +29,15 @@ func pickProcedure(rng *rand.Rand, servers int, secured bool) procedureSpec {
 		}
 	}
 	return weighted[rng.IntN(len(weighted))]
+}
+
+func drawOptions(rng *rand.Rand, spec procedureSpec) (options []Option) {
+	for _, o := range spec.options {
+		if rng.Float64() < probability(o) {
+			options = append(options, o)
+		}
+	}
+	return options
 }
 
 // probability returns how often a step has an option that its procedure allows.

@@ -7,7 +7,7 @@ import (
 )
 
 // Minimize returns a smaller plan that still fails: with fewer steps, then with fewer
-// nodes and options. p must fail. It calls fails at most budget times.
+// workloads, nodes and options. p must fail. It calls fails at most budget times.
 func Minimize(p Plan, budget int, fails func(Plan) bool) Plan {
 	// try keeps the edit if the plan still fails.
 	try := func(edit func(*Plan)) bool {
@@ -34,8 +34,18 @@ func Minimize(p Plan, budget int, fails func(Plan) bool) Plan {
 		minimize.List(p.Steps, func(steps []Step) bool {
 			return try(func(c *Plan) { c.Steps = steps })
 		})
+		try(func(c *Plan) { c.Soak = false })
+		try(func(c *Plan) { c.Churn = false })
+		minimize.List(p.Workloads, func(names []string) bool {
+			return try(func(c *Plan) { c.Workloads = names })
+		})
 		try(func(c *Plan) { c.Secured = false })
-		try(func(c *Plan) { c.Agents = 0 })
+		try(func(c *Plan) { c.Zones = 0 })
+		try(func(c *Plan) { c.NAT = 0 })
+		try(func(c *Plan) { c.Partial = 0 })
+		if !try(func(c *Plan) { c.Agents = 0 }) && p.Agents > 1 {
+			try(func(c *Plan) { c.Agents /= 2 })
+		}
 		try(func(c *Plan) { c.Servers = max(c.Servers-1, 1) })
 		for i := range p.Steps {
 			try(func(c *Plan) { c.Steps[i].Target = 0 })

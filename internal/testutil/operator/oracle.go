@@ -18,6 +18,11 @@ const (
 	FalseHealth   Rule = "doctor reports an unhealthy cluster as healthy"
 	UselessAdvice Rule = "a suggested command does not clear its warning"
 	Stuck         Rule = "a documented procedure does not work"
+	Anomaly       Rule = "a workload's checker does not pass"
+	Diverged      Rule = "replicas do not converge"
+	FalseFailure  Rule = "a healthy node is declared failed"
+	NotLive       Rule = "a healthy core does not work"
+	Unbounded     Rule = "a resource does not level off"
 )
 
 // A Violation is a broken rule.

@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -19,11 +20,21 @@ type Plan struct {
 	Agents  int  // nodes that are not servers
 	Secured bool // the cluster is created with --init
 	Steps   []Step
+
+	// Only a fault plan has the remaining fields. See GenerateFaults.
+
+	Zones     int      // number of zones that the first nodes are spread over; 0 means 1
+	NAT       int      // how many of the agents are behind NAT
+	Partial   int      // how many further agents replicate only some keyspaces
+	Workloads []string // names of the workloads that run during the steps
+	Churn     bool     // agents keep crashing between the steps, and new ones replace them
+	Soak      bool     // a long period of churn follows the steps, in which resources must level off
 }
 
-// A Step is one procedure.
+// A Step is one procedure or fault.
 type Step struct {
 	Procedure Procedure
+	Kind      string // the kind of a Fault
 	// Target selects a node, modulo the number of candidates, oldest first.
 	Target  int
 	Options []Option
@@ -55,6 +66,7 @@ const (
 	WrongClock Procedure = "wrong-clock" // run a node with a wrong clock, then correct it
 	Create     Procedure = "create"      // create a strong keyspace, and request one lock at every node
 	SetVoters  Procedure = "set-voters"  // set a keyspace to three or five voters
+	Fault      Procedure = "fault"       // suffer a fault for a few seconds
 )
 
 // An Option selects a variant of a procedure. A step without options is the simplest.
@@ -77,6 +89,9 @@ const (
 	Zoned    Option = "zoned"    // the new server is in the zone that Target selects, not in the first one
 	OwnLog   Option = "own-log"  // the keyspace gets a Raft group of its own
 	Hurry    Option = "hurry"    // the next step starts without waiting until doctor is satisfied
+	Restart  Option = "restart"  // the node restarts as soon as a network fault is in place
+	Overlap  Option = "overlap"  // the next step starts while the fault lasts
+	Forever  Option = "forever"  // the fault starts after all other steps, and the nodes that it spares must work despite it
 )
 
 // A procedureSpec describes how Generate uses a procedure.
@@ -107,6 +122,7 @@ var procedures = []procedureSpec{
 	{name: WrongClock, weight: 2, minServers: 1, options: []Option{Agent, Leader, Behind, Live, Hurry}},
 	{name: Create, weight: 1, minServers: 1, options: []Option{OwnLog, Hurry}},
 	{name: SetVoters, weight: 1, minServers: 3, options: []Option{Hurry}},
+	{name: Fault, options: []Option{Agent, Leader, Restart, Overlap, Forever}},
 }
 
 // Procedures returns all procedures.
@@ -118,10 +134,14 @@ func Procedures() []Procedure {
 	return all
 }
 
-// String returns the step as PROCEDURE:TARGET+OPTION+..., without a target of 0.
+// String returns the step as PROCEDURE:TARGET+OPTION+..., without a target of 0. A fault
+// is written as fault/KIND.
 func (s Step) String() string {
 	var text strings.Builder
 	text.WriteString(string(s.Procedure))
+	if s.Kind != "" {
+		text.WriteString("/" + s.Kind)
+	}
 	if s.Target != 0 {
 		fmt.Fprintf(&text, ":%d", s.Target)
 	}
@@ -139,6 +159,11 @@ func (p Plan) String() string {
 		mode = "secured"
 	}
 	words := []string{fmt.Sprintf("%s servers=%d agents=%d", mode, p.Servers, p.Agents)}
+	for _, s := range p.settings() {
+		if word := s.String(); word != "" {
+			words = append(words, word)
+		}
+	}
 	for _, s := range p.Steps {
 		words = append(words, s.String())
 	}
@@ -157,6 +182,9 @@ func Parse(text string) (Plan, error) {
 	}
 	p.Secured = mode == "secured"
 	for _, word := range strings.Fields(text)[3:] {
+		if slices.ContainsFunc(p.settings(), func(s setting) bool { return s.parse(word) }) {
+			continue
+		}
 		s, err := parseStep(word)
 		if err != nil {
 			return Plan{}, fmt.Errorf("step %q: %w", word, err)
@@ -169,10 +197,14 @@ func Parse(text string) (Plan, error) {
 func parseStep(word string) (Step, error) {
 	parts := strings.Split(word, "+")
 	name, target, hasTarget := strings.Cut(parts[0], ":")
-	s := Step{Procedure: Procedure(name)}
+	name, kind, _ := strings.Cut(name, "/")
+	s := Step{Procedure: Procedure(name), Kind: kind}
 	i := slices.Index(Procedures(), s.Procedure)
 	if i < 0 {
 		return s, fmt.Errorf("unknown procedure; use one of %v", Procedures())
+	}
+	if (s.Procedure == Fault) != (kind != "") {
+		return s, errors.New("a fault needs a kind, as in fault/cut, and other steps have none")
 	}
 	if hasTarget {
 		n, err := strconv.ParseUint(target, 10, 16)
@@ -188,4 +220,51 @@ func parseStep(word string) (Step, error) {
 		s.Options = append(s.Options, Option(o))
 	}
 	return s, nil
+}
+
+// A setting is an optional word of a plan's text, bound to a field of the plan.
+type setting struct {
+	name  string
+	field any // *int, *bool or *[]string
+}
+
+func (p *Plan) settings() []setting {
+	return []setting{{"zones", &p.Zones}, {"nat", &p.NAT}, {"partial", &p.Partial}, {"workloads", &p.Workloads}, {"churn", &p.Churn}, {"soak", &p.Soak}}
+}
+
+// String returns NAME=VALUE, NAME for a flag that is set, or "" for a zero value.
+func (s setting) String() string {
+	switch field := s.field.(type) {
+	case *int:
+		if *field != 0 {
+			return fmt.Sprint(s.name, "=", *field)
+		}
+	case *[]string:
+		if len(*field) > 0 {
+			return s.name + "=" + strings.Join(*field, ",")
+		}
+	case *bool:
+		if *field {
+			return s.name
+		}
+	}
+	return ""
+}
+
+// parse sets the field if word is a valid form of the setting, and reports whether it is.
+func (s setting) parse(word string) bool {
+	name, value, _ := strings.Cut(word, "=")
+	if name != s.name {
+		return false
+	}
+	switch field := s.field.(type) {
+	case *int:
+		n, _ := strconv.ParseUint(value, 10, 16) // an invalid number does not survive the round trip below
+		*field = int(n)
+	case *[]string:
+		*field = strings.Split(value, ",")
+	case *bool:
+		*field = true
+	}
+	return s.String() == word
 }

@@ -18,9 +18,10 @@ func parse(t *testing.T, text string) Plan {
 
 func TestPlansRoundTrip(t *testing.T) {
 	for seed := range uint64(100) {
-		p := Generate(seed, 30)
-		if got := parse(t, p.String()); !reflect.DeepEqual(got, p) {
-			t.Fatalf("seed %d: Parse(%q) = %v", seed, p, got)
+		for _, p := range []Plan{Generate(seed, 30), GenerateFaults(seed, testWorkloads, testKinds)} {
+			if got := parse(t, p.String()); !reflect.DeepEqual(got, p) {
+				t.Fatalf("seed %d: Parse(%q) = %v", seed, p, got)
+			}
 		}
 	}
 }
@@ -36,6 +37,9 @@ func TestParseErrors(t *testing.T) {
 		"open servers=1 agents=0 explode":      "unknown procedure",
 		"open servers=1 agents=0 grow:-1":      "invalid target",
 		"open servers=1 agents=0 grow:1+wiped": "unknown option",
+		"open servers=1 agents=0 fault":        "needs a kind",
+		"open servers=1 agents=0 grow/cut":     "needs a kind",
+		"open servers=1 agents=0 nat=x":        "unknown procedure",
 	} {
 		if _, err := Parse(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Parse(%q) = %v, want an error with %q", text, err, want)
@@ -59,7 +63,7 @@ func TestGenerateCoversEverything(t *testing.T) {
 	for seed := range uint64(50) {
 		p := Generate(seed, 30)
 		shapes[shape{p.Servers, p.Secured}] = true
-		for _, s := range p.Steps {
+		for _, s := range append(p.Steps, GenerateFaults(seed, testWorkloads, testKinds).Steps...) {
 			options[s.Procedure] = append(options[s.Procedure], s.Options...)
 		}
 	}
@@ -95,5 +99,34 @@ func TestMinimize(t *testing.T) {
 		if calls > budget || !fails(got) {
 			t.Errorf("budget %d: %d calls, and the result %q fails: %t", budget, calls, got, fails(got))
 		}
+	}
+}
+
+var testWorkloads, testKinds = []string{"set", "cas", "ttl", "bank"}, []string{"cut", "ring", "kill", "split", "bridge"}
+
+func TestFaultPlanShapes(t *testing.T) {
+	least, most, large := maxNodes, 0, 0
+	for seed := range uint64(500) {
+		p := GenerateFaults(seed, testWorkloads, testKinds)
+		nodes := p.Servers + p.Agents
+		if least, most = min(least, nodes), max(most, nodes); nodes > fullMesh {
+			large++
+		}
+		if p.NAT+p.Partial > p.Agents || len(p.Workloads) < 2 || !p.Steps[len(p.Steps)-1].Has(Forever) {
+			t.Errorf("seed %d: %v", seed, p)
+		}
+	}
+	if least != 3 || most != maxNodes || large != 250 {
+		t.Errorf("got %d to %d nodes and %d large plans, want 3 to %d and 250", least, most, large, maxNodes)
+	}
+}
+
+func TestMinimizeFaultPlan(t *testing.T) {
+	fails := func(p Plan) bool {
+		return p.Agents > 4 && p.NAT > 0 && slices.Contains(p.Workloads, "set") && slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Kind == "cut" })
+	}
+	p := parse(t, "secured servers=3 agents=20 zones=2 nat=1 partial=1 workloads=cas,set,ttl churn soak grow fault/cut:7+overlap fault/kill+forever")
+	if got, want := Minimize(p, 1000, fails).String(), "open servers=1 agents=5 nat=1 workloads=set fault/cut"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -1,0 +1,97 @@
+package operator
+
+import (
+	"math/rand/v2"
+	"slices"
+)
+
+const (
+	// fullMesh is the largest cluster in which all nodes have links to each other.
+	fullMesh = 17
+	maxNodes = 40
+)
+
+// GenerateFaults returns the fault plan for a seed, given the names of the workloads and
+// of the kinds of fault that the driver supports.
+//
+// Even seeds have clusters of more than 17 nodes. Each plan uses only a few kinds of fault
+// and procedures, because that reaches deeper states than a mix of all of them (Groce et
+// al., "Swarm Testing", 2012). Each plan ends with faults that last forever.
+func GenerateFaults(seed uint64, workloads, kinds []string) Plan {
+	rng := rand.New(rand.NewPCG(seed, 1))
+	nodes := 3 + skewed(rng, fullMesh-2)
+	if seed%2 == 0 {
+		nodes = fullMesh + 1 + skewed(rng, maxNodes-fullMesh)
+	}
+	p := Plan{
+		Servers: min([]int{1, 3, 3, 3, 3, 5}[rng.IntN(6)], nodes), Secured: rng.IntN(2) == 0, Zones: 1 + rng.IntN(3),
+		Workloads: sample(rng, workloads, 2+rng.IntN(2)), Churn: rng.IntN(2) == 0,
+	}
+	p.Agents = nodes - p.Servers
+	p.NAT = min(max(rng.IntN(6)-2, 0), p.Agents/2)
+	p.Partial = min(max(rng.IntN(6)-2, 0), p.Agents/2)
+	soakOdds := 3
+	if nodes > 10 { // a soak costs CPU time in proportion to the square of the nodes
+		soakOdds = 12
+	}
+	p.Soak = p.Churn && rng.IntN(soakOdds) == 0
+
+	faults := sample(rng, kinds, 1+rng.IntN(3))
+	tasks := sample(rng, slices.DeleteFunc(slices.Clone(procedures), func(spec procedureSpec) bool { return !p.allows(spec) }), rng.IntN(3))
+	for range 3 + rng.IntN(3) {
+		if len(tasks) > 0 && rng.IntN(3) == 0 {
+			spec := tasks[rng.IntN(len(tasks))]
+			options := append([]Option(nil), slices.DeleteFunc(drawOptions(rng, spec), func(o Option) bool { return o == Force })...) // nil if empty, as Parse returns it
+			p.Steps = append(p.Steps, Step{Procedure: spec.name, Target: rng.IntN(MaxServers), Options: options})
+		} else {
+			p.Steps = append(p.Steps, drawFault(rng, faults[rng.IntN(len(faults))], rng.IntN(3) == 0, Overlap))
+		}
+	}
+	for _, kind := range sample(rng, kinds, 1+rng.IntN(2)) {
+		p.Steps = append(p.Steps, drawFault(rng, kind, true, Forever))
+	}
+	return p
+}
+
+// allows reports whether a fault plan may use a procedure.
+func (p Plan) allows(spec procedureSpec) bool {
+	switch spec.name {
+	case Fault, Restore, Recover: // the workloads' checkers allow no loss of acknowledged writes
+		return false
+	case Upgrade, RotateCA: // restarting every node in turn would take most of the run's CPU time
+		if p.Servers+p.Agents > fullMesh {
+			return false
+		}
+	case WrongClock: // the clock would be off by many times the shortened timeouts
+		return !p.Churn
+	}
+	return p.Servers >= spec.minServers && (p.Secured || !spec.securedOnly)
+}
+
+// drawFault returns a fault at an agent, at the leader or at any server. It has the given
+// option if with is true.
+func drawFault(rng *rand.Rand, kind string, with bool, o Option) Step {
+	s := Step{Procedure: Fault, Kind: kind, Target: rng.IntN(10)}
+	s.Options = [][]Option{nil, {Agent}, {Agent}, {Leader}}[rng.IntN(4)]
+	if rng.IntN(3) == 0 {
+		s.Options = append(s.Options, Restart)
+	}
+	if with {
+		s.Options = append(s.Options, o)
+	}
+	return s
+}
+
+// skewed returns a number below n. It prefers small ones, because small clusters are cheap.
+func skewed(rng *rand.Rand, n int) int {
+	x := rng.Float64()
+	return int(x * x * float64(n))
+}
+
+// sample returns n distinct items in random order.
+func sample[T any](rng *rand.Rand, items []T, n int) (some []T) {
+	for _, i := range rng.Perm(len(items))[:n] {
+		some = append(some, items[i])
+	}
+	return some
+}
