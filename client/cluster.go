@@ -54,4 +54,20 @@ type Member struct {
 	Roles   []string      `json:"roles"`
 	Inc     string        `json:"inc"` // incarnation (ID of this run of the process), in hex
 	RTT     time.Duration `json:"-"`   // estimated round-trip time; 0 if unknown
+
+	// Connection says how the member is connected. It is empty if the other members reach
+	// it directly, and on nodes of version 0.3 or earlier.
+	Connection MemberConnection `json:"connection,omitempty" msgpack:",omitempty"`
+	// Via names the members that carry the traffic if Connection is not empty.
+	Via []string `json:"via,omitempty" msgpack:",omitempty"`
 }
+
+// A MemberConnection says why a member's traffic passes through other members.
+type MemberConnection string
+
+const (
+	// ConnectionRelay is a member that accepts no connections, such as one behind NAT.
+	ConnectionRelay MemberConnection = "relay"
+	// ConnectionGateway is a member that reaches only some of the others.
+	ConnectionGateway MemberConnection = "gateway"
+)

@@ -48,9 +48,14 @@ func (a *app) printMembers(members []client.Member) error {
 		}
 		return nil
 	}
-	t := display.NewTable(a.stdout, "NAME", "STATUS", "ADDRESS", "API", "ZONE", "ROLES", "RTT")
+	header := []string{"NAME", "STATUS", "ADDRESS", "API", "ZONE", "ROLES", "RTT"}
+	if slices.ContainsFunc(members, func(m client.Member) bool { return len(m.Via) > 0 }) {
+		header = append(header, "VIA")
+	}
+	t := display.NewTable(a.stdout, header...)
 	for _, m := range members {
-		t.Row(m.Name, string(m.Status), m.Addr, m.APIAddr, m.Zone, strings.Join(m.Roles, ","), display.Duration(m.RTT))
+		row := []string{m.Name, string(m.Status), m.Addr, m.APIAddr, m.Zone, strings.Join(m.Roles, ","), display.Duration(m.RTT), strings.Join(m.Via, ",")}
+		t.Row(row[:len(header)]...)
 	}
 	return t.Flush()
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/doctor"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/problem"
@@ -54,6 +55,9 @@ func (a *app) printFindings(e *doctor.Survey, all []problem.Problem) error {
 		Name  string `json:"name"`
 		Asked bool   `json:"asked"`
 		Error string `json:"error,omitempty"`
+
+		Connection client.MemberConnection `json:"connection,omitempty"`
+		Via        []string                `json:"via,omitempty"`
 	}
 	nodes, asked := []nodeJSON{}, 0
 	for _, n := range e.Nodes {
@@ -63,7 +67,7 @@ func (a *app) printFindings(e *doctor.Survey, all []problem.Problem) error {
 		} else {
 			asked++
 		}
-		nodes = append(nodes, nodeJSON{n.Name, n.Err == nil, text})
+		nodes = append(nodes, nodeJSON{n.Name, n.Err == nil, text, n.Connection, n.Via})
 	}
 	well := len(all) == 0 && asked == len(nodes) && asked > 0
 	switch a.output {
@@ -85,6 +89,9 @@ func (a *app) printFindings(e *doctor.Survey, all []problem.Problem) error {
 		}
 		if tolerance := doctor.DescribeTolerance(e.Cluster); tolerance != "" {
 			fmt.Fprintln(a.stdout, "failure tolerance:", tolerance)
+		}
+		for _, line := range e.DescribeConnections() {
+			fmt.Fprintln(a.stdout, display.Printable(line))
 		}
 		for _, n := range nodes {
 			if !n.Asked && !slices.ContainsFunc(all, func(p problem.Problem) bool { return slices.Contains(p.Nodes, n.Name) }) {

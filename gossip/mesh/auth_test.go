@@ -159,7 +159,7 @@ func TestSlowHandshakeTimesOut(t *testing.T) {
 			if name == "hello" {
 				tr := &transport{network: outsider, security: secured.vault(trust.Member, "b"), peers: make(map[*peerConn]struct{})}
 				conn.Close()
-				conn = must(tr.dialTLS(t.Context(), a.Addr(), ""))
+				conn = must(tr.dialTLS(t.Context(), a.Addr(), target{}))
 			}
 			for _, b := range []byte(opening) {
 				if _, err := conn.Write([]byte{b}); err != nil {

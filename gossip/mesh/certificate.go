@@ -19,7 +19,7 @@ func (m *Mesh) Certificate(ctx context.Context, name string) (trust.Peer, error)
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
 	defer cancel()
-	conn, err := m.transport.dial(ctx, addr, name)
+	conn, err := m.transport.dial(ctx, addr, anyRoute(name))
 	if err != nil {
 		return trust.Peer{}, fmt.Errorf("get the certificate of node %s: %w", name, err)
 	}

@@ -14,7 +14,7 @@ import (
 // it asks all peers. The peer that dials also remembers the result.
 
 const (
-	firstDialBackDelay   = 3 * time.Second  // delay between startup and the first request
+	firstDialBackDelay   = 3 * time.Second  // delay between startup and the first request, unless a ping fails sooner
 	dialBackInterval     = 10 * time.Second // interval while the address is unconfirmed
 	slowDialBackInterval = time.Minute      // interval once the address is confirmed, or if the node is behind NAT
 )
@@ -37,20 +37,26 @@ type dialBacks struct {
 // It asks frequently until every peer that tried has reached this node, and rarely
 // afterwards.
 func (m *Mesh) verifyAddress(ctx context.Context) {
-	delay := firstDialBackDelay
+	next, pingFailed := time.After(firstDialBackDelay), m.pingFailed
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(delay):
+		case <-pingFailed: // if peers cannot reach this node either, it must find out before they declare it dead
+			pingFailed = nil
+			m.requestDialBacks()
+			continue
+		case <-next:
+			pingFailed = nil
 		}
 		done := m.requestDialBacks() // keep checking even when done: a peer may dial back without being asked, and fail
-		delay = dialBackInterval
+		delay := dialBackInterval
 		m.mu.Lock()
 		if done || m.natExpected() {
 			delay = slowDialBackInterval
 		}
 		m.mu.Unlock()
+		next = time.After(delay)
 	}
 }
 
@@ -83,6 +89,9 @@ func (m *Mesh) requestDialBacks() (done bool) {
 
 // dialBack dials the advertised address of l's peer and sends the peer the result.
 func (m *Mesh) dialBack(ctx context.Context, l *Link) {
+	if len(m.transport.gateways()) > 0 {
+		return // this node is partially connected, so a failure would say nothing about the peer
+	}
 	if !l.dialingBack.CompareAndSwap(false, true) {
 		return // at most one dial-back per link at a time
 	}
@@ -155,7 +164,7 @@ func (m *Mesh) Silent() (names []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for name, inc := range m.dialBacks.unreachable {
-		if l := m.byName[name]; l != nil && l.Peer.Inc == inc {
+		if l := m.byName[name]; l != nil && l.Peer.Inc == inc && !m.roster.partial() {
 			if rec := m.roster.records[name]; time.Since(l.created) >= relayGracePeriod && (rec == nil || !rec.member.natExpected) {
 				names = append(names, name)
 			}

@@ -73,7 +73,12 @@ func tickDelay(now, lastActivity time.Time) time.Duration {
 func (m *Mesh) tick(ctx context.Context, now time.Time, work *sync.WaitGroup) bool {
 	m.mu.Lock()
 	m.refreshLinkLiveness(now)
+	wasPartial := m.roster.partial()
 	acts := m.roster.tick(now, maxDialing-int(m.dialing.Load()))
+	var obsolete []*Link // to be replaced by direct links
+	if wasPartial && !m.roster.partial() {
+		obsolete = m.relayedLinks()
+	}
 	m.updateRoutes(now)
 	m.updateWanted()
 	m.transport.overloaded.Store(m.roster.overloaded)
@@ -84,6 +89,9 @@ func (m *Mesh) tick(ctx context.Context, now time.Time, work *sync.WaitGroup) bo
 	m.mu.Unlock()
 	if changed {
 		wait.Notify(m.wake)
+	}
+	for _, l := range obsolete {
+		l.Close()
 	}
 	for _, a := range acts {
 		m.act(ctx, a, work)
@@ -131,6 +139,8 @@ func (m *Mesh) act(ctx context.Context, a action, work *sync.WaitGroup) {
 		}
 	case actSeed:
 		work.Go(func() { m.dialSeed(ctx, a.seed, work) })
+	case actSearch:
+		work.Go(func() { m.searchGateways(ctx, a) })
 	case actDial, actProbe, actFormer:
 		work.Go(func() {
 			if l := m.runDial(ctx, a); l != nil {
@@ -200,9 +210,7 @@ var errDial = errors.New("mesh: dial")
 func (m *Mesh) probe(ctx context.Context, addr, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
 	defer cancel()
-	// Pass no name, to force a direct connection. With a name, dial could instead ask
-	// the peer to connect to us.
-	conn, err := m.transport.dial(ctx, addr, "")
+	conn, err := m.transport.dial(ctx, addr, target{})
 	if err != nil {
 		return err
 	}
@@ -216,14 +224,18 @@ func (m *Mesh) probe(ctx context.Context, addr, name string) error {
 // handshake dials addr and sends this node's hello, the argument self, as a handshake
 // message of the given kind. It returns the connection and the peer's hello.
 func (m *Mesh) handshake(ctx context.Context, kind byte, addr string, self hello) (net.Conn, hello, error) {
-	dctx, cancel := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
-	name := self.expects
-	// Pass no name, to force a direct connection. This dial is itself part of reaching
-	// a node behind NAT, and must not start another such attempt.
-	if kind == kindRelay {
-		name = ""
+	to := anyRoute(self.expects)
+	if kind == kindRelay { // this dial is itself part of a reverse dial, and must not start another
+		to.reverse = false
 	}
-	conn, err := m.transport.dial(dctx, addr, name)
+	return m.handshakeWith(ctx, kind, addr, self, to)
+}
+
+// handshakeWith is like handshake, but takes only the detours that the target allows.
+func (m *Mesh) handshakeWith(ctx context.Context, kind byte, addr string, self hello, to target) (net.Conn, hello, error) {
+	dctx, cancel := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
+	name := to.name
+	conn, err := m.transport.dial(dctx, addr, to)
 	cancel()
 	if err != nil {
 		if errors.Is(err, errPeerAuth) {
@@ -337,6 +349,10 @@ func (m *Mesh) handleInbound(ctx context.Context, conn net.Conn, identified func
 		m.refuse(conn, code, "", peer)
 		return
 	}
+	if kind == kindGateway {
+		m.acceptGateway(ctx, conn, peer)
+		return
+	}
 	if p := m.serviceFor(kind); p != nil {
 		m.acceptService(ctx, p, conn, peer)
 		return
@@ -432,7 +448,9 @@ func (m *Mesh) register(ctx context.Context, conn net.Conn, self, peer hello, di
 	}
 	m.byName[peer.name] = l
 	m.roster.linkUp(time.Now(), peer, dialed)
-	l.wanted.Store(m.roster.needsLink(m.roster.records[peer.name]))
+	rec := m.roster.records[peer.name]
+	rec.reached = rec.reached || !l.reverse
+	l.wanted.Store(m.roster.needsLink(rec))
 	m.newLinks = append(m.newLinks, l)
 	l.sendClusterIDs(m.roster.cluster.ids)
 	m.mu.Unlock()
@@ -481,7 +499,11 @@ func (m *Mesh) controlFrameHandler(l *Link) func(kind byte, payload []byte) erro
 	return func(kind byte, payload []byte) error {
 		switch kind {
 		case framePacket:
-			m.transport.handlePacket(payload, from, time.Now())
+			if isGatewayPacket(payload) {
+				m.passPacket(payload)
+			} else {
+				m.transport.handlePacket(payload, from, time.Now())
+			}
 			return nil
 		case frameDialBack:
 			wait.Notify(l.dialBackRequested)

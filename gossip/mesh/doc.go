@@ -16,7 +16,8 @@
 // A member that cannot be dialed, such as one behind NAT, receives membership packets
 // over its links, and opens connections itself when a peer requests one (a reverse
 // dial). If neither side can be dialed, a third member relays the connection. See
-// relay.go and rendezvous.go.
+// relay.go and rendezvous.go. A node that reaches only some members works through those
+// that reach the rest; see gateway.go.
 //
 // # Guarantees
 //

@@ -110,6 +110,9 @@ func (t *transport) receive(conn net.Conn, release func()) {
 		return
 	}
 	switch {
+	case t.security != nil && first[0] == enrollmentByte:
+		t.onForwardEnrollment(conn, identified)
+		return
 	case t.security != nil && first[0] == tlsRecord:
 	case t.security == nil || t.permissive:
 		t.dispatch(conn, first[0], identified)
@@ -197,39 +200,58 @@ func (t *transport) handleEnrollment(conn *nowait.TLS, identified func()) {
 	t.onJoining(t.ctx, conn.Conn)
 }
 
-// dial opens a stream to the node at addr. A secured node authenticates the peer before
-// sending any data. If the argument name identifies a member that cannot be dialed,
-// dial may instead ask that member to open the connection (a reverse dial).
-func (t *transport) dial(ctx context.Context, addr, name string) (net.Conn, error) {
+// dial opens a stream to the node at addr, directly or by one of the detours that the
+// target allows. A secured node authenticates the peer before sending any data.
+func (t *transport) dial(ctx context.Context, addr string, to target) (net.Conn, error) {
 	encrypted, known := t.usesEncryption(addr)
 	if !encrypted && known {
-		return t.connect(ctx, addr, name)
+		return t.connect(ctx, addr, to)
 	}
-	conn, err := t.dialTLS(ctx, addr, name)
+	conn, err := t.dialTLS(ctx, addr, to)
 	if err != nil && !known && isPlaintextPeer(err) {
-		return t.connect(ctx, addr, name)
+		return t.connect(ctx, addr, to)
 	}
 	return conn, err
 }
 
 // connect opens a raw stream, without TLS or a handshake.
-func (t *transport) connect(ctx context.Context, addr, name string) (net.Conn, error) {
-	rt := t.route(name)
-	if rt == nil || !rt.undialable {
-		return t.network.DialTCP(ctx, addr)
+func (t *transport) connect(ctx context.Context, addr string, to target) (net.Conn, error) {
+	for _, g := range t.gateways() {
+		if g.name == to.name {
+			return t.network.DialTCP(ctx, g.addr)
+		}
 	}
-	if !rt.skipDirect {
+	rt := t.route(to.name)
+	reverse := to.reverse && rt != nil && rt.undialable
+	g, hasGateway := t.pickGateway()
+	if !reverse && (!hasGateway || to.hops == 0) {
+		return t.connectDirectly(ctx, addr, to.name)
+	}
+	if rt == nil || !rt.skipDirect {
 		direct, cancel := context.WithTimeout(ctx, directDialTimeout)
 		defer cancel()
-		if conn, err := t.network.DialTCP(direct, addr); err == nil {
+		if conn, err := t.connectDirectly(direct, addr, to.name); err == nil {
 			return conn, nil
 		}
 	}
-	return t.reverseDial(ctx, name)
+	if reverse {
+		return t.reverseDial(ctx, to.name)
+	}
+	conn, _, err := t.dialThrough(ctx, g, to)
+	return conn, err
 }
 
-func (t *transport) dialTLS(ctx context.Context, addr, name string) (net.Conn, error) {
-	conn, err := t.connect(ctx, addr, name)
+// connectDirectly dials addr, which belongs to the named member unless name is empty.
+func (t *transport) connectDirectly(ctx context.Context, addr, name string) (net.Conn, error) {
+	conn, err := t.network.DialTCP(ctx, addr)
+	if err != nil && name != "" {
+		t.onBlocked(name)
+	}
+	return conn, err
+}
+
+func (t *transport) dialTLS(ctx context.Context, addr string, to target) (net.Conn, error) {
+	conn, err := t.connect(ctx, addr, to)
 	if err != nil {
 		return nil, err
 	}

@@ -85,7 +85,7 @@ func (c *cluster) dialTLS(v *vault.Vault, addr string) net.Conn {
 	t := c.t
 	t.Helper()
 	tr := &transport{network: c.outsider(), security: v, peers: make(map[*peerConn]struct{})}
-	conn := must(tr.dialTLS(t.Context(), addr, ""))
+	conn := must(tr.dialTLS(t.Context(), addr, target{}))
 	t.Cleanup(func() { conn.Close() })
 	conn.SetDeadline(time.Now().Add(waitTimeout))
 	return conn

@@ -76,15 +76,8 @@ func (f *deathFilter) filter(b []byte, now time.Time) {
 			return // memberlist drops the packet
 		}
 	}
-	changed := f.filterMessage(inner, now)
-	if inner[0] == compoundMessage && len(inner) >= 2 && len(inner) >= 2+2*int(inner[1]) {
-		lengths, rest := inner[2:2+2*int(inner[1])], inner[2+2*int(inner[1]):]
-		for ; len(lengths) > 0 && int(binary.BigEndian.Uint16(lengths)) <= len(rest); lengths = lengths[2:] {
-			n := binary.BigEndian.Uint16(lengths)
-			changed = f.filterMessage(rest[:n], now) || changed
-			rest = rest[n:]
-		}
-	}
+	changed := false
+	eachMessage(b, func(message []byte) { changed = f.filterMessage(message, now) || changed })
 	if changed && len(inner) < len(b) {
 		binary.BigEndian.PutUint32(b[1:], crc32.ChecksumIEEE(inner))
 	}
@@ -92,7 +85,7 @@ func (f *deathFilter) filter(b []byte, now time.Time) {
 
 // filterMessage handles one message, and reports whether it rewrote the message.
 func (f *deathFilter) filterMessage(b []byte, now time.Time) bool {
-	if len(b) == 0 || b[0] != suspectMessageType && b[0] != deadMessageType {
+	if b[0] != suspectMessageType && b[0] != deadMessageType {
 		return false
 	}
 	var report suspectMessage // both types have the same fields
@@ -115,4 +108,27 @@ func (f *deathFilter) filterMessage(b []byte, now time.Time) bool {
 	}
 	b[0] = suspectMessageType
 	return true
+}
+
+// eachMessage calls f with each message of memberlist packet b. It stops at a malformed
+// message.
+func eachMessage(b []byte, f func(message []byte)) {
+	if len(b) > 5 && b[0] == crcMessage {
+		b = b[5:]
+	}
+	if b[0] != compoundMessage {
+		f(b)
+		return
+	}
+	if len(b) < 2 || len(b) < 2+2*int(b[1]) {
+		return
+	}
+	for lengths, rest := b[2:2+2*int(b[1])], b[2+2*int(b[1]):]; len(lengths) > 0; lengths = lengths[2:] {
+		n := int(binary.BigEndian.Uint16(lengths))
+		if n == 0 || n > len(rest) {
+			return
+		}
+		f(rest[:n])
+		rest = rest[n:]
+	}
 }

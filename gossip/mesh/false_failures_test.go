@@ -42,8 +42,8 @@ func failures(nodes []*node, except ...string) (count int) {
 	return count
 }
 
-// A node that reaches only its seed makes no healthy node fail, and does not delay the
-// detection of a real crash.
+// A node that reaches only its seed works through it, makes no healthy node fail, and
+// does not keep a real crash from being detected.
 func TestNodeThatReachesOnlyItsSeed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -52,10 +52,16 @@ func TestNodeThatReachesOnlyItsSeed(t *testing.T) {
 		healthy := c.formSettled(n)
 		c.restrict(nameOf(n), nameOf(0))
 		outside := c.startAt(n, incNow(n), meshPort, nil, healthy[0].Addr())
-		time.Sleep(tier.Size(time.Minute, 10*time.Minute))
-		if count := failures(append(healthy, outside), nameOf(n)); count > 0 {
+		outside.wantRing(n, n+1)
+		time.Sleep(tier.Size(30*time.Second, 10*time.Minute))
+		if count := failures(append(healthy, outside)); count > 0 {
 			t.Errorf("%d reports that a healthy node has failed", count)
 		}
+		if got := healthy[9].partialMembers(); !slices.Equal(got, []string{nameOf(n)}) {
+			t.Errorf("the partially connected members are %v", got)
+		}
+		outside.reaches(healthy[9])
+		healthy[10].reaches(outside)
 
 		c.net.Isolate(nameOf(5))
 		start := time.Now()
@@ -115,4 +121,22 @@ func TestDeathFilter(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A node raises no suspicion of a member that a linked peer reaches, even if the node has
+// no gateway.
+func TestIndirectPingOverLink(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		nodes := c.form(9, nil)
+		waitFullMesh(waitTimeout, nodes...)
+		c.restrict(nameOf(8), nameOf(0))
+		time.Sleep(10 * time.Second) // until the broken links have closed
+		before := nodes[8].Stats().Suspicions
+		time.Sleep(outageDelay / 2)
+		if got := nodes[8].Stats().Suspicions - before; got > 0 {
+			t.Errorf("the node suspected healthy members %d times", got)
+		}
+	})
 }

@@ -20,8 +20,8 @@ import (
 // Version 0.1 does not send ext.
 //
 // The dialer sends a hello body, with a kind that selects the service: kindHello for a
-// link, kindAPI for [Mesh.DialAPI], kindServer for [Mesh.DialServer], or kindRelay for
-// a rendezvous. The answer is always kindHello or kindRefuse.
+// link, kindAPI for [Mesh.DialAPI], kindServer for [Mesh.DialServer], kindRelay for a
+// rendezvous, or kindGateway. The answer is always kindHello or kindRefuse.
 //
 // Trailing bytes are ignored, so that fields can be added. The first byte distinguishes
 // these streams from memberlist's (0..13 or 244) and from TLS (22).
@@ -32,11 +32,12 @@ const (
 	maxHello     = 2048
 	maxText      = 512 // maximum length of a refusal's text
 
-	kindHello  = 1
-	kindRefuse = 2
-	kindAPI    = 3
-	kindServer = 4
-	kindRelay  = 5 // connection to a relay; since protocol level 2
+	kindHello   = 1
+	kindRefuse  = 2
+	kindAPI     = 3
+	kindServer  = 4
+	kindRelay   = 5 // connection to a relay; since protocol level 2
+	kindGateway = 6 // connection through a gateway; since protocol level 5
 )
 
 // A refusal is the reason why a handshake is refused. The values are sent on the wire.
@@ -61,6 +62,7 @@ const (
 	refusedCertificate // the name in the hello does not match the certificate
 	refusedNotServer   // only servers may use the consensus service
 	refusedRevoked     // the dialer has been revoked; the text is the revocation record
+	refusedNotMember   // only members may use a gateway
 )
 
 var refusals = [...]string{
@@ -80,6 +82,7 @@ var refusals = [...]string{
 	refusedCertificate: "the certificate belongs to another node",
 	refusedNotServer:   "the node is not a server",
 	refusedRevoked:     "the node was revoked",
+	refusedNotMember:   "the gateway does not know this node as a member",
 }
 
 func (c refusal) String() string {
@@ -256,7 +259,7 @@ func readHandshake(r io.Reader) (kind byte, h hello, err error) {
 		return kind, hello{}, err
 	}
 	switch kind {
-	case kindHello, kindAPI, kindServer, kindRelay:
+	case kindHello, kindAPI, kindServer, kindRelay, kindGateway:
 		h, err = parseHello(body)
 	case kindRefuse:
 		err = parseRefusal(body)

@@ -47,6 +47,13 @@ type Member struct {
 	Secured bool          // the member has a certificate and accepts encrypted traffic
 	RTT     time.Duration // round-trip time of the link; 0 if there is no measurement
 
+	// Via names the members that relay traffic to this member. It is empty if the member
+	// is reached directly. Only [Mesh.Members] sets it.
+	Via []string
+	// Partial is true if the member reaches only some of the others, and so sends its own
+	// traffic through gateways too.
+	Partial bool
+
 	relays      []uint64 // IDs of the members that forward traffic to this member if it is behind NAT or a firewall
 	natExpected bool     // the member cannot be dialed because of NAT, which is expected and causes no warning
 }
@@ -126,6 +133,7 @@ func memberOf(name, addr string, tags map[string]string, status Status) Member {
 		m.Roles = strings.Split(r, ",")
 	}
 	m.relays, m.natExpected = parseRelays(tags[tagRelays])
+	m.Partial = strings.HasPrefix(tags[tagRelays], partialMark)
 	return m
 }
 

@@ -45,6 +45,8 @@ type Mesh struct {
 	transport *transport
 	liblog    *libraryLog
 	pings     pingTracker
+	flooded   *dedupFilter // the updates that floodUpdates has sent recently
+	large     atomic.Bool  // the cluster is too large for a full mesh
 
 	out              chan MemberEvent
 	links            chan *Link
@@ -61,6 +63,7 @@ type Mesh struct {
 	node             NodeID
 	clusterSnapshot  atomic.Pointer[clusterState] // copy of roster.cluster that can be read without mu
 	clusterChanged   chan struct{}                // capacity 1; signaled when clusterSnapshot changes
+	pingFailed       chan struct{}                // capacity 1; signaled when a ping gets no ack over UDP
 	memberAlive      chan struct{}                // capacity 1; signaled when a member is reported alive, possibly at a new address
 	dialing          atomic.Int64                 // number of dials in progress
 	serfCalls        sync.WaitGroup               // background calls into serf, which stopSerf waits for
@@ -78,6 +81,7 @@ type Mesh struct {
 	serf       *serf.Serf
 	dialBacks  dialBacks
 	relay      service // accepts the connections of nodes that meet here because one cannot be dialed; see rendezvous.go
+	gateway    service // accepts the connections of partially connected members; see gateway.go
 	nat        natState
 	rendezvous rendezvous
 	addressing addressing
@@ -110,12 +114,13 @@ func New(cfg Config) (*Mesh, error) {
 		host: hostOf(cfg.Network), moved: make(chan struct{}, 1), restartSerf: make(chan struct{}, 1),
 		addressing: addressing{changed: make(chan struct{})}, stalls: make(stalls),
 		clusterChanged: make(chan struct{}, 1), memberAlive: make(chan struct{}, 1), updateNodeSem: make(chan struct{}, 1),
-		rendezvous: newRendezvous(),
-		dialBacks:  dialBacks{reached: make(map[string]bool), unreachable: make(map[string]uint64)},
+		rendezvous: newRendezvous(), pingFailed: make(chan struct{}, 1), flooded: newDedupFilter(),
+		dialBacks: dialBacks{reached: make(map[string]bool), unreachable: make(map[string]uint64)},
 	}
-	m.api = service{name: "API", kind: kindAPI, limit: cfg.MaxAPIConns, conns: make(chan net.Conn, cfg.MaxAPIConns), count: &m.count.API}
+	m.api = service{name: "API", kind: kindAPI, limit: cfg.MaxAPIConns, conns: make(chan net.Conn, min(cfg.MaxAPIConns, 256)), count: &m.count.API}
 	m.server = service{name: "consensus", kind: kindServer, limit: maxServerConns, conns: make(chan net.Conn, maxServerConns), count: &m.count.Server}
 	m.relay = service{name: "relay", kind: kindRelay, limit: maxRendezvousConns, conns: make(chan net.Conn), count: &m.count.Relay}
+	m.gateway = service{name: "gateway", kind: kindGateway, limit: maxGatewayConns, conns: make(chan net.Conn), count: &m.count.Relay}
 	m.liblog = &libraryLog{log: cfg.Logger, pings: &m.pings, count: &m.count, logCounters: []logCounter{
 		{queueFull, &m.count.MessagesDropped}, {suspicion, &m.count.Suspicions}, {refutation, &m.count.Refutations},
 	}}
@@ -124,6 +129,7 @@ func New(cfg Config) (*Mesh, error) {
 		return nil, err
 	}
 	m.transport = t
+	t.reverseDial, t.onReverseDial, t.dialThrough, t.onBlocked = m.reverseDial, m.rendezvous.enqueue, m.dialThrough, m.noteBlocked
 	t.deaths.refutationPeriod = time.Duration(cfg.Timings.SuspicionMult) * cfg.Timings.ProbeInterval // the shortest suspicion timeout
 	if cfg.Security != nil {
 		t.secure(&cfg)
@@ -206,8 +212,8 @@ func (m *Mesh) Run(ctx context.Context) error {
 	var work sync.WaitGroup // goroutines that keep running when serf is restarted
 	m.transport.onRevoked = m.refuseRevoked
 	m.transport.onLink = func(c net.Conn, identified func()) { m.handleInbound(ctx, c, identified) }
-	m.transport.canProxyAck, m.transport.onIndirectPing = m.canProxyAck, m.indirectPingOverLink
-	m.transport.reverseDial, m.transport.onReverseDial = m.reverseDial, m.rendezvous.enqueue
+	m.transport.canProxyAck, m.transport.onIndirectPing, m.transport.onUpdates = m.canProxyAck, m.indirectPingOverLink, m.floodUpdates
+	m.transport.onForwardEnrollment = func(c net.Conn, identified func()) { m.forwardEnrollment(ctx, c, identified) }
 	m.transport.start()
 	s, err := m.startSerf(ctx)
 	if err == nil {
@@ -401,6 +407,7 @@ func (m *Mesh) Members() []Member {
 		if l := m.byName[members[i].Name]; l != nil {
 			members[i].RTT = l.RTT()
 		}
+		members[i].Via = m.roster.namesOf(members[i].relays)
 	}
 	return members
 }
@@ -426,7 +433,7 @@ func (m *Mesh) Stats() Stats {
 	}
 	m.mu.Lock()
 	s.Links, s.Late = len(m.byName), m.roster.overloaded
-	s.API.Open, s.Server.Open, s.Relay.Open = m.api.open, m.server.open, m.relay.open
+	s.API.Open, s.Server.Open, s.Relay.Open = m.api.open, m.server.open, m.relay.open+m.gateway.open
 	m.mu.Unlock()
 	return s
 }

@@ -11,22 +11,26 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Besides memberlist's packets, the mesh has two packet types of its own. A
+// Besides memberlist's packets, the mesh has three packet types of its own. A
 // packetForward asks the receiver to forward a packet over its link to the member with
 // the given ID. A forwarded packet is never forwarded again. A packetReverseDial asks
-// the receiver to dial the member with the given ID; see rendezvous.go. The formats
-// are:
+// the receiver to dial the member with the given ID; see rendezvous.go. A packetGateway
+// asks the receiver to send a packet to any member; see gateway.go. The formats are:
 //
 //	[0xD6] [packetForward] [id u64] [packet]
 //	[0xD6] [packetReverseDial] [token u64] [id u64]
+//	[0xD6] [packetGateway] [id u64] [hops u8] [packet]
 //
-// Both types require protocol level 2, and travel over UDP or over a link.
+// The first two require protocol level 2, and travel over UDP or over a link. The third
+// requires level 5, and is accepted only on a link.
 const (
 	packetForward     = 1
 	packetReverseDial = 2
+	packetGateway     = 3
 
 	forwardHeaderSize     = 2 + 8
 	reverseDialPacketSize = 2 + 8 + 8
+	gatewayHeaderSize     = 2 + 8 + 1
 
 	maxPacket = 8 << 10 // limit for a packet tunneled over a link; memberlist's are far smaller
 )
@@ -59,6 +63,9 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 			return time.Now(), nil
 		}
 	}
+	if t.onUpdates != nil && (isUpdate(kind) || hasPiggyback(b)) {
+		t.onUpdates(b)
+	}
 	err := t.send(b, a)
 	if err == nil && kind == pingMessage && t.overloaded.Load() {
 		t.count.inc(&t.count.PingsVoid)
@@ -69,16 +76,24 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	return time.Now(), err
 }
 
-// send sends a packet to a member: directly over UDP, over its link, or through one of
-// its relays.
+// send sends a packet to a member: directly over UDP, over its link, through one of
+// this node's gateways, or through one of the member's relays.
 func (t *transport) send(b []byte, a memberlist.Address) error {
+	return t.sendWithin(b, a, maxGatewayHops)
+}
+
+// sendWithin is like send, but lets the packet pass at most the given number of gateways.
+func (t *transport) sendWithin(b []byte, a memberlist.Address, hops byte) error {
 	rt := t.route(a.Name)
-	switch {
-	case rt == nil:
-		return t.sendUDP(b, a.Addr)
-	case rt.link != nil:
+	if rt != nil && rt.link != nil {
 		t.tunnel(rt.link, bytes.Clone(b))
 		return nil
+	}
+	if t.sendThroughGateway(b, a.Name, hops) {
+		return nil
+	}
+	if rt == nil || len(rt.relays) == 0 {
+		return t.sendUDP(b, a.Addr)
 	}
 	relay := rt.relays[int(t.nextRelay.Add(1)%uint32(len(rt.relays)))]
 	p := binary.BigEndian.AppendUint64([]byte{magicByte, packetForward}, rt.id)
@@ -149,13 +164,17 @@ func (t *transport) handlePacket(b []byte, from net.Addr, at time.Time) {
 		}
 	case len(b) > forwardHeaderSize && b[0] == magicByte && b[1] == packetForward:
 		t.forward(binary.BigEndian.Uint64(b[2:]), b[forwardHeaderSize:])
-	case len(b) == reverseDialPacketSize && b[0] == magicByte && b[1] == packetReverseDial && t.onReverseDial != nil:
+	case isReverseDialPacket(b) && t.onReverseDial != nil:
 		t.onReverseDial(binary.BigEndian.Uint64(b[2:]), binary.BigEndian.Uint64(b[10:]))
 	case len(b) > 0 && b[0] == magicByte:
 		t.count.inc(&t.count.PacketsOurs)
 	default:
 		t.count.inc(&t.count.PacketsUnknown)
 	}
+}
+
+func isReverseDialPacket(b []byte) bool {
+	return len(b) == reverseDialPacketSize && b[0] == magicByte && b[1] == packetReverseDial
 }
 
 // forward tunnels a packet to the undialable member with the given ID.

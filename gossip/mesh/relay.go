@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"bytes"
 	"slices"
 	"strconv"
 	"strings"
@@ -48,9 +49,11 @@ type natState struct {
 
 // natExpected reports whether peers cannot dial this node because it is behind NAT,
 // which needs no operator action. It returns false if the operator set the advertised
-// address explicitly, because peers should then be able to reach that address. m.mu
-// must be held.
-func (m *Mesh) natExpected() bool { return m.nat.behindNAT && m.cfg.Advertise == "" }
+// address explicitly, because peers should then be able to reach that address, unless
+// this node is partially connected. m.mu must be held.
+func (m *Mesh) natExpected() bool {
+	return m.nat.behindNAT && m.cfg.Advertise == "" || m.roster.partial()
+}
 
 // A route describes how to reach a member when direct connections fail in at least one
 // direction.
@@ -65,16 +68,21 @@ type route struct {
 // A routeTable holds the routes to all members that need one. It is immutable once
 // published.
 type routeTable struct {
-	byName map[string]*route
-	links  map[uint64]*Link // links to undialable members by member ID, for forwarding packets
+	byName   map[string]*route
+	links    map[uint64]*Link // links to undialable members by member ID, for forwarding packets
+	gateways []gatewayRoute   // empty unless this node is partially connected
 }
 
 // updateRoutes recomputes this node's NAT state, its relays and the route table. m.mu
 // must be held.
 func (m *Mesh) updateRoutes(now time.Time) {
+	m.large.Store(m.roster.alive > overlay.MaxComplete)
 	m.updateNATState()
 	m.chooseRelays(now)
 	var found *routeTable
+	if m.roster.partial() {
+		found = &routeTable{byName: make(map[string]*route), links: make(map[uint64]*Link), gateways: m.gatewayRoutes()}
+	}
 	for _, rec := range m.roster.order {
 		rt, l := m.routeTo(rec), m.byName[rec.member.Name]
 		relays := l != nil && l.Peer.Level >= levelRelays && len(rec.member.relays) > 0 // the peer uses relays, and this node may be one of them
@@ -97,18 +105,20 @@ func (m *Mesh) updateRoutes(now time.Time) {
 // routeTo returns the indirect route to rec's member, or nil if the direct path works
 // or there is no alternative.
 func (m *Mesh) routeTo(rec *record) *route {
-	name := rec.member.Name
-	if len(rec.member.relays) == 0 && m.byName[name] == nil {
+	name, partial := rec.member.Name, m.roster.partial()
+	skipDirect := rec.unreachableInc != 0 && rec.unreachableInc == rec.member.Inc
+	needsGateway := partial && skipDirect
+	if len(rec.member.relays) == 0 && m.byName[name] == nil && !needsGateway {
 		return nil
 	}
-	rt := &route{id: rec.id, undialable: len(rec.member.relays) > 0, skipDirect: rec.unreachableInc != 0 && rec.unreachableInc == rec.member.Inc}
+	rt := &route{id: rec.id, undialable: len(rec.member.relays) > 0, skipDirect: skipDirect}
 	if l := m.byName[name]; l != nil {
 		inc, unreachable := m.dialBacks.unreachable[name]
 		reached, asked := m.dialBacks.reached[name]
 		unreachable = unreachable && inc == l.Peer.Inc
 		rt.skipDirect = rt.skipDirect || unreachable
 		rt.undialable = (rt.undialable || unreachable) && !l.direct
-		if !rt.undialable && !l.reverse && (reached || !asked) && (!l.addrMismatch || l.dialBackOK.Load()) {
+		if !partial && !rt.undialable && !l.reverse && (reached || !asked) && (!l.addrMismatch || l.dialBackOK.Load()) {
 			return nil
 		}
 		if l.Peer.Level >= levelRelays {
@@ -120,7 +130,7 @@ func (m *Mesh) routeTo(rec *record) *route {
 			rt.relays = append(rt.relays, memberlist.Address{Name: relay.member.Name, Addr: relay.member.Addr})
 		}
 	}
-	if rt.link == nil && len(rt.relays) == 0 {
+	if rt.link == nil && len(rt.relays) == 0 && !needsGateway {
 		return nil
 	}
 	return rt
@@ -128,12 +138,12 @@ func (m *Mesh) routeTo(rec *record) *route {
 
 // noteUnreachable records that dialing the named member's address failed or reached
 // another node. (Machines behind different NATs may have the same address.) If the
-// member uses relays, later connections skip the direct dial, and immediately ask the
-// member to open the connection.
+// member uses relays or this node uses gateways, later connections skip the direct dial.
 func (m *Mesh) noteUnreachable(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if rec := m.roster.records[name]; rec != nil && len(rec.member.relays) > 0 && rec.unreachableInc != rec.member.Inc {
+	m.roster.noteBlocked(time.Now(), name)
+	if rec := m.roster.records[name]; rec != nil && (len(rec.member.relays) > 0 || m.roster.partial()) && rec.unreachableInc != rec.member.Inc {
 		rec.unreachableInc = rec.member.Inc
 		m.updateRoutes(time.Now())
 	}
@@ -144,7 +154,11 @@ func (m *Mesh) noteUnreachable(name string) {
 func (m *Mesh) updateNATState() {
 	reached, missed := false, false
 	for name, ok := range m.dialBacks.reached {
-		if rec := m.roster.records[name]; rec != nil && len(rec.member.relays) == 0 {
+		switch rec := m.roster.records[name]; {
+		case rec == nil:
+		case rec.member.Partial: // the peer fails to dial others too
+			delete(m.dialBacks.reached, name)
+		case len(rec.member.relays) == 0:
 			reached, missed = reached || ok, missed || !ok
 		}
 	}
@@ -154,17 +168,23 @@ func (m *Mesh) updateNATState() {
 	}
 }
 
-// chooseRelays selects this node's relays if the node is undialable. If the selection
-// changes, the node publishes it in its serf tags. m.mu must be held.
+// chooseRelays selects this node's relays if the node is undialable or partially
+// connected. If the selection changes, the node publishes it in its serf tags. m.mu must
+// be held.
 func (m *Mesh) chooseRelays(now time.Time) {
-	nat := &m.nat
-	if !nat.undialable && nat.relays == nil {
+	nat, partial := &m.nat, m.roster.partial()
+	m.roster.relays = nil
+	if !partial && !nat.undialable && nat.relays == nil {
 		return
 	}
 	var relays []string
-	m.roster.relays = nil
-	if nat.undialable {
-		candidates := m.roster.relayCandidates(m.dialBacks.unreachable)
+	if partial || nat.undialable {
+		var candidates []string
+		if partial {
+			candidates = m.roster.gatewayRelays()
+		} else {
+			candidates = m.roster.relayCandidates(m.dialBacks.unreachable)
+		}
 		m.roster.relays = overlay.Relays(m.self.name, candidates, maxRelays)
 		linked := slices.DeleteFunc(candidates, func(name string) bool { return m.byName[name] == nil })
 		relays = overlay.Relays(m.self.name, linked, maxRelays)
@@ -174,12 +194,47 @@ func (m *Mesh) chooseRelays(now time.Time) {
 		slices.Sort(relays)
 	}
 	tag := relaysTag(relays, m.natExpected())
+	if partial {
+		tag = partialMark + tag
+	}
 	if tag == nat.tag || now.Sub(nat.published) < relayUpdateInterval {
 		return
 	}
 	nat.relays, nat.tag, nat.published = relays, tag, now
-	m.cfg.Logger.Info("updated the relays: the nodes that forward traffic to this node because it cannot be dialed directly", "peers", strings.Join(relays, " "))
+	m.me.relays, _ = parseRelays(tag)
+	m.me.Partial = partial
+	m.cfg.Logger.Info("updated the relays: the nodes that forward traffic to this node because it cannot be dialed directly", "peers", strings.Join(relays, " "), "gateways", partial)
 	m.updateTags()
+	if len(relays) > 0 && !m.large.Load() { // catch up on the gossip that did not reach this node; see floodUpdates
+		m.requestJoin(m.byName[relays[0]].Peer.Addr)
+	}
+}
+
+// floodUpdates sends the membership updates in outgoing packet b over all links too, if
+// the cluster is small and has a member with relays. In a small cluster, memberlist sends
+// an update only a few times. If most of those packets go to members that the sender does
+// not reach, a refutation is lost, and its member is declared dead.
+func (m *Mesh) floodUpdates(b []byte) {
+	if m.large.Load() {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	hasRelays := func(rec *record) bool { return rec.member.Status == StatusAlive && len(rec.member.relays) > 0 }
+	if len(m.nat.relays) == 0 && !slices.ContainsFunc(m.roster.order, hasRelays) {
+		return
+	}
+	eachMessage(b, func(message []byte) {
+		if !isUpdate(message[0]) || m.flooded.checkAndAdd(message, time.Now()) {
+			return
+		}
+		message = bytes.Clone(message)
+		for _, l := range m.byName {
+			if l.Peer.Level >= levelRelays {
+				m.transport.tunnel(l, message)
+			}
+		}
+	})
 }
 
 // relayCandidates returns the live, dialable members that support relaying. Members
@@ -206,6 +261,22 @@ func (r *roster) relayCandidates(unreachable map[string]uint64) (names []string)
 // tagRelays) to tell peers that the node is behind NAT, so that they do not warn about
 // failing to dial it.
 const natExpectedMark = "-"
+
+// partialMark precedes the relays of a partially connected node. Versions without
+// gateways ignore it as a malformed element.
+const partialMark = "+."
+
+// namesOf returns the names of the known members with the given IDs.
+func (r *roster) namesOf(ids []uint64) (names []string) {
+	for _, id := range ids {
+		if rec := r.ids[id]; rec != nil {
+			names = append(names, rec.member.Name)
+		} else if id == memberID(r.self.name) {
+			names = append(names, r.self.name)
+		}
+	}
+	return names
+}
 
 func relaysTag(relays []string, natExpected bool) string {
 	parts := make([]string, 0, 1+maxRelays)

@@ -84,8 +84,9 @@ func (m *rendezvous) cancel(token uint64, other <-chan net.Conn) net.Conn {
 	}
 }
 
-// A reverseConn is a stream that was opened by a reverse dial: the target, which cannot
-// be dialed, made the connection at the initiator's request.
+// A reverseConn is a stream that was not opened by dialing the target's address. Either
+// the target made the connection at the initiator's request (a reverse dial), or a
+// gateway did.
 type reverseConn struct{ net.Conn }
 
 // CloseWrite half-closes the underlying connection, as [Link.Finish] requires.
@@ -101,8 +102,8 @@ func closeWrite(conn net.Conn) error {
 	return conn.Close()
 }
 
-// isReverseConn reports whether conn, or the connection beneath its TLS layer, was
-// opened by a reverse dial.
+// isReverseConn reports whether conn, or the connection beneath its TLS layer, is a
+// reverseConn.
 func isReverseConn(conn net.Conn) bool {
 	if c, ok := conn.(*peerConn); ok {
 		return c.reverse
@@ -268,8 +269,8 @@ func (m *Mesh) answerReverseDial(ctx context.Context, i reverseDialRequest) {
 	m.transport.handleReverseConn(&reverseConn{conn})
 }
 
-// serveRendezvous handles inbound rendezvous connections and reverse dial requests
-// until ctx is done.
+// serveRendezvous handles inbound rendezvous and gateway connections, and reverse dial
+// requests, until ctx is done.
 func (m *Mesh) serveRendezvous(ctx context.Context, work *sync.WaitGroup) {
 	for {
 		select {
@@ -277,6 +278,8 @@ func (m *Mesh) serveRendezvous(ctx context.Context, work *sync.WaitGroup) {
 			return
 		case conn := <-m.relay.conns:
 			work.Go(func() { m.handleRendezvousConn(ctx, conn) })
+		case conn := <-m.gateway.conns:
+			work.Go(func() { m.handleGatewayConn(ctx, conn) })
 		case i := <-m.rendezvous.requests:
 			if m.rendezvous.tryStart(i) {
 				work.Go(func() { m.answerReverseDial(ctx, i) })
@@ -325,6 +328,11 @@ func (m *Mesh) splice(a, b net.Conn) {
 			return
 		}
 	}
+	m.copyBothWays(a, b)
+}
+
+// copyBothWays copies data between two connections until both directions are closed.
+func (m *Mesh) copyBothWays(a, b net.Conn) {
 	var both sync.WaitGroup
 	pipe := func(to, from net.Conn) {
 		n, err := io.Copy(to, from)

@@ -65,6 +65,7 @@ type roster struct {
 	changed     []string // queue of member names with a pending event, without duplicates
 	left        bool     // this node has left or is shutting down, so no new links are made
 	cluster     clusterState
+	search      gatewaySearch
 
 	clockConflict ClockConflict // the most recent connection refused because of a clock difference
 	reapAfter     time.Duration // when to reap members that serf does not know (orphans); serf reaps the others
@@ -112,6 +113,8 @@ type record struct {
 	levelUnknown bool      // those records do not show that the member supports this node's protocol level
 
 	unreachableInc uint64 // incarnation that could not be reached at its address; see noteUnreachable
+	reached        bool   // this process has had a link to the member that was not relayed
+	verified       claim  // the process that last answered at the member's address; see connectMember
 
 	// futureInc holds the member's incarnation while its timestamp is too far in the
 	// future to be accepted. member.Inc is 0 in the meantime.
@@ -156,6 +159,7 @@ const (
 	actSuspect                       // make memberlist suspect the old process of a member that has restarted as inc
 	actDrop                          // close the link to the named member, because a newer process has the same name
 	actSurplus                       // close the link to the named member, because neither side wants it
+	actSearch                        // test whether the named member at addr needs a gateway; report the result with roster.searched
 )
 
 // An action is I/O that the roster asks its driver to perform.
@@ -165,6 +169,8 @@ type action struct {
 	addr string
 	inc  uint64
 	seed *seed
+
+	candidates []gateway // for actSearch
 }
 
 func newRoster(self hello, seeds []string, t Timings, r *rand.Rand) *roster {

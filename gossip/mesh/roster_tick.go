@@ -189,6 +189,9 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		acts = append(acts, action{kind: kind, name: m.Name, addr: m.Addr})
 	}
 	r.alive, r.failed = alive, failed
+	if a, ok := r.tickSearch(now); ok {
+		acts = append(acts, a)
+	}
 	for i := range r.former {
 		if f := &r.former[i]; !f.dialing && !now.Before(f.next) && dials < budget {
 			dials++

@@ -52,18 +52,22 @@ type transport struct {
 
 	deaths         deathFilter
 	onIndirectPing func(packet []byte) // called for each indirect ping that this node requests; must not retain the packet
+	onUpdates      func(packet []byte) // likewise, for each outgoing packet with membership updates
 
 	routes        atomic.Pointer[routeTable] // nil if all members are reached directly
 	nextRelay     atomic.Uint32              // round-robin counter for choosing a relay
 	onReverseDial func(token, at uint64)
 	reverseDial   func(ctx context.Context, name string) (net.Conn, error)
+	dialThrough   func(ctx context.Context, g gatewayRoute, to target) (net.Conn, byte, error)
+	onBlocked     func(name string) // called when a direct dial of a member fails
 
-	security       *vault.Vault // nil if traffic is not encrypted
-	permissive     bool
-	onJoining      func(context.Context, *tls.Conn)
-	onRevoked      func(conn net.Conn, name string) // like onLink, for a stream from a revoked node
-	enrolling      *connLimiter
-	encryptedAddrs atomic.Pointer[map[string]bool] // which member addresses accept encryption; used if this node also accepts plaintext
+	security            *vault.Vault // nil if traffic is not encrypted
+	permissive          bool
+	onJoining           func(context.Context, *tls.Conn)
+	onRevoked           func(conn net.Conn, name string)  // like onLink, for a stream from a revoked node
+	onForwardEnrollment func(conn net.Conn, known func()) // like onLink; see enrollment.go
+	enrolling           *connLimiter
+	encryptedAddrs      atomic.Pointer[map[string]bool] // which member addresses accept encryption; used if this node also accepts plaintext
 
 	ctx    context.Context // canceled by Shutdown
 	cancel context.CancelFunc
@@ -266,7 +270,7 @@ func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(t.ctx, min(timeout, t.dialTimeout))
 	defer cancel()
-	conn, err := t.dial(ctx, a.Addr, a.Name)
+	conn, err := t.dial(ctx, a.Addr, anyRoute(a.Name))
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 const (
@@ -116,6 +118,8 @@ func (m *Mesh) WithoutUDP() []string {
 // link makes the TCP ping unnecessary.
 func (m *Mesh) skipTCPPing(name string) bool {
 	if !m.canProxyAck(name, "") {
+		m.noteBlocked(name)
+		wait.Notify(m.pingFailed)
 		return false
 	}
 	m.mu.Lock()

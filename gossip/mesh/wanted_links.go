@@ -51,14 +51,16 @@ func (r *roster) wants(name string) bool {
 		return true
 	}
 	_, ok := r.want[name]
-	return ok || slices.Contains(r.relays, name)
+	return ok || slices.Contains(r.relays, name) || r.isGateway(name)
 }
 
 // needsLink reports whether this node wants to keep its existing link to rec's peer. It
 // keeps the links requested with Want. It also keeps a link to a process that serf does
 // not know yet, because without the link this node would forget the peer and never join
-// it.
-func (r *roster) needsLink(rec *record) bool { return r.wants(rec.member.Name) || r.needsJoin(rec) }
+// it. A node that lacks most of the links that it wants keeps all that it has.
+func (r *roster) needsLink(rec *record) bool {
+	return r.wants(rec.member.Name) || r.needsJoin(rec) || r.search.stranded
+}
 
 // setPeerWants records whether the named peer wants to keep its link to this node.
 func (r *roster) setPeerWants(name string, yes bool) {

@@ -30,20 +30,33 @@ type agent struct {
 }
 
 func newCluster(t *testing.T, binary string, secured bool) *cluster {
-	network, err := newNetwork(3, 2, 2)
-	t.Cleanup(func() { must(t, network.close()) })
-	must(t, err)
-	c, launcher := &cluster{t: t}, agents.NewForTest(t, agents.Options{Binary: binary, Secured: secured})
-	for _, h := range network.hosts {
-		a, err := launcher.Add(h.name)
-		must(t, err)
-		a.NetNS, a.Mesh, a.Join = h.ns.Name, h.addr.String()+meshPort, []string{publicAddr(1).String() + meshPort}
+	return startCluster(t, testNetwork(t, 3, 2, 2).hosts, agents.Options{Binary: binary, Secured: secured}, func(a *agents.Agent) {
+		a.Join = []string{publicAddr(1).String() + meshPort}
 		if secured && a.Signer { // o1
 			a.Join = []string{publicAddr(2).String() + meshPort}
 		}
 		if !secured && a.Name == "o3" {
 			a.Binary = cmp.Or(*third, binary)
 		}
+	})
+}
+
+// testNetwork calls newNetwork, and closes the network when the test ends.
+func testNetwork(t *testing.T, openHosts, routers, perRouter int) *network {
+	network, err := newNetwork(openHosts, routers, perRouter)
+	t.Cleanup(func() { must(t, network.close()) })
+	must(t, err)
+	return network
+}
+
+// startCluster starts an agent on each host, after edit has changed its settings.
+func startCluster(t *testing.T, hosts []host, o agents.Options, edit func(*agents.Agent)) *cluster {
+	c, launcher := &cluster{t: t}, agents.NewForTest(t, o)
+	for _, h := range hosts {
+		a, err := launcher.Add(h.name)
+		must(t, err)
+		a.NetNS, a.Mesh = h.ns.Name, h.addr.String()+meshPort
+		edit(a)
 		must(t, a.Start())
 		c.agents = append(c.agents, &agent{Agent: a, switchNS: h.switchNS})
 	}
@@ -102,6 +115,17 @@ func (c *cluster) checkViews(ctx context.Context) error {
 		errs = append(errs, a.checkView(ctx, names))
 	}
 	return errors.Join(errs...)
+}
+
+// checkOneFailed returns nil if every running agent sees exactly one member as failed.
+func (c *cluster) checkOneFailed(ctx context.Context) error {
+	running, _ := c.running()
+	for _, a := range running {
+		if states, err := a.Members(ctx); err != nil || len(states["failed"]) != 1 {
+			return fmt.Errorf("%s sees %v, %w", a.Name, states, err)
+		}
+	}
+	return nil
 }
 
 // await polls check until it returns nil, and returns how long that took. It fails the

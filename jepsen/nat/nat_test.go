@@ -3,9 +3,7 @@
 package nat
 
 import (
-	"context"
 	"flag"
-	"fmt"
 	"testing"
 	"time"
 
@@ -19,24 +17,34 @@ var (
 	third  = flag.String("third", "", "meshkv binary of another version, for node o3 of the unsecured cluster")
 )
 
+// prepare skips the test if it cannot create namespaces, and provides the binary.
+func prepare(t *testing.T) string {
+	if err := lab.Probe(); err != nil {
+		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)
+	}
+	if *binary != "" {
+		return *binary
+	}
+	return built.Path(t)
+}
+
+var built agents.SharedBinary
+
+func TestMain(m *testing.M) {
+	defer built.Remove()
+	m.Run()
+}
+
 // In a cluster of three public nodes and two nodes behind each of two NAT routers,
 // every node sees all others alive and can read their keys. When a node behind NAT
 // loses power, the others detect the failure, and the node rejoins after a restart.
 //
 //	go test -tags integration -timeout 30m ./jepsen/nat -watch 10m
 func TestBehindNAT(t *testing.T) {
-	if err := lab.Probe(); err != nil {
-		t.Skipf("SKIPPED, NOTHING WAS TESTED: %v", err)
-	}
-	if *binary == "" {
-		var err error
-		if *binary, err = agents.Binary(t.Context(), t.TempDir()); err != nil {
-			t.Fatal(err)
-		}
-	}
+	binary := prepare(t)
 	for name, secured := range map[string]bool{"open": false, "secured": true} {
 		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, *binary, secured)
+			c := newCluster(t, binary, secured)
 			for _, a := range c.agents {
 				c.await(a.Name+" to serve", a.announce)
 			}
@@ -53,15 +61,7 @@ func TestBehindNAT(t *testing.T) {
 
 			victim := c.agents[3]
 			victim.cutPower(t)
-			running, _ := c.running()
-			took := c.await("the detection of the failure of "+victim.Name, func(ctx context.Context) error {
-				for _, a := range running {
-					if states, err := a.Members(ctx); err != nil || len(states["failed"]) != 1 {
-						return fmt.Errorf("%s sees %v, %w", a.Name, states, err)
-					}
-				}
-				return nil
-			})
+			took := c.await("the detection of the failure of "+victim.Name, c.checkOneFailed)
 			if *watch > 0 && took > 7*time.Second {
 				t.Errorf("detecting the failure took %v, want at most 7s", took)
 			}

@@ -1,7 +1,7 @@
 //go:build linux
 
 // Package nat tests that nodes behind NAT, which can dial out but cannot be dialed,
-// work as full cluster members. It builds the routers and hosts from network
+// and nodes that reach only some members work as full cluster members. It builds the routers and hosts from network
 // namespaces.
 package nat
 
@@ -27,6 +27,7 @@ type host struct {
 // has its own switch with private hosts.
 type network struct {
 	hosts      []host
+	core       netlab.Switch
 	namespaces []netlab.Namespace
 }
 
@@ -62,6 +63,7 @@ func newNetwork(openHosts, routers, perRouter int) (*network, error) {
 	if err != nil {
 		return n, err
 	}
+	n.core = core
 	for i := range openHosts {
 		// The default gateway does not exist, so packets to private addresses vanish as
 		// they would on the internet.
@@ -71,27 +73,12 @@ func newNetwork(openHosts, routers, perRouter int) (*network, error) {
 	}
 	for r := range routers {
 		letter := string(rune('a' + r))
-		router, err := n.namespace("router-" + letter)
-		if err != nil {
-			return n, err
-		}
-		inner, err := n.newSwitch("lan-" + letter)
-		if err != nil {
-			return n, err
-		}
-		err = errors.Join(
-			core.Plug(netlab.Port{Name: "r-" + letter, Inside: router, Link: wan, Addr: netip.PrefixFrom(publicAddr(100+r), 24), Gateway: publicAddr(250)}),
-			inner.Plug(netlab.Port{Name: "router", Inside: router, Link: lan, Addr: netip.PrefixFrom(privateAddr(1), 24)}),
-			router.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0) }),
-		)
-		if err != nil {
-			return n, err
-		}
 		only := ""
 		if r > 0 {
 			only = "meta l4proto tcp "
 		}
-		if _, err := (netlab.Switch{Namespace: router}).NFT(fmt.Sprintf(masquerade, only), "-f", "-"); err != nil {
+		inner, err := n.newLAN(letter, publicAddr(100+r), privateAddr(1), fmt.Sprintf(masquerade, only))
+		if err != nil {
 			return n, err
 		}
 		for i := range perRouter {
@@ -101,6 +88,28 @@ func newNetwork(openHosts, routers, perRouter int) (*network, error) {
 		}
 	}
 	return n, nil
+}
+
+// newLAN creates a router with the given addresses and nftables ruleset, and returns the
+// switch behind it.
+func (n *network) newLAN(name string, outside, inside netip.Addr, rules string) (netlab.Switch, error) {
+	router, err := n.namespace("router-" + name)
+	if err != nil {
+		return netlab.Switch{}, err
+	}
+	inner, err := n.newSwitch("lan-" + name)
+	if err != nil {
+		return inner, err
+	}
+	err = errors.Join(
+		n.core.Plug(netlab.Port{Name: "r-" + name, Inside: router, Link: wan, Addr: netip.PrefixFrom(outside, 24), Gateway: publicAddr(250)}),
+		inner.Plug(netlab.Port{Name: "router", Inside: router, Link: lan, Addr: netip.PrefixFrom(inside, 24)}),
+		router.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0) }),
+	)
+	if err == nil {
+		_, err = netlab.Switch{Namespace: router}.NFT(rules, "-f", "-")
+	}
+	return inner, err
 }
 
 func (n *network) namespace(name string) (netlab.Namespace, error) {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/join"
@@ -56,13 +57,7 @@ func (p *Plan) enroll(parent context.Context, o Options) (*join.Welcome, error) 
 	ctx, cancel := context.WithTimeout(parent, enrollTimeout)
 	defer cancel()
 	for first := true; ; first = false {
-		w, err := requestCertificate(p.tokenHosts, func(host string) (*join.Welcome, error) {
-			conn, err := o.dial(ctx, host)
-			if err != nil {
-				return nil, err
-			}
-			return join.Join(ctx, conn, p.token, o.Name, o.Now)
-		})
+		w, err := p.enrollOnce(ctx, o)
 		if err == nil || isPermanent(err) {
 			return w, explainRejection(err, o.Name)
 		}
@@ -76,6 +71,43 @@ func (p *Plan) enroll(parent context.Context, o Options) (*join.Welcome, error) 
 			return nil, fmt.Errorf("%w: %w", ErrNoServer, err)
 		}
 	}
+}
+
+// enrollOnce asks the token's hosts for a certificate, and then the servers to which they
+// redirect. If such a server cannot be reached, the host that named it is asked to forward
+// the request.
+func (p *Plan) enrollOnce(ctx context.Context, o Options) (*join.Welcome, error) {
+	request := func(host, forwardTo string) (*join.Welcome, error) {
+		conn, err := o.dial(ctx, host)
+		if err != nil {
+			return nil, err
+		}
+		if forwardTo != "" {
+			if err := mesh.RequestForwarding(conn, forwardTo); err != nil {
+				conn.Close()
+				return nil, err
+			}
+		}
+		return join.Join(ctx, conn, p.token, o.Name, o.Now)
+	}
+	namedBy := make(map[string]string) // by server address
+	return requestCertificate(p.tokenHosts, func(host string) (*join.Welcome, error) {
+		w, err := request(host, "")
+		var redirect *join.NotServerError
+		switch {
+		case errors.As(err, &redirect):
+			for _, server := range redirect.Servers {
+				namedBy[server] = host
+			}
+		case err != nil && !isPermanent(err) && namedBy[host] != "":
+			w, forwarded := request(namedBy[host], host)
+			if forwarded == nil || isPermanent(forwarded) {
+				return w, forwarded
+			}
+			err = fmt.Errorf("%w; through %s: %w", err, namedBy[host], forwarded)
+		}
+		return w, err
+	})
 }
 
 // errNoAuthority indicates that every server has lost the CA key. Retrying does not help.

@@ -5,10 +5,12 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"net"
 	"net/netip"
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -132,7 +134,7 @@ func (m *Manager) renew(ctx context.Context, addr netip.Addr, nextCA *x509.Certi
 	m.vault.Trust(func(records *trust.Store) { authorities = records.Authorities() })
 	var fallback *join.Welcome // a certificate from the previous CA; accepted only if the current one is due for renewal
 	w, err := requestCertificate(m.ServerAddrs(), func(host string) (*join.Welcome, error) {
-		conn, err := m.opts.dial(ctx, host)
+		conn, err := m.dialServer(ctx, host)
 		if err != nil {
 			return nil, err
 		}
@@ -149,6 +151,18 @@ func (m *Manager) renew(ctx context.Context, addr netip.Addr, nextCA *x509.Certi
 		return err
 	}
 	return m.vault.Renew(w)
+}
+
+// dialServer connects to a server for a renewal. It takes the mesh's route to the server,
+// which may lead through a gateway, unless only a redirect has named the server.
+func (m *Manager) dialServer(ctx context.Context, addr string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	conn, err := m.cluster.Mesh.DialEnrollment(ctx, addr)
+	if errors.Is(err, mesh.ErrUnknownMember) {
+		return m.opts.dial(ctx, addr)
+	}
+	return conn, err
 }
 
 // adoptExtension switches a server to the longer-lived CA certificate that another server announced.

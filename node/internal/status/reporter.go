@@ -159,10 +159,23 @@ func (r *Reporter) Members() (members []client.Member) {
 			Roles:   m.Roles,
 			Inc:     fmt.Sprintf("%016x", m.Inc),
 			RTT:     m.RTT,
+
+			Connection: connection(m),
+			Via:        m.Via,
 		})
 	}
 	slices.SortFunc(members, func(a, b client.Member) int { return strings.Compare(a.Name, b.Name) })
 	return members
+}
+
+func connection(m mesh.Member) client.MemberConnection {
+	switch {
+	case m.Partial:
+		return client.ConnectionGateway
+	case len(m.Via) > 0:
+		return client.ConnectionRelay
+	}
+	return ""
 }
 
 func memberStatus(s mesh.Status) client.MemberStatus {

@@ -1,0 +1,250 @@
+package mesh
+
+import (
+	"encoding/binary"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
+	"github.com/meshkv/meshkv/trust"
+)
+
+// connect lets all traffic pass between the named hosts.
+func (c *cluster) connect(hosts ...string) {
+	for _, from := range hosts {
+		for _, to := range hosts {
+			c.net.Unblock(testnet.Route{From: from, To: to})
+		}
+	}
+}
+
+// dialOut lets a host open streams to the given peers, which cannot dial it.
+func (c *cluster) dialOut(host string, peers ...string) {
+	for _, peer := range peers {
+		c.net.Unblock(testnet.Route{From: host, To: peer, Traffic: testnet.Requests | testnet.Packets})
+		c.net.Unblock(testnet.Route{From: peer, To: host, Traffic: testnet.Replies})
+	}
+}
+
+// reaches waits until n can open a stream to each of the other nodes.
+func (n *node) reaches(others ...*node) {
+	n.t.Helper()
+	for _, o := range others {
+		for start := time.Now(); o != n; time.Sleep(time.Second) {
+			conn, err := n.DialAPI(n.t.Context(), o.self.name)
+			if err == nil {
+				conn.Close()
+				break
+			}
+			if time.Since(start) > waitTimeout {
+				n.t.Fatalf("%s: %v", n.self.name, err)
+			}
+		}
+	}
+}
+
+// partialMembers returns the members that n lists as partially connected.
+func (n *node) partialMembers() (names []string) {
+	for _, m := range n.Members() {
+		if m.Partial {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+// In networks that are not flat, all nodes have links and streams to each other, no node
+// is reported as failed, and a crash is detected. Once the network is flat, no node uses
+// a gateway.
+func TestGateways(t *testing.T) {
+	t.Parallel()
+	threeSites := func(c *cluster) {
+		c.connect("gw", "in1", "in2", "in3")
+		c.connect("gw", "pub")
+		c.connect("lan1", "lan2")
+		c.dialOut("lan1", "gw", "pub")
+		c.dialOut("lan2", "gw", "pub")
+	}
+	threeSitesJoins := [][2]string{{"gw", ""}, {"in1", "gw"}, {"in2", "in1"}, {"pub", "gw"}, {"lan1", "pub"}, {"lan2", "gw"}, {"in3", "gw"}}
+	for _, tc := range []struct {
+		name    string
+		secured bool
+		wire    func(c *cluster)
+		joins   [][2]string // each node and its seed, in the order of their starts
+		pause   time.Duration
+	}{
+		{"three sites", false, threeSites, threeSitesJoins, 0},
+		{"three sites, secured and one by one", true, threeSites, threeSitesJoins, 15 * time.Second},
+		{"two gateways", false, func(c *cluster) {
+			c.connect("gw1", "a1", "a2")
+			c.connect("gw2", "b1", "b2")
+			c.connect("gw1", "gw2")
+		}, [][2]string{{"gw2", ""}, {"b1", "gw2"}, {"b2", "gw2"}, {"gw1", "gw2"}, {"a1", "gw1"}, {"a2", "gw1"}}, 15 * time.Second},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := newSecuredCluster(t)
+				c.net.Block(testnet.Route{})
+				c.net.SetDelay(testnet.Route{}, 20*time.Millisecond)
+				tc.wire(c.cluster)
+				var nodes []*node
+				seeds := make(map[string][]string)
+				for i, join := range tc.joins {
+					n := c.start(join[0], incNow(i), func(cfg *Config) {
+						if tc.secured {
+							cfg.Security = c.vault(trust.Member, cfg.Name)
+						}
+					}, seeds[join[1]]...)
+					nodes, seeds[join[0]] = append(nodes, n), []string{n.Addr()}
+					time.Sleep(tc.pause)
+				}
+				waitFullMesh(time.Minute, nodes...)
+				// Nodes that all start at once may not find their routes before the first suspicion
+				// times out.
+				atStart := failures(nodes)
+				t.Logf("%d reports of failures while the nodes started", atStart)
+				time.Sleep(tier.Size(time.Minute, 10*time.Minute))
+				waitFullMesh(0, nodes...)
+				for _, n := range nodes {
+					n.reaches(nodes...)
+					// The test network translates no addresses, so the LAN looks like a firewall, which is reported.
+					onLAN := func(name string) bool { return strings.HasPrefix(name, "lan") }
+					warned := slices.DeleteFunc(slices.Concat(n.NotReachedBy(), n.Silent(), n.WithoutUDP(), n.Stalling()), onLAN)
+					if len(warned) > 0 && !onLAN(n.self.name) {
+						t.Errorf("%s warns of %v", n.self.name, warned)
+					}
+				}
+				if count := failures(nodes) - atStart; count > 0 {
+					t.Errorf("%d reports that a healthy node has failed", count)
+				}
+
+				last, nodes := nodes[len(nodes)-1], nodes[:len(nodes)-1]
+				last.kill()
+				for _, n := range nodes {
+					n.sees(waitTimeout, StatusFailed, last.self.name)
+				}
+				c.net.Heal()
+				for _, n := range nodes {
+					n.until("no gateways", 3*time.Minute, func() bool {
+						return !slices.ContainsFunc(n.partialMembers(), func(name string) bool { return name != last.self.name })
+					})
+				}
+				waitFullMesh(waitTimeout, nodes...)
+			})
+		})
+	}
+}
+
+// A node that loses all but two peers starts to use them as gateways, and carries on when
+// one of them loses power.
+func TestGatewaysAfterAnOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		nodes := c.form(7, nil)
+		waitFullMesh(waitTimeout, nodes...)
+		outside := nodes[6]
+		c.restrict(nameOf(6), nameOf(0), nameOf(1))
+		time.Sleep(outageDelay + waitTimeout)
+		waitFullMesh(waitTimeout, nodes...)
+		if m := nodes[3].Members()[6]; !m.Partial || !slices.Equal(m.Via, []string{nameOf(0), nameOf(1)}) {
+			t.Errorf("the node is listed as %+v", m)
+		}
+		c.net.Isolate(nameOf(0))
+		time.Sleep(waitTimeout)
+		waitFullMesh(waitTimeout, nodes[1:]...)
+		outside.reaches(nodes[1:]...)
+		if count := failures(nodes[1:6], nameOf(0), nameOf(6)); count > 0 {
+			t.Errorf("%d reports that a healthy node has failed", count)
+		}
+	})
+}
+
+// A gateway serves only members, and connects them only to members.
+func TestGatewayIsNoOpenRelay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		a, b, _ := c.startTrio(nil)
+		// This member advertises the address of a service that is not a node.
+		service := must(c.net.Host("service").ListenTCP(":80"))
+		defer service.Close()
+		go func() {
+			for conn, err := service.Accept(); err == nil; conn, err = service.Accept() {
+				conn.Close()
+			}
+		}()
+		c.start("e", 14, func(cfg *Config) { cfg.Advertise = service.Addr().String() }, a.Addr())
+		a.sees(waitTimeout, StatusAlive, "e")
+
+		for name, want := range map[string]error{"d": nil, "e": errGateway, "unknown": errGateway} {
+			conn, _, err := b.dialThrough(t.Context(), gatewayRoute{name: "a", addr: a.Addr()}, anyRoute(name))
+			if !errors.Is(err, want) {
+				t.Errorf("stream to %s: got %v, want %v", name, err, want)
+			}
+			if err == nil {
+				conn.Close()
+			}
+		}
+
+		conn := c.dial(a.Addr())
+		must(conn.Write(appendHelloKind(nil, kindGateway, hello{cluster: "test", name: "stranger", inc: 15, addr: "127.0.0.1:1"})))
+		var refused *refusedError
+		if _, err := readHello(conn); !errors.As(err, &refused) || refused.code != refusedNotMember {
+			t.Errorf("stream from a stranger: got %v, want a refusal", err)
+		}
+
+		packet := func(to string, payload ...byte) []byte {
+			return append(append(binary.BigEndian.AppendUint64([]byte{magicByte, packetGateway}, memberID(to)), 0), payload...)
+		}
+		before := a.Stats()
+		c.send(a.Addr(), packet("d", pingMessage, 1)) // not on a link
+		a.passPacket(packet("unknown", pingMessage, 1))
+		a.passPacket(packet("d", []byte("GET / HTTP/1.0")...))
+		time.Sleep(2 * latency)
+		if s := a.Stats(); s.PacketsOurs != before.PacketsOurs+1 || s.PacketsStranded < before.PacketsStranded+2 {
+			t.Errorf("not all packets were dropped: before %+v, after %+v", before, s)
+		}
+	})
+}
+
+// A node forwards an enrollment only as TLS, and only to a server.
+func TestForwardedEnrollment(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSecuredCluster(t)
+		server := c.run(trust.Server, "s", 11, func(cfg *Config) { cfg.Roles = []string{serverRole} })
+		a := c.run(trust.Member, "a", 12, nil, server.Addr())
+		b := c.run(trust.Member, "b", 13, nil, server.Addr())
+		waitFullMesh(waitTimeout, server, a, b)
+		for _, tc := range []struct {
+			name, to string
+			first    byte
+			want     int64
+		}{
+			{"not a member", c.outsider().Addr(80), tlsRecord, 0},
+			{"not a server", b.Addr(), tlsRecord, 0},
+			{"plaintext", server.Addr(), magicByte, 0},
+			{"TLS to a server", server.Addr(), tlsRecord, 1},
+		} {
+			conn := c.dial(a.Addr())
+			if err := RequestForwarding(conn, tc.to); err != nil {
+				t.Fatal(err)
+			}
+			must(conn.Write([]byte{tc.first}))
+			if _, err := io.Copy(io.Discard, conn); err != nil {
+				t.Errorf("%s: the connection was not closed: %v", tc.name, err)
+			}
+			if got := a.Stats().Relayed; got != tc.want {
+				t.Errorf("%s: %d streams forwarded, want %d", tc.name, got, tc.want)
+			}
+		}
+	})
+}

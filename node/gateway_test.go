@@ -1,0 +1,103 @@
+package node_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
+	"github.com/meshkv/meshkv/node"
+)
+
+// Three servers are private hosts behind the agent a1. A public host and two hosts on a
+// LAN behind NAT reach only a1. They enroll through it, and every node is a full member.
+func TestThreeSites(t *testing.T) {
+	t.Parallel()
+	for name, secured := range map[string]bool{"open": false, "secured": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+				all := cluster.Form(nodetest.Shape{Servers: 3, Agents: 1, Secured: secured})
+				cluster.CreateStrong("locks", 3)
+				join := all[3].Node.MeshAddr()
+				if token, _, ok := strings.Cut(all[0].JoinAddr(false), "@"); ok {
+					join = token + "@" + join
+				}
+				outside := []string{"pub", "lan1", "lan2"}
+				for _, name := range outside {
+					for _, server := range all[:3] {
+						cluster.Net.Block(testnet.Route{From: name, To: server.Name()})
+						cluster.Net.Block(testnet.Route{From: server.Name(), To: name})
+					}
+					for _, public := range []string{"a1", "pub"} {
+						if name != "pub" {
+							cluster.Net.Block(testnet.Route{From: public, To: name, Traffic: testnet.Requests | testnet.Packets})
+						}
+					}
+				}
+				for _, name := range outside {
+					all = append(all, cluster.Start(node.Config{Name: name, Join: []string{join}}))
+				}
+				nodetest.AwaitReady(t, all...)
+
+				for _, m := range all {
+					mustPut(t, open(t, m, "hosts"), m.Name(), "up", &client.PutOptions{Ephemeral: true})
+					if err := m.Node.Services().Register(t.Context(), client.Service{Name: "web", Port: 80}, nil); err != nil {
+						t.Fatal(err)
+					}
+				}
+				seesAll := func() error {
+					for _, m := range all {
+						found, err := m.Node.Services().Instances(t.Context(), &client.ServiceQuery{Service: "web"})
+						passing := slices.DeleteFunc(slices.Clone(found.Instances), func(i client.ServiceInstance) bool { return i.Status != client.CheckPassing })
+						if err != nil || len(passing) != len(all) {
+							return fmt.Errorf("%s has %d passing instances: %w", m.Name(), len(passing), err)
+						}
+						for _, o := range must(m.Node.Members(t.Context())) {
+							if got := value(open(t, m, "hosts"), o.Name); o.Status != client.MemberAlive || got != "up" {
+								return fmt.Errorf("at %s, %s is %s and its key is %q", m.Name(), o.Name, o.Status, got)
+							}
+						}
+					}
+					return nil
+				}
+				nodetest.AwaitNil(t, seesAll)
+				for range tier.Size(15, 300) {
+					nodetest.Settle(2 * time.Second)
+					if err := seesAll(); err != nil {
+						t.Fatal(err)
+					}
+				}
+				for _, m := range all {
+					held, err := openStrong(t, m.Node, "locks").Lock(within(t, 5*time.Second), "job", nil)
+					if err == nil {
+						err = held.Unlock(t.Context())
+					}
+					if err != nil {
+						t.Errorf("lock at %s: %v", m.Name(), err)
+					}
+					if warnings := statusOf(t, m).Warnings; len(warnings) > 0 {
+						t.Errorf("%s warns: %q", m.Name(), warnings)
+					}
+				}
+				for _, name := range outside {
+					if m := listedMember(t, all[0], name); m.Connection != client.ConnectionGateway || !slices.Equal(m.Via, []string{"a1"}) {
+						t.Errorf("%s is listed with connection %q via %v, want a gateway, a1", name, m.Connection, m.Via)
+					}
+				}
+				if secured { // a node renews at startup if its certificate names another address, here that of a1
+					pub := all[4]
+					pub.Stop()
+					restarted := time.Now()
+					pub.Start()
+					nodetest.Await(t, "a new certificate", func() bool { return node.VaultOf(pub.Node).Issued().After(restarted) })
+				}
+			})
+		})
+	}
+}
