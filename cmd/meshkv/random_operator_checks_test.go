@@ -272,9 +272,21 @@ func (r *operatorRun) applies(args []string) bool {
 	case "recover":
 		return r.majorityLost
 	case "force-leave", "decommission":
+		if args[0] == "force-leave" && r.mayBeAlive(args[1:]) { // the command would refuse, and say to wait
+			return false
+		}
 		return slices.Contains(args, "--undo") || !slices.ContainsFunc(args, func(name string) bool { return r.find(name) != nil })
 	}
 	return true
+}
+
+// mayBeAlive reports whether the failure detector of the oldest server has yet to notice
+// that one of the named members is gone.
+func (r *operatorRun) mayBeAlive(names []string) bool {
+	members, err := r.contact().conn.Members(context.Background())
+	return err != nil || slices.ContainsFunc(members, func(m client.Member) bool {
+		return slices.Contains(names, m.Name) && (m.Status == client.MemberAlive || m.Status == client.MemberSuspect)
+	})
 }
 
 // runAdvice runs a suggested command at a node that the finding names, or else at a server.
