@@ -68,6 +68,7 @@ test-clients: ## third-party clients of etcd, Consul and Redis
 # Run "MESH_LONG=1 . .ci/tools" first.
 campaign: mutants fuzz ## everything that takes longer or draws new seeds; several hours
 	MESH_LONG=1 go test -count 1 -p 1 $(INTEGRATION) -timeout 3h ./...
+	MESH_LONG=1 go test -count 1 -tags failpoints,grpcnotrace -timeout 4h ./cmd/meshkv -run TestFaultPlansReachFailpoints
 	MESH_LONG=1 $(MAKE) test-clients
 	go -C bench run ./compare -base f258ae5 -rounds 1
 	go run ./jepsen/cmd/jepsen suite -budget 30m

@@ -18,6 +18,9 @@ func Hit(name string) { _ = points.hit(name) }
 // Err is like Hit, but also returns an injected error if the point is armed with one.
 func Err(name string) error { return points.hit(name) }
 
+// Hits returns how often this process has reached a point of [Points].
+func Hits(name string) uint64 { return points.points[name].hits.Load() }
+
 // Start arms the failpoints listed in the environment and serves the control socket.
 // Call it once, at the start of main.
 func Start() error { return points.start(os.Getenv(envArmed), os.Getenv(envDir)) }
