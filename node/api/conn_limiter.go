@@ -44,6 +44,9 @@ type connLimiter struct {
 
 	secured bool // network connections must authenticate
 	fair    bool // ports and addresses get only their share of the clients pool
+	// The shares of addresses and of ports apply only once this many connections are open.
+	addressFloor, portFloor int64
+
 	metrics *metrics
 	log     *slog.Logger
 
@@ -112,6 +115,7 @@ func newConnLimiter(o Options, m *metrics) *connLimiter {
 		limits.Clients = limits.Peers
 	default:
 		l.fair = true
+		l.addressFloor, l.portFloor = int64(limits.Unshared), int64(limits.Unshared+limits.Clients)/2
 	}
 	l.clients.size, l.socket.size, l.probes.size = int64(limits.Clients), int64(limits.Socket), probeSlots
 	return l
@@ -119,11 +123,13 @@ func newConnLimiter(o Options, m *metrics) *connLimiter {
 
 // fitsLocked reports whether pool has a slot for a connection from source.
 func (l *connLimiter) fitsLocked(pool *connPool, source connSource) bool {
-	free := pool.size - pool.open.Load()
+	open := pool.open.Load()
+	free := pool.size - open
 	if pool != &l.clients {
 		return free > 0
 	}
-	return l.byAddress[source] < addressWeight*free && l.byPort[source.port()] < portWeight*free
+	return (open < l.addressFloor || l.byAddress[source] < addressWeight*free) &&
+		(open < l.portFloor || l.byPort[source.port()] < portWeight*free)
 }
 
 // countLocked adds n to the connections of the port and the address of c.
@@ -150,7 +156,7 @@ func (s *Server) ConnUsage() ConnUsage {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	of := func(p *connPool) connlimit.Usage { return connlimit.Usage{Open: int(p.open.Load()), Max: int(p.size)} }
-	busiest := func(counts map[connSource]int64, weight int64) connlimit.Usage {
+	busiest := func(counts map[connSource]int64, weight, floor int64) connlimit.Usage {
 		var source connSource
 		var most int64
 		for s, n := range counts {
@@ -158,10 +164,11 @@ func (s *Server) ConnUsage() ConnUsage {
 				source, most = s, n
 			}
 		}
-		available := l.clients.size - l.clients.open.Load() + most
-		return connlimit.Usage{Open: int(most), Max: int((available*weight + weight) / (weight + 1)), Holder: source.String()}
+		others := l.clients.open.Load() - most
+		share := (l.clients.size - others + 1) * weight / (weight + 1)
+		return connlimit.Usage{Open: int(most), Max: int(max(share, floor-others)), Holder: source.String()}
 	}
-	return ConnUsage{of(&l.clients), of(&l.socket), busiest(l.byPort, portWeight), busiest(l.byAddress, addressWeight)}
+	return ConnUsage{of(&l.clients), of(&l.socket), busiest(l.byPort, portWeight, l.portFloor), busiest(l.byAddress, addressWeight, l.addressFloor)}
 }
 
 // admit assigns a slot to a new connection of the listener at the given address, or returns
@@ -305,7 +312,7 @@ func (l *connLimiter) authenticate(local net.Addr, who *principal) (pending bool
 func (l *connLimiter) isCrowded() bool {
 	size := l.clients.size
 	if l.fair {
-		size = size * addressWeight / (addressWeight + 1)
+		size = max(size*addressWeight/(addressWeight+1), l.addressFloor)
 	}
 	return l.clients.open.Load() > size*3/4
 }

@@ -35,7 +35,7 @@ func (s *Server) reserveBody(r *http.Request, c *call, limit int64) error {
 	if c.reserved < 0 || c.reserved > limit {
 		c.reserved = limit // assume the worst if the length is unknown or too large
 	}
-	if s.inflightBytes.Add(c.reserved) > s.opts.MaxInflightBytes {
+	if s.inflightBytes.Add(c.reserved) > s.withReserve(s.opts.MaxInflightBytes) {
 		s.metrics.rejected(rejectInflight)
 		return errTooManyInflight
 	}

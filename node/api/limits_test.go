@@ -1,6 +1,7 @@
 package api
 
 import (
+	"net/netip"
 	"testing"
 
 	"github.com/meshkv/meshkv/internal/base/connlimit"
@@ -23,4 +24,43 @@ func TestLimitsAreDocumented(t *testing.T) {
 	limitsdoc.Check(t, "silence of a native connection: %s", limitsdoc.Duration(o.IdleTimeout))
 	limitsdoc.Check(t, "without a request: %s", limitsdoc.Duration(o.KeepAlive))
 	limitsdoc.Check(t, "does not read: %s", limitsdoc.Duration(o.WriteTimeout))
+}
+
+// One address gets half of the connections and one port three quarters. With few files, an
+// address still gets the 4,096 of earlier releases, or nearly all files.
+func TestConnectionShares(t *testing.T) {
+	for _, c := range []struct {
+		files, address, port int
+	}{{1 << 20, 8192, 12288}, {16384, 4096, 6144}, {8192, 4096, 4352}, {4096, 3600, 3720}, {1024, 900, 930}} {
+		s := New(nil, Options{MaxFiles: c.files})
+		l := s.limiter
+		flood := func(host byte) {
+			source := connSource{"port", netip.AddrFrom4([4]byte{10, 0, 0, host})}
+			for l.fitsLocked(&l.clients, source) {
+				l.addLocked(&countedConn{source: source}, &l.clients)
+			}
+		}
+		flood(1)
+		if u := s.ConnUsage().Address; u.Open != c.address || u.Max != c.address {
+			t.Errorf("%d files, one address: got %+v, want %d", c.files, u, c.address)
+		}
+		flood(2)
+		flood(3)
+		if u := s.ConnUsage().Port; u.Open != c.port || u.Max != c.port || !l.fitsLocked(&l.clients, connSource{listener: "other"}) {
+			t.Errorf("%d files, one port: got %+v, want %d, and room on another port", c.files, u, c.port)
+		}
+	}
+}
+
+// Network clients cannot take the operator's watches or in-flight bytes.
+func TestSocketHasAReserve(t *testing.T) {
+	s := New(nil, Options{MaxWatches: 10, MaxInflightBytes: 1000})
+	s.watches.Store(10)
+	socket := s.as(&principal{via: viaSocket})
+	if s.admitWatch(overHTTP) == nil || socket.admitWatch(overHTTP) != nil || socket.admitWatch(overHTTP) == nil {
+		t.Error("want exactly one more watch, for the socket")
+	}
+	if network, got := s.withReserve(1000), socket.withReserve(1000); network != 1000 || got != 1100 {
+		t.Errorf("got limits of %d, and %d for the socket", network, got)
+	}
 }

@@ -305,7 +305,7 @@ func (c *nativeConn) dispatch(ctx context.Context, j *job) error {
 		c.server.metrics.rejected(rejectInflight)
 		return c.reject(ctx, j, errTooManyRequests)
 	}
-	if c.server.inflightBytes.Add(j.bytes) > c.server.opts.MaxInflightBytes {
+	if c.server.inflightBytes.Add(j.bytes) > c.server.withReserve(c.server.opts.MaxInflightBytes) {
 		c.mu.Unlock()
 		c.server.inflightBytes.Add(-j.bytes)
 		c.server.metrics.rejected(rejectInflight)

@@ -307,13 +307,18 @@ func (s *Server) endRequest() {
 	}
 }
 
+// withReserve returns the value of a shared limit for this client. It is a tenth higher on a
+// Unix socket, so that network clients cannot lock out the operator.
+func (s *Server) withReserve(limit int64) int64 {
+	if s.guard != nil && s.guard.principal.via == viaSocket {
+		return limit + limit/10
+	}
+	return limit
+}
+
 // admitWatch reserves one of the MaxWatches slots, or returns an error.
 func (s *Server) admitWatch(t transport) error {
-	limit := s.opts.MaxWatches
-	if s.guard != nil && s.guard.principal.via == viaSocket {
-		limit += limit / 10 // so that clients cannot lock out the operator
-	}
-	if s.watches.Add(1) > int64(limit) {
+	if s.watches.Add(1) > s.withReserve(int64(s.opts.MaxWatches)) {
 		s.watches.Add(-1)
 		s.metrics.rejected(rejectWatches)
 		return errTooManyWatches

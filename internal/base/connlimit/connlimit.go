@@ -1,25 +1,31 @@
 // Package connlimit divides the file descriptors of the process among the kinds of inbound
-// connection, so that no kind can starve another, or the node's own files and links.
+// connection, so that clients cannot starve other nodes, the operator or the node's own files.
 package connlimit
 
 // assumedFiles stands for the limit on systems that have none. It is the lowest limit at
 // which every kind of connection reaches its maximum.
 const assumedFiles = 65536
 
-// Limits are the numbers of inbound connections that a node accepts. Together they leave at
-// least an eighth of the file descriptors free. Each has a maximum, because connections also
-// cost memory.
+// promisedClients is the number of connections that every release has allowed a single client.
+const promisedClients = 4096
+
+// Limits are the numbers of inbound connections that a node accepts. Each has a maximum,
+// because connections also cost memory. With few file descriptors their sum exceeds the
+// supply, because a node must not refuse what earlier releases accepted.
 type Limits struct {
 	Clients int // over the API, etcd, Redis and Consul ports together
-	Peers   int // from other nodes, to forward calls or to follow a strong keyspace
-	Socket  int // to the Unix socket
-	DNS     int // DNS over TCP
+	// Unshared is the part of Clients that one client may take, whatever its fair share.
+	Unshared int
+	Peers    int // from other nodes, to forward calls or to follow a strong keyspace
+	Socket   int // to the Unix socket
+	DNS      int // DNS over TCP
 }
 
 // For returns the limits of a process that may open the given number of files.
 func For(files int) Limits {
 	files = min(files, assumedFiles)
-	return Limits{Clients: min(files/2, 16384), Peers: files / 4, Socket: files / 16, DNS: min(files/16, 256)}
+	clients := max(min(files/2, 16384), min(files-files/16, promisedClients+promisedClients/8))
+	return Limits{Clients: clients, Unshared: min(clients-clients/16, promisedClients), Peers: max(files/4, 256), Socket: promisedClients, DNS: 256}
 }
 
 // OfProcess returns the limits of this process.
