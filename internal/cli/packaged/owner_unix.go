@@ -39,8 +39,17 @@ func (s Service) AsOwner(u Unit, dir string, f func() error) (err error) {
 		return fmt.Errorf("make %s the owner of data directory %s: %w", name, dir, err)
 	}
 	egid := os.Getegid()
-	defer func() { err = cmp.Or(err, syscall.Seteuid(0), syscall.Setegid(egid)) }()
-	if err := cmp.Or(syscall.Setegid(gid), syscall.Seteuid(uid)); err != nil {
+	own, ownErr := os.Getgroups()
+	ids, idsErr := owner.GroupIds()
+	if err := cmp.Or(ownErr, idsErr); err != nil {
+		return fmt.Errorf("look up the groups of root and %s: %w", name, err)
+	}
+	groups := make([]int, len(ids))
+	for i, id := range ids {
+		groups[i], _ = strconv.Atoi(id)
+	}
+	defer func() { err = cmp.Or(err, syscall.Seteuid(0), syscall.Setegid(egid), syscall.Setgroups(own)) }()
+	if err := cmp.Or(syscall.Setgroups(groups), syscall.Setegid(gid), syscall.Seteuid(uid)); err != nil {
 		return fmt.Errorf("switch to user %s: %w", name, err)
 	}
 	return f()
@@ -48,7 +57,16 @@ func (s Service) AsOwner(u Unit, dir string, f func() error) (err error) {
 
 // handOver creates dir if needed, and transfers the files in it that root owns to the given
 // user. It refuses a directory with unrelated contents, such as /srv.
+//
+// It does nothing below a directory of that user, who could replace dir with a link to any
+// other directory, and can create dir without help.
 func handOver(dir string, uid, gid int) error {
+	for above := filepath.Clean(dir); above != filepath.Dir(above); {
+		above = filepath.Dir(above)
+		if info, err := os.Stat(above); err == nil && ownerOf(info) == uid {
+			return nil
+		}
+	}
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return err
 	}
@@ -81,14 +99,33 @@ func handOver(dir string, uid, gid int) error {
 		if err == nil {
 			info, err = e.Info()
 		}
-		if err == nil && ownerOf(info) == 0 {
-			err = root.Lchown(path, uid, gid)
+		if err == nil && ownerOf(info) == 0 && (info.IsDir() || info.Mode().IsRegular()) {
+			err = chownUnlessLinked(root, path, uid, gid)
 		}
 		if errors.Is(err, fs.ErrNotExist) { // a running agent has deleted the file
 			return nil
 		}
 		return err
 	})
+}
+
+// chownUnlessLinked changes the owner of a file, unless it has a second name: the user may
+// have linked a file of root into the directory. It examines the open file, because the user
+// can replace the name at any time.
+func chownUnlessLinked(root *os.Root, path string, uid, gid int) error {
+	f, err := root.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	if !info.IsDir() && info.Sys().(*syscall.Stat_t).Nlink != 1 {
+		return fmt.Errorf("%s belongs to root and has another hard link; remove it, or replace it with a copy", path)
+	}
+	return f.Chown(uid, gid)
 }
 
 func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }

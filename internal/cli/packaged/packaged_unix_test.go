@@ -8,7 +8,9 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"syscall"
 	"testing"
 )
 
@@ -62,6 +64,38 @@ func TestAsOwner(t *testing.T) {
 	for _, name := range []string{".", "old", "new"} {
 		if info, err := fs.Stat(os.DirFS(dir), name); err != nil || strconv.Itoa(ownerOf(info)) != nobody.Uid {
 			t.Errorf("%s does not belong to nobody (%v)", name, err)
+		}
+	}
+}
+
+// The service's user gains neither root's groups nor, through a link, root's files.
+func TestAsOwnerGivesNothingAway(t *testing.T) {
+	nobody, err := user.Lookup("nobody")
+	if err != nil || os.Geteuid() != 0 {
+		t.Skip("needs root, and the user nobody")
+	}
+	uid, _ := strconv.Atoi(nobody.Uid)
+	s, home, emptyDir, file := Service{User: "nobody"}, t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "secret")
+	groups, err := os.Getgroups()
+	if err := errors.Join(err, syscall.Setgroups([]int{0}), os.Chown(home, uid, -1), os.WriteFile(file, nil, 0o600),
+		os.Symlink(emptyDir, filepath.Join(home, "data")), os.Link(file, filepath.Join(home, "lock"))); err != nil {
+		t.Fatal(err)
+	}
+	defer syscall.Setgroups(groups)
+	var during []int
+	err = s.AsOwner(nil, filepath.Join(home, "data"), func() (err error) {
+		during, err = os.Getgroups()
+		return err
+	})
+	if after, _ := os.Getgroups(); err != nil || slices.Contains(during, 0) || !slices.Equal(after, []int{0}) {
+		t.Errorf("got %v, with the groups %v and then %v", err, during, after)
+	}
+	if s.AsOwner(nil, home, func() error { return nil }) == nil {
+		t.Error("accepted a hard link to a file of root")
+	}
+	for _, path := range []string{emptyDir, file} {
+		if info, err := os.Stat(path); err != nil || ownerOf(info) != 0 {
+			t.Errorf("%s no longer belongs to root (%v)", path, err)
 		}
 	}
 }
