@@ -54,7 +54,7 @@ func (a *app) printWelcome(stderr *statusLine, n *node.Node, s agent.Settings) {
 				fmt.Fprintf(out, "  cannot create a join token: %s\n", display.OneLine(err.Error()))
 				continue
 			}
-			fmt.Fprintf(out, "  %-36s %s\n", line.who, a.joinCommandLine(join))
+			fmt.Fprintf(out, "  %-36s %s\n", line.who, a.joinCommandLine(join, true))
 		}
 	case s.Init:
 		fmt.Fprintf(out, "%s (%s) already belongs to cluster %s; 'meshkv join-token' prints the command for other machines\n", n.Name(), host, n.ClusterID())
@@ -72,9 +72,10 @@ func (a *app) printWelcome(stderr *statusLine, n *node.Node, s agent.Settings) {
 var startedAsRoot = os.Geteuid() == 0
 
 // joinCommandLine returns the command that adds another machine, which is assumed to be
-// installed like this one: with the packaged service, or without.
-func (a *app) joinCommandLine(join string) string {
-	if a.service.HasConfig() {
+// installed like this one: with the packaged service, or without. Output that is not for a
+// terminal always has "agent --join", because scripts parse that command or add flags to it.
+func (a *app) joinCommandLine(join string, terminal bool) string {
+	if terminal && a.service.HasConfig() {
 		return "sudo meshkv join " + join
 	}
 	return sudoIfRoot("meshkv agent --join " + join)

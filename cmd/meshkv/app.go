@@ -33,6 +33,7 @@ type app struct {
 	stdout, stderr io.Writer
 	env            func(string) (string, bool)
 	interactive    bool // stdin is a terminal, so commands can ask for confirmation
+	toTerminal     bool // stdout is a terminal
 
 	output       string // -o
 	addr         string // --addr
@@ -59,7 +60,7 @@ type app struct {
 
 func newApp(stdin io.Reader, stdout, stderr io.Writer, env func(string) (string, bool)) *app {
 	return &app{
-		stdin: stdin, stdout: stdout, stderr: stderr, env: env, interactive: isTerminal(stdin),
+		stdin: stdin, stdout: stdout, stderr: stderr, env: env, interactive: isTerminal(stdin), toTerminal: isTerminal(stdout),
 		signals: &signalRouter{}, sys: osSystem{},
 	}
 }

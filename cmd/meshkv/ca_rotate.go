@@ -66,7 +66,7 @@ func (a *app) printRotationSteps(ctx context.Context, c administrator) error {
 		if err != nil {
 			return fmt.Errorf("ca rotate: join token: %w", err)
 		}
-		fmt.Fprintf(a.stdout, "  %-36s %s\n", line.who, a.joinCommandLine(t.Token+"@"+withoutPort(t.Addr, remote.MeshPort)))
+		fmt.Fprintf(a.stdout, "  %-36s %s\n", line.who, a.joinCommandLine(t.Token+"@"+withoutPort(t.Addr, remote.MeshPort), a.toTerminal))
 	}
 	fmt.Fprintln(a.stdout, "then lock out all other nodes with: meshkv ca rotate --finish\n"+
 		"these clients keep their permissions, but need new access tokens (meshkv token NAME); remove any that an attacker may have added (meshkv token rm NAME):")

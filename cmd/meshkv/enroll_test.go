@@ -100,6 +100,9 @@ func TestInitAndJoin(t *testing.T) {
 			})
 		}
 		hosts[0].command("wait", "--safe-to-stop", "--timeout", "1m").must() // finds the socket through the configuration file
+		if out := hosts[0].command("join-token").must(); !strings.Contains(out, "meshkv agent --join mkv") {
+			t.Errorf("join-token in a script: got %q, want the command of earlier releases", out)
+		}
 		for _, h := range hosts {
 			h.kill()
 		}

@@ -258,7 +258,7 @@ func (r *reader) meshkv(h *readerHost, s step, args []string, sudo bool) {
 	r.t.Helper()
 	prepare := func() *command {
 		c := h.command(args...)
-		c.app.stderr = &c.stdout // interleaved, as on a terminal
+		c.app.stderr, c.app.toTerminal = &c.stdout, true // interleaved, as on a terminal
 		if sudo {
 			return c.withEnv(map[string]string{"MESHKV_ADDR": h.socket()})
 		}

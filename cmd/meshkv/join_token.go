@@ -52,7 +52,7 @@ func (a *app) joinTokenCommand() *cobra.Command {
 				case formatRaw:
 					_, err = fmt.Fprintln(a.stdout, join)
 				default:
-					_, err = fmt.Fprintln(a.stdout, a.joinCommandLine(join))
+					_, err = fmt.Fprintln(a.stdout, a.joinCommandLine(join, a.toTerminal))
 				}
 				return err
 			})
