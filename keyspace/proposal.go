@@ -13,7 +13,7 @@ import (
 func (k *Keyspace) Backlog(limit crdt.Inc) (p crdt.Proposal, blocking bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if !k.seals() {
+	if !k.canSeal() {
 		return p, false
 	}
 	return k.rep.Backlog(limit, k.index)
@@ -25,7 +25,7 @@ func (k *Keyspace) Backlog(limit crdt.Inc) (p crdt.Proposal, blocking bool) {
 func (k *Keyspace) Propose(p crdt.Proposal) (crdt.Proposal, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if !k.seals() {
+	if !k.canSeal() {
 		return p, false
 	}
 	if p.Digest != 0 && p.Digest == k.proposed && k.rep.BufferedCells() == 0 { // computing a digest may scan every cell
@@ -41,13 +41,18 @@ func (k *Keyspace) Propose(p crdt.Proposal) (crdt.Proposal, bool) {
 // Adopt seals and retires the incarnations of a proposal that all members have accepted.
 // It does so only if this replica still accepts the proposal, and reports whether it did.
 func (k *Keyspace) Adopt(now time.Time, p crdt.Proposal) (adopted bool) {
-	failpoint.Hit("keyspace.seal.before-agree")
-	k.drive(now, func() { adopted = k.seals() && k.rep.Adopt(now, p, k.index) })
-	return adopted
+	return k.seal(now, func() bool { return k.rep.Adopt(now, p, k.index) })
 }
 
-// seals reports whether the replica can take part in sealing. k.mu must be held.
-func (k *Keyspace) seals() bool { return k.origin == 0 && !k.done && !k.rep.Lost() }
+// seal calls apply with k.mu held if the replica can take part in sealing, and returns its result.
+func (k *Keyspace) seal(now time.Time, apply func() bool) (applied bool) {
+	failpoint.Hit("keyspace.seal.before-agree")
+	k.drive(now, func() { applied = k.canSeal() && apply() })
+	return applied
+}
+
+// canSeal reports whether the replica can take part in sealing. k.mu must be held.
+func (k *Keyspace) canSeal() bool { return k.origin == 0 && !k.done && !k.rep.Lost() }
 
 // HasWriter reports whether the keyspace's clock has an entry for inc.
 func (k *Keyspace) HasWriter(inc crdt.Inc) bool {

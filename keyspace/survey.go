@@ -5,7 +5,6 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
-	"github.com/meshkv/meshkv/internal/base/failpoint"
 )
 
 // Survey summarizes the writes that this replica holds from processes that have ended
@@ -22,7 +21,7 @@ func (k *Keyspace) Survey(alone bool) (s crdt.Survey, ok bool) {
 	synced := alone || k.Synced()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if !k.seals() || !synced || k.rep.AwaitsDependencies() {
+	if !k.canSeal() || !synced || k.rep.AwaitsDependencies() {
 		return crdt.Survey{}, false
 	}
 	if !k.surveyed || k.rep.BufferedCells() > 0 { // recompute only if needed: a survey may scan every cell
@@ -35,9 +34,7 @@ func (k *Keyspace) Survey(alone bool) (s crdt.Survey, ok bool) {
 // [Seals]). It does so only if the agreement matches this replica's current survey, and
 // reports whether it did.
 func (k *Keyspace) Agree(now time.Time, a crdt.Agreement) (agreed bool) {
-	failpoint.Hit("keyspace.seal.before-agree")
-	k.drive(now, func() { agreed = !k.rep.Lost() && k.rep.Agree(now, a, k.index) })
-	return agreed
+	return k.seal(now, func() bool { return k.rep.Agree(now, a, k.index) })
 }
 
 // Unclosed returns, in no particular order, the incarnations that have written to the
