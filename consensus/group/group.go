@@ -172,6 +172,9 @@ func (g *Group) CannotStore() bool { return g.log.diskFull.Load() || g.Stalled()
 // Done returns a channel that is closed when Close has stopped the replica.
 func (g *Group) Done() <-chan struct{} { return g.ctx.Done() }
 
+// Uptime returns how long the replica has been running.
+func (g *Group) Uptime() time.Duration { return time.Since(g.opened) }
+
 // beginCall registers a call into Raft that adds n bytes in flight. It fails if the
 // group is closing or overloaded. Otherwise the caller must call endCall.
 func (g *Group) beginCall(n int) error {

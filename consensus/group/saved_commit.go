@@ -168,6 +168,3 @@ func (g *Group) replayInto(fsm FSM) error {
 	}
 	return nil
 }
-
-// Uptime returns how long the replica has been running.
-func (g *Group) Uptime() time.Duration { return time.Since(g.opened) }
