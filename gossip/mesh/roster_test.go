@@ -530,3 +530,23 @@ func TestRosterLevel(t *testing.T) {
 		t.Errorf("a member that this node has not heard of: got %d", got)
 	}
 }
+
+func TestRosterDialsARememberedSeedOnce(t *testing.T) {
+	known := []formerMember{{name: "a", addr: "10.0.0.1:1"}, {name: "b", addr: "10.0.0.2:1"}}
+	resolved := []string{"10.0.0.1:1", "10.0.0.3:1"}
+
+	r := testRoster("m", 5, "10.0.0.1:1")
+	r.addFormer(known)
+	expect(t, "a seed given by address", kinds(r.tick(epoch, 9)), []string{"seed 10.0.0.1:1", "former 10.0.0.2:1"})
+	expect(t, "its addresses", r.nextSeedAddrs(r.seeds[0], resolved[:1]), resolved[:1])
+	expect(t, "the seed has not answered", kinds(r.tick(epoch.Add(r.timing.Redial), 9)), []string{"former 10.0.0.1:1"})
+
+	r = testRoster("m", 5, "seeds:1")
+	r.addFormer(known)
+	expect(t, "a seed given by name", kinds(r.tick(epoch, 9)), []string{"seed seeds:1", "former 10.0.0.1:1", "former 10.0.0.2:1"})
+	expect(t, "during the member's dial", r.nextSeedAddrs(r.seeds[0], resolved), resolved[1:])
+	r.formerDialed(epoch, "a", "")
+	expect(t, "after that dial has failed", r.nextSeedAddrs(r.seeds[0], resolved), resolved)
+	r.linkUp(epoch, peer("a", 1), true)
+	expect(t, "with a link", r.nextSeedAddrs(r.seeds[0], resolved), resolved[1:])
+}

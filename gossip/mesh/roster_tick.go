@@ -193,7 +193,11 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		acts = append(acts, a)
 	}
 	for i := range r.former {
-		if f := &r.former[i]; !f.dialing && !now.Before(f.next) && dials < budget {
+		f := &r.former[i]
+		if f.next.IsZero() && !f.dialing && r.isSeedAddr(f.addr) { // the seed's dial comes first; see nextSeedAddrs
+			f.next = now.Add(r.timing.Redial)
+		}
+		if !f.dialing && !now.Before(f.next) && dials < budget {
 			dials++
 			f.dialing = true
 			acts = append(acts, action{kind: actFormer, name: f.name, addr: f.addr})

@@ -142,18 +142,35 @@ func (r *roster) seedSatisfied(now time.Time, s *seed) bool {
 
 // nextSeedAddrs stores the seed's newly resolved addresses and returns up to
 // maxSeedDials unreached ones to dial, continuing where the previous attempt stopped.
+//
+// It skips an address that is being reached as a former member. If a node dials a peer twice
+// at once, the two sides may keep different connections, and so lose both.
 func (r *roster) nextSeedAddrs(s *seed, resolved []string) (try []string) {
 	s.resolved = resolved[:min(len(resolved), maxResolved)]
 	n := len(s.resolved)
 	first := s.cursor
 	for i := range n {
 		at := (first + i) % n
-		if a := s.resolved[at]; len(try) < maxSeedDials && !r.addrReached(s, a) {
+		if a := s.resolved[at]; len(try) < maxSeedDials && !r.addrReached(s, a) && !r.reachingFormer(a) {
 			try = append(try, a)
 			s.cursor = at + 1
 		}
 	}
 	return try
+}
+
+// isSeedAddr reports whether addr is a known address of a seed.
+func (r *roster) isSeedAddr(addr string) bool {
+	return slices.ContainsFunc(r.seeds, func(s *seed) bool { return slices.Contains(r.addressesOf(s), addr) })
+}
+
+// reachingFormer reports whether a former member at addr has a link, or is being dialed for
+// the first time.
+func (r *roster) reachingFormer(addr string) bool {
+	return slices.ContainsFunc(r.former, func(f formerMember) bool {
+		rec := r.records[f.name]
+		return f.addr == addr && (f.dialing && f.fails == 0 || rec != nil && rec.link != nil)
+	})
 }
 
 // seedDialed records the result of an attempt to resolve and dial the seed s, and
