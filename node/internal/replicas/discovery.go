@@ -55,8 +55,11 @@ func (s *Set) MayLackKeyspaces() bool {
 // eventual keyspace of that name. Having no replica is not enough, because the node may be
 // about to join an existing keyspace, or may have just left it.
 func (s *Set) Missing(name string) bool {
+	if !s.Wants(name) {
+		return false // first, so that forwarded reads do not take s.mu
+	}
 	if _, exists := s.Life(name); !exists {
-		return s.Get(name) == nil && s.Wants(name)
+		return s.Get(name) == nil
 	}
 	s.Exclusive(func() {}) // a replica may be opening; wait for it, so that the caller's next Get finds it
 	return false

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
@@ -22,7 +23,7 @@ func (s *Set) NotReady() (reasons []string) {
 	all := s.All()
 	switch state := s.view.node.load(); {
 	case state == knowledge.Synced:
-		if s.cfg.ServiceCatalog() == knowledge.NotSynced {
+		if s.cfg.ServiceCatalog() == knowledge.NotSynced && !s.lacksSource(client.ServicesKeyspace) {
 			reasons = append(reasons, "the service catalog is not yet synced")
 		}
 	case !s.view.isolatedSince.IsZero():
@@ -46,6 +47,13 @@ func (s *Set) NotReady() (reasons []string) {
 		}
 	}
 	return reasons
+}
+
+// lacksSource reports whether the replica of the named keyspace cannot get its initial data,
+// because no other replica is reachable. That must not take the whole node out of service.
+func (s *Set) lacksSource(name string) bool {
+	r := s.Get(name)
+	return r != nil && !r.Complete() && r.State() == knowledge.CutOff
 }
 
 // describeIsolation explains why a node that has had no link for the duration d is not ready.
