@@ -141,12 +141,10 @@ func (r *registry) install(id string, next *definition) {
 	}
 	e := &entry{definition: next, key: keyOf(r.node, &next.Service)}
 	r.entries[id] = e
+	wait.Notify(r.unsaved) // e may need more frequent heartbeats
 	states := make(map[string]checkState)
 	if old == nil {
 		r.inherit(e, states)
-		if len(r.entries) == 1 {
-			wait.Notify(r.unsaved) // start the heartbeats
-		}
 	} else {
 		e.holders = old.holders
 		for _, def := range old.Service.Checks {

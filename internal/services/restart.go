@@ -26,8 +26,8 @@ const (
 	// additionsTimeout is how long after its start the node keeps the additions to a transient
 	// service that has not been registered again.
 	additionsTimeout = 10 * time.Minute
-	// heartbeatInterval is how often a node that has services records that it is running.
-	heartbeatInterval = 2 * pulse.Beat
+	// minHeartbeatInterval is the shortest time between two periodic heartbeats.
+	minHeartbeatInterval = 2 * pulse.Beat
 
 	unknownDowntime = time.Duration(math.MaxInt64)
 )
@@ -53,6 +53,33 @@ func downtimeOf(now, heartbeat time.Time, found, hasReplica bool) time.Duration 
 		return unknownDowntime
 	}
 	return now.Sub(heartbeat)
+}
+
+// resultLifetime returns the shortest downtime that invalidates the result of a check.
+func resultLifetime(def *client.HealthCheck) time.Duration {
+	return cmp.Or(def.TTL, max(def.Interval, shortRestart))
+}
+
+// heartbeatInterval returns how often the node must record that it is running, or 0 if nothing
+// depends on the downtime. After a crash, the downtime seems longer by about that interval, so
+// a quarter of the shortest lifetime suffices.
+func (r *registry) heartbeatInterval() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	shortest := unknownDowntime
+	for _, e := range r.entries {
+		if e.transient {
+			shortest = shortRestart
+			break
+		}
+	}
+	for _, c := range r.checks {
+		shortest = min(shortest, resultLifetime(&c.def))
+	}
+	if shortest == unknownDowntime {
+		return 0
+	}
+	return max(minHeartbeatInterval, (shortest / 4).Truncate(minHeartbeatInterval))
 }
 
 // leftover returns the record that the node's previous run published under key, if the
@@ -87,7 +114,7 @@ func (r *registry) inherit(e *entry, states map[string]checkState) {
 		}
 	}
 	for _, def := range e.Service.Checks {
-		if r.downtime < cmp.Or(def.TTL, max(def.Interval, shortRestart)) {
+		if r.downtime < resultLifetime(&def) {
 			continue
 		}
 		delete(states, def.ID)
@@ -148,7 +175,10 @@ func (c *Catalog) prepareNextRun(ctx context.Context) {
 		var err error
 		var heartbeat <-chan time.Time
 		if now := time.Now(); !r.isEmpty() {
-			err, heartbeat = r.store.saveHeartbeat(now), time.After(pulse.Until(now, heartbeatInterval))
+			err = r.store.saveHeartbeat(now)
+			if interval := r.heartbeatInterval(); interval > 0 {
+				heartbeat = time.After(pulse.Until(now, interval))
+			}
 		}
 		if down, version := c.view.downSince(savedVersion); version != savedVersion && c.replica.Load() != nil {
 			if failure := r.store.saveDown(down); failure != nil {

@@ -1,6 +1,8 @@
 package services_test
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -94,6 +96,57 @@ func TestNewClusterAnswersOnceReady(t *testing.T) {
 		wantFirstAnswer(t, second, "web", "a2/web=passing")
 		if took := time.Since(start); took > time.Second {
 			t.Errorf("the node took %v to answer", took)
+		}
+	})
+}
+
+func TestReadyWithoutASourceForTheCatalog(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Agents: 3, Configure: func(cfg *node.Config) {
+			if cfg.Name != "a3" {
+				cfg.Keyspaces = []string{"other"}
+			}
+		}})
+		register(t, m[2], client.Service{Name: "web"})
+		nodetest.Settle(settled)
+		m[2].Crash()
+		nodetest.Settle(20 * time.Second)
+		added := c.Start(node.Config{Name: "new", Join: []string{m[0].Node.MeshAddr()}})
+		nodetest.Settle(settled)
+		if reasons := added.Node.NotReady(); len(reasons) > 0 {
+			t.Errorf("not ready: %q", reasons)
+		}
+		_, err := added.Node.Services().Instances(t.Context(), &client.ServiceQuery{Service: "web"})
+		wantError(t, "a query without the catalog", err, client.ErrJoining)
+		m[2].Start()
+		await(t, added, "web", "a3/web=passing")
+	})
+}
+
+func TestHeartbeatsFollowTheShortestLifetime(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Start(node.Config{Name: "a1"})
+		for _, step := range []struct {
+			checks      []client.HealthCheck
+			least, most int // heartbeats within 30 s
+		}{
+			{nil, 0, 0},
+			{[]client.HealthCheck{{TTL: time.Minute}}, 1, 3},
+			{[]client.HealthCheck{{TTL: 2 * time.Second}}, 24, 26},
+		} {
+			register(t, m, client.Service{Name: "web", Checks: step.checks})
+			seen := make(map[string]bool)
+			for range 60 {
+				nodetest.Settle(500 * time.Millisecond)
+				text, err := os.ReadFile(filepath.Join(m.Disk.Dir, "services", "heartbeat"))
+				must(t, err)
+				seen[string(text)] = true
+			}
+			if got := len(seen) - 1; got < step.least || got > step.most {
+				t.Errorf("checks %+v: got %d heartbeats, want %d to %d", step.checks, got, step.least, step.most)
+			}
 		}
 	})
 }
