@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/doctor"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/remote"
@@ -94,6 +95,9 @@ func (a *app) digestCommand() *cobra.Command {
 // waitInterval is how often "meshkv wait" polls the node.
 const waitInterval = 100 * time.Millisecond
 
+// noConnection starts the unmet condition of a wait if the node cannot be reached.
+const noConnection = "a connection: "
+
 func (a *app) waitCommand() *cobra.Command {
 	var synced string
 	var safeToStop bool
@@ -153,7 +157,11 @@ func (a *app) wait(ctx context.Context, keyspace string, safeToStop bool) error 
 			if err := context.Cause(outer); err != nil {
 				return err
 			}
-			return fmt.Errorf("%w after %v, waiting for: %s", client.ErrTimeout, a.timeout, reason)
+			err := fmt.Errorf("%w after %v, waiting for: %s", client.ErrTimeout, a.timeout, reason)
+			if strings.HasPrefix(reason, noConnection) { // more time would not start the node
+				return &usererr.Error{Text: err.Error() + "; " + a.startAdvice(), Cause: errors.Join(err, client.ErrUnavailable)}
+			}
+			return err
 		case <-ticker.C:
 		}
 	}
@@ -197,7 +205,9 @@ func (a *app) pollWait(ctx context.Context, keyspace string, safeToStop bool) (p
 		return "", "", err
 	}
 	c, err := a.dialer().Connect(ctx)
-	if err != nil {
+	if errors.As(err, new(remote.UnreachableError)) {
+		return noConnection + display.OneLine(err.Error()), "", nil
+	} else if err != nil {
 		return display.OneLine(err.Error()), "", nil
 	}
 	defer c.Close()

@@ -106,3 +106,12 @@ func TestCommandsAfterWatch(t *testing.T) {
 		bed.must("keyspace", "create", "writer", "--mode", "strong", "--voters", "1", "--addr", server.socket())
 	})
 }
+
+func TestWaitForAStoppedNodeAdvisesStartingIt(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		r := bed.meshkv("wait", "--timeout", "1s", "--addr", bed.deadAddr())
+		if r.code != codeTimeout || !strings.Contains(r.stderr, "is the node running?") || strings.Contains(r.stderr, "--timeout") {
+			t.Errorf("got %+v, want a timeout that advises starting the node", r)
+		}
+	})
+}
