@@ -12,6 +12,13 @@ x-server: &server
   stop_grace_period: 30s
   read_only: true
   cap_drop: [ALL]
+  # The image checks only that the agent does not hang. With this check, "up --wait" waits until the nodes are ready.
+  healthcheck:
+    test: [CMD, /meshkv, wait, --timeout=5s]
+    interval: 5s
+    timeout: 10s
+    start_period: 1m
+    retries: 6
   command:
     - agent
     - --authority=/ca/authority.pem

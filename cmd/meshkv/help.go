@@ -39,7 +39,7 @@ func (a *app) addCommands(root *cobra.Command) {
 		a.joinTokenCommand(), a.leaveCommand(), a.forceLeaveCommand(), a.votersCommand(), a.decommissionCommand(), a.reloadCommand(), a.recoverCommand())
 	add("security", "Control access", a.tokenCommand(), a.certCommand(), a.revokeCommand(), a.caCommand())
 	add("debug", "Troubleshoot", a.debugCommand(), a.reachabilityCommand(), a.rttCommand(), a.diffCommand(), a.digestCommand())
-	add("other", "Other", a.versionCommand(), a.completionCommand())
+	add("other", "Other", a.versionCommand(), a.completionCommand(), a.healthcheckCommand())
 	root.SetHelpCommand(a.helpCommand())
 	root.SetHelpCommandGroupID("other")
 	for _, cmd := range root.Commands() {

@@ -53,21 +53,33 @@ func TestImage(t *testing.T) {
 	h.awaitHealth("meshkv", "healthy")
 	h.inCheckout(`docker exec meshkv /meshkv put demo/a kept; docker stop meshkv; docker rm meshkv
 docker run -d --name second --network host -v meshkv:/data meshkv`)
-	h.awaitHealth("second", "healthy")
+	h.run("docker", "exec", "second", "/meshkv", "wait", "--timeout", "1m")
 	if got := h.run("docker", "exec", "second", "/meshkv", "get", "demo/a"); got != "kept" {
 		t.Errorf("got %q from the volume, want kept", got)
 	}
 
-	// This agent runs, but never reaches its seed.
+	// This agent never reaches its seed. It is healthy until it hangs.
 	h.inCheckout("docker run -d --name lonely --network none --health-retries 1 --health-start-period 1ms meshkv agent --join 127.0.0.2")
+	await(t, func() error { _, err := h.try("docker", "exec", "lonely", "/meshkv", "members"); return err })
+	if got := h.run("docker", "exec", "lonely", "/meshkv", "healthcheck"); got != "alive" {
+		t.Errorf("got %q from the health check, want alive", got)
+	}
+	h.awaitHealth("lonely", "healthy")
+	h.run("docker", "kill", "--signal", "STOP", "lonely")
 	h.awaitHealth("lonely", "unhealthy")
-	h.run("docker", "exec", "lonely", "/meshkv", "members")
+	h.run("docker", "kill", "--signal", "CONT", "lonely")
+
+	// The check does not find this agent, which must not get it killed.
+	h.inCheckout("docker run -d --name elsewhere --network none meshkv agent --bind 127.0.0.1:7950 --http 127.0.0.1:8000")
+	h.run("docker", "exec", "elsewhere", "/meshkv", "wait", "--addr", "127.0.0.1:8000", "--timeout", "1m")
+	h.run("docker", "exec", "elsewhere", "/meshkv", "healthcheck")
 }
 
 func TestImageUnderPodman(t *testing.T) {
 	h := newDockerHost(t)
 	h.inCheckout(`podman build --format docker -f packaging/Containerfile -t meshkv bin
 podman run -d --name meshkv --network host -v meshkv:/data --cgroup-parent ` + os.Getenv(cgroupEnv) + ` meshkv agent --init`)
+	h.run("podman", "exec", "meshkv", "/meshkv", "wait", "--timeout", "1m")
 	await(t, func() error { _, err := h.try("podman", "healthcheck", "run", "meshkv"); return err })
 }
 

@@ -119,6 +119,23 @@ func TestUpgradeFromReleasedPackage(t *testing.T) {
 	s.hosts[2].run("dpkg --purge meshkv; test ! -e /etc/meshkv.toml")
 }
 
+// In 0.3.0, meshkv-net.service started the agent. An upgrade keeps a running agent starting at boot, but not a stopped one.
+func TestUpgradeWithOnlyNetworkEnabled(t *testing.T) {
+	s := newSite(t, 2)
+	running, retired := s.hosts[0], s.hosts[1]
+	for _, h := range s.hosts {
+		h.run("dpkg --install released/dist/*.deb; systemctl enable meshkv-net")
+	}
+	running.run("systemctl start meshkv")
+	running.install()
+	running.expect("systemctl is-enabled meshkv", "^enabled$")
+	running.run("systemctl disable meshkv; dpkg --install dist/*amd64.deb") // only the first upgrade enables it
+	running.expect("! systemctl is-enabled meshkv", "^disabled$")
+
+	retired.expect("dpkg --install dist/*amd64.deb", "the agent is disabled")
+	retired.expect("! systemctl is-enabled meshkv; "+unitState, `^disabled\sinactive$`)
+}
+
 // sourceVersion returns a regular expression for the version in the source.
 func sourceVersion(t *testing.T) string {
 	text, err := os.ReadFile(checkout + "/node/VERSION")

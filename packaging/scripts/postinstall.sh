@@ -24,7 +24,26 @@ case $(stat -c '%U:%G %a' $config 2>/dev/null) in
 	fi
 	;;
 esac
+
+# net_started_agent reports whether this is an upgrade from 0.3.0 or earlier, whose meshkv-net.service also started the agent. dpkg
+# passes the old version. Under rpm, systemd has not yet reloaded the old unit.
+net_started_agent() {
+	if [ "$1" = configure ]; then
+		dpkg --compare-versions "$2" lt-nl '0.4.0~'
+	else
+		systemctl show --property Wants meshkv-net.service | grep -qFw meshkv.service
+	fi
+}
+
 if [ -d /run/systemd/system ]; then
+	# Keep starting such an agent at boot. One that is stopped may be a retired server.
+	if systemctl is-enabled --quiet meshkv-net.service && [ "$(systemctl is-enabled meshkv.service)" = disabled ]; then
+		if net_started_agent "$@" && systemctl is-active --quiet meshkv.service && systemctl enable meshkv.service; then
+			echo "meshkv: enabled meshkv.service, which meshkv-net no longer starts. If this node is retired, run 'systemctl disable --now meshkv'" >&2
+		else
+			echo "meshkv: the agent is disabled, and meshkv-net does not start it. Unless this node is retired, run 'systemctl enable --now meshkv'" >&2
+		fi
+	fi
 	systemctl daemon-reload
 	# Wait for the restart of a running agent, so that a following "meshkv wait" asks the new one. An agent that is still starting
 	# may wait indefinitely to be enrolled. In neither case does the agent's trouble fail the installation.
