@@ -41,7 +41,7 @@ const (
 
 	oldKeyGracePeriod = 30 * time.Second // how long packets under a replaced key are still accepted
 	maxOldKeys        = 8
-	maxOpeners        = 4096 // limit on tracked senders; there is one entry per sending process
+	maxOpeners        = 16_384 // limit on tracked senders; there is one entry per sending process
 
 	// maxSealed is the number of packets after which a process picks a new salt, and
 	// thus a new key. Random GCM nonces are safe for up to 2³² messages per key.
@@ -77,12 +77,14 @@ type Packets struct {
 	sealer  cipher.AEAD // this process's cipher, derived from keys[0]
 	header  [packetHeader]byte
 	sealed  uint64
+	opened  uint64                         // authenticated packets received
 	openers map[[packetHeader]byte]*opener // keyed by the sending process's packet header
 }
 
 // An opener holds the cipher and the replay window for one sending process.
 type opener struct {
 	cipher.AEAD
+	used uint64 // Packets.opened when the sender's latest packet arrived
 	next uint64 // one more than the highest sequence number received
 	// seen is a bitmap of the last packetWindow sequence numbers below o.next, indexed
 	// modulo packetWindow.
@@ -231,13 +233,26 @@ func (p *Packets) markSeen(header [packetHeader]byte, cipher cipher.AEAD, number
 	defer p.mu.Unlock()
 	o := p.openers[header]
 	if o == nil {
-		// If the table is full, clear it. Most of its entries belong to processes that
-		// have exited, and a live sender's entry is recreated by its next packet.
 		if len(p.openers) >= maxOpeners {
-			clear(p.openers)
+			p.evictOpeners()
 		}
 		o = &opener{AEAD: cipher}
 		p.openers[header] = o
 	}
+	p.opened++
+	o.used = p.opened
 	return o.markSeen(uint64(number))
+}
+
+// evictOpeners forgets the quarter of the senders that have been silent longest. Most of
+// them have exited, and a live sender's entry is recreated by its next packet. The caller
+// holds p.mu.
+func (p *Packets) evictOpeners() {
+	used := make([]uint64, 0, len(p.openers))
+	for _, o := range p.openers {
+		used = append(used, o.used)
+	}
+	slices.Sort(used)
+	limit := used[len(used)/4]
+	maps.DeleteFunc(p.openers, func(_ [packetHeader]byte, o *opener) bool { return o.used < limit })
 }

@@ -2,6 +2,7 @@ package trust
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"slices"
 	"testing"
@@ -87,6 +88,25 @@ func TestReplayWindow(t *testing.T) {
 
 // Two nodes are revoked on different sides of a partition. After it heals, both sides
 // derive the same key, which a revoked node does not have.
+func TestFullSenderTableKeepsActiveSenders(t *testing.T) {
+	var p Packets
+	p.openers = make(map[[packetHeader]byte]*opener)
+	active := [packetHeader]byte{1}
+	for i := range uint32(2 * maxOpeners) {
+		var other [packetHeader]byte
+		binary.BigEndian.PutUint32(other[1:], i)
+		if !p.markSeen(active, nil, i) || !p.markSeen(other, nil, 0) {
+			t.Fatalf("after %d senders, a new packet was rejected", i)
+		}
+		if p.markSeen(active, nil, i) {
+			t.Fatalf("after %d senders, a replay was accepted", i)
+		}
+	}
+	if len(p.openers) > maxOpeners {
+		t.Errorf("the table has %d senders, want at most %d", len(p.openers), maxOpeners)
+	}
+}
+
 func TestRevokedNodeKnowsNoKey(t *testing.T) {
 	a := newAuthority(t)
 	one, two := NewStore(a.cert), NewStore(a.cert)
