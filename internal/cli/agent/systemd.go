@@ -54,9 +54,10 @@ func runWatchdog(ctx context.Context, n *node.Node) {
 	beat := time.NewTicker(timeout / 3)
 	defer beat.Stop()
 	for {
-		if _, err := n.Status(ctx); err == nil {
-			notifySystemd(daemon.SdNotifyWatchdog)
-		}
+		// Warnings blocks if the mesh or a replica hangs. Unlike Status, it does not query the
+		// servers, which would have to answer every node of the cluster.
+		n.Warnings()
+		notifySystemd(daemon.SdNotifyWatchdog)
 		select {
 		case <-beat.C:
 		case <-ctx.Done():
