@@ -21,6 +21,7 @@ func (r *roster) noteClaim(now time.Time, name string, c claim) bool {
 		return false
 	}
 	rec.claim, rec.claimDialsLeft, rec.nextClaimDial = c, maxClaimDials, now
+	r.active.stale = true
 	if r.alive > healers { // in a large cluster, add a random delay so that not all members dial at once
 		rec.nextClaimDial = r.firstHeal(now)
 	}

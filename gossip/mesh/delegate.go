@@ -126,6 +126,20 @@ func (g *aliveCache) NotifyAlive(n *memberlist.Node) error {
 
 const maxAliveCache = 16 << 10 // maximum number of members in an aliveCache
 
+// listGuard replaces serf's memberlist.MergeDelegate, which decodes the tags of a joining
+// node's member list so slowly that this is a third of the cost of a push/pull. serf still
+// validates each member when it is reported alive.
+type listGuard struct{ guard serf.MergeDelegate }
+
+// NotifyMerge implements memberlist.MergeDelegate.
+func (g listGuard) NotifyMerge(nodes []*memberlist.Node) error {
+	members := make([]*serf.Member, len(nodes))
+	for i, n := range nodes {
+		members[i] = &serf.Member{Name: n.Name, Addr: n.Addr, Port: n.Port, Tags: decodeTags(n.Meta)}
+	}
+	return g.guard.NotifyMerge(members)
+}
+
 // clusterGuard is a serf.MergeDelegate that refuses members of other clusters. Stock
 // serf nodes have no cluster tag and are accepted.
 type clusterGuard struct {

@@ -29,6 +29,7 @@ import (
 const (
 	knownExt          = ".known"
 	knownFileInterval = 20 * pulse.Beat // how often the file is rewritten, if it has changed
+	knownFileEnough   = 8               // saved members beyond which a new member can wait for knownFileInterval
 	maxStateFileSize  = 64 << 10        // read limit in bytes; far above what maxSeeds and maxFormer lines need
 )
 
@@ -138,8 +139,9 @@ func (m *Mesh) loadSavedMembers() error {
 //
 //   - at startup, so that even a short-lived process leaves the file behind;
 //   - every knownFileInterval, and at shutdown;
-//   - as soon as a member joins or changes its address. If this node crashes and
-//     returns at another address, the file may be its only way back to the cluster.
+//   - as soon as a member joins or changes its address, unless knownFileEnough saved
+//     addresses are current. If this node crashes and returns at another address, the
+//     file may be its only way back to the cluster.
 func (m *Mesh) persistLoop(ctx context.Context) {
 	identity, members := stateFile{path: m.cfg.IdentityPath}, stateFile{}
 	if m.cfg.SnapshotPath != "" {
@@ -152,7 +154,7 @@ func (m *Mesh) persistLoop(ctx context.Context) {
 		ended := ctx.Err() != nil
 		b := m.clusterSnapshot.Load()
 		m.writeIfChanged(&identity, identityFile{node: m.node, hadPeers: b.hadPeers, clusterIDs: b.ids}.text())
-		if saveMembers || ended {
+		if members.path != "" && (saveMembers || ended) {
 			m.mu.Lock()
 			last = m.roster.membersToSave(last)
 			m.mu.Unlock()
@@ -167,7 +169,9 @@ func (m *Mesh) persistLoop(ctx context.Context) {
 		select {
 		case <-m.clusterChanged:
 		case <-m.memberAlive:
-			saveMembers = true
+			m.mu.Lock()
+			saveMembers = m.roster.countCurrent(last) < knownFileEnough
+			m.mu.Unlock()
 		case <-ctx.Done():
 		case <-due.C:
 			due.Reset(knownFileInterval)
@@ -195,6 +199,16 @@ func (m *Mesh) writeIfChanged(f *stateFile, text []byte) (replaced bool) {
 	return true
 }
 
+// countCurrent returns how many of the saved members are alive at the saved address.
+func (r *roster) countCurrent(saved []formerMember) (n int) {
+	for _, f := range saved {
+		if rec := r.records[f.name]; rec != nil && rec.member.Status == StatusAlive && cmp.Or(rec.linkedAddr, rec.member.Addr) == f.addr {
+			n++
+		}
+	}
+	return n
+}
+
 // membersToSave returns up to maxFormer members for a later run to dial. The argument
 // last is the previously saved list. Live members from that list come first, so that
 // the list stays stable as members join. Other live members come next, then failed and
@@ -215,6 +229,9 @@ func (r *roster) membersToSave(last []formerMember) []formerMember {
 	}
 	for _, s := range []Status{StatusAlive, StatusFailed} {
 		for _, rec := range r.order {
+			if len(out) == maxFormer {
+				break
+			}
 			// Skip members that this node knows only from other nodes' records (see
 			// AddFailed), because they may belong to another cluster.
 			if rec.member.Status == s && !rec.left() && !rec.secondhand {

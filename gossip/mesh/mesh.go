@@ -74,6 +74,7 @@ type Mesh struct {
 	phase      phase
 	ending     bool // the process is about to exit; set by Ending
 	roster     *roster
+	snapshot   *Snapshot // the last result of Snapshot
 	byName     map[string]*Link
 	newLinks   []*Link // not yet delivered by Links
 	api        service
@@ -274,6 +275,7 @@ func (m *Mesh) serfConfig() *serf.Config {
 	c.Logger, c.LogOutput = lib, nil
 	c.ReapInterval = min(max(m.cfg.ReapAfter/4, 100*time.Millisecond), 15*time.Second)
 	c.ReconnectTimeout, c.TombstoneTimeout = m.cfg.ReapAfter, m.cfg.ReapAfter
+	c.MinQueueDepth = c.MaxQueueDepth // lets the queue of joins and leaves grow to twice the cluster's size
 	c.BroadcastTimeout = broadcastTimeout
 	c.LeavePropagateDelay = 500 * time.Millisecond
 	c.EnableNameConflictResolution = false // this package resolves name conflicts itself; see conflictDelegate
@@ -395,23 +397,6 @@ func (m *Mesh) Events() <-chan MemberEvent { return m.out }
 // channel is closed and its Err is non-nil.
 func (m *Mesh) Links() <-chan *Link { return m.links }
 
-// Members returns all known members, including this node, sorted by name.
-func (m *Mesh) Members() []Member {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	members := append(m.roster.members(), m.me)
-	for i := len(members) - 1; i > 0 && members[i].Name < members[i-1].Name; i-- {
-		members[i], members[i-1] = members[i-1], members[i]
-	}
-	for i := range members {
-		if l := m.byName[members[i].Name]; l != nil {
-			members[i].RTT = l.RTT()
-		}
-		members[i].Via = m.roster.namesOf(members[i].relays)
-	}
-	return members
-}
-
 // Level returns the highest protocol level that every member supports, ignoring members
 // that have left. Failed members count, because they may come back.
 //
@@ -426,7 +411,7 @@ func (m *Mesh) Level(members ...string) int {
 // Stats returns a snapshot of the counters.
 func (m *Mesh) Stats() Stats {
 	s := m.count.stats()
-	for _, mem := range m.Members() {
+	for _, mem := range m.Snapshot().Members {
 		if mem.Status == StatusAlive {
 			s.Alive++
 		}

@@ -65,6 +65,7 @@ func (rec *record) orphan() bool { return !rec.orphaned.IsZero() }
 // orphanAll records that serf has been restarted and no longer knows any of the
 // roster's members.
 func (r *roster) orphanAll(now time.Time) {
+	r.active.stale = true
 	for _, rec := range r.order {
 		if rec.member.Status != StatusUnknown {
 			rec.orphaned = now

@@ -149,3 +149,22 @@ func (m *Mesh) joinLoop(ctx context.Context, s *serf.Serf) {
 		}
 	}
 }
+
+// SyncMembers starts an exchange of member lists with a random linked peer. It is for a
+// caller that has evidence of a member that gossip has not reported. SyncMembers returns
+// false if there is no suitable peer.
+func (m *Mesh) SyncMembers() bool {
+	var addrs []string
+	m.mu.Lock()
+	for name, l := range m.byName {
+		if o := m.roster.records[name].member; !l.reverse && o.Status == StatusAlive && len(o.relays) == 0 {
+			addrs = append(addrs, l.Peer.Addr)
+		}
+	}
+	m.mu.Unlock()
+	if len(addrs) == 0 {
+		return false
+	}
+	m.requestJoin(addrs[rand.IntN(len(addrs))])
+	return true
+}

@@ -83,7 +83,7 @@ func (m *Mesh) updateRoutes(now time.Time) {
 	if m.roster.partial() {
 		found = &routeTable{byName: make(map[string]*route), links: make(map[uint64]*Link), gateways: m.gatewayRoutes()}
 	}
-	for _, rec := range m.roster.order {
+	for _, rec := range m.roster.activeRecords() {
 		rt, l := m.routeTo(rec), m.byName[rec.member.Name]
 		relays := l != nil && l.Peer.Level >= levelRelays && len(rec.member.relays) > 0 // the peer uses relays, and this node may be one of them
 		if rt == nil && !relays {
@@ -144,7 +144,7 @@ func (m *Mesh) noteUnreachable(name string) {
 	defer m.mu.Unlock()
 	m.roster.noteBlocked(time.Now(), name)
 	if rec := m.roster.records[name]; rec != nil && (len(rec.member.relays) > 0 || m.roster.partial()) && rec.unreachableInc != rec.member.Inc {
-		rec.unreachableInc = rec.member.Inc
+		rec.unreachableInc, m.roster.active.stale = rec.member.Inc, true
 		m.updateRoutes(time.Now())
 	}
 }

@@ -19,6 +19,7 @@ const (
 	joinBackoff            = time.Second            // first retry delay for a push/pull with a linked peer
 	maxJoinBackoff         = 8 * time.Second        // maximum delay between push/pulls with a peer that has a link but is unknown to serf
 	maxPulls               = 8                      // maximum push/pulls started in one joinBackoff interval, across all peers
+	maxPulledMembers       = 64 * maxPulls          // maximum of those push/pulls times the cluster's size, which determines their cost
 	maxFailedJoinBackoff   = time.Minute            // maximum delay between push/pulls with a peer that has a link but that serf reports as failed
 	stableAfter            = time.Minute            // a member that stays alive this long no longer counts as flapping
 	simultaneousDialWindow = 2 * time.Second        // two links to one peer within this time count as simultaneous dials
@@ -45,8 +46,10 @@ type roster struct {
 	timing  Timings
 	rand    *rand.Rand
 	records map[string]*record
-	order   []*record           // all records, sorted by name
-	ids     map[uint64]*record  // all records, keyed by memberID
+	order   []*record          // all records, sorted by name
+	ids     map[uint64]*record // all records, keyed by memberID
+	active  activeRecords
+	version uint64              // incremented when the result of members may have changed
 	relays  []string            // nodes that should forward traffic to this node if it cannot be dialed; it keeps links to them
 	links   int                 // number of records with a link
 	alive   int                 // number of members that serf reports as alive, as of the last tick
@@ -174,7 +177,7 @@ type action struct {
 }
 
 func newRoster(self hello, seeds []string, t Timings, r *rand.Rand) *roster {
-	ro := &roster{self: self, timing: t, rand: r, records: make(map[string]*record), ids: make(map[uint64]*record), limit: defaultMaxLinks}
+	ro := &roster{self: self, timing: t, rand: r, records: make(map[string]*record), ids: make(map[uint64]*record), limit: defaultMaxLinks, active: activeRecords{stale: true}}
 	ro.healLimiter = newRateLimiter(healers, t.Redial)
 	ro.pullLimiter = newRateLimiter(maxPulls, joinBackoff)
 	for _, a := range seeds {
@@ -191,6 +194,7 @@ func (r *roster) record(name string) *record {
 		r.records[name], r.ids[rec.id] = rec, rec
 		at, _ := r.find(name)
 		r.order = slices.Insert(r.order, at, rec)
+		r.active.stale = true
 	}
 	return rec
 }
@@ -202,6 +206,7 @@ func (r *roster) find(name string) (int, bool) {
 func (r *roster) delete(rec *record) {
 	delete(r.records, rec.member.Name)
 	delete(r.ids, rec.id)
+	r.active.stale = true
 	if at, ok := r.find(rec.member.Name); ok {
 		r.order = slices.Delete(r.order, at, at+1)
 	}
@@ -221,6 +226,7 @@ func (r *roster) updateMember(now time.Time, m Member) {
 		r.reaped(now, m)
 		return
 	}
+	r.noteChange()
 	rec := r.record(m.Name)
 	before := rec.member
 	if m.Inc > before.Inc && (rec.link == nil || rec.link.peer.inc < m.Inc) {
@@ -352,7 +358,7 @@ func (r *roster) checkLinkLiveness(now time.Time, name string, at time.Time) {
 // failedWithLink returns the peers that SWIM reports as failed but that have a link.
 // The Mesh calls checkLinkLiveness for each of these peers.
 func (r *roster) failedWithLink() (names []string) {
-	for _, rec := range r.order {
+	for _, rec := range r.activeRecords() {
 		if rec.member.Status == StatusFailed && rec.link != nil {
 			names = append(names, rec.member.Name)
 		}
@@ -373,11 +379,14 @@ func (r *roster) noteBye(name string, inc uint64) {
 // differs from the state that was last delivered.
 func (r *roster) queueEvent(rec *record) {
 	v := r.view(rec)
-	if v.Status == StatusUnknown || rec.pending || v.equal(rec.lastEvent) {
+	if v.Status == StatusUnknown || !rec.pending && v.equal(rec.lastEvent) {
 		return
 	}
-	rec.pending = true
-	r.changed = append(r.changed, rec.member.Name)
+	r.noteChange()
+	if !rec.pending {
+		rec.pending = true
+		r.changed = append(r.changed, rec.member.Name)
+	}
 }
 
 // takeEvent dequeues the member that has been waiting longest in the event queue, and
@@ -385,7 +394,7 @@ func (r *roster) queueEvent(rec *record) {
 func (r *roster) takeEvent() (MemberEvent, bool) {
 	for len(r.changed) > 0 {
 		name := r.changed[0]
-		r.changed = slices.Delete(r.changed, 0, 1)
+		r.changed = r.changed[1:]
 		rec := r.records[name]
 		if rec == nil || !rec.pending {
 			continue
@@ -433,8 +442,9 @@ func (r *roster) level(members ...string) int {
 			return 0
 		}
 	}
-	level := r.self.level
-	for _, rec := range r.order {
+	active := r.activeRecords()
+	level := min(r.self.level, r.active.dormantLevel)
+	for _, rec := range active {
 		if v := r.view(rec); v.Inc != 0 && v.Status != StatusLeft && v.Status != StatusReaped && v.Status != StatusUnknown {
 			level = min(level, v.Level)
 		}
@@ -542,6 +552,7 @@ func (r *roster) linkUp(now time.Time, peer hello, dialed bool) {
 	rec := r.record(peer.name)
 	if rec.link == nil {
 		r.links++
+		r.active.stale = true
 	}
 	rec.link = &linkState{peer: peer, dialed: dialed, since: now, wanted: true, live: true}
 	rec.linkedAddr = peer.addr

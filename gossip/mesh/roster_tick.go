@@ -3,6 +3,8 @@ package mesh
 import (
 	"slices"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
 // dialed records the result of a dial to the named member, and schedules a retry if the
@@ -125,9 +127,10 @@ func (r *roster) tick(now time.Time, budget int) []action {
 			acts = append(acts, action{kind: actSeed, addr: s.addr, seed: s})
 		}
 	}
-	dials, alive, failed := 0, 0, 0
+	active := r.activeRecords()
+	dials, alive, failed := 0, r.active.dormantAlive, 0
 	belowLimit := r.links < r.limit
-	for _, rec := range r.order {
+	for _, rec := range active {
 		if rec.futureInc != 0 && !isFutureDated(r.referenceTime(now), rec.futureInc) { // the clock has caught up with the member's start time, so accept its incarnation now
 			m := rec.member
 			m.Inc = rec.futureInc
@@ -189,6 +192,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		acts = append(acts, action{kind: kind, name: m.Name, addr: m.Addr})
 	}
 	r.alive, r.failed = alive, failed
+	r.pullLimiter.SetLimitAt(now, rate.Limit(min(maxPulls, maxPulledMembers/float64(1+alive))/joinBackoff.Seconds()))
 	if a, ok := r.tickSearch(now); ok {
 		acts = append(acts, a)
 	}

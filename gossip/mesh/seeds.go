@@ -26,6 +26,8 @@ const (
 	// its addresses have been reached. The name may by then resolve to additional
 	// nodes.
 	seedRefreshInterval = time.Minute
+	// maxBusyDoublings limits how often the delay between dials of a busy seed doubles.
+	maxBusyDoublings = 3
 )
 
 // A seed is an entry of Config.Join. Its host name may resolve to many nodes, including
@@ -36,6 +38,7 @@ type seed struct {
 	answered  map[string]string // resolved address to the name of the node that answered there
 	cursor    int               // index into the slice resolved at which the next attempt starts
 	dialing   bool
+	busy      int // consecutive attempts in which the seed accepted a connection, but did not answer
 	next      time.Time
 	refreshAt time.Time // when to resolve the host name again
 	err       error     // why the last attempt to reach the seed failed
@@ -78,6 +81,7 @@ type seedAnswer struct {
 	addr      string
 	name      string // name of the node that answered; empty if unknown
 	err       error
+	busy      bool // the connection opened, and the handshake timed out
 	retrySoon bool // the refusal is temporary, so retry after a short delay
 }
 
@@ -179,7 +183,11 @@ func (r *roster) reachingFormer(addr string) bool {
 func (r *roster) seedDialed(start time.Time, s *seed, answers []seedAnswer, err error) {
 	s.dialing = false
 	s.err = err
-	s.next = start.Add(r.healDelay(r.timing.Redial, r.alive))
+	// A busy seed still handles each abandoned connection, so dialing it again at once would keep it busy.
+	if s.busy++; !slices.ContainsFunc(answers, func(a seedAnswer) bool { return a.busy }) {
+		s.busy = 0
+	}
+	s.next = start.Add(r.healDelay(r.timing.Redial<<min(s.busy, maxBusyDoublings), r.alive))
 	if host, _, _ := net.SplitHostPort(s.addr); err == nil && net.ParseIP(host) == nil {
 		s.refreshAt = start.Add(r.healDelay(seedRefreshInterval, r.alive))
 	}
@@ -273,9 +281,11 @@ func (m *Mesh) dialSeedAt(ctx context.Context, addr string) (*Link, seedAnswer) 
 		}
 	case errors.Is(err, errDial):
 		a.err = seedError(err, addr+": "+describeDialError(err), "")
+		a.busy = errors.Is(err, errPeerAuth) && errors.Is(err, context.DeadlineExceeded)
 	case isHandshakeRejected(err):
 		a.err = errors.New(addr + " does not accept the certificate of this node: " + describeDialError(err))
 	case errors.Is(err, os.ErrDeadlineExceeded):
+		a.busy = true
 		a.err = errors.New(addr + " accepts connections but does not respond: the node is hung, or another program, such as a node's API, is listening there")
 	case errors.Is(err, errHello):
 		a.err = seedError(nil, addr+" is served by another program", "use the node's mesh address, not its API address")

@@ -38,6 +38,7 @@ func (m *Mesh) startSerf(ctx context.Context) (*serfInstance, error) {
 		c.Delegate = &metaDelegate{mergeCounter{c.Delegate, &m.count}, &m.meta}
 		c.Ping = pingDelegate{c.Ping, &m.pings}
 		c.Conflict = &conflictDelegate{out: m.conflicts}
+		c.Merge = listGuard{config.Merge}
 		c.Alive = newAliveCache(c.Alive, &m.clusterSnapshot)
 	}}
 	s := &serfInstance{ended: make(chan struct{})}

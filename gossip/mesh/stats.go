@@ -33,7 +33,7 @@ type Stats struct {
 	RemovalsLost int64 // notices of a removed member that a busy link dropped; serf also gossips them
 
 	StreamsUnknown   int64 // inbound streams with an unknown protocol, or that sent nothing in time
-	StreamsOverLimit int64 // inbound streams closed because too many streams were in their handshake or enrolling
+	StreamsOverLimit int64 // inbound streams closed because too many streams were in their handshake, enrolling or exchanging member lists
 	StreamsEnded     int64 // streams closed because the peer is no longer trusted
 	StreamsPlain     int64 // plaintext streams that this secured node rejected
 	// StreamsDistrusted counts inbound streams whose peer failed authentication.

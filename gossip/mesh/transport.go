@@ -46,6 +46,7 @@ type transport struct {
 	streams      chan net.Conn
 	unidentified *connLimiter // limits inbound streams whose protocol is not yet known
 	overloaded   atomic.Bool  // this node is short of CPU time; see localHealth
+	pushPulls    pushPullGate
 	lastSeen     lastSeen
 	dedup        *dedupFilter
 	canProxyAck  func(name, addr string) bool // reports whether this node may ack a ping on a member's behalf; nil means never
@@ -122,7 +123,7 @@ func newTransport(n Network, bind string, count *counters, dialTimeout time.Dura
 	}
 	t := &transport{
 		network: n, count: count, dialTimeout: dialTimeout, tcp: tcp, udp: udp,
-		packets: make(chan *memberlist.Packet, 64), streams: make(chan net.Conn),
+		packets: make(chan *memberlist.Packet, 64), streams: make(chan net.Conn), pushPulls: newPushPullGate(),
 		unidentified: newConnLimiter(maxSniffing, maxSniffing), conns: make(map[*libraryConn]struct{}), dedup: newDedupFilter(),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
@@ -207,8 +208,16 @@ func (t *transport) dispatch(conn net.Conn, first byte, identified func()) {
 	case first == magicByte:
 		t.onLink(conn, identified)
 	case isMemberlist(first):
-		c := t.track(conn, []byte{first})
 		identified()
+		if first == pushPullMessage {
+			var admitted bool
+			if conn, admitted = t.pushPulls.admit(t.ctx, conn); !admitted {
+				t.count.inc(&t.count.StreamsOverLimit)
+				conn.Close()
+				return
+			}
+		}
+		c := t.track(conn, []byte{first})
 		select {
 		case t.streams <- c:
 		case <-t.ctx.Done():

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -105,10 +106,12 @@ func (p *pingTracker) withoutUDP(alive map[string]bool) (names []string) {
 // address.
 func (m *Mesh) WithoutUDP() []string {
 	alive := make(map[string]bool)
-	for _, o := range m.Members() {
-		if o.Status == StatusAlive || o.Status == StatusSuspect {
-			alive[o.Name] = true
-		}
+	m.pings.mu.Lock()
+	missed := slices.Collect(maps.Keys(m.pings.failed))
+	m.pings.mu.Unlock()
+	for _, name := range missed {
+		o, _ := m.Member(name)
+		alive[name] = o.Status == StatusAlive || o.Status == StatusSuspect
 	}
 	return m.pings.withoutUDP(alive)
 }

@@ -42,7 +42,9 @@ func (r *roster) setWant(names []string) bool {
 	for _, name := range names {
 		r.want[name] = struct{}{}
 	}
-	return before == nil || !maps.Equal(before, r.want)
+	changed := before == nil || !maps.Equal(before, r.want)
+	r.active.stale = r.active.stale || changed
+	return changed
 }
 
 // wants reports whether this node wants a link to the named peer.
@@ -86,7 +88,7 @@ func (r *roster) unwantedSince(now time.Time, rec *record) time.Time {
 func (r *roster) evictionCandidate(now time.Time) string {
 	var name string
 	var since time.Time
-	for _, rec := range r.order {
+	for _, rec := range r.activeRecords() {
 		if rec.link == nil {
 			continue
 		}
