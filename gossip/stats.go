@@ -167,6 +167,24 @@ func (r *Replicator) Neighbours() (incs []crdt.Inc) {
 
 // Stats returns the current counters and gauges.
 func (r *Replicator) Stats() Stats {
+	s := r.QuickStats()
+	for o := r.tree.oldest; o != nil; o = o.newer {
+		for _, l := range r.sortedLinks {
+			switch {
+			case l.role == RoleQuiet:
+			case r.eager(o.parentLink(), l, o):
+				s.LinksEager++
+			default:
+				s.LinksLazy++
+			}
+		}
+	}
+	return s
+}
+
+// QuickStats is like Stats, but leaves LinksEager and LinksLazy zero. Its cost therefore
+// does not depend on the number of writers.
+func (r *Replicator) QuickStats() Stats {
 	s := r.stats
 	s.Links = len(r.sortedLinks)
 	for _, l := range r.sortedLinks {
@@ -189,17 +207,6 @@ func (r *Replicator) Stats() Stats {
 		s.Choked = 1
 	}
 	s.Origins, s.DropOrigin = len(r.tree.origins), r.tree.evicted
-	for o := r.tree.oldest; o != nil; o = o.newer {
-		for _, l := range r.sortedLinks {
-			switch {
-			case l.role == RoleQuiet:
-			case r.eager(o.parentLink(), l, o):
-				s.LinksEager++
-			default:
-				s.LinksLazy++
-			}
-		}
-	}
 	s.RingOps, s.RingBytes = r.ring.ops.Len(), r.ring.bytes
 	s.Cells, s.ClockEntries, s.Pending = r.replica.Cells().Len(), r.replica.Clock().Len(), r.replica.PendingLen()
 	s.Wants = len(r.wants)

@@ -33,6 +33,9 @@ func (k *Keyspace) Links() []gossip.LinkStats { return locked(k, (*gossip.Replic
 // Stats describes the replication of the keyspace.
 func (k *Keyspace) Stats() gossip.Stats { return locked(k, (*gossip.Replicator).Stats) }
 
+// QuickStats is a cheaper Stats for periodic checks; see [gossip.Replicator.QuickStats].
+func (k *Keyspace) QuickStats() gossip.Stats { return locked(k, (*gossip.Replicator).QuickStats) }
+
 // Divergences returns the active alarms about peers whose replicas differ from this
 // one.
 func (k *Keyspace) Divergences() []gossip.Divergence {

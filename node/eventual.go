@@ -83,12 +83,19 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Links:    n.links,
 		Drops:    &n.drops,
 		Members:  func() []mesh.Member { return n.mesh.Members() },
+		Member:   func(name string) (mesh.Member, bool) { return n.mesh.Member(name) },
 		Self:     n.directoryRecord,
 		OnRecord: func(r *peers.Record) {
 			n.strong.NoteClaim(r.Placement)
 			n.topology.Invalidate()
 		},
 		StrongHolders: n.strongHolders,
+		StrongServers: func(name string) []string {
+			if !n.strong.Exists(name) {
+				return nil
+			}
+			return n.strong.Servers(name)
+		},
 	})
 	n.watermarks = replicas.NewWatermarks(func(name string, pending bool) {
 		if r := n.replicas.Get(name); r != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -51,9 +52,58 @@ type absenceRecord struct {
 // absences tracks the incarnations (runs of nodes) that have failed but have not been
 // removed from the cluster yet. It is used by one goroutine.
 type absences struct {
-	cfg       *SealerConfig
-	noticed   map[crdt.Inc]time.Time // when this process first found each incarnation absent
-	published time.Time              // when this node last published the record
+	cfg        *SealerConfig
+	noticed    map[crdt.Inc]time.Time // when this process first found each incarnation absent
+	published  time.Time              // when this node last published the record
+	unreported unreportedMembers      // as of the last step
+	found      absenceScan
+}
+
+// An absenceScan is the result of scanning the member directory for absent incarnations.
+type absenceScan struct {
+	directory client.Digest // with owners, the state that was scanned
+	owners    uint64
+
+	incs    []crdt.Inc
+	members map[crdt.Inc]mesh.Member // for those of incs that have an entry
+}
+
+// scan updates a.found, unless neither the directory nor any member's state has changed.
+func (a *absences) scan(ctx context.Context) error {
+	owners := a.cfg.Env.Owners
+	directory, err := a.cfg.System.Members.Digest(ctx)
+	if err != nil {
+		return fmt.Errorf("read the member directory: %w", err)
+	}
+	if directory == a.found.directory && owners.Version() == a.found.owners {
+		return nil
+	}
+	a.found = absenceScan{directory: directory, owners: owners.Version()}
+	a.found.incs = slices.DeleteFunc(a.cfg.System.Members.Unclosed(), func(inc crdt.Inc) bool { return owners.Get(inc).State != crdt.OwnerFailed })
+	a.found.members = a.directoryEntries(len(a.found.incs) > 0)
+	return nil
+}
+
+// unreportedMembers holds the incarnations that are in the member directory, but that SWIM
+// has not reported for a whole step.
+//
+// SWIM retransmits each update only a few times, so some members miss it, and many do in a
+// mass start. Its own repair, the periodic push/pull, takes minutes in a large cluster.
+type unreportedMembers map[crdt.Inc]bool
+
+// worthAsking returns the incarnations that justify an exchange of member lists with a peer:
+// those that are new since the last step, or all if the last exchange has helped.
+func (u unreportedMembers) worthAsking(last unreportedMembers, owners *keyspace.Owners) (incs []crdt.Inc) {
+	helped := false
+	for inc := range last {
+		helped = helped || owners.Get(inc).State == crdt.OwnerAlive
+	}
+	for inc := range u {
+		if helped || !last[inc] {
+			incs = append(incs, inc)
+		}
+	}
+	return incs
 }
 
 // step updates the shared record of absent incarnations (runs of nodes). It lists each
@@ -64,11 +114,11 @@ func (a *absences) step(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	noticed, since := make(map[crdt.Inc]time.Time), make(map[hex64]int64)
-	for _, inc := range a.cfg.System.Members.Unclosed() {
-		if a.cfg.Env.Owners.Get(inc).State != crdt.OwnerFailed {
-			continue
-		}
+	if err := a.scan(ctx); err != nil {
+		return err
+	}
+	noticed, since, unreported := make(map[crdt.Inc]time.Time), make(map[hex64]int64), make(unreportedMembers)
+	for _, inc := range a.found.incs {
 		at, again := a.noticed[inc]
 		if !again || at.After(now) {
 			at = now
@@ -81,10 +131,18 @@ func (a *absences) step(ctx context.Context, now time.Time) error {
 		if again || recorded { // skip a member seen absent for the first time, since SWIM may be about to report it
 			since[hex64(inc)] = ms
 		}
+		if again && !recorded && !a.cfg.Env.Owners.Has(inc) {
+			unreported[inc] = true
+		}
 	}
+	if incs := unreported.worthAsking(a.unreported, a.cfg.Env.Owners); len(incs) > 0 && a.cfg.Mesh.SyncMembers() {
+		for _, inc := range incs { // they may well be alive, so wait for the answer
+			delete(since, hex64(inc))
+		}
+	}
+	a.unreported = unreported
 	confirmed := a.noticed
 	a.noticed = noticed
-	members, known := a.directoryEntries(len(since) > 0), a.cfg.Mesh.Members()
 	for key, ms := range since {
 		inc, absent := crdt.Inc(key), now.Sub(time.UnixMilli(ms))
 		if _, ok := confirmed[inc]; !ok {
@@ -93,7 +151,7 @@ func (a *absences) step(ctx context.Context, now time.Time) error {
 		if absent >= a.cfg.ReapAfter && !a.cfg.Env.Owners.Has(inc) {
 			a.cfg.Logger.Info("reaped an incarnation (one run of a node) that failed before this node started: it stayed down for longer than --reap-after, and no longer counts as a member", "peer_inc", inc.String())
 			a.cfg.Incarnations.Close(now, inc, inc.String())
-		} else if m, ok := members[inc]; ok && superseded(m, known) {
+		} else if m, ok := a.found.members[inc]; ok && a.superseded(m) {
 			a.cfg.Incarnations.Close(now, inc, m.Name) // the node has restarted, so this earlier run must not stay listed as failed
 		} else if ok {
 			a.cfg.Mesh.AddFailed(m, absent)
@@ -105,10 +163,9 @@ func (a *absences) step(ctx context.Context, now time.Time) error {
 // superseded reports whether membership knows a successor of the absent member m. The
 // successor has a later incarnation, unless the node lost its disk and its clock went back.
 // An earlier incarnation therefore counts too, if it is alive.
-func superseded(m mesh.Member, known []mesh.Member) bool {
-	return slices.ContainsFunc(known, func(other mesh.Member) bool {
-		return other.Name == m.Name && (other.Inc > m.Inc || other.Inc < m.Inc && other.Inc != 0 && other.Status == mesh.StatusAlive)
-	})
+func (a *absences) superseded(m mesh.Member) bool {
+	other, _ := a.cfg.Mesh.Member(m.Name)
+	return other.Inc > m.Inc || other.Inc < m.Inc && other.Inc != 0 && other.Status == mesh.StatusAlive
 }
 
 // directoryEntries returns the failed members in the member directory, by incarnation.

@@ -1,9 +1,12 @@
 package incarnation
 
 import (
+	"slices"
 	"testing"
 
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/keyspace"
 )
 
 func TestAbsencePublisher(t *testing.T) {
@@ -16,6 +19,26 @@ func TestAbsencePublisher(t *testing.T) {
 		})
 		if got != (self == "oldest") {
 			t.Errorf("%s publishes: %v", self, got)
+		}
+	}
+}
+
+func TestUnreportedMembersAreAskedForWhileItHelps(t *testing.T) {
+	owners := keyspace.NewOwners()
+	owners.Set(1, keyspace.Owner{Name: "found", State: crdt.OwnerAlive})
+	for _, c := range []struct {
+		name      string
+		last, now unreportedMembers
+		want      []crdt.Inc
+	}{
+		{"new", nil, unreportedMembers{2: true}, []crdt.Inc{2}},
+		{"asked in vain", unreportedMembers{2: true}, unreportedMembers{2: true}, nil},
+		{"asked in vain, and a new one", unreportedMembers{2: true}, unreportedMembers{2: true, 3: true}, []crdt.Inc{3}},
+		{"the last answer helped", unreportedMembers{1: true, 2: true}, unreportedMembers{2: true}, []crdt.Inc{2}},
+		{"all found", unreportedMembers{1: true}, nil, nil},
+	} {
+		if got := c.now.worthAsking(c.last, owners); !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
 	}
 }

@@ -132,7 +132,7 @@ func every(interval time.Duration) func() bool {
 // step advances sealing once for every local replica.
 func (s *Sealer) step(ctx context.Context, now time.Time) error {
 	local := s.cfg.Replicas.All()
-	c := cluster{members: s.cfg.Mesh.Members(), level: s.cfg.Mesh.Level(), limit: s.retirable(now)}
+	c := cluster{members: s.cfg.Mesh.Snapshot().Members, level: s.cfg.Mesh.Level(), limit: s.retirable(now)}
 	for _, m := range c.members {
 		if m.Inc != 0 && m.Status != mesh.StatusLeft {
 			c.size, c.limit = c.size+1, min(c.limit, crdt.Inc(m.Inc))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
@@ -75,6 +76,8 @@ type DirectoryConfig struct {
 
 	// Members returns the SWIM membership, including this node, in a new slice.
 	Members func() []mesh.Member
+	// Member returns one element of Members.
+	Member func(name string) (mesh.Member, bool)
 	// Self returns this node's current record.
 	Self func() Record
 	// OnRecord is called for each record that is added or changed.
@@ -82,12 +85,16 @@ type DirectoryConfig struct {
 	// StrongHolders returns the other nodes that replicate a strong keyspace, or its
 	// read-only replica (mirror). It reports false if the name refers to neither.
 	StrongHolders func(keyspace string) ([]mesh.Member, bool)
+	// StrongServers returns the servers with a Raft replica of the named keyspace, or
+	// nothing if there is no such strong keyspace.
+	StrongServers func(keyspace string) []string
 }
 
 // A Directory is a node's view of the member directory. It is safe for concurrent use.
 type Directory struct {
 	cfg        DirectoryConfig
 	records    syncmap.Map[string, *Record] // by node name; the records are immutable
+	version    atomic.Uint64                // incremented after each change of records
 	registered registeredCache
 }
 
@@ -110,6 +117,7 @@ func (d *Directory) Run(ctx context.Context) {
 		slices.Sort(r.Keyspaces)
 		slices.Sort(r.Without)
 		d.records.Store(ev.Entry.Key, r)
+		d.version.Add(1)
 		d.cfg.OnRecord(r)
 	})
 }
@@ -134,11 +142,16 @@ func (d *Directory) Record(name string) (*Record, bool) { return d.records.Load(
 func (d *Directory) NoteInterest(name string, i *holdings.Interest) {
 	r := new(Record)
 	r.SetKeyspaces(holdings.Wishes{All: i.All, Names: slices.Clone(i.Named), Without: slices.Clone(i.Without)})
-	d.records.LoadOrStore(name, r)
+	if _, known := d.records.LoadOrStore(name, r); !known {
+		d.version.Add(1)
+	}
 }
 
 // Forget deletes the record of a node that has left or was reaped.
-func (d *Directory) Forget(name string) { d.records.Delete(name) }
+func (d *Directory) Forget(name string) {
+	d.records.Delete(name)
+	d.version.Add(1)
+}
 
 // Lacks reports whether the directory has completed its initial sync and has no entry
 // for the node, not even as a failed member. The node has then left or was reaped.

@@ -2,9 +2,11 @@ package peers
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 )
 
@@ -14,9 +16,17 @@ func Alive(m mesh.Member) bool { return m.Status == mesh.StatusAlive || m.Status
 
 // Others returns the other meshkv nodes that have not left, including failed ones.
 func (d *Directory) Others() []mesh.Member {
-	return slices.DeleteFunc(d.cfg.Members(), func(m mesh.Member) bool {
-		return m.Name == d.cfg.Name || m.Inc == 0 || m.Status == mesh.StatusLeft
-	})
+	return slices.DeleteFunc(d.cfg.Members(), func(m mesh.Member) bool { return !d.isOther(m) })
+}
+
+// Other returns the named member if Others includes it.
+func (d *Directory) Other(name string) (mesh.Member, bool) {
+	m, ok := d.cfg.Member(name)
+	return m, ok && d.isOther(m)
+}
+
+func (d *Directory) isOther(m mesh.Member) bool {
+	return m.Name != d.cfg.Name && m.Inc != 0 && m.Status != mesh.StatusLeft
 }
 
 // Remembers reports whether the directory has an entry of another node that has not left and
@@ -68,11 +78,38 @@ func (d *Directory) ConfiguredHolders(keyspace string) []mesh.Member {
 	return slices.DeleteFunc(d.Others(), func(m mesh.Member) bool {
 		holds, known := announced[m.Name]
 		if !known {
-			r, registered := d.records.Load(m.Name)
-			holds = holdings.IsSystem(keyspace) || registered && r.Holds(keyspace)
+			holds = d.recordHolds(m.Name, keyspace)
 		}
 		return !holds
 	})
+}
+
+// recordHolds reports whether the named node replicates the keyspace according to its record.
+func (d *Directory) recordHolds(name, keyspace string) bool {
+	r, registered := d.records.Load(name)
+	return holdings.IsSystem(keyspace) || registered && r.Holds(keyspace)
+}
+
+// A holdersVersion summarizes all inputs of [Directory.Holders] except the member list.
+type holdersVersion struct {
+	records   uint64
+	overrides string // the linked peers whose announcement contradicts their record
+	servers   string
+}
+
+// holdersVersion returns the current version of a keyspace's holders. Its cost does not
+// depend on the cluster's size.
+func (d *Directory) holdersVersion(name string) holdersVersion {
+	records := d.version.Load()
+	name = strings.TrimSuffix(name, keyspace.MirrorSuffix)
+	var overrides []string
+	for peer, holds := range d.announced(name) {
+		if holds != d.recordHolds(peer, name) {
+			overrides = append(overrides, peer)
+		}
+	}
+	slices.Sort(overrides)
+	return holdersVersion{records, strings.Join(overrides, " "), strings.Join(d.cfg.StrongServers(name), " ")}
 }
 
 // MayHold reports whether the named node might replicate the keyspace. It returns true

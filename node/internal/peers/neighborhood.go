@@ -9,8 +9,9 @@ import (
 
 // A snapshot is the immutable result of one computation of the topology.
 type snapshot struct {
-	cluster   neighborhood            // the topology of all live nodes; also used for keyspaces that are not in the map below
-	keyspaces map[string]neighborhood // by keyspace name
+	*layout                             // its neighborhood is also used for keyspaces that are not in the map below
+	keyspaces map[string]neighborhood   // by keyspace name
+	versions  map[string]holdersVersion // from which keyspaces was computed
 }
 
 // A neighborhood describes the topology of one set of nodes: its members, and which of them

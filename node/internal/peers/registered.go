@@ -88,7 +88,7 @@ func (d *Directory) computeRegistered(keyspace string) []string {
 	})
 	d.cfg.Keyspace.EachCell(func(member string, value []byte, owner crdt.OwnerState) {
 		var r Record
-		if s, listed := status[member]; listed && s == mesh.StatusLeft || !listed && owner == crdt.OwnerClosed {
+		if s, listed := status[member]; members[member] || listed && s == mesh.StatusLeft || !listed && owner == crdt.OwnerClosed {
 			return
 		}
 		if json.Unmarshal(value, &r) == nil { // a malformed record is skipped here; Directory.Run counts it

@@ -59,10 +59,9 @@ func (s *Seeds) Statuses() (all []client.SeedStatus) {
 // Warnings returns a warning for each unreachable seed. It skips the addresses of known
 // members, whose failures are reported by membership.
 func (s *Seeds) Warnings() (all []problem.Problem) {
-	members := s.mesh.Members()
 	for _, seed := range s.mesh.Seeds() {
-		known := slices.ContainsFunc(members, func(m mesh.Member) bool { return m.Addr == seed.Addr })
-		if seed.Err != nil && !known && slices.Contains(s.addrs, seed.Addr) {
+		atSeed := func(m mesh.Member) bool { return m.Addr == seed.Addr }
+		if seed.Err != nil && slices.Contains(s.addrs, seed.Addr) && !slices.ContainsFunc(s.mesh.Snapshot().Members, atSeed) {
 			all = append(all, seedProblem(seed.Addr, seed.Err, s.cluster))
 		}
 	}

@@ -35,7 +35,7 @@ type Topology struct {
 // neighbors for the first time, every link has the role gossip.RoleDirect.
 func NewTopology(name, zone string) *Topology {
 	t := &Topology{self: overlay.Member{Name: name, Zone: zone}, invalidated: make(chan struct{}, 1)}
-	t.current.Store(&snapshot{cluster: neighborhood{links: overlay.Links{Complete: true}}})
+	t.current.Store(&snapshot{layout: &layout{cluster: neighborhood{links: overlay.Links{Complete: true}}}})
 	return t
 }
 
@@ -94,44 +94,70 @@ func (t *Topology) Run(ctx context.Context, m *mesh.Mesh, dir *Directory, replic
 	}
 }
 
-// compute builds and publishes a new snapshot.
-func (t *Topology) compute(m *mesh.Mesh, dir *Directory, replicas Replicas, random *partner) {
-	self := t.self
-	all := []overlay.Member{self}
-	zoneOf := map[string]string{}
-	for _, other := range dir.Others() {
-		if Alive(other) {
+// A layout arranges the live members of one member list. It is immutable.
+type layout struct {
+	list    *mesh.Snapshot
+	bridged bool
+	zoneOf  map[string]string // of the other live members
+	zones   *overlay.Zones
+	cluster neighborhood
+}
+
+func newLayout(self overlay.Member, list *mesh.Snapshot, bridged bool) *layout {
+	l := &layout{list: list, bridged: bridged, zoneOf: make(map[string]string, len(list.Members))}
+	all := append(make([]overlay.Member, 0, len(list.Members)), self)
+	for _, other := range list.Members {
+		if other.Name != self.Name && other.Inc != 0 && Alive(other) {
 			all = append(all, overlay.Member{Name: other.Name, Zone: other.Zone})
-			zoneOf[other.Name] = other.Zone
+			l.zoneOf[other.Name] = other.Zone
 		}
 	}
+	l.zones = overlay.NewZones(all, bridged)
+	l.cluster = newNeighborhood(self.Name, all, l.zones)
+	return l
+}
+
+// among returns the neighborhood of self among the live holders of a keyspace.
+func (l *layout) among(self overlay.Member, holders []mesh.Member) neighborhood {
+	members := append(make([]overlay.Member, 0, 1+len(holders)), self)
+	for _, other := range holders {
+		if zone, alive := l.zoneOf[other.Name]; alive {
+			members = append(members, overlay.Member{Name: other.Name, Zone: zone})
+		}
+	}
+	if len(members) > len(l.zoneOf) {
+		return l.cluster
+	}
+	return newNeighborhood(self.Name, members, overlay.NewZones(members, l.bridged))
+}
+
+// compute builds and publishes a new snapshot. Most calls follow the opening or closing of
+// a link, so it reuses every part of the previous snapshot whose inputs are unchanged.
+func (t *Topology) compute(m *mesh.Mesh, dir *Directory, replicas Replicas, random *partner) {
+	old, list := t.current.Load(), m.Snapshot()
 	bridged := m.Level() >= 1 // bridges between zones need nodes that relay writes, which protocol version 0 does not do in small clusters
-	zones := overlay.NewZones(all, bridged)
-	s := &snapshot{cluster: newNeighborhood(self.Name, all, zones), keyspaces: make(map[string]neighborhood)}
+	s := &snapshot{layout: old.layout, keyspaces: make(map[string]neighborhood), versions: make(map[string]holdersVersion)}
+	if s.list != list || s.bridged != bridged {
+		s.layout = newLayout(t.self, list, bridged)
+	}
 	wanted := s.cluster.neighbors()
 	for _, name := range replicas.Names() {
 		if holdings.IsSystem(name) {
 			continue
 		}
-		members := []overlay.Member{self}
-		for _, other := range dir.Holders(name) {
-			if zone, alive := zoneOf[other.Name]; alive {
-				members = append(members, overlay.Member{Name: other.Name, Zone: zone})
-			}
+		s.versions[name] = dir.holdersVersion(name)
+		n, known := old.keyspaces[name]
+		if !known || s.layout != old.layout || s.versions[name] != old.versions[name] {
+			n = s.among(t.self, dir.Holders(name))
 		}
-		n := s.cluster
-		if len(members) < len(all) {
-			n = newNeighborhood(self.Name, members, overlay.NewZones(members, bridged))
-			wanted = append(wanted, n.neighbors()...)
-		}
-		s.keyspaces[name] = n
+		s.keyspaces[name], wanted = n, append(wanted, n.neighbors()...)
 	}
-	if name := random.current(zones, self.Name, zoneOf); name != "" {
+	if name := random.current(s.zones, t.self.Name, s.zoneOf); name != "" {
 		wanted = append(wanted, name)
 	}
 	t.current.Store(s)
 	t.computations.Add(1)
 	slices.Sort(wanted)
 	m.Want(slices.Compact(wanted))
-	replicas.ApplyTopology(zoneOf)
+	replicas.ApplyTopology(s.zoneOf)
 }

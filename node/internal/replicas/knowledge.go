@@ -163,11 +163,10 @@ func (s *Set) listsLinkedPeers(now time.Time) bool {
 	if now.Sub(s.cfg.Started) > aloneAfter {
 		return true
 	}
-	listed := make(map[string]bool)
-	for _, m := range s.cfg.Directory.Others() {
-		listed[m.Name] = true
-	}
-	return !slices.ContainsFunc(s.cfg.Links.All(), func(p *peers.Peer) bool { return !listed[p.Name()] })
+	return !slices.ContainsFunc(s.cfg.Links.All(), func(p *peers.Peer) bool {
+		_, listed := s.cfg.Directory.Other(p.Name())
+		return !listed
+	})
 }
 
 // assess returns the state of a replica that was not synced so far. The argument membersKnown

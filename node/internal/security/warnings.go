@@ -44,7 +44,7 @@ func (m *Manager) Warnings(clients *api.Server) []problem.Problem {
 		})
 	}
 	all = append(all, m.replacementWarnings()...)
-	members, servers := m.cluster.Mesh.Members(), 0
+	members, servers := m.cluster.Mesh.Snapshot().Members, 0
 	all = append(all, m.readmissionWarnings(members)...)
 	if m.opts.Permissive && clients != nil {
 		all = append(all, permissiveWarnings(members, clients.UnauthorizedClients(), time.Now())...)

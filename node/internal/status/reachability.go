@@ -40,6 +40,7 @@ type Reachability struct {
 	suspicions suspicions
 	views      []peerView // result of the last poll
 	lastPoll   time.Time
+	healthy    *mesh.Snapshot // the members at the last Check, if it found nothing
 
 	mu       sync.Mutex // protects warnings
 	warnings []problem.Problem
@@ -65,13 +66,16 @@ func (r *Reachability) Warnings() []problem.Problem {
 
 // Check updates the warnings. It may block for up to two seconds while it polls peers.
 func (r *Reachability) Check(ctx context.Context, now time.Time) {
-	members := r.mesh.Members()
-	unresponsive, noUDP, cannotReachUs := r.suspicions.update(now, members), r.mesh.WithoutUDP(), r.mesh.NotReachedBy()
-	unresponsive = union(unresponsive, r.mesh.Silent())
+	list, lost := r.mesh.Snapshot(), r.mesh.AddressLost()
+	silent, noUDP, cannotReachUs, stalling := r.mesh.Silent(), r.mesh.WithoutUDP(), r.mesh.NotReachedBy(), r.mesh.Stalling()
+	if list == r.healthy && !lost && len(silent)+len(noUDP)+len(cannotReachUs)+len(stalling) == 0 {
+		return
+	}
+	members := r.mesh.Members() // unlike the snapshot, it has the round-trip times
+	unresponsive := union(r.suspicions.update(now, members), silent)
 
 	// An MTU problem also makes a member look unreachable. Remove such members from the
 	// other lists, so that they do not get a misleading firewall warning too.
-	stalling := r.mesh.Stalling()
 	explained := func(name string) bool { return slices.Contains(stalling, name) }
 	unresponsive, cannotReachUs = slices.DeleteFunc(unresponsive, explained), slices.DeleteFunc(cannotReachUs, explained)
 
@@ -83,7 +87,7 @@ func (r *Reachability) Check(ctx context.Context, now time.Time) {
 	}
 
 	var all []problem.Problem
-	if r.mesh.AddressLost() {
+	if lost {
 		all = append(all, problem.Problem{
 			Code:  problem.AddressLost,
 			Cause: fmt.Sprintf("this machine no longer has the address of %s, which this node advertises to other nodes", r.mesh.Addr()),
@@ -98,6 +102,9 @@ func (r *Reachability) Check(ctx context.Context, now time.Time) {
 		})
 	}
 	all = slices.Concat(all, addressWarnings(r.self, members, localAddrs), firewallWarnings(r.self, members, unresponsive, noUDP, cannotReachUs, r.views))
+	if r.healthy = nil; len(all)+len(r.suspicions)+len(r.views) == 0 {
+		r.healthy = list
+	}
 	r.mu.Lock()
 	r.warnings = all
 	r.mu.Unlock()

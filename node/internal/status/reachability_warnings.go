@@ -83,6 +83,9 @@ func localAddrs() map[netip.Addr]bool {
 //   - noUDP: members that answer only over TCP
 //   - cannotReachUs: members that have failed to dial this node
 func firewallWarnings(self string, members []mesh.Member, unresponsive, noUDP, cannotReachUs []string, views []peerView) (all []problem.Problem) {
+	if len(unresponsive)+len(noUDP)+len(cannotReachUs)+len(views) == 0 {
+		return nil
+	}
 	byName := make(map[string]mesh.Member, len(members))
 	for _, m := range members {
 		byName[m.Name] = m

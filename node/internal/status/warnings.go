@@ -73,7 +73,7 @@ func (r *Reporter) collectWarnings() (all []problem.Problem) {
 		}
 	}
 	if len(annotated) > 0 {
-		all = append(all, oldMemberWarnings(r.cfg.Mesh.Members(), annotated)...)
+		all = append(all, oldMemberWarnings(r.cfg.Mesh.Snapshot().Members, annotated)...)
 	}
 	return slices.Concat(all, clockSkewWarnings(slices.Collect(maps.Values(offsets))), r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings())
 }
@@ -123,7 +123,7 @@ func (r *Reporter) keyspaceWarnings(ks *keyspace.Keyspace) (all []problem.Proble
 	warn := func(code problem.Code, cause, fix string) {
 		all = append(all, problem.Problem{Code: code, Subject: ks.Name(), Cause: "keyspace " + ks.Name() + ": " + cause, Fix: fix})
 	}
-	s := ks.Stats()
+	s := ks.QuickStats()
 	// Skip this warning for mirrors (read-only replicas of strong keyspaces). Their
 	// timestamps come from the Raft state machine, whose clock never goes back, so they
 	// can stay ahead after a wrong clock was corrected. That is harmless, because a

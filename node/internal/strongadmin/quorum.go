@@ -64,13 +64,9 @@ func (m *HealthMonitor) QuorumWarnings(now time.Time) []problem.Problem {
 // stalledGroups returns the groups whose local replica has had no leader for quorumGrace, and
 // the groups without a local replica in which at least half of the voters have failed.
 func (m *HealthMonitor) stalledGroups(now time.Time) (stalled health.Facts) {
-	alive := make(map[string]bool)
-	for _, member := range m.cfg.Mesh.Members() {
-		alive[member.Name] = peers.Alive(member)
-	}
 	replica := func(id, server string, voter bool) health.Replica {
 		r := health.Replica{ID: id, Server: server, Voter: voter, State: health.Unknown}
-		if !alive[server] {
+		if member, _ := m.cfg.Mesh.Member(server); !peers.Alive(member) {
 			r.State = health.Unreachable
 		}
 		return r

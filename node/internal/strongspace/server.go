@@ -242,10 +242,8 @@ type liveness struct {
 // AliveSince implements placement.Alive. For a node that has left the cluster, it returns the zero time.
 func (m *Manager) AliveSince(name string) (bool, time.Time) {
 	alive, left, listed := name == m.cfg.Name, false, false
-	for _, member := range m.mesh.Members() {
-		if member.Name == name && !alive {
-			alive, left, listed = peers.Alive(member), member.Status == mesh.StatusLeft, true
-		}
+	if member, ok := m.mesh.Member(name); ok && !alive {
+		alive, left, listed = peers.Alive(member), member.Status == mesh.StatusLeft, true
 	}
 	if !alive && !listed { // SWIM does not list nodes that left before this node started, so ask the member directory
 		left = m.cfg.Directory.Lacks(name)
