@@ -1,11 +1,13 @@
 // Command agents starts many real agents on loopback. It measures how long they take to
 // become ready and then idle, and their CPU time, memory and traffic
 // without clients. Optionally, it measures false failure detections while CPUs are
-// taken away, the time to detect killed agents, and the propagation latency of a put.
+// taken away, the time to detect killed agents, the time until restarted agents are back,
+// and the propagation latency of a put.
 //
 //	make build && go -C bench run ./agents -meshkv ../bin/meshkv -n 17
 //	go -C bench run ./agents -meshkv ../bin/meshkv -secured
 //	go -C bench run ./agents -meshkv ../bin/meshkv -n 100 -apart 50ms -squeeze 1m
+//	go -C bench run ./agents -meshkv ../bin/meshkv -n 200 -apart 0 -windows 1 -watched 199 -roam -restart 10
 //
 // It requires Linux, and kills only the processes that it started.
 package main
@@ -27,15 +29,15 @@ import (
 )
 
 type options struct {
-	bin, args            string
-	n, seeds, processors int
-	apart, limit, rest   time.Duration
-	idleCPU              float64
-	windows              int
-	window, squeeze      time.Duration
-	kill, watched        int
-	keep, secured        bool
-	results              results.File
+	bin, args              string
+	n, seeds, processors   int
+	apart, limit, rest     time.Duration
+	idleCPU                float64
+	windows                int
+	window, squeeze        time.Duration
+	kill, watched, restart int
+	keep, secured, roam    bool
+	results                results.File
 }
 
 func main() {
@@ -53,6 +55,8 @@ func main() {
 	flag.DurationVar(&o.squeeze, "squeeze", 0, "afterwards, restrict the agents to half of the CPUs for this long")
 	flag.IntVar(&o.kill, "kill", 0, "number of agents to kill, one at a time, to measure failure detection")
 	flag.IntVar(&o.watched, "watched", 0, "number of agents that watch puts made at the first agent, to measure propagation")
+	flag.BoolVar(&o.roam, "roam", false, "with -watched, make each put at another of the watching agents, and include the first puts into the new keyspace")
+	flag.IntVar(&o.restart, "restart", 0, "number of agents to restart together, to measure how soon they are back")
 	flag.IntVar(&o.processors, "processors", runtime.NumCPU(), "number of CPUs on which the agents run")
 	flag.BoolVar(&o.keep, "keep", false, "keep the directory with logs and data")
 	flag.BoolVar(&o.secured, "secured", false, "run the agents as servers of a secured cluster; for servers of an open cluster, use -args --server")
@@ -67,8 +71,8 @@ func main() {
 }
 
 func run(ctx context.Context, o options) error {
-	if o.n < 1 || o.seeds < 1 || o.windows < 0 || o.processors < 1 || o.kill >= o.n || o.watched >= o.n {
-		return errors.New("-n, -seeds and -processors must be positive, -windows must not be negative, and -kill and -watched must be less than -n")
+	if o.n < 1 || o.seeds < 1 || o.windows < 0 || o.processors < 1 || o.kill >= o.n || o.watched >= o.n || o.restart >= o.n {
+		return errors.New("-n, -seeds and -processors must be positive, -windows must not be negative, and -kill, -restart and -watched must be less than -n")
 	}
 	launcher, err := agents.New(ctx, agents.Options{Binary: o.bin, Secured: o.secured, Flags: strings.Fields(o.args)})
 	if err != nil {
@@ -100,6 +104,9 @@ func run(ctx context.Context, o options) error {
 		return err
 	}
 	if err := c.measurePropagation(ctx); err != nil {
+		return err
+	}
+	if err := c.measureRestart(ctx); err != nil {
 		return err
 	}
 	if o.squeeze > 0 {

@@ -17,8 +17,8 @@ const (
 	measuredPuts = 100
 )
 
-// measurePropagation makes puts at the first agent, and prints how long they take to
-// reach the watches at -watched other agents.
+// measurePropagation makes puts at the first agent, or with -roam at each agent in turn,
+// and prints how long they take to reach the watches at -watched other agents.
 func (c *cluster) measurePropagation(ctx context.Context) error {
 	if c.watched == 0 {
 		return nil
@@ -51,11 +51,15 @@ func (c *cluster) measurePropagation(ctx context.Context) error {
 	}
 	var last []float64
 	for i := range warmupPuts + measuredPuts {
-		_, took, err := p.Put(ctx, c.limit)
+		writer := keyspaces[0]
+		if c.roam {
+			writer = keyspaces[i%len(keyspaces)]
+		}
+		_, took, err := p.PutAt(ctx, writer, c.limit)
 		if err != nil {
 			return err
 		}
-		if i >= warmupPuts {
+		if i >= warmupPuts || c.roam {
 			last = append(last, took)
 		}
 		if err := wait.Sleep(ctx, putEvery); err != nil {

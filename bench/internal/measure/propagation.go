@@ -69,10 +69,15 @@ func (p *Propagation) watch(ctx context.Context, ks client.Keyspace) error {
 // Put writes 100 bytes to a new key. It returns the milliseconds until the call returned,
 // and until the last watch delivered the key. It waits for the watches for up to timeout.
 func (p *Propagation) Put(ctx context.Context, timeout time.Duration) (call, last float64, err error) {
+	return p.PutAt(ctx, p.writer, timeout)
+}
+
+// PutAt is like Put, but writes at the given node.
+func (p *Propagation) PutAt(ctx context.Context, writer client.Keyspace, timeout time.Duration) (call, last float64, err error) {
 	key, value, expired := fmt.Sprintf("p/%06d", p.puts), make([]byte, 100), time.After(timeout)
 	p.puts++
 	start := time.Now()
-	if _, err := p.writer.Put(ctx, key, value, nil); err != nil {
+	if _, err := writer.Put(ctx, key, value, nil); err != nil {
 		return 0, 0, fmt.Errorf("put: %w", err)
 	}
 	call = Millis(time.Since(start))
