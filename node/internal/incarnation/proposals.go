@@ -122,9 +122,10 @@ func (s *Sealer) answer(ctx context.Context, now time.Time, r *replicas.Replica,
 
 // awaitedMembers returns the members that have yet to accept the standing proposal.
 //
-// A member that failed before the proposal is awaited until it is reaped. A process that
-// started later and failed before it answered is awaited until the proposal is ReapAfter
-// old. Otherwise one such process a day would stop sealing forever.
+// A member that failed before the proposal is awaited until it is reaped. Once the proposal
+// is ReapAfter old, two kinds of members are no longer awaited, because a steady supply of
+// either would stop sealing forever: processes that started after the proposal and have
+// failed, and members that join from then on.
 func (s *Sealer) awaitedMembers(ctx context.Context, r *replicas.Replica, rd *round, c cluster) (names []string, err error) {
 	prefix, accepted := proposalsPrefix+r.ID.String()+"/", make(map[string]bool)
 	for e, err := range s.cfg.System.Seals.List(ctx, prefix, nil) {
@@ -135,8 +136,16 @@ func (s *Sealer) awaitedMembers(ctx context.Context, r *replicas.Replica, rd *ro
 	}
 	age := time.Since(rd.seen)
 	proposed := s.cfg.Now().Add(-age).UnixMilli()
-	for _, m := range s.holders(r, c.members) {
-		excused := m.Status == mesh.StatusFailed && age >= s.cfg.ReapAfter && crdt.Inc(m.Inc).BirthMs() > proposed
+	holders := s.holders(r, c.members)
+	if age >= s.cfg.ReapAfter && rd.electorate == nil {
+		rd.electorate = make(map[string]bool, len(holders))
+		for _, m := range holders {
+			rd.electorate[m.Name] = true
+		}
+	}
+	for _, m := range holders {
+		failedSince := m.Status == mesh.StatusFailed && crdt.Inc(m.Inc).BirthMs() > proposed
+		excused := rd.electorate != nil && (!rd.electorate[m.Name] || failedSince)
 		if !accepted[m.Name] && !excused {
 			names = append(names, m.Name)
 		}

@@ -22,6 +22,10 @@ type round struct {
 	seen     time.Time // when this node first saw the proposal
 	accepts  bool      // the local replica accepts the proposal
 	steadied time.Time // when accepts last changed
+
+	// electorate holds the names of the members when the proposal became ReapAfter old. It is
+	// nil before that, and at nodes that do not decide on the proposal.
+	electorate map[string]bool
 }
 
 // noteBacklog records the replica's backlog in a cluster of the given size, and reports
@@ -50,7 +54,7 @@ func (r *round) overdue(now time.Time) time.Duration {
 // how long both have been unchanged.
 func (r *round) noteProposal(now time.Time, digest uint64, accepts bool) (steady time.Duration) {
 	if digest != r.digest {
-		r.digest, r.seen, r.steadied = digest, now, now
+		r.digest, r.seen, r.steadied, r.electorate = digest, now, now, nil
 	}
 	if accepts != r.accepts {
 		r.accepts, r.steadied = accepts, now
