@@ -57,6 +57,7 @@ type Node struct {
 	topology     *peers.Topology
 	replicas     *replicas.Set
 	incarnations *incarnation.Manager
+	sealer       *incarnation.Sealer
 	handoff      *incarnation.Handoff
 	watermarks   *replicas.Watermarks
 	forward      *forward.Forwarder

@@ -82,7 +82,7 @@ func (n *Node) startTasks(ctx context.Context, tasks *sync.WaitGroup) {
 			cancel(err)
 		}
 	})
-	tasks.Go(func() { n.newSealer().Run(ctx) })
+	tasks.Go(func() { n.sealer.Run(ctx) })
 	tasks.Go(func() { n.serveMembers(ctx) })
 	tasks.Go(func() { n.strong.Run(ctx) })
 	tasks.Go(func() { n.mirrors.Run(ctx) })

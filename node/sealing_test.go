@@ -6,10 +6,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/node"
@@ -208,5 +210,86 @@ func TestSealingWaitsForFailedMember(t *testing.T) {
 		}
 		cluster.Net.Heal()
 		nodetest.Await(t, "the incarnation is sealed", func() bool { return keyspaceStatus(t, all[2], "_members").ClockSealed == 1 })
+	})
+}
+
+// A member needs SealAfter to accept a proposal. If new members arrive faster than that,
+// one of them has always yet to answer, and sealing must proceed without it.
+func TestSealingWhileMembersKeepJoining(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		const sealAfter = 2 * time.Second
+		all := cluster.Form(nodetest.Shape{Agents: 3, Configure: func(cfg *node.Config) {
+			cfg.Durability, cfg.SealAfter, cfg.ReapAfter = node.DurabilityMemory, sealAfter, 3*sealAfter
+		}})
+		const keyspaces = 8 // so that a permanent member is responsible for one of them throughout
+		for i := range keyspaces {
+			name := fmt.Sprint("ks", i)
+			mustPut(t, open(t, all[1], name), "k", "v", nil)
+			nodetest.AwaitConverged(t, name, all...)
+		}
+		all[1].Restart()
+		var previous *nodetest.Machine
+		for i := range 12 {
+			m := cluster.Start(node.Config{
+				Name: fmt.Sprint("new", i), Join: []string{all[0].Node.MeshAddr()}, Durability: node.DurabilityMemory,
+				SealAfter: time.Hour, // does not answer before it leaves, however long leaving takes
+			})
+			nodetest.Settle(sealAfter / 2)
+			if previous != nil {
+				if err := previous.Node.Leave(within(t, time.Minute)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			previous = m
+			for k := range keyspaces {
+				if keyspaceStatus(t, all[0], fmt.Sprint("ks", k)).ClockSealed > 0 {
+					return
+				}
+			}
+		}
+		t.Error("no keyspace was sealed")
+	})
+}
+
+// A member that never answers stalls sealing. The warning names it, and clears once it has left.
+func TestStalledSealingWarning(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		all := cluster.Form(nodetest.Shape{Agents: 2, Configure: func(cfg *node.Config) {
+			cfg.SealAfter, cfg.ReapAfter = time.Second, 5*time.Second
+		}})
+		silent := cluster.Start(node.Config{Name: "silent", Join: []string{all[0].Node.MeshAddr()}, SealAfter: time.Hour})
+		for i := range 4 { // so that the silent member is not responsible for all keyspaces
+			name := fmt.Sprint("ks", i)
+			mustPut(t, open(t, all[1], name), "k", "v", nil)
+			nodetest.AwaitConverged(t, name, all...)
+		}
+		all[1].Restart()
+		stalled := func(m *nodetest.Machine) []client.Problem {
+			return slices.DeleteFunc(statusOf(t, m).Problems(), func(p client.Problem) bool { return p.Code != problem.SealingStalled })
+		}
+		nodetest.Settle(45 * time.Second)
+		warnings := 0
+		for _, m := range all {
+			problems := stalled(m)
+			warnings += len(problems)
+			for _, p := range problems {
+				if !strings.HasPrefix(p.Fix, "repair silent, which did not agree") {
+					t.Errorf("%s: got %q, want it to name the silent member", m.Name(), p)
+				}
+			}
+			_, page := callHTTP(t, m, "GET", "/metrics", "")
+			if want := fmt.Sprintf("\nmeshkv_sealing_stalled_keyspaces %d\n", len(problems)); !strings.Contains(page, want) {
+				t.Errorf("%s: the metrics lack %q", m.Name(), want)
+			}
+		}
+		if warnings == 0 {
+			t.Fatal("no node warns")
+		}
+		if err := silent.Node.Leave(within(t, time.Minute)); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Await(t, "the warnings have cleared", func() bool { return len(stalled(all[0]))+len(stalled(all[1])) == 0 })
 	})
 }

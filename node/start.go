@@ -140,6 +140,7 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	n.attachMesh()
 	n.attachStrong()
 	n.attachSecurity()
+	n.sealer = n.newSealer()
 	n.status = n.newStatusReporter()
 	n.router = n.newRouter()
 	if err := n.openServices(); err != nil {

@@ -70,6 +70,7 @@ func (n *Node) newStatusReporter() *status.Reporter {
 		Reachability: status.NewReachability(n.cfg.Name, n.mesh, n.forward, n.log),
 		Security:     n.security,
 		Capacity:     n.capacity,
+		Sealer:       n.sealer,
 		Drops:        &n.drops,
 		API:          n.API,
 		Draining:     n.end.draining.Load,

@@ -40,6 +40,7 @@ func newNodeCollector(cfg MetricsConfig) prometheus.Collector {
 
 		gauge(describe("ready", "1 if the node is ready."), oneIf(len(cfg.Status.NotReady()) == 0))
 		gauge(describe("warnings", "Conditions that need an operator's attention. The node's status lists them."), float64(len(cfg.Status.Warnings())))
+		gauge(describe("sealing_stalled_keyspaces", "Keyspaces that this node is responsible for sealing, and whose version vectors keep growing."), float64(len(cfg.Status.cfg.Sealer.Warnings())))
 		gauge(describe("memory_bytes", "Memory that the process uses, excluding garbage."), float64(cfg.Capacity.Memory.InUse()))
 		gauge(describe("memory_max_bytes", "Memory limit of the process; 0 if there is none."), float64(cfg.Capacity.Memory.Limit()))
 		open := describe("connections_open", "Inbound connections that count toward a limit.", "limit")

@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/capacity"
+	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/readreplica"
 	"github.com/meshkv/meshkv/node/internal/replicas"
@@ -48,6 +49,7 @@ type Config struct {
 	Reachability *Reachability
 	Security     *security.Manager
 	Capacity     *capacity.Monitor
+	Sealer       *incarnation.Sealer
 	Drops        *report.Drops
 
 	// API returns the server for clients, or nil if there is none.

@@ -75,7 +75,7 @@ func (r *Reporter) collectWarnings() (all []problem.Problem) {
 	if len(annotated) > 0 {
 		all = append(all, oldMemberWarnings(r.cfg.Mesh.Snapshot().Members, annotated)...)
 	}
-	return slices.Concat(all, clockSkewWarnings(slices.Collect(maps.Values(offsets))), r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings())
+	return slices.Concat(all, clockSkewWarnings(slices.Collect(maps.Values(offsets))), r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings(), r.cfg.Sealer.Warnings())
 }
 
 // wrongClockWarnings reports a wall clock that is so wrong that nodes refuse to connect.
