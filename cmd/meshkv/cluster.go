@@ -19,10 +19,11 @@ import (
 )
 
 func (a *app) membersCommand() *cobra.Command {
+	var filter memberFilter
 	cmd := &cobra.Command{
-		Use:     "members",
+		Use:     "members [--filter PATTERNS]",
 		Short:   "List the cluster's members as the target node sees them",
-		Example: "  meshkv members",
+		Example: "  meshkv members\n  meshkv members --filter failed\n  meshkv members --filter 'web-*,eu-west-1a'",
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
@@ -30,10 +31,20 @@ func (a *app) membersCommand() *cobra.Command {
 				if err != nil {
 					return fmt.Errorf("members: %w", err)
 				}
+				counts := make(map[client.MemberStatus]int)
+				for _, m := range members {
+					counts[m.Status]++
+				}
+				total := len(members)
+				members = slices.DeleteFunc(members, func(m client.Member) bool { return !filter.matches(m) })
+				if a.output == formatTable && (total > longList || len(filter) > 0) { // on stderr, so that stdout remains a table
+					fmt.Fprintf(a.stderr, "%s: %s; %d listed\n", display.Plural(total, "member"), describeMemberCounts(counts), len(members))
+				}
 				return a.printMembers(members)
 			})
 		},
 	}
+	filter.addFlag(cmd, "list")
 	return a.clientFlags(cmd)
 }
 

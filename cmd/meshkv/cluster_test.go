@@ -34,6 +34,14 @@ func TestClusterReports(t *testing.T) {
 				}
 			}
 		}
+		for filter, want := range map[string]string{"host-[13],alive": "host-1\nhost-3\n", "host-*,failed": ""} {
+			if got := bed.must("members", "--filter", filter, "-o", "raw", addr); got != want {
+				t.Errorf("members --filter %s: got %q, want %q", filter, got, want)
+			}
+		}
+		if line := bed.command("top", "--filter", "host-2", addr).start().stdout.nextLine(t); !strings.Contains(line, "nodes=1/1 ") {
+			t.Errorf("top --filter: got %q, want one node", line)
+		}
 	})
 }
 

@@ -18,21 +18,23 @@ import (
 
 func (a *app) debugCommand() *cobra.Command {
 	var out string
+	var filter memberFilter
 	cmd := &cobra.Command{
-		Use:   "debug [--out FILE]",
+		Use:   "debug [--out FILE] [--filter PATTERNS]",
 		Short: "Collect diagnostics from all nodes into an archive",
 		Long: "Collect diagnostics from all nodes into one archive: doctor's findings, status, metrics, settings, recent logs, stacks and\n" +
 			"profiles. It contains no values, tokens or private keys. Settings, logs, metrics and profiles require admin permission on all\n" +
 			"keyspaces; missing.txt lists what could not be collected. If interrupted, the command keeps what it has collected.",
 		Example: "  meshkv debug --out meshkv-debug.tar.gz",
 		Args:    exactArgs(),
-		RunE:    func(cmd *cobra.Command, _ []string) error { return a.debug(cmd.Context(), out) },
+		RunE:    func(cmd *cobra.Command, _ []string) error { return a.debug(cmd.Context(), out, filter) },
 	}
 	cmd.Flags().StringVar(&out, "out", "", "path of the .tar.gz archive (default: meshkv-debug-TIME.tar.gz)")
+	filter.addFlag(cmd, "collect settings, logs, metrics and profiles from")
 	return a.clientFlagsWithTimeout(cmd, time.Minute, "stop collecting after this long, and keep the partial archive; 0 never stops")
 }
 
-func (a *app) debug(ctx context.Context, out string) error {
+func (a *app) debug(ctx context.Context, out string, filter memberFilter) error {
 	if out == "" {
 		out = "meshkv-debug-" + time.Now().UTC().Format("20060102-150405") + ".tar.gz"
 	}
@@ -45,7 +47,7 @@ func (a *app) debug(ctx context.Context, out string) error {
 	}
 	defer f.Close()
 	stats, err := doctor.WriteBundle(ctx, f, doctor.BundleOptions{
-		Dialer: a.dialer(), Name: strings.TrimSuffix(path.Base(out), ".tar.gz"), DefaultDataDir: a.dataDir, Journal: a.sys.journal,
+		Dialer: a.dialer(), Name: strings.TrimSuffix(path.Base(out), ".tar.gz"), DefaultDataDir: a.dataDir, Journal: a.sys.journal, Match: filter.matches,
 	})
 	if err == nil {
 		err = f.Close()

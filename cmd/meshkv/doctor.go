@@ -83,7 +83,10 @@ func (a *app) printFindings(e *doctor.Survey, all []problem.Problem) error {
 			fmt.Fprintf(a.stdout, "%s\t%s\t%s\t%s\n", problem.Kind(p), strings.Join(p.Nodes, ","), display.Printable(p.Cause), display.Printable(p.Fix))
 		}
 	default:
-		printProblems(a.stdout, all)
+		if len(nodes) > longList && !well {
+			fmt.Fprintf(a.stdout, "%d of %d nodes responded; %s\n", asked, len(nodes), display.Plural(len(all), "finding"))
+		}
+		printProblems(a.stdout, doctor.Summarize(all))
 		if well {
 			fmt.Fprintf(a.stdout, "all is well. Checked on %s: %s\n", display.Plural(asked, "node"), doctor.DescribeSubjects())
 		}
@@ -93,11 +96,18 @@ func (a *app) printFindings(e *doctor.Survey, all []problem.Problem) error {
 		for _, line := range e.DescribeConnections() {
 			fmt.Fprintln(a.stdout, display.Printable(line))
 		}
-		for _, n := range nodes {
-			if !n.Asked && !slices.ContainsFunc(all, func(p problem.Problem) bool { return slices.Contains(p.Nodes, n.Name) }) {
-				fmt.Fprintf(a.stderr, "%s could not be queried: %s\n", display.Printable(n.Name), n.Error)
-			}
+		nodes = slices.DeleteFunc(nodes, func(n nodeJSON) bool {
+			return n.Asked || slices.ContainsFunc(all, func(p problem.Problem) bool { return slices.Contains(p.Nodes, n.Name) })
+		})
+		for _, n := range nodes[:min(len(nodes), longList)] {
+			fmt.Fprintf(a.stderr, "%s could not be queried: %s\n", display.Printable(n.Name), n.Error)
 		}
+		if len(nodes) > longList {
+			fmt.Fprintf(a.stderr, "and %d more: -o json shows all\n", len(nodes)-longList)
+		}
+	}
+	if e.SkippedViews > 0 {
+		fmt.Fprintf(a.stderr, "%s may see the members differently too, but doctor compares only a sample of member lists; 'meshkv reachability' compares all\n", display.Plural(e.SkippedViews, "more node"))
 	}
 	if !well && asked > 0 {
 		return errSilent

@@ -117,13 +117,7 @@ func printNode(w io.Writer, st client.Status, _ time.Time) error {
 		t.Row("speaks", fmt.Sprintf("%s, since %s", st.Speaks, describeOlder(st.Older)))
 	}
 	t.Row("mesh, api", fmt.Sprintf("%s, %s", st.MeshAddr, cmp.Or(st.APIAddr, "off")))
-	var members []string
-	for _, s := range []client.MemberStatus{client.MemberAlive, client.MemberSuspect, client.MemberFailed, client.MemberLeft} {
-		if n := st.Members[s]; n > 0 {
-			members = append(members, fmt.Sprintf("%d %s", n, s))
-		}
-	}
-	t.Row("members", strings.Join(members, ", "))
+	t.Row("members", describeMemberCounts(st.Members))
 	printHealth(t, st)
 	if st.Storage.Path == "" {
 		t.Row("storage", "memory only")
@@ -146,6 +140,17 @@ func printNode(w io.Writer, st client.Status, _ time.Time) error {
 		t.Row("dropped", strings.Join(dropped, ", "))
 	}
 	return t.Flush()
+}
+
+// describeMemberCounts returns a text such as "998 alive, 2 failed".
+func describeMemberCounts(counts map[client.MemberStatus]int) string {
+	var parts []string
+	for _, s := range []client.MemberStatus{client.MemberAlive, client.MemberSuspect, client.MemberFailed, client.MemberLeft} {
+		if n := counts[s]; n > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", n, s))
+		}
+	}
+	return strings.Join(parts, ", ")
 }
 
 // printHealth adds the rows about the cluster's Raft groups.

@@ -24,10 +24,15 @@ import (
 	"github.com/meshkv/meshkv/keyspace"
 )
 
+// topNodesPerInterval is how many nodes "top" polls per default interval. It polls more
+// nodes less often, so that its load on the cluster does not grow with the cluster.
+const topNodesPerInterval = 100
+
 func (a *app) topCommand() *cobra.Command {
+	var filter memberFilter
 	every := 2 * time.Second
 	cmd := &cobra.Command{
-		Use:   "top [--every D]",
+		Use:   "top [--every D] [--filter PATTERNS]",
 		Short: "Show live request rates, latency and lag for all nodes",
 		Long: "Show the live activity of all nodes until you press q: request rate and latency, writes, lag, keyspaces,\n" +
 			"members and warnings. Without a terminal, print one line per interval.",
@@ -37,13 +42,19 @@ func (a *app) topCommand() *cobra.Command {
 			if every < 100*time.Millisecond {
 				return usererr.Usagef("--every %v: 100ms is the shortest interval", every)
 			}
+			interval := func(nodes int) time.Duration {
+				if cmd.Flags().Changed("every") {
+					return every
+				}
+				return max(every, every*time.Duration(nodes)/topNodesPerInterval)
+			}
 			if !a.isLiveView() {
-				return a.top(cmd.Context(), every)
+				return a.top(cmd.Context(), interval, filter)
 			}
 			ctx, cancel := context.WithCancelCause(cmd.Context())
 			defer cancel(nil)
 			defer a.watchKeyboard(cancel)()
-			err := a.top(ctx, every)
+			err := a.top(ctx, interval, filter)
 			switch cause := context.Cause(ctx); {
 			case errors.Is(cause, errQuit):
 				return nil
@@ -53,20 +64,21 @@ func (a *app) topCommand() *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().DurationVar(&every, "every", every, "refresh interval")
+	cmd.Flags().DurationVar(&every, "every", every, "refresh interval; if unset, it grows in proportion to the number of nodes above 100")
+	filter.addFlag(cmd, "poll")
 	return a.clientFlags(cmd)
 }
 
 // isLiveView reports whether "top" redraws a page, rather than printing a line per interval.
 func (a *app) isLiveView() bool { return isTerminal(a.stdout) && a.output == formatTable }
 
-// top polls the cluster at the given interval, and prints the activity between
-// consecutive polls.
-func (a *app) top(ctx context.Context, every time.Duration) error {
+// top polls the nodes that match the filter, and prints the activity between consecutive
+// polls. The function interval returns the time between polls of a given number of nodes.
+func (a *app) top(ctx context.Context, interval func(nodes int) time.Duration, filter memberFilter) error {
 	poll := func() (*doctor.Survey, time.Time, error) {
 		queryCtx, cancel := a.deadline(ctx)
 		defer cancel()
-		e, err := doctor.Collect(queryCtx, a.dialer())
+		e, err := doctor.CollectStatus(queryCtx, a.dialer(), filter.matches)
 		return e, time.Now(), err
 	}
 	before, then, err := poll()
@@ -74,7 +86,7 @@ func (a *app) top(ctx context.Context, every time.Duration) error {
 		return err
 	}
 	live := a.isLiveView()
-	tick := time.NewTicker(every)
+	tick := time.NewTicker(interval(1)) // show the first page early
 	defer tick.Stop()
 	for first := true; ; first = false {
 		select {
@@ -82,6 +94,7 @@ func (a *app) top(ctx context.Context, every time.Duration) error {
 			return context.Cause(ctx)
 		case <-tick.C:
 		}
+		tick.Reset(interval(len(before.Nodes)))
 		e, now, err := poll()
 		if err != nil {
 			return err
@@ -317,21 +330,36 @@ func (l *activity) page(now time.Time, width, height int) string {
 	// headers and the empty last row.
 	left := max(height-bytes.Count(b.Bytes(), []byte("\n"))-5, 2)
 	rows := [][]string{{"NODE", "STATUS", "REQ/S", "LATENCY", "WRITES/S", "LAG P99", "MEMORY", "RTT", "LINKS", "QUEUED"}}
-	for _, n := range l.Nodes {
+	nodes, shown, note := l.Nodes, min(len(l.Nodes), max(left-len(l.Keyspaces), left/2)), ""
+	if shown < len(nodes) {
+		nodes, note = l.rankNodes(shown)
+	}
+	for _, n := range nodes {
 		row := []string{shortName(n.Name), string(n.Status)}
 		if n.Asked {
 			row = append(row, perSecond(n.Requests), inMillis(n.Latency), perSecond(n.Writes), inMillis(n.Lag), display.Size(n.Memory), inMillis(n.RTT), display.Int(n.Links), display.Thousands(n.Queued))
 		}
 		rows = append(rows, row)
 	}
-	shown := min(len(l.Nodes), max(left-len(l.Keyspaces), left/2))
-	b.WriteString("\n" + columns(rows, shown, width))
+	b.WriteString(clip(note, width) + "\n" + columns(rows, shown, width))
 	rows = [][]string{{"KEYSPACE", "KEYS", "WRITES/S", "STATE", "LAG P99", "SIZE"}}
 	for _, k := range l.Keyspaces {
 		rows = append(rows, []string{shortName(k.Name), display.Thousands(k.Keys), perSecond(k.Writes), string(k.State), inMillis(k.Lag), display.Size(k.Bytes)})
 	}
 	b.WriteString("\n" + columns(rows, min(len(l.Keyspaces), left-shown), width))
 	return b.String()
+}
+
+// rankNodes selects n nodes for a page that cannot show all, and returns a note that says so.
+// Nodes that did not respond take up to half of the rows, and the busiest nodes the rest.
+func (l *activity) rankNodes(n int) (nodes []nodeLoad, note string) {
+	silent := slices.DeleteFunc(slices.Clone(l.Nodes), func(n nodeLoad) bool { return n.Asked })
+	busy := slices.DeleteFunc(slices.Clone(l.Nodes), func(n nodeLoad) bool { return !n.Asked })
+	slices.SortStableFunc(busy, func(a, b nodeLoad) int {
+		return cmp.Or(cmp.Compare(b.Requests, a.Requests), cmp.Compare(b.Writes, a.Writes))
+	})
+	note = fmt.Sprintf("showing %d of %d nodes; %d did not respond. Select others with --filter", n, len(l.Nodes), len(silent))
+	return slices.Concat(silent[:min(len(silent), max(n/2, n-len(busy)))], busy)[:n], note
 }
 
 // columns formats rows as a table with aligned columns. rows[0] is the header, and

@@ -122,3 +122,15 @@ func TestTopQuitKeys(t *testing.T) {
 		}
 	}
 }
+
+// A page that cannot hold all nodes says so, and shows the failed and the busiest ones.
+func TestTopRanksNodesThatDoNotFit(t *testing.T) {
+	before, now := twoSurveys(1000)
+	now.Nodes[700].NodeStatus.Diagnosis.Requests += 10
+	page := activityOf(before, now, 2*time.Second).page(time.Now(), 100, 24)
+	for _, want := range []string{"of 1000 nodes; 1 did not respond", "\nn1000 ", "\nn701 "} {
+		if !strings.Contains(page, want) {
+			t.Errorf("no %q:\n%s", want, page)
+		}
+	}
+}

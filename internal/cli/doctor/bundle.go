@@ -4,11 +4,13 @@ import (
 	"context"
 	"io"
 	"os/exec"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -21,6 +23,9 @@ type BundleOptions struct {
 	Name string
 	// DefaultDataDir is the data directory to test if no node responds.
 	DefaultDataDir string
+	// Match selects the nodes whose settings, logs, metrics and profiles are collected.
+	// Default: all nodes.
+	Match func(client.Member) bool
 	// Journal returns the service's recent log. Default: [ReadJournal].
 	Journal func(context.Context) ([]byte, error)
 }
@@ -60,7 +65,8 @@ func collectBundle(ctx context.Context, p *archive, o BundleOptions) {
 	e, err := Collect(queryCtx, o.Dialer)
 	p.addMissing("the cluster", err)
 	e.machine = examineMachine(e, e.localNode(o.Dialer.Addr), "", o.DefaultDataDir)
-	p.addJSON("findings.json", Findings(Diagnose(e)))
+	problems := Diagnose(e)
+	p.addJSON("findings.json", Findings(problems))
 	members := []client.Member{}
 	for i := range e.Nodes {
 		n := &e.Nodes[i]
@@ -80,23 +86,41 @@ func collectBundle(ctx context.Context, p *archive, o BundleOptions) {
 	p.addJSON("members.json", members)
 	journal, err := o.Journal(queryCtx)
 	p.add("journal.txt", journal, err)
+	nodes := e.inspectionOrder(problems, o.Match)
 	for _, round := range [][][2]string{ // each pair is {item to request from the node, file name in the archive}
 		{{client.InspectSettings, "settings.toml"}, {client.InspectLog, "log.txt"}, {client.InspectMetrics, "metrics.txt"}, {client.InspectGoroutines, "goroutines.txt"}},
 		{{"heap", "heap.pprof"}, {client.InspectCPU, "cpu.pprof"}},
 	} {
 		var wg sync.WaitGroup
 		slots := make(chan struct{}, remote.MaxConcurrentQueries)
-		for i := range e.Nodes {
-			if n := &e.Nodes[i]; n.Err == nil {
-				wg.Go(func() {
-					slots <- struct{}{}
-					defer func() { <-slots }()
-					inspect(queryCtx, o.Dialer, p, n, round)
-				})
-			}
+		for _, n := range nodes {
+			slots <- struct{}{}
+			wg.Go(func() {
+				defer func() { <-slots }()
+				inspect(queryCtx, o.Dialer, p, n, round)
+			})
 		}
 		wg.Wait()
 	}
+}
+
+// inspectionOrder returns the responding nodes that match. A large cluster may not finish
+// before the timeout, so servers come first, and then the nodes that have problems.
+func (e *Survey) inspectionOrder(problems []problem.Problem, match func(client.Member) bool) []*Node {
+	priority := make(map[string]int)
+	for _, p := range problems {
+		for _, name := range p.Nodes {
+			priority[name] = 1
+		}
+	}
+	nodes := slices.DeleteFunc(e.responding(), func(n *Node) bool { return match != nil && !match(n.Member) })
+	for _, n := range nodes {
+		if slices.Contains(n.Roles, "server") {
+			priority[n.Name] = 2
+		}
+	}
+	slices.SortStableFunc(nodes, func(a, b *Node) int { return priority[b.Name] - priority[a.Name] })
+	return nodes
 }
 
 // inspectTimeout limits how long a node may take to return one file.

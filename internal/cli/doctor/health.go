@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -57,6 +58,23 @@ func (e *Survey) checkCoverage() []problem.Problem {
 		)}
 	}
 	return nil
+}
+
+// checkTimeout reports the nodes that doctor had no time to query.
+func (e *Survey) checkTimeout() []problem.Problem {
+	var names []string
+	for i := range e.Nodes {
+		if n := &e.Nodes[i]; errors.Is(n.Err, errOutOfTime) && !n.gone {
+			names = append(names, n.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return []problem.Problem{newProblem(
+		problem.Unchecked, names, fmt.Sprintf("doctor could not check %d of %d nodes in time: %s", len(names), len(e.Nodes), formatNames(names)),
+		"run doctor with a longer --timeout",
+	)}
 }
 
 // Checked returns the areas, such as "clocks" and "disks", that doctor was able to

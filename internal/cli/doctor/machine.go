@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -21,6 +22,33 @@ type machine struct {
 	err         error // error from the test write to dir
 
 	memory, available int64 // in bytes; 0 if unknown
+	neighbors         []neighborTable
+}
+
+// A neighborTable describes the kernel's cache of link-layer addresses for one IP version.
+type neighborTable struct {
+	family  string         // "ipv4" or "ipv6", as in the names of sysctls
+	limit   int            // the maximum number of entries
+	subnets []netip.Prefix // of this machine's interfaces, without loopback
+}
+
+// neighborTables returns the tables whose limit is known. Only Linux outside of a container has any.
+func neighborTables() (tables []neighborTable) {
+	addrs, _ := net.InterfaceAddrs() // without addresses, no member counts as a neighbor
+	for _, family := range []string{"ipv4", "ipv6"} {
+		t := neighborTable{family: family}
+		text, _ := os.ReadFile("/proc/sys/net/" + family + "/neigh/default/gc_thresh3")
+		if t.limit, _ = strconv.Atoi(strings.TrimSpace(string(text))); t.limit <= 0 {
+			continue
+		}
+		for _, addr := range addrs {
+			if p, err := netip.ParsePrefix(addr.String()); err == nil && !p.Addr().IsLoopback() && p.Addr().Is4() == (family == "ipv4") {
+				t.subnets = append(t.subnets, p)
+			}
+		}
+		tables = append(tables, t)
+	}
+	return tables
 }
 
 // localNode returns the node that runs on this machine, or nil if none is known. The
@@ -49,7 +77,7 @@ func (e *Survey) localNode(addr string) *Node {
 // directory of the local node n, or in dir if n is nil. If there is neither, and no node
 // responded, the test runs in defaultDir.
 func examineMachine(e *Survey, n *Node, dir, defaultDir string) *machine {
-	m := &machine{}
+	m := &machine{neighbors: neighborTables()}
 	m.memory, m.available = systemMemory("/proc/meminfo")
 	switch {
 	case n != nil:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -36,9 +37,12 @@ func Diagnose(e *Survey) (all []problem.Problem) {
 	for _, n := range e.responding() {
 		n.warnings = n.NodeStatus.Problems()
 	}
+	for i := range e.Nodes {
+		e.Nodes[i].gone = e.isGone(&e.Nodes[i])
+	}
 	for _, rule := range []func(*Survey) []problem.Problem{
-		(*Survey).checkCoverage, (*Survey).checkFailedMembers, (*Survey).checkVoters, (*Survey).checkAddresses, (*Survey).checkLinks, (*Survey).checkClocks,
-		(*Survey).checkDisks, (*Survey).checkLimits, (*Survey).checkVersions, (*Survey).remainingWarnings,
+		(*Survey).checkCoverage, (*Survey).checkTimeout, (*Survey).checkFailedMembers, (*Survey).checkVoters, (*Survey).checkAddresses, (*Survey).checkLinks, (*Survey).checkClocks,
+		(*Survey).checkDisks, (*Survey).checkLimits, (*Survey).checkNeighbors, (*Survey).checkVersions, (*Survey).remainingWarnings,
 	} {
 		all = append(all, rule(e)...)
 	}
@@ -78,17 +82,20 @@ func (n *Node) hasWarning(code problem.Code, subject string) bool {
 
 func isDown(s client.MemberStatus) bool { return s == client.MemberSuspect || s == client.MemberFailed }
 
-// isGone reports whether n is unreachable, and every responding node considers it
-// suspect or failed.
+// isGone reports whether n is unreachable, and every responding node that lists it considers it
+// suspect or failed. A node that joined after the failure does not list it.
 func (e *Survey) isGone(n *Node) bool {
-	return n.Err != nil && isDown(n.Status) && !slices.ContainsFunc(e.responding(), func(o *Node) bool { return !isDown(o.members[n.Name].Status) })
+	return n.Err != nil && isDown(n.Status) && !slices.ContainsFunc(e.responding(), func(o *Node) bool {
+		m, listed := o.members[n.Name]
+		return listed && !isDown(m.Status)
+	})
 }
 
 // checkFailedMembers reports nodes that are down or that no other node can reach.
 func (e *Survey) checkFailedMembers() (all []problem.Problem) {
 	for i := range e.Nodes {
 		n := &e.Nodes[i]
-		if !e.isGone(n) {
+		if !n.gone {
 			continue
 		}
 		for _, o := range e.responding() {
@@ -102,13 +109,14 @@ func (e *Survey) checkFailedMembers() (all []problem.Problem) {
 
 // checkAddresses reports nodes that others cannot reach at their advertised address.
 func (e *Survey) checkAddresses() (all []problem.Problem) {
+	responding := e.responding()
 	for i := range e.Nodes {
 		n := &e.Nodes[i]
-		if e.isGone(n) {
+		if n.gone {
 			continue
 		}
 		var cannotDial []string
-		for _, o := range e.responding() {
+		for _, o := range responding {
 			// Node o reports that it cannot dial n, yet it has measured a round-trip
 			// time to n. So a connection exists, and n must have opened it.
 			if o.hasWarning(problem.Member, n.Name) && o.members[n.Name].RTT > 0 {
@@ -165,7 +173,7 @@ func (e *Survey) checkLinks() (all []problem.Problem) {
 			a, b := &e.Nodes[i], &e.Nodes[j]
 			disconnected := a.hasWarning(problem.Member, b.Name) || b.hasWarning(problem.Member, a.Name) ||
 				a.Err == nil && isDown(a.members[b.Name].Status) || b.Err == nil && isDown(b.members[a.Name].Status)
-			if !disconnected || e.isGone(a) || e.isGone(b) || e.explained[warning{a.Name, problem.Member, b.Name}] || e.explained[warning{b.Name, problem.Member, a.Name}] {
+			if !disconnected || a.gone || b.gone || e.explained[warning{a.Name, problem.Member, b.Name}] || e.explained[warning{b.Name, problem.Member, a.Name}] {
 				continue
 			}
 			e.explain(a, problem.Member, b.Name)
@@ -292,6 +300,29 @@ func (e *Survey) checkLimits() (all []problem.Problem) {
 	if m := e.machine; m != nil && m.memory > 0 && m.available < m.memory/20 {
 		all = append(all, newProblem(problem.Memory, nil, fmt.Sprintf("this machine has %s of %s memory left, and the system may kill the agent", display.Size(m.available), display.Size(m.memory)),
 			"stop other processes that use the memory, or limit the agent with --max-memory"))
+	}
+	return all
+}
+
+// checkNeighbors reports a neighbor (ARP) table that the members on this machine's subnets
+// nearly fill. The kernel drops packets to addresses that do not fit.
+func (e *Survey) checkNeighbors() (all []problem.Problem) {
+	if e.machine == nil {
+		return nil
+	}
+	for _, table := range e.machine.neighbors {
+		onLink := make(map[netip.Addr]bool)
+		for i := range e.Nodes {
+			ip, err := netip.ParseAddr(hostOf(e.Nodes[i].Addr))
+			if err == nil && slices.ContainsFunc(table.subnets, func(p netip.Prefix) bool { return p.Contains(ip) }) {
+				onLink[ip] = true
+			}
+		}
+		if n := len(onLink); n*5 >= table.limit*4 {
+			all = append(all, newProblem(problem.Neighbors, nil,
+				fmt.Sprintf("%d members share a subnet with this machine, whose neighbor table holds only %d addresses", n, table.limit),
+				fmt.Sprintf("on every machine of the subnet: sysctl -w net.%[1]s.neigh.default.gc_thresh2=%[2]d net.%[1]s.neigh.default.gc_thresh3=%[3]d", table.family, 2*n, 4*n)))
+		}
 	}
 	return all
 }

@@ -18,16 +18,25 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // queryTimeout limits how long one node may take to respond.
 const queryTimeout = 3 * time.Second
 
-var errFailedMember = errors.New("not queried, because this member has failed and only a few failed members are tried")
+// maxViews limits the member lists that a survey fetches, because the total size of all lists
+// grows with the square of the cluster.
+const maxViews = 64
+
+var (
+	errFailedMember = errors.New("not queried, because this member has failed and only a few failed members are tried")
+	errOutOfTime    = errors.New("not queried before --timeout expired")
+)
 
 // subjects lists the areas that doctor checks. Scripts match on these values in its JSON
 // output, so they must not change.
@@ -48,6 +57,10 @@ type Survey struct {
 	// groups.
 	Cluster client.Status
 
+	// SkippedViews counts the nodes whose view of the members was worth examining, but was
+	// not fetched because the survey already had enough views.
+	SkippedViews int
+
 	explained map[warning]bool // the node warnings whose root cause a rule has found
 }
 
@@ -57,7 +70,8 @@ type Node struct {
 	Err           error                    // why the node could not be queried; if set, the fields below are empty
 	NodeStatus    client.Status            // the node's own status
 	warnings      []client.Problem         // NodeStatus.Problems(), which Diagnose computes once
-	members       map[string]client.Member // the node's view of the other members, by name
+	members       map[string]client.Member // the node's view of the other members, by name; nil if it was not fetched
+	gone          bool                     // the result of isGone, which Diagnose computes once
 	clockOffset   time.Duration            // how far the node's clock is ahead of this machine's
 	clockError    time.Duration            // error bound of clockOffset: half the round-trip time
 }
@@ -88,9 +102,21 @@ func Examine(ctx context.Context, o Options) (*Survey, error) {
 }
 
 // Collect queries the node at d's address for the member list, and then every member
-// for its status, including members that only other nodes know. It returns an error if
-// that first node is unreachable or denies access. The survey is never nil.
+// for its status, including members that only other nodes know. It also fetches the member
+// lists of up to maxViews nodes: in a larger cluster, of those that disagree with the first node.
+//
+// It returns an error if that first node is unreachable or denies access. The survey is never nil.
 func Collect(ctx context.Context, d *remote.Dialer) (*Survey, error) {
+	return collect(ctx, d, func(client.Member) bool { return true }, true)
+}
+
+// CollectStatus is like [Collect], but queries only the members that match, and only for their
+// status. The result is not suitable for [Diagnose].
+func CollectStatus(ctx context.Context, d *remote.Dialer, match func(client.Member) bool) (*Survey, error) {
+	return collect(ctx, d, match, false)
+}
+
+func collect(ctx context.Context, d *remote.Dialer, match func(client.Member) bool, withViews bool) (*Survey, error) {
 	e := &Survey{}
 	c, err := d.Connect(ctx)
 	if err != nil {
@@ -107,9 +133,14 @@ func Collect(ctx context.Context, d *remote.Dialer) (*Survey, error) {
 		return e, fmt.Errorf("members: %w", err)
 	}
 	for _, m := range members {
-		if m.Status != client.MemberLeft {
+		if m.Status != client.MemberLeft && match(m) {
 			e.Nodes = append(e.Nodes, Node{Member: m})
 		}
+	}
+	small := len(e.Nodes) <= maxViews
+	var wanted atomic.Int64 // member lists, other than the first node's
+	wantView := func(n *Node) bool {
+		return withViews && (n.Name == st.Name || (small || n.disagrees(st)) && wanted.Add(1) < maxViews)
 	}
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, remote.MaxConcurrentQueries)
@@ -117,7 +148,7 @@ func Collect(ctx context.Context, d *remote.Dialer) (*Survey, error) {
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			query(ctx, d, n)
+			query(ctx, d, n, wantView)
 		})
 	}
 	var failed []*Node
@@ -148,7 +179,17 @@ func Collect(ctx context.Context, d *remote.Dialer) (*Survey, error) {
 		e.Nodes = append(e.Nodes, unlisted...)
 		slices.SortFunc(e.Nodes, func(a, b Node) int { return strings.Compare(a.Name, b.Name) })
 	}
+	e.SkippedViews = max(int(wanted.Load())-(maxViews-1), 0)
 	return e, nil
+}
+
+// disagrees reports whether the status of n suggests that its view of the members differs
+// from that of the node with the status first. Failed members are not compared, because
+// a node does not list those that failed before it joined.
+func (n *Node) disagrees(first client.Status) bool {
+	own := n.NodeStatus.Members
+	return own[client.MemberAlive] != first.Members[client.MemberAlive] || own[client.MemberSuspect] > 0 ||
+		slices.ContainsFunc(n.NodeStatus.Problems(), func(p client.Problem) bool { return p.Code == problem.Member })
 }
 
 // unlistedMembers returns the members that a responding node considers alive, but that are
@@ -169,8 +210,13 @@ func (e *Survey) unlistedMembers(listed []client.Member) (nodes []Node) {
 	return nodes
 }
 
-// query fetches the status and member list of n, and estimates its clock offset.
-func query(ctx context.Context, d *remote.Dialer, n *Node) {
+// query fetches the status of n and estimates its clock offset. If wantView then reports true,
+// it also fetches the member list of n.
+func query(ctx context.Context, d *remote.Dialer, n *Node, wantView func(*Node) bool) {
+	if ctx.Err() != nil {
+		n.Err = errOutOfTime
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	c, err := d.ConnectMember(ctx, n.Member)
@@ -179,16 +225,22 @@ func query(ctx context.Context, d *remote.Dialer, n *Node) {
 		return
 	}
 	defer c.Close()
-	members, err := c.Members(ctx)
-	if err == nil {
-		start := time.Now()
-		n.NodeStatus, err = c.Status(ctx)
-		if took := time.Since(start); err == nil && n.NodeStatus.Diagnosis != nil {
-			n.clockError = took / 2
-			n.clockOffset = n.NodeStatus.Diagnosis.Time.Sub(start.Add(took / 2).Round(0)) // Round(0) strips the monotonic reading, to compare wall clocks
-		}
+	start := time.Now()
+	if n.NodeStatus, n.Err = c.Status(ctx); n.Err != nil {
+		return
 	}
-	n.Err = err
+	if took := time.Since(start); n.NodeStatus.Diagnosis != nil {
+		n.clockError = took / 2
+		n.clockOffset = n.NodeStatus.Diagnosis.Time.Sub(start.Add(took / 2).Round(0)) // Round(0) strips the monotonic reading, to compare wall clocks
+	}
+	if !wantView(n) {
+		return
+	}
+	members, err := c.Members(ctx)
+	if err != nil {
+		n.NodeStatus, n.Err = client.Status{}, err
+		return
+	}
 	n.members = make(map[string]client.Member, len(members))
 	for _, m := range members {
 		n.members[m.Name] = m

@@ -44,6 +44,7 @@ const (
 	DiskUnwritable Code = "disk_unwritable" // the data directory cannot be written
 	Files          Code = "files"           // file descriptors are running out
 	Connections    Code = "connections"     // the connection limit in Subject is nearly reached
+	Neighbors      Code = "neighbors"       // the kernel's neighbor (ARP) table is too small for the members
 	Memory         Code = "memory"          // memory is running out
 	Version        Code = "version"         // members run different versions
 )
