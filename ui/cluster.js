@@ -5,6 +5,8 @@ import { compareNames } from './text.js'
 const pollIntervalMs = 1000
 /** The maximum number of observers: members that are polled for their own view of the cluster. */
 const maxObservers = 16
+/** Member lists grow with the cluster, so above this many members they are fetched proportionally less often. */
+const membersPerSlowdown = 100
 /** The maximum number of strong keyspaces whose Raft group is polled. */
 const maxGroups = 50
 /** How long lag samples are retained for the chart. */
@@ -142,24 +144,38 @@ async function refreshPermissions() {
   cluster.needsSignIn = read.length + write.length + admin.length === 0
 }
 
-/** Polls the serving node once. Every second round also refreshes the other observers and the Raft groups. */
+/** The serving node's last member list, and the member counts that its status had at the time. */
+let listed = { members: /** @type {Member[]} */ ([]), counts: '' }
+
+/** Returns the serving node's member list. It is fetched only if it is due, or if the member counts have changed. @param {Status} status @param {boolean} due */
+async function listMembers(status, due) {
+  const counts = JSON.stringify([status.name, status.members])
+  if (due || counts !== listed.counts) listed = { members: (await request('members')).members, counts }
+  return listed.members
+}
+
+/** Polls the serving node once. Every second round also refreshes the Raft groups and, less often in a large cluster, the other observers. */
 async function poll() {
   try {
     await refreshPermissions()
     if (cluster.needsSignIn) return // further requests would only add denials to the audit log
-    const [status, { members }, { keyspaces }] = await Promise.all([request('status'), request('members'), request('keyspaces')])
+    const slowdown = Math.max(1, Math.ceil(cluster.members.length / membersPerSlowdown))
+    const [status, { keyspaces }] = await Promise.all([request('status'), request('keyspaces')])
+    const members = await listMembers(status, round % slowdown === 0)
     const now = Date.now()
     Object.assign(cluster, { status, keyspaces, error: '', updatedAt: now })
-    cluster.members = /** @type {Member[]} */ (members).filter((m) => m.status !== 'left').sort((a, b) => compareNames(a.name, b.name))
+    cluster.members = members.filter((m) => m.status !== 'left').sort((a, b) => compareNames(a.name, b.name))
     const observed = observers()
     for (const name of Object.keys(cluster.views)) if (!observed.some((m) => m.name === name)) delete cluster.views[name]
     cluster.views[status.name] = { members, status, error: '' }
     const others = observed.filter((m) => m.name !== status.name)
     for (const m of others) if (m.status !== 'alive') cluster.views[m.name] = { members: [], status: null, error: 'it is not responding' }
     recordSamples(status, now)
-    if (round++ % 2 === 0) {
-      // These requests are not awaited, so that a slow member does not delay the others.
+    // These requests are not awaited, so that a slow member does not delay the others.
+    if (round % 2 === 0) {
       for (const k of cluster.keyspaces.filter((k) => k.mode === 'strong').slice(0, maxGroups)) singleFlight(`${k.name}/`, () => fetchGroup(k.name))
+    }
+    if (round++ % (2 * slowdown) === 0) {
       for (const m of others) if (m.status === 'alive') singleFlight(m.name, () => fetchView(m.name))
     }
   } catch (err) {

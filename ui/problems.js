@@ -1,5 +1,5 @@
 // The problem list: unreachable nodes, unhealthy Raft groups and the observers' warnings, with suggested fixes.
-import { cluster } from './cluster.js'
+import { cluster, observers } from './cluster.js'
 import { Message, Section } from './common.js'
 import { html } from './html.js'
 import { plural } from './text.js'
@@ -53,7 +53,9 @@ function allClear() {
 export function Problems() {
   const found = problems()
   if (!found.length) return html`<${Section} id="problems" title="No problems found"><p class="quiet"><${Message} value=${allClear()} /></p><//>`
-  return html`<${Section} id="problems" title=${plural(found.length, 'problem')}>
+  const observed = observers().length
+  const note = observed < cluster.members.length && html`<${Message} value="Includes the warnings of ${observed} of ${cluster.members.length} nodes; 'meshkv doctor' checks all of them." />`
+  return html`<${Section} id="problems" title=${plural(found.length, 'problem')} note=${note}>
     <ul class="problems">${found.map((p) => html`<li key=${p.cause + p.fix} class=${p.level}>
       <p><span class="hidden">${p.level === 'bad' ? 'Error' : 'Warning'}: </span><b><${Message} value=${p.cause} /></b></p>
       <p class="quiet">reported by ${p.reporters.length > 3 ? `${p.reporters.length} nodes` : joinNames(p.reporters)}</p>

@@ -14,7 +14,7 @@ interface Problem { code: string; subject?: string; nodes?: string[]; cause: str
 interface Diagnosis { memory_bytes?: number; disk_bytes?: number; disk_free_bytes?: number }
 interface Status {
   name: string; version: string; cluster_id: string; cluster_name?: string; uptime_seconds: number; ready: boolean; not_ready: string[]; problems: Problem[]
-  links: { peer: string; rtt_ms: number }[]; keyspaces: KeyspaceStatus[]; strong: StrongStatus[]
+  members: Record<string, number>; links: { peer: string; rtt_ms: number }[]; keyspaces: KeyspaceStatus[]; strong: StrongStatus[]
   failure_tolerance?: number | null; safe_to_stop?: boolean; health?: Health; diagnosis?: Diagnosis; storage: { path: string; bytes: number }
 }
 interface KeyspaceInfo { name: string; mode: 'eventual' | 'strong'; members: string[]; keys: number; bytes: number; voters?: string[]; leader?: string }
