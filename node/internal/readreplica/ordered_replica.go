@@ -174,7 +174,7 @@ func (r *orderedReplica) record(ctx context.Context, asked time.Time, info *clie
 		}
 		data.Observe(info.Term, info.Compacted)
 	}
-	if !last.CurrentAt.After(asked) { // otherwise, and if the swap fails, a poll has brought newer information
+	if !last.polled || !last.CurrentAt.After(asked) { // otherwise, and if the swap fails, a poll has brought newer information
 		r.contact.CompareAndSwap(last, &contact)
 	}
 }
