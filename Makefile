@@ -53,12 +53,13 @@ test-smoke: ## one real-process test per endpoint, signals, a rolling upgrade, a
 	.ci/real-time $(SMOKE)
 
 # Run ". .ci/tools" first to install the external programs.
-test-all: test ## adds the race detector, real processes, upgrades and real clients
+test-all: test ## adds the race detector, real processes, upgrades, real clients and 300 nodes
 	$(RACE) -count 1 ./...
 	cd valkeyrie && $(RACE) -count 1 ./...
 	cd bench && $(RACE) -count 1 ./...
 	.ci/real-time
 	$(MAKE) test-clients
+	go test -count 1 -timeout 30m ./internal/testutil/nodetest -run TestFleet -fleet 300
 
 test-clients: ## third-party clients of etcd, Consul and Redis
 	go -C compat/etcd test -count 1 $(INTEGRATION) .
