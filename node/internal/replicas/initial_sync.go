@@ -47,10 +47,10 @@ type initialSync struct {
 	done   chan struct{} // closed when the replica is complete
 	finish func()        // closes done; may be called twice
 
-	mu           sync.Mutex // protects the fields below
-	stalledSince time.Time  // when the linked peers ran out of data to send; zero while they have more
-	cutOffSince  time.Time  // zero unless the state is SyncCutOff
-	unlinked     []string   // live replicas to which this node had no link, as of the last call of stalledFor
+	mu           sync.Mutex   // protects the fields below
+	stalledSince time.Time    // when the linked peers ran out of data to send; zero while they have more
+	cutOffSince  time.Time    // zero unless the state is SyncCutOff
+	others       replicaCount // as of the last call of stalledFor
 }
 
 func newInitialSync() *initialSync {
@@ -61,15 +61,18 @@ func newInitialSync() *initialSync {
 // stalledFor records whether the sync is stalled now, and returns how long it has been
 // stalled.
 //
-// The list unlinked names the replicas that are alive but have no link to this node.
-// The duration restarts from zero when a new name appears in the list, because that
-// replica may have the missing data and needs time to link. After a partition, for
-// example, a member is reported alive before its link is back.
-func (s *initialSync) stalledFor(now time.Time, stalled bool, unlinked []string) time.Duration {
+// The duration restarts from zero when a replica that may have the missing data turns out
+// to be alive but has no link, because it needs time to link. After a partition, for
+// example, a member is reported alive before its link is back. Members that join do not
+// count, or the sync would never end in a cluster that nodes keep joining.
+func (s *initialSync) stalledFor(now time.Time, stalled bool, others replicaCount) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	appeared := slices.ContainsFunc(unlinked, func(name string) bool { return !slices.Contains(s.unlinked, name) })
-	s.unlinked = unlinked
+	last := s.others
+	appeared := slices.ContainsFunc(others.unlinked, func(name string) bool {
+		return slices.Contains(last.failed, name) || !last.complete && !slices.Contains(last.unlinked, name)
+	})
+	s.others = others
 	if !stalled {
 		s.stalledSince = time.Time{}
 		return 0
@@ -158,13 +161,13 @@ func (s *Set) syncStateOf(r *Replica) SyncState {
 	case progress.CaughtUp:
 		return SyncComplete
 	case !progress.Stalled:
-		r.sync.stalledFor(time.Now(), false, nil)
+		r.sync.stalledFor(time.Now(), false, replicaCount{})
 		return SyncRunning
 	}
 	others := s.countReplicas(r, progress.Peers)
 	stalled := stalledSync{
-		duration: r.sync.stalledFor(time.Now(), true, others.unlinked), membersKnown: others.complete, nodeLinked: s.cfg.Links.Len() > 0,
-		linked: others.linked, unlinked: len(others.unlinked), failed: others.failed,
+		duration: r.sync.stalledFor(time.Now(), true, others), membersKnown: others.complete, nodeLinked: s.cfg.Links.Len() > 0,
+		linked: others.linked, unlinked: len(others.unlinked), failed: len(others.failed),
 	}
 	if stalled.failed > 0 && r.Serves() && s.isNewKeyspace(r.ID.Name) {
 		stalled.failed = 0 // the keyspace is new, so failed replicas cannot have older data to wait for
@@ -177,7 +180,7 @@ type replicaCount struct {
 	complete bool     // the node knows which nodes hold the keyspace
 	linked   int      // replicate with this node
 	unlinked []string // are alive, but do not replicate with this node
-	failed   int
+	failed   []string
 }
 
 // countReplicas counts the other replicas of r's keyspace, given the peers with which r
@@ -204,7 +207,7 @@ func (s *Set) countReplicas(r *Replica, linked []gossip.PeerID) (c replicaCount)
 		case isAlive:
 			c.unlinked = append(c.unlinked, name)
 		default:
-			c.failed++
+			c.failed = append(c.failed, name)
 		}
 	}
 	return c

@@ -219,7 +219,7 @@ func mirrorState(complete, receiving bool) knowledge.State {
 // the duration d, and has the data of all its linked peers. The argument seedPending is true
 // if a seed, which may be an unknown replica, has not answered.
 func exhaustedState(others replicaCount, seedPending bool, d time.Duration) knowledge.State {
-	absent := len(others.unlinked)+others.failed > 0
+	absent := len(others.unlinked)+len(others.failed) > 0
 	switch {
 	case others.linked > 0 && (absent || seedPending) && d < mergeGrace:
 		return knowledge.NotSynced
