@@ -90,7 +90,7 @@ func TestThreeSites(t *testing.T) {
 						t.Errorf("%s is listed with connection %q via %v, want a gateway, a1", name, m.Connection, m.Via)
 					}
 				}
-				if secured { // a node renews at startup if its certificate names another address, here that of a1
+				if secured { // a node renews at startup if its certificate lacks its address, as after a forwarded enrollment
 					pub := all[4]
 					pub.Stop()
 					restarted := time.Now()

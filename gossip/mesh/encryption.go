@@ -105,7 +105,12 @@ func (t *transport) receive(conn net.Conn, release func()) {
 	identified := func() { timeout.Stop(); stop(); release() }
 	defer identified()
 	first := make([]byte, 1)
-	if _, err := io.ReadFull(conn, first); err != nil {
+	_, err := io.ReadFull(conn, first)
+	forwarded := err == nil && t.security != nil && first[0] == forwardedByte
+	if forwarded {
+		_, err = io.ReadFull(conn, first)
+	}
+	if err != nil {
 		t.dropUnidentified(conn, err)
 		return
 	}
@@ -123,9 +128,9 @@ func (t *transport) receive(conn net.Conn, release func()) {
 		return
 	}
 	c := &peerConn{TLS: nowait.Server(conn, first, t.security.Accept()), t: t, reverse: isReverseConn(conn)}
-	err := c.Handshake()
+	err = c.Handshake()
 	if err == nil && c.ConnectionState().NegotiatedProtocol == trust.JoinProtocol {
-		t.handleEnrollment(c.TLS, identified)
+		t.handleEnrollment(c.TLS, forwarded || c.reverse, identified)
 		return
 	}
 	if err != nil && isConnError(err) {
@@ -187,7 +192,7 @@ func (m *Mesh) handleRevocation(by, proof string) {
 
 // handleEnrollment passes the connection of a node that is enrolling, or renewing its
 // certificate, to Config.Joining.
-func (t *transport) handleEnrollment(conn *nowait.TLS, identified func()) {
+func (t *transport) handleEnrollment(conn *nowait.TLS, forwarded bool, identified func()) {
 	defer conn.Close()
 	release, ok := t.enrolling.acquire(conn)
 	if !ok || t.onJoining == nil {
@@ -197,7 +202,7 @@ func (t *transport) handleEnrollment(conn *nowait.TLS, identified func()) {
 	defer release()
 	defer context.AfterFunc(t.ctx, func() { conn.Close() })()
 	identified()
-	t.onJoining(t.ctx, conn.Conn)
+	t.onJoining(context.WithValue(t.ctx, forwardedKey{}, forwarded), conn.Conn)
 }
 
 // dial opens a stream to the node at addr, directly or by one of the detours that the

@@ -18,13 +18,38 @@ import (
 // The node forwards only TLS, and only to a live server. The server admits a client
 // without a certificate to nothing but enrollment, and the forwarding node never sees
 // the join token.
+//
+// A server puts the source address of an enrollment into the certificate, but the source
+// of a forwarded stream is the forwarding node. That node therefore starts the stream with
+// forwardedByte, and so does a gateway. Servers below levelGateways close such a stream.
 const (
 	enrollmentByte = 0xD7
+	forwardedByte  = 0xD8
 	serverRole     = "server"
 	// forwardedEnrollmentTimeout exceeds the time that an enrolling machine waits for
 	// its answer.
 	forwardedEnrollmentTimeout = 3 * time.Minute
+	// A server counts all enrollments that a node forwards under that node's address, so
+	// these limits stay below the server's limit per source. That leaves room for renewals.
+	maxForwarded          = 12
+	maxForwardedPerSource = 4
 )
+
+type forwardedKey struct{}
+
+// IsForwarded reports whether another node passed on the connection that [Config.Joining]
+// received together with ctx. The remote address is then not that of the client.
+func IsForwarded(ctx context.Context) bool { return ctx.Value(forwardedKey{}) == true }
+
+// markForwarded sends forwardedByte on a new raw stream that this node opened for another
+// machine. A reverseConn needs none: the last gateway on its path has sent the byte, or the
+// other end has dialed out.
+func markForwarded(conn net.Conn) (err error) {
+	if !isReverseConn(conn) {
+		_, err = conn.Write([]byte{forwardedByte})
+	}
+	return err
+}
 
 // RequestForwarding asks the secured node at the other end of conn, a new connection to
 // its mesh port, to connect conn to the server with the given mesh address. The caller
@@ -61,7 +86,7 @@ func (m *Mesh) DialEnrollment(ctx context.Context, server string) (net.Conn, err
 // read, and closes it. It calls identified once it has read the request.
 func (m *Mesh) forwardEnrollment(ctx context.Context, conn net.Conn, identified func()) {
 	defer conn.Close()
-	release, ok := m.transport.enrolling.acquire(conn)
+	release, ok := m.transport.forwarding.acquire(conn)
 	if !ok {
 		m.count.inc(&m.count.StreamsOverLimit)
 		return
@@ -84,8 +109,12 @@ func (m *Mesh) forwardEnrollment(ctx context.Context, conn net.Conn, identified 
 	}
 	defer other.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close(); other.Close() })()
+	if markForwarded(other) != nil {
+		return
+	}
 	if _, err := other.Write([]byte{tlsRecord}); err == nil {
-		m.copyBothWays(conn, other)
+		// Hide CloseWrite, so that the client cannot keep its slot after the server has closed.
+		m.copyBothWays(struct{ net.Conn }{conn}, other)
 	}
 }
 

@@ -239,7 +239,14 @@ func (m *Mesh) connectMember(ctx context.Context, id uint64, hops byte) (net.Con
 		rec.verified = at
 		m.mu.Unlock()
 	}
-	return m.transport.connect(ctx, v.Addr, to)
+	conn, err := m.transport.connect(ctx, v.Addr, to)
+	if err == nil && v.Secured && v.Level >= levelGateways { // the stream may be a renewal
+		if err := markForwarded(conn); err != nil {
+			conn.Close()
+			return nil, err
+		}
+	}
+	return conn, err
 }
 
 // verifyMember checks that the named member answers a direct dial of addr.

@@ -18,7 +18,8 @@ import (
 //
 // Two members that cannot reach each other both notice it, but only one of them needs
 // gateways. The node that misses more of its links searches first, and the other then
-// reaches it like any member behind NAT.
+// reaches it like any member behind NAT. A member below levelGateways never searches, so
+// a node searches on its account only while most of the node's own links are missing.
 const (
 	maxBlocked    = 32 // blocked members that a node remembers
 	maxCandidates = 6  // members that one search asks
@@ -118,9 +119,18 @@ func (r *roster) tickSearch(now time.Time) (action, bool) {
 	}
 	var due []string
 	for name, b := range s.blocked {
-		switch age := now.Sub(b.since); {
-		case r.partial(), s.stranded && age >= outageDelay,
-			!r.records[name].reached && age >= time.Duration(linked*linked*float64(searchDelay)):
+		var isDue bool
+		switch rec, age := r.records[name], now.Sub(b.since); {
+		case r.partial():
+			isDue = true
+		case rec.reached:
+			isDue = s.stranded && age >= outageDelay
+		case rec.member.Level < levelGateways: // wait in full, because a node that has just started misses most links too
+			isDue = s.stranded && age >= searchDelay
+		default:
+			isDue = age >= time.Duration(linked*linked*float64(searchDelay))
+		}
+		if isDue {
 			due = append(due, name)
 		}
 	}

@@ -1,9 +1,12 @@
 package mesh
 
 import (
+	"context"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"io"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -246,5 +249,90 @@ func TestForwardedEnrollment(t *testing.T) {
 				t.Errorf("%s: %d streams forwarded, want %d", tc.name, got, tc.want)
 			}
 		}
+	})
+}
+
+// A member of an old version never searches for gateways. A node that cannot reach it
+// takes gateways only if the node is badly connected itself.
+func TestSearchForOldMember(t *testing.T) {
+	for _, tc := range []struct {
+		name         string
+		level, links int
+		after        time.Duration
+		want         bool
+	}{
+		{"old member, healthy node", levelGateways - 1, 3, time.Hour, false},
+		{"old member, node that has just started", levelGateways - 1, 0, time.Second, false},
+		{"old member, badly connected node", levelGateways - 1, 1, searchDelay, true},
+		{"current member, healthy node", levelGateways, 3, searchDelay, true},
+	} {
+		r := testRoster("m", 5)
+		for i, name := range []string{"a", "b", "c", "blocked"} {
+			m := member(name, 1, StatusAlive)
+			m.Level = tc.level
+			r.updateMember(epoch, m)
+			if i < tc.links {
+				r.linkUp(epoch, peer(name, 1), true)
+			}
+		}
+		r.noteBlocked(epoch, "blocked")
+		if _, got := r.tickSearch(epoch.Add(tc.after)); got != tc.want {
+			t.Errorf("%s: searches: %v, want %v", tc.name, got, tc.want)
+		}
+	}
+}
+
+// A server can tell which enrollments come from another node's address. One client cannot
+// use up the slots of that address, or keep a slot after the server has closed.
+func TestForwardedEnrollmentAtServer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSecuredCluster(t)
+		forwarded := make(chan bool, maxEnrollments)
+		server := c.run(trust.Server, "s", 11, func(cfg *Config) {
+			cfg.Roles = []string{serverRole}
+			cfg.Joining = func(ctx context.Context, conn *tls.Conn) {
+				forwarded <- IsForwarded(ctx)
+				conn.SetDeadline(time.Now().Add(5 * time.Second))
+				io.Copy(io.Discard, conn)
+			}
+		})
+		a := c.run(trust.Member, "a", 12, nil, server.Addr())
+		b := c.run(trust.Member, "b", 13, nil, server.Addr())
+		waitFullMesh(waitTimeout, server, a, b)
+		token := must(c.authority.JoinToken(trust.JoinToken{Kind: trust.Member}, time.Now()))
+		enroll := func(what string, conn net.Conn, want bool) {
+			t.Helper()
+			t.Cleanup(func() { conn.Close() })
+			err := tls.Client(conn, token.Dial(time.Now)).Handshake()
+			select {
+			case got := <-forwarded:
+				if got != want {
+					t.Errorf("%s: IsForwarded = %v", what, got)
+				}
+			case <-time.After(time.Second):
+				t.Errorf("%s: not served: %v", what, err)
+			}
+		}
+		throughA := func() net.Conn {
+			conn := c.dial(a.Addr())
+			_ = RequestForwarding(conn, server.Addr()) // if it fails, so does the handshake
+			return conn
+		}
+
+		enroll("direct", c.dial(server.Addr()), false)
+		for range maxForwardedPerSource {
+			enroll("forwarded", throughA(), true)
+		}
+		if tls.Client(throughA(), token.Dial(time.Now)).Handshake() == nil {
+			t.Fatal("the node forwarded more enrollments from one address than its limit")
+		}
+		conn, _, err := b.dialThrough(t.Context(), gatewayRoute{name: "a", addr: a.Addr()}, anyRoute("s"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		enroll("renewal through a gateway", conn, true)
+		time.Sleep(6 * time.Second) // the server closes its ends, and the client does not
+		enroll("after the server has closed", throughA(), true)
 	})
 }

@@ -68,6 +68,7 @@ type transport struct {
 	onRevoked           func(conn net.Conn, name string)  // like onLink, for a stream from a revoked node
 	onForwardEnrollment func(conn net.Conn, known func()) // like onLink; see enrollment.go
 	enrolling           *connLimiter
+	forwarding          *connLimiter                    // enrollments that this node forwards
 	encryptedAddrs      atomic.Pointer[map[string]bool] // which member addresses accept encryption; used if this node also accepts plaintext
 
 	ctx    context.Context // canceled by Shutdown
@@ -135,6 +136,7 @@ func (t *transport) secure(c *Config) {
 	t.security, t.permissive, t.onJoining = c.Security, c.Permissive, c.Joining
 	t.unidentified = newConnLimiter(maxSniffing, maxSniffing/4)
 	t.enrolling = newConnLimiter(maxEnrollments, maxEnrollments/4)
+	t.forwarding = newConnLimiter(maxForwarded, maxForwardedPerSource)
 	t.peers = make(map[*peerConn]struct{})
 }
 

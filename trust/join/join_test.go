@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -378,4 +379,38 @@ func FuzzMessages(f *testing.F) {
 			t.Errorf("got %v, want ErrMessage", err)
 		}
 	})
+}
+
+// A sourceConn is a connection that comes from the given address.
+type sourceConn struct {
+	net.Conn
+	source netip.Addr
+}
+
+func (c sourceConn) RemoteAddr() net.Addr {
+	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(c.source, 1))
+}
+
+// A certificate names the connection's source, unless that is a node that forwarded it.
+func TestCertificateAddress(t *testing.T) {
+	a := must(trust.NewAuthority(cluster, time.Now()))
+	h, source := newHost(a, trust.Server), netip.MustParseAddr("10.0.0.1")
+	token := must(a.JoinToken(trust.JoinToken{Kind: trust.Member}, time.Now()))
+	for _, forwarded := range []bool{false, true} {
+		handle := Serve
+		if forwarded {
+			handle = ServeForwarded
+		}
+		near, far := net.Pipe()
+		go func() {
+			defer far.Close()
+			conn := tls.Server(sourceConn{far, source}, h.identity.Accept(h.store.Authorities(), time.Now))
+			if conn.Handshake() == nil {
+				_, _ = handle(t.Context(), conn, h, a, time.Now()) // the client reports a failure
+			}
+		}()
+		if got := must(joinWith(token, "host-7")(near)).Identity.Terms().Addr; (got == source) == forwarded {
+			t.Errorf("forwarded %v: the certificate names %v", forwarded, got)
+		}
+	}
 }

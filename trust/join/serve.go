@@ -47,6 +47,18 @@ func (e *RevokedNameError) Unwrap() error { return trust.ErrTokenPredatesRevocat
 // nil on a plain member. Serve returns the ID of the node that it issued a certificate
 // to, for the audit log. The caller closes conn.
 func Serve(ctx context.Context, conn *tls.Conn, host Host, authority *trust.Authority, now time.Time) (trust.ID, error) {
+	remote, _ := netip.ParseAddrPort(conn.RemoteAddr().String()) // the zero value on other networks than IP
+	return serve(ctx, conn, remote.Addr(), host, authority, now)
+}
+
+// ServeForwarded is like Serve, for a connection that another node has passed on. The
+// certificate omits the connection's remote address, which belongs to that node.
+func ServeForwarded(ctx context.Context, conn *tls.Conn, host Host, authority *trust.Authority, now time.Time) (trust.ID, error) {
+	return serve(ctx, conn, netip.Addr{}, host, authority, now)
+}
+
+// serve implements Serve. The certificate names addr, if it is valid.
+func serve(ctx context.Context, conn *tls.Conn, addr netip.Addr, host Host, authority *trust.Authority, now time.Time) (trust.ID, error) {
 	if authority == nil {
 		servers := host.Servers()
 		return trust.ID{}, withTimeout(ctx, answerTimeout, conn.NetConn(), func() error {
@@ -74,14 +86,14 @@ func Serve(ctx context.Context, conn *tls.Conn, host Host, authority *trust.Auth
 	if err != nil {
 		return trust.ID{}, err
 	}
-	id, reply, err := admit(ctx, conn, message, host, authority, now)
+	id, reply, err := admit(ctx, conn, addr, message, host, authority, now)
 	reply.outcome = outcomeOf(err)
 	sent := withTimeout(ctx, answerTimeout, conn.NetConn(), func() error { return send(conn, reply.encode()) })
 	return id, errors.Join(err, sent)
 }
 
 // admit validates a request and, if it is allowed, issues the certificate.
-func admit(ctx context.Context, conn *tls.Conn, message []byte, host Host, authority *trust.Authority, now time.Time) (id trust.ID, reply answer, err error) {
+func admit(ctx context.Context, conn *tls.Conn, addr netip.Addr, message []byte, host Host, authority *trust.Authority, now time.Time) (id trust.ID, reply answer, err error) {
 	req, err := parseRequest(message)
 	if err != nil {
 		return id, reply, err
@@ -133,9 +145,7 @@ func admit(ctx context.Context, conn *tls.Conn, message []byte, host Host, autho
 	if err != nil {
 		return id, answer{}, err
 	}
-	if remote, err := netip.ParseAddrPort(conn.RemoteAddr().String()); err == nil {
-		terms.Addr = remote.Addr()
-	}
+	terms.Addr = addr
 	cert, err := authority.Issue(csr, terms, now)
 	if err != nil {
 		return id, answer{}, err

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/audit"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/trust"
@@ -26,7 +27,11 @@ const (
 // node renews its certificate. It closes conn.
 func (m *Manager) ServeEnrollment(ctx context.Context, conn *tls.Conn) {
 	defer conn.Close()
-	id, err := join.Serve(ctx, conn, enrollmentHost{m.vault, m}, m.vault.Authority(), m.vault.Now())
+	serve := join.Serve
+	if mesh.IsForwarded(ctx) {
+		serve = join.ServeForwarded
+	}
+	id, err := serve(ctx, conn, enrollmentHost{m.vault, m}, m.vault.Authority(), m.vault.Now())
 	event := audit.Event{Time: m.vault.Now(), Client: id.Name, Via: "node", Address: conn.RemoteAddr().String(), Call: "join", Outcome: "done"}
 	if id.Name != "" { // a certificate was issued, so log it even if sending it failed
 		m.audit.Note(event)
