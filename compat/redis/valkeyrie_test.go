@@ -3,6 +3,8 @@
 package redis
 
 import (
+	"context"
+	"sync"
 	"testing"
 
 	kvredis "github.com/kvtools/redis"
@@ -31,11 +33,31 @@ func TestValkeyrie(t *testing.T) {
 				open := func(agent int) store.Store {
 					kv, err := kvredis.NewWithCodec(t.Context(), []string{c.addrs[agent%members]}, &kvredis.Config{DB: strongDB}, kvredis.JSONCodec{}) // its scripts need JSON
 					check(t, err)
-					t.Cleanup(func() { kv.Close() })
-					return kv
+					patient := &patientStore{Store: kv}
+					t.Cleanup(func() { patient.Close() })
+					return patient
 				}
 				part.run(t, open(i), open(i+1))
 			})
 		})
 	}
+}
+
+// A patientStore lets a Delete finish although its test has ended. The suite deletes a key in
+// a goroutine, and ends the test at the watch event, which can precede the reply.
+type patientStore struct {
+	store.Store
+	deleting sync.RWMutex
+}
+
+func (s *patientStore) Delete(ctx context.Context, key string) error {
+	s.deleting.RLock()
+	defer s.deleting.RUnlock()
+	return s.Store.Delete(context.WithoutCancel(ctx), key)
+}
+
+func (s *patientStore) Close() error {
+	s.deleting.Lock()
+	defer s.deleting.Unlock()
+	return s.Store.Close()
 }
