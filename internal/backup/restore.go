@@ -190,7 +190,7 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	// restoring permissions and revocations. In a new cluster both steps are essential, so
 	// the restore fails without that permission. A cluster that already has data normally
 	// has its own counters and permissions, so the restore only warns and skips the steps.
-	// So does a restore that would leave only clients missing, since that admits nobody.
+	// It also only warns if just client records would be missing, since that grants no access.
 	hasData := len(occupied) > 0
 	for _, k := range all {
 		if k.epochErr != nil && !isTooOld(k.epochErr) && (!hasData || k.report.State == StateNew) {
