@@ -19,6 +19,7 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
+	"github.com/meshkv/meshkv/internal/services"
 )
 
 func (a *app) serviceCommand() *cobra.Command {
@@ -155,6 +156,9 @@ func (a *app) registerService(ctx context.Context, s client.Service) error {
 		local, err := catalog.Local(ctx)
 		if err == nil || errors.Is(err, client.ErrDenied) { // Register's denial names the exact permission
 			err = catalog.Register(ctx, s, nil)
+		}
+		if warning := services.CheckHost(s.Address); err == nil && warning != nil {
+			fmt.Fprintln(a.stderr, "warning:", warning)
 		}
 		at := slices.IndexFunc(local.Instances, func(i client.ServiceInstance) bool { return i.Service.ID == id })
 		if err != nil || at < 0 {

@@ -44,7 +44,7 @@ func (r Resolver) Serve(ctx context.Context, h Host, listening func()) error {
 	addr := netip.AddrPortFrom(h.Gateway(), dnsPort)
 	var catalog catalogCopy
 	server, err := dns.NewServer(dns.Options{
-		Catalog: &catalog, Domain: r.Domain, Datacenter: r.Datacenter, ShortNames: true, Clients: h.Network.Range,
+		Catalog: &catalog, Node: h.Name, Domain: r.Domain, Datacenter: r.Datacenter, ShortNames: true, Clients: h.Network.Range,
 		Forwarders: func() []netip.AddrPort {
 			if len(r.Forwarders) > 0 {
 				return r.Forwarders
@@ -108,4 +108,11 @@ func (c *catalogCopy) ByAddress(ip netip.Addr) ([]client.ServiceNode, []client.S
 		return s.ByAddress(ip)
 	}
 	return nil, nil, client.ErrJoining
+}
+
+func (c *catalogCopy) Below(name string) (services, nodes []string) {
+	if s := c.latest.Load(); s != nil {
+		return s.Below(name)
+	}
+	return nil, nil
 }

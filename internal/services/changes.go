@@ -51,6 +51,11 @@ func errHeld(id string) error {
 func (r *registry) register(allow Authorizer, s client.Service, o client.RegisterOptions) error {
 	return r.change(func() (string, *definition, error) {
 		next := definition{Service: s, transient: o.Transient}
+		if e := r.entries[s.ID]; e == nil || e.Service.Address != s.Address {
+			if err := CheckHost(s.Address); err != nil {
+				r.log.Warn("service has an unusable address", "service", s.ID, "err", err)
+			}
+		}
 		if r.entries[s.ID] == nil {
 			if o.Transient {
 				next = r.withAdditions(next)

@@ -19,6 +19,9 @@ type Lookup interface {
 	// ByAddress returns the nodes that have the address, and the instances that have it
 	// as their own address.
 	ByAddress(netip.Addr) ([]client.ServiceNode, []client.ServiceInstance, error)
+	// Below returns the lower-case names of the services and nodes that end in a dot and
+	// the given name.
+	Below(name string) (services, nodes []string)
 }
 
 // Lookup returns a Lookup of all services. The first call makes the node build its view, and
@@ -56,6 +59,22 @@ func (l viewLookup) ByAddress(addr netip.Addr) ([]client.ServiceNode, []client.S
 		return nil, nil, err
 	}
 	return r.indexed().ByAddress(addr)
+}
+
+func (l viewLookup) Below(name string) (services, nodes []string) {
+	l.view.mu.RLock()
+	defer l.view.mu.RUnlock()
+	return keysBelow(l.view.names, name), keysBelow(l.view.spelling, name)
+}
+
+func keysBelow[V any](m map[string]V, name string) (keys []string) {
+	suffix := "." + strings.ToLower(name)
+	for key := range m {
+		if strings.HasSuffix(key, suffix) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
 }
 
 // A Snapshot is a Lookup on the result of one query. Its methods never fail.
@@ -102,4 +121,9 @@ func (s *Snapshot) Node(name string) (client.ServiceNode, bool, error) {
 // ByAddress implements Lookup.
 func (s *Snapshot) ByAddress(addr netip.Addr) ([]client.ServiceNode, []client.ServiceInstance, error) {
 	return s.nodesByAddress[addr.Unmap()], s.instancesByAddress[addr.Unmap()], nil
+}
+
+// Below implements Lookup.
+func (s *Snapshot) Below(name string) (services, nodes []string) {
+	return keysBelow(s.services, name), keysBelow(s.nodes, name)
 }

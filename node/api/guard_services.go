@@ -140,6 +140,15 @@ func (l guardedLookup) Node(name string) (client.ServiceNode, bool, error) {
 	return l.all.Node(name)
 }
 
+func (l guardedLookup) Below(name string) (services, nodes []string) {
+	if l.check("") != nil {
+		return nil, nil
+	}
+	services, nodes = l.all.Below(name)
+	s := l.guard.principal.permissions()
+	return filter(services, func(name *string) bool { return s.allowsService(trust.Read, *name) }), nodes
+}
+
 func (l guardedLookup) ByAddress(addr netip.Addr) ([]client.ServiceNode, []client.ServiceInstance, error) {
 	if err := l.check(""); err != nil {
 		return nil, nil, err

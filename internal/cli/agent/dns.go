@@ -36,7 +36,7 @@ func (s *DNSSettings) addFlags(f *pflag.FlagSet) {
 type dnsListener struct {
 	net.Listener
 	udp     *net.UDPConn
-	options dns.Options // without the catalog
+	options dns.Options // without the catalog and the node
 }
 
 func (l *dnsListener) Close() error { return errors.Join(l.Listener.Close(), l.udp.Close()) }
@@ -101,7 +101,7 @@ func (a *Agent) serveDNS() error {
 		return nil
 	}
 	l := a.dns.listener.(*dnsListener)
-	l.options.Catalog = dnsCatalog(a.node)
+	l.options.Catalog, l.options.Node = dnsCatalog(a.node), a.node.Name()
 	server, err := dns.NewServer(l.options)
 	if err == nil {
 		err = a.node.API().RegisterMetrics(server.Metrics()...)

@@ -15,12 +15,17 @@ const evictAfter = 100 * time.Millisecond
 type connTable struct {
 	slots chan struct{} // has one element per connection
 
-	mu        sync.Mutex             // protects idleSince
-	idleSince map[net.Conn]time.Time // zero while a query waits for a forwarder
+	mu    sync.Mutex // protects conns
+	conns map[net.Conn]activity
+}
+
+type activity struct {
+	last      time.Time
+	forwarded int // queries that wait for a forwarder
 }
 
 func newConnTable(limit int) *connTable {
-	return &connTable{slots: make(chan struct{}, limit), idleSince: make(map[net.Conn]time.Time)}
+	return &connTable{slots: make(chan struct{}, limit), conns: make(map[net.Conn]activity)}
 }
 
 // add blocks until conn has a slot. The caller must call remove.
@@ -33,7 +38,7 @@ func (t *connTable) add(conn net.Conn) {
 		}
 		select {
 		case t.slots <- struct{}{}:
-			t.setIdleSince(conn, time.Now())
+			t.touch(conn, 0)
 			return
 		case <-time.After(evictAfter / 4):
 		}
@@ -45,25 +50,26 @@ func (t *connTable) idlest() (idlest net.Conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	oldest := time.Now().Add(-evictAfter)
-	for conn, since := range t.idleSince {
-		if !since.IsZero() && !since.After(oldest) {
-			idlest, oldest = conn, since
+	for conn, a := range t.conns {
+		if a.forwarded == 0 && !a.last.After(oldest) {
+			idlest, oldest = conn, a.last
 		}
 	}
 	return idlest
 }
 
-func (t *connTable) setIdleSince(conn net.Conn, since time.Time) {
+// touch records that conn is in use, and adds to its number of forwarded queries.
+func (t *connTable) touch(conn net.Conn, forwarded int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.idleSince[conn] = since
+	t.conns[conn] = activity{time.Now(), t.conns[conn].forwarded + forwarded}
 }
 
 // remove closes conn, and frees its slot.
 func (t *connTable) remove(conn net.Conn) {
 	conn.Close()
 	t.mu.Lock()
-	delete(t.idleSince, conn)
+	delete(t.conns, conn)
 	t.mu.Unlock()
 	<-t.slots
 }

@@ -2,8 +2,10 @@ package dns
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +21,8 @@ const (
 	maxForwarders = 3
 	// forwardTimeout limits the wait for one forwarder.
 	forwardTimeout = 2 * time.Second
+	// forwardSends is how often a query is sent over UDP within forwardTimeout.
+	forwardSends = 3
 )
 
 // ParseForwarders parses IP addresses with optional ports.
@@ -138,35 +142,64 @@ func (f *forwarder) resolve(ctx context.Context, q question) *dns.Msg {
 
 // ask returns the first definite response of the servers, or nil.
 func (f *forwarder) ask(ctx context.Context, q question) *dns.Msg {
-	query := new(dns.Msg).SetQuestion(q.name, q.kind).SetEdns0(maxUDPSize, q.dnssec)
-	query.CheckingDisabled = !q.checking
 	servers := f.servers()
 	for _, server := range servers[:min(len(servers), maxForwarders)] {
-		r := exchangeWith(ctx, "udp", server, query)
-		if r != nil && r.Truncated {
-			r = exchangeWith(ctx, "tcp", server, query)
+		query := new(dns.Msg).SetQuestion(q.name, q.kind).SetEdns0(maxUDPSize, q.dnssec)
+		query.CheckingDisabled = !q.checking
+		r := exchangeWith(ctx, "udp", server, query, forwardSends)
+		if r != nil && lacksEDNS(r) {
+			query.Extra = nil
+			r = exchangeWith(ctx, "udp", server, query, forwardSends)
 		}
-		if r != nil && (r.Rcode == dns.RcodeSuccess || r.Rcode == dns.RcodeNameError) {
+		if r != nil && r.Truncated {
+			r = exchangeWith(ctx, "tcp", server, query, 1)
+		}
+		if r != nil && !r.Truncated && (r.Rcode == dns.RcodeSuccess || r.Rcode == dns.RcodeNameError) {
 			return r
 		}
 	}
 	return nil
 }
 
-// exchangeWith returns the server's response to query, or nil.
-func exchangeWith(ctx context.Context, network string, server netip.AddrPort, query *dns.Msg) *dns.Msg {
+// lacksEDNS reports whether r is how a server without EDNS rejects a query that uses it
+// (RFC 6891, section 7).
+func lacksEDNS(r *dns.Msg) bool {
+	return r.IsEdns0() == nil && (r.Rcode == dns.RcodeFormatError || r.Rcode == dns.RcodeNotImplemented)
+}
+
+// exchangeWith sends query to the server up to sends times, and returns the response, or nil.
+// A response that cannot be decoded is marked as truncated.
+func exchangeWith(ctx context.Context, network string, server netip.AddrPort, query *dns.Msg, sends int) *dns.Msg {
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
-	c := dns.Client{Net: network}
-	conn, err := c.DialContext(ctx, server.String())
+	conn, err := (&dns.Client{Net: network, UDPSize: maxQuerySize}).DialContext(ctx, server.String())
 	if err != nil {
 		return nil
 	}
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })() // the exchange honors only the deadline
-	r, _, err := c.ExchangeWithConnContext(ctx, query, conn)
-	if err != nil || len(r.Question) != 1 || !strings.EqualFold(r.Question[0].Name, query.Question[0].Name) {
-		return nil
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	for range sends {
+		if conn.SetDeadline(time.Now().Add(forwardTimeout/time.Duration(sends))) != nil || conn.WriteMsg(query) != nil {
+			return nil
+		}
+		if r, err := readResponse(conn, query); !errors.Is(err, os.ErrDeadlineExceeded) {
+			return r
+		}
 	}
-	return r
+	return nil
+}
+
+// readResponse skips the messages that do not answer query, until the deadline of conn.
+func readResponse(conn *dns.Conn, query *dns.Msg) (*dns.Msg, error) {
+	for {
+		r, err := conn.ReadMsg()
+		if r == nil {
+			return nil, err
+		}
+		r.Truncated = r.Truncated || err != nil // some servers cut a response in the middle of a record
+		asked := len(r.Question) == 1 && strings.EqualFold(r.Question[0].Name, query.Question[0].Name)
+		if r.Id == query.Id && r.Response && (asked || len(r.Question) == 0 && (r.Truncated || lacksEDNS(r))) {
+			return r, nil
+		}
+	}
 }

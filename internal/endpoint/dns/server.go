@@ -30,12 +30,14 @@ const (
 )
 
 const (
-	// maxUDPSize is the largest UDP response. It avoids IP fragmentation (RFC 9715).
+	// maxUDPSize is the largest UDP response that crosses the internet. It avoids IP
+	// fragmentation (RFC 9715), and limits amplification.
 	maxUDPSize = 1232
+	// maxPrivateUDPSize is the largest UDP response to a private client, and the largest
+	// UDP payload over IPv4. HAProxy needs large responses, because it does not use TCP.
+	maxPrivateUDPSize = 65507
 	// maxQuerySize bounds a query over UDP.
 	maxQuerySize = 4096
-	// idleTimeout closes a TCP connection on which no query arrives.
-	idleTimeout = 10 * time.Second
 	// errorDelay is the pause after a failed read or accept.
 	errorDelay = 50 * time.Millisecond
 )
@@ -43,6 +45,8 @@ const (
 // Options configure a [Server].
 type Options struct {
 	Catalog Catalog
+	// Node is the node that the NS record names. Default: the zone has no NS record.
+	Node string
 	// Domain is the zone for which the server is authoritative. Default DefaultDomain.
 	Domain string
 	// Datacenter is the optional label before Domain. Default DefaultDatacenter.
@@ -195,34 +199,6 @@ func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup, socket udpSoc
 	}
 }
 
-func (s *Server) serveTCP(ctx context.Context, conns *connTable, conn net.Conn) {
-	defer conns.remove(conn)
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	client, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
-	framed := &dns.Conn{Conn: conn}
-	for conn.SetDeadline(time.Now().Add(idleTimeout)) == nil {
-		packet, err := framed.ReadMsgHeader(nil)
-		if err != nil {
-			return
-		}
-		x := s.start(packet, client.Addr(), true)
-		if x == nil {
-			return
-		}
-		if x.upstream != "" {
-			conns.setIdleSince(conn, time.Time{})
-			s.forwarder.complete(ctx, x)
-		}
-		conns.setIdleSince(conn, time.Now())
-		if conn.SetDeadline(time.Now().Add(idleTimeout)) != nil {
-			return
-		}
-		if _, err := framed.Write(s.finish(x, nil)); err != nil {
-			return
-		}
-	}
-}
-
 // An exchange is one query and its response.
 type exchange struct {
 	query, response dns.Msg
@@ -243,13 +219,17 @@ func (s *Server) start(packet []byte, client netip.Addr, tcp bool) *exchange {
 	x := &exchange{size: dns.MinMsgSize}
 	err := x.query.Unpack(packet)
 	r, edns := x.response.SetReply(&x.query), x.query.IsEdns0()
-	if tcp {
+	client = client.Unmap()
+	private := s.clients.Contains(client) || isPrivate(client)
+	switch {
+	case tcp:
 		x.size = dns.MaxMsgSize
-	} else if edns != nil {
+	case edns != nil && private:
+		x.size = min(max(int(edns.UDPSize()), dns.MinMsgSize), maxPrivateUDPSize)
+	case edns != nil:
 		x.size = min(max(int(edns.UDPSize()), dns.MinMsgSize), maxUDPSize)
 	}
-	client = client.Unmap()
-	r.RecursionAvailable = s.forwarder != nil && (s.clients.IsValid() || isPrivate(client))
+	r.RecursionAvailable = s.forwarder != nil && private
 	switch {
 	case x.query.Opcode != dns.OpcodeQuery:
 		r.Rcode = dns.RcodeNotImplemented
@@ -293,9 +273,11 @@ func (s *Server) finish(x *exchange, buf []byte) []byte {
 	if edns := x.query.IsEdns0(); edns != nil {
 		r.SetEdns0(maxUDPSize, edns.Do())
 	}
+	required := len(r.Answer) + len(r.Ns)
 	r.Truncate(x.size)
+	r.Truncated = len(r.Answer)+len(r.Ns) < required // additional records are optional (RFC 2181, section 9)
 	packet, err := r.PackBuffer(buf)
-	if err != nil { // the catalog holds a name that DNS cannot represent
+	if err != nil { // a forwarder sent a record that cannot be encoded
 		r = new(dns.Msg).SetRcode(&x.query, dns.RcodeServerFailure)
 		packet, _ = r.Pack() // holds only the question, which was decoded from a packet
 	}

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -48,6 +47,18 @@ func (c fakeCatalog) ByAddress(ip netip.Addr) (nodes []client.ServiceNode, found
 	return nodes, found, c.err
 }
 
+func (c fakeCatalog) Below(name string) (services, nodes []string) {
+	for service := range c.instances {
+		if strings.HasSuffix(service, "."+name) {
+			services = append(services, service)
+		}
+	}
+	if name == "example" {
+		nodes = append(nodes, "n3.example")
+	}
+	return services, nodes
+}
+
 func testCatalog() fakeCatalog {
 	c := fakeCatalog{instances: map[string][]client.ServiceInstance{}}
 	add := func(name, addr string, port int, status client.CheckStatus, check client.CheckType, tags ...string) {
@@ -65,6 +76,12 @@ func testCatalog() fakeCatalog {
 	add("db", "db.example.test", 5432, client.CheckPassing, client.CheckTypeTTL)
 	add("down", "10.0.0.5", 1, client.CheckCritical, client.CheckTypeTTL)
 	add("orphan", "10.0.0.6", 1, client.CheckCritical, client.CheckTypeMembership)
+	for _, addr := range []string{"10.0.0.7", "10.0.0.7", "db-2..example.com", "10.0.0.300"} {
+		add("typo", addr, 1, client.CheckPassing, client.CheckTypeTTL)
+	}
+	for name, target := range map[string]string{"alias": "Web", "alias2": "alias", "self": "self", "ping": "pong", "pong": "ping", "dangling": "none", "outward": "db"} {
+		add(name, target+".service.consul", 1, client.CheckPassing, client.CheckTypeTTL)
+	}
 	for i := range 200 {
 		add("many", fmt.Sprint("10.1.0.", i), 1, client.CheckPassing, client.CheckTypeTTL)
 	}
@@ -196,6 +213,38 @@ func TestNames(t *testing.T) {
 	})
 }
 
+func TestAliasesInZone(t *testing.T) {
+	expect(t, serve(t, Options{}), map[string]string{
+		"A alias2.service.consul":    "NOERROR; 10.0.0.1, 10.0.0.2, Web.service.consul., alias.service.consul.",
+		"AAAA alias.service.consul":  "NOERROR; Web.service.consul.; SOA",
+		"CNAME alias.service.consul": "NOERROR; Web.service.consul.",
+		"A outward.service.consul":   "NOERROR; db.example.test., db.service.consul.",
+		"A dangling.service.consul":  "NXDOMAIN; none.service.consul.; SOA",
+		"A self.service.dc1.consul":  "NOERROR; 10.0.0.1",
+		"SRV _self._tcp.consul":      "NOERROR; 1 5 1 n1.node.dc1.consul.; 10.0.0.1",
+		"A ping.service.consul":      "NOERROR; 10.0.0.1, pong.service.consul.",
+	})
+}
+
+func TestUnusableAndDuplicateInstances(t *testing.T) {
+	expect(t, serve(t, Options{}), map[string]string{
+		"SRV typo.service.consul": "NOERROR; 1 5 1 0a000007.addr.dc1.consul.; 10.0.0.7",
+		"A typo.service.consul":   "NOERROR; 10.0.0.7",
+	})
+}
+
+func TestNamesWithChildrenExist(t *testing.T) {
+	expect(t, serve(t, Options{Node: "n1"}), map[string]string{
+		"NS consul":                 "NOERROR; n1.node.dc1.consul.; 10.0.0.1",
+		"A b.service.consul":        "NOERROR; SOA",
+		"SRV b._tcp.service.consul": "NOERROR; SOA",
+		"A _tcp.service.consul":     "NOERROR; SOA",
+		"A 2.web.service.consul":    "NOERROR; SOA",
+		"A 1.2.web.service.consul":  "NXDOMAIN; SOA",
+		"A example.node.consul":     "NOERROR; SOA",
+	})
+}
+
 func TestUnsyncedCatalogFails(t *testing.T) {
 	expect(t, serve(t, Options{Catalog: fakeCatalog{err: client.ErrJoining}, ShortNames: true}), map[string]string{
 		"A web.service.consul": "SERVFAIL", "A v1.web.service.consul": "SERVFAIL", "A n1.node.consul": "SERVFAIL",
@@ -209,7 +258,7 @@ func TestTruncationAndShuffling(t *testing.T) {
 		network    string
 		edns, size uint16
 		truncated  bool
-	}{{"udp", 0, 512, true}, {"udp", 100, 512, true}, {"udp", 800, 800, true}, {"udp", 4096, maxUDPSize, true}, {"tcp", 0, 3300, false}, {"tcp", 512, 3300, false}} {
+	}{{"udp", 0, 512, true}, {"udp", 100, 512, true}, {"udp", 800, 800, true}, {"udp", 3000, 3000, true}, {"udp", 4096, 4096, false}, {"tcp", 0, 3300, false}, {"tcp", 512, 3300, false}} {
 		q := query("A many.service.consul")
 		if c.edns > 0 {
 			q.SetEdns0(c.edns, false)
@@ -226,6 +275,24 @@ func TestTruncationAndShuffling(t *testing.T) {
 	}
 }
 
+func TestLargeResponses(t *testing.T) {
+	s := newServer(t, Options{})
+	ask := func(size uint16, from string) (r dns.Msg, length int) {
+		packet, _ := query("SRV many.service.consul").SetEdns0(size, false).Pack()
+		packet = s.finish(s.start(packet, netip.MustParseAddr(from), false), nil)
+		if err := r.Unpack(packet); err != nil {
+			t.Fatal(err)
+		}
+		return r, len(packet)
+	}
+	if r, length := ask(dns.MaxMsgSize, "192.0.2.1"); length > maxUDPSize || !r.Truncated {
+		t.Errorf("a public client got %d bytes, truncated %v", length, r.Truncated)
+	}
+	if r, _ := ask(10_000, "10.0.0.1"); len(r.Answer) != 200 || len(r.Extra) >= 200 || r.Truncated {
+		t.Errorf("got %d answers and %d additional records, truncated %v; want all answers and no truncation", len(r.Answer), len(r.Extra), r.Truncated)
+	}
+}
+
 func TestInvalidQueries(t *testing.T) {
 	server := serve(t, Options{})
 	for want, edit := range map[int]func(*dns.Msg){
@@ -239,41 +306,6 @@ func TestInvalidQueries(t *testing.T) {
 		if r := send(t, "udp", server, q); r.Rcode != want {
 			t.Errorf("got code %d, want %d", r.Rcode, want)
 		}
-	}
-}
-
-func forwardTo(servers ...netip.AddrPort) func() []netip.AddrPort {
-	return func() []netip.AddrPort { return servers }
-}
-
-func TestForwarding(t *testing.T) {
-	upstream := serve(t, Options{Domain: "test"})
-	refusing := serve(t, Options{Domain: "other"})
-	catalog := testCatalog()
-	catalog.instances["db"][0].Service.Address = "n1.node.test"
-	server := serve(t, Options{Catalog: catalog, Forwarders: forwardTo(refusing, upstream)})
-	expect(t, server, map[string]string{
-		"A n1.node.test":      "NOERROR; 10.0.0.1",
-		"A n2.node.test":      "NXDOMAIN; SOA",
-		"A unknown.example":   "SERVFAIL",
-		"A db.service.consul": "NOERROR; 10.0.0.1, n1.node.test.",
-	})
-	if r := send(t, "tcp", server, query("A many.service.test")); len(r.Answer) != 200 {
-		t.Errorf("got %d of 200 answers that the forwarder truncates over UDP", len(r.Answer))
-	}
-}
-
-func TestForwardingLoopEnds(t *testing.T) {
-	t.Parallel()
-	var self atomic.Pointer[netip.AddrPort]
-	var forwards atomic.Int32
-	server := serve(t, Options{Forwarders: func() []netip.AddrPort {
-		forwards.Add(1)
-		return []netip.AddrPort{*self.Load()}
-	}})
-	self.Store(&server)
-	if r := send(t, "udp", server, query("A loop.example")); r.Rcode != dns.RcodeServerFailure || forwards.Load() != 1 {
-		t.Errorf("got %s after %d forwards, want SERVFAIL after 1", summary(r), forwards.Load())
 	}
 }
 
@@ -324,7 +356,7 @@ func FuzzQuery(f *testing.F) {
 			return
 		}
 		response := s.finish(x, nil)
-		if err := new(dns.Msg).Unpack(response); err != nil || len(response) > maxUDPSize || s.start(response, netip.IPv6Loopback(), false) != nil {
+		if err := new(dns.Msg).Unpack(response); err != nil || len(response) > x.size || s.start(response, netip.IPv6Loopback(), false) != nil {
 			t.Fatalf("the response %x is invalid, too large, or treated as a query: %v", response, err)
 		}
 	})

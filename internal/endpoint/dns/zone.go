@@ -5,8 +5,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"math"
-	"math/rand/v2"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -24,6 +22,7 @@ type Catalog interface {
 	Instances(service string) ([]client.ServiceInstance, error)
 	Node(name string) (client.ServiceNode, bool, error)
 	ByAddress(netip.Addr) ([]client.ServiceNode, []client.ServiceInstance, error)
+	Below(name string) (services, nodes []string)
 }
 
 // minRecordSize is the size of an A record with a compressed name, the smallest answer.
@@ -34,6 +33,7 @@ var validName = regexp.MustCompile(`^([a-z0-9_-]{1,63}\.)+$`)
 // A zone builds responses from the catalog. It performs no I/O.
 type zone struct {
 	catalog    Catalog
+	node       string // the name server
 	domain     string // in lower case, with a trailing dot
 	datacenter string // in lower case
 	ttl        uint32
@@ -42,7 +42,7 @@ type zone struct {
 
 func newZone(o Options) (zone, error) {
 	z := zone{
-		catalog: o.Catalog, shortNames: o.ShortNames, ttl: uint32(o.TTL / time.Second),
+		catalog: o.Catalog, node: o.Node, shortNames: o.ShortNames, ttl: uint32(o.TTL / time.Second),
 		domain:     dns.CanonicalName(strings.TrimPrefix(cmp.Or(o.Domain, DefaultDomain), ".")),
 		datacenter: strings.ToLower(cmp.Or(o.Datacenter, DefaultDatacenter)),
 	}
@@ -65,9 +65,9 @@ func (z *zone) answer(r *dns.Msg, size int) (upstream string) {
 	b := builder{zone: z, r: r, q: q, limit: size / minRecordSize}
 	var exists bool
 	var err error
-	prefix, inZone := strings.CutSuffix(name, z.domain)
-	if inZone = inZone && (prefix == "" || strings.HasSuffix(prefix, ".")); inZone {
-		exists, err = b.lookup(strings.TrimSuffix(prefix, "."))
+	relative, inZone := z.relative(name)
+	if inZone {
+		exists, err = b.lookup(relative)
 	} else if ip, ok := parseReverse(name); ok {
 		exists, err = b.pointers(ip)
 	} else if label := strings.TrimSuffix(name, "."); z.shortNames && label != "" && !strings.Contains(label, ".") {
@@ -76,11 +76,18 @@ func (z *zone) answer(r *dns.Msg, size int) (upstream string) {
 		r.Rcode = dns.RcodeRefused
 		return q.Name
 	}
+	// Stub resolvers do not follow a CNAME, so the server does (RFC 1034, section 4.3.2).
+	for err == nil && b.alias != "" && dns.IsSubDomain(z.domain, b.alias) {
+		b.q.Name, b.alias = b.alias, ""
+		b.aliases++
+		relative, inZone = z.relative(strings.ToLower(b.q.Name))
+		exists, err = b.lookup(relative)
+	}
 	switch {
 	case errors.Is(err, client.ErrDenied):
-		r.Rcode = dns.RcodeRefused
+		r.Rcode, r.Answer = dns.RcodeRefused, nil
 	case err != nil: // an empty answer would make clients drop all instances
-		r.Rcode = dns.RcodeServerFailure
+		r.Rcode, r.Answer = dns.RcodeServerFailure, nil
 		return ""
 	case !exists:
 		r.Rcode = dns.RcodeNameError
@@ -89,10 +96,16 @@ func (z *zone) answer(r *dns.Msg, size int) (upstream string) {
 		return q.Name
 	}
 	r.Authoritative = err == nil
-	if inZone && err == nil && len(r.Answer) == 0 {
+	if inZone && err == nil && len(r.Answer) == b.aliases {
 		r.Ns = []dns.RR{z.soa()}
 	}
 	return b.alias
+}
+
+// relative returns a lower-case name without the domain, and whether it is in the zone.
+func (z *zone) relative(name string) (_ string, inZone bool) {
+	prefix, ok := strings.CutSuffix(name, z.domain)
+	return strings.TrimSuffix(prefix, "."), ok && (prefix == "" || strings.HasSuffix(prefix, "."))
 }
 
 // parseReverse returns the address that a name under in-addr.arpa or ip6.arpa stands for.
@@ -134,15 +147,14 @@ func (z *zone) address(name string, ip netip.Addr) dns.RR {
 	return &dns.AAAA{Hdr: z.header(name, dns.TypeAAAA), AAAA: ip.AsSlice()}
 }
 
-func (z *zone) nodeName(node string) string { return node + ".node." + z.datacenter + "." + z.domain }
-
 // A builder adds the records for one question to a response.
 type builder struct {
 	*zone
-	r     *dns.Msg
-	q     dns.Question
-	limit int    // number of answers that certainly overflows the response
-	alias string // target of the CNAME in the answer, if there is one
+	r       *dns.Msg
+	q       dns.Question // its name changes when the builder follows a CNAME
+	limit   int          // number of answers that certainly overflows the response
+	alias   string       // target of the last CNAME, if that has not been followed
+	aliases int          // number of CNAME records that have been followed; they lead the answer
 }
 
 // cutLastLabel splits "a.b.c" into "a.b" and "c".
@@ -155,7 +167,9 @@ func cutLastLabel(name string) (rest, label string) {
 // that name exists.
 func (b *builder) lookup(name string) (exists bool, err error) {
 	if name == "" && b.q.Qtype == dns.TypeSOA {
-		b.r.Answer = []dns.RR{b.soa()}
+		b.r.Answer = append(b.r.Answer, b.soa())
+	} else if name == "" && b.q.Qtype == dns.TypeNS {
+		return true, b.addNS()
 	}
 	rest, kind := cutLastLabel(name)
 	if kind == b.datacenter {
@@ -169,10 +183,14 @@ func (b *builder) lookup(name string) (exists bool, err error) {
 		return b.service(rest)
 	case kind == "node":
 		node, ok, err := b.catalog.Node(rest)
-		if ok {
+		if !ok {
+			_, below := b.catalog.Below(rest)
+			return len(below) > 0, err
+		}
+		if _, ipErr := netip.ParseAddr(node.Address); ipErr == nil || b.canAlias(node.Address) {
 			b.addHost(node.Address)
 		}
-		return ok, err
+		return true, err
 	case kind == "addr":
 		raw, err := hex.DecodeString(rest)
 		ip, ok := netip.AddrFromSlice(raw)
@@ -186,28 +204,38 @@ func (b *builder) lookup(name string) (exists bool, err error) {
 	return false, nil
 }
 
-// service answers for NAME, TAG.NAME or _NAME._TAG.
+// service answers for NAME, TAG.NAME or _NAME._TAG. A name without instances exists if
+// there are names below it (RFC 8020).
 func (b *builder) service(name string) (exists bool, err error) {
 	var tag string
 	rest, last := cutLastLabel(name)
-	if strings.HasPrefix(last, "_") { // RFC 2782
-		if rest == "" {
-			return true, nil // _tcp has names below it
-		}
+	rfc2782 := strings.HasPrefix(last, "_")
+	if rfc2782 && rest != "" {
 		name, tag = strings.TrimPrefix(rest, "_"), last[1:]
 		if tag == "tcp" || tag == "udp" {
 			tag = ""
 		}
-		rest = ""
 	}
 	instances, err := b.catalog.Instances(name)
-	if len(instances) == 0 && rest != "" { // names may contain dots, so the whole name took precedence
+	if len(instances) == 0 && rest != "" && !rfc2782 { // names may contain dots, so the whole name took precedence
 		tag = rest
 		instances, err = b.catalog.Instances(last)
 	}
-	return b.addInstances(instances, func(i *client.ServiceInstance) bool {
-		return i.Status != client.CheckCritical && (tag == "" || slices.ContainsFunc(i.Service.Tags, func(t string) bool { return strings.EqualFold(t, tag) }))
-	}), err
+	var tagsBelow bool
+	exists = b.addInstances(instances, func(i *client.ServiceInstance) bool {
+		return i.Status != client.CheckCritical && (tag == "" || slices.ContainsFunc(i.Service.Tags, func(t string) bool {
+			before, ok := strings.CutSuffix(strings.ToLower(t), tag)
+			tagsBelow = tagsBelow || ok && strings.HasSuffix(before, ".")
+			return ok && before == ""
+		}))
+	})
+	if rfc2782 && rest == "" { // such as _tcp
+		return true, nil
+	} else if exists || tagsBelow {
+		return true, err
+	}
+	below, _ := b.catalog.Below(name)
+	return len(below) > 0, err
 }
 
 // shortName answers for a bare service name. If no instance is healthy, it uses those
@@ -223,88 +251,6 @@ func (b *builder) shortName(name string) (exists bool, err error) {
 		}), err
 }
 
-// addInstances adds the selected instances in random order, and reports whether there
-// are any.
-func (b *builder) addInstances(instances []client.ServiceInstance, selects func(*client.ServiceInstance) bool) bool {
-	selected := make([]*client.ServiceInstance, 0, 16)
-	for i := range instances {
-		if selects(&instances[i]) {
-			selected = append(selected, &instances[i])
-		}
-	}
-	var hostname string
-	seen := map[netip.Addr]bool{} // instances on one host share an address
-	for n := 0; n < len(selected) && len(b.r.Answer) < b.limit; n++ {
-		pick := n + rand.IntN(len(selected)-n)
-		i := selected[pick]
-		selected[pick] = selected[n]
-		ip, err := netip.ParseAddr(i.Host())
-		ip = ip.Unmap()
-		switch {
-		case b.q.Qtype == dns.TypeSRV:
-			b.addSRV(i, ip)
-		case err != nil:
-			hostname = i.Host()
-		case !seen[ip]:
-			seen[ip] = true
-			b.addAddress(ip)
-		}
-	}
-	if len(seen) == 0 && hostname != "" { // a CNAME cannot stand beside other records
-		b.addHost(hostname)
-	}
-	return len(selected) > 0
-}
-
-// addAddress adds ip if the question asks for its family.
-func (b *builder) addAddress(ip netip.Addr) {
-	if t := b.q.Qtype; t == dns.TypeANY || t == dns.TypeA && ip.Is4() || t == dns.TypeAAAA && ip.Is6() {
-		b.r.Answer = append(b.r.Answer, b.address(b.q.Name, ip))
-	}
-}
-
-// addHost adds an address, or a CNAME if host is a name.
-func (b *builder) addHost(host string) {
-	if ip, err := netip.ParseAddr(host); err == nil {
-		b.addAddress(ip.Unmap())
-		return
-	}
-	target := dns.Fqdn(host)
-	b.r.Answer = append(b.r.Answer, &dns.CNAME{Hdr: b.header(b.q.Name, dns.TypeCNAME), Target: target})
-	if b.q.Qtype != dns.TypeCNAME && !dns.IsSubDomain(b.domain, target) {
-		b.alias = target
-	}
-}
-
-// addSRV adds the SRV record of an instance, and its address unless ip is invalid.
-func (b *builder) addSRV(i *client.ServiceInstance, ip netip.Addr) {
-	var target string
-	switch {
-	case !ip.IsValid():
-		target = dns.Fqdn(i.Host())
-	case i.Host() == i.Node.Address && isHostname(i.Node.Name):
-		target = b.nodeName(i.Node.Name)
-	default:
-		target = hex.EncodeToString(ip.AsSlice()) + ".addr." + b.datacenter + "." + b.domain
-	}
-	weight := i.Service.Weights.Passing
-	if i.Status == client.CheckWarning {
-		weight = i.Service.Weights.Warning
-	}
-	b.r.Answer = append(b.r.Answer, &dns.SRV{
-		Hdr: b.header(b.q.Name, dns.TypeSRV), Priority: 1, Weight: uint16(min(weight, math.MaxUint16)), Port: uint16(i.Service.Port), Target: target,
-	})
-	if ip.IsValid() && !slices.ContainsFunc(b.r.Extra, func(rr dns.RR) bool { return rr.Header().Name == target }) {
-		b.r.Extra = append(b.r.Extra, b.address(target, ip))
-	}
-}
-
-// isHostname reports whether the name of a node or service can be part of a DNS name.
-func isHostname(name string) bool {
-	_, ok := dns.IsDomainName(name)
-	return ok && len(name) <= 100 && !strings.HasSuffix(name, ".") && !strings.ContainsAny(name, `\ `)
-}
-
 // pointers answers for the reverse name of ip.
 func (b *builder) pointers(ip netip.Addr) (exists bool, err error) {
 	nodes, instances, err := b.catalog.ByAddress(ip)
@@ -313,13 +259,13 @@ func (b *builder) pointers(ip netip.Addr) (exists bool, err error) {
 	}
 	var names []string
 	for _, n := range nodes {
-		if isHostname(n.Name) {
-			names = append(names, b.nodeName(n.Name))
+		if name := b.nodeName(n.Name); isHostname(name) {
+			names = append(names, name)
 		}
 	}
 	for _, i := range instances {
-		if len(nodes) == 0 && isHostname(i.Service.Name) {
-			names = append(names, strings.ToLower(i.Service.Name)+".service."+b.domain)
+		if name := strings.ToLower(i.Service.Name) + ".service." + b.domain; len(nodes) == 0 && isHostname(name) {
+			names = append(names, name)
 		}
 	}
 	slices.Sort(names)

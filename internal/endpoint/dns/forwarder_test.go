@@ -1,0 +1,101 @@
+package dns
+
+import (
+	"errors"
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+)
+
+func forwardTo(servers ...netip.AddrPort) func() []netip.AddrPort {
+	return func() []netip.AddrPort { return servers }
+}
+
+func TestForwarding(t *testing.T) {
+	upstream := serve(t, Options{Domain: "test"})
+	refusing := serve(t, Options{Domain: "other"})
+	catalog := testCatalog()
+	catalog.instances["db"][0].Service.Address = "n1.node.test"
+	server := serve(t, Options{Catalog: catalog, Forwarders: forwardTo(refusing, upstream)})
+	expect(t, server, map[string]string{
+		"A n1.node.test":      "NOERROR; 10.0.0.1",
+		"A n2.node.test":      "NXDOMAIN; SOA",
+		"A unknown.example":   "SERVFAIL",
+		"A db.service.consul": "NOERROR; 10.0.0.1, n1.node.test.",
+	})
+	if r := send(t, "tcp", server, query("A many.service.test")); len(r.Answer) != 200 {
+		t.Errorf("got %d of 200 answers that the forwarder truncates over UDP", len(r.Answer))
+	}
+}
+
+func TestForwardingLoopEnds(t *testing.T) {
+	t.Parallel()
+	var self atomic.Pointer[netip.AddrPort]
+	var forwards atomic.Int32
+	server := serve(t, Options{Forwarders: func() []netip.AddrPort {
+		forwards.Add(1)
+		return []netip.AddrPort{*self.Load()}
+	}})
+	self.Store(&server)
+	if r := send(t, "udp", server, query("A loop.example")); r.Rcode != dns.RcodeServerFailure || forwards.Load() != 1 {
+		t.Errorf("got %s after %d forwards, want SERVFAIL after 1", summary(r), forwards.Load())
+	}
+}
+
+// serveFlawed starts a forwarder whose flaw depends on the first label of the question.
+func serveFlawed(t *testing.T) netip.AddrPort {
+	var lost atomic.Bool
+	handler := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
+		r := new(dns.Msg).SetReply(q)
+		r.Answer = []dns.RR{new(zone).address(q.Question[0].Name, netip.MustParseAddr("10.9.9.9"))}
+		packet, _ := r.Pack()
+		switch flaw := dns.SplitDomainName(q.Question[0].Name)[0]; {
+		case flaw == "lossy" && !lost.Swap(true):
+			return
+		case flaw == "cut" && w.LocalAddr().Network() == "udp":
+			packet = packet[:len(packet)-2]
+		case flaw == "old" && q.IsEdns0() != nil:
+			packet, _ = new(dns.Msg).SetRcodeFormatError(q).Pack()
+		case flaw == "stray":
+			r.Id++
+			w.WriteMsg(r)
+		}
+		w.Write(packet)
+	})
+	tcp, udp := listen(t)
+	for _, s := range []*dns.Server{{Listener: tcp}, {PacketConn: udp}} {
+		s.Handler = handler
+		go s.ActivateAndServe()
+	}
+	t.Cleanup(func() { tcp.Close(); udp.Close() })
+	return netip.MustParseAddrPort(tcp.Addr().String())
+}
+
+func TestFlawedForwarder(t *testing.T) {
+	t.Parallel()
+	const want = "NOERROR; 10.9.9.9"
+	expect(t, serve(t, Options{Forwarders: forwardTo(serveFlawed(t))}), map[string]string{
+		"A lossy.test": want, "A cut.test": want, "A old.test": want, "A stray.test": want,
+	})
+}
+
+func TestForwardedQueryDoesNotDelayPipeline(t *testing.T) {
+	release := make(chan struct{})
+	server := serve(t, Options{Forwarders: func() []netip.AddrPort { <-release; return nil }})
+	defer close(release)
+	conn, err := dns.Dial("tcp", server.String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(idleTimeout))
+	if err := errors.Join(conn.WriteMsg(query("A slow.test")), conn.WriteMsg(query("A n1.node.consul"))); err != nil {
+		t.Fatal(err)
+	}
+	if r, err := conn.ReadMsg(); err != nil || summary(r) != "NOERROR; 10.0.0.1" {
+		t.Errorf("got %v, %v; want the node's address", r, err)
+	}
+}
