@@ -69,6 +69,9 @@ const (
 	OpStartEpoch      Operation = 151 // executes Client.StartEpoch with Call.Keyspace, Call.Spec and Call.Epoch; returns a uint64 above which new revisions start
 	OpBackupSecurity  Operation = 152 // reads security records from the cursor Call.Key (see Client.BackupSecurity); returns a SecurityPage
 	OpRestoreSecurity Operation = 153 // restores the records in Call.Security; returns a RestoredSecurity
+
+	OpAttest   Operation = 160 // signs Call.Key with the node's key; returns a trust.Attestation as JSON, in a []byte
+	OpVerifier Operation = 161 // describes what the node trusts, unless that has the version Call.Key; returns JSON in a []byte
 )
 
 // operations describes every operation; package op explains the columns. A new operation
@@ -132,6 +135,8 @@ var operations = [256]row{
 	OpRotateAuthority: {"rotate authority", op.Write, op.ScopeCluster, op.AtEndpoint, op.Long, op.ReqAdmin, noResult, "admin", 0},
 	OpBackupSecurity:  {"backup security", op.Read, op.ScopeAllKeyspaces, op.AtEndpoint, op.Long, op.ReqAdmin, document[SecurityPage](), "admin", 0},
 	OpRestoreSecurity: {"restore security", op.Write, op.ScopeCluster, op.AtEndpoint, op.Long, op.ReqAdmin, document[RestoredSecurity](), "admin", 0},
+	OpAttest:          {"attest", op.Read, op.ScopeSocket, op.AtEndpoint, op.Long, op.ReqAdmin, rawBytes, "admin", 0},
+	OpVerifier:        {"verifier", op.Read, op.ScopeSocket, op.AtEndpoint, op.Long, op.ReqAdmin, rawBytes, "admin", 0},
 }
 
 // A row is an op.Spec under a local name, so that the operations table can omit field

@@ -28,7 +28,11 @@ const (
 // cluster. Changes succeed only on servers, because they are stored as records signed
 // with the CA's key, which only servers have.
 func (s *service) administer(ctx context.Context, c *client.Call) (r client.Reply, err error) {
-	switch c.Op { // a backup or restore also runs on an unsecured cluster
+	switch c.Op { // these also run on an unsecured cluster
+	case client.OpAttest:
+		return s.attest(c)
+	case client.OpVerifier:
+		return s.verifier(c)
 	case client.OpBackupSecurity:
 		return s.backupSecurity(c)
 	case client.OpRestoreSecurity:

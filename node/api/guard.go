@@ -111,6 +111,8 @@ func (g *guard) evaluate(rule func(*permissions) error) error {
 func (g *guard) decide(ctx context.Context, s *permissions, c *client.Call) error {
 	required := c.Op.Spec().Scope
 	switch {
+	case required == op.ScopeSocket && s.via != viaSocket: // not even another server may act as this node
+		return fmt.Errorf("%w: the operation %v is accepted only on the node's Unix socket", client.ErrDenied, c.Op)
 	case s.all:
 		return nil
 	case s.peer != 0:

@@ -39,7 +39,7 @@ func TestRulesOfOperations(t *testing.T) {
 		client.OpLeave, client.OpLeaveByForce, client.OpForceLeave, client.OpDecommission, client.OpTakeBack,
 		client.OpClients, client.OpChangeAccess, client.OpRemoveClient, client.OpRevokeNode, client.OpJoinToken,
 		client.OpRotateAuthority, client.OpInspect, client.OpReload, client.OpKnown, client.OpRecover,
-		client.OpBackupSecurity, client.OpRestoreSecurity,
+		client.OpBackupSecurity, client.OpRestoreSecurity, client.OpAttest, client.OpVerifier,
 	}
 	forAnyClient := []client.Operation{client.OpKeyspaces, client.OpMembers, client.OpStatus, client.OpHealth,
 		client.OpQueryServices, client.OpChangeServices} // the service catalog checks these two itself; see TestPermissionsOfRoutes
@@ -48,7 +48,7 @@ func TestRulesOfOperations(t *testing.T) {
 		op := client.Operation(i)
 		c := &client.Call{Op: op, Keyspace: "k", Key: "key", Steps: []client.Change{{Key: "key"}}, Strong: &client.StrongCall{Kind: client.CallLockInfo, Name: "l"}}
 		known := !strings.HasPrefix(op.String(), "operation ")
-		if err := all.check(t.Context(), c); errors.Is(err, client.ErrDenied) != (!known || op == client.OpKnown) {
+		if err := all.check(t.Context(), c); errors.Is(err, client.ErrDenied) != (!known || op == client.OpKnown || op == client.OpAttest || op == client.OpVerifier) {
 			t.Errorf("%v, with all permissions: got %v", op, err)
 		}
 		if err := weak.check(t.Context(), c); !errors.Is(err, client.ErrDenied) && !slices.Contains(forAnyClient, op) {

@@ -50,6 +50,7 @@ const (
 	ScopeAdmin                         // admin on the cluster, even for a read
 	ScopeAnyClient                     // any client may call it; the reply omits what the client may not see
 	ScopePeers                         // reserved for other nodes
+	ScopeSocket                        // reserved for the node's Unix socket
 )
 
 // A Route says where an operation executes.
