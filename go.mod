@@ -10,6 +10,7 @@ require (
 	github.com/go-logr/logr v1.4.4
 	github.com/gomodule/redigo v1.9.3
 	github.com/hanwen/go-fuse/v2 v2.12.1
+	github.com/hashicorp/go-bexpr v0.1.2 // the version that Consul uses; later ones have another filter language
 	github.com/hashicorp/go-hclog v1.6.3
 	github.com/hashicorp/memberlist v0.7.0 // or later, which bounds what a packet inflates to
 	github.com/hashicorp/raft v1.8.0 // can block permanently in its pipeline after a refused append; consensus/group works around this and more

@@ -13,8 +13,8 @@ const ServicesKeyspace = "_services"
 
 // A Service is the definition of one instance of a service.
 type Service struct {
-	// Name has 1 to 128 characters from A-Z a-z 0-9 . _ - and starts with a letter or
-	// digit. Queries and permissions ignore its case.
+	// Name has 1 to 128 printable ASCII characters other than a slash. Queries and permissions
+	// ignore its case. For DNS, use only letters, digits and hyphens.
 	Name string `json:"name"`
 	// ID distinguishes the instance from all others at the same node. Default: Name.
 	ID   string   `json:"id,omitempty"`
@@ -27,9 +27,18 @@ type Service struct {
 	Weights ServiceWeights `json:"weights,omitzero"`
 	// EnableTagOverride is stored for Consul clients, and has no effect.
 	EnableTagOverride bool `json:"enable_tag_override,omitempty"`
+	// TaggedAddresses are further addresses of the instance, by a name such as "wan" or
+	// "grpc". They are stored for Consul clients, and nodes of version 0.3 do not report them.
+	TaggedAddresses map[string]ServiceAddress `json:"tagged_addresses,omitempty" msgpack:",omitempty"`
 	// Checks are run by the node at which the service is registered. Their definitions
 	// may hold secrets, so they never leave that node, and queries do not return them.
 	Checks []HealthCheck `json:"checks,omitempty"`
+}
+
+// A ServiceAddress is one of the tagged addresses of an instance. Address can be any text.
+type ServiceAddress struct {
+	Address string `json:"address"`
+	Port    int    `json:"port"`
 }
 
 // ServiceWeights are the relative shares of traffic that an instance asks for while its
@@ -69,7 +78,7 @@ type HealthCheck struct {
 	// Interval is the time between two HTTP or TCP probes. Default 10s; values below 1s
 	// are raised to 1s.
 	Interval time.Duration `json:"-"`
-	// Timeout limits one probe. Default 10s, at most 1m.
+	// Timeout limits one probe. Default 10s.
 	Timeout time.Duration `json:"-"`
 	// SuccessBeforePassing and FailuresBeforeCritical are how many probes in a row must
 	// agree before the status changes. Default 1.
@@ -123,6 +132,8 @@ type ServiceNode struct {
 	// Checks starts with the membership check, followed by the checks that belong to the
 	// node and not to one of its services.
 	Checks []CheckResult `json:"checks"`
+	// Meta is the metadata with which the node was started. Nodes of version 0.3 do not report it.
+	Meta map[string]string `json:"meta,omitempty" msgpack:",omitempty"`
 }
 
 // A ServiceInstance is a registered service together with its health.

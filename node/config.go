@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
@@ -85,6 +86,9 @@ type Config struct {
 	// Zone is the node's failure domain, such as a rack or an availability zone. Other
 	// members see it as [client.Member.Zone].
 	Zone string
+	// Meta describes the node in the service catalog, as [client.ServiceNode.Meta]. A key has 1 to
+	// 128 characters from A-Z a-z 0-9 _ -, and all keys and values together have at most 4 KiB.
+	Meta map[string]string
 	// Roles are labels that other members see as [client.Member.Roles].
 	Roles []string
 	// Keyspaces lists the keyspaces that this node replicates. The default, "*",
@@ -229,6 +233,9 @@ func (c Config) complete() (_ Config, errs []error) {
 	}
 	if len(errs) == 0 && !nodeName.MatchString(c.Name) && c.rescuedVault == nil {
 		invalid("invalid node name %q: use 1 to 63 of A-Z a-z 0-9 . _ -, starting with a letter or digit", c.Name)
+	}
+	if err := services.CheckNodeMeta(c.Meta); err != nil {
+		invalid("node metadata: %w", err)
 	}
 	c.Cluster = cmp.Or(c.Cluster, "meshkv")
 	c.Bind = cmp.Or(c.Bind, "127.0.0.1:"+peers.MeshPort)

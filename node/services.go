@@ -43,6 +43,7 @@ func (n *Node) openServices() (err error) {
 	}
 	n.services, err = services.New(services.Config{
 		Self:          services.Member{Name: n.cfg.Name, Address: host.Address(), Zone: n.cfg.Zone, Inc: n.Inc(), Status: client.MemberAlive},
+		Meta:          n.cfg.Meta,
 		Dir:           n.inDir(servicesDir),
 		Cluster:       host,
 		CheckCapacity: n.capacity.Check,

@@ -38,7 +38,7 @@ func TestConsulServiceFiles(t *testing.T) {
 		at := a.sys.machine.Host.Addr(8500)
 		a.flags = []string{"--consul", at, "--service-files", dir, "--datacenter", "zurich"}
 		a.start()
-		if got := consulGet(t, bed, at, "/v1/catalog/services?dc=zurich"); got != `{"db":[],"web":[]}` {
+		if got := consulGet(t, bed, at, "/v1/catalog/services?dc=zurich"); got != `{"consul":[],"db":[],"web":[]}` {
 			t.Errorf("services: %s", got)
 		}
 		a.stop()
@@ -47,7 +47,7 @@ func TestConsulServiceFiles(t *testing.T) {
 		}
 		a.start()
 		time.Sleep(time.Minute)
-		if got := consulGet(t, bed, at, "/v1/catalog/services"); got != `{"web":[]}` {
+		if got := consulGet(t, bed, at, "/v1/catalog/services"); got != `{"consul":[],"web":[]}` {
 			t.Errorf("services after deleting a file: %s", got)
 		}
 	})

@@ -62,7 +62,7 @@ func (f *serviceFlags) add(cmd *cobra.Command, defaultID string) {
 	flags.StringVar(&f.tcp, "check-tcp", "", "a HOST:PORT that must accept connections for the instance to be healthy")
 	flags.DurationVar(&f.ttl, "check-ttl", 0, "require 'meshkv service check' at least this often for the instance to be healthy")
 	flags.DurationVar(&f.interval, "check-interval", 10*time.Second, "time between two HTTP or TCP checks, at least 1s")
-	flags.DurationVar(&f.timeout, "check-timeout", 10*time.Second, "how long an HTTP or TCP check may take, at most 1m")
+	flags.DurationVar(&f.timeout, "check-timeout", 10*time.Second, "how long an HTTP or TCP check may take")
 	cmd.Flags().AddFlagSet(flags)
 	// These flags describe one instance. A variable would also reach the commands that it runs.
 	flags.VisitAll(func(flag *pflag.Flag) { disableEnv(cmd, flag.Name) })

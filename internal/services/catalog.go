@@ -61,10 +61,11 @@ type Cluster interface {
 	Forgotten(node string) bool
 }
 
-// Config holds the dependencies of a Catalog. All fields but Dir are required.
+// Config holds the dependencies of a Catalog. All fields but Meta and Dir are required.
 type Config struct {
 	Self    Member
-	Dir     string // for the definitions; if empty, they are lost when the node stops
+	Meta    map[string]string // of the node; must pass CheckNodeMeta
+	Dir     string            // for the definitions; if empty, they are lost when the node stops
 	Cluster Cluster
 	// CheckCapacity returns an error while the node is too full for new registrations.
 	CheckCapacity func() error
@@ -99,7 +100,7 @@ func New(cfg Config) (*Catalog, error) {
 	c := &Catalog{cfg: cfg, metrics: newMetrics(), wake: make(chan struct{}, 1), stopped: make(chan struct{})}
 	c.view = newView(cfg.Self.Name, c.metrics)
 	r := &registry{
-		node: cfg.Self.Name, store: store{cfg.Dir}, dial: cfg.Dial, log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
+		node: cfg.Self.Name, meta: maps.Clone(cfg.Meta), store: store{cfg.Dir}, dial: cfg.Dial, log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
 		entries: make(map[string]*entry), checks: make(map[string]*check),
 		publisher: publisher{
 			address: cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool),

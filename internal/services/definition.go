@@ -35,7 +35,6 @@ const (
 	minInterval     = time.Second
 	defaultInterval = 10 * time.Second
 	defaultTimeout  = 10 * time.Second
-	maxTimeout      = time.Minute
 )
 
 // The IDs of the checks that the catalog adds. The last two are the ones that Consul uses.
@@ -46,7 +45,7 @@ const (
 )
 
 var (
-	namePattern  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+	namePattern  = regexp.MustCompile(`^[ -.0-~]+$`) // printable ASCII but the slash, which ends the name in a key
 	hostPattern  = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,253}$`)
 	tokenPattern = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$") // RFC 9110, section 5.6.2
 )
@@ -70,11 +69,13 @@ func invalid(format string, args ...any) error {
 }
 
 // ValidName reports whether a service can have this name.
-func ValidName(name string) bool { return len(name) <= maxName && namePattern.MatchString(name) }
+func ValidName(name string) bool {
+	return len(name) <= maxName && namePattern.MatchString(name) && !strings.EqualFold(name, nodeService)
+}
 
 func checkName(name string) error {
 	if !ValidName(name) {
-		return invalid("invalid service name %.140q: use 1 to %d of A-Z a-z 0-9 . _ -, starting with a letter or digit", name, maxName)
+		return invalid("invalid service name %.140q: use 1 to %d printable ASCII characters without a slash; %s is reserved", name, maxName, nodeService)
 	}
 	return nil
 }
@@ -107,6 +108,7 @@ func normalizeService(s client.Service) (client.Service, error) {
 		return s, invalid("invalid service weights: passing must be 1 to 65535, and warning 0 to 65535")
 	}
 	s.Tags, s.Meta, s.Checks = slices.Clone(s.Tags), maps.Clone(s.Meta), slices.Clone(s.Checks)
+	s.TaggedAddresses = maps.Clone(s.TaggedAddresses)
 	for i, c := range s.Checks {
 		if c.ID == "" {
 			if c.ID = "service:" + s.ID; len(s.Checks) > 1 {
@@ -129,7 +131,7 @@ func normalizeService(s client.Service) (client.Service, error) {
 func normalizeCheck(c client.HealthCheck) (client.HealthCheck, error) {
 	c.ID = cmp.Or(c.ID, c.Name)
 	c.Name = cmp.Or(c.Name, c.ID)
-	c.Status = cmp.Or(c.Status, client.CheckCritical)
+	c.Status, c.Method = cmp.Or(c.Status, client.CheckCritical), strings.ToUpper(c.Method)
 	if err := cmp.Or(checkID("check", c.ID, maxCheckID), checkStatus(c.Status)); err != nil {
 		return c, err
 	}
@@ -160,8 +162,6 @@ func problemOf(c *client.HealthCheck) string {
 		return "this ID is reserved"
 	case min(c.TTL, c.Interval, c.Timeout, c.DeregisterCriticalAfter) < 0 || min(c.SuccessBeforePassing, c.FailuresBeforeCritical) < 0:
 		return "durations and counts must not be negative"
-	case c.Timeout > maxTimeout:
-		return fmt.Sprintf("the timeout must be at most %s", maxTimeout)
 	case c.TCP != "":
 		_, port, _ := net.SplitHostPort(c.TCP)
 		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {

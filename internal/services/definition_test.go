@@ -70,7 +70,7 @@ func TestInvalidDefinitions(t *testing.T) {
 		"http://":              withChecks("a", client.HealthCheck{HTTP: "localhost:1/health"}),
 		"header":               withChecks("a", client.HealthCheck{HTTP: "http://localhost:1", Header: map[string][]string{"A": {"b\r\nC: d"}}}),
 		"method":               withChecks("a", client.HealthCheck{HTTP: "http://localhost:1", Method: "SET"}),
-		"timeout":              withChecks("a", client.HealthCheck{TCP: "localhost:1", Timeout: time.Hour}),
+		"not be negative":      withChecks("a", client.HealthCheck{TCP: "localhost:1", Timeout: -time.Hour}),
 		"negative":             withChecks("a", client.HealthCheck{TTL: -1}),
 		"status":               withChecks("a", client.HealthCheck{TTL: 1, Status: "ok"}),
 		"reserved":             withChecks("a", client.HealthCheck{TTL: 1, ID: membershipCheck}),

@@ -150,7 +150,7 @@ func nodeOf(m Member, v verdict, own *record) client.ServiceNode {
 	}
 	n := client.ServiceNode{Name: m.Name, Address: m.Address, Zone: m.Zone, Checks: []client.CheckResult{membership}}
 	if own != nil {
-		n.Checks = append(n.Checks, own.Checks...)
+		n.Checks, n.Meta = append(n.Checks, own.Checks...), own.Service.Meta
 	}
 	n.Status = worst(client.CheckPassing, n.Checks)
 	return n

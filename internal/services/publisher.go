@@ -31,6 +31,10 @@ func (r *registry) wanted(key string) []byte {
 	if e := r.entries[parts[len(parts)-1]]; e != nil && e.key == key {
 		return e.value
 	}
+	if len(r.meta) > 0 && key == r.ownKey() {
+		value, _ := json.Marshal(r.metaRecord()) // a record always marshals
+		return value
+	}
 	return nil
 }
 
@@ -100,6 +104,10 @@ func (r *registry) attach(replica client.Keyspace) {
 	for _, e := range r.entries {
 		r.publish(e.key)
 	}
+	if len(r.meta) > 0 { // repair knows when it may replace the record of the previous run
+		r.stale[r.ownKey()] = true
+		r.failed()
+	}
 }
 
 // repair publishes the stale keys, and reports whether any remain.
@@ -115,7 +123,7 @@ func (r *registry) repair() (remain bool) {
 		if r.replica == nil {
 			break
 		}
-		if restarting && r.wanted(key) == nil {
+		if restarting && (r.wanted(key) == nil || r.wouldDropNodeChecks(key)) {
 			if r.keepsRecords {
 				continue
 			}
@@ -167,5 +175,5 @@ func (r *registry) hasStale() bool {
 func (r *registry) isEmpty() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.entries) == 0
+	return len(r.entries) == 0 && len(r.meta) == 0
 }

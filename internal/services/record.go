@@ -12,7 +12,8 @@ import (
 const nodeService = "_node"
 
 // A record is the value of one key in client.ServicesKeyspace: an instance and the
-// statuses of its checks. A record with an empty service holds the checks of its node.
+// statuses of its checks. A record with an empty service holds the checks of its node,
+// and the node's metadata in Service.Meta.
 // It is stored as JSON, and readers ignore fields that they do not know.
 type record struct {
 	Node string `json:"node"`

@@ -18,6 +18,7 @@ import (
 // A registry holds the services and checks of this node. It is safe for concurrent use.
 type registry struct {
 	node    string
+	meta    map[string]string // of the node
 	store   store
 	dial    dialFunc
 	log     *slog.Logger
@@ -175,6 +176,9 @@ func (r *registry) install(id string, next *definition) {
 func (r *registry) recordOf(e *entry, latest bool) *record {
 	rec := &record{Node: r.node, NodeAddress: r.address, Service: e.Service, Held: e.held, Inc: r.inc, Checks: []client.CheckResult{}}
 	rec.Service.Checks = nil
+	if e.Service.ID == "" {
+		rec.Service.Meta = r.meta
+	}
 	for _, def := range e.Service.Checks {
 		c := r.checks[def.ID]
 		result := client.CheckResult{ID: def.ID, Name: def.Name, Type: typeOf(&def), Notes: def.Notes, Status: c.status, Output: c.publishedOutput}
@@ -197,7 +201,7 @@ func (r *registry) recordOf(e *entry, latest bool) *record {
 func (r *registry) local(self Member) (client.ServiceNode, []client.ServiceInstance) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var own *record
+	own := r.metaRecord()
 	if e := r.entries[""]; e != nil {
 		own = r.recordOf(e, true)
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // foreignIndexWait limits the wait of a query whose index is higher than the current one.
-// Such an index came from another node, so the result may already differ. Answering at
+// Such an index came from another node or from version 0.3, so the result may already differ. Answering at
 // once would make a client spin whose load balancer alternates between nodes.
 const foreignIndexWait = time.Second
 
@@ -58,9 +58,10 @@ func newTopics() topics {
 
 // nextIndex returns an index above all earlier ones. It follows the clock, so that a
 // restarted node or another node is unlikely to use the same number for another result.
-// Microseconds since 1970 stay below 2^53, the limit of JavaScript, until the year 2255.
+// Its unit is 100 µs since 1970, which stays below 10^14 until the year 2286. Lua prints
+// larger numbers with an exponent, so its clients could not send them back.
 func (t *topics) nextIndex() uint64 {
-	t.last = max(t.last+1, uint64(max(time.Now().UnixMicro(), 0)))
+	t.last = max(t.last+1, uint64(max(time.Now().UnixMicro()/100, 0)))
 	return t.last
 }
 

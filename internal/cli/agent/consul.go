@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"regexp"
+	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/endpoint/consul"
+	"github.com/meshkv/meshkv/internal/endpoint/dns"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -23,6 +25,7 @@ func (s *Settings) addConsulFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Consul.Addr, "consul", "", "HOST:PORT to listen on for clients of Consul's HTTP API (default: disabled)")
 	f.StringVar(&s.Consul.Keyspace, "consul-keyspace", "", "strong keyspace for the keys and sessions of Consul clients, created on first use (default: consul)")
 	f.StringVar(&s.Datacenter, "datacenter", defaultDatacenter, "name of the datacenter in Consul's API and in DNS names")
+	f.StringSliceVar(&s.NodeMeta, "node-meta", nil, "comma-separated KEY=VALUE pairs that describe the node in the service catalog")
 	f.StringSliceVar(&s.ServiceFiles, "service-files", nil, "comma-separated files or directories with service definitions in Consul's JSON format, which are registered at startup")
 }
 
@@ -32,6 +35,19 @@ func (s *Settings) checkDatacenter() error {
 		return usererr.Usagef("--datacenter %q: use 1 to 63 of a-z 0-9 _ -", display.Printable(s.Datacenter))
 	}
 	return nil
+}
+
+// nodeMeta parses --node-meta. The node validates the keys and the size.
+func (s *Settings) nodeMeta() (map[string]string, error) {
+	meta := make(map[string]string)
+	for _, pair := range s.NodeMeta {
+		key, value, ok := strings.Cut(pair, "=")
+		if !ok {
+			return nil, usererr.Usagef("--node-meta %q: use KEY=VALUE", display.Printable(pair))
+		}
+		meta[key] = value
+	}
+	return meta, nil
 }
 
 // listenConsul binds the Consul endpoint. It returns nil if the endpoint is disabled.
@@ -67,7 +83,14 @@ func (a *Agent) serveConsul(ctx context.Context, fromFiles *consul.Definitions) 
 	if a.consul == nil {
 		return nil
 	}
-	server, err := consul.New(a.node, consul.Options{Keyspace: a.settings.Consul.Keyspace, Datacenter: a.settings.Datacenter, Logger: a.log})
+	if err := consul.RegisterOwnService(ctx, a.node.Services(), a.consul.addr()); err != nil {
+		a.log.Warn("failed to register this agent in the service consul; it tries again at its next start", "err", err)
+	}
+	meta, _ := a.settings.nodeMeta() // validate has reported any error
+	server, err := consul.New(a.node, consul.Options{
+		Keyspace: a.settings.Consul.Keyspace, Datacenter: a.settings.Datacenter, NodeMeta: meta, Logger: a.log,
+		Domain: strings.Trim(cmp.Or(a.settings.DNS.Domain, dns.DefaultDomain), "."),
+	})
 	if err == nil {
 		a.consul.serve(&a.wg, server, a.log)
 	}

@@ -54,6 +54,7 @@ type Settings struct {
 	RedisStrong         RedisDatabases
 	Consul              EndpointSettings
 	Datacenter          string
+	NodeMeta            []string // KEY=VALUE pairs
 	ServiceFiles        []string
 	DNS                 DNSSettings
 }
@@ -151,6 +152,8 @@ func (s *Settings) validate(defaultDataDir string) (errs []error) {
 	_, err = parseMaxMemory(s.MaxMemory)
 	add(err)
 	add(s.checkDatacenter())
+	_, err = s.nodeMeta()
+	add(err)
 	_, err = parseStrongHistory(s.StrongHistory)
 	add(err)
 	return errs
@@ -206,6 +209,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 	}
 	cfg.StrongKeyspaces = append(cfg.StrongKeyspaces, s.redisOptions().StrongKeyspaces()...)
 	cfg.StrongHistory, _ = parseStrongHistory(s.StrongHistory) // validate has reported any error
+	cfg.Meta, _ = s.nodeMeta()                                 // likewise
 	if s.Consul.Addr != "" {
 		cfg.StrongKeyspaces = append(cfg.StrongKeyspaces, s.Consul.Keyspace)
 	}

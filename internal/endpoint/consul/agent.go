@@ -1,10 +1,6 @@
 package consul
 
-import (
-	"slices"
-
-	"github.com/meshkv/meshkv/client"
-)
+import "github.com/meshkv/meshkv/client"
 
 // This file serves the routes that manage the agent's own services and checks.
 
@@ -61,18 +57,4 @@ func updateCheck(r *request) (any, error) {
 		return nil, err
 	}
 	return nil, r.services().UpdateCheck(r.ctx, r.arg, update.Status, update.Output)
-}
-
-func listLocalServices(r *request) (any, error) {
-	local, err := r.services().Local(r.ctx)
-	return servicesByID(local.Instances), err
-}
-
-func listLocalChecks(r *request) (any, error) {
-	local, err := r.services().Local(r.ctx)
-	byID := make(map[string]checkJSON)
-	for _, c := range slices.DeleteFunc(allChecks(local), func(c checkJSON) bool { return c.CheckID == membershipCheckID }) {
-		byID[c.CheckID] = c
-	}
-	return byID, err
 }

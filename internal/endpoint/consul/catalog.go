@@ -18,12 +18,45 @@ type selection struct {
 	tags     []string // an instance must have all of them, in any case
 	nodeMeta []string // KEY:VALUE pairs that a node must have
 	passing  bool     // all checks of an instance and its node must be passing
+	near     origin
+}
+
+// An origin is the node that ?near names. The zero value leaves results in their order.
+type origin struct{ node, zone string }
+
+// distance ranks a node: 0 for the origin itself, 1 for a node in its zone, and 2 for others.
+func (o origin) distance(n *client.ServiceNode) int {
+	switch {
+	case n.Name == o.node:
+		return 0
+	case n.Zone == o.zone && o.zone != "":
+		return 1
+	}
+	return 2
+}
+
+// origin looks up the node that ?near names. As in Consul, an unknown node has no effect.
+func (r *request) origin() (origin, error) {
+	name := r.params.Get("near")
+	switch name {
+	case "":
+		return origin{}, nil
+	case "_agent":
+		name = r.server.node.Name()
+	}
+	res, err := r.services().Nodes(r.ctx, nil)
+	for i := range res.Nodes {
+		if n := &res.Nodes[i]; strings.EqualFold(n.Name, name) {
+			return origin{n.Name, n.Zone}, nil
+		}
+	}
+	return origin{}, err
 }
 
 func (s *selection) hasNode(n *client.ServiceNode) bool {
 	for _, pair := range s.nodeMeta {
 		key, want, _ := strings.Cut(pair, ":")
-		if value, ok := nodeMeta(n.Zone)[key]; !ok || value != want {
+		if value, ok := nodeMeta(n.Zone, n.Meta)[key]; !ok || value != want {
 			return false
 		}
 	}
@@ -39,12 +72,16 @@ func (s *selection) hasInstance(in *client.ServiceInstance) bool {
 	return (!s.passing || in.Status == client.CheckPassing) && s.hasNode(&in.Node)
 }
 
-// apply returns the selected part of a result.
+// apply returns the selected part of a result, nearest first.
 func (s *selection) apply(res client.ServiceResult) client.ServiceResult {
-	if len(s.tags) == 0 && len(s.nodeMeta) == 0 && !s.passing {
+	if len(s.tags) == 0 && len(s.nodeMeta) == 0 && !s.passing && s.near.node == "" {
 		return res
 	}
 	res.Instances, res.Nodes = keep(res.Instances, s.hasInstance), keep(res.Nodes, s.hasNode)
+	if s.near.node != "" {
+		slices.SortStableFunc(res.Instances, func(a, b client.ServiceInstance) int { return s.near.distance(&a.Node) - s.near.distance(&b.Node) })
+		slices.SortStableFunc(res.Nodes, func(a, b client.ServiceNode) int { return s.near.distance(&a) - s.near.distance(&b) })
+	}
 	return res
 }
 
@@ -59,33 +96,56 @@ func keep[T any](items []T, match func(*T) bool) []T {
 	return kept
 }
 
-// A catalogQuery describes how a route reads the catalog.
-type catalogQuery struct {
+// A catalogQuery describes how a route reads the catalog. T is the type to which ?filter applies.
+//
+// items and body run only once for all requests with the same path and parameters that
+// receive one result.
+type catalogQuery[T any] struct {
 	read      func(client.ServiceCatalog, context.Context, *client.ServiceQuery) (client.ServiceResult, error)
 	service   string
 	node      string
 	selection selection
-	// convert returns the JSON value for the selected part of the result. It runs only
-	// once for all requests with the same path and selection that receive one result.
-	convert func(client.ServiceResult) any
+	// items converts the selected part of the result.
+	items func(client.ServiceResult) []T
+	// body returns the JSON value for the items that pass the filter. If it is nil, the value
+	// is their list.
+	body func(client.ServiceResult, []T) any
 }
 
-// queryCatalog executes q, as a blocking query if the request is one.
-func (r *request) queryCatalog(q catalogQuery) (any, error) {
+// run executes q, as a blocking query if the request is one.
+func (q catalogQuery[T]) run(r *request) (any, error) {
+	f, err := parseFilter[T](r)
+	if err != nil {
+		return nil, err
+	}
 	res, err := q.read(r.services(), r.ctx, &client.ServiceQuery{Service: q.service, Node: q.node, Index: r.index, Wait: r.wait})
 	if err != nil {
 		return nil, err
 	}
-	q.selection.nodeMeta = r.params["node-meta"]
-	key := fmt.Sprintf("consul %q %q %q %t", r.http.URL.Path, q.selection.tags, q.selection.nodeMeta, q.selection.passing)
-	body, err := res.Encodings.Get(key, func() ([]byte, error) { return json.Marshal(q.convert(q.selection.apply(res))) })
+	s := &q.selection
+	s.nodeMeta = r.params["node-meta"]
+	if s.near, err = r.origin(); err != nil {
+		return nil, err
+	}
+	key := fmt.Sprintf("consul %q %q %q %t %q %q", r.http.URL.Path, s.tags, s.nodeMeta, s.passing, s.near, f.text)
+	body, err := res.Encodings.Get(key, func() ([]byte, error) {
+		selected := s.apply(res)
+		items, err := f.apply(q.items(selected))
+		switch {
+		case err != nil:
+			return nil, err
+		case q.body != nil:
+			return json.Marshal(q.body(selected, items))
+		}
+		return json.Marshal(items)
+	})
 	r.setQueryHeaders(res.Index, true, 0)
 	return reply{contentType: typeJSON, body: body}, err
 }
 
-// tags returns the request's tag parameters, without empty ones.
-func (r *request) tags() []string {
-	return keep(r.params["tag"], func(tag *string) bool { return *tag != "" })
+// nonEmptyParams returns the values of a parameter, without empty ones.
+func (r *request) nonEmptyParams(name string) []string {
+	return keep(r.params[name], func(value *string) bool { return *value != "" })
 }
 
 func healthOfService(r *request) (any, error) {
@@ -93,31 +153,28 @@ func healthOfService(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.queryCatalog(catalogQuery{
-		read: client.ServiceCatalog.Instances, service: r.arg, selection: selection{tags: r.tags(), passing: passing},
-		convert: func(res client.ServiceResult) any { return convertAll(res.Instances, r.healthJSON) },
-	})
+	return catalogQuery[healthJSON]{
+		read: client.ServiceCatalog.Instances, service: r.arg, selection: selection{tags: r.nonEmptyParams("tag"), passing: passing},
+		items: func(res client.ServiceResult) []healthJSON { return convertAll(res.Instances, r.healthJSON) },
+	}.run(r)
+}
+
+func (r *request) instancesOf(res client.ServiceResult) []instanceJSON {
+	return convertAll(res.Instances, r.instanceJSON)
 }
 
 func listInstances(r *request) (any, error) {
-	return r.queryCatalog(catalogQuery{
-		read: client.ServiceCatalog.Instances, service: r.arg, selection: selection{tags: r.tags()},
-		convert: func(res client.ServiceResult) any { return convertAll(res.Instances, r.instanceJSON) },
-	})
+	return catalogQuery[instanceJSON]{
+		read: client.ServiceCatalog.Instances, service: r.arg, selection: selection{tags: r.nonEmptyParams("tag")}, items: r.instancesOf,
+	}.run(r)
 }
 
 func checksOfService(r *request) (any, error) {
-	return r.queryCatalog(catalogQuery{
-		read: client.ServiceCatalog.Instances, service: r.arg,
-		convert: func(res client.ServiceResult) any { return allChecks(res) },
-	})
+	return catalogQuery[checkJSON]{read: client.ServiceCatalog.Instances, service: r.arg, items: allChecks}.run(r)
 }
 
 func checksOfNode(r *request) (any, error) {
-	return r.queryCatalog(catalogQuery{
-		read: client.ServiceCatalog.Instances, node: r.arg,
-		convert: func(res client.ServiceResult) any { return allChecks(res) },
-	})
+	return catalogQuery[checkJSON]{read: client.ServiceCatalog.Instances, node: r.arg, items: allChecks}.run(r)
 }
 
 func checksInState(r *request) (any, error) {
@@ -125,36 +182,37 @@ func checksInState(r *request) (any, error) {
 	if !slices.Contains([]client.CheckStatus{"any", client.CheckPassing, client.CheckWarning, client.CheckCritical}, state) {
 		return nil, badRequestf("unknown state %.40q: use any, passing, warning or critical", state)
 	}
-	return r.queryCatalog(catalogQuery{
+	return catalogQuery[checkJSON]{
 		read: client.ServiceCatalog.Instances,
-		convert: func(res client.ServiceResult) any {
+		items: func(res client.ServiceResult) []checkJSON {
 			return keep(allChecks(res), func(c *checkJSON) bool { return state == "any" || c.Status == state })
 		},
-	})
+	}.run(r)
 }
 
 func listServices(r *request) (any, error) {
-	if r.params.Has("node-meta") { // the list of names does not say where services run
-		return r.queryCatalog(catalogQuery{read: client.ServiceCatalog.Instances, convert: tagsOfInstances})
+	if r.params.Has("node-meta") || r.params.Has("filter") { // the list of names says nothing about instances
+		return catalogQuery[instanceJSON]{read: client.ServiceCatalog.Instances, items: r.instancesOf, body: tagsOfInstances}.run(r)
 	}
-	return r.queryCatalog(catalogQuery{
-		read: client.ServiceCatalog.Names,
-		convert: func(res client.ServiceResult) any {
-			tags := make(map[string][]string, len(res.Services))
-			for _, s := range res.Services {
+	return catalogQuery[client.ServiceSummary]{
+		read:  client.ServiceCatalog.Names,
+		items: func(res client.ServiceResult) []client.ServiceSummary { return res.Services },
+		body: func(_ client.ServiceResult, services []client.ServiceSummary) any {
+			tags := make(map[string][]string, len(services))
+			for _, s := range services {
 				tags[s.Name] = orEmpty(s.Tags)
 			}
 			return tags
 		},
-	})
+	}.run(r)
 }
 
 // tagsOfInstances returns the sorted tags of each service in a list of instances.
-func tagsOfInstances(res client.ServiceResult) any {
+func tagsOfInstances(_ client.ServiceResult, instances []instanceJSON) any {
 	tags := make(map[string][]string)
-	for i := range res.Instances {
-		s := &res.Instances[i].Service
-		tags[s.Name] = append(tags[s.Name], s.Tags...)
+	for i := range instances {
+		in := &instances[i]
+		tags[in.ServiceName] = append(tags[in.ServiceName], in.ServiceTags...)
 	}
 	for name, all := range tags {
 		slices.Sort(all)
@@ -164,23 +222,29 @@ func tagsOfInstances(res client.ServiceResult) any {
 }
 
 func listNodes(r *request) (any, error) {
-	return r.queryCatalog(catalogQuery{
-		read:    client.ServiceCatalog.Nodes,
-		convert: func(res client.ServiceResult) any { return convertAll(res.Nodes, r.nodeJSON) },
-	})
+	return catalogQuery[nodeJSON]{
+		read:  client.ServiceCatalog.Nodes,
+		items: func(res client.ServiceResult) []nodeJSON { return convertAll(res.Nodes, r.nodeJSON) },
+	}.run(r)
 }
 
 func describeNode(r *request) (any, error) {
-	return r.queryCatalog(catalogQuery{
-		read: client.ServiceCatalog.Instances, node: r.arg,
-		convert: func(res client.ServiceResult) any {
+	return r.queryNode(func(services []serviceJSON) any { return servicesByID(services) })
+}
+
+func listNodeServices(r *request) (any, error) {
+	return r.queryNode(func(services []serviceJSON) any { return services })
+}
+
+// queryNode returns the node r.arg with its services in the given form, or null.
+func (r *request) queryNode(form func([]serviceJSON) any) (any, error) {
+	return catalogQuery[serviceJSON]{
+		read: client.ServiceCatalog.Instances, node: r.arg, items: servicesOf,
+		body: func(res client.ServiceResult, services []serviceJSON) any {
 			if len(res.Nodes) == 0 {
 				return nil
 			}
-			return struct {
-				Node     nodeJSON
-				Services map[string]serviceJSON
-			}{r.nodeJSON(&res.Nodes[0]), servicesByID(res.Instances)}
+			return map[string]any{"Node": r.nodeJSON(&res.Nodes[0]), "Services": form(services)}
 		},
-	})
+	}.run(r)
 }

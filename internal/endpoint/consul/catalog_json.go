@@ -3,26 +3,35 @@ package consul
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"maps"
+	"net/netip"
 
 	"github.com/meshkv/meshkv/client"
 )
 
 // This file converts the service catalog's types to Consul's JSON. Lists and maps are
-// never null there.
+// never null there. Field names are also the selectors of ?filter.
 
 // membershipCheckID is Consul's name for the check that reports whether a node is alive.
 const membershipCheckID = "serfHealth"
 
 type nodeJSON struct {
 	ID, Node, Address, Datacenter string
-	TaggedAddresses               addressesJSON
+	TaggedAddresses               map[string]string
 	Meta                          map[string]string
 }
 
-type addressesJSON struct {
-	LAN string `json:"lan"`
-	WAN string `json:"wan"`
+type addressJSON struct {
+	Address string
+	Port    int
 }
+
+// A proxyJSON and a connectJSON are always empty. They exist for filters that exclude the
+// proxies of a service mesh.
+type (
+	proxyJSON   struct{ DestinationServiceName, DestinationServiceID string }
+	connectJSON struct{ Native bool }
+)
 
 type serviceJSON struct {
 	ID, Service       string
@@ -32,6 +41,11 @@ type serviceJSON struct {
 	Meta              map[string]string
 	Weights           weightsJSON
 	EnableTagOverride bool
+	TaggedAddresses   map[string]addressJSON `json:",omitempty"`
+
+	Kind    string      `json:"-"`
+	Proxy   proxyJSON   `json:"-"`
+	Connect connectJSON `json:"-"`
 }
 
 type weightsJSON struct{ Passing, Warning int }
@@ -55,7 +69,7 @@ type healthJSON struct {
 // An instanceJSON is an instance in the result of catalog/service.
 type instanceJSON struct {
 	ID, Node, Address, Datacenter string
-	TaggedAddresses               addressesJSON
+	TaggedAddresses               map[string]string
 	NodeMeta                      map[string]string
 
 	ServiceID, ServiceName   string
@@ -65,6 +79,11 @@ type instanceJSON struct {
 	ServiceMeta              map[string]string
 	ServiceWeights           weightsJSON
 	ServiceEnableTagOverride bool
+	ServiceTaggedAddresses   map[string]addressJSON `json:",omitempty"`
+
+	ServiceKind    string      `json:"-"`
+	ServiceProxy   proxyJSON   `json:"-"`
+	ServiceConnect connectJSON `json:"-"`
 }
 
 // nodeID derives a UUID from a node's name.
@@ -77,24 +96,63 @@ func nodeID(name string) string {
 // noMeta encodes as an empty object. It is shared, and must not be modified.
 var noMeta = map[string]string{}
 
-// nodeMeta returns the metadata of a node in the given zone.
-func nodeMeta(zone string) map[string]string {
-	if zone == "" {
-		return noMeta
+// nodeMeta returns the metadata of a node, in which the key "zone" defaults to its zone.
+func nodeMeta(zone string, own map[string]string) map[string]string {
+	switch {
+	case zone != "":
+		meta := map[string]string{"zone": zone}
+		maps.Copy(meta, own)
+		return meta
+	case own != nil:
+		return own
 	}
-	return map[string]string{"zone": zone}
+	return noMeta
+}
+
+// familyTags returns the tags under which Consul repeats an IP address, or nil for a host name.
+func familyTags(host string) []string {
+	switch ip, _ := netip.ParseAddr(host); {
+	case ip.Is4():
+		return []string{"lan_ipv4", "wan_ipv4"}
+	case ip.Is6():
+		return []string{"lan_ipv6", "wan_ipv6"}
+	}
+	return nil
+}
+
+// taggedAddresses returns the tagged addresses of a service with Consul's defaults, or nil.
+func taggedAddresses(s *client.Service) map[string]addressJSON {
+	if s.Address == "" && len(s.TaggedAddresses) == 0 {
+		return nil
+	}
+	tagged := make(map[string]addressJSON)
+	for _, tag := range familyTags(s.Address) {
+		tagged[tag] = addressJSON{s.Address, s.Port}
+	}
+	for tag, a := range s.TaggedAddresses {
+		tagged[tag] = addressJSON(a)
+	}
+	return tagged
 }
 
 func (r *request) nodeJSON(n *client.ServiceNode) nodeJSON {
+	tagged := map[string]string{"lan": n.Address, "wan": n.Address}
+	for _, tag := range familyTags(n.Address) {
+		tagged[tag] = n.Address
+	}
 	return nodeJSON{
 		ID: nodeID(n.Name), Node: n.Name, Address: n.Address, Datacenter: r.server.opts.Datacenter,
-		TaggedAddresses: addressesJSON{n.Address, n.Address}, Meta: nodeMeta(n.Zone),
+		TaggedAddresses: tagged, Meta: nodeMeta(n.Zone, n.Meta),
 	}
 }
 
 func (r *request) healthJSON(in *client.ServiceInstance) healthJSON {
-	checks := appendNodeChecks(make([]checkJSON, 0, len(in.Node.Checks)+len(in.Checks)), &in.Node)
-	return healthJSON{r.nodeJSON(&in.Node), serviceJSONOf(&in.Service), appendServiceChecks(checks, in)}
+	return healthJSON{r.nodeJSON(&in.Node), serviceJSONOf(&in.Service), checksOfInstance(in)}
+}
+
+// checksOfInstance returns the checks of an instance's node, and then its own.
+func checksOfInstance(in *client.ServiceInstance) []checkJSON {
+	return appendServiceChecks(appendNodeChecks(make([]checkJSON, 0, len(in.Node.Checks)+len(in.Checks)), &in.Node), in)
 }
 
 func (r *request) instanceJSON(in *client.ServiceInstance) instanceJSON {
@@ -102,7 +160,7 @@ func (r *request) instanceJSON(in *client.ServiceInstance) instanceJSON {
 	return instanceJSON{
 		ID: n.ID, Node: n.Node, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: n.TaggedAddresses, NodeMeta: n.Meta,
 		ServiceID: s.ID, ServiceName: s.Service, ServiceTags: s.Tags, ServiceAddress: s.Address, ServicePort: s.Port,
-		ServiceMeta: s.Meta, ServiceWeights: s.Weights, ServiceEnableTagOverride: s.EnableTagOverride,
+		ServiceMeta: s.Meta, ServiceWeights: s.Weights, ServiceEnableTagOverride: s.EnableTagOverride, ServiceTaggedAddresses: s.TaggedAddresses,
 	}
 }
 
@@ -113,15 +171,19 @@ func serviceJSONOf(s *client.Service) serviceJSON {
 	}
 	return serviceJSON{
 		ID: s.ID, Service: s.Name, Tags: orEmpty(s.Tags), Address: s.Address, Port: s.Port, Meta: meta,
-		Weights: weightsJSON(s.Weights), EnableTagOverride: s.EnableTagOverride,
+		Weights: weightsJSON(s.Weights), EnableTagOverride: s.EnableTagOverride, TaggedAddresses: taggedAddresses(s),
 	}
 }
 
-// servicesByID converts the instances of one node.
-func servicesByID(instances []client.ServiceInstance) map[string]serviceJSON {
-	byID := make(map[string]serviceJSON, len(instances))
-	for i := range instances {
-		byID[instances[i].Service.ID] = serviceJSONOf(&instances[i].Service)
+func servicesOf(res client.ServiceResult) []serviceJSON {
+	return convertAll(res.Instances, func(in *client.ServiceInstance) serviceJSON { return serviceJSONOf(&in.Service) })
+}
+
+// servicesByID indexes the services of one node.
+func servicesByID(services []serviceJSON) map[string]serviceJSON {
+	byID := make(map[string]serviceJSON, len(services))
+	for _, s := range services {
+		byID[s.ID] = s
 	}
 	return byID
 }
@@ -150,14 +212,23 @@ func appendServiceChecks(out []checkJSON, in *client.ServiceInstance) []checkJSO
 	return out
 }
 
-// allChecks returns the checks of a result's nodes, and then those of its instances.
+// allChecks returns the checks of a result's nodes and instances. The checks of one node are
+// adjacent, and the nodes keep their order.
 func allChecks(res client.ServiceResult) []checkJSON {
 	out := []checkJSON{}
+	byNode := make(map[string][]*client.ServiceInstance, len(res.Nodes))
+	for i := range res.Instances {
+		if in := &res.Instances[i]; len(res.Nodes) == 0 { // the result of a query for one service
+			out = appendServiceChecks(out, in)
+		} else {
+			byNode[in.Node.Name] = append(byNode[in.Node.Name], in)
+		}
+	}
 	for i := range res.Nodes {
 		out = appendNodeChecks(out, &res.Nodes[i])
-	}
-	for i := range res.Instances {
-		out = appendServiceChecks(out, &res.Instances[i])
+		for _, in := range byNode[res.Nodes[i].Name] {
+			out = appendServiceChecks(out, in)
+		}
 	}
 	return out
 }

@@ -32,9 +32,10 @@ func (d *serviceDefinition) UnmarshalJSON(object []byte) error {
 
 		"token": new(string), // a registration has the permissions of its request, or of the agent
 
-		"kind": noServiceMesh, "connect": noServiceMesh, "proxy": noServiceMesh,
-		"taggedaddresses": unsupported("register one instance for each address"),
-		"socketpath":      removeField, "namespace": removeField, "partition": removeField, "locality": removeField,
+		"taggedaddresses": &d.TaggedAddresses,
+
+		"kind": noServiceMesh, "connect": new(noConnect), "proxy": new(noProxy),
+		"socketpath": removeField, "namespace": new(onlyDefault), "partition": new(onlyDefault), "locality": removeField,
 	}.decode(object)
 	for _, c := range append([]checkDefinition{check}, checks...) {
 		if !reflect.ValueOf(c.HealthCheck).IsZero() { // some clients send an empty object for no check
@@ -67,8 +68,9 @@ func (d *checkDefinition) UnmarshalJSON(object []byte) error {
 		"args": noScripts, "scriptargs": noScripts, "script": noScripts, "shell": noScripts, "dockercontainerid": noScripts,
 		"grpc": noCheckType, "grpcusetls": noCheckType, "h2ping": noCheckType, "h2pingusetls": noCheckType, "udp": noCheckType,
 		"osservice": noCheckType, "aliasnode": noCheckType, "aliasservice": noCheckType,
-		"tcpusetls": removeField, "failuresbeforewarning": removeField, "outputmaxsize": removeField,
-		"namespace": removeField, "partition": removeField,
+		"tcpusetls": removeField, "failuresbeforewarning": removeField,
+		"outputmaxsize": new(int), // the catalog has its own, fixed limits
+		"namespace":     new(onlyDefault), "partition": new(onlyDefault),
 	}.decode(object)
 	if id != "" && checkID != "" && id != checkID {
 		return cmp.Or(err, errors.New("ID and CheckID differ; remove one"))

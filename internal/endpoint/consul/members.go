@@ -12,8 +12,9 @@ import (
 	"github.com/meshkv/meshkv/node"
 )
 
-// apiVersion is the version of Consul whose behavior the server follows.
-const apiVersion = "1.7.3"
+// apiVersion is the version of Consul that the server reports. It is the lowest on which Nomad
+// places jobs with services.
+const apiVersion = "1.8.0"
 
 // A memberJSON is a member of the cluster as Consul's gossip layer describes it.
 type memberJSON struct {
@@ -67,24 +68,44 @@ func (r *request) members() (all []client.Member, self client.Member, err error)
 	return all, all[i], nil
 }
 
+// listMembers lists all members. With ?wan, it lists the servers under their names in Consul's
+// pool of all datacenters.
 func listMembers(r *request) (any, error) {
-	members, _, err := r.members()
-	out := make([]memberJSON, len(members))
-	for i, m := range members {
-		out[i] = r.memberJSON(m)
+	wan, err := r.boolParam("wan")
+	if err != nil {
+		return nil, err
 	}
-	return out, err
+	members, _, err := r.members()
+	if err != nil {
+		return nil, err
+	}
+	out := []memberJSON{}
+	for _, m := range members {
+		member := r.memberJSON(m)
+		if wan {
+			member.Name += "." + r.server.opts.Datacenter
+		}
+		if !wan || isServer(m) {
+			out = append(out, member)
+		}
+	}
+	return filtered(r, out)
 }
 
 func describeAgent(r *request) (any, error) {
-	_, self, err := r.members()
+	members, self, err := r.members()
 	return map[string]any{
 		"Config": map[string]any{
 			"Datacenter": r.server.opts.Datacenter, "NodeName": self.Name, "NodeID": nodeID(self.Name), "Server": isServer(self),
 			"Version": apiVersion, "Revision": "meshkv " + node.Version(),
 		},
 		"Member": r.memberJSON(self),
-		"Meta":   nodeMeta(self.Zone),
+		"Meta":   nodeMeta(self.Zone, r.server.opts.NodeMeta),
+		"Stats": map[string]map[string]string{ // what "consul info" prints
+			"build":    {"version": apiVersion, "revision": "meshkv " + node.Version()},
+			"consul":   {"server": strconv.FormatBool(isServer(self))},
+			"serf_lan": {"members": strconv.Itoa(len(members))},
+		},
 	}, err
 }
 

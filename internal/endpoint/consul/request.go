@@ -46,8 +46,8 @@ type request struct {
 	params url.Values
 	api    *api.Server // the node's API with the client's permissions
 
-	// A blocking query waits until its result's index differs from index, but no longer
-	// than wait. Both are zero for other requests.
+	// A blocking query waits until its result's index differs from index, or its hash from
+	// ?hash, but no longer than wait. Both are zero for other requests.
 	index             uint64
 	wait              time.Duration
 	stale, consistent bool
@@ -77,7 +77,7 @@ func (r *request) serve(route *route) (any, error) {
 	if err := r.parseQueryOptions(); err != nil {
 		return nil, err
 	}
-	if r.index == 0 {
+	if r.wait == 0 {
 		return handle(r)
 	}
 	return r.serveBlocking(handle)
@@ -86,7 +86,7 @@ func (r *request) serve(route *route) (any, error) {
 // authenticate parses the parameters and identifies the client.
 func (r *request) authenticate() (err error) {
 	all := r.server.node.API()
-	if err := all.CheckCrossSite(r.http); err != nil {
+	if err := all.CheckCrossSite(r.server.withLocalHost(r.http)); err != nil {
 		return err
 	}
 	// URL.Query would silently drop a malformed parameter, which may be a filter.
@@ -128,14 +128,11 @@ func (r *request) rejectUnsupportedParams() error {
 	}
 	const oneCluster = "meshkv serves only its own cluster; remove the parameter"
 	for _, p := range [...]struct{ name, harmless, advice string }{
-		{"filter", "", "select instances with ?tag= and ?passing, or filter the result in the client"},
-		{"near", "", "remove the parameter, or select a zone with ?node-meta=zone:NAME"},
 		{"ns", "default", "meshkv has no namespaces; remove the parameter"},
 		{"partition", "default", "meshkv has no admin partitions; remove the parameter"},
 		{"segment", "_all", "meshkv has no network segments; remove the parameter"},
 		{"peer", "", oneCluster},
 		{"sameness-group", "", oneCluster},
-		{"wan", "0", oneCluster},
 	} {
 		for _, value := range r.params[p.name] {
 			if value != "" && value != p.harmless {
@@ -162,9 +159,9 @@ func (r *request) parseQueryOptions() (err error) {
 		}
 	}
 	if r.params.Get("index") != "" {
-		r.index, err = r.uintParam("index")
+		r.index, err = r.indexParam()
 	}
-	if r.index != 0 {
+	if r.index != 0 || r.params.Get("hash") != "" {
 		if wait <= 0 {
 			wait = defaultWait
 		}
@@ -200,6 +197,22 @@ func (r *request) uintParam(name string) (uint64, error) {
 		return 0, badRequestf("invalid ?%s=%.40q: use an unsigned 64-bit integer", name, r.params.Get(name))
 	}
 	return n, nil
+}
+
+// maxLuaInteger is the largest integer that Lua prints without an exponent.
+const maxLuaInteger = 1e14 - 1
+
+// indexParam returns ?index. It also accepts what a Lua client makes of one of the longer indexes
+// of version 0.3, such as 1.7983e+15. The client then gets a new index instead of an error.
+func (r *request) indexParam() (uint64, error) {
+	index, err := r.uintParam("index")
+	if err != nil {
+		text := strings.ReplaceAll(r.params.Get("index"), " ", "+") // the client may not have encoded the plus sign
+		if f, _ := strconv.ParseFloat(text, 64); f > maxLuaInteger && f < 1<<53 {
+			return 1, nil // the number is rounded, so it must not count as a current index
+		}
+	}
+	return index, err
 }
 
 // boolParam returns a switch, which is on if it is present without a value.

@@ -27,7 +27,7 @@ func (r *route) label() string {
 	return strings.TrimSuffix(r.path, "/")
 }
 
-// A routeTable lists routes. No path is a prefix of another route's paths.
+// A routeTable lists routes. The first route that matches a path applies.
 type routeTable []route
 
 func newRouteTable() routeTable {
@@ -44,6 +44,7 @@ func newRouteTable() routeTable {
 		{path: "catalog/service/", get: listInstances},
 		{path: "catalog/nodes", get: listNodes},
 		{path: "catalog/node/", get: describeNode},
+		{path: "catalog/node-services/", get: listNodeServices},
 		{path: "catalog/datacenters", get: listDatacenters},
 
 		{path: "agent/self", get: describeAgent},
@@ -54,6 +55,9 @@ func newRouteTable() routeTable {
 		{path: "agent/service/register", put: registerService},
 		{path: "agent/service/deregister/", put: deregisterService, legacyGet: true},
 		{path: "agent/service/maintenance/", put: setMaintenance},
+		{path: "agent/service/", get: describeLocalService},
+		{path: "agent/health/service/id/", get: localHealthByID},
+		{path: "agent/health/service/name/", get: localHealthByName},
 		{path: "agent/check/register", put: registerCheck},
 		{path: "agent/check/deregister/", put: deregisterCheck, legacyGet: true},
 		{path: "agent/check/pass/", put: setCheckStatus(client.CheckPassing), legacyGet: true},

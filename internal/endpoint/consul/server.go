@@ -17,11 +17,13 @@ import (
 
 // Limits of connections. They match those of the node's own HTTP API.
 const (
-	readTimeout    = 10 * time.Second // for the header of a request, and again for its body
-	writeTimeout   = 30 * time.Second
-	idleTimeout    = 620 * time.Second
-	maxHeaderBytes = 16 << 10
+	readTimeout  = 10 * time.Second // for the header of a request, and again for its body
+	writeTimeout = 30 * time.Second
+	idleTimeout  = 620 * time.Second
 )
+
+// maxHeaderBytes has room for the longest key in percent-encoding.
+const maxHeaderBytes = 3*client.MaxStrongKey + 16<<10
 
 // tooManyConnections is the response to a client that exceeds a connection limit.
 const tooManyConnections = "HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n" +
@@ -41,10 +43,12 @@ type Node interface {
 	StrongInfo(ctx context.Context, keyspace string) (client.StrongInfo, error)
 }
 
-// Options configure a Server. All fields are required.
+// Options configure a Server. All fields but NodeMeta are required.
 type Options struct {
-	Keyspace   string // the strong keyspace for keys and sessions; created if it does not exist
-	Datacenter string // the only datacenter that requests may name
+	Keyspace   string            // the strong keyspace for keys and sessions; created if it does not exist
+	Datacenter string            // the only datacenter that requests may name
+	Domain     string            // the DNS domain of services and nodes
+	NodeMeta   map[string]string // of this node
 	Logger     *slog.Logger
 }
 
@@ -55,6 +59,7 @@ type Server struct {
 	opts     Options
 	http     http.Server
 	routes   routeTable
+	dnsNames []string // of this agent; see ownDNSNames
 	metrics  *metrics
 	keeper   *sessionKeeper
 
@@ -69,7 +74,7 @@ type connKey struct{}
 
 // New returns a server. It does not listen until Serve is called.
 func New(n Node, o Options) (*Server, error) {
-	s := &Server{node: n, opts: o, routes: newRouteTable(), metrics: newMetrics()}
+	s := &Server{node: n, opts: o, routes: newRouteTable(), dnsNames: ownDNSNames(n.Name(), o), metrics: newMetrics()}
 	if err := n.API().RegisterMetrics(s.metrics.requests, s.metrics.errors, s.metrics.blocking); err != nil {
 		return nil, err
 	}

@@ -32,10 +32,10 @@ func TestRejectedRequests(t *testing.T) {
 			{"PUT agent/maintenance", "400 ?enable is missing..."},
 			{"GET health/state/fine", "400 unknown state..."},
 
-			{"GET health/service/web?filter=Service.Port==80", "400 meshkv does not support ?filter..."},
-			{"GET agent/services?filter=&filter=x", "400 meshkv does not support ?filter..."},
+			{"GET health/service/web?filter=Service.Prot==80", `400 invalid ?filter: Selector "Service.Prot" is not valid`},
+			{"GET agent/services?filter=&filter=x", "400 invalid ?filter..."},
+			{"GET agent/services?filter=Port==1&filter=Port==2", "400 the request has 2 filters..."},
 			{"GET health/service/web?filter=a;b", "400 the query string is malformed..."},
-			{"GET health/service/web?near=_agent", "400 meshkv does not support ?near..."},
 			{"GET kv/a?ns=team", "400 meshkv does not support ?ns..."},
 			{"GET health/service/web?dc=dc2", "500 No path to datacenter..."},
 			{"GET health/service/web?dc=dc1&ns=default&filter=", "200 []"},
@@ -51,7 +51,7 @@ func TestRejectedRequests(t *testing.T) {
 			{"DELETE kv/a?cas=1&recurse", "400 ...conflict..."},
 			{"PUT kv/a?cas=", "400 invalid ?cas..."},
 			{"PUT kv/a?flags=-1", "400 invalid ?flags..."},
-			{"PUT kv/" + strings.Repeat("k", client.MaxKey+1), "400 ...1024 bytes..."},
+			{"PUT kv/" + strings.Repeat("k", client.MaxStrongKey+1), "400 ...16384 bytes..."},
 			{"PUT kv/a " + strings.Repeat("v", maxValue+1), "413 ...too large..."},
 
 			{`PUT agent/service/register {"Name":"a","Checks":[` + strings.Repeat("{},", maxObjects) + "{}]}", "413 ...JSON objects"},
@@ -63,6 +63,10 @@ func TestRejectedRequests(t *testing.T) {
 			{`PUT agent/service/register {"Name":"a","Check":{"Args":["true"]}}`, "400 ...runs no commands..."},
 			{`PUT agent/service/register {"Name":"a","Check":{"TTL":"10"}}`, "400 ...Check: TTL: expected a duration..."},
 			{`PUT agent/service/register {"Name":"a","Connect":{"SidecarService":{}}}`, "400 ...no service mesh..."},
+			{`PUT agent/service/register {"Name":"a","Connect":{"Native":true}}`, "400 ...no service mesh..."},
+			{`PUT agent/service/register {"Name":"a","Proxy":{"MeshGateway":{"Mode":"local"}}}`, "400 ...no service mesh..."},
+			{`PUT agent/service/register {"Name":"a","Namespace":"team"}`, "400 ...no namespaces..."},
+			{`PUT agent/service/register {"Name":"_Node"}`, "400 ...is reserved"},
 			{`PUT agent/check/update/none {"Status":"passing"}`, "404 ..."},
 
 			{`PUT session/create {"TTL":"100ms"}`, "500 Invalid Session TTL..."},
@@ -93,6 +97,10 @@ func TestWebPagesAreRejected(t *testing.T) {
 		a.with("Sec-Fetch-Site", "cross-site").expect(deregister, "403 ...")
 		a.with("Origin", "http://page.example").expect("GET agent/services", "403 ...")
 		a.with("Host", "rebound.example").expect("GET agent/services", "403 ...")
+		a.with("Host", "web.service.consul").expect("GET agent/services", "403 ...")
+		a.with("Host", "consul.service.consul.example").expect("GET agent/services", "403 ...")
+		a.with("Host", "consul.service.consul:8500").expect("GET agent/services", "200 ...")
+		a.with("Host", "A1.node.dc1.consul.").expect("GET agent/services", "200 ...")
 		a.with("User-Agent", "Mozilla/5.0").expect(deregister, "405 ...")
 		a.expect(deregister, "200")
 	})

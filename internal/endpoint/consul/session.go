@@ -121,11 +121,11 @@ func (r *request) pollSessions(read func() ([]client.SessionID, error)) ([]clien
 }
 
 // sessionsIndex returns the index of a list of sessions: a hash of their IDs, from 1 to
-// 2^52. A session's properties never change, so the IDs determine the result.
+// 2^46, which is below maxLuaInteger. A session's properties never change, so the IDs determine the result.
 func sessionsIndex(ids []client.SessionID) uint64 {
 	var all []byte
 	for _, id := range ids {
 		all = binary.BigEndian.AppendUint64(all, uint64(id))
 	}
-	return xxhash.Sum64(all)>>12 + 1
+	return xxhash.Sum64(all)>>18 + 1
 }

@@ -27,7 +27,13 @@ type agent struct {
 
 // startAgents forms a cluster, and serves the endpoint at each of its machines.
 func startAgents(t *testing.T, c *nodetest.Cluster, shape nodetest.Shape) (agents []*agent) {
-	shape.Configure = func(cfg *node.Config) { cfg.StrongKeyspaces, cfg.Zone = []string{DefaultKeyspace}, "zone-"+cfg.Name }
+	configure := shape.Configure
+	shape.Configure = func(cfg *node.Config) {
+		cfg.StrongKeyspaces, cfg.Zone = []string{DefaultKeyspace}, "zone-"+cfg.Name
+		if configure != nil {
+			configure(cfg)
+		}
+	}
 	for _, m := range c.Form(shape) {
 		a := &agent{Machine: m, t: t, client: m.HTTPClient()}
 		a.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
@@ -56,7 +62,7 @@ func (a *agent) serveFor(n Node) {
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	s, err := New(n, Options{Keyspace: DefaultKeyspace, Datacenter: "dc1", Logger: slog.New(slog.DiscardHandler)})
+	s, err := New(n, Options{Keyspace: DefaultKeyspace, Datacenter: "dc1", Domain: "consul", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		a.t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // maxTxnOps is Consul's limit on the operations of a transaction.
-const maxTxnOps = 64
+const maxTxnOps = 128
 
 // A kvOp is one operation on keys. Each write of the KV route is such an operation too.
 type kvOp struct {
@@ -32,7 +32,7 @@ func (o *txnOp) UnmarshalJSON(object []byte) error {
 func (o *kvOp) UnmarshalJSON(object []byte) error {
 	return fields{
 		"verb": &o.Verb, "key": &o.Key, "value": &o.Value, "flags": &o.Flags, "index": &o.Index, "session": &o.Session,
-		"namespace": removeField, "partition": removeField,
+		"namespace": new(onlyDefault), "partition": new(onlyDefault),
 	}.decode(object)
 }
 
@@ -72,10 +72,10 @@ func (o *kvOp) step() (program.Step, error) {
 	if len(o.Value) > maxValue {
 		return s, tooLarge("the value", maxValue)
 	}
-	if o.Key == "" && s.End != "" {
-		return s, nil
+	if o.Key == "" && s.End == "" || len(o.Key) > client.MaxStrongKey {
+		return s, badRequestf("a key must be 1 to %d bytes, got %d", client.MaxStrongKey, len(o.Key))
 	}
-	return s, client.CheckKey(o.Key)
+	return s, nil
 }
 
 // hasForeignSession reports whether the operation requires a session, and names one that

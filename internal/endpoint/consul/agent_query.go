@@ -1,0 +1,139 @@
+package consul
+
+import (
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
+)
+
+// This file serves the routes that read the agent's own services and checks.
+
+// hashPollInterval is how often a query with ?hash looks for a change.
+const hashPollInterval = time.Second
+
+// local returns the agent's node and the instances that were registered at it.
+func (r *request) local() (client.ServiceResult, error) {
+	res, err := r.services().Local(r.ctx)
+	res.Instances = keep(res.Instances, func(in *client.ServiceInstance) bool { return !isOwnService(&in.Service) })
+	return res, err
+}
+
+func listLocalServices(r *request) (any, error) {
+	local, err := r.local()
+	if err != nil {
+		return nil, err
+	}
+	services, err := filtered(r, servicesOf(local))
+	return servicesByID(services), err
+}
+
+func listLocalChecks(r *request) (any, error) {
+	local, err := r.local()
+	if err != nil {
+		return nil, err
+	}
+	checks, err := filtered(r, allChecks(local))
+	byID := make(map[string]checkJSON)
+	for _, c := range checks {
+		byID[c.CheckID] = c
+	}
+	delete(byID, membershipCheckID)
+	return byID, err
+}
+
+// localInstance returns the agent's instance with the ID r.arg.
+func (r *request) localInstance() (*client.ServiceInstance, error) {
+	local, err := r.local()
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(local.Instances, func(in client.ServiceInstance) bool { return in.Service.ID == r.arg })
+	if i < 0 {
+		return nil, statusErrorf(http.StatusNotFound, "no service with the ID %.60q is registered at this agent", r.arg)
+	}
+	return &local.Instances[i], nil
+}
+
+// describeLocalService blocks while the hash of the definition equals ?hash.
+func describeLocalService(r *request) (any, error) {
+	for deadline := time.Now().Add(r.wait); ; {
+		in, err := r.localInstance()
+		if err != nil {
+			return nil, err
+		}
+		service := serviceJSONOf(&in.Service)
+		text, _ := json.Marshal(service) // a serviceJSON always marshals
+		hash := strconv.FormatUint(xxhash.Sum64(text), 16)
+		if hash != r.params.Get("hash") || !time.Now().Before(deadline) {
+			r.header["X-Consul-ContentHash"] = []string{hash}
+			return struct {
+				serviceJSON
+				ContentHash string
+			}{service, hash}, nil
+		}
+		if err := wait.Sleep(r.ctx, min(hashPollInterval, time.Until(deadline))); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// A localHealthJSON is an instance in the result of agent/health/service.
+type localHealthJSON struct {
+	AggregatedStatus client.CheckStatus // of the checks of the instance and its node, or "maintenance"
+	Service          serviceJSON
+	Checks           []checkJSON
+}
+
+func localHealthOf(in *client.ServiceInstance) localHealthJSON {
+	checks := keep(checksOfInstance(in), func(c *checkJSON) bool { return c.CheckID != membershipCheckID })
+	out := localHealthJSON{in.Status, serviceJSONOf(&in.Service), checks}
+	if slices.ContainsFunc(checks, func(c checkJSON) bool { return c.Type == client.CheckTypeMaintenance }) {
+		out.AggregatedStatus = "maintenance"
+	}
+	return out
+}
+
+func localHealthByID(r *request) (any, error) {
+	in, err := r.localInstance()
+	if err != nil {
+		return nil, err
+	}
+	health := localHealthOf(in)
+	return r.healthReply(health, health)
+}
+
+func localHealthByName(r *request) (any, error) {
+	local, err := r.local()
+	if err != nil {
+		return nil, err
+	}
+	named := keep(local.Instances, func(in *client.ServiceInstance) bool { return in.Service.Name == r.arg })
+	if len(named) == 0 {
+		return nil, statusErrorf(http.StatusNotFound, "no service with the name %.140q is registered at this agent", r.arg)
+	}
+	all := convertAll(named, localHealthOf)
+	return r.healthReply(all, all...)
+}
+
+// healthReply returns body with an HTTP status that tells a load balancer the worst health
+// among the instances. If the client asks for text, the body is only the name of that health.
+func (r *request) healthReply(body any, instances ...localHealthJSON) (reply, error) {
+	order := []client.CheckStatus{client.CheckPassing, client.CheckWarning, client.CheckCritical, "maintenance"}
+	worst := 0
+	for i := range instances {
+		worst = max(worst, slices.Index(order, instances[i].AggregatedStatus))
+	}
+	status := [...]int{http.StatusOK, http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusServiceUnavailable}[worst]
+	if r.params.Get("format") == "text" || strings.HasPrefix(r.http.Header.Get("Accept"), "text/plain") {
+		return reply{status, typeText, []byte(order[worst])}, nil
+	}
+	return jsonReply(status, body)
+}

@@ -1,0 +1,70 @@
+package consul
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// ownService is the name and the ID of the service that lists the agents which serve the API.
+const ownService = "consul"
+
+// ownServiceMark is the key in Meta that distinguishes the agent's registration from a user's.
+const ownServiceMark = "meshkv_api"
+
+func isOwnService(s *client.Service) bool { return s.ID == ownService && s.Meta[ownServiceMark] != "" }
+
+// RegisterOwnService registers the API that listens on addr as an instance of the service
+// consul, until the node stops. It does nothing if other nodes cannot reach that address, or if
+// a user has registered the ID.
+func RegisterOwnService(ctx context.Context, catalog client.ServiceCatalog, addr string) error {
+	api, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return fmt.Errorf("parse the address of the API: %w", err)
+	}
+	local, err := catalog.Local(ctx)
+	if err != nil || slices.ContainsFunc(local.Instances, func(in client.ServiceInstance) bool { return in.Service.ID == ownService }) {
+		return err
+	}
+	s := client.Service{Name: ownService, Port: int(api.Port()), Meta: map[string]string{ownServiceMark: "true"}}
+	nodeIP, _ := netip.ParseAddr(local.Nodes[0].Address) // a host name does not count as loopback
+	switch ip := api.Addr().Unmap(); {
+	case ip.IsLoopback() && !nodeIP.IsLoopback():
+		return nil
+	case !ip.IsUnspecified() && ip != nodeIP:
+		s.Address = ip.String()
+	}
+	return catalog.Register(ctx, s, &client.RegisterOptions{Transient: true})
+}
+
+// ownDNSNames returns the names under which the cluster's DNS lists the API of a node.
+func ownDNSNames(node string, o Options) (names []string) {
+	for _, name := range []string{ownService + ".service.", node + ".node."} {
+		for _, domain := range []string{o.Domain, o.Datacenter + "." + o.Domain} {
+			names = append(names, strings.ToLower(name+domain))
+		}
+	}
+	return names
+}
+
+// withLocalHost returns r, with localhost in place of a Host that is one of the agent's DNS
+// names. The guard against DNS rebinding then accepts it. That is safe because only the cluster
+// answers for these names. The names of other services stay rejected, since they serve pages.
+func (s *Server) withLocalHost(r *http.Request) *http.Request {
+	host, _, err := net.SplitHostPort(r.Host)
+	if err != nil {
+		host = r.Host
+	}
+	if !slices.Contains(s.dnsNames, strings.ToLower(strings.TrimSuffix(host, "."))) {
+		return r
+	}
+	local := *r
+	local.Host = "localhost"
+	return &local
+}

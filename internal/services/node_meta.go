@@ -1,0 +1,48 @@
+package services
+
+import (
+	"fmt"
+	"regexp"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// maxNodeMeta limits the bytes in the keys and values of a node's metadata. Every instance in
+// a result repeats them.
+const maxNodeMeta = 4 << 10
+
+var metaKeyPattern = regexp.MustCompile(`^[A-Za-z0-9_-]{1,128}$`)
+
+// CheckNodeMeta returns an error if a node cannot have this metadata.
+func CheckNodeMeta(meta map[string]string) error {
+	size := 0
+	for _, key := range sortedKeys(meta) {
+		if !metaKeyPattern.MatchString(key) {
+			return fmt.Errorf("invalid key %.140q: use 1 to 128 of A-Z a-z 0-9 _ -", key)
+		}
+		size += len(key) + len(meta[key])
+	}
+	if size > maxNodeMeta {
+		return fmt.Errorf("the keys and values have %d bytes, and the limit is %d", size, maxNodeMeta)
+	}
+	return nil
+}
+
+// ownKey returns the key of the node's own record.
+func (r *registry) ownKey() string { return keyOf(r.node, &client.Service{}) }
+
+// metaRecord returns the node's own record for the time that the node has no checks. The
+// caller holds r.mu.
+func (r *registry) metaRecord() *record { return r.recordOf(&entry{definition: &definition{}}, false) }
+
+// wouldDropNodeChecks reports whether publishing key would replace a record that has checks of
+// the node with metaRecord. After a restart, those checks may yet be registered again. The
+// caller holds r.mu.
+func (r *registry) wouldDropNodeChecks(key string) bool {
+	if key != r.ownKey() || r.entries[""] != nil {
+		return false
+	}
+	value, _ := r.published(key) // without a replica there is no record
+	previous := decodeRecord(key, value)
+	return previous != nil && len(previous.Checks) > 0
+}
