@@ -233,7 +233,7 @@ func (m *Mesh) handshake(ctx context.Context, kind byte, addr string, self hello
 
 // handshakeWith is like handshake, but takes only the detours that the target allows.
 func (m *Mesh) handshakeWith(ctx context.Context, kind byte, addr string, self hello, to target) (net.Conn, hello, error) {
-	dctx, cancel := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
+	dctx, cancel := context.WithTimeout(ctx, m.transport.dialTimeoutTo(to))
 	name := to.name
 	conn, err := m.transport.dial(dctx, addr, to)
 	cancel()

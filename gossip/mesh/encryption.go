@@ -228,8 +228,8 @@ func (t *transport) connect(ctx context.Context, addr string, to target) (net.Co
 	}
 	rt := t.route(to.name)
 	reverse := to.reverse && rt != nil && rt.undialable
-	g, hasGateway := t.pickGateway()
-	if !reverse && (!hasGateway || to.hops == 0) {
+	gateways := t.gatewaysTo(to.name)
+	if !reverse && (len(gateways) == 0 || to.hops == 0) {
 		return t.connectDirectly(ctx, addr, to.name)
 	}
 	if rt == nil || !rt.skipDirect {
@@ -242,8 +242,7 @@ func (t *transport) connect(ctx context.Context, addr string, to target) (net.Co
 	if reverse {
 		return t.reverseDial(ctx, to.name)
 	}
-	conn, _, err := t.dialThrough(ctx, g, to)
-	return conn, err
+	return t.dialThroughAny(ctx, gateways, to)
 }
 
 // connectDirectly dials addr, which belongs to the named member unless name is empty.

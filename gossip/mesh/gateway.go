@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
 	"sync"
 	"time"
 
@@ -84,20 +83,60 @@ func (t *transport) gateways() []gatewayRoute {
 	return nil
 }
 
-// pickGateway returns one of the gateways that have an active link, round-robin.
-func (t *transport) pickGateway() (gatewayRoute, bool) {
-	all := t.gateways()
-	if len(all) == 0 {
-		return gatewayRoute{}, false
-	}
-	first := int(t.nextRelay.Add(1) % uint32(len(all)))
-	for i := range all {
-		if g := all[(first+i)%len(all)]; g.link != nil && g.link.active() {
-			return g, true
+// gatewaysTo returns the gateways that may reach the named member: the one that carried the
+// last stream to it, or else all that have an active link.
+func (t *transport) gatewaysTo(name string) (usable []gatewayRoute) {
+	last, _ := t.lastGateway.Load(name)
+	for _, g := range t.gateways() {
+		if g.link == nil || !g.link.active() {
+			continue
+		} else if g.name == last {
+			return []gatewayRoute{g}
 		}
+		usable = append(usable, g)
 	}
-	return gatewayRoute{}, false
+	return usable
 }
+
+// dialThroughAny opens a stream through the gateway that succeeds first. Gateways to
+// different sites reach different members, so it remembers that gateway.
+func (t *transport) dialThroughAny(ctx context.Context, gateways []gatewayRoute, to target) (conn net.Conn, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var wg sync.WaitGroup
+	var mu sync.Mutex // protects conn and err
+	for _, g := range gateways {
+		wg.Go(func() {
+			c, _, dialErr := t.dialThrough(ctx, g, to)
+			mu.Lock()
+			defer mu.Unlock()
+			switch {
+			case conn == nil && dialErr == nil:
+				conn, err = c, nil
+				t.lastGateway.Store(to.name, g.name)
+				cancel()
+			case conn == nil:
+				err = dialErr
+				t.lastGateway.CompareAndDelete(to.name, g.name)
+			case dialErr == nil:
+				c.Close()
+			}
+		})
+	}
+	wg.Wait()
+	return conn, err
+}
+
+// dialTimeoutTo returns the time limit for a dial. A detour takes about three times as many
+// round trips as a direct dial, and often crosses the internet.
+func (t *transport) dialTimeoutTo(to target) time.Duration {
+	if rt := t.route(to.name); to.reverse && rt != nil && rt.undialable || to.hops > 0 && len(t.gateways()) > 0 {
+		return t.detourTimeout()
+	}
+	return t.dialTimeout
+}
+
+func (t *transport) detourTimeout() time.Duration { return 3 * t.dialTimeout }
 
 // sendThroughGateway sends packet b to the named member through at most the given
 // number of gateways. It returns false if there is no gateway to use.
@@ -105,12 +144,13 @@ func (t *transport) sendThroughGateway(b []byte, name string, hops byte) bool {
 	if name == "" || hops == 0 {
 		return false
 	}
-	g, ok := t.pickGateway()
-	if ok {
-		p := binary.BigEndian.AppendUint64([]byte{magicByte, packetGateway}, memberID(name))
-		t.tunnel(g.link, append(append(p, hops-1), b...))
+	gateways := t.gatewaysTo(name)
+	if len(gateways) == 0 {
+		return false
 	}
-	return ok
+	p := binary.BigEndian.AppendUint64([]byte{magicByte, packetGateway}, memberID(name))
+	t.tunnel(gateways[t.nextRelay.Add(1)%uint32(len(gateways))].link, append(append(p, hops-1), b...))
+	return true
 }
 
 func isGatewayPacket(b []byte) bool {
@@ -216,22 +256,21 @@ func (m *Mesh) connectMember(ctx context.Context, id uint64, hops byte) (net.Con
 	if v.Status != StatusAlive && v.Status != StatusSuspect {
 		return nil, ErrUnknownMember
 	}
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
-	defer cancel()
 	to := target{name: v.Name, hops: hops}
+	ctx, cancel := context.WithTimeout(ctx, m.transport.dialTimeoutTo(to))
+	defer cancel()
 	// Any member can advertise any address, so check what listens there.
 	if at := (claim{v.Addr, v.Inc}); verified != at {
-		g, onward := m.transport.pickGateway()
-		direct := ctx
-		if onward = onward && hops > 0; onward {
+		gateways, direct := m.transport.gatewaysTo(v.Name), ctx
+		onward := len(gateways) > 0 && hops > 0
+		if onward {
 			var stop context.CancelFunc
 			direct, stop = context.WithTimeout(ctx, directDialTimeout)
 			defer stop()
 		}
 		switch err := m.verifyMember(direct, v.Name, v.Addr); {
 		case err != nil && onward: // the next gateway checks the address
-			conn, _, err := m.dialThrough(ctx, g, to)
-			return conn, err
+			return m.transport.dialThroughAny(ctx, gateways, to)
 		case err != nil:
 			return nil, err
 		}
@@ -262,63 +301,6 @@ func (m *Mesh) verifyMember(ctx context.Context, name, addr string) error {
 		return nil // the member is there, although it does not accept the connection now
 	}
 	return err
-}
-
-// searchGateways performs an actSearch, and reports the result to the roster.
-func (m *Mesh) searchGateways(ctx context.Context, a action) {
-	var found []gateway
-	direct := m.verifyMember(ctx, a.name, a.addr) == nil
-	if !direct {
-		found = m.askCandidates(ctx, a.name, a.candidates)
-	}
-	if len(found) > 0 { // the member may have come back between the two tests
-		again, cancel := context.WithTimeout(ctx, directDialTimeout)
-		if direct = m.verifyMember(again, a.name, a.addr) == nil; direct {
-			found = nil
-		}
-		cancel()
-	}
-	m.mu.Lock()
-	m.roster.searched(time.Now(), a.name, direct, found)
-	m.updateRoutes(time.Now())
-	m.mu.Unlock()
-	m.poke()
-}
-
-// askCandidates asks all candidates for a stream to the named member. It returns up to
-// maxRelays of those with the shortest path, in the order of the candidates.
-func (m *Mesh) askCandidates(ctx context.Context, name string, candidates []gateway) (found []gateway) {
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
-	defer cancel()
-	hops := make([]byte, len(candidates)) // 0 if the candidate failed
-	var wg sync.WaitGroup
-	for i, c := range candidates {
-		wg.Go(func() {
-			m.mu.Lock()
-			g := m.gatewayRoute(c)
-			m.mu.Unlock()
-			if conn, n, err := m.dialThrough(ctx, g, anyRoute(name)); err == nil {
-				conn.Close()
-				hops[i] = n
-			}
-		})
-	}
-	wg.Wait()
-	for n := byte(1); n <= maxGatewayHops && len(found) == 0; n++ {
-		for i, c := range candidates {
-			if hops[i] == n && len(found) < maxRelays && !slices.ContainsFunc(found, func(g gateway) bool { return g.name == c.name }) {
-				found = append(found, c)
-			}
-		}
-	}
-	return found
-}
-
-// noteBlocked records that a direct dial or a ping of the named member failed.
-func (m *Mesh) noteBlocked(name string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.roster.noteBlocked(time.Now(), name)
 }
 
 // relayedLinks returns the links that were not opened by a direct dial. m.mu must be

@@ -2,8 +2,10 @@ package mesh
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/backoff"
@@ -22,7 +24,8 @@ import (
 // a node searches on its account only while most of the node's own links are missing.
 const (
 	maxBlocked    = 32 // blocked members that a node remembers
-	maxCandidates = 6  // members that one search asks
+	maxGateways   = 8  // gateways of one node; each site that it reaches through gateways needs one
+	maxCandidates = 5  // members that one search asks, besides the current gateways
 
 	// searchDelay is how long a node that has all its links waits before it searches.
 	searchDelay = 10 * time.Second
@@ -46,7 +49,7 @@ type gateway struct {
 
 // gatewaySearch is the roster's state for finding gateways.
 type gatewaySearch struct {
-	gateways []gateway                // at most maxRelays; empty unless this node is partially connected
+	gateways []gateway                // at most maxGateways; empty unless this node is partially connected
 	blocked  map[string]blockedMember // by name; at most maxBlocked
 	stranded bool                     // a member is blocked, and most wanted links are missing
 
@@ -59,6 +62,7 @@ type gatewaySearch struct {
 type blockedMember struct {
 	inc   uint64
 	since time.Time // the first failure, or the last search that tested the member
+	via   []gateway // the result of the last search that found gateways to the member
 }
 
 // partial reports whether this node is partially connected, and so uses gateways.
@@ -78,7 +82,7 @@ func (r *roster) noteBlocked(now time.Time, name string) {
 		if s.blocked == nil {
 			s.blocked = make(map[string]blockedMember)
 		}
-		s.blocked[name] = blockedMember{m.Inc, now}
+		s.blocked[name] = blockedMember{inc: m.Inc, since: now}
 	}
 }
 
@@ -175,7 +179,7 @@ func (r *roster) gatewayCandidates(blocked string) (all []gateway) {
 		if seedAddr == rec.member.Addr {
 			seedAddr = ""
 		}
-		if g := (gateway{rec.member.Name, seedAddr}); len(all) < maxCandidates && !slices.Contains(all, g) {
+		if g := (gateway{rec.member.Name, seedAddr}); len(all) < len(r.search.gateways)+maxCandidates && !slices.Contains(all, g) {
 			all = append(all, g)
 		}
 	}
@@ -225,12 +229,31 @@ func (r *roster) searched(now time.Time, name string, direct bool, found []gatew
 		delete(s.blocked, name)
 		rec.unreachableInc, s.interval = 0, minSearchInterval // the network may have changed, so test the others soon
 	default:
-		s.blocked[name] = blockedMember{b.inc, now}
-		if len(found) > 0 {
-			s.gateways = found
+		if b.since = now; len(found) > 0 {
+			b.via = found
+		}
+		if s.blocked[name] = b; len(found) > 0 {
+			s.gateways = s.cover(found)
 		}
 	}
 	s.next = now.Add(r.jitter(s.interval))
+}
+
+// cover returns the gateways that a search found, and the current gateways that other
+// blocked members need because they are in other sites.
+func (s *gatewaySearch) cover(found []gateway) []gateway {
+	all := slices.Clone(found)
+	chosen := func(g gateway) bool {
+		return slices.ContainsFunc(all, func(c gateway) bool { return c.name == g.name })
+	}
+	for _, g := range s.gateways {
+		for _, b := range s.blocked {
+			if len(all) < maxGateways && slices.Contains(b.via, g) && !slices.ContainsFunc(b.via, chosen) {
+				all = append(all, g)
+			}
+		}
+	}
+	return all
 }
 
 func (r *roster) hasLinkedGateway() bool {
@@ -260,4 +283,66 @@ func (r *roster) gatewayRelays() (names []string) {
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+// searchGateways performs an actSearch, and reports the result to the roster.
+func (m *Mesh) searchGateways(ctx context.Context, a action) {
+	var found []gateway
+	direct := m.verifyMember(ctx, a.name, a.addr) == nil
+	if !direct {
+		found = m.askCandidates(ctx, a.name, a.candidates)
+	}
+	if len(found) > 0 { // the member may have come back between the two tests
+		again, cancel := context.WithTimeout(ctx, directDialTimeout)
+		if direct = m.verifyMember(again, a.name, a.addr) == nil; direct {
+			found = nil
+		}
+		cancel()
+	}
+	m.mu.Lock()
+	m.roster.searched(time.Now(), a.name, direct, found)
+	m.updateRoutes(time.Now())
+	for name := range m.transport.lastGateway.Range {
+		if m.roster.hasDeparted(name.(string)) {
+			m.transport.lastGateway.Delete(name)
+		}
+	}
+	m.mu.Unlock()
+	m.poke()
+}
+
+// askCandidates asks all candidates for a stream to the named member. It returns up to
+// maxRelays of those with the shortest path, in the order of the candidates.
+func (m *Mesh) askCandidates(ctx context.Context, name string, candidates []gateway) (found []gateway) {
+	ctx, cancel := context.WithTimeout(ctx, m.transport.detourTimeout())
+	defer cancel()
+	hops := make([]byte, len(candidates)) // 0 if the candidate failed
+	var wg sync.WaitGroup
+	for i, c := range candidates {
+		wg.Go(func() {
+			m.mu.Lock()
+			g := m.gatewayRoute(c)
+			m.mu.Unlock()
+			if conn, n, err := m.dialThrough(ctx, g, anyRoute(name)); err == nil {
+				conn.Close()
+				hops[i] = n
+			}
+		})
+	}
+	wg.Wait()
+	for n := byte(1); n <= maxGatewayHops && len(found) == 0; n++ {
+		for i, c := range candidates {
+			if hops[i] == n && len(found) < maxRelays && !slices.ContainsFunc(found, func(g gateway) bool { return g.name == c.name }) {
+				found = append(found, c)
+			}
+		}
+	}
+	return found
+}
+
+// noteBlocked records that a direct dial or a ping of the named member failed.
+func (m *Mesh) noteBlocked(name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.roster.noteBlocked(time.Now(), name)
 }

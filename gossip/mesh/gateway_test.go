@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -46,6 +47,11 @@ func (n *node) reaches(others ...*node) {
 				break
 			}
 			if time.Since(start) > waitTimeout {
+				for _, o := range others {
+					o.mu.Lock()
+					n.t.Logf("%s: gateways %v, relays %v, blocked %v", o.self.name, o.roster.search.gateways, o.nat.relays, slices.Sorted(maps.Keys(o.roster.search.blocked)))
+					o.mu.Unlock()
+				}
 				n.t.Fatalf("%s: %v", n.self.name, err)
 			}
 		}
@@ -84,6 +90,19 @@ func TestGateways(t *testing.T) {
 	}{
 		{"three sites", false, threeSites, threeSitesJoins, 0},
 		{"three sites, secured and one by one", true, threeSites, threeSitesJoins, 15 * time.Second},
+		{"three sites, secured and far apart", true, func(c *cluster) {
+			threeSites(c)
+			for _, pair := range [][2]string{{"pub", "gw"}, {"lan1", "gw"}, {"lan2", "gw"}, {"lan1", "pub"}, {"lan2", "pub"}} {
+				c.net.SetDelay(testnet.Route{From: pair[0], To: pair[1]}, 160*time.Millisecond)
+				c.net.SetDelay(testnet.Route{From: pair[1], To: pair[0]}, 160*time.Millisecond)
+			}
+		}, threeSitesJoins, 15 * time.Second},
+		{"three gateways", false, func(c *cluster) {
+			c.connect("gw1", "a1", "a2")
+			c.connect("gw2", "b1")
+			c.connect("gw3", "c1", "c2")
+			c.connect("gw1", "gw2", "gw3")
+		}, [][2]string{{"gw2", ""}, {"b1", "gw2"}, {"gw1", "gw2"}, {"a1", "gw1"}, {"gw3", "gw1"}, {"c1", "gw3"}, {"a2", "gw1"}, {"c2", "gw3"}}, 15 * time.Second},
 		{"two gateways", false, func(c *cluster) {
 			c.connect("gw1", "a1", "a2")
 			c.connect("gw2", "b1", "b2")

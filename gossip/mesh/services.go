@@ -106,6 +106,13 @@ func (m *Mesh) APIConnCount() (open, limit int) {
 	return m.api.open, m.api.limit
 }
 
+// GatewayConnCount returns the number of streams that this node carries as a gateway, and their limit.
+func (m *Mesh) GatewayConnCount() (open, limit int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.gateway.open, m.gateway.limit
+}
+
 // ServerConns is like APIConns, for connections that peers open with DialServer.
 func (m *Mesh) ServerConns() <-chan net.Conn { return m.server.conns }
 

@@ -60,6 +60,7 @@ type transport struct {
 	onReverseDial func(token, at uint64)
 	reverseDial   func(ctx context.Context, name string) (net.Conn, error)
 	dialThrough   func(ctx context.Context, g gatewayRoute, to target) (net.Conn, byte, error)
+	lastGateway   sync.Map          // by member name, the name of the gateway that last reached the member
 	onBlocked     func(name string) // called when a direct dial of a member fails
 
 	security            *vault.Vault // nil if traffic is not encrypted
@@ -279,9 +280,10 @@ func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport.
 func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(t.ctx, min(timeout, t.dialTimeout))
+	to := anyRoute(a.Name)
+	ctx, cancel := context.WithTimeout(t.ctx, min(timeout, t.dialTimeoutTo(to)))
 	defer cancel()
-	conn, err := t.dial(ctx, a.Addr, anyRoute(a.Name))
+	conn, err := t.dial(ctx, a.Addr, to)
 	if err != nil {
 		return nil, err
 	}

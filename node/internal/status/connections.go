@@ -18,6 +18,8 @@ type connectionLimit struct {
 func (r *Reporter) connectionLimits() []connectionLimit {
 	open, limit := r.cfg.Mesh.APIConnCount()
 	all := []connectionLimit{{connlimit.Usage{Open: open, Max: limit}, "peers"}}
+	open, limit = r.cfg.Mesh.GatewayConnCount()
+	all = append(all, connectionLimit{connlimit.Usage{Open: open, Max: limit}, "gateway"})
 	if server := r.cfg.API(); server != nil {
 		u := server.ConnUsage()
 		all = append(all, connectionLimit{u.Socket, "socket"}, connectionLimit{u.Address, "address"}, connectionLimit{u.Port, "port"}, connectionLimit{u.Clients, "clients"})
@@ -33,17 +35,19 @@ func connectionWarnings(limits []connectionLimit) (all []problem.Problem) {
 		if !l.High() {
 			continue
 		}
-		whose, fix := "of clients", "look for a client that leaks connections, or spread the clients over more nodes. "
+		whose, fix := "of clients", "look for a client that leaks connections, or spread the clients over more nodes. "+raise
 		switch l.name {
 		case "peers":
-			whose, fix = "from other nodes", "run the etcd and Consul endpoints on fewer agents. "
+			whose, fix = "from other nodes", "run the etcd and Consul endpoints on fewer agents. "+raise
+		case "gateway":
+			whose, fix = "that it carries as a gateway", "publish the addresses of more machines of this site"
 		case "socket":
-			whose, fix = "to the Unix socket", "look for a local process that leaks connections. "
+			whose, fix = "to the Unix socket", "look for a local process that leaks connections. "+raise
 		case "address", "port":
 			whose = "to " + l.Holder
 		}
 		all = append(all, problem.Problem{
-			Code: problem.Connections, Subject: l.name, Fix: fix + raise,
+			Code: problem.Connections, Subject: l.name, Fix: fix,
 			Cause: fmt.Sprintf("this node has %d connections %s, and refuses more than %d", l.Open, whose, l.Max),
 		})
 		if l.Holder != "" {
