@@ -1,6 +1,7 @@
 package group
 
 import (
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -14,4 +15,15 @@ func (g *Group) LastContact() time.Time {
 		return time.Now()
 	}
 	return g.raft.LastContact()
+}
+
+// Unreachable returns the voters that did not answer this replica's last request for a
+// pre-vote. A replica makes these requests only while it has no leader, and the result is
+// current only then.
+func (g *Group) Unreachable() []Server {
+	voters, _ := g.voters() // none if Raft has shut down
+	return slices.DeleteFunc(voters, func(v Server) bool {
+		_, failed := g.transport.unanswered.Load(v.ID)
+		return !failed
+	})
 }

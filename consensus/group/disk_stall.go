@@ -14,8 +14,8 @@ import (
 const StallTimeout = 5 * time.Second
 
 // errResigned is returned instead of sending a message, after this replica has given up
-// leadership of that term because its disk is stalled.
-var errResigned = errors.New("this server gave up Raft leadership because writes to its disk are stalled")
+// leadership of that term.
+var errResigned = errors.New("this server gave up Raft leadership because it cannot store or replicate log entries")
 
 // timed calls the function write. If the call takes longer than StallTimeout, the log
 // counts as stalled until the call returns.
@@ -41,7 +41,9 @@ func (g *Group) watchDisk() {
 	for {
 		select {
 		case <-g.log.stalls:
-			g.resign()
+			// This replica cannot win the election, because a candidate must persist its
+			// term before it requests votes.
+			g.resign("a write to the Raft log has not finished; check this server's disk", "after", StallTimeout)
 		case <-g.ctx.Done():
 			return
 		}
@@ -49,15 +51,13 @@ func (g *Group) watchDisk() {
 }
 
 // resign gives up the leadership of the current term, if this replica is the leader and
-// another voter could take over.
+// another voter could take over. It logs the reason, with the attributes attrs.
 //
 // A leadership transfer would not work. A transfer runs in Raft's main loop, which may
 // itself be blocked on the disk while other goroutines keep sending heartbeats. So the
 // replica stops sending messages for this term instead. The followers time out and
-// elect a leader, and the local Raft instance steps down when its lease expires. This
-// replica cannot win that election, because a candidate must persist its term before it
-// requests votes.
-func (g *Group) resign() {
+// elect a leader, and the local Raft instance steps down when its lease expires.
+func (g *Group) resign(reason string, attrs ...any) {
 	term, leads := g.leaderTerm()
 	if !leads || !g.hasOtherVoters() {
 		return
@@ -67,7 +67,7 @@ func (g *Group) resign() {
 		g.cfg.Heartbeats.StopAll()
 	}
 	g.leadership.end(term)
-	g.cfg.Logger.Warn("leader steps down: a write to the Raft log has not finished; check this server's disk", "after", StallTimeout, "term", term)
+	g.cfg.Logger.Warn("leader steps down: "+reason, append(attrs, "term", term)...)
 }
 
 func (g *Group) hasOtherVoters() bool {
@@ -75,6 +75,5 @@ func (g *Group) hasOtherVoters() bool {
 	return err == nil && len(voters) > 1
 }
 
-// hasResigned reports whether this replica gave up leadership of the given term because
-// its disk stalled.
+// hasResigned reports whether this replica gave up leadership of the given term.
 func (t *transport) hasResigned(term uint64) bool { return term != 0 && t.resigned.Load() == term }

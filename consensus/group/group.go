@@ -108,6 +108,7 @@ func Open(c Config) (*Group, error) {
 		g.work.Go(func() { g.reclaimSpace(fsm) })
 	}
 	g.work.Go(func() { g.Lead(g.ctx, (&commitNotifier{g: g}).run) })
+	g.work.Go(func() { g.Lead(g.ctx, g.watchPaths) })
 	g.reads = newReader(g)
 	g.work.Go(g.reads.run)
 	return g, nil

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/heartbeat"
 	"github.com/meshkv/meshkv/consensus/raftnet"
 )
@@ -26,15 +27,19 @@ import (
 //   - A pipeline drops empty appends whose commit index the follower already knows.
 //     Raft creates one per follower after every commitTimeout.
 //   - It sends nothing for a term that the leader has resigned; see Group.resign.
+//   - It records which voters do not answer pre-votes, and asks for none while the replica
+//     abstains; see Group.watchPaths.
 type transport struct {
 	*raftnet.Member
-	progress   *progress
-	capCommit  func(commit uint64) uint64
-	onStart    func()          // called just before Raft starts its goroutines
-	heartbeats *heartbeat.Line // nil if heartbeats are not coalesced
-	resigned   atomic.Uint64   // the last term in which this replica gave up leadership because its disk stalled
-	closing    sync.Once
-	closed     chan struct{}
+	progress     *progress
+	capCommit    func(commit uint64) uint64
+	onStart      func()          // called just before Raft starts its goroutines
+	heartbeats   *heartbeat.Line // nil if heartbeats are not coalesced
+	resigned     atomic.Uint64   // the last term in which this replica gave up leadership
+	abstainUntil atomic.Pointer[time.Time]
+	unanswered   sync.Map // IDs of the voters to which the last pre-vote request failed
+	closing      sync.Once
+	closed       chan struct{}
 }
 
 func newTransport(m *raftnet.Member, p *progress, capCommit func(commit uint64) uint64, h *heartbeat.Line) *transport {
@@ -159,6 +164,20 @@ func (t *transport) awaitReachable(id raft.ServerID) {
 	case <-timer.C:
 	case <-t.closed:
 	}
+}
+
+// RequestPreVote implements raft.WithPreVote.
+func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	if until := t.abstainUntil.Load(); until != nil && time.Now().Before(*until) {
+		return errAbstains
+	}
+	err := t.Member.RequestPreVote(id, to, req, resp)
+	if err != nil {
+		t.unanswered.Store(string(id), nil)
+	} else {
+		t.unanswered.Delete(string(id))
+	}
+	return err
 }
 
 // InstallSnapshot implements raft.Transport.

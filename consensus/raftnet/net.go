@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/streams"
 )
@@ -54,6 +55,9 @@ type Net struct {
 
 	mu      sync.RWMutex // protects members
 	members map[string]*Member
+
+	pathMu sync.Mutex      // protects paths
+	paths  map[string]path // by replica address
 }
 
 // Open returns a Net that uses the streams of mux, and starts serving requests. The
@@ -63,7 +67,7 @@ func Open(mux *streams.Mux, o *calls.Options) (*Net, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open Raft stream layer: %w", err)
 	}
-	n := &Net{mux: mux, layer: layer, members: make(map[string]*Member)}
+	n := &Net{mux: mux, layer: layer, members: make(map[string]*Member), paths: make(map[string]path)}
 	opt := calls.Options{}
 	if o != nil {
 		opt = *o
@@ -122,8 +126,10 @@ func (n *Net) unregister(m *Member) {
 	}
 }
 
-// notifyBroken tells every member's Observer that the connection to addr has closed.
+// notifyBroken tells every member's Observer that the connection to addr has closed,
+// and makes the next probe due.
 func (n *Net) notifyBroken(addr string) {
+	n.updatePath(addr, func(p *path) { p.probedAt = time.Time{} })
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	for _, m := range n.members {
