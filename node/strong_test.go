@@ -3,11 +3,14 @@ package node_test
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/node"
 )
 
 func TestStrongKeyspaceFromEveryNode(t *testing.T) {
@@ -47,6 +50,37 @@ func TestStrongKeyspaceFromEveryNode(t *testing.T) {
 			if err := held.Unlock(ctx); err != nil {
 				t.Fatalf("unlock at %s: %v", n.Name(), err)
 			}
+		}
+	})
+}
+
+// A follower that cannot reach the leader forwards calls through the other follower. In a
+// sparse topology it has no link to the leader, whose loss would reveal the fault.
+func TestFollowerCutOffFromLeaderInSparseTopology(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		servers := cluster.Form(nodetest.Shape{Servers: 3, Agents: 21, Configure: func(cfg *node.Config) {
+			if cfg.Logger = slog.New(slog.DiscardHandler); !cfg.Server {
+				cfg.Durability = node.DurabilityMemory
+			}
+		}})[:3]
+		cluster.CreateStrong("ks", 3)
+		for _, follower := range servers {
+			info, err := follower.Node.StrongInfo(t.Context(), "ks")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if info.Leader == follower.Name() {
+				continue
+			}
+			cluster.Net.Block(testnet.Route{From: follower.Name(), To: info.Leader, Traffic: testnet.Streams})
+			cluster.Net.Block(testnet.Route{From: info.Leader, To: follower.Name(), Traffic: testnet.Streams})
+			nodetest.Settle(5 * time.Second)
+			if _, err := open(t, follower, "ks").Put(within(t, 5*time.Second), "k", nil, nil); err != nil {
+				t.Errorf("put at %s, which cannot reach the leader %s: %v", follower.Name(), info.Leader, err)
+			}
+			cluster.Net.Heal()
+			nodetest.Settle(2 * time.Second)
 		}
 	})
 }
