@@ -465,6 +465,27 @@ func TestCutOffSyncSurvivesRestartAndWarns(t *testing.T) {
 	})
 }
 
+// Once the only complete replica is removed, the initial sync ends. It does not wait for a
+// replica that was waiting too and has failed since, because a fleet always has such members.
+func TestInitialSyncIgnoresLaterFailures(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		a, b := joinAfterReplicaStopped(t, cluster)
+		cluster.Start(node.Config{Name: "c", Join: []string{b.Node.MeshAddr()}})
+		d := cluster.Start(node.Config{Name: "d", Join: []string{b.Node.MeshAddr()}})
+		nodetest.Settle(time.Minute)
+		d.Crash()
+		nodetest.Settle(time.Minute)
+		if _, err := open(t, b, "ks").Get(t.Context(), "k", nil); !errors.Is(err, client.ErrJoining) {
+			t.Errorf("Get while a may return = %v, want ErrJoining", err)
+		}
+		if err := b.Node.ForceLeave(t.Context(), a.Name()); err != nil {
+			t.Fatal(err)
+		}
+		awaitSynced(t, open(t, b, "ks"))
+	})
+}
+
 // A replica that has stored only its own writes is still joining after a restart. Once its
 // initial sync has finished, it is complete after the next restart.
 func TestJoiningReplicaWithOwnWritesSurvivesRestart(t *testing.T) {

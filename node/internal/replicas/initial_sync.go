@@ -51,6 +51,7 @@ type initialSync struct {
 	stalledSince time.Time    // when the linked peers ran out of data to send; zero while they have more
 	cutOffSince  time.Time    // zero unless the state is SyncCutOff
 	others       replicaCount // as of the last call of stalledFor
+	awaited      []string     // see countAwaited; nil until it is decided
 }
 
 func newInitialSync() *initialSync {
@@ -81,6 +82,26 @@ func (s *initialSync) stalledFor(now time.Time, stalled bool, others replicaCoun
 		s.stalledSince = now
 	}
 	return now.Sub(s.stalledSince)
+}
+
+// countAwaited returns how many of the failed replicas may have the missing data, for a sync
+// that has been stalled for the duration d.
+//
+// After stalledJoinTimeout, the live replicas are taken to have no data, so only those that
+// were failed at that time count from then on. Otherwise the sync would never end in a
+// fleet that always has a failed member.
+func (s *initialSync) countAwaited(others replicaCount, d time.Duration) (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.awaited == nil && others.complete && others.linked > 0 && d >= stalledJoinTimeout {
+		s.awaited = append([]string{}, others.failed...)
+	}
+	for _, name := range others.failed {
+		if s.awaited == nil || slices.Contains(s.awaited, name) {
+			n++
+		}
+	}
+	return n
 }
 
 // noteState records when the sync entered the state SyncCutOff.
@@ -126,7 +147,7 @@ type stalledSync struct {
 	nodeLinked   bool // the node has a link to any other node
 	// These fields count the keyspace's other replicas. linked counts those that have a
 	// link but are in their own initial sync, unlinked those that are alive but have no
-	// link, and failed those that are down.
+	// link, and failed those that are down and may have data.
 	linked, unlinked, failed int
 }
 
@@ -165,9 +186,10 @@ func (s *Set) syncStateOf(r *Replica) SyncState {
 		return SyncRunning
 	}
 	others := s.countReplicas(r, progress.Peers)
+	d := r.sync.stalledFor(time.Now(), true, others)
 	stalled := stalledSync{
-		duration: r.sync.stalledFor(time.Now(), true, others), membersKnown: others.complete, nodeLinked: s.cfg.Links.Len() > 0,
-		linked: others.linked, unlinked: len(others.unlinked), failed: len(others.failed),
+		duration: d, membersKnown: others.complete, nodeLinked: s.cfg.Links.Len() > 0,
+		linked: others.linked, unlinked: len(others.unlinked), failed: r.sync.countAwaited(others, d),
 	}
 	if stalled.failed > 0 && r.Serves() && s.isNewKeyspace(r.ID.Name) {
 		stalled.failed = 0 // the keyspace is new, so failed replicas cannot have older data to wait for
