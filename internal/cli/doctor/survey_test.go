@@ -18,10 +18,11 @@ import (
 
 // A fleet is a fake cluster of 1,000 nodes, named n0 to n999.
 type fleet struct {
-	members []client.Member
-	latency time.Duration              // of a status call
-	down    func(from, to string) bool // whether one node sees another as failed
-	lists   atomic.Int64               // member lists served
+	members  []client.Member
+	latency  time.Duration               // of a status call
+	down     func(from, to string) bool  // whether one node sees another as failed
+	warnings map[string][]client.Problem // by node
+	lists    atomic.Int64                // member lists served
 }
 
 func newFleet(down func(from, to string) bool) *fleet {
@@ -68,7 +69,24 @@ func (n fleetNode) Status(context.Context) (client.Status, error) {
 			alive++
 		}
 	}
-	return client.Status{Name: n.name, Members: map[client.MemberStatus]int{client.MemberAlive: alive}}, nil
+	st := client.Status{Name: n.name, Members: map[client.MemberStatus]int{client.MemberAlive: alive}}
+	if problems := n.fleet.warnings[n.name]; problems != nil {
+		st.Diagnosis = &client.Diagnosis{Problems: problems, Time: time.Now()}
+	}
+	return st, nil
+}
+
+// Only the member that seals a keyspace knows that sealing has stalled.
+func TestWarningOfOneDistantNode(t *testing.T) {
+	f := newFleet(func(_, _ string) bool { return false })
+	f.warnings = map[string][]client.Problem{"n777": {{Code: problem.SealingStalled, Subject: "ks", Cause: "keyspace ks: its version vector keeps growing"}}}
+	e, err := Collect(t.Context(), f.dialer())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if found := Summarize(Diagnose(e)); len(found) != 1 || found[0].Code != problem.SealingStalled || !slices.Equal(found[0].Nodes, []string{"n777"}) {
+		t.Errorf("doctor at n0 found %+v, want the warning of n777", found)
+	}
 }
 
 func TestLargeCluster(t *testing.T) {
