@@ -20,8 +20,8 @@ import (
 // operation's argument, and is complete only when the operation returns.
 type nodeState struct {
 	Mark uint64 `json:"mark"` // the counter from Node.State, which changes with every start, exit and signal
-	// Disrupted is set if the node was not running throughout, or rejected the write
-	// because a fault had filled its disk.
+	// Disrupted is set if the node was not running throughout, or failed the write
+	// because a fault had filled its disk or made it hang.
 	Disrupted bool `json:"upset,omitempty"`
 }
 
@@ -74,6 +74,9 @@ func (s *Site) localOp(ctx context.Context, id int, at Node, name string, do fun
 			err = nil
 		}
 		if after, _ := at.State(); after != before || errors.Is(err, client.ErrFull) && (full || at.Full()) {
+			in.Disrupted = true
+		}
+		if disk, ok := at.(interface{ DiskHung() bool }); ok && errors.Is(err, client.ErrUnknownOutcome) && disk.DiskHung() {
 			in.Disrupted = true
 		}
 		return nil, OutcomeOf(err), err

@@ -35,6 +35,13 @@ func newDisk(m *Machine) *Disk {
 // Hang blocks every fsync until Heal or Fail.
 func (d *Disk) Hang() { d.setFault(true, nil) }
 
+// Hung reports whether Hang is in effect. Any goroutine may call it.
+func (d *Disk) Hung() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.hung
+}
+
 // Fail makes every fsync return err until Heal.
 func (d *Disk) Fail(err error) { d.setFault(false, err) }
 
