@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/operator"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/node"
 )
@@ -117,8 +119,11 @@ func TestF4IncarnationsAreForgotten(t *testing.T) {
 
 // Version vectors level off in a fleet that always has failed members, although values
 // are overwritten all the time, and some processes die before they take part in sealing.
+// The long variant also checks the heap and the idle traffic.
 func TestSealingUnderChurn(t *testing.T) {
-	t.Parallel()
+	if !tier.Long() { // the heap belongs to the whole process
+		t.Parallel()
+	}
 	const day = 10 * time.Second
 	size, days := tier.Size(5, 100), tier.Size(21, 90)
 	renew, retire := tier.Size(2*day, 7*day), tier.Size(4*day, 37*day)
@@ -139,36 +144,57 @@ func TestSealingUnderChurn(t *testing.T) {
 		for range size {
 			live = append(live, start())
 		}
+		crash := func(m *nodetest.Machine) {
+			m.Crash()
+			m.Node = nil // the cluster retains the machine
+		}
+		heap := operator.Resource{Name: "heap in kB per node", Noise: 0.05}
+		traffic := operator.Resource{Name: "idle bytes per second and node", Noise: 0.1}
 		replaced := max(1, size/10)
 		var entries, records []int // by day
 		for d := range days {
 			for range replaced {
-				live[0].Crash()
+				crash(live[0])
 				live = append(live[1:], start())
 				nodetest.Settle(day / 2 / time.Duration(replaced))
 			}
-			start().Crash()
+			crash(start())
 			for i, m := range live {
 				mustPut(t, open(t, m, "ks"), fmt.Sprint(i*(d+1)%size), "v", nil)
 			}
-			nodetest.Settle(day / 2)
+			nodetest.Settle(day / 4)
+			sent := cluster.Net.Sent()
+			nodetest.Settle(day / 4) // no node joins or writes
+			if tier.Long() && d >= days/3 {
+				var memory runtime.MemStats
+				runtime.GC()
+				runtime.ReadMemStats(&memory)
+				heap.Samples = append(heap.Samples, float64(memory.HeapAlloc)/1e3/float64(size))
+				traffic.Samples = append(traffic.Samples, float64(cluster.Net.Sent()-sent)/(day/4).Seconds()/float64(size))
+			}
 			st := statusOf(t, live[0])
 			sum := 0
 			for _, ks := range st.Keyspaces {
 				sum += ks.ClockEntries
 			}
 			entries, records = append(entries, sum), append(records, keyspaceStatus(t, live[0], "_seals").Cells)
+			t.Logf("day %d at %v: %d clock entries, %d sealing records, members %v", d, time.Now().Format(time.TimeOnly), sum, records[d], st.Members)
 			if n := st.Drops["rejected_cell"]; n > 0 {
 				t.Fatalf("day %d: %d values were rejected", d, n)
 			}
 		}
-		t.Logf("clock entries by day: %v; sealing records: %v", entries, records)
 		middle, last := slices.Max(entries[days/3:2*days/3]), slices.Max(entries[2*days/3:])
 		if last > middle+middle/5 {
 			t.Errorf("the version vectors grew from at most %d entries to %d", middle, last)
 		}
 		if most := slices.Max(records); most > 2*size*len(statusOf(t, live[0]).Keyspaces) {
 			t.Errorf("%d sealing records have accumulated", most)
+		}
+		if tier.Long() {
+			t.Logf("from day %d: %s: %.0f; %s: %.0f", days/3, heap.Name, heap.Samples, traffic.Name, traffic.Samples)
+			if v := operator.CheckLevel([]operator.Resource{heap, traffic}); v != nil {
+				t.Error(v)
+			}
 		}
 	})
 }
