@@ -89,7 +89,7 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 	if strings.Contains(a.addr, ",") {
 		return usererr.Usagef("--addr: 'meshkv net run' talks only to this host's agent; pass a single address")
 	}
-	runtime, err := chooseRuntime(o.runtime, o.dir)
+	runtime, err := chooseRuntime(ctx, o.runtime, o.dir)
 	if err != nil {
 		return err
 	}
@@ -100,7 +100,7 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 	defer c.Close()
 	resolver.Catalog = netCatalog(c)
 	return containernet.Run(ctx, containernet.Options{
-		Cluster: c, Catalog: resolver.Catalog, Kernel: k, Runtime: engine.Open(runtime), Dir: o.dir, Logger: log,
+		Cluster: c, Catalog: resolver.Catalog, Kernel: k, Bridge: k, Runtime: engine.Open(runtime), Dir: o.dir, Logger: log,
 		Underlay: o.underlay, MTU: o.mtu, ServeDNS: resolver.Serve,
 		Ready: func(h containernet.Host) {
 			log.Info("container network is ready", "node", h.Name, "subnet", h.Subnet, "mtu", h.MTU, "usage", netUsage(h))
@@ -112,9 +112,9 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 // netUsage says how to attach a container to the network on h.
 func netUsage(h containernet.Host) string {
 	if h.Runtime == containernet.CNI {
-		return fmt.Sprintf("use the CNI network %s, with the name server %v", containernet.NetworkName, h.Gateway())
+		return fmt.Sprintf("use the CNI network %s, with the name server %v", containernet.NetworkName, containernet.DNSAddr)
 	}
-	return fmt.Sprintf("%s run --network %s --dns %v --name NAME IMAGE", h.Runtime, containernet.NetworkName, h.Gateway())
+	return fmt.Sprintf("%s run --network %s --dns %v --name NAME IMAGE", h.Runtime, containernet.NetworkName, containernet.DNSAddr)
 }
 
 // awaitLocalAgent connects to the agent, and waits for it if necessary. It returns nil
@@ -146,7 +146,7 @@ func (a *app) awaitLocalAgent(ctx context.Context, log *slog.Logger) (remote.Nod
 
 // chooseRuntime completes the runtime that the flags select, from the stored state or by
 // detection.
-func chooseRuntime(flags containernet.RuntimeSpec, dir string) (containernet.RuntimeSpec, error) {
+func chooseRuntime(ctx context.Context, flags containernet.RuntimeSpec, dir string) (containernet.RuntimeSpec, error) {
 	s, err := containernet.LoadState(dir)
 	if err != nil && !errors.Is(err, containernet.ErrNotJoined) {
 		return flags, err
@@ -161,5 +161,8 @@ func chooseRuntime(flags containernet.RuntimeSpec, dir string) (containernet.Run
 		spec.Path = cmp.Or(spec.Path, s.Runtime.Path)
 	}
 	spec.Path, err = filepath.Abs(strings.TrimPrefix(cmp.Or(spec.Path, engine.DefaultPath(spec.Kind)), "unix://"))
-	return spec, err
+	if spec.Path == s.Runtime.Path && s.Runtime.Kind == containernet.Podman { // even if it is down, and its socket is Docker's
+		return s.Runtime, err
+	}
+	return engine.Identify(ctx, spec), err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/containernet/engine"
 	"github.com/meshkv/meshkv/internal/containernet/kernel"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/problem"
@@ -22,7 +23,7 @@ func (a *app) netStatusCommand() *cobra.Command {
 		Use:   "status",
 		Short: "List the hosts of the container network, and test the path to each",
 		Long: "List the hosts and their subnets. On a host of the network, also send packets that fill the MTU to every other\n" +
-			"host and to its containers, and name the cause of each failure. The command needs no quorum.\n" +
+			"host, try DNS and TCP from this host's containers, and name the cause of each failure. It needs no quorum.\n" +
 			"Exit code 0: no problem was found; 1: there are problems; 3: no host has joined.",
 		Example: "  sudo meshkv net status",
 		Args:    exactArgs(),
@@ -54,7 +55,9 @@ func examineNet(ctx context.Context, c remote.Node, dir string) (r containernet.
 	err = withKernel(func(k kernel.System) error {
 		running, err := containernet.Running(k, dir)
 		if err == nil {
-			r, err = containernet.Examine(ctx, containernet.ExamineOptions{Cluster: c, Catalog: netCatalog(c), Local: &s, Running: running, Prober: k})
+			r, err = containernet.Examine(ctx, containernet.ExamineOptions{
+				Cluster: c, Catalog: netCatalog(c), Local: &s, Running: running, Prober: k, Containers: k, Runtime: engine.Open(s.Runtime),
+			})
 		}
 		return err
 	})
@@ -132,6 +135,9 @@ func (a *app) printNetTable(r containernet.Report) error {
 		return err
 	}
 	printProblems(a.stdout, r.Problems)
+	for _, note := range r.Notes {
+		fmt.Fprintln(a.stdout, "note:", display.Printable(note))
+	}
 	if len(r.Problems) == 0 {
 		fmt.Fprintln(a.stderr, display.Printable(usage))
 	}

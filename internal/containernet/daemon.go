@@ -53,6 +53,8 @@ type Options struct {
 	Underlay string
 	// MTU is the containers' MTU. Default: the largest that the underlay allows.
 	MTU int
+	// Bridge is normally the same system as Kernel.
+	Bridge Bridge
 	// ServeDNS serves DNS for the containers of h until ctx is done. It calls listening
 	// once it has bound its port. The daemon calls ServeDNS again if it fails.
 	ServeDNS func(ctx context.Context, h Host, listening func()) error
@@ -69,7 +71,7 @@ type daemon struct {
 	stop  context.CancelCauseFunc
 
 	// Each channel wakes the task of that name.
-	routes, announcement, allocation, containers chan struct{}
+	routes, announcement, allocation chan struct{}
 	// create passes requests to create the runtime's network to the goroutine that owns
 	// the kernel, which replies on the given channel.
 	create chan chan error
@@ -93,7 +95,7 @@ func Run(ctx context.Context, o Options) error {
 	defer unlock()
 	d := &daemon{
 		Options: o, problems: map[string]string{}, create: make(chan chan error),
-		routes: make(chan struct{}, 1), announcement: make(chan struct{}, 1), allocation: make(chan struct{}, 1), containers: make(chan struct{}, 1),
+		routes: make(chan struct{}, 1), announcement: make(chan struct{}, 1), allocation: make(chan struct{}, 1),
 	}
 	if d.state, err = join(ctx, o); err == nil {
 		err = d.run(ctx)
@@ -143,15 +145,8 @@ func (d *daemon) run(ctx context.Context) (err error) {
 		wg.Go(func() { repeat(ctx, d.announcement, confirmInterval, d.announce) })
 		repeat(ctx, d.allocation, confirmInterval, d.confirm)
 	})
-	ready := sync.OnceFunc(func() { d.Ready(d.self()) })
-	wg.Go(func() {
-		repeat(ctx, d.containers, runtimeInterval, func(ctx context.Context) error { return d.syncRuntime(ctx, ready) })
-	})
-	wg.Go(func() {
-		d.keepRunning(ctx, "events", func(working func()) error {
-			return d.Runtime.Watch(ctx, func() { working(); wait.Notify(d.containers) })
-		})
-	})
+	wg.Go(func() { d.followRuntime(ctx) })
+	defer d.releaseDNS(ctx)
 	wg.Go(func() {
 		d.keepRunning(ctx, "DNS", func(working func()) error { return d.ServeDNS(ctx, d.self(), working) })
 	})
@@ -251,34 +246,6 @@ func (d *daemon) createNetwork(ctx context.Context) error {
 		}
 	}
 	return d.Runtime.Create(ctx, d.self())
-}
-
-// syncRuntime creates the runtime's network if it is missing, calls ready, and
-// publishes the names of the containers.
-func (d *daemon) syncRuntime(ctx context.Context, ready func()) error {
-	exists, err := d.Runtime.Inspect(ctx, d.self())
-	if !exists && err == nil {
-		reply := make(chan error, 1)
-		select {
-		case d.create <- reply:
-			err = <-reply
-		case <-ctx.Done():
-			err = ctx.Err()
-		}
-		exists = err == nil
-	}
-	d.report(ctx, "runtime", err)
-	if !exists {
-		return err
-	}
-	ready()
-	containers, err := d.Runtime.Containers(ctx)
-	if err == nil {
-		subnet := d.self().Subnet
-		err = publishNames(ctx, d.Catalog, slices.DeleteFunc(containers, func(c Container) bool { return !subnet.Contains(c.Addr) }), d.Logger)
-	}
-	d.report(ctx, "names", err)
-	return err
 }
 
 // announce writes the host's record unless the stored one is up to date.
@@ -389,11 +356,4 @@ func (d *daemon) report(ctx context.Context, task string, err error) {
 		d.Logger.Info("task works again", "task", task)
 	}
 	wait.Notify(d.announcement)
-}
-
-// containersOf lists the containers of r, within callTimeout.
-func containersOf(ctx context.Context, r Runtime) ([]Container, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	return r.Containers(ctx)
 }

@@ -117,7 +117,7 @@ func TestOnlyJoiningAndLeavingNeedAQuorum(t *testing.T) {
 		b.run()
 		a.powerOff()
 		a.run()
-		web := Container{"web", subnet.Addr().Next().Next()}
+		web := Container{Name: "web", Addr: subnet.Addr().Next().Next()}
 		a.runtime.set(web)
 		b.awaitName("web", web.Addr)
 		a.runtime.set()
@@ -188,7 +188,7 @@ func TestForceLeave(t *testing.T) {
 			server, away, next := hosts[0], hosts[1], hosts[2]
 			server.join()
 			subnet := away.join()
-			away.runtime.set(Container{"web", subnet.Addr().Next().Next()})
+			away.runtime.set(Container{Name: "web", Addr: subnet.Addr().Next().Next()})
 			server.awaitName("web", subnet.Addr().Next().Next())
 			awaitAgreement(t, server, away)
 

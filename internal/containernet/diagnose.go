@@ -18,8 +18,6 @@ const (
 	smallProbe = 64 // bytes
 	// maxConcurrentPeers bounds how many peers are probed at once.
 	maxConcurrentPeers = 128
-	// maxProbedContainers bounds how many containers of one peer are probed.
-	maxProbedContainers = 3
 	// mtuResolution is the precision, in bytes, to which the path MTU is measured.
 	mtuResolution = 8
 )
@@ -53,7 +51,8 @@ type HostStatus struct {
 type Report struct {
 	Self     string            `json:"self"` // name of the probing host; empty if nothing was probed
 	Hosts    []HostStatus      `json:"hosts"`
-	Problems []problem.Problem `json:"-"` // each concerns exactly one host
+	Problems []problem.Problem `json:"-"`               // each concerns exactly one host
+	Notes    []string          `json:"notes,omitempty"` // remarks about the probing host that are not problems
 }
 
 // ExamineOptions configure [Examine].
@@ -63,9 +62,11 @@ type ExamineOptions struct {
 	// ignores the remaining fields.
 	Local *State
 	// Running reports whether this host's daemon runs.
-	Running bool
-	Prober  Prober
-	Catalog client.ServiceCatalog // provides containers to probe
+	Running    bool
+	Prober     Prober
+	Containers ContainerProber
+	Runtime    Runtime
+	Catalog    client.ServiceCatalog // provides containers to probe
 }
 
 // Examine lists the hosts, and probes the path from this host to each of the others. It
@@ -126,9 +127,13 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions) error {
 	if cause, fix, err := o.Prober.ForwardingBlocked(ctx, self); err != nil {
 		return err
 	} else if cause != "" {
-		r.Problems = append(r.Problems, hostProblem(problem.NetForward, self.Name, "on "+self.Name+", "+cause, fix))
+		r.add(problem.NetForward, cause, fix)
 	}
 
+	local, err := r.probeContainers(ctx, o)
+	if err != nil {
+		return err
+	}
 	containers, err := containerAddrs(ctx, o.Catalog)
 	if err != nil { // the tunnels can still be probed
 		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, "containers were not probed: "+err.Error(), "check the agent with 'meshkv status'"))
@@ -145,7 +150,10 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions) error {
 			wg.Go(func() {
 				defer func() { <-slots }()
 				p := pinger{Prober: o.Prober}
-				if problems[i] = p.examine(ctx, self, h, containers); p.err != nil {
+				if problems[i] = p.examine(ctx, self, h); p.err == nil && problems[i].Code == "" {
+					problems[i], p.err = local.probePeer(h.Host, containers)
+				}
+				if p.err != nil {
 					problems[i], errs[i] = problem.Problem{}, p.err
 				} else if h.Probe = string(problems[i].Code); h.Probe == "" {
 					h.Probe = "ok"
@@ -175,9 +183,9 @@ func (p *pinger) reaches(ctx context.Context, to netip.Addr, size int) (replied 
 	return replied
 }
 
-// examine narrows down the cause of a failure with three probes: a small packet to the
-// peer's tunnel, one that fills the MTU, and one that the peer must forward to a container.
-func (p *pinger) examine(ctx context.Context, self Host, peer *HostStatus, containers []netip.Addr) problem.Problem {
+// examine narrows down the cause of a failure with two probes: a small packet to the
+// peer's tunnel, and one that fills the MTU.
+func (p *pinger) examine(ctx context.Context, self Host, peer *HostStatus) problem.Problem {
 	if !p.reaches(ctx, peer.TunnelAddr(), smallProbe) {
 		if !p.reaches(ctx, peer.Underlay, smallProbe) && peer.Agent != client.MemberAlive {
 			return hostDown(*peer)
@@ -206,15 +214,7 @@ func (p *pinger) examine(ctx context.Context, self Host, peer *HostStatus, conta
 		return hostProblem(problem.NetMTU, peer.Name, fmt.Sprintf("wrong MTU: %s uses %d, but %s uses %d", peer.Name, peer.MTU, self.Name, self.MTU),
 			fmt.Sprintf("use 'meshkv net run --mtu %d' on all hosts", mtu))
 	}
-
-	there := slices.DeleteFunc(slices.Clone(containers), func(ip netip.Addr) bool { return !peer.Subnet.Contains(ip) })
-	there = there[:min(len(there), maxProbedContainers)]
-	if len(there) == 0 || slices.ContainsFunc(there, func(ip netip.Addr) bool { return p.reaches(ctx, ip, mtu) }) {
-		return problem.Problem{}
-	}
-	return hostProblem(problem.NetForward, peer.Name,
-		fmt.Sprintf("%s answers through the tunnel, but its container at %v does not: a FORWARD policy or rule on %[1]s probably drops the packets", peer.Name, there[0]),
-		fmt.Sprintf("run 'meshkv net status' on %s, which names the chain", peer.Name))
+	return problem.Problem{}
 }
 
 // Running reports whether a daemon uses the state directory.

@@ -107,6 +107,7 @@ type fakeRuntime struct {
 	mu         sync.Mutex // protects the fields below
 	exists     bool
 	containers []Container
+	down       bool // it does not answer, although its containers may run
 }
 
 func (r *fakeRuntime) with(f func()) {
@@ -123,9 +124,25 @@ func (r *fakeRuntime) set(containers ...Container) {
 func (r *fakeRuntime) Spec() RuntimeSpec { return RuntimeSpec{Kind: Docker} }
 
 func (r *fakeRuntime) Inspect(context.Context, Host) (exists bool, err error) {
-	r.with(func() { exists = r.exists })
-	return exists, nil
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.down {
+		return false, errors.New("the runtime is down")
+	}
+	return r.exists, nil
 }
+
+func (r *fakeRuntime) Attachments(Host) (attached []Attachment, complete bool, err error) {
+	r.with(func() {
+		for _, c := range r.containers {
+			attached = append(attached, Attachment{Addr: c.Addr})
+		}
+	})
+	return attached, true, nil
+}
+
+func (r *fakeRuntime) AddRoutes(Host, Attachment) error       { return nil }
+func (r *fakeRuntime) ReleaseDNS(context.Context, Host) error { return nil }
 
 func (r *fakeRuntime) Create(context.Context, Host) error {
 	r.with(func() { r.exists = true })
@@ -173,7 +190,7 @@ func newHost(t *testing.T, m *nodetest.Machine, number int) *testHost {
 	}
 	close(h.done)
 	h.options = Options{
-		Kernel: h.kernel, Runtime: h.runtime, Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)).With("host", m.Name()),
+		Kernel: h.kernel, Runtime: h.runtime, Bridge: h.runtime, Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)).With("host", m.Name()),
 		Ready:    func(Host) {},
 		ServeDNS: func(ctx context.Context, _ Host, _ func()) error { <-ctx.Done(); return nil },
 	}

@@ -32,7 +32,7 @@ func join(ctx context.Context, o Options) (State, error) {
 		return s, err
 	case s.Evicted != "":
 		return s, &evictedError{s.Evicted}
-	case !isNew && s.Runtime.Kind != o.Runtime.Spec().Kind:
+	case !isNew && s.Runtime.Kind != o.Runtime.Spec().Kind && s.Runtime.Path != o.Runtime.Spec().Path: // 0.3.0 took podman-docker for Docker
 		return s, fmt.Errorf("%w: this host joined the network with %s; to switch to %s, run 'meshkv net leave' first", client.ErrConflict, s.Runtime.Kind, o.Runtime.Spec().Kind)
 	}
 	var node client.Member

@@ -46,12 +46,6 @@ type RuntimeSpec struct {
 	Path string `json:"path"` // the engine's socket, or the directory of CNI configurations
 }
 
-// A Container is a running container on the network.
-type Container struct {
-	Name string
-	Addr netip.Addr
-}
-
 // A Runtime is the container runtime of one host. It is safe for concurrent use.
 type Runtime interface {
 	Spec() RuntimeSpec

@@ -17,7 +17,9 @@ import (
 )
 
 const (
-	dnsPort    = 53
+	// DNSPort is the port of the resolver, to which the firewall redirects port 53. Binding
+	// that port would keep containers from publishing it.
+	DNSPort    = 7953
 	resolvConf = "/etc/resolv.conf"
 	// catalogWait limits one blocking query of the catalog.
 	catalogWait = time.Minute
@@ -25,6 +27,9 @@ const (
 	// a busy catalog causes.
 	catalogDelay = 100 * time.Millisecond
 )
+
+// DNSAddr is the address of the resolver on every host, beside the host's gateway.
+var DNSAddr = netip.AddrFrom4([4]byte{169, 254, 79, 53})
 
 // A Resolver serves DNS to the containers of one host.
 type Resolver struct {
@@ -41,23 +46,28 @@ type Resolver struct {
 // Serve has the signature of Options.ServeDNS. It answers from its own copy of the
 // catalog, so names resolve while the agent restarts.
 func (r Resolver) Serve(ctx context.Context, h Host, listening func()) error {
-	addr := netip.AddrPortFrom(h.Gateway(), dnsPort)
 	var catalog catalogCopy
 	server, err := dns.NewServer(dns.Options{
 		Catalog: &catalog, Node: h.Name, Domain: r.Domain, Datacenter: r.Datacenter, ShortNames: true, Clients: h.Network.Range,
+		Aliases: func(name string, from netip.Addr) []client.ServiceInstance {
+			if name == probeName {
+				return []client.ServiceInstance{{Service: client.Service{Name: name, Address: h.Gateway().String()}}}
+			}
+			return catalog.aliased(name, from)
+		},
 		Forwarders: func() []netip.AddrPort {
 			if len(r.Forwarders) > 0 {
 				return r.Forwarders
 			}
-			return slices.DeleteFunc(dns.ResolvConf(resolvConf), func(a netip.AddrPort) bool { return a == addr })
+			return slices.DeleteFunc(dns.ResolvConf(resolvConf), func(a netip.AddrPort) bool { return a.Addr() == h.Gateway() || a.Addr() == DNSAddr })
 		},
 	})
 	if err != nil {
 		return err
 	}
-	udp, tcp, err := r.Listen(ctx, addr)
+	udp, tcp, err := r.Listen(ctx, netip.AddrPortFrom(h.Gateway(), DNSPort))
 	if err != nil {
-		return fmt.Errorf("%w; if another DNS server listens on all addresses, restrict it to other interfaces", err)
+		return fmt.Errorf("%w; if another program listens on all addresses, restrict it to other interfaces", err)
 	}
 	listening()
 	var wg sync.WaitGroup
@@ -69,7 +79,8 @@ func (r Resolver) Serve(ctx context.Context, h Host, listening func()) error {
 
 // A catalogCopy is a dns.Catalog that holds the latest result from the agent.
 type catalogCopy struct {
-	latest atomic.Pointer[services.Snapshot]
+	latest  atomic.Pointer[services.Snapshot]
+	aliases atomic.Pointer[aliasIndex]
 }
 
 // follow updates the copy until ctx is done. It keeps the old copy while the agent is
@@ -83,10 +94,18 @@ func (c *catalogCopy) follow(ctx context.Context, catalog client.ServiceCatalog)
 			index = 0
 		} else if result.Index != index {
 			index = result.Index
+			c.aliases.Store(new(newAliasIndex(result.Instances)))
 			c.latest.Store(services.NewSnapshot(result))
 		}
 		_ = wait.Sleep(ctx, catalogDelay) // the loop checks ctx
 	}
+}
+
+func (c *catalogCopy) aliased(name string, from netip.Addr) []client.ServiceInstance {
+	if x := c.aliases.Load(); x != nil {
+		return x.lookup(name, from)
+	}
+	return nil
 }
 
 func (c *catalogCopy) Instances(service string) ([]client.ServiceInstance, error) {

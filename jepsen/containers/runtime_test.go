@@ -25,7 +25,7 @@ import (
 const imageScript = `set -e
 mkdir -p /run/rootfs/bin /run/rootfs/etc /etc/containers
 cp "$(command -v busybox)" /run/rootfs/bin/
-for applet in sleep ping; do ln -sf busybox /run/rootfs/bin/$applet; done
+for applet in sh sleep ping; do ln -sf busybox /run/rootfs/bin/$applet; done
 tar -C /run/rootfs -cf /run/image.tar .
 printf '[containers]\ndefault_ulimits=[]\n[engine]\ncgroup_manager="cgroupfs"\nevents_logger="file"\nruntime="runc"\n[network]\nnetwork_backend="netavark"\n' >/etc/containers/containers.conf
 printf '[storage]\ndriver="vfs"\nrunroot="/run/containers/storage"\ngraphroot="/var/lib/containers/storage"\n' >/etc/containers/storage.conf

@@ -9,7 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
+	"reflect"
 	"strings"
 	"time"
 
@@ -115,7 +115,7 @@ func (c *cni) Watch(ctx context.Context, changed func()) error {
 		if err != nil {
 			return err
 		}
-		if first || !slices.Equal(containers, last) {
+		if first || !reflect.DeepEqual(containers, last) {
 			last = containers
 			changed()
 		}

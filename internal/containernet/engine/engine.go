@@ -13,12 +13,10 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
-	"net/url"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/containernet"
@@ -29,7 +27,10 @@ const (
 	ownerLabel = "io.meshkv.network"
 	// maxResponse bounds a response of the engine.
 	maxResponse = 64 << 20
-	dockerMTU   = "com.docker.network.driver.mtu"
+	// identifyTimeout limits the request of Identify.
+	identifyTimeout = 5 * time.Second
+	// unprotectedSince is the first major version of Docker that has the gateway mode nat-unprotected.
+	unprotectedSince = 28
 )
 
 // DefaultPath returns the usual socket or configuration directory of a kind of runtime,
@@ -46,6 +47,23 @@ func Detect() string {
 		}
 	}
 	return ""
+}
+
+// Identify corrects the kind of an engine that only poses as Docker: the package
+// podman-docker links Docker's socket to podman's. It keeps the kind if the engine is down.
+func Identify(ctx context.Context, spec containernet.RuntimeSpec) containernet.RuntimeSpec {
+	if spec.Kind != containernet.Docker {
+		return spec
+	}
+	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
+	defer cancel()
+	if resp, err := Open(spec).(*engine).request(ctx, "GET", "/_ping", nil); err == nil {
+		defer resp.Body.Close()
+		if resp.Header.Get("Libpod-Api-Version") != "" {
+			spec.Kind = containernet.Podman
+		}
+	}
+	return spec
 }
 
 // Open returns the runtime that spec describes. It does not connect yet.
@@ -73,8 +91,8 @@ func (e *engine) Spec() containernet.RuntimeSpec { return e.spec }
 // errNotFound is the status 404 from the engine.
 var errNotFound = errors.New("not found")
 
-// request returns the body of a successful response.
-func (e *engine) request(ctx context.Context, method, path string, body any) (io.ReadCloser, error) {
+// request returns a successful response.
+func (e *engine) request(ctx context.Context, method, path string, body any) (*http.Response, error) {
 	var content []byte
 	if body != nil {
 		var err error
@@ -95,7 +113,7 @@ func (e *engine) request(ctx context.Context, method, path string, body any) (io
 		return nil, fmt.Errorf("%s: %w", e.spec.Kind, err)
 	}
 	if resp.StatusCode < 300 {
-		return resp.Body, nil
+		return resp, nil
 	}
 	defer resp.Body.Close()
 	var failure struct{ Message string }
@@ -108,24 +126,24 @@ func (e *engine) request(ctx context.Context, method, path string, body any) (io
 
 // call sends a request, and decodes the response into result unless that is nil.
 func (e *engine) call(ctx context.Context, method, path string, body, result any) error {
-	r, err := e.request(ctx, method, path, body)
+	resp, err := e.request(ctx, method, path, body)
 	if err != nil {
 		return err
 	}
-	defer r.Close()
+	defer resp.Body.Close()
 	if result == nil {
 		return nil
 	}
-	if err := json.NewDecoder(io.LimitReader(r, maxResponse)).Decode(result); err != nil {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(result); err != nil {
 		return fmt.Errorf("read the response of %s: %w", e.spec.Kind, err)
 	}
 	return nil
 }
 
 type network struct {
-	Name            string
-	IPAM            struct{ Config []struct{ Subnet string } }
-	Labels, Options map[string]string
+	Name   string
+	IPAM   struct{ Config []struct{ Subnet string } }
+	Labels map[string]string
 }
 
 // network returns the engine's network, or nil.
@@ -140,21 +158,21 @@ func (e *engine) network(ctx context.Context) (*network, error) {
 	return &n, nil
 }
 
+// Inspect accepts any MTU. Containers with a larger one than the tunnel rely on path MTU
+// discovery, whereas a new network would leave stopped containers unable to start.
 func (e *engine) Inspect(ctx context.Context, h containernet.Host) (exists bool, err error) {
 	n, err := e.network(ctx)
 	if n == nil {
 		return false, err
 	}
 	mismatch := func(what string) error {
-		return fmt.Errorf("the %s network %s %s; stop its containers and run '%[1]s network rm %[2]s', and 'meshkv net run' creates it again", e.spec.Kind, n.Name, what)
+		return fmt.Errorf("the %s network %s %s; remove its containers, including stopped ones, and run '%[1]s network rm %[2]s', and 'meshkv net run' creates it again", e.spec.Kind, n.Name, what)
 	}
-	switch mtu := cmp.Or(n.Options[dockerMTU], n.Options["mtu"]); {
+	switch {
 	case n.Labels[ownerLabel] == "":
 		return true, mismatch("was not created by meshkv")
 	case len(n.IPAM.Config) == 0 || n.IPAM.Config[0].Subnet != h.Subnet.String():
 		return true, mismatch("does not have the subnet " + h.Subnet.String())
-	case mtu != strconv.Itoa(h.MTU):
-		return true, mismatch(fmt.Sprintf("has MTU %s instead of %d", mtu, h.MTU))
 	}
 	return true, nil
 }
@@ -162,16 +180,14 @@ func (e *engine) Inspect(ctx context.Context, h containernet.Host) (exists bool,
 func (e *engine) Create(ctx context.Context, h containernet.Host) error {
 	type object = map[string]any
 	labels, mtu := object{ownerLabel: h.Network.Range.String()}, strconv.Itoa(h.MTU)
+	options := object{
+		"com.docker.network.driver.mtu":                  mtu,
+		"com.docker.network.bridge.name":                 containernet.BridgeName,
+		"com.docker.network.bridge.enable_ip_masquerade": "false",
+	}
 	path, body := "/networks/create", object{
-		"Name": containernet.NetworkName, "Driver": "bridge", "CheckDuplicate": true, "Labels": labels,
+		"Name": containernet.NetworkName, "Driver": "bridge", "CheckDuplicate": true, "Labels": labels, "Options": options,
 		"IPAM": object{"Config": []object{{"Subnet": h.Subnet, "Gateway": h.Gateway()}}},
-		"Options": object{
-			dockerMTU:                        mtu,
-			"com.docker.network.bridge.name": containernet.BridgeName,
-			// Since version 28, Docker drops packets for containers from other interfaces.
-			"com.docker.network.bridge.trusted_host_interfaces": containernet.TunnelName,
-			"com.docker.network.bridge.enable_ip_masquerade":    "false",
-		},
 	}
 	if e.spec.Kind == containernet.Podman {
 		path, body = "/v4.0.0/libpod/networks/create", object{
@@ -180,11 +196,26 @@ func (e *engine) Create(ctx context.Context, h containernet.Host) error {
 			"options":     object{"mtu": mtu},
 			"dns_enabled": false, // podman's resolver would take port 53 of the bridge
 		}
+	} else if major, err := e.majorVersion(ctx); err != nil {
+		return err
+	} else if major >= unprotectedSince {
+		// Otherwise Docker drops packets for containers from other interfaces, such as the
+		// tunnel. The chain MESHKV-FORWARD protects the containers instead.
+		options["com.docker.network.bridge.gateway_mode_ipv4"] = "nat-unprotected"
 	}
 	if err := e.call(ctx, "POST", path, body, nil); err != nil {
 		return fmt.Errorf("create network %s: %w", containernet.NetworkName, err)
 	}
 	return nil
+}
+
+// majorVersion returns 0 for a development build.
+func (e *engine) majorVersion(ctx context.Context) (int, error) {
+	var v struct{ Version string }
+	err := e.call(ctx, "GET", "/version", nil, &v)
+	text, _, _ := strings.Cut(strings.TrimPrefix(v.Version, "v"), ".")
+	major, _ := strconv.Atoi(text)
+	return major, err
 }
 
 func (e *engine) Remove(ctx context.Context) error {
@@ -196,47 +227,4 @@ func (e *engine) Remove(ctx context.Context) error {
 		return fmt.Errorf("%w: remove network %s: %w; remove its containers, including stopped ones, and repeat the command", client.ErrConflict, containernet.NetworkName, err)
 	}
 	return nil
-}
-
-func (e *engine) Containers(ctx context.Context) ([]containernet.Container, error) {
-	var listed []struct {
-		Names           []string
-		NetworkSettings struct {
-			Networks map[string]struct{ IPAddress string }
-		}
-	}
-	if err := e.call(ctx, "GET", "/containers/json", nil, &listed); err != nil {
-		return nil, err
-	}
-	var containers []containernet.Container
-	for _, c := range listed {
-		addr, err := netip.ParseAddr(c.NetworkSettings.Networks[containernet.NetworkName].IPAddress)
-		// Other names, such as /app/db, are links.
-		i := slices.IndexFunc(c.Names, func(name string) bool { return strings.LastIndex(name, "/") <= 0 })
-		if err == nil && i >= 0 {
-			containers = append(containers, containernet.Container{Name: strings.TrimPrefix(c.Names[i], "/"), Addr: addr})
-		}
-	}
-	return containers, nil
-}
-
-// relevantActions are the events that change the network or its running containers.
-var relevantActions = []string{"start", "restart", "die", "died", "cleanup", "rename", "connect", "disconnect", "destroy", "remove"}
-
-func (e *engine) Watch(ctx context.Context, changed func()) error {
-	r, err := e.request(ctx, "GET", "/events?filters="+url.QueryEscape(`{"type":["container","network"]}`), nil)
-	if err != nil {
-		return err
-	}
-	defer r.Close()
-	changed()
-	for events := json.NewDecoder(r); ; {
-		var event struct{ Action string }
-		if err := events.Decode(&event); err != nil {
-			return fmt.Errorf("follow the events of %s: %w", e.spec.Kind, err)
-		}
-		if slices.Contains(relevantActions, event.Action) {
-			changed()
-		}
-	}
 }

@@ -90,14 +90,5 @@ func (linux) ForwardingBlocked(ctx context.Context, h containernet.Host) (cause,
 	if forward := filter.chains[0]; hasLine(listing, "-P FORWARD DROP") && len(forward.repairs(listing)) > 0 {
 		return "the policy of the FORWARD chain is DROP, and the rules of " + forward.name() + " are not in place", restart, nil
 	}
-	ruleset, err := run(ctx, "", "nft", "list", "ruleset")
-	if errors.Is(err, exec.ErrNotFound) { // then the host has no firewall that is managed with nft
-		return "", "", nil
-	}
-	if name, found := droppingChain(ruleset); found {
-		return fmt.Sprintf("the nftables chain '%s' has the FORWARD policy drop, and no exception for the network", name),
-			fmt.Sprintf(`allow it, and add the rule to the firewall's configuration: nft 'insert rule %s iifname "meshkv*" accept'; `+
-				`nft 'insert rule %[1]s oifname "meshkv*" ct state established,related accept'`, name), nil
-	}
-	return "", "", err
+	return nftBlocked(ctx, h, "forward", `iifname "meshkv*" accept`, `oifname "meshkv*" ct state established,related accept`)
 }

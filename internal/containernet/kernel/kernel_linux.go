@@ -105,7 +105,7 @@ func (k linux) CheckRange(r netip.Prefix) error {
 func (k linux) Configure(ctx context.Context, h containernet.Host) (changes []string, err error) {
 	changed := func(what string) { changes = append(changes, what) }
 	// Install the rules first, so that no packet is forwarded without them.
-	err = errors.Join(configureFirewall(ctx, h, changed), k.configureTunnel(h, changed), enableForwarding(changed))
+	err = errors.Join(configureFirewall(ctx, h, changed), k.configureTunnel(h, changed), enableForwarding(changed), configureBridge(ctx, h, changed))
 	return changes, err
 }
 
@@ -234,7 +234,7 @@ func (k linux) removeLink(name string) error {
 
 // Remove leaves IP forwarding enabled, because other networks may have come to rely on it.
 func (k linux) Remove(ctx context.Context, h containernet.Host) error {
-	errs := []error{k.RemoveTunnel(), removeFirewall(ctx)}
+	errs := []error{k.RemoveTunnel(), removeFirewall(ctx), removeBridgeRules(ctx, h)}
 	if h.Runtime == containernet.CNI { // engines delete their bridges themselves
 		errs = append(errs, k.removeLink(containernet.BridgeName))
 	}

@@ -48,8 +48,8 @@ func tablesFor(h containernet.Host) []table {
 		{"filter", []chain{
 			{"FORWARD", forward},
 			{"INPUT", []string{
-				fmt.Sprintf("-d %v/32 -i %s -p udp -m udp --dport 53 -j ACCEPT", h.Gateway(), bridge),
-				fmt.Sprintf("-d %v/32 -i %s -p tcp -m tcp --dport 53 -j ACCEPT", h.Gateway(), bridge),
+				fmt.Sprintf("-d %v/32 -i %s -p udp -m udp --dport %d -j ACCEPT", h.Gateway(), bridge, containernet.DNSPort),
+				fmt.Sprintf("-d %v/32 -i %s -p tcp -m tcp --dport %d -j ACCEPT", h.Gateway(), bridge, containernet.DNSPort),
 				fmt.Sprintf("-d %v/32 -i %s -p icmp -j ACCEPT", h.TunnelAddr(), tunnel), // probes
 			}},
 		}},
@@ -57,6 +57,8 @@ func tablesFor(h containernet.Host) []table {
 			{"POSTROUTING", []string{
 				fmt.Sprintf("-s %v -o %s -j ACCEPT", own, tunnel), // skips the engine's masquerading
 				fmt.Sprintf("-s %v ! -d %v ! -o %s -j MASQUERADE", own, all, bridge),
+				// podman's own resolver forwards queries from the host, and ours answers only addresses of the range.
+				fmt.Sprintf("-o lo -m conntrack --ctorigdst %v -j SNAT --to-source %v", containernet.DNSAddr, h.Gateway()),
 			}},
 		}},
 	}
@@ -109,22 +111,4 @@ func (c chain) deleteJumps(listing string) (commands []string) {
 		}
 	}
 	return commands
-}
-
-// droppingChain finds an IPv4 forward chain with the policy "drop" in the output of "nft
-// list ruleset". It skips tables that mention the network's devices or chains, since
-// those make an exception for it.
-func droppingChain(ruleset string) (name string, found bool) {
-	for text := range strings.SplitSeq("\n"+ruleset, "\ntable ") {
-		table, _, _ := strings.Cut(text, " {")
-		if !strings.HasPrefix(table, "ip ") && !strings.HasPrefix(table, "inet ") || strings.Contains(strings.ToLower(text), "meshkv") {
-			continue
-		}
-		for body := range strings.SplitSeq(text, "\tchain ") {
-			if chain, _, _ := strings.Cut(body, " {"); strings.Contains(body, "hook forward") && strings.Contains(body, "policy drop") {
-				return table + " " + chain, true
-			}
-		}
-	}
-	return "", false
 }

@@ -1,7 +1,10 @@
 package kernel
 
 import (
+	"fmt"
+	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -34,10 +37,42 @@ func TestDroppingChain(t *testing.T) {
 	}
 	harmless := table("ip filter", "forward", "drop", "jump MESHKV-FORWARD") + table("ip6 filter", "forward", "drop", "") +
 		table("inet a", "input", "drop", "") + table("inet b", "forward", "accept", "")
-	if name, found := droppingChain(harmless); found {
-		t.Errorf("found %s, which does not affect the network", name)
+	const dockerChain = "table ip docker-bridges {\n\tchain filter-forward-in__meshkv0 {\n\t\tcounter packets 1 bytes 60 %s comment \"x\"\n\t}\n}\n"
+	// The exception for input does not concern the forward chain.
+	twoHooks := strings.TrimSuffix(table("inet fw", "forward", "drop", ""), "}\n") + "\tchain i {\n\t\ttype filter hook input priority 0; policy drop;\n\t\tiifname \"meshkv0\" accept\n\t}\n}\n"
+	for _, test := range []struct{ rules, hook, want string }{
+		{"", "forward", ""},
+		{"", "input", "inet a c"},
+		{table("inet fw", "forward", "drop", ""), "forward", "inet fw c"},
+		{table("inet fw", "forward", "accept", "reject with icmpx admin-prohibited"), "forward", "inet fw c"},
+		{table("inet fw", "forward", "accept", "ct state invalid drop"), "forward", ""},
+		{table("inet fw", "forward", "drop", "ip saddr 10.0.0.0/8 accept"), "forward", ""},
+		{table("inet fw", "forward", "drop", "ip saddr 10.42.0.0/24 accept"), "forward", "inet fw c"},
+		{twoHooks, "forward", "inet fw c"},
+		{fmt.Sprintf(dockerChain, "drop"), "forward", "ip docker-bridges filter-forward-in__meshkv0"},
+		{fmt.Sprintf(dockerChain, "accept"), "forward", ""},
+	} {
+		if got, _ := droppingChain(test.rules+harmless, test.hook, netip.MustParsePrefix("10.42.0.0/16")); got != test.want {
+			t.Errorf("found %q at the hook %s, want %q, in\n%s", got, test.hook, test.want, test.rules)
+		}
 	}
-	if name, _ := droppingChain(table("inet fw", "forward", "drop", "") + harmless); name != "inet fw c" {
-		t.Errorf("found %q, want inet fw c", name)
+}
+
+func TestInheritedServers(t *testing.T) {
+	for _, test := range []struct{ name, etc, want string }{
+		{"plain", "192.0.2.1 2001:db8::1 192.0.2.2", "[192.0.2.1 192.0.2.2]"},
+		{"systemd-resolved", "127.0.0.53", "[192.0.2.53]"},
+		{"a resolver on loopback", "127.0.0.1 192.0.2.1", "[]"},
+		{"a resolver at the host's address", "192.0.2.1 192.0.2.99", "[]"},
+	} {
+		read := func(path string) (servers []netip.AddrPort) {
+			for text := range strings.FieldsSeq(map[bool]string{true: test.etc, false: "192.0.2.53"}[path == "/etc/resolv.conf"]) {
+				servers = append(servers, netip.AddrPortFrom(netip.MustParseAddr(text), 53))
+			}
+			return servers
+		}
+		if got := fmt.Sprint(inheritedServers(read, func(ip netip.Addr) bool { return ip.String() == "192.0.2.99" })); got != test.want {
+			t.Errorf("%s: got %s, want %s", test.name, got, test.want)
+		}
 	}
 }

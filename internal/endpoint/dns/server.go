@@ -19,6 +19,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/connlimit"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
@@ -55,6 +56,10 @@ type Options struct {
 	TTL time.Duration
 	// ShortNames resolves a name with a single label as a service, if there is one.
 	ShortNames bool
+	// Aliases, if set, returns the instances that a name outside Domain means to the client
+	// at from. If there are any, they answer like those of a short name. The name is in
+	// lower case, without the final dot.
+	Aliases func(name string, from netip.Addr) []client.ServiceInstance
 	// Forwarders returns the resolvers for names outside Domain, in order of preference.
 	// If it is nil, the server refuses such names.
 	Forwarders func() []netip.AddrPort
@@ -241,7 +246,7 @@ func (s *Server) start(packet []byte, client netip.Addr, tcp bool) *exchange {
 		r.Rcode = dns.RcodeRefused
 	default:
 		// The zone leaves a response that is correct if nothing is forwarded.
-		if name := s.zone.answer(r, x.size); name != "" && r.RecursionAvailable {
+		if name := s.zone.answer(r, x.size, client); name != "" && r.RecursionAvailable {
 			s.forwarded.Inc()
 			if s.forwarder.admit() {
 				x.upstream = name

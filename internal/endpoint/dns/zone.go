@@ -38,11 +38,12 @@ type zone struct {
 	datacenter string // in lower case
 	ttl        uint32
 	shortNames bool
+	aliased    func(name string, from netip.Addr) []client.ServiceInstance // may be nil
 }
 
 func newZone(o Options) (zone, error) {
 	z := zone{
-		catalog: o.Catalog, node: o.Node, shortNames: o.ShortNames, ttl: uint32(o.TTL / time.Second),
+		catalog: o.Catalog, node: o.Node, shortNames: o.ShortNames, aliased: o.Aliases, ttl: uint32(o.TTL / time.Second),
 		domain:     dns.CanonicalName(strings.TrimPrefix(cmp.Or(o.Domain, DefaultDomain), ".")),
 		datacenter: strings.ToLower(cmp.Or(o.Datacenter, DefaultDatacenter)),
 	}
@@ -59,19 +60,26 @@ func newZone(o Options) (zone, error) {
 
 // answer fills in r, which holds one question and may take size bytes. It returns a name
 // if a forwarder could improve the response by resolving that name.
-func (z *zone) answer(r *dns.Msg, size int) (upstream string) {
+func (z *zone) answer(r *dns.Msg, size int, from netip.Addr) (upstream string) {
 	q := r.Question[0]
 	name := strings.ToLower(q.Name)
 	b := builder{zone: z, r: r, q: q, limit: size / minRecordSize}
 	var exists bool
 	var err error
 	relative, inZone := z.relative(name)
-	if inZone {
+	var instances []client.ServiceInstance
+	if !inZone && z.aliased != nil {
+		instances = z.aliased(strings.TrimSuffix(name, "."), from)
+	}
+	if len(instances) > 0 {
+		exists = b.addContainers(instances)
+	} else if inZone {
 		exists, err = b.lookup(relative)
 	} else if ip, ok := parseReverse(name); ok {
 		exists, err = b.pointers(ip)
 	} else if label := strings.TrimSuffix(name, "."); z.shortNames && label != "" && !strings.Contains(label, ".") {
-		exists, err = b.shortName(label)
+		instances, err = z.catalog.Instances(label)
+		exists = b.addContainers(instances)
 	} else {
 		r.Rcode = dns.RcodeRefused
 		return q.Name
@@ -238,17 +246,16 @@ func (b *builder) service(name string) (exists bool, err error) {
 	return len(below) > 0, err
 }
 
-// shortName answers for a bare service name. If no instance is healthy, it uses those
+// addContainers answers for a short name or an alias. If no instance is healthy, it uses those
 // whose only fault is a failed agent, because containers outlive their host's agent.
-func (b *builder) shortName(name string) (exists bool, err error) {
-	instances, err := b.catalog.Instances(name)
+func (b *builder) addContainers(instances []client.ServiceInstance) (exists bool) {
 	failing := func(c client.CheckResult) bool {
 		return c.Status == client.CheckCritical && c.Type != client.CheckTypeMembership
 	}
 	return b.addInstances(instances, func(i *client.ServiceInstance) bool { return i.Status != client.CheckCritical }) ||
 		b.addInstances(instances, func(i *client.ServiceInstance) bool {
 			return !slices.ContainsFunc(i.Checks, failing) && !slices.ContainsFunc(i.Node.Checks, failing)
-		}), err
+		})
 }
 
 // pointers answers for the reverse name of ip.

@@ -82,6 +82,7 @@ const (
 	NetVXLAN   Code = "net-vxlan"   // the tunnel to a live host carries nothing
 	NetMTU     Code = "net-mtu"     // the tunnel carries only small packets
 	NetForward Code = "net-forward" // a host does not forward to its containers
+	NetDNS     Code = "net-dns"     // containers do not reach the resolver, or get other answers
 )
 
 // Codes that say nothing about the condition itself.

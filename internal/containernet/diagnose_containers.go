@@ -1,0 +1,224 @@
+package containernet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/miekg/dns"
+
+	"github.com/meshkv/meshkv/internal/model/problem"
+)
+
+const (
+	// maxProbedContainers bounds how many containers of one host are the target of a probe.
+	maxProbedContainers = 3
+	// maxConcurrentContainers bounds how many containers are probed at once.
+	maxConcurrentContainers = 32
+)
+
+// A ContainerProber sends packets as a container would. It changes nothing, and is safe
+// for concurrent use. An error that matches fs.ErrNotExist means that the container has stopped.
+type ContainerProber interface {
+	// Attachments is as in [Bridge].
+	Attachments(h Host) (_ []Attachment, complete bool, err error)
+	// Connect reports whether a TCP connection gets an answer from the target itself, even
+	// a refusal. The zero Attachment stands for the host.
+	Connect(from Attachment, to netip.Addr) (answered bool, err error)
+	// Query asks a name server for the address of a name. The address is invalid if there is none.
+	Query(ctx context.Context, from Attachment, server netip.Addr, name string) (_ netip.Addr, replied bool, err error)
+	// InputBlocked describes a firewall that keeps containers from reaching the resolver of
+	// h, the local host. The cause is empty if it finds none.
+	InputBlocked(ctx context.Context, h Host) (cause, fix string, err error)
+}
+
+// selectWhere tests all items concurrently, and returns those that pass. A container that stops
+// meanwhile does not pass.
+func selectWhere[T any](items []T, test func(T) (bool, error)) (selected []T, err error) {
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, maxConcurrentContainers)
+	passed, errs := make([]bool, len(items)), make([]error, len(items))
+	for i, item := range items {
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			passed[i], errs[i] = test(item)
+		})
+	}
+	wg.Wait()
+	for i, item := range items {
+		if errs[i] == nil && passed[i] {
+			selected = append(selected, item)
+		} else if err == nil && !errors.Is(errs[i], fs.ErrNotExist) {
+			err = errs[i]
+		}
+	}
+	return selected, err
+}
+
+// A containerProbe examines the network as the containers of one host see it.
+type containerProbe struct {
+	ContainerProber
+	self   Host
+	known  map[netip.Addr]Container // what the runtime says about them
+	source Attachment               // sends the probes to other containers; the host if it has no usable container
+}
+
+// probeContainers checks the routes and the DNS of this host's containers, and the path
+// between them. The result probes the containers of other hosts.
+func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*containerProbe, error) {
+	p := &containerProbe{ContainerProber: o.Containers, self: o.Local.Host, known: map[netip.Addr]Container{}}
+	attached, complete, err := p.Attachments(p.self)
+	if err != nil {
+		return p, err
+	} else if !complete {
+		r.Notes = append(r.Notes, "some containers were not examined, because their network namespaces are not accessible; run the command as root")
+	}
+	containers, _ := containersOf(ctx, o.Runtime) // the daemon reports a runtime that is down
+	for _, c := range containers {
+		p.known[c.Addr] = c
+	}
+	if misrouted := slices.DeleteFunc(slices.Clone(attached), func(a Attachment) bool { return !a.Misrouted }); len(misrouted) > 0 {
+		r.add(problem.NetForward, fmt.Sprintf("packets for other hosts leave %s through another network", p.describe(misrouted)),
+			fmt.Sprintf("check that 'meshkv net run' is running with CAP_SYS_ADMIN, and that no routing rule in the container overrides its route to %v", p.self.Network.Range))
+	}
+	usable := slices.DeleteFunc(attached, func(a Attachment) bool { return a.Misrouted })
+	if o.Running && len(usable) > 0 {
+		if usable, err = p.checkDNS(ctx, r, usable); err != nil {
+			return p, err
+		}
+	}
+	if len(usable) == 0 {
+		return p, nil
+	}
+	p.source = usable[0]
+	// A neighbor that ignores even its host has a firewall of its own.
+	neighbors, err := selectWhere(usable[1:min(len(usable), 1+maxProbedContainers)], func(a Attachment) (bool, error) { return p.Connect(Attachment{}, a.Addr) })
+	if err != nil {
+		return p, err
+	}
+	cutOff, err := selectWhere(neighbors, func(a Attachment) (bool, error) {
+		answered, err := p.Connect(p.source, a.Addr)
+		return !answered, err
+	})
+	if len(cutOff) > 0 && len(cutOff) == len(neighbors) {
+		r.add(problem.NetForward, fmt.Sprintf("%s cannot connect to %s on the same host", p.describe(usable[:1]), p.describe(cutOff)),
+			"look for a rule that drops packets from "+BridgeName+" to "+BridgeName+" in 'iptables -S' and 'nft list ruleset'")
+	}
+	return p, err
+}
+
+// add records a problem of the probing host.
+func (r *Report) add(code problem.Code, cause, fix string) {
+	r.Problems = append(r.Problems, hostProblem(code, r.Self, "on "+r.Self+", "+cause, fix))
+}
+
+// describe returns the names of containers, or their addresses if the runtime does not know them.
+func (p *containerProbe) describe(containers []Attachment) string {
+	names := make([]string, len(containers))
+	for i, a := range containers {
+		if names[i] = p.known[a.Addr].Name; names[i] == "" {
+			names[i] = a.Addr.String()
+		}
+	}
+	if len(names) == 1 {
+		return "the container " + names[0]
+	}
+	return "the containers " + strings.Join(names, ", ")
+}
+
+// checkDNS checks that the containers reach the resolver, and use it. If only some reach
+// it, the others have firewalls of their own, and checkDNS returns only the former.
+func (p *containerProbe) checkDNS(ctx context.Context, r *Report, containers []Attachment) ([]Attachment, error) {
+	served, err := selectWhere(containers, func(a Attachment) (bool, error) {
+		_, replied, err := p.Query(ctx, a, p.self.Gateway(), probeName)
+		return replied, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if len(served) == 0 {
+		cause, fix, err := p.InputBlocked(ctx, p.self)
+		if cause == "" {
+			cause, fix = "a firewall probably drops their queries", fmt.Sprintf("allow TCP and UDP port %d from %s", DNSPort, BridgeName)
+		}
+		r.add(problem.NetDNS, fmt.Sprintf("containers get no answer from the name server %v: %s", p.self.Gateway(), cause), fix)
+		return containers, err
+	}
+
+	var mu sync.Mutex                     // protects diverted
+	diverted := map[string][]Attachment{} // by search domain
+	lacking, err := selectWhere(served, func(a Attachment) (bool, error) {
+		lacks, domain, err := p.checkSettings(ctx, a)
+		if domain != "" {
+			mu.Lock()
+			defer mu.Unlock()
+			diverted[domain] = append(diverted[domain], a)
+		}
+		return lacks, err
+	})
+	if len(lacking) > 0 { // not a problem, since a container may not need the names
+		r.Notes = append(r.Notes, fmt.Sprintf("%s cannot resolve containers on other hosts; pass --dns %v, or set 'dns: %[2]v' in Compose", p.describe(lacking), DNSAddr))
+	}
+	for domain, containers := range diverted {
+		r.add(problem.NetDNS, fmt.Sprintf("a wildcard record in the search domain %s hides the names of containers from %s", domain, p.describe(containers)),
+			"pass --dns-search . or set 'dns_search: .' in Compose")
+	}
+	return served, err
+}
+
+// checkSettings resolves probeName as the container's resolv.conf says. It reports whether
+// the query misses the resolver, or else the search domain that answers first.
+func (p *containerProbe) checkSettings(ctx context.Context, a Attachment) (lacks bool, domain string, err error) {
+	config, err := dns.ClientConfigFromFile(p.known[a.Addr].ResolvConf) // CNI has none, which is like a container that has stopped
+	if err != nil || len(config.Servers) == 0 {
+		return true, "", err
+	}
+	server, _ := netip.ParseAddr(config.Servers[0])
+	if addr, _, err := p.Query(ctx, a, server, probeName); addr != p.self.Gateway() {
+		return true, "", err
+	}
+	for _, name := range config.NameList(probeName) {
+		suffix := strings.Trim(strings.TrimPrefix(name, probeName), ".")
+		if suffix == "" {
+			break
+		}
+		if addr, _, err := p.Query(ctx, a, server, name); addr.IsValid() || err != nil {
+			return false, suffix, err
+		}
+	}
+	return false, "", nil
+}
+
+// probePeer connects to some of the containers of a peer that answers through the tunnel.
+// It uses TCP, because engines and firewalls that drop connections often let pings pass.
+func (p *containerProbe) probePeer(peer Host, containers []netip.Addr) (problem.Problem, error) {
+	there := slices.DeleteFunc(slices.Clone(containers), func(ip netip.Addr) bool { return !peer.Subnet.Contains(ip) })
+	there = there[:min(len(there), maxProbedContainers)]
+	silent := func(from Attachment) (bool, error) {
+		ignored, err := selectWhere(there, func(ip netip.Addr) (bool, error) {
+			answered, err := p.Connect(from, ip)
+			return !answered, err
+		})
+		return len(there) > 0 && len(ignored) == len(there), err
+	}
+	if failed, err := silent(p.source); !failed {
+		return problem.Problem{}, err
+	}
+	if p.source != (Attachment{}) {
+		if failed, err := silent(Attachment{}); !failed {
+			return hostProblem(problem.NetForward, peer.Name,
+				fmt.Sprintf("%s reaches the containers of %s, but %s does not: a FORWARD policy or rule on %[1]s, or one for this address on %[2]s, drops the packets",
+					p.self.Name, peer.Name, p.describe([]Attachment{p.source})),
+				"look for that rule in 'iptables -S' and 'nft list ruleset'"), err
+		}
+	}
+	return hostProblem(problem.NetForward, peer.Name,
+		fmt.Sprintf("%s answers through the tunnel, but its container at %v does not answer over TCP: a FORWARD policy or rule on %[1]s probably drops the packets", peer.Name, there[0]),
+		fmt.Sprintf("run 'meshkv net status' on %s, which names the chain", peer.Name)), nil
+}
