@@ -12,6 +12,7 @@ require (
 	github.com/hanwen/go-fuse/v2 v2.12.1
 	github.com/hashicorp/go-bexpr v0.1.2 // the version that Consul uses; later ones have another filter language
 	github.com/hashicorp/go-hclog v1.6.3
+	github.com/hashicorp/hcl v1.0.1-vault-7 // version 1, as in Consul; version 2 is another language
 	github.com/hashicorp/memberlist v0.7.0 // or later, which bounds what a packet inflates to
 	github.com/hashicorp/raft v1.8.0 // can block permanently in its pipeline after a refused append; consensus/group works around this and more
 	github.com/hashicorp/raft-boltdb/v2 v2.3.0 // v2.3.1 imports a package that go-metrics v0.7.0 dropped; a replace would not reach programs that import meshkv

@@ -23,10 +23,12 @@ type Reloaded struct {
 	LogLevel string   `json:"log_level"`
 	Changed  []string `json:"changed"` // changed settings that are now in effect
 	Restart  []string `json:"restart"` // changed settings that require a restart
+	// Warnings describe the parts of the service files that were skipped or reinterpreted.
+	Warnings []string `json:"warnings,omitempty" msgpack:",omitempty"`
 }
 
-// Reload makes the agent reread its configuration file or, if logLevel is debug, info,
-// warn or error, set its log level. If the file is invalid, Reload changes nothing and
+// Reload makes the agent reread its configuration and service files or, if logLevel is debug, info,
+// warn or error, set its log level. If a file is invalid, Reload changes nothing and
 // returns ErrBadRequest. It requires admin permission on all keyspaces.
 func (c *Client) Reload(ctx context.Context, logLevel string) (Reloaded, error) {
 	return documentOf[Reloaded](c.Call(ctx, &Call{Op: OpReload, Key: logLevel}))

@@ -48,7 +48,7 @@ type ServiceWeights struct {
 	Warning int `json:"warning"`
 }
 
-// A HealthCheck is the definition of a check. Exactly one of TTL, HTTP and TCP must be
+// A HealthCheck is the definition of a check. Exactly one of TTL, HTTP, TCP and GRPC must be
 // set. In JSON, its durations are strings such as "10s".
 type HealthCheck struct {
 	// ID distinguishes the check from all others at the same node. For a service's only
@@ -74,8 +74,13 @@ type HealthCheck struct {
 	DisableRedirects bool                `json:"disable_redirects,omitempty"`
 	// TCP is a host:port to which the node connects.
 	TCP string `json:"tcp,omitempty"`
+	// GRPC is the host:port of a server with gRPC's health service, optionally followed by
+	// /SERVICE. The status SERVING is passing, and everything else is critical. With
+	// GRPCUseTLS, TLSSkipVerify and TLSServerName apply.
+	GRPC       string `json:"grpc,omitempty" msgpack:",omitempty"`
+	GRPCUseTLS bool   `json:"grpc_use_tls,omitempty" msgpack:",omitempty"`
 
-	// Interval is the time between two HTTP or TCP probes. Default 10s; values below 1s
+	// Interval is the time between two probes. Default 10s; values below 1s
 	// are raised to 1s.
 	Interval time.Duration `json:"-"`
 	// Timeout limits one probe. Default 10s.
@@ -107,6 +112,8 @@ const (
 	CheckTypeTTL         CheckType = "ttl"
 	CheckTypeHTTP        CheckType = "http"
 	CheckTypeTCP         CheckType = "tcp"
+	CheckTypeGRPC        CheckType = "grpc"
+	CheckTypeScript      CheckType = "script"      // only an agent's service files can define one
 	CheckTypeMaintenance CheckType = "maintenance" // exists during maintenance, and is always critical
 	CheckTypeMembership  CheckType = "membership"  // whether a node is alive, according to the node that answers
 )

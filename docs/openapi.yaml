@@ -1404,7 +1404,7 @@ components:
         checks: {type: array, items: {$ref: "#/components/schemas/HealthCheck"}}
     HealthCheck:
       type: object
-      description: Exactly one of ttl, http and tcp is required. Durations are strings such as 10s.
+      description: Exactly one of ttl, http, tcp and grpc is required. Durations are strings such as 10s.
       properties:
         status: {$ref: "#/components/schemas/CheckStatus"}
         header: {type: object, additionalProperties: {type: array, items: {type: string}}}
@@ -1417,6 +1417,8 @@ components:
         body: {type: string}
         tls_server_name: {type: string}
         tcp: {type: string}
+        grpc: {type: string}
+        grpc_use_tls: {type: boolean}
         interval: {type: string}
         timeout: {type: string}
         deregister_critical_after: {type: string}

@@ -19,6 +19,12 @@ const servicesDir = "services"
 // this node.
 func (n *Node) Services() client.ServiceCatalog { return client.ServicesOf(n.serve.local) }
 
+// DeclareServices replaces the services and checks that come from service files. It exists
+// for "meshkv agent", and is not covered by the compatibility promise.
+func (n *Node) DeclareServices(d *services.Declarations) (changed bool, err error) {
+	return n.services.Declare(d)
+}
+
 // Hold creates an entry that exists until the hold is closed or the node stops. If the
 // process dies, other nodes notice when the node counts as failed: a held key is then
 // hidden, and a held service is critical. ctx limits only the creation.
@@ -46,6 +52,7 @@ func (n *Node) openServices() (err error) {
 		Meta:          n.cfg.Meta,
 		Dir:           n.inDir(servicesDir),
 		Cluster:       host,
+		Level:         func() int { return n.mesh.Level() },
 		CheckCapacity: n.capacity.Check,
 		Dial:          dial,
 		Logger:        n.log,

@@ -24,8 +24,8 @@ func (a *app) reloadCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "reload [--log-level L]",
-		Short: "Reload an agent's configuration file, or set its log level",
-		Long: "Make the target agent reload its --config file, like SIGHUP. The log level and the memory limit\n" +
+		Short: "Reload an agent's configuration and service files, or set its log level",
+		Long: "Make the target agent reload its --config file and its --service-files, like SIGHUP. Services, the log level and the memory limit\n" +
 			"apply immediately; settings that require a restart are listed. An invalid file changes nothing. With --log-level, only the\n" +
 			"level is set, until the next reload or restart.",
 		Example: "  meshkv reload\n  meshkv reload --log-level debug",
@@ -34,13 +34,17 @@ func (a *app) reloadCommand() *cobra.Command {
 			if (pid > 0) != (config != "") || pid < 0 || pid > 0 && level != "" {
 				return usererr.Usagef("use --config FILE and --pid PID together, and without --log-level")
 			}
-			if _, err := agent.ReadSettings(config); err != nil {
+			settings, err := agent.ReadSettings(config)
+			if err != nil {
 				return fmt.Errorf("not reloaded; the settings are unchanged: %w", err)
 			}
-			err := a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
+			err = a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
 				done, err := c.(remote.Inspector).Reload(ctx, level)
 				if err != nil {
 					return fmt.Errorf("reload: %w", err)
+				}
+				for _, warning := range done.Warnings {
+					fmt.Fprintf(a.stderr, "warning: %s\n", display.OneLine(warning))
 				}
 				text := "the log level is " + done.LogLevel
 				if len(done.Changed) > 0 {
@@ -52,6 +56,10 @@ func (a *app) reloadCommand() *cobra.Command {
 				return a.printDone(done, strings.Join(done.Restart, ","), text)
 			})
 			if pid > 0 && (errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrDenied)) {
+				settings.ScriptChecks = true // a flag or a variable may have enabled them
+				if err := settings.CheckServiceFiles(); err != nil {
+					return fmt.Errorf("not reloaded; the settings are unchanged: %v", err)
+				}
 				return a.reloadBySignal(pid, err)
 			}
 			return err

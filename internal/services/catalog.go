@@ -67,6 +67,8 @@ type Config struct {
 	Meta    map[string]string // of the node; must pass CheckNodeMeta
 	Dir     string            // for the definitions; if empty, they are lost when the node stops
 	Cluster Cluster
+	// Level returns the protocol level that all members support.
+	Level func() int
 	// CheckCapacity returns an error while the node is too full for new registrations.
 	CheckCapacity func() error
 	// Dial opens the TCP connections of health checks.
@@ -100,8 +102,8 @@ func New(cfg Config) (*Catalog, error) {
 	c := &Catalog{cfg: cfg, metrics: newMetrics(), wake: make(chan struct{}, 1), stopped: make(chan struct{})}
 	c.view = newView(cfg.Self.Name, c.metrics)
 	r := &registry{
-		node: cfg.Self.Name, meta: maps.Clone(cfg.Meta), store: store{cfg.Dir}, dial: cfg.Dial, log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
-		entries: make(map[string]*entry), checks: make(map[string]*check),
+		node: cfg.Self.Name, meta: maps.Clone(cfg.Meta), store: store{cfg.Dir}, dial: cfg.Dial, level: cfg.Level, log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
+		entries: make(map[string]*entry), checks: make(map[string]*check), declared: make(map[string]*definition),
 		publisher: publisher{
 			address: cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool),
 			written: func(key string) { c.view.refresh(c.replica.Load(), key) },

@@ -70,7 +70,7 @@ func (r *registry) register(allow Authorizer, s client.Service, o client.Registe
 		for _, c := range old.Service.Checks {
 			if o.KeepChecks && indexOfCheck(s.Checks, c.ID) < 0 {
 				transient := slices.Contains(old.transientChecks, c.ID) || old.transient && next.transient && !slices.Contains(old.addedChecks, c.ID)
-				next = next.withCheck(c, transient)
+				next = next.withCheck(c, transient).withScript(c.ID, old.scripts[c.ID])
 			}
 		}
 		return s.ID, &next, err

@@ -44,6 +44,7 @@ func (s *checkState) observe(def *client.HealthCheck, status client.CheckStatus,
 type check struct {
 	checkState
 	def       client.HealthCheck
+	script    Script // nil unless def is a script check
 	serviceID string
 
 	stopProbing context.CancelFunc // nil for a TTL check
@@ -101,14 +102,20 @@ func (r *registry) stopCheck(c *check) {
 // interval. The second probe comes early by a random amount, so that the checks of a node
 // that has restarted do not stay in step.
 func (r *registry) runProbes(ctx context.Context, c *check) {
-	for pause := c.def.Interval - rand.N(c.def.Interval/2); ; pause = c.def.Interval {
-		status, output := probe(ctx, r.dial, &c.def)
+	report := func(status client.CheckStatus, output string) {
 		r.mu.Lock()
+		defer r.mu.Unlock()
 		if ctx.Err() == nil {
 			r.metrics.probes.WithLabelValues(string(status)).Inc()
 			r.observe(c, status, output)
 		}
-		r.mu.Unlock()
+	}
+	for pause := c.def.Interval - rand.N(c.def.Interval/2); ; pause = c.def.Interval {
+		if c.script == nil {
+			report(probe(ctx, r.dial, &c.def))
+		} else {
+			runScript(ctx, c.script, c.def.Timeout, report)
+		}
 		if wait.Sleep(ctx, pause) != nil {
 			return
 		}

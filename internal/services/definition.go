@@ -23,7 +23,7 @@ import (
 // Limits of one node.
 const (
 	maxServices        = 16384    // registered instances
-	maxProbes          = 1024     // HTTP and TCP checks
+	maxProbes          = 1024     // checks without a TTL
 	maxChecks          = 16       // checks of one instance, or of the node itself
 	maxName            = 128      // bytes of a service name
 	maxID              = 256      // bytes of a service ID
@@ -57,11 +57,13 @@ type definition struct {
 	Maintenance bool           `json:"maintenance,omitempty"`
 	Reason      string         `json:"reason,omitempty"` // for the maintenance
 
-	transient       bool     // the registration is not written to disk
-	held            bool     // the definition belongs to a hold, and is transient too
-	restored        bool     // the definition was read from disk
-	transientChecks []string // IDs of the checks that are not written to disk
-	addedChecks     []string // IDs of the checks of a transient definition that are written to disk
+	transient       bool              // the registration is not written to disk
+	held            bool              // the definition belongs to a hold, and is transient too
+	restored        bool              // the definition was read from disk
+	declared        bool              // the service is from a file, and is transient too
+	scripts         map[string]Script // by check ID; such checks are always in transientChecks
+	transientChecks []string          // IDs of the checks that are not written to disk
+	addedChecks     []string          // IDs of the checks of a transient definition that are written to disk
 }
 
 func invalid(format string, args ...any) error {
@@ -88,8 +90,9 @@ func checkID(kind, id string, limit int) error {
 	return nil
 }
 
-// normalizeService validates s, and returns a deep copy with all defaults filled in.
-func normalizeService(s client.Service) (client.Service, error) {
+// normalizeService validates s, and returns a deep copy with all defaults filled in. If there
+// are scripts, they are as in [Declarations.AddService].
+func normalizeService(s client.Service, scripts ...Script) (client.Service, error) {
 	s.ID = cmp.Or(s.ID, s.Name)
 	if err := cmp.Or(checkName(s.Name), checkID("service", s.ID, maxID), checkCount(s.Checks)); err != nil {
 		return s, err
@@ -119,8 +122,12 @@ func normalizeService(s client.Service) (client.Service, error) {
 			return s, invalid("two checks of the service have the ID %.60q", c.ID)
 		}
 		c.Name = cmp.Or(c.Name, "Service '"+s.Name+"' check")
+		var script Script
+		if len(scripts) > 0 {
+			script = scripts[i]
+		}
 		var err error
-		if s.Checks[i], err = normalizeCheck(c); err != nil {
+		if s.Checks[i], err = normalizeScriptedCheck(c, script); err != nil {
 			return s, err
 		}
 	}
@@ -129,14 +136,22 @@ func normalizeService(s client.Service) (client.Service, error) {
 
 // normalizeCheck validates c, and returns a deep copy with all defaults filled in.
 func normalizeCheck(c client.HealthCheck) (client.HealthCheck, error) {
+	return normalizeScriptedCheck(c, nil)
+}
+
+// normalizeScriptedCheck is like normalizeCheck for a check that runs script, unless that is nil.
+func normalizeScriptedCheck(c client.HealthCheck, script Script) (client.HealthCheck, error) {
 	c.ID = cmp.Or(c.ID, c.Name)
 	c.Name = cmp.Or(c.Name, c.ID)
 	c.Status, c.Method = cmp.Or(c.Status, client.CheckCritical), strings.ToUpper(c.Method)
 	if err := cmp.Or(checkID("check", c.ID, maxCheckID), checkStatus(c.Status)); err != nil {
 		return c, err
 	}
-	if problem := problemOf(&c); problem != "" {
+	if problem := problemOf(&c, script); problem != "" {
 		return c, invalid("check %q: %s", c.ID, problem)
+	}
+	if script != nil {
+		c.Timeout = cmp.Or(c.Timeout, defaultScriptTimeout)
 	}
 	if c.TTL == 0 {
 		c.Interval = max(cmp.Or(c.Interval, defaultInterval), minInterval)
@@ -148,24 +163,27 @@ func normalizeCheck(c client.HealthCheck) (client.HealthCheck, error) {
 
 // problemOf returns what is wrong with c, or "". The text omits URLs and header values,
 // which may be secret.
-func problemOf(c *client.HealthCheck) string {
+func problemOf(c *client.HealthCheck, script Script) string {
 	kinds := 0
-	for _, set := range []bool{c.TTL != 0, c.HTTP != "", c.TCP != ""} {
+	for _, set := range []bool{c.TTL != 0, c.HTTP != "", c.TCP != "", c.GRPC != "", script != nil} {
 		if set {
 			kinds++
 		}
 	}
 	switch {
 	case kinds != 1:
-		return "set exactly one of a TTL, an HTTP URL and a TCP address"
+		return "set exactly one of a TTL, an HTTP URL, a TCP address and a gRPC address, or args in a service file"
 	case c.ID == membershipCheck || c.ID == nodeMaintenanceCheck || strings.HasPrefix(c.ID, serviceMaintenancePrefix):
 		return "this ID is reserved"
 	case min(c.TTL, c.Interval, c.Timeout, c.DeregisterCriticalAfter) < 0 || min(c.SuccessBeforePassing, c.FailuresBeforeCritical) < 0:
 		return "durations and counts must not be negative"
 	case c.TCP != "":
-		_, port, _ := net.SplitHostPort(c.TCP)
-		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		if !hasPort(c.TCP) {
 			return "the TCP address must be host:port, such as 127.0.0.1:5432"
+		}
+	case c.GRPC != "":
+		if addr, _, _ := strings.Cut(c.GRPC, "/"); !hasPort(addr) {
+			return "the gRPC address must be host:port or host:port/SERVICE, such as 127.0.0.1:50051"
 		}
 	case c.HTTP != "":
 		if u, err := url.Parse(c.HTTP); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" {
@@ -182,6 +200,12 @@ func problemOf(c *client.HealthCheck) string {
 		}
 	}
 	return ""
+}
+
+func hasPort(addr string) bool {
+	_, port, _ := net.SplitHostPort(addr)
+	n, err := strconv.ParseUint(port, 10, 16)
+	return err == nil && n != 0
 }
 
 func checkStatus(s client.CheckStatus) error {
@@ -227,6 +251,10 @@ func (d definition) withCheck(c client.HealthCheck, transient bool) definition {
 
 // withoutCheck returns a copy of d that lacks the check with the given ID.
 func (d definition) withoutCheck(id string) definition {
+	if d.scripts[id] != nil {
+		d.scripts = maps.Clone(d.scripts)
+		delete(d.scripts, id)
+	}
 	d.Service.Checks = slices.DeleteFunc(slices.Clone(d.Service.Checks), func(c client.HealthCheck) bool { return c.ID == id })
 	isID := func(other string) bool { return other == id }
 	d.transientChecks = slices.DeleteFunc(slices.Clone(d.transientChecks), isID)
@@ -242,7 +270,7 @@ func (d *definition) persistent() *definition {
 		return nil
 	}
 	stored := *d
-	stored.restored, stored.addedChecks = false, nil
+	stored.restored, stored.declared, stored.scripts, stored.addedChecks = false, false, nil, nil
 	if d.transient {
 		added := filter(d.Service.Checks, func(c *client.HealthCheck) bool { return slices.Contains(d.addedChecks, c.ID) })
 		stored.Service, stored.transientChecks = client.Service{ID: d.Service.ID, Name: d.Service.Name, Checks: added}, nil
@@ -272,6 +300,10 @@ func typeOf(c *client.HealthCheck) client.CheckType {
 		return client.CheckTypeHTTP
 	case c.TCP != "":
 		return client.CheckTypeTCP
+	case c.GRPC != "":
+		return client.CheckTypeGRPC
+	case c.TTL == 0:
+		return client.CheckTypeScript
 	}
 	return client.CheckTypeTTL
 }

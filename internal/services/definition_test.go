@@ -29,7 +29,7 @@ func (unreachedCluster) Open(p Purpose) (*Replica, error) {
 // openCatalog returns a catalog whose probes never get an answer.
 func openCatalog(t *testing.T, dir string) (*Catalog, error) {
 	c, err := New(Config{
-		Self: Member{Name: "a"}, Dir: dir, Cluster: unreachedCluster{}, CheckCapacity: func() error { return nil }, Logger: slog.New(slog.DiscardHandler),
+		Self: Member{Name: "a"}, Dir: dir, Cluster: unreachedCluster{}, Level: func() int { return newerFormatLevel }, CheckCapacity: func() error { return nil }, Logger: slog.New(slog.DiscardHandler),
 		Dial: func(ctx context.Context, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
 	})
 	if err == nil {
@@ -203,7 +203,7 @@ func TestStore(t *testing.T) {
 	if !errors.Is(err, client.ErrUnknownOutcome) || len(c.registry.checks) != 2 {
 		t.Errorf("after a failed save: got %v, and the checks %v", err, sortedKeys(c.registry.checks))
 	}
-	for text, want := range map[string]string{`{"format":2}`: "newer version", `{"format":1,`: "remove the file", `{}`: "not written by meshkv"} {
+	for text, want := range map[string]string{`{"format":3}`: "newer version", `{"format":1,`: "remove the file", `{}`: "not written by meshkv"} {
 		os.WriteFile(path, []byte(text), 0o600)
 		if _, err := openCatalog(t, dir); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), path) {
 			t.Errorf("%s: got %v, want an error with %q and the path", text, err, want)
@@ -213,7 +213,7 @@ func TestStore(t *testing.T) {
 
 func TestLimitsAreDocumented(t *testing.T) {
 	limitsdoc.Check(t, "service instances of a node: %d,%03d", maxServices/1000, maxServices%1000)
-	limitsdoc.Check(t, "HTTP and TCP checks of a node: %d,%03d", maxProbes/1000, maxProbes%1000)
+	limitsdoc.Check(t, "HTTP, TCP, gRPC and script checks of a node: %d,%03d", maxProbes/1000, maxProbes%1000)
 	limitsdoc.Check(t, "checks of one instance, or of the node itself: %d", maxChecks)
 	limitsdoc.Check(t, "definition of an instance with its checks: %d KiB", maxDefinition>>10)
 	limitsdoc.Check(t, "output of a check: %d KiB, of which %d bytes", maxOutput>>10, maxPublishedOutput)

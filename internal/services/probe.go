@@ -20,19 +20,23 @@ import (
 // with this header, so that a check cannot borrow the permissions of local processes.
 const ProbeHeader = "Meshkv-Health-Check"
 
+const probeUserAgent = "meshkv health check"
+
 // maxProbeHeaders bounds the response headers of an HTTP check, in bytes.
 const maxProbeHeaders = 64 << 10
 
 // A dialFunc opens a TCP connection to host:port.
 type dialFunc func(ctx context.Context, addr string) (net.Conn, error)
 
-// probe runs an HTTP or TCP check once.
+// probe runs an HTTP, TCP or gRPC check once.
 func probe(ctx context.Context, dial dialFunc, c *client.HealthCheck) (client.CheckStatus, string) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	run, name := probeHTTP, "HTTP "+cmp.Or(c.Method, http.MethodGet)
 	if c.TCP != "" {
 		run, name = probeTCP, "TCP connect "+c.TCP
+	} else if c.GRPC != "" {
+		run, name = probeGRPC, "gRPC "+c.GRPC
 	}
 	status, output, err := run(ctx, dial, c)
 	var withURL *url.Error
@@ -64,7 +68,7 @@ func probeHTTP(ctx context.Context, dial dialFunc, c *client.HealthCheck) (clien
 	if err != nil {
 		return "", "", err
 	}
-	req.Header.Set("User-Agent", "meshkv health check")
+	req.Header.Set("User-Agent", probeUserAgent)
 	for name, values := range c.Header {
 		req.Header[http.CanonicalHeaderKey(name)] = values
 	}

@@ -21,20 +21,22 @@ type registry struct {
 	meta    map[string]string // of the node
 	store   store
 	dial    dialFunc
+	level   func() int // see Config.Level
 	log     *slog.Logger
 	metrics *metrics
-	probing sync.WaitGroup // the goroutines of HTTP and TCP checks
+	probing sync.WaitGroup // the goroutines of the checks without a TTL
 	unsaved chan struct{}  // wakes Catalog.prepareNextRun; capacity 1
 
 	// changeMu serializes changes to definitions. It is held while a change is written to
 	// disk, so that check results, which need only mu, do not wait for that.
 	changeMu iomutex.Mutex
 
-	mu      iomutex.Mutex     // protects the fields below; acquired after changeMu
-	entries map[string]*entry // by service ID
-	checks  map[string]*check // by check ID
-	probes  int               // number of HTTP and TCP checks
-	closed  bool
+	mu       iomutex.Mutex          // protects the fields below; acquired after changeMu
+	entries  map[string]*entry      // by service ID
+	checks   map[string]*check      // by check ID
+	probes   int                    // number of checks without a TTL
+	declared map[string]*definition // the declarations in effect; see Declarations.byID
+	closed   bool
 	publisher
 	previousRun
 }
@@ -70,11 +72,21 @@ func (r *registry) change(decide func() (id string, next *definition, err error)
 	if err != nil {
 		return err
 	}
+	return r.commit(id, next)
+}
+
+// commit installs and stores a definition that has been admitted. The caller holds r.changeMu
+// and r.mu, which commit releases while it waits for the disk.
+func (r *registry) commit(id string, next *definition) (err error) {
 	var previous *definition
 	if e := r.entries[id]; e != nil {
 		previous = e.definition
 	}
 	stored, toStore := cmp.Or(previous.persistent(), r.additions[id]), (*definition)(nil)
+	// Until the last node has been upgraded, this one may still be downgraded.
+	if feature := newerFeature(next.persistent()); feature != "" && newerFeature(stored) == "" && r.level() < newerFormatLevel {
+		return fmt.Errorf("%w: %s requires meshkv 0.4 on every member, except in a service file or a hold", client.ErrNotUpgraded, feature)
+	}
 	r.install(id, next)
 	if e := r.entries[id]; e != nil {
 		toStore = e.persistent()
@@ -97,24 +109,43 @@ func (r *registry) change(decide func() (id string, next *definition, err error)
 // admit returns an error if d would exceed a limit, or has a check that belongs to
 // another service. The caller holds r.mu.
 func (r *registry) admit(d *definition) error {
-	if err := d.checkSize(); err != nil {
-		return err
-	}
-	probes := r.probes
-	if e := r.entries[d.Service.ID]; e != nil {
-		probes -= countProbes(e.Service.Checks)
-	} else if len(r.entries) >= maxServices {
-		return fmt.Errorf("%w: this node already has the maximum of %d services", client.ErrTooLarge, maxServices)
-	}
-	if probes+countProbes(d.Service.Checks) > maxProbes {
-		return fmt.Errorf("%w: a node runs at most %d HTTP and TCP checks; use TTL checks, or register at another node", client.ErrTooLarge, maxProbes)
-	}
-	for _, def := range d.Service.Checks {
-		if c := r.checks[def.ID]; c != nil && c.serviceID != d.Service.ID {
-			return fmt.Errorf("%w: the check ID %q is already used elsewhere on this node; choose another", client.ErrConflict, def.ID)
+	_, err := r.admitAll(map[string]*definition{d.Service.ID: d})
+	return err
+}
+
+// admitAll is like admit for definitions that change together. A nil definition removes its
+// ID. admitAll returns the ID that it rejects.
+func (r *registry) admitAll(changes map[string]*definition) (rejected string, err error) {
+	services, probes := len(r.entries), r.probes
+	for id := range changes {
+		if e := r.entries[id]; e != nil {
+			services, probes = services-1, probes-countProbes(e.Service.Checks)
 		}
 	}
-	return nil
+	for id, d := range changes {
+		if d == nil {
+			continue
+		}
+		if err := d.checkSize(); err != nil {
+			return id, err
+		}
+		if services++; services > maxServices {
+			return id, fmt.Errorf("%w: this node already has the maximum of %d services", client.ErrTooLarge, maxServices)
+		}
+		if probes += countProbes(d.Service.Checks); probes > maxProbes {
+			return id, fmt.Errorf("%w: a node runs at most %d HTTP, TCP, gRPC and script checks; use TTL checks, or register at another node", client.ErrTooLarge, maxProbes)
+		}
+		for _, def := range d.Service.Checks {
+			c := r.checks[def.ID]
+			if c == nil || c.serviceID == id {
+				continue
+			}
+			if owner, changing := changes[c.serviceID]; !changing || owner != nil && indexOfCheck(owner.Service.Checks, def.ID) >= 0 {
+				return id, fmt.Errorf("%w: the check ID %q is already used elsewhere on this node; choose another", client.ErrConflict, def.ID)
+			}
+		}
+	}
+	return "", nil
 }
 
 func countProbes(checks []client.HealthCheck) (n int) {
@@ -150,7 +181,7 @@ func (r *registry) install(id string, next *definition) {
 		e.holders = old.holders
 		for _, def := range old.Service.Checks {
 			c, at := r.checks[def.ID], indexOfCheck(next.Service.Checks, def.ID)
-			if at < 0 || !reflect.DeepEqual(def, next.Service.Checks[at]) {
+			if at < 0 || !reflect.DeepEqual(def, next.Service.Checks[at]) || !reflect.DeepEqual(c.script, next.scripts[def.ID]) {
 				states[def.ID] = checkState{status: c.status, output: c.output, publishedOutput: c.publishedOutput}
 				r.stopCheck(c)
 			}
@@ -162,7 +193,7 @@ func (r *registry) install(id string, next *definition) {
 			if !known {
 				state.status = def.Status
 			}
-			r.startCheck(&check{checkState: state, def: def, serviceID: id})
+			r.startCheck(&check{checkState: state, def: def, script: next.scripts[def.ID], serviceID: id})
 		}
 	}
 	r.publishEntry(e)

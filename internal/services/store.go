@@ -9,6 +9,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,8 +18,33 @@ import (
 	"github.com/meshkv/meshkv/internal/base/durable"
 )
 
-// storeFormat is the version of the files in a store.
-const storeFormat = 1
+// The versions of the files in a store. A definition has the newer format only if it needs it;
+// see newerFeature.
+const (
+	storeFormat, newerStoreFormat = 1, 2
+	// newerFormatLevel is the protocol level from which a node writes newerStoreFormat.
+	newerFormatLevel = 5
+)
+
+// olderName matches the service names of storeFormat.
+var olderName = regexp.MustCompile(`^([A-Za-z0-9][A-Za-z0-9._-]*)?$`)
+
+// newerFeature names a feature of d that version 0.3 would reject or drop, or returns "".
+func newerFeature(d *definition) string {
+	switch {
+	case d == nil:
+		return ""
+	case !olderName.MatchString(d.Service.Name):
+		return "a service name with these characters"
+	case len(d.Service.TaggedAddresses) > 0:
+		return "a service with tagged addresses"
+	case slices.ContainsFunc(d.Service.Checks, func(c client.HealthCheck) bool { return c.GRPC != "" || c.GRPCUseTLS }):
+		return "a gRPC check"
+	case slices.ContainsFunc(d.Service.Checks, func(c client.HealthCheck) bool { return c.Timeout > time.Minute }):
+		return "a check with a timeout above a minute"
+	}
+	return ""
+}
 
 // The files of a store. Version 0.3 reads only those with definitionExt.
 const (
@@ -102,11 +129,11 @@ func (s store) read(path string) (*definition, error) {
 	err = json.Unmarshal(text, &stored)
 	stored.transient = filepath.Ext(path) == additionsExt
 	switch d := &stored.definition; {
-	case stored.Format > storeFormat:
+	case stored.Format > newerStoreFormat:
 		return nil, fmt.Errorf("the file has format %d, which a newer version of meshkv wrote", stored.Format)
 	case err != nil:
 		return nil, err
-	case stored.Format != storeFormat || s.path(d) != path:
+	case stored.Format < storeFormat || s.path(d) != path:
 		return nil, errors.New("the file was not written by meshkv")
 	case d.Service.ID != "":
 		d.Service, err = normalizeService(d.Service)
@@ -128,7 +155,11 @@ func (s store) save(old, next *definition) (err error) {
 		return nil
 	}
 	if next != nil {
-		text, _ := json.Marshal(storedDefinition{storeFormat, *next}) // a definition always marshals
+		stored := storedDefinition{storeFormat, *next}
+		if newerFeature(next) != "" {
+			stored.Format = newerStoreFormat
+		}
+		text, _ := json.Marshal(stored) // a definition always marshals
 		err = s.replace(s.path(next), append(text, '\n'))
 	}
 	if err == nil && old != nil && (next == nil || next.transient != old.transient) {

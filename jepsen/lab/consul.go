@@ -17,7 +17,7 @@ const consulAddr = "127.0.0.1:8500"
 // ConsulArgs returns the flags with which a node serves a strong keyspace to Consul
 // clients. A plain cluster does not support them.
 func ConsulArgs(keyspace string) []string {
-	return []string{"--consul", consulAddr, "--consul-keyspace", keyspace}
+	return []string{"--consul", consulAddr, "--consul-keyspace", keyspace, "--consul-node-timeout", "3s"}
 }
 
 // A ConsulResponse is a response of a node's Consul endpoint.

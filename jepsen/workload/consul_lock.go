@@ -61,42 +61,58 @@ func consulLocks() Workload {
 // contendForConsulLock creates a session and tries to acquire the lock with it. A holder
 // then releases the lock, destroys its session, or lets the session expire.
 func contendForConsulLock(ctx context.Context, s *Site, id int, at Node, rng *rand.Rand) {
-	do := func(name string, in any, call func(context.Context) (any, error)) bool {
-		op, cancel := context.WithTimeout(context.WithoutCancel(ctx), opTimeout)
-		defer cancel()
-		return s.recordConsul(op, id, at, name, consulLockKey, in, func() (any, error) { return call(op) }) == history.OK
-	}
-	claim := consulClaim{AliveUntil: s.History.Now() + consulSessionTTL}
-	put := func(name, path string) (answer, answered bool) {
-		answered = do(name, claim, func(ctx context.Context) (any, error) {
-			_, err := askConsul(ctx, at, http.MethodPut, path+claim.Session, "", &answer)
-			return answer, err
-		})
-		return answer, answered
-	}
-	created := do(opCreateSession, nil, func(ctx context.Context) (any, error) {
-		var session struct{ ID string }
-		body := fmt.Sprintf(`{"TTL": %q, "LockDelay": "0s", "NodeChecks": []}`, consulSessionTTL)
-		_, err := askConsul(ctx, at, http.MethodPut, "/v1/session/create", body, &session)
-		claim.Session = session.ID
-		return session.ID, err
-	})
-	if !created {
+	c := consulContender{site: s, id: id, at: at}
+	if !c.createSession(ctx, consulSessionTTL, "[]") {
 		return
 	}
 	held, answered := false, true
-	for answered && !held && ctx.Err() == nil && s.History.Now() < claim.AliveUntil-consulSessionTTL/2 {
-		held, answered = put(opAcquire, "/v1/kv/"+consulLockKey+"?acquire=")
+	for answered && !held && ctx.Err() == nil && s.History.Now() < c.claim.AliveUntil-consulSessionTTL/2 {
+		held, answered = c.put(ctx, opAcquire, "/v1/kv/"+consulLockKey+"?acquire=")
 		wait.Sleep(ctx, consulHold)
 	}
-	do(opReadLock, nil, func(ctx context.Context) (any, error) { return getConsul(ctx, at, consulLockKey) })
+	c.do(ctx, opReadLock, nil, func(ctx context.Context) (any, error) { return getConsul(ctx, at, consulLockKey) })
 	switch ending := rng.IntN(40); {
 	case held && ending == 0: // the session expires
 		return
 	case held && ending > 10:
-		put(opRelease, "/v1/kv/"+consulLockKey+"?release=")
+		c.put(ctx, opRelease, "/v1/kv/"+consulLockKey+"?release=")
 	}
-	put(opDestroySession, "/v1/session/destroy/")
+	c.put(ctx, opDestroySession, "/v1/session/destroy/")
+}
+
+// A consulContender is a client that makes and records the calls of one session.
+type consulContender struct {
+	site  *Site
+	id    int
+	at    Node
+	claim consulClaim
+}
+
+func (c *consulContender) do(ctx context.Context, name string, in any, call func(context.Context) (any, error)) bool {
+	op, cancel := context.WithTimeout(context.WithoutCancel(ctx), opTimeout)
+	defer cancel()
+	return c.site.recordConsul(op, c.id, c.at, name, consulLockKey, in, func() (any, error) { return call(op) }) == history.OK
+}
+
+// put calls the route whose path ends with the session's ID.
+func (c *consulContender) put(ctx context.Context, name, path string) (answer, answered bool) {
+	answered = c.do(ctx, name, c.claim, func(ctx context.Context) (any, error) {
+		_, err := askConsul(ctx, c.at, http.MethodPut, path+c.claim.Session, "", &answer)
+		return answer, err
+	})
+	return answer, answered
+}
+
+// createSession creates a session without a lock delay. Its checks are a JSON array.
+func (c *consulContender) createSession(ctx context.Context, ttl time.Duration, checks string) bool {
+	c.claim.AliveUntil = c.site.History.Now() + ttl
+	return c.do(ctx, opCreateSession, nil, func(ctx context.Context) (any, error) {
+		var session struct{ ID string }
+		body := fmt.Sprintf(`{"TTL": %q, "LockDelay": "0s", "NodeChecks": %s}`, ttl, checks)
+		_, err := askConsul(ctx, c.at, http.MethodPut, "/v1/session/create", body, &session)
+		c.claim.Session = session.ID
+		return session.ID, err
+	})
 }
 
 // A consulHolding is a period in which a session certainly held the lock.

@@ -51,7 +51,7 @@ func (w Workload) NeedsLab() bool { return w.Processes || w.Etcd || w.Consul || 
 // All returns every workload.
 func All() []Workload {
 	return append(eventual(),
-		cas(), etcdRegisters(), consulRegisters(), consulLocks(), redisStrong(), appends(), locks(), elections(), sessions(), bank(), strongSet(), strongWatch(), isolation(), replicas(), subnets(),
+		cas(), etcdRegisters(), consulRegisters(), consulLocks(), consulFailover(), redisStrong(), appends(), locks(), elections(), sessions(), bank(), strongSet(), strongWatch(), isolation(), replicas(), subnets(),
 	)
 }
 

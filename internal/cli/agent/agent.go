@@ -36,7 +36,7 @@ type Options struct {
 	// Settings configure the node and its endpoints.
 	Settings Settings
 	// Config records where Settings came from, which enables reloading. If it is nil,
-	// only the log level can change at run time.
+	// only the log level and the services from files can change at run time.
 	Config *Config
 	// DefaultDataDir is used if Settings.DataDir is empty.
 	DefaultDataDir string
@@ -45,7 +45,7 @@ type Options struct {
 	// QuietIfSecured raises the log level to warn if the node is secured. Set it if the
 	// caller prints its own summary of the startup.
 	QuietIfSecured bool
-	// Reload triggers a reload of the configuration file for each value that it
+	// Reload triggers a reload of the configuration and service files for each value that it
 	// delivers, typically SIGHUP. It may be nil.
 	Reload <-chan os.Signal
 	// LookupEnv reads GOGC, GOMEMLIMIT and the OpenTelemetry variables. Default:
@@ -117,7 +117,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	fromFiles, err := s.readServiceFiles()
+	fromFiles, err := s.readServiceFiles(true)
 	if err != nil {
 		return nil, err
 	}
@@ -177,7 +177,11 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err := a.serveRedis(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
-	if err := a.serveConsul(ctx, fromFiles); err != nil {
+	if _, err := a.declareServices(fromFiles); err != nil {
+		return nil, errors.Join(err, a.Stop(ctx))
+	}
+	c.onServiceFiles(s.ServiceFiles, a.reloadServiceFiles)
+	if err := a.serveConsul(ctx); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
 	if err := a.serveDNS(); err != nil {

@@ -30,8 +30,11 @@ type Config struct {
 	log          *slog.Logger
 	setMaxMemory func(memory int64) // applies a new memory limit to the node
 
-	mu      sync.Mutex        // protects current and setMaxMemory, and serializes reloads
-	current map[string]string // value in effect for each setting, by name
+	mu           sync.Mutex        // protects setMaxMemory and the fields below, and serializes reloads
+	current      map[string]string // value in effect for each setting, by name
+	serviceFiles []string          // the paths in effect
+	// reloadServices applies service files to the node. It is nil until the agent has started.
+	reloadServices func(paths []string) (changed bool, warnings []string, err error)
 }
 
 func newConfig(path string) *Config {
@@ -56,28 +59,39 @@ func LoadConfig(path string, flags *pflag.FlagSet) (*Config, error) {
 	return c, nil
 }
 
-// reloadFile reads the configuration file again. It applies the log level and the
-// memory limit immediately, and reports other changed settings as requiring a restart.
-// An invalid file changes nothing.
+// reloadFile reads the configuration file and the service files again. It applies the
+// services, the log level and the memory limit immediately, and reports other changed
+// settings as requiring a restart. An invalid file changes nothing.
 func (c *Config) reloadFile() (done client.Reloaded, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.path == "" {
-		c.log.Warn("nothing to reload: the agent has no --config file")
-		return done, fmt.Errorf("%w: the agent has no --config file to reload; use --log-level to set its log level", client.ErrBadRequest)
+	if c.path == "" && len(c.serviceFiles) == 0 {
+		c.log.Warn("nothing to reload: the agent has no --config file and no --service-files")
+		return done, fmt.Errorf("%w: the agent has no --config file and no --service-files to reload; use --log-level to set its log level", client.ErrBadRequest)
 	}
 	var s Settings
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	s.AddFlags(flags)
 	flags.VisitAll(func(f *pflag.Flag) { f.Changed = c.overridden[f.Name] })
-	err = cmp.Or(ApplyConfigFile(c.path, flags)...)
+	if c.path != "" {
+		err = cmp.Or(ApplyConfigFile(c.path, flags)...)
+	}
+	fixed := func(name string) bool { return c.path == "" || c.overridden[name] }
 	level := c.level.Level()
-	if err == nil && !c.overridden["log-level"] {
+	if err == nil && !fixed("log-level") {
 		level, err = parseLevel(s.LogLevel)
 	}
 	var memory int64
 	if err == nil {
 		memory, err = parseMaxMemory(s.MaxMemory)
+	}
+	if fixed("service-files") {
+		s.ServiceFiles = c.serviceFiles
+	}
+	var servicesChanged bool
+	var warnings []string
+	if err == nil && c.reloadServices != nil {
+		servicesChanged, warnings, err = c.reloadServices(s.ServiceFiles)
 	}
 	if err != nil {
 		c.log.Error("not reloaded; the settings are unchanged", "err", err)
@@ -87,10 +101,13 @@ func (c *Config) reloadFile() (done client.Reloaded, err error) {
 	for _, warning := range exposedSecrets(c.path, &s) {
 		c.log.Warn(warning)
 	}
-	done = client.Reloaded{LogLevel: levelName(level), Changed: []string{}, Restart: []string{}}
+	done = client.Reloaded{LogLevel: levelName(level), Changed: []string{}, Restart: []string{}, Warnings: warnings}
 	flags.VisitAll(func(f *pflag.Flag) {
 		switch {
-		case c.overridden[f.Name] || f.Value.String() == c.current[f.Name]:
+		case fixed(f.Name) || f.Value.String() == c.current[f.Name]:
+		case f.Name == "service-files" && c.reloadServices != nil:
+			servicesChanged, c.serviceFiles = true, s.ServiceFiles
+			c.current[f.Name] = f.Value.String()
 		case f.Name == "log-level":
 			done.Changed = append(done.Changed, f.Name)
 			c.current[f.Name] = f.Value.String()
@@ -102,13 +119,16 @@ func (c *Config) reloadFile() (done client.Reloaded, err error) {
 			done.Restart = append(done.Restart, f.Name)
 		}
 	})
+	if servicesChanged {
+		done.Changed = append(done.Changed, "service-files")
+	}
 	before := c.level.Level()
 	// Choose a level for the reload message that is visible under the old or the new log
 	// level. The level is never lower than info.
 	visible := max(slog.LevelInfo, min(before, level))
 	c.level.Set(min(before, level))
 	defer c.level.Set(level)
-	c.log.Log(context.Background(), visible, "reloaded", "config", c.path, "log_level", level, "log_level_before", before)
+	c.log.Log(context.Background(), visible, "reloaded", "config", c.path, "changed", strings.Join(done.Changed, ","), "log_level", level, "log_level_before", before)
 	if len(done.Restart) > 0 {
 		c.log.Log(context.Background(), max(slog.LevelWarn, visible), "changed settings require a restart", "settings", strings.Join(done.Restart, ","))
 	}
@@ -150,6 +170,14 @@ func (c *Config) onMaxMemory(set func(memory int64)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.setMaxMemory = set
+}
+
+// onServiceFiles registers the service files that the agent has loaded, and the function that
+// reloads them.
+func (c *Config) onServiceFiles(paths []string, reload func(paths []string) (changed bool, warnings []string, err error)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.serviceFiles, c.reloadServices = paths, reload
 }
 
 // Settings implements node.Agent. It returns the settings in effect as TOML, with

@@ -26,7 +26,9 @@ func (s *Settings) addConsulFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Consul.Keyspace, "consul-keyspace", "", "strong keyspace for the keys and sessions of Consul clients, created on first use (default: consul)")
 	f.StringVar(&s.Datacenter, "datacenter", defaultDatacenter, "name of the datacenter in Consul's API and in DNS names")
 	f.StringSliceVar(&s.NodeMeta, "node-meta", nil, "comma-separated KEY=VALUE pairs that describe the node in the service catalog")
-	f.StringSliceVar(&s.ServiceFiles, "service-files", nil, "comma-separated files or directories with service definitions in Consul's JSON format, which are registered at startup")
+	f.StringSliceVar(&s.ServiceFiles, "service-files", nil, "comma-separated files or directories with service definitions in Consul's JSON or HCL format, which are read at startup and at each reload")
+	f.BoolVar(&s.ScriptChecks, "script-checks", false, "run the commands of the script checks in --service-files")
+	f.DurationVar(&s.ConsulNodeTimeout, "consul-node-timeout", 0, "end the agent's Consul sessions that have the check serfHealth this long after the agent has died or was cut off, from 3s to 30s (default: after twice their TTL, or 30s)")
 }
 
 // checkDatacenter validates the name of the datacenter.
@@ -50,6 +52,13 @@ func (s *Settings) nodeMeta() (map[string]string, error) {
 	return meta, nil
 }
 
+func (s *Settings) checkConsulNodeTimeout() error {
+	if t := s.ConsulNodeTimeout; t != 0 && (t < consul.MinNodeTimeout || t > consul.MaxNodeTimeout) {
+		return usererr.Usagef("--consul-node-timeout %s: use %s to %s", t, consul.MinNodeTimeout, consul.MaxNodeTimeout)
+	}
+	return nil
+}
+
 // listenConsul binds the Consul endpoint. It returns nil if the endpoint is disabled.
 func listenConsul(sys System, s *Settings) (*endpoint, error) {
 	if s.Consul.Addr == "" {
@@ -62,24 +71,8 @@ func listenConsul(sys System, s *Settings) (*endpoint, error) {
 	return openEndpoint(sys, "consul", s.Consul.Addr, s)
 }
 
-// readServiceFiles parses the files that --service-files names.
-func (s *Settings) readServiceFiles() (*consul.Definitions, error) {
-	d, err := consul.ReadDefinitions(s.ServiceFiles)
-	if err != nil {
-		return nil, usererr.Usagef("--service-files: %s", display.OneLine(err.Error()))
-	}
-	return d, nil
-}
-
-// serveConsul registers the services from files, and then starts serving Consul clients
-// if the endpoint is enabled.
-func (a *Agent) serveConsul(ctx context.Context, fromFiles *consul.Definitions) error {
-	for _, warning := range fromFiles.Warnings {
-		a.log.Warn(warning)
-	}
-	if err := fromFiles.Register(ctx, a.node.Services()); err != nil {
-		return usererr.Usagef("--service-files: %s", display.OneLine(err.Error()))
-	}
+// serveConsul starts serving Consul clients if the endpoint is enabled.
+func (a *Agent) serveConsul(ctx context.Context) error {
 	if a.consul == nil {
 		return nil
 	}
@@ -88,7 +81,7 @@ func (a *Agent) serveConsul(ctx context.Context, fromFiles *consul.Definitions) 
 	}
 	meta, _ := a.settings.nodeMeta() // validate has reported any error
 	server, err := consul.New(a.node, consul.Options{
-		Keyspace: a.settings.Consul.Keyspace, Datacenter: a.settings.Datacenter, NodeMeta: meta, Logger: a.log,
+		Keyspace: a.settings.Consul.Keyspace, Datacenter: a.settings.Datacenter, NodeMeta: meta, NodeTimeout: a.settings.ConsulNodeTimeout, Logger: a.log,
 		Domain: strings.Trim(cmp.Or(a.settings.DNS.Domain, dns.DefaultDomain), "."),
 	})
 	if err == nil {

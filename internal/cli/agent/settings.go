@@ -56,6 +56,8 @@ type Settings struct {
 	Datacenter          string
 	NodeMeta            []string // KEY=VALUE pairs
 	ServiceFiles        []string
+	ScriptChecks        bool
+	ConsulNodeTimeout   time.Duration
 	DNS                 DNSSettings
 }
 
@@ -152,6 +154,7 @@ func (s *Settings) validate(defaultDataDir string) (errs []error) {
 	_, err = parseMaxMemory(s.MaxMemory)
 	add(err)
 	add(s.checkDatacenter())
+	add(s.checkConsulNodeTimeout())
 	_, err = s.nodeMeta()
 	add(err)
 	_, err = parseStrongHistory(s.StrongHistory)

@@ -27,3 +27,13 @@ func reap(pid int) (status syscall.WaitStatus, err error) {
 		}
 	}
 }
+
+// reapOrphans waits for the processes of a killed group that have become children of this
+// process. It has such children only as PID 1.
+func (g *processGroup) reapOrphans() {
+	for {
+		if _, err := syscall.Wait4(-g.id, nil, 0, nil); err != nil && err != syscall.EINTR {
+			return
+		}
+	}
+}

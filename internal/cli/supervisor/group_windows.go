@@ -36,3 +36,6 @@ func (g *processGroup) alive() bool { return false }
 
 // reap is never called on Windows, where no process has the ID 1.
 func reap(int) (syscall.WaitStatus, error) { return syscall.WaitStatus{}, errors.ErrUnsupported }
+
+// reapOrphans does nothing, because Windows has no zombies.
+func (g *processGroup) reapOrphans() {}

@@ -58,3 +58,9 @@ func updateCheck(r *request) (any, error) {
 	}
 	return nil, r.services().UpdateCheck(r.ctx, r.arg, update.Status, update.Output)
 }
+
+// reloadAgent makes the agent read its configuration and its service files again.
+func reloadAgent(r *request) (any, error) {
+	_, err := r.api.Call(r.ctx, &client.Call{Op: client.OpReload})
+	return nil, err
+}

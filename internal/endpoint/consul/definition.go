@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"reflect"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -11,10 +12,15 @@ import (
 // Advice for the fields of definitions that meshkv does not support.
 const (
 	noServiceMesh unsupported = "meshkv has no service mesh; remove the field"
-	noCheckType   unsupported = "use an HTTP, TCP or TTL check instead"
-	noScripts     unsupported = "the agent runs no commands; run the script yourself, and report its result to a TTL check"
+	noCheckType   unsupported = "use an HTTP, TCP, gRPC or TTL check instead"
+	noScripts     unsupported = "only a service file can define a script check, at an agent with --script-checks"
+	noDocker      unsupported = "meshkv has no Docker checks; use a script check that runs docker exec"
 	removeField   unsupported = "remove the field"
 )
+
+// minDeregisterAfter is the shortest DeregisterCriticalServiceAfter. Consul raises lower values,
+// and definitions rely on that: a new check is critical until its service has started.
+const minDeregisterAfter = time.Minute
 
 // A serviceDefinition is a service in Consul's JSON format, as in a registration or a
 // service file.
@@ -56,7 +62,7 @@ func (d *checkDefinition) UnmarshalJSON(object []byte) error {
 	var id, checkID string
 	err := fields{
 		"id": &id, "checkid": &checkID, "name": &d.Name, "notes": &d.Notes, "status": &d.Status, "serviceid": &d.serviceID,
-		"ttl": (*duration)(&d.TTL), "tcp": &d.TCP,
+		"ttl": (*duration)(&d.TTL), "tcp": &d.TCP, "grpc": &d.GRPC, "grpcusetls": &d.GRPCUseTLS,
 		"http": &d.HTTP, "method": &d.Method, "header": &d.Header, "body": &d.Body,
 		"tlsskipverify": &d.TLSSkipVerify, "tlsservername": &d.TLSServerName, "disableredirects": &d.DisableRedirects,
 		"interval": (*duration)(&d.Interval), "timeout": (*duration)(&d.Timeout),
@@ -65,8 +71,8 @@ func (d *checkDefinition) UnmarshalJSON(object []byte) error {
 
 		"token": new(string),
 
-		"args": noScripts, "scriptargs": noScripts, "script": noScripts, "shell": noScripts, "dockercontainerid": noScripts,
-		"grpc": noCheckType, "grpcusetls": noCheckType, "h2ping": noCheckType, "h2pingusetls": noCheckType, "udp": noCheckType,
+		"args": noScripts, "scriptargs": noScripts, "script": noScripts, "shell": noDocker, "dockercontainerid": noDocker,
+		"h2ping": noCheckType, "h2pingusetls": noCheckType, "udp": noCheckType,
 		"osservice": noCheckType, "aliasnode": noCheckType, "aliasservice": noCheckType,
 		"tcpusetls": removeField, "failuresbeforewarning": removeField,
 		"outputmaxsize": new(int), // the catalog has its own, fixed limits
@@ -76,5 +82,9 @@ func (d *checkDefinition) UnmarshalJSON(object []byte) error {
 		return cmp.Or(err, errors.New("ID and CheckID differ; remove one"))
 	}
 	d.ID = cmp.Or(id, checkID)
+	if d.DeregisterCriticalAfter > 0 {
+		d.DeregisterCriticalAfter = max(d.DeregisterCriticalAfter, minDeregisterAfter)
+	}
+	d.GRPCUseTLS = d.GRPCUseTLS && d.GRPC != "" // some clients set it for every check
 	return err
 }

@@ -1,20 +1,15 @@
 package consul
 
 import (
-	"cmp"
-	"context"
-	"encoding/json"
+	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 
-	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/format/kvfile"
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/services"
 )
 
@@ -26,63 +21,44 @@ var hclDefinition = regexp.MustCompile(`(?im)^[\s{]*"?(service|check)s?\b`)
 
 // Definitions are the services and checks that a set of service files defines.
 type Definitions struct {
-	// Warnings describe the parts of the files that were skipped.
+	services.Declarations
+	// Warnings describe the parts of the files that were skipped or reinterpreted.
 	Warnings []string
 
-	services []fromFile[serviceDefinition]
-	checks   []fromFile[checkDefinition]
+	opts   FileOptions
+	checks []func() error // add the checks that are defined outside a service
 }
 
-// A fromFile is a definition and the path of its file.
-type fromFile[T any] struct {
-	path       string
-	definition T
+// FileOptions configure ReadDefinitions.
+type FileOptions struct {
+	// NewScript returns the script that runs a command. If it is nil, a script check is an error.
+	NewScript func(args []string) services.Script
+	// SkipForeignHCL skips a malformed HCL file with a warning if it seems to define no
+	// service or check. Version 0.3 skipped all such files, so they must not stop an agent.
+	SkipForeignHCL bool
 }
 
-// ReadDefinitions reads service files in Consul's JSON format. Each path is a file, or a
-// directory whose .json files are read.
-func ReadDefinitions(paths []string) (*Definitions, error) {
-	d := new(Definitions)
+// ReadDefinitions reads Consul's configuration files. Each path is a file, or a directory
+// whose .json and .hcl files are read. An error names the file and the line.
+func ReadDefinitions(paths []string, o FileOptions) (*Definitions, error) {
+	d := &Definitions{opts: o}
 	for _, path := range paths {
 		files, err := definitionFiles(path)
 		if err != nil {
 			return nil, err
 		}
-		for _, file := range files {
-			if err := d.read(file); err != nil {
-				return nil, fmt.Errorf("%s: %w", file, err)
+		for _, name := range files {
+			if err := (&file{d, name}).read(); err != nil {
+				return nil, fmt.Errorf("%s: %w", name, err)
 			}
 		}
 	}
-	definedIn := make(map[string]string)
-	for _, s := range d.services {
-		id := cmp.Or(s.definition.ID, s.definition.Name)
-		if first, twice := definedIn[id]; twice {
-			return nil, fmt.Errorf("%s: the service ID %q is already defined in %s; give each instance its own id", s.path, id, first)
+	for _, add := range d.checks { // last, because a later file may define their service
+		if err := add(); err != nil {
+			return nil, err
 		}
-		definedIn[id] = s.path
 	}
-	d.attachChecks()
 	return d, nil
-}
-
-// attachChecks moves each separately defined check into the definition of its service.
-// A service that was registered before its check would count as healthy in between.
-func (d *Definitions) attachChecks() {
-	var unattached []fromFile[checkDefinition]
-	for _, c := range d.checks {
-		i := slices.IndexFunc(d.services, func(s fromFile[serviceDefinition]) bool {
-			return cmp.Or(s.definition.ID, s.definition.Name) == c.definition.serviceID
-		})
-		if i < 0 {
-			unattached = append(unattached, c)
-			continue
-		}
-		check, service := c.definition.HealthCheck, &d.services[i].definition
-		check.ID = cmp.Or(check.ID, check.Name) // within a service, the default would be service:ID
-		service.Checks = append(service.Checks, check)
-	}
-	d.checks = unattached
 }
 
 // definitionFiles returns path if it is a file, or else the files in it that Consul
@@ -101,61 +77,62 @@ func definitionFiles(path string) ([]string, error) {
 	return files, err
 }
 
-// read adds the definitions of one file.
-func (d *Definitions) read(path string) error {
-	text, err := readText(path)
-	if err != nil {
+// A file adds the contents of one file to Definitions.
+type file struct {
+	*Definitions
+	path string
+}
+
+func (f *file) position(e element) string { return fmt.Sprintf("%s: line %d", f.path, e.line) }
+
+func (f *file) warnf(e element, format string, args ...any) {
+	f.Warnings = append(f.Warnings, f.position(e)+": "+fmt.Sprintf(format, args...))
+}
+
+func (f *file) read() error {
+	root, err := f.parse()
+	if err != nil || root.value == nil {
 		return err
 	}
-	if strings.EqualFold(filepath.Ext(path), ".hcl") {
-		if hclDefinition.Match(text) {
-			return errors.New("meshkv does not read HCL, and the file defines a service or a check; convert it to JSON")
+	members, ok := root.value.(object)
+	if !ok {
+		return root.errorf("expected an object, got %s", kindOf(root))
+	}
+	for _, m := range members {
+		switch name := fieldName(m.key); name {
+		case "service", "services":
+			err = eachObject(m, name == "service", f.addService)
+		case "check", "checks":
+			err = eachObject(m, name == "check", f.addCheck)
+		case "name":
+			err = m.errorf(`the file has a service's fields at the top level; wrap them in {"service": ...}`)
+		default: // a Consul configuration directory also holds the settings of the agent
+			f.explainSetting("", m)
 		}
-		// Consul's packages keep the agent's settings in consul.hcl, beside the service files.
-		d.Warnings = append(d.Warnings, path+": skipped, because meshkv does not read HCL")
-		return nil
-	}
-	object := json.RawMessage("null")
-	if err := decodeJSON(text, &object); err != nil {
-		return err
-	}
-	var (
-		service     *serviceDefinition
-		serviceList []serviceDefinition
-		check       *checkDefinition
-		checkList   []checkDefinition
-	)
-	skipped, err := fields{"service": &service, "services": &serviceList, "check": &check, "checks": &checkList}.decodeKnown(object)
-	if err != nil {
-		return err
-	}
-	if slices.ContainsFunc(skipped, func(field string) bool { return strings.EqualFold(field, "name") }) {
-		return errors.New(`the file has a service's fields at the top level; wrap them in {"service": ...}`)
-	}
-	if service != nil {
-		serviceList = append(serviceList, *service)
-	}
-	if check != nil {
-		checkList = append(checkList, *check)
-	}
-	// A Consul configuration directory also holds the settings of the agent, so they
-	// are not an error.
-	if len(skipped) > 0 {
-		d.Warnings = append(d.Warnings, fmt.Sprintf("%s: skipped %.40q; a service file may have only service, services, check and checks", path, skipped))
-	}
-	for _, s := range serviceList {
-		if err := services.ValidateService(s.Service); err != nil {
-			return fmt.Errorf("service %.80q: %w", s.Name, err)
+		if err != nil {
+			return err
 		}
-		d.services = append(d.services, fromFile[serviceDefinition]{path, s})
-	}
-	for _, c := range checkList {
-		if err := services.ValidateCheck(c.HealthCheck); err != nil {
-			return fmt.Errorf("check %.80q: %w", cmp.Or(c.ID, c.Name), err)
-		}
-		d.checks = append(d.checks, fromFile[checkDefinition]{path, c})
 	}
 	return nil
+}
+
+// parse reads the file as JSON if its extension or its first character says so, and
+// otherwise as HCL.
+func (f *file) parse() (element, error) {
+	text, err := readText(f.path)
+	if err != nil {
+		return element{}, err
+	}
+	ext, parse := strings.ToLower(filepath.Ext(f.path)), parseHCL
+	if ext == ".json" || bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
+		parse = parseJSON
+	}
+	root, err := parse(text)
+	if err != nil && ext == ".hcl" && f.opts.SkipForeignHCL && !hclDefinition.Match(text) {
+		f.Warnings = append(f.Warnings, fmt.Sprintf("%s: %v; skipped the file, because it defines no service or check", f.path, err))
+		return element{}, nil
+	}
+	return root, err
 }
 
 // readText returns the contents of a file as UTF-8.
@@ -165,30 +142,46 @@ func readText(path string) ([]byte, error) {
 		return nil, errors.Unwrap(err) // the caller adds the path
 	}
 	defer f.Close()
-	decoded, err := kvfile.OpenText(f)
-	if err != nil {
-		return nil, err
-	}
-	text, err := io.ReadAll(io.LimitReader(decoded, maxDefinitionFile+1))
+	text, err := textfile.Read(f, maxDefinitionFile)
 	if len(text) > maxDefinitionFile {
 		return nil, fmt.Errorf("the file is larger than %d MiB; split it", maxDefinitionFile>>20)
 	}
 	return text, err
 }
 
-// Register registers the definitions at a node. The node does not persist them, so a
-// service ends at the first restart after its file is deleted.
-func (d *Definitions) Register(ctx context.Context, catalog client.ServiceCatalog) error {
-	transient := &client.RegisterOptions{Transient: true}
-	for _, s := range d.services {
-		if err := catalog.Register(ctx, s.definition.Service, transient); err != nil {
-			return fmt.Errorf("%s: service %q: %w", s.path, s.definition.Name, err)
-		}
+// eachObject calls visit for each object in the list e. If single is true, e may also be
+// one object.
+func eachObject(e element, single bool, visit func(element) error) error {
+	items, isList := e.value.(list)
+	if _, isObject := e.value.(object); isObject && single {
+		items = list{e}
+	} else if !isList && e.value != nil {
+		return e.errorf("%s: expected %s, got %s", e.key, map[bool]string{false: "an array", true: "an object"}[single], kindOf(e))
 	}
-	for _, c := range d.checks {
-		if err := catalog.RegisterCheck(ctx, c.definition.serviceID, c.definition.HealthCheck, transient); err != nil {
-			return fmt.Errorf("%s: check %q: %w", c.path, cmp.Or(c.definition.ID, c.definition.Name), err)
+	for _, item := range items {
+		if _, ok := item.value.(object); !ok {
+			return item.errorf("%s: expected an object, got %s", e.key, kindOf(item))
+		}
+		if err := visit(item); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// kindOf names the type of e as package json does.
+func kindOf(e element) string {
+	switch e.value.(type) {
+	case nil:
+		return "null"
+	case object:
+		return "object"
+	case list:
+		return "array"
+	case string:
+		return "string"
+	case bool:
+		return "bool"
+	}
+	return "number"
 }

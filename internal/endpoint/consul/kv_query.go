@@ -44,6 +44,16 @@ func (k keyResult) writtenAfter(revision uint64) bool {
 // run returns the query's keys and their index. The index of one existing key is its
 // ModifyIndex. Any other index is a revision at which the result was current.
 func (q *keyQuery) run() (entries []client.StrongEntry, index uint64, err error) {
+	if q.consistent {
+		var cancel context.CancelFunc
+		q.ctx, cancel = q.server.keeper.guard(q.ctx)
+		defer cancel()
+		defer func() {
+			if context.Cause(q.ctx) == errSessionsAtRisk {
+				err = errSessionsAtRisk
+			}
+		}()
+	}
 	res, err := q.read()
 	changed := err == nil && q.changedSinceIndex(res)
 	if err == nil && !changed {

@@ -53,6 +53,9 @@ func explainTypeError(err error) error {
 // enable_tag_override. A destination is a pointer, or an unsupported.
 type fields map[string]any
 
+// fieldName returns the name under which fields has a key of a JSON object.
+func fieldName(key string) string { return strings.ToLower(strings.ReplaceAll(key, "_", "")) }
+
 // An unsupported is the destination of a field that Consul has and meshkv lacks. It
 // advises the user what to do instead.
 type unsupported string
@@ -75,7 +78,7 @@ func (f fields) decodeKnown(object []byte) (unknown []string, err error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		value := members[name]
-		switch to := f[strings.ToLower(strings.ReplaceAll(name, "_", ""))].(type) {
+		switch to := f[fieldName(name)].(type) {
 		case nil:
 			if !isEmpty(value) {
 				unknown = append(unknown, name)

@@ -43,13 +43,16 @@ type Node interface {
 	StrongInfo(ctx context.Context, keyspace string) (client.StrongInfo, error)
 }
 
-// Options configure a Server. All fields but NodeMeta are required.
+// Options configure a Server. All fields but NodeMeta and NodeTimeout are required.
 type Options struct {
 	Keyspace   string            // the strong keyspace for keys and sessions; created if it does not exist
 	Datacenter string            // the only datacenter that requests may name
 	Domain     string            // the DNS domain of services and nodes
 	NodeMeta   map[string]string // of this node
-	Logger     *slog.Logger
+	// NodeTimeout is how long the sessions with the check serfHealth outlive this agent. Zero means
+	// twice their TTL, or keptSessionTTL if they have none.
+	NodeTimeout time.Duration
+	Logger      *slog.Logger
 }
 
 // A Server serves Consul's HTTP API for one node. It is safe for concurrent use.
@@ -80,7 +83,7 @@ func New(n Node, o Options) (*Server, error) {
 	}
 	s.lifetime, s.cancel = context.WithCancel(context.Background())
 	s.keyspace = strongkv.Open(n, o.Keyspace)
-	s.keeper = newSessionKeeper(s.keyspace, n, o.Logger)
+	s.keeper = newSessionKeeper(s.keyspace, n, o)
 	s.http = http.Server{
 		Handler:           http.HandlerFunc(s.serveHTTP),
 		ReadHeaderTimeout: readTimeout,

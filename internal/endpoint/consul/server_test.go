@@ -60,7 +60,7 @@ func TestRejectedRequests(t *testing.T) {
 			{"PUT agent/service/register", "400 ..."},
 			{`PUT agent/service/register {"Name":"a","Prot":1}`, `400 invalid request body: unknown field "Prot"...`},
 			{`PUT agent/service/register {"Name":"a","Port":"80"}`, "400 invalid request body: Port: expected an integer, got string"},
-			{`PUT agent/service/register {"Name":"a","Check":{"Args":["true"]}}`, "400 ...runs no commands..."},
+			{`PUT agent/service/register {"Name":"a","Check":{"Args":["true"]}}`, "400 ...only a service file can define a script check..."},
 			{`PUT agent/service/register {"Name":"a","Check":{"TTL":"10"}}`, "400 ...Check: TTL: expected a duration..."},
 			{`PUT agent/service/register {"Name":"a","Connect":{"SidecarService":{}}}`, "400 ...no service mesh..."},
 			{`PUT agent/service/register {"Name":"a","Connect":{"Native":true}}`, "400 ...no service mesh..."},

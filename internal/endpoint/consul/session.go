@@ -26,14 +26,39 @@ func createSession(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if info.NodeCheck && info.Node == r.server.node.Name() {
+		if err := r.bindSession(grant, &info); err != nil {
+			return nil, err
+		}
+	}
+	sent, lease := time.Now(), time.Duration(grant.TTL)*time.Millisecond
 	reply, err := r.callStrong(r.ctx, grant)
 	if err != nil {
 		return nil, err
 	}
-	if info.keptAlive() && !r.server.keeper.add(reply.Session) { // the new session expires by itself
-		return nil, statusErrorf(http.StatusTooManyRequests, "the agent has reached its limit of %d sessions without a TTL; destroy unused sessions, or set a TTL", maxKeptSessions)
+	if info.keptAlive() && !r.server.keeper.add(reply.Session, lease, keptSession{sessionInfo: info, aliveUntil: sent.Add(lease)}) { // the new session expires by itself
+		return nil, statusErrorf(http.StatusTooManyRequests, "the agent has reached its limit of %d sessions that it keeps alive; destroy unused sessions, or give them a TTL and no checks", maxKeptSessions)
 	}
 	return struct{ ID string }{formatSessionID(reply.Session)}, nil
+}
+
+// bindSession makes a new session end Options.NodeTimeout after its agent, if it would
+// otherwise last longer; see sessionInfo.Bound.
+func (r *request) bindSession(grant *client.StrongCall, info *sessionInfo) error {
+	timeout := r.server.opts.NodeTimeout.Milliseconds()
+	if timeout == 0 || grant.TTL <= timeout {
+		return nil
+	}
+	if info.TTL != "" {
+		second, err := r.callStrong(r.ctx, &client.StrongCall{Kind: client.CallGrant, TTL: grant.TTL, Spec: client.SessionSpec{Info: sessionInfo{Hidden: true}.encode()}})
+		if err != nil {
+			return err
+		}
+		info.TTLLease = uint64(second.Session)
+	}
+	info.Bound = true
+	grant.TTL, grant.Spec.Info = timeout, info.encode()
+	return nil
 }
 
 // callSession executes a call on the session that the request's path names. It returns
@@ -50,6 +75,9 @@ func renewSession(r *request) (any, error) {
 	session, err := r.callSession(client.CallKeepAlive)
 	if err == nil {
 		session, err = r.callSession(client.CallSession)
+	}
+	if second := sessionInfoOf(session.Spec).TTLLease; err == nil && second != 0 {
+		_, err = r.callStrong(r.ctx, &client.StrongCall{Kind: client.CallKeepAlive, Session: client.SessionID(second)})
 	}
 	if errors.Is(err, client.ErrSessionLost) {
 		return nil, statusErrorf(http.StatusNotFound, "session %.40q not found: it has expired or was destroyed; create a new one", r.arg)
@@ -92,7 +120,7 @@ func listSessions(r *request) (any, error) {
 	for _, id := range ids {
 		reply, err := r.callStrong(r.ctx, &client.StrongCall{Kind: client.CallSession, Session: id})
 		switch session := sessionJSONOf(reply); {
-		case errors.Is(err, client.ErrSessionLost), errors.Is(err, client.ErrDenied):
+		case errors.Is(err, client.ErrSessionLost), errors.Is(err, client.ErrDenied), sessionInfoOf(reply.Spec).Hidden:
 		case err != nil:
 			return nil, err
 		case r.arg == "" || strings.EqualFold(session.Node, r.arg):

@@ -45,6 +45,13 @@ type sessionInfo struct {
 	TTL  string `json:"ttl,omitempty"` // as the client wrote it; empty if the session has no TTL
 	// NodeCheck is true if the session has the check serfHealth.
 	NodeCheck bool `json:"node_check,omitempty"`
+	// Bound is true if the session was created with Options.NodeTimeout. Its lease then has that
+	// TTL, and the agent renews it. If the session has a TTL of its own, its client renews a second
+	// lease, TTLLease, at any agent, and the session ends with either lease.
+	Bound    bool   `json:"bound,omitempty"`
+	TTLLease uint64 `json:"ttl_lease,omitempty"`
+	// Hidden marks such a second lease, which is no Consul session.
+	Hidden bool `json:"hidden,omitempty"`
 }
 
 // sessionInfoOf returns the zero value for a session that no Consul client created.
@@ -56,7 +63,12 @@ func sessionInfoOf(spec client.SessionSpec) (info sessionInfo) {
 }
 
 // keptAlive reports whether the session depends on keep-alives from the agent info.Node.
-func (info sessionInfo) keptAlive() bool { return info.TTL == "" && info.NodeCheck }
+func (info sessionInfo) keptAlive() bool { return info.Bound || info.TTL == "" && info.NodeCheck }
+
+func (info sessionInfo) encode() string {
+	text, _ := json.Marshal(info) // a sessionInfo always marshals
+	return string(text)
+}
 
 // A sessionRequest is the body of session/create.
 type sessionRequest struct {
@@ -107,11 +119,10 @@ func (s *sessionRequest) grant(agent string) (*client.StrongCall, sessionInfo, e
 	} else if info.keptAlive() {
 		lease = keptSessionTTL
 	}
-	encoded, err := json.Marshal(info)
 	return &client.StrongCall{
 		Kind: client.CallGrant, TTL: lease.Milliseconds(),
-		Spec: client.SessionSpec{Release: s.behavior != "delete", LockDelay: s.delay().Milliseconds(), Info: string(encoded)},
-	}, info, err
+		Spec: client.SessionSpec{Release: s.behavior != "delete", LockDelay: s.delay().Milliseconds(), Info: info.encode()},
+	}, info, nil
 }
 
 // delay returns the session's lock delay.

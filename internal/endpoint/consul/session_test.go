@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 // unknownSession is a valid session ID that no test creates.
@@ -110,5 +111,75 @@ func TestSessionLifetimes(t *testing.T) {
 		nodetest.Settle(keptSessionTTL + 2*time.Second)
 		alive(withNode, false)
 		alive(forever, true)
+	})
+}
+
+// onBoundAgents is like onThreeAgents, with a NodeTimeout at a1.
+func onBoundAgents(t *testing.T, test func(t *testing.T, c *nodetest.Cluster, a1, a2 *agent)) {
+	onThreeAgents(t, func(t *testing.T, c *nodetest.Cluster, _, a1, a2 *agent) {
+		a1.nodeTimeout = MinNodeTimeout
+		a1.crash()
+		a1.start()
+		a1.await("PUT kv/ready", "200 true")
+		test(t, c, a1, a2)
+	})
+}
+
+func TestNodeTimeout(t *testing.T) {
+	for name, fault := range map[string]func(*nodetest.Cluster, *agent){
+		"crash":   func(_ *nodetest.Cluster, a *agent) { a.crash() },
+		"isolate": func(c *nodetest.Cluster, _ *agent) { c.Net.Isolate("a1") },
+		"deaf": func(c *nodetest.Cluster, _ *agent) {
+			c.Net.Block(testnet.Route{From: "s1", To: "a1"})
+			c.Net.Block(testnet.Route{From: "a2", To: "a1"})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onBoundAgents(t, func(t *testing.T, c *nodetest.Cluster, a1, a2 *agent) {
+				holder, next := a1.session(`{"TTL":"15s","LockDelay":"0s"}`), a2.session("")
+				a1.expect("PUT kv/lock?acquire="+holder, "200 true")
+				monitor := a1.block("kv/lock?consistent")
+				nodetest.Settle(2 * MinNodeTimeout)
+				a1.stillBlocked(monitor)
+
+				fault(c, a1)
+				start := time.Now()
+				a1.woken(monitor, MinNodeTimeout-holderNotice+time.Millisecond, "500 ...")
+				nodetest.Settle(holderNotice - time.Millisecond)
+				if name != "crash" {
+					a2.expect("PUT kv/lock?acquire="+next, "200 false")
+				}
+				a2.await("PUT kv/lock?acquire="+next, "200 true")
+				if took := time.Since(start); name != "deaf" && took > MinNodeTimeout+time.Second {
+					t.Errorf("the lock was free after %s", took)
+				}
+				if c.Net.Heal(); name != "crash" {
+					a1.await("GET kv/lock?consistent", `200 ..."Session":"`+next+`"...`)
+				}
+			})
+		})
+	}
+}
+
+// A session that ends with its agent still has its TTL, which a client can renew at any agent.
+func TestNodeTimeoutKeepsTTL(t *testing.T) {
+	onBoundAgents(t, func(t *testing.T, _ *nodetest.Cluster, a1, a2 *agent) {
+		withTTL, withoutTTL, withoutCheck := a1.session(`{"TTL":"5s"}`), a1.session(""), a1.session(`{"TTL":"1h","Checks":[]}`)
+		if all := decode[[]sessionJSON](t, a2.expect("GET session/list", "200 ...")); len(all) != 3 {
+			t.Errorf("sessions: %+v", all)
+		}
+		nodetest.Settle(9 * time.Second)
+		a2.expect("PUT session/renew/"+withTTL, `200 [..."TTL":"5s"...]`)
+		a1.crash()
+		a1.start()
+		nodetest.Settle(9 * time.Second)
+		a2.expect("GET session/info/"+withTTL, "200 [{...")
+		nodetest.Settle(3 * time.Second)
+		a2.expect("GET session/info/"+withTTL, "200 []")
+		a2.expect("GET session/info/"+withoutTTL, "200 [{...")
+		a1.crash()
+		nodetest.Settle(MinNodeTimeout + time.Second)
+		a2.expect("GET session/info/"+withoutTTL, "200 []")
+		a2.expect("GET session/info/"+withoutCheck, "200 [{...")
 	})
 }

@@ -19,10 +19,11 @@ import (
 // An agent is a machine that serves the Consul endpoint, and a client on that machine.
 type agent struct {
 	*nodetest.Machine
-	t      *testing.T
-	client *http.Client
-	header http.Header // sent with every request
-	stop   func()      // stops the endpoint; may be called more than once
+	t           *testing.T
+	client      *http.Client
+	header      http.Header   // sent with every request
+	nodeTimeout time.Duration // for the next start
+	stop        func()        // stops the endpoint; may be called more than once
 }
 
 // startAgents forms a cluster, and serves the endpoint at each of its machines.
@@ -62,7 +63,7 @@ func (a *agent) serveFor(n Node) {
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	s, err := New(n, Options{Keyspace: DefaultKeyspace, Datacenter: "dc1", Domain: "consul", Logger: slog.New(slog.DiscardHandler)})
+	s, err := New(n, Options{Keyspace: DefaultKeyspace, Datacenter: "dc1", NodeTimeout: a.nodeTimeout, Domain: "consul", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		a.t.Fatal(err)
 	}

@@ -1,0 +1,201 @@
+package consul
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/services"
+)
+
+// This file converts the definitions in a file. They have the fields of a registration, and
+// in addition HCL's forms, script checks, and other defaults.
+
+// minNanoseconds is the smallest duration without a unit that counts as nanoseconds, as it
+// does in Consul's API. Whoever writes a smaller number means seconds.
+const minNanoseconds = 10 * time.Millisecond
+
+func (f *file) addService(e element) error {
+	var (
+		checks  []client.HealthCheck
+		scripts []services.Script
+		d       serviceDefinition
+	)
+	members := f.distinct(e.value.(object))
+	for _, name := range []string{"checks", "check"} { // Consul numbers a file's checks in this order
+		for _, m := range take(&members, name) {
+			err := eachObject(m, name == "check", func(e element) error {
+				c, script, err := f.decodeCheck(e)
+				if script != nil || !reflect.ValueOf(c.HealthCheck).IsZero() {
+					checks, scripts = append(checks, c.HealthCheck), append(scripts, script)
+				}
+				return err
+			})
+			if err != nil {
+				return err
+			}
+		}
+	}
+	for i, m := range members {
+		if fieldName(m.key) != "weights" {
+			continue
+		}
+		if given, ok := f.plain(m).(map[string]any); ok { // in a file, each weight has its own default
+			weights := map[string]any{"passing": 1, "warning": 1}
+			for name, weight := range given {
+				weights[fieldName(name)] = weight
+			}
+			members[i].value = weights
+		}
+	}
+	if err := decodeMembers(f, e, members, &d); err != nil {
+		return err
+	}
+	d.Checks = checks
+	if err := f.AddService(f.position(e), d.Service, scripts); err != nil {
+		return e.errorf("service %.80q: %w", d.Name, err)
+	}
+	return nil
+}
+
+// addCheck adds a check that is defined outside a service.
+func (f *file) addCheck(e element) error {
+	c, script, err := f.decodeCheck(e)
+	if c.serviceID == "" && c.DeregisterCriticalAfter != 0 {
+		f.warnf(e, "ignored deregister_critical_service_after, because the check has no service_id")
+		c.DeregisterCriticalAfter = 0
+	}
+	f.checks = append(f.checks, func() error {
+		id := cmp.Or(c.ID, c.Name)
+		replaced, err := f.AddCheck(f.position(e), c.serviceID, c.HealthCheck, script)
+		if err != nil {
+			return fmt.Errorf("%s: check %.80q: %w", f.position(e), id, err)
+		}
+		if replaced {
+			f.warnf(e, "the check %.80q replaces an earlier one with the same ID", id)
+		}
+		return nil
+	})
+	return err
+}
+
+// decodeCheck returns a check, and its script if it has one.
+func (f *file) decodeCheck(e element) (c checkDefinition, script services.Script, err error) {
+	members := f.distinct(e.value.(object))
+	commands := take(&members, "args", "scriptargs", "script")
+	for i, m := range members {
+		n, isNumber := m.value.(json.Number)
+		if !isNumber || n == "0" || !slices.Contains([]string{"interval", "timeout", "ttl", "deregistercriticalserviceafter"}, fieldName(m.key)) {
+			continue
+		}
+		text := string(n) + "s"
+		if ns, err := n.Int64(); err == nil && time.Duration(ns) >= minNanoseconds {
+			text = time.Duration(ns).String()
+		}
+		f.warnf(m, "%s has no unit, and counts as %s; write %s in quotes", m.key, text, text)
+		members[i].value = text
+	}
+	if err := decodeMembers(f, e, members, &c); err != nil {
+		return c, nil, err
+	}
+	for _, m := range commands {
+		var args []string
+		switch text, _ := json.Marshal(f.plain(m)); { // plain values always marshal
+		case isEmpty(text):
+		case fieldName(m.key) == "script":
+			return c, nil, m.errorf(`the field "script" was removed in Consul 1.1; write args, such as ["/bin/sh", "-c", "COMMAND"]`)
+		case json.Unmarshal(text, &args) != nil || len(args) == 0 || args[0] == "":
+			return c, nil, m.errorf("%s: expected a command and its arguments, as an array of strings", m.key)
+		case f.opts.NewScript == nil:
+			return c, nil, m.errorf("script checks are disabled; start the agent with --script-checks")
+		default:
+			script = f.opts.NewScript(args)
+		}
+	}
+	return c, script, nil
+}
+
+// decodeMembers decodes members of the object e like the body of a registration. An error has
+// the line of the member that causes it.
+func decodeMembers[T any](f *file, e element, members object, into *T) error {
+	for _, m := range take(&members, "token") {
+		if m.value != nil && m.value != "" {
+			f.warnf(m, "ignored the token, because definitions in files need no permission")
+		}
+	}
+	decode := func(members object, into *T) error {
+		text, _ := json.Marshal(f.plain(element{value: members})) // plain values always marshal
+		return decodeJSON(text, into)
+	}
+	err := decode(members, into)
+	if err == nil {
+		return nil
+	}
+	for _, m := range members {
+		if own := decode(object{m}, new(T)); own != nil {
+			return m.errorf("%w", own)
+		}
+	}
+	return e.errorf("%w", err)
+}
+
+// take removes the members with the given field names from an object, and returns them.
+func take(from *object, names ...string) (taken object) {
+	*from = slices.DeleteFunc(*from, func(m element) bool {
+		match := slices.Contains(names, fieldName(m.key))
+		if match {
+			taken = append(taken, m)
+		}
+		return match
+	})
+	return taken
+}
+
+// distinct returns a copy of members that has only the last one with each key, as Consul
+// reads them.
+func (f *file) distinct(members object) (kept object) {
+	last := make(map[string]int)
+	for i, m := range members {
+		last[m.key] = i
+	}
+	for i, m := range members {
+		if last[m.key] == i {
+			kept = append(kept, m)
+		} else {
+			f.warnf(m, "ignored %.60q, because line %d has the same key", m.key, members[last[m.key]].line)
+		}
+	}
+	return kept
+}
+
+// plain converts e for json.Marshal. It merges a list of objects into one object, because HCL,
+// and JSON that was converted from HCL, write every block as a list.
+func (f *file) plain(e element) any {
+	switch value := e.value.(type) {
+	case object:
+		members := make(map[string]any)
+		for _, m := range f.distinct(value) {
+			members[m.key] = f.plain(m)
+		}
+		return members
+	case list:
+		items, merged, objects := make([]any, len(value)), make(map[string]any), 0
+		for i, item := range value {
+			items[i] = f.plain(item)
+			if members, ok := items[i].(map[string]any); ok {
+				maps.Copy(merged, members)
+				objects++
+			}
+		}
+		if objects > 0 && objects == len(items) {
+			return merged
+		}
+		return items
+	}
+	return e.value
+}
