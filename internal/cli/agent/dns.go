@@ -19,10 +19,11 @@ import (
 
 // DNSSettings configure the DNS endpoint.
 type DNSSettings struct {
-	Addr    string // HOST:PORT to listen on; empty disables the endpoint
-	Domain  string
-	Forward []string
-	TTL     time.Duration
+	Addr         string // HOST:PORT to listen on; empty disables the endpoint
+	Domain       string
+	Forward      []string
+	TTL          time.Duration
+	MaxAddresses int
 }
 
 func (s *DNSSettings) addFlags(f *pflag.FlagSet) {
@@ -30,6 +31,7 @@ func (s *DNSSettings) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Domain, "dns-domain", "", "DNS domain of services and nodes (default: consul)")
 	f.StringSliceVar(&s.Forward, "dns-forward", nil, "comma-separated IP[:PORT] of resolvers for names outside --dns-domain (default: such queries are refused)")
 	f.DurationVar(&s.TTL, "dns-ttl", 0, "how long resolvers may cache DNS answers")
+	f.IntVar(&s.MaxAddresses, "dns-max-addresses", 0, "most addresses in the DNS answer for a service, chosen at random (default: all)")
 }
 
 // A dnsListener is the TCP listener of the DNS endpoint, together with its UDP socket.
@@ -46,7 +48,7 @@ func listenDNS(sys System, s *Settings) (*endpoint, error) {
 	if s.DNS.Addr == "" {
 		return nil, nil
 	}
-	l := &dnsListener{options: dns.Options{Domain: s.DNS.Domain, Datacenter: s.Datacenter, TTL: s.DNS.TTL}}
+	l := &dnsListener{options: dns.Options{Domain: s.DNS.Domain, Datacenter: s.Datacenter, TTL: s.DNS.TTL, MaxAddresses: s.DNS.MaxAddresses}}
 	if err := l.options.Validate(); err != nil {
 		return nil, usererr.Usagef("--dns: %v", err)
 	}

@@ -35,7 +35,11 @@ func (b *builder) addInstances(instances []client.ServiceInstance, selects func(
 	}
 	var hostname string
 	seen := map[endpoint]bool{} // instances can share an address, and even a port
-	for n := 0; n < len(selected) && len(b.r.Answer) < b.limit; n++ {
+	limit := b.limit
+	if b.maxAddresses > 0 && b.q.Qtype != dns.TypeSRV {
+		limit = b.aliases + min(limit, b.maxAddresses)
+	}
+	for n := 0; n < len(selected) && len(b.r.Answer) < limit; n++ {
 		pick := n + rand.IntN(len(selected)-n)
 		i := selected[pick]
 		selected[pick] = selected[n]

@@ -54,6 +54,9 @@ type Options struct {
 	Datacenter string
 	// TTL is how long resolvers may cache answers, including negative ones.
 	TTL time.Duration
+	// MaxAddresses, if positive, limits the addresses in the answer for a service. Such an
+	// answer is not marked as truncated.
+	MaxAddresses int
 	// ShortNames resolves a name with a single label as a service, if there is one.
 	ShortNames bool
 	// Aliases, if set, returns the instances that a name outside Domain means to the client
@@ -68,7 +71,7 @@ type Options struct {
 	Clients netip.Prefix
 }
 
-// Validate returns an error if the domain, the datacenter or the TTL is invalid.
+// Validate returns an error if an option is invalid.
 func (o Options) Validate() error {
 	_, err := newZone(o)
 	return err

@@ -275,6 +275,16 @@ func TestTruncationAndShuffling(t *testing.T) {
 	}
 }
 
+func TestMaxAddresses(t *testing.T) {
+	server := serve(t, Options{MaxAddresses: 3})
+	if r := send(t, "udp", server, query("A many.service.consul")); len(r.Answer) != 3 || r.Truncated {
+		t.Errorf("got %d addresses, truncated %v; want 3 and no truncation", len(r.Answer), r.Truncated)
+	}
+	if r := send(t, "tcp", server, query("SRV many.service.consul")); len(r.Answer) != 200 {
+		t.Errorf("got %d of 200 SRV records", len(r.Answer))
+	}
+}
+
 func TestLargeResponses(t *testing.T) {
 	s := newServer(t, Options{})
 	ask := func(size uint16, from string) (r dns.Msg, length int) {

@@ -32,18 +32,19 @@ var validName = regexp.MustCompile(`^([a-z0-9_-]{1,63}\.)+$`)
 
 // A zone builds responses from the catalog. It performs no I/O.
 type zone struct {
-	catalog    Catalog
-	node       string // the name server
-	domain     string // in lower case, with a trailing dot
-	datacenter string // in lower case
-	ttl        uint32
-	shortNames bool
-	aliased    func(name string, from netip.Addr) []client.ServiceInstance // may be nil
+	catalog      Catalog
+	node         string // the name server
+	domain       string // in lower case, with a trailing dot
+	datacenter   string // in lower case
+	ttl          uint32
+	shortNames   bool
+	maxAddresses int
+	aliased      func(name string, from netip.Addr) []client.ServiceInstance // may be nil
 }
 
 func newZone(o Options) (zone, error) {
 	z := zone{
-		catalog: o.Catalog, node: o.Node, shortNames: o.ShortNames, aliased: o.Aliases, ttl: uint32(o.TTL / time.Second),
+		catalog: o.Catalog, node: o.Node, shortNames: o.ShortNames, maxAddresses: o.MaxAddresses, aliased: o.Aliases, ttl: uint32(o.TTL / time.Second),
 		domain:     dns.CanonicalName(strings.TrimPrefix(cmp.Or(o.Domain, DefaultDomain), ".")),
 		datacenter: strings.ToLower(cmp.Or(o.Datacenter, DefaultDatacenter)),
 	}
@@ -54,6 +55,8 @@ func newZone(o Options) (zone, error) {
 		return z, fmt.Errorf("the datacenter %q is not a DNS label; use letters, digits and hyphens", o.Datacenter)
 	case o.TTL < 0 || o.TTL > 24*time.Hour || o.TTL%time.Second != 0:
 		return z, fmt.Errorf("the TTL must be a whole number of seconds from 0s to 24h, not %v", o.TTL)
+	case o.MaxAddresses < 0:
+		return z, fmt.Errorf("the limit on addresses must be positive, or 0 for no limit, not %d", o.MaxAddresses)
 	}
 	return z, nil
 }
