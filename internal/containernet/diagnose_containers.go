@@ -153,7 +153,7 @@ func (p *containerProbe) checkDNS(ctx context.Context, r *Report, containers []A
 
 	var mu sync.Mutex                     // protects diverted
 	diverted := map[string][]Attachment{} // by search domain
-	lacking, err := selectWhere(served, func(a Attachment) (bool, error) {
+	unset, err := selectWhere(served, func(a Attachment) (bool, error) {
 		lacks, domain, err := p.checkSettings(ctx, a)
 		if domain != "" {
 			mu.Lock()
@@ -162,8 +162,8 @@ func (p *containerProbe) checkDNS(ctx context.Context, r *Report, containers []A
 		}
 		return lacks, err
 	})
-	if len(lacking) > 0 { // not a problem, since a container may not need the names
-		r.Notes = append(r.Notes, fmt.Sprintf("%s cannot resolve containers on other hosts; pass --dns %v, or set 'dns: %[2]v' in Compose", p.describe(lacking), DNSAddr))
+	if len(unset) > 0 { // not a problem, since a container may not need the names
+		r.Notes = append(r.Notes, fmt.Sprintf("%s cannot resolve containers on other hosts; pass --dns %v, or set 'dns: %[2]v' in Compose", p.describe(unset), DNSAddr))
 	}
 	for domain, containers := range diverted {
 		r.add(problem.NetDNS, fmt.Sprintf("a wildcard record in the search domain %s hides the names of containers from %s", domain, p.describe(containers)),
