@@ -28,9 +28,9 @@ func loopback(hostPort string) address {
 
 // serveLoopback starts a node in memory, with a server on a real socket that other
 // processes can reach, and returns the server's host:port.
-func serveLoopback(t *testing.T) string {
+func serveLoopback(t *testing.T, o redis.Options) string {
 	t.Helper()
-	n, err := node.Start(t.Context(), node.Config{Name: "n1", Bind: "127.0.0.1:0", HTTP: "127.0.0.1:0"})
+	n, err := node.Start(t.Context(), node.Config{Name: "n1", Bind: "127.0.0.1:0", HTTP: "127.0.0.1:0", StrongKeyspaces: o.StrongKeyspaces(), Server: true, BootstrapServers: []string{"n1"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func serveLoopback(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	serveOn(t, l, n, redis.Options{})
+	serveOn(t, l, n, o)
 	return l.Addr().String()
 }
 
@@ -92,7 +92,7 @@ func startRedisServer(t *testing.T) string {
 // redis-cli and redis-benchmark work unmodified.
 func TestRedisPrograms(t *testing.T) {
 	cli, benchmark := program(t, "redis-cli"), program(t, "redis-benchmark")
-	host, port, _ := net.SplitHostPort(serveLoopback(t))
+	host, port, _ := net.SplitHostPort(serveLoopback(t, redis.Options{}))
 	run := func(stdin, name string, args ...string) string {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -139,7 +139,7 @@ func TestStrongScenarioOnRedis(t *testing.T) {
 
 // A copy from Redis and back keeps values and TTLs, and reports every key that it skips.
 func TestCopyFromRedis(t *testing.T) {
-	source, back, ours := loopback(startRedisServer(t)), loopback(startRedisServer(t)), loopback(serveLoopback(t))
+	source, back, ours := loopback(startRedisServer(t)), loopback(startRedisServer(t)), loopback(serveLoopback(t, redis.Options{}))
 	long := strings.Repeat("x", 70_000)
 	openWire(t, source, `SET "line\nbreak" "\x00\xff\n" EX 3600`, "SET n 41", `SADD set "a b" c`, "EXPIRE set 3600", `HSET hash f "v w" g ""`,
 		"LPUSH list x", "SETRANGE long 70000 x", "SETRANGE huge 2000000 x", `SET "" empty`, "HSET mixed a 1", "SELECT 4", "SET elsewhere 1")

@@ -203,6 +203,18 @@ func TestScriptsHaveCallersPermissions(t *testing.T) {
 		wantReply(t, login("other", client.AccessChange{Read: []string{"other"}}), "!NOPERM", "EVAL", "denied before it is compiled", 0)
 		wantReply(t, dial(t, addr, func(o *goredis.Options) { o.Protocol = 2 }), "!NOAUTH", "EVAL", "return 1", 0)
 
+		// A block applies nothing if one of its commands is denied, even within a script.
+		conn := app.Conn()
+		defer conn.Close()
+		for _, credit := range [][]any{{"INCR", "config"}, {"EVAL", `return redis.call("INCR", "config")`, 0}} {
+			wantReply(t, conn, "OK", "MULTI")
+			wantReply(t, conn, "QUEUED", "DECR", "app/balance")
+			wantReply(t, conn, "QUEUED", credit...)
+			wantReply(t, conn, "QUEUED", "EVAL", "return 1", 0)
+			wantReply(t, conn, "!NOPERM", "EXEC")
+			wantReply(t, owner, "0", "EXISTS", "app/balance")
+		}
+
 		// Concurrent scripts on one key keep their own permissions.
 		var wg sync.WaitGroup
 		for range 10 {

@@ -2,14 +2,11 @@
 // [Script.Run] executes it under [Limits], passing its redis.call commands to the
 // caller. The package knows nothing about keyspaces.
 //
-// The compiler and the virtual machine are those of gopher-lua, which implements Lua 5.1.
-// Its standard library is not used, because its functions can run and allocate without
-// bound, and format numbers differently from Redis. The library in this package has no
-// access to files, the network, the clock or the process.
+// The parser is that of gopher-lua. The compiler (compile*.go) turns each node of the syntax
+// tree into a Go closure. Where the Lua 5.1 Reference Manual leaves a result open, such as
+// the length of a table with holes, the package follows Redis on x86-64.
+// docs/design/lua.md explains these choices.
 //
-// gopher-lua has no allocation hook. The sandbox therefore accounts for memory in two
-// places. Library functions charge for their results before they build them. The
-// instructions that allocate (concatenation, table stores, table constructors and
-// closures) are replaced in the syntax tree by calls to functions that charge for them;
-// see instrument.go.
+// The library has no access to files, the network, the clock or the process. Every
+// operation counts against the limits, and charges for memory before it allocates.
 package lua

@@ -1,141 +1,146 @@
 package lua
 
 import (
+	"errors"
+	"fmt"
 	"strconv"
 	"strings"
-
-	glua "github.com/yuin/gopher-lua"
 )
-
-// errorSteps is the work of raising and catching an error, in instructions.
-const errorSteps = 200
 
 // baseLibrary returns Lua's basic functions, without those that load code, print, or
 // change environments.
-func (s *sandbox) baseLibrary(L *glua.LState) library {
-	nextPair, nextElement := L.NewFunction(next), L.NewFunction(func(L *glua.LState) int {
-		i := checkInt(L, 2) + 1
-		if v := L.CheckTable(1).RawGetInt(i); v != glua.LNil {
-			return results(L, glua.LNumber(i), v)
+func baseLibrary() library {
+	nextPair, nextElement := &function{builtin: baseNext}, &function{builtin: func(s *sandbox) int {
+		i := s.checkInt(2) + 1
+		if v := s.checkTable(1).at(i); v != nil {
+			return s.results(float64(i), v)
 		}
 		return 0
-	})
+	}}
 	return library{
-		"next":         next,
-		"pairs":        func(L *glua.LState) int { return results(L, nextPair, L.CheckTable(1), glua.LNil) },
-		"ipairs":       func(L *glua.LState) int { return results(L, nextElement, L.CheckTable(1), glua.LNumber(0)) },
-		"type":         func(L *glua.LState) int { return results(L, glua.LString(L.CheckAny(1).Type().String())) },
-		"rawequal":     func(L *glua.LState) int { return results(L, glua.LBool(L.CheckAny(1) == L.CheckAny(2))) },
-		"rawget":       func(L *glua.LState) int { return results(L, L.CheckTable(1).RawGet(L.CheckAny(2))) },
-		"getmetatable": func(L *glua.LState) int { return results(L, L.GetMetatable(L.CheckAny(1))) },
-		"rawset": func(L *glua.LState) int {
-			s.rawSet(L, L.CheckTable(1), L.CheckAny(2), L.CheckAny(3))
-			return results(L, L.Get(1))
+		"next":     baseNext,
+		"pairs":    func(s *sandbox) int { return s.results(nextPair, s.checkTable(1), nil) },
+		"ipairs":   func(s *sandbox) int { return s.results(nextElement, s.checkTable(1), 0.0) },
+		"type":     func(s *sandbox) int { return s.results(typeName(s.checkAny(1))) },
+		"rawequal": func(s *sandbox) int { return s.results(s.checkAny(1) == s.checkAny(2)) },
+		"rawget":   func(s *sandbox) int { return s.results(s.checkTable(1).get(s.checkAny(2))) },
+		"rawset": func(s *sandbox) int {
+			s.set(s.checkTable(1), s.checkAny(2), s.checkAny(3))
+			return s.results(s.arg(1))
 		},
-		"setmetatable": s.setMetatable,
-		"assert":       s.assert,
-		"error":        s.raise,
-		"pcall":        s.pcall,
-		"xpcall":       s.xpcall,
+		"getmetatable": getMetatable,
+		"setmetatable": setMetatable,
+		"assert":       assert,
+		"error":        raise,
+		"pcall":        pcall,
+		"xpcall":       xpcall,
 		"select":       selectArguments,
-		"unpack":       s.unpack,
-		"tonumber":     s.tonumber,
-		"tostring":     s.tostring,
+		"unpack":       unpack,
+		"tonumber":     tonumber,
+		"tostring":     tostring,
 	}
 }
 
-func next(L *glua.LState) int {
-	key, value := L.CheckTable(1).Next(L.Get(2))
-	if key == glua.LNil {
-		return results(L, key)
+func baseNext(s *sandbox) int {
+	key, v := s.next(s.checkTable(1), s.arg(2))
+	if key == nil {
+		return s.results(nil)
 	}
-	return results(L, key, value)
+	return s.results(key, v)
 }
 
-func (s *sandbox) setMetatable(L *glua.LState) int {
-	t := L.CheckTable(1)
-	L.CheckTypes(2, glua.LTNil, glua.LTTable)
-	s.checkWritable(L, t)
-	if L.GetMetaField(t, "__metatable") != glua.LNil {
-		L.RaiseError("cannot change a protected metatable")
+func getMetatable(s *sandbox) int {
+	result, meta := s.metamethod(s.checkAny(1), "__metatable"), s.metatable(s.arg(1))
+	if result == nil && meta != nil {
+		result = meta
 	}
-	t.Metatable = L.Get(2)
-	return results(L, t)
+	return s.results(result)
 }
 
-func (s *sandbox) assert(L *glua.LState) int {
-	if glua.LVAsBool(L.CheckAny(1)) {
-		return L.GetTop()
+func setMetatable(s *sandbox) int {
+	t := s.checkTable(1)
+	meta, ok := s.arg(2).(*table)
+	switch {
+	case len(s.args) < 2 || !ok && s.arg(2) != nil:
+		s.argError(2, "nil or table expected")
+	case s.metamethod(t, "__metatable") != nil:
+		s.libraryError("cannot change a protected metatable")
+	case t.readOnly:
+		s.runtimeError(textReadOnly)
 	}
-	text := "assertion failed!"
-	if L.Get(2) != glua.LNil {
-		text = checkString(L, 2)
+	t.meta = meta
+	return s.results(t)
+}
+
+func assert(s *sandbox) int {
+	if !isTrue(s.checkAny(1)) {
+		s.libraryError("%s", beforeNUL(optional(s, 2, s.checkString, "assertion failed!")))
 	}
-	L.RaiseError("%s", text)
-	return 0
+	return len(s.args)
 }
 
 // raise implements the function error.
-func (s *sandbox) raise(L *glua.LState) int {
-	text, ok := toString(L.Get(1))
-	if level := optInt(L, 2, 1); ok && level > 0 {
-		if where := L.Where(level); strings.HasPrefix(where, chunkName) {
-			text = where + " " + text
-		}
-		L.Error(s.newString(L, text), 0)
+func raise(s *sandbox) int {
+	text, ok := toString(s.arg(1))
+	if level := optional(s, 2, s.checkInt, 1); ok && level > 0 {
+		panic(thrown{s.newString(s.where(level) + text)})
 	}
-	L.Error(L.Get(1), 0)
-	return 0
+	panic(thrown{s.arg(1)})
 }
 
-// try is protected for use by library functions. It does not catch a violation of the limits.
-func (s *sandbox) try(L *glua.LState, f glua.LValue, args ...glua.LValue) (values []glua.LValue, thrown glua.LValue) {
-	values, thrown = s.protected(f, args...)
-	s.work(L, len(args)+len(values))
-	if thrown != nil {
-		s.work(L, errorSteps)
-	}
-	if text, ok := thrown.(glua.LString); ok { // the virtual machine's messages quote values of any length
-		s.alloc(L, stringCost+len(text))
-	}
-	return values, thrown
+// try calls args[0] with the other arguments. Unless the call fails, it pushes true and the
+// results.
+func (s *sandbox) try(args []value) (count int, err value, failed bool) {
+	at := len(s.stack)
+	err, failed = s.protect(func() {
+		s.push(true)
+		s.push(args...)
+		s.invokeNested(at + 1)
+	})
+	return len(s.stack) - at, err, failed
 }
 
 // pcall returns the error of a command as a string, as it does in Redis.
-func (s *sandbox) pcall(L *glua.LState) int {
-	values, thrown := s.try(L, L.CheckAny(1), arguments(L, 2)...)
-	if thrown == nil {
-		return results(L, glua.LTrue) + results(L, values...)
+func pcall(s *sandbox) int {
+	s.checkAny(1)
+	count, err, failed := s.try(s.args)
+	if !failed {
+		return count
 	}
-	if text, ok := stringField(thrown, "err"); ok {
-		thrown = glua.LString(text)
+	if text, ok := toString(rawField(err, "err")); ok {
+		err = text
+	} else if _, ok := err.(*table); ok {
+		return s.results(false, err, rawField(err, "err")) // Redis leaves the field on its stack
 	}
-	return results(L, glua.LFalse, thrown)
+	return s.results(false, err)
 }
 
-func (s *sandbox) xpcall(L *glua.LState) int {
-	handler := L.CheckAny(2)
-	values, thrown := s.try(L, L.Get(1))
-	if thrown == nil {
-		return results(L, glua.LTrue) + results(L, values...)
+func xpcall(s *sandbox) int {
+	handler, isFunction := s.checkAny(2).(*function)
+	count, err, failed := s.try(s.args[:1])
+	if !failed {
+		return count
 	}
-	if values, thrown = s.try(L, handler, thrown); thrown == nil {
-		thrown = append(values, glua.LNil)[0]
+	for i := 0; isFunction && i < maxNestedCalls; i++ { // the handler also receives its own errors
+		var result value
+		if err, failed = s.protect(func() { result = s.call(handler, err) }); !failed {
+			return s.results(false, result)
+		}
 	}
-	return results(L, glua.LFalse, thrown)
+	return s.results(false, "error in error handling")
 }
 
-func selectArguments(L *glua.LState) int {
-	count := L.GetTop() - 1
-	if L.Get(1) == glua.LString("#") {
-		return results(L, glua.LNumber(count))
+func selectArguments(s *sandbox) int {
+	count := len(s.args) - 1
+	if text, _ := s.arg(1).(string); strings.HasPrefix(text, "#") {
+		return s.results(float64(count))
 	}
-	first := checkInt(L, 1)
+	first := s.checkInt(1)
 	if first < 0 {
 		first += count + 1
 	}
 	if first < 1 {
-		L.ArgError(1, "index out of range")
+		s.argError(1, "index out of range")
 	}
 	return max(count-first+1, 0)
 }
@@ -143,48 +148,67 @@ func selectArguments(L *glua.LState) int {
 // maxResults limits the results of unpack and string.byte, as in Redis.
 const maxResults = 8000
 
-func (s *sandbox) unpack(L *glua.LState) int {
-	t := L.CheckTable(1)
-	first, last := optInt(L, 2, 1), optInt(L, 3, t.Len())
-	count := max(last-first+1, 0)
+func unpack(s *sandbox) int {
+	t := s.checkTable(1)
+	first, last := optional(s, 2, s.checkInt, 1), optional(s, 3, s.checkInt, t.length())
+	count := max(int64(last)-int64(first)+1, 0)
 	if count > maxResults {
-		L.RaiseError("too many results to unpack")
+		s.libraryError("too many results to unpack")
 	}
-	s.work(L, count)
-	for i := first; i <= last; i++ {
-		L.Push(t.RawGet(glua.LNumber(i)))
+	s.work(int(count))
+	for i := range int(count) {
+		s.push(t.at(first + i))
 	}
-	return count
+	return int(count)
 }
 
-func (s *sandbox) tonumber(L *glua.LState) int {
-	if base := optInt(L, 2, 10); base != 10 {
-		if base < 2 || base > 36 {
-			L.ArgError(2, "base out of range")
+func tonumber(s *sandbox) int {
+	base := optional(s, 2, s.checkInt, 10)
+	if base == 10 {
+		if n, ok := s.toNumber(s.checkAny(1)); ok {
+			return s.results(n)
 		}
-		text := strings.Trim(checkString(L, 1), whitespace)
-		if base == 16 && len(text) > 2 && strings.EqualFold(text[:2], "0x") {
-			text = text[2:]
-		}
-		if n, err := strconv.ParseUint(text, base, 64); err == nil {
-			return results(L, glua.LNumber(n))
-		}
-	} else if n, ok := toNumber(L.CheckAny(1)); ok {
-		return results(L, glua.LNumber(n))
+		return s.results(nil)
 	}
-	return results(L, glua.LNil)
+	// Other bases follow C's strtoul, in which a negative number wraps around.
+	text, negative := strings.CutPrefix(strings.Trim(beforeNUL(s.checkString(1)), whitespace), "-")
+	if base < 2 || base > 36 {
+		s.argError(2, "base out of range")
+	}
+	if !negative {
+		text = strings.TrimPrefix(text, "+")
+	}
+	if base == 16 && len(text) > 2 && strings.EqualFold(text[:2], "0x") {
+		text = text[2:]
+	}
+	n, err := strconv.ParseUint(text, base, 64)
+	if err == nil && negative {
+		n = -n
+	} else if err != nil && !errors.Is(err, strconv.ErrRange) || strings.ContainsFunc(text, func(c rune) bool {
+		_, err := strconv.ParseUint(string(c), base, 8) // ErrRange hides an invalid digit
+		return err != nil
+	}) {
+		return s.results(nil)
+	}
+	return s.results(float64(n))
 }
 
-func (s *sandbox) tostring(L *glua.LState) int {
-	v := L.CheckAny(1)
-	if f := L.GetMetaField(v, "__tostring"); f != glua.LNil {
-		return results(L, call(L, f, v))
+func tostring(s *sandbox) int {
+	v := s.checkAny(1)
+	if handler := s.metamethod(v, "__tostring"); handler != nil {
+		return s.results(s.call(handler, v))
 	}
-	switch v := v.(type) {
-	case glua.LString:
-		return results(L, v)
-	case glua.LNumber:
-		return results(L, s.newString(L, formatNumber(float64(v))))
+	switch x := v.(type) {
+	case nil:
+		return s.results("nil")
+	case bool:
+		return s.results(strconv.FormatBool(x))
+	case string:
+		return s.results(v)
+	case float64:
+		return s.results(s.newString(formatNumber(x)))
+	case jsonNull:
+		return s.results("userdata: (nil)")
 	}
-	return results(L, s.newString(L, v.String()))
+	return s.results(s.newString(fmt.Sprintf("%s: %p", typeName(v), v)))
 }

@@ -1,11 +1,10 @@
 package lua
 
 import (
+	"fmt"
 	"math"
 	"strconv"
 	"strings"
-
-	glua "github.com/yuin/gopher-lua"
 
 	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 	"github.com/meshkv/meshkv/internal/model/scriptcache"
@@ -23,72 +22,78 @@ const (
 	maxReplyDepth = 100
 )
 
-// redisTable returns the library redis.
-func (s *sandbox) redisTable() *glua.LTable {
-	t := s.newLibrary(library{
-		"pcall": func(L *glua.LState) int { return results(L, s.toLua(L, s.command(L))) },
-		"call": func(L *glua.LState) int {
-			reply := s.command(L)
-			value := s.toLua(L, reply)
+func redisLibrary() library {
+	// reply returns a function that wraps its only argument in a table.
+	reply := func(field string, format func(string) string) builtin {
+		return func(s *sandbox) int {
+			text, ok := s.arg(1).(string)
+			if !ok || len(s.args) != 1 {
+				return s.results(s.singleField("err", "ERR wrong number or type of arguments"))
+			}
+			return s.results(s.singleField(field, format(text)))
+		}
+	}
+	return library{
+		"pcall": func(s *sandbox) int { return s.results(s.toLua(s.command())) },
+		"call": func(s *sandbox) int {
+			reply := s.command()
+			v := s.toLua(reply)
 			if reply.Kind == rediscmd.Err {
-				L.Error(value, 0)
+				panic(thrown{v})
 			}
-			return results(L, value)
+			return s.results(v)
 		},
-		"status_reply": func(L *glua.LState) int { return results(L, s.singleField(L, "ok", checkString(L, 1))) },
-		"error_reply": func(L *glua.LState) int {
-			text := strings.TrimPrefix(checkString(L, 1), "-")
-			if !strings.Contains(text, " ") { // the first word would be taken for the error code
-				text = "ERR " + text
+		"status_reply": reply("ok", func(text string) string { return text }),
+		"error_reply": reply("err", func(text string) string {
+			code, message, found := strings.Cut(strings.TrimPrefix(beforeNUL(text), "-"), " ")
+			if !found {
+				code, message = "ERR", code
 			}
-			return results(L, s.singleField(L, "err", text))
-		},
-		"sha1hex": func(L *glua.LState) int {
-			text := checkString(L, 1)
-			s.alloc(L, len(text))
-			return results(L, s.newString(L, scriptcache.Digest(text)))
+			return code + " " + strings.Trim(message, "\r\n")
+		}),
+		"sha1hex": func(s *sandbox) int {
+			if len(s.args) != 1 {
+				panic(thrown{s.singleField("err", "ERR wrong number of arguments")})
+			}
+			text, _ := toString(s.arg(1))
+			s.alloc(len(text))
+			return s.results(s.newString(scriptcache.Digest(text)))
 		},
 		// Effects are always replicated, and a script cannot write to the agent's log.
-		"replicate_commands": func(L *glua.LState) int { return results(L, glua.LTrue) },
-		"log":                func(*glua.LState) int { return 0 },
-		"setresp": func(L *glua.LState) int {
-			if checkInt(L, 1) != 2 {
-				L.RaiseError("scripts in meshkv receive replies in RESP2 only; remove the call to redis.setresp")
+		"replicate_commands": func(s *sandbox) int { return s.results(true) },
+		"log":                func(*sandbox) int { return 0 },
+		"setresp": func(s *sandbox) int {
+			if s.checkInt(1) != 2 {
+				s.libraryError("scripts in meshkv receive replies in RESP2 only; remove the call to redis.setresp")
 			}
 			return 0
 		},
-	})
-	for level, name := range []string{"LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"} {
-		t.RawSetString(name, glua.LNumber(level))
 	}
-	return t
 }
 
-// command executes the command whose arguments are on the stack.
-func (s *sandbox) command(L *glua.LState) rediscmd.Value {
-	if L.GetTop() == 0 {
+// command executes the command in s.args.
+func (s *sandbox) command() rediscmd.Value {
+	if len(s.args) == 0 {
 		return errorReply("ERR Please specify at least one argument for this redis lib call")
 	}
-	s.work(L, commandSteps)
-	args := make([][]byte, L.GetTop())
+	s.work(commandSteps)
+	args := make([][]byte, len(s.args))
 	for i := range args {
 		var text string
-		switch v := L.Get(i + 1).(type) {
-		case glua.LString:
-			text = string(v)
-		case glua.LNumber:
-			text = formatExact(float64(v))
+		switch v := s.arg(i + 1).(type) {
+		case string:
+			text = v
+		case float64:
+			text = formatExact(v)
 		default:
 			return errorReply("ERR Lua redis lib command arguments must be strings or integers")
 		}
-		s.alloc(L, argumentCost+len(text))
+		s.alloc(argumentCost + len(text))
 		args[i] = []byte(text)
 	}
-	s.pause()
 	reply, err := s.commands(args)
-	if s.resume(); err != nil {
-		s.stop(err)
-		s.work(L, 0)
+	if err != nil {
+		panic(stop{err})
 	}
 	return reply
 }
@@ -98,56 +103,60 @@ func formatExact(n float64) string {
 	if text, ok := formatNonFinite(n); ok {
 		return text
 	}
-	if size := math.Abs(n); n == 0 || size >= 1e-6 && size < 1<<63 {
+	if n == math.Trunc(n) && math.Abs(n) <= 1<<62 {
+		return strconv.FormatInt(int64(n), 10)
+	}
+	mantissa, suffix, _ := strings.Cut(strconv.FormatFloat(n, 'e', -1, 64), "e")
+	exponent, _ := strconv.Atoi(suffix)
+	_, fraction, _ := strings.Cut(mantissa, ".")
+	// This is how Redis chooses the notation, by the position of the last digit.
+	if last := exponent - len(fraction); last >= 0 && last < 8 || last < 0 && (last > -7 || exponent > -4 && exponent < 4) {
 		return strconv.FormatFloat(n, 'f', -1, 64)
 	}
-	return strconv.FormatFloat(n, 'e', -1, 64)
+	return fmt.Sprintf("%se%+d", mantissa, exponent)
 }
 
-func (s *sandbox) singleField(L *glua.LState, name, text string) *glua.LTable {
-	s.alloc(L, tableCost+3*hashEntryCost)
-	t := L.CreateTable(0, 1)
-	t.RawSetString(name, s.newString(L, text))
+func (s *sandbox) singleField(name, text string) *table {
+	t := s.newTable(0, 1)
+	s.set(t, name, s.newString(text))
 	return t
 }
 
-// stringField returns a field of v, if v is a table and the field is a string.
-func stringField(v glua.LValue, name string) (string, bool) {
-	t, ok := v.(*glua.LTable)
-	if !ok {
-		return "", false
+// rawField returns a field of v, or nil if v is not a table.
+func rawField(v, name value) value {
+	if t, ok := v.(*table); ok {
+		return t.get(name)
 	}
-	text, ok := t.RawGetString(name).(glua.LString)
-	return string(text), ok
+	return nil
 }
 
-func (s *sandbox) stringArray(L *glua.LState, elements [][]byte) *glua.LTable {
-	t := s.newArray(L, len(elements))
-	for _, e := range elements {
-		t.Append(s.newString(L, string(e)))
+func (s *sandbox) stringArray(elements [][]byte) *table {
+	t := s.newTable(len(elements), 0)
+	for i, e := range elements {
+		t.array[i] = s.newString(string(e))
 	}
 	return t
 }
 
 // toLua converts the reply of a command by Redis's rules for RESP2.
-func (s *sandbox) toLua(L *glua.LState, v rediscmd.Value) glua.LValue {
+func (s *sandbox) toLua(v rediscmd.Value) value {
 	switch v.Kind {
 	case rediscmd.Int:
-		return glua.LNumber(v.Int)
+		return float64(v.Int)
 	case rediscmd.Bulk:
-		return s.newString(L, string(v.Bytes))
+		return s.newString(string(v.Bytes))
 	case rediscmd.Status:
-		return s.singleField(L, "ok", string(v.Bytes))
+		return s.singleField("ok", string(v.Bytes))
 	case rediscmd.Err:
-		return s.singleField(L, "err", string(v.Bytes))
+		return s.singleField("err", string(v.Bytes))
 	case rediscmd.Array:
-		t := s.newArray(L, len(v.Items))
-		for _, item := range v.Items {
-			t.Append(s.toLua(L, item))
+		t := s.newTable(0, 0)
+		for i, item := range v.Items {
+			s.setAt(t, i+1, s.toLua(item))
 		}
 		return t
 	}
-	return glua.LFalse
+	return false
 }
 
 // errorReply returns the error reply with the given text, which starts with the error code.
@@ -156,57 +165,70 @@ func errorReply(text string) rediscmd.Value {
 }
 
 // toReply converts the result of a script by Redis's rules for RESP2.
-func (s *sandbox) toReply(L *glua.LState, value glua.LValue, depth int) rediscmd.Value {
-	s.alloc(L, 2*valueCost)
-	switch v := value.(type) {
-	case glua.LString:
-		return s.textReply(L, rediscmd.Bulk, string(v))
-	case glua.LNumber:
-		return rediscmd.Value{Kind: rediscmd.Int, Int: toInteger(float64(v))}
-	case glua.LBool:
+func (s *sandbox) toReply(result value, depth int) rediscmd.Value {
+	s.alloc(2 * valueCost)
+	switch v := result.(type) {
+	case string:
+		return s.textReply(rediscmd.Bulk, v)
+	case float64:
+		return rediscmd.Value{Kind: rediscmd.Int, Int: toInteger(v)}
+	case bool:
 		if v {
 			return rediscmd.Value{Kind: rediscmd.Int, Int: 1}
 		}
-	case *glua.LTable:
+	case *table:
 		if depth == maxReplyDepth {
-			L.RaiseError("the reply is nested more than %d levels deep", maxReplyDepth)
+			s.libraryError("the reply is nested more than %d levels deep", maxReplyDepth)
 		}
-		return s.tableReply(L, v, depth+1)
+		return s.tableReply(v, depth+1)
 	}
 	return rediscmd.Value{Kind: rediscmd.Null}
 }
 
-func (s *sandbox) textReply(L *glua.LState, kind rediscmd.Kind, text string) rediscmd.Value {
-	s.alloc(L, len(text))
+func (s *sandbox) textReply(kind rediscmd.Kind, text string) rediscmd.Value {
+	s.alloc(len(text))
 	return rediscmd.Value{Kind: kind, Bytes: []byte(text)}
 }
 
-func (s *sandbox) tableReply(L *glua.LState, t *glua.LTable, depth int) rediscmd.Value {
-	if text, ok := stringField(t, "err"); ok {
-		return s.textReply(L, rediscmd.Err, text[:min(len(text), maxErrorText)])
+func (s *sandbox) tableReply(t *table, depth int) rediscmd.Value {
+	if text, ok := t.get("err").(string); ok {
+		return s.textReply(rediscmd.Err, errorLine(text))
 	}
-	if text, ok := stringField(t, "ok"); ok {
-		return s.textReply(L, rediscmd.Status, text)
+	if text, ok := t.get("ok").(string); ok {
+		return s.textReply(rediscmd.Status, beforeNUL(text))
 	}
-	if n, ok := t.RawGetString("double").(glua.LNumber); ok {
-		return s.textReply(L, rediscmd.Bulk, formatExact(float64(n)))
+	if n, ok := t.get("double").(float64); ok {
+		text := strings.Replace(formatExact(n), "-nan", "nan", 1)
+		if n == 0 {
+			text = formatNumber(n) // keeps the sign
+		}
+		return s.textReply(rediscmd.Bulk, text)
+	}
+	if text, ok := t.get("big_number").(string); ok {
+		return s.textReply(rediscmd.Bulk, strings.NewReplacer("\r", " ", "\n", " ").Replace(text))
+	}
+	verbatim := t.get("verbatim_string")
+	if _, ok := rawField(verbatim, "format").(string); ok {
+		if text, ok := rawField(verbatim, "string").(string); ok {
+			return s.textReply(rediscmd.Bulk, text)
+		}
 	}
 	reply := rediscmd.Value{Kind: rediscmd.Array}
-	add := func(v glua.LValue) { reply.Items = append(reply.Items, s.toReply(L, v, depth)) }
+	add := func(v value) { reply.Items = append(reply.Items, s.toReply(v, depth)) }
 	for _, field := range [...]string{"map", "set"} {
-		entries, ok := t.RawGetString(field).(*glua.LTable)
+		entries, ok := t.get(field).(*table)
 		if !ok {
 			continue
 		}
-		for key, value := entries.Next(glua.LNil); key != glua.LNil; key, value = entries.Next(key) {
+		for key, v := s.next(entries, nil); key != nil; key, v = s.next(entries, key) {
 			if add(key); field == "map" {
-				add(value)
+				add(v)
 			}
 		}
 		return reply
 	}
-	for i := 1; t.RawGetInt(i) != glua.LNil; i++ {
-		add(t.RawGetInt(i))
+	for i := 1; t.at(i) != nil; i++ {
+		add(t.at(i))
 	}
 	return reply
 }

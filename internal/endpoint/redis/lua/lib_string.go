@@ -1,27 +1,25 @@
 package lua
 
 import (
-	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
-
-	glua "github.com/yuin/gopher-lua"
 )
 
 // stringLibrary returns the string functions that take no pattern. They treat strings as
 // bytes, in the C locale.
-func (s *sandbox) stringLibrary() library {
-	transform := func(f func([]byte)) glua.LGFunction {
-		return func(L *glua.LState) int {
-			text := checkString(L, 1)
-			s.alloc(L, stringCost+2*len(text))
+func stringLibrary() library {
+	transform := func(f func([]byte)) builtin {
+		return func(s *sandbox) int {
+			text := s.checkString(1)
+			s.alloc(stringCost + 2*len(text))
 			b := []byte(text)
 			f(b)
-			return results(L, glua.LString(b))
+			return s.results(string(b))
 		}
 	}
-	flipCase := func(first, last byte) glua.LGFunction {
+	flipCase := func(first, last byte) builtin {
 		return transform(func(b []byte) {
 			for i, c := range b {
 				if c >= first && c <= last {
@@ -31,23 +29,23 @@ func (s *sandbox) stringLibrary() library {
 		})
 	}
 	return library{
-		"len":     func(L *glua.LState) int { return results(L, glua.LNumber(len(checkString(L, 1)))) },
+		"len":     func(s *sandbox) int { return s.results(float64(len(s.checkString(1)))) },
 		"lower":   flipCase('A', 'Z'),
 		"upper":   flipCase('a', 'z'),
 		"reverse": transform(slices.Reverse[[]byte]),
-		"sub": func(L *glua.LState) int {
-			s.alloc(L, stringCost) // the result shares its bytes with the argument
-			return results(L, glua.LString(substring(checkString(L, 1), checkInt(L, 2), optInt(L, 3, -1))))
+		"sub": func(s *sandbox) int {
+			s.alloc(stringCost) // the result shares its bytes with the argument
+			return s.results(substring(s.checkString(1), s.checkPosition(2), optional(s, 3, s.checkPosition, -1)))
 		},
-		"rep": func(L *glua.LState) int {
-			text, count := checkString(L, 1), max(checkInt(L, 2), 0)
-			s.alloc(L, stringCost)
-			s.allocEach(L, count, len(text))
-			return results(L, glua.LString(strings.Repeat(text, count)))
+		"rep": func(s *sandbox) int {
+			text, count := s.checkString(1), max(s.checkPosition(2), 0)
+			s.alloc(stringCost)
+			s.allocEach(count, len(text))
+			return s.results(strings.Repeat(text, count))
 		},
-		"byte":   s.stringByte,
-		"char":   s.stringChar,
-		"format": s.stringFormat,
+		"byte":   stringByte,
+		"char":   stringChar,
+		"format": stringFormat,
 	}
 }
 
@@ -68,29 +66,29 @@ func substring(text string, first, last int) string {
 	return text[first-1 : last]
 }
 
-func (s *sandbox) stringByte(L *glua.LState) int {
-	first := optInt(L, 2, 1)
-	text := substring(checkString(L, 1), first, optInt(L, 3, first))
+func stringByte(s *sandbox) int {
+	text, first := s.checkString(1), optional(s, 2, s.checkPosition, 1)
+	text = substring(text, first, optional(s, 3, s.checkPosition, first))
 	if len(text) > maxResults {
-		L.RaiseError("string slice too long")
+		s.libraryError("stack overflow (string slice too long)")
 	}
-	s.work(L, len(text))
+	s.work(len(text))
 	for i := range len(text) {
-		L.Push(glua.LNumber(text[i]))
+		s.push(float64(text[i]))
 	}
 	return len(text)
 }
 
-func (s *sandbox) stringChar(L *glua.LState) int {
-	b := make([]byte, L.GetTop())
+func stringChar(s *sandbox) int {
+	b := make([]byte, len(s.args))
 	for i := range b {
-		c := checkInt(L, i+1)
+		c := s.checkInt(i + 1)
 		if c < 0 || c > 255 {
-			L.ArgError(i+1, "invalid value")
+			s.argError(i+1, "invalid value")
 		}
 		b[i] = byte(c)
 	}
-	return results(L, s.newString(L, string(b)))
+	return s.results(s.newString(string(b)))
 }
 
 // A directive is one conversion in a format string, such as "%-8.3f".
@@ -102,7 +100,7 @@ type directive struct {
 
 // parseDirective parses the text after a percent sign. Like Lua, it allows at most two
 // digits for the width and for the precision.
-func parseDirective(format string) (d directive, rest string, ok bool) {
+func (s *sandbox) parseDirective(format string) (d directive, rest string) {
 	number := func() (n int) {
 		digits := min(len(rest)-len(strings.TrimLeft(rest, "0123456789")), 2)
 		if digits == 0 {
@@ -115,93 +113,155 @@ func parseDirective(format string) (d directive, rest string, ok bool) {
 	rest = strings.TrimLeft(format, "-+ #0")
 	d.flags = format[:len(format)-len(rest)]
 	d.width, d.precision = number(), -1
-	if rest, ok = strings.CutPrefix(rest, "."); ok {
+	if strings.HasPrefix(rest, ".") {
+		rest = rest[1:]
 		d.precision = max(number(), 0)
 	}
-	if rest == "" || len(d.flags) > 5 {
-		return d, "", false
+	switch {
+	case len(d.flags) > 5:
+		s.libraryError("invalid format (repeated flags)")
+	case rest == "" || rest[0] == 0:
+		s.libraryError("invalid option '%%' to 'format'")
+	case isDigit(rest[0]):
+		s.libraryError("invalid format (width or precision too long)")
 	}
 	d.verb = rest[0]
-	return d, rest[1:], true
+	return d, rest[1:]
 }
 
-// sprintf formats a number with the directive's flags and the given verb of package fmt.
-func (d directive) sprintf(verb byte, number any) string {
-	format := "%" + d.flags
-	if d.width >= 0 {
-		format += strconv.Itoa(d.width)
+func (d directive) has(flag string) bool { return strings.Contains(d.flags, flag) }
+
+// pad joins prefix and text, and pads them to the directive's width, counted in bytes. If
+// numeric is true, the flag 0 applies.
+func (d directive) pad(prefix, text string, numeric bool) string {
+	missing := max(d.width-len(prefix)-len(text), 0)
+	switch {
+	case d.has("-"):
+		return prefix + text + strings.Repeat(" ", missing)
+	case d.has("0") && numeric:
+		return prefix + strings.Repeat("0", missing) + text
 	}
-	if d.precision >= 0 {
-		format += "." + strconv.Itoa(d.precision)
-	}
-	return fmt.Sprintf(format+string(verb), number)
+	return strings.Repeat(" ", missing) + prefix + text
 }
 
-// writePadded pads text to the directive's width, counted in bytes.
-func (d directive) writePadded(out *buffer, text string) {
-	padding := strings.Repeat(" ", max(d.width-len(text), 0))
-	if strings.Contains(d.flags, "-") {
-		text, padding = padding, text
+func (d directive) sign(negative bool) string {
+	switch {
+	case negative:
+		return "-"
+	case d.has("+"):
+		return "+"
+	case d.has(" "):
+		return " "
 	}
-	out.write(padding)
-	out.write(text)
+	return ""
+}
+
+// integer formats n as C does. Package fmt differs in many combinations of flags.
+func (d directive) integer(n float64) string {
+	prefix, base, magnitude := "", 10, uint64(toInteger(n))
+	switch signed := toInteger(n); {
+	case d.verb == 'd' || d.verb == 'i':
+		if prefix = d.sign(signed < 0); signed < 0 {
+			magnitude = -magnitude
+		}
+	case n >= 1<<63:
+		magnitude = uint64(toInteger(n-1<<63)) ^ 1<<63
+	}
+	if d.verb == 'o' {
+		base = 8
+	} else if d.verb|0x20 == 'x' {
+		if base = 16; d.has("#") && magnitude != 0 {
+			prefix = "0x"
+		}
+	}
+	digits := strings.TrimLeft(strconv.FormatUint(magnitude, base), "0")
+	least := d.precision
+	if least < 0 {
+		least = 1
+	}
+	if base == 8 && d.has("#") {
+		least = max(least, len(digits)+1)
+	}
+	return d.pad(prefix, strings.Repeat("0", max(least-len(digits), 0))+digits, d.precision < 0)
+}
+
+func (d directive) float(n float64) string {
+	text, nonFinite := formatNonFinite(math.Abs(n))
+	if d.precision < 0 {
+		d.precision = 6
+	}
+	verb := d.verb | 0x20
+	if verb == 'g' && d.has("#") && !nonFinite { // keeps trailing zeros
+		verb, d.precision = 'e', max(d.precision, 1)-1
+		_, suffix, _ := strings.Cut(strconv.FormatFloat(n, 'e', d.precision, 64), "e")
+		if exponent, _ := strconv.Atoi(suffix); exponent >= -4 && exponent <= d.precision {
+			verb, d.precision = 'f', d.precision-exponent
+		}
+	}
+	if !nonFinite {
+		text = strconv.FormatFloat(math.Abs(n), verb, d.precision, 64)
+		if digits, _, _ := strings.Cut(text, "e"); d.has("#") && d.precision == 0 {
+			text = digits + "." + text[len(digits):]
+		}
+	}
+	return d.pad(d.sign(math.Signbit(n)), text, !nonFinite)
 }
 
 // formatSteps is the work of formatting one number, in instructions.
 const formatSteps = 10
 
-func (s *sandbox) stringFormat(L *glua.LState) int {
-	out := buffer{meter: s.meter, L: L}
-	for format, arg := checkString(L, 1), 2; ; {
+func stringFormat(s *sandbox) int {
+	out := buffer{meter: s.meter}
+	for format, arg := s.checkString(1), 2; ; {
 		literal, rest, found := strings.Cut(format, "%")
 		if out.write(literal); !found {
-			return results(L, out.value())
+			return s.results(out.value())
 		}
-		s.work(L, formatSteps)
-		d, rest, ok := parseDirective(rest)
-		if format = rest; !ok {
-			L.RaiseError("invalid format string to 'format'")
-		}
-		if d.verb == '%' {
+		s.work(formatSteps)
+		if format, found = strings.CutPrefix(rest, "%"); found {
 			out.write("%")
 			continue
 		}
-		d.write(&out, arg)
+		if arg > len(s.args) {
+			s.argError(arg, "no value")
+		}
+		var d directive
+		d, format = s.parseDirective(rest)
+		d.write(s, &out, arg)
 		arg++
 	}
 }
 
 // write formats the argument with the index arg.
-func (d directive) write(out *buffer, arg int) {
-	switch L := out.L; d.verb {
-	case 'd', 'i':
-		out.write(d.sprintf('d', toInteger(checkNumber(L, arg))))
-	case 'u':
-		out.write(d.sprintf('d', uint64(toInteger(checkNumber(L, arg)))))
-	case 'o', 'x', 'X':
-		out.write(d.sprintf(d.verb, uint64(toInteger(checkNumber(L, arg)))))
+func (d directive) write(s *sandbox, out *buffer, arg int) {
+	switch d.verb {
+	case 'd', 'i', 'u', 'o', 'x':
+		out.write(d.integer(s.checkNumber(arg)))
+	case 'X':
+		out.write(strings.ToUpper(d.integer(s.checkNumber(arg))))
+	case 'e', 'f', 'g':
+		out.write(d.float(s.checkNumber(arg)))
+	case 'E', 'G':
+		out.write(strings.ToUpper(d.float(s.checkNumber(arg))))
 	case 'c':
-		d.writePadded(out, string([]byte{byte(checkInt(L, arg))}))
-	case 'e', 'E', 'f', 'g', 'G':
-		n := checkNumber(L, arg)
-		if text, ok := formatNonFinite(n); ok {
-			d.writePadded(out, text)
-			return
+		n := s.checkNumber(arg)
+		if !(math.Abs(n) < 1<<31) {
+			n = 0
 		}
-		if d.precision < 0 {
-			d.precision = 6
-		}
-		out.write(d.sprintf(d.verb, n))
+		out.write(beforeNUL(d.pad("", string([]byte{byte(int32(n))}), false)))
 	case 's':
-		text := checkString(L, arg)
+		text := s.checkString(arg)
 		if d.precision >= 0 {
 			text = text[:min(d.precision, len(text))]
 		}
-		d.writePadded(out, text)
+		if len(text) < 100 { // Lua copies longer strings without C's sprintf
+			text = d.pad("", beforeNUL(text), false)
+		}
+		out.write(text)
 	case 'q':
-		writeQuoted(out, checkString(L, arg), &luaEscapes)
+		writeQuoted(out, s.checkString(arg), &luaEscapes)
 	default:
-		L.RaiseError("invalid option '%%%c' to 'format'", d.verb)
+		s.libraryError("invalid option '%%%s' to 'format'", []byte{d.verb})
 	}
 }
 

@@ -2,8 +2,6 @@ package lua
 
 import (
 	"strings"
-
-	glua "github.com/yuin/gopher-lua"
 )
 
 const (
@@ -24,8 +22,7 @@ type capture struct{ start, end int }
 // A matcher matches a Lua pattern (Lua 5.1 Reference Manual, §5.4.1) by backtracking. That
 // can take exponential time, so every attempt counts against the script's limits.
 type matcher struct {
-	meter    *meter
-	L        *glua.LState
+	s        *sandbox
 	subject  string
 	captures []capture
 }
@@ -48,10 +45,10 @@ func (m *matcher) find(pattern string, from int, anchored bool) (start, end int)
 // match returns the end of a match of pattern at the offset at, or noMatch.
 func (m *matcher) match(pattern string, at, depth int) int {
 	if depth > maxMatchDepth {
-		m.L.RaiseError("pattern too complex")
+		m.s.libraryError("pattern too complex")
 	}
 	for at != noMatch {
-		m.meter.work(m.L, 1)
+		m.s.work(1)
 		switch {
 		case pattern == "":
 			return at
@@ -68,7 +65,7 @@ func (m *matcher) match(pattern string, at, depth int) int {
 			return m.endCapture(pattern[1:], at, depth)
 		case strings.HasPrefix(pattern, "%b"):
 			if len(pattern) < 4 {
-				m.L.RaiseError("unbalanced pattern")
+				m.s.libraryError("unbalanced pattern")
 			}
 			at, pattern = m.balanced(pattern[2], pattern[3], at), pattern[4:]
 		case strings.HasPrefix(pattern, "%f"):
@@ -115,7 +112,7 @@ func (m *matcher) repeat(class string, quantifier byte, rest string, at, depth i
 
 func (m *matcher) startCapture(rest string, c capture, depth int) int {
 	if len(m.captures) == maxCaptures {
-		m.L.RaiseError("too many captures")
+		m.s.libraryError("too many captures")
 	}
 	m.captures = append(m.captures, c)
 	end := m.match(rest, c.start, depth+1)
@@ -131,7 +128,7 @@ func (m *matcher) endCapture(rest string, at, depth int) int {
 		i--
 	}
 	if i < 0 {
-		m.L.RaiseError("invalid pattern capture")
+		m.s.libraryError("invalid pattern capture")
 	}
 	m.captures[i].end = at
 	end := m.match(rest, at, depth+1)
@@ -146,7 +143,7 @@ func (m *matcher) balanced(opening, closing byte, at int) int {
 		return noMatch
 	}
 	for i, open := at+1, 1; i < len(m.subject); i++ {
-		m.meter.work(m.L, 1)
+		m.s.work(1)
 		switch m.subject[i] {
 		case closing:
 			if open--; open == 0 {
@@ -162,7 +159,7 @@ func (m *matcher) balanced(opening, closing byte, at int) int {
 // frontier matches %f, whose set starts pattern. The subject counts as surrounded by zero bytes.
 func (m *matcher) frontier(pattern string, at int) (end int, rest string) {
 	if !strings.HasPrefix(pattern, "[") {
-		m.L.RaiseError("missing '[' after '%%f' in pattern")
+		m.s.libraryError("missing '[' after '%%f' in pattern")
 	}
 	set, rest := m.cutClass(pattern)
 	var before, after byte
@@ -180,13 +177,13 @@ func (m *matcher) frontier(pattern string, at int) (end int, rest string) {
 
 func (m *matcher) backReference(index, at int) int {
 	if index < 0 || index >= len(m.captures) || m.captures[index].end == openCapture {
-		m.L.RaiseError("invalid capture index")
+		m.s.libraryError("invalid capture index")
 	}
 	c := m.captures[index]
 	if c.end == positionCapture {
 		return noMatch
 	}
-	m.meter.scan(m.L, c.end-c.start)
+	m.s.scan(c.end - c.start)
 	if !strings.HasPrefix(m.subject[at:], m.subject[c.start:c.end]) {
 		return noMatch
 	}
@@ -198,7 +195,7 @@ func (m *matcher) cutClass(pattern string) (class, rest string) {
 	switch pattern[0] {
 	case '%':
 		if len(pattern) == 1 {
-			m.L.RaiseError("malformed pattern (ends with '%%')")
+			m.s.libraryError("malformed pattern (ends with '%%')")
 		}
 		return pattern[:2], pattern[2:]
 	case '[':
@@ -210,11 +207,11 @@ func (m *matcher) cutClass(pattern string) (class, rest string) {
 			if pattern[i] == '%' {
 				i++
 			} else if pattern[i] == ']' && i > first {
-				m.meter.work(m.L, i/8)
+				m.s.work(i / 8)
 				return pattern[:i+1], pattern[i+1:]
 			}
 		}
-		m.L.RaiseError("malformed pattern (missing ']')")
+		m.s.libraryError("malformed pattern (missing ']')")
 	}
 	return pattern[:1], pattern[1:]
 }
@@ -224,7 +221,7 @@ func (m *matcher) accepts(class string, at int) bool {
 	if at == len(m.subject) {
 		return false
 	}
-	m.meter.work(m.L, 1+len(class)/8)
+	m.s.work(1 + len(class)/8)
 	switch c := m.subject[at]; class[0] {
 	case '.':
 		return true

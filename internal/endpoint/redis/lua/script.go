@@ -2,13 +2,11 @@ package lua
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"sync"
-
-	glua "github.com/yuin/gopher-lua"
-	"github.com/yuin/gopher-lua/parse"
+	"time"
 
 	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 	"github.com/meshkv/meshkv/internal/model/scriptcache"
@@ -21,7 +19,7 @@ const chunkName = "user_script"
 type Script struct {
 	Digest   string // see scriptcache.Digest
 	ReadOnly bool   // the script declares the flag no-writes
-	proto    *glua.FunctionProto
+	proto    *prototype
 }
 
 // Compile compiles a script.
@@ -29,11 +27,6 @@ func Compile(source string) (script *Script, err error) {
 	if len(source) > scriptcache.MaxSource {
 		return nil, fmt.Errorf("the script has %d bytes, and the limit is %d; pass data in ARGV instead", len(source), scriptcache.MaxSource)
 	}
-	defer func() {
-		if r := recover(); r != nil { // the compiler reports some errors by panicking
-			script, err = nil, fmt.Errorf("%s: %v", chunkName, r)
-		}
-	}()
 	script = &Script{Digest: scriptcache.Digest(source)}
 	source = strings.TrimPrefix(source, "\ufeff")
 	if strings.HasPrefix(source, "#!") {
@@ -43,19 +36,9 @@ func Compile(source string) (script *Script, err error) {
 		}
 		source = source[len(shebang):] // keeps the line numbers
 	}
-	chunk, err := parse.Parse(strings.NewReader(source), chunkName)
-	if err != nil {
-		return nil, errors.New(strings.Join(strings.Fields(err.Error()), " "))
-	}
-	var in instrumenter
-	if chunk = in.block(chunk); in.err != nil {
-		return nil, in.err
-	}
-	if script.proto, err = glua.Compile(chunk, chunkName); err != nil {
+	if script.proto, err = compile(source, script.Digest); err != nil {
 		return nil, err
 	}
-	omitArgTables(script.proto)
-	compact(script.proto)
 	return script, nil
 }
 
@@ -83,29 +66,6 @@ func (script *Script) parseShebang(line string) error {
 	return nil
 }
 
-// omitArgTables stops variadic functions from allocating Lua 5.0's table "arg" on each
-// call, for which no hook could charge.
-func omitArgTables(p *glua.FunctionProto) {
-	p.IsVarArg &^= glua.VarArgNeedsArg
-	for _, inner := range p.FunctionPrototypes {
-		omitArgTables(inner)
-	}
-}
-
-// compact frees the spare capacity that the compiler leaves in every function, which can be
-// a thousand times the size of the function's source.
-func compact(p *glua.FunctionProto) {
-	p.Code, p.Constants, p.FunctionPrototypes = exact(p.Code), exact(p.Constants), exact(p.FunctionPrototypes)
-	p.DbgSourcePositions, p.DbgLocals = exact(p.DbgSourcePositions), exact(p.DbgLocals)
-	p.DbgCalls, p.DbgUpvalues = exact(p.DbgCalls), exact(p.DbgUpvalues)
-	for _, inner := range p.FunctionPrototypes {
-		compact(inner)
-	}
-}
-
-// exact returns a copy of s that does not refer to its array, even if s is empty.
-func exact[T any](s []T) []T { return append([]T(nil), s...) }
-
 // Commands executes the commands of a script. It may keep args. An error reply is a result
 // like any other. An error, in contrast, stops the script, and Run returns it.
 type Commands func(args [][]byte) (rediscmd.Value, error)
@@ -117,6 +77,8 @@ type Invocation struct {
 	Limits     Limits
 	// Used, if not nil, holds what earlier runs have used of Limits. Run adds its own use.
 	Used *Limits
+	// Idle, if not nil, grows by the time in Commands that does not count toward Limits.
+	Idle *time.Duration
 }
 
 // sandboxes holds idle sandboxes, because creating one costs far more than a typical script.
@@ -128,50 +90,45 @@ var sandboxes = sync.Pool{New: func() any { return newSandbox() }}
 // If the script was stopped, Run returns an error instead. It matches ErrLimit, or is the
 // cause of ctx, or was returned by in.Commands.
 func (script *Script) Run(ctx context.Context, in Invocation) (rediscmd.Value, error) {
-	m := &meter{Context: ctx, limits: in.Limits, left: in.Limits}
-	if in.Used != nil {
-		m.left = in.Limits.minus(*in.Used)
-		defer func() { *in.Used = in.Limits.minus(m.left) }()
-	}
-	defer context.AfterFunc(ctx, m.interrupt)()
-	m.resume()
-	defer m.pause()
-
+	m, finish := startMeter(ctx, in)
+	defer finish()
 	s := sandboxes.Get().(*sandbox)
-	s.meter, s.commands, s.shapes = m, in.Commands, make(map[*glua.LTable]shape)
-	L := s.threads[0]
+	s.execution = execution{meter: m, commands: in.Commands, random: rand.Uint64(), stack: make([]value, 0, 32)}
+	defer func() {
+		s.setGlobal("KEYS", false)
+		s.setGlobal("ARGV", false)
+		s.execution = execution{}
+		sandboxes.Put(s)
+	}()
 	var reply rediscmd.Value
-	_, thrown := s.protected(L.NewFunction(func(L *glua.LState) int {
-		s.globals.RawSetString("KEYS", s.stringArray(L, in.Keys))
-		s.globals.RawSetString("ARGV", s.stringArray(L, in.Args))
-		reply = s.toReply(L, call(L, L.NewFunctionFromProto(script.proto)), 0)
-		return 0
-	}))
-	if m.err != nil {
-		return rediscmd.Value{}, m.err // the sandbox is not reused, so that its memory is freed
+	switch r := catch(func() {
+		s.setGlobal("KEYS", s.stringArray(in.Keys))
+		s.setGlobal("ARGV", s.stringArray(in.Args))
+		reply = s.toReply(s.call(&function{proto: script.proto}), 0)
+	}).(type) {
+	case stop:
+		return rediscmd.Value{}, r.err
+	case thrown:
+		reply = errorReply(errorText(r.value) + " script: " + script.Digest)
 	}
-	if thrown != nil {
-		reply = errorReply(errorText(thrown) + " script: " + script.Digest)
-	}
-	s.globals.RawSetString("KEYS", glua.LNil)
-	s.globals.RawSetString("ARGV", glua.LNil)
-	s.commands, s.shapes, s.random = nil, nil, nil
-	sandboxes.Put(s)
 	return reply, nil
 }
 
 // maxErrorText limits the text of an error that a script raises, in bytes.
 const maxErrorText = 4096
 
+func errorLine(text string) string {
+	return strings.TrimRight(beforeNUL(text[:min(len(text), maxErrorText)]), "\r\n")
+}
+
 // errorText returns the message for the value of an uncaught error, with its error code.
-func errorText(thrown glua.LValue) string {
-	text, isReply := stringField(thrown, "err")
-	if isReply {
-		return text[:min(len(text), maxErrorText)]
+func errorText(err value) string {
+	if text, ok := toString(rawField(err, "err")); ok {
+		return errorLine(text)
 	}
-	text, ok := toString(thrown)
+	text, ok := toString(err)
 	if !ok {
-		text = "the script raised an error with a " + thrown.Type().String() + " value"
+		text = "the script raised an error with a " + typeName(err) + " value"
 	}
-	return "ERR " + text[:min(len(text), maxErrorText)]
+	return "ERR " + errorLine(text)
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
+	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/model/scriptcache"
 )
 
@@ -55,7 +56,7 @@ func format(v rediscmd.Value) string {
 
 func checkReply(t *testing.T, source, want string, commands Commands) {
 	t.Helper()
-	reply, err := run(t.Context(), source, Limits{Steps: 1e6, Time: time.Minute, Memory: 8 << 20}, commands)
+	reply, err := run(t.Context(), source, Limits{Steps: 1e6, Time: time.Minute, Memory: 64 << 20}, commands)
 	got := format(reply)
 	part, isError := strings.CutPrefix(want, "error: ")
 	if err != nil || got != want && !(isError && reply.Kind == rediscmd.Err && strings.Contains(got, part)) {
@@ -90,9 +91,12 @@ func TestSource(t *testing.T) {
 		"#!lua flags=no-writes\nerror('here')": "error: user_script:2: here",
 		"#!lua flags=fast\nreturn 1":           "error: unexpected flag",
 		"#!python\nreturn 1":                   "error: unexpected engine",
-		`return math.max(("0"):rep(1e6))`:      "error: number expected",
-		`local s = ("ab"):rep(40) return {(s .. s .. "c"):find(s .. "c", 1, true)}`: "[81 161]",
-		"return {" + strings.Repeat("function() end,", 1001) + "}":                  "error: more than 1000 functions",
+		`return math.max(("0"):rep(1e6))`:      "0",
+		`local s = ("ab"):rep(40) return {(s .. s .. "c"):find(s .. "c", 1, true)}`:    "[81 161]",
+		"return #{" + strings.Repeat("function() end,", 1001) + "}":                    "1001",
+		"return #{" + strings.Repeat("1,", 26_000) + "}":                               "26000",
+		"local t = {" + strings.Repeat("1,", 50) + "tostring(2)} return {t[1], t[51]}": `[1 "2"]`,
+		"local " + strings.Repeat("a,", 300) + "a":                                     "error: too many local variables",
 		"goto l ::l::":                                   "error: goto is not part of Lua 5.1",
 		"local t = {} t[1] = t return t":                 "error: nested more than",
 		"return " + strings.Repeat("not ", 10_000) + "1": "error: too many syntax levels",
@@ -151,7 +155,20 @@ func TestScriptsAreIsolated(t *testing.T) {
 			for _, inner in pairs(v) do visit(inner) end
 		end
 		visit(_G) visit(getmetatable(""))
-		return count`, "11", echo)
+		return count`, "9", echo)
+}
+
+// These values have the most keys and the most tables that fit in the largest value of a keyspace.
+func TestAnyValueCanBeDecoded(t *testing.T) {
+	script, _ := Compile("return #cjson.decode(ARGV[1])")
+	for _, element := range []string{`{"":0}`, strings.Repeat("[", 999) + strings.Repeat("]", 999)} {
+		count := program.MaxValue/(len(element)+1) - 1
+		text := "[" + strings.Repeat(element+",", count-1) + element + "]"
+		reply, err := script.Run(t.Context(), Invocation{Args: [][]byte{[]byte(text)}, Limits: Limits{Steps: 20e6, Time: time.Minute, Memory: 64 << 20}})
+		if err != nil || reply.Int != int64(count) {
+			t.Errorf("%d times %.10s: got %s, %v", count, element, format(reply), err)
+		}
+	}
 }
 
 // Each script is stopped, and allocates little more than its limit on the way.
@@ -170,7 +187,7 @@ func TestRunawayScriptsAreStopped(t *testing.T) {
 		`return big:find(".-y")`:                                                                  loops,
 		`big = ("a" .. ("b"):rep(31)):rep(9000) return big:find(big:sub(1, 1e5) .. "c", 1, true)`: loops,
 		`table.insert(t, -1e9, 1)`:                                                                loops,
-		`while true do redis.call("PING") end`:                                                    allocates,
+		`while true do redis.call("ECHO", big) end`:                                               allocates,
 		`return big:rep(1e18)`:                                                                    allocates,
 		`pcall(string.rep, "x", 1e9) return 1`:                                                    allocates,
 		`while true do big = big .. big end`:                                                      allocates,
@@ -182,19 +199,19 @@ func TestRunawayScriptsAreStopped(t *testing.T) {
 		`while true do local u = t t = function() return u end end`:                               allocates,
 		`while true do local u = t local function f() return u end t = f end`:                     allocates,
 		`while true do t = {t, unpack(t, 2, 5000)} end`:                                           allocates,
-		`t[6e7] = 1`:                                  allocates,
-		`return {[6e7] = 1}`:                          allocates,
-		`rawset(t, 6e7, 1)`:                           allocates,
-		`table.insert(t, 6e7, 1)`:                     allocates,
-		`setmetatable({}, {__newindex = t})[6e7] = 1`: allocates,
-		`for i = 1, 1000 do t[i] = big end return table.concat(t)`:                         allocates,
-		`for i = 1, 1000 do t[i] = big end return t`:                                       allocates,
-		`for i = 1, 1000 do t[i] = big end return ("%s"):rep(999):format(unpack(t))`:       allocates,
-		`return big:gsub(".", big)`:                                                        allocates,
-		`t = {big} for i = 1, 60 do t = {t, t} end return cjson.encode(t)`:                 allocates,
-		`for i = 1, 60 do t = {t, t} end return t`:                                         allocates,
-		`return cjson.decode("[" .. ("[1],"):rep(9999) .. "1]")`:                           allocates,
-		`while true do t[#t + 1] = select(2, pcall(function() return (nil)[big] end)) end`: allocates,
+		`for i = 1, 1e9 do rawset(t, 6e7 + i, 1) end`:                                             allocates,
+		`for i = 1, 1e9 do table.insert(t, 6e7 + i, 1) end`:                                       allocates,
+		`local u = setmetatable({}, {__newindex = t}) for i = 1, 1e9 do u[i] = 1 end`:             allocates,
+		`local function f() return 1 + f() end f()`:                                               allocates,
+		`local function f(...) return f(1, ...) + 1 end f()`:                                      allocates,
+		`for i = 1, 1000 do t[i] = big end return table.concat(t)`:                                allocates,
+		`for i = 1, 1000 do t[i] = big end return t`:                                              allocates,
+		`for i = 1, 1000 do t[i] = big end return ("%s"):rep(999):format(unpack(t))`:              allocates,
+		`return big:gsub(".", big)`:                                                               allocates,
+		`t = {big} for i = 1, 60 do t = {t, t} end return cjson.encode(t)`:                        allocates,
+		`for i = 1, 60 do t = {t, t} end return t`:                                                allocates,
+		`return cjson.decode("[" .. ("[1],"):rep(20000) .. "1]")`:                                 allocates,
+		`while true do t[#t + 1] = select(2, pcall(function() error(big) end)) end`:               allocates,
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
@@ -228,12 +245,9 @@ func FuzzScript(f *testing.F) {
 		f.Add(c[0])
 	}
 	f.Fuzz(func(t *testing.T, source string) {
-		reply, err := run(t.Context(), source, Limits{Steps: 10_000, Time: time.Minute, Memory: 1 << 20}, echo)
+		_, err := run(t.Context(), source, Limits{Steps: 10_000, Time: time.Minute, Memory: 1 << 20}, echo)
 		if err != nil && !errors.Is(err, ErrLimit) {
 			t.Fatal(err)
-		}
-		if text := string(reply.Bytes); strings.Contains(text, "slice bounds out of range") && !strings.Contains(source, "slice bounds") {
-			t.Fatal(text)
 		}
 	})
 }

@@ -5,9 +5,36 @@ import (
 	"math"
 	"strconv"
 	"strings"
-
-	glua "github.com/yuin/gopher-lua"
 )
+
+// A value is nil, or a bool, float64, string, *table, *function or jsonNull.
+type value = any
+
+// jsonNull is cjson.null, the only userdata.
+type jsonNull struct{}
+
+func typeName(v value) string {
+	switch v.(type) {
+	case nil:
+		return "nil"
+	case bool:
+		return "boolean"
+	case float64:
+		return "number"
+	case string:
+		return "string"
+	case *table:
+		return "table"
+	case *function:
+		return "function"
+	}
+	return "userdata"
+}
+
+func isTrue(v value) bool {
+	b, isBool := v.(bool)
+	return b || !isBool && v != nil
+}
 
 // formatNumber formats n as Lua does, which is C's "%.14g".
 func formatNumber(n float64) string {
@@ -18,30 +45,35 @@ func formatNumber(n float64) string {
 }
 
 func formatNonFinite(n float64) (text string, ok bool) {
-	switch {
-	case math.IsNaN(n):
-		return "nan", true
-	case math.IsInf(n, 1):
-		return "inf", true
-	case math.IsInf(n, -1):
-		return "-inf", true
+	if text = "inf"; math.IsNaN(n) {
+		text = "nan"
+	} else if !math.IsInf(n, 0) {
+		return "", false
 	}
-	return "", false
+	if math.Signbit(n) {
+		text = "-" + text
+	}
+	return text, true
+}
+
+// beforeNUL returns what a C function sees of text.
+func beforeNUL(text string) string {
+	text, _, _ = strings.Cut(text, "\x00")
+	return text
 }
 
 const whitespace = " \t\n\v\f\r"
 
-// maxNumberLength limits the text of a number, in bytes. A library function may convert
-// thousands of arguments without checking the script's limits in between.
-const maxNumberLength = 1024
-
 // parseNumber parses a decimal or hexadecimal number as Lua does, which is C's strtod.
 func parseNumber(text string) (float64, bool) {
-	if len(text) > maxNumberLength || strings.Contains(text, "_") {
+	switch text = strings.Trim(beforeNUL(text), whitespace); {
+	case strings.Contains(text, "_"):
 		return 0, false
-	}
-	text = strings.Trim(text, whitespace)
-	if strings.ContainsAny(text, "xX") && !strings.ContainsAny(text, "pP") {
+	case strings.EqualFold(text, "nan"): // unlike that of package math, C's NaN has no payload
+		return math.Float64frombits(0x7ff8 << 48), true
+	case strings.EqualFold(text, "-nan"):
+		return math.Float64frombits(0xfff8 << 48), true
+	case strings.ContainsAny(text, "xX") && !strings.ContainsAny(text, "pP"):
 		text += "p0" // Go requires an exponent in hexadecimal
 	}
 	n, err := strconv.ParseFloat(text, 64)
@@ -49,25 +81,22 @@ func parseNumber(text string) (float64, bool) {
 }
 
 // toNumber converts a number, or a string that holds one.
-func toNumber(v glua.LValue) (float64, bool) {
-	switch v := v.(type) {
-	case glua.LNumber:
-		return float64(v), true
-	case glua.LString:
-		return parseNumber(string(v))
+func (m *meter) toNumber(v value) (float64, bool) {
+	if text, ok := v.(string); ok {
+		m.work(0) // a long string is slow to parse
+		return parseNumber(text)
 	}
-	return 0, false
+	n, ok := v.(float64)
+	return n, ok
 }
 
 // toString converts a string or a number.
-func toString(v glua.LValue) (string, bool) {
-	switch v := v.(type) {
-	case glua.LString:
-		return string(v), true
-	case glua.LNumber:
-		return formatNumber(float64(v)), true
+func toString(v value) (string, bool) {
+	if n, ok := v.(float64); ok {
+		return formatNumber(n), true
 	}
-	return "", false
+	text, ok := v.(string)
+	return text, ok
 }
 
 // toInteger truncates n. A number out of range becomes the lowest integer, as it does in
@@ -77,50 +106,4 @@ func toInteger(n float64) int64 {
 		return int64(n)
 	}
 	return math.MinInt64
-}
-
-func checkNumber(L *glua.LState, arg int) float64 {
-	n, ok := toNumber(L.Get(arg))
-	if !ok {
-		L.TypeError(arg, glua.LTNumber)
-	}
-	return n
-}
-
-// checkInt returns an argument as an integer, clamped so that sums of two cannot overflow.
-func checkInt(L *glua.LState, arg int) int {
-	const bound = 1<<30 - 1
-	return int(max(toInteger(min(checkNumber(L, arg), bound)), -bound))
-}
-
-func optInt(L *glua.LState, arg, otherwise int) int {
-	if L.Get(arg) == glua.LNil {
-		return otherwise
-	}
-	return checkInt(L, arg)
-}
-
-func checkString(L *glua.LState, arg int) string {
-	text, ok := toString(L.Get(arg))
-	if !ok {
-		L.TypeError(arg, glua.LTString)
-	}
-	return text
-}
-
-// results pushes the results of a library function, and returns their number.
-func results(L *glua.LState, values ...glua.LValue) int {
-	for _, v := range values {
-		L.Push(v)
-	}
-	return len(values)
-}
-
-// call calls a Lua function and returns its first result.
-func call(L *glua.LState, f glua.LValue, args ...glua.LValue) glua.LValue {
-	L.Push(f)
-	L.Call(results(L, args...), 1)
-	result := L.Get(-1)
-	L.Pop(1)
-	return result
 }

@@ -21,6 +21,7 @@ type job struct {
 	// The goroutine that runs the job's batch owns these fields until it closes done.
 	replies []rediscmd.Value
 	stopped uint64 // scripts that exceeded fullLimits
+	denied  error  // the latest refusal of a command
 	err     error
 
 	lead chan struct{} // closed if the job's goroutine must run the lane's next batch
@@ -84,11 +85,13 @@ func (e execution) atomically(f func(execution) error) error {
 // run executes the job's commands. Its scripts share the limits, because their replies and
 // writes accumulate. A script that exceeds quickLimits fails the job, so that the job can be
 // repeated with fullLimits. A script that exceeds those only gets an error reply.
+// A MULTI block fails as a whole if one of its commands ends with a refusal.
 func (e execution) run(ctx context.Context, limits lua.Limits) error {
 	e.job.replies, e.job.stopped = make([]rediscmd.Value, len(e.job.Commands)), 0
 	started, used := time.Now(), new(lua.Limits)
 	for i, c := range e.job.Commands {
 		reply := &e.job.replies[i]
+		e.job.denied = nil
 		err := e.atomically(func(e execution) (err error) {
 			if err := ctx.Err(); err != nil {
 				return err
@@ -97,7 +100,7 @@ func (e execution) run(ctx context.Context, limits lua.Limits) error {
 				*reply, err = e.command(ctx, c.Args, false)
 				return err
 			}
-			*reply, err = c.Script.Run(ctx, lua.Invocation{Keys: c.Keys, Args: c.Args, Limits: limits, Used: used, Commands: func(args [][]byte) (rediscmd.Value, error) {
+			*reply, err = c.Script.Run(ctx, lua.Invocation{Keys: c.Keys, Args: c.Args, Limits: limits, Used: used, Idle: &e.snapshot.idle, Commands: func(args [][]byte) (rediscmd.Value, error) {
 				if limits == quickLimits && time.Since(started) > maxQuickWait {
 					return rediscmd.Value{}, lua.ErrLimit
 				}
@@ -106,6 +109,8 @@ func (e execution) run(ctx context.Context, limits lua.Limits) error {
 			return err
 		})
 		switch {
+		case err == nil && e.job.denied != nil && reply.Kind == rediscmd.Err && len(e.job.Commands) > 1:
+			return e.job.denied
 		case err == nil:
 		case errors.Is(err, lua.ErrLimit) && limits == fullLimits:
 			e.job.stopped++
@@ -132,6 +137,7 @@ func (e execution) command(ctx context.Context, args [][]byte, readOnly bool) (r
 	}
 	p := &program.Program{Steps: plan.Steps}
 	if err := e.job.authorize(ctx, p.Steps); err != nil {
+		e.job.denied = err
 		return errorReply("NOPERM", err.Error()), nil
 	}
 	spans := make([]span, len(p.Steps))

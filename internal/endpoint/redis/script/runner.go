@@ -67,6 +67,7 @@ type Runner struct {
 	sequences sequencePool
 	slots     chan struct{} // semaphore for scripts that run with quickLimits, and for the compiler
 	long      chan struct{} // semaphore for scripts that run with fullLimits
+	queued    atomic.Int32  // scripts that wait for long
 	seed      maphash.Seed
 
 	conflicts, stopped atomic.Uint64
@@ -123,12 +124,15 @@ func (r *Runner) Run(ctx context.Context, q Request) ([]rediscmd.Value, error) {
 }
 
 func (r *Runner) runLong(ctx context.Context, j *job) {
+	r.queued.Add(1)
 	select {
 	case r.long <- struct{}{}:
+		r.queued.Add(-1)
 		defer func() { <-r.long }()
 		r.transact(ctx, []*job{j}, fullLimits, false)
 		r.stopped.Add(j.stopped)
 	case <-ctx.Done():
+		r.queued.Add(-1)
 		j.err = fmt.Errorf("%w: the script has changed nothing, because it timed out waiting for other long scripts", client.ErrOverloaded)
 	}
 }

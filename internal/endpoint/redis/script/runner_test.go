@@ -109,6 +109,36 @@ func TestLoopOverRangeDelaysWritesBriefly(t *testing.T) {
 	})
 }
 
+// Time in commands counts, except for the first read of a key while no other script waits.
+func TestTimeLimitIncludesCommands(t *testing.T) {
+	for name, c := range map[string]struct {
+		source  string
+		clients int
+		stopped bool
+	}{
+		"repeated read":          {`redis.call("GET", "k") while true do redis.call("KEYS", "*") end`, 1, true},
+		"many keys":              {`for i = 1, 1000 do redis.call("GET", i) end`, 1, false},
+		"many keys, others wait": {`for i = 1, 1000 do redis.call("GET", i) end`, maxLongScripts + 1, true},
+	} {
+		subtest(t, name, func(t *testing.T) {
+			r, f := NewRunner(), &fakeClient{reservedUntil: time.Now().Add(time.Hour)}
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			for range c.clients {
+				wg.Go(func() {
+					if _, err := run(r, f, time.Minute, command(t, c.source)); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			time.Sleep(maxQuickWait + fullLimits.Time + 10*roundTrip)
+			if stopped := r.Stopped() > 0; stopped != c.stopped {
+				t.Errorf("a script was stopped: %v, want %v", stopped, c.stopped)
+			}
+		})
+	}
+}
+
 // The second job leads a batch. Neither its deadline nor its invalid key may fail the third.
 func TestJobDoesNotFailItsBatch(t *testing.T) {
 	for name, second := range map[string]struct {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/endpoint/redis/lua"
@@ -49,10 +51,13 @@ type snapshot struct {
 	watched []program.Guard // checked by the first read
 	touched map[span]bool   // all spans that were requested, even if the read failed
 	quick   bool            // maxQuickRead applies
+	queued  *atomic.Int32   // see Runner.queued
 
 	revision uint64 // 0 before the first read
 	now      int64
 	entries  map[string]*program.Entry // nil for a key that does not exist
+	scanned  map[span]bool
+	idle     time.Duration // see excuse
 	size     int
 	err      error
 }
@@ -66,7 +71,17 @@ func (t *transaction) newSnapshot(ctx context.Context) *snapshot {
 			}
 			return t.execute(ctx, p, "")
 		},
-		watched: t.watched, touched: t.touched, quick: t.limits == quickLimits, entries: make(map[string]*program.Entry),
+		watched: t.watched, touched: t.touched, quick: t.limits == quickLimits, queued: &t.runner.queued,
+		entries: make(map[string]*program.Entry), scanned: make(map[span]bool),
+	}
+}
+
+// excuse exempts the time since start from the script's time limit. It applies to the first
+// read of a key or range, so that a script which uses many keys does not fail merely because
+// the leader is far away. A long script loses this privilege while others wait for its slot.
+func (s *snapshot) excuse(start time.Time) {
+	if s.quick || s.queued.Load() == 0 {
+		s.idle += time.Since(start)
 	}
 }
 
@@ -106,6 +121,7 @@ func (s *snapshot) load(spans ...span) {
 		}
 	}
 	if len(steps) > 0 || len(s.watched) > 0 && s.revision == 0 {
+		defer s.excuse(time.Now())
 		s.loadSteps(steps)
 	}
 }
@@ -157,6 +173,10 @@ func (s *snapshot) Get(key string) (program.Entry, bool) {
 // Scan implements program.View, except that it omits the values. No Redis command needs
 // the values of a range.
 func (s *snapshot) Scan(key, end string, yield func(program.Entry) bool) {
+	if !s.scanned[span{key, end}] {
+		s.scanned[span{key, end}] = true
+		defer s.excuse(time.Now())
+	}
 	for more := true; more && s.err == nil; {
 		var results []program.Result
 		if results, s.err = s.fetch([]program.Step{{Op: program.OpGet, Key: key, End: end, Limit: scanPage, NoValues: true}}); s.err != nil {

@@ -1,0 +1,206 @@
+package lua
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/yuin/gopher-lua/ast"
+	"github.com/yuin/gopher-lua/parse"
+)
+
+const (
+	// maxSyntaxDepth limits the depth of a syntax tree, and with it the compiler's recursion.
+	maxSyntaxDepth = 5000
+	// maxVariables limits the local variables of a function, and its upvalues.
+	maxVariables = 255
+)
+
+// A prototype is a compiled function.
+type prototype struct {
+	body       statement
+	parameters int
+	slots      int // local variables, including the parameters
+	variadic   bool
+	argTable   bool // the function uses Lua 5.0's table "arg" instead of "..."
+}
+
+// A compiler turns a syntax tree into closures. It reports an error by panicking with a thrown.
+type compiler struct {
+	*scope
+	line  int    // of the latest node
+	depth int    // of the current node in the tree
+	mark  string // see compile
+}
+
+// A scope is the state of the function that is being compiled.
+type scope struct {
+	parent    *scope
+	proto     *prototype
+	locals    []string   // the visible variables; the index is the slot in the frame
+	upvalues  []variable // each as the parent refers to it
+	rootDepth int        // of the function in the tree
+	loops     int        // that enclose the current node
+	usesDots  bool
+	zero      value // see compiler.load
+}
+
+// A variable is a global, or the local or upvalue with the given index.
+type variable struct {
+	origin
+	index int
+}
+
+// compile compiles the source of a script, which has the given digest.
+func compile(source, digest string) (*prototype, error) {
+	c := compiler{mark: digest}
+	chunk, err := parse.Parse(strings.NewReader(source), chunkName)
+	if err != nil && strings.Contains(source, "goto") {
+		// The parser reserves this word, and Lua 5.1 does not. Hide it behind a suffix that
+		// cannot occur in the source, and that unmark removes from names and strings.
+		chunk, err = parse.Parse(strings.NewReader(strings.ReplaceAll(source, "goto", "goto"+c.mark)), chunkName)
+	}
+	if err != nil {
+		return nil, errors.New(strings.Join(strings.Fields(c.unmark(err.Error())), " "))
+	}
+	var proto *prototype
+	switch r := catch(func() { proto, _ = c.function(&ast.ParList{HasVargs: true}, chunk) }).(type) {
+	case thrown:
+		return nil, fmt.Errorf("%s:%d: %s", chunkName, c.line, r.value)
+	case stop:
+		return nil, r.err
+	}
+	return proto, nil
+}
+
+func (c *compiler) unmark(text string) string { return strings.ReplaceAll(text, c.mark, "") }
+
+// enter descends to a node. The caller must call leave afterwards.
+func (c *compiler) enter(node ast.PositionHolder) {
+	c.line = max(c.line, node.Line())
+	if c.depth++; c.depth > maxSyntaxDepth {
+		panic(thrown{"chunk has too many syntax levels"})
+	}
+}
+
+func (c *compiler) leave() { c.depth-- }
+
+func (c *compiler) newSite() *site { return &site{line: c.line, depth: c.depth - c.rootDepth} }
+
+// declare adds local variables, and returns the slot of the first one.
+func (c *compiler) declare(names ...string) int {
+	first := len(c.locals)
+	for _, name := range names {
+		c.locals = append(c.locals, c.unmark(name))
+	}
+	if c.proto.slots = max(c.proto.slots, len(c.locals)); len(c.locals) > maxVariables {
+		panic(thrown{"function has too many local variables"})
+	}
+	return first
+}
+
+// resolve returns the variable that a name refers to. It adds upvalues as necessary.
+func (sc *scope) resolve(name string) variable {
+	if sc == nil {
+		return variable{origin: origin{"global", name}}
+	}
+	for slot, local := range slices.Backward(sc.locals) {
+		if local == name {
+			if sc.parent != nil && sc.proto.variadic && slot == sc.proto.parameters {
+				sc.proto.argTable = true
+			}
+			return variable{origin{"local", name}, slot}
+		}
+	}
+	index := slices.IndexFunc(sc.upvalues, func(v variable) bool { return v.name == name })
+	if index < 0 {
+		outer := sc.parent.resolve(name)
+		if outer.kind == "global" {
+			return outer
+		}
+		if index, sc.upvalues = len(sc.upvalues), append(sc.upvalues, outer); index == maxVariables {
+			panic(thrown{"function has too many upvalues"})
+		}
+	}
+	return variable{origin{"upvalue", name}, index}
+}
+
+// function compiles a function, and returns the variables that it captures.
+func (c *compiler) function(parameters *ast.ParList, body []ast.Stmt) (*prototype, []variable) {
+	p := &prototype{parameters: len(parameters.Names), variadic: parameters.HasVargs}
+	sc := &scope{parent: c.scope, proto: p, rootDepth: c.depth}
+	c.scope = sc
+	if c.declare(parameters.Names...); p.variadic && sc.parent != nil {
+		c.declare("arg")
+	}
+	p.body = c.block(body)
+	p.argTable = p.argTable && !sc.usesDots
+	c.scope = sc.parent
+	return p, sc.upvalues
+}
+
+func (c *compiler) closure(e *ast.FunctionExpr) expression {
+	proto, captured := c.function(e.ParList, e.Stmts)
+	c.line = max(c.line, e.LastLine())
+	return func(s *sandbox) value {
+		s.alloc(closureCost + len(captured)*upvalueCost)
+		f := &function{proto: proto, upvalues: make([]*cell, len(captured))}
+		for i, v := range captured {
+			if v.kind == "upvalue" {
+				f.upvalues[i] = s.upvalues[v.index]
+				continue
+			}
+			slot := &s.stack[s.base+v.index]
+			if f.upvalues[i], _ = (*slot).(*cell); f.upvalues[i] == nil {
+				f.upvalues[i] = &cell{*slot}
+				*slot = f.upvalues[i]
+			}
+		}
+		return f
+	}
+}
+
+// reader returns an expression that reads v.
+func (c *compiler) reader(v variable) expression {
+	index := v.index
+	switch v.kind {
+	case "local":
+		return func(s *sandbox) value {
+			local := s.stack[s.base+index]
+			if captured, ok := local.(*cell); ok {
+				return captured.value
+			}
+			return local
+		}
+	case "upvalue":
+		return func(s *sandbox) value { return s.upvalues[index].value }
+	}
+	at, name := c.newSite(), value(v.name)
+	return func(s *sandbox) value {
+		s.site = at
+		return s.index(s.globals, name, origin{})
+	}
+}
+
+// writer returns a function that assigns to v.
+func (c *compiler) writer(v variable) func(*sandbox, value) {
+	index := v.index
+	switch v.kind {
+	case "local":
+		return func(s *sandbox, x value) {
+			slot := &s.stack[s.base+index]
+			if captured, ok := (*slot).(*cell); ok {
+				slot = &captured.value
+			}
+			*slot = x
+		}
+	case "upvalue":
+		return func(s *sandbox, x value) { s.upvalues[index].value = x }
+	}
+	at := c.newSite()
+	return func(s *sandbox, _ value) {
+		s.site = at
+		s.runtimeError(textReadOnly)
+	}
+}
