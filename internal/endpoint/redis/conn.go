@@ -20,8 +20,8 @@ const (
 	// initialReadBuffer is the size of a connection's read buffer, unless a long
 	// command needs more.
 	initialReadBuffer = 16 << 10
-	// maxCommand limits the size of one command. Any command that a keyspace would
-	// accept is smaller.
+	// maxCommand limits the size of one command. It also limits values in a strong
+	// keyspace.
 	maxCommand = 1 << 20
 	// flushThreshold is how many bytes of replies may be buffered before they are
 	// written, even though more pipelined commands are waiting. One reply may be
@@ -29,6 +29,8 @@ const (
 	flushThreshold = 64 << 10
 	// handshakeTimeout limits the TLS handshake.
 	handshakeTimeout = 10 * time.Second
+	// discardPause is the pause after which discardInput returns.
+	discardPause = time.Second
 	// shutdownWriteTimeout is how long a client has to read its last replies when the
 	// server stops.
 	shutdownWriteTimeout = 2 * time.Second
@@ -119,14 +121,29 @@ func (c *conn) serve() {
 			if errors.As(err, new(protocolError)) {
 				c.out.fail("ERR", err.Error())
 				c.flush()
+				c.discardInput()
 			}
 			return
 		}
 		if err := c.batch(); err != nil {
+			if errors.As(err, new(protocolError)) {
+				c.discardInput()
+			}
 			if errors.Is(err, os.ErrDeadlineExceeded) && !c.ending.Load() {
 				c.warn("closed a Redis connection whose client does not read its replies; if it sends a long pipeline, split it")
 			}
 			c.server.opts.Logger.Debug("redis connection ended", "peer", c.net.RemoteAddr().String(), "err", err)
+			return
+		}
+	}
+}
+
+// discardInput reads until the client pauses. A client sends all of an oversized command
+// before it reads, so if the server closed at once, it would get a reset instead of the error.
+func (c *conn) discardInput() {
+	for end := time.Now().Add(c.server.opts.WriteTimeout); time.Now().Before(end) && !c.ending.Load(); {
+		c.net.SetReadDeadline(time.Now().Add(discardPause))
+		if _, err := c.input.Read(c.in[:cap(c.in)]); err != nil {
 			return
 		}
 	}

@@ -62,20 +62,21 @@ type newExpiry struct {
 	past bool          // the expiry time has already passed
 }
 
-// resolveExpiry converts the expiry that a command specifies. It rejects a time that does not
-// fit in a time.Duration.
-func resolveExpiry(command string, e program.Expiry) (newExpiry, error) {
-	if e.Kind != program.After && e.Kind != program.At {
-		return newExpiry{}, nil
+// maxTTL is the longest TTL in an eventual keyspace: about 292 years, which is what a
+// time.Duration can hold.
+const maxTTL = math.MaxInt64 / time.Millisecond * time.Millisecond
+
+// resolveExpiry converts the expiry that a command specifies. It shortens a TTL to maxTTL,
+// because applications use far later times to mean "never".
+func resolveExpiry(e program.Expiry) newExpiry {
+	switch e.Kind {
+	case program.After:
+		return newExpiry{ttl: time.Duration(min(e.Millis, maxTTL.Milliseconds())) * time.Millisecond, past: e.Millis == 0}
+	case program.At:
+		ttl := min(time.Until(time.UnixMilli(e.Millis)), maxTTL)
+		return newExpiry{ttl: max(ttl, 0), past: ttl <= 0}
 	}
-	if e.Millis > math.MaxInt64/int64(time.Millisecond) {
-		return newExpiry{}, rediscmd.ExpireTimeError(command)
-	}
-	ttl := time.Duration(e.Millis) * time.Millisecond
-	if e.Kind == program.At {
-		ttl = time.Until(time.UnixMilli(e.Millis))
-	}
-	return newExpiry{ttl: max(ttl, 0), past: ttl <= 0}, nil
+	return newExpiry{}
 }
 
 // satisfies reports whether a key that expires at old may get the expiry e under the options
@@ -95,17 +96,12 @@ func (e newExpiry) satisfies(when program.When, old time.Time) bool {
 
 // expire implements EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT.
 func expire(c *conn, args [][]byte) {
-	name := c.server.lookup(args[0]).name
-	e, when, err := rediscmd.ParseExpire(name, args[2:])
-	var to newExpiry
-	if err == nil {
-		to, err = resolveExpiry(name, e)
-	}
+	e, when, err := rediscmd.ParseExpire(c.server.lookup(args[0]).name, args[2:])
 	if err != nil {
 		c.replyErr(err)
 		return
 	}
-	c.replyBool(c.expire(string(args[1]), to, when))
+	c.replyBool(c.expire(string(args[1]), resolveExpiry(e), when))
 }
 
 func persist(c *conn, args [][]byte) {
@@ -152,10 +148,6 @@ func getex(c *conn, args [][]byte) {
 		return
 	}
 	option, err := rediscmd.ParseGetex(args[2:])
-	var to newExpiry
-	if err == nil {
-		to, err = resolveExpiry("getex", option)
-	}
 	if err != nil {
 		c.replyErr(err)
 		return
@@ -166,7 +158,7 @@ func getex(c *conn, args [][]byte) {
 		if e, err = c.getString(key); err != nil || option.Kind == program.Never && e.Expires.IsZero() {
 			return err
 		}
-		_, err = c.setExpiry(key, keyExpiry{found: true, kind: e.Type, expires: e.Expires}, to)
+		_, err = c.setExpiry(key, keyExpiry{found: true, kind: e.Type, expires: e.Expires}, resolveExpiry(option))
 		return err
 	})
 	c.replyValue(e.Value, err)

@@ -23,10 +23,7 @@ func set(c *conn, args [][]byte) {
 		return
 	}
 	o, err := rediscmd.ParseSet(args[3:])
-	var to newExpiry
-	if err == nil {
-		to, err = resolveExpiry("set", o.Expiry)
-	}
+	to := resolveExpiry(o.Expiry)
 	if err == nil && o.If == program.Always && !o.Get && o.Expiry.Kind != program.Keep && !to.past {
 		c.deferSet(key, value, to.ttl)
 		return
@@ -73,12 +70,8 @@ func (c *conn) setWith(key string, value []byte, o rediscmd.SetOptions, to newEx
 func setex(c *conn, args [][]byte) {
 	name := c.server.lookup(args[0]).name
 	e, err := rediscmd.ParseSetex(name, args[2])
-	var to newExpiry
 	if err == nil {
-		to, err = resolveExpiry(name, e)
-	}
-	if err == nil {
-		err = c.set(string(args[1]), args[3], to.ttl)
+		err = c.set(string(args[1]), args[3], resolveExpiry(e).ttl)
 	}
 	c.replyOK(err)
 }

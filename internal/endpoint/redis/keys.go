@@ -65,13 +65,17 @@ func randomkey(c *conn, _ [][]byte) {
 				break
 			}
 			key := r.Entries[0].Key
+			if len(prefix) == client.MaxKey { // a strong keyspace has longer keys, but no longer prefixes
+				c.out.text(key)
+				return
+			}
 			if key == prefix {
 				whole, after = true, key
 				next = append(next, key)
 				continue
 			}
 			next = append(next, key[:len(prefix)+1])
-			after = key[:len(prefix)+1] + strings.Repeat("\xff", client.MaxKey-len(prefix)-1) // skip all keys with this next byte
+			after = max(key, key[:len(prefix)+1]+strings.Repeat("\xff", client.MaxKey-len(prefix)-1)) // skip all keys with this next byte
 		}
 		if len(next) == 0 { // the keyspace is empty, or the keys were deleted meanwhile
 			c.out.null()

@@ -70,6 +70,34 @@ func TestStrongIncrementKeepsTTL(t *testing.T) {
 	})
 }
 
+func TestStrongLongKeys(t *testing.T) {
+	onThreeAgents(t, func(t *testing.T, at []*wire, _ []address) {
+		key := strings.Repeat("k", client.MaxStrongKey)
+		at[0].expect("SET "+key+" 1", "OK", "INCR "+key, "2", "EXPIRE "+key+" 9", "1", "TYPE "+key, "string", "WATCH "+key, "OK",
+			`EVAL "return redis.call('GET', KEYS[1])" 1 `+key, "2", "KEYS k*", "["+key+"]", "RANDOMKEY", key,
+			"SET k"+key+" 1", "-ERR bad request: a key must be 1 to 16384 bytes...", "SET z 1", "OK")
+		cursor, _, _ := strings.Cut(at[0].do("SCAN 0 COUNT 1")[1:], " ")
+		at[0].expect("SCAN "+cursor, "[0 [z]]", "DEL "+key, "1")
+	})
+}
+
+// A client gets the error for an oversized command, although it reads only after it has sent all of it.
+func TestOversizedCommand(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		c := dial(t, serve(t, cluster.Form(nodetest.Shape{Agents: 1})[0], redis.Options{}))
+		wantReply(t, c, "!a command has at most", "SET", "k", strings.Repeat("x", 16<<20))
+	})
+}
+
+// A pattern with a wildcard for the database covers the selected one, in either mode.
+func TestStrongExpiryIsNotified(t *testing.T) {
+	onThreeAgents(t, func(t *testing.T, at []*wire, _ []address) {
+		at[0].expect("SET k 1 EX 5", "OK")
+		at[1].expect("PSUBSCRIBE __keyevent@*__:expired", "[psubscribe __keyevent@*__:expired 1]")
+		at[1].receives("[pmessage __keyevent@*__:expired __keyevent@1__:expired k]")
+	})
+}
+
 // Readers never see a part of an MSET or of a transaction.
 func TestStrongAtomicity(t *testing.T) {
 	onThreeAgents(t, func(t *testing.T, at []*wire, _ []address) {

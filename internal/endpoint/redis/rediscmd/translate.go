@@ -7,7 +7,6 @@
 package rediscmd
 
 import (
-	"cmp"
 	"strconv"
 	"strings"
 
@@ -75,10 +74,10 @@ func Translate(args [][]byte) (Plan, error) {
 	for i := range p.Steps {
 		// Reject an invalid step here, where it fails only its own command.
 		s := &p.Steps[i]
-		if s.End == "" {
-			err = client.CheckKey(s.Key) // the same error as in an eventual keyspace
+		if s.End == "" && (s.Key == "" || len(s.Key) > program.MaxKey) { // as in an eventual keyspace, except for the limit
+			return Plan{}, Errorf("%v: a key must be 1 to %d bytes, got %d", client.ErrBadRequest, program.MaxKey, len(s.Key))
 		}
-		if err = cmp.Or(err, s.Check()); err != nil {
+		if err := s.Check(); err != nil {
 			return Plan{}, Errorf("%v", err)
 		}
 		p.Write = p.Write || s.Writes()
