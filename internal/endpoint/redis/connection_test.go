@@ -116,7 +116,7 @@ func TestSmallCommands(t *testing.T) {
 
 			"SELECT orders", "OK", "SET key value", "OK",
 			"SELECT 1", "OK", "CONFIG GET appendonly", "[appendonly yes]", "SET key 1", "OK", "MEMORY USAGE key", "4",
-			`SET "" 1`, "-ERR bad request...", "SET "+strings.Repeat("k", 10_000)+" 1", "-ERR bad request...", // copy-redis skips a key on these errors
+			`SET "" 1`, "-ERR bad request...", "SET "+strings.Repeat("k", 20_000)+" 1", "-ERR bad request...", // copy-redis skips a key on these errors
 			"MULTI", "OK", "SCAN 0", "-ERR 'scan' cannot be part of a transaction...", "DISCARD", "OK",
 			"FLUSHALL", "OK", "SETNX key 1", "1", "SELECT 0", "OK", "DBSIZE", "0", "SELECT orders", "OK", "DBSIZE", "1")
 		if all, err := machines[0].Node.Keyspaces(t.Context()); err != nil || strings.Contains(fmt.Sprint(all), "redis-2") {

@@ -82,10 +82,11 @@ func TestLuaProgramsOnRedis(t *testing.T) {
 		return position.ReplaceAllString(w.read(), "")
 	}
 	documented := regexp.MustCompile(`the script was stopped|the reply is nested|nonexistent global variable '(coroutine|loadstring|getfenv|cmsgpack|struct)'`)
-	line := regexp.MustCompile(`user_script:\d+`) // may differ within a statement of several lines
+	// A message may name another line of a statement, or lack a variable that Redis guesses.
+	detail := regexp.MustCompile(`user_script:\d+|(?:local|upvalue|field|global) '[^']*' \((a \w+ value)\)`)
 	g, seed := readGrammar(t), tier.Seed(t)
-	programs, refused, failed, otherLine, different := tier.Size(3000, 100_000), 0, 0, 0, 0
-	for i := 0; i < programs && different < 20; i++ {
+	programs, refused, failed, otherDetail, different := tier.Size(3000, 100_000), 0, 0, 0, 0
+	for i := 0; i < programs && different < 100; i++ {
 		var program strings.Builder
 		g.expand(&program, rand.New(rand.NewPCG(seed, uint64(i))), "program", 10+i%8)
 		got := eval(ours, program.String())
@@ -101,8 +102,8 @@ func TestLuaProgramsOnRedis(t *testing.T) {
 		const invalid = "-ERR Error compiling script"
 		switch {
 		case got == want, strings.HasPrefix(got, invalid) && strings.HasPrefix(want, invalid):
-		case line.ReplaceAllString(got, "") == line.ReplaceAllString(want, ""):
-			otherLine++
+		case detail.ReplaceAllString(got, "$1") == detail.ReplaceAllString(want, "$1"):
+			otherDetail++
 		default:
 			different++
 			t.Errorf("program %d:\n%s\n got %q\nwant %q", i, &program, got, want)
@@ -111,8 +112,8 @@ func TestLuaProgramsOnRedis(t *testing.T) {
 			theirs.expect("SCRIPT FLUSH", "OK") // frees the garbage
 		}
 	}
-	t.Logf("of %d programs, %d got a documented error, %d named another line in a message, and %d failed in Redis too", programs, refused, otherLine, failed)
-	if (refused+otherLine)*100 >= programs || failed*10 >= programs {
+	t.Logf("of %d programs, %d got a documented error, %d had another line or variable in a message, and %d failed in Redis too", programs, refused, otherDetail, failed)
+	if (refused+otherDetail)*100 >= programs || failed*10 >= programs {
 		t.Error("want a documented difference for less than 1%, and an error in Redis for less than 10%")
 	}
 }
