@@ -87,6 +87,23 @@ func (r *Replicator) requestRound(l *link, why need, delay time.Duration) {
 	}
 }
 
+// requestRepair schedules a round on l for announced writes that a GRAFT cannot fetch.
+//
+// Writes that arrived in a round are such writes, so in a sparse topology one round leads to
+// another at every node. A round's cost grows with the number of writers. While nodes keep
+// joining, each round on a link therefore covers at least minCooldown.
+func (r *Replicator) requestRepair(l *link) {
+	var delay int64
+	switch {
+	case l.role != RoleTree:
+	case l.round != nil:
+		delay = minCooldown
+	case l.concludedAt != 0:
+		delay = max(0, l.concludedAt+minCooldown-r.nowNs)
+	}
+	r.requestRound(l, needGraft, time.Duration(delay))
+}
+
 // startRounds starts the anti-entropy rounds that are due, within the concurrency
 // limits. On links where the peer is the initiator, it asks the peer to start the
 // round.

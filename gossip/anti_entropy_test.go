@@ -325,3 +325,26 @@ func TestImplausibleClockIsNotMerged(t *testing.T) {
 		t.Error("the round was not aborted")
 	}
 }
+
+// Each joining node has written before it has a link, so its write spreads only by rounds.
+func TestJoinsShareRounds(t *testing.T) {
+	a, b := newReplicator("a", 1, Limits{}), newReplicator("b", 2, Limits{})
+	a.LinkUp(start, "b", RoleTree)
+	b.LinkUp(start, "a", RoleTree)
+	const joins = 100
+	now := start
+	for i := range joins {
+		now = now.Add(50 * time.Millisecond)
+		c := newReplicator(PeerID(fmt.Sprint("c", i)), crdt.Inc(10+i), Limits{})
+		mustPut(t, c, now, string(c.cfg.Self))
+		a.LinkUp(now, c.cfg.Self, RoleQuiet)
+		c.LinkUp(now, "a", RoleQuiet)
+		tickAndPump(t, now, a, b, c)
+		tickAndPump(t, now, a, b, c)
+		a.LinkDown(c.cfg.Self)
+	}
+	tickAndPump(t, now.Add(time.Duration(minCooldown)), a, b)
+	if cells, rounds := b.Replica().Cells().Len(), b.Stats().SessionsDone; cells != joins || rounds > 6 {
+		t.Errorf("%d of %d cells arrived in %d rounds, want all in at most 6", cells, joins, rounds)
+	}
+}

@@ -314,6 +314,27 @@ func (r *Replicator) noteDelivered(l *link, o *origin) {
 	}
 }
 
+// noteDuplicateOp is called when l has delivered an op that was already known.
+//
+// A writer's first op crosses every link in both directions, and in a fleet most writers
+// rarely send a second. The PRUNE therefore waits for the next frame, at the latest the
+// summary that follows the op, and this node withdraws its own copy if that is still queued.
+func (r *Replicator) noteDuplicateOp(l *link, op *crdt.Op) {
+	o := r.tree.touch(op.Dot.Inc)
+	if p := o.parentLink(); op.Dot.Seq > 1 || l.role != RoleTree || p == nil || p == l || o.mark(l)&pruneSent != 0 || len(l.prune) >= maxPrunes {
+		r.noteDuplicate(l, o)
+		return
+	}
+	o.notePruneSent(l, r.nowNs)
+	l.prune = append(l.prune, o.inc)
+	isCopy := func(queued *crdt.Op) bool { return queued.Dot == op.Dot }
+	if l.queue.len() <= coalesceAbove && len(l.queue.extract(isCopy)) > 0 {
+		r.stats.OpsUnqueued++
+		o.set(l, tried, pruned) // the peer would have answered the copy with PRUNE
+		r.updateQueuedBytes(l)
+	}
+}
+
 // noteDuplicate updates the broadcast tree of the writer o after l delivered an op that
 // was already known. Normally it asks the peer to stop pushing o's ops (PRUNE). It does
 // not do so if l is the link on which o's ops usually arrive first (the parent): there,
@@ -348,14 +369,16 @@ func (r *Replicator) noteDuplicate(l *link, o *origin) {
 // prune asks the peer of l to stop pushing the ops of o.
 func (r *Replicator) prune(l *link, o *origin) {
 	if o.mark(l)&pruneSent != 0 && r.nowNs-o.lastPruneAt(l) < repruneAfter {
+		l.pruneDue = len(l.prune) > 0 // the earlier PRUNE may still be waiting for a frame
 		return
 	}
 	if len(l.prune) >= maxPrunes {
 		r.stats.DropPrune++ // the next duplicate op triggers another PRUNE
+		l.pruneDue = true
 		return
 	}
 	o.notePruneSent(l, r.nowNs)
-	l.prune = append(l.prune, o.inc)
+	l.prune, l.pruneDue = append(l.prune, o.inc), true
 }
 
 // handlePrune handles a PRUNE message, in which the peer asks this node to stop pushing

@@ -105,7 +105,7 @@ func (r *Replicator) appendControl(l *link) {
 	if len(l.prune) > 0 { // send PRUNE first, because a GRAFT in the same frame may undo it
 		r.stats.PrunesSent += int64(len(l.prune))
 		appendPrune(r.enc, l.prune)
-		l.prune = l.prune[:0]
+		l.prune, l.pruneDue = l.prune[:0], false
 	}
 	if l.abortDue {
 		l.abortDue = false

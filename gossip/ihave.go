@@ -209,7 +209,7 @@ func (r *Replicator) graftDue() {
 			continue
 		}
 		if w.requested {
-			r.requestRound(w.link, needGraft, 0)
+			r.requestRepair(w.link)
 			continue
 		}
 		delay := r.graftDelay(w.link)
@@ -329,6 +329,6 @@ func (r *Replicator) serveGrafts(l *link) {
 		return true
 	})
 	if len(missing) > 0 {
-		r.requestRound(l, needGraft, 0)
+		r.requestRepair(l)
 	}
 }

@@ -14,11 +14,11 @@ const (
 	// lagWindow is the period that the lag quantiles cover. It consists of two halves:
 	// the current one, which is still filling, and the previous one.
 	lagWindow = 5 * time.Minute
-	// maxOrigins limits the number of writers that have their own lag histogram, which
-	// takes 350 bytes. Further writers count only in the total. Their heartbeats
-	// (beacons) are not forwarded, because duplicates cannot be detected without
-	// per-writer state, and a beacon could loop forever.
-	maxOrigins = 1024
+	// maxOrigins limits the number of writers that have their own lag histogram. It is far
+	// above any cluster's size, and only bounds the memory that a faulty peer can claim.
+	// Further writers count only in the total. Their heartbeats (beacons) are dropped and
+	// counted, because a beacon could loop forever without per-writer state.
+	maxOrigins = 1 << 16
 	// lagBins is the number of histogram bins. There are two bins per doubling of the
 	// lag in milliseconds. The last bin starts at 13 min and has no upper bound.
 	lagBins = 40
@@ -46,32 +46,55 @@ func lagBound(i int) time.Duration {
 // A lagHistory is a histogram of replication lag over a sliding window. The zero value
 // is empty.
 type lagHistory struct {
-	current, previous [lagBins]uint32 // counts for the current and the previous half of lagWindow
+	// bins covers only the range of bins that has been used, starting at bin first. Every
+	// node has a histogram for every writer, and most writers have few samples.
+	bins  []lagCounts
+	first int
 }
 
-func (h *lagHistory) record(ms int64) { h.current[lagBin(ms)]++ }
+// lagCounts holds a bin's samples in the current and the previous half of lagWindow.
+type lagCounts struct{ current, previous uint32 }
 
-func (h *lagHistory) rotate() { h.current, h.previous = [lagBins]uint32{}, h.current }
+func (c lagCounts) sum() int64 { return int64(c.current) + int64(c.previous) }
+
+func (h *lagHistory) record(ms int64) {
+	bin := lagBin(ms)
+	if len(h.bins) == 0 {
+		h.first = bin
+	}
+	for ; bin < h.first; h.first-- {
+		h.bins = slices.Insert(h.bins, 0, lagCounts{})
+	}
+	for bin >= h.first+len(h.bins) {
+		h.bins = append(h.bins, lagCounts{})
+	}
+	h.bins[bin-h.first].current++
+}
+
+func (h *lagHistory) rotate() {
+	for i, c := range h.bins {
+		h.bins[i] = lagCounts{previous: c.current}
+	}
+}
 
 // summary returns the sample count and the quantiles. Each quantile is rounded up to
 // the upper bound of its bin, so it may be too high by up to the width of one bin.
 // There are two bins per doubling of the lag.
 func (h *lagHistory) summary() (s LagSummary) {
-	for i := range lagBins {
-		s.Recent += int64(h.current[i]) + int64(h.previous[i])
+	for _, c := range h.bins {
+		s.Recent += c.sum()
 	}
 	var seen int64
-	for i := range lagBins {
-		n := int64(h.current[i]) + int64(h.previous[i])
-		if n == 0 {
+	for i, c := range h.bins {
+		if c.sum() == 0 {
 			continue
 		}
-		seen += n
+		seen += c.sum()
 		if s.P50 == 0 && 2*seen >= s.Recent {
-			s.P50 = lagBound(i)
+			s.P50 = lagBound(h.first + i)
 		}
 		if s.P99 == 0 && 100*seen >= 99*s.Recent {
-			s.P99 = lagBound(i)
+			s.P99 = lagBound(h.first + i)
 		}
 	}
 	return s

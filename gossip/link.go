@@ -53,6 +53,7 @@ type link struct {
 	haveLarge    []crdt.Span // dots of large ops, announced in the next frame
 	graft        crdt.Dots   // dots to request with GRAFT
 	prune        []crdt.Inc  // writers whose ops the peer should stop pushing; sent in a PRUNE
+	pruneDue     bool        // the PRUNE must not wait for a frame that is sent anyway
 	beacons      []beacon    // heartbeats to send; at most one per writer
 	ackRequests  []crdt.Inc  // writers whose acknowledgement request must be sent
 	acks         []crdt.Inc  // writers to which acknowledgements must be forwarded
@@ -145,7 +146,7 @@ func (l *link) unannounce(dots crdt.Dots) {
 // anti-entropy data, is waiting to be sent.
 func (l *link) hasControl() bool {
 	return l.helloDue || l.summaryDue || l.busyDue || l.abortDue || l.behindDue || l.chokeDue ||
-		l.haveDue || len(l.haveLarge) > 0 || len(l.graft) > 0 || len(l.prune) > 0 || len(l.beacons) > 0 ||
+		l.haveDue || len(l.haveLarge) > 0 || len(l.graft) > 0 || l.pruneDue || len(l.beacons) > 0 ||
 		len(l.ackRequests) > 0 || len(l.acks) > 0
 }
 

@@ -148,3 +148,27 @@ func TestDeadLinksAreCollectable(t *testing.T) {
 	}
 	runtime.KeepAlive(a)
 }
+
+// A writer's first op causes no frame in reply, and is not sent back to a peer that has it.
+func TestFirstOpCostsOneFramePerLink(t *testing.T) {
+	a := newReplicator("a", 1, Limits{})
+	for _, p := range []PeerID{"b", "c", "d"} {
+		a.LinkUp(start, p, RoleTree)
+		a.NextFrame(start, p, nil, 64<<10)
+	}
+	mustStep(t, a, start, "b", opOf(9, 1))
+	a.NextFrame(start, "d", nil, 64<<10)
+	mustStep(t, a, start, "c", opOf(9, 1))
+	mustStep(t, a, start, "d", opOf(9, 1))
+	if a.Ready("c") || a.Ready("d") {
+		t.Fatalf("a frame is due for c: %v; for d: %v", a.Ready("c"), a.Ready("d"))
+	}
+	mustStep(t, a, start, "b", opOf(9, 2))
+	a.NextFrame(start, "d", nil, 64<<10)
+	if st := a.Stats(); st.PrunesSent != 1 || a.links["c"].queuedOps() > 0 {
+		t.Errorf("%d PRUNEs went with the next frame to d, and %d ops wait for c; want 1 and 0", st.PrunesSent, a.links["c"].queuedOps())
+	}
+	if mustStep(t, a, start, "c", opOf(9, 2)); !a.Ready("c") {
+		t.Error("the PRUNE still waits after a second duplicate")
+	}
+}

@@ -186,7 +186,7 @@ func (r *Replicator) handleOp(l *link, op *crdt.Op) {
 	before := r.data.Root()
 	if !r.apply(op) {
 		r.stats.OpsDuplicate++
-		r.noteDuplicate(l, r.tree.touch(op.Dot.Inc))
+		r.noteDuplicateOp(l, op)
 		return
 	}
 	r.processChanges()
