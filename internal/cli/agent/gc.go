@@ -17,6 +17,10 @@ const (
 	// as the agent allocates in gcInterval, up to maxGCHeadroom.
 	gcInterval    = 4 * time.Second
 	maxGCHeadroom = 64 << 20
+	// An agent on an overloaded machine allocates slowly, but a collection every gcInterval
+	// would still take most of the CPU time that it gets. Up to startupGCHeadroom, the heap
+	// may therefore grow by as much as the agent allocates in slowGCInterval.
+	slowGCInterval = 30 * time.Second
 	// startupGCHeadroom is the minimum heap growth between collections during the first
 	// startupPeriod. A joining node learns about all other members at once, and would
 	// otherwise collect every few hundred milliseconds.
@@ -74,7 +78,8 @@ type gcTuner struct {
 // collection, however small the live heap is.
 func (g gcTuner) headroom(now heapSample) uint64 {
 	elapsed := max(now.at.Sub(g.last.at), time.Millisecond)
-	bytes := uint64(min(float64(now.allocated-g.last.allocated)*float64(gcInterval)/float64(elapsed), maxGCHeadroom))
+	rate := float64(now.allocated-g.last.allocated) / elapsed.Seconds()
+	bytes := uint64(max(min(rate*gcInterval.Seconds(), maxGCHeadroom), min(rate*slowGCInterval.Seconds(), startupGCHeadroom)))
 	if now.at.Before(g.startupEnd) {
 		return max(bytes, startupGCHeadroom)
 	}

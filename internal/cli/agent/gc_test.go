@@ -33,7 +33,8 @@ func TestGCHeadroomFollowsAllocationRate(t *testing.T) {
 		allocated, want uint64
 	}{
 		{"starting", time.Second, time.Second, 1 << 20, startupGCHeadroom},
-		{"idle", time.Hour, 128 * time.Second, 4 << 20, 128 << 10},
+		{"idle", time.Hour, 128 * time.Second, 4 << 20, 960 << 10},
+		{"starved of CPU", time.Hour, 4 * time.Second, 4 << 20, startupGCHeadroom},
 		{"busy", time.Hour, time.Second, 5 << 20, 20 << 20},
 		{"saturated", time.Hour, 0, 5 << 20, maxGCHeadroom},
 	} {
