@@ -41,7 +41,7 @@ const (
 
 	oldKeyGracePeriod = 30 * time.Second // how long packets under a replaced key are still accepted
 	maxOldKeys        = 8
-	maxOpeners        = 16_384 // limit on tracked senders; there is one entry per sending process
+	maxOpeners        = 16_384 // limit on tracked senders, unless the cluster needs more; there is one entry per sending process
 
 	// maxSealed is the number of packets after which a process picks a new salt, and
 	// thus a new key. Random GCM nonces are safe for up to 2³² messages per key.
@@ -77,6 +77,7 @@ type Packets struct {
 	sealer  cipher.AEAD // this process's cipher, derived from keys[0]
 	header  [packetHeader]byte
 	sealed  uint64
+	members int                            // see SetMembers
 	opened  uint64                         // authenticated packets received
 	openers map[[packetHeader]byte]*opener // keyed by the sending process's packet header
 }
@@ -233,7 +234,7 @@ func (p *Packets) markSeen(header [packetHeader]byte, cipher cipher.AEAD, number
 	defer p.mu.Unlock()
 	o := p.openers[header]
 	if o == nil {
-		if len(p.openers) >= maxOpeners {
+		if len(p.openers) >= max(maxOpeners, 2*p.members) {
 			p.evictOpeners()
 		}
 		o = &opener{AEAD: cipher}
@@ -242,6 +243,13 @@ func (p *Packets) markSeen(header [packetHeader]byte, cipher cipher.AEAD, number
 	p.opened++
 	o.used = p.opened
 	return o.markSeen(uint64(number))
+}
+
+// SetMembers sets the cluster's size, so that Open can detect replays from every member.
+func (p *Packets) SetMembers(n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.members = n
 }
 
 // evictOpeners forgets the quarter of the senders that have been silent longest. Most of

@@ -86,8 +86,6 @@ func TestReplayWindow(t *testing.T) {
 	})
 }
 
-// Two nodes are revoked on different sides of a partition. After it heals, both sides
-// derive the same key, which a revoked node does not have.
 func TestFullSenderTableKeepsActiveSenders(t *testing.T) {
 	var p Packets
 	p.openers = make(map[[packetHeader]byte]*opener)
@@ -107,6 +105,23 @@ func TestFullSenderTableKeepsActiveSenders(t *testing.T) {
 	}
 }
 
+func TestSenderTableGrowsWithCluster(t *testing.T) {
+	const members = maxOpeners + 1
+	p := Packets{openers: make(map[[packetHeader]byte]*opener)}
+	p.SetMembers(members)
+	for _, fresh := range []bool{true, false} {
+		for i := range uint32(members) {
+			var sender [packetHeader]byte
+			binary.BigEndian.PutUint32(sender[:], i)
+			if got := p.markSeen(sender, nil, 0); got != fresh {
+				t.Fatalf("sender %d: accepted = %v, want %v", i, got, fresh)
+			}
+		}
+	}
+}
+
+// Two nodes are revoked on different sides of a partition. After it heals, both sides
+// derive the same key, which a revoked node does not have.
 func TestRevokedNodeKnowsNoKey(t *testing.T) {
 	a := newAuthority(t)
 	one, two := NewStore(a.cert), NewStore(a.cert)

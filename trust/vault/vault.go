@@ -468,3 +468,6 @@ func (v *Vault) Seal(b, packet []byte) ([]byte, error) { return v.packets.Seal(b
 // Open decrypts a packet from another node and appends the plaintext to b; see
 // [trust.Packets.Open].
 func (v *Vault) Open(b, sealed []byte) ([]byte, error) { return v.packets.Open(b, sealed, v.clock()) }
+
+// SetMembers sets the cluster's size; see [trust.Packets.SetMembers].
+func (v *Vault) SetMembers(n int) { v.packets.SetMembers(n) }

@@ -57,6 +57,7 @@ type absences struct {
 	published  time.Time              // when this node last published the record
 	unreported unreportedMembers      // as of the last step
 	found      absenceScan
+	truncated  bool // the last step found more than maxAbsences
 }
 
 // An absenceScan is the result of scanning the member directory for absent incarnations.
@@ -217,12 +218,7 @@ func (a *absences) read(ctx context.Context) (map[hex64]int64, error) {
 // publish replaces the shared absenceRecord with the times in since. Only one node in
 // the cluster publishes (see isAbsencePublisher); on other nodes, publish does nothing.
 func (a *absences) publish(ctx context.Context, now time.Time, shared, since map[hex64]int64) error {
-	if len(since) > maxAbsences {
-		oldestFirst := slices.SortedFunc(maps.Keys(since), func(x, y hex64) int { return cmp.Or(cmp.Compare(since[x], since[y]), cmp.Compare(x, y)) })
-		for _, inc := range oldestFirst[maxAbsences:] {
-			delete(since, inc)
-		}
-	}
+	a.truncate(since)
 	tooSoon := now.Sub(a.published).Abs() < min(absencesInterval, a.cfg.ReapAfter/4)
 	if maps.Equal(shared, since) || tooSoon || !isAbsencePublisher(a.cfg.Name, a.cfg.Mesh.Members()) {
 		return nil
@@ -232,6 +228,22 @@ func (a *absences) publish(ctx context.Context, now time.Time, shared, since map
 		return fmt.Errorf("publish the record of absent members: %w", err)
 	}
 	return nil
+}
+
+// truncate deletes the newest entries of since that do not fit in the record, and warns when
+// that starts to happen.
+func (a *absences) truncate(since map[hex64]int64) {
+	warned := a.truncated
+	if a.truncated = len(since) > maxAbsences; !a.truncated {
+		return
+	}
+	if !warned {
+		a.cfg.Logger.Warn("too many failed members to record when each failed: for the newest, --reap-after starts over at a node that restarts; remove members that will not return with 'meshkv force-leave NAME'", "failed", len(since), "limit", maxAbsences)
+	}
+	oldestFirst := slices.SortedFunc(maps.Keys(since), func(x, y hex64) int { return cmp.Or(cmp.Compare(since[x], since[y]), cmp.Compare(x, y)) })
+	for _, inc := range oldestFirst[maxAbsences:] {
+		delete(since, inc)
+	}
 }
 
 // isAbsencePublisher reports whether the node named self is responsible for publishing

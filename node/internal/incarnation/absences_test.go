@@ -1,7 +1,9 @@
 package incarnation
 
 import (
+	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -39,6 +41,22 @@ func TestUnreportedMembersAreAskedForWhileItHelps(t *testing.T) {
 	} {
 		if got := c.now.worthAsking(c.last, owners); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestTooManyAbsencesAreReported(t *testing.T) {
+	var log strings.Builder
+	a := absences{cfg: &SealerConfig{Logger: slog.New(slog.NewTextHandler(&log, nil))}}
+	for _, step := range []struct{ absent, warnings int }{{maxAbsences, 0}, {maxAbsences + 1, 1}, {maxAbsences + 2, 1}} {
+		since := make(map[hex64]int64)
+		for i := range step.absent {
+			since[hex64(i)] = int64(i)
+		}
+		a.truncate(since)
+		_, hasOldest := since[0]
+		if got := strings.Count(log.String(), "force-leave"); got != step.warnings || len(since) != maxAbsences || !hasOldest {
+			t.Errorf("%d absent: %d warnings, want %d; %d entries kept, including the oldest: %v", step.absent, got, step.warnings, len(since), hasOldest)
 		}
 	}
 }
