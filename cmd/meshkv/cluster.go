@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -276,16 +278,24 @@ func (a *app) pollSynced(ctx context.Context, c client.Cluster, st client.Status
 	if err != nil {
 		return display.OneLine(err.Error()), nil
 	}
-	for _, m := range members {
-		if m.Status != client.MemberAlive || m.Name == st.Name || !slices.Contains(info.Members, m.Name) {
-			continue
+	members = slices.DeleteFunc(members, func(m client.Member) bool {
+		return m.Status != client.MemberAlive || m.Name == st.Name || !slices.Contains(info.Members, m.Name)
+	})
+	for batch := range slices.Chunk(members, remote.MaxConcurrentQueries) {
+		differences := make([]string, len(batch))
+		var queries sync.WaitGroup
+		for i, m := range batch {
+			queries.Go(func() {
+				if got, err := a.digestAt(ctx, m, keyspace); err != nil {
+					differences[i] = fmt.Sprintf("%s: %s", m.Name, display.OneLine(err.Error()))
+				} else if got.Digest != want.Digest || got.Clock != want.Clock {
+					differences[i] = fmt.Sprintf("nodes %s and %s differ (%d and %d entries)", st.Name, m.Name, want.Entries, got.Entries)
+				}
+			})
 		}
-		got, err := a.digestAt(ctx, m, keyspace)
-		if err != nil {
-			return fmt.Sprintf("%s: %s", m.Name, display.OneLine(err.Error())), nil
-		}
-		if got.Digest != want.Digest || got.Clock != want.Clock {
-			return fmt.Sprintf("nodes %s and %s differ (%d and %d entries)", st.Name, m.Name, want.Entries, got.Entries), nil
+		queries.Wait()
+		if first := cmp.Or(differences...); first != "" {
+			return first, nil
 		}
 	}
 	return "", nil
