@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"runtime/metrics"
 	"runtime/pprof"
 	"slices"
@@ -37,6 +38,24 @@ func TestFleet(t *testing.T) {
 	if size == 0 {
 		t.Skip(`runs in "make test-all" and "make campaign"; or pass -fleet NODES`)
 	}
+	// Garbage would otherwise double the heap. The live heap must still fit below the limit.
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(memoryBudget(size) / 100 * 95))
+	if size < 1000 {
+		runFleet(t, size)
+		return
+	}
+	small, large := runFleet(t, 100), runFleet(t, size)
+	t.Logf("an idle node takes %.2f times as much CPU time among %d nodes as among 100", large/small, size)
+	if large > 2*small {
+		t.Error("want at most twice as much")
+	}
+}
+
+// memoryBudget returns the bytes that a fleet may take: 12 GiB for 1,000 nodes.
+func memoryBudget(size int) int64 { return 1<<30 + int64(size)*(11<<30)/1000 }
+
+// runFleet returns the share of a core that an idle node takes.
+func runFleet(t *testing.T, size int) (idleCPU float64) {
 	outside := outsideBubble(t)
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		// measure runs a phase, and returns the bytes that the average node sent meanwhile.
@@ -83,7 +102,7 @@ func TestFleet(t *testing.T) {
 			for i, m := range all {
 				put(t, m.Node, "app", m.Name(), "v", nil)
 				must(0, m.Node.Services().Register(t.Context(), client.Service{Name: fmt.Sprint("service", i%20), Port: 80}, nil))
-				time.Sleep(10 * time.Millisecond)
+				time.Sleep(min(10*time.Millisecond, 3*time.Second/time.Duration(size)))
 			}
 			nodetest.Settle(2 * time.Second)
 			nodetest.AwaitConverged(t, "app", all...)
@@ -93,7 +112,9 @@ func TestFleet(t *testing.T) {
 		measure("calm down", func() { nodetest.Settle(max(time.Minute, time.Duration(size)*150*time.Millisecond)) })
 
 		window := measuringWindow(size)
+		cpu := cpuTime()
 		idle := measure("idle", func() { nodetest.Settle(window) })
+		idleCPU = float64(cpuTime()-cpu) / float64(window) / float64(size)
 		restart := measure("restart", func() {
 			all[size/2].Restart()
 			nodetest.Settle(window)
@@ -124,7 +145,7 @@ func TestFleet(t *testing.T) {
 			runtime.ReadMemStats(&s)
 			perNode := float64(s.HeapAlloc+s.StackInuse) / float64(size) / (1 << 20)
 			t.Logf("per node: %.1f MiB of heap and stacks, %d goroutines; the process has reserved %.1f GiB", perNode, runtime.NumGoroutine()/size, float64(s.Sys)/(1<<30))
-			if s.Sys > 1<<30+uint64(size)*(11<<30)/1000 {
+			if int64(s.Sys) > memoryBudget(size) {
 				t.Errorf("the process has reserved %d bytes; 1,000 nodes must fit in 12 GiB", s.Sys)
 			}
 			if *fleetProfiles != "" {
@@ -139,6 +160,7 @@ func TestFleet(t *testing.T) {
 		}
 		stops.Wait()
 	})
+	return idleCPU
 }
 
 // measuringWindow returns a duration that is longer than sealing takes, and in which every node
