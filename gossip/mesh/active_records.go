@@ -1,6 +1,11 @@
 package mesh
 
-import "math"
+import (
+	"math"
+	"slices"
+
+	"github.com/meshkv/meshkv/gossip/overlay"
+)
 
 // Most members of a large cluster need no work from a given node: they are alive, and the
 // node neither has nor wants a link to them. The roster's periodic work skips the records
@@ -12,6 +17,13 @@ type activeRecords struct {
 	// The following fields summarize the dormant records of live members.
 	dormantAlive int
 	dormantLevel int // the lowest protocol level
+
+	// The roster's relays and gateways when the cache was built. This node wants links to them.
+	relays   []string
+	gateways []gateway
+	// spareRelays holds the dormant records that rank highest as relays for this node. It is
+	// nil until relayRecords needs it.
+	spareRelays []*record
 
 	// stale must be set when a record is added or deleted, or may stop being dormant.
 	stale bool
@@ -27,12 +39,11 @@ func (r *roster) dormant(rec *record) bool {
 
 // activeRecords returns the records that may need work, sorted by name.
 func (r *roster) activeRecords() []*record {
-	// Relays and gateways change without notice, so a node that uses them always scans.
-	relayed := len(r.relays) > 0 || r.partial()
-	if !r.active.stale && !relayed {
+	sameName := func(a, b gateway) bool { return a.name == b.name }
+	if !r.active.stale && slices.Equal(r.active.relays, r.relays) && slices.EqualFunc(r.active.gateways, r.search.gateways, sameName) {
 		return r.active.records
 	}
-	a := activeRecords{dormantLevel: math.MaxInt, stale: relayed}
+	a := activeRecords{dormantLevel: math.MaxInt, relays: slices.Clone(r.relays), gateways: slices.Clone(r.search.gateways)}
 	for _, rec := range r.order {
 		switch m := &rec.member; {
 		case !r.dormant(rec):
@@ -46,6 +57,22 @@ func (r *roster) activeRecords() []*record {
 	}
 	r.active = a
 	return a.records
+}
+
+// relayRecords returns the records among which this node chooses its relays.
+func (r *roster) relayRecords() []*record {
+	active := r.activeRecords()
+	if r.active.spareRelays == nil {
+		dormant := slices.DeleteFunc(slices.Clone(r.order), func(rec *record) bool {
+			_, isActive := slices.BinarySearchFunc(active, rec.member.Name, compareName)
+			return isActive
+		})
+		r.active.spareRelays = make([]*record, 0, maxRelays)
+		for _, name := range overlay.Relays(r.self.name, relayCandidates(dormant, nil), maxRelays) {
+			r.active.spareRelays = append(r.active.spareRelays, r.records[name])
+		}
+	}
+	return slices.Concat(active, r.active.spareRelays)
 }
 
 // noteChange records that the member list has changed.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/meshkv/meshkv/gossip/overlay"
 )
 
 // largeRoster returns a roster with n live members, which wants no links.
@@ -29,6 +31,26 @@ func TestTickSkipsDormantMembers(t *testing.T) {
 	expect(t, "actions", kinds(r.tick(epoch, 9)), []string{"dial n1:1"})
 	if active := len(r.activeRecords()); active != 2 || r.alive != 1000 || r.version != version {
 		t.Errorf("%d active records, %d live members and %d changes; want 2, 1000 and 0", active, r.alive, r.version-version)
+	}
+}
+
+// A node behind NAT finds the best relays among all members, but visits few of them per tick.
+func TestRelayChoiceSkipsDormantMembers(t *testing.T) {
+	r := largeRoster(1000)
+	for _, m := range r.members() {
+		m.Level = levelRelays
+		r.updateMember(epoch, m)
+	}
+	for range 5 {
+		want := overlay.Relays("m", relayCandidates(r.order, nil), maxRelays)
+		r.relays = overlay.Relays("m", relayCandidates(r.relayRecords(), nil), maxRelays)
+		expect(t, "relays", r.relays, want)
+		r.tick(epoch, 9)
+		visited := r.relayRecords()
+		if allocs := testing.AllocsPerRun(1, func() { r.activeRecords() }); allocs > 0 || len(visited) > 20 {
+			t.Fatalf("%d records are visited; all are scanned again: %v", len(visited), allocs > 0)
+		}
+		r.records[want[0]].fails = maxRelayDialFailures
 	}
 }
 

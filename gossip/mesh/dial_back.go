@@ -99,7 +99,7 @@ func (m *Mesh) dialBack(ctx context.Context, l *Link) {
 	m.dialing.Add(1)
 	ok := m.probe(ctx, l.Peer.Addr, l.Peer.Name) == nil
 	m.dialing.Add(-1)
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || !ok && m.ShedsLoad() && !l.addrMismatch { // the failure is probably this node's own
 		return
 	}
 	l.dialBackOK.Store(ok)

@@ -28,6 +28,12 @@ const (
 	// suspends failure detection. Without a limit, a cluster of permanently slow
 	// machines would never detect a crash.
 	maxOverloadPeriod = time.Minute
+	// sheddingPeriod is how long a node in a large cluster sheds load after a late timer. On
+	// an overloaded machine, several timers in a row may be punctual by chance.
+	sheddingPeriod = 10 * time.Second
+	// lostAfterDials is the number of consecutive failed dials after which a node that
+	// sheds load may suspect a neighbor.
+	lostAfterDials = 5
 )
 
 // localHealth detects that this process is starved of CPU, by watching for timers that
@@ -40,7 +46,7 @@ const (
 // localHealth reads no clock and is not safe for concurrent use.
 type localHealth struct {
 	since time.Time // start of the current series of late timers
-	until time.Time // when the overload ends, unless another timer is late
+	last  time.Time // when a timer last fired late
 }
 
 // fired records that a timer has fired. The argument due is the time for which the
@@ -49,16 +55,52 @@ func (l *localHealth) fired(due, now time.Time) {
 	if now.Sub(due) < lateThreshold {
 		return
 	}
-	if !now.Before(l.until) {
+	if now.Sub(l.last) >= recoveryPeriod {
 		l.since = now
 	}
-	l.until = now.Add(recoveryPeriod)
+	l.last = now
 }
 
 // overloaded reports whether this node should suspend failure detection.
 func (l *localHealth) overloaded(now time.Time) bool {
-	return now.Before(l.until) && now.Sub(l.since) < maxOverloadPeriod
+	return now.Sub(l.last) < recoveryPeriod && now.Sub(l.since) < maxOverloadPeriod
 }
+
+// shedsLoad reports whether this node should avoid work that would feed an overload. In a
+// large cluster, every false suspicion makes all members gossip, and every false failure
+// makes some replace links, which leads to more suspicions. Unlike localHealth.overloaded,
+// this state has no time limit; see isLost for how crashes are still detected.
+func (r *roster) shedsLoad(now time.Time) bool {
+	return r.alive > overlay.MaxComplete && now.Sub(r.health.last) < sheddingPeriod
+}
+
+// suspendsProbes reports whether this node is too short of CPU time to trust its probes.
+func (r *roster) suspendsProbes(now time.Time) bool {
+	return r.health.overloaded(now) || r.shedsLoad(now)
+}
+
+// isLost reports whether the named member is a neighbor that this node keeps failing to
+// dial. A node that sheds load still suspects such a member if it misses a ping.
+func (r *roster) isLost(name string) bool {
+	rec := r.records[name]
+	return r.alive > overlay.MaxComplete && rec != nil && rec.link == nil && r.wants(name) && rec.fails >= lostAfterDials
+}
+
+// ignoresProbe reports whether a missing ack from the named member would prove nothing,
+// because this node is short of CPU time.
+func (t *transport) ignoresProbe(name string) bool {
+	return t.overloaded.Load() && (t.isLost == nil || !t.isLost(name))
+}
+
+func (m *Mesh) isLost(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.roster.isLost(name)
+}
+
+// ShedsLoad reports whether this node is a member of a large cluster and is short of CPU
+// time. Callers should then postpone or batch their background work. ShedsLoad takes no lock.
+func (m *Mesh) ShedsLoad() bool { return m.large.Load() && m.transport.overloaded.Load() }
 
 // distrustsFailures reports whether this node should delay SWIM's reports of failed
 // members. The node does so if it is overloaded, or if it has just started in a large
@@ -66,7 +108,7 @@ func (l *localHealth) overloaded(now time.Time) bool {
 // is too busy to refute suspicions in time.
 func (r *roster) distrustsFailures(now time.Time) bool {
 	young := r.wall(now).UnixMilli()-crdt.Inc(r.self.inc).BirthMs() < warmupPeriod.Milliseconds()
-	return r.health.overloaded(now) || young && r.alive > overlay.MaxComplete
+	return r.suspendsProbes(now) || young && r.alive > overlay.MaxComplete
 }
 
 var errOverloaded = errors.New("this node is short of CPU time")

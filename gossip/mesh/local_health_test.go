@@ -248,3 +248,32 @@ func TestRosterDelaysFailuresDuringWarmup(t *testing.T) {
 		}
 	}
 }
+
+// In a large cluster, neither a pause between late timers nor a long overload makes a node
+// suspect members again, except for a neighbor that it cannot dial.
+func TestOverloadInLargeCluster(t *testing.T) {
+	r := largeRoster(overlay.MaxComplete + 1)
+	r.setWant([]string{"n1"})
+	tr := &transport{isLost: r.isLost}
+	now := epoch
+	for ; now.Before(epoch.Add(2 * maxOverloadPeriod)); now = now.Add(time.Second) {
+		if now.Sub(epoch) < maxOverloadPeriod+10*time.Second || now.Second()%5 == 0 {
+			r.health.fired(now.Add(-lateThreshold), now)
+		}
+		r.tick(now, 9)
+		tr.overloaded.Store(r.suspendsProbes(now))
+		if !tr.ignoresProbe("n1") || !tr.ignoresProbe("n2") || !r.distrustsFailures(now) {
+			t.Fatalf("failure detection resumed after %v", now.Sub(epoch))
+		}
+	}
+	for range lostAfterDials {
+		r.dialed(now, "n1", false)
+	}
+	if tr.ignoresProbe("n1") || !tr.ignoresProbe("n2") {
+		t.Errorf("ignores probes of the lost neighbor: %v; of another member: %v", tr.ignoresProbe("n1"), tr.ignoresProbe("n2"))
+	}
+	now = now.Add(sheddingPeriod)
+	if r.tick(now, 9); r.suspendsProbes(now) {
+		t.Error("failure detection is still suspended after the overload")
+	}
+}

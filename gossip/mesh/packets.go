@@ -67,7 +67,7 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 		t.onUpdates(b)
 	}
 	err := t.send(b, a)
-	if err == nil && kind == pingMessage && t.overloaded.Load() {
+	if err == nil && kind == pingMessage && t.ignoresProbe(a.Name) {
 		t.count.inc(&t.count.PingsVoid)
 		// The error makes memberlist ignore the result of this probe. The ping was
 		// still sent, because it carries membership updates.

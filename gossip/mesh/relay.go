@@ -173,9 +173,10 @@ func (m *Mesh) updateNATState() {
 // be held.
 func (m *Mesh) chooseRelays(now time.Time) {
 	nat, partial := &m.nat, m.roster.partial()
-	m.roster.relays = nil
-	if !partial && !nat.undialable && nat.relays == nil {
-		return
+	if !partial && !nat.undialable {
+		if m.roster.relays = nil; nat.relays == nil {
+			return
+		}
 	}
 	var relays []string
 	if partial || nat.undialable {
@@ -183,7 +184,7 @@ func (m *Mesh) chooseRelays(now time.Time) {
 		if partial {
 			candidates = m.roster.gatewayRelays()
 		} else {
-			candidates = m.roster.relayCandidates(m.dialBacks.unreachable)
+			candidates = relayCandidates(m.roster.relayRecords(), m.dialBacks.unreachable)
 		}
 		m.roster.relays = overlay.Relays(m.self.name, candidates, maxRelays)
 		linked := slices.DeleteFunc(candidates, func(name string) bool { return m.byName[name] == nil })
@@ -237,11 +238,11 @@ func (m *Mesh) floodUpdates(b []byte) {
 	})
 }
 
-// relayCandidates returns the live, dialable members that support relaying. Members
-// that this node fails to link to are included only if there are too few others.
-func (r *roster) relayCandidates(unreachable map[string]uint64) (names []string) {
+// relayCandidates returns the live, dialable members in records that support relaying.
+// Members that this node fails to link to are included only if there are too few others.
+func relayCandidates(records []*record, unreachable map[string]uint64) (names []string) {
 	var fallback []string
-	for _, rec := range r.order {
+	for _, rec := range records {
 		m := rec.member
 		switch inc, found := unreachable[m.Name]; {
 		case m.Status != StatusAlive || m.Level < levelRelays || len(m.relays) > 0 || found && inc == m.Inc:

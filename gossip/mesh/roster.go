@@ -200,8 +200,10 @@ func (r *roster) record(name string) *record {
 }
 
 func (r *roster) find(name string) (int, bool) {
-	return slices.BinarySearchFunc(r.order, name, func(rec *record, name string) int { return cmp.Compare(rec.member.Name, name) })
+	return slices.BinarySearchFunc(r.order, name, compareName)
 }
+
+func compareName(rec *record, name string) int { return cmp.Compare(rec.member.Name, name) }
 
 func (r *roster) delete(rec *record) {
 	delete(r.records, rec.member.Name)

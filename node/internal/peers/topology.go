@@ -84,7 +84,7 @@ func (t *Topology) Run(ctx context.Context, m *mesh.Mesh, dir *Directory, replic
 				timer.Reset(delay.next(time.Now()))
 			}
 		case <-rotate.C:
-			random.due = true
+			random.due = !m.ShedsLoad() // a new link costs a handshake for each keyspace
 			t.Invalidate()
 		case due := <-timer.C:
 			scheduled = false
