@@ -56,6 +56,10 @@ func (n *Node) tick(ctx context.Context, extend chan<- struct{}) {
 			nextHousekeeping = now.Add(pulse.Until(now, housekeepingInterval))
 			n.housekeep(ctx, now, wall, keyspaces)
 		}
+		if n.mesh.ShedsLoad() { // send the summaries and announcements of all keyspaces in one wakeup
+			timer.Reset(pulse.Until(time.Now(), pulse.Beat))
+			continue
+		}
 		next := n.env.Doze.Until(now.Add(tickInterval), nextHousekeeping, func() time.Time { return now.Add(n.nextDue(wall).Sub(wall)) })
 		timer.Reset(time.Until(next))
 	}

@@ -42,7 +42,9 @@ func (m *Mesh) control(ctx context.Context, cancel context.CancelCauseFunc, work
 				lastActivity = now
 			}
 			delay := tickDelay(now, lastActivity)
-			idle = delay > controlTick
+			if idle = delay > controlTick; !idle && m.ShedsLoad() {
+				delay = pulse.Until(now, pulse.Beat)
+			}
 			next.Reset(delay)
 			continue
 		case <-m.activity:
@@ -81,10 +83,8 @@ func (m *Mesh) tick(ctx context.Context, now time.Time, work *sync.WaitGroup) bo
 	}
 	m.updateRoutes(now)
 	m.updateWanted()
-	m.transport.overloaded.Store(m.roster.overloaded)
-	if m.cfg.Permissive {
-		m.transport.encryptedAddrs.Store(m.roster.encryptedMembers())
-	}
+	m.transport.overloaded.Store(m.roster.suspendsProbes(now))
+	m.updateSecurity()
 	changed := len(m.roster.changed) > 0 // for example, a member became suspect
 	m.mu.Unlock()
 	if changed {
@@ -97,6 +97,18 @@ func (m *Mesh) tick(ctx context.Context, now time.Time, work *sync.WaitGroup) bo
 		m.act(ctx, a, work)
 	}
 	return changed || len(acts) > 0
+}
+
+// updateSecurity tells the packet encryption about a change of the members. m.mu must be held.
+func (m *Mesh) updateSecurity() {
+	if m.cfg.Security == nil || m.securedVersion == m.roster.version {
+		return
+	}
+	m.securedVersion = m.roster.version
+	m.cfg.Security.SetMembers(len(m.roster.order))
+	if m.cfg.Permissive {
+		m.transport.encryptedAddrs.Store(m.roster.encryptedMembers())
+	}
 }
 
 func (m *Mesh) handleConflict(ctx context.Context, cancel context.CancelCauseFunc, work *sync.WaitGroup, c conflict, checking chan struct{}) {

@@ -89,6 +89,7 @@ type Mesh struct {
 	stalls     stalls
 
 	lastIndirectPing uint32 // sequence number of the last probe that indirectPingOverLink handled
+	securedVersion   uint64 // roster.version at the last updateSecurity
 
 	joinMu  iomutex.Mutex // serializes joins through serf; see serfJoin
 	leaveMu iomutex.Mutex // held while a leave is in progress, so that serf is not shut down during the leave
@@ -211,7 +212,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var work sync.WaitGroup // goroutines that keep running when serf is restarted
-	m.transport.onRevoked = m.refuseRevoked
+	m.transport.onRevoked, m.transport.isLost = m.refuseRevoked, m.isLost
 	m.transport.onLink = func(c net.Conn, identified func()) { m.handleInbound(ctx, c, identified) }
 	m.transport.canProxyAck, m.transport.onIndirectPing, m.transport.onUpdates = m.canProxyAck, m.indirectPingOverLink, m.floodUpdates
 	m.transport.onForwardEnrollment = func(c net.Conn, identified func()) { m.forwardEnrollment(ctx, c, identified) }
@@ -417,7 +418,7 @@ func (m *Mesh) Stats() Stats {
 		}
 	}
 	m.mu.Lock()
-	s.Links, s.Late = len(m.byName), m.roster.overloaded
+	s.Links, s.Late = len(m.byName), m.transport.overloaded.Load()
 	s.API.Open, s.Server.Open, s.Relay.Open = m.api.open, m.server.open, m.relay.open+m.gateway.open
 	m.mu.Unlock()
 	return s

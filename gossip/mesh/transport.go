@@ -50,6 +50,7 @@ type transport struct {
 	lastSeen     lastSeen
 	dedup        *dedupFilter
 	canProxyAck  func(name, addr string) bool // reports whether this node may ack a ping on a member's behalf; nil means never
+	isLost       func(name string) bool       // see roster.isLost; nil means never
 
 	deaths         deathFilter
 	onIndirectPing func(packet []byte) // called for each indirect ping that this node requests; must not retain the packet
