@@ -245,7 +245,13 @@ func (m *Mesh) handshake(ctx context.Context, kind byte, addr string, self hello
 
 // handshakeWith is like handshake, but takes only the detours that the target allows.
 func (m *Mesh) handshakeWith(ctx context.Context, kind byte, addr string, self hello, to target) (net.Conn, hello, error) {
-	dctx, cancel := context.WithTimeout(ctx, m.transport.dialTimeoutTo(to))
+	factor := time.Duration(1)
+	if kind == kindHello && to.name == "" {
+		m.mu.Lock()
+		factor = m.roster.seedTimeoutFactor(addr)
+		m.mu.Unlock()
+	}
+	dctx, cancel := context.WithTimeout(ctx, factor*m.transport.dialTimeoutTo(to))
 	name := to.name
 	conn, err := m.transport.dial(dctx, addr, to)
 	cancel()
@@ -264,7 +270,7 @@ func (m *Mesh) handshakeWith(ctx context.Context, kind byte, addr string, self h
 	}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	conn.SetDeadline(time.Now().Add(helloTimeout))
+	conn.SetDeadline(time.Now().Add(factor * helloTimeout))
 	if _, err = conn.Write(appendHelloKind(nil, kind, self)); err == nil {
 		var peer hello
 		if peer, err = readHello(conn); err == nil && checkCertificate(conn, kind, peer) != accepted {

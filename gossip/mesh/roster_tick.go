@@ -217,7 +217,7 @@ func (r *roster) tickLink(now time.Time, rec *record, acts []action) []action {
 	switch {
 	case l.peer.inc < rec.member.Inc:
 		acts = append(acts, action{kind: actDrop, name: rec.member.Name})
-	case !since.IsZero() && now.Sub(since) >= r.timing.LinkSurplus:
+	case !since.IsZero() && now.Sub(since) >= r.surplusDelay(now):
 		acts = append(acts, action{kind: actSurplus, name: rec.member.Name})
 	case !rec.suspectUntil.IsZero():
 	case r.overloaded && r.alive > 0 && rec.member.Status == StatusUnknown: // while overloaded, wait for gossip to report the member, or join it later

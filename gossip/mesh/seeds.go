@@ -209,6 +209,18 @@ func (r *roster) seedDialed(start time.Time, s *seed, answers []seedAnswer, err 
 	}
 }
 
+// seedTimeoutFactor returns how much longer than usual to wait for a handshake with the seed
+// at addr. A busy seed sets up a link even if the dialer has given up, so the time that the
+// dialer would spend backing off is better spent waiting.
+func (r *roster) seedTimeoutFactor(addr string) time.Duration {
+	for _, s := range r.seeds {
+		if slices.Contains(s.resolved, addr) {
+			return 1 << min(s.busy, maxBusyDoublings-1)
+		}
+	}
+	return 1
+}
+
 // isNewAddr reports whether no current or former member has the given address.
 func (r *roster) isNewAddr(addr string) bool {
 	return r.recordAt(addr) == nil && !slices.ContainsFunc(r.former, func(f formerMember) bool { return f.addr == addr })

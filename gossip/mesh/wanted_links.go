@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/overlay"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -81,6 +82,15 @@ func (r *roster) unwantedSince(now time.Time, rec *record) time.Time {
 		l.unwantedSince = now
 	}
 	return l.unwantedSince
+}
+
+// surplusDelay returns how long to keep a link that neither side wants. In a mass start, the
+// links of nodes that have already joined would otherwise take all of a seed's CPU time.
+func (r *roster) surplusDelay(now time.Time) time.Duration {
+	if r.links > 2*overlay.MaxComplete && r.shedsLoad(now) {
+		return r.timing.LinkSurplus / 10
+	}
+	return r.timing.LinkSurplus
 }
 
 // evictionCandidate returns the peer whose link has been unwanted for the longest time,
