@@ -63,7 +63,7 @@ func TestConsulBadSettings(t *testing.T) {
 			{"--datacenter a.b", "--datacenter"},
 			{"--service-files " + filepath.Join(t.TempDir(), "missing"), "no such file"},
 			{"--service-files " + writeFile(t, `{"service":{"name":"web","prot":80}}`), `unknown field "prot"`},
-			{"--service-files " + writeFile(t, `{"service":{"name":"a b"}}`), `service "a b"`},
+			{"--service-files " + writeFile(t, `{"service":{"name":"a/b"}}`), `service "a/b"`},
 		} {
 			args := append([]string{"agent", "--durability", "memory", "--bind", "127.0.0.1:0", "--http", "127.0.0.1:0"}, strings.Fields(c.args)...)
 			for _, args := range [][]string{args, append(args, "--check")} {

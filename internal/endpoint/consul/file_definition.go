@@ -17,7 +17,7 @@ import (
 // in addition HCL's forms, script checks, and other defaults.
 
 // minNanoseconds is the smallest duration without a unit that counts as nanoseconds, as it
-// does in Consul's API. Whoever writes a smaller number means seconds.
+// does in Consul's API. A smaller number counts as seconds.
 const minNanoseconds = 10 * time.Millisecond
 
 func (f *file) addService(e element) error {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/services"
@@ -122,6 +123,12 @@ func (f *file) parse() (element, error) {
 	text, err := readText(f.path)
 	if err != nil {
 		return element{}, err
+	}
+	if !bytes.Contains(text, []byte("\n")) { // with CR as the line ending, an HCL comment would hide the whole file
+		text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n"))
+	}
+	if !utf8.Valid(text) {
+		f.Warnings = append(f.Warnings, f.path+": the file is not UTF-8, so its non-ASCII characters are lost; save it as UTF-8")
 	}
 	ext, parse := strings.ToLower(filepath.Ext(f.path)), parseHCL
 	if ext == ".json" || bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {

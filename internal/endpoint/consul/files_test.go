@@ -79,6 +79,8 @@ func TestFormsOfServices(t *testing.T) {
 	}{
 		{"a.json", "\ufeff" + strings.ReplaceAll(webFile, "\n", "\r\n"), 2, []client.Service{webService}, nil},
 		{"a.hcl", "\ufeff" + strings.ReplaceAll(webHCL, "\n", "\r\n"), 2, []client.Service{webService}, nil},
+		{"cr.hcl", strings.ReplaceAll(webHCL, "\n", "\r"), 2, []client.Service{webService}, nil},
+		{"latin1.json", "{\"service\":{\"name\":\"a\",\"tags\":[\"\xe9\"]}}", 1, []client.Service{{Name: "a", Tags: []string{"\ufffd"}}}, []string{"not UTF-8"}},
 		{"JSON.hcl", webFile, 2, []client.Service{webService}, nil},
 		{"no-extension", webHCL, 2, []client.Service{webService}, nil},
 		{"list.json", `{"service":[{"name":"a","check":[{"ttl":"1h"}],"meta":[{"k":"v"}],"port":8e1}]}`, 1,
