@@ -157,7 +157,7 @@ type Config struct {
 	Agent Agent
 	// AfterForceLeave, if not nil, releases what a member owns after [Node.ForceLeave] on this node,
 	// c, has removed it. It is also called for a name that is no longer a member, and reports
-	// whether that name owned anything. "meshkv agent" uses it to free container subnets.
+	// whether that name owned anything.
 	AfterForceLeave func(ctx context.Context, c client.Cluster, name string) (owned bool, err error)
 	// Network is the transport for traffic between nodes. Tests set it to a simulated
 	// network. Default: the operating system's network.

@@ -9,6 +9,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/services/subnets"
 )
 
 // meshStartTimeout is how long a node that has just started waits for its mesh to run, so
@@ -95,20 +96,28 @@ func (n *Node) leaveMesh(ctx context.Context) error {
 // ForceLeave removes a failed member from the cluster, as if it had left by itself. Its
 // ephemeral keys are deleted. If its process is in fact still running, it rejoins with
 // its data under a new incarnation (see [Node.Inc]). Removing a member that has already
-// left is not an error. If [Config.AfterForceLeave] fails, ForceLeave returns its error,
-// and the member stays removed.
+// left is not an error.
+//
+// ForceLeave also frees the member's subnet of the container network, which needs a quorum.
+// If that or [Config.AfterForceLeave] fails, ForceLeave returns the error, and the member
+// stays removed.
 func (n *Node) ForceLeave(ctx context.Context, name string) error {
 	err := n.removeMember(ctx, name)
-	if n.cfg.AfterForceLeave == nil || err != nil && !errors.Is(err, client.ErrNotFound) {
+	if err != nil && !errors.Is(err, client.ErrNotFound) {
 		return err
 	}
-	if owned, releaseErr := n.cfg.AfterForceLeave(ctx, n, name); owned || releaseErr != nil {
+	owned, releaseErr := subnets.Release(ctx, n, name)
+	if n.cfg.AfterForceLeave != nil {
+		more, hookErr := n.cfg.AfterForceLeave(ctx, n, name)
+		owned, releaseErr = owned || more, errors.Join(releaseErr, hookErr)
+	}
+	if owned || releaseErr != nil {
 		return releaseErr
 	}
 	return err
 }
 
-// removeMember is ForceLeave without Config.AfterForceLeave.
+// removeMember is ForceLeave without releasing what the member owns.
 func (n *Node) removeMember(ctx context.Context, name string) error {
 	err := n.retryWhileStarting(ctx, func() error { return n.mesh.ForceLeave(ctx, name) })
 	switch {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -27,7 +28,7 @@ const (
 
 func (a *app) netCommand() *cobra.Command {
 	return parentCommand("net", "Connect containers on different hosts (Linux)",
-		a.netInitCommand(), a.netRunCommand(), a.netStatusCommand(), a.netLeaveCommand())
+		a.netInitCommand(), a.netRunCommand(), a.netStatusCommand(), a.netLeaveCommand(), a.netWireGuardCommand())
 }
 
 func stateDirFlag(cmd *cobra.Command, dir *string) {
@@ -56,19 +57,21 @@ func netCatalog(c remote.Node) client.ServiceCatalog { return client.ServicesOf(
 
 func (a *app) netInitCommand() *cobra.Command {
 	var n containernet.Network
+	var tunnel containernet.Tunnel
 	cmd := &cobra.Command{
 		Use:   "init RANGE",
 		Short: "Create the container network, once per cluster",
 		Long: "Create the container network. Each host that runs 'meshkv net run' receives one subnet of RANGE, which must not\n" +
 			"overlap any network that the hosts use. The command needs a quorum of servers, and can be repeated. It changes\n" +
-			"the settings only while no host has a subnet.",
+			"the range and the VXLAN settings only while no host has a subnet, but --tunnel switches a running network.\n" +
+			"WireGuard encrypts the traffic, and crosses NAT. VXLAN does neither, and is meant for one trusted network.",
 		Example: "  meshkv net init 10.42.0.0/16",
 		Args:    exactArgs("RANGE"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if n.Range, err = netip.ParsePrefix(args[0]); err != nil {
 				return usererr.Usagef("%q is not an address range; use the form 10.42.0.0/16", display.Printable(args[0]))
 			}
-			if err := n.Validate(); err != nil {
+			if err := cmp.Or(n.Validate(), tunnel.Validate()); err != nil {
 				return err
 			}
 			return a.withKernelAndNode(cmd.Context(), func(ctx context.Context, k kernel.System, c remote.Node) error {
@@ -77,18 +80,34 @@ func (a *app) netInitCommand() *cobra.Command {
 						return err
 					}
 				}
-				if err := containernet.Init(ctx, c, n); err != nil {
+				if err := containernet.Init(ctx, c, n, &tunnel); err != nil {
 					return fmt.Errorf("net init: %w", err)
 				}
-				return a.printDone(map[string]any{"network": n, "max_hosts": n.Capacity()}, n.Range.String(),
-					fmt.Sprintf("the network %v has a /%d for each of %d hosts; start 'meshkv net run' on every host", n.Range, n.SubnetBits, n.Capacity()))
+				tunnel.Kind = cmp.Or(tunnel.Kind, containernet.VXLAN)
+				return a.printDone(map[string]any{"network": n, "max_hosts": n.Capacity(), "tunnel": tunnel}, n.Range.String(),
+					fmt.Sprintf("the network %v has a /%d for each of %d hosts, and uses %s on UDP port %d; start 'meshkv net run' on every host",
+						n.Range, n.SubnetBits, n.Capacity(), tunnel.Kind, cmp.Or(tunnel.Port, n.Port)))
 			})
 		},
 	}
 	cmd.Flags().IntVar(&n.SubnetBits, "subnet-bits", containernet.DefaultSubnetBits, "prefix length of each host's subnet")
 	cmd.Flags().IntVar(&n.VNI, "vni", containernet.DefaultVNI, "VXLAN network identifier")
-	cmd.Flags().IntVar(&n.Port, "vxlan-port", containernet.DefaultPort, "UDP port for traffic between containers on different hosts")
+	cmd.Flags().IntVar(&n.Port, "vxlan-port", containernet.DefaultPort, "UDP port of VXLAN on all hosts")
 	return a.clientFlags(cmd)
+}
+
+// netWireGuardCommand is a process of its own, so that traffic continues while "net run" restarts.
+func (a *app) netWireGuardCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:     kernel.UserspaceCommand,
+		Short:   "Run the WireGuard device in userspace; 'meshkv net run' starts this if the kernel has no WireGuard",
+		Example: "  meshkv net " + kernel.UserspaceCommand,
+		Hidden:  true,
+		Args:    exactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return withKernel(func(k kernel.System) error { return k.ServeWireGuard(cmd.Context(), a.stdout) })
+		},
+	}
 }
 
 // printNetLeft reports that node has left the network. Its state described host, which is

@@ -63,7 +63,7 @@ func (a *app) netRunCommand() *cobra.Command {
 	f.StringVar(&o.runtime.Kind, "runtime", "", "container runtime: docker, podman or cni (default: that of the last run, or the first engine whose socket exists)")
 	f.StringVar(&o.runtime.Path, "runtime-path", "", "socket of Docker or podman, or directory for the CNI configuration (default: the runtime's usual one)")
 	f.StringVar(&o.underlay, "underlay", "", "interface or local IPv4 address at which other hosts reach this one (default: the address that the agent advertises)")
-	f.IntVar(&o.mtu, "mtu", 0, "MTU of the containers (default: 50 below that of the underlay interface)")
+	f.IntVar(&o.mtu, "mtu", 0, "MTU of the containers (default: that of the underlay interface minus 50; with WireGuard minus 80, and at most 1420)")
 	f.StringVar(&o.domain, "dns-domain", dns.DefaultDomain, "DNS domain under which containers find services and nodes")
 	f.StringVar(&o.datacenter, "datacenter", dns.DefaultDatacenter, "name of the datacenter in DNS names")
 	f.StringSliceVar(&o.forwarders, "dns-forward", nil, "comma-separated IP[:PORT] of the resolvers for other names (default: those in /etc/resolv.conf)")
@@ -93,20 +93,48 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 	if err != nil {
 		return err
 	}
-	c, err := a.awaitLocalAgent(ctx, log)
-	if c == nil {
-		return err
-	}
+	c := &lateNode{connected: make(chan struct{})}
 	defer c.Close()
 	resolver.Catalog = netCatalog(c)
 	return containernet.Run(ctx, containernet.Options{
 		Cluster: c, Catalog: resolver.Catalog, Kernel: k, Bridge: k, Runtime: engine.Open(runtime), Dir: o.dir, Logger: log,
-		Underlay: o.underlay, MTU: o.mtu, ServeDNS: resolver.Serve,
+		Connect: func(ctx context.Context) (err error) {
+			if !wait.Closed(c.connected) {
+				if c.Node, err = a.awaitLocalAgent(ctx, log); err == nil {
+					close(c.connected)
+				}
+			}
+			return err
+		},
+		Agent: c, WireGuard: k.WireGuard(), Underlay: o.underlay, MTU: o.mtu, ServeDNS: resolver.Serve,
 		Ready: func(h containernet.Host) {
 			log.Info("container network is ready", "node", h.Name, "subnet", h.Subnet, "mtu", h.MTU, "usage", netUsage(h))
 			_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // systemd treats a lost message as a slow start
 		},
 	})
+}
+
+// A lateNode is a connection to an agent that may not have started yet. Only Call and Close
+// may be used before that.
+type lateNode struct {
+	remote.Node
+	connected chan struct{} // closed once Node is set
+}
+
+func (n *lateNode) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
+	select {
+	case <-n.connected:
+		return n.Node.Call(ctx, c)
+	case <-ctx.Done():
+		return client.Reply{}, fmt.Errorf("%w: the agent has not started", client.ErrUnavailable)
+	}
+}
+
+func (n *lateNode) Close() error {
+	if !wait.Closed(n.connected) {
+		return nil
+	}
+	return n.Node.Close()
 }
 
 // netUsage says how to attach a container to the network on h.
@@ -117,8 +145,7 @@ func netUsage(h containernet.Host) string {
 	return fmt.Sprintf("%s run --network %s --dns %v --name NAME IMAGE", h.Runtime, containernet.NetworkName, containernet.DNSAddr)
 }
 
-// awaitLocalAgent connects to the agent, and waits for it if necessary. It returns nil
-// and no error if ctx is done first.
+// awaitLocalAgent connects to the agent, and waits for it if necessary.
 func (a *app) awaitLocalAgent(ctx context.Context, log *slog.Logger) (remote.Node, error) {
 	var deniedFor time.Duration
 	for first := true; ; first = false {
@@ -131,7 +158,7 @@ func (a *app) awaitLocalAgent(ctx context.Context, log *slog.Logger) (remote.Nod
 		}
 		switch {
 		case ctx.Err() != nil:
-			return nil, nil
+			return nil, context.Cause(ctx)
 		case errors.Is(err, client.ErrDenied) && a.useLocalNode && deniedFor < socketGrace:
 			deniedFor += agentPollInterval
 		case exitCode(ctx, err) != codeUnavailable && exitCode(ctx, err) != codeTimeout:

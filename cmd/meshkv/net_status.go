@@ -56,7 +56,7 @@ func examineNet(ctx context.Context, c remote.Node, dir string) (r containernet.
 		running, err := containernet.Running(k, dir)
 		if err == nil {
 			r, err = containernet.Examine(ctx, containernet.ExamineOptions{
-				Cluster: c, Catalog: netCatalog(c), Local: &s, Running: running, Prober: k, Containers: k, Runtime: engine.Open(s.Runtime),
+				Cluster: c, Catalog: netCatalog(c), Local: &s, Running: running, Prober: k, WireGuard: k.WireGuard(), Containers: k, Runtime: engine.Open(s.Runtime),
 			})
 		}
 		return err
@@ -115,9 +115,20 @@ func (a *app) printNetReport(r containernet.Report) (err error) {
 	return err
 }
 
+// netVia describes the way in which this host reaches h.
+func netVia(h containernet.HostStatus) string {
+	switch {
+	case h.Probe == "self":
+		return h.Device() + " over " + cmp.Or(h.Interface, h.Underlay.String())
+	case h.Path == nil:
+		return "-"
+	}
+	return h.Path.Kind + " " + cmp.Or(h.Path.Relay, h.Path.Endpoint.String())
+}
+
 func (a *app) printNetTable(r containernet.Report) error {
 	usage := "this machine is not a host of the network, so no path was tested"
-	table := display.NewTable(a.stdout, "HOST", "SUBNET", "UNDERLAY", "MTU", "RUNTIME", "AGENT", "PATH")
+	table := display.NewTable(a.stdout, "HOST", "SUBNET", "UNDERLAY", "MTU", "RUNTIME", "AGENT", "PATH", "VIA")
 	for _, h := range r.Hosts {
 		path := cmp.Or(strings.TrimPrefix(h.Probe, "net-"), "-")
 		switch h.Probe {
@@ -129,7 +140,7 @@ func (a *app) printNetTable(r containernet.Report) error {
 		default:
 			path += " problem"
 		}
-		table.Row(display.Printable(h.Name), h.Subnet.String(), h.Underlay.String(), display.Int(h.MTU), display.Printable(h.Runtime), string(h.Agent), path)
+		table.Row(display.Printable(h.Name), h.Subnet.String(), h.Underlay.String(), display.Int(h.MTU), display.Printable(h.Runtime), string(h.Agent), path, display.Printable(netVia(h)))
 	}
 	if err := table.Flush(); err != nil {
 		return err

@@ -3,19 +3,18 @@ package containernet
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
+	"reflect"
 	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/internal/containernet/vxlan"
 )
 
 const (
@@ -30,8 +29,6 @@ const (
 	callTimeout = 10 * time.Second
 	// lockTimeout is how long Run waits for the lock, which [Running] holds for a moment.
 	lockTimeout = time.Second
-	// optionalReadTimeout limits a read of the pool whose result is not essential.
-	optionalReadTimeout = 2 * time.Second
 )
 
 // errLeaving stops the daemon when Leave starts.
@@ -48,6 +45,12 @@ type Options struct {
 
 	// The remaining fields apply only to Run.
 
+	// Connect waits until Cluster may be used. Until then, the calls of Catalog wait. Run
+	// may call Connect again, but not concurrently.
+	Connect func(context.Context) error
+	// Agent is the same agent as Cluster.
+	Agent     client.Caller
+	WireGuard WireGuardDevice
 	// Underlay is the interface or local address of the tunnel endpoint. Default: the
 	// address that the agent advertises.
 	Underlay string
@@ -66,19 +69,32 @@ type Options struct {
 // that an unreachable agent, quorum or runtime delays only the task that needs it.
 type daemon struct {
 	Options
-	ks    client.Keyspace
-	hosts *client.Map
-	stop  context.CancelCauseFunc
+	stop context.CancelCauseFunc
+	ks   client.Keyspace // set before the tasks that use the agent start
 
-	// Each channel wakes the task of that name.
-	routes, announcement, allocation chan struct{}
+	// Each channel wakes a task: maintainKernel, maintainPeers, announce, confirm and saveRoster.
+	routes, peers, announcement, allocation, saving chan struct{}
 	// create passes requests to create the runtime's network to the goroutine that owns
 	// the kernel, which replies on the given channel.
 	create chan chan error
 
+	useWireGuard atomic.Bool            // Kernel.Configure has run for WireGuard
+	announced    atomic.Pointer[[]byte] // the record that announce wrote last
+	signature    signature              // owned by announce
+
+	rosterMu     sync.Mutex  // protects the fields below; acquired before mu
+	hosts        *client.Map // nil until its first snapshot is complete
+	roster       *roster
+	rejected     map[string]error // by the roster's last update
+	trustVersion string           // of the roster's verifier; empty until the agent has answered
+
+	stateMu sync.Mutex // serializes changeState; acquired before mu
+
 	mu       sync.Mutex // protects the fields below
 	state    State
 	problems map[string]string // the current error of each failing task
+	links    []int             // as in wireguard.Plan; nil until they are known
+	paths    map[int]int       // as in wireguard.Plan; never modified
 }
 
 // Run joins the network and maintains this host's part of it, until ctx is done or
@@ -93,12 +109,14 @@ func Run(ctx context.Context, o Options) error {
 		return err
 	}
 	defer unlock()
-	d := &daemon{
-		Options: o, problems: map[string]string{}, create: make(chan chan error),
-		routes: make(chan struct{}, 1), announcement: make(chan struct{}, 1), allocation: make(chan struct{}, 1),
+	d := &daemon{Options: o, problems: map[string]string{}, create: make(chan chan error)}
+	for _, wake := range []*chan struct{}{&d.routes, &d.peers, &d.announcement, &d.allocation, &d.saving} {
+		*wake = make(chan struct{}, 1)
 	}
 	if d.state, err = join(ctx, o); err == nil {
-		err = d.run(ctx)
+		if err = d.run(ctx); errors.Is(err, errRenamed) { // a clone must not answer for the original
+			err = errors.Join(err, o.Kernel.RemoveTunnel())
+		}
 	}
 	var evicted *evictedError
 	switch {
@@ -117,40 +135,64 @@ func Run(ctx context.Context, o Options) error {
 
 // run runs all tasks until one of them stops the daemon, or ctx is done.
 func (d *daemon) run(ctx context.Context) (err error) {
-	if d.ks, err = d.Cluster.Keyspace(ctx, HostsKeyspace); err != nil {
-		return err
+	if d.roster, err = loadRoster(d.Dir); err != nil {
+		d.Logger.Warn("cannot read the stored peers; waiting for the agent to provide them", "err", err)
 	}
-	own := hostPrefix + d.self().Name
-	d.hosts = client.NewMap(d.ks, hostPrefix, &client.MapOptions{OnChange: func(c client.MapChange) {
-		wait.Notify(d.routes)
-		if c.Key == own { // possibly a force-leave or a restore, which also change the pool
-			wait.Notify(d.announcement)
-			wait.Notify(d.allocation)
-		}
-	}})
-	defer d.hosts.Close()
-
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, d.stop = context.WithCancelCause(ctx)
 	defer d.stop(nil)
 
-	wg.Go(func() {
-		select {
-		case <-d.hosts.Synced():
-		case <-ctx.Done():
-			return
-		}
-		wait.Notify(d.routes)
-		wg.Go(func() { repeat(ctx, d.announcement, confirmInterval, d.announce) })
-		repeat(ctx, d.allocation, confirmInterval, d.confirm)
-	})
+	wg.Go(func() { d.stop(d.followAgent(ctx)) })
+	wg.Go(func() { d.maintainPeers(ctx) })
+	wg.Go(func() { d.saveRoster(ctx) })
 	wg.Go(func() { d.followRuntime(ctx) })
 	defer d.releaseDNS(ctx)
 	wg.Go(func() {
 		d.keepRunning(ctx, "DNS", func(working func()) error { return d.ServeDNS(ctx, d.self(), working) })
 	})
 	return d.maintainKernel(ctx)
+}
+
+// followAgent waits for the agent, and then runs the tasks that need it, until ctx is done.
+func (d *daemon) followAgent(ctx context.Context) (err error) {
+	name := d.self().Name
+	if _, err := awaitAgent(ctx, d.Options, name); err != nil {
+		return err
+	}
+	if d.ks, err = d.Cluster.Keyspace(ctx, HostsKeyspace); err != nil {
+		return err
+	}
+	hosts := client.NewMap(d.ks, hostPrefix, &client.MapOptions{OnChange: func(c client.MapChange) {
+		if d.wakeRouting(); c.Key != hostPrefix+name {
+			return
+		}
+		wait.Notify(d.announcement)
+		if last := d.announced.Load(); last == nil || c.Next == nil || !bytes.Equal(c.Next.Value, *last) {
+			wait.Notify(d.allocation) // possibly a force-leave or a restore, which also change the pool
+		}
+	}})
+	defer hosts.Close()
+	tunnel := client.NewMap(d.ks, tunnelKey, &client.MapOptions{OneKey: true, OnChange: func(client.MapChange) { wait.Notify(d.allocation) }})
+	defer tunnel.Close()
+
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { repeat(ctx, nil, underlayInterval, d.followUnderlay) })
+	for synced := hosts.Synced(); ; synced = nil {
+		select {
+		case <-synced:
+			d.changeRoster(func() { d.hosts = hosts })
+			wg.Go(func() { repeat(ctx, nil, trustInterval, d.followTrust) })
+			wg.Go(func() { repeat(ctx, d.announcement, confirmInterval, d.announce) })
+			wg.Go(func() { repeat(ctx, d.allocation, confirmInterval, d.confirm) })
+		case <-hosts.Done():
+			d.stop(fmt.Errorf("watch keyspace %s: %w", HostsKeyspace, hosts.Err()))
+			return nil
+		case <-ctx.Done():
+			return nil
+		}
+	}
 }
 
 // repeat runs task now, after each wake-up and after each interval, until ctx is done.
@@ -180,60 +222,6 @@ func (d *daemon) keepRunning(ctx context.Context, name string, task func(working
 	}
 }
 
-// maintainKernel programs the routes when hosts change, and periodically repairs the
-// kernel. It is the only user of d.Kernel while the daemon runs.
-func (d *daemon) maintainKernel(ctx context.Context) error {
-	tick := time.NewTicker(repairInterval)
-	defer tick.Stop()
-	for repair := true; ; {
-		if repair {
-			changes, err := d.Kernel.Configure(ctx, d.self())
-			if len(changes) > 0 {
-				d.Logger.Info("configured the kernel", "changes", strings.Join(changes, ", "))
-			}
-			d.report(ctx, "kernel", err)
-		}
-		// Until the first snapshot is complete, a missing record may still exist, so
-		// the routes of the previous run stay as they are.
-		if wait.Closed(d.hosts.Synced()) {
-			self, hosts := d.self(), d.announced()
-			if h, ok := successor(self, hosts); ok {
-				return evictedBy(self, h)
-			}
-			d.report(ctx, "routes", d.program(Desired(self, hosts)))
-		}
-		repair = true
-		select {
-		case <-d.routes:
-			repair = false
-		case reply := <-d.create:
-			reply <- d.createNetwork(ctx)
-		case <-tick.C:
-			if leaving(d.Dir) {
-				return errLeaving
-			}
-		case <-d.hosts.Done():
-			return fmt.Errorf("watch keyspace %s: %w", HostsKeyspace, d.hosts.Err())
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-}
-
-// program makes the tunnel's tables equal to want.
-func (d *daemon) program(want vxlan.Tables) error {
-	have, err := d.Kernel.Tables()
-	if err != nil {
-		return err
-	}
-	diff := vxlan.Diff(want, have)
-	if diff.Len() == 0 {
-		return nil
-	}
-	d.Logger.Info("updating routes", "peers", len(want.Routes), "changes", diff.Len())
-	return d.Kernel.Apply(diff)
-}
-
 // createNetwork creates the runtime's network.
 func (d *daemon) createNetwork(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -248,22 +236,6 @@ func (d *daemon) createNetwork(ctx context.Context) error {
 	return d.Runtime.Create(ctx, d.self())
 }
 
-// announce writes the host's record unless the stored one is up to date.
-func (d *daemon) announce(ctx context.Context) error {
-	self := d.self()
-	if _, superseded := successor(self, d.announced()); superseded {
-		return nil // maintainKernel stops the daemon
-	}
-	value, err := json.Marshal(self)
-	if e, _ := d.hosts.Get(hostPrefix + self.Name); err != nil || bytes.Equal(e.Value, value) {
-		return err
-	}
-	if _, err = d.ks.Put(ctx, hostPrefix+self.Name, value, nil); err != nil && !temporary(err) && ctx.Err() == nil {
-		d.stop(fmt.Errorf("announce the subnet: %w", err))
-	}
-	return err
-}
-
 // confirm checks the host's allocation, and renews it if a restore or a force-leave has
 // removed it. The network works without this task, so a missing quorum is not a problem.
 func (d *daemon) confirm(ctx context.Context) error {
@@ -273,8 +245,11 @@ func (d *daemon) confirm(ctx context.Context) error {
 		return err
 	}
 	self := d.self()
-	if _, superseded := successor(self, d.announced()); superseded {
-		return nil // maintainKernel stops the daemon
+	if p.network == self.Network {
+		d.changeRoster(func() { d.roster.notePool(p) })
+	}
+	if _, ok := d.refresh(); !ok {
+		return nil
 	}
 	if p.network != self.Network {
 		d.stop(&evictedError{fmt.Sprintf("the cluster's network was created again with other settings (range %v)", p.network.Range)})
@@ -284,19 +259,43 @@ func (d *daemon) confirm(ctx context.Context) error {
 	if errors.Is(err, ErrEvicted) {
 		d.stop(err)
 	}
-	if err != nil || token == self.Token {
+	if err != nil {
 		return err
 	}
-	state := d.state // no lock is needed, because only this goroutine writes d.state
-	state.Host.Token = token
-	err = state.save(d.Dir) // before the token is announced
-	if d.report(ctx, "state", err); err != nil {
+	err = d.changeState(func(h *Host) error {
+		if h.Token = token; p.tunnel == h.tunnel() {
+			return nil
+		}
+		return useTunnel(d.Options, p.tunnel, h)
+	})
+	if d.report(ctx, "state", err); err == nil && token != self.Token {
+		d.Logger.Info("reclaimed the subnet, which was missing from the pool", "subnet", self.Subnet)
+	}
+	return err
+}
+
+// changeState edits the host's record. It saves a change before any task sees it.
+func (d *daemon) changeState(edit func(*Host) error) error {
+	d.stateMu.Lock()
+	defer d.stateMu.Unlock()
+	old := d.state.Host // d.mu is not needed, because only this method writes d.state
+	state := d.state
+	if err := edit(&state.Host); err != nil || reflect.DeepEqual(state.Host, old) {
 		return err
 	}
+	if err := state.save(d.Dir); err != nil {
+		return err
+	}
+	h := state.Host
 	d.mu.Lock()
-	d.state = state
+	if d.state = state; h.WireGuard != nil && old.WireGuard == nil {
+		d.links, d.paths = nil, nil
+	}
 	d.mu.Unlock()
-	d.Logger.Info("reclaimed the subnet, which was missing from the pool", "subnet", self.Subnet)
+	if h.tunnel() != old.tunnel() || h.Underlay != old.Underlay || h.Local != old.Local {
+		d.Logger.Info("the tunnel has changed", "tunnel", h.tunnel().Kind, "underlay", h.Underlay, "interface", h.Interface, "mtu", h.MTU)
+	}
+	d.wakeRouting()
 	wait.Notify(d.announcement)
 	return nil
 }
@@ -307,7 +306,11 @@ func (d *daemon) stepDown(ctx context.Context, evicted *evictedError) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
 	d.state.Evicted = evicted.reason
-	return errors.Join(d.state.save(d.Dir), d.Kernel.RemoveTunnel(), publishNames(ctx, d.Catalog, nil, d.Logger), withdrawOwn(ctx, d.Cluster, d.state.Host))
+	err := errors.Join(d.state.save(d.Dir), d.Kernel.RemoveTunnel())
+	if connectErr := d.Connect(ctx); connectErr != nil {
+		return errors.Join(err, connectErr)
+	}
+	return errors.Join(err, publishNames(ctx, d.Catalog, nil, d.Logger), withdrawOwn(ctx, d.Cluster, d.state.Host))
 }
 
 // self returns the record that the host should announce.
@@ -316,17 +319,10 @@ func (d *daemon) self() Host {
 	defer d.mu.Unlock()
 	h := d.state.Host
 	h.Problems = slices.Sorted(maps.Values(d.problems))
-	return h
-}
-
-// announced returns the valid records, including that of this host.
-func (d *daemon) announced() (hosts []Host) {
-	for e := range d.hosts.Range(hostPrefix) {
-		if h, ok := decodeHost(e); ok {
-			hosts = append(hosts, h)
-		}
+	if h.WireGuard != nil {
+		h.WireGuard = &WireGuardInfo{Key: h.WireGuard.Key, Port: h.WireGuard.Port, Links: d.links}
 	}
-	return hosts
+	return h
 }
 
 // maxProblemLength bounds the text of a problem in a host's record.

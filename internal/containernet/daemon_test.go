@@ -2,6 +2,7 @@ package containernet
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -15,10 +16,17 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/services/subnets"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/node"
 )
+
+// remove frees the subnet of a host, even if it is alive.
+func remove(ctx context.Context, c client.Cluster, name string) error {
+	_, err := subnets.Release(ctx, c, name)
+	return err
+}
 
 func TestRandomSteps(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
@@ -194,9 +202,7 @@ func TestForceLeave(t *testing.T) {
 
 			c.Net.Isolate(away.Name())
 			nodetest.AwaitNil(t, func() error { return server.Node.ForceLeave(t.Context(), away.Name()) })
-			must(t, server.routesTo(away))
-			must(t, remove(t.Context(), server.Node, away.Name()))
-			awaitAgreement(t, server)
+			awaitAgreement(t, server) // although the node is embedded
 			if !givenAway {
 				c.Net.Heal()
 				awaitAgreement(t, server, away)
@@ -226,14 +232,14 @@ func TestForceLeave(t *testing.T) {
 func TestUnannouncedHostOwnsSubnet(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 1})
-		nodetest.AwaitNil(t, func() error {
-			o := hosts[0].options
-			return Allocate(t.Context(), o.Cluster, o.Kernel.CheckRange, &Host{Name: "dead"})
-		})
-		nodetest.Settle(time.Second)
 		for _, h := range hosts {
-			if owns, err := ownsSubnet(t.Context(), h.options.Cluster, "dead"); err != nil || !owns {
-				t.Errorf("ownsSubnet at %s = %v, %v; want true", h.Name(), owns, err)
+			nodetest.AwaitNil(t, func() error {
+				_, err := Allocate(t.Context(), hosts[0].options.Cluster, h.kernel.CheckRange, &Host{Name: "dead"})
+				return err
+			})
+			nodetest.Settle(time.Second)
+			if owned, err := subnets.Release(t.Context(), h.options.Cluster, "dead"); err != nil || !owned {
+				t.Errorf("Release at %s = %v, %v; want true", h.Name(), owned, err)
 			}
 		}
 	})
@@ -290,6 +296,29 @@ func TestRestore(t *testing.T) {
 	})
 }
 
+// A host that joined after the backup has not reached the restored cluster when a new host joins.
+func TestRestoreSparesAnAbsentHost(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 2})
+		server, absent, fresh := hosts[0], hosts[1], hosts[2]
+		var backup bytes.Buffer
+		_, err := server.Node.Backup(t.Context(), &backup, nil)
+		must(t, err)
+		absent.join()
+		awaitAgreement(t, absent)
+		c.Net.Isolate(absent.Name())
+		must(t, withdrawOwn(t.Context(), server.Node, absent.record()))
+		must(t, server.Node.RemoveKeyspace(t.Context(), SubnetsKeyspace))
+		_, err = server.Node.Restore(t.Context(), &backup, &node.RestoreOptions{Wins: node.WinsBackup})
+		must(t, err)
+		if got := fresh.join(); got == absent.subnet() {
+			t.Fatalf("a new host got %v, which the absent host uses", got)
+		}
+		c.Net.Heal()
+		awaitAgreement(t, absent, fresh)
+	})
+}
+
 // A status command that tests the lock must not keep the daemon from starting, but a
 // second daemon must.
 func TestOneDaemonPerHost(t *testing.T) {
@@ -310,12 +339,12 @@ func TestInit(t *testing.T) {
 		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 2})
 		small := testNetwork
 		small.Range = netip.MustParsePrefix("10.7.0.0/23")
-		must(t, Init(t.Context(), hosts[1].options.Cluster, small))
+		must(t, Init(t.Context(), hosts[1].options.Cluster, small, nil))
 		hosts[0].run()
 		hosts[1].run()
 		awaitAgreement(t, hosts[:2]...)
-		must(t, Init(t.Context(), hosts[1].options.Cluster, small))
-		if err := Init(t.Context(), hosts[1].options.Cluster, testNetwork); !errors.Is(err, client.ErrConflict) {
+		must(t, Init(t.Context(), hosts[1].options.Cluster, small, nil))
+		if err := Init(t.Context(), hosts[1].options.Cluster, testNetwork, nil); !errors.Is(err, client.ErrConflict) {
 			t.Errorf("changing a network that is in use = %v, want ErrConflict", err)
 		}
 		hosts[2].run()
@@ -344,7 +373,7 @@ func TestInitKeepsApplicationData(t *testing.T) {
 			must(t, err)
 			_, err = ks.Put(ctx, test.key, []byte("mine"), nil)
 			must(t, err)
-			if err := Init(ctx, n, testNetwork); (err != nil) != test.refused {
+			if err := Init(ctx, n, testNetwork, nil); (err != nil) != test.refused {
 				t.Errorf("%+v: Init = %v", test, err)
 			}
 			if e, err := ks.Get(ctx, test.key, nil); string(e.Value) != "mine" {

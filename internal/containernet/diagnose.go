@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+	"github.com/meshkv/meshkv/internal/containernet/wireguard"
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
@@ -45,6 +46,10 @@ type HostStatus struct {
 	// Probe is "self", "ok", the code of the problem, or empty if the host was not probed.
 	Probe string  `json:"probe"`
 	RTT   float64 `json:"rtt_ms,omitempty"` // of a packet that fills the MTU
+	Path  *Path   `json:"path,omitempty"`   // nil if the host was not probed, or has no path
+
+	connection client.MemberConnection // of the host's node
+	admitted   bool                    // the WireGuard device has a route to the host
 }
 
 // A Report describes the network as one host sees it.
@@ -64,6 +69,7 @@ type ExamineOptions struct {
 	// Running reports whether this host's daemon runs.
 	Running    bool
 	Prober     Prober
+	WireGuard  WireGuardDevice
 	Containers ContainerProber
 	Runtime    Runtime
 	Catalog    client.ServiceCatalog // provides containers to probe
@@ -82,17 +88,13 @@ func Examine(ctx context.Context, o ExamineOptions) (Report, error) {
 		return r, fmt.Errorf("list members: %w", err)
 	}
 	for _, h := range hosts {
-		s := HostStatus{Host: h, Agent: "unknown"}
-		if i := slices.IndexFunc(members, func(m client.Member) bool { return m.Name == h.Name }); i >= 0 {
-			s.Agent = members[i].Status
-		}
-		r.Hosts = append(r.Hosts, s)
+		r.Hosts = append(r.Hosts, statusOf(h, members))
 		for _, p := range h.Problems {
 			r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, h.Name, h.Name+" reports: "+p, "see 'journalctl -u meshkv-net' on "+h.Name))
 		}
 	}
 	if o.Local != nil {
-		err = r.probe(ctx, o)
+		err = r.probe(ctx, o, statusOf(o.Local.Host, members))
 	}
 	for _, h := range r.Hosts {
 		if h.Probe == "" && (h.Agent == client.MemberLeft || h.Agent == "unknown") {
@@ -108,8 +110,8 @@ func hostDown(h HostStatus) problem.Problem {
 }
 
 // probe checks this host, and then its peers.
-func (r *Report) probe(ctx context.Context, o ExamineOptions) error {
-	self := o.Local.Host
+func (r *Report) probe(ctx context.Context, o ExamineOptions, own HostStatus) error {
+	self := own.Host
 	r.Self = self.Name
 	if o.Local.Evicted != "" {
 		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, self.Name+" has lost its subnet: "+o.Local.Evicted, evictedAction))
@@ -121,9 +123,17 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions) error {
 	if _, up, err := o.Prober.Ping(ctx, self.TunnelAddr(), smallProbe); err != nil {
 		return err
 	} else if !up { // then no probe says anything about a peer
-		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, "the device "+TunnelName+" of "+self.Name+" is missing or does not answer", "start 'meshkv net run', and read its log"))
+		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, "the device "+self.Device()+" of "+self.Name+" is missing or does not answer", "start 'meshkv net run', and read its log"))
 		return nil
 	}
+	var peers []wireguard.Peer
+	if self.WireGuard != nil {
+		var err error
+		if peers, err = o.WireGuard.Peers(); err != nil {
+			return err
+		}
+	}
+	r.findPaths(self, peers)
 	if cause, fix, err := o.Prober.ForwardingBlocked(ctx, self); err != nil {
 		return err
 	} else if cause != "" {
@@ -150,7 +160,7 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions) error {
 			wg.Go(func() {
 				defer func() { <-slots }()
 				p := pinger{Prober: o.Prober}
-				if problems[i] = p.examine(ctx, self, h); p.err == nil && problems[i].Code == "" {
+				if problems[i] = p.examine(ctx, own, h); p.err == nil && problems[i].Code == "" {
 					problems[i], p.err = local.probePeer(h.Host, containers)
 				}
 				if p.err != nil {
@@ -185,17 +195,18 @@ func (p *pinger) reaches(ctx context.Context, to netip.Addr, size int) (replied 
 
 // examine narrows down the cause of a failure with two probes: a small packet to the
 // peer's tunnel, and one that fills the MTU.
-func (p *pinger) examine(ctx context.Context, self Host, peer *HostStatus) problem.Problem {
+func (p *pinger) examine(ctx context.Context, self HostStatus, peer *HostStatus) problem.Problem {
 	if !p.reaches(ctx, peer.TunnelAddr(), smallProbe) {
-		if !p.reaches(ctx, peer.Underlay, smallProbe) && peer.Agent != client.MemberAlive {
+		if peer.Removed || peer.Agent != client.MemberAlive && !p.reaches(ctx, peer.Underlay, smallProbe) {
 			return hostDown(*peer)
 		}
-		return hostProblem(problem.NetVXLAN, peer.Name,
-			fmt.Sprintf("%s is up, but does not answer through the tunnel: the VXLAN port (UDP %d) is probably blocked between %v and %v", peer.Name, self.Network.Port, self.Underlay, peer.Underlay),
-			fmt.Sprintf("allow UDP port %d in both directions, and check that 'meshkv net run' is running on %s", self.Network.Port, peer.Name))
+		return tunnelProblem(self, *peer)
 	}
 
-	mtu := min(self.MTU, peer.MTU)
+	mtu, overhead := min(self.MTU, peer.MTU), vxlan.Overhead
+	if self.WireGuard != nil {
+		overhead = wireguard.Overhead
+	}
 	if !p.reaches(ctx, peer.TunnelAddr(), mtu) {
 		passes, fails := smallProbe, mtu
 		for fails-passes > mtuResolution {
@@ -207,7 +218,7 @@ func (p *pinger) examine(ctx context.Context, self Host, peer *HostStatus) probl
 		}
 		return hostProblem(problem.NetMTU, peer.Name,
 			fmt.Sprintf("wrong MTU: packets of %d bytes reach %s, but those of %d bytes do not", passes, peer.Name, mtu),
-			fmt.Sprintf("raise the MTU between %v and %v to %d, or use 'meshkv net run --mtu %d' on all hosts", self.Underlay, peer.Underlay, mtu+vxlan.Overhead, passes))
+			fmt.Sprintf("raise the MTU between %v and %v to %d, or use 'meshkv net run --mtu %d' on all hosts", self.Underlay, peer.Underlay, mtu+overhead, passes))
 	}
 	peer.RTT = float64(p.rtt.Microseconds()) / 1000
 	if self.MTU != peer.MTU {

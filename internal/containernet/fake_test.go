@@ -6,28 +6,33 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net"
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+	"github.com/meshkv/meshkv/internal/containernet/wireguard"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/node/api"
 )
 
 var testNetwork = Network{Range: netip.MustParsePrefix("10.42.0.0/16"), SubnetBits: 24, VNI: DefaultVNI, Port: DefaultPort}
 
 // A fakeKernel keeps the tunnel's tables in memory.
 type fakeKernel struct {
-	addr netip.Addr
-
 	mu      sync.Mutex // protects the fields below
+	addr    netip.Addr
 	locked  bool
-	tunnel  *vxlan.Tables // nil without a tunnel
-	dropped int           // routes that Apply has deleted
+	tunnel  *vxlan.Tables                     // nil without a VXLAN device
+	sources []netip.Addr                      // from which VXLAN is accepted
+	dropped int                               // routes that Apply has deleted
+	peers   map[wireguard.Key]*wireguard.Peer // nil without a WireGuard device
 }
 
 func (k *fakeKernel) with(f func()) {
@@ -46,19 +51,33 @@ func (k *fakeKernel) Lock(string) (unlock func(), err error) {
 	return func() { k.with(func() { k.locked = false }) }, nil
 }
 
-func (k *fakeKernel) Underlay(string) (netip.Addr, int, error) { return k.addr, 1500, nil }
-func (k *fakeKernel) CheckRange(netip.Prefix) error            { return nil }
-func (k *fakeKernel) Remove(context.Context, Host) error       { return k.RemoveTunnel() }
+func (k *fakeKernel) Underlay(string, bool) (i Interface, err error) {
+	k.with(func() { i = Interface{"eth0", netip.PrefixFrom(k.addr, 24), 1500} })
+	return i, nil
+}
 
-func (k *fakeKernel) RemoveTunnel() error {
-	k.with(func() { k.tunnel = nil })
+func (k *fakeKernel) Admit(_ context.Context, _ Host, sources []netip.Addr) error {
+	k.with(func() { k.sources = sources })
 	return nil
 }
 
-func (k *fakeKernel) Configure(context.Context, Host) ([]string, error) {
+func (k *fakeKernel) CheckRange(netip.Prefix) error      { return nil }
+func (k *fakeKernel) Remove(context.Context, Host) error { return k.RemoveTunnel() }
+
+func (k *fakeKernel) RemoveTunnel() error {
+	k.with(func() { k.tunnel, k.peers = nil, nil })
+	return nil
+}
+
+func (k *fakeKernel) Configure(_ context.Context, h Host, switching bool) ([]string, error) {
 	k.with(func() {
-		if k.tunnel == nil {
+		switch {
+		case h.WireGuard == nil && k.tunnel == nil:
 			k.tunnel = new(vxlan.NewTables())
+		case h.WireGuard != nil && k.peers == nil:
+			k.peers = map[wireguard.Key]*wireguard.Peer{}
+		case h.WireGuard != nil && !switching:
+			k.tunnel = nil
 		}
 	})
 	return nil, nil
@@ -177,20 +196,24 @@ type testHost struct {
 	kernel  *fakeKernel
 	runtime *fakeRuntime
 	options Options
+	token   string                     // for the agent, in a secured cluster
+	socket  atomic.Pointer[api.Server] // the agent's Unix socket
 
 	cancel context.CancelFunc
 	done   chan struct{} // closed when the daemon has returned err
 	err    error
 }
 
-func newHost(t *testing.T, m *nodetest.Machine, number int) *testHost {
+func newHost(t *testing.T, m *nodetest.Machine, number int, token string) *testHost {
 	h := &testHost{
-		Machine: m, t: t, cancel: func() {}, done: make(chan struct{}),
+		Machine: m, t: t, token: token, cancel: func() {}, done: make(chan struct{}),
 		kernel: &fakeKernel{addr: netip.AddrFrom4([4]byte{192, 0, 2, byte(number)})}, runtime: &fakeRuntime{events: make(chan struct{}, 1)},
 	}
 	close(h.done)
 	h.options = Options{
 		Kernel: h.kernel, Runtime: h.runtime, Bridge: h.runtime, Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)).With("host", m.Name()),
+		Underlay: "eth0", WireGuard: fakeWireGuard{h.kernel}, Agent: h,
+		Connect:  func(context.Context) error { return nil },
 		Ready:    func(Host) {},
 		ServeDNS: func(ctx context.Context, _ Host, _ func()) error { <-ctx.Done(); return nil },
 	}
@@ -201,16 +224,38 @@ func newHost(t *testing.T, m *nodetest.Machine, number int) *testHost {
 
 // connect makes m the host's agent.
 func (h *testHost) connect(m *nodetest.Machine) {
-	c := m.Client(nil)
+	c := m.Client(&client.DialOptions{AccessToken: h.token})
 	h.Machine, h.options.Cluster, h.options.Catalog = m, c, c.Services()
+	h.openSocket()
+}
+
+func (h *testHost) openSocket() {
+	h.socket.Store(h.Node.API().For(api.Visit{Local: &net.UnixAddr{Net: "unix"}}))
+}
+
+// Start starts the agent.
+func (h *testHost) Start() {
+	h.Machine.Start()
+	h.openSocket()
+}
+
+func (h *testHost) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
+	return h.socket.Load().Call(ctx, c)
+}
+func (h *testHost) Watch(ctx context.Context, c *client.Call) (client.Watch, error) {
+	return h.socket.Load().Watch(ctx, c)
 }
 
 // newHosts forms a cluster with a network. No daemon runs yet.
 func newHosts(t *testing.T, c *nodetest.Cluster, shape nodetest.Shape) (hosts []*testHost) {
-	for i, m := range c.Form(shape) {
-		hosts = append(hosts, newHost(t, m, i+1))
+	machines, token := c.Form(shape), ""
+	if shape.Secured {
+		token = machines[0].AdminToken()
 	}
-	must(t, Init(t.Context(), hosts[0].Node, testNetwork))
+	for i, m := range machines {
+		hosts = append(hosts, newHost(t, m, i+1, token))
+	}
+	must(t, Init(t.Context(), hosts[0].Node, testNetwork, nil))
 	nodetest.AwaitVoters(t, SubnetsKeyspace, shape.Servers, hosts[0].Machine)
 	return hosts
 }
@@ -227,6 +272,10 @@ func (h *testHost) run() {
 	if !h.Running() {
 		h.Start()
 	}
+	h.runDaemon()
+}
+
+func (h *testHost) runDaemon() {
 	if !wait.Closed(h.done) {
 		return
 	}

@@ -3,6 +3,7 @@ package containernet
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"net/netip"
@@ -11,10 +12,12 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+	"github.com/meshkv/meshkv/internal/containernet/wireguard"
+	"github.com/meshkv/meshkv/internal/services/subnets"
+	"github.com/meshkv/meshkv/trust"
 )
 
-// hostPrefix precedes the host's name in the key of its record.
-const hostPrefix = "hosts/"
+const hostPrefix = subnets.HostPrefix
 
 // The range of a container's MTU.
 const (
@@ -30,13 +33,60 @@ type Host struct {
 	Network  Network      `json:"network"`
 	Subnet   netip.Prefix `json:"subnet"`
 	Token    uint64       `json:"token"`    // allocation token of Subnet
-	Underlay netip.Addr   `json:"underlay"` // address of the host's tunnel endpoint
+	Underlay netip.Addr   `json:"underlay"` // address at which other hosts reach the tunnel
 	MTU      int          `json:"mtu"`      // of the tunnel and the containers
 	Runtime  string       `json:"runtime"`
 	Problems []string     `json:"problems,omitempty"` // what the host's daemon currently fails to do
+
+	// Version 0.3 lacks the remaining fields.
+
+	Local       netip.Prefix      `json:"local,omitzero"`       // address of Interface; not Underlay if NAT maps that to it
+	Interface   string            `json:"interface,omitempty"`  // the interface that carries the tunnel
+	Level       int               `json:"level,omitempty"`      // protocol level that both the daemon and its agent support
+	WireGuard   *WireGuardInfo    `json:"wireguard,omitempty"`  // nil with VXLAN; never modified
+	Attestation trust.Attestation `json:"attestation,omitzero"` // of the statement, with WireGuard in a secured cluster
+	Removed     bool              `json:"removed,omitempty"`    // force-leave could not free the subnet; set by subnets.Release
 }
 
-// TunnelAddr returns the address of the host's VXLAN device, the first of its subnet.
+// WireGuardInfo is the part of a record that only WireGuard needs.
+type WireGuardInfo struct {
+	Key   wireguard.Key `json:"key"` // public
+	Port  int           `json:"port"`
+	Links []int         `json:"links,omitempty"` // the index in the range of each subnet that the host reaches without a relay
+}
+
+// statement returns a hash of the fields that the host signs. Other versions verify it, so
+// it must never change. h.WireGuard must not be nil.
+func (h Host) statement() string {
+	w := h.WireGuard
+	return fmt.Sprintf("meshkv net host 1 %x", sha256.Sum256(fmt.Appendf(nil, "%q %v %v %d %v %v %x %d %v",
+		h.Name, h.Network.Range, h.Subnet, h.Token, h.Underlay, h.Local, w.Key[:], w.Port, w.Links)))
+}
+
+func (h Host) tunnel() Tunnel {
+	if h.WireGuard == nil {
+		return Tunnel{Kind: VXLAN}
+	}
+	return Tunnel{WireGuard, h.WireGuard.Port}
+}
+
+// Device returns the name of the host's tunnel device.
+func (h Host) Device() string {
+	if h.WireGuard == nil {
+		return TunnelName
+	}
+	return WireGuardName
+}
+
+// index returns the position of the host's subnet in the range.
+func (h Host) index() int {
+	return int((firstOf(h.Subnet) - firstOf(h.Network.Range)) / h.Network.subnetSize())
+}
+
+// LocalAddr returns the address from which the host sends through the underlay.
+func (h Host) LocalAddr() netip.Addr { return cmp.Or(h.Local.Addr(), h.Underlay) }
+
+// TunnelAddr returns the address of the host's tunnel device, the first of its subnet.
 func (h Host) TunnelAddr() netip.Addr { return h.Subnet.Addr() }
 
 // Gateway returns the address of the host's bridge, which also serves DNS.
@@ -47,7 +97,8 @@ func (h Host) MAC() vxlan.MAC { return vxlan.DeriveMAC(h.Name) }
 
 // valid reports whether h describes a usable subnet of a usable network.
 func (h Host) valid() bool {
-	return h.Name != "" && h.Network.Validate() == nil && h.Underlay.Is4() && h.MTU >= MinMTU && h.MTU <= MaxMTU &&
+	return h.Name != "" && h.Network.Validate() == nil && h.Underlay.Is4() && h.LocalAddr().Is4() && h.tunnel().Validate() == nil &&
+		h.MTU >= MinMTU && h.MTU <= MaxMTU &&
 		h.Subnet == h.Subnet.Masked() && h.Subnet.Bits() == h.Network.SubnetBits && h.Network.Range.Contains(h.Subnet.Addr())
 }
 

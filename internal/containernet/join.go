@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -14,11 +13,14 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/internal/containernet/vxlan"
 )
 
-// maxRaces bounds how often other hosts may allocate the chosen subnet first.
-const maxRaces = 4096
+const (
+	// maxRaces bounds how often other hosts may allocate the chosen subnet first.
+	maxRaces = 4096
+	// agentTimeout is how long a host that has a subnet waits for its agent before it starts without it.
+	agentTimeout = 2 * time.Second
+)
 
 // join returns the host's state. It allocates a subnet unless one is stored on disk.
 func join(ctx context.Context, o Options) (State, error) {
@@ -35,33 +37,56 @@ func join(ctx context.Context, o Options) (State, error) {
 	case !isNew && s.Runtime.Kind != o.Runtime.Spec().Kind && s.Runtime.Path != o.Runtime.Spec().Path: // 0.3.0 took podman-docker for Docker
 		return s, fmt.Errorf("%w: this host joined the network with %s; to switch to %s, run 'meshkv net leave' first", client.ErrConflict, s.Runtime.Kind, o.Runtime.Spec().Kind)
 	}
-	var node client.Member
-	if err := retry(ctx, o, "waiting for the agent", func(ctx context.Context) (err error) {
-		node, err = localMember(ctx, o.Cluster)
-		return err
-	}); err != nil {
-		return s, err
+	// A host that has a subnet restores its network even if the agent does not start.
+	limited := ctx
+	if !isNew {
+		var cancel context.CancelFunc
+		limited, cancel = context.WithTimeout(ctx, agentTimeout)
+		defer cancel()
 	}
-	if !isNew && s.Host.Name != node.Name {
-		return s, fmt.Errorf("%w: the subnet in %s belongs to node %s, but the agent is %s; if this machine was renamed or cloned, run 'meshkv net leave' first",
-			client.ErrConflict, o.Dir, s.Host.Name, node.Name)
+	node, err := awaitAgent(limited, o, s.Host.Name)
+	if err != nil && (isNew || limited.Err() == nil) {
+		return s, err
 	}
 	s.Runtime = o.Runtime.Spec()
-	s.Host.Name, s.Host.Runtime = node.Name, s.Runtime.Kind
-	if err := chooseUnderlay(o, node, &s.Host); err != nil {
+	s.Host.Name, s.Host.Runtime = cmp.Or(s.Host.Name, node.Name), s.Runtime.Kind
+	if err := chooseUnderlay(o, node.Addr, &s.Host); err != nil {
 		return s, err
 	}
+	tunnel := s.Host.tunnel()
 	if isNew {
 		if _, err := containersOf(ctx, o.Runtime); err != nil { // fail before allocating
 			return s, err
 		}
-		if err := retry(ctx, o, "waiting to allocate a subnet", func(ctx context.Context) error {
-			return Allocate(ctx, o.Cluster, o.Kernel.CheckRange, &s.Host)
+		if err := retry(ctx, o, "waiting to allocate a subnet", func(ctx context.Context) (err error) {
+			tunnel, err = Allocate(ctx, o.Cluster, o.Kernel.CheckRange, &s.Host)
+			return err
 		}); err != nil {
 			return s, err
 		}
 	}
+	if err := useTunnel(o, tunnel, &s.Host); err != nil {
+		return s, err
+	}
 	return s, s.save(o.Dir)
+}
+
+// errRenamed means that the state directory belongs to another node than the agent.
+var errRenamed = errors.New("if this machine was renamed or cloned, run 'meshkv net leave' first")
+
+// awaitAgent waits for the agent, and checks that it has the given name, if that is not empty.
+func awaitAgent(ctx context.Context, o Options, name string) (node client.Member, err error) {
+	if err := o.Connect(ctx); err != nil {
+		return node, err
+	}
+	err = retry(ctx, o, "waiting for the agent", func(ctx context.Context) (err error) {
+		node, err = localMember(ctx, o.Cluster)
+		return err
+	})
+	if err == nil && name != "" && name != node.Name {
+		err = fmt.Errorf("%w: the subnet in %s belongs to node %s, but the agent is %s; %w", client.ErrConflict, o.Dir, name, node.Name, errRenamed)
+	}
+	return node, err
 }
 
 // localMember returns the member that serves c.
@@ -81,48 +106,37 @@ func localMember(ctx context.Context, c client.Cluster) (client.Member, error) {
 	return members[i], nil
 }
 
-// chooseUnderlay sets the underlay address and the MTU of h.
-func chooseUnderlay(o Options, node client.Member, h *Host) error {
-	advertised, _, _ := net.SplitHostPort(node.Addr)
-	addr, mtu, err := o.Kernel.Underlay(cmp.Or(o.Underlay, advertised))
-	if err != nil {
-		return fmt.Errorf("%w: choose the tunnel endpoint: %w; select the address or interface at which other hosts reach this one with --underlay", client.ErrBadRequest, err)
-	}
-	limit := min(mtu-vxlan.Overhead, MaxMTU)
-	h.Underlay, h.MTU = addr, cmp.Or(o.MTU, limit)
-	if h.MTU < MinMTU || h.MTU > limit {
-		return fmt.Errorf("%w: the MTU must be between %d and %d, because the interface of %v has MTU %d and VXLAN needs %d bytes",
-			client.ErrBadRequest, MinMTU, limit, addr, mtu, vxlan.Overhead)
-	}
-	return nil
-}
-
 // Allocate makes one attempt to allocate a subnet to h.Name, and stores the result in h. It
-// first passes the network's range to checkRange, and returns any error from it.
-func Allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefix) error, h *Host) error {
+// first passes the network's range to checkRange, and returns any error from it. It also
+// returns the network's tunnel.
+func Allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefix) error, h *Host) (t Tunnel, err error) {
 	// An agent that is still joining may not know which subnets are announced.
 	if status, err := c.Status(ctx); err != nil {
-		return err
+		return t, err
 	} else if !status.Ready {
-		return fmt.Errorf("%w: %s", client.ErrJoining, strings.Join(status.NotReady, "; "))
+		return t, fmt.Errorf("%w: %s", client.ErrJoining, strings.Join(status.NotReady, "; "))
 	}
 	p, err := readPool(ctx, c)
 	if err != nil {
-		return err
+		return t, err
 	}
 	if err := checkRange(p.network.Range); err != nil {
-		return err
+		return t, err
 	}
 	hosts, err := Hosts(ctx, c)
 	if err != nil {
-		return err
+		return t, err
+	}
+	info, err := c.StrongInfo(ctx, SubnetsKeyspace)
+	if err != nil {
+		return t, err
 	}
 	h.Network = p.network
-	if h.Subnet, err = p.choose(h.Name, hosts); err != nil {
-		return err
+	if h.Subnet, err = p.choose(h.Name, hosts, info.Revision > epochRevision); err != nil {
+		return t, err
 	}
 	h.Token, err = p.claim(ctx, *h)
-	return err
+	return p.tunnel, err
 }
 
 // retry calls attempt until it succeeds, fails permanently, or ctx is done. It logs msg

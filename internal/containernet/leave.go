@@ -75,9 +75,11 @@ func Leave(ctx context.Context, o Options) (nodeName string, err error) {
 			return "", err
 		}
 	}
-	// If the process dies between these two steps, the daemon only reclaims the subnet.
-	if err := errors.Join(os.Remove(marker), os.Remove(filepath.Join(o.Dir, stateFile))); err != nil {
-		return "", err
+	// If the process dies between these steps, the daemon only reclaims the subnet.
+	for _, name := range []string{rosterFile, keyFile, leavingFile, stateFile} {
+		if err := os.RemoveAll(filepath.Join(o.Dir, name)); err != nil {
+			return "", err
+		}
 	}
 	return node.Name, durable.SyncDir(o.Dir)
 }
@@ -123,5 +125,12 @@ func withdrawOwn(ctx context.Context, c client.Cluster, self Host) error {
 	if err != nil || slices.ContainsFunc(hosts, func(h Host) bool { return h.Name == self.Name && h.Subnet != self.Subnet && h.Token > self.Token }) {
 		return err
 	}
-	return withdraw(ctx, c, self.Name)
+	ks, err := c.Keyspace(ctx, HostsKeyspace)
+	if err == nil {
+		_, err = ks.Delete(ctx, hostPrefix+self.Name, nil)
+	}
+	if err != nil {
+		return fmt.Errorf("withdraw the routes to %s: %w", self.Name, err)
+	}
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+	"github.com/meshkv/meshkv/internal/containernet/wireguard"
 )
 
 // ErrLocked means that another process, normally the daemon, uses the state directory.
@@ -15,22 +16,32 @@ var ErrLocked = errors.New("'meshkv net run' is already running on this host")
 type Kernel interface {
 	// Lock creates and locks the state directory, or returns ErrLocked.
 	Lock(dir string) (unlock func(), err error)
-	// Underlay resolves an interface name or a local address to an IPv4 address and
-	// the MTU of its interface.
-	Underlay(nameOrAddr string) (addr netip.Addr, mtu int, err error)
+	// Underlay resolves an interface name or a local address. If mapped is true, it also
+	// accepts an address that NAT maps to this host. It is safe for concurrent use.
+	Underlay(nameOrAddr string, mapped bool) (Interface, error)
 	// CheckRange returns an error if r overlaps a route that the network did not create.
 	CheckRange(r netip.Prefix) error
 	// Configure creates or repairs the tunnel device and the firewall rules of h, and
-	// describes the changes that it made.
-	Configure(ctx context.Context, h Host) (changes []string, err error)
-	// Tables reads the tunnel's entries.
+	// describes the changes that it made. It deletes the device of the other kind of tunnel,
+	// unless the host is switching.
+	Configure(ctx context.Context, h Host, switching bool) (changes []string, err error)
+	// Tables reads the entries of the VXLAN device.
 	Tables() (vxlan.Tables, error)
-	// Apply changes the tunnel's entries. It continues after a change fails.
+	// Apply changes these entries. It continues after a change fails.
 	Apply(vxlan.Changes) error
-	// RemoveTunnel deletes the tunnel device, if it exists.
+	// Admit drops the network's VXLAN packets unless they come from one of the sources.
+	Admit(ctx context.Context, h Host, sources []netip.Addr) error
+	// RemoveTunnel deletes the tunnel devices, if they exist.
 	RemoveTunnel() error
 	// Remove deletes everything that Configure created, and the bridge.
 	Remove(ctx context.Context, h Host) error
+}
+
+// A WireGuardDevice is the device that Kernel.Configure creates; see [wireguard.Device].
+type WireGuardDevice interface {
+	Listen(private wireguard.Key, port int) error
+	Peers() ([]wireguard.Peer, error)
+	Apply(wireguard.Plan) error
 }
 
 // The supported container runtimes.

@@ -2,13 +2,13 @@
 //
 // Each host owns one subnet of the network's range, and the container runtime assigns
 // addresses within that subnet by itself. Hosts route to each other's subnets over
-// VXLAN.
+// a [Tunnel], which is VXLAN or WireGuard.
 //
 // A host allocates its subnet once, from a pool in a strong keyspace, and stores it on
 // disk ([State]). It announces the subnet as a [Host] record in an eventual keyspace,
 // from which every other host derives its routes. Only allocating and freeing a subnet
 // therefore need a quorum. Neither the allocation nor the record expires: only [Leave]
-// and [Release] delete them.
+// and subnets.Release delete them.
 //
 // If two hosts claim one subnet, the higher allocation token wins everywhere, and the
 // other host stops with [ErrEvicted].
@@ -24,19 +24,21 @@ import (
 	"net/netip"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/services/subnets"
 )
 
 // The keyspaces of the network.
 const (
-	HostsKeyspace   = "overlay"         // eventual: one Host record per host
-	SubnetsKeyspace = "overlay-subnets" // strong: the Network, and the pool of subnets
+	HostsKeyspace   = subnets.HostsKeyspace // eventual: one Host record per host
+	SubnetsKeyspace = subnets.PoolKeyspace  // strong: the Network, and the pool of subnets
 )
 
 // Names of the objects that each host creates.
 const (
-	NetworkName = "meshkv"    // the runtime's network
-	BridgeName  = "meshkv0"   // the bridge that the runtime attaches containers to
-	TunnelName  = "meshkv-vx" // the VXLAN device
+	NetworkName   = "meshkv"    // the runtime's network
+	BridgeName    = "meshkv0"   // the bridge that the runtime attaches containers to
+	TunnelName    = "meshkv-vx" // the VXLAN device
+	WireGuardName = "meshkv-wg" // the WireGuard device
 )
 
 // Defaults and limits of a [Network].

@@ -1,6 +1,7 @@
 package containernet
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,11 +11,16 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/containernet/wireguard"
 )
 
 const (
-	stateFile   = "state.json"
-	stateFormat = 1
+	stateFile = "state.json"
+	// A host with WireGuard writes a format that version 0.3 refuses, because that version
+	// would send its traffic in clear text.
+	vxlanFormat, stateFormat = 1, 2
+	// keyFile holds the host's private WireGuard key.
+	keyFile = "wireguard.key"
 	// leavingFile exists from the start to the end of Leave. It makes the daemon exit.
 	leavingFile = "leaving"
 )
@@ -53,7 +59,9 @@ func LoadState(dir string) (State, error) {
 
 // save replaces the state in dir atomically.
 func (s State) save(dir string) error {
-	s.Format, s.Host.Problems = stateFormat, nil
+	if s.Format, s.Host.Problems = stateFormat, nil; s.Host.WireGuard == nil {
+		s.Format = vxlanFormat
+	}
 	text, err := json.MarshalIndent(s, "", "\t")
 	if err == nil {
 		err = durable.ReplaceFile(filepath.Join(dir, stateFile), append(text, '\n'))
@@ -62,6 +70,24 @@ func (s State) save(dir string) error {
 		return fmt.Errorf("save the subnet: %w", err)
 	}
 	return nil
+}
+
+// loadKey returns the host's WireGuard key pair, which it creates on first use.
+func loadKey(dir string) (private, public wireguard.Key, err error) {
+	path := filepath.Join(dir, keyFile)
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		rand.Read(private[:])
+		text, _ = private.MarshalText()
+		err = durable.ReplaceFile(path, text)
+	}
+	if err != nil {
+		return private, public, fmt.Errorf("load the WireGuard key: %w", err)
+	}
+	if private.UnmarshalText(text) != nil {
+		return private, public, fmt.Errorf("%s is damaged; delete it, and 'meshkv net run' creates a new key", path)
+	}
+	return private, private.Public(), nil
 }
 
 // leaving reports whether Leave has started and not finished.

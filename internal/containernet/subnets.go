@@ -1,23 +1,25 @@
 package containernet
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/services/subnets"
 )
 
 const (
-	networkKey = "network" // holds the Network in SubnetsKeyspace
-	poolName   = "subnets" // integers are IPv4 addresses, and labels are host names
+	networkKey, poolName = subnets.NetworkKey, subnets.PoolName
 
-	// releaseTimeout limits Release. It is half of a client's default timeout.
-	releaseTimeout = 5 * time.Second
+	// epochRevision is below every revision of a keyspace that was restored or recovered,
+	// whose revisions start at the time in microseconds, and above those of all others.
+	epochRevision = 1e14
 )
 
 // ErrNoNetwork means that [Init] has not been called. It matches client.ErrNotFound.
@@ -29,8 +31,14 @@ var errRaced = errors.New("another host allocated the subnet first")
 // Init creates the network. It is idempotent, and needs a quorum. Init replaces a
 // network with other settings only if no host has a subnet. It fails if an application
 // already uses the keys that the network needs.
-func Init(ctx context.Context, c client.Cluster, n Network) error {
-	if err := n.Validate(); err != nil {
+//
+// Unless t is nil or *t is zero, Init also selects that tunnel, which switches the hosts of an
+// existing network. It then stores the tunnel that is in effect in *t.
+func Init(ctx context.Context, c client.Cluster, n Network, t *Tunnel) error {
+	if t == nil {
+		t = &Tunnel{}
+	}
+	if err := cmp.Or(n.Validate(), t.Validate()); err != nil {
 		return err
 	}
 	hosts, foreign, err := listRecords(ctx, c)
@@ -72,6 +80,10 @@ func Init(ctx context.Context, c client.Cluster, n Network) error {
 	if err := strong.Allocator(poolName).Define(ctx, 0, 1<<32-1); err != nil {
 		return fmt.Errorf("create the pool of subnets: %w", err)
 	}
+	// The tunnel comes first, so that no waiting host joins with another one.
+	if *t, err = setTunnel(ctx, c, strong, *t, hosts); err != nil {
+		return err
+	}
 	value, err := json.Marshal(n)
 	if err == nil {
 		_, err = strong.Put(ctx, networkKey, value, &put)
@@ -83,6 +95,7 @@ func Init(ctx context.Context, c client.Cluster, n Network) error {
 type pool struct {
 	client.Allocator
 	network Network
+	tunnel  Tunnel
 	version client.Version // of networkKey
 	blocks  []client.Allocation
 }
@@ -103,6 +116,9 @@ func readPool(ctx context.Context, c client.Cluster) (*pool, error) {
 	if json.Unmarshal(e.Value, &p.network) != nil || p.network.Validate() != nil {
 		return nil, fmt.Errorf("%s/%s does not describe a network; move the key elsewhere, and repeat 'meshkv net init'", SubnetsKeyspace, networkKey)
 	}
+	if p.tunnel, err = readTunnel(ctx, strong); err != nil {
+		return nil, err
+	}
 	if p.blocks, err = p.List(ctx); err != nil {
 		return nil, fmt.Errorf("list subnets: %w", err)
 	}
@@ -113,7 +129,11 @@ func readPool(ctx context.Context, c client.Cluster) (*pool, error) {
 // already has, if it lost its state or never saw the reply to its allocation. Otherwise
 // it is the lowest subnet that is neither allocated nor announced. Announcements count
 // because a pool that was restored from a backup lacks later allocations.
-func (p *pool) choose(name string, hosts []Host) (netip.Prefix, error) {
+//
+// The owners of those allocations may not have reached this host yet, and they hold exactly
+// the lowest free subnets. A restored pool is therefore searched downward from its upper half.
+// The start depends on the name, so that a second restore does not repeat the order.
+func (p *pool) choose(name string, hosts []Host, restored bool) (netip.Prefix, error) {
 	taken := map[uint64]bool{}
 	var own []uint64
 	for _, h := range hosts {
@@ -135,7 +155,11 @@ func (p *pool) choose(name string, hosts []Host) (netip.Prefix, error) {
 			return p.network.subnetAt(first), nil
 		}
 	}
-	for i := range uint64(p.network.Capacity()) {
+	count := uint64(p.network.Capacity())
+	for i := range count {
+		if restored {
+			i = (2*count - 1 - uint64(crc32.ChecksumIEEE([]byte(name)))%(count/2) - i) % count
+		}
 		if first := firstOf(p.network.Range) + i*p.network.subnetSize(); !taken[first] {
 			return p.network.subnetAt(first), nil
 		}
@@ -176,81 +200,6 @@ func (p *pool) claim(ctx context.Context, h Host) (uint64, error) {
 func (p *pool) free(ctx context.Context, b client.Allocation) error {
 	if err := p.Free(ctx, b.First, b.Token); err != nil && !errors.Is(err, client.ErrNotHeld) {
 		return fmt.Errorf("free %v: %w", p.network.subnetAt(b.First), err)
-	}
-	return nil
-}
-
-// Release takes a host that force-leave has removed out of the network, and reports whether
-// the host had a subnet. It implements node.Config.AfterForceLeave. If the host has announced
-// a subnet and there is no quorum, Release fails and changes nothing.
-//
-// A host that returns reclaims its subnet, unless another host has received it.
-func Release(ctx context.Context, c client.Cluster, name string) (owned bool, err error) {
-	timeout := releaseTimeout
-	if deadline, ok := ctx.Deadline(); ok { // the caller must still learn that the member was removed
-		timeout = min(timeout, time.Until(deadline)/2)
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	if owned, err = ownsSubnet(ctx, c, name); owned {
-		err = remove(ctx, c, name)
-	}
-	if err != nil {
-		return owned, fmt.Errorf("the node is no longer a member, but its container subnet, if any, was not freed; repeat force-leave later: %w", err)
-	}
-	return owned, nil
-}
-
-// ownsSubnet reports whether the named host has a subnet. It needs no quorum; but with one,
-// it also finds a host that died between allocating and announcing its subnet.
-func ownsSubnet(ctx context.Context, c client.Cluster, name string) (bool, error) {
-	// In a cluster without a network, force-leave must not depend on any other node.
-	keyspaces, err := c.Keyspaces(ctx)
-	if !slices.ContainsFunc(keyspaces, func(k client.KeyspaceInfo) bool { return k.Name == SubnetsKeyspace }) {
-		return false, err
-	}
-	hosts, err := Hosts(ctx, c)
-	if err != nil {
-		return false, err
-	}
-	if slices.ContainsFunc(hosts, func(h Host) bool { return h.Name == name }) {
-		return true, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, optionalReadTimeout)
-	defer cancel()
-	p, err := readPool(ctx, c)
-	return err == nil && slices.ContainsFunc(p.blocks, func(b client.Allocation) bool { return b.Label == name }), nil
-}
-
-// remove frees the subnet of the named host, and deletes its record, which removes the
-// routes to it. Without a quorum it fails and changes nothing.
-func remove(ctx context.Context, c client.Cluster, name string) error {
-	p, err := readPool(ctx, c)
-	if errors.Is(err, ErrNoNetwork) {
-		p = &pool{}
-	} else if err != nil {
-		return err
-	}
-	// Delete the record last. A live host reacts to the deletion by checking the pool,
-	// so it then reclaims its subnet at once instead of after confirmInterval.
-	for _, b := range p.blocks {
-		if b.Label == name {
-			if err := p.free(ctx, b); err != nil {
-				return err
-			}
-		}
-	}
-	return withdraw(ctx, c, name)
-}
-
-// withdraw deletes the record of the named host.
-func withdraw(ctx context.Context, c client.Cluster, name string) error {
-	ks, err := c.Keyspace(ctx, HostsKeyspace)
-	if err == nil {
-		_, err = ks.Delete(ctx, hostPrefix+name, nil)
-	}
-	if err != nil {
-		return fmt.Errorf("withdraw the routes to %s: %w", name, err)
 	}
 	return nil
 }

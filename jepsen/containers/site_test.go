@@ -60,11 +60,12 @@ type site struct {
 	t       testing.TB
 	sw      netlab.Switch
 	outside netlab.Namespace
+	router  netip.Addr // the address of outside, which ends in 254
 	hosts   []*host
 }
 
 func newSite(t testing.TB) *site {
-	s := &site{t: t, sw: netlab.Switch{Namespace: newNamespace()}, outside: newNamespace()}
+	s := &site{t: t, sw: netlab.Switch{Namespace: newNamespace()}, outside: newNamespace(), router: gateway}
 	must(t, s.sw.Create())
 	must(t, s.outside.Create())
 	must(t, s.sw.Plug(netlab.Port{Name: "outside", Inside: s.outside, Link: "eth0", Addr: netip.PrefixFrom(gateway, 24)}))
@@ -104,7 +105,9 @@ type host struct {
 
 // addBare boots a host without an agent.
 func (s *site) addBare(name, runtime string) *host {
-	h := &host{t: s.t, site: s, name: name, runtime: runtime, addr: netip.AddrFrom4([4]byte{198, 51, 100, byte(len(s.hosts) + 1)}), disk: s.t.TempDir()}
+	addr := s.router.As4()
+	addr[3] = byte(len(s.hosts) + 1)
+	h := &host{t: s.t, site: s, name: name, runtime: runtime, addr: netip.AddrFrom4(addr), disk: s.t.TempDir()}
 	s.hosts = append(s.hosts, h)
 	s.t.Cleanup(func() {
 		h.powerOff()
@@ -159,7 +162,7 @@ func (h *host) boot() {
 	h.ns = newNamespace()
 	must(h.t, h.ns.Create())
 	mac := net.HardwareAddr(append([]byte{2, 0}, h.addr.AsSlice()...))
-	must(h.t, h.site.sw.Plug(netlab.Port{Name: h.name, Inside: h.ns, Link: "eth0", Addr: netip.PrefixFrom(h.addr, 24), MAC: mac, Gateway: gateway}))
+	must(h.t, h.site.sw.Plug(netlab.Port{Name: h.name, Inside: h.ns, Link: "eth0", Addr: netip.PrefixFrom(h.addr, 24), MAC: mac, Gateway: h.site.router}))
 	h.init = exec.Command("sh", "-c", bootScript, "init", h.disk, gateway.String())
 	h.init.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWPID}
 	h.init.Stderr = os.Stderr

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/internal/containernet"
+	subnetpool "github.com/meshkv/meshkv/internal/services/subnets"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
 )
@@ -48,7 +49,7 @@ func subnets() Workload {
 			if err := s.Await(ctx, s.Nodes[:1], finishTimeout, "create the network", func(n Node) (bool, error) {
 				c, err := n.Client(ctx)
 				if err == nil {
-					err = containernet.Init(ctx, c, network)
+					err = containernet.Init(ctx, c, network, nil)
 				}
 				return err == nil, err
 			}); err != nil {
@@ -90,7 +91,7 @@ func (s *Site) allocateSubnet(ctx context.Context, id int, at Node, name string)
 		h := containernet.Host{Name: name}
 		c, err := at.Client(ctx)
 		if err == nil {
-			err = containernet.Allocate(ctx, c, func(netip.Prefix) error { return nil }, &h)
+			_, err = containernet.Allocate(ctx, c, func(netip.Prefix) error { return nil }, &h)
 		}
 		return subnetGrant{h.Subnet.String(), h.Token}, OutcomeOf(err), err
 	})
@@ -100,7 +101,7 @@ func (s *Site) freeSubnet(ctx context.Context, id int, at Node, name string) {
 	s.record(ctx, history.Op{Client: id, Node: at.String(), Name: freeOp, Key: name}, nil, func() (any, history.Outcome, error) {
 		c, err := at.Client(ctx)
 		if err == nil {
-			_, err = containernet.Release(ctx, c, name)
+			_, err = subnetpool.Release(ctx, c, name)
 		}
 		return nil, OutcomeOf(err), err
 	})

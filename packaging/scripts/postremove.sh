@@ -5,16 +5,18 @@ set -e
 # remove_network undoes what "meshkv net run" did to this host. The binary is gone by now, and so may the cluster be.
 remove_network() {
 	rm -f /etc/cni/net.d/10-meshkv.conflist
-	if [ -e /sys/class/net/meshkv-vx ]; then
-		ip link delete meshkv-vx || echo "meshkv: the device meshkv-vx remains until the next reboot"
-	fi
-	for table in filter nat; do
+	for device in meshkv-vx meshkv-wg; do
+		[ ! -e /sys/class/net/$device ] || ip link delete $device || echo "meshkv: the device $device remains until the next reboot"
+	done
+	for table in filter nat mangle raw; do
 		for parent in $(iptables -w -t $table -S | sed -n 's/^-N MESHKV-//p'); do
 			iptables -w -t $table -D "$parent" -j "MESHKV-$parent" || true # a firewall may have flushed the parent
 			{ iptables -w -t $table -F "MESHKV-$parent" && iptables -w -t $table -X "MESHKV-$parent"; } ||
 				echo "meshkv: the chain MESHKV-$parent remains until the next reboot"
 		done
 	done
+	iptables -w -S FORWARD | sed -n 's/^-A \(FORWARD .* meshkv0 .*-j ACCEPT\)$/-D \1/p' | grep ' -[sd] ' | xargs -r -L1 iptables -w || true
+	nft delete table ip meshkv 2>/dev/null || true # only hosts with an engine and nft have it
 	echo "meshkv: this host had not left the container network. To free its subnet, run 'meshkv force-leave NODE' on another host."
 	echo "meshkv: if it runs Docker or podman, also run 'docker network rm meshkv' or 'podman network rm meshkv'."
 }

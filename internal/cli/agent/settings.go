@@ -14,7 +14,6 @@ import (
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
-	"github.com/meshkv/meshkv/internal/containernet"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -205,7 +204,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 		Init: s.Init, Authority: s.Authority, CertNames: s.CertNames, Insecure: s.Insecure,
 		Server: s.Server, BootstrapServers: s.BootstrapServers, LogStore: s.LogStore,
 		ReapAfter: s.ReapAfter, LeaveOnStop: s.LeaveOnTerminate, Logger: log,
-		AfterForceLeave: containernet.Release, SparseMetrics: s.SparseMetrics,
+		SparseMetrics: s.SparseMetrics,
 	}
 	if s.Etcd.Addr != "" {
 		cfg.StrongKeyspaces = []string{s.Etcd.Keyspace}

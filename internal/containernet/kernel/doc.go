@@ -1,4 +1,4 @@
-// Package kernel configures a Linux host for the container network: the VXLAN device
+// Package kernel configures a Linux host for the container network: the tunnel device
 // over netlink, and the firewall with iptables. It also sends the probes of "meshkv net
 // status". It acts on the network namespace of the process.
 package kernel
@@ -6,6 +6,7 @@ package kernel
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/netip"
 
@@ -14,6 +15,9 @@ import (
 
 // ErrUnsupported is returned by Open on other systems than Linux.
 var ErrUnsupported = errors.New("the container network needs Linux")
+
+// UserspaceCommand is the subcommand of "meshkv net" that Configure starts if the kernel has no WireGuard.
+const UserspaceCommand = "wireguard"
 
 // A System is the kernel of this machine. Its interfaces say which methods are safe for
 // concurrent use; ListenDNS is too.
@@ -25,5 +29,8 @@ type System interface {
 	// ListenDNS binds UDP and TCP at addr, even if the host does not have that address
 	// yet: podman and CNI create the bridge only for the first container.
 	ListenDNS(ctx context.Context, addr netip.AddrPort) (*net.UDPConn, net.Listener, error)
+	WireGuard() containernet.WireGuardDevice
+	// ServeWireGuard implements UserspaceCommand; see wireguard.Serve.
+	ServeWireGuard(ctx context.Context, stdout io.Writer) error
 	Close()
 }

@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"os"
-	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/containernet"
 	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+	"github.com/meshkv/meshkv/internal/containernet/wireguard"
 )
 
 const (
@@ -25,7 +26,10 @@ const (
 	unreachableMetric = 7950
 )
 
-type linux struct{ nl *netlink.Handle }
+type linux struct {
+	nl *netlink.Handle
+	wg *wireguard.Device
+}
 
 // Open returns the kernel of this machine. It changes nothing and needs no privileges.
 func Open() (System, error) {
@@ -33,10 +37,19 @@ func Open() (System, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open netlink: %w", err)
 	}
-	return linux{nl}, nil
+	return linux{nl, &wireguard.Device{Name: containernet.WireGuardName}}, nil
 }
 
-func (k linux) Close() { k.nl.Close() }
+func (k linux) Close() {
+	k.wg.Close()
+	k.nl.Close()
+}
+
+func (k linux) WireGuard() containernet.WireGuardDevice { return k.wg }
+
+func (linux) ServeWireGuard(ctx context.Context, stdout io.Writer) error {
+	return wireguard.Serve(ctx, containernet.WireGuardName, stdout)
+}
 
 func (linux) Lock(dir string) (unlock func(), err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -56,25 +69,34 @@ func (linux) Lock(dir string) (unlock func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-func (linux) Underlay(nameOrAddr string) (netip.Addr, int, error) {
+func (linux) Underlay(nameOrAddr string, mapped bool) (containernet.Interface, error) {
 	want, _ := netip.ParseAddr(nameOrAddr)
 	if want.IsLoopback() || want.Is6() {
-		return netip.Addr{}, 0, fmt.Errorf("%v is not an IPv4 address that other hosts can reach", want)
+		return containernet.Interface{}, fmt.Errorf("%v is not an IPv4 address that other hosts can reach", want)
 	}
-	interfaces, err := net.Interfaces()
+	if mapped && want.IsValid() { // the source of the route to a local address is that address
+		conn, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(want, 1))) // sends nothing
+		if err != nil {
+			return containernet.Interface{}, fmt.Errorf("%v is not an address of this host, and has no route", want)
+		}
+		want = conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+		conn.Close()
+	}
+	addrs, err := netlink.AddrList(nil, unix.AF_INET)
 	if err != nil {
-		return netip.Addr{}, 0, err
+		return containernet.Interface{}, fmt.Errorf("list addresses: %w", err)
 	}
-	for _, i := range interfaces {
-		addrs, _ := i.Addrs() // fails if the interface has just disappeared
-		for _, a := range addrs {
-			p, err := netip.ParsePrefix(a.String())
-			if ip := p.Addr(); err == nil && ip.Is4() && !ip.IsLoopback() && (ip == want || i.Name == nameOrAddr) {
-				return ip, i.MTU, nil
-			}
+	named, _ := netlink.LinkByName(nameOrAddr) // nil for an address
+	for _, a := range addrs {
+		p := vxlan.Prefix(a.IPNet)
+		if p.Addr() != want && (named == nil || named.Attrs().Index != a.LinkIndex || p.Addr().IsLoopback()) {
+			continue
+		}
+		if link, err := netlink.LinkByIndex(a.LinkIndex); err == nil { // unless it has just disappeared
+			return containernet.Interface{Name: link.Attrs().Name, Addr: p, MTU: link.Attrs().MTU}, nil
 		}
 	}
-	return netip.Addr{}, 0, fmt.Errorf("%q is neither an address of this host nor an interface with an IPv4 address", nameOrAddr)
+	return containernet.Interface{}, fmt.Errorf("%q is neither an address of this host nor an interface with an IPv4 address", nameOrAddr)
 }
 
 func (k linux) CheckRange(r netip.Prefix) error {
@@ -91,7 +113,7 @@ func (k linux) CheckRange(r netip.Prefix) error {
 		device := ""
 		if link, err := k.nl.LinkByIndex(route.LinkIndex); err == nil {
 			name := link.Attrs().Name
-			if name == containernet.TunnelName || name == containernet.BridgeName {
+			if name == containernet.TunnelName || name == containernet.WireGuardName || name == containernet.BridgeName {
 				continue
 			}
 			device = " on " + name
@@ -102,10 +124,13 @@ func (k linux) CheckRange(r netip.Prefix) error {
 	return nil
 }
 
-func (k linux) Configure(ctx context.Context, h containernet.Host) (changes []string, err error) {
+func (k linux) Configure(ctx context.Context, h containernet.Host, switching bool) (changes []string, err error) {
 	changed := func(what string) { changes = append(changes, what) }
 	// Install the rules first, so that no packet is forwarded without them.
 	err = errors.Join(configureFirewall(ctx, h, changed), k.configureTunnel(h, changed), enableForwarding(changed), configureBridge(ctx, h, changed))
+	if !switching {
+		err = errors.Join(err, k.removeOtherTunnel(ctx, h, changed))
+	}
 	return changes, err
 }
 
@@ -116,70 +141,6 @@ func (k linux) link(name string) (netlink.Link, error) {
 		return nil, nil
 	}
 	return link, err
-}
-
-// ensureTunnel returns the tunnel device. It replaces a device whose immutable settings
-// differ from those of h.
-func (k linux) ensureTunnel(h containernet.Host, changed func(string)) (netlink.Link, error) {
-	link, err := k.link(containernet.TunnelName)
-	if err != nil {
-		return nil, err
-	}
-	if v, ok := link.(*netlink.Vxlan); ok && v.VxlanId == h.Network.VNI && v.Port == h.Network.Port && v.SrcAddr.Equal(h.Underlay.AsSlice()) && !v.Learning {
-		return link, nil
-	}
-	if err := k.RemoveTunnel(); err != nil {
-		return nil, err
-	}
-	attrs, mac := netlink.NewLinkAttrs(), h.MAC()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = containernet.TunnelName, h.MTU, mac[:]
-	// The UDP checksum lets the kernel offload and merge segments of tunneled TCP.
-	err = k.nl.LinkAdd(&netlink.Vxlan{LinkAttrs: attrs, VxlanId: h.Network.VNI, Port: h.Network.Port, SrcAddr: h.Underlay.AsSlice(), UDPCSum: true})
-	if errors.Is(err, unix.EEXIST) {
-		return nil, fmt.Errorf("another VXLAN device uses VNI %d on port %d; remove it, or choose another --vni with 'meshkv net init'", h.Network.VNI, h.Network.Port)
-	} else if err != nil {
-		return nil, err
-	}
-	changed("created " + containernet.TunnelName)
-	return k.nl.LinkByName(containernet.TunnelName)
-}
-
-func (k linux) configureTunnel(h containernet.Host, changed func(string)) error {
-	link, err := k.ensureTunnel(h, changed)
-	if err != nil {
-		return fmt.Errorf("create %s: %w", containernet.TunnelName, err)
-	}
-	addrs, err := k.nl.AddrList(link, unix.AF_INET)
-	if err != nil {
-		return fmt.Errorf("list addresses: %w", err)
-	}
-	unreachable := unreachableRoute(h)
-	routes, err := k.nl.RouteListFiltered(unix.AF_INET, unreachable, netlink.RT_FILTER_DST|netlink.RT_FILTER_TYPE)
-	if err != nil {
-		return fmt.Errorf("list routes: %w", err)
-	}
-	var errs []error
-	fix := func(needed bool, what string, do func() error) {
-		if !needed {
-			return
-		}
-		if err := do(); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", what, err))
-		} else {
-			changed(what)
-		}
-	}
-	attrs, mac, own := link.Attrs(), h.MAC(), netip.PrefixFrom(h.TunnelAddr(), 32)
-	isOwn := func(a netlink.Addr) bool { return vxlan.Prefix(a.IPNet) == own }
-	fix(attrs.MTU != h.MTU, "set the tunnel's MTU", func() error { return k.nl.LinkSetMTU(link, h.MTU) })
-	fix(!bytes.Equal(attrs.HardwareAddr, mac[:]), "set the tunnel's MAC", func() error { return k.nl.LinkSetHardwareAddr(link, mac[:]) })
-	fix(!slices.ContainsFunc(addrs, isOwn), "set the tunnel's address", func() error { return k.nl.AddrAdd(link, &netlink.Addr{IPNet: vxlan.IPNet(own)}) })
-	for _, a := range addrs {
-		fix(!isOwn(a), "delete a stale address", func() error { return k.nl.AddrDel(link, &a) })
-	}
-	fix(attrs.Flags&net.FlagUp == 0, "set the tunnel up", func() error { return k.nl.LinkSetUp(link) })
-	fix(len(routes) == 0, "add the route for unassigned subnets", func() error { return k.nl.RouteReplace(unreachable) })
-	return errors.Join(errs...)
 }
 
 func unreachableRoute(h containernet.Host) *netlink.Route {
@@ -219,7 +180,9 @@ func (k linux) Apply(c vxlan.Changes) error {
 	return d.Apply(c)
 }
 
-func (k linux) RemoveTunnel() error { return k.removeLink(containernet.TunnelName) }
+func (k linux) RemoveTunnel() error {
+	return errors.Join(k.removeLink(containernet.TunnelName), k.removeLink(containernet.WireGuardName))
+}
 
 func (k linux) removeLink(name string) error {
 	link, err := k.link(name)
@@ -234,7 +197,7 @@ func (k linux) removeLink(name string) error {
 
 // Remove leaves IP forwarding enabled, because other networks may have come to rely on it.
 func (k linux) Remove(ctx context.Context, h containernet.Host) error {
-	errs := []error{k.RemoveTunnel(), removeFirewall(ctx), removeBridgeRules(ctx, h)}
+	errs := []error{k.RemoveTunnel(), removeFirewall(ctx), removeAdmission(ctx), removeBridgeRules(ctx, h)}
 	if h.Runtime == containernet.CNI { // engines delete their bridges themselves
 		errs = append(errs, k.removeLink(containernet.BridgeName))
 	}

@@ -27,11 +27,12 @@ type table struct {
 // The rules use iptables rather than nftables because Docker sets the policy of
 // iptables' FORWARD chain to DROP, which a rule in another table cannot override.
 func tablesFor(h containernet.Host) []table {
-	const tunnel, bridge = containernet.TunnelName, containernet.BridgeName
+	const tunnel, bridge = tunnelPrefix + "+", containernet.BridgeName
 	all, own := h.Network.Range, h.Subnet
 	forward := []string{
 		fmt.Sprintf("-s %v -i %s -o %s -j ACCEPT", all, tunnel, bridge),
 		fmt.Sprintf("-s %v -i %s -o %s -j ACCEPT", own, bridge, tunnel),
+		fmt.Sprintf("-s %v -d %[1]v -i %s -o %[2]s -j ACCEPT", all, containernet.WireGuardName), // as a relay
 		// The tunnel connects only the containers of this network. An engine's other
 		// networks would otherwise enter it, masqueraded as the tunnel's address.
 		fmt.Sprintf("-i %s -j DROP", tunnel),

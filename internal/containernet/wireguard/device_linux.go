@@ -26,20 +26,17 @@ const keepalive = 25 * time.Second
 // safe for concurrent use.
 type Device struct {
 	Name string
-	// Userspace returns a command that runs [Serve].
-	Userspace func() *exec.Cmd
 
 	client  *wgctrl.Client // nil until it is needed
 	control string         // the name by which client knows the device
 }
 
-// Create creates the device, in the kernel if possible. Either kind outlives this process,
-// until the link is deleted.
-func (d *Device) Create() (inKernel bool, err error) {
-	d.Close()
-	err = netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: netlink.LinkAttrs{Name: d.Name, TxQLen: -1}})
+// Create creates a device in the kernel or, if that has no WireGuard, by starting userspace,
+// a command that runs [Serve]. Either kind outlives this process, until its link is deleted.
+func Create(name string, userspace *exec.Cmd) (inKernel bool, err error) {
+	err = netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: netlink.LinkAttrs{Name: name, TxQLen: -1}})
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		return false, startUserspace(d.Userspace())
+		return false, startUserspace(userspace)
 	}
 	return true, err
 }
@@ -83,7 +80,7 @@ func (d *Device) read() (state *wgtypes.Device, err error) {
 // Listen sets the device's private key and UDP port, unless it has them.
 func (d *Device) Listen(private Key, port int) error {
 	state, err := d.read()
-	if err != nil || Key(state.PublicKey) == Key(wgtypes.Key(private).PublicKey()) && state.ListenPort == port {
+	if err != nil || Key(state.PublicKey) == private.Public() && state.ListenPort == port {
 		return err
 	}
 	if err := d.client.ConfigureDevice(d.control, wgtypes.Config{PrivateKey: new(wgtypes.Key(private)), ListenPort: &port}); err != nil {

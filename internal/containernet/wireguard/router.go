@@ -50,8 +50,9 @@ type link struct {
 	// While the link is up:
 	heard, spoke, probed time.Time
 	unanswered           int
-	triedLAN             bool
-	fallback             netip.AddrPort // the working endpoint, during a trial of the LAN
+	tryLAN               bool
+	trial                time.Time      // when the trial of the LAN starts, or ends once fallback is set
+	fallback             netip.AddrPort // the working endpoint, during that trial
 }
 
 // Step compares the device's peers with the other hosts. It ignores self.Links.
@@ -62,18 +63,18 @@ func (r *Router) Step(now time.Time, self Host, hosts []Host, peers []Peer) (pla
 	}
 	links, changes := make(map[Key]*link, len(hosts)), make([]Change, len(hosts))
 	for i, h := range hosts {
+		p, exists := device[h.Key]
 		l := r.links[h.Key]
 		if l == nil {
 			l = &link{heard: now, spoke: now}
 		}
 		links[h.Key] = l
-		p, exists := device[h.Key]
 		leads := bytes.Compare(self.Key[:], h.Key[:]) < 0 // breaks the symmetry between the two ends
 		changes[i].Key = h.Key
 		if p.Established && l.unanswered <= maxProbes {
 			plan.Links = append(plan.Links, h.ID)
-			changes[i].Endpoint = l.preferLAN(h, p, leads)
-			if l.monitor(now, p) || l.fallback.IsValid() {
+			changes[i].Endpoint = l.preferLAN(now, h, p)
+			if l.monitor(now, p) || changes[i].Endpoint.IsValid() {
 				plan.Probes = append(plan.Probes, h.Subnet.Addr())
 			}
 		} else if changes[i].Endpoint = l.dial(now, h, p, exists, leads); exists && changes[i].Endpoint.IsValid() {
@@ -132,16 +133,21 @@ func (l *link) monitor(now time.Time, p Peer) (probe bool) {
 	return true
 }
 
-// preferLAN tries once, for one step, to move a link that was established over a public
-// address to the LAN. It returns the endpoint to set, if any.
-func (l *link) preferLAN(h Host, p Peer, leads bool) (endpoint netip.AddrPort) {
-	if l.fallback.IsValid() {
-		if p.Received == l.received { // two sites use the same private addresses
-			endpoint = l.fallback
-		}
-		l.fallback = netip.AddrPort{}
-	} else if leads && h.SameLAN && !l.triedLAN && p.Endpoint != h.Endpoints[0] && slices.Contains(p.Subnets, h.Subnet) {
-		endpoint, l.fallback, l.triedLAN = h.Endpoints[0], p.Endpoint, true
+// preferLAN briefly tries to move a link from a public address to the LAN. It tries once
+// when the link comes up, and once when it has left the LAN. It returns the endpoint to set, if any.
+func (l *link) preferLAN(now time.Time, h Host, p Peer) (endpoint netip.AddrPort) {
+	trying := l.fallback.IsValid()
+	switch {
+	case p.Endpoint == h.Endpoints[0] && (!trying || p.Received != l.received):
+		l.tryLAN, l.trial, l.fallback = h.SameLAN, time.Time{}, netip.AddrPort{}
+	case !l.tryLAN || !slices.Contains(p.Subnets, h.Subnet):
+	case l.trial.IsZero(): // the peer must first accept the probe
+		l.trial = now.Add(idleAfter)
+	case now.Before(l.trial):
+	case trying: // two sites use the same private addresses
+		endpoint, l.tryLAN = l.fallback, false
+	default:
+		endpoint, l.fallback, l.trial = h.Endpoints[0], p.Endpoint, now.Add(StepInterval/2)
 	}
 	return endpoint
 }
@@ -152,8 +158,10 @@ func (l *link) dial(now time.Time, h Host, p Peer, exists, leads bool) (endpoint
 	if !slices.Equal(l.endpoints, h.Endpoints) {
 		l.endpoints, l.dials, l.nextDial = h.Endpoints, 0, time.Time{}
 	}
-	responding := !p.Established && p.Received != l.received // to the peer's handshake
-	if l.received = p.Received; exists && (responding || now.Before(l.nextDial)) {
+	if later := now.Add(StepInterval); !p.Established && p.Received != l.received && later.After(l.nextDial) {
+		l.nextDial = later // the device is responding to the peer's handshake
+	}
+	if l.received = p.Received; exists && now.Before(l.nextDial) {
 		return endpoint
 	}
 	candidates := l.endpoints
@@ -168,6 +176,6 @@ func (l *link) dial(now time.Time, h Host, p Peer, exists, leads bool) (endpoint
 		delay += StepInterval
 	}
 	endpoint = candidates[l.dials%len(candidates)]
-	*l = link{endpoints: l.endpoints, learned: l.learned, dials: l.dials + 1, nextDial: now.Add(delay), heard: now, spoke: now}
+	*l = link{endpoints: l.endpoints, learned: l.learned, dials: l.dials + 1, nextDial: now.Add(delay), heard: now, spoke: now, tryLAN: leads && h.SameLAN}
 	return endpoint
 }

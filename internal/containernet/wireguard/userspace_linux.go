@@ -48,7 +48,7 @@ func startUserspace(cmd *exec.Cmd) error {
 }
 
 // Serve runs WireGuard on a new TUN device, until the device is deleted or ctx is done. It
-// reports to [Device.Create] on stdout.
+// reports to [Create] on stdout.
 func Serve(ctx context.Context, name string, stdout io.Writer) error {
 	socket, err := socketName()
 	if err != nil {

@@ -13,6 +13,8 @@ import (
 	"encoding/base64"
 	"errors"
 	"net/netip"
+
+	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
 // Overhead is the number of bytes by which the tunnel's MTU is below that of the underlay.
@@ -21,6 +23,9 @@ const Overhead = 80
 
 // A Key is a public or private Curve25519 key.
 type Key [32]byte
+
+// Public returns the public key of the private key k.
+func (k Key) Public() Key { return Key(wgtypes.Key(k).PublicKey()) }
 
 // MarshalText implements encoding.TextMarshaler, in the format of wg(8).
 func (k Key) MarshalText() ([]byte, error) { return base64.StdEncoding.AppendEncode(nil, k[:]), nil }

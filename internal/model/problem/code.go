@@ -77,12 +77,13 @@ const (
 
 // Problems of the container network.
 const (
-	NetDaemon  Code = "net-daemon"  // the daemon is stopped, or one of its tasks fails
-	NetHost    Code = "net-host"    // a host is down or gone
-	NetVXLAN   Code = "net-vxlan"   // the tunnel to a live host carries nothing
-	NetMTU     Code = "net-mtu"     // the tunnel carries only small packets
-	NetForward Code = "net-forward" // a host does not forward to its containers
-	NetDNS     Code = "net-dns"     // containers do not reach the resolver, or get other answers
+	NetDaemon    Code = "net-daemon"    // the daemon is stopped, or one of its tasks fails
+	NetHost      Code = "net-host"      // a host is down or gone
+	NetVXLAN     Code = "net-vxlan"     // the tunnel to a live host carries nothing
+	NetWireGuard Code = "net-wireguard" // no WireGuard path to a live host works, or its key is not accepted
+	NetMTU       Code = "net-mtu"       // the tunnel carries only small packets
+	NetForward   Code = "net-forward"   // a host does not forward to its containers
+	NetDNS       Code = "net-dns"       // containers do not reach the resolver, or get other answers
 )
 
 // Codes that say nothing about the condition itself.

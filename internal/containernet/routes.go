@@ -1,0 +1,189 @@
+package containernet
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+	"github.com/meshkv/meshkv/internal/containernet/wireguard"
+)
+
+// switchGrace is how long a host keeps its previous tunnel after a switch. Each pair of
+// hosts moves its traffic once the new tunnel works for that pair.
+const switchGrace = 15 * time.Second
+
+// maintainKernel programs the VXLAN routes when hosts change, and periodically repairs the
+// kernel. It is the only user of d.Kernel while the daemon runs, except for Kernel.Underlay.
+func (d *daemon) maintainKernel(ctx context.Context) error {
+	tick := time.NewTicker(repairInterval)
+	defer tick.Stop()
+	var switched time.Time
+	for repair, last := true, d.self(); ; {
+		self := d.self()
+		if self.Device() != last.Device() {
+			switched = time.Now()
+		}
+		repair = repair || self.Device() != last.Device() || self.Local != last.Local || self.MTU != last.MTU
+		switching := time.Since(switched) < switchGrace
+		if last = self; repair {
+			changes, err := d.Kernel.Configure(ctx, self, switching)
+			if len(changes) > 0 {
+				d.Logger.Info("configured the kernel", "changes", strings.Join(changes, ", "))
+			}
+			d.report(ctx, "kernel", err)
+			if d.useWireGuard.Store(self.WireGuard != nil); len(changes) > 0 {
+				wait.Notify(d.peers)
+			}
+		}
+		var err error
+		if v, ok := d.refresh(); ok && (self.WireGuard == nil || switching) {
+			err = d.programVXLAN(ctx, self, v, switching)
+		}
+		d.report(ctx, "routes", err)
+		repair = true
+		select {
+		case <-d.routes:
+			repair = false
+		case reply := <-d.create:
+			reply <- d.createNetwork(ctx)
+		case <-tick.C:
+			if leaving(d.Dir) {
+				return errLeaving
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// programVXLAN routes over VXLAN to the hosts that WireGuard does not serve. These routes
+// take precedence, because WireGuard has one route for the whole range.
+func (d *daemon) programVXLAN(ctx context.Context, self Host, v view, switching bool) error {
+	have, err := d.Kernel.Tables()
+	if err != nil || !v.current && len(have.Routes) > 0 { // the kernel is at least as recent as the disk
+		return err
+	}
+	hosts := v.admitted
+	if switching {
+		d.mu.Lock()
+		paths := d.paths
+		d.mu.Unlock()
+		hosts = slices.DeleteFunc(slices.Clone(v.records), func(h Host) bool {
+			_, reached := paths[h.index()]
+			return h.WireGuard != nil && reached
+		})
+	}
+	want := Desired(self, hosts)
+	if diff := vxlan.Diff(want, have); diff.Len() > 0 {
+		d.Logger.Info("updating routes", "peers", len(want.Routes), "changes", diff.Len())
+		if err := d.Kernel.Apply(diff); err != nil {
+			return err
+		}
+	}
+	if self.WireGuard != nil { // a peer may still be sending over VXLAN
+		return nil
+	}
+	var sources []netip.Addr
+	for _, h := range peersOf(self, hosts) {
+		sources = append(sources, h.Underlay, h.LocalAddr())
+	}
+	slices.SortFunc(sources, netip.Addr.Compare)
+	return d.Kernel.Admit(ctx, self, slices.Compact(sources))
+}
+
+// maintainPeers drives a wireguard.Router, until ctx is done. It is the only user of
+// d.WireGuard, and does not wait for iptables, so that a revocation takes effect at once.
+func (d *daemon) maintainPeers(ctx context.Context) {
+	tick := time.NewTicker(wireguard.StepInterval)
+	defer tick.Stop()
+	var router wireguard.Router
+	var hosts []wireguard.Host
+	var listened time.Time
+	for stale := true; ; {
+		select {
+		case <-d.peers:
+			stale = true
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		self := d.self()
+		if self.WireGuard == nil || !d.useWireGuard.Load() {
+			stale = true
+			d.report(ctx, WireGuard, nil)
+			continue
+		}
+		if stale {
+			v, ok := d.refresh()
+			if !ok {
+				return
+			}
+			// Without a stored roster, the peers of the previous run stay as they are.
+			if stale = !v.current && len(v.admitted) == 0; stale {
+				continue
+			}
+			hosts = wireGuardHosts(self, v.admitted)
+		}
+		peers, err := d.WireGuard.Peers()
+		if err == nil && (len(peers) == 0 || time.Since(listened) >= repairInterval) {
+			if err = d.listen(self); err == nil {
+				listened = time.Now()
+			}
+		}
+		var plan wireguard.Plan
+		if err == nil {
+			plan = router.Step(time.Now(), wireguard.Host{ID: self.index(), Key: self.WireGuard.Key}, hosts, peers)
+			err = d.WireGuard.Apply(plan)
+		}
+		d.report(ctx, WireGuard, err)
+		d.notePlan(plan)
+	}
+}
+
+func (d *daemon) listen(self Host) error {
+	private, _, err := loadKey(d.Dir)
+	if err != nil {
+		return err
+	}
+	return d.WireGuard.Listen(private, self.WireGuard.Port)
+}
+
+// notePlan passes the router's links and paths to the other tasks.
+func (d *daemon) notePlan(plan wireguard.Plan) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.links == nil || !slices.Equal(d.links, plan.Links) {
+		d.links = append([]int{}, plan.Links...)
+		d.Logger.Info("WireGuard links changed", "direct_peers", len(d.links))
+		wait.Notify(d.announcement)
+	}
+	if len(d.paths) != len(plan.Paths) {
+		wait.Notify(d.routes)
+	}
+	d.paths = plan.Paths
+}
+
+// wireGuardHosts converts the admitted records, which are in order of precedence.
+func wireGuardHosts(self Host, admitted []Host) (hosts []wireguard.Host) {
+	taken := map[netip.Prefix]bool{self.Subnet: true}
+	for _, h := range peersOf(self, admitted) {
+		if h.WireGuard == nil || taken[h.Subnet] {
+			continue
+		}
+		taken[h.Subnet] = true
+		w := wireguard.Host{ID: h.index(), Key: h.WireGuard.Key, Subnet: h.Subnet, Links: h.WireGuard.Links, SameLAN: self.Local.Contains(h.LocalAddr())}
+		addrs := slices.Compact([]netip.Addr{h.Underlay, h.LocalAddr()})
+		if w.SameLAN {
+			slices.Reverse(addrs)
+		}
+		for _, addr := range addrs {
+			w.Endpoints = append(w.Endpoints, netip.AddrPortFrom(addr, uint16(h.WireGuard.Port)))
+		}
+		hosts = append(hosts, w)
+	}
+	return hosts
+}

@@ -1,0 +1,254 @@
+package wireguard
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/tier"
+)
+
+// A simHost has a Router and a model of a WireGuard device.
+type simHost struct {
+	Host                // as announced
+	site     int        // hosts of one site share a LAN; all sites use the same private addresses
+	private  netip.Addr // on the LAN
+	public   netip.Addr // at which it accepts handshakes from anywhere; zero behind NAT
+	router   *Router    // nil while it is stopped
+	peers    map[Key]*Peer
+	sessions map[Key]int
+	dead     bool
+}
+
+type simulation struct {
+	t        *testing.T
+	random   *rand.Rand
+	now      time.Time
+	hosts    []*simHost
+	blocked  map[[2]int]bool // from, to
+	sessions int
+}
+
+func newSimulation(t *testing.T, seed uint64) *simulation {
+	s := &simulation{t: t, random: rand.New(rand.NewPCG(seed, 0)), now: time.Unix(1e9, 0), blocked: map[[2]int]bool{}}
+	for site := range 2 + s.random.IntN(3) {
+		for i := range 1 + s.random.IntN(3) {
+			id := len(s.hosts)
+			h := &simHost{site: site, private: netip.AddrFrom4([4]byte{192, 168, 1, byte(i)}), router: &Router{}, peers: map[Key]*Peer{}, sessions: map[Key]int{}}
+			h.ID, h.Subnet = id, netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 42, byte(id), 0}), 24)
+			for j := range h.Key {
+				h.Key[j] = byte(s.random.Uint32())
+			}
+			if s.random.IntN(2) == 0 {
+				h.public = netip.AddrFrom4([4]byte{203, 0, 113, byte(id)})
+			}
+			for _, addr := range []netip.Addr{h.private, h.public} {
+				if addr.IsValid() {
+					h.Endpoints = append(h.Endpoints, netip.AddrPortFrom(addr, 1))
+				}
+			}
+			h.SameLAN = true
+			for _, other := range s.hosts { // firewalls make for paths with several relays
+				if s.random.IntN(4) == 0 {
+					s.blocked[[2]int{id, other.ID}], s.blocked[[2]int{other.ID, id}] = true, true
+				}
+			}
+			s.hosts = append(s.hosts, h)
+		}
+	}
+	return s
+}
+
+func (s *simulation) passes(a, b *simHost) bool {
+	return !a.dead && !b.dead && !s.blocked[[2]int{a.ID, b.ID}]
+}
+
+// source returns the endpoint from which b sees a's packet for endpoint, or zero if it does not arrive.
+func (s *simulation) source(a, b *simHost, endpoint netip.AddrPort, established bool) netip.AddrPort {
+	nat := func(h *simHost) netip.AddrPort {
+		return netip.AddrPortFrom(netip.AddrFrom4([4]byte{198, 51, 100, 1}), uint16(h.ID))
+	}
+	switch {
+	case !s.passes(a, b):
+	case a.site == b.site && endpoint.Addr() == b.private:
+		return a.Endpoints[0]
+	case endpoint.Addr() == b.public || established && endpoint == nat(b):
+		if a.public.IsValid() {
+			return a.Endpoints[1]
+		}
+		return nat(a)
+	}
+	return netip.AddrPort{}
+}
+
+func (s *simulation) handshake(a *simHost, p *Peer) {
+	b := s.hosts[slices.IndexFunc(s.hosts, func(h *simHost) bool { return h.Key == p.Key })]
+	from, q := s.source(a, b, p.Endpoint, false), b.peers[a.Key]
+	if !from.IsValid() || q == nil {
+		return
+	}
+	q.Endpoint, q.Received = from, q.Received+initiationSize
+	if s.passes(b, a) {
+		s.sessions++
+		a.sessions[b.Key], b.sessions[a.Key] = s.sessions, s.sessions
+		p.Established, q.Established, p.Received, q.Received = true, true, p.Received+92, q.Received+32
+	}
+}
+
+// send follows a packet with WireGuard's cryptokey routing. It returns the number of hops, or 0 if the packet is dropped.
+func (s *simulation) send(from, to *simHost) (hops int) {
+	for at := from; at != to; hops++ {
+		i := slices.IndexFunc(s.hosts, func(h *simHost) bool {
+			return at.peers[h.Key] != nil && slices.Contains(at.peers[h.Key].Subnets, to.Subnet)
+		})
+		if i < 0 || hops > len(s.hosts) {
+			return 0
+		}
+		next := s.hosts[i]
+		p, q := at.peers[next.Key], next.peers[at.Key]
+		source := s.source(at, next, p.Endpoint, true)
+		if p.Sent += 64; !p.Established || q == nil || !q.Established || at.sessions[next.Key] != next.sessions[at.Key] || !source.IsValid() {
+			return 0
+		}
+		if q.Endpoint = source; !slices.Contains(q.Subnets, from.Subnet) {
+			return 0
+		}
+		at, q.Received = next, q.Received+64
+	}
+	return hops
+}
+
+// step runs h's Router once, and returns the number of changes.
+func (s *simulation) step(h *simHost) int {
+	var others []Host
+	var peers []Peer
+	for _, other := range s.hosts {
+		if other != h {
+			others = append(others, other.Host)
+		}
+		if p := h.peers[other.Key]; p != nil {
+			peers = append(peers, *p)
+		}
+	}
+	plan := h.router.Step(s.now, h.Host, others, peers)
+	for _, c := range plan.Changes {
+		p := h.peers[c.Key]
+		if c.Remove {
+			delete(h.peers, c.Key)
+			continue
+		}
+		created := p == nil
+		if created {
+			p = &Peer{Key: c.Key}
+			h.peers[c.Key] = p
+		}
+		for _, other := range h.peers {
+			other.Subnets = slices.DeleteFunc(slices.Clone(other.Subnets), func(n netip.Prefix) bool { return slices.Contains(c.Subnets, n) || other == p && c.Replace })
+		}
+		if p.Subnets = append(p.Subnets, c.Subnets...); c.Endpoint.IsValid() {
+			p.Endpoint = c.Endpoint
+		}
+		if created {
+			s.handshake(h, p)
+		}
+	}
+	for _, addr := range plan.Probes {
+		if to := s.hosts[addr.As4()[2]]; s.send(h, to) > 0 {
+			s.send(to, h)
+		}
+	}
+	h.Links = plan.Links
+	return len(plan.Changes)
+}
+
+func (s *simulation) run(d time.Duration) {
+	for range d / StepInterval {
+		s.now = s.now.Add(StepInterval)
+		for _, i := range s.random.Perm(len(s.hosts)) {
+			if h := s.hosts[i]; h.router != nil && !h.dead {
+				s.step(h)
+			}
+		}
+	}
+}
+
+// expect compares each path with the shortest that the topology allows, and returns the most hops.
+func (s *simulation) expect(when string) (longest int) {
+	s.t.Helper()
+	for _, from := range s.hosts {
+		want := map[*simHost]int{from: 0}
+		for queue := []*simHost{from}; len(queue) > 0; queue = queue[1:] {
+			for _, b := range s.hosts {
+				a := queue[0]
+				if _, seen := want[b]; !seen && s.passes(a, b) && s.passes(b, a) && (a.site == b.site || a.public.IsValid() || b.public.IsValid()) {
+					want[b], queue = want[a]+1, append(queue, b)
+				}
+			}
+		}
+		for to, hops := range want {
+			if got := s.send(from, to); got != hops {
+				s.t.Fatalf("%s: a packet from %d to %d takes %d hops, want %d", when, from.ID, to.ID, got, hops)
+			}
+			if p := from.peers[to.Key]; hops == 1 && from.site == to.site && p.Endpoint.Addr() != to.private {
+				s.t.Fatalf("%s: %d reaches its neighbor %d at %v", when, from.ID, to.ID, p.Endpoint)
+			}
+			longest = max(longest, hops)
+		}
+	}
+	return longest
+}
+
+func TestRandomTopologies(t *testing.T) {
+	longest, first := 0, tier.Seed(t)
+	for i := range uint64(tier.Size(40, 1000)) {
+		t.Run(fmt.Sprint(first+i), func(t *testing.T) {
+			s := newSimulation(t, first+i)
+			s.run(10 * time.Second)
+			longest = max(longest, s.expect("after the start"))
+
+			pick := s.random.Perm(len(s.hosts))
+			a, b := s.hosts[pick[0]], s.hosts[pick[1]]
+			a.router = nil
+			s.run(time.Minute)
+			s.expect("while a router is stopped")
+			a.router = &Router{}
+			s.step(a)
+			s.expect("right after a restart")
+
+			a.dead = true
+			s.run(10 * time.Second)
+			s.expect("after a host has died")
+			s.run(time.Duration(s.random.IntN(20)) * StepInterval)
+			a.dead = false
+			s.run(20 * time.Second)
+			s.expect("after a partition has healed")
+
+			s.blocked[[2]int{a.ID, b.ID}] = true
+			s.run(10 * time.Second)
+			s.expect("with a link that works one way")
+
+			s.hosts = s.hosts[:len(s.hosts)-1]
+			s.run(time.Second)
+			s.expect("after a host has left")
+		})
+	}
+	if longest < 3 {
+		t.Errorf("the longest path had %d hops, so no chain of relays was tested", longest)
+	}
+}
+
+// A relay must not keep forwarding for a host that is gone, nor the host stay a peer.
+func TestRemovedHostLosesItsSubnet(t *testing.T) {
+	subnet := netip.MustParsePrefix
+	relay := Host{ID: 1, Key: Key{1}, Subnet: subnet("10.42.1.0/24"), Endpoints: make([]netip.AddrPort, 1), Links: []int{0, 2}}
+	plan := new(Router).Step(time.Unix(1e9, 0), Host{}, []Host{relay}, []Peer{
+		{Key: Key{1}, Established: true, Subnets: []netip.Prefix{relay.Subnet, subnet("10.42.2.0/24")}}, {Key: Key{2}},
+	})
+	want := []Change{{Key: Key{2}, Remove: true}, {Key: Key{1}, Replace: true, Subnets: []netip.Prefix{relay.Subnet}}}
+	if fmt.Sprint(plan.Changes) != fmt.Sprint(want) {
+		t.Errorf("got %v, want %v", plan.Changes, want)
+	}
+}
