@@ -25,12 +25,14 @@ const (
 // no I/O and is not safe for concurrent use.
 type ownEphemerals struct {
 	cells   shrink.Map[crdt.Dot, *crdt.Cell] // cells that are still live
-	removed []removedCell                    // cells recently removed by other nodes, oldest first
+	removed []*removedCell                   // cells recently removed by other nodes, oldest first
+	byKey   map[string][]*removedCell        // the elements of removed, in the same order
 }
 
 type removedCell struct {
-	at   int64 // time of removal in Unix milliseconds
-	cell *crdt.Cell
+	at    int64 // time of removal in Unix milliseconds
+	cell  *crdt.Cell
+	final bool // this node has since deleted the value too
 }
 
 // add tracks c, which this process wrote, if it is ephemeral.
@@ -48,8 +50,24 @@ func (r *ownEphemerals) remove(c *crdt.Cell, local bool, nowMs int64) {
 		return
 	}
 	r.cells.Delete(c.Dot)
-	if !local && len(r.removed) < maxKeptRemoved {
-		r.removed = append(r.removed, removedCell{nowMs, c})
+	switch {
+	case local:
+		for _, g := range r.byKey[c.Key] { // c may have replaced them
+			g.final = g.final || g.cell.Path == c.Path
+		}
+	case len(r.removed) < maxKeptRemoved:
+		if r.byKey == nil {
+			r.byKey = make(map[string][]*removedCell)
+		}
+		g := &removedCell{at: nowMs, cell: c}
+		r.removed, r.byKey[c.Key] = append(r.removed, g), append(r.byKey[c.Key], g)
+	}
+}
+
+// deleteKey records that this node has deleted key, so that none of its cells is restored.
+func (r *ownEphemerals) deleteKey(key string) {
+	for _, g := range r.byKey[key] {
+		g.final = true
 	}
 }
 
@@ -57,7 +75,14 @@ func (r *ownEphemerals) remove(c *crdt.Cell, local bool, nowMs int64) {
 func (r *ownEphemerals) tick(nowMs int64) {
 	n := 0
 	for n < len(r.removed) && nowMs-r.removed[n].at >= keepRemovedMs {
+		key := r.removed[n].cell.Key
+		if r.byKey[key] = r.byKey[key][1:]; len(r.byKey[key]) == 0 {
+			delete(r.byKey, key)
+		}
 		n++
+	}
+	if n == len(r.removed) {
+		r.byKey = nil
 	}
 	if n > 0 {
 		r.removed = shrink.Slice(slices.Delete(r.removed, 0, n))
@@ -81,7 +106,9 @@ func (r *ownEphemerals) take(includeRemoved bool) []*crdt.Cell {
 	out := slices.Collect(r.cells.Values())
 	if includeRemoved {
 		for _, g := range r.removed {
-			out = append(out, g.cell)
+			if !g.final {
+				out = append(out, g.cell)
+			}
 		}
 	}
 	*r = ownEphemerals{}

@@ -124,6 +124,28 @@ func TestRenewRestoresOnlyWhenClosed(t *testing.T) {
 	})
 }
 
+// A key that its owner deletes after a mistaken garbage collection is not restored.
+func TestRenewKeepsOwnDeletes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, ephemeral := newPair(t), &client.PutOptions{Ephemeral: true}
+		want := map[string]string{"deleted": "", "rewritten and deleted": "", "kept": "a"}
+		for key := range want {
+			put(t, p.a, key, "a", ephemeral)
+			p.run(time.Second)
+			mustDelete(t, p.b, key)
+			p.run(time.Second)
+		}
+		mustDelete(t, p.a, "deleted")
+		put(t, p.a, "rewritten and deleted", "a", ephemeral)
+		mustDelete(t, p.a, "rewritten and deleted")
+		p.a.env.Owners.Set(incA+1, Owner{Name: "a"})
+		p.b.env.Owners.Set(incA+1, Owner{Name: "a"})
+		p.a.Renew(p.now, incA+1, CauseClosed)
+		p.run(time.Second)
+		p.check("after the renewal", want)
+	})
+}
+
 // Bounded counter quota moves to the next incarnation, unless another process might
 // also use it. It moves to a peer before the process exits.
 func TestQuotaSurvivesRenewal(t *testing.T) {

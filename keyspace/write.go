@@ -90,6 +90,9 @@ func (k *Keyspace) Delete(ctx context.Context, key string, o *client.DeleteOptio
 		}
 		shown := k.shownOf(key) != nil
 		dot, ok, err := k.rep.Delete(now, key, h)
+		if err == nil {
+			k.ephemerals.deleteKey(key)
+		}
 		if ok {
 			// Hidden cells are removed too, but do not count as a deletion.
 			out = client.Deletion{Deleted: shown, Version: client.Version{Inc: uint64(dot.Inc), Seq: dot.Seq}}

@@ -140,7 +140,10 @@ func (k *heldKey) remove(ctx context.Context) error {
 	}
 	e, err := k.keyspace.Get(ctx, k.entry.Key, &client.GetOptions{Siblings: true})
 	if errors.Is(err, client.ErrNotFound) {
-		return nil
+		// Other nodes may have removed the key because they considered this node gone. The
+		// node would then restore it, unless it has deleted the key itself.
+		_, err = k.keyspace.Delete(ctx, k.entry.Key, nil)
+		return err
 	}
 	if err != nil {
 		return err
