@@ -158,8 +158,12 @@ type suspicion struct {
 // update records the current state of the members, and returns the sorted names of those
 // that have been suspect for at least suspectAfter.
 func (s suspicions) update(now time.Time, members []mesh.Member) (names []string) {
+	listed := make(map[string]bool)
 	for _, m := range members {
 		old := s[m.Name]
+		if old != nil || m.Status == mesh.StatusSuspect {
+			listed[m.Name] = true
+		}
 		switch {
 		case m.Status == mesh.StatusSuspect && (old == nil || old.inc != m.Inc):
 			s[m.Name] = &suspicion{m.Inc, now, now, m.RTT > 0}
@@ -169,9 +173,9 @@ func (s suspicions) update(now time.Time, members []mesh.Member) (names []string
 			delete(s, m.Name)
 		}
 	}
-	for name, period := range s { // includes members that are no longer listed
+	for name, period := range s {
 		switch {
-		case now.Sub(period.last) >= clearAfter:
+		case now.Sub(period.last) >= clearAfter || !listed[name]:
 			delete(s, name)
 		case period.last.Sub(period.first) >= suspectAfter:
 			names = append(names, name)

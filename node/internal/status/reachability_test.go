@@ -144,4 +144,10 @@ func TestSuspicions(t *testing.T) {
 			t.Errorf("without a link, %v: got %v", s, got)
 		}
 	}
+	suspect := []mesh.Member{newMember("s4", "10.0.0.4:7950", mesh.StatusSuspect, false)}
+	tracker.update(now, suspect)
+	tracker.update(now.Add(suspectAfter), suspect)
+	if got := tracker.update(now.Add(suspectAfter), nil); len(got) > 0 {
+		t.Errorf("after the member was reaped: got %v", got)
+	}
 }
