@@ -2,14 +2,18 @@ package node_test
 
 import (
 	"fmt"
+	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -104,6 +108,33 @@ func TestRenewedWhenOld(t *testing.T) {
 		nodetest.Await(t, "the write of n2 has replicated", func() bool { return value(ks, "plain") == "v" })
 		if _, err := seats.Add(t.Context(), -10); err != nil {
 			t.Errorf("n2 has lost its quota of the bounded counter: %v", err)
+		}
+	})
+}
+
+// The member directory and the links can report a new incarnation long before SWIM does. SWIM's
+// report of the previous one must not make other nodes close the new one.
+func TestRenewalWhileSWIMLags(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		var closed atomic.Int32
+		logger := slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+			if a.Key == "reason" && strings.HasPrefix(a.Value.String(), "other nodes closed") {
+				closed.Add(1)
+			}
+			return a
+		}}))
+		all := cluster.Form(nodetest.Shape{Agents: 24, Configure: func(cfg *node.Config) {
+			cfg.Durability, cfg.Logger, cfg.SealAfter, cfg.RenewAfter = node.DurabilityMemory, logger, time.Second, 10*time.Second
+		}})
+		born := all[0].Node.Inc()
+		cluster.Net.Block(testnet.Route{Traffic: testnet.Packets})
+		nodetest.Settle(20 * time.Second)
+		if all[0].Node.Inc() == born {
+			t.Error("the incarnation was not renewed")
+		}
+		if n := closed.Load(); n > 0 {
+			t.Errorf("%d incarnations of running nodes were closed", n)
 		}
 	})
 }

@@ -163,10 +163,12 @@ func (a *absences) step(ctx context.Context, now time.Time) error {
 
 // superseded reports whether membership knows a successor of the absent member m. The
 // successor has a later incarnation, unless the node lost its disk and its clock went back.
-// An earlier incarnation therefore counts too, if it is alive.
+// An earlier incarnation therefore counts too, if it is alive and has a directory entry.
+// Without the entry, it is m's predecessor, and SWIM has yet to report the change.
 func (a *absences) superseded(m mesh.Member) bool {
 	other, _ := a.cfg.Mesh.Member(m.Name)
-	return other.Inc > m.Inc || other.Inc < m.Inc && other.Inc != 0 && other.Status == mesh.StatusAlive
+	return other.Inc > m.Inc || other.Inc < m.Inc && other.Inc != 0 && other.Status == mesh.StatusAlive &&
+		slices.Contains(a.cfg.Directory.Incarnations(m.Name), crdt.Inc(other.Inc))
 }
 
 // directoryEntries returns the failed members in the member directory, by incarnation.

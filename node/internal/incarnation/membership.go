@@ -92,6 +92,9 @@ func (m *Manager) observe(member mesh.Member, force bool) bool {
 	defer m.observing.Store(false)
 	defer m.deps.Topology.Invalidate()
 	now := m.cfg.Now()
+	if peers.Alive(member) && m.cfg.Owners.Get(inc).State == crdt.OwnerClosed {
+		return true // SWIM has yet to report the next incarnation, which must not be closed
+	}
 	for _, other := range m.cfg.Owners.Named(name) {
 		if !force && other > inc && m.cfg.Owners.Get(other).State == crdt.OwnerAlive {
 			return false // the event is stale: the member has since moved to a higher incarnation
