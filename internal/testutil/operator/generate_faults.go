@@ -9,6 +9,8 @@ const (
 	// fullMesh is the largest cluster in which all nodes have links to each other.
 	fullMesh = 17
 	maxNodes = 40
+	// seedOnly is the kind of fault in which a node reaches only its seed.
+	seedOnly = "seed-only"
 )
 
 // GenerateFaults returns the fault plan for a seed, given the names of the workloads and
@@ -47,9 +49,18 @@ func GenerateFaults(seed uint64, workloads, kinds []string) Plan {
 			p.Steps = append(p.Steps, drawFault(rng, faults[rng.IntN(len(faults))], rng.IntN(3) == 0, Overlap))
 		}
 	}
+	var forever []Step
 	for _, kind := range sample(rng, kinds, 1+rng.IntN(2)) {
-		p.Steps = append(p.Steps, drawFault(rng, kind, true, Forever))
+		forever = append(forever, drawFault(rng, kind, true, Forever))
 	}
+	if nodes > fullMesh && slices.Contains(kinds, seedOnly) && rng.IntN(5) == 0 {
+		// One badly connected agent accuses a healthy member too rarely for a short run.
+		forever = nil
+		for _, target := range rng.Perm(10)[:4] {
+			forever = append(forever, Step{Procedure: Fault, Kind: seedOnly, Target: target, Options: []Option{Agent, Forever}})
+		}
+	}
+	p.Steps = append(p.Steps, forever...)
 	return p
 }
 
