@@ -197,7 +197,7 @@ func TestHoldAsOneHTTPRequest(t *testing.T) {
 		want(t, "while the request is open", m, "ks", "k=v")
 		resp.Body.Close()
 		want(t, "after it", m, "ks", "")
-		for _, body := range []string{``, `{}`, `{"keyspace":"ks"}`, `{"service":{"name":"a b"}}`, `{"service":{"name":"a"},"key":"k"}`, `{"servce":{}}`, `{"keyspace":"ks","key":"k"}{}`} {
+		for _, body := range []string{``, `{}`, `{"keyspace":"ks"}`, `{"service":{"name":"a/b"}}`, `{"service":{"name":"a"},"key":"k"}`, `{"servce":{}}`, `{"keyspace":"ks","key":"k"}{}`} {
 			resp := post(body)
 			if text := must(io.ReadAll(resp.Body)); resp.StatusCode != http.StatusBadRequest {
 				t.Errorf("%s: got %d %s", body, resp.StatusCode, text)
