@@ -229,22 +229,30 @@ func listNodes(r *request) (any, error) {
 }
 
 func describeNode(r *request) (any, error) {
-	return r.queryNode(func(services []serviceJSON) any { return servicesByID(services) })
+	return r.queryNode(func(node *nodeJSON, services []serviceJSON) any {
+		if node == nil {
+			return nil
+		}
+		return map[string]any{"Node": node, "Services": servicesByID(services)}
+	})
 }
 
 func listNodeServices(r *request) (any, error) {
-	return r.queryNode(func(services []serviceJSON) any { return services })
+	return r.queryNode(func(node *nodeJSON, services []serviceJSON) any {
+		return map[string]any{"Node": node, "Services": services}
+	})
 }
 
-// queryNode returns the node r.arg with its services in the given form, or null.
-func (r *request) queryNode(form func([]serviceJSON) any) (any, error) {
+// queryNode returns the node r.arg and its services in the given form. For an unknown node, the
+// arguments of form are nil.
+func (r *request) queryNode(form func(*nodeJSON, []serviceJSON) any) (any, error) {
 	return catalogQuery[serviceJSON]{
 		read: client.ServiceCatalog.Instances, node: r.arg, items: servicesOf,
 		body: func(res client.ServiceResult, services []serviceJSON) any {
 			if len(res.Nodes) == 0 {
-				return nil
+				return form(nil, nil)
 			}
-			return map[string]any{"Node": r.nodeJSON(&res.Nodes[0]), "Services": form(services)}
+			return form(new(r.nodeJSON(&res.Nodes[0])), services)
 		},
 	}.run(r)
 }

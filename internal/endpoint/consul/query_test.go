@@ -107,6 +107,7 @@ func TestOrdinaryRequests(t *testing.T) {
 			{"GET agent/health/service/id/a:b", `200 {"AggregatedStatus":"passing",..."Checks":[]}`},
 			{"GET agent/health/service/name/none", "404 ..."},
 			{"GET catalog/node-services/s1", `200 {"Node":{..."Services":[{"ID":"_x",...`},
+			{"GET catalog/node-services/none", `200 {"Node":null,"Services":null}`},
 			{"GET agent/members?wan=1", `200 [{"Name":"s1.dc1",...`},
 			{"GET agent/self", `200 ..."Stats":{"build":{...`},
 

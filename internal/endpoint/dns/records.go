@@ -162,3 +162,17 @@ func isHostname(name string) bool {
 	_, ok := dns.IsDomainName(name)
 	return ok && !strings.ContainsAny(name, `\ `)
 }
+
+// addMeta adds a TXT record KEY=VALUE for each pair of a node's metadata, if the question asks for them.
+func (b *builder) addMeta(meta map[string]string) {
+	if b.q.Qtype != dns.TypeTXT && b.q.Qtype != dns.TypeANY {
+		return
+	}
+	for key, value := range meta {
+		txt := &dns.TXT{Hdr: b.header(b.q.Name, dns.TypeTXT)}
+		for part := range slices.Chunk([]byte(key+"="+value), 255) { // the limit of one string in a record
+			txt.Txt = append(txt.Txt, strings.ReplaceAll(string(part), `\`, `\\`))
+		}
+		b.r.Answer = append(b.r.Answer, txt)
+	}
+}

@@ -20,7 +20,7 @@ type fakeCatalog struct {
 	err       error
 }
 
-var testNode = client.ServiceNode{Name: "n1", Address: "10.0.0.1"}
+var testNode = client.ServiceNode{Name: "n1", Address: "10.0.0.1", Meta: map[string]string{"rack": `r\1`, "long": strings.Repeat("x", 251)}}
 
 func (c fakeCatalog) Instances(name string) ([]client.ServiceInstance, error) {
 	if name == "secret" {
@@ -191,6 +191,7 @@ func TestNames(t *testing.T) {
 		"A web.service.dc2.consul":       "NXDOMAIN; SOA",
 		"A secret.service.consul":        "REFUSED",
 		"A n1.node.consul":               "NOERROR; 10.0.0.1",
+		"TXT n1.node.consul":             `NOERROR; "long=` + strings.Repeat("x", 250) + `" "x", "rack=r\\1"`,
 		"A n2.node.consul":               "NXDOMAIN; SOA",
 		"A 0a000002.addr.dc1.consul":     "NOERROR; 10.0.0.2",
 		"A 0a000002zz.addr.consul":       "NXDOMAIN; SOA",

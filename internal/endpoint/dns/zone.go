@@ -198,7 +198,10 @@ func (b *builder) lookup(name string) (exists bool, err error) {
 			_, below := b.catalog.Below(rest)
 			return len(below) > 0, err
 		}
-		if _, ipErr := netip.ParseAddr(node.Address); ipErr == nil || b.canAlias(node.Address) {
+		if _, ipErr := netip.ParseAddr(node.Address); ipErr == nil {
+			b.addHost(node.Address)
+			b.addMeta(node.Meta)
+		} else if b.canAlias(node.Address) {
 			b.addHost(node.Address)
 		}
 		return true, err

@@ -107,7 +107,7 @@ func (c *Cluster) startMeshkv(servers int) error {
 		n := c.Nodes[i]
 		n.Daemon = &a.Daemon
 		a.Mesh, a.API, a.Attr = n.IP+":7950", n.IP+":7951", n.attr()
-		a.Flags = append(a.Flags, "--consul", n.HTTP(), "--dns", n.DNS())
+		a.Flags = append(a.Flags, "--consul", n.HTTP(), "--dns", n.DNS(), "--node-meta", "rack="+n.Name)
 	}
 	return mesh.Start(context.Background())
 }
@@ -122,6 +122,7 @@ func (c *Cluster) startConsul(servers int) error {
 			"node_name": n.Name, "data_dir": data, "bind_addr": n.IP, "client_addr": n.IP,
 			"retry_join": []string{c.Nodes[0].IP}, "retry_interval": "1s", "log_level": "warn",
 			"disable_update_check": true,
+			"node_meta":            map[string]string{"rack": n.Name},
 			"session_ttl_min":      "1s", // valkeyrie's suite needs it
 			"performance":          map[string]any{"raft_multiplier": 1},
 			"limits":               map[string]any{"http_max_conns_per_client": 10_000, "rpc_max_conns_per_client": 10_000},
