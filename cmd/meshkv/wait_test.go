@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -112,6 +113,24 @@ func TestWaitForAStoppedNodeAdvisesStartingIt(t *testing.T) {
 		r := bed.meshkv("wait", "--timeout", "1s", "--addr", bed.deadAddr())
 		if r.code != codeTimeout || !strings.Contains(r.stderr, "is the node running?") || strings.Contains(r.stderr, "--timeout") {
 			t.Errorf("got %+v, want a timeout that advises starting the node", r)
+		}
+	})
+}
+
+func TestWaitSyncedQueriesReplicasConcurrently(t *testing.T) {
+	const others, delay = 6, 100 * time.Millisecond
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		first := bed.newAgent("first").start()
+		bed.must("put", "app/k", "v", "--addr", first.http)
+		for i := range others {
+			a := bed.newAgent(fmt.Sprint("other", i), first.bind).start()
+			bed.cluster.Net.SetDelay(testnet.Route{To: a.sys.machine.Name()}, delay)
+		}
+		nodetest.Settle(10 * time.Second)
+		start := time.Now()
+		bed.must("wait", "--synced", "app", "--addr", first.http)
+		if took := time.Since(start); took < delay || took >= others*delay {
+			t.Errorf("took %v with %d other replicas, each %v away", took, others, delay)
 		}
 	})
 }

@@ -63,3 +63,17 @@ func TestRosterIgnoresFutureIncarnationTag(t *testing.T) {
 	r.tick(epoch.Add(time.Hour), 9)
 	expect(t, "after the clock has caught up", drain(r), []string{"b alive " + strconv.FormatUint(born, 10)})
 }
+
+// Waiting for the old process to refute its failure must not delay contact with the new one.
+func TestClaimIsDialedWhileFailureIsDelayed(t *testing.T) {
+	r := testRoster("m", 5)
+	r.updateMember(epoch, member("x", 1, StatusAlive))
+	r.noteClaim(epoch, "x", claim{"x:2", 2})
+	r.health.fired(epoch.Add(-lateThreshold), epoch)
+	r.updateMember(epoch, member("x", 1, StatusFailed))
+	expect(t, "claimed", kinds(r.tick(epoch, 9)), []string{"dial x:2"})
+	restarted := peer("x", 2)
+	restarted.addr = "x:2"
+	r.linkUp(epoch, restarted, true)
+	expect(t, "linked", kinds(r.tick(epoch, 9)), []string{"join x:2"})
+}

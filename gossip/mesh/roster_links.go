@@ -110,6 +110,9 @@ func (r *roster) linkUp(now time.Time, peer hello, dialed bool) {
 	}
 	rec.link = &linkState{peer: peer, dialed: dialed, since: now, wanted: true, live: true}
 	rec.linkedAddr = peer.addr
+	if peer.inc > rec.member.Inc { // the old process has ended, so no refutation will come
+		rec.suspectUntil = time.Time{}
+	}
 	rec.linklessSince = time.Time{}
 	rec.suspect, rec.full, rec.fails = false, false, 0
 	if rec.member.Status != StatusFailed || rec.joins == 0 { // a flapping link must not reset the join backoff

@@ -154,7 +154,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 			acts = r.tickLink(now, rec, acts)
 			continue
 		}
-		if rec.left() || !rec.suspectUntil.IsZero() {
+		if rec.left() {
 			continue
 		}
 		if dials < budget {
@@ -163,6 +163,9 @@ func (r *roster) tick(now time.Time, budget int) []action {
 				acts = append(acts, a)
 				continue
 			}
+		}
+		if !rec.suspectUntil.IsZero() {
+			continue
 		}
 		if rec.joinOnce {
 			rec.joinOnce = false
