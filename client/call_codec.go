@@ -62,7 +62,7 @@ func requestFields(request Operation, layout op.Request) int {
 		return 6
 	case op.ReqWatch:
 		return 5
-	case op.ReqUpdate, op.ReqKey, op.ReqElements:
+	case op.ReqUpdate, op.ReqKey, op.ReqElements, op.ReqPast:
 		return 3
 	case op.ReqStrong:
 		return 2
@@ -175,6 +175,11 @@ func (c *coder) call(v *Call, request Operation, h *wire.Head) {
 		text(c, &v.Key)
 	case op.ReqService:
 		c.options(orNew(c, &v.Service))
+	case op.ReqPast:
+		c.need(3)
+		text(c, &v.Keyspace)
+		text(c, &v.Key)
+		c.options(orNew(c, &v.Past))
 	case op.ReqKeyspace:
 		c.need(1)
 		text(c, &v.Keyspace)

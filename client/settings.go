@@ -58,6 +58,21 @@ type KeyspaceSettings struct {
 	// Order is the order in which writes become visible on a node. By default they
 	// become visible as they arrive.
 	Order Order `json:"order,omitempty"`
+	// History is how long replaced and deleted values are kept on disk, as a Go duration such as
+	// "48h". Empty means DefaultHistory. "0" turns the history off and erases it.
+	History string `json:"history,omitempty" msgpack:",omitempty"`
+}
+
+// DefaultHistory is the default of [KeyspaceSettings.History].
+const DefaultHistory = 24 * time.Hour
+
+// HistoryRetention returns s.History as a duration.
+func (s KeyspaceSettings) HistoryRetention() time.Duration {
+	if s.History == "" {
+		return DefaultHistory
+	}
+	d, _ := time.ParseDuration(s.History) // an invalid setting keeps nothing
+	return d
 }
 
 // An Order determines when a replicated write becomes visible.
@@ -88,6 +103,7 @@ type SettingsChange struct {
 	SettleAfterMs *int64  `json:"settle_after_ms,omitempty"`
 	Schema        *string `json:"schema,omitempty"`
 	Order         *Order  `json:"order,omitempty"`
+	History       *string `json:"history,omitempty"`
 }
 
 // Empty reports whether all fields of c are nil.
@@ -112,6 +128,11 @@ func (c SettingsChange) Check() error {
 	}
 	if c.Order != nil && *c.Order != "" && *c.Order != OrderCausal {
 		return fmt.Errorf("%w: the keyspace setting \"order\" must be %q or empty", ErrBadRequest, OrderCausal)
+	}
+	if c.History != nil && *c.History != "" {
+		if d, err := time.ParseDuration(*c.History); err != nil || d != 0 && d < time.Second || len(*c.History) > 32 {
+			return fmt.Errorf("%w: the keyspace setting \"history\" must be a duration of at least 1s, such as 48h, or 0", ErrBadRequest)
+		}
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func (h History) MarshalJSON() ([]byte, error) {
 // matches ErrBadRequest.
 func ParseSettingsChange(text []byte) (change SettingsChange, err error) {
 	if err = json.Unmarshal(text, &change); err != nil {
-		err = fmt.Errorf("%w: cannot parse the keyspace settings (valid settings are frozen, max_value, max_keys, max_bytes, rate, settle_after_ms, schema and order): %w", ErrBadRequest, err)
+		err = fmt.Errorf("%w: cannot parse the keyspace settings (valid settings are frozen, max_value, max_keys, max_bytes, rate, settle_after_ms, schema, order and history): %w", ErrBadRequest, err)
 	}
 	return change, err
 }

@@ -18,8 +18,6 @@ import (
 // Writes continue while it runs, and it pauses regularly to leave CPU time for them. An
 // overwritten cell stays in memory until the watch has sent it or is closed.
 type contentsWatch struct {
-	k      *Keyspace
-	nowMs  int64
 	closed atomic.Bool
 
 	// Owned by the goroutine that calls Next.
@@ -28,7 +26,7 @@ type contentsWatch struct {
 	order      *incrementalSort
 	at         int             // index in w.order of the next cell to send
 	group      []*crdt.Cell    // reusable buffer for the cells of one key
-	changes    []client.Change // changes of the current key that are not in w.batch yet
+	keyEncoder // has the changes of the current key that are not in w.batch yet
 	changesBuf []client.Change // reusable backing array for changes
 	batch      client.Portion  // the batch of changes for the next event
 	value      []byte          // reusable buffer for the event's value
@@ -37,7 +35,9 @@ type contentsWatch struct {
 }
 
 func (k *Keyspace) newContentsWatch(now time.Time) client.Watch {
-	return &contentsWatch{k: k, nowMs: now.UnixMilli(), cells: k.rep.Contents(), count: k.index.Len(), throttle: scanThrottle{writes: &k.issued}}
+	nowMs := now.UnixMilli()
+	visible := func(res *crdt.Resolution, c *crdt.Cell) bool { return k.visibleIn(res, c, nowMs) }
+	return &contentsWatch{keyEncoder: keyEncoder{visible: visible}, cells: k.rep.Contents(), count: k.index.Len(), throttle: scanThrottle{writes: &k.issued}}
 }
 
 // Next implements client.Watch.
@@ -73,7 +73,7 @@ func (w *contentsWatch) Next(ctx context.Context) (client.Event, error) {
 		}
 		if len(cells) > 0 {
 			w.changes = w.changesBuf[:0]
-			if err := w.appendChanges(cells); err != nil {
+			if _, _, err := w.appendChanges(cells); err != nil {
 				return client.Event{}, editError(fmt.Errorf("read key %q for a snapshot: %w", cells[0].Key, err))
 			}
 			w.changesBuf = w.changes
@@ -128,15 +128,21 @@ func (w *contentsWatch) Close() error {
 	return nil
 }
 
+// A keyEncoder converts the cells of a key to changes.
+type keyEncoder struct {
+	visible func(*crdt.Resolution, *crdt.Cell) bool
+	changes []client.Change
+}
+
 // appendChanges takes the cells of one key, and appends to w.changes the changes that
 // would recreate the key's visible value and its expiry. If the key has concurrent
-// values, only the newest is kept.
-func (w *contentsWatch) appendChanges(cells []*crdt.Cell) error {
+// values, only the newest is kept. It returns the newest visible cell, which may be nil,
+// and the key's expiry.
+func (w *keyEncoder) appendChanges(cells []*crdt.Cell) (shown *crdt.Cell, expires time.Time, err error) {
 	res := crdt.ResolveCells(cells)
-	var shown *crdt.Cell
 	visible := cells[:0] // filter in place; the slice is not shared
 	for _, c := range cells {
-		if !w.k.visibleIn(res, c, w.nowMs) {
+		if !w.visible(res, c) {
 			continue
 		}
 		if visible = append(visible, c); shown == nil || c.Compare(shown) > 0 {
@@ -144,23 +150,23 @@ func (w *contentsWatch) appendChanges(cells []*crdt.Cell) error {
 		}
 	}
 	if shown == nil {
-		return nil
+		return nil, expires, nil
 	}
-	expires := timeOf(res.KeyDeadline(shown))
+	expires = timeOf(res.KeyDeadline(shown))
 	if shown.Kind == crdt.KindRegister {
 		w.changes = append(w.changes, client.Change{Verb: client.VerbPut, Key: shown.Key, Value: shown.Value, Ephemeral: shown.Ephemeral(), Expires: expires})
-		return nil
+		return shown, expires, nil
 	}
-	err := w.appendTyped(res, shown, visible)
+	err = w.appendTyped(res, shown, visible)
 	if !expires.IsZero() {
 		w.changes = append(w.changes, client.Change{Verb: client.VerbExpire, Key: shown.Key, Expires: expires})
 	}
-	return err
+	return shown, expires, err
 }
 
 // appendTyped is the part of appendChanges for a key that is not a register. shown is
 // the newest of its visible cells.
-func (w *contentsWatch) appendTyped(res *crdt.Resolution, shown *crdt.Cell, visible []*crdt.Cell) error {
+func (w *keyEncoder) appendTyped(res *crdt.Resolution, shown *crdt.Cell, visible []*crdt.Cell) error {
 	add := func(verb client.Verb, c *crdt.Cell, value []byte, path []string) {
 		w.changes = append(w.changes, client.Change{Verb: verb, Key: c.Key, Path: path, Value: value, Ephemeral: c.Ephemeral(), Expires: ownExpiry(c)})
 	}
@@ -190,7 +196,7 @@ func (w *contentsWatch) appendTyped(res *crdt.Resolution, shown *crdt.Cell, visi
 		return nil
 	case crdt.KindCounter:
 		one.Verb = client.VerbCounterAdd
-		one.N, err = res.CounterValue(all, func(c *crdt.Cell) bool { return w.k.visibleIn(res, c, w.nowMs) })
+		one.N, err = res.CounterValue(all, func(c *crdt.Cell) bool { return w.visible(res, c) })
 	case crdt.KindFlag, crdt.KindInverseFlag:
 		one.Verb = client.FlagVerb(shown.Kind == crdt.KindInverseFlag, crdt.FlagValue(all, shown.Kind))
 	case crdt.KindBounded:

@@ -19,6 +19,7 @@
 //	contents.go, incremental_sort.go   point-in-time snapshots of all keys
 //	scan_throttle.go                   pausing long scans
 //	history.go, status.go              diagnostics
+//	undo.go                            the history on disk
 //	settings.go, rate_limit.go         limits and other per-keyspace settings
 //	schema.go                          JSON Schema validation
 //

@@ -20,7 +20,10 @@ func (k *Keyspace) SetJoining(now time.Time, joining bool) {
 // down. While that is so, a peer does not become current by syncing with this replica; see
 // [gossip.JoinProgress].
 func (k *Keyspace) SetStale(now time.Time, stale bool) {
-	k.drive(now, func() { k.rep.SetStale(stale) })
+	k.drive(now, func() {
+		k.stale = stale
+		k.rep.SetStale(stale)
+	})
 }
 
 // PersistEmpty adds the keyspace to the store if the keyspace has never been written

@@ -19,6 +19,7 @@ import (
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/reconcile"
 	"github.com/meshkv/meshkv/internal/base/container/shrink"
+	"github.com/meshkv/meshkv/internal/undolog"
 	"github.com/meshkv/meshkv/keyspace/cells"
 	"github.com/meshkv/meshkv/keyspace/feed"
 	"github.com/meshkv/meshkv/storage"
@@ -165,6 +166,10 @@ type Keyspace struct {
 	done         bool
 	dropped      bool // the keyspace is closed and has also been removed from the store
 	suspended    bool // local writes are rejected; see Suspend
+	stale        bool // see SetStale
+
+	undoLog *undolog.Log // nil unless this node keeps the keyspace's history; protected by mu
+	repaired bool // the change in progress concludes an anti-entropy round; protected by mu
 
 	acks       *ackTracker
 	rate       rateLimiter // limits the rate of puts; protected by mu

@@ -53,6 +53,9 @@ func (k *Keyspace) publishChanges(now time.Time) (after afterUnlock) {
 		if k.rep.Replica().Annotated() && !k.annotated.Load() {
 			k.annotated.Store(true)
 		}
+		if k.undoLog != nil {
+			k.recordUndo(ch)
+		}
 		k.publish(ch, now.UnixMilli())
 		k.trackEphemeral(ch, now.UnixMilli())
 		k.trackBounded(ch.Added, ch.Removed)

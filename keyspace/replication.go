@@ -34,11 +34,13 @@ func (k *Keyspace) LinkDown(now time.Time, peer gossip.PeerID) {
 func (k *Keyspace) Step(now time.Time, peer gossip.PeerID, frame []byte) (err error) {
 	k.drive(now, func() {
 		var before int64
-		if failpoint.Enabled {
-			before = k.rep.Stats().SessionsConcluded
+		counts := failpoint.Enabled || k.undoLog != nil
+		if counts {
+			before = k.rep.QuickStats().SessionsConcluded
 		}
 		err = k.rep.Step(now, peer, frame)
-		if failpoint.Enabled && k.rep.Stats().SessionsConcluded > before {
+		if counts && k.rep.QuickStats().SessionsConcluded > before {
+			k.repaired = !k.rep.Changes().Empty()
 			failpoint.Hit("keyspace.round.after-conclusion")
 		}
 		k.env.Clock.Observe(now, k.rep.MaxHLC())
@@ -249,6 +251,10 @@ func (k *Keyspace) Synced() bool {
 func (k *Keyspace) Close() {
 	k.mu.Lock()
 	k.done = true
+	if k.undoLog != nil { // record until when the replica was running
+		k.nowMs = k.env.now().UnixMilli()
+		k.recordUndo(new(crdt.Changes))
+	}
 	k.acks.end()
 	k.signal()
 	k.feed.Close()

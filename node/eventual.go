@@ -128,8 +128,13 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Dial:           n.forward.Client,
 		MembersApplied: n.incarnations.MembersApplied,
 		ServiceCatalog: func() knowledge.State { return n.services.State() },
-		OnOpen:         func(r *replicas.Replica) { n.watermarks.Renotify(r.ID.Name) },
+		OnOpen:         func(r *replicas.Replica) {
+			n.watermarks.Renotify(r.ID.Name)
+			n.history.Review(r)
+		},
+		OnSettings: func(r *replicas.Replica) { n.history.Review(r) },
 	})
+	n.history = n.newHistory()
 	n.handoff = incarnation.NewHandoff(incarnation.HandoffConfig{
 		Name:         cfg.Name,
 		Persistent:   n.writer != nil,
@@ -180,6 +185,7 @@ func (n *Node) newSealer() *incarnation.Sealer {
 // directoryRecord returns what this node publishes about itself in the member directory.
 func (n *Node) directoryRecord() peers.Record {
 	r := peers.Record{Inc: n.Inc(), Addr: n.MeshAddr(), API: n.APIAddr(), Zone: n.cfg.Zone, Roles: n.cfg.Roles, Placement: n.strong.Claim(), Level: mesh.LatestLevel()}
+	r.Seniority = n.history.Seniority()
 	r.SetKeyspaces(n.replicas.Wishes())
 	return r
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
+	"github.com/meshkv/meshkv/node/internal/history"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
@@ -101,6 +102,10 @@ func (n *Node) ChangeSettings(ctx context.Context, name string, change client.Se
 	}
 	if err := n.checkHasSettings(name); err != nil {
 		return s, err
+	}
+	// Erasing must always be possible. Older versions skip a setting that they do not know.
+	if change.History != nil && !system.ErasesHistory(&change) && n.mesh.Level() < history.Level {
+		return s, fmt.Errorf("set the history of keyspace %s: %w", name, client.ErrNotUpgraded)
 	}
 	return n.replicas.ChangeSettings(ctx, name, &change)
 }

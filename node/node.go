@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/capacity"
 	"github.com/meshkv/meshkv/node/internal/forward"
+	"github.com/meshkv/meshkv/node/internal/history"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/readreplica"
@@ -60,6 +61,7 @@ type Node struct {
 	sealer       *incarnation.Sealer
 	handoff      *incarnation.Handoff
 	watermarks   *replicas.Watermarks
+	history      *history.Keeper
 	forward      *forward.Forwarder
 	strong       *strongspace.Manager
 	mirrors      *readreplica.Mirrors

@@ -111,6 +111,8 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 		r.Document, err = n.Recover(ctx, *c.Recover)
 	case client.OpQueryServices, client.OpChangeServices:
 		return n.services.Call(ctx, c)
+	case client.OpGetAt, client.OpListAt, client.OpChangesSince:
+		r.Document, err = n.history.Call(ctx, c, fromPeer)
 	case client.OpKnown:
 		switch {
 		case !fromPeer:

@@ -24,6 +24,7 @@ func (n *Node) run(stop context.Context) {
 			}
 		})
 	}
+	writers.Go(func() { n.history.Run(writerCtx) })
 	n.startTasks(netCtx, &network)
 	if n.serve.listener != nil {
 		network.Go(func() {

@@ -71,6 +71,7 @@ func (n *Node) housekeep(ctx context.Context, now, wall time.Time, keyspaces []*
 	n.forward.Sweep(now)
 	n.replicas.RebuildDamaged(wall)
 	n.replicas.RepairRegistry(ctx)
+	n.history.ReviewAll()
 	for _, p := range n.links.All() {
 		for _, ks := range keyspaces {
 			ks.SetRTT(p.ID, p.Link.RTT())

@@ -13,6 +13,7 @@ func (a *app) exportCommand() *cobra.Command {
 		o      transfer.ExportOptions
 		all    bool
 		format string
+		at momentFlag
 	)
 	cmd := &cobra.Command{
 		Use:   "export KS > FILE",
@@ -25,7 +26,7 @@ func (a *app) exportCommand() *cobra.Command {
 			"--format csv writes a table for spreadsheets instead, with the columns key, value and expires. It includes\n" +
 			"ephemeral values, and fails on data types and binary data unless --partial skips them. A cell that a spreadsheet\n" +
 			"would run as a formula (starting with =, +, - or @) gets a leading apostrophe, so CSV is not a backup.",
-		Example: "  meshkv export nodes > nodes.jsonl\n  meshkv export --all > all.jsonl\n  meshkv export nodes --format csv > nodes.csv",
+		Example: "  meshkv export nodes > nodes.jsonl\n  meshkv export nodes --at 10m > before.jsonl\n  meshkv export --all > all.jsonl\n  meshkv export nodes --format csv > nodes.csv",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if all {
 				return exactArgs()(cmd, args)
@@ -33,7 +34,9 @@ func (a *app) exportCommand() *cobra.Command {
 			return exactArgs("KS")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			switch {
+			switch o.At = at.Moment; {
+			case o.At != nil && (all || format == "csv"):
+				return usererr.Usagef("--at exports one keyspace as JSON lines; it does not work with --all or --format csv")
 			case format != "jsonl" && format != "csv":
 				return usererr.Usagef("unknown --format %q; use jsonl or csv", format)
 			case format == "csv" && all:
@@ -60,7 +63,8 @@ func (a *app) exportCommand() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&o.Partial, "partial", false, "skip keys that the output format cannot represent, instead of failing")
 	cmd.Flags().StringVar(&format, "format", "jsonl", "jsonl (for import and rollback) or csv (for spreadsheets)")
-	disableEnv(cmd, "format")
+	cmd.Flags().Var(&at, "at", "export the keys as they were at this time: "+momentUsage)
+	disableEnv(cmd, "format", "at")
 	cmd.Flags().BoolVar(&all, "all", false, "export every keyspace that the node has")
 	return a.bulkClientFlags(cmd)
 }

@@ -22,26 +22,34 @@ func (a *app) historyCommand() *cobra.Command {
 	var (
 		limit    int
 		revision uint64
+		since momentFlag
 	)
 	cmd := &cobra.Command{
-		Use:   "history KS/KEY",
-		Short: "Print the history of a key",
-		Long: "Print the history of a key, newest first.\n\n" +
+		Use:   "history KS/KEY | history KS[/PREFIX] --since TIME",
+		Short: "Print the history of a key, or the recent changes to a keyspace",
+		Long: "With --since, list the changes to all keys with a prefix, newest first, from the history that survives restarts.\n" +
+			"If that history does not reach back far enough, the command lists what it has, and fails.\n\n" +
+			"Without --since, print the history of one key, newest first.\n\n" +
 			"In an eventual keyspace, this is the history at the target node. The node forgets who deleted a value after a minute, and\n" +
 			"old values after a restart or after 65,536 changes to the keyspace. If no client watches the keyspace at this node,\n" +
 			"it may forget them after 4,096 changes. For current values it always knows which node wrote them and when.\n" +
 			"LAG is the time that a write took to reach the target node, measured with both nodes' clocks.\n\n" +
 			"In a strong keyspace, it lists the key's versions back to its creation or to the last compaction.\n" +
 			"For a deleted key, pass --revision with a revision at which the key existed.",
-		Example: "  meshkv history config/greeting --limit 5",
+		Example: "  meshkv history config/greeting --limit 5\n  meshkv history config/ --since 10m",
 		Args:    exactArgs("KS/KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case limit < 0:
+				return usererr.Usagef("--limit %d: use a positive number, or 0 for no limit", limit)
+			case since.Moment != nil && cmd.Flags().Changed("revision"):
+				return usererr.Usagef("--since does not work with --revision")
+			case since.Moment != nil:
+				return a.printChangesSince(cmd.Context(), args[0], *since.Moment, limit)
+			}
 			keyspace, key, err := keypath.Parse(args[0])
 			if err != nil {
 				return err
-			}
-			if limit < 0 {
-				return usererr.Usagef("--limit %d: use a positive number, or 0 for no limit", limit)
 			}
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
 				if !cmd.Flags().Changed("revision") {
@@ -58,7 +66,9 @@ func (a *app) historyCommand() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().IntVar(&limit, "limit", 0, "print at most this many entries (default: 100 events in an eventual keyspace, all versions in a strong keyspace)")
+	cmd.Flags().IntVar(&limit, "limit", 0, "print at most this many entries (default: 100 events in an eventual keyspace, all versions in a strong keyspace, all changes with --since)")
+	cmd.Flags().Var(&since, "since", "list the changes after this time: "+momentUsage)
+	disableEnv(cmd, "since")
 	cmd.Flags().Uint64Var(&revision, "revision", 0, "start with the version at this revision (strong keyspaces only)")
 	return a.clientFlags(cmd)
 }

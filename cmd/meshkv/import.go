@@ -9,8 +9,6 @@ import (
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
-const dryRunUsage = "only count what would be changed"
-
 func (a *app) importCommand() *cobra.Command {
 	var (
 		o   transfer.ImportOptions
@@ -50,29 +48,6 @@ func (a *app) importCommand() *cobra.Command {
 	cmd.Flags().StringSliceVar(&o.Columns, "columns", nil, "columns to import, as KEY,VALUE[,EXPIRES]: names of CSV columns or JSON fields, or positions such as 1,2 for CSV without a header")
 	cmd.Flags().StringVar(&o.Delimiter, "delimiter", "", "character that separates CSV cells, or 'tab' (default: detect comma, semicolon, | or tab)")
 	disableEnv(cmd, "format", "columns", "delimiter") // these flags describe one particular file, so MESHKV_* variables must not set them
-	return a.bulkClientFlags(cmd)
-}
-
-func (a *app) rollbackCommand() *cobra.Command {
-	var o transfer.RollbackOptions
-	cmd := &cobra.Command{
-		Use:   "rollback KS FILE",
-		Short: "Roll a frozen eventual keyspace back to an export",
-		Long: "Roll an eventual keyspace back to a file written by 'meshkv export': put the keys that differ, and delete those not in the file.\n" +
-			"The keyspace must be frozen, so that no other writes interfere. The rollback replicates to all nodes like any\n" +
-			"write. Ephemeral values, logs and bounded counters are not exported, and are left unchanged.",
-		Example: "  meshkv keyspace freeze nodes\n  meshkv keyspace rollback nodes nodes.jsonl --dry-run\n  meshkv keyspace rollback nodes nodes.jsonl\n" +
-			"  meshkv wait --synced nodes\n  meshkv keyspace thaw nodes",
-		Args: exactArgs("KS", "FILE"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			res, err := a.transferClient().Rollback(cmd.Context(), args[0], a.input(args[1]), o)
-			if err != nil {
-				return err
-			}
-			return a.printImportResult(res)
-		},
-	}
-	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, dryRunUsage)
 	return a.bulkClientFlags(cmd)
 }
 

@@ -47,14 +47,15 @@ func (a *app) keyspaceSettingsCommands() []*cobra.Command {
 }
 
 func (a *app) keyspaceSetCommand() *cobra.Command {
-	var maxValue, maxBytes, maxKeys, rate, settleAfter, schema, order string
+	var maxValue, maxBytes, maxKeys, rate, settleAfter, schema, order, history string
 	cmd := &cobra.Command{
-		Use:   "set KS [--max-value SIZE] [--max-keys N] [--max-bytes SIZE] [--rate N] [--settle-after D] [--schema FILE] [--order causal]",
-		Short: "Set the limits or the ordering of an eventual keyspace",
+		Use:   "set KS [--max-value SIZE] [--max-keys N] [--max-bytes SIZE] [--rate N] [--settle-after D] [--schema FILE] [--order causal] [--history D]",
+		Short: "Set the limits, the ordering or the history of an eventual keyspace",
 		Long: "Set the limits of an eventual keyspace. Each node checks the writes of its own clients. Replicated writes are\n" +
 			"never rejected, but are counted if they violate a limit ('meshkv keyspace info'). 'none' removes a limit, and\n" +
 			"settings that you do not pass stay unchanged.\n\n" +
-			"With --order causal, a write becomes visible only after all writes to the keyspace that its writer had seen.",
+			"With --order causal, a write becomes visible only after all writes to the keyspace that its writer had seen.\n\n" +
+			"Replaced and deleted values, including secrets, stay on disk for the duration of --history. '--history 0' erases them.",
 		Example: "  meshkv keyspace set nodes --max-value 4KiB --max-keys 10000 --rate 500 --schema node.json\n  meshkv keyspace set nodes --schema none",
 		Args:    exactArgs("KS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -97,6 +98,11 @@ func (a *app) keyspaceSetCommand() *cobra.Command {
 				}
 				change.Order = &o
 			}
+			if cmd.Flags().Changed("history") {
+				if change.History = &history; history == "" || (client.SettingsChange{History: &history}).Check() != nil {
+					return usererr.Usagef("--history %q: use a duration of at least 1s, such as 48h, or 0 to erase the history and keep none", display.Printable(history))
+				}
+			}
 			if change.Empty() {
 				return usererr.Usagef("nothing to set: pass at least one setting ('%s --help' lists them, and 'meshkv keyspace info' shows the current values)", cmd.CommandPath())
 			}
@@ -110,6 +116,8 @@ func (a *app) keyspaceSetCommand() *cobra.Command {
 	cmd.Flags().StringVar(&settleAfter, "settle-after", "", "delete values that lost to a concurrent write after this long, such as 1m, even if no client has read them")
 	cmd.Flags().StringVar(&schema, "schema", "", "a file with a JSON Schema that values must conform to; '-' reads stdin")
 	cmd.Flags().StringVar(&order, "order", "", orderUsage)
+	cmd.Flags().StringVar(&history, "history", "", "keep replaced and deleted values for this long (24h at first); 0 erases them and keeps none")
+	disableEnv(cmd, "history")
 	return cmd
 }
 
@@ -228,6 +236,11 @@ func addSettingRows(t *display.Table, s client.KeyspaceSettings) {
 		if each.n > 0 {
 			t.Row(each.name, display.Int(each.n)+each.unit)
 		}
+	}
+	if s.HistoryRetention() == 0 {
+		t.Row("history", "off")
+	} else if s.History != "" {
+		t.Row("history", display.Printable(s.History))
 	}
 	if s.SettleAfterMs > 0 {
 		t.Row("settle after", (time.Duration(s.SettleAfterMs)*time.Millisecond).String()+": concurrent values that are not visible are removed")

@@ -186,6 +186,7 @@ func (a *app) getCommand() *cobra.Command {
 	var (
 		o     client.GetOptions
 		level string
+		at momentFlag
 	)
 	cmd := &cobra.Command{
 		Use:   "get KS/KEY",
@@ -204,6 +205,11 @@ func (a *app) getCommand() *cobra.Command {
 			}
 			o.After = client.Token(a.after)
 			o.Token = a.wantedToken()
+			if at.Moment != nil && (o.Siblings || o.Revision != 0) {
+				return usererr.Usagef("--at does not work with --siblings or --revision")
+			} else if at.Moment != nil {
+				return a.getAt(cmd.Context(), keyspace, key, *at.Moment)
+			}
 			return a.withKeyspace(cmd.Context(), keyspace, func(ctx context.Context, ks client.Keyspace) error {
 				e, err := ks.Get(ctx, key, &o)
 				if err != nil {
@@ -213,6 +219,8 @@ func (a *app) getCommand() *cobra.Command {
 			})
 		},
 	}
+	cmd.Flags().Var(&at, "at", "read the value as it was at this time: "+momentUsage)
+	disableEnv(cmd, "at")
 	cmd.Flags().BoolVar(&o.Siblings, "siblings", false, "also print the values of concurrent writes that lost to the current value")
 	cmd.Flags().StringVar(&level, "consistency", "", "read consistency: local or linearizable (default: linearizable in strong keyspaces, local in eventual ones)")
 	cmd.Flags().Uint64Var(&o.Revision, "revision", 0, "read as of this revision (strong keyspaces only)")

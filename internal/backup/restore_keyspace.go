@@ -141,10 +141,14 @@ func allSettings(s *client.KeyspaceSettings) *client.SettingsChange {
 	if s == nil {
 		s = &client.KeyspaceSettings{}
 	}
-	return &client.SettingsChange{
+	change := &client.SettingsChange{
 		Frozen: &s.Frozen, MaxValue: &s.MaxValue, MaxKeys: &s.MaxKeys, MaxBytes: &s.MaxBytes, Rate: &s.Rate,
 		SettleAfterMs: &s.SettleAfterMs, Schema: &s.Schema, Order: &s.Order,
 	}
+	if s.History != "" { // a restore never turns on a history that an operator has turned off
+		change.History = &s.History
+	}
+	return change
 }
 
 // spec returns the specification for recreating the saved keyspace. A strong

@@ -244,7 +244,7 @@ const readBytes = 1 << 20
 func (l *Log) read(end uint64) (blocks [][]record, st state) {
 	l.store.fileMu.Lock()
 	defer l.store.fileMu.Unlock()
-	if end <= l.state.First {
+	if end <= l.state.First || l.store.lookup(l.name) != l {
 		return nil, l.state
 	}
 	err := l.transact(false, func(root *bbolt.Bucket) error {

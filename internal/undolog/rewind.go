@@ -90,10 +90,13 @@ func (l *Log) rewind(ctx context.Context, q Query, undo func(Position, *record))
 	reached := false
 	start, err := l.scan(ctx, func(p Position, r *record) bool {
 		if reached = reached || r.at <= q.AtMs; reached {
-			if current = r.at; r.flags&flagStale == 0 {
-				return false
+			if current = r.at; r.flags&flagStale != 0 {
+				return caughtUp != 0
 			}
-			return caughtUp != 0
+			if r.at == q.AtMs { // the gap starts right after this record
+				caughtUp = 0
+			}
+			return false
 		}
 		undo(p, r)
 		c.Late += r.late(q)
@@ -112,7 +115,7 @@ func (l *Log) rewind(ctx context.Context, q Query, undo func(Position, *record))
 		c.Gap = fmt.Sprintf("the history starts at %s, when %s", formatTime(max(start.Since, caughtUp)), start.Reason)
 	case caughtUp != 0 && start != nil:
 		c.Gap = fmt.Sprintf("the history starts at %s, when the node had caught up with its peers", formatTime(caughtUp))
-	case caughtUp != 0 && q.AtMs > current:
+	case caughtUp != 0:
 		c.Gap = fmt.Sprintf("the history has a gap from %s to %s, while the node was down or cut off", formatTime(current), formatTime(caughtUp))
 	}
 	return c, err

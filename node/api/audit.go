@@ -64,6 +64,9 @@ func auditDetail(c *client.Call) string {
 	if c.Op == client.OpSetVoters && c.Spec != nil {
 		add(true, "voters=%d", c.Spec.Voters)
 	}
+	if c.Settings != nil && c.Settings.History != nil {
+		add(true, "history=%q", *c.Settings.History)
+	}
 	add(c.Security != nil && c.Security.DryRun, "dry-run")
 	add(c.Revoke != nil && c.Revoke.Force, "force")
 	detail := tokenText.ReplaceAllString(strings.Join(parts, " "), "[redacted]")

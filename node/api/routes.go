@@ -44,6 +44,9 @@ var routes = [...]route{
 	{"GET", "watch/KEYSPACE", opWatch, (*Server).watchKeys},
 	{"GET", "digest/KEYSPACE", opDigest, document(client.OpDigest)},
 	{"GET", "history/KEYSPACE/KEY", opHistory, (*Server).getHistory},
+	{"GET", "changes/KEYSPACE", opHistory, readPast(client.OpChangesSince, "since")},
+	{"GET", "past/KEYSPACE", opHistory, readPast(client.OpListAt, "at")},
+	{"GET", "past/KEYSPACE/KEY", opHistory, readPast(client.OpGetAt, "at")},
 
 	{"POST", "update/KEYSPACE", opUpdate, (*Server).postUpdate},
 	{"GET", "counter/KEYSPACE/KEY", opView, getView(client.TypeCounter)},

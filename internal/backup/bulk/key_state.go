@@ -32,10 +32,10 @@ type KeyChange struct {
 // BoundToNode is the KeyState.Unexportable of a key that has ephemeral contents.
 const BoundToNode = "bound to the node that wrote it"
 
-// currentKeys yields the keys that are visible in ks, in byte order.
-func currentKeys(ctx context.Context, ks client.Keyspace, o *client.ListOptions) iter.Seq2[KeyState, error] {
+// currentKeys yields the visible keys of ks that have the prefix, in byte order.
+func currentKeys(ctx context.Context, ks client.Keyspace, prefix string, o *client.ListOptions) iter.Seq2[KeyState, error] {
 	return func(yield func(KeyState, error) bool) {
-		for e, err := range ks.List(ctx, "", o) {
+		for e, err := range ks.List(ctx, prefix, o) {
 			k := KeyState{Key: e.Key, Kind: e.Type}
 			if err == nil {
 				if err = k.read(ctx, ks, &e); errors.Is(err, client.ErrNotFound) {

@@ -19,6 +19,10 @@ type Merger struct {
 	Override    bool // write even if the keyspace is frozen or over its limits
 	DryRun      bool // only count the changes
 
+	// Skip, if not nil, is called for each key with the changes that would turn have into want.
+	// If it returns true, the key is left alone.
+	Skip func(have, want KeyState, changes []client.Change) bool
+
 	// Run sets these fields, even if it fails.
 	Counts
 	Applied int // changes written
@@ -45,7 +49,7 @@ func (m *Merger) Run(ctx context.Context, have, want iter.Seq2[KeyState, error],
 	m.flags = make(map[string]uint64)
 	err := Compare(have, want, func(have, want KeyState, now time.Time) error {
 		if seen++; seen%ProgressInterval == 0 {
-			m.Conn.ShowProgress(fmt.Sprintf("%s keys compared, %s in the file: %s put, %s deleted",
+			m.Conn.ShowProgress(fmt.Sprintf("%s keys compared, %s in the source: %s put, %s deleted",
 				display.Thousands(seen), display.Thousands(total), display.Thousands(m.Put), display.Thousands(m.Deleted)))
 		}
 		return m.mergeKey(ctx, have, want, now)
@@ -90,6 +94,9 @@ func (m *Merger) mergeKey(ctx context.Context, have, want KeyState, now time.Tim
 	}
 	changes := have.ChangesTo(want, now)
 	switch {
+	case m.Skip != nil && m.Skip(have, want, changes):
+		m.Left++
+		return nil
 	case len(changes) > 0 && len(want.Changes) == 0:
 		m.Deleted++
 	case len(changes) > 0:

@@ -26,7 +26,7 @@ func metadata(c *client.Change) (flags, lockIndex uint64) { return uint64(c.N), 
 // Keys yields the keys of the keyspace in byte order, with their flags. A nonzero
 // revision selects an earlier state of a strong keyspace.
 func (t *Target) Keys(ctx context.Context, revision uint64) iter.Seq2[KeyState, error] {
-	listed := currentKeys(ctx, t.Keyspace, &client.ListOptions{Revision: revision})
+	listed := currentKeys(ctx, t.Keyspace, t.Prefix, &client.ListOptions{Revision: revision})
 	if t.Strong == nil {
 		return listed
 	}

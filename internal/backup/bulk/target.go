@@ -20,6 +20,7 @@ type Target struct {
 	Strong   client.Strong           // nil for an eventual keyspace
 	Settings client.KeyspaceSettings // as of Open; zero for a strong keyspace
 	Absent   bool                    // the keyspace did not exist when it was opened
+	Prefix   string                  // Keys and KeysAt yield only the keys with this prefix
 }
 
 // Open opens the named keyspace, which may be strong or eventual. It does not create a

@@ -23,12 +23,14 @@ type ExportOptions struct {
 	// imported. If Partial is false, such a key makes the export fail. Ephemeral values
 	// are always skipped.
 	Partial bool
+	// At, if not nil, makes [Client.Export] write the keys as they were at that time.
+	At *client.Moment
 }
 
 // Export writes all keys of a keyspace to w, and a summary to t.Messages.
 func (t *Client) Export(ctx context.Context, w io.Writer, keyspace string, o ExportOptions) error {
 	return t.withTarget(ctx, keyspace, func(c *bulk.Target) error {
-		return t.export(ctx, w, c, exportHeader{Partial: o.Partial})
+		return t.export(ctx, w, c, exportHeader{Partial: o.Partial}, o.At)
 	})
 }
 
@@ -70,7 +72,7 @@ func (t *Client) ExportAll(ctx context.Context, w io.Writer, o ExportOptions) er
 		} else if err != nil {
 			return err
 		}
-		if err := t.export(ctx, w, c, head); err != nil {
+		if err := t.export(ctx, w, c, head, nil); err != nil {
 			return err
 		}
 	}
@@ -108,8 +110,8 @@ func exportRevision(ctx context.Context, c *bulk.Target) (uint64, error) {
 }
 
 // export writes the keyspace c to w as one export. It fills in the format, keyspace,
-// node and time of head, and writes head as the first line.
-func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head exportHeader) error {
+// node and time of head, and writes head as the first line. If at is not nil, it exports the past.
+func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head exportHeader, at *client.Moment) error {
 	name := c.Name()
 	revision, err := exportRevision(ctx, c)
 	if err != nil {
@@ -119,16 +121,25 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
+	head.Format, head.Keyspace, head.Node, head.At = exportFormat, name, st.Name, time.Now().UTC()
+	keys := c.Keys(ctx, revision)
+	if at != nil {
+		var past client.Past
+		if keys, past, err = c.KeysAt(ctx, *at); err != nil {
+			return fmt.Errorf("export: %w", err)
+		}
+		head.Node, head.At = past.Node, past.At.UTC()
+		t.Notef("%s", display.PastSource(past))
+	}
 	defer t.ShowProgress("")
 	var out *exportWriter
 	skipped := 0
 	buffered := bufio.NewWriterSize(w, 64<<10)
 	err = func() (err error) {
-		head.Format, head.Keyspace, head.Node, head.At = exportFormat, name, st.Name, time.Now().UTC()
 		if out, err = newExportWriter(buffered, head); err != nil {
 			return err
 		}
-		for k, err := range c.Keys(ctx, revision) {
+		for k, err := range keys {
 			if err != nil {
 				return err
 			}

@@ -42,18 +42,14 @@ func rollback(ctx context.Context, m *bulk.Merger, f *section) error {
 	case f.header.Keyspace != name:
 		return usererr.Usagef("the file is an export of keyspace %s, not of %s; use 'meshkv import' to load it into another keyspace", display.Printable(f.header.Keyspace), name)
 	case m.Strong != nil:
-		return fmt.Errorf("%w: %s is strong, and cannot be rolled back; 'meshkv import' restores the keys in the file, and 'meshkv history' shows a key's earlier values", client.ErrNeedsEventual, name)
+		return fmt.Errorf("%w: %s is strong, and cannot be rolled back to a file; use --to with a time, or 'meshkv import', which restores the keys in the file", client.ErrNeedsEventual, name)
 	case m.Absent:
 		return fmt.Errorf("keyspace %s: %w; 'meshkv import' creates it", name, client.ErrNotFound)
 	case !m.Settings.Frozen && !m.DryRun:
 		return fmt.Errorf("%w: %s is not frozen; run 'meshkv keyspace freeze %s' first, so that no writes interfere with the rollback", client.ErrConflict, name, name)
 	}
-	// Require a ready node. A node that is still copying the keyspace from its peers
-	// would not delete the keys that it has not received yet.
-	if st, err := m.Conn.Status(ctx); err != nil {
+	if err := requireReady(ctx, m.Target); err != nil {
 		return err
-	} else if !st.Ready {
-		return &usererr.Error{Text: "the node is not ready: " + strings.Join(st.NotReady, ", "), Cause: client.ErrJoining}
 	}
 	if err := f.merge(ctx, m); err != nil || m.DryRun {
 		return err
@@ -66,4 +62,14 @@ func rollback(ctx context.Context, m *bulk.Merger, f *section) error {
 		return fmt.Errorf("%w: %s keys differ again after the rollback, because delayed writes from before the freeze have arrived; run it again after 'meshkv wait --synced %s'", client.ErrConflict, display.Thousands(n), name)
 	}
 	return nil
+}
+
+// requireReady fails unless the node is ready. A node that is still copying the keyspace from
+// its peers would not delete the keys that it has not received yet.
+func requireReady(ctx context.Context, c *bulk.Target) error {
+	st, err := c.Conn.Status(ctx)
+	if err == nil && !st.Ready {
+		err = &usererr.Error{Text: "the node is not ready: " + strings.Join(st.NotReady, ", "), Cause: client.ErrJoining}
+	}
+	return err
 }

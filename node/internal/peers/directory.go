@@ -36,6 +36,9 @@ type Record struct {
 	Placement *PlacementClaim `json:"catalog,omitempty"`
 	// Level is the node's protocol level. Version 0.2 and earlier do not send it.
 	Level int `json:"level,omitempty"`
+	// Seniority is when the node first started with its disk, in Unix milliseconds. It is 0 if
+	// the node cannot keep history.
+	Seniority int64 `json:"seniority,omitempty"`
 }
 
 // A PlacementClaim identifies the placement table to which a server belongs. A cluster
@@ -134,6 +137,9 @@ func (d *Directory) Register(ctx context.Context) error {
 
 // Record returns the latest record of the named node. The caller must not modify it.
 func (d *Directory) Record(name string) (*Record, bool) { return d.records.Load(name) }
+
+// Records yields the name and the latest record of each node, in no particular order.
+func (d *Directory) Records(yield func(string, *Record) bool) { d.records.Range(yield) }
 
 // NoteInterest stores a placeholder record for a linked peer that has announced its
 // keyspaces, but whose real record has not arrived yet. Without the placeholder, a peer

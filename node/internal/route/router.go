@@ -127,6 +127,11 @@ func (r *Router) call(ctx context.Context, c *client.Call, fromPeer bool) (clien
 		return r.callStrong(ctx, c, fromPeer)
 	case c.Op == client.OpHistory:
 		t, err = r.resolveLazily(c.Keyspace, fromPeer)
+	case spec.Request == op.ReqPast:
+		if t, err = r.resolveLazily(c.Keyspace, fromPeer); err == nil && !t.awaitIsStrong(ctx) {
+			return r.cfg.ExecuteAtNode(ctx, c, fromPeer) // only some replicas keep the history
+		}
+		t.strong = true
 	case spec.Has(op.Creates):
 		if c.Op == client.OpUpdate {
 			if err := client.CheckChanges(c.Steps); err != nil {

@@ -2,11 +2,14 @@ package system
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/keyspace"
@@ -16,6 +19,10 @@ import (
 // Each setting has its own key, ID/SETTING, so concurrent changes of different settings
 // are both kept. Resetting a setting deletes its key; a concurrent change of the same
 // setting survives that delete.
+
+// erasureSetting is not a setting of users. It gets a new random value whenever a keyspace's
+// history is turned off.
+const erasureSetting = "history_erasure"
 
 // settingKey returns the registry key of one setting of a keyspace.
 func settingKey(id holdings.ID, setting string) string { return id.String() + "/" + setting }
@@ -53,6 +60,20 @@ func (r *Registry) Settings(ctx context.Context, id holdings.ID) (s client.Keysp
 func (r *Registry) IsCausal(id holdings.ID) bool {
 	e, err := r.ks.Get(context.Background(), settingKey(id, "order"), nil)
 	return err == nil && client.Order(e.Value) == client.OrderCausal
+}
+
+// HistoryErasure returns a short text that changes whenever a keyspace's history is erased.
+func (r *Registry) HistoryErasure(id holdings.ID) string {
+	e, err := r.ks.Get(context.Background(), settingKey(id, erasureSetting), nil)
+	if err != nil {
+		return "0"
+	}
+	return strconv.FormatUint(xxhash.Sum64(e.Value), 16)
+}
+
+// ErasesHistory reports whether a change of settings turns the history off.
+func ErasesHistory(c *client.SettingsChange) bool {
+	return c.History != nil && client.KeyspaceSettings{History: *c.History}.HistoryRetention() == 0
 }
 
 // CheckSettings returns an error if the given change of settings is invalid for an
@@ -131,6 +152,12 @@ func encodeSettings(c *client.SettingsChange) map[string]string {
 	if c.Order != nil {
 		texts["order"] = string(*c.Order)
 	}
+	if c.History != nil {
+		texts["history"] = *c.History
+	}
+	if ErasesHistory(c) {
+		texts[erasureSetting] = rand.Text()
+	}
 	return texts
 }
 
@@ -147,6 +174,9 @@ func decodeSetting(s *client.KeyspaceSettings, name, text string) bool {
 		s.Schema = text
 	case name == "order" && client.Order(text) == client.OrderCausal:
 		s.Order = client.OrderCausal
+	case name == "history":
+		s.History = text
+	case name == erasureSetting:
 	case number != nil:
 		n, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || n <= 0 {

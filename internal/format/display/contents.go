@@ -1,0 +1,40 @@
+package display
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// Contents describes the value of a key, given the changes that would recreate the key. It
+// shortens long values, and escapes control characters.
+func Contents(changes []client.Change) string {
+	var parts []string
+	for _, c := range changes {
+		switch c.Verb {
+		case client.VerbPut, client.VerbLogAppend:
+			parts = append(parts, Shorten(c.Value))
+		case client.VerbSetAdd:
+			parts = append(parts, Printable(c.Path[0]))
+		case client.VerbMapPut:
+			parts = append(parts, Printable(strings.Join(c.Path, "."))+"="+Shorten(c.Value))
+		case client.VerbCounterAdd, client.VerbBoundedCreate:
+			parts = append(parts, strconv.FormatInt(c.N, 10))
+		case client.VerbFlagEnable, client.VerbInverseFlagEnable:
+			parts = append(parts, "enabled")
+		case client.VerbFlagDisable, client.VerbInverseFlagDisable:
+			parts = append(parts, "disabled")
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+// PastSource says whose history p comes from, and warns of delayed writes.
+func PastSource(p client.Past) string {
+	text := "history of node " + p.Node + " back to " + Timestamp(p.At)
+	if p.Late > 0 {
+		text += "; " + Plural(p.Late, "change") + " that reached it later may have been made before that time"
+	}
+	return text
+}

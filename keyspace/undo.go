@@ -1,0 +1,102 @@
+package keyspace
+
+import (
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/undolog"
+)
+
+// An Undo gives package node access to the on-disk history of a [Keyspace]. It is not covered
+// by the compatibility promise.
+type Undo struct{ k *Keyspace }
+
+// Undo returns the keyspace's interface to its on-disk history.
+func (k *Keyspace) Undo() Undo { return Undo{k} }
+
+// Log returns the log that records the keyspace's changes, or nil.
+func (u Undo) Log() *undolog.Log {
+	u.k.mu.Lock()
+	defer u.k.mu.Unlock()
+	return u.k.undoLog
+}
+
+// Open starts to record the keyspace's changes in the named log. complete is false during the
+// initial sync. Dropping the keyspace erases the log.
+func (u Undo) Open(s *undolog.Store, name string, retention time.Duration, complete bool) {
+	k := u.k
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.done {
+		return
+	}
+	root := func() uint64 {
+		data, _ := k.rep.Root()
+		return data.Hash
+	}
+	k.undoLog = s.Open(name, undolog.Replica{Mu: &k.mu, Root: root, Clock: k.rep.Replica().Clock, Complete: complete}, retention)
+}
+
+// Erase stops recording, and erases the log.
+func (u Undo) Erase() {
+	u.k.mu.Lock()
+	defer u.k.mu.Unlock()
+	u.k.eraseUndoLog()
+}
+
+// eraseUndoLog implements Undo.Erase. The caller must hold k.mu.
+func (k *Keyspace) eraseUndoLog() {
+	if k.undoLog != nil {
+		k.undoLog.Erase()
+		k.undoLog = nil
+	}
+}
+
+// recordUndo appends ch to k.undoLog, which must not be nil. The caller must hold k.mu.
+func (k *Keyspace) recordUndo(ch *crdt.Changes) {
+	k.undoLog.Append(ch, undolog.Source{NowMs: k.nowMs, Self: k.rep.Replica().Inc(), Newest: k.rep.MaxHLC(), Stale: k.stale, Repair: k.repaired})
+	k.repaired = false
+}
+
+// Cells returns the live cells of key.
+func (u Undo) Cells(key string) []*crdt.Cell {
+	u.k.mu.Lock()
+	defer u.k.mu.Unlock()
+	return u.k.index.ByKey(key)
+}
+
+// AppendCells appends the live cells of a few keys that have the prefix and are >= from. next is
+// the key with which to continue, or empty.
+func (u Undo) AppendCells(cells []*crdt.Cell, prefix, from string) (_ []*crdt.Cell, next string) {
+	u.k.mu.Lock()
+	defer u.k.mu.Unlock()
+	_, next, _ = u.k.page(nil, prefix, from, func(key string) *crdt.Cell {
+		cells = append(cells, u.k.index.ByKey(key)...)
+		return nil
+	})
+	return cells, next
+}
+
+// Writer returns the name of the node that has written as inc.
+func (u Undo) Writer(inc crdt.Inc) string { return u.k.writerName(inc) }
+
+// Resolve returns the value that a key had at atMs, given the cells that it had, in path order.
+// It returns the value both as an entry and as the changes that would recreate it. The entry is
+// nil if the key had no value. Nothing records when a node had failed, so an ephemeral cell
+// counts until it was removed. Resolve modifies cells.
+func (u Undo) Resolve(cells []*crdt.Cell, atMs int64) (*client.Entry, []client.Change, error) {
+	e := keyEncoder{visible: func(res *crdt.Resolution, c *crdt.Cell) bool {
+		return res.Visible(c, atMs, crdt.OwnerAlive) == crdt.Shown
+	}}
+	shown, expires, err := e.appendChanges(cells)
+	if shown == nil || err != nil {
+		return nil, nil, err
+	}
+	entry := client.Entry{Key: shown.Key, Type: typeOf(shown.Kind)}
+	if shown.Kind == crdt.KindRegister {
+		entry = u.k.entry(shown)
+	}
+	entry.Expires = expires
+	return &entry, e.changes, nil
+}

@@ -1,0 +1,50 @@
+package node
+
+import (
+	"context"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/reply"
+	"github.com/meshkv/meshkv/node/internal/history"
+)
+
+var _ client.PastReader = (*Node)(nil)
+
+// newHistory returns the component that keeps the history of eventual keyspaces.
+func (n *Node) newHistory() *history.Keeper {
+	cfg := history.Config{
+		Name:      n.cfg.Name,
+		NoSync:    n.cfg.Fsync != nil,
+		Replicas:  n.replicas,
+		Registry:  n.registry,
+		Directory: n.directory,
+		Forwarder: n.forward,
+		Level:     n.env.Level,
+		Space:     n.capacity.Disk.Space,
+		Now:       n.cfg.now,
+		Logger:    n.log,
+	}
+	if n.writer != nil {
+		cfg.DataDir = n.cfg.DataDir
+	}
+	return history.New(cfg)
+}
+
+// GetAt implements client.PastReader.
+func (n *Node) GetAt(ctx context.Context, keyspace, key string, when client.Moment) (client.Past, error) {
+	return n.readPast(ctx, client.OpGetAt, keyspace, key, client.PastOptions{Moment: when})
+}
+
+// ListAt implements client.PastReader.
+func (n *Node) ListAt(ctx context.Context, keyspace, prefix string, o client.PastOptions) (client.Past, error) {
+	return n.readPast(ctx, client.OpListAt, keyspace, prefix, o)
+}
+
+// ChangesSince implements client.PastReader.
+func (n *Node) ChangesSince(ctx context.Context, keyspace, prefix string, o client.PastOptions) (client.Past, error) {
+	return n.readPast(ctx, client.OpChangesSince, keyspace, prefix, o)
+}
+
+func (n *Node) readPast(ctx context.Context, op client.Operation, keyspace, key string, o client.PastOptions) (client.Past, error) {
+	return reply.Document[client.Past](n.router.Call(ctx, &client.Call{Op: op, Keyspace: keyspace, Key: key, Past: &o}))
+}

@@ -1,0 +1,111 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/reply"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/node/internal/replicas"
+)
+
+// stragglerTimeout is how long a read waits for the other keepers once one has the answer.
+const stragglerTimeout = time.Second
+
+// Call reads the past of an eventual keyspace. A call from a peer reads this node's history. Any
+// other call gets the best answer of the keepers; histories are never combined.
+func (k *Keeper) Call(ctx context.Context, c *client.Call, fromPeer bool) (client.Past, error) {
+	p, err := newPage(c, k.cfg.Name, k.cfg.Now())
+	switch {
+	case err != nil:
+		return client.Past{}, err
+	case fromPeer:
+		err = k.read(ctx, c, p)
+		return p.Past, err
+	case p.start.Node != "":
+		return k.ask(ctx, p.start.Node, c)
+	}
+	if _, exists := k.cfg.Replicas.Life(c.Keyspace); !exists {
+		return client.Past{}, k.cfg.Replicas.MissingError(c.Keyspace)
+	}
+	if settings, err := k.cfg.Replicas.Settings(ctx, c.Keyspace); err != nil {
+		return client.Past{}, err
+	} else if settings.HistoryRetention() == 0 {
+		return client.Past{}, errNoHistory(c.Keyspace, "its history is turned off")
+	}
+	past, err := k.choose(ctx, c)
+	switch {
+	case err != nil || c.Op != client.OpGetAt:
+	case past.Entry == nil:
+		err = client.ErrNotFound
+	case past.Entry.Type != client.TypeRegister:
+		err = client.WrongType(past.Entry.Type, client.TypeRegister)
+	}
+	return past, err
+}
+
+// ask returns the answer of one keeper.
+func (k *Keeper) ask(ctx context.Context, node string, c *client.Call) (client.Past, error) {
+	if node == k.cfg.Name {
+		return k.Call(ctx, c, true)
+	}
+	return reply.Document[client.Past](k.cfg.Forwarder.CallPeer(ctx, node, c))
+}
+
+// choose asks all keepers, and returns the most complete answer.
+func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error) {
+	keepers := k.keepers(c.Keyspace)
+	pages, errs := make([]client.Past, len(keepers)), make([]error, len(keepers))
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	startTimeout := sync.OnceValue(func() *time.Timer { return time.AfterFunc(stragglerTimeout, cancel) })
+	var wg sync.WaitGroup
+	for i, keeper := range keepers {
+		wg.Go(func() {
+			if pages[i], errs[i] = k.ask(ctx, keeper.name, c); errs[i] == nil {
+				startTimeout()
+			}
+		})
+	}
+	wg.Wait()
+	startTimeout().Stop()
+
+	var answers []client.Past
+	var reasons []string
+	unreached := k.cfg.Replicas.MemberList() == knowledge.NotSynced
+	for i, err := range errs {
+		switch {
+		case err == nil:
+			answers = append(answers, pages[i])
+		case errors.Is(err, client.ErrNotFound): // the node does not keep this history
+		case errors.Is(err, client.ErrCompacted):
+			reasons = append(reasons, strings.TrimPrefix(err.Error(), errNoHistory(c.Keyspace, "").Error()))
+		default:
+			if errors.Is(err, client.ErrBadRequest) && i == 0 && !slices.Contains(errs, nil) {
+				return client.Past{}, err
+			}
+			unreached = true
+			reasons = append(reasons, fmt.Sprintf("node %s did not answer: %v", keepers[i].name, err))
+		}
+	}
+	if len(answers) > 0 { // of equal answers, MinFunc returns that of the most senior node
+		return slices.MinFunc(answers, func(a, b client.Past) int {
+			return cmp.Or(cmp.Compare(min(len(a.Gap), 1), min(len(b.Gap), 1)), a.From.Compare(b.From), cmp.Compare(a.Late, b.Late))
+		}), nil
+	}
+	switch why := strings.Join(reasons, "; "); {
+	case unreached && why == "":
+		return client.Past{}, replicas.NotSyncedError(c.Keyspace)
+	case unreached:
+		return client.Past{}, fmt.Errorf("%w: cannot read the history of keyspace %s: %s", client.ErrUnavailable, c.Keyspace, why)
+	default:
+		return client.Past{}, errNoHistory(c.Keyspace, cmp.Or(why, "no live node keeps it; that needs a node with a data directory, and version 0.4 on all nodes"))
+	}
+}

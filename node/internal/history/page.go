@@ -1,0 +1,118 @@
+package history
+
+import (
+	"encoding/base64"
+	"fmt"
+	"time"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/undolog"
+)
+
+// A page ends once it has pageBytes or maxChanges. With the largest change of a strong keyspace
+// on top, it still fits in a reply.
+const (
+	pageBytes  = 3 << 19
+	maxChanges = 10_000
+	itemBytes  = 96 // the size of an item in a page, apart from its key, path and values
+)
+
+// A cursor says where a page starts. It comes from a client, so it may hold anything.
+type cursor struct {
+	Node     string // the node that has read the earlier pages; empty for the first page
+	AtMs     int64
+	Revision uint64           // in a strong keyspace: the revision to read, or that of the first change
+	Position undolog.Position // in an eventual keyspace: the record of the first change
+	Key      string           // the first key
+	Skip     int              // how many items of that key or revision the earlier pages have had
+}
+
+func (c cursor) String() string {
+	b, _ := msgpack.Marshal(c) // a cursor always marshals
+	return base64.RawURLEncoding.EncodeToString(b)
+}
+
+// A page is a reply under construction.
+type page struct {
+	client.Past
+	start cursor
+	limit int
+	bytes int
+}
+
+// newPage validates c, and returns an empty page of the node with the given name and time.
+func newPage(c *client.Call, node string, now time.Time) (*page, error) {
+	var o client.PastOptions
+	if c.Past != nil {
+		o = *c.Past
+	}
+	p := &page{Past: client.Past{Node: node, Now: now}, limit: maxChanges}
+	if o.Limit > 0 {
+		p.limit = min(o.Limit, maxChanges)
+	}
+	switch {
+	case o.Cursor != "":
+		b, err := base64.RawURLEncoding.DecodeString(o.Cursor)
+		if err != nil || msgpack.Unmarshal(b, &p.start) != nil || p.start.Node == "" || p.start.Skip < 0 {
+			return nil, fmt.Errorf("%w: invalid cursor; pass the one that the previous page returned", client.ErrBadRequest)
+		}
+	case o.At.IsZero():
+		p.start.AtMs = now.Add(-o.Ago).UnixMilli()
+	default:
+		p.start.AtMs = o.At.UnixMilli()
+	}
+	p.At, p.start.Key = time.UnixMilli(p.start.AtMs), max(p.start.Key, c.Key)
+	if c.Op == client.OpGetAt {
+		return p, client.CheckKey(c.Key)
+	}
+	return p, nil
+}
+
+// checkPast rejects a time in the future.
+func (p *page) checkPast() error {
+	if p.start.Node == "" && p.At.After(p.Now) {
+		return fmt.Errorf("%w: %s is in the future: the clock of node %s shows %s", client.ErrBadRequest, display.Timestamp(p.At), p.Node, display.Timestamp(p.Now))
+	}
+	return nil
+}
+
+// full reports whether the page has no room for the item at next, and then ends the page.
+func (p *page) full(next cursor) bool {
+	if p.bytes < pageBytes && len(p.Changes) < p.limit {
+		return false
+	}
+	p.continueAt(next)
+	return true
+}
+
+func (p *page) continueAt(next cursor) {
+	next.Node, next.AtMs = p.Node, p.start.AtMs
+	p.Next = next.String()
+}
+
+func (p *page) addContent(c client.Change) {
+	p.Contents = append(p.Contents, c)
+	p.bytes += itemBytes + len(c.Key) + len(c.Value)
+	for _, name := range c.Path {
+		p.bytes += len(name)
+	}
+}
+
+func (p *page) addChange(c client.PastChange) {
+	p.Changes = append(p.Changes, c)
+	p.bytes += 2*itemBytes + len(c.Key)
+	for _, v := range []*client.PastValue{c.Old, c.New} {
+		if v != nil {
+			p.bytes += len(v.Value)
+		}
+	}
+}
+
+// errNoHistory returns the error for a time whose state is not known.
+func errNoHistory(keyspace, why string) error {
+	return &usererr.Error{Cause: client.ErrCompacted, Text: "no history of keyspace " + keyspace + " for that time: " + why}
+}
