@@ -54,6 +54,7 @@ type Call struct {
 	Security *SecurityRestore
 	Revoke   *RevokeOptions
 	Service  *ServiceCall
+	Past     *PastOptions
 
 	// Member, if set, makes the receiving node relay the call to the named member,
 	// which answers from its own state. Only reads can be relayed.

@@ -44,6 +44,10 @@ const (
 	OpQueryServices  Operation = 40 // executes the query Call.Service on the service catalog; returns a ServiceResult
 	OpChangeServices Operation = 41 // applies Call.Service to the node's own services and checks
 
+	OpGetAt        Operation = 42 // reads Call.Key in Call.Keyspace as it was, with the options Call.Past; returns a Past
+	OpListAt       Operation = 43 // lists the prefix Call.Key in Call.Keyspace as it was, with the options Call.Past; returns a Past
+	OpChangesSince Operation = 44 // lists the changes to the prefix Call.Key in Call.Keyspace, with the options Call.Past; returns a Past
+
 	OpCreateKeyspace  Operation = 129 // creates Call.Keyspace as Call.Spec describes
 	OpRemoveKeyspace  Operation = 130 // removes Call.Keyspace
 	OpStrongInfo      Operation = 131 // describes the Raft group of Call.Keyspace; returns a StrongInfo
@@ -94,6 +98,11 @@ var operations = [256]row{
 	OpInfo:    {"info", op.Read, op.ScopeKeyspace, op.AtReplica, op.Short, op.ReqKeyspace, document[KeyspaceInfo](), "info", op.Relayable},
 	OpDigest:  {"digest", op.Read, op.ScopeKeyspace, op.AtReplica, op.Short, op.ReqKeyspace, document[Digest](), "digest", op.Relayable},
 	OpHistory: {"history", op.Read, op.ScopeKey, op.AtReplica, op.Long, op.ReqHistory, document[History](), "history", op.Relayable | op.EventualOnly},
+
+	// Reads of the past.
+	OpGetAt:        {"get at", op.Read, op.ScopeKey, op.AtReplica, op.Long, op.ReqPast, document[Past](), "history", op.Relayable},
+	OpListAt:       {"list at", op.Read, op.ScopePrefix, op.AtReplica, op.Long, op.ReqPast, document[Past](), "history", op.Relayable},
+	OpChangesSince: {"changes since", op.Read, op.ScopePrefix, op.AtReplica, op.Long, op.ReqPast, document[Past](), "history", op.Relayable},
 
 	// The node and the cluster.
 	OpKeyspaces:    {"keyspaces", op.Read, op.ScopeAnyClient, op.AtNode, op.Long, op.ReqNone, document[[]KeyspaceInfo](), "keyspaces", op.Relayable},

@@ -3,7 +3,9 @@ package client
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
+	"unicode/utf8"
 )
 
 // A PastReader reads the history of eventual and strong keyspaces. Both an embedded node and a

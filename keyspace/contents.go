@@ -26,7 +26,7 @@ type contentsWatch struct {
 	order      *incrementalSort
 	at         int             // index in w.order of the next cell to send
 	group      []*crdt.Cell    // reusable buffer for the cells of one key
-	keyEncoder // has the changes of the current key that are not in w.batch yet
+	keyEncoder                 // has the changes of the current key that are not in w.batch yet
 	changesBuf []client.Change // reusable backing array for changes
 	batch      client.Portion  // the batch of changes for the next event
 	value      []byte          // reusable buffer for the event's value

@@ -19,7 +19,7 @@ import (
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/reconcile"
 	"github.com/meshkv/meshkv/internal/base/container/shrink"
-	"github.com/meshkv/meshkv/internal/undolog"
+	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/keyspace/cells"
 	"github.com/meshkv/meshkv/keyspace/feed"
 	"github.com/meshkv/meshkv/storage"
@@ -168,8 +168,8 @@ type Keyspace struct {
 	suspended    bool // local writes are rejected; see Suspend
 	stale        bool // see SetStale
 
-	undoLog *undolog.Log // nil unless this node keeps the keyspace's history; protected by mu
-	repaired bool // the change in progress concludes an anti-entropy round; protected by mu
+	undoLog  *undolog.Log // nil unless this node keeps the keyspace's history; protected by mu
+	repaired bool         // the change in progress concludes an anti-entropy round; protected by mu
 
 	acks       *ackTracker
 	rate       rateLimiter // limits the rate of puts; protected by mu

@@ -5,7 +5,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/undolog"
+	"github.com/meshkv/meshkv/internal/base/undolog"
 )
 
 // An Undo gives package node access to the on-disk history of a [Keyspace]. It is not covered

@@ -128,7 +128,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Dial:           n.forward.Client,
 		MembersApplied: n.incarnations.MembersApplied,
 		ServiceCatalog: func() knowledge.State { return n.services.State() },
-		OnOpen:         func(r *replicas.Replica) {
+		OnOpen: func(r *replicas.Replica) {
 			n.watermarks.Renotify(r.ID.Name)
 			n.history.Review(r)
 		},

@@ -13,7 +13,7 @@ func (a *app) exportCommand() *cobra.Command {
 		o      transfer.ExportOptions
 		all    bool
 		format string
-		at momentFlag
+		at     momentFlag
 	)
 	cmd := &cobra.Command{
 		Use:   "export KS > FILE",

@@ -22,7 +22,7 @@ func (a *app) historyCommand() *cobra.Command {
 	var (
 		limit    int
 		revision uint64
-		since momentFlag
+		since    momentFlag
 	)
 	cmd := &cobra.Command{
 		Use:   "history KS/KEY | history KS[/PREFIX] --since TIME",

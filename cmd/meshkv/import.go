@@ -9,6 +9,8 @@ import (
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
+const dryRunUsage = "only count what would be changed"
+
 func (a *app) importCommand() *cobra.Command {
 	var (
 		o   transfer.ImportOptions

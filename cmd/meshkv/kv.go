@@ -186,7 +186,7 @@ func (a *app) getCommand() *cobra.Command {
 	var (
 		o     client.GetOptions
 		level string
-		at momentFlag
+		at    momentFlag
 	)
 	cmd := &cobra.Command{
 		Use:   "get KS/KEY",

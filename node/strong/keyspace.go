@@ -114,8 +114,8 @@ func (s *Space) view(ctx context.Context, local bool) (*machine.View, error) {
 	return v, clientError(err)
 }
 
-// View returns a linearizable snapshot of the keyspace, with its history.
-func (s *Space) View(ctx context.Context) (*machine.View, error) { return s.view(ctx, false) }
+// Snapshot returns a linearizable view of the keyspace, with its history.
+func (s *Space) Snapshot(ctx context.Context) (*machine.View, error) { return s.view(ctx, false) }
 
 // Get implements client.Keyspace.
 func (s *Space) Get(ctx context.Context, key string, o *client.GetOptions) (client.Entry, error) {

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -13,17 +14,17 @@ import (
 // A Plan describes a rollback to an earlier time.
 type Plan struct {
 	Result
-	To          time.Time    `json:"to"`   // by the clock of Node
-	Node        string       `json:"node"` // the node whose history was read
-	Late        int          `json:"late"` // see client.Past
-	Differences []Difference `json:"differences"`
+	To          time.Time `json:"to"`   // by the clock of Node
+	Node        string    `json:"node"` // the node whose history was read
+	Late        int       `json:"late"` // see client.Past
+	Differences []KeyPlan `json:"differences"`
 	// UndoTo is the time to roll back to in order to undo this rollback. It is zero if the
 	// rollback has written nothing.
 	UndoTo time.Time `json:"undo_to,omitzero"`
 }
 
-// A Difference is what a rollback does with one key. All fields are text for people.
-type Difference struct {
+// A KeyPlan is what a rollback does with one key. All fields are text for people.
+type KeyPlan struct {
 	Action  string `json:"action"` // put, delete or skip
 	Key     string `json:"key"`
 	Current string `json:"current"`
@@ -52,7 +53,7 @@ func (t *Client) RollbackTo(ctx context.Context, keyspace, prefix string, when c
 			states = append(states, k)
 		}
 		merge := func(dryRun bool) error {
-			plan.Differences = []Difference{}
+			plan.Differences = []KeyPlan{}
 			m := bulk.Merger{Target: c, DryRun: dryRun, Exact: true, Override: c.Settings.Frozen, Skip: plan.review}
 			err := m.Run(ctx, c.Keys(ctx, 0), func(yield func(bulk.KeyState, error) bool) {
 				for i := 0; i < len(states) && yield(states[i], nil); i++ {
@@ -85,7 +86,7 @@ func (t *Client) RollbackTo(ctx context.Context, keyspace, prefix string, when c
 
 // review implements bulk.Merger.Skip, and adds the key to p.Differences.
 func (p *Plan) review(have, want bulk.KeyState, changes []client.Change) (skip bool) {
-	d := Difference{Action: "put", Key: display.Printable(cmp.Or(have.Key, want.Key)), Current: describe(have), Then: describe(want)}
+	d := KeyPlan{Action: "put", Key: display.Printable(cmp.Or(have.Key, want.Key)), Current: describe(have), Then: describe(want)}
 	why := cmp.Or(unrestorable(want), unrestorable(have))
 	if why == "" && want.Key != "" && len(want.Changes) == 0 && want.Unexportable == "" {
 		// Deleting the key would also remove a value that its owner keeps renewing.

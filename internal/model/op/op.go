@@ -109,6 +109,7 @@ const (
 	ReqKnown                       // Keyspace, Life
 	ReqAdmin                       // Keyspace, Key, Spec, and options as JSON; for operations above 128
 	ReqService                     // Service, as JSON
+	ReqPast                        // Keyspace, Key, and Past as JSON
 )
 
 // A Reply describes the result of an operation on the wire.

@@ -3,14 +3,14 @@ package history
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
-	"github.com/meshkv/meshkv/internal/undolog"
 	"github.com/meshkv/meshkv/keyspace"
 )
 
@@ -80,7 +80,9 @@ func (r *reader) contents(ctx context.Context, prefix string) (undolog.Coverage,
 	for end != "" && len(live) < pageCells {
 		live, end = r.undo.AppendCells(live, prefix, end)
 	}
-	r.query.Match = func(key string) bool { return strings.HasPrefix(key, prefix) && key >= from && (end == "" || key < end) }
+	r.query.Match = func(key string) bool {
+		return strings.HasPrefix(key, prefix) && key >= from && (end == "" || key < end)
+	}
 	cells, coverage, err := r.log.CellsAt(ctx, r.query, live)
 	for len(cells) > 0 {
 		key, n := cells[0].Key, 1

@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
-	"github.com/meshkv/meshkv/internal/undolog"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"

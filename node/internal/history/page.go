@@ -8,9 +8,9 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
-	"github.com/meshkv/meshkv/internal/undolog"
 )
 
 // A page ends once it has pageBytes or maxChanges. With the largest change of a strong keyspace

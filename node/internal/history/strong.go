@@ -1,9 +1,9 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sort"
 	"strings"
 	"time"
@@ -28,7 +28,7 @@ func ReadStrong(ctx context.Context, space *strong.Space, c *client.Call, node s
 	if err != nil {
 		return client.Past{}, err
 	}
-	view, err := space.View(ctx)
+	view, err := space.Snapshot(ctx)
 	if err != nil {
 		return client.Past{}, err
 	}
@@ -36,10 +36,8 @@ func ReadStrong(ctx context.Context, space *strong.Space, c *client.Call, node s
 	revision, gap := r.revisionAt()
 	switch {
 	case c.Op == client.OpChangesSince:
-		if view.Status().Compacted > 0 || p.From.IsZero() { // otherwise the keyspace had no earlier changes
-			p.Gap = gap
-		} else {
-			p.From = time.Time{}
+		if p.Gap = gap; revision <= 1 && view.Status().Compacted <= 1 { // the history is as old as the keyspace
+			p.Gap, p.From = "", time.Time{}
 		}
 		r.changes(c.Key, revision)
 	case gap != "":

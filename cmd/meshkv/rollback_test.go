@@ -1,0 +1,204 @@
+package main
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/cli/transfer"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
+)
+
+// at prepares a command for the node of m.
+func (bed *testbed) at(m *nodetest.Machine, args ...string) *command {
+	return bed.command(args...).withEnv(map[string]string{"MESHKV_ADDR": m.Node.APIAddr()})
+}
+
+// pause lets two seconds pass, and returns the time in the middle.
+func pause() string {
+	nodetest.Settle(2 * time.Second)
+	return display.Timestamp(time.Now().Add(-time.Second))
+}
+
+// numberedKeys returns the path of a file with count keys to import.
+func numberedKeys(t *testing.T, count, valueBytes int) string {
+	var b strings.Builder
+	for i := range count {
+		fmt.Fprintf(&b, "key%05d %0*d\n", i, valueBytes, i)
+	}
+	return writeFile(t, b.String())
+}
+
+func TestUndoAfterRestarts(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all, keys := bed.cluster.Form(nodetest.Shape{Agents: tier.Size(5, 20)}), tier.Size(2000, 10_000)
+		last := all[len(all)-1]
+		bed.at(last, "import", "ks", numberedKeys(t, keys, 100)).must()
+		want := bed.at(last, "ls", "ks", "-o", "raw").must()
+		nodetest.Settle(time.Minute)
+		bed.at(last, "del", "--prefix", "ks/key").must()
+		pause()
+		all[1].Crash()
+		for _, m := range all {
+			if m.Running() {
+				m.Stop()
+			}
+		}
+		all[0].Disk.Wipe() // the most senior keeper
+		for _, m := range all {
+			m.Start()
+		}
+		nodetest.AwaitReady(t, all...)
+		start := time.Now()
+		bed.at(last, "keyspace", "rollback", "ks", "--to", "55s").must()
+		for _, m := range all {
+			nodetest.Await(t, "the keys are back", func() bool { return bed.at(m, "ls", "ks", "-o", "raw").run().stdout == want })
+		}
+		if took := time.Since(start); took > 5*time.Second {
+			t.Errorf("the rollback took %v of virtual time", took)
+		}
+	})
+}
+
+func TestRollbackToTime(t *testing.T) {
+	for _, keyspace := range []string{"eventual", "strong"} {
+		t.Run(keyspace, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				m := bed.cluster.Form(nodetest.Shape{Servers: 1, Agents: 1})[1]
+				if keyspace == "strong" {
+					bed.cluster.CreateStrong(keyspace, 1)
+				}
+				run := func(line string) result {
+					return bed.at(m, strings.Fields(strings.ReplaceAll(line, "KS", keyspace))...).run()
+				}
+				expect := func(line string, code int, want string) result {
+					t.Helper()
+					r := run(line)
+					if r.code != code || !regexp.MustCompile(want).MatchString(r.stdout+r.stderr) {
+						t.Errorf("%s: got %+v, want code %d and %q", line, r, code, want)
+					}
+					return r
+				}
+				for _, args := range []string{"p/changed old", "p/deleted old", "p/same old", "other old", "p/expired old --ttl 10s", "p/lasting old --ttl 1h"} {
+					expect("put KS/"+args, 0, "")
+				}
+				c := m.Client(nil)
+				ks, _ := c.Keyspace(t.Context(), keyspace)
+				bound := &client.PutOptions{Ephemeral: true}
+				if keyspace == "strong" {
+					r, err := c.StrongCall(t.Context(), keyspace, &client.StrongCall{Kind: client.CallGrant, TTL: 3600_000})
+					if bound = (&client.PutOptions{Session: r.Session}); err != nil {
+						t.Fatal(err)
+					}
+				}
+				putBound := func(key string) {
+					if _, err := ks.Put(t.Context(), key, []byte("mine"), bound); err != nil {
+						t.Fatal(err)
+					}
+				}
+				putBound("p/was-bound")
+				good := pause()
+				for _, line := range []string{"put KS/p/changed new", "put KS/p/added new", "put KS/other new", "del KS/p/deleted", "del KS/p/was-bound", "del KS/p/expired", "del KS/p/lasting"} {
+					expect(line, 0, "")
+				}
+				putBound("p/is-bound")
+				nodetest.Settle(20 * time.Second)
+				bad := run("ls KS -o raw").stdout
+
+				origin := map[string]string{"eventual": "a1", "strong": `\?`}[keyspace]
+				expect("history KS/p/ --since "+good, 0, `(?s)p/deleted +`+origin+` +old +\(none\)\n.*p/added +`+origin+` +\(none\) +new\n.*p/changed +`+origin+` +old +new\n`)
+				expect("history KS --since "+good+" --limit 2 -o raw", 0, "^p/is-bound\np/lasting\n.*more changes")
+				expect("get KS/p/deleted --at "+good, 0, "^old\n$")
+				expect("get KS/p/added --at "+good, codeNotFound, "")
+				expect("export KS --at "+good, 0, `p/deleted`)
+				expect("keyspace rollback KS --to 1h", codeError, "the history starts at 20")
+				expect("keyspace rollback KS --to 2999-01-01T00:00:00Z", codeUsage, "in the future")
+				expect("keyspace rollback KS --to 2000-01-01T00:00:00", codeUsage, "with a zone")
+				expect("keyspace rollback KS-missing --to 1s", codeNotFound, "")
+				rollback := "keyspace rollback KS --prefix p/ --to "
+				expect(rollback+good+" --dry-run", 0, `(?s)put +p/changed +new +old\n.*skip +p/expired.*3 would be put, 1 deleted, 1 equal, 3 skipped`)
+				asked := bed.at(m, "keyspace", "rollback", keyspace, "--to", good)
+				asked.app.interactive = true
+				if r := asked.run(); !strings.Contains(r.stderr, "not confirmed") || run("ls KS -o raw").stdout != bad {
+					t.Errorf("without a confirmation: got %+v", r)
+				}
+
+				plan := decode[transfer.Plan](t, expect(rollback+good+" -o json", 0, "to undo").stdout)
+				expect("ls KS -o raw", 0, "^other\np/changed\np/deleted\np/is-bound\np/lasting\np/same\n$")
+				expect("get KS/other", 0, "new")
+				expect("get KS/p/lasting -o json", 0, `"expires"`)
+				expect(rollback+good, 0, "0 put, 0 deleted")
+				pause()
+				expect(rollback+display.Timestamp(plan.UndoTo), 0, "")
+				if got := run("ls KS -o raw").stdout; got != bad {
+					t.Errorf("after undoing the rollback: got %q, want %q", got, bad)
+				}
+			})
+		})
+	}
+}
+
+func TestRollbackOfDataTypes(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		m := bed.cluster.Form(nodetest.Shape{Agents: 1})[0]
+		ks, _ := m.Client(nil).Keyspace(t.Context(), "ks")
+		update := func(changes ...client.Change) {
+			if _, err := ks.Update(t.Context(), changes, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		write := func(name string, n int64) {
+			update(
+				client.Change{Verb: client.VerbCounterAdd, Key: "counter", N: n},
+				client.Change{Verb: client.VerbSetAdd, Key: "set", Path: []string{name}},
+				client.Change{Verb: client.VerbMapPut, Key: "map", Path: []string{"field"}, Value: []byte(name)},
+				client.Change{Verb: client.FlagVerb(false, n == 5), Key: "flag"},
+				client.Change{Verb: client.VerbLogAppend, Key: "log", Value: []byte(name)},
+			)
+		}
+		body := func(args ...string) string {
+			lines := strings.Split(bed.at(m, append(args, "ks", "--partial")...).must(), "\n")
+			return strings.Join(lines[1:len(lines)-2], "\n") // without the header and the trailer
+		}
+		write("good", 5)
+		for i := range 40 { // a map that spans pages
+			update(client.Change{Verb: client.VerbMapPut, Key: "large", Path: []string{fmt.Sprint(i)}, Value: make([]byte, 60<<10)})
+		}
+		want, good := body("export"), pause()
+		write("bad", 7)
+		update(client.Change{Verb: client.VerbDelete, Key: "large"})
+		if got := bed.at(m, "history", "ks", "--since", "1h").must(); !regexp.MustCompile(`counter 5 +counter 12\n`).MatchString(got) {
+			t.Errorf("got the changes\n%s", got)
+		}
+		if body("export", "--at", good) != want {
+			t.Error("the export of the past differs from the earlier export")
+		}
+		if got := bed.at(m, "keyspace", "rollback", "ks", "--to", good).must(); !regexp.MustCompile(`skip +log .*\(a log\)`).MatchString(got) || body("export") != want {
+			t.Errorf("the rollback has not restored the earlier export; it printed\n%s", got)
+		}
+	})
+}
+
+func TestPastHasPages(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		m := bed.cluster.Form(nodetest.Shape{Servers: 1})[0]
+		bed.cluster.CreateStrong("strong", 1)
+		const count = 10_500
+		for _, keyspace := range []string{"eventual", "strong"} {
+			bed.at(m, "import", keyspace, numberedKeys(t, count, 1)).must()
+			good := pause()
+			bed.at(m, "del", "--prefix", keyspace+"/key000").must()
+			if got := bed.at(m, "history", keyspace, "--since", "1h", "-o", "raw").must(); strings.Count(got, "\n") != count+100 {
+				t.Errorf("%s: got %d changes, want %d", keyspace, strings.Count(got, "\n"), count+100)
+			}
+			if got := bed.at(m, "keyspace", "rollback", keyspace, "--to", good).must(); !strings.Contains(got, "100 put, 0 deleted, 10,400 equal") {
+				t.Errorf("%s: got %s", keyspace, got)
+			}
+		}
+	})
+}
