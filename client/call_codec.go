@@ -176,7 +176,7 @@ func (c *coder) call(v *Call, request Operation, h *wire.Head) {
 	case op.ReqService:
 		c.options(orNew(c, &v.Service))
 	case op.ReqPast:
-		c.need(3)
+		c.need(2)
 		text(c, &v.Keyspace)
 		text(c, &v.Key)
 		c.options(orNew(c, &v.Past))

@@ -20,7 +20,6 @@ func (n *Node) newHistory() *history.Keeper {
 		Directory: n.directory,
 		Forwarder: n.forward,
 		Level:     n.env.Level,
-		Space:     n.capacity.Disk.Space,
 		Now:       n.cfg.now,
 		Logger:    n.log,
 	}

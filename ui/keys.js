@@ -1,6 +1,7 @@
 // The Keys view: a tree of keys, and the value, concurrent values and history of the selected key.
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { messageOf, path, request } from './api.js'
+import { Changes } from './changes.js'
 import { cluster, hasPermission, quorumLost } from './cluster.js'
 import { Message, State, Text } from './common.js'
 import { Delete, Put } from './dialog.js'
@@ -149,6 +150,7 @@ export function Keys({ keyspace, id }) {
         ${list.truncated && html`<p class="footnote"><button onClick=${() => list.showMore()}>Show more</button></p>`}`}
     </div>
     ${id && list ? html`<${Detail} key="${keyspace}/${id}" list=${list} id=${id} />`
+      : list && mode !== 'local' && !keyspace.startsWith('_') ? html`<${Changes} key=${keyspace} keyspace=${keyspace} prefix=${list.prefix} />`
       : html`<p class="detail panel placeholder quiet">Select a key to see its value, concurrent values and history.</p>`}
     ${creating && html`<${Put} keyspace=${keyspace} close=${() => setCreating(false)} />`}
   </section>`

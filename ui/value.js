@@ -9,7 +9,7 @@ const textLimit = 16 << 10
 const binaryLimit = 4 << 10
 
 /** Indents JSON without parsing its numbers, which may exceed JavaScript's precision. @param {string} text */
-function indentJSON(text) {
+export function indentJSON(text) {
   let out = ''
   let depth = 0
   for (const [token] of text.matchAll(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g)) {
@@ -28,7 +28,7 @@ function indentJSON(text) {
 }
 
 /** @param {string} text */
-function isJSONContainer(text) {
+export function isJSONContainer(text) {
   if (!/^\s*[{[]/.test(text)) return false
   try {
     JSON.parse(text)

@@ -87,10 +87,9 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 		case errors.Is(err, client.ErrNotFound): // the node does not keep this history
 		case errors.Is(err, client.ErrCompacted):
 			reasons = append(reasons, strings.TrimPrefix(err.Error(), errNoHistory(c.Keyspace, "").Error()))
+		case errors.Is(err, client.ErrBadRequest) && !slices.Contains(errs, nil):
+			return client.Past{}, err
 		default:
-			if errors.Is(err, client.ErrBadRequest) && i == 0 && !slices.Contains(errs, nil) {
-				return client.Past{}, err
-			}
 			unreached = true
 			reasons = append(reasons, fmt.Sprintf("node %s did not answer: %v", keepers[i].name, err))
 		}

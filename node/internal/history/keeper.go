@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/node/internal/forward"
@@ -48,7 +49,6 @@ type Config struct {
 	Forwarder *forward.Forwarder
 	// Level returns the protocol level of a keyspace's members, or 0 if it is not known yet.
 	Level  func(keyspace string) int
-	Space  func() (free, size int64)
 	Now    func() time.Time
 	Logger *slog.Logger
 }
@@ -68,7 +68,8 @@ func New(cfg Config) *Keeper {
 	if cfg.DataDir == "" {
 		return k
 	}
-	k.store = undolog.NewStore(undolog.Options{Dir: filepath.Join(cfg.DataDir, logDir), Now: cfg.Now, Space: cfg.Space, NoSync: cfg.NoSync, Logger: cfg.Logger})
+	space := func() (free, size int64) { return durable.Space(cfg.DataDir) }
+	k.store = undolog.NewStore(undolog.Options{Dir: filepath.Join(cfg.DataDir, logDir), Now: cfg.Now, Space: space, NoSync: cfg.NoSync, Logger: cfg.Logger})
 	// The file is not synced: a node that loses it merely ranks as a new one.
 	path := filepath.Join(cfg.DataDir, seniorityFile)
 	text, _ := os.ReadFile(path)

@@ -21,6 +21,9 @@ const (
 	itemBytes  = 96 // the size of an item in a page, apart from its key, path and values
 )
 
+// maxCursor bounds the work of decoding a cursor. It has room for the longest key.
+const maxCursor = 32 << 10
+
 // A cursor says where a page starts. It comes from a client, so it may hold anything.
 type cursor struct {
 	Node     string // the node that has read the earlier pages; empty for the first page
@@ -57,7 +60,7 @@ func newPage(c *client.Call, node string, now time.Time) (*page, error) {
 	switch {
 	case o.Cursor != "":
 		b, err := base64.RawURLEncoding.DecodeString(o.Cursor)
-		if err != nil || msgpack.Unmarshal(b, &p.start) != nil || p.start.Node == "" || p.start.Skip < 0 {
+		if err != nil || len(b) > maxCursor || msgpack.Unmarshal(b, &p.start) != nil || p.start.Node == "" || p.start.Skip < 0 {
 			return nil, fmt.Errorf("%w: invalid cursor; pass the one that the previous page returned", client.ErrBadRequest)
 		}
 	case o.At.IsZero():
