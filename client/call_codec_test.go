@@ -58,7 +58,7 @@ func genOut(t *rapid.T) *Token {
 func genCall(t *rapid.T) Call {
 	c := Call{Op: rapid.SampledFrom([]Operation{
 		OpPut, OpGet, OpDelete, OpList, OpWatch, OpInfo, OpDigest, OpKeyspaces, OpMembers, OpStatus, OpLeave, OpForceLeave, OpUpdate, OpView, OpElements,
-		OpHistory, OpSettings, OpKnown, OpCreateKeyspace, OpRemoveVoter, OpCompareReplicas, 200,
+		OpHistory, OpListAt, OpSettings, OpKnown, OpCreateKeyspace, OpRemoveVoter, OpCompareReplicas, 200,
 	}).Draw(t, "operation")}
 	if c.Op > adminOperations {
 		c.Keyspace, c.Key = genString(t, "keyspace"), genString(t, "server")
@@ -75,7 +75,7 @@ func genCall(t *rapid.T) Call {
 	}
 	c.Keyspace = genString(t, "keyspace")
 	switch c.Op {
-	case OpPut, OpGet, OpDelete, OpList, OpWatch, OpView, OpElements, OpHistory:
+	case OpPut, OpGet, OpDelete, OpList, OpWatch, OpView, OpElements, OpHistory, OpListAt:
 		c.Key = genString(t, "key")
 	}
 	switch c.Op {
@@ -122,6 +122,8 @@ func genCall(t *rapid.T) Call {
 		}
 	case OpHistory:
 		c.History = &HistoryOptions{Limit: rapid.IntRange(0, MaxHistory).Draw(t, "limit"), Local: on("local")}
+	case OpListAt:
+		c.Past = &PastOptions{Moment: Moment{Ago: time.Duration(rapid.Int64().Draw(t, "ago"))}, Limit: rapid.IntRange(0, 9).Draw(t, "limit")}
 	case OpSettings:
 		if on("change") {
 			frozen := on("frozen")

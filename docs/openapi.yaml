@@ -122,6 +122,57 @@ paths:
       x-codeSamples:
         - lang: Shell
           source: curl localhost:7951/v1/history/demo/hello
+  /v1/changes/{ks}:
+    parameters:
+      - $ref: "#/components/parameters/ks"
+      - $ref: "#/components/parameters/timeout"
+    get:
+      summary: List the changes to a keyspace since a time
+      operationId: getChanges
+      parameters:
+        - $ref: "#/components/parameters/pastSince"
+        - $ref: "#/components/parameters/prefix"
+        - $ref: "#/components/parameters/limit"
+        - $ref: "#/components/parameters/pastCursor"
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Past"}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl 'localhost:7951/v1/changes/demo?since=10m'
+  /v1/past/{ks}:
+    parameters:
+      - $ref: "#/components/parameters/ks"
+      - $ref: "#/components/parameters/timeout"
+    get:
+      summary: List keys as they were
+      operationId: listPast
+      parameters:
+        - $ref: "#/components/parameters/pastAt"
+        - $ref: "#/components/parameters/prefix"
+        - $ref: "#/components/parameters/pastCursor"
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Past"}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl 'localhost:7951/v1/past/demo?at=0s'
+  /v1/past/{ks}/{key}:
+    parameters:
+      - $ref: "#/components/parameters/ks"
+      - $ref: "#/components/parameters/key"
+      - $ref: "#/components/parameters/timeout"
+    get:
+      summary: Read a value as it was
+      operationId: getPast
+      parameters:
+        - $ref: "#/components/parameters/pastAt"
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Past"}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl 'localhost:7951/v1/past/demo/hello?at=0s'
   /v1/watch/{ks}:
     parameters:
       - $ref: "#/components/parameters/ks"
@@ -1339,6 +1390,9 @@ components:
     revision: {name: revision, in: query, description: Read the state at this revision (strong keyspaces), schema: {type: integer}}
     prefix: {name: prefix, in: query, description: Only keys with this prefix, schema: {type: string}}
     limit: {name: limit, in: query, description: The maximum number of results, schema: {type: integer}}
+    pastAt: {name: at, in: query, description: "A duration ago, or a timestamp with a zone. Required without a cursor", schema: {type: string}}
+    pastSince: {name: since, in: query, description: "A duration ago, or a timestamp with a zone. Required without a cursor", schema: {type: string}}
+    pastCursor: {name: cursor, in: query, description: The next field of the previous page, schema: {type: string}}
     afterKey: {name: after, in: query, description: Only keys that sort after this key, schema: {type: string}}
     afterPosition: {name: after, in: query, description: The next field of the previous page, schema: {type: string}}
     values: {name: values, in: query, description: Include the values, schema: {type: boolean}}
@@ -1470,6 +1524,19 @@ components:
         since: {type: string, format: date-time}
         events: {type: array, items: {type: object}}
         more: {type: boolean}
+    Past:
+      type: object
+      properties:
+        node: {type: string}
+        at: {type: string, format: date-time}
+        now: {type: string, format: date-time}
+        late: {type: integer}
+        gap: {type: string}
+        from: {type: string, format: date-time}
+        entry: {$ref: "#/components/schemas/Entry"}
+        contents: {type: array, items: {type: object}}
+        changes: {type: array, items: {type: object}}
+        next: {type: string}
     Typed:
       type: object
       properties:

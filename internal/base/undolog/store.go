@@ -5,7 +5,7 @@
 //
 //	cells at time T = (live cells ∪ cells removed since T) − cells added since T
 //
-// That needs every change since T. When one may be missing, the log therefore starts anew, and
+// That needs every change since T. When one may be missing, the log therefore starts over, and
 // remembers when and why. To detect changes that a crash has lost, the file stores a
 // fingerprint of the replica after its last record, which must match when the log is reopened.
 //
