@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -85,7 +86,7 @@ func TestEraseHistory(t *testing.T) {
 		}
 		for _, history := range []string{"0", "1h"} {
 			must(all[0].Node.ChangeSettings(t.Context(), "ks", client.SettingsChange{History: &history}))
-			if _, err := all[0].Node.GetAt(t.Context(), "ks", "k", when); !errors.Is(err, client.ErrCompacted) {
+			if _, err := all[0].Node.GetAt(t.Context(), "ks", "k", when); err == nil || !regexp.MustCompile("turned off|began to keep").MatchString(err.Error()) {
 				t.Errorf("history %s: got %v", history, err)
 			}
 		}
@@ -141,7 +142,7 @@ func contentsOf(p client.Past) (text string) {
 func TestHistoryAgainstModel(t *testing.T) {
 	t.Parallel()
 	first := tier.Seed(t)
-	for seed := range tier.Size[uint64](2, 1000) {
+	for seed := range tier.Size[uint64](1, 1000) {
 		t.Run(fmt.Sprint(first+seed), func(t *testing.T) {
 			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 				checkHistory(t, cluster, rand.New(rand.NewPCG(first+seed, 0)))

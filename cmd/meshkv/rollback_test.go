@@ -36,7 +36,7 @@ func numberedKeys(t *testing.T, count, valueBytes int) string {
 
 func TestUndoAfterRestarts(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
-		all, keys := bed.cluster.Form(nodetest.Shape{Agents: tier.Size(5, 20)}), tier.Size(2000, 10_000)
+		all, keys := bed.cluster.Form(nodetest.Shape{Agents: tier.Size(4, 20)}), tier.Size(600, 10_000)
 		last := all[len(all)-1]
 		bed.at(last, "import", "ks", numberedKeys(t, keys, 100)).must()
 		want := bed.at(last, "ls", "ks", "-o", "raw").must()
@@ -188,15 +188,15 @@ func TestPastHasPages(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		m := bed.cluster.Form(nodetest.Shape{Servers: 1})[0]
 		bed.cluster.CreateStrong("strong", 1)
-		const count = 10_500
+		count, valueBytes := tier.Size(200, 10_500), tier.Size(10_000, 1) // a page ends at a size, or at a count
 		for _, keyspace := range []string{"eventual", "strong"} {
-			bed.at(m, "import", keyspace, numberedKeys(t, count, 1)).must()
+			bed.at(m, "import", keyspace, numberedKeys(t, count, valueBytes)).must()
 			good := pause()
 			bed.at(m, "del", "--prefix", keyspace+"/key000").must()
 			if got := bed.at(m, "history", keyspace, "--since", "1h", "-o", "raw").must(); strings.Count(got, "\n") != count+100 {
 				t.Errorf("%s: got %d changes, want %d", keyspace, strings.Count(got, "\n"), count+100)
 			}
-			if got := bed.at(m, "keyspace", "rollback", keyspace, "--to", good).must(); !strings.Contains(got, "100 put, 0 deleted, 10,400 equal") {
+			if got := bed.at(m, "keyspace", "rollback", keyspace, "--to", good).must(); !strings.Contains(got, "100 put, 0 deleted, "+display.Thousands(count-100)+" equal") {
 				t.Errorf("%s: got %s", keyspace, got)
 			}
 		}

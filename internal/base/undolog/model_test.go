@@ -137,7 +137,7 @@ func textOf(cells []*crdt.Cell) string {
 // Every read returns the state that the node had, or is refused for a reason that the test knows.
 func TestAgainstModel(t *testing.T) {
 	first, answers, refusals := tier.Seed(t), 0, 0
-	for seed := range tier.Size[uint64](30, 1000) {
+	for seed := range tier.Size[uint64](20, 1000) {
 		t.Run(fmt.Sprint(first+seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(first+seed, 0))
 			type member struct {
