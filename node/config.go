@@ -172,7 +172,7 @@ type Config struct {
 	Now func() time.Time
 	// Fsync flushes a file of the write-ahead log or of the Raft journal to disk. Tests set it to
 	// simulate a slow or failing disk. Checkpoints, snapshots and the boltdb log store do not use it.
-	// Default: the operating system's fsync.
+	// If it is set, history files are not synced. Default: the operating system's fsync.
 	Fsync func(*os.File) error
 	// Served, if not nil, is called after each client request, for tracing. It must not
 	// block.
