@@ -58,7 +58,7 @@ export function Changes({ keyspace, prefix }) {
     ${past && html`<p class="quiet">${past.next && 'The newest '}${plural(changes.length, 'change')}, as seen by <${Text} value=${past.node} />.
       ${past.gap && html` Earlier changes may be missing: <${Text} value=${past.gap} />.`}</p>
       <ol class="history">${changes.map((c, i) => html`<li key="${c.time}/${c.key ?? c.key_b64}/${i}" class=${c.new ? 'put' : 'delete'}>
-        <b><${Text} value=${c.key ?? '(binary key)'} /></b> ${!c.new ? 'deleted' : c.old ? 'changed' : 'created'} ${c.origin && html`by <${Text} value=${c.origin} />`} <span class="quiet">${ago(c.time, Date.parse(past.now))}</span>
+        <b><${Text} value=${c.key ?? '(binary key)'} /></b> ${!c.new ? 'deleted' : c.old ? 'changed' : 'created'} ${c.origin && html`by <${Text} value=${c.origin} />`} <span class="quiet">${ago(c.time, Date.now())}</span>
         <${Diff} change=${c} />
         <details><summary>Undo this and all later changes</summary><code><${Text} value=${undoCommand(keyspace, prefix, c)} /></code></details>
       </li>`)}</ol>`}

@@ -25,7 +25,7 @@ interface Entry extends Value { key?: string; key_b64?: string; type?: string; e
 interface HistoryEvent { type: string; version?: string; origin?: string; modified?: string; arrived?: string; lag_ms?: number; bytes?: number; value?: string; shown: boolean }
 interface PastValue { type?: string; value?: string; expires?: string }
 interface PastChange { key?: string; key_b64?: string; time: string; origin?: string; old?: PastValue; new?: PastValue }
-interface Past { node: string; now: string; gap?: string; changes?: PastChange[]; next?: string }
+interface Past { node: string; gap?: string; changes?: PastChange[]; next?: string }
 interface Owner { host?: string; process?: string; client?: string; since?: string }
 interface Holder extends Owner { session: string; token: number; mode: string; value?: string; value_b64?: string; delayed?: boolean }
 interface Session extends Owner { id: string; ttl?: string; left?: string; keys?: string[] }

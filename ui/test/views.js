@@ -81,7 +81,7 @@ try {
   const [node, ...majority] = nodes
   await waitUntil(async () => node.run('keyspace', 'create', 'jobs', '--mode', 'strong'), 'a strong keyspace')
   for (const key of ['config/db/primary', 'config/db/replica', `config/${longKey}`, 'config/motd', 'jobs/queue/1']) await node.send('PUT', `kv/${key}`, '10.0.0.5')
-  for (const port of [80, 8080]) await node.send('PUT', 'kv/config/proxy', JSON.stringify({ host: 'web', port, tls: true }))
+  for (const port of [80, 8080]) await node.send('PUT', 'kv/config/motd', JSON.stringify({ host: 'web', port, tls: true }))
   await node.send('PUT', 'local/services/db', '{"port":5432,"tags":["primary"]}')
   await majority[0].send('PUT', 'local/services/web-2', '{"name":"web","port":8080,"tags":["<b>blue</b>"]}')
   await majority[1].send('PUT', 'local/services/web-3', '{"name":"web","port":8080,"checks":[{"ttl":"1h"}]}')
@@ -108,7 +108,7 @@ try {
     'keys/config': async (page) => {
       await page.getByRole('button', { name: 'db/ 1 conflict 2 keys' }).waitFor()
       await page.getByRole('link', { name: 'primary conflict' }).waitFor()
-      const change = page.getByRole('listitem').filter({ hasText: 'proxy changed by host-1' })
+      const change = page.getByRole('listitem').filter({ hasText: 'motd changed by host-1' }).first()
       await change.waitFor()
       assert.deepEqual(await change.locator('del, ins').allTextContents(), ['  "port": 80,', '  "port": 8080,'])
       await change.getByText('Undo this').click()
