@@ -19,7 +19,7 @@ func (n *Node) newHistory() *history.Keeper {
 		Registry:  n.registry,
 		Directory: n.directory,
 		Forwarder: n.forward,
-		Level:     n.env.Level,
+		Level:     func() int { return n.mesh.Level() }, // n.mesh does not exist yet
 		Now:       n.cfg.now,
 		Logger:    n.log,
 	}

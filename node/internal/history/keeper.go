@@ -47,8 +47,9 @@ type Config struct {
 	Registry  *system.Registry
 	Directory *peers.Directory
 	Forwarder *forward.Forwarder
-	// Level returns the protocol level of a keyspace's members, or 0 if it is not known yet.
-	Level  func(keyspace string) int
+	// Level returns the protocol level that all members support. It is called only once the
+	// member list is known.
+	Level  func() int
 	Now    func() time.Time
 	Logger *slog.Logger
 }
@@ -124,7 +125,7 @@ func (k *Keeper) Review(r *replicas.Replica) {
 	case log != nil:
 		keep = k.ranksBelow(name, maxKeepers)
 	default:
-		keep = k.ranksBelow(name, minKeepers) && k.cfg.Level(name) >= Level
+		keep = k.ranksBelow(name, minKeepers) && k.cfg.Level() >= Level
 	}
 	if log != nil && keep && log.Name() == file {
 		log.SetRetention(retention)
