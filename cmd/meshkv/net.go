@@ -59,13 +59,13 @@ func (a *app) netInitCommand() *cobra.Command {
 	var n containernet.Network
 	var tunnel containernet.Tunnel
 	cmd := &cobra.Command{
-		Use:   "init RANGE",
+		Use:   "init RANGE [--tunnel wireguard|vxlan]",
 		Short: "Create the container network, once per cluster",
 		Long: "Create the container network. Each host that runs 'meshkv net run' receives one subnet of RANGE, which must not\n" +
 			"overlap any network that the hosts use. The command needs a quorum of servers, and can be repeated. It changes\n" +
 			"the range and the VXLAN settings only while no host has a subnet, but --tunnel switches a running network.\n" +
 			"WireGuard encrypts the traffic, and crosses NAT. VXLAN does neither, and is meant for one trusted network.",
-		Example: "  meshkv net init 10.42.0.0/16",
+		Example: "  meshkv net init 10.42.0.0/16 --tunnel wireguard",
 		Args:    exactArgs("RANGE"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if n.Range, err = netip.ParsePrefix(args[0]); err != nil {
@@ -91,6 +91,8 @@ func (a *app) netInitCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().IntVar(&n.SubnetBits, "subnet-bits", containernet.DefaultSubnetBits, "prefix length of each host's subnet")
+	cmd.Flags().StringVar(&tunnel.Kind, "tunnel", "", "tunnel between the hosts: wireguard or vxlan (default: the current one, or vxlan for a new network)")
+	cmd.Flags().IntVar(&tunnel.Port, "wireguard-port", 0, fmt.Sprintf("UDP port of WireGuard on all hosts (default: the current one, or %d)", containernet.DefaultWireGuardPort))
 	cmd.Flags().IntVar(&n.VNI, "vni", containernet.DefaultVNI, "VXLAN network identifier")
 	cmd.Flags().IntVar(&n.Port, "vxlan-port", containernet.DefaultPort, "UDP port of VXLAN on all hosts")
 	return a.clientFlags(cmd)

@@ -64,9 +64,30 @@ bridge fdb add 02:00:00:00:00:0$2 dev vx dst $4
 iptables -t nat -A POSTROUTING -s 10.43.$1.0/24 ! -d 10.43.0.0/16 -j MASQUERADE
 echo 1 >/proc/sys/net/ipv4/ip_forward`
 
+// manualWireGuardScript is manualScript for WireGuard, with the implementation that "net run"
+// would choose, in a session of its own, since the scheduler may share the CPU by session. Each
+// host's private key is derived from its number.
+const manualWireGuardScript = `ip link add meshkv-wg type wireguard || { setsid meshkv net wireguard >/dev/null 2>&1 & }
+until [ -n "$(wg show interfaces)" ]; do sleep 0.1; done
+key() { printf '%016d%016d' $1 0 | base64; }
+key $1 >/run/key
+wg set $(wg show interfaces) private-key /run/key listen-port 51820 peer $(key $2 | wg pubkey) endpoint $4:51820 allowed-ips 10.43.$2.0/24
+ip link set meshkv-wg mtu 1420 up
+ip route add 10.43.$2.0/24 dev meshkv-wg
+iptables -t nat -A POSTROUTING -s 10.43.$1.0/24 ! -d 10.43.0.0/16 -j MASQUERADE
+echo 1 >/proc/sys/net/ipv4/ip_forward`
+
 // BenchmarkThroughput alternates between TCP over "meshkv net" and over the same VXLAN
 // made by hand. Run it with -benchtime 1x.
-func BenchmarkThroughput(b *testing.B) {
+func BenchmarkThroughput(b *testing.B) { compareThroughput(b, (*host).initNetwork, manualScript) }
+
+// BenchmarkWireGuard is BenchmarkThroughput for WireGuard.
+func BenchmarkWireGuard(b *testing.B) {
+	needPrograms(b, "wg")
+	compareThroughput(b, (*host).useWireGuard, manualWireGuardScript)
+}
+
+func compareThroughput(b *testing.B, initNetwork func(*host), script string) {
 	need(b)
 	s := newSite(b)
 	var ends [4]netlab.Namespace
@@ -74,14 +95,14 @@ func BenchmarkThroughput(b *testing.B) {
 	for i := range ends {
 		s.add(fmt.Sprint("h", i), containernet.CNI)
 	}
-	s.hosts[0].initNetwork()
+	initNetwork(s.hosts[0])
 	for i, h := range s.hosts {
 		bridge := netip.AddrFrom4([4]byte{10, 43, byte(i), 1})
 		if i < 2 {
 			h.startDaemon()
 			bridge = h.record().Gateway()
 		} else {
-			h.run("sh", "-ec", manualScript, "sh", fmt.Sprint(i), fmt.Sprint(i^1), h.addr.String(), s.hosts[i^1].addr.String())
+			h.run("sh", "-ec", script, "sh", fmt.Sprint(i), fmt.Sprint(i^1), h.addr.String(), s.hosts[i^1].addr.String())
 		}
 		ends[i], addrs[i] = h.plugEndpoint(bridge)
 	}
