@@ -10,6 +10,8 @@ const (
 	maxCallDepth = 20000
 	// maxNestedCalls limits the nesting of calls that builtins and metamethods make, as in Redis.
 	maxNestedCalls = 200
+	// maxHandlerCalls replaces maxNestedCalls for the handler of xpcall.
+	maxHandlerCalls = 225
 	// callCost and levelCost are the bytes of goroutine stack for a call, and for each level
 	// of syntax that encloses the call.
 	callCost, levelCost = 512, 192
@@ -130,7 +132,7 @@ func (s *sandbox) callable(at int, from origin) *function {
 // invoke calls f, which is on the stack at the given index and is followed by its
 // arguments. The results replace them all.
 func (s *sandbox) invoke(f *function, at int) {
-	if len(s.callers) >= maxCallDepth {
+	if len(s.callers) == maxCallDepth { // the handler of xpcall can go deeper
 		s.runtimeError("stack overflow")
 	}
 	goStack := s.goStack + callCost
@@ -179,7 +181,7 @@ func (s *sandbox) bindParameters(p *prototype) {
 
 // invokeNested is invoke for builtins and metamethods.
 func (s *sandbox) invokeNested(at int) {
-	if s.nested++; s.nested >= maxNestedCalls {
+	if s.nested++; s.nested == maxNestedCalls || s.nested >= maxHandlerCalls {
 		s.runtimeError("C stack overflow")
 	}
 	s.invoke(s.callable(at, origin{}), at)
@@ -198,19 +200,26 @@ func (s *sandbox) call(f value, args ...value) value {
 // errorSteps is the work of raising and catching an error, in instructions.
 const errorSteps = 200
 
-// protect runs f. If f raises an error, protect restores the stack and returns the error.
-func (s *sandbox) protect(f func()) (err value, failed bool) {
+// protect calls args[0] with the other arguments, and pushes true and the results. If the call
+// raises an error, protect restores the stack, and pushes false and what onError makes of the
+// error. It returns the number of values that it has pushed.
+func (s *sandbox) protect(args []value, onError func(err value) []value) int {
 	saved, depth, top, nested := s.frame, len(s.callers), len(s.stack), s.nested
-	switch r := catch(f).(type) {
-	case nil:
-		return nil, false
-	case thrown:
-		s.frame, s.callers, s.stack, s.nested = saved, s.callers[:depth], s.stack[:top], nested
-		s.work(errorSteps)
-		return r.value, true
-	default:
+	switch r := catch(func() {
+		s.push(true)
+		s.push(args...)
+		s.invokeNested(top + 1)
+	}).(type) {
+	case stop:
 		panic(r)
+	case thrown:
+		s.work(errorSteps)
+		results := onError(r.value)
+		s.frame, s.callers, s.stack, s.nested = saved, s.callers[:depth], s.stack[:top], nested
+		s.push(false)
+		s.push(results...)
 	}
+	return len(s.stack) - top
 }
 
 // catch runs f, and returns the value of its panic if that is a thrown or a stop.

@@ -88,46 +88,40 @@ func raise(s *sandbox) int {
 	panic(thrown{s.arg(1)})
 }
 
-// try calls args[0] with the other arguments. Unless the call fails, it pushes true and the
-// results.
-func (s *sandbox) try(args []value) (count int, err value, failed bool) {
-	at := len(s.stack)
-	err, failed = s.protect(func() {
-		s.push(true)
-		s.push(args...)
-		s.invokeNested(at + 1)
-	})
-	return len(s.stack) - at, err, failed
-}
-
 // pcall returns the error of a command as a string, as it does in Redis.
 func pcall(s *sandbox) int {
 	s.checkAny(1)
-	count, err, failed := s.try(s.args)
-	if !failed {
-		return count
-	}
-	if text, ok := toString(rawField(err, "err")); ok {
-		err = text
-	} else if _, ok := err.(*table); ok {
-		return s.results(false, err, rawField(err, "err")) // Redis leaves the field on its stack
-	}
-	return s.results(false, err)
+	return s.protect(s.args, func(err value) []value {
+		if text, ok := toString(rawField(err, "err")); ok {
+			return []value{text}
+		} else if _, ok := err.(*table); ok {
+			return []value{err, rawField(err, "err")} // Redis leaves the field on its stack
+		}
+		return []value{err}
+	})
 }
 
+// xpcall calls the handler on top of the calls that have failed. The handler also receives
+// its own errors.
 func xpcall(s *sandbox) int {
 	handler, isFunction := s.checkAny(2).(*function)
-	count, err, failed := s.try(s.args[:1])
-	if !failed {
-		return count
-	}
-	for i := 0; isFunction && i < maxNestedCalls; i++ { // the handler also receives its own errors
-		var result value
-		if err, failed = s.protect(func() { result = s.call(handler, err) }); !failed {
-			return s.results(false, result)
+	return s.protect(s.args[:1], func(err value) []value {
+		for isFunction && s.nested < maxHandlerCalls {
+			if len(s.callers) == maxCallDepth {
+				s.callers = append(s.callers, s.frame) // steps over the limit
+			}
+			switch r := catch(func() { err = s.call(handler, err) }).(type) {
+			case nil:
+				return []value{err}
+			case stop:
+				panic(r)
+			case thrown:
+				s.work(errorSteps)
+				err = r.value
+			}
 		}
-	}
-	return s.results(false, "error in error handling")
+		return []value{"error in error handling"}
+	})
 }
 
 func selectArguments(s *sandbox) int {
@@ -198,17 +192,24 @@ func tostring(s *sandbox) int {
 	if handler := s.metamethod(v, "__tostring"); handler != nil {
 		return s.results(s.call(handler, v))
 	}
-	switch x := v.(type) {
-	case nil:
-		return s.results("nil")
-	case bool:
-		return s.results(strconv.FormatBool(x))
-	case string:
-		return s.results(v)
-	case float64:
-		return s.results(s.newString(formatNumber(x)))
-	case jsonNull:
-		return s.results("userdata: (nil)")
+	if _, ok := v.(string); !ok {
+		v = s.newString(describe(v))
 	}
-	return s.results(s.newString(fmt.Sprintf("%s: %p", typeName(v), v)))
+	return s.results(v)
+}
+
+// describe is tostring without metamethods.
+func describe(v value) string {
+	switch v := v.(type) {
+	case nil:
+		return "nil"
+	case bool:
+		return strconv.FormatBool(v)
+	case jsonNull:
+		return "userdata: (nil)"
+	case *table, *function:
+		return fmt.Sprintf("%s: %p", typeName(v), v)
+	}
+	text, _ := toString(v)
+	return text
 }

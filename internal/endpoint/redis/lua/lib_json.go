@@ -48,10 +48,7 @@ func (s *sandbox) encodeJSON(out *buffer, element value, depth int) {
 	case string:
 		writeQuoted(out, v, &jsonEscapes)
 	case float64:
-		if _, invalid := formatNonFinite(v); invalid {
-			s.libraryError("Cannot serialise number: must not be NaN or Inf")
-		}
-		out.write(formatNumber(v))
+		out.write(s.jsonNumber(v))
 	case bool:
 		out.write(strconv.FormatBool(v))
 	case *table:
@@ -68,6 +65,13 @@ func (s *sandbox) encodeJSON(out *buffer, element value, depth int) {
 	default:
 		out.write("null")
 	}
+}
+
+func (s *sandbox) jsonNumber(n float64) string {
+	if _, invalid := formatNonFinite(n); invalid {
+		s.libraryError("Cannot serialise number: must not be NaN or Inf")
+	}
+	return formatNumber(n)
 }
 
 // jsonArrayLength returns the highest key of a table whose keys are all positive integers,
@@ -103,8 +107,10 @@ func (s *sandbox) encodeObject(out *buffer, t *table, depth int) {
 	out.write("{")
 	separator := ""
 	for key, v := s.next(t, nil); key != nil; key, v = s.next(t, key) {
-		name, ok := toString(key)
-		if !ok {
+		name, ok := key.(string)
+		if n, isNumber := key.(float64); isNumber {
+			name = s.jsonNumber(n)
+		} else if !ok {
 			s.libraryError("Cannot serialise %s: table key must be a number or string", typeName(key))
 		}
 		out.write(separator)

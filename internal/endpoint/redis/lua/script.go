@@ -126,9 +126,8 @@ func errorText(err value) string {
 	if text, ok := toString(rawField(err, "err")); ok {
 		return errorLine(text)
 	}
-	text, ok := toString(err)
-	if !ok {
-		text = "the script raised an error with a " + typeName(err) + " value"
+	if _, ok := err.(*table); ok {
+		return "ERR unknown error"
 	}
-	return "ERR " + errorLine(text)
+	return "ERR " + errorLine(describe(err))
 }
