@@ -218,6 +218,7 @@ func (n *Node) meshConfig(inc crdt.Inc) mesh.Config {
 func (n *Node) buildAPIServers() (err error) {
 	common := api.Options{
 		Logger:          n.log,
+		MaxMemory:       n.capacity.Memory.Limit,
 		Security:        n.security.Vault(),
 		Permissive:      n.cfg.Insecure,
 		RotateAuthority: n.security.RotateCA,

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -88,6 +89,10 @@ func (s *Server) RegisterMetrics(metrics ...prometheus.Collector) error {
 	}
 	return nil
 }
+
+// UnreadReplies returns the budget for replies that clients have not read yet. Only the node's
+// own endpoints use it.
+func (s *Server) UnreadReplies() *unread.Budget { return s.unread }
 
 // WrapListener applies the connection limits of Serve to ln, the listener of another
 // protocol such as etcd or Redis.

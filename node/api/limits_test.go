@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/internal/base/connlimit"
+	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/internal/testutil/limitsdoc"
 )
 
@@ -21,6 +22,7 @@ func TestLimitsAreDocumented(t *testing.T) {
 	limitsdoc.Check(t, "watches over all connections: %s", limitsdoc.Count(o.MaxWatches))
 	limitsdoc.Check(t, "on one native connection: %s", limitsdoc.Count(o.MaxInflight))
 	limitsdoc.Check(t, "requests in flight: %s", limitsdoc.Size(int64(o.MaxInflightBytes)))
+	limitsdoc.Check(t, "a quarter of `max-memory`, or %s", limitsdoc.Size(unread.DefaultLimit))
 	limitsdoc.Check(t, "silence of a native connection: %s", limitsdoc.Duration(o.IdleTimeout))
 	limitsdoc.Check(t, "without a request: %s", limitsdoc.Duration(o.KeepAlive))
 	limitsdoc.Check(t, "does not read: %s", limitsdoc.Duration(o.WriteTimeout))

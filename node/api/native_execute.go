@@ -41,9 +41,23 @@ func (c *nativeConn) sendReply(ctx context.Context, j *job, reply *client.Reply,
 	*frame = c.appendResponse((*frame)[:0], j, reply, err)
 	alone := c.finish(j)
 	defer c.replied(1)
-	_, err = c.sender.Send(ctx, alone, func(b []byte) []byte { return append(b, *frame...) })
+	return c.send(ctx, alone, *frame)
+}
+
+// send queues responses, which count as unread meanwhile. For a large one, it also waits
+// until the sender has written it.
+func (c *nativeConn) send(ctx context.Context, alone bool, frames []byte) error {
+	defer c.server.unread.Hold(c.conn, len(frames)).Release()
+	_, err := c.sender.Send(ctx, alone, func(b []byte) []byte { return append(b, frames...) })
+	if len(frames) > maxUncountedFrame {
+		c.sender.Flush(ctx)
+	}
 	return err
 }
+
+// maxUncountedFrame is the size of the largest response that stops counting as unread once it
+// is in the sender's queue, which has its own limit.
+const maxUncountedFrame = 256 << 10
 
 // appendResponse appends the response to a request that returned reply and err, and records
 // the request in the metrics.

@@ -94,7 +94,7 @@ func (c *nativeConn) executeGets(ctx context.Context, from strongReader, jobs []
 			c.finish(j)
 		}
 		jobs = jobs[n:]
-		_, _ = c.sender.Send(ctx, len(jobs) == 0, func(b []byte) []byte { return append(b, *frames...) }) // a failed sender also stops the reader
+		_ = c.send(ctx, len(jobs) == 0, *frames) // a failed sender also stops the reader
 		c.replied(n)
 	}
 }

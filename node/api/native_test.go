@@ -412,6 +412,25 @@ func TestSlowReaderIsDisconnected(t *testing.T) {
 	})
 }
 
+// Unread replies close their connection long before the write timeout if they exceed the budget.
+func TestUnreadRepliesAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newCluster(t, 1)
+		s, addr := start(t, b, Options{MaxMemory: func() int64 { return 4 << 20 }})
+		k, _ := b.Keyspace(t.Context(), "k")
+		if _, err := k.Put(t.Context(), "a", make([]byte, 60<<10), nil); err != nil {
+			t.Fatal(err)
+		}
+		c, began := rawDial(t, addr), time.Now()
+		for id := range uint64(200) {
+			c.Write(requestOf(t, wire.Head{ID: id + 1}, &client.Call{Op: client.OpList, Keyspace: "k", List: &client.ListOptions{}}))
+		}
+		if s.conns.Wait(); time.Since(began) > time.Second {
+			t.Errorf("the connection was closed after %v", time.Since(began))
+		}
+	})
+}
+
 func TestNativeShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newCluster(t, 1)

@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/audit"
 	"github.com/meshkv/meshkv/internal/base/connlimit"
+	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/internal/services/hold"
 	"github.com/meshkv/meshkv/trust/vault"
@@ -112,6 +113,9 @@ type Options struct {
 	// MaxInflightBytes limits the total size of the requests in flight. Further ones
 	// are rejected as overloaded. Default 256 MiB.
 	MaxInflightBytes int64
+	// MaxMemory returns the memory limit of the process in bytes, or 0 if it has none. Replies
+	// that clients have not read yet may use a quarter of it, or else 1 GiB.
+	MaxMemory func() int64
 }
 
 func (o Options) withDefaults() Options {
@@ -124,6 +128,9 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.MaxWatches, 10_000)
 	setDefault(&o.MaxInflight, 1024)
 	setDefault(&o.MaxInflightBytes, 256<<20)
+	if o.MaxMemory == nil {
+		o.MaxMemory = func() int64 { return 0 }
+	}
 	if o.IsStrong == nil {
 		o.IsStrong = func(string) bool { return false }
 	}
@@ -171,6 +178,7 @@ type service struct {
 	unauthorized  unauthorizedTracker
 	signIns       signIns
 	limiter       *connLimiter
+	unread        *unread.Budget
 	watches       atomic.Int64 // open watches on all connections
 	inflightBytes atomic.Int64 // size of the requests in flight on all connections
 
@@ -190,6 +198,7 @@ func New(node client.Caller, o Options) *Server {
 	metrics := newMetrics(o.Registry)
 	return &Server{service: &service{
 		limiter:  newConnLimiter(o, metrics),
+		unread:   &unread.Budget{MaxMemory: o.MaxMemory, Evicted: func() { metrics.rejected(rejectSlow) }},
 		files:    fileShortage{log: o.Logger},
 		node:     node,
 		opts:     o,
@@ -208,7 +217,7 @@ func (s *Server) as(v *principal) *Server { return &Server{s.service, &guard{s.s
 
 // Handler serves the HTTP API and, at /v1/native, upgrades to the native
 // protocol.
-func (s *Server) Handler() http.Handler { return http.HandlerFunc(s.serveHTTP) }
+func (s *Server) Handler() http.Handler { return s.unread.Handler(http.HandlerFunc(s.serveHTTP)) }
 
 // Serve accepts connections on ln until Shutdown or an error of ln, and closes
 // ln. After Shutdown it returns nil, possibly before Shutdown has returned.

@@ -85,7 +85,7 @@ func New(n Node, o Options) (*Server, error) {
 	s.keyspace = strongkv.Open(n, o.Keyspace)
 	s.keeper = newSessionKeeper(s.keyspace, n, o)
 	s.http = http.Server{
-		Handler:           http.HandlerFunc(s.serveHTTP),
+		Handler:           n.API().UnreadReplies().Handler(http.HandlerFunc(s.serveHTTP)),
 		ReadHeaderTimeout: readTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,

@@ -9,11 +9,39 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/endpoint/etcd"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
+
+// Replies that gRPC has queued count against the node's budget until they are sent.
+func TestUnreadRepliesAreBounded(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		n, conn := watchNode(t, cluster, strongNode())
+		conn.put(t, strings.Repeat("x", 1<<20), "k")
+		n.SetMaxMemory(4 * 3 << 20)
+		request := &pb.RangeRequest{Key: []byte("k")}
+		for range 5 {
+			if _, err := pb.NewKVClient(conn).Range(t.Context(), request); err != nil {
+				t.Fatal("a client that reads its replies:", err)
+			}
+		}
+		var streams []grpc.ClientStream
+		for range 3 {
+			stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{}, "/etcdserverpb.KV/Range")
+			if err != nil || stream.SendMsg(request) != nil {
+				t.Fatal("cannot send a request:", err)
+			}
+			streams = append(streams, stream)
+		}
+		time.Sleep(time.Second)
+		if err := streams[0].RecvMsg(new(pb.RangeResponse)); err == nil {
+			t.Error("the node has kept more unread replies than its budget allows")
+		}
+	})
+}
 
 // A transaction that returns one key of a large range is not too large.
 func TestTxnReadsOneKeyOfALargeRange(t *testing.T) {

@@ -13,6 +13,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
+	protocodec "google.golang.org/grpc/encoding/proto"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
@@ -76,15 +78,16 @@ func New(o Options) *Server {
 	s.ids.member = memberID(o.Name)
 	s.ids.term.Store(1)
 	services := newGateway(s)
-	s.web = newHTTPServer(services)
+	s.web = newHTTPServer(o.API.UnreadReplies().Handler(services))
 	m := newMetrics(func() float64 { return s.keyspace.Contact().Age.Seconds() })
 	if err := o.API.RegisterMetrics(m.requests, m.errors, m.age); err != nil && o.Logger != nil {
 		o.Logger.Warn("cannot register the etcd request metrics", "err", err)
 	}
 	s.grpc = grpc.NewServer(
 		grpc.Creds(connSniffer{o.API, s.web, s.lifetime}),
-		grpc.ChainUnaryInterceptor(m.call, s.reportCall, s.checkLeaderUnary, explainUnary),
-		grpc.ChainStreamInterceptor(m.stream, s.reportStream, s.checkLeaderStream, explainStream),
+		grpc.ChainUnaryInterceptor(s.addressUnary, m.call, s.reportCall, s.checkLeaderUnary, explainUnary),
+		grpc.ChainStreamInterceptor(s.addressStream, m.stream, s.reportStream, s.checkLeaderStream, explainStream),
+		grpc.ForceServerCodecV2(budgetCodec{encoding.GetCodecV2(protocodec.Name)}),
 		grpc.MaxRecvMsgSize(maxRequest), grpc.MaxSendMsgSize(1<<31-1),
 		grpc.MaxConcurrentStreams(1<<20),
 		grpc.NumStreamWorkers(workers),

@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
+	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/node/api"
 )
 
@@ -29,8 +30,6 @@ const (
 	flushThreshold = 64 << 10
 	// handshakeTimeout limits the TLS handshake.
 	handshakeTimeout = 10 * time.Second
-	// discardPause is the pause after which discardInput returns.
-	discardPause = time.Second
 	// shutdownWriteTimeout is how long a client has to read its last replies when the
 	// server stops.
 	shutdownWriteTimeout = 2 * time.Second
@@ -138,15 +137,14 @@ func (c *conn) serve() {
 	}
 }
 
-// discardInput reads until the client pauses. A client sends all of an oversized command
-// before it reads, so if the server closed at once, it would get a reset instead of the error.
+// discardInput lets a client finish sending after a protocol error, unless the server stops.
 func (c *conn) discardInput() {
-	for end := time.Now().Add(c.server.opts.WriteTimeout); time.Now().Before(end) && !c.ending.Load(); {
-		c.net.SetReadDeadline(time.Now().Add(discardPause))
-		if _, err := c.input.Read(c.in[:cap(c.in)]); err != nil {
-			return
+	unread.Discard(c.input, func(deadline time.Time) error {
+		if c.ending.Load() {
+			return client.ErrDraining
 		}
-	}
+		return c.net.SetReadDeadline(deadline)
+	})
 }
 
 // handshake completes the TLS handshake, if there is one, and identifies the client. It
@@ -254,6 +252,7 @@ func (c *conn) flush() error {
 
 // write sends b to the client. It is safe for concurrent use.
 func (c *conn) write(b []byte) error {
+	defer c.server.api.UnreadReplies().Hold(c.net, len(b)).Release()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// Renew the deadline only once per half timeout, because setting it costs as much

@@ -110,6 +110,23 @@ func TestScripts(t *testing.T) {
 	})
 }
 
+// If unread replies exceed the node's budget, the client that has waited longest is disconnected.
+func TestUnreadScriptRepliesAreBounded(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		machines, addrs := formAgents(t, c, nodetest.Shape{Servers: 1})
+		clients := []*wire{openWire(t, addrs[0], "SELECT 1", "SET k 1"), openWire(t, addrs[0], "SELECT 1")}
+		const size = 8 << 20
+		machines[0].Node.SetMaxMemory(4 * size)
+		for _, w := range clients {
+			fmt.Fprintf(w, "EVAL \"return ('x'):rep(%d)\" 0\r\n", size)
+			time.Sleep(time.Second)
+		}
+		if oldest, newest := clients[0].read(), clients[1].read(); oldest != "-closed" || len(newest) != size {
+			t.Errorf("got %.20q and %.20q, want only the newest reply", oldest, newest)
+		}
+	})
+}
+
 // Scripts that read and then write one key, with and without declaring it, are counted
 // exactly beside plain increments, while the leader crashes.
 func TestScriptsOnHotKeySurviveLeaderCrash(t *testing.T) {

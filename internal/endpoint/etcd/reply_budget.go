@@ -1,0 +1,64 @@
+package etcd
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
+
+	"github.com/meshkv/meshkv/internal/base/unread"
+)
+
+// gRPC queues a message until the client's flow-control window opens, long after the handler
+// has returned. Only the release of the message's buffer shows that it has been sent. The
+// interceptors in this file therefore pass the connection to a codec, which wraps the buffer.
+
+// An outgoing is a message and the connection that it goes to.
+type outgoing struct {
+	message any
+	to      *connInfo
+}
+
+func (s *Server) addressUnary(ctx context.Context, in any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	out, err := next(ctx, in)
+	return outgoing{out, s.connInfoOf(ctx)}, err
+}
+
+func (s *Server) addressStream(impl any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	return next(impl, addressedStream{stream, s.connInfoOf(stream.Context())})
+}
+
+type addressedStream struct {
+	grpc.ServerStream
+	to *connInfo
+}
+
+func (s addressedStream) SendMsg(m any) error { return s.ServerStream.SendMsg(outgoing{m, s.to}) }
+
+// A budgetCodec counts each outgoing against the node's budget for unread replies.
+type budgetCodec struct{ encoding.CodecV2 }
+
+func (c budgetCodec) Marshal(v any) (mem.BufferSlice, error) {
+	out := v.(outgoing)
+	data, err := c.CodecV2.Marshal(out.message)
+	for i, buffer := range data {
+		if hold := out.to.api.UnreadReplies().Hold(out.to.conn, buffer.Len()); hold != nil {
+			bytes := buffer.ReadOnlyData()
+			data[i] = mem.NewBuffer(&bytes, heldBuffer{buffer: buffer, hold: hold})
+		}
+	}
+	return data, err
+}
+
+// A heldBuffer is the pool to which gRPC returns a buffer that it no longer needs.
+type heldBuffer struct {
+	mem.NopBufferPool
+	buffer mem.Buffer
+	hold   *unread.Hold
+}
+
+func (b heldBuffer) Put(*[]byte) {
+	b.hold.Release()
+	b.buffer.Free()
+}
