@@ -79,11 +79,14 @@ type gcTuner struct {
 func (g gcTuner) headroom(now heapSample) uint64 {
 	elapsed := max(now.at.Sub(g.last.at), time.Millisecond)
 	rate := float64(now.allocated-g.last.allocated) / elapsed.Seconds()
-	bytes := uint64(max(min(rate*gcInterval.Seconds(), maxGCHeadroom), min(rate*slowGCInterval.Seconds(), startupGCHeadroom)))
-	if now.at.Before(g.startupEnd) {
+	bytes := uint64(min(rate*gcInterval.Seconds(), maxGCHeadroom))
+	switch {
+	case now.at.Before(g.startupEnd):
 		return max(bytes, startupGCHeadroom)
+	case g.last.at.Before(g.startupEnd): // the rate includes the startup, so the agent may well be idle by now
+		return bytes
 	}
-	return bytes
+	return max(bytes, uint64(min(rate*slowGCInterval.Seconds(), startupGCHeadroom)))
 }
 
 // adjust sets the GC percentage, and arranges to run again after the next collection.

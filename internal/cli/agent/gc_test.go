@@ -33,6 +33,7 @@ func TestGCHeadroomFollowsAllocationRate(t *testing.T) {
 		allocated, want uint64
 	}{
 		{"starting", time.Second, time.Second, 1 << 20, startupGCHeadroom},
+		{"just started", 32 * time.Second, 32 * time.Second, 8 << 20, 1 << 20},
 		{"idle", time.Hour, 128 * time.Second, 4 << 20, 960 << 10},
 		{"starved of CPU", time.Hour, 4 * time.Second, 4 << 20, startupGCHeadroom},
 		{"busy", time.Hour, time.Second, 5 << 20, 20 << 20},
