@@ -51,6 +51,11 @@ func probe(ctx context.Context, dial dialFunc, c *client.HealthCheck) (client.Ch
 	return client.CheckCritical, name + ": " + err.Error()
 }
 
+// probeTLS returns the TLS settings of an HTTP or gRPC check.
+func probeTLS(c *client.HealthCheck) *tls.Config {
+	return &tls.Config{InsecureSkipVerify: c.TLSSkipVerify, ServerName: c.TLSServerName}
+}
+
 func probeTCP(ctx context.Context, dial dialFunc, c *client.HealthCheck) (client.CheckStatus, string, error) {
 	conn, err := dial(ctx, c.TCP)
 	if op := (*net.OpError)(nil); errors.As(err, &op) {
@@ -78,7 +83,7 @@ func probeHTTP(ctx context.Context, dial dialFunc, c *client.HealthCheck) (clien
 	// Each probe uses a new connection and no proxy, as a new client of the service would.
 	hc := http.Client{Transport: &http.Transport{
 		DialContext:            func(_ context.Context, _, addr string) (net.Conn, error) { return dial(ctx, addr) },
-		TLSClientConfig:        &tls.Config{InsecureSkipVerify: c.TLSSkipVerify, ServerName: c.TLSServerName},
+		TLSClientConfig:        probeTLS(c),
 		TLSHandshakeTimeout:    c.Timeout,
 		DisableKeepAlives:      true,
 		MaxResponseHeaderBytes: maxProbeHeaders,

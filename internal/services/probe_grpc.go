@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -48,7 +47,7 @@ func probeGRPC(ctx context.Context, dial dialFunc, c *client.HealthCheck) (clien
 			}
 			return conn, err
 		},
-		TLSClientConfig:        &tls.Config{InsecureSkipVerify: c.TLSSkipVerify, ServerName: c.TLSServerName},
+		TLSClientConfig:        probeTLS(c),
 		MaxResponseHeaderBytes: maxProbeHeaders,
 	}
 	resp, err := transport.RoundTrip(req)
