@@ -1,8 +1,10 @@
 package services
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -35,12 +37,15 @@ func (r *registry) authorize(allow Authorizer, id string) error {
 	return err
 }
 
-// findCheck is like find for the definition that has the given check.
-func (r *registry) findCheck(allow Authorizer, checkID string) (definition, error) {
-	if c := r.checks[checkID]; c != nil {
-		return r.find(allow, c.serviceID)
+// findCheck is like find for the definition that has the given check, which it also returns.
+// It accepts the alias of [definition.currentCheckID].
+func (r *registry) findCheck(allow Authorizer, checkID string) (definition, *check, error) {
+	c := cmp.Or(r.checks[checkID], r.checks[strings.TrimSuffix(checkID, ":1")])
+	if c != nil && r.entries[c.serviceID].currentCheckID(checkID) == c.def.ID {
+		d, err := r.find(allow, c.serviceID)
+		return d, c, err
 	}
-	return definition{}, fmt.Errorf("%w: no check with the ID %.60q is registered at node %s", client.ErrNotFound, checkID, r.node)
+	return definition{}, nil, fmt.Errorf("%w: no check with the ID %.60q is registered at node %s", client.ErrNotFound, checkID, r.node)
 }
 
 func errHeld(id string) error {
@@ -114,9 +119,12 @@ func (r *registry) registerCheck(allow Authorizer, id string, c client.HealthChe
 
 func (r *registry) deregisterCheck(allow Authorizer, checkID string) error {
 	return r.change(func() (string, *definition, error) {
-		d, err := r.findCheck(allow, checkID)
-		d = d.withoutCheck(checkID)
-		return d.Service.ID, &d, err
+		d, c, err := r.findCheck(allow, checkID)
+		if err != nil {
+			return "", nil, err
+		}
+		d = d.withoutCheck(c.def.ID)
+		return d.Service.ID, &d, nil
 	})
 }
 
@@ -129,10 +137,10 @@ func (r *registry) updateCheck(allow Authorizer, checkID string, status client.C
 	if r.closed {
 		return client.ErrDraining
 	}
-	if _, err := r.findCheck(allow, checkID); err != nil {
+	_, c, err := r.findCheck(allow, checkID)
+	if err != nil {
 		return err
 	}
-	c := r.checks[checkID]
 	if c.def.TTL == 0 {
 		return invalid("check %q has no TTL: the node runs it and determines its status", checkID)
 	}

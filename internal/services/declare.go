@@ -191,6 +191,17 @@ func (d *definition) stillDeclared(was *definition, checkID string) bool {
 	return indexOfCheck(was.Service.Checks, checkID) >= 0 && slices.Contains(d.transientChecks, checkID)
 }
 
+// currentCheckID returns service:ID for the alias service:ID:1, and any other ID unchanged.
+// Version 0.3 numbered the only check inside a declared service if the files added another
+// check from outside, and heartbeats still use that ID.
+func (d *definition) currentCheckID(id string) string {
+	plain := "service:" + d.Service.ID
+	if id == plain+":1" && slices.Contains(d.transientChecks, plain) && indexOfCheck(d.Service.Checks, id) < 0 {
+		return plain
+	}
+	return id
+}
+
 // withScript returns a copy of d in which the check with the given ID runs script, if that
 // is not nil.
 func (d definition) withScript(checkID string, script Script) definition {

@@ -106,6 +106,26 @@ func TestDeclare(t *testing.T) {
 	})
 }
 
+// Version 0.3 registered the check service:web of these declarations as service:web:1.
+func TestDeclaredCheckKeepsItsOldID(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m, ctx := c.Start(node.Config{Name: "a1"}), t.Context()
+		declare(t, m, "web web+service:web:1 web+disk")
+		must(t, m.Node.Services().UpdateCheck(ctx, "service:web:1", client.CheckPassing, ""))
+		nodetest.Settle(settled)
+		m.Restart()
+		declare(t, m, "web web+service:web web+disk")
+		wantLocal(t, m, "web web+service:web:passing web+disk:critical")
+
+		catalog := m.Node.Services()
+		must(t, catalog.UpdateCheck(ctx, "service:web:1", client.CheckWarning, ""))
+		wantError(t, "another check with a number", catalog.UpdateCheck(ctx, "disk:1", client.CheckPassing, ""), client.ErrNotFound)
+		wantLocal(t, m, "web web+service:web:warning web+disk:critical")
+		must(t, catalog.DeregisterCheck(ctx, "service:web:1"))
+		wantLocal(t, m, "web web+disk:critical")
+	})
+}
+
 func TestReloadsLeaveUnchangedServicesAlone(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		machines := c.Form(nodetest.Shape{Agents: 2})

@@ -105,7 +105,7 @@ func (r *registry) inherit(e *entry, states map[string]checkState) {
 			switch {
 			case c.Type != client.CheckTypeMaintenance:
 				if checkStatus(c.Status) == nil {
-					states[c.ID] = checkState{status: c.Status, output: c.Output, publishedOutput: c.Output}
+					states[e.currentCheckID(c.ID)] = checkState{status: c.Status, output: c.Output, publishedOutput: c.Output}
 				}
 			case e.transient: // otherwise the disk has the truth
 				d := *e.definition

@@ -21,38 +21,17 @@ import (
 const minNanoseconds = 10 * time.Millisecond
 
 func (f *file) addService(e element) error {
-	var (
-		checks  []client.HealthCheck
-		scripts []services.Script
-		d       serviceDefinition
-	)
 	members := f.distinct(e.value.(object))
-	for _, name := range []string{"checks", "check"} { // Consul numbers a file's checks in this order
-		for _, m := range take(&members, name) {
-			err := eachObject(m, name == "check", func(e element) error {
-				c, script, err := f.decodeCheck(e)
-				if script != nil || !reflect.ValueOf(c.HealthCheck).IsZero() {
-					checks, scripts = append(checks, c.HealthCheck), append(scripts, script)
-				}
-				return err
-			})
-			if err != nil {
-				return err
-			}
-		}
+	checks, scripts, err := f.takeChecks(e, &members)
+	if err != nil {
+		return err
 	}
 	for i, m := range members {
-		if fieldName(m.key) != "weights" {
-			continue
-		}
-		if given, ok := f.plain(m).(map[string]any); ok { // in a file, each weight has its own default
-			weights := map[string]any{"passing": 1, "warning": 1}
-			for name, weight := range given {
-				weights[fieldName(name)] = weight
-			}
-			members[i].value = weights
+		if fieldName(m.key) == "weights" {
+			members[i].value = f.weights(m)
 		}
 	}
+	var d serviceDefinition
 	if err := decodeMembers(f, e, members, &d); err != nil {
 		return err
 	}
@@ -61,6 +40,60 @@ func (f *file) addService(e element) error {
 		return e.errorf("service %.80q: %w", d.Name, err)
 	}
 	return nil
+}
+
+// takeChecks removes the checks from the members of the service e, and returns them in the order
+// of their default IDs. In a file, Consul numbers checks before check. Version 0.3 numbered check
+// first, and heartbeats rely on that, so a JSON file keeps that order.
+func (f *file) takeChecks(e element, members *object) (checks []client.HealthCheck, scripts []services.Script, err error) {
+	order := []string{"checks", "check"}
+	if f.isJSON {
+		slices.Reverse(order)
+	}
+	used := make(map[string]bool)
+	for _, name := range order {
+		for _, m := range take(members, name) {
+			err := eachObject(m, name == "check", func(e element) error {
+				c, script, err := f.decodeCheck(e)
+				if script != nil || !reflect.ValueOf(c.HealthCheck).IsZero() {
+					checks, scripts, used[name] = append(checks, c.HealthCheck), append(scripts, script), true
+				}
+				return err
+			})
+			if err != nil {
+				return nil, nil, err
+			}
+		}
+	}
+	if f.isJSON && len(used) == len(order) && slices.ContainsFunc(checks, func(c client.HealthCheck) bool { return c.ID == "" }) {
+		f.warnf(e, `"check" gets the first default ID, service:ID:1, where Consul gives it the last; give each check an id`)
+	}
+	return checks, scripts, nil
+}
+
+// weights returns the value of e with Consul's default of 1 for each omitted weight. A JSON file
+// that has only a passing weight keeps the warning weight 0, which it had in version 0.3.
+func (f *file) weights(e element) any {
+	value := f.plain(e)
+	given, ok := value.(map[string]any)
+	if !ok {
+		return value
+	}
+	weights := make(map[string]any)
+	for name, weight := range given {
+		weights[fieldName(name)] = weight
+	}
+	switch {
+	case weights["warning"] != nil:
+	case f.isJSON && weights["passing"] != nil:
+		f.warnf(e, "the warning weight is 0, where Consul's default is 1; set it explicitly")
+	default:
+		weights["warning"] = 1
+	}
+	if weights["passing"] == nil {
+		weights["passing"] = 1
+	}
+	return weights
 }
 
 // addCheck adds a check that is defined outside a service.

@@ -49,7 +49,7 @@ func ReadDefinitions(paths []string, o FileOptions) (*Definitions, error) {
 			return nil, err
 		}
 		for _, name := range files {
-			if err := (&file{d, name}).read(); err != nil {
+			if err := (&file{Definitions: d, path: name}).read(); err != nil {
 				return nil, fmt.Errorf("%s: %w", name, err)
 			}
 		}
@@ -82,6 +82,8 @@ func definitionFiles(path string) ([]string, error) {
 type file struct {
 	*Definitions
 	path string
+	// isJSON is set by parse. Version 0.3 read only JSON, and such files keep their meaning.
+	isJSON bool
 }
 
 func (f *file) position(e element) string { return fmt.Sprintf("%s: line %d", f.path, e.line) }
@@ -100,12 +102,12 @@ func (f *file) read() error {
 		return root.errorf("expected an object, got %s", kindOf(root))
 	}
 	for _, m := range members {
-		switch name := fieldName(m.key); name {
-		case "service", "services":
+		switch name := fieldName(m.key); {
+		case name == "service", name == "services":
 			err = eachObject(m, name == "service", f.addService)
-		case "check", "checks":
+		case name == "check", name == "checks":
 			err = eachObject(m, name == "check", f.addCheck)
-		case "name":
+		case name == "name" && f.isJSON && m.value != nil && m.value != "":
 			err = m.errorf(`the file has a service's fields at the top level; wrap them in {"service": ...}`)
 		default: // a Consul configuration directory also holds the settings of the agent
 			f.explainSetting("", m)
@@ -132,7 +134,7 @@ func (f *file) parse() (element, error) {
 	}
 	ext, parse := strings.ToLower(filepath.Ext(f.path)), parseHCL
 	if ext == ".json" || bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
-		parse = parseJSON
+		parse, f.isJSON = parseJSON, true
 	}
 	root, err := parse(text)
 	if err != nil && ext == ".hcl" && f.opts.SkipForeignHCL && !hclDefinition.Match(text) {
@@ -156,8 +158,8 @@ func readText(path string) ([]byte, error) {
 	return text, err
 }
 
-// eachObject calls visit for each object in the list e. If single is true, e may also be
-// one object.
+// eachObject calls visit for each object in the list e, and skips nulls. If single is true,
+// e may also be one object.
 func eachObject(e element, single bool, visit func(element) error) error {
 	items, isList := e.value.(list)
 	if _, isObject := e.value.(object); isObject && single {
@@ -166,6 +168,9 @@ func eachObject(e element, single bool, visit func(element) error) error {
 		return e.errorf("%s: expected %s, got %s", e.key, map[bool]string{false: "an array", true: "an object"}[single], kindOf(e))
 	}
 	for _, item := range items {
+		if item.value == nil {
+			continue
+		}
 		if _, ok := item.value.(object); !ok {
 			return item.errorf("%s: expected an object, got %s", e.key, kindOf(item))
 		}

@@ -89,6 +89,12 @@ func TestFormsOfServices(t *testing.T) {
 		{"twice.hcl", `services { name = "a" } services { name = "b" }`, 1, []client.Service{a, b}, nil},
 		{"order.hcl", `service = { name = "a" check { ttl = "1h" } checks { ttl = "1m" } weights { passing = 3 } }`, 1,
 			[]client.Service{{Name: "a", Checks: checks{minute, hour}, Weights: client.ServiceWeights{Passing: 3, Warning: 1}}}, nil},
+		// These files keep the meaning that they had in version 0.3.
+		{"order.json", `{"service":{"name":"a","checks":[{"ttl":"1m"},null],"check":{"ttl":"1h"},"weights":{"passing":3}}}`, 1,
+			[]client.Service{{Name: "a", Checks: checks{hour, minute}, Weights: client.ServiceWeights{Passing: 3}}},
+			[]string{"give each check an id", "the warning weight is 0"}},
+		{"foreign.hcl", `name = "a"`, 1, nil, []string{`ignored "name"`}},
+
 		{"label.hcl", `service { name = "a" tagged_addresses "wan" { address = "b" } }`, 1,
 			[]client.Service{{Name: "a", TaggedAddresses: map[string]client.ServiceAddress{"wan": {Address: "b"}}}}, nil},
 		{"units.json", `{"service":{"name":"a","check":{"grpc":"b:1/c","interval":2000000000,"timeout":5}}}`, 1,
