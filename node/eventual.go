@@ -87,6 +87,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Self:     n.directoryRecord,
 		OnRecord: func(r *peers.Record) {
 			n.strong.NoteClaim(r.Placement)
+			n.incarnations.NoteRecord(r)
 			n.topology.Invalidate()
 		},
 		StrongHolders: n.strongHolders,

@@ -99,6 +99,11 @@ func TestRenewedWhenOld(t *testing.T) {
 		}
 		ks := open(t, first, "ks")
 		nodetest.Await(t, "the ephemeral key has replicated", func() bool { return value(ks, "bound") == "v" })
+		for end := time.Now().Add(6 * time.Second); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+			if value(ks, "bound") != "v" {
+				t.Fatal("n1 hid the ephemeral key during the renewal")
+			}
+		}
 		nodetest.Await(t, "n2 has a new incarnation", func() bool { return old.Node.Inc() != born })
 		nodetest.Await(t, "n1 has the key under the new incarnation", func() bool {
 			e, err := ks.Get(t.Context(), "bound", nil)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -99,6 +100,9 @@ func (m *Manager) observe(member mesh.Member, force bool) bool {
 		if !force && other > inc && m.cfg.Owners.Get(other).State == crdt.OwnerAlive {
 			return false // the event is stale: the member has since moved to a higher incarnation
 		}
+		if peers.Alive(member) && slices.Contains(m.cfg.Owners.Successors(other), inc) {
+			m.setState(now, inc, keyspace.Owner{Name: name, State: crdt.OwnerAlive}) // before other is closed, so that no key is hidden in between
+		}
 		if other != inc {
 			// A node has only one incarnation at a time, so mark its other incarnation
 			// as ended. Usually that is the older one. It can be the later-dated one if
@@ -122,11 +126,24 @@ func (m *Manager) observe(member mesh.Member, force bool) bool {
 
 // setState records the state of inc, and notifies the replicas if it has changed.
 func (m *Manager) setState(now time.Time, inc crdt.Inc, o keyspace.Owner) {
-	if !m.cfg.Owners.Set(inc, o) {
-		return
+	if m.cfg.Owners.Set(inc, o) {
+		m.notifyReplicas(now, append(m.cfg.Owners.Successors(inc), inc)...)
 	}
-	for _, ks := range m.deps.Replicas.Keyspaces() {
-		ks.OwnerChanged(now, inc)
+}
+
+func (m *Manager) notifyReplicas(now time.Time, changed ...crdt.Inc) {
+	for _, inc := range changed {
+		for _, ks := range m.deps.Replicas.Keyspaces() {
+			ks.OwnerChanged(now, inc)
+		}
+	}
+}
+
+// NoteRecord applies the announcement of a renewal, if a member's record has one.
+func (m *Manager) NoteRecord(r *peers.Record) {
+	if inc, err := strconv.ParseUint(r.Inc, 16, 64); err == nil && r.Next != 0 {
+		m.cfg.Owners.Announce(crdt.Inc(inc), r.Next)
+		m.notifyReplicas(m.cfg.Now(), r.Next)
 	}
 }
 
@@ -137,6 +154,7 @@ func (m *Manager) Close(now time.Time, inc crdt.Inc, name string) {
 	for _, ks := range m.deps.Replicas.Keyspaces() {
 		ks.CloseInc(now, inc)
 	}
+	m.notifyReplicas(now, m.cfg.Owners.Successors(inc)...)
 }
 
 // CloseNode marks every known incarnation (writer ID) of the named node as permanently

@@ -24,6 +24,8 @@ const (
 	// incarnation, for its rewritten ephemeral keys to reach its peers. It then
 	// reconnects its links under the new incarnation.
 	renewFlushTimeout = 300 * time.Millisecond
+	// announceDelay is how long a routine renewal lets its announcement spread.
+	announceDelay = time.Second
 	// maxRejectedLogged bounds the keys that one call of NoteRejected logs.
 	maxRejectedLogged = 100
 )
@@ -64,7 +66,8 @@ func (m *Manager) RunRenewals(ctx context.Context) error {
 			timer.Reset(renewAt(inc, m.cfg.RenewAfter).Sub(m.cfg.Now()))
 		}
 		reason := "the previous incarnation reached its maximum age"
-		action := func() error { return m.renew(ctx, reason) }
+		routine := false
+		action := func() error { return m.renew(ctx, reason, routine) }
 		select {
 		case <-ctx.Done():
 			return nil
@@ -94,6 +97,7 @@ func (m *Manager) RunRenewals(ctx context.Context) error {
 			}
 			reason = "the previous incarnation was dated by a clock that was ahead, and that clock has been corrected"
 		case <-timer.C:
+			routine = true
 		}
 		if m.cfg.Draining() {
 			return nil
@@ -152,9 +156,21 @@ func (m *Manager) next(now time.Time) crdt.Inc {
 // renew switches this node to a new incarnation (writer ID), rewrites the node's
 // ephemeral keys under the new incarnation, and closes the old incarnation. To other
 // nodes, this looks like an instant restart.
-func (m *Manager) renew(ctx context.Context, reason string) error {
+//
+// Peers hide the ephemeral keys of an incarnation that SWIM has not reported yet. A routine
+// renewal can wait, so it announces the new incarnation first, and its keys stay visible.
+func (m *Manager) renew(ctx context.Context, reason string, routine bool) error {
 	d, now := &m.deps, m.cfg.Now()
 	old, next := d.Env.Writing(), m.next(now)
+	if routine {
+		if err := d.Directory.Announce(ctx, next); err != nil {
+			m.log.Warn("failed to announce the next writer ID; other nodes may briefly hide this node's ephemeral keys", "err", err)
+		}
+		if wait.Sleep(ctx, announceDelay) != nil || m.cfg.Draining() {
+			return nil
+		}
+		now = m.cfg.Now()
+	}
 	if m.cfg.DataDir != "" { // record next on disk before using it, so that the node can close it after a crash
 		if err := m.persist(next); err != nil {
 			return err

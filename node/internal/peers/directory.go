@@ -23,9 +23,10 @@ const ServerRole = "server"
 
 // A Record is what a node publishes about itself.
 type Record struct {
-	Inc   string   `json:"inc"`           // incarnation, in hex
-	Addr  string   `json:"addr"`          // mesh address
-	API   string   `json:"api,omitempty"` // API address
+	Inc   string   `json:"inc"`                   // incarnation, in hex
+	Next  crdt.Inc `json:"next,omitempty,string"` // set while the node announces a renewal
+	Addr  string   `json:"addr"`                  // mesh address
+	API   string   `json:"api,omitempty"`         // API address
 	Zone  string   `json:"zone,omitempty"`
 	Roles []string `json:"roles,omitempty"`
 	// Keyspaces lists the keyspaces that the node replicates; "*" means all of them.
@@ -128,8 +129,13 @@ func (d *Directory) Run(ctx context.Context) {
 // Register publishes this node's record. The record is an ephemeral key: it is hidden
 // while the node counts as failed, and deleted once this run of the node has ended
 // permanently.
-func (d *Directory) Register(ctx context.Context) error {
-	if err := system.PutJSON(ctx, d.cfg.Keyspace, d.cfg.Name, d.cfg.Self(), &client.PutOptions{Ephemeral: true}); err != nil {
+func (d *Directory) Register(ctx context.Context) error { return d.Announce(ctx, 0) }
+
+// Announce is like Register, and also names the incarnation to which this node is about to switch.
+func (d *Directory) Announce(ctx context.Context, next crdt.Inc) error {
+	r := d.cfg.Self()
+	r.Next = next
+	if err := system.PutJSON(ctx, d.cfg.Keyspace, d.cfg.Name, r, &client.PutOptions{Ephemeral: true}); err != nil {
 		return fmt.Errorf("register this node in the member directory: %w", err)
 	}
 	return nil
