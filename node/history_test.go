@@ -79,8 +79,12 @@ func TestEraseHistory(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		all := cluster.Form(nodetest.Shape{Agents: 3})
-		when := overwrite(t, open(t, all[0], "ks"), "k", "hunter2", "new")
+		ks := open(t, all[0], "ks")
+		mustPut(t, ks, "missed", "hunter2", nil)
+		when := overwrite(t, ks, "k", "hunter2", "new")
 		all[2].Stop()
+		mustPut(t, ks, "missed", "new", nil) // the stopped node replaces it only after the erasure
+		nodetest.Settle(time.Second)
 		if !strings.Contains(historyFiles(all[2]), "hunter2") {
 			t.Fatal("the history lacks the replaced value")
 		}

@@ -115,7 +115,8 @@ func (k *Keeper) Review(r *replicas.Replica) {
 	}
 	undo, retention := r.Keyspace.Undo(), r.Keyspace.Settings().HistoryRetention()
 	// Each erasure changes the name, so that it also reaches a node that was down at the time.
-	file := r.ID.String() + "@" + k.cfg.Registry.HistoryErasure(r.ID)
+	erasure := k.cfg.Registry.HistoryErasure(r.ID)
+	file := r.ID.String() + "@" + erasure
 	log := undo.Log()
 	var keep bool
 	switch {
@@ -134,7 +135,9 @@ func (k *Keeper) Review(r *replicas.Replica) {
 	if log != nil {
 		undo.Erase()
 	}
-	if keep {
+	// A replica that is behind may still hold an erased value. If its new history started now,
+	// it would record that value when the replica catches up.
+	if keep && (erasure == system.NeverErased || r.State() == knowledge.Synced || k.store.Exists(file)) {
 		undo.Open(k.store, file, retention, r.Complete())
 	}
 }

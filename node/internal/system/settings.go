@@ -24,6 +24,9 @@ import (
 // history is turned off.
 const erasureSetting = "history_erasure"
 
+// NeverErased is a result of [Registry.HistoryErasure].
+const NeverErased = "0"
+
 // settingKey returns the registry key of one setting of a keyspace.
 func settingKey(id holdings.ID, setting string) string { return id.String() + "/" + setting }
 
@@ -62,11 +65,12 @@ func (r *Registry) IsCausal(id holdings.ID) bool {
 	return err == nil && client.Order(e.Value) == client.OrderCausal
 }
 
-// HistoryErasure returns a short text that changes whenever a keyspace's history is erased.
+// HistoryErasure returns a short text that changes whenever a keyspace's history is erased. It
+// is [NeverErased] before the first erasure.
 func (r *Registry) HistoryErasure(id holdings.ID) string {
 	e, err := r.ks.Get(context.Background(), settingKey(id, erasureSetting), nil)
 	if err != nil {
-		return "0"
+		return NeverErased
 	}
 	return strconv.FormatUint(xxhash.Sum64(e.Value), 16)
 }
