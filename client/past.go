@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 	"unicode/utf8"
 )
@@ -30,16 +31,21 @@ type Moment struct {
 	At time.Time `json:"at,omitzero"`
 	// Ago applies if At is zero. Unlike At, it does not depend on clock skew.
 	Ago time.Duration `json:"ago,omitempty"`
+	// Node, if not empty, selects the node whose history of an eventual keyspace is read. Set it
+	// to [Past.Node] if At comes from a [Past], because the same change has another time at
+	// each node.
+	Node string `json:"node,omitempty"`
 }
 
 // ParseMoment parses a duration ago, such as "10m", or an RFC 3339 timestamp with a zone. The
-// error matches ErrBadRequest.
+// suffix "@NODE" sets [Moment.Node]. The error matches ErrBadRequest.
 func ParseMoment(text string) (Moment, error) {
+	text, node, _ := strings.Cut(text, "@")
 	if d, err := time.ParseDuration(text); err == nil && d >= 0 {
-		return Moment{Ago: d}, nil
+		return Moment{Ago: d, Node: node}, nil
 	}
 	if t, err := time.Parse(time.RFC3339, text); err == nil && t.Unix() > 0 {
-		return Moment{At: t}, nil
+		return Moment{At: t, Node: node}, nil
 	}
 	return Moment{}, fmt.Errorf("%w: a time must be a duration ago, such as 10m, or a timestamp with a zone, such as 2026-01-02T15:04:05Z", ErrBadRequest)
 }

@@ -29,10 +29,16 @@ function Diff({ change }) {
   return html`<div class="diff">${old.length > 0 && html`<del>${show(old)}</del>`}${next.length > 0 && html`<ins>${show(next)}</ins>`}</div>`
 }
 
-/** @param {string} keyspace @param {string} prefix @param {PastChange} change */
-function undoCommand(keyspace, prefix, change) {
+/** @param {string} word */
+const shellQuote = (word) => /^[\w@:./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
+
+/**
+ * The command names the node, because the change has another time at each node.
+ * @param {string} keyspace @param {string} prefix @param {string} node @param {PastChange} change
+ */
+function undoCommand(keyspace, prefix, node, change) {
   const before = new Date(Date.parse(change.time) - 1).toISOString()
-  return `meshkv keyspace rollback ${keyspace} --to ${before}${prefix && ` --prefix '${prefix.replaceAll("'", "'\\''")}'`}`
+  return `meshkv keyspace rollback ${keyspace} --to ${shellQuote(`${before}@${node}`)}${prefix && ` --prefix ${shellQuote(prefix)}`}`
 }
 
 /** @param {{keyspace: string, prefix: string}} props */
@@ -60,7 +66,7 @@ export function Changes({ keyspace, prefix }) {
       <ol class="history">${changes.map((c, i) => html`<li key="${c.time}/${c.key ?? c.key_b64}/${i}" class=${c.new ? 'put' : 'delete'}>
         <b><${Text} value=${c.key ?? '(binary key)'} /></b> ${!c.new ? 'deleted' : c.old ? 'changed' : 'created'} ${c.origin && html`by <${Text} value=${c.origin} />`} <span class="quiet">${ago(c.time, Date.now())}</span>
         <${Diff} change=${c} />
-        <details><summary>Undo this and all later changes</summary><code><${Text} value=${undoCommand(keyspace, prefix, c)} /></code></details>
+        <details><summary>Undo this and all later changes</summary><code><${Text} value=${undoCommand(keyspace, prefix, past.node, c)} /></code></details>
       </li>`)}</ol>`}
   </article>`
 }

@@ -81,10 +81,10 @@ func (a *app) rollbackTo(ctx context.Context, keyspace, prefix string, when clie
 		return confirm(ctx, a.stdin, keyspace)
 	})
 	if err != nil && !plan.UndoTo.IsZero() && interrupted(ctx, err) {
-		fmt.Fprintf(a.stderr, "meshkv: to finish the rollback, repeat it with --to %s\n", display.Timestamp(plan.To))
+		fmt.Fprintf(a.stderr, "meshkv: to finish the rollback, repeat it with --to %s\n", plan.Moment(plan.To))
 	}
 	if !plan.UndoTo.IsZero() {
-		defer fmt.Fprintf(a.stderr, "meshkv: to undo the rollback, repeat it with --to %s\n", display.Timestamp(plan.UndoTo))
+		defer fmt.Fprintf(a.stderr, "meshkv: to undo the rollback, repeat it with --to %s\n", plan.Moment(plan.UndoTo))
 	}
 	switch {
 	case err != nil:

@@ -143,6 +143,36 @@ func TestRollbackToTime(t *testing.T) {
 	}
 }
 
+// The time that a rollback prints for undoing it is valid only at the node whose history it read.
+func TestUndoOfRollbackWithSkewedClocks(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		senior, fast := all[0], all[1]
+		fast.SkewClock(5 * time.Second)
+		bed.at(fast, "put", "ks/k", "first").must()
+		pause()
+		senior.Stop()
+		bed.at(fast, "put", "ks/k", "good").must()
+		pause()
+		good := display.Timestamp(fast.Now())
+		nodetest.Settle(10 * time.Second)
+		bed.at(fast, "put", "ks/k", "bad").must()
+		senior.Start()
+		nodetest.AwaitReady(t, all...)
+		pause()
+		r := bed.at(fast, "keyspace", "rollback", "ks", "--to", good).run()
+		_, undoTo, _ := strings.Cut(r.stderr, "repeat it with --to ")
+		if got := bed.at(fast, "get", "ks/k").must(); got != "good\n" {
+			t.Fatalf("got %q after %+v", got, r)
+		}
+		nodetest.Settle(10 * time.Second)
+		bed.at(fast, "keyspace", "rollback", "ks", "--to", strings.TrimSpace(undoTo)).must()
+		if got := bed.at(fast, "get", "ks/k").must(); got != "bad\n" {
+			t.Errorf("got %q after undoing the rollback", got)
+		}
+	})
+}
+
 func TestRollbackOfDataTypes(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		m := bed.cluster.Form(nodetest.Shape{Agents: 1})[0]

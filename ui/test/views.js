@@ -112,7 +112,7 @@ try {
       await change.waitFor()
       assert.deepEqual(await change.locator('del, ins').allTextContents(), ['  "port": 80,', '  "port": 8080,'])
       await change.getByText('Undo this').click()
-      await change.getByText(/^meshkv keyspace rollback config --to 20\S+Z$/).waitFor()
+      await change.getByText(/^meshkv keyspace rollback config --to 20\S+Z@\S+$/).waitFor()
     },
     'keys/config/db%2Fprimary': (page) => page.getByRole('heading', { name: '1 concurrent value' }).waitFor(),
     'locks': (page) => row(page, new RegExp(`^nightly-backup ${/** @type {Holder} */ (holder).host} – [\\d.]+ (ms|s|min) worker-1`)),

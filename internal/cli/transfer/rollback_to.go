@@ -23,6 +23,12 @@ type Plan struct {
 	UndoTo time.Time `json:"undo_to,omitzero"`
 }
 
+// Moment formats p.To or p.UndoTo for the flag --to. It names p.Node, because by another node's
+// clock, the time may fall in the middle of the writes to undo.
+func (p *Plan) Moment(t time.Time) string {
+	return display.Timestamp(t) + "@" + display.Printable(p.Node)
+}
+
 // A KeyPlan is what a rollback does with one key. All fields are text for people.
 type KeyPlan struct {
 	Action  string `json:"action"` // put, delete or skip
@@ -74,7 +80,7 @@ func (t *Client) RollbackTo(ctx context.Context, keyspace, prefix string, when c
 		}
 		plan.UndoTo = past.Now.Add(time.Since(received) - time.Millisecond).Truncate(time.Millisecond).UTC()
 		if err := merge(false); err != nil {
-			return fmt.Errorf("stopped partway; repeat the command with --to %s to finish: %w", display.Timestamp(plan.To), err)
+			return fmt.Errorf("stopped partway; repeat the command with --to %s to finish: %w", plan.Moment(plan.To), err)
 		}
 		return nil
 	})

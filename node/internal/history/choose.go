@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/node/internal/replicas"
@@ -59,8 +60,15 @@ func (k *Keeper) ask(ctx context.Context, node string, c *client.Call) (client.P
 	return reply.Document[client.Past](k.cfg.Forwarder.CallPeer(ctx, node, c))
 }
 
-// choose asks all keepers, and returns the most complete answer.
+// choose asks all keepers, or the one that c names, and returns the most complete answer.
 func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error) {
+	if c.Past != nil && c.Past.Node != "" {
+		past, err := k.ask(ctx, c.Past.Node, c)
+		if errors.Is(err, client.ErrNotFound) { // callers would take it for a missing key
+			err = errNoHistory(c.Keyspace, "node "+display.Printable(c.Past.Node)+" does not keep it; omit the node to read the history of another one")
+		}
+		return past, err
+	}
 	keepers := k.keepers(c.Keyspace)
 	pages, errs := make([]client.Past, len(keepers)), make([]error, len(keepers))
 	ctx, cancel := context.WithCancel(ctx)
