@@ -214,6 +214,41 @@ func TestRollbackOfDataTypes(t *testing.T) {
 	})
 }
 
+func TestRollbackKeepsRenewedAndEphemeralElements(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		m := bed.cluster.Form(nodetest.Shape{Agents: 1})[0]
+		ks, _ := m.Client(nil).Keyspace(t.Context(), "ks")
+		add := func(key, element string, ttl time.Duration, ephemeral bool) {
+			change := client.Change{Verb: client.VerbSetAdd, Key: key, Path: []string{element}, TTL: ttl, Ephemeral: ephemeral}
+			if _, err := ks.Update(t.Context(), []client.Change{change}, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		add("set", "lasting", 0, false)
+		add("set", "renewed", 3*time.Second, false)
+		bed.at(m, "put", "ks/retyped", "plain").must()
+		good := pause()
+		add("set", "renewed", time.Hour, false)
+		add("set", "bad", 0, false)
+		bed.at(m, "del", "ks/retyped").must()
+		add("retyped", "bound", 0, true)
+		pause()
+		bed.at(m, "keyspace", "rollback", "ks", "--to", good).must()
+		var got []string
+		for _, key := range []string{"retyped", "set"} {
+			for e, err := range ks.Elements(t.Context(), key, &client.ElementsOptions{Type: client.TypeSet}) {
+				if err != nil {
+					t.Fatal(err)
+				}
+				got = append(got, e.Path...)
+			}
+		}
+		if got := strings.Join(got, " "); got != "bound lasting renewed" {
+			t.Errorf("got the elements %s", got)
+		}
+	})
+}
+
 func TestPastHasPages(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		m := bed.cluster.Form(nodetest.Shape{Servers: 1})[0]

@@ -20,6 +20,8 @@ type KeyState struct {
 	Kind         client.Type
 	Changes      []KeyChange
 	Unexportable string // describes contents that changes cannot recreate, such as "a log"; empty if there are none
+
+	expired map[string]bool // the path IDs of the changes that withoutExpired has removed
 }
 
 // A KeyChange is one of the changes that recreate a key.
@@ -158,6 +160,11 @@ func (k KeyState) withoutExpired(now time.Time) KeyState {
 		} else if p.Verb == client.VerbExpire { // the whole key has expired
 			parts = nil
 			break
+		} else {
+			if k.expired == nil {
+				k.expired = make(map[string]bool)
+			}
+			k.expired[p.PathID()] = true
 		}
 	}
 	if len(parts) == 1 && parts[0].Verb == client.VerbExpire { // all elements have expired

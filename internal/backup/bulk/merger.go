@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -18,6 +19,7 @@ type Merger struct {
 	OnlyMissing bool // only add keys that do not exist yet
 	Override    bool // write even if the keyspace is frozen or over its limits
 	DryRun      bool // only count the changes
+	KeepRenewed bool // leave an element of a set or map alone if it has expired in the source
 
 	// Skip, if not nil, is called for each key with the changes that would turn have into want.
 	// If it returns true, the key is left alone.
@@ -91,6 +93,9 @@ func (m *Merger) mergeKey(ctx context.Context, have, want KeyState, now time.Tim
 	case m.OnlyMissing && have.Key != "" && (len(have.Changes) > 0 || have.Unexportable != ""):
 		m.Left++
 		return nil
+	}
+	if m.KeepRenewed && len(want.expired) > 0 && len(want.Changes) > 0 && have.Kind == want.Kind {
+		have.Changes = slices.DeleteFunc(have.Changes, func(p KeyChange) bool { return want.expired[p.PathID()] })
 	}
 	changes := have.ChangesTo(want, now)
 	switch {

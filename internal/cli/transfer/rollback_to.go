@@ -60,7 +60,7 @@ func (t *Client) RollbackTo(ctx context.Context, keyspace, prefix string, when c
 		}
 		merge := func(dryRun bool) error {
 			plan.Differences = []KeyPlan{}
-			m := bulk.Merger{Target: c, DryRun: dryRun, Exact: true, Override: c.Settings.Frozen, Skip: plan.review}
+			m := bulk.Merger{Target: c, DryRun: dryRun, Exact: true, KeepRenewed: true, Override: c.Settings.Frozen, Skip: plan.review}
 			err := m.Run(ctx, c.Keys(ctx, 0), func(yield func(bulk.KeyState, error) bool) {
 				for i := 0; i < len(states) && yield(states[i], nil); i++ {
 				}
@@ -97,6 +97,9 @@ func (p *Plan) review(have, want bulk.KeyState, changes []client.Change) (skip b
 	if why == "" && want.Key != "" && len(want.Changes) == 0 && want.Unexportable == "" {
 		// Deleting the key would also remove a value that its owner keeps renewing.
 		why = "the earlier value has expired"
+	}
+	if why == "" && have.Unexportable != "" && len(want.Changes) > 0 && have.Kind != want.Kind {
+		why = "changing its type would delete its ephemeral parts"
 	}
 	switch {
 	case why != "":
