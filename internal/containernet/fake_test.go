@@ -29,6 +29,7 @@ type fakeKernel struct {
 	mu      sync.Mutex // protects the fields below
 	addr    netip.Addr
 	locked  bool
+	delay   time.Duration                     // of Configure
 	tunnel  *vxlan.Tables                     // nil without a VXLAN device
 	sources []netip.Addr                      // from which VXLAN is accepted
 	dropped int                               // routes that Apply has deleted
@@ -70,7 +71,9 @@ func (k *fakeKernel) RemoveTunnel() error {
 }
 
 func (k *fakeKernel) Configure(_ context.Context, h Host, switching bool) ([]string, error) {
+	var delay time.Duration
 	k.with(func() {
+		delay = k.delay
 		switch {
 		case h.WireGuard == nil && k.tunnel == nil:
 			k.tunnel = new(vxlan.NewTables())
@@ -80,6 +83,7 @@ func (k *fakeKernel) Configure(_ context.Context, h Host, switching bool) ([]str
 			k.tunnel = nil
 		}
 	})
+	time.Sleep(delay)
 	return nil, nil
 }
 

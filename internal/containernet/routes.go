@@ -68,13 +68,14 @@ func (d *daemon) programVXLAN(ctx context.Context, self Host, v view, switching 
 		return err
 	}
 	hosts := v.admitted
-	if switching {
+	// A switch may have started since self was read, and the roster then admits only WireGuard hosts.
+	if v.current {
 		d.mu.Lock()
 		paths := d.paths
 		d.mu.Unlock()
 		hosts = slices.DeleteFunc(slices.Clone(v.records), func(h Host) bool {
 			_, reached := paths[h.index()]
-			return h.WireGuard != nil && reached
+			return h.Removed || switching && h.WireGuard != nil && reached
 		})
 	}
 	want := Desired(self, hosts)

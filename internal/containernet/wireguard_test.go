@@ -221,10 +221,19 @@ func TestSwitchTunnel(t *testing.T) {
 
 		old.run()
 		nodetest.Settle(time.Second)
-		old.kill() // it is slow to follow, so the others keep their VXLAN routes to it for a while
+		old.kill()                                                // it is slow to follow, so the others keep their VXLAN routes to it for a while
+		a.kernel.with(func() { a.kernel.delay = repairInterval }) // so that the switch starts during a repair
+		nodetest.Settle(repairInterval)
 		must(t, switchTo(WireGuard))
 		nodetest.Settle(time.Second)
+		a.kernel.with(func() { a.kernel.delay = 0 })
+		nodetest.Settle(3 * repairInterval)
 		must(t, errors.Join(a.peersAre(a, b), a.routesTo(old), b.routesTo(old)))
+		a.kernel.with(func() {
+			if a.kernel.dropped != 1 || len(a.kernel.sources) != 2 {
+				t.Errorf("during the switch, %d VXLAN routes were dropped and %v are accepted; want 1 and both peers", a.kernel.dropped, a.kernel.sources)
+			}
+		})
 		old.run()
 		awaitPeers(t, hosts...)
 		must(t, switchTo("")) // a repeated "net init" is no downgrade
