@@ -66,7 +66,7 @@ func TestHandler(t *testing.T) {
 	send(http.MethodGet, nil)
 	newest := send(http.MethodGet, nil)
 	if err := <-failed; err == nil {
-		t.Error("the response that nobody reads was sent")
+		t.Error("the unread response was sent")
 	}
 	if n, err := io.Copy(io.Discard, newest.Body); n != size {
 		t.Errorf("the newest response has %d bytes: %v", n, err)
