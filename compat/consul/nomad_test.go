@@ -82,7 +82,7 @@ func TestNomad(t *testing.T) {
 	suite.Needs(t, "nomad", "unshare", "/bin/busybox")
 	needsRoot(t, "to run Nomad as another user")
 	t.Parallel()
-	c, err := shared[testbed.Meshkv]() // Nomad would not place the job with Consul 1.7
+	c, err := shared[testbed.Meshkv]() // newer versions of Nomad would not place the job with Consul 1.7
 	check(t, err)
 	const unprivileged = 65534 // as root, Nomad would change the machine's cgroups
 	n, observer := c.Nodes[1], c.Nodes[2]
