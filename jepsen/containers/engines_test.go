@@ -52,7 +52,7 @@ echo '<busconfig><listen>unix:path=/run/dbus/system_bus_socket</listen><policy c
 dbus-daemon --config-file /run/dbus.conf --fork >/dev/null 2>&1`, root)
 	h.start("firewalld", root+"/usr/sbin/firewalld", "--nofork", "--nopid", "--log-target", "console", "--default-config", root+"/usr/lib/firewalld")
 	await(h.t, func() error {
-		_, err := h.try("firewall-cmd", "--add-port=7950/tcp", "--add-port=7950/udp", "--add-port=4789/udp")
+		_, err := h.try("firewall-cmd", "--add-port=7950/tcp", "--add-port=7950/udp", "--add-port=4789/udp", "--add-port=7952/udp")
 		return err
 	})
 }
@@ -147,6 +147,14 @@ func TestCurrentEngines(t *testing.T) {
 		}
 	}
 	cache = testOlderNetwork(t, docker, queue)
+	// The exceptions in the rules of the engines and of firewalld also cover the other tunnel.
+	old.run("meshkv", "net", "init", testRange, "--tunnel", "wireguard")
+	for _, h := range s.hosts {
+		await(t, func() error { return h.fails(1, "does not exist", "ip", "link", "show", containernet.TunnelName) })
+	}
+	awaitHealthy(t, s.hosts...)
+	expectSource(t, queue, cache.ns, cache.addr, queue.addr)
+	expectSource(t, cache, queue.ns, queue.addr, cache.addr)
 	testEngineChanges(t, web, cache)
 
 	podman.run("podman", "rm", "-f", "-t", "0", "--all")
