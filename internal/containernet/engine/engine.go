@@ -195,6 +195,9 @@ func (e *engine) Create(ctx context.Context, h containernet.Host) error {
 			"subnets":     []object{{"subnet": h.Subnet, "gateway": h.Gateway()}},
 			"options":     object{"mtu": mtu},
 			"dns_enabled": false, // podman's resolver would take port 53 of the bridge
+			// For a container on several networks. The daemon's own route comes too late for a
+			// connection right at the start. podman ignores this field before version 4.6.
+			"routes": []object{{"destination": h.Network.Range, "gateway": h.Gateway()}},
 		}
 	} else if major, err := e.majorVersion(ctx); err != nil {
 		return err
