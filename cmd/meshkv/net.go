@@ -102,7 +102,7 @@ func (a *app) netInitCommand() *cobra.Command {
 func (a *app) netWireGuardCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     kernel.UserspaceCommand,
-		Short:   "Run the WireGuard device in userspace; 'meshkv net run' starts this if the kernel has no WireGuard",
+		Short:   "Run WireGuard in userspace for 'meshkv net run', if the kernel lacks it",
 		Example: "  meshkv net " + kernel.UserspaceCommand,
 		Hidden:  true,
 		Args:    exactArgs(),

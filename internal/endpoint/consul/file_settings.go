@@ -57,6 +57,6 @@ func (f *file) explainSetting(block string, e element) {
 		return nil
 	}
 	if !hasMembers || eachObject(e, true, explainMembers) != nil {
-		f.warnf(e, "ignored %.60q: no meshkv setting replaces it", name)
+		f.warnf(e, "ignored %.60q: no setting replaces it", name)
 	}
 }

@@ -139,7 +139,7 @@ func TestReadDefinitions(t *testing.T) {
 	}
 	wantWarnings(t, d, "the check has no service_id", `b.JSON: line 1: ignored the Consul setting "data_dir": use --data-dir`,
 		`line 2: ignored the Consul setting "encrypt": use --init`, `line 4: ignored the Consul setting "ports.dns": use --dns`,
-		`line 5: ignored "ports.grpc": no meshkv setting replaces it`, `line 7: ignored "check_update_interval"`, "template.hcl: line 1: invalid character")
+		`line 5: ignored "ports.grpc": no setting replaces it`, `line 7: ignored "check_update_interval"`, "template.hcl: line 1: invalid character")
 }
 
 func TestRejectedDefinitions(t *testing.T) {
