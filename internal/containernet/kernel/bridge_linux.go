@@ -33,7 +33,7 @@ func configureBridge(ctx context.Context, h containernet.Host, changed func(stri
 		}
 	}
 	note("repair " + containernet.BridgeName)(repairBridge(h))
-	note("install the raw rules")(rawTable(h).edit(ctx, chain.repairs))
+	note("install the raw rules")(rawTable(h).editIfPresent(ctx, chain.repairs))
 	note("install the fallback rules")(fallbackTable(h).edit(ctx, chain.appendMissing))
 	note("install the nftables rules")(configureNFT(ctx, h))
 	note("redirect DNS")(redirectDNS(ctx, h))
@@ -43,10 +43,11 @@ func configureBridge(ctx context.Context, h containernet.Host, changed func(stri
 
 // removeBridgeRules undoes configureBridge.
 func removeBridgeRules(ctx context.Context, h containernet.Host) error {
-	_, rawErr := rawTable(h).edit(ctx, chain.removal)
+	_, rawErr := rawTable(h).editIfPresent(ctx, chain.removal)
 	_, fallbackErr := fallbackTable(h).edit(ctx, chain.deletePresent)
 	_, dnsErr := dnsTable(h, nil).edit(ctx, chain.removal)
-	return errors.Join(rawErr, fallbackErr, dnsErr, editNFT(ctx, h, deleteNFTTable), distrustInFirewalld(ctx, h))
+	_, nftErr := editNFT(ctx, h, deleteNFTTable)
+	return errors.Join(rawErr, fallbackErr, dnsErr, nftErr, distrustInFirewalld(ctx, h))
 }
 
 // repairBridge restores the address of a bridge that has containers. A bridge without
@@ -170,5 +171,6 @@ func inheritedServers(read func(path string) []netip.AddrPort, isLocal func(neti
 // ReleaseDNS implements containernet.Bridge.
 func (linux) ReleaseDNS(ctx context.Context, h containernet.Host) error {
 	_, err := dnsTable(h, nil).edit(ctx, chain.repairs)
-	return errors.Join(err, editNFT(ctx, h, "add table ip meshkv; add chain ip meshkv dns; flush chain ip meshkv dns\n"))
+	_, nftErr := editNFT(ctx, h, "add table ip meshkv; add chain ip meshkv dns; flush chain ip meshkv dns\n")
+	return errors.Join(err, nftErr)
 }

@@ -30,8 +30,23 @@ func run(ctx context.Context, stdin, program string, args ...string) (string, er
 	return string(out), nil
 }
 
+// errNoTable means that the kernel was built without an iptables table, as those of some appliances are.
+var errNoTable = errors.New("the kernel lacks the iptables table")
+
 func (t table) list(ctx context.Context) (string, error) {
-	return run(ctx, "", "iptables", "-w", "-t", t.name, "-S")
+	listing, err := run(ctx, "", "iptables", "-w", "-t", t.name, "-S")
+	if err != nil && strings.Contains(err.Error(), "does not exist") {
+		err = fmt.Errorf("%w %s; load the module iptable_%[2]s", errNoTable, t.name)
+	}
+	return listing, err
+}
+
+// editIfPresent is like edit, for changes that a kernel without the table does not need.
+func (t table) editIfPresent(ctx context.Context, plan func(c chain, listing string) []string) (edited bool, err error) {
+	if edited, err = t.edit(ctx, plan); errors.Is(err, errNoTable) {
+		return false, nil
+	}
+	return edited, err
 }
 
 // edit atomically runs the commands that plan returns for each chain, and reports

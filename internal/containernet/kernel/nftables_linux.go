@@ -39,11 +39,17 @@ func needsNFT(h containernet.Host) bool {
 	return err == nil && h.Runtime != containernet.CNI
 }
 
-func editNFT(ctx context.Context, h containernet.Host, script string) (err error) {
-	if needsNFT(h) {
-		_, err = run(ctx, script, "nft", "-f", "-")
+// editNFT runs a script, unless the engine of h cannot be using nftables.
+func editNFT(ctx context.Context, h containernet.Host, script string) (edited bool, err error) {
+	if !needsNFT(h) {
+		return false, nil
 	}
-	return err
+	if _, err = run(ctx, script, "nft", "-f", "-"); err != nil {
+		if _, err := run(ctx, "", "nft", "list", "tables"); err != nil && strings.Contains(err.Error(), "not supported") {
+			return false, nil // the program is installed, but the kernel has no nftables
+		}
+	}
+	return err == nil, err
 }
 
 // configureNFT recognizes its rules by their comments, because each version of nft prints them differently.
@@ -56,7 +62,7 @@ func configureNFT(ctx context.Context, h containernet.Host) (changed bool, err e
 	if strings.Count(have, comment) == strings.Count(want, comment) {
 		return false, nil
 	}
-	return true, editNFT(ctx, h, deleteNFTTable+want)
+	return editNFT(ctx, h, deleteNFTTable+want)
 }
 
 // firewalldZones returns the rules that assign interfaces to zones, or "" if firewalld does

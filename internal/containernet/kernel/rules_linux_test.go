@@ -1,11 +1,16 @@
 package kernel
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/containernet"
 )
 
 func TestRepairs(t *testing.T) {
@@ -74,5 +79,25 @@ func TestInheritedServers(t *testing.T) {
 		if got := fmt.Sprint(inheritedServers(read, func(ip netip.Addr) bool { return ip.String() == "192.0.2.99" })); got != test.want {
 			t.Errorf("%s: got %s, want %s", test.name, got, test.want)
 		}
+	}
+}
+
+func TestKernelWithoutOptionalTables(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	for name, script := range map[string]string{
+		"iptables": `case $3 in raw | mangle) echo "can't initialize iptables table $3: Table does not exist" >&2; exit 3; esac`,
+		"nft":      `echo "Unable to initialize Netlink socket: Protocol not supported" >&2; exit 3`,
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	h := containernet.Host{Runtime: containernet.Docker}
+	if err := errors.Join(removeAdmission(t.Context()), removeBridgeRules(t.Context(), h)); err != nil {
+		t.Errorf("the host cannot leave: %v", err)
+	}
+	if changed, err := configureNFT(t.Context(), h); changed || err != nil {
+		t.Errorf("configureNFT = %v, %v, want no change and no error", changed, err)
 	}
 }

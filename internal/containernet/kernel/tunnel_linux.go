@@ -160,6 +160,6 @@ func (k linux) Admit(ctx context.Context, h containernet.Host, sources []netip.A
 }
 
 func removeAdmission(ctx context.Context) error {
-	_, err := admissionTable(containernet.Host{}, "", nil).edit(ctx, chain.removal) // only the names matter
+	_, err := admissionTable(containernet.Host{}, "", nil).editIfPresent(ctx, chain.removal) // only the names matter
 	return err
 }
