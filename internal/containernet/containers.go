@@ -37,6 +37,9 @@ type Bridge interface {
 	Attachments(h Host) (_ []Attachment, complete bool, err error)
 	// AddRoutes routes the network's range and DNSAddr through the bridge, in the namespace of a.
 	AddRoutes(h Host, a Attachment) error
+	// AllowsOnlyPort53 reports whether a firewall that the daemon cannot override has an
+	// exception for port 53, which version 0.3 used, and none for DNSPort.
+	AllowsOnlyPort53(ctx context.Context) bool
 	// ReleaseDNS stops redirecting the queries that another name server could answer.
 	// Kernel.Configure redirects them again.
 	ReleaseDNS(ctx context.Context, h Host) error

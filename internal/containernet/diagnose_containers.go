@@ -145,7 +145,7 @@ func (p *containerProbe) checkDNS(ctx context.Context, r *Report, containers []A
 	if len(served) == 0 {
 		cause, fix, err := p.InputBlocked(ctx, p.self)
 		if cause == "" {
-			cause, fix = "a firewall probably drops their queries", fmt.Sprintf("allow TCP and UDP port %d from %s", DNSPort, BridgeName)
+			cause, fix = "a firewall probably drops their queries", fmt.Sprintf("allow TCP and UDP ports 53 and %d from %s", DNSPort, BridgeName)
 		}
 		r.add(problem.NetDNS, fmt.Sprintf("containers get no answer from the name server %v: %s", p.self.Gateway(), cause), fix)
 		return containers, err

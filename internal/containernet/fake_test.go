@@ -164,6 +164,7 @@ func (r *fakeRuntime) Attachments(Host) (attached []Attachment, complete bool, e
 	return attached, true, nil
 }
 
+func (r *fakeRuntime) AllowsOnlyPort53(context.Context) bool  { return false }
 func (r *fakeRuntime) AddRoutes(Host, Attachment) error       { return nil }
 func (r *fakeRuntime) ReleaseDNS(context.Context, Host) error { return nil }
 

@@ -46,6 +46,8 @@ type Host struct {
 	WireGuard   *WireGuardInfo    `json:"wireguard,omitempty"`  // nil with VXLAN; never modified
 	Attestation trust.Attestation `json:"attestation,omitzero"` // of the statement, with WireGuard in a secured cluster
 	Removed     bool              `json:"removed,omitempty"`    // force-leave could not free the subnet; set by subnets.Release
+
+	bindsPort53 bool // see Bridge.AllowsOnlyPort53; neither stored nor announced
 }
 
 // WireGuardInfo is the part of a record that only WireGuard needs.
@@ -91,6 +93,14 @@ func (h Host) TunnelAddr() netip.Addr { return h.Subnet.Addr() }
 
 // Gateway returns the address of the host's bridge, which also serves DNS.
 func (h Host) Gateway() netip.Addr { return h.Subnet.Addr().Next() }
+
+// ResolverPort returns the port of the gateway on which the host's resolver listens.
+func (h Host) ResolverPort() uint16 {
+	if h.bindsPort53 {
+		return 53
+	}
+	return DNSPort
+}
 
 // MAC returns the MAC address of the host's VXLAN device.
 func (h Host) MAC() vxlan.MAC { return vxlan.DeriveMAC(h.Name) }

@@ -50,6 +50,9 @@ func join(ctx context.Context, o Options) (State, error) {
 	}
 	s.Runtime = o.Runtime.Spec()
 	s.Host.Name, s.Host.Runtime = cmp.Or(s.Host.Name, node.Name), s.Runtime.Kind
+	if s.Host.bindsPort53 = o.Bridge.AllowsOnlyPort53(ctx); s.Host.bindsPort53 {
+		o.Logger.Info("serving DNS on port 53, because the firewall allows only that port; no container can publish it", "preferred_port", DNSPort)
+	}
 	if err := chooseUnderlay(o, node.Addr, &s.Host); err != nil {
 		return s, err
 	}

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// DNSPort is the port of the resolver, to which the firewall redirects port 53. Binding
-	// that port would keep containers from publishing it.
+	// DNSPort is the usual port of the resolver, to which the firewall redirects port 53.
+	// Binding that port would keep containers from publishing it.
 	DNSPort    = 7953
 	resolvConf = "/etc/resolv.conf"
 	// catalogWait limits one blocking query of the catalog.
@@ -65,8 +65,10 @@ func (r Resolver) Serve(ctx context.Context, h Host, listening func()) error {
 	if err != nil {
 		return err
 	}
-	udp, tcp, err := r.Listen(ctx, netip.AddrPortFrom(h.Gateway(), DNSPort))
-	if err != nil {
+	udp, tcp, err := r.Listen(ctx, netip.AddrPortFrom(h.Gateway(), h.ResolverPort()))
+	if err != nil && h.bindsPort53 {
+		return fmt.Errorf("%w; allow TCP and UDP port %d from %s in the nftables firewall, and restart 'meshkv net run'", err, DNSPort, BridgeName)
+	} else if err != nil {
 		return fmt.Errorf("%w; if another program listens on all addresses, restrict it to other interfaces", err)
 	}
 	listening()

@@ -113,7 +113,7 @@ func dnsTable(h containernet.Host, servers []netip.Addr) table {
 	var forwarded, local []string
 	for _, server := range append([]netip.Addr{containernet.DNSAddr}, servers...) {
 		for _, protocol := range []string{"udp", "tcp"} {
-			redirect := fmt.Sprintf("-p %s -m %[1]s --dport 53 -j DNAT --to-destination %v:%d", protocol, h.Gateway(), containernet.DNSPort)
+			redirect := fmt.Sprintf("-p %s -m %[1]s --dport 53 -j DNAT --to-destination %v:%d", protocol, h.Gateway(), h.ResolverPort())
 			if server == containernet.DNSAddr || server == h.Gateway() {
 				local = append(local, fmt.Sprintf("-d %v/32 %s", server, redirect))
 			} else {

@@ -19,16 +19,16 @@ const deleteNFTTable = "add table ip meshkv; delete table ip meshkv\n"
 // nftTable translates addresses before an engine that uses nftables can. The first
 // translation of a flow wins, and that of iptables has the same priority as the engine's.
 // Without it, a container that publishes port 53 would get the resolver's queries, and
-// podman would masquerade traffic between hosts. Each rule's comment is the subnet.
+// podman would masquerade traffic between hosts. Each rule's comment holds its parameters.
 const nftTable = `table ip meshkv {
 	chain dns {
 		type nat hook prerouting priority -101
-		ip daddr %[2]v udp dport 53 dnat to %[2]v:%[3]d comment "%[1]v"
-		ip daddr %[2]v tcp dport 53 dnat to %[2]v:%[3]d comment "%[1]v"
+		ip daddr %[2]v udp dport 53 dnat to %[2]v:%[3]d comment "%[1]v port %[3]d"
+		ip daddr %[2]v tcp dport 53 dnat to %[2]v:%[3]d comment "%[1]v port %[3]d"
 	}
 	chain source {
 		type nat hook postrouting priority 99
-		ip saddr %[1]v oifname "%[4]s*" snat to ip saddr comment "%[1]v"
+		ip saddr %[1]v oifname "%[4]s*" snat to ip saddr comment "%[1]v port %[3]d"
 	}
 }
 `
@@ -57,7 +57,8 @@ func configureNFT(ctx context.Context, h containernet.Host) (changed bool, err e
 	if !needsNFT(h) {
 		return false, nil
 	}
-	want, comment := fmt.Sprintf(nftTable, h.Subnet, h.Gateway(), containernet.DNSPort, tunnelPrefix), fmt.Sprintf(`comment "%v"`, h.Subnet)
+	want := fmt.Sprintf(nftTable, h.Subnet, h.Gateway(), h.ResolverPort(), tunnelPrefix)
+	comment := fmt.Sprintf(`comment "%v port %d"`, h.Subnet, h.ResolverPort())
 	have, _ := run(ctx, "", "nft", "list", "table", "ip", "meshkv") // fails if the table is missing
 	if strings.Count(have, comment) == strings.Count(want, comment) {
 		return false, nil
@@ -105,9 +106,32 @@ func distrustInFirewalld(ctx context.Context, h containernet.Host) (err error) {
 	return err
 }
 
+// AllowsOnlyPort53 implements containernet.Bridge.
+func (linux) AllowsOnlyPort53(ctx context.Context) bool {
+	ruleset, _ := run(ctx, "", "nft", "list", "ruleset") // fails on a host without nftables
+	return allowsOnlyPort53(ruleset)
+}
+
+var (
+	// droppingInput matches a chain at the input hook that drops or rejects some packets.
+	droppingInput = regexp.MustCompile(`hook input .*(\n\t\t.*)*\b(drop|reject)\b`)
+	// port53 matches the port in a rule, or in a set of ports.
+	port53 = regexp.MustCompile(`[ \t]53[ ,\n]`)
+	// resolverException matches what lets redirected queries pass. That includes the table of
+	// iptables, in which the daemon makes the exception itself.
+	resolverException = regexp.MustCompile(fmt.Sprintf(`\b%d\b|ct status dnat|"meshkv[0*]" accept|(?s:^ip filter .*\tchain INPUT )`, containernet.DNSPort))
+)
+
+// allowsOnlyPort53 examines the output of "nft list ruleset".
+func allowsOnlyPort53(ruleset string) bool {
+	return slices.ContainsFunc(strings.Split("\n"+ruleset, "\ntable "), func(table string) bool {
+		return !strings.HasPrefix(table, "ip6 ") && droppingInput.MatchString(table) && port53.MatchString(table) && !resolverException.MatchString(table)
+	})
+}
+
 // InputBlocked implements containernet.ContainerProber.
 func (linux) InputBlocked(ctx context.Context, h containernet.Host) (cause, fix string, err error) {
-	return nftBlocked(ctx, h, "input", fmt.Sprintf(`iifname %q meta l4proto { tcp, udp } th dport %d accept`, containernet.BridgeName, containernet.DNSPort))
+	return nftBlocked(ctx, h, "input", fmt.Sprintf(`iifname %q meta l4proto { tcp, udp } th dport { 53, %d } accept`, containernet.BridgeName, containernet.DNSPort))
 }
 
 // nftBlocked describes a chain at the hook that drops the network's packets. The fix inserts the given rules.

@@ -49,8 +49,8 @@ func tablesFor(h containernet.Host) []table {
 		{"filter", []chain{
 			{"FORWARD", forward},
 			{"INPUT", []string{
-				fmt.Sprintf("-d %v/32 -i %s -p udp -m udp --dport %d -j ACCEPT", h.Gateway(), bridge, containernet.DNSPort),
-				fmt.Sprintf("-d %v/32 -i %s -p tcp -m tcp --dport %d -j ACCEPT", h.Gateway(), bridge, containernet.DNSPort),
+				fmt.Sprintf("-d %v/32 -i %s -p udp -m udp --dport %d -j ACCEPT", h.Gateway(), bridge, h.ResolverPort()),
+				fmt.Sprintf("-d %v/32 -i %s -p tcp -m tcp --dport %d -j ACCEPT", h.Gateway(), bridge, h.ResolverPort()),
 				fmt.Sprintf("-d %v/32 -i %s -p icmp -j ACCEPT", h.TunnelAddr(), tunnel), // probes
 			}},
 		}},

@@ -101,3 +101,27 @@ func TestKernelWithoutOptionalTables(t *testing.T) {
 		t.Errorf("configureNFT = %v, %v, want no change and no error", changed, err)
 	}
 }
+
+func TestAllowsOnlyPort53(t *testing.T) {
+	const dns = `iifname "meshkv0" udp dport 53 accept`
+	for _, test := range []struct {
+		table, chain, policy, rules string
+		want                        bool
+	}{
+		{"inet filter", "input", "drop", dns, true},
+		{"ip filter", "input", "drop", "udp dport { 53, 4789 } accept", true},
+		{"inet filter", "input", "accept", dns + "; reject", true},
+		{"inet filter", "input", "drop", "udp dport 5353 accept", false},
+		{"inet filter", "input", "drop", dns + "; udp dport 7953 accept", false},
+		{"inet filter", "input", "drop", `udp dport 53 accept; iifname "meshkv0" accept`, false},
+		{"inet firewalld", "filter_INPUT", "accept", "ct status dnat accept; udp dport 53 accept; reject", false},
+		{"inet netavark", "INPUT", "accept", "udp dport 53 accept", false},
+		{"ip filter", "INPUT", "drop", dns, false},
+	} {
+		ruleset := fmt.Sprintf("table %s {\n\tchain %s {\n\t\ttype filter hook input priority filter; policy %s;\n\t\t%s\n\t}\n\n\tchain other {\n\t\tdrop\n\t}\n}\n",
+			test.table, test.chain, test.policy, strings.ReplaceAll(test.rules, "; ", "\n\t\t"))
+		if got := allowsOnlyPort53(ruleset); got != test.want {
+			t.Errorf("got %v for\n%s", got, ruleset)
+		}
+	}
+}
