@@ -35,6 +35,7 @@ const (
 // netRunFlags holds the flags of "net run".
 type netRunFlags struct {
 	dir, underlay       string
+	vxlanFrom           string
 	mtu                 int
 	runtime             containernet.RuntimeSpec
 	domain, datacenter  string
@@ -64,6 +65,7 @@ func (a *app) netRunCommand() *cobra.Command {
 	f.StringVar(&o.runtime.Path, "runtime-path", "", "socket of Docker or podman, or directory for the CNI configuration (default: the runtime's usual one)")
 	f.StringVar(&o.underlay, "underlay", "", "interface or local IPv4 address at which other hosts reach this one (default: the address that the agent advertises)")
 	f.IntVar(&o.mtu, "mtu", 0, "MTU of the containers (default: that of the underlay interface minus 50; with WireGuard minus 80, and at most 1420)")
+	f.StringVar(&o.vxlanFrom, "vxlan-from", "", "source addresses from which to accept VXLAN: hosts, or any if NAT rewrites them (default: that of the last run, or hosts; any after version 0.3)")
 	f.StringVar(&o.domain, "dns-domain", dns.DefaultDomain, "DNS domain under which containers find services and nodes")
 	f.StringVar(&o.datacenter, "datacenter", dns.DefaultDatacenter, "name of the datacenter in DNS names")
 	f.StringSliceVar(&o.forwarders, "dns-forward", nil, "comma-separated IP[:PORT] of the resolvers for other names (default: those in /etc/resolv.conf)")
@@ -86,6 +88,10 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 	if err := (dns.Options{Domain: o.domain, Datacenter: o.datacenter}).Validate(); err != nil {
 		return usererr.Usagef("%v", err)
 	}
+	anySource, ok := map[string]*bool{"": nil, "hosts": new(false), "any": new(true)}[o.vxlanFrom]
+	if !ok {
+		return usererr.Usagef("--vxlan-from %q: use hosts or any", display.Printable(o.vxlanFrom))
+	}
 	if strings.Contains(a.addr, ",") {
 		return usererr.Usagef("--addr: 'meshkv net run' talks only to this host's agent; pass a single address")
 	}
@@ -106,7 +112,7 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 			}
 			return err
 		},
-		Agent: c, WireGuard: k.WireGuard(), Underlay: o.underlay, MTU: o.mtu, ServeDNS: resolver.Serve,
+		Agent: c, WireGuard: k.WireGuard(), Underlay: o.underlay, MTU: o.mtu, AnySource: anySource, ServeDNS: resolver.Serve,
 		Ready: func(h containernet.Host) {
 			log.Info("container network is ready", "node", h.Name, "subnet", h.Subnet, "mtu", h.MTU, "usage", netUsage(h))
 			_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // systemd treats a lost message as a slow start

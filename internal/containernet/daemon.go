@@ -56,6 +56,8 @@ type Options struct {
 	Underlay string
 	// MTU is the containers' MTU. Default: the largest that the underlay allows.
 	MTU int
+	// AnySource sets Host.AnySource. Default: the value of the last run, and false for a new host.
+	AnySource *bool
 	// Bridge is normally the same system as Kernel.
 	Bridge Bridge
 	// ServeDNS serves DNS for the containers of h until ctx is done. It calls listening

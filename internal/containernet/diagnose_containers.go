@@ -73,6 +73,9 @@ type containerProbe struct {
 // between them. The result probes the containers of other hosts.
 func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*containerProbe, error) {
 	p := &containerProbe{ContainerProber: o.Containers, self: o.Local.Host, known: map[netip.Addr]Container{}}
+	if p.self.AnySource && p.self.WireGuard == nil {
+		r.Notes = append(r.Notes, "this host accepts VXLAN from any address; unless NAT rewrites the addresses of other hosts, pass --vxlan-from hosts to 'meshkv net run'")
+	}
 	attached, complete, err := p.Attachments(p.self)
 	if err != nil {
 		return p, err

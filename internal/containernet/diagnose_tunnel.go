@@ -79,7 +79,7 @@ func tunnelProblem(self, peer HostStatus) problem.Problem {
 	}
 	return found(problem.NetVXLAN,
 		fmt.Sprintf("%s is up, but does not answer through the tunnel: the VXLAN port (UDP %d) is probably blocked between %v and %v", peer.Name, self.Network.Port, self.Underlay, peer.Underlay),
-		fmt.Sprintf("allow UDP port %d in both directions, and check that 'meshkv net run' is running on %s; if there is NAT between the hosts, use '"+useWireGuard+"'", self.Network.Port, peer.Name, self.Network.Range))
+		fmt.Sprintf("allow UDP port %d in both directions, and check that 'meshkv net run' is running on %s; if there is NAT between the hosts, use '"+useWireGuard+"', or pass --vxlan-from any if it rewrites only source addresses", self.Network.Port, peer.Name, self.Network.Range))
 }
 
 // statusOf combines a record with what the agent knows of its node.

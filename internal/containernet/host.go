@@ -46,6 +46,7 @@ type Host struct {
 	WireGuard   *WireGuardInfo    `json:"wireguard,omitempty"`  // nil with VXLAN; never modified
 	Attestation trust.Attestation `json:"attestation,omitzero"` // of the statement, with WireGuard in a secured cluster
 	Removed     bool              `json:"removed,omitempty"`    // force-leave could not free the subnet; set by subnets.Release
+	AnySource   bool              `json:"any_source,omitempty"` // the host accepts VXLAN from addresses that no host announces
 
 	bindsPort53 bool // see Bridge.AllowsOnlyPort53; neither stored nor announced
 }

@@ -48,6 +48,11 @@ func join(ctx context.Context, o Options) (State, error) {
 	if err != nil && (isNew || limited.Err() == nil) {
 		return s, err
 	}
+	if o.AnySource != nil {
+		s.Host.AnySource = *o.AnySource
+	} else if !isNew && !s.Host.Local.IsValid() { // version 0.3 accepted any source, so NAT may be rewriting those of the peers
+		s.Host.AnySource = true
+	}
 	s.Runtime = o.Runtime.Spec()
 	s.Host.Name, s.Host.Runtime = cmp.Or(s.Host.Name, node.Name), s.Runtime.Kind
 	if s.Host.bindsPort53 = o.Bridge.AllowsOnlyPort53(ctx); s.Host.bindsPort53 {

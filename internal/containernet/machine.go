@@ -30,6 +30,7 @@ type Kernel interface {
 	// Apply changes these entries. It continues after a change fails.
 	Apply(vxlan.Changes) error
 	// Admit drops the network's VXLAN packets unless they come from one of the sources.
+	// With h.AnySource, it drops only those that bypass an underlay that is a VPN.
 	Admit(ctx context.Context, h Host, sources []netip.Addr) error
 	// RemoveTunnel deletes the tunnel devices, if they exist.
 	RemoveTunnel() error

@@ -278,3 +278,24 @@ func TestRebootWithoutAgent(t *testing.T) {
 		<-serving
 	})
 }
+
+func TestUpgradedHostAcceptsAnySource(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		h := newHosts(t, c, nodetest.Shape{Servers: 1})[0]
+		restart := func(what string, want bool) {
+			h.join()
+			nodetest.Settle(time.Second)
+			if h.kill(); h.record().AnySource != want {
+				t.Errorf("%s: AnySource = %v", what, !want)
+			}
+		}
+		restart("a new host", false)
+		released, err := LoadState(h.options.Dir)
+		released.Host.Local, released.Host.Interface = netip.Prefix{}, ""
+		must(t, errors.Join(err, released.save(h.options.Dir)))
+		restart("the upgrade", true)
+		restart("the next start", true)
+		h.options.AnySource = new(false)
+		restart("with the option", false)
+	})
+}

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os/exec"
 	"slices"
+	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -139,6 +140,9 @@ func admissionTable(h containernet.Host, device string, sources []netip.Addr) ta
 	if device != "" {
 		device = " -i " + device
 	}
+	if h.AnySource {
+		input, sources = append(input, strings.TrimSpace(device+" -j RETURN")), nil
+	}
 	for _, source := range sources {
 		input = append(input, fmt.Sprintf("-s %v/32 -d %v/32%s -j RETURN", source, h.LocalAddr(), device))
 	}
@@ -155,8 +159,17 @@ func (k linux) Admit(ctx context.Context, h containernet.Host, sources []netip.A
 	if link, _ := k.link(h.Interface); link != nil && link.Attrs().Flags&net.FlagPointToPoint != 0 {
 		vpn = h.Interface
 	}
+	if h.AnySource && vpn == "" {
+		return removeAdmission(ctx)
+	}
 	_, err := admissionTable(h, vpn, sources).edit(ctx, chain.repairs)
-	return err
+	switch {
+	case !errors.Is(err, errNoTable):
+		return err
+	case h.AnySource:
+		return nil
+	}
+	return fmt.Errorf("restrict VXLAN to the network's hosts: %w, or pass --vxlan-from any", err)
 }
 
 func removeAdmission(ctx context.Context) error {
