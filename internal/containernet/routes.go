@@ -1,6 +1,7 @@
 package containernet
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -130,23 +131,29 @@ func (d *daemon) maintainPeers(ctx context.Context) {
 			hosts = wireGuardHosts(self, v.admitted)
 		}
 		peers, err := d.WireGuard.Peers()
+		var listenErr error
 		if err == nil && (len(peers) == 0 || time.Since(listened) >= repairInterval) {
-			if err = d.listen(self); err == nil {
+			if listenErr = d.listen(self); listenErr == nil {
 				listened = time.Now()
 			}
 		}
 		var plan wireguard.Plan
-		if err == nil {
+		// A device with peers keeps working with its previous key and port, so revocations must still reach it.
+		if err == nil && (listenErr == nil || len(peers) > 0) {
 			plan = router.Step(time.Now(), wireguard.Host{ID: self.index(), Key: self.WireGuard.Key}, hosts, peers)
 			err = d.WireGuard.Apply(plan)
 		}
-		d.report(ctx, WireGuard, err)
+		d.report(ctx, WireGuard, cmp.Or(listenErr, err))
 		d.notePlan(plan)
 	}
 }
 
+// listen gives the device the key on disk, and announces that key if it is new.
 func (d *daemon) listen(self Host) error {
-	private, _, err := loadKey(d.Dir)
+	private, public, err := loadKey(d.Dir)
+	if err == nil && public != self.WireGuard.Key {
+		err = d.changeState(func(h *Host) error { return useTunnel(d.Options, h.tunnel(), h) })
+	}
 	if err != nil {
 		return err
 	}

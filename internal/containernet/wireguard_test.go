@@ -299,3 +299,20 @@ func TestUpgradedHostAcceptsAnySource(t *testing.T) {
 		restart("with the option", false)
 	})
 }
+
+func TestDamagedKey(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		server, hosts := newWireGuardHosts(t, c, 3)
+		a, b, revoked := hosts[0], hosts[1], hosts[2]
+		path := filepath.Join(a.options.Dir, keyFile)
+		must(t, os.WriteFile(path, []byte("damaged"), 0o600))
+		nodetest.Settle(2 * repairInterval)
+		must(t, server.Client(&client.DialOptions{AccessToken: server.token}).RevokeNode(t.Context(), revoked.Name()))
+		awaitPeers(t, a, b)
+
+		old := a.record().WireGuard.Key
+		must(t, os.Remove(path)) // as the error advises
+		nodetest.Await(t, "the host has a new key", func() bool { return a.record().WireGuard.Key != old })
+		awaitPeers(t, a, b)
+	})
+}
