@@ -143,6 +143,10 @@ func Allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefi
 	if h.Subnet, err = p.choose(h.Name, hosts, info.Revision > epochRevision); err != nil {
 		return t, err
 	}
+	// A backup from before the switch to WireGuard names no tunnel, and VXLAN would send clear text.
+	if i := slices.IndexFunc(hosts, func(h Host) bool { return h.WireGuard != nil }); i >= 0 && p.tunnel.Kind == "" {
+		p.tunnel = hosts[i].tunnel()
+	}
 	h.Token, err = p.claim(ctx, *h)
 	return p.tunnel, err
 }

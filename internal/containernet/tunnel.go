@@ -32,8 +32,8 @@ const (
 )
 
 // A Tunnel is the way in which hosts carry their containers' packets. Unlike the [Network],
-// it can change while containers run. The zero value means that none was ever chosen: new
-// hosts then use VXLAN, and existing hosts keep their tunnel.
+// it can change while containers run. The zero value means that none was ever chosen: existing
+// hosts then keep their tunnel, and new hosts use VXLAN unless another host uses WireGuard.
 type Tunnel struct {
 	Kind string `json:"kind"`           // VXLAN or WireGuard
 	Port int    `json:"port,omitempty"` // UDP port of WireGuard

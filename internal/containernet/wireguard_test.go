@@ -316,3 +316,15 @@ func TestDamagedKey(t *testing.T) {
 		awaitPeers(t, a, b)
 	})
 }
+
+func TestNewHostEncryptsAfterTheTunnelIsLost(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		server, hosts := newWireGuardHosts(t, c, 1)
+		strong, err := server.options.Cluster.Strong(t.Context(), SubnetsKeyspace)
+		must(t, err)
+		_, err = strong.Delete(t.Context(), tunnelKey, nil) // as the restore of an older backup does
+		must(t, err)
+		server.join()
+		awaitPeers(t, server, hosts[0])
+	})
+}
