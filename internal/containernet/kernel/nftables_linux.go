@@ -125,6 +125,7 @@ var (
 // allowsOnlyPort53 examines the output of "nft list ruleset".
 func allowsOnlyPort53(ruleset string) bool {
 	return slices.ContainsFunc(strings.Split("\n"+ruleset, "\ntable "), func(table string) bool {
+		table = strings.Join(chainsAt(table, "input"), "\tchain ")
 		return !strings.HasPrefix(table, "ip6 ") && droppingInput.MatchString(table) && port53.MatchString(table) && !resolverException.MatchString(table)
 	})
 }
@@ -172,9 +173,7 @@ func droppingChain(ruleset, hook string, network netip.Prefix) (name, how string
 		if !strings.HasPrefix(table, "ip ") && !strings.HasPrefix(table, "inet ") {
 			continue
 		}
-		chains := slices.DeleteFunc(strings.Split(text, "\tchain "), func(body string) bool {
-			return strings.Contains(body, " hook ") && !strings.Contains(body, " hook "+hook)
-		})
+		chains := chainsAt(text, hook)
 		exempt := mentions(strings.Join(chains, ""), network)
 		for _, body := range chains {
 			chain, _, _ := strings.Cut(body, " {")
@@ -189,6 +188,13 @@ func droppingChain(ruleset, hook string, network netip.Prefix) (name, how string
 		}
 	}
 	return "", ""
+}
+
+// chainsAt splits the text of a table into chains, and omits those of other hooks.
+func chainsAt(table, hook string) []string {
+	return slices.DeleteFunc(strings.Split(table, "\tchain "), func(body string) bool {
+		return strings.Contains(body, " hook ") && !strings.Contains(body, " hook "+hook)
+	})
 }
 
 func mentions(rules string, network netip.Prefix) bool {

@@ -120,6 +120,7 @@ func TestAllowsOnlyPort53(t *testing.T) {
 	} {
 		ruleset := fmt.Sprintf("table %s {\n\tchain %s {\n\t\ttype filter hook input priority filter; policy %s;\n\t\t%s\n\t}\n\n\tchain other {\n\t\tdrop\n\t}\n}\n",
 			test.table, test.chain, test.policy, strings.ReplaceAll(test.rules, "; ", "\n\t\t"))
+		ruleset = strings.TrimSuffix(ruleset, "}\n") + "\tchain forward {\n\t\ttype filter hook forward priority filter;\n\t\tiifname \"meshkv0\" accept\n\t}\n}\n"
 		if got := allowsOnlyPort53(ruleset); got != test.want {
 			t.Errorf("got %v for\n%s", got, ruleset)
 		}
