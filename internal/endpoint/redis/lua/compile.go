@@ -38,10 +38,11 @@ type compiler struct {
 type scope struct {
 	parent    *scope
 	proto     *prototype
-	locals    []string   // the visible variables; the index is the slot in the frame
-	upvalues  []variable // each as the parent refers to it
-	rootDepth int        // of the function in the tree
-	loops     int        // that enclose the current node
+	locals    []string         // the visible variables; the index is the slot in the frame
+	upvalues  map[string]uint8 // indexes into captured
+	captured  []upvalueSource
+	rootDepth int // of the function in the tree
+	loops     int // that enclose the current node
 	usesDots  bool
 	zero      value // see compiler.load
 }
@@ -50,6 +51,13 @@ type scope struct {
 type variable struct {
 	origin
 	index int
+}
+
+// An upvalueSource is the local or upvalue of a function that an inner function captures. It
+// is small, because every function between a variable and its use has one.
+type upvalueSource struct {
+	index   uint8 // see maxVariables
+	isLocal bool
 }
 
 // compile compiles the source of a script, which has the given digest.
@@ -113,23 +121,26 @@ func (sc *scope) resolve(name string) variable {
 			return variable{origin{"local", name}, slot}
 		}
 	}
-	index := slices.IndexFunc(sc.upvalues, func(v variable) bool { return v.name == name })
-	if index < 0 {
+	index, ok := sc.upvalues[name]
+	if !ok {
 		outer := sc.parent.resolve(name)
 		if outer.kind == "global" {
 			return outer
 		}
-		if index, sc.upvalues = len(sc.upvalues), append(sc.upvalues, outer); index == maxVariables {
+		if len(sc.captured) == maxVariables {
 			panic(thrown{"function has too many upvalues"})
 		}
+		index = uint8(len(sc.captured))
+		sc.upvalues[name] = index
+		sc.captured = append(sc.captured, upvalueSource{uint8(outer.index), outer.kind == "local"})
 	}
-	return variable{origin{"upvalue", name}, index}
+	return variable{origin{"upvalue", name}, int(index)}
 }
 
 // function compiles a function, and returns the variables that it captures.
-func (c *compiler) function(parameters *ast.ParList, body []ast.Stmt) (*prototype, []variable) {
+func (c *compiler) function(parameters *ast.ParList, body []ast.Stmt) (*prototype, []upvalueSource) {
 	p := &prototype{parameters: len(parameters.Names), variadic: parameters.HasVargs}
-	sc := &scope{parent: c.scope, proto: p, rootDepth: c.depth}
+	sc := &scope{parent: c.scope, proto: p, upvalues: make(map[string]uint8), rootDepth: c.depth}
 	c.scope = sc
 	if c.declare(parameters.Names...); p.variadic && sc.parent != nil {
 		c.declare("arg")
@@ -137,7 +148,7 @@ func (c *compiler) function(parameters *ast.ParList, body []ast.Stmt) (*prototyp
 	p.body = c.block(body)
 	p.argTable = p.argTable && !sc.usesDots
 	c.scope = sc.parent
-	return p, sc.upvalues
+	return p, sc.captured
 }
 
 func (c *compiler) closure(e *ast.FunctionExpr) expression {
@@ -147,11 +158,11 @@ func (c *compiler) closure(e *ast.FunctionExpr) expression {
 		s.alloc(closureCost + len(captured)*upvalueCost)
 		f := &function{proto: proto, upvalues: make([]*cell, len(captured))}
 		for i, v := range captured {
-			if v.kind == "upvalue" {
+			if !v.isLocal {
 				f.upvalues[i] = s.upvalues[v.index]
 				continue
 			}
-			slot := &s.stack[s.base+v.index]
+			slot := &s.stack[s.base+int(v.index)]
 			if f.upvalues[i], _ = (*slot).(*cell); f.upvalues[i] == nil {
 				f.upvalues[i] = &cell{*slot}
 				*slot = f.upvalues[i]

@@ -179,6 +179,7 @@ func tonumber(s *sandbox) int {
 	if err == nil && negative {
 		n = -n
 	} else if err != nil && !errors.Is(err, strconv.ErrRange) || strings.ContainsFunc(text, func(c rune) bool {
+		s.work(1)
 		_, err := strconv.ParseUint(string(c), base, 8) // ErrRange hides an invalid digit
 		return err != nil
 	}) {

@@ -85,6 +85,17 @@ func (d *jsonDecoder) value(depth int) value {
 // jsonNumber matches what C's strtod reads. lua-cjson accepts all of that.
 var jsonNumber = regexp.MustCompile(`^(?i)[-+]?(0x([0-9a-f]+\.?[0-9a-f]*|\.[0-9a-f]+)(p[-+]?\d+)?|(\d+\.?\d*|\.\d+)(e[-+]?\d+)?|inf(inity)?|nan)`)
 
+// A meteredReader lets the limits of a script interrupt a regular expression.
+type meteredReader struct {
+	meter *meter
+	text  *strings.Reader
+}
+
+func (r meteredReader) ReadRune() (rune, int, error) {
+	r.meter.work(1)
+	return r.text.ReadRune()
+}
+
 // advance reads the next token.
 func (d *jsonDecoder) advance() {
 	rest := strings.TrimLeft(d.text[d.at:], " \t\r\n")
@@ -116,7 +127,10 @@ func (d *jsonDecoder) number(rest string) int {
 	text := rest[:len(rest)-len(strings.TrimLeft(rest, "+-.0123456789eE"))]
 	n, err := strconv.ParseFloat(text, 64)
 	if err != nil || len(text) < len(rest) && rest[len(text)]|0x20 == 'x' { // the rare cases
-		text = jsonNumber.FindString(rest)
+		text = ""
+		if match := jsonNumber.FindReaderIndex(meteredReader{d.s.meter, strings.NewReader(rest)}); match != nil {
+			text = rest[:match[1]]
+		}
 		n, _ = parseNumber(text)
 	}
 	switch d.kind, d.scalar = "T_NUMBER", n; {

@@ -109,18 +109,49 @@ func TestSource(t *testing.T) {
 // The cache counts only the source of a script, so the compiled form must not be far larger.
 func TestCompiledScriptIsCompact(t *testing.T) {
 	const functions = 500
+	variables := "v"
+	for i := range 200 {
+		variables += ",v" + strconv.Itoa(i)
+	}
 	heap := func() int64 {
 		var stats runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&stats)
 		return int64(stats.HeapAlloc)
 	}
-	before := heap()
-	script, err := Compile("return {" + strings.Repeat("function() end,", functions) + "}")
-	if size := (heap() - before) / functions; err != nil || size > 2048 {
-		t.Errorf("an empty function takes %d bytes; error: %v", size, err)
+	for _, source := range []string{
+		"return {" + strings.Repeat("function() end,", functions) + "}",
+		"local " + variables + " return " + strings.Repeat("function() return ", functions) + variables + strings.Repeat(" end", functions),
+	} {
+		before := heap()
+		script, err := Compile(source)
+		if size := (heap() - before) / functions; err != nil || size > 2048 {
+			t.Errorf("%.30s: a function takes %d bytes; error: %v", source, size, err)
+		}
+		runtime.KeepAlive(script)
 	}
-	runtime.KeepAlive(script)
+}
+
+// Version 0.3 allowed one element for every 48 bytes of the limit.
+func TestGrowingArrayFitsTheLimit(t *testing.T) {
+	const elements = 1 << 20 / 48
+	reply, err := run(t.Context(), fmt.Sprintf("local t = {} for i = 1, %d do t[i] = i end return #t", elements), testLimits, echo)
+	if err != nil || reply.Int != elements {
+		t.Errorf("got %s, %v", format(reply), err)
+	}
+}
+
+// Keys that collide can make one resize take quadratic time.
+func TestResizeCanBeInterrupted(t *testing.T) {
+	s := newSandbox()
+	full := s.singleField("key", "value")
+	m, finish := startMeter(t.Context(), Invocation{Limits: Limits{Steps: 1}}) // has no time left
+	defer finish()
+	s.meter = m
+	m.interrupted.Store(true)
+	if _, stopped := catch(func() { s.resize(full, 0, 1) }).(stop); !stopped {
+		t.Error("the resize has ignored the time limit")
+	}
 }
 
 func TestCommands(t *testing.T) {
@@ -186,6 +217,8 @@ func TestRunawayScriptsAreStopped(t *testing.T) {
 		`return ("a"):rep(40):find(("a*"):rep(40) .. "b")`:                                        loops,
 		`return big:find(".-y")`:                                                                  loops,
 		`big = ("a" .. ("b"):rep(31)):rep(9000) return big:find(big:sub(1, 1e5) .. "c", 1, true)`: loops,
+		`return cjson.decode(("1"):rep(4e5))`:                                                     loops,
+		`return tonumber(("1"):rep(4e5), 16)`:                                                     loops,
 		`table.insert(t, -1e9, 1)`:                                                                loops,
 		`while true do redis.call("ECHO", big) end`:                                               allocates,
 		`return big:rep(1e18)`:                                                                    allocates,

@@ -242,17 +242,17 @@ func (s *sandbox) rehash(t *table, extra value) {
 }
 
 // resize gives t an array part of the given size, and room for keyed other entries. It
-// charges only for a part that grows, because the old part becomes garbage at once.
+// charges only for growth, because the old parts become garbage at once.
 func (s *sandbox) resize(t *table, size, keyed int) {
 	array, nodes := t.array, t.nodes
 	if keyed > 0 {
 		keyed = 1 << bits.Len(uint(keyed-1))
 	}
 	if size > len(array) {
-		s.allocEach(size, slotCost)
+		s.allocEach(size-len(array), slotCost)
 	}
 	if keyed > len(nodes) {
-		s.allocEach(keyed, nodeCost)
+		s.allocEach(keyed-len(nodes), nodeCost)
 	}
 	if t.nodes, t.free = make([]node, keyed), int32(keyed); size != len(array) {
 		t.array = make([]value, size)
@@ -260,6 +260,7 @@ func (s *sandbox) resize(t *table, size, keyed int) {
 	}
 	for i := size; i < len(array); i++ {
 		if array[i] != nil {
+			s.work(0) // keys that collide make insertions slow
 			s.set(t, float64(i+1), array[i])
 		}
 	}
@@ -268,6 +269,7 @@ func (s *sandbox) resize(t *table, size, keyed int) {
 		if index := arrayIndex(n.key, size); n.value != nil && index > 0 {
 			t.array[index-1] = n.value
 		} else if n.value != nil {
+			s.work(0)
 			*t.insert(n.key, n.hash) = n.value
 		}
 	}
