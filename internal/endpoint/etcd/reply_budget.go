@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"runtime"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
@@ -46,6 +47,9 @@ func (c budgetCodec) Marshal(v any) (mem.BufferSlice, error) {
 		if hold := out.to.api.UnreadReplies().Hold(out.to.conn, buffer.Len()); hold != nil {
 			bytes := buffer.ReadOnlyData()
 			data[i] = mem.NewBuffer(&bytes, heldBuffer{buffer: buffer, hold: hold})
+			// gRPC may drop the buffer of a canceled call without releasing it. A hold that
+			// stayed would close the connection much later, when it has become the oldest.
+			runtime.AddCleanup(&bytes, (*unread.Hold).Release, hold)
 		}
 	}
 	return data, err
