@@ -19,8 +19,9 @@ import (
 // Replies that gRPC has queued count against the node's budget until they are sent.
 func TestUnreadRepliesAreBounded(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		n, conn := watchNode(t, cluster, strongNode())
-		conn.put(t, strings.Repeat("x", 1<<20), "k")
+		n, e := watchNode(t, cluster, strongNode())
+		e.put(t, strings.Repeat("x", 1<<20), "k")
+		conn := e.dial(t, grpc.WithStaticStreamWindowSize(64<<10)) // a window that grows would soon hold a whole reply
 		n.SetMaxMemory(4 * 3 << 20)
 		request := &pb.RangeRequest{Key: []byte("k")}
 		for range 5 {

@@ -78,10 +78,11 @@ func serve(t *testing.T, m *nodetest.Machine, o etcd.Options) *endpoint {
 }
 
 // dial opens a gRPC connection, which is closed when the test ends.
-func (e *endpoint) dial(t *testing.T) *grpc.ClientConn {
+func (e *endpoint) dial(t *testing.T, options ...grpc.DialOption) *grpc.ClientConn {
 	t.Helper()
 	target := "passthrough:///" + strings.TrimPrefix(e.url, "http://")
-	conn, err := grpc.NewClient(target, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(e.machine.Host.DialTCP))
+	options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(e.machine.Host.DialTCP))
+	conn, err := grpc.NewClient(target, options...)
 	if err != nil {
 		t.Fatal(err)
 	}
