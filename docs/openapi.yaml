@@ -82,7 +82,7 @@ paths:
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
-          source: curl -X DELETE localhost:7951/v1/kv/demo/hello
+          source: curl -X DELETE localhost:7951/v1/kv/demo/goodbye
   /v1/keys/{ks}:
     parameters:
       - $ref: "#/components/parameters/ks"
