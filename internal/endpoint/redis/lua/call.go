@@ -91,9 +91,7 @@ func (s *sandbox) grow(n int) {
 
 func (s *sandbox) push(values ...value) {
 	s.grow(len(values))
-	for _, v := range values { // faster than copy for a few values
-		s.stack = append(s.stack, v)
-	}
+	s.stack = append(s.stack, values...)
 }
 
 // setTop truncates the stack, or pads it with nil.
