@@ -72,6 +72,9 @@ func (f *serviceFlags) add(cmd *cobra.Command, defaultID string) {
 func (f *serviceFlags) definition(cmd *cobra.Command, name string) (client.Service, error) {
 	s := f.service
 	s.Name = name
+	if !services.PlainName(name) {
+		return s, usererr.Usagef("invalid service name %.140q: use A-Z a-z 0-9 . _ -, starting with a letter or digit", name)
+	}
 	for _, pair := range f.meta {
 		key, value, ok := strings.Cut(pair, "=")
 		if !ok || key == "" {

@@ -46,6 +46,7 @@ const (
 
 var (
 	namePattern  = regexp.MustCompile(`^[ -.0-~]+$`) // printable ASCII but the slash, which ends the name in a key
+	plainPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 	hostPattern  = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,253}$`)
 	tokenPattern = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$") // RFC 9110, section 5.6.2
 )
@@ -74,6 +75,10 @@ func invalid(format string, args ...any) error {
 func ValidName(name string) bool {
 	return len(name) <= maxName && namePattern.MatchString(name) && !strings.EqualFold(name, nodeService)
 }
+
+// PlainName reports whether a service name has only the characters of a DNS name. Version 0.3
+// and the command line accept no other names.
+func PlainName(name string) bool { return plainPattern.MatchString(name) }
 
 func checkName(name string) error {
 	if !ValidName(name) {

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -26,15 +25,12 @@ const (
 	newerFormatLevel = 5
 )
 
-// olderName matches the service names of storeFormat.
-var olderName = regexp.MustCompile(`^([A-Za-z0-9][A-Za-z0-9._-]*)?$`)
-
 // newerFeature names a feature of d that version 0.3 would reject or drop, or returns "".
 func newerFeature(d *definition) string {
 	switch {
 	case d == nil:
 		return ""
-	case !olderName.MatchString(d.Service.Name):
+	case d.Service.Name != "" && !PlainName(d.Service.Name):
 		return "a service name with these characters"
 	case len(d.Service.TaggedAddresses) > 0:
 		return "a service with tagged addresses"
