@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/model/scriptcache"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 var testLimits = Limits{Steps: 300_000, Time: time.Minute, Memory: 1 << 20}
@@ -209,6 +210,10 @@ func TestRunawayScriptsAreStopped(t *testing.T) {
 		allocates = "allocated"
 		prelude   = `local big, t = ("x"):rep(50000), {} `
 	)
+	allowed := 8 * uint64(testLimits.Memory)
+	if tier.Race { // the runtime then allocates 16 bytes for each boxed number, instead of 8
+		allowed *= 2
+	}
 	for source, want := range map[string]string{
 		`while true do end`:                                                                       loops,
 		`local function f() return f() end f()`:                                                   loops,
@@ -253,7 +258,7 @@ func TestRunawayScriptsAreStopped(t *testing.T) {
 		if !errors.Is(err, ErrLimit) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %.100s, %v; want an error with %q", source, format(reply), err, want)
 		}
-		if got := after.TotalAlloc - before.TotalAlloc; got > 8*uint64(testLimits.Memory) {
+		if got := after.TotalAlloc - before.TotalAlloc; got > allowed {
 			t.Errorf("%s: allocated %d bytes with a limit of %d", source, got, testLimits.Memory)
 		}
 	}
