@@ -2,6 +2,7 @@ package crdt
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
 )
@@ -180,6 +181,10 @@ func (c *Clock) Entry(inc Inc) Entry { return c.entries[inc] }
 // Incs returns the incarnations that have an entry, in ascending order.
 func (c *Clock) Incs() []Inc { return slices.Sorted(maps.Keys(c.entries)) }
 
+// All yields the entries in no particular order, which is much cheaper than [Clock.Incs] if
+// there are many. The caller must not modify their Islands.
+func (c *Clock) All() iter.Seq2[Inc, Entry] { return maps.All(c.entries) }
+
 // Horizon returns the cutoff for retired incarnations. An incarnation that is older
 // than the horizon and has no entry is retired, which means that all its dots count as
 // seen and removed.
@@ -339,21 +344,20 @@ func (c *Clock) MergeEntry(inc Inc, e Entry) (changed bool) {
 // Merge merges the clock other into c and returns the incarnations whose entries
 // changed, in ascending order.
 func (c *Clock) Merge(other *Clock) (changed []Inc) {
-	for _, inc := range other.Incs() {
+	for inc, e := range other.entries {
 		// Merge the horizon, the cutoff below which writers are forgotten, last. If it
 		// were raised first, c would treat an old writer that it has no entry for as
 		// forgotten, and would ignore the other clock's entry for that writer.
-		if inc != horizonInc && c.MergeEntry(inc, other.entries[inc]) {
+		if inc != horizonInc && c.MergeEntry(inc, e) {
 			changed = append(changed, inc)
 		}
 	}
-	if other.horizon == 0 {
-		return changed
-	}
-	for inc := range c.entries {
-		if inc != horizonInc && other.Retired(inc) {
-			c.retire(inc)
-			changed = append(changed, inc)
+	if other.horizon != 0 {
+		for inc := range c.entries {
+			if inc != horizonInc && other.Retired(inc) {
+				c.retire(inc)
+				changed = append(changed, inc)
+			}
 		}
 	}
 	if c.raiseHorizon(other.horizon) {

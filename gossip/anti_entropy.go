@@ -367,20 +367,25 @@ func (r *Replicator) conclude(l *link, round *syncRound) error {
 
 // implausibleClock reports whether c contains a sequence number above maxSeq.
 func implausibleClock(c *crdt.Clock) bool {
-	return slices.ContainsFunc(c.Incs(), func(inc crdt.Inc) bool {
+	for inc, e := range c.All() {
 		// Skip the reserved entry 0. It does not hold a sequence number, but the cutoff
 		// below which old writer IDs are forgotten, so its value may exceed maxSeq.
-		return inc != 0 && c.Entry(inc).Max() > maxSeq
-	})
+		if inc != 0 && e.Max() > maxSeq {
+			return true
+		}
+	}
+	return false
 }
 
 // unseenDots returns the dots that are in a peer's clock but not in the local clock.
 func (r *Replicator) unseenDots(theirs *crdt.Clock) (learned crdt.Dots) {
 	ours := r.replica.Clock()
-	for _, inc := range theirs.Incs() {
-		learned = append(learned, ours.Missing(theirs.Entry(inc).Dots(inc))...)
+	for inc, e := range theirs.All() {
+		if e.Max() > ours.Entry(inc).Prefix {
+			learned = append(learned, ours.Missing(e.Dots(inc))...)
+		}
 	}
-	return learned
+	return dotsOf(learned)
 }
 
 // announceLearned tells the neighbors that this replica now has the writes in learned.

@@ -46,8 +46,8 @@ func (k *Keyspace) Unclosed() (incs []crdt.Inc) {
 		return nil
 	}
 	clock := k.rep.Replica().Clock()
-	for _, inc := range clock.Incs() {
-		if inc != 0 && !clock.Entry(inc).Closed { // entry 0 is reserved for the clock's own use and is not a writer
+	for inc, e := range clock.All() {
+		if inc != 0 && !e.Closed { // entry 0 is reserved for the clock's own use and is not a writer
 			incs = append(incs, inc)
 		}
 	}

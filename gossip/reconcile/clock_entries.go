@@ -127,8 +127,8 @@ func (s *Session) diffEntries(in *entriesIn) {
 		}
 	}
 	for _, it := range s.clock.under(in.prefix) {
-		if !it.entry.Equal(s.known.Clock.Entry(it.inc)) {
-			t.rest = appendPieces(t.rest, it.inc, it.entry, s.limits.islands)
+		if e := s.snap.Clock.Entry(it.inc); !e.Equal(s.known.Clock.Entry(it.inc)) {
+			t.rest = appendPieces(t.rest, it.inc, e, s.limits.islands)
 			empty = false
 		}
 	}

@@ -13,32 +13,38 @@ import (
 // simply as the entries sorted by hash position, with prefix sums of their hashes.
 type clockTree struct {
 	entries []clockItem
-	sums    []uint64 // sums[i] is the sum of the hashes of entries[:i]
 }
 
 type clockItem struct {
-	pos   uint64
-	inc   crdt.Inc
-	entry crdt.Entry
+	pos uint64
+	inc crdt.Inc
+	sum uint64 // the sum of the hashes of this entry and all before it
 }
 
-// incPosition returns the position of an incarnation's clock entry in the hash space.
+// incPosition returns the position of an incarnation's clock entry in the hash space. No
+// two incarnations have the same position.
 func incPosition(seed uint64, inc crdt.Inc) uint64 {
 	return mix(mix(seed+0x8cb92ba72f3d8dd7) + uint64(inc))
 }
 
 func newClockTree(seed uint64, c *crdt.Clock) *clockTree {
-	t := &clockTree{entries: make([]clockItem, 0, c.Len()), sums: make([]uint64, 1, c.Len()+1)}
-	for _, inc := range c.Incs() {
-		t.entries = append(t.entries, clockItem{incPosition(seed, inc), inc, c.Entry(inc)})
+	t := &clockTree{entries: make([]clockItem, 0, c.Len())}
+	for inc, e := range c.All() {
+		t.entries = append(t.entries, clockItem{incPosition(seed, inc), inc, EntryHash(seed, inc, e)})
 	}
-	slices.SortFunc(t.entries, func(a, b clockItem) int {
-		return cmp.Or(cmp.Compare(a.pos, b.pos), cmp.Compare(a.inc, b.inc))
-	})
-	for i, it := range t.entries {
-		t.sums = append(t.sums, t.sums[i]+EntryHash(seed, it.inc, it.entry))
+	slices.SortFunc(t.entries, func(a, b clockItem) int { return cmp.Compare(a.pos, b.pos) })
+	for i := range t.entries {
+		t.entries[i].sum += t.sumBefore(i)
 	}
 	return t
+}
+
+// sumBefore returns the sum of the hashes of entries[:i].
+func (t *clockTree) sumBefore(i int) uint64 {
+	if i == 0 {
+		return 0
+	}
+	return t.entries[i-1].sum
 }
 
 // search returns the index of the first entry at or after pos.
@@ -60,7 +66,7 @@ func (t *clockTree) under(p prefix) []clockItem {
 
 func (t *clockTree) sum(p prefix) Sum {
 	lo, hi := t.bounds(p)
-	return Sum{t.sums[hi] - t.sums[lo], uint64(hi - lo)}
+	return Sum{t.sumBefore(hi) - t.sumBefore(lo), uint64(hi - lo)}
 }
 
 func (t *clockTree) children(p prefix) (sums [fanout]Sum) {

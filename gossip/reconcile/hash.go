@@ -73,8 +73,8 @@ func EntryHash(seed uint64, inc crdt.Inc, e crdt.Entry) uint64 {
 // [ClockSum] if the digest is needed often.
 func ClockRoot(seed uint64, c *crdt.Clock) Sum {
 	var s Sum
-	for _, inc := range c.Incs() {
-		s.add(EntryHash(seed, inc, c.Entry(inc)))
+	for inc, e := range c.All() {
+		s.add(EntryHash(seed, inc, e))
 	}
 	return s
 }
@@ -89,8 +89,8 @@ type ClockSum struct {
 // NewClockSum returns a ClockSum initialized with the current entries of c.
 func NewClockSum(seed uint64, c *crdt.Clock) *ClockSum {
 	s := &ClockSum{seed: seed, hashes: make(map[crdt.Inc]uint64, c.Len())}
-	for _, inc := range c.Incs() {
-		s.Update(inc, c.Entry(inc))
+	for inc, e := range c.All() {
+		s.Update(inc, e)
 	}
 	return s
 }

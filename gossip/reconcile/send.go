@@ -316,7 +316,7 @@ func (s *Session) writeEntries(o *output, t *task) (done, wrote bool) {
 	if t.kind == kindClockList && !t.begun {
 		t.begun = true
 		for _, it := range s.clock.under(t.prefix) {
-			t.rest = appendPieces(t.rest, it.inc, it.entry, s.limits.islands)
+			t.rest = appendPieces(t.rest, it.inc, s.snap.Clock.Entry(it.inc), s.limits.islands)
 		}
 	}
 	size, n := headerBytes, 0
