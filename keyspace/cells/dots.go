@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/container/shrink"
 )
 
 const (
@@ -21,13 +22,16 @@ const (
 // touch random memory for every new dot. A page has at most about twice as many slots
 // as live cells, so old, sparse pages are cheap.
 type dotIndex struct {
-	incs map[crdt.Inc]map[uint64]*dotPage // pages by incarnation, then by seq / pageDots
+	incs map[crdt.Inc]*dotPages // no element is empty
 	// These fields cache the page of the most recently added dot, which usually holds
 	// the next dot too.
 	lastInc  crdt.Inc
 	lastNum  uint64
 	lastPage *dotPage
 }
+
+// dotPages holds the pages of one incarnation by seq / pageDots. In a fleet, most have only one.
+type dotPages = shrink.Map[uint64, *dotPage]
 
 // A dotPage is a sparse array: refs has one slot for each bit set in mask, in order.
 // Removing a cell leaves its slot empty, and the page is compacted when more than half
@@ -38,14 +42,17 @@ type dotPage struct {
 	live int
 }
 
-func newDotIndex() *dotIndex { return &dotIndex{incs: make(map[crdt.Inc]map[uint64]*dotPage)} }
+func newDotIndex() *dotIndex { return &dotIndex{incs: make(map[crdt.Inc]*dotPages)} }
 
 func (x *dotIndex) page(d crdt.Dot) *dotPage {
 	num := d.Seq / pageDots
 	if x.lastPage != nil && x.lastInc == d.Inc && x.lastNum == num {
 		return x.lastPage
 	}
-	return x.incs[d.Inc][num]
+	if pages := x.incs[d.Inc]; pages != nil {
+		return pages.Get(num)
+	}
+	return nil
 }
 
 // slot returns the index in p.refs for seq. If seq has no slot, has is false and i is
@@ -78,11 +85,11 @@ func (x *dotIndex) add(d crdt.Dot, r ref) {
 	if p == nil {
 		pages := x.incs[d.Inc]
 		if pages == nil {
-			pages = make(map[uint64]*dotPage)
+			pages = new(dotPages)
 			x.incs[d.Inc] = pages
 		}
 		p = &dotPage{}
-		pages[d.Seq/pageDots] = p
+		pages.Set(d.Seq/pageDots, p)
 	}
 	x.lastInc, x.lastNum, x.lastPage = d.Inc, d.Seq/pageDots, p
 	p.live++
@@ -145,8 +152,8 @@ func (x *dotIndex) drop(d crdt.Dot) {
 		x.lastPage = nil
 	}
 	pages := x.incs[d.Inc]
-	delete(pages, num)
-	if len(pages) == 0 {
+	pages.Delete(num)
+	if pages.Len() == 0 {
 		delete(x.incs, d.Inc)
 	}
 }
@@ -155,12 +162,15 @@ func (x *dotIndex) drop(d crdt.Dot) {
 func (x *Index) Authors() []crdt.Inc { return slices.Collect(maps.Keys(x.dots.incs)) }
 
 // HasCells implements crdt.Authors.
-func (x *Index) HasCells(inc crdt.Inc) bool { return len(x.dots.incs[inc]) > 0 }
+func (x *Index) HasCells(inc crdt.Inc) bool { return x.dots.incs[inc] != nil }
 
 // DotsOf implements crdt.Authors.
 func (x *Index) DotsOf(inc crdt.Inc) []crdt.Dot {
+	if !x.HasCells(inc) {
+		return nil
+	}
 	var dots []crdt.Dot
-	for _, page := range x.dots.incs[inc] {
+	for page := range x.dots.incs[inc].Values() {
 		for _, r := range page.refs {
 			if r != 0 {
 				dots = append(dots, x.cells.locate(r).dot())

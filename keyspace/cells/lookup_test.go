@@ -49,7 +49,7 @@ func TestDotIndexEqualsMap(t *testing.T) {
 			check()
 		}
 		for _, pages := range x.incs {
-			for _, p := range pages {
+			for p := range pages.Values() {
 				if len(p.refs) >= minCompactSlots && len(p.refs) > 2*p.live {
 					t.Fatalf("got a page of %d slots for %d cells, want at most twice as many", len(p.refs), p.live)
 				}

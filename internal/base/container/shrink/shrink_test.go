@@ -1,6 +1,8 @@
 package shrink
 
 import (
+	"maps"
+	"math/rand/v2"
 	"slices"
 	"testing"
 )
@@ -25,6 +27,33 @@ func TestMap(t *testing.T) {
 	keys, values := slices.Sorted(m.Keys()), slices.Sorted(m.Values())
 	if !slices.Equal(keys, []int{n - 2, n - 1}) || !slices.Equal(values, []int{1 - n, 2 - n}) {
 		t.Errorf("got the keys %v and the values %v, want the last two entries", keys, values)
+	}
+}
+
+// A Map behaves like a map while it moves between no, one and several entries.
+func TestSmallMap(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for range 200 {
+		var m Map[int, int]
+		want := make(map[int]int)
+		for step := range 8 {
+			if key := r.IntN(3); r.IntN(2) == 0 {
+				m.Set(key, step+1)
+				want[key] = step + 1
+			} else {
+				m.Delete(key)
+				delete(want, key)
+			}
+			for key := range 3 {
+				if value, has := want[key]; m.Get(key) != value || m.Has(key) != has {
+					t.Fatalf("key %d: got %d, %t; want %d, %t", key, m.Get(key), m.Has(key), value, has)
+				}
+			}
+			keys, values := slices.Sorted(m.Keys()), slices.Sorted(m.Values())
+			if m.Len() != len(want) || !slices.Equal(keys, slices.Sorted(maps.Keys(want))) || !slices.Equal(values, slices.Sorted(maps.Values(want))) {
+				t.Fatalf("got %d entries, the keys %v and the values %v; want %v", m.Len(), keys, values, want)
+			}
+		}
 	}
 }
 
