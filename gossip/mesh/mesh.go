@@ -277,6 +277,8 @@ func (m *Mesh) serfConfig() *serf.Config {
 	c.ReapInterval = min(max(m.cfg.ReapAfter/4, 100*time.Millisecond), 15*time.Second)
 	c.ReconnectTimeout, c.TombstoneTimeout = m.cfg.ReapAfter, m.cfg.ReapAfter
 	c.MinQueueDepth = c.MaxQueueDepth // lets the queue of joins and leaves grow to twice the cluster's size
+	// Links measure the RTTs. Serf's network coordinates would add to every ack, and to the memory for each member.
+	c.DisableCoordinates = true
 	c.BroadcastTimeout = broadcastTimeout
 	c.LeavePropagateDelay = 500 * time.Millisecond
 	c.EnableNameConflictResolution = false // this package resolves name conflicts itself; see conflictDelegate

@@ -36,7 +36,7 @@ func (m *Mesh) startSerf(ctx context.Context) (*serfInstance, error) {
 		c := config.MemberlistConfig
 		c.Delegate.MergeRemoteState(clockFloor(self.inc), false)
 		c.Delegate = &metaDelegate{mergeCounter{c.Delegate, &m.count}, &m.meta}
-		c.Ping = pingDelegate{c.Ping, &m.pings}
+		c.Ping = pingDelegate{&m.pings}
 		c.Conflict = &conflictDelegate{out: m.conflicts}
 		c.Merge = listGuard{config.Merge}
 		c.Alive = newAliveCache(c.Alive, &m.clusterSnapshot)

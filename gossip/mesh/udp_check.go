@@ -134,16 +134,14 @@ func (m *Mesh) skipTCPPing(name string) bool {
 	return true
 }
 
-// pingDelegate records UDP acks and then calls serf's delegate, which uses them for
-// network coordinates.
-type pingDelegate struct {
-	memberlist.PingDelegate
-	pings *pingTracker
-}
+// pingDelegate records UDP acks.
+type pingDelegate struct{ pings *pingTracker }
+
+// AckPayload implements memberlist.PingDelegate.
+func (pingDelegate) AckPayload() []byte { return nil }
 
 // NotifyPingComplete implements memberlist.PingDelegate. It is called when a ping is
 // acked over UDP.
-func (d pingDelegate) NotifyPingComplete(other *memberlist.Node, rtt time.Duration, payload []byte) {
+func (d pingDelegate) NotifyPingComplete(other *memberlist.Node, _ time.Duration, _ []byte) {
 	d.pings.byUDP(other.Name)
-	d.PingDelegate.NotifyPingComplete(other, rtt, payload)
 }
