@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"hash/maphash"
+	"slices"
 	"sync"
 	"time"
 )
@@ -76,8 +77,8 @@ func (s *dedupFilter) filter(b []byte, now time.Time) []byte {
 		part := rest[:n]
 		switch duplicate := isUpdate(part[0]) && s.checkAndAdd(part, now); {
 		case duplicate && heads == nil:
-			heads = append(make([]byte, 0, len(inner)), lengths[:i]...)
-			parts = append(make([]byte, 0, len(inner)), inner[2+len(lengths):len(inner)-len(rest)]...)
+			heads = append(make([]byte, 0, len(lengths)), lengths[:i]...)
+			parts = slices.Clone(inner[2+len(lengths) : len(inner)-len(rest)])
 		case !duplicate && heads != nil:
 			heads, parts = append(heads, lengths[i:i+2]...), append(parts, part...)
 		}
@@ -89,7 +90,7 @@ func (s *dedupFilter) filter(b []byte, now time.Time) []byte {
 	case len(heads) == 0:
 		return nil
 	}
-	return append(append([]byte{compoundMessage, byte(len(heads) / 2)}, heads...), parts...)
+	return slices.Concat([]byte{compoundMessage, byte(len(heads) / 2)}, heads, parts)
 }
 
 // isUpdate reports whether a memberlist message type is one that members rebroadcast.

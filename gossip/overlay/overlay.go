@@ -29,7 +29,10 @@ type position struct {
 }
 
 func (p position) compare(other position) int {
-	return cmp.Or(cmp.Compare(p.zone, other.zone), cmp.Compare(p.hash, other.hash), cmp.Compare(p.name, other.name))
+	if c := cmp.Or(cmp.Compare(p.zone, other.zone), cmp.Compare(p.hash, other.hash)); c != 0 {
+		return c // comparing the names would dominate the cost of sorting a ring
+	}
+	return cmp.Compare(p.name, other.name)
 }
 
 // positionOf returns the position of m on ring i. The two zoned rings also order the

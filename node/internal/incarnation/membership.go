@@ -73,9 +73,9 @@ func (m *Manager) WatchMembers(ctx context.Context) {
 // such a member.
 func (m *Manager) MembersApplied() bool {
 	unknown := func(member mesh.Member) bool {
-		return peers.Alive(member) && !m.cfg.Owners.Has(crdt.Inc(member.Inc))
+		return member.Name != m.cfg.Name && member.Inc != 0 && peers.Alive(member) && !m.cfg.Owners.Has(crdt.Inc(member.Inc))
 	}
-	return m.deps.Mesh.MembersSynced() && !slices.ContainsFunc(m.deps.Directory.Others(), unknown) && !m.observing.Load()
+	return m.deps.Mesh.MembersSynced() && !slices.ContainsFunc(m.deps.Mesh.Snapshot().Members, unknown) && !m.observing.Load()
 }
 
 // observe applies a membership event. It returns false, and does nothing, if the event

@@ -109,7 +109,7 @@ func (h *ServiceHost) checkCluster(purpose services.Purpose) error {
 		return nil
 	}
 	supports := make(map[string]bool) // the directory knows the level of a member that is down
-	h.eachRecord(func(name string, r *peers.Record) { supports[name] = r.Level >= ServicesLevel })
+	h.eachRecord(nil, func(name string, r *peers.Record) { supports[name] = r.Level >= ServicesLevel })
 	for _, name := range names {
 		if !supports[name] && h.cfg.Mesh.Level(name) < ServicesLevel {
 			return fmt.Errorf("%w: the service catalog is not in use yet, and this node cannot tell whether member %s supports it; if that member is down, start it, or remove it with \"meshkv force-leave %[2]s\"", client.ErrJoining, name)
@@ -118,12 +118,15 @@ func (h *ServiceHost) checkCluster(purpose services.Purpose) error {
 	return nil
 }
 
-// eachRecord calls f for each member in the directory, including those that have failed.
-func (h *ServiceHost) eachRecord(f func(name string, r *peers.Record)) {
+// eachRecord calls f for each member in the directory that is not in skip, including those that
+// have failed.
+func (h *ServiceHost) eachRecord(skip map[string]bool, f func(name string, r *peers.Record)) {
 	h.cfg.Replicas.cfg.System.Members.EachCell(func(name string, value []byte, owner crdt.OwnerState) {
-		var r peers.Record
-		if owner != crdt.OwnerClosed && json.Unmarshal(value, &r) == nil { // Directory.Run counts malformed records
-			f(name, &r)
+		if skip[name] || owner == crdt.OwnerClosed {
+			return
+		}
+		if r := new(peers.Record); json.Unmarshal(value, r) == nil { // Directory.Run counts malformed records
+			f(name, r)
 		}
 	})
 }
@@ -165,14 +168,12 @@ func (h *ServiceHost) Address() string { return hostOf(h.cfg.Mesh.Addr()) }
 // before it started, so those come from the member directory.
 func (h *ServiceHost) Members() (all []services.Member) {
 	listed := make(map[string]bool)
-	for _, m := range h.cfg.Mesh.Members() {
+	for _, m := range h.cfg.Mesh.Snapshot().Members {
 		all, listed[m.Name] = append(all, ServiceMember(m)), true
 	}
-	h.eachRecord(func(name string, r *peers.Record) {
-		if !listed[name] {
-			listed[name] = true
-			all = append(all, services.Member{Name: name, Address: hostOf(r.Addr), Zone: r.Zone, Inc: r.Inc, Status: client.MemberFailed, Unmonitored: true})
-		}
+	h.eachRecord(listed, func(name string, r *peers.Record) {
+		listed[name] = true
+		all = append(all, services.Member{Name: name, Address: hostOf(r.Addr), Zone: r.Zone, Inc: r.Inc, Status: client.MemberFailed, Unmonitored: true})
 	})
 	return all
 }
