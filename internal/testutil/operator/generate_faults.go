@@ -11,6 +11,9 @@ const (
 	maxNodes = 40
 	// seedOnly is the kind of fault in which a node reaches only its seed.
 	seedOnly = "seed-only"
+	// earlyWorkloads is the number of workloads that take part in a plan's first draw. Changing
+	// it changes the plan of every seed.
+	earlyWorkloads = 22
 )
 
 // GenerateFaults returns the fault plan for a seed, given the names of the workloads and
@@ -19,15 +22,19 @@ const (
 // Even seeds have clusters of more than 17 nodes. Each plan uses only a few kinds of fault
 // and procedures, because that reaches deeper states than a mix of all of them (Groce et
 // al., "Swarm Testing", 2012). Each plan ends with faults that last forever.
+//
+// Appending to a list of at least earlyWorkloads changes only the workloads of a plan, so a
+// seed that is known to expose a bug keeps its cluster and its steps.
 func GenerateFaults(seed uint64, workloads, kinds []string) Plan {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	nodes := 3 + skewed(rng, fullMesh-2)
 	if seed%2 == 0 {
 		nodes = fullMesh + 1 + skewed(rng, maxNodes-fullMesh)
 	}
+	early := min(len(workloads), earlyWorkloads)
 	p := Plan{
 		Servers: min([]int{1, 3, 3, 3, 3, 5}[rng.IntN(6)], nodes), Secured: rng.IntN(2) == 0, Zones: 1 + rng.IntN(3),
-		Workloads: sample(rng, workloads, 2+rng.IntN(2)), Churn: rng.IntN(2) == 0,
+		Workloads: sample(rng, workloads[:early], 2+rng.IntN(2)), Churn: rng.IntN(2) == 0,
 	}
 	p.Agents = nodes - p.Servers
 	p.NAT = min(max(rng.IntN(6)-2, 0), p.Agents/2)
@@ -61,6 +68,11 @@ func GenerateFaults(seed uint64, workloads, kinds []string) Plan {
 		}
 	}
 	p.Steps = append(p.Steps, forever...)
+	for i := early; i < len(workloads); i++ { // reservoir sampling keeps all workloads equally likely
+		if j := rng.IntN(i + 1); j < len(p.Workloads) {
+			p.Workloads[j] = workloads[i]
+		}
+	}
 	return p
 }
 

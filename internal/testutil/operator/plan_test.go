@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -118,6 +119,29 @@ func TestFaultPlanShapes(t *testing.T) {
 	}
 	if least != 3 || most != maxNodes || large != 250 {
 		t.Errorf("got %d to %d nodes and %d large plans, want 3 to %d and 250", least, most, large, maxNodes)
+	}
+}
+
+func TestNewWorkloadsKeepClusterAndSteps(t *testing.T) {
+	var names []string
+	for i := range earlyWorkloads + 2 {
+		names = append(names, fmt.Sprint("w", i))
+	}
+	const seeds = 2400 // at 2.5 of 24 workloads per plan, each is expected in 250
+	uses := make(map[string]int)
+	for seed := range uint64(seeds) {
+		before, after := GenerateFaults(seed, names[:earlyWorkloads], testKinds), GenerateFaults(seed, names, testKinds)
+		for _, name := range after.Workloads {
+			uses[name]++
+		}
+		if before.Workloads = after.Workloads; !reflect.DeepEqual(before, after) {
+			t.Fatalf("seed %d: got %v, want %v", seed, after, before)
+		}
+	}
+	for _, name := range names {
+		if uses[name] < 200 || uses[name] > 300 {
+			t.Errorf("%d of %d plans use %s, want about 250", uses[name], seeds, name)
+		}
 	}
 }
 
