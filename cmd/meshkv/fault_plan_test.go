@@ -27,7 +27,7 @@ func TestFaultPlans(t *testing.T) {
 	default:
 		for name, plan := range map[string]string{
 			"discovery":                             "secured servers=3 agents=2 zones=3 nat=1 workloads=services,holds,subnets fault/split+leader+overlap wipe:1+hurry fault/kill:1+agent fault/cut+leader+forever",
-			"follower without a link to its leader": "open servers=3 agents=0 workloads=cas fault/no-tcp-pair+leader+forever",
+			"follower without a link to its leader": "open servers=3 agents=0 workloads=cas,lock fault/no-tcp-pair+leader+forever",
 		} {
 			t.Run(name, func(t *testing.T) { checkPlan(t, parsePlan(t, plan), runFaultPlan) })
 		}

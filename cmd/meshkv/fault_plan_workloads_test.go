@@ -22,9 +22,9 @@ import (
 const (
 	// maxServed is the most nodes that have clients of the workloads.
 	maxServed = 5
-	// warmUp is how long the workloads run at full pace before the first step, so that every
-	// checker has enough successful operations.
-	warmUp = 3 * time.Second
+	// minWarmUp is how long the workloads run at full pace before the first step, so that every
+	// checker has enough successful operations. A workload may ask for more.
+	minWarmUp = 3 * time.Second
 )
 
 // virtualWorkloads returns the names of the workloads that need no real processes.
@@ -92,6 +92,11 @@ func (r *faultRun) startWorkloads() {
 		if slices.Contains([]operator.Procedure{operator.Replace, operator.ReplaceAll, operator.Rename, operator.Wipe, operator.Revoke}, s.Procedure) {
 			acks = client.AcksQuorum
 		}
+	}
+	warmUp := minWarmUp
+	for _, name := range r.plan.Workloads {
+		w, _ := workload.Find(name)
+		warmUp = max(warmUp, w.WarmUp)
 	}
 	r.pacer.unit = time.Duration(max(len(r.nodes), 10)) * 10 * time.Millisecond // every node applies each write
 	r.pacer.next, r.pacer.since = make(chan struct{}), time.Now().Add(warmUp)

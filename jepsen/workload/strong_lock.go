@@ -3,46 +3,40 @@
 package workload
 
 import (
-	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"os/exec"
-	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/check"
 	"github.com/meshkv/meshkv/jepsen/history"
+	"github.com/meshkv/meshkv/jepsen/lab"
 )
 
 const (
 	lockName      = "resource"
 	lockTTL       = 2 * time.Second
 	holderPause   = lockTTL + 1500*time.Millisecond // how long a holder is paused
+	firstPause    = time.Second                     // after the start of the run
 	pauseInterval = 6 * time.Second
 	lastHold      = "last hold" // operation name: the final acquisition, after all holders have exited
 )
 
 // locks returns a workload that checks mutual exclusion and fencing tokens. Each lock
-// holder is a separate process. Periodically one is paused while it holds the lock,
-// until its lease session has expired, and then continues unaware. The protected
-// resource must reject its writes.
+// holder is a separate process, or in virtual time a goroutine. Periodically one is paused
+// while it holds the lock, until its lease session has expired, and then continues
+// unaware. The protected resource must reject its writes.
 func locks() Workload {
 	return Workload{
-		Name:      "lock",
-		About:     "a lock has one holder at a time, is granted in FIFO order, and its fencing tokens identify the current holder",
-		Strong:    true,
-		Processes: true,
+		Name:   "lock",
+		About:  "a lock has one holder at a time, is granted in FIFO order, and its fencing tokens identify the current holder",
+		Strong: true,
+		WarmUp: firstPause + holderPause,
 		Run: func(ctx context.Context, s *Site) error {
-			return (&lockRun{s: s, offset: monotonic() - s.History.Now(), nextPause: time.Now().Add(time.Second)}).run(ctx)
+			return (&lockRun{s: s, offset: monotonic() - s.History.Now(), nextPause: time.Now().Add(firstPause)}).run(ctx)
 		},
 		Finish: func(ctx context.Context, s *Site) error {
 			ctx, cancel := context.WithTimeout(ctx, finishTimeout)
@@ -64,11 +58,11 @@ func locks() Workload {
 	}
 }
 
-// A lockRun supervises the holder processes and plays the resource that the lock
+// A lockRun supervises the holders and plays the resource that the lock
 // protects.
 type lockRun struct {
 	s      *Site
-	offset time.Duration // the holders' monotonic clock minus the history's clock
+	offset time.Duration // the clock of holder processes minus the history's clock
 	paused sync.WaitGroup
 
 	mu        sync.Mutex // protects the fields below
@@ -78,27 +72,25 @@ type lockRun struct {
 
 // run runs the holders until ctx is done.
 func (w *lockRun) run(ctx context.Context) error {
-	program, err := os.Executable()
-	if err != nil {
-		return err
-	}
 	var wg sync.WaitGroup
 	defer w.paused.Wait()
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	wg.Go(func() { w.pollQueue(ctx) })
-	n := w.s.Clients * len(w.s.Nodes)
+	n := max(w.s.Clients*len(w.s.Nodes), 2) // a paused holder needs a successor
 	errs := make(chan error, n)
 	for i := range n {
-		at := inLab(w.s.Nodes[i%len(w.s.Nodes)])
-		spec, err := json.Marshal(holderSpec{fmt.Sprintf("h%d", i), at.API, at.AccessToken(), w.s.Keyspace, lockName, lockTTL})
-		if err != nil {
-			return err
-		}
-		cmd := exec.Command(program)
-		cmd.Env = append(os.Environ(), holderEnv+"="+string(spec))
-		wg.Go(func() { errs <- w.runHolder(ctx, i, at, cmd) })
+		at := w.s.Nodes[i%len(w.s.Nodes)]
+		h := &holderRecorder{w: w, op: history.Op{Client: i, Node: at.String(), Key: lockName}}
+		wg.Go(func() {
+			defer h.flushGrant()
+			if process, ok := at.(*lab.Node); ok {
+				errs <- h.runProcess(ctx, process)
+			} else {
+				errs <- h.runGoroutine(ctx, at)
+			}
+		})
 	}
 	for range n {
 		if err := <-errs; err != nil {
@@ -108,63 +100,28 @@ func (w *lockRun) run(ctx context.Context) error {
 	return nil
 }
 
-// runHolder runs one holder process, records its events, and answers its writes to the
-// resource.
-func (w *lockRun) runHolder(ctx context.Context, id int, at Node, cmd *exec.Cmd) error {
-	in, err := cmd.StdinPipe()
-	if err != nil {
-		return err
-	}
-	out, write, err := os.Pipe()
-	if err != nil {
-		return err
-	}
-	defer out.Close()
-	var text strings.Builder
-	cmd.Stdout, cmd.Stderr = write, &text
-	p, err := agents.Start(cmd, inLab(at).Namespace.Name)
-	write.Close()
-	if err != nil {
-		return err
-	}
-	defer p.Kill()
-	stop := context.AfterFunc(ctx, func() { in.Close() })
-	defer stop()
-	h := holderRecorder{w: w, op: history.Op{Client: id, Node: at.String(), Key: lockName}}
-	for lines := bufio.NewScanner(out); lines.Scan(); {
-		var r holderEvent
-		if err := json.Unmarshal(lines.Bytes(), &r); err != nil {
-			return fmt.Errorf("holder: %w", err)
-		}
-		r.At -= w.offset
-		if h.handle(ctx, r, p) {
-			io.WriteString(in, "done\n") // fails only if the holder has exited
-		}
-	}
-	h.flushGrant()
-	if err := p.Wait(); err != nil && ctx.Err() == nil {
-		return fmt.Errorf("holder: %w\n%s", err, text.String())
-	}
-	return nil
-}
-
 // A holderRecorder turns the events of one holder into history operations.
 type holderRecorder struct {
 	w         *lockRun
 	op        history.Op
+	pause     func() // pauses the holder for holderPause, without waiting
 	requested time.Duration
 	grant     *check.Grant // the current grant, not yet recorded; nil if none
 }
 
-// handle records an event, and reports whether the holder is waiting for a reply.
-func (h *holderRecorder) handle(ctx context.Context, r holderEvent, p *agents.Process) bool {
+func (h *holderRecorder) name() string { return fmt.Sprint("h", h.op.Client) }
+
+// handle records an event, and applies a write to the resource.
+func (h *holderRecorder) handle(ctx context.Context, r holderEvent) {
 	switch r.Kind {
 	case "call":
 		h.flushGrant()
 		h.requested = r.At
 	case "grant":
 		h.grant = &check.Grant{Claim: r.Claim, Token: r.Token, Requested: h.requested, Granted: r.At, HeldUntil: r.At}
-		h.w.maybePause(ctx, p)
+		if ctx.Err() == nil && h.w.claimPause() {
+			h.pause()
+		}
 	case "write", "late":
 		if r.Kind == "write" {
 			h.grant.HeldUntil = r.At // if a later holder has written since then, the resource rejects this write
@@ -172,11 +129,9 @@ func (h *holderRecorder) handle(ctx context.Context, r holderEvent, p *agents.Pr
 		h.record(check.Resource, check.FencedWrite{Claim: r.Claim, Token: r.Token, Late: r.Kind == "late"}, func() (any, history.Outcome, error) {
 			return h.w.write(r.Token), history.OK, nil
 		})
-		return true
 	case "error":
 		h.record("attempt", r.Claim, func() (any, history.Outcome, error) { return nil, history.Unknown, errors.New(r.Detail) })
 	}
-	return false
 }
 
 // flushGrant records the current grant, if there is one.
@@ -202,23 +157,21 @@ func (w *lockRun) write(token uint64) bool {
 	return token == w.highest
 }
 
-// maybePause pauses a holder for longer than its session TTL, if the next pause is due.
-func (w *lockRun) maybePause(ctx context.Context, p *agents.Process) {
+// claimPause reports whether a pause is due, and if so schedules the next one.
+func (w *lockRun) claimPause() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if time.Now().Before(w.nextPause) || ctx.Err() != nil || p.Signal(syscall.SIGSTOP) != nil {
-		return
+	if time.Now().Before(w.nextPause) {
+		return false
 	}
 	w.nextPause = time.Now().Add(pauseInterval)
-	w.paused.Go(func() {
-		wait.Sleep(context.Background(), holderPause)
-		p.Signal(syscall.SIGCONT)
-	})
+	return true
 }
 
 // pollQueue repeatedly records the lock's holders and waiters, using linearizable
 // reads.
 func (w *lockRun) pollQueue(ctx context.Context) {
+	rng := w.s.Rand(-1)
 	for n := 0; ctx.Err() == nil; n++ {
 		at := w.s.Nodes[n%len(w.s.Nodes)]
 		attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
@@ -238,6 +191,7 @@ func (w *lockRun) pollQueue(ctx context.Context) {
 		})
 		cancel()
 		wait.Sleep(ctx, 50*time.Millisecond)
+		w.s.Pause(ctx, rng)
 	}
 }
 

@@ -31,7 +31,7 @@ type Workload struct {
 	Etcd   bool   // the clients use the etcd API
 	Consul bool   // the clients use the Consul API
 	Redis  bool   // the clients use the Redis protocol
-	// Processes is set if the workload starts processes, or depends on those of the nodes.
+	// Processes is set if the workload depends on the processes of the nodes.
 	Processes bool
 	// Run runs the clients until ctx is done. Operations in flight at that time are
 	// allowed to complete. An error is a failure of the harness, not an anomaly.
@@ -43,15 +43,18 @@ type Workload struct {
 	Check func(ops []history.Op) check.Verdict
 	// RequiredFault names a kind of fault without which Check cannot decide, or is empty. A suite adds it to every run.
 	RequiredFault string
+	// WarmUp is how long Run needs without faults for Check to decide, if a few operations are not enough.
+	WarmUp time.Duration
 }
 
 // NeedsLab reports whether the workload runs only on the real processes of package lab.
 func (w Workload) NeedsLab() bool { return w.Processes || w.Etcd || w.Consul || w.Redis }
 
-// All returns every workload.
+// All returns every workload. Add new ones at the end, so that the seeds of fault plans keep
+// their clusters and steps.
 func All() []Workload {
 	return append(eventual(),
-		cas(), etcdRegisters(), consulRegisters(), consulLocks(), consulFailover(), redisStrong(), appends(), locks(), elections(), sessions(), bank(), strongSet(), strongWatch(), isolation(), replicas(), subnets(),
+		cas(), etcdRegisters(), consulRegisters(), consulLocks(), consulFailover(), redisStrong(), appends(), elections(), sessions(), bank(), strongSet(), strongWatch(), isolation(), replicas(), subnets(), locks(),
 	)
 }
 
