@@ -196,7 +196,7 @@ func (r *faultRun) checkHistories(t *testing.T) *operator.Violation {
 			}
 			return operator.Violationf(operator.Anomaly, "%s has %d anomalies; the first is %v", j.Name, len(v.Anomalies), v.Anomalies[0])
 		case check.Unknown:
-			return operator.Violationf(operator.Anomaly, "%s is inconclusive: %s", j.Name, v.Undecided[0])
+			return operator.Violationf(operator.Inconclusive, "%s: %s", j.Name, v.Undecided[0])
 		default:
 			r.notef("%s: %d operations; %q", j.Name, len(ops), v.Notes)
 		}

@@ -19,6 +19,7 @@ const (
 	UselessAdvice Rule = "a suggested command does not clear its warning"
 	Stuck         Rule = "a documented procedure does not work"
 	Anomaly       Rule = "a workload's checker does not pass"
+	Inconclusive  Rule = "a workload's checker cannot decide"
 	Diverged      Rule = "replicas do not converge"
 	FalseFailure  Rule = "a healthy node is declared failed"
 	NotLive       Rule = "a healthy core does not work"
