@@ -6,11 +6,28 @@ import (
 	"time"
 )
 
+const (
+	// A summary or a round trip that seems to take between minQueueing and maxQueueing
+	// may have waited in a queue.
+	minQueueing = time.Second
+	maxQueueing = 30 * time.Second
+	// maxClockJitter is how much two samples of the same clock offset may differ.
+	maxClockJitter = 200 * time.Millisecond
+)
+
 // updateClockOffset estimates how far the peer's clock is ahead of ours. wallMs is the
 // time that the peer reported, in Unix milliseconds.
+//
+// A summary that has waited in a queue makes the peer's clock seem behind. Unlike a clock
+// offset, that delay varies, so such a sample counts only if it repeats the previous one.
 func (l *link) updateClockOffset(wallMs uint64, nowNs int64) {
 	wallMs = min(wallMs, math.MaxInt64/uint64(time.Millisecond))
-	l.clockOffset = time.Duration(wallMs)*time.Millisecond - time.Duration(nowNs) + l.rtt/2
+	sample := time.Duration(wallMs)*time.Millisecond - time.Duration(nowNs) + l.rtt/2
+	queued := l.rtt > minQueueing || sample < -minQueueing && (sample-l.clockSample).Abs() > maxClockJitter
+	if !queued || sample.Abs() > maxQueueing {
+		l.clockOffset = sample
+	}
+	l.clockSample = sample
 }
 
 // minNeighbors is the number of peer clocks needed to conclude that the local clock is

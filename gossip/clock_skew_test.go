@@ -57,6 +57,28 @@ func TestClockOffsetOfPeer(t *testing.T) {
 	}
 }
 
+// Summaries that arrive late are not mistaken for a clock offset.
+func TestClockOffsetIgnoresQueueing(t *testing.T) {
+	const ms = time.Millisecond
+	var l link
+	for i, step := range []struct{ offset, delay, rtt, want time.Duration }{
+		{delay: 4600 * ms},
+		{delay: 3100 * ms},
+		{rtt: 8000 * ms}, // the smoothed round-trip time lags behind
+		{offset: -4000 * ms},
+		{offset: -4000 * ms, delay: 10 * ms, rtt: 20 * ms, want: -4000 * ms},
+		{offset: -4000 * ms, delay: 5000 * ms, want: -4000 * ms},
+		{want: 0},
+		{offset: -time.Hour, want: -time.Hour},
+	} {
+		l.rtt = step.rtt
+		l.updateClockOffset(uint64(start.Add(step.offset).UnixMilli()), start.Add(step.delay).UnixNano())
+		if l.clockOffset != step.want {
+			t.Errorf("step %d: offset %v, want %v", i, l.clockOffset, step.want)
+		}
+	}
+}
+
 // Timers keep running after the wall clock is set back by an hour.
 func TestTimersSurviveClockStepBack(t *testing.T) {
 	a, b, c := newReplicator("a", 1, Limits{}), newReplicator("b", 2, Limits{}), newReplicator("c", 3, Limits{})

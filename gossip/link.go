@@ -85,7 +85,8 @@ type link struct {
 	merged      bool // this replica has received everything that the peer had at some time on this link
 	deletesHeld bool // the circuit breaker held back the deletes of the last anti-entropy round
 
-	clockOffset time.Duration // how far the peer's clock was ahead of ours at its last summary
+	clockOffset time.Duration // how far the peer's clock is ahead of ours; see updateClockOffset
+	clockSample time.Duration // the offset that the peer's last summary suggested
 
 	// Anti-entropy rounds.
 	behind       bool   // queued ops were dropped, and no round has started since
