@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -17,7 +18,8 @@ import (
 
 const (
 	// suspectAfter is how long a member must stay suspect before Check blames the
-	// network. A member that has crashed is declared failed sooner.
+	// network. A member that has crashed is declared failed sooner. Like SWIM's suspicion
+	// timeout, the period grows with log10 of the cluster's size above ten members.
 	suspectAfter = 8 * time.Second
 	// clearAfter is how long a linked member must stay free of suspicion before
 	// Check forgets its earlier suspicion. The delay is needed because an unreachable
@@ -72,7 +74,7 @@ func (r *Reachability) Check(ctx context.Context, now time.Time) {
 		return
 	}
 	members := r.mesh.Members() // unlike the snapshot, it has the round-trip times
-	unresponsive := union(r.suspicions.update(now, members), silent)
+	unresponsive := union(r.withoutCrashed(r.suspicions.update(now, members)), silent)
 
 	// An MTU problem also makes a member look unreachable. Remove such members from the
 	// other lists, so that they do not get a misleading firewall warning too.
@@ -108,6 +110,16 @@ func (r *Reachability) Check(ctx context.Context, now time.Time) {
 	r.mu.Lock()
 	r.warnings = all
 	r.mu.Unlock()
+}
+
+// withoutCrashed removes the suspects that have no link and that SWIM has declared failed.
+// A node that is overloaded or has just started lists such members as suspect for a while.
+func (r *Reachability) withoutCrashed(suspects []string) []string {
+	alive := r.mesh.Unreliable()
+	return slices.DeleteFunc(suspects, func(name string) bool {
+		m, _ := r.mesh.Member(name)
+		return m.RTT == 0 && !slices.Contains(alive, name)
+	})
 }
 
 // pollPeers fetches the member lists of up to maxPolledPeers linked peers.
@@ -156,7 +168,7 @@ type suspicion struct {
 }
 
 // update records the current state of the members, and returns the sorted names of those
-// that have been suspect for at least suspectAfter.
+// that have been suspect for too long; see suspectAfter.
 func (s suspicions) update(now time.Time, members []mesh.Member) (names []string) {
 	listed := make(map[string]bool)
 	for _, m := range members {
@@ -173,11 +185,12 @@ func (s suspicions) update(now time.Time, members []mesh.Member) (names []string
 			delete(s, m.Name)
 		}
 	}
+	minPeriod := time.Duration(float64(suspectAfter) * max(1, math.Log10(float64(len(members)))))
 	for name, period := range s {
 		switch {
 		case now.Sub(period.last) >= clearAfter || !listed[name]:
 			delete(s, name)
-		case period.last.Sub(period.first) >= suspectAfter:
+		case period.last.Sub(period.first) >= minPeriod:
 			names = append(names, name)
 		}
 	}

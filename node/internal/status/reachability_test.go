@@ -151,3 +151,15 @@ func TestSuspicions(t *testing.T) {
 		t.Errorf("after the member was reaped: got %v", got)
 	}
 }
+
+// Among 1,000 members, SWIM takes over 10 s to declare a crashed member failed.
+func TestSuspicionsInLargeCluster(t *testing.T) {
+	members := make([]mesh.Member, 1000)
+	members[0] = newMember("s2", "10.0.0.2:7950", mesh.StatusSuspect, false)
+	tracker, start := make(suspicions), time.Unix(1_000_000, 0)
+	for after := time.Duration(0); after < time.Minute; after += 15 * time.Second {
+		if got := tracker.update(start.Add(after), members); (len(got) > 0) != (after > 15*time.Second) {
+			t.Errorf("after %v: got %v", after, got)
+		}
+	}
+}
