@@ -3,7 +3,6 @@ package keyspace
 import (
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
@@ -30,8 +29,25 @@ type ownEphemerals struct {
 	cells   shrink.Map[crdt.Dot, *crdt.Cell] // cells that are still live
 	removed []removedCell                    // cells recently removed by other nodes, oldest first
 	// restorable holds the cells of removed that this node has not overwritten or deleted
-	// since, by key and path.
-	restorable map[string]map[string]*crdt.Cell
+	// since, by parent and path. Each cell is listed under all of its parents, so that a
+	// change to one field of a large map need not visit the other fields.
+	restorable map[parent]map[string]*crdt.Cell
+}
+
+// A parent is a key, or a map field that has nested fields. path is empty for a key.
+type parent struct{ key, path string }
+
+// parentsOf returns the key of c, and the map fields in which c is nested.
+func parentsOf(c *crdt.Cell) []parent {
+	parents := []parent{{key: c.Key}}
+	if c.Kind == crdt.KindMap {
+		fields := crdt.FieldsOf(c.Path)
+		for n := 1; n < len(fields); n++ {
+			path, _ := crdt.FieldPath(fields[:n]...) // a prefix of a valid path is valid
+			parents = append(parents, parent{c.Key, path})
+		}
+	}
+	return parents
 }
 
 type removedCell struct {
@@ -49,7 +65,7 @@ func (r *ownEphemerals) add(c *crdt.Cell) {
 
 // remove records that c is no longer live. A removal by this node is final. After a
 // removal by another node, c is remembered, because that node may have
-// garbage-collected it by mistake.
+// wrongly garbage-collected it.
 func (r *ownEphemerals) remove(c *crdt.Cell, local bool, nowMs int64) {
 	if !c.Ephemeral() || !r.cells.Has(c.Dot) {
 		return
@@ -59,41 +75,53 @@ func (r *ownEphemerals) remove(c *crdt.Cell, local bool, nowMs int64) {
 		return
 	}
 	if r.restorable == nil {
-		r.restorable = make(map[string]map[string]*crdt.Cell)
+		r.restorable = make(map[parent]map[string]*crdt.Cell)
 	}
-	if r.restorable[c.Key] == nil {
-		r.restorable[c.Key] = make(map[string]*crdt.Cell)
+	r.forget(c.Key, c.Path)
+	r.removed = append(r.removed, removedCell{nowMs, c})
+	for _, p := range parentsOf(c) {
+		if r.restorable[p] == nil {
+			r.restorable[p] = make(map[string]*crdt.Cell)
+		}
+		r.restorable[p][c.Path] = c
 	}
-	r.removed, r.restorable[c.Key][c.Path] = append(r.removed, removedCell{nowMs, c}), c
 }
 
 // noteChange records a change that this node has made. A delete must be recorded although it
 // finds nothing to remove, or Renew would restore the value.
 func (r *ownEphemerals) noteChange(c *client.Change) {
-	if r.restorable[c.Key] == nil {
+	if r.restorable[parent{key: c.Key}] == nil {
 		return
 	}
 	switch c.Verb {
 	case client.VerbDelete:
-		delete(r.restorable, c.Key)
+		r.forgetUnder(parent{key: c.Key})
 	case client.VerbSetRemove:
 		r.forget(c.Key, c.Path[0])
 	case client.VerbMapPut, client.VerbMapRemove: // both remove the nested fields
 		field, _ := crdt.FieldPath(c.Path...) // the update has validated the path
-		for path := range r.restorable[c.Key] {
-			if strings.HasPrefix(path, field) {
-				r.forget(c.Key, path)
-			}
-		}
+		r.forget(c.Key, field)
+		r.forgetUnder(parent{c.Key, field})
 	}
 }
 
 // forget keeps the removed cell at key and path, if any, from being restored.
 func (r *ownEphemerals) forget(key, path string) {
-	if paths := r.restorable[key]; paths != nil {
-		if delete(paths, path); len(paths) == 0 {
-			delete(r.restorable, key)
+	c := r.restorable[parent{key: key}][path]
+	if c == nil {
+		return
+	}
+	for _, p := range parentsOf(c) {
+		if delete(r.restorable[p], path); len(r.restorable[p]) == 0 {
+			delete(r.restorable, p)
 		}
+	}
+}
+
+// forgetUnder keeps all removed cells under p from being restored.
+func (r *ownEphemerals) forgetUnder(p parent) {
+	for path := range r.restorable[p] {
+		r.forget(p.key, path)
 	}
 }
 
@@ -101,7 +129,7 @@ func (r *ownEphemerals) forget(key, path string) {
 func (r *ownEphemerals) tick(nowMs int64) {
 	n := 0
 	for n < len(r.removed) && nowMs-r.removed[n].at >= keepRemovedMs {
-		if c := r.removed[n].cell; r.restorable[c.Key][c.Path] == c {
+		if c := r.removed[n].cell; r.restorable[parent{key: c.Key}][c.Path] == c {
 			r.forget(c.Key, c.Path)
 		}
 		n++
@@ -130,8 +158,10 @@ func (r *ownEphemerals) nextDue() (ms int64, ok bool) {
 func (r *ownEphemerals) take(includeRemoved bool) []*crdt.Cell {
 	out := slices.Collect(r.cells.Values())
 	if includeRemoved {
-		for _, paths := range r.restorable {
-			out = slices.AppendSeq(out, maps.Values(paths))
+		for p, cells := range r.restorable {
+			if p.path == "" {
+				out = slices.AppendSeq(out, maps.Values(cells))
+			}
 		}
 	}
 	*r = ownEphemerals{}

@@ -103,7 +103,7 @@ func (p *pair) check(when string, want map[string]string) {
 	}
 }
 
-// A mistaken garbage collection may arrive before this keyspace learns that the
+// A premature garbage collection may arrive before this keyspace learns that the
 // incarnation was closed. The cell is restored if another keyspace reports CauseClosed.
 // With any other cause the removal was a real delete, and it stands.
 func TestRenewRestoresOnlyWhenClosed(t *testing.T) {
@@ -124,7 +124,7 @@ func TestRenewRestoresOnlyWhenClosed(t *testing.T) {
 	})
 }
 
-// A key that its owner deletes after a mistaken garbage collection is not restored.
+// A key that its owner deletes after a premature garbage collection is not restored.
 func TestRenewKeepsOwnDeletes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, ephemeral := newPair(t), &client.PutOptions{Ephemeral: true}
@@ -146,7 +146,7 @@ func TestRenewKeepsOwnDeletes(t *testing.T) {
 	})
 }
 
-// Any later change by the owner takes precedence over a value that was collected by mistake, and
+// Any later change by the owner takes precedence over a value that was wrongly collected, and
 // so does a value from another node that the restored one would hide.
 func TestRenewKeepsLaterChanges(t *testing.T) {
 	register := client.Change{Verb: client.VerbPut, Value: []byte("old")}
@@ -247,7 +247,7 @@ func TestCause(t *testing.T) {
 	})
 }
 
-// After its incarnation was closed by mistake, a node restores its ephemeral cells
+// After its incarnation was wrongly closed, a node restores its ephemeral cells
 // under a new one, whether or not they had already been garbage-collected. Keys that
 // were deleted or overwritten by another node are not restored, and no cell of the old
 // incarnation remains.
