@@ -17,7 +17,7 @@ const (
 	maxDebounce = 2 * time.Second
 	// A timer that fires late shows that the machine is short of CPU time, so
 	// recomputing should wait longer. The delay is then at least overloadFactor times
-	// the timer's lateness, up to maxOverloadDelay.
+	// the timer's lag, up to maxOverloadDelay.
 	overloadFactor   = 10
 	maxOverloadDelay = 5 * time.Second
 )
