@@ -246,6 +246,9 @@ func (r *roster) updateMember(now time.Time, m Member) {
 	if m.Status == StatusFailed && r.distrustsFailures(now) && (rec.link == nil || rec.link.peer.inc <= m.Inc) {
 		rec.suspectUntil = now.Add(maxFailureDelay)
 	}
+	if m.Inc != before.Inc { // the old process's links may have hung because its machine lost power
+		rec.stalled = false
+	}
 	if m.Status != StatusAlive || m.Inc != before.Inc || before.Status != StatusAlive {
 		rec.fails, rec.suspect = 0, false
 		rec.linklessSince, rec.full = time.Time{}, false

@@ -59,8 +59,9 @@ func (s stalls) persistent(now time.Time) (peers []string) {
 func (m *Mesh) noteStall(peer string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if rec := m.roster.records[peer]; rec != nil && rec.member.Status == StatusAlive && !m.roster.overloaded {
-		m.stalls.note(time.Now(), peer)
+	now := time.Now()
+	if rec := m.roster.records[peer]; rec != nil && rec.member.Status == StatusAlive && !m.roster.suspendsProbes(now) {
+		m.stalls.note(now, peer)
 		rec.stalled, m.roster.active.stale = true, true
 	} else {
 		delete(m.stalls, peer)
