@@ -195,6 +195,28 @@ func TestGatewaysAfterAnOutage(t *testing.T) {
 	})
 }
 
+// A node replaces its only gateway promptly, however far its searches have backed off.
+func TestDeadGatewayIsReplaced(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		nodes := c.form(6, nil)
+		c.restrict("out", nameOf(0))
+		out := c.start("out", incNow(9), nil, nodes[0].Addr())
+		out.until("the longest backoff", 2*time.Minute, func() bool {
+			out.Mesh.mu.Lock()
+			defer out.Mesh.mu.Unlock()
+			return time.Until(out.roster.search.next) > waitTimeout
+		})
+		c.restrict("out", nameOf(0), nameOf(1))
+		nodes[0].kill()
+		nodes[2].until("the new gateway", waitTimeout/2, func() bool {
+			m, _ := nodes[2].Member("out")
+			return slices.Equal(m.Via, []string{nameOf(1)})
+		})
+	})
+}
+
 // A gateway serves only members, and connects them only to members.
 func TestGatewayIsNoOpenRelay(t *testing.T) {
 	t.Parallel()

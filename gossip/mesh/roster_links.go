@@ -143,6 +143,9 @@ func (r *roster) linkDown(now time.Time, name string) {
 	}
 	rec.link = nil
 	r.links--
+	if r.isGateway(name) { // look for a replacement now, not after the backoff
+		r.search.next, r.search.interval = now, 0
+	}
 	if rec.member.Status == StatusUnknown {
 		r.delete(rec)
 		return
