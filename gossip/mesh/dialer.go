@@ -524,6 +524,7 @@ func (m *Mesh) controlFrameHandler(l *Link) func(kind byte, payload []byte) erro
 				m.passPacket(payload)
 			} else {
 				m.transport.handlePacket(payload, from, time.Now())
+				m.passOnUpdate(payload)
 			}
 			return nil
 		case frameDialBack:

@@ -13,8 +13,9 @@ import (
 
 // SWIM assumes that every member reaches most others. A member that does not will
 // suspect healthy members, miss their refutations, and declare them dead. This file has
-// two defenses: indirectPingOverLink keeps such a member from raising the suspicion,
-// and deathFilter keeps the others from believing its report.
+// three defenses: indirectPingOverLink keeps such a member from raising the suspicion,
+// floodUpdates delivers the suspicion and its refutation, and deathFilter keeps the
+// others from believing a premature report.
 
 // indirectPingOverLink sends a copy of the indirect ping in packet b to one linked
 // peer, once per probe. memberlist picks its intermediaries at random, so this node may
@@ -39,6 +40,58 @@ func (m *Mesh) indirectPingOverLink(b []byte) {
 	}
 	if len(usable) > 0 {
 		usable[rand.IntN(len(usable))].enqueue(framePacket, bytes.Clone(b)) // best effort, like any datagram
+	}
+}
+
+// floodUpdates sends the membership updates in outgoing packet b over all links too, if
+// the cluster is small. There, memberlist sends an update only a few times. If those
+// packets go to members that the sender does not reach, or that already have the update,
+// a refutation is lost, and its member is declared dead.
+//
+// Flooding does not wait for signs of a bad network, because the one member that connects
+// two sites reaches everybody, and sees none.
+func (m *Mesh) floodUpdates(b []byte) {
+	if m.large.Load() {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	eachMessage(b, func(message []byte) {
+		if !isUpdate(message[0]) || m.flooded.checkAndAdd(message, time.Now()) {
+			return
+		}
+		message = bytes.Clone(message)
+		for _, l := range m.byName {
+			if l.Peer.Level >= levelRelays {
+				l.enqueue(framePacket, message) // best effort, like any datagram
+			}
+		}
+	})
+}
+
+// passOnUpdate floods packet b, which has arrived on a link, if it is a new alive or suspect
+// message. memberlist would usually pass the message on too. But its queue (as of version
+// 0.7.0) reuses IDs, so a message can overwrite an unsent one of the same size.
+func (m *Mesh) passOnUpdate(b []byte) {
+	var update suspectMessage // an alive message has the fields Incarnation and Node too
+	if m.large.Load() || len(b) == 0 || b[0] != aliveMessageType && b[0] != suspectMessageType || msgpack.Unmarshal(b[1:], &update) != nil {
+		return
+	}
+	// SWIM orders a member's updates by incarnation, and a suspicion after the alive
+	// message. Only an update of a higher rank is passed on, so none circulates.
+	rank := 2 * uint64(update.Incarnation)
+	if b[0] == suspectMessageType {
+		rank++
+	}
+	m.mu.Lock()
+	rec := m.roster.records[update.Node]
+	isNew := rec != nil && rank > rec.passedOnRank
+	if isNew {
+		rec.passedOnRank = rank
+	}
+	m.mu.Unlock()
+	if isNew {
+		m.floodUpdates(b)
 	}
 }
 

@@ -140,3 +140,42 @@ func TestIndirectPingOverLink(t *testing.T) {
 		}
 	})
 }
+
+// In a small cluster, a suspicion and its refutation arrive even if all gossip packets are
+// lost, as most are between sites whose nodes have not found their gateways yet.
+func TestRefutationArrivesOverLinks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		a, _, _ := c.startTrio(nil)
+		time.Sleep(waitTimeout)
+		c.net.Block(testnet.Route{Traffic: testnet.Packets})
+		a.update(func() { a.events = nil })
+		for i := range uint32(5) { // a push/pull may deliver one of the refutations
+			a.inject(suspectMessageType, suspectMessage{Incarnation: 100 * (i + 1), Node: "d", From: "a"})
+			time.Sleep(5 * time.Second)
+		}
+		a.update(func() {
+			if len(a.events) > 0 {
+				t.Errorf("the members have changed: %v", a.events)
+			}
+		})
+	})
+}
+
+// An update that arrives on a link is passed on once, without memberlist's help.
+func TestUpdateIsPassedOnOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLink(nil, Member{Name: "b", Level: levelRelays}, Timings{})
+		m := &Mesh{roster: testRoster("m", 5), byName: map[string]*Link{"b": l}, flooded: newDedupFilter()}
+		m.roster.updateMember(epoch, member("a", 1, StatusAlive))
+		for _, incarnation := range []uint32{2, 2, 1, 3} {
+			m.passOnUpdate(memberlistMessage(aliveMessageType, aliveMessage{Node: "a", Incarnation: incarnation}))
+			m.passOnUpdate(memberlistMessage(suspectMessageType, suspectMessage{Node: "a", Incarnation: incarnation}))
+			time.Sleep(2 * dedupWindow)
+		}
+		if len(l.queue) != 4 {
+			t.Errorf("passed on %d messages, want two each for the incarnations 2 and 3", len(l.queue))
+		}
+	})
+}

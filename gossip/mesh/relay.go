@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"bytes"
 	"slices"
 	"strconv"
 	"strings"
@@ -210,36 +209,9 @@ func (m *Mesh) chooseRelays(now time.Time) {
 	m.me.Partial = partial
 	m.cfg.Logger.Info("updated the relays: the nodes that forward traffic to this node because it cannot be dialed directly", "peers", strings.Join(relays, " "), "gateways", partial)
 	m.updateTags()
-	if len(relays) > 0 && !m.large.Load() { // catch up on the gossip that did not reach this node; see floodUpdates
+	if len(relays) > 0 && !m.large.Load() { // catch up on the gossip that did not reach this node
 		m.requestJoin(m.byName[relays[0]].Peer.Addr)
 	}
-}
-
-// floodUpdates sends the membership updates in outgoing packet b over all links too, if
-// the cluster is small and has a member with relays. In a small cluster, memberlist sends
-// an update only a few times. If most of those packets go to members that the sender does
-// not reach, a refutation is lost, and its member is declared dead.
-func (m *Mesh) floodUpdates(b []byte) {
-	if m.large.Load() {
-		return
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	hasRelays := func(rec *record) bool { return rec.member.Status == StatusAlive && len(rec.member.relays) > 0 }
-	if len(m.nat.relays) == 0 && !slices.ContainsFunc(m.roster.order, hasRelays) {
-		return
-	}
-	eachMessage(b, func(message []byte) {
-		if !isUpdate(message[0]) || m.flooded.checkAndAdd(message, time.Now()) {
-			return
-		}
-		message = bytes.Clone(message)
-		for _, l := range m.byName {
-			if l.Peer.Level >= levelRelays {
-				m.transport.tunnel(l, message)
-			}
-		}
-	})
 }
 
 // relayCandidates returns the live, dialable members in records that support relaying.

@@ -117,6 +117,8 @@ type record struct {
 	reached        bool   // this process has had a link to the member that was not relayed
 	verified       claim  // the process that last answered at the member's address; see connectMember
 
+	passedOnRank uint64 // the rank of the member's newest update that passOnUpdate has flooded
+
 	// futureInc holds the member's incarnation while its timestamp is too far in the
 	// future to be accepted. member.Inc is 0 in the meantime.
 	futureInc uint64
