@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/overlay"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
@@ -176,6 +177,39 @@ func TestUpdateIsPassedOnOnce(t *testing.T) {
 		}
 		if len(l.queue) != 4 {
 			t.Errorf("passed on %d messages, want two each for the incarnations 2 and 3", len(l.queue))
+		}
+	})
+}
+
+// Flooded updates stop circulating: after a burst of suspicions and refutations in a full
+// mesh, the traffic returns to its idle level.
+func TestFloodingSubsides(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		nodes := make([]*node, overlay.MaxComplete)
+		for i := range nodes { // unlike form, this links every pair
+			nodes[i] = c.startAt(i, incNow(i), meshPort, nil, c.seeds()...)
+		}
+		time.Sleep(waitTimeout)
+		sentDuring := func(d time.Duration) uint64 {
+			before := c.net.Sent()
+			time.Sleep(d)
+			return c.net.Sent() - before
+		}
+		const window = 15 * time.Second // one push/pull for each node
+		idle := sentDuring(window)
+		for i, n := range nodes {
+			n.inject(suspectMessageType, suspectMessage{Incarnation: 1 << 31, Node: nameOf((i + 1) % len(nodes)), From: nameOf(i)})
+		}
+		burst := sentDuring(window)
+		after := sentDuring(window)
+		t.Logf("bytes per node: %d idle, %d in the burst, %d afterwards", idle/overlay.MaxComplete, burst/overlay.MaxComplete, after/overlay.MaxComplete)
+		if burst < 2*idle || after > idle+idle/4 {
+			t.Error("want a burst, and then idle traffic")
+		}
+		if count := failures(nodes); count > 0 {
+			t.Errorf("%d reports that a healthy node has failed", count)
 		}
 	})
 }
