@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"runtime"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/bench/internal/measure"
@@ -42,20 +42,27 @@ func (c *cluster) start(ctx context.Context) error {
 	return nil
 }
 
-// settle waits until all agents are ready and their CPU use has dropped below -calm. It
-// polls at a fixed, low rate, because the polls compete with the agents for the CPUs.
+// settle waits until all agents are ready and their CPU use has dropped below -calm.
 func (c *cluster) settle(ctx context.Context) error {
 	probing, cancel := context.WithTimeout(ctx, c.limit)
 	defer cancel()
-	ready := make(map[*agents.Agent]float64) // seconds from its own start
-	for len(ready) < len(c.agents) && wait.Sleep(probing, 100*time.Millisecond) == nil {
-		for i, a := range c.agents {
-			if ready[a] == 0 && a.Ready(probing) == nil {
-				ready[a] = time.Since(c.starts[i]).Seconds()
+	// A starved agent takes a second to answer, so the agents are polled concurrently. The polls
+	// compete with them for the CPUs, so their total rate is limited.
+	interval := max(100*time.Millisecond, time.Duration(len(c.agents))*10*time.Millisecond)
+	ready := make([]float64, len(c.agents)) // seconds from its own start
+	var polls sync.WaitGroup
+	for i, a := range c.agents {
+		polls.Go(func() {
+			for a.Ready(probing) != nil {
+				if wait.Sleep(probing, interval) != nil {
+					return
+				}
 			}
-		}
+			ready[i] = time.Since(c.starts[i]).Seconds()
+		})
 	}
-	if each := slices.Collect(maps.Values(ready)); len(each) == len(c.agents) {
+	polls.Wait()
+	if each := slices.DeleteFunc(ready, func(s float64) bool { return s == 0 }); len(each) == len(c.agents) {
 		fmt.Printf("ready     all %d after %.1f s; an agent after its own start: median %.2f s, last %.2f s\n",
 			len(each), time.Since(c.started).Seconds(), measure.Median(each), slices.Max(each))
 	} else {
