@@ -43,15 +43,20 @@ func (m *Mesh) indirectPingOverLink(b []byte) {
 	}
 }
 
-// floodUpdates sends the membership updates in outgoing packet b over all links too, if
-// the cluster is small. There, memberlist sends an update only a few times. If those
-// packets go to members that the sender does not reach, or that already have the update,
-// a refutation is lost, and its member is declared dead.
+// floodPeriod is how long a node in a large cluster floods updates after it has received a
+// suspicion.
+const floodPeriod = 10 * time.Second
+
+// floodUpdates sends the membership updates in outgoing packet b over all links too.
+// memberlist sends an update only a few times. If those packets go to members that the
+// sender does not reach, or that already have the update, a refutation is lost, and its
+// member is declared dead.
 //
-// Flooding does not wait for signs of a bad network, because the one member that connects
-// two sites reaches everybody, and sees none.
+// In a small cluster, flooding does not wait for signs of a bad network, because the one
+// member that connects two sites reaches everybody, and sees none. In a large one, it would
+// add to the cost of every join, so it starts with a suspicion, and pauses in an overload.
 func (m *Mesh) floodUpdates(b []byte) {
-	if m.large.Load() {
+	if m.large.Load() && (m.ShedsLoad() || time.Since(m.transport.deaths.lastReport()) > floodPeriod) {
 		return
 	}
 	m.mu.Lock()
@@ -70,8 +75,8 @@ func (m *Mesh) floodUpdates(b []byte) {
 }
 
 // passOnUpdate floods packet b, which has arrived on a link, if it is a new alive or suspect
-// message. memberlist would usually pass the message on too. But its queue (as of version
-// 0.7.0) reuses IDs, so a message can overwrite an unsent one of the same size.
+// message and the cluster is small. memberlist would usually pass the message on too. But its
+// queue (as of version 0.7.0) reuses IDs, so a message can overwrite an unsent one of the same size.
 func (m *Mesh) passOnUpdate(b []byte) {
 	var update suspectMessage // an alive message has the fields Incarnation and Node too
 	if m.large.Load() || len(b) == 0 || b[0] != aliveMessageType && b[0] != suspectMessageType || msgpack.Unmarshal(b[1:], &update) != nil {
@@ -111,8 +116,16 @@ const maxSuspicions = 4096
 type deathFilter struct {
 	refutationPeriod time.Duration
 
-	mu         sync.Mutex           // protects the map below
+	mu         sync.Mutex           // protects the fields below
 	suspicions map[uint64]suspected // by memberID
+	reported   time.Time            // see lastReport
+}
+
+// lastReport returns when the latest suspicion or report of a death arrived.
+func (f *deathFilter) lastReport() time.Time {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.reported
 }
 
 // suspected records when the first suspicion of a SWIM incarnation arrived.
@@ -148,6 +161,7 @@ func (f *deathFilter) filterMessage(b []byte, now time.Time) bool {
 	id := memberID(report.Node)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.reported = now
 	s, known := f.suspicions[id]
 	if !known || s.incarnation < report.Incarnation {
 		if f.suspicions == nil || !known && len(f.suspicions) >= maxSuspicions {

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"net"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -161,6 +162,30 @@ func TestRefutationArrivesOverLinks(t *testing.T) {
 				t.Errorf("the members have changed: %v", a.events)
 			}
 		})
+	})
+}
+
+// The same holds in a large cluster, whose nodes flood updates only after a suspicion.
+func TestRefutationArrivesOverLinksInLargeCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		nodes := c.formSettled(overlay.MaxComplete + 4)
+		c.net.Block(testnet.Route{Traffic: testnet.Packets})
+		for i, n := range nodes[:5] { // a push/pull may deliver one of the refutations
+			suspicion := suspectMessage{Incarnation: 1 << 31, Node: nameOf(10 + i), From: nameOf(i)}
+			n.transport.handlePacket(memberlistMessage(suspectMessageType, suspicion), &net.UDPAddr{}, time.Now())
+		}
+		time.Sleep(3 * time.Second)
+		for _, n := range nodes[10:15] {
+			if n.Stats().Refutations == 0 {
+				t.Errorf("the suspicion did not reach %s", n.self.name)
+			}
+		}
+		time.Sleep(30 * time.Second)
+		if count := failures(nodes); count > 0 {
+			t.Errorf("%d reports that a healthy node has failed", count)
+		}
 	})
 }
 
