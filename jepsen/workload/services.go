@@ -111,8 +111,9 @@ func services() Workload {
 }
 
 // catalogSettles is how long the catalog may differ from the registrations after the
-// faults. It exceeds the 5 s for which a restarted node keeps its previous records.
-const catalogSettles = 6 * time.Second
+// faults. It exceeds the 10 s for which the records of a node stay critical if it
+// returns under a new incarnation.
+const catalogSettles = 11 * time.Second
 
 // changeService registers an instance if it is new, deregisters it if status is empty,
 // and otherwise updates its check.
