@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
@@ -20,6 +21,10 @@ const heldKeys, heldService = "held/", "held"
 
 // maxHolds is the most holds that a client has at a time.
 const maxHolds = 3
+
+// holdsSettle is how long released entries may stay listed after the faults. It exceeds
+// the 5 s for which a restarted node keeps its previous records.
+const holdsSettle = 6 * time.Second
 
 // An openHold is a hold that its client has not closed.
 type openHold struct {
@@ -62,7 +67,7 @@ func holds() Workload {
 					}
 				}
 			}
-			wait.Sleep(ctx, catalogSettles)
+			wait.Sleep(ctx, holdsSettle)
 			s.EachNode(ctx, func(ctx context.Context, at Node) {
 				s.listKeys(ctx, at, heldKeys)
 				s.listHeldInstances(ctx, at)
