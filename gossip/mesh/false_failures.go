@@ -44,7 +44,7 @@ func (m *Mesh) indirectPingOverLink(b []byte) {
 }
 
 // floodPeriod is how long a node in a large cluster floods updates after it has received a
-// suspicion.
+// suspicion or a report of a death.
 const floodPeriod = 10 * time.Second
 
 // floodUpdates sends the membership updates in outgoing packet b over all links too.
