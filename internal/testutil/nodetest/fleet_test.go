@@ -46,6 +46,9 @@ func TestFleet(t *testing.T) {
 	}
 	small, large := runFleet(t, 100), runFleet(t, size)
 	t.Logf("an idle node takes %.2f times as much CPU time among %d nodes as among 100", large/small, size)
+	if large > 2*small {
+		t.Error("want at most twice as much")
+	}
 }
 
 // memoryBudget returns the bytes that a fleet may take: 12 GiB for 1,000 nodes.
