@@ -4,10 +4,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"runtime"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -74,17 +76,28 @@ func (r *faultRun) checkCore(core []*managedNode) {
 	})
 }
 
-// atEach repeats an action at each node until it succeeds. All nodes share coreTimeout.
+// atEach repeats an action at each node until it has succeeded at all of them, for at most
+// coreTimeout. The nodes act concurrently: each may first time out on a server outside the
+// core, and these independent delays must not add up.
 func (r *faultRun) atEach(nodes []*managedNode, what string, action func(context.Context, *managedNode) error) {
-	deadline := time.Now().Add(coreTimeout)
-	for _, n := range nodes {
-		r.retry(operator.NotLive, time.Until(deadline), func(ctx context.Context) error {
-			if err := action(ctx, n); err != nil {
-				return fmt.Errorf("%s at %s: %w", what, n.name, err)
+	succeeded := make([]bool, len(nodes))
+	r.retry(operator.NotLive, coreTimeout, func(ctx context.Context) error {
+		errs := make([]error, len(nodes))
+		var wg sync.WaitGroup
+		for i, n := range nodes {
+			if succeeded[i] {
+				continue
 			}
-			return nil
-		})
-	}
+			wg.Go(func() {
+				if err := action(ctx, n); err != nil {
+					errs[i] = fmt.Errorf("%s at %s: %w", what, n.name, err)
+				}
+				succeeded[i] = errs[i] == nil
+			})
+		}
+		wg.Wait()
+		return errors.Join(errs...)
+	})
 }
 
 // checkConverged waits until the nodes' replicas of each eventual keyspace have the same contents.
