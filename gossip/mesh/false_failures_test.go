@@ -65,13 +65,28 @@ func TestNodeThatReachesOnlyItsSeed(t *testing.T) {
 		outside.reaches(healthy[9])
 		healthy[10].reaches(outside)
 
-		c.net.Isolate(nameOf(5))
-		start := time.Now()
-		for _, o := range slices.Delete(healthy, 5, 6) {
-			o.sees(waitTimeout, StatusFailed, nameOf(5))
+		// SWIM alone takes 7 s, and the defenses against false failures may add 3 s.
+		if median := c.detectCrashes(healthy, 5); median > 10*time.Second {
+			t.Errorf("all nodes detected a power loss after a median of %v, want at most 10s", median)
 		}
-		t.Logf("all nodes detected a power loss after %v", time.Since(start))
 	})
+}
+
+// detectCrashes cuts the power of the last count nodes, one at a time. It returns the median
+// time until all remaining nodes have declared such a node failed.
+func (c *cluster) detectCrashes(nodes []*node, count int) time.Duration {
+	var times []time.Duration
+	for last := len(nodes) - 1; len(times) < count; last-- {
+		c.net.Isolate(nameOf(last))
+		start := time.Now()
+		for _, o := range nodes[:last] {
+			o.sees(waitTimeout, StatusFailed, nameOf(last))
+		}
+		times = append(times, time.Since(start))
+	}
+	c.t.Logf("power losses were detected after %v", times)
+	slices.Sort(times)
+	return times[count/2]
 }
 
 // A node that was cut off has declared others dead, which had no chance to refute that.
