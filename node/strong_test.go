@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/node"
+	"github.com/meshkv/meshkv/node/internal/forward"
 )
 
 func TestStrongKeyspaceFromEveryNode(t *testing.T) {
@@ -81,6 +83,33 @@ func TestFollowerCutOffFromLeaderInSparseTopology(t *testing.T) {
 			}
 			cluster.Net.Heal()
 			nodetest.Settle(2 * time.Second)
+		}
+	})
+}
+
+// If the leader reaches only one follower, an agent's first write may time out at the two other
+// servers before it succeeds. The agent then keeps using that follower.
+func TestAgentsFindTheOnlyServerThatReachesTheLeader(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		all := cluster.Form(nodetest.Shape{Servers: 3, Agents: 4})
+		cluster.CreateStrong("ks", 3)
+		leader := must(all[0].Node.StrongInfo(t.Context(), "ks")).Leader
+		followers := slices.DeleteFunc(slices.Clone(all[:3]), func(m *nodetest.Machine) bool { return m.Name() == leader })
+		agents := all[3:]
+		for _, m := range append(followers[:1], agents...) {
+			cluster.Net.Block(testnet.Route{From: m.Name(), To: leader})
+			cluster.Net.Block(testnet.Route{From: leader, To: m.Name()})
+		}
+		nodetest.Settle(5 * time.Second)
+		for _, agent := range agents {
+			for _, limit := range []time.Duration{2 * forward.AttemptTimeout, 0} {
+				start := time.Now()
+				mustPut(t, open(t, agent, "ks"), "k", "v", nil)
+				if elapsed := time.Since(start); elapsed > limit+100*time.Millisecond {
+					t.Errorf("a put at %s took %v, want a delay of at most %v", agent.Name(), elapsed, limit)
+				}
+			}
 		}
 	})
 }

@@ -76,8 +76,8 @@ func (r *faultRun) checkCore(core []*managedNode) {
 	})
 }
 
-// atEach repeats an action at each node until it has succeeded at all of them, for at most
-// coreTimeout. The nodes act concurrently: each may first time out on a server outside the
+// atEach repeats an action at each node until it has succeeded at all of them, or coreTimeout
+// has passed. The nodes act concurrently: each may first time out on a server outside the
 // core, and these independent delays must not add up.
 func (r *faultRun) atEach(nodes []*managedNode, what string, action func(context.Context, *managedNode) error) {
 	succeeded := make([]bool, len(nodes))
