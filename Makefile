@@ -74,6 +74,7 @@ campaign: mutants fuzz ## everything that takes longer or draws new seeds; sever
 	go -C bench run ./compare -base f258ae5 -rounds 1
 	go run ./jepsen/cmd/jepsen suite -budget 30m
 	$(MAKE) vulnerabilities
+	go test -count 1 -timeout 3h ./internal/testutil/nodetest -run TestFleet -fleet 1000
 
 mutants: ## checks that the tests catch every deliberate bug
 	go test -count 1 $(INTEGRATION) -timeout 1h ./crdt/model -run TestMutantRules -mutants -1

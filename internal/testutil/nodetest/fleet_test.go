@@ -22,12 +22,11 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
-	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/node"
 )
 
 var (
-	fleetSize     = flag.Int("fleet", tier.Size(0, 1000), "nodes of TestFleet; 0 skips it")
+	fleetSize     = flag.Int("fleet", 0, "nodes of TestFleet; 0 skips it")
 	fleetProfiles = flag.String("fleet.profiles", "", "directory for a CPU profile of each phase of TestFleet, and a heap profile")
 )
 
