@@ -1,4 +1,6 @@
-// Package consensus is the root of the packages that implement strong keyspaces. It
+// Package consensus is part of meshkv's engine; applications use packages node and client.
+//
+// It is the root of the packages that implement strong keyspaces. It
 // contains no code.
 //
 // A strong keyspace is a state machine (package machine) replicated by a Raft group

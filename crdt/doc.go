@@ -1,4 +1,6 @@
-// Package crdt implements the data model of an eventually consistent keyspace: an
+// Package crdt is part of meshkv's engine; applications use packages node and client.
+//
+// It implements the data model of an eventually consistent keyspace: an
 // observed-remove CRDT without tombstones.
 //
 // Every write is identified by a [Dot], which pairs the writer's incarnation ([Inc],

@@ -1,4 +1,6 @@
-// Package gossip replicates one eventually consistent keyspace between the nodes that
+// Package gossip is part of meshkv's engine; applications use packages node and client.
+//
+// It replicates one eventually consistent keyspace between the nodes that
 // hold it. It spreads writes by epidemic broadcast and repairs missed writes by
 // anti-entropy.
 //

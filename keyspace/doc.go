@@ -1,4 +1,6 @@
-// Package keyspace implements one node's replica of an eventually consistent keyspace.
+// Package keyspace is part of meshkv's engine; applications use packages node and client.
+//
+// It implements one node's replica of an eventually consistent keyspace.
 // A [Keyspace] wraps the deterministic [gossip.Replicator] in a mutex, connects it to
 // the disk and the clock, and serves the [client.Keyspace] API from the replica's
 // cells. [Env] holds what all keyspaces of a node share. Package crdt defines the data

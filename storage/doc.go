@@ -1,4 +1,6 @@
-// Package storage persists a node's eventual keyspaces and restores them after a
+// Package storage is part of meshkv's engine; applications use packages node and client.
+//
+// It persists a node's eventual keyspaces and restores them after a
 // restart or crash. For each keyspace it stores the live cells, the clock, and the
 // pending removals (removals that arrived before the cells that they remove).
 //

@@ -1,4 +1,6 @@
-// Package trust implements authentication and authorization for a secured cluster.
+// Package trust is part of meshkv's engine; applications use packages node and client.
+//
+// It implements authentication and authorization for a secured cluster.
 //
 // The servers hold the cluster's certificate authority (CA), an [Authority]. It signs
 // X.509 node certificates and short records. Every node verifies both locally, without

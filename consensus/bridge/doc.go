@@ -1,4 +1,6 @@
-// Package bridge maps a strong keyspace onto the CRDT data model of eventual keyspaces,
+// Package bridge is part of meshkv's engine; applications use packages node and client.
+//
+// It maps a strong keyspace onto the CRDT data model of eventual keyspaces,
 // so that any node can hold a mirror: a read-only replica that is updated by gossip
 // (see docs/design/strong.md).
 //

@@ -1,4 +1,6 @@
-// Package calls is the RPC protocol between the servers of a cluster. It carries Raft
+// Package calls is part of meshkv's engine; applications use packages node and client.
+//
+// It is the RPC protocol between the servers of a cluster. It carries Raft
 // messages, proposals forwarded to a leader, read index requests and long polls. All
 // calls to a node are multiplexed over one persistent connection, and concurrent calls
 // are batched into one write.

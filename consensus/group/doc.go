@@ -1,4 +1,6 @@
-// Package group runs one Raft group (Ongaro 2014): a replicated log of commands that
+// Package group is part of meshkv's engine; applications use packages node and client.
+//
+// It runs one Raft group (Ongaro 2014): a replicated log of commands that
 // every replica applies to an [FSM] in the same order. It wraps hashicorp/raft and adds
 // what strong keyspaces need:
 //

@@ -1,4 +1,6 @@
-// Package heartbeat coalesces the heartbeats of many Raft groups between two nodes into
+// Package heartbeat is part of meshkv's engine; applications use packages node and client.
+//
+// It coalesces the heartbeats of many Raft groups between two nodes into
 // one message. A leader sends a heartbeat to each follower every 50 to 100 ms. With
 // fifty groups on three nodes, that is more than a thousand RPCs per second, and most
 // of the cost of idle groups.

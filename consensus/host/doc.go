@@ -1,4 +1,6 @@
-// Package host runs the replicas of strong keyspaces on one server, and maintains the
+// Package host is part of meshkv's engine; applications use packages node and client.
+//
+// It runs the replicas of strong keyspaces on one server, and maintains the
 // placement table, which assigns replicas to servers.
 //
 // The placement table is itself a strong keyspace, "_system", and its Raft group is

@@ -1,4 +1,6 @@
-// Package keeper decides when the leases (also called lease sessions) and lock delays
+// Package keeper is part of meshkv's engine; applications use packages node and client.
+//
+// It decides when the leases (also called lease sessions) and lock delays
 // of a strong keyspace expire. It runs on the Raft leader and tracks keep-alives, which
 // are not written to the log. The leader creates a [Keeper] once it has applied all
 // entries of earlier leaders, and discards it when it loses leadership. A Keeper is a

@@ -1,4 +1,6 @@
-// Package logstore stores the Raft logs and stable values (terms and votes) of all
+// Package logstore is part of meshkv's engine; applications use packages node and client.
+//
+// It stores the Raft logs and stable values (terms and votes) of all
 // groups on a node in one write-ahead journal.
 //
 // A [Store] is the journal. A [Group] is one Raft group's part of it, and implements

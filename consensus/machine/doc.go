@@ -1,4 +1,6 @@
-// Package machine is the replicated state machine of a strong keyspace: a multi-version
+// Package machine is part of meshkv's engine; applications use packages node and client.
+//
+// It is the replicated state machine of a strong keyspace: a multi-version
 // key-value store with transactions, atomic programs, TTLs, leases, locks and integer
 // pools. It knows nothing about Raft, and has no clock, randomness or goroutines. Replicas that apply the same
 // log therefore have the same state, which [View.Digest] can verify.

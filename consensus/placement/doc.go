@@ -1,4 +1,6 @@
-// Package placement decides which servers hold the replicas of strong keyspaces, and
+// Package placement is part of meshkv's engine; applications use packages node and client.
+//
+// It decides which servers hold the replicas of strong keyspaces, and
 // how Raft membership changes when servers fail, return, lose their disks or are
 // drained. It is pure: it does no I/O, starts no goroutines and reads no clock. Time
 // and server liveness are arguments.

@@ -1,4 +1,6 @@
-// Package raftnet implements the transport of hashicorp/raft for all Raft groups of a
+// Package raftnet is part of meshkv's engine; applications use packages node and client.
+//
+// It implements the transport of hashicorp/raft for all Raft groups of a
 // node. It multiplexes the messages from one node to another over a single connection,
 // however many groups the nodes share. In contrast, raft.NetworkTransport uses up to
 // three connections for each group and peer, and a system call for each message.

@@ -1,4 +1,6 @@
-// Package replica runs one replica of a strong keyspace.
+// Package replica is part of meshkv's engine; applications use packages node and client.
+//
+// It runs one replica of a strong keyspace.
 //
 // A [Replica] connects the state machine ([machine.Machine]) to a Raft group
 // ([group.Group]), and adds:

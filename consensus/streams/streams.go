@@ -1,4 +1,6 @@
-// Package streams multiplexes one listener among the Raft groups of a node. Each stream
+// Package streams is part of meshkv's engine; applications use packages node and client.
+//
+// It multiplexes one listener among the Raft groups of a node. Each stream
 // (a connection) starts with a header that names its group:
 //
 //	version u8 (1), length of the name u8, name

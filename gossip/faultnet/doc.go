@@ -1,4 +1,6 @@
-// Package faultnet injects network faults into real sockets, for tests and demos. Each
+// Package faultnet is part of meshkv's engine; applications use packages node and client.
+//
+// It injects network faults into real sockets, for tests and demos. Each
 // node opens its sockets, usually on loopback addresses, through a named [Endpoint] of
 // a shared [Network]. At any time, the Network can partition the nodes, cut one
 // direction or one protocol, add latency and drop packets. All types are safe for

@@ -1,4 +1,6 @@
-// Package overlay computes the gossip topology of a keyspace: which members are
+// Package overlay is part of meshkv's engine; applications use packages node and client.
+//
+// It computes the gossip topology of a keyspace: which members are
 // neighbors, meaning that they keep a link open and push writes (ops) to each other. It
 // is deterministic and does no I/O. An [Overlay] or [Zones] may be read concurrently,
 // but not during [Zones.Add].

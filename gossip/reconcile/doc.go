@@ -1,4 +1,6 @@
-// Package reconcile implements Merkle tree anti-entropy between two replicas of a
+// Package reconcile is part of meshkv's engine; applications use packages node and client.
+//
+// It implements Merkle tree anti-entropy between two replicas of a
 // keyspace. Its cost is proportional to the difference between the replicas, not to
 // their size.
 //

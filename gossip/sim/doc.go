@@ -1,4 +1,6 @@
-// Package sim is a deterministic discrete-event simulator for package gossip. It runs
+// Package sim is part of meshkv's engine; applications use packages node and client.
+//
+// It is a deterministic discrete-event simulator for package gossip. It runs
 // on one goroutine, with one event heap, one random seed and a virtual clock. The same
 // configuration always produces the same sequence of events, which [Fleet.TraceHash]
 // verifies.

@@ -1,4 +1,6 @@
-// Package cells is the in-memory index of a replica's live cells. [Index] implements
+// Package cells is part of meshkv's engine; applications use packages node and client.
+//
+// It is the in-memory index of a replica's live cells. [Index] implements
 // [crdt.Cells], and supports lookups by key and by dot, and iteration in key order. It
 // has a single writer. Point reads may run concurrently with the writer. They take no
 // lock, and [Index.Peek] allocates nothing.

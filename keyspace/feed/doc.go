@@ -1,4 +1,6 @@
-// Package feed implements watches on an eventually consistent keyspace. The keyspace
+// Package feed is part of meshkv's engine; applications use packages node and client.
+//
+// It implements watches on an eventually consistent keyspace. The keyspace
 // appends each change of a key's visible value to a [Feed], which keeps a bounded
 // in-memory log. A watch is a position in that log. Package client documents the
 // guarantees of a watch.

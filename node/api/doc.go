@@ -1,4 +1,6 @@
-// Package api serves a node's client API on one port: HTTP, and the native protocol
+// Package api is part of meshkv's engine; applications use packages node and client.
+//
+// It serves a node's client API on one port: HTTP, and the native protocol
 // (package client/wire), which starts as an HTTP upgrade.
 //
 // A [Server] turns each request into a client.Call and passes it to the client.Caller

@@ -1,4 +1,6 @@
-// Package holdings decides which keyspaces a node replicates, and over which of its
+// Package holdings is part of meshkv's engine; applications use packages node and client.
+//
+// It decides which keyspaces a node replicates, and over which of its
 // links.
 //
 // [State] is a pure state machine. Its driver, package node/internal/replicas, passes

@@ -1,4 +1,6 @@
-// Package strong serves a strong keyspace from a local Raft replica. A [Space]
+// Package strong is part of meshkv's engine; applications use packages node and client.
+//
+// It serves a strong keyspace from a local Raft replica. A [Space]
 // translates the calls and types of package client into commands and reads of the state
 // machine (consensus/machine), and translates the results and errors back.
 //

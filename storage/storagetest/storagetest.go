@@ -1,4 +1,6 @@
-// Package storagetest is a conformance test suite for implementations of storage.Store.
+// Package storagetest is part of meshkv's engine; applications use packages node and client.
+//
+// It is a conformance test suite for implementations of storage.Store.
 // [Run] checks the error cases, and compares the store with a simple [Model] on random
 // batches.
 package storagetest

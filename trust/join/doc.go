@@ -1,4 +1,6 @@
-// Package join implements enrollment and certificate renewal, which run over
+// Package join is part of meshkv's engine; applications use packages node and client.
+//
+// It implements enrollment and certificate renewal, which run over
 // trust.JoinProtocol connections to the mesh port.
 //
 // After the TLS handshake, the client knows from the certificate whether it reached a

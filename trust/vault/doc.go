@@ -1,4 +1,6 @@
-// Package vault holds one node's security state (see package trust), in memory and on
+// Package vault is part of meshkv's engine; applications use packages node and client.
+//
+// It holds one node's security state (see package trust), in memory and on
 // disk:
 //
 //	DATA/security/node.pem        the node's certificate chain and private key

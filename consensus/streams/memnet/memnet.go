@@ -1,4 +1,6 @@
-// Package memnet is an in-memory network for testing stream protocols. It can delay,
+// Package memnet is part of meshkv's engine; applications use packages node and client.
+//
+// It is an in-memory network for testing stream protocols. It can delay,
 // block and partition traffic, and works under testing/synctest. It does not model
 // packet loss: a stream either delivers everything in order or goes silent.
 //
