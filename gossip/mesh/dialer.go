@@ -36,6 +36,9 @@ func (m *Mesh) control(ctx context.Context, cancel context.CancelCauseFunc, work
 		case <-ctx.Done():
 			return
 		case due := <-next.C:
+			if cpu, ok := m.cfg.Network.(simulatedCPU); ok {
+				cpu.AwaitCPU()
+			}
 			now := time.Now()
 			m.timerFired(due, now)
 			if m.tick(ctx, now, work) {

@@ -19,6 +19,12 @@ type Resolver interface {
 	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
+// A simulatedCPU is an optional interface for a Network that simulates a host. The control
+// loop calls AwaitCPU whenever its timer fires, so that the timer can be late in virtual time.
+type simulatedCPU interface {
+	AwaitCPU()
+}
+
 // systemNetwork is the operating system's network.
 type systemNetwork struct{}
 
