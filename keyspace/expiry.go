@@ -7,12 +7,13 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 const (
 	// AnnotationLevel is the protocol level from which members understand expiry cells,
 	// increments and crdt.FlagHidesOlder.
-	AnnotationLevel = 4
+	AnnotationLevel = protocol.Annotations
 	// levelTTL is how long a keyspace caches the result of Env.Level, which scans all
 	// members.
 	levelTTL = 100 * time.Millisecond

@@ -9,7 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
-	"github.com/meshkv/meshkv/node/internal/history"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
@@ -104,7 +104,7 @@ func (n *Node) ChangeSettings(ctx context.Context, name string, change client.Se
 		return s, err
 	}
 	// Erasing must always be possible. Older versions skip a setting that they do not know.
-	if change.History != nil && !system.ErasesHistory(&change) && n.mesh.Level() < history.Level {
+	if change.History != nil && !system.ErasesHistory(&change) && n.mesh.Level() < protocol.History {
 		return s, fmt.Errorf("set the history of keyspace %s: %w", name, client.ErrNotUpgraded)
 	}
 	return n.replicas.ChangeSettings(ctx, name, &change)

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // Status is this node's view of a member's liveness.
@@ -77,18 +79,15 @@ type MemberEvent struct {
 // Deprecated: Use [LatestLevel].
 const Level = 2
 
-// levelVersions holds the first version that supports each protocol level.
-var levelVersions = [...]string{"0.1", "0.2", "0.2", "0.3", "0.3", "0.4"}
-
 // LatestLevel returns the protocol level of this meshkv version. The level identifies
 // the frames, records and commands that a version understands. Version 0.1.0 has level
 // 0. A node uses a feature only if [Mesh.Level] shows that all members support the
 // feature.
-func LatestLevel() int { return len(levelVersions) - 1 }
+func LatestLevel() int { return protocol.Latest }
 
 // LevelVersion returns the first meshkv version that supports the given protocol level,
 // which must be at most [LatestLevel].
-func LevelVersion(level int) string { return levelVersions[level] }
+func LevelVersion(level int) string { return protocol.Version(level) }
 
 // The serf tags of a node.
 const (

@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/format/reply"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -148,7 +149,7 @@ func (d *daemon) announce(ctx context.Context) error {
 	d.rosterMu.Unlock()
 	self := d.self()
 	if version != "" {
-		self.Level = wireGuardLevel
+		self.Level = protocol.WireGuard
 	}
 	if self.WireGuard != nil {
 		if self.WireGuard.Links == nil || version == "" {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // The kinds of tunnel.
@@ -25,8 +26,6 @@ const (
 	// version 0.3 rewrites. A copy in HostsKeyspace only makes the hosts read the original.
 	tunnelKey = "network/tunnel"
 
-	// wireGuardLevel is the lowest Host.Level that supports WireGuard.
-	wireGuardLevel = 5
 	// maxNamedHosts bounds the names in an error.
 	maxNamedHosts = 20
 )
@@ -95,7 +94,7 @@ func setTunnel(ctx context.Context, c client.Cluster, strong client.Strong, t Tu
 func requireWireGuard(hosts []Host) error {
 	var names []string
 	for _, h := range hosts {
-		if h.Level < wireGuardLevel {
+		if h.Level < protocol.WireGuard {
 			names = append(names, h.Name)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/testutil/reference"
 )
 
@@ -29,7 +30,7 @@ func (unreachedCluster) Open(p Purpose) (*Replica, error) {
 // openCatalog returns a catalog whose probes never get an answer.
 func openCatalog(t *testing.T, dir string) (*Catalog, error) {
 	c, err := New(Config{
-		Self: Member{Name: "a"}, Dir: dir, Cluster: unreachedCluster{}, Level: func() int { return newerFormatLevel }, CheckCapacity: func() error { return nil }, Logger: slog.New(slog.DiscardHandler),
+		Self: Member{Name: "a"}, Dir: dir, Cluster: unreachedCluster{}, Level: func() int { return protocol.ServiceDefinitions }, CheckCapacity: func() error { return nil }, Logger: slog.New(slog.DiscardHandler),
 		Dial: func(ctx context.Context, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
 	})
 	if err == nil {

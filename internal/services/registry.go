@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // A registry holds the services and checks of this node. It is safe for concurrent use.
@@ -84,7 +85,7 @@ func (r *registry) commit(id string, next *definition) (err error) {
 	}
 	stored, toStore := cmp.Or(previous.persistent(), r.additions[id]), (*definition)(nil)
 	// Until the last node has been upgraded, this one may still be downgraded.
-	if feature := newerFeature(next.persistent()); feature != "" && newerFeature(stored) == "" && r.level() < newerFormatLevel {
+	if feature := newerFeature(next.persistent()); feature != "" && newerFeature(stored) == "" && r.level() < protocol.ServiceDefinitions {
 		return fmt.Errorf("%w: %s requires meshkv 0.4 on every member, except in a service file or a hold", client.ErrNotUpgraded, feature)
 	}
 	r.install(id, next)

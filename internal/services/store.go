@@ -21,8 +21,6 @@ import (
 // see newerFeature.
 const (
 	storeFormat, newerStoreFormat = 1, 2
-	// newerFormatLevel is the protocol level from which a node writes newerStoreFormat.
-	newerFormatLevel = 5
 )
 
 // newerFeature names a feature of d that version 0.3 would reject or drop, or returns "".

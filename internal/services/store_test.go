@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // A node stores nothing that version 0.3 would misread while it can still be downgraded.
@@ -29,14 +30,14 @@ func TestNewerStoreFormat(t *testing.T) {
 				t.Errorf("stored %s, %v; want format %s", text, err, want)
 			}
 		}
-		c.registry.level = func() int { return newerFormatLevel - 1 }
+		c.registry.level = func() int { return protocol.ServiceDefinitions - 1 }
 		if err := c.register(s, client.RegisterOptions{}); !errors.Is(err, client.ErrNotUpgraded) {
 			t.Errorf("%+v in a mixed cluster: %v", s, err)
 		}
 		if err := c.register(s, client.RegisterOptions{Transient: true}); err != nil {
 			t.Errorf("%+v as a transient service: %v", s, err)
 		}
-		c.registry.level = func() int { return newerFormatLevel }
+		c.registry.level = func() int { return protocol.ServiceDefinitions }
 		wantFormat(s, "2")
 		wantFormat(client.Service{Name: "plain"}, "1")
 		c.Close()

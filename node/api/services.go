@@ -7,12 +7,9 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/services"
 )
-
-// servicesProtocol is the protocol version from which nodes accept permissions on
-// client.ServicesKeyspace.
-const servicesProtocol = 4
 
 var errNoServices = fmt.Errorf("%w: this endpoint does not serve the service catalog", client.ErrBadRequest)
 
@@ -49,7 +46,7 @@ func (s *service) checkServiceGrants(change *client.AccessChange) error {
 		for _, grant := range grants {
 			switch keyspace, prefix, _ := strings.Cut(grant, "/"); {
 			case keyspace != client.ServicesKeyspace:
-			case s.opts.ProtocolVersion() < servicesProtocol:
+			case s.opts.ProtocolVersion() < protocol.Services:
 				return fmt.Errorf("%w: permissions on %s require meshkv 0.3 on every member; upgrade the older ones first", client.ErrBadRequest, keyspace)
 			case prefix != strings.ToLower(prefix):
 				return fmt.Errorf("%w: write the service name in %.100q in lower case; the permission then covers every spelling", client.ErrBadRequest, grant)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 func TestServiceGrantsWaitForEveryMember(t *testing.T) {
@@ -13,11 +14,11 @@ func TestServiceGrantsWaitForEveryMember(t *testing.T) {
 		change client.AccessChange
 		want   error
 	}{
-		{servicesProtocol - 1, client.AccessChange{Read: []string{"*"}, Write: []string{"apps/Web/"}}, nil},
-		{servicesProtocol - 1, client.AccessChange{Read: []string{"_services"}}, client.ErrBadRequest},
-		{servicesProtocol - 1, client.AccessChange{Write: []string{"apps", "_services/web/"}}, client.ErrBadRequest},
-		{servicesProtocol, client.AccessChange{Read: []string{"_services"}, Write: []string{"_services/web/"}}, nil},
-		{servicesProtocol, client.AccessChange{Write: []string{"_services/Web/"}}, client.ErrBadRequest},
+		{protocol.Services - 1, client.AccessChange{Read: []string{"*"}, Write: []string{"apps/Web/"}}, nil},
+		{protocol.Services - 1, client.AccessChange{Read: []string{"_services"}}, client.ErrBadRequest},
+		{protocol.Services - 1, client.AccessChange{Write: []string{"apps", "_services/web/"}}, client.ErrBadRequest},
+		{protocol.Services, client.AccessChange{Read: []string{"_services"}, Write: []string{"_services/web/"}}, nil},
+		{protocol.Services, client.AccessChange{Write: []string{"_services/Web/"}}, client.ErrBadRequest},
 	} {
 		s := &service{opts: Options{ProtocolVersion: func() int { return c.level }}}
 		if err := s.checkServiceGrants(&c.change); !errors.Is(err, c.want) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/strongwrite"
 )
 
@@ -33,7 +34,7 @@ func versionOf(rev machine.Revision) client.Version { return client.Version{Seq:
 // txnOf converts a transaction, which must have passed Check, to a state machine
 // command.
 func (s *Space) txnOf(t *client.Txn) (*machine.Txn, error) {
-	if t.ComparesFirst && s.level() == 0 {
+	if t.ComparesFirst && s.level() < protocol.StrongLimits {
 		return nil, fmt.Errorf("%w: nested transactions with ComparesFirst are not supported until all nodes of the cluster run this version", client.ErrBadRequest)
 	}
 	out := &machine.Txn{ComparesFirst: t.ComparesFirst}
@@ -149,7 +150,7 @@ func CheckValue(value []byte, level func(nodes ...string) int) error {
 	switch n := len(value); {
 	case n > MaxValueBytes:
 		return fmt.Errorf("%w: a value must be at most %d bytes, got %d", client.ErrTooLarge, MaxValueBytes, n)
-	case n > FirstValueBytes && level() == 0:
+	case n > FirstValueBytes && level() < protocol.StrongLimits:
 		return fmt.Errorf("%w: a value must be at most %d bytes until all nodes of the cluster run this version, got %d", client.ErrTooLarge, FirstValueBytes, n)
 	}
 	return nil

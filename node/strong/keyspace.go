@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/replica"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/strongwrite"
 )
 
@@ -82,12 +83,12 @@ func (s *Space) do(ctx context.Context, body machine.Body, q machine.Request) (r
 // of every node with a replica must also be known, because a replica stops if it does not
 // support the level.
 func (s *Space) mayRaise(level uint64) bool {
-	protocol := machine.MaxLevel
+	needed := protocol.StrongLimits
 	if level == machine.ProgramLevel {
-		protocol = ProgramProtocol
+		needed = protocol.Programs
 	}
 	nodes := s.r.Nodes()
-	return len(nodes) > 0 && s.level(nodes...) >= protocol
+	return len(nodes) > 0 && s.level(nodes...) >= needed
 }
 
 // raise raises the keyspace's feature level, and waits until this replica has applied that.

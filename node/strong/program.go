@@ -9,10 +9,11 @@ import (
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/internal/model/program"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // ProgramProtocol is the protocol version from which a node supports machine.ProgramLevel.
-const ProgramProtocol = 4
+const ProgramProtocol = protocol.Programs
 
 // runProgram executes client.CallProgram.
 func (s *Space) runProgram(ctx context.Context, c *client.StrongCall, q machine.Request) (client.StrongReply, error) {

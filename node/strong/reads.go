@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // replyBytes limits the size of the entries in one reply. The last entry may exceed it.
@@ -185,7 +186,7 @@ func (s *Space) session(ctx context.Context, c *client.StrongCall) (reply client
 		return reply, clientError(machine.ErrLeaseNotFound)
 	}
 	left := time.Duration(lease.TTL) * time.Millisecond
-	if s.level() > 0 { // a Raft leader that runs meshkv's first release cannot report the remaining TTL
+	if s.level() >= protocol.StrongRemaining {
 		if left, err = s.r.TimeToLive(ctx, id); err != nil {
 			return reply, clientError(err)
 		}

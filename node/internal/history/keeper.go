@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
@@ -30,9 +31,6 @@ const (
 	// among the first maxKeepers, so a substitute keeps what it has recorded during an outage.
 	minKeepers = 3
 	maxKeepers = 6
-
-	// Level is the protocol level that introduced the history.
-	Level = 5
 
 	seniorityFile = "seniority"
 	logDir        = "history"
@@ -126,7 +124,7 @@ func (k *Keeper) Review(r *replicas.Replica) {
 	case log != nil:
 		keep = k.ranksBelow(name, maxKeepers)
 	default:
-		keep = k.ranksBelow(name, minKeepers) && k.cfg.Level() >= Level
+		keep = k.ranksBelow(name, minKeepers) && k.cfg.Level() >= protocol.History
 	}
 	if log != nil && keep && log.Name() == file {
 		log.SetRetention(retention)

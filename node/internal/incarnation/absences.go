@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -40,9 +41,6 @@ const (
 	maxAbsences = 1500
 	// absencesInterval is the minimum time between two updates of the record.
 	absencesInterval = time.Minute
-	// absencesLevel is the lowest protocol version at which nodes publish the
-	// absenceRecord.
-	absencesLevel = 3
 )
 
 // An absenceRecord holds the time at which each incarnation became absent, in Unix
@@ -263,6 +261,6 @@ func (a *absences) truncate(since map[hex64]int64) {
 // the absenceRecord. The publisher is the live member with the oldest incarnation,
 // among the members whose version supports the record.
 func isAbsencePublisher(self string, members []mesh.Member) bool {
-	able := slices.DeleteFunc(members, func(m mesh.Member) bool { return !peers.Alive(m) || m.Level < absencesLevel })
+	able := slices.DeleteFunc(members, func(m mesh.Member) bool { return !peers.Alive(m) || m.Level < protocol.Absences })
 	return len(able) > 0 && slices.MinFunc(able, func(x, y mesh.Member) int { return cmp.Compare(x.Inc, y.Inc) }).Name == self
 }

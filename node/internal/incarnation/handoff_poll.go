@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
@@ -129,14 +130,14 @@ func (p *poll) pick(holders []mesh.Member) (member mesh.Member, best *candidate)
 // ask requests an acknowledgement from one node. It returns the reason why the node cannot
 // give one, or an error that ends the poll.
 func (p *poll) ask(ctx context.Context, member mesh.Member) (reason string, err error) {
-	if member.Level == 0 && !p.keepsData {
+	if member.Level < protocol.Handoff && !p.keepsData {
 		return "runs an older version that cannot confirm a handoff: upgrade it first", nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, ackTimeout)
 	defer cancel()
 	var ack []byte
 	err = p.cfg.Forwarder.Client(ctx, member.Name, func(ctx context.Context, c *client.Client) (err error) {
-		if member.Level == 0 {
+		if member.Level < protocol.Handoff {
 			return p.awaitReadable(ctx, c)
 		}
 		ack, err = c.Known(ctx, p.replica.ID.String(), AckRequest)
@@ -147,7 +148,7 @@ func (p *poll) ask(ctx context.Context, member mesh.Member) (reason string, err 
 		return "does not have it yet", nil
 	case err != nil:
 		return "does not answer", nil
-	case member.Level == 0:
+	case member.Level < protocol.Handoff:
 		return "", errAcknowledged
 	case len(ack) == 0 && member.Name < p.cfg.Name:
 		return "is leaving too", errYield

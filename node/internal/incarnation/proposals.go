@@ -12,14 +12,13 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 const (
-	// proposalLevel is the lowest protocol version at which members answer proposals.
-	proposalLevel = 5
 	// proposalsPrefix starts the keys of proposals and acceptances in _seals. Older versions
 	// read them as surveys of a keyspace that they do not have.
 	proposalsPrefix = "_proposals/"
@@ -63,7 +62,7 @@ type cluster struct {
 func (s *Sealer) advance(ctx context.Context, now time.Time, r *replicas.Replica, rd *round, c cluster) error {
 	backlog, blocking := r.Keyspace.Backlog(c.limit)
 	due := rd.noteBacklog(time.Now(), backlog, blocking, c.size)
-	if c.level < proposalLevel {
+	if c.level < protocol.SealProposals {
 		return nil
 	}
 	key := proposalsPrefix + r.ID.String()
@@ -183,7 +182,7 @@ func (s *Sealer) stalledProblem(ctx context.Context, r *replicas.Replica, rd *ro
 			r.ID.Name, rd.overdue(time.Now()).Truncate(time.Minute)),
 		Fix: "run 'meshkv doctor' to find replicas that differ or cannot sync",
 	}
-	if c.level < proposalLevel {
+	if c.level < protocol.SealProposals {
 		p.Fix = "upgrade every member to version 0.4, which agrees although members are failing, or remove the failed members with 'meshkv force-leave'"
 	} else if names, err := s.awaitedMembers(ctx, r, rd, c); err == nil && rd.accepts && len(names) > 0 {
 		p.Fix = "repair " + report.List(names) + ", which did not agree, or remove them with 'meshkv force-leave'"

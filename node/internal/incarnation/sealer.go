@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -73,7 +74,7 @@ type SealerConfig struct {
 type Sealer struct {
 	cfg     SealerConfig
 	rounds  map[string]*round          // by keyspace ID
-	surveys map[string]*keyspace.Seals // by keyspace ID; empty unless a member is below proposalLevel
+	surveys map[string]*keyspace.Seals // by keyspace ID; empty unless a member is below protocol.SealProposals
 	stalled atomic.Pointer[[]problem.Problem]
 	batch   atomic.Int64 // incarnations in the largest standing proposal, as of the last step
 	absent  absences
@@ -177,7 +178,7 @@ func (s *Sealer) step(ctx context.Context, now time.Time) error {
 	s.rounds = rounds
 	s.stalled.Store(&stalled)
 	s.batch.Store(int64(batch))
-	if c.level >= proposalLevel {
+	if c.level >= protocol.SealProposals {
 		local = nil
 	}
 	return errors.Join(err, s.survey(ctx, now, local, c.members))

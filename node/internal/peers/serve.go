@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 )
@@ -99,7 +100,7 @@ func (t *Table) send(ctx context.Context, p *Peer, h Handler) error {
 					continue
 				}
 				buf = frame
-				if len(frame) > mesh.FirstMaxFrame && p.Link.Peer.Level == 0 { // a peer of protocol version 0 would close the link on a frame this large
+				if len(frame) > mesh.FirstMaxFrame && p.Link.Peer.Level < protocol.LargeFrames { // the peer would close the link on a frame this large
 					t.drops.Add("frame_too_large")
 					continue
 				}

@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/gossip/overlay"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/holdings"
 )
 
@@ -139,7 +140,7 @@ func (l *layout) among(self overlay.Member, holders []mesh.Member) neighborhood 
 // a link, so it reuses every part of the previous snapshot whose inputs are unchanged.
 func (t *Topology) compute(m *mesh.Mesh, dir *Directory, replicas Replicas, random *partner) {
 	old, list := t.current.Load(), m.Snapshot()
-	bridged := m.Level() >= 1 // bridges between zones need nodes that relay writes, which protocol version 0 does not do in small clusters
+	bridged := m.Level() >= protocol.Bridges
 	s := &snapshot{layout: old.layout, keyspaces: make(map[string]neighborhood), versions: make(map[string]holdersVersion), substitutes: make(map[string]overlay.Links)}
 	if s.list != list || s.bridged != bridged {
 		s.layout = newLayout(t.self, list, bridged)

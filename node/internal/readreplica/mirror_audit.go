@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
 )
@@ -46,9 +47,6 @@ const (
 	auditPausePerKey = 200 * time.Microsecond
 	// auditReadTimeout bounds the linearizable read that confirms a difference.
 	auditReadTimeout = 2 * time.Second
-	// checksumLevel is the lowest protocol version of the cluster at which the leader
-	// publishes checksums. Older members do not expect them in MirrorConfig.Published.
-	checksumLevel = 3
 	// checksumBuckets is the number of groups into which keys are divided. Each group
 	// has its own checksum.
 	checksumBuckets = 32
@@ -160,7 +158,7 @@ func (a *audit) checkAsLeader(ctx context.Context, r *replica.Replica) (reason s
 		return reason, err
 	}
 	a.view = nil
-	if a.m.cfg.Level() < checksumLevel {
+	if a.m.cfg.Level() < protocol.MirrorChecksums {
 		return "", nil
 	}
 	b, err := json.Marshal(checksumsOf(a.mirror.Origin(), view))

@@ -13,15 +13,13 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 const (
-	// ServicesLevel is the protocol level that the service catalog requires. Older nodes close
-	// the link to a peer that announces its keyspace.
-	ServicesLevel = 4
 	// maxUnanswered is how long the node counts as in contact with its cluster after a peer
 	// has answered its ping. Other incoming data is no evidence, because the node may be
 	// unable to send. The value is longer than the time between this node's pings on a link,
@@ -97,21 +95,21 @@ func (h *ServiceHost) checkCluster(purpose services.Purpose) error {
 	switch state := set.MemberList(); {
 	case state == knowledge.NotSynced:
 		return errNoContact
-	case h.cfg.Mesh.Level() < ServicesLevel:
-		return fmt.Errorf("%w: the service catalog requires meshkv %s on every member; upgrade the older ones, which \"meshkv status\" lists", client.ErrBadRequest, mesh.LevelVersion(ServicesLevel))
+	case h.cfg.Mesh.Level() < protocol.Services:
+		return fmt.Errorf("%w: the service catalog requires meshkv %s on every member; upgrade the older ones, which \"meshkv status\" lists", client.ErrBadRequest, mesh.LevelVersion(protocol.Services))
 	case state == knowledge.CutOff && !set.cfg.System.Registry.Synced():
 		return errNoContact
 	case purpose == services.ForReading && set.Wants(client.ServicesKeyspace):
 		return nil // the node will announce nothing that an older member could reject
 	}
 	names, _ := h.cfg.Directory.Registered(holdings.Members)
-	if h.cfg.Mesh.Level(names...) >= ServicesLevel {
+	if h.cfg.Mesh.Level(names...) >= protocol.Services {
 		return nil
 	}
 	supports := make(map[string]bool) // the directory knows the level of a member that is down
-	h.eachRecord(nil, func(name string, r *peers.Record) { supports[name] = r.Level >= ServicesLevel })
+	h.eachRecord(nil, func(name string, r *peers.Record) { supports[name] = r.Level >= protocol.Services })
 	for _, name := range names {
-		if !supports[name] && h.cfg.Mesh.Level(name) < ServicesLevel {
+		if !supports[name] && h.cfg.Mesh.Level(name) < protocol.Services {
 			return fmt.Errorf("%w: the service catalog is not in use yet, and this node cannot tell whether member %s supports it; if that member is down, start it, or remove it with \"meshkv force-leave %[2]s\"", client.ErrJoining, name)
 		}
 	}

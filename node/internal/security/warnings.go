@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
@@ -20,9 +21,6 @@ const (
 	// caWarningPeriod is how long before the CA certificate expires nodes start to warn.
 	// Having an intermediate CA signed again can take a company months.
 	caWarningPeriod = 180 * 24 * time.Hour
-	// readmissionLevel is the lowest protocol version at which a server stops a revoked
-	// node from enrolling again with a join token from before the revocation.
-	readmissionLevel = 3
 )
 
 // Warnings reports expiring certificates, an unfinished CA replacement, an unfinished
@@ -122,7 +120,7 @@ func (m *Manager) replacementWarnings() []problem.Problem {
 func (m *Manager) readmissionWarnings(members []mesh.Member) []problem.Problem {
 	var old []string
 	for _, member := range members {
-		if isServer(member) && peers.Alive(member) && member.Level < readmissionLevel {
+		if isServer(member) && peers.Alive(member) && member.Level < protocol.Readmission {
 			old = append(old, member.Name)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -22,10 +23,6 @@ import (
 // wall clock.
 
 const (
-	// floorLevel is the protocol version from which servers support a floor: a lower
-	// bound for the revisions and fencing tokens that a keyspace issues after a
-	// recovery or restore.
-	floorLevel = 3
 	// epochClockTolerance is the largest clock error that a recovery or restore
 	// accepts. Both derive a lower bound for new revisions from this server's clock.
 	// They fail if the clock differs from the peers' clocks by more than this, or is
@@ -127,11 +124,11 @@ func groupRecovery(g host.LostGroup, force bool) client.GroupRecovery {
 }
 
 // oldServers returns the servers whose version is too old to raise a keyspace's
-// revisions after a recovery (see floorLevel). Failed servers are included, because
+// revisions after a recovery (see protocol.Floors). Failed servers are included, because
 // they may return.
 func (a *Admin) oldServers() (old []string) {
 	for _, m := range a.cfg.Mesh.Members() {
-		if m.Status != mesh.StatusLeft && m.Level < floorLevel && slices.Contains(m.Roles, peers.ServerRole) {
+		if m.Status != mesh.StatusLeft && m.Level < protocol.Floors && slices.Contains(m.Roles, peers.ServerRole) {
 			old = append(old, m.Name)
 		}
 	}

@@ -1,0 +1,54 @@
+// Package protocol is the table of protocol levels.
+//
+// Each member announces the level of its version. A node uses a feature only if the members
+// concerned have at least the feature's level, so that mixed versions form one cluster.
+// Version 0.1 has level 0. The feature level of a strong keyspace is a different number,
+// which is replicated with the keyspace; see machine.Raise.
+package protocol
+
+// Levels 1 and 2: version 0.2.
+const (
+	DialBacks       = 1 // a node tests whether a peer can be dialed, and sends the result
+	ClusterIDs      = 1 // the handshake carries cluster IDs and the ID of the process
+	LargeFrames     = 1 // a link accepts frames above mesh.FirstMaxFrame
+	Bridges         = 1 // a node forwards writes even in a small cluster, as links between zones require
+	Handoff         = 1 // a replica confirms that it has the data of a node that is leaving
+	StrongLimits    = 1 // strong keyspaces accept larger values, and compare before they write
+	StrongRemaining = 1 // a Raft leader reports the remaining time of a lease
+	Relays          = 2 // a node forwards packets for a member that cannot be dialed
+)
+
+// Levels 3 and 4: version 0.3.
+const (
+	Absences        = 3 // a node publishes when the failed members disappeared
+	MirrorChecksums = 3 // a Raft leader publishes checksums for its read-only replicas
+	Readmission     = 3 // a server stops a revoked node from enrolling with an older join token
+	Floors          = 3 // a recovery or restore sets a lower bound for revisions and fencing tokens
+	Annotations     = 4 // replicas understand expiry cells, increments and crdt.FlagHidesOlder
+	Programs        = 4 // strong keyspaces can be raised to machine.ProgramLevel
+	Services        = 4 // the service catalog; older nodes close the link to a peer that announces it
+)
+
+// Level 5: version 0.4.
+const (
+	Gateways           = 5 // a node opens connections for a partially connected member
+	History            = 5 // nodes keep the history of eventual keyspaces
+	SealProposals      = 5 // members answer proposals to seal incarnations
+	ServiceDefinitions = 5 // a node may store service definitions in format 2
+	WireGuard          = 5 // a host of the container network supports WireGuard
+)
+
+// Level 6: version 0.5.
+const (
+	StopNotices = 6 // a node that stops announces it on its links
+)
+
+// versions holds the first version that supports each level.
+var versions = [...]string{"0.1", "0.2", "0.2", "0.3", "0.3", "0.4", "0.5"}
+
+// Latest is the level of this version.
+const Latest = len(versions) - 1
+
+// Version returns the first version of meshkv that supports level, which must be at most
+// [Latest].
+func Version(level int) string { return versions[level] }
