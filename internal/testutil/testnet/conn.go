@@ -50,9 +50,6 @@ func newPipe(n *Network, f flow) *pipe {
 // delivers reports whether size bytes can pass through the pipe now.
 func (p *pipe) delivers(size int) bool { return !p.severed && p.flow.from.network.passes(p.flow, size) }
 
-// arrival returns when data that is sent now arrives.
-func (p *pipe) arrival() time.Time { return time.Now().Add(p.flow.from.network.delay.get(p.flow)) }
-
 // retransmissionDelay decides whether a write of size bytes loses a segment, and
 // returns the resulting delay.
 func (p *pipe) retransmissionDelay(size int) time.Duration {
@@ -76,12 +73,12 @@ func (p *pipe) read(b []byte) (int, error) {
 			return 0, nil
 		case len(p.segments) == 0:
 			if p.writerClosed && p.delivers(0) {
-				if next = p.eofAt; expired(next) {
+				if next = p.flow.to.handles(p.eofAt); expired(next) {
 					return 0, io.EOF
 				}
 			}
 		case p.delivers(len(p.segments[0].data)):
-			if next = p.segments[0].arrives; expired(next) {
+			if next = p.flow.to.handles(p.segments[0].arrives); expired(next) {
 				return p.consume(b), nil
 			}
 		}
@@ -122,7 +119,7 @@ func (p *pipe) write(b []byte) (n int, err error) {
 			waitUntil(p.changed, p.writeDeadline)
 		default:
 			data := bytes.Clone(b[n:min(n+free, len(b))])
-			p.segments = append(p.segments, segment{data, p.arrival().Add(p.retransmissionDelay(len(data)))})
+			p.segments = append(p.segments, segment{data, p.flow.arrival().Add(p.retransmissionDelay(len(data)))})
 			p.buffered += len(data)
 			p.flow.from.network.count(p.flow, len(data))
 			n += len(data)
@@ -133,7 +130,7 @@ func (p *pipe) write(b []byte) (n int, err error) {
 
 func (p *pipe) closeWriter() {
 	if !p.writerClosed {
-		p.writerClosed, p.eofAt = true, p.arrival()
+		p.writerClosed, p.eofAt = true, p.flow.arrival()
 	}
 	p.closed()
 }

@@ -20,12 +20,13 @@ type Host struct {
 	ip      netip.Addr
 
 	// Protected by network.mu.
-	listeners map[uint16]*listener
-	sockets   map[uint16]*packetConn
-	conns     map[*conn]struct{}
-	lastPort  uint16
-	killed    bool
-	source    netip.Addr // the address from which peers see the host dial
+	listeners  map[uint16]*listener
+	sockets    map[uint16]*packetConn
+	conns      map[*conn]struct{}
+	lastPort   uint16
+	killed     bool
+	source     netip.Addr  // the address from which peers see the host dial
+	starvation *Starvation // nil if the process has all the CPU time that it needs
 }
 
 func newHost(n *Network, name string, ip netip.Addr) *Host {

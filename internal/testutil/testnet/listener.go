@@ -60,7 +60,7 @@ func (h *Host) dial(ctx context.Context, addr string) (*conn, error) {
 			continue
 		}
 		if established.IsZero() {
-			established = time.Now().Add(n.delay.get(out) + n.delay.get(back))
+			established = out.arrival().Add(n.delay.get(back))
 		}
 		if left := time.Until(established); left > 0 {
 			n.awaitChange(ctx, time.After(left))
@@ -105,15 +105,18 @@ func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
 func (l *listener) Accept() (net.Conn, error) {
 	l.host.network.mu.Lock()
 	defer l.host.network.mu.Unlock()
-	for len(l.pending) == 0 {
-		if l.closed {
-			return nil, &net.OpError{Op: "accept", Net: "tcp", Addr: l.Addr(), Err: net.ErrClosed}
+	for !l.closed {
+		var next time.Time
+		if len(l.pending) > 0 {
+			if next = l.host.nextRun(); expired(next) {
+				c := l.pending[0]
+				l.pending = l.pending[1:]
+				return c, nil
+			}
 		}
-		l.changed.Wait()
+		waitUntil(l.changed, next)
 	}
-	c := l.pending[0]
-	l.pending = l.pending[1:]
-	return c, nil
+	return nil, &net.OpError{Op: "accept", Net: "tcp", Addr: l.Addr(), Err: net.ErrClosed}
 }
 
 func (l *listener) Close() error {

@@ -58,7 +58,7 @@ func (c *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 			return 0, nil, c.opError("read", os.ErrDeadlineExceeded)
 		case len(c.queue) > 0:
 			p := c.queue[0]
-			if next = p.arrives; expired(next) {
+			if next = c.host.handles(p.arrives); expired(next) {
 				c.queue = slices.Delete(c.queue, 0, 1)
 				return copy(b, p.data), net.UDPAddrFromAddrPort(p.from), nil
 			}
@@ -86,7 +86,7 @@ func (c *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 	f, socket := flow{c.host, peer, Packets}, peer.sockets[to.Port()]
 	n.count(f, len(b))
 	if socket != nil && n.passes(f, len(b)) && n.rand.Float64() >= n.loss.get(f) {
-		socket.enqueue(packet{bytes.Clone(b), c.addr, time.Now().Add(n.delay.get(f))})
+		socket.enqueue(packet{bytes.Clone(b), c.addr, f.arrival()})
 	}
 	return len(b), nil
 }

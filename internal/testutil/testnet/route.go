@@ -1,6 +1,9 @@
 package testnet
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // Traffic is a set of kinds of traffic.
 type Traffic uint8
@@ -34,6 +37,9 @@ type flow struct {
 func (f flow) is(from, to string, traffic Traffic) bool {
 	return f.from.name == from && f.to.name == to && f.traffic == traffic
 }
+
+// arrival returns when data that is written now arrives. The network's mutex must be held.
+func (f flow) arrival() time.Time { return f.from.nextRun().Add(f.from.network.delay.get(f)) }
 
 func (r Route) matches(f flow) bool {
 	return f.from != f.to &&
