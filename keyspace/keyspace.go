@@ -300,6 +300,14 @@ func (k *Keyspace) Digest(context.Context) (client.Digest, error) {
 	return client.Digest{Keyspace: k.name, Digest: hexSum(data), Clock: hexSum(clock), Entries: k.index.Len()}, nil
 }
 
+// Root returns the sums from which Digest is formatted. It changes whenever a cell or the clock does.
+func (k *Keyspace) Root() (root reconcile.Root) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	root.Data, root.Clock = k.rep.Root()
+	return root
+}
+
 // hexSum formats a digest for display.
 func hexSum(s reconcile.Sum) string { return fmt.Sprintf("%016x%08x", s.Hash, s.Count) }
 

@@ -3,13 +3,14 @@ package node
 import (
 	"cmp"
 	"context"
-	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
+	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
@@ -18,8 +19,7 @@ import (
 )
 
 // openEventual builds the components that serve eventual keyspaces, and restores the
-// replicas from their stored states. It runs before the mesh exists; attachMesh
-// completes the wiring.
+// replicas from their stored states. The mesh must exist.
 //
 // The returned functions wait until obsolete replicas have been deleted from the store.
 // The caller must pass them to [replicas.Set.AwaitDropsInBackground].
@@ -28,6 +28,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 	dataDir := n.inDir("")
 	n.links = peers.NewTable(cfg.now, &n.drops)
 	n.seeds = peers.NewSeeds(cfg.Join, cfg.Cluster, n.started)
+	n.seeds.Attach(n.mesh, cfg.Bind, cfg.Advertise)
 	n.topology = peers.NewTopology(cfg.Name, cfg.Zone)
 	n.incarnations = incarnation.New(incarnation.Config{
 		Name:        cfg.Name,
@@ -60,19 +61,6 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Rejected: n.incarnations.NoteRejected,
 		Now:      cfg.Now,
 		Logger:   n.log,
-
-		// Members, Level and Inquire are closures because n.directory and n.replicas do not
-		// exist yet. Both are created below, since they depend on this Env.
-		Members: func(keyspace string) ([]string, bool) { return n.directory.Registered(keyspace) },
-		Level: func(keyspace string) int {
-			if members, complete := n.directory.Registered(keyspace); complete {
-				return n.mesh.Level(members...)
-			}
-			return 0
-		},
-		Inquire: func(ctx context.Context, id string, inc crdt.Inc, replicaID uint32) ([]byte, error) {
-			return n.replicas.Inquire(ctx, id, inc, replicaID)
-		},
 	}
 	n.system = system.Open(n.env, stored, n.started)
 	n.registry = system.NewRegistry(n.system.Registry, &n.drops)
@@ -82,21 +70,19 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Keyspace: n.system.Members,
 		Links:    n.links,
 		Drops:    &n.drops,
-		Members:  func() []mesh.Member { return n.mesh.Members() },
-		Member:   func(name string) (mesh.Member, bool) { return n.mesh.Member(name) },
+		Mesh:     n.mesh,
 		Self:     n.directoryRecord,
-		OnRecord: func(r *peers.Record) {
-			n.strong.NoteClaim(r.Placement)
-			n.incarnations.NoteRecord(r)
-			n.topology.Invalidate()
+	})
+	n.env.Members, n.env.Level = n.directory.Registered, n.directory.KeyspaceLevel
+	n.forward = forward.New(forward.Config{
+		Dial:     n.mesh.DialAPI,
+		Replicas: n.directory.Holders,
+		RTT: func(peer string) time.Duration {
+			m, _ := n.mesh.Member(peer)
+			return m.RTT
 		},
-		StrongHolders: n.strongHolders,
-		StrongServers: func(name string) []string {
-			if !n.strong.Exists(name) {
-				return nil
-			}
-			return n.strong.Servers(name)
-		},
+		Zone:   cfg.Zone,
+		Logger: n.log,
 	})
 	n.watermarks = replicas.NewWatermarks(func(name string, pending bool) {
 		if r := n.replicas.Get(name); r != nil {
@@ -135,6 +121,8 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		},
 		OnSettings: func(r *replicas.Replica) { n.history.Review(r) },
 	})
+	n.env.Inquire = n.replicas.Inquire
+	n.incarnations.Attach(incarnation.Deps{Env: n.env, Replicas: n.replicas, Directory: n.directory, Links: n.links, Mesh: n.mesh})
 	n.history = n.newHistory()
 	n.handoff = incarnation.NewHandoff(incarnation.HandoffConfig{
 		Name:         cfg.Name,
@@ -154,11 +142,15 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 	return n.replicas.Restore(stored, n.mirrors.Resume)
 }
 
-// attachMesh passes the mesh to the components that openEventual has built.
-func (n *Node) attachMesh() {
-	n.seeds.Attach(n.mesh, n.cfg.Bind, n.cfg.Advertise)
-	n.incarnations.Attach(incarnation.Deps{Env: n.env, Replicas: n.replicas, Directory: n.directory, Links: n.links, Topology: n.topology, Mesh: n.mesh,
-		MemberChanged: func(m mesh.Member) { n.services.MemberChanged(replicas.ServiceMember(m)) }})
+// memberChanged passes a change of the member view to the components that react to it.
+func (n *Node) memberChanged(ev peers.Event) {
+	n.topology.Invalidate()
+	if m, changed := ev.Verdict(); changed && !m.Self {
+		n.services.MemberChanged(replicas.ServiceMember(m))
+	}
+	if ev.New != nil && ev.New.Record != nil {
+		n.strong.NoteClaim(ev.New.Record.Placement)
+	}
 }
 
 // newSealer returns the component that garbage-collects the metadata of old
@@ -189,17 +181,6 @@ func (n *Node) directoryRecord() peers.Record {
 	r.Seniority = n.history.Seniority()
 	r.SetKeyspaces(n.replicas.Wishes())
 	return r
-}
-
-// strongHolders implements [peers.DirectoryConfig.StrongHolders].
-func (n *Node) strongHolders(name string) ([]mesh.Member, bool) {
-	if e, ok := n.strong.Entry(name); ok && !e.Keyspace.Removed {
-		return n.strong.Holders(e), true
-	}
-	if base, ok := strings.CutSuffix(name, keyspace.MirrorSuffix); ok {
-		return n.mirrors.Holders(base), true
-	}
-	return nil, false
 }
 
 // Wake implements keyspace.Waker. It is part of the node's internal wiring, and

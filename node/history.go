@@ -19,7 +19,7 @@ func (n *Node) newHistory() *history.Keeper {
 		Registry:  n.registry,
 		Directory: n.directory,
 		Forwarder: n.forward,
-		Level:     func() int { return n.mesh.Level() }, // n.mesh does not exist yet
+		Level:     n.directory.ClusterLevel,
 		Now:       n.cfg.now,
 		Logger:    n.log,
 	}

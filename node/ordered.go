@@ -20,7 +20,7 @@ func (n *Node) newOrdered() *readreplica.OrderedReplicas {
 		Mirrors:  n.mirrors,
 		Replicas: n.replicas,
 		Peers:    n.forward,
-		Level:    n.mesh.Level,
+		Level:    n.directory.Level,
 		Logger:   n.log,
 	})
 }

@@ -51,8 +51,8 @@ func (n *Node) serveOnceMore(ctx context.Context) error {
 		cfg.rescuedVault, cfg.Name = n.security.Vault(), trust.SecondName(n.cfg.Name, uint32(n.mesh.NodeID()))
 	}
 	cfg.HTTP, cfg.Server, cfg.BootstrapServers, cfg.Roles = "off", false, nil, nil
-	for _, m := range n.mesh.Members() {
-		if m.Name != n.cfg.Name && len(cfg.Join) < maxRescueSeeds {
+	for _, m := range n.directory.View().Monitored {
+		if !m.Self && len(cfg.Join) < maxRescueSeeds {
 			cfg.Join = append(cfg.Join[:len(cfg.Join):len(cfg.Join)], m.Addr)
 		}
 	}

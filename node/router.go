@@ -21,7 +21,7 @@ func (n *Node) newRouter() *route.Router {
 		Ordered:         n.ordered,
 		Forwarder:       n.forward,
 		Capacity:        n.capacity,
-		ProtocolVersion: n.mesh.Level,
+		ProtocolVersion: n.directory.Level,
 		ExecuteAtNode:   n.execute,
 		Draining:        &n.end.draining,
 		Stopping:        n.end.stopC,
@@ -34,7 +34,7 @@ func (n *Node) newRouter() *route.Router {
 func (n *Node) newAPIServer(caller client.Caller, o api.Options) *api.Server {
 	o.IsStrong, o.NotReady, o.Warnings, o.Keyspaces = n.IsStrong, n.NotReady, n.Warnings, n
 	o.SparseMetrics = n.cfg.SparseMetrics
-	o.ProtocolVersion = func() int { return n.mesh.Level() }
+	o.ProtocolVersion = n.directory.ClusterLevel
 	return api.New(caller, o)
 }
 

@@ -73,7 +73,7 @@ func (n *Node) startTasks(ctx context.Context, tasks *sync.WaitGroup) {
 		tasks.Go(func() { n.security.Run(ctx) })
 	}
 	tasks.Go(func() { n.replicas.ServeLinks(ctx, n.mesh.Links(), n.security.NewExchange) })
-	tasks.Go(func() { n.incarnations.WatchMembers(ctx) })
+	tasks.Go(func() { n.incarnations.WatchMembers(ctx, n.memberChanged) })
 	tasks.Go(func() { n.tick(ctx, extend) })
 	tasks.Go(func() { n.directory.Run(ctx) })
 	tasks.Go(func() { n.replicas.WatchRegistry(ctx) })

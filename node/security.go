@@ -127,10 +127,11 @@ func (c Config) planSecurity(ctx context.Context) (Config, *security.Plan, error
 	return c, plan, err
 }
 
-// attachSecurity connects the security manager to the cluster. It runs after attachStrong.
+// attachSecurity connects the security manager to the cluster. It runs after newStrongServices.
 func (n *Node) attachSecurity() {
 	n.security.Attach(security.Cluster{
 		Mesh:        n.mesh,
+		Directory:   n.directory,
 		Links:       n.links,
 		Owners:      n.owners,
 		Drops:       &n.drops,

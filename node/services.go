@@ -52,7 +52,7 @@ func (n *Node) openServices() (err error) {
 		Meta:          n.cfg.Meta,
 		Dir:           n.inDir(servicesDir),
 		Cluster:       host,
-		Level:         func() int { return n.mesh.Level() },
+		Level:         n.directory.ClusterLevel,
 		CheckCapacity: n.capacity.Check,
 		Dial:          dial,
 		Logger:        n.log,

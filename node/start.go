@@ -17,7 +17,6 @@ import (
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/capacity"
-	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/security"
@@ -120,12 +119,6 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	n.started = time.Now() // restart the uptime, because obtaining a certificate may have taken minutes
 
 	inc := n.startIncarnation(&state)
-	n.forward = n.newForwarder()
-	if awaitDrops, err = n.openEventual(inc, state.Keyspaces); err != nil {
-		return nil, err
-	}
-	state.Keyspaces = nil // the replicas have loaded the data; let the garbage collector free this copy
-
 	if cfg.HTTP != "off" {
 		if n.serve.listener, err = cfg.listenAPI(ctx); err != nil {
 			return nil, bindError("API", "--http", cfg.HTTP, err)
@@ -137,8 +130,11 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	}
 	opened = append(opened, n.mesh)
 
-	n.attachMesh()
-	n.attachStrong()
+	if awaitDrops, err = n.openEventual(inc, state.Keyspaces); err != nil {
+		return nil, err
+	}
+	state.Keyspaces = nil // the replicas have loaded the data; let the garbage collector free this copy
+	n.newStrongServices()
 	n.attachSecurity()
 	n.sealer = n.newSealer()
 	n.status = n.newStatusReporter()
@@ -173,17 +169,6 @@ func (n *Node) startIncarnation(state *storage.State) crdt.Inc {
 	n.clock = keyspace.NewClock(state.HLCBound)
 	n.owners.Set(inc, keyspace.Owner{Name: n.cfg.Name, State: crdt.OwnerAlive})
 	return inc
-}
-
-// newForwarder returns the component that sends calls to other nodes. It uses closures
-// because the mesh and the member directory are created later.
-func (n *Node) newForwarder() *forward.Forwarder {
-	return forward.New(forward.Config{
-		Dial:     func(ctx context.Context, peer string) (net.Conn, error) { return n.mesh.DialAPI(ctx, peer) },
-		Replicas: func(keyspace string) []mesh.Member { return n.directory.Holders(keyspace) },
-		Zone:     n.cfg.Zone,
-		Logger:   n.log,
-	})
 }
 
 // meshConfig returns the configuration of the mesh. The API address must be bound already,

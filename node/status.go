@@ -61,6 +61,7 @@ func (n *Node) newStatusReporter() *status.Reporter {
 		Store:        n.store,
 		Writer:       n.writer,
 		Mesh:         n.mesh,
+		Directory:    n.directory,
 		Links:        n.links,
 		Seeds:        n.seeds,
 		Replicas:     n.replicas,

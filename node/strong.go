@@ -18,7 +18,7 @@ import (
 )
 
 // newStrong builds the components for strong keyspaces that must exist before the replicas
-// are restored from the store. attachStrong builds the others.
+// are restored from the store. newStrongServices builds the others.
 func (n *Node) newStrong() {
 	n.strong = strongspace.New(strongspace.Config{
 		Name:      n.cfg.Name,
@@ -26,6 +26,7 @@ func (n *Node) newStrong() {
 		Started:   n.started,
 		Published: n.system.Strong,
 		Members:   n.system.Members,
+		Mesh:      n.mesh,
 		Directory: n.directory,
 		Replicas:  n.replicas,
 		Links:     n.links,
@@ -40,7 +41,7 @@ func (n *Node) newStrong() {
 		Directory: n.directory,
 		Published: n.system.Strong,
 		Env:       n.env,
-		Level:     func() int { return n.mesh.Level() },
+		Level:     n.directory.ClusterLevel,
 		Draining:  n.end.draining.Load,
 		Now:       n.cfg.now,
 		Drops:     &n.drops,
@@ -48,16 +49,14 @@ func (n *Node) newStrong() {
 	})
 }
 
-// attachStrong builds the components for strong keyspaces that need the mesh.
-func (n *Node) attachStrong() {
-	n.strong.Attach(n.mesh)
+// newStrongServices builds the components that read and administer strong keyspaces.
+func (n *Node) newStrongServices() {
 	n.ordered = n.newOrdered()
 	n.health = strongadmin.NewHealthMonitor(strongadmin.HealthConfig{
 		Name:      n.cfg.Name,
 		Started:   n.started,
 		Strong:    n.strong,
 		Published: n.system.Strong,
-		Mesh:      n.mesh,
 		Directory: n.directory,
 		Links:     n.links,
 		Seeds:     n.seeds,
@@ -69,7 +68,6 @@ func (n *Node) attachStrong() {
 		Mirrors:   n.mirrors,
 		Health:    n.health,
 		Published: n.system.Strong,
-		Mesh:      n.mesh,
 		Directory: n.directory,
 		Peers:     n.forward,
 		Draining:  n.end.draining.Load,
@@ -144,7 +142,7 @@ func (n *Node) lacksBootstrap() bool {
 		return false
 	}
 	id, _ := h.Catalog()
-	return id == "" && n.seeds.None() && n.links.Len() == 0 && len(n.directory.Others()) == 0
+	return id == "" && n.seeds.None() && n.links.Len() == 0 && len(n.directory.View().Others()) == 0
 }
 
 // StrongInfo implements client.StrongAdmin.

@@ -19,9 +19,9 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // AttemptTimeout bounds one attempt at a short read or an idempotent write, as long as
@@ -34,7 +34,9 @@ type Config struct {
 	Dial func(ctx context.Context, peer string) (net.Conn, error)
 	// Replicas returns the other nodes that replicate a keyspace, including failed ones.
 	// The Forwarder may modify the slice.
-	Replicas func(keyspace string) []mesh.Member
+	Replicas func(keyspace string) []*peers.Member
+	// RTT returns the round-trip time to a peer, or 0 if it is unknown.
+	RTT func(peer string) time.Duration
 	// Zone is this node's zone. Replicas in the same zone are preferred.
 	Zone   string
 	Logger *slog.Logger
@@ -145,17 +147,17 @@ func (w *remoteWatch) Close() error {
 // try runs fn at each replica of keyspace in turn, until one succeeds or policy forbids
 // another attempt.
 func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy, fn func(context.Context, *peerConn) error) error {
-	peers := f.Candidates(keyspace)
+	candidates := f.Candidates(keyspace)
 	err := fmt.Errorf("%w: no member of keyspace %s can be reached: start or reconnect one. If the keyspace has no members, start a node with --keyspaces %s, or let this one join it (POST /v1/keyspaces/%s)",
 		client.ErrUnavailable, keyspace, keyspace, keyspace)
 	maybeApplied := false // an earlier attempt may have applied the write
-	for i := 0; i < len(peers); i++ {
-		peer := peers[i]
+	for i := 0; i < len(candidates); i++ {
+		peer := candidates[i]
 		if ctx.Err() != nil {
 			return withOutcome(maybeApplied, fmt.Errorf("%w: %w", client.ErrTimeout, ctx.Err()))
 		}
 		attempt, cancel := ctx, context.CancelFunc(func() {})
-		if (policy == shortRead || policy == idempotentWrite) && i < len(peers)-1 {
+		if (policy == shortRead || policy == idempotentWrite) && i < len(candidates)-1 {
 			attempt, cancel = context.WithTimeout(ctx, AttemptTimeout)
 		}
 		peerErr := f.withConn(attempt, peer, fn)
@@ -184,7 +186,7 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 		f.cfg.Logger.Debug("forwarded request failed", "peer", peer, "keyspace", keyspace, "err", peerErr)
 		if i == 0 { // the first choice failed, so the cached ranking may be stale; recompute it
 			others := slices.DeleteFunc(f.rank(keyspace), func(other string) bool { return other == peer })
-			peers = append([]string{peer}, others...)
+			candidates = append([]string{peer}, others...)
 		}
 		if err = peerErr; !noQuorum {
 			// The peer's error usually repeats that a node is not reachable.

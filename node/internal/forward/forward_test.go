@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // A call fails over from a replica that hangs or has no quorum, if that is safe. Later calls
@@ -35,9 +36,9 @@ func TestFailover(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := New(Config{Logger: slog.New(slog.DiscardHandler)})
-				f.cfg.Replicas = func(string) []mesh.Member {
-					return []mesh.Member{{Name: "a", Status: mesh.StatusAlive}, {Name: "b", Status: mesh.StatusAlive}}
+				f := New(Config{Logger: slog.New(slog.DiscardHandler), RTT: func(string) time.Duration { return 0 }})
+				f.cfg.Replicas = func(string) []*peers.Member {
+					return []*peers.Member{{Name: "a", Status: mesh.StatusAlive}, {Name: "b", Status: mesh.StatusAlive}}
 				}
 				ready := make(chan struct{})
 				close(ready)
@@ -68,10 +69,10 @@ func TestFailover(t *testing.T) {
 // The replica set is cached between calls, and looked up again when the first replica fails.
 func TestRankingIsCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := New(Config{Logger: slog.New(slog.DiscardHandler)})
+		f := New(Config{Logger: slog.New(slog.DiscardHandler), RTT: func(string) time.Duration { return 0 }})
 		lookups := 0
-		replicas := []mesh.Member{{Name: "a", Status: mesh.StatusAlive}}
-		f.cfg.Replicas = func(string) []mesh.Member { lookups++; return replicas }
+		replicas := []*peers.Member{{Name: "a", Status: mesh.StatusAlive}}
+		f.cfg.Replicas = func(string) []*peers.Member { lookups++; return replicas }
 		ready := make(chan struct{})
 		close(ready)
 		f.conns["a"], f.conns["b"] = &peerConn{ready: ready}, &peerConn{ready: ready}
@@ -93,7 +94,7 @@ func TestRankingIsCached(t *testing.T) {
 		if lookups > 2 {
 			t.Errorf("replica set was looked up %d times, want at most 2", lookups)
 		}
-		replicas, gone = []mesh.Member{{Name: "b", Status: mesh.StatusAlive}}, "a" // the keyspace moves from a to b
+		replicas, gone = []*peers.Member{{Name: "b", Status: mesh.StatusAlive}}, "a" // the keyspace moves from a to b
 		call()
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 const (
@@ -66,29 +66,31 @@ func (f *Forwarder) Candidates(keyspace string) []string {
 	if time.Since(cached.computed) < rankingTTL {
 		return cached.peers
 	}
-	peers := f.rank(keyspace)
-	if len(peers) > 0 {
+	names := f.rank(keyspace)
+	if len(names) > 0 {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if len(f.rankings) >= maxKeyspaces {
 			clear(f.rankings)
 		}
-		f.rankings[keyspace] = ranking{peers, time.Now()}
+		f.rankings[keyspace] = ranking{names, time.Now()}
 	}
-	return peers
+	return names
 }
 
 // rank orders the live replicas of keyspace: the preferred peer, peers in this zone, other
 // peers, and last those in a cooldown. Within each class, a lower round-trip time comes
 // first and an unknown one last.
 func (f *Forwarder) rank(keyspace string) []string {
-	live := slices.DeleteFunc(f.cfg.Replicas(keyspace), func(m mesh.Member) bool {
-		return m.Status != mesh.StatusAlive && m.Status != mesh.StatusSuspect
-	})
+	live := slices.DeleteFunc(f.cfg.Replicas(keyspace), func(m *peers.Member) bool { return !m.Alive() })
+	rtts := make(map[string]time.Duration, len(live))
+	for _, m := range live {
+		rtts[m.Name] = cmp.Or(f.cfg.RTT(m.Name), time.Hour)
+	}
 	f.mu.Lock()
 	preferred, avoidUntil, now := f.preferred[keyspace], maps.Clone(f.avoidUntil), time.Now()
 	f.mu.Unlock()
-	class := func(m mesh.Member) int {
+	class := func(m *peers.Member) int {
 		switch {
 		case now.Before(avoidUntil[m.Name]):
 			return 3
@@ -99,8 +101,8 @@ func (f *Forwarder) rank(keyspace string) []string {
 		}
 		return 2
 	}
-	slices.SortStableFunc(live, func(a, b mesh.Member) int {
-		return cmp.Or(cmp.Compare(class(a), class(b)), cmp.Compare(cmp.Or(a.RTT, time.Hour), cmp.Or(b.RTT, time.Hour)))
+	slices.SortStableFunc(live, func(a, b *peers.Member) int {
+		return cmp.Or(cmp.Compare(class(a), class(b)), cmp.Compare(rtts[a.Name], rtts[b.Name]))
 	})
 	names := make([]string, len(live))
 	for i, m := range live {

@@ -151,20 +151,17 @@ func (c candidate) compare(other candidate) int {
 }
 
 // eligible reports whether another node can keep the history of the keyspace.
-func (k *Keeper) eligible(name string, r *peers.Record, keyspace string) bool {
-	if r.Seniority == 0 || !r.Holds(keyspace) {
-		return false
-	}
-	m, ok := k.cfg.Directory.Other(name)
-	return ok && peers.Alive(m)
+func eligible(m *peers.Member, keyspace string) bool {
+	keeps := m.Record != nil && m.Record.Seniority != 0 && m.Record.Holds(keyspace)
+	return keeps && !m.Self && m.Alive()
 }
 
 // ranksBelow reports whether fewer than n eligible nodes are senior to this one. On most nodes
 // of a large fleet, it returns after a few records.
 func (k *Keeper) ranksBelow(keyspace string, n int) bool {
 	self := candidate{k.seniority, k.cfg.Name}
-	for name, r := range k.cfg.Directory.Records {
-		if (candidate{r.Seniority, name}).compare(self) < 0 && k.eligible(name, r, keyspace) {
+	for _, m := range k.cfg.Directory.View().Monitored {
+		if eligible(m, keyspace) && (candidate{m.Record.Seniority, m.Name}).compare(self) < 0 {
 			if n--; n == 0 {
 				return false
 			}
@@ -179,9 +176,9 @@ func (k *Keeper) keepers(keyspace string) []candidate {
 	if k.store != nil && k.cfg.Replicas.Get(keyspace) != nil {
 		all = append(all, candidate{k.seniority, k.cfg.Name})
 	}
-	for name, r := range k.cfg.Directory.Records {
-		if k.eligible(name, r, keyspace) {
-			all = append(all, candidate{r.Seniority, name})
+	for _, m := range k.cfg.Directory.View().Monitored {
+		if eligible(m, keyspace) {
+			all = append(all, candidate{m.Record.Seniority, m.Name})
 		}
 	}
 	slices.SortFunc(all, candidate.compare)

@@ -60,29 +60,21 @@ type absences struct {
 	count      atomic.Int64 // absent incarnations as of the last step, including those beyond maxAbsences
 }
 
-// An absenceScan is the result of scanning the member directory for absent incarnations.
+// An absenceScan holds the writers of the member directory that are neither alive nor closed.
 type absenceScan struct {
-	directory client.Digest // with owners, the state that was scanned
-	owners    uint64
+	view   *peers.View // with owners, the state that was scanned
+	owners uint64
 
-	incs    []crdt.Inc
-	members map[crdt.Inc]mesh.Member // for those of incs that have an entry
+	incs []crdt.Inc
 }
 
-// scan updates a.found, unless neither the directory nor any member's state has changed.
-func (a *absences) scan(ctx context.Context) error {
-	owners := a.cfg.Env.Owners
-	directory, err := a.cfg.System.Members.Digest(ctx)
-	if err != nil {
-		return fmt.Errorf("read the member directory: %w", err)
+// scan updates a.found, unless neither the view nor any incarnation's state has changed.
+func (a *absences) scan() {
+	view, owners := a.cfg.Directory.View(), a.cfg.Env.Owners
+	if view != a.found.view || owners.Version() != a.found.owners {
+		a.found = absenceScan{view: view, owners: owners.Version()}
+		a.found.incs = slices.DeleteFunc(a.cfg.System.Members.Unclosed(), func(inc crdt.Inc) bool { return owners.Get(inc).State != crdt.OwnerFailed })
 	}
-	if directory == a.found.directory && owners.Version() == a.found.owners {
-		return nil
-	}
-	a.found = absenceScan{directory: directory, owners: owners.Version()}
-	a.found.incs = slices.DeleteFunc(a.cfg.System.Members.Unclosed(), func(inc crdt.Inc) bool { return owners.Get(inc).State != crdt.OwnerFailed })
-	a.found.members = a.directoryEntries(len(a.found.incs) > 0)
-	return nil
 }
 
 // unreportedMembers holds the incarnations that are in the member directory, but that SWIM
@@ -115,9 +107,7 @@ func (a *absences) step(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if err := a.scan(ctx); err != nil {
-		return err
-	}
+	a.scan()
 	noticed, since, unreported := make(map[crdt.Inc]time.Time), make(map[hex64]int64), make(unreportedMembers)
 	for _, inc := range a.found.incs {
 		at, again := a.noticed[inc]
@@ -142,7 +132,7 @@ func (a *absences) step(ctx context.Context, now time.Time) error {
 		}
 	}
 	a.unreported = unreported
-	confirmed := a.noticed
+	confirmed, members := a.noticed, a.absentMembers(since)
 	a.noticed = noticed
 	for key, ms := range since {
 		inc, absent := crdt.Inc(key), now.Sub(time.UnixMilli(ms))
@@ -152,7 +142,7 @@ func (a *absences) step(ctx context.Context, now time.Time) error {
 		if absent >= a.cfg.ReapAfter && !a.cfg.Env.Owners.Has(inc) {
 			a.cfg.Logger.Info("reaped an incarnation (one run of a node) that failed before this node started: it stayed down for longer than --reap-after, and no longer counts as a member", "peer_inc", inc.String())
 			a.cfg.Incarnations.Close(now, inc, inc.String())
-		} else if m, ok := a.found.members[inc]; ok && a.superseded(m) {
+		} else if m, ok := members[inc]; ok && a.found.view.Member(m.Name).Supersedes(inc) {
 			a.cfg.Incarnations.Close(now, inc, m.Name) // the node has restarted, so this earlier run must not stay listed as failed
 		} else if ok {
 			a.cfg.Mesh.AddFailed(m, absent)
@@ -161,31 +151,18 @@ func (a *absences) step(ctx context.Context, now time.Time) error {
 	return a.publish(ctx, now, shared, since)
 }
 
-// superseded reports whether membership knows a successor of the absent member m. The
-// successor has a later incarnation, unless the node lost its disk and its clock went back.
-// An earlier incarnation therefore counts too, if it is alive and has a directory entry.
-// Without the entry, it is m's predecessor, and SWIM has yet to report the change.
-func (a *absences) superseded(m mesh.Member) bool {
-	other, _ := a.cfg.Mesh.Member(m.Name)
-	return other.Inc > m.Inc || other.Inc < m.Inc && other.Inc != 0 && other.Status == mesh.StatusAlive &&
-		slices.Contains(a.cfg.Directory.Incarnations(m.Name), crdt.Inc(other.Inc))
-}
-
-// directoryEntries returns the failed members in the member directory, by incarnation.
-// If needed is false, it skips the scan and returns nil.
-func (a *absences) directoryEntries(needed bool) map[crdt.Inc]mesh.Member {
-	if !needed {
+// absentMembers returns the directory entries of the incarnations in since, for Mesh.AddFailed.
+func (a *absences) absentMembers(since map[hex64]int64) map[crdt.Inc]mesh.Member {
+	if len(since) == 0 {
 		return nil
 	}
-	members := make(map[crdt.Inc]mesh.Member)
-	a.cfg.System.Members.EachCell(func(name string, value []byte, owner crdt.OwnerState) {
-		var r peers.Record
-		var inc hex64
-		if owner == crdt.OwnerFailed && json.Unmarshal(value, &r) == nil && inc.UnmarshalText([]byte(r.Inc)) == nil {
-			slices.Sort(r.Roles)
-			members[crdt.Inc(inc)] = mesh.Member{Name: name, Inc: uint64(inc), Addr: r.Addr, APIAddr: r.API, Zone: r.Zone, Roles: r.Roles, Level: r.Level, Secured: a.cfg.Secured}
+	members := make(map[crdt.Inc]mesh.Member, len(since))
+	for name, r := range a.found.view.Entries {
+		inc := r.Incarnation()
+		if _, absent := since[hex64(inc)]; absent {
+			members[inc] = mesh.Member{Name: name, Inc: uint64(inc), Addr: r.Addr, APIAddr: r.API, Zone: r.Zone, Roles: r.Roles, Level: r.Level, Secured: a.cfg.Secured}
 		}
-	})
+	}
 	return members
 }
 
@@ -222,7 +199,7 @@ func (a *absences) read(ctx context.Context) (map[hex64]int64, error) {
 func (a *absences) publish(ctx context.Context, now time.Time, shared, since map[hex64]int64) error {
 	a.truncate(since)
 	tooSoon := now.Sub(a.published).Abs() < min(absencesInterval, a.cfg.ReapAfter/4)
-	if maps.Equal(shared, since) || tooSoon || !isAbsencePublisher(a.cfg.Name, a.cfg.Mesh.Members()) {
+	if maps.Equal(shared, since) || tooSoon || !isAbsencePublisher(a.cfg.Name, a.found.view.Monitored) {
 		return nil
 	}
 	a.published = now
@@ -260,7 +237,7 @@ func (a *absences) truncate(since map[hex64]int64) {
 // isAbsencePublisher reports whether the node named self is responsible for publishing
 // the absenceRecord. The publisher is the live member with the oldest incarnation,
 // among the members whose version supports the record.
-func isAbsencePublisher(self string, members []mesh.Member) bool {
-	able := slices.DeleteFunc(members, func(m mesh.Member) bool { return !peers.Alive(m) || m.Level < protocol.Absences })
-	return len(able) > 0 && slices.MinFunc(able, func(x, y mesh.Member) int { return cmp.Compare(x.Inc, y.Inc) }).Name == self
+func isAbsencePublisher(self string, members []*peers.Member) bool {
+	able := slices.DeleteFunc(slices.Clone(members), func(m *peers.Member) bool { return !m.Alive() || m.Level < protocol.Absences })
+	return len(able) > 0 && slices.MinFunc(able, func(x, y *peers.Member) int { return cmp.Compare(x.Inc, y.Inc) }).Name == self
 }

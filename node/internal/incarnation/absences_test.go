@@ -8,11 +8,12 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/keyspace"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 func TestAbsencePublisher(t *testing.T) {
 	for _, self := range []string{"old-version", "failed", "oldest", "young"} {
-		got := isAbsencePublisher(self, []mesh.Member{
+		got := isAbsencePublisher(self, []*peers.Member{
 			{Name: "old-version", Inc: 1, Level: protocol.Absences - 1, Status: mesh.StatusAlive},
 			{Name: "failed", Inc: 2, Level: mesh.LatestLevel(), Status: mesh.StatusFailed},
 			{Name: "young", Inc: 4, Level: mesh.LatestLevel(), Status: mesh.StatusAlive},

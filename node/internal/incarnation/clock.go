@@ -8,7 +8,6 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -53,8 +52,8 @@ const (
 func (m *Manager) neededClockRepair() clockRepair {
 	now := m.cfg.Now()
 	if peers.Postdated(m.deps.Env.Writing().BirthMs(), now) && m.deps.Links.Len() == 0 {
-		peerIsAhead := slices.ContainsFunc(m.deps.Mesh.Members(), func(peer mesh.Member) bool {
-			return peer.Name != m.cfg.Name && peers.Postdated(crdt.Inc(peer.Inc).BirthMs(), now)
+		peerIsAhead := slices.ContainsFunc(m.deps.Directory.View().Monitored, func(peer *peers.Member) bool {
+			return !peer.Self && peers.Postdated(peer.Inc.BirthMs(), now)
 		})
 		if !peerIsAhead && !peers.Postdated(m.next(now).BirthMs(), now) {
 			return repairIncarnation

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -79,7 +78,7 @@ type candidate struct {
 // run is one worker. It asks one node after another until ctx is done or an answer ends the poll.
 func (p *poll) run(ctx context.Context) error {
 	for {
-		holders := p.cfg.Directory.ConfiguredHolders(p.replica.ID.Name)
+		holders := p.cfg.Directory.View().ConfiguredHolders(p.replica.ID.Name)
 		if len(holders) == 0 && p.keepsData {
 			return errAcknowledged // there is no other replica, so the data just stays on disk
 		}
@@ -104,7 +103,7 @@ func (p *poll) run(ctx context.Context) error {
 // pick chooses the next node to ask, and marks it as busy. Among the given nodes that
 // are alive and not busy, it picks the node that has been asked least often. It returns
 // a nil candidate if there is none.
-func (p *poll) pick(holders []mesh.Member) (member mesh.Member, best *candidate) {
+func (p *poll) pick(holders []*peers.Member) (member *peers.Member, best *candidate) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, m := range holders {
@@ -114,7 +113,7 @@ func (p *poll) pick(holders []mesh.Member) (member mesh.Member, best *candidate)
 			p.candidates[m.Name] = c
 		}
 		switch {
-		case !peers.Alive(m):
+		case !m.Alive():
 			c.reason = "failed"
 		case !c.busy && (best == nil || c.attempts < best.attempts):
 			member, best = m, c
@@ -129,7 +128,7 @@ func (p *poll) pick(holders []mesh.Member) (member mesh.Member, best *candidate)
 
 // ask requests an acknowledgement from one node. It returns the reason why the node cannot
 // give one, or an error that ends the poll.
-func (p *poll) ask(ctx context.Context, member mesh.Member) (reason string, err error) {
+func (p *poll) ask(ctx context.Context, member *peers.Member) (reason string, err error) {
 	if member.Level < protocol.Handoff && !p.keepsData {
 		return "runs an older version that cannot confirm a handoff: upgrade it first", nil
 	}

@@ -40,10 +40,7 @@ type Deps struct {
 	Replicas  *replicas.Set
 	Directory *peers.Directory
 	Links     *peers.Table
-	Topology  *peers.Topology
 	Mesh      *mesh.Mesh
-	// MemberChanged, if set, is called after each membership event. It must not block.
-	MemberChanged func(mesh.Member)
 }
 
 // A Manager tracks the incarnations of all nodes, and renews that of its own node. It is

@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -22,13 +21,14 @@ const staleEventTimeout = 10 * time.Second
 // A deferredEvent is a member's latest event, which has not been applied because it
 // seemed stale.
 type deferredEvent struct {
-	member mesh.Member
+	member *peers.Member
 	due    time.Time // when the event is accepted regardless
 }
 
 // WatchMembers marks the incarnations of other nodes as alive, failed or closed as
-// membership events arrive. It runs until ctx is done.
-func (m *Manager) WatchMembers(ctx context.Context) {
+// the member view changes. It passes each event to applied afterwards, which must not block.
+// It runs until ctx is done.
+func (m *Manager) WatchMembers(ctx context.Context, applied func(peers.Event)) {
 	// Incarnations are ordered by their start time. If a member restarts with its clock
 	// set back, its new incarnation is lower than the previous one, and its membership
 	// event looks stale. Keep such events here, and retry them once the previous
@@ -42,21 +42,26 @@ func (m *Manager) WatchMembers(ctx context.Context) {
 		}
 	}
 	var tick <-chan time.Time // nil while no event is deferred
+	var seen *peers.View
 	for {
+		view := m.deps.Directory.View()
+		for ev := range view.ChangesSince(seen) {
+			if member, changed := ev.Verdict(); changed {
+				apply(deferredEvent{member, time.Now().Add(staleEventTimeout)})
+			}
+			if ev.New != nil {
+				m.noteRenewal(ev.New)
+			}
+			applied(ev)
+		}
+		seen = view
 		if tick == nil && len(deferred) > 0 {
 			tick = time.After(time.Second)
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case ev, ok := <-m.deps.Mesh.Events():
-			if !ok {
-				return
-			}
-			apply(deferredEvent{ev.Member, time.Now().Add(staleEventTimeout)})
-			if m.deps.MemberChanged != nil {
-				m.deps.MemberChanged(ev.Member)
-			}
+		case <-view.Outdated():
 			continue
 		case <-m.recheck:
 		case <-tick:
@@ -72,28 +77,25 @@ func (m *Manager) WatchMembers(ctx context.Context) {
 // know the incarnation of every live member in it. Until then, they hide the ephemeral keys of
 // such a member.
 func (m *Manager) MembersApplied() bool {
-	unknown := func(member mesh.Member) bool {
-		return member.Name != m.cfg.Name && member.Inc != 0 && peers.Alive(member) && !m.cfg.Owners.Has(crdt.Inc(member.Inc))
-	}
-	return m.deps.Mesh.MembersSynced() && !slices.ContainsFunc(m.deps.Mesh.Snapshot().Members, unknown) && !m.observing.Load()
+	unknown := func(member *peers.Member) bool { return member.Alive() && !m.cfg.Owners.Has(member.Inc) }
+	return m.deps.Mesh.MembersSynced() && !slices.ContainsFunc(m.deps.Directory.View().Others(), unknown) && !m.observing.Load()
 }
 
 // observe applies a membership event. It returns false, and does nothing, if the event
 // seems stale because the same member is alive under a later incarnation (writer ID).
 // If force is set, it closes that later incarnation instead.
-func (m *Manager) observe(member mesh.Member, force bool) bool {
-	inc, name := crdt.Inc(member.Inc), member.Name
+func (m *Manager) observe(member *peers.Member, force bool) bool {
+	inc, name := member.Inc, member.Name
 	if inc == 0 {
 		return true // the member runs only Serf, not meshkv, so it never writes
 	}
-	if name == m.cfg.Name {
+	if member.Self {
 		return true // this node's own state does not depend on what other nodes report
 	}
 	m.observing.Store(true)
 	defer m.observing.Store(false)
-	defer m.deps.Topology.Invalidate()
 	now := m.cfg.Now()
-	if peers.Alive(member) && m.cfg.Owners.Get(inc).State == crdt.OwnerClosed {
+	if member.Alive() && m.cfg.Owners.Get(inc).State == crdt.OwnerClosed {
 		return true // SWIM has yet to report the next incarnation, which must not be closed
 	}
 	for _, other := range m.cfg.Owners.Named(name) {
@@ -111,7 +113,6 @@ func (m *Manager) observe(member mesh.Member, force bool) bool {
 	switch member.Status {
 	case mesh.StatusLeft, mesh.StatusReaped:
 		m.log.Info("member gone: it left the cluster or was removed from the member list", "peer", name, "status", member.Status)
-		m.deps.Directory.Forget(name)
 		m.Close(now, inc, name)
 	case mesh.StatusFailed:
 		m.log.Info("member failed", "peer", name)
@@ -119,7 +120,7 @@ func (m *Manager) observe(member mesh.Member, force bool) bool {
 	default:
 		m.setState(now, inc, keyspace.Owner{Name: name, State: crdt.OwnerAlive})
 	}
-	if isNew || !peers.Alive(member) { // an announced renewal is complete, or its process has stopped
+	if isNew || !member.Alive() { // an announced renewal is complete, or its process has stopped
 		m.notifyReplicas(now, m.cfg.Owners.Withdraw(name)...)
 	}
 	return true
@@ -140,12 +141,12 @@ func (m *Manager) notifyReplicas(now time.Time, changed ...crdt.Inc) {
 	}
 }
 
-// NoteRecord applies the announcement of a renewal, if a member's record has one. The new
+// noteRenewal applies the announcement of a renewal, if a member's record has one. The new
 // incarnation then counts as alive even after the old one is closed, because anti-entropy can
 // report that before SWIM reports the new one.
-func (m *Manager) NoteRecord(r *peers.Record) {
-	if inc, err := strconv.ParseUint(r.Inc, 16, 64); err == nil && r.Next != 0 {
-		m.cfg.Owners.Announce(crdt.Inc(inc), r.Next)
+func (m *Manager) noteRenewal(member *peers.Member) {
+	if r := member.Record; r != nil && r.Next != 0 {
+		m.cfg.Owners.Announce(r.Incarnation(), r.Next)
 		m.notifyReplicas(m.cfg.Now(), r.Next)
 	}
 }
@@ -164,7 +165,7 @@ func (m *Manager) Close(now time.Time, inc crdt.Inc, name string) {
 // they ended before this process started.
 func (m *Manager) CloseNode(name string) {
 	now := m.cfg.Now()
-	for _, inc := range slices.Concat(m.cfg.Owners.Named(name), m.deps.Directory.Incarnations(name)) {
+	for _, inc := range slices.Concat(m.cfg.Owners.Named(name), m.deps.Directory.View().Member(name).Incarnations()) {
 		if m.cfg.Owners.Get(inc).State != crdt.OwnerClosed {
 			m.Close(now, inc, name)
 		}

@@ -10,9 +10,9 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -52,7 +52,7 @@ func convert[To, From ~uint64](from []From) (to []To) {
 
 // cluster is what one step of a [Sealer] knows about the members.
 type cluster struct {
-	members []mesh.Member
+	members []*peers.Member
 	size    int      // members that run meshkv and have not left
 	level   int      // the protocol version that all members support
 	limit   crdt.Inc // only older incarnations may be retired
@@ -136,7 +136,7 @@ func (s *Sealer) awaitedMembers(ctx context.Context, r *replicas.Replica, rd *ro
 	}
 	age := time.Since(rd.seen)
 	proposed := s.cfg.Now().Add(-age).UnixMilli()
-	holders := s.holders(r, c.members)
+	holders := holdersOf(r, c.members)
 	if age >= s.cfg.ReapAfter && rd.electorate == nil {
 		rd.electorate = make(map[string]bool, len(holders))
 		for _, m := range holders {
@@ -144,7 +144,7 @@ func (s *Sealer) awaitedMembers(ctx context.Context, r *replicas.Replica, rd *ro
 		}
 	}
 	for _, m := range holders {
-		failedSince := m.Status == mesh.StatusFailed && crdt.Inc(m.Inc).BirthMs() > proposed
+		failedSince := m.Failed() && m.Inc.BirthMs() > proposed
 		excused := rd.electorate != nil && (!rd.electorate[m.Name] || failedSince)
 		if !accepted[m.Name] && !excused {
 			names = append(names, m.Name)

@@ -149,10 +149,11 @@ func every(interval time.Duration) func() bool {
 // step advances sealing once for every local replica.
 func (s *Sealer) step(ctx context.Context, now time.Time) error {
 	local := s.cfg.Replicas.All()
-	c := cluster{members: s.cfg.Mesh.Snapshot().Members, level: s.cfg.Mesh.Level(), limit: s.retirable(now)}
+	view := s.cfg.Directory.View()
+	c := cluster{members: view.Monitored, level: view.Level(), limit: s.retirable(now)}
 	for _, m := range c.members {
-		if m.Inc != 0 && m.Status != mesh.StatusLeft {
-			c.size, c.limit = c.size+1, min(c.limit, crdt.Inc(m.Inc))
+		if m.Belongs() {
+			c.size, c.limit = c.size+1, min(c.limit, m.Inc)
 		}
 	}
 	var (
@@ -189,11 +190,11 @@ func (s *Sealer) retirable(now time.Time) crdt.Inc {
 	return crdt.NewInc(max(now.Add(-s.cfg.RetireAfter).UnixMilli(), 0), 0)
 }
 
-// holders returns the members, including failed ones and this node, that may replicate
+// holdersOf returns the members, including failed ones and this node, that may replicate
 // the keyspace of r.
-func (s *Sealer) holders(r *replicas.Replica, members []mesh.Member) (holders []mesh.Member) {
+func holdersOf(r *replicas.Replica, members []*peers.Member) (holders []*peers.Member) {
 	for _, m := range members {
-		if m.Name == s.cfg.Name || m.Inc != 0 && m.Status != mesh.StatusLeft && s.cfg.Directory.MayHold(r.ID.Name, m.Name) {
+		if m.Self || m.Belongs() && m.MayHold(r.ID.Name) {
 			holders = append(holders, m)
 		}
 	}

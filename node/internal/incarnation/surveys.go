@@ -9,8 +9,8 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/keyspace"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -34,7 +34,7 @@ type agreementRecord struct {
 
 // survey advances the protocol once for the given replicas, and withdraws this node's
 // surveys of all others.
-func (s *Sealer) survey(ctx context.Context, now time.Time, local []*replicas.Replica, members []mesh.Member) error {
+func (s *Sealer) survey(ctx context.Context, now time.Time, local []*replicas.Replica, members []*peers.Member) error {
 	var (
 		surveys map[string]map[string]keyspace.Published
 		agreed  map[string]crdt.Agreement
@@ -74,7 +74,7 @@ func (s *Sealer) survey(ctx context.Context, now time.Time, local []*replicas.Re
 
 // view returns the input of the sealing state machine for r. The caller must add the
 // digests and the agreement that the nodes have published.
-func (s *Sealer) view(r *replicas.Replica, members []mesh.Member) keyspace.SealView {
+func (s *Sealer) view(r *replicas.Replica, members []*peers.Member) keyspace.SealView {
 	v := keyspace.SealView{
 		OwnInc: s.cfg.Env.Writing(), Decides: r.Keyspace.Chosen(),
 		Members: make(map[string]crdt.Inc), Closed: make(map[crdt.Inc]bool),
@@ -83,11 +83,11 @@ func (s *Sealer) view(r *replicas.Replica, members []mesh.Member) keyspace.SealV
 	// seeds that it has not reached yet, or may become part of a cluster later.
 	v.Own, v.OwnOK = r.Keyspace.Survey(false)
 	v.OwnOK = v.OwnOK && !r.Leaving() && !r.Gone()
-	for _, m := range s.holders(r, members) {
-		if m.Name == s.cfg.Name {
+	for _, m := range holdersOf(r, members) {
+		if m.Self {
 			continue
 		}
-		inc := crdt.Inc(m.Inc)
+		inc := m.Inc
 		v.Members[m.Name] = inc
 		if s.cfg.Env.Owners.Get(inc).State == crdt.OwnerClosed {
 			v.Closed[inc] = true

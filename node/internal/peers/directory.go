@@ -1,73 +1,29 @@
 package peers
 
 import (
+	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
-	"strconv"
-	"sync/atomic"
+	"sync"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/base/container/syncmap"
+	"github.com/meshkv/meshkv/gossip/reconcile"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
-// ServerRole is the role of the nodes that can host replicas of strong keyspaces.
-const ServerRole = "server"
-
-// A Record is what a node publishes about itself.
-type Record struct {
-	Inc   string   `json:"inc"`                   // incarnation, in hex
-	Next  crdt.Inc `json:"next,omitempty,string"` // set while the node announces a renewal
-	Addr  string   `json:"addr"`                  // mesh address
-	API   string   `json:"api,omitempty"`         // API address
-	Zone  string   `json:"zone,omitempty"`
-	Roles []string `json:"roles,omitempty"`
-	// Keyspaces lists the keyspaces that the node replicates; "*" means all of them.
-	Keyspaces []string `json:"keyspaces"`
-	// Without lists the keyspaces that the node has left. It overrides Keyspaces.
-	Without []string `json:"without,omitempty"`
-	// Placement is nil unless the node is a server. Earlier versions do not send it.
-	Placement *PlacementClaim `json:"catalog,omitempty"`
-	// Level is the node's protocol level. Version 0.2 and earlier do not send it.
-	Level int `json:"level,omitempty"`
-	// Seniority is when the node first started with its disk, in Unix milliseconds. It is 0 if
-	// the node cannot keep history.
-	Seniority int64 `json:"seniority,omitempty"`
-}
-
-// A PlacementClaim identifies the placement table to which a server belongs. A cluster
-// should have only one table, so nodes compare the claims of all servers to detect a
-// second one.
-type PlacementClaim struct {
-	ID     string `json:"id,omitempty"`
-	Joined int64  `json:"joined,omitempty"` // when the server joined the placement table, in Unix milliseconds
-	// Restored is when a keyspace of the placement table was last restored or
-	// recovered, in Unix milliseconds. It is 0 if none ever was, and in an unsecured
-	// cluster.
-	Restored int64 `json:"restored,omitempty"`
-	// Cluster is the server's cluster ID when it made the claim, or "" if it knew none.
-	Cluster string `json:"cluster,omitempty"`
-}
-
-// SetKeyspaces sets Keyspaces and Without from w.
-func (r *Record) SetKeyspaces(w holdings.Wishes) {
-	r.Keyspaces, r.Without = w.Names, w.Without
-	if w.All {
-		r.Keyspaces = []string{holdings.Every}
-	}
-}
-
-// Holds reports whether the node is configured to replicate the keyspace.
-func (r *Record) Holds(keyspace string) bool {
-	w := holdings.Wishes{All: slices.Contains(r.Keyspaces, holdings.Every), Names: r.Keyspaces, Without: r.Without}
-	return w.Want(keyspace)
+// A MemberList is the mesh's list of members; see [mesh.Mesh].
+type MemberList interface {
+	Snapshot() *mesh.Snapshot
+	Events() <-chan mesh.MemberEvent
 }
 
 // DirectoryConfig holds the dependencies of a [Directory].
@@ -75,56 +31,202 @@ type DirectoryConfig struct {
 	Name     string             // this node's name
 	HasSeeds bool               // whether this node was given addresses to join
 	Keyspace *keyspace.Keyspace // the system keyspace _members
+	Mesh     MemberList
 	Links    *Table
 	Drops    *report.Drops
-
-	// Members returns the SWIM membership, including this node, in a new slice.
-	Members func() []mesh.Member
-	// Member returns one element of Members.
-	Member func(name string) (mesh.Member, bool)
 	// Self returns this node's current record.
 	Self func() Record
-	// OnRecord is called for each record that is added or changed.
-	OnRecord func(*Record)
-	// StrongHolders returns the other nodes that replicate a strong keyspace, or its
-	// read-only replica (mirror). It reports false if the name refers to neither.
-	StrongHolders func(keyspace string) ([]mesh.Member, bool)
-	// StrongServers returns the servers with a Raft replica of the named keyspace, or
-	// nothing if there is no such strong keyspace.
-	StrongServers func(keyspace string) []string
 }
 
-// A Directory is a node's view of the member directory. It is safe for concurrent use.
+// A Directory owns the node's [View] of the cluster, and publishes the node's own record. It is
+// safe for concurrent use.
 type Directory struct {
-	cfg        DirectoryConfig
-	records    syncmap.Map[string, *Record] // by node name; the records are immutable
-	version    atomic.Uint64                // incremented after each change of records
-	registered registeredCache
+	cfg     DirectoryConfig
+	changed chan struct{} // a source has changed; capacity 1
+
+	mu         sync.Mutex // protects the fields below
+	view       *View
+	version    sourceVersion // of the sources of view
+	entries    []entry       // as of version.entries, including malformed ones
+	placement  placement     // replaced, never modified
+	placements uint64        // counts the replacements
+	registered map[string][]string
 }
 
-// NewDirectory returns a directory that has no records until Run is called.
+// A sourceVersion changes whenever a source of the view changes. Reading it costs the same in a
+// cluster of any size.
+type sourceVersion struct {
+	synced     bool
+	entries    reconcile.Root
+	listed     *mesh.Snapshot
+	links      uint64
+	placements uint64
+}
+
+// NewDirectory returns a directory.
 func NewDirectory(cfg DirectoryConfig) *Directory {
-	return &Directory{cfg: cfg, records: syncmap.New[string, *Record]()}
+	return &Directory{cfg: cfg, changed: make(chan struct{}, 1), view: &View{started: time.Now(), outdated: make(chan struct{})}}
 }
 
-// Run keeps the records up to date until ctx is done.
-func (d *Directory) Run(ctx context.Context) {
-	system.Watch(ctx, d.cfg.Keyspace, func(ev client.Event) {
-		if ev.Type != client.EventPut {
-			return // a failed node keeps its replicas, so only Forget removes a record
+// View returns the current view. It reflects every change that a source has completed, so a
+// caller that has seen the directory sync or a link open never gets an earlier view.
+//
+// The caller must not hold the lock of the keyspace _members.
+func (d *Directory) View() *View {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.refresh()
+}
+
+// refresh implements View. The caller holds d.mu.
+func (d *Directory) refresh() *View {
+	version := sourceVersion{
+		synced:     d.cfg.Keyspace.Synced(), // read first: the entries must be at least as new
+		entries:    d.cfg.Keyspace.Root(),
+		listed:     d.cfg.Mesh.Snapshot(),
+		links:      d.cfg.Links.version.Load(),
+		placements: d.placements,
+	}
+	if version == d.version {
+		return d.view
+	}
+	if version.entries != d.version.entries {
+		d.readEntries()
+	}
+	s := sources{self: d.cfg.Name, listed: version.listed.Members, entries: d.entries, links: d.cfg.Links.facts(), synced: version.synced, placement: d.placement}
+	if malformed := func(e entry) bool { return e.record == nil }; slices.ContainsFunc(s.entries, malformed) {
+		s.entries = slices.DeleteFunc(slices.Clone(s.entries), malformed)
+	}
+	old := d.view
+	d.view, d.version, d.registered = old.merge(time.Now(), s), version, nil
+	close(old.outdated)
+	return d.view
+}
+
+// readEntries updates d.entries. It decodes only the values that have changed.
+func (d *Directory) readEntries() {
+	old := d.entries
+	d.entries = make([]entry, 0, len(old)+1)
+	d.cfg.Keyspace.EachCell(func(name string, value []byte, owner crdt.OwnerState) {
+		d.entries = append(d.entries, entry{name: name, value: value, closed: owner == crdt.OwnerClosed})
+	})
+	for i := range d.entries {
+		e := &d.entries[i]
+		for len(old) > 0 && old[0].name < e.name {
+			old = old[1:]
 		}
-		r := new(Record)
-		if err := json.Unmarshal(ev.Entry.Value, r); err != nil {
+		known := false
+		for j := 0; !known && j < len(old) && old[j].name == e.name; j++ {
+			e.record, known = old[j].record, bytes.Equal(old[j].value, e.value)
+		}
+		if known {
+			continue
+		}
+		if e.record = decodeRecord(e.value); e.record == nil {
 			d.cfg.Drops.Add("directory_malformed")
+		}
+	}
+}
+
+// Run replaces the view whenever a source changes, so that [View.Outdated] does not depend on
+// calls of View. It returns when ctx is done.
+func (d *Directory) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { system.Watch(ctx, d.cfg.Keyspace, func(client.Event) { wait.Notify(d.changed) }) })
+	wg.Go(func() {
+		for events := d.cfg.Mesh.Events(); ; wait.Notify(d.changed) {
+			select {
+			case <-ctx.Done():
+				return
+			case _, ok := <-events:
+				if !ok {
+					return
+				}
+			}
+		}
+	})
+	for {
+		// A new view costs time in proportion to the cluster's size, so a large cluster
+		// batches its changes: for 5 ms with 100 members, and not at all below 20.
+		if batch := time.Duration(len(d.View().All)/20) * time.Millisecond; batch > 0 && wait.Sleep(ctx, batch) != nil {
 			return
 		}
-		slices.Sort(r.Keyspaces)
-		slices.Sort(r.Without)
-		d.records.Store(ev.Entry.Key, r)
-		d.version.Add(1)
-		d.cfg.OnRecord(r)
-	})
+		select {
+		case <-ctx.Done():
+			return
+		case <-d.changed:
+		case <-d.cfg.Links.changed:
+		}
+	}
 }
+
+// Place records the servers that have a Raft replica of a strong keyspace.
+func (d *Directory) Place(name string, servers []string) {
+	servers = slices.Compact(slices.Sorted(slices.Values(servers)))
+	d.editPlacement(func(p placement) { p[name] = servers })
+}
+
+// Unplace records that a name does not belong to a strong keyspace.
+func (d *Directory) Unplace(name string) { d.editPlacement(func(p placement) { delete(p, name) }) }
+
+func (d *Directory) editPlacement(edit func(placement)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	p := make(placement, len(d.placement)+1)
+	maps.Copy(p, d.placement)
+	edit(p)
+	d.placement = p
+	d.placements++
+	wait.Notify(d.changed)
+}
+
+// NoteInterest records the keyspaces that a linked peer has announced. The view is updated at
+// once, so that writes wait for the peer even if it fails before its record arrives.
+func (d *Directory) NoteInterest(p *Peer, i *holdings.Interest) {
+	p.interest.Store(i)
+	d.cfg.Links.version.Add(1)
+	d.View()
+}
+
+// Registered returns [View.Registered] for the current view. It implements keyspace.Env.Members.
+//
+// The result complete is false until the directory has synced with a peer. Until then,
+// the list may lack nodes that this node has never seen or that joined while it was
+// down. The exception is a node that has no seeds and remembers no other node: it is
+// known to be alone.
+func (d *Directory) Registered(keyspace string) (names []string, complete bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	v := d.refresh()
+	names, cached := d.registered[keyspace]
+	if !cached { // every write that waits for acknowledgements asks
+		if d.registered == nil || len(d.registered) > system.MaxKeyspaces {
+			d.registered = make(map[string][]string)
+		}
+		names = v.Registered(keyspace)
+		d.registered[keyspace] = names
+	}
+	return names, v.synced || !d.cfg.HasSeeds && len(names) == 1
+}
+
+// Level returns [View.Level] for the current view.
+func (d *Directory) Level(names ...string) int { return d.View().Level(names...) }
+
+// ClusterLevel is Level without arguments.
+func (d *Directory) ClusterLevel() int { return d.Level() }
+
+// KeyspaceLevel returns the highest protocol level that is safe to use in a keyspace. That is 0
+// until all its members are known. It implements keyspace.Env.Level.
+func (d *Directory) KeyspaceLevel(keyspace string) int {
+	if names, complete := d.Registered(keyspace); complete {
+		return d.Level(names...)
+	}
+	return 0
+}
+
+// Holders returns [View.Holders] for the current view.
+func (d *Directory) Holders(keyspace string) []*Member { return d.View().Holders(keyspace) }
 
 // Register publishes this node's record. The record is an ephemeral key: it is hidden
 // while the node counts as failed, and deleted once this run of the node has ended
@@ -139,56 +241,4 @@ func (d *Directory) Announce(ctx context.Context, next crdt.Inc) error {
 		return fmt.Errorf("register this node in the member directory: %w", err)
 	}
 	return nil
-}
-
-// Record returns the latest record of the named node. The caller must not modify it.
-func (d *Directory) Record(name string) (*Record, bool) { return d.records.Load(name) }
-
-// Records yields the name and the latest record of each node, in no particular order.
-func (d *Directory) Records(yield func(string, *Record) bool) { d.records.Range(yield) }
-
-// NoteInterest stores a placeholder record for a linked peer that has announced its
-// keyspaces, but whose real record has not arrived yet. Without the placeholder, a peer
-// that failed at this point would be forgotten, and writes that need acknowledgements
-// from the replicas would not count it.
-func (d *Directory) NoteInterest(name string, i *holdings.Interest) {
-	r := new(Record)
-	r.SetKeyspaces(holdings.Wishes{All: i.All, Names: slices.Clone(i.Named), Without: slices.Clone(i.Without)})
-	if _, known := d.records.LoadOrStore(name, r); !known {
-		d.version.Add(1)
-	}
-}
-
-// Forget deletes the record of a node that has left or was reaped.
-func (d *Directory) Forget(name string) {
-	d.records.Delete(name)
-	d.version.Add(1)
-}
-
-// Lacks reports whether the directory has completed its initial sync and has no entry
-// for the node, not even as a failed member. The node has then left or was reaped.
-func (d *Directory) Lacks(name string) bool {
-	if !d.cfg.Keyspace.Synced() {
-		return false
-	}
-	found := false
-	d.cfg.Keyspace.EachCell(func(key string, _ []byte, owner crdt.OwnerState) {
-		found = found || key == name && owner != crdt.OwnerClosed
-	})
-	return !found
-}
-
-// Incarnations returns the incarnations under which the named node has an entry. There
-// can be several if the node was replaced before its earlier entry was deleted.
-func (d *Directory) Incarnations(name string) (incs []crdt.Inc) {
-	d.cfg.Keyspace.EachCell(func(key string, value []byte, _ crdt.OwnerState) {
-		var r Record
-		if key != name || json.Unmarshal(value, &r) != nil { // Run counts malformed records
-			return
-		}
-		if inc, err := strconv.ParseUint(r.Inc, 16, 64); err == nil {
-			incs = append(incs, crdt.Inc(inc))
-		}
-	})
-	return incs
 }

@@ -3,14 +3,20 @@
 // configured to join, and explains to operators why one is unreachable. The mesh does the
 // dialing.
 //
-// # The member directory
+// # The member view
 //
-// The member directory answers the question of which nodes replicate a keyspace.
+// A [View] is the one answer to the questions of who is a member, who is alive, and who
+// replicates a keyspace. It is immutable, and the [Directory] replaces it whenever one of
+// four sources changes:
 //
-// Each node publishes a [Record] under its name in the system keyspace _members. A
-// [Directory] combines these records with two other sources: SWIM membership, which knows
-// whether a node is alive, and the interests that linked peers announce, which can be
-// newer than their records.
+//   - the mesh's member list, with its verdict on each member's liveness
+//   - the [Record] that each node publishes under its name in the system keyspace _members
+//   - the keyspaces that linked peers announce, which can be newer than their records
+//   - the servers to which the placement table assigns each strong keyspace
+//
+// Other components never combine these sources themselves. Where they need different rules,
+// the rules are methods of [Member], such as Belongs and CountsForAcks. A component that must
+// react to changes compares views; see [View.ChangesSince].
 //
 // A failed node still counts as a replica of its keyspaces until it leaves or is reaped.
 //

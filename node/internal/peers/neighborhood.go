@@ -9,9 +9,9 @@ import (
 
 // A snapshot is the immutable result of one computation of the topology.
 type snapshot struct {
-	*layout                             // its neighborhood is also used for keyspaces that are not in the map below
-	keyspaces map[string]neighborhood   // by keyspace name
-	versions  map[string]holdersVersion // from which keyspaces was computed
+	*layout                           // its neighborhood is also used for keyspaces that are not in the map below
+	keyspaces map[string]neighborhood // by keyspace name
+	view      *View                   // from which layout and keyspaces were computed
 	// substitutes holds the links that replace unreliable neighbors, by keyspace name. The
 	// key for the cluster's neighborhood is "".
 	substitutes map[string]overlay.Links

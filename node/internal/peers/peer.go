@@ -64,9 +64,6 @@ func (p *Peer) Name() string { return p.Link.Peer.Name }
 // announcement. The caller must not modify the result.
 func (p *Peer) Interest() *holdings.Interest { return p.interest.Load() }
 
-// SetInterest records an announcement from the peer.
-func (p *Peer) SetInterest(i *holdings.Interest) { p.interest.Store(i) }
-
 // Wake makes the sender check for pending frames. It never blocks.
 func (p *Peer) Wake() { wait.Notify(p.wake) }
 

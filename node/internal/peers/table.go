@@ -9,6 +9,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/base/container/syncmap"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/report"
 )
 
@@ -19,13 +20,15 @@ type Table struct {
 	peers       syncmap.Map[gossip.PeerID, *Peer]
 	everLinked  atomic.Bool
 	linkedSince atomic.Pointer[time.Time] // when a link was last added to an empty table
+	version     atomic.Uint64             // incremented after the result of facts has changed
+	changed     chan struct{}             // signaled when a link is added or removed; capacity 1
 	pacer       pacer                     // shared by the senders of all peers
 }
 
 // NewTable returns an empty table. The function now reads the node's wall clock, and
 // the counter records discarded frames.
 func NewTable(now func() time.Time, drops *report.Drops) *Table {
-	return &Table{now: now, drops: drops, peers: syncmap.New[gossip.PeerID, *Peer]()}
+	return &Table{now: now, drops: drops, peers: syncmap.New[gossip.PeerID, *Peer](), changed: make(chan struct{}, 1)}
 }
 
 // Add inserts p into the table.
@@ -36,10 +39,31 @@ func (t *Table) Add(p *Peer) {
 	}
 	t.peers.Store(p.ID, p)
 	t.everLinked.Store(true)
+	t.noteChange()
 }
 
 // Remove deletes p from the table.
-func (t *Table) Remove(p *Peer) { t.peers.Delete(p.ID) }
+func (t *Table) Remove(p *Peer) {
+	t.peers.Delete(p.ID)
+	t.noteChange()
+}
+
+func (t *Table) noteChange() {
+	t.version.Add(1)
+	wait.Notify(t.changed)
+}
+
+// facts returns what each linked peer has stated, by name. While a peer's old link is still
+// closing, the facts are those of its newer incarnation.
+func (t *Table) facts() map[string]linkFacts {
+	all := make(map[string]linkFacts, t.peers.Size())
+	for _, p := range t.peers.Range {
+		if inc := crdt.Inc(p.Link.Peer.Inc); inc > all[p.Name()].inc {
+			all[p.Name()] = linkFacts{inc: inc, level: p.Link.Peer.Level, interest: p.Interest()}
+		}
+	}
+	return all
+}
 
 // Len returns the number of established links.
 func (t *Table) Len() int { return t.peers.Size() }

@@ -94,56 +94,67 @@ func (t *Topology) Run(ctx context.Context, m *mesh.Mesh, dir *Directory, replic
 		case due := <-timer.C:
 			scheduled = false
 			delay.fired(due, time.Now())
-			t.compute(m, dir, replicas, &random)
+			t.compute(m, dir.View(), replicas, &random)
 		}
 	}
 }
 
-// A layout arranges the live members of one member list. It is immutable.
+// A layout arranges the live members of the cluster. It is immutable.
 type layout struct {
-	list    *mesh.Snapshot
+	live    []overlay.Member // sorted by name; includes this node
 	bridged bool
 	zoneOf  map[string]string // of the other live members
 	zones   *overlay.Zones
 	cluster neighborhood
 }
 
-func newLayout(self overlay.Member, list *mesh.Snapshot, bridged bool) *layout {
-	l := &layout{list: list, bridged: bridged, zoneOf: make(map[string]string, len(list.Members))}
-	all := append(make([]overlay.Member, 0, len(list.Members)), self)
-	for _, other := range list.Members {
-		if other.Name != self.Name && other.Inc != 0 && Alive(other) {
-			all = append(all, overlay.Member{Name: other.Name, Zone: other.Zone})
-			l.zoneOf[other.Name] = other.Zone
+// update returns the layout for a view, which is l if the live members are unchanged.
+func (l *layout) update(self string, view *View) *layout {
+	live := make([]overlay.Member, 0, len(view.Monitored))
+	for _, m := range view.Monitored {
+		if m.Self || m.Belongs() && m.Alive() {
+			live = append(live, overlay.Member{Name: m.Name, Zone: m.Zone})
 		}
 	}
-	l.zones = overlay.NewZones(all, bridged)
-	l.cluster = newNeighborhood(self.Name, all, l.zones)
+	bridged := view.Level() >= protocol.Bridges
+	if bridged == l.bridged && slices.Equal(live, l.live) {
+		return l
+	}
+	l = &layout{live: live, bridged: bridged, zoneOf: make(map[string]string, len(live)), zones: overlay.NewZones(live, bridged)}
+	for _, m := range live {
+		if m.Name != self {
+			l.zoneOf[m.Name] = m.Zone
+		}
+	}
+	l.cluster = newNeighborhood(self, live, l.zones)
 	return l
 }
 
-// among returns the neighborhood of self among the live holders of a keyspace.
-func (l *layout) among(self overlay.Member, holders []mesh.Member) neighborhood {
-	members := append(make([]overlay.Member, 0, 1+len(holders)), self)
-	for _, other := range holders {
-		if zone, alive := l.zoneOf[other.Name]; alive {
-			members = append(members, overlay.Member{Name: other.Name, Zone: zone})
-		}
-	}
-	if len(members) > len(l.zoneOf) {
+// among returns the neighborhood of self among the live holders of a keyspace. It returns known,
+// a neighborhood in the same layout, if that has the same members.
+func (l *layout) among(self overlay.Member, holders []*Member, known neighborhood) neighborhood {
+	holders = slices.DeleteFunc(holders, func(m *Member) bool { return !m.Alive() })
+	if len(holders) == len(l.zoneOf) {
 		return l.cluster
+	}
+	isNew := func(m *Member) bool { return !inSorted(known.members, m.Name) }
+	if len(known.members) == 1+len(holders) && !slices.ContainsFunc(holders, isNew) {
+		return known
+	}
+	members := append(make([]overlay.Member, 0, 1+len(holders)), self)
+	for _, m := range holders {
+		members = append(members, overlay.Member{Name: m.Name, Zone: m.Zone})
 	}
 	return newNeighborhood(self.Name, members, overlay.NewZones(members, l.bridged))
 }
 
 // compute builds and publishes a new snapshot. Most calls follow the opening or closing of
 // a link, so it reuses every part of the previous snapshot whose inputs are unchanged.
-func (t *Topology) compute(m *mesh.Mesh, dir *Directory, replicas Replicas, random *partner) {
-	old, list := t.current.Load(), m.Snapshot()
-	bridged := m.Level() >= protocol.Bridges
-	s := &snapshot{layout: old.layout, keyspaces: make(map[string]neighborhood), versions: make(map[string]holdersVersion), substitutes: make(map[string]overlay.Links)}
-	if s.list != list || s.bridged != bridged {
-		s.layout = newLayout(t.self, list, bridged)
+func (t *Topology) compute(m *mesh.Mesh, view *View, replicas Replicas, random *partner) {
+	old := t.current.Load()
+	s := &snapshot{layout: old.layout, view: view, keyspaces: make(map[string]neighborhood), substitutes: make(map[string]overlay.Links)}
+	if view != old.view {
+		s.layout = old.update(t.self.Name, view)
 	}
 	var wanted, unreliable []string
 	if !m.ShedsLoad() { // more links would feed the overload
@@ -161,10 +172,12 @@ func (t *Topology) compute(m *mesh.Mesh, dir *Directory, replicas Replicas, rand
 		if holdings.IsSystem(name) {
 			continue
 		}
-		s.versions[name] = dir.holdersVersion(name)
 		n, known := old.keyspaces[name]
-		if !known || s.layout != old.layout || s.versions[name] != old.versions[name] {
-			n = s.among(t.self, dir.Holders(name))
+		if s.layout != old.layout {
+			n = neighborhood{}
+		}
+		if !known || view != old.view {
+			n = s.among(t.self, view.Holders(name), n)
 		}
 		s.keyspaces[name] = n
 		want(name, n)

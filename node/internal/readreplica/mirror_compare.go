@@ -10,7 +10,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/forward"
@@ -38,7 +37,7 @@ func (m *Mirrors) Compare(ctx context.Context, forwarder *forward.Forwarder, c *
 	e, _ := m.cfg.Strong.Entry(c.Name)
 	origin, _, _ := identity(e, m.resyncs(c.Name)) // on error, the keyspace has no mirrors, so origin is never used
 	r, _ := m.cfg.Strong.Replica(c.Name)
-	c.ReadOnly = compareAll(ctx, forwarder, c.Name, m.readers(e), func() (*machine.View, error) {
+	c.ReadOnly = compareAll(ctx, forwarder, c.Name, m.cfg.Directory.View().Readers(e.Keyspace.Name), func() (*machine.View, error) {
 		if r == nil {
 			return nil, fmt.Errorf("node %s has no replica to compare with; run the check at a voter (a server that replicates the keyspace)", m.cfg.Name)
 		}
@@ -55,7 +54,7 @@ func (m *Mirrors) Compare(ctx context.Context, forwarder *forward.Forwarder, c *
 
 // compareAll compares the mirrors at the given nodes with the voters' state, which the
 // function read returns.
-func compareAll(ctx context.Context, forwarder *forward.Forwarder, name string, nodes []mesh.Member, read func() (*machine.View, error)) []client.ReadOnlyReplica {
+func compareAll(ctx context.Context, forwarder *forward.Forwarder, name string, nodes []*peers.Member, read func() (*machine.View, error)) []client.ReadOnlyReplica {
 	results := make([]client.ReadOnlyReplica, len(nodes))
 	permits := make(chan struct{}, maxConcurrentComparisons)
 	var work sync.WaitGroup
@@ -65,7 +64,7 @@ func compareAll(ctx context.Context, forwarder *forward.Forwarder, name string, 
 		result := &results[i]
 		result.Node = m.Name
 		switch {
-		case !peers.Alive(m):
+		case !m.Alive():
 			result.Why = "the node has failed"
 			continue
 		case checked == maxCompared:

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -14,7 +13,6 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
@@ -91,27 +89,6 @@ func (m *Mirrors) Synced(mirror *keyspace.Keyspace) bool {
 	return p.Seq > 0 && !m.cfg.Strong.HeldElsewhere(strings.TrimSuffix(mirror.Name(), keyspace.MirrorSuffix))
 }
 
-// Holders returns the other members that hold, or should hold, the mirror of a strong keyspace.
-func (m *Mirrors) Holders(name string) []mesh.Member {
-	e, ok := m.cfg.Strong.Entry(name)
-	if !ok || e.Keyspace.Removed {
-		return nil
-	}
-	readers := m.readers(e)
-	if len(readers) == 0 && (!m.cfg.Replicas.Wants(name) || strongspace.HasReplica(e, m.cfg.Name)) {
-		return nil
-	}
-	return append(readers, m.cfg.Strong.Holders(e)...)
-}
-
-// readers returns the other members that need a mirror of e's keyspace: they are
-// configured to replicate the keyspace, but have no Raft replica of it.
-func (m *Mirrors) readers(e host.Entry) []mesh.Member {
-	return slices.DeleteFunc(m.cfg.Directory.ConfiguredHolders(e.Keyspace.Name), func(member mesh.Member) bool {
-		return strongspace.HasReplica(e, member.Name)
-	})
-}
-
 // Run opens, updates and releases the local mirrors as strong keyspaces and their
 // readers come and go. It returns when ctx is done.
 func (m *Mirrors) Run(ctx context.Context) {
@@ -137,7 +114,7 @@ func (m *Mirrors) reconcile(ctx context.Context) {
 		source, sourceEntry := m.cfg.Strong.Replica(name)
 		if source != nil {
 			e = sourceEntry
-			needed = len(m.readers(e)) > 0
+			needed = len(m.cfg.Directory.View().Readers(e.Keyspace.Name)) > 0
 		}
 		if !needed {
 			continue

@@ -143,7 +143,7 @@ func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace)
 		r.startServing()
 	}
 	switch {
-	case !joins && (!e.Early || s.cfg.Seeds.None() && !s.cfg.Directory.Remembers()): // nothing to fetch: the keyspace is known to be new, or the node has no cluster to join
+	case !joins && (!e.Early || s.cfg.Seeds.None() && !s.cfg.Directory.View().Remembers()): // nothing to fetch: the keyspace is known to be new, or the node has no cluster to join
 		s.finishSync(r)
 		r.state.store(s.view.node.load())
 	case !system.IsMirror(name):

@@ -14,7 +14,6 @@ import (
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/keyspace/feed"
-	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
@@ -227,8 +226,8 @@ func (s *Set) countReplicas(r *Replica, linked []gossip.PeerID) (c replicaCount)
 	for _, name := range registered {
 		_, alive[name] = s.cfg.Links.LinkedTo(name)
 	}
-	for _, m := range d.Others() {
-		if _, listed := alive[m.Name]; peers.Alive(m) && (listed || d.MayHold(r.ID.Name, m.Name)) {
+	for _, m := range d.View().Others() {
+		if _, listed := alive[m.Name]; m.Alive() && (listed || m.MayHold(r.ID.Name)) {
 			alive[m.Name] = true
 		}
 	}

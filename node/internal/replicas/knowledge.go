@@ -164,7 +164,7 @@ func (s *Set) listsLinkedPeers(now time.Time) bool {
 		return true
 	}
 	return !slices.ContainsFunc(s.cfg.Links.All(), func(p *peers.Peer) bool {
-		_, listed := s.cfg.Directory.Other(p.Name())
+		listed := s.cfg.Directory.View().Member(p.Name()).Belongs()
 		return !listed
 	})
 }

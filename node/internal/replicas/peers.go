@@ -200,8 +200,7 @@ func (s *Set) Interest() holdings.Interest {
 // HandleInterest implements peers.Handler.
 func (s *Set) HandleInterest(p *peers.Peer, i *holdings.Interest) {
 	s.mu.Lock()
-	p.SetInterest(i)
-	s.cfg.Directory.NoteInterest(p.Name(), i)
+	s.cfg.Directory.NoteInterest(p, i)
 	s.apply(s.cfg.Now(), holdings.PeerInterest{Peer: string(p.ID), Interest: i}, nil)
 	s.mu.Unlock()
 	s.changes.notify()

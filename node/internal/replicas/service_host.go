@@ -2,7 +2,6 @@ package replicas
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net"
 	"slices"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -95,38 +93,20 @@ func (h *ServiceHost) checkCluster(purpose services.Purpose) error {
 	switch state := set.MemberList(); {
 	case state == knowledge.NotSynced:
 		return errNoContact
-	case h.cfg.Mesh.Level() < protocol.Services:
+	case h.cfg.Directory.Level() < protocol.Services:
 		return fmt.Errorf("%w: the service catalog requires meshkv %s on every member; upgrade the older ones, which \"meshkv status\" lists", client.ErrBadRequest, mesh.LevelVersion(protocol.Services))
 	case state == knowledge.CutOff && !set.cfg.System.Registry.Synced():
 		return errNoContact
 	case purpose == services.ForReading && set.Wants(client.ServicesKeyspace):
 		return nil // the node will announce nothing that an older member could reject
 	}
-	names, _ := h.cfg.Directory.Registered(holdings.Members)
-	if h.cfg.Mesh.Level(names...) >= protocol.Services {
-		return nil
-	}
-	supports := make(map[string]bool) // the directory knows the level of a member that is down
-	h.eachRecord(nil, func(name string, r *peers.Record) { supports[name] = r.Level >= protocol.Services })
-	for _, name := range names {
-		if !supports[name] && h.cfg.Mesh.Level(name) < protocol.Services {
+	view := h.cfg.Directory.View()
+	for _, name := range view.Registered(holdings.Members) {
+		if view.Level(name) < protocol.Services {
 			return fmt.Errorf("%w: the service catalog is not in use yet, and this node cannot tell whether member %s supports it; if that member is down, start it, or remove it with \"meshkv force-leave %[2]s\"", client.ErrJoining, name)
 		}
 	}
 	return nil
-}
-
-// eachRecord calls f for each member in the directory that is not in skip, including those that
-// have failed.
-func (h *ServiceHost) eachRecord(skip map[string]bool, f func(name string, r *peers.Record)) {
-	h.cfg.Replicas.cfg.System.Members.EachCell(func(name string, value []byte, owner crdt.OwnerState) {
-		if skip[name] || owner == crdt.OwnerClosed {
-			return
-		}
-		if r := new(peers.Record); json.Unmarshal(value, r) == nil { // Directory.Run counts malformed records
-			f(name, r)
-		}
-	})
 }
 
 func (h *ServiceHost) wrap(r *Replica) *services.Replica {
@@ -157,34 +137,30 @@ func (h *ServiceHost) ReplicasChanged() <-chan struct{} { return h.cfg.Replicas.
 func (h *ServiceHost) Holders() []string { return h.cfg.Replicas.MemberNames(client.ServicesKeyspace) }
 
 // Forgotten implements services.Cluster.
-func (h *ServiceHost) Forgotten(node string) bool { return h.cfg.Directory.Lacks(node) }
+func (h *ServiceHost) Forgotten(node string) bool { return h.cfg.Directory.View().Departed(node) }
 
 // Address implements services.Cluster.
 func (h *ServiceHost) Address() string { return hostOf(h.cfg.Mesh.Addr()) }
 
-// Members implements services.Cluster. SWIM does not tell a node of the members that failed
-// before it started, so those come from the member directory.
+// Members implements services.Cluster.
 func (h *ServiceHost) Members() (all []services.Member) {
-	listed := make(map[string]bool)
-	for _, m := range h.cfg.Mesh.Snapshot().Members {
-		all, listed[m.Name] = append(all, ServiceMember(m)), true
+	for _, m := range h.cfg.Directory.View().All {
+		if m.Addr != "" { // otherwise only the member's link has arrived so far
+			all = append(all, ServiceMember(m))
+		}
 	}
-	h.eachRecord(listed, func(name string, r *peers.Record) {
-		listed[name] = true
-		all = append(all, services.Member{Name: name, Address: hostOf(r.Addr), Zone: r.Zone, Inc: r.Inc, Status: client.MemberFailed, Unmonitored: true})
-	})
 	return all
 }
 
-// ServiceMember converts m for the service catalog.
-func ServiceMember(m mesh.Member) services.Member {
-	member := services.Member{Name: m.Name, Address: hostOf(m.Addr), Zone: m.Zone, Inc: crdt.Inc(m.Inc).String()}
-	switch m.Status {
-	case mesh.StatusAlive, mesh.StatusSuspect:
+// ServiceMember converts m for the service catalog, to which a suspect member is alive.
+func ServiceMember(m *peers.Member) services.Member {
+	member := services.Member{Name: m.Name, Address: hostOf(m.Addr), Zone: m.Zone, Inc: m.Inc.String(), Unmonitored: m.Unmonitored}
+	switch {
+	case m.Alive():
 		member.Status = client.MemberAlive
-	case mesh.StatusFailed:
+	case m.Failed():
 		member.Status = client.MemberFailed
-	case mesh.StatusLeft:
+	case m.Left():
 		member.Status = client.MemberLeft
 	}
 	return member

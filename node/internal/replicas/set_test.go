@@ -5,7 +5,9 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,6 +24,7 @@ import (
 // A testSet is a Set on a node that has no mesh and no store.
 type testSet struct {
 	*Set
+	members memberList
 	failure error // the error with which the set has stopped its node
 }
 
@@ -40,11 +43,12 @@ func newTestSet(t *testing.T, dataDir string) *testSet {
 	}
 	env.Owners.Set(inc, keyspace.Owner{Name: "n", State: crdt.OwnerAlive})
 	sys := system.Open(env, nil, now)
+	s.members.add("n")
 	s.Set = New(Config{
 		Name: "n", Keyspaces: []string{holdings.Every}, DataDir: dataDir, Started: now,
 		Env: env, System: sys, Links: links, Drops: counter, Logger: log, Now: time.Now,
 		Registry:  system.NewRegistry(sys.Registry, counter),
-		Directory: peers.NewDirectory(peers.DirectoryConfig{Name: "n", Keyspace: sys.Members, Links: links, Drops: counter}),
+		Directory: peers.NewDirectory(peers.DirectoryConfig{Name: "n", Keyspace: sys.Members, Mesh: &s.members, Links: links, Drops: counter}),
 		Topology:  peers.NewTopology("n", ""),
 		Seeds:     peers.NewSeeds(nil, "meshkv", now),
 		Strong:    StrongKeyspaces{Exists: func(string) bool { return false }},
@@ -57,6 +61,22 @@ func newTestSet(t *testing.T, dataDir string) *testSet {
 	background.Go(func() { s.WatchRegistry(t.Context()) })
 	return s
 }
+
+// A memberList stands in for the mesh.
+type memberList struct{ list atomic.Pointer[mesh.Snapshot] }
+
+// add lists a live member, whose name must sort last.
+func (l *memberList) add(name string) {
+	m := mesh.Member{Name: name, Inc: 1, Status: mesh.StatusAlive, Level: mesh.LatestLevel()}
+	var members []mesh.Member
+	if old := l.list.Load(); old != nil {
+		members = slices.Clip(old.Members)
+	}
+	l.list.Store(&mesh.Snapshot{Members: append(members, m)})
+}
+
+func (l *memberList) Snapshot() *mesh.Snapshot      { return l.list.Load() }
+func (*memberList) Events() <-chan mesh.MemberEvent { return nil }
 
 // input passes in to the state machine, and returns the error of its effects.
 func (s *testSet) input(in holdings.Input) error {
@@ -135,11 +155,10 @@ func TestProvisionalFileNotWritable(t *testing.T) {
 func TestInterestOutlivesTheLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestSet(t, "")
-		for _, i := range []holdings.Interest{{Named: []string{"a"}}, {All: true}} { // the second must not replace the first
-			s.disconnect(s.connect(i))
-			if r, known := s.cfg.Directory.Record("peer"); !known || !r.Holds("a") || r.Holds("b") {
-				t.Errorf("after interest %+v: record %+v, known %t; want a record of keyspace a only", i, r, known)
-			}
+		s.members.add("peer")
+		s.disconnect(s.connect(holdings.Interest{Named: []string{"a"}}))
+		if m := s.cfg.Directory.View().Member("peer"); !m.CountsForAcks("a") || m.CountsForAcks("b") {
+			t.Errorf("got %+v, want a member that counts for keyspace a only", m)
 		}
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
-	"slices"
 	"sync"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
@@ -35,10 +34,11 @@ type Manager struct {
 // Cluster holds the dependencies of a Manager that do not exist yet when it is opened,
 // because they need the node's certificate.
 type Cluster struct {
-	Mesh   *mesh.Mesh
-	Links  *peers.Table
-	Drops  *report.Drops
-	Logger *slog.Logger
+	Mesh      *mesh.Mesh
+	Directory *peers.Directory
+	Links     *peers.Table
+	Drops     *report.Drops
+	Logger    *slog.Logger
 	// Owners knows the name of every node that has written data, including nodes that
 	// left the member list long ago.
 	Owners *keyspace.Owners
@@ -112,8 +112,8 @@ func (m *Manager) CheckClock() error {
 
 // ServerAddrs returns the mesh addresses of the other servers that are alive.
 func (m *Manager) ServerAddrs() (addrs []string) {
-	for _, member := range m.cluster.Mesh.Members() {
-		if member.Name != m.opts.Name && isServer(member) && member.Status == mesh.StatusAlive {
+	for _, member := range m.cluster.Directory.View().Others() {
+		if member.IsServer() && member.Healthy() {
 			addrs = append(addrs, member.Addr)
 		}
 	}
@@ -122,17 +122,11 @@ func (m *Manager) ServerAddrs() (addrs []string) {
 
 // isRunning reports whether a node with that name is alive.
 func (m *Manager) isRunning(name string) bool {
-	return name == m.opts.Name || slices.ContainsFunc(m.cluster.Mesh.Members(), func(member mesh.Member) bool {
-		return member.Name == name && peers.Alive(member)
-	})
+	return name == m.opts.Name || m.cluster.Directory.View().Member(name).Alive()
 }
 
 // isServerName reports whether name belongs to a server, running or not: a member with that
 // name has the server role, or a strong keyspace has a replica there.
 func (m *Manager) isServerName(name string) bool {
-	return m.cluster.HasReplicas(name) || slices.ContainsFunc(m.cluster.Mesh.Members(), func(member mesh.Member) bool {
-		return member.Name == name && isServer(member)
-	})
+	return m.cluster.HasReplicas(name) || m.cluster.Directory.View().Member(name).IsServer()
 }
-
-func isServer(member mesh.Member) bool { return slices.Contains(member.Roles, peers.ServerRole) }

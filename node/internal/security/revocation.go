@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -45,14 +46,13 @@ func (m *Manager) CheckRevocation(ctx context.Context, name string) error {
 
 // isKnownNode reports whether a node with that name is or ever was a member.
 func (m *Manager) isKnownNode(name string) bool {
-	return slices.ContainsFunc(m.cluster.Mesh.Members(), func(member mesh.Member) bool { return member.Name == name }) ||
-		m.cluster.HasReplicas(name) || m.revocations()[name] > 0 ||
-		slices.Contains(slices.Collect(maps.Values(m.cluster.Owners.Names())), name)
+	isMember := !m.cluster.Directory.View().Member(name).Unmonitored || m.cluster.HasReplicas(name)
+	return isMember || m.revocations()[name] > 0 || slices.Contains(slices.Collect(maps.Values(m.cluster.Owners.Names())), name)
 }
 
 // An eviction is a revoked member that is waiting to be removed.
 type eviction struct {
-	inc      uint64 // the member's incarnation when it was revoked; a later one means that it has enrolled again
+	inc      crdt.Inc // the member's incarnation when it was revoked; a later one means that it has enrolled again
 	deadline time.Time
 }
 
@@ -77,7 +77,7 @@ func (m *Manager) evictRevoked(ctx context.Context) {
 		}
 		current := m.revocations()
 		waiting := make(map[string]eviction)
-		for _, member := range m.cluster.Mesh.Members() {
+		for _, member := range m.cluster.Directory.View().Monitored {
 			e, ok := pending[member.Name]
 			if current[member.Name] > seen[member.Name] {
 				e, ok = eviction{member.Inc, time.Now().Add(evictionTimeout)}, true
@@ -91,9 +91,9 @@ func (m *Manager) evictRevoked(ctx context.Context) {
 }
 
 // evict removes a member if it has failed, and reports whether it is gone.
-func (m *Manager) evict(ctx context.Context, member mesh.Member) bool {
-	if member.Status != mesh.StatusFailed {
-		return member.Status == mesh.StatusLeft
+func (m *Manager) evict(ctx context.Context, member *peers.Member) bool {
+	if !member.Failed() {
+		return member.Left()
 	}
 	if err := m.cluster.ForceLeave(ctx, member.Name); err != nil {
 		m.cluster.Logger.Debug("failed to remove a revoked member; will retry", "peer", member.Name, "err", err)

@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -71,8 +70,8 @@ func (m *Manager) membersWithoutCA(ctx context.Context, ca trust.KeyHash) (names
 	var mu sync.Mutex // protects names
 	var probes sync.WaitGroup
 	permits := make(chan struct{}, maxCertificateProbes)
-	for _, member := range m.cluster.Mesh.Members() {
-		if member.Name == m.opts.Name || !peers.Alive(member) {
+	for _, member := range m.cluster.Directory.View().Monitored {
+		if member.Self || !member.Alive() {
 			continue
 		}
 		permits <- struct{}{}

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/api"
@@ -42,13 +41,13 @@ func (m *Manager) Warnings(clients *api.Server) []problem.Problem {
 		})
 	}
 	all = append(all, m.replacementWarnings()...)
-	members, servers := m.cluster.Mesh.Snapshot().Members, 0
+	members, servers := m.cluster.Directory.View().Monitored, 0
 	all = append(all, m.readmissionWarnings(members)...)
 	if m.opts.Permissive && clients != nil {
 		all = append(all, permissiveWarnings(members, clients.UnauthorizedClients(), time.Now())...)
 	}
 	for _, member := range members {
-		if isServer(member) {
+		if member.IsServer() {
 			servers++
 		}
 	}
@@ -117,10 +116,10 @@ func (m *Manager) replacementWarnings() []problem.Problem {
 }
 
 // readmissionWarnings reports the servers whose version would let a revoked node enroll again.
-func (m *Manager) readmissionWarnings(members []mesh.Member) []problem.Problem {
+func (m *Manager) readmissionWarnings(members []*peers.Member) []problem.Problem {
 	var old []string
 	for _, member := range members {
-		if isServer(member) && peers.Alive(member) && member.Level < protocol.Readmission {
+		if member.IsServer() && member.Alive() && member.Level < protocol.Readmission {
 			old = append(old, member.Name)
 		}
 	}
@@ -140,10 +139,10 @@ func (m *Manager) readmissionWarnings(members []mesh.Member) []problem.Problem {
 
 // permissiveWarnings lists the members and clients that would be rejected if this secured
 // node were restarted without --insecure. If there are none, it recommends that restart.
-func permissiveWarnings(members []mesh.Member, clients []api.UnauthorizedClient, now time.Time) (all []problem.Problem) {
+func permissiveWarnings(members []*peers.Member, clients []api.UnauthorizedClient, now time.Time) (all []problem.Problem) {
 	var unsecured, remote, local []string
 	for _, m := range members {
-		if !m.Secured && m.Status != mesh.StatusLeft {
+		if !m.Secured && !m.Left() {
 			unsecured = append(unsecured, m.Name)
 		}
 	}

@@ -25,7 +25,7 @@ func addressWarnings(self string, members []mesh.Member, local func() map[netip.
 	var isLocal map[netip.Addr]bool
 	for _, m := range members {
 		ip := ipOf(m.Addr)
-		if m.Name == self || !peers.Alive(m) || !ip.IsValid() {
+		if m.Name == self || m.Status > mesh.StatusSuspect || !ip.IsValid() {
 			continue
 		}
 		switch {

@@ -1,7 +1,6 @@
 package status
 
 import (
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -40,6 +39,7 @@ type Config struct {
 	Writer *storage.Writer // nil if the node persists nothing
 
 	Mesh         *mesh.Mesh
+	Directory    *peers.Directory
 	Links        *peers.Table
 	Seeds        *peers.Seeds
 	Replicas     *replicas.Set
@@ -92,7 +92,7 @@ func (r *Reporter) NotReady() []string {
 // Local returns the node's status without the cluster's health, which would require requests
 // to other nodes.
 func (r *Reporter) Local() client.Status {
-	m := r.cfg.Mesh
+	m, view := r.cfg.Mesh, r.cfg.Directory.View()
 	s := client.Status{
 		Name:     r.cfg.Name,
 		Inc:      r.cfg.Env.Writing().String(),
@@ -104,14 +104,14 @@ func (r *Reporter) Local() client.Status {
 		Members:  make(map[client.MemberStatus]int),
 		Drops:    r.Drops(),
 		Seeds:    r.cfg.Seeds.Statuses(),
-		Speaks:   mesh.LevelVersion(m.Level()),
+		Speaks:   mesh.LevelVersion(view.Level()),
 	}
 	s.ClusterName = r.cfg.Cluster
 	s.Ready = len(s.NotReady) == 0
 	s.Storage, _ = r.Storage()
-	for _, member := range m.Members() {
-		s.Members[memberStatus(member.Status)]++
-		if member.Status != mesh.StatusLeft && member.Level < mesh.LatestLevel() {
+	for _, member := range view.Monitored {
+		s.Members[member.ClientStatus()]++
+		if !member.Left() && member.Level < mesh.LatestLevel() {
 			s.Older = append(s.Older, member.Name)
 		}
 	}
@@ -151,22 +151,22 @@ func (r *Reporter) diagnosis() *client.Diagnosis {
 
 // Members returns the members of the cluster, sorted by name.
 func (r *Reporter) Members() (members []client.Member) {
-	for _, m := range r.cfg.Mesh.Members() {
+	for _, m := range r.cfg.Directory.View().Monitored {
+		path, _ := r.cfg.Mesh.Member(m.Name)
 		members = append(members, client.Member{
 			Name:    m.Name,
 			Addr:    m.Addr,
 			APIAddr: m.APIAddr,
-			Status:  memberStatus(m.Status),
+			Status:  m.ClientStatus(),
 			Zone:    m.Zone,
-			Roles:   m.Roles,
-			Inc:     fmt.Sprintf("%016x", m.Inc),
-			RTT:     m.RTT,
+			Roles:   slices.Clone(m.Roles),
+			Inc:     m.Inc.String(),
+			RTT:     path.RTT,
 
-			Connection: connection(m),
-			Via:        m.Via,
+			Connection: connection(path),
+			Via:        path.Via,
 		})
 	}
-	slices.SortFunc(members, func(a, b client.Member) int { return strings.Compare(a.Name, b.Name) })
 	return members
 }
 
@@ -178,18 +178,6 @@ func connection(m mesh.Member) client.MemberConnection {
 		return client.ConnectionRelay
 	}
 	return ""
-}
-
-func memberStatus(s mesh.Status) client.MemberStatus {
-	switch s {
-	case mesh.StatusAlive:
-		return client.MemberAlive
-	case mesh.StatusSuspect:
-		return client.MemberSuspect
-	case mesh.StatusLeft:
-		return client.MemberLeft
-	}
-	return client.MemberFailed
 }
 
 // Drops returns the counts of dropped items that belong to no keyspace, by reason. They

@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/system"
 	"github.com/meshkv/meshkv/trust"
@@ -73,7 +74,7 @@ func (r *Reporter) collectWarnings() (all []problem.Problem) {
 		}
 	}
 	if len(annotated) > 0 {
-		all = append(all, oldMemberWarnings(r.cfg.Mesh.Snapshot().Members, annotated)...)
+		all = append(all, oldMemberWarnings(r.cfg.Directory.View().Monitored, annotated)...)
 	}
 	return slices.Concat(all, clockSkewWarnings(slices.Collect(maps.Values(offsets))), r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings(), r.cfg.Sealer.Warnings())
 }
@@ -155,10 +156,10 @@ func (r *Reporter) keyspaceWarnings(ks *keyspace.Keyspace) (all []problem.Proble
 // oldMemberWarnings reports running members that are too old to replicate the given
 // keyspaces, which contain changed expiries or increments. Such members have joined, or
 // were downgraded, after the cluster's upgrade.
-func oldMemberWarnings(members []mesh.Member, keyspaces []string) []problem.Problem {
+func oldMemberWarnings(members []*peers.Member, keyspaces []string) []problem.Problem {
 	var old []string
 	for _, m := range members {
-		if m.Status == mesh.StatusAlive && m.Inc != 0 && m.Level < keyspace.AnnotationLevel {
+		if m.Healthy() && m.Belongs() && m.Level < keyspace.AnnotationLevel {
 			old = append(old, m.Name)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
 )
 
@@ -28,7 +29,7 @@ func TestClockSkewWarning(t *testing.T) {
 }
 
 func TestOldMemberWarnings(t *testing.T) {
-	members := []mesh.Member{
+	members := []*peers.Member{
 		{Name: "new", Inc: 1, Status: mesh.StatusAlive, Level: mesh.LatestLevel()},
 		{Name: "serf", Status: mesh.StatusAlive},
 		{Name: "gone", Inc: 1, Status: mesh.StatusLeft},

@@ -13,7 +13,6 @@ import (
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -29,7 +28,6 @@ type Config struct {
 	Mirrors   *readreplica.Mirrors
 	Health    *HealthMonitor
 	Published *keyspace.Keyspace // a system keyspace; its link statistics include each peer's clock offset
-	Mesh      *mesh.Mesh
 	Directory *peers.Directory
 	Peers     *forward.Forwarder
 	Draining  func() bool      // reports whether the node is shutting down or leaving
@@ -89,7 +87,7 @@ func (a *Admin) run(ctx context.Context, local func(*host.Host) error, remote fu
 		return toClientError(local(h))
 	}
 	err := fmt.Errorf("%w: this operation needs a server, but no server is known here: start a node with --server and --bootstrap-servers", client.ErrUnavailable)
-	for _, server := range a.cfg.Directory.Servers() {
+	for _, server := range a.cfg.Directory.View().Servers() {
 		if ctx.Err() != nil {
 			break
 		}
@@ -179,7 +177,7 @@ func (a *Admin) toInfo(d host.Description) client.StrongInfo {
 		if m.Learner {
 			role = "learner"
 		}
-		alive, _ := a.cfg.Strong.AliveSince(m.Server)
+		alive := a.cfg.Directory.View().Member(m.Server).Alive()
 		info.Voters = append(info.Voters, client.StrongVoter{Server: m.Server, Replica: m.ID, Role: role, Alive: alive})
 	}
 	slices.SortFunc(info.Voters, func(x, y client.StrongVoter) int { return strings.Compare(x.Server, y.Server) })

@@ -203,7 +203,7 @@ func (a *Admin) drainToLeave(ctx context.Context, h *host.Host, facts *health.Fa
 // isEmptyCluster reports whether this node is the only member and there are no strong
 // keyspaces. The node can then leave without moving any Raft replica.
 func (a *Admin) isEmptyCluster(f *health.Facts) bool {
-	return len(a.cfg.Directory.Others()) == 0 && !slices.ContainsFunc(f.Groups, func(g health.Group) bool {
+	return len(a.cfg.Directory.View().Others()) == 0 && !slices.ContainsFunc(f.Groups, func(g health.Group) bool {
 		return len(g.Keyspaces) > 0 || len(g.Replicas) > 1
 	})
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/internal/model/problem"
@@ -38,7 +37,6 @@ type HealthConfig struct {
 	Started   time.Time // when this node started
 	Strong    *strongspace.Manager
 	Published *keyspace.Keyspace // system keyspace that lists the strong keyspaces and their replicas
-	Mesh      *mesh.Mesh
 	Directory *peers.Directory
 	Links     *peers.Table
 	Seeds     *peers.Seeds
@@ -122,7 +120,7 @@ func (m *HealthMonitor) Survey(ctx context.Context) *health.Facts {
 		return nil
 	}
 	start := time.Now()
-	facts := h.Survey(ctx, m.cfg.Directory.Servers()...)
+	facts := h.Survey(ctx, m.cfg.Directory.View().Servers()...)
 	if ctx.Err() == nil {
 		m.lastSurvey.Store(&timedFacts{&facts, start})
 	}
@@ -131,7 +129,7 @@ func (m *HealthMonitor) Survey(ctx context.Context) *health.Facts {
 
 // askServers fetches the health from the first server that knows it, using hedged requests.
 func (m *HealthMonitor) askServers(ctx context.Context) client.Health {
-	servers := m.cfg.Directory.Servers()
+	servers := m.cfg.Directory.View().Servers()
 	if len(servers) == 0 {
 		return m.healthWithoutServers()
 	}
@@ -179,8 +177,8 @@ func (m *HealthMonitor) askServer(ctx context.Context, server string) (result cl
 // healthWithoutServers returns the cluster's health when this node sees no live server.
 // A cluster that has never had servers is healthy.
 func (m *HealthMonitor) healthWithoutServers() client.Health {
-	hadServers := m.cfg.Strong.HasEntries() || slices.ContainsFunc(m.cfg.Mesh.Members(), func(member mesh.Member) bool {
-		return member.Status != mesh.StatusLeft && slices.Contains(member.Roles, peers.ServerRole)
+	hadServers := m.cfg.Strong.HasEntries() || slices.ContainsFunc(m.cfg.Directory.View().Monitored, func(member *peers.Member) bool {
+		return !member.Left() && member.IsServer()
 	})
 	switch {
 	case hadServers:

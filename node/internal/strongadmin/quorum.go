@@ -11,7 +11,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/internal/model/problem"
-	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 const (
@@ -66,7 +65,7 @@ func (m *HealthMonitor) QuorumWarnings(now time.Time) []problem.Problem {
 func (m *HealthMonitor) stalledGroups(now time.Time) (stalled health.Facts) {
 	replica := func(id, server string, voter bool) health.Replica {
 		r := health.Replica{ID: id, Server: server, Voter: voter, State: health.Unknown}
-		if member, _ := m.cfg.Mesh.Member(server); !peers.Alive(member) {
+		if !m.cfg.Directory.View().Member(server).Alive() {
 			r.State = health.Unreachable
 		}
 		return r

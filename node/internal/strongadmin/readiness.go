@@ -77,7 +77,7 @@ func (m *HealthMonitor) tryCheckWiped(ctx context.Context, h *host.Host) bool {
 
 	// The table may be empty only because it came from a peer that is new too. Ask
 	// the servers directly whether they consider this server wiped.
-	servers := m.cfg.Directory.Servers()
+	servers := m.cfg.Directory.View().Servers()
 	facts := h.Survey(ctx, servers...)
 	known := h.Displaced()
 	for _, g := range facts.Groups {

@@ -11,9 +11,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/placement"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/protocol"
-	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
@@ -66,7 +64,7 @@ func (a *Admin) Recover(ctx context.Context, o client.RecoverOptions) (report cl
 }
 
 func (a *Admin) recoverOptions(o client.RecoverOptions) host.RecoverOptions {
-	return host.RecoverOptions{Servers: a.cfg.Directory.Servers(), DryRun: o.DryRun, Force: o.Force, Floor: o.Floor, Upgraded: len(a.oldServers()) == 0}
+	return host.RecoverOptions{Servers: a.cfg.Directory.View().Servers(), DryRun: o.DryRun, Force: o.Force, Floor: o.Floor, Upgraded: len(a.oldServers()) == 0}
 }
 
 // RecoverKeyspace restarts the Raft group of one keyspace from a single replica. The
@@ -127,8 +125,8 @@ func groupRecovery(g host.LostGroup, force bool) client.GroupRecovery {
 // revisions after a recovery (see protocol.Floors). Failed servers are included, because
 // they may return.
 func (a *Admin) oldServers() (old []string) {
-	for _, m := range a.cfg.Mesh.Members() {
-		if m.Status != mesh.StatusLeft && m.Level < protocol.Floors && slices.Contains(m.Roles, peers.ServerRole) {
+	for _, m := range a.cfg.Directory.View().Monitored {
+		if !m.Left() && m.Level < protocol.Floors && m.IsServer() {
 			old = append(old, m.Name)
 		}
 	}

@@ -75,7 +75,7 @@ func (g *bootstrapGate) checkPeersAsked(uptime time.Duration) error {
 			}}
 		}
 	}
-	alone := cfg.Links.Len() == 0 && len(cfg.Directory.Others()) == 0
+	alone := cfg.Links.Len() == 0 && len(cfg.Directory.View().Others()) == 0
 	switch {
 	case alone || cfg.Published.Synced():
 		return nil
@@ -94,7 +94,7 @@ func (g *bootstrapGate) checkPeersAsked(uptime time.Duration) error {
 // partition, and the silent addresses may belong to machines that are retired or not
 // installed yet.
 func (g *bootstrapGate) reachesMostSeeds() bool {
-	seeds, reached := g.m.mesh.Seeds(), 0
+	seeds, reached := g.m.cfg.Mesh.Seeds(), 0
 	for _, seed := range seeds {
 		if seed.Reached {
 			reached++

@@ -3,7 +3,6 @@ package strongspace
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -14,8 +13,6 @@ import (
 	"github.com/puzpuzpuz/xsync/v4"
 
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
@@ -184,7 +181,7 @@ func (m *Manager) Claim() *peers.PlacementClaim {
 
 // clusterID returns the ID of this node's cluster, or "" if it knows none yet.
 func (m *Manager) clusterID() string {
-	if id, ok := m.mesh.Cluster(); ok {
+	if id, ok := m.cfg.Mesh.Cluster(); ok {
 		return id.String()
 	}
 	return ""
@@ -197,24 +194,16 @@ func (m *Manager) clusterID() string {
 // that cluster.
 func (m *Manager) claims() map[string]*peers.PlacementClaim {
 	claims, cluster := make(map[string]*peers.PlacementClaim), m.clusterID()
-	m.cfg.Members.EachCell(func(name string, value []byte, owner crdt.OwnerState) {
-		var r peers.Record
-		if owner == crdt.OwnerClosed || json.Unmarshal(value, &r) != nil || !slices.Contains(r.Roles, peers.ServerRole) {
-			return
+	for _, member := range m.cfg.Directory.View().All {
+		r := member.Record
+		if r == nil || member.Self || member.Left() {
+			continue
 		}
 		foreign := r.Placement != nil && r.Placement.Cluster != "" && r.Placement.Cluster != cluster
-		if owner == crdt.OwnerAlive || !foreign {
-			claims[name] = r.Placement
-		}
-	})
-	for _, member := range m.mesh.Members() {
-		if r, ok := m.cfg.Directory.Record(member.Name); member.Status == mesh.StatusLeft {
-			delete(claims, member.Name)
-		} else if ok && slices.Contains(r.Roles, peers.ServerRole) { // r is from the member's newest incarnation
+		if slices.Contains(r.Roles, peers.ServerRole) && (member.Alive() || !foreign) {
 			claims[member.Name] = r.Placement
 		}
 	}
-	delete(claims, m.cfg.Name)
 	if own := m.Claim(); own != nil {
 		claims[m.cfg.Name] = own
 	}
@@ -224,12 +213,9 @@ func (m *Manager) claims() map[string]*peers.PlacementClaim {
 // dropLostServers deletes from claims the failed servers whose placement table has been
 // replaced by a restore.
 func (m *Manager) dropLostServers(claims map[string]*peers.PlacementClaim, superseded map[string]bool) {
-	running := map[string]bool{m.cfg.Name: true}
-	for _, member := range m.cfg.Directory.Others() {
-		running[member.Name] = peers.Alive(member)
-	}
+	view := m.cfg.Directory.View()
 	maps.DeleteFunc(claims, func(server string, claim *peers.PlacementClaim) bool {
-		return claim != nil && superseded[claim.ID] && !running[server]
+		return claim != nil && superseded[claim.ID] && !view.Member(server).Alive()
 	})
 }
 
@@ -269,6 +255,7 @@ func (m *Manager) switchTable(id string) {
 	for name := range m.Entries() {
 		m.entries.Compute(name, func(e host.Entry, ok bool) (host.Entry, xsync.ComputeOp) {
 			if ok && e.Cluster != id {
+				m.cfg.Directory.Unplace(name)
 				return e, xsync.DeleteOp
 			}
 			return e, xsync.CancelOp

@@ -1,10 +1,5 @@
 package strongspace
 
-import (
-	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/node/internal/peers"
-)
-
 // MayBeCutOff reports whether the keyspace may have a leader that only other servers reach.
 // That is so if the local replica is out of contact and cannot reach one replica that the
 // cluster considers alive, but reaches another. The members' status alone does not show that,
@@ -14,12 +9,11 @@ func (m *Manager) MayBeCutOff(name string) bool {
 	if !ok {
 		return false
 	}
-	e, _ := m.entries.Load(name)
 	var reached, missed bool
-	for _, member := range m.Holders(e) {
-		if member.Status == mesh.StatusAlive && !space.CannotReach(member.Name) {
+	for _, member := range m.cfg.Directory.View().RaftHolders(name) {
+		if member.Healthy() && !space.CannotReach(member.Name) {
 			reached = true
-		} else if peers.Alive(member) {
+		} else if member.Alive() {
 			missed = true
 		}
 	}

@@ -66,7 +66,7 @@ func (m *Manager) Spread(ctx context.Context, name string) {
 	}
 	if err == nil {
 		members, _ := m.cfg.Directory.Registered(holdings.Strong)
-		_, err = m.cfg.Published.Put(ctx, name, b, &client.PutOptions{Acks: client.AckPolicy(min(m.cfg.Directory.LiveCount(), len(members)))})
+		_, err = m.cfg.Published.Put(ctx, name, b, &client.PutOptions{Acks: client.AckPolicy(min(m.cfg.Directory.View().LiveCount(), len(members)))})
 	}
 	if err != nil {
 		m.cfg.Logger.Warn("not every node has acknowledged a new strong keyspace; those nodes will learn of it later by gossip", "keyspace", name, "err", err)

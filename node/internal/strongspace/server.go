@@ -14,9 +14,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/replica"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/strong"
 )
@@ -87,8 +85,8 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 		Dir:          filepath.Join(cmp.Or(c.DataDir, m.tempDir), "strong"),
 		SystemVoters: c.SystemVoters,
 		Listener:     c.Listener,
-		Dial:         m.mesh.DialServer,
-		Alive:        m.AliveSince,
+		Dial:         m.cfg.Mesh.DialServer,
+		Alive:        m.aliveSince,
 		Bootstrap:    c.Bootstrap,
 		LogStore:     c.LogStore,
 		Publish:      m.Publish,
@@ -189,7 +187,7 @@ func (m *Manager) Local(name string) (*strong.Space, bool) {
 	if l, ok := m.local.Load(name); ok && l.replica == r {
 		return l.space, true
 	}
-	l := &localSpace{strong.New(name, r, m.mesh.Level), r}
+	l := &localSpace{strong.New(name, r, m.cfg.Directory.Level), r}
 	m.local.Store(name, l)
 	return l.space, true
 }
@@ -233,29 +231,12 @@ func (m *Manager) Replica(name string) (*replica.Replica, host.Entry) {
 	return r, after
 }
 
-// liveness records whether a node is alive, and when this node first noticed that state.
-type liveness struct {
-	alive bool
-	since time.Time
-}
-
-// AliveSince implements placement.Alive. For a node that has left the cluster, it returns the zero time.
-func (m *Manager) AliveSince(name string) (bool, time.Time) {
-	alive, left, listed := name == m.cfg.Name, false, false
-	if member, ok := m.mesh.Member(name); ok && !alive {
-		alive, left, listed = peers.Alive(member), member.Status == mesh.StatusLeft, true
+// aliveSince implements placement.Alive.
+func (m *Manager) aliveSince(name string) (bool, time.Time) {
+	view := m.cfg.Directory.View()
+	member := view.Member(name)
+	if !member.Self && view.Departed(name) {
+		return false, time.Time{}
 	}
-	if !alive && !listed { // SWIM does not list nodes that left before this node started, so ask the member directory
-		left = m.cfg.Directory.Lacks(name)
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	state, known := m.liveness[name]
-	if left {
-		state = liveness{}
-	} else if !known || state.alive != alive {
-		state = liveness{alive, time.Now()}
-	}
-	m.liveness[name] = state
-	return state.alive, state.since
+	return member.Self || member.Alive(), member.Since
 }

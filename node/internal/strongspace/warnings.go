@@ -42,8 +42,8 @@ func (m *Manager) Warnings() (all []problem.Problem) {
 		for _, fault := range h.Faults() {
 			all = append(all, problem.FromError(fault, problem.ReplicaDamaged))
 		}
-		alone := m.cfg.Seeds.None() && !m.cfg.Links.EverLinked() && len(m.cfg.Directory.Others()) == 0
-		if alone && m.refusals.observe(m.mesh.Stats()) {
+		alone := m.cfg.Seeds.None() && !m.cfg.Links.EverLinked() && len(m.cfg.Directory.View().Others()) == 0
+		if alone && m.refusals.observe(m.cfg.Mesh.Stats()) {
 			all = append(all, problem.Problem{
 				Code: problem.SecondCluster,
 				Cause: "this server is alone in its cluster, and refuses connections from nodes of another one; if the server belongs to that other cluster, a leftover --init or --bootstrap-servers " +
