@@ -70,6 +70,13 @@ func TestClockOffsetIgnoresQueueing(t *testing.T) {
 		{offset: -4000 * ms, delay: 5000 * ms, want: -4000 * ms},
 		{want: 0},
 		{offset: -time.Hour, want: -time.Hour},
+		{want: 0},
+		// A link that is always slow.
+		{delay: 750 * ms, rtt: 1500 * ms},
+		{offset: 10_000 * ms, delay: 750 * ms, rtt: 1500 * ms, want: 9250 * ms},
+		{offset: -10_000 * ms, delay: 750 * ms, rtt: 1500 * ms, want: 9250 * ms},
+		{offset: -10_000 * ms, delay: 1000 * ms, rtt: 1500 * ms, want: -9500 * ms},
+		{delay: 750 * ms, rtt: 1500 * ms, want: -750 * ms},
 	} {
 		l.rtt = step.rtt
 		l.updateClockOffset(uint64(start.Add(step.offset).UnixMilli()), start.Add(step.delay).UnixNano())

@@ -86,7 +86,7 @@ type link struct {
 	deletesHeld bool // the circuit breaker held back the deletes of the last anti-entropy round
 
 	clockOffset time.Duration // how far the peer's clock is ahead of ours; see updateClockOffset
-	clockSample time.Duration // the offset that the peer's last summary suggested
+	clockSample time.Duration // the lower bound for the offset that the peer's last summary gave
 
 	// Anti-entropy rounds.
 	behind       bool   // queued ops were dropped, and no round has started since

@@ -148,8 +148,7 @@ type LinkStats struct {
 	InSync      bool // the peer's last summary matched this replica
 	Unequal     int  // number of consecutive mismatched summaries
 	// ClockOffset is how far the peer's clock is ahead of ours. The estimate can be
-	// wrong by up to a second, or by a steady queueing delay. While the round-trip time
-	// exceeds a second, only an offset of more than 30 s replaces the estimate. ClockOffset
+	// wrong by up to a second, by a round trip, or by a steady queueing delay. ClockOffset
 	// is valid only if the field Heard is true, which means that a summary has arrived.
 	ClockOffset time.Duration
 	Heard       bool
