@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -87,31 +88,58 @@ func TestFollowerCutOffFromLeaderInSparseTopology(t *testing.T) {
 	})
 }
 
-// If the leader reaches only one follower, an agent's first write may time out at the two other
+// If the leader reaches only one follower, an agent's first request may wait for the two other
 // servers before it succeeds. The agent then keeps using that follower.
 func TestAgentsFindTheOnlyServerThatReachesTheLeader(t *testing.T) {
 	t.Parallel()
-	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		all := cluster.Form(nodetest.Shape{Servers: 3, Agents: 4})
-		cluster.CreateStrong("ks", 3)
-		leader := must(all[0].Node.StrongInfo(t.Context(), "ks")).Leader
-		followers := slices.DeleteFunc(slices.Clone(all[:3]), func(m *nodetest.Machine) bool { return m.Name() == leader })
-		agents := all[3:]
-		for _, m := range append(followers[:1], agents...) {
-			cluster.Net.Block(testnet.Route{From: m.Name(), To: leader})
-			cluster.Net.Block(testnet.Route{From: leader, To: m.Name()})
-		}
-		nodetest.Settle(5 * time.Second)
-		for _, agent := range agents {
-			for _, limit := range []time.Duration{2 * forward.AttemptTimeout, 0} {
-				start := time.Now()
-				mustPut(t, open(t, agent, "ks"), "k", "v", nil)
-				if elapsed := time.Since(start); elapsed > limit+100*time.Millisecond {
-					t.Errorf("a put at %s took %v, want a delay of at most %v", agent.Name(), elapsed, limit)
-				}
+	for name, request := range map[string]func(context.Context, *node.Node, client.Keyspace) error{
+		"put": func(ctx context.Context, _ *node.Node, ks client.Keyspace) error {
+			_, err := ks.Put(ctx, "k", []byte("v"), nil)
+			return err
+		},
+		"list": func(ctx context.Context, _ *node.Node, ks client.Keyspace) error {
+			for _, err := range ks.List(ctx, "", nil) {
+				return err
 			}
-		}
-	})
+			return errors.New("no key was listed")
+		},
+		"status": func(ctx context.Context, n *node.Node, _ client.Keyspace) error {
+			_, err := n.StrongCall(ctx, "ks", &client.StrongCall{Kind: client.CallStatus})
+			return err
+		},
+		"watch": func(ctx context.Context, _ *node.Node, ks client.Keyspace) error {
+			w, err := ks.Watch(ctx, "", nil)
+			if err != nil {
+				return err
+			}
+			return w.Close()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+				all := cluster.Form(nodetest.Shape{Servers: 3, Agents: 2})
+				cluster.CreateStrong("ks", 3)
+				mustPut(t, open(t, all[0], "ks"), "k", "v", nil)
+				leader := must(all[0].Node.StrongInfo(t.Context(), "ks")).Leader
+				followers := slices.DeleteFunc(slices.Clone(all[:3]), func(m *nodetest.Machine) bool { return m.Name() == leader })
+				agents := all[3:]
+				for _, m := range append(followers[:1], agents...) {
+					cluster.Net.Block(testnet.Route{From: m.Name(), To: leader})
+					cluster.Net.Block(testnet.Route{From: leader, To: m.Name()})
+				}
+				nodetest.Settle(5 * time.Second)
+				for _, agent := range agents {
+					for _, limit := range []time.Duration{2 * forward.AttemptTimeout, 0} {
+						start := time.Now()
+						err := request(within(t, 10*time.Second), agent.Node, open(t, agent, "ks"))
+						if elapsed := time.Since(start); err != nil || elapsed > limit+100*time.Millisecond {
+							t.Errorf("at %s: %v after %v, want a delay of at most %v", agent.Name(), err, elapsed, limit)
+						}
+					}
+				}
+			})
+		})
+	}
 }
 
 // The initial snapshot of a watch includes every put that was acknowledged before,

@@ -20,6 +20,7 @@ const (
 // breaks, its client reconnects in the background. Calls fail fast until then, so that
 // they move on to another replica.
 type peerConn struct {
+	peer   string
 	ready  chan struct{} // closed once client or err is set
 	client *client.Client
 	err    error
@@ -49,7 +50,7 @@ func (f *Forwarder) acquire(ctx context.Context, peer string) (*peerConn, error)
 	}
 	conn := f.conns[peer]
 	if conn == nil {
-		conn = &peerConn{ready: make(chan struct{})}
+		conn = &peerConn{peer: peer, ready: make(chan struct{})}
 		f.conns[peer] = conn
 		f.background.Go(func() { f.dial(peer, conn) })
 	}

@@ -25,7 +25,7 @@ import (
 )
 
 // AttemptTimeout bounds one attempt at a short read or an idempotent write, as long as
-// another replica is left to try.
+// another replica is left to try. A longer read is also sent to the next replica then.
 const AttemptTimeout = 3 * time.Second
 
 // Config holds the dependencies of a Forwarder.
@@ -73,7 +73,8 @@ type retryPolicy uint8
 const (
 	plainWrite      retryPolicy = iota // retried only if it was certainly not applied
 	shortRead                          // a quick read; also retried if an attempt exceeds AttemptTimeout
-	longRead                           // a read that may block or return much data; attempts have no timeout
+	longRead                           // a read that may return much data; attempts have no timeout, but are hedged
+	blockingRead                       // a read that waits for a change; attempts have no timeout
 	idempotentWrite                    // has a request ID, so it is also retried after an unknown outcome
 )
 
@@ -83,15 +84,23 @@ func policyOf(c *client.Call) retryPolicy {
 		return idempotentWrite
 	case c.Changes():
 		return plainWrite
-	case c.After() == "" && c.Op.Spec().Deadline == op.Short:
-		return shortRead
+	case c.After() != "", c.Op == client.OpStrong && c.Strong.Wait > 0:
+		return blockingRead
+	case c.Op.Spec().Deadline == op.Long:
+		return longRead
 	}
-	return longRead
+	return shortRead // opening a watch is short too
 }
 
 // Call executes c at the best replica of keyspace that answers.
 func (f *Forwarder) Call(ctx context.Context, keyspace string, c *client.Call) (reply client.Reply, err error) {
-	err = f.try(ctx, keyspace, policyOf(c), func(ctx context.Context, conn *peerConn) (err error) {
+	policy := policyOf(c)
+	if policy == longRead {
+		return f.hedge(ctx, keyspace, min(maxHedges, len(f.Candidates(keyspace))-1), func(ctx context.Context, conn *peerConn) (client.Reply, error) {
+			return conn.client.Call(ctx, c)
+		})
+	}
+	err = f.try(ctx, keyspace, policy, func(ctx context.Context, conn *peerConn) (err error) {
 		reply, err = conn.client.Call(ctx, c)
 		return err
 	})
@@ -117,7 +126,7 @@ func (f *Forwarder) Client(ctx context.Context, peer string, fn func(context.Con
 // watch is closed.
 func (f *Forwarder) Watch(ctx context.Context, keyspace string, c *client.Call) (client.Watch, error) {
 	var out *remoteWatch
-	err := f.try(ctx, keyspace, longRead, func(ctx context.Context, conn *peerConn) error {
+	err := f.try(ctx, keyspace, policyOf(c), func(ctx context.Context, conn *peerConn) error {
 		w, err := conn.client.Watch(ctx, c)
 		if err != nil {
 			return err

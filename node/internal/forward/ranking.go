@@ -79,7 +79,7 @@ func (f *Forwarder) Candidates(keyspace string) []string {
 }
 
 // rank orders the live replicas of keyspace: the preferred peer, peers in this zone, other
-// peers, and last those in a cooldown. Within each class, a lower round-trip time comes
+// peers, and last those in a cooldown, by its end. Within each class, a lower round-trip time comes
 // first and an unknown one last.
 func (f *Forwarder) rank(keyspace string) []string {
 	live := slices.DeleteFunc(f.cfg.Replicas(keyspace), func(m *peers.Member) bool { return !m.Alive() })
@@ -90,6 +90,7 @@ func (f *Forwarder) rank(keyspace string) []string {
 	f.mu.Lock()
 	preferred, avoidUntil, now := f.preferred[keyspace], maps.Clone(f.avoidUntil), time.Now()
 	f.mu.Unlock()
+	maps.DeleteFunc(avoidUntil, func(_ string, until time.Time) bool { return now.After(until) })
 	class := func(m *peers.Member) int {
 		switch {
 		case now.Before(avoidUntil[m.Name]):
@@ -102,7 +103,7 @@ func (f *Forwarder) rank(keyspace string) []string {
 		return 2
 	}
 	slices.SortStableFunc(live, func(a, b *peers.Member) int {
-		return cmp.Or(cmp.Compare(class(a), class(b)), cmp.Compare(rtts[a.Name], rtts[b.Name]))
+		return cmp.Or(cmp.Compare(class(a), class(b)), avoidUntil[a.Name].Compare(avoidUntil[b.Name]), cmp.Compare(rtts[a.Name], rtts[b.Name]))
 	})
 	names := make([]string, len(live))
 	for i, m := range live {
