@@ -248,6 +248,7 @@ func (h *heldLock) Unlock(ctx context.Context) error {
 		return ErrSessionLost
 	}
 	h.unlocked = true
+	h.lose() // close Lost before another client can get the lock
 	if first && !h.own {
 		h.release = h.s.release(h.x, &StrongCall{Kind: CallRelease, Name: h.name, Token: h.token})
 		if h.lateAbort != nil {
@@ -256,7 +257,6 @@ func (h *heldLock) Unlock(ctx context.Context) error {
 	}
 	p := h.release
 	h.mu.Unlock()
-	h.lose()
 	if h.own {
 		return h.x.Close(ctx)
 	}

@@ -155,9 +155,21 @@ func (x *session) extend(sent instant) {
 	x.deadline = sent.add(x.safeTTL())
 }
 
-// lose marks the session as lost and stops its keep-alives.
+// lose marks the session as lost and stops its keep-alives. A session that is being closed
+// stays with the handle until it is revoked, because closing the handle interrupts that
+// revocation and must repeat it.
 func (x *session) lose() {
 	x.cancel()
+	x.mu.Lock()
+	closing := x.closing != nil
+	x.mu.Unlock()
+	if !closing {
+		x.forget()
+	}
+}
+
+// forget removes the session from its handle.
+func (x *session) forget() {
 	x.s.mu.Lock()
 	defer x.s.mu.Unlock()
 	delete(x.s.sessions, x)
@@ -194,6 +206,7 @@ func (x *session) Close(ctx context.Context) error {
 			x.mu.Unlock()
 			return nil // already lost; the server expires it if it has not yet
 		}
+		x.cancel() // close Lost before another client can get the session's locks
 		x.closing = newFuture()
 		deadline := x.deadline
 		p := x.closing
@@ -203,7 +216,6 @@ func (x *session) Close(ctx context.Context) error {
 	}
 	p := x.closing
 	x.mu.Unlock()
-	x.lose()
 	return p.await(ctx)
 }
 
@@ -216,6 +228,7 @@ func (x *session) end(p *future, deadline instant) {
 	if errors.Is(err, ErrSessionLost) {
 		err = nil
 	}
+	x.forget()
 	p.resolve(err)
 }
 
