@@ -53,16 +53,29 @@ type shutdownState struct {
 	err  error         // the result of Node.Err; set before done is closed
 }
 
-// Stop shuts the node down and waits until its data is on disk. The node remains a cluster
-// member, unless [Config.LeaveOnStop] is set. Stop limits its waits for clients and peers
-// so that it finishes within [Config.ShutdownTimeout], or by the deadline of ctx if that
-// is earlier. It may be called more than once.
+// Stop shuts the node down. It releases the node's locks, after closing their Lost channels,
+// sends the latest writes to the peers, and waits until the data is on disk. The node remains
+// a cluster member, unless [Config.LeaveOnStop] is set. Stop may be called more than once.
+//
+// Stop limits its waits for clients and peers so that it finishes within
+// [Config.ShutdownTimeout], or by the deadline of ctx if that is earlier and has not passed.
+// Canceling ctx does not shorten that time, so ctx may be one that a signal has canceled. If a
+// slow disk takes longer, Stop waits until ctx is done too, and then returns its error.
 func (n *Node) Stop(ctx context.Context) error {
-	n.beginStop(ctx)
+	deadline := time.Now().Add(n.cfg.ShutdownTimeout)
+	if d, ok := ctx.Deadline(); ok && d.After(time.Now()) && d.Before(deadline) {
+		deadline = d
+	}
+	n.beginStop(deadline)
 	select {
 	case <-n.end.done:
 		return n.end.err
 	case <-ctx.Done():
+	}
+	select {
+	case <-n.end.done:
+		return n.end.err
+	case <-time.After(time.Until(deadline)):
 		return fmt.Errorf("stop: %w", ctx.Err())
 	}
 }
@@ -86,29 +99,22 @@ func (b shutdownBudget) until(percent time.Duration) (context.Context, context.C
 	return context.WithDeadline(context.Background(), b.start.Add(b.deadline.Sub(b.start)/100*percent))
 }
 
-// shutdownBudget returns the time from now until the deadline of the shutdown. The
-// first call sets that deadline from Config.ShutdownTimeout, or from ctx if that
-// expires earlier.
-func (n *Node) shutdownBudget(ctx context.Context) (_ shutdownBudget, first bool) {
-	now := time.Now()
-	deadline := now.Add(n.cfg.ShutdownTimeout)
-	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {
-		deadline = d
-	}
+// shutdownBudget returns the time from now until the deadline of the shutdown. Only the
+// first call sets that deadline.
+func (n *Node) shutdownBudget(deadline time.Time) (_ shutdownBudget, first bool) {
 	first = n.end.deadline.CompareAndSwap(nil, &deadline)
-	return shutdownBudget{now, *n.end.deadline.Load()}, first
+	return shutdownBudget{time.Now(), *n.end.deadline.Load()}, first
 }
 
 // beginStop starts the shutdown for Stop, after leaving the cluster if configured.
-func (n *Node) beginStop(ctx context.Context) {
-	budget, first := n.shutdownBudget(ctx)
+func (n *Node) beginStop(deadline time.Time) {
+	budget, first := n.shutdownBudget(deadline)
 	if !first {
 		return // the node is already shutting down
 	}
 	if n.cfg.LeaveOnStop && !n.stopping() {
 		leaving, cancel := budget.until(leavePhase)
 		defer cancel()
-		defer context.AfterFunc(ctx, cancel)()
 		if err := n.Leave(leaving); err != nil {
 			n.log.Warn("failed to leave the cluster; stopping anyway", "err", err)
 		}
@@ -120,7 +126,7 @@ func (n *Node) beginStop(ctx context.Context) {
 // drain is the first part of a shutdown, while the network is still up. It stops the API
 // servers, closes the keyspaces, and flushes acknowledged writes to the peers.
 func (n *Node) drain() {
-	budget, _ := n.shutdownBudget(context.Background())
+	budget, _ := n.shutdownBudget(time.Now().Add(n.cfg.ShutdownTimeout))
 	shutdown := func(s *api.Server, phase time.Duration, warning string) {
 		ctx, cancel := budget.until(phase)
 		defer cancel()
