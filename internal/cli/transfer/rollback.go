@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
@@ -48,7 +49,7 @@ func rollback(ctx context.Context, m *bulk.Merger, f *section) error {
 	case !m.Settings.Frozen && !m.DryRun:
 		return fmt.Errorf("%w: %s is not frozen; run 'meshkv keyspace freeze %s' first, so that no writes interfere with the rollback", client.ErrConflict, name, name)
 	}
-	if err := requireReady(ctx, m.Target); err != nil {
+	if err := requireInitialSync(ctx, m.Target, name); err != nil {
 		return err
 	}
 	if err := f.merge(ctx, m); err != nil || m.DryRun {
@@ -64,8 +65,18 @@ func rollback(ctx context.Context, m *bulk.Merger, f *section) error {
 	return nil
 }
 
-// requireReady fails unless the node is ready. A node that is still copying the keyspace from
-// its peers would not delete the keys that it has not received yet.
+// requireInitialSync fails if the node is still copying the keyspace from its peers, because a
+// rollback would not delete the keys that the node has not received yet.
+func requireInitialSync(ctx context.Context, c *bulk.Target, name string) error {
+	st, err := c.Conn.Status(ctx)
+	if err == nil && slices.ContainsFunc(st.Keyspaces, func(k client.KeyspaceStatus) bool { return k.Name == name && k.Joining }) {
+		err = &usererr.Error{Text: "the node has not finished its initial sync of keyspace " + name, Cause: client.ErrJoining}
+	}
+	return err
+}
+
+// requireReady fails unless the node is ready. The history of a node that is not ready may lack
+// changes.
 func requireReady(ctx context.Context, c *bulk.Target) error {
 	st, err := c.Conn.Status(ctx)
 	if err == nil && !st.Ready {
