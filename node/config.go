@@ -119,6 +119,10 @@ type Config struct {
 	// ShutdownTimeout is the deadline for all phases of a shutdown together. Default:
 	// DefaultShutdownTimeout.
 	ShutdownTimeout time.Duration
+	// ReadyAlone makes the node ready if it reaches no other node within 5 s of its start,
+	// although its data may then be stale or missing. Use it to start a stopped cluster one
+	// node at a time. It does not allow a server to bootstrap a Raft group.
+	ReadyAlone bool
 	// LeaveOnStop makes Stop leave the cluster first. Use it for short-lived nodes, which
 	// would otherwise count as failed members for ReapAfter. If the node cannot leave in
 	// time, it logs the reason and stops anyway.

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -27,7 +28,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 	cfg := &n.cfg
 	dataDir := n.inDir("")
 	n.links = peers.NewTable(cfg.now, &n.drops)
-	n.seeds = peers.NewSeeds(cfg.Join, cfg.Cluster, n.started)
+	n.seeds = peers.NewSeeds(cfg.Join, cfg.Cluster, slices.Equal(cfg.BootstrapServers, []string{cfg.Name}), n.started)
 	n.seeds.Attach(n.mesh, cfg.Bind, cfg.Advertise)
 	n.topology = peers.NewTopology(cfg.Name, cfg.Zone)
 	n.incarnations = incarnation.New(incarnation.Config{
@@ -90,18 +91,19 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		}
 	})
 	n.replicas = replicas.New(replicas.Config{
-		Name:      cfg.Name,
-		Zone:      cfg.Zone,
-		Keyspaces: cfg.Keyspaces,
-		DataDir:   dataDir,
-		Started:   n.started,
-		Env:       n.env,
-		System:    n.system,
-		Registry:  n.registry,
-		Directory: n.directory,
-		Links:     n.links,
-		Topology:  n.topology,
-		Seeds:     n.seeds,
+		Name:       cfg.Name,
+		Zone:       cfg.Zone,
+		Keyspaces:  cfg.Keyspaces,
+		DataDir:    dataDir,
+		Started:    n.started,
+		ReadyAlone: cfg.ReadyAlone,
+		Env:        n.env,
+		System:     n.system,
+		Registry:   n.registry,
+		Directory:  n.directory,
+		Links:      n.links,
+		Topology:   n.topology,
+		Seeds:      n.seeds,
 		Strong: replicas.StrongKeyspaces{ // closures, because n.strong and n.mirrors do not exist yet
 			Exists:       func(name string) bool { return n.strong.Exists(name) },
 			Refresh:      func(name string) { n.strong.Refresh(name) },

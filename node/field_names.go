@@ -18,6 +18,7 @@ var fieldNames = optnames.New(map[string]string{
 	"--join TOKEN@HOST":   "TOKEN@HOST in Config.Join",
 	"--keyspaces":         "Config.Keyspaces",
 	"--name":              "Config.Name",
+	"--ready-alone":       "Config.ReadyAlone",
 	"--reap-after":        "Config.ReapAfter",
 	"--server":            "Config.Server",
 	"--shutdown-timeout":  "Config.ShutdownTimeout",

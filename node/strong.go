@@ -53,14 +53,15 @@ func (n *Node) newStrong() {
 func (n *Node) newStrongServices() {
 	n.ordered = n.newOrdered()
 	n.health = strongadmin.NewHealthMonitor(strongadmin.HealthConfig{
-		Name:      n.cfg.Name,
-		Started:   n.started,
-		Strong:    n.strong,
-		Published: n.system.Strong,
-		Directory: n.directory,
-		Links:     n.links,
-		Seeds:     n.seeds,
-		Peers:     n.forward,
+		Name:       n.cfg.Name,
+		Started:    n.started,
+		ReadyAlone: n.cfg.ReadyAlone,
+		Strong:     n.strong,
+		Published:  n.system.Strong,
+		Directory:  n.directory,
+		Links:      n.links,
+		Seeds:      n.seeds,
+		Peers:      n.forward,
 	})
 	n.admin = strongadmin.New(strongadmin.Config{
 		Name:      n.cfg.Name,

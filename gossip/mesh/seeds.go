@@ -50,6 +50,11 @@ type SeedStatus struct {
 	// Reached is true if a live member, or this node itself, is at one of the seed's
 	// addresses.
 	Reached bool
+	// Partial is true if the seed was reached, but its host name also resolves to an address
+	// that was not.
+	Partial bool
+	// Self is true if every address of the seed leads to this node.
+	Self bool
 	// Problem is a human-readable reason why the seed was not reached. It is empty
 	// before the first attempt.
 	Problem string
@@ -68,6 +73,11 @@ func (m *Mesh) Seeds() []SeedStatus {
 	out := make([]SeedStatus, 0, len(m.roster.seeds))
 	for _, s := range m.roster.seeds {
 		st := SeedStatus{Addr: s.addr, Reached: m.roster.seedReached(s)}
+		addrs := m.roster.addressesOf(s)
+		unreached := func(a string) bool { return !m.roster.addrReached(s, a) }
+		foreign := func(a string) bool { return a != m.roster.self.addr && s.answered[a] != m.roster.self.name }
+		st.Partial = st.Reached && slices.ContainsFunc(addrs, unreached)
+		st.Self = len(addrs) > 0 && !slices.ContainsFunc(addrs, foreign)
 		if !st.Reached && s.err != nil {
 			st.Problem, st.Err = s.err.Error(), s.err
 		}

@@ -43,6 +43,7 @@ type Settings struct {
 	ReapAfter           time.Duration
 	ShutdownTimeout     time.Duration
 	LeaveOnTerminate    bool
+	ReadyAlone          bool
 	Insecure            bool
 	MaxMemory           string
 	LogLevel, LogFormat string
@@ -99,6 +100,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.DurationVar(&s.ReapAfter, "reap-after", d.ReapAfter, "remove a failed node from the member list after this long")
 	f.DurationVar(&s.ShutdownTimeout, "shutdown-timeout", d.ShutdownTimeout, "exit within this time after SIGTERM or SIGINT")
 	f.BoolVar(&s.LeaveOnTerminate, "leave-on-terminate", false, "leave the cluster on SIGTERM or SIGINT, as 'meshkv leave' does; for nodes that do not return")
+	f.BoolVar(&s.ReadyAlone, "ready-alone", false, "report ready if no other node is reached within 5 s of the start, although the data may be stale; for starting a stopped cluster one node at a time")
 	f.BoolVar(&s.Insecure, "insecure", false, "allow non-loopback addresses on a node that is not secured")
 	f.StringVar(&s.MaxMemory, "max-memory", "", "memory limit, such as 2GiB, or 'none'; near the limit, writes that add data are rejected (default: the limit of the container or service, if any)")
 	f.StringVar(&s.LogLevel, "log-level", d.LogLevel, "lowest level to log: debug, info, warn or error")
@@ -204,7 +206,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 		Init: s.Init, Authority: s.Authority, CertNames: s.CertNames, Insecure: s.Insecure,
 		Server: s.Server, BootstrapServers: s.BootstrapServers, LogStore: s.LogStore,
 		ReapAfter: s.ReapAfter, LeaveOnStop: s.LeaveOnTerminate, Logger: log,
-		SparseMetrics: s.SparseMetrics,
+		SparseMetrics: s.SparseMetrics, ReadyAlone: s.ReadyAlone,
 	}
 	if s.Etcd.Addr != "" {
 		cfg.StrongKeyspaces = []string{s.Etcd.Keyspace}

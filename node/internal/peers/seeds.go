@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -25,11 +26,15 @@ type Seeds struct {
 	cluster string // the cluster's name
 	started time.Time
 	mesh    *mesh.Mesh
+
+	founder bool        // see NewSeeds
+	self    atomic.Bool // the node is a founder, and all its seeds have turned out to be itself
 }
 
-// NewSeeds returns the seeds of a node that joins the named cluster through addrs.
-func NewSeeds(addrs []string, cluster string, started time.Time) *Seeds {
-	return &Seeds{addrs: slices.Clone(addrs), cluster: cluster, started: started}
+// NewSeeds returns the seeds of a node that joins the named cluster through addrs. The
+// argument founder is true if the node is its cluster's only bootstrap server.
+func NewSeeds(addrs []string, cluster string, founder bool, started time.Time) *Seeds {
+	return &Seeds{addrs: slices.Clone(addrs), cluster: cluster, founder: founder, started: started}
 }
 
 // Attach sets the mesh that dials the seeds. It also discards the seeds that are this
@@ -41,7 +46,29 @@ func (s *Seeds) Attach(m *mesh.Mesh, own ...string) {
 }
 
 // None reports whether the node has no seeds.
-func (s *Seeds) None() bool { return len(s.addrs) == 0 }
+//
+// A host name that resolves only to this node is still a seed, because the other nodes may be
+// down or missing from DNS. The exception is the only bootstrap server, which has no node to
+// wait for.
+func (s *Seeds) None() bool {
+	if len(s.addrs) == 0 || s.self.Load() {
+		return true
+	}
+	if !s.founder || s.mesh == nil || s.any(func(seed mesh.SeedStatus) bool { return !seed.Self }) {
+		return false
+	}
+	s.self.Store(true)
+	return true
+}
+
+// Pending reports whether a seed has an address at which no member has been found.
+func (s *Seeds) Pending() bool {
+	return !s.None() && s.any(func(seed mesh.SeedStatus) bool { return !seed.Reached || seed.Partial })
+}
+
+func (s *Seeds) any(f func(mesh.SeedStatus) bool) bool {
+	return slices.ContainsFunc(s.mesh.Seeds(), func(seed mesh.SeedStatus) bool { return slices.Contains(s.addrs, seed.Addr) && f(seed) })
+}
 
 // Addrs returns the addresses of the seeds. The caller must not modify the result.
 func (s *Seeds) Addrs() []string { return s.addrs }

@@ -3,6 +3,7 @@ package replicas
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -21,13 +22,16 @@ func (s *Set) NotReady() (reasons []string) {
 	now := time.Now()
 	s.reassess(now)
 	all := s.All()
-	switch state := s.view.node.load(); {
+	switch state, neverLinked := s.view.node.load(), !s.cfg.Links.EverLinked(); {
+	case neverLinked && s.cfg.ReadyAlone && state == knowledge.CutOff:
+	case neverLinked && !s.cfg.Seeds.None():
+		return s.describeSeeds()
 	case state == knowledge.Synced:
 		if s.cfg.ServiceCatalog() == knowledge.NotSynced && !s.lacksSource(client.ServicesKeyspace) {
 			reasons = append(reasons, "the service catalog is not yet synced")
 		}
 	case !s.view.isolatedSince.IsZero():
-		return []string{s.describeIsolation(state, now.Sub(s.view.isolatedSince))}
+		return append([]string{s.describeIsolation(state, now.Sub(s.view.isolatedSince))}, s.readyAloneHint()...)
 	default:
 		for _, r := range all {
 			if r.State() == knowledge.NotSynced {
@@ -54,6 +58,24 @@ func (s *Set) NotReady() (reasons []string) {
 func (s *Set) lacksSource(name string) bool {
 	r := s.Get(name)
 	return r != nil && !r.Complete() && r.State() == knowledge.CutOff
+}
+
+// describeSeeds explains why a node that has reached none of its seeds is not ready.
+func (s *Set) describeSeeds() []string {
+	reasons := []string{"no seed reached yet: " + strings.Join(s.cfg.Seeds.Addrs(), ", ")}
+	for _, w := range s.cfg.Seeds.Warnings() {
+		reasons = append(reasons, w.String())
+	}
+	return append(reasons, s.readyAloneHint()...)
+}
+
+// readyAloneHint names the setting that would make the node ready, once the node has given up
+// waiting for its first link.
+func (s *Set) readyAloneHint() []string {
+	if s.cfg.Links.EverLinked() || s.MemberList() != knowledge.CutOff {
+		return nil
+	}
+	return []string{"a node that must be ready before the others start needs --ready-alone"}
 }
 
 // describeIsolation explains why a node that has had no link for the duration d is not ready.

@@ -50,7 +50,7 @@ func newTestSet(t *testing.T, dataDir string) *testSet {
 		Registry:  system.NewRegistry(sys.Registry, counter),
 		Directory: peers.NewDirectory(peers.DirectoryConfig{Name: "n", Keyspace: sys.Members, Mesh: &s.members, Links: links, Drops: counter}),
 		Topology:  peers.NewTopology("n", ""),
-		Seeds:     peers.NewSeeds(nil, "meshkv", now),
+		Seeds:     peers.NewSeeds(nil, "meshkv", false, now),
 		Strong:    StrongKeyspaces{Exists: func(string) bool { return false }},
 		Lifecycle: Lifecycle{Draining: func() bool { return false }, Fail: func(err error) { s.failure = err }, Go: background.Go},
 		OnOpen:    func(*Replica) {},

@@ -79,13 +79,6 @@ func (r *Reporter) NotReady() []string {
 	if reason := r.cfg.Strong.FencedReason(); reason != "" {
 		return []string{reason}
 	}
-	if !r.cfg.Seeds.None() && !r.cfg.Links.EverLinked() {
-		reasons := []string{"no seed reached yet: " + strings.Join(r.cfg.Seeds.Addrs(), ", ")}
-		for _, w := range r.cfg.Seeds.Warnings() {
-			reasons = append(reasons, w.String())
-		}
-		return reasons
-	}
 	return append(r.cfg.Replicas.NotReady(), r.cfg.Health.NotReady()...)
 }
 

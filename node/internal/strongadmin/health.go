@@ -33,14 +33,15 @@ const (
 
 // HealthConfig holds the dependencies of a HealthMonitor.
 type HealthConfig struct {
-	Name      string    // name of this node
-	Started   time.Time // when this node started
-	Strong    *strongspace.Manager
-	Published *keyspace.Keyspace // system keyspace that lists the strong keyspaces and their replicas
-	Directory *peers.Directory
-	Links     *peers.Table
-	Seeds     *peers.Seeds
-	Peers     *forward.Forwarder
+	Name       string    // name of this node
+	Started    time.Time // when this node started
+	ReadyAlone bool      // see node.Config.ReadyAlone
+	Strong     *strongspace.Manager
+	Published  *keyspace.Keyspace // system keyspace that lists the strong keyspaces and their replicas
+	Directory  *peers.Directory
+	Links      *peers.Table
+	Seeds      *peers.Seeds
+	Peers      *forward.Forwarder
 }
 
 // A HealthMonitor runs the health checks of one node.

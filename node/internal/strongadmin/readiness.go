@@ -71,7 +71,8 @@ func (m *HealthMonitor) tryCheckWiped(ctx context.Context, h *host.Host) bool {
 	if !m.cfg.Published.Synced() {
 		// The placement table has not arrived yet. Keep waiting if the node has a link, or has
 		// seeds that it has yet to reach, because the table will then arrive soon.
-		return waited && m.cfg.Links.Len() == 0 && (m.cfg.Seeds.None() || m.cfg.Links.EverLinked())
+		awaitsSeed := !m.cfg.Seeds.None() && !m.cfg.Links.EverLinked() && !m.cfg.ReadyAlone
+		return waited && m.cfg.Links.Len() == 0 && !awaitsSeed
 	}
 	m.cfg.Strong.Recall() // entries may have arrived that are not cached yet
 
