@@ -14,8 +14,8 @@ import (
 //go:embed VERSION
 var sourceVersion string
 
-// Version returns the version of meshkv, such as "0.4.0". A build from a commit without a release tag adds the commit if the
-// go command recorded it, as in "0.4.0+137307f1c0de". In an application that embeds a node, it is still the version of meshkv.
+// Version returns the version of meshkv, such as "0.5.0". A build from a commit without a release tag adds the commit if the
+// go command recorded it, as in "0.5.0+137307f1c0de". In an application that embeds a node, it is still the version of meshkv.
 func Version() string { return buildVersion() }
 
 var buildVersion = sync.OnceValue(func() string {

@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	released = "137307f1004d68cf59c34532e9373428e7c57285" // 0.3.0
+	released = "4174005396db81f5574868abfeef76d6b3d2bb98" // 0.4.0
 	module   = "github.com/meshkv/meshkv"
 	root     = "../.."
 )
