@@ -1,5 +1,6 @@
 // Apidiff fails if the working tree breaks the Go API of the last release: if a
-// library package or an exported name was removed, or changed incompatibly.
+// library package or an exported name was removed, or changed incompatibly. It
+// also fails if an engine package exports a new name that additions.txt does not list.
 //
 //	go -C .ci/apidiff run .
 //
@@ -9,6 +10,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -90,8 +92,13 @@ func check() error {
 			incompatible++
 		}
 	}
+	var broken error
 	if incompatible > 0 {
-		return fmt.Errorf("incompatible changes since %.8s: %d; keep the released API, and mark it deprecated if it is obsolete", released, incompatible)
+		broken = fmt.Errorf("incompatible changes since %.8s: %d; keep the released API, and mark it deprecated if it is obsolete", released, incompatible)
+	}
+	additions, err := os.ReadFile(additionsFile)
+	if err := errors.Join(err, broken, checkAdditions(changes, string(additions)), checkComments(public(after))); err != nil {
+		return err
 	}
 	fmt.Printf("ok: all %d packages released at %.8s are compatible\n", len(public(before)), released)
 	return nil
