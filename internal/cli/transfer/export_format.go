@@ -21,6 +21,9 @@ import (
 // may contain several exports in a row.
 
 const (
+	// exportFormat needs a new number for any new field, setting or verb, because import rejects
+	// what it does not know. Version 0.4 reads no other number, so write the new one only for an
+	// export that needs it.
 	exportFormat = "meshkv-export/1"
 	// maxExportRecord limits the size of an input record. It allows for a key and the
 	// largest value (1.5 MiB), even if JSON escapes every byte as six bytes, such as

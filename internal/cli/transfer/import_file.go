@@ -186,10 +186,14 @@ func (e *importFile) scan(force bool) error {
 		} else if err != nil {
 			return err
 		}
-		var head exportHeader
-		if json.Unmarshal(line, &head) == nil && head.Format != "" {
-			if head.Format != exportFormat {
-				return fmt.Errorf("line %d: the export has format %s, but this version reads only %s; use a newer meshkv", r.n, display.Printable(head.Format), exportFormat)
+		var numbered struct{ Format string } // decoded first, because a newer format may have other fields
+		if json.Unmarshal(line, &numbered) == nil && numbered.Format != "" {
+			if numbered.Format != exportFormat {
+				return fmt.Errorf("line %d: the export has format %s, but this version reads only %s; use a newer meshkv", r.n, display.Printable(numbered.Format), exportFormat)
+			}
+			var head exportHeader
+			if err := json.Unmarshal(line, &head); err != nil {
+				return fmt.Errorf("line %d: invalid export header: %v", r.n, err) // not %w, as below
 			}
 			if err := checkTruncated(); err != nil {
 				return err

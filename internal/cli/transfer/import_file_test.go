@@ -70,6 +70,8 @@ func TestImportOfEditedAndForeignFiles(t *testing.T) {
 		{"CSV without a header", "a,x y\nb,x y\n", false, "--columns 1,2"},
 		{"empty", "\n\n", true, "it is empty"},
 		{"a later format", strings.Replace(complete, "export/1", "export/9", 1), true, "line 1: the export has format meshkv-export/9"},
+		{"a later format with a new setting", `{"format":"meshkv-export/9","settings":{"new":1}}`, true, "line 1: the export has format meshkv-export/9"},
+		{"an unknown setting", `{"format":"meshkv-export/1","settings":{"new":1}}`, true, "line 1: invalid export header"},
 	} {
 		for _, in := range inputs(t, c.text) {
 			got := ""
