@@ -42,10 +42,15 @@ const (
 	groupsDir    = "groups" // holds a snapshot directory for each replica
 )
 
+// identityFormat is the format of the identity file. Versions before 0.5 write no number, and
+// ignore it.
+const identityFormat = 1
+
 // identityFile is the JSON contents of the identity file.
 type identityFile struct {
-	Name string `json:"name"`
-	Disk string `json:"disk"`
+	Format int    `json:"format"`
+	Name   string `json:"name"`
+	Disk   string `json:"disk"`
 	// Cluster is the ID of the cluster's placement table. It is empty until this server
 	// has created or joined one.
 	Cluster string `json:"cluster,omitempty"`
@@ -123,7 +128,11 @@ func openIdentity(dir, name string) (*identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrIdentity, err)
 	}
-	if err := json.Unmarshal(b, &id.file); err != nil || id.file.Disk == "" {
+	err = json.Unmarshal(b, &id.file)
+	if id.file.Format > identityFormat {
+		return nil, fmt.Errorf("%w: the file %s has format %d, which a newer version of meshkv wrote; upgrade meshkv", ErrIdentity, id.path, id.file.Format)
+	}
+	if err != nil || id.file.Disk == "" {
 		return nil, fmt.Errorf("%w: the file %s is damaged. Move the directory %s aside and restart the server, which then rejoins under a new disk ID with no data", ErrIdentity, id.path, dir)
 	}
 	if id.file.Name != name {
@@ -146,6 +155,7 @@ func (id *identity) update(f func(*identityFile)) error {
 	defer id.writing.Unlock()
 	next := id.get().clone()
 	f(&next)
+	next.Format = identityFormat
 	b, err := json.MarshalIndent(next, "", "  ")
 	if err == nil {
 		err = durable.ReplaceFile(id.path, append(b, '\n'))

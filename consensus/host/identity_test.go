@@ -1,9 +1,23 @@
 package host
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
+
+func TestIdentityOfNewerVersion(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, identityName), []byte(`{"format":2,"name":"a","disk":"1"}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := openIdentity(dir, "a"); !errors.Is(err, ErrIdentity) || !strings.Contains(err.Error(), "format 2") {
+		t.Errorf("got %v, want ErrIdentity that names the format", err)
+	}
+}
 
 // Reading the identity must not wait for a write to disk, because heartbeats read it on
 // a connection's reader goroutine.

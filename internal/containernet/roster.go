@@ -15,8 +15,12 @@ import (
 	"github.com/meshkv/meshkv/trust"
 )
 
-// rosterFile holds the roster in the state directory.
-const rosterFile = "peers.json"
+const (
+	// rosterFile holds the roster in the state directory.
+	rosterFile = "peers.json"
+	// rosterFormat is the format of that file. Version 0.4 writes the same fields without the number.
+	rosterFormat = 1
+)
 
 // A roster decides which records a host acts on, and is stored so that the host can restore
 // its routes without its agent. It is not safe for concurrent use.
@@ -25,6 +29,7 @@ const rosterFile = "peers.json"
 // therefore admits only a record that its host has signed, for a subnet that belongs to that
 // host. A subnet belongs to the first host that announces it, until the pool names another.
 type roster struct {
+	Format  int                    `json:"format"`
 	Hosts   []Host                 `json:"hosts"`   // the admitted records
 	Checked bool                   `json:"checked"` // Hosts was admitted for WireGuard
 	Owners  map[netip.Prefix]owner `json:"owners"`
@@ -40,11 +45,14 @@ type owner struct {
 
 // loadRoster reads the roster in dir. It returns an empty one if there is none, and with an error.
 func loadRoster(dir string) (*roster, error) {
-	r := &roster{Owners: map[netip.Prefix]owner{}}
-	stored := *r
+	r := &roster{Format: rosterFormat, Owners: map[netip.Prefix]owner{}}
+	stored := roster{Format: rosterFormat}
 	text, err := os.ReadFile(filepath.Join(dir, rosterFile))
 	if err == nil {
 		err = json.Unmarshal(text, &stored)
+	}
+	if stored.Format > rosterFormat {
+		return r, fmt.Errorf("%s has format %d, which a newer version of meshkv wrote", rosterFile, stored.Format)
 	}
 	if err == nil && stored.Owners != nil {
 		*r = stored

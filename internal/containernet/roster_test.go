@@ -1,0 +1,44 @@
+package containernet
+
+import (
+	"encoding/json"
+	"encoding/pem"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/meshkv/meshkv/trust"
+)
+
+// The roster that version 0.4.0 stored has no format number. It opens, and the signature of its
+// host still matches the host's statement.
+func TestReleasedRoster(t *testing.T) {
+	const dir = "../../jepsen/upgrade/testdata/0.4.0-secured"
+	r, err := loadRoster(dir)
+	if err != nil || len(r.Hosts) != 1 || r.Owners[r.Hosts[0].Subnet].Name != "n1" {
+		t.Fatalf("got %+v, %v; want the host n1 and its subnet", r, err)
+	}
+	text, err := os.ReadFile(filepath.Join(dir, "ca.pem"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ca, _ := pem.Decode(text)
+	r.setVerifier(&trust.Verifier{Authorities: [][]byte{ca.Bytes}})
+	if rejected := r.update(r.Hosts[0], r.Hosts); len(rejected) > 0 || len(r.Hosts) != 1 {
+		t.Errorf("rejected %v, admitted %+v; want n1 admitted", rejected, r.Hosts)
+	}
+	if text, _ := json.Marshal(r); !strings.HasPrefix(string(text), `{"format":1,`) {
+		t.Errorf("the roster is stored as %.20s, want format 1", text)
+	}
+}
+
+func TestRosterOfNewerVersion(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, rosterFile), []byte(`{"format":2,"owners":{"10.42.0.0/24":{"name":"n1"}}}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if r, err := loadRoster(dir); err == nil || !strings.Contains(err.Error(), "format 2") || len(r.Owners) > 0 {
+		t.Errorf("got %+v, %v; want an empty roster and an error that names the format", r, err)
+	}
+}
