@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/jepsen/job"
 	"github.com/meshkv/meshkv/jepsen/lab"
@@ -37,13 +38,14 @@ var (
 	v010 = release{"0.1.0", Released, "0.1"}
 	v020 = release{"0.2.0", released020, "0.2"}
 	v030 = release{"0.3.0", released030, "0.3"}
+	v040 = release{"0.4.0", released040, "0.4"}
 )
 
 // releases lists the releases, oldest first.
-var releases = []release{v010, v020, v030}
+var releases = []release{v010, v020, v030, v040}
 
 // currentProtocol is the protocol version of the working tree.
-const currentProtocol = "0.4"
+var currentProtocol = protocol.Version(protocol.Latest)
 
 // Each binary is built at most once, by the first test that needs it.
 var (
@@ -80,6 +82,9 @@ func newCluster(t *testing.T, o lab.Options) *cluster {
 		}
 	})
 	must(t, err)
+	for _, n := range c.Nodes {
+		n.Binary = o.Binary
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // only a hang reaches it
 	t.Cleanup(cancel)
 	return &cluster{Cluster: c, t: t, ctx: ctx}

@@ -28,6 +28,9 @@ type dataset struct {
 	// extended means that the dataset has what version 0.3.0 added: changed expiries, strong
 	// keys with a TTL or flags, a service, an ordered replica and a container network.
 	extended bool
+	// undo means that the dataset also has what version 0.4.0 added: the history of an eventual
+	// keyspace, a service with tagged addresses, and a container network with WireGuard.
+	undo bool
 }
 
 var datasets = []dataset{
@@ -35,11 +38,15 @@ var datasets = []dataset{
 	{name: "0.1.0-snapshot", commit: Released, snapshotVersion: 1},
 	{name: "0.2.0-secured", commit: released020, snapshotVersion: 2, secured: true, backup: true},
 	{name: "0.3.0-secured", commit: released030, snapshotVersion: 4, ownSnapshotVersion: 3, secured: true, backup: true, extended: true},
+	{name: "0.4.0-secured", commit: released040, snapshotVersion: 4, ownSnapshotVersion: 3, secured: true, backup: true, extended: true, undo: true},
 }
 
 // revokedNode is the node that a secured dataset has revoked. Only its key and
 // certificate are stored.
 const revokedNode = "n3"
+
+// taggedService is a registration that needs version 0.4.0, and format 2 of service definitions.
+const taggedService = `{"name":"web","port":8081,"tagged_addresses":{"wan":{"address":"192.0.2.7","port":443}}}`
 
 func (d dataset) path(file string) string { return filepath.Join("testdata", d.name, file) }
 
@@ -49,6 +56,8 @@ type clusterInfo struct {
 	// The names of the two nodes whose data directories are stored.
 	Server string `json:"server"`
 	Member string `json:"member"`
+	// Overwritten is a time at which the key things/overwritten had the value "before".
+	Overwritten time.Time `json:"overwritten,omitzero"`
 
 	// Credentials of a secured cluster.
 	AdminToken   string `json:"admin_token,omitempty"`

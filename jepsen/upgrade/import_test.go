@@ -34,6 +34,19 @@ func TestImportReleasedExports(t *testing.T) {
 	}
 }
 
+// Importing a released export of all keyspaces recreates their settings.
+func TestImportReleasedSettings(t *testing.T) {
+	t.Parallel()
+	for _, d := range datasets {
+		if !d.undo {
+			continue
+		}
+		c := startCluster(t, lab.Options{Nodes: 3, Servers: 3, Binary: current.Path(t), Plain: true})
+		c.meshkv(c.Nodes[0], current.Path(t), "import", "--all", d.path("all.export"))
+		c.compareContents(d, []string{"things", "ordered", "limited"}, []string{"keyspaces", "kv", "counter", "flag", "set", "map"}, boundToSession)
+	}
+}
+
 // Restoring a released backup into an empty cluster recreates its keyspaces, with
 // their settings and keys.
 func TestRestoreReleasedBackups(t *testing.T) {

@@ -35,6 +35,9 @@ func TestOpenReleasedDirectories(t *testing.T) {
 				if d.extended {
 					s.checkService()
 				}
+				if d.undo {
+					s.checkHistory()
+				}
 				if d.secured {
 					s.checkSecurityRecords()
 				}
@@ -213,9 +216,21 @@ func (s *reopened) checkAnswers() {
 	}
 }
 
-// checkService checks that the server has registered its stored service again.
+// checkHistory checks that the overwritten value, "before" in base64, can still be read.
+func (s *reopened) checkHistory() {
+	got := s.request(s.member, s.info.AdminToken, "GET", "/v1/past/things/overwritten?at="+s.info.Overwritten.Format(time.RFC3339), "")
+	if err := compareAnswers(answer{Status: http.StatusOK, Body: `{"entry":{"value":"YmVmb3Jl"}}`}, got); err != nil {
+		s.t.Errorf("stored history: %v in %s", err, got.Body)
+	}
+}
+
+// checkService checks that the server has registered its stored services again.
 func (s *reopened) checkService() {
-	const want = `{"instances":[{"service":{"id":"web-1","name":"web","port":8080,"tags":["v1"],"meta":{"zone":"a"}},"checks":[{"id":"service:web-1"}]}]}`
+	instances := `{"service":{"id":"web-1","name":"web","port":8080,"tags":["v1"],"meta":{"zone":"a"}},"checks":[{"id":"service:web-1"}]}`
+	if s.dataset.undo {
+		instances += `,{"service":` + taggedService + `}`
+	}
+	want := `{"instances":[` + instances + `]}`
 	got := s.request(s.server, s.info.AdminToken, "GET", "/v1/local/services", "")
 	if err := compareAnswers(answer{Status: http.StatusOK, Body: want}, got); err != nil {
 		s.t.Errorf("stored service: %v in %s", err, got.Body)

@@ -151,6 +151,10 @@ func recordDataset(t *testing.T, d dataset) {
 		r.writeSecurityRecords(&info)
 	}
 	r.writeSiblings()
+	if d.undo {
+		r.write(call{"PUT", "/v1/local/services/web-2", taggedService})
+		info.Overwritten = r.writeHistory()
+	}
 
 	var answers []answer
 	for _, n := range c.Nodes {
@@ -168,6 +172,9 @@ func recordDataset(t *testing.T, d dataset) {
 	must(t, os.MkdirAll(d.path(""), 0o755))
 	for _, ks := range []string{"things", "locks"} {
 		must(t, os.WriteFile(d.path(ks+".export"), []byte(r.cli("export", ks, "--partial")+"\n"), 0o644))
+	}
+	if d.undo {
+		must(t, os.WriteFile(d.path("all.export"), []byte(r.cli("export", "--all", "--partial")+"\n"), 0o644))
 	}
 	if d.backup {
 		r.cli("backup", d.path("all.backup"))
@@ -240,14 +247,31 @@ func (r *recorder) writeExtensions() {
 	r.member.Args = []string{"--etcd", "127.0.0.1:0", "--etcd-keyspace", "locks"}
 }
 
-// networkScript runs a container network of one host in an empty network namespace, until the
-// host has stored its state in the directory net.
+// writeHistory overwrites a key, and returns a time at which the key had its first value. It also
+// gives another keyspace a retention of its own.
+func (r *recorder) writeHistory() time.Time {
+	r.write(
+		call{"POST", "/v1/keyspaces/limited/settings", `{"history":"48h"}`},
+		call{"PUT", "/v1/kv/things/overwritten?acks=all", "before"},
+	)
+	at := time.Now().UTC().Truncate(time.Second).Add(time.Second)
+	time.Sleep(time.Until(at.Add(time.Second)))
+	r.write(call{"PUT", "/v1/kv/things/overwritten?acks=all&durable", "after"})
+	r.converge("things")
+	return at
+}
+
+// networkScript prepares an empty network namespace for a container network of one host.
 const networkScript = `
 ip link set lo up
 ip link add underlay type veth peer name peer
 ip addr add 192.0.2.1/24 dev underlay
 ip link set underlay up
 ip link set peer up
+`
+
+// vxlanScript runs the host until it has stored its state in the directory net.
+const vxlanScript = `
 "$0" agent --name n1 --data-dir data --server --bootstrap-servers n1 &
 "$0" wait --timeout 1m
 "$0" net init 10.42.0.0/16 --timeout 1m
@@ -255,15 +279,34 @@ ip link set peer up
 until [ -s net/state.json ]; do kill -0 $!; sleep 0.1; done
 `
 
-// recordNetworkState stores the state file of "meshkv net run". It needs root.
+// wireGuardScript runs the host in a secured cluster, until it has also stored its signed record.
+const wireGuardScript = `
+export MESHKV_ADDR=unix://$PWD/data/meshkv.sock
+"$0" agent --name n1 --data-dir data --init --advertise 192.0.2.1:7950 &
+"$0" wait --timeout 1m
+"$0" net init 10.42.0.0/16 --tunnel wireguard --timeout 1m
+"$0" net run --runtime cni --runtime-path /run/cni --underlay underlay --state-dir net &
+until grep -qs signature net/peers.json; do kill -0 $!; sleep 0.1; done
+"$0" ca show --data-dir data -o raw >net/ca.pem
+`
+
+// recordNetworkState stores the files of "meshkv net run". It needs root.
 func recordNetworkState(t *testing.T, d dataset, binary string) {
-	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", "mount -t tmpfs tmpfs /run"+networkScript, binary)
+	script, files := vxlanScript, []string{"state.json"}
+	if d.undo {
+		script, files = wireGuardScript, append(files, "peers.json", "ca.pem")
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 3*waitTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "unshare", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", "mount -t tmpfs tmpfs /run"+networkScript+script, binary)
 	cmd.Dir = t.TempDir()
 	_, err := agents.Output(cmd)
 	must(t, err)
-	state, err := os.ReadFile(filepath.Join(cmd.Dir, "net", "state.json"))
-	must(t, err)
-	must(t, os.WriteFile(d.path("state.json"), state, 0o644))
+	for _, file := range files {
+		text, err := os.ReadFile(filepath.Join(cmd.Dir, "net", file))
+		must(t, err)
+		must(t, os.WriteFile(d.path(file), text, 0o644))
+	}
 }
 
 // writeSnapshots makes the server snapshot a shared Raft log and a keyspace's

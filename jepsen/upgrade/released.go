@@ -14,4 +14,6 @@ const (
 	released020 = "e942e4d3aa7b3b85a939eacc073eb283b6f1c66b"
 	// released030 is version 0.3.0.
 	released030 = "137307f1004d68cf59c34532e9373428e7c57285"
+	// released040 is version 0.4.0.
+	released040 = "4174005396db81f5574868abfeef76d6b3d2bb98"
 )

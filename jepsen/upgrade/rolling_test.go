@@ -27,6 +27,8 @@ func TestRollingUpgrade(t *testing.T) {
 		{name: "0.2.0", from: v020, long: true},
 		{name: "0.3.0-secured", from: v030, secured: true},
 		{name: "0.3.0", from: v030},
+		{name: "0.4.0-secured", from: v040, secured: true},
+		{name: "0.4.0", from: v040},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if tc.long {

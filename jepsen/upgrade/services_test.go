@@ -12,16 +12,23 @@ import (
 )
 
 // checkServices checks that an upgraded node rejects registrations with a clear error while
-// any member is older than 0.3.0, and accepts them afterwards.
+// any member is older than 0.3.0, or than 0.4.0 for tagged addresses, and accepts them afterwards.
 func (c *cluster) checkServices(n *lab.Node, from release) {
 	c.t.Helper()
 	at, err := n.Client(c.ctx)
 	must(c.t, err)
-	err = at.Services().Register(c.ctx, client.Service{Name: "web"}, nil)
-	older := from == v010 || from == v020
-	mixed := older && slices.ContainsFunc(c.Nodes, func(other *lab.Node) bool { return other.Binary != n.Binary })
-	rejected := errors.Is(err, client.ErrBadRequest) && strings.Contains(err.Error(), "on every member")
-	if mixed && !rejected || !mixed && err != nil {
-		c.t.Errorf("%s: register a service: got %v; older members: %v", n.Name, err, mixed)
+	mixed := slices.ContainsFunc(c.Nodes, func(other *lab.Node) bool { return other.Binary != n.Binary })
+	for _, tc := range []struct {
+		since   release
+		service client.Service
+	}{
+		{v030, client.Service{Name: "web"}},
+		{v040, client.Service{Name: "tagged", TaggedAddresses: map[string]client.ServiceAddress{"wan": {Address: "192.0.2.7"}}}},
+	} {
+		err := at.Services().Register(c.ctx, tc.service, nil)
+		rejected := errors.Is(err, client.ErrBadRequest) && strings.Contains(err.Error(), "on every member")
+		if tooOld := mixed && from.name < tc.since.name; tooOld != rejected || !rejected && err != nil {
+			c.t.Errorf("%s: register service %s: got %v; a member is too old: %v", n.Name, tc.service.Name, err, tooOld)
+		}
 	}
 }
