@@ -23,7 +23,7 @@ SIM_NODES ?= 10000
 SIM_SIZE ?= 256
 
 .PHONY: build demo test test-race test-smoke test-clients test-all campaign mutants race fuzz vulnerabilities lint api
-.PHONY: reference bench bench-compare sim overlay-lab clean
+.PHONY: reference bench bench-compare bench-fleet sim overlay-lab clean
 
 build: ## bin/meshkv, one static file
 	go build -ldflags='-s -w' -o bin/meshkv ./cmd/meshkv
@@ -47,7 +47,7 @@ test-race: ## the concurrent packages under the race detector
 
 SMOKE = EndpointsOfAgentProcess AgentSurvivesSIGHUPAndSIGPIPE KilledAgentKeepsDurablePuts CommandAsProcess \
 	SocketOfSecuredAgent UnderServiceManager LockChild LockChildWithNode LockIsHeldForWorkers \
-	RollingUpgrade/0.3.0-secured Replay ContainersAreCompiledOnlyWhereUsed MutantsCompile
+	RollingUpgrade/0.4.0-secured Replay ContainersAreCompiledOnlyWhereUsed MutantsCompile
 
 test-smoke: ## one real-process test per endpoint, signals, a rolling upgrade, and the releases' calls
 	.ci/real-time $(SMOKE)
@@ -62,25 +62,29 @@ test-all: test ## adds the race detector, real processes, upgrades, real clients
 	go test -count 1 -timeout 30m ./internal/testutil/nodetest -run TestFleet -fleet 300
 
 test-clients: ## third-party clients of etcd, Consul and Redis
-	go -C compat/etcd test -count 1 $(INTEGRATION) .
-	go -C compat/consul test -count 1 -p 1 $(INTEGRATION) ./...
-	go -C compat/redis test -count 1 -parallel 8 $(INTEGRATION) .
+	go -C compat/etcd test -count 1 $(TESTFLAGS) $(INTEGRATION) .
+	go -C compat/consul test -count 1 -p 1 $(TESTFLAGS) $(INTEGRATION) ./...
+	go -C compat/redis test -count 1 -parallel 8 $(TESTFLAGS) $(INTEGRATION) .
 
-# Run "MESH_LONG=1 . .ci/tools" first.
+# A release run fails if a test is skipped because the machine lacks something.
+NO_SKIPS = $(CURDIR)/.ci/no-skips
+RELEASE_TEST = -exec '$(NO_SKIPS)' -timeout 4h
+
+# Run "MESH_LONG=1 . .ci/tools" first. The last step is the only one that needs the internet.
 campaign: mutants fuzz ## everything that takes longer or draws new seeds; several hours
-	MESH_LONG=1 go test -count 1 -p 1 $(INTEGRATION) -timeout 3h ./...
-	MESH_LONG=1 go test -count 1 -tags failpoints,grpcnotrace -timeout 4h ./cmd/meshkv -run TestFaultPlansReachFailpoints
-	MESH_LONG=1 $(MAKE) test-clients
+	MESH_LONG=1 go test -count 1 -p 1 $(RELEASE_TEST) $(INTEGRATION) ./...
+	MESH_LONG=1 go test -count 1 $(RELEASE_TEST) -tags failpoints,grpcnotrace ./cmd/meshkv -run TestFaultPlansReachFailpoints
+	MESH_LONG=1 $(MAKE) test-clients TESTFLAGS="$(RELEASE_TEST)"
 	go -C bench run ./compare -base f258ae5 -rounds 1
-	go run ./jepsen/cmd/jepsen suite -budget 30m
+	'$(NO_SKIPS)' go run ./jepsen/cmd/jepsen suite -budget 30m
+	$(MAKE) bench-fleet
 	$(MAKE) vulnerabilities
-	go test -count 1 -timeout 3h ./internal/testutil/nodetest -run TestFleet -fleet 1000
 
 mutants: ## checks that the tests catch every deliberate bug
 	go test -count 1 $(INTEGRATION) -timeout 1h ./crdt/model -run TestMutantRules -mutants -1
 	go test -count 1 $(INTEGRATION) -timeout 1h ./jepsen/mutants -run TestChecksAreNeeded -mutant all
 	go test -count 1 $(INTEGRATION) -timeout 1h ./jepsen/mutants -run TestOperatorCatchesMutants -mutant all
-	go run ./jepsen/cmd/jepsen mutants -jobs 3
+	'$(NO_SKIPS)' go run ./jepsen/cmd/jepsen mutants -jobs 3
 
 race: ## the default tests five times under the race detector
 	$(RACE) -count 5 -timeout 30m ./...
@@ -92,8 +96,8 @@ fuzz: ## every fuzz target, for FUZZTIME inputs
 vulnerabilities: ## known vulnerabilities in dependencies; needs the internet
 	go run $(GOVULNCHECK) ./...
 
-# The linters for Python and JavaScript come from ". .ci/tools".
-lint: ## gofmt, go vet, staticcheck, ruff, oxlint, and the types of the web UI
+# The linters for Python, JavaScript and the workflow come from ". .ci/tools".
+lint: ## gofmt, go vet, staticcheck, ruff, oxlint, actionlint, and the types of the web UI
 	! gofmt -l . | grep .
 	for module in $(LINTED); do \
 		go -C $$module vet $(INTEGRATION) ./... && go -C $$module run $(STATICCHECK) $(INTEGRATION) ./... || exit; \
@@ -101,13 +105,14 @@ lint: ## gofmt, go vet, staticcheck, ruff, oxlint, and the types of the web UI
 	if [ -d ui/node_modules ]; then npm --prefix ui run --silent types; else echo "SKIPPED: TypeScript is not installed"; fi
 	if command -v ruff >/dev/null; then ruff check --no-cache --select E4,E7,E9,F,B bench compat; else echo "SKIPPED: ruff is not installed"; fi
 	if command -v oxlint >/dev/null; then oxlint --deny-warnings bench compat; else echo "SKIPPED: oxlint is not installed"; fi
+	if command -v actionlint >/dev/null; then actionlint; else echo "SKIPPED: actionlint is not installed"; fi
 
 # One package at a time, because several packages write docs/limits.md.
 reference: ## regenerates the commands, settings, metrics, routes and limits under docs/
 	MESH_UPDATE=1 go test -count 1 -p 1 -vet=off -run 'Reference$$' \
 		$$(git grep -l --untracked '^func Test.*Reference(' -- '*_test.go' | sed 's|^|./|; s|/[^/]*$$||' | sort -u)
 
-api: ## fails if the Go API is incompatible with the last release
+api: ## fails if the Go API is incompatible with the last release, or an engine package has grown
 	go -C .ci/apidiff run .
 
 bench: build ## an embedded node and three agents; see docs/benchmarks.md
@@ -116,6 +121,9 @@ bench: build ## an embedded node and three agents; see docs/benchmarks.md
 
 bench-compare: ## the working tree against the commit BASE; see CONTRIBUTING.md
 	go -C bench run ./compare -base '$(BASE)' -only '$(ONLY)' -rounds '$(ROUNDS)'
+
+bench-fleet: ## what a node costs among 100 and among 1,000; see docs/benchmarks.md
+	go test -count 1 -v -timeout 3h ./internal/testutil/nodetest -run TestFleet -fleet 1000
 
 sim: ## the tables and figures of docs/sim, about 10 minutes
 	go run ./gossip/sim/campaign -nodes $(SIM_NODES) -size $(SIM_SIZE) -out docs/sim

@@ -71,7 +71,7 @@ func (g grammar) expand(out *strings.Builder, random *rand.Rand, symbol string, 
 // Random programs have the same result as in Redis, unless they get a documented error.
 func TestLuaProgramsOnRedis(t *testing.T) {
 	if runtime.GOARCH != "amd64" {
-		t.Skip("SKIPPED, NOT TESTED: Redis converts numbers differently on this architecture")
+		t.Skip("Redis converts numbers differently on this architecture")
 	}
 	t.Setenv("LC_ALL", "C") // Redis compares strings by its locale
 	theirs := openWire(t, loopback(startRedisServer(t)))
