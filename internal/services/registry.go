@@ -84,9 +84,10 @@ func (r *registry) commit(id string, next *definition) (err error) {
 		previous = e.definition
 	}
 	stored, toStore := cmp.Or(previous.persistent(), r.additions[id]), (*definition)(nil)
-	// Until the last node has been upgraded, this one may still be downgraded.
+	// Until the upgrade has finished, this node must remain able to run the older version.
 	if feature := newerFeature(next.persistent()); feature != "" && newerFeature(stored) == "" && r.level() < protocol.ServiceDefinitions {
-		return fmt.Errorf("%w: %s requires meshkv 0.4 on every member, except in a service file or a hold", client.ErrNotUpgraded, feature)
+		return fmt.Errorf("%w: %s requires meshkv 0.4 on every member, except in a service file or a hold; "+
+			"upgrade the members that 'meshkv status' lists as older, or remove those that are gone with 'meshkv force-leave'", client.ErrNotUpgraded, feature)
 	}
 	r.install(id, next)
 	if e := r.entries[id]; e != nil {
