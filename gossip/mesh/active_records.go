@@ -32,9 +32,11 @@ type activeRecords struct {
 // dormant reports whether rec needs no dial, timer or route.
 func (r *roster) dormant(rec *record) bool {
 	m := &rec.member
-	return (m.Status == StatusAlive || m.Status == StatusLeft) && len(m.relays) == 0 &&
-		rec.link == nil && rec.linklessSince.IsZero() && !rec.suspect && rec.suspectUntil.IsZero() && !rec.joinOnce &&
-		rec.futureInc == 0 && rec.unreachableInc == 0 && rec.claimDialsLeft == 0 && !rec.orphan() && !r.wants(m.Name)
+	settled := (m.Status == StatusAlive || m.Status == StatusLeft) && rec.suspectUntil.IsZero() && !rec.orphan()
+	linkless := rec.link == nil && rec.linklessSince.IsZero() && !rec.unlinked
+	pending := rec.joinOnce || rec.futureInc != 0 || rec.claimDialsLeft != 0
+	direct := len(m.relays) == 0 && rec.path.Idle()
+	return settled && linkless && !pending && direct && !r.wants(m.Name)
 }
 
 // activeRecords returns the records that may need work, sorted by name.
@@ -68,7 +70,7 @@ func (r *roster) relayRecords() []*record {
 			return isActive
 		})
 		r.active.spareRelays = make([]*record, 0, maxRelays)
-		for _, name := range overlay.Relays(r.self.name, r.relayCandidates(dormant, nil), maxRelays) {
+		for _, name := range overlay.Relays(r.self.name, r.relayCandidates(dormant), maxRelays) {
 			r.active.spareRelays = append(r.active.spareRelays, r.records[name])
 		}
 	}

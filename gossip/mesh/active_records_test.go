@@ -8,7 +8,10 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/gossip/overlay"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // largeRoster returns a roster with n live members, which wants no links.
@@ -38,12 +41,12 @@ func TestTickSkipsDormantMembers(t *testing.T) {
 func TestRelayChoiceSkipsDormantMembers(t *testing.T) {
 	r := largeRoster(1000)
 	for _, m := range r.members() {
-		m.Level = levelRelays
+		m.Level = protocol.Relays
 		r.updateMember(epoch, m)
 	}
 	for range 5 {
-		want := overlay.Relays("m", r.relayCandidates(r.order, nil), maxRelays)
-		r.relays = overlay.Relays("m", r.relayCandidates(r.relayRecords(), nil), maxRelays)
+		want := overlay.Relays("m", r.relayCandidates(r.order), maxRelays)
+		r.relays = overlay.Relays("m", r.relayCandidates(r.relayRecords()), maxRelays)
 		expect(t, "relays", r.relays, want)
 		r.tick(epoch, 9)
 		visited := r.relayRecords()
@@ -82,7 +85,7 @@ func TestActiveRecordsMatchScan(t *testing.T) {
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
 			before, version := r.members(), r.version
 			name, inc := names.Draw(t, "name"), rapid.Uint64Range(0, 2).Draw(t, "inc")
-			switch rapid.IntRange(0, 9).Draw(t, "step") {
+			switch rapid.IntRange(0, 10).Draw(t, "step") {
 			case 0, 1:
 				m := member(name, inc, rapid.SampledFrom([]Status{StatusAlive, StatusAlive, StatusFailed, StatusLeft, StatusReaped}).Draw(t, "status"))
 				m.Level = int(inc)
@@ -101,6 +104,8 @@ func TestActiveRecordsMatchScan(t *testing.T) {
 				r.orphanAll(now)
 			case 8:
 				drain(r)
+			case 10:
+				r.pinged(now, name, rapid.SampledFrom([]swim.PingEvent{swim.AckedOverUDP, swim.AckedOverTCP, swim.TimedOut}).Draw(t, "ping"), paths.Route{})
 			case 9:
 				now = now.Add(10 * time.Second)
 				r.tick(now, 9)

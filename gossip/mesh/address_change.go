@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
@@ -159,9 +160,11 @@ func (m *Mesh) adoptAddress() {
 	*a = addressing{changed: make(chan struct{})}
 	// Discard the NAT state and the reachability results, which applied to the old
 	// address.
-	m.nat, m.roster.relays = natState{}, nil
-	clear(m.dialBacks.reached)
-	wait.Notify(m.restartSerf)
+	m.relays, m.roster.relays, m.roster.inbound = publishedRelays{}, nil, paths.Inbound{}
+	for _, rec := range m.roster.order {
+		rec.path.DialIn = paths.Untested
+	}
+	wait.Notify(m.restartSWIM)
 }
 
 // hostOf returns a host that is backed by the operating system. If n is a Resolver, the

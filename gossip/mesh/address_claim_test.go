@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
 )
 
 func TestRosterClaims(t *testing.T) {
@@ -69,7 +70,7 @@ func TestClaimIsDialedWhileFailureIsDelayed(t *testing.T) {
 	r := testRoster("m", 5)
 	r.updateMember(epoch, member("x", 1, StatusAlive))
 	r.noteClaim(epoch, "x", claim{"x:2", 2})
-	r.health.fired(epoch.Add(-lateThreshold), epoch)
+	r.monitor.TimerFired(epoch.Add(-liveness.LateThreshold), epoch)
 	r.updateMember(epoch, member("x", 1, StatusFailed))
 	expect(t, "claimed", kinds(r.tick(epoch, 9)), []string{"dial x:2"})
 	restarted := peer("x", 2)

@@ -94,7 +94,7 @@ func TestSecuredNodeRejectsInvalidPackets(t *testing.T) {
 		b := c.run(trust.Member, "b", 12, nil, a.Addr())
 		waitFullMesh(waitTimeout, a, b)
 		member := c.vault(trust.Member, "d")
-		alive := append([]byte{aliveMessageType}, must(encodeTags(nil))...)
+		alive := []byte{aliveMessageType, 0xff, 0xc0}
 		good := must(member.Seal(nil, alive)) // validly encrypted; the content is malformed
 		changed := must(member.Seal(nil, alive))
 		changed[len(changed)-1] ^= 1

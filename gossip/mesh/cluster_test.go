@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vmihailenco/msgpack/v5"
+
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
@@ -287,4 +289,27 @@ func waitFullMesh(within time.Duration, nodes ...*node) {
 		n.sees(within, StatusAlive, others...)
 		n.linked(within, others...)
 	}
+}
+
+// The types of the memberlist messages that tests forge.
+const (
+	pingMessage        = 0
+	suspectMessageType = 3
+	aliveMessageType   = 4
+	deadMessageType    = 5
+)
+
+// A suspectMessage is the body of a suspect or dead message.
+type suspectMessage struct {
+	Incarnation uint32
+	Node, From  string
+}
+
+func memberlistMessage(kind byte, message any) []byte {
+	return append([]byte{kind}, must(msgpack.Marshal(message))...)
+}
+
+// inject makes the node receive a message, even if the network drops all packets.
+func (n *node) inject(kind byte, message any) {
+	n.swim.HandlePacket(memberlistMessage(kind, message), &net.UDPAddr{}, time.Now())
 }

@@ -4,8 +4,10 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"slices"
 	"time"
+
+	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // A node cannot tell from its outbound connections whether peers can reach its
@@ -25,13 +27,6 @@ const (
 	dialBackOK
 	dialBackFailedNAT // failed, and the node dials from an address other than the one it advertises
 )
-
-// dialBacks holds the results of the dial-backs that this node requested and those that
-// it performed.
-type dialBacks struct {
-	reached     map[string]bool   // by peer name: whether the peer could dial this node
-	unreachable map[string]uint64 // incarnations of the peers that this node could not dial back, by peer name
-}
 
 // verifyAddress asks peers to dial this node's advertised address, until ctx is done.
 // It asks frequently until every peer that tried has reached this node, and rarely
@@ -65,19 +60,18 @@ func (m *Mesh) verifyAddress(ctx context.Context) {
 func (m *Mesh) requestDialBacks() (done bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	failed := false
-	for name, ok := range m.dialBacks.reached {
-		if m.byName[name] == nil {
-			delete(m.dialBacks.reached, name) // the link is gone, so the result may be stale
-		} else if !ok {
-			failed = true
+	tested, failed := false, false
+	for _, rec := range m.roster.activeRecords() {
+		if rec.link == nil {
+			rec.path.DialIn = paths.Untested // the result may be stale
 		}
+		tested, failed = tested || rec.path.DialIn != paths.Untested, failed || rec.path.DialIn == paths.Missed
 	}
-	if len(m.dialBacks.reached) > 0 && !failed {
+	if tested && !failed {
 		return true
 	}
 	for _, l := range m.byName {
-		if l.Peer.Level >= 1 {
+		if l.Peer.Level >= protocol.DialBacks {
 			l.enqueue(frameDialBack, nil)
 			if !failed {
 				break
@@ -102,12 +96,13 @@ func (m *Mesh) dialBack(ctx context.Context, l *Link) {
 	if ctx.Err() != nil || !ok && m.ShedsLoad() && !l.addrMismatch { // the failure is probably this node's own
 		return
 	}
-	l.dialBackOK.Store(ok)
-	m.mu.Lock()
+	result := paths.Missed
 	if ok {
-		delete(m.dialBacks.unreachable, l.Peer.Name)
-	} else if m.byName[l.Peer.Name] == l {
-		m.dialBacks.unreachable[l.Peer.Name] = l.Peer.Inc
+		result = paths.Reached
+	}
+	m.mu.Lock()
+	if m.byName[l.Peer.Name] == l {
+		m.roster.records[l.Peer.Name].path.SetDialOut(l.Peer.Inc, result)
 	}
 	m.mu.Unlock()
 	m.poke() // relay routes may have to change
@@ -124,11 +119,16 @@ func (m *Mesh) dialBack(ctx context.Context, l *Link) {
 func (m *Mesh) handleDialBackResult(l *Link, answer byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.byName[l.Peer.Name] == l {
-		m.dialBacks.reached[l.Peer.Name] = answer == dialBackOK
-		m.nat.behindNAT = m.nat.behindNAT || answer == dialBackFailedNAT
-		m.poke() // relay routes may have to change
+	if m.byName[l.Peer.Name] != l {
+		return
 	}
+	result := paths.Missed
+	if answer == dialBackOK {
+		result = paths.Reached
+	}
+	m.roster.records[l.Peer.Name].path.DialIn = result
+	m.roster.inbound.BehindNAT = m.roster.inbound.BehindNAT || answer == dialBackFailedNAT
+	m.poke() // relay routes may have to change
 }
 
 // checkSourceAddr records whether the peer connected from an IP address other than the
@@ -137,41 +137,5 @@ func (m *Mesh) handleDialBackResult(l *Link, answer byte) {
 func (l *Link) checkSourceAddr(conn net.Conn) {
 	from, err := netip.ParseAddrPort(conn.RemoteAddr().String())
 	at, e := netip.ParseAddrPort(l.Peer.Addr)
-	l.addrMismatch = err == nil && e == nil && l.Peer.Level >= 1 && from.Addr().Unmap() != at.Addr().Unmap()
-}
-
-// NotReachedBy returns the sorted names of the linked peers that could not dial this
-// node at its advertised address. It returns nil if this node is behind NAT and has
-// relays, because the failures are then expected.
-func (m *Mesh) NotReachedBy() (names []string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.natExpected() && len(m.nat.relays) > 0 {
-		return nil
-	}
-	for name, ok := range m.dialBacks.reached {
-		if l := m.byName[name]; !ok && l != nil && time.Since(l.created) >= relayGracePeriod {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-// Silent returns the sorted names of the linked peers that this node could not dial at
-// their advertised addresses. It omits peers that are behind NAT and have relays.
-func (m *Mesh) Silent() (names []string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for name, inc := range m.dialBacks.unreachable {
-		if l := m.byName[name]; l != nil && l.Peer.Inc == inc && !m.roster.partial() {
-			if rec := m.roster.records[name]; time.Since(l.created) >= relayGracePeriod && (rec == nil || !rec.member.natExpected) {
-				names = append(names, name)
-			}
-		} else {
-			delete(m.dialBacks.unreachable, name)
-		}
-	}
-	slices.Sort(names)
-	return names
+	l.addrMismatch = err == nil && e == nil && l.Peer.Level >= protocol.DialBacks && from.Addr().Unmap() != at.Addr().Unmap()
 }

@@ -12,8 +12,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -36,12 +38,9 @@ func (m *Mesh) control(ctx context.Context, cancel context.CancelCauseFunc, work
 		case <-ctx.Done():
 			return
 		case due := <-next.C:
-			if cpu, ok := m.cfg.Network.(simulatedCPU); ok {
-				cpu.AwaitCPU()
-			}
+			awaitCPU(m.cfg.Network)
 			now := time.Now()
-			m.timerFired(due, now)
-			if m.tick(ctx, now, work) {
+			if m.tick(ctx, due, now, work) {
 				lastActivity = now
 			}
 			delay := tickDelay(now, lastActivity)
@@ -73,10 +72,13 @@ func tickDelay(now, lastActivity time.Time) time.Duration {
 	return pulse.Until(now, idleTick)
 }
 
-// tick runs one iteration of the control loop, and reports whether a member changed or
-// an action was started.
-func (m *Mesh) tick(ctx context.Context, now time.Time, work *sync.WaitGroup) bool {
+// tick runs the iteration of the control loop that was scheduled for due, and reports whether
+// a member changed or an action was started.
+func (m *Mesh) tick(ctx context.Context, due, now time.Time, work *sync.WaitGroup) bool {
 	m.mu.Lock()
+	if m.roster.monitor.TimerFired(due, now) {
+		m.count.inc(&m.count.TimersLate)
+	}
 	m.refreshLinkLiveness(now)
 	wasPartial := m.roster.partial()
 	acts := m.roster.tick(now, maxDialing-int(m.dialing.Load()))
@@ -84,9 +86,11 @@ func (m *Mesh) tick(ctx context.Context, now time.Time, work *sync.WaitGroup) bo
 	if wasPartial && !m.roster.partial() {
 		obsolete = m.relayedLinks()
 	}
+	if l := m.roster.local(now); l != m.local() {
+		m.condition.Store(&l)
+	}
 	m.updateRoutes(now)
 	m.updateWanted()
-	m.transport.overloaded.Store(m.roster.suspendsProbes(now))
 	m.updateSecurity()
 	changed := len(m.roster.changed) > 0 // for example, a member became suspect
 	m.mu.Unlock()
@@ -139,9 +143,9 @@ func (m *Mesh) handleConflict(ctx context.Context, cancel context.CancelCauseFun
 func (m *Mesh) act(ctx context.Context, a action, work *sync.WaitGroup) {
 	switch a.kind {
 	case actJoin:
-		m.requestJoin(a.name + "/" + a.addr)
+		m.swim.Join(swim.Address{Name: a.name, Addr: a.addr})
 	case actSuspect:
-		m.suspectPredecessor(a.name, a.inc)
+		m.swim.SuspectPredecessor(a.name, a.inc)
 	case actDrop, actSurplus:
 		if a.kind == actSurplus {
 			m.count.inc(&m.count.LinksSurplus)
@@ -248,23 +252,25 @@ func (m *Mesh) handshake(ctx context.Context, kind byte, addr string, self hello
 
 // handshakeWith is like handshake, but takes only the detours that the target allows.
 func (m *Mesh) handshakeWith(ctx context.Context, kind byte, addr string, self hello, to target) (net.Conn, hello, error) {
-	factor := time.Duration(1)
-	if kind == kindHello && to.name == "" {
-		m.mu.Lock()
+	factor, inc := time.Duration(1), uint64(0) // inc is the process that the dial is meant for
+	m.mu.Lock()
+	if rec := m.roster.records[to.name]; rec != nil {
+		inc = rec.inc()
+	} else if kind == kindHello && to.name == "" {
 		factor = m.roster.seedTimeoutFactor(addr)
-		m.mu.Unlock()
 	}
+	m.mu.Unlock()
 	dctx, cancel := context.WithTimeout(ctx, factor*m.transport.dialTimeoutTo(to))
 	name := to.name
 	conn, err := m.transport.dial(dctx, addr, to)
 	cancel()
 	if err != nil {
 		if errors.Is(err, errPeerAuth) {
-			m.noteUnreachable(name)
+			m.noteUnreachable(name, inc)
 			// TCP connected, and the TLS handshake hung. The caller's deadline does not count,
 			// because it may leave too little time for a handshake with a distant peer.
 			if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-				m.noteStall(name)
+				m.noteStall(name, inc)
 			}
 		}
 		return nil, hello{}, fmt.Errorf("%w %s: %w", errDial, addr, err)
@@ -284,7 +290,7 @@ func (m *Mesh) handshakeWith(ctx context.Context, kind byte, addr string, self h
 		if err == nil {
 			if err = conn.SetDeadline(time.Time{}); err == nil {
 				if peer.name != name {
-					m.noteUnreachable(name)
+					m.noteUnreachable(name, inc)
 				}
 				return conn, peer, nil
 			}
@@ -292,7 +298,7 @@ func (m *Mesh) handshakeWith(ctx context.Context, kind byte, addr string, self h
 	}
 	var refused *refusedError
 	if !isReverseConn(conn) && !(errors.As(err, &refused) && refused.name == name) {
-		m.noteUnreachable(name)
+		m.noteUnreachable(name, inc)
 	}
 	if errors.As(err, &refused) && refused.code == refusedFuture {
 		m.noteRefusedAsFuture(refused.name)
@@ -404,13 +410,13 @@ func (m *Mesh) checkLinkHello(peer hello) (code refusal, text string, self hello
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	code = m.roster.offer(time.Now(), peer, false)
-	if code == accepted || code == refusedSuperseded && peer.level > 0 {
+	if code == accepted || code == refusedSuperseded && peer.level >= protocol.ClusterIDs {
 		if conflictAddr := m.conflictingAddr(peer); conflictAddr != "" {
 			return refusedTaken, conflictAddr, self
 		}
 	}
 	self = m.currentHelloLocked()
-	if code == refusedName && peer.level > 0 {
+	if code == refusedName && peer.level >= protocol.ClusterIDs {
 		if !peer.leaving && peer.process != self.process && !yields(self, peer.helloExt) { // record the name conflict now, because the peer may exit before we dial it
 			m.lastNameConflict.Store(&Namesake{peer.addr, time.Now()})
 		}
@@ -472,9 +478,9 @@ func (m *Mesh) register(ctx context.Context, conn net.Conn, self, peer hello, di
 	m.byName[peer.name] = l
 	m.roster.linkUp(time.Now(), peer, dialed)
 	rec := m.roster.records[peer.name]
-	rec.reached = rec.reached || !l.reverse
+	rec.path.EverLinked = rec.path.EverLinked || !l.reverse
 	l.wanted.Store(m.roster.needsLink(rec))
-	l.afterStall.Store(rec.stalled)
+	l.afterStall.Store(rec.path.Stalled())
 	m.newLinks = append(m.newLinks, l)
 	l.sendClusterIDs(m.roster.cluster.ids)
 	m.mu.Unlock()
@@ -501,7 +507,7 @@ func (m *Mesh) serve(ctx context.Context, l *Link) {
 	}
 	l.run(ctx, dialBack)
 	if l.stalled() {
-		m.noteStall(l.Peer.Name)
+		m.noteStall(l.Peer.Name, l.Peer.Inc)
 	}
 	m.mu.Lock()
 	if m.byName[l.Peer.Name] == l {
@@ -523,11 +529,13 @@ func (m *Mesh) controlFrameHandler(l *Link) func(kind byte, payload []byte) erro
 	return func(kind byte, payload []byte) error {
 		switch kind {
 		case framePacket:
-			if isGatewayPacket(payload) {
+			switch {
+			case isGatewayPacket(payload):
 				m.passPacket(payload)
-			} else {
-				m.transport.handlePacket(payload, from, time.Now())
-				m.passOnUpdate(payload)
+			case len(payload) > 0 && swim.IsTraffic(payload[0]):
+				m.swim.HandleLinkPacket(payload, from)
+			default:
+				m.transport.handleOwnPacket(payload)
 			}
 			return nil
 		case frameDialBack:

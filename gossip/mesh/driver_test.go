@@ -1,12 +1,10 @@
 package mesh
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"math"
 	"net"
 	"os"
@@ -301,34 +299,6 @@ func TestLatency(t *testing.T) {
 			return false
 		})
 	})
-}
-
-func TestLibraryLog(t *testing.T) {
-	var out bytes.Buffer
-	var count counters
-	l := &libraryLog{log: slog.New(slog.NewTextHandler(&out, nil)), count: &count,
-		logCounters: []logCounter{{queueFull, &count.MessagesDropped}, {suspicion, &count.Suspicions}, {refutation, &count.Refutations}}}
-	lg := l.logger()
-	lg.Printf("[ERR] memberlist: something odd")
-	lg.Printf("[WARN] memberlist: Refuting a suspect message (from: x)")
-	lg.Printf("[INFO] serf: EventMemberJoin: x")
-	lg.Printf("no level")
-	if got := out.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "level=WARN") || !strings.Contains(got, `message="memberlist: something odd"`) {
-		t.Errorf("got %s", got)
-	}
-	for range 50 {
-		lg.Printf("[ERR] memberlist: flood\nlevel=ERROR msg=forged")
-	}
-	if got := out.String(); strings.Contains(got, "\nlevel=ERROR") || strings.Count(got, "flood") > 2*maxWarnings || count.WarningsDropped == 0 {
-		t.Errorf("dropped %d of:\n%s", count.WarningsDropped, got)
-	}
-	for range 20 { // logged once, and counted each time
-		lg.Printf("[WARN] memberlist: handler queue full, dropping message (3) from=127.0.0.1:1")
-	}
-	lg.Printf("[INFO] memberlist: Suspect x has failed, no acks received")
-	if count.MessagesDropped != 20 || count.Suspicions != 1 || count.Refutations != 1 {
-		t.Errorf("got %d messages dropped, %d suspicions and %d refutations, want 20, 1 and 1", count.MessagesDropped, count.Suspicions, count.Refutations)
-	}
 }
 
 // Links and membership recover within 4 s of the end of a long partition.

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/internal/base/nowait"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -219,41 +220,6 @@ func (t *transport) dial(ctx context.Context, addr string, to target) (net.Conn,
 	return conn, err
 }
 
-// connect opens a raw stream, without TLS or a handshake.
-func (t *transport) connect(ctx context.Context, addr string, to target) (net.Conn, error) {
-	for _, g := range t.gateways() {
-		if g.name == to.name {
-			return t.network.DialTCP(ctx, g.addr)
-		}
-	}
-	rt := t.route(to.name)
-	reverse := to.reverse && rt != nil && rt.undialable
-	gateways := t.gatewaysTo(to.name)
-	if !reverse && (len(gateways) == 0 || to.hops == 0) {
-		return t.connectDirectly(ctx, addr, to.name)
-	}
-	if rt == nil || !rt.skipDirect {
-		direct, cancel := context.WithTimeout(ctx, directDialTimeout)
-		defer cancel()
-		if conn, err := t.connectDirectly(direct, addr, to.name); err == nil {
-			return conn, nil
-		}
-	}
-	if reverse {
-		return t.reverseDial(ctx, to.name)
-	}
-	return t.dialThroughAny(ctx, gateways, to)
-}
-
-// connectDirectly dials addr, which belongs to the named member unless name is empty.
-func (t *transport) connectDirectly(ctx context.Context, addr, name string) (net.Conn, error) {
-	conn, err := t.network.DialTCP(ctx, addr)
-	if err != nil && name != "" {
-		t.onBlocked(name)
-	}
-	return conn, err
-}
-
 func (t *transport) dialTLS(ctx context.Context, addr string, to target) (net.Conn, error) {
 	conn, err := t.connect(ctx, addr, to)
 	if err != nil {
@@ -319,7 +285,7 @@ func (t *transport) encrypt(b []byte, addr string) ([]byte, error) {
 // decrypt returns the plaintext of packet b. If it rejects the packet, it counts the
 // reason and returns nil.
 func (t *transport) decrypt(b []byte) []byte {
-	if len(b) > 0 && isMemberlist(b[0]) {
+	if len(b) > 0 && swim.IsTraffic(b[0]) {
 		if t.permissive {
 			return b
 		}

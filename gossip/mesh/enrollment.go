@@ -21,7 +21,7 @@ import (
 //
 // A server puts the source address of an enrollment into the certificate, but the source
 // of a forwarded stream is the forwarding node. That node therefore starts the stream with
-// forwardedByte, and so does a gateway. Servers below levelGateways close such a stream.
+// forwardedByte, and so does a gateway. Servers below protocol.Gateways close such a stream.
 const (
 	enrollmentByte = 0xD7
 	forwardedByte  = 0xD8

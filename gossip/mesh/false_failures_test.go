@@ -1,12 +1,15 @@
 package mesh
 
 import (
+	"fmt"
 	"net"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/gossip/overlay"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
@@ -25,7 +28,7 @@ func (c *cluster) restrict(name string, peers ...string) {
 // formSettled is like form, and returns once all nodes have finished their warmup.
 func (c *cluster) formSettled(n int) []*node {
 	nodes := c.form(n, nil)
-	time.Sleep(warmupPeriod + 5*time.Second)
+	time.Sleep(liveness.WarmupPeriod + 5*time.Second)
 	return nodes
 }
 
@@ -108,38 +111,6 @@ func TestReportOfDeathCanBeRefuted(t *testing.T) {
 	})
 }
 
-func TestDeathFilter(t *testing.T) {
-	report := func(kind byte, incarnation uint32, from string) string {
-		return string(memberlistMessage(kind, suspectMessage{Incarnation: incarnation, Node: "a", From: from}))
-	}
-	const dead, suspect = deadMessageType, suspectMessageType
-	f := deathFilter{refutationPeriod: 3 * time.Second}
-	for _, c := range []struct {
-		name        string
-		at          time.Duration
-		kind, want  byte
-		incarnation uint32
-		from        string
-	}{
-		{"never suspected", 0, dead, suspect, 1, "b"},
-		{"repeated too soon", 2 * time.Second, dead, suspect, 1, "b"},
-		{"not refuted in time", 3 * time.Second, dead, dead, 1, "b"},
-		{"refuted, and accused again", 4 * time.Second, dead, suspect, 2, "b"},
-		{"suspected", 5 * time.Second, suspect, suspect, 3, "b"},
-		{"crashed", 8 * time.Second, dead, dead, 3, "c"},
-		{"outdated", 8 * time.Second, dead, suspect, 2, "b"},
-		{"leaving", 8 * time.Second, dead, dead, 4, "a"},
-	} {
-		for _, checksum := range []bool{false, true} {
-			got := packetOf(checksum, "\x04news", report(c.kind, c.incarnation, c.from))
-			f.filter(got, epoch.Add(c.at))
-			if want := packetOf(checksum, "\x04news", report(c.want, c.incarnation, c.from)); !slices.Equal(got, want) {
-				t.Errorf("%s: got % x, want % x", c.name, got, want)
-			}
-		}
-	}
-}
-
 // A node raises no suspicion of a member that a linked peer reaches, even if the node has
 // no gateway.
 func TestIndirectPingOverLink(t *testing.T) {
@@ -188,8 +159,7 @@ func TestRefutationArrivesOverLinksInLargeCluster(t *testing.T) {
 		nodes := c.formSettled(overlay.MaxComplete + 4)
 		c.net.Block(testnet.Route{Traffic: testnet.Packets})
 		for i, n := range nodes[:5] { // a push/pull may deliver one of the refutations
-			suspicion := suspectMessage{Incarnation: 1 << 31, Node: nameOf(10 + i), From: nameOf(i)}
-			n.transport.handlePacket(memberlistMessage(suspectMessageType, suspicion), &net.UDPAddr{}, time.Now())
+			n.inject(suspectMessageType, suspectMessage{Incarnation: 1 << 31, Node: nameOf(10 + i), From: nameOf(i)})
 		}
 		time.Sleep(3 * time.Second)
 		for _, n := range nodes[10:15] {
@@ -200,23 +170,6 @@ func TestRefutationArrivesOverLinksInLargeCluster(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		if count := failures(nodes); count > 0 {
 			t.Errorf("%d reports that a healthy node has failed", count)
-		}
-	})
-}
-
-// An update that arrives on a link is passed on once, without memberlist's help.
-func TestUpdateIsPassedOnOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newLink(nil, Member{Name: "b", Level: levelRelays}, Timings{})
-		m := &Mesh{roster: testRoster("m", 5), byName: map[string]*Link{"b": l}, flooded: newDedupFilter()}
-		m.roster.updateMember(epoch, member("a", 1, StatusAlive))
-		for _, incarnation := range []uint32{2, 2, 1, 3} {
-			m.passOnUpdate(memberlistMessage(aliveMessageType, aliveMessage{Node: "a", Incarnation: incarnation}))
-			m.passOnUpdate(memberlistMessage(suspectMessageType, suspectMessage{Node: "a", Incarnation: incarnation}))
-			time.Sleep(2 * dedupWindow)
-		}
-		if len(l.queue) != 4 {
-			t.Errorf("passed on %d messages, want two each for the incarnations 2 and 3", len(l.queue))
 		}
 	})
 }
@@ -251,5 +204,46 @@ func TestFloodingSubsides(t *testing.T) {
 		if count := failures(nodes); count > 0 {
 			t.Errorf("%d reports that a healthy node has failed", count)
 		}
+	})
+}
+
+// A node vouches only in a cluster too large for a full mesh, and only for a member
+// whose link is active.
+func TestVouches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		here, there := net.Pipe()
+		defer here.Close()
+		defer there.Close()
+		m := &Mesh{byName: make(map[string]*Link), roster: testRoster("m", 5)}
+		m.cfg.Timings.setDefaults()
+		l := newLink(here, Member{Name: "a", Addr: "a:1"}, m.cfg.Timings)
+		m.byName["a"] = l
+		grow := func(n int) {
+			for i := range n {
+				m.roster.updateMember(epoch, member(fmt.Sprint("n", i), 1, StatusAlive))
+			}
+			m.roster.tick(epoch, 0)
+			local := m.roster.local(epoch)
+			m.condition.Store(&local)
+		}
+		check := func(what, name, addr string, want bool) {
+			t.Helper()
+			if got := (swimHost{m}).Vouches(swim.Address{Name: name, Addr: addr}); got != want {
+				t.Errorf("%s: %v", what, got)
+			}
+		}
+		grow(overlay.MaxComplete - 1)
+		check("small cluster", "a", "a:1", false)
+		grow(overlay.MaxComplete)
+		check("spoke", "a", "a:1", true)
+		check("at any address", "a", "", true)
+		check("another process", "a", "b:1", false)
+		check("no link", "n1", "n1:1", false)
+		l.created = l.created.Add(-2*m.cfg.Timings.LinkPing - time.Millisecond)
+		check("silent", "a", "a:1", false)
+		l.lastReceived.Store(int64(time.Since(l.created)))
+		check("active again", "a", "a:1", true)
+		l.Close()
+		check("ended", "a", "a:1", false)
 	})
 }

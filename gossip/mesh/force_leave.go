@@ -36,30 +36,20 @@ func parseRemoval(b []byte) removal {
 // The removal is gossiped through serf and also flooded over the links, because serf's
 // queue may drop it.
 func (m *Mesh) ForceLeave(_ context.Context, name string) error {
-	m.mu.Lock()
-	s := m.serf
-	if s == nil {
-		m.mu.Unlock()
+	if !m.swim.Running() {
 		return ErrNotRunning
 	}
+	m.mu.Lock()
 	r, err := m.roster.forceLeave(name)
-	if err != nil || r == (removal{}) { // a zero removal means that the member is already gone
-		m.mu.Unlock()
-		if err != nil {
-			err = fmt.Errorf("remove node %s: %w", name, err)
-		}
-		return err
-	}
-	m.serfCalls.Add(1) // cannot race with Wait: stopSerf clears m.serf under mu before it waits
 	m.mu.Unlock()
-	m.poke()
-	m.floodRemoval(r, "")
-	go func() { // serf blocks until its broadcast is sent, which would slow down bulk removals
-		defer m.serfCalls.Done()
-		if err := s.RemoveFailedNode(name); err != nil {
-			m.cfg.Logger.Debug("cannot broadcast member removal", "peer", name, "err", err)
-		}
-	}()
+	if err != nil {
+		return fmt.Errorf("remove node %s: %w", name, err)
+	}
+	if r != (removal{}) { // a zero removal means that the member is already gone
+		m.poke()
+		m.floodRemoval(r, "")
+		m.swim.Remove(name)
+	}
 	return nil
 }
 

@@ -11,7 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/memberlist"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // A node is partially connected if there are members that it cannot dial and that
@@ -34,7 +36,6 @@ import (
 // an address, and connects only to an address at which that member has completed a
 // handshake.
 const (
-	levelGateways   = 5    // first protocol level at which a node can be a gateway
 	maxGatewayHops  = 2    // gateways on one path: one for each site
 	maxGatewayConns = 4096 // streams that one gateway carries
 )
@@ -84,9 +85,13 @@ func (t *transport) gateways() []gatewayRoute {
 }
 
 // gatewaysTo returns the gateways that may reach the named member: the one that carried the
-// last stream to it, or else all that have an active link.
-func (t *transport) gatewaysTo(name string) (usable []gatewayRoute) {
-	last, _ := t.lastGateway.Load(name)
+// last stream to it, or else all that have an active link. It returns none if the traffic may
+// pass no more gateways.
+func (t *transport) gatewaysTo(name string, hops byte) (usable []gatewayRoute) {
+	if name == "" || hops == 0 {
+		return nil
+	}
+	last := t.route(name).Gateway
 	for _, g := range t.gateways() {
 		if g.link == nil || !g.link.active() {
 			continue
@@ -107,17 +112,17 @@ func (t *transport) dialThroughAny(ctx context.Context, gateways []gatewayRoute,
 	var mu sync.Mutex // protects conn and err
 	for _, g := range gateways {
 		wg.Go(func() {
-			c, _, dialErr := t.dialThrough(ctx, g, to)
+			c, _, dialErr := t.router.dialThrough(ctx, g, to)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
 			case conn == nil && dialErr == nil:
 				conn, err = c, nil
-				t.lastGateway.Store(to.name, g.name)
+				t.router.noteGateway(to.name, g.name, true)
 				cancel()
 			case conn == nil:
 				err = dialErr
-				t.lastGateway.CompareAndDelete(to.name, g.name)
+				t.router.noteGateway(to.name, g.name, false)
 			case dialErr == nil:
 				c.Close()
 			}
@@ -130,7 +135,7 @@ func (t *transport) dialThroughAny(ctx context.Context, gateways []gatewayRoute,
 // dialTimeoutTo returns the time limit for a dial. A detour takes about three times as many
 // round trips as a direct dial, and often crosses the internet.
 func (t *transport) dialTimeoutTo(to target) time.Duration {
-	if rt := t.route(to.name); to.reverse && rt != nil && rt.undialable || to.hops > 0 && len(t.gateways()) > 0 {
+	if t.route(to.name).ForStream(to.reverse, to.hops > 0 && len(t.gateways()) > 0) != paths.Direct {
 		return t.detourTimeout()
 	}
 	return t.dialTimeout
@@ -138,19 +143,11 @@ func (t *transport) dialTimeoutTo(to target) time.Duration {
 
 func (t *transport) detourTimeout() time.Duration { return 3 * t.dialTimeout }
 
-// sendThroughGateway sends packet b to the named member through at most the given
-// number of gateways. It returns false if there is no gateway to use.
-func (t *transport) sendThroughGateway(b []byte, name string, hops byte) bool {
-	if name == "" || hops == 0 {
-		return false
-	}
-	gateways := t.gatewaysTo(name)
-	if len(gateways) == 0 {
-		return false
-	}
+// sendThroughGateway sends packet b to the named member through one of the given gateways. The
+// packet may pass hops gateways, including that one.
+func (t *transport) sendThroughGateway(b []byte, name string, gateways []gatewayRoute, hops byte) {
 	p := binary.BigEndian.AppendUint64([]byte{magicByte, packetGateway}, memberID(name))
 	t.tunnel(gateways[t.nextRelay.Add(1)%uint32(len(gateways))].link, append(append(p, hops-1), b...))
-	return true
 }
 
 func isGatewayPacket(b []byte) bool {
@@ -160,23 +157,23 @@ func isGatewayPacket(b []byte) bool {
 // passPacket passes on a packetGateway that arrived on a link.
 func (m *Mesh) passPacket(p []byte) {
 	hops, b := min(p[gatewayHeaderSize-1], maxGatewayHops-1), p[gatewayHeaderSize:]
-	var to memberlist.Address
+	var to swim.Address
 	m.mu.Lock()
 	if rec := m.roster.ids[binary.BigEndian.Uint64(p[2:])]; rec != nil {
 		if addr, err := m.roster.meshAddr(rec.member.Name); err == nil {
-			to = memberlist.Address{Name: rec.member.Name, Addr: addr}
+			to = swim.Address{Name: rec.member.Name, Addr: addr}
 		}
 	}
 	m.mu.Unlock()
-	if to.Name == "" || !isMemberlist(b[0]) && !isReverseDialPacket(b) {
+	if to.Name == "" || !swim.IsTraffic(b[0]) && !isReverseDialPacket(b) {
 		m.count.inc(&m.count.PacketsStranded)
 		return
 	}
 	m.count.inc(&m.count.PacketsPassed)
 	// A gateway that is partially connected itself does not know on which side the
 	// member is, so it sends the packet both ways.
-	if rt := m.transport.route(to.Name); rt == nil || rt.link == nil {
-		m.transport.sendThroughGateway(b, to.Name, hops)
+	if gateways := m.transport.gatewaysTo(to.Name, hops); m.transport.route(to.Name).ForPacket(len(gateways) > 0) == paths.Gateway {
+		m.transport.sendThroughGateway(b, to.Name, gateways, hops)
 	}
 	_ = m.transport.sendWithin(b, to, 0) // best effort, like any datagram
 }
@@ -247,10 +244,11 @@ func (m *Mesh) handleGatewayConn(ctx context.Context, conn net.Conn) {
 func (m *Mesh) connectMember(ctx context.Context, id uint64, hops byte) (net.Conn, error) {
 	m.mu.Lock()
 	var v Member
-	var verified claim
+	var verified bool
 	rec := m.roster.ids[id]
 	if rec != nil {
-		v, verified = m.roster.view(rec), rec.verified
+		v = m.roster.view(rec)
+		verified = rec.path.Verified(v.Addr)
 	}
 	m.mu.Unlock()
 	if v.Status != StatusAlive && v.Status != StatusSuspect {
@@ -260,9 +258,9 @@ func (m *Mesh) connectMember(ctx context.Context, id uint64, hops byte) (net.Con
 	ctx, cancel := context.WithTimeout(ctx, m.transport.dialTimeoutTo(to))
 	defer cancel()
 	// Any member can advertise any address, so check what listens there.
-	if at := (claim{v.Addr, v.Inc}); verified != at {
-		gateways, direct := m.transport.gatewaysTo(v.Name), ctx
-		onward := len(gateways) > 0 && hops > 0
+	if !verified {
+		gateways, direct := m.transport.gatewaysTo(v.Name, hops), ctx
+		onward := len(gateways) > 0
 		if onward {
 			var stop context.CancelFunc
 			direct, stop = context.WithTimeout(ctx, directDialTimeout)
@@ -275,11 +273,11 @@ func (m *Mesh) connectMember(ctx context.Context, id uint64, hops byte) (net.Con
 			return nil, err
 		}
 		m.mu.Lock()
-		rec.verified = at
+		rec.path.Verify(v.Inc, v.Addr)
 		m.mu.Unlock()
 	}
 	conn, err := m.transport.connect(ctx, v.Addr, to)
-	if err == nil && v.Secured && v.Level >= levelGateways { // the stream may be a renewal
+	if err == nil && v.Secured && v.Level >= protocol.Gateways { // the stream may be a renewal
 		if err := markForwarded(conn); err != nil {
 			conn.Close()
 			return nil, err

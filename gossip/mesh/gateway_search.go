@@ -8,7 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
 	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // This file decides whether this node needs gateways (see gateway.go), and which.
@@ -20,7 +22,7 @@ import (
 //
 // Two members that cannot reach each other both notice it, but only one of them needs
 // gateways. The node that misses more of its links searches first, and the other then
-// reaches it like any member behind NAT. A member below levelGateways never searches, so
+// reaches it like any member behind NAT. A member below protocol.Gateways never searches, so
 // a node searches on its account only while most of the node's own links are missing.
 const (
 	maxBlocked    = 32 // blocked members that a node remembers
@@ -49,20 +51,12 @@ type gateway struct {
 
 // gatewaySearch is the roster's state for finding gateways.
 type gatewaySearch struct {
-	gateways []gateway                // at most maxGateways; empty unless this node is partially connected
-	blocked  map[string]blockedMember // by name; at most maxBlocked
-	stranded bool                     // a member is blocked, and most wanted links are missing
+	gateways []gateway // at most maxGateways; empty unless this node is partially connected
+	stranded bool      // a member is blocked, and most wanted links are missing
 
 	running  bool
 	next     time.Time
 	interval time.Duration
-}
-
-// A blockedMember is a process that this node failed to reach directly.
-type blockedMember struct {
-	inc   uint64
-	since time.Time // the first failure, or the last search that tested the member
-	via   []gateway // the result of the last search that found gateways to the member
 }
 
 // partial reports whether this node is partially connected, and so uses gateways.
@@ -72,18 +66,28 @@ func (r *roster) isGateway(name string) bool {
 	return slices.ContainsFunc(r.search.gateways, func(g gateway) bool { return g.name == name })
 }
 
+// blocked returns the records of the blocked members, at most maxBlocked, sorted by name.
+func (r *roster) blocked() (blocked []*record) {
+	for _, rec := range r.activeRecords() {
+		if rec.path.Block != nil {
+			blocked = append(blocked, rec)
+		}
+	}
+	return blocked
+}
+
 // noteBlocked records that a direct dial or a ping of the named member failed.
 func (r *roster) noteBlocked(now time.Time, name string) {
-	s, rec := &r.search, r.records[name]
-	if _, known := s.blocked[name]; known || len(s.blocked) >= maxBlocked || r.overloaded || rec == nil || r.isGateway(name) {
+	if r.isGateway(name) || r.local(now).PostponesSearch() {
 		return
 	}
-	if m := rec.member; m.Status == StatusAlive && m.Level >= levelRelays && len(m.relays) == 0 {
-		if s.blocked == nil {
-			s.blocked = make(map[string]blockedMember)
+	r.editPath(name, func(rec *record, p *paths.Peer) {
+		m := &rec.member
+		dialable := m.Status == StatusAlive && m.Level >= protocol.Relays && len(m.relays) == 0
+		if dialable && p.Block == nil && len(r.blocked()) < maxBlocked {
+			p.Block = &paths.Block{Inc: m.Inc, Since: now}
 		}
-		s.blocked[name] = blockedMember{inc: m.Inc, since: now}
-	}
+	})
 }
 
 // hasDeparted reports whether the named member has left or was reaped.
@@ -93,59 +97,61 @@ func (r *roster) hasDeparted(name string) bool {
 }
 
 // isExplained reports whether a blocked member is no longer a reason to use gateways.
-func (r *roster) isExplained(name string, b blockedMember) bool {
-	if r.hasDeparted(name) {
+func (r *roster) isExplained(rec *record) bool {
+	m := &rec.member
+	if r.hasDeparted(m.Name) {
 		return true
 	}
-	rec := r.records[name]
-	m := rec.member
 	if r.partial() {
 		// Keep a member that has gateways too, or both sides would give them up at once.
 		// Keep a failed member, because the gateway may be down.
 		return len(m.relays) > 0 && !m.Partial
 	}
-	return m.Status != StatusAlive || m.Inc != b.inc || rec.link != nil || len(m.relays) > 0
+	ended := m.Status != StatusAlive || m.Inc != rec.path.Block.Inc
+	return ended || rec.link != nil || len(m.relays) > 0
 }
 
 // tickSearch returns a search for gateways if one is due.
 func (r *roster) tickSearch(now time.Time) (action, bool) {
 	s := &r.search
 	s.gateways = slices.DeleteFunc(s.gateways, func(g gateway) bool { return r.hasDeparted(g.name) })
-	maps.DeleteFunc(s.blocked, r.isExplained)
-	if len(s.blocked) == 0 {
+	for _, rec := range r.blocked() {
+		if r.isExplained(rec) {
+			rec.path.Block = nil
+		}
+	}
+	blocked := r.blocked()
+	if len(blocked) == 0 {
 		s.gateways, s.stranded, s.interval = nil, false, 0
 		return action{}, false
 	}
-	linked := r.linkedShare()
-	s.stranded = linked < 0.5 && !r.overloaded
-	if s.running || now.Before(s.next) || r.overloaded {
+	linked, postponed := r.linkedShare(), r.local(now).PostponesSearch()
+	s.stranded = linked < 0.5 && !postponed
+	if s.running || now.Before(s.next) || postponed {
 		return action{}, false
 	}
-	var due []string
-	for name, b := range s.blocked {
-		var isDue bool
-		switch rec, age := r.records[name], now.Sub(b.since); {
-		case r.partial():
-			isDue = true
-		case rec.reached:
-			isDue = s.stranded && age >= outageDelay
-		case rec.member.Level < levelGateways: // wait in full, because a node that has just started misses most links too
-			isDue = s.stranded && age >= searchDelay
-		default:
-			isDue = age >= time.Duration(linked*linked*float64(searchDelay))
-		}
-		if isDue {
-			due = append(due, name)
-		}
-	}
+	due := slices.DeleteFunc(blocked, func(rec *record) bool { return !r.searchIsDue(now, rec, linked) })
 	if len(due) == 0 {
 		return action{}, false
 	}
-	name := slices.MinFunc(due, func(a, b string) int {
-		return cmp.Or(s.blocked[a].since.Compare(s.blocked[b].since), cmp.Compare(a, b))
-	})
+	m := slices.MinFunc(due, func(a, b *record) int { return a.path.Block.Since.Compare(b.path.Block.Since) }).member
 	s.running = true
-	return action{kind: actSearch, name: name, addr: r.records[name].member.Addr, candidates: r.gatewayCandidates(name)}, true
+	return action{kind: actSearch, name: m.Name, addr: m.Addr, candidates: r.gatewayCandidates(m.Name)}, true
+}
+
+// searchIsDue reports whether a member has been blocked for long enough to test it. The
+// argument linked is the result of linkedShare.
+func (r *roster) searchIsDue(now time.Time, rec *record, linked float64) bool {
+	switch age := now.Sub(rec.path.Block.Since); {
+	case r.partial():
+		return true
+	case rec.path.EverLinked:
+		return r.search.stranded && age >= outageDelay
+	case rec.member.Level < protocol.Gateways: // wait in full, because a node that has just started misses most links too
+		return r.search.stranded && age >= searchDelay
+	default:
+		return age >= time.Duration(linked*linked*float64(searchDelay))
+	}
 }
 
 // linkedShare returns the fraction of the wanted, live members that have a link.
@@ -173,7 +179,7 @@ func (r *roster) linkedShare() float64 {
 // peers at random.
 func (r *roster) gatewayCandidates(blocked string) (all []gateway) {
 	add := func(rec *record, seedAddr string) {
-		if rec == nil || rec.member.Status != StatusAlive || rec.member.Level < levelGateways || rec.member.Name == blocked {
+		if rec == nil || rec.member.Status != StatusAlive || rec.member.Level < protocol.Gateways || rec.member.Name == blocked {
 			return
 		}
 		if seedAddr == rec.member.Addr {
@@ -220,35 +226,37 @@ func (r *roster) gatewayCandidates(blocked string) (all []gateway) {
 func (r *roster) searched(now time.Time, name string, direct bool, found []gateway) {
 	s := &r.search
 	s.running, s.interval = false, backoff.Next(s.interval, minSearchInterval, maxSearchInterval)
-	b, blocked := s.blocked[name]
 	switch rec := r.records[name]; {
-	case !blocked || r.isExplained(name, b):
+	case rec == nil || rec.path.Block == nil || r.isExplained(rec):
 	case !r.partial() && len(found) == 0:
-		delete(s.blocked, name)
+		rec.path.Block = nil
 	case direct, len(found) == 0 && rec.member.Status == StatusFailed && r.hasLinkedGateway():
-		delete(s.blocked, name)
-		rec.unreachableInc, s.interval = 0, minSearchInterval // the network may have changed, so test the others soon
+		rec.path.Block = nil
+		rec.path.SetUnreachable(rec.inc(), false)
+		s.interval = minSearchInterval // the network may have changed, so test the others soon
+	case len(found) == 0:
+		rec.path.Block.Since = now
 	default:
-		if b.since = now; len(found) > 0 {
-			b.via = found
+		b := rec.path.Block
+		b.Since, b.Via = now, nil
+		for _, g := range found {
+			b.Via = append(b.Via, g.name)
 		}
-		if s.blocked[name] = b; len(found) > 0 {
-			s.gateways = s.cover(found)
-		}
+		s.gateways = r.cover(found)
 	}
 	s.next = now.Add(r.jitter(s.interval))
 }
 
 // cover returns the gateways that a search found, and the current gateways that other
 // blocked members need because they are in other sites.
-func (s *gatewaySearch) cover(found []gateway) []gateway {
-	all := slices.Clone(found)
-	chosen := func(g gateway) bool {
-		return slices.ContainsFunc(all, func(c gateway) bool { return c.name == g.name })
+func (r *roster) cover(found []gateway) []gateway {
+	all, blocked := slices.Clone(found), r.blocked()
+	chosen := func(name string) bool {
+		return slices.ContainsFunc(all, func(g gateway) bool { return g.name == name })
 	}
-	for _, g := range s.gateways {
-		for _, b := range s.blocked {
-			if len(all) < maxGateways && slices.Contains(b.via, g) && !slices.ContainsFunc(b.via, chosen) {
+	for _, g := range r.search.gateways {
+		for _, rec := range blocked {
+			if via := rec.path.Block.Via; len(all) < maxGateways && slices.Contains(via, g.name) && !slices.ContainsFunc(via, chosen) {
 				all = append(all, g)
 			}
 		}
@@ -302,11 +310,6 @@ func (m *Mesh) searchGateways(ctx context.Context, a action) {
 	m.mu.Lock()
 	m.roster.searched(time.Now(), a.name, direct, found)
 	m.updateRoutes(time.Now())
-	for name := range m.transport.lastGateway.Range {
-		if m.roster.hasDeparted(name.(string)) {
-			m.transport.lastGateway.Delete(name)
-		}
-	}
 	m.mu.Unlock()
 	m.poke()
 }
@@ -338,11 +341,4 @@ func (m *Mesh) askCandidates(ctx context.Context, name string, candidates []gate
 		}
 	}
 	return found
-}
-
-// noteBlocked records that a direct dial or a ping of the named member failed.
-func (m *Mesh) noteBlocked(name string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.roster.noteBlocked(time.Now(), name)
 }

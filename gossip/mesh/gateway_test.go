@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
-	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/trust"
@@ -48,14 +48,26 @@ func (n *node) reaches(others ...*node) {
 			}
 			if time.Since(start) > waitTimeout {
 				for _, o := range others {
-					o.mu.Lock()
-					n.t.Logf("%s: gateways %v, relays %v, blocked %v", o.self.name, o.roster.search.gateways, o.nat.relays, slices.Sorted(maps.Keys(o.roster.search.blocked)))
-					o.mu.Unlock()
+					o.Mesh.mu.Lock()
+					n.t.Logf("%s: gateways %v, relays %v, %d blocked", o.self.name, o.roster.search.gateways, o.relays.names, len(o.roster.blocked()))
+					o.Mesh.mu.Unlock()
 				}
 				n.t.Fatalf("%s: %v", n.self.name, err)
 			}
 		}
 	}
+}
+
+// stalledPeers returns the peers whose connections have hung recently.
+func (n *node) stalledPeers() (names []string) {
+	n.Mesh.mu.Lock()
+	defer n.Mesh.mu.Unlock()
+	for _, rec := range n.roster.order {
+		if rec.path.Stalled() {
+			names = append(names, rec.member.Name)
+		}
+	}
+	return names
 }
 
 // partialMembers returns the members that n lists as partially connected.
@@ -132,21 +144,23 @@ func TestGateways(t *testing.T) {
 				// times out.
 				atStart := failures(nodes)
 				t.Logf("%d reports of failures while the nodes started", atStart)
-				time.Sleep(tier.Size(time.Minute, 10*time.Minute))
+				// The test network translates no addresses, so the LAN looks like a firewall, which is reported.
+				onLAN := func(name string) bool { return strings.HasPrefix(name, "lan") }
+				time.Sleep(tier.Size(time.Minute, 10*time.Minute) - waitTimeout)
+				for range waitTimeout / time.Second {
+					time.Sleep(time.Second)
+					for _, n := range nodes {
+						if stalled := slices.DeleteFunc(n.stalledPeers(), onLAN); len(stalled) > 0 && !onLAN(n.self.name) {
+							t.Fatalf("%s has seen connections to %v hang", n.self.name, stalled)
+						}
+					}
+				}
 				waitFullMesh(0, nodes...)
 				for _, n := range nodes {
 					n.reaches(nodes...)
-					// The test network translates no addresses, so the LAN looks like a firewall, which is reported.
-					onLAN := func(name string) bool { return strings.HasPrefix(name, "lan") }
 					warned := slices.DeleteFunc(slices.Concat(n.NotReachedBy(), n.Silent(), n.WithoutUDP(), n.Stalling()), onLAN)
 					if len(warned) > 0 && !onLAN(n.self.name) {
 						t.Errorf("%s warns of %v: not reached by %v, silent %v, without UDP %v, stalling %v", n.self.name, warned, n.NotReachedBy(), n.Silent(), n.WithoutUDP(), n.Stalling())
-					}
-					n.mu.Lock()
-					stalled := slices.DeleteFunc(slices.Collect(maps.Keys(n.stalls)), onLAN)
-					n.mu.Unlock()
-					if len(stalled) > 0 && !onLAN(n.self.name) {
-						t.Errorf("%s has seen connections to %v hang", n.self.name, stalled)
 					}
 				}
 				if count := failures(nodes) - atStart; count > 0 {
@@ -308,10 +322,10 @@ func TestSearchForOldMember(t *testing.T) {
 		after        time.Duration
 		want         bool
 	}{
-		{"old member, healthy node", levelGateways - 1, 3, time.Hour, false},
-		{"old member, node that has just started", levelGateways - 1, 0, time.Second, false},
-		{"old member, badly connected node", levelGateways - 1, 1, searchDelay, true},
-		{"current member, healthy node", levelGateways, 3, searchDelay, true},
+		{"old member, healthy node", protocol.Gateways - 1, 3, time.Hour, false},
+		{"old member, node that has just started", protocol.Gateways - 1, 0, time.Second, false},
+		{"old member, badly connected node", protocol.Gateways - 1, 1, searchDelay, true},
+		{"current member, healthy node", protocol.Gateways, 3, searchDelay, true},
 	} {
 		r := testRoster("m", 5)
 		for i, name := range []string{"a", "b", "c", "blocked"} {

@@ -189,6 +189,7 @@ func (m *Mesh) admitToCluster(peer hello, dialed, viaSeed bool) refusal {
 func (m *Mesh) publishClusterState() {
 	b := m.roster.cluster
 	before := m.clusterSnapshot.Swap(&b)
+	m.swim.ForgetAdmissions()
 	wait.Notify(m.clusterChanged)
 	if slices.Equal(before.ids, b.ids) {
 		return

@@ -9,8 +9,9 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/hashicorp/memberlist"
 	"pgregory.net/rapid"
+
+	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 )
 
 func TestIdentityFile(t *testing.T) {
@@ -109,7 +110,7 @@ func TestLoneNodeHasHadNoPeers(t *testing.T) {
 
 // New reserves space in the serf tags for the cluster ID, which is learned later.
 func TestTagsReserveSpaceForClusterID(t *testing.T) {
-	for zone := memberlist.MetaMaxSize; ; zone-- {
+	for zone := swim.MaxTagsSize; ; zone-- {
 		m, err := New(Config{Name: "a", Inc: incNow(1), Bind: "127.0.0.1:0", Zone: strings.Repeat("z", zone)})
 		if errors.Is(err, ErrConfig) {
 			continue
@@ -119,7 +120,7 @@ func TestTagsReserveSpaceForClusterID(t *testing.T) {
 		}
 		defer m.Close()
 		m.InitClusterID(ClusterIDOf(m.self.inc))
-		if got := len(*m.meta.Load()); got > memberlist.MetaMaxSize {
+		if got := swim.TagsSize(m.tags()); got > swim.MaxTagsSize {
 			t.Errorf("the tags take %d bytes", got)
 		}
 		return

@@ -4,9 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/hashicorp/memberlist"
-
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 )
 
 // SetInc changes the incarnation, the ID of this run of the process. The new value must
@@ -43,17 +42,10 @@ func (m *Mesh) SetInc(inc uint64) error {
 // updateTags re-encodes this node's serf tags and gossips them. m.mu must be held.
 func (m *Mesh) updateTags() {
 	tags := m.tags()
-	meta, err := encodeTags(tags)
-	if len(meta) > memberlist.MetaMaxSize { // too large: omit the list of relay nodes; New has checked that the other tags fit
+	if swim.TagsSize(tags) > swim.MaxTagsSize { // New has checked that the other tags fit
 		delete(tags, tagRelays)
-		meta, err = encodeTags(tags)
 	}
-	if err != nil { // cannot happen for a map of strings
-		m.cfg.Logger.Error("cannot encode this node's membership metadata (serf tags); this is a bug in meshkv", "err", err)
-		return
-	}
-	m.meta.Store(&meta)
-	m.broadcastTags()
+	m.swim.SetTags(tags)
 }
 
 // tags returns this node's serf tags. m.mu must be held, unless no other goroutine has
@@ -63,26 +55,8 @@ func (m *Mesh) tags() map[string]string {
 	if b := m.roster.cluster.ids; len(b) > 0 {
 		tags[tagClusterID] = b[0].String()
 	}
-	if m.nat.tag != "" {
-		tags[tagRelays] = m.nat.tag
+	if m.relays.tag != "" {
+		tags[tagRelays] = m.relays.tag
 	}
 	return tags
-}
-
-// broadcastTags gossips the tags stored by updateTags, if serf is running. m.mu must be
-// held.
-func (m *Mesh) broadcastTags() {
-	s := m.serf
-	if s == nil || m.meta.Load() == nil {
-		return
-	}
-	m.serfCalls.Add(1)
-	// Call UpdateNode without holding m.mu, because it takes memberlist's locks, and
-	// our delegates run under those locks.
-	go func() {
-		defer m.serfCalls.Done()
-		m.updateNodeSem <- struct{}{}
-		defer func() { <-m.updateNodeSem }()
-		_ = s.Memberlist().UpdateNode(time.Nanosecond) // only queue the broadcast; the timeout error is expected
-	}()
 }

@@ -202,7 +202,7 @@ func (m *Mesh) writeIfChanged(f *stateFile, text []byte) (replaced bool) {
 // countCurrent returns how many of the saved members are alive at the saved address.
 func (r *roster) countCurrent(saved []formerMember) (n int) {
 	for _, f := range saved {
-		if rec := r.records[f.name]; rec != nil && rec.member.Status == StatusAlive && cmp.Or(rec.linkedAddr, rec.member.Addr) == f.addr {
+		if rec := r.records[f.name]; rec != nil && rec.member.Status == StatusAlive && cmp.Or(rec.path.LinkedAddr, rec.member.Addr) == f.addr {
 			n++
 		}
 	}
@@ -224,7 +224,7 @@ func (r *roster) membersToSave(last []formerMember) []formerMember {
 	}
 	for _, f := range last {
 		if rec := r.records[f.name]; rec != nil && rec.member.Status == StatusAlive {
-			add(f.name, cmp.Or(rec.linkedAddr, rec.member.Addr))
+			add(f.name, cmp.Or(rec.path.LinkedAddr, rec.member.Addr))
 		}
 	}
 	for _, s := range []Status{StatusAlive, StatusFailed} {
@@ -235,7 +235,7 @@ func (r *roster) membersToSave(last []formerMember) []formerMember {
 			// Skip members that this node knows only from other nodes' records (see
 			// AddFailed), because they may belong to another cluster.
 			if rec.member.Status == s && !rec.left() && !rec.secondhand {
-				add(rec.member.Name, cmp.Or(rec.linkedAddr, rec.member.Addr))
+				add(rec.member.Name, cmp.Or(rec.path.LinkedAddr, rec.member.Addr))
 			}
 		}
 	}

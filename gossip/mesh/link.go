@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -67,8 +68,7 @@ type Link struct {
 	direct       bool        // this side dialed the peer's advertised address directly
 	reverse      bool        // the node that wanted the link could not dial the other, and asked to be dialed instead
 	addrMismatch bool        // the peer dialed from an IP other than its advertised one, so it may be behind NAT
-	dialBackOK   atomic.Bool // our last test connection to the peer's advertised address succeeded
-	afterStall   atomic.Bool // a copy of the roster's record.stalled
+	afterStall   atomic.Bool // a copy of paths.Peer.Stalled
 
 	conn           net.Conn
 	onControlFrame func(kind byte, payload []byte) error // handles membership frames; must not block on a write
@@ -294,7 +294,7 @@ func (l *Link) setWanted(yes bool) {
 // sendClusterIDs schedules the cluster IDs to be sent, if the peer's protocol level
 // supports that.
 func (l *Link) sendClusterIDs(ids []ClusterID) {
-	if l.Peer.Level >= 1 && len(ids) > 0 {
+	if l.Peer.Level >= protocol.ClusterIDs && len(ids) > 0 {
 		l.clusterIDs.Store(&ids)
 		wait.Notify(l.clusterIDsChanged)
 	}
@@ -446,6 +446,17 @@ func (l *Link) Err() error {
 		return nil
 	}
 }
+
+// active reports whether the link is open and has received data recently.
+func (l *Link) active() bool { return l.Err() == nil && time.Since(l.Heard()) <= l.timing.linkQuiet() }
+
+// stalled reports whether the peer has stopped answering the link's pings, which
+// happens if data is stuck in either direction.
+func (l *Link) stalled() bool { return time.Since(l.LastPong()) > l.timing.linkQuiet() }
+
+// AfterStall reports whether an earlier connection to the peer hung, and this link is too
+// new to show that the path works again.
+func (l *Link) AfterStall() bool { return l.afterStall.Load() }
 
 // Addr returns the remote address of the connection.
 func (l *Link) Addr() string { return l.conn.RemoteAddr().String() }

@@ -1,60 +1,31 @@
 package mesh
 
 import (
-	"bytes"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
 	"github.com/meshkv/meshkv/gossip/overlay"
 )
-
-func TestLocalHealth(t *testing.T) {
-	var l localHealth
-	at := func(d time.Duration) time.Time { return epoch.Add(d) }
-	check := func(d time.Duration, want bool) {
-		t.Helper()
-		if got := l.overloaded(at(d)); got != want {
-			t.Errorf("overloaded after %v = %v", d, got)
-		}
-	}
-	check(0, false)
-	l.fired(at(0), at(lateThreshold-1))
-	check(lateThreshold, false)
-	l.fired(at(time.Second-lateThreshold), at(time.Second))
-	check(time.Second, true)
-	l.fired(at(2*time.Second), at(2*time.Second)) // one punctual timer does not end the overload
-	check(2*time.Second, true)
-	check(time.Second+recoveryPeriod, false)
-
-	// A permanently slow node resumes failure detection after maxOverloadPeriod. The
-	// limit resets once its timers are punctual again.
-	for d := 10 * time.Second; d < 10*time.Second+2*maxOverloadPeriod; d += time.Second {
-		l.fired(at(d-lateThreshold), at(d))
-		check(d, d < 10*time.Second+maxOverloadPeriod)
-	}
-	l.fired(at(time.Hour), at(time.Hour+lateThreshold))
-	check(time.Hour+lateThreshold, true)
-}
 
 // An overloaded node suspects no peer, but still dials them.
 func TestRosterSuspectsNoPeerWhileOverloaded(t *testing.T) {
 	r := testRoster("m", 5)
 	r.updateMember(epoch, member("x", 1, StatusAlive))
 	drain(r)
-	r.health.fired(epoch.Add(-lateThreshold), epoch)
+	r.monitor.TimerFired(epoch.Add(-liveness.LateThreshold), epoch)
 	expect(t, "late", kinds(r.tick(epoch, 9)), []string{"dial x:1"})
 	r.dialed(epoch, "x", false)
 	now := epoch
 	for ; now.Before(epoch.Add(30 * time.Second)); now = now.Add(controlTick) {
-		r.health.fired(now.Add(-lateThreshold), now)
+		r.monitor.TimerFired(now.Add(-liveness.LateThreshold), now)
 		r.tick(now, 9)
 	}
 	expect(t, "overloaded for a long time", drain(r), nil)
-	now = now.Add(recoveryPeriod)
+	now = now.Add(liveness.RecoveryPeriod)
 	r.tick(now, 9)
 	expect(t, "recovered", drain(r), []string{"x suspect 1"})
 }
@@ -85,7 +56,7 @@ func TestRosterWaitsForGossip(t *testing.T) {
 func TestRosterDelaysJoinsWhileOverloaded(t *testing.T) {
 	r := testRoster("m", 5)
 	late := func(now time.Time) []string {
-		r.health.fired(now.Add(-lateThreshold), now)
+		r.monitor.TimerFired(now.Add(-liveness.LateThreshold), now)
 		return kinds(r.tick(now, 9))
 	}
 	r.linkUp(epoch, peer("first", 1), true)
@@ -94,7 +65,7 @@ func TestRosterDelaysJoinsWhileOverloaded(t *testing.T) {
 	late(epoch)
 	r.linkUp(epoch, peer("next", 1), false)
 	expect(t, "the next", late(epoch.Add(10*time.Second)), nil)
-	expect(t, "recovered", kinds(r.tick(epoch.Add(10*time.Second+recoveryPeriod), 9)), []string{"join next:1"})
+	expect(t, "recovered", kinds(r.tick(epoch.Add(10*time.Second+liveness.RecoveryPeriod), 9)), []string{"join next:1"})
 }
 
 func TestRateLimiter(t *testing.T) {
@@ -113,57 +84,6 @@ func TestRateLimiter(t *testing.T) {
 	}
 }
 
-// An overloaded node still sends pings, which carry updates and suspicions, but returns
-// errOverloaded for them. memberlist does not count a probe as failed after an error
-// that is not a network error.
-func TestOverloadedTransport(t *testing.T) {
-	var count counters
-	tr, err := newTransport(systemNetwork{}, "127.0.0.1:0", &count, time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer tr.Shutdown()
-	to, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer to.Close()
-	const ack = 2
-	for _, c := range []struct {
-		name   string
-		packet []byte
-		late   bool
-		want   error
-		sent   bool
-	}{
-		{"ping, healthy", []byte{pingMessage, 1}, false, nil, true},
-		{"nack, healthy", []byte{nackMessage, 1}, false, nil, true},
-		{"ping", []byte{pingMessage, 1}, true, errOverloaded, true},
-		{"ping with CRC", []byte{crcMessage, 1, 2, 3, 4, pingMessage, 1}, true, errOverloaded, true},
-		{"ping with updates", []byte{compoundMessage, 2, 0, 2, 0, 1, pingMessage, 1, ack}, true, errOverloaded, true},
-		{"nack", []byte{nackMessage, 1}, true, errOverloaded, false},
-		{"answer", []byte{ack, 1}, true, nil, true},
-		{"ack with updates", []byte{compoundMessage, 2, 0, 2, 0, 1, ack, 1, pingMessage}, true, nil, true},
-		{"damaged", []byte{compoundMessage, 200, 0}, true, nil, true},
-	} {
-		tr.overloaded.Store(c.late)
-		if _, err := tr.WriteTo(c.packet, to.LocalAddr().String()); err != c.want {
-			t.Errorf("%s: %v", c.name, err)
-		}
-		if !c.sent {
-			continue
-		}
-		buf := make([]byte, 100)
-		to.SetReadDeadline(time.Now().Add(time.Minute))
-		if n, _, err := to.ReadFrom(buf); err != nil || !bytes.Equal(buf[:n], c.packet) {
-			t.Errorf("%s: got % x, %v", c.name, buf[:n], err)
-		}
-	}
-	if n := count.stats().PingsVoid; n != 3 {
-		t.Errorf("%d pings counted", n)
-	}
-}
-
 // A node that is overloaded when SWIM declares a member failed reports it as suspect
 // for up to maxFailureDelay, to wait for a refutation.
 func TestRosterDelaysFailuresWhileOverloaded(t *testing.T) {
@@ -174,13 +94,13 @@ func TestRosterDelaysFailuresWhileOverloaded(t *testing.T) {
 		r.linkDown(epoch, name)
 	}
 	drain(r)
-	late := func(now time.Time) { r.health.fired(now.Add(-lateThreshold), now) }
+	late := func(now time.Time) { r.monitor.TimerFired(now.Add(-liveness.LateThreshold), now) }
 	late(epoch)
 	r.updateMember(epoch, member("back", 1, StatusFailed))
 	r.updateMember(epoch, member("dead", 1, StatusFailed))
 	expect(t, "late", drain(r), []string{"back suspect 1", "dead suspect 1"})
 	now := epoch
-	for ; now.Before(epoch.Add(maxFailureDelay)); now = now.Add(time.Second) {
+	for ; now.Before(epoch.Add(liveness.MaxFailureDelay)); now = now.Add(time.Second) {
 		late(now)
 		expect(t, "within maxFailureDelay", kinds(r.tick(now, 9)), nil)
 	}
@@ -189,7 +109,7 @@ func TestRosterDelaysFailuresWhileOverloaded(t *testing.T) {
 	r.tick(now, 9)
 	expect(t, "after maxFailureDelay", drain(r), []string{"back alive 1", "dead failed 1"})
 	r.updateMember(now, member("back", 1, StatusFailed))
-	now = now.Add(recoveryPeriod)
+	now = now.Add(liveness.RecoveryPeriod)
 	r.tick(now, 9)
 	expect(t, "recovered", drain(r), []string{"back failed 1"})
 	r.updateMember(now, member("back", 1, StatusAlive))
@@ -226,22 +146,22 @@ func TestRosterDelaysFailuresDuringWarmup(t *testing.T) {
 		age     time.Duration
 		want    []string
 	}{
-		{overlay.MaxComplete + 1, warmupPeriod - time.Second, []string{"x suspect 1"}},
-		{overlay.MaxComplete + 1, warmupPeriod, []string{"x failed 1"}},
+		{overlay.MaxComplete + 1, liveness.WarmupPeriod - time.Second, []string{"x suspect 1"}},
+		{overlay.MaxComplete + 1, liveness.WarmupPeriod, []string{"x failed 1"}},
 		{overlay.MaxComplete, 0, []string{"x failed 1"}},
 	} {
 		r := testRoster("m", uint64(crdt.NewInc(epoch.UnixMilli(), 1)))
 		r.setWant(nil)
 		now := epoch.Add(c.age)
 		r.updateMember(now, member("x", 1, StatusAlive))
-		for i := range c.members - 1 {
+		for i := range c.members - 2 { // besides m and x
 			r.updateMember(now, member(fmt.Sprint("n", i), 1, StatusAlive))
 		}
 		r.tick(now, 0)
 		drain(r)
 		r.updateMember(now, member("x", 1, StatusFailed))
 		expect(t, fmt.Sprintf("%d members, after %s", c.members, c.age), drain(r), c.want)
-		now = now.Add(maxFailureDelay)
+		now = now.Add(liveness.MaxFailureDelay)
 		r.tick(now, 0)
 		if last := drain(r); c.want[0] != "x failed 1" {
 			expect(t, "later", last, []string{"x failed 1"})
@@ -254,26 +174,25 @@ func TestRosterDelaysFailuresDuringWarmup(t *testing.T) {
 func TestOverloadInLargeCluster(t *testing.T) {
 	r := largeRoster(overlay.MaxComplete + 1)
 	r.setWant([]string{"n1"})
-	tr := &transport{isLost: r.isLost}
 	now := epoch
-	for ; now.Before(epoch.Add(2 * maxOverloadPeriod)); now = now.Add(time.Second) {
-		if now.Sub(epoch) < maxOverloadPeriod+10*time.Second || now.Second()%5 == 0 {
-			r.health.fired(now.Add(-lateThreshold), now)
+	ignoresProbe := func(name string) bool { return r.local(now).IgnoresProbe(r.failedDials(name)) }
+	for ; now.Before(epoch.Add(2 * liveness.MaxOverloadPeriod)); now = now.Add(time.Second) {
+		if now.Sub(epoch) < liveness.MaxOverloadPeriod+10*time.Second || now.Second()%5 == 0 {
+			r.monitor.TimerFired(now.Add(-liveness.LateThreshold), now)
 		}
 		r.tick(now, 9)
-		tr.overloaded.Store(r.suspendsProbes(now))
-		if !tr.ignoresProbe("n1") || !tr.ignoresProbe("n2") || !r.distrustsFailures(now) {
+		if !ignoresProbe("n1") || !ignoresProbe("n2") || !r.local(now).DelaysFailures() {
 			t.Fatalf("failure detection resumed after %v", now.Sub(epoch))
 		}
 	}
-	for range lostAfterDials {
+	for range liveness.LostAfterDials {
 		r.dialed(now, "n1", false)
 	}
-	if tr.ignoresProbe("n1") || !tr.ignoresProbe("n2") {
-		t.Errorf("ignores probes of the lost neighbor: %v; of another member: %v", tr.ignoresProbe("n1"), tr.ignoresProbe("n2"))
+	if ignoresProbe("n1") || !ignoresProbe("n2") {
+		t.Errorf("ignores probes of the lost neighbor: %v; of another member: %v", ignoresProbe("n1"), ignoresProbe("n2"))
 	}
-	now = now.Add(sheddingPeriod)
-	if r.tick(now, 9); r.suspendsProbes(now) {
+	now = now.Add(liveness.LargeRecoveryPeriod)
+	if r.tick(now, 9); r.local(now).Starved() {
 		t.Error("failure detection is still suspended after the overload")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
@@ -15,26 +16,29 @@ type Status uint8
 
 const (
 	// StatusUnknown is the zero value. It never appears in events or member lists.
-	StatusUnknown Status = iota
+	StatusUnknown = Status(liveness.Unknown)
 	// StatusAlive means that SWIM reports the member as alive.
-	StatusAlive
+	StatusAlive = Status(liveness.Alive)
 	// StatusSuspect means that SWIM and the member's link disagree. Either SWIM reports
 	// the member as alive although the link has been down for a second, or SWIM reports
 	// the member as failed although the link still carries traffic.
-	StatusSuspect
+	StatusSuspect = Status(liveness.Suspect)
 	// StatusFailed means that SWIM found the member unreachable. It may come back.
-	StatusFailed
+	StatusFailed = Status(liveness.Failed)
 	// StatusLeft means that the member left the cluster deliberately.
-	StatusLeft
+	StatusLeft = Status(liveness.Left)
 	// StatusReaped means that the member was dropped from the member list, because it
 	// failed or left at least ReapAfter ago. This status appears only in events.
-	StatusReaped
+	StatusReaped = Status(liveness.Reaped)
 )
 
 // String returns the name of the status, as used by the CLI and the API.
 func (s Status) String() string {
 	return [...]string{"unknown", "alive", "suspect", "failed", "left", "reaped"}[s]
 }
+
+// listed reports whether a member with this status appears in the member list.
+func (s Status) listed() bool { return s != StatusUnknown && s != StatusReaped }
 
 // A Member is one node as this node sees it.
 type Member struct {
@@ -56,8 +60,9 @@ type Member struct {
 	// traffic through gateways too.
 	Partial bool
 
-	relays      []uint64 // IDs of the members that forward traffic to this member if it is behind NAT or a firewall
-	natExpected bool     // the member cannot be dialed because of NAT, which is expected and causes no warning
+	reason      liveness.Reason // the evidence for Status
+	relays      []uint64        // IDs of the members that forward traffic to this member if it is behind NAT or a firewall
+	natExpected bool            // the member cannot be dialed because of NAT, which is expected and causes no warning
 }
 
 func (m Member) equal(o Member) bool {

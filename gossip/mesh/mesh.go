@@ -13,11 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/memberlist"
-	"github.com/hashicorp/serf/serf"
-
-	"github.com/meshkv/meshkv/internal/base/failpoint"
-	"github.com/meshkv/meshkv/internal/base/iomutex"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/trust"
@@ -28,11 +25,8 @@ const (
 	idleTick      = 2 * pulse.Beat // replaces controlTick after idleAfter without activity
 	idleAfter     = 3 * time.Second
 	maxDialing    = 256 // limit on concurrent dials
-	joinQueue     = 64
 	conflictQueue = 16
 	byeTimeout    = 2 * time.Second // how long a leaving node tries to say goodbye on a link before it closes the link
-
-	broadcastTimeout = 1500 * time.Millisecond
 )
 
 // A Mesh manages one node's cluster membership and its links to peers. It is safe for
@@ -43,22 +37,19 @@ type Mesh struct {
 	me        Member
 	count     counters
 	transport *transport
-	liblog    *libraryLog
-	pings     pingTracker
-	flooded   *dedupFilter // the updates that floodUpdates has sent recently
-	large     atomic.Bool  // the cluster is too large for a full mesh
+	swim      *swim.Agent
+	condition atomic.Pointer[liveness.Local] // as of the last tick; see the method local
 
 	out              chan MemberEvent
 	links            chan *Link
 	wake             chan struct{} // capacity 1; wakes the method deliver when an event or link is pending
 	activity         chan struct{} // capacity 1; wakes the control loop from its idle tick
-	joins            chan string
 	conflicts        chan conflict
 	revoked          chan error // capacity 1; receives the error that Run returns if this node is revoked
 	lastNameConflict atomic.Pointer[Namesake]
 	host             host
 	moved            chan struct{}  // capacity 1; signaled when this node has found a new address to advertise; see Moved
-	restartSerf      chan struct{}  // capacity 1; signaled when the advertised address changes
+	restartSWIM      chan struct{}  // capacity 1; signaled when the advertised address changes
 	savedMembers     []formerMember // members saved by earlier runs
 	node             NodeID
 	clusterSnapshot  atomic.Pointer[clusterState] // copy of roster.cluster that can be read without mu
@@ -66,9 +57,6 @@ type Mesh struct {
 	pingFailed       chan struct{}                // capacity 1; signaled when a ping gets no ack over UDP
 	memberAlive      chan struct{}                // capacity 1; signaled when a member is reported alive, possibly at a new address
 	dialing          atomic.Int64                 // number of dials in progress
-	serfCalls        sync.WaitGroup               // background calls into serf, which stopSerf waits for
-	meta             atomic.Pointer[[]byte]       // encoded tags that override serf's; nil until the first updateTags
-	updateNodeSem    chan struct{}                // serializes calls to memberlist's UpdateNode, which reads this node's address without a lock
 
 	mu         sync.Mutex // protects the fields below
 	phase      phase
@@ -79,20 +67,13 @@ type Mesh struct {
 	newLinks   []*Link // not yet delivered by Links
 	api        service
 	server     service
-	serf       *serf.Serf
-	dialBacks  dialBacks
 	relay      service // accepts the connections of nodes that meet here because one cannot be dialed; see rendezvous.go
 	gateway    service // accepts the connections of partially connected members; see gateway.go
-	nat        natState
+	relays     publishedRelays
 	rendezvous rendezvous
 	addressing addressing
-	stalls     stalls
 
-	lastIndirectPing uint32 // sequence number of the last probe that indirectPingOverLink handled
-	securedVersion   uint64 // roster.version at the last updateSecurity
-
-	joinMu  iomutex.Mutex // serializes joins through serf; see serfJoin
-	leaveMu iomutex.Mutex // held while a leave is in progress, so that serf is not shut down during the leave
+	securedVersion uint64 // roster.version at the last updateSecurity
 }
 
 type phase uint8
@@ -112,27 +93,22 @@ func New(cfg Config) (*Mesh, error) {
 	m := &Mesh{
 		cfg: cfg, byName: make(map[string]*Link),
 		out: make(chan MemberEvent), links: make(chan *Link), wake: make(chan struct{}, 1), activity: make(chan struct{}, 1),
-		joins: make(chan string, joinQueue), conflicts: make(chan conflict, conflictQueue), revoked: make(chan error, 1),
-		host: hostOf(cfg.Network), moved: make(chan struct{}, 1), restartSerf: make(chan struct{}, 1),
-		addressing: addressing{changed: make(chan struct{})}, stalls: make(stalls),
-		clusterChanged: make(chan struct{}, 1), memberAlive: make(chan struct{}, 1), updateNodeSem: make(chan struct{}, 1),
-		rendezvous: newRendezvous(), pingFailed: make(chan struct{}, 1), flooded: newDedupFilter(),
-		dialBacks: dialBacks{reached: make(map[string]bool), unreachable: make(map[string]uint64)},
+		conflicts: make(chan conflict, conflictQueue), revoked: make(chan error, 1),
+		host: hostOf(cfg.Network), moved: make(chan struct{}, 1), restartSWIM: make(chan struct{}, 1),
+		addressing:     addressing{changed: make(chan struct{})},
+		clusterChanged: make(chan struct{}, 1), memberAlive: make(chan struct{}, 1),
+		rendezvous: newRendezvous(), pingFailed: make(chan struct{}, 1),
 	}
 	m.api = service{name: "API", kind: kindAPI, limit: cfg.MaxAPIConns, conns: make(chan net.Conn, min(cfg.MaxAPIConns, 256)), count: &m.count.API}
 	m.server = service{name: "consensus", kind: kindServer, limit: maxServerConns, conns: make(chan net.Conn, maxServerConns), count: &m.count.Server}
 	m.relay = service{name: "relay", kind: kindRelay, limit: maxRendezvousConns, conns: make(chan net.Conn), count: &m.count.Relay}
 	m.gateway = service{name: "gateway", kind: kindGateway, limit: maxGatewayConns, conns: make(chan net.Conn), count: &m.count.Relay}
-	m.liblog = &libraryLog{log: cfg.Logger, pings: &m.pings, count: &m.count, logCounters: []logCounter{
-		{queueFull, &m.count.MessagesDropped}, {suspicion, &m.count.Suspicions}, {refutation, &m.count.Refutations},
-	}}
 	t, err := newTransport(cfg.Network, cfg.Bind, &m.count, cfg.Timings.DialTimeout)
 	if err != nil {
 		return nil, err
 	}
-	m.transport = t
-	t.reverseDial, t.onReverseDial, t.dialThrough, t.onBlocked = m.reverseDial, m.rendezvous.enqueue, m.dialThrough, m.noteBlocked
-	t.deaths.refutationPeriod = time.Duration(cfg.Timings.SuspicionMult) * cfg.Timings.ProbeInterval // the shortest suspicion timeout
+	m.transport, m.swim = t, newSWIM(m)
+	t.swim, t.router, t.onReverseDial = m.swim, m, m.rendezvous.enqueue
 	if cfg.Security != nil {
 		t.secure(&cfg)
 	}
@@ -160,14 +136,11 @@ func New(cfg Config) (*Mesh, error) {
 	m.roster.self.node = m.node
 	tags := m.tags()
 	tags[tagClusterID] = ClusterID{}.String() // placeholder, so that the size check includes the cluster ID
-	b, err := encodeTags(tags)
-	if err == nil && len(b) > memberlist.MetaMaxSize {
-		err = fmt.Errorf("%w: zone, roles, API address and cluster name total %d bytes; the limit is %d, so shorten one of them", ErrConfig, len(b), memberlist.MetaMaxSize)
-	}
-	if err != nil {
+	if size := swim.TagsSize(tags); size > swim.MaxTagsSize {
 		t.Shutdown()
-		return nil, err
+		return nil, fmt.Errorf("%w: zone, roles, API address and cluster name total %d bytes; the limit is %d, so shorten one of them", ErrConfig, size, swim.MaxTagsSize)
 	}
+	m.updateTags()
 	return m, nil
 }
 
@@ -212,12 +185,11 @@ func (m *Mesh) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var work sync.WaitGroup // goroutines that keep running when serf is restarted
-	m.transport.onRevoked, m.transport.isLost = m.refuseRevoked, m.isLost
+	m.transport.onRevoked = m.refuseRevoked
 	m.transport.onLink = func(c net.Conn, identified func()) { m.handleInbound(ctx, c, identified) }
-	m.transport.canProxyAck, m.transport.onIndirectPing, m.transport.onUpdates = m.canProxyAck, m.indirectPingOverLink, m.floodUpdates
 	m.transport.onForwardEnrollment = func(c net.Conn, identified func()) { m.forwardEnrollment(ctx, c, identified) }
 	m.transport.start()
-	s, err := m.startSerf(ctx)
+	err := m.startSWIM(ctx)
 	if err == nil {
 		work.Go(func() { m.deliver(ctx) })
 		work.Go(func() { m.persistLoop(ctx) })
@@ -225,7 +197,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 		work.Go(func() { m.verifyAddress(ctx) })
 		work.Go(func() { m.watchAddress(ctx) })
 		work.Go(func() { m.serveRendezvous(ctx, &work) })
-		err = m.runSerf(ctx, s)
+		err = m.runSWIM(ctx)
 	}
 	cancel(err)
 	m.transport.Shutdown()
@@ -241,96 +213,6 @@ func (m *Mesh) Run(ctx context.Context) error {
 	close(m.api.conns)
 	close(m.server.conns)
 	return err
-}
-
-func (m *Mesh) serfConfig() *serf.Config {
-	t, lib := m.cfg.Timings, m.liblog.logger()
-
-	ml := memberlist.DefaultLANConfig()
-	ml.BindPort, ml.AdvertisePort = m.transport.port, m.transport.port
-	ml.Logger, ml.LogOutput = lib, nil
-	ml.EnableCompression = false // compressing 8 MiB of member lists took 1 s of CPU time and 735 MiB of memory
-	ml.UDPBufferSize = 1400
-	if m.cfg.Security != nil {
-		ml.UDPBufferSize -= trust.PacketOverhead
-	}
-	ml.TCPTimeout = 5 * time.Second
-	ml.ProbeInterval, ml.ProbeTimeout = t.ProbeInterval, t.ProbeTimeout
-	ml.SuspicionMult, ml.SuspicionMaxTimeoutMult = t.SuspicionMult, t.SuspicionMaxMult
-	ml.AwarenessMaxMultiplier = 4 // an overloaded node lengthens its probe interval to at most 2.4 s
-	ml.GossipInterval, ml.PushPullInterval = t.GossipInterval, t.PushPullInterval
-	ml.DisableTcpPingsForNode = m.skipTCPPing
-	// Gossip to many nodes at a time, so that the gossip interval can be long. That
-	// saves timer wakeups, which are the only CPU cost of an idle node.
-	ml.GossipNodes = 6
-	// Let a new address take over a failed member's name immediately. memberlist never
-	// allows that for a live member.
-	ml.DeadNodeReclaimTime = time.Millisecond
-
-	c := serf.DefaultConfig()
-	c.MemberlistConfig = ml
-	c.NodeName = m.cfg.Name
-	m.mu.Lock() // InitClusterID may be setting the cluster ID concurrently
-	c.Tags = m.tags()
-	m.mu.Unlock()
-	c.Logger, c.LogOutput = lib, nil
-	c.ReapInterval = min(max(m.cfg.ReapAfter/4, 100*time.Millisecond), 15*time.Second)
-	c.ReconnectTimeout, c.TombstoneTimeout = m.cfg.ReapAfter, m.cfg.ReapAfter
-	c.MinQueueDepth = c.MaxQueueDepth // lets the queue of joins and leaves grow to twice the cluster's size
-	// Links measure the RTTs. Serf's network coordinates would add to every ack, and to the memory for each member.
-	c.DisableCoordinates = true
-	c.BroadcastTimeout = broadcastTimeout
-	c.LeavePropagateDelay = 500 * time.Millisecond
-	c.EnableNameConflictResolution = false // this package resolves name conflicts itself; see conflictDelegate
-	c.Merge = &clusterGuard{cluster: m.cfg.Cluster, state: &m.clusterSnapshot, count: &m.count}
-	return c
-}
-
-// consumeSerfEvents handles serf's events until the channel ended is closed. serf sends
-// events while holding its locks. The handler therefore must not call serf, and the
-// event channel must be drained until serf's goroutines have stopped sending.
-func (m *Mesh) consumeSerfEvents(events <-chan serf.Event, ended <-chan struct{}) {
-	for {
-		select {
-		case e := <-events:
-			m.handleSerfEvent(e)
-		case <-ended:
-			for {
-				select {
-				case <-events:
-				case <-time.After(20 * time.Millisecond):
-					return
-				}
-			}
-		}
-	}
-}
-
-func (m *Mesh) handleSerfEvent(e serf.Event) {
-	me, ok := e.(serf.MemberEvent)
-	if !ok {
-		return
-	}
-	status := StatusAlive
-	switch me.Type {
-	case serf.EventMemberLeave:
-		status = StatusLeft
-	case serf.EventMemberFailed:
-		status = StatusFailed
-	case serf.EventMemberReap:
-		status = StatusReaped
-	}
-	m.mu.Lock()
-	for _, sm := range me.Members {
-		addr := net.JoinHostPort(sm.Addr.String(), strconv.Itoa(int(sm.Port)))
-		now := time.Now()
-		if l := m.byName[sm.Name]; l != nil && status == StatusFailed {
-			m.roster.checkLinkLiveness(now, sm.Name, l.Heard())
-		}
-		m.roster.updateMember(now, memberOf(sm.Name, addr, sm.Tags, status))
-	}
-	m.mu.Unlock()
-	m.poke()
 }
 
 // poke wakes the event delivery and control loops after a change to the roster.
@@ -354,7 +236,7 @@ func (m *Mesh) deliver(ctx context.Context) {
 		if !haveEvent {
 			if event, haveEvent = m.roster.takeEvent(); haveEvent {
 				m.cfg.Logger.Info("member", "peer", event.Member.Name, "status", event.Member.Status.String(),
-					"addr", event.Member.Addr, "peer_inc", fmt.Sprintf("%016x", event.Member.Inc))
+					"addr", event.Member.Addr, "peer_inc", fmt.Sprintf("%016x", event.Member.Inc), "reason", string(event.Member.reason))
 				if event.Member.Status == StatusAlive {
 					wait.Notify(m.memberAlive)
 				}
@@ -411,16 +293,32 @@ func (m *Mesh) Level(members ...string) int {
 	return m.roster.level(members...)
 }
 
+// local returns this node's own condition as of the last tick. It takes no lock.
+func (m *Mesh) local() liveness.Local {
+	if l := m.condition.Load(); l != nil {
+		return *l
+	}
+	return liveness.Local{}
+}
+
+// ShedsLoad reports whether this node is a member of a large cluster and is short of CPU
+// time. Callers should then postpone or batch their background work. ShedsLoad takes no lock.
+func (m *Mesh) ShedsLoad() bool { return m.local().ShedsLoad() }
+
 // Stats returns a snapshot of the counters.
 func (m *Mesh) Stats() Stats {
-	s := m.count.stats()
+	s, c := m.count.stats(), &m.swim.Count
+	s.Joins, s.JoinsDropped, s.Merges = c.Joins.Load(), c.JoinsDropped.Load(), c.Merges.Load()
+	s.PingsVouched, s.PingsVoid = c.PingsVouched.Load(), c.PingsVoid.Load()
+	s.Suspicions, s.Refutations = c.Suspicions.Load(), c.Refutations.Load()
+	s.PacketsDropped, s.MessagesDropped, s.WarningsDropped = c.PacketsDropped.Load(), c.MessagesDropped.Load(), c.WarningsDropped.Load()
 	for _, mem := range m.Snapshot().Members {
 		if mem.Status == StatusAlive {
 			s.Alive++
 		}
 	}
 	m.mu.Lock()
-	s.Links, s.Late = len(m.byName), m.transport.overloaded.Load()
+	s.Links, s.Late = len(m.byName), m.local().Starved()
 	s.API.Open, s.Server.Open, s.Relay.Open = m.api.open, m.server.open, m.relay.open+m.gateway.open
 	m.mu.Unlock()
 	return s
@@ -467,41 +365,10 @@ func (m *Mesh) StopNewLinks() {
 // stay open until Run returns, but no new ones are opened. If ctx is done first, the
 // leave continues in the background for at most a few seconds.
 func (m *Mesh) Leave(ctx context.Context) error {
-	m.leaveMu.Lock()
-	m.mu.Lock()
-	s := m.serf
-	var peer string // address of any linked peer
-	if s != nil {
-		m.roster.left = true
-		m.me.Status = StatusLeft
-		for _, l := range m.byName {
-			peer = l.Peer.Addr
-			break
-		}
-	}
-	m.mu.Unlock()
-	if s == nil || s.State() == serf.SerfShutdown {
-		m.leaveMu.Unlock()
+	done, err := m.swim.Leave(m.markLeft, m.sendBye)
+	if err != nil {
 		return ErrNotRunning
 	}
-	done := make(chan error, 1)
-	go func() {
-		defer m.leaveMu.Unlock()
-		// Sync serf's Lamport clock with a peer before leaving. The clock restarts at 1
-		// in each process, so without the sync, peers could consider this leave older
-		// than the join of this node's previous process, and ignore it.
-		if peer != "" {
-			if err := m.serfJoin(s, peer); err != nil {
-				m.cfg.Logger.Debug("failed to sync with a peer before leaving; other members may ignore the leave", "addr", peer, "err", err)
-			}
-		}
-		failpoint.Hit("mesh.leave.before-notice")
-		err := s.Leave()
-		if err == nil {
-			m.sendBye()
-		}
-		done <- err
-	}()
 	select {
 	case err := <-done:
 		if err != nil {
@@ -511,4 +378,15 @@ func (m *Mesh) Leave(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// markLeft records that this node is leaving, and returns the address of any linked peer.
+func (m *Mesh) markLeft() (peer string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.roster.left, m.me.Status = true, StatusLeft
+	for _, l := range m.byName {
+		return l.Peer.Addr
+	}
+	return ""
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"syscall"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // conflictRetryInterval is the time between attempts to resolve a name conflict.
@@ -15,6 +17,18 @@ import (
 // second process then dials the first to confirm the conflict, and exits.
 
 const conflictRetryInterval = time.Second
+
+// A conflict reports that two addresses claim the same node name.
+type conflict struct {
+	name            string
+	known, reported claim
+}
+
+// A claim is the address and incarnation under which a node name was announced.
+type claim struct {
+	addr string
+	inc  uint64
+}
 
 // conflictingAddr returns the address of another live process that has the same node
 // name as peer, or "" if there is none. m.mu must be held.
@@ -29,7 +43,11 @@ func (m *Mesh) conflictingAddr(peer hello) string {
 		return ""
 	}
 	have := rec.link.peer
-	if same := have.process == peer.process; peer.level > 0 && have.level > 0 && same || (peer.level == 0 || have.level == 0) && have.addr == peer.addr {
+	same := have.process == peer.process
+	if min(peer.level, have.level) < protocol.ClusterIDs { // the hello has no process ID
+		same = have.addr == peer.addr
+	}
+	if same {
 		return "" // the same process, with a new incarnation or after losing the link
 	}
 	return have.addr
@@ -105,3 +123,13 @@ func (m *Mesh) nameTaken(addr string, other helloExt) error {
 	}
 	return fmt.Errorf("%w: %s at %s is already named %q; give this node another name", ErrNameTaken, what, addr, m.self.name)
 }
+
+// A Namesake describes another process that used this node's name, and that has to exit
+// because of the name conflict.
+type Namesake struct {
+	Addr string
+	Seen time.Time
+}
+
+// Namesake returns the most recently seen process that used this node's name, or nil.
+func (m *Mesh) Namesake() *Namesake { return m.lastNameConflict.Load() }

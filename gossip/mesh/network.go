@@ -19,10 +19,16 @@ type Resolver interface {
 	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
-// A simulatedCPU is an optional interface for a Network that simulates a host. The control
-// loop calls AwaitCPU whenever its timer fires, so that the timer can be late in virtual time.
+// A simulatedCPU is an optional interface for a Network that simulates a host. AwaitCPU
+// is called after a timer has fired, so that the timer can be late in virtual time.
 type simulatedCPU interface {
 	AwaitCPU()
+}
+
+func awaitCPU(n Network) {
+	if cpu, ok := n.(simulatedCPU); ok {
+		cpu.AwaitCPU()
+	}
 }
 
 // systemNetwork is the operating system's network.

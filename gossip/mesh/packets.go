@@ -6,9 +6,9 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"time"
 
-	"github.com/hashicorp/memberlist"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 )
 
 // Besides memberlist's packets, the mesh has three packet types of its own. A
@@ -45,83 +45,43 @@ func (t *transport) tunnel(l *Link, b []byte) {
 	}
 }
 
-// WriteToAddress implements memberlist.NodeAwareTransport.
-func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
-	kind := firstMessage(b)[0]
-	if kind == nackMessage && t.overloaded.Load() {
-		// Another member asked this node to ping a target, and no ack came. This node
-		// is overloaded, so the fault is probably its own, and it sends no nack. The
-		// member that asked then treats the failed probe as a sign of its own poor
-		// health (Lifeguard).
-		return time.Time{}, errOverloaded
-	}
-	if kind == indirectPingMessage {
-		switch ack, _ := t.proxyAck(b); {
-		case ack == nil && t.onIndirectPing != nil:
-			t.onIndirectPing(b)
-		case ack != nil && t.inject(ack) && !hasPiggyback(b):
-			return time.Now(), nil
-		}
-	}
-	if t.onUpdates != nil && (isUpdate(kind) || hasPiggyback(b)) {
-		t.onUpdates(b)
-	}
-	err := t.send(b, a)
-	if err == nil && kind == pingMessage && t.ignoresProbe(a.Name) {
-		t.count.inc(&t.count.PingsVoid)
-		// The error makes memberlist ignore the result of this probe. The ping was
-		// still sent, because it carries membership updates.
-		err = errOverloaded
-	}
-	return time.Now(), err
-}
-
-// send sends a packet to a member: directly over UDP, over its link, through one of
-// this node's gateways, or through one of the member's relays.
-func (t *transport) send(b []byte, a memberlist.Address) error {
-	return t.sendWithin(b, a, maxGatewayHops)
-}
+// send sends a packet to a member on the path that its route prescribes.
+func (t *transport) send(b []byte, to swim.Address) error { return t.sendWithin(b, to, maxGatewayHops) }
 
 // sendWithin is like send, but lets the packet pass at most the given number of gateways.
-func (t *transport) sendWithin(b []byte, a memberlist.Address, hops byte) error {
-	rt := t.route(a.Name)
-	if rt != nil && rt.link != nil {
+func (t *transport) sendWithin(b []byte, to swim.Address, hops byte) error {
+	rt, gateways := t.route(to.Name), t.gatewaysTo(to.Name, hops)
+	switch rt.ForPacket(len(gateways) > 0) {
+	case paths.Link:
 		t.tunnel(rt.link, bytes.Clone(b))
-		return nil
+	case paths.Gateway:
+		t.sendThroughGateway(b, to.Name, gateways, hops)
+	case paths.Relay:
+		return t.sendThroughRelay(b, to.Name, rt.relays)
+	default:
+		return t.sendUDP(b, to.Addr)
 	}
-	if t.sendThroughGateway(b, a.Name, hops) {
-		return nil
-	}
-	if rt == nil || len(rt.relays) == 0 {
-		return t.sendUDP(b, a.Addr)
-	}
-	relay := rt.relays[int(t.nextRelay.Add(1)%uint32(len(rt.relays)))]
-	p := binary.BigEndian.AppendUint64([]byte{magicByte, packetForward}, rt.id)
-	p = append(p, b...)
-	if rt = t.route(relay.Name); rt != nil && rt.link != nil {
-		t.tunnel(rt.link, p)
+	return nil
+}
+
+// sendThroughRelay asks one of the named member's relays to forward packet b.
+func (t *transport) sendThroughRelay(b []byte, name string, relays []swim.Address) error {
+	relay := relays[t.nextRelay.Add(1)%uint32(len(relays))]
+	p := append(binary.BigEndian.AppendUint64([]byte{magicByte, packetForward}, memberID(name)), b...)
+	if l := t.route(relay.Name).link; l != nil {
+		t.tunnel(l, p)
 		return nil
 	}
 	return t.sendUDP(p, relay.Addr)
 }
 
-// route returns the indirect route to the named member, or nil if it is reached
-// directly.
-func (t *transport) route(name string) *route {
-	if table := t.routes.Load(); table != nil {
-		return table.byName[name]
-	}
-	return nil
-}
-
 // sendReverseDialRequest sends packet b, a request to open a connection, to a member
-// that cannot be dialed. It fails if there is neither a link nor a relay through which
-// to send the packet.
+// that cannot be dialed. It fails if the member can no longer be reached by a detour.
 func (t *transport) sendReverseDialRequest(b []byte, name string) error {
-	if t.route(name) == nil {
+	if !t.route(name).Indirect() {
 		return errNoRoute
 	}
-	return t.send(b, memberlist.Address{Name: name})
+	return t.send(b, swim.Address{Name: name})
 }
 
 var errNoRoute = errors.New("the node cannot be dialed directly, and no other node can relay traffic to it")
@@ -140,31 +100,13 @@ func (t *transport) sendUDP(b []byte, addr string) error {
 	return err
 }
 
-// handlePacket dispatches a received plaintext packet by its type. It does not retain
-// b.
-func (t *transport) handlePacket(b []byte, from net.Addr, at time.Time) {
+// handleOwnPacket handles a received plaintext packet that is not for package swim. It does
+// not retain b.
+func (t *transport) handleOwnPacket(b []byte) {
 	switch {
-	case len(b) > 0 && isMemberlist(b[0]):
-		t.sendProxyAck(b, from)
-		// The queue is full. Drop the packet now, before the duplicate filter records
-		// it; otherwise the filter would also drop the retransmissions.
-		if len(t.packets) == cap(t.packets) {
-			t.count.inc(&t.count.PacketsDropped)
-			return
-		}
-		if b = t.dedup.filter(b, at); b == nil {
-			return
-		}
-		p := &memberlist.Packet{Buf: bytes.Clone(b), From: from, Timestamp: at}
-		t.deaths.filter(p.Buf, at)
-		select {
-		case t.packets <- p:
-		default:
-			t.count.inc(&t.count.PacketsDropped)
-		}
 	case len(b) > forwardHeaderSize && b[0] == magicByte && b[1] == packetForward:
 		t.forward(binary.BigEndian.Uint64(b[2:]), b[forwardHeaderSize:])
-	case isReverseDialPacket(b) && t.onReverseDial != nil:
+	case isReverseDialPacket(b):
 		t.onReverseDial(binary.BigEndian.Uint64(b[2:]), binary.BigEndian.Uint64(b[10:]))
 	case len(b) > 0 && b[0] == magicByte:
 		t.count.inc(&t.count.PacketsOurs)

@@ -112,7 +112,7 @@ func TestForwardedPackets(t *testing.T) {
 	}
 	defer tr.Shutdown()
 	pass := func(name string, packet ...byte) {
-		tr.handlePacket(append(binary.BigEndian.AppendUint64([]byte{magicByte, packetForward}, memberID(name)), packet...), nil, time.Now())
+		tr.handleOwnPacket(append(binary.BigEndian.AppendUint64([]byte{magicByte, packetForward}, memberID(name)), packet...))
 	}
 	l := newLink(nil, Member{}, Timings{})
 	pass("h", pingMessage, 1) // there is no route table yet

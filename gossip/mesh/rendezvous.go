@@ -159,7 +159,7 @@ func (m *Mesh) reverseDial(ctx context.Context, name string) (net.Conn, error) {
 func (m *Mesh) pickRendezvous(name string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	relays := slices.DeleteFunc(slices.Clone(m.nat.relays), func(relay string) bool { return relay == name })
+	relays := slices.DeleteFunc(slices.Clone(m.relays.names), func(relay string) bool { return relay == name })
 	if len(relays) == 0 {
 		return ""
 	}

@@ -3,16 +3,20 @@ package mesh
 import (
 	"cmp"
 	"math/rand/v2"
+	"net/netip"
 	"slices"
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
 )
 
 const (
 	dialBackoff            = 100 * time.Millisecond // first retry delay for a live member; doubles up to Redial
 	higherNameDelay        = time.Second            // the node with the higher name waits this long for the other to dial first
-	suspectAfter           = time.Second            // a live member becomes suspect if a wanted link to it has been missing for this long, and a dial has failed
 	joinBackoff            = time.Second            // first retry delay for a push/pull with a linked peer
 	maxJoinBackoff         = 8 * time.Second        // maximum delay between push/pulls with a peer that has a link but is unknown to serf
 	maxPulls               = 8                      // maximum push/pulls started in one joinBackoff interval, across all peers
@@ -43,8 +47,9 @@ type roster struct {
 	timing  Timings
 	rand    *rand.Rand
 	records map[string]*record
-	order   []*record          // all records, sorted by name
-	ids     map[uint64]*record // all records, keyed by memberID
+	order   []*record                  // all records, sorted by name
+	ids     map[uint64]*record         // all records, keyed by memberID
+	addrs   map[netip.AddrPort]*record // the records by the address that serf last reported
 	active  activeRecords
 	version uint64              // incremented when the result of members may have changed
 	relays  []string            // nodes that should forward traffic to this node if it cannot be dialed; it keeps links to them
@@ -58,8 +63,9 @@ type roster struct {
 	notBefore   time.Time
 	healLimiter *rate.Limiter // limits the rate of dials to failed members
 	pullLimiter *rate.Limiter // limits push/pulls with linked peers
-	overloaded  bool          // this node was short of CPU at the last tick, so it suspects no peer
-	health      localHealth
+	monitor     liveness.Monitor
+	inbound     paths.Inbound // whether peers can dial this node
+	udp         paths.UDP
 	former      []formerMember // members that are redialed although serf no longer knows them; at most maxFormer
 	seeds       []*seed
 	changed     []string // queue of member names with a pending event, without duplicates
@@ -78,19 +84,14 @@ type record struct {
 	id     uint64 // memberID of the peer's name
 	link   *linkState
 	bye    uint64 // ID of the process (incarnation) that announced that it is leaving, or 0
-
-	// linkedAddr is the address of the peer of the most recent link, or "" if serf has
-	// reported a newer process since. It may be more current than member.Addr, because
-	// serf accepts a new address only after the old process has failed.
-	linkedAddr string
+	path   paths.Peer
 
 	forceRemoved bool // an operator removed the process removedInc; takes effect once that process has failed
 	removedInc   uint64
 
 	linklessSince time.Time // since when a live member has lacked a wanted link; zero otherwise
-	suspect       bool
-	stalled       bool // a connection to the member hung, and no link has lasted stallRecovery since
-	full          bool // the peer refused the last dial because it is at its link limit
+	unlinked      bool      // see liveness.Evidence.Unlinked
+	full          bool      // the peer refused the last dial because it is at its link limit
 
 	dialing  bool
 	nextDial time.Time
@@ -105,19 +106,13 @@ type record struct {
 	aliveSince time.Time // when serf last changed the member's status to alive
 	// suspectUntil, if set, delays a failure report: until this time at the latest, a
 	// member that SWIM has declared failed is reported as only suspect. See
-	// distrustsFailures.
+	// liveness.Local.DelaysFailures.
 	suspectUntil time.Time
 
 	goneSince    time.Time // when the member failed or left
 	orphaned     time.Time // when serf stopped knowing the member; zero if serf knows it. See orphans.go
 	secondhand   bool      // this node knows the member only from other nodes' records (AddFailed)
 	levelUnknown bool      // those records do not show that the member supports this node's protocol level
-
-	unreachableInc uint64 // incarnation that could not be reached at its address; see noteUnreachable
-	reached        bool   // this process has had a link to the member that was not relayed
-	verified       claim  // the process that last answered at the member's address; see connectMember
-
-	passedOnRank uint64 // the rank of the member's newest update that passOnUpdate has flooded
 
 	// futureInc holds the member's incarnation while its timestamp is too far in the
 	// future to be accepted. member.Inc is 0 in the meantime.
@@ -177,7 +172,7 @@ type action struct {
 }
 
 func newRoster(self hello, seeds []string, t Timings, r *rand.Rand) *roster {
-	ro := &roster{self: self, timing: t, rand: r, records: make(map[string]*record), ids: make(map[uint64]*record), limit: defaultMaxLinks, active: activeRecords{stale: true}}
+	ro := &roster{self: self, timing: t, rand: r, records: make(map[string]*record), ids: make(map[uint64]*record), addrs: make(map[netip.AddrPort]*record), limit: defaultMaxLinks, active: activeRecords{stale: true}}
 	ro.healLimiter = newRateLimiter(healers, t.Redial)
 	ro.pullLimiter = newRateLimiter(maxPulls, joinBackoff)
 	for _, a := range seeds {
@@ -208,10 +203,27 @@ func compareName(rec *record, name string) int { return cmp.Compare(rec.member.N
 func (r *roster) delete(rec *record) {
 	delete(r.records, rec.member.Name)
 	delete(r.ids, rec.id)
+	r.indexAddr(rec, "")
 	r.active.stale = true
 	if at, ok := r.find(rec.member.Name); ok {
 		r.order = slices.Delete(r.order, at, at+1)
 	}
+}
+
+// indexAddr moves rec in r.addrs from the member's current address to addr, which may be empty.
+func (r *roster) indexAddr(rec *record, addr string) {
+	if old, _ := netip.ParseAddrPort(rec.member.Addr); r.addrs[old] == rec {
+		delete(r.addrs, old)
+	}
+	// A failed member must not take the address from the node that has replaced it.
+	if at, err := netip.ParseAddrPort(addr); err == nil && (r.addrs[at] == nil || r.addrs[at].member.Status != StatusAlive) {
+		r.addrs[at] = rec
+	}
+}
+
+// local returns this node's own condition.
+func (r *roster) local(now time.Time) liveness.Local {
+	return r.monitor.Local(now, r.wall(now).Sub(time.UnixMilli(crdt.Inc(r.self.inc).BirthMs())))
 }
 
 // jitter returns a random duration between 3/4 of d and d.
@@ -232,7 +244,7 @@ func (r *roster) updateMember(now time.Time, m Member) {
 	rec := r.record(m.Name)
 	before := rec.member
 	if m.Inc > before.Inc && (rec.link == nil || rec.link.peer.inc < m.Inc) {
-		rec.linkedAddr = ""
+		rec.path.LinkedAddr = ""
 	}
 	rec.futureInc = 0
 	// Do not accept an incarnation that is dated in the future. It would count as newer
@@ -240,19 +252,18 @@ func (r *roster) updateMember(now time.Time, m Member) {
 	if isFutureDated(r.referenceTime(now), m.Inc) {
 		rec.futureInc, m.Inc = m.Inc, 0
 	}
+	r.indexAddr(rec, m.Addr)
 	rec.member, rec.suspectUntil = m, time.Time{}
+	rec.path.SetProcess(rec.inc())
 	rec.orphaned, rec.secondhand, rec.levelUnknown = time.Time{}, false, false
 	if m.Status != before.Status {
 		rec.goneSince = now
 	}
-	if m.Status == StatusFailed && r.distrustsFailures(now) && (rec.link == nil || rec.link.peer.inc <= m.Inc) {
-		rec.suspectUntil = now.Add(maxFailureDelay)
-	}
-	if m.Inc != before.Inc { // the old process's links may have hung because its machine lost power
-		rec.stalled = false
+	if m.Status == StatusFailed && r.local(now).DelaysFailures() && !rec.restarted() {
+		rec.suspectUntil = now.Add(liveness.MaxFailureDelay)
 	}
 	if m.Status != StatusAlive || m.Inc != before.Inc || before.Status != StatusAlive {
-		rec.fails, rec.suspect = 0, false
+		rec.fails, rec.unlinked = 0, false
 		rec.linklessSince, rec.full = time.Time{}, false
 		if m.Status == StatusAlive && rec.link == nil && r.wants(m.Name) {
 			rec.linklessSince = now

@@ -109,12 +109,13 @@ func (r *roster) linkUp(now time.Time, peer hello, dialed bool) {
 		r.active.stale = true
 	}
 	rec.link = &linkState{peer: peer, dialed: dialed, since: now, wanted: true, live: true}
-	rec.linkedAddr = peer.addr
-	if peer.inc > rec.member.Inc { // the old process has ended, so no refutation will come
+	rec.path.LinkedAddr = peer.addr
+	rec.path.SetProcess(rec.inc())
+	if rec.restarted() { // the old process has ended, so no refutation will come
 		rec.suspectUntil = time.Time{}
 	}
 	rec.linklessSince = time.Time{}
-	rec.suspect, rec.full, rec.fails = false, false, 0
+	rec.unlinked, rec.full, rec.fails = false, false, 0
 	if rec.member.Status != StatusFailed || rec.joins == 0 { // a flapping link must not reset the join backoff
 		rec.nextJoin, rec.joins = r.firstJoin(now, rec), 0
 	}
@@ -142,6 +143,7 @@ func (r *roster) linkDown(now time.Time, name string) {
 		return
 	}
 	rec.link = nil
+	rec.path.SetProcess(rec.inc())
 	r.links--
 	if r.isGateway(name) { // look for a replacement now, not after the backoff
 		r.search.next, r.search.interval = now, 0

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
 )
 
 // dialed records the result of a dial to the named member, and schedules a retry if the
@@ -34,8 +36,8 @@ func (r *roster) dialRefused(start time.Time, name string) {
 		return
 	}
 	rec.dialing, rec.full = false, true
-	if rec.suspect {
-		rec.suspect = false
+	if rec.unlinked {
+		rec.unlinked = false
 		r.queueEvent(rec)
 	}
 	rec.nextDial = start.Add(r.jitter(fullRetryInterval))
@@ -116,7 +118,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		return nil
 	}
 	var acts []action
-	r.overloaded = r.health.overloaded(now)
+	local := r.local(now)
 	for _, s := range r.seeds {
 		if !s.dialing && !now.Before(s.next) {
 			if r.seedSatisfied(now, s) {
@@ -139,7 +141,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		if rec.orphan() {
 			r.tickOrphan(now, rec)
 		}
-		if !rec.suspectUntil.IsZero() && (!r.distrustsFailures(now) || !now.Before(rec.suspectUntil)) {
+		if !rec.suspectUntil.IsZero() && (!local.DelaysFailures() || !now.Before(rec.suspectUntil)) {
 			rec.suspectUntil = time.Time{}
 			r.queueEvent(rec)
 		}
@@ -194,7 +196,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		rec.dialing = true
 		acts = append(acts, action{kind: kind, name: m.Name, addr: m.Addr})
 	}
-	r.alive, r.failed = alive, failed
+	r.alive, r.failed, r.monitor.Members = alive, failed, alive+1
 	r.pullLimiter.SetLimitAt(now, rate.Limit(min(maxPulls, maxPulledMembers/float64(1+alive))/joinBackoff.Seconds()))
 	if a, ok := r.tickSearch(now); ok {
 		acts = append(acts, a)
@@ -216,7 +218,6 @@ func (r *roster) tick(now time.Time, budget int) []action {
 // tickLink appends any action that is due for a linked peer to the list acts.
 func (r *roster) tickLink(now time.Time, rec *record, acts []action) []action {
 	l := rec.link
-	rec.stalled = rec.stalled && now.Sub(l.since) < stallRecovery
 	since := r.unwantedSince(now, rec)
 	switch {
 	case l.peer.inc < rec.member.Inc:
@@ -224,7 +225,7 @@ func (r *roster) tickLink(now time.Time, rec *record, acts []action) []action {
 	case !since.IsZero() && now.Sub(since) >= r.surplusDelay(now):
 		acts = append(acts, action{kind: actSurplus, name: rec.member.Name})
 	case !rec.suspectUntil.IsZero():
-	case r.overloaded && r.alive > 0 && rec.member.Status == StatusUnknown: // while overloaded, wait for gossip to report the member, or join it later
+	case rec.member.Status == StatusUnknown && r.alive > 0 && r.local(now).PostponesJoins():
 	case (!rec.left() || l.peer.inc > rec.bye) && r.needsJoin(rec) && !now.Before(rec.nextJoin) && r.pullLimiter.AllowN(now, 1):
 		limit := maxJoinBackoff
 		if rec.member.Status == StatusFailed && l.peer.inc == rec.member.Inc {
@@ -251,8 +252,8 @@ func (r *roster) tickLink(now time.Time, rec *record, acts []action) []action {
 func (r *roster) tickLinkless(now time.Time, rec *record, belowLimit bool) bool {
 	if !r.wants(rec.member.Name) || !belowLimit {
 		rec.linklessSince = time.Time{}
-		if rec.suspect {
-			rec.suspect = false
+		if rec.unlinked {
+			rec.unlinked = false
 			r.queueEvent(rec)
 		}
 		return false
@@ -261,16 +262,23 @@ func (r *roster) tickLinkless(now time.Time, rec *record, belowLimit bool) bool 
 		rec.linklessSince = now
 		rec.nextDial = r.firstDial(now, rec.member.Name)
 	}
-	if r.overloaded {
+	if r.local(now).DistrustsDials() {
 		rec.linklessSince = now
 	}
-	// Wait for a dial to fail, because a handshake with a distant member can outlast
-	// suspectAfter.
-	if !rec.suspect && !rec.full && rec.fails > 0 && now.Sub(rec.linklessSince) >= suspectAfter {
-		rec.suspect = true
+	if !rec.unlinked && !rec.full && liveness.SuspectsUnlinked(now.Sub(rec.linklessSince), rec.fails) {
+		rec.unlinked = true
 		r.queueEvent(rec)
 	}
 	return true
+}
+
+// failedDials returns the number of consecutive failed dials of the named member, if a wanted
+// link to it is missing.
+func (r *roster) failedDials(name string) int {
+	if rec := r.records[name]; rec != nil && rec.link == nil && r.wants(name) {
+		return rec.fails
+	}
+	return 0
 }
 
 // needsJoin reports whether a push/pull with rec's linked peer is needed, because serf

@@ -1,6 +1,10 @@
 package mesh
 
-import "time"
+import (
+	"time"
+
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
+)
 
 // This file derives the member states and events that the roster reports to its callers.
 
@@ -8,38 +12,41 @@ import "time"
 // to a newer process than the one that serf knows, view reports the newer process
 // immediately. serf catches up once it has declared the old process dead.
 func (r *roster) view(rec *record) Member {
-	m := rec.member
-	if l := rec.link; l != nil && m.Status != StatusUnknown && m.Status != StatusReaped && l.peer.inc > m.Inc {
-		m.Inc, m.Addr, m.Level, m.Status = l.peer.inc, l.peer.addr, l.peer.level, StatusAlive
-	}
-	switch {
-	case rec.left() && m.Inc == rec.member.Inc:
-		m.Status = StatusLeft
-	case m.Status == StatusAlive && rec.suspect, m.Status == StatusFailed && (rec.hasLiveLink() || !rec.suspectUntil.IsZero()):
-		m.Status = StatusSuspect
+	m, v := rec.member, liveness.Judge(rec.evidence())
+	m.Status, m.reason = Status(v.Status), v.Reason
+	if v.Reason == liveness.Restarted {
+		m.Inc, m.Addr, m.Level = rec.link.peer.inc, rec.link.peer.addr, rec.link.peer.level
 	}
 	return m
 }
 
-// left reports whether the member counts as having left, regardless of serf's status.
-// That is the case if the member's current process announced its leave on a link, or if
-// the member has failed and an operator removed it.
-func (rec *record) left() bool {
-	switch rec.member.Status {
-	case StatusUnknown, StatusReaped:
-		return false
-	case StatusFailed:
-		if rec.forceRemoved && rec.removedInc == rec.member.Inc && !rec.hasLiveLink() {
-			return true
-		}
+// evidence returns what this node knows about the member's liveness.
+func (rec *record) evidence() liveness.Evidence {
+	m := &rec.member
+	return liveness.Evidence{
+		SWIM:       liveness.Status(m.Status),
+		Restarted:  rec.restarted(),
+		SaidBye:    rec.bye != 0 && rec.bye == m.Inc,
+		Removed:    rec.forceRemoved && rec.removedInc == m.Inc,
+		LinkActive: rec.link != nil && rec.link.live,
+		Unlinked:   rec.unlinked,
+		Delayed:    !rec.suspectUntil.IsZero(),
 	}
-	return rec.bye != 0 && rec.bye == rec.member.Inc
 }
 
-// hasLiveLink reports whether the peer has a link that still carries traffic. SWIM may
-// declare such a peer failed, because UDP is blocked or most other members cannot reach
-// the peer. This node then reports the peer as suspect instead.
-func (rec *record) hasLiveLink() bool { return rec.link != nil && rec.link.live }
+// restarted reports whether the member's link leads to a newer process than serf knows.
+func (rec *record) restarted() bool { return rec.link != nil && rec.link.peer.inc > rec.member.Inc }
+
+// inc returns the member's newest known process.
+func (rec *record) inc() uint64 {
+	if rec.restarted() {
+		return rec.link.peer.inc
+	}
+	return rec.member.Inc
+}
+
+// left reports whether the process that serf knows has left, regardless of serf's status.
+func (rec *record) left() bool { return rec.evidence().Gone() }
 
 // checkLinkLiveness decides whether a member's link still shows that the member is
 // alive, although SWIM reports it as failed. The argument at is when the link last
@@ -128,7 +135,7 @@ func (r *roster) forget(rec *record) {
 func (r *roster) members() []Member {
 	ms := make([]Member, 0, len(r.order)+1)
 	for _, rec := range r.order {
-		if v := r.view(rec); v.Status != StatusUnknown && v.Status != StatusReaped {
+		if v := r.view(rec); v.Status.listed() {
 			ms = append(ms, v)
 		}
 	}
@@ -147,7 +154,7 @@ func (r *roster) level(members ...string) int {
 	active := r.activeRecords()
 	level := min(r.self.level, r.active.dormantLevel)
 	for _, rec := range active {
-		if v := r.view(rec); v.Inc != 0 && v.Status != StatusLeft && v.Status != StatusReaped && v.Status != StatusUnknown {
+		if v := r.view(rec); v.Inc != 0 && v.Status.listed() && v.Status != StatusLeft {
 			level = min(level, v.Level)
 		}
 		if rec.link != nil {

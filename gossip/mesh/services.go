@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/nowait"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // A service is a type of connection, other than a link, that peers open on the mesh
@@ -136,7 +137,7 @@ func (m *Mesh) acceptService(ctx context.Context, p *service, conn net.Conn, pee
 		code = refusedForeign
 	}
 	text := ""
-	if conflictAddr := m.conflictingAddr(peer); conflictAddr != "" && (code == accepted || code == refusedSuperseded && peer.level > 0) {
+	if conflictAddr := m.conflictingAddr(peer); conflictAddr != "" && (code == accepted || code == refusedSuperseded && peer.level >= protocol.ClusterIDs) {
 		code, text = refusedTaken, conflictAddr
 	}
 	if code == accepted && p.open >= p.limit {

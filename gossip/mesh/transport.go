@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -13,8 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/hashicorp/memberlist"
-
+	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/trust/vault"
@@ -28,7 +26,7 @@ const (
 )
 
 // transport multiplexes the mesh port. It reads the first byte of each packet or stream
-// to decide whether to pass it to memberlist or to one of this package's handlers, such
+// to decide whether to pass it to package swim or to one of this package's handlers, such
 // as onLink.
 type transport struct {
 	network     Network
@@ -42,27 +40,13 @@ type transport struct {
 	// onLink handles a mesh stream, in the stream's own goroutine, after the magic byte
 	// has been read. It must call the function known once it has read the hello.
 	onLink       func(conn net.Conn, known func())
-	packets      chan *memberlist.Packet
-	streams      chan net.Conn
 	unidentified *connLimiter // limits inbound streams whose protocol is not yet known
-	overloaded   atomic.Bool  // this node is short of CPU time; see localHealth
-	pushPulls    pushPullGate
-	lastSeen     lastSeen
-	dedup        *dedupFilter
-	canProxyAck  func(name, addr string) bool // reports whether this node may ack a ping on a member's behalf; nil means never
-	isLost       func(name string) bool       // see roster.isLost; nil means never
+	swim         *swim.Agent
 
-	deaths         deathFilter
-	onIndirectPing func(packet []byte) // called for each indirect ping that this node requests; must not retain the packet
-	onUpdates      func(packet []byte) // likewise, for each outgoing packet with membership updates
-
+	router        router
 	routes        atomic.Pointer[routeTable] // nil if all members are reached directly
-	nextRelay     atomic.Uint32              // round-robin counter for choosing a relay
+	nextRelay     atomic.Uint32              // round-robin counter for choosing a relay or gateway
 	onReverseDial func(token, at uint64)
-	reverseDial   func(ctx context.Context, name string) (net.Conn, error)
-	dialThrough   func(ctx context.Context, g gatewayRoute, to target) (net.Conn, byte, error)
-	lastGateway   sync.Map          // by member name, the name of the gateway that last reached the member
-	onBlocked     func(name string) // called when a direct dial of a member fails
 
 	security            *vault.Vault // nil if traffic is not encrypted
 	permissive          bool
@@ -77,12 +61,19 @@ type transport struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu    sync.Mutex // protects the fields below
-	conns map[*libraryConn]struct{}
+	mu    sync.Mutex             // protects the fields below
 	peers map[*peerConn]struct{} // open TLS connections to authenticated peers
 }
 
-var _ memberlist.NodeAwareTransport = (*serfTransport)(nil)
+// A router opens the streams that take a detour, and records what a transport learns about
+// paths. The Mesh implements it.
+type router interface {
+	reverseDial(ctx context.Context, name string) (net.Conn, error)
+	dialThrough(ctx context.Context, g gatewayRoute, to target) (_ net.Conn, hops byte, err error)
+	noteBlocked(name string)
+	noteGateway(name, gateway string, reached bool)
+	noteDatagram(from net.Addr, at time.Time)
+}
 
 // listen binds TCP and UDP to the same port.
 func listen(n Network, bind string) (net.Listener, net.PacketConn, error) {
@@ -126,8 +117,7 @@ func newTransport(n Network, bind string, count *counters, dialTimeout time.Dura
 	}
 	t := &transport{
 		network: n, count: count, dialTimeout: dialTimeout, tcp: tcp, udp: udp,
-		packets: make(chan *memberlist.Packet, 64), streams: make(chan net.Conn), pushPulls: newPushPullGate(),
-		unidentified: newConnLimiter(maxSniffing, maxSniffing), conns: make(map[*libraryConn]struct{}), dedup: newDedupFilter(),
+		unidentified: newConnLimiter(maxSniffing, maxSniffing),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t, nil
@@ -211,31 +201,16 @@ func (t *transport) dispatch(conn net.Conn, first byte, identified func()) {
 	switch {
 	case first == magicByte:
 		t.onLink(conn, identified)
-	case isMemberlist(first):
+	case swim.IsTraffic(first):
 		identified()
-		if first == pushPullMessage {
-			var admitted bool
-			if conn, admitted = t.pushPulls.admit(t.ctx, conn); !admitted {
-				t.count.inc(&t.count.StreamsOverLimit)
-				conn.Close()
-				return
-			}
-		}
-		c := t.track(conn, []byte{first})
-		select {
-		case t.streams <- c:
-		case <-t.ctx.Done():
-			c.Close()
+		if !t.swim.HandleStream(t.ctx, conn, first) {
+			t.count.inc(&t.count.StreamsOverLimit)
 		}
 	default:
 		t.count.inc(&t.count.StreamsUnknown)
 		conn.Close()
 	}
 }
-
-// isMemberlist reports whether b can be the first byte of memberlist traffic: a message
-// type, an encryption version or the label marker.
-func isMemberlist(b byte) bool { return b <= 13 || b == 244 }
 
 func (t *transport) readPackets() {
 	buf := make([]byte, udpBuffer)
@@ -256,94 +231,22 @@ func (t *transport) readPackets() {
 				continue
 			}
 		}
-		if len(b) > 0 && isMemberlist(b[0]) {
-			t.lastSeen.note(from, at)
+		if len(b) > 0 && swim.IsTraffic(b[0]) {
+			t.swim.HandlePacket(b, from, at)
+			t.router.noteDatagram(from, at)
+		} else {
+			t.handleOwnPacket(b)
 		}
-		t.handlePacket(b, from, at)
 	}
-}
-
-// WriteTo implements memberlist.Transport.
-func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
-	return t.WriteToAddress(b, memberlist.Address{Addr: addr})
-}
-
-// PacketCh implements memberlist.Transport.
-func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
-
-// StreamCh implements memberlist.Transport.
-func (t *transport) StreamCh() <-chan net.Conn { return t.streams }
-
-// DialTimeout implements memberlist.Transport.
-func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
-	return t.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
-}
-
-// DialAddressTimeout implements memberlist.NodeAwareTransport.
-func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	to := anyRoute(a.Name)
-	ctx, cancel := context.WithTimeout(t.ctx, min(timeout, t.dialTimeoutTo(to)))
-	defer cancel()
-	conn, err := t.dial(ctx, a.Addr, to)
-	if err != nil {
-		return nil, err
-	}
-	return t.track(conn, nil), nil
 }
 
 // Shutdown closes all sockets and waits for the transport's goroutines to exit.
 func (t *transport) Shutdown() error {
+	t.mu.Lock() // see handleReverseConn
 	t.cancel()
+	t.mu.Unlock()
 	t.tcp.Close()
 	t.udp.Close()
-	t.closeLibraryConns()
 	t.wg.Wait()
 	return nil
-}
-
-// closeLibraryConns closes the streams that memberlist owns.
-func (t *transport) closeLibraryConns() {
-	t.mu.Lock()
-	conns := make([]*libraryConn, 0, len(t.conns))
-	for c := range t.conns {
-		conns = append(conns, c)
-	}
-	t.mu.Unlock()
-	for _, c := range conns { // this unblocks memberlist's goroutines that use them
-		c.Close()
-	}
-}
-
-// libraryConn is a stream that memberlist owns.
-type libraryConn struct {
-	net.Conn
-	t     *transport
-	first []byte // bytes consumed by protocol detection, which Read returns first
-}
-
-func (t *transport) track(conn net.Conn, first []byte) *libraryConn {
-	c := &libraryConn{Conn: conn, t: t, first: bytes.Clone(first)}
-	t.mu.Lock()
-	t.conns[c] = struct{}{}
-	t.mu.Unlock()
-	if t.ctx.Err() != nil { // Shutdown may already have closed the tracked connections
-		c.Close()
-	}
-	return c
-}
-
-func (c *libraryConn) Read(b []byte) (int, error) {
-	if len(c.first) > 0 {
-		n := copy(b, c.first)
-		c.first = c.first[n:]
-		return n, nil
-	}
-	return c.Conn.Read(b)
-}
-
-func (c *libraryConn) Close() error {
-	c.t.mu.Lock()
-	delete(c.t.conns, c)
-	c.t.mu.Unlock()
-	return c.Conn.Close()
 }

@@ -28,26 +28,13 @@ func (m *Mesh) Want(names []string) {
 	}
 }
 
-// Unreliable returns the sorted names of the wanted members that SWIM reports as alive, but
-// to which this node has no working link: dials fail, or connections hang.
-func (m *Mesh) Unreliable() (names []string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, rec := range m.roster.activeRecords() {
-		if rec.member.Status == StatusAlive && (rec.suspect || rec.stalled) && m.roster.wants(rec.member.Name) {
-			names = append(names, rec.member.Name)
-		}
-	}
-	return names
-}
-
 // updateWanted records on every link whether this node wants that link, and whether it
 // follows a stall. m.mu must be held.
 func (m *Mesh) updateWanted() {
 	for name, l := range m.byName {
 		rec := m.roster.records[name]
 		l.setWanted(m.roster.needsLink(rec))
-		l.afterStall.Store(rec.stalled)
+		l.afterStall.Store(rec.path.Stalled())
 	}
 }
 
@@ -102,7 +89,7 @@ func (r *roster) unwantedSince(now time.Time, rec *record) time.Time {
 // surplusDelay returns how long to keep a link that neither side wants. In a mass start, the
 // links of nodes that have already joined would otherwise take all of a seed's CPU time.
 func (r *roster) surplusDelay(now time.Time) time.Duration {
-	if r.links > 2*overlay.MaxComplete && r.shedsLoad(now) {
+	if r.links > 2*overlay.MaxComplete && r.local(now).ShedsLoad() {
 		return r.timing.LinkSurplus / 10
 	}
 	return r.timing.LinkSurplus

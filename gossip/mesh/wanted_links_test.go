@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
 )
 
 // peers returns the sorted names of the node's linked peers.
@@ -39,7 +41,7 @@ func TestWantedLinks(t *testing.T) {
 			t.Error("LinksSurplus was not incremented on either side")
 		}
 		// Wait longer than it takes to become suspect.
-		time.Sleep(suspectAfter + 5*controlTick)
+		time.Sleep(liveness.SuspectAfter + 5*controlTick)
 		for _, n := range []*node{a, b} {
 			for _, m := range n.Members() {
 				if m.Status != StatusAlive {
@@ -71,7 +73,7 @@ func TestMaxLinks(t *testing.T) {
 		if got := a.peers(); len(got) != 2 || slices.Contains(got, "e") {
 			t.Errorf("links to %v", got)
 		}
-		time.Sleep(suspectAfter + 5*controlTick)
+		time.Sleep(liveness.SuspectAfter + 5*controlTick)
 		for _, n := range []*node{a, e} {
 			for _, m := range n.Members() {
 				if m.Status != StatusAlive {

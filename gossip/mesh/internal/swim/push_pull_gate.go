@@ -1,4 +1,4 @@
-package mesh
+package swim
 
 import (
 	"context"
@@ -8,9 +8,8 @@ import (
 )
 
 const (
-	pushPullMessage = 6 // memberlist's message type, the first byte of such a stream
-
-	maxServedPushPulls  = 4
+	// MaxServedPushPulls is the number of inbound push/pulls that an Agent serves at once.
+	MaxServedPushPulls  = 4
 	maxWaitingPushPulls = 256
 	// pushPullWait is half of the time after which the initiator gives up.
 	pushPullWait = 2500 * time.Millisecond
@@ -29,7 +28,7 @@ type pushPullGate struct {
 }
 
 func newPushPullGate() pushPullGate {
-	return pushPullGate{served: make(chan struct{}, maxServedPushPulls), waiting: make(chan struct{}, maxWaitingPushPulls)}
+	return pushPullGate{served: make(chan struct{}, MaxServedPushPulls), waiting: make(chan struct{}, maxWaitingPushPulls)}
 }
 
 // admit waits for the turn of the push/pull on conn, and returns a connection whose Close

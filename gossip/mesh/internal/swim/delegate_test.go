@@ -1,4 +1,4 @@
-package mesh
+package swim
 
 import (
 	"errors"
@@ -25,9 +25,8 @@ func (d *fakeAliveDelegate) NotifyAlive(*memberlist.Node) error {
 // the delegate again.
 func TestAliveCacheSkipsAcceptedMembers(t *testing.T) {
 	delegate := &fakeAliveDelegate{refuse: errors.New("refused")}
-	var state atomic.Pointer[clusterState]
-	state.Store(&clusterState{})
-	cache := newAliveCache(delegate, &state)
+	var admissions atomic.Uint64
+	cache := newAliveCache(delegate, &admissions)
 	member := func(host byte, port uint16, tags string) *memberlist.Node {
 		return &memberlist.Node{Name: "a", Addr: net.IPv4(10, 0, 0, host), Port: port, Meta: []byte(tags)}
 	}
@@ -46,7 +45,7 @@ func TestAliveCacheSkipsAcceptedMembers(t *testing.T) {
 		{"the former tags", nil, first, true},
 		{"another port", nil, member(1, 2, "tags"), true},
 		{"another host", nil, member(2, 2, "tags"), true},
-		{"another cluster", func() { state.Store(&clusterState{hadPeers: true}) }, member(2, 2, "tags"), true},
+		{"another cluster", func() { admissions.Add(1) }, member(2, 2, "tags"), true},
 		{"again", nil, member(2, 2, "tags"), false},
 	} {
 		if c.before != nil {

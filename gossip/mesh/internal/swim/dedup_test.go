@@ -1,4 +1,4 @@
-package mesh
+package swim
 
 import (
 	"bytes"
@@ -14,7 +14,7 @@ import (
 func packetOf(withCRC bool, messages ...string) []byte {
 	b := []byte(messages[0])
 	if len(messages) > 1 {
-		b = []byte{compoundMessage, byte(len(messages))}
+		b = []byte{compoundType, byte(len(messages))}
 		for _, m := range messages {
 			b = binary.BigEndian.AppendUint16(b, uint16(len(m)))
 		}
@@ -23,7 +23,7 @@ func packetOf(withCRC bool, messages ...string) []byte {
 		}
 	}
 	if withCRC {
-		b = append(binary.BigEndian.AppendUint32([]byte{crcMessage}, crc32.ChecksumIEEE(b)), b...)
+		b = append(binary.BigEndian.AppendUint32([]byte{crcType}, crc32.ChecksumIEEE(b)), b...)
 	}
 	return b
 }
@@ -61,7 +61,7 @@ func TestDedupFilter(t *testing.T) {
 	// Corrupt packets pass unchanged, so that memberlist reports them.
 	damaged := packetOf(true, ping, alive)
 	damaged[len(damaged)-len(alive)-1]++ // corrupt the ping
-	for _, b := range [][]byte{damaged, {compoundMessage}, {compoundMessage, 9, 0}, {compoundMessage, 1, 0, 9, 4}, {compoundMessage, 1, 0, 0}} {
+	for _, b := range [][]byte{damaged, {compoundType}, {compoundType, 9, 0}, {compoundType, 1, 0, 9, 4}, {compoundType, 1, 0, 0}} {
 		if got := s.filter(b, now); !bytes.Equal(got, b) {
 			t.Errorf("damaged: got %q, want %q", got, b)
 		}
@@ -77,20 +77,16 @@ func TestDedupFilter(t *testing.T) {
 // An update that was dropped because the queue was full is not treated as a duplicate
 // when it arrives again.
 func TestDroppedUpdateIsNotDeduplicated(t *testing.T) {
-	var count counters
-	tr, err := newTransport(systemNetwork{}, "127.0.0.1:0", &count, time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer tr.Shutdown()
-	for range cap(tr.packets) {
-		tr.packets <- nil
+	a := newTestAgent(&fakeHost{})
+	for range cap(a.packets) {
+		a.packets <- nil
 	}
 	update := packetOf(true, "\x04alive")
-	tr.handlePacket(update, &net.UDPAddr{}, epoch)
-	<-tr.packets
-	if tr.handlePacket(update, &net.UDPAddr{}, epoch); len(tr.packets) != cap(tr.packets) || count.stats().PacketsDropped != 1 {
-		t.Errorf("%d of %d packets, %d dropped", len(tr.packets), cap(tr.packets), count.stats().PacketsDropped)
+	a.HandlePacket(update, &net.UDPAddr{}, epoch)
+	<-a.packets
+	a.HandlePacket(update, &net.UDPAddr{}, epoch)
+	if dropped := a.Count.PacketsDropped.Load(); len(a.packets) != cap(a.packets) || dropped != 1 {
+		t.Errorf("%d of %d packets, %d dropped", len(a.packets), cap(a.packets), dropped)
 	}
 }
 
@@ -98,15 +94,15 @@ func TestDroppedUpdateIsNotDeduplicated(t *testing.T) {
 // lets no more through than the first.
 func FuzzPacket(f *testing.F) {
 	f.Add(packetOf(true, "\x00ping", "\x04alive", "\x03suspect"))
-	f.Add(memberlistMessage(indirectPingMessage, indirectPing{SeqNo: 7, Target: []byte{10, 0, 0, 1}, Port: 7950, Node: "a"}))
+	f.Add(encode(indirectPingType, indirectPing{SeqNo: 7, Target: []byte{10, 0, 0, 1}, Port: 7950, Node: "a"}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) == 0 {
 			return
 		}
-		var count counters
-		tr := &transport{count: &count, canProxyAck: func(string, string) bool { return true }}
-		if ack, p := tr.proxyAck(b); ack != nil && firstMessage(b)[0] != indirectPingMessage {
-			t.Errorf("sent a proxy ack for %+v", p)
+		host := &fakeHost{vouches: func(Address) bool { return true }}
+		newTestAgent(host).HandleLinkPacket(b, &net.UDPAddr{})
+		if len(host.sent) > 0 && firstMessage(b)[0] != indirectPingType {
+			t.Errorf("sent the ack %+v", host.sent)
 		}
 		s := newDedupFilter()
 		left := s.filter(b, epoch)

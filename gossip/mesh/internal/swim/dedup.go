@@ -1,10 +1,7 @@
-package mesh
+package swim
 
 import (
-	"encoding/binary"
-	"hash/crc32"
 	"hash/maphash"
-	"slices"
 	"sync"
 	"time"
 )
@@ -54,46 +51,25 @@ func (s *dedupFilter) checkAndAdd(message []byte, now time.Time) bool {
 // filter returns memberlist packet b without the updates that were received recently,
 // or nil if nothing remains. It does not retain b.
 func (s *dedupFilter) filter(b []byte, now time.Time) []byte {
-	inner := b
-	if len(b) > 5 && b[0] == crcMessage {
-		inner = b[5:]
-	}
-	if isUpdate(inner[0]) {
-		if s.checkAndAdd(inner, now) {
+	if !hasPiggyback(b) {
+		if message := withoutCRC(b); isUpdate(message[0]) && s.checkAndAdd(message, now) {
 			return nil
 		}
 		return b
 	}
-	if inner[0] != compoundMessage || len(inner) < 2 || len(inner) < 2+2*int(inner[1]) {
-		return b
-	}
-	lengths, rest := inner[2:2+2*int(inner[1])], inner[2+2*int(inner[1]):]
-	var heads, parts []byte // lengths and bodies of the messages that are kept; nil until a message is dropped
-	for i := 0; i < len(lengths); i += 2 {
-		n := int(binary.BigEndian.Uint16(lengths[i:]))
-		if n == 0 || n > len(rest) {
-			return b // malformed: let memberlist report it
+	kept, dropped := make([][]byte, 0, 32), false
+	wellFormed := eachMessage(b, func(message []byte) {
+		if isUpdate(message[0]) && s.checkAndAdd(message, now) {
+			dropped = true
+		} else {
+			kept = append(kept, message)
 		}
-		part := rest[:n]
-		switch duplicate := isUpdate(part[0]) && s.checkAndAdd(part, now); {
-		case duplicate && heads == nil:
-			heads = append(make([]byte, 0, len(lengths)), lengths[:i]...)
-			parts = slices.Clone(inner[2+len(lengths) : len(inner)-len(rest)])
-		case !duplicate && heads != nil:
-			heads, parts = append(heads, lengths[i:i+2]...), append(parts, part...)
-		}
-		rest = rest[n:]
-	}
+	})
 	switch {
-	case heads == nil, len(b) > len(inner) && crc32.ChecksumIEEE(inner) != binary.BigEndian.Uint32(b[1:]):
+	case !dropped, !wellFormed, isCorrupt(b): // memberlist reports a damaged packet
 		return b
-	case len(heads) == 0:
+	case len(kept) == 0:
 		return nil
 	}
-	return slices.Concat([]byte{compoundMessage, byte(len(heads) / 2)}, heads, parts)
-}
-
-// isUpdate reports whether a memberlist message type is one that members rebroadcast.
-func isUpdate(kind byte) bool {
-	return kind == suspectMessageType || kind == aliveMessageType || kind == deadMessageType || kind == userMessageType
+	return compound(kept)
 }

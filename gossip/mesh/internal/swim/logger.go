@@ -1,4 +1,4 @@
-package mesh
+package swim
 
 import (
 	"bytes"
@@ -21,14 +21,13 @@ const (
 
 // libraryLog is an io.Writer that forwards the log output of serf and memberlist to
 // slog. Their lines start with a level in brackets. Routine events, such as an
-// unanswered ping or a refuted suspicion, are demoted to Debug, because this package
+// unanswered ping or a refuted suspicion, are demoted to Debug, because the Host
 // logs membership changes itself.
 type libraryLog struct {
-	log         *slog.Logger
-	pings       *pingTracker // notified of pings answered only over TCP; may be nil
-	quiet       atomic.Bool  // set during shutdown to demote all lines to Debug
-	count       *counters
-	logCounters []logCounter
+	log          *slog.Logger
+	count        *Counters
+	ackedOverTCP func(name string)
+	quiet        atomic.Bool // set during shutdown to demote all lines to Debug
 
 	mu      sync.Mutex // protects the fields below
 	second  int64
@@ -48,21 +47,12 @@ var routine = [...]string{
 	"serf: Failed to re-join any previously known node", tcpOnly,
 }
 
-// tcpOnly is the prefix of the line that memberlist logs when a ping is answered over
-// TCP but not UDP. The member's name follows it. See [Mesh.WithoutUDP].
-const tcpOnly = "memberlist: Was able to connect to "
-
-// A logCounter counts the log lines that have a given prefix. memberlist exposes these
-// events in no other way.
-type logCounter struct {
-	prefix string
-	count  *int64 // points to a field of libraryLog.count
-}
-
+// memberlist exposes these events only as log lines, which start as follows.
 const (
-	queueFull  = "memberlist: handler queue full" // a message was dropped
-	suspicion  = "memberlist: Suspect "           // a member did not answer this node's ping
-	refutation = "memberlist: Refuting a "        // this node refuted a report that it is suspect or dead
+	tcpOnly    = "memberlist: Was able to connect to " // the member whose name follows answered a ping over TCP but not UDP
+	queueFull  = "memberlist: handler queue full"      // a message was dropped
+	suspicion  = "memberlist: Suspect "                // a member did not answer this node's ping
+	refutation = "memberlist: Refuting a "             // this node refuted a report that it is suspect or dead
 )
 
 func (l *libraryLog) Write(line []byte) (int, error) {
@@ -79,15 +69,7 @@ func (l *libraryLog) Write(line []byte) (int, error) {
 			level = slog.LevelDebug
 		}
 	}
-	if rest, ok := strings.CutPrefix(msg, tcpOnly); ok && l.pings != nil {
-		name, _, _ := strings.Cut(rest, " ")
-		l.pings.byTCP(name, time.Now())
-	}
-	for _, t := range l.logCounters {
-		if strings.HasPrefix(msg, t.prefix) {
-			l.count.inc(t.count)
-		}
-	}
+	l.observe(msg)
 	var suppressed int
 	if level > slog.LevelDebug {
 		admitted := false
@@ -109,6 +91,21 @@ func (l *libraryLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
+// observe handles the event that a log message reports, if any.
+func (l *libraryLog) observe(msg string) {
+	switch {
+	case strings.HasPrefix(msg, tcpOnly):
+		name, _, _ := strings.Cut(msg[len(tcpOnly):], " ")
+		l.ackedOverTCP(name)
+	case strings.HasPrefix(msg, queueFull):
+		l.count.MessagesDropped.Add(1)
+	case strings.HasPrefix(msg, suspicion):
+		l.count.Suspicions.Add(1)
+	case strings.HasPrefix(msg, refutation):
+		l.count.Refutations.Add(1)
+	}
+}
+
 // admit reports whether to log a warning, and how many similar warnings were suppressed
 // since the last one.
 func (l *libraryLog) admit(now time.Time, msg string) (suppressed int, ok bool) {
@@ -122,7 +119,7 @@ func (l *libraryLog) admit(now time.Time, msg string) (suppressed int, ok bool) 
 		ok = l.logged <= maxWarnings
 	}
 	if !ok {
-		l.count.inc(&l.count.WarningsDropped)
+		l.count.WarningsDropped.Add(1)
 	}
 	return suppressed, ok
 }

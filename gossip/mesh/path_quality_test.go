@@ -1,0 +1,73 @@
+package mesh
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
+	"github.com/meshkv/meshkv/gossip/overlay"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
+)
+
+// However long an overload lasts, the connections that hang meanwhile do not count against peers.
+func TestNoStallsWhileSheddingLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &Mesh{roster: largeRoster(overlay.MaxComplete + 1)}
+		m.roster.setWant([]string{"n1"})
+		for range 2 * liveness.MaxOverloadPeriod / time.Second {
+			now := time.Now()
+			m.roster.monitor.TimerFired(now.Add(-liveness.LateThreshold), now)
+			m.roster.tick(now, 0)
+			m.noteStall("n1", 1)
+			time.Sleep(time.Second)
+		}
+		expect(t, "stalling", m.Stalling(), nil)
+		expect(t, "unreliable", m.Unreliable(), nil)
+	})
+}
+
+// Links hang when a machine loses power, which says nothing about its next process.
+func TestRestartClearsStall(t *testing.T) {
+	m := &Mesh{roster: testRoster("m", 5)}
+	m.roster.updateMember(epoch, member("a", 1, StatusAlive))
+	m.noteStall("a", 1)
+	expect(t, "unreliable after the stall", m.Unreliable(), []string{"a"})
+	m.roster.updateMember(epoch, member("a", 2, StatusAlive))
+	expect(t, "unreliable after the restart", m.Unreliable(), nil)
+}
+
+// Blocked UDP is detected from memberlist's log, its only signal. A member counts as
+// reachable over UDP if an indirect ping succeeds.
+func TestBlockedUDPIsNoticed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		a, _, _ := c.startTrio(nil)
+		c.net.Block(testnet.Route{To: "b", Traffic: testnet.Packets})
+		a.until("b is without UDP", waitTimeout, func() bool { return slices.Equal(a.WithoutUDP(), []string{"b"}) })
+		c.net.Heal()
+		a.until("b has UDP again", waitTimeout, func() bool { return len(a.WithoutUDP()) == 0 })
+	})
+}
+
+// If a node advertises an unreachable address, dial-backs reveal that to both the node
+// and its peers.
+func TestDialBackDetectsWrongAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		nodes := c.form(3, nil)
+		wrong := c.startAt(3, incNow(3), meshPort, func(cfg *Config) { cfg.Advertise = "10.9.9.9:7950" }, nodes[0].Addr())
+		wrong.until("NotReachedBy lists the seed", 20*time.Second, func() bool {
+			return slices.Contains(wrong.NotReachedBy(), nameOf(0))
+		})
+		nodes[0].until("Silent lists the node", paths.GracePeriod, func() bool { return slices.Equal(nodes[0].Silent(), []string{nameOf(3)}) })
+		for _, n := range nodes {
+			if lost := n.NotReachedBy(); len(lost) > 0 {
+				t.Errorf("%s advertises its own address, and %v did not reach it", n.self.name, lost)
+			}
+		}
+	})
+}
