@@ -125,6 +125,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 	})
 	n.env.Inquire = n.replicas.Inquire
 	n.incarnations.Attach(incarnation.Deps{Env: n.env, Replicas: n.replicas, Directory: n.directory, Links: n.links, Mesh: n.mesh})
+	n.upgraded = n.loadUpgradeMark()
 	n.history = n.newHistory()
 	n.handoff = incarnation.NewHandoff(incarnation.HandoffConfig{
 		Name:         cfg.Name,

@@ -19,7 +19,7 @@ func (n *Node) newHistory() *history.Keeper {
 		Registry:  n.registry,
 		Directory: n.directory,
 		Forwarder: n.forward,
-		Level:     n.directory.ClusterLevel,
+		Level:     n.upgraded.Level,
 		Now:       n.cfg.now,
 		Logger:    n.log,
 	}

@@ -104,7 +104,7 @@ func (n *Node) ChangeSettings(ctx context.Context, name string, change client.Se
 		return s, err
 	}
 	// Erasing must always be possible. Older versions skip a setting that they do not know.
-	if change.History != nil && !system.ErasesHistory(&change) && n.directory.Level() < protocol.History {
+	if change.History != nil && !system.ErasesHistory(&change) && n.upgraded.Level() < protocol.History {
 		return s, fmt.Errorf("set the history of keyspace %s: %w", name, client.ErrNotUpgraded)
 	}
 	return n.replicas.ChangeSettings(ctx, name, &change)

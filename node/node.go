@@ -27,6 +27,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/strongadmin"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
 	"github.com/meshkv/meshkv/node/internal/system"
+	"github.com/meshkv/meshkv/node/internal/upgrade"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -62,6 +63,7 @@ type Node struct {
 	handoff      *incarnation.Handoff
 	watermarks   *replicas.Watermarks
 	history      *history.Keeper
+	upgraded     *upgrade.Mark
 	forward      *forward.Forwarder
 	strong       *strongspace.Manager
 	mirrors      *readreplica.Mirrors

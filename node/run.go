@@ -63,6 +63,7 @@ func (n *Node) startTasks(ctx context.Context, tasks *sync.WaitGroup) {
 		tasks.Go(func() { n.extendClock(ctx, extend) })
 		tasks.Go(func() { n.syncer.Run(ctx) })
 	}
+	tasks.Go(func() { n.upgraded.Run(ctx) })
 	tasks.Go(func() {
 		if err := n.mesh.Run(ctx); err != nil && ctx.Err() == nil {
 			cancel(security.ExplainRevocation(err))

@@ -52,7 +52,7 @@ func (n *Node) openServices() (err error) {
 		Meta:          n.cfg.Meta,
 		Dir:           n.inDir(servicesDir),
 		Cluster:       host,
-		Level:         n.directory.ClusterLevel,
+		Level:         n.upgraded.Level,
 		CheckCapacity: n.capacity.Check,
 		Dial:          dial,
 		Logger:        n.log,

@@ -67,7 +67,7 @@ type Config struct {
 	Meta    map[string]string // of the node; must pass CheckNodeMeta
 	Dir     string            // for the definitions; if empty, they are lost when the node stops
 	Cluster Cluster
-	// Level returns the protocol level that all members support.
+	// Level returns the protocol level whose formats the node may store.
 	Level func() int
 	// CheckCapacity returns an error while the node is too full for new registrations.
 	CheckCapacity func() error

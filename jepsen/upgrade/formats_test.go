@@ -71,6 +71,7 @@ var formats = []format{
 	{name: "origins", files: `origins`, layout: `([0-9a-f]+ \S+\n)*`},
 	{name: "known-members", files: `members\.known`, layout: `(seed \S+\n|member \S+ \S+\n)*`},
 	{name: "seniority", files: `seniority`, layout: `\d+`},
+	{name: "upgraded", files: `upgraded`, layout: `\d+\n`},
 	{name: "services-heartbeat", files: `services/heartbeat`, layout: `[-\d]{10}T[:.\d]{12}Z\n`},
 	{name: "services-down", files: `services/down`, layout: `(\S*\n)+`},
 	{name: "raft-commit", files: `strong/groups/.+/commit`, layout: `(?s).{0,20}`},

@@ -45,8 +45,8 @@ type Config struct {
 	Registry  *system.Registry
 	Directory *peers.Directory
 	Forwarder *forward.Forwarder
-	// Level returns the protocol level that all members support. It is called only once the
-	// member list is known.
+	// Level returns the protocol level whose formats the node may store. It is called only
+	// once the member list is known.
 	Level  func() int
 	Now    func() time.Time
 	Logger *slog.Logger
