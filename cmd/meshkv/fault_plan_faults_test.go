@@ -24,7 +24,7 @@ const (
 	highLatency  = "latency" // 100 ms each way, between a minority and all other machines
 )
 
-// faultKinds returns the names of the faults that the test bed can inject.
+// faultKinds returns the names of the faults that the test bed can inject, apart from starvation.
 func faultKinds() []string {
 	names := []string{killOne, killMinority, killServers, hungDisk, highLatency}
 	for _, k := range cuts.Kinds() {
@@ -38,9 +38,9 @@ func faultKinds() []string {
 // A fault is a step that is, or was, in effect.
 type fault struct {
 	step   operator.Step
-	killed []*managedNode  // the nodes that wait for their restart
-	filter *testnet.Filter // nil unless the fault drops traffic
-	heal   func()          // restarts no node; any goroutine may call it, also repeatedly
+	killed []*managedNode // the nodes that wait for their restart
+	hits   func() int     // how often the fault has dropped or delayed something; nil if it does not count
+	heal   func()         // restarts no node; any goroutine may call it, also repeatedly
 }
 
 // suffer injects a fault for 2 to 14 s. The longest faults outlast failure detection.
@@ -110,7 +110,9 @@ func (r *faultRun) victims(s operator.Step, accept func(*managedNode) bool) (vic
 	switch k, _ := cuts.KindOf(s.Kind); {
 	case s.Kind == killServers:
 		target, candidates, count = r.contact(), r.servers(), len(r.servers())
-	case k.One, s.Kind == killOne, s.Kind == hungDisk:
+	case s.Kind == operator.StarvedAll:
+		count = len(r.nodes)
+	case k.One, slices.Contains([]string{killOne, hungDisk, operator.Starved}, s.Kind):
 		count = 1
 	}
 	for _, n := range slices.Concat([]*managedNode{target}, candidates) {
@@ -137,14 +139,16 @@ func (r *faultRun) inject(s operator.Step, victims []*managedNode, confined bool
 	time.Sleep(2 * nodetest.Latency) // so that requests are in flight
 	f, undo := &fault{step: s}, func() {}
 	switch k, isCut := cuts.KindOf(s.Kind); {
+	case s.Kind == operator.Starved, s.Kind == operator.StarvedAll:
+		f.hits, undo = starve(victims, time.Duration(1+s.Target%4)*500*time.Millisecond)
 	case !slices.Contains(faultKinds(), s.Kind):
-		r.bed.t.Fatalf("unknown fault %q; use one of %v", s.Kind, faultKinds())
+		r.bed.t.Fatalf("unknown fault %q; use one of %v", s.Kind, append(faultKinds(), operator.Starved, operator.StarvedAll))
 	case isCut:
 		others := r.shuffled(s, victims...)
 		if i := slices.Index(others, r.contact(victims...)); i > 0 && k.One { // a single node may reach its seed
 			others[0], others[i] = others[i], others[0]
 		}
-		f.filter, undo = r.cut(k, machinesOf(victims), machinesOf(others), confined)
+		f.hits, undo = r.cut(k, machinesOf(victims), machinesOf(others), confined)
 	case s.Kind == hungDisk:
 		victims[0].disk().Hang()
 		undo = victims[0].disk().Heal
@@ -160,15 +164,34 @@ func (r *faultRun) inject(s operator.Step, victims []*managedNode, confined bool
 		r.pacer.burst()
 	})
 	r.faults = append(r.faults, f)
-	if f.filter != nil && s.Has(operator.Restart) {
+	if f.hits != nil && s.Has(operator.Restart) {
 		r.kill(victims[0])
 		r.start(victims[0])
 	}
 	return f
 }
 
+// starve lets the nodes run only in short slices, with the given mean pause between them.
+func starve(nodes []*managedNode, pause time.Duration) (hits func() int, undo func()) {
+	var all []*testnet.Starvation
+	for _, n := range nodes {
+		all = append(all, n.sys.machine.Host.Starve(pause))
+	}
+	hits = func() (sum int) {
+		for _, s := range all {
+			sum += s.Hits()
+		}
+		return sum
+	}
+	return hits, func() {
+		for _, s := range all {
+			s.End()
+		}
+	}
+}
+
 // cut drops traffic between two groups of machines, as package cuts does with nftables.
-func (r *faultRun) cut(k cuts.Kind, a, b []string, confined bool) (filter *testnet.Filter, undo func()) {
+func (r *faultRun) cut(k cuts.Kind, a, b []string, confined bool) (hits func() int, undo func()) {
 	pairs := make(map[cuts.Pair]bool)
 	if len(b) > 0 {
 		for _, p := range k.Pairs(a, b) {
@@ -176,18 +199,18 @@ func (r *faultRun) cut(k cuts.Kind, a, b []string, confined bool) (filter *testn
 		}
 	}
 	network, rng := r.bed.cluster.Net, rand.New(rand.NewPCG(1, 1))
-	filter = network.AddFilter(func(route testnet.Route, size int) bool {
+	filter := network.AddFilter(func(route testnet.Route, size int) bool {
 		udp := route.Traffic == testnet.Packets
 		return pairs[cuts.Pair{From: route.From, To: route.To}] && k.Selects(udp, size) && (k.Percent == 0 || udp && rng.IntN(100) < k.Percent)
 	})
 	if k.Percent == 0 {
-		return filter, filter.Remove
+		return filter.Hits, filter.Remove
 	}
 	if !confined {
 		a = slices.Concat(a, b)
 	}
 	restore := setOnRoutes(r, a, network.SetStreamLoss, float64(k.Percent)/100, 0) // TCP turns loss into delay
-	return filter, func() {
+	return filter.Hits, func() {
 		filter.Remove()
 		restore()
 	}
@@ -230,13 +253,14 @@ func (r *faultRun) healAll() {
 	}
 }
 
-// endFaults ends all faults. It reports those that stopped no traffic as skipped, such as
+// endFaults ends all faults. It reports those that had no effect as skipped, such as
 // a cut between two nodes that had no link.
 func (r *faultRun) endFaults() {
 	r.healAll()
 	for _, f := range r.faults {
-		if r.restart(f); f.filter != nil && f.filter.Hits() == 0 {
-			r.skip(f.step, "it stopped no traffic")
+		r.restart(f)
+		if f.hits != nil && f.hits() == 0 {
+			r.skip(f.step, "it had no effect")
 		}
 	}
 	r.extendFaults(0)

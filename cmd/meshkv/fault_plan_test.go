@@ -28,6 +28,7 @@ func TestFaultPlans(t *testing.T) {
 		for name, plan := range map[string]string{
 			"discovery":                             "secured servers=3 agents=2 zones=3 nat=1 workloads=services,holds,subnets fault/split+leader+overlap wipe:1+hurry fault/kill:1+agent fault/cut+leader+forever",
 			"follower without a link to its leader": "open servers=3 agents=0 workloads=cas,lock fault/no-tcp-pair+leader+forever",
+			"starved nodes":                         "open servers=3 agents=2 workloads=set,cas fault/starved-all:3 fault/starved:2+agent+restart fault/starved:1+leader+forever",
 		} {
 			t.Run(name, func(t *testing.T) { checkPlan(t, parsePlan(t, plan), runFaultPlan) })
 		}

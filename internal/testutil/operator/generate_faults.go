@@ -5,6 +5,12 @@ import (
 	"slices"
 )
 
+// The kinds of fault that leave nodes short of CPU time. Every driver of fault plans supports them.
+const (
+	Starved    = "starved"
+	StarvedAll = "starved-all"
+)
+
 const (
 	// fullMesh is the largest cluster in which all nodes have links to each other.
 	fullMesh = 17
@@ -17,7 +23,7 @@ const (
 )
 
 // GenerateFaults returns the fault plan for a seed, given the names of the workloads and
-// of the kinds of fault that the driver supports.
+// of the kinds of fault that the driver supports besides Starved and StarvedAll.
 //
 // Even seeds have clusters of more than 17 nodes. Each plan uses only a few kinds of fault
 // and procedures, because that reaches deeper states than a mix of all of them (Groce et
@@ -67,13 +73,28 @@ func GenerateFaults(seed uint64, workloads, kinds []string) Plan {
 			forever = append(forever, Step{Procedure: Fault, Kind: seedOnly, Target: target, Options: []Option{Agent, Forever}})
 		}
 	}
-	p.Steps = append(p.Steps, forever...)
+	p.Steps = withStarvation(seed, p.Steps, forever)
 	for i := early; i < len(workloads); i++ { // reservoir sampling keeps all workloads equally likely
 		if j := rng.IntN(i + 1); j < len(p.Workloads) {
 			p.Workloads[j] = workloads[i]
 		}
 	}
 	return p
+}
+
+// withStarvation concatenates a plan's steps and its permanent faults, and adds a starvation
+// to half of the plans. It has its own random numbers, so it changes no other part of a plan.
+func withStarvation(seed uint64, steps, forever []Step) []Step {
+	rng := rand.New(rand.NewPCG(seed, 2))
+	switch rng.IntN(6) {
+	case 0:
+		steps = slices.Insert(steps, rng.IntN(len(steps)), drawFault(rng, Starved, true, Overlap))
+	case 1:
+		steps = slices.Insert(steps, rng.IntN(len(steps)), drawFault(rng, StarvedAll, rng.IntN(2) == 0, Overlap))
+	case 2:
+		forever = append(forever, drawFault(rng, Starved, true, Forever))
+	}
+	return append(steps, forever...)
 }
 
 // allows reports whether a fault plan may use a procedure.

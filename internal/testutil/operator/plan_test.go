@@ -122,6 +122,22 @@ func TestFaultPlanShapes(t *testing.T) {
 	}
 }
 
+func TestHalfOfThePlansStarveNodes(t *testing.T) {
+	uses := make(map[string]int)
+	for seed := range uint64(600) {
+		for _, s := range GenerateFaults(seed, testWorkloads, testKinds).Steps {
+			if s.Kind == Starved || s.Kind == StarvedAll {
+				uses[fmt.Sprint(s.Kind, " forever=", s.Has(Forever))]++
+			}
+		}
+	}
+	for _, variant := range []string{"starved forever=false", "starved forever=true", "starved-all forever=false"} {
+		if uses[variant] < 70 || uses[variant] > 130 {
+			t.Errorf("%d of 600 plans have %s, want about 100", uses[variant], variant)
+		}
+	}
+}
+
 func TestNewWorkloadsKeepClusterAndSteps(t *testing.T) {
 	var names []string
 	for i := range earlyWorkloads + 2 {
