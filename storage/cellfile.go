@@ -199,22 +199,30 @@ func createCellFile(dir, nodeID string, next uint64) error {
 	if err != nil {
 		return err
 	}
-	err = db.Update(func(tx *bolt.Tx) error {
-		if _, err := tx.CreateBucket(bucketKeyspaces); err != nil {
-			return err
-		}
-		meta, err := tx.CreateBucket(bucketMeta)
-		if err != nil {
-			return err
-		}
-		if err := meta.Put(keyFormat, binary.LittleEndian.AppendUint32(nil, formatVersion)); err != nil {
-			return err
-		}
-		return putPosition(meta, position{nodeID: nodeID, next: next})
-	})
+	err = db.Update(func(tx *bolt.Tx) error { return initCellFile(tx, position{nodeID: nodeID, next: next}) })
 	if err := errors.Join(err, db.Close()); err != nil {
 		return err
 	}
+	return installNewCellFile(dir)
+}
+
+// initCellFile creates the top-level buckets of a new bbolt file.
+func initCellFile(tx *bolt.Tx, p position) error {
+	if _, err := tx.CreateBucket(bucketKeyspaces); err != nil {
+		return err
+	}
+	meta, err := tx.CreateBucket(bucketMeta)
+	if err != nil {
+		return err
+	}
+	if err := meta.Put(keyFormat, binary.LittleEndian.AppendUint32(nil, formatVersion)); err != nil {
+		return err
+	}
+	return putPosition(meta, p)
+}
+
+// installNewCellFile gives the closed file with the temporary name its final name.
+func installNewCellFile(dir string) error {
 	failpoint.Hit("storage.cells.before-rename")
 	if err := os.Rename(filepath.Join(dir, newCellFileName), filepath.Join(dir, cellFileName)); err != nil {
 		return err
@@ -286,7 +294,11 @@ func putTotals(ks *bolt.Bucket, name string, t totals) error {
 }
 
 func readTotals(ks *bolt.Bucket, name string) (t totals, ok bool) {
-	body, ok := verifyChecksum(checksumContext(name, keyTotals), keyTotals, ks.Get(keyTotals))
+	return parseTotals(name, ks.Get(keyTotals))
+}
+
+func parseTotals(name string, value []byte) (t totals, ok bool) {
+	body, ok := verifyChecksum(checksumContext(name, keyTotals), keyTotals, value)
 	if !ok || len(body) < 6*8 {
 		return t, false
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/damage"
 	bolt "go.etcd.io/bbolt"
 )
 
@@ -460,21 +461,15 @@ func (s *disk) Close() error {
 
 // Discard moves the files of a closed store into a new subdirectory of dir, named
 // damaged-<n>, and returns its path. The next Open creates an empty store with a new
-// node ID.
+// node ID. [Salvage] keeps the readable data instead.
 func Discard(dir string) (movedTo string, err error) {
 	lock, err := lockDir(dir)
 	if err != nil {
 		return "", fmt.Errorf("move the damaged store aside: %w", err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	for n := 1; ; n++ {
-		movedTo = filepath.Join(dir, fmt.Sprintf("damaged-%d", n))
-		if err = os.Mkdir(movedTo, 0o700); err == nil {
-			break
-		}
-		if !errors.Is(err, os.ErrExist) {
-			return "", fmt.Errorf("move the damaged store aside: %w", err)
-		}
+	if movedTo, err = makeDamagedDir(dir); err != nil {
+		return "", fmt.Errorf("move the damaged store aside: %w", err)
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -496,6 +491,16 @@ func Discard(dir string) (movedTo string, err error) {
 		return "", fmt.Errorf("move the damaged store aside: %w", err)
 	}
 	return movedTo, nil
+}
+
+// makeDamagedDir creates the next subdirectory of dir for damaged files.
+func makeDamagedDir(dir string) (string, error) {
+	for n := 1; ; n++ {
+		path := damage.Dir(dir, n)
+		if err := os.Mkdir(path, 0o700); !errors.Is(err, os.ErrExist) {
+			return path, err
+		}
+	}
 }
 
 func names(entries []os.DirEntry) []string {

@@ -122,7 +122,7 @@ func (s KeyspaceState) Len() int { return len(s.Cells) + len(s.Blocks)*cellblock
 type Store interface {
 	// Load verifies and returns the whole state. It must succeed once before Commit is
 	// called, and may be called again later. If the error matches ErrDamaged, the
-	// caller should Close the store and Discard the directory.
+	// caller should Close the store, and Salvage or Discard the directory.
 	Load(ctx context.Context) (State, error)
 	// Commit writes b atomically, and returns nil once it is durable. Nothing was
 	// written if the error is ErrInvalid, ErrFull, ErrNotLoaded or ErrClosed, or if ctx

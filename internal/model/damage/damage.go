@@ -1,0 +1,103 @@
+// Package damage describes what a damaged store of eventual keyspaces has lost, and where
+// its files are kept.
+package damage
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+const (
+	dirPrefix = "damaged-"
+	// ReportFile is the file, beside the damaged ones, that says what was lost.
+	ReportFile = "report.txt"
+	// MaxKeys bounds [Keyspace.Keys].
+	MaxKeys = 100
+)
+
+// Dir returns the path under which a data directory keeps its n-th damaged store.
+func Dir(dataDir string, n int) string { return filepath.Join(dataDir, dirPrefix+strconv.Itoa(n)) }
+
+// Dirs returns the paths of the damaged stores that a data directory keeps, or none if it
+// cannot be read.
+func Dirs(dataDir string) (paths []string) {
+	entries, _ := os.ReadDir(dataDir)
+	for _, e := range entries {
+		n, ok := strings.CutPrefix(e.Name(), dirPrefix)
+		if _, err := strconv.Atoi(n); ok && err == nil && e.IsDir() {
+			paths = append(paths, filepath.Join(dataDir, e.Name()))
+		}
+	}
+	return paths
+}
+
+// A Loss describes the parts of a store that cannot be read.
+type Loss struct {
+	// Keyspaces has the keyspaces that are damaged in the database file, by stored name.
+	Keyspaces map[string]Keyspace
+	// WholeKeyspaces means that the database file may have had further keyspaces.
+	WholeKeyspaces bool
+	// LogRecords counts the unreadable commits in the write-ahead log, and LogEnd means that
+	// further commits may be missing at its end.
+	LogRecords uint64
+	LogEnd     bool
+}
+
+// A Keyspace describes the damage to one keyspace.
+type Keyspace struct {
+	// Values is how many stored values are unreadable, or -1 if that is unknown. It may include
+	// values that had been deleted or overwritten.
+	Values int
+	// Keys has the keys that unreadable values appear to have. A key may itself be damaged.
+	Keys []string
+}
+
+// Unattributed reports whether writes may be lost in keyspaces that l does not name.
+func (l Loss) Unattributed() bool { return l.WholeKeyspaces || l.LogRecords > 0 || l.LogEnd }
+
+// Summary describes the loss in one line, without keys.
+func (l Loss) Summary() string { return strings.Join(l.parts(false), "; ") }
+
+// String describes the loss in lines, with the keys concerned.
+func (l Loss) String() string { return "  " + strings.Join(l.parts(true), "\n  ") + "\n" }
+
+func (l Loss) parts(withKeys bool) (parts []string) {
+	for _, name := range slices.Sorted(maps.Keys(l.Keyspaces)) {
+		k := l.Keyspaces[name]
+		part := count(uint64(k.Values), "value")
+		if k.Values < 0 {
+			part = "an unknown number of values"
+		} else if k.Values == 0 {
+			part = "metadata, but no value,"
+		}
+		if part += " in keyspace " + name; withKeys && len(k.Keys) > 0 {
+			part += fmt.Sprintf(", probably with the keys %q", k.Keys)
+		}
+		parts = append(parts, part)
+	}
+	if l.WholeKeyspaces {
+		parts = append(parts, "possibly whole keyspaces")
+	}
+	if l.LogRecords > 0 {
+		parts = append(parts, count(l.LogRecords, "commit")+" of the write-ahead log, with writes to any keyspace")
+	}
+	if l.LogEnd {
+		parts = append(parts, "the end of the write-ahead log, with the latest writes to any keyspace")
+	}
+	if parts == nil {
+		return []string{"no data"}
+	}
+	return parts
+}
+
+func count(n uint64, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
