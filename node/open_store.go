@@ -16,12 +16,8 @@ import (
 // many nodes share a machine, that would slow down the update's propagation.
 const storeBatchDelay = 50 * time.Millisecond
 
-// openStore opens and loads the store. If any file fails verification, it moves all
-// files aside and starts empty, and the data is synced again from the peers.
-//
-// Keeping the intact files would be unsafe. If the record of which writes were seen
-// (the causal clock) survived but their values did not, the values would look deleted,
-// and would be lost permanently.
+// openStore opens and loads the store. It salvages a damaged store if the peers can replace
+// what was lost.
 func (n *Node) openStore(ctx context.Context) (storage.State, error) {
 	dir := n.cfg.DataDir
 	if dir == "" || n.cfg.Durability == DurabilityMemory {
@@ -49,12 +45,9 @@ func (n *Node) openStore(ctx context.Context) (storage.State, error) {
 		case errors.Is(err, storage.ErrFormat):
 			return storage.State{}, fmt.Errorf("%w: %w: run the version of meshkv that wrote it, or choose another --data-dir", ErrDataDir, err)
 		case errors.Is(err, storage.ErrDamaged) && attempt == 0:
-			moved, derr := storage.Discard(dir)
-			if derr != nil {
-				return storage.State{}, fmt.Errorf("%w: %w; moving the damaged files aside failed too: %w", ErrDataDir, err, derr)
+			if err := n.salvageStore(ctx, err); err != nil {
+				return storage.State{}, fmt.Errorf("%w: %w", ErrDataDir, err)
 			}
-			n.log.Error("store is damaged: moved it aside and starting empty; the data will be synced from the peers", "err", err, "moved_to", moved)
-			n.drops.Add("damaged_store")
 		default:
 			return storage.State{}, fmt.Errorf("%w: %w", ErrDataDir, err)
 		}

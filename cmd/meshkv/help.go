@@ -33,7 +33,7 @@ func (a *app) addCommands(root *cobra.Command) {
 	add("services", "Service discovery", a.serviceCommand(), a.holdCommand())
 	add("types", "Data types (CRDTs, in eventual keyspaces)",
 		a.counterCommand(), a.setCommand(), a.mapCommand(), a.flagCommand(), a.logCommand(), a.boundedCommand(), a.updateCommand())
-	add("data", "Back up and move data", a.backupCommand(), a.restoreCommand(), a.exportCommand(), a.importCommand(), a.copyRedisCommand())
+	add("data", "Back up and move data", a.backupCommand(), a.restoreCommand(), a.salvageCommand(), a.exportCommand(), a.importCommand(), a.copyRedisCommand())
 	add("net", "Connect containers", a.netCommand())
 	add("cluster", "Change a cluster",
 		a.joinTokenCommand(), a.leaveCommand(), a.forceLeaveCommand(), a.votersCommand(), a.decommissionCommand(), a.reloadCommand(), a.recoverCommand())

@@ -42,7 +42,8 @@ func (h *Host) withRepairAdvice(err error) error {
 	if !errors.Is(err, storage.ErrDamaged) || errors.Is(err, storage.ErrFormat) {
 		return err
 	}
-	return fmt.Errorf("%w. To repair this server, move %s aside and restart it. It then rejoins under a new disk ID and copies the data from the other voters", err, h.cfg.Dir)
+	return fmt.Errorf("%w. To repair this server, move %s aside and restart it. It then rejoins under a new disk ID and copies the data from the other voters. "+
+		"A strong keyspace whose only voter is this server has no other copy: keep the files, run 'meshkv recover --force' after the restart, and restore a backup", err, h.cfg.Dir)
 }
 
 // openWholeState is like openState, but returns errStateLost if files are missing.

@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // selectKeyspaces returns the keyspaces to save, sorted by name.
@@ -43,6 +44,13 @@ func (j *saveJob) selectKeyspaces(ctx context.Context) ([]client.KeyspaceInfo, e
 			return nil, &usererr.Error{Text: "the node is not ready, and does not know the cluster's keyspaces yet: " + reasons, Cause: client.ErrJoining}
 		} else if !st.Ready && len(only) == 0 {
 			c.Notef("the node is not ready, so the backup may lack keyspaces that only other nodes know: %s", display.Printable(reasons))
+		}
+		problems := st.Problems()
+		if i := slices.IndexFunc(problems, func(p client.Problem) bool { return p.Code == problem.StoreDamaged }); i >= 0 {
+			if len(all) == 0 { // an empty backup must not replace the last good one
+				return nil, &usererr.Error{Text: "there is nothing to save, and " + problems[i].String(), Cause: client.ErrUnavailable}
+			}
+			c.Notef("warning: %s", display.Printable(problems[i].String()))
 		}
 		if len(unreachable) > 0 && (incomplete || len(only) == 0) {
 			c.Notef("unreachable members: %s. Keyspaces that only they replicate are left out", display.Printable(strings.Join(unreachable, ", ")))

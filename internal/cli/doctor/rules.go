@@ -349,7 +349,7 @@ const defaultFix = "see the warnings in docs/troubleshooting.md"
 
 // perNode lists the codes of warnings that concern only the reporting node. If several
 // nodes report one, these are separate problems.
-var perNode = []problem.Code{problem.Memory, problem.Connections, problem.Certificate, problem.NameConflict, problem.RaftStalled, problem.ReplicaDamaged}
+var perNode = []problem.Code{problem.Memory, problem.Connections, problem.Certificate, problem.NameConflict, problem.RaftStalled, problem.ReplicaDamaged, problem.StoreDamaged}
 
 // remainingWarnings returns the node warnings that no rule has explained. A warning that
 // several nodes share becomes one problem.

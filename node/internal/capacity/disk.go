@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"github.com/meshkv/meshkv/internal/model/damage"
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
@@ -53,6 +54,22 @@ func (d *Disk) Check() error {
 		return errFull(problem.DiskFull, fmt.Sprintf("the disk of this node has only %d MiB left", free>>20), "free some disk space")
 	}
 	return nil
+}
+
+// DamagedStores returns a warning for each damaged store whose files the data directory keeps.
+func (d *Disk) DamagedStores() (all []problem.Problem) {
+	if d.dir == "" {
+		return nil
+	}
+	for _, path := range damage.Dirs(d.dir) {
+		all = append(all, problem.Problem{
+			Code:    problem.StoreDamaged,
+			Subject: path,
+			Cause:   "the store of this node was found damaged, so writes that no other node had may be lost",
+			Fix:     fmt.Sprintf("check the disk, see what was lost in %s, restore it from a backup if necessary, and then delete that directory", path),
+		})
+	}
+	return all
 }
 
 // Space returns the free and total bytes of the disk, or zeros if they are unknown.

@@ -36,6 +36,7 @@ func (r *Reporter) collectWarnings() (all []problem.Problem) {
 	if err := r.cfg.Capacity.Disk.Check(); err != nil {
 		all = append(all, problem.FromError(err, problem.DiskFull))
 	}
+	all = append(all, r.cfg.Capacity.Disk.DamagedStores()...)
 	if err := r.cfg.Capacity.Memory.Check(); err != nil {
 		all = append(all, problem.FromError(err, problem.Memory))
 	}

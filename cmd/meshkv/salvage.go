@@ -1,0 +1,39 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/format/display"
+)
+
+func (a *app) salvageCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "salvage DIR",
+		Short: "Keep the readable data of a stopped node whose store is damaged",
+		Long: "Rebuild the store of eventual keyspaces in the data directory DIR from every value that is still readable, and list what\n" +
+			"was lost. The damaged files and that list stay in DIR/damaged-N. A key whose latest write was lost is missing, or has an\n" +
+			"earlier value. A store without damage is left unchanged. Strong keyspaces are not examined.",
+		Example: "  sudo meshkv salvage /var/lib/meshkv",
+		Args:    exactArgs("DIR"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			r, err := agent.Salvage(cmd.Context(), args[0])
+			if err != nil {
+				return fmt.Errorf("salvage: %w", err)
+			}
+			if r.DamagedFiles == "" {
+				return a.printDone(r, "", "the store is not damaged; nothing was changed")
+			}
+			var text strings.Builder
+			for _, name := range slices.Sorted(maps.Keys(r.Kept)) {
+				fmt.Fprintf(&text, "  %s in keyspace %s\n", display.Plural(r.Kept[name], "value"), name)
+			}
+			return a.printDone(r, r.DamagedFiles, fmt.Sprintf("Kept:\n%sLost:\n%sThe damaged files are in %s. You can start the node now.", &text, r.Lost, r.DamagedFiles))
+		},
+	}
+}

@@ -1,0 +1,168 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/model/damage"
+	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/report"
+	"github.com/meshkv/meshkv/node/internal/system"
+	"github.com/meshkv/meshkv/storage"
+)
+
+// ErrDamaged indicates that the stored data of eventual keyspaces failed verification. [Start]
+// returns it, along with [ErrDataDir], if no other member can replace what was lost. See [Salvage].
+var ErrDamaged = storage.ErrDamaged
+
+// A SalvageReport describes the result of [Salvage].
+type SalvageReport struct {
+	// DamagedFiles is the directory in which the damaged files are kept. It is empty if there
+	// was no damage.
+	DamagedFiles string `json:"damaged_files"`
+	// Kept is the number of values that were readable, by keyspace.
+	Kept map[string]int `json:"kept"`
+	// Lost describes what was unreadable, in lines for people to read.
+	Lost string `json:"lost"`
+}
+
+// Salvage makes the damaged data directory of a stopped node usable again. It keeps every
+// readable value of the eventual keyspaces, and moves the damaged files to a subdirectory. A key
+// whose latest write was lost is missing, or has an earlier value. Salvage changes nothing if
+// there is no damage, and does not examine strong keyspaces.
+func Salvage(ctx context.Context, dataDir string) (SalvageReport, error) {
+	r := SalvageReport{Kept: make(map[string]int)}
+	var err error
+	r.DamagedFiles, err = storage.Salvage(ctx, dataDir, func(st *storage.State, loss damage.Loss) error {
+		dropDamagedMirrors(st, loss)
+		for text, ks := range st.Keyspaces {
+			if id, err := system.ParseID(text); err == nil && !system.IsInternal(id.Name) {
+				r.Kept[id.Name] += ks.Len()
+			}
+		}
+		r.Lost = loss.String()
+		return nil
+	})
+	if err != nil {
+		return SalvageReport{}, fmt.Errorf("%w: %w", ErrDataDir, err)
+	}
+	return r, nil
+}
+
+// salvageStore salvages the node's store, which has failed with cause, provided that other
+// members replicate whatever was lost. Otherwise it changes nothing.
+func (n *Node) salvageStore(ctx context.Context, cause error) error {
+	dir := n.cfg.DataDir
+	var lost string
+	var refusal error
+	keptIn, err := storage.Salvage(ctx, dir, func(st *storage.State, loss damage.Loss) error {
+		lost = loss.Summary()
+		if unique := n.unreplicatedLoss(st, loss); unique != "" {
+			refusal = fmt.Errorf(`%w. Unreadable: %s. No other member has %s, so this node does not start, and has changed nothing. `+
+				`To continue with the readable data, run "meshkv salvage %s" (in Go, node.Salvage), which keeps the damaged files`, cause, lost, unique, dir)
+			return refusal
+		}
+		dropDamagedMirrors(st, loss)
+		// Without a clock, a replica runs an initial sync, and does not serve its incomplete data.
+		// Its cells that no peer has seen survive that sync.
+		for name, ks := range st.Keyspaces {
+			if _, damaged := loss.Keyspaces[name]; !damaged && !loss.WholeKeyspaces {
+				continue
+			}
+			if len(ks.Cells) > 0 {
+				st.Keyspaces[name] = storage.KeyspaceState{Cells: ks.Cells, Clock: crdt.NewClock()}
+			} else {
+				delete(st.Keyspaces, name)
+			}
+		}
+		return nil
+	})
+	if refusal != nil {
+		return refusal
+	} else if err != nil {
+		return fmt.Errorf("%w; salvaging it failed too: %w", cause, err)
+	}
+	n.log.Error("store is damaged: kept the readable data, and will sync the rest from the peers", "err", cause, "unreadable", lost, "moved_to", keptIn)
+	n.drops.Add("damaged_store")
+	return nil
+}
+
+// dropDamagedMirrors removes the read-only replicas of strong keyspaces that may be incomplete.
+// The servers supply them again.
+func dropDamagedMirrors(st *storage.State, loss damage.Loss) {
+	for text := range st.Keyspaces {
+		_, damaged := loss.Keyspaces[text]
+		if id, err := system.ParseID(text); err == nil && system.IsMirror(id.Name) && (damaged || loss.Unattributed()) {
+			delete(st.Keyspaces, text)
+		}
+	}
+}
+
+// unreplicatedLoss describes the data that may have lost writes and that no other member
+// replicates. It returns "" if there is none.
+func (n *Node) unreplicatedLoss(st *storage.State, loss damage.Loss) string {
+	affected := slices.Collect(maps.Keys(loss.Keyspaces))
+	if loss.Unattributed() {
+		affected = slices.AppendSeq(append(affected, holdings.Catalog), maps.Keys(st.Keyspaces))
+		for _, c := range st.Keyspaces[holdings.Catalog].Cells { // the registry also lists the keyspaces that are lost entirely
+			var life holdings.Life
+			if json.Unmarshal(c.Value, &life) == nil && !life.Removed && loss.WholeKeyspaces && n.cfg.selects(c.Key) {
+				affected = append(affected, c.Key)
+			}
+		}
+	}
+	others := n.otherMembers(st, loss)
+	var unique []string
+	for _, text := range affected {
+		id, err := system.ParseID(text)
+		if err != nil || system.IsMirror(id.Name) {
+			continue
+		}
+		if len(others) == 0 {
+			return "this node's data"
+		}
+		if !holdings.IsSystem(id.Name) && !slices.ContainsFunc(others, func(r *peers.Record) bool { return r.Holds(id.Name) }) {
+			unique = append(unique, id.Name)
+		}
+	}
+	if len(unique) == 0 {
+		return ""
+	}
+	slices.Sort(unique)
+	return "a replica of " + report.List(slices.Compact(unique))
+}
+
+// selects reports whether Config.Keyspaces includes a keyspace.
+func (c *Config) selects(keyspace string) bool {
+	return slices.Contains(c.Keyspaces, holdings.Every) || slices.Contains(c.Keyspaces, keyspace)
+}
+
+// otherMembers returns the records of the other members, including failed ones, from the
+// stored member directory. If damage has left none, a member that the mesh remembers is taken
+// to replicate every keyspace.
+func (n *Node) otherMembers(st *storage.State, loss damage.Loss) (others []*peers.Record) {
+	directory := st.Keyspaces[holdings.Members]
+	for _, c := range directory.Cells {
+		r := new(peers.Record)
+		ended := directory.Clock.Entry(c.Dot.Inc).Closed
+		if c.Key != n.cfg.Name && !ended && json.Unmarshal(c.Value, r) == nil {
+			others = append(others, r)
+		}
+	}
+	if _, damaged := loss.Keyspaces[holdings.Members]; len(others) > 0 || !damaged && !loss.Unattributed() {
+		return others
+	}
+	known, err := os.ReadFile(filepath.Join(n.cfg.DataDir, membersFile+".known"))
+	if err != nil || !strings.Contains("\n"+string(known), "\nmember ") {
+		return nil
+	}
+	return []*peers.Record{{Keyspaces: []string{holdings.Every}}}
+}
