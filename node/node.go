@@ -2,7 +2,6 @@ package node
 
 import (
 	"log/slog"
-	"net"
 	"path/filepath"
 	"time"
 
@@ -23,6 +22,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/route"
 	"github.com/meshkv/meshkv/node/internal/security"
+	"github.com/meshkv/meshkv/node/internal/startup"
 	"github.com/meshkv/meshkv/node/internal/status"
 	"github.com/meshkv/meshkv/node/internal/strongadmin"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
@@ -84,7 +84,7 @@ type Node struct {
 // apiServers holds the servers that accept API calls.
 type apiServers struct {
 	clients  *api.Server          // serves applications; nil if the API is off and the node is not secured
-	listener net.Listener         // bound to Config.HTTP; nil if the API is off
+	listener *startup.Listener    // bound to Config.HTTP; nil if the API is off
 	local    *api.Server          // serves Backup and Restore in-process; equal to clients if that is set
 	members  *api.Server          // serves calls that other nodes forward over the mesh port
 	registry *prometheus.Registry // backs /metrics; nil if the field clients is nil

@@ -27,6 +27,7 @@ func (n *Node) run(stop context.Context) {
 	writers.Go(func() { n.history.Run(writerCtx) })
 	n.startTasks(netCtx, &network)
 	if n.serve.listener != nil {
+		n.serve.listener.Started()
 		network.Go(func() {
 			if err := n.serve.clients.Serve(n.serve.listener); err != nil && stop.Err() == nil {
 				n.end.cancel(fmt.Errorf("serve the API: %w", err))

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +21,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/security"
+	"github.com/meshkv/meshkv/node/internal/startup"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -33,7 +35,8 @@ var (
 
 // Start opens the data directory, binds the node's addresses, and returns a running node.
 // It does not wait for the nodes in [Config.Join] to answer, unless it has to enroll with
-// a join token. ctx limits only the startup; call [Node.Stop] to stop the node.
+// a join token. ctx limits only the startup; call [Node.Stop] to stop the node. During a slow
+// startup, the API answers /livez, and every other request with status 503.
 //
 // Call [Node.WaitReady] before you rely on the node having the cluster's data.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
@@ -103,28 +106,33 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 		}
 	}()
 
+	listenErr := n.listenEarly(ctx, plan)
+	if n.serve.listener != nil {
+		opened = append(opened, n.serve.listener)
+	}
 	state, err := n.openStore(ctx)
 	if err != nil {
 		return nil, err
 	}
 	opened = append(opened, n.store)
+	if listenErr != nil { // reported only now, because a locked data directory explains a taken address
+		return nil, listenErr
+	}
 	if host, _ := os.Hostname(); !named && cfg.Name != host {
 		n.log.Info("using the node name stored in the data directory instead of the host name", "host", host)
 	}
 	n.capacity = capacity.New(cfg.DataDir, n.pendingDiskBytes, cfg.MaxMemory)
+	if plan.Method == security.MethodEnroll {
+		n.serve.listener.SetActivity("waiting for a server to enroll it")
+	}
 	if n.security, err = plan.Open(ctx, cfg.securityOptions()); err != nil {
 		return nil, err
 	}
+	n.serve.listener.SetActivity(loadingData)
 	opened = append(opened, n.security)
 	n.started = time.Now() // restart the uptime, because obtaining a certificate may have taken minutes
 
 	inc := n.startIncarnation(&state)
-	if cfg.HTTP != "off" {
-		if n.serve.listener, err = cfg.listenAPI(ctx); err != nil {
-			return nil, bindError("API", "--http", cfg.HTTP, err)
-		}
-		opened = append(opened, n.serve.listener)
-	}
 	if n.mesh, err = mesh.New(n.meshConfig(inc)); err != nil {
 		return nil, bindError("mesh", "--bind", cfg.Bind, err)
 	}
@@ -152,6 +160,28 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 		}
 	}
 	return awaitDrops, nil
+}
+
+const loadingData = "loading its data"
+
+// listenEarly binds the API address, unless the API is off. The listener answers liveness
+// probes until the node runs.
+func (n *Node) listenEarly(ctx context.Context, plan *security.Plan) error {
+	if n.cfg.HTTP == "off" {
+		return nil
+	}
+	ln, err := n.cfg.listenAPI(ctx)
+	if err != nil {
+		return bindError("API", "--http", n.cfg.HTTP, err)
+	}
+	var config *tls.Config
+	if plan.Method == security.MethodStored {
+		config = startup.TLSConfig(plan.Stored())
+	} else if plan.Method != security.MethodNone {
+		config = startup.TLSConfig(nil)
+	}
+	n.serve.listener = startup.Listen(ln, config, loadingData)
+	return nil
 }
 
 // startIncarnation creates the incarnation (writer ID) for this run of the node, and
