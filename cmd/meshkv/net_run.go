@@ -40,6 +40,7 @@ type netRunFlags struct {
 	runtime             containernet.RuntimeSpec
 	domain, datacenter  string
 	forwarders          []string
+	containersFirst     bool
 	logLevel, logFormat string
 }
 
@@ -69,6 +70,7 @@ func (a *app) netRunCommand() *cobra.Command {
 	f.StringVar(&o.domain, "dns-domain", dns.DefaultDomain, "DNS domain under which containers find services and nodes")
 	f.StringVar(&o.datacenter, "datacenter", dns.DefaultDatacenter, "name of the datacenter in DNS names")
 	f.StringSliceVar(&o.forwarders, "dns-forward", nil, "comma-separated IP[:PORT] of the resolvers for other names (default: those in /etc/resolv.conf)")
+	f.BoolVar(&o.containersFirst, "dns-containers-first", false, "answer for a container's dotted host name or alias even if the other resolvers know that name")
 	f.StringVar(&o.logLevel, "log-level", "info", "lowest level to log: debug, info, warn or error")
 	f.StringVar(&o.logFormat, "log-format", "text", "log format: text or json")
 	stateDirFlag(cmd, &o.dir)
@@ -81,7 +83,7 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 	if err != nil {
 		return err
 	}
-	resolver := containernet.Resolver{Listen: k.ListenDNS, Domain: o.domain, Datacenter: o.datacenter}
+	resolver := containernet.Resolver{Listen: k.ListenDNS, Domain: o.domain, Datacenter: o.datacenter, ContainersFirst: o.containersFirst}
 	if resolver.Forwarders, err = dns.ParseForwarders(o.forwarders); err != nil {
 		return usererr.Usagef("--dns-forward: %v", err)
 	}

@@ -41,6 +41,17 @@ func TestAliases(t *testing.T) {
 	}
 }
 
+func TestDottedNamesAreForwardedFirst(t *testing.T) {
+	for name, want := range map[string]bool{"git.example.com": true, "db": false, "db.shop.meshkv": false, probeName: false} {
+		if got := (Resolver{}).forwardsFirst(name); got != want {
+			t.Errorf("%s: got %t, want %t", name, got, want)
+		}
+		if (Resolver{ContainersFirst: true}).forwardsFirst(name) {
+			t.Errorf("%s is forwarded first despite ContainersFirst", name)
+		}
+	}
+}
+
 // An unhealthy container is critical. While the runtime is down, only the containers that
 // have left the bridge lose their names.
 func TestNamesFollowContainers(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,6 +42,15 @@ type Resolver struct {
 	// Forwarders resolve the names that are not in the catalog. Default: the name servers
 	// in /etc/resolv.conf, which is read for each query.
 	Forwarders []netip.AddrPort
+	// ContainersFirst lets a container's dotted host name or alias hide the same name of the
+	// forwarders.
+	ContainersFirst bool
+}
+
+// forwardsFirst reports whether the forwarders take precedence for a container's host name or
+// alias. A dotted one is often also a public name, such as that of a proxy in front of it.
+func (r Resolver) forwardsFirst(name string) bool {
+	return !r.ContainersFirst && strings.Contains(name, ".") && !strings.HasSuffix(name, "."+NetworkName)
 }
 
 // Serve has the signature of Options.ServeDNS. It answers from its own copy of the
@@ -55,6 +65,7 @@ func (r Resolver) Serve(ctx context.Context, h Host, listening func()) error {
 			}
 			return catalog.aliased(name, from)
 		},
+		ForwardFirst: r.forwardsFirst,
 		Forwarders: func() []netip.AddrPort {
 			if len(r.Forwarders) > 0 {
 				return r.Forwarders

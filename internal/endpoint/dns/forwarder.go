@@ -23,6 +23,9 @@ const (
 	forwardTimeout = 2 * time.Second
 	// forwardSends is how often a query is sent over UDP within forwardTimeout.
 	forwardSends = 3
+	// fallbackTimeout limits the wait for all forwarders if the server has an answer of its own.
+	// It is below the 5 s after which stub resolvers give up.
+	fallbackTimeout = 3 * time.Second
 )
 
 // ParseForwarders parses IP addresses with optional ports.
@@ -109,9 +112,20 @@ func (f *forwarder) admit() bool {
 // complete resolves x.upstream, and adds the result to the response of x.
 func (f *forwarder) complete(ctx context.Context, x *exchange) {
 	defer func() { <-f.slots }()
+	if x.fallback {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, fallbackTimeout)
+		defer cancel()
+	}
 	edns := x.query.IsEdns0()
 	upstream := f.resolve(ctx, question{strings.ToLower(x.upstream), x.query.Question[0].Qtype, edns != nil && edns.Do(), !x.query.CheckingDisabled})
 	r := &x.response
+	if x.fallback {
+		if upstream == nil || upstream.Rcode == dns.RcodeNameError {
+			return
+		}
+		r.Authoritative, r.Answer = false, nil
+	}
 	if upstream == nil {
 		r.Rcode, r.Authoritative, r.Answer = dns.RcodeServerFailure, false, nil
 		return

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/meshkv/meshkv/client"
 )
 
 func forwardTo(servers ...netip.AddrPort) func() []netip.AddrPort {
@@ -97,5 +99,35 @@ func TestForwardedQueryDoesNotDelayPipeline(t *testing.T) {
 	}
 	if r, err := conn.ReadMsg(); err != nil || summary(r) != "NOERROR; 10.0.0.1" {
 		t.Errorf("got %v, %v; want the node's address", r, err)
+	}
+}
+
+func TestForwardFirst(t *testing.T) {
+	t.Parallel()
+	options := func(forwarders ...netip.AddrPort) Options {
+		return Options{
+			Aliases: func(string, netip.Addr) []client.ServiceInstance {
+				return []client.ServiceInstance{{Service: client.Service{Name: "c", Address: "10.42.0.2"}}}
+			},
+			ForwardFirst: func(name string) bool { return name != "web.service.test" },
+			Forwarders:   forwardTo(forwarders...),
+		}
+	}
+	expect(t, serve(t, options(serve(t, Options{Domain: "test"}))), map[string]string{
+		"A n1.node.test":     "NOERROR; 10.0.0.1",
+		"AAAA n1.node.test":  "NOERROR; SOA",
+		"A n2.node.test":     "NOERROR; 10.42.0.2", // no such name upstream
+		"AAAA n2.node.test":  "NOERROR",
+		"A refused.example":  "NOERROR; 10.42.0.2",
+		"A web.service.test": "NOERROR; 10.42.0.2",
+	})
+
+	tcp, udp := listen(t)
+	defer tcp.Close()
+	defer udp.Close()
+	silent, start := netip.MustParseAddrPort(tcp.Addr().String()), time.Now()
+	got := summary(send(t, "udp", serve(t, options(silent, silent, silent)), query("A git.example")))
+	if took := time.Since(start); got != "NOERROR; 10.42.0.2" || took >= maxForwarders*forwardTimeout {
+		t.Errorf("with silent forwarders: got %s after %v, want the container after %v", got, took, fallbackTimeout)
 	}
 }

@@ -63,6 +63,9 @@ type Options struct {
 	// at from. If there are any, they answer like those of a short name. The name is in
 	// lower case, without the final dot.
 	Aliases func(name string, from netip.Addr) []client.ServiceInstance
+	// ForwardFirst, if set, reports whether the forwarders take precedence over Aliases for a
+	// name. The instances then answer only if the forwarders lack the name, or do not respond.
+	ForwardFirst func(name string) bool
 	// Forwarders returns the resolvers for names outside Domain, in order of preference.
 	// If it is nil, the server refuses such names.
 	Forwarders func() []netip.AddrPort
@@ -212,6 +215,7 @@ type exchange struct {
 	query, response dns.Msg
 	size            int    // limit of the response in bytes
 	upstream        string // the name that forwarder.complete must resolve, if any
+	fallback        bool   // the response is complete, and stays unless upstream exists
 }
 
 // headerSize is the size of a DNS header, and responseBit marks a response in its third byte.
@@ -249,10 +253,10 @@ func (s *Server) start(packet []byte, client netip.Addr, tcp bool) *exchange {
 		r.Rcode = dns.RcodeRefused
 	default:
 		// The zone leaves a response that is correct if nothing is forwarded.
-		if name := s.zone.answer(r, x.size, client); name != "" && r.RecursionAvailable {
+		if name, fallback := s.zone.answer(r, x.size, client); name != "" && r.RecursionAvailable {
 			s.forwarded.Inc()
 			if s.forwarder.admit() {
-				x.upstream = name
+				x.upstream, x.fallback = name, fallback
 			} else {
 				r.Rcode, r.Answer, r.Ns = dns.RcodeServerFailure, nil, nil
 			}

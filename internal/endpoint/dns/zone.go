@@ -40,11 +40,13 @@ type zone struct {
 	shortNames   bool
 	maxAddresses int
 	aliased      func(name string, from netip.Addr) []client.ServiceInstance // may be nil
+	forwardFirst func(name string) bool                                      // may be nil
 }
 
 func newZone(o Options) (zone, error) {
 	z := zone{
-		catalog: o.Catalog, node: o.Node, shortNames: o.ShortNames, maxAddresses: o.MaxAddresses, aliased: o.Aliases, ttl: uint32(o.TTL / time.Second),
+		catalog: o.Catalog, node: o.Node, shortNames: o.ShortNames, maxAddresses: o.MaxAddresses, aliased: o.Aliases, forwardFirst: o.ForwardFirst,
+		ttl:        uint32(o.TTL / time.Second),
 		domain:     dns.CanonicalName(strings.TrimPrefix(cmp.Or(o.Domain, DefaultDomain), ".")),
 		datacenter: strings.ToLower(cmp.Or(o.Datacenter, DefaultDatacenter)),
 	}
@@ -62,8 +64,9 @@ func newZone(o Options) (zone, error) {
 }
 
 // answer fills in r, which holds one question and may take size bytes. It returns a name
-// if a forwarder could improve the response by resolving that name.
-func (z *zone) answer(r *dns.Msg, size int, from netip.Addr) (upstream string) {
+// if a forwarder could improve the response by resolving that name. If fallback is true,
+// the forwarder's response is to replace r, but only if the name exists there.
+func (z *zone) answer(r *dns.Msg, size int, from netip.Addr) (upstream string, fallback bool) {
 	q := r.Question[0]
 	name := strings.ToLower(q.Name)
 	b := builder{zone: z, r: r, q: q, limit: size / minRecordSize}
@@ -76,6 +79,10 @@ func (z *zone) answer(r *dns.Msg, size int, from netip.Addr) (upstream string) {
 	}
 	if len(instances) > 0 {
 		exists = b.addContainers(instances)
+		if exists && z.forwardFirst != nil && z.forwardFirst(strings.TrimSuffix(name, ".")) {
+			r.Authoritative = true
+			return q.Name, true
+		}
 	} else if inZone {
 		exists, err = b.lookup(relative)
 	} else if ip, ok := parseReverse(name); ok {
@@ -85,7 +92,7 @@ func (z *zone) answer(r *dns.Msg, size int, from netip.Addr) (upstream string) {
 		exists = b.addContainers(instances)
 	} else {
 		r.Rcode = dns.RcodeRefused
-		return q.Name
+		return q.Name, false
 	}
 	// Stub resolvers do not follow a CNAME, so the server does (RFC 1034, section 4.3.2).
 	for err == nil && b.alias != "" && dns.IsSubDomain(z.domain, b.alias) {
@@ -99,18 +106,18 @@ func (z *zone) answer(r *dns.Msg, size int, from netip.Addr) (upstream string) {
 		r.Rcode, r.Answer = dns.RcodeRefused, nil
 	case err != nil: // an empty answer would make clients drop all instances
 		r.Rcode, r.Answer = dns.RcodeServerFailure, nil
-		return ""
+		return "", false
 	case !exists:
 		r.Rcode = dns.RcodeNameError
 	}
 	if !exists && !inZone {
-		return q.Name
+		return q.Name, false
 	}
 	r.Authoritative = err == nil
 	if inZone && err == nil && len(r.Answer) == b.aliases {
 		r.Ns = []dns.RR{z.soa()}
 	}
-	return b.alias
+	return b.alias, false
 }
 
 // relative returns a lower-case name without the domain, and whether it is in the zone.
