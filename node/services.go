@@ -25,6 +25,12 @@ func (n *Node) DeclareServices(d *services.Declarations) (changed bool, err erro
 	return n.services.Declare(d)
 }
 
+// OfferService keeps s registered until ctx is done, except while a client uses its name or its
+// ID. It exists for "meshkv agent", and is not covered by the compatibility promise.
+func (n *Node) OfferService(ctx context.Context, s client.Service, isOffered func(*client.Service) bool) error {
+	return n.services.Offer(ctx, s, isOffered)
+}
+
 // Hold creates an entry that exists until the hold is closed or the node stops. If the
 // process dies, other nodes notice when the node counts as failed: a held key is then
 // hidden, and a held service is critical. ctx limits only the creation.

@@ -71,3 +71,38 @@ func TestReloadServiceFiles(t *testing.T) {
 		wantOnly("third")
 	})
 }
+
+// A reload skips a malformed file that the start skipped, until that file has defined something.
+func TestReloadSkipsWhatTheStartSkipped(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		dir := t.TempDir()
+		write := func(name, text string) {
+			if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		write("consul.hcl", "= foreign")
+		a := bed.newAgent("host-1").withFlags("--service-files", dir).start()
+		write("web.hcl", `service { name = "web" }`)
+		for _, step := range []struct {
+			text     string
+			ok       bool
+			services string
+		}{
+			{"= foreign", true, "web"},
+			{"server = true", true, "web"},
+			{"= foreign again", true, "web"},
+			{"service {", false, "web"},
+			{`service { name = "db" }`, true, "db web"},
+			{"= damaged", false, "db web"},
+		} {
+			write("consul.hcl", step.text)
+			if r := bed.meshkv("reload", "--addr", a.http); (r.code == 0) != step.ok {
+				t.Errorf("reload with %q: got %+v, want success %t", step.text, r, step.ok)
+			}
+			if got := strings.Fields(bed.must("service", "ls", "-o", "raw", "--addr", a.http)); strings.Join(got, " ") != step.services {
+				t.Errorf("after %q: got the services %s, want %s", step.text, got, step.services)
+			}
+		}
+	})
+}

@@ -61,7 +61,7 @@ func (r *registry) register(allow Authorizer, s client.Service, o client.Registe
 				r.log.Warn("service has an unusable address", "service", s.ID, "err", err)
 			}
 		}
-		if r.entries[s.ID] == nil {
+		if r.clientEntry(s.ID) == nil {
 			if o.Transient {
 				next = r.withAdditions(next)
 			}
@@ -161,7 +161,7 @@ func (r *registry) hold(s client.Service) (release func(), err error) {
 	defer r.changeMu.Unlock()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch e := r.entries[s.ID]; {
+	switch e := r.clientEntry(s.ID); {
 	case r.closed:
 		return nil, client.ErrDraining
 	case e != nil && (!e.held || e.key != keyOf(r.node, &s)):
@@ -179,7 +179,7 @@ func (r *registry) hold(s client.Service) (release func(), err error) {
 // installHeld puts the definition of h into effect. The caller holds r.mu.
 func (r *registry) installHeld(h *holder) error {
 	d := &definition{Service: h.service, transient: true, held: true}
-	if e := r.entries[h.service.ID]; e != nil {
+	if e := r.clientEntry(h.service.ID); e != nil {
 		d.Maintenance, d.Reason = e.Maintenance, e.Reason
 	}
 	err := r.admit(d)

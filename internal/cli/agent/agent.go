@@ -80,6 +80,10 @@ type Agent struct {
 	consul      *endpoint // nil if disabled
 	dns         *endpoint // nil if disabled
 
+	// skippedFiles has the malformed service files that the start skipped, and that have defined
+	// nothing since. Only reloads use it, which Config serializes.
+	skippedFiles map[string]bool
+
 	tasks []func(context.Context) // background loops that Run starts
 	wg    sync.WaitGroup          // counts the tasks and the servers' goroutines
 }
@@ -117,7 +121,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	fromFiles, err := s.readServiceFiles(true)
+	fromFiles, err := s.readServiceFiles(anyFile)
 	if err != nil {
 		return nil, err
 	}
@@ -180,8 +184,9 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if _, err := a.declareServices(fromFiles); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
+	a.skippedFiles = fromFiles.Skipped
 	c.onServiceFiles(s.ServiceFiles, a.reloadServiceFiles)
-	if err := a.serveConsul(ctx); err != nil {
+	if err := a.serveConsul(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
 	if err := a.serveDNS(); err != nil {

@@ -21,7 +21,7 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 	}
 	errs = append(errs, s.validate(o.DefaultDataDir)...)
 	warnings = exposedSecrets(configPath, s)
-	if fromFiles, err := s.readServiceFiles(true); err != nil {
+	if fromFiles, err := s.readServiceFiles(anyFile); err != nil {
 		errs = append(errs, err)
 	} else {
 		warnings = append(warnings, fromFiles.Warnings...)

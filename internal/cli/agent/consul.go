@@ -72,13 +72,15 @@ func listenConsul(sys System, s *Settings) (*endpoint, error) {
 }
 
 // serveConsul starts serving Consul clients if the endpoint is enabled.
-func (a *Agent) serveConsul(ctx context.Context) error {
+func (a *Agent) serveConsul() error {
 	if a.consul == nil {
 		return nil
 	}
-	if err := consul.RegisterOwnService(ctx, a.node.Services(), a.consul.addr()); err != nil {
-		a.log.Warn("failed to register this agent in the service consul; it tries again at its next start", "err", err)
-	}
+	a.tasks = append(a.tasks, func(ctx context.Context) {
+		if err := consul.OfferOwnService(ctx, a.node, a.consul.addr()); err != nil && ctx.Err() == nil {
+			a.log.Warn("failed to register this agent in the service consul; it tries again at its next start", "err", err)
+		}
+	})
 	meta, _ := a.settings.nodeMeta() // validate has reported any error
 	server, err := consul.New(a.node, consul.Options{
 		Keyspace: a.settings.Consul.Keyspace, Datacenter: a.settings.Datacenter, NodeMeta: meta, NodeTimeout: a.settings.ConsulNodeTimeout, Logger: a.log,

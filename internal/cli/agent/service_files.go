@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"maps"
 
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/supervisor"
@@ -20,11 +21,13 @@ func (c command) Run(ctx context.Context) (int, string, error) {
 	return supervisor.Capture(ctx, c, services.MaxScriptOutput)
 }
 
-// readServiceFiles parses the files that --service-files names. An agent that is starting
-// skips a malformed HCL file without definitions. A reload must not, because the file may
-// have had some before it was damaged.
-func (s *Settings) readServiceFiles(starting bool) (*consul.Definitions, error) {
-	o := consul.FileOptions{SkipForeignHCL: starting}
+// anyFile is the argument of readServiceFiles for an agent that is starting.
+func anyFile(string) bool { return true }
+
+// readServiceFiles parses the files that --service-files names. It skips a malformed HCL file
+// without definitions if maySkip allows that.
+func (s *Settings) readServiceFiles(maySkip func(path string) bool) (*consul.Definitions, error) {
+	o := consul.FileOptions{SkipForeignHCL: maySkip}
 	if s.ScriptChecks {
 		o.NewScript = newCommand
 	}
@@ -32,9 +35,10 @@ func (s *Settings) readServiceFiles(starting bool) (*consul.Definitions, error) 
 	return d, serviceFileError(err)
 }
 
-// CheckServiceFiles returns the error that a reload would find in the service files.
+// CheckServiceFiles returns an error that any reload would find in the service files. Only the
+// agent knows which malformed files it may skip.
 func (s *Settings) CheckServiceFiles() error {
-	_, err := s.readServiceFiles(false)
+	_, err := s.readServiceFiles(anyFile)
 	return err
 }
 
@@ -56,12 +60,17 @@ func (a *Agent) declareServices(d *consul.Definitions) (changed bool, err error)
 }
 
 // reloadServiceFiles applies the service files at the given paths, and returns their warnings.
+// It skips only the malformed files in a.skippedFiles, because any other may have had definitions
+// before it was damaged.
 func (a *Agent) reloadServiceFiles(paths []string) (changed bool, warnings []string, err error) {
 	s := Settings{ServiceFiles: paths, ScriptChecks: a.settings.ScriptChecks}
-	d, err := s.readServiceFiles(false)
+	d, err := s.readServiceFiles(func(path string) bool { return a.skippedFiles[path] })
 	if err != nil {
 		return false, nil, err
 	}
 	changed, err = a.declareServices(d)
+	if err == nil || changed {
+		maps.DeleteFunc(a.skippedFiles, func(path string, _ bool) bool { return d.Defining[path] })
+	}
 	return changed, d.Warnings, err
 }

@@ -25,6 +25,9 @@ type Definitions struct {
 	services.Declarations
 	// Warnings describe the parts of the files that were skipped or reinterpreted.
 	Warnings []string
+	// Skipped has the files that FileOptions.SkipForeignHCL has skipped, and Defining those that
+	// define a service or a check.
+	Skipped, Defining map[string]bool
 
 	opts   FileOptions
 	checks []func() error // add the checks that are defined outside a service
@@ -34,15 +37,15 @@ type Definitions struct {
 type FileOptions struct {
 	// NewScript returns the script that runs a command. If it is nil, a script check is an error.
 	NewScript func(args []string) services.Script
-	// SkipForeignHCL skips a malformed HCL file with a warning if it seems to define no
-	// service or check. Version 0.3 skipped all such files, so they must not stop an agent.
-	SkipForeignHCL bool
+	// SkipForeignHCL, if not nil, reports whether to skip a malformed HCL file that seems to define
+	// no service or check. Version 0.3 skipped all such files, so they must not stop an agent.
+	SkipForeignHCL func(path string) bool
 }
 
 // ReadDefinitions reads Consul's configuration files. Each path is a file, or a directory
 // whose .json and .hcl files are read. An error names the file and the line.
 func ReadDefinitions(paths []string, o FileOptions) (*Definitions, error) {
-	d := &Definitions{opts: o}
+	d := &Definitions{Skipped: map[string]bool{}, Defining: map[string]bool{}, opts: o}
 	for _, path := range paths {
 		files, err := definitionFiles(path)
 		if err != nil {
@@ -104,9 +107,9 @@ func (f *file) read() error {
 	for _, m := range members {
 		switch name := fieldName(m.key); {
 		case name == "service", name == "services":
-			err = eachObject(m, name == "service", f.addService)
+			err = f.addEach(m, name == "service", f.addService)
 		case name == "check", name == "checks":
-			err = eachObject(m, name == "check", f.addCheck)
+			err = f.addEach(m, name == "check", f.addCheck)
 		case name == "name" && f.isJSON && m.value != nil && m.value != "":
 			err = m.errorf(`the file has a service's fields at the top level; wrap them in {"service": ...}`)
 		default: // a Consul configuration directory also holds the settings of the agent
@@ -117,6 +120,14 @@ func (f *file) read() error {
 		}
 	}
 	return nil
+}
+
+// addEach is like eachObject, and records that the file has definitions.
+func (f *file) addEach(e element, single bool, add func(element) error) error {
+	return eachObject(e, single, func(item element) error {
+		f.Defining[f.path] = true
+		return add(item)
+	})
 }
 
 // parse reads the file as JSON if its extension or its first character says so, and
@@ -137,7 +148,9 @@ func (f *file) parse() (element, error) {
 		parse, f.isJSON = parseJSON, true
 	}
 	root, err := parse(text)
-	if err != nil && ext == ".hcl" && f.opts.SkipForeignHCL && !hclDefinition.Match(text) {
+	foreign := err != nil && ext == ".hcl" && !hclDefinition.Match(text)
+	if foreign && f.opts.SkipForeignHCL != nil && f.opts.SkipForeignHCL(f.path) {
+		f.Skipped[f.path] = true
 		f.Warnings = append(f.Warnings, fmt.Sprintf("%s: %v; skipped the file, because it defines no service or check", f.path, err))
 		return element{}, nil
 	}

@@ -59,7 +59,7 @@ type testScript struct {
 	args []string
 }
 
-var withScripts = FileOptions{SkipForeignHCL: true, NewScript: func(args []string) services.Script { return testScript{args: args} }}
+var withScripts = FileOptions{SkipForeignHCL: func(string) bool { return true }, NewScript: func(args []string) services.Script { return testScript{args: args} }}
 
 func wantWarnings(t *testing.T, d *Definitions, want ...string) {
 	t.Helper()

@@ -20,16 +20,22 @@ const ownServiceMark = "meshkv_api"
 
 func isOwnService(s *client.Service) bool { return s.ID == ownService && s.Meta[ownServiceMark] != "" }
 
-// RegisterOwnService registers the API that listens on addr as an instance of the service
-// consul, until the node stops. It does nothing if other nodes cannot reach that address, or if
-// a user has registered the ID.
-func RegisterOwnService(ctx context.Context, catalog client.ServiceCatalog, addr string) error {
+// A Registrar is a node that can list its agent in the service catalog.
+type Registrar interface {
+	Services() client.ServiceCatalog
+	OfferService(ctx context.Context, s client.Service, isOffered func(*client.Service) bool) error
+}
+
+// OfferOwnService lists the API that listens on addr as an instance of the service consul,
+// except while users have a service with that name or ID. It blocks until ctx is done, unless
+// other nodes cannot reach the address, in which case it does nothing.
+func OfferOwnService(ctx context.Context, n Registrar, addr string) error {
 	api, err := netip.ParseAddrPort(addr)
 	if err != nil {
 		return fmt.Errorf("parse the address of the API: %w", err)
 	}
-	local, err := catalog.Local(ctx)
-	if err != nil || slices.ContainsFunc(local.Instances, func(in client.ServiceInstance) bool { return in.Service.ID == ownService }) {
+	local, err := n.Services().Local(ctx)
+	if err != nil {
 		return err
 	}
 	s := client.Service{Name: ownService, Port: int(api.Port()), Meta: map[string]string{ownServiceMark: "true"}}
@@ -40,7 +46,7 @@ func RegisterOwnService(ctx context.Context, catalog client.ServiceCatalog, addr
 	case !ip.IsUnspecified() && ip != nodeIP:
 		s.Address = ip.String()
 	}
-	return catalog.Register(ctx, s, &client.RegisterOptions{Transient: true})
+	return n.OfferService(ctx, s, isOwnService)
 }
 
 // ownDNSNames returns the names under which the cluster's DNS lists the API of a node.

@@ -1,9 +1,12 @@
 package consul
 
 import (
+	"fmt"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -145,17 +148,67 @@ func TestIndexesFitLua(t *testing.T) {
 	})
 }
 
+// offerOwnService runs OfferOwnService until the test ends.
+func offerOwnService(t *testing.T, a *agent, addr string) {
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	wg.Go(func() {
+		if err := OfferOwnService(t.Context(), a.Node, addr); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestOwnService(t *testing.T) {
+	onThreeAgents(t, func(t *testing.T, _ *nodetest.Cluster, s1, a1, _ *agent) {
+		offerOwnService(t, s1, "[::]:8500")
+		offerOwnService(t, a1, "192.0.2.1:8501")
+		s1.await("GET catalog/service/consul", `200 ..."a1",..."ServiceAddress":"192.0.2.1","ServicePort":8501,...`+
+			`"s1",..."ServiceAddress":"","ServicePort":8500,...`)
+		s1.expect("GET agent/services", "200 {}")
+	})
+}
+
+func TestOwnServiceStepsAside(t *testing.T) {
 	onThreeAgents(t, func(t *testing.T, _ *nodetest.Cluster, s1, a1, a2 *agent) {
-		a2.expect(`PUT agent/service/register {"Name":"consul","Port":1}`, "200")
-		for a, addr := range map[*agent]string{s1: "[::]:8500", a1: "192.0.2.1:8501", a2: a2.addr()} {
-			if err := RegisterOwnService(t.Context(), a.Node.Services(), addr); err != nil {
-				t.Fatal(err)
+		want := func(after time.Duration, want string) {
+			t.Helper()
+			nodetest.Settle(after)
+			result, err := s1.Node.Services().Instances(t.Context(), nil)
+			var got []string
+			for _, in := range result.Instances {
+				got = append(got, fmt.Sprintf("%s/%s:%d", in.Service.Name, in.Node.Name, in.Service.Port))
+			}
+			if slices.Sort(got); err != nil || strings.Join(got, " ") != want {
+				t.Fatalf("got %s, %v, want %s", got, err, want)
 			}
 		}
-		s1.await("GET catalog/service/consul", `200 ..."a1",..."ServiceAddress":"192.0.2.1","ServicePort":8501,...`+
-			`"a2",..."ServicePort":1,..."s1",..."ServiceAddress":"","ServicePort":8500,...`)
-		s1.expect("GET agent/services", "200 {}")
-		a2.expect("GET agent/services", `200 {"consul":...`)
+		const agents = "consul/a1:8500 consul/s1:8500"
+		offerOwnService(t, s1, "[::]:8500")
+		want(5*time.Second, "consul/s1:8500")
+
+		// A user's instance, at any node, displaces the running agents and keeps new ones out.
+		a2.expect(`PUT agent/service/register {"Name":"Consul","ID":"real","Port":1}`, "200")
+		want(time.Second, "Consul/a2:1")
+		offerOwnService(t, a1, "[::]:8500")
+		want(2*time.Minute, "Consul/a2:1")
+		a2.expect("PUT agent/service/deregister/real", "200")
+		want(50*time.Second, "")
+		want(time.Minute, agents)
+
+		// A hold or a registration takes the ID, whatever its service is.
+		hold, err := a1.Node.Hold(t.Context(), client.HoldEntry{Service: &client.Service{Name: "web", ID: "consul", Port: 2}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s1.expect(`PUT agent/service/register {"Name":"db","ID":"consul","Port":3}`, "200")
+		want(2*time.Minute, "db/s1:3 web/a1:2")
+		s1.expect("GET agent/services", `200 {"consul":...`)
+		hold.Close()
+		s1.expect("PUT agent/service/deregister/consul", "200")
+		want(2*time.Minute, agents)
+
+		s1.expect("PUT agent/service/deregister/consul", "200")
+		want(2*time.Minute, "consul/a1:8500")
 	})
 }
