@@ -40,6 +40,21 @@ type holdBody struct {
 	ValueB64 *[]byte         `json:"value_b64"`
 }
 
+// A holdEvent is one line of the response to a hold.
+type holdEvent struct {
+	KeepaliveMs *int64 `json:"keepalive_ms,omitempty"` // only in the first event
+	Type        string `json:"type"`                   // held, heartbeat or released
+}
+
+func (e holdEvent) send(out *lineStream) error { return cmp.Or(out.line(e.Type, "", e), out.flush()) }
+
+// A holdClient describes how the node learns that the client of a hold is gone.
+type holdClient struct {
+	streaming bool          // the request body stays open
+	keepalive time.Duration // how often the client must send a byte; 0 for never
+	probed    *net.TCPConn  // the connection, if only TCP can detect the loss of the client's machine
+}
+
 // errReleased means that the client ended its hold deliberately.
 var errReleased = errors.New("the client released the entry")
 
@@ -56,10 +71,11 @@ func (s *Server) postHold(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if err := q.finish(); err != nil {
 		return err
 	}
-	if err := s.admitWatch(overHTTP); err != nil {
+	release, err := s.admitWatch(overHTTP, r.RemoteAddr)
+	if err != nil {
 		return err
 	}
-	defer s.releaseWatch(overHTTP)
+	defer release()
 	entry, err := s.readHold(w, r, c, streaming)
 	if err != nil {
 		return err
@@ -73,14 +89,14 @@ func (s *Server) postHold(ctx context.Context, w http.ResponseWriter, r *http.Re
 		return err
 	}
 
-	var keepalive time.Duration
+	from := holdClient{streaming: streaming}
 	if remote && streaming {
-		keepalive = holdKeepalive
+		from.keepalive = holdKeepalive
 	} else if remote {
-		probeByTCP(r)
+		from.probed = probeByTCP(r)
 	}
-	out := newLineStream(w, s.opts.WriteTimeout, false)
-	cause := s.awaitHoldEnd(ctx, out, r, entry, streaming, keepalive)
+	out := newLineStream(w, s.opts.WriteTimeout, accepts(r, "text/event-stream"))
+	cause := s.awaitHoldEnd(ctx, out, r, entry, from)
 	if cause == errClientGone && remote {
 		if err := wait.Sleep(s.draining, holdGrace); err != nil {
 			cause = client.ErrDraining
@@ -98,7 +114,7 @@ func (s *Server) postHold(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if err := h.Close(); err != nil {
 		return out.fail(err)
 	}
-	return cmp.Or(out.line("", "", map[string]string{"type": "released"}), out.flush())
+	return holdEvent{Type: "released"}.send(out)
 }
 
 // readHold decodes the entry at the start of the request body.
@@ -106,10 +122,7 @@ func (s *Server) readHold(w http.ResponseWriter, r *http.Request, c *call, strea
 	if err := s.reserveBody(r, c, maxStrongBody); err != nil {
 		return e, err
 	}
-	defer func() { // the request stays open for long, so do not count its body that long
-		s.inflightBytes.Add(-c.reserved)
-		c.reserved = 0
-	}()
+	defer s.releaseBody(r, c) // the request stays open for long, so do not count its body that long
 	rc := http.NewResponseController(w)
 	_ = rc.SetReadDeadline(time.Now().Add(s.opts.Timeout))
 	var b holdBody
@@ -154,9 +167,9 @@ func (s *Server) checkHold(ctx context.Context, e client.HoldEntry) error {
 	return s.guard.check(ctx, &client.Call{Op: client.OpPut, Keyspace: e.Keyspace, Key: e.Key})
 }
 
-// awaitHoldEnd confirms the hold, answers keepalives, and returns why the hold must end.
-func (s *Server) awaitHoldEnd(ctx context.Context, out *lineStream, r *http.Request, e client.HoldEntry, streaming bool, keepalive time.Duration) error {
-	if cmp.Or(out.line("", "", map[string]any{"type": "held", "keepalive_ms": keepalive.Milliseconds()}), out.flush()) != nil {
+// awaitHoldEnd confirms the hold, sends heartbeats, and returns why the hold must end.
+func (s *Server) awaitHoldEnd(ctx context.Context, out *lineStream, r *http.Request, e client.HoldEntry, from holdClient) error {
+	if err := (holdEvent{Type: "held", KeepaliveMs: new(from.keepalive.Milliseconds())}).send(out); err != nil {
 		return errClientGone
 	}
 	var wg sync.WaitGroup
@@ -175,16 +188,17 @@ func (s *Server) awaitHoldEnd(ctx context.Context, out *lineStream, r *http.Requ
 		})
 	}
 	received := make(chan struct{}, 1)
-	if streaming {
+	if from.streaming {
 		wg.Go(func() { end(readKeepalives(r.Body, received)) })
 		defer out.rc.SetReadDeadline(time.Unix(1, 0)) // ends the read
 	}
-	var timer *time.Timer
-	var silent <-chan time.Time
-	if keepalive > 0 {
-		timer = time.NewTimer(missedKeepalives * keepalive)
-		defer timer.Stop()
-		silent = timer.C
+	heartbeat, stop := startHeartbeats(out, func() { end(errClientGone) })
+	defer stop()
+	idle := time.NewTicker(s.opts.Heartbeat)
+	defer idle.Stop()
+	var silent, ackDue <-chan time.Time
+	if from.keepalive > 0 {
+		silent = time.After(missedKeepalives * from.keepalive)
 	}
 	for {
 		select {
@@ -200,13 +214,45 @@ func (s *Server) awaitHoldEnd(ctx context.Context, out *lineStream, r *http.Requ
 			}
 			return errClientGone
 		case <-received:
-			if timer != nil {
-				timer.Reset(missedKeepalives * keepalive)
+			if silent != nil {
+				silent = time.After(missedKeepalives * from.keepalive)
 			}
-			if cmp.Or(out.line("", "", map[string]string{"type": "heartbeat"}), out.flush()) != nil {
+			idle.Reset(s.opts.Heartbeat)
+			heartbeat()
+		case <-idle.C: // HTTP clients and proxies close a response that stays silent
+			heartbeat()
+			if from.probed != nil && ackDue == nil {
+				ackDue = time.After(missedKeepalives * holdKeepalive)
+			}
+		case <-ackDue: // the kernel sends no TCP keepalives while it retransmits a heartbeat
+			if ackDue = nil; awaitsAck(from.probed, holdKeepalive) {
 				return errClientGone
 			}
 		}
+	}
+}
+
+// startHeartbeats starts a goroutine that owns out until stop returns, and writes an event after
+// each call of heartbeat. Its writes have no deadline, because a client that never reads the
+// response keeps its hold.
+func startHeartbeats(out *lineStream, failed func()) (heartbeat, stop func()) {
+	timeout, due := out.timeout, make(chan struct{}, 1)
+	out.timeout = 0
+	_ = out.rc.SetWriteDeadline(time.Time{})
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		for range due {
+			if err := (holdEvent{Type: "heartbeat"}).send(out); err != nil {
+				failed()
+				return
+			}
+		}
+	})
+	return func() { wait.Notify(due) }, func() {
+		close(due)
+		_ = out.rc.SetWriteDeadline(time.Now().Add(holdKeepalive)) // ends a blocked write
+		writer.Wait()
+		out.timeout = timeout
 	}
 }
 
@@ -232,8 +278,9 @@ func remotePeer(r *http.Request) (netip.Addr, bool) {
 }
 
 // probeByTCP makes the kernel close the request's connection if the client's machine stops
-// answering, about as soon as missing keepalives would end the hold.
-func probeByTCP(r *http.Request) {
+// answering, about as soon as missing keepalives would end the hold. It returns the
+// connection, or nil if that does not use TCP.
+func probeByTCP(r *http.Request) *net.TCPConn {
 	conn, _ := r.Context().Value(peerKey{}).(net.Conn)
 	for {
 		switch c := conn.(type) {
@@ -246,9 +293,9 @@ func probeByTCP(r *http.Request) {
 		case *net.TCPConn:
 			// On failure, the listener's default keepalives still apply.
 			_ = c.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: holdKeepalive, Interval: holdKeepalive, Count: missedKeepalives - 1})
-			return
+			return c
 		default:
-			return
+			return nil
 		}
 	}
 }

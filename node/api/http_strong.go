@@ -31,15 +31,24 @@ const (
 // reserveBody counts a request's body, of at most limit bytes, against MaxInflightBytes
 // until the request is finished.
 func (s *Server) reserveBody(r *http.Request, c *call, limit int64) error {
-	c.reserved = r.ContentLength
-	if c.reserved < 0 || c.reserved > limit {
-		c.reserved = limit // assume the worst if the length is unknown or too large
+	size := r.ContentLength
+	if size < 0 || size > limit {
+		size = limit // assume the worst if the length is unknown or too large
 	}
-	if s.inflightBytes.Add(c.reserved) > s.withReserve(s.opts.MaxInflightBytes) {
+	if !s.inflightShare(r.RemoteAddr).Acquire(size) {
 		s.metrics.rejected(rejectInflight)
 		return errTooManyInflight
 	}
+	c.reserved = size
 	return nil
+}
+
+// releaseBody undoes reserveBody. It may be called more than once.
+func (s *Server) releaseBody(r *http.Request, c *call) {
+	if c.reserved > 0 {
+		s.inflightShare(r.RemoteAddr).Add(-c.reserved)
+		c.reserved = 0
+	}
 }
 
 // readJSON validates the query parameters and decodes the request body into v. shape is
@@ -381,10 +390,11 @@ func (s *Server) watchElection(ctx context.Context, w http.ResponseWriter, r *ht
 	if err := q.finish(); err != nil {
 		return err
 	}
-	if err := s.admitWatch(overHTTP); err != nil {
+	release, err := s.admitWatch(overHTTP, r.RemoteAddr)
+	if err != nil {
 		return err
 	}
-	defer s.releaseWatch(overHTTP)
+	defer release()
 	ctx, stop := s.untilDraining(ctx)
 	defer stop()
 	o, done, err := s.observe(ctx, c)

@@ -499,7 +499,7 @@ func TestHTTPWatchBounds(t *testing.T) {
 		}
 		first.Body.Close()
 		synctest.Wait()
-		if s.watches.Load() != 0 {
+		if s.watches.Used() != 0 {
 			t.Fatal("the watch of a client that vanished is still there")
 		}
 	})
@@ -515,7 +515,7 @@ func TestHTTPBytesInFlight(t *testing.T) {
 		if resp, body := exchange(t, addr, "PUT", "/v1/kv/k/a", strings.Repeat("x", 1000)); resp.StatusCode != 200 {
 			t.Errorf("got %d %s", resp.StatusCode, body)
 		}
-		if got := s.inflightBytes.Load(); got != 0 {
+		if got := s.inflightBytes.Used(); got != 0 {
 			t.Errorf("bytes in flight left: %d", got)
 		}
 	})

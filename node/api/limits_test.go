@@ -57,12 +57,17 @@ func TestConnectionShares(t *testing.T) {
 // Network clients cannot take the operator's watches or in-flight bytes.
 func TestSocketHasAReserve(t *testing.T) {
 	s := New(nil, Options{MaxWatches: 10, MaxInflightBytes: 1000})
-	s.watches.Store(10)
+	s.watches.Share("10.0.0.1:1", 10).Add(11)
+	s.inflightShare("10.0.0.1:1").Add(1100)
 	socket := s.as(&principal{via: viaSocket})
-	if s.admitWatch(overHTTP) == nil || socket.admitWatch(overHTTP) != nil || socket.admitWatch(overHTTP) == nil {
+	admits := func(s *Server) bool {
+		_, err := s.admitWatch(overHTTP, "@")
+		return err == nil
+	}
+	if admits(s) || !admits(socket) || admits(socket) {
 		t.Error("want exactly one more watch, for the socket")
 	}
-	if network, got := s.withReserve(1000), socket.withReserve(1000); network != 1000 || got != 1100 {
-		t.Errorf("got limits of %d, and %d for the socket", network, got)
+	if s.inflightShare("@").Acquire(1) || !socket.inflightShare("@").Acquire(100) {
+		t.Error("want 100 more bytes, for the socket only")
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/client/wire"
+	"github.com/meshkv/meshkv/internal/base/fairshare"
 	"github.com/meshkv/meshkv/internal/base/nowait"
 	"github.com/meshkv/meshkv/internal/base/stream"
 	"github.com/meshkv/meshkv/internal/model/op"
@@ -63,6 +64,7 @@ func (s *Server) serveNative(w http.ResponseWriter, r *http.Request) {
 	c := &nativeConn{
 		server:     s,
 		conn:       conn,
+		bytes:      s.inflightShare(r.RemoteAddr),
 		sender:     stream.NewSender(),
 		cancel:     cancel,
 		active:     make(map[uint64]*activeRequest),
@@ -102,6 +104,7 @@ func (s *Server) serveNative(w http.ResponseWriter, r *http.Request) {
 type nativeConn struct {
 	server        *Server
 	conn          net.Conn
+	bytes         fairshare.Share // of MaxInflightBytes
 	sender        *stream.Sender
 	cancel        context.CancelCauseFunc // cancels all requests and watches
 	work          chan *job               // hands jobs to idle workers
@@ -305,9 +308,8 @@ func (c *nativeConn) dispatch(ctx context.Context, j *job) error {
 		c.server.metrics.rejected(rejectInflight)
 		return c.reject(ctx, j, errTooManyRequests)
 	}
-	if c.server.inflightBytes.Add(j.bytes) > c.server.withReserve(c.server.opts.MaxInflightBytes) {
+	if !c.bytes.Acquire(j.bytes) {
 		c.mu.Unlock()
-		c.server.inflightBytes.Add(-j.bytes)
 		c.server.metrics.rejected(rejectInflight)
 		return c.reject(ctx, j, errTooManyInflight)
 	}
@@ -391,7 +393,7 @@ func (c *nativeConn) finish(j *job) (alone bool) {
 	if j.frame != nil {
 		putFrame(j.frame)
 	}
-	c.server.inflightBytes.Add(-j.bytes)
+	c.bytes.Add(-j.bytes)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.inflight--

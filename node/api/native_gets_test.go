@@ -61,7 +61,7 @@ func withSlowReplica(t *testing.T, test func(t *testing.T, r *slowReplica, c raw
 		test(t, r, c)
 		c.Close()
 		s.conns.Wait()
-		if n := s.inflightBytes.Load(); n != 0 {
+		if n := s.inflightBytes.Used(); n != 0 {
 			t.Errorf("%d bytes are still in flight", n)
 		}
 	})

@@ -381,10 +381,10 @@ func TestVanishedClientsLeaveNothing(t *testing.T) {
 			c.Close()
 		}
 		s.conns.Wait() // all connections must end without a Shutdown
-		if got := s.watches.Load(); got != 0 {
+		if got := s.watches.Used(); got != 0 {
 			t.Errorf("watches left: %d", got)
 		}
-		if got := s.inflightBytes.Load(); got != 0 {
+		if got := s.inflightBytes.Used(); got != 0 {
 			t.Errorf("bytes in flight left: %d", got)
 		}
 	})
@@ -536,7 +536,8 @@ func TestRequestOfEndedConnection(t *testing.T) {
 				readerDone: make(chan struct{}),
 			}
 			c.inflight, c.replies = 2, 2
-			s.inflightBytes.Add(1000)
+			c.bytes = s.inflightShare("")
+			c.bytes.Add(1000)
 			c.work <- &job{head: wire.Head{ID: 2}, call: client.Call{Op: client.OpPut, Keyspace: "k", Key: "a"}, bytes: 1000}
 			close(c.readerDone)
 			c.worker(t.Context(), &job{head: wire.Head{ID: 1}, call: client.Call{Op: client.OpDigest, Keyspace: "k"}})
@@ -544,7 +545,7 @@ func TestRequestOfEndedConnection(t *testing.T) {
 				t.Fatalf("in flight %d, without reply %d; want 0", c.inflight, c.replies)
 			}
 		}
-		if n := s.inflightBytes.Load(); n != 0 {
+		if n := s.inflightBytes.Used(); n != 0 {
 			t.Errorf("%d in-flight bytes were leaked", n)
 		}
 	})

@@ -20,13 +20,14 @@ func (c *nativeConn) startWatch(ctx context.Context, j *job) error {
 		cancel(nil)
 		return c.reject(ctx, j, errIDInUse)
 	}
-	if err := c.server.admitWatch(overNative); err != nil {
+	release, err := c.server.admitWatch(overNative, c.conn.RemoteAddr().String())
+	if err != nil {
 		cancel(nil)
 		c.unregister(j.head.ID)
 		return c.reject(context.WithoutCancel(ctx), j, err)
 	}
 	c.wg.Go(func() {
-		defer c.server.releaseWatch(overNative)
+		defer release()
 		defer cancel(nil)
 		err := c.watch(ctx, j, cr)
 		c.server.served(overNative, opWatch, j.call.Keyspace, nil, err, time.Since(j.arrived))

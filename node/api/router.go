@@ -136,7 +136,7 @@ func (s *Server) serveCall(w http.ResponseWriter, r *http.Request, c *call) erro
 		// Ignore the error, which only httptest's recorder returns.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout + s.opts.WriteTimeout))
 	}
-	defer func() { s.inflightBytes.Add(-c.reserved) }()
+	defer s.releaseBody(r, c)
 	err := c.serve(s, ctx, w, r, c, q)
 	var streamed errStreamed
 	if err != nil && !errors.As(err, &streamed) {

@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/audit"
 	"github.com/meshkv/meshkv/internal/base/connlimit"
+	"github.com/meshkv/meshkv/internal/base/fairshare"
 	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/internal/services/hold"
@@ -104,14 +104,14 @@ type Options struct {
 	// derive. Default: the limit of the process.
 	MaxFiles int
 	// MaxWatches limits the watches on all connections together. Further ones are
-	// rejected as overloaded. Clients of a Unix socket may exceed the limit by a tenth.
-	// Default 10,000.
+	// rejected as overloaded, except for a reserve of a tenth for client addresses that
+	// have few, and another tenth for clients of a Unix socket. Default 10,000.
 	MaxWatches int
 	// MaxInflight limits the requests in flight on one native connection. Further ones
 	// are rejected as overloaded. Default 1024.
 	MaxInflight int
 	// MaxInflightBytes limits the total size of the requests in flight. Further ones
-	// are rejected as overloaded. Default 256 MiB.
+	// are rejected as overloaded, with reserves as for MaxWatches. Default 256 MiB.
 	MaxInflightBytes int64
 	// MaxMemory returns the memory limit of the process in bytes, or 0 if it has none. Replies
 	// that clients have not read yet may use a quarter of it, or else 1 GiB.
@@ -179,8 +179,8 @@ type service struct {
 	signIns       signIns
 	limiter       *connLimiter
 	unread        *unread.Budget
-	watches       atomic.Int64 // open watches on all connections
-	inflightBytes atomic.Int64 // size of the requests in flight on all connections
+	watches       fairshare.Budget // open watches on all connections
+	inflightBytes fairshare.Budget // size of the requests in flight on all connections
 
 	mu       sync.Mutex // protects the fields below
 	requests int        // HTTP requests in flight, excluding watches and leave
@@ -316,27 +316,30 @@ func (s *Server) endRequest() {
 	}
 }
 
-// withReserve returns the value of a shared limit for this client. It is a tenth higher on a
-// Unix socket, so that network clients cannot lock out the operator.
-func (s *Server) withReserve(limit int64) int64 {
+// shareOf returns the share in b of the client at addr. On a Unix socket, the limit lies above
+// all that network clients can hold, so that they cannot lock out the operator.
+func (s *Server) shareOf(b *fairshare.Budget, addr string, limit int64) fairshare.Share {
 	if s.guard != nil && s.guard.principal.via == viaSocket {
-		return limit + limit/10
+		limit = fairshare.Capacity(limit) + limit/10
 	}
-	return limit
+	return b.Share(addr, limit)
 }
 
-// admitWatch reserves one of the MaxWatches slots, or returns an error.
-func (s *Server) admitWatch(t transport) error {
-	if s.watches.Add(1) > s.withReserve(int64(s.opts.MaxWatches)) {
-		s.watches.Add(-1)
+// inflightShare returns the share of MaxInflightBytes for the client at addr.
+func (s *Server) inflightShare(addr string) fairshare.Share {
+	return s.shareOf(&s.inflightBytes, addr, s.opts.MaxInflightBytes)
+}
+
+// admitWatch reserves one of the MaxWatches slots for the client at addr, or returns an error.
+func (s *Server) admitWatch(t transport, addr string) (release func(), err error) {
+	share := s.shareOf(&s.watches, addr, int64(s.opts.MaxWatches))
+	if !share.Acquire(1) {
 		s.metrics.rejected(rejectWatches)
-		return errTooManyWatches
+		return nil, errTooManyWatches
 	}
 	s.metrics.watches[t].Inc()
-	return nil
-}
-
-func (s *Server) releaseWatch(t transport) {
-	s.watches.Add(-1)
-	s.metrics.watches[t].Dec()
+	return func() {
+		share.Add(-1)
+		s.metrics.watches[t].Dec()
+	}, nil
 }

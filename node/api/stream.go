@@ -18,7 +18,7 @@ type lineStream struct {
 	w       http.ResponseWriter
 	rc      *http.ResponseController
 	buf     *bufio.Writer
-	timeout time.Duration
+	timeout time.Duration // of each write; 0 leaves the deadline alone
 	sse     bool
 	begun   bool
 }
@@ -34,9 +34,14 @@ func newLineStream(w http.ResponseWriter, timeout time.Duration, sse bool) *line
 type deadlineWriter struct{ l *lineStream }
 
 func (d deadlineWriter) Write(b []byte) (int, error) {
-	// Ignore the error, which only httptest's recorder returns.
-	_ = d.l.rc.SetWriteDeadline(time.Now().Add(d.l.timeout))
+	d.l.renewDeadline()
 	return d.l.w.Write(b)
+}
+
+func (l *lineStream) renewDeadline() {
+	if l.timeout > 0 {
+		_ = l.rc.SetWriteDeadline(time.Now().Add(l.timeout)) // only httptest's recorder fails
+	}
 }
 
 // begin sends the response header. Later errors must be reported as lines of the
@@ -85,7 +90,7 @@ func (l *lineStream) flush() error {
 	if err := l.buf.Flush(); err != nil {
 		return errStreamed{err}
 	}
-	_ = l.rc.SetWriteDeadline(time.Now().Add(l.timeout))
+	l.renewDeadline()
 	return streamed(l.rc.Flush())
 }
 
@@ -136,10 +141,11 @@ func (s *Server) watchKeys(ctx context.Context, w http.ResponseWriter, r *http.R
 	if id := r.Header.Get("Last-Event-ID"); sse && id != "" {
 		o.From = client.Cursor(id) // a reconnecting EventSource
 	}
-	if err := s.admitWatch(overHTTP); err != nil {
+	release, err := s.admitWatch(overHTTP, r.RemoteAddr)
+	if err != nil {
 		return err
 	}
-	defer s.releaseWatch(overHTTP)
+	defer release()
 	watch, err := s.Watch(ctx, &client.Call{Op: client.OpWatch, Keyspace: c.keyspace, Key: prefix, Watch: &o})
 	if err != nil {
 		return err

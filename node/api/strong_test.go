@@ -197,7 +197,7 @@ func TestStrongBodies(t *testing.T) {
 			if w.Code != http.StatusRequestEntityTooLarge || !strings.Contains(w.Body.String(), `"code":"too_large"`) {
 				t.Errorf("announced %v: got %d %s", announced, w.Code, w.Body)
 			}
-			if n := s.inflightBytes.Load(); n != 0 {
+			if n := s.inflightBytes.Used(); n != 0 {
 				t.Errorf("%d in-flight bytes were leaked", n)
 			}
 		}

@@ -2,20 +2,21 @@ package etcd
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fairshare"
 	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 )
 
 const (
-	// maxWatches limits the watches of all streams together. Further ones are rejected.
+	// maxWatches limits the watches of all streams together, with the reserve of package fairshare.
 	maxWatches = 16384
 	// notifyEvery is the interval of periodic progress notifications, as in etcd.
 	notifyEvery = 10 * time.Minute
@@ -24,7 +25,7 @@ const (
 type watchService struct {
 	pb.UnimplementedWatchServer
 	*Server
-	watches atomic.Int64 // open watches on all streams
+	watches fairshare.Budget // open watches on all streams
 	leader  leaderCheck
 }
 
@@ -40,6 +41,7 @@ func newWatchService(s *Server) *watchService {
 type watchStream struct {
 	s     *watchService
 	st    *store
+	share fairshare.Share // of maxWatches
 	ctx   context.Context // canceled when the stream ends; stops all of its goroutines
 	end   context.CancelCauseFunc
 	work  sync.WaitGroup
@@ -60,6 +62,7 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 	ctx, end := context.WithCancelCause(stream.Context())
 	w := &watchStream{
 		s: s, st: s.store(ctx), ctx: ctx, end: end, steps: make(chan func()), order: newWatchOrder(), followers: make(map[int64]*follower),
+		share: s.watches.Share(fmt.Sprint(s.connInfoOf(ctx).Remote), maxWatches),
 	}
 	defer w.close()
 	go w.receive(stream) // not waited for: gRPC unblocks Recv only after this function returns
@@ -98,7 +101,7 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 func (w *watchStream) close() {
 	w.end(nil)
 	w.work.Wait()
-	w.s.watches.Add(-int64(len(w.followers)))
+	w.share.Add(-int64(len(w.followers)))
 }
 
 // do runs step on the stream's goroutine, unless the stream ends first.
@@ -153,14 +156,13 @@ func (w *watchStream) create(r *pb.WatchCreateRequest) {
 }
 
 func (w *watchStream) begin(r *pb.WatchCreateRequest, f *follower, revision uint64) {
-	if w.s.watches.Add(1) > maxWatches {
-		w.s.watches.Add(-1)
+	if !w.share.Acquire(1) {
 		w.order.reject(revision, rpctypes.ErrorDesc(rpctypes.ErrGRPCRequestTooManyRequests))
 		return
 	}
 	watch := w.order.create(r, revision)
 	if watch == nil {
-		w.s.watches.Add(-1)
+		w.share.Add(-1)
 		return
 	}
 	ctx, stop := context.WithCancel(w.ctx)
@@ -176,7 +178,7 @@ func (w *watchStream) stop(f *follower, last func(id int64)) {
 	if f != nil && w.followers[f.watch.id] == f {
 		f.stop()
 		delete(w.followers, f.watch.id)
-		w.s.watches.Add(-1)
+		w.share.Add(-1)
 		last(f.watch.id)
 	}
 }

@@ -85,7 +85,7 @@ type conn struct {
 func newConn(s *Server, nc net.Conn, id int64) *conn {
 	c := &conn{server: s, net: nc, id: id, since: time.Now(), cancel: func() {}}
 	c.calls, c.abort = context.WithCancelCause(context.Background())
-	c.input = newInput(nc, &s.readAhead, func() {
+	c.input = newInput(nc, s.readAhead.Share(nc.RemoteAddr().String(), maxTotalReadAhead), func() {
 		if !c.ending.Load() { // the client is still writing its pipeline, and may read afterward
 			nc.SetWriteDeadline(time.Now().Add(s.opts.WriteTimeout * 3 / 2))
 		}

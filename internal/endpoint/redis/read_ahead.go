@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/base/fairshare"
 )
 
 const (
@@ -28,8 +30,8 @@ const (
 // which is faster.
 type input struct {
 	net      net.Conn
-	total    *atomic.Int64 // bytes buffered by all connections of the server
-	progress func()        // called after each read by the goroutine
+	share    fairshare.Share // of maxTotalReadAhead
+	progress func()          // called after each read by the goroutine
 	running  sync.WaitGroup
 
 	// Until a write stalls, a request touches only these two fields, and takes no lock.
@@ -51,8 +53,8 @@ const (
 	takenOver = 1 << 63 // the read-ahead goroutine reads the socket from now on
 )
 
-func newInput(nc net.Conn, total *atomic.Int64, progress func()) *input {
-	in := &input{net: nc, total: total, progress: progress}
+func newInput(nc net.Conn, share fairshare.Share, progress func()) *input {
+	in := &input{net: nc, share: share, progress: progress}
 	in.changed.L = &in.mu
 	return in
 }
@@ -125,7 +127,7 @@ func (in *input) push(data []byte, err error) bool {
 	}
 	in.count(len(data))
 	in.err = err
-	for in.err == nil && in.buffered > 0 && (in.buffered >= maxReadAhead || in.total.Load() >= maxTotalReadAhead) {
+	for in.err == nil && in.buffered > 0 && (in.buffered >= maxReadAhead || in.share.Exhausted()) {
 		in.changed.Wait()
 	}
 	return in.err == nil
@@ -134,7 +136,7 @@ func (in *input) push(data []byte, err error) bool {
 // count records that the buffer has grown by n bytes. The caller must hold in.mu.
 func (in *input) count(n int) {
 	in.buffered += n
-	in.total.Add(int64(n))
+	in.share.Add(int64(n))
 	in.changed.Broadcast()
 }
 

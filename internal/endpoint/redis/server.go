@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fairshare"
 	"github.com/meshkv/meshkv/internal/endpoint/redis/script"
 	"github.com/meshkv/meshkv/node/api"
 )
@@ -55,7 +56,7 @@ type Server struct {
 	scripts  *script.Runner
 	notify   atomic.Pointer[string] // the stored value of notify-keyspace-events
 
-	readAhead atomic.Int64 // bytes of input that connections have buffered; see input
+	readAhead fairshare.Budget // bytes of input that connections have buffered; see input
 
 	stopped chan struct{} // closed by Stop
 

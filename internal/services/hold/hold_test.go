@@ -227,3 +227,23 @@ func TestHoldEndsWithItsPermission(t *testing.T) {
 		}
 	})
 }
+
+// HTTP clients close a response that stays silent, as fetch in Node.js does after five minutes.
+func TestHoldSendsHeartbeats(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Agents: 1})[0]
+		for accept, want := range map[string]string{
+			"*/*":               `{"keepalive_ms":0,"type":"held"}` + "\n" + strings.Repeat(`{"type":"heartbeat"}`+"\n", 2),
+			"text/event-stream": "event: held\ndata: {\"keepalive_ms\":0,\"type\":\"held\"}\n\n" + strings.Repeat("event: heartbeat\ndata: {\"type\":\"heartbeat\"}\n\n", 2),
+		} {
+			req := must(http.NewRequest("POST", "http://"+m.Node.APIAddr()+"/v1/hold", strings.NewReader(`{"keyspace":"ks","key":"k"}`)))
+			req.Header.Set("Accept", accept)
+			resp := must(m.HTTPClient().Do(req))
+			time.AfterFunc(40*time.Second, func() { resp.Body.Close() })
+			if got, _ := io.ReadAll(resp.Body); string(got) != want {
+				t.Errorf("%s: got %q, want %q", accept, got, want)
+			}
+		}
+	})
+}
