@@ -64,7 +64,7 @@ func redisLibrary() library {
 		"log":                func(*sandbox) int { return 0 },
 		"setresp": func(s *sandbox) int {
 			if s.checkInt(1) != 2 {
-				s.libraryError("scripts in meshkv receive replies in RESP2 only; remove the call to redis.setresp")
+				panic(stop{rediscmd.Refusalf("scripts in meshkv receive replies in RESP2 only; remove the call to redis.setresp")})
 			}
 			return 0
 		},

@@ -88,7 +88,7 @@ var sandboxes = sync.Pool{New: func() any { return newSandbox() }}
 // error reply, and in Redis the script's earlier commands would take effect.
 //
 // If the script was stopped, Run returns an error instead. It matches ErrLimit, or is the
-// cause of ctx, or was returned by in.Commands.
+// cause of ctx or a refusal (see rediscmd.Error), or was returned by in.Commands.
 func (script *Script) Run(ctx context.Context, in Invocation) (rediscmd.Value, error) {
 	m, finish := startMeter(ctx, in)
 	defer finish()

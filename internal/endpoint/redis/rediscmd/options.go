@@ -94,6 +94,8 @@ func ParseSet(args [][]byte) (o SetOptions, err error) {
 			o.If = program.IfExists
 		case word == "get":
 			o.Get = true
+		case len(args) > 0 && strings.HasPrefix(word, "if"):
+			return o, Refusalf("syntax error: meshkv does not support the option %s of SET", strings.ToUpper(word))
 		default:
 			if args, err = option.take(word, args, "keepttl"); err != nil {
 				return o, err
@@ -151,7 +153,7 @@ func ParseExpire(command string, args [][]byte) (e program.Expiry, when program.
 // optionName returns the option of SET, GETEX or EXPIRE that arg names, in lower case, or ""
 // if there is none. Unlike strings.ToLower, it does not allocate.
 func optionName(arg []byte) string {
-	for _, name := range [...]string{"ex", "px", "nx", "xx", "get", "exat", "pxat", "keepttl", "persist", "gt", "lt"} {
+	for _, name := range [...]string{"ex", "px", "nx", "xx", "get", "exat", "pxat", "keepttl", "persist", "gt", "lt", "ifeq", "ifne", "ifdeq", "ifdne"} {
 		if len(arg) == len(name) && strings.EqualFold(string(arg), name) {
 			return name
 		}

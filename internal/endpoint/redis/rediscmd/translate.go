@@ -63,7 +63,7 @@ func Translate(args [][]byte) (Plan, error) {
 	cmd, known := commands[name]
 	switch {
 	case !known:
-		return Plan{}, Errorf("unknown command %.128q, or one that cannot be part of an atomic step in a strong keyspace", name)
+		return Plan{}, unknownCommand(name)
 	case cmd.arity >= 0 && len(args) != cmd.arity, len(args) < -cmd.arity:
 		return Plan{}, ArityError(name)
 	}
@@ -75,10 +75,10 @@ func Translate(args [][]byte) (Plan, error) {
 		// Reject an invalid step here, where it fails only its own command.
 		s := &p.Steps[i]
 		if s.End == "" && (s.Key == "" || len(s.Key) > program.MaxKey) { // as in an eventual keyspace, except for the limit
-			return Plan{}, Errorf("%v: a key must be 1 to %d bytes, got %d", client.ErrBadRequest, program.MaxKey, len(s.Key))
+			return Plan{}, Refusalf("%v: a key must be 1 to %d bytes, got %d", client.ErrBadRequest, program.MaxKey, len(s.Key))
 		}
 		if err := s.Check(); err != nil {
-			return Plan{}, Errorf("%v", err)
+			return Plan{}, Refusalf("%v", err)
 		}
 		p.Write = p.Write || s.Writes()
 	}
@@ -105,10 +105,8 @@ func stepError(name string, op program.Op, s program.Status) error {
 		return ErrNotInteger
 	case s == program.NotFloat:
 		return Errorf("value is not a valid float")
-	case s == program.ValueTooLong:
-		return Errorf("string exceeds maximum allowed size (%d bytes)", program.MaxValue)
 	case s != program.Overflow:
-		return Errorf("the key is bound to a lease session that this client cannot use")
+		return statusRefusal(s)
 	case op == program.OpAdd:
 		return ErrOverflow
 	case op == program.OpAddFloat:

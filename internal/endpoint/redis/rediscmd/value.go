@@ -38,12 +38,19 @@ func boolean(yes bool) Value {
 }
 
 // An Error is a Redis error reply.
-type Error struct{ Code, Text string }
+type Error struct {
+	Code, Text string
+	// Refusal means that Redis would not have failed. No script is written for such an error, so
+	// it stops the script and discards the script's writes.
+	Refusal bool
+}
 
 func (e *Error) Error() string { return e.Text }
 
 // Errorf returns an *Error with the code ERR.
-func Errorf(format string, args ...any) error { return &Error{"ERR", fmt.Sprintf(format, args...)} }
+func Errorf(format string, args ...any) error {
+	return &Error{Code: "ERR", Text: fmt.Sprintf(format, args...)}
+}
 
 // ErrorValue returns the reply for an error. The code is ERR unless err is an *Error.
 func ErrorValue(err error) Value {

@@ -21,7 +21,7 @@ type job struct {
 	// The goroutine that runs the job's batch owns these fields until it closes done.
 	replies []rediscmd.Value
 	stopped uint64 // scripts that exceeded fullLimits
-	denied  error  // the latest refusal of a command
+	denied  error  // the latest denial of a command
 	err     error
 
 	lead chan struct{} // closed if the job's goroutine must run the lane's next batch
@@ -85,7 +85,7 @@ func (e execution) atomically(f func(execution) error) error {
 // run executes the job's commands. Its scripts share the limits, because their replies and
 // writes accumulate. A script that exceeds quickLimits fails the job, so that the job can be
 // repeated with fullLimits. A script that exceeds those only gets an error reply.
-// A MULTI block fails as a whole if one of its commands ends with a refusal.
+// A MULTI block fails as a whole if one of its commands is denied.
 func (e execution) run(ctx context.Context, limits lua.Limits) error {
 	e.job.replies, e.job.stopped = make([]rediscmd.Value, len(e.job.Commands)), 0
 	started, used := time.Now(), new(lua.Limits)
@@ -112,6 +112,10 @@ func (e execution) run(ctx context.Context, limits lua.Limits) error {
 		case err == nil && e.job.denied != nil && reply.Kind == rediscmd.Err && len(e.job.Commands) > 1:
 			return e.job.denied
 		case err == nil:
+		case isRefusal(err) && c.Script == nil:
+			*reply = rediscmd.ErrorValue(err)
+		case isRefusal(err):
+			*reply = errorReply("ERR", err.Error()+"; the script was stopped, and has changed nothing")
 		case errors.Is(err, lua.ErrLimit) && limits == fullLimits:
 			e.job.stopped++
 			*reply = errorReply("ERR", err.Error()+". It has changed nothing; split the work into several scripts")
@@ -124,10 +128,13 @@ func (e execution) run(ctx context.Context, limits lua.Limits) error {
 	return nil
 }
 
-// command executes one Redis command. It returns an error only if the snapshot has failed.
+// command executes one Redis command. It returns an error only if the snapshot has failed, or
+// for a refusal (see rediscmd.Error).
 func (e execution) command(ctx context.Context, args [][]byte, readOnly bool) (rediscmd.Value, error) {
 	plan, err := rediscmd.Translate(args)
 	switch {
+	case isRefusal(err):
+		return rediscmd.Value{}, err
 	case err != nil:
 		return rediscmd.ErrorValue(err), nil
 	case plan.Write && readOnly:
@@ -150,9 +157,14 @@ func (e execution) command(ctx context.Context, args [][]byte, readOnly bool) (r
 	case e.snapshot.err != nil:
 		return rediscmd.Value{}, e.snapshot.err
 	case err != nil:
-		return errorReply("ERR", err.Error()), nil
+		return rediscmd.Value{}, rediscmd.Refusalf("%v", err)
 	}
-	return plan.Reply(outcome.Results, outcome.Now), nil
+	return plan.Reply(outcome.Results, outcome.Now), rediscmd.RefusalIn(outcome.Results)
+}
+
+func isRefusal(err error) bool {
+	e, ok := errors.AsType[*rediscmd.Error](err)
+	return ok && e.Refusal
 }
 
 func errorReply(code, text string) rediscmd.Value {
