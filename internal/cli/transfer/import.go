@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
@@ -22,6 +24,10 @@ type ImportOptions struct {
 	DryRun bool
 	// Force accepts an export that was edited or truncated.
 	Force bool
+	// Prefix precedes each key of the input. ImportAll ignores it.
+	Prefix string
+	// Prune deletes the keys under Prefix that are not in the input.
+	Prune bool
 	// Format, Columns and Delimiter override format detection, as in [kvfile.Options].
 	Format    string
 	Columns   []string
@@ -44,35 +50,59 @@ func (e *section) merge(ctx context.Context, m *bulk.Merger) error {
 	return m.Run(ctx, m.Keys(ctx, 0), m.Storable(e.keys()), e.trailer.Keys)
 }
 
-// Import loads the keys of a file into a keyspace. It keeps other keys, and does not
-// write keys that are already equal. It validates the whole file against the keyspace's
-// limits before the first write.
-func (t *Client) Import(ctx context.Context, keyspace string, in bulk.Input, o ImportOptions) (res Result, err error) {
-	err = t.withSection(ctx, keyspace, in, &o, func(c *bulk.Target, f *section) error {
-		if err := checkImport(ctx, c, f, c.Strong != nil); err != nil {
+// mergeWithinLimits is like merge. If the keyspace has a size limit, it first deletes the keys
+// that m prunes, to make room for the new ones.
+func (e *section) mergeWithinLimits(ctx context.Context, m *bulk.Merger) error {
+	if limited := m.Settings.MaxKeys > 0 || m.Settings.MaxBytes > 0; limited && m.Exact && !m.DryRun {
+		pruner := bulk.Merger{Target: m.Target, Exact: true, Skip: func(_, want bulk.KeyState, _ []client.Change) bool { return len(want.Changes) > 0 }}
+		err := e.merge(ctx, &pruner)
+		if m.Deleted, m.Applied = pruner.Deleted, pruner.Applied; err != nil {
 			return err
 		}
-		res, err = t.importSection(ctx, c, f, o.DryRun)
+	}
+	return e.merge(ctx, m)
+}
+
+// Import loads the keys of a file, or the files of a directory, into a keyspace. It does
+// not write keys that are already equal. It validates the whole input against the keyspace's
+// limits before the first write.
+func (t *Client) Import(ctx context.Context, keyspace string, in bulk.Input, o ImportOptions) (res Result, err error) {
+	if last, _ := utf8.DecodeLastRuneInString(o.Prefix); o.Prune && (unicode.IsLetter(last) || unicode.IsDigit(last)) {
+		return res, usererr.Usagef("--prune would also delete keys such as %q, because a prefix is matched literally; end the prefix with a separator such as /", o.Prefix+"2/key")
+	}
+	err = t.withSection(ctx, keyspace, in, &o, func(c *bulk.Target, f *section) error {
+		if err := checkImport(ctx, c, f, c.Strong != nil, o.Prune); err != nil {
+			return err
+		}
+		res, err = t.importSection(ctx, c, f, &o)
 		return err
 	})
 	return res, err
 }
 
 // importSection writes the keys of a section that has passed checkImport.
-func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, dryRun bool) (Result, error) {
+func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, o *ImportOptions) (Result, error) {
 	if f.expired > 0 {
 		t.Notef("skipped values whose expiry time has passed: %s", display.Thousands(f.expired))
 	}
 	if f.flagged > 0 && c.Strong == nil {
 		t.Notef("dropped the Consul flags of %s, because only strong keyspaces store flags", display.Keys(f.flagged))
 	}
-	if dryRun {
+	if o.DryRun {
 		if err := t.preview(f); err != nil {
 			return Result{}, fmt.Errorf("import: %w", err)
 		}
 	}
-	m := bulk.Merger{Target: c, DryRun: dryRun}
-	if err := f.merge(ctx, &m); err != nil {
+	m := bulk.Merger{Target: c, DryRun: o.DryRun, Exact: o.Prune}
+	if o.DryRun && o.Prune {
+		m.Skip = func(have, want bulk.KeyState, changes []client.Change) bool {
+			if len(changes) > 0 && len(want.Changes) == 0 {
+				t.Notef("would delete %q", have.Key)
+			}
+			return false
+		}
+	}
+	if err := f.mergeWithinLimits(ctx, &m); err != nil {
 		if m.Applied > 0 {
 			return Result{}, fmt.Errorf("import stopped after writing %s values, and can safely be repeated: %w", display.Thousands(m.Applied), err)
 		}
@@ -95,7 +125,7 @@ func (t *Client) preview(f *section) error {
 			return errPreviewFull
 		}
 		shown++
-		text := fmt.Sprintf("line %d: %.60q", line, p.Key)
+		text := linePrefix(line) + fmt.Sprintf("%.60q", p.Key)
 		if p.Verb != client.VerbPut {
 			text += " " + p.Verb.String()
 		}
@@ -160,32 +190,32 @@ func (t *Client) ImportAll(ctx context.Context, in bulk.Input, o ImportOptions, 
 		return nil
 	}
 	err = each(func(c *bulk.Target, f *section) error {
-		return checkImport(ctx, c, f, c.Strong != nil || c.Absent && f.header.Mode == client.StrongMode)
+		return checkImport(ctx, c, f, c.Strong != nil || c.Absent && f.header.Mode == client.StrongMode, o.Prune)
 	})
 	if err != nil {
 		return err
 	}
 	return each(func(c *bulk.Target, f *section) error {
-		return t.importKeyspace(ctx, c, f, o.DryRun, done)
+		return t.importKeyspace(ctx, c, f, &o, done)
 	})
 }
 
 // importKeyspace is like importSection, but also creates a missing keyspace with the
 // export's mode and settings. It passes the result to the callback done.
-func (t *Client) importKeyspace(ctx context.Context, c *bulk.Target, f *section, dryRun bool, done func(Result) error) error {
-	if c.Absent && !dryRun && f.header.Mode == client.StrongMode {
+func (t *Client) importKeyspace(ctx context.Context, c *bulk.Target, f *section, o *ImportOptions, done func(Result) error) error {
+	if c.Absent && !o.DryRun && f.header.Mode == client.StrongMode {
 		if err := c.Create(ctx, client.KeyspaceSpec{Name: c.Name(), Mode: client.StrongMode}); err != nil {
 			return err
 		}
 	}
-	res, err := t.importSection(ctx, c, f, dryRun)
+	res, err := t.importSection(ctx, c, f, o)
 	if err != nil {
 		return err
 	}
 	if err := done(res); err != nil {
 		return err
 	}
-	if c.Absent && !dryRun && f.header.Settings != nil && !f.header.Settings.Empty() {
+	if c.Absent && !o.DryRun && f.header.Settings != nil && !f.header.Settings.Empty() {
 		return c.ChangeSettings(ctx, f.header.Settings)
 	}
 	return nil
@@ -199,7 +229,7 @@ func (t *Client) withSection(ctx context.Context, keyspace string, in bulk.Input
 	if err := keypath.CheckKeyspace(keyspace); err != nil {
 		return err
 	}
-	e, err := t.openImport(in, o)
+	e, err := t.openSource(in, o)
 	if err != nil {
 		return err
 	}
@@ -215,5 +245,14 @@ func (t *Client) withSection(ctx context.Context, keyspace string, in bulk.Input
 		}
 		f = e.sections[i]
 	}
-	return t.withTarget(ctx, keyspace, func(c *bulk.Target) error { return fn(c, f) })
+	if o.Prefix != "" && f.lines > 0 {
+		prefixed, err := f.withKeyPrefix(o.Prefix)
+		if err != nil {
+			return fmt.Errorf("%s cannot be imported under this prefix, and nothing was changed: %w", in.Name(), err)
+		}
+		defer prefixed.close()
+		prefixed.sections[0].header = f.header
+		f = prefixed.sections[0]
+	}
+	return t.withPrefix(ctx, keyspace, o.Prefix, func(c *bulk.Target) error { return fn(c, f) })
 }

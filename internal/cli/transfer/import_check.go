@@ -22,23 +22,29 @@ import (
 type importRules struct {
 	name     string
 	strong   bool
+	prune    bool                    // keys that are not in the input are deleted
 	settings client.KeyspaceSettings // zero for a strong keyspace
 	schema   *keyspace.Schema        // nil if values are not validated
 }
 
 // checkImport returns an error if the keyspace would reject any part of the section f.
 // The argument strong is true if the keyspace is strong, or will be created as strong.
-func checkImport(ctx context.Context, c *bulk.Target, f *section, strong bool) (err error) {
-	rules := importRules{name: c.Name(), strong: strong}
+func checkImport(ctx context.Context, c *bulk.Target, f *section, strong, prune bool) (err error) {
+	if prune && f.header.Partial {
+		return usererr.Usagef("the export is partial, so --prune would delete the keys that it skipped")
+	}
+	rules := importRules{name: c.Name(), strong: strong, prune: prune}
+	// A client with permissions only under the prefix cannot read the keyspace's limits.
+	failed := func(err error) bool { return err != nil && (c.Prefix == "" || !errors.Is(err, client.ErrDenied)) }
 	if c.Strong != nil {
 		// The keyspace of an etcd or Consul endpoint is created on first use. Info is
 		// such a use, and the calls below are not.
-		if _, err := c.Keyspace.Info(ctx); err != nil {
+		if _, err := c.Keyspace.Info(ctx); failed(err) {
 			return err
 		}
 	}
 	if !strong && !c.Absent {
-		if rules.settings, err = c.Conn.Settings(ctx, rules.name); err != nil {
+		if rules.settings, err = c.Conn.Settings(ctx, rules.name); failed(err) {
 			return err
 		}
 	}
@@ -62,7 +68,7 @@ func checkImport(ctx context.Context, c *bulk.Target, f *section, strong bool) (
 // check validates one line of the file.
 func (r *importRules) check(line int, p *bulk.KeyChange) error {
 	reject := func(cause error, format string, args ...any) error {
-		return &usererr.Error{Text: fmt.Sprintf("line %d: key %.60q: ", line, p.Key) + fmt.Sprintf(format, args...), Cause: cause}
+		return &usererr.Error{Text: linePrefix(line) + fmt.Sprintf("key %.60q: ", p.Key) + fmt.Sprintf(format, args...), Cause: cause}
 	}
 	size := display.Thousands(len(p.Value))
 	switch {
@@ -98,9 +104,14 @@ func (r *importRules) checkChangedKeys(ctx context.Context, c *bulk.Target, f *s
 	}
 	keyCount, byteCount := int64(info.Keys), info.Bytes
 	var neededKeys, neededBytes int64 // peak key count and peak size that the import would grow the keyspace to
+	var freedKeys, freedBytes int64   // by pruning, which comes first
 	changed := make(map[string]bool)
-	err = eachChangedKey(ctx, c, f, func(have, want *bulk.KeyState) {
-		changed[want.Key] = true
+	err = eachChangedKey(ctx, c, f, r.prune, func(have, want *bulk.KeyState) {
+		changed[cmp.Or(want.Key, have.Key)] = true
+		if len(want.Changes) == 0 {
+			freedKeys, freedBytes = freedKeys+1, freedBytes+payloadBytes(have)
+			return
+		}
 		if have.Key == "" {
 			keyCount++
 			neededKeys = keyCount
@@ -110,6 +121,7 @@ func (r *importRules) checkChangedKeys(ctx context.Context, c *bulk.Target, f *s
 			neededBytes = max(neededBytes, byteCount)
 		}
 	})
+	neededKeys, neededBytes = neededKeys-freedKeys, neededBytes-freedBytes
 	switch s := r.settings; {
 	case err != nil:
 		return err
@@ -142,7 +154,7 @@ func checkQuota(ctx context.Context, c *bulk.Target, f *section) error {
 		return err
 	}
 	var added int64 // only additions count: overwritten values stay in the history and still use quota
-	if err := eachChangedKey(ctx, c, f, func(_, want *bulk.KeyState) { added += payloadBytes(want) }); err != nil {
+	if err := eachChangedKey(ctx, c, f, false, func(_, want *bulk.KeyState) { added += payloadBytes(want) }); err != nil {
 		return err
 	}
 	if added > 0 && info.Bytes+uint64(added) > info.Quota {
@@ -154,10 +166,10 @@ func checkQuota(ctx context.Context, c *bulk.Target, f *section) error {
 
 // eachChangedKey calls fn for each key that the import would write, with the key's
 // current state (have) and its state in the file (want). If the key does not exist yet,
-// have is the zero value.
-func eachChangedKey(ctx context.Context, c *bulk.Target, f *section, fn func(have, want *bulk.KeyState)) error {
+// have is the zero value. If prune is true, it also calls fn for each key to be deleted.
+func eachChangedKey(ctx context.Context, c *bulk.Target, f *section, prune bool, fn func(have, want *bulk.KeyState)) error {
 	return bulk.Compare(c.Keys(ctx, 0), c.Storable(f.keys()), func(have, want bulk.KeyState, now time.Time) error {
-		if len(want.Changes) > 0 && len(have.ChangesTo(want, now)) > 0 {
+		if (prune || len(want.Changes) > 0) && len(have.ChangesTo(want, now)) > 0 {
 			fn(&have, &want)
 		}
 		return nil
@@ -182,5 +194,5 @@ func checkStrongFeatures(ctx context.Context, c *bulk.Target, f *section) error 
 	if !f.needsPrograms {
 		return nil
 	}
-	return c.RunProgram(ctx, program.Step{Op: program.OpCount, Key: "\x00"})
+	return c.RunProgram(ctx, program.Step{Op: program.OpCount, Key: c.Prefix + "\x00"})
 }

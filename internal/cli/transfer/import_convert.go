@@ -43,6 +43,41 @@ func (t *Client) convert(f *os.File, o kvfile.Options) (*importFile, error) {
 	return &importFile{lineFile: lineFile{f: out, numbered: true}, notes: notes}, nil
 }
 
+// spoolImport validates the lines that write produces, which are numbered as by writeRecord.
+func spoolImport(write func(io.Writer) error) (*importFile, error) {
+	f, err := bulk.Spool(write)
+	if err != nil {
+		return nil, err
+	}
+	e := &importFile{lineFile: lineFile{f: f, numbered: true}}
+	if err := e.scan(false); err != nil {
+		return nil, closeWithError(err, f)
+	}
+	return e, nil
+}
+
+// withKeyPrefix returns a copy of a section in which prefix precedes each key. The section must
+// not be empty.
+func (e *section) withKeyPrefix(prefix string) (*importFile, error) {
+	return spoolImport(func(w io.Writer) error {
+		return e.eachChange(func(line int, p bulk.KeyChange) error {
+			p.Key = prefix + p.Key
+			if _, err := fmt.Fprintf(w, "%d ", line); err != nil {
+				return err
+			}
+			return display.WriteJSON(w, lineOf(&p))
+		})
+	})
+}
+
+// linePrefix starts a message about a line of the input. The files of a directory have line 0.
+func linePrefix(line int) string {
+	if line == 0 {
+		return ""
+	}
+	return fmt.Sprintf("line %d: ", line)
+}
+
 // A putLine is an export line that puts a value. Unlike exportLine, it keeps an empty
 // value in its JSON.
 type putLine struct {
