@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/cli/cronlock"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/supervisor"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -52,6 +53,8 @@ func (a *app) lockCommand() *cobra.Command {
 		f      lockFlags
 		shared bool
 		places int
+		try    bool
+		period time.Duration
 	)
 	cmd := &cobra.Command{
 		Use:   "lock KS/NAME [-- CMD...]",
@@ -64,8 +67,11 @@ func (a *app) lockCommand() *cobra.Command {
 			"SIGHUP and SIGQUIT are forwarded. If meshkv is killed, the command gets SIGTERM (on Linux), and the lock is freed\n" +
 			"after its --ttl even if processes still run. On a terminal (on Linux), Ctrl-Z suspends both; if the lock is lost meanwhile,\n" +
 			"the command is terminated when it resumes.\n\n" +
+			"With --once-per, the command starts at most once in each period, even if it fails, and the other callers exit with\n" +
+			"code 0. Periods are multiples of the duration in UTC, on the clock of the keyspace's leader. Each begins " + cronlock.Tolerance.String() + " early\n" +
+			"(at most half a period), which is the tolerance for clock differences. The key NAME" + cronlock.KeySuffix + " records the last start.\n\n" +
 			"Without a command the lock is held until interrupted, and its token printed.",
-		Example: "  meshkv lock locks/backup --timeout 1m -- ./backup.sh\n  meshkv lock locks/slots --places 3 -- make",
+		Example: "  meshkv lock locks/backup --timeout 1m -- ./backup.sh\n  meshkv lock locks/slots --places 3 -- make\n  meshkv lock locks/report --once-per 1h -- ./report.sh",
 		Args:    argsAndCommand("KS/NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			keyspace, name, err := keypath.Parse(args[0])
@@ -75,7 +81,13 @@ func (a *app) lockCommand() *cobra.Command {
 			if err := f.check(); err != nil {
 				return err
 			}
-			switch {
+			switch once := cmd.Flags().Changed("once-per"); {
+			case once && period < time.Second:
+				return usererr.Usagef("--once-per %v: must be at least 1s", period)
+			case once && len(args) == 1:
+				return usererr.Usagef("--once-per requires a command after --")
+			case once && (shared || places > 0):
+				return usererr.Usagef("--once-per requires an exclusive lock: omit --shared and --places")
 			case cmd.Flags().Changed("places") && places < 1:
 				return usererr.Usagef("--places %d: a semaphore has at least one permit", places)
 			case shared && places > 0:
@@ -83,7 +95,7 @@ func (a *app) lockCommand() *cobra.Command {
 			}
 			o := &client.LockOptions{TTL: f.ttl}
 			return a.hold(cmd.Context(), lockRequest{
-				what: "lock", keyspace: keyspace, name: name, lockFlags: f, argv: args[1:],
+				what: "lock", keyspace: keyspace, name: name, lockFlags: f, argv: args[1:], try: try, period: period,
 				acquire: func(ctx context.Context, s client.Strong) (client.Held, error) {
 					switch {
 					case shared:
@@ -98,6 +110,9 @@ func (a *app) lockCommand() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&shared, "shared", false, "acquire a shared (read) lock")
 	cmd.Flags().IntVar(&places, "places", 0, "treat the lock as a semaphore with this many permits, and acquire one; all users must pass the same number")
+	cmd.Flags().BoolVar(&try, "try", false, "if the lock is not free, do not wait: exit with code 4, or with --once-per, code 0")
+	cmd.Flags().DurationVar(&period, "once-per", 0, "run the command at most once in each period of this length, on whichever host is first")
+	disableEnv(cmd, "try", "once-per") // a variable would also change the meaning of every other lock in the job
 	return a.holdFlags(cmd, &f)
 }
 
@@ -125,6 +140,17 @@ type lockRequest struct {
 	lockFlags
 	argv    []string // the command to run; empty to hold the lock until interrupted
 	acquire func(ctx context.Context, s client.Strong) (client.Held, error)
+	try     bool          // do not wait for the lock
+	period  time.Duration // if not 0, the command runs at most once in this period
+}
+
+// claim acquires the lock, and also the current period if the request has one.
+func (h *lockRequest) claim(ctx context.Context, s client.Strong) (client.Held, error) {
+	if h.period == 0 {
+		return h.acquire(ctx, s)
+	}
+	job := cronlock.Job{Keyspace: s, Name: h.name, Period: h.period}
+	return job.Claim(ctx, func(ctx context.Context) (client.Held, error) { return h.acquire(ctx, s) })
 }
 
 func (h *lockRequest) String() string {
@@ -151,12 +177,27 @@ func (a *app) hold(ctx context.Context, h lockRequest) error {
 	if err != nil {
 		return fmt.Errorf("open keyspace %s: %w", h.keyspace, err)
 	}
+	if h.try {
+		handle := cronlock.WithoutWaiting(c, s)
+		defer func() {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unlockTimeout)
+			defer cancel()
+			handle.Close(ctx)
+		}()
+		s = handle
+	}
 	waiting, cancel := a.deadline(ctx)
-	held, err := h.acquire(waiting, s)
+	held, err := h.claim(waiting, s)
 	cancel()
-	if errors.Is(err, client.ErrTimeout) {
+	switch {
+	case errors.Is(err, cronlock.ErrAlreadyRun), errors.Is(err, cronlock.ErrBusy) && h.period > 0:
+		if isTerminal(a.stderr) { // cron would mail the message
+			fmt.Fprintf(a.stderr, "meshkv: %s: skipped: %v\n", &h, err)
+		}
+		return nil
+	case errors.Is(err, client.ErrTimeout):
 		return fmt.Errorf("%s: %w; another client probably holds it ('meshkv locks ls %s' shows the holders)", &h, err, h.keyspace)
-	} else if err != nil {
+	case err != nil:
 		return fmt.Errorf("%s: %w", &h, err)
 	}
 	err = a.whileHeld(ctx, &h, held)
