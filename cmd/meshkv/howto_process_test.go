@@ -17,6 +17,9 @@ import (
 const asProgram = `#!/bin/bash
 export %s=1
 case " $* " in
+*" watch "*" -- "*)
+	exec 3< <(exec %[2]q "$@")
+	read -r line <&3 && kill $! ;;
 *" watch "*) exec %[2]q "$@" --until-synced ;;
 *" --observe "*)
 	exec 3< <(exec %[2]q "$@")
@@ -39,9 +42,14 @@ func TestHowTo(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
+	if err := os.MkdirAll(filepath.Join(dir, "conf", "db"), 0o755); err != nil {
+		t.Fatal(err)
+	}
 	for name, text := range map[string]string{
 		"meshkv":            fmt.Sprintf(asProgram, runAsProgram, self),
 		"backup.sh":         "#!/bin/sh\ntest -n \"$MESHKV_FENCING_TOKEN\"\n",
+		"reload.sh":         "#!/bin/sh\necho reloaded\n",
+		"conf/db/url":       "postgres://db1",
 		"scheduler":         "#!/bin/sh\ntrue\n",
 		"proxy.json":        `{"port":80}`,
 		"app.env":           "export DB_HOST=db1\nCITY=\"Zurich office\"\n",

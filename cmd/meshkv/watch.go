@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os/exec"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,6 +14,8 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/cli/supervisor"
+	"github.com/meshkv/meshkv/internal/cli/trigger"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -24,17 +27,29 @@ func (a *app) watchCommand() *cobra.Command {
 		untilSynced bool
 	)
 	cmd := &cobra.Command{
-		Use:   "watch KS[/PREFIX]",
-		Short: "Print the keys under a prefix, then follow their changes",
+		Use:   "watch KS[/PREFIX] [-- CMD...]",
+		Short: "Follow the keys under a prefix, or run a command when they change",
 		Long: "Print the state under a prefix, 'synced', and then every change until interrupted.\n" +
 			"'-o json' prints one event per line, with a cursor that can be passed to --from. In a strong keyspace, a cursor is a revision\n" +
-			"and is valid on every node. All events of a transaction except the last carry the previous revision.",
-		Example: "  meshkv watch config\n  meshkv watch hosts/rack-1/ --updates-only -o json",
-		Args:    exactArgs("KS[/PREFIX]"),
+			"and is valid on every node. All events of a transaction except the last carry the previous revision.\n\n" +
+			"With a command, print nothing, and run the command at the start (unless --updates-only) and after changes. Changes\n" +
+			"less than " + trigger.Quiet.String() + " apart cause one run, which they delay by at most " + trigger.MaxDelay.String() + ". Runs never overlap; changes during a run cause\n" +
+			"one more. If the command fails, that is reported, and the watch continues. It also waits for an absent node\n" +
+			"indefinitely, and then runs the command if keys have changed meanwhile.",
+		Example: "  meshkv watch config\n  meshkv watch hosts/rack-1/ --updates-only -o json\n  meshkv watch config/proxy/ -- systemctl reload proxy",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 { // with or without a --
+				return nil
+			}
+			return argsAndCommand("KS[/PREFIX]")(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			keyspace, prefix, err := keypath.ParsePrefix(args[0])
 			if err != nil {
 				return err
+			}
+			if len(args) > 1 && (untilSynced || from != "") {
+				return usererr.Usagef("a command cannot be combined with --until-synced or --from")
 			}
 			if untilSynced && (o.UpdatesOnly || from != "") {
 				return usererr.Usagef("--until-synced exits after printing the existing keys, so it cannot be combined with --updates-only or --from")
@@ -47,6 +62,9 @@ func (a *app) watchCommand() *cobra.Command {
 			}
 			if o.Types, err = client.ParseTypes(types); err != nil {
 				return usererr.Usagef("--types: %v", err)
+			}
+			if len(args) > 1 {
+				return a.runOnChanges(cmd.Context(), keyspace, prefix, o, args[1:])
 			}
 			o.From = client.Cursor(from)
 			return a.watch(cmd.Context(), keyspace, prefix, &o, untilSynced)
@@ -86,6 +104,46 @@ func (a *app) watch(ctx context.Context, keyspace, prefix string, o *client.Watc
 	defer c.Close()
 	defer w.Close()
 	return a.printEvents(ctx, w, untilSynced)
+}
+
+// runOnChanges runs the command argv after each burst of changes, until ctx is done.
+func (a *app) runOnChanges(ctx context.Context, keyspace, prefix string, o client.WatchOptions, argv []string) error {
+	if _, err := exec.LookPath(argv[0]); err != nil {
+		return usererr.Usagef("%s: command not found, or not executable", argv[0])
+	}
+	a.signals.handleHangup()
+	stderr := a.stderr // the command writes to it directly
+	a.queueStderr()
+	report := func(format string, args ...any) { fmt.Fprintf(a.stderr, "meshkv: "+format+"\n", args...) }
+	t := trigger.Trigger{
+		Open: func(ctx context.Context) (io.Closer, client.Watch, error) {
+			c, w, err := a.openWatch(ctx, keyspace, prefix, &o)
+			if err == nil {
+				return c, w, nil
+			}
+			tried := a.addr
+			if a.preferSocket(); a.addr == tried { // the socket does not exist before the agent starts
+				return nil, nil, err
+			}
+			return a.openWatch(ctx, keyspace, prefix, &o)
+		},
+		Action: func(ctx context.Context) {
+			code, err := supervisor.Run(ctx, supervisor.Options{
+				Args: argv, Env: []string{"MESHKV_ADDR=" + a.addr}, Stdout: a.stdout, Stderr: stderr, KillAfter: a.killAfter,
+				OnLinger: func(int) { report("the next run waits for processes that the command has left running") },
+			})
+			if err == nil && code != 0 {
+				err = &childExit{code}
+			}
+			if err != nil && ctx.Err() == nil {
+				report("%v; it runs again after the next change", err)
+			}
+		},
+		UpdatesOnly: o.UpdatesOnly,
+		Unavailable: func(err error) { report("waiting for the node: %s", display.OneLine(err.Error())) },
+	}
+	o.UpdatesOnly = false
+	return t.Run(ctx)
 }
 
 func (a *app) openWatch(ctx context.Context, keyspace, prefix string, o *client.WatchOptions) (remote.Node, client.Watch, error) {
