@@ -37,7 +37,7 @@ paths:
       requestBody:
         required: true
         content:
-          application/octet-stream: {}
+          application/octet-stream: {schema: {type: string, format: binary}}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Written"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -56,7 +56,7 @@ paths:
         - $ref: "#/components/parameters/consistency"
         - $ref: "#/components/parameters/revision"
       responses:
-        "200": {description: The value, content: {application/octet-stream: {}}}
+        "200": {description: The value, content: {application/octet-stream: {schema: {type: string, format: binary}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -209,6 +209,7 @@ paths:
       tags: [watch]
       operationId: getWatch
       parameters:
+        - $ref: "#/components/parameters/acceptEvents"
         - $ref: "#/components/parameters/prefix"
         - $ref: "#/components/parameters/from"
         - $ref: "#/components/parameters/updatesOnly"
@@ -217,7 +218,11 @@ paths:
         - $ref: "#/components/parameters/notMine"
         - $ref: "#/components/parameters/exact"
       responses:
-        "200": {description: Success, content: {application/x-ndjson: {schema: {$ref: "#/components/schemas/Event"}}}}
+        "200":
+          description: A stream that stays open. The schema is that of one event; an error is the last event
+          content:
+            text/event-stream: {schema: {anyOf: [{$ref: "#/components/schemas/Event"}, {$ref: "#/components/schemas/Error"}]}}
+            application/x-ndjson: {schema: {anyOf: [{$ref: "#/components/schemas/Event"}, {$ref: "#/components/schemas/Error"}]}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -237,11 +242,7 @@ paths:
         - $ref: "#/components/parameters/durable"
         - $ref: "#/components/parameters/acks"
         - $ref: "#/components/parameters/afterToken"
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/CounterBody"}}}}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Written"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -257,7 +258,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/afterToken"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Typed"}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/View"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -277,11 +278,7 @@ paths:
         - $ref: "#/components/parameters/durable"
         - $ref: "#/components/parameters/acks"
         - $ref: "#/components/parameters/afterToken"
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/FlagBody"}}}}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Written"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -297,7 +294,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/afterToken"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Typed"}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/View"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -317,11 +314,7 @@ paths:
         - $ref: "#/components/parameters/durable"
         - $ref: "#/components/parameters/acks"
         - $ref: "#/components/parameters/afterToken"
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/BoundedBody"}}}}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Written"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -337,7 +330,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/afterToken"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Typed"}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/View"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -359,11 +352,7 @@ paths:
         - $ref: "#/components/parameters/afterToken"
         - $ref: "#/components/parameters/ttl"
         - $ref: "#/components/parameters/ephemeral"
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/SetBody"}}}}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Written"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -382,7 +371,7 @@ paths:
         - $ref: "#/components/parameters/seen"
         - $ref: "#/components/parameters/element"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Typed"}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Collected"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -404,11 +393,7 @@ paths:
         - $ref: "#/components/parameters/afterToken"
         - $ref: "#/components/parameters/ttl"
         - $ref: "#/components/parameters/ephemeral"
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/MapBody"}}}}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Written"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -427,7 +412,7 @@ paths:
         - $ref: "#/components/parameters/seen"
         - $ref: "#/components/parameters/path"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Typed"}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Collected"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -447,11 +432,7 @@ paths:
         - $ref: "#/components/parameters/durable"
         - $ref: "#/components/parameters/acks"
         - $ref: "#/components/parameters/afterToken"
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/LogBody"}}}}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Written"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -469,7 +450,7 @@ paths:
         - $ref: "#/components/parameters/afterPosition"
         - $ref: "#/components/parameters/seen"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Typed"}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Collected"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -488,11 +469,7 @@ paths:
         - $ref: "#/components/parameters/durable"
         - $ref: "#/components/parameters/acks"
         - $ref: "#/components/parameters/afterToken"
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/UpdateBody"}}}}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Written"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -511,11 +488,7 @@ paths:
       operationId: postSession
       parameters:
         - $ref: "#/components/parameters/requestId"
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/SessionBody"}}}}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Session"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -563,13 +536,9 @@ paths:
       description: >-
         Body: `{"session":"7","wait":"10s"}`. [Further fields](http.md#locks-and-elections) select other kinds of locks. Returns `{"token":7,"session","version"}`. `token` is the fencing token.
       operationId: postLock
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ClaimBody"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/LockGranted"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -581,7 +550,7 @@ paths:
         Returns `{"name","holders","waiting"}`. Each element of `holders` has the fields `session`, `token`, `mode`, `value` and optionally `delayed`. `waiting` lists up to 100 waiters. Holders and waiters include [holder details](http.md#holder-details).
       operationId: getLock
       responses:
-        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Lock"}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/LockInfo"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -597,7 +566,7 @@ paths:
         - $ref: "#/components/parameters/token"
         - $ref: "#/components/parameters/requestId"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/LockReleased"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -613,11 +582,7 @@ paths:
       description: >-
         Body: `{"session","value","wait"}`. Returns `{"leader","value","token","known":true}`. `leader` is the session ID.
       operationId: postElection
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ClaimBody"}}}}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Leader"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -644,13 +609,9 @@ paths:
       operationId: putElection
       parameters:
         - $ref: "#/components/parameters/requestId"
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ProclaimBody"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Proclaimed"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -666,7 +627,7 @@ paths:
         - $ref: "#/components/parameters/token"
         - $ref: "#/components/parameters/requestId"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/LockReleased"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -682,8 +643,14 @@ paths:
       description: >-
         Each state is like the response to `POST`. The node sends the leader at the start, on each change, and again after 15 s without a change (`application/x-ndjson`, or `text/event-stream` on request).
       operationId: getElectionWatch
+      parameters:
+        - $ref: "#/components/parameters/acceptEvents"
       responses:
-        "200": {description: Success, content: {application/x-ndjson: {schema: {$ref: "#/components/schemas/Leader"}}}}
+        "200":
+          description: A stream that stays open. The schema is that of one event; an error is the last event
+          content:
+            text/event-stream: {schema: {anyOf: [{$ref: "#/components/schemas/Leader"}, {$ref: "#/components/schemas/Error"}]}}
+            application/x-ndjson: {schema: {anyOf: [{$ref: "#/components/schemas/Leader"}, {$ref: "#/components/schemas/Error"}]}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -700,13 +667,9 @@ paths:
       operationId: postTxn
       parameters:
         - $ref: "#/components/parameters/requestId"
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/TxnBody"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TxnResult"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -724,13 +687,9 @@ paths:
       operationId: putPool
       parameters:
         - $ref: "#/components/parameters/requestId"
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/PoolBody"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Pool"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -743,13 +702,9 @@ paths:
       operationId: postPool
       parameters:
         - $ref: "#/components/parameters/requestId"
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/AllocationBody"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Allocation"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -761,7 +716,7 @@ paths:
         Returns `{"name","allocations":[…]}`, in ascending order.
       operationId: getPool
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Allocations"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -777,7 +732,7 @@ paths:
         - $ref: "#/components/parameters/token"
         - $ref: "#/components/parameters/requestId"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {anyOf: [{$ref: "#/components/schemas/BlockFreed"}, {$ref: "#/components/schemas/Removed"}]}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -808,7 +763,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/requestId"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/SessionEnded"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -823,7 +778,7 @@ paths:
         Returns an object with the list `keyspaces`. Each keyspace has the fields `name`, `mode`, `members` (the nodes that have a replica), `keys`, `cells`, `bytes` and `digest`. `cells` counts the stored values, including concurrent values and the elements of sets, maps and logs.
       operationId: listKeyspaces
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Keyspaces"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -839,7 +794,7 @@ paths:
         Returns all [settings](http.md#settings-of-an-eventual-keyspace).
       operationId: getKeyspacesSettings
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/KeyspaceSettings"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -850,13 +805,9 @@ paths:
       description: >-
         Changes the settings in the body, and returns all settings.
       operationId: postKeyspacesSettings
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/SettingsChange"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/KeyspaceSettings"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -872,7 +823,7 @@ paths:
         Returns the state of the keyspace's Raft group. Use `_system` as the keyspace name for the placement table, which lists the servers and strong keyspaces.
       operationId: getKeyspacesStrong
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/StrongInfo"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -888,7 +839,7 @@ paths:
         The replicas are compared at one revision.
       operationId: postKeyspacesCheck
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/ReplicaComparison"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -903,9 +854,9 @@ paths:
       description: >-
         Body: `{"voters":3}`. Returns `{"name","wanted_voters"}` once the Raft group has that many. Fails with `409 conflict` if there are too few servers. After `504 timeout`, the change continues in the background.
       operationId: putKeyspacesVoters
-      requestBody: {required: true, content: {application/json: {schema: {type: object, required: [voters], properties: {voters: {type: integer, enum: [1, 3, 5]}}}}}}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/VotersBody"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/VoterCount"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -922,7 +873,7 @@ paths:
         Returns `{"name","added"}`. After `504 timeout`, the change continues in the background.
       operationId: postKeyspacesVoters
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/VoterAdded"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -934,7 +885,7 @@ paths:
         Returns `{"name","removed"}`. After `504 timeout`, the change continues in the background.
       operationId: deleteKeyspacesVoters
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/VoterRemoved"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -949,13 +900,9 @@ paths:
       description: >-
         Body: `{"survivor":"SERVER"}`. Restarts the Raft group from one replica after [its quorum is lost](runbooks.md#recover-from-a-lost-quorum), and returns `{"epoch","survivor","index","term"}`. Fails with `409 conflict` if a majority is alive.
       operationId: postKeyspacesRecover
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/SurvivorBody"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/RecoveryReport"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -969,12 +916,9 @@ paths:
       description: >-
         Body: `{"dry_run":true,"force":false,"floor":0}`. The [recovery](runbooks.md#recover-from-a-lost-quorum) starts without a confirmation. Returns `{"dry_run"?,"groups"}`. Check `done` in each group to see whether it was recovered. All fields of the request body are optional.
       operationId: postRecover
-      requestBody:
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/RecoverOptions"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Recovery"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -990,7 +934,7 @@ paths:
         Returns `{"decommissioned":name}`. After `504 timeout`, the move continues in the background.
       operationId: postServersDecommission
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Decommissioned"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1002,7 +946,7 @@ paths:
         Returns `{"taken_back"}`.
       operationId: deleteServersDecommission
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TakenBack"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1018,7 +962,7 @@ paths:
         Returns `{"keyspace","digest","clock","entries"}`. Nodes with equal digests have equal contents. `clock` is a digest of which writes the node has seen, so nodes with equal clocks have seen the same writes.
       operationId: getDigest
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Digest"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1034,7 +978,7 @@ paths:
         Returns one keyspace, in the same form as an element of `GET /v1/keyspaces`. A strong keyspace has `voters` and `leader` instead of `cells`. Fails with `404 not_found` if the node does not replicate the keyspace.
       operationId: getKeyspaces
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {anyOf: [{$ref: "#/components/schemas/KeyspaceInfo"}, {$ref: "#/components/schemas/StrongKeyspace"}]}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1045,13 +989,9 @@ paths:
       description: >-
         Body: `{"mode":"strong","voters":3,"quota":2147483648}`. Creates the keyspace if it does not exist, and returns `{"name","mode"}`. Fails with `409 conflict` if it exists with other settings. `voters` is 1, 3 or 5, `quota` is in bytes, and `"own_log":true` gives the keyspace its own Raft log. These three fields are optional. <br>The body `{"join":true}` makes this node replicate the eventual keyspace, also after restarts. Returns `{"name","joined":true,"left":false}`. <br>The body `{"leave":true,"force":bool}` makes this node stop replicating the keyspace. The node transfers its data to another replica (the handoff), deletes its own replica, and returns `{"name","joined":false,"left":true}`. Fails with `503 unavailable` if no other replica acknowledged the data in time. `force` skips the handoff. <br>The body `{"allow_drops":"1m"}` lets anti-entropy delete any number of values at this node, for at most 1 h. This overrides the [mass deletion safeguard](concepts.md#how-it-works). Returns `{"name","allow_drops_seconds":60}`.
       operationId: postKeyspaces
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/KeyspaceBody"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {anyOf: [{$ref: "#/components/schemas/KeyspaceCreated"}, {$ref: "#/components/schemas/KeyspaceJoined"}, {$ref: "#/components/schemas/DropsAllowed"}]}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1063,7 +1003,7 @@ paths:
         Returns `{"name","removed":true}`.
       operationId: deleteKeyspaces
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Removed"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1082,7 +1022,7 @@ paths:
         content:
           application/json: {schema: {$ref: "#/components/schemas/Service"}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Registered"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1095,7 +1035,7 @@ paths:
         Returns `{"deregistered":id}`.
       operationId: deleteService
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Deregistered"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1110,7 +1050,7 @@ paths:
         Returns `{"node","instances"}` for this node, with the latest output of each check.
       operationId: getLocalServices
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/LocalServices"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1131,7 +1071,7 @@ paths:
         content:
           application/json: {schema: {$ref: "#/components/schemas/HealthCheck"}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Registered"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1143,11 +1083,9 @@ paths:
       description: >-
         Body: `{"status":"warning","output":"text"}`. Returns `{"updated":id}`. The status defaults to `passing`.
       operationId: postCheck
-      requestBody:
-        content:
-          application/json: {schema: {type: object, properties: {status: {$ref: "#/components/schemas/CheckStatus"}, output: {type: string}}}}
+      requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/CheckUpdateBody"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/CheckUpdated"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1160,7 +1098,7 @@ paths:
         Returns `{"deregistered":id}`.
       operationId: deleteCheck
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Deregistered"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1177,7 +1115,7 @@ paths:
       parameters:
         - {name: reason, in: query, description: Why the maintenance takes place, schema: {type: string}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Maintenance"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1189,7 +1127,7 @@ paths:
         Returns `{"maintenance":false}`.
       operationId: deleteNodeMaintenance
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Maintenance"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1207,12 +1145,12 @@ paths:
       parameters:
         - {name: reason, in: query, description: Why the maintenance takes place, schema: {type: string}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Maintenance"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
           source: >-
-            curl -X PUT -d '{}' localhost:7951/v1/local/services/db --next -X PUT localhost:7951/v1/local/maintenance/db
+            curl -X PUT -d '{}' -o /dev/null localhost:7951/v1/local/services/db --next -X PUT localhost:7951/v1/local/maintenance/db
     delete:
       summary: End the maintenance of an instance
       tags: [services]
@@ -1220,7 +1158,7 @@ paths:
         Returns `{"maintenance":false}`.
       operationId: deleteMaintenance
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Maintenance"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1242,7 +1180,7 @@ paths:
         - $ref: "#/components/parameters/index"
         - $ref: "#/components/parameters/wait"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Services"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1265,7 +1203,7 @@ paths:
         - $ref: "#/components/parameters/index"
         - $ref: "#/components/parameters/wait"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Instances"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1287,7 +1225,7 @@ paths:
         - $ref: "#/components/parameters/index"
         - $ref: "#/components/parameters/wait"
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Instances"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1302,12 +1240,15 @@ paths:
         See [Holds](http.md#holds).
       operationId: postHold
       parameters:
+        - $ref: "#/components/parameters/acceptEvents"
         - {name: stream, in: query, description: "The body stays open for keepalives, and its end removes the entry", schema: {type: boolean}}
-      requestBody:
-        content:
-          application/json: {schema: {type: object, properties: {service: {$ref: "#/components/schemas/Service"}, keyspace: {type: string}, key: {type: string}, key_b64: {type: string}, value: {type: string}, value_b64: {type: string}}}}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/HoldBody"}}}}
       responses:
-        "200": {description: A stream of events, content: {application/x-ndjson: {}}}
+        "200":
+          description: A stream that stays open. The schema is that of one event; an error is the last event
+          content:
+            text/event-stream: {schema: {anyOf: [{$ref: "#/components/schemas/HoldEvent"}, {$ref: "#/components/schemas/Error"}]}}
+            application/x-ndjson: {schema: {anyOf: [{$ref: "#/components/schemas/HoldEvent"}, {$ref: "#/components/schemas/Error"}]}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1325,7 +1266,7 @@ paths:
       parameters:
         - {name: member, in: query, description: Return this member's response instead of the target node's, schema: {type: string}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Members"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1342,15 +1283,7 @@ paths:
       parameters:
         - {name: member, in: query, description: Return this member's response instead of the target node's, schema: {type: string}}
       responses:
-        "200":
-          description: "The status: docs/metrics.md lists all its fields"
-          content:
-            application/json:
-              schema:
-                type: object
-                properties:
-                  problems: {type: array, description: Empty without admin permission, items: {$ref: "#/components/schemas/Problem"}}
-                  warnings: {type: array, description: "The same problems, each as one sentence", items: {type: string}}
+        "200": {description: "The status: docs/metrics.md explains its fields", content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1365,7 +1298,7 @@ paths:
         Returns `{"code","valid"}`: a one-time code for a sign-in link to the [web UI](operations.md#web-ui), and how long the code is valid. The code is empty if no sign-in is required.
       operationId: postSignIn
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/SignInCode"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1376,13 +1309,9 @@ paths:
       description: >-
         Body: `{"code"}`. Redeems a one-time sign-in code, and returns the caller's identity and permissions, as `GET` does. The response's `Meshkv-Page` header contains a secret. The browser authenticates its later requests by sending the secret in the same header.
       operationId: putSignIn
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/SignInBody"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/SignedIn"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1394,7 +1323,7 @@ paths:
         Returns `{"secured","signed_in","client","read":[…],"write":[…],"admin":[…]}`: the caller's identity and permissions.
       operationId: getSignIn
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/SignedIn"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1406,7 +1335,7 @@ paths:
         Invalidates the secret in `Meshkv-Page`, and returns `{"signed_out":true}`.
       operationId: deleteSignIn
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/SignedOut"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1423,7 +1352,7 @@ paths:
       parameters:
         - {name: force, in: query, description: Leave even if data is lost, schema: {type: boolean}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Left"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1439,7 +1368,7 @@ paths:
         Marks a failed member as left on all nodes, and returns `{"left":name}`. Fails with `400 bad_request` if the member is alive. It also frees the member's [container subnet](network.md#remove-a-host), if it has one, which needs a quorum.
       operationId: postMembersForceLeave
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/MemberLeft"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1457,7 +1386,7 @@ paths:
       parameters:
         - {name: force, in: query, description: "Revoke even an unknown name, or a voter that a quorum needs", schema: {type: boolean}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Revoked"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1472,7 +1401,7 @@ paths:
         Returns an object with the list `clients`. Each client has a `name`, and its permissions in the optional lists `read`, `write` and `admin`. `tokens` is the number of its valid access tokens, and the optional `expires` is when the newest token expires.
       operationId: listClients
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Clients"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1487,13 +1416,9 @@ paths:
       description: >-
         Body: `{"read":["KS"],"write":["KS/PREFIX"],"admin":["*"],"only":bool,"token":bool,"valid":"720h"}`. Creates or updates the client, and returns it. The listed permissions are added to the existing ones; with `only`, they replace the existing ones. With `token`, the response contains a new access token, which you cannot retrieve again later. The client's earlier tokens then expire within an hour. `valid` optionally sets the lifetime of the new token.
       operationId: postClients
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ClientBody"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Access"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1505,7 +1430,7 @@ paths:
         Returns `{"removed"}`.
       operationId: deleteClients
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/ClientRemoved"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1519,13 +1444,9 @@ paths:
       description: >-
         Body: `{"server":bool,"valid":"1h","rotate":bool,"names":["HOST"]}`. Returns `{"token","addr","server","valid"}`. A new node joins with `--join TOKEN@HOST`. In the request, `rotate` invalidates all earlier join tokens, and `names` adds host names to the certificates that are issued with this token.
       operationId: postJoinTokens
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {type: object}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/JoinTokenBody"}}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/JoinToken"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1540,7 +1461,7 @@ paths:
         A step of a [CA rotation](runbooks.md#rotate-the-ca). Returns `{"done"}`, or `409 conflict` if some nodes are not ready.
       operationId: postAuthorityRenew
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Rotation"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1555,7 +1476,7 @@ paths:
         A step of a [CA rotation](runbooks.md#rotate-the-ca). Returns `{"done"}`, or `409 conflict` if some nodes are not ready.
       operationId: postAuthorityReplace
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Rotation"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1570,7 +1491,7 @@ paths:
         A step of a [CA rotation](runbooks.md#rotate-the-ca). Returns `{"done"}`, or `409 conflict` if some nodes are not ready.
       operationId: postAuthorityFinish
       responses:
-        "200": {description: Success, content: {application/json: {schema: {type: object}}}}
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Rotation"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1583,7 +1504,7 @@ paths:
         Returns `200 ok` while the process is responsive.
       operationId: getLivez
       responses:
-        "200": {description: A plain-text response, content: {text/plain: {}}}
+        "200": {description: A plain-text response, content: {text/plain: {schema: {type: string}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1598,7 +1519,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/verbose"
       responses:
-        "200": {description: A plain-text response, content: {text/plain: {}}}
+        "200": {description: A plain-text response, content: {text/plain: {schema: {type: string}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1611,8 +1532,8 @@ paths:
         Returns `200 ok` if one more server [can be taken down](operations.md#check-that-a-server-can-be-stopped), otherwise `503` with one reason per line. It needs no access token, but only administrators see the reasons.
       operationId: getSafeToStop
       responses:
-        "200": {description: It is safe, content: {text/plain: {}}}
-        "503": {description: It is not safe; one reason per line, content: {text/plain: {}}}
+        "200": {description: It is safe, content: {text/plain: {schema: {type: string}}}}
+        "503": {description: It is not safe; one reason per line, content: {text/plain: {schema: {type: string}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1625,7 +1546,7 @@ paths:
         See [metrics](metrics.md).
       operationId: getMetrics
       responses:
-        "200": {description: A plain-text response, content: {text/plain: {}}}
+        "200": {description: A plain-text response, content: {text/plain: {schema: {type: string}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1682,36 +1603,807 @@ components:
     address: {name: address, in: query, description: Only instances with this address, schema: {type: string}}
     index: {name: index, in: query, description: "The `index` of the previous response. The request returns when the index differs, and has no default `timeout`. An index is valid only at the node that returned it", schema: {type: integer}}
     wait: {name: wait, in: query, description: "How long to wait for another index: 5 minutes by default, and at most 15", schema: {type: string}}
+    acceptEvents: {name: Accept, in: header, required: true, description: "Selects server-sent events, which generated clients can read as they arrive. Other values select NDJSON", schema: {type: string, enum: [text/event-stream]}}
     verbose: {name: verbose, in: query, description: "Add one line for each warning, and for each reason why the node is not ready", schema: {type: boolean}}
     timeout: {name: timeout, in: query, description: "The request timeout, such as 5s", schema: {type: string}}
   responses:
     Error:
       description: "An error: docs/http.md lists the codes"
-      content:
-        application/json:
-          schema:
-            type: object
-            required: [error]
-            properties:
-              error:
-                type: object
-                required: [code, message]
-                properties:
-                  code: {type: string}
-                  message: {type: string}
-                  acked: {type: integer}
-                  want: {type: integer}
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+  # "make reference" generates the rest of this file from the Go types of the same names.
   schemas:
+    Access:
+      type: object
+      required: [name, tokens]
+      properties:
+        name: {type: string}
+        read: {type: array, items: {type: string}}
+        write: {type: array, items: {type: string}}
+        admin: {type: array, items: {type: string}}
+        tokens: {type: integer, format: int64, description: "number of valid access tokens"}
+        token: {type: string, description: "newly issued token; no node stores it, so it cannot be retrieved later"}
+        expires: {type: string, format: date-time}
+    Allocation:
+      type: object
+      required: [first, size, token]
+      properties:
+        first: {type: integer, format: int64}
+        first_text: {type: string}
+        size: {type: integer, format: int64}
+        size_text: {type: string}
+        token: {type: integer, format: int64}
+        session: {type: string}
+        label: {type: string}
+    AllocationBody:
+      type: object
+      properties:
+        size: {type: integer, format: int64}
+        align: {type: integer, format: int64}
+        at: {type: integer, format: int64}
+        session: {type: string}
+        label: {type: string}
+    Allocations:
+      type: object
+      required: [allocations, name]
+      properties:
+        allocations: {type: array, items: {$ref: "#/components/schemas/Allocation"}}
+        name: {type: string}
+    BlockFreed:
+      type: object
+      required: [freed, name]
+      properties:
+        freed: {type: integer, format: int64}
+        name: {type: string}
+    BootstrapStatus:
+      type: object
+      required: [running, done, total]
+      properties:
+        running: {type: boolean}
+        peer: {type: string, description: "the peer that supplies the data"}
+        done: {type: integer, format: int64, description: "values received so far"}
+        total: {type: integer, format: int64, description: "values that the peer had at the start; 0 if not known yet"}
+    BoundedBody:
+      type: object
+      properties:
+        create: {type: object, required: [], properties: {bound: {type: integer, format: int64}, value: {type: integer, format: int64}}}
+        add: {type: integer, format: int64}
+        transfer: {type: object, required: [], properties: {to: {type: string}, "n": {type: integer, format: int64}}}
+    ChangeBody:
+      type: object
+      properties:
+        verb: {type: string}
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+        "n": {type: integer, format: int64}
+        bound: {type: integer, format: int64}
+        to: {type: string}
+        ttl: {type: string}
+        ephemeral: {type: boolean}
+        value: {type: string}
+        value_b64: {type: string, contentEncoding: base64}
+        path: {type: array, items: {type: string}}
+        path_b64: {type: array, items: {type: string, contentEncoding: base64}}
+    CheckResult:
+      type: object
+      required: [id, name, type, status]
+      properties:
+        id: {type: string}
+        name: {type: string}
+        type: {type: string}
+        notes: {type: string}
+        status: {type: string}
+        output: {type: string}
+    CheckUpdateBody:
+      type: object
+      properties:
+        status: {type: string, description: "passing, warning or critical"}
+        output: {type: string}
+    CheckUpdated:
+      type: object
+      required: [updated]
+      properties:
+        updated: {type: string}
+    ClaimBody:
+      type: object
+      properties:
+        session: {type: string}
+        wait: {type: string}
+        value: {type: string}
+        value_b64: {type: string, contentEncoding: base64}
+        mode: {type: string}
+        places: {type: integer, format: int64}
+        delay: {type: string}
+        claim: {type: integer, format: int64}
+    ClientBody:
+      type: object
+      properties:
+        valid: {type: string}
+        read: {type: array, items: {type: string}}
+        write: {type: array, items: {type: string}}
+        admin: {type: array, items: {type: string}}
+        only: {type: boolean}
+        token: {type: boolean}
+    ClientRemoved:
+      type: object
+      required: [removed]
+      properties:
+        removed: {type: string}
+    Clients:
+      type: object
+      required: [clients]
+      properties:
+        clients: {type: array, items: {$ref: "#/components/schemas/Access"}}
+    ClockStatus:
+      type: object
+      required: [offset_ms, neighbours]
+      properties:
+        offset_ms: {type: number}
+        neighbours: {type: integer, format: int64}
+    Collected:
+      type: object
+      required: [type, value, len, version]
+      properties:
+        type: {type: string}
+        value: {}
+        value_b64: {type: array, items: {type: string, contentEncoding: base64}}
+        fields: {type: array, items: {$ref: "#/components/schemas/Field"}}
+        len: {type: integer, format: int64}
+        version: {type: string}
+        modified: {type: string, format: date-time}
+        expires: {type: string, format: date-time}
+        next: {type: string}
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+    CompareBody:
+      type: object
+      properties:
+        target: {type: string}
+        op: {type: string}
+        value: {}
+        value_b64: {type: string, contentEncoding: base64}
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+        end: {type: string}
+        end_b64: {type: string, contentEncoding: base64}
+        prefix: {type: string}
+        prefix_b64: {type: string, contentEncoding: base64}
+    CounterBody:
+      type: object
+      properties:
+        add: {type: integer, format: int64}
+        reset: {type: boolean}
+    Decommissioned:
+      type: object
+      required: [decommissioned]
+      properties:
+        decommissioned: {type: string}
+    Deleted:
+      type: object
+      required: [deleted, version, token]
+      properties:
+        deleted: {type: boolean}
+        version: {type: string}
+        token: {type: string}
+    Deregistered:
+      type: object
+      required: [deregistered]
+      properties:
+        deregistered: {type: string}
+    Diagnosis:
+      type: object
+      required: [request_seconds, heard_seconds, causes, requests]
+      properties:
+        request_seconds: {type: number}
+        heard_seconds: {type: object, additionalProperties: {type: number}}
+        causes: {type: array, items: {type: string}}
+        time: {type: string, format: date-time, description: "current time on the node's clock"}
+        open_files: {type: integer, format: int64}
+        max_files: {type: integer, format: int64}
+        memory_bytes: {type: integer, format: int64, description: "bytes of memory in use"}
+        max_memory_bytes: {type: integer, format: int64, description: "memory limit in bytes; 0 if there is none"}
+        disk_free_bytes: {type: integer, format: int64, description: "free bytes on the data directory's file system"}
+        disk_bytes: {type: integer, format: int64}
+        certificate_ends: {type: string, format: date-time}
+        requests: {type: integer, format: int64}
+    Digest:
+      type: object
+      required: [keyspace, digest, clock, entries]
+      properties:
+        keyspace: {type: string}
+        digest: {type: string, description: "hash of the contents, in hex"}
+        clock: {type: string, description: "hash of the set of writes seen, in hex"}
+        entries: {type: integer, format: int64, description: "number of stored values, elements and fields"}
+    DivergenceStatus:
+      type: object
+      required: [peer, reason, sample]
+      properties:
+        peer: {type: string}
+        since: {type: string, format: date-time}
+        reason: {type: string}
+        sample: {type: array, items: {$ref: "#/components/schemas/Key"}}
+    DropsAllowed:
+      type: object
+      required: [allow_drops_seconds, name]
+      properties:
+        allow_drops_seconds: {type: number}
+        name: {type: string}
+    Entry:
+      type: object
+      properties:
+        type: {type: string}
+        value: {type: string, contentEncoding: base64}
+        version: {type: string}
+        origin: {type: string}
+        modified: {type: string, format: date-time}
+        expires: {type: string, format: date-time}
+        ephemeral: {type: boolean}
+        siblings: {type: array, items: {$ref: "#/components/schemas/Sibling"}}
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+    Error:
+      type: object
+      required: [error]
+      properties:
+        error: {type: object, required: [code, message], properties: {code: {type: string}, message: {type: string}, acked: {type: integer, format: int64, description: "only for the code write_concern"}, want: {type: integer, format: int64, description: "only for write_concern; omitted if unknown"}}}
+    Event:
+      type: object
+      required: [type]
+      properties:
+        type: {type: string}
+        entry: {$ref: "#/components/schemas/Entry"}
+        prev: {$ref: "#/components/schemas/Entry"}
+        reason: {type: string}
+        cursor: {type: string}
+        more: {type: boolean}
+    Field:
+      type: object
+      properties:
+        path: {type: array, items: {type: string}}
+        path_b64: {type: array, items: {type: string, contentEncoding: base64}}
+        value: {type: string}
+        value_b64: {type: string, contentEncoding: base64}
+    FieldBody:
+      type: object
+      properties:
+        value: {type: string}
+        value_b64: {type: string, contentEncoding: base64}
+        path: {type: array, items: {type: string}}
+        path_b64: {type: array, items: {type: string, contentEncoding: base64}}
+    FlagBody:
+      type: object
+      properties:
+        enable: {type: boolean}
+        inverse: {type: boolean}
+    GetBody:
+      type: object
+      properties:
+        revision: {type: integer, format: int64}
+        limit: {type: integer, format: int64}
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+        end: {type: string}
+        end_b64: {type: string, contentEncoding: base64}
+        prefix: {type: string}
+        prefix_b64: {type: string, contentEncoding: base64}
+    GroupHealth:
+      type: object
+      required: [name, failure_tolerance, replicas]
+      properties:
+        name: {type: string}
+        keyspaces: {type: array, items: {type: string}}
+        failure_tolerance: {type: integer, format: int64}
+        leader: {type: string, description: "server name"}
+        change: {type: string, description: "the membership change in progress"}
+        replicas: {type: array, items: {$ref: "#/components/schemas/ReplicaHealth"}}
+    GroupRecovery:
+      type: object
+      required: [name, keyspaces, voters, lost, action, done, epoch]
+      properties:
+        name: {type: string, description: "\"_system\", a Raft log that keyspaces share, or a keyspace with its own log"}
+        keyspaces: {type: array, items: {type: string}, description: "the user keyspaces that the group serves"}
+        voters: {type: integer, format: int64, description: "number of voters before the recovery"}
+        lost: {type: array, items: {type: string}, description: "replica IDs of the voters that are gone"}
+        action: {type: string}
+        survivor: {type: string}
+        index: {type: integer, format: int64}
+        term: {type: integer, format: int64}
+        done: {type: boolean}
+        epoch: {type: integer, format: int64}
+        floor: {type: integer, format: int64, description: "after the recovery, revisions, fencing tokens and lease IDs start above this number"}
+    Health:
+      type: object
+      required: [failure_tolerance, survives_zone_loss, safe_to_stop, reasons, problems, groups]
+      properties:
+        failure_tolerance: {anyOf: [{type: integer, format: int64}, {type: "null"}]}
+        survives_zone_loss: {type: boolean}
+        safe_to_stop: {type: boolean}
+        reasons: {type: array, items: {type: string}}
+        problems: {type: array, items: {$ref: "#/components/schemas/HealthProblem"}, description: "the most serious first"}
+        groups: {type: array, items: {$ref: "#/components/schemas/GroupHealth"}, description: "sorted by name"}
+    HealthCheck:
+      type: object
+      properties:
+        ttl: {type: string}
+        interval: {type: string}
+        timeout: {type: string}
+        deregister_critical_after: {type: string}
+        id: {type: string}
+        name: {type: string}
+        notes: {type: string}
+        status: {type: string}
+        http: {type: string}
+        method: {type: string, description: "default GET"}
+        header: {type: object, additionalProperties: {type: array, items: {type: string}}}
+        body: {type: string}
+        tls_skip_verify: {type: boolean}
+        tls_server_name: {type: string}
+        disable_redirects: {type: boolean}
+        tcp: {type: string}
+        grpc: {type: string}
+        grpc_use_tls: {type: boolean}
+        success_before_passing: {type: integer, format: int64}
+        failures_before_critical: {type: integer, format: int64}
+    HealthProblem:
+      type: object
+      required: [kind, problem, action]
+      properties:
+        kind: {type: string}
+        servers: {type: array, items: {type: string}, description: "the servers concerned"}
+        problem: {type: string}
+        action: {type: string}
+    History:
+      type: object
+      required: [keyspace, node, since, events]
+      properties:
+        keyspace: {type: string}
+        node: {type: string}
+        since: {type: string, format: date-time}
+        ops_since: {type: string, format: date-time}
+        events: {type: array, items: {type: object, required: [type, shown], properties: {type: {type: string}, version: {type: string}, origin: {type: string}, modified: {type: string, format: date-time}, arrived: {type: string, format: date-time}, lag_ms: {type: number}, removes: {type: array, items: {type: string}}, shown: {type: boolean}, bytes: {type: integer, format: int64}, value: {type: string, contentEncoding: base64}}}}
+        more: {type: boolean}
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+    HoldBody:
+      type: object
+      properties:
+        service: {$ref: "#/components/schemas/Service"}
+        keyspace: {type: string}
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+        value: {type: string}
+        value_b64: {type: string, contentEncoding: base64}
+    HoldEvent:
+      type: object
+      required: [type]
+      properties:
+        keepalive_ms: {type: integer, format: int64, description: "only in the first event"}
+        type: {type: string, description: "held, heartbeat or released"}
+    Instances:
+      type: object
+      required: [index, instances]
+      properties:
+        index: {type: integer, format: int64}
+        instances: {type: array, items: {$ref: "#/components/schemas/ServiceInstance"}}
+        nodes: {type: array, items: {$ref: "#/components/schemas/ServiceNode"}}
+    JoinToken:
+      type: object
+      required: [addr, server, token, valid]
+      properties:
+        addr: {type: string}
+        server: {type: boolean}
+        token: {type: string}
+        valid: {type: string}
+    JoinTokenBody:
+      type: object
+      properties:
+        server: {type: boolean}
+        valid: {type: string}
+        rotate: {type: boolean}
+        names: {type: array, items: {type: string}}
+    Key:
+      type: object
+      properties:
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+    KeyspaceBody:
+      type: object
+      properties:
+        join: {type: boolean}
+        leave: {type: boolean}
+        force: {type: boolean}
+        allow_drops: {type: string}
+        mode: {type: string}
+        voters: {type: integer, format: int64}
+        quota: {type: integer, format: int64}
+        own_log: {type: boolean}
+    KeyspaceCreated:
+      type: object
+      required: [mode, name]
+      properties:
+        mode: {type: string}
+        name: {type: string}
+    KeyspaceInfo:
+      type: object
+      required: [name, mode, members, keys, cells, bytes, digest]
+      properties:
+        name: {type: string}
+        mode: {type: string, description: "\"eventual\" or \"strong\""}
+        members: {type: array, items: {type: string}, description: "sorted names of the nodes known to have a replica"}
+        keys: {type: integer, format: int64, description: "visible keys"}
+        cells: {type: integer, format: int64, description: "stored values, set elements and map fields, including those that reads do not return"}
+        bytes: {type: integer, format: int64, description: "total size of the keys, paths and values counted in Cells"}
+        digest: {type: string, description: "hash of the contents, in hex"}
+        settings: {$ref: "#/components/schemas/KeyspaceSettings"}
+        invalid: {type: integer, format: int64}
+    KeyspaceJoined:
+      type: object
+      required: [joined, left, name]
+      properties:
+        joined: {type: boolean}
+        left: {type: boolean}
+        name: {type: string}
+    KeyspaceSettings:
+      type: object
+      required: [frozen]
+      properties:
+        frozen: {type: boolean}
+        max_value: {type: integer, format: int64}
+        max_keys: {type: integer, format: int64}
+        max_bytes: {type: integer, format: int64}
+        rate: {type: integer, format: int64}
+        settle_after_ms: {type: integer, format: int64}
+        schema: {type: string}
+        order: {type: string}
+        history: {type: string}
+    KeyspaceStatus:
+      type: object
+      required: [name, keys, cells, bytes, pending, clock_entries, clock_closed, clock_sealed, rejected, watchers, ops_issued, ops_applied, ops_duplicate, queued_ops, queued_bytes, recent_bytes, neighbours, links_behind, unequal, sessions_running, sessions_done, sessions_aborted, session_sent_bytes, session_recv_bytes, fuse_held, bootstrap, scrub, lag, origins, diverged, divergences, drops, refused, invalid]
+      properties:
+        name: {type: string}
+        keys: {type: integer, format: int64}
+        cells: {type: integer, format: int64}
+        bytes: {type: integer, format: int64, description: "total size of keys and values"}
+        pending: {type: integer, format: int64, description: "deletions that arrived before the writes that they delete"}
+        clock_entries: {type: integer, format: int64, description: "entries in the replica's version vector: one per process run (incarnation) that has written"}
+        clock_closed: {type: integer, format: int64, description: "how many of the process runs in the version vector have ended"}
+        clock_sealed: {type: integer, format: int64, description: "how many of the ended runs are final, which means that all members agree on their writes"}
+        rejected: {type: integer, format: int64, description: "values discarded because this node was away from the cluster too long; counted since the keyspace was opened"}
+        watchers: {type: integer, format: int64}
+        ops_issued: {type: integer, format: int64}
+        ops_applied: {type: integer, format: int64}
+        ops_duplicate: {type: integer, format: int64}
+        queued_ops: {type: integer, format: int64, description: "writes waiting to be sent, summed over all links"}
+        queued_bytes: {type: integer, format: int64}
+        recent_bytes: {type: integer, format: int64, description: "size of the recent writes retained for retransmission"}
+        neighbours: {type: integer, format: int64, description: "links on which writes are broadcast"}
+        links_behind: {type: integer, format: int64, description: "links that dropped their send queue; anti-entropy will deliver those writes"}
+        unequal: {type: integer, format: int64, description: "peers whose Merkle roots differed in at least the last two checks"}
+        sessions_running: {type: integer, format: int64}
+        sessions_done: {type: integer, format: int64}
+        sessions_aborted: {type: integer, format: int64}
+        session_sent_bytes: {type: integer, format: int64}
+        session_recv_bytes: {type: integer, format: int64}
+        fuse_held: {type: integer, format: int64}
+        bootstrap: {$ref: "#/components/schemas/BootstrapStatus"}
+        scrub: {$ref: "#/components/schemas/ScrubStatus"}
+        lag: {$ref: "#/components/schemas/LagStatus", description: "replication lag over all writers"}
+        origins: {type: array, items: {$ref: "#/components/schemas/OriginStatus"}, description: "lag per writer, highest first, at most 20"}
+        diverged: {type: boolean, description: "whether Divergences is non-empty"}
+        divergences: {type: array, items: {$ref: "#/components/schemas/DivergenceStatus"}}
+        drops: {type: object, additionalProperties: {type: integer, format: int64}, description: "dropped items by reason"}
+        refused: {type: object, additionalProperties: {type: integer, format: int64}, description: "client writes that the keyspace settings rejected, by reason"}
+        invalid: {type: integer, format: int64, description: "values replicated from other nodes that violate the settings"}
+        joining: {type: boolean}
+    Keyspaces:
+      type: object
+      required: [keyspaces]
+      properties:
+        keyspaces: {type: array, items: {$ref: "#/components/schemas/KeyspaceInfo"}}
+    LagStatus:
+      type: object
+      required: [count, p50_ms, p99_ms]
+      properties:
+        count: {type: integer, format: int64}
+        p50_ms: {type: number}
+        p99_ms: {type: number}
+    Leader:
+      type: object
+      required: [leader, known]
+      properties:
+        leader: {type: string}
+        token: {type: integer, format: int64}
+        known: {type: boolean}
+        value: {type: string}
+        value_b64: {type: string, contentEncoding: base64}
+    Left:
+      type: object
+      required: [left]
+      properties:
+        left: {type: boolean}
+        overridden: {type: string}
+    LinkStatus:
+      type: object
+      required: [rtt_ms, peer, addr, sent_bytes, recv_bytes, queued, queued_bytes, roles, in_sync, behind, sessions]
+      properties:
+        rtt_ms: {type: number}
+        peer: {type: string}
+        addr: {type: string}
+        sent_bytes: {type: integer, format: int64}
+        recv_bytes: {type: integer, format: int64}
+        queued: {type: integer, format: int64, description: "writes waiting to be sent"}
+        queued_bytes: {type: integer, format: int64}
+        roles: {type: object, additionalProperties: {type: integer, format: int64}}
+        in_sync: {type: integer, format: int64, description: "keyspaces whose Merkle roots matched the peer's at the last check"}
+        behind: {type: integer, format: int64, description: "keyspaces that dropped the writes queued for this peer; anti-entropy will deliver those writes"}
+        sessions: {type: integer, format: int64, description: "anti-entropy rounds in progress"}
+    LocalServices:
+      type: object
+      required: [instances, node]
+      properties:
+        instances: {type: array, items: {$ref: "#/components/schemas/ServiceInstance"}}
+        node: {$ref: "#/components/schemas/ServiceNode"}
+    LockGranted:
+      type: object
+      required: [token, session, version]
+      properties:
+        token: {type: integer, format: int64}
+        session: {type: string}
+        version: {type: string}
+    LockHolder:
+      type: object
+      required: [session, mode]
+      properties:
+        session: {type: string}
+        token: {type: integer, format: int64}
+        mode: {type: string}
+        delayed: {type: boolean}
+        value: {type: string}
+        value_b64: {type: string, contentEncoding: base64}
+        host: {type: string}
+        process: {type: string}
+        client: {type: string}
+        since: {type: string, format: date-time}
+    LockInfo:
+      type: object
+      required: [name, holders, waiting]
+      properties:
+        name: {type: string}
+        holders: {type: array, items: {$ref: "#/components/schemas/LockHolder"}}
+        waiting: {type: array, items: {$ref: "#/components/schemas/LockHolder"}}
+    LockReleased:
+      type: object
+      required: [name, released]
+      properties:
+        name: {type: string}
+        released: {type: boolean}
+    Locks:
+      type: object
+      required: [locks]
+      properties:
+        after: {type: string}
+        locks: {type: array, items: {$ref: "#/components/schemas/LockInfo"}}
+    LogBody:
+      type: object
+      properties:
+        append: {type: array, items: {type: string}}
+        append_b64: {type: array, items: {type: string, contentEncoding: base64}}
+        cap: {type: integer, format: int64}
+    Maintenance:
+      type: object
+      required: [maintenance]
+      properties:
+        maintenance: {type: boolean}
+    MapBody:
+      type: object
+      properties:
+        put: {type: object, additionalProperties: {}}
+        fields: {type: array, items: {$ref: "#/components/schemas/FieldBody"}}
+        remove: {type: array, items: {type: array, items: {type: string}}}
+        remove_b64: {type: array, items: {type: array, items: {type: string, contentEncoding: base64}}}
+    Member:
+      type: object
+      required: [name, addr, status, zone, roles, inc]
+      properties:
+        rtt_ms: {type: number}
+        name: {type: string}
+        addr: {type: string, description: "host:port of the mesh port"}
+        api_addr: {type: string, description: "host:port of the API; empty if disabled or unknown"}
+        status: {type: string}
+        zone: {type: string}
+        roles: {type: array, items: {type: string}}
+        inc: {type: string, description: "incarnation (ID of this run of the process), in hex"}
+        connection: {type: string}
+        via: {type: array, items: {type: string}}
+    MemberLeft:
+      type: object
+      required: [left]
+      properties:
+        left: {type: string}
+    Members:
+      type: object
+      required: [members]
+      properties:
+        members: {type: array, items: {$ref: "#/components/schemas/Member"}}
+    OpBody:
+      type: object
+      properties:
+        put: {$ref: "#/components/schemas/PutBody"}
+        delete: {$ref: "#/components/schemas/SpanBody"}
+        get: {$ref: "#/components/schemas/GetBody"}
+        txn: {$ref: "#/components/schemas/TxnBody"}
+    OriginStatus:
+      type: object
+      required: [name, count, p50_ms, p99_ms]
+      properties:
+        name: {type: string}
+        heard: {type: string, format: date-time}
+        count: {type: integer, format: int64}
+        p50_ms: {type: number}
+        p99_ms: {type: number}
+    Past:
+      type: object
+      required: [node, at, now]
+      properties:
+        contents: {type: array, items: {type: object, required: [verb], properties: {verb: {type: string}, path: {type: array, items: {type: string}}, path_b64: {type: array, items: {type: string, contentEncoding: base64}}, value: {type: string, contentEncoding: base64}, "n": {type: integer, format: int64}, expires: {type: string, format: date-time}, ephemeral: {type: boolean}, key: {type: string}, key_b64: {type: string, contentEncoding: base64}}}}
+        node: {type: string, description: "the node whose history was read"}
+        at: {type: string, format: date-time, description: "the requested time, by that node's clock"}
+        now: {type: string, format: date-time, description: "that node's clock"}
+        late: {type: integer, format: int64}
+        gap: {type: string}
+        from: {type: string, format: date-time}
+        entry: {$ref: "#/components/schemas/Entry"}
+        changes: {type: array, items: {$ref: "#/components/schemas/PastChange"}, description: "newest first"}
+        next: {type: string, description: "the cursor of the next page; empty on the last page"}
+    PastChange:
+      type: object
+      required: [time]
+      properties:
+        time: {type: string, format: date-time}
+        origin: {type: string}
+        old: {$ref: "#/components/schemas/PastValue"}
+        new: {$ref: "#/components/schemas/PastValue"}
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+    PastValue:
+      type: object
+      required: [value]
+      properties:
+        type: {type: string}
+        value: {type: string, contentEncoding: base64}
+        expires: {type: string, format: date-time}
+        ephemeral: {type: boolean}
+    Pool:
+      type: object
+      required: [first, last, name]
+      properties:
+        first: {type: integer, format: int64}
+        last: {type: integer, format: int64}
+        name: {type: string}
+    PoolBody:
+      type: object
+      properties:
+        first: {type: integer, format: int64}
+        last: {type: integer, format: int64}
     Problem:
       type: object
       required: [code, cause]
       properties:
-        code: {type: string, description: "The kind of problem: docs/troubleshooting.md lists the codes"}
-        subject: {type: string, description: "Distinguishes problems with the same code, for example by naming a member or a keyspace"}
-        nodes: {type: array, description: "The nodes concerned, unless that is only the reporting node", items: {type: string}}
-        cause: {type: string, description: What is wrong}
-        fix: {type: string, description: What to do}
-    CheckStatus: {type: string, enum: [passing, warning, critical]}
+        code: {type: string}
+        subject: {type: string}
+        nodes: {type: array, items: {type: string}}
+        cause: {type: string}
+        fix: {type: string}
+    ProclaimBody:
+      type: object
+      properties:
+        token: {type: integer, format: int64}
+        value: {type: string}
+        value_b64: {type: string, contentEncoding: base64}
+    Proclaimed:
+      type: object
+      required: [name, proclaimed]
+      properties:
+        name: {type: string}
+        proclaimed: {type: boolean}
+    PutBody:
+      type: object
+      properties:
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+        value: {type: string}
+        value_b64: {type: string, contentEncoding: base64}
+        session: {type: string}
+    ReadOnlyReplica:
+      type: object
+      required: [node, compared, differs]
+      properties:
+        node: {type: string}
+        compared: {type: boolean}
+        differs: {type: boolean}
+        why: {type: string, description: "how it differs, or why it was not compared"}
+    RecoverOptions:
+      type: object
+      properties:
+        dry_run: {type: boolean}
+        force: {type: boolean}
+        floor: {type: integer, format: int64}
+    Recovery:
+      type: object
+      required: [groups]
+      properties:
+        dry_run: {type: boolean}
+        groups: {type: array, items: {$ref: "#/components/schemas/GroupRecovery"}}
+    RecoveryReport:
+      type: object
+      required: [epoch, survivor, index, term]
+      properties:
+        epoch: {type: integer, format: int64}
+        survivor: {type: string, description: "the server from whose replica the group restarts"}
+        index: {type: integer, format: int64, description: "index of the survivor's last log entry; any later entries are lost"}
+        term: {type: integer, format: int64}
+    Registered:
+      type: object
+      required: [registered]
+      properties:
+        registered: {type: string}
+    Removed:
+      type: object
+      required: [name, removed]
+      properties:
+        name: {type: string}
+        removed: {type: boolean}
+    ReplicaComparison:
+      type: object
+      required: [name, at, equal, replicas]
+      properties:
+        name: {type: string}
+        at: {type: string, format: date-time}
+        equal: {type: boolean, description: "all replicas that returned a digest agree"}
+        replicas: {type: array, items: {$ref: "#/components/schemas/ReplicaDigest"}}
+        read_only: {type: array, items: {$ref: "#/components/schemas/ReadOnlyReplica"}}
+    ReplicaDigest:
+      type: object
+      required: [server, replica, differs]
+      properties:
+        server: {type: string}
+        replica: {type: string, description: "replica ID"}
+        digest: {type: string, description: "hash of the state, in hex; empty if the replica returned none"}
+        revision: {type: integer, format: int64, description: "revision at which the replicas were compared"}
+        differs: {type: boolean, description: "the digest differs from the most common one"}
+        why: {type: string, description: "why Digest is empty"}
+    ReplicaHealth:
+      type: object
+      required: [id, server, voter, state, lag]
+      properties:
+        id: {type: string, description: "SERVER/DISK: the server's name and the ID of its disk"}
+        server: {type: string}
+        zone: {type: string}
+        voter: {type: boolean}
+        state: {type: string}
+        lag: {type: integer, format: int64, description: "committed log entries that the replica lacks"}
+    Revoked:
+      type: object
+      required: [revoked]
+      properties:
+        revoked: {type: string}
+    Rotation:
+      type: object
+      required: [done]
+      properties:
+        done: {type: string}
+    ScrubStatus:
+      type: object
+      required: [runs, differences]
+      properties:
+        runs: {type: integer, format: int64}
+        differences: {type: integer, format: int64, description: "mismatches between stored values and their hashes that were repaired"}
+    SeedStatus:
+      type: object
+      required: [addr, reached]
+      properties:
+        addr: {type: string}
+        reached: {type: boolean, description: "whether a member responds at Addr"}
+        problem: {type: string, description: "why Addr was not reached, if known"}
     Service:
       type: object
       properties:
@@ -1719,143 +2411,331 @@ components:
         id: {type: string}
         tags: {type: array, items: {type: string}}
         address: {type: string}
-        port: {type: integer}
+        port: {type: integer, format: int64}
         meta: {type: object, additionalProperties: {type: string}}
-        weights: {type: object, properties: {passing: {type: integer}, warning: {type: integer}}}
+        weights: {$ref: "#/components/schemas/ServiceWeights"}
+        enable_tag_override: {type: boolean}
+        tagged_addresses: {type: object, additionalProperties: {$ref: "#/components/schemas/ServiceAddress"}}
         checks: {type: array, items: {$ref: "#/components/schemas/HealthCheck"}}
-    HealthCheck:
+    ServiceAddress:
       type: object
-      description: Exactly one of ttl, http, tcp and grpc is required. Durations are strings such as 10s.
       properties:
-        status: {$ref: "#/components/schemas/CheckStatus"}
-        header: {type: object, additionalProperties: {type: array, items: {type: string}}}
-        id: {type: string}
+        address: {type: string}
+        port: {type: integer, format: int64}
+    ServiceInstance:
+      type: object
+      required: [service, node, status, checks]
+      properties:
+        service: {$ref: "#/components/schemas/Service", description: "Service.Checks is nil"}
+        node: {$ref: "#/components/schemas/ServiceNode"}
+        status: {type: string, description: "the worst status in Checks and Node.Checks"}
+        checks: {type: array, items: {$ref: "#/components/schemas/CheckResult"}, description: "the service's own checks"}
+        held: {type: boolean, description: "the registration ends with its [Hold]"}
+    ServiceNode:
+      type: object
+      required: [name, address, status, checks]
+      properties:
         name: {type: string}
-        notes: {type: string}
-        ttl: {type: string}
-        http: {type: string}
-        method: {type: string}
-        body: {type: string}
-        tls_server_name: {type: string}
-        tcp: {type: string}
-        grpc: {type: string}
-        grpc_use_tls: {type: boolean}
-        interval: {type: string}
-        timeout: {type: string}
-        deregister_critical_after: {type: string}
-        tls_skip_verify: {type: boolean}
-        disable_redirects: {type: boolean}
-        success_before_passing: {type: integer}
-        failures_before_critical: {type: integer}
-    Written:
+        address: {type: string, description: "the host of the node's mesh address"}
+        zone: {type: string}
+        status: {type: string, description: "the worst status in Checks"}
+        checks: {type: array, items: {$ref: "#/components/schemas/CheckResult"}}
+        meta: {type: object, additionalProperties: {type: string}}
+    ServiceSummary:
+      type: object
+      required: [name, tags, passing, warning, critical]
+      properties:
+        name: {type: string}
+        tags: {type: array, items: {type: string}, description: "the tags of all instances, sorted"}
+        passing: {type: integer, format: int64}
+        warning: {type: integer, format: int64}
+        critical: {type: integer, format: int64}
+    ServiceWeights:
       type: object
       properties:
-        version: {type: string}
-        token: {type: string, description: A consistency token. Pass it as after to read this write at another node}
-    Deleted:
+        passing: {type: integer, format: int64}
+        warning: {type: integer, format: int64}
+    Services:
       type: object
-      required: [deleted]
+      required: [index, services]
       properties:
-        deleted: {type: boolean}
-        version: {type: string}
-        token: {type: string}
-    Entry:
-      type: object
-      properties:
-        key: {type: string}
-        key_b64: {type: string, contentEncoding: base64, description: Replaces key if the key is not valid UTF-8}
-        value: {type: string, contentEncoding: base64}
-        version: {type: string}
-        origin: {type: string, description: The node that accepted the write}
-        modified: {type: string, format: date-time}
-        expires: {type: string, format: date-time}
-        ephemeral: {type: boolean}
-        type: {type: string, description: The data type}
-        siblings: {type: array, items: {type: object}}
-    Event:
-      type: object
-      required: [type]
-      properties:
-        type: {type: string, description: "put, delete, synced, resync, heartbeat or error"}
-        entry: {$ref: "#/components/schemas/Entry"}
-        prev: {$ref: "#/components/schemas/Entry"}
-        reason: {type: string, description: "deleted, expired or owner-failed"}
-        cursor: {type: string}
-        more: {type: boolean, description: The next event belongs to the same transaction}
-    History:
-      type: object
-      properties:
-        keyspace: {type: string}
-        key: {type: string}
-        node: {type: string}
-        since: {type: string, format: date-time}
-        events: {type: array, items: {type: object}}
-        more: {type: boolean}
-    Past:
-      type: object
-      properties:
-        node: {type: string}
-        at: {type: string, format: date-time}
-        now: {type: string, format: date-time}
-        late: {type: integer}
-        gap: {type: string}
-        from: {type: string, format: date-time}
-        entry: {$ref: "#/components/schemas/Entry"}
-        contents: {type: array, items: {type: object}}
-        changes: {type: array, items: {type: object}}
-        next: {type: string}
-    Typed:
-      type: object
-      properties:
-        key: {type: string}
-        type: {type: string}
-        value: {}
-        version: {type: string}
-        modified: {type: string, format: date-time}
-        expires: {type: string, format: date-time}
-        next: {type: string, description: Pass this as after to get the next page}
+        index: {type: integer, format: int64}
+        services: {type: array, items: {$ref: "#/components/schemas/ServiceSummary"}}
     Session:
       type: object
+      required: [id, ttl]
       properties:
         id: {type: string}
         ttl: {type: string}
-    Leader:
+    SessionBody:
       type: object
       properties:
-        leader: {type: string, description: The leader's lease session; empty if there is no leader}
-        value: {type: string}
-        token: {type: integer, description: The leader's fencing token}
-        known: {type: boolean}
-    HolderDetails:
+        ttl: {type: string}
+    SessionEnded:
       type: object
-      description: Optional diagnostics about a session or a lock holder. Older nodes and clients do not report them.
+      required: [ended, id]
       properties:
-        host: {type: string, description: "The host name that the client reported, or the address of an HTTP caller"}
-        process: {type: string, description: "The client's process, as name[pid]"}
-        client: {type: string, description: The authenticated client that created the session (secured clusters)}
-        since: {type: string, format: date-time, description: When the lock was granted or the session was created}
+        ended: {type: boolean}
+        id: {type: string}
+    SessionInfo:
+      type: object
+      required: [id]
+      properties:
+        id: {type: string}
+        ttl: {type: string}
+        left: {type: string}
+        keys: {type: array, items: {type: string}, description: "keys that are deleted with the session"}
+        host: {type: string}
+        process: {type: string}
+        client: {type: string}
+        since: {type: string, format: date-time}
     Sessions:
       type: object
+      required: [sessions, total]
       properties:
-        sessions: {type: array, items: {allOf: [{$ref: "#/components/schemas/Session"}, {$ref: "#/components/schemas/HolderDetails"}]}}
-        total: {type: integer}
-    Holder:
-      allOf:
-        - $ref: "#/components/schemas/HolderDetails"
-        - type: object
-          properties:
-            session: {type: string}
-            token: {type: integer, description: The fencing token}
-            mode: {type: string}
-            value: {type: string}
-    Lock:
+        sessions: {type: array, items: {$ref: "#/components/schemas/SessionInfo"}}
+        total: {type: integer, format: int64}
+    SetBody:
       type: object
+      properties:
+        add: {type: array, items: {type: string}}
+        add_b64: {type: array, items: {type: string, contentEncoding: base64}}
+        remove: {type: array, items: {type: string}}
+        remove_b64: {type: array, items: {type: string, contentEncoding: base64}}
+    SettingsChange:
+      type: object
+      properties:
+        frozen: {type: boolean}
+        max_value: {type: integer, format: int64}
+        max_keys: {type: integer, format: int64}
+        max_bytes: {type: integer, format: int64}
+        rate: {type: integer, format: int64}
+        settle_after_ms: {type: integer, format: int64}
+        schema: {type: string}
+        order: {type: string}
+        history: {type: string}
+    Sibling:
+      type: object
+      required: [value, version, origin, modified]
+      properties:
+        value: {type: string, contentEncoding: base64}
+        version: {type: string}
+        origin: {type: string}
+        modified: {type: string, format: date-time}
+    SignInBody:
+      type: object
+      properties:
+        code: {type: string}
+    SignInCode:
+      type: object
+      required: [code, valid]
+      properties:
+        code: {type: string}
+        valid: {type: string}
+    SignedIn:
+      type: object
+      required: [secured, signed_in, client, read, write, admin]
+      properties:
+        secured: {type: boolean}
+        signed_in: {type: boolean, description: "the caller signed in through a link"}
+        client: {type: string, description: "empty if the caller is unknown or unrestricted"}
+        read: {type: array, items: {type: string}}
+        write: {type: array, items: {type: string}}
+        admin: {type: array, items: {type: string}}
+    SignedOut:
+      type: object
+      required: [signed_out]
+      properties:
+        signed_out: {type: boolean}
+    SpanBody:
+      type: object
+      properties:
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+        end: {type: string}
+        end_b64: {type: string, contentEncoding: base64}
+        prefix: {type: string}
+        prefix_b64: {type: string, contentEncoding: base64}
+    Status:
+      type: object
+      required: [name, inc, version, mesh_addr, api_addr, uptime_seconds, ready, not_ready, members, links, keyspaces, strong, storage, clock, drops, warnings, problems, cluster_id, node_id, seeds, speaks, older, failure_tolerance, safe_to_stop]
       properties:
         name: {type: string}
-        holders: {type: array, items: {$ref: "#/components/schemas/Holder"}}
-        waiting: {type: array, items: {$ref: "#/components/schemas/Holder"}}
-    Locks:
+        inc: {type: string}
+        version: {type: string}
+        mesh_addr: {type: string}
+        api_addr: {type: string}
+        uptime_seconds: {type: number}
+        ready: {type: boolean}
+        not_ready: {type: array, items: {type: string}}
+        members: {type: object, additionalProperties: {type: integer, format: int64}}
+        links: {type: array, items: {$ref: "#/components/schemas/LinkStatus"}}
+        keyspaces: {type: array, items: {$ref: "#/components/schemas/KeyspaceStatus"}}
+        strong: {type: array, items: {$ref: "#/components/schemas/StrongStatus"}}
+        storage: {$ref: "#/components/schemas/StorageStatus"}
+        clock: {$ref: "#/components/schemas/ClockStatus"}
+        drops: {type: object, additionalProperties: {type: integer, format: int64}}
+        warnings: {type: array, items: {type: string}}
+        problems: {type: array, items: {$ref: "#/components/schemas/Problem"}}
+        cluster_id: {type: string}
+        cluster_name: {type: string}
+        node_id: {type: string}
+        seeds: {type: array, items: {$ref: "#/components/schemas/SeedStatus"}}
+        speaks: {type: string}
+        older: {type: array, items: {type: string}}
+        failure_tolerance: {anyOf: [{type: integer, format: int64}, {type: "null"}]}
+        safe_to_stop: {type: boolean}
+        health: {$ref: "#/components/schemas/Health"}
+        diagnosis: {$ref: "#/components/schemas/Diagnosis"}
+    StorageStatus:
+      type: object
+      required: [lag_seconds, path, bytes, log_bytes, commits, backlog_bytes]
+      properties:
+        lag_seconds: {type: number}
+        path: {type: string, description: "empty for a memory-only node"}
+        bytes: {type: integer, format: int64, description: "size on disk"}
+        log_bytes: {type: integer, format: int64, description: "size of the write-ahead log since the last checkpoint"}
+        commits: {type: integer, format: int64}
+        backlog_bytes: {type: integer, format: int64, description: "bytes that are not on disk yet"}
+    StrongEntry:
+      type: object
+      required: [value, version, create, mod, puts]
+      properties:
+        value: {type: string, contentEncoding: base64}
+        version: {type: string}
+        create: {type: integer, format: int64}
+        mod: {type: integer, format: int64}
+        puts: {type: integer, format: int64}
+        session: {type: string}
+        modified: {type: string, format: date-time}
+        expires: {type: string, format: date-time}
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+    StrongInfo:
+      type: object
+      required: [name, group, epoch, leader, term, voters, applied, commit, revision, compacted, keys, bytes, quota]
+      properties:
+        name: {type: string}
+        group: {type: string, description: "Raft group ID; never reused"}
+        epoch: {type: integer, format: int64, description: "incremented each time the group is recovered after losing its quorum"}
+        leader: {type: string, description: "name of the leader's node; empty if unknown"}
+        term: {type: integer, format: int64}
+        voters: {type: array, items: {$ref: "#/components/schemas/StrongVoter"}}
+        applied: {type: integer, format: int64, description: "last applied log index on the serving node, or on the voter that it queried"}
+        commit: {type: integer, format: int64}
+        revision: {type: integer, format: int64}
+        compacted: {type: integer, format: int64}
+        keys: {type: integer, format: int64}
+        bytes: {type: integer, format: int64}
+        quota: {type: integer, format: int64}
+        beside: {type: array, items: {type: string}}
+        wanted_voters: {type: integer, format: int64}
+    StrongKeyspace:
+      type: object
+      required: [name, mode, members, keys, bytes, digest, voters, leader]
+      properties:
+        name: {type: string}
+        mode: {type: string}
+        members: {type: array, items: {type: string}}
+        keys: {type: integer, format: int64}
+        bytes: {type: integer, format: int64}
+        digest: {type: string}
+        voters: {type: array, items: {type: string}}
+        leader: {type: string}
+    StrongStatus:
+      type: object
+      required: [age_seconds, name, role, revision, behind]
+      properties:
+        age_seconds: {anyOf: [{type: number}, {type: "null"}]}
+        name: {type: string}
+        role: {type: string}
+        leader: {type: string, description: "the current leader, as far as this replica knows"}
+        revision: {type: integer, format: int64, description: "latest revision applied on this node"}
+        behind: {type: integer, format: int64}
+    StrongVoter:
+      type: object
+      required: [server, replica, role, alive]
+      properties:
+        server: {type: string}
+        replica: {type: string, description: "replica ID; changes if the server loses its disk"}
+        role: {type: string, description: "\"voter\" or \"learner\""}
+        alive: {type: boolean, description: "whether gossip membership considers the server alive"}
+    SurvivorBody:
       type: object
       properties:
-        locks: {type: array, items: {$ref: "#/components/schemas/Lock"}}
-        after: {type: string, description: Pass this as after to get the next page}
+        survivor: {type: string}
+    TakenBack:
+      type: object
+      required: [taken_back]
+      properties:
+        taken_back: {type: string}
+    TxnBody:
+      type: object
+      properties:
+        compare: {type: array, items: {$ref: "#/components/schemas/CompareBody"}}
+        then: {type: array, items: {$ref: "#/components/schemas/OpBody"}}
+        else: {type: array, items: {$ref: "#/components/schemas/OpBody"}}
+    TxnOpResult:
+      type: object
+      properties:
+        entries: {type: array, items: {$ref: "#/components/schemas/StrongEntry"}, description: "the entries that were read, replaced or deleted"}
+        deleted: {type: integer, format: int64, description: "number of keys deleted"}
+        count: {type: integer, format: int64, description: "number of keys in the range, if TxnGet.Count was set"}
+        more: {type: boolean, description: "Entries was truncated by a limit"}
+        txn: {$ref: "#/components/schemas/TxnResult"}
+    TxnResult:
+      type: object
+      required: [succeeded, results, version]
+      properties:
+        succeeded: {type: boolean}
+        results: {type: array, items: {$ref: "#/components/schemas/TxnOpResult"}}
+        version: {type: string}
+    UpdateBody:
+      type: object
+      properties:
+        changes: {type: array, items: {$ref: "#/components/schemas/ChangeBody"}}
+    View:
+      type: object
+      required: [type, version]
+      properties:
+        type: {type: string}
+        value: {}
+        value_text: {type: string}
+        bound: {type: integer, format: int64}
+        bound_text: {type: string}
+        rights: {type: integer, format: int64}
+        rights_text: {type: string}
+        len: {type: integer, format: int64}
+        version: {type: string}
+        modified: {type: string, format: date-time}
+        expires: {type: string, format: date-time}
+        key: {type: string}
+        key_b64: {type: string, contentEncoding: base64}
+    VoterAdded:
+      type: object
+      required: [added, name]
+      properties:
+        added: {type: string}
+        name: {type: string}
+    VoterCount:
+      type: object
+      required: [name, wanted_voters]
+      properties:
+        name: {type: string}
+        wanted_voters: {type: integer, format: int64}
+    VoterRemoved:
+      type: object
+      required: [name, removed]
+      properties:
+        name: {type: string}
+        removed: {type: string}
+    VotersBody:
+      type: object
+      properties:
+        voters: {type: integer, format: int64, description: "1, 3 or 5"}
+    Written:
+      type: object
+      required: [version, token]
+      properties:
+        version: {type: string}
+        token: {type: string}

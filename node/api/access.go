@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/format/body"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -249,10 +248,7 @@ func (s *service) joinToken(ctx context.Context, v *vault.Vault, o client.JoinTo
 }
 
 func (s *Server) postClient(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
-	var req struct {
-		client.AccessChange
-		Valid body.Duration `json:"valid"`
-	}
+	var req clientBody
 	if err := s.readJSON(w, r, c, q, &req, `{"read":["KEYSPACE"],"write":["KEYSPACE/PREFIX"],"token":true}`); err != nil {
 		return err
 	}
@@ -270,16 +266,11 @@ func (s *Server) postRevoke(ctx context.Context, w http.ResponseWriter, _ *http.
 	if _, err := s.Call(ctx, &client.Call{Op: client.OpRevokeNode, Key: c.key, Revoke: &o}); err != nil {
 		return err
 	}
-	return writeJSON(w, map[string]any{"revoked": c.key})
+	return writeJSON(w, revokedJSON{c.key})
 }
 
 func (s *Server) postJoinToken(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
-	var req struct {
-		Server bool          `json:"server"`
-		Valid  body.Duration `json:"valid"`
-		Rotate bool          `json:"rotate"`
-		Names  []string      `json:"names"`
-	}
+	var req joinTokenBody
 	if err := s.readJSON(w, r, c, q, &req, `{"server":true,"valid":"1h"}`); err != nil {
 		return err
 	}
@@ -290,5 +281,5 @@ func (s *Server) postJoinToken(ctx context.Context, w http.ResponseWriter, r *ht
 	}
 	token, _ := reply.Document.(client.JoinToken)
 	w.Header().Set("Cache-Control", "no-store")
-	return writeJSON(w, map[string]any{"token": token.Token, "addr": token.Addr, "server": o.Server, "valid": o.Valid.String()})
+	return writeJSON(w, joinTokenJSON{Token: token.Token, Addr: token.Addr, Server: o.Server, Valid: o.Valid.String()})
 }

@@ -59,10 +59,10 @@ func (s *Server) postLeave(ctx context.Context, w http.ResponseWriter, _ *http.R
 	if err := q.finish(); err != nil {
 		return err
 	}
-	answer := map[string]any{"left": true}
+	answer := leftJSON{Left: true}
 	_, err := s.Call(ctx, &client.Call{Op: client.OpLeave})
 	if force && (errors.Is(err, client.ErrConflict) || errors.Is(err, client.ErrNoQuorum) || errors.Is(err, client.ErrUnavailable)) {
-		answer["overridden"] = err.Error()
+		answer.Overridden = err.Error()
 		_, err = s.Call(ctx, &client.Call{Op: client.OpLeaveByForce})
 	}
 	if err != nil {

@@ -152,10 +152,7 @@ func (s *Server) deleteKey(ctx context.Context, w http.ResponseWriter, _ *http.R
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, struct {
-		Deleted bool `json:"deleted"`
-		writtenJSON
-	}{reply.Deleted, writtenOf(reply.Version, o.Token)})
+	return writeJSON(w, deletedJSON{reply.Deleted, writtenOf(reply.Version, o.Token)})
 }
 
 // listKeys streams a list as JSON lines. An error after the first line is reported as a
@@ -224,7 +221,7 @@ func (s *Server) getInfo(ctx context.Context, w http.ResponseWriter, _ *http.Req
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, strongKeyspaceJSON(reply.Document.(client.KeyspaceInfo), group.Document.(client.StrongInfo)))
+	return writeJSON(w, strongKeyspaceOf(reply.Document.(client.KeyspaceInfo), group.Document.(client.StrongInfo)))
 }
 
 func (s *Server) getStatus(ctx context.Context, w http.ResponseWriter, _ *http.Request, _ *call, q *query) error {

@@ -53,14 +53,7 @@ func (s *Server) admin(ctx context.Context, op client.Operation, keyspace, what 
 //   - {"leave":true,"force":bool} drops this node's replica;
 //   - {"allow_drops":"1m"} suspends the circuit breaker against mass deletions.
 func (s *Server) postKeyspace(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
-	var body struct {
-		Join, Leave, Force bool
-		AllowDrops         string `json:"allow_drops"`
-		Mode               string
-		Voters             int
-		Quota              uint64
-		OwnLog             bool `json:"own_log"`
-	}
+	var body keyspaceBody
 	if err := s.readJSON(w, r, c, q, &body, `{"mode":"strong","voters":3}, {"join":true} or {"leave":true}`); err != nil {
 		return err
 	}
@@ -77,7 +70,7 @@ func (s *Server) postKeyspace(ctx context.Context, w http.ResponseWriter, r *htt
 	case body.AllowDrops != "":
 		what = "allow drops"
 	}
-	answer := map[string]any{"name": c.keyspace, "joined": body.Join, "left": body.Leave}
+	var answer any = keyspaceJoinedJSON{Name: c.keyspace, Joined: body.Join, Left: body.Leave}
 	err := s.admin(ctx, op, c.keyspace, what, func(a KeyspaceAdmin) error {
 		switch {
 		case body.AllowDrops != "":
@@ -85,7 +78,7 @@ func (s *Server) postKeyspace(ctx context.Context, w http.ResponseWriter, r *htt
 			if err != nil || body.Join || body.Leave || body.Force {
 				return fmt.Errorf("%w: the body must be {\"allow_drops\":\"1m\"}, without other fields", client.ErrBadRequest)
 			}
-			answer = map[string]any{"name": c.keyspace, "allow_drops_seconds": d.Seconds()}
+			answer = dropsAllowedJSON{d.Seconds(), c.keyspace}
 			return a.AllowDrops(ctx, c.keyspace, d)
 		case body.Join && !body.Leave && !body.Force:
 			return a.JoinKeyspace(ctx, c.keyspace)
@@ -107,7 +100,7 @@ func (s *Server) deleteKeyspace(ctx context.Context, w http.ResponseWriter, _ *h
 	if _, err := s.Call(ctx, &client.Call{Op: client.OpRemoveKeyspace, Keyspace: c.keyspace}); err != nil {
 		return writeFailure(err)
 	}
-	return writeJSON(w, map[string]any{"name": c.keyspace, "removed": true})
+	return writeJSON(w, removedJSON{c.keyspace, true})
 }
 
 func (s *Server) createKeyspace(ctx context.Context, w http.ResponseWriter, spec client.KeyspaceSpec) error {
@@ -117,12 +110,12 @@ func (s *Server) createKeyspace(ctx context.Context, w http.ResponseWriter, spec
 	if _, err := s.Call(ctx, &client.Call{Op: client.OpCreateKeyspace, Keyspace: spec.Name, Spec: &spec}); err != nil {
 		return err
 	}
-	return writeJSON(w, map[string]any{"name": spec.Name, "mode": spec.Mode})
+	return writeJSON(w, keyspaceCreatedJSON{Name: spec.Name, Mode: spec.Mode})
 }
 
 // postRecover restarts a keyspace's Raft group from the replica of one server.
 func (s *Server) postRecover(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
-	var body struct{ Survivor string }
+	var body survivorBody
 	if err := s.readJSON(w, r, c, q, &body, `{"survivor":"SERVER"}`); err != nil {
 		return err
 	}

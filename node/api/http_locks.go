@@ -43,14 +43,14 @@ func (s *Server) getLocks(ctx context.Context, w http.ResponseWriter, _ *http.Re
 	if err != nil {
 		return err
 	}
-	locks, answer, budget := []client.LockInfo{}, map[string]any{}, listBudget{start: time.Now()}
+	answer, budget := locksJSON{Locks: []client.LockInfo{}}, listBudget{start: time.Now()}
 	for i, name := range names.Keys {
 		l, err := s.StrongCall(ctx, c.keyspace, &client.StrongCall{Kind: client.CallLockInfo, Name: name})
 		if err != nil {
 			return err
 		}
 		if len(l.Holders)+len(l.Waiting) > 0 { // otherwise it was released in the meantime
-			locks = append(locks, client.LockInfo{Name: name, Holders: l.Holders, Waiting: l.Waiting})
+			answer.Locks = append(answer.Locks, client.LockInfo{Name: name, Holders: l.Holders, Waiting: l.Waiting})
 		}
 		for _, all := range [...][]client.LockHolder{l.Holders, l.Waiting} {
 			for i := range all {
@@ -58,11 +58,10 @@ func (s *Server) getLocks(ctx context.Context, w http.ResponseWriter, _ *http.Re
 			}
 		}
 		if last := i == len(names.Keys)-1; last && len(names.Keys) >= maxLocks || !last && budget.spent() {
-			answer["after"] = name
+			answer.After = name
 			break
 		}
 	}
-	answer["locks"] = locks
 	return writeJSON(w, answer)
 }
 
@@ -113,7 +112,7 @@ func (s *Server) getSessions(ctx context.Context, w http.ResponseWriter, _ *http
 		}
 		sessions = append(sessions, one)
 	}
-	return writeJSON(w, map[string]any{"sessions": sessions, "total": len(all.Sessions)})
+	return writeJSON(w, sessionsJSON{sessions, len(all.Sessions)})
 }
 
 func inSeconds(milliseconds int64) string {

@@ -6,15 +6,11 @@ import (
 	"net/http"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/format/body"
 )
 
 func (s *Server) putPool(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
 	id := q.requestID()
-	var body struct {
-		First *body.Natural `json:"first"`
-		Last  *body.Natural `json:"last"`
-	}
+	var body poolBody
 	if err := s.readJSON(w, r, c, q, &body, `{"first":10,"last":99}`); err != nil {
 		return err
 	}
@@ -22,18 +18,12 @@ func (s *Server) putPool(ctx context.Context, w http.ResponseWriter, r *http.Req
 		return fmt.Errorf("%w: the body must be an inclusive range such as {\"first\":10,\"last\":99}", client.ErrBadRequest)
 	}
 	call := &client.StrongCall{Kind: client.CallDefinePool, Request: id, Name: c.key, First: uint64(*body.First), Last: uint64(*body.Last)}
-	return s.respondStrong(ctx, w, c, q, call, always(map[string]any{"name": c.key, "first": *body.First, "last": *body.Last}))
+	return s.respondStrong(ctx, w, c, q, call, always(poolJSON{*body.First, *body.Last, c.key}))
 }
 
 func (s *Server) postPool(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
 	id := q.requestID()
-	var body struct {
-		Size    body.Natural  `json:"size"`
-		Align   body.Natural  `json:"align"`
-		At      *body.Natural `json:"at"`
-		Session body.Session  `json:"session"`
-		Label   string        `json:"label"`
-	}
+	var body allocationBody
 	if err := s.readJSON(w, r, c, q, &body, `{"size":1,"align":1,"at":10,"session":"7","label":"text"}`); err != nil {
 		return err
 	}
@@ -64,10 +54,10 @@ func (s *Server) deletePool(ctx context.Context, w http.ResponseWriter, _ *http.
 	if free != fenced {
 		return fmt.Errorf("%w: to free a block, pass both first and token as query parameters; to remove the pool, pass neither", client.ErrBadRequest)
 	}
-	answer := map[string]any{"name": c.key, "removed": true}
+	var answer any = removedJSON{c.key, true}
 	if free {
 		call.Kind, call.First, call.Token = client.CallFree, first, client.FencingToken(token)
-		answer = map[string]any{"name": c.key, "freed": first}
+		answer = blockFreedJSON{first, c.key}
 	}
 	return s.respondStrong(ctx, w, c, q, call, always(answer))
 }
@@ -82,8 +72,5 @@ func (s *Server) getPool(ctx context.Context, w http.ResponseWriter, _ *http.Req
 	if err != nil {
 		return err
 	}
-	if all == nil {
-		all = []client.Allocation{}
-	}
-	return writeJSON(w, map[string]any{"name": c.key, "allocations": all})
+	return writeJSON(w, allocationsJSON{orEmpty(all), c.key})
 }

@@ -64,16 +64,16 @@ func orEmpty[T any](all []T) []T {
 
 func (s *Server) getServices(ctx context.Context, w http.ResponseWriter, _ *http.Request, _ *call, q *query) error {
 	return s.queryServices(ctx, w, q, client.ServiceSummaries, "", func(r *client.ServiceResult) any {
-		return map[string]any{"index": r.Index, "services": orEmpty(r.Services)}
+		return servicesJSON{r.Index, orEmpty(r.Services)}
 	})
 }
 
 // getInstances serves the instances of the service in the path, or of all services.
 func (s *Server) getInstances(ctx context.Context, w http.ResponseWriter, _ *http.Request, c *call, q *query) error {
 	return s.queryServices(ctx, w, q, client.ServiceInstances, c.key, func(r *client.ServiceResult) any {
-		answer := map[string]any{"index": r.Index, "instances": orEmpty(r.Instances)}
+		answer := instancesJSON{Index: r.Index, Instances: orEmpty(r.Instances)}
 		if c.key == "" {
-			answer["nodes"] = orEmpty(r.Nodes)
+			answer.Nodes = orEmpty(r.Nodes)
 		}
 		return answer
 	})
@@ -87,15 +87,15 @@ func (s *Server) getLocalServices(ctx context.Context, w http.ResponseWriter, _ 
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, map[string]any{"node": r.Nodes[0], "instances": orEmpty(r.Instances)})
+	return writeJSON(w, localServicesJSON{orEmpty(r.Instances), r.Nodes[0]})
 }
 
-// confirm responds with {what: id} if err is nil, and otherwise returns err.
-func confirm(w http.ResponseWriter, what, id string, err error) error {
+// confirm responds with answer unless err is set.
+func confirm(w http.ResponseWriter, answer any, err error) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, map[string]string{what: id})
+	return writeJSON(w, answer)
 }
 
 // checkSameID rejects a body whose ID contradicts the one in the path.
@@ -115,14 +115,14 @@ func (s *Server) putService(ctx context.Context, w http.ResponseWriter, r *http.
 		return err
 	}
 	service.ID, service.Name = c.key, cmp.Or(service.Name, c.key)
-	return confirm(w, "registered", c.key, client.ServicesOf(s).Register(ctx, service, nil))
+	return confirm(w, registeredJSON{c.key}, client.ServicesOf(s).Register(ctx, service, nil))
 }
 
 func (s *Server) deleteService(ctx context.Context, w http.ResponseWriter, _ *http.Request, c *call, q *query) error {
 	if err := q.finish(); err != nil {
 		return err
 	}
-	return confirm(w, "deregistered", c.key, client.ServicesOf(s).Deregister(ctx, c.key))
+	return confirm(w, deregisteredJSON{c.key}, client.ServicesOf(s).Deregister(ctx, c.key))
 }
 
 // setMaintenance starts (PUT) or ends (DELETE) the maintenance of the service in the path,
@@ -138,7 +138,7 @@ func (s *Server) setMaintenance(ctx context.Context, w http.ResponseWriter, r *h
 	if err := client.ServicesOf(s).SetMaintenance(ctx, c.key, on, reason); err != nil {
 		return err
 	}
-	return writeJSON(w, map[string]bool{"maintenance": on})
+	return writeJSON(w, maintenanceJSON{on})
 }
 
 func (s *Server) putCheck(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
@@ -151,24 +151,21 @@ func (s *Server) putCheck(ctx context.Context, w http.ResponseWriter, r *http.Re
 		return err
 	}
 	check.ID = c.key
-	return confirm(w, "registered", c.key, client.ServicesOf(s).RegisterCheck(ctx, service, check, nil))
+	return confirm(w, registeredJSON{c.key}, client.ServicesOf(s).RegisterCheck(ctx, service, check, nil))
 }
 
 // postCheck updates a TTL check. Without a body, it reports that the check is passing.
 func (s *Server) postCheck(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
-	update := struct {
-		Status client.CheckStatus `json:"status"`
-		Output string             `json:"output"`
-	}{Status: client.CheckPassing}
+	update := checkUpdateBody{Status: client.CheckPassing}
 	if err := s.readJSON(w, r, c, q, &update, `{"status":"passing","output":"TEXT"}`); err != nil {
 		return err
 	}
-	return confirm(w, "updated", c.key, client.ServicesOf(s).UpdateCheck(ctx, c.key, update.Status, update.Output))
+	return confirm(w, checkUpdatedJSON{c.key}, client.ServicesOf(s).UpdateCheck(ctx, c.key, update.Status, update.Output))
 }
 
 func (s *Server) deleteCheck(ctx context.Context, w http.ResponseWriter, _ *http.Request, c *call, q *query) error {
 	if err := q.finish(); err != nil {
 		return err
 	}
-	return confirm(w, "deregistered", c.key, client.ServicesOf(s).DeregisterCheck(ctx, c.key))
+	return confirm(w, deregisteredJSON{c.key}, client.ServicesOf(s).DeregisterCheck(ctx, c.key))
 }

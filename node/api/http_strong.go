@@ -92,7 +92,7 @@ func (s *Server) respondStrong(ctx context.Context, w http.ResponseWriter, c *ca
 
 // always returns a render function for respondStrong that ignores the reply and returns
 // v.
-func always(v map[string]any) func(*client.StrongReply) any {
+func always(v any) func(*client.StrongReply) any {
 	return func(*client.StrongReply) any { return v }
 }
 
@@ -109,16 +109,14 @@ func (s *Server) postTxn(ctx context.Context, w http.ResponseWriter, r *http.Req
 	return s.respondStrong(ctx, w, c, q, &client.StrongCall{Kind: client.CallTxn, Request: id, Txn: txn}, func(r *client.StrongReply) any { return r.Txn })
 }
 
-// sessionJSON returns the JSON response for the session in r.
-func sessionJSON(r *client.StrongReply) any {
-	return map[string]any{"id": r.Session.String(), "ttl": (time.Duration(r.TTL) * time.Millisecond).String()}
+// renderSession returns the JSON response for the session in r.
+func renderSession(r *client.StrongReply) any {
+	return sessionJSON{r.Session.String(), (time.Duration(r.TTL) * time.Millisecond).String()}
 }
 
 func (s *Server) postSession(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
 	id := q.requestID()
-	body := struct {
-		TTL body.Duration `json:"ttl"`
-	}{body.Duration(15 * time.Second)}
+	body := sessionBody{body.Duration(15 * time.Second)}
 	if err := s.readJSON(w, r, c, q, &body, `{"ttl":"15s"}`); err != nil {
 		return err
 	}
@@ -126,7 +124,7 @@ func (s *Server) postSession(ctx context.Context, w http.ResponseWriter, r *http
 		return fmt.Errorf("%w: session ttl must be from %s to %s", client.ErrBadRequest, client.MinSessionTTL, client.MaxLeaseTTL)
 	}
 	grant := &client.StrongCall{Kind: client.CallGrant, Request: id, TTL: time.Duration(body.TTL).Milliseconds(), Label: sessionlabel.Remote(r.RemoteAddr)}
-	return s.respondStrong(ctx, w, c, q, grant, sessionJSON)
+	return s.respondStrong(ctx, w, c, q, grant, renderSession)
 }
 
 // sessionOf parses the session ID in the request path.
@@ -143,7 +141,7 @@ func (s *Server) putSession(ctx context.Context, w http.ResponseWriter, r *http.
 	if err != nil {
 		return err
 	}
-	return s.respondStrong(ctx, w, c, q, &client.StrongCall{Kind: client.CallKeepAlive, Session: id, Label: sessionlabel.Remote(r.RemoteAddr)}, sessionJSON)
+	return s.respondStrong(ctx, w, c, q, &client.StrongCall{Kind: client.CallKeepAlive, Session: id, Label: sessionlabel.Remote(r.RemoteAddr)}, renderSession)
 }
 
 func (s *Server) deleteSession(ctx context.Context, w http.ResponseWriter, _ *http.Request, c *call, q *query) error {
@@ -152,7 +150,7 @@ func (s *Server) deleteSession(ctx context.Context, w http.ResponseWriter, _ *ht
 	if err != nil {
 		return err
 	}
-	return s.respondStrong(ctx, w, c, q, &client.StrongCall{Kind: client.CallRevoke, Request: request, Session: id}, always(map[string]any{"id": id.String(), "ended": true}))
+	return s.respondStrong(ctx, w, c, q, &client.StrongCall{Kind: client.CallRevoke, Request: request, Session: id}, always(sessionEndedJSON{true, id.String()}))
 }
 
 // A claimBody is the body of a POST that acquires a lock or campaigns in an election.
@@ -284,11 +282,7 @@ func (s *Server) postLock(_ context.Context, w http.ResponseWriter, r *http.Requ
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, struct {
-		Token   client.FencingToken `json:"token"`
-		Session string              `json:"session"`
-		Version string              `json:"version"`
-	}{reply.Token, claim.Session.String(), client.Version{Seq: reply.Revision}.String()})
+	return writeJSON(w, lockGrantedJSON{reply.Token, claim.Session.String(), client.Version{Seq: reply.Revision}.String()})
 }
 
 func (s *Server) postElection(_ context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
@@ -315,7 +309,7 @@ func (s *Server) deleteLock(ctx context.Context, w http.ResponseWriter, _ *http.
 	case call.Session == 0:
 		return fmt.Errorf("%w: pass the parameter session or token to identify the lock's holder", client.ErrBadRequest)
 	}
-	return s.respondStrong(ctx, w, c, q, call, always(map[string]any{"name": c.key, "released": true}))
+	return s.respondStrong(ctx, w, c, q, call, always(lockReleasedJSON{c.key, true}))
 }
 
 func (s *Server) getLock(ctx context.Context, w http.ResponseWriter, _ *http.Request, c *call, q *query) error {
@@ -365,11 +359,7 @@ func (s *Server) getElection(ctx context.Context, w http.ResponseWriter, _ *http
 
 func (s *Server) putElection(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
 	id := q.requestID()
-	var req struct {
-		Token    client.FencingToken `json:"token"`
-		Value    *string             `json:"value"`
-		ValueB64 *[]byte             `json:"value_b64"`
-	}
+	var req proclaimBody
 	if err := s.readJSON(w, r, c, q, &req, `{"token":7,"value":"text"}`); err != nil {
 		return err
 	}
@@ -381,7 +371,7 @@ func (s *Server) putElection(ctx context.Context, w http.ResponseWriter, r *http
 		return fmt.Errorf("%w: the field token must be the fencing token with which the election was won", client.ErrBadRequest)
 	}
 	call := &client.StrongCall{Kind: client.CallProclaim, Request: id, Name: c.key, Token: req.Token, Value: value}
-	return s.respondStrong(ctx, w, c, q, call, always(map[string]any{"name": c.key, "proclaimed": true}))
+	return s.respondStrong(ctx, w, c, q, call, always(proclaimedJSON{c.key, true}))
 }
 
 // watchElection streams the election's leader, one line per change, until the client

@@ -96,8 +96,8 @@ var routes = [...]route{
 	{"DELETE", "local/maintenance/KEY", opRegister, (*Server).setMaintenance},
 	{"POST", "hold", opHold, (*Server).postHold},
 
-	{"GET", "keyspaces", opKeyspaces, list[client.KeyspaceInfo](client.OpKeyspaces, "keyspaces", false)},
-	{"GET", "keyspaces/", opKeyspaces, list[client.KeyspaceInfo](client.OpKeyspaces, "keyspaces", false)},
+	{"GET", "keyspaces", opKeyspaces, listKeyspaces},
+	{"GET", "keyspaces/", opKeyspaces, listKeyspaces},
 	{"GET", "keyspaces/KEYSPACE", opInfo, (*Server).getInfo},
 	{"POST", "keyspaces/KEYSPACE", opOther, (*Server).postKeyspace},
 	{"DELETE", "keyspaces/KEYSPACE", opOther, (*Server).deleteKeyspace},
@@ -107,27 +107,29 @@ var routes = [...]route{
 	{"POST", "keyspaces/KEYSPACE/check", opAdmin, document(client.OpCompareReplicas)},
 	{"POST", "keyspaces/KEYSPACE/recover", opAdmin, (*Server).postRecover},
 	{"PUT", "keyspaces/KEYSPACE/voters", opAdmin, (*Server).putVoters},
-	{"POST", "keyspaces/KEYSPACE/voters/SERVER", opAdmin, done(client.OpAddVoter, "added")},
-	{"DELETE", "keyspaces/KEYSPACE/voters/SERVER", opAdmin, done(client.OpRemoveVoter, "removed")},
-	{"POST", "servers/SERVER/decommission", opAdmin, done(client.OpDecommission, "decommissioned")},
-	{"DELETE", "servers/SERVER/decommission", opAdmin, done(client.OpTakeBack, "taken_back")},
+	{"POST", "keyspaces/KEYSPACE/voters/SERVER", opAdmin, done(client.OpAddVoter, func(c *call) any { return voterAddedJSON{Name: c.keyspace, Added: c.key} })},
+	{"DELETE", "keyspaces/KEYSPACE/voters/SERVER", opAdmin, done(client.OpRemoveVoter, func(c *call) any { return voterRemovedJSON{Name: c.keyspace, Removed: c.key} })},
+	{"POST", "servers/SERVER/decommission", opAdmin, done(client.OpDecommission, func(c *call) any { return decommissionedJSON{c.key} })},
+	{"DELETE", "servers/SERVER/decommission", opAdmin, done(client.OpTakeBack, func(c *call) any { return takenBackJSON{c.key} })},
 	{"POST", "recover", opAdmin, (*Server).postRecoverAll},
 
-	{"GET", "members", opMembers, list[client.Member](client.OpMembers, "members", true)},
-	{"POST", "members/MEMBER/force-leave", opForceLeave, done(client.OpForceLeave, "left")},
+	{"GET", "members", opMembers, list(client.OpMembers, true, func(all []client.Member) any { return membersJSON{all} })},
+	{"POST", "members/MEMBER/force-leave", opForceLeave, done(client.OpForceLeave, func(c *call) any { return memberLeftJSON{c.key} })},
 	{"POST", "members/MEMBER/revoke", opAdmin, (*Server).postRevoke},
 	{"GET", "status", opStatus, (*Server).getStatus},
 	{"POST", "leave", opLeave, (*Server).postLeave},
-	{"GET", "clients", opAdmin, list[client.Access](client.OpClients, "clients", false)},
+	{"GET", "clients", opAdmin, list(client.OpClients, false, func(all []client.Access) any { return clientsJSON{all} })},
 	{"POST", "clients/CLIENT", opAdmin, (*Server).postClient},
-	{"DELETE", "clients/CLIENT", opAdmin, done(client.OpRemoveClient, "removed")},
-	{"POST", "authority/STEP", opAdmin, done(client.OpRotateAuthority, "done")},
+	{"DELETE", "clients/CLIENT", opAdmin, done(client.OpRemoveClient, func(c *call) any { return clientRemovedJSON{c.key} })},
+	{"POST", "authority/STEP", opAdmin, done(client.OpRotateAuthority, func(c *call) any { return rotationJSON{c.key} })},
 	{"POST", "join-tokens", opAdmin, (*Server).postJoinToken},
 	{"GET", "sign-in", opOther, (*Server).getSignIn},
 	{"PUT", "sign-in", opOther, (*Server).putSignIn},
 	{"POST", "sign-in", opOther, (*Server).postSignIn},
 	{"DELETE", "sign-in", opOther, (*Server).deleteSignIn},
 }
+
+var listKeyspaces = list(client.OpKeyspaces, false, func(all []client.KeyspaceInfo) any { return keyspacesJSON{all} })
 
 // noRoute is the route of a request that matches nothing.
 var noRoute = route{op: opOther}
@@ -241,9 +243,9 @@ func document(op client.Operation) handler {
 	}
 }
 
-// list returns a handler that executes op and responds with {name: [items]}. If
+// list returns a handler that executes op and responds with the rendered items. If
 // relayable is true, the query parameter "member" selects the node that answers.
-func list[T any](op client.Operation, name string, relayable bool) handler {
+func list[T any](op client.Operation, relayable bool, render func([]T) any) handler {
 	return func(s *Server, ctx context.Context, w http.ResponseWriter, _ *http.Request, _ *call, q *query) error {
 		req := &client.Call{Op: op}
 		if relayable {
@@ -257,13 +259,13 @@ func list[T any](op client.Operation, name string, relayable bool) handler {
 			return err
 		}
 		all, _ := reply.Document.([]T)
-		return writeJSON(w, map[string]any{name: append([]T{}, all...)})
+		return writeJSON(w, render(orEmpty(all)))
 	}
 }
 
 // done returns a handler that executes op on the path's keyspace and key, and responds
 // with a confirmation such as {"name":KEYSPACE,"added":SERVER}.
-func done(op client.Operation, what string) handler {
+func done(op client.Operation, confirmation func(*call) any) handler {
 	return func(s *Server, ctx context.Context, w http.ResponseWriter, _ *http.Request, c *call, q *query) error {
 		if err := q.finish(); err != nil {
 			return err
@@ -271,13 +273,6 @@ func done(op client.Operation, what string) handler {
 		if _, err := s.Call(ctx, &client.Call{Op: op, Keyspace: c.keyspace, Key: c.key}); err != nil {
 			return err
 		}
-		answer := map[string]any{what: c.key}
-		if c.key == "" {
-			answer[what] = true
-		}
-		if c.keyspace != "" {
-			answer["name"] = c.keyspace
-		}
-		return writeJSON(w, answer)
+		return writeJSON(w, confirmation(c))
 	}
 }

@@ -158,19 +158,19 @@ func (s *Server) postSignIn(_ context.Context, w http.ResponseWriter, _ *http.Re
 	}
 	w.Header().Set("Cache-Control", "no-store")
 	if s.guard == nil || s.guard.principal.via == viaLocal || s.guard.principal.via == viaNothing {
-		return writeJSON(w, map[string]any{"code": "", "valid": "0s"})
+		return writeJSON(w, signInCodeJSON{Valid: "0s"})
 	}
 	if log := s.guard.next.opts.Audit; log != nil {
 		e := s.guard.event("sign in", "")
 		e.Outcome = "done"
 		log.NoteOften(e)
 	}
-	return writeJSON(w, map[string]any{"code": s.signIns.newCode(s.guard.principal, time.Now()), "valid": codeTTL.String()})
+	return writeJSON(w, signInCodeJSON{Code: s.signIns.newCode(s.guard.principal, time.Now()), Valid: codeTTL.String()})
 }
 
 // putSignIn exchanges a sign-in code for a browser secret.
 func (s *Server) putSignIn(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
-	var req struct{ Code string }
+	var req signInBody
 	if err := cmp.Or(q.finish(), json.NewDecoder(http.MaxBytesReader(w, r.Body, 256)).Decode(&req)); err != nil {
 		return fmt.Errorf("%w: the body must be {\"code\":\"…\"}", client.ErrBadRequest)
 	}
@@ -194,7 +194,7 @@ func (s *Server) deleteSignIn(_ context.Context, w http.ResponseWriter, r *http.
 	if s.guard != nil {
 		s.signIns.end(r.Header.Get(pageHeader))
 	}
-	return writeJSON(w, map[string]any{"signed_out": true})
+	return writeJSON(w, signedOutJSON{true})
 }
 
 // A signedIn is the response that tells the web UI the caller's permissions.

@@ -6,23 +6,14 @@ import (
 	"github.com/meshkv/meshkv/client"
 )
 
-// strongKeyspaceJSON returns the HTTP API's description of a strong keyspace, including
+// strongKeyspaceOf returns the HTTP API's description of a strong keyspace, including
 // its voters and leader.
-func strongKeyspaceJSON(info client.KeyspaceInfo, group client.StrongInfo) any {
+func strongKeyspaceOf(info client.KeyspaceInfo, group client.StrongInfo) strongKeyspaceJSON {
 	voters := make([]string, len(group.Voters))
 	for i, v := range group.Voters {
 		voters[i] = v.Server
 	}
-	return struct {
-		Name    string   `json:"name"`
-		Mode    string   `json:"mode"`
-		Members []string `json:"members"`
-		Keys    int      `json:"keys"`
-		Bytes   int64    `json:"bytes"`
-		Digest  string   `json:"digest"`
-		Voters  []string `json:"voters"`
-		Leader  string   `json:"leader"`
-	}{info.Name, info.Mode, append([]string{}, info.Members...), info.Keys, info.Bytes, info.Digest, voters, group.Leader}
+	return strongKeyspaceJSON{info.Name, info.Mode, append([]string{}, info.Members...), info.Keys, info.Bytes, info.Digest, voters, group.Leader}
 }
 
 // StrongCall implements client.StrongCaller.

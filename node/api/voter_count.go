@@ -9,12 +9,12 @@ import (
 
 // putVoters sets the number of voters of a keyspace.
 func (s *Server) putVoters(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {
-	var body struct{ Voters int }
+	var body votersBody
 	if err := s.readJSON(w, r, c, q, &body, `{"voters":3}`); err != nil {
 		return err
 	}
 	if _, err := s.Call(ctx, &client.Call{Op: client.OpSetVoters, Keyspace: c.keyspace, Spec: &client.KeyspaceSpec{Voters: body.Voters}}); err != nil {
 		return err
 	}
-	return writeJSON(w, map[string]any{"name": c.keyspace, "wanted_voters": body.Voters})
+	return writeJSON(w, voterCountJSON{c.keyspace, body.Voters})
 }
