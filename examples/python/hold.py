@@ -1,0 +1,28 @@
+"""Keeps the key workers/python for as long as this process lives."""
+
+import http.client
+import json
+import os
+import time
+import urllib.error
+import urllib.request
+
+API = os.environ.get("MESHKV_ADDR", "http://127.0.0.1:7951")
+
+
+def hold(entry: dict[str, str]) -> None:
+    """Holds the entry until the connection ends."""
+    # The node sends a heartbeat every 15 s, so a longer silence means that it is gone.
+    with urllib.request.urlopen(f"{API}/v1/hold", json.dumps(entry).encode(), timeout=45) as response:
+        for line in response:
+            if json.loads(line).get("type") == "held":
+                print("held", flush=True)
+
+
+while True:  # an application runs this loop in a daemon thread
+    try:
+        hold({"keyspace": "workers", "key": "python", "value": "up"})
+    except (OSError, http.client.HTTPException, json.JSONDecodeError) as error:
+        if isinstance(error, urllib.error.HTTPError) and error.code < 429:
+            raise  # repeating the request would not help
+    time.sleep(1)
