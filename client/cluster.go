@@ -55,6 +55,10 @@ type Member struct {
 	Inc     string        `json:"inc"` // incarnation (ID of this run of the process), in hex
 	RTT     time.Duration `json:"-"`   // estimated round-trip time; 0 if unknown
 
+	// Stopped is true if the member is suspect or failed because its process stopped cleanly.
+	// It is false for a crash, and if either node runs version 0.4 or earlier.
+	Stopped bool `json:"stopped,omitempty" msgpack:",omitempty"`
+
 	// Connection says how the member is connected. It is empty if the other members reach
 	// it directly, and on nodes of version 0.3 or earlier.
 	Connection MemberConnection `json:"connection,omitempty" msgpack:",omitempty"`

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
@@ -78,12 +77,9 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 	n.forward = forward.New(forward.Config{
 		Dial:     n.mesh.DialAPI,
 		Replicas: n.directory.Holders,
-		RTT: func(peer string) time.Duration {
-			m, _ := n.mesh.Member(peer)
-			return m.RTT
-		},
-		Zone:   cfg.Zone,
-		Logger: n.log,
+		Path:     n.mesh.Path,
+		Zone:     cfg.Zone,
+		Logger:   n.log,
 	})
 	n.watermarks = replicas.NewWatermarks(func(name string, pending bool) {
 		if r := n.replicas.Get(name); r != nil {

@@ -68,7 +68,7 @@ func (n *Node) newStatusReporter() *status.Reporter {
 		Strong:       n.strong,
 		Mirrors:      n.mirrors,
 		Health:       n.health,
-		Reachability: status.NewReachability(n.cfg.Name, n.mesh, n.forward, n.log),
+		Reachability: status.NewReachability(n.cfg.Name, n.mesh, n.directory, n.forward, n.log),
 		Security:     n.security,
 		Capacity:     n.capacity,
 		Sealer:       n.sealer,

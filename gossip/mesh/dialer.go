@@ -554,6 +554,8 @@ func (m *Mesh) controlFrameHandler(l *Link) func(kind byte, payload []byte) erro
 		case frameBye:
 			m.roster.noteBye(l.Peer.Name, l.Peer.Inc)
 			m.poke()
+		case frameStopped:
+			m.handleStopNotice(payload, l.Peer.Name)
 		case frameWant:
 			if m.byName[l.Peer.Name] == l {
 				m.roster.setPeerWants(l.Peer.Name, payload[0] == 1)

@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"slices"
 )
@@ -13,15 +12,13 @@ type removal struct {
 	inc  uint64
 }
 
-func appendRemoval(b []byte, r removal) []byte {
-	b = binary.BigEndian.AppendUint64(b, r.inc)
-	return append(b, r.name...)
-}
+func appendRemoval(b []byte, r removal) []byte { return appendProcess(b, r.name, r.inc) }
 
 // parseRemoval decodes the payload of a frameRemoved, which must be longer than 8
 // bytes.
 func parseRemoval(b []byte) removal {
-	return removal{inc: binary.BigEndian.Uint64(b), name: string(b[8:])}
+	name, inc := parseProcess(b)
+	return removal{name, inc}
 }
 
 // ForceLeave removes a failed member. All nodes then report the member as left, stop

@@ -46,6 +46,8 @@ const (
 
 	framePacket = 9 // payload: a membership packet tunneled in place of UDP; since level 2
 
+	frameStopped = 10 // payload: incarnation (u64) and node name of a process that has stopped cleanly; since level 6
+
 	writeChunk        = 64 << 10
 	initialReadBuffer = 4 << 10 // initial read buffer size; grows to writeChunk on a busy link
 	maxQueuedPackets  = 64      // maximum tunneled packets queued per link; the queue holds as many again for other frames
@@ -89,6 +91,7 @@ type Link struct {
 	queue                            chan queuedFrame            // frames added by enqueue
 	wanted                           atomic.Bool                 // this side wants the link; see Mesh.Want
 	clusterIDs                       atomic.Pointer[[]ClusterID] // latest cluster IDs to send to the peer
+	stopNotice                       atomic.Pointer[[]byte]      // the last frame that Finish sends; nil unless the process is stopping
 	wantedChanged, clusterIDsChanged chan struct{}               // capacity 1; signaled when the field wanted or clusterIDs changes
 
 	dialBackRequested chan struct{} // capacity 1; signaled when the peer asks us to test its address
@@ -205,7 +208,7 @@ func (l *Link) readAny(buf []byte) (byte, []byte, error) {
 	case (kind == framePing || kind == framePong) && n == 8:
 	case kind == frameBye && n == 0:
 	case kind == frameWant && n == 1:
-	case kind == frameRemoved && n > 8 && n <= 8+maxName:
+	case (kind == frameRemoved || kind == frameStopped) && n > 8 && n <= 8+maxName:
 	case kind == frameDialBack && n == 0:
 	case kind == frameDialBackResult && n == 1:
 	case kind == framePacket && n <= maxPacket:
@@ -420,10 +423,14 @@ func (l *Link) close(cause error) {
 // lose data: if the peer writes to the closed connection, the reset discards whatever
 // the peer has not read yet.
 func (l *Link) Finish() {
+	if notice := l.stopNotice.Swap(nil); notice != nil {
+		l.writeAny(frameStopped, *notice) // an error closes the link
+	}
 	half, ok := l.conn.(interface{ CloseWrite() error })
 	l.wmu.Lock()
 	defer l.wmu.Unlock()
-	if l.finished = true; !ok || half.CloseWrite() != nil {
+	l.finished = true
+	if !ok || half.CloseWrite() != nil {
 		l.close(ErrLinkClosed)
 	}
 }

@@ -21,7 +21,8 @@ const (
 	StatusAlive = Status(liveness.Alive)
 	// StatusSuspect means that SWIM and the member's link disagree. Either SWIM reports
 	// the member as alive although the link has been down for a second, or SWIM reports
-	// the member as failed although the link still carries traffic.
+	// the member as failed although the link still carries traffic. A member that has just
+	// stopped is suspect too.
 	StatusSuspect = Status(liveness.Suspect)
 	// StatusFailed means that SWIM found the member unreachable. It may come back.
 	StatusFailed = Status(liveness.Failed)
@@ -59,6 +60,9 @@ type Member struct {
 	// Partial is true if the member reaches only some of the others, and so sends its own
 	// traffic through gateways too.
 	Partial bool
+	// Stopped is true if the process has announced that it stopped cleanly. The member is
+	// suspect until SWIM declares it failed.
+	Stopped bool
 
 	reason      liveness.Reason // the evidence for Status
 	relays      []uint64        // IDs of the members that forward traffic to this member if it is behind NAT or a firewall
@@ -66,8 +70,11 @@ type Member struct {
 }
 
 func (m Member) equal(o Member) bool {
-	return m.Name == o.Name && m.Addr == o.Addr && m.APIAddr == o.APIAddr && m.Status == o.Status &&
-		m.Zone == o.Zone && m.Inc == o.Inc && m.Level == o.Level && m.Secured == o.Secured && slices.Equal(m.Roles, o.Roles)
+	sameProcess := m.Name == o.Name && m.Inc == o.Inc && m.Level == o.Level
+	sameAddresses := m.Addr == o.Addr && m.APIAddr == o.APIAddr && m.Secured == o.Secured
+	sameLabels := m.Zone == o.Zone && slices.Equal(m.Roles, o.Roles)
+	sameStatus := m.Status == o.Status && m.Stopped == o.Stopped
+	return sameProcess && sameAddresses && sameLabels && sameStatus
 }
 
 // A MemberEvent carries the latest state of a member that changed.

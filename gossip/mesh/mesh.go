@@ -354,10 +354,14 @@ func (m *Mesh) Ending() {
 }
 
 // StopNewLinks stops the mesh from opening or accepting new links. Existing links stay open
-// until Run returns.
+// until Run returns. If Ending has been called, [Link.Finish] then notifies the peer that this
+// process has stopped.
 func (m *Mesh) StopNewLinks() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.ending && m.me.Status != StatusLeft {
+		m.prepareStopNotices()
+	}
 	m.roster.left = true
 }
 

@@ -80,11 +80,12 @@ type roster struct {
 // A record is the roster's state for one peer. member.Status is StatusUnknown while
 // serf does not know the peer.
 type record struct {
-	member Member
-	id     uint64 // memberID of the peer's name
-	link   *linkState
-	bye    uint64 // ID of the process (incarnation) that announced that it is leaving, or 0
-	path   paths.Peer
+	member  Member
+	id      uint64 // memberID of the peer's name
+	link    *linkState
+	bye     uint64 // ID of the process (incarnation) that announced that it is leaving, or 0
+	stopped uint64 // ID of the process that announced that it has stopped, or 0
+	path    paths.Peer
 
 	forceRemoved bool // an operator removed the process removedInc; takes effect once that process has failed
 	removedInc   uint64

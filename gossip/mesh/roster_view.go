@@ -14,7 +14,8 @@ import (
 func (r *roster) view(rec *record) Member {
 	m, v := rec.member, liveness.Judge(rec.evidence())
 	m.Status, m.reason = Status(v.Status), v.Reason
-	if v.Reason == liveness.Restarted {
+	m.Stopped = rec.hasStopped() && m.Status != StatusLeft
+	if m.Status.listed() && rec.restarted() {
 		m.Inc, m.Addr, m.Level = rec.link.peer.inc, rec.link.peer.addr, rec.link.peer.level
 	}
 	return m
@@ -27,6 +28,7 @@ func (rec *record) evidence() liveness.Evidence {
 		SWIM:       liveness.Status(m.Status),
 		Restarted:  rec.restarted(),
 		SaidBye:    rec.bye != 0 && rec.bye == m.Inc,
+		Stopped:    rec.hasStopped(),
 		Removed:    rec.forceRemoved && rec.removedInc == m.Inc,
 		LinkActive: rec.link != nil && rec.link.live,
 		Unlinked:   rec.unlinked,
@@ -36,6 +38,9 @@ func (rec *record) evidence() liveness.Evidence {
 
 // restarted reports whether the member's link leads to a newer process than serf knows.
 func (rec *record) restarted() bool { return rec.link != nil && rec.link.peer.inc > rec.member.Inc }
+
+// hasStopped reports whether the member's newest known process has sent a stop notice.
+func (rec *record) hasStopped() bool { return rec.stopped != 0 && rec.stopped == rec.inc() }
 
 // inc returns the member's newest known process.
 func (rec *record) inc() uint64 {

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -35,8 +36,8 @@ type Config struct {
 	// Replicas returns the other nodes that replicate a keyspace, including failed ones.
 	// The Forwarder may modify the slice.
 	Replicas func(keyspace string) []*peers.Member
-	// RTT returns the round-trip time to a peer, or 0 if it is unknown.
-	RTT func(peer string) time.Duration
+	// Path returns the quality of the network path to a peer.
+	Path func(peer string) mesh.Path
 	// Zone is this node's zone. Replicas in the same zone are preferred.
 	Zone   string
 	Logger *slog.Logger

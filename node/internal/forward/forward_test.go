@@ -36,7 +36,7 @@ func TestFailover(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := New(Config{Logger: slog.New(slog.DiscardHandler), RTT: func(string) time.Duration { return 0 }})
+				f := New(Config{Logger: slog.New(slog.DiscardHandler), Path: func(string) mesh.Path { return mesh.Path{} }})
 				f.cfg.Replicas = func(string) []*peers.Member {
 					return []*peers.Member{{Name: "a", Status: mesh.StatusAlive}, {Name: "b", Status: mesh.StatusAlive}}
 				}
@@ -69,7 +69,7 @@ func TestFailover(t *testing.T) {
 // The replica set is cached between calls, and looked up again when the first replica fails.
 func TestRankingIsCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := New(Config{Logger: slog.New(slog.DiscardHandler), RTT: func(string) time.Duration { return 0 }})
+		f := New(Config{Logger: slog.New(slog.DiscardHandler), Path: func(string) mesh.Path { return mesh.Path{} }})
 		lookups := 0
 		replicas := []*peers.Member{{Name: "a", Status: mesh.StatusAlive}}
 		f.cfg.Replicas = func(string) []*peers.Member { lookups++; return replicas }
@@ -97,4 +97,21 @@ func TestRankingIsCached(t *testing.T) {
 		replicas, gone = []*peers.Member{{Name: "b", Status: mesh.StatusAlive}}, "a" // the keyspace moves from a to b
 		call()
 	})
+}
+
+func TestRankingUsesPaths(t *testing.T) {
+	paths := map[string]mesh.Path{"far": {RTT: time.Second}, "near": {RTT: time.Millisecond}, "hanging": {RTT: time.Microsecond, Unreliable: true}}
+	f := New(Config{
+		Path: func(peer string) mesh.Path { return paths[peer] },
+		Replicas: func(string) (all []*peers.Member) {
+			for _, name := range []string{"stopped", "hanging", "unmeasured", "far", "near"} {
+				all = append(all, &peers.Member{Name: name, Status: mesh.StatusAlive, Stopped: name == "stopped"})
+			}
+			return all
+		},
+	})
+	f.Prefer("ks", "stopped")
+	if got, want := f.Candidates("ks"), []string{"near", "far", "unmeasured", "hanging", "stopped"}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
 }

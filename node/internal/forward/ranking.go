@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
@@ -79,13 +80,13 @@ func (f *Forwarder) Candidates(keyspace string) []string {
 }
 
 // rank orders the live replicas of keyspace: the preferred peer, peers in this zone, other
-// peers, and last those in a cooldown, by its end. Within each class, a lower round-trip time comes
-// first and an unknown one last.
+// peers, those with an unreliable path or in a cooldown (by its end), and those that have
+// stopped. Within each class, a lower round-trip time comes first and an unknown one last.
 func (f *Forwarder) rank(keyspace string) []string {
 	live := slices.DeleteFunc(f.cfg.Replicas(keyspace), func(m *peers.Member) bool { return !m.Alive() })
-	rtts := make(map[string]time.Duration, len(live))
+	paths := make(map[string]mesh.Path, len(live))
 	for _, m := range live {
-		rtts[m.Name] = cmp.Or(f.cfg.RTT(m.Name), time.Hour)
+		paths[m.Name] = f.cfg.Path(m.Name)
 	}
 	f.mu.Lock()
 	preferred, avoidUntil, now := f.preferred[keyspace], maps.Clone(f.avoidUntil), time.Now()
@@ -93,7 +94,9 @@ func (f *Forwarder) rank(keyspace string) []string {
 	maps.DeleteFunc(avoidUntil, func(_ string, until time.Time) bool { return now.After(until) })
 	class := func(m *peers.Member) int {
 		switch {
-		case now.Before(avoidUntil[m.Name]):
+		case m.Stopped:
+			return 4
+		case now.Before(avoidUntil[m.Name]), paths[m.Name].Unreliable:
 			return 3
 		case m.Name == preferred:
 			return 0
@@ -102,8 +105,9 @@ func (f *Forwarder) rank(keyspace string) []string {
 		}
 		return 2
 	}
+	rtt := func(m *peers.Member) time.Duration { return cmp.Or(paths[m.Name].RTT, time.Hour) }
 	slices.SortStableFunc(live, func(a, b *peers.Member) int {
-		return cmp.Or(cmp.Compare(class(a), class(b)), avoidUntil[a.Name].Compare(avoidUntil[b.Name]), cmp.Compare(rtts[a.Name], rtts[b.Name]))
+		return cmp.Or(cmp.Compare(class(a), class(b)), avoidUntil[a.Name].Compare(avoidUntil[b.Name]), cmp.Compare(rtt(a), rtt(b)))
 	})
 	names := make([]string, len(live))
 	for i, m := range live {

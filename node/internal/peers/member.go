@@ -25,6 +25,9 @@ type Member struct {
 
 	// Status is the mesh's verdict. Use the methods below, which name the rules for interpreting it.
 	Status mesh.Status
+	// Stopped means that the process has announced a clean stop. The member is suspect at first,
+	// and so keeps the grace period of one that has crashed.
+	Stopped bool
 	// Unmonitored means that the mesh does not list the member, which therefore counts as failed.
 	// SWIM does not report the members that failed before this node started, and may report a new
 	// member only after its directory entry or its link has arrived.

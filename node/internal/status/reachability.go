@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node/internal/forward"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 const (
@@ -34,18 +36,39 @@ const (
 // A Reachability tracks which members cannot reach each other. One goroutine calls Check, and any
 // goroutine may call Warnings.
 type Reachability struct {
-	self  string
-	mesh  *mesh.Mesh
-	peers *forward.Forwarder
-	log   *slog.Logger
+	self      string
+	mesh      *mesh.Mesh
+	directory *peers.Directory
+	forwarder *forward.Forwarder
+	log       *slog.Logger
 
 	suspicions suspicions
 	views      []peerView // result of the last poll
 	lastPoll   time.Time
-	healthy    *mesh.Snapshot // the members at the last Check, if it found nothing
+	healthy    *peers.View // the members at the last Check, if it found nothing
 
 	mu       sync.Mutex // protects warnings
 	warnings []problem.Problem
+}
+
+// A memberPath is a member with the quality of this node's path to it.
+type memberPath struct {
+	*peers.Member
+	mesh.Path
+}
+
+func (m memberPath) linked() bool { return m.RTT > 0 }
+
+// suspect reports whether the member is suspect for a reason that may lie in the network.
+func (m memberPath) suspect() bool { return m.Alive() && !m.Healthy() && !m.Stopped }
+
+func namesOf(members []memberPath, keep func(memberPath) bool) (names []string) {
+	for _, m := range members {
+		if keep(m) {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }
 
 // A peerView is the member list of another node.
@@ -55,8 +78,8 @@ type peerView struct {
 }
 
 // NewReachability returns a Reachability for the node named self.
-func NewReachability(self string, m *mesh.Mesh, peers *forward.Forwarder, log *slog.Logger) *Reachability {
-	return &Reachability{self: self, mesh: m, peers: peers, log: log, suspicions: make(suspicions)}
+func NewReachability(self string, m *mesh.Mesh, directory *peers.Directory, forwarder *forward.Forwarder, log *slog.Logger) *Reachability {
+	return &Reachability{self: self, mesh: m, directory: directory, forwarder: forwarder, log: log, suspicions: make(suspicions)}
 }
 
 // Warnings returns the result of the last Check.
@@ -68,13 +91,21 @@ func (r *Reachability) Warnings() []problem.Problem {
 
 // Check updates the warnings. It may block for up to two seconds while it polls peers.
 func (r *Reachability) Check(ctx context.Context, now time.Time) {
-	list, lost := r.mesh.Snapshot(), r.mesh.AddressLost()
-	silent, noUDP, cannotReachUs, stalling := r.mesh.Silent(), r.mesh.WithoutUDP(), r.mesh.NotReachedBy(), r.mesh.Stalling()
-	if list == r.healthy && !lost && len(silent)+len(noUDP)+len(cannotReachUs)+len(stalling) == 0 {
+	view, impaired, lost := r.directory.View(), r.mesh.ImpairedPaths(), r.mesh.AddressLost()
+	if view == r.healthy && !lost && len(impaired) == 0 {
 		return
 	}
-	members := r.mesh.Members() // unlike the snapshot, it has the round-trip times
-	unresponsive := union(r.withoutCrashed(r.suspicions.update(now, members)), silent)
+	members := make([]memberPath, len(view.Monitored))
+	for i, m := range view.Monitored {
+		members[i] = memberPath{m, r.mesh.Path(m.Name)}
+	}
+	// A node that is overloaded or has just started lists a crashed member as suspect for a while.
+	crashed := namesOf(members, func(m memberPath) bool { return !m.linked() && !m.Unreliable })
+	suspects := slices.DeleteFunc(r.suspicions.update(now, members), func(name string) bool { return slices.Contains(crashed, name) })
+	unresponsive := union(suspects, namesOf(members, func(m memberPath) bool { return m.NoDialOut }))
+	cannotReachUs := namesOf(members, func(m memberPath) bool { return m.NoDialIn })
+	noUDP := namesOf(members, func(m memberPath) bool { return m.NoUDP })
+	stalling := namesOf(members, func(m memberPath) bool { return m.Stalling })
 
 	// An MTU problem also makes a member look unreachable. Remove such members from the
 	// other lists, so that they do not get a misleading firewall warning too.
@@ -104,26 +135,17 @@ func (r *Reachability) Check(ctx context.Context, now time.Time) {
 		})
 	}
 	all = slices.Concat(all, addressWarnings(r.self, members, localAddrs), firewallWarnings(r.self, members, unresponsive, noUDP, cannotReachUs, r.views))
-	if r.healthy = nil; len(all)+len(r.suspicions)+len(r.views) == 0 {
-		r.healthy = list
+	r.healthy = nil
+	if len(all)+len(r.suspicions)+len(r.views) == 0 {
+		r.healthy = view
 	}
 	r.mu.Lock()
 	r.warnings = all
 	r.mu.Unlock()
 }
 
-// withoutCrashed removes the suspects that have no link and that SWIM has declared failed.
-// A node that is overloaded or has just started lists such members as suspect for a while.
-func (r *Reachability) withoutCrashed(suspects []string) []string {
-	alive := r.mesh.Unreliable()
-	return slices.DeleteFunc(suspects, func(name string) bool {
-		m, _ := r.mesh.Member(name)
-		return m.RTT == 0 && !slices.Contains(alive, name)
-	})
-}
-
 // pollPeers fetches the member lists of up to maxPolledPeers linked peers.
-func (r *Reachability) pollPeers(ctx context.Context, members []mesh.Member) []peerView {
+func (r *Reachability) pollPeers(ctx context.Context, members []memberPath) []peerView {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	var (
@@ -133,12 +155,12 @@ func (r *Reachability) pollPeers(ctx context.Context, members []mesh.Member) []p
 		polled int
 	)
 	for _, peer := range members {
-		if peer.Name == r.self || peer.RTT == 0 || peer.Inc == 0 || peer.Status != mesh.StatusAlive || polled == maxPolledPeers {
+		if !peer.linked() || !peer.Healthy() || polled == maxPolledPeers {
 			continue
 		}
 		polled++
 		wg.Go(func() {
-			err := r.peers.Client(ctx, peer.Name, func(ctx context.Context, c *client.Client) error {
+			err := r.forwarder.Client(ctx, peer.Name, func(ctx context.Context, c *client.Client) error {
 				seen, err := c.Members(ctx)
 				if err == nil {
 					mu.Lock()
@@ -162,26 +184,26 @@ type suspicions map[string]*suspicion
 
 // A suspicion is a period in which one incarnation of a member was repeatedly suspect.
 type suspicion struct {
-	inc         uint64
+	inc         crdt.Inc
 	first, last time.Time // when the member was first and last seen as suspect
 	linked      bool      // this node had a link to the member when the member was last seen as suspect
 }
 
 // update records the current state of the members, and returns the sorted names of those
 // that have been suspect for too long; see suspectAfter.
-func (s suspicions) update(now time.Time, members []mesh.Member) (names []string) {
+func (s suspicions) update(now time.Time, members []memberPath) (names []string) {
 	listed := make(map[string]bool)
 	for _, m := range members {
 		old := s[m.Name]
-		if old != nil || m.Status == mesh.StatusSuspect {
+		if old != nil || m.suspect() {
 			listed[m.Name] = true
 		}
 		switch {
-		case m.Status == mesh.StatusSuspect && (old == nil || old.inc != m.Inc):
-			s[m.Name] = &suspicion{m.Inc, now, now, m.RTT > 0}
-		case m.Status == mesh.StatusSuspect:
-			old.last, old.linked = now, m.RTT > 0
-		case m.Status != mesh.StatusAlive || old != nil && (old.inc != m.Inc || !old.linked):
+		case m.suspect() && (old == nil || old.inc != m.Inc):
+			s[m.Name] = &suspicion{m.Inc, now, now, m.linked()}
+		case m.suspect():
+			old.last, old.linked = now, m.linked()
+		case !m.Healthy() || old != nil && (old.inc != m.Inc || !old.linked):
 			delete(s, m.Name)
 		}
 	}

@@ -8,13 +8,15 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // newMember returns a member as this node sees it. A linked member has a round-trip time.
-func newMember(name, addr string, s mesh.Status, linked bool) mesh.Member {
-	m := mesh.Member{Name: name, Addr: addr, Status: s, Inc: 1}
+func newMember(name, addr string, s mesh.Status, linked bool) memberPath {
+	m := memberPath{Member: &peers.Member{Name: name, Addr: addr, Status: s, Inc: 1}}
 	if linked {
 		m.RTT = time.Millisecond
 	}
@@ -44,37 +46,37 @@ func TestFirewallWarnings(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name                string
-		members             []mesh.Member
+		members             []memberPath
 		unresponsive, noUDP []string
 		cannotReachUs       []string
 		views               []peerView
 		want                []string
 	}{
-		{name: "all is well", members: []mesh.Member{me, two}},
+		{name: "all is well", members: []memberPath{me, two}},
 		{
-			name: "no link, but others have one", members: []mesh.Member{me, two, newMember("s3", "10.0.0.3:7960", suspect, false)}, unresponsive: []string{"s3"},
+			name: "no link, but others have one", members: []memberPath{me, two, newMember("s3", "10.0.0.3:7960", suspect, false)}, unresponsive: []string{"s3"},
 			views: []peerView{{"s2", []client.Member{linked("s1", client.MemberAlive), linked("s3", client.MemberAlive)}}},
 			want:  []string{"no link to s3 at 10.0.0.3:7960, though s2 has one…port 7960"},
 		},
 		{
-			name: "no link, and no peer views", members: []mesh.Member{me, two, newMember("s3", "10.0.0.3:7950", suspect, false)}, unresponsive: []string{"s3"},
+			name: "no link, and no peer views", members: []memberPath{me, two, newMember("s3", "10.0.0.3:7950", suspect, false)}, unresponsive: []string{"s3"},
 			want: []string{"no link to s3 at 10.0.0.3:7950, though others reach it"},
 		},
 		{
-			name: "a member advertises a wrong address", members: []mesh.Member{me, two, newMember("s3", "10.9.9.9:7950", suspect, true)}, unresponsive: []string{"s3"}, noUDP: []string{"s3"},
+			name: "a member advertises a wrong address", members: []memberPath{me, two, newMember("s3", "10.9.9.9:7950", suspect, true)}, unresponsive: []string{"s3"}, noUDP: []string{"s3"},
 			want: []string{"s3 does not answer at 10.9.9.9:7950…correct --advertise of s3"},
 		},
 		{
-			name: "this node advertises a wrong address", members: []mesh.Member{me, two}, noUDP: []string{"s2"},
+			name: "this node advertises a wrong address", members: []memberPath{me, two}, noUDP: []string{"s2"},
 			views: []peerView{{"s2", []client.Member{linked("s1", client.MemberSuspect)}}},
 			want:  []string{"s2 cannot reach this node at 10.0.0.1:7950…correct --advertise"},
 		},
 		{
-			name: "a peer fails to dial this node", members: []mesh.Member{me, two}, cannotReachUs: []string{"s2"},
+			name: "a peer fails to dial this node", members: []memberPath{me, two}, cannotReachUs: []string{"s2"},
 			want: []string{"s2 cannot reach this node at 10.0.0.1:7950…correct --advertise"},
 		},
 		{
-			name: "no datagrams", members: []mesh.Member{me, two}, noUDP: []string{"s2", "s3", "s4"},
+			name: "no datagrams", members: []memberPath{me, two}, noUDP: []string{"s2", "s3", "s4"},
 			views: []peerView{{"s2", []client.Member{linked("s1", client.MemberAlive)}}},
 			want:  []string{"UDP…(s2, s3 and s4)…open UDP port 7950"},
 		},
@@ -88,17 +90,17 @@ func TestAddressWarnings(t *testing.T) {
 	local := func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.0.0.1"): true} }
 	for _, c := range []struct {
 		name    string
-		members []mesh.Member // s1 is this node
+		members []memberPath // s1 is this node
 		want    []string
 	}{
-		{"one machine", []mesh.Member{newMember("s1", "127.0.0.1:7950", alive, false), newMember("s2", "127.0.0.1:7960", alive, true), newMember("s3", "10.0.0.1:7950", alive, true)}, nil},
-		{"loopback for others", []mesh.Member{newMember("s1", "127.0.1.1:7950", alive, false), newMember("s2", "10.0.0.2:7950", alive, true)},
+		{"one machine", []memberPath{newMember("s1", "127.0.0.1:7950", alive, false), newMember("s2", "127.0.0.1:7960", alive, true), newMember("s3", "10.0.0.1:7950", alive, true)}, nil},
+		{"loopback for others", []memberPath{newMember("s1", "127.0.1.1:7950", alive, false), newMember("s2", "10.0.0.2:7950", alive, true)},
 			[]string{"this node advertises 127.0.1.1:7950, which s2 at 10.0.0.2:7950 cannot reach…--bind"}},
-		{"loopback address of another member", []mesh.Member{newMember("s1", "10.0.0.1:7950", alive, false), newMember("s2", "127.0.0.1:7950", suspect, true)},
+		{"loopback address of another member", []memberPath{newMember("s1", "10.0.0.1:7950", alive, false), newMember("s2", "127.0.0.1:7950", suspect, true)},
 			[]string{"s2 advertises 127.0.0.1:7950, which only its own machine can reach"}},
-		{"a wildcard", []mesh.Member{newMember("s1", "10.0.0.1:7950", alive, false), newMember("s2", "0.0.0.0:7950", alive, true)},
+		{"a wildcard", []memberPath{newMember("s1", "10.0.0.1:7950", alive, false), newMember("s2", "0.0.0.0:7950", alive, true)},
 			[]string{"s2 advertises 0.0.0.0:7950, which cannot be dialed…--advertise"}},
-		{"gone", []mesh.Member{newMember("s1", "10.0.0.1:7950", alive, false), newMember("s2", "0.0.0.0:7950", mesh.StatusFailed, false)}, nil},
+		{"gone", []memberPath{newMember("s1", "10.0.0.1:7950", alive, false), newMember("s2", "0.0.0.0:7950", mesh.StatusFailed, false)}, nil},
 	} {
 		wantTexts(t, c.name, addressWarnings("s1", c.members, local), c.want)
 	}
@@ -132,19 +134,19 @@ func TestSuspicions(t *testing.T) {
 	} {
 		now = now.Add(c.after)
 		m := newMember("s2", "10.0.0.2:7950", c.status, true)
-		m.Inc = c.inc
-		if got := tracker.update(now, []mesh.Member{m}); slices.Contains(got, "s2") != c.want {
+		m.Inc = crdt.Inc(c.inc)
+		if got := tracker.update(now, []memberPath{m}); slices.Contains(got, "s2") != c.want {
 			t.Fatalf("%+v: got %v", c, got)
 		}
 	}
 	now = now.Add(time.Hour)
 	for i, s := range []mesh.Status{mesh.StatusSuspect, mesh.StatusSuspect, mesh.StatusAlive} { // the link is back
 		now = now.Add(suspectAfter)
-		if got := tracker.update(now, []mesh.Member{newMember("s3", "10.0.0.3:7950", s, s == mesh.StatusAlive)}); len(got) != i%2 {
+		if got := tracker.update(now, []memberPath{newMember("s3", "10.0.0.3:7950", s, s == mesh.StatusAlive)}); len(got) != i%2 {
 			t.Errorf("without a link, %v: got %v", s, got)
 		}
 	}
-	suspect := []mesh.Member{newMember("s4", "10.0.0.4:7950", mesh.StatusSuspect, false)}
+	suspect := []memberPath{newMember("s4", "10.0.0.4:7950", mesh.StatusSuspect, false)}
 	tracker.update(now, suspect)
 	tracker.update(now.Add(suspectAfter), suspect)
 	if got := tracker.update(now.Add(suspectAfter), nil); len(got) > 0 {
@@ -154,7 +156,7 @@ func TestSuspicions(t *testing.T) {
 
 // Among 1,000 members, SWIM takes over 10 s to declare a crashed member failed.
 func TestSuspicionsInLargeCluster(t *testing.T) {
-	members := make([]mesh.Member, 1000)
+	members := slices.Repeat([]memberPath{newMember("other", "10.0.0.3:7950", mesh.StatusAlive, false)}, 1000)
 	members[0] = newMember("s2", "10.0.0.2:7950", mesh.StatusSuspect, false)
 	tracker, start := make(suspicions), time.Unix(1_000_000, 0)
 	for after := time.Duration(0); after < time.Minute; after += 15 * time.Second {

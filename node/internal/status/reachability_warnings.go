@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
@@ -16,8 +15,8 @@ import (
 // addressWarnings reports advertised addresses that other machines cannot dial. The
 // argument self is this node's name, and the function local returns the IP addresses of
 // this machine.
-func addressWarnings(self string, members []mesh.Member, local func() map[netip.Addr]bool) (all []problem.Problem) {
-	i := slices.IndexFunc(members, func(m mesh.Member) bool { return m.Name == self })
+func addressWarnings(self string, members []memberPath, local func() map[netip.Addr]bool) (all []problem.Problem) {
+	i := slices.IndexFunc(members, func(m memberPath) bool { return m.Name == self })
 	if i < 0 {
 		return nil
 	}
@@ -25,7 +24,7 @@ func addressWarnings(self string, members []mesh.Member, local func() map[netip.
 	var isLocal map[netip.Addr]bool
 	for _, m := range members {
 		ip := ipOf(m.Addr)
-		if m.Name == self || m.Status > mesh.StatusSuspect || !ip.IsValid() {
+		if m.Name == self || !m.Alive() || !ip.IsValid() {
 			continue
 		}
 		switch {
@@ -47,7 +46,7 @@ func addressWarnings(self string, members []mesh.Member, local func() map[netip.
 					Fix:   "bind the mesh to an address of this machine (--bind), or set --advertise",
 				}}
 			}
-		case ip.IsLoopback() && !own.IsLoopback() && m.Status == mesh.StatusSuspect:
+		case ip.IsLoopback() && !own.IsLoopback() && m.suspect():
 			all = append(all, problem.Problem{
 				Code:    problem.Address,
 				Subject: m.Name,
@@ -82,11 +81,11 @@ func localAddrs() map[netip.Addr]bool {
 //   - unresponsive: members that are suspect or do not answer at their address
 //   - noUDP: members that answer only over TCP
 //   - cannotReachUs: members that have failed to dial this node
-func firewallWarnings(self string, members []mesh.Member, unresponsive, noUDP, cannotReachUs []string, views []peerView) (all []problem.Problem) {
+func firewallWarnings(self string, members []memberPath, unresponsive, noUDP, cannotReachUs []string, views []peerView) (all []problem.Problem) {
 	if len(unresponsive)+len(noUDP)+len(cannotReachUs)+len(views) == 0 {
 		return nil
 	}
-	byName := make(map[string]mesh.Member, len(members))
+	byName := make(map[string]memberPath, len(members))
 	for _, m := range members {
 		byName[m.Name] = m
 	}
@@ -123,7 +122,7 @@ func firewallWarnings(self string, members []mesh.Member, unresponsive, noUDP, c
 		m := byName[name]
 		switch ip := ipOf(m.Addr); {
 		case ip.IsUnspecified(), ip.IsLoopback() && !ipOf(byName[self].Addr).IsLoopback(): // reported by addressWarnings
-		case m.RTT > 0:
+		case m.linked():
 			all = append(all, problem.Problem{
 				Code:    problem.Member,
 				Subject: name,

@@ -154,6 +154,7 @@ func (r *Reporter) Members() (members []client.Member) {
 			Roles:   slices.Clone(m.Roles),
 			Inc:     m.Inc.String(),
 			RTT:     path.RTT,
+			Stopped: m.Stopped,
 
 			Connection: connection(path),
 			Via:        path.Via,

@@ -83,6 +83,8 @@ func TestJudge(t *testing.T) {
 		{Evidence{SWIM: Alive, Removed: true, Delayed: true}, Verdict{Alive, BySWIM}},
 		{Evidence{SWIM: Alive, Unlinked: true}, Verdict{Suspect, Unlinked}},
 		{Evidence{SWIM: Alive, Unlinked: true, SaidBye: true}, Verdict{Left, SaidBye}},
+		{Evidence{SWIM: Alive, Unlinked: true, Stopped: true}, Verdict{Suspect, Stopped}},
+		{Evidence{SWIM: Failed, Stopped: true}, Verdict{Failed, BySWIM}},
 		{Evidence{SWIM: Left, LinkActive: true}, Verdict{Left, BySWIM}},
 		{Evidence{SWIM: Failed, Unlinked: true}, Verdict{Failed, BySWIM}},
 		{Evidence{SWIM: Failed, Delayed: true}, Verdict{Suspect, Delayed}},

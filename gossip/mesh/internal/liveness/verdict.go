@@ -25,6 +25,7 @@ type Evidence struct {
 	SWIM       Status // the membership protocol's opinion; never Suspect
 	Restarted  bool   // a link leads to a newer process than the one that SWIM knows
 	SaidBye    bool   // the process announced on a link that it is leaving the cluster
+	Stopped    bool   // the newest known process announced that it has stopped
 	Removed    bool   // an operator removed the process
 	LinkActive bool   // the member's link has carried data recently
 	Unlinked   bool   // a wanted link is missing; see [SuspectsUnlinked]
@@ -39,6 +40,7 @@ const (
 	BySWIM     Reason = "reported by the membership protocol"
 	Restarted  Reason = "a new process has connected"
 	SaidBye    Reason = "announced that it is leaving"
+	Stopped    Reason = "announced that it has stopped"
 	Removed    Reason = "removed by an operator"
 	Unlinked   Reason = "cannot be connected to"
 	LinkActive Reason = "reported as failed, but its connection is active"
@@ -63,10 +65,14 @@ func Judge(e Evidence) Verdict {
 	switch {
 	case e.SWIM == Unknown, e.SWIM == Reaped:
 		return Verdict{e.SWIM, BySWIM}
+	case e.Restarted && e.Stopped:
+		return Verdict{Suspect, Stopped}
 	case e.Restarted: // all other evidence concerns the old process
 		return Verdict{Alive, Restarted}
 	case e.SaidBye:
 		return Verdict{Left, SaidBye}
+	case e.SWIM == Alive && e.Stopped: // not failed yet, so that a quick restart hides none of its keys
+		return Verdict{Suspect, Stopped}
 	case e.SWIM == Alive && e.Unlinked:
 		return Verdict{Suspect, Unlinked}
 	case e.SWIM != Failed:
