@@ -59,8 +59,7 @@ type syncRound struct {
 	bootstrap    bool // this replica was empty when the round started
 	bulk         bool // the peer had many more cells when the round started; see bulkCells
 	paced        bool
-	peerComplete bool // the peer had finished its own initial sync when the round started
-	peerCurrent  bool // the peer was complete and not stale when the round started
+	peerStanding standing // of the peer when the round started
 	// behind means that the round must make up for ops that were dropped from the send
 	// queue. It is copied back to link.behind if the round fails.
 	behind         bool
@@ -185,7 +184,7 @@ func (r *Replicator) attachRound(l *link, round *syncRound) {
 	round.bulk = r.lacksBulk(l)
 	round.core.ScaleWindow(l.windowScale())
 	round.paced = !round.bootstrap && !l.peerEmpty
-	round.peerComplete, round.peerCurrent = l.gotSummary && !l.peerJoining, l.peerCurrent()
+	round.peerStanding = l.standing
 	round.behind, l.behind = l.behind, false
 	round.activeAt, round.checkedAt = r.nowNs, r.nowNs
 	l.need, l.checking, l.round = needNone, false, round
@@ -355,7 +354,7 @@ func (r *Replicator) conclude(l *link, round *syncRound) error {
 	r.announceLearned(l, learned)
 	r.processChanges()
 	l.concludedAt, l.deletesHeld = r.nowNs, false
-	r.noteMerged(l, round.peerComplete, round.peerCurrent)
+	r.noteMerged(l, round.peerStanding)
 	if round.bootstrap {
 		r.recheckAfterBootstrap(l)
 	}
@@ -416,6 +415,7 @@ func (r *Replicator) finishRound(l *link) {
 	r.detachRound(l)
 	r.checkRepeatedDifferences(l, round)
 	r.stats.SessionsDone++
+	r.join.matched = true
 	l.backoff, l.unequal = 0, 0
 	l.cooldown = backoff.Next(l.cooldown, minCooldown, maxBackoff)
 	l.cooldownEnd = r.nowNs + l.cooldown

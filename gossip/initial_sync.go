@@ -12,17 +12,51 @@ import "slices"
 // A complete replica has the same problem after a restart or a long partition: two replicas
 // that missed the same writes match each other. Such a replica is "stale", and sends a second
 // flag. A stale peer can complete an initial sync, but it cannot make a replica current.
+//
+// Replicas that reach only each other eventually stop waiting, and clear that flag. If a part of
+// the cluster is still unaccounted for, they send a third flag, "unverified".
+//
+// The replicator only carries the flags and reports what it has seen. Package
+// internal/model/knowledge draws the conclusions.
 
-// joinState tracks the initial sync of a replica.
-type joinState struct {
-	joining  bool // the replica may still lack older data; sent to peers in summaries
-	caughtUp bool // the replica has received everything from a peer that was not joining; see JoinProgress
-	stale    bool // the replica may have missed writes; sent to peers in summaries
-	current  bool // see JoinProgress
+// A standing ranks a replica by the flags in its summary.
+type standing uint8
+
+const (
+	standingUnknown standing = iota // no summary has arrived
+	standingJoining
+	standingStale
+	standingCurrent // but unverified
+	standingVerified
+)
+
+func standingOf(s summary) standing {
+	switch {
+	case s.joining:
+		return standingJoining
+	case s.stale:
+		return standingStale
+	case s.unverified:
+		return standingCurrent
+	}
+	return standingVerified
 }
 
-// JoinProgress describes the initial sync of a replica.
+// joinState holds the flags of a replica, and what it has received from its peers.
+type joinState struct {
+	joining, stale, unverified bool // sent to peers in summaries
+
+	matched bool // see JoinProgress
+	// received is the highest standing of a peer from which the replica has received everything.
+	// It falls back to standingStale when the replica becomes stale.
+	received standing
+}
+
+// JoinProgress reports what a replica has seen of its peers.
 type JoinProgress struct {
+	// Matched reports whether the replica has ever been in sync with any peer, either because
+	// their Merkle roots matched or because an anti-entropy round completed.
+	Matched bool
 	// CaughtUp reports whether the replica has ever received everything from a peer that
 	// was not joining itself.
 	CaughtUp bool
@@ -39,6 +73,8 @@ type JoinProgress struct {
 	// one of them is joining or stale, and its data has arrived. It is also true if there
 	// are no links.
 	Exhausted bool
+	// Verified and Pooled are like Current and Exhausted, but treat an unverified peer as stale.
+	Verified, Pooled bool
 	// Joining is the value that was last passed to [Replicator.SetJoining].
 	Joining bool
 	// Peers are the linked peers.
@@ -58,9 +94,22 @@ func (r *Replicator) SetJoining(joining bool) {
 // SetStale sets whether this replica may have missed writes, for example because its node
 // was down. Peers are notified at once.
 func (r *Replicator) SetStale(stale bool) {
-	r.join.current = r.join.current && !stale
-	if r.join.stale != stale {
-		r.join.stale = stale
+	r.setFlag(&r.join.stale, stale)
+}
+
+// SetUnverified sets whether this replica and its peers may not have reached the rest of the
+// cluster. Peers are notified at once.
+func (r *Replicator) SetUnverified(unverified bool) {
+	r.setFlag(&r.join.unverified, unverified)
+}
+
+// setFlag sets a flag that invalidates what the replica has received from current peers so far.
+func (r *Replicator) setFlag(flag *bool, on bool) {
+	if on {
+		r.join.received = min(r.join.received, standingStale)
+	}
+	if *flag != on {
+		*flag = on
 		r.sendSummaries()
 	}
 }
@@ -75,29 +124,27 @@ func (r *Replicator) sendSummaries() {
 
 // JoinProgress returns the state of the initial sync.
 func (r *Replicator) JoinProgress() JoinProgress {
-	p := JoinProgress{CaughtUp: r.join.caughtUp, Stalled: true, Current: r.join.current, Exhausted: true, Joining: r.join.joining}
+	received := r.join.received
+	p := JoinProgress{
+		Matched: r.join.matched, CaughtUp: received >= standingStale, Current: received >= standingCurrent, Verified: received == standingVerified,
+		Stalled: true, Exhausted: true, Pooled: true, Joining: r.join.joining,
+	}
 	for _, l := range r.sortedLinks {
 		p.Peers = append(p.Peers, l.peer)
-		p.HasSource = p.HasSource || l.gotSummary && !l.peerJoining
-		if !l.gotSummary || !l.peerJoining || l.unequal > 0 || l.round != nil {
-			p.Stalled = false
-		}
-		if !l.merged || l.peerCurrent() {
-			p.Exhausted = false
-		}
+		p.HasSource = p.HasSource || l.standing > standingJoining
+		equal := l.unequal == 0 && l.round == nil
+		p.Stalled = p.Stalled && l.standing == standingJoining && equal
+		p.Exhausted = p.Exhausted && l.merged && l.standing < standingCurrent
+		p.Pooled = p.Pooled && l.merged && l.standing < standingVerified
 	}
 	return p
 }
 
-// peerCurrent reports whether the peer last described itself as neither joining nor stale.
-func (l *link) peerCurrent() bool { return l.gotSummary && !l.peerJoining && !l.peerStale }
-
-// noteMerged records that this replica has received everything that the peer of l had. The
-// arguments describe the peer at the time when it had that data.
-func (r *Replicator) noteMerged(l *link, peerComplete, peerCurrent bool) {
+// noteMerged records that this replica has received everything that the peer of l had at a time
+// when it had the given standing.
+func (r *Replicator) noteMerged(l *link, peer standing) {
 	l.merged = true
-	r.join.caughtUp = r.join.caughtUp || peerComplete
-	r.join.current = r.join.current || peerCurrent
+	r.join.received = max(r.join.received, peer)
 }
 
 // lacksOnlyInFlight reports whether matching Merkle roots on l prove that this replica

@@ -49,3 +49,30 @@ func TestStalePeerDoesNotMakeCurrent(t *testing.T) {
 		t.Error("a replica that was marked as stale is still current")
 	}
 }
+
+func TestUnverifiedPeerDoesNotVerify(t *testing.T) {
+	a, b := newReplicator("a", 1, Limits{}), newReplicator("b", 2, Limits{})
+	a.SetUnverified(true)
+	a.LinkUp(start, "b", RoleDirect)
+	b.LinkUp(start, "a", RoleDirect)
+	exchange := func() JoinProgress {
+		for range 3 {
+			for _, dir := range [][2]*Replicator{{a, b}, {b, a}} {
+				from, to := dir[0], dir[1]
+				if frame, ok := from.NextFrame(start, to.cfg.Self, nil, 1<<20); ok {
+					if err := to.Step(start, from.cfg.Self, frame); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+		}
+		return b.JoinProgress()
+	}
+	if p := exchange(); !p.Matched || !p.Current || p.Verified || !p.Pooled {
+		t.Errorf("after a match with an unverified peer: %+v, want Current and Pooled, but not Verified", p)
+	}
+	a.SetUnverified(false)
+	if p := exchange(); !p.Verified || p.Pooled {
+		t.Errorf("after a match with a verified peer: %+v, want Verified", p)
+	}
+}

@@ -80,10 +80,9 @@ type link struct {
 	unequal       int // number of consecutive mismatched summaries
 	divergence    divergenceState
 
-	peerJoining bool // the peer's last summary said that its initial sync is not finished
-	peerStale   bool // the peer's last summary said that it may have missed writes
-	merged      bool // this replica has received everything that the peer had at some time on this link
-	deletesHeld bool // the circuit breaker held back the deletes of the last anti-entropy round
+	standing    standing // what the peer's last summary said about the peer
+	merged      bool     // this replica has received everything that the peer had at some time on this link
+	deletesHeld bool     // the circuit breaker held back the deletes of the last anti-entropy round
 
 	clockOffset time.Duration // how far the peer's clock is ahead of ours; see updateClockOffset
 	clockSample time.Duration // the lower bound for the offset that the peer's last summary gave

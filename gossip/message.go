@@ -16,7 +16,7 @@ import (
 //	ihave       [3, dots, large]     the sender has these dots; if large, it will not push them
 //	graft       [4, dots]            the sender requests these dots
 //	summary     [5, hash, count, clock hash, clock count, ask, ms,
-//	             last, hash, count, clock hash, clock count, joining]
+//	             last, hash, count, clock hash, clock count, joining, stale, unverified]
 //	round       [6, link, id, number, payload]  one message of anti-entropy round id
 //	busy        [7, id, ms]          refuses round id; retry after ms
 //	abort       [8, link, id]        abandons round id
@@ -29,7 +29,7 @@ import (
 //	batch       [15, op]             an op with several cells
 //
 // In a summary, ms is the sender's wall clock, the five optional elements starting at
-// last are the cut, and joining is sent only if it is true.
+// last are the cut, and the three flags are sent only up to the last one that is true.
 //
 // link is the sum of the tokens in both hellos. It lets the receiver recognize and drop
 // messages from an earlier link between the same peers.
@@ -76,8 +76,9 @@ type summary struct {
 	wallMs uint64 // the sender's wall clock, in Unix milliseconds
 	cut    *cut   // the sender's root without its most recent ops; nil if there are no recent ops
 
-	joining bool // the sender has not completed its initial sync
-	stale   bool // the sender may have missed writes while it was down or cut off; version 0.3 and earlier never set it
+	joining    bool // the sender has not completed its initial sync
+	stale      bool // the sender may have missed writes while it was down or cut off; version 0.3 and earlier never set it
+	unverified bool // the sender and its peers may not have reached the rest of the cluster; version 0.4 and earlier never set it
 }
 
 // appendUints encodes numbers as an array. It is also used for messages that consist
@@ -134,12 +135,11 @@ func appendSummary(e *crdt.Encoder, s summary) {
 	if s.cut != nil {
 		fields += cutFields
 	}
-	if s.stale {
-		fields += 2
-	} else if s.joining {
-		fields++
+	flags := []bool{s.joining, s.stale, s.unverified}
+	for len(flags) > 0 && !flags[len(flags)-1] {
+		flags = flags[:len(flags)-1]
 	}
-	e.ArrayLen(fields)
+	e.ArrayLen(fields + len(flags))
 	e.Uint(kindSummary)
 	appendRoot(e, s.root)
 	e.Bool(s.ask)
@@ -148,11 +148,8 @@ func appendSummary(e *crdt.Encoder, s summary) {
 		e.Uint(uint64(s.cut.last))
 		appendRoot(e, s.cut.root)
 	}
-	if s.joining || s.stale {
-		e.Bool(s.joining)
-	}
-	if s.stale {
-		e.Bool(true)
+	for _, flag := range flags {
+		e.Bool(flag)
 	}
 }
 
@@ -241,13 +238,11 @@ func decodeSummary(d *crdt.Decoder, more *int) (s summary, err error) {
 		}
 		c.last, s.cut = int64(min(last, math.MaxInt64)), c
 	}
-	if err == nil && *more > 0 {
-		*more--
-		s.joining, err = d.Bool()
-	}
-	if err == nil && *more > 0 {
-		*more--
-		s.stale, err = d.Bool()
+	for _, flag := range [...]*bool{&s.joining, &s.stale, &s.unverified} {
+		if err == nil && *more > 0 {
+			*more--
+			*flag, err = d.Bool()
+		}
 	}
 	return s, err
 }

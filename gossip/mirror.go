@@ -396,7 +396,7 @@ func (r *Replicator) EndState(now time.Time, seq uint64, dead []crdt.Dot, holds 
 	r.stats.CellsDropped += int64(before - r.replica.Cells().Len())
 	r.announceLearned(nil, learned)
 	r.processChanges()
-	r.everSynced = true
+	r.everSynced, r.join.matched = true, true
 	return nil
 }
 

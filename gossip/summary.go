@@ -48,7 +48,7 @@ func (r *Replicator) tickSummaries() {
 // sendSummary appends this replica's summary to the current frame for l.
 func (r *Replicator) sendSummary(l *link) {
 	s := r.root()
-	appendSummary(r.enc, summary{root: s, cut: r.lastCut(), ask: l.ask, wallMs: uint64(r.wallNs / int64(time.Millisecond)), joining: r.join.joining, stale: r.join.stale})
+	appendSummary(r.enc, summary{root: s, cut: r.lastCut(), ask: l.ask, wallMs: uint64(r.wallNs / int64(time.Millisecond)), joining: r.join.joining, stale: r.join.stale, unverified: r.join.unverified})
 	r.stats.SummariesSent++
 	l.summaryDue, l.ask = false, false
 	l.sentRoot, l.sentAt = s, r.nowNs
@@ -102,7 +102,7 @@ func (r *Replicator) markConverged(l *link) {
 	}
 	r.everSynced, l.deletesHeld = true, false
 	if r.lacksOnlyInFlight(l) {
-		r.noteMerged(l, !l.peerJoining, l.peerCurrent())
+		r.noteMerged(l, l.standing)
 	}
 	l.divergence = divergenceState{settledAt: l.divergence.settledAt, busyAt: l.divergence.busyAt}
 }
@@ -114,8 +114,8 @@ func (r *Replicator) handleSummary(l *link, s summary) {
 	first := !l.gotSummary
 	// A peer repeats an unchanged summary early only if it believes that the replicas differ.
 	repeated := !first && s.root == l.rootAtSummary && r.nowNs-l.summaryAt < int64(r.cfg.Limits.SummaryIdle)/2
-	wasCurrent := l.peerCurrent()
-	l.gotSummary, l.summaryAt, l.peerJoining, l.peerStale = true, r.nowNs, s.joining, s.stale
+	wasCurrent := l.standing >= standingCurrent
+	l.gotSummary, l.summaryAt, l.standing = true, r.nowNs, standingOf(s)
 	l.rootAtSummary = r.root()
 	if l.checking {
 		l.checking, l.needAt = false, min(l.needAt, r.nowNs)
@@ -124,6 +124,7 @@ func (r *Replicator) handleSummary(l *link, s summary) {
 	l.peerEmpty = l.peerCells == 0
 	l.updateClockOffset(s.wallMs, r.wallNs)
 	if l.inSync = l.rootAtSummary == s.root; l.inSync {
+		r.join.matched = true
 		r.markConverged(l)
 		if s.ask && l.round == nil { // the peer asked for a round that is no longer needed; reply so that the peer sees the match
 			l.summaryDue = true
@@ -139,6 +140,7 @@ func (r *Replicator) handleSummary(l *link, s summary) {
 	if s.ask && !l.initiator { // the peer wants a fresh summary before it starts a round
 		l.summaryDue = true
 	}
+	awaitsCurrentPeer := r.join.stale && r.join.received < standingCurrent
 	threshold := unequalQuiet
 	if !first {
 		clock, data := r.compareCuts(s)
@@ -171,7 +173,7 @@ func (r *Replicator) handleSummary(l *link, s summary) {
 		r.requestRound(l, needStart, 0)
 	case first: // the peer sees the same mismatch and will start the round
 		r.requestRound(l, needStart, r.cfg.Limits.SummaryEvery)
-	case r.join.stale && !r.join.current && !wasCurrent && l.peerCurrent(): // the peer has just caught up, and this replica is waiting for such a peer
+	case awaitsCurrentPeer && !wasCurrent && l.standing >= standingCurrent: // the peer has just caught up, and this replica is waiting for such a peer
 		r.requestRound(l, needStart, 0)
 	case l.unequal >= threshold && r.nowNs >= l.cooldownEnd:
 		r.requestRound(l, needSummary, 0)

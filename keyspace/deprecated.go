@@ -36,8 +36,14 @@ func (k *Keyspace) Lost(own Inventory, ack []byte) (what string, err error) {
 
 // Met is the former name of Synced.
 //
-// Deprecated: Use [Keyspace.Synced].
-func (k *Keyspace) Met() bool { return k.Synced() }
+// Deprecated: Use [Keyspace.JoinProgress].
+func (k *Keyspace) Met() bool { return k.JoinProgress().Matched }
+
+// Synced reports whether this replica has ever been in sync with any peer.
+//
+// Deprecated: That peer may have been empty too. Use [Keyspace.JoinProgress], which says what
+// kind of peer it was.
+func (k *Keyspace) Synced() bool { return k.JoinProgress().Matched }
 
 // Met is the former name of Has.
 //

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
@@ -24,6 +25,9 @@ func (k *Keyspace) Drop() (wait func(context.Context) error) {
 	defer k.mu.Unlock()
 	var err error
 	if !k.dropped {
+		if k.tokens.provisional { // peers may move this replica's writes to a later generation
+			k.env.rememberLastDot(anyGeneration(k.id), k.rep.Replica())
+		}
 		err = k.teardown(k.deleteFromStore)
 	}
 	ticket := k.ticket
@@ -71,9 +75,19 @@ func (e *Env) rememberLastDot(id string, r *crdt.Replica) {
 
 // lastSeq returns the last sequence number that the current incarnation issued in a
 // dropped replica of keyspace id, or 0 if there is none.
-func (e *Env) lastSeq(id string) uint64 {
-	if last, _ := e.lastDots.Load(id); last != nil && last.(crdt.Dot).Inc == e.Writing() {
-		return last.(crdt.Dot).Seq
+func (e *Env) lastSeq(id string) (seq uint64) {
+	same, _ := e.lastDots.Load(id)
+	provisional, _ := e.lastDots.LoadAndDelete(anyGeneration(id))
+	for _, last := range []any{same, provisional} {
+		if dot, ok := last.(crdt.Dot); ok && dot.Inc == e.Writing() {
+			seq = max(seq, dot.Seq)
+		}
 	}
-	return 0
+	return seq
+}
+
+// anyGeneration returns the key in Env.lastDots that applies to the next replica of id's name.
+func anyGeneration(id string) string {
+	name, _, _ := strings.Cut(id, "#")
+	return name + "#*"
 }

@@ -27,6 +27,12 @@ func (k *Keyspace) SetStale(now time.Time, stale bool) {
 	})
 }
 
+// SetUnverified sets whether this replica and its peers may not have reached the rest of the
+// cluster; see [gossip.JoinProgress].
+func (k *Keyspace) SetUnverified(now time.Time, unverified bool) {
+	k.drive(now, func() { k.rep.SetUnverified(unverified) })
+}
+
 // PersistEmpty adds the keyspace to the store if the keyspace has never been written
 // to. After a restart, the store then reports the keyspace as empty rather than absent.
 // PersistEmpty does not wait for the disk.

@@ -158,7 +158,6 @@ type Keyspace struct {
 	compaction   compactionPhase
 	ticket       storage.Ticket // the store's ticket for the newest change
 	diskFailed   bool           // a change could not be persisted and never will be
-	synced       bool           // the replica has matched a peer's at least once
 	tokens       tokenIssuer
 	survey       crdt.Survey // cached result of Survey, valid if surveyed is set
 	surveyed     bool

@@ -180,11 +180,7 @@ func (k *Keyspace) FeedState(ctx context.Context, st MirrorState) error {
 	seq := st.Seq()
 	dead := before.Dead(seq, st.Holds)
 	now := k.env.now()
-	return k.supply(now, func() error {
-		err := k.rep.EndState(now, seq, dead, st.Holds)
-		k.synced = k.synced || err == nil
-		return err
-	})
+	return k.supply(now, func() error { return k.rep.EndState(now, seq, dead, st.Holds) })
 }
 
 // StopFeeding records that this node no longer passes Raft changes to this read-only

@@ -316,13 +316,13 @@ func TestMirrorFeedStateCanceled(t *testing.T) {
 	if err := k.FeedState(ctx, cancelingState{st, cancel}); !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v", err)
 	}
-	if p := k.MirrorPosition(); p.Seq != 0 || k.Synced() {
-		t.Errorf("at %d, met: %v", p.Seq, k.Synced())
+	if p := k.MirrorPosition(); p.Seq != 0 || k.JoinProgress().Matched {
+		t.Errorf("at %d, met: %v", p.Seq, k.JoinProgress().Matched)
 	}
 	if err := k.FeedState(t.Context(), st); err != nil {
 		t.Fatal(err)
 	}
-	if p := k.MirrorPosition(); p.Seq != 2000 || !k.Synced() || k.index.Len() != 2000 {
-		t.Errorf("at %d, met: %v, %d cells", p.Seq, k.Synced(), k.index.Len())
+	if p := k.MirrorPosition(); p.Seq != 2000 || !k.JoinProgress().Matched || k.index.Len() != 2000 {
+		t.Errorf("at %d, met: %v, %d cells", p.Seq, k.JoinProgress().Matched, k.index.Len())
 	}
 }

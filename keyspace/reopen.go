@@ -31,19 +31,22 @@ func (k *Keyspace) Damaged() bool { return locked(k, (*gossip.Replicator).Damage
 func (k *Keyspace) Reopen(now time.Time, id string) (*Keyspace, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.env.rememberLastDot(id, k.rep.Replica())
 	return k.replaceWith(now, id, storage.KeyspaceState{Cells: k.rep.Remains(), Clock: crdt.NewClock()})
 }
 
 // Touched reports whether this replica has ever seen a write.
-func (k *Keyspace) Touched() bool {
+func (k *Keyspace) Touched() bool { return len(k.Writers()) > 0 }
+
+// Writers returns the incarnations of which this replica has seen a write, in ascending order.
+func (k *Keyspace) Writers() []crdt.Inc {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.touched()
+	return writersOf(k.rep.Replica().Clock())
 }
 
-func (k *Keyspace) touched() bool {
-	clock := k.rep.Replica().Clock()
-	return slices.ContainsFunc(clock.Incs(), func(inc crdt.Inc) bool { return clock.Entry(inc).Max() > 0 }) // an entry can exist without any writes, only to mark its incarnation as closed
+func writersOf(clock *crdt.Clock) []crdt.Inc {
+	return slices.DeleteFunc(clock.Incs(), func(inc crdt.Inc) bool { return clock.Entry(inc).Max() == 0 }) // an entry can exist without any writes, only to mark its incarnation as closed
 }
 
 // Advance moves the keyspace's data to a new ID. It closes the keyspace like Drop, and
@@ -54,16 +57,36 @@ func (k *Keyspace) touched() bool {
 // If nothing was ever written, there is no data to move. Advance then only drops the
 // keyspace and returns nil, unless the argument empty asks for a new, empty keyspace.
 func (k *Keyspace) Advance(now time.Time, id string, empty bool) (next *Keyspace, err error) {
+	return k.AdvanceWriters(now, id, empty, nil)
+}
+
+// AdvanceWriters is like Advance, but moves only the writes of the given incarnations, or all
+// writes if writers is nil. Peers may have those writes too, provided that they move them to the
+// same ID.
+func (k *Keyspace) AdvanceWriters(now time.Time, id string, empty bool, writers []crdt.Inc) (next *Keyspace, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r := k.rep.Replica()
-	if !empty && !k.touched() {
+	st := storage.KeyspaceState{Cells: k.rep.Remains(), Clock: r.Clock().Clone(), Pending: slices.Clone(r.Pending())}
+	moves := func(inc crdt.Inc) bool { return writers == nil || slices.Contains(writers, inc) }
+	if writers != nil {
+		st.Cells = slices.DeleteFunc(st.Cells, func(c *crdt.Cell) bool { return !moves(c.Dot.Inc) })
+		st.Pending = slices.DeleteFunc(st.Pending, func(sp crdt.Span) bool { return !moves(sp.Inc) })
+		st.Clock = crdt.NewClock()
+		for _, inc := range writers {
+			st.Clock.Set(inc, r.Clock().Entry(inc))
+		}
+	}
+	if !empty && len(writersOf(st.Clock))+len(st.Cells) == 0 {
 		if k.dropped {
 			return nil, nil
 		}
 		return nil, k.teardown(k.deleteFromStore)
 	}
-	next, err = k.replaceWith(now, id, storage.KeyspaceState{Cells: k.rep.Remains(), Clock: r.Clock().Clone(), Pending: slices.Clone(r.Pending())})
+	if moves(r.Inc()) {
+		k.env.rememberLastDot(id, r)
+	}
+	next, err = k.replaceWith(now, id, st)
 	if err == nil { // keep existing consistency tokens valid
 		next.tokens.replicaID, next.tokens.version = k.tokens.replicaID, k.tokens.version+1
 	}
@@ -80,7 +103,6 @@ func (k *Keyspace) replaceWith(now time.Time, id string, st storage.KeyspaceStat
 	if err := k.teardown(func(w *storage.Writer) (storage.Ticket, error) { return w.Replace(k.id, id, &ch, st.Clock) }); err != nil {
 		return nil, fmt.Errorf("reopen keyspace %s: %w", k.name, err)
 	}
-	k.env.rememberLastDot(id, k.rep.Replica())
 	next := open(id, k.origin, k.env, st, now)
 	for _, c := range st.Cells {
 		if c.Dot.Inc == next.rep.Replica().Inc() {

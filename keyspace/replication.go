@@ -237,18 +237,6 @@ func (k *Keyspace) SetRTT(peer gossip.PeerID, rtt time.Duration) {
 	k.rep.SetRTT(peer, rtt)
 }
 
-// Synced reports whether this replica has ever been in sync with a peer, either because
-// their digests matched or because an anti-entropy round completed.
-func (k *Keyspace) Synced() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if !k.synced {
-		k.synced = k.rep.Stats().SessionsDone > 0 ||
-			slices.ContainsFunc(k.rep.Links(), func(l gossip.LinkStats) bool { return l.InSync })
-	}
-	return k.synced
-}
-
 // Close ends all watches and rejects further writes. Reads keep working.
 func (k *Keyspace) Close() {
 	k.mu.Lock()

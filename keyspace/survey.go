@@ -18,7 +18,7 @@ import (
 //   - This process must switch to a new incarnation.
 //   - The keyspace is closed, or is a read-only mirror.
 func (k *Keyspace) Survey(alone bool) (s crdt.Survey, ok bool) {
-	synced := alone || k.Synced()
+	synced := alone || k.JoinProgress().Matched
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if !k.canSeal() || !synced || k.rep.AwaitsDependencies() {
