@@ -6,6 +6,8 @@ import (
 
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/node/holdings"
 )
 
 const (
@@ -45,7 +47,8 @@ func (n *Node) initClusterID(ctx context.Context) {
 }
 
 // canDeriveClusterID reports whether the local member directory is good enough to
-// derive the cluster ID from: it has synced with a peer, or there is no peer to ask.
+// derive the cluster ID from: it has matched any peer's, or there is no peer to ask. Another
+// new node is enough, because the IDs of two groups merge when they meet.
 func (n *Node) canDeriveClusterID(age time.Duration) bool {
 	if n.system.Members.OldestWriter() == 0 {
 		return false // this node has not registered itself yet
@@ -53,5 +56,5 @@ func (n *Node) canDeriveClusterID(age time.Duration) bool {
 	if n.links.Len() == 0 {
 		return !n.mesh.Seeking()
 	}
-	return n.system.Members.Synced() || age >= clusterIDSyncTimeout
+	return n.replicas.Status(holdings.Members).Evidence != knowledge.None || age >= clusterIDSyncTimeout
 }

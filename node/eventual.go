@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
+	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -27,8 +28,10 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 	cfg := &n.cfg
 	dataDir := n.inDir("")
 	n.links = peers.NewTable(cfg.now, &n.drops)
-	n.seeds = peers.NewSeeds(cfg.Join, cfg.Cluster, slices.Equal(cfg.BootstrapServers, []string{cfg.Name}), n.started)
-	n.seeds.Attach(n.mesh, cfg.Bind, cfg.Advertise)
+	n.seeds = peers.NewSeeds(peers.SeedsConfig{
+		Mesh: n.mesh, Join: cfg.Join, Own: []string{n.mesh.Addr(), cfg.Bind, cfg.Advertise}, Cluster: cfg.Cluster,
+		Founder: slices.Equal(cfg.BootstrapServers, []string{cfg.Name}), Started: n.started,
+	})
 	n.topology = peers.NewTopology(cfg.Name, cfg.Zone)
 	n.incarnations = incarnation.New(incarnation.Config{
 		Name:        cfg.Name,
@@ -66,7 +69,8 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 	n.registry = system.NewRegistry(n.system.Registry, &n.drops)
 	n.directory = peers.NewDirectory(peers.DirectoryConfig{
 		Name:     cfg.Name,
-		HasSeeds: len(cfg.Join) > 0,
+		Seeds:    n.seeds,
+		Status:   func() knowledge.Status { return n.replicas.Status(holdings.Members) },
 		Keyspace: n.system.Members,
 		Links:    n.links,
 		Drops:    &n.drops,
@@ -177,7 +181,7 @@ func (n *Node) newSealer() *incarnation.Sealer {
 // directoryRecord returns what this node publishes about itself in the member directory.
 func (n *Node) directoryRecord() peers.Record {
 	r := peers.Record{Inc: n.Inc(), Addr: n.MeshAddr(), API: n.APIAddr(), Zone: n.cfg.Zone, Roles: n.cfg.Roles, Placement: n.strong.Claim(), Level: mesh.LatestLevel()}
-	r.Seniority = n.history.Seniority()
+	r.Seniority, r.Seeking = n.history.Seniority(), n.replicas.Seeking()
 	r.SetKeyspaces(n.replicas.Wishes())
 	return r
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
@@ -30,6 +31,18 @@ func Revoke(t *testing.T, n *Node, name string) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// WriteRemoval removes a keyspace as version 0.4 does, which only writes the registry entry.
+func WriteRemoval(n *Node, keyspace string) error {
+	l, _ := n.replicas.Life(keyspace)
+	l.Generation, l.Removed = l.Generation+1, true
+	return n.registry.Write(keyspace, l)
+}
+
+// DeleteClaims performs only the first step of RemoveKeyspace.
+func DeleteClaims(n *Node, keyspace string) error {
+	return n.registry.DeleteClaims(context.Background(), keyspace)
 }
 
 // RecordJoin performs only the first step of JoinKeyspace, which opens no replica.

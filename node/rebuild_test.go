@@ -33,7 +33,7 @@ func TestRebuildKeepsValues(t *testing.T) {
 			}
 			return h.Keyspace.Stats().Cells
 		}
-		await(t, "a link", func() bool { return cells(nodes[0]) == keys && nodes[1].replicas.Get("ks").Keyspace.Synced() })
+		await(t, "a link", func() bool { return cells(nodes[0]) == keys && nodes[1].replicas.Get("ks").Status().Reconciled() })
 
 		former := nodes[1].replicas.Get("ks")
 		nodes[1].replicas.Rebuild(time.Now(), former)
@@ -100,7 +100,7 @@ func TestRebuildDuringCalls(t *testing.T) {
 				}
 			}
 			n.replicas.Rebuild(time.Now(), n.replicas.Get("ks"))
-			n.replicas.AdvanceSyncs()
+			n.replicas.Reassess()
 		}
 	})
 }

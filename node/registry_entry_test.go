@@ -22,7 +22,7 @@ func TestRemovalBehindANewerEntry(t *testing.T) {
 		if _, err := a.replicas.Open("ks"); err != nil {
 			t.Fatal(err)
 		}
-		await(t, "both nodes have a replica", func() bool { h := b.replicas.Get("ks"); return h != nil && h.Keyspace.Synced() })
+		await(t, "both nodes have a replica", func() bool { h := b.replicas.Get("ks"); return h != nil && h.Status().Reconciled() })
 		network.Partition([]string{"a"}, []string{"b"})
 		if err := a.RemoveKeyspace(t.Context(), "ks"); err != nil {
 			t.Fatal(err)
@@ -50,7 +50,7 @@ func TestHiddenRemovalIsApplied(t *testing.T) {
 		// Sync the keyspace registry with a peer that then stops, so that ks is not
 		// provisional. A provisional keyspace would survive the removal.
 		peer := started(t, network, Config{Name: "peer", HTTP: "off", Join: []string{n.MeshAddr()}})
-		await(t, "the keyspace registry has synced", n.system.Registry.Synced)
+		await(t, "the keyspace registry has synced", func() bool { return n.replicas.Status("_keyspaces").Final() })
 		if err := peer.Stop(t.Context()); err != nil {
 			t.Fatal(err)
 		}

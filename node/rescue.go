@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
+	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/system"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -69,10 +70,11 @@ func (n *Node) serveOnceMore(ctx context.Context) error {
 // maxRescueSeeds bounds the join addresses of the temporary node.
 const maxRescueSeeds = 16
 
-// awaitSynced waits until every keyspace that has writes has synced with a peer.
+// awaitSynced waits until every keyspace that has writes has been reconciled with the linked
+// peers. They need not have the cluster's history, because they only have to keep the writes.
 func (n *Node) awaitSynced(ctx context.Context) error {
-	unsynced := func(ks *keyspace.Keyspace) bool { return hasWrites(ks) && !ks.Synced() }
-	for !n.links.EverLinked() || slices.ContainsFunc(n.replicas.Keyspaces(), unsynced) {
+	unsynced := func(r *replicas.Replica) bool { return hasWrites(r.Keyspace) && !r.Status().Reconciled() }
+	for !n.links.EverLinked() || slices.ContainsFunc(n.replicas.All(), unsynced) {
 		if err := wait.Sleep(ctx, rescuePollInterval); err != nil {
 			return fmt.Errorf("not all keyspaces have synced with a peer: %w", err)
 		}

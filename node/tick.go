@@ -47,8 +47,7 @@ func (n *Node) tick(ctx context.Context, extend chan<- struct{}) {
 		for _, ks := range keyspaces {
 			ks.Tick(wall)
 		}
-		n.replicas.ConfirmProvisional(ctx)
-		n.replicas.AdvanceSyncs()
+		n.replicas.Tick(ctx)
 		if n.writer != nil && n.clock.ExtendDue(wall) {
 			wait.Notify(extend)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/keyspace"
@@ -163,7 +164,9 @@ func (s *Sealer) step(ctx context.Context, now time.Time) error {
 	)
 	rounds := make(map[string]*round, len(local))
 	for _, r := range local {
-		if !r.Keyspace.Synced() || r.Leaving() || r.Gone() {
+		// A replica vouches only for a complete set of writes that it has compared with a peer's.
+		canVouch := r.Complete() && r.Status().Evidence != knowledge.None
+		if !canVouch || r.Leaving() || r.Gone() {
 			continue
 		}
 		id := r.ID.String()
@@ -186,7 +189,13 @@ func (s *Sealer) step(ctx context.Context, now time.Time) error {
 }
 
 // retirable returns the limit below which incarnations are old enough to be forgotten.
+//
+// It is 0 while a part of the cluster is unaccounted for. Two groups can seal independently, but
+// a group that raised its horizon would discard the old writes of the other.
 func (s *Sealer) retirable(now time.Time) crdt.Inc {
+	if !s.cfg.Replicas.Status(holdings.Members).Verified {
+		return 0
+	}
 	return crdt.NewInc(max(now.Add(-s.cfg.RetireAfter).UnixMilli(), 0), 0)
 }
 

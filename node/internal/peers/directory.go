@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/gossip/reconcile"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/report"
@@ -28,12 +29,14 @@ type MemberList interface {
 
 // DirectoryConfig holds the dependencies of a [Directory].
 type DirectoryConfig struct {
-	Name     string             // this node's name
-	HasSeeds bool               // whether this node was given addresses to join
+	Name     string // this node's name
+	Seeds    *Seeds
 	Keyspace *keyspace.Keyspace // the system keyspace _members
 	Mesh     MemberList
 	Links    *Table
 	Drops    *report.Drops
+	// Status returns the status of the replica in Keyspace. It must take no lock.
+	Status func() knowledge.Status
 	// Self returns this node's current record.
 	Self func() Record
 }
@@ -81,7 +84,7 @@ func (d *Directory) View() *View {
 // refresh implements View. The caller holds d.mu.
 func (d *Directory) refresh() *View {
 	version := sourceVersion{
-		synced:     d.cfg.Keyspace.Synced(), // read first: the entries must be at least as new
+		synced:     d.cfg.Status().Evidence != knowledge.None, // read first: the entries must be at least as new
 		entries:    d.cfg.Keyspace.Root(),
 		listed:     d.cfg.Mesh.Snapshot(),
 		links:      d.cfg.Links.version.Load(),
@@ -207,7 +210,7 @@ func (d *Directory) Registered(keyspace string) (names []string, complete bool) 
 		names = v.Registered(keyspace)
 		d.registered[keyspace] = names
 	}
-	return names, v.synced || !d.cfg.HasSeeds && len(names) == 1
+	return names, v.synced || len(names) == 1 && d.cfg.Seeds.None()
 }
 
 // Level returns [View.Level] for the current view.

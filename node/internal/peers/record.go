@@ -31,6 +31,9 @@ type Record struct {
 	// Seniority is when the node first started with its disk, in Unix milliseconds. It is 0 if
 	// the node cannot keep history.
 	Seniority int64 `json:"seniority,omitempty"`
+	// Seeking is true if the node is new, and had yet to reach one of its seeds when it wrote the
+	// record. Version 0.4 and earlier do not send it.
+	Seeking bool `json:"seeking,omitempty"`
 }
 
 // A PlacementClaim identifies the placement table to which a server belongs. A cluster

@@ -20,29 +20,31 @@ import (
 // seedGracePeriod is how long after the node's start its seeds may still be starting too.
 const seedGracePeriod = 5 * time.Second
 
-// Seeds holds a node's seeds. It is safe for concurrent use once Attach has returned.
+// Seeds holds a node's seeds. It is safe for concurrent use.
 type Seeds struct {
 	addrs   []string
 	cluster string // the cluster's name
+	founder bool
 	started time.Time
 	mesh    *mesh.Mesh
 
-	founder bool        // see NewSeeds
-	self    atomic.Bool // the node is a founder, and all its seeds have turned out to be itself
+	self atomic.Bool // the node is a founder, and all its seeds have turned out to be itself
 }
 
-// NewSeeds returns the seeds of a node that joins the named cluster through addrs. The
-// argument founder is true if the node is its cluster's only bootstrap server.
-func NewSeeds(addrs []string, cluster string, founder bool, started time.Time) *Seeds {
-	return &Seeds{addrs: slices.Clone(addrs), cluster: cluster, founder: founder, started: started}
+// SeedsConfig describes the seeds of a node. The zero value means that it has none.
+type SeedsConfig struct {
+	Mesh    *mesh.Mesh // dials the seeds
+	Join    []string
+	Own     []string // this node's addresses, which are no seeds
+	Cluster string
+	Founder bool // the node is its cluster's only bootstrap server
+	Started time.Time
 }
 
-// Attach sets the mesh that dials the seeds. It also discards the seeds that are this
-// node's own addresses: the mesh's address and those in own. Only None and Addrs may be
-// called before Attach.
-func (s *Seeds) Attach(m *mesh.Mesh, own ...string) {
-	s.mesh = m
-	s.addrs = slices.DeleteFunc(s.addrs, func(a string) bool { return a == m.Addr() || slices.Contains(own, a) })
+// NewSeeds returns the seeds of a node.
+func NewSeeds(cfg SeedsConfig) *Seeds {
+	addrs := slices.DeleteFunc(slices.Clone(cfg.Join), func(a string) bool { return slices.Contains(cfg.Own, a) })
+	return &Seeds{addrs: addrs, cluster: cfg.Cluster, founder: cfg.Founder, started: cfg.Started, mesh: cfg.Mesh}
 }
 
 // None reports whether the node has no seeds.
@@ -54,7 +56,7 @@ func (s *Seeds) None() bool {
 	if len(s.addrs) == 0 || s.self.Load() {
 		return true
 	}
-	if !s.founder || s.mesh == nil || s.any(func(seed mesh.SeedStatus) bool { return !seed.Self }) {
+	if !s.founder || s.any(func(seed mesh.SeedStatus) bool { return !seed.Self }) {
 		return false
 	}
 	s.self.Store(true)
@@ -75,6 +77,9 @@ func (s *Seeds) Addrs() []string { return s.addrs }
 
 // Statuses returns the result of the latest attempt to reach each seed.
 func (s *Seeds) Statuses() (all []client.SeedStatus) {
+	if len(s.addrs) == 0 {
+		return nil
+	}
 	for _, seed := range s.mesh.Seeds() {
 		if slices.Contains(s.addrs, seed.Addr) {
 			all = append(all, client.SeedStatus{Addr: seed.Addr, Reached: seed.Reached, Problem: seed.Problem})

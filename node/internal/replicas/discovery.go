@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/token"
+	"github.com/meshkv/meshkv/node/holdings"
 )
 
 // A node that has just started does not know which keyspaces exist. If it created an
@@ -20,8 +21,6 @@ import (
 // works alone.
 
 const (
-	// aloneAfter is how long after its start a node without links assumes that it is alone.
-	aloneAfter = 5 * time.Second
 	// discoveryPollInterval is how often AwaitDiscovery checks KnowsKeyspaces.
 	discoveryPollInterval = 20 * time.Millisecond
 	// discoveryTimeout bounds AwaitDiscovery.
@@ -36,10 +35,11 @@ const (
 // exist. That is the case once the keyspace registry and the gossiped placement entries
 // have both synced with a peer, or if the node has no peer to sync with.
 func (s *Set) KnowsKeyspaces() bool {
-	if s.MemberList() == knowledge.NotSynced && time.Since(s.cfg.Started) <= aloneAfter {
+	if s.MemberList() == knowledge.NotSynced && time.Since(s.cfg.Started) <= knowledge.AloneAfter {
 		return false
 	}
-	return s.cfg.System.Strong.Synced() && s.cfg.System.Registry.Synced() || s.cfg.Links.Len() == 0 || s.alone()
+	matched := s.Status(holdings.Strong).Evidence != knowledge.None && s.Status(holdings.Catalog).Evidence != knowledge.None
+	return matched || s.cfg.Links.Len() == 0 || s.alone()
 }
 
 // MayLackKeyspaces reports whether the cluster may have keyspaces that this node has
@@ -48,7 +48,7 @@ func (s *Set) KnowsKeyspaces() bool {
 // returns true.
 func (s *Set) MayLackKeyspaces() bool {
 	return s.MemberList() != knowledge.Synced ||
-		!s.cfg.Seeds.None() && time.Since(s.cfg.Started) < aloneAfter && !s.cfg.System.Registry.Touched()
+		!s.cfg.Seeds.None() && time.Since(s.cfg.Started) < knowledge.AloneAfter && !s.cfg.System.Registry.Touched()
 }
 
 // Missing reports whether this node is configured to replicate the keyspace, and knows of no

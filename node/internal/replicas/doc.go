@@ -13,10 +13,9 @@
 // joining: it accepts writes, but does not serve reads until its initial sync is
 // complete. It is dropped when the keyspace is removed or the node leaves it.
 //
-// A keyspace that a node creates before its keyspace registry has synced with a peer is
-// provisional, because the cluster may know the name under a later generation. It is
-// not replicated until the registry arrives. (Package holdings calls such a keyspace
-// early.)
+// A keyspace that a node creates without the cluster's history is provisional, because the
+// cluster may know the name under a later generation. provisional.go explains how its writes
+// reach that generation.
 //
 // The set also contains the system keyspaces and the mirrors, which are read-only replicas
 // of strong keyspaces. They replicate over the same links, but the keyspace registry does
@@ -24,8 +23,9 @@
 //
 // # What the node knows
 //
-// Each replica, and the member list, has a knowledge.State. [Set.Reassess] is the only code
-// that changes these states, and [Set.NotReady] derives the node's readiness from them.
+// A Set is also the driver of the state machines in package knowledge. It passes them what it
+// observes, and publishes each replica's status to the node ([Set.Status]) and to its peers.
+// [Set.NotReady] derives the node's readiness from the result.
 //
 // # Concurrency
 //

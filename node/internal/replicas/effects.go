@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -27,6 +28,7 @@ type task struct {
 type outcome struct {
 	refused    holdings.Reason               // why a replica was not opened, or 0
 	awaitDrops []func(context.Context) error // each waits until a dropped replica is deleted from disk; call without holding Set.mu
+	unheard    []string                      // the keyspaces that the input mentions, and that did not exist before it
 	err        error                         // if set, the input had no effect
 }
 
@@ -35,6 +37,7 @@ type outcome struct {
 // keyspace if ks is nil. The caller holds s.mu.
 func (s *Set) step(now time.Time, in holdings.Input, ks *keyspace.Keyspace) (out outcome) {
 	todo := []task{{in, ks}}
+	out.unheard = s.unheardOf(in)
 	if draining := s.cfg.Lifecycle.Draining(); draining != s.draining {
 		s.draining = draining
 		todo = slices.Insert(todo, 0, task{in: holdings.Stop{On: draining}})
@@ -55,6 +58,20 @@ func (s *Set) step(now time.Time, in holdings.Input, ks *keyspace.Keyspace) (out
 		}
 	}
 	return out
+}
+
+// unheardOf returns the keyspaces that in reports from other nodes, and of which this node did not
+// know so far.
+func (s *Set) unheardOf(in holdings.Input) (names []string) {
+	switch in := in.(type) {
+	case holdings.Entry:
+		names = append(names, in.Name)
+	case holdings.PeerInterest:
+		for _, id := range in.Interest.IDs() {
+			names = append(names, id.Name)
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { _, exists := s.Life(name); return exists })
 }
 
 // apply is like step, but waits for the deletion of dropped data in the background.
@@ -82,7 +99,7 @@ func (s *Set) AwaitDropsInBackground(awaitDrops []func(context.Context) error) {
 func (s *Set) execute(now time.Time, e holdings.Effect, ks *keyspace.Keyspace, out *outcome) (next task, err error) {
 	switch e := e.(type) {
 	case holdings.Open:
-		s.openReplica(now, e, ks)
+		s.openReplica(now, e, ks, slices.Contains(out.unheard, e.ID.Name))
 	case holdings.Drop:
 		out.awaitDrops = append(out.awaitDrops, s.dropReplica(e))
 	case holdings.Up:
@@ -104,9 +121,10 @@ func (s *Set) execute(now time.Time, e holdings.Effect, ks *keyspace.Keyspace, o
 		}
 		return task{in: e.Next}, nil
 	case holdings.Confirm:
-		s.Get(e.ID.Name).Keyspace.SetProvisional(false)
+		r := s.Get(e.ID.Name)
+		r.Keyspace.SetProvisional(r.claimed.Load())
 	case holdings.Move:
-		return s.moveProvisional(now, e), nil
+		return s.moveProvisional(now, e, nil), nil
 	case holdings.Refuse:
 		out.refused = e.Why
 		switch e.Why {
@@ -125,33 +143,41 @@ func (s *Set) failDataDir(err error) {
 }
 
 // openReplica adds a replica of ks, or of an empty keyspace if ks is nil. It replaces any
-// replica of the same name.
-func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace) {
+// replica of the same name. The argument unheard is true if the node has just learned that the
+// keyspace exists.
+func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace, unheard bool) {
+	stored := ks != nil
 	name := e.ID.Name
 	if ks == nil {
 		ks = keyspace.Open(e.ID.String(), s.cfg.Env, storage.KeyspaceState{}, now)
 	}
 	if old := s.Get(name); old != nil {
-		old.retire()
+		old.gone.Store(true)
 		if old.ID != e.ID {
 			s.setJoinMarker(old.ID, false)
 		}
 	}
-	r := &Replica{ID: e.ID, Keyspace: ks, sync: newInitialSync()}
-	joins := e.Joins || ks.PartlyFilled() && !holdings.IsSystem(name)
-	if !joins {
-		r.startServing()
-	}
-	switch {
-	case !joins && (!e.Early || s.cfg.Seeds.None() && !s.cfg.Directory.View().Remembers()): // nothing to fetch: the keyspace is known to be new, or the node has no cluster to join
+	r := &Replica{ID: e.ID, Keyspace: ks, complete: make(chan struct{})}
+	kind, node, verified := kindOf(name), s.view.node.load(), s.Status(holdings.Catalog).Verified
+	joins := e.Joins || ks.PartlyFilled() && kind != knowledge.System
+	clusterMayHaveIt := e.Early && (!s.cfg.Seeds.None() || s.cfg.Directory.View().Remembers())
+	if joins || clusterMayHaveIt {
+		r.machine = knowledge.Joining(kind, !joins)
+		if kind != knowledge.Mirror {
+			s.setJoinMarker(e.ID, true)
+		}
+	} else {
+		r.machine = knowledge.Existing(kind, node)
 		s.finishSync(r)
-		r.state.store(s.view.node.load())
-	case !system.IsMirror(name):
-		ks.SetJoining(now, true)
-		s.setJoinMarker(e.ID, true)
 	}
-	if r.State() != knowledge.Synced && !system.IsMirror(name) {
-		ks.SetStale(now, true)
+	status := r.machine.Status()
+	r.status.Store(&status)
+	s.describeToPeers(now, r, unflagged)
+	if kind == knowledge.User && !verified {
+		r.mayClaim.Store(!stored || e.Early || slices.ContainsFunc(s.cfg.Registry.Claims(context.Background(), name), system.Claim.Open))
+	}
+	if unheard && verified && node == knowledge.Synced {
+		r.witnessed = now
 	}
 	if e.Early {
 		ks.SetProvisional(true)
@@ -168,6 +194,16 @@ func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace)
 	s.cfg.Env.Doze.Notify(nil) // wake the tick loop, whose current sleep does not account for the new replica
 }
 
+func kindOf(name string) knowledge.Kind {
+	switch {
+	case holdings.IsSystem(name):
+		return knowledge.System
+	case system.IsMirror(name):
+		return knowledge.Mirror
+	}
+	return knowledge.User
+}
+
 // dropReplica removes a replica and deletes its data. The returned function waits until
 // the store has persisted the deletion.
 func (s *Set) dropReplica(e holdings.Drop) (awaitDrop func(context.Context) error) {
@@ -175,8 +211,9 @@ func (s *Set) dropReplica(e holdings.Drop) (awaitDrop func(context.Context) erro
 	if e.Removed {
 		r.removed.Store(true)
 		s.removed.add(r.Keyspace.ReplicaID())
+		r.Keyspace.SetProvisional(false) // no peer will move its writes
 	}
-	r.retire()
+	r.gone.Store(true)
 	s.replicas.Delete(e.ID.Name)
 	s.cfg.Topology.Invalidate()
 	s.log.Info("keyspace dropped", "keyspace", e.ID.Name, "generation", e.ID.Gen)
@@ -188,17 +225,17 @@ func (s *Set) dropReplica(e holdings.Drop) (awaitDrop func(context.Context) erro
 // moveProvisional moves the writes of a provisional keyspace to a new ID. The node
 // created the keyspace before it had learned from a peer which keyspaces exist. It has
 // now learned that an earlier keyspace of that name was removed, so the ID that it
-// chose is obsolete.
-func (s *Set) moveProvisional(now time.Time, e holdings.Move) task {
+// chose is obsolete. Unless writers is nil, only the writes of those incarnations move.
+func (s *Set) moveProvisional(now time.Time, e holdings.Move, writers []crdt.Inc) task {
 	r, id := s.Get(e.ID.Name), holdings.ID{Name: e.ID.Name, Gen: e.Later.Generation}
 	if e.Later.Removed && !r.Keyspace.Touched() {
 		// There is nothing to move, so mark the replica as removed, which ends its
 		// watches with the right error. If a write races with this check,
-		// Keyspace.Advance below still preserves the write.
+		// Keyspace.AdvanceWriters below still preserves the write.
 		r.removed.Store(true)
 		r.gone.Store(true)
 	}
-	ks, err := r.Keyspace.Advance(now, id.String(), !e.Later.Removed)
+	ks, err := r.Keyspace.AdvanceWriters(now, id.String(), !e.Later.Removed, writers)
 	if err != nil {
 		s.log.Error("the keyspace was removed or re-created while this node was out of contact with the cluster, and moving this node's writes to the new keyspace failed", "keyspace", e.ID.Name, "err", err)
 	}

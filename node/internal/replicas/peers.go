@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -209,7 +210,13 @@ func (s *Set) HandleInterest(p *peers.Peer, i *holdings.Interest) {
 
 // FrameApplied implements peers.Handler.
 func (s *Set) FrameApplied(ctx context.Context, id string) {
-	if id == holdings.Catalog { // the frame may have completed the keyspace registry's initial sync
-		s.ConfirmProvisional(ctx)
+	if !holdings.IsSystem(id) {
+		return
+	}
+	if r := s.Get(id); r.Status().Evidence == knowledge.None { // requests may be waiting for the first match
+		s.refresh(r)
+	}
+	if id == holdings.Catalog {
+		s.confirmUnshared(ctx)
 	}
 }

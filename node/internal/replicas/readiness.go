@@ -22,6 +22,7 @@ func (s *Set) NotReady() (reasons []string) {
 	now := time.Now()
 	s.reassess(now)
 	all := s.All()
+	isolatedFor, isolated := s.view.machine.Isolated(now)
 	switch state, neverLinked := s.view.node.load(), !s.cfg.Links.EverLinked(); {
 	case neverLinked && s.cfg.ReadyAlone && state == knowledge.CutOff:
 	case neverLinked && !s.cfg.Seeds.None():
@@ -30,8 +31,8 @@ func (s *Set) NotReady() (reasons []string) {
 		if s.cfg.ServiceCatalog() == knowledge.NotSynced && !s.lacksSource(client.ServicesKeyspace) {
 			reasons = append(reasons, "the service catalog is not yet synced")
 		}
-	case !s.view.isolatedSince.IsZero():
-		return append([]string{s.describeIsolation(state, now.Sub(s.view.isolatedSince))}, s.readyAloneHint()...)
+	case isolated:
+		return append([]string{s.describeIsolation(state, isolatedFor)}, s.readyAloneHint()...)
 	default:
 		for _, r := range all {
 			if r.State() == knowledge.NotSynced {

@@ -3,7 +3,6 @@ package replicas
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -16,6 +15,8 @@ func (s *Set) WatchRegistry(ctx context.Context) {
 	system.Watch(ctx, s.cfg.System.Registry, func(ev client.Event) {
 		if ev.Type == client.EventSynced { // the watch has (re)started and may have missed deleted settings
 			s.refreshAllSettings()
+		} else if system.IsClaimKey(ev.Entry.Key) {
+			s.settleClaims(ctx)
 		} else if id, ok := system.ParseSettingKey(ev.Entry.Key); ok {
 			s.handleSettingEvent(id, ev.Type)
 		} else if ev.Type == client.EventPut {
@@ -34,6 +35,9 @@ func (s *Set) applyEntry(ctx context.Context, name string) {
 	l, visible, err := s.cfg.Registry.Read(ctx, name)
 	if err != nil {
 		s.cfg.Drops.Add("catalog_malformed")
+		return
+	}
+	if !s.moveClaimed(ctx, name, l) {
 		return
 	}
 	if l.Generation > 0 {
@@ -92,8 +96,9 @@ func (s *Set) publishEntry(name string) error {
 // RepairRegistry reconciles the local replicas with the keyspace registry. It adds an
 // entry for each local keyspace that lacks one. That happens if an older version
 // created the keyspace, or if writing the entry failed. It also applies entries that
-// WatchRegistry has missed.
+// WatchRegistry has missed or postponed.
 func (s *Set) RepairRegistry(ctx context.Context) {
+	s.settleClaims(ctx)
 	for _, r := range s.All() {
 		name := r.ID.Name
 		if system.IsInternal(name) {
@@ -117,28 +122,16 @@ func (s *Set) RepairRegistry(ctx context.Context) {
 	}
 }
 
-// ConfirmProvisional starts to replicate the provisional keyspaces, which this node
-// created before its keyspace registry had synced with a peer. It does nothing if the
-// registry still has not synced.
-func (s *Set) ConfirmProvisional(ctx context.Context) {
-	provisional := slices.DeleteFunc(s.All(), func(r *Replica) bool { return !s.IsProvisional(r.ID.Name) })
-	if len(provisional) == 0 || !s.cfg.System.Registry.Synced() {
-		return
-	}
-	for _, r := range provisional {
-		s.applyEntry(ctx, r.ID.Name) // WatchRegistry may not have seen the entry yet
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err := s.apply(s.cfg.Now(), holdings.CatalogSynced{}, nil).err; err != nil {
-		s.failDataDir(err) // stop the node, or it would keep accepting writes that it never replicates
-	}
-}
-
 // Remove permanently removes an eventual keyspace from the whole cluster.
 func (s *Set) Remove(name string) error {
 	if s.cfg.Lifecycle.Draining() {
 		return client.ErrDraining
+	}
+	if _, exists := s.Life(name); !exists {
+		return s.MissingError(name)
+	}
+	if err := s.cfg.Registry.DeleteClaims(context.Background(), name); err != nil {
+		return err
 	}
 	s.mu.Lock()
 	l, exists := s.Life(name)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -32,30 +31,45 @@ type Replica struct {
 	// HandoffMu is held while the replica's data is being handed off to other nodes.
 	HandoffMu sync.Mutex
 
-	state             stateCell    // see State
-	serves            atomic.Bool  // the replica answers reads
+	machine  *knowledge.Replica               // protected by view.mu
+	status   atomic.Pointer[knowledge.Status] // a copy of machine.Status
+	complete chan struct{}                    // closed when the initial sync is complete
+
 	gone              atomic.Bool  // the replica has been dropped or replaced
 	removed           atomic.Bool  // the keyspace was removed from the whole cluster; set before r.gone
 	leaving           atomic.Bool  // the replica rejects writes while it hands off its data
 	shadowed          atomic.Bool  // a strong keyspace has the same name
 	watermarkDeadline atomic.Int64 // see WatermarkDeadline; in Unix nanoseconds, or 0 if unset
-	sync              *initialSync
+	claimed           atomic.Bool  // the keyspace registry has an open claim on ID
 
-	exhaustedAt time.Time // when the linked peers first had nothing more to send; protected by view.mu
-	recountAt   time.Time // when to count the other replicas again while cut off; protected by view.mu
-	damagedAt   time.Time // when Set.RebuildDamaged first found the replica damaged; used only there
+	// mayClaim is true if the node created or joined the keyspace without the cluster's history,
+	// and has not had the history since. Otherwise a removal deletes all of the node's writes.
+	mayClaim atomic.Bool
+	// claimant is the last incarnation of this node to claim its writes. It must not claim them
+	// again, because a removal may have deleted the claim.
+	claimant atomic.Uint64
+
+	witnessed time.Time // when the node, with the cluster's history, first heard of the keyspace; otherwise zero
+	damagedAt time.Time // when Set.RebuildDamaged first found the replica damaged; used only there
 }
 
-// State returns how current the replica is. It takes no lock.
-func (r *Replica) State() knowledge.State { return r.state.load() }
+// Status returns how current the replica is, and on what evidence. It takes no lock.
+func (r *Replica) Status() knowledge.Status { return *r.status.Load() }
+
+// State returns the State of the replica's status.
+func (r *Replica) State() knowledge.State { return r.status.Load().State }
 
 // Serves reports whether the replica answers reads. It returns false during the initial
 // sync, and after the replica has been dropped or replaced.
-func (r *Replica) Serves() bool { return r.serves.Load() }
+func (r *Replica) Serves() bool { return r.status.Load().Serves && !r.Gone() }
 
 // SetServesForTest overrides Serves, so that tests of other packages can simulate an
 // initial sync.
-func (r *Replica) SetServesForTest(serves bool) { r.serves.Store(serves) }
+func (r *Replica) SetServesForTest(serves bool) {
+	status := r.Status()
+	status.Serves = serves
+	r.status.Store(&status)
+}
 
 // Gone reports whether the replica has been dropped or replaced.
 func (r *Replica) Gone() bool { return r.gone.Load() }
@@ -79,7 +93,7 @@ func (r *Replica) SetShadowed(shadowed bool) { r.shadowed.Store(shadowed) }
 // Complete reports whether the replica has finished its initial sync, that is, received
 // the data that other replicas had when it was created. On a node that has never
 // reached its cluster, a replica serves reads even though it is not complete.
-func (r *Replica) Complete() bool { return wait.Closed(r.sync.done) }
+func (r *Replica) Complete() bool { return r.status.Load().Copy == knowledge.Complete }
 
 // GatesWrites reports whether a write may have to wait for data that the replica has not
 // received yet.
@@ -92,19 +106,6 @@ func (r *Replica) GatesWrites() bool { return !r.Complete() || r.RemoteReads.Act
 func (r *Replica) WatermarkDeadline(now time.Time, timeout time.Duration) time.Time {
 	r.watermarkDeadline.CompareAndSwap(0, now.Add(timeout).UnixNano())
 	return time.Unix(0, r.watermarkDeadline.Load())
-}
-
-// startServing makes the replica answer reads, unless it is gone. The caller holds Set.mu.
-func (r *Replica) startServing() {
-	if !r.gone.Load() {
-		r.serves.Store(true)
-	}
-}
-
-// retire marks the replica as gone. The caller holds Set.mu.
-func (r *Replica) retire() {
-	r.gone.Store(true)
-	r.serves.Store(false)
 }
 
 // A replicaWatch is a watch on a local replica. If the replica is dropped, the watch's

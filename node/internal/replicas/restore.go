@@ -40,12 +40,24 @@ func (s *Set) Restore(
 	defer s.mu.Unlock()
 	s.selection = sel
 	s.loadJoinMarkers(states)
+	_, ranBefore := states[holdings.Members]
+	if !ranBefore {
+		s.setJoinMarker(newcomerMarker, true)
+	}
+	s.view.seeking.Store((!ranBefore || s.joinMarkers[newcomerMarker]) && !s.cfg.Seeds.None())
 	s.state = holdings.New(system.MaxKeyspaces, sel.wishes(), provisional)
 	for _, ks := range s.cfg.System.All() {
 		s.apply(now, holdings.Adopt{ID: holdings.ID{Name: ks.Name()}}, ks)
 	}
 	s.cfg.Registry.Each(func(name string, l holdings.Life) {
-		s.apply(now, holdings.Recall{Name: name, Life: l}, nil)
+		// If claimed writes have yet to move to generation l, leave the entry to WatchRegistry.
+		unmoved := func(c system.Claim) bool {
+			_, stored := states[c.ID.String()]
+			return stored && c.ID.Gen < l.Generation
+		}
+		if !slices.ContainsFunc(s.cfg.Registry.Claims(context.Background(), name), unmoved) {
+			s.apply(now, holdings.Recall{Name: name, Life: l}, nil)
+		}
 	})
 
 	newest := make(map[string]uint64) // the highest stored generation of each name

@@ -95,7 +95,7 @@ func (h *ServiceHost) checkCluster(purpose services.Purpose) error {
 		return errNoContact
 	case h.cfg.Directory.Level() < protocol.Services:
 		return fmt.Errorf("%w: the service catalog requires meshkv %s on every member; upgrade the older ones, which \"meshkv status\" lists", client.ErrBadRequest, mesh.LevelVersion(protocol.Services))
-	case state == knowledge.CutOff && !set.cfg.System.Registry.Synced():
+	case state == knowledge.CutOff && set.Status(holdings.Catalog).Evidence == knowledge.None:
 		return errNoContact
 	case purpose == services.ForReading && set.Wants(client.ServicesKeyspace):
 		return nil // the node will announce nothing that an older member could reject

@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -44,13 +45,14 @@ func newTestSet(t *testing.T, dataDir string) *testSet {
 	env.Owners.Set(inc, keyspace.Owner{Name: "n", State: crdt.OwnerAlive})
 	sys := system.Open(env, nil, now)
 	s.members.add("n")
+	seeds, status := peers.NewSeeds(peers.SeedsConfig{}), func() knowledge.Status { return s.Status(holdings.Members) }
 	s.Set = New(Config{
 		Name: "n", Keyspaces: []string{holdings.Every}, DataDir: dataDir, Started: now,
 		Env: env, System: sys, Links: links, Drops: counter, Logger: log, Now: time.Now,
 		Registry:  system.NewRegistry(sys.Registry, counter),
-		Directory: peers.NewDirectory(peers.DirectoryConfig{Name: "n", Keyspace: sys.Members, Mesh: &s.members, Links: links, Drops: counter}),
+		Directory: peers.NewDirectory(peers.DirectoryConfig{Name: "n", Keyspace: sys.Members, Mesh: &s.members, Seeds: seeds, Status: status, Links: links, Drops: counter}),
 		Topology:  peers.NewTopology("n", ""),
-		Seeds:     peers.NewSeeds(nil, "meshkv", false, now),
+		Seeds:     seeds,
 		Strong:    StrongKeyspaces{Exists: func(string) bool { return false }},
 		Lifecycle: Lifecycle{Draining: func() bool { return false }, Fail: func(err error) { s.failure = err }, Go: background.Go},
 		OnOpen:    func(*Replica) {},

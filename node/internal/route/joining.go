@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 )
@@ -133,11 +134,11 @@ func (t *target) awaitOverwritten(ctx context.Context, c *client.Call, replica *
 	switch {
 	case err != nil:
 		return err
-	case state == replicas.SyncRunning:
+	case state == knowledge.Copying:
 		return fmt.Errorf("%w: nothing was written, because keyspace %s is still being copied to this node; retry, or use another node", client.ErrJoining, t.name)
 	case !readRemotely:
 		return nil
-	case state == replicas.SyncComplete:
+	case state == knowledge.Complete:
 		catchUp, cancel := context.WithTimeout(ctx, catchUpTimeout)
 		defer cancel()
 		if replica.Keyspace.Await(catchUp, token) == nil {

@@ -13,9 +13,9 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/internal/model/problem"
-	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
 )
@@ -37,7 +37,7 @@ type HealthConfig struct {
 	Started    time.Time // when this node started
 	ReadyAlone bool      // see node.Config.ReadyAlone
 	Strong     *strongspace.Manager
-	Published  *keyspace.Keyspace // system keyspace that lists the strong keyspaces and their replicas
+	Replicas   *replicas.Set
 	Directory  *peers.Directory
 	Links      *peers.Table
 	Seeds      *peers.Seeds

@@ -10,6 +10,8 @@ import (
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/health"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/node/holdings"
 )
 
 // A server that has lost its Raft state is not ready until it votes again. Otherwise an
@@ -68,7 +70,7 @@ func (m *HealthMonitor) tryCheckWiped(ctx context.Context, h *host.Host) bool {
 		return true // this server has a Raft replica, so the cluster already knows its current disk
 	}
 	waited := time.Since(m.cfg.Started) >= discoveryTime
-	if !m.cfg.Published.Synced() {
+	if m.cfg.Replicas.Status(holdings.Strong).Evidence == knowledge.None {
 		// The placement table has not arrived yet. Keep waiting if the node has a link, or has
 		// seeds that it has yet to reach, because the table will then arrive soon.
 		awaitsSeed := !m.cfg.Seeds.None() && !m.cfg.Links.EverLinked() && !m.cfg.ReadyAlone

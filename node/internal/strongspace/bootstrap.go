@@ -2,11 +2,15 @@ package strongspace
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // A server with an empty disk cannot tell whether its bootstrap flags are meant for a
@@ -75,9 +79,15 @@ func (g *bootstrapGate) checkPeersAsked(uptime time.Duration) error {
 			}}
 		}
 	}
-	alone := cfg.Links.Len() == 0 && len(cfg.Directory.View().Others()) == 0
-	switch {
-	case alone || cfg.Published.Synced():
+	others := cfg.Directory.View().Others()
+	alone := cfg.Links.Len() == 0 && len(others) == 0
+	seeking := func(m *peers.Member) bool { return m.Alive() && m.Record != nil && m.Record.Seeking }
+	switch table := cfg.Replicas.Status(holdings.Strong); {
+	case alone || table.Evidence == knowledge.History:
+		return nil
+	case table.Reconciled() && uptime < seedTimeout && slices.ContainsFunc(others, seeking):
+		return host.ErrDiscovering // the join address of another new node may belong to an existing cluster too
+	case table.Reconciled():
 		return nil
 	case uptime < seedAttempt:
 		return host.ErrDiscovering

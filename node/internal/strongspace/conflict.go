@@ -14,8 +14,10 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
+	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
@@ -273,7 +275,7 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 	// If this server has not joined a placement table yet, the entries on its disk may
 	// be from another cluster. Do not act on them until the member directory has
 	// synced, which shows the table that this cluster uses.
-	for m.Claim() != nil && m.Claim().ID == "" && m.HasEntries() && !m.cfg.Members.Synced() {
+	for m.Claim() != nil && m.Claim().ID == "" && m.HasEntries() && !m.cfg.Replicas.Status(holdings.Members).Reconciled() {
 		if wait.Sleep(ctx, conflictInterval/10) != nil {
 			return
 		}
@@ -317,7 +319,8 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 // evictForeign replaces or deletes the published entries of other placement tables, so
 // that nodes that join later do not see them. Only the servers of the chosen table do this.
 func (m *Manager) evictForeign(ctx context.Context) {
-	if claim := m.Claim(); claim == nil || claim.ID != m.choice.chosen() || !m.cfg.Members.Synced() {
+	claim := m.Claim()
+	if claim == nil || claim.ID != m.choice.chosen() || m.cfg.Replicas.Status(holdings.Members).Evidence == knowledge.None {
 		return
 	}
 	for _, name := range m.publishedNames() {

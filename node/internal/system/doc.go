@@ -12,6 +12,7 @@
 //	NAME                   the keyspace's generation and whether it is removed, as a JSON [holdings.Life]
 //	ID/SETTING             one setting of one generation of a keyspace, as text
 //	_keyspaces/watched/ID  empty; a client has watched the keyspace before it was created
+//	_keyspaces/claims/NAME/GENERATION/INCARNATION  the Generation of a [Claim], in decimal
 //
 // Removing a keyspace increments its generation, so its data and settings never carry over
 // to a later keyspace of the same name. Concurrent writes of an entry become siblings,

@@ -32,6 +32,10 @@ func (r *Registry) Read(ctx context.Context, name string) (merged, visible holdi
 	if err != nil {
 		return merged, visible, err
 	}
+	return mergeEntry(e)
+}
+
+func mergeEntry(e client.Entry) (merged, visible holdings.Life, err error) {
 	err = json.Unmarshal(e.Value, &visible)
 	merged = visible
 	for _, sibling := range e.Siblings {

@@ -1,0 +1,234 @@
+package replicas
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/system"
+)
+
+// A stateCell holds a knowledge.State. It is safe for concurrent use.
+type stateCell struct{ v atomic.Uint32 }
+
+func (c *stateCell) load() knowledge.State { return knowledge.State(c.v.Load()) }
+
+// store sets the state, and reports whether that changed it.
+func (c *stateCell) store(s knowledge.State) bool { return c.v.Swap(uint32(s)) != uint32(s) }
+
+// A view is what a node knows as a whole.
+type view struct {
+	members stateCell   // see Set.MemberList
+	node    stateCell   // a copy of machine.State
+	seeking atomic.Bool // see Set.Seeking
+
+	// mu serializes the steps of all state machines of package knowledge, and protects them. It is
+	// acquired before Set.mu.
+	mu      sync.Mutex
+	machine knowledge.Node
+}
+
+// Status returns the status of the named keyspace's replica, or the zero value if there is none.
+// It takes no lock.
+func (s *Set) Status(name string) knowledge.Status {
+	if r := s.Get(name); r != nil {
+		return r.Status()
+	}
+	return knowledge.Status{}
+}
+
+// MemberList returns the state of the member list, including the system keyspaces that say
+// which keyspaces exist and who replicates them. Once it is synced, a node that is not listed
+// as alive has failed or left. MemberList takes no lock.
+func (s *Set) MemberList() knowledge.State { return s.view.members.load() }
+
+// Reassess updates the status of the member list and of all replicas. While everything is synced,
+// its cost does not depend on the cluster's size.
+func (s *Set) Reassess() {
+	s.view.mu.Lock()
+	defer s.view.mu.Unlock()
+	s.reassess(time.Now())
+}
+
+// Tick calls Reassess, and then does the work that waits for a status. It must be called
+// periodically.
+func (s *Set) Tick(ctx context.Context) {
+	s.Reassess()
+	now := time.Now()
+	for _, r := range s.All() {
+		if r.Complete() {
+			r.RemoteReads.Expire(now)
+		}
+	}
+	s.updateSeeking(ctx)
+	s.settleProvisional(ctx)
+}
+
+// reassess steps all state machines. The caller holds s.view.mu.
+func (s *Set) reassess(now time.Time) {
+	v := &s.view
+	linked := s.cfg.Links.Len() > 0
+	sole := !linked && s.alone()
+	if v.machine.Step(now, linked || sole) {
+		s.resetAll(v.machine.State())
+	}
+	// A synced node keeps assessing its replicas during a short isolation.
+	assess := linked || sole || v.machine.State() == knowledge.Synced
+
+	members := knowledge.Unreachable
+	if assess {
+		members = knowledge.Arriving
+		if s.MemberList() == knowledge.Synced || sole || s.membersArrived(now) {
+			members = knowledge.Known
+		}
+	}
+	systemSynced := true
+	for _, name := range holdings.System() {
+		systemSynced = s.advance(now, s.Get(name), members, sole).State == knowledge.Synced && systemSynced
+	}
+	if members == knowledge.Known && s.MemberList() != knowledge.Synced && !systemSynced {
+		members = knowledge.Arriving
+	}
+	if assess && systemSynced && s.MemberList() != knowledge.Synced {
+		s.cfg.Strong.RefreshAll()
+		s.applyRegistry()
+		v.members.store(knowledge.Synced)
+		s.changes.notify()
+		members = knowledge.Known
+	}
+
+	synced := members == knowledge.Known
+	s.replicas.Range(func(name string, r *Replica) bool {
+		if !holdings.IsSystem(name) && !r.Gone() {
+			synced = s.advance(now, r, members, sole).State != knowledge.NotSynced && synced
+		}
+		return true
+	})
+	if synced {
+		v.machine.CaughtUp()
+		v.node.store(knowledge.Synced)
+	}
+}
+
+// resetAll gives the node, the member list and every replica the same state.
+func (s *Set) resetAll(state knowledge.State) {
+	if s.view.node.store(state) && state == knowledge.CutOff {
+		s.log.Warn("cut off from the cluster: this node serves its stored data, which may be stale, and is not ready")
+	}
+	for _, r := range s.All() {
+		before := r.machine.Status()
+		r.machine.Reset(state)
+		s.publish(r, before)
+	}
+	if s.view.members.store(state) {
+		s.changes.notify()
+	}
+}
+
+// refresh steps the state machine of r between two calls of Reassess, for a caller that waits for
+// its initial sync or its evidence.
+func (s *Set) refresh(r *Replica) knowledge.Status {
+	if r.Status().Evidence == knowledge.History {
+		return r.Status()
+	}
+	s.view.mu.Lock()
+	defer s.view.mu.Unlock()
+	members := knowledge.Unreachable
+	if s.MemberList() == knowledge.Synced {
+		members = knowledge.Known
+	}
+	return s.advance(time.Now(), r, members, false)
+}
+
+// advance steps the state machine of r, and returns its status. The caller holds s.view.mu.
+func (s *Set) advance(now time.Time, r *Replica, members knowledge.Members, sole bool) knowledge.Status {
+	before := r.machine.Status()
+	if before.Final() || r.Gone() {
+		return before
+	}
+	p := r.Keyspace.JoinProgress()
+	o := knowledge.Observation{
+		Links: knowledge.Links{
+			Count: len(p.Peers), Matched: p.Matched, CaughtUp: p.CaughtUp, Current: p.Current, Verified: p.Verified,
+			Stalled: p.Stalled, Exhausted: p.Exhausted, Pooled: p.Pooled, HasSource: p.HasSource,
+		},
+		Members: members,
+		Sole:    sole,
+		Census:  func() knowledge.Census { return s.census(r, p.Peers) },
+	}
+	if system.IsMirror(r.ID.Name) && before.Copy != knowledge.Complete {
+		o.Filled = (p.Matched || len(s.cfg.Directory.Holders(r.ID.Name)) == 0) && s.cfg.Strong.MirrorSynced(r.Keyspace)
+	}
+	r.machine.Step(now, o)
+	return s.publish(r, before)
+}
+
+// publish makes a change of r's status visible to the node and to its peers, and returns the new
+// status. The caller holds s.view.mu.
+func (s *Set) publish(r *Replica, before knowledge.Status) knowledge.Status {
+	status := r.machine.Status()
+	if status == before {
+		return status
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r.Gone() {
+		return status
+	}
+	r.status.Store(&status)
+	s.describeToPeers(s.cfg.Now(), r, before)
+	if status.Copy == knowledge.Complete && before.Copy != knowledge.Complete {
+		s.finishSync(r)
+		s.log.Info("keyspace joined: the initial sync is complete", "keyspace", r.ID.Name)
+	}
+	if r.ID == newcomerMarker && status.Verified {
+		s.setJoinMarker(newcomerMarker, false)
+	}
+	if r.ID.Name == holdings.Catalog && status.Verified {
+		for _, r := range s.All() {
+			r.mayClaim.Store(false)
+		}
+	}
+	s.changes.notify()
+	return status
+}
+
+// unflagged is the status that a keyspace reports to its peers when it has just been opened.
+var unflagged = knowledge.Status{State: knowledge.Synced, Copy: knowledge.Complete, Verified: true}
+
+// describeToPeers updates the flags from which the peers of r learn whether they can rely on it.
+// It sets only those that have changed, because setting a flag again discards progress.
+func (s *Set) describeToPeers(now time.Time, r *Replica, before knowledge.Status) {
+	if system.IsMirror(r.ID.Name) {
+		return
+	}
+	status := r.Status()
+	r.Keyspace.SetJoining(now, status.Copy != knowledge.Complete)
+	if stale := status.State != knowledge.Synced; stale != (before.State != knowledge.Synced) {
+		r.Keyspace.SetStale(now, stale)
+	}
+	if holdings.IsSystem(r.ID.Name) && status.Verified != before.Verified {
+		r.Keyspace.SetUnverified(now, !status.Verified)
+	}
+}
+
+// alone reports whether this node is its cluster's only member: it knows no other member, and
+// has no seed that it has yet to ask.
+func (s *Set) alone() bool {
+	names, complete := s.cfg.Directory.Registered(holdings.Members)
+	return len(names) == 1 && complete
+}
+
+// membersArrived reports whether the node has applied a peer's member list, and every linked peer
+// is in it. If one is not, the list may have come from a node that has just started too. Only a
+// starting node checks that, because a seed may get new links all the time.
+func (s *Set) membersArrived(now time.Time) bool {
+	unlisted := func(p *peers.Peer) bool { return !s.cfg.Directory.View().Member(p.Name()).Belongs() }
+	starting := now.Sub(s.cfg.Started) <= knowledge.AloneAfter
+	return s.cfg.MembersApplied() && !(starting && slices.ContainsFunc(s.cfg.Links.All(), unlisted))
+}

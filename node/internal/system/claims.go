@@ -1,0 +1,147 @@
+package system
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/node/holdings"
+)
+
+// claimsPrefix starts the key of a claim. Older versions read the key as a setting of the
+// registry itself, which they never look up.
+const claimsPrefix = holdings.Catalog + "/claims/"
+
+// A Claim records that an incarnation wrote to a keyspace without knowing whether its generation
+// was current. If it was not, the replicas move those writes to the current generation.
+//
+// A removal deletes the claims that its node has seen, just as a delete removes the values that
+// its node has seen. A claim that survives a removal therefore belongs to writes that the removal
+// was not meant for.
+type Claim struct {
+	ID     holdings.ID
+	Writer crdt.Inc
+	// Generation is the generation to which the writes belong. It is 0 until a node with the
+	// cluster's history has bound the claim.
+	Generation uint64
+}
+
+// Open reports whether the claim has yet to be bound.
+func (c Claim) Open() bool { return c.Generation == 0 }
+
+func (c Claim) key() string {
+	return fmt.Sprintf("%s%s/%d/%v", claimsPrefix, c.ID.Name, c.ID.Gen, c.Writer)
+}
+
+// IsClaimKey reports whether key is the registry key of a claim.
+func IsClaimKey(key string) bool { return strings.HasPrefix(key, claimsPrefix) }
+
+// Claim adds an open claim for each of the writers that has none.
+func (r *Registry) Claim(ctx context.Context, id holdings.ID, writers []crdt.Inc, durable bool) error {
+	for _, inc := range writers {
+		key := Claim{ID: id, Writer: inc}.key()
+		if _, err := r.ks.Get(ctx, key, nil); err == nil {
+			continue
+		}
+		if _, err := r.ks.Put(ctx, key, []byte("0"), &client.PutOptions{Durable: durable}); err != nil {
+			return fmt.Errorf("claim the writes to keyspace %s: %w", id.Name, err)
+		}
+	}
+	return nil
+}
+
+// Claims returns the claims on the named keyspace, or on all keyspaces if name is "". It skips
+// and counts malformed claims.
+func (r *Registry) Claims(ctx context.Context, name string) (all []Claim) {
+	prefix := claimsPrefix
+	if name != "" {
+		prefix += name + "/"
+	}
+	// List fails when its context is done, and an empty result would let a removal delete writes.
+	ctx = context.WithoutCancel(ctx)
+	for listed := range r.ks.List(ctx, prefix, &client.ListOptions{KeysOnly: true}) {
+		e, err := r.ks.Get(ctx, listed.Key, &client.GetOptions{Siblings: true})
+		if err != nil {
+			continue // deleted meanwhile
+		}
+		if c, ok := parseClaim(e); ok {
+			all = append(all, c)
+		} else {
+			r.drops.Add("catalog_malformed")
+		}
+	}
+	return all
+}
+
+// parseClaim decodes a claim. Of concurrent bindings, the earliest counts.
+func parseClaim(e client.Entry) (c Claim, ok bool) {
+	name, rest, _ := strings.Cut(strings.TrimPrefix(e.Key, claimsPrefix), "/")
+	c.ID.Name = name
+	if _, err := fmt.Sscanf(rest, "%d/%x", &c.ID.Gen, (*uint64)(&c.Writer)); err != nil || c.key() != e.Key {
+		return c, false
+	}
+	for _, sibling := range append([]client.Sibling{{Value: e.Value}}, e.Siblings...) {
+		gen, err := strconv.ParseUint(string(sibling.Value), 10, 64)
+		if err != nil {
+			return c, false
+		}
+		if c.Open() || gen != 0 && gen < c.Generation {
+			c.Generation = gen
+		}
+	}
+	return c, true
+}
+
+// Bind ties an open claim to the current generation of its keyspace. It deletes a claim that has
+// no more effect: the claimed generation is the current one, or the writes have been removed.
+// The caller must have the cluster's history.
+func (r *Registry) Bind(ctx context.Context, c Claim) (err error) {
+	l, ok := r.Settled(ctx, c.ID.Name)
+	if !ok {
+		return nil
+	}
+	e, err := r.ks.Get(ctx, c.key(), &client.GetOptions{Siblings: true}) // read after the entry, whose removal may have deleted c
+	if err != nil {
+		return nil
+	}
+	switch c, _ = parseClaim(e); {
+	case c.Open() && l.Generation > c.ID.Gen:
+		_, err = r.ks.Put(ctx, e.Key, strconv.AppendUint(nil, l.Generation, 10), nil)
+	case c.Open() && l.Generation == c.ID.Gen, !c.Open() && c.Generation < l.Generation:
+		_, err = r.ks.Delete(ctx, e.Key, nil)
+	}
+	return err
+}
+
+// DeleteClaims deletes all claims on the named keyspace. A removal must do so before it writes
+// its entry.
+func (r *Registry) DeleteClaims(ctx context.Context, name string) error {
+	for _, c := range r.Claims(ctx, name) {
+		if _, err := r.ks.Delete(ctx, c.key(), nil); err != nil {
+			return fmt.Errorf("delete the claims on keyspace %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// Settled returns the merged entry of a keyspace, unless an unfinished anti-entropy round has
+// delivered it. A round applies its deletions last, so until it ends, the registry may show a
+// removal together with the claims that the removal has deleted.
+func (r *Registry) Settled(ctx context.Context, name string) (l holdings.Life, ok bool) {
+	e, err := r.ks.Get(ctx, name, &client.GetOptions{Siblings: true})
+	if err != nil {
+		return l, false
+	}
+	noWait, cancel := context.WithCancel(ctx)
+	cancel()
+	for _, sibling := range append([]client.Sibling{{Version: e.Version}}, e.Siblings...) {
+		if r.ks.Await(noWait, sibling.Version.Token()) != nil {
+			return l, false
+		}
+	}
+	l, _, err = mergeEntry(e)
+	return l, err == nil
+}
