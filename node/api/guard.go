@@ -105,7 +105,29 @@ func (g *guard) evaluate(rule func(*permissions) error) error {
 	if s.strict != nil && rule(s.strict) != nil {
 		g.next.unauthorized.record(g.principal, s, time.Now())
 	}
-	return rule(s)
+	err := rule(s)
+	if err != nil && s.unknown() && g.mayLackClients() {
+		return errClientsNotSynced
+	}
+	return err
+}
+
+// A clientSyncer is a node that receives the records of clients from its peers.
+type clientSyncer interface {
+	MayLackClients(hasSome bool) bool
+}
+
+// mayLackClients reports whether the cluster may know a principal that this node does not.
+func (g *guard) mayLackClients() bool {
+	node, ok := g.next.node.(clientSyncer)
+	if !ok {
+		return false
+	}
+	hasSome := false
+	g.principal.vault.Trust(func(store *trust.Store) {
+		hasSome = slices.ContainsFunc(store.Records(), func(r *trust.Record) bool { return r.About == trust.AboutClient })
+	})
+	return node.MayLackClients(hasSome)
 }
 
 func (g *guard) decide(ctx context.Context, s *permissions, c *client.Call) error {

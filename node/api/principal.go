@@ -195,6 +195,19 @@ type errUnauthenticated struct{ error }
 
 func (e errUnauthenticated) Unwrap() error { return e.error }
 
+var errClientsNotSynced = fmt.Errorf("%w: this node has not received its cluster's access tokens and permissions yet, so it cannot check this client; retry, or use another node", client.ErrJoining)
+
+// unknown reports whether the principal is a client of which the node has no record.
+func (s *permissions) unknown() bool {
+	switch s.via {
+	case viaToken, viaCertificate:
+		return s.name == ""
+	case viaLocal:
+		return len(s.grants) == 0
+	}
+	return false
+}
+
 // requireAny returns an error if the principal has no permissions at all.
 func (s *permissions) requireAny() error {
 	switch {

@@ -373,7 +373,7 @@ func (s *scene) serveEndpoints() {
 	}
 	listen(8500).serve(&wg, consulServer, log)
 	listen(6379).serve(&wg, redisServer, log)
-	listen(2379).serve(&wg, etcd.New(etcd.Options{API: n.API(), Cluster: n, Keyspace: "strong", Name: n.Name(), Logger: log}), log)
+	listen(2379).serve(&wg, etcd.New(etcd.Options{API: n.API(), Cluster: n, Keyspace: "strong", ClusterID: n.ClusterID(), Name: n.Name(), Logger: log}), log)
 	ctx, stop := context.WithCancel(context.Background())
 	e := listen(8600)
 	e.serve(&wg, &dnsServer{run: func() { resolver.Serve(ctx, udp, e.listener) }, stop: stop}, log)

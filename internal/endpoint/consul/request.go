@@ -99,7 +99,11 @@ func (r *request) authenticate() (err error) {
 	}
 	conn := r.ctx.Value(connKey{}).(net.Conn)
 	r.api = all.For(api.Visit{Local: conn.LocalAddr(), Remote: conn.RemoteAddr(), TLS: r.http.TLS, Token: strings.TrimSpace(token)})
-	return r.api.RequireAnyPermission()
+	err = r.api.RequireAnyPermission()
+	if errors.Is(err, client.ErrJoining) {
+		return &statusError{http.StatusServiceUnavailable, err.Error()}
+	}
+	return err
 }
 
 // redirectToSingleSlashes redirects a path with repeated slashes, as Consul does. Writes

@@ -1,10 +1,12 @@
 package redis
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 )
 
@@ -77,7 +79,10 @@ func (c *conn) auth(name, token string) error {
 	visit := c.visit
 	visit.Token = token
 	as := c.server.api.For(visit)
-	if err := as.RequireAnyPermission(); token == "" || err != nil {
+	switch err := as.RequireAnyPermission(); {
+	case token != "" && errors.Is(err, client.ErrJoining):
+		return err
+	case token == "" || err != nil:
 		return &rediscmd.Error{Code: "WRONGPASS", Text: "invalid username-password pair: the password is an access token, which you can create with 'meshkv token'"}
 	}
 	c.visit, c.api, c.authenticated = visit, as, true
