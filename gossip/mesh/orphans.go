@@ -1,6 +1,9 @@
 package mesh
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // An orphan is a member that is in this package's member list (the roster) but not in
 // serf's. serf will neither detect the failure of such a member nor remove it, so the
@@ -15,8 +18,8 @@ const orphanTimeout = 15 * time.Second
 
 // AddFailed adds a member to the member list as failed. It is for a member that failed
 // before this process could see it. The argument absent is how long the member has been
-// gone, and a later call may correct that duration. Unless member.Level is at least
-// [LatestLevel], [Mesh.Level] treats the member's protocol level as unknown.
+// gone, and a later call may correct that duration. If member.Level is 0,
+// [Mesh.Level] treats the member's protocol level as unknown.
 //
 // The member can be removed with ForceLeave. It is redialed once it has been absent for
 // ten minutes, and reaped once it has been absent for ReapAfter. AddFailed has no
@@ -36,8 +39,8 @@ func (r *roster) addFailed(now time.Time, m Member, absent time.Duration) (added
 	}
 	rec := r.records[m.Name]
 	if added = rec == nil; added {
-		known := m.Level >= r.self.level
-		m.Status, m.Level = StatusFailed, r.self.level // if the level is unknown, 0 would mark the member as running an old version
+		known := m.Level > 0
+		m.Status, m.Level = StatusFailed, cmp.Or(m.Level, r.self.level) // 0 would mark the member as running version 0.1
 		r.updateMember(now, m)
 		rec = r.records[m.Name]
 		rec.orphaned, rec.secondhand, rec.levelUnknown = now, true, !known

@@ -113,7 +113,7 @@ type record struct {
 	goneSince    time.Time // when the member failed or left
 	orphaned     time.Time // when serf stopped knowing the member; zero if serf knows it. See orphans.go
 	secondhand   bool      // this node knows the member only from other nodes' records (AddFailed)
-	levelUnknown bool      // those records do not show that the member supports this node's protocol level
+	levelUnknown bool      // those records do not show the member's protocol level
 
 	// futureInc holds the member's incarnation while its timestamp is too far in the
 	// future to be accepted. member.Inc is 0 in the meantime.

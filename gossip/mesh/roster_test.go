@@ -550,3 +550,17 @@ func TestRosterDialsARememberedSeedOnce(t *testing.T) {
 	r.linkUp(epoch, peer("a", 1), true)
 	expect(t, "with a link", r.nextSeedAddrs(r.seeds[0], resolved), resolved[1:])
 }
+
+// A member that failed before this node started has the level that other nodes recorded.
+func TestRosterLevelOfAbsentMember(t *testing.T) {
+	for _, c := range []struct{ recorded, want, wantWithMember int }{{5, 5, 5}, {7, 6, 6}, {0, 6, 0}} {
+		r := testRoster("m", 5)
+		r.self.level = 6
+		m := member("a", 1, StatusAlive)
+		m.Level = c.recorded
+		r.addFailed(epoch, m, time.Hour)
+		if got, with := r.level(), r.level("a"); got != c.want || with != c.wantWithMember {
+			t.Errorf("%+v: got %d and %d", c, got, with)
+		}
+	}
+}
