@@ -51,8 +51,9 @@ type gateway struct {
 
 // gatewaySearch is the roster's state for finding gateways.
 type gatewaySearch struct {
-	gateways []gateway // at most maxGateways; empty unless this node is partially connected
-	stranded bool      // a member is blocked, and most wanted links are missing
+	gateways   []gateway // at most maxGateways; empty unless this node is partially connected
+	stranded   bool      // a member is blocked, and most wanted links are missing
+	keepsLinks bool      // this node keeps even unwanted links, because they may lead to a gateway
 
 	running  bool
 	next     time.Time
@@ -78,7 +79,7 @@ func (r *roster) blocked() (blocked []*record) {
 
 // noteBlocked records that a direct dial or a ping of the named member failed.
 func (r *roster) noteBlocked(now time.Time, name string) {
-	if r.isGateway(name) || r.local(now).PostponesSearch() {
+	if r.isGateway(name) {
 		return
 	}
 	r.editPath(name, func(rec *record, p *paths.Peer) {
@@ -122,12 +123,13 @@ func (r *roster) tickSearch(now time.Time) (action, bool) {
 	}
 	blocked := r.blocked()
 	if len(blocked) == 0 {
-		s.gateways, s.stranded, s.interval = nil, false, 0
+		s.gateways, s.stranded, s.keepsLinks, s.interval = nil, false, false, 0
 		return action{}, false
 	}
-	linked, postponed := r.linkedShare(), r.local(now).PostponesSearch()
-	s.stranded = linked < 0.5 && !postponed
-	if s.running || now.Before(s.next) || postponed {
+	linked := r.linkedShare()
+	s.stranded = linked < 0.5
+	s.keepsLinks = s.stranded && !r.local(now).ShedsLoad()
+	if s.running || now.Before(s.next) {
 		return action{}, false
 	}
 	due := slices.DeleteFunc(blocked, func(rec *record) bool { return !r.searchIsDue(now, rec, linked) })

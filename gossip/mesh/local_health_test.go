@@ -51,23 +51,6 @@ func TestRosterWaitsForGossip(t *testing.T) {
 	expect(t, "back from a failure", kinds(r.tick(now, 9)), []string{"join new:1"})
 }
 
-// An overloaded node postpones joins that gossip makes unnecessary, except for its very
-// first member.
-func TestRosterDelaysJoinsWhileOverloaded(t *testing.T) {
-	r := testRoster("m", 5)
-	late := func(now time.Time) []string {
-		r.monitor.TimerFired(now.Add(-liveness.LateThreshold), now)
-		return kinds(r.tick(now, 9))
-	}
-	r.linkUp(epoch, peer("first", 1), true)
-	expect(t, "the first", late(epoch), []string{"join first:1"})
-	r.updateMember(epoch, member("first", 1, StatusAlive))
-	late(epoch)
-	r.linkUp(epoch, peer("next", 1), false)
-	expect(t, "the next", late(epoch.Add(10*time.Second)), nil)
-	expect(t, "recovered", kinds(r.tick(epoch.Add(10*time.Second+liveness.RecoveryPeriod), 9)), []string{"join next:1"})
-}
-
 func TestRateLimiter(t *testing.T) {
 	limiter := newRateLimiter(4, time.Second)
 	now, n := epoch, 0
@@ -169,15 +152,15 @@ func TestRosterDelaysFailuresDuringWarmup(t *testing.T) {
 	}
 }
 
-// In a large cluster, neither a pause between late timers nor a long overload makes a node
-// suspect members again, except for a neighbor that it cannot dial.
-func TestOverloadInLargeCluster(t *testing.T) {
-	r := largeRoster(overlay.MaxComplete + 1)
+// Neither a pause between late timers nor a long overload makes a node suspect members again,
+// except for a neighbor that it cannot dial.
+func TestLongOverload(t *testing.T) {
+	r := largeRoster(3)
 	r.setWant([]string{"n1"})
 	now := epoch
 	ignoresProbe := func(name string) bool { return r.local(now).IgnoresProbe(r.failedDials(name)) }
-	for ; now.Before(epoch.Add(2 * liveness.MaxOverloadPeriod)); now = now.Add(time.Second) {
-		if now.Sub(epoch) < liveness.MaxOverloadPeriod+10*time.Second || now.Second()%5 == 0 {
+	for ; now.Before(epoch.Add(2 * time.Minute)); now = now.Add(time.Second) {
+		if now.Sub(epoch) < time.Minute+10*time.Second || now.Second()%5 == 0 {
 			r.monitor.TimerFired(now.Add(-liveness.LateThreshold), now)
 		}
 		r.tick(now, 9)
@@ -191,8 +174,8 @@ func TestOverloadInLargeCluster(t *testing.T) {
 	if ignoresProbe("n1") || !ignoresProbe("n2") {
 		t.Errorf("ignores probes of the lost neighbor: %v; of another member: %v", ignoresProbe("n1"), ignoresProbe("n2"))
 	}
-	now = now.Add(liveness.LargeRecoveryPeriod)
-	if r.tick(now, 9); r.local(now).Starved() {
+	now = now.Add(liveness.RecoveryPeriod)
+	if r.tick(now, 9); r.local(now).Starved {
 		t.Error("failure detection is still suspended after the overload")
 	}
 }

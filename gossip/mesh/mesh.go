@@ -318,7 +318,7 @@ func (m *Mesh) Stats() Stats {
 		}
 	}
 	m.mu.Lock()
-	s.Links, s.Late = len(m.byName), m.local().Starved()
+	s.Links, s.Late = len(m.byName), m.local().Starved
 	s.API.Open, s.Server.Open, s.Relay.Open = m.api.open, m.server.open, m.relay.open+m.gateway.open
 	m.mu.Unlock()
 	return s

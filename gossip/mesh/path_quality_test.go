@@ -17,7 +17,7 @@ func TestNoStallsWhileSheddingLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &Mesh{roster: largeRoster(overlay.MaxComplete + 1)}
 		m.roster.setWant([]string{"n1"})
-		for range 2 * liveness.MaxOverloadPeriod / time.Second {
+		for range 2 * time.Minute / time.Second {
 			now := time.Now()
 			m.roster.monitor.TimerFired(now.Add(-liveness.LateThreshold), now)
 			m.roster.tick(now, 0)
@@ -69,5 +69,30 @@ func TestDialBackDetectsWrongAddress(t *testing.T) {
 				t.Errorf("%s advertises its own address, and %v did not reach it", n.self.name, lost)
 			}
 		}
+	})
+}
+
+// The link to the old process may close only after the new process is known.
+func TestOldLinkDoesNotStallNewProcess(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		nodes := c.form(3, nil)
+		waitFullMesh(waitTimeout, nodes...)
+		time.Sleep(waitTimeout)
+		nodes[0].until("a pong is almost due", waitTimeout, func() bool { return time.Since(nodes[0].links[nameOf(2)].LastPong()) > 2*time.Second })
+		c.net.Block(testnet.Route{From: nameOf(2), To: nameOf(0), Traffic: testnet.Requests | testnet.Replies})
+		time.Sleep(1500 * time.Millisecond)
+		nodes[2].kill()
+		inc := incNow(2)
+		c.startAt(2, inc, meshPort, nil, nodes[1].Addr())
+		nodes[0].knows(waitTimeout, nameOf(2), inc)
+		time.Sleep(2 * controlTick)
+		c.net.Heal()
+		nodes[0].until("the new link", waitTimeout, func() bool {
+			l := nodes[0].links[nameOf(2)]
+			return l != nil && l.Peer.Inc == inc
+		})
+		expect(t, "unreliable", nodes[0].Unreliable(), nil)
 	})
 }

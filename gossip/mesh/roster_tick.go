@@ -225,7 +225,6 @@ func (r *roster) tickLink(now time.Time, rec *record, acts []action) []action {
 	case !since.IsZero() && now.Sub(since) >= r.surplusDelay(now):
 		acts = append(acts, action{kind: actSurplus, name: rec.member.Name})
 	case !rec.suspectUntil.IsZero():
-	case rec.member.Status == StatusUnknown && r.alive > 0 && r.local(now).PostponesJoins():
 	case (!rec.left() || l.peer.inc > rec.bye) && r.needsJoin(rec) && !now.Before(rec.nextJoin) && r.pullLimiter.AllowN(now, 1):
 		limit := maxJoinBackoff
 		if rec.member.Status == StatusFailed && l.peer.inc == rec.member.Inc {

@@ -64,7 +64,7 @@ func (r *roster) wants(name string) bool {
 // not know yet, because without the link this node would forget the peer and never join
 // it. A node that lacks most of the links that it wants keeps all that it has.
 func (r *roster) needsLink(rec *record) bool {
-	return r.wants(rec.member.Name) || r.needsJoin(rec) || r.search.stranded
+	return r.wants(rec.member.Name) || r.needsJoin(rec) || r.search.keepsLinks
 }
 
 // setPeerWants records whether the named peer wants to keep its link to this node.

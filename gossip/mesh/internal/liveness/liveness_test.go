@@ -10,52 +10,21 @@ import (
 
 var epoch = time.Unix(1_700_000_000, 0)
 
-func TestOverloadInSmallCluster(t *testing.T) {
-	var l Monitor
-	at := func(d time.Duration) time.Time { return epoch.Add(d) }
-	check := func(d time.Duration, want bool) {
-		t.Helper()
-		if got := l.Local(at(d), 0).Starved(); got != want {
-			t.Errorf("overloaded after %v = %v", d, got)
-		}
-	}
-	check(0, false)
-	l.TimerFired(at(0), at(LateThreshold-1))
-	check(LateThreshold, false)
-	l.TimerFired(at(time.Second-LateThreshold), at(time.Second))
-	check(time.Second, true)
-	l.TimerFired(at(2*time.Second), at(2*time.Second)) // one punctual timer does not end the overload
-	check(2*time.Second, true)
-	check(time.Second+RecoveryPeriod, false)
-
-	// A permanently slow node resumes failure detection after MaxOverloadPeriod. The
-	// limit resets once its timers are punctual again.
-	for d := 10 * time.Second; d < 10*time.Second+2*MaxOverloadPeriod; d += time.Second {
-		l.TimerFired(at(d-LateThreshold), at(d))
-		check(d, d < 10*time.Second+MaxOverloadPeriod)
-	}
-	l.TimerFired(at(time.Hour), at(time.Hour+LateThreshold))
-	check(time.Hour+LateThreshold, true)
-}
-
-func TestHealthInLargeCluster(t *testing.T) {
-	m := Monitor{Members: overlay.MaxComplete + 1}
-	const lastLate = WarmupPeriod + 2*MaxOverloadPeriod
-	for d := time.Duration(0); d <= lastLate+LargeRecoveryPeriod; d += 5 * time.Second {
-		now, want := epoch.Add(d), Healthy
-		if d >= WarmupPeriod && d <= lastLate {
-			m.TimerFired(now.Add(-LateThreshold), now)
-		}
-		switch {
-		case d < WarmupPeriod:
-			want = WarmingUp
-		case d < WarmupPeriod+MaxOverloadPeriod:
-			want = Overloaded
-		case d < lastLate+LargeRecoveryPeriod:
-			want = Saturated
-		}
-		if got := m.Local(now, d); got != (Local{true, want}) {
-			t.Errorf("after %v: got %+v, want health %d", d, got, want)
+func TestStarvation(t *testing.T) {
+	var m Monitor
+	for _, step := range []struct {
+		at, delay time.Duration
+		want      bool
+	}{
+		{0, LateThreshold - 1, false},
+		{time.Second, LateThreshold, true},
+		{RecoveryPeriod, 0, true}, // one punctual timer does not end it
+		{RecoveryPeriod + time.Second, 0, false},
+	} {
+		now := epoch.Add(step.at)
+		m.TimerFired(now.Add(-step.delay), now)
+		if got := m.Local(now, 0).Starved; got != step.want {
+			t.Errorf("%+v: got %v", step, got)
 		}
 	}
 }

@@ -23,41 +23,26 @@ func SuspectsUnlinked(missing time.Duration, failedDials int) bool {
 
 // DistrustsDials reports whether a missing link may be this node's own fault, so that the
 // time does not count for [SuspectsUnlinked].
-func (l Local) DistrustsDials() bool { return l.Health == Overloaded }
+func (l Local) DistrustsDials() bool { return l.Starved }
 
 // DistrustsStalls reports whether a connection that hangs may be this node's own fault.
-func (l Local) DistrustsStalls() bool { return l.Starved() }
+func (l Local) DistrustsStalls() bool { return l.Starved }
 
 // IgnoresProbe reports whether a member's missing ack would prove nothing, because this node
 // handles acks late. The argument failedDials counts the consecutive failed dials of the
-// member if it is a neighbor without a link. A large cluster has no time limit for an
-// overload, so it relies on those dials to detect a crash.
-func (l Local) IgnoresProbe(failedDials int) bool {
-	lost := l.Large && failedDials >= LostAfterDials
-	return l.Starved() && !lost
-}
-
-// WithholdsNack reports whether this node stays silent when a member that it has pinged for
-// another does not answer, because the fault is probably its own. The member that asked then
-// counts the failed probe against its own health (Lifeguard).
-func (l Local) WithholdsNack() bool { return l.Starved() }
+// member if it is a neighbor without a link. Those dials let a cluster of permanently slow
+// machines detect a crash.
+func (l Local) IgnoresProbe(failedDials int) bool { return l.Starved && failedDials < LostAfterDials }
 
 // DelaysFailures reports whether this node waits up to MaxFailureDelay for a refutation
 // before it accepts that a member has failed. When many nodes start together, their seed is
 // too busy to refute suspicions in time.
-func (l Local) DelaysFailures() bool { return l.Health != Healthy }
+func (l Local) DelaysFailures() bool { return l.Starved || l.Large && l.WarmingUp }
 
 // ShedsLoad reports whether this node should avoid work that would feed an overload. In a
 // large cluster, every false suspicion makes all members gossip, and every false failure
 // makes some replace links, which leads to more suspicions.
-func (l Local) ShedsLoad() bool { return l.Large && l.Starved() }
-
-// PostponesJoins reports whether this node waits for gossip to report a new peer, instead of
-// exchanging member lists with it.
-func (l Local) PostponesJoins() bool { return l.Health == Overloaded }
-
-// PostponesSearch reports whether this node ignores the signs that it needs a gateway.
-func (l Local) PostponesSearch() bool { return l.Health == Overloaded }
+func (l Local) ShedsLoad() bool { return l.Large && l.Starved }
 
 // Vouches reports whether this node acks pings on behalf of a member whose link last carried
 // data silence ago, and is pinged every linkPing. A member that hundreds of nodes contact at
@@ -73,9 +58,9 @@ func (l Local) Vouches(silence, linkPing time.Duration) bool {
 //
 // In a small cluster, flooding does not wait for signs of a bad network, because the one
 // member that connects two sites reaches everybody, and sees none. In a large one, it would
-// add to the cost of every join, so it starts with an accusation, and pauses in an overload.
+// add to the cost of every join, so it starts with an accusation.
 func (l Local) Floods(sinceAccusation time.Duration) bool {
-	return !l.Large || !l.Starved() && sinceAccusation <= floodPeriod
+	return !l.Large || sinceAccusation <= floodPeriod
 }
 
 // PassesOn reports whether this node floods a new update that has arrived on a link, without

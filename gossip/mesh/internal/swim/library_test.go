@@ -186,9 +186,6 @@ func TestLibraryDetectsCrash(t *testing.T) {
 		if (Address{p.Node, addrPort(p.Target, p.Port).String()}) != (Address{"c", c.addr.String()}) || p.SourceNode != "a" || addrPort(p.SourceAddr, p.SourcePort) != a.addr {
 			t.Errorf("indirect ping: %+v", p)
 		}
-		if !slices.ContainsFunc(sentMessages[ack](t, b, nackType), func(nack ack) bool { return nack.SeqNo == p.SeqNo }) {
-			t.Error("the indirect ping got no nack")
-		}
 		if a.lastPing(TimedOut) != "c" || a.lastPing(AckedOverUDP) != "b" || a.sees("c").status != liveness.Failed {
 			t.Errorf("timed out: %q, acked: %q, member: %+v", a.lastPing(TimedOut), a.lastPing(AckedOverUDP), a.sees("c"))
 		}
@@ -199,7 +196,7 @@ func TestLibraryDetectsCrash(t *testing.T) {
 func TestLibraryProbeCanBeOverruled(t *testing.T) {
 	for name, overrule := range map[string]func(*fakeHost){
 		"ack":   func(h *fakeHost) { h.vouches = func(Address) bool { return true } },
-		"error": func(h *fakeHost) { h.local.Health = liveness.Overloaded },
+		"error": func(h *fakeHost) { h.local.Starved = true },
 	} {
 		withTrio(t, func(t *testing.T, network *testnet.Network, a, _, _ testNode) {
 			a.locked(func() { overrule(a.fakeHost) })

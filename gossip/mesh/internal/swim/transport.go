@@ -70,9 +70,6 @@ var errOverloaded = errors.New("this node is short of CPU time")
 // send sends one of memberlist's packets, and applies the liveness rules to it.
 func (a *Agent) send(b []byte, to Address) error {
 	kind := firstMessage(b)[0]
-	if kind == nackType && a.host.Local().WithholdsNack() {
-		return errOverloaded
-	}
 	if kind == indirectPingType && a.assistProbe(b) && !hasPiggyback(b) {
 		return nil
 	}

@@ -5,8 +5,6 @@ import (
 	"net"
 	"net/netip"
 	"testing"
-
-	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
 )
 
 // An indirect ping of a member that the host vouches for is acked on the member's behalf,
@@ -69,26 +67,20 @@ func TestOverloadedTransport(t *testing.T) {
 		packet []byte
 		late   bool
 		want   error
-		sent   bool
 	}{
-		{"ping, healthy", []byte{pingType, 1}, false, nil, true},
-		{"nack, healthy", []byte{nackType, 1}, false, nil, true},
-		{"ping", []byte{pingType, 1}, true, errOverloaded, true},
-		{"ping with CRC", []byte{crcType, 1, 2, 3, 4, pingType, 1}, true, errOverloaded, true},
-		{"ping with updates", []byte{compoundType, 2, 0, 2, 0, 1, pingType, 1, ackType}, true, errOverloaded, true},
-		{"nack", []byte{nackType, 1}, true, errOverloaded, false},
-		{"answer", []byte{ackType, 1}, true, nil, true},
-		{"ack with updates", []byte{compoundType, 2, 0, 2, 0, 1, ackType, 1, pingType}, true, nil, true},
-		{"damaged", []byte{compoundType, 200, 0}, true, nil, true},
+		{"ping, healthy", []byte{pingType, 1}, false, nil},
+		{"ping", []byte{pingType, 1}, true, errOverloaded},
+		{"ping with CRC", []byte{crcType, 1, 2, 3, 4, pingType, 1}, true, errOverloaded},
+		{"ping with updates", []byte{compoundType, 2, 0, 2, 0, 1, pingType, 1, ackType}, true, errOverloaded},
+		{"answer", []byte{ackType, 1}, true, nil},
+		{"ack with updates", []byte{compoundType, 2, 0, 2, 0, 1, ackType, 1, pingType}, true, nil},
+		{"damaged", []byte{compoundType, 200, 0}, true, nil},
 	} {
-		host.local, host.sent = liveness.Local{}, nil
-		if c.late {
-			host.local.Health = liveness.Overloaded
-		}
+		host.local.Starved, host.sent = c.late, nil
 		if err := a.send(c.packet, Address{}); err != c.want {
 			t.Errorf("%s: %v", c.name, err)
 		}
-		if sent := len(host.sent) == 1 && bytes.Equal(host.sent[0].packet, c.packet); sent != c.sent {
+		if len(host.sent) != 1 || !bytes.Equal(host.sent[0].packet, c.packet) {
 			t.Errorf("%s: sent %v", c.name, host.sent)
 		}
 	}

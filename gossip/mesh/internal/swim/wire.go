@@ -23,7 +23,6 @@ const (
 	pushPullType     = 6
 	compoundType     = 7  // a count, one 2-byte length per message, and the messages
 	userType         = 8  // carries serf's messages
-	nackType         = 11 // the target of an indirect ping did not answer the intermediary either
 	crcType          = 12 // a 4-byte CRC followed by another message
 	lastType         = 13
 	labelMarker      = 244
