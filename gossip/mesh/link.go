@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/pulse"
@@ -101,6 +102,7 @@ type Link struct {
 	lastReceived   atomic.Int64 // when the last byte arrived, in ns since the link was created
 	lastPong       atomic.Int64 // when the last pong arrived, in ns since the link was created
 	rtt            atomic.Int64 // smoothed round-trip time in ns
+	minRTT         atomic.Int64 // the shortest round trip in ns, which is the distance without queueing
 	created        time.Time    // when the link was created; ping timestamps are relative to this time
 
 	once  sync.Once
@@ -382,6 +384,9 @@ func (l *Link) handlePong(pong []byte) {
 		return // not a timestamp that we sent
 	}
 	l.lastPong.Store(now)
+	if least := l.minRTT.Load(); least == 0 || sample < least {
+		l.minRTT.Store(sample)
+	}
 	old := l.rtt.Load()
 	if old == 0 {
 		old = sample
@@ -460,6 +465,12 @@ func (l *Link) active() bool { return l.Err() == nil && time.Since(l.Heard()) <=
 // stalled reports whether the peer has stopped answering the link's pings, which
 // happens if data is stuck in either direction.
 func (l *Link) stalled() bool { return time.Since(l.LastPong()) > l.timing.linkQuiet() }
+
+// lags reports whether pongs take much longer than the distance explains, as when either end is
+// short of CPU time.
+func (l *Link) lags() bool {
+	return l.stalled() || l.RTT()-time.Duration(l.minRTT.Load()) >= liveness.LateThreshold
+}
 
 // AfterStall reports whether an earlier connection to the peer hung, and this link is too
 // new to show that the path works again.

@@ -131,8 +131,9 @@ func (h swimHost) Flood(update []byte, about string) {
 	update = bytes.Clone(update)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, l := range h.byName {
-		if l.Peer.Level >= protocol.Relays {
+	for name, l := range h.byName {
+		spared := name != about && h.local().Spares(l.lags())
+		if l.Peer.Level >= protocol.Relays && !spared {
 			l.enqueue(framePacket, update)
 		}
 	}

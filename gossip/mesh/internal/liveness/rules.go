@@ -63,6 +63,11 @@ func (l Local) Floods(sinceAccusation time.Duration) bool {
 	return !l.Large || sinceAccusation <= floodPeriod
 }
 
+// Spares reports whether this node leaves out a neighbor when it floods an update about another
+// member. A starved neighbor would otherwise receive each update on all its links, although its
+// own slowness causes most of them. To a node that is starved itself, all neighbors lag.
+func (l Local) Spares(neighborLags bool) bool { return l.Large && !l.Starved && neighborLags }
+
 // PassesOn reports whether this node floods a new update that has arrived on a link, without
 // waiting for memberlist to send it again. memberlist's queue can lose the update.
 func (l Local) PassesOn() bool { return !l.Large }

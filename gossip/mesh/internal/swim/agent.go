@@ -76,7 +76,7 @@ type Links interface {
 	IgnoresProbe(name string) bool
 	// SendToAnyPeer sends a packet over one active link, but not to the named member.
 	SendToAnyPeer(packet []byte, except string)
-	// Flood sends an update over all links. The argument about names the member that the
+	// Flood sends an update over the links. The argument about names the member that the
 	// update concerns, if any.
 	Flood(update []byte, about string)
 }
