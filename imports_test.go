@@ -125,7 +125,7 @@ type rule struct {
 }
 
 // cores are the deterministic state machines, which do no I/O.
-var cores = []string{"/consensus/machine", "/crdt", "/gossip", "/gossip/overlay", "/gossip/reconcile", "/consensus/placement", "/consensus/bridge", "/consensus/keeper", "/node/holdings", "/internal/model/program"}
+var cores = []string{"/consensus/machine", "/crdt", "/gossip", "/gossip/overlay", "/gossip/reconcile", "/gossip/mesh/internal/liveness", "/gossip/mesh/internal/paths", "/consensus/placement", "/consensus/bridge", "/consensus/keeper", "/node/holdings", "/internal/model/program"}
 
 // effects are the standard packages for I/O, concurrency and nondeterminism, which a
 // core must not import.
@@ -143,6 +143,7 @@ var rules = []rule{
 	{name: "a node and its clients need no library of an endpoint or of the container network", of: []string{"/node...", "/client..."}, not: []string{"google.golang.org/grpc...", "go.etcd.io/etcd...", "github.com/tidwall/redcon", "github.com/yuin/gopher-lua", "github.com/hashicorp/hcl...", "github.com/vishvananda/netlink..."}},
 	{name: "the product needs no etcd client", of: []string{"/cmd...", "/etcd"}, not: []string{"go.etcd.io/etcd/client..."}},
 	{name: "the product needs no test code", of: []string{"/cmd...", "/etcd", "/redis"}, not: []string{"/gossip/sim...", "/storage/storagetest...", "/client/clienttest...", "pgregory.net/rapid"}},
+	{name: "only the adapter imports serf and memberlist", of: []string{"/..."}, exempt: []string{"/gossip/mesh/internal/swim"}, not: []string{"github.com/hashicorp/serf...", "github.com/hashicorp/memberlist..."}, direct: true},
 	// The daemon's settings are a pflag.FlagSet, which its configuration file sets too.
 	{name: "only commands import pflag", of: []string{"/..."}, exempt: []string{"/cmd...", "/internal/cli/agent"}, not: []string{"github.com/spf13/pflag..."}, direct: true},
 	{name: "only commands depend on cobra", of: []string{"/..."}, exempt: []string{"/cmd..."}, not: []string{"github.com/spf13/cobra..."}},
