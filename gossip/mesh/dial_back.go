@@ -81,7 +81,8 @@ func (m *Mesh) requestDialBacks() (done bool) {
 	return false
 }
 
-// dialBack dials the advertised address of l's peer and sends the peer the result.
+// dialBack dials the advertised address of l's peer and sends the peer the result, if
+// it is conclusive.
 func (m *Mesh) dialBack(ctx context.Context, l *Link) {
 	if len(m.transport.gateways()) > 0 {
 		return // this node is partially connected, so a failure would say nothing about the peer
@@ -91,14 +92,12 @@ func (m *Mesh) dialBack(ctx context.Context, l *Link) {
 	}
 	defer l.dialingBack.Store(false)
 	m.dialing.Add(1)
-	ok := m.probe(ctx, l.Peer.Addr, l.Peer.Name) == nil
+	// A peer that has been slow since the link opened looks distant instead of lagging.
+	lags := func() bool { return l.lags() || l.RTT() > m.cfg.Timings.DialTimeout/3 }
+	result := m.testAddress(ctx, l.Peer.Addr, l.Peer.Name, m.probe, lags)
 	m.dialing.Add(-1)
-	if ctx.Err() != nil || !ok && m.ShedsLoad() && !l.addrMismatch { // the failure is probably this node's own
-		return
-	}
-	result := paths.Missed
-	if ok {
-		result = paths.Reached
+	if result == paths.Untested {
+		return // the peer asks again
 	}
 	m.mu.Lock()
 	if m.byName[l.Peer.Name] == l {
@@ -107,7 +106,7 @@ func (m *Mesh) dialBack(ctx context.Context, l *Link) {
 	m.mu.Unlock()
 	m.poke() // relay routes may have to change
 	answer := []byte{dialBackFailed}
-	if ok {
+	if result == paths.Reached {
 		answer[0] = dialBackOK
 	} else if l.addrMismatch {
 		answer[0] = dialBackFailedNAT

@@ -211,6 +211,8 @@ func (m *Mesh) runDial(ctx context.Context, a action) *Link {
 		m.mu.Unlock()
 		return l
 	default: // actProbe: test whether a failed plain serf node is back
+		ctx, cancel := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
+		defer cancel()
 		ok := m.probe(ctx, a.addr, a.name) == nil
 		if ok {
 			m.requestJoin(a.addr)
@@ -223,22 +225,6 @@ func (m *Mesh) runDial(ctx context.Context, a action) *Link {
 }
 
 var errDial = errors.New("mesh: dial")
-
-// probe checks that addr accepts connections. If the peer presents a certificate, the
-// certificate must be issued to the given node name.
-func (m *Mesh) probe(ctx context.Context, addr, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
-	defer cancel()
-	conn, err := m.transport.dial(ctx, addr, target{})
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	if peer, ok := peerOf(conn); ok && !peer.Bears(name) {
-		return fmt.Errorf("%w: the certificate belongs to node %s, not to the node that was dialed", errPeerAuth, peer.Name)
-	}
-	return nil
-}
 
 // handshake dials addr and sends this node's hello, the argument self, as a handshake
 // message of the given kind. It returns the connection and the peer's hello.
@@ -279,22 +265,12 @@ func (m *Mesh) handshakeWith(ctx context.Context, kind byte, addr string, self h
 		conn.Close()
 		return nil, hello{}, fmt.Errorf("%w: node %s is not a server, so it does not accept Raft connections", ErrRefused, peer.Name)
 	}
-	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	defer stop()
-	conn.SetDeadline(time.Now().Add(factor * helloTimeout))
-	if _, err = conn.Write(appendHelloKind(nil, kind, self)); err == nil {
-		var peer hello
-		if peer, err = readHello(conn); err == nil && checkCertificate(conn, kind, peer) != accepted {
-			err = fmt.Errorf("%w: the certificate does not match the claimed name of node %s", errPeerAuth, peer.name)
+	peer, err := exchangeHellos(ctx, conn, kind, self, factor*helloTimeout)
+	if err == nil {
+		if peer.name != name {
+			m.noteUnreachable(name, inc)
 		}
-		if err == nil {
-			if err = conn.SetDeadline(time.Time{}); err == nil {
-				if peer.name != name {
-					m.noteUnreachable(name, inc)
-				}
-				return conn, peer, nil
-			}
-		}
+		return conn, peer, nil
 	}
 	var refused *refusedError
 	if !isReverseConn(conn) && !(errors.As(err, &refused) && refused.name == name) {
@@ -305,6 +281,23 @@ func (m *Mesh) handshakeWith(ctx context.Context, kind byte, addr string, self h
 	}
 	conn.Close()
 	return nil, hello{}, fmt.Errorf("mesh: handshake with %s: %w", addr, err)
+}
+
+// exchangeHellos sends self on a new connection, and returns the peer's answer.
+func exchangeHellos(ctx context.Context, conn net.Conn, kind byte, self hello, timeout time.Duration) (hello, error) {
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	conn.SetDeadline(time.Now().Add(timeout))
+	if _, err := conn.Write(appendHelloKind(nil, kind, self)); err != nil {
+		return hello{}, err
+	}
+	peer, err := readHello(conn)
+	if err != nil {
+		return hello{}, err
+	}
+	if checkCertificate(conn, kind, peer) != accepted {
+		return hello{}, fmt.Errorf("%w: the certificate does not match the claimed name of node %s", errPeerAuth, peer.name)
+	}
+	return peer, conn.SetDeadline(time.Time{})
 }
 
 // dial opens a link to the named node at addr, or to any node there if name is empty.

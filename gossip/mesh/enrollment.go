@@ -100,7 +100,7 @@ func (m *Mesh) forwardEnrollment(ctx context.Context, conn net.Conn, identified 
 	identified()
 	ctx, cancel := context.WithTimeout(ctx, forwardedEnrollmentTimeout)
 	defer cancel()
-	dialing, stop := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
+	dialing, stop := context.WithTimeout(ctx, m.transport.detourTimeout())
 	other, err := m.DialEnrollment(dialing, server)
 	stop()
 	if err != nil {

@@ -132,17 +132,6 @@ func (t *transport) dialThroughAny(ctx context.Context, gateways []gatewayRoute,
 	return conn, err
 }
 
-// dialTimeoutTo returns the time limit for a dial. A detour takes about three times as many
-// round trips as a direct dial, and often crosses the internet.
-func (t *transport) dialTimeoutTo(to target) time.Duration {
-	if t.route(to.name).ForStream(to.reverse, to.hops > 0 && len(t.gateways()) > 0) != paths.Direct {
-		return t.detourTimeout()
-	}
-	return t.dialTimeout
-}
-
-func (t *transport) detourTimeout() time.Duration { return 3 * t.dialTimeout }
-
 // sendThroughGateway sends packet b to the named member through one of the given gateways. The
 // packet may pass hops gateways, including that one.
 func (t *transport) sendThroughGateway(b []byte, name string, gateways []gatewayRoute, hops byte) {
@@ -255,18 +244,18 @@ func (m *Mesh) connectMember(ctx context.Context, id uint64, hops byte) (net.Con
 		return nil, ErrUnknownMember
 	}
 	to := target{name: v.Name, hops: hops}
-	ctx, cancel := context.WithTimeout(ctx, m.transport.dialTimeoutTo(to))
+	ctx, cancel := context.WithTimeout(ctx, m.transport.detourTimeout())
 	defer cancel()
 	// Any member can advertise any address, so check what listens there.
 	if !verified {
-		gateways, direct := m.transport.gatewaysTo(v.Name, hops), ctx
+		gateways, timeout := m.transport.gatewaysTo(v.Name, hops), m.transport.dialTimeout+m.transport.trips(handshakeTrips)
 		onward := len(gateways) > 0
 		if onward {
-			var stop context.CancelFunc
-			direct, stop = context.WithTimeout(ctx, directDialTimeout)
-			defer stop()
+			timeout = m.transport.briefTimeout(handshakeTrips)
 		}
-		switch err := m.verifyMember(direct, v.Name, v.Addr); {
+		direct, stop := context.WithTimeout(ctx, timeout)
+		defer stop()
+		switch err := m.verifyMember(direct, v.Addr, v.Name); {
 		case err != nil && onward: // the next gateway checks the address
 			return m.transport.dialThroughAny(ctx, gateways, to)
 		case err != nil:
@@ -276,6 +265,8 @@ func (m *Mesh) connectMember(ctx context.Context, id uint64, hops byte) (net.Con
 		rec.path.Verify(v.Inc, v.Addr)
 		m.mu.Unlock()
 	}
+	ctx, stop := context.WithTimeout(ctx, m.transport.dialTimeoutTo(to))
+	defer stop()
 	conn, err := m.transport.connect(ctx, v.Addr, to)
 	if err == nil && v.Secured && v.Level >= protocol.Gateways { // the stream may be a renewal
 		if err := markForwarded(conn); err != nil {
@@ -284,21 +275,6 @@ func (m *Mesh) connectMember(ctx context.Context, id uint64, hops byte) (net.Con
 		}
 	}
 	return conn, err
-}
-
-// verifyMember checks that the named member answers a direct dial of addr.
-func (m *Mesh) verifyMember(ctx context.Context, name, addr string) error {
-	self := m.currentHello()
-	self.expects = name
-	conn, _, err := m.handshakeWith(ctx, kindRelay, addr, self, target{})
-	if err == nil {
-		conn.Close()
-	}
-	var refused *refusedError
-	if errors.As(err, &refused) && refused.name == name {
-		return nil // the member is there, although it does not accept the connection now
-	}
-	return err
 }
 
 // relayedLinks returns the links that were not opened by a direct dial. m.mu must be

@@ -298,13 +298,14 @@ func (r *roster) gatewayRelays() (names []string) {
 // searchGateways performs an actSearch, and reports the result to the roster.
 func (m *Mesh) searchGateways(ctx context.Context, a action) {
 	var found []gateway
-	direct := m.verifyMember(ctx, a.name, a.addr) == nil
-	if !direct {
+	result := m.testAddress(ctx, a.addr, a.name, m.verifyMember, func() bool { return false })
+	direct := result == paths.Reached
+	if result == paths.Missed {
 		found = m.askCandidates(ctx, a.name, a.candidates)
 	}
 	if len(found) > 0 { // the member may have come back between the two tests
-		again, cancel := context.WithTimeout(ctx, directDialTimeout)
-		if direct = m.verifyMember(again, a.name, a.addr) == nil; direct {
+		again, cancel := context.WithTimeout(ctx, m.transport.briefTimeout(handshakeTrips))
+		if direct = m.verifyMember(again, a.addr, a.name) == nil; direct {
 			found = nil
 		}
 		cancel()

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"slices"
@@ -396,4 +397,47 @@ func TestForwardedEnrollmentAtServer(t *testing.T) {
 		time.Sleep(6 * time.Second) // the server closes its ends, and the client does not
 		enroll("after the server has closed", throughA(), true)
 	})
+}
+
+// Secured streams pass one or two gateways even if every leg is intercontinental.
+func TestDistantGateways(t *testing.T) {
+	t.Parallel()
+	for _, rtt := range []time.Duration{260 * time.Millisecond, 500 * time.Millisecond} {
+		for _, chain := range [][]string{{"s", "gw", "a"}, {"s", "gw1", "gw2", "a"}} {
+			t.Run(fmt.Sprint(chain, rtt), func(t *testing.T) {
+				t.Parallel()
+				synctest.Test(t, func(t *testing.T) {
+					c := newSecuredCluster(t)
+					c.net.Block(testnet.Route{})
+					c.net.SetDelay(testnet.Route{}, rtt/2)
+					s := c.run(trust.Server, "s", incNow(0), func(cfg *Config) {
+						cfg.Roles, cfg.Joining = []string{serverRole}, func(context.Context, *tls.Conn) {}
+					})
+					nodes := []*node{s}
+					for i, name := range chain[1:] {
+						c.connect(chain[i], name)
+						nodes = append(nodes, c.run(trust.Member, name, incNow(i+1), nil, nodes[i].Addr()))
+						time.Sleep(waitTimeout)
+					}
+					waitFullMesh(2*time.Minute, nodes...)
+					time.Sleep(time.Minute)
+					for _, n := range nodes {
+						for _, o := range slices.DeleteFunc(slices.Clone(nodes), func(o *node) bool { return o == n }) {
+							if conn, err := n.DialAPI(t.Context(), o.self.name); err != nil {
+								t.Errorf("from %s: %v", n.self.name, err)
+							} else {
+								conn.Close()
+							}
+						}
+					}
+					c.connect("outsider", "a")
+					conn := c.dial(nodes[len(nodes)-1].Addr())
+					token := must(c.authority.JoinToken(trust.JoinToken{Kind: trust.Member}, time.Now()))
+					if err := errors.Join(RequestForwarding(conn, s.Addr()), tls.Client(conn, token.Dial(time.Now)).Handshake()); err != nil {
+						t.Errorf("forwarded enrollment: %v", err)
+					}
+				})
+			})
+		}
+	}
 }

@@ -27,9 +27,6 @@ const (
 	maxRelays            = 3           // relays per undialable member
 	relayUpdateInterval  = time.Second // minimum time between updates of the published relays
 	maxRelayDialFailures = 3           // consecutive failed dials after which another relay is preferred
-	// directDialTimeout limits a direct dial to an undialable member. Such a dial is
-	// worth trying because it works from inside the member's network.
-	directDialTimeout = dialBackoff * 3
 )
 
 // memberID returns the short ID that stands for a member name in serf tags and packets,

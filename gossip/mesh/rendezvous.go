@@ -198,7 +198,7 @@ func (m *Mesh) dialRendezvous(ctx context.Context, at string, token uint64) (net
 	if err != nil {
 		return nil, err
 	}
-	conn.SetDeadline(time.Now().Add(helloTimeout))
+	conn.SetDeadline(time.Now().Add(m.transport.detourTimeout())) // the partner may need a detour
 	if _, err := conn.Write(binary.BigEndian.AppendUint64(nil, token)); err != nil {
 		conn.Close()
 		return nil, err
@@ -303,7 +303,7 @@ func (m *Mesh) handleRendezvousConn(ctx context.Context, conn net.Conn) {
 	if paired {
 		return // the party that arrived first now owns conn
 	}
-	timeout := time.NewTimer(helloTimeout)
+	timeout := time.NewTimer(m.transport.detourTimeout())
 	defer timeout.Stop()
 	var second net.Conn
 	select {

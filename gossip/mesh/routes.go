@@ -61,6 +61,11 @@ func (m *Mesh) pathFacts(now time.Time, rec *record) paths.Facts {
 func (m *Mesh) updateRoutes(now time.Time) {
 	m.roster.updateInbound()
 	m.chooseRelays(now)
+	var distance time.Duration
+	for _, l := range m.byName {
+		distance = max(distance, time.Duration(l.minRTT.Load()))
+	}
+	m.transport.distance.Store(int64(distance))
 	var table *routeTable
 	ensureTable := func() {
 		if table == nil {
@@ -197,7 +202,7 @@ func (t *transport) connect(ctx context.Context, addr string, to target) (net.Co
 		return t.connectDirectly(ctx, addr, to.name)
 	}
 	if rt.TriesDirect() {
-		direct, cancel := context.WithTimeout(ctx, directDialTimeout)
+		direct, cancel := context.WithTimeout(ctx, t.briefTimeout(1))
 		defer cancel()
 		if conn, err := t.connectDirectly(direct, addr, to.name); err == nil {
 			return conn, nil
@@ -216,4 +221,32 @@ func (t *transport) connectDirectly(ctx context.Context, addr, name string) (net
 		t.router.noteBlocked(name)
 	}
 	return conn, err
+}
+
+const (
+	handshakeTrips = 3 // round trips for TCP, TLS and the hellos
+	// detourTrips are the round trips of the longest detour: a reverse dial in which the target
+	// reaches the rendezvous through two gateways, each of which verifies the next member.
+	detourTrips = 24
+)
+
+// trips returns how long n round trips take on this node's longest link. It assumes at most
+// the distance that a direct, secured dial can span.
+func (t *transport) trips(n time.Duration) time.Duration {
+	return n * min(time.Duration(t.distance.Load()), t.dialTimeout/2)
+}
+
+// briefTimeout limits a direct attempt of n round trips, after which a detour is tried.
+func (t *transport) briefTimeout(n time.Duration) time.Duration { return 3*dialBackoff + t.trips(n) }
+
+// detourTimeout limits a dial that takes a detour. Its fixed part allows for distant legs that
+// this node cannot measure.
+func (t *transport) detourTimeout() time.Duration { return 3*t.dialTimeout + t.trips(detourTrips) }
+
+// dialTimeoutTo returns the time limit for a dial.
+func (t *transport) dialTimeoutTo(to target) time.Duration {
+	if t.route(to.name).ForStream(to.reverse, to.hops > 0 && len(t.gateways()) > 0) == paths.Direct {
+		return t.dialTimeout
+	}
+	return t.detourTimeout()
 }

@@ -45,6 +45,7 @@ type transport struct {
 
 	router        router
 	routes        atomic.Pointer[routeTable] // nil if all members are reached directly
+	distance      atomic.Int64               // the longest round trip of a link without queueing, in ns
 	nextRelay     atomic.Uint32              // round-robin counter for choosing a relay or gateway
 	onReverseDial func(token, at uint64)
 
