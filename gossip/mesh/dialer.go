@@ -44,9 +44,7 @@ func (m *Mesh) control(ctx context.Context, cancel context.CancelCauseFunc, work
 				lastActivity = now
 			}
 			delay := tickDelay(now, lastActivity)
-			if idle = delay > controlTick; !idle && m.ShedsLoad() {
-				delay = pulse.Until(now, pulse.Beat)
-			}
+			idle = delay > controlTick
 			next.Reset(delay)
 			continue
 		case <-m.activity:

@@ -36,6 +36,7 @@ type lateDialer struct{ *testnet.Host }
 
 func (h lateDialer) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	conn, err := h.Host.DialTCP(ctx, addr)
+	time.Sleep(10 * time.Millisecond) // the rest of the process's time slice
 	h.AwaitCPU()
 	if err == nil && ctx.Err() != nil {
 		conn.Close()
