@@ -64,7 +64,7 @@ type cluster struct {
 // newCluster returns a cluster on an in-memory network. It must be called in a
 // synctest bubble, which fails the test if a goroutine outlives the nodes.
 func newCluster(t *testing.T) *cluster {
-	// A bubble starts at swimEpoch, where swimFloor has no effect yet.
+	// A bubble starts in 2000, the zero point of SWIM incarnation numbers.
 	time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
 	// memberlist does not wait for its goroutines; they exit with their probes.
 	t.Cleanup(func() { time.Sleep(waitTimeout) })

@@ -1,5 +1,6 @@
-// Package mesh provides cluster membership, failure detection, and connections between
-// nodes.
+// Package mesh is part of meshkv's engine; applications use packages node and client.
+//
+// It provides cluster membership, failure detection, and connections between nodes.
 //
 // Membership is SWIM (Das et al. 2002) with the Lifeguard extensions, as implemented by
 // serf and memberlist. Their traffic and this package's own share one port, and are
@@ -22,7 +23,8 @@
 // # Guarantees
 //
 //   - With the default [Timings], a crashed node is reported as failed within about 5 s
-//     in clusters of up to 10 nodes, and 7 s with 100 nodes.
+//     in clusters of up to 10 nodes, and 7 s with 100 nodes. Nodes that are short of CPU
+//     time take longer.
 //   - Failed members and seeds are redialed at least every 2 s, and reaped members less
 //     often. In large clusters each node dials less often, which bounds the total rate.
 //     The first successful dial merges the two member lists, so a partition of any
@@ -40,10 +42,12 @@
 //
 // # Structure and concurrency
 //
-// The roster makes the decisions: whom to dial, which of two links to keep, and what
-// status a member has. It uses no sockets and takes the time as an argument. Mesh
-// drives the roster under one mutex, so the methods of Mesh are safe for concurrent use.
+// Three internal packages own the state. Package swim runs serf, and alone knows the
+// libraries. Package liveness judges a member from the evidence, and has the rules that
+// depart from SWIM. Package paths has one record per peer, from which it chooses a route
+// and derives a [Path]. swim_host.go and routes.go connect them to this package.
 //
-// Beware of these memberlist bugs: TransmitLimitedQueue loses messages of equal length,
-// more than 255 messages in one packet corrupt pings, and MockNetwork deadlocks.
+// The roster holds the members, and decides whom to dial and which of two links to keep.
+// It uses no sockets and takes the time as an argument. Mesh drives the roster under one
+// mutex, so the methods of Mesh are safe for concurrent use.
 package mesh

@@ -107,7 +107,7 @@ func TestMassRestartInLargeCluster(t *testing.T) {
 			t.Logf("%s after %v", what, time.Since(start))
 		}
 		waitConverged("first", time.Minute)
-		time.Sleep(2 * time.Second) // swimFloor needs the restarts to fall in a later second
+		time.Sleep(2 * time.Second) // SWIM incarnation numbers count seconds, so the restarts must fall in a later one
 		nodes[dead].kill()
 		for i := range restarted {
 			nodes[i].kill()

@@ -6,6 +6,9 @@
 //
 // An [Agent] owns no socket and takes no decision about liveness. Its [Host] carries the
 // traffic, and package liveness has the rules.
+//
+// Beware of these memberlist bugs: TransmitLimitedQueue loses messages of equal length,
+// more than 255 messages in one packet corrupt pings, and MockNetwork deadlocks.
 package swim
 
 import (
