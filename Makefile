@@ -97,14 +97,16 @@ vulnerabilities: ## known vulnerabilities in dependencies; needs the internet
 	go run $(GOVULNCHECK) ./...
 
 # The linters for Python, JavaScript and the workflow come from ". .ci/tools".
-lint: ## gofmt, go vet, staticcheck, ruff, oxlint, actionlint, and the types of the web UI
+lint: ## gofmt, go vet, staticcheck, ruff, oxlint, actionlint, and the types of the web UI and the examples
 	! gofmt -l . | grep .
 	for module in $(LINTED); do \
 		go -C $$module vet $(INTEGRATION) ./... && go -C $$module run $(STATICCHECK) $(INTEGRATION) ./... || exit; \
 	done
 	if [ -d ui/node_modules ]; then npm --prefix ui run --silent types; else echo "SKIPPED: TypeScript is not installed"; fi
-	if command -v ruff >/dev/null; then ruff check --no-cache --select E4,E7,E9,F,B bench compat; else echo "SKIPPED: ruff is not installed"; fi
-	if command -v oxlint >/dev/null; then oxlint --deny-warnings bench compat; else echo "SKIPPED: oxlint is not installed"; fi
+	if command -v ruff >/dev/null; then ruff check --no-cache --select E4,E7,E9,F,B bench compat examples/python; else echo "SKIPPED: ruff is not installed"; fi
+	if command -v oxlint >/dev/null; then oxlint --deny-warnings bench compat examples/node; else echo "SKIPPED: oxlint is not installed"; fi
+	if command -v mypy >/dev/null; then mypy --strict --cache-dir /dev/null examples/python; else echo "SKIPPED: mypy is not installed"; fi
+	if [ -d examples/node/node_modules ]; then npm --prefix examples/node run --silent generate; else echo "SKIPPED: the OpenAPI generator is not installed"; fi
 	if command -v actionlint >/dev/null; then actionlint; else echo "SKIPPED: actionlint is not installed"; fi
 
 # One package at a time, because several packages write docs/limits.md.
