@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fairshare"
 	"github.com/meshkv/meshkv/internal/base/jsonlimit"
 	"github.com/meshkv/meshkv/node/api"
 )
@@ -241,10 +242,10 @@ func (r *request) body(limit int64) ([]byte, error) {
 	if size < 0 {
 		size = limit
 	}
-	r.reserved += size
-	if r.server.bodyBytes.Add(size) > maxBodiesInFlight {
+	if !r.bodyShare().Acquire(size) {
 		return nil, statusErrorf(http.StatusTooManyRequests, "the agent has reached its limit of request bytes in flight; send fewer large requests at a time")
 	}
+	r.reserved += size
 	body, err := io.ReadAll(http.MaxBytesReader(r.writer, r.http.Body, limit))
 	switch {
 	case errors.As(err, new(*http.MaxBytesError)):
@@ -253,6 +254,11 @@ func (r *request) body(limit int64) ([]byte, error) {
 		return nil, badRequestf("read the request body: %v", err)
 	}
 	return body, nil
+}
+
+// bodyShare returns the client's share of maxBodiesInFlight.
+func (r *request) bodyShare() fairshare.Share {
+	return r.server.bodyBytes.Share(r.http.RemoteAddr, maxBodiesInFlight)
 }
 
 // decodeBody parses the request's JSON body into v. An empty body leaves v unchanged.

@@ -7,10 +7,10 @@ import (
 	"net"
 	"net/http"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fairshare"
 	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 	"github.com/meshkv/meshkv/node/api"
 )
@@ -66,7 +66,7 @@ type Server struct {
 	metrics  *metrics
 	keeper   *sessionKeeper
 
-	bodyBytes atomic.Int64 // reserved for the bodies of the requests in flight
+	bodyBytes fairshare.Budget // reserved for the bodies of the requests in flight
 
 	lifetime context.Context // canceled by Stop, which ends blocking queries
 	cancel   context.CancelFunc
@@ -119,7 +119,7 @@ func (s *Server) serveHTTP(w http.ResponseWriter, hr *http.Request) {
 	start := time.Now()
 	route, arg := s.routes.find(hr.URL.Path)
 	r := &request{server: s, http: hr, ctx: hr.Context(), header: w.Header(), writer: w, arg: arg}
-	defer func() { s.bodyBytes.Add(-r.reserved) }()
+	defer func() { r.bodyShare().Add(-r.reserved) }()
 
 	result, err := r.serve(route)
 	status, body := r.encode(result, err)
