@@ -1,0 +1,70 @@
+package plan
+
+import (
+	"cmp"
+	"time"
+)
+
+// A Report is the state of one host. Only the sync process of that host writes it.
+type Report struct {
+	Format    int    `json:"format"`
+	Live      string `json:"live,omitempty"`      // the push whose files are live and reloaded
+	Verifying bool   `json:"verifying,omitempty"` // the push's service has not yet been healthy for long enough
+	Skipped   string `json:"skipped,omitempty"`   // the newest push that the host cannot run, unless it is older than Live
+	Failed    bool   `json:"failed,omitempty"`    // Skipped has failed; otherwise, its chunks have not arrived
+	Reason    string `json:"reason,omitempty"`    // why, with the output of the command that failed
+	Warning   string `json:"warning,omitempty"`   // a problem that is not the fault of a push
+}
+
+// Encode returns the stored form of r.
+func (r Report) Encode() []byte { return encode(r) }
+
+// DecodeReport parses a stored report.
+func DecodeReport(data []byte) (r Report, err error) {
+	err = decode(data, &r)
+	return r, err
+}
+
+// A Host is a sync process as the cluster sees it.
+type Host struct {
+	Name   string
+	Online bool // the process is running, and its node is not considered failed
+	Report
+}
+
+// Runs reports whether the host has applied and verified a push, and can still be heard.
+func (h Host) Runs(id string) bool {
+	return h.Online && h.Live == id && !h.Verifying && h.Skipped != id
+}
+
+// A Condition summarizes a host for people.
+type Condition string
+
+// The conditions of a host.
+const (
+	UpToDate    Condition = "ok"
+	Pending     Condition = "pending"   // the host has not applied the newest push that is released to it
+	Verifying   Condition = "verifying" // see Report.Verifying
+	Waiting     Condition = "waiting"   // the chunks of a push have not arrived
+	Failed      Condition = "failed"
+	Unreachable Condition = "unreachable"
+)
+
+// Describe returns the condition of a host, and the reason for it. ui/files.js applies the
+// same rules.
+func (h Host) Describe(pushes History, now time.Time) (Condition, string) {
+	due, _ := pushes.first(func(p Push) bool { return p.ReleasedTo(h.Name, now) })
+	switch {
+	case !h.Online:
+		return Unreachable, "sync is not running, or its node is down or cut off"
+	case h.Failed:
+		return Failed, "push " + h.Skipped + ": " + h.Reason
+	case h.Skipped != "":
+		return Waiting, "push " + h.Skipped + ": " + h.Reason
+	case h.Verifying:
+		return Verifying, "waiting for the service to stay healthy"
+	case due.ID != "" && due.ID != h.Live:
+		return Pending, cmp.Or(h.Warning, "push "+due.ID+" is not applied yet")
+	}
+	return UpToDate, h.Warning
+}

@@ -1,0 +1,206 @@
+package plan
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// The limits of one push. Every replica holds the chunks in memory.
+const (
+	MaxFiles      = 10_000
+	MaxFileBytes  = 16 << 20
+	MaxTotalBytes = 64 << 20
+	MaxPathBytes  = 512
+
+	// ChunkBytes is the size of every chunk but the last of a file. It is part of the format.
+	ChunkBytes = 60 << 10
+
+	maxNameBytes   = 255
+	maxIndexChunks = 256 // enough for MaxFiles paths of MaxPathBytes
+)
+
+// StateDir is the subdirectory in which sync keeps its own files.
+const StateDir = ".meshkv"
+
+// Reserved reports whether a push leaves out files and directories with this name. Case is
+// ignored, as some file systems do.
+func Reserved(name string) bool {
+	return strings.EqualFold(name, ".git") || strings.EqualFold(name, StateDir)
+}
+
+// A Hash is the SHA-256 of a chunk, in hex.
+type Hash string
+
+// Sum returns the hash of a chunk.
+func Sum(chunk []byte) Hash {
+	sum := sha256.Sum256(chunk)
+	return Hash(hex.EncodeToString(sum[:]))
+}
+
+// Valid reports whether h has the form of a hash.
+func (h Hash) Valid() bool { return isHex(string(h), 2*sha256.Size) }
+
+func isHex(s string, digits int) bool {
+	return len(s) == digits && strings.Trim(s, "0123456789abcdef") == ""
+}
+
+// Chunks holds the contents of chunks.
+type Chunks map[Hash][]byte
+
+// Add splits data into chunks, which share its memory, and returns their hashes in order.
+func (c Chunks) Add(data []byte) []Hash {
+	hashes := []Hash{}
+	for chunk := range slices.Chunk(data, ChunkBytes) {
+		h := Sum(chunk)
+		c[h], hashes = chunk, append(hashes, h)
+	}
+	return hashes
+}
+
+// Join concatenates chunks.
+func (c Chunks) Join(hashes []Hash) (data []byte) {
+	for _, h := range hashes {
+		data = append(data, c[h]...)
+	}
+	return data
+}
+
+// A File is one regular file of a push.
+type File struct {
+	Path       string `json:"path"` // relative, with slashes
+	Executable bool   `json:"executable,omitempty"`
+	Chunks     []Hash `json:"chunks"`
+}
+
+// Same reports whether two files have the same contents and mode.
+func (f File) Same(g File) bool {
+	return f.Executable == g.Executable && slices.Equal(f.Chunks, g.Chunks)
+}
+
+// An Index lists the files of a push, sorted by path. The zero Index has no files.
+type Index struct {
+	Files []File `json:"files"`
+}
+
+// Encode returns the stored form of x. Equal indexes have equal encodings.
+func (x Index) Encode() []byte { return encode(x) }
+
+// DecodeIndex parses and validates a stored index.
+func DecodeIndex(data []byte) (x Index, err error) {
+	if err := json.Unmarshal(data, &x); err != nil {
+		return Index{}, fmt.Errorf("invalid index: %w", err)
+	}
+	return x, x.Validate()
+}
+
+// Validate checks the limits, and that the files form a tree that stays inside its directory.
+func (x Index) Validate() error {
+	switch {
+	case len(x.Files) == 0:
+		return errors.New("there are no files, and a push must have at least one")
+	case len(x.Files) > MaxFiles:
+		return fmt.Errorf("there are more than %d files", MaxFiles)
+	}
+	fullBytes := 0 // in the chunks that are not the last of their file
+	for i, f := range x.Files {
+		if err := CheckPath(f.Path); err != nil {
+			return err
+		}
+		if i > 0 && x.Files[i-1].Path >= f.Path {
+			return fmt.Errorf("%q is repeated or out of order", f.Path)
+		}
+		if slices.ContainsFunc(f.Chunks, func(h Hash) bool { return !h.Valid() }) {
+			return fmt.Errorf("%q has an invalid chunk hash", f.Path)
+		}
+		fullBytes += max(len(f.Chunks)-1, 0) * ChunkBytes
+	}
+	if fullBytes > MaxTotalBytes {
+		return fmt.Errorf("the files have more than %d MiB", MaxTotalBytes>>20)
+	}
+	for _, dir := range x.Dirs() {
+		if _, ok := x.Find(dir); ok {
+			return fmt.Errorf("%q is both a file and a directory", dir)
+		}
+	}
+	return nil
+}
+
+// CheckSizes checks the limits that depend on the contents of the chunks.
+func (x Index) CheckSizes(chunks Chunks) error {
+	total := 0
+	for _, f := range x.Files {
+		size := 0
+		for _, h := range f.Chunks {
+			size += len(chunks[h])
+		}
+		if total += size; size > MaxFileBytes || total > MaxTotalBytes {
+			return fmt.Errorf("%q exceeds the limit of %d MiB for a file, or %d MiB for a push", f.Path, MaxFileBytes>>20, MaxTotalBytes>>20)
+		}
+	}
+	return nil
+}
+
+// CheckPath returns an error unless p is a safe path for a file of a push.
+func CheckPath(p string) error {
+	if len(p) > MaxPathBytes {
+		return fmt.Errorf("the path %.40q... is longer than %d bytes", p, MaxPathBytes)
+	}
+	if !utf8.ValidString(p) || strings.ContainsFunc(p, unicode.IsControl) || strings.Contains(p, `\`) {
+		return fmt.Errorf("the path %q has a control character, a backslash or invalid UTF-8", p)
+	}
+	for name := range strings.SplitSeq(p, "/") {
+		switch {
+		case name == "", name == ".", name == "..":
+			return fmt.Errorf("the path %q is not a plain relative path", p)
+		case Reserved(name):
+			return fmt.Errorf("the path %q has the reserved name %q", p, name)
+		case len(name) > maxNameBytes:
+			return fmt.Errorf("the path %q has a name of more than %d bytes", p, maxNameBytes)
+		}
+	}
+	return nil
+}
+
+// Find returns the file with the given path.
+func (x Index) Find(p string) (File, bool) {
+	i, ok := slices.BinarySearchFunc(x.Files, p, func(f File, p string) int { return strings.Compare(f.Path, p) })
+	if !ok {
+		return File{}, false
+	}
+	return x.Files[i], true
+}
+
+// Dirs returns the subdirectories that contain the files, each after its parent.
+func (x Index) Dirs() (dirs []string) {
+	for _, f := range x.Files {
+		for dir := path.Dir(f.Path); dir != "."; dir = path.Dir(dir) {
+			dirs = append(dirs, dir)
+		}
+	}
+	slices.Sort(dirs)
+	return slices.Compact(dirs)
+}
+
+// Hashes returns the chunks of all files. A chunk may occur more than once.
+func (x Index) Hashes() (hashes []Hash) {
+	for _, f := range x.Files {
+		hashes = append(hashes, f.Chunks...)
+	}
+	return hashes
+}
+
+func encode(v any) []byte {
+	data, err := json.Marshal(v)
+	if err != nil {
+		panic(err) // the stored types have only strings, numbers and booleans
+	}
+	return data
+}

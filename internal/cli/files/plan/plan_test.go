@@ -1,0 +1,211 @@
+package plan
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+var now = time.UnixMilli(1_000_000_000)
+
+func fields(v any) string {
+	var names []string
+	for f := range reflect.TypeOf(v).Fields() {
+		names = append(names, strings.TrimSuffix(f.Tag.Get("json"), ",omitempty")+":"+f.Type.Kind().String())
+	}
+	return strings.Join(names, " ")
+}
+
+// TestFormatIsFrozen fails if a stored type changes. Such a change needs a new Format.
+func TestFormatIsFrozen(t *testing.T) {
+	got := fmt.Sprintf("%d %d\n%s\n%s\n%s\n%s", Format, ChunkBytes, fields(Push{}), fields(Index{}), fields(File{}), fields(Report{}))
+	const want = `1 61440
+format:int id:string time_ms:int64 revision:int node:string base:string index:slice files:int bytes:int64 state:string hosts:slice lease_end_ms:int64 service:string healthy_ms:int64 reason:string
+files:slice
+path:string executable:bool chunks:slice
+format:int live:string verifying:bool skipped:string failed:bool reason:string warning:string`
+	if got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
+func TestDecodePushRejects(t *testing.T) {
+	const valid = `{"format":1,"id":"0123abcd","time_ms":5,"state":"complete","index":[]}`
+	if _, err := DecodePush([]byte(valid)); err != nil {
+		t.Fatal(err)
+	}
+	for from, to := range map[string]string{`"format":1`: `"format":2`, "0123abcd": "../../ab", ":5": ":-5", "complete": "abandoned", "[]": `["x"]`, "}": ""} {
+		if _, err := DecodePush([]byte(strings.Replace(valid, from, to, 1))); err == nil {
+			t.Errorf("accepted %s in place of %s", to, from)
+		}
+	}
+}
+
+func TestUnsafeIndexesAreRejected(t *testing.T) {
+	for _, paths := range [][]string{
+		{}, {""}, {"/a"}, {"../a"}, {"a/../../b"}, {"a//b"}, {"./a"}, {"a/"}, {`a\b`}, {"a\x00"}, {"a\nb"}, {".meshkv/current"}, {"a/.GIT/config"},
+		{strings.Repeat("a", 256)}, {strings.Repeat("a/", 256) + "a"}, {"a", "a"}, {"b", "a"}, {"a", "a.b", "a/b"},
+	} {
+		var x Index
+		for _, p := range paths {
+			x.Files = append(x.Files, File{Path: p})
+		}
+		if _, err := DecodeIndex(x.Encode()); err == nil {
+			t.Errorf("accepted %q", paths)
+		}
+	}
+}
+
+func FuzzDecode(f *testing.F) {
+	f.Add([]byte(`{"format":1,"id":"0123abcd","state":"staged","files":[{"path":"a/b","chunks":[]}]}`))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		_, _ = DecodePush(data)
+		_, _ = DecodeReport(data)
+		if x, err := DecodeIndex(data); err == nil {
+			for _, file := range x.Files {
+				if strings.Contains("/"+file.Path+"/", "/../") || file.Path[0] == '/' {
+					t.Errorf("accepted %q", file.Path)
+				}
+			}
+		}
+	})
+}
+
+func TestTarget(t *testing.T) {
+	old := Push{ID: "old", TimeMs: 1, State: Complete}
+	next := func(state State, lease time.Duration, base string, hosts ...string) Push {
+		return Push{ID: "new", TimeMs: 2, State: state, Hosts: hosts, Base: base, LeaseEndMs: now.Add(lease).UnixMilli()}
+	}
+	for _, c := range []struct {
+		name             string
+		pushes           []Push
+		live, skip, want string
+	}{
+		{"the newest wins", []Push{old, next(Complete, 0, "old")}, "old", "", "new"},
+		{"a tie is broken by the ID", []Push{old, {ID: "tie", TimeMs: 1, State: Complete}}, "old", "", "tie"},
+		{"in the stage", []Push{old, next(Staged, time.Second, "old", "h")}, "old", "", "new"},
+		{"not in the stage", []Push{old, next(Staged, time.Second, "old", "other")}, "old", "", "old"},
+		{"the lease has expired", []Push{old, next(Staged, 0, "old", "h")}, "new", "", "old"},
+		{"withdrawn", []Push{old, next(Withdrawn, 0, "old")}, "new", "", "old"},
+		{"a stale record does not revive it", []Push{old, next(Staged, time.Second, "old", "h"), {ID: "new", TimeMs: 2, Revision: 1, State: Withdrawn}}, "old", "", "old"},
+		{"a new host passes over a broken push", []Push{old, next(Complete, 0, "old")}, "", "new", "old"},
+		{"the base has not arrived", []Push{next(Withdrawn, 0, "old")}, "new", "", "new"},
+		{"the first push is withdrawn", []Push{next(Withdrawn, 0, "")}, "new", "", ""},
+		{"cut off during the first push", []Push{next(Staged, 0, "", "h")}, "new", "", "new"},
+	} {
+		h := Merge(c.pushes)
+		live, _ := h.Find(c.live)
+		if got := h.Target("h", live, func(id string) bool { return id != "" && id == c.skip }, now); got.ID != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got.ID, c.want)
+		}
+	}
+}
+
+func TestNewPushFollowsOneFromAFastClock(t *testing.T) {
+	ahead := now.Add(time.Hour).UnixMilli()
+	if got := (History{{TimeMs: ahead}}).NextTimeMs(now); got <= ahead {
+		t.Errorf("got %d, want more than %d", got, ahead)
+	}
+}
+
+func TestRollout(t *testing.T) {
+	for _, c := range []struct {
+		stages         string
+		hosts, offline int
+		want           string // sizes, or part of the error
+	}{
+		{"1,25%,100%", 20, 0, "[1 5 20]"},
+		{"1,25%,100%", 3, 0, "[1 3]"},
+		{"1,25%,100%", 20, 2, "[1 5 18]"},
+		{"5,2,100%", 3, 0, "[3]"},
+		{"1,100%", 20, 10, "need 11 of the 20 hosts, but these are unreachable: h0,"},
+		{"1,90%,100%", 20, 3, "need 18 of the 20"},
+		{"100%", 0, 0, "no host"},
+		{"1,25%", 3, 0, "last stage"},
+		{"0,100%", 3, 0, "neither"},
+		{"101%,100%", 3, 0, "neither"},
+	} {
+		var hosts []Host
+		for i := range c.hosts {
+			hosts = append(hosts, Host{Name: fmt.Sprint("h", i), Online: i >= c.offline})
+		}
+		var r Rollout
+		stages, err := ParseStages(c.stages)
+		if err == nil {
+			r, err = NewRollout(stages, hosts)
+		}
+		var sizes []int
+		for _, s := range r.Stages {
+			sizes = append(sizes, len(s))
+		}
+		got := fmt.Sprint(sizes)
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, c.want) {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
+
+func TestOnlyAnOnlineVerifiedHostPasses(t *testing.T) {
+	p := Assess("p", []string{"ok", "offline", "verifying", "failed", "unknown"}, []Host{
+		{"ok", true, Report{Live: "p"}}, {"offline", false, Report{Live: "p"}},
+		{"verifying", true, Report{Live: "p", Verifying: true}}, {"failed", true, Report{Live: "p", Skipped: "p", Failed: true}},
+	})
+	if len(p.Failed) != 1 || len(p.Pending) != 3 {
+		t.Errorf("got %+v", p)
+	}
+}
+
+func TestProbation(t *testing.T) {
+	// One observation every 10 s: h is healthy, u unhealthy and ? unknown. The period is 20 s.
+	for series, want := range map[string]string{"hh": "", "hhh": "passed", "hhhu": "failed", "hu": "failed", "uuu": "", "uuuu": "failed", "uuhhh": "passed", "hh?hh": ""} {
+		var p Probation
+		var passed, failed bool
+		for i, c := range series {
+			if c == '?' {
+				p.Interrupt()
+				continue
+			}
+			passed, failed = p.Observe(c == 'h', 20*time.Second, now.Add(time.Duration(i)*10*time.Second))
+		}
+		if passed != (want == "passed") || failed != (want == "failed") {
+			t.Errorf("%s: passed %v, failed %v; want %q", series, passed, failed, want)
+		}
+	}
+}
+
+func TestRetention(t *testing.T) {
+	push := func(id string, age time.Duration, state State) Push {
+		return Push{ID: id, TimeMs: now.Add(-age).UnixMilli(), State: state}
+	}
+	h := History{
+		push("failed", time.Second, Withdrawn), push("current", time.Minute, Complete), push("displaced", time.Hour, Complete),
+		push("abandoned", 2*time.Hour, Staged), push("old", 3*time.Hour, Complete), push("behind a partition", 4*time.Hour, Complete),
+	}
+	_, drop := Retention{Pushes: 1, Grace: 10 * time.Minute}.Split(h, []Host{{Report: Report{Live: "behind a partition"}}}, now)
+	if len(drop) != 2 || drop[0].ID != "abandoned" || drop[1].ID != "old" {
+		t.Errorf("dropped %+v", drop)
+	}
+}
+
+func TestDiff(t *testing.T) {
+	for _, c := range []struct {
+		from, to string
+		want     []string
+	}{
+		{"1\n2\n3\n4\n5\n6\n7\n8\n9\n", "1\nx\n3\n4\n5\n6\n7\n8\n", []string{"@@ line 1", " 1", "-2", "+x", " 3", " 4", "@@ line 7", " 7", " 8", "-9"}},
+		{"a\n", "a", []string{"@@ line 1", "-a", "+a", `\ no newline at the end of the file`}},
+		{"a", "\x00\x01", []string{"binary: 1 bytes before, 2 bytes after"}},
+	} {
+		chunks := make(Chunks)
+		change := Change{Old: &File{Chunks: chunks.Add([]byte(c.from))}, New: &File{Chunks: chunks.Add([]byte(c.to))}}
+		if got := change.Diff(chunks); !slices.Equal(got, c.want) {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}

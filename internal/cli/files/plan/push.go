@@ -1,0 +1,170 @@
+package plan
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Format is the number of the stored format. It covers [Push], [Index], [Report] and the
+// layout of the keys.
+const Format = 1
+
+// IDDigits is the number of hex digits in the ID of a push.
+const IDDigits = 8
+
+// A State says to which hosts a push is released.
+type State string
+
+// The states of a push. A plain push starts as Complete. Only Staged changes.
+const (
+	Staged    State = "staged"    // released to Push.Hosts, until Push.LeaseEndMs
+	Complete  State = "complete"  // released to every host, present and future
+	Withdrawn State = "withdrawn" // released to no host, because a stage failed
+	Abandoned State = "abandoned" // Staged with an expired lease; never stored
+)
+
+// A Push is the record of one push. Only the process that created it writes it.
+type Push struct {
+	Format   int    `json:"format"`
+	ID       string `json:"id"`
+	TimeMs   int64  `json:"time_ms"`        // Unix time, raised above that of every push that the pusher saw
+	Revision int    `json:"revision"`       // increases with every write of the record
+	Node     string `json:"node"`           // the node that the pusher used
+	Base     string `json:"base,omitempty"` // the newest complete push that the pusher saw
+	Index    []Hash `json:"index"`          // the chunks of the encoded Index
+	Files    int    `json:"files"`
+	Bytes    int64  `json:"bytes"`
+
+	State      State    `json:"state"`
+	Hosts      []string `json:"hosts,omitempty"`
+	LeaseEndMs int64    `json:"lease_end_ms,omitempty"`
+	Service    string   `json:"service,omitempty"`    // must stay healthy on Hosts while the push is staged
+	HealthyMs  int64    `json:"healthy_ms,omitempty"` // for how long, before a host passes
+	Reason     string   `json:"reason,omitempty"`     // why the push was withdrawn
+}
+
+// Encode returns the stored form of p.
+func (p Push) Encode() []byte { return encode(p) }
+
+// DecodePush parses and validates a stored record.
+func DecodePush(data []byte) (p Push, err error) {
+	if err := decode(data, &p); err != nil {
+		return Push{}, err
+	}
+	switch {
+	case !isHex(p.ID, IDDigits):
+		err = fmt.Errorf("invalid ID %.20q", p.ID)
+	case p.TimeMs < 0 || p.TimeMs >= 1<<53:
+		err = fmt.Errorf("invalid time %d", p.TimeMs)
+	case !slices.Contains([]State{Staged, Complete, Withdrawn}, p.State):
+		err = fmt.Errorf("invalid state %.20q", p.State)
+	case len(p.Index) > maxIndexChunks || slices.ContainsFunc(p.Index, func(h Hash) bool { return !h.Valid() }):
+		err = errors.New("invalid list of index chunks")
+	}
+	return p, err
+}
+
+// decode parses a record, after it has checked the record's format number.
+func decode(data []byte, record any) error {
+	var head struct {
+		Format int `json:"format"`
+	}
+	if err := json.Unmarshal(data, &head); err != nil {
+		return err
+	}
+	if head.Format != Format {
+		return fmt.Errorf("the record has format %d, but this version of meshkv reads format %d; upgrade meshkv", head.Format, Format)
+	}
+	return json.Unmarshal(data, record)
+}
+
+// Compare orders pushes from the oldest to the newest. The order is total, so all hosts
+// choose the same winner among concurrent pushes.
+func (p Push) Compare(q Push) int {
+	return cmp.Or(cmp.Compare(p.TimeMs, q.TimeMs), cmp.Compare(p.ID, q.ID))
+}
+
+// StateAt returns the state of p, taking its lease into account.
+func (p Push) StateAt(now time.Time) State {
+	if p.State == Staged && now.UnixMilli() >= p.LeaseEndMs {
+		return Abandoned
+	}
+	return p.State
+}
+
+// ReleasedTo reports whether a host may run p.
+func (p Push) ReleasedTo(host string, now time.Time) bool {
+	state := p.StateAt(now)
+	return state == Complete || state == Staged && slices.Contains(p.Hosts, host)
+}
+
+// A History is a list of pushes, newest first.
+type History []Push
+
+// Merge returns the pushes of all lists as a History. Of two records of the same push, it
+// keeps the later revision.
+func Merge(lists ...[]Push) History {
+	all := slices.Concat(lists...)
+	slices.SortFunc(all, func(p, q Push) int { return cmp.Or(q.Compare(p), cmp.Compare(q.Revision, p.Revision)) })
+	return slices.CompactFunc(all, func(p, q Push) bool { return p.ID == q.ID })
+}
+
+// Find returns the push with the given ID.
+func (h History) Find(id string) (Push, bool) {
+	return h.first(func(p Push) bool { return p.ID == id })
+}
+
+// Current returns the newest complete push.
+func (h History) Current() (Push, bool) {
+	return h.first(func(p Push) bool { return p.State == Complete })
+}
+
+// Previous returns the newest complete push whose files differ from those of Current.
+func (h History) Previous() (Push, bool) {
+	current, _ := h.Current()
+	return h.first(func(p Push) bool { return p.State == Complete && !slices.Equal(p.Index, current.Index) })
+}
+
+// Successor returns a push that is newer than p, and complete or still staged.
+func (h History) Successor(p Push, now time.Time) (Push, bool) {
+	return h.first(func(q Push) bool {
+		state := q.StateAt(now)
+		return q.Compare(p) > 0 && (state == Complete || state == Staged)
+	})
+}
+
+// NextTimeMs returns the time of a new push, which follows all of h whatever the clock says.
+func (h History) NextTimeMs(now time.Time) int64 {
+	if len(h) == 0 {
+		return now.UnixMilli()
+	}
+	return max(now.UnixMilli(), h[0].TimeMs+1)
+}
+
+// Target returns the push that a host should run, or the zero Push for no files.
+//
+// live is the push that the host runs, or the zero Push. h must include live, so that a
+// node that has not received the newest records cannot move the host backward. skip lists
+// the pushes that the host cannot run.
+func (h History) Target(host string, live Push, skip func(id string) bool, now time.Time) Push {
+	if p, ok := h.first(func(p Push) bool { return p.ReleasedTo(host, now) && !skip(p.ID) }); ok {
+		return p
+	}
+	// There is nothing to return to. The files are removed only if they are the directory's
+	// first push and have failed. An expired lease may just mean that the node is cut off.
+	if failed := live.State == Withdrawn || skip(live.ID); failed && live.Base == "" {
+		return Push{}
+	}
+	return live
+}
+
+func (h History) first(match func(Push) bool) (Push, bool) {
+	if i := slices.IndexFunc(h, match); i >= 0 {
+		return h[i], true
+	}
+	return Push{}, false
+}
