@@ -52,5 +52,5 @@ if [ -d /run/systemd/system ]; then
 	elif ! timeout 60 systemctl try-restart meshkv.service; then
 		echo "meshkv: the agent has not started again; 'systemctl status meshkv' shows why" >&2
 	fi
-	systemctl try-restart --no-block meshkv-net.service
+	systemctl try-restart --no-block meshkv-net.service 'meshkv-files@*.service'
 fi
