@@ -4,6 +4,7 @@ import { messageOf, request } from './api.js'
 import { pollCatalog } from './catalog.js'
 import { cluster, onChange, pollCluster, pollForever } from './cluster.js'
 import { Message, State, Text } from './common.js'
+import { Files } from './files.js'
 import { Help } from './help.js'
 import { html } from './html.js'
 import { InstancePage } from './instance.js'
@@ -23,7 +24,8 @@ import { nextTheme, theme } from './theme.js'
 /** The views and the prefixes of their URL fragments, in the order of their shortcut digits. */
 const views = [
   { name: 'Cluster', hash: '#/' }, { name: 'Keys', hash: '#/keys' }, { name: 'Locks', hash: '#/locks' },
-  { name: 'Nodes', hash: '#/nodes' }, { name: 'Services', hash: '#/services' }, { name: 'Help', hash: '#/help' },
+  { name: 'Nodes', hash: '#/nodes' }, { name: 'Services', hash: '#/services' }, { name: 'Files', hash: '#/files' },
+  { name: 'Help', hash: '#/help' },
 ]
 
 const currentView = () => views.findLast((v) => location.hash.startsWith(v.hash)) ?? views[0]
@@ -86,6 +88,8 @@ function View() {
     case 'keys':
       if (!name && !first) return html`<${Keyspaces} />`
       return html`<${Keys} keyspace=${name || first} id=${segments.slice(1).join('/')} />`
+    case 'files':
+      return html`<${Files} />`
     case 'locks':
       return html`<${Locks} />`
     case 'services':

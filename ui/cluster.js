@@ -55,7 +55,7 @@ export const onChange = (f) => void listeners.add(f)
 export const notify = () => listeners.forEach((f) => f())
 
 /** Returns the key prefixes on which the caller has a permission. The empty prefix is the whole keyspace. @param {Permission} permission @param {string} keyspace */
-function grantedPrefixes(permission, keyspace) {
+export function grantedPrefixes(permission, keyspace) {
   return (cluster.signIn?.[permission] ?? []).flatMap((grant) => {
     const slash = grant.indexOf('/')
     const pattern = slash < 0 ? grant : grant.slice(0, slash)

@@ -13,7 +13,7 @@ const terms = [
   ['Fencing token', 'A number that increases with each grant of a lock, so that other systems can reject a former holder.'],
 ]
 
-const shortcuts = [['1 to 6', 'Switch views'], ['/', 'Focus the filter'], ['↑ ↓', 'Move through the keys'], ['Escape', 'Close the open key']]
+const shortcuts = [['1 to 7', 'Switch views'], ['/', 'Focus the filter'], ['↑ ↓', 'Move through the keys'], ['Escape', 'Close the open key']]
 
 /** @param {{items: string[][]}} props */
 const Definitions = ({ items }) => html`<dl class="definitions">${items.map(([term, text]) => html`<div key=${term}><dt>${term}</dt><dd>${text}</dd></div>`)}</dl>`

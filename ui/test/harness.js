@@ -21,6 +21,8 @@ export class Node {
     this.mesh = this.api = ''
     /** @type {import('node:child_process').ChildProcess | null} */
     this.process = null
+    /** @type {import('node:child_process').ChildProcess[]} */
+    this.clients = []
   }
 
   async start() {
@@ -39,6 +41,13 @@ export class Node {
     return execFileSync(binary, [...args, '--addr', `http://${this.api}`, '--timeout', '30s'], { encoding: 'utf8' })
   }
 
+  /** Starts a command that runs until the node stops. @param {string[]} args */
+  spawn(...args) {
+    const p = spawn(binary, [...args, '--addr', `http://${this.api}`], { stdio: 'ignore' })
+    this.clients.push(p)
+    return p
+  }
+
   /** Runs a command over the node's Unix socket, which grants all permissions. @param {string[]} args */
   runAsAdmin(...args) {
     return execFileSync(binary, [...args, '--addr', `unix://${this.dir}/meshkv.sock`, '--timeout', '30s'], { encoding: 'utf8' })
@@ -52,7 +61,7 @@ export class Node {
   }
 
   stop() {
-    this.process?.kill('SIGKILL')
+    for (const p of [...this.clients, this.process]) p?.kill('SIGKILL')
     rmSync(this.dir, { recursive: true, force: true, maxRetries: 5 })
   }
 }

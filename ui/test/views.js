@@ -2,6 +2,7 @@
 // It covers a healthy cluster, a warning, the minority side of a partition, and 1,000 nodes with 10,000 service instances.
 // SCREENSHOTS=DIR saves a picture of each view.
 import assert from 'node:assert/strict'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { checkAccessibility, checkNothingCutOff, failures, launchBrowser, logStep, Node, openPage, waitUntil } from './harness.js'
 
 /** @typedef {import('playwright-core').Page} Page */
@@ -88,6 +89,19 @@ async function checkViews(scenario, views, mock) {
 /** Waits for a table row whose text matches. @param {Page} page @param {RegExp} name */
 const row = (page, name) => page.getByRole('row', { name }).first().waitFor()
 
+/** Makes two pushes to three hosts. The second works at web-1, fails at web-2, and misses web-3. @param {Node} node */
+async function publishFiles(node) {
+  const checks = { 'web-1': 'true', 'web-2': '! grep -q 2 site.conf || { echo "<b>unknown directive"; false; }', 'web-3': 'true' }
+  const syncs = Object.entries(checks).map(([host, check]) => node.spawn('files', 'sync', 'sites/nginx', `${node.dir}/${host}`, '--host', host, '--check', check))
+  mkdirSync(`${node.dir}/site`)
+  writeFileSync(`${node.dir}/site/site.conf`, '1')
+  node.run('files', 'push', `${node.dir}/site`, 'sites/nginx')
+  await waitUntil(async () => node.run('files', 'status', 'sites/nginx').match(/\w{8} +ok/g)?.length === 3, 'three hosts')
+  syncs[2].kill('SIGKILL')
+  writeFileSync(`${node.dir}/site/site.conf`, '2')
+  node.run('files', 'push', `${node.dir}/site`, 'sites/nginx', '--wait', '0')
+}
+
 try {
   for (const [i, name] of names.entries()) {
     const join = i ? ['--join', nodes[0].mesh] : []
@@ -108,6 +122,7 @@ try {
   await node.send('POST', 'lock/jobs/nightly-backup', JSON.stringify({ session: session.id, value: 'worker-1' }))
   const holder = await waitUntil(async () => (await node.send('GET', 'lock/jobs/nightly-backup')).holders.find((/** @type {Holder} */ h) => h.host && h.since), "the holder's host")
   await waitUntil(async () => (await node.send('GET', 'status')).failure_tolerance === 1, 'three healthy voters')
+  await publishFiles(node)
   const { version } = await node.send('GET', 'status')
 
   await checkViews('healthy', {
@@ -147,6 +162,12 @@ try {
     },
     'nodes/host-1': (page) => page.locator('#overlay').getByText('10.42.0.0/24').waitFor(),
     'services/web': (page) => row(page, /^web-3 critical host-3 127\.0\.0\.1:8080 .*the database is unreachable/),
+    'files': async (page) => {
+      await page.getByText(/^1 of 3 hosts on the current push/).waitFor()
+      await row(page, /^web-2 \w{8} failed push \w{8}: the check failed: exit code 1: <b>unknown directive/)
+      await row(page, /^web-3 \w{8} unreachable/)
+      await row(page, /^web-1 \w{8} ok/)
+    },
     'help': (page) => page.getByText('Fencing token').waitFor(),
   }, mockConflict)
 
