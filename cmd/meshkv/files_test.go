@@ -53,7 +53,7 @@ func TestFiles(t *testing.T) {
 		if info, err := os.Stat(filepath.Join(target, "run")); err != nil || info.Mode()&0o100 == 0 {
 			t.Errorf("the file is not executable again: %v, %v", info, err)
 		}
-		expect(codeOK, "PUSH TIME NODE FILES SIZE STATE REASON … complete - … complete - … complete -", "files history config/site")
+		expect(codeOK, "PUSH TIME NODE FILES SIZE STATE REASON … complete … complete … complete", "files history config/site")
 		expect(codeOK, `{"host":"host-1","push":"…","state":"ok"}`, "files status config/site -o json")
 		if r := sync.interrupt(); r.code != codeOK {
 			t.Errorf("sync: got %+v", r)
