@@ -104,7 +104,9 @@ func (m *model) step() {
 		if n.node.Step(m.now, c.NodeLinked || sole) {
 			for k, r := range n.replicas {
 				r.Reset(n.node.State())
-				n.links[k].Current, n.links[k].Verified = false, false
+				if n.node.State() == CutOff {
+					n.links[k].Current, n.links[k].Verified = false, false
+				}
 			}
 		}
 		o := Observation{Sole: sole, Census: func() Census { return c }}

@@ -74,7 +74,7 @@ func (r *Replica) StrandedFor(now time.Time) time.Duration {
 // Reset sets the state after the node has lost or regained contact with its cluster.
 func (r *Replica) Reset(state State) {
 	r.status.State, r.exhaustedAt, r.recountAt = state, time.Time{}, time.Time{}
-	if r.kind == System {
+	if r.kind == System && state == CutOff { // a new link may verify the replica before the node notices the link
 		r.status.Verified, r.stall = false, stall{}
 	}
 }

@@ -40,3 +40,16 @@ func TestVerifiedWithUnlinkedMembers(t *testing.T) {
 		}
 	}
 }
+
+// Withdrawing the verification would discard the match with the peer, and an idle peer has no
+// reason to send another summary.
+func TestRegainingContactKeepsVerification(t *testing.T) {
+	r := Existing(System, CutOff)
+	r.Step(time.Now(), Observation{Links: Links{Count: 1, Matched: true, CaughtUp: true, Current: true, Verified: true}})
+	if r.Reset(NotSynced); !r.Status().Verified {
+		t.Error("the replica is unverified after its node has regained contact")
+	}
+	if r.Reset(CutOff); r.Status().Verified {
+		t.Error("the replica is verified after its node was cut off")
+	}
+}
