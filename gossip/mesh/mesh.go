@@ -233,14 +233,10 @@ func (m *Mesh) deliver(ctx context.Context) {
 	)
 	for {
 		m.mu.Lock()
+		isNew := false
 		if !haveEvent {
-			if event, haveEvent = m.roster.takeEvent(); haveEvent {
-				m.cfg.Logger.Info("member", "peer", event.Member.Name, "status", event.Member.Status.String(),
-					"addr", event.Member.Addr, "peer_inc", fmt.Sprintf("%016x", event.Member.Inc), "reason", string(event.Member.reason))
-				if event.Member.Status == StatusAlive {
-					wait.Notify(m.memberAlive)
-				}
-			}
+			event, isNew = m.roster.takeEvent()
+			haveEvent = isNew
 		}
 		for link == nil && len(m.newLinks) > 0 {
 			link, m.newLinks = m.newLinks[0], m.newLinks[1:]
@@ -249,6 +245,13 @@ func (m *Mesh) deliver(ctx context.Context) {
 			}
 		}
 		m.mu.Unlock()
+		if o := &event.Member; isNew { // outside m.mu, which the handling of packets needs
+			m.cfg.Logger.Info("member", "peer", o.Name, "status", o.Status.String(),
+				"addr", o.Addr, "peer_inc", fmt.Sprintf("%016x", o.Inc), "reason", string(o.reason))
+			if o.Status == StatusAlive {
+				wait.Notify(m.memberAlive)
+			}
+		}
 		eventOut, linkOut = nil, nil
 		if haveEvent {
 			eventOut = m.out

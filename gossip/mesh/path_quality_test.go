@@ -1,6 +1,8 @@
 package mesh
 
 import (
+	"context"
+	"log/slog"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -94,5 +96,66 @@ func TestOldLinkDoesNotStallNewProcess(t *testing.T) {
 			return l != nil && l.Peer.Inc == inc
 		})
 		expect(t, "unreliable", nodes[0].Unreliable(), nil)
+	})
+}
+
+func TestPath(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		a, b, d := c.startTrio(nil)
+		time.Sleep(waitTimeout)
+		if p := a.Path("b"); p.RTT != 2*latency || time.Since(p.Heard) > 3*time.Second || a.ImpairedPaths() != nil {
+			t.Errorf("healthy: %+v; impaired: %v", p, a.ImpairedPaths())
+		}
+
+		// Another node takes over d's address before d has been declared failed.
+		d.kill()
+		c.start("e", 14, func(cfg *Config) { cfg.Network, cfg.Bind = c.net.Host("d"), d.Addr() }, b.Addr())
+		time.Sleep(waitTimeout)
+		if heard := a.Heard(); heard["d"] < waitTimeout || heard["e"] == 0 || heard["e"] > 5*time.Second {
+			t.Errorf("after the takeover: heard %v", heard)
+		}
+
+		c.net.Block(testnet.Route{From: "a", To: "b", Traffic: testnet.Requests | testnet.Replies})
+		a.until("an unreliable path", waitTimeout, func() bool { return a.ImpairedPaths()["b"].Unreliable })
+		if p := a.Path("unknown"); p != (Path{}) {
+			t.Errorf("unknown member: %+v", p)
+		}
+	})
+}
+
+// A blockedLog blocks each member event until the channel is closed, and records its reason.
+type blockedLog struct {
+	slog.Handler
+	open    chan struct{}
+	reasons chan string
+}
+
+func (blockedLog) Enabled(context.Context, slog.Level) bool { return true }
+
+func (l blockedLog) Handle(_ context.Context, r slog.Record) error {
+	for a := range r.Attrs {
+		if r.Message == "member" && a.Key == "reason" {
+			<-l.open
+			l.reasons <- a.Value.String()
+		}
+	}
+	return nil
+}
+
+// A member event is logged with its reason, and a slow log does not stop the node from answering pings.
+func TestMemberEventIsLogged(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		log := blockedLog{slog.DiscardHandler, make(chan struct{}), make(chan string, 64)}
+		a := c.start("a", 11, func(cfg *Config) { cfg.Logger = slog.New(log) })
+		b := c.start("b", 12, nil, a.Addr())
+		time.Sleep(waitTimeout)
+		close(log.open)
+		if got := <-log.reasons; got != string(liveness.BySWIM) || b.Stats().Suspicions > 0 {
+			t.Errorf("reason %q, after %d suspicions", got, b.Stats().Suspicions)
+		}
 	})
 }

@@ -204,20 +204,20 @@ func compareName(rec *record, name string) int { return cmp.Compare(rec.member.N
 func (r *roster) delete(rec *record) {
 	delete(r.records, rec.member.Name)
 	delete(r.ids, rec.id)
-	r.indexAddr(rec, "")
+	r.indexAddr(rec, Member{})
 	r.active.stale = true
 	if at, ok := r.find(rec.member.Name); ok {
 		r.order = slices.Delete(r.order, at, at+1)
 	}
 }
 
-// indexAddr moves rec in r.addrs from the member's current address to addr, which may be empty.
-func (r *roster) indexAddr(rec *record, addr string) {
+// indexAddr moves rec in r.addrs from the member's current address to that of its new state m.
+func (r *roster) indexAddr(rec *record, m Member) {
 	if old, _ := netip.ParseAddrPort(rec.member.Addr); r.addrs[old] == rec {
 		delete(r.addrs, old)
 	}
 	// A failed member must not take the address from the node that has replaced it.
-	if at, err := netip.ParseAddrPort(addr); err == nil && (r.addrs[at] == nil || r.addrs[at].member.Status != StatusAlive) {
+	if at, err := netip.ParseAddrPort(m.Addr); err == nil && (r.addrs[at] == nil || m.Status == StatusAlive) {
 		r.addrs[at] = rec
 	}
 }
@@ -253,7 +253,7 @@ func (r *roster) updateMember(now time.Time, m Member) {
 	if isFutureDated(r.referenceTime(now), m.Inc) {
 		rec.futureInc, m.Inc = m.Inc, 0
 	}
-	r.indexAddr(rec, m.Addr)
+	r.indexAddr(rec, m)
 	rec.member, rec.suspectUntil = m, time.Time{}
 	rec.path.SetProcess(rec.inc())
 	rec.orphaned, rec.secondhand, rec.levelUnknown = time.Time{}, false, false
