@@ -44,10 +44,11 @@ type counts struct {
 	beacons   float64 // beacons received
 	overflows float64 // membership packets dropped because the queue was full
 	failed    int     // times that a member was declared failed
+	relayed   int     // times that an agent changed its relays or gateways
 }
 
 func (c counts) minus(o counts) counts {
-	return counts{c.frames - o.frames, c.beacons - o.beacons, c.overflows - o.overflows, c.failed - o.failed}
+	return counts{c.frames - o.frames, c.beacons - o.beacons, c.overflows - o.overflows, c.failed - o.failed, c.relayed - o.relayed}
 }
 
 // add adds the counters from the metrics and the log of a. The first release has no
@@ -75,6 +76,8 @@ func (c *counts) add(ctx context.Context, a *agents.Agent) error {
 		switch {
 		case strings.Contains(line, "msg=member ") && strings.Contains(line, "status=failed"):
 			c.failed++
+		case strings.Contains(line, "updated the relays"):
+			c.relayed++
 		case !counted && strings.Contains(line, "handler queue full"):
 			c.overflows++
 		}

@@ -130,8 +130,8 @@ func (c *cluster) report(ctx context.Context, when string) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("          %s: %d times a member was declared failed, %.0f packets dropped by a full queue, %.2f s of CPU time each\n",
-		when, sum.failed, sum.overflows, used.Seconds()/float64(len(c.agents)))
+	fmt.Printf("          %s: %d times a member was declared failed, %d choices of relays, %.0f packets dropped by a full queue, %.2f s of CPU time each\n",
+		when, sum.failed, sum.relayed, sum.overflows, used.Seconds()/float64(len(c.agents)))
 	return nil
 }
 
