@@ -31,6 +31,7 @@ func (a *app) addCommands(root *cobra.Command) {
 	add("strong", "Locks, elections and transactions (strong keyspaces)",
 		a.lockCommand(), a.electCommand(), a.locksCommand(), a.sessionsCommand(), a.casCommand(), a.txnCommand(), a.poolCommand())
 	add("services", "Service discovery", a.serviceCommand(), a.holdCommand())
+	add("files", "Distribute files", a.filesCommand())
 	add("types", "Data types (CRDTs, in eventual keyspaces)",
 		a.counterCommand(), a.setCommand(), a.mapCommand(), a.flagCommand(), a.logCommand(), a.boundedCommand(), a.updateCommand())
 	add("data", "Back up and move data", a.backupCommand(), a.restoreCommand(), a.salvageCommand(), a.exportCommand(), a.importCommand(), a.copyRedisCommand())
