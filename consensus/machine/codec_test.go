@@ -171,7 +171,7 @@ func withValidChecksum(b []byte) []byte {
 
 func TestSnapshotOfNewerVersion(t *testing.T) {
 	b := snapshot(t, New())
-	b[len(snapshotMagic)+4+2] = snapshotVersion + ProgramLevel + 1
+	b[len(snapshotMagic)+4+2] = snapshotVersion + FenceLevel + 1
 	wantWrapped(t, New().Restore(bytes.NewReader(withValidChecksum(b))), ErrUnknownVersion)
 }
 

@@ -69,6 +69,8 @@ var (
 	// ErrRequestForgotten means that the deduplication table no longer records whether
 	// the request was applied before. It was not applied this time.
 	ErrRequestForgotten = errors.New("request forgotten")
+	// ErrFenced means that the command touches a prefix that has moved to another keyspace.
+	ErrFenced = errors.New("the prefix has moved to an eventual keyspace, or is moving; use that keyspace, which the key " + program.FenceKey + "PREFIX names")
 	// ErrSnapshot means that the data is not a valid snapshot.
 	ErrSnapshot = errors.New("damaged snapshot")
 )
@@ -78,5 +80,5 @@ var (
 var resultErrors = [...]error{
 	nil, ErrTooLarge, ErrCompacted, ErrFutureRevision, ErrDuplicateKey, ErrKeyNotFound, ErrNoSpace, ErrLeaseNotFound, ErrLeaseExists,
 	ErrLocked, ErrLockKind, ErrNotHeld, ErrTooManyWaiters, ErrPoolNotFound, ErrPoolInUse, ErrPoolExhausted, ErrLeaseOwner,
-	program.ErrTooLarge,
+	program.ErrTooLarge, ErrFenced,
 }

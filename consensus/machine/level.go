@@ -7,8 +7,10 @@ import "fmt"
 const (
 	// MaxLevel is the highest level that meshkv 0.2 supports.
 	MaxLevel = 1
-	// ProgramLevel is the highest level of this version.
+	// ProgramLevel is the highest level that meshkv 0.4 supports.
 	ProgramLevel = 3
+	// FenceLevel is the highest level of this version.
+	FenceLevel = 4
 )
 
 // A LevelError means that a command was not proposed, because the keyspace has not reached
@@ -28,6 +30,7 @@ func (e *LevelError) Unwrap() error { return ErrLevel }
 //     up to MaxLongKey bytes, and leases with options or of up to MaxLongTTL. Generated
 //     lease IDs continue from the proposer's wall time in microseconds, so they do not
 //     repeat those of a cluster that was wiped.
+//   - FenceLevel lets a key protect a prefix from writes, which then fail with ErrFenced.
 //
 // A replica that does not support the level halts at the Raise. Otherwise it would
 // reject later commands that the other replicas apply, and diverge. Raise is therefore
@@ -39,13 +42,13 @@ type Raise struct {
 func (*Raise) kind() kind { return kindRaise }
 
 func (rs *Raise) code(c *coder) {
-	if c.fields(1, &rs.Level); rs.Level > MaxLevel && rs.Level != ProgramLevel {
+	if c.fields(1, &rs.Level); rs.Level > MaxLevel && rs.Level != ProgramLevel && rs.Level != FenceLevel {
 		c.fail(ErrUnknownCommand)
 	}
 }
 
 func (rs *Raise) apply(m *Machine, _ *Result) {
-	if rs.Level == ProgramLevel && m.level < ProgramLevel {
+	if rs.Level >= ProgramLevel && m.level < ProgramLevel {
 		// The cap keeps an absurd clock from using up the floors that restores need.
 		m.leaseOffset = max(m.nextLeaseID(), min(uint64(m.wall)*1000, MaxFloor/2)) - m.applied
 	}

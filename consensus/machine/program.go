@@ -7,7 +7,7 @@ import (
 )
 
 // Run executes an atomic program, and returns its outcome in Result.Outcome. It fails with
-// ErrNoSpace or program.ErrTooLarge. It exists for meshkv's protocol endpoints; the type
+// ErrNoSpace, ErrFenced or program.ErrTooLarge. It exists for meshkv's protocol endpoints; the type
 // of Program is not covered by the compatibility promise.
 type Run struct {
 	Program *program.Program
@@ -22,9 +22,18 @@ func (r *Run) code(c *coder) {
 		r.Program = new(program.Program)
 	}
 	c.embedded(r.Program, MaxCommand)
+	for i := range r.Program.Steps {
+		if s := &r.Program.Steps[i]; s.Writes() && s.Op != program.OpDelete {
+			c.writesKey(s.Key)
+		}
+	}
 }
 
 func (r *Run) apply(m *Machine, res *Result) {
+	if m.fencesProgram(r.Program) {
+		res.Err = ErrFenced
+		return
+	}
 	out, writes, err := program.Evaluate(&programView{state: &m.state, now: m.time, caller: m.caller}, r.Program)
 	if err != nil {
 		res.Err = err

@@ -98,6 +98,10 @@ func (t *Txn) do(ev *evaluation, res *OpResult) {
 }
 
 func (op *Put) do(ev *evaluation, res *OpResult) {
+	if ev.m.fenced(Span{Key: op.Key}, nil) {
+		ev.err = ErrFenced
+		return
+	}
 	next := &Entry{Key: op.Key, Value: op.Value, Lease: op.Lease}
 	if op.TTL != 0 {
 		next.Deadline, next.Expires = ev.m.time.Clock+int64(op.TTL), ev.m.time.Wall()+int64(op.TTL)
@@ -126,6 +130,10 @@ func (op *Put) do(ev *evaluation, res *OpResult) {
 }
 
 func (op *Delete) do(ev *evaluation, res *OpResult) {
+	if ev.m.fenced(op.Span, nil) {
+		ev.err = ErrFenced
+		return
+	}
 	var found []*Entry
 	ev.m.scan(op.Span, ev.m.revision+1, func(e *Entry) bool {
 		found = append(found, e)

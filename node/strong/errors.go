@@ -25,6 +25,7 @@ var errorMap = []struct{ is, as error }{
 	{machine.ErrDuplicateKey, client.ErrBadRequest},
 	{machine.ErrMalformed, client.ErrBadRequest},
 	{machine.ErrKeyNotFound, client.ErrNotFound},
+	{machine.ErrFenced, client.ErrFrozen},
 	{machine.ErrNoSpace, client.ErrFull},
 	{storage.ErrFull, client.ErrFull},
 	{machine.ErrLeaseNotFound, client.ErrSessionLost},

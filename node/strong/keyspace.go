@@ -59,8 +59,8 @@ func (s *Space) do(ctx context.Context, body machine.Body, q machine.Request) (r
 	d, err := s.r.Do(ctx, body, q)
 	if errors.Is(err, machine.ErrLevel) {
 		level := uint64(machine.MaxLevel)
-		if needed := new(machine.LevelError); errors.As(err, &needed) && needed.Level == machine.ProgramLevel {
-			level = machine.ProgramLevel
+		if needed := new(machine.LevelError); errors.As(err, &needed) && needed.Level >= machine.ProgramLevel {
+			level = needed.Level
 		}
 		switch {
 		case s.mayRaise(level):
@@ -70,6 +70,8 @@ func (s *Space) do(ctx context.Context, body machine.Body, q machine.Request) (r
 			d, err = s.r.Do(ctx, body, q)
 		case level == machine.ProgramLevel:
 			return d, errNotUpgraded
+		case level == machine.FenceLevel:
+			return d, fmt.Errorf("%w: Consul prefixes in eventual keyspaces", client.ErrNotUpgraded)
 		}
 	}
 	if err == nil {
@@ -79,13 +81,16 @@ func (s *Space) do(ctx context.Context, body machine.Body, q machine.Request) (r
 }
 
 // mayRaise reports whether it is safe to raise the keyspace's feature level to
-// machine.MaxLevel or machine.ProgramLevel. All members must support that level. The version
+// machine.MaxLevel or a higher one. All members must support that level. The version
 // of every node with a replica must also be known, because a replica stops if it does not
 // support the level.
 func (s *Space) mayRaise(level uint64) bool {
 	needed := protocol.StrongLimits
-	if level == machine.ProgramLevel {
+	switch level {
+	case machine.ProgramLevel:
 		needed = protocol.Programs
+	case machine.FenceLevel:
+		needed = protocol.ConsulPrefixes
 	}
 	nodes := s.r.Nodes()
 	return len(nodes) > 0 && s.level(nodes...) >= needed

@@ -31,6 +31,9 @@ const (
 	MaxTime    = 1 << 61  // highest TTL and expiry time, in milliseconds
 )
 
+// FenceKey starts the keys that protect a prefix from writes; see machine.FenceLevel.
+const FenceKey = "~meshkv/fence/"
+
 // Errors that fail a whole program.
 var (
 	ErrInvalid  = errors.New("invalid program")

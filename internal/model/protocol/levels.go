@@ -40,7 +40,8 @@ const (
 
 // Level 6: version 0.5.
 const (
-	StopNotices = 6 // a node that stops announces it on its links
+	ConsulPrefixes = 6 // eventual keyspaces serve Consul's keys; strong keyspaces can be raised to machine.FenceLevel
+	StopNotices    = 6 // a node that stops announces it on its links
 )
 
 // versions holds the first version that supports each level.
