@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/model/op"
@@ -202,6 +203,14 @@ func (c *Call) Scopes() []Scope {
 	whole := Scope{Right: RightRead, Keyspace: c.Keyspace}
 	key := whole
 	key.Key = c.Key
+	if c.Op == OpMoveConsulPrefix { // the caller could otherwise read or write one keyspace through the other
+		strong, _, _ := strings.Cut(c.Key, "/")
+		var scopes []Scope
+		for _, right := range [...]Right{RightAdmin, RightRead, RightWrite} {
+			scopes = append(scopes, Scope{Right: right, Keyspace: c.Keyspace}, Scope{Right: right, Keyspace: strong})
+		}
+		return scopes
+	}
 	scope := operations[c.Op].Scope
 	switch scope {
 	case op.ScopePrefix:

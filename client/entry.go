@@ -148,6 +148,8 @@ type KeyspaceInfo struct {
 	// because they were replicated from other nodes. Counting starts when this node
 	// learns the settings.
 	Invalid uint64 `json:"invalid,omitempty"`
+	// ConsulPrefix is the prefix of Consul's keys that the keyspace serves, if any.
+	ConsulPrefix string `json:"consul_prefix,omitempty" msgpack:",omitempty"`
 }
 
 // A Digest summarizes a keyspace on one node. Two nodes with equal contents have equal

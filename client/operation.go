@@ -68,6 +68,10 @@ const (
 	OpHealth          Operation = 146 // describes the cluster's Raft groups; returns a Health
 	OpLeaveByForce    Operation = 147 // like OpLeave, but data that cannot be handed off is lost
 	OpSetVoters       Operation = 148 // sets the number of voters of Call.Keyspace to Call.Spec.Voters
+	// OpMoveConsulPrefix makes the eventual keyspace Call.Keyspace serve a prefix of Consul's keys,
+	// and moves them there. Call.Key is STRONG/PREFIX, where STRONG is the strong keyspace of the
+	// Consul endpoint. If Call.Key is only STRONG, the keys move back.
+	OpMoveConsulPrefix Operation = 149
 
 	OpRecover         Operation = 150 // recovers all Raft groups that lost their quorum, with the options Call.Recover; returns a Recovery
 	OpStartEpoch      Operation = 151 // executes Client.StartEpoch with Call.Keyspace, Call.Spec and Call.Epoch; returns a uint64 above which new revisions start
@@ -134,6 +138,9 @@ var operations = [256]row{
 	OpCompareReplicas: {"compare replicas", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[ReplicaComparison](), "admin", 0},
 	OpRecoverKeyspace: {"recover keyspace", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[RecoveryReport](), "admin", 0},
 	OpStartEpoch:      {"start epoch", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[uint64](), "admin", 0},
+
+	// Consul's keys in eventual keyspaces.
+	OpMoveConsulPrefix: {"move consul prefix", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, noResult, "admin", 0},
 
 	// Credentials of a secured cluster.
 	OpClients:         {"clients", op.Read, op.ScopeCluster, op.AtEndpoint, op.Long, op.ReqAdmin, document[[]Access](), "admin", 0},

@@ -29,7 +29,7 @@ func (n *Node) Keyspaces(ctx context.Context) ([]client.KeyspaceInfo, error) {
 		if err != nil {
 			return nil, fmt.Errorf("describe keyspace %s: %w", h.ID.Name, err)
 		}
-		info.Members = n.replicas.MemberNames(h.ID.Name)
+		info.Members, info.ConsulPrefix = n.replicas.MemberNames(h.ID.Name), n.replicas.ConsulPrefix(h.ID.Name)
 		if n.strong.Exists(h.ID.Name) {
 			info.Name += client.EventualSuffix
 		}

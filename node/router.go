@@ -137,6 +137,8 @@ func (n *Node) administerKeyspace(ctx context.Context, c *client.Call) (r client
 		} else {
 			r.Document, err = n.ChangeSettings(ctx, c.Keyspace, *c.Settings)
 		}
+	case client.OpMoveConsulPrefix:
+		err = n.moveConsulPrefix(ctx, c)
 	case client.OpCreateKeyspace:
 		if c.Spec == nil {
 			return r, errNoOptions(c)

@@ -64,6 +64,7 @@ func auditDetail(c *client.Call) string {
 	if c.Op == client.OpSetVoters && c.Spec != nil {
 		add(true, "voters=%d", c.Spec.Voters)
 	}
+	add(c.Op == client.OpMoveConsulPrefix, "keys=%.400q", c.Key)
 	if c.Settings != nil && c.Settings.History != nil {
 		add(true, "history=%q", *c.Settings.History)
 	}

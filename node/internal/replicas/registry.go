@@ -3,6 +3,7 @@ package replicas
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -126,6 +127,9 @@ func (s *Set) RepairRegistry(ctx context.Context) {
 func (s *Set) Remove(name string) error {
 	if s.cfg.Lifecycle.Draining() {
 		return client.ErrDraining
+	}
+	if prefix := s.ConsulPrefix(name); prefix != "" {
+		return fmt.Errorf("%w: keyspace %s has the Consul keys under %q; first move them back with 'meshkv keyspace set %s --consul-prefix none'", client.ErrConflict, name, prefix, name)
 	}
 	if _, exists := s.Life(name); !exists {
 		return s.MissingError(name)

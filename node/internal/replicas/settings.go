@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -44,6 +45,30 @@ func (s *Set) ChangeSettings(ctx context.Context, name string, change *client.Se
 	}
 	s.refreshSettings(id)
 	return s.cfg.Registry.Settings(ctx, id)
+}
+
+// Mount returns the Consul prefix that an eventual keyspace serves or has served. It returns the
+// zero value if there is none, or if the keyspace does not exist.
+func (s *Set) Mount(ctx context.Context, name string) (consulmount.Mount, error) {
+	id, _ := s.currentID(name)
+	return s.cfg.Registry.Mount(ctx, id)
+}
+
+// ConsulPrefix returns the prefix of Consul's keys that a keyspace serves, or "".
+func (s *Set) ConsulPrefix(name string) string {
+	if m, err := s.Mount(context.Background(), name); err == nil && m.Routes() { // a malformed mount serves nothing
+		return m.Prefix
+	}
+	return ""
+}
+
+// SetMount replaces the mount of the existing keyspace m.Keyspace.
+func (s *Set) SetMount(ctx context.Context, m consulmount.Mount, o *client.PutOptions) error {
+	id, exists := s.currentID(m.Keyspace)
+	if !exists {
+		return errNotFound(m.Keyspace)
+	}
+	return s.cfg.Registry.SetMount(ctx, id, m, o)
 }
 
 // IsCausal reports whether a keyspace is configured for causal order. The node need not

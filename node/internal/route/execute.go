@@ -54,7 +54,7 @@ func (t *target) Call(ctx context.Context, c *client.Call) (reply client.Reply, 
 			if p.strong {
 				info.Members = cfg.Strong.Servers(t.name)
 			} else {
-				info.Members = cfg.Replicas.MemberNames(t.name)
+				info.Members, info.ConsulPrefix = cfg.Replicas.MemberNames(t.name), cfg.Replicas.ConsulPrefix(t.name)
 			}
 			reply.Document = info
 		}

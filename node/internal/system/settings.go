@@ -100,6 +100,11 @@ func CheckSettings(change *client.SettingsChange) error {
 // ChangeSettings writes each setting that the given change specifies, one at a time.
 // The caller must have validated the change with [CheckSettings].
 func (r *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *client.SettingsChange) (err error) {
+	if change.Frozen != nil && !*change.Frozen {
+		if err := r.prepareThaw(ctx, id); err != nil {
+			return err
+		}
+	}
 	texts := encodeSettings(change)
 	for _, setting := range slices.Sorted(maps.Keys(texts)) {
 		if text := texts[setting]; text == "" {
@@ -118,6 +123,9 @@ func (r *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *c
 // the cleanup should finish even if the caller that removed the keyspace stops waiting.
 func (r *Registry) DeleteSettings(id holdings.ID) error {
 	ctx := context.Background()
+	if _, err := r.ks.Delete(ctx, mountKey(id), nil); err != nil {
+		return fmt.Errorf("delete the settings of keyspace %s: %w", id.Name, err)
+	}
 	for e, err := range r.ks.List(ctx, settingKey(id, ""), &client.ListOptions{KeysOnly: true}) {
 		if err == nil {
 			_, err = r.ks.Delete(ctx, e.Key, nil)

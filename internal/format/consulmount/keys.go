@@ -1,0 +1,134 @@
+package consulmount
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// Reserved starts the keys of a mounted keyspace that Consul's clients cannot name.
+const Reserved = "~meshkv/"
+
+const (
+	// folderKey stores the Consul key that equals the prefix, because no key may be empty.
+	folderKey = Reserved + "consul-folder"
+	// flagsKey is a map with a field for each key whose flags are not 0. The field's name is the
+	// hash of the key. Its value is "FLAGS HASH", with the hash of the value that the flags belong
+	// to. A value that wins over a concurrent one therefore never gets the loser's flags.
+	flagsKey = Reserved + "consul-flags"
+)
+
+// MaxValue is the limit of eventual keyspaces on the size of a value.
+const MaxValue = 64 << 10
+
+var errReserved = fmt.Errorf("%w: names that start with %s are reserved; choose another", client.ErrBadRequest, Reserved)
+
+// A Pair is one Consul key.
+type Pair struct {
+	Key     string // with the prefix
+	Value   []byte
+	Flags   uint64
+	Version client.Version
+}
+
+// Stored returns the name in the eventual keyspace of a Consul key that has the mount's prefix.
+func (m Mount) Stored(key string) string {
+	if key == m.Prefix {
+		return folderKey
+	}
+	return key[len(m.Prefix):]
+}
+
+// Pair converts an entry of the eventual keyspace, without its flags. It reports false if the
+// entry has a reserved name.
+func (m Mount) Pair(e *client.Entry) (Pair, bool) {
+	p := Pair{Key: m.Prefix + e.Key, Value: e.Value, Version: e.Version}
+	if e.Key == folderKey {
+		p.Key = m.Prefix
+		return p, true
+	}
+	return p, !strings.HasPrefix(e.Key, Reserved)
+}
+
+// Check returns an error unless the eventual keyspace can store p.
+func (m Mount) Check(p *Pair) error {
+	switch name := p.Key[len(m.Prefix):]; {
+	case strings.HasPrefix(name, Reserved):
+		return errReserved
+	case len(name) > client.MaxKey:
+		return fmt.Errorf("%w: in the eventual keyspace %s, a key has at most %d bytes after the prefix", client.ErrBadRequest, m.Keyspace, client.MaxKey)
+	case len(p.Value) > MaxValue:
+		return fmt.Errorf("%w: in the eventual keyspace %s, a value has at most %d KiB", client.ErrTooLarge, m.Keyspace, MaxValue>>10)
+	}
+	return nil
+}
+
+// Put returns the changes that store p: one for its value, and one for its flags.
+func (m Mount) Put(p *Pair) []client.Change {
+	changes := m.Delete(p.Key)
+	changes[0].Verb, changes[0].Value = client.VerbPut, p.Value
+	if p.Flags != 0 {
+		changes[1].Verb, changes[1].Value = client.VerbMapPut, fmt.Appendf(nil, "%d %s", p.Flags, hash(p.Value))
+	}
+	return changes
+}
+
+// Delete returns the changes that delete a Consul key: one for its value, and one for its flags.
+func (m Mount) Delete(key string) []client.Change {
+	return []client.Change{{Verb: client.VerbDelete, Key: m.Stored(key)}, {Verb: client.VerbMapRemove, Key: flagsKey, Path: []string{m.flagsField(key)}}}
+}
+
+func (m Mount) flagsField(key string) string { return hash([]byte(m.Stored(key))) }
+
+func hash(b []byte) string {
+	sum := sha256.Sum256(b)
+	return hex.EncodeToString(sum[:16])
+}
+
+// ReadFlags sets the flags of pairs, which were read from ks with their values.
+func (m Mount) ReadFlags(ctx context.Context, ks client.Keyspace, pairs []Pair) error {
+	o := client.ElementsOptions{Type: client.TypeMap, Seen: m.Copied}
+	switch len(pairs) {
+	case 0:
+		return nil
+	case 1:
+		o.Under = []string{m.flagsField(pairs[0].Key)}
+	}
+	fields := make(map[string]string)
+	for e, err := range ks.Elements(ctx, flagsKey, &o) {
+		if errors.Is(err, client.ErrNotFound) {
+			return nil
+		} else if err != nil {
+			return fmt.Errorf("read the flags in keyspace %s: %w", m.Keyspace, err)
+		}
+		fields[e.Path[0]] = string(e.Value)
+	}
+	for i := range pairs {
+		p := &pairs[i]
+		if flags, of, ok := strings.Cut(fields[m.flagsField(p.Key)], " "); ok && of == hash(p.Value) {
+			p.Flags, _ = strconv.ParseUint(flags, 10, 64) // only Put writes the field
+		}
+	}
+	return nil
+}
+
+// Batches splits changes into the parts that fit in one Update each.
+func Batches(changes []client.Change) (batches [][]client.Change) {
+	var batch client.Portion
+	for _, c := range changes {
+		if !batch.Add(c) {
+			batches = append(batches, batch.Take())
+			batch.Add(c)
+		}
+	}
+	if !batch.Empty() {
+		batches = append(batches, batch.Take())
+	}
+	return batches
+}
