@@ -140,6 +140,7 @@ func (a *app) printKeyspaceInfo(i client.KeyspaceInfo) error {
 	t.Row("bytes", display.Int(i.Bytes))
 	t.Row("nodes", strings.Join(i.Members, ", "))
 	t.Row("digest", i.Digest)
+	addConsulPrefixRow(t, i.ConsulPrefix)
 	addSettingRows(t, i.Settings)
 	if i.Invalid > 0 {
 		t.Row("invalid", display.Int(i.Invalid)+" replicated values violate the limits")

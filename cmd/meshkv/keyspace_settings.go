@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/endpoint/consul"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -47,17 +48,21 @@ func (a *app) keyspaceSettingsCommands() []*cobra.Command {
 }
 
 func (a *app) keyspaceSetCommand() *cobra.Command {
-	var maxValue, maxBytes, maxKeys, rate, settleAfter, schema, order, history string
+	var maxValue, maxBytes, maxKeys, rate, settleAfter, schema, order, history, consulPrefix, consulKeyspace string
 	cmd := &cobra.Command{
-		Use:   "set KS [--max-value SIZE] [--max-keys N] [--max-bytes SIZE] [--rate N] [--settle-after D] [--schema FILE] [--order causal] [--history D]",
-		Short: "Set the limits, the ordering or the history of an eventual keyspace",
+		Use:   "set KS [--max-value SIZE] [--max-keys N] [--max-bytes SIZE] [--rate N] [--settle-after D] [--schema FILE] [--order causal] [--history D] [--consul-prefix PREFIX]",
+		Short: "Set the limits, the ordering, the history or the Consul prefix of an eventual keyspace",
 		Long: "Set the limits of an eventual keyspace. Each node checks the writes of its own clients. Replicated writes are\n" +
 			"never rejected, but are counted if they violate a limit ('meshkv keyspace info'). 'none' removes a limit, and\n" +
 			"settings that you do not pass stay unchanged.\n\n" +
 			"With --order causal, a write becomes visible only after all writes to the keyspace that its writer had seen.\n\n" +
-			"Replaced and deleted values, including secrets, stay on disk for the duration of --history. '--history 0' erases them.",
-		Example: "  meshkv keyspace set nodes --max-value 4KiB --max-keys 10000 --rate 500 --schema node.json\n  meshkv keyspace set nodes --schema none",
-		Args:    exactArgs("KS"),
+			"Replaced and deleted values, including secrets, stay on disk for the duration of --history. '--history 0' erases them.\n\n" +
+			"With --consul-prefix app/, every agent serves the Consul key app/X from the key X of KS, which needs no servers. The\n" +
+			"command moves the existing keys, and '--consul-prefix none' moves them back. A move needs a quorum. If it is\n" +
+			"interrupted, the keys may be read-only until you repeat the command.",
+		Example: "  meshkv keyspace set nodes --max-value 4KiB --max-keys 10000 --rate 500 --schema node.json\n  meshkv keyspace set nodes --schema none\n" +
+			"  meshkv keyspace set config --consul-prefix app/",
+		Args: exactArgs("KS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var change client.SettingsChange
 			for _, each := range []struct {
@@ -103,7 +108,12 @@ func (a *app) keyspaceSetCommand() *cobra.Command {
 					return usererr.Usagef("--history %q: use a duration of at least 1s, such as 48h, or 0 to erase the history and keep none", display.Printable(history))
 				}
 			}
-			if change.Empty() {
+			switch moves := cmd.Flags().Changed("consul-prefix"); {
+			case moves && !change.Empty():
+				return usererr.Usagef("--consul-prefix cannot be combined with other settings; use two commands")
+			case moves:
+				return a.moveConsulPrefix(cmd.Context(), args[0], consulKeyspace, consulPrefix)
+			case change.Empty():
 				return usererr.Usagef("nothing to set: pass at least one setting ('%s --help' lists them, and 'meshkv keyspace info' shows the current values)", cmd.CommandPath())
 			}
 			return a.changeSettings(cmd.Context(), args[0], change)
@@ -117,7 +127,10 @@ func (a *app) keyspaceSetCommand() *cobra.Command {
 	cmd.Flags().StringVar(&schema, "schema", "", "a file with a JSON Schema that values must conform to; '-' reads stdin")
 	cmd.Flags().StringVar(&order, "order", "", orderUsage)
 	cmd.Flags().StringVar(&history, "history", "", "keep replaced and deleted values for this long (24h at first); 0 erases them and keeps none")
+	cmd.Flags().StringVar(&consulPrefix, "consul-prefix", "", "serve the Consul keys with this prefix, such as app/, and move them here; 'none' moves them back")
+	cmd.Flags().StringVar(&consulKeyspace, "consul-keyspace", consul.DefaultKeyspace, "with --consul-prefix, the strong keyspace that the agents use for Consul's keys")
 	disableEnv(cmd, "history")
+	disableEnv(cmd, "consul-prefix")
 	return cmd
 }
 
@@ -207,21 +220,28 @@ func (a *app) changeSettings(ctx context.Context, name string, change client.Set
 		if err != nil {
 			return fmt.Errorf("keyspace %s: %w", name, err)
 		}
-		switch a.output {
-		case formatJSON:
-			return a.printJSON(struct {
-				Name     string                  `json:"name"`
-				Settings client.KeyspaceSettings `json:"settings"`
-			}{name, s})
-		case formatRaw:
-			_, err := fmt.Fprintln(a.stdout, name)
-			return err
-		}
-		t := display.NewTable(a.stdout)
-		t.Row("name", name)
-		addSettingRows(t, s)
-		return t.Flush()
+		return a.printSettings(name, s, "")
 	})
+}
+
+// printSettings prints the result of "keyspace set". consulPrefix is empty unless it was just set.
+func (a *app) printSettings(name string, s client.KeyspaceSettings, consulPrefix string) error {
+	switch a.output {
+	case formatJSON:
+		return a.printJSON(struct {
+			Name         string                  `json:"name"`
+			Settings     client.KeyspaceSettings `json:"settings"`
+			ConsulPrefix string                  `json:"consul_prefix,omitempty"`
+		}{name, s, consulPrefix})
+	case formatRaw:
+		_, err := fmt.Fprintln(a.stdout, name)
+		return err
+	}
+	t := display.NewTable(a.stdout)
+	t.Row("name", name)
+	addConsulPrefixRow(t, consulPrefix)
+	addSettingRows(t, s)
+	return t.Flush()
 }
 
 // addSettingRows adds a row to t for each setting that differs from the default.

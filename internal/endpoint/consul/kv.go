@@ -43,13 +43,32 @@ func getKeys(r *request) (any, error) {
 	if q.key == "" && !q.prefix {
 		return nil, errNoKey
 	}
-	entries, index, err := q.run()
-	if err != nil {
-		return nil, err
-	}
-	r.setKeyspaceHeaders(index)
-	switch {
-	case namesOnly && (len(entries) > 0 || q.key == ""): // in Consul, the root always exists
+	return r.withMounts(func(ms mounts) (any, error) {
+		if q.mounts = ms.touching(q.key, q.prefix); len(q.mounts) == 0 {
+			entries, index, err := q.run()
+			if err != nil {
+				return nil, err
+			}
+			r.setKeyspaceHeaders(index)
+			return q.format(entries)
+		}
+		switch res, err := q.runMounted(); {
+		case err != nil:
+			return nil, err
+		case res.local:
+			r.setQueryHeaders(res.index, true, 0)
+			return q.format(res.entries)
+		default:
+			r.setKeyspaceHeaders(res.index)
+			return q.format(res.entries)
+		}
+	})
+}
+
+// format returns the response to the query.
+func (q *keyQuery) format(entries []client.StrongEntry) (any, error) {
+	switch r := q.request; {
+	case q.keysOnly && (len(entries) > 0 || q.key == ""): // in Consul, the root always exists
 		return keyNames(entries, q.key, r.params.Get("separator")), nil
 	case len(entries) == 0:
 		return reply{status: http.StatusNotFound}, nil
@@ -142,6 +161,15 @@ func (r *request) write(op kvOp) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	return r.withMounts(func(ms mounts) (any, error) {
+		if ms = ms.touching(step.Key, step.End != ""); len(ms) > 0 {
+			return true, r.writeMounted(ms, op, step)
+		}
+		return r.writeStrong(op, step)
+	})
+}
+
+func (r *request) writeStrong(op kvOp, step program.Step) (any, error) {
 	status := program.NoSession
 	if !op.hasForeignSession() {
 		reply, err := r.runProgram(false, step)

@@ -9,6 +9,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
+	"github.com/meshkv/meshkv/internal/model/program"
 )
 
 const (
@@ -28,6 +29,7 @@ type keyQuery struct {
 	key      string
 	prefix   bool
 	keysOnly bool
+	mounts   mounts // those that serve some of the keys
 }
 
 // A keyResult is the state of a query's keys at one revision.
@@ -41,8 +43,8 @@ func (k keyResult) writtenAfter(revision uint64) bool {
 	return slices.ContainsFunc(k.entries, func(e client.StrongEntry) bool { return e.Mod > revision })
 }
 
-// run returns the query's keys and their index. The index of one existing key is its
-// ModifyIndex. Any other index is a revision at which the result was current.
+// run returns the keys of a query that touches no mount, and their index. The index of one
+// existing key is its ModifyIndex. Any other index is a revision at which the result was current.
 func (q *keyQuery) run() (entries []client.StrongEntry, index uint64, err error) {
 	if q.consistent {
 		var cancel context.CancelFunc
@@ -155,26 +157,35 @@ func (q *keyQuery) readableSpans() []client.TxnGet {
 	if !q.prefix {
 		return whole
 	}
-	var parts []client.TxnGet
-	for _, granted := range q.api.ReadablePrefixes(q.server.opts.Keyspace) {
-		if strings.HasPrefix(q.key, granted) {
-			return whole
-		}
-		if strings.HasPrefix(granted, q.key) {
-			parts = append(parts, spanOf(granted, true))
-		}
-	}
+	parts := narrow(q.key, q.api.ReadablePrefixes(q.server.opts.Keyspace))
 	if parts == nil {
 		return whole
+	}
+	return convertAll(parts, func(prefix *string) client.TxnGet { return spanOf(*prefix, true) })
+}
+
+// narrow returns the parts of a prefix that the granted prefixes cover.
+func narrow(prefix string, granted []string) (parts []string) {
+	for _, g := range granted {
+		if strings.HasPrefix(prefix, g) {
+			return []string{prefix}
+		}
+		if strings.HasPrefix(g, prefix) {
+			parts = append(parts, g)
+		}
 	}
 	return parts
 }
 
-// read reads the keys that the client may see. All pages come from one revision.
-func (q *keyQuery) read() (res keyResult, err error) {
+// read reads the keys of the strong keyspace that the client may see.
+func (q *keyQuery) read() (keyResult, error) { return q.readStrong(q.stale) }
+
+// readStrong is like read. If local is set, it accepts a stale result. All pages come from one
+// revision.
+func (q *keyQuery) readStrong(local bool) (res keyResult, err error) {
 	for _, span := range q.readableSpans() {
 		span.KeysOnly, span.Revision = q.keysOnly, res.revision
-		res.revision, err = strongkv.Scan(q.ctx, q.callStrong, span, q.stale, func(page []client.StrongEntry) error {
+		res.revision, err = strongkv.Scan(q.ctx, q.callStrong, span, local, func(page []client.StrongEntry) error {
 			res.entries = append(res.entries, page...)
 			return nil
 		})
@@ -182,5 +193,14 @@ func (q *keyQuery) read() (res keyResult, err error) {
 			return keyResult{}, err
 		}
 	}
-	return res, nil
+	res.entries = slices.DeleteFunc(res.entries, func(e client.StrongEntry) bool {
+		_, mounted := q.mounts.of(e.Key)
+		return mounted || isFence(e.Key)
+	})
+	if !q.isExistingKey(res) {
+		err = q.server.checkFences(q.ctx, res.revision, q.mounts, spanOf(q.key, q.prefix))
+	}
+	return res, err
 }
+
+func isFence(key string) bool { return strings.HasPrefix(key, program.FenceKey) }

@@ -40,6 +40,7 @@ type Node interface {
 	client.StrongCaller
 	API() *api.Server
 	Name() string
+	Lookup(keyspace string) (client.Keyspace, error)
 	StrongInfo(ctx context.Context, keyspace string) (client.StrongInfo, error)
 }
 
@@ -65,6 +66,8 @@ type Server struct {
 	dnsNames []string // of this agent; see ownDNSNames
 	metrics  *metrics
 	keeper   *sessionKeeper
+	epoch    mountEpoch
+	indexes  *localIndexes
 
 	bodyBytes fairshare.Budget // reserved for the bodies of the requests in flight
 
@@ -77,7 +80,7 @@ type connKey struct{}
 
 // New returns a server. It does not listen until Serve is called.
 func New(n Node, o Options) (*Server, error) {
-	s := &Server{node: n, opts: o, routes: newRouteTable(), dnsNames: ownDNSNames(n.Name(), o), metrics: newMetrics()}
+	s := &Server{node: n, opts: o, routes: newRouteTable(), dnsNames: ownDNSNames(n.Name(), o), metrics: newMetrics(), indexes: newLocalIndexes()}
 	if err := n.API().RegisterMetrics(s.metrics.requests, s.metrics.errors, s.metrics.blocking); err != nil {
 		return nil, err
 	}
@@ -101,6 +104,7 @@ func (s *Server) Serve(ln net.Listener) error {
 	defer wg.Wait()
 	defer s.cancel()
 	wg.Go(func() { s.keeper.run(s.lifetime) })
+	wg.Go(func() { s.watchMounts(s.lifetime) })
 	if err := s.http.Serve(s.node.API().WrapListenerWithRefusal(ln, []byte(tooManyConnections), "http/1.1")); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}

@@ -2,6 +2,7 @@ package consul
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
@@ -13,10 +14,22 @@ func (r *request) callStrong(ctx context.Context, c *client.StrongCall) (client.
 	return r.server.keyspace.Call(ctx, r.api, c)
 }
 
+// authorize checks the permissions that callStrong would check.
+func (r *request) authorize(c *client.StrongCall) error {
+	return r.api.Authorize(r.ctx, &client.Call{Op: client.OpStrong, Keyspace: r.server.opts.Keyspace, Strong: c})
+}
+
+func (r *request) authorizeSteps(steps ...program.Step) error {
+	return r.authorize(&client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Steps: steps}})
+}
+
 // runProgram executes steps atomically. If they only read, local permits a stale result.
 func (r *request) runProgram(local bool, steps ...program.Step) (client.StrongReply, error) {
 	p := &program.Program{Steps: steps}
 	reply, err := r.callStrong(r.ctx, &client.StrongCall{Kind: client.CallProgram, Program: p, Local: local && !p.Writes()})
+	if errors.Is(err, client.ErrFrozen) {
+		return reply, fmt.Errorf(`%w, and are read-only meanwhile; if this lasts, repeat the "meshkv keyspace set --consul-prefix" that was interrupted`, errMoving)
+	}
 	for _, result := range reply.Outcome.Results {
 		if result.Status == program.NotOwner {
 			return reply, fmt.Errorf("%w: the session belongs to another client; create a session with your own token", client.ErrDenied)

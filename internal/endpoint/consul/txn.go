@@ -75,6 +75,9 @@ func (o *kvOp) step() (program.Step, error) {
 	if o.Key == "" && s.End == "" || len(o.Key) > client.MaxStrongKey {
 		return s, badRequestf("a key must be 1 to %d bytes, got %d", client.MaxStrongKey, len(o.Key))
 	}
+	if isFence(o.Key) {
+		return s, badRequestf("keys that start with %s are reserved", program.FenceKey)
+	}
 	return s, nil
 }
 
@@ -126,20 +129,38 @@ func runTxn(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := txnJSON{Errors: rejected}
-	if len(steps) > 0 && rejected == nil {
-		reply, err := r.runProgram(r.stale, steps...)
-		if err != nil {
-			return nil, err
+	return r.withMounts(func(ms mounts) (any, error) {
+		out := txnJSON{Errors: rejected}
+		m, mounted, err := mountOfTxn(ms, ops, steps)
+		switch {
+		case err != nil:
+		case mounted:
+			out, err = r.runMountedTxn(m, ops, steps)
+		case len(steps) > 0 && rejected == nil:
+			out, err = r.runStrongTxn(ops, steps)
 		}
-		r.setKeyspaceHeaders(reply.Revision)
-		out = txnJSONOf(ops, reply.Outcome)
+		switch {
+		case err != nil:
+			return nil, err
+		case out.Errors != nil:
+			return jsonReply(http.StatusConflict, out)
+		}
+		out.Results = orEmpty(out.Results)
+		return out, nil
+	})
+}
+
+func (r *request) runStrongTxn(ops []txnOp, steps []program.Step) (txnJSON, error) {
+	reply, err := r.runProgram(r.stale, steps...)
+	if err == nil && !(&program.Program{Steps: steps}).Writes() { // the servers check the fences of the others
+		spans := convertAll(steps, func(s *program.Step) client.TxnGet { return client.TxnGet{Key: s.Key, End: s.End} })
+		err = r.server.checkFences(r.ctx, reply.Revision, nil, spans...)
 	}
-	if out.Errors != nil {
-		return jsonReply(http.StatusConflict, out)
+	if err != nil {
+		return txnJSON{}, err
 	}
-	out.Results = orEmpty(out.Results)
-	return out, nil
+	r.setKeyspaceHeaders(reply.Revision)
+	return txnJSONOf(ops, reply.Outcome), nil
 }
 
 // translateTxn returns the steps of a transaction, and the errors of the operations that
@@ -179,6 +200,9 @@ func txnJSONOf(ops []txnOp, outcome program.Outcome) (out txnJSON) {
 			continue
 		}
 		for _, e := range result.Entries {
+			if isFence(e.Key) {
+				continue
+			}
 			out.Results = append(out.Results, txnResultJSON{entryJSONOf(&client.StrongEntry{
 				Key: e.Key, Value: e.Value, Create: e.Create, Mod: e.Mod, Session: client.SessionID(e.Session), Flags: e.Flags, LockIndex: e.LockIndex,
 			})})
