@@ -45,18 +45,22 @@ type Shape struct {
 	OwnGroups bool
 	// DNSCache lets Consul's agents answer DNS queries from their caches (dns_config.use_cache).
 	DNSCache bool
+	// Secured starts a secured cluster of meshkv, and sets Cluster.Token.
+	Secured bool
 }
 
 // A Cluster is a set of running nodes, servers first.
 type Cluster struct {
 	Product Product
 	Nodes   []*Node
+	Token   string // an access token with all permissions, if the cluster is secured
 }
 
 // A Node is one agent process.
 type Node struct {
 	*agents.Daemon
-	Name   string // the node name, which is unique only in its cluster
+	Agent  *agents.Agent // nil for Consul
+	Name   string        // the node name, which is unique only in its cluster
 	IP     string
 	Group  int // the process's group ID, if Shape.OwnGroups is set
 	Client *api.Client
@@ -80,9 +84,6 @@ func Start(p Product, shape Shape) (_ *Cluster, err error) {
 		if shape.OwnGroups {
 			n.Group = 40_000 + 100*subnet + i
 		}
-		if n.Client, err = api.NewClient(&api.Config{Address: n.HTTP()}); err != nil {
-			return nil, err
-		}
 		c.Nodes = append(c.Nodes, n)
 	}
 	start := c.startMeshkv
@@ -93,6 +94,9 @@ func Start(p Product, shape Shape) (_ *Cluster, err error) {
 		return nil, err
 	}
 	for _, n := range c.Nodes {
+		if n.Client, err = api.NewClient(&api.Config{Address: n.HTTP(), Token: c.Token}); err != nil {
+			return nil, err
+		}
 		if err := n.awaitReady(len(c.Nodes)); err != nil {
 			return nil, err
 		}
@@ -101,17 +105,21 @@ func Start(p Product, shape Shape) (_ *Cluster, err error) {
 }
 
 func (c *Cluster) startMeshkv(shape Shape) error {
-	mesh, err := suite.NewCluster(agents.Options{Agents: len(c.Nodes), Servers: shape.Servers})
+	mesh, err := suite.NewCluster(agents.Options{Agents: len(c.Nodes), Servers: shape.Servers, Secured: shape.Secured})
 	if err != nil {
 		return err
 	}
 	for i, a := range mesh.Agents {
 		n := c.Nodes[i]
-		n.Daemon = &a.Daemon
+		n.Daemon, n.Agent = &a.Daemon, a
 		a.Mesh, a.API, a.Attr = n.IP+":7950", n.IP+":7951", n.attr()
 		a.Flags = append(a.Flags, "--consul", n.HTTP(), "--dns", n.DNS(), "--node-meta", "rack="+n.Name)
 	}
-	return mesh.Start(context.Background())
+	if err := mesh.Start(context.Background()); err != nil {
+		return err
+	}
+	c.Token, err = mesh.AccessToken(context.Background(), "tests")
+	return err
 }
 
 // startConsul starts real Consul agents. The settings that differ from the defaults favor
