@@ -25,6 +25,7 @@ func probeSlowStart(t *testing.T, m *nodetest.Machine, token, activity string, u
 	nodetest.Settle(10 * time.Second)
 
 	web := m.HTTPClient()
+	web.Timeout = time.Second
 	web.Transport.(*http.Transport).TLSClientConfig = &tls.Config{InsecureSkipVerify: true} // like the kubelet
 	expect := func(method, path string, status int, text string) {
 		t.Helper()
@@ -46,7 +47,7 @@ func probeSlowStart(t *testing.T, m *nodetest.Machine, token, activity string, u
 	expect("GET", "/livez", 200, "ok\n")
 	expect("GET", "/readyz", 503, "not ready\n")
 	expect("GET", "/readyz?verbose", 503, activity)
-	expect("PUT", "/v1/kv/a/b", 503, `{"error":{"code":"unavailable","message":"the node is starting: it is `+activity)
+	expect("PUT", "/v1/kv/a/b", 503, `{"error":{"code":"joining","message":"the node is starting: it is `+activity)
 	_, err := client.Dial(within(t, time.Second), addr, &client.DialOptions{AccessToken: token, DialTo: m.Host.DialTCP})
 	if !errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrDenied) {
 		t.Errorf("dial: got %v, want an error that is worth a retry", err)

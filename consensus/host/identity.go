@@ -133,7 +133,7 @@ func openIdentity(dir, name string) (*identity, error) {
 		return nil, fmt.Errorf("%w: the file %s has format %d, which a newer version of meshkv wrote; upgrade meshkv", ErrIdentity, id.path, id.file.Format)
 	}
 	if err != nil || id.file.Disk == "" {
-		return nil, fmt.Errorf("%w: the file %s is damaged. Move the directory %s aside and restart the server, which then rejoins under a new disk ID with no data", ErrIdentity, id.path, dir)
+		return nil, fmt.Errorf("%w: the file %s is damaged. Move the directory %s aside and restart the server, which then rejoins under a new disk ID with no data. If it is the only server, first try to restore the file", ErrIdentity, id.path, dir)
 	}
 	if id.file.Name != name {
 		return nil, fmt.Errorf("%w: the directory belongs to server %s, not %s; restore the node's former name, or use another directory", ErrIdentity, id.file.Name, name)

@@ -67,7 +67,7 @@ type Dialer struct {
 // Connect opens a connection to d.Addr.
 func (d *Dialer) Connect(ctx context.Context) (Node, error) {
 	c, err := d.ConnectTo(ctx, d.Addr)
-	if errors.Is(err, client.ErrUnavailable) {
+	if errors.Is(err, client.ErrUnavailable) && !errors.Is(err, client.ErrJoining) { // a node that is starting has answered
 		err = UnreachableError{err, d.Advise}
 	}
 	return c, err

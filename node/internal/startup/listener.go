@@ -149,7 +149,7 @@ func (l *Listener) response(req *http.Request) *http.Response {
 	case "/safe-to-stop":
 		body = "not safe to stop: " + reason
 	default:
-		text, _ := json.Marshal(map[string]map[string]string{"error": {"code": "unavailable", "message": reason}}) // strings always encode
+		text, _ := json.Marshal(map[string]map[string]string{"error": {"code": "joining", "message": reason}}) // strings always encode
 		contentType, body = "application/json", string(text)
 	}
 	body += "\n"
