@@ -130,7 +130,7 @@ const pushColumns = (hosts) => [
   { title: 'Hosts', cell: (p) => count(hosts.filter((h) => h.live === p.id).length) },
   { title: 'Files', cell: (p) => count(p.files) },
   { title: 'Age', cell: (p) => age(new Date(p.time_ms).toJSON(), Date.now()) || dash },
-  { title: 'Pushed at', cell: (p) => optional(p.node) },
+  { title: 'From node', cell: (p) => optional(p.node) },
   { title: 'Why', class: 'wide', cell: (p) => optional(p.reason) },
 ]
 
