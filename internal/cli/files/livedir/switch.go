@@ -235,8 +235,8 @@ func (d *Dir) linkAllBelow(dir string, files []string) error {
 // replace atomically exchanges an entry with the one that prepare creates at the scratch path.
 // A plain rename cannot put a directory in the place of a link, or the reverse.
 func (d *Dir) replace(name string, prepare func() error) error {
-	clear := func() error { return d.root.RemoveAll(scratchPath) }
-	return d.steps(clear, prepare, func() error {
+	clearScratch := func() error { return d.root.RemoveAll(scratchPath) }
+	return d.steps(clearScratch, prepare, func() error {
 		var parents [2]*os.File
 		for i, p := range []string{scratchPath, name} {
 			f, err := d.root.Open(path.Dir(p))
@@ -250,7 +250,7 @@ func (d *Dir) replace(name string, prepare func() error) error {
 			return fmt.Errorf("change %s between a file and a directory: %w", name, err)
 		}
 		return nil
-	}, clear)
+	}, clearScratch)
 }
 
 // fsyncDirs persists the links of next.
