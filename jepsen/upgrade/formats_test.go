@@ -46,9 +46,9 @@ var formats = []format{
 		binary: []string{"storage.Batch", "storage.recordHeader", "storage.segmentHeader"}},
 	{name: "raft-journal", number: "consensus/logstore.formatVersion", files: `strong/raft-log/\d+\.seg`,
 		binary: []string{"consensus/logstore.record"}},
-	{name: "raft-command", number: "consensus/machine.ProgramLevel",
+	{name: "raft-command", number: "consensus/machine.FenceLevel",
 		binary: []string{"consensus/machine.Command", "consensus/machine.kind"}},
-	{name: "raft-snapshot", number: "consensus/machine.snapshotVersion + ProgramLevel", files: `strong/groups/.+/(state\.bin|meta\.json)`,
+	{name: "raft-snapshot", number: "consensus/machine.snapshotVersion + FenceLevel", files: `strong/groups/.+/(state\.bin|meta\.json)`,
 		binary: []string{"consensus/machine.recordKind", "consensus/machine.Change", "consensus/machine.Lease", "consensus/machine.claim",
 			"consensus/machine.Pool", "consensus/machine.Allocation", "consensus/machine.client", "consensus/machine.timer"}},
 	{name: "server-identity", number: "consensus/host.identityFormat", files: `strong/server\.json`,
@@ -61,6 +61,9 @@ var formats = []format{
 		json: []string{"internal/services.storedDefinition"}},
 	{name: "net-state", number: "internal/containernet.stateFormat", json: []string{"internal/containernet.State"}},
 	{name: "net-peers", number: "internal/containernet.rosterFormat", json: []string{"internal/containernet.roster"}},
+	{name: "files-push", number: "internal/cli/files/plan.Format",
+		json: []string{"internal/cli/files/plan.Push", "internal/cli/files/plan.Index", "internal/cli/files/plan.Report", "internal/cli/files/plan.ChunkBytes*"}},
+	{name: "files-state", number: "internal/cli/files/livedir.stateFormat", json: []string{"internal/cli/files/livedir.State"}},
 
 	{name: "security-records", files: `security/records`, binary: []string{"trust.Statement"}},
 	{name: "audit-log", files: `audit\.log`, json: []string{"internal/base/audit.Event"}},
@@ -86,6 +89,7 @@ var formats = []format{
 	{name: "mirror-checksums", number: replicated, json: []string{"node/internal/readreplica.checksums"}},
 	{name: "service-record", number: replicated, json: []string{"internal/services.record"}},
 	{name: "consul-session", number: replicated, json: []string{"internal/endpoint/consul.sessionInfo"}},
+	{name: "consul-prefix", number: replicated, json: []string{"internal/format/consulmount.Mount", "internal/format/consulmount.Fence"}},
 	{name: "net-records", number: replicated, json: []string{"internal/containernet.Host", "internal/containernet.Tunnel"}},
 }
 
