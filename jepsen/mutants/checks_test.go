@@ -15,16 +15,28 @@ import (
 	"github.com/meshkv/meshkv/jepsen/mutants"
 )
 
-// checks/README.md lists every patch in checks/, and all tests that the README and the
+// listedChecks returns the patches that remove a security check or a liveness rule.
+func listedChecks(t *testing.T) (all []mutants.Check) {
+	t.Helper()
+	for _, dir := range []string{"checks", "liveness"} {
+		checks, err := mutants.Checks(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, checks...)
+	}
+	return all
+}
+
+// The README beside each patch lists it, and all tests that checks/README.md and the
 // patches name exist.
 func TestChecksAreListed(t *testing.T) {
-	checks, err := mutants.Checks("checks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	text, err := os.ReadFile(filepath.Join("checks", "README.md"))
-	if err != nil {
-		t.Fatal(err)
+	readme := func(dir string) string {
+		text, err := os.ReadFile(filepath.Join(dir, "README.md"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
 	}
 	declared := make(map[string][]string) // functions in the test files, by directory
 	exists := func(dir, test string) {
@@ -46,13 +58,13 @@ func TestChecksAreListed(t *testing.T) {
 			t.Errorf("%s has no test %s", dir, test)
 		}
 	}
-	for _, c := range checks {
-		if !strings.Contains(string(text), c.Name) {
-			t.Errorf("checks/README.md does not list %s", c.Name)
+	for _, c := range listedChecks(t) {
+		if dir := filepath.Dir(c.File); !strings.Contains(readme(dir), c.Name) {
+			t.Errorf("%s/README.md does not list %s", dir, c.Name)
 		}
 		exists(c.Package, c.Test)
 	}
-	named := regexp.MustCompile("`([a-z/]+)` (Test\\w+(?:, Test\\w+)*)").FindAllStringSubmatch(string(text), -1)
+	named := regexp.MustCompile("`([a-z/]+)` (Test\\w+(?:, Test\\w+)*)").FindAllStringSubmatch(readme("checks"), -1)
 	if len(named) < 30 {
 		t.Errorf("found only %d test references in checks/README.md", len(named))
 	}

@@ -14,10 +14,10 @@ import (
 	"github.com/meshkv/meshkv/jepsen/workload"
 )
 
-// patches returns the files of all mutants, security checks and operator mutants.
+// patches returns the files of all mutants, security checks, liveness rules and operator mutants.
 func patches(t *testing.T) (files []string) {
 	t.Helper()
-	for _, pattern := range []string{"*.patch", "checks/*.patch", "operator/*.patch"} {
+	for _, pattern := range []string{"*.patch", "checks/*.patch", "liveness/*.patch", "operator/*.patch"} {
 		found, err := filepath.Glob(pattern)
 		if err != nil || len(found) == 0 {
 			t.Fatalf("no files match %s: %v", pattern, err)

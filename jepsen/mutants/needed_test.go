@@ -16,20 +16,17 @@ import (
 	"github.com/meshkv/meshkv/jepsen/mutants"
 )
 
-var mutant = flag.String("mutant", "", `name of the patch in checks/ or operator/ to apply, or "all"`)
+var mutant = flag.String("mutant", "", `name of the patch in checks/, liveness/ or operator/ to apply, or "all"`)
 
-// TestChecksAreNeeded verifies that the test named by each patch in checks/ passes on the unmodified product and fails with the patch:
+// TestChecksAreNeeded verifies that the test named by each patch in checks/ and liveness/ passes on the
+// unmodified product and fails with the patch:
 //
 //	go test -tags integration -timeout 1h ./jepsen/mutants -run TestChecksAreNeeded -v -mutant all
 func TestChecksAreNeeded(t *testing.T) {
 	if *mutant == "" {
 		t.Skip("rebuilds meshkv for each check; select one with -mutant")
 	}
-	checks, err := mutants.Checks("checks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	checks = slices.DeleteFunc(checks, func(c mutants.Check) bool { return *mutant != "all" && *mutant != c.Name })
+	checks := slices.DeleteFunc(listedChecks(t), func(c mutants.Check) bool { return *mutant != "all" && *mutant != c.Name })
 	if len(checks) == 0 {
 		t.Fatalf("unknown check %q", *mutant)
 	}

@@ -1,9 +1,9 @@
 // Package mutants supports mutation testing of the checkers. A mutant is a patch that
 // injects a known bug into meshkv, which a checker or a test must then detect.
 //
-// The patches in this directory ([Mutant]) name a workload and faults. Those in checks/
-// and operator/ ([Check]) name a Go test. [BuildOverlay] applies a patch through "go
-// build -overlay", so the source tree is never modified.
+// The patches in this directory ([Mutant]) name a workload and faults. Those in checks/,
+// liveness/ and operator/ ([Check]) name a Go test. [BuildOverlay] applies a patch through
+// "go build -overlay", so the source tree is never modified.
 package mutants
 
 import (
