@@ -121,7 +121,7 @@ func TestMountWaitsForCopy(t *testing.T) {
 		wantError(t, a1.putNatively("empty", "b", ""), nil, "")
 		m := ms[0]
 		m.Keyspace = "empty" // a replica that lacks the copy
-		q := keyQuery{request: &request{server: &Server{node: a1.Node}, ctx: t.Context(), api: a1.Node.API()}, key: "app/", prefix: true}
+		q := keyQuery{request: &request{server: &Server{node: a1.Node}, ctx: t.Context(), api: a1.Node.API()}, key: "app/", prefix: true, keysOnly: true}
 		_, err = q.readMount(m, true)
 		wantError(t, err, client.ErrNotCaughtUp, "")
 	})
@@ -224,6 +224,25 @@ func TestMoveUnderWrites(t *testing.T) {
 		for _, mc := range clients {
 			mc.check(all[0])
 		}
+	})
+}
+
+// An agent that hears late of a move back accepts writes meanwhile.
+func TestMoveBackWaitsForSlowAgent(t *testing.T) {
+	onThreeAgents(t, func(t *testing.T, c *nodetest.Cluster, s1, a1, a2 *agent) {
+		s1.mustMove("app/")
+		for _, from := range []*agent{s1, a1} {
+			c.Net.SetDelay(testnet.Route{From: from.Name(), To: a2.Name()}, 150*time.Millisecond)
+		}
+		done := make(chan error, 1)
+		go func() { done <- s1.move(t.Context(), "") }()
+		slow := &moveClient{agent: a2}
+		for range 50 {
+			slow.step()
+			time.Sleep(20 * time.Millisecond)
+		}
+		wantError(t, <-done, nil, "")
+		slow.check(a1)
 	})
 }
 
