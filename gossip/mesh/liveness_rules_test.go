@@ -13,7 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
 	"github.com/meshkv/meshkv/gossip/overlay"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
@@ -148,6 +150,24 @@ func TestSuddenOverload(t *testing.T) {
 		end()
 		time.Sleep(20 * time.Second)
 		wantAtMost(t, "false failures", reportsOf(StatusFailed, nodes), 40)
+	})
+}
+
+// Occasional late timers, as from CPU steal, do not delay the detection of a crash by much.
+func TestCrashAmongNodesWithHiccups(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		nodes := c.startSettled(3, nil)
+		go func() {
+			for wait.Sleep(t.Context(), 8*time.Second) == nil {
+				for _, n := range nodes {
+					n.Mesh.mu.Lock()
+					n.Mesh.roster.monitor.TimerFired(time.Now().Add(-liveness.LateThreshold), time.Now())
+					n.Mesh.mu.Unlock()
+				}
+			}
+		}()
+		time.Sleep(17 * time.Second)
+		c.wantDetection(nodes, 15*time.Second)
 	})
 }
 

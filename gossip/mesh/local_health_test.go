@@ -179,3 +179,13 @@ func TestLongOverload(t *testing.T) {
 		t.Error("failure detection is still suspended after the overload")
 	}
 }
+
+// A member that failed before this node started is not given time to refute.
+func TestAbsentMemberIsFailedAtStarvedNode(t *testing.T) {
+	r := testRoster("m", 5)
+	r.monitor.TimerFired(epoch.Add(-time.Second), epoch)
+	r.addFailed(epoch, member("a", 1, StatusAlive), 20*time.Hour)
+	if got := r.view(r.records["a"]).Status; got != StatusFailed {
+		t.Errorf("got %v, want failed", got)
+	}
+}

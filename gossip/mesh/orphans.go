@@ -44,6 +44,7 @@ func (r *roster) addFailed(now time.Time, m Member, absent time.Duration) (added
 		r.updateMember(now, m)
 		rec = r.records[m.Name]
 		rec.orphaned, rec.secondhand, rec.levelUnknown = now, true, !known
+		rec.suspectUntil = time.Time{} // no refutation can be on its way
 	}
 	if since := now.Add(-absent); rec.orphan() && rec.member.Inc == m.Inc && since.Before(rec.goneSince) {
 		rec.goneSince = since

@@ -18,8 +18,11 @@ func TestStarvation(t *testing.T) {
 	}{
 		{0, LateThreshold - 1, false},
 		{time.Second, LateThreshold, true},
-		{RecoveryPeriod, 0, true}, // one punctual timer does not end it
-		{RecoveryPeriod + time.Second, 0, false},
+		{time.Second + hiccupPeriod, 0, false},
+		{8 * time.Second, LateThreshold, true},
+		{9 * time.Second, LateThreshold, true},
+		{8*time.Second + RecoveryPeriod, 0, true}, // one punctual timer does not end it
+		{9*time.Second + RecoveryPeriod, 0, false},
 	} {
 		now := epoch.Add(step.at)
 		m.TimerFired(now.Add(-step.delay), now)

@@ -13,6 +13,9 @@ const (
 	// RecoveryPeriod is how long timers must be punctual before a starvation ends. On an
 	// overloaded machine, several timers in a row may be punctual by chance.
 	RecoveryPeriod = 10 * time.Second
+	// hiccupPeriod replaces RecoveryPeriod after an isolated late timer in a small cluster, so
+	// that occasional CPU steal does not delay the detection of a crash.
+	hiccupPeriod = 2 * time.Second
 	// WarmupPeriod is how long after its start a node is warming up.
 	WarmupPeriod = 30 * time.Second
 )
@@ -33,18 +36,25 @@ type Monitor struct {
 	// Members is the number of live members, including this node.
 	Members int
 
-	late time.Time // when a timer last fired late
+	starvedUntil time.Time
 }
 
 // TimerFired records that a timer scheduled for due has fired, and reports whether it was late.
 func (m *Monitor) TimerFired(due, now time.Time) (late bool) {
-	if late = now.Sub(due) >= LateThreshold; late {
-		m.late = now
+	if now.Sub(due) < LateThreshold {
+		return false
 	}
-	return late
+	period := RecoveryPeriod
+	if isolated := !due.Before(m.starvedUntil); isolated && !m.large() {
+		period = hiccupPeriod
+	}
+	m.starvedUntil = now.Add(period)
+	return true
 }
+
+func (m *Monitor) large() bool { return m.Members > overlay.MaxComplete }
 
 // Local returns the condition of this node, whose process has been running for uptime.
 func (m *Monitor) Local(now time.Time, uptime time.Duration) Local {
-	return Local{Large: m.Members > overlay.MaxComplete, Starved: now.Sub(m.late) < RecoveryPeriod, WarmingUp: uptime < WarmupPeriod}
+	return Local{Large: m.large(), Starved: now.Before(m.starvedUntil), WarmingUp: uptime < WarmupPeriod}
 }
