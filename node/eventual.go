@@ -81,6 +81,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 	n.forward = forward.New(forward.Config{
 		Dial:     n.mesh.DialAPI,
 		Replicas: n.directory.Holders,
+		IsStrong: func(name string) bool { return n.directory.View().IsStrong(name) },
 		Path:     n.mesh.Path,
 		Zone:     cfg.Zone,
 		Logger:   n.log,

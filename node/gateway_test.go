@@ -107,3 +107,39 @@ func TestThreeSites(t *testing.T) {
 		})
 	}
 }
+
+// A secured dial through a distant gateway takes several seconds. The last server is behind
+// such a gateway too, so Raft's own connections must get through.
+func TestStrongWritesThroughDistantGateway(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		all := cluster.Form(nodetest.Shape{Servers: 2, Agents: 1, Secured: true})
+		servers, gateway := all[:2], all[2]
+		cluster.CreateStrong("locks", 1)
+		delay := func(a, b string) {
+			cluster.Net.SetDelay(testnet.Route{From: a, To: b}, 130*time.Millisecond)
+			cluster.Net.SetDelay(testnet.Route{From: b, To: a}, 130*time.Millisecond)
+		}
+		start := func(name string, server bool) *nodetest.Machine {
+			token, _, _ := strings.Cut(servers[0].JoinAddr(server), "@")
+			delay(name, gateway.Name())
+			for _, s := range servers {
+				cluster.Net.Block(testnet.Route{From: name, To: s.Name()})
+				cluster.Net.Block(testnet.Route{From: s.Name(), To: name})
+			}
+			m := cluster.Start(node.Config{Name: name, Join: []string{token + "@" + gateway.Node.MeshAddr()}})
+			nodetest.Settle(time.Minute)
+			return m
+		}
+		agent := start("far-agent", false)
+		if _, err := openStrong(t, agent.Node, "locks").Put(within(t, 30*time.Second), "k", []byte("v"), nil); err != nil {
+			t.Fatal(err)
+		}
+		agent.Stop()
+		server := start("far-server", true)
+		if err := servers[0].Node.SetVoters(within(t, time.Minute), "locks", 3); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.AwaitVoters(t, "locks", 3, servers[0], servers[1], server)
+	})
+}

@@ -167,9 +167,10 @@ func (n *Node) flushToPeers(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if !n.replicas.Flush(ctx, timeout) {
+	// Leave time to finish the other links, with their stop notices, if one peer is stuck.
+	deadline, _ := ctx.Deadline()
+	if !n.replicas.Flush(ctx, time.Until(deadline)*9/10) {
 		n.log.Warn("stopping before the latest writes were sent to all peers")
-		return
 	}
 	n.mesh.StopNewLinks()
 	peers := n.links.All()

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,10 @@ type Config struct {
 	// node.
 	Listener net.Listener
 	Dial     func(ctx context.Context, node string) (net.Conn, error)
+	// DialTimeout limits Dial and the handshake that follows. The default of 2 s is short,
+	// because a dial that started during a partition may keep hanging after it heals. Raise it
+	// only if Dial has a limit of its own.
+	DialTimeout time.Duration
 	// Alive reports a node's state according to gossip membership.
 	Alive placement.Alive
 
@@ -159,7 +164,7 @@ func Open(c Config) (_ *Host, err error) {
 	if h.rpc, err = h.mux.Layer(callsLayer); err != nil {
 		return nil, errors.Join(err, h.engine.Close())
 	}
-	opts := &calls.Options{ClusterID: func() string { return h.identity.get().Cluster }, DialTimeout: dialTimeout, Logger: c.Logger}
+	opts := &calls.Options{ClusterID: func() string { return h.identity.get().Cluster }, DialTimeout: cmp.Or(c.DialTimeout, dialTimeout), Logger: c.Logger}
 	h.client = calls.NewClient(func(ctx context.Context, node string) (net.Conn, error) { return h.rpc.Dial(ctx, callsLayer, node) }, opts)
 	h.server = calls.NewServer(h, opts)
 	h.beats = heartbeat.New(h.sendHeartbeats)
@@ -343,9 +348,7 @@ func (h *Host) groupDir(store string) string { return filepath.Join(h.cfg.Dir, g
 const (
 	// closeTimeout limits the time to close a replica that this server no longer needs.
 	closeTimeout = 5 * time.Second
-	// dialTimeout limits the time to open a stream. It is short because a dial that
-	// started during a partition keeps hanging after the partition heals, and all calls
-	// to that server wait for it.
+	// dialTimeout is the default of Config.DialTimeout.
 	dialTimeout = 2 * time.Second
 )
 

@@ -72,7 +72,7 @@ func Open(mux *streams.Mux, o *calls.Options) (*Net, error) {
 	if o != nil {
 		opt = *o
 	}
-	opt.Silence, opt.DialTimeout, opt.Ended = silence, rpcTimeout, n.notifyBroken
+	opt.Silence, opt.DialTimeout, opt.Ended = silence, max(opt.DialTimeout, rpcTimeout), n.notifyBroken
 	o = &opt
 	n.client = calls.NewClient(func(ctx context.Context, addr string) (net.Conn, error) { return layer.Dial(ctx, layerName, addr) }, o)
 	n.server = calls.NewServer(n, o)

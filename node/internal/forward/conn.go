@@ -1,20 +1,27 @@
 package forward
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 const (
-	dialTimeout = 2 * time.Second
+	// dialWait is how long a call waits for a dial before it tries the next replica. The dial
+	// continues, because one through a distant gateway takes longer.
+	dialWait = 2 * time.Second
 	// idleTimeout is how long a connection may stay unused before Sweep closes it.
 	idleTimeout = time.Minute
 )
+
+var errStillDialing = errors.New("the connection is not open yet")
 
 // A peerConn is the shared, reference-counted connection to one peer. If the connection
 // breaks, its client reconnects in the background. Calls fail fast until then, so that
@@ -30,9 +37,9 @@ type peerConn struct {
 	refs     int // calls and watches that are using the connection
 }
 
-// withConn runs op with the connection to peer.
-func (f *Forwarder) withConn(ctx context.Context, peer string, op func(context.Context, *peerConn) error) error {
-	conn, err := f.acquire(ctx, peer)
+// withConn runs op with the connection to peer. It waits at most limit for a dial.
+func (f *Forwarder) withConn(ctx context.Context, peer string, limit time.Duration, op func(context.Context, *peerConn) error) error {
+	conn, err := f.acquire(ctx, peer, limit)
 	if err != nil {
 		return err
 	}
@@ -42,7 +49,7 @@ func (f *Forwarder) withConn(ctx context.Context, peer string, op func(context.C
 
 // acquire returns the connection to peer, and dials it if necessary. The caller must
 // release the connection.
-func (f *Forwarder) acquire(ctx context.Context, peer string) (*peerConn, error) {
+func (f *Forwarder) acquire(ctx context.Context, peer string, limit time.Duration) (*peerConn, error) {
 	f.mu.Lock()
 	if f.closed {
 		f.mu.Unlock()
@@ -57,11 +64,15 @@ func (f *Forwarder) acquire(ctx context.Context, peer string) (*peerConn, error)
 	conn.refs++
 	f.mu.Unlock()
 
-	select {
-	case <-conn.ready:
-	case <-ctx.Done():
-		f.release(conn)
-		return nil, fmt.Errorf("%w: %w", client.ErrUnavailable, ctx.Err())
+	if !wait.Closed(conn.ready) {
+		dialing, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		select {
+		case <-conn.ready:
+		case <-dialing.Done():
+			f.release(conn)
+			return nil, fmt.Errorf("%w: %w", client.ErrUnavailable, cmp.Or(ctx.Err(), errStillDialing))
+		}
 	}
 	if conn.err != nil {
 		f.release(conn)
@@ -73,9 +84,9 @@ func (f *Forwarder) acquire(ctx context.Context, peer string) (*peerConn, error)
 // dial connects conn to peer. Several calls may be waiting for the result, so it does not
 // use the context of any of them.
 func (f *Forwarder) dial(peer string, conn *peerConn) {
-	conn.client, conn.err = client.Dial(context.Background(), peer, &client.DialOptions{
+	conn.client, conn.err = client.Dial(f.lifetime, peer, &client.DialOptions{
 		Dialer:      func(ctx context.Context) (net.Conn, error) { return f.cfg.Dial(ctx, peer) },
-		DialTimeout: dialTimeout,
+		DialTimeout: peers.DialTimeout,
 		FailFast:    true,
 		Logger:      f.cfg.Logger,
 	})
@@ -119,7 +130,8 @@ func (f *Forwarder) Close() {
 	conns := f.conns
 	f.conns = nil
 	f.mu.Unlock()
-	f.background.Wait() // waits for at most one dial attempt
+	f.stopDials()
+	f.background.Wait()
 	for _, conn := range conns {
 		if conn.client != nil {
 			conn.client.Close()

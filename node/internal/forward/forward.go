@@ -26,7 +26,7 @@ import (
 )
 
 // AttemptTimeout bounds one attempt at a short read or an idempotent write, as long as
-// another replica is left to try. A longer read is also sent to the next replica then.
+// another replica is left to try. A longer strong read is also sent to the next replica then.
 const AttemptTimeout = 3 * time.Second
 
 // Config holds the dependencies of a Forwarder.
@@ -36,6 +36,8 @@ type Config struct {
 	// Replicas returns the other nodes that replicate a keyspace, including failed ones.
 	// The Forwarder may modify the slice.
 	Replicas func(keyspace string) []*peers.Member
+	// IsStrong reports whether a keyspace is strong.
+	IsStrong func(keyspace string) bool
 	// Path returns the quality of the network path to a peer.
 	Path func(peer string) mesh.Path
 	// Zone is this node's zone. Replicas in the same zone are preferred.
@@ -46,6 +48,9 @@ type Config struct {
 // A Forwarder sends calls to other nodes. It is safe for concurrent use.
 type Forwarder struct {
 	cfg Config
+
+	lifetime  context.Context // of the dials; canceled by Close
+	stopDials context.CancelFunc
 
 	mu         sync.Mutex           // protects the fields below
 	conns      map[string]*peerConn // by peer name
@@ -59,7 +64,10 @@ type Forwarder struct {
 
 // New returns a Forwarder without connections. The caller must Close it.
 func New(cfg Config) *Forwarder {
+	lifetime, stopDials := context.WithCancel(context.Background())
 	return &Forwarder{
+		lifetime:   lifetime,
+		stopDials:  stopDials,
 		cfg:        cfg,
 		conns:      make(map[string]*peerConn),
 		preferred:  make(map[string]string),
@@ -74,7 +82,7 @@ type retryPolicy uint8
 const (
 	plainWrite      retryPolicy = iota // retried only if it was certainly not applied
 	shortRead                          // a quick read; also retried if an attempt exceeds AttemptTimeout
-	longRead                           // a read that may return much data; attempts have no timeout, but are hedged
+	longRead                           // a read that may return much data; attempts have no timeout, but strong ones are hedged
 	blockingRead                       // a read that waits for a change; attempts have no timeout
 	idempotentWrite                    // has a request ID, so it is also retried after an unknown outcome
 )
@@ -96,8 +104,8 @@ func policyOf(c *client.Call) retryPolicy {
 // Call executes c at the best replica of keyspace that answers.
 func (f *Forwarder) Call(ctx context.Context, keyspace string, c *client.Call) (reply client.Reply, err error) {
 	policy := policyOf(c)
-	if policy == longRead {
-		return f.hedge(ctx, keyspace, min(maxHedges, len(f.Candidates(keyspace))-1), func(ctx context.Context, conn *peerConn) (client.Reply, error) {
+	if policy == longRead && f.cfg.IsStrong(keyspace) { // another replica of an eventual keyspace may lack the caller's writes
+		return f.hedge(ctx, keyspace, nil, func(ctx context.Context, conn *peerConn) (client.Reply, error) {
 			return conn.client.Call(ctx, c)
 		})
 	}
@@ -120,7 +128,7 @@ func (f *Forwarder) CallPeer(ctx context.Context, peer string, c *client.Call) (
 // Client runs fn with a client that is connected to the named peer. The client is valid
 // only until fn returns.
 func (f *Forwarder) Client(ctx context.Context, peer string, fn func(context.Context, *client.Client) error) error {
-	return f.withConn(ctx, peer, func(ctx context.Context, conn *peerConn) error { return fn(ctx, conn.client) })
+	return f.withConn(ctx, peer, peers.DialTimeout, func(ctx context.Context, conn *peerConn) error { return fn(ctx, conn.client) })
 }
 
 // Watch opens a watch at a replica of keyspace. The connection stays open until the
@@ -155,9 +163,12 @@ func (w *remoteWatch) Close() error {
 }
 
 // try runs fn at each replica of keyspace in turn, until one succeeds or policy forbids
-// another attempt.
-func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy, fn func(context.Context, *peerConn) error) error {
+// another attempt. It skips the peers in except.
+func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy, fn func(context.Context, *peerConn) error, except ...string) error {
 	candidates := f.Candidates(keyspace)
+	if len(except) > 0 {
+		candidates = slices.DeleteFunc(slices.Clone(candidates), func(name string) bool { return slices.Contains(except, name) })
+	}
 	err := fmt.Errorf("%w: no member of keyspace %s can be reached: start or reconnect one. If the keyspace has no members, start a node with --keyspaces %s, or let this one join it (POST /v1/keyspaces/%s)",
 		client.ErrUnavailable, keyspace, keyspace, keyspace)
 	maybeApplied := false // an earlier attempt may have applied the write
@@ -167,15 +178,22 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 			return withOutcome(maybeApplied, fmt.Errorf("%w: %w", client.ErrTimeout, ctx.Err()))
 		}
 		attempt, cancel := ctx, context.CancelFunc(func() {})
-		if (policy == shortRead || policy == idempotentWrite) && i < len(candidates)-1 {
-			attempt, cancel = context.WithTimeout(ctx, AttemptTimeout)
+		dialLimit := peers.DialTimeout
+		if i < len(candidates)-1 {
+			dialLimit = dialWait
+			if policy == shortRead || policy == idempotentWrite {
+				attempt, cancel = context.WithTimeout(ctx, AttemptTimeout)
+			}
 		}
-		peerErr := f.withConn(attempt, peer, fn)
+		peerErr := f.withConn(attempt, peer, dialLimit, fn)
 		timedOut := peerErr != nil && attempt.Err() != nil
 		cancel()
 
 		unknown := errors.Is(peerErr, client.ErrUnknownOutcome)
 		noQuorum := errors.Is(peerErr, client.ErrNoQuorum) && !unknown // not applied; another peer may reach a quorum
+		if errors.Is(context.Cause(ctx), errAnswered) {
+			return peerErr // a hedged read was faster, which says nothing against this peer
+		}
 		if timedOut || unknown || noQuorum {
 			f.Avoid(peer)
 		}
@@ -195,7 +213,7 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 
 		f.cfg.Logger.Debug("forwarded request failed", "peer", peer, "keyspace", keyspace, "err", peerErr)
 		if i == 0 { // the first choice failed, so the cached ranking may be stale; recompute it
-			others := slices.DeleteFunc(f.rank(keyspace), func(other string) bool { return other == peer })
+			others := slices.DeleteFunc(f.rank(keyspace), func(other string) bool { return other == peer || slices.Contains(except, other) })
 			candidates = append([]string{peer}, others...)
 		}
 		if err = peerErr; !noQuorum {

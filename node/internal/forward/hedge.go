@@ -3,6 +3,7 @@ package forward
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -12,23 +13,26 @@ import (
 // maxHedges limits the additional replicas that work on one read at the same time.
 const maxHedges = 2
 
+var errAnswered = errors.New("another replica has answered")
+
 // hedge runs a read that may legitimately take long, so that no timeout can tell a replica that
 // is cut off from one that is busy. If the read is unanswered after AttemptTimeout, hedge also
-// sends it to the next replica, up to spare times, and returns the first answer.
-func (f *Forwarder) hedge(ctx context.Context, keyspace string, spare int, read func(context.Context, *peerConn) (client.Reply, error)) (reply client.Reply, err error) {
+// sends it to the next replica, and returns the first answer. The peers in busy are working on
+// the read already.
+func (f *Forwarder) hedge(ctx context.Context, keyspace string, busy []string, read func(context.Context, *peerConn) (client.Reply, error)) (reply client.Reply, err error) {
 	var asked atomic.Pointer[peerConn]
 	attempt := func(ctx context.Context, conn *peerConn) (err error) {
 		asked.Store(conn)
 		reply, err = read(ctx, conn)
 		return err
 	}
-	if spare <= 0 {
-		err = f.try(ctx, keyspace, longRead, attempt)
+	if len(busy) >= min(maxHedges, len(f.Candidates(keyspace))-1) {
+		err = f.try(ctx, keyspace, longRead, attempt, busy...)
 		return reply, err
 	}
 
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	var (
 		otherReply client.Reply
 		otherErr   error
@@ -36,18 +40,21 @@ func (f *Forwarder) hedge(ctx context.Context, keyspace string, spare int, read 
 	)
 	timer := time.AfterFunc(AttemptTimeout, func() {
 		defer close(otherDone)
+		slow := "" // if the read is still waiting for a dial
 		if conn := asked.Load(); conn != nil {
-			f.Avoid(conn.peer)
+			slow = conn.peer
 		}
-		if otherReply, otherErr = f.hedge(ctx, keyspace, spare-1, read); answered(ctx, otherErr) {
-			cancel()
+		otherReply, otherErr = f.hedge(ctx, keyspace, append(slices.Clip(busy), slow), read)
+		if answered(ctx, otherErr) {
+			cancel(errAnswered)
 		}
 	})
-	if err = f.try(ctx, keyspace, longRead, attempt); timer.Stop() {
+	err = f.try(ctx, keyspace, longRead, attempt, busy...)
+	if timer.Stop() {
 		return reply, err
 	}
 	if answered(ctx, err) {
-		cancel()
+		cancel(errAnswered)
 		<-otherDone
 		return reply, err
 	}

@@ -80,7 +80,7 @@ func (f *Forwarder) Candidates(keyspace string) []string {
 }
 
 // rank orders the live replicas of keyspace: the preferred peer, peers in this zone, other
-// peers, those with an unreliable path or in a cooldown (by its end), and those that have
+// peers, those with an unreliable path or in a cooldown, and those that have
 // stopped. Within each class, a lower round-trip time comes first and an unknown one last.
 func (f *Forwarder) rank(keyspace string) []string {
 	live := slices.DeleteFunc(f.cfg.Replicas(keyspace), func(m *peers.Member) bool { return !m.Alive() })
@@ -91,7 +91,6 @@ func (f *Forwarder) rank(keyspace string) []string {
 	f.mu.Lock()
 	preferred, avoidUntil, now := f.preferred[keyspace], maps.Clone(f.avoidUntil), time.Now()
 	f.mu.Unlock()
-	maps.DeleteFunc(avoidUntil, func(_ string, until time.Time) bool { return now.After(until) })
 	class := func(m *peers.Member) int {
 		switch {
 		case m.Stopped:
@@ -107,7 +106,7 @@ func (f *Forwarder) rank(keyspace string) []string {
 	}
 	rtt := func(m *peers.Member) time.Duration { return cmp.Or(paths[m.Name].RTT, time.Hour) }
 	slices.SortStableFunc(live, func(a, b *peers.Member) int {
-		return cmp.Or(cmp.Compare(class(a), class(b)), avoidUntil[a.Name].Compare(avoidUntil[b.Name]), cmp.Compare(rtt(a), rtt(b)))
+		return cmp.Or(cmp.Compare(class(a), class(b)), cmp.Compare(rtt(a), rtt(b)))
 	})
 	names := make([]string, len(live))
 	for i, m := range live {

@@ -34,6 +34,8 @@ type Member struct {
 	Unmonitored bool
 	// Since is when this node first saw the current result of Alive.
 	Since time.Time
+	// SeenAlive is true if the member has been alive at some time since this node started.
+	SeenAlive bool
 	// Record is the member's latest directory record, or nil if none has arrived. It outlasts its
 	// entry, because a restarting member briefly has none.
 	Record *Record

@@ -87,6 +87,7 @@ func (m *Member) setVerdict(listed *mesh.Member) {
 // which may be nil.
 func (m *Member) derive(now time.Time, old *Member) {
 	m.Since, m.Record = now, m.latestRecord()
+	m.SeenAlive = m.Alive() || old != nil && old.SeenAlive
 	if old != nil && old.Alive() == m.Alive() {
 		m.Since = old.Since
 	}

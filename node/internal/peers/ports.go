@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"time"
 )
 
 // Default ports.
@@ -12,6 +13,10 @@ const (
 	MeshPort = "7950" // node-to-node traffic, TCP and UDP
 	APIPort  = "7951" // HTTP and the native client protocol
 )
+
+// DialTimeout is the limit for callers of the mesh's dials. It exceeds the mesh's own limits, which
+// are short for a direct path, and longer for a detour through a relay or gateway.
+const DialTimeout = 30 * time.Second
 
 // WithPort appends port to host, unless host already has a port.
 func WithPort(host, port string) string {

@@ -152,13 +152,19 @@ func (v *View) Servers() (names []string) {
 	return names
 }
 
+// IsStrong reports whether the placement table has a keyspace of that name.
+func (v *View) IsStrong(name string) bool {
+	_, strong := v.placement[name]
+	return strong
+}
+
 // Holders returns the other members that replicate a keyspace, including failed ones. The
 // keyspace may be eventual, strong, or a mirror (the read-only replica of a strong keyspace).
 func (v *View) Holders(name string) []*Member {
 	if base, ok := strings.CutSuffix(name, keyspace.MirrorSuffix); ok {
 		return v.mirrorHolders(base)
 	}
-	if _, strong := v.placement[name]; strong {
+	if v.IsStrong(name) {
 		return v.RaftHolders(name)
 	}
 	return v.ConfiguredHolders(name)
@@ -193,9 +199,8 @@ func (v *View) reads(m *Member, name string) bool {
 // mirrorHolders returns the other members that hold, or should hold, the mirror of a strong
 // keyspace. The servers hold it only if some node, which may be this one, reads it.
 func (v *View) mirrorHolders(name string) []*Member {
-	_, strong := v.placement[name]
 	needed := func(m *Member) bool { return m.Belongs() && v.reads(m, name) }
-	if !strong || !slices.ContainsFunc(v.Monitored, needed) {
+	if !v.IsStrong(name) || !slices.ContainsFunc(v.Monitored, needed) {
 		return nil
 	}
 	return append(v.Readers(name), v.RaftHolders(name)...)

@@ -191,7 +191,7 @@ func (m *Manager) clusterID() string {
 
 // claims returns the placement table that each server advertises, for all servers that
 // have not left. It includes failed servers, so that neither a partition nor a restart
-// changes the choice of table. It excludes failed servers with another cluster ID. Such
+// changes the choice of table. It excludes servers with another cluster ID that it has never seen. Such
 // a server was never a member here: its record was brought in by a node that moved from
 // that cluster.
 func (m *Manager) claims() map[string]*peers.PlacementClaim {
@@ -202,7 +202,7 @@ func (m *Manager) claims() map[string]*peers.PlacementClaim {
 			continue
 		}
 		foreign := r.Placement != nil && r.Placement.Cluster != "" && r.Placement.Cluster != cluster
-		if slices.Contains(r.Roles, peers.ServerRole) && (member.Alive() || !foreign) {
+		if slices.Contains(r.Roles, peers.ServerRole) && (member.SeenAlive || !foreign) {
 			claims[member.Name] = r.Placement
 		}
 	}

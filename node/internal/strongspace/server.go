@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/strong"
 )
@@ -86,6 +87,7 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 		SystemVoters: c.SystemVoters,
 		Listener:     c.Listener,
 		Dial:         m.cfg.Mesh.DialServer,
+		DialTimeout:  peers.DialTimeout,
 		Alive:        m.aliveSince,
 		Bootstrap:    c.Bootstrap,
 		LogStore:     c.LogStore,
