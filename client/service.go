@@ -150,6 +150,16 @@ type ServiceInstance struct {
 	Status  CheckStatus   `json:"status"`         // the worst status in Checks and Node.Checks
 	Checks  []CheckResult `json:"checks"`         // the service's own checks
 	Held    bool          `json:"held,omitempty"` // the registration ends with its [Hold]
+
+	// CreateIndex orders instances by their first registration. The instance's node assigns it
+	// once, above every index that the node has seen. It is below 2^53 and the same at all nodes.
+	// It is 1 if the instance was first registered under version 0.4 or earlier.
+	CreateIndex uint64 `json:"create_index,omitempty" msgpack:",omitempty"`
+	// ModifyIndex changes with Service, and HealthIndex with Service or Checks. A node of
+	// version 0.4 or earlier reports none of the three, nor does [ServiceCatalog.Local] before
+	// the instance is published.
+	ModifyIndex uint64 `json:"modify_index,omitempty" msgpack:",omitempty"`
+	HealthIndex uint64 `json:"health_index,omitempty" msgpack:",omitempty"`
 }
 
 // Host returns the address at which clients reach the instance: the service's own, or

@@ -91,8 +91,14 @@ var knownDifferences = []struct {
 			consul.Body.(object)["authority"] = mesh.Body.(object)["authority"]
 		}
 	}},
-	{"consistency of catalog and health", func(_ call, consul, mesh *answer) {
-		editObjects(func(o object) { delete(o, "CreateIndex"); delete(o, "ModifyIndex") }, consul, mesh)
+	{"`CreateIndex` and `ModifyIndex`", func(c call, consul, mesh *answer) {
+		editObjects(func(o object) {
+			for _, name := range []string{"CreateIndex", "ModifyIndex"} {
+				if index, ok := o[name]; ok { // Consul's agent routes have the index 0
+					o[name] = index != 0.0 || strings.HasPrefix(c.path, "agent/")
+				}
+			}
+		}, consul, mesh)
 	}},
 	{"the service `consul`", func(c call, consul, mesh *answer) {
 		editObjects(func(o object) { delete(o, "consul") }, consul, mesh)
@@ -107,11 +113,13 @@ var knownDifferences = []struct {
 			}
 		}, consul, mesh)
 	}},
-	{"empty fields", func(_ call, consul, mesh *answer) {
+	{"empty fields", func(c call, consul, mesh *answer) {
 		editObjects(func(o object) {
-			for _, name := range []string{"Proxy", "Connect", "Definition", "ServiceKind", "ServiceProxy", "ServiceConnect", "ServiceChecks", "consul-network-segment"} {
-				delete(o, name)
+			delete(o, "consul-network-segment")
+			if strings.HasPrefix(c.path, "agent/health/") && o["Definition"] != nil {
+				o["Definition"] = object{} // only there does Consul spell out its empty fields
 			}
+			delete(o, "ServiceChecks")
 			for name, empty := range (object{"Tags": []any{}, "ServiceTags": []any{}, "Meta": object{}, "ServiceMeta": object{}}) {
 				if value, ok := o[name]; ok && value == nil {
 					o[name] = empty

@@ -105,7 +105,7 @@ func New(cfg Config) (*Catalog, error) {
 		node: cfg.Self.Name, meta: maps.Clone(cfg.Meta), store: store{cfg.Dir}, dial: cfg.Dial, level: cfg.Level, log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
 		entries: make(map[string]*entry), checks: make(map[string]*check), declared: make(map[string]*definition),
 		publisher: publisher{
-			address: cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool),
+			address: cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool), clock: &c.view.clock,
 			written: func(key string) { c.view.refresh(c.replica.Load(), key) },
 			failed:  func() { wait.Notify(c.wake) },
 		},
@@ -251,6 +251,7 @@ func (c *Catalog) watch(ctx context.Context, replica *Replica) {
 		case err != nil:
 			return
 		case ev.Type == client.EventPut || ev.Type == client.EventDelete:
+			c.view.clock.observeValue(ev.Entry.Value)
 			c.view.refresh(replica, ev.Entry.Key)
 			if ownerOf(ev.Entry.Key) == c.cfg.Self.Name {
 				c.registry.verify(ev.Entry.Key)

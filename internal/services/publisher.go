@@ -14,21 +14,33 @@ import (
 // A publisher is the part of a registry that makes the node's keys equal to its entries.
 // registry.mu protects it.
 type publisher struct {
-	replica client.Keyspace // nil until the node has a replica
+	replica *Replica        // nil until the node has a replica
 	address string          // of this node
 	inc     string          // with which this node started
 	running bool            // the node can write to its keyspaces
 	stale   map[string]bool // keys that may differ from the entries
 
+	clock   *indexClock
+	learned bool      // clock has observed the records of replica
+	learnBy time.Time // when new instances stop waiting for that; zero until one waits
+
 	written func(key string) // called after each write
 	failed  func()           // called when a key becomes stale
+}
+
+// entryAt returns the entry that is published under key, or nil. The caller holds r.mu.
+func (r *registry) entryAt(key string) *entry {
+	parts := strings.SplitN(key, "/", 3)
+	if e := r.entries[parts[len(parts)-1]]; e != nil && e.key == key {
+		return e
+	}
+	return nil
 }
 
 // wanted returns the value that one of the node's keys should have, or nil if the key
 // should not exist. The caller holds r.mu.
 func (r *registry) wanted(key string) []byte {
-	parts := strings.SplitN(key, "/", 3)
-	if e := r.entries[parts[len(parts)-1]]; e != nil && e.key == key {
+	if e := r.entryAt(key); e != nil {
 		return e.value
 	}
 	if len(r.meta) > 0 && key == r.ownKey() {
@@ -52,17 +64,23 @@ func (r *registry) published(key string) ([]byte, error) {
 
 // publishEntry publishes the current state of e. The caller holds r.mu.
 func (r *registry) publishEntry(e *entry) {
-	e.value, _ = json.Marshal(r.recordOf(e, false)) // a record always marshals
+	r.encode(e)
 	r.publish(e.key)
 }
 
 // publish writes or deletes key, unless it is already as it should be. If that is not
 // possible now, repair tries again later. The caller holds r.mu.
 func (r *registry) publish(key string) {
+	e := r.entryAt(key)
+	if e != nil && e.lacksIndexes() {
+		r.encode(e)
+	}
 	want := r.wanted(key)
 	have, err := r.published(key)
 	switch {
 	case err != nil:
+	case e != nil && e.lacksIndexes():
+		err = client.ErrJoining
 	case bytes.Equal(have, want):
 		delete(r.stale, key)
 		return
@@ -97,10 +115,12 @@ func (r *registry) verify(key string) {
 
 // attach makes the registry publish to replica. The caller must then call verify for each of
 // the node's keys in the replica, so that the registry deletes those that it does not want.
-func (r *registry) attach(replica client.Keyspace) {
+func (r *registry) attach(replica *Replica) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.replica = replica
+	if r.replica != replica {
+		r.replica, r.learned, r.learnBy = replica, false, time.Time{}
+	}
 	for _, e := range r.entries {
 		r.publish(e.key)
 	}

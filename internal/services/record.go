@@ -24,6 +24,7 @@ type record struct {
 	Held        bool                 `json:"held,omitempty"`
 	// Inc is the incarnation with which the writer started. Version 0.3 does not set it.
 	Inc string `json:"inc,omitempty"`
+	indexes
 }
 
 // keyOf returns the key SERVICE/NODE/ID. Only the ID can contain slashes.
@@ -50,6 +51,9 @@ func decodeRecord(key string, value []byte) *record {
 	if r.Checks == nil {
 		r.Checks = []client.CheckResult{}
 	}
+	if r.Created == 0 && r.Service.Name != "" {
+		r.indexes = legacyIndexes(value)
+	}
 	return r
 }
 
@@ -70,5 +74,8 @@ func worst(status client.CheckStatus, checks []client.CheckResult) client.CheckS
 
 // instance returns the instance that r describes, running on the given node.
 func (r *record) instance(node *client.ServiceNode) client.ServiceInstance {
-	return client.ServiceInstance{Service: r.Service, Node: *node, Checks: r.Checks, Status: worst(node.Status, r.Checks), Held: r.Held}
+	return client.ServiceInstance{
+		Service: r.Service, Node: *node, Checks: r.Checks, Status: worst(node.Status, r.Checks), Held: r.Held,
+		CreateIndex: r.Created, ModifyIndex: r.Modified, HealthIndex: r.Changed,
+	}
 }

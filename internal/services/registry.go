@@ -47,6 +47,7 @@ type entry struct {
 	*definition
 	key     string
 	value   []byte    // the encoded record that key should have
+	last    *record   // that record, once it has indexes
 	holders []*holder // oldest first; empty unless the registration is held
 }
 
@@ -180,7 +181,7 @@ func (r *registry) install(id string, next *definition) {
 	if old == nil {
 		r.inherit(e, states)
 	} else {
-		e.holders = old.holders
+		e.holders, e.last = old.holders, old.last
 		for _, def := range old.Service.Checks {
 			c, at := r.checks[def.ID], indexOfCheck(next.Service.Checks, def.ID)
 			if at < 0 || !reflect.DeepEqual(def, next.Service.Checks[at]) || !reflect.DeepEqual(c.script, next.scripts[def.ID]) {
@@ -209,6 +210,9 @@ func (r *registry) install(id string, next *definition) {
 func (r *registry) recordOf(e *entry, latest bool) *record {
 	rec := &record{Node: r.node, NodeAddress: r.address, Service: e.Service, Held: e.held, Inc: r.inc, Checks: []client.CheckResult{}}
 	rec.Service.Checks = nil
+	if e.last != nil {
+		rec.indexes = e.last.indexes
+	}
 	if e.Service.ID == "" {
 		rec.Service.Meta = r.meta
 	}

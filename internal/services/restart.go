@@ -101,6 +101,7 @@ func (r *registry) leftover(key string) *record {
 // states. The caller holds r.mu.
 func (r *registry) inherit(e *entry, states map[string]checkState) {
 	if previous := r.leftover(e.key); previous != nil {
+		e.last = previous
 		for _, c := range previous.Checks {
 			switch {
 			case c.Type != client.CheckTypeMaintenance:

@@ -58,10 +58,8 @@ func newTopics() topics {
 
 // nextIndex returns an index above all earlier ones. It follows the clock, so that a
 // restarted node or another node is unlikely to use the same number for another result.
-// Its unit is 100 µs since 1970, which stays below 10^14 until the year 2286. Lua prints
-// larger numbers with an exponent, so its clients could not send them back.
 func (t *topics) nextIndex() uint64 {
-	t.last = max(t.last+1, uint64(max(time.Now().UnixMicro()/100, 0)))
+	t.last = max(t.last+1, clockIndex())
 	return t.last
 }
 

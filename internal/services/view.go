@@ -22,6 +22,7 @@ import (
 type view struct {
 	self    string
 	metrics *metrics
+	clock   indexClock // has observed every record in the view
 
 	mu sync.RWMutex // protects the fields below
 	// notReady is why the view cannot answer yet. Once it is nil, it stays nil.
@@ -231,6 +232,7 @@ func (v *view) store(key string, value []byte, changes changeSet) {
 	either := next
 	if next != nil {
 		v.records[key] = &storedRecord{next, value}
+		v.clock.observe(next.indexes)
 	} else if either = old; old != nil {
 		delete(v.records, key)
 	} else {

@@ -31,6 +31,8 @@ type worker struct {
 	listSynced bool      // the member list was synced at the latest step
 	relistAt   time.Time // zero unless the list has unmonitored members
 
+	replicaSynced bool // the replica had completed its initial sync at the latest step
+
 	repaired time.Time
 	sweepAt  time.Time
 	swept    time.Time
@@ -61,6 +63,11 @@ func (w *worker) step(now time.Time) time.Duration {
 	} else {
 		w.listed = false
 	}
+	synced := replica != nil && replica.State() != knowledge.NotSynced
+	if synced && !w.replicaSynced {
+		w.repaired = time.Time{} // new instances may be waiting for their indexes
+	}
+	w.replicaSynced = synced
 	w.repair(now)
 	state := sourceState(members, replica)
 	if active {

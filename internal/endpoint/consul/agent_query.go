@@ -31,7 +31,7 @@ func listLocalServices(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	services, err := filtered(r, servicesOf(local))
+	services, err := filtered(r, convertAll(local.Instances, func(in *client.ServiceInstance) serviceJSON { return serviceJSONOf(&in.Service) }))
 	return servicesByID(services), err
 }
 

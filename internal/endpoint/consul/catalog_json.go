@@ -3,8 +3,11 @@ package consul
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"hash/crc32"
 	"maps"
 	"net/netip"
+	"slices"
+	"strings"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -15,10 +18,20 @@ import (
 // membershipCheckID is Consul's name for the check that reports whether a node is alive.
 const membershipCheckID = "serfHealth"
 
+// An indexesJSON says when an item was created and last changed.
+type indexesJSON struct{ CreateIndex, ModifyIndex uint64 }
+
+// contentIndexes returns the indexes of an item that has no record of its own: a node, or one of
+// its checks. ModifyIndex is a checksum, so it changes with the content and is the same at all agents.
+func contentIndexes(content ...string) indexesJSON {
+	return indexesJSON{1, 1 + uint64(crc32.ChecksumIEEE([]byte(strings.Join(content, "\x00"))))}
+}
+
 type nodeJSON struct {
 	ID, Node, Address, Datacenter string
 	TaggedAddresses               map[string]string
 	Meta                          map[string]string
+	indexesJSON                   `bexpr:"-"`
 }
 
 type addressJSON struct {
@@ -26,11 +39,16 @@ type addressJSON struct {
 	Port    int
 }
 
-// A proxyJSON and a connectJSON are always empty. They exist for filters that exclude the
-// proxies of a service mesh.
+// A proxyJSON and a connectJSON are always empty. Clients read them, or filter by them, to exclude
+// the proxies of a service mesh.
 type (
-	proxyJSON   struct{ DestinationServiceName, DestinationServiceID string }
-	connectJSON struct{ Native bool }
+	proxyJSON struct {
+		DestinationServiceName, DestinationServiceID string   `json:",omitempty"`
+		MeshGateway, Expose                          struct{} `bexpr:"-"`
+	}
+	connectJSON struct {
+		Native bool `json:",omitempty"`
+	}
 )
 
 type serviceJSON struct {
@@ -46,6 +64,11 @@ type serviceJSON struct {
 	Kind    string      `json:"-"`
 	Proxy   proxyJSON   `json:"-"`
 	Connect connectJSON `json:"-"`
+
+	// The agent routes omit these fields, as Consul's do.
+	CatalogProxy             *proxyJSON   `json:"Proxy,omitempty" bexpr:"-"`
+	CatalogConnect           *connectJSON `json:"Connect,omitempty" bexpr:"-"`
+	CreateIndex, ModifyIndex uint64       `json:",omitempty" bexpr:"-"`
 }
 
 type weightsJSON struct{ Passing, Warning int }
@@ -57,6 +80,8 @@ type checkJSON struct {
 	ServiceID, ServiceName string
 	ServiceTags            []string
 	Type                   client.CheckType
+	Definition             struct{} `bexpr:"-"` // empty, as for every check that a Consul agent runs
+	indexesJSON            `bexpr:"-"`
 }
 
 // A healthJSON is an instance in the result of health/service.
@@ -81,9 +106,10 @@ type instanceJSON struct {
 	ServiceEnableTagOverride bool
 	ServiceTaggedAddresses   map[string]addressJSON `json:",omitempty"`
 
-	ServiceKind    string      `json:"-"`
-	ServiceProxy   proxyJSON   `json:"-"`
-	ServiceConnect connectJSON `json:"-"`
+	ServiceKind    string
+	ServiceProxy   proxyJSON
+	ServiceConnect connectJSON
+	indexesJSON    `bexpr:"-"`
 }
 
 // nodeID derives a UUID from a node's name.
@@ -140,14 +166,19 @@ func (r *request) nodeJSON(n *client.ServiceNode) nodeJSON {
 	for _, tag := range familyTags(n.Address) {
 		tagged[tag] = n.Address
 	}
+	meta := nodeMeta(n.Zone, n.Meta)
+	content := []string{n.Address}
+	for _, key := range slices.Sorted(maps.Keys(meta)) {
+		content = append(content, key, meta[key])
+	}
 	return nodeJSON{
 		ID: nodeID(n.Name), Node: n.Name, Address: n.Address, Datacenter: r.server.opts.Datacenter,
-		TaggedAddresses: tagged, Meta: nodeMeta(n.Zone, n.Meta),
+		TaggedAddresses: tagged, Meta: meta, indexesJSON: contentIndexes(content...),
 	}
 }
 
 func (r *request) healthJSON(in *client.ServiceInstance) healthJSON {
-	return healthJSON{r.nodeJSON(&in.Node), serviceJSONOf(&in.Service), checksOfInstance(in)}
+	return healthJSON{r.nodeJSON(&in.Node), catalogServiceOf(in), checksOfInstance(in)}
 }
 
 // checksOfInstance returns the checks of an instance's node, and then its own.
@@ -161,6 +192,7 @@ func (r *request) instanceJSON(in *client.ServiceInstance) instanceJSON {
 		ID: n.ID, Node: n.Node, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: n.TaggedAddresses, NodeMeta: n.Meta,
 		ServiceID: s.ID, ServiceName: s.Service, ServiceTags: s.Tags, ServiceAddress: s.Address, ServicePort: s.Port,
 		ServiceMeta: s.Meta, ServiceWeights: s.Weights, ServiceEnableTagOverride: s.EnableTagOverride, ServiceTaggedAddresses: s.TaggedAddresses,
+		indexesJSON: indexesJSON{in.CreateIndex, in.ModifyIndex},
 	}
 }
 
@@ -175,8 +207,14 @@ func serviceJSONOf(s *client.Service) serviceJSON {
 	}
 }
 
+func catalogServiceOf(in *client.ServiceInstance) serviceJSON {
+	s := serviceJSONOf(&in.Service)
+	s.CatalogProxy, s.CatalogConnect, s.CreateIndex, s.ModifyIndex = new(proxyJSON), new(connectJSON), in.CreateIndex, in.ModifyIndex
+	return s
+}
+
 func servicesOf(res client.ServiceResult) []serviceJSON {
-	return convertAll(res.Instances, func(in *client.ServiceInstance) serviceJSON { return serviceJSONOf(&in.Service) })
+	return convertAll(res.Instances, catalogServiceOf)
 }
 
 // servicesByID indexes the services of one node.
@@ -198,7 +236,9 @@ func checkJSONOf(node string, c *client.CheckResult) checkJSON {
 
 func appendNodeChecks(out []checkJSON, n *client.ServiceNode) []checkJSON {
 	for i := range n.Checks {
-		out = append(out, checkJSONOf(n.Name, &n.Checks[i]))
+		c := checkJSONOf(n.Name, &n.Checks[i])
+		c.indexesJSON = contentIndexes(c.Name, string(c.Status), c.Notes, c.Output)
+		out = append(out, c)
 	}
 	return out
 }
@@ -207,6 +247,7 @@ func appendServiceChecks(out []checkJSON, in *client.ServiceInstance) []checkJSO
 	for i := range in.Checks {
 		c := checkJSONOf(in.Node.Name, &in.Checks[i])
 		c.ServiceID, c.ServiceName, c.ServiceTags = in.Service.ID, in.Service.Name, orEmpty(in.Service.Tags)
+		c.indexesJSON = indexesJSON{in.CreateIndex, in.HealthIndex}
 		out = append(out, c)
 	}
 	return out

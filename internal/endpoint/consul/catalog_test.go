@@ -1,6 +1,7 @@
 package consul
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -40,7 +41,7 @@ func TestCatalog(t *testing.T) {
 		a2.expect("GET health/service/web?tag=v1", `200 [{"Node":{"ID":"`+nodeID("s1")+`","Node":"s1","Address":"`+s1.Host.IP().String()+`","Datacenter":"dc1",...`+
 			`"Service":{"ID":"w/1:a","Service":"web","Tags":["v1","Blue"],"Address":"","Port":80,"Meta":{"k":"v"},"Weights":{"Passing":1,"Warning":1},...`+
 			`"Checks":[{"Node":"s1","CheckID":"serfHealth",..."Status":"passing"...{"Node":"s1","CheckID":"service:w/1:a",..."Status":"critical",...`+
-			`"ServiceID":"w/1:a","ServiceName":"web","ServiceTags":["v1","Blue"],"Type":"ttl"}]}]`)
+			`"ServiceID":"w/1:a","ServiceName":"web","ServiceTags":["v1","Blue"],"Type":"ttl","Definition":{},"CreateIndex":...}]}]`)
 		a2.expect("GET catalog/service/web?tag=v2", `200 [{..."Node":"a1",..."NodeMeta":{"zone":"zone-a1"},"ServiceID":"w2",..."ServiceAddress":"10.0.0.2",..."ServiceMeta":{},"ServiceWeights":{"Passing":5...`)
 		a2.expect("GET catalog/services", `200 {"web":["Blue","v1","v2"]}`)
 		a2.expect("GET catalog/services?node-meta=zone:zone-a1", `200 {"web":["v2"]}`)
@@ -48,14 +49,14 @@ func TestCatalog(t *testing.T) {
 		a2.expect("GET catalog/node/a1", `200 {"Node":{..."Services":{"w2":{...`)
 		a2.expect("GET catalog/node/none", "200 null")
 		a2.expect("GET catalog/datacenters", `200 ["dc1"]`)
-		a2.expect("GET health/checks/web", `200 [{"Node":"s1","CheckID":"service:w/1:a",..."Type":"ttl"}]`)
-		a2.expect("GET health/state/critical", `200 [{"Node":"s1","CheckID":"service:w/1:a",..."Type":"ttl"}]`)
+		a2.expect("GET health/checks/web", `200 [{"Node":"s1","CheckID":"service:w/1:a",..."Type":"ttl",...}]`)
+		a2.expect("GET health/state/critical", `200 [{"Node":"s1","CheckID":"service:w/1:a",..."Type":"ttl",...}]`)
 		a2.expect("GET health/state/warning", "200 []")
 		a2.expect("GET health/node/s1", `200 [...serfHealth...service:w/1:a...]`)
 
 		s1.expect("GET agent/check/warn/service:w/1:a?note=slow", "200")
 		a2.expectInstances("web?passing=1", "w2")
-		s1.expect("GET agent/checks", `200 {"service:w/1:a":{..."Status":"warning",..."Output":"slow"..."ttl"}}`)
+		s1.expect("GET agent/checks", `200 {"service:w/1:a":{..."Status":"warning",..."Output":"slow"..."ttl",...}}`)
 		s1.expect(`PUT agent/check/update/service:w/1:a {"Status":"passing","Output":"fine"}`, "200")
 		s1.expect(`PUT agent/service/register {"name":"web","id":"w/1:a"}`, "200")
 		s1.expect("GET agent/checks", `200 ..."Status":"passing"...`)
@@ -91,8 +92,8 @@ func TestDiscoveryWithoutServers(t *testing.T) {
 		s1.crash()
 		a2.woken(db, time.Minute, "200 []")
 		a2.expect("GET health/service/db", `200 ..."CheckID":"serfHealth",..."Status":"critical"...`)
-		a2.expect("GET agent/members?segment=_all", `200 ..."Name":"s1"..."role":"consul"..."Status":4}]`)
-		a2.expect("GET status/leader", `200 "`+a2.Node.MeshAddr()+`"`)
+		a2.expect("GET agent/members?segment=_all", `200 ..."Name":"s1"..."role":"consul"..."Status":4,...}]`)
+		a2.expect("GET status/leader", `200 "0.0.0.0:7950"`)
 
 		const atOnce = 100 * time.Millisecond
 		web, other, names := a2.block("health/service/web?consistent"), a2.block("health/service/other?wait=30s"), a2.block("catalog/services?")
@@ -125,5 +126,44 @@ func TestNoEmptyListBeforeSync(t *testing.T) {
 		}
 		c.Net.Heal()
 		a2.await("GET catalog/services", `200 {"web":[]}`)
+	})
+}
+
+// RabbitMQ joins the instance with the lowest CreateIndex. Other clients notice a changed
+// instance or check by its ModifyIndex.
+func TestIndexesOfInstances(t *testing.T) {
+	onThreeAgents(t, func(t *testing.T, _ *nodetest.Cluster, s1, a1, a2 *agent) {
+		read := func() (second, first healthJSON) {
+			nodetest.Settle(time.Second)
+			all := decode[[]healthJSON](t, a2.expect("GET health/service/mq", "200 ..."))
+			return all[0], all[1]
+		}
+		s1.expect(`PUT agent/service/register {"Name":"mq","Check":{"TTL":"1h"}}`, "200")
+		nodetest.Settle(time.Second)
+		a1.expect(`PUT agent/service/register {"Name":"mq"}`, "200")
+		second, first := read()
+		if first.Service.CreateIndex == 0 || first.Service.CreateIndex >= second.Service.CreateIndex {
+			t.Fatalf("the indexes are %d and then %d", first.Service.CreateIndex, second.Service.CreateIndex)
+		}
+		a2.expect("GET catalog/service/mq", fmt.Sprintf(`200 ..."CreateIndex":%d,"ModifyIndex":%[1]d}]`, first.Service.CreateIndex))
+		a2.expect("GET catalog/node/s1", fmt.Sprintf(`200 ..."Connect":{},"CreateIndex":%d,...`, first.Service.CreateIndex))
+
+		s1.expect("PUT agent/check/pass/service:mq", "200")
+		_, passing := read()
+		if passing.Service.ModifyIndex != first.Service.ModifyIndex || passing.Checks[1].ModifyIndex <= first.Checks[1].ModifyIndex {
+			t.Errorf("a change of health: %+v, then %+v", first, passing)
+		}
+		s1.expect(`PUT agent/service/register {"Name":"mq","Port":1}`, "200")
+		s1.expect("PUT agent/check/pass/service:mq", "200")
+		nodetest.Settle(15 * time.Second)
+		s1.crash()
+		a2.await("GET health/service/mq?passing", fmt.Sprintf(`200 ..."ModifyIndex":%d}]}]`, second.Checks[0].ModifyIndex))
+		_, failed := read()
+		if failed.Service.CreateIndex != first.Service.CreateIndex || failed.Service.ModifyIndex <= first.Service.ModifyIndex {
+			t.Errorf("a new port: %+v, then %+v", first.Service, failed.Service)
+		}
+		if failed.Checks[0].ModifyIndex == first.Checks[0].ModifyIndex {
+			t.Errorf("serfHealth kept its index: %+v", failed.Checks[0])
+		}
 	})
 }

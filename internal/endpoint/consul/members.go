@@ -23,6 +23,9 @@ type memberJSON struct {
 	Port   int
 	Tags   map[string]string
 	Status int
+
+	ProtocolMin, ProtocolMax, ProtocolCur int
+	DelegateMin, DelegateMax, DelegateCur int
 }
 
 // The values of memberJSON.Status.
@@ -37,6 +40,7 @@ func isServer(m client.Member) bool { return slices.Contains(m.Roles, "server") 
 func (r *request) memberJSON(m client.Member) memberJSON {
 	out := memberJSON{
 		Name: m.Name, Status: memberAlive,
+		ProtocolMin: 1, ProtocolMax: 5, ProtocolCur: 2, DelegateMin: 2, DelegateMax: 5, DelegateCur: 4, // as in Consul
 		Tags: map[string]string{"role": "node", "dc": r.server.opts.Datacenter, "id": nodeID(m.Name), "build": apiVersion, "vsn": "2"},
 	}
 	host, port, _ := net.SplitHostPort(m.Addr) // an unknown address stays empty
@@ -99,8 +103,10 @@ func describeAgent(r *request) (any, error) {
 			"Datacenter": r.server.opts.Datacenter, "NodeName": self.Name, "NodeID": nodeID(self.Name), "Server": isServer(self),
 			"Version": apiVersion, "Revision": "meshkv " + node.Version(),
 		},
-		"Member": r.memberJSON(self),
-		"Meta":   nodeMeta(self.Zone, r.server.opts.NodeMeta),
+		"DebugConfig": struct{}{},
+		"Coord":       nil, // as in a Consul agent without network coordinates
+		"Member":      r.memberJSON(self),
+		"Meta":        nodeMeta(self.Zone, r.server.opts.NodeMeta),
 		"Stats": map[string]map[string]string{ // what "consul info" prints
 			"build":    {"version": apiVersion, "revision": "meshkv " + node.Version()},
 			"consul":   {"server": strconv.FormatBool(isServer(self))},
@@ -115,12 +121,15 @@ func listDatacenters(r *request) (any, error) { return []string{r.server.opts.Da
 const leaderTimeout = time.Second
 
 // describeLeader returns the address of the leader of the servers' own Raft group. If
-// there is none, it returns the agent's address. Clients take an empty result to mean
-// that discovery is down, but the service catalog needs no leader.
+// there is none, it returns an address that no node has. Clients take an empty result to mean
+// that discovery is down, although the service catalog needs no leader, and scripts run a job
+// if the result is their own address.
 func describeLeader(r *request) (any, error) {
 	members, self, err := r.members()
+	_, port, _ := net.SplitHostPort(self.Addr) // an unknown port stays empty
+	nobody := net.JoinHostPort("0.0.0.0", port)
 	if err != nil || !slices.ContainsFunc(members, func(m client.Member) bool { return isServer(m) && m.Status == client.MemberAlive }) {
-		return self.Addr, err
+		return nobody, err
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, leaderTimeout)
 	defer cancel()
@@ -128,7 +137,7 @@ func describeLeader(r *request) (any, error) {
 	if i := slices.IndexFunc(members, func(m client.Member) bool { return m.Name == group.Leader }); i >= 0 {
 		return members[i].Addr, nil
 	}
-	return self.Addr, nil
+	return nobody, nil
 }
 
 func listServers(r *request) (any, error) {

@@ -28,7 +28,7 @@ func TestNodeMetaFilterAndNear(t *testing.T) {
 			}
 		}})
 		a1, a2, a3 := all[0], all[1], all[2]
-		a1.await("GET catalog/nodes?node-meta=rack:r1", `200 [{..."Node":"a2",..."Meta":{"rack":"r1","zone":"east"}}]`)
+		a1.await("GET catalog/nodes?node-meta=rack:r1", `200 [{..."Node":"a2",..."Meta":{"rack":"r1","zone":"east"},"CreateIndex":1,"ModifyIndex":910803362}]`)
 		a1.expect(`PUT agent/service/register {"Name":"web","ID":"w1","Port":80,"Tags":["v1"],"Check":{"TTL":"1h"}}`, "200")
 		a2.expect(`PUT agent/service/register {"Name":"web","ID":"w2","Port":81,"Meta":{"env":"prod"},"Check":{"TTL":"1h"}}`, "200")
 		a3.expect(`PUT agent/service/register {"Name":"web","ID":"w3","TaggedAddresses":{"grpc":{"Address":"grpc://h:9","Port":9}}}`, "200")
@@ -68,7 +68,7 @@ func TestNodeMetaFilterAndNear(t *testing.T) {
 			a2.crash()
 			a2.Config.Meta = meta
 			a2.start()
-			a1.await("GET catalog/node/a2", `200 {"Node":{..."Meta":`+want+`},"Services":...`)
+			a1.await("GET catalog/node/a2", `200 {"Node":{..."Meta":`+want+`,"CreateIndex":1,"ModifyIndex":...},"Services":...`)
 		}
 		restartWith(map[string]string{"zone": "own"}, `{"zone":"own"}`)
 		restartWith(nil, `{"zone":"east"}`)
