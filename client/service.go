@@ -30,6 +30,12 @@ type Service struct {
 	// TaggedAddresses are further addresses of the instance, by a name such as "wan" or
 	// "grpc". They are stored for Consul clients, and nodes of version 0.3 do not report them.
 	TaggedAddresses map[string]ServiceAddress `json:"tagged_addresses,omitempty" msgpack:",omitempty"`
+	// Ports are the named ports of the instance. They are stored for Consul clients, and nodes
+	// of version 0.4 or earlier do not report them.
+	Ports []ServicePort `json:"ports,omitempty" msgpack:",omitempty"`
+	// BracketAddress makes the Consul endpoint return an IPv6 Address as "[ADDRESS]", because
+	// it was registered in that form.
+	BracketAddress bool `json:"bracket_address,omitempty" msgpack:",omitempty"`
 	// Checks are run by the node at which the service is registered. Their definitions
 	// may hold secrets, so they never leave that node, and queries do not return them.
 	Checks []HealthCheck `json:"checks,omitempty"`
@@ -39,6 +45,14 @@ type Service struct {
 type ServiceAddress struct {
 	Address string `json:"address"`
 	Port    int    `json:"port"`
+}
+
+// A ServicePort is one of the named ports of an instance.
+type ServicePort struct {
+	Name string `json:"name"`
+	Port int    `json:"port"`
+	// Default marks the port that Service.Port defaults to. At most one port can have it.
+	Default bool `json:"default,omitempty"`
 }
 
 // ServiceWeights are the relative shares of traffic that an instance asks for while its
@@ -72,8 +86,10 @@ type HealthCheck struct {
 	TLSSkipVerify    bool                `json:"tls_skip_verify,omitempty"`
 	TLSServerName    string              `json:"tls_server_name,omitempty"`
 	DisableRedirects bool                `json:"disable_redirects,omitempty"`
-	// TCP is a host:port to which the node connects.
-	TCP string `json:"tcp,omitempty"`
+	// TCP is a host:port to which the node connects. With TCPUseTLS, a TLS handshake must
+	// succeed too, to which TLSSkipVerify and TLSServerName apply.
+	TCP       string `json:"tcp,omitempty"`
+	TCPUseTLS bool   `json:"tcp_use_tls,omitempty" msgpack:",omitempty"`
 	// GRPC is the host:port of a server with gRPC's health service, optionally followed by
 	// /SERVICE. The status SERVING is passing, and everything else is critical. With
 	// GRPCUseTLS, TLSSkipVerify and TLSServerName apply.
@@ -89,8 +105,11 @@ type HealthCheck struct {
 	// agree before the status changes. Default 1.
 	SuccessBeforePassing   int `json:"success_before_passing,omitempty"`
 	FailuresBeforeCritical int `json:"failures_before_critical,omitempty"`
+	// FailuresBeforeWarning is how many failed probes in a row turn a passing check into a
+	// warning. It has no effect if it is zero, or not below FailuresBeforeCritical.
+	FailuresBeforeWarning int `json:"failures_before_warning,omitempty" msgpack:",omitempty"`
 	// DeregisterCriticalAfter deregisters the check's service once the check has been
-	// critical for this long. Zero means never.
+	// critical for this long, but not while its latest probe has passed. Zero means never.
 	DeregisterCriticalAfter time.Duration `json:"-"`
 }
 

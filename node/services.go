@@ -11,10 +11,6 @@ import (
 	"github.com/meshkv/meshkv/node/internal/replicas"
 )
 
-// servicesDir is the directory in the data directory that holds the definitions of the
-// node's services.
-const servicesDir = "services"
-
 // Services returns the service catalog. Services that are registered through it belong to
 // this node.
 func (n *Node) Services() client.ServiceCatalog { return client.ServicesOf(n.serve.local) }
@@ -56,7 +52,7 @@ func (n *Node) openServices() (err error) {
 	n.services, err = services.New(services.Config{
 		Self:          services.Member{Name: n.cfg.Name, Address: host.Address(), Zone: n.cfg.Zone, Inc: n.Inc(), Status: client.MemberAlive},
 		Meta:          n.cfg.Meta,
-		Dir:           n.inDir(servicesDir),
+		Dir:           n.inDir(services.DirName),
 		Cluster:       host,
 		Level:         n.upgraded.Level,
 		CheckCapacity: n.capacity.Check,

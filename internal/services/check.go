@@ -27,14 +27,18 @@ func (s *checkState) observe(def *client.HealthCheck, status client.CheckStatus,
 	var confirmed bool
 	if status == client.CheckCritical {
 		s.failures, s.successes = s.failures+1, 0
-		confirmed = s.failures >= def.FailuresBeforeCritical
+		confirmed = s.failures >= def.FailuresBeforeCritical || def.TTL > 0
+		if !confirmed && s.status == client.CheckPassing && s.failures == def.FailuresBeforeWarning {
+			status, confirmed = client.CheckWarning, true
+		}
 	} else {
 		s.failures, s.successes = 0, s.successes+1
-		confirmed = s.successes >= def.SuccessBeforePassing || s.status != client.CheckCritical
+		recovering := s.status == client.CheckCritical || s.status == client.CheckWarning && def.FailuresBeforeWarning > 0
+		confirmed = s.successes >= def.SuccessBeforePassing || def.TTL > 0 || !recovering
 	}
 	// A check starts critical. If its first result is critical too, publish the reason.
 	explains := first && status == s.status && (s.publishedOutput == "" || s.placeholder) && output != ""
-	if changed = status != s.status && (confirmed || def.TTL > 0) || explains; changed {
+	if changed = status != s.status && confirmed || explains; changed {
 		s.status, s.publishedOutput = status, truncate(output, maxPublishedOutput)
 	}
 	return changed
@@ -136,6 +140,9 @@ func (r *registry) restartTTL(c *check) {
 // observe records a result of c, and publishes a change of status. The caller holds r.mu.
 func (r *registry) observe(c *check, status client.CheckStatus, output string) {
 	before := c.status
+	if status == client.CheckCritical && c.removal.passed() { // a probe that passed has postponed the removal
+		c.removal.set(0, func() { r.removeCritical(c) })
+	}
 	if !c.checkState.observe(&c.def, status, output) {
 		return
 	}
@@ -159,11 +166,12 @@ func (r *registry) scheduleRemoval(c *check) {
 // removalRetry is the delay before another attempt to deregister a critical service.
 const removalRetry = 10 * time.Second
 
-// removeCritical deregisters the service of c, unless c has recovered or was stopped meanwhile.
+// removeCritical deregisters the service of c, unless c was stopped meanwhile, or its latest
+// probe has passed.
 func (r *registry) removeCritical(c *check) {
 	due := false
 	err := r.change(func() (string, *definition, error) {
-		if due = c.removal.passed(); !due {
+		if due = c.removal.passed() && c.successes == 0; !due {
 			return "", nil, client.ErrConflict
 		}
 		return c.serviceID, nil, nil

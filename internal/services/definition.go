@@ -24,13 +24,14 @@ import (
 const (
 	maxServices        = 16384    // registered instances
 	maxProbes          = 1024     // checks without a TTL
-	maxChecks          = 16       // checks of one instance, or of the node itself
+	maxChecks          = 64       // checks of one instance, or of the node itself
 	maxName            = 128      // bytes of a service name
 	maxID              = 256      // bytes of a service ID
 	maxCheckID         = 300      // bytes of a check ID, which by default contains the service ID
 	maxDefinition      = 32 << 10 // bytes of one instance with its checks, as JSON
 	maxOutput          = 4 << 10  // bytes of a check's output that the node keeps
 	maxPublishedOutput = 256      // bytes of the output, or of the reason for maintenance, that it replicates
+	maxRecordOutput    = 4 << 10  // bytes of output that it replicates for all checks of one instance
 
 	minInterval     = time.Second
 	defaultInterval = 10 * time.Second
@@ -103,7 +104,15 @@ func normalizeService(s client.Service, scripts ...Script) (client.Service, erro
 	if err := cmp.Or(checkName(s.Name), checkID("service", s.ID, maxID), checkCount(s.Checks)); err != nil {
 		return s, err
 	}
+	if inner := strings.TrimSuffix(strings.TrimPrefix(s.Address, "["), "]"); s.Address == "["+inner+"]" {
+		if ip, _ := netip.ParseAddr(inner); ip.Is6() {
+			s.Address, s.BracketAddress = inner, true
+		}
+	}
 	s.Address = canonicalHost(s.Address)
+	if err := normalizePorts(&s); err != nil {
+		return s, err
+	}
 	if _, err := netip.ParseAddr(s.Address); err != nil && s.Address != "" && !hostPattern.MatchString(s.Address) {
 		return s, invalid("invalid service address %.60q: use an IP address or a host name, and give the port separately", s.Address)
 	}
@@ -140,6 +149,36 @@ func normalizeService(s client.Service, scripts ...Script) (client.Service, erro
 	return s, nil
 }
 
+// normalizePorts validates and copies s.Ports, and makes the default one s.Port unless that is set.
+func normalizePorts(s *client.Service) error {
+	s.Ports = slices.Clone(s.Ports)
+	named, hasDefault := make(map[string]bool), false
+	for _, p := range s.Ports {
+		switch {
+		case p.Name == "" || named[p.Name]:
+			return invalid("invalid port name %.60q: give each port a name of its own", p.Name)
+		case p.Port < 1 || p.Port > 65535:
+			return invalid("invalid number %d of the port %.60q: use 1 to 65535", p.Port, p.Name)
+		case p.Default && hasDefault:
+			return invalid("the port %.60q is a second default port; mark only one", p.Name)
+		case p.Default:
+			s.Port, hasDefault = cmp.Or(s.Port, p.Port), true
+		}
+		named[p.Name] = true
+	}
+	return nil
+}
+
+// withLocalhost returns a URL such as http://:9000/ with the host localhost, and any other unchanged.
+func withLocalhost(address string) string {
+	if scheme, rest, ok := strings.Cut(address, "://:"); ok && !strings.Contains(scheme, "/") {
+		if u, err := url.Parse(address); err == nil && u.User == nil {
+			return scheme + "://localhost:" + rest
+		}
+	}
+	return address
+}
+
 // normalizeCheck validates c, and returns a deep copy with all defaults filled in.
 func normalizeCheck(c client.HealthCheck) (client.HealthCheck, error) {
 	return normalizeScriptedCheck(c, nil)
@@ -152,6 +191,10 @@ func normalizeScriptedCheck(c client.HealthCheck, script Script) (client.HealthC
 	c.Status, c.Method = cmp.Or(c.Status, client.CheckCritical), strings.ToUpper(c.Method)
 	if err := cmp.Or(checkID("check", c.ID, maxCheckID), checkStatus(c.Status)); err != nil {
 		return c, err
+	}
+	c.HTTP, c.TCPUseTLS = withLocalhost(c.HTTP), c.TCPUseTLS && c.TCP != ""
+	if c.FailuresBeforeWarning >= c.FailuresBeforeCritical || c.TTL != 0 {
+		c.FailuresBeforeWarning = 0 // it has no effect, and so needs no newer format
 	}
 	if problem := problemOf(&c, script); problem != "" {
 		return c, invalid("check %q: %s", c.ID, problem)
@@ -181,7 +224,7 @@ func problemOf(c *client.HealthCheck, script Script) string {
 		return "set exactly one of a TTL, an HTTP URL, a TCP address and a gRPC address, or args in a service file"
 	case c.ID == membershipCheck || c.ID == nodeMaintenanceCheck || strings.HasPrefix(c.ID, serviceMaintenancePrefix):
 		return "this ID is reserved"
-	case min(c.TTL, c.Interval, c.Timeout, c.DeregisterCriticalAfter) < 0 || min(c.SuccessBeforePassing, c.FailuresBeforeCritical) < 0:
+	case min(c.TTL, c.Interval, c.Timeout, c.DeregisterCriticalAfter) < 0 || min(c.SuccessBeforePassing, c.FailuresBeforeWarning, c.FailuresBeforeCritical) < 0:
 		return "durations and counts must not be negative"
 	case c.TCP != "":
 		if !hasPort(c.TCP) {

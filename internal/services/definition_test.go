@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -63,6 +64,9 @@ func TestInvalidDefinitions(t *testing.T) {
 		"service name \"_node": {Name: nodeService},
 		"service ID":           {Name: "a", ID: "a\nb"},
 		"port separately":      {Name: "a", Address: "localhost:80"},
+		"second default":       {Name: "a", Ports: []client.ServicePort{{Name: "a", Port: 1, Default: true}, {Name: "b", Port: 2, Default: true}}},
+		"name of its own":      {Name: "a", Ports: []client.ServicePort{{Port: 1}}},
+		"number 0 of the port": {Name: "a", Ports: []client.ServicePort{{Name: "a"}}},
 		"port 65536":           {Name: "a", Port: 65536},
 		"weights":              {Name: "a", Weights: client.ServiceWeights{Warning: 1}},
 		"bytes as JSON":        {Name: "a", Tags: []string{strings.Repeat("x", maxDefinition)}},
@@ -77,7 +81,7 @@ func TestInvalidDefinitions(t *testing.T) {
 		"reserved":             withChecks("a", client.HealthCheck{TTL: 1, ID: membershipCheck}),
 		"two checks":           withChecks("a", ttl, ttl),
 		"already used":         withChecks("a", ttl),
-		"at most 16 checks":    withChecks("a", many...),
+		"at most 64 checks":    withChecks("a", many...),
 	} {
 		if err := c.register(s, client.RegisterOptions{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q", err, want)
@@ -178,6 +182,34 @@ func TestThresholds(t *testing.T) {
 	}
 }
 
+func TestFailuresBeforeWarning(t *testing.T) {
+	def := client.HealthCheck{TCP: "localhost:1", SuccessBeforePassing: 2, FailuresBeforeWarning: 2, FailuresBeforeCritical: 4}
+	byLetter := map[rune]client.CheckStatus{'p': client.CheckPassing, 'c': client.CheckCritical}
+	s, got := checkState{status: client.CheckCritical}, ""
+	for _, result := range "ccppccppcccc" {
+		s.observe(&def, byLetter[result], "")
+		got += string(s.status[:1])
+	}
+	if want := "cccppwwppwwc"; got != want {
+		t.Errorf("got the statuses %s, want %s", got, want)
+	}
+}
+
+// JSON needs six bytes for a control character.
+func TestLargestRecordFitsInAValue(t *testing.T) {
+	c, _ := openCatalog(t, "")
+	s := withChecks("a", slices.Repeat([]client.HealthCheck{{TTL: time.Hour, Notes: strings.Repeat("x", 400)}}, maxChecks)...)
+	if err := c.register(s, client.RegisterOptions{Transient: true}); err != nil {
+		t.Fatal(err)
+	}
+	for id := range c.registry.checks {
+		c.registry.updateCheck(allowAll, id, client.CheckWarning, strings.Repeat("\x01", maxOutput))
+	}
+	if size := len(c.registry.entries["a"].value); size > 64<<10 {
+		t.Errorf("the record has %d bytes", size)
+	}
+}
+
 func TestStore(t *testing.T) {
 	dir := t.TempDir() + "/services"
 	c, _ := openCatalog(t, dir)
@@ -204,7 +236,7 @@ func TestStore(t *testing.T) {
 	if !errors.Is(err, client.ErrUnknownOutcome) || len(c.registry.checks) != 2 {
 		t.Errorf("after a failed save: got %v, and the checks %v", err, sortedKeys(c.registry.checks))
 	}
-	for text, want := range map[string]string{`{"format":3}`: "newer version", `{"format":1,`: "remove the file", `{}`: "not written by meshkv"} {
+	for text, want := range map[string]string{`{"format":4}`: "newer version", `{"format":1,`: "remove the file", `{}`: "not written by meshkv"} {
 		os.WriteFile(path, []byte(text), 0o600)
 		if _, err := openCatalog(t, dir); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), path) {
 			t.Errorf("%s: got %v, want an error with %q and the path", text, err, want)

@@ -25,6 +25,10 @@ const probeUserAgent = "meshkv health check"
 // maxProbeHeaders bounds the response headers of an HTTP check, in bytes.
 const maxProbeHeaders = 64 << 10
 
+// maxProbeBody bounds the response body that an HTTP check reads, in bytes. The check reads more
+// than it keeps, because closing the connection early would fail the service's write.
+const maxProbeBody = 16 << 20
+
 // A dialFunc opens a TCP connection to host:port.
 type dialFunc func(ctx context.Context, addr string) (net.Conn, error)
 
@@ -51,7 +55,7 @@ func probe(ctx context.Context, dial dialFunc, c *client.HealthCheck) (client.Ch
 	return client.CheckCritical, name + ": " + err.Error()
 }
 
-// probeTLS returns the TLS settings of an HTTP or gRPC check.
+// probeTLS returns the TLS settings of a check.
 func probeTLS(c *client.HealthCheck) *tls.Config {
 	return &tls.Config{InsecureSkipVerify: c.TLSSkipVerify, ServerName: c.TLSServerName}
 }
@@ -64,7 +68,19 @@ func probeTCP(ctx context.Context, dial dialFunc, c *client.HealthCheck) (client
 	if err != nil {
 		return "", "", err
 	}
-	conn.Close()
+	defer conn.Close()
+	if c.TCPUseTLS {
+		config := probeTLS(c)
+		if config.ServerName == "" {
+			config.ServerName, _, _ = net.SplitHostPort(c.TCP) // the address has been validated
+			config.ServerName = cmp.Or(config.ServerName, "localhost")
+		}
+		secure := tls.Client(conn, config)
+		defer secure.Close()
+		if err := secure.HandshakeContext(ctx); err != nil {
+			return "", "", fmt.Errorf("TLS handshake: %w", err)
+		}
+	}
 	return client.CheckPassing, "success", nil
 }
 
@@ -74,6 +90,7 @@ func probeHTTP(ctx context.Context, dial dialFunc, c *client.HealthCheck) (clien
 		return "", "", err
 	}
 	req.Header.Set("User-Agent", probeUserAgent)
+	req.Header.Set("Accept", "text/plain, text/*, */*") // as Consul does; some servers require the header
 	for name, values := range c.Header {
 		req.Header[http.CanonicalHeaderKey(name)] = values
 	}
@@ -97,6 +114,7 @@ func probeHTTP(ctx context.Context, dial dialFunc, c *client.HealthCheck) (clien
 	}
 	defer resp.Body.Close()
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxOutput)) // the status code alone decides
+	_, _ = io.CopyN(io.Discard, resp.Body, maxProbeBody-maxOutput)
 	output := strings.TrimSpace(resp.Status + "\n" + string(body))
 	switch {
 	case resp.StatusCode >= 200 && resp.StatusCode < 300:

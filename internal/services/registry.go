@@ -86,9 +86,10 @@ func (r *registry) commit(id string, next *definition) (err error) {
 	}
 	stored, toStore := cmp.Or(previous.persistent(), r.additions[id]), (*definition)(nil)
 	// Until the upgrade has finished, this node must remain able to run the older version.
-	if feature := newerFeature(next.persistent()); feature != "" && newerFeature(stored) == "" && r.level() < protocol.ServiceDefinitions {
-		return fmt.Errorf("%w: %s requires meshkv 0.4 on every member, except in a service file or a hold; "+
-			"upgrade the members that 'meshkv status' lists as older, or remove those that are gone with 'meshkv force-leave'", client.ErrNotUpgraded, feature)
+	format, feature := formatOf(next.persistent())
+	if had, _ := formatOf(stored); format > had && r.level() < formatLevels[format] {
+		return fmt.Errorf("%w: %s requires meshkv %s on every member, except in a service file or a hold; "+
+			"upgrade the members that 'meshkv status' lists as older, or remove those that are gone with 'meshkv force-leave'", client.ErrNotUpgraded, feature, protocol.Version(formatLevels[format]))
 	}
 	r.install(id, next)
 	if e := r.entries[id]; e != nil {
@@ -218,9 +219,11 @@ func (r *registry) recordOf(e *entry, latest bool) *record {
 	}
 	for _, def := range e.Service.Checks {
 		c := r.checks[def.ID]
-		result := client.CheckResult{ID: def.ID, Name: def.Name, Type: typeOf(&def), Notes: def.Notes, Status: c.status, Output: c.publishedOutput}
+		result := client.CheckResult{ID: def.ID, Name: def.Name, Type: typeOf(&def), Notes: def.Notes, Status: c.status}
 		if latest {
 			result.Output = c.output
+		} else {
+			result.Output = truncate(c.publishedOutput, maxRecordOutput/len(e.Service.Checks))
 		}
 		rec.Checks = append(rec.Checks, result)
 	}

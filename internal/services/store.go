@@ -15,30 +15,48 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
-// The versions of the files in a store. A definition has the newer format only if it needs it;
-// see newerFeature.
+// The versions of the files in a store. A definition has the oldest format that can express it.
 const (
-	storeFormat, newerStoreFormat = 1, 2
+	storeFormat, newestStoreFormat = 1, 3
+	// maxChecksBeforeFormat3 is the most checks with which version 0.4 loads a definition.
+	maxChecksBeforeFormat3 = 16
 )
 
-// newerFeature names a feature of d that version 0.3 would reject or drop, or returns "".
-func newerFeature(d *definition) string {
+// formatLevels has the protocol level from which a node may write each format.
+var formatLevels = [...]int{2: protocol.ServiceDefinitions, 3: protocol.ServicePorts}
+
+// formatOf returns the format of d, which may be nil, and a feature of d that older formats lack.
+func formatOf(d *definition) (format int, feature string) {
+	hasCheck := func(f func(client.HealthCheck) bool) bool { return slices.ContainsFunc(d.Service.Checks, f) }
 	switch {
 	case d == nil:
-		return ""
+	case len(d.Service.Ports) > 0:
+		return 3, "a service with named ports"
+	case d.Service.BracketAddress:
+		return 3, "an address in brackets"
+	case len(d.Service.Checks) > maxChecksBeforeFormat3:
+		return 3, fmt.Sprintf("a service or node with more than %d checks", maxChecksBeforeFormat3)
+	case hasCheck(func(c client.HealthCheck) bool { return c.TCPUseTLS }):
+		return 3, "a TCP check with TLS"
+	case hasCheck(func(c client.HealthCheck) bool { return c.FailuresBeforeWarning > 0 }):
+		return 3, "a check with a number of failures before a warning"
 	case d.Service.Name != "" && !PlainName(d.Service.Name):
-		return "a service name with these characters"
+		return 2, "a service name with these characters"
 	case len(d.Service.TaggedAddresses) > 0:
-		return "a service with tagged addresses"
-	case slices.ContainsFunc(d.Service.Checks, func(c client.HealthCheck) bool { return c.GRPC != "" || c.GRPCUseTLS }):
-		return "a gRPC check"
-	case slices.ContainsFunc(d.Service.Checks, func(c client.HealthCheck) bool { return c.Timeout > time.Minute }):
-		return "a check with a timeout above a minute"
+		return 2, "a service with tagged addresses"
+	case hasCheck(func(c client.HealthCheck) bool { return c.GRPC != "" || c.GRPCUseTLS }):
+		return 2, "a gRPC check"
+	case hasCheck(func(c client.HealthCheck) bool { return c.Timeout > time.Minute }):
+		return 2, "a check with a timeout above a minute"
 	}
-	return ""
+	return storeFormat, ""
 }
+
+// DirName is the name of a node's store in its data directory.
+const DirName = "services"
 
 // The files of a store. Version 0.3 reads only those with definitionExt.
 const (
@@ -123,7 +141,7 @@ func (s store) read(path string) (*definition, error) {
 	err = json.Unmarshal(text, &stored)
 	stored.transient = filepath.Ext(path) == additionsExt
 	switch d := &stored.definition; {
-	case stored.Format > newerStoreFormat:
+	case stored.Format > newestStoreFormat:
 		return nil, fmt.Errorf("the file has format %d, which a newer version of meshkv wrote", stored.Format)
 	case err != nil:
 		return nil, err
@@ -149,11 +167,8 @@ func (s store) save(old, next *definition) (err error) {
 		return nil
 	}
 	if next != nil {
-		stored := storedDefinition{storeFormat, *next}
-		if newerFeature(next) != "" {
-			stored.Format = newerStoreFormat
-		}
-		text, _ := json.Marshal(stored) // a definition always marshals
+		format, _ := formatOf(next)
+		text, _ := json.Marshal(storedDefinition{format, *next}) // a definition always marshals
 		err = s.replace(s.path(next), append(text, '\n'))
 	}
 	if err == nil && old != nil && (next == nil || next.transient != old.transient) {

@@ -3,22 +3,32 @@ package services
 import (
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
-// A node stores nothing that version 0.3 would misread while it can still be downgraded.
+// A node stores nothing that an older version would misread while it can still be downgraded.
 func TestNewerStoreFormat(t *testing.T) {
-	for _, s := range []client.Service{
-		withChecks("a", client.HealthCheck{GRPC: "localhost:1"}),
-		withChecks("a", client.HealthCheck{TCP: "localhost:1", Timeout: time.Hour}),
-		{Name: "a:b"},
-		{Name: "a", TaggedAddresses: map[string]client.ServiceAddress{"wan": {Address: "b"}}},
+	for _, row := range []struct {
+		format string
+		level  int
+		client.Service
+	}{
+		{"2", 5, withChecks("a", client.HealthCheck{GRPC: "localhost:1"})},
+		{"2", 5, withChecks("a", client.HealthCheck{TCP: "localhost:1", Timeout: time.Hour})},
+		{"2", 5, client.Service{Name: "a:b"}},
+		{"2", 5, client.Service{Name: "a", TaggedAddresses: map[string]client.ServiceAddress{"wan": {Address: "b"}}}},
+		{"3", 6, withChecks("a", client.HealthCheck{TCP: "localhost:1", TCPUseTLS: true})},
+		{"3", 6, withChecks("a", client.HealthCheck{TCP: "localhost:1", FailuresBeforeWarning: 1, FailuresBeforeCritical: 2})},
+		{"3", 6, withChecks("a", slices.Repeat([]client.HealthCheck{{TTL: time.Hour}}, 17)...)},
+		{"3", 6, client.Service{Name: "a", Address: "[::1]"}},
+		{"3", 6, client.Service{Name: "a", Ports: []client.ServicePort{{Name: "http", Port: 80}}}},
 	} {
+		s := row.Service
 		dir := t.TempDir()
 		c, _ := openCatalog(t, dir)
 		wantFormat := func(s client.Service, want string) {
@@ -30,15 +40,15 @@ func TestNewerStoreFormat(t *testing.T) {
 				t.Errorf("stored %s, %v; want format %s", text, err, want)
 			}
 		}
-		c.registry.level = func() int { return protocol.ServiceDefinitions - 1 }
+		c.registry.level = func() int { return row.level - 1 }
 		if err := c.register(s, client.RegisterOptions{}); !errors.Is(err, client.ErrNotUpgraded) {
 			t.Errorf("%+v in a mixed cluster: %v", s, err)
 		}
 		if err := c.register(s, client.RegisterOptions{Transient: true}); err != nil {
 			t.Errorf("%+v as a transient service: %v", s, err)
 		}
-		c.registry.level = func() int { return protocol.ServiceDefinitions }
-		wantFormat(s, "2")
+		c.registry.level = func() int { return row.level }
+		wantFormat(s, row.format)
 		wantFormat(client.Service{Name: "plain"}, "1")
 		c.Close()
 		if c, err := openCatalog(t, dir); err != nil || len(c.registry.entries) != 2 {

@@ -57,7 +57,7 @@ var formats = []format{
 		binary: []string{"client.StrongChange"}},
 	{name: "history", number: "internal/base/undolog.format", files: `history/.+`,
 		json: []string{"internal/base/undolog.state"}, binary: []string{"internal/base/undolog.record", "internal/base/undolog.flag*"}},
-	{name: "service-definition", number: "internal/services.newerStoreFormat", files: `services/\w+\.(json|added)`,
+	{name: "service-definition", number: "internal/services.newestStoreFormat", files: `services/\w+\.(json|added)`,
 		json: []string{"internal/services.storedDefinition"}},
 	{name: "net-state", number: "internal/containernet.stateFormat", json: []string{"internal/containernet.State"}},
 	{name: "net-peers", number: "internal/containernet.rosterFormat", json: []string{"internal/containernet.roster"}},

@@ -1,6 +1,10 @@
 package consul
 
-import "github.com/meshkv/meshkv/client"
+import (
+	"slices"
+
+	"github.com/meshkv/meshkv/client"
+)
 
 // This file serves the routes that manage the agent's own services and checks.
 
@@ -13,7 +17,15 @@ func registerService(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return nil, r.services().Register(r.ctx, d.Service, &client.RegisterOptions{KeepChecks: !replace})
+	return r.registered(d.warnings, r.services().Register(r.ctx, d.Service, &client.RegisterOptions{KeepChecks: !replace}))
+}
+
+// registered returns the result of a registration, and logs its warnings if it has succeeded.
+func (r *request) registered(warnings []string, err error) (any, error) {
+	if err == nil && len(warnings) > 0 {
+		r.server.opts.Logger.Warn("a Consul registration has fields without effect", "fields", slices.Compact(warnings))
+	}
+	return nil, err
 }
 
 func deregisterService(r *request) (any, error) { return nil, r.services().Deregister(r.ctx, r.arg) }
@@ -36,7 +48,7 @@ func registerCheck(r *request) (any, error) {
 	if err := r.decodeBody(&d); err != nil {
 		return nil, err
 	}
-	return nil, r.services().RegisterCheck(r.ctx, d.serviceID, d.HealthCheck, nil)
+	return r.registered(d.warnings, r.services().RegisterCheck(r.ctx, d.serviceID, d.HealthCheck, nil))
 }
 
 func deregisterCheck(r *request) (any, error) { return nil, r.services().DeregisterCheck(r.ctx, r.arg) }

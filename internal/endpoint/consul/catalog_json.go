@@ -60,6 +60,7 @@ type serviceJSON struct {
 	Weights           weightsJSON
 	EnableTagOverride bool
 	TaggedAddresses   map[string]addressJSON `json:",omitempty"`
+	Ports             []portJSON             `json:",omitempty" bexpr:"-"`
 
 	Kind    string      `json:"-"`
 	Proxy   proxyJSON   `json:"-"`
@@ -69,6 +70,12 @@ type serviceJSON struct {
 	CatalogProxy             *proxyJSON   `json:"Proxy,omitempty" bexpr:"-"`
 	CatalogConnect           *connectJSON `json:"Connect,omitempty" bexpr:"-"`
 	CreateIndex, ModifyIndex uint64       `json:",omitempty" bexpr:"-"`
+}
+
+type portJSON struct {
+	Name    string
+	Port    int
+	Default bool
 }
 
 type weightsJSON struct{ Passing, Warning int }
@@ -105,6 +112,7 @@ type instanceJSON struct {
 	ServiceWeights           weightsJSON
 	ServiceEnableTagOverride bool
 	ServiceTaggedAddresses   map[string]addressJSON `json:",omitempty"`
+	ServicePorts             []portJSON             `json:",omitempty" bexpr:"-"`
 
 	ServiceKind    string
 	ServiceProxy   proxyJSON
@@ -192,7 +200,7 @@ func (r *request) instanceJSON(in *client.ServiceInstance) instanceJSON {
 		ID: n.ID, Node: n.Node, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: n.TaggedAddresses, NodeMeta: n.Meta,
 		ServiceID: s.ID, ServiceName: s.Service, ServiceTags: s.Tags, ServiceAddress: s.Address, ServicePort: s.Port,
 		ServiceMeta: s.Meta, ServiceWeights: s.Weights, ServiceEnableTagOverride: s.EnableTagOverride, ServiceTaggedAddresses: s.TaggedAddresses,
-		indexesJSON: indexesJSON{in.CreateIndex, in.ModifyIndex},
+		ServicePorts: s.Ports, indexesJSON: indexesJSON{in.CreateIndex, in.ModifyIndex},
 	}
 }
 
@@ -201,8 +209,13 @@ func serviceJSONOf(s *client.Service) serviceJSON {
 	if meta == nil {
 		meta = noMeta
 	}
+	address := s.Address
+	if s.BracketAddress && strings.Contains(address, ":") {
+		address = "[" + address + "]"
+	}
 	return serviceJSON{
-		ID: s.ID, Service: s.Name, Tags: orEmpty(s.Tags), Address: s.Address, Port: s.Port, Meta: meta,
+		Ports: convertAll(s.Ports, func(p *client.ServicePort) portJSON { return portJSON(*p) }),
+		ID:    s.ID, Service: s.Name, Tags: orEmpty(s.Tags), Address: address, Port: s.Port, Meta: meta,
 		Weights: weightsJSON(s.Weights), EnableTagOverride: s.EnableTagOverride, TaggedAddresses: taggedAddresses(s),
 	}
 }

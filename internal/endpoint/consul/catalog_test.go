@@ -167,3 +167,13 @@ func TestIndexesOfInstances(t *testing.T) {
 		}
 	})
 }
+
+func TestRegistrationOfNewerClients(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		a := startAgents(t, c, nodetest.Shape{Agents: 1})[0]
+		const ports = `[{"Name":"http","Port":80,"Default":true}]`
+		a.await(`PUT agent/service/register {"Name":"web","Address":"[::1]","Locality":{"Zone":"a"},"Ports":`+ports+`}`, "200")
+		a.await("GET health/service/web", `200 ..."Address":"[::1]","Port":80,..."lan_ipv6":{"Address":"::1",..."Ports":`+ports+`...`)
+		a.expect("GET catalog/service/web", `200 ..."ServiceAddress":"[::1]","ServicePort":80,..."ServicePorts":`+ports+`...`)
+	})
+}

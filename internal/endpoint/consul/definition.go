@@ -15,7 +15,6 @@ const (
 	noCheckType   unsupported = "use an HTTP, TCP, gRPC or TTL check instead"
 	noScripts     unsupported = "only a service file can define a script check, at an agent with --script-checks"
 	noDocker      unsupported = "meshkv has no Docker checks; use a script check that runs docker exec"
-	removeField   unsupported = "remove the field"
 )
 
 // minDeregisterAfter is the shortest DeregisterCriticalServiceAfter. Consul raises lower values,
@@ -24,7 +23,10 @@ const minDeregisterAfter = time.Minute
 
 // A serviceDefinition is a service in Consul's JSON format, as in a registration or a
 // service file.
-type serviceDefinition struct{ client.Service }
+type serviceDefinition struct {
+	client.Service
+	warnings []string // about ignored fields
+}
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (d *serviceDefinition) UnmarshalJSON(object []byte) error {
@@ -32,18 +34,20 @@ func (d *serviceDefinition) UnmarshalJSON(object []byte) error {
 		check  checkDefinition
 		checks []checkDefinition
 	)
+	onlyForMesh := ignored{&d.warnings, "meshkv has no service mesh"}
 	err := fields{
 		"id": &d.ID, "name": &d.Name, "tags": &d.Tags, "address": &d.Address, "port": &d.Port, "meta": &d.Meta,
 		"weights": &d.Weights, "enabletagoverride": &d.EnableTagOverride, "check": &check, "checks": &checks,
 
 		"token": new(string), // a registration has the permissions of its request, or of the agent
 
-		"taggedaddresses": &d.TaggedAddresses,
+		"taggedaddresses": &d.TaggedAddresses, "ports": &d.Ports,
 
 		"kind": noServiceMesh, "connect": new(noConnect), "proxy": new(noProxy),
-		"socketpath": removeField, "namespace": new(onlyDefault), "partition": new(onlyDefault), "locality": removeField,
+		"socketpath": onlyForMesh, "ai": onlyForMesh, "namespace": new(onlyDefault), "partition": new(onlyDefault), "locality": onlyForMesh,
 	}.decode(object)
 	for _, c := range append([]checkDefinition{check}, checks...) {
+		d.warnings = append(d.warnings, c.warnings...)
 		if !reflect.ValueOf(c.HealthCheck).IsZero() { // some clients send an empty object for no check
 			d.Checks = append(d.Checks, c.HealthCheck)
 		}
@@ -54,7 +58,8 @@ func (d *serviceDefinition) UnmarshalJSON(object []byte) error {
 // A checkDefinition is a health check in Consul's JSON format.
 type checkDefinition struct {
 	client.HealthCheck
-	serviceID string // the service of a check that is defined by itself; empty for the node
+	serviceID string   // the service of a check that is defined by itself; empty for the node
+	warnings  []string // about ignored fields
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -62,19 +67,19 @@ func (d *checkDefinition) UnmarshalJSON(object []byte) error {
 	var id, checkID string
 	err := fields{
 		"id": &id, "checkid": &checkID, "name": &d.Name, "notes": &d.Notes, "status": &d.Status, "serviceid": &d.serviceID,
-		"ttl": (*duration)(&d.TTL), "tcp": &d.TCP, "grpc": &d.GRPC, "grpcusetls": &d.GRPCUseTLS,
+		"ttl": (*duration)(&d.TTL), "tcp": &d.TCP, "tcpusetls": &d.TCPUseTLS, "grpc": &d.GRPC, "grpcusetls": &d.GRPCUseTLS,
 		"http": &d.HTTP, "method": &d.Method, "header": &d.Header, "body": &d.Body,
 		"tlsskipverify": &d.TLSSkipVerify, "tlsservername": &d.TLSServerName, "disableredirects": &d.DisableRedirects,
 		"interval": (*duration)(&d.Interval), "timeout": (*duration)(&d.Timeout),
-		"successbeforepassing": &d.SuccessBeforePassing, "failuresbeforecritical": &d.FailuresBeforeCritical,
+		"successbeforepassing": &d.SuccessBeforePassing, "failuresbeforewarning": &d.FailuresBeforeWarning, "failuresbeforecritical": &d.FailuresBeforeCritical,
 		"deregistercriticalserviceafter": (*duration)(&d.DeregisterCriticalAfter),
 
 		"token": new(string),
 
-		"args": noScripts, "scriptargs": noScripts, "script": noScripts, "shell": noDocker, "dockercontainerid": noDocker,
-		"h2ping": noCheckType, "h2pingusetls": noCheckType, "udp": noCheckType,
+		"args": noScripts, "scriptargs": noScripts, "script": noScripts, "dockercontainerid": noDocker,
+		"h2ping": noCheckType, "h2pingusetls": new(bool), "udp": noCheckType,
 		"osservice": noCheckType, "aliasnode": noCheckType, "aliasservice": noCheckType,
-		"tcpusetls": removeField, "failuresbeforewarning": removeField,
+		"shell":         ignored{&d.warnings, "only Docker checks use it"},
 		"outputmaxsize": new(int), // the catalog has its own, fixed limits
 		"namespace":     new(onlyDefault), "partition": new(onlyDefault),
 	}.decode(object)

@@ -21,7 +21,9 @@ import (
 const minNanoseconds = 10 * time.Millisecond
 
 func (f *file) addService(e element) error {
-	members := f.distinct(e.value.(object))
+	members := slices.Clone(e.value.(object))
+	portLists := take(&members, "ports") // before distinct, because the block may be repeated
+	members = f.distinct(members)
 	checks, scripts, err := f.takeChecks(e, &members)
 	if err != nil {
 		return err
@@ -31,9 +33,19 @@ func (f *file) addService(e element) error {
 			members[i].value = f.weights(m)
 		}
 	}
+	var ports []any // plain would merge the objects
+	for _, m := range portLists {
+		if err := eachObject(m, true, func(port element) error { ports = append(ports, f.plain(port)); return nil }); err != nil {
+			return err
+		}
+	}
+	members = append(members, element{key: "ports", line: e.line, value: ports})
 	var d serviceDefinition
 	if err := decodeMembers(f, e, members, &d); err != nil {
 		return err
+	}
+	for _, warning := range d.warnings {
+		f.warnf(e, "%s", warning)
 	}
 	d.Checks = checks
 	if err := f.AddService(f.position(e), d.Service, scripts); err != nil {
@@ -135,6 +147,9 @@ func (f *file) decodeCheck(e element) (c checkDefinition, script services.Script
 	}
 	if err := decodeMembers(f, e, members, &c); err != nil {
 		return c, nil, err
+	}
+	for _, warning := range c.warnings {
+		f.warnf(e, "%s", warning)
 	}
 	for _, m := range commands {
 		var args []string

@@ -95,6 +95,12 @@ func TestFormsOfServices(t *testing.T) {
 			[]string{"give each check an id", "the warning weight is 0"}},
 		{"foreign.hcl", `name = "a"`, 1, nil, []string{`ignored "name"`}},
 
+		{"newer.hcl", `service { name = "a" locality { zone = "z" } check { tcp = "b:1" tcp_use_tls = true failures_before_warning = 1 failures_before_critical = 3 shell = "sh" } }`, 1,
+			[]client.Service{{Name: "a", Checks: checks{{TCP: "b:1", TCPUseTLS: true, FailuresBeforeWarning: 1, FailuresBeforeCritical: 3}}}},
+			[]string{`ignored the field "shell"`, `ignored the field "locality"`}},
+		{"no-host.hcl", `service { name = "a" check { http = "http://:9000/" } }`, 1, []client.Service{{Name: "a", Checks: checks{{HTTP: "http://localhost:9000/"}}}}, nil},
+		{"ports.hcl", `service { name = "a" ports = [{ name = "b" port = 1 }] ports { name = "c" port = 2 default = true } }`, 1,
+			[]client.Service{{Name: "a", Port: 2, Ports: []client.ServicePort{{Name: "b", Port: 1}, {Name: "c", Port: 2, Default: true}}}}, nil},
 		{"label.hcl", `service { name = "a" tagged_addresses "wan" { address = "b" } }`, 1,
 			[]client.Service{{Name: "a", TaggedAddresses: map[string]client.ServiceAddress{"wan": {Address: "b"}}}}, nil},
 		{"units.json", `{"service":{"name":"a","check":{"grpc":"b:1/c","interval":2000000000,"timeout":5}}}`, 1,

@@ -50,7 +50,7 @@ func explainTypeError(err error) error {
 
 // fields maps the names of a JSON object's fields to their destinations. Names are in
 // lower case and without underscores, because Consul accepts both EnableTagOverride and
-// enable_tag_override. A destination is a pointer, or an unsupported.
+// enable_tag_override. A destination is a pointer, an unsupported or an ignored.
 type fields map[string]any
 
 // fieldName returns the name under which fields has a key of a JSON object.
@@ -59,6 +59,13 @@ func fieldName(key string) string { return strings.ToLower(strings.ReplaceAll(ke
 // An unsupported is the destination of a field that Consul has and meshkv lacks. It
 // advises the user what to do instead.
 type unsupported string
+
+// An ignored is the destination of a field that has no effect in meshkv. It adds a warning to a
+// list unless the field is empty.
+type ignored struct {
+	warnings *[]string
+	reason   string
+}
 
 // decode parses a JSON object. It rejects unknown and unsupported fields unless they are
 // empty, because client libraries send such fields even if the user has not set them.
@@ -82,6 +89,10 @@ func (f fields) decodeKnown(object []byte) (unknown []string, err error) {
 		case nil:
 			if !isEmpty(value) {
 				unknown = append(unknown, name)
+			}
+		case ignored:
+			if !isEmpty(value) {
+				*to.warnings = append(*to.warnings, fmt.Sprintf("ignored the field %q, because %s", name, to.reason))
 			}
 		case unsupported:
 			if !isEmpty(value) {

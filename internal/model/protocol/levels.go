@@ -41,6 +41,7 @@ const (
 // Level 6: version 0.5.
 const (
 	ConsulPrefixes = 6 // eventual keyspaces serve Consul's keys; strong keyspaces can be raised to machine.FenceLevel
+	ServicePorts   = 6 // a node may store service definitions in format 3
 	StopNotices    = 6 // a node that stops announces it on its links
 )
 
