@@ -30,7 +30,7 @@ archives:
     format_overrides:
       - goos: windows
         formats: [zip]
-    files: [LICENSE, README.md, CHANGELOG.md, dist-docs/**/*, packaging/meshkv.toml, packaging/systemd/*, packaging/scripts/*, packaging/monitoring/*]
+    files: [LICENSE, README.md, CHANGELOG.md, dist-docs/**/*, packaging/meshkv.toml, packaging/script-checks.conf, packaging/systemd/*, packaging/scripts/*, packaging/monitoring/*]
 
 nfpms:
   - package_name: meshkv
@@ -52,6 +52,8 @@ nfpms:
         type: ghost
         packager: rpm
         file_info: {mode: 0640}
+      - src: packaging/script-checks.conf
+        dst: /usr/share/meshkv/script-checks.conf
       - src: packaging/monitoring/*
         dst: /usr/share/meshkv/monitoring/
       - src: LICENSE

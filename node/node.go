@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/startup"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/internal/services/hold"
 	"github.com/meshkv/meshkv/keyspace"
@@ -22,7 +23,6 @@ import (
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/route"
 	"github.com/meshkv/meshkv/node/internal/security"
-	"github.com/meshkv/meshkv/node/internal/startup"
 	"github.com/meshkv/meshkv/node/internal/status"
 	"github.com/meshkv/meshkv/node/internal/strongadmin"
 	"github.com/meshkv/meshkv/node/internal/strongspace"

@@ -110,17 +110,9 @@ func (r *registry) declare(ds *Declarations) (changed bool, err error) {
 	if r.closed {
 		return false, client.ErrDraining
 	}
-	plan := make(map[string]*definition) // nil removes the service
-	for _, id := range slices.Concat(slices.Collect(maps.Keys(r.declared)), slices.Sorted(maps.Keys(ds.byID))) {
-		if e := r.entries[id]; e != nil && e.held && ds.byID[id] == nil {
-			continue // a process has taken the ID over
-		}
-		if plan[id], err = r.redeclared(id, r.declared[id], ds.byID[id]); err != nil {
-			return false, fmt.Errorf("%s: %w", ds.origins[id], err)
-		}
-	}
-	if id, err := r.admitAll(plan); err != nil {
-		return false, fmt.Errorf("%s: %w", cmp.Or(ds.origins[id], "service "+id), err)
+	plan, err := r.plan(ds)
+	if err != nil {
+		return false, err
 	}
 	changed = !reflect.DeepEqual(r.declared, ds.byID) && len(r.declared)+len(ds.byID) > 0
 
@@ -142,6 +134,46 @@ func (r *registry) declare(ds *Declarations) (changed bool, err error) {
 		}
 	}
 	return changed, nil
+}
+
+// plan returns the new definition of each ID that ds affects, or nil for a removal. It fails if
+// the registry cannot admit them. The caller holds r.mu.
+func (r *registry) plan(ds *Declarations) (_ map[string]*definition, err error) {
+	plan := make(map[string]*definition)
+	for _, id := range slices.Concat(slices.Collect(maps.Keys(r.declared)), slices.Sorted(maps.Keys(ds.byID))) {
+		if e := r.entries[id]; e != nil && e.held && ds.byID[id] == nil {
+			continue // a process has taken the ID over
+		}
+		if plan[id], err = r.redeclared(id, r.declared[id], ds.byID[id]); err != nil {
+			return nil, fmt.Errorf("%s: %w", ds.origins[id], err)
+		}
+	}
+	if id, err := r.admitAll(plan); err != nil {
+		return nil, fmt.Errorf("%s: %w", cmp.Or(ds.origins[id], "service "+id), err)
+	}
+	return plan, nil
+}
+
+// Check returns the error with which a node that starts would reject ds, given the services that
+// are registered in its store dir. The directory may be "". Check runs no health checks.
+func (ds *Declarations) Check(dir string) error {
+	if len(ds.byID) == 0 {
+		return nil
+	}
+	stored, err := store{dir}.load()
+	if err != nil {
+		return err
+	}
+	r := &registry{entries: make(map[string]*entry), checks: make(map[string]*check)}
+	for _, d := range stored.definitions {
+		r.entries[d.Service.ID] = &entry{definition: d}
+		r.probes += countProbes(d.Service.Checks)
+		for _, def := range d.Service.Checks {
+			r.checks[def.ID] = &check{serviceID: d.Service.ID}
+		}
+	}
+	_, err = r.plan(ds)
+	return err
 }
 
 // redeclared returns the definition that an ID gets if its declaration changes from was to

@@ -210,6 +210,23 @@ func TestLargestRecordFitsInAValue(t *testing.T) {
 	}
 }
 
+func TestCheckDeclarations(t *testing.T) {
+	dir := t.TempDir() + "/services"
+	var ds Declarations
+	ds.AddCheck("a.hcl", "web", client.HealthCheck{ID: "up", TTL: time.Hour}, nil)
+	if err := ds.Check(dir); !errors.Is(err, client.ErrNotFound) {
+		t.Errorf("a check of an undefined service: got %v", err)
+	}
+	c, _ := openCatalog(t, dir)
+	if err := errors.Join(c.register(client.Service{Name: "web"}, client.RegisterOptions{}), ds.Check(dir)); err != nil {
+		t.Errorf("a check of a registered service: got %v", err)
+	}
+	c.register(withChecks("db", client.HealthCheck{ID: "up", TTL: time.Hour}), client.RegisterOptions{})
+	if err := ds.Check(dir); !errors.Is(err, client.ErrConflict) {
+		t.Errorf("a check ID of a registered service: got %v", err)
+	}
+}
+
 func TestStore(t *testing.T) {
 	dir := t.TempDir() + "/services"
 	c, _ := openCatalog(t, dir)

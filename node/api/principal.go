@@ -246,6 +246,10 @@ func (s *permissions) errMissing(right trust.Right, keyspace string) error {
 func (s *permissions) errLacks(right trust.Right, subject, pattern string) error {
 	err := fmt.Errorf("%w: client %s lacks %v permission for %s: grant it with \"meshkv token %s --%v %s\"",
 		client.ErrDenied, s.name, right, subject, s.name, right, pattern)
+	if s.name == localClient && right == trust.Admin { // the usual advice would make every local process an administrator
+		err = fmt.Errorf("%w: client %s lacks admin permission for %s: run the meshkv command with sudo, or use an access token from \"meshkv token NAME --admin %s\"",
+			client.ErrDenied, s.name, subject, pattern)
+	}
 	if s.via == viaLocal {
 		return errUnauthenticated{err}
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/cli/traces"
+	"github.com/meshkv/meshkv/internal/endpoint/consul"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -83,6 +84,7 @@ type Agent struct {
 	// skippedFiles has the malformed service files that the start skipped, and that have defined
 	// nothing since. Only reloads use it, which Config serializes.
 	skippedFiles map[string]bool
+	misspelled   map[consul.FileKey]bool // likewise, the keys that every read of the files has skipped
 
 	tasks []func(context.Context) // background loops that Run starts
 	wg    sync.WaitGroup          // counts the tasks and the servers' goroutines
@@ -121,7 +123,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	fromFiles, err := s.readServiceFiles(anyFile)
+	fromFiles, err := s.readServiceFiles(atStart)
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +161,9 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 				cfg.Served = spans.Served
 			}
 			cfg.MaxMemory, cfg.Agent = memory, c
+			started := a.refuseWhileEnrolling()
 			a.node, err = startNode(ctx, cfg)
+			started()
 		}
 		if err != nil {
 			a.closeEndpoints()
@@ -184,7 +188,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if _, err := a.declareServices(fromFiles); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
-	a.skippedFiles = fromFiles.Skipped
+	a.skippedFiles, a.misspelled = fromFiles.Skipped, fromFiles.Misspelled
 	c.onServiceFiles(s.ServiceFiles, a.reloadServiceFiles)
 	if err := a.serveConsul(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))

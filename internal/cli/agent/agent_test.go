@@ -33,15 +33,12 @@ func TestStartWithoutFlags(t *testing.T) {
 	for name, shutdown := range map[string]func(*Agent, context.Context) error{"Run": (*Agent).Run, "Stop": (*Agent).Stop} {
 		t.Run(name, func(t *testing.T) {
 			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-				m := c.NewMachine(node.Config{Name: "host-1"})
-				s := DefaultSettings()
-				s.Name, s.Durability = "host-1", "memory"
-				s.Bind, s.HTTP, s.Redis.Addr = m.Host.Addr(7950), m.Host.Addr(7951), m.Host.Addr(6379)
+				o, m := virtualOptions(c)
+				s := &o.Settings
+				s.Redis.Addr = m.Host.Addr(6379)
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
-				a, err := Start(ctx, Options{Settings: s, System: virtualSystem{m}, LookupEnv: func(name string) (string, bool) {
-					return "", name == "GOGC" || name == "GOMEMLIMIT" // leave the test's garbage collector alone
-				}})
+				a, err := Start(ctx, o)
 				if err != nil {
 					t.Fatal(err)
 				}

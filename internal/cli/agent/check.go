@@ -21,10 +21,13 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 	}
 	errs = append(errs, s.validate(o.DefaultDataDir)...)
 	warnings = exposedSecrets(configPath, s)
-	if fromFiles, err := s.readServiceFiles(anyFile); err != nil {
+	if fromFiles, err := s.readServiceFiles(atStart); err != nil {
 		errs = append(errs, err)
 	} else {
-		warnings = append(warnings, fromFiles.Warnings...)
+		unchecked, err := s.checkDeclarations(fromFiles)
+		if warnings = slices.Concat(warnings, fromFiles.Warnings, unchecked); err != nil {
+			errs = append(errs, err)
+		}
 	}
 
 	// Remove the invalid settings that validate has already reported, so that

@@ -1,33 +1,25 @@
 package agent
 
 import (
-	"context"
+	"errors"
+	"io/fs"
 	"maps"
+	"path/filepath"
 
 	"github.com/meshkv/meshkv/internal/base/usererr"
-	"github.com/meshkv/meshkv/internal/cli/supervisor"
 	"github.com/meshkv/meshkv/internal/endpoint/consul"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/services"
 )
 
-// A command is the program of a script check, and its arguments.
-type command []string
-
-func newCommand(args []string) services.Script { return command(args) }
-
-// Run implements services.Script.
-func (c command) Run(ctx context.Context) (int, string, error) {
-	return supervisor.Capture(ctx, c, services.MaxScriptOutput)
+// atStart is the argument of readServiceFiles for an agent that is starting.
+var atStart = consul.FileOptions{
+	SkipForeignHCL: func(string) bool { return true },
+	SkipMisspelled: func(consul.FileKey) bool { return true },
 }
 
-// anyFile is the argument of readServiceFiles for an agent that is starting.
-func anyFile(string) bool { return true }
-
-// readServiceFiles parses the files that --service-files names. It skips a malformed HCL file
-// without definitions if maySkip allows that.
-func (s *Settings) readServiceFiles(maySkip func(path string) bool) (*consul.Definitions, error) {
-	o := consul.FileOptions{SkipForeignHCL: maySkip}
+// readServiceFiles parses the files that --service-files names. The options say what it may skip.
+func (s *Settings) readServiceFiles(o consul.FileOptions) (*consul.Definitions, error) {
 	if s.ScriptChecks {
 		o.NewScript = newCommand
 	}
@@ -38,8 +30,21 @@ func (s *Settings) readServiceFiles(maySkip func(path string) bool) (*consul.Def
 // CheckServiceFiles returns an error that any reload would find in the service files. Only the
 // agent knows which malformed files it may skip.
 func (s *Settings) CheckServiceFiles() error {
-	_, err := s.readServiceFiles(anyFile)
+	_, err := s.readServiceFiles(atStart)
 	return err
+}
+
+// checkDeclarations returns the error with which an agent that starts would reject d. If the
+// registered services are unreadable, it returns a warning instead.
+func (s *Settings) checkDeclarations(d *consul.Definitions) (warnings []string, err error) {
+	var dir string
+	if s.Durability != "memory" && s.DataDir != "" {
+		dir = filepath.Join(s.DataDir, services.DirName)
+	}
+	if err = d.Check(dir); errors.Is(err, fs.ErrPermission) {
+		return []string{"did not compare --service-files with the registered services: " + err.Error()}, nil
+	}
+	return nil, serviceFileError(err)
 }
 
 func serviceFileError(err error) error {
@@ -60,16 +65,20 @@ func (a *Agent) declareServices(d *consul.Definitions) (changed bool, err error)
 }
 
 // reloadServiceFiles applies the service files at the given paths, and returns their warnings.
-// It skips only the malformed files in a.skippedFiles, because any other may have had definitions
-// before it was damaged.
+// It skips only what the agent has skipped since its start, because anything else may have had
+// definitions before it was damaged.
 func (a *Agent) reloadServiceFiles(paths []string) (changed bool, warnings []string, err error) {
 	s := Settings{ServiceFiles: paths, ScriptChecks: a.settings.ScriptChecks}
-	d, err := s.readServiceFiles(func(path string) bool { return a.skippedFiles[path] })
+	d, err := s.readServiceFiles(consul.FileOptions{
+		SkipForeignHCL: func(path string) bool { return a.skippedFiles[path] },
+		SkipMisspelled: func(key consul.FileKey) bool { return a.misspelled[key] },
+	})
 	if err != nil {
 		return false, nil, err
 	}
 	changed, err = a.declareServices(d)
 	if err == nil || changed {
+		a.misspelled = d.Misspelled
 		maps.DeleteFunc(a.skippedFiles, func(path string, _ bool) bool { return d.Defining[path] })
 	}
 	return changed, d.Warnings, err

@@ -1,6 +1,9 @@
 package consul
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // replacements lists the settings of a Consul agent for which meshkv has an equivalent. A
 // member of a block is written as BLOCK.MEMBER.
@@ -35,6 +38,21 @@ var replacements = []struct{ settings, advice string }{
 	{"acl acl_datacenter acl_default_policy acl_down_policy acl_token acl_agent_token acl_master_token",
 		`use --init to secure the cluster, and "meshkv token" to grant permissions`},
 	{"watches", `run "consul watch" as a process of its own`},
+}
+
+// namedSettings are the settings of a Consul agent whose objects may have a name or an ID.
+var namedSettings = []string{"nodemeta", "segments", "watches"}
+
+// looksLikeDefinition reports whether the value of an unknown key at the top level of a file has
+// an object with a name or an ID, as every service and check has.
+func looksLikeDefinition(e element) (named bool) {
+	_ = eachObject(e, true, func(item element) error { // an error means that the value has another form
+		named = named || slices.ContainsFunc(item.value.(object), func(m element) bool {
+			return slices.Contains([]string{"name", "id", "checkid"}, fieldName(m.key))
+		})
+		return nil
+	})
+	return named && !slices.Contains(namedSettings, fieldName(e.key))
 }
 
 // explainSetting warns that a setting of the Consul agent is ignored, and names its

@@ -28,10 +28,15 @@ type Definitions struct {
 	// Skipped has the files that FileOptions.SkipForeignHCL has skipped, and Defining those that
 	// define a service or a check.
 	Skipped, Defining map[string]bool
+	// Misspelled has the keys that FileOptions.SkipMisspelled has skipped.
+	Misspelled map[FileKey]bool
 
 	opts   FileOptions
 	checks []func() error // add the checks that are defined outside a service
 }
+
+// A FileKey is a key at the top level of a file.
+type FileKey struct{ Path, Key string }
 
 // FileOptions configure ReadDefinitions.
 type FileOptions struct {
@@ -40,12 +45,15 @@ type FileOptions struct {
 	// SkipForeignHCL, if not nil, reports whether to skip a malformed HCL file that seems to define
 	// no service or check. Version 0.3 skipped all such files, so they must not stop an agent.
 	SkipForeignHCL func(path string) bool
+	// SkipMisspelled, if not nil, reports whether to skip an unknown key whose value looks like a
+	// service or a check. Such a key must not stop an agent either.
+	SkipMisspelled func(FileKey) bool
 }
 
 // ReadDefinitions reads Consul's configuration files. Each path is a file, or a directory
 // whose .json and .hcl files are read. An error names the file and the line.
 func ReadDefinitions(paths []string, o FileOptions) (*Definitions, error) {
-	d := &Definitions{Skipped: map[string]bool{}, Defining: map[string]bool{}, opts: o}
+	d := &Definitions{Skipped: map[string]bool{}, Defining: map[string]bool{}, Misspelled: map[FileKey]bool{}, opts: o}
 	for _, path := range paths {
 		files, err := definitionFiles(path)
 		if err != nil {
@@ -112,6 +120,8 @@ func (f *file) read() error {
 			err = f.addEach(m, name == "check", f.addCheck)
 		case name == "name" && f.isJSON && m.value != nil && m.value != "":
 			err = m.errorf(`the file has a service's fields at the top level; wrap them in {"service": ...}`)
+		case looksLikeDefinition(m):
+			err = f.skipMisspelled(m)
 		default: // a Consul configuration directory also holds the settings of the agent
 			f.explainSetting("", m)
 		}
@@ -119,6 +129,18 @@ func (f *file) read() error {
 			return err
 		}
 	}
+	return nil
+}
+
+// skipMisspelled warns about an unknown key that seems to hold a definition, or returns an error.
+func (f *file) skipMisspelled(e element) error {
+	const advice = "its value looks like a definition; write service, services, check or checks"
+	key := FileKey{f.path, e.key}
+	if f.opts.SkipMisspelled == nil || !f.opts.SkipMisspelled(key) {
+		return e.errorf("unknown key %.60q: %s", e.key, advice)
+	}
+	f.Misspelled[key] = true
+	f.warnf(e, "ignored the unknown key %.60q: %s", e.key, advice)
 	return nil
 }
 

@@ -224,3 +224,14 @@ func TestRoutesAreDocumented(t *testing.T) {
 		}
 	}
 }
+
+func TestReloadDoesNotAdviseAdminForEveryProcess(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		a := startAgents(t, c, nodetest.Shape{Servers: 1, Secured: true})[0]
+		grant := &client.Call{Op: client.OpChangeAccess, Key: "local", Access: &client.AccessChange{Read: []string{"_services"}}}
+		if _, err := a.Node.API().Call(t.Context(), grant); err != nil {
+			t.Fatal(err)
+		}
+		a.await("PUT agent/reload", `403 ...with sudo, or use an access token from "meshkv token NAME --admin '*'"`)
+	})
+}

@@ -1,5 +1,5 @@
-// Package startup answers on the API port while a node loads its data or waits for a certificate,
-// so that a liveness probe does not kill it.
+// Package startup answers on a node's ports while the node loads its data or waits for a certificate,
+// so that a liveness probe does not kill it, and clients do not hang.
 package startup
 
 import (
@@ -34,12 +34,12 @@ const (
 	tlsHandshakeByte = 22 // the first byte of a TLS connection
 )
 
-// A Listener is a node's API listener. Until [Listener.Started] is called, it answers
-// requests by itself: /livez with 200, and all others with 503.
+// A Listener answers connections by itself until [Listener.Started] is called.
 type Listener struct {
 	net.Listener
 	tls      *tls.Config // nil if the node is not secured
 	activity atomic.Pointer[string]
+	refusal  []byte // nil for the API's listener; see Refuse
 
 	started chan struct{}
 	// handover delivers the connection, if any, for which the accept loop was waiting when the
@@ -49,12 +49,24 @@ type Listener struct {
 	wg       sync.WaitGroup
 }
 
-// Listen starts answering on ln. config is nil if the node serves no TLS. activity says what
-// the node is doing, as in "loading its data". The caller must close the result.
+// Listen starts answering on the API's listener: /livez with 200, and all other requests with 503.
+// config is nil if the node serves no TLS. activity says what the node is doing, as in "loading
+// its data". The caller must close the result.
 func Listen(ln net.Listener, config *tls.Config, activity string) *Listener {
-	ctx, cancel := context.WithCancel(context.Background())
-	l := &Listener{Listener: ln, tls: config, started: make(chan struct{}), handover: make(chan net.Conn, 1), cancel: cancel}
+	l := &Listener{Listener: ln, tls: config}
 	l.SetActivity(activity)
+	return l.start()
+}
+
+// Refuse is like Listen for another protocol. It answers the first bytes of a connection with
+// refusal. If refusal is empty or the client uses TLS, it only closes the connection.
+func Refuse(ln net.Listener, refusal string) *Listener {
+	return (&Listener{Listener: ln, refusal: append([]byte{}, refusal...)}).start()
+}
+
+func (l *Listener) start() *Listener {
+	ctx, cancel := context.WithCancel(context.Background())
+	l.started, l.handover, l.cancel = make(chan struct{}), make(chan net.Conn, 1), cancel
 	l.wg.Go(func() { l.acceptLoop(ctx) })
 	return l
 }
@@ -109,10 +121,29 @@ func (l *Listener) acceptLoop(ctx context.Context) {
 			l.wg.Go(func() {
 				defer func() { <-slots }()
 				defer context.AfterFunc(ctx, func() { c.Close() })()
-				l.answer(c)
+				if l.refusal != nil {
+					l.refuse(c)
+				} else {
+					l.answer(c)
+				}
 			})
 		}
 	}
+}
+
+// refuse sends l.refusal on c, and closes c. It ignores errors, because the client sees them.
+func (l *Listener) refuse(c net.Conn) {
+	defer c.Close()
+	c.SetDeadline(time.Now().Add(connTimeout))
+	var first [1]byte
+	if len(l.refusal) == 0 {
+		return
+	}
+	if _, err := io.ReadFull(c, first[:]); err != nil || first[0] == tlsHandshakeByte {
+		return
+	}
+	c.Write(l.refusal)
+	io.CopyN(io.Discard, c, maxBodyBytes) // closing with unread data could reset the connection before the refusal is read
 }
 
 // answer serves one request on c, and closes c. It ignores errors, because the client sees them.

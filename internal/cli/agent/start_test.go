@@ -1,0 +1,130 @@
+package agent
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	miekg "github.com/miekg/dns"
+
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/node"
+)
+
+// virtualOptions returns the options of an agent without a disk on a new machine.
+func virtualOptions(c *nodetest.Cluster) (Options, *nodetest.Machine) {
+	m, s := c.NewMachine(node.Config{Name: "host-1"}), DefaultSettings()
+	s.Name, s.Durability, s.Bind, s.HTTP = "host-1", "memory", m.Host.Addr(7950), m.Host.Addr(7951)
+	return Options{Settings: s, System: virtualSystem{m}, LookupEnv: func(name string) (string, bool) {
+		return "", name == "GOGC" || name == "GOMEMLIMIT" // leave the test's garbage collector alone
+	}}, m
+}
+
+func TestEndpointsAnswerWhileEnrolling(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		s1 := c.Form(nodetest.Shape{Servers: 1, Secured: true})[0]
+		o, m := virtualOptions(c)
+		s := &o.Settings
+		s.Join, s.Consul.Addr, s.Redis.Addr = []string{s1.JoinAddr(false)}, m.Host.Addr(8500), m.Host.Addr(6379)
+		c.Net.Isolate("s1")
+		started := make(chan *Agent, 1)
+		go func() {
+			a, err := Start(t.Context(), o)
+			if err != nil {
+				t.Error(err)
+			}
+			started <- a
+		}()
+		nodetest.Settle(5 * time.Second)
+		expect := func(addr, request, want string) {
+			t.Helper()
+			conn, err := m.Host.DialTCP(t.Context(), addr)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			conn.SetDeadline(time.Now().Add(time.Second))
+			io.WriteString(conn, request)
+			if line, err := bufio.NewReader(conn).ReadString('\n'); !strings.HasPrefix(line, want) {
+				t.Errorf("%q: got %q, %v; want %q", request, line, err, want)
+			}
+		}
+		const get = "GET /v1/agent/self HTTP/1.1\r\nHost: localhost\r\n\r\n"
+		expect(s.Consul.Addr, get, "HTTP/1.1 500")
+		expect(s.Redis.Addr, "PING\r\n", "-LOADING the agent is starting: it is waiting for ")
+
+		c.Net.Heal()
+		if a := <-started; a != nil {
+			defer a.Stop(context.Background())
+			nodetest.Settle(10 * time.Second)
+			expect(s.Consul.Addr, get, "HTTP/1.1 403")
+		}
+	})
+}
+
+func TestQueriesFailWhileEnrolling(t *testing.T) {
+	conn, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	defer failQueries(conn)()
+	reply, _, err := (&miekg.Client{Timeout: time.Minute}).Exchange(new(miekg.Msg).SetQuestion("web.service.consul.", miekg.TypeA), conn.LocalAddr().String())
+	if err != nil || reply.Rcode != miekg.RcodeServerFailure {
+		t.Errorf("got %v, %v", reply, err)
+	}
+}
+
+func TestMistakesInServiceFiles(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		o, _ := virtualOptions(c)
+		paths := []string{filepath.Join(t.TempDir(), "a.hcl")}
+		write := func(text string) {
+			if err := os.WriteFile(paths[0], []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		o.Settings.ServiceFiles = paths
+		write(`check { name = "up" ttl = "1h" service_id = "none" }`)
+		if _, errs := Check(t.Context(), o, ""); len(errs) != 1 || !strings.Contains(errs[0].Error(), "which is not defined") {
+			t.Errorf("check a check of an undefined service: got %v", errs)
+		}
+
+		const right, misspelled = `service { name = "web" } node_meta { name = "a" }`, `servcie { name = "web" }`
+		write(misspelled)
+		a, err := Start(t.Context(), o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer a.Stop(context.Background())
+		for i, step := range []struct {
+			text  string
+			fails bool
+		}{{misspelled, false}, {right, false}, {misspelled, true}, {`chekc { id = "up" ttl = "1h" }`, true}} {
+			write(step.text)
+			if _, _, err := a.reloadServiceFiles(paths); (err != nil) != step.fails {
+				t.Errorf("reload %d: got %v", i, err)
+			}
+		}
+		if local, err := a.node.Services().Local(t.Context()); len(local.Instances) != 1 {
+			t.Errorf("a rejected reload has left %+v, %v", local.Instances, err)
+		}
+	})
+}
+
+func TestSandboxHint(t *testing.T) {
+	for status, want := range map[string]bool{"CapBnd:\t0000000000000000\n": true, "CapBnd:\t0000000000000400\n": true, "CapBnd:\t0000000000002000\n": false, "": false} {
+		if got := lacksRawSockets(status); got != want {
+			t.Errorf("%q: got %t", status, got)
+		}
+	}
+	if got := withSandboxHint(2, strings.Repeat("x", 5000)); len(got) != 4096 || !strings.HasSuffix(got, sandboxHint) {
+		t.Errorf("got %d bytes that end in %q", len(got), got[len(got)-200:])
+	}
+}
