@@ -77,7 +77,7 @@ func (n *Node) StrongContact(keyspace string) StrongContact {
 	if r, _ := n.strong.Replica(keyspace); r != nil && r.Serves() {
 		last := r.Group().LastContact()
 		if last.IsZero() {
-			last = n.started
+			last = r.Group().RestoredAsOf()
 		}
 		c.HasLeader, c.Age = r.Group().Leader().ID != "", time.Since(last).Truncate(time.Millisecond)
 	} else if contact, ok := n.ordered.Contact(keyspace); ok {

@@ -28,10 +28,11 @@ type Group struct {
 	roundTrip roundTripCache
 	snapshots *snapshotStore
 
-	opened      time.Time           // when Open started Raft
-	startCommit entryID             // the saved commit at that time, or zero; see saved_commit.go
-	replayed    atomic.Pointer[FSM] // the result of Replay, while it is needed
-	replayLock  chan struct{}       // capacity 1; full while Replay builds its result
+	opened       time.Time           // when Open started Raft
+	startCommit  entryID             // the saved commit at that time, or zero; see saved_commit.go
+	restoredAsOf time.Time           // when that commit was saved
+	replayed     atomic.Pointer[FSM] // the result of Replay, while it is needed
+	replayLock   chan struct{}       // capacity 1; full while Replay builds its result
 
 	leadership     leadership
 	leaderCtx      atomic.Pointer[leaderContext]
@@ -90,6 +91,7 @@ func Open(c Config) (*Group, error) {
 	}
 	running.Store(g.raft)
 	g.snapshots, g.opened, g.startCommit, g.replayLock = snapshots, time.Now(), readCommit(c.Dir), make(chan struct{}, 1)
+	g.restoredAsOf = commitSavedAt(c.Dir, g.opened)
 	g.leaderCtx.Store(newLeaderContext())
 	g.raft.RegisterObserver(raft.NewObserver(nil, false, g.observe))
 	g.transport.SetFastHeartbeatHandler(g.fastHeartbeat)

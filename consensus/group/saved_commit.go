@@ -44,6 +44,14 @@ func readCommit(dir string) entryID {
 	return entryID{binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:])}
 }
 
+// commitSavedAt returns when the commit in dir was saved, or now if that is unknown or later.
+func commitSavedAt(dir string, now time.Time) time.Time {
+	if info, err := os.Stat(filepath.Join(dir, commitFile)); err == nil && info.ModTime().Before(now) {
+		return info.ModTime()
+	}
+	return now
+}
+
 // writeCommit overwrites the saved commit in place, so that a full disk does not erase it.
 func writeCommit(dir string, e entryID) error {
 	b := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, e.index), e.term)
@@ -52,8 +60,12 @@ func writeCommit(dir string, e entryID) error {
 		return err
 	}
 	_, err = f.Write(binary.LittleEndian.AppendUint32(b, crc32.ChecksumIEEE(b)))
-	return errors.Join(err, f.Close())
+	return errors.Join(err, f.Close(), os.Chtimes(f.Name(), time.Time{}, time.Now())) // a network file system has a clock of its own
 }
+
+// RestoredAsOf returns when the replica last applied a command before it was opened, or else
+// when it was opened. Until it hears from a leader, its state may be that old.
+func (g *Group) RestoredAsOf() time.Time { return g.restoredAsOf }
 
 // saveCommits keeps the saved commit up to date until Raft has shut down. It also frees
 // the second FSM once the replica has caught up.

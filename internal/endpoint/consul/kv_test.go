@@ -183,13 +183,14 @@ func TestStaleReadsWithoutServers(t *testing.T) {
 		nodetest.Settle(5 * time.Second)
 		s1.crash()
 		nodetest.Settle(30 * time.Second)
-		a1.crash()
-		a1.start()
-		nodetest.Settle(time.Second)
+		for range 2 { // a start rewrites the replica's file
+			a1.crash()
+			a1.start()
+			nodetest.Settle(time.Second)
+		}
 		for _, a := range []*agent{a1, a2} {
 			r := a.expect("GET kv/d/?recurse&stale", `200 ..."Flags":3,"Value":"b25l"...`)
-			// The age of a reloaded replica comes from its file, whose time is not virtual.
-			if age, _ := strconv.Atoi(r.header.Get("X-Consul-LastContact")); a == a2 && age < 25_000 || r.header.Get("X-Consul-KnownLeader") != "false" {
+			if age, _ := strconv.Atoi(r.header.Get("X-Consul-LastContact")); age < 25_000 || age > 60_000 || r.header.Get("X-Consul-KnownLeader") != "false" {
 				t.Errorf("%s: headers of a stale read: %v", a.Name(), r.header)
 			}
 		}
@@ -202,5 +203,23 @@ func TestStaleReadsWithoutServers(t *testing.T) {
 		s1.start()
 		a1.await("PUT kv/d/a two", "200 true")
 		a2.woken(query, time.Minute, `200 ..."Value":"dHdv"...`)
+	})
+}
+
+func TestAgeAtARestartedServer(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		servers := startAgents(t, c, nodetest.Shape{Servers: 3})
+		servers[0].await("PUT kv/a one", "200 true")
+		nodetest.Settle(5 * time.Second)
+		for _, s := range servers {
+			s.crash()
+		}
+		nodetest.Settle(time.Hour)
+		servers[0].start()
+		servers[0].await("GET kv/a?stale&raw", "200 one")
+		header := servers[0].do("GET kv/a?stale").header.Get("X-Consul-LastContact")
+		if age, _ := time.ParseDuration(header + "ms"); age < time.Hour || age > time.Hour+5*time.Minute {
+			t.Errorf("the last contact was %v ago, want about an hour", age)
+		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"sync"
 	"testing/synctest"
+	"time"
 )
 
 // A Disk holds the data directory of a machine, in real temporary files.
@@ -70,9 +71,10 @@ type Snapshot struct {
 }
 
 type file struct {
-	path string // relative to the data directory
-	mode fs.FileMode
-	data []byte
+	path     string // relative to the data directory
+	mode     fs.FileMode
+	data     []byte
+	modified time.Time
 }
 
 // Snapshot copies the data directory. The node may be running: the copy is taken
@@ -94,7 +96,7 @@ func (d *Disk) Snapshot() Snapshot {
 		if err != nil {
 			return err
 		}
-		f := file{path: path, mode: info.Mode()}
+		f := file{path: path, mode: info.Mode(), modified: info.ModTime()}
 		if !entry.IsDir() {
 			f.data, err = fs.ReadFile(dir, path)
 		}
@@ -114,6 +116,7 @@ func (d *Disk) RollBack(s Snapshot) {
 			d.check(os.Mkdir(path, f.mode.Perm()))
 		} else {
 			d.check(os.WriteFile(path, f.data, f.mode.Perm()))
+			d.check(os.Chtimes(path, time.Time{}, f.modified))
 		}
 	}
 }

@@ -29,6 +29,7 @@ import (
 // frames hold all keys at one revision, and each later frame holds complete revisions.
 // Every prefix that includes the keys is therefore a state of the keyspace. Appended
 // frames are not synced: after a power loss, the replica starts at an earlier revision.
+// The file's modification time is when its last state was known to be current.
 const (
 	headerPrefix    = "meshkv ordered replica 1 "
 	frameHeaderSize = 12
@@ -51,9 +52,10 @@ func keyspaceOfFile(name string) string { return strings.TrimSuffix(name, tempSu
 
 // An orderedFile persists one replica.
 type orderedFile struct {
-	path    string
-	history string
-	level   func(nodes ...string) int
+	path      string
+	history   string
+	level     func(nodes ...string) int
+	currentAt func() time.Time // see Contact.CurrentAt
 }
 
 // restore loads the replica's data from f, if f is usable.
@@ -94,7 +96,7 @@ func (r *orderedReplica) persist(ctx context.Context, f *orderedFile) {
 	}
 }
 
-// read returns the last complete state in the file, and when the file was last written.
+// read returns the last complete state in the file, and when that state was current.
 func (f *orderedFile) read() (data *strong.Follower, written time.Time, err error) {
 	in, err := os.Open(f.path)
 	if err != nil {
@@ -140,7 +142,8 @@ func (f *orderedFile) header() string { return headerPrefix + f.history + "\n" }
 // returns nil when the file should be written again: when the appended changes have
 // outgrown the rest, or when data no longer has the next changes.
 func (f *orderedFile) write(ctx context.Context, data *strong.Follower) error {
-	revision, size, err := f.rewrite(ctx, data)
+	currentAt := f.currentAt()
+	revision, size, err := f.rewrite(ctx, data, currentAt)
 	if err != nil {
 		return err
 	}
@@ -165,13 +168,20 @@ func (f *orderedFile) write(ctx context.Context, data *strong.Follower) error {
 			return err
 		}
 		revision, appended = reply.Revision, appended+n
+		latest := f.currentAt()
+		if data.Revision() == revision { // otherwise latest may refer to changes that the file lacks
+			currentAt = latest
+		}
+		if err := os.Chtimes(f.path, time.Time{}, currentAt); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// rewrite atomically replaces the file with the contents of data. It returns their
-// revision and the file's size.
-func (f *orderedFile) rewrite(ctx context.Context, data *strong.Follower) (revision uint64, size int, err error) {
+// rewrite atomically replaces the file with the contents of data, which were current at the
+// given time. It returns their revision and the file's size.
+func (f *orderedFile) rewrite(ctx context.Context, data *strong.Follower, currentAt time.Time) (revision uint64, size int, err error) {
 	if err := os.MkdirAll(filepath.Dir(f.path), 0o700); err != nil {
 		return 0, 0, err
 	}
@@ -194,7 +204,7 @@ func (f *orderedFile) rewrite(ctx context.Context, data *strong.Follower) (revis
 		}
 		revision, size = reply.Revision, size+n
 	}
-	if err := errors.Join(frames.Flush(), out.Sync(), out.Close()); err != nil {
+	if err := errors.Join(frames.Flush(), os.Chtimes(temp, time.Time{}, currentAt), out.Sync(), out.Close()); err != nil {
 		return 0, 0, err
 	}
 	if err := os.Rename(temp, f.path); err != nil {

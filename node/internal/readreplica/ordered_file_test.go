@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/strong"
@@ -29,7 +30,7 @@ func putBoth(revision uint64) *client.StrongReply {
 // writeTestFile saves a replica that starts at revision 5, has reached 6 when the file is
 // written, and then advances to 8.
 func writeTestFile(t *testing.T) *orderedFile {
-	f := &orderedFile{path: filepath.Join(t.TempDir(), "ordered", "ks"), history: "1"}
+	f := &orderedFile{path: filepath.Join(t.TempDir(), "ordered", "ks"), history: "1", currentAt: time.Now}
 	synctest.Test(t, func(t *testing.T) {
 		data, first := strong.NewFollower(5, nil), putBoth(6)
 		data.Load([]client.StrongEntry{*first.Changes[0].Prev, *first.Changes[1].Prev})

@@ -77,6 +77,7 @@ func startReplica(ctx context.Context, cfg *OrderedConfig, name, history string)
 	work.Go(func() {
 		if cfg.Dir != "" {
 			f := &orderedFile{path: filepath.Join(cfg.Dir, name), history: history, level: cfg.Level}
+			f.currentAt = func() time.Time { return r.contact.Load().CurrentAt }
 			r.restore(f)
 			work.Go(func() { r.persist(ctx, f) })
 		}
