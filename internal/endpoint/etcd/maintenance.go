@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -131,5 +132,7 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 	if err != nil {
 		return nil, grpcError(err)
 	}
-	return &pb.HashKVResponse{Header: s.header(status.Revision), Hash: sum.Sum32(), CompactRevision: int64(status.Compacted), HashRevision: int64(at)}, nil
+	// As in etcd, neither field is 0, which JSON would omit.
+	hash, compacted := cmp.Or(sum.Sum32(), 1), cmp.Or(int64(status.Compacted), -1)
+	return &pb.HashKVResponse{Header: s.header(status.Revision), Hash: hash, CompactRevision: compacted, HashRevision: int64(at)}, nil
 }

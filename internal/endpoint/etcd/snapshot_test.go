@@ -196,3 +196,14 @@ func TestStopWhileSnapshotIsUnread(t *testing.T) {
 		}
 	})
 }
+
+// etcd's own tests require these fields in JSON, which omits zeros.
+func TestHashOfAnEmptyStore(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		_, conn := watchNode(t, cluster, strongNode())
+		r, err := pb.NewMaintenanceClient(conn).HashKV(t.Context(), &pb.HashKVRequest{})
+		if err != nil || r.Hash == 0 || r.CompactRevision == 0 || r.HashRevision == 0 {
+			t.Errorf("got %v, %v", r, err)
+		}
+	})
+}
