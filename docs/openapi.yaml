@@ -2035,6 +2035,7 @@ components:
         digest: {type: string, description: "hash of the contents, in hex"}
         settings: {$ref: "#/components/schemas/KeyspaceSettings"}
         invalid: {type: integer, format: int64}
+        consul_prefix: {type: string}
     KeyspaceJoined:
       type: object
       required: [joined, left, name]
@@ -2212,6 +2213,7 @@ components:
         zone: {type: string}
         roles: {type: array, items: {type: string}}
         inc: {type: string, description: "incarnation (ID of this run of the process), in hex"}
+        stopped: {type: boolean}
         connection: {type: string}
         via: {type: array, items: {type: string}}
     MemberLeft:
