@@ -1193,7 +1193,7 @@ paths:
       summary: List the instances of a service
       tags: [services]
       description: >-
-        Returns `{"index","instances"}`. An instance is `{"service","node","status","checks","held"?}`. If `service` has no `address`, use that of `node`.
+        Returns `{"index","instances"}`. An instance is `{"service","node","status","checks","held"?,"create_index","modify_index","health_index"}`; the oldest has the lowest `create_index`. If `service` has no `address`, use that of `node`.
       operationId: getService
       parameters:
         - $ref: "#/components/parameters/tag"
