@@ -92,6 +92,7 @@ func loadDir(t *testing.T, dir string) (storage.State, error) {
 // Load returns the previous commit's state and the store remains writable.
 func TestTornTailAtEveryByte(t *testing.T) {
 	dir := filled(t, 0, 4)
+	mustRemove(t, logEndPath(dir)) // a crash does not record the end of the log
 	whole := readFile(t, lastSegment(t, dir))
 	before := sizeAfter(t, 3)
 	for cut := before; cut < len(whole); cut++ {
@@ -129,10 +130,10 @@ func TestTornTailAtEveryByte(t *testing.T) {
 	}
 }
 
-// Truncation at an earlier record looks like a crash and yields an older state, but a
-// truncated segment header is detected as damage.
+// A truncated segment header is damage, even after a crash.
 func TestTornHeader(t *testing.T) {
 	dir := filled(t, 0, 4)
+	mustRemove(t, logEndPath(dir))
 	for _, n := range []int{0, 1, 63} {
 		at := copyDir(t, dir)
 		writeFile(t, lastSegment(t, at), readFile(t, lastSegment(t, at))[:n])

@@ -45,6 +45,7 @@ type disk struct {
 	mu           iomutex.Mutex // protects the fields below
 	db           *bolt.DB      // nil before the first Load; fileMu or swapMu also suffices for reading it after that
 	wal          *wal          // nil before the first Load
+	savedEnd     logEnd        // the content of its file
 	dirty        *dirtySet
 	cells        cellCount
 	spaceChanged chan struct{} // closed and replaced to wake the commits that wait in waitForSpace
@@ -200,6 +201,12 @@ func (s *disk) openFiles(ctx context.Context) (db *bolt.DB, pages pageUsage, r r
 // recover implements the first Load. It verifies the directory and opens it for
 // writing, whether the previous process exited cleanly or crashed.
 func (s *disk) recover(ctx context.Context) (_ State, err error) {
+	if s.savedEnd, err = readLogEnd(s.dir); err != nil {
+		return State{}, err
+	}
+	if err := s.savedEnd.checkCellFileExists(s.dir); err != nil {
+		return State{}, err
+	}
 	if err := s.initIfEmpty(); err != nil {
 		return State{}, fmt.Errorf("initialize data directory %s: %w", s.dir, err)
 	}
@@ -216,6 +223,9 @@ func (s *disk) recover(ctx context.Context) (_ State, err error) {
 	if err != nil {
 		return State{}, err
 	}
+	if err := s.savedEnd.checkLog(st.NodeID, r); err != nil {
+		return State{}, err
+	}
 	if err := removeNewCellFile(s.dir); err != nil {
 		return State{}, fmt.Errorf("remove the file of an interrupted compaction: %w", err)
 	}
@@ -227,6 +237,7 @@ func (s *disk) recover(ctx context.Context) (_ State, err error) {
 	s.dirty.replaying = false // safe, because readCells has dropped the replayed changes that are already in the file
 	s.dirty.hlcBound = st.HLCBound
 	s.lastCommit = time.Now()
+	s.saveLogEnd()
 	s.updateDataSize()
 	for _, ks := range s.dirty.keyspaces {
 		s.cells.peak += len(ks.drops) // these cells still take space in the file
@@ -451,6 +462,9 @@ func (s *disk) Close() error {
 	defer s.mu.Unlock()
 	var err error
 	if s.wal != nil {
+		if s.failed == nil {
+			s.saveLogEnd()
+		}
 		err = s.wal.close()
 	}
 	if s.db != nil && !s.stuckTx {
@@ -478,8 +492,8 @@ func Discard(dir string) (movedTo string, err error) {
 	// Move the bbolt file first. If Discard is then interrupted, Load finds a log
 	// without a bbolt file and reports damage, instead of loading partial data.
 	for _, name := range append([]string{cellFileName}, names(entries)...) {
-		if name != cellFileName && name != newCellFileName &&
-			!(strings.HasPrefix(name, segmentPrefix) && strings.HasSuffix(name, segmentSuffix)) {
+		isSegment := strings.HasPrefix(name, segmentPrefix) && strings.HasSuffix(name, segmentSuffix)
+		if !isSegment && !slices.Contains([]string{cellFileName, newCellFileName, logEndFileName}, name) {
 			continue
 		}
 		err := os.Rename(filepath.Join(dir, name), filepath.Join(movedTo, name))

@@ -44,6 +44,9 @@
 //	seal     ends a segment. Its sequence number is the first of the next segment, which is durable
 //	         before the seal is written.
 //
+// log-end is one line of text, which Load and Close replace: the node ID, the sequence number
+// of the next record in decimal, and the checksum of both in hex, separated by spaces.
+//
 // meshkv.db is a bbolt file without a synced freelist. Integers are big-endian in keys
 // and little-endian in values. Each value starts with a checksum over its bucket, key
 // and content.

@@ -78,6 +78,13 @@ func (r *remains) readLog(ctx context.Context, dir string) error {
 			return err
 		}
 	}
+	end, err := readLogEnd(dir)
+	if err != nil {
+		return err
+	}
+	if r.next < end.next && (r.nodeID == "" || r.nodeID == end.nodeID) {
+		r.loss.LogEnd = true
+	}
 	if r.next = max(r.next, 1); len(firsts) > 0 {
 		r.next = max(r.next, firsts[len(firsts)-1]+1)
 	}

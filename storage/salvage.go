@@ -59,11 +59,13 @@ func Salvage(ctx context.Context, dir string, review func(*State, damage.Loss) e
 	return replaceStore(dir, st, r.next, fmt.Sprintf("%v\nUnreadable:\n%v", cause, r.loss))
 }
 
-// storeFiles returns the paths of the bbolt file and the log segments that exist in dir.
+// storeFiles returns the paths of the store's files that exist in dir.
 func storeFiles(dir string) (paths []string, err error) {
 	firsts, err := listSegments(dir)
-	if _, err := os.Stat(filepath.Join(dir, cellFileName)); err == nil {
-		paths = append(paths, filepath.Join(dir, cellFileName))
+	for _, name := range []string{cellFileName, logEndFileName} {
+		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			paths = append(paths, filepath.Join(dir, name))
+		}
 	}
 	for _, first := range firsts {
 		paths = append(paths, segmentPath(dir, first))

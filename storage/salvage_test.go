@@ -128,6 +128,11 @@ func TestSalvage(t *testing.T) {
 		{"log record", func(t *testing.T, dir string) { flip(t, lastSegment(t, dir), func(b []byte) int { return len(b) / 2 }) }, 1, "1 commit of"},
 		{"last log record", func(t *testing.T, dir string) { flip(t, lastSegment(t, dir), func(b []byte) int { return len(b) - 9 }) }, 1, "the end of"},
 		{"log header", func(t *testing.T, dir string) { flip(t, lastSegment(t, dir), func([]byte) int { return 20 }) }, 0, "no data"},
+		{"shortened log", func(t *testing.T, dir string) {
+			b := readFile(t, lastSegment(t, dir))
+			writeFile(t, lastSegment(t, dir), b[:len(b)-5])
+		}, 1, "the end of"},
+		{"no database file and no log", func(t *testing.T, dir string) { mustRemove(t, db(dir), lastSegment(t, dir)) }, 300, "whole keyspaces"},
 		{"no log", func(t *testing.T, dir string) { os.Remove(lastSegment(t, dir)) }, 80, "the end of"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -73,6 +73,7 @@ var formats = []format{
 	{name: "incarnation", files: `incarnation`, layout: `\S+ [0-9a-f]+\n`},
 	{name: "origins", files: `origins`, layout: `([0-9a-f]+ \S+\n)*`},
 	{name: "known-members", files: `members\.known`, layout: `(seed \S+\n|member \S+ \S+\n)*`},
+	{name: "log-end", files: `log-end`, layout: `\S+ \d+ [0-9a-f]{8}\n`},
 	{name: "seniority", files: `seniority`, layout: `\d+`},
 	{name: "upgraded", files: `upgraded`, layout: `\d+\n`},
 	{name: "services-heartbeat", files: `services/heartbeat`, layout: `[-\d]{10}T[:.\d]{12}Z\n`},
