@@ -18,7 +18,8 @@ func (a *app) salvageCommand() *cobra.Command {
 		Short: "Keep the readable data of a stopped node whose store is damaged",
 		Long: "Rebuild the store of eventual keyspaces in the data directory DIR from every value that is still readable, and list what\n" +
 			"was lost. The damaged files and that list stay in DIR/damaged-N. A key whose latest write was lost is missing, or has an\n" +
-			"earlier value. A store without damage is left unchanged. Strong keyspaces are not examined.",
+			"earlier value. A deleted key may be back. A store without damage is left unchanged. Strong keyspaces are not\n" +
+			"examined.",
 		Example: "  sudo meshkv salvage /var/lib/meshkv",
 		Args:    exactArgs("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -32,6 +33,9 @@ func (a *app) salvageCommand() *cobra.Command {
 			var text strings.Builder
 			for _, name := range slices.Sorted(maps.Keys(r.Kept)) {
 				fmt.Fprintf(&text, "  %s in keyspace %s\n", display.Plural(r.Kept[name], "value"), name)
+			}
+			if len(r.Kept) == 0 {
+				text.WriteString("  no values\n")
 			}
 			return a.printDone(r, r.DamagedFiles, fmt.Sprintf("Kept:\n%sLost:\n%sThe damaged files are in %s. You can start the node now.", &text, r.Lost, r.DamagedFiles))
 		},

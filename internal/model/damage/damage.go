@@ -60,11 +60,20 @@ type Keyspace struct {
 // Unattributed reports whether writes may be lost in keyspaces that l does not name.
 func (l Loss) Unattributed() bool { return l.WholeKeyspaces || l.LogRecords > 0 || l.LogEnd }
 
+// Empty reports whether everything was readable.
+func (l Loss) Empty() bool { return len(l.Keyspaces) == 0 && !l.Unattributed() }
+
 // Summary describes the loss in one line, without keys.
 func (l Loss) Summary() string { return strings.Join(l.parts(false), "; ") }
 
-// String describes the loss in lines, with the keys concerned.
-func (l Loss) String() string { return "  " + strings.Join(l.parts(true), "\n  ") + "\n" }
+// String describes the loss in lines, with the keys concerned and the consequences.
+func (l Loss) String() string {
+	text := "  " + strings.Join(l.parts(true), "\n  ") + "\n"
+	if !l.Empty() {
+		text += "Keys may be missing or have earlier values, and deleted keys may be back.\n"
+	}
+	return text
+}
 
 func (l Loss) parts(withKeys bool) (parts []string) {
 	for _, name := range slices.Sorted(maps.Keys(l.Keyspaces)) {
@@ -84,10 +93,10 @@ func (l Loss) parts(withKeys bool) (parts []string) {
 		parts = append(parts, "possibly whole keyspaces")
 	}
 	if l.LogRecords > 0 {
-		parts = append(parts, count(l.LogRecords, "commit")+" of the write-ahead log, with writes to any keyspace")
+		parts = append(parts, "an unknown number of writes and deletes in any keyspace ("+count(l.LogRecords, "commit")+" of the write-ahead log)")
 	}
 	if l.LogEnd {
-		parts = append(parts, "the end of the write-ahead log, with the latest writes to any keyspace")
+		parts = append(parts, "an unknown number of the latest writes and deletes in any keyspace (the end of the write-ahead log)")
 	}
 	if parts == nil {
 		return []string{"no data"}
