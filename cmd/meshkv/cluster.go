@@ -66,10 +66,18 @@ func (a *app) printMembers(members []client.Member) error {
 	if slices.ContainsFunc(members, func(m client.Member) bool { return len(m.Via) > 0 }) {
 		header = append(header, "VIA")
 	}
+	columns := len(header)
+	if slices.ContainsFunc(members, func(m client.Member) bool { return m.Stopped }) {
+		header = append(header, "NOTE") // last, because scripts read the other columns by position
+	}
 	t := display.NewTable(a.stdout, header...)
 	for _, m := range members {
 		row := []string{m.Name, string(m.Status), m.Addr, m.APIAddr, m.Zone, strings.Join(m.Roles, ","), display.Duration(m.RTT), strings.Join(m.Via, ",")}
-		t.Row(row[:len(header)]...)
+		note := ""
+		if m.Stopped {
+			note = "stopped"
+		}
+		t.Row(append(row[:columns], note)[:len(header)]...)
 	}
 	return t.Flush()
 }

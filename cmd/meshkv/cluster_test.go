@@ -93,6 +93,23 @@ func TestDoctorFindsDeadNode(t *testing.T) {
 	})
 }
 
+func TestCleanStopIsShown(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		agents := bed.threeAgents()
+		addr := "--addr=" + agents[0].http
+		agents[2].stop()
+		for _, a := range agents[:2] {
+			a.awaitStatus("host-3", client.MemberFailed)
+		}
+		wantResult(t, bed.meshkv("doctor", addr), codeError, "host-3 at "+agents[2].bind+" was stopped")
+		table := bed.must("members", addr)
+		rows := strings.Split(table, "\n")
+		if row := strings.Fields(rows[3]); len(row) != 8 || row[1] != "failed" || row[7] != "stopped" || strings.Count(table, "stopped") != 1 {
+			t.Errorf("want host-3 to be failed, with a note in an eighth column:\n%s", table)
+		}
+	})
+}
+
 // doctor also queries a member that the node at --addr has not heard of yet.
 func TestDoctorQueriesNewMember(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {

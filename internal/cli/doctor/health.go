@@ -87,7 +87,7 @@ func (e *Survey) Checked() []string {
 }
 
 // summarizeGone merges the findings about many failed members into one.
-func summarizeGone(all []problem.Problem) []problem.Problem {
+func summarizeGone(all []problem.Problem, state, fix string) []problem.Problem {
 	if len(all) <= maxGoneFindings {
 		return all
 	}
@@ -96,8 +96,8 @@ func summarizeGone(all []problem.Problem) []problem.Problem {
 		names = append(names, f.Nodes...)
 	}
 	return []problem.Problem{newProblem(
-		problem.Gone, names, fmt.Sprintf("%d members do not answer any other node: %s", len(names), formatNames(names)),
-		"start their agents, or repair the network to them. If they are gone permanently: meshkv force-leave --failed",
+		problem.Gone, names, fmt.Sprintf("%d members %s: %s", len(names), state, formatNames(names)),
+		fix+". If they are gone permanently: meshkv force-leave --failed",
 	)}
 }
 

@@ -92,7 +92,8 @@ func (e *Survey) isGone(n *Node) bool {
 }
 
 // checkFailedMembers reports nodes that are down or that no other node can reach.
-func (e *Survey) checkFailedMembers() (all []problem.Problem) {
+func (e *Survey) checkFailedMembers() []problem.Problem {
+	var silent, stopped []problem.Problem
 	for i := range e.Nodes {
 		n := &e.Nodes[i]
 		if !n.gone {
@@ -101,10 +102,16 @@ func (e *Survey) checkFailedMembers() (all []problem.Problem) {
 		for _, o := range e.responding() {
 			e.explain(o, problem.Member, n.Name)
 		}
-		all = append(all, newProblem(problem.Gone, []string{n.Name}, fmt.Sprintf("%s at %s does not answer any other node", n.Name, n.Addr),
+		if n.Stopped {
+			stopped = append(stopped, newProblem(problem.Gone, []string{n.Name}, fmt.Sprintf("%s at %s was stopped", n.Name, n.Addr),
+				fmt.Sprintf("start its agent ('systemctl start meshkv' on %s). If it is gone permanently: meshkv force-leave %[1]s", n.Name)))
+			continue
+		}
+		silent = append(silent, newProblem(problem.Gone, []string{n.Name}, fmt.Sprintf("%s at %s does not answer any other node", n.Name, n.Addr),
 			fmt.Sprintf("start its agent ('systemctl start meshkv' on %s) or repair the network to it. If it is gone permanently: meshkv force-leave %s", n.Name, n.Name)))
 	}
-	return summarizeGone(all)
+	return append(summarizeGone(silent, "do not answer any other node", "start their agents, or repair the network to them"),
+		summarizeGone(stopped, "were stopped", "start their agents")...)
 }
 
 // checkAddresses reports nodes that others cannot reach at their advertised address.

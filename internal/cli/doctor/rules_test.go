@@ -59,6 +59,18 @@ func (n *Node) setUnreachable() {
 	n.NodeStatus, n.members = client.Status{}, nil
 }
 
+// stop makes the last count nodes stop cleanly.
+func stop(nodes []Node, count int) {
+	for i := len(nodes) - count; i < len(nodes); i++ {
+		n := &nodes[i]
+		n.setUnreachable()
+		n.Status, n.Stopped = client.MemberFailed, true
+		for _, o := range nodes[:len(nodes)-count] {
+			o.members[n.Name] = n.Member
+		}
+	}
+}
+
 func TestDiagnose(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -106,6 +118,10 @@ func TestDiagnose(t *testing.T) {
 			}
 			n[0].warn("member n3", "no link to n3")
 		}, []string{"gone n3: n3 at 10.0.0.3:7950 does not answer | systemctl start meshkv"}},
+		{"a node was stopped", 3, func(_ *Survey, n []Node) { stop(n, 1) },
+			[]string{"gone n3: n3 at 10.0.0.3:7950 was stopped | on n3). If it is gone permanently: meshkv force-leave n3"}},
+		{"many nodes were stopped", 6, func(_ *Survey, n []Node) { stop(n, 4) },
+			[]string{"gone n3,n4,n5,n6: 4 members were stopped | start their agents. If"}},
 		{"wrong address", 3, func(_ *Survey, n []Node) {
 			n[2].warn("not reached", "n1 cannot reach this node")
 			n[0].warn("member n3", "n3 does not answer")
