@@ -3,10 +3,12 @@ package main
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 )
@@ -21,6 +23,10 @@ const unitTimeout = 2 * time.Second
 
 // startAdvice says what to do if the target node does not answer.
 func (a *app) startAdvice() string {
+	if socket, ok := strings.CutPrefix(a.addr, remote.UnixScheme); ok && agent.LacksCertificate(filepath.Dir(socket)) {
+		return "the node has no certificate, and opens its socket only once it has one; if it is running, it is waiting for a server " +
+			"to enroll it, or is not secured; pass its API address to --addr for its status"
+	}
 	var unit packaged.Unit
 	if a.useLocalNode || strings.HasSuffix(a.addr, strings.TrimPrefix(defaultAPIAddr, "http://")) {
 		ctx, cancel := context.WithTimeout(context.Background(), unitTimeout)

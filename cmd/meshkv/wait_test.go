@@ -117,6 +117,21 @@ func TestWaitForAStoppedNodeAdvisesStartingIt(t *testing.T) {
 	})
 }
 
+func TestSocketOfAnEnrollingNode(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		server := bed.startSecured("s1")
+		a := bed.newAgent("host-1")
+		line := server.joinLine()
+		server.stop()
+		agent := a.sys.command("agent", "--name", a.name, "--data-dir", a.dir, "--bind", a.bind, "--http", a.http, "--join", line).start()
+		defer agent.interrupt()
+		nodetest.Settle(5 * time.Second)
+		const want = "waiting for a server to enroll it"
+		wantResult(t, bed.meshkv("status", "--addr", a.socket()), codeUnavailable, want)
+		wantResult(t, bed.meshkv("wait", "--timeout", "1s", "--addr", a.socket()), codeTimeout, want)
+	})
+}
+
 func TestWaitSyncedQueriesReplicasConcurrently(t *testing.T) {
 	const others, delay = 6, 100 * time.Millisecond
 	runTestbed(t, func(t *testing.T, bed *testbed) {

@@ -89,6 +89,13 @@ func HasNode(dir string) bool {
 	return dir != "" && err == nil
 }
 
+// LacksCertificate reports whether dir is the data directory of a node that has no certificate.
+// It returns false if the caller may not look.
+func LacksCertificate(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, securityDir, "node.pem"))
+	return HasNode(dir) && errors.Is(err, fs.ErrNotExist)
+}
+
 // EnrollmentStatus describes what an agent with a join token waits for at its first start. It
 // omits the secret token. It is empty if there is no token, or if the node has a certificate.
 func (s *Settings) EnrollmentStatus() string {
