@@ -56,7 +56,7 @@ func (f *Facts) Problems() []problem.Problem {
 	if _, known := f.Tolerance(); !known {
 		all = append(all, problem.Problem{
 			Code: problem.HealthUnknown, Cause: "the failure tolerance is unknown, because the placement table has not been found",
-			Fix: "start all servers that --bootstrap-servers lists, and check that they reach each other",
+			Fix: "start the cluster's servers, and check that they reach each other and this node; a new cluster needs all its initial servers",
 		})
 	}
 	return all
