@@ -63,12 +63,16 @@ func (n *Node) salvageStore(ctx context.Context, cause error) error {
 	dir := n.cfg.DataDir
 	var lost string
 	var refusal error
+	message := "store is damaged: kept the readable data, and will sync the rest from the peers"
 	keptIn, err := storage.Salvage(ctx, dir, func(st *storage.State, loss damage.Loss) error {
 		lost = loss.Summary()
 		if unique := n.unreplicatedLoss(st, loss); unique != "" {
 			refusal = fmt.Errorf(`%w. Unreadable: %s. No other member has %s, so this node does not start, and has changed nothing. `+
 				`To continue with the readable data, run "meshkv salvage %s" (in Go, node.Salvage), which keeps the damaged files`, cause, lost, unique, dir)
 			return refusal
+		}
+		if loss.Empty() {
+			message = "store is damaged: rebuilt it without losing data"
 		}
 		dropDamagedMirrors(st, loss)
 		// Without a clock, a replica runs an initial sync, and does not serve its incomplete data.
@@ -90,7 +94,7 @@ func (n *Node) salvageStore(ctx context.Context, cause error) error {
 	} else if err != nil {
 		return fmt.Errorf("%w; salvaging it failed too: %w", cause, err)
 	}
-	n.log.Error("store is damaged: kept the readable data, and will sync the rest from the peers", "err", cause, "unreadable", lost, "moved_to", keptIn)
+	n.log.Error(message, "err", cause, "unreadable", lost, "moved_to", keptIn)
 	n.drops.Add("damaged_store")
 	return nil
 }
