@@ -2,6 +2,8 @@
 import { text } from 'node:stream/consumers';
 
 const api = process.env.MESHKV_ADDR ?? 'http://127.0.0.1:7951';
+const accessToken = process.env.MESHKV_ACCESS_TOKEN;
+const headers = accessToken ? { Authorization: `Bearer ${accessToken}` } : undefined;
 
 /**
  * @param {string} method
@@ -12,7 +14,7 @@ const api = process.env.MESHKV_ADDR ?? 'http://127.0.0.1:7951';
  */
 async function call(method, path, body, timeout = 5000) {
   const request = { method, body: JSON.stringify(body), signal: AbortSignal.timeout(timeout) };
-  const response = await fetch(`${api}/v1/${path}`, request);
+  const response = await fetch(`${api}/v1/${path}`, { ...request, headers });
   const answer = JSON.parse(await response.text());
   if (!response.ok) throw new Error(answer.error.message, { cause: answer.error.code });
   return answer;

@@ -3,6 +3,8 @@ import { Readable } from 'node:stream';
 import { setTimeout } from 'node:timers/promises';
 
 const api = process.env.MESHKV_ADDR ?? 'http://127.0.0.1:7951';
+const accessToken = process.env.MESHKV_ACCESS_TOKEN;
+const headers = accessToken ? { Authorization: `Bearer ${accessToken}` } : undefined;
 
 /** @typedef {{type?: string, entry?: {key?: string, value?: string}}} Event */
 
@@ -16,7 +18,7 @@ export async function* stream(path, request) {
   for (;;) {
     let response;
     try {
-      response = await fetch(`${api}/v1/${path}`, request);
+      response = await fetch(`${api}/v1/${path}`, { ...request, headers });
       if (response.ok && response.body) {
         for await (const line of createInterface(Readable.from(response.body))) yield JSON.parse(line);
       }

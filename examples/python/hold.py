@@ -8,12 +8,14 @@ import urllib.error
 import urllib.request
 
 API = os.environ.get("MESHKV_ADDR", "http://127.0.0.1:7951")
+HEADERS = {"Authorization": f"Bearer {token}"} if (token := os.environ.get("MESHKV_ACCESS_TOKEN")) else {}
 
 
 def hold(entry: dict[str, str]) -> None:
     """Holds the entry until the connection ends."""
     # The node sends a heartbeat every 15 s, so a longer silence means that it is gone.
-    with urllib.request.urlopen(f"{API}/v1/hold", json.dumps(entry).encode(), timeout=45) as response:
+    request = urllib.request.Request(f"{API}/v1/hold", json.dumps(entry).encode(), HEADERS)
+    with urllib.request.urlopen(request, timeout=45) as response:
         for line in response:
             if json.loads(line).get("type") == "held":
                 print("held", flush=True)

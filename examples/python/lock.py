@@ -9,11 +9,12 @@ import urllib.request
 from typing import Any
 
 API = os.environ.get("MESHKV_ADDR", "http://127.0.0.1:7951")
+HEADERS = {"Authorization": f"Bearer {token}"} if (token := os.environ.get("MESHKV_ACCESS_TOKEN")) else {}
 
 
 def call(method: str, path: str, body: object = None, timeout: float = 5) -> Any:
     data = None if body is None else json.dumps(body).encode()
-    with urllib.request.urlopen(urllib.request.Request(f"{API}/v1/{path}", data, method=method), timeout=timeout) as response:
+    with urllib.request.urlopen(urllib.request.Request(f"{API}/v1/{path}", data, HEADERS, method=method), timeout=timeout) as response:
         return json.load(response)
 
 

@@ -10,6 +10,7 @@ import urllib.request
 from collections.abc import Iterator
 
 API = os.environ.get("MESHKV_ADDR", "http://127.0.0.1:7951")
+HEADERS = {"Authorization": f"Bearer {token}"} if (token := os.environ.get("MESHKV_ACCESS_TOKEN")) else {}
 
 
 def states(keyspace: str) -> Iterator[dict[str, bytes]]:
@@ -17,7 +18,8 @@ def states(keyspace: str) -> Iterator[dict[str, bytes]]:
     keys: dict[str, bytes] = {}
     synced = False
     # The node sends a heartbeat every 15 s, so a longer silence means that it is gone.
-    with urllib.request.urlopen(f"{API}/v1/watch/{keyspace}", timeout=45) as response:
+    request = urllib.request.Request(f"{API}/v1/watch/{keyspace}", headers=HEADERS)
+    with urllib.request.urlopen(request, timeout=45) as response:
         for line in response:
             match json.loads(line):
                 case {"type": "put", "entry": {"key": key, "value": value}}:
