@@ -131,6 +131,7 @@ func (a *app) runOnChanges(ctx context.Context, keyspace, prefix string, o clien
 			code, err := supervisor.Run(ctx, supervisor.Options{
 				Args: argv, Env: []string{"MESHKV_ADDR=" + a.addr}, Stdout: a.stdout, Stderr: stderr, KillAfter: a.killAfter,
 				OnLinger: func(int) { report("the next run waits for processes that the command has left running") },
+				Watchdog: func(err error) { report("the command's children may keep running if meshkv is killed: %v", err) },
 			})
 			if err == nil && code != 0 {
 				err = &childExit{code}
