@@ -169,8 +169,10 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 	if len(except) > 0 {
 		candidates = slices.DeleteFunc(slices.Clone(candidates), func(name string) bool { return slices.Contains(except, name) })
 	}
-	err := fmt.Errorf("%w: no member of keyspace %s can be reached: start or reconnect one. If the keyspace has no members, start a node with --keyspaces %s, or let this one join it (POST /v1/keyspaces/%s)",
-		client.ErrUnavailable, keyspace, keyspace, keyspace)
+	if len(candidates) == 0 {
+		return f.errNoReplica(keyspace)
+	}
+	var err error
 	maybeApplied := false // an earlier attempt may have applied the write
 	for i := 0; i < len(candidates); i++ {
 		peer := candidates[i]
@@ -226,6 +228,15 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 		}
 	}
 	return withOutcome(maybeApplied, err)
+}
+
+// errNoReplica explains that no replica of keyspace is alive.
+func (f *Forwarder) errNoReplica(keyspace string) error {
+	if f.cfg.IsStrong(keyspace) {
+		return fmt.Errorf("%w: strong keyspace %s has no quorum, because none of its servers can be reached: start or reconnect them; \"meshkv doctor\" names them", client.ErrUnavailable, keyspace)
+	}
+	return fmt.Errorf("%w: no member of keyspace %s can be reached: start or reconnect one. If the keyspace has no members, start a node with --keyspaces %[2]s, or let this one join it (POST /v1/keyspaces/%[2]s)",
+		client.ErrUnavailable, keyspace)
 }
 
 // withOutcome makes err match client.ErrUnknownOutcome if the write may have been applied.
