@@ -6,7 +6,7 @@ import { Alert, dash, Section, State, Table, Text } from './common.js'
 import { html } from './html.js'
 import { age, count, decodeBase64, plural } from './text.js'
 
-const root = '.files/'
+const root = '~meshkv/files/'
 const format = 1
 const pollIntervalMs = 2000
 const maxKeyspaces = 50
@@ -29,7 +29,7 @@ async function list(keyspace, prefix, query) {
 /** Returns the names of the directories that the caller may read. It reads one key of each, and skips its chunks. @param {string} keyspace */
 async function directoryNames(keyspace) {
   const granted = grantedPrefixes('read', keyspace)
-  if (!granted.some((prefix) => root.startsWith(prefix))) return granted.flatMap((prefix) => prefix.match(/^\.files\/([^/]+)\/$/)?.[1] ?? [])
+  if (!granted.some((prefix) => root.startsWith(prefix))) return granted.flatMap((prefix) => prefix.match(/^~meshkv\/files\/([^/]+)\/$/)?.[1] ?? [])
   const names = []
   for (let after = root; names.length <= maxDirectories;) {
     const [entry] = await list(keyspace, root, `limit=1&after=${encodeURIComponent(after)}`)

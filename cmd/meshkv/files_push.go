@@ -86,8 +86,9 @@ func (a *app) filesRollbackCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rollback KS/NAME",
 		Short: "Return to the files of an earlier push",
-		Long: "Publish the files of an earlier push as a new push. By default, that is the newest complete push whose files differ\n" +
-			"from the current ones, so a second rollback undoes the first. The output is that of 'files push'.",
+		Long: "Publish the files of an earlier push as a new push. By default, that is the newest complete push that a host has run\n" +
+			"and whose files differ from the current ones, so a second rollback undoes the first.\n" +
+			"The output is that of 'files push'.",
 		Example: "  meshkv files rollback config/nginx\n  meshkv files rollback config/nginx --to 3fa1c29e",
 		Args:    exactArgs("KS/NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {

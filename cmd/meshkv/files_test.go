@@ -45,7 +45,7 @@ func TestFiles(t *testing.T) {
 		sync := bed.command("files", "sync", "config/site", target, "--addr", node.http).start()
 		bed.awaitOutput("host-1\t-\tok\t-\n", "files", "status", "config/site", "-o", "raw", "--addr", node.http)
 		expect(codeOK, "added run push …: 1 file, … sent, live on 1 of 1 host", "files push DIR config/site")
-		expect(codeNotFound, "…no such earlier push…", "files rollback config/site")
+		expect(codeNotFound, "…no host is known to have run an earlier push…", "files rollback config/site")
 		write("two\n", 0o644)
 		expect(codeOK, `{"push":"…","changes":[{"path":"run","change":"changed"}],"stages":[["host-1"]],"sent_chunks":2,"sent_bytes":…,"applied":["host-1"]} stage 1 of 1: host-1`,
 			"files push DIR config/site --stages 100% -o json")

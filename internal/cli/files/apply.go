@@ -13,7 +13,8 @@ var errNoConnection = errors.New("the node is not reachable")
 // An incompleteError means that the chunks of a push could not be read. That is no fault of the push.
 type incompleteError struct{ error }
 
-// A harmError means that a push went live and failed. Sync does not try such a push again.
+// A harmError means that a push went live and failed. Sync tries such a push again only
+// on a host that has no files.
 type harmError struct{ error }
 
 // apply makes a push live. After an error, the previous push is live, or State.Switching is
@@ -28,7 +29,7 @@ func (s *syncer) apply(ctx context.Context, p plan.Push) error {
 			return err
 		}
 	}
-	state.Switching = true
+	state.Switching, s.discarded = true, ""
 	if err := s.dir.Save(state); err != nil {
 		return err
 	}
@@ -42,7 +43,7 @@ func (s *syncer) apply(ctx context.Context, p plan.Push) error {
 	switch {
 	case returning || p.State == plan.Complete:
 		state.Fallback = plan.Push{}
-	case state.Live.State == plan.Complete:
+	case state.Fallback.ID == "" && !s.skips(state.Live.ID):
 		state.Fallback = state.Live
 	}
 	state.Live, state.Switching = p, false

@@ -99,10 +99,13 @@ func (s *Store) Load(ctx context.Context, id string) (*Content, plan.Push, error
 	}
 	p, ok := snap.Pushes.Find(id)
 	if id == "" {
-		p, ok = snap.Pushes.Previous()
+		p, ok = snap.Pushes.Previous(snap.Hosts)
 	}
 	if !ok {
 		text := fmt.Sprintf("%s has no such earlier push; 'meshkv files history %[1]s' lists the pushes", s.addr)
+		if id == "" {
+			text = fmt.Sprintf("no host is known to have run an earlier push of %s; pass --to with a push from 'meshkv files history %[1]s'", s.addr)
+		}
 		return nil, p, &usererr.Error{Text: text, Cause: client.ErrNotFound}
 	}
 	c := &Content{chunks: make(plan.Chunks), bytes: p.Bytes}
@@ -147,6 +150,9 @@ func (s *Store) Prepare(ctx context.Context, content *Content, stages []plan.Sta
 	d.record = plan.Push{
 		Format: plan.Format, Node: s.node, Index: content.chunks.Add(content.index.Encode()),
 		Files: len(content.index.Files), Bytes: content.bytes,
+	}
+	if running, ok := snap.Pushes.Running(snap.Hosts); ok {
+		d.record.Replaces = running.ID
 	}
 	var baseIndex plan.Index
 	if base, ok := snap.Pushes.Current(); ok {

@@ -148,7 +148,8 @@ func (r *faultRun) heal() {
 	nodetest.AwaitConverged(r.t, site.Keyspace, r.agents...)
 }
 
-// checkAgreement requires every host to run the newest complete push that works.
+// checkAgreement requires every host to run the current push. If that push is broken, the hosts
+// keep what they have, and must agree on the next one.
 func (r *faultRun) checkAgreement() {
 	store := r.store(r.agents[0])
 	var want tree
@@ -157,22 +158,28 @@ func (r *faultRun) checkAgreement() {
 		if err != nil {
 			return err
 		}
-		for _, p := range snap.Pushes {
-			if p.State != plan.Complete {
-				continue
-			}
-			content, _, err := store.Load(r.t.Context(), p.ID)
-			if err != nil {
-				return err
-			}
-			version, _ := content.index.Find("version")
-			files, _ := r.pushed.Load(string(content.chunks.Join(version.Chunks)))
-			if want = files.(tree); want["verdict"] == "works" {
-				return nil
-			}
+		current, _ := snap.Pushes.Current()
+		content, _, err := store.Load(r.t.Context(), current.ID)
+		if err != nil {
+			return err
 		}
-		return fmt.Errorf("no push works: %+v", snap.Pushes)
+		version, _ := content.index.Find("version")
+		files, _ := r.pushed.Load(string(content.chunks.Join(version.Chunks)))
+		want = files.(tree)
+		return nil
 	})
+	if want["verdict"] != "works" {
+		nodetest.AwaitNil(r.t, func() error {
+			for _, h := range r.hosts {
+				if got := readTree(h.dir); got["verdict"] != "works" || !maps.Equal(got, h.serving()) {
+					return fmt.Errorf("%s has %v and serves %v", h.Name(), got, h.serving())
+				}
+			}
+			return nil
+		})
+		want = r.next("works")
+		r.push(r.agents[0], want)
+	}
 	r.await(want, r.hosts...)
 	for _, h := range r.hosts {
 		h.kill()

@@ -76,9 +76,12 @@ func TestFailedPushLeavesThePreviousFiles(t *testing.T) {
 		f.push(f.agents[0], v1)
 		wantError(t, f.startPush(f.agents[0], tree{"verdict": "fail check"}, "", PublishOptions{}).wait(), "failed on a1: the check failed: syntax error")
 		wantError(t, f.startPush(f.agents[0], tree{"verdict": "fail reload"}, "", PublishOptions{}).wait(), "failed on a1: the reload failed: cannot bind")
-		f.addHosts(f.agents[1]) // a new host finds the newest push that works
-		f.await(v1, f.hosts...)
+		f.addHosts(f.agents[1])
 		nodetest.Settle(time.Minute)
+		f.await(v1, f.hosts[0])
+		if got := f.everLoaded(v1); len(got) != 1 {
+			t.Errorf("%v loaded the first push, which was superseded when a2 started", got)
+		}
 		snap, err := f.store(f.agents[0]).Snapshot(t.Context())
 		must(t, err)
 		for _, h := range snap.Hosts {

@@ -28,7 +28,7 @@ import (
 var site = Address{"config", "site"}
 
 // A tree maps paths to contents. The file "verdict" tells the emulated service how to
-// behave: "fail check", "fail reload" or "break service".
+// behave: "fail check", "hang check", "fail reload" or "break service".
 type tree = map[string]string
 
 func must(t *testing.T, err error) {
@@ -85,7 +85,7 @@ func runFleet(t *testing.T, agents int, test func(t *testing.T, f *fleet)) {
 			must(t, err)
 			return access.Token
 		}
-		const prefix = "config/.files/site/"
+		const prefix = "config/~meshkv/files/site/"
 		f.pushToken = token("push", []string{prefix}, []string{prefix + "pushes/", prefix + "chunks/"})
 		f.syncToken = token("sync", []string{prefix, "_services/web/"}, []string{prefix + "hosts/", prefix + "chunks/"})
 		admin.Close()
@@ -107,12 +107,13 @@ func (f *fleet) dial(ctx context.Context, m *nodetest.Machine, token string) (*c
 // A host runs sync, and emulates the service "web", which reads the files when it is reloaded.
 type host struct {
 	*nodetest.Machine
-	f       *fleet
-	dir     string
-	crashIn atomic.Int64 // if positive, sync dies after this many steps on the disk
-	onStep  func()
-	kill    func()
-	exited  chan struct{}
+	f          *fleet
+	dir        string
+	crashIn    atomic.Int64 // if positive, sync dies after this many steps on the disk
+	failReload atomic.Bool  // the next reload fails
+	onStep     func()
+	kill       func()
+	exited     chan struct{}
 
 	mu     sync.Mutex // protects the fields below
 	loaded []tree     // what each successful reload has read
@@ -140,7 +141,7 @@ func (h *host) start() {
 		defer close(exited)
 		defer cancel()
 		err := Sync(ctx, SyncOptions{
-			Source: site, Dir: h.dir, Check: check, Reload: h.reload,
+			Source: site, Dir: h.dir, Check: h.check, Reload: h.reload,
 			Logger: slog.New(slog.NewTextHandler(h.f.t.Output(), nil)).With("host", h.Name()),
 			Dial: func(ctx context.Context) (Node, error) {
 				c, err := h.f.dial(ctx, h.Machine, h.f.syncToken)
@@ -161,9 +162,13 @@ func (h *host) start() {
 	}()
 }
 
-func check(_ context.Context, dir string) error {
-	if readTree(dir)["verdict"] == "fail check" {
+func (h *host) check(ctx context.Context, dir string) error {
+	switch readTree(dir)["verdict"] {
+	case "fail check":
 		return errors.New("syntax error")
+	case "hang check":
+		wait.Sleep(ctx, 30*time.Second)
+		return errors.New("timed out")
 	}
 	return nil
 }
@@ -171,7 +176,7 @@ func check(_ context.Context, dir string) error {
 func (h *host) reload(_ context.Context, dir string) error {
 	time.Sleep(50 * time.Millisecond)
 	files := readTree(dir)
-	if files["verdict"] == "fail reload" {
+	if files["verdict"] == "fail reload" || h.failReload.Swap(false) {
 		return errors.New("cannot bind")
 	}
 	h.mu.Lock()

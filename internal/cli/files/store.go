@@ -38,7 +38,7 @@ func ParseAddress(text string) (Address, error) {
 func (a Address) String() string { return a.Keyspace + "/" + a.Name }
 
 // The keys of a directory. docs/design/files.md describes their values.
-func (a Address) prefix() string               { return ".files/" + a.Name + "/" }
+func (a Address) prefix() string               { return "~meshkv/files/" + a.Name + "/" }
 func (a Address) pushKey(id string) string     { return a.prefix() + "pushes/" + id }
 func (a Address) chunkKey(h plan.Hash) string  { return a.prefix() + "chunks/" + string(h) }
 func (a Address) hostsPrefix() string          { return a.prefix() + "hosts/" }

@@ -61,6 +61,7 @@ type syncer struct {
 	verified  bool               // the live push has passed its probation
 	repairAt  time.Time
 	reloadErr error             // of a return to an earlier push, which happens regardless
+	discarded string            // describes an edit that the last switch has discarded
 	problems  map[string]string // the last error of each activity, so that it is logged once
 }
 
@@ -74,6 +75,7 @@ func Sync(ctx context.Context, o SyncOptions) error {
 	defer dir.Close()
 	s := &syncer{SyncOptions: o, dir: dir, changed: make(chan struct{}, 1), setbacks: make(map[string]setback), problems: make(map[string]string)}
 	defer s.disconnect()
+	dir.OnDiscard = s.noteDiscard
 	s.note("restore the links", s.relink())
 	for ctx.Err() == nil {
 		timer := time.NewTimer(s.step(ctx))
@@ -101,7 +103,7 @@ func (s *syncer) step(ctx context.Context) time.Duration {
 	s.observeHealth(ctx)
 
 	state := s.dir.State()
-	target := history.Target(state.Host, state.Live, s.skips, time.Now())
+	target := history.Target(state.Host, state.Live, state.Fallback, s.skips, time.Now())
 	if target.ID != state.Live.ID && !s.skips(target.ID) && !state.Switching {
 		if s.skips(state.Live.ID) {
 			s.report(ctx) // stop the rollout before the revert, which may be slow
@@ -162,16 +164,20 @@ func (s *syncer) refresh() (history plan.History, err error) {
 		history, err = s.conn.decodePushes(s.conn.pushes.Range(""))
 	}
 	history = plan.Merge(history, slices.DeleteFunc([]plan.Push{old.Live, old.Fallback}, func(p plan.Push) bool { return p.ID == "" }))
-	if state.Live, _ = history.Find(old.Live.ID); state.Live.State == plan.Complete {
+	state.Live, _ = history.Find(old.Live.ID)
+	state.Fallback, _ = history.Find(old.Fallback.ID)
+	if state.Live.State == plan.Complete || state.Fallback.State == plan.Withdrawn {
 		state.Fallback = plan.Push{}
 	}
-	if state.Host != old.Host || state.Live.Revision != old.Live.Revision {
+	if state.Host != old.Host || state.Live.Revision != old.Live.Revision || state.Fallback.Revision != old.Fallback.Revision {
 		err = errors.Join(err, s.dir.Save(state))
 	}
 	maps.DeleteFunc(s.setbacks, func(id string, b setback) bool {
 		p, known := history.Find(id)
 		outdated := state.Live.State == plan.Complete && b.push.Compare(state.Live) < 0
-		return id != "" && (!known || outdated || !b.failed && !p.ReleasedTo(state.Host, time.Now()))
+		wanted := id == state.Fallback.ID || p.ReleasedTo(state.Host, time.Now())
+		obsolete := !known || outdated || !b.failed && !wanted
+		return id != "" && obsolete
 	})
 	return history, err
 }
@@ -203,7 +209,7 @@ func (s *syncer) setBack(p plan.Push, err error) {
 	switch {
 	case errors.As(err, new(incompleteError)):
 		b.failed, b.delay = false, backoff.Next(last.delay, 20*time.Millisecond, idleEvery)
-	case !errors.As(err, new(harmError)):
+	case !errors.As(err, new(harmError)) || s.dir.State().Live.ID == "":
 		b.delay = backoff.Next(last.delay, idleEvery, time.Minute)
 	}
 	b.retryAt = time.Now().Add(b.delay)
@@ -258,6 +264,7 @@ func (s *syncer) report(ctx context.Context) {
 	for _, activity := range slices.Sorted(maps.Keys(s.problems)) {
 		r.Warning = cmp.Or(r.Warning, truncate("cannot "+activity+": "+s.problems[activity]))
 	}
+	r.Warning = cmp.Or(r.Warning, s.discarded)
 	s.note("report", s.conn.publish(ctx, r))
 }
 
@@ -289,6 +296,11 @@ func (s *syncer) repair(ctx context.Context) error {
 	}
 	s.Logger.Info("restored missing chunks", "push", live.ID, "chunks", restored)
 	return nil
+}
+
+func (s *syncer) noteDiscard(name, savedAs string) {
+	s.Logger.Warn("replaced a file that was edited on this host", "file", name, "saved_as", savedAs)
+	s.discarded = truncate(name + " was edited on this host and has been replaced; the edited copy is " + savedAs)
 }
 
 // note records the outcome of an activity, and logs an error unless it is a repetition.

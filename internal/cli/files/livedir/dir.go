@@ -10,6 +10,7 @@
 //	DIR/.meshkv/trees/ID/index.json
 //	DIR/.meshkv/state.json
 //	DIR/.meshkv/dirs
+//	DIR/.meshkv/edited/ID/conf.d/a.conf
 //
 // All access goes through an [os.Root], so no path can leave the directory.
 package livedir
@@ -32,6 +33,7 @@ const (
 	lockPath    = plan.StateDir + "/lock"
 	currentPath = plan.StateDir + "/current"
 	treesPath   = plan.StateDir + "/trees"
+	editedPath  = plan.StateDir + "/edited"  // the files that others have put in the place of links
 	scratchPath = plan.StateDir + "/scratch" // where an entry is prepared before it is renamed
 )
 
@@ -60,6 +62,9 @@ type Options struct {
 
 // A Dir is a directory that this process has locked. It is not safe for concurrent use.
 type Dir struct {
+	// OnDiscard, if set, is called when Switch has replaced an edited file, and saved it at savedAs.
+	OnDiscard func(name, savedAs string)
+
 	root  *os.Root
 	lock  *os.File
 	opts  Options

@@ -21,6 +21,7 @@ func linkTarget(name string) string {
 // entries is what the directory contains, as sorted lists of paths.
 type entries struct {
 	links      []string // created by sync
+	edited     []string // files in the place of links of the visible tree, as "sed -i" leaves them
 	ownDirs    []string // created by sync
 	sharedDirs []string // created by others, but also part of a push
 	foreign    []string // everything else; a foreign directory is not entered
@@ -43,7 +44,9 @@ func (d *Dir) scan(next plan.Index) (found entries, err error) {
 		known = append(known, index.Dirs()...)
 	}
 	slices.Sort(known)
+	visible, _ := d.Index(d.current())
 	err = fs.WalkDir(d.root.FS(), ".", func(name string, e fs.DirEntry, err error) error {
+		_, pushed := visible.Find(name)
 		switch {
 		case err != nil || name == ".":
 			return err
@@ -55,6 +58,8 @@ func (d *Dir) scan(next plan.Index) (found entries, err error) {
 			return nil
 		case e.Type() == fs.ModeSymlink && d.ownsLink(name):
 			found.links = append(found.links, name)
+		case pushed && !e.IsDir():
+			found.edited = append(found.edited, name)
 		case name != plan.StateDir:
 			found.foreign = append(found.foreign, name)
 		}
@@ -64,6 +69,7 @@ func (d *Dir) scan(next plan.Index) (found entries, err error) {
 		return nil
 	})
 	slices.Sort(found.links)
+	slices.Sort(found.edited)
 	slices.Sort(found.ownDirs)
 	slices.Sort(found.sharedDirs)
 	slices.Sort(found.foreign)
@@ -115,6 +121,16 @@ func (d *Dir) Switch(id string) error {
 			return err
 		}
 	}
+	// An edit lasts until another tree becomes visible, so a restart does not discard it.
+	if id != d.current() {
+		for _, name := range found.edited {
+			if err := d.discardEdit(name); err != nil {
+				return err
+			}
+		}
+	}
+	found.links = append(found.links, found.edited...)
+	slices.Sort(found.links)
 	return d.steps(
 		func() error { return d.recordDirs(next, found) },
 		func() error { return d.addLinks(next, found) },
@@ -123,6 +139,29 @@ func (d *Dir) Switch(id string) error {
 		func() error { return d.removeLinks(next, found) },
 		func() error { return d.fsyncDirs(next) },
 	)
+}
+
+// discardEdit saves an edited file, and puts the link back in its place.
+func (d *Dir) discardEdit(name string) error {
+	saved := path.Join(editedPath, d.current(), name)
+	err := d.steps(
+		func() error { return d.root.RemoveAll(scratchPath) },
+		func() error { return d.link(name, scratchPath) },
+		func() error { return d.root.MkdirAll(path.Dir(saved), 0o755) },
+		func() error { return d.root.RemoveAll(saved) },
+		func() error {
+			if d.root.Link(name, saved) == nil {
+				return nil
+			}
+			return d.root.Rename(name, saved) // without hard links, the path is absent for a moment
+		},
+		func() error { return d.fsync(path.Dir(saved)) },
+		func() error { return d.root.Rename(scratchPath, name) },
+	)
+	if err == nil && d.OnDiscard != nil {
+		d.OnDiscard(name, path.Join(d.Path(), saved))
+	}
+	return err
 }
 
 // recordDirs lists the subdirectories that sync has created or is about to create. It removes no others.

@@ -53,7 +53,7 @@ const (
 // Describe returns the condition of a host, and the reason for it. ui/files.js applies the
 // same rules.
 func (h Host) Describe(pushes History, now time.Time) (Condition, string) {
-	due, _ := pushes.first(func(p Push) bool { return p.ReleasedTo(h.Name, now) })
+	due := pushes.due(h.Name, now)
 	switch {
 	case !h.Online:
 		return Unreachable, "sync is not running, or its node is down or cut off"

@@ -23,7 +23,7 @@ func fields(v any) string {
 func TestFormatIsFrozen(t *testing.T) {
 	got := fmt.Sprintf("%d %d\n%s\n%s\n%s\n%s", Format, ChunkBytes, fields(Push{}), fields(Index{}), fields(File{}), fields(Report{}))
 	const want = `1 61440
-format:int id:string time_ms:int64 revision:int node:string base:string index:slice files:int bytes:int64 state:string hosts:slice lease_end_ms:int64 service:string healthy_ms:int64 reason:string
+format:int id:string time_ms:int64 revision:int node:string base:string replaces:string index:slice files:int bytes:int64 state:string hosts:slice lease_end_ms:int64 service:string healthy_ms:int64 reason:string
 files:slice
 path:string executable:bool chunks:slice
 format:int live:string verifying:bool skipped:string failed:bool reason:string warning:string`
@@ -91,14 +91,16 @@ func TestTarget(t *testing.T) {
 		{"the lease has expired", []Push{old, next(Staged, 0, "old", "h")}, "new", "", "old"},
 		{"withdrawn", []Push{old, next(Withdrawn, 0, "old")}, "new", "", "old"},
 		{"a stale record does not revive it", []Push{old, next(Staged, time.Second, "old", "h"), {ID: "new", TimeMs: 2, Revision: 1, State: Withdrawn}}, "old", "", "old"},
-		{"a new host passes over a broken push", []Push{old, next(Complete, 0, "old")}, "", "new", "old"},
+		{"a new host takes no superseded push", []Push{old, next(Complete, 0, "old")}, "", "new", ""},
+		{"a rejection keeps the live push", []Push{{ID: "first", State: Complete}, old, next(Complete, 0, "old")}, "first", "new", "first"},
+		{"a staged push does not supersede the current one", []Push{old, next(Staged, time.Second, "old", "h")}, "", "new", "old"},
 		{"the base has not arrived", []Push{next(Withdrawn, 0, "old")}, "new", "", "new"},
 		{"the first push is withdrawn", []Push{next(Withdrawn, 0, "")}, "new", "", ""},
 		{"cut off during the first push", []Push{next(Staged, 0, "", "h")}, "new", "", "new"},
 	} {
 		h := Merge(c.pushes)
 		live, _ := h.Find(c.live)
-		if got := h.Target("h", live, func(id string) bool { return id != "" && id == c.skip }, now); got.ID != c.want {
+		if got := h.Target("h", live, Push{}, func(id string) bool { return id != "" && id == c.skip }, now); got.ID != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got.ID, c.want)
 		}
 	}

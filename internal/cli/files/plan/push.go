@@ -31,11 +31,12 @@ const (
 type Push struct {
 	Format   int    `json:"format"`
 	ID       string `json:"id"`
-	TimeMs   int64  `json:"time_ms"`        // Unix time, raised above that of every push that the pusher saw
-	Revision int    `json:"revision"`       // increases with every write of the record
-	Node     string `json:"node"`           // the node that the pusher used
-	Base     string `json:"base,omitempty"` // the newest complete push that the pusher saw
-	Index    []Hash `json:"index"`          // the chunks of the encoded Index
+	TimeMs   int64  `json:"time_ms"`            // Unix time, raised above that of every push that the pusher saw
+	Revision int    `json:"revision"`           // increases with every write of the record
+	Node     string `json:"node"`               // the node that the pusher used
+	Base     string `json:"base,omitempty"`     // the newest complete push that the pusher saw
+	Replaces string `json:"replaces,omitempty"` // the newest complete push that a host ran at that time
+	Index    []Hash `json:"index"`              // the chunks of the encoded Index
 	Files    int    `json:"files"`
 	Bytes    int64  `json:"bytes"`
 
@@ -123,10 +124,29 @@ func (h History) Current() (Push, bool) {
 	return h.first(func(p Push) bool { return p.State == Complete })
 }
 
-// Previous returns the newest complete push whose files differ from those of Current.
-func (h History) Previous() (Push, bool) {
+// Running returns the newest complete push that a host reports as live.
+func (h History) Running(hosts []Host) (Push, bool) {
+	return h.first(func(p Push) bool { return p.State == Complete && isLive(p, hosts) })
+}
+
+// Previous returns the newest complete push that a host has run, and whose files differ from
+// those of Current.
+func (h History) Previous(hosts []Host) (Push, bool) {
 	current, _ := h.Current()
-	return h.first(func(p Push) bool { return p.State == Complete && !slices.Equal(p.Index, current.Index) })
+	return h.first(func(p Push) bool {
+		ran := isLive(p, hosts) || slices.ContainsFunc(h, func(q Push) bool { return q.Replaces == p.ID })
+		return ran && p.State == Complete && !slices.Equal(p.Index, current.Index)
+	})
+}
+
+func isLive(p Push, hosts []Host) bool {
+	return slices.ContainsFunc(hosts, func(h Host) bool { return h.Live == p.ID })
+}
+
+// due returns the newest push that is released to a host, or the zero Push.
+func (h History) due(host string, now time.Time) Push {
+	p, _ := h.first(func(p Push) bool { return p.ReleasedTo(host, now) })
+	return p
 }
 
 // Successor returns a push that is newer than p, and complete or still staged.
@@ -145,18 +165,28 @@ func (h History) NextTimeMs(now time.Time) int64 {
 	return max(now.UnixMilli(), h[0].TimeMs+1)
 }
 
-// Target returns the push that a host should run, or the zero Push for no files.
+// Target returns the push that a host should switch to next, or the zero Push for no files.
+// It never advances to a superseded push, which may be the one that a rollback has undone.
 //
-// live is the push that the host runs, or the zero Push. h must include live, so that a
-// node that has not received the newest records cannot move the host backward. skip lists
-// the pushes that the host cannot run.
-func (h History) Target(host string, live Push, skip func(id string) bool, now time.Time) Push {
-	if p, ok := h.first(func(p Push) bool { return p.ReleasedTo(host, now) && !skip(p.ID) }); ok {
-		return p
+// live is the push that the host runs, and fallback the push that it ran before a staged one.
+// Both may be the zero Push. h must include live, so that a node that has not received the
+// newest records cannot move the host backward. skip lists the pushes that the host cannot run.
+func (h History) Target(host string, live, fallback Push, skip func(id string) bool, now time.Time) Push {
+	usable := func(p Push) bool { return p.ID != "" && !skip(p.ID) }
+	// A revert comes first, because any other push needs the node and a check, which may be slow.
+	if mayStay := live.ReleasedTo(host, now) && usable(live); !mayStay && usable(fallback) {
+		return fallback
 	}
-	// There is nothing to return to. The files are removed only if they are the directory's
-	// first push and have failed. An expired lease may just mean that the node is cut off.
-	if failed := live.State == Withdrawn || skip(live.ID); failed && live.Base == "" {
+	if due := h.due(host, now); usable(due) {
+		return due
+	}
+	if current, _ := h.Current(); usable(current) {
+		return current
+	}
+	// The files are removed only if they are the directory's first push and have failed. An
+	// expired lease may just mean that the node is cut off.
+	isFirst := live.Base == "" && fallback.ID == ""
+	if failed := live.State == Withdrawn || skip(live.ID); failed && isFirst {
 		return Push{}
 	}
 	return live

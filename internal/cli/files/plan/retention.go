@@ -1,9 +1,6 @@
 package plan
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // A Retention says which pushes and chunks stay in the keyspace.
 type Retention struct {
@@ -28,7 +25,7 @@ func (r Retention) Split(h History, hosts []Host, now time.Time) (keep, drop His
 	for i, p := range h {
 		recent := i < r.Pushes || p.State == Complete && complete < r.Pushes
 		justDisplaced := r.Protects(time.UnixMilli(max(p.TimeMs, successorMs)), now)
-		inUse := p.StateAt(now) == Staged || slices.ContainsFunc(hosts, func(h Host) bool { return h.Live == p.ID })
+		inUse := p.StateAt(now) == Staged || isLive(p, hosts)
 		if recent || justDisplaced || inUse {
 			keep = append(keep, p)
 		} else {

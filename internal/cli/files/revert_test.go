@@ -1,0 +1,114 @@
+//go:build linux || darwin
+
+package files
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+var (
+	breaksService = tree{"verdict": "break service"}
+	watchWeb      = PublishOptions{Service: "web", HealthyFor: 5 * time.Second}
+)
+
+func TestNewHostRetriesTheNewestPush(t *testing.T) {
+	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		h.kill()
+		nodetest.Settle(time.Second)
+		for _, files := range []tree{v1, breaksService, v1} {
+			f.push(h.Machine, files)
+		}
+		h.failReload.Store(true)
+		h.start()
+		f.await(v1, h)
+		if f.everLoaded(breaksService) != nil {
+			t.Error("the host loaded the push that was rolled back")
+		}
+	})
+}
+
+func TestFailedStageReturnsToAnAbandonedFirstPush(t *testing.T) {
+	runFleet(t, 2, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		f.registerServices()
+		job := f.startPush(f.agents[1], v1, "1,100%", watchWeb)
+		f.await(v1, f.hosts[0])
+		job.kill()
+		nodetest.Settle(2 * Lease)
+		wantError(t, f.startPush(f.agents[1], breaksService, "1,100%", watchWeb).wait(), "502 Bad Gateway")
+		nodetest.Settle(time.Minute)
+		f.await(v1, f.hosts[0])
+	})
+}
+
+func TestRevertDoesNotWaitForACheck(t *testing.T) {
+	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		f.registerServices()
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		long := PublishOptions{Wait: time.Minute, Service: "web", HealthyFor: time.Minute}
+		wantError(t, f.startPush(h.Machine, tree{"verdict": "hang check"}, "", long).wait(), "timed out")
+		job := f.startPush(h.Machine, v2, "100%", long)
+		f.await(v2, h)
+		nodetest.Settle(2 * idleEvery) // the check is due again
+		job.cancel()
+		nodetest.Settle(time.Second)
+		if got := h.serving(); !maps.Equal(got, v1) {
+			t.Errorf("the host serves %v", got)
+		}
+		wantError(t, job.wait(), "withdrawn")
+	})
+}
+
+func TestRollbackSelectsAPushThatRan(t *testing.T) {
+	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		m := f.agents[0]
+		want := f.push(m, v1).Push.ID
+		for _, files := range []tree{{"verdict": "fail reload"}, {"verdict": "fail check"}, v2} {
+			t.Log(f.startPush(m, files, "", PublishOptions{}).wait())
+			if _, got, err := f.store(m).Load(t.Context(), ""); err != nil || got.ID != want {
+				t.Errorf("after %v: got push %s, %v; want %s", files, got.ID, err, want)
+			}
+		}
+	})
+}
+
+func TestPushReplacesAnEditedFile(t *testing.T) {
+	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		first := f.push(h.Machine, v1)
+		edits := tree{"a": "changed next", "only-1": "removed next", "sub/b": "unchanged next"}
+		for name, data := range edits { // as "sed -i" does
+			must(t, os.Rename(filepath.Join(writeTree(t, tree{"new": data}), "new"), filepath.Join(h.dir, name)))
+		}
+		h.kill()
+		h.start()
+		nodetest.Settle(time.Second)
+		if got := readTree(h.dir); !maps.Equal(got, edits) {
+			t.Errorf("a restart left %v", got)
+		}
+		f.push(h.Machine, v2)
+		f.await(v2, h)
+		saved := filepath.Join(h.dir, ".meshkv/edited", first.Push.ID)
+		if got := readTree(saved); !maps.Equal(got, edits) {
+			t.Errorf("saved %v", got)
+		}
+		snap, err := f.store(h.Machine).Snapshot(t.Context())
+		must(t, err)
+		if got := snap.Hosts[0].Warning; !strings.Contains(got, saved) {
+			t.Errorf("the host reports %q", got)
+		}
+	})
+}
