@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// maxForwards bounds the queries that wait for a forwarder. Further ones get SERVFAIL.
+	// maxForwards bounds the queries that wait for a forwarder. Further ones get the server's own
+	// answer if it has one, and otherwise SERVFAIL.
 	maxForwards = 512
 	// maxForwarders is how many forwarders a query tries.
 	maxForwarders = 3

@@ -131,3 +131,29 @@ func TestForwardFirst(t *testing.T) {
 		t.Errorf("with silent forwarders: got %s after %v, want the container after %v", got, took, fallbackTimeout)
 	}
 }
+
+func TestForwarderIsBusy(t *testing.T) {
+	t.Parallel()
+	s := newServer(t, Options{
+		Aliases: func(name string, _ netip.Addr) []client.ServiceInstance {
+			if name != "git.example" {
+				return nil
+			}
+			return []client.ServiceInstance{{Service: client.Service{Name: "c", Address: "10.42.0.2"}}}
+		},
+		ForwardFirst: func(string) bool { return true },
+		Forwarders:   forwardTo(),
+	})
+	for range maxForwards {
+		s.forwarder.admit()
+	}
+	for question, want := range map[string]string{"A git.example": "NOERROR; 10.42.0.2", "A other.example": "SERVFAIL"} {
+		packet, err := query(question).Pack()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if x := s.start(packet, netip.MustParseAddr("127.0.0.1"), false); summary(&x.response) != want || x.upstream != "" {
+			t.Errorf("%s: got %s, want %s", question, summary(&x.response), want)
+		}
+	}
+}

@@ -257,7 +257,7 @@ func (s *Server) start(packet []byte, client netip.Addr, tcp bool) *exchange {
 			s.forwarded.Inc()
 			if s.forwarder.admit() {
 				x.upstream, x.fallback = name, fallback
-			} else {
+			} else if !fallback {
 				r.Rcode, r.Answer, r.Ns = dns.RcodeServerFailure, nil, nil
 			}
 		}
