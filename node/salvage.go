@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/model/damage"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/system"
 	"github.com/meshkv/meshkv/storage"
@@ -61,12 +62,16 @@ func Salvage(ctx context.Context, dataDir string) (SalvageReport, error) {
 // members replicate whatever was lost. Otherwise it changes nothing.
 func (n *Node) salvageStore(ctx context.Context, cause error) error {
 	dir := n.cfg.DataDir
+	wishes, err := replicas.StoredWishes(dir, n.cfg.Keyspaces)
+	if err != nil {
+		return fmt.Errorf("%w; salvaging it failed too: %w", cause, err)
+	}
 	var lost string
 	var refusal error
 	message := "store is damaged: kept the readable data, and will sync the rest from the peers"
 	keptIn, err := storage.Salvage(ctx, dir, func(st *storage.State, loss damage.Loss) error {
 		lost = loss.Summary()
-		if unique := n.unreplicatedLoss(st, loss); unique != "" {
+		if unique := n.unreplicatedLoss(st, loss, wishes); unique != "" {
 			refusal = fmt.Errorf(`%w. Unreadable: %s. No other member has %s, so this node does not start, and has changed nothing. `+
 				`To continue with the readable data, run "meshkv salvage %s" (in Go, node.Salvage), which keeps the damaged files`, cause, lost, unique, dir)
 			return refusal
@@ -112,13 +117,13 @@ func dropDamagedMirrors(st *storage.State, loss damage.Loss) {
 
 // unreplicatedLoss describes the data that may have lost writes and that no other member
 // replicates. It returns "" if there is none.
-func (n *Node) unreplicatedLoss(st *storage.State, loss damage.Loss) string {
+func (n *Node) unreplicatedLoss(st *storage.State, loss damage.Loss, wishes holdings.Wishes) string {
 	affected := slices.Collect(maps.Keys(loss.Keyspaces))
 	if loss.Unattributed() {
 		affected = slices.AppendSeq(append(affected, holdings.Catalog), maps.Keys(st.Keyspaces))
 		for _, c := range st.Keyspaces[holdings.Catalog].Cells { // the registry also lists the keyspaces that are lost entirely
 			var life holdings.Life
-			if json.Unmarshal(c.Value, &life) == nil && !life.Removed && loss.WholeKeyspaces && n.cfg.selects(c.Key) {
+			if json.Unmarshal(c.Value, &life) == nil && !life.Removed && loss.WholeKeyspaces && wishes.Want(c.Key) {
 				affected = append(affected, c.Key)
 			}
 		}
@@ -142,11 +147,6 @@ func (n *Node) unreplicatedLoss(st *storage.State, loss damage.Loss) string {
 	}
 	slices.Sort(unique)
 	return "a replica of " + report.List(slices.Compact(unique))
-}
-
-// selects reports whether Config.Keyspaces includes a keyspace.
-func (c *Config) selects(keyspace string) bool {
-	return slices.Contains(c.Keyspaces, holdings.Every) || slices.Contains(c.Keyspaces, keyspace)
 }
 
 // otherMembers returns the records of the other members, including failed ones, from the

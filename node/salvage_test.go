@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	bolt "go.etcd.io/bbolt"
+
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
@@ -203,5 +205,21 @@ func TestDamagedStoreAfterPeersAreGone(t *testing.T) {
 		gone.Start()
 		nodetest.AwaitConverged(t, "a", m, gone)
 		wantKeys(t, m, "a", 10)
+	})
+}
+
+func TestOnlyReplicaOfJoinedKeyspaceIsLost(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		n1 := c.Start(node.Config{Name: "n1", Keyspaces: []string{"a"}})
+		n2 := c.Start(node.Config{Name: "n2", Keyspaces: []string{"a"}, Join: []string{n1.Node.MeshAddr()}})
+		nodetest.AwaitReady(t, n1, n2)
+		must(0, node.RecordJoin(n2.Node, "own"))
+		putTen(t, n2, "own")
+		stopAndDamage(t, n2, "own/k0")
+		db := must(bolt.Open(filepath.Join(n2.Disk.Dir, "meshkv.db"), 0o600, nil))
+		must(0, db.Update(func(tx *bolt.Tx) error { return tx.Bucket([]byte("keyspaces")).DeleteBucket([]byte("own")) }))
+		must(0, db.Close())
+		wantRefusal(t, n2, "No other member has a replica of own")
 	})
 }

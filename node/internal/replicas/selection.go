@@ -50,6 +50,13 @@ func loadSelection(dir string, configured []string) (selection, error) {
 	return s, nil
 }
 
+// StoredWishes returns the keyspaces that the node with the given data directory and configured
+// names replicates, including those that it has joined at run time.
+func StoredWishes(dir string, configured []string) (holdings.Wishes, error) {
+	s, err := loadSelection(dir, configured)
+	return s.wishes(), err
+}
+
 func (s *selection) wishes() holdings.Wishes { return holdings.NewWishes(s.configured, s.changes) }
 
 // update replaces the list of run-time joins and leaves. If the new list cannot be
