@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -47,3 +48,11 @@ func DeleteClaims(n *Node, keyspace string) error {
 
 // RecordJoin performs only the first step of JoinKeyspace, which opens no replica.
 func RecordJoin(n *Node, keyspace string) error { return n.replicas.Join(keyspace) }
+
+// Verified reports whether the node has its cluster's history.
+func Verified(n *Node) bool { return n.replicas.Status(holdings.Catalog).Verified }
+
+// CountClaims returns the number of claims on a keyspace.
+func CountClaims(n *Node, keyspace string) int {
+	return len(n.registry.Claims(context.Background(), keyspace))
+}

@@ -2,6 +2,8 @@ package node_test
 
 import (
 	"fmt"
+	"log/slog"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -115,15 +117,23 @@ func testPair(t *testing.T, cluster *nodetest.Cluster, kinds [2]string) {
 	}
 }
 
-// newPair returns a stopped node whose keyspace "ks" was removed and reused, and two new nodes
-// that have each written their name to "ks" since. Only b has the stopped node as a seed.
-func newPair(t *testing.T, cluster *nodetest.Cluster) (old, b, c *nodetest.Machine) {
+// stoppedFounder returns a stopped node whose keyspace "ks" was removed and reused.
+func stoppedFounder(t *testing.T, cluster *nodetest.Cluster) *nodetest.Machine {
 	t.Helper()
-	old = cluster.Start(node.Config{Name: "old"})
+	old := cluster.Start(node.Config{Name: "old"})
 	putDurable(t, old, "ks", "removed")
 	mustRemove(t, old.Node, "ks")
 	putDurable(t, old, "ks", "old")
 	old.Stop()
+	nodetest.Settle(time.Second)
+	return old
+}
+
+// newPair returns a stopped node whose keyspace "ks" was removed and reused, and two new nodes
+// that have each written their name to "ks" since. Only b has the stopped node as a seed.
+func newPair(t *testing.T, cluster *nodetest.Cluster) (old, b, c *nodetest.Machine) {
+	t.Helper()
+	old = stoppedFounder(t, cluster)
 	b = cluster.Start(node.Config{Name: "b", Join: []string{"old:7950", "c:7950"}})
 	c = cluster.Start(node.Config{Name: "c", Join: []string{"b:7950"}})
 	nodetest.AwaitReady(t, b, c)
@@ -171,6 +181,114 @@ func TestWritesOfNewPairSurviveEarlierRemoval(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Nothing tells these nodes that they are not the whole cluster.
+func TestWritesOfVerifiedPairSurviveEarlierRemoval(t *testing.T) {
+	t.Parallel()
+	both := []string{"b:7950", "c:7950"}
+	for name, join := range map[string]struct{ old, b, c []string }{
+		"all seeds answer": {both, both, both},
+		"one has no seeds": {b: []string{"old:7950", "c:7950"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+				old := stoppedFounder(t, cluster)
+				b := cluster.Start(node.Config{Name: "b", Join: join.b})
+				c := cluster.Start(node.Config{Name: "c", Join: join.c})
+				nodetest.AwaitReady(t, b, c)
+				putDurable(t, b, "ks", "b")
+				nodetest.Settle(20 * time.Second)
+				putDurable(t, c, "ks", "c")
+				old.Config.Join = join.old
+				old.Start()
+				nodetest.Settle(time.Minute)
+				awaitValues(t, "ks", map[string]string{"removed": absent, "old": "v", "b": "v", "c": "v"}, old, b, c)
+
+				must(0, node.WriteRemoval(old.Node, "ks"))
+				nodetest.Settle(10 * time.Second)
+				awaitValues(t, "ks", map[string]string{"b": absent, "c": absent}, old, b, c)
+			})
+		})
+	}
+}
+
+func TestYoungClusterKeepsOneClaimPerKeyspace(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		machines := cluster.Form(nodetest.Shape{Agents: 4})
+		for _, m := range machines {
+			putDurable(t, m, "ks", m.Name())
+		}
+		nodetest.Settle(time.Minute)
+		if got := node.CountClaims(machines[0].Node, "ks"); got != 1 {
+			t.Errorf("got %d claims, want 1", got)
+		}
+		must(0, node.WriteRemoval(machines[1].Node, "ks")) // leaves the claim, which must have no effect
+		nodetest.Settle(time.Second)
+		for _, m := range machines {
+			if holds(t, m, "ks") {
+				t.Errorf("%s still has the removed keyspace", m.Name())
+			}
+		}
+	})
+}
+
+// The cluster restarts without one of its members, and so stays unverified.
+func TestUnverifiedClusterClaimsOnlyWrites(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		machines := cluster.Form(nodetest.Shape{Agents: 4})
+		nodetest.Settle(10 * time.Second)
+		for _, m := range machines {
+			m.Crash()
+		}
+		machines = machines[:3]
+		for _, m := range machines {
+			m.Start()
+		}
+		nodetest.AwaitReady(t, machines...)
+		putDurable(t, machines[0], "ks", "early")
+		for _, m := range machines {
+			nodetest.Settle(10 * time.Second)
+			m.Restart()
+		}
+		nodetest.Settle(10 * time.Second)
+		if got := node.CountClaims(machines[0].Node, "ks"); got != 2 {
+			t.Errorf("got %d claims, want those of the group and of the writer", got)
+		}
+
+		// A write that the removal has not seen survives it, but brings nothing else back.
+		late := machines[2]
+		late.Stop()
+		mustRemove(t, machines[0].Node, "ks")
+		cluster.Net.Isolate(late.Name())
+		late.Start()
+		putDurable(t, late, "ks", "late")
+		cluster.Net.Heal()
+		nodetest.Settle(time.Minute)
+		awaitValues(t, "ks", map[string]string{"early": absent, "late": "v"}, machines...)
+	})
+}
+
+func TestClusterRegainsHistoryAfterOutage(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		a := cluster.Start(node.Config{Name: "a"})
+		b := cluster.Start(node.Config{Name: "b", Join: []string{"a:7950"}})
+		c := cluster.Start(node.Config{Name: "c", Join: []string{"a:7950"}})
+		nodetest.AwaitReady(t, a, b, c)
+		cluster.Net.Partition([]string{"a"}, []string{"b"}, []string{"c"})
+		nodetest.Settle(2 * time.Minute)
+		cluster.Net.Heal()
+		nodetest.Settle(time.Minute)
+		for _, m := range cluster.Machines() {
+			if !node.Verified(m.Node) {
+				t.Errorf("%s is unverified", m.Name())
+			}
+		}
+	})
 }
 
 // A removal that follows the writes deletes them, also at a node that misses it.
@@ -274,6 +392,30 @@ func TestBootstrapWaitsForTheSeedsOfOthers(t *testing.T) {
 		nodetest.Settle(15 * time.Second)
 		if err := s.Node.CreateKeyspace(within(t, 5*time.Second), client.KeyspaceSpec{Name: "second", Mode: string(client.ModeStrong)}); err == nil {
 			t.Error("the server has created a second placement table")
+		}
+	})
+}
+
+func TestUnverifiedWriterNamesItsPendingSeed(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		var warnings atomic.Int32
+		count := func(_ []string, a slog.Attr) slog.Attr {
+			if a.Key == "pending_seeds" && a.Value.String() == "old:7950" {
+				warnings.Add(1)
+			}
+			return a
+		}
+		logger := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{ReplaceAttr: count}))
+		b := cluster.Start(node.Config{Name: "b", Join: []string{"old:7950", "c:7950"}, Logger: logger})
+		c := cluster.Start(node.Config{Name: "c", Join: []string{"b:7950"}})
+		nodetest.AwaitReady(t, b, c)
+		if nodetest.Settle(2 * time.Minute); warnings.Load() != 0 {
+			t.Error("the node warns although no write depends on it")
+		}
+		putDurable(t, b, "ks", "b")
+		if nodetest.Settle(2 * time.Minute); warnings.Load() != 1 {
+			t.Errorf("got %d warnings, want 1", warnings.Load())
 		}
 	})
 }

@@ -37,7 +37,8 @@ func (s *stall) interrupt(source bool) {
 // at that time count from then on. Otherwise the stall would never end in a fleet that always has
 // a failed member.
 func (s *stall) observe(now time.Time, c Census) (d time.Duration, awaited int) {
-	appeared := slices.ContainsFunc(c.Unlinked, func(name string) bool {
+	mayAppear := len(s.last.Failed) > 0 || !s.last.Complete
+	appeared := mayAppear && slices.ContainsFunc(c.Unlinked, func(name string) bool {
 		return slices.Contains(s.last.Failed, name) || !s.last.Complete && !slices.Contains(s.last.Unlinked, name)
 	})
 	s.last = c

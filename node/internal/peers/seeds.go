@@ -64,8 +64,16 @@ func (s *Seeds) None() bool {
 }
 
 // Pending reports whether a seed has an address at which no member has been found.
-func (s *Seeds) Pending() bool {
-	return !s.None() && s.any(func(seed mesh.SeedStatus) bool { return !seed.Reached || seed.Partial })
+func (s *Seeds) Pending() bool { return !s.None() && len(s.Unanswered()) > 0 }
+
+// Unanswered returns the seeds that have an address at which no member has been found.
+func (s *Seeds) Unanswered() (addrs []string) {
+	for _, seed := range s.mesh.Seeds() {
+		if slices.Contains(s.addrs, seed.Addr) && (!seed.Reached || seed.Partial) {
+			addrs = append(addrs, seed.Addr)
+		}
+	}
+	return addrs
 }
 
 func (s *Seeds) any(f func(mesh.SeedStatus) bool) bool {

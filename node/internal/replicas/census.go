@@ -3,54 +3,75 @@ package replicas
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
+	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
-// census counts the other replicas of r's keyspace, given the peers with which r replicates. It
+// unverifiedWarningDelay is how long a synced node may lack the cluster's history before it warns.
+const unverifiedWarningDelay = time.Minute
+
+// A headcount is the part of a census whose cost grows with the cluster.
+type headcount struct {
+	view  *peers.View // the inputs
+	links []gossip.PeerID
+
+	linked                    int
+	unlinked, failed, seeking []string
+}
+
+// count counts the other replicas of a keyspace, given the peers with which it replicates. It
 // counts a node if the member list, the directory or the links say so, because each of them
 // learns of a new replica at a different time.
-func (s *Set) census(r *Replica, linked []gossip.PeerID) (c knowledge.Census) {
-	registered, complete := s.cfg.Directory.Registered(r.ID.Name)
-	view := s.cfg.Directory.View()
-	c.Complete = complete
-	c.NodeLinked = s.cfg.Links.Len() > 0
+func (s *Set) count(name string, view *peers.View, links []gossip.PeerID) headcount {
+	h := headcount{view: view, links: links}
 	alive := make(map[string]bool)
-	for _, name := range registered {
-		_, alive[name] = s.cfg.Links.LinkedTo(name)
+	for _, member := range view.Registered(name) {
+		_, alive[member] = s.cfg.Links.LinkedTo(member)
 	}
 	for _, m := range view.Others() {
-		if _, listed := alive[m.Name]; m.Alive() && (listed || m.MayHold(r.ID.Name)) {
+		if _, listed := alive[m.Name]; m.Alive() && (listed || m.MayHold(name)) {
 			alive[m.Name] = true
 		}
 	}
 	delete(alive, s.cfg.Name)
-	for name, isAlive := range alive {
+	for member, isAlive := range alive {
 		switch {
-		case slices.ContainsFunc(linked, func(p gossip.PeerID) bool { return keyspace.PeerName(p) == name }):
-			c.Linked++
+		case slices.ContainsFunc(links, func(p gossip.PeerID) bool { return keyspace.PeerName(p) == member }):
+			h.linked++
 		case isAlive:
-			c.Unlinked = append(c.Unlinked, name)
+			h.unlinked = append(h.unlinked, member)
 		default:
-			c.Failed = append(c.Failed, name)
+			h.failed = append(h.failed, member)
+		}
+		if record := view.Member(member).Record; isAlive && (record == nil || record.Seeking) {
+			h.seeking = append(h.seeking, member)
 		}
 	}
+	return h
+}
+
+// census describes the other replicas of r's keyspace. The caller holds s.view.mu.
+func (s *Set) census(r *Replica, links []gossip.PeerID) knowledge.Census {
+	_, complete := s.cfg.Directory.Registered(r.ID.Name) // read first, so that the view is at least as new
+	h := &r.counted
+	if view := s.cfg.Directory.View(); view != h.view || !slices.Equal(links, h.links) {
+		*h = s.count(r.ID.Name, view, links)
+	}
+	c := knowledge.Census{Complete: complete, Linked: h.linked, Unlinked: h.unlinked, Failed: h.failed, NodeLinked: s.cfg.Links.Len() > 0}
 	if !holdings.IsSystem(r.ID.Name) {
 		c.New = len(c.Failed) > 0 && !r.Complete() && s.isNewKeyspace(r)
 		return c
 	}
 	c.SeedPending = slices.ContainsFunc(s.cfg.Seeds.Statuses(), func(seed client.SeedStatus) bool { return !seed.Reached })
-	c.Seeking = s.Seeking() && s.cfg.Seeds.Pending()
-	for name, isAlive := range alive {
-		if record := view.Member(name).Record; isAlive && (record == nil || record.Seeking) {
-			c.Seeking = true
-		}
-	}
+	c.Seeking = len(h.seeking) > 0 || s.Seeking() && s.cfg.Seeds.Pending()
 	return c
 }
 
@@ -95,20 +116,50 @@ var newcomerMarker = holdings.ID{Name: holdings.Members}
 // may name machines that were retired long ago.
 func (s *Set) Seeking() bool { return s.view.seeking.Load() }
 
-// updateSeeking ends the search once all seeds have answered. The node's record is rewritten only
-// if peers depend on it: a verified node passes on the history itself.
+// updateSeeking ends the search once the node is verified or all seeds have answered. A verified
+// node passes on the history itself, so its record is rewritten only when it has lost the history.
+// That saves a write for each node that joins a cluster.
 func (s *Set) updateSeeking(ctx context.Context) {
-	if !s.Seeking() {
+	v := &s.view
+	switch {
+	case !v.seekingInRecord:
+	case s.Status(holdings.Members).Verified:
+		v.seeking.Store(false)
+	case s.MemberList() != knowledge.Synced || s.cfg.Lifecycle.Draining():
+	case !s.Seeking() || !s.cfg.Seeds.Pending():
+		v.seeking.Store(false)
+		if err := s.cfg.Directory.Register(ctx); err != nil {
+			s.log.Debug("failed to publish that all seeds have answered; will retry", "err", err)
+			return
+		}
+		v.seekingInRecord = false
+	}
+}
+
+// warnUnverified logs what the node is waiting for, if it has lacked the cluster's history for long
+// and writes depend on that. It adds no problem to the status, which reports the causes already.
+func (s *Set) warnUnverified(now time.Time) {
+	v := &s.view
+	if s.MemberList() != knowledge.Synced || s.Status(holdings.Catalog).Verified {
+		v.unverifiedSince, v.warned = time.Time{}, false
 		return
 	}
-	switch {
-	case s.Status(holdings.Members).Verified:
-		s.view.seeking.Store(false)
-	case s.MemberList() == knowledge.Synced && !s.cfg.Seeds.Pending() && !s.cfg.Lifecycle.Draining():
-		s.view.seeking.Store(false)
-		if err := s.cfg.Directory.Register(ctx); err != nil {
-			s.view.seeking.Store(true)
-			s.log.Debug("failed to publish that all seeds have answered; will retry", "err", err)
-		}
+	if v.unverifiedSince.IsZero() {
+		v.unverifiedSince = now
 	}
+	claimed := func(r *Replica) bool { return r.claimed.Load() }
+	if v.warned || now.Sub(v.unverifiedSince) < unverifiedWarningDelay || !slices.ContainsFunc(s.All(), claimed) {
+		return
+	}
+	v.warned = true
+	h := s.count(holdings.Catalog, s.cfg.Directory.View(), nil)
+	var seeds []string
+	if s.Seeking() {
+		seeds = s.cfg.Seeds.Unanswered()
+	}
+	slices.Sort(h.failed)
+	slices.Sort(h.seeking)
+	s.log.Warn("part of the cluster is unaccounted for, so a write at a node that misses the removal of a keyspace can create it again; "+
+		"start the missing nodes, or remove them with 'meshkv force-leave NAME' and from --join",
+		"failed_members", health.List(h.failed), "pending_seeds", health.List(seeds), "members_with_pending_seeds", health.List(h.seeking))
 }

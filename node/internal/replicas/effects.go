@@ -174,7 +174,7 @@ func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace,
 	r.status.Store(&status)
 	s.describeToPeers(now, r, unflagged)
 	if kind == knowledge.User && !verified {
-		r.mayClaim.Store(!stored || e.Early || slices.ContainsFunc(s.cfg.Registry.Claims(context.Background(), name), system.Claim.Open))
+		r.mayClaim.Store(!stored || e.Early || slices.ContainsFunc(s.cfg.Registry.Claims(context.Background(), name), system.Claim.Unverified))
 	}
 	if unheard && verified && node == knowledge.Synced {
 		r.witnessed = now
@@ -184,6 +184,7 @@ func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace,
 	}
 	s.applySettings(now, r) // must happen before the replica accepts its first write
 	s.replicas.Store(name, r)
+	s.settled.Store(nil)
 	s.cfg.OnOpen(r)
 	r.SetShadowed(s.cfg.Strong.Exists(name)) // must follow replicas.Store, or a strong keyspace discovered in between would be missed
 	s.changes.notify()

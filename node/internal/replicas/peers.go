@@ -105,6 +105,7 @@ func (s *Set) admitPeer(ctx context.Context, p *peers.Peer) bool {
 // addPeer registers p and attaches the system keyspaces to it. The caller holds s.mu.
 func (s *Set) addPeer(p *peers.Peer) {
 	s.peers[p.ID] = &peerState{peer: p, attached: make(map[string]attachment), done: make(chan struct{})}
+	s.firstRoundsEnd.Store(new(time.Now().Add(firstRoundGrace)))
 	s.cfg.Links.Add(p)
 	p.Announce()
 	s.apply(s.cfg.Now(), holdings.Link{Peer: string(p.ID)}, nil)

@@ -4,30 +4,31 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/reconcile"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // A node that creates a keyspace without the cluster's history cannot know whether the name was
 // removed before, so it may choose an obsolete generation. The old removal must not delete the
-// new writes. They are protected in two stages:
+// new writes. They are protected in three stages:
 //
 //  1. Until the keyspace registry has matched any peer's, the keyspace is not replicated, and
 //     package holdings moves the whole replica if the generation turns out to be obsolete.
 //  2. From then until the registry is verified, the keyspace replicates. The replica may then
 //     receive data that was really removed, from a stale peer, and a peer may really remove the
 //     keyspace. So each writer publishes a [system.Claim], and only claimed writes are moved.
+//  3. Even a verified group may be only a part of an older cluster that none of its seeds leads
+//     to. So the creator publishes one claim for the whole group, which is dormant until they meet.
 
-// settleProvisional advances the provisional keyspaces, if there are any.
-func (s *Set) settleProvisional(ctx context.Context) {
-	s.confirmUnshared(ctx)
-	if s.claimsOpen.Load() || !s.Status(holdings.Catalog).Verified {
-		s.settleClaims(ctx)
-	}
-}
+// firstRoundGrace is how long the first anti-entropy round of the keyspace registry may take on a
+// new link. A single entry can overtake that round.
+const firstRoundGrace = 2 * time.Second
 
 // confirmUnshared ends the first stage once the keyspace registry has matched a peer's.
 func (s *Set) confirmUnshared(ctx context.Context) {
@@ -38,13 +39,9 @@ func (s *Set) confirmUnshared(ctx context.Context) {
 	}
 	for _, r := range unshared {
 		s.applyEntry(ctx, r.ID.Name) // WatchRegistry may not have seen the entry yet
-		if registry.Verified {
-			continue
-		}
 		// The claims must be on disk before the list of provisional keyspaces forgets r.
-		id, _ := s.currentID(r.ID.Name)
-		if err := s.claim(ctx, id, append(r.Keyspace.Writers(), s.cfg.Env.Writing()), s.cfg.Env.Writer != nil); err != nil {
-			s.log.Debug("failed to claim the writes of a provisional keyspace; will retry", "keyspace", id.Name, "err", err)
+		if err := s.claimUnshared(ctx, r, registry.Verified); err != nil {
+			s.log.Debug("failed to claim the writes of a provisional keyspace; will retry", "keyspace", r.ID.Name, "err", err)
 			return
 		}
 	}
@@ -55,62 +52,157 @@ func (s *Set) confirmUnshared(ctx context.Context) {
 	}
 }
 
-// claim publishes a claim for each of the writers.
-func (s *Set) claim(ctx context.Context, id holdings.ID, writers []crdt.Inc, durable bool) error {
-	s.claimsOpen.Store(true)
-	return s.cfg.Registry.Claim(ctx, id, writers, durable)
+// claimUnshared publishes the claims that r needs once it replicates.
+func (s *Set) claimUnshared(ctx context.Context, r *Replica, verified bool) error {
+	id, _ := s.currentID(r.ID.Name)
+	if err := s.claimForGroup(ctx, id); err != nil || verified {
+		return err
+	}
+	for _, inc := range r.Keyspace.Writers() {
+		if err := s.cfg.Registry.Claim(ctx, system.Claim{ID: id, Writer: inc}, s.cfg.Env.Writer != nil); err != nil {
+			return err
+		}
+		r.claimed.Store(true)
+		if inc == s.cfg.Env.Writing() {
+			r.claimant.Store(uint64(inc))
+		}
+	}
+	return nil
 }
 
-// claimOwn claims the writes of this node's current incarnation to r, if they need a claim.
-func (s *Set) claimOwn(ctx context.Context, r *Replica) error {
-	inc := s.cfg.Env.Writing()
-	if !r.mayClaim.Load() || r.claimant.Load() == uint64(inc) || s.IsProvisional(r.ID.Name) {
+// founder returns the oldest incarnation of the cluster, as far as this node knows.
+func (s *Set) founder() crdt.Inc {
+	oldest := s.cfg.Env.Writing()
+	for _, inc := range []crdt.Inc{s.cfg.System.Members.OldestWriter(), s.cfg.System.Registry.OldestWriter()} {
+		if inc != 0 {
+			oldest = min(oldest, inc)
+		}
+	}
+	return oldest
+}
+
+// claimForGroup publishes the group claim on a keyspace that this node has created.
+func (s *Set) claimForGroup(ctx context.Context, id holdings.ID) error {
+	return s.cfg.Registry.Claim(ctx, system.Claim{ID: id, Writer: s.founder(), Group: true}, false)
+}
+
+// NeedsClaim reports whether a write to r must first call [Set.ClaimWrites]. It takes no lock.
+func (s *Set) NeedsClaim(r *Replica) bool {
+	return r.mayClaim.Load() && r.claimant.Load() != uint64(s.cfg.Env.Writing())
+}
+
+// ClaimWrites claims the writes of this node's current incarnation to r, if they need a claim. The
+// store commits in order, so the claim is on disk no later than a write that follows it.
+func (s *Set) ClaimWrites(ctx context.Context, r *Replica) error {
+	if !s.NeedsClaim(r) || s.IsProvisional(r.ID.Name) {
 		return nil
 	}
-	err := s.claim(ctx, r.ID, []crdt.Inc{inc}, false)
-	if err == nil {
-		r.claimant.Store(uint64(inc))
+	inc := s.cfg.Env.Writing()
+	if err := s.cfg.Registry.Claim(ctx, system.Claim{ID: r.ID, Writer: inc}, false); err != nil {
+		return err
 	}
-	return err
+	r.claimed.Store(true)
+	r.Keyspace.SetProvisional(true)
+	r.claimant.Store(uint64(inc))
+	return nil
 }
 
-// settleClaims does the work of the second stage. It is idempotent.
-func (s *Set) settleClaims(ctx context.Context) {
+// claimOwnWrites claims the writes that this node has made by itself, such as service registrations.
+func (s *Set) claimOwnWrites(ctx context.Context, r *Replica) {
+	if !s.NeedsClaim(r) || !slices.Contains(r.Keyspace.Writers(), s.cfg.Env.Writing()) {
+		return
+	}
+	if err := s.ClaimWrites(ctx, r); err != nil {
+		s.log.Debug("failed to claim the writes of a provisional keyspace; will retry", "keyspace", r.ID.Name, "err", err)
+	}
+}
+
+// A settlement holds the inputs of the last successful call of settleClaims.
+type settlement struct {
+	registry reconcile.Root
+	verified bool
+	members  *peers.View
+}
+
+// settleClaims updates the replicas from the claims, and the claims from the keyspace registry. It
+// does nothing if its inputs are unchanged. Unless members is nil, the member list counts as one.
+func (s *Set) settleClaims(ctx context.Context, members *peers.View) {
 	verified := s.Status(holdings.Catalog).Verified // read first, so that the entries are at least as new
+	in, last := settlement{s.cfg.System.Registry.Root(), verified, members}, s.settled.Load()
+	if last != nil && members == nil {
+		in.members = last.members
+	}
+	if last != nil && in == *last {
+		return
+	}
+	s.settled.Store(new(in))
+
 	claims := s.cfg.Registry.Claims(ctx, "")
-	s.claimsOpen.Store(slices.ContainsFunc(claims, system.Claim.Open))
-	var err error
+	claimed := make(map[holdings.ID]bool)
+	for _, c := range claims {
+		claimed[c.ID] = claimed[c.ID] || c.Unverified()
+	}
 	for _, r := range s.All() {
-		open := slices.ContainsFunc(claims, func(c system.Claim) bool { return c.ID == r.ID && c.Open() })
-		// A node that is still syncing has probably reached a verified peer, and need not claim
-		// every keyspace that it joins.
-		if open || s.MemberList() == knowledge.Synced {
-			err = errors.Join(err, s.claimOwn(ctx, r))
-		}
-		if r.claimed.Swap(open) != open && !s.IsProvisional(r.ID.Name) {
+		if open := claimed[r.ID]; r.claimed.Swap(open) != open && !s.IsProvisional(r.ID.Name) {
 			r.Keyspace.SetProvisional(open)
 		}
 	}
-	if verified && len(claims) > 0 {
-		err = errors.Join(err, s.bindClaims(ctx, claims))
+	if !verified || len(claims) == 0 {
+		return
 	}
-	if err != nil && ctx.Err() == nil {
+	if err := s.bindClaims(ctx, claims); err != nil && ctx.Err() == nil {
+		s.settled.Store(nil)
 		s.log.Debug("failed to update the claims of provisional keyspaces; will retry", "err", err)
 	}
 }
 
 // bindClaims ties claims to the current generation of their keyspace, so that the next removal
 // deletes their writes, even if it is made by a version that knows no claims. To limit duplicate
-// work, only the claimants and one designated node do this.
+// work, only the claimant and one designated node do this.
 func (s *Set) bindClaims(ctx context.Context, claims []system.Claim) (err error) {
-	own := func(c system.Claim) bool { return s.cfg.Env.Owners.Name(c.Writer) == s.cfg.Name }
-	if !slices.ContainsFunc(claims, own) && !s.cfg.System.Registry.Chosen() {
+	if !s.cfg.System.Registry.Chosen() {
+		claims = slices.DeleteFunc(claims, func(c system.Claim) bool { return c.Group || s.cfg.Env.Owners.Name(c.Writer) != s.cfg.Name })
+	}
+	if len(claims) == 0 {
 		return nil
 	}
+	founder := s.founder()
 	for _, c := range claims {
-		err = errors.Join(err, s.cfg.Registry.Bind(ctx, c))
+		err = errors.Join(err, s.cfg.Registry.Bind(ctx, c, founder))
 	}
 	return err
+}
+
+// survivingClaims returns the claims that move writes of r to the later generation l. It reports
+// false if that cannot be decided yet.
+func (s *Set) survivingClaims(ctx context.Context, r *Replica, l holdings.Life) (claims []system.Claim, decided bool) {
+	onReplica := func() []system.Claim {
+		return slices.DeleteFunc(s.cfg.Registry.Claims(ctx, r.ID.Name), func(c system.Claim) bool { return c.ID != r.ID })
+	}
+	if len(onReplica()) == 0 {
+		return nil, true
+	}
+	if settled, ok := s.cfg.Registry.Settled(ctx, r.ID.Name); !ok || settled != l {
+		return nil, false
+	}
+	oldest, dormant := s.cfg.System.Registry.OldestWriter(), false
+	for _, c := range onReplica() {
+		switch {
+		case c.Dormant(oldest):
+			dormant = true
+		case c.Generation > l.Generation:
+			return nil, false // the entry of that generation is on its way
+		case c.Open() || c.Generation == l.Generation:
+			claims = append(claims, c)
+		}
+	}
+	if dormant && !slices.ContainsFunc(claims, func(c system.Claim) bool { return c.Group }) {
+		r.decideAt.CompareAndSwap(nil, s.firstRoundsEnd.Load()) // links that open later do not extend the wait
+		if at := r.decideAt.Load(); at != nil && time.Now().Before(*at) {
+			return nil, false
+		}
+	}
+	return claims, true
 }
 
 // moveClaimed moves the claimed writes of a replica to the later generation l. It reports false if
@@ -120,33 +212,26 @@ func (s *Set) moveClaimed(ctx context.Context, name string, l holdings.Life) boo
 	if r == nil || r.ID.Gen >= l.Generation || s.IsProvisional(name) {
 		return true
 	}
-	if !slices.ContainsFunc(s.cfg.Registry.Claims(ctx, name), func(c system.Claim) bool { return c.ID == r.ID }) {
-		return true
+	claims, decided := s.survivingClaims(ctx, r, l)
+	if len(claims) == 0 {
+		return decided
 	}
-	if settled, ok := s.cfg.Registry.Settled(ctx, name); !ok || settled != l {
-		return false
-	}
-	var writers, open []crdt.Inc
-	for _, c := range s.cfg.Registry.Claims(ctx, name) {
-		switch {
-		case c.ID != r.ID:
-		case c.Open():
-			writers, open = append(writers, c.Writer), append(open, c.Writer)
-		case c.Generation > l.Generation:
-			return false // the entry of that generation is on its way
-		case c.Generation == l.Generation:
-			writers = append(writers, c.Writer)
+	writers := append(r.Keyspace.Writers(), s.cfg.Env.Writing())
+	for _, c := range claims {
+		writers = append(writers, c.Writer)
+		if !c.Open() || s.Status(holdings.Catalog).Verified {
+			continue
 		}
-	}
-	if len(writers) == 0 {
-		return true
-	}
-	if !s.Status(holdings.Catalog).Verified { // l may be obsolete too
-		if err := s.claim(ctx, holdings.ID{Name: name, Gen: l.Generation}, open, false); err != nil {
+		c.ID.Gen = l.Generation // l may be obsolete too
+		if err := s.cfg.Registry.Claim(ctx, c, false); err != nil {
 			s.log.Debug("failed to claim the writes of a provisional keyspace; will retry", "keyspace", name, "err", err)
 			return false
 		}
 	}
+	slices.Sort(writers)
+	writers = slices.DeleteFunc(slices.Compact(writers), func(inc crdt.Inc) bool {
+		return !slices.ContainsFunc(claims, func(c system.Claim) bool { return c.Covers(inc) })
+	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.Get(name) != r {

@@ -17,7 +17,7 @@ func (s *Set) WatchRegistry(ctx context.Context) {
 		if ev.Type == client.EventSynced { // the watch has (re)started and may have missed deleted settings
 			s.refreshAllSettings()
 		} else if system.IsClaimKey(ev.Entry.Key) {
-			s.settleClaims(ctx)
+			s.cfg.Env.Doze.Notify(nil) // the next tick settles a whole batch of claims
 		} else if id, ok := system.ParseSettingKey(ev.Entry.Key); ok {
 			s.handleSettingEvent(id, ev.Type)
 		} else if ev.Type == client.EventPut {
@@ -99,8 +99,9 @@ func (s *Set) publishEntry(name string) error {
 // created the keyspace, or if writing the entry failed. It also applies entries that
 // WatchRegistry has missed or postponed.
 func (s *Set) RepairRegistry(ctx context.Context) {
-	s.settleClaims(ctx)
+	s.settleClaims(ctx, s.cfg.Directory.View())
 	for _, r := range s.All() {
+		s.claimOwnWrites(ctx, r)
 		name := r.ID.Name
 		if system.IsInternal(name) {
 			continue

@@ -32,6 +32,7 @@ type Replica struct {
 	HandoffMu sync.Mutex
 
 	machine  *knowledge.Replica               // protected by view.mu
+	counted  headcount                        // protected by view.mu
 	status   atomic.Pointer[knowledge.Status] // a copy of machine.Status
 	complete chan struct{}                    // closed when the initial sync is complete
 
@@ -40,14 +41,16 @@ type Replica struct {
 	leaving           atomic.Bool  // the replica rejects writes while it hands off its data
 	shadowed          atomic.Bool  // a strong keyspace has the same name
 	watermarkDeadline atomic.Int64 // see WatermarkDeadline; in Unix nanoseconds, or 0 if unset
-	claimed           atomic.Bool  // the keyspace registry has an open claim on ID
+	claimed           atomic.Bool  // the keyspace registry has an unverified claim on ID
 
 	// mayClaim is true if the node created or joined the keyspace without the cluster's history,
-	// and has not had the history since. Otherwise a removal deletes all of the node's writes.
+	// and has not had the history since. Otherwise only a group claim protects its writes.
 	mayClaim atomic.Bool
 	// claimant is the last incarnation of this node to claim its writes. It must not claim them
 	// again, because a removal may have deleted the claim.
 	claimant atomic.Uint64
+	// decideAt is when a later generation replaces the replica in spite of a dormant claim.
+	decideAt atomic.Pointer[time.Time]
 
 	witnessed time.Time // when the node, with the cluster's history, first heard of the keyspace; otherwise zero
 	damagedAt time.Time // when Set.RebuildDamaged first found the replica damaged; used only there

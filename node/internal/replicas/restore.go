@@ -45,6 +45,7 @@ func (s *Set) Restore(
 		s.setJoinMarker(newcomerMarker, true)
 	}
 	s.view.seeking.Store((!ranBefore || s.joinMarkers[newcomerMarker]) && !s.cfg.Seeds.None())
+	s.view.seekingInRecord = s.Seeking()
 	s.state = holdings.New(system.MaxKeyspaces, sel.wishes(), provisional)
 	for _, ks := range s.cfg.System.All() {
 		s.apply(now, holdings.Adopt{ID: holdings.ID{Name: ks.Name()}}, ks)

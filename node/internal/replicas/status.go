@@ -27,6 +27,11 @@ type view struct {
 	node    stateCell   // a copy of machine.State
 	seeking atomic.Bool // see Set.Seeking
 
+	// These fields belong to Set.Tick.
+	seekingInRecord bool      // the node's directory record may say that it is seeking
+	unverifiedSince time.Time // since when the member list has been synced, but not verified
+	warned          bool      // about the wait that began then
+
 	// mu serializes the steps of all state machines of package knowledge, and protects them. It is
 	// acquired before Set.mu.
 	mu      sync.Mutex
@@ -47,8 +52,8 @@ func (s *Set) Status(name string) knowledge.Status {
 // as alive has failed or left. MemberList takes no lock.
 func (s *Set) MemberList() knowledge.State { return s.view.members.load() }
 
-// Reassess updates the status of the member list and of all replicas. While everything is synced,
-// its cost does not depend on the cluster's size.
+// Reassess updates the status of the member list and of all replicas. It counts the members again
+// only if they have changed, and not at all while everything is synced and verified.
 func (s *Set) Reassess() {
 	s.view.mu.Lock()
 	defer s.view.mu.Unlock()
@@ -66,7 +71,9 @@ func (s *Set) Tick(ctx context.Context) {
 		}
 	}
 	s.updateSeeking(ctx)
-	s.settleProvisional(ctx)
+	s.confirmUnshared(ctx)
+	s.settleClaims(ctx, nil)
+	s.warnUnverified(now)
 }
 
 // reassess steps all state machines. The caller holds s.view.mu.

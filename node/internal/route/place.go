@@ -75,7 +75,7 @@ func (t *target) place(ctx context.Context, c *client.Call) (placement, error) {
 // replica is this node's replica of the eventual keyspace, or nil. If the call will
 // execute on it, it is also returned as the second result.
 func (t *target) placeAtOnce(replica *replicas.Replica, writes, addsData bool) (client.Keyspace, *replicas.Replica) {
-	if writes && replica != nil && replica.GatesWrites() {
+	if writes && replica != nil && (replica.GatesWrites() || t.router.cfg.Replicas.NeedsClaim(replica)) {
 		return nil, nil
 	}
 	switch {
@@ -196,7 +196,10 @@ func (t *target) placeEventual(ctx context.Context, c *client.Call) (p placement
 		return p, fmt.Errorf("%w: this node is leaving keyspace %s and no longer accepts writes to it; use another node", client.ErrUnavailable, t.name)
 	case !needsSync || p.replica.Serves():
 		p.local = p.replica.Keyspace
-		return p, t.checkCapacity(c)
+		if err := t.checkCapacity(c); err != nil || !writes {
+			return p, err
+		}
+		return p, set.ClaimWrites(ctx, p.replica)
 	case t.fromPeer:
 		return p, client.ErrJoining
 	case t.shadowed:

@@ -15,8 +15,11 @@ import (
 // registry itself, which they never look up.
 const claimsPrefix = holdings.Catalog + "/claims/"
 
-// A Claim records that an incarnation wrote to a keyspace without knowing whether its generation
-// was current. If it was not, the replicas move those writes to the current generation.
+// groupMark precedes the incarnation in the key of a group claim.
+const groupMark = "from-"
+
+// A Claim protects writes to a keyspace whose generation may be obsolete. If it is, the replicas
+// move those writes to the current generation.
 //
 // A removal deletes the claims that its node has seen, just as a delete removes the values that
 // its node has seen. A claim that survives a removal therefore belongs to writes that the removal
@@ -24,6 +27,9 @@ const claimsPrefix = holdings.Catalog + "/claims/"
 type Claim struct {
 	ID     holdings.ID
 	Writer crdt.Inc
+	// Group is true if the claim is for all nodes that the keyspace's creator took for its cluster.
+	// Writer is then their oldest incarnation, and the claim covers the later ones too.
+	Group bool
 	// Generation is the generation to which the writes belong. It is 0 until a node with the
 	// cluster's history has bound the claim.
 	Generation uint64
@@ -32,23 +38,34 @@ type Claim struct {
 // Open reports whether the claim has yet to be bound.
 func (c Claim) Open() bool { return c.Generation == 0 }
 
+// Unverified reports whether c is the open claim of a single writer, which lacked the cluster's history.
+func (c Claim) Unverified() bool { return c.Open() && !c.Group }
+
+// Covers reports whether c is for the writes of inc.
+func (c Claim) Covers(inc crdt.Inc) bool { return inc == c.Writer || c.Group && inc > c.Writer }
+
+// Dormant reports whether c has no effect in a registry with the given oldest writer. A group claim
+// protects only against the removals of an older cluster, so it is dormant until it meets one.
+func (c Claim) Dormant(oldest crdt.Inc) bool { return c.Group && c.Open() && oldest >= c.Writer }
+
 func (c Claim) key() string {
-	return fmt.Sprintf("%s%s/%d/%v", claimsPrefix, c.ID.Name, c.ID.Gen, c.Writer)
+	mark := ""
+	if c.Group {
+		mark = groupMark
+	}
+	return fmt.Sprintf("%s%s/%d/%s%v", claimsPrefix, c.ID.Name, c.ID.Gen, mark, c.Writer)
 }
 
 // IsClaimKey reports whether key is the registry key of a claim.
 func IsClaimKey(key string) bool { return strings.HasPrefix(key, claimsPrefix) }
 
-// Claim adds an open claim for each of the writers that has none.
-func (r *Registry) Claim(ctx context.Context, id holdings.ID, writers []crdt.Inc, durable bool) error {
-	for _, inc := range writers {
-		key := Claim{ID: id, Writer: inc}.key()
-		if _, err := r.ks.Get(ctx, key, nil); err == nil {
-			continue
-		}
-		if _, err := r.ks.Put(ctx, key, []byte("0"), &client.PutOptions{Durable: durable}); err != nil {
-			return fmt.Errorf("claim the writes to keyspace %s: %w", id.Name, err)
-		}
+// Claim adds the open claim c, unless the registry has it.
+func (r *Registry) Claim(ctx context.Context, c Claim, durable bool) error {
+	if _, err := r.ks.Get(ctx, c.key(), nil); err == nil {
+		return nil
+	}
+	if _, err := r.ks.Put(ctx, c.key(), []byte("0"), &client.PutOptions{Durable: durable}); err != nil {
+		return fmt.Errorf("claim the writes to keyspace %s: %w", c.ID.Name, err)
 	}
 	return nil
 }
@@ -80,7 +97,8 @@ func (r *Registry) Claims(ctx context.Context, name string) (all []Claim) {
 func parseClaim(e client.Entry) (c Claim, ok bool) {
 	name, rest, _ := strings.Cut(strings.TrimPrefix(e.Key, claimsPrefix), "/")
 	c.ID.Name = name
-	if _, err := fmt.Sscanf(rest, "%d/%x", &c.ID.Gen, (*uint64)(&c.Writer)); err != nil || c.key() != e.Key {
+	c.Group = strings.Contains(rest, groupMark)
+	if _, err := fmt.Sscanf(strings.Replace(rest, groupMark, "", 1), "%d/%x", &c.ID.Gen, (*uint64)(&c.Writer)); err != nil || c.key() != e.Key {
 		return c, false
 	}
 	for _, sibling := range append([]client.Sibling{{Value: e.Value}}, e.Siblings...) {
@@ -95,10 +113,11 @@ func parseClaim(e client.Entry) (c Claim, ok bool) {
 	return c, true
 }
 
-// Bind ties an open claim to the current generation of its keyspace. It deletes a claim that has
-// no more effect: the claimed generation is the current one, or the writes have been removed.
-// The caller must have the cluster's history.
-func (r *Registry) Bind(ctx context.Context, c Claim) (err error) {
+// Bind ties an open claim to the current generation of its keyspace, if that is a later one. It
+// deletes a claim whose writes have been removed, or that is no longer needed. The argument founder
+// is the cluster's oldest incarnation. The caller must have the cluster's history.
+func (r *Registry) Bind(ctx context.Context, c Claim, founder crdt.Inc) (err error) {
+	oldest := r.ks.OldestWriter() // read first, so that the entry is at least as new
 	l, ok := r.Settled(ctx, c.ID.Name)
 	if !ok {
 		return nil
@@ -107,10 +126,21 @@ func (r *Registry) Bind(ctx context.Context, c Claim) (err error) {
 	if err != nil {
 		return nil
 	}
-	switch c, _ = parseClaim(e); {
+	c, _ = parseClaim(e)
+	current := c.Open() && l.Generation == c.ID.Gen
+	if current && c.Group && founder < c.Writer { // the group has grown
+		if err := r.Claim(ctx, Claim{ID: c.ID, Writer: founder, Group: true}, false); err != nil {
+			return err
+		}
+	}
+	switch {
+	case c.Dormant(oldest):
+		if current && len(e.Siblings) > 0 { // many nodes have created the keyspace at once
+			_, err = r.ks.Put(ctx, e.Key, e.Value, nil)
+		}
 	case c.Open() && l.Generation > c.ID.Gen:
 		_, err = r.ks.Put(ctx, e.Key, strconv.AppendUint(nil, l.Generation, 10), nil)
-	case c.Open() && l.Generation == c.ID.Gen, !c.Open() && c.Generation < l.Generation:
+	case current, !c.Open() && c.Generation < l.Generation:
 		_, err = r.ks.Delete(ctx, e.Key, nil)
 	}
 	return err
