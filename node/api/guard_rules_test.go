@@ -47,6 +47,12 @@ func TestRulesOfOperations(t *testing.T) {
 	for i := range 256 {
 		op := client.Operation(i)
 		c := &client.Call{Op: op, Keyspace: "k", Key: "key", Steps: []client.Change{{Key: "key"}}, Strong: &client.StrongCall{Kind: client.CallLockInfo, Name: "l"}}
+		if op == client.OpMoveConsulPrefix { // its key names a second keyspace
+			if err := owner.check(t.Context(), c); !errors.Is(err, client.ErrDenied) {
+				t.Errorf("%v, with permissions on one of its two keyspaces: got %v", op, err)
+			}
+			c.Key = "k/app/"
+		}
 		known := !strings.HasPrefix(op.String(), "operation ")
 		if err := all.check(t.Context(), c); errors.Is(err, client.ErrDenied) != (!known || op == client.OpKnown || op == client.OpAttest || op == client.OpVerifier) {
 			t.Errorf("%v, with all permissions: got %v", op, err)
