@@ -51,6 +51,9 @@ func programScopes(keyspace string, p *program.Program) []Scope {
 		if s.Reads() {
 			scopes = append(scopes, Scope{RightRead, keyspace, s.Key, s.End})
 		}
+		if s.SetsFence() {
+			scopes = append(scopes, Scope{Right: RightAdmin, Keyspace: keyspace})
+		}
 	}
 	if len(scopes) == 0 { // even an empty program reveals the revision
 		return []Scope{{Right: RightRead, Keyspace: keyspace}}

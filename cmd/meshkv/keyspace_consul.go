@@ -42,9 +42,28 @@ func (a *app) moveConsulPrefix(ctx context.Context, name, strong, prefix string)
 		if prefix == noLimit {
 			prefix = ""
 			fmt.Fprintf(a.stderr, "Consul's clients use the strong keyspace %s. If keys have moved back, %s keeps a frozen copy of them.\n", strong, name)
+			if settings.Frozen {
+				if err := a.warnOfFrozenFiles(ctx, client.NewKeyspace(c, name)); err != nil {
+					return fmt.Errorf("keyspace %s: %w", name, err)
+				}
+			}
 		}
 		return a.printSettings(name, settings, prefix)
 	})
+}
+
+// warnOfFrozenFiles prints a warning if the frozen keyspace ks holds data of "meshkv files".
+func (a *app) warnOfFrozenFiles(ctx context.Context, ks client.Keyspace) error {
+	for e, err := range ks.List(ctx, consulmount.Reserved, &client.ListOptions{KeysOnly: true}) {
+		if err != nil {
+			return err
+		}
+		if consulmount.IsForeign(e.Key) {
+			fmt.Fprintf(a.stderr, `warning: %s also holds pushes of "meshkv files", and now rejects new pushes and the hosts' reports; run "meshkv keyspace thaw %[1]s" to accept them`+"\n", ks.Name())
+			break
+		}
+	}
+	return nil
 }
 
 // addConsulPrefixRow adds the prefix of Consul's keys that a keyspace serves, if any.

@@ -7,7 +7,7 @@ import (
 	"github.com/meshkv/meshkv/internal/model/program"
 )
 
-// From FenceLevel on, the key program.FenceKey+P is a fence around the prefix P. While it
+// From FenceLevel on, a keyspace can have a fence around a prefix P; see program.FenceKey. While it
 // exists, a command fails with ErrFenced if it would write to P or to the fence itself, even if
 // the write would change nothing. Only a program that sets the fence may do that. Keys in P
 // still expire.
@@ -18,12 +18,12 @@ func (s *state) fenced(span Span, steps []program.Step) bool {
 		return false
 	}
 	fenced := false // declared only here, because it is allocated
-	s.live.Ascend(program.FenceKey, func(key string, _ *Entry) bool {
-		prefix, isFence := strings.CutPrefix(key, program.FenceKey)
+	s.live.Ascend(program.FenceKey, func(key string, e *Entry) bool {
+		prefix, isFence := program.FencedPrefix(key, e.LockIndex)
 		if isFence && (span.Contains(key) || span.Contains(prefix) || strings.HasPrefix(span.Key, prefix)) {
-			fenced = !slices.ContainsFunc(steps, func(s program.Step) bool { return s.Op == program.OpSet && s.Key == key })
+			fenced = !slices.ContainsFunc(steps, func(s program.Step) bool { return s.SetsFence() && s.Key == key })
 		}
-		return isFence && !fenced
+		return strings.HasPrefix(key, program.FenceKey) && !fenced
 	})
 	return fenced
 }
@@ -32,11 +32,4 @@ func (s *state) fenced(span Span, steps []program.Step) bool {
 // because the program's writes may depend on them.
 func (s *state) fencesProgram(p *program.Program) bool {
 	return slices.ContainsFunc(p.Steps, func(step program.Step) bool { return s.fenced(Span{step.Key, step.End}, p.Steps) })
-}
-
-// writesKey records the feature level that a command needs to put key.
-func (c *coder) writesKey(key string) {
-	if strings.HasPrefix(key, program.FenceKey) {
-		c.requireLevel(FenceLevel)
-	}
 }

@@ -23,8 +23,8 @@ func (r *Run) code(c *coder) {
 	}
 	c.embedded(r.Program, MaxCommand)
 	for i := range r.Program.Steps {
-		if s := &r.Program.Steps[i]; s.Writes() && s.Op != program.OpDelete {
-			c.writesKey(s.Key)
+		if r.Program.Steps[i].SetsFence() {
+			c.requireLevel(FenceLevel)
 		}
 	}
 }

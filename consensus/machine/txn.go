@@ -255,7 +255,6 @@ func (op *Put) code(c *coder) {
 	c.uint((*uint64)(&op.Lease))
 	c.bool(&op.KeepValue, &op.KeepLease, &op.Prev)
 	c.key(&op.Key)
-	c.writesKey(op.Key)
 	c.value(&op.Value)
 }
 

@@ -1,14 +1,17 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // A keyspaceRestore restores one keyspace: check examines it, and run writes it.
@@ -109,8 +112,24 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context) (err error) {
 		if t.Strong == nil { // unlike Keys, Contents covers logs and bounded counters
 			have = bulk.GroupByKey(client.Contents(ctx, t.Keyspace))
 		}
+		fences, err := t.Fences(ctx, 0)
+		if err != nil {
+			return err
+		}
 		m := bulk.Merger{Target: t, Exact: k.opts.Exact, OnlyMissing: k.opts.Wins == WinsMissing, Override: t.HasSettings(), DryRun: k.opts.DryRun}
-		err = m.Run(ctx, have, bulk.GroupByKey(k.part.Changes()), r.Keys)
+		fenced := 0
+		m.Skip = func(have, want bulk.KeyState, changes []client.Change) bool {
+			key := cmp.Or(have.Key, want.Key)
+			skip := len(changes) > 0 && fences.Protect(key)
+			if skip && !fences.IsFence(key) {
+				fenced++
+			}
+			return skip
+		}
+		if err = m.Run(ctx, have, bulk.GroupByKey(k.changes()), r.Keys); fenced > 0 {
+			t.Conn.Notef(`warning: %s: skipped %s under %q, because Consul's keys there have moved to an eventual keyspace; to restore them, run "meshkv keyspace set KEYSPACE --consul-prefix none" first`,
+				t.Name(), display.Keys(fenced), fences)
+		}
 		r.Put, r.Deleted, r.Equal, r.Kept = m.Put, m.Deleted, m.Equal, m.Left
 		return err
 	}
@@ -118,10 +137,29 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context) (err error) {
 	if k.opts.DryRun {
 		return nil
 	}
-	if r.Expired, err = t.Load(ctx, k.part.Changes(), k.part.Count.Changes); err != nil {
+	if r.Expired, err = t.Load(ctx, k.changes(), k.part.Count.Changes); err != nil {
 		return fmt.Errorf("%w: the restore is incomplete; resume it with %s", err, k.opts.Names.Resume)
 	}
 	return nil
+}
+
+// changes yields the saved keys. Under another name, it omits the fences, because the eventual
+// keyspaces that they refer to serve the original keyspace.
+func (k *keyspaceRestore) changes() iter.Seq2[[]client.Change, error] {
+	if k.opts.As == "" || k.part.Keyspace.Mode != client.StrongMode {
+		return k.part.Changes()
+	}
+	return func(yield func([]client.Change, error) bool) {
+		for chunk, err := range k.part.Changes() {
+			chunk = slices.DeleteFunc(chunk, func(c client.Change) bool {
+				_, isFence := bulk.FencedPrefix(&c)
+				return isFence
+			})
+			if !yield(chunk, err) {
+				return
+			}
+		}
+	}
 }
 
 func (k *keyspaceRestore) restoreSettings(ctx context.Context) error {

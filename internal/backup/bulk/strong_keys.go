@@ -64,25 +64,31 @@ func withFlags(keys iter.Seq2[KeyState, error], flags map[string]uint64) iter.Se
 
 // readFlags returns the nonzero flags of the strong keys under t.Prefix, which a listing omits.
 func (t *Target) readFlags(ctx context.Context, revision uint64) (map[string]uint64, error) {
-	const pageSize = 200 // the longest keys must fit in a result of 4 MiB
 	flags := make(map[string]uint64)
-	for from, end := t.Prefix, client.PrefixEnd(t.Prefix); ; {
-		r, err := t.Strong.Txn(ctx, &client.Txn{Then: []client.TxnOp{
-			{Get: &client.TxnGet{Key: from, End: end, Revision: revision, Limit: pageSize, KeysOnly: true}},
-		}})
+	return flags, t.scanKeys(ctx, client.TxnGet{Key: t.Prefix, End: client.PrefixEnd(t.Prefix), Revision: revision}, func(e *client.StrongEntry) {
+		if e.Flags != 0 {
+			flags[e.Key] = e.Flags
+		}
+	})
+}
+
+// scanKeys calls visit at least once for each strong key in span, without its value.
+func (t *Target) scanKeys(ctx context.Context, span client.TxnGet, visit func(*client.StrongEntry)) error {
+	const pageSize = 200 // the longest keys must fit in a result of 4 MiB
+	span.Limit, span.KeysOnly = pageSize, true
+	for {
+		r, err := t.Strong.Txn(ctx, &client.Txn{Then: []client.TxnOp{{Get: &span}}})
 		if err != nil {
-			return nil, err
+			return err
 		}
 		page := r.Results[0]
-		for _, e := range page.Entries {
-			if e.Flags != 0 {
-				flags[e.Key] = e.Flags
-			}
+		for i := range page.Entries {
+			visit(&page.Entries[i])
 		}
 		if !page.More {
-			return flags, nil
+			return nil
 		}
-		from = page.Entries[len(page.Entries)-1].Key // read it again: its successor may be too long for a range bound
+		span.Key = page.Entries[len(page.Entries)-1].Key // read it again: its successor may be too long for a range bound
 	}
 }
 

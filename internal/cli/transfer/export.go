@@ -123,13 +123,20 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 	}
 	head.Format, head.Keyspace, head.Node, head.At = exportFormat, name, st.Name, time.Now().UTC()
 	keys := c.Keys(ctx, revision)
-	if at != nil {
+	var fences bulk.Fences // they belong to this keyspace, not to its contents
+	if at == nil {
+		fences, err = c.Fences(ctx, revision)
+	} else {
 		var past client.Past
 		if keys, past, err = c.KeysAt(ctx, *at); err != nil {
 			return fmt.Errorf("export: %w", err)
 		}
 		head.Node, head.At = past.Node, past.At.UTC()
 		t.Notef("%s", display.PastSource(past))
+		fences, err = c.FencesAt(ctx, past)
+	}
+	if err != nil {
+		return fmt.Errorf("export: %w", err)
 	}
 	defer t.ShowProgress("")
 	var out *exportWriter
@@ -142,6 +149,9 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 		for k, err := range keys {
 			if err != nil {
 				return err
+			}
+			if fences.IsFence(k.Key) {
+				continue
 			}
 			if k.Unexportable != "" {
 				if !head.Partial && k.Unexportable != bulk.BoundToNode {

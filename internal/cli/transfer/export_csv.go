@@ -37,6 +37,10 @@ func (t *Client) exportCSV(ctx context.Context, w io.Writer, c *bulk.Target, o E
 	if err != nil {
 		return err
 	}
+	fences, err := c.Fences(ctx, revision)
+	if err != nil {
+		return err
+	}
 	defer t.ShowProgress("")
 	out := csv.NewWriter(w)
 	if err := out.Write([]string{"key", "value", "expires"}); err != nil {
@@ -46,6 +50,9 @@ func (t *Client) exportCSV(ctx context.Context, w io.Writer, c *bulk.Target, o E
 	for e, err := range c.Keyspace.List(ctx, "", &client.ListOptions{Revision: revision}) {
 		if err != nil {
 			return err
+		}
+		if fences.IsFence(e.Key) {
+			continue
 		}
 		if what := unfitForCSV(&e); what != "" && o.Partial {
 			skipped++

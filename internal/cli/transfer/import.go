@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -26,7 +27,7 @@ type ImportOptions struct {
 	Force bool
 	// Prefix precedes each key of the input. ImportAll ignores it.
 	Prefix string
-	// Prune deletes the keys under Prefix that are not in the input.
+	// Prune deletes the keys under Prefix that are not in the input, except for reserved names.
 	Prune bool
 	// Format, Columns and Delimiter override format detection, as in [kvfile.Options].
 	Format    string
@@ -50,11 +51,16 @@ func (e *section) merge(ctx context.Context, m *bulk.Merger) error {
 	return m.Run(ctx, m.Keys(ctx, 0), m.Storable(e.keys()), e.trailer.Keys)
 }
 
+// isPruned reports whether pruning deletes a key. Keys with reserved names hold meshkv's own data.
+func isPruned(have, want *bulk.KeyState) bool {
+	return len(want.Changes) == 0 && !strings.HasPrefix(have.Key, consulmount.Reserved)
+}
+
 // mergeWithinLimits is like merge. If the keyspace has a size limit, it first deletes the keys
 // that m prunes, to make room for the new ones.
 func (e *section) mergeWithinLimits(ctx context.Context, m *bulk.Merger) error {
 	if limited := m.Settings.MaxKeys > 0 || m.Settings.MaxBytes > 0; limited && m.Exact && !m.DryRun {
-		pruner := bulk.Merger{Target: m.Target, Exact: true, Skip: func(_, want bulk.KeyState, _ []client.Change) bool { return len(want.Changes) > 0 }}
+		pruner := bulk.Merger{Target: m.Target, Exact: true, Skip: func(have, want bulk.KeyState, _ []client.Change) bool { return !isPruned(&have, &want) }}
 		err := e.merge(ctx, &pruner)
 		if m.Deleted, m.Applied = pruner.Deleted, pruner.Applied; err != nil {
 			return err
@@ -94,13 +100,12 @@ func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, 
 		}
 	}
 	m := bulk.Merger{Target: c, DryRun: o.DryRun, Exact: o.Prune}
-	if o.DryRun && o.Prune {
-		m.Skip = func(have, want bulk.KeyState, changes []client.Change) bool {
-			if len(changes) > 0 && len(want.Changes) == 0 {
-				t.Notef("would delete %q", have.Key)
-			}
-			return false
+	m.Skip = func(have, want bulk.KeyState, changes []client.Change) bool {
+		pruned := isPruned(&have, &want)
+		if pruned && o.DryRun && len(changes) > 0 {
+			t.Notef("would delete %q", have.Key)
 		}
+		return !pruned && len(want.Changes) == 0
 	}
 	if err := f.mergeWithinLimits(ctx, &m); err != nil {
 		if m.Applied > 0 {

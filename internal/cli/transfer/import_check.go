@@ -25,6 +25,7 @@ type importRules struct {
 	prune    bool                    // keys that are not in the input are deleted
 	settings client.KeyspaceSettings // zero for a strong keyspace
 	schema   *keyspace.Schema        // nil if values are not validated
+	fences   bulk.Fences
 }
 
 // checkImport returns an error if the keyspace would reject any part of the section f.
@@ -32,6 +33,9 @@ type importRules struct {
 func checkImport(ctx context.Context, c *bulk.Target, f *section, strong, prune bool) (err error) {
 	if prune && f.header.Partial {
 		return usererr.Usagef("the export is partial, so --prune would delete the keys that it skipped")
+	}
+	if prune && f.lines == 0 {
+		return errors.New("the export contains no keys, so --prune would delete all keys; use 'meshkv del --prefix' for that")
 	}
 	rules := importRules{name: c.Name(), strong: strong, prune: prune}
 	// A client with permissions only under the prefix cannot read the keyspace's limits.
@@ -42,6 +46,9 @@ func checkImport(ctx context.Context, c *bulk.Target, f *section, strong, prune 
 		if _, err := c.Keyspace.Info(ctx); failed(err) {
 			return err
 		}
+	}
+	if rules.fences, err = c.Fences(ctx, 0); err != nil {
+		return err
 	}
 	if !strong && !c.Absent {
 		if rules.settings, err = c.Conn.Settings(ctx, rules.name); failed(err) {
@@ -72,6 +79,8 @@ func (r *importRules) check(line int, p *bulk.KeyChange) error {
 	}
 	size := display.Thousands(len(p.Value))
 	switch {
+	case r.fences.Protect(p.Key):
+		return reject(client.ErrFrozen, "its Consul prefix has moved to an eventual keyspace; import it there, or move the prefix back first")
 	case r.strong && p.Verb != client.VerbPut && p.Verb != client.VerbDelete:
 		return reject(client.ErrNeedsEventual, "data types cannot be imported into the strong keyspace %s; use an eventual keyspace", r.name)
 	case r.strong:
@@ -169,7 +178,7 @@ func checkQuota(ctx context.Context, c *bulk.Target, f *section) error {
 // have is the zero value. If prune is true, it also calls fn for each key to be deleted.
 func eachChangedKey(ctx context.Context, c *bulk.Target, f *section, prune bool, fn func(have, want *bulk.KeyState)) error {
 	return bulk.Compare(c.Keys(ctx, 0), c.Storable(f.keys()), func(have, want bulk.KeyState, now time.Time) error {
-		if (prune || len(want.Changes) > 0) && len(have.ChangesTo(want, now)) > 0 {
+		if (prune && isPruned(&have, &want) || len(want.Changes) > 0) && len(have.ChangesTo(want, now)) > 0 {
 			fn(&have, &want)
 		}
 		return nil

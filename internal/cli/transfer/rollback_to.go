@@ -63,10 +63,22 @@ func (t *Client) RollbackTo(ctx context.Context, keyspace, prefix string, when c
 		if err != nil {
 			return err
 		}
+		fences, err := c.Fences(ctx, revision)
+		if err != nil {
+			return err
+		}
+		earlier, err := c.FencesAt(ctx, past) // the history lacks the keys that were behind these
+		if err != nil {
+			return err
+		}
+		fences = append(fences, earlier...)
+		review := func(have, want bulk.KeyState, changes []client.Change) bool {
+			return plan.review(have, want, changes, fences)
+		}
 		applied := 0
 		merge := func(dryRun bool) error {
 			plan.Differences = []KeyPlan{}
-			m := bulk.Merger{Target: c, DryRun: dryRun, Exact: true, KeepRenewed: true, Override: c.Settings.Frozen, Revision: revision, Skip: plan.review}
+			m := bulk.Merger{Target: c, DryRun: dryRun, Exact: true, KeepRenewed: true, Override: c.Settings.Frozen, Revision: revision, Skip: review}
 			err := m.Run(ctx, c.Keys(ctx, revision), func(yield func(bulk.KeyState, error) bool) {
 				for i := 0; i < len(states) && yield(states[i], nil); i++ {
 				}
@@ -104,7 +116,7 @@ func (t *Client) RollbackTo(ctx context.Context, keyspace, prefix string, when c
 }
 
 // review implements bulk.Merger.Skip, and adds the key to p.Differences.
-func (p *Plan) review(have, want bulk.KeyState, changes []client.Change) (skip bool) {
+func (p *Plan) review(have, want bulk.KeyState, changes []client.Change, fences bulk.Fences) (skip bool) {
 	d := KeyPlan{Action: "put", Key: display.Printable(cmp.Or(have.Key, want.Key)), Current: describe(have), Then: describe(want)}
 	why := cmp.Or(unrestorable(want), unrestorable(have))
 	if why == "" && want.Key != "" && len(want.Changes) == 0 && want.Unexportable == "" {
@@ -113,6 +125,9 @@ func (p *Plan) review(have, want bulk.KeyState, changes []client.Change) (skip b
 	}
 	if why == "" && have.Unexportable != "" && len(want.Changes) > 0 && have.Kind != want.Kind {
 		why = "changing its type would delete its ephemeral parts"
+	}
+	if len(changes) > 0 && fences.Protect(cmp.Or(have.Key, want.Key)) {
+		why = "its Consul prefix is or was in an eventual keyspace"
 	}
 	switch {
 	case why != "":

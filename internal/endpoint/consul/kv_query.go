@@ -195,7 +195,7 @@ func (q *keyQuery) readStrong(local bool) (res keyResult, err error) {
 	}
 	res.entries = slices.DeleteFunc(res.entries, func(e client.StrongEntry) bool {
 		_, mounted := q.mounts.of(e.Key)
-		return mounted || isFence(e.Key)
+		return mounted || isFence(e.Key, e.LockIndex)
 	})
 	if !q.isExistingKey(res) {
 		err = q.server.checkFences(q.ctx, res.revision, q.mounts, spanOf(q.key, q.prefix))
@@ -203,4 +203,7 @@ func (q *keyQuery) readStrong(local bool) (res keyResult, err error) {
 	return res, err
 }
 
-func isFence(key string) bool { return strings.HasPrefix(key, program.FenceKey) }
+func isFence(key string, lockIndex uint64) bool {
+	_, ok := program.FencedPrefix(key, lockIndex)
+	return ok
+}

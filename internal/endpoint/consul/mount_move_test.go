@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -163,6 +164,28 @@ func (c *moveClient) check(at *agent) {
 	}
 }
 
+// phase returns the phase of the fence of app/ in the agent's replica, or "" if there is no fence.
+func (a *agent) phase() consulmount.Phase {
+	e, _ := a.keyspace(DefaultKeyspace).Get(a.t.Context(), program.FenceKey+"app/", &client.GetOptions{Local: true})
+	f, _ := consulmount.ParseFence(&client.StrongEntry{Value: e.Value})
+	return f.Phase
+}
+
+// interruptMove starts a move, and cancels it as soon as reached is true for one of the observers.
+func (a *agent) interruptMove(prefix string, observers []*agent, reached func(*agent) bool) {
+	a.t.Helper()
+	ctx, cancel := context.WithCancel(a.t.Context())
+	done := make(chan error, 1)
+	go func() { done <- a.move(ctx, prefix) }()
+	for len(done) == 0 && !slices.ContainsFunc(observers, reached) {
+		time.Sleep(time.Millisecond)
+	}
+	cancel()
+	if <-done == nil {
+		a.t.Fatalf("move %q finished before it was interrupted", prefix)
+	}
+}
+
 // Moves are interrupted ever later, and then repeated or reversed at another server, while clients
 // write and read at three agents.
 func TestMoveUnderWrites(t *testing.T) {
@@ -185,23 +208,35 @@ func TestMoveUnderWrites(t *testing.T) {
 			})
 		}
 
-		seen := make(map[consulmount.Phase]bool)
-		interrupt := func(prefix string, after time.Duration) (finished bool) {
-			ctx, cancel := context.WithTimeout(t.Context(), after)
-			defer cancel()
-			err := all[0].move(ctx, prefix)
-			time.Sleep(200 * time.Millisecond)
-			if e, err := all[1].keyspace(DefaultKeyspace).Get(t.Context(), program.FenceKey+"app/", nil); err == nil {
-				_, f, _ := consulmount.ParseFence(&client.StrongEntry{Value: e.Value})
-				seen[f.Phase] = true
-			}
-			return err == nil
-		}
 		finish := func(prefix string) {
 			if err := all[1].move(t.Context(), prefix); err != nil {
 				t.Fatalf("move %q: %v", prefix, err)
 			}
 			time.Sleep(200 * time.Millisecond)
+		}
+		// A phase can be shorter than the steps of the timeouts below, so each is also interrupted directly.
+		for _, c := range []struct {
+			prefix string
+			phase  consulmount.Phase
+			then   string
+		}{
+			{"app/", consulmount.InStrong, ""}, {"app/", consulmount.Both, ""},
+			{"app/", consulmount.InStrong, "app/"}, {"", consulmount.Collecting, "app/"}, {"", consulmount.Collecting, ""},
+			{"app/", consulmount.Both, "app/"}, {"", consulmount.InStrong, "app/"}, {"", consulmount.InStrong, ""},
+		} {
+			all[0].interruptMove(c.prefix, all[:3], func(server *agent) bool { return server.phase() == c.phase })
+			time.Sleep(200 * time.Millisecond)
+			if got := all[1].phase(); got != c.phase {
+				t.Fatalf("move %q: interrupted in the phase %q, want %q", c.prefix, got, c.phase)
+			}
+			finish(c.then)
+		}
+		interrupt := func(prefix string, after time.Duration) (finished bool) {
+			ctx, cancel := context.WithTimeout(t.Context(), after)
+			defer cancel()
+			err := all[0].move(ctx, prefix)
+			time.Sleep(200 * time.Millisecond)
+			return err == nil
 		}
 		for round, finished := 0, false; !finished && !t.Failed(); round++ {
 			after := time.Duration(round) * 25 * time.Millisecond
@@ -218,9 +253,6 @@ func TestMoveUnderWrites(t *testing.T) {
 		}
 		stop()
 		wg.Wait()
-		if len(seen) != 4 {
-			t.Errorf("moves were interrupted only in the phases %v", seen)
-		}
 		for _, mc := range clients {
 			mc.check(all[0])
 		}
@@ -268,5 +300,59 @@ func TestMoveSurvivesItsNode(t *testing.T) {
 				a1.expect("GET kv/app/a?raw", "200 "+value)
 			}
 		}
+	})
+}
+
+func TestReversedMoveDeletesItsCopies(t *testing.T) {
+	for _, late := range []bool{false, true} { // whether the copies reach the server after the reversal
+		onThreeAgents(t, func(t *testing.T, c *nodetest.Cluster, s1, a1, a2 *agent) {
+			has := func(a *agent, key string) bool {
+				_, err := a.keyspace("config").Get(t.Context(), key, nil)
+				return err == nil
+			}
+			wantError(t, s1.putNatively("config", "native", "1"), nil, "")
+			for _, key := range []string{"changed", "native", "revoked"} {
+				a1.expect("PUT kv/app/"+key+" 1", "200 true")
+			}
+			nodetest.Settle(time.Second)
+			c.Net.SetDelay(testnet.Route{}, 10*time.Millisecond)
+			a1.interruptMove("app/", []*agent{a1}, func(a *agent) bool {
+				copied := has(a, "revoked")
+				if copied && late {
+					c.Net.Isolate(a.Name())
+				}
+				return copied
+			})
+			nodetest.Settle(10 * time.Second)
+			s1.mustMove("")
+			c.Net.Heal()
+			nodetest.Settle(time.Minute)
+			if !has(a1, "native") || has(a1, "revoked") != late {
+				t.Error("the reversal did not delete exactly the copies that had reached its node")
+			}
+			a1.expect("DELETE kv/app/revoked", "200 true")
+			a1.expect("PUT kv/app/changed 2", "200 true")
+			s1.mustMove("app/")
+			a1.expect("GET kv/app/?keys", `200 ["app/changed","app/native"]`)
+		})
+	}
+}
+
+func TestPutCreatesNoFence(t *testing.T) {
+	onThreeAgents(t, func(t *testing.T, c *nodetest.Cluster, s1, a1, a2 *agent) {
+		a1.expect("PUT kv/~meshkv/fence/db/ hello", "200 true")
+		wantError(t, a1.putNatively(DefaultKeyspace, program.FenceKey+"app/", "hello"), nil, "")
+		a1.expect("PUT kv/app/a 1", "200 true")
+		wantError(t, s1.move(t.Context(), "app/"), client.ErrConflict, "delete that key")
+		a1.expect("DELETE kv/~meshkv/fence/app/", "200 true")
+
+		malformed := &program.Program{Steps: []program.Step{{Op: program.OpSet, Key: program.FenceKey + "bad/", LockIndex: program.FenceMark}}}
+		_, err := s1.Node.API().StrongCall(t.Context(), DefaultKeyspace, &client.StrongCall{Kind: client.CallProgram, Program: malformed})
+		wantError(t, err, nil, "")
+		s1.mustMove("app/")
+		a1.expect("GET kv/db/missing", "404")
+		a1.expect("PUT kv/db/a 1", "200 true")
+		a1.expect("GET kv/~?keys", `200 ["~meshkv/fence/db/"]`)
+		s1.mustMove("")
 	})
 }

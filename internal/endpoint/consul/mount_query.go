@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 )
 
@@ -117,16 +118,23 @@ func (q *keyQuery) readMounted() (res mountedResult, err error) {
 }
 
 // namesMount reports whether the query lists a mount by its name without the slash, as Traefik does.
-func (q *keyQuery) namesMount() bool { return q.mounts[0].Prefix == q.key+"/" }
+func (q *keyQuery) namesMount() bool {
+	return slices.ContainsFunc(q.mounts, func(m consulmount.Mount) bool { return m.Prefix == q.key+"/" })
+}
 
 // readOthers reads the part of a listing that the strong keyspace has. A listing that names a mount
-// needs no quorum if the agent's replica shows that this part is empty.
+// needs no quorum, unless the agent's replica shows that this part has keys.
 func (q *keyQuery) readOthers() (keyResult, error) {
-	if q.stale || !q.namesMount() {
+	if !q.namesMount() {
 		return q.read()
 	}
 	local, err := q.readStrong(true)
-	if err != nil || len(local.entries) > 0 {
+	switch {
+	case errors.Is(err, strongkv.ErrQuorumTimeout), errors.Is(err, client.ErrNoQuorum), errors.Is(err, client.ErrUnavailable):
+		return keyResult{}, nil // the agent has no replica yet, and no server answers
+	case q.stale:
+		return local, err
+	case err != nil, len(local.entries) > 0:
 		return q.read()
 	}
 	if q.server.keyspace.Contact().HasLeader {

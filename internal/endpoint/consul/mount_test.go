@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/node/api"
@@ -209,11 +210,22 @@ func TestMountPermissions(t *testing.T) {
 		wantError(t, s1.Node.API().For(api.Visit{Token: keeper}).Authorize(ctx, move), client.ErrDenied, "")
 
 		clientOf("gains", "config/db/")
-		wantError(t, s1.move(ctx, "app/"), client.ErrConflict, `gains may read "config/db/1", but not "consul/app/db/1"`)
+		wantError(t, s1.move(ctx, "app/"), client.ErrConflict, `gains may read "config/db/", but not "consul/app/db/"`)
 		remove("gains")
 		clientOf("loses", "consul/app/web/")
-		wantError(t, s1.move(ctx, "app/"), client.ErrConflict, `loses may read "consul/app/web/1", but not "config/web/1"`)
+		wantError(t, s1.move(ctx, "app/"), client.ErrConflict, `loses may read "consul/app/web/", but not "config/web/"`)
 		remove("loses")
+		for _, scope := range []string{"config/future/", "consul/app/future/"} { // no key has this prefix yet
+			clientOf("early", scope)
+			wantError(t, s1.move(ctx, "app/"), client.ErrConflict, "early may read \""+scope)
+			remove("early")
+		}
+		clientOf("unaffected", "config/future/", "consul/app/future/", "consul/other/", "config/~meshkv/files/")
+
+		writer := s1.Node.API().For(api.Visit{Token: grant("writer", client.AccessChange{Write: []string{"consul/~"}})})
+		raise := &program.Program{Steps: []program.Step{{Op: program.OpSet, Key: program.FenceKey + "db/", LockIndex: program.FenceMark}}}
+		_, err := writer.StrongCall(ctx, DefaultKeyspace, &client.StrongCall{Kind: client.CallProgram, Program: raise})
+		wantError(t, err, client.ErrDenied, "admin")
 		s1.mustMove("app/")
 
 		for _, one := range []*agent{clientOf("strong", "consul"), clientOf("eventual", "config")} {
@@ -237,6 +249,55 @@ func TestMountPermissions(t *testing.T) {
 			admin.expect("PUT kv/app/db/1 z", "200 true")
 			web.stillBlocked(list)
 		}
-		wantError(t, s1.move(ctx, ""), client.ErrConflict, `may read "consul/app/db/1", but not "config/db/1"`)
+		wantError(t, s1.move(ctx, ""), client.ErrConflict, `strong may read "consul/app/", but not "config/"`)
+	})
+}
+
+// Traefik lists its root key without the slash.
+func TestListingNamesMountWithoutServers(t *testing.T) {
+	onThreeAgents(t, func(t *testing.T, c *nodetest.Cluster, s1, a1, a2 *agent) {
+		a1.expect("PUT kv/app/a 1", "200 true")
+		s1.mustMove("app/")
+		_, err := s1.Node.API().Call(t.Context(), &client.Call{Op: client.OpMoveConsulPrefix, Keyspace: "aaa", Key: "consul/app2/"})
+		wantError(t, err, nil, "")
+		nodetest.Settle(2 * time.Second)
+		s1.crash()
+		nodetest.Settle(time.Minute)
+
+		cfg := a2.Config
+		cfg.Name, cfg.DataDir, cfg.Join = "a3", "", []string{a1.JoinAddr(false)}
+		m := c.Start(cfg)
+		added := &agent{Machine: m, t: t, client: m.HTTPClient()}
+		added.serve()
+		nodetest.Settle(time.Minute)
+		for _, a := range []*agent{a1, added} {
+			for _, mode := range []string{"consistent", "stale"} {
+				a.expect("GET kv/app?keys&"+mode, `200 ["app/a"]`)
+			}
+		}
+	})
+}
+
+func TestMountIgnoresReservedNames(t *testing.T) {
+	onThreeAgents(t, func(t *testing.T, c *nodetest.Cluster, s1, a1, a2 *agent) {
+		const push, report = "~meshkv/files/site/push", "~meshkv/files/site/report"
+		a1.expect("PUT kv/app/a 1", "200 true")
+		s1.mustMove("app/")
+		list := a1.block("kv/app/?recurse")
+		wantError(t, a1.putNatively("config", push, "x"), nil, "")
+		_, err := a1.keyspace("config").Put(t.Context(), report, nil, &client.PutOptions{TTL: time.Hour})
+		wantError(t, err, nil, "")
+		a1.stillBlocked(list)
+		a1.expect("GET kv/?keys", `200 ["app/a"]`)
+		a1.expect("GET kv/app/"+push, "404")
+		a1.expect("DELETE kv/app/"+push, "400 ...reserved...")
+		a1.expect("DELETE kv/app/?recurse", "200 true")
+		a1.woken(list, time.Second, "404")
+		s1.mustMove("")
+		s1.mustMove("app/")
+		for _, key := range []string{push, report} {
+			_, err = a1.keyspace("config").Get(t.Context(), key, nil)
+			wantError(t, err, nil, "")
+		}
 	})
 }

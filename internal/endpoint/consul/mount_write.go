@@ -71,8 +71,10 @@ func (r *request) writeMounted(ms mounts, op kvOp, step program.Step) error {
 // deleteAround splits a recursive delete into steps that leave out the mounts and their fences.
 func deleteAround(tree program.Step, ms mounts) (steps []program.Step) {
 	holes := convertAll(ms, func(m *consulmount.Mount) string { return m.Prefix })
-	if strings.HasPrefix(program.FenceKey, tree.Key) {
-		holes = append(holes, program.FenceKey)
+	for _, m := range ms {
+		if fence := program.FenceKey + m.Prefix; strings.HasPrefix(fence, tree.Key) {
+			holes = append(holes, fence)
+		}
 	}
 	slices.Sort(holes)
 	for _, hole := range holes {

@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
+	"github.com/meshkv/meshkv/internal/model/program"
 )
 
 // A request whose keys are moving is repeated with this backoff, for at most moveTimeout.
@@ -122,14 +123,15 @@ func (s *Server) watch(ctx context.Context, keyspace, prefix string) (client.Wat
 	return ks.Watch(ctx, prefix, &client.WatchOptions{UpdatesOnly: true})
 }
 
-// drain calls changed for each event of w, until w fails or ctx is done. It closes w.
+// drain calls changed for each event of w that can concern Consul's keys, until w fails or ctx is
+// done. It closes w.
 func drain(ctx context.Context, w client.Watch, changed func()) error {
 	defer w.Close()
 	for {
 		switch ev, err := w.Next(ctx); {
 		case err != nil:
 			return err
-		case ev.Type != client.EventHeartbeat:
+		case ev.Type != client.EventHeartbeat && !consulmount.IsForeign(ev.Entry.Key):
 			changed()
 		}
 	}
@@ -190,12 +192,14 @@ func (s *Server) checkFences(ctx context.Context, revision uint64, known mounts,
 	}
 	_, err := strongkv.Scan(ctx, call, fences, true, func(page []client.StrongEntry) error {
 		for i := range page {
-			prefix, f, err := consulmount.ParseFence(&page[i])
-			if err != nil {
-				return err
-			}
+			prefix, isFence := program.FencedPrefix(page[i].Key, page[i].LockIndex)
 			touched := slices.ContainsFunc(spans, func(s client.TxnGet) bool { return touches(s.Key, s.End != "", prefix) })
-			if _, isKnown := known.of(prefix); touched && !isKnown && f.Emptied() {
+			if _, isKnown := known.of(prefix); !isFence || !touched || isKnown {
+				continue
+			}
+			if f, err := consulmount.ParseFence(&page[i]); err != nil {
+				return err
+			} else if f.Emptied() {
 				return fmt.Errorf(`%w: keyspace %s has the prefix %q, but this agent has not heard of that; if this lasts, run "meshkv keyspace set %s --consul-prefix %s" again`,
 					errMoving, f.Keyspace, prefix, f.Keyspace, prefix)
 			}

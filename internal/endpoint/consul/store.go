@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/program"
@@ -28,6 +30,9 @@ func (r *request) runProgram(local bool, steps ...program.Step) (client.StrongRe
 	p := &program.Program{Steps: steps}
 	reply, err := r.callStrong(r.ctx, &client.StrongCall{Kind: client.CallProgram, Program: p, Local: local && !p.Writes()})
 	if errors.Is(err, client.ErrFrozen) {
+		if slices.ContainsFunc(steps, func(s program.Step) bool { return strings.HasPrefix(s.Key, program.FenceKey) }) {
+			return reply, badRequestf("while the prefix P is in an eventual keyspace, the key %sP is reserved", program.FenceKey)
+		}
 		return reply, fmt.Errorf(`%w, and are read-only meanwhile; if this lasts, repeat the "meshkv keyspace set --consul-prefix" that was interrupted`, errMoving)
 	}
 	for _, result := range reply.Outcome.Results {

@@ -75,9 +75,6 @@ func (o *kvOp) step() (program.Step, error) {
 	if o.Key == "" && s.End == "" || len(o.Key) > client.MaxStrongKey {
 		return s, badRequestf("a key must be 1 to %d bytes, got %d", client.MaxStrongKey, len(o.Key))
 	}
-	if isFence(o.Key) {
-		return s, badRequestf("keys that start with %s are reserved", program.FenceKey)
-	}
 	return s, nil
 }
 
@@ -200,7 +197,7 @@ func txnJSONOf(ops []txnOp, outcome program.Outcome) (out txnJSON) {
 			continue
 		}
 		for _, e := range result.Entries {
-			if isFence(e.Key) {
+			if isFence(e.Key, e.LockIndex) {
 				continue
 			}
 			out.Results = append(out.Results, txnResultJSON{entryJSONOf(&client.StrongEntry{

@@ -22,7 +22,16 @@ const (
 	// hash of the key. Its value is "FLAGS HASH", with the hash of the value that the flags belong
 	// to. A value that wins over a concurrent one therefore never gets the loser's flags.
 	flagsKey = Reserved + "consul-flags"
+	// copiesKey is a map with a field for each key that an unfinished move has added. The field's
+	// name is the hash of the key, and its value is the hash of the value that the move wrote.
+	copiesKey = Reserved + "consul-copies"
 )
+
+// IsForeign reports whether a key of a mounted keyspace has a reserved name that belongs to
+// another feature, such as "meshkv files".
+func IsForeign(name string) bool {
+	return strings.HasPrefix(name, Reserved) && name != folderKey && name != flagsKey && name != copiesKey
+}
 
 // MaxValue is the limit of eventual keyspaces on the size of a value.
 const MaxValue = 64 << 10
@@ -81,10 +90,10 @@ func (m Mount) Put(p *Pair) []client.Change {
 
 // Delete returns the changes that delete a Consul key: one for its value, and one for its flags.
 func (m Mount) Delete(key string) []client.Change {
-	return []client.Change{{Verb: client.VerbDelete, Key: m.Stored(key)}, {Verb: client.VerbMapRemove, Key: flagsKey, Path: []string{m.flagsField(key)}}}
+	return []client.Change{{Verb: client.VerbDelete, Key: m.Stored(key)}, {Verb: client.VerbMapRemove, Key: flagsKey, Path: []string{m.field(key)}}}
 }
 
-func (m Mount) flagsField(key string) string { return hash([]byte(m.Stored(key))) }
+func (m Mount) field(key string) string { return hash([]byte(m.Stored(key))) }
 
 func hash(b []byte) string {
 	sum := sha256.Sum256(b)
@@ -98,24 +107,32 @@ func (m Mount) ReadFlags(ctx context.Context, ks client.Keyspace, pairs []Pair) 
 	case 0:
 		return nil
 	case 1:
-		o.Under = []string{m.flagsField(pairs[0].Key)}
+		o.Under = []string{m.field(pairs[0].Key)}
 	}
-	fields := make(map[string]string)
-	for e, err := range ks.Elements(ctx, flagsKey, &o) {
-		if errors.Is(err, client.ErrNotFound) {
-			return nil
-		} else if err != nil {
-			return fmt.Errorf("read the flags in keyspace %s: %w", m.Keyspace, err)
-		}
-		fields[e.Path[0]] = string(e.Value)
+	fields, err := readMap(ctx, ks, flagsKey, &o)
+	if err != nil {
+		return err
 	}
 	for i := range pairs {
 		p := &pairs[i]
-		if flags, of, ok := strings.Cut(fields[m.flagsField(p.Key)], " "); ok && of == hash(p.Value) {
+		if flags, of, ok := strings.Cut(fields[m.field(p.Key)], " "); ok && of == hash(p.Value) {
 			p.Flags, _ = strconv.ParseUint(flags, 10, 64) // only Put writes the field
 		}
 	}
 	return nil
+}
+
+func readMap(ctx context.Context, ks client.Keyspace, key string, o *client.ElementsOptions) (map[string]string, error) {
+	fields := make(map[string]string)
+	for e, err := range ks.Elements(ctx, key, o) {
+		if errors.Is(err, client.ErrNotFound) {
+			break
+		} else if err != nil {
+			return nil, fmt.Errorf("read %s/%s: %w", ks.Name(), key, err)
+		}
+		fields[e.Path[0]] = string(e.Value)
+	}
+	return fields, nil
 }
 
 // Batches splits changes into the parts that fit in one Update each.

@@ -89,15 +89,15 @@ const (
 // Emptied reports whether a read of the prefix in the strong keyspace would miss keys.
 func (f Fence) Emptied() bool { return f.Phase != InStrong && f.Phase != Both }
 
-// Fences is the range of the strong keyspace that holds the fences.
+// Fences is the range of the strong keyspace that holds the fences. It may also hold ordinary keys.
 func Fences() client.TxnGet {
 	return client.TxnGet{Key: program.FenceKey, End: client.PrefixEnd(program.FenceKey)}
 }
 
-// ParseFence decodes an entry of the range Fences.
-func ParseFence(e *client.StrongEntry) (prefix string, f Fence, err error) {
+// ParseFence decodes the value of a fence; see program.FencedPrefix.
+func ParseFence(e *client.StrongEntry) (f Fence, err error) {
 	if err := json.Unmarshal(e.Value, &f); err != nil {
-		return "", f, fmt.Errorf("parse the fence %q: %w", e.Key, err)
+		return Fence{}, fmt.Errorf("parse the fence %q: %w", e.Key, err)
 	}
-	return strings.TrimPrefix(e.Key, program.FenceKey), f, nil
+	return f, nil
 }

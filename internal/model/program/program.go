@@ -18,6 +18,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // Limits of a program.
@@ -31,8 +32,26 @@ const (
 	MaxTime    = 1 << 61  // highest TTL and expiry time, in milliseconds
 )
 
-// FenceKey starts the keys that protect a prefix from writes; see machine.FenceLevel.
-const FenceKey = "~meshkv/fence/"
+// A fence protects the prefix P from writes; see machine.FenceLevel. It is the key FenceKey+P with
+// the LockIndex FenceMark. Only a program can choose a LockIndex, so a put never creates a fence.
+const (
+	FenceKey  = "~meshkv/fence/"
+	FenceMark = 1 << 52
+)
+
+// FencedPrefix reports whether an entry is a fence, and returns the prefix that it protects.
+func FencedPrefix(key string, lockIndex uint64) (prefix string, isFence bool) {
+	if lockIndex != FenceMark {
+		return "", false
+	}
+	return strings.CutPrefix(key, FenceKey)
+}
+
+// SetsFence reports whether the step writes a fence.
+func (s *Step) SetsFence() bool {
+	_, isFence := FencedPrefix(s.Key, s.LockIndex)
+	return isFence && s.Op == OpSet
+}
 
 // Errors that fail a whole program.
 var (

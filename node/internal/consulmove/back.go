@@ -52,13 +52,37 @@ func (m *move) back(ctx context.Context) error {
 }
 
 // abandon makes the strong keyspace, which has all keys, serve the prefix.
-func (m *move) abandon(ctx context.Context) error {
+func (m *move) abandon(ctx context.Context) (err error) {
 	if m.fence.Replace {
-		if err := m.publish(ctx, consulmount.Returned, ""); err != nil {
-			return err
-		}
+		err = m.publish(ctx, consulmount.Returned, "")
+	} else {
+		err = m.deleteCopies(ctx)
+	}
+	if err != nil {
+		return err
 	}
 	return m.lift(ctx)
+}
+
+// deleteCopies deletes the keys that an unfinished move has added to the eventual keyspace. It
+// waits for no other replica: a copy that survives keeps its mark, so the next move replaces it.
+func (m *move) deleteCopies(ctx context.Context) error {
+	copies, err := m.mount.ReadCopies(ctx, m.eventual)
+	if err != nil || copies.Empty() {
+		return err
+	}
+	pairs, _, err := m.readEventual(ctx)
+	if err != nil {
+		return err
+	}
+	var changes []client.Change
+	for _, p := range pairs {
+		if copies.Has(&p) {
+			changes = append(changes, m.mount.Delete(p.Key)...)
+		}
+	}
+	_, err = m.write(ctx, append(changes, copies.Forget()...), 0)
+	return err
 }
 
 // startCollecting enters the phase Collecting, if the keys can move and every replica answers.
@@ -110,6 +134,9 @@ func (m *move) collect(ctx context.Context) error {
 // planReturn returns the steps that write the keys to the strong keyspace. The error matches
 // client.ErrConflict if a key cannot move.
 func (m *move) planReturn(ctx context.Context) (steps []program.Step, err error) {
+	if err := m.checkPermissions(false); err != nil {
+		return nil, err
+	}
 	pairs, special, err := m.readEventual(ctx)
 	if err != nil {
 		return nil, err
@@ -118,9 +145,6 @@ func (m *move) planReturn(ctx context.Context) (steps []program.Step, err error)
 		return nil, refusal(special[0], "%s/%s is ephemeral, has a TTL, or is no plain value; delete it", m.mount.Keyspace, m.mount.Stored(special[0]))
 	}
 	for _, p := range pairs {
-		if err := m.checkPermissions(p.Key, false); err != nil {
-			return nil, err
-		}
 		steps = append(steps, program.Step{Op: program.OpSet, Key: p.Key, Value: p.Value, Flags: p.Flags})
 	}
 	return steps, nil

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -127,13 +128,21 @@ func (m *move) loadFence(ctx context.Context) error {
 	}
 	wanted := m.mount.Prefix
 	for _, e := range entries {
-		prefix, f, err := consulmount.ParseFence(&e)
+		prefix, isFence := program.FencedPrefix(e.Key, e.LockIndex)
+		if !isFence {
+			if wanted != "" && e.Key == m.fenceKey() {
+				return fmt.Errorf("%w: the move needs the name of the key %s/%s; delete that key", client.ErrConflict, m.mount.Strong, e.Key)
+			}
+			continue
+		}
+		f, err := consulmount.ParseFence(&e)
+		overlaps := wanted != "" && consulmount.Overlaps(prefix, wanted)
 		switch own := f.Keyspace == m.mount.Keyspace; {
-		case err != nil:
+		case err != nil && overlaps:
 			return err
 		case own && (wanted == "" || wanted == prefix):
 			m.mount.Prefix, m.fence, m.fenceMod = prefix, f, e.Mod
-		case own, wanted != "" && consulmount.Overlaps(prefix, wanted):
+		case own, overlaps:
 			return errTaken(f.Keyspace, m.mount.Strong, prefix)
 		}
 	}
@@ -166,7 +175,7 @@ func (m *move) scan(ctx context.Context, span client.TxnGet) (entries []client.S
 func (m *move) commit(ctx context.Context, f consulmount.Fence, steps ...program.Step) error {
 	f.Keyspace = m.mount.Keyspace
 	value, _ := json.Marshal(f) // a Fence always marshals
-	set := program.Step{Op: program.OpSet, Key: m.fenceKey(), Value: value, If: program.IfMod, Mod: m.fenceMod, Must: true}
+	set := program.Step{Op: program.OpSet, Key: m.fenceKey(), Value: value, LockIndex: program.FenceMark, If: program.IfMod, Mod: m.fenceMod, Must: true}
 	p := &program.Program{Steps: append([]program.Step{set}, steps...)}
 	reply, err := m.Router.StrongCall(ctx, m.mount.Strong, &client.StrongCall{Kind: client.CallProgram, Program: p})
 	switch {
@@ -208,6 +217,32 @@ func twoOf(replicas int) client.AckPolicy { return client.AckPolicy(min(2, repli
 func (m *move) setFrozen(ctx context.Context, frozen bool) error {
 	_, err := m.Replicas.ChangeSettings(ctx, m.mount.Keyspace, &client.SettingsChange{Frozen: &frozen})
 	return err
+}
+
+// write applies changes to the eventual keyspace, even if that is frozen. It returns the writes.
+func (m *move) write(ctx context.Context, changes []client.Change, acks client.AckPolicy) (written crdt.Dots, err error) {
+	for _, batch := range consulmount.Batches(changes) {
+		if err := ctx.Err(); err != nil { // a local Update ignores ctx, and the lock may be lost
+			return nil, err
+		}
+		v, err := m.eventual.Update(ctx, batch, &client.UpdateOptions{Override: true, Durable: m.Durable, Acks: acks})
+		if err != nil {
+			return nil, fmt.Errorf("write to keyspace %s: %w", m.mount.Keyspace, err)
+		}
+		if !v.IsZero() {
+			written = written.Union(crdt.Dots{{Inc: crdt.Inc(v.Inc), Lo: 1, Hi: v.Seq}})
+		}
+	}
+	return written, nil
+}
+
+// replicate is like write, but returns when the changes would survive the loss of a replica.
+func (m *move) replicate(ctx context.Context, changes []client.Change) (crdt.Dots, error) {
+	info, err := m.eventual.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return m.write(ctx, changes, twoOf(len(info.Members)))
 }
 
 // readEventual returns the Consul keys of the eventual keyspace. It returns the entries that are no

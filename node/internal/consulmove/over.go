@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/model/token"
 )
@@ -60,22 +59,9 @@ func (m *move) copyOver(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	info, err := m.eventual.Info(ctx)
+	written, err := m.replicate(ctx, changes)
 	if err != nil {
 		return err
-	}
-	var written crdt.Dots
-	for _, batch := range consulmount.Batches(changes) {
-		if err := ctx.Err(); err != nil { // a local Update ignores ctx, and the lock may be lost
-			return err
-		}
-		v, err := m.eventual.Update(ctx, batch, &client.UpdateOptions{Override: true, Durable: m.Durable, Acks: twoOf(len(info.Members))})
-		if err != nil {
-			return fmt.Errorf("write to keyspace %s: %w", m.mount.Keyspace, err)
-		}
-		if !v.IsZero() {
-			written = written.Union(crdt.Dots{{Inc: crdt.Inc(v.Inc), Lo: 1, Hi: v.Seq}})
-		}
 	}
 	f := consulmount.Fence{Phase: consulmount.Both, Thaw: m.fence.Thaw}
 	if len(written) > 0 {
@@ -91,6 +77,9 @@ func (m *move) copyOver(ctx context.Context) error {
 // planCopy returns the changes that give the eventual keyspace the keys of the prefix. The error
 // matches client.ErrConflict if a key cannot move.
 func (m *move) planCopy(ctx context.Context) (changes []client.Change, err error) {
+	if err := m.checkPermissions(true); err != nil {
+		return nil, err
+	}
 	entries, err := m.scan(ctx, client.TxnGet{Key: m.mount.Prefix, End: client.PrefixEnd(m.mount.Prefix)})
 	if err != nil {
 		return nil, err
@@ -99,6 +88,11 @@ func (m *move) planCopy(ctx context.Context) (changes []client.Change, err error
 	if err != nil {
 		return nil, err
 	}
+	copies, err := m.mount.ReadCopies(ctx, m.eventual)
+	if err != nil {
+		return nil, err
+	}
+	isCopy := func(p consulmount.Pair) bool { return m.fence.Replace || copies.Has(&p) }
 	others := make(map[string]consulmount.Pair, len(pairs))
 	for _, p := range pairs {
 		others[p.Key] = p
@@ -107,7 +101,8 @@ func (m *move) planCopy(ctx context.Context) (changes []client.Change, err error
 		p := consulmount.Pair{Key: e.Key, Value: e.Value, Flags: e.Flags}
 		old, exists := others[e.Key]
 		delete(others, e.Key)
-		differs := exists && !m.fence.Replace && !bytes.Equal(old.Value, p.Value)
+		native := exists && !isCopy(old)
+		differs := native && !bytes.Equal(old.Value, p.Value)
 		switch err := m.mount.Check(&p); {
 		case err != nil:
 			return nil, refusal(e.Key, "%v", err)
@@ -118,13 +113,13 @@ func (m *move) planCopy(ctx context.Context) (changes []client.Change, err error
 		case differs || slices.Contains(special, e.Key):
 			return nil, refusal(e.Key, "%s/%s exists with another value; delete one of the two", m.mount.Keyspace, m.mount.Stored(e.Key))
 		}
-		if err := m.checkPermissions(e.Key, true); err != nil {
-			return nil, err
+		if !native && !m.fence.Replace {
+			changes = append(changes, m.mount.MarkCopy(&p))
 		}
 		changes = append(changes, m.mount.Put(&p)...)
 	}
-	if m.fence.Replace {
-		for _, key := range slices.Sorted(maps.Keys(others)) {
+	for _, key := range slices.Sorted(maps.Keys(others)) {
+		if isCopy(others[key]) {
 			changes = append(changes, m.mount.Delete(key)...)
 		}
 	}
@@ -151,8 +146,21 @@ func (m *move) activate(ctx context.Context) error {
 	if err == nil && m.fence.Thaw {
 		err = m.setFrozen(ctx, false)
 	}
+	if err == nil {
+		err = m.keepCopies(ctx)
+	}
 	if err != nil {
 		return err
 	}
 	return m.commit(ctx, consulmount.Fence{Phase: consulmount.InEventual}, m.deleteStrongKeys())
+}
+
+// keepCopies turns the keys that the move has added into ordinary keys of the eventual keyspace.
+func (m *move) keepCopies(ctx context.Context) error {
+	copies, err := m.mount.ReadCopies(ctx, m.eventual)
+	if err != nil || copies.Empty() {
+		return err
+	}
+	_, err = m.replicate(ctx, copies.Forget())
+	return err
 }

@@ -1,0 +1,41 @@
+package consulmount
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// Copies records the keys that an unfinished move has added to the eventual keyspace, as opposed
+// to those that the keyspace had before.
+type Copies struct {
+	mount  Mount
+	fields map[string]string
+}
+
+// MarkCopy returns the change that adds p to the Copies. It must precede the changes of Put.
+func (m Mount) MarkCopy(p *Pair) client.Change {
+	return client.Change{Verb: client.VerbMapPut, Key: copiesKey, Path: []string{m.field(p.Key)}, Value: []byte(hash(p.Value))}
+}
+
+// ReadCopies reads the Copies of the eventual keyspace ks.
+func (m Mount) ReadCopies(ctx context.Context, ks client.Keyspace) (Copies, error) {
+	fields, err := readMap(ctx, ks, copiesKey, &client.ElementsOptions{Type: client.TypeMap})
+	return Copies{m, fields}, err
+}
+
+// Empty reports whether the move has added no key.
+func (c Copies) Empty() bool { return len(c.fields) == 0 }
+
+// Has reports whether p is a copy whose value nobody has changed.
+func (c Copies) Has(p *Pair) bool { return c.fields[c.mount.field(p.Key)] == hash(p.Value) }
+
+// Forget returns the changes that empty the record. They leave the keys in place.
+func (c Copies) Forget() (changes []client.Change) {
+	for _, field := range slices.Sorted(maps.Keys(c.fields)) {
+		changes = append(changes, client.Change{Verb: client.VerbMapRemove, Key: copiesKey, Path: []string{field}})
+	}
+	return changes
+}
