@@ -39,7 +39,7 @@ var layers = [][]string{
 	// The one exception to the directory tree: these rules are shared by the router and
 	// by released APIs that work without a router.
 	{"/node/internal/missing", "/node/internal/strongwrite"},
-	{"/internal/services...", "/internal/backup..."},
+	{"/internal/services...", "/internal/backup...", "/internal/startup"},
 	{"/internal/format..."},
 	{"/keyspace...", "/ui"},
 	{"/consensus...", "/gossip..."},

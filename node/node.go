@@ -8,9 +8,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/base/startup"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/internal/services/hold"
+	"github.com/meshkv/meshkv/internal/startup"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/capacity"

@@ -15,7 +15,7 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/base/startup"
+	"github.com/meshkv/meshkv/internal/startup"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/capacity"

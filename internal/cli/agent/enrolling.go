@@ -7,7 +7,7 @@ import (
 
 	miekg "github.com/miekg/dns"
 
-	"github.com/meshkv/meshkv/internal/base/startup"
+	"github.com/meshkv/meshkv/internal/startup"
 )
 
 // refuseWhileEnrolling makes the endpoints refuse their clients until the returned function is
