@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync/atomic"
@@ -87,10 +88,6 @@ func testPair(t *testing.T, cluster *nodetest.Cluster, kinds [2]string) {
 		for keyspace, values := range want {
 			putDurable(t, pair[i], keyspace, key)
 			values[key] = "v"
-		}
-		// A removal does cover the writes to a replica from before it.
-		if kinds[i] == "stale" && (key == "alone" || kinds[1-i] != "current") {
-			want["reused"][key] = absent
 		}
 	}
 	if !pair[0].Running() {
@@ -296,7 +293,11 @@ func TestWritesOfNewPairStayRemoved(t *testing.T) {
 	t.Parallel()
 	for name, remove := range map[string]func(t *testing.T, old, b *nodetest.Machine){
 		"before the merge": func(t *testing.T, old, b *nodetest.Machine) {
-			mustRemove(t, b.Node, "ks")
+			if err := b.Node.RemoveKeyspace(t.Context(), "ks"); !errors.Is(err, client.ErrJoining) {
+				t.Fatalf("with a pending seed: got %v, want a refusal", err)
+			}
+			must(0, node.DeleteClaims(b.Node, "ks")) // as a node without a pending seed would
+			must(0, node.WriteRemoval(b.Node, "ks"))
 			old.Start()
 		},
 		"after the merge": func(t *testing.T, old, b *nodetest.Machine) {
@@ -396,7 +397,7 @@ func TestBootstrapWaitsForTheSeedsOfOthers(t *testing.T) {
 	})
 }
 
-func TestUnverifiedWriterNamesItsPendingSeed(t *testing.T) {
+func TestUnverifiedNodeNamesItsPendingSeed(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		var warnings atomic.Int32
@@ -410,12 +411,36 @@ func TestUnverifiedWriterNamesItsPendingSeed(t *testing.T) {
 		b := cluster.Start(node.Config{Name: "b", Join: []string{"old:7950", "c:7950"}, Logger: logger})
 		c := cluster.Start(node.Config{Name: "c", Join: []string{"b:7950"}})
 		nodetest.AwaitReady(t, b, c)
-		if nodetest.Settle(2 * time.Minute); warnings.Load() != 0 {
-			t.Error("the node warns although no write depends on it")
-		}
-		putDurable(t, b, "ks", "b")
 		if nodetest.Settle(2 * time.Minute); warnings.Load() != 1 {
 			t.Errorf("got %d warnings, want 1", warnings.Load())
+		}
+	})
+}
+
+// The node had the history, so its write is not claimed.
+func TestRemovalWarnsOfLaterWrites(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		var late atomic.Int64
+		count := func(_ []string, a slog.Attr) slog.Attr {
+			if a.Key == "late_values" {
+				late.Store(a.Value.Int64())
+			}
+			return a
+		}
+		logger := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{ReplaceAttr: count}))
+		a := cluster.Start(node.Config{Name: "a"})
+		b := cluster.Start(node.Config{Name: "b", Join: []string{"a:7950"}, Logger: logger})
+		nodetest.AwaitReady(t, a, b)
+		putDurable(t, b, "ks", "early")
+		nodetest.Settle(5 * time.Second)
+		cluster.Net.Isolate("b")
+		mustRemove(t, a.Node, "ks")
+		nodetest.Settle(time.Second)
+		putDurable(t, b, "ks", "late")
+		cluster.Net.Heal()
+		if nodetest.Settle(time.Minute); late.Load() != 1 {
+			t.Errorf("the node warns of %d values, want 1", late.Load())
 		}
 	})
 }

@@ -71,7 +71,7 @@ func (s *Set) census(r *Replica, links []gossip.PeerID) knowledge.Census {
 		return c
 	}
 	c.SeedPending = slices.ContainsFunc(s.cfg.Seeds.Statuses(), func(seed client.SeedStatus) bool { return !seed.Reached })
-	c.Seeking = len(h.seeking) > 0 || s.Seeking() && s.cfg.Seeds.Pending()
+	c.Seeking = len(h.seeking) > 0 || len(s.pendingSeeds()) > 0
 	return c
 }
 
@@ -116,6 +116,14 @@ var newcomerMarker = holdings.ID{Name: holdings.Members}
 // may name machines that were retired long ago.
 func (s *Set) Seeking() bool { return s.view.seeking.Load() }
 
+// pendingSeeds returns the seeds behind which this node may yet find its cluster.
+func (s *Set) pendingSeeds() []string {
+	if !s.Seeking() || s.Status(holdings.Members).Verified || !s.cfg.Seeds.Pending() {
+		return nil
+	}
+	return s.cfg.Seeds.Unanswered()
+}
+
 // updateSeeking ends the search once the node is verified or all seeds have answered. A verified
 // node passes on the history itself, so its record is rewritten only when it has lost the history.
 // That saves a write for each node that joins a cluster.
@@ -137,7 +145,7 @@ func (s *Set) updateSeeking(ctx context.Context) {
 }
 
 // warnUnverified logs what the node is waiting for, if it has lacked the cluster's history for long
-// and writes depend on that. It adds no problem to the status, which reports the causes already.
+// and either writes or a seed are outstanding. It adds no problem to the status, which reports the causes already.
 func (s *Set) warnUnverified(now time.Time) {
 	v := &s.view
 	if s.MemberList() != knowledge.Synced || s.Status(holdings.Catalog).Verified {
@@ -147,19 +155,21 @@ func (s *Set) warnUnverified(now time.Time) {
 	if v.unverifiedSince.IsZero() {
 		v.unverifiedSince = now
 	}
-	claimed := func(r *Replica) bool { return r.claimed.Load() }
-	if v.warned || now.Sub(v.unverifiedSince) < unverifiedWarningDelay || !slices.ContainsFunc(s.All(), claimed) {
+	if v.warned || now.Sub(v.unverifiedSince) < unverifiedWarningDelay {
+		return
+	}
+	v.mu.Lock()
+	registry := s.Get(holdings.Catalog)
+	seeking := s.census(registry, registry.Keyspace.JoinProgress().Peers).Seeking
+	v.mu.Unlock()
+	if !seeking && !slices.ContainsFunc(s.All(), func(r *Replica) bool { return r.claimed.Load() }) {
 		return
 	}
 	v.warned = true
 	h := s.count(holdings.Catalog, s.cfg.Directory.View(), nil)
-	var seeds []string
-	if s.Seeking() {
-		seeds = s.cfg.Seeds.Unanswered()
-	}
 	slices.Sort(h.failed)
 	slices.Sort(h.seeking)
-	s.log.Warn("part of the cluster is unaccounted for, so a write at a node that misses the removal of a keyspace can create it again; "+
+	s.log.Warn("part of the cluster is unaccounted for, so reads may miss its data, and a write can create a removed keyspace again; "+
 		"start the missing nodes, or remove them with 'meshkv force-leave NAME' and from --join",
-		"failed_members", health.List(h.failed), "pending_seeds", health.List(seeds), "members_with_pending_seeds", health.List(h.seeking))
+		"failed_members", health.List(h.failed), "pending_seeds", health.List(s.pendingSeeds()), "members_with_pending_seeds", health.List(h.seeking))
 }

@@ -146,7 +146,6 @@ func (s *Set) failDataDir(err error) {
 // replica of the same name. The argument unheard is true if the node has just learned that the
 // keyspace exists.
 func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace, unheard bool) {
-	stored := ks != nil
 	name := e.ID.Name
 	if ks == nil {
 		ks = keyspace.Open(e.ID.String(), s.cfg.Env, storage.KeyspaceState{}, now)
@@ -173,9 +172,7 @@ func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace,
 	status := r.machine.Status()
 	r.status.Store(&status)
 	s.describeToPeers(now, r, unflagged)
-	if kind == knowledge.User && !verified {
-		r.mayClaim.Store(!stored || e.Early || slices.ContainsFunc(s.cfg.Registry.Claims(context.Background(), name), system.Claim.Unverified))
-	}
+	r.mayClaim.Store(kind == knowledge.User && !verified)
 	if unheard && verified && node == knowledge.Synced {
 		r.witnessed = now
 	}

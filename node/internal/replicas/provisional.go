@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/reconcile"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
@@ -205,6 +206,25 @@ func (s *Set) survivingClaims(ctx context.Context, r *Replica, l holdings.Life) 
 	return claims, true
 }
 
+// warnDropped logs how many unclaimed values of r are newer than the registry entry that removes r.
+// The remover cannot have seen them.
+func (s *Set) warnDropped(ctx context.Context, r *Replica, claims []system.Claim) {
+	removal, err := s.cfg.System.Registry.Get(ctx, r.ID.Name, &client.GetOptions{Siblings: true})
+	if err != nil {
+		return
+	}
+	dropped := 0
+	for e, err := range r.Keyspace.List(ctx, "", nil) {
+		covers := func(c system.Claim) bool { return c.Covers(crdt.Inc(e.Version.Inc)) }
+		if err == nil && e.Modified.After(removal.Modified) && !slices.ContainsFunc(claims, covers) {
+			dropped++
+		}
+	}
+	if dropped > 0 {
+		s.log.Warn("discarding values that were written after the keyspace was removed, but before this node learned of the removal", "keyspace", r.ID.Name, "late_values", dropped)
+	}
+}
+
 // moveClaimed moves the claimed writes of a replica to the later generation l. It reports false if
 // that cannot be decided yet, and l must not be applied; RepairRegistry then tries again.
 func (s *Set) moveClaimed(ctx context.Context, name string, l holdings.Life) bool {
@@ -213,8 +233,12 @@ func (s *Set) moveClaimed(ctx context.Context, name string, l holdings.Life) boo
 		return true
 	}
 	claims, decided := s.survivingClaims(ctx, r, l)
+	if !decided {
+		return false
+	}
+	s.warnDropped(ctx, r, claims)
 	if len(claims) == 0 {
-		return decided
+		return true
 	}
 	writers := append(r.Keyspace.Writers(), s.cfg.Env.Writing())
 	for _, c := range claims {

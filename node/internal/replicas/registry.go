@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -134,6 +135,9 @@ func (s *Set) Remove(name string) error {
 	}
 	if _, exists := s.Life(name); !exists {
 		return s.MissingError(name)
+	}
+	if seeds := s.pendingSeeds(); len(seeds) > 0 {
+		return fmt.Errorf("%w: this node has yet to reach %s, where keyspace %s may have data that it has never seen; retry later, or remove that address from the join addresses", client.ErrJoining, health.List(seeds), name)
 	}
 	if err := s.cfg.Registry.DeleteClaims(context.Background(), name); err != nil {
 		return err

@@ -43,7 +43,7 @@ type Replica struct {
 	watermarkDeadline atomic.Int64 // see WatermarkDeadline; in Unix nanoseconds, or 0 if unset
 	claimed           atomic.Bool  // the keyspace registry has an unverified claim on ID
 
-	// mayClaim is true if the node created or joined the keyspace without the cluster's history,
+	// mayClaim is true if the node opened the replica without the cluster's history,
 	// and has not had the history since. Otherwise only a group claim protects its writes.
 	mayClaim atomic.Bool
 	// claimant is the last incarnation of this node to claim its writes. It must not claim them
