@@ -39,7 +39,11 @@ func (a *app) withFiles(ctx context.Context, arg string, fn func(*files.Store) e
 		return err
 	}
 	defer c.Close()
-	store, err := files.Open(ctx, c, addr, cmp.Or(a.timeout, remote.NoTimeout))
+	cluster, ok := c.(files.Cluster)
+	if !ok {
+		return fmt.Errorf("the connection to %s has no service catalog", a.addr)
+	}
+	store, err := files.Open(ctx, cluster, addr, cmp.Or(a.timeout, remote.NoTimeout))
 	if err != nil {
 		return err
 	}
@@ -55,7 +59,7 @@ func (a *app) filesSyncCommand() *cobra.Command {
 		Long: "Keep DIR equal to the newest push that is released to this host, until interrupted.\n\n" +
 			"All files switch at once. If the check or the reload fails, the previous files stay or return. Files in DIR\n" +
 			"that sync did not write are never changed. While the node is down, empty or cut off, DIR keeps its files.",
-		Example: "  meshkv files sync config/nginx /etc/nginx/site --check 'nginx -t -c $PWD/nginx.conf' --reload 'nginx -s reload'",
+		Example: "  meshkv files sync deploy/nginx /etc/nginx/site --check 'nginx -t -c $PWD/nginx.conf' --reload 'nginx -s reload'",
 		Args:    exactArgs("KS/NAME", "DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			source, err := files.ParseAddress(args[0])
@@ -131,7 +135,7 @@ func (a *app) filesStatusCommand() *cobra.Command {
 		Short: "Show which host runs which push, and why not",
 		Long: "Show which push each host runs. The state of a host is ok, pending, verifying, waiting, failed or unreachable.\n\n" +
 			"-o json prints one line per host, with the fields host, push, state and detail.",
-		Example: "  meshkv files status config/nginx",
+		Example: "  meshkv files status deploy/nginx",
 	}, func(w *bufio.Writer, snap files.Snapshot) error {
 		now := time.Now()
 		var rows []filesHostJSON
@@ -168,7 +172,7 @@ func (a *app) filesHistoryCommand() *cobra.Command {
 		Short: "List the pushes of a directory",
 		Long: "List the retained pushes, newest first. The state of a push is complete, staged, withdrawn or abandoned.\n\n" +
 			"-o json prints one line per push, with the fields push, time, node, files, bytes, state and reason.",
-		Example: "  meshkv files history config/nginx",
+		Example: "  meshkv files history deploy/nginx",
 	}, func(w *bufio.Writer, snap files.Snapshot) error {
 		var rows []filesPushJSON
 		for _, p := range snap.Pushes {

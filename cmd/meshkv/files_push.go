@@ -65,8 +65,8 @@ func (a *app) filesPushCommand() *cobra.Command {
 			"With --stages, the push widens only while every host so far runs it. Otherwise those hosts revert, and the command\n" +
 			"fails with the host's name and output. If this command dies or is cut off, they revert within a minute.\n\n" +
 			"-o json prints the fields push, changes (path, change, diff), stages, sent_chunks, sent_bytes, applied and unreachable.",
-		Example: "  meshkv files push ./nginx config/nginx --dry-run\n" +
-			"  meshkv files push ./nginx config/nginx --stages 1,25%,100% --service web",
+		Example: "  meshkv files push ./nginx deploy/nginx --dry-run\n" +
+			"  meshkv files push ./nginx deploy/nginx --stages 1,25%,100% --service web",
 		Args: exactArgs("DIR", "KS/NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			content, err := files.ReadDir(args[0])
@@ -89,7 +89,7 @@ func (a *app) filesRollbackCommand() *cobra.Command {
 		Long: "Publish the files of an earlier push as a new push. By default, that is the newest complete push that a host has run\n" +
 			"and whose files differ from the current ones, so a second rollback undoes the first.\n" +
 			"The output is that of 'files push'.",
-		Example: "  meshkv files rollback config/nginx\n  meshkv files rollback config/nginx --to 3fa1c29e",
+		Example: "  meshkv files rollback deploy/nginx\n  meshkv files rollback deploy/nginx --to 3fa1c29e",
 		Args:    exactArgs("KS/NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withFiles(cmd.Context(), args[0], func(store *files.Store) error {

@@ -24,8 +24,7 @@ const (
 
 // A Node is what sync needs of a [client.Client].
 type Node interface {
-	client.Cluster
-	Services() client.ServiceCatalog
+	Cluster
 	Hold(context.Context, client.HoldEntry) (client.Hold, error)
 	Close() error
 }
@@ -96,7 +95,7 @@ func (c *connection) publish(ctx context.Context, r plan.Report) error {
 func (c *connection) serviceProblem(ctx context.Context, name string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	local, err := c.node.Services().Local(ctx)
+	local, err := c.services.Local(ctx)
 	if errors.Is(err, client.ErrDenied) {
 		return err.Error(), nil
 	} else if err != nil {

@@ -259,3 +259,21 @@ func TestChunksThatAPartitionDeletedAreRestored(t *testing.T) {
 		f.await(v2, f.hosts...)
 	})
 }
+
+func TestRefusedPushPublishesNothing(t *testing.T) {
+	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		m := f.agents[0]
+		f.push(m, v1)
+		wantError(t, f.startPush(m, v2, "100%", PublishOptions{Service: "web"}).wait(), "nothing was published", "web is not registered")
+		f.pushToken = f.readToken
+		for _, files := range []tree{v1, v2} { // v1 needs no upload
+			for _, stages := range []string{"", "100%"} {
+				wantError(t, f.startPush(m, files, stages, PublishOptions{}).wait(), "nothing was published", "--write config/~meshkv/files/site/pushes/ --write")
+			}
+		}
+		if snap, err := f.store(m).Snapshot(t.Context()); err != nil || len(snap.Pushes) != 1 {
+			t.Errorf("got %+v, %v", snap.Pushes, err)
+		}
+	})
+}

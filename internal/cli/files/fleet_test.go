@@ -68,10 +68,10 @@ func readTree(dir string) tree {
 type fleet struct {
 	t *testing.T
 	*nodetest.Cluster
-	agents               []*nodetest.Machine
-	hosts                []*host
-	pushToken, syncToken string
-	retention            plan.Retention
+	agents                          []*nodetest.Machine
+	hosts                           []*host
+	pushToken, syncToken, readToken string
+	retention                       plan.Retention
 }
 
 // runFleet calls test with agents that do not sync yet.
@@ -86,8 +86,9 @@ func runFleet(t *testing.T, agents int, test func(t *testing.T, f *fleet)) {
 			return access.Token
 		}
 		const prefix = "config/~meshkv/files/site/"
-		f.pushToken = token("push", []string{prefix}, []string{prefix + "pushes/", prefix + "chunks/"})
+		f.pushToken = token("push", []string{prefix, "_services/web/"}, []string{prefix + "pushes/", prefix + "chunks/"})
 		f.syncToken = token("sync", []string{prefix, "_services/web/"}, []string{prefix + "hosts/", prefix + "chunks/"})
+		f.readToken = token("read", []string{prefix}, nil)
 		admin.Close()
 		nodetest.Settle(2 * time.Second)
 		machines[0].Crash()

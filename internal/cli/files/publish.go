@@ -60,6 +60,7 @@ type pusher struct {
 	opts  PublishOptions
 	Result
 
+	recorded      bool      // a write of the record has succeeded
 	written       time.Time // when the record was last written
 	pushes, hosts *client.Map
 	changed       chan struct{}
@@ -74,12 +75,49 @@ func (s *Store) Publish(ctx context.Context, d *Draft, o PublishOptions) (Result
 	p.Push = d.record
 	p.Push.ID, p.Push.TimeMs = hex.EncodeToString(id), d.snap.Pushes.NextTimeMs(time.Now())
 
+	if err := s.checkService(ctx, o.Service); err != nil {
+		return p.Result, err
+	}
+	err := p.run(ctx)
+	if p.refused(err) { // the node's hint names a single key
+		text := fmt.Sprintf(`denied: nothing was published, because this client may not write to %s; grant that with "meshkv token NAME --write %[2]spushes/ --write %[2]schunks/"`,
+			s.addr, s.addr.Keyspace+"/"+s.addr.prefix())
+		err = &usererr.Error{Text: text, Cause: err}
+	}
+	return p.Result, err
+}
+
+// checkService fails if the catalog has no instance of a service, unless the name is empty.
+func (s *Store) checkService(ctx context.Context, name string) error {
+	if name == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	found, err := s.services.Instances(ctx, &client.ServiceQuery{Service: name})
+	if err != nil {
+		return fmt.Errorf("look up the service %s: %w", name, err)
+	}
+	if len(found.Instances) == 0 {
+		text := fmt.Sprintf("nothing was published: the service %s is not registered, or this client lacks read permission on %s/%s", name, client.ServicesKeyspace, client.ServicePrefix(name))
+		return &usererr.Error{Text: text, Cause: client.ErrNotFound}
+	}
+	return nil
+}
+
+// refused reports whether err is a denial that came before any host could see the push.
+func (p *pusher) refused(err error) bool { return !p.recorded && errors.Is(err, client.ErrDenied) }
+
+func (p *pusher) run(ctx context.Context) error {
+	s, d, o := p.Store, p.draft, p.opts
 	// Collect first, so that a push can succeed in a keyspace that garbage has filled.
-	if err := s.collect(ctx, d.snap, cmp.Or(o.Retention, plan.DefaultRetention)); err != nil {
+	if err := s.collect(ctx, d.snap, cmp.Or(o.Retention, plan.DefaultRetention)); p.refused(err) {
+		return err
+	} else if err != nil {
 		o.Progress("old pushes were not deleted: " + err.Error())
 	}
 	if err := p.upload(ctx); err != nil {
-		return p.Result, fmt.Errorf("upload: %w", err)
+		return fmt.Errorf("upload: %w", err)
 	}
 	follow := &client.MapOptions{OnChange: func(client.MapChange) { wait.Notify(p.changed) }}
 	p.pushes, p.hosts = client.NewMap(s.ks, s.addr.pushKey(""), follow), client.NewMap(s.ks, s.addr.hostsPrefix(), follow)
@@ -88,16 +126,16 @@ func (s *Store) Publish(ctx context.Context, d *Draft, o PublishOptions) (Result
 
 	if len(d.Rollout.Stages) == 0 {
 		if err := p.write(ctx, plan.Complete); err != nil || o.Wait == 0 {
-			return p.Result, err
+			return err
 		}
 		if err := p.await(ctx, d.online); err != nil {
-			return p.Result, fmt.Errorf("push %s was released to all hosts, but %w", p.Push.ID, err)
+			return fmt.Errorf("push %s was released to all hosts, but %w", p.Push.ID, err)
 		}
 	} else if err := p.runStages(ctx); err != nil {
-		return p.Result, err
+		return err
 	}
 	p.Applied = d.online
-	return p.Result, nil
+	return nil
 }
 
 func (p *pusher) upload(ctx context.Context) error {
@@ -131,6 +169,7 @@ func (p *pusher) write(ctx context.Context, state plan.State) error {
 	if err := p.put(ctx, p.addr.pushKey(p.Push.ID), p.Push.Encode(), &client.PutOptions{Durable: true}); err != nil {
 		return fmt.Errorf("mark push %s as %s: %w", p.Push.ID, state, err)
 	}
+	p.recorded = true
 	return nil
 }
 
@@ -140,6 +179,9 @@ func (p *pusher) runStages(ctx context.Context) error {
 		p.opts.Progress(p.draft.Rollout.Describe(i))
 		p.Push.Hosts = hosts
 		err := p.write(ctx, plan.Staged)
+		if p.refused(err) {
+			return err
+		}
 		if err == nil {
 			err = p.await(ctx, hosts)
 		}

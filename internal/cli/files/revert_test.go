@@ -93,12 +93,6 @@ func TestPushReplacesAnEditedFile(t *testing.T) {
 		for name, data := range edits { // as "sed -i" does
 			must(t, os.Rename(filepath.Join(writeTree(t, tree{"new": data}), "new"), filepath.Join(h.dir, name)))
 		}
-		h.kill()
-		h.start()
-		nodetest.Settle(time.Second)
-		if got := readTree(h.dir); !maps.Equal(got, edits) {
-			t.Errorf("a restart left %v", got)
-		}
 		f.push(h.Machine, v2)
 		f.await(v2, h)
 		saved := filepath.Join(h.dir, ".meshkv/edited", first.Push.ID)
@@ -110,5 +104,18 @@ func TestPushReplacesAnEditedFile(t *testing.T) {
 		if got := snap.Hosts[0].Warning; !strings.Contains(got, saved) {
 			t.Errorf("the host reports %q", got)
 		}
+	})
+}
+
+func TestSyncRepairsLinksWithoutItsNode(t *testing.T) {
+	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		h.Crash()
+		must(t, os.RemoveAll(filepath.Join(h.dir, "sub")))
+		f.await(v1, h)
+		must(t, os.Rename(filepath.Join(writeTree(t, v2), "a"), filepath.Join(h.dir, "a")))
+		f.await(v1, h)
 	})
 }

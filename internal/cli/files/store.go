@@ -30,7 +30,7 @@ var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
 func ParseAddress(text string) (Address, error) {
 	keyspace, name, _ := strings.Cut(text, "/")
 	if !validName.MatchString(name) {
-		return Address{}, usererr.Usagef("%q is not KS/NAME, such as config/nginx: NAME has 1 to 63 of A-Z a-z 0-9 . _ -, and begins with a letter or digit", text)
+		return Address{}, usererr.Usagef("%q is not KS/NAME, such as deploy/nginx: NAME has 1 to 63 of A-Z a-z 0-9 . _ -, and begins with a letter or digit", text)
 	}
 	return Address{keyspace, name}, keypath.CheckKeyspace(keyspace)
 }
@@ -48,18 +48,25 @@ func (a Address) onlineKey(host string) string { return a.hostsPrefix() + host +
 // errMissingChunk means that the node has no intact copy of a chunk.
 var errMissingChunk = errors.New("some of its data has not arrived or was deleted")
 
+// A Cluster is what a [Store] needs of a [client.Client].
+type Cluster interface {
+	client.Cluster
+	Services() client.ServiceCatalog
+}
+
 // A Store is a published directory, as one node sees it.
 type Store struct {
-	addr Address
-	ks   client.Keyspace
-	node string
+	addr     Address
+	ks       client.Keyspace
+	services client.ServiceCatalog
+	node     string
 	// timeout limits each call to the node.
 	timeout time.Duration
 }
 
 // Open returns the store of a directory, which need not exist yet. timeout limits each call
 // to the node, and must be positive.
-func Open(ctx context.Context, c client.Cluster, addr Address, timeout time.Duration) (*Store, error) {
+func Open(ctx context.Context, c Cluster, addr Address, timeout time.Duration) (*Store, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	status, err := c.Status(ctx)
@@ -76,7 +83,7 @@ func Open(ctx context.Context, c client.Cluster, addr Address, timeout time.Dura
 		return nil, usererr.Usagef("keyspace %s is strong, but files need an eventual keyspace; choose another name", addr.Keyspace)
 	}
 	ks, err := c.Keyspace(ctx, addr.Keyspace)
-	return &Store{addr: addr, ks: ks, node: status.Name, timeout: timeout}, err
+	return &Store{addr: addr, ks: ks, services: c.Services(), node: status.Name, timeout: timeout}, err
 }
 
 // A Snapshot holds the records of a directory.

@@ -21,7 +21,7 @@ const (
 	idleEvery = 5 * time.Second
 	// healthEvery is how often sync reads the health of a staged push's service.
 	healthEvery = 250 * time.Millisecond
-	// repairEvery is the mean time between checks that the keyspace has the live push's chunks.
+	// repairEvery is the mean time between checks of the live push's links and chunks.
 	repairEvery = 30 * time.Second
 )
 
@@ -61,7 +61,7 @@ type syncer struct {
 	verified  bool               // the live push has passed its probation
 	repairAt  time.Time
 	reloadErr error             // of a return to an earlier push, which happens regardless
-	discarded string            // describes an edit that the last switch has discarded
+	discarded string            // describes the last edit that was discarded, until the next push
 	problems  map[string]string // the last error of each activity, so that it is logged once
 }
 
@@ -113,9 +113,12 @@ func (s *syncer) step(ctx context.Context) time.Duration {
 		return 0
 	}
 	s.report(ctx)
-	if s.conn != nil && !time.Now().Before(s.repairAt) {
+	if !state.Switching && !time.Now().Before(s.repairAt) {
 		s.repairAt = time.Now().Add(repairEvery/2 + rand.N(repairEvery)) // random, so that few hosts repair at once
-		s.note("repair the chunks", s.repair(ctx))
+		s.note("restore the links", s.repairLinks())
+		if s.conn != nil {
+			s.note("repair the chunks", s.repairChunks(ctx))
+		}
 	}
 	return s.pause()
 }
@@ -268,9 +271,17 @@ func (s *syncer) report(ctx context.Context) {
 	s.note("report", s.conn.publish(ctx, r))
 }
 
-// repair writes the chunks of the live push again, if garbage collection on the other side of
+func (s *syncer) repairLinks() error {
+	missing, err := s.dir.Repair()
+	if len(missing) > 0 {
+		s.Logger.Warn("restored files that were deleted on this host", "files", plan.ListNames(missing))
+	}
+	return err
+}
+
+// repairChunks writes the chunks of the live push again, if garbage collection on the other side of
 // a partition has deleted them.
-func (s *syncer) repair(ctx context.Context) error {
+func (s *syncer) repairChunks(ctx context.Context) error {
 	live := s.dir.State().Live
 	if _, retained := s.conn.pushes.Get(s.Source.pushKey(live.ID)); !retained {
 		return nil

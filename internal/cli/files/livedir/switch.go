@@ -121,12 +121,9 @@ func (d *Dir) Switch(id string) error {
 			return err
 		}
 	}
-	// An edit lasts until another tree becomes visible, so a restart does not discard it.
-	if id != d.current() {
-		for _, name := range found.edited {
-			if err := d.discardEdit(name); err != nil {
-				return err
-			}
+	for _, name := range found.edited {
+		if err := d.discardEdit(name); err != nil {
+			return err
 		}
 	}
 	found.links = append(found.links, found.edited...)
@@ -139,6 +136,37 @@ func (d *Dir) Switch(id string) error {
 		func() error { return d.removeLinks(next, found) },
 		func() error { return d.fsyncDirs(next) },
 	)
+}
+
+// Repair restores the links of the live push that someone has deleted or replaced with a file.
+// It returns the paths of the deleted ones, and changes nothing if all are intact.
+func (d *Dir) Repair() (missing []string, err error) {
+	id := d.state.Live.ID
+	index, err := d.Index(id)
+	if err != nil || id == "" {
+		return nil, err
+	}
+	found, err := d.scan(index)
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range index.Files {
+		if _, err := d.root.Stat(f.Path); errors.Is(err, fs.ErrNotExist) && !under(found.foreign, f.Path) {
+			missing = append(missing, f.Path)
+		}
+	}
+	if len(missing)+len(found.edited) == 0 {
+		return nil, nil
+	}
+	if err := d.Switch(id); err != nil {
+		return nil, err
+	}
+	for _, name := range missing {
+		if _, err := d.root.Stat(name); err != nil {
+			return nil, fmt.Errorf("%w; push again to restore the file", err)
+		}
+	}
+	return missing, nil
 }
 
 // discardEdit saves an edited file, and puts the link back in its place.
