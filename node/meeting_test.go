@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync/atomic"
@@ -293,11 +292,7 @@ func TestWritesOfNewPairStayRemoved(t *testing.T) {
 	t.Parallel()
 	for name, remove := range map[string]func(t *testing.T, old, b *nodetest.Machine){
 		"before the merge": func(t *testing.T, old, b *nodetest.Machine) {
-			if err := b.Node.RemoveKeyspace(t.Context(), "ks"); !errors.Is(err, client.ErrJoining) {
-				t.Fatalf("with a pending seed: got %v, want a refusal", err)
-			}
-			must(0, node.DeleteClaims(b.Node, "ks")) // as a node without a pending seed would
-			must(0, node.WriteRemoval(b.Node, "ks"))
+			mustRemove(t, b.Node, "ks")
 			old.Start()
 		},
 		"after the merge": func(t *testing.T, old, b *nodetest.Machine) {

@@ -137,7 +137,7 @@ func (s *Set) Remove(name string) error {
 		return s.MissingError(name)
 	}
 	if seeds := s.pendingSeeds(); len(seeds) > 0 {
-		return fmt.Errorf("%w: this node has yet to reach %s, where keyspace %s may have data that it has never seen; retry later, or remove that address from the join addresses", client.ErrJoining, health.List(seeds), name)
+		s.log.Warn("removing a keyspace before this node has reached its cluster; the removal also applies to data that this node has never seen", "keyspace", name, "pending_seeds", health.List(seeds))
 	}
 	if err := s.cfg.Registry.DeleteClaims(context.Background(), name); err != nil {
 		return err
