@@ -51,7 +51,7 @@ func (a *app) keyspaceSetCommand() *cobra.Command {
 	var maxValue, maxBytes, maxKeys, rate, settleAfter, schema, order, history, consulPrefix, consulKeyspace string
 	cmd := &cobra.Command{
 		Use:   "set KS [--max-value SIZE] [--max-keys N] [--max-bytes SIZE] [--rate N] [--settle-after D] [--schema FILE] [--order causal] [--history D] [--consul-prefix PREFIX]",
-		Short: "Set the limits, the ordering, the history or the Consul prefix of an eventual keyspace",
+		Short: "Set an eventual keyspace's limits, ordering, history or Consul prefix",
 		Long: "Set the limits of an eventual keyspace. Each node checks the writes of its own clients. Replicated writes are\n" +
 			"never rejected, but are counted if they violate a limit ('meshkv keyspace info'). 'none' removes a limit, and\n" +
 			"settings that you do not pass stay unchanged.\n\n" +
