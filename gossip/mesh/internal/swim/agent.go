@@ -134,6 +134,7 @@ type Agent struct {
 	flooded   *dedupFilter // the updates that flood has sent recently
 
 	meta             atomic.Pointer[[]byte] // this node's encoded tags
+	refutationUnsent atomic.Bool            // see awaitRefutation
 	admissionEpoch   atomic.Uint64          // see ForgetAdmissions
 	lastIndirectPing atomic.Uint32          // sequence number of the last probe that askOverLink handled
 
@@ -153,7 +154,7 @@ func New(cfg Config, host Host) *Agent {
 		pushPulls: newPushPullGate(), received: newDedupFilter(), flooded: newDedupFilter(), passedOn: make(map[string]uint64),
 	}
 	a.accusations.RefutationPeriod = time.Duration(cfg.SuspicionMult) * cfg.ProbeInterval // the shortest suspicion timeout
-	a.log = &libraryLog{log: cfg.Logger, count: &a.Count, ackedOverTCP: func(name string) { host.Pinged(name, AckedOverTCP) }}
+	a.log = &libraryLog{log: cfg.Logger, count: &a.Count, refuted: a.awaitRefutation, ackedOverTCP: func(name string) { host.Pinged(name, AckedOverTCP) }}
 	return a
 }
 

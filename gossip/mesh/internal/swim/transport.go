@@ -74,6 +74,7 @@ func (a *Agent) send(b []byte, to Address) error {
 		return nil
 	}
 	if isUpdate(kind) || hasPiggyback(b) {
+		a.noteRefutation(b)
 		a.flood(b)
 	}
 	err := a.host.Send(b, to) // even a ping whose result is ignored carries membership updates
