@@ -1939,10 +1939,12 @@ components:
         tls_server_name: {type: string}
         disable_redirects: {type: boolean}
         tcp: {type: string}
+        tcp_use_tls: {type: boolean}
         grpc: {type: string}
         grpc_use_tls: {type: boolean}
         success_before_passing: {type: integer, format: int64}
         failures_before_critical: {type: integer, format: int64}
+        failures_before_warning: {type: integer, format: int64}
     HealthProblem:
       type: object
       required: [kind, problem, action]
@@ -2418,6 +2420,8 @@ components:
         weights: {$ref: "#/components/schemas/ServiceWeights"}
         enable_tag_override: {type: boolean}
         tagged_addresses: {type: object, additionalProperties: {$ref: "#/components/schemas/ServiceAddress"}}
+        ports: {type: array, items: {$ref: "#/components/schemas/ServicePort"}}
+        bracket_address: {type: boolean}
         checks: {type: array, items: {$ref: "#/components/schemas/HealthCheck"}}
     ServiceAddress:
       type: object
@@ -2433,6 +2437,9 @@ components:
         status: {type: string, description: "the worst status in Checks and Node.Checks"}
         checks: {type: array, items: {$ref: "#/components/schemas/CheckResult"}, description: "the service's own checks"}
         held: {type: boolean, description: "the registration ends with its [Hold]"}
+        create_index: {type: integer, format: int64}
+        modify_index: {type: integer, format: int64}
+        health_index: {type: integer, format: int64}
     ServiceNode:
       type: object
       required: [name, address, status, checks]
@@ -2443,6 +2450,12 @@ components:
         status: {type: string, description: "the worst status in Checks"}
         checks: {type: array, items: {$ref: "#/components/schemas/CheckResult"}}
         meta: {type: object, additionalProperties: {type: string}}
+    ServicePort:
+      type: object
+      properties:
+        name: {type: string}
+        port: {type: integer, format: int64}
+        default: {type: boolean}
     ServiceSummary:
       type: object
       required: [name, tags, passing, warning, critical]
