@@ -1,6 +1,7 @@
 package system
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -33,6 +34,13 @@ type Claim struct {
 	// Generation is the generation to which the writes belong. It is 0 until a node with the
 	// cluster's history has bound the claim.
 	Generation uint64
+
+	// origin is the incarnation in the key of a group claim that has been extended, and otherwise 0.
+	//
+	// If the group grows, a key below that of the claim names the new oldest incarnation. Such an
+	// extension has no effect by itself. A new claim would instead survive a concurrent removal,
+	// and bring back the removed data.
+	origin crdt.Inc
 }
 
 // Open reports whether the claim has yet to be bound.
@@ -53,7 +61,7 @@ func (c Claim) key() string {
 	if c.Group {
 		mark = groupMark
 	}
-	return fmt.Sprintf("%s%s/%d/%s%v", claimsPrefix, c.ID.Name, c.ID.Gen, mark, c.Writer)
+	return fmt.Sprintf("%s%s/%d/%s%v", claimsPrefix, c.ID.Name, c.ID.Gen, mark, cmp.Or(c.origin, c.Writer))
 }
 
 // IsClaimKey reports whether key is the registry key of a claim.
@@ -61,6 +69,7 @@ func IsClaimKey(key string) bool { return strings.HasPrefix(key, claimsPrefix) }
 
 // Claim adds the open claim c, unless the registry has it.
 func (r *Registry) Claim(ctx context.Context, c Claim, durable bool) error {
+	c.origin = 0
 	if _, err := r.ks.Get(ctx, c.key(), nil); err == nil {
 		return nil
 	}
@@ -80,6 +89,12 @@ func (r *Registry) Claims(ctx context.Context, name string) (all []Claim) {
 	// List fails when its context is done, and an empty result would let a removal delete writes.
 	ctx = context.WithoutCancel(ctx)
 	for listed := range r.ks.List(ctx, prefix, &client.ListOptions{KeysOnly: true}) {
+		if claim, founder, ok := parseExtension(listed.Key); ok {
+			if n := len(all) - 1; n >= 0 && all[n].key() == claim && founder < all[n].Writer {
+				all[n].origin, all[n].Writer = cmp.Or(all[n].origin, all[n].Writer), founder
+			}
+			continue
+		}
 		e, err := r.ks.Get(ctx, listed.Key, &client.GetOptions{Siblings: true})
 		if err != nil {
 			continue // deleted meanwhile
@@ -91,6 +106,17 @@ func (r *Registry) Claims(ctx context.Context, name string) (all []Claim) {
 		}
 	}
 	return all
+}
+
+// extensionMark separates the key of a group claim from the incarnation to which it is extended.
+const extensionMark = "/to-"
+
+// parseExtension reports whether key extends the claim with the returned key.
+func parseExtension(key string) (claim string, founder crdt.Inc, ok bool) {
+	i := strings.LastIndexByte(key, '/')
+	hex, ok := strings.CutPrefix(key[i:], extensionMark)
+	inc, err := strconv.ParseUint(hex, 16, 64)
+	return key[:i], crdt.Inc(inc), ok && err == nil
 }
 
 // parseClaim decodes a claim. Of concurrent bindings, the earliest counts.
@@ -126,22 +152,20 @@ func (r *Registry) Bind(ctx context.Context, c Claim, founder crdt.Inc) (err err
 	if err != nil {
 		return nil
 	}
-	c, _ = parseClaim(e)
+	stored, _ := parseClaim(e)
+	c.Generation, founder = stored.Generation, min(founder, cmp.Or(oldest, founder))
 	current := c.Open() && l.Generation == c.ID.Gen
-	if current && c.Group && founder < c.Writer { // the group has grown
-		if err := r.Claim(ctx, Claim{ID: c.ID, Writer: founder, Group: true}, false); err != nil {
-			return err
-		}
-	}
 	switch {
+	case current && c.Group && founder < c.Writer: // the group has grown
+		_, err = r.ks.Put(ctx, c.key()+extensionMark+founder.String(), nil, nil)
 	case c.Dormant(oldest):
-		if current && len(e.Siblings) > 0 { // many nodes have created the keyspace at once
+		if current && c.origin == 0 && len(e.Siblings) > 0 { // many nodes have created the keyspace at once
 			_, err = r.ks.Put(ctx, e.Key, e.Value, nil)
 		}
 	case c.Open() && l.Generation > c.ID.Gen:
 		_, err = r.ks.Put(ctx, e.Key, strconv.AppendUint(nil, l.Generation, 10), nil)
 	case current, !c.Open() && c.Generation < l.Generation:
-		_, err = r.ks.Delete(ctx, e.Key, nil)
+		err = r.deleteAll(ctx, e.Key)
 	}
 	return err
 }
@@ -149,9 +173,20 @@ func (r *Registry) Bind(ctx context.Context, c Claim, founder crdt.Inc) (err err
 // DeleteClaims deletes all claims on the named keyspace. A removal must do so before it writes
 // its entry.
 func (r *Registry) DeleteClaims(ctx context.Context, name string) error {
-	for _, c := range r.Claims(ctx, name) {
-		if _, err := r.ks.Delete(ctx, c.key(), nil); err != nil {
-			return fmt.Errorf("delete the claims on keyspace %s: %w", name, err)
+	if err := r.deleteAll(ctx, claimsPrefix+name+"/"); err != nil {
+		return fmt.Errorf("delete the claims on keyspace %s: %w", name, err)
+	}
+	return nil
+}
+
+// deleteAll deletes the keys with a prefix in order, so a claim goes before its extensions.
+func (r *Registry) deleteAll(ctx context.Context, prefix string) error {
+	for e, err := range r.ks.List(ctx, prefix, &client.ListOptions{KeysOnly: true}) {
+		if err == nil {
+			_, err = r.ks.Delete(ctx, e.Key, nil)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil
