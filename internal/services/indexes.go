@@ -71,6 +71,18 @@ func (c *indexClock) next() uint64 {
 // lacksIndexes reports whether e is an instance that must not be published yet.
 func (e *entry) lacksIndexes() bool { return e.Service.ID != "" && e.last == nil }
 
+// awaitsIndexes reports whether an instance is unpublished for lack of indexes.
+func (r *registry) awaitsIndexes() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, e := range r.entries {
+		if e.lacksIndexes() {
+			return true
+		}
+	}
+	return false
+}
+
 // encode updates e.value, and advances the indexes that cover what has changed. A new instance
 // keeps those of the record under its key, which an earlier run wrote. The caller holds r.mu.
 func (r *registry) encode(e *entry) {

@@ -64,8 +64,8 @@ func (w *worker) step(now time.Time) time.Duration {
 		w.listed = false
 	}
 	synced := replica != nil && replica.State() != knowledge.NotSynced
-	if synced && !w.replicaSynced {
-		w.repaired = time.Time{} // new instances may be waiting for their indexes
+	if synced && !w.replicaSynced && w.registry.awaitsIndexes() {
+		w.repaired = time.Time{}
 	}
 	w.replicaSynced = synced
 	w.repair(now)
