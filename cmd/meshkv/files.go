@@ -87,7 +87,7 @@ func (a *app) filesSyncCommand() *cobra.Command {
 	return a.clientFlagsWithTimeout(cmd, dialTimeout, "has no effect: sync waits for its node indefinitely")
 }
 
-// dialForSync looks for the local node anew, because its socket may not have existed at the start.
+// dialForSync looks for the local node again, because its socket may not have existed at the start.
 func (a *app) dialForSync(ctx context.Context) (files.Node, error) {
 	a.preferSocket()
 	c, err := a.dialer().Connect(ctx)

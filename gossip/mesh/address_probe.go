@@ -18,8 +18,8 @@ import (
 // that gets no answer after that is usually slowness, and so proves nothing by itself.
 
 const (
-	// patienceSteps is how often the dialer must get to run before a test times out.
-	patienceSteps = 10
+	// timeoutSteps is how often the dialer must get to run before a test times out.
+	timeoutSteps = 10
 	// maxUnanswered is the number of unanswered handshakes in a row which show, in the absence
 	// of slowness, that something else accepts the connections, such as a proxy.
 	maxUnanswered = 3
@@ -31,8 +31,8 @@ const (
 func (m *Mesh) testAddress(ctx context.Context, addr, name string, probe func(ctx context.Context, addr, name string) error, peerLags func() bool) paths.Result {
 	timeout := m.cfg.Timings.DialTimeout
 	for attempt := 1; ; attempt++ {
-		patient, stop := m.withPatience(ctx, timeout)
-		err := probe(patient, addr, name)
+		limited, stop := m.withRunTimeout(ctx, timeout)
+		err := probe(limited, addr, name)
 		stop()
 		switch {
 		case err == nil:
@@ -59,15 +59,15 @@ func isUnanswered(err error) bool {
 	return opened && (isConnError(err) || errors.Is(err, context.Canceled))
 }
 
-// withPatience is like context.WithTimeout, but does not count the time by which this process
+// withRunTimeout is like context.WithTimeout, but does not count the time by which this process
 // is late. A starved process would otherwise time out before it has looked at its socket.
-func (m *Mesh) withPatience(ctx context.Context, timeout time.Duration) (_ context.Context, stop func()) {
+func (m *Mesh) withRunTimeout(ctx context.Context, timeout time.Duration) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var clock sync.WaitGroup
 	clock.Go(func() {
 		defer cancel()
-		for range patienceSteps {
-			if wait.Sleep(ctx, timeout/patienceSteps) != nil {
+		for range timeoutSteps {
+			if wait.Sleep(ctx, timeout/timeoutSteps) != nil {
 				return
 			}
 			awaitCPU(m.cfg.Network)

@@ -127,9 +127,9 @@ const leaderTimeout = time.Second
 func describeLeader(r *request) (any, error) {
 	members, self, err := r.members()
 	_, port, _ := net.SplitHostPort(self.Addr) // an unknown port stays empty
-	nobody := net.JoinHostPort("0.0.0.0", port)
+	noLeader := net.JoinHostPort("0.0.0.0", port)
 	if err != nil || !slices.ContainsFunc(members, func(m client.Member) bool { return isServer(m) && m.Status == client.MemberAlive }) {
-		return nobody, err
+		return noLeader, err
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, leaderTimeout)
 	defer cancel()
@@ -137,7 +137,7 @@ func describeLeader(r *request) (any, error) {
 	if i := slices.IndexFunc(members, func(m client.Member) bool { return m.Name == group.Leader }); i >= 0 {
 		return members[i].Addr, nil
 	}
-	return nobody, nil
+	return noLeader, nil
 }
 
 func listServers(r *request) (any, error) {

@@ -17,7 +17,7 @@ const (
 	// User is a keyspace that the keyspace registry lists. It is verified once it is complete.
 	User Kind = iota
 	// System is a system keyspace. It has no initial sync, because a node needs it to find out
-	// whom to wait for. It is verified anew after each start and each time the node was cut off.
+	// whom to wait for. It is verified again after each start and each time the node was cut off.
 	System
 	// Mirror is a read-only replica of a strong keyspace. It never waits for peers that it
 	// lacks, because the servers answer its reads meanwhile.
