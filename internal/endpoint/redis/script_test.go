@@ -263,5 +263,7 @@ func TestRefusalStopsScript(t *testing.T) {
 
 		// Errors that Redis has too can be caught, and a script can test for a function.
 		wantReply(t, r, "1", "EVAL", `redis.pcall("BOGUS") redis.pcall("MULTI") redis.pcall("GET") if redis.set_repl then redis.set_repl(3) end return redis.call("INCR", "n")`, 0)
+		// A condition that does not hold is no refusal.
+		wantReply(t, r, "0", "EVAL", `return redis.call("MSETNX", "n", "2", "other", "2")`, 0)
 	})
 }

@@ -26,7 +26,7 @@ func RefusalIn(results []program.Result) error {
 // statusRefusal returns the error for a status that has no counterpart in Redis, or nil.
 func statusRefusal(s program.Status) error {
 	switch s {
-	case program.OK, program.Unmet, program.NotInteger, program.NotFloat, program.Overflow:
+	case program.OK, program.Unmet, program.Skipped, program.NotInteger, program.NotFloat, program.Overflow:
 		return nil
 	case program.ValueTooLong:
 		return Refusalf("string exceeds maximum allowed size (%d bytes)", program.MaxValue)
