@@ -73,6 +73,9 @@ func TestSettingsEverywhere(t *testing.T) {
 		mustPut(t, open(t, third, "ks"), "k", "3", nil) // the change applies to the local replica at once
 		nodetest.Await(t, "thawed elsewhere", func() bool { return tryPut(open(t, nodes[1], "ks"), "k") == nil })
 
+		nodetest.Await(t, "the remover knows of the restarted node's write", func() bool {
+			return slices.Equal(inRegistry(t, nodes[0], ""), inRegistry(t, third, ""))
+		})
 		change(t, third.Node, "ks", client.SettingsChange{Frozen: ptr(true)})
 		mustRemove(t, nodes[0].Node, "ks")
 		all := []*nodetest.Machine{nodes[0], nodes[1], third, out}

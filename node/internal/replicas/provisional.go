@@ -31,6 +31,10 @@ import (
 // new link. A single entry can overtake that round.
 const firstRoundGrace = 2 * time.Second
 
+// claimantGrace is how long a node waits for a peer to bind or withdraw its open claim. The peer
+// may have withdrawn the claim before a removal that has reached this node first.
+const claimantGrace = 5 * time.Second
+
 // confirmUnshared ends the first stage once the keyspace registry has matched a peer's.
 func (s *Set) confirmUnshared(ctx context.Context) {
 	registry := s.Status(holdings.Catalog)
@@ -164,6 +168,12 @@ func (s *Set) bindClaims(ctx context.Context, claims []system.Claim) (err error)
 	if !s.cfg.System.Registry.Chosen() {
 		claims = slices.DeleteFunc(claims, func(c system.Claim) bool { return c.Group || s.cfg.Env.Owners.Name(c.Writer) != s.cfg.Name })
 	}
+	claims = slices.DeleteFunc(claims, func(c system.Claim) bool { // see claimantGrace
+		r := s.Get(c.ID.Name)
+		l, _, err := s.cfg.Registry.Read(ctx, c.ID.Name)
+		undecided := r != nil && r.ID == c.ID && err == nil && l.Generation > c.ID.Gen
+		return undecided && s.awaitsClaimant(c)
+	})
 	if len(claims) == 0 {
 		return nil
 	}
@@ -172,6 +182,12 @@ func (s *Set) bindClaims(ctx context.Context, claims []system.Claim) (err error)
 		err = errors.Join(err, s.cfg.Registry.Bind(ctx, c, founder))
 	}
 	return err
+}
+
+// awaitsClaimant reports whether c is the open claim of another node that may still be running.
+func (s *Set) awaitsClaimant(c system.Claim) bool {
+	owners := s.cfg.Env.Owners
+	return c.Unverified() && owners.Get(c.Writer).State != crdt.OwnerClosed && owners.Name(c.Writer) != s.cfg.Name
 }
 
 // survivingClaims returns the claims that move writes of r to the later generation l. It reports
@@ -195,6 +211,12 @@ func (s *Set) survivingClaims(ctx context.Context, r *Replica, l holdings.Life) 
 			return nil, false // the entry of that generation is on its way
 		case c.Open() || c.Generation == l.Generation:
 			claims = append(claims, c)
+		}
+	}
+	if len(claims) > 0 && !slices.ContainsFunc(claims, func(c system.Claim) bool { return !s.awaitsClaimant(c) }) {
+		r.claimantsDue.CompareAndSwap(nil, new(time.Now().Add(claimantGrace)))
+		if time.Now().Before(*r.claimantsDue.Load()) {
+			return nil, false
 		}
 	}
 	if dormant && !slices.ContainsFunc(claims, func(c system.Claim) bool { return c.Group }) {

@@ -51,6 +51,8 @@ type Replica struct {
 	claimant atomic.Uint64
 	// decideAt is when a later generation replaces the replica in spite of a dormant claim.
 	decideAt atomic.Pointer[time.Time]
+	// claimantsDue is when open claims of peers move their writes; see claimantGrace.
+	claimantsDue atomic.Pointer[time.Time]
 
 	witnessed time.Time // when the node, with the cluster's history, first heard of the keyspace; otherwise zero
 	damagedAt time.Time // when Set.RebuildDamaged first found the replica damaged; used only there
