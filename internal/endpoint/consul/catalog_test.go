@@ -93,7 +93,7 @@ func TestDiscoveryWithoutServers(t *testing.T) {
 		a2.woken(db, time.Minute, "200 []")
 		a2.expect("GET health/service/db", `200 ..."CheckID":"serfHealth",..."Status":"critical"...`)
 		a2.expect("GET agent/members?segment=_all", `200 ..."Name":"s1"..."role":"consul"..."Status":4,...}]`)
-		a2.expect("GET status/leader", `200 "0.0.0.0:7950"`)
+		a2.expect("GET status/leader", `200 "`+a2.Node.MeshAddr()+`"`)
 
 		const atOnce = 100 * time.Millisecond
 		web, other, names := a2.block("health/service/web?consistent"), a2.block("health/service/other?wait=30s"), a2.block("catalog/services?")

@@ -121,15 +121,12 @@ func listDatacenters(r *request) (any, error) { return []string{r.server.opts.Da
 const leaderTimeout = time.Second
 
 // describeLeader returns the address of the leader of the servers' own Raft group. If
-// there is none, it returns an address that no node has. Clients take an empty result to mean
-// that discovery is down, although the service catalog needs no leader, and scripts run a job
-// if the result is their own address.
+// there is none, it returns the agent's address. Clients take an empty result to mean
+// that discovery is down, but the service catalog needs no leader.
 func describeLeader(r *request) (any, error) {
 	members, self, err := r.members()
-	_, port, _ := net.SplitHostPort(self.Addr) // an unknown port stays empty
-	noLeader := net.JoinHostPort("0.0.0.0", port)
 	if err != nil || !slices.ContainsFunc(members, func(m client.Member) bool { return isServer(m) && m.Status == client.MemberAlive }) {
-		return noLeader, err
+		return self.Addr, err
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, leaderTimeout)
 	defer cancel()
@@ -137,7 +134,7 @@ func describeLeader(r *request) (any, error) {
 	if i := slices.IndexFunc(members, func(m client.Member) bool { return m.Name == group.Leader }); i >= 0 {
 		return members[i].Addr, nil
 	}
-	return noLeader, nil
+	return self.Addr, nil
 }
 
 func listServers(r *request) (any, error) {
