@@ -13,7 +13,8 @@ import (
 // A node cannot tell from its outbound connections whether peers can reach its
 // advertised address. So it asks a peer to open a test connection to that address,
 // called a dial-back. Normally the node asks one peer. While any dial-back has failed,
-// it asks all peers. The peer that dials also remembers the result.
+// it asks all peers. The peer that dials also remembers the result. The one peer may be
+// on the node's side of a firewall, so a peer whose dial fails runs the test unasked.
 
 const (
 	firstDialBackDelay   = 3 * time.Second  // delay between startup and the first request, unless a ping fails sooner

@@ -441,3 +441,24 @@ func TestDistantGateways(t *testing.T) {
 		}
 	}
 }
+
+// A neighbor on the same LAN confirms a node's address before the node meets the members
+// that cannot dial it.
+func TestAddressConfirmedOnlyFromTheLAN(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		gw, inside, pub, neighbor, lan := nameOf(0), nameOf(1), nameOf(2), nameOf(3), nameOf(4)
+		c.net.Block(testnet.Route{})
+		c.connect(gw, inside)
+		c.connect(gw, pub)
+		c.connect(neighbor, lan)
+		var nodes []*node
+		for i, seed := range []int{0, 0, 0, 0, 3} {
+			nodes = append(nodes, c.startAt(i, incNow(i), meshPort, nil, c.addrOf(seed, meshPort)))
+		}
+		time.Sleep(waitTimeout)
+		c.dialOut(neighbor, gw, pub)
+		c.dialOut(lan, gw, pub)
+		time.Sleep(time.Minute)
+		waitFullMesh(time.Minute, nodes...)
+	})
+}

@@ -97,6 +97,7 @@ type Link struct {
 
 	dialBackRequested chan struct{} // capacity 1; signaled when the peer asks us to test its address
 	dialingBack       atomic.Bool   // a test connection to the peer's address is in progress
+	dialFailed        atomic.Bool   // a direct dial of the peer failed, and no dial-back has tested its address
 
 	sent, received atomic.Int64
 	lastReceived   atomic.Int64 // when the last byte arrived, in ns since the link was created
@@ -320,7 +321,7 @@ func (l *Link) enqueue(kind byte, payload []byte) bool {
 }
 
 // run sends pings, pongs and other control frames until the link closes. If ctx is
-// done, run closes the link. When the peer asks this node to test its address, run
+// done, run closes the link. When this node should test the peer's address, run
 // calls the function dialBack, which must not block.
 //
 // Control frames are sent here because ReadFrame must never write. A blocked write
@@ -338,6 +339,9 @@ func (l *Link) run(ctx context.Context, dialBack func()) {
 			return
 		case p := <-l.pongs:
 			l.writeAny(framePong, p[:])
+			if l.dialFailed.Swap(false) { // the link works, so the cause is no partition
+				dialBack()
+			}
 		case <-l.wantedChanged:
 			l.writeWanted()
 		case <-l.clusterIDsChanged:

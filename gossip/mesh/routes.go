@@ -141,6 +141,9 @@ func (m *Mesh) noteBlocked(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.roster.noteBlocked(time.Now(), name)
+	if l := m.byName[name]; l != nil && l.Peer.Level >= protocol.DialBacks && !m.local().Starved {
+		l.dialFailed.Store(m.roster.records[name].path.DialOut() == paths.Untested)
+	}
 }
 
 // noteUnreachable records that dialing the address of the named member's process inc failed or
