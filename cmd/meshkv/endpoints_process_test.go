@@ -65,7 +65,7 @@ func TestEndpointsOfAgentProcess(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		r, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("a"), Value: []byte("from etcd"), PrevKv: true})
-		if string(r.GetPrevKv().GetValue()) != "from the CLI" {
+		if prev := r.GetPrevKv(); prev == nil || string(prev.Value) != "from the CLI" {
 			t.Fatalf("put: got %v, %v", r, err)
 		}
 		wantValue(t, "etcd/a", "from etcd")

@@ -45,7 +45,7 @@ func (e *endpoint) put(t *testing.T, value string, keys ...string) int64 {
 	for _, key := range keys {
 		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte(value)}}})
 	}
-	out, err := pb.NewKVClient(e).Txn(t.Context(), txn)
+	out, err := pb.NewKVClient(e.ClientConn).Txn(t.Context(), txn)
 	if err != nil {
 		t.Fatalf("put at %s: %v", e.machine.Name(), err)
 	}
@@ -55,7 +55,7 @@ func (e *endpoint) put(t *testing.T, value string, keys ...string) int64 {
 // state returns all keys and the header's revision, read serializably.
 func (e *endpoint) state(t *testing.T) string {
 	t.Helper()
-	out, err := pb.NewKVClient(e).Range(t.Context(), &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true})
+	out, err := pb.NewKVClient(e.ClientConn).Range(t.Context(), &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true})
 	if err != nil {
 		t.Fatalf("serializable read at %s: %v", e.machine.Name(), err)
 	}
@@ -111,7 +111,7 @@ func TestAgentWithoutServers(t *testing.T) {
 		var w watcher
 		for range 2 {
 			agent.expectState(t, "a=2 b=1 @3")
-			kv := pb.NewKVClient(agent)
+			kv := pb.NewKVClient(agent.ClientConn)
 			old := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("a"), Revision: 2, Serializable: true}}}
 			if out, err := kv.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{old}}); err != nil || string(out.Responses[0].GetResponseRange().Kvs[0].Value) != "1" {
 				t.Errorf("a transaction that reads an old revision: %v, %v", out, err)
@@ -259,7 +259,7 @@ func TestAgentSyncsAgain(t *testing.T) {
 		cluster.Net.Sever("a1", "s1")
 		change(t, server.machine.Node, remove("a"))
 		server.put(t, "2", "b")
-		if _, err := pb.NewKVClient(server).Compact(t.Context(), &pb.CompactionRequest{Revision: 4}); err != nil {
+		if _, err := pb.NewKVClient(server.ClientConn).Compact(t.Context(), &pb.CompactionRequest{Revision: 4}); err != nil {
 			t.Fatal(err)
 		}
 		cluster.Net.Heal()

@@ -18,7 +18,6 @@ import (
 // secured cluster appears as an etcd user, with a role of the same name. The user's
 // password is the client's access token. Permissions are managed with 'meshkv token'.
 type authService struct {
-	pb.UnimplementedAuthServer
 	*Server
 }
 

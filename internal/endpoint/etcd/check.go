@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/protoadapt"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -53,7 +54,7 @@ func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	if err := checkNested(r, maxOps); err != nil {
 		return err
 	}
-	if proto.Size(r) > maxReqBytes { // before the comparison of all pairs of writes
+	if proto.Size(protoadapt.MessageV2Of(r)) > maxReqBytes { // before the comparison of all pairs of writes
 		return rpctypes.ErrGRPCRequestTooLarge
 	}
 	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {

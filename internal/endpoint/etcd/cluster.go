@@ -21,7 +21,6 @@ const rolePrefix = "etcd="
 func Role(addr net.Addr) string { return rolePrefix + addr.String() }
 
 type clusterService struct {
-	pb.UnimplementedClusterServer
 	*Server
 }
 

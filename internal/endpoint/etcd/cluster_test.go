@@ -40,7 +40,7 @@ func TestFailover(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		servers, agents := form(t, cluster, nodetest.Shape{Servers: 3, Agents: 1})
 		leader, followers := byRole(t, servers)
-		before, err := pb.NewMaintenanceClient(leader).Status(t.Context(), &pb.StatusRequest{})
+		before, err := pb.NewMaintenanceClient(leader.ClientConn).Status(t.Context(), &pb.StatusRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -51,17 +51,17 @@ func TestFailover(t *testing.T) {
 			term = info.Term
 			return err == nil && info.Leader != "" && term > before.RaftTerm
 		})
-		if out, err := pb.NewClusterClient(followers[0]).MemberList(t.Context(), &pb.MemberListRequest{}); err != nil || out.Header.RaftTerm != term {
+		if out, err := pb.NewClusterClient(followers[0].ClientConn).MemberList(t.Context(), &pb.MemberListRequest{}); err != nil || out.Header.RaftTerm != term {
 			t.Errorf("member list: got %v, %v; want term %d", out.GetHeader(), err, term)
 		}
 		for _, e := range []*endpoint{followers[1], agents[0]} {
-			if out, err := pb.NewKVClient(e).Range(t.Context(), &pb.RangeRequest{Key: []byte("a")}); err != nil || out.Header.RaftTerm != term {
+			if out, err := pb.NewKVClient(e.ClientConn).Range(t.Context(), &pb.RangeRequest{Key: []byte("a")}); err != nil || out.Header.RaftTerm != term {
 				t.Errorf("range at %s: got %v, %v; want term %d", e.machine.Name(), out, err, term)
 			}
 		}
 
 		nodetest.Settle(time.Minute) // until the old leader counts as failed
-		list, err := pb.NewClusterClient(agents[0]).MemberList(t.Context(), &pb.MemberListRequest{})
+		list, err := pb.NewClusterClient(agents[0].ClientConn).MemberList(t.Context(), &pb.MemberListRequest{})
 		if err != nil || len(list.Members) != 4 {
 			t.Fatalf("got %v, %v; want three servers and the agent", list, err)
 		}
@@ -98,11 +98,11 @@ func TestHealthChecks(t *testing.T) {
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
-				if out, err := pb.NewMaintenanceClient(e).Status(ctx, &pb.StatusRequest{}); err != nil || (len(out.Errors) == 0) != quorum || (out.Leader != 0) != quorum {
+				if out, err := pb.NewMaintenanceClient(e.ClientConn).Status(ctx, &pb.StatusRequest{}); err != nil || (len(out.Errors) == 0) != quorum || (out.Leader != 0) != quorum {
 					t.Errorf("status at %s, quorum %t: %v, %v", e.machine.Name(), quorum, out, err)
 				}
 				ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
-				if _, err := pb.NewKVClient(e).Range(ctx, &pb.RangeRequest{Key: []byte("a")}); quorum && err != nil || !quorum && rpctypes.Error(err) != rpctypes.ErrNoLeader {
+				if _, err := pb.NewKVClient(e.ClientConn).Range(ctx, &pb.RangeRequest{Key: []byte("a")}); quorum && err != nil || !quorum && rpctypes.Error(err) != rpctypes.ErrNoLeader {
 					t.Errorf("a read that requires a leader at %s, quorum %t: %v", e.machine.Name(), quorum, err)
 				}
 			}
@@ -120,7 +120,7 @@ func TestHealthChecks(t *testing.T) {
 func TestIDsDoNotRepeat(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		grant := func(e *endpoint) *pb.LeaseGrantResponse {
-			out, err := pb.NewLeaseClient(e).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 60})
+			out, err := pb.NewLeaseClient(e.ClientConn).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 60})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -17,7 +17,8 @@
 //	                 and watch_follower.go polls the keyspace
 //	errors.go        etcd's errors, whose texts clients match on
 //	unimplemented.go errors for unsupported methods
-//	check.go         request validation
+//	check.go         request validation; nesting.go bounds the decoder's recursion
+//	services.go      the methods of each gRPC service
 //	kv.go, range.go, txn.go, lease.go, cluster.go, maintenance.go, auth.go
 //	                 the gRPC services
 package etcd

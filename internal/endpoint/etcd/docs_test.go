@@ -1,15 +1,16 @@
 package etcd_test
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/protoadapt"
 
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
@@ -22,28 +23,34 @@ func TestMethodsAreDocumented(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, conn := watchNode(t, cluster, strongNode())
-		for _, service := range []grpc.ServiceDesc{
-			pb.KV_ServiceDesc, pb.Watch_ServiceDesc, pb.Lease_ServiceDesc, pb.Cluster_ServiceDesc, pb.Maintenance_ServiceDesc, pb.Auth_ServiceDesc,
-		} {
-			name := strings.TrimPrefix(service.ServiceName, "etcdserverpb.")
+		services := protoadapt.MessageV2Of(&pb.RangeRequest{}).ProtoReflect().Descriptor().ParentFile().Services()
+		for i := range services.Len() {
+			service := services.Get(i)
+			name := string(service.Name())
 			row := regexp.MustCompile(`(?m)^\| ` + name + ` \| (.*) \|(.*) \|$`).FindStringSubmatch(string(page))
 			if row == nil {
 				t.Errorf("docs/etcd.md has no row for %s", name)
 				continue
 			}
 			served, others := row[1], row[2]
-			for _, s := range service.Streams {
-				if !strings.Contains(served, "`"+s.StreamName+"`") {
-					t.Errorf("docs/etcd.md does not say that %s is served", s.StreamName)
+			for j := range service.Methods().Len() {
+				m := service.Methods().Get(j)
+				quoted := "`" + string(m.Name()) + "`"
+				if m.IsStreamingServer() {
+					if !strings.Contains(served, quoted) {
+						t.Errorf("docs/etcd.md does not say that %s is served", m.Name())
+					}
+					continue
 				}
-			}
-			for _, m := range service.Methods {
 				// An empty request suffices to find out whether the method is
 				// implemented.
-				err := conn.Invoke(t.Context(), "/"+service.ServiceName+"/"+m.MethodName, &pb.StatusRequest{}, &pb.StatusResponse{})
+				err := conn.Invoke(t.Context(), fmt.Sprintf("/%s/%s", service.FullName(), m.Name()), &pb.StatusRequest{}, &pb.StatusResponse{})
 				refused := status.Code(err) == codes.Unimplemented
-				if strings.Contains(served, "`"+m.MethodName+"`") == refused || strings.Contains(others, "`"+m.MethodName+"`") != refused {
-					t.Errorf("%s: got %v, and docs/etcd.md says something else", m.MethodName, err)
+				if strings.Contains(served, quoted) == refused || strings.Contains(others, quoted) != refused {
+					t.Errorf("%s: got %v, and docs/etcd.md says something else", m.Name(), err)
+				}
+				if refused && !strings.Contains(err.Error(), "meshkv does not serve") {
+					t.Errorf("%s: got %v, want an error with advice", m.Name(), err)
 				}
 			}
 		}

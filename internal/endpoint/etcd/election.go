@@ -45,19 +45,19 @@ type candidate struct {
 
 // register adds both services to the gateway, and thereby to the gRPC server.
 func (e *election) register(g *gateway) {
-	locks := e.describeService("v3lockpb.Lock",
-		electionMethod{"Lock", "LockRequest", e.serveLock},
-		electionMethod{"Unlock", "UnlockRequest", e.serveUnlock},
-	)
-	elections := e.describeService("v3electionpb.Election",
-		electionMethod{"Campaign", "CampaignRequest", e.serveCampaign},
-		electionMethod{"Proclaim", "ProclaimRequest", e.serveProclaim},
-		electionMethod{"Leader", "LeaderRequest", e.serveLeader},
-		electionMethod{"Resign", "ResignRequest", e.serveResign},
-	)
+	locks := describeService("v3lockpb.Lock", []method{
+		e.method("Lock", "LockRequest", e.serveLock),
+		e.method("Unlock", "UnlockRequest", e.serveUnlock),
+	})
+	elections := describeService("v3electionpb.Election", []method{
+		e.method("Campaign", "CampaignRequest", e.serveCampaign),
+		e.method("Proclaim", "ProclaimRequest", e.serveProclaim),
+		e.method("Leader", "LeaderRequest", e.serveLeader),
+		e.method("Resign", "ResignRequest", e.serveResign),
+	})
 	elections.Streams = []grpc.StreamDesc{{StreamName: "Observe", Handler: e.serveObserve, ServerStreams: true}}
-	g.register(locks, e, func(method string) []string { return []string{"/v3/lock/" + strings.ToLower(method)} })
-	g.register(elections, e, func(method string) []string { return []string{"/v3/election/" + strings.ToLower(method)} })
+	g.register(locks, func(method string) []string { return []string{"/v3/lock/" + strings.ToLower(method)} })
+	g.register(elections, func(method string) []string { return []string{"/v3/election/" + strings.ToLower(method)} })
 }
 
 func (e *election) serveLock(ctx context.Context, in message) (out message, err error) {

@@ -8,8 +8,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
@@ -42,8 +40,8 @@ var electionMessages = map[string][]string{
 // electionSchema returns the descriptors of electionMessages.
 var electionSchema = sync.OnceValue(func() protoreflect.MessageDescriptors {
 	file := &descriptorpb.FileDescriptorProto{Name: new("meshkv/election.proto"), Package: new("meshkv.election"), Syntax: new("proto3")}
-	for _, m := range []proto.Message{&pb.ResponseHeader{}, &mvccpb.KeyValue{}} {
-		file.Dependency = append(file.Dependency, m.ProtoReflect().Descriptor().ParentFile().Path())
+	for _, m := range []any{&pb.ResponseHeader{}, &mvccpb.KeyValue{}} {
+		file.Dependency = append(file.Dependency, messageOf(m).ProtoReflect().Descriptor().ParentFile().Path())
 	}
 	for name, fields := range electionMessages {
 		m := &descriptorpb.DescriptorProto{Name: &name}
@@ -73,12 +71,12 @@ var electionSchema = sync.OnceValue(func() protoreflect.MessageDescriptors {
 type message struct{ protoreflect.Message }
 
 // newMessage returns a message of the named type. The values are those of its first
-// fields: a []byte, an int64 or a proto.Message for each.
+// fields: a []byte, an int64 or a message for each.
 func newMessage(name protoreflect.Name, values ...any) message {
 	m := dynamicpb.NewMessage(electionSchema().ByName(name))
 	for i, v := range values {
-		if nested, ok := v.(proto.Message); ok {
-			v = nested.ProtoReflect()
+		if m.Descriptor().Fields().Get(i).Message() != nil {
+			v = messageOf(v).ProtoReflect()
 		}
 		m.Set(m.Descriptor().Fields().Get(i), protoreflect.ValueOf(v))
 	}
@@ -89,34 +87,19 @@ func (m message) field(name protoreflect.Name) protoreflect.Value {
 	return m.Get(m.Descriptor().Fields().ByName(name))
 }
 
-// An electionMethod is a unary method of the lock or the election service.
-type electionMethod struct {
-	name    string
-	request protoreflect.Name
-	call    func(context.Context, message) (message, error)
-}
-
-// describeService returns the gRPC description of a service with the given unary methods.
-func (e *election) describeService(service string, methods ...electionMethod) *grpc.ServiceDesc {
-	d := &grpc.ServiceDesc{ServiceName: service, HandlerType: (*any)(nil)}
-	for _, m := range methods {
-		info := &grpc.UnaryServerInfo{FullMethod: "/" + service + "/" + m.name}
-		handler := func(_ any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
-			in := newMessage(m.request)
-			if err := decode(in.Interface()); err != nil {
-				return nil, err
+// method describes a unary method of the lock or the election service.
+func (e *election) method(name string, request protoreflect.Name, call func(context.Context, message) (message, error)) method {
+	return method{
+		name:       name,
+		newRequest: func() any { return newMessage(request).Interface() },
+		call: func(ctx context.Context, in any) (any, error) {
+			ctx, cancel := e.untilStop(ctx)
+			defer cancel()
+			out, err := call(ctx, message{messageOf(in).ProtoReflect()})
+			if err != nil {
+				return nil, e.unlessStopped(err)
 			}
-			return intercept(ctx, in.Interface(), info, func(ctx context.Context, _ any) (any, error) {
-				ctx, cancel := e.untilStop(ctx)
-				defer cancel()
-				out, err := m.call(ctx, in)
-				if err != nil {
-					return nil, e.unlessStopped(err)
-				}
-				return out.Interface(), nil
-			})
-		}
-		d.Methods = append(d.Methods, grpc.MethodDesc{MethodName: m.name, Handler: handler})
+			return out.Interface(), nil
+		},
 	}
-	return d
 }

@@ -68,7 +68,7 @@ func TestLocksAndElectionsAcrossAgents(t *testing.T) {
 			}
 		}
 		for id := range int64(2) {
-			if _, err := pb.NewLeaseClient(agents[id]).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: id + 1, TTL: 600}); err != nil {
+			if _, err := pb.NewLeaseClient(agents[id].ClientConn).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: id + 1, TTL: 600}); err != nil {
 				t.Fatal(err)
 			}
 		}

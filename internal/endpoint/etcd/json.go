@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/protoadapt"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
@@ -31,24 +32,24 @@ type gateway struct {
 
 func newGateway(s *Server) *gateway { return &gateway{s, make(map[string]http.HandlerFunc)} }
 
-// RegisterService implements grpc.ServiceRegistrar. It serves the service over both
-// gRPC and JSON.
-func (g *gateway) RegisterService(d *grpc.ServiceDesc, impl any) {
-	g.register(d, impl, func(method string) []string { return annotatedPaths(d.ServiceName, method) })
+// registerAnnotated serves a service of the package etcdserverpb over both gRPC and JSON.
+func (g *gateway) registerAnnotated(name string, methods []method, streams ...grpc.StreamDesc) {
+	d := describeService("etcdserverpb."+name, methods, streams...)
+	g.register(d, func(method string) []string { return annotatedPaths(d.ServiceName, method) })
 }
 
-// register is like RegisterService, but takes the HTTP paths of each method from pathsOf.
-func (g *gateway) register(d *grpc.ServiceDesc, impl any, pathsOf func(method string) []string) {
-	g.s.grpc.RegisterService(d, impl)
+// register serves a service over gRPC, and each of its methods as JSON at the paths from pathsOf.
+func (g *gateway) register(d *grpc.ServiceDesc, pathsOf func(method string) []string) {
+	g.s.grpc.RegisterService(d, nil)
 	for i := range d.Methods {
 		for _, path := range pathsOf(d.Methods[i].MethodName) {
-			g.routes[path] = func(w http.ResponseWriter, r *http.Request) { serveUnary(w, r, &d.Methods[i], impl) }
+			g.routes[path] = func(w http.ResponseWriter, r *http.Request) { serveUnary(w, r, &d.Methods[i]) }
 		}
 	}
 	for i := range d.Streams {
 		info := &grpc.StreamServerInfo{FullMethod: "/" + d.ServiceName + "/" + d.Streams[i].StreamName}
 		for _, path := range pathsOf(d.Streams[i].StreamName) {
-			g.routes[path] = func(w http.ResponseWriter, r *http.Request) { serveStream(w, r, info, d.Streams[i].Handler, impl) }
+			g.routes[path] = func(w http.ResponseWriter, r *http.Request) { serveStream(w, r, info, d.Streams[i].Handler) }
 		}
 	}
 }
@@ -106,9 +107,18 @@ var (
 	marshalOptions   = protojson.MarshalOptions{UseProtoNames: true}
 )
 
+// messageOf returns the request or response v as a message of the current protobuf API. Version
+// 3.6 of etcd's API module generates messages of the previous one.
+func messageOf(v any) proto.Message {
+	if m, ok := v.(proto.Message); ok {
+		return m
+	}
+	return protoadapt.MessageV2Of(v.(protoadapt.MessageV1))
+}
+
 // serveUnary executes a unary gRPC method for an HTTP request.
-func serveUnary(w http.ResponseWriter, r *http.Request, d *grpc.MethodDesc, impl any) {
-	out, err := d.Handler(impl, r.Context(), func(in any) error {
+func serveUnary(w http.ResponseWriter, r *http.Request, d *grpc.MethodDesc) {
+	out, err := d.Handler(nil, r.Context(), func(in any) error {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
 			return unreadable(err)
@@ -119,7 +129,7 @@ func serveUnary(w http.ResponseWriter, r *http.Request, d *grpc.MethodDesc, impl
 		fail(w, err)
 		return
 	}
-	text, err := marshalOptions.Marshal(out.(proto.Message))
+	text, err := marshalOptions.Marshal(messageOf(out))
 	if err != nil {
 		fail(w, err)
 		return
@@ -132,7 +142,7 @@ func decode(body []byte, in any) error {
 	if len(bytes.TrimSpace(body)) == 0 {
 		return nil // a request without fields
 	}
-	if err := unmarshalOptions.Unmarshal(body, in.(proto.Message)); err != nil {
+	if err := unmarshalOptions.Unmarshal(body, messageOf(in)); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
 	return nil
@@ -156,10 +166,10 @@ type jsonStream struct {
 }
 
 // serveStream executes a streaming gRPC method for an HTTP request.
-func serveStream(w http.ResponseWriter, r *http.Request, info *grpc.StreamServerInfo, h grpc.StreamHandler, impl any) {
+func serveStream(w http.ResponseWriter, r *http.Request, info *grpc.StreamServerInfo, h grpc.StreamHandler) {
 	s := &jsonStream{ctx: r.Context(), in: json.NewDecoder(r.Body), out: w, flush: http.NewResponseController(w)}
 	_ = s.flush.EnableFullDuplex() // HTTP/1 and HTTP/2 both support it
-	err := explainStream(impl, s, info, h)
+	err := explainStream(nil, s, info, h)
 	switch {
 	case err == nil || r.Context().Err() != nil:
 	case s.begun:
@@ -182,7 +192,7 @@ func (s *jsonStream) line(v any) error {
 
 // SendMsg implements grpc.ServerStream.
 func (s *jsonStream) SendMsg(m any) error {
-	text, err := marshalOptions.Marshal(m.(proto.Message))
+	text, err := marshalOptions.Marshal(messageOf(m))
 	if err != nil {
 		return err
 	}

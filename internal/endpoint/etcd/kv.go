@@ -5,12 +5,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc"
 
 	"github.com/meshkv/meshkv/client"
 )
 
 type kvService struct {
-	pb.UnimplementedKVServer
 	*Server
 }
 
@@ -34,7 +34,7 @@ const streamChunk = 1 << 20
 
 // RangeStream implements etcdserverpb.KVServer. It sends the response of Range in
 // parts. Only the last part has the header, Count and More.
-func (s *kvService) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServer) error {
+func (s *kvService) RangeStream(r *pb.RangeRequest, stream grpc.ServerStreamingServer[pb.ResponseOp]) error {
 	out, err := s.Range(stream.Context(), r)
 	if err != nil {
 		return err
@@ -44,13 +44,19 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServ
 		if size += len(all[i].Key) + len(all[i].Value); size < streamChunk {
 			continue
 		}
-		if err := stream.Send(&pb.RangeStreamResponse{RangeResponse: &pb.RangeResponse{Kvs: all[from : i+1]}}); err != nil {
+		if err := stream.Send(rangeStreamResponse(&pb.RangeResponse{Kvs: all[from : i+1]})); err != nil {
 			return err
 		}
 		size, from = 0, i+1
 		out.Kvs = all[from:]
 	}
-	return stream.Send(&pb.RangeStreamResponse{RangeResponse: out})
+	return stream.Send(rangeStreamResponse(out))
+}
+
+// rangeStreamResponse returns a message with the encoding of a RangeStreamResponse, a type
+// that version 3.6 of etcd's API lacks. Both have the RangeResponse in field 1.
+func rangeStreamResponse(part *pb.RangeResponse) *pb.ResponseOp {
+	return &pb.ResponseOp{Response: &pb.ResponseOp_ResponseRange{ResponseRange: part}}
 }
 
 // Put implements etcdserverpb.KVServer.

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -20,7 +21,6 @@ const (
 
 // A leaseService implements etcd's leases as lease sessions.
 type leaseService struct {
-	pb.UnimplementedLeaseServer
 	*Server
 }
 
@@ -53,7 +53,7 @@ func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest
 }
 
 // LeaseKeepAlive implements etcdserverpb.LeaseServer.
-func (s *leaseService) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
+func (s *leaseService) LeaseKeepAlive(stream grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]) error {
 	ctx, cancel := s.untilStop(stream.Context())
 	defer cancel()
 	ids, end := make(chan int64), make(chan error, 1)
@@ -88,7 +88,7 @@ func (s *leaseService) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) erro
 	}
 }
 
-func (s *leaseService) keepAlive(ctx context.Context, stream pb.Lease_LeaseKeepAliveServer, id int64) error {
+func (s *leaseService) keepAlive(ctx context.Context, stream grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse], id int64) error {
 	reply, err := s.store(ctx).call(ctx, &client.StrongCall{Kind: client.CallKeepAlive, Session: client.SessionID(id)})
 	switch {
 	case s.lifetime.Err() != nil:

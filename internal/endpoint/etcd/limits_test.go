@@ -10,6 +10,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/endpoint/etcd"
@@ -62,7 +66,7 @@ func TestTxnReadsOneKeyOfALargeRange(t *testing.T) {
 			read := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 			write := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("other")}}}
 			for _, ops := range [][]*pb.RequestOp{{read}, {read, write}} {
-				out, err := pb.NewKVClient(conn).Txn(t.Context(), &pb.TxnRequest{Success: ops})
+				out, err := pb.NewKVClient(conn.ClientConn).Txn(t.Context(), &pb.TxnRequest{Success: ops})
 				if err != nil {
 					t.Fatalf("%v: %v", r, err)
 				}
@@ -89,7 +93,7 @@ func TestLongKeyAtAnAgent(t *testing.T) {
 
 func TestMaxTxnOps(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		kv := pb.NewKVClient(serve(t, cluster.Form(nodetest.Shape{Servers: 1})[0], etcd.Options{MaxTxnOps: 1000}))
+		kv := pb.NewKVClient(serve(t, cluster.Form(nodetest.Shape{Servers: 1})[0], etcd.Options{MaxTxnOps: 1000}).ClientConn)
 		op := []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("a")}}}}
 		for count, want := range map[int]error{1000: nil, 1001: rpctypes.ErrTooManyOps} {
 			if _, err := kv.Txn(t.Context(), &pb.TxnRequest{Success: slices.Repeat(op, count)}); rpctypes.Error(err) != want {
@@ -108,7 +112,7 @@ func TestHistoryRetention(t *testing.T) {
 		conn.put(t, "2", "a")
 		for _, want := range []error{nil, rpctypes.ErrCompacted} {
 			nodetest.Settle(90 * time.Second)
-			if _, err := pb.NewKVClient(conn).Range(t.Context(), first); rpctypes.Error(err) != want {
+			if _, err := pb.NewKVClient(conn.ClientConn).Range(t.Context(), first); rpctypes.Error(err) != want {
 				t.Errorf("got %v, want %v", err, want)
 			}
 		}
@@ -120,6 +124,25 @@ func TestWatchFromNegativeRevision(t *testing.T) {
 		_, conn := watchNode(t, cluster, strongNode())
 		if a := watch(t, conn).create(watchAll(-5)); !a.Canceled || a.CancelReason != rpctypes.ErrCompacted.Error() {
 			t.Errorf("got %v", a)
+		}
+	})
+}
+
+// The decoder's recursion is bounded with either version of etcd's API module.
+func TestDeeplyNestedTxnIsNotDecoded(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		_, conn := watchNode(t, cluster, strongNode())
+		for depth, want := range map[int]codes.Code{3: codes.OK, 4900: codes.InvalidArgument, 5100: codes.Internal} {
+			var txn []byte
+			for level := range depth {
+				op := protowire.AppendBytes(protowire.AppendTag(nil, 4, protowire.BytesType), txn)
+				txn = protowire.AppendBytes(protowire.AppendTag(nil, protowire.Number(2+level%2), protowire.BytesType), op)
+			}
+			request := new(emptypb.Empty)
+			request.ProtoReflect().SetUnknown(txn)
+			if err := conn.Invoke(t.Context(), "/etcdserverpb.KV/Txn", request, new(pb.TxnResponse)); status.Code(err) != want {
+				t.Errorf("%d levels: got %v, want %v", depth, err, want)
+			}
 		}
 	})
 }

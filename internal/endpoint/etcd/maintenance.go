@@ -22,7 +22,6 @@ const (
 )
 
 type maintenanceService struct {
-	pb.UnimplementedMaintenanceServer
 	*Server
 }
 

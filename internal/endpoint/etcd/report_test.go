@@ -19,7 +19,7 @@ func TestRequestsAreReported(t *testing.T) {
 		cfg := strongNode()
 		cfg.Served = func(r api.Request) { reported <- r }
 		n, conn := watchNode(t, cluster, cfg)
-		kv := pb.NewKVClient(conn)
+		kv := pb.NewKVClient(conn.ClientConn)
 		if _, err := kv.Put(metadata.AppendToOutgoingContext(t.Context(), "traceparent", "p"), &pb.PutRequest{Key: []byte("a")}); err != nil {
 			t.Fatal(err)
 		}

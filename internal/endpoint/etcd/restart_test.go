@@ -72,7 +72,7 @@ func TestServerRestartsAloneWithoutCommitIndex(t *testing.T) {
 		m.Start()
 		nodetest.Settle(time.Second)
 		restarted := serve(t, m, etcd.Options{})
-		if out, err := pb.NewKVClient(restarted).Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Serializable: true}); status.Code(err) != codes.Unavailable {
+		if out, err := pb.NewKVClient(restarted.ClientConn).Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Serializable: true}); status.Code(err) != codes.Unavailable {
 			t.Errorf("after removing %v: got %v, %v; want an error", files, out, err)
 		}
 		if code, body := get(t, restarted.http, restarted.url+"/livez"); code != 200 {

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
@@ -94,13 +93,8 @@ func New(o Options) *Server {
 		grpc.StaticStreamWindowSize(window), grpc.StaticConnWindowSize(16*window),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 	)
-	pb.RegisterKVServer(services, &kvService{Server: s})
-	pb.RegisterWatchServer(services, newWatchService(s))
-	pb.RegisterLeaseServer(services, &leaseService{Server: s})
-	pb.RegisterClusterServer(services, &clusterService{Server: s})
-	pb.RegisterAuthServer(services, &authService{Server: s})
-	pb.RegisterMaintenanceServer(services, &maintenanceService{Server: s})
-	(&election{s, &kvService{Server: s}}).register(services)
+	s.registerServices(services)
+	(&election{s, &kvService{s}}).register(services)
 	healthpb.RegisterHealthServer(s.grpc, &healthService{s: s})
 	return s
 }

@@ -25,7 +25,7 @@ func strongNode() node.Config {
 func TestTxnReadsWhatItPut(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		_, conn := watchNode(t, cluster, strongNode())
-		kv := pb.NewKVClient(conn)
+		kv := pb.NewKVClient(conn.ClientConn)
 		for _, key := range []string{"lock/b", "lock/a"} {
 			if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
 				t.Fatal(err)
@@ -55,7 +55,7 @@ func TestTxnReadsWhatItPut(t *testing.T) {
 func TestRangeOfManyPages(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		_, conn := watchNode(t, cluster, strongNode())
-		kv := pb.NewKVClient(conn)
+		kv := pb.NewKVClient(conn.ClientConn)
 		value := bytes.Repeat([]byte{'x'}, 60<<10)
 		const keys = 80
 		for i := range keys {
@@ -76,7 +76,7 @@ func TestRangeOfManyPages(t *testing.T) {
 func TestRejectedRequests(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		_, conn := watchNode(t, cluster, strongNode())
-		kv, ctx := pb.NewKVClient(conn), t.Context()
+		kv, ctx := pb.NewKVClient(conn.ClientConn), t.Context()
 		put := func(key string) *pb.RequestOp {
 			return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key)}}}
 		}
@@ -104,7 +104,7 @@ func TestRejectedRequests(t *testing.T) {
 				t.Errorf("%s: got %v, want %v", c.name, err, c.want)
 			}
 		}
-		if _, err := pb.NewAuthClient(conn).UserAdd(ctx, &pb.AuthUserAddRequest{Name: "x"}); status.Code(err) != codes.Unimplemented || !bytes.Contains([]byte(err.Error()), []byte("meshkv token")) {
+		if _, err := pb.NewAuthClient(conn.ClientConn).UserAdd(ctx, &pb.AuthUserAddRequest{Name: "x"}); status.Code(err) != codes.Unimplemented || !bytes.Contains([]byte(err.Error()), []byte("meshkv token")) {
 			t.Errorf("unimplemented method: %v", err)
 		}
 	})
@@ -114,7 +114,7 @@ func TestRejectedRequests(t *testing.T) {
 func TestLeaseTTL(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		_, conn := watchNode(t, cluster, strongNode())
-		leases := pb.NewLeaseClient(conn)
+		leases := pb.NewLeaseClient(conn.ClientConn)
 		for ask, want := range map[int64]int64{-1: 2, 1: 2, 60: 60, 86400: 86400, 7 * 86400: 7 * 86400, 9e9: 9e9} {
 			if r, err := leases.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: ask}); err != nil || r.TTL != want {
 				t.Errorf("TTL %d: got %v %v, want %d", ask, r, err, want)
@@ -131,7 +131,7 @@ func TestLeaseTTL(t *testing.T) {
 func TestKeyspaceOfTheEndpoint(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		n, conn := watchNode(t, cluster, strongNode())
-		kv, ctx := pb.NewKVClient(conn), t.Context()
+		kv, ctx := pb.NewKVClient(conn.ClientConn), t.Context()
 		if err := n.RemoveKeyspace(ctx, watchSpace); err != nil {
 			t.Fatal(err)
 		}

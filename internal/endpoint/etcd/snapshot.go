@@ -12,8 +12,10 @@ import (
 
 	"go.etcd.io/bbolt"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/protoadapt"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
@@ -44,7 +46,7 @@ var (
 // etcd can be restored, with all keys at one revision and the leases, but without
 // history, members or users. Only one snapshot is built at a time, because each takes
 // space in the temporary directory.
-func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
+func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
 	ctx, cancel := s.untilStop(stream.Context())
 	defer cancel()
 	select {
@@ -154,7 +156,7 @@ func (st *store) copyKeys(ctx context.Context, db *bbolt.DB, revision uint64, le
 				if e.Session != 0 {
 					leases[e.Session] = true
 				}
-				b, err := proto.Marshal(keyValue(e))
+				b, err := proto.Marshal(protoadapt.MessageV2Of(keyValue(e)))
 				if err == nil {
 					err = tx.Bucket(keyBucket).Put(revisionKey(e.Mod, n), b)
 				}

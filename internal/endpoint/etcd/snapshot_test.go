@@ -15,7 +15,9 @@ import (
 	"go.etcd.io/bbolt"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/protoadapt"
 
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
@@ -25,8 +27,8 @@ import (
 func TestSnapshot(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		_, conn := watchNode(t, cluster, strongNode())
-		kv, ctx := pb.NewKVClient(conn), t.Context()
-		lease, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 100})
+		kv, ctx := pb.NewKVClient(conn.ClientConn), t.Context()
+		lease, err := pb.NewLeaseClient(conn.ClientConn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 100})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +47,7 @@ func TestSnapshot(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		stream, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})
+		stream, err := pb.NewMaintenanceClient(conn.ClientConn).Snapshot(ctx, &pb.SnapshotRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,7 +82,7 @@ func TestSnapshot(t *testing.T) {
 			var got []*mvccpb.KeyValue
 			err := tx.Bucket([]byte("key")).ForEach(func(k, v []byte) error {
 				one := new(mvccpb.KeyValue)
-				if err := proto.Unmarshal(v, one); err != nil {
+				if err := proto.Unmarshal(v, protoadapt.MessageV2Of(one)); err != nil {
 					return err
 				}
 				if len(k) != 17 || int64(binary.BigEndian.Uint64(k)) != one.ModRevision {
@@ -89,7 +91,7 @@ func TestSnapshot(t *testing.T) {
 				got = append(got, one)
 				return nil
 			})
-			if !proto.Equal(&pb.RangeResponse{Kvs: got}, &pb.RangeResponse{Kvs: want.Kvs}) {
+			if !proto.Equal(protoadapt.MessageV2Of(&pb.RangeResponse{Kvs: got}), protoadapt.MessageV2Of(&pb.RangeResponse{Kvs: want.Kvs})) {
 				t.Errorf("got %v, want %v", got, want.Kvs)
 			}
 			if at := tx.Bucket([]byte("meta")).Get([]byte("finishedCompactRev")); len(at) != 17 || int64(binary.BigEndian.Uint64(at)) != last.Header.Revision {
@@ -110,7 +112,7 @@ func TestSnapshot(t *testing.T) {
 func TestRangeStream(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		_, conn := watchNode(t, cluster, strongNode())
-		kv, ctx := pb.NewKVClient(conn), t.Context()
+		kv, ctx := pb.NewKVClient(conn.ClientConn), t.Context()
 		for i := range 5 {
 			if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte{'k', byte(i)}, Value: bytes.Repeat([]byte{'x'}, 600<<10)}); err != nil {
 				t.Fatal(err)
@@ -125,13 +127,18 @@ func TestRangeStream(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			stream, err := kv.RangeStream(ctx, r)
+			// Version 3.6 of etcd's API has no client for the method. compat/hosts uses that of 3.7.
+			stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/etcdserverpb.KV/RangeStream")
 			if err != nil {
+				t.Fatal(err)
+			}
+			if err := errors.Join(stream.SendMsg(r), stream.CloseSend()); err != nil {
 				t.Fatal(err)
 			}
 			got, parts := new(pb.RangeResponse), 0
 			for {
-				part, err := stream.Recv()
+				part := new(pb.ResponseOp)
+				err := stream.RecvMsg(part)
 				if errors.Is(err, io.EOF) {
 					break
 				}
@@ -139,9 +146,9 @@ func TestRangeStream(t *testing.T) {
 					t.Fatal(err)
 				}
 				parts++
-				proto.Merge(got, part.RangeResponse)
+				proto.Merge(protoadapt.MessageV2Of(got), protoadapt.MessageV2Of(part.GetResponseRange()))
 			}
-			if !proto.Equal(got, want) || parts != 1+len(want.Kvs)/2 {
+			if !proto.Equal(protoadapt.MessageV2Of(got), protoadapt.MessageV2Of(want)) || parts != 1+len(want.Kvs)/2 {
 				t.Errorf("%v: got %d keys in %d parts, want %d", r, len(got.Kvs), parts, len(want.Kvs))
 			}
 		}
@@ -152,7 +159,7 @@ func TestRangeStream(t *testing.T) {
 // first message.
 func stall(t *testing.T, conn *endpoint) {
 	t.Helper()
-	kv := pb.NewKVClient(conn)
+	kv := pb.NewKVClient(conn.ClientConn)
 	for i := range 4 {
 		if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte{'a' + byte(i)}, Value: make([]byte, 1<<20)}); err != nil {
 			t.Fatal(err)
@@ -173,7 +180,7 @@ func TestUnreadSnapshot(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		_, conn := watchNode(t, cluster, strongNode())
 		stall(t, conn)
-		stream, err := pb.NewMaintenanceClient(conn).Snapshot(t.Context(), &pb.SnapshotRequest{})
+		stream, err := pb.NewMaintenanceClient(conn.ClientConn).Snapshot(t.Context(), &pb.SnapshotRequest{})
 		if err == nil {
 			_, err = stream.Recv()
 		}
@@ -201,7 +208,7 @@ func TestStopWhileSnapshotIsUnread(t *testing.T) {
 func TestHashOfAnEmptyStore(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		_, conn := watchNode(t, cluster, strongNode())
-		r, err := pb.NewMaintenanceClient(conn).HashKV(t.Context(), &pb.HashKVRequest{})
+		r, err := pb.NewMaintenanceClient(conn.ClientConn).HashKV(t.Context(), &pb.HashKVRequest{})
 		if err != nil || r.Hash == 0 || r.CompactRevision == 0 || r.HashRevision == 0 {
 			t.Errorf("got %v, %v", r, err)
 		}

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
 )
 
 // alternatives maps prefixes of unsupported gRPC methods to advice for the user. The
@@ -41,4 +42,15 @@ func explainUnary(ctx context.Context, r any, info *grpc.UnaryServerInfo, next g
 
 func explainStream(s any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	return explainUnimplemented(info.FullMethod, next(s, stream))
+}
+
+// unimplemented describes methods that fail with the code Unimplemented. Unlike unknown
+// methods, they pass through the interceptors, and have a path in the JSON gateway.
+func unimplemented(names ...string) (methods []method) {
+	for _, name := range names {
+		methods = append(methods, unary(name, func(context.Context, *emptypb.Empty) (*emptypb.Empty, error) {
+			return nil, status.Errorf(codes.Unimplemented, "method %s not implemented", name)
+		}))
+	}
+	return methods
 }

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/fairshare"
@@ -23,7 +24,6 @@ const (
 )
 
 type watchService struct {
-	pb.UnimplementedWatchServer
 	*Server
 	watches fairshare.Budget // open watches on all streams
 	leader  leaderCheck
@@ -58,7 +58,7 @@ type watchStream struct {
 }
 
 // Watch implements etcdserverpb.WatchServer.
-func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
+func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]) error {
 	ctx, end := context.WithCancelCause(stream.Context())
 	w := &watchStream{
 		s: s, st: s.store(ctx), ctx: ctx, end: end, steps: make(chan func()), order: newWatchOrder(), followers: make(map[int64]*follower),

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/protoadapt"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -144,7 +145,7 @@ func (w *watchState) event(c *client.StrongChange) *mvccpb.Event {
 	if c.Next != nil {
 		ev.Kv = keyValue(c.Next)
 	} else {
-		ev.Type, ev.Kv = mvccpb.Event_DELETE, &mvccpb.KeyValue{Key: []byte(c.Key), ModRevision: int64(c.Revision)}
+		ev.Type, ev.Kv = mvccpb.DELETE, &mvccpb.KeyValue{Key: []byte(c.Key), ModRevision: int64(c.Revision)}
 	}
 	if w.prev && c.Prev != nil {
 		ev.PrevKv = keyValue(c.Prev)
@@ -158,7 +159,7 @@ func (o *watchOrder) send(w *watchState, events []*mvccpb.Event) {
 	first, size := 0, 0
 	if w.fragment {
 		for i, ev := range events {
-			n := proto.Size(ev)
+			n := proto.Size(protoadapt.MessageV2Of(ev))
 			if size += n; size > maxRequest && i > first {
 				a := o.respond(w.id, w.delivered)
 				a.Events, a.Fragment = events[first:i], true

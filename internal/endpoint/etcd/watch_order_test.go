@@ -77,7 +77,7 @@ func TestWatchOrder(t *testing.T) {
 				}
 				m.created, m.cancelled = true, a.Canceled
 				for _, ev := range a.Events {
-					m.got = append(m.got, fmt.Sprint(ev.Kv.ModRevision, string(ev.Kv.Key), ev.Type == mvccpb.Event_PUT))
+					m.got = append(m.got, fmt.Sprint(ev.Kv.ModRevision, string(ev.Kv.Key), ev.Type == mvccpb.PUT))
 					if uint64(ev.Kv.ModRevision) > rev {
 						t.Fatalf("event %v in an answer of revision %d", ev, rev)
 					}

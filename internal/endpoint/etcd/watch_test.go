@@ -100,7 +100,7 @@ func watch(t *testing.T, conn *endpoint) watcher {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
-	stream, err := pb.NewWatchClient(conn).Watch(ctx)
+	stream, err := pb.NewWatchClient(conn.ClientConn).Watch(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +147,7 @@ func summary(a *pb.WatchResponse) string {
 	var out []string
 	for _, ev := range a.Events {
 		sign := "+"
-		if ev.Type == mvccpb.Event_DELETE {
+		if ev.Type == mvccpb.DELETE {
 			sign = "-"
 		}
 		text := sign + string(ev.Kv.Key)
@@ -314,7 +314,7 @@ func TestWithoutMajority(t *testing.T) {
 		n3 := cluster.Start(node.Config{Name: "n3", Server: true, BootstrapServers: names, Join: join})
 		_, conn := watchNode(t, cluster, node.Config{Name: "n1", Server: true, BootstrapServers: names, Join: join})
 		ctx := metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
-		stream, err := pb.NewWatchClient(conn).Watch(ctx)
+		stream, err := pb.NewWatchClient(conn.ClientConn).Watch(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -325,7 +325,7 @@ func TestWithoutMajority(t *testing.T) {
 		if a, err := stream.Recv(); rpctypes.ErrorDesc(err) != rpctypes.ErrorDesc(rpctypes.ErrGRPCNoLeader) {
 			t.Fatalf("got %v, %v", a, err)
 		}
-		kv := pb.NewKVClient(conn)
+		kv := pb.NewKVClient(conn.ClientConn)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		// This code makes etcd clients try another endpoint.
