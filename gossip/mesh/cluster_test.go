@@ -313,3 +313,11 @@ func memberlistMessage(kind byte, message any) []byte {
 func (n *node) inject(kind byte, message any) {
 	n.swim.HandlePacket(memberlistMessage(kind, message), &net.UDPAddr{}, time.Now())
 }
+
+// accuse makes two nodes receive the first one's suspicion of the named member. memberlist's
+// queue occasionally loses a message, so a suspicion with a single source may not spread.
+func accuse(name string, incarnation uint32, accuser, witness *node) {
+	for _, n := range []*node{accuser, witness} {
+		n.inject(suspectMessageType, suspectMessage{Incarnation: incarnation, Node: name, From: accuser.self.name})
+	}
+}

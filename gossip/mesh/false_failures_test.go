@@ -135,12 +135,12 @@ func TestRefutationArrivesOverLinks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		a, _, _ := c.startTrio(nil)
+		a, b, _ := c.startTrio(nil)
 		time.Sleep(waitTimeout)
 		c.net.Block(testnet.Route{Traffic: testnet.Packets})
 		a.update(func() { a.events = nil })
 		for i := range uint32(5) { // a push/pull may deliver one of the refutations
-			a.inject(suspectMessageType, suspectMessage{Incarnation: 100 * (i + 1), Node: "d", From: "a"})
+			accuse("d", 100*(i+1), a, b)
 			time.Sleep(5 * time.Second)
 		}
 		a.update(func() {
@@ -159,7 +159,7 @@ func TestRefutationArrivesOverLinksInLargeCluster(t *testing.T) {
 		nodes := c.formSettled(overlay.MaxComplete + 4)
 		c.net.Block(testnet.Route{Traffic: testnet.Packets})
 		for i, n := range nodes[:5] { // a push/pull may deliver one of the refutations
-			n.inject(suspectMessageType, suspectMessage{Incarnation: 1 << 31, Node: nameOf(10 + i), From: nameOf(i)})
+			accuse(nameOf(10+i), 1<<31, n, nodes[5+i])
 		}
 		time.Sleep(3 * time.Second)
 		for _, n := range nodes[10:15] {
@@ -193,7 +193,7 @@ func TestFloodingSubsides(t *testing.T) {
 		const window = 15 * time.Second // one push/pull for each node
 		idle := sentDuring(window)
 		for i, n := range nodes {
-			n.inject(suspectMessageType, suspectMessage{Incarnation: 1 << 31, Node: nameOf((i + 1) % len(nodes)), From: nameOf(i)})
+			accuse(nameOf((i+1)%len(nodes)), 1<<31, n, nodes[(i+2)%len(nodes)])
 		}
 		burst := sentDuring(window)
 		after := sentDuring(window)

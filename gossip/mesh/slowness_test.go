@@ -150,7 +150,7 @@ func TestStarvedNeighborIsNotFlooded(t *testing.T) {
 		}
 		starved, healthy := -sentTo(5), -sentTo(15)
 		for i := 6; i < 15; i++ {
-			nodes[0].inject(suspectMessageType, suspectMessage{Incarnation: 1 << 31, Node: nameOf(i), From: nameOf(0)})
+			accuse(nameOf(i), 1<<31, nodes[0], nodes[1])
 			time.Sleep(time.Second)
 		}
 		starved, healthy = starved+sentTo(5), healthy+sentTo(15)
