@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 // Limits of the replication lag histograms.
@@ -173,7 +174,7 @@ func (r *Replicator) Lags(limit int) (total LagSummary, origins []OriginLag) {
 	for inc, o := range r.lags.origins {
 		origins = append(origins, OriginLag{Origin: inc, Heard: time.Unix(0, o.lastSeen), LagSummary: o.history.summary()})
 	}
-	slices.SortFunc(origins, func(a, b OriginLag) int {
+	coldsort.SortFunc(origins, func(a, b OriginLag) int {
 		return cmp.Or(cmp.Compare(b.P99, a.P99), cmp.Compare(b.P50, a.P50), cmp.Compare(a.Origin, b.Origin))
 	})
 	return r.lags.total.summary(), origins[:min(limit, len(origins))]

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/placement"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 // An inventory is a server's description of the Raft state on its disk. Disaster
@@ -238,7 +239,7 @@ func (s census) diagnose(k *placement.Keyspace) (d diagnosis) {
 			d.hasLeader = d.hasLeader || state.HasLeader && state.Group == k.Group()
 		}
 	}
-	slices.SortFunc(d.survivors, func(a, b survivor) int {
+	coldsort.SortFunc(d.survivors, func(a, b survivor) int {
 		return cmp.Or(cmp.Compare(epochOf(b.Group), epochOf(a.Group)), b.Last.Compare(a.Last), strings.Compare(a.ID, b.ID))
 	})
 	if len(d.survivors) > 0 && len(d.survivors[0].Voters) > 0 {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/consensus/replica"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 const (
@@ -124,7 +125,7 @@ func (h *Host) compare(ctx context.Context, name string) (Comparison, error) {
 	for _, m := range r.Group().Configuration().Members {
 		c.Replicas = append(c.Replicas, ReplicaDigest{Server: placement.NodeOf(m.ID), Replica: m.ID})
 	}
-	slices.SortFunc(c.Replicas, func(a, b ReplicaDigest) int { return strings.Compare(a.Replica, b.Replica) })
+	coldsort.SortFunc(c.Replicas, func(a, b ReplicaDigest) int { return strings.Compare(a.Replica, b.Replica) })
 	req := markerRequest{e.Keyspace.Group(), marker}
 	c.each(func(d *ReplicaDigest) error {
 		attempt, cancel := context.WithTimeout(ctx, memberTimeout)
@@ -203,7 +204,7 @@ func (h *Host) Comparisons() (all []Comparison) {
 		}
 		all = append(all, c)
 	}
-	slices.SortFunc(all, func(a, b Comparison) int { return strings.Compare(a.Keyspace, b.Keyspace) })
+	coldsort.SortFunc(all, func(a, b Comparison) int { return strings.Compare(a.Keyspace, b.Keyspace) })
 	return all
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/placement"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 // A GroupStatus is the state of a Raft group according to this server's member.
@@ -80,7 +81,7 @@ func (h *Host) Groups() (all []GroupStatus) {
 		for _, name := range slices.Sorted(maps.Keys(served)) {
 			s.Keyspaces = append(s.Keyspaces, ServedKeyspace{name, served[name].replica.View().Status().Sessions})
 		}
-		slices.SortFunc(s.Members, func(a, b placement.Member) int { return strings.Compare(a.ID, b.ID) })
+		coldsort.SortFunc(s.Members, func(a, b placement.Member) int { return strings.Compare(a.ID, b.ID) })
 		all = append(all, s)
 	}
 	return all

@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 )
 
@@ -136,7 +137,7 @@ func (h *Host) systemServers() (nodes []string) {
 		}
 		nodes = append(nodes, m.Server)
 	}
-	slices.SortStableFunc(nodes, func(a, b string) int { return h.deadRank(a) - h.deadRank(b) })
+	coldsort.SortStableFunc(nodes, func(a, b string) int { return h.deadRank(a) - h.deadRank(b) })
 	return nodes
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/placement"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/internal/model/health"
 )
 
@@ -192,7 +193,7 @@ func (s *survey) facts() (f health.Facts) {
 			}
 		}
 	}
-	slices.SortFunc(f.Groups, func(a, b health.Group) int { return strings.Compare(a.Name, b.Name) })
+	coldsort.SortFunc(f.Groups, func(a, b health.Group) int { return strings.Compare(a.Name, b.Name) })
 	return f
 }
 
@@ -215,7 +216,7 @@ func (s *survey) servers() []health.Server {
 		}
 		servers[name] = server
 	}
-	return slices.SortedFunc(maps.Values(servers), func(a, b health.Server) int { return strings.Compare(a.Name, b.Name) })
+	return coldsort.SortedFunc(maps.Values(servers), func(a, b health.Server) int { return strings.Compare(a.Name, b.Name) })
 }
 
 // group evaluates the reports about one group. It takes the members from the newest
@@ -259,7 +260,7 @@ func (s *survey) group(id string, k *placement.Keyspace, zones map[string]string
 		r.State, r.Lag = s.replicaState(id, m, leader)
 		g.Replicas = append(g.Replicas, r)
 	}
-	slices.SortFunc(g.Replicas, func(a, b health.Replica) int { return strings.Compare(a.ID, b.ID) })
+	coldsort.SortFunc(g.Replicas, func(a, b health.Replica) int { return strings.Compare(a.ID, b.ID) })
 	return g
 }
 

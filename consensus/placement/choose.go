@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 // Choose returns the n servers that should hold the replicas of a keyspace, best first,
@@ -34,7 +36,7 @@ func choose(keyspace string, servers []Server, n int, zones map[string]int, avoi
 			ranked = append(ranked, candidate{s, rank(keyspace, s.Name), slices.Contains(avoid, s.Name)})
 		}
 	}
-	slices.SortFunc(ranked, candidate.compare)
+	coldsort.SortFunc(ranked, candidate.compare)
 	taken := make(map[string]int, len(zones)+n)
 	for zone, count := range zones {
 		taken[zone] = count

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 // MaxVoters is the largest voter count that a keyspace can be configured with.
@@ -254,7 +256,7 @@ func (k Keyspace) withInitialMembers(members []Replica) Keyspace {
 }
 
 func sortedByID(replicas []Replica) []Replica {
-	return slices.SortedFunc(slices.Values(replicas), func(a, b Replica) int { return strings.Compare(a.ID, b.ID) })
+	return coldsort.SortedFunc(slices.Values(replicas), func(a, b Replica) int { return strings.Compare(a.ID, b.ID) })
 }
 
 // roundDownToOdd returns the largest odd number that is at most n. n must be positive.

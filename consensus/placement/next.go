@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 // Next returns the next action for the keyspace k, given the state of its Raft group
@@ -61,7 +63,7 @@ func newPlanner(p Policy, now time.Time, k Keyspace, observed Observation, serve
 		pl.names = append(pl.names, s.Name)
 	}
 	slices.Sort(pl.names)
-	pl.observed.Members = slices.SortedFunc(slices.Values(observed.Members), func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
+	pl.observed.Members = coldsort.SortedFunc(slices.Values(observed.Members), func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
 	for _, m := range pl.observed.Members {
 		if m.Voter {
 			pl.voters = append(pl.voters, m)
@@ -358,7 +360,7 @@ func (pl *planner) brokenVoters() (broken []brokenVoter, later time.Time) {
 			later = due
 		}
 	}
-	slices.SortStableFunc(broken, func(a, b brokenVoter) int { return cmp.Compare(a.priority, b.priority) })
+	coldsort.SortStableFunc(broken, func(a, b brokenVoter) int { return cmp.Compare(a.priority, b.priority) })
 	return broken, later
 }
 

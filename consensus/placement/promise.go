@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 // Errors of the bootstrap protocol. Match them with errors.Is; the returned error's
@@ -75,7 +77,7 @@ type Promise struct {
 
 // newPromise returns a promise of the given servers.
 func newPromise(servers []Identity) *Promise {
-	servers = slices.SortedFunc(slices.Values(servers), func(a, b Identity) int { return strings.Compare(a.Name, b.Name) })
+	servers = coldsort.SortedFunc(slices.Values(servers), func(a, b Identity) int { return strings.Compare(a.Name, b.Name) })
 	return &Promise{Servers: servers, Cluster: ClusterID(servers)}
 }
 

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 )
@@ -242,6 +243,6 @@ func (r *roster) membersToSave(last []formerMember) []formerMember {
 	for _, f := range r.former {
 		add(f.name, f.addr)
 	}
-	slices.SortFunc(out, func(a, b formerMember) int { return strings.Compare(a.name, b.name) })
+	coldsort.SortFunc(out, func(a, b formerMember) int { return strings.Compare(a.name, b.name) })
 	return out
 }

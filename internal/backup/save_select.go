@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
@@ -137,7 +138,7 @@ func (j *saveJob) discoverKeyspaces(ctx context.Context, self string, all []clie
 			}
 		}
 	}
-	slices.SortFunc(all, func(a, b client.KeyspaceInfo) int { return strings.Compare(a.Name, b.Name) })
+	coldsort.SortFunc(all, func(a, b client.KeyspaceInfo) int { return strings.Compare(a.Name, b.Name) })
 	if coverAllKeyspaces(queried) {
 		unreachable = nil
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -169,7 +170,7 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 			record.Grants = nil
 		}
 		record.Grants = append(record.Grants, grants...)
-		slices.SortFunc(record.Grants, func(a, b trust.Grant) int {
+		coldsort.SortFunc(record.Grants, func(a, b trust.Grant) int {
 			return cmp.Or(cmp.Compare(a.Right, b.Right), cmp.Compare(a.Keyspace, b.Keyspace), cmp.Compare(a.Prefix, b.Prefix))
 		})
 		record.Grants = slices.Compact(record.Grants)

@@ -3,9 +3,10 @@ package api
 import (
 	"cmp"
 	"net"
-	"slices"
 	"sync"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 const (
@@ -110,6 +111,6 @@ func (s *Server) UnauthorizedClients() (all []UnauthorizedClient) {
 		}
 		all = append(all, one)
 	}
-	slices.SortFunc(all, func(a, b UnauthorizedClient) int { return cmp.Compare(a.Addr, b.Addr) })
+	coldsort.SortFunc(all, func(a, b UnauthorizedClient) int { return cmp.Compare(a.Addr, b.Addr) })
 	return all
 }

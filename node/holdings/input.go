@@ -3,6 +3,8 @@ package holdings
 import (
 	"maps"
 	"slices"
+
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 // An Input is an event that the driver passes to [State.Step].
@@ -140,7 +142,7 @@ func (in Ask) step(s *State) {
 	id := ID{in.Name, l.Generation}
 	if !exists && !in.Met && !s.WasEarly(id) {
 		provisional := append(slices.Clip(s.provisional), id)
-		slices.SortFunc(provisional, ID.Compare)
+		coldsort.SortFunc(provisional, ID.Compare)
 		if !in.persisted {
 			in.persisted = true
 			s.emit(PersistProvisional{provisional, in})

@@ -3,6 +3,8 @@ package holdings
 import (
 	"maps"
 	"slices"
+
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 // An Interest is a node's announcement of the keyspaces that it replicates. The field
@@ -17,7 +19,7 @@ type Interest struct {
 }
 
 // IDs returns the sorted keys of Held.
-func (i *Interest) IDs() []ID { return slices.SortedFunc(maps.Keys(i.Held), ID.Compare) }
+func (i *Interest) IDs() []ID { return coldsort.SortedFunc(maps.Keys(i.Held), ID.Compare) }
 
 // Epoch returns the epoch of the announcing node's replica of id. The epoch is a number
 // that changes whenever the replica is reopened, and is 0 if the node has not announced

@@ -3,6 +3,8 @@ package holdings
 import (
 	"maps"
 	"slices"
+
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 // A State tracks the replicas of one node and the links over which they replicate. It
@@ -41,7 +43,7 @@ type peer struct {
 // the last [PersistProvisional] effect wrote to disk.
 func New(limit int, wishes Wishes, provisional []ID) *State {
 	return &State{
-		max: limit, wishes: wishes, provisional: slices.SortedFunc(slices.Values(provisional), ID.Compare),
+		max: limit, wishes: wishes, provisional: coldsort.SortedFunc(slices.Values(provisional), ID.Compare),
 		entries: make(map[string]Life), replicas: make(map[string]*replica), peers: make(map[string]*peer),
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -175,7 +176,7 @@ func (r *Reachability) pollPeers(ctx context.Context, members []memberPath) []pe
 		})
 	}
 	wg.Wait()
-	slices.SortFunc(views, func(a, b peerView) int { return strings.Compare(a.from, b.from) })
+	coldsort.SortFunc(views, func(a, b peerView) int { return strings.Compare(a.from, b.from) })
 	return views
 }
 

@@ -1,13 +1,13 @@
 package status
 
 import (
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/consensus/replica"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/keyspace"
 )
 
@@ -28,7 +28,7 @@ func (r *Reporter) strongStatuses(now time.Time) (all []client.StrongStatus) {
 			all = append(all, mirrorStatus(name, ks.MirrorPosition(), r.cfg.Now()))
 		}
 	}
-	slices.SortFunc(all, func(a, b client.StrongStatus) int { return strings.Compare(a.Name, b.Name) })
+	coldsort.SortFunc(all, func(a, b client.StrongStatus) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
 

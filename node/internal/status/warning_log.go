@@ -2,10 +2,10 @@ package status
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/problem"
@@ -81,6 +81,6 @@ func (l loggedWarnings) update(now time.Time, current []problem.Problem) (appear
 			cleared = append(cleared, old.Problem)
 		}
 	}
-	slices.SortFunc(cleared, func(a, b problem.Problem) int { return strings.Compare(a.Cause, b.Cause) })
+	coldsort.SortFunc(cleared, func(a, b problem.Problem) int { return strings.Compare(a.Cause, b.Cause) })
 	return appeared, cleared
 }

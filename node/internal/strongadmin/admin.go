@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/host"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -180,7 +180,7 @@ func (a *Admin) toInfo(d host.Description) client.StrongInfo {
 		alive := a.cfg.Directory.View().Member(m.Server).Alive()
 		info.Voters = append(info.Voters, client.StrongVoter{Server: m.Server, Replica: m.ID, Role: role, Alive: alive})
 	}
-	slices.SortFunc(info.Voters, func(x, y client.StrongVoter) int { return strings.Compare(x.Server, y.Server) })
+	coldsort.SortFunc(info.Voters, func(x, y client.StrongVoter) int { return strings.Compare(x.Server, y.Server) })
 	return info
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/health"
@@ -117,6 +118,6 @@ func (m *HealthMonitor) stalledGroups(now time.Time) (stalled health.Facts) {
 	for i := range stalled.Groups {
 		stalled.Groups[i].Keyspaces = keyspaces[stalled.Groups[i].Name]
 	}
-	slices.SortFunc(stalled.Groups, func(a, b health.Group) int { return strings.Compare(a.Name, b.Name) })
+	coldsort.SortFunc(stalled.Groups, func(a, b health.Group) int { return strings.Compare(a.Name, b.Name) })
 	return stalled
 }

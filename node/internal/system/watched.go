@@ -2,9 +2,9 @@ package system
 
 import (
 	"context"
-	"slices"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/node/holdings"
 )
 
@@ -35,7 +35,7 @@ func (r *Registry) MarkWatched(ctx context.Context, id holdings.ID) error {
 		}
 		all = append(all, e)
 	}
-	slices.SortFunc(all, func(a, b client.Entry) int { return b.Modified.Compare(a.Modified) })
+	coldsort.SortFunc(all, func(a, b client.Entry) int { return b.Modified.Compare(a.Modified) })
 	for _, e := range all[min(len(all), MaxKeyspaces-1):] {
 		if _, err := r.ks.Delete(ctx, e.Key, nil); err != nil {
 			return err
