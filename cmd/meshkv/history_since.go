@@ -13,7 +13,7 @@ import (
 	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
-const momentUsage = "a duration ago, such as 10m, or a timestamp with a zone, such as 2026-01-02T15:04:05Z"
+const momentUsage = "a duration ago (10m, 1d), a local time of day (14:05), a timestamp (2026-01-02T15:04:05Z) or Unix seconds"
 
 // A momentFlag is a flag that holds a time in the past. Its Moment is nil unless it was set.
 type momentFlag struct {

@@ -119,7 +119,7 @@ func TestRollbackToTime(t *testing.T) {
 				expect("export KS --at "+good, 0, `p/deleted`)
 				expect("keyspace rollback KS --to 1h", codeError, "the history starts at 20")
 				expect("keyspace rollback KS --to 2999-01-01T00:00:00Z", codeUsage, "in the future")
-				expect("keyspace rollback KS --to 2000-01-01T00:00:00", codeUsage, "with a zone")
+				expect("keyspace rollback KS --to yesterday", codeUsage, "a duration ago")
 				expect("keyspace rollback KS-missing --to 1s", codeNotFound, "")
 				rollback := "keyspace rollback KS --prefix p/ --to "
 				expect(rollback+good+" --dry-run", 0, `(?s)put +p/changed +new +old\n.*skip +p/expired.*3 would be put, 1 deleted, 1 equal, 3 skipped`)

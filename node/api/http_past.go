@@ -11,7 +11,7 @@ import (
 // the name when holds the time.
 func readPast(op client.Operation, when string) handler {
 	return func(s *Server, ctx context.Context, w http.ResponseWriter, _ *http.Request, c *call, q *query) error {
-		o := &client.PastOptions{Moment: parsed(q, when, "a duration ago such as 10m, or a timestamp with a zone", client.ParseMoment)}
+		o := &client.PastOptions{Moment: parsed(q, when, "a duration ago such as 10m, a timestamp or Unix seconds", client.ParseMoment)}
 		req := &client.Call{Op: op, Keyspace: c.keyspace, Key: c.key, Past: o}
 		if op != client.OpGetAt {
 			req.Key, o.Cursor = q.string("prefix"), q.string("cursor")
