@@ -2,11 +2,11 @@ package client
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
 // A PastReader reads the history of eventual and strong keyspaces. Both an embedded node and a
@@ -37,19 +37,6 @@ type Moment struct {
 	Node string `json:"node,omitempty"`
 }
 
-// ParseMoment parses a duration ago, such as "10m", or an RFC 3339 timestamp with a zone. The
-// suffix "@NODE" sets [Moment.Node]. The error matches ErrBadRequest.
-func ParseMoment(text string) (Moment, error) {
-	text, node, _ := strings.Cut(text, "@")
-	if d, err := time.ParseDuration(text); err == nil && d >= 0 {
-		return Moment{Ago: d, Node: node}, nil
-	}
-	if t, err := time.Parse(time.RFC3339, text); err == nil && t.Unix() > 0 {
-		return Moment{At: t, Node: node}, nil
-	}
-	return Moment{}, fmt.Errorf("%w: a time must be a duration ago, such as 10m, or a timestamp with a zone, such as 2026-01-02T15:04:05Z", ErrBadRequest)
-}
-
 // PastOptions configure the calls of a [PastReader].
 type PastOptions struct {
 	Moment
@@ -58,6 +45,9 @@ type PastOptions struct {
 	Cursor string `json:"cursor,omitempty"`
 	// Limit is the maximum number of changes in a page of ChangesSince. Default and at most 10,000.
 	Limit int `json:"limit,omitempty"`
+	// Undo is the argument of OpPlanUndo and OpUndo. It exists for the meshkv command; its type is
+	// not covered by the compatibility promise.
+	Undo *undo.Request `json:"undo,omitempty"`
 }
 
 // A Past is a result of a [PastReader].
@@ -72,6 +62,9 @@ type Past struct {
 	// history starts, if that is after At.
 	Gap  string    `json:"gap,omitempty"`
 	From time.Time `json:"from,omitzero"`
+	// Gaps lists the periods after At whose changes may be missing. Nodes of version 0.4 set
+	// only Gap.
+	Gaps []PastGap `json:"gaps,omitempty" msgpack:",omitempty"`
 
 	Entry *Entry `json:"entry,omitempty"`
 	// Contents holds changes that would recreate the keys, in key order, as in [Contents]. The
@@ -79,6 +72,15 @@ type Past struct {
 	Contents []Change     `json:"-"`
 	Changes  []PastChange `json:"changes,omitempty"` // newest first
 	Next     string       `json:"next,omitempty"`    // the cursor of the next page; empty on the last page
+	// Undo is the result of OpPlanUndo and OpUndo; see [PastOptions.Undo].
+	Undo *undo.Result `json:"-" msgpack:",omitempty"`
+}
+
+// A PastGap is a period whose changes may be missing from a history.
+type PastGap struct {
+	From   time.Time `json:"from,omitzero"` // zero if the history starts at To
+	To     time.Time `json:"to"`
+	Reason string    `json:"reason"`
 }
 
 // A PastChange is a change of a key's visible value.
@@ -87,6 +89,9 @@ type PastChange struct {
 	Time     time.Time  // when the change took effect at [Past.Node]
 	Origin   string     // the node that made the change; empty if unknown
 	Old, New *PastValue // nil if the key did not exist
+	// Client is the authenticated client that made the change; empty if there is none, or if it
+	// is unknown. The writes of 'meshkv undo' have a name that ends with "undo-" and an ID.
+	Client string `msgpack:",omitempty"`
 }
 
 // A PastValue is the value of a key before or after a [PastChange].
@@ -104,9 +109,10 @@ func (c PastChange) MarshalJSON() ([]byte, error) {
 		keyJSON
 		Time   time.Time  `json:"time"`
 		Origin string     `json:"origin,omitempty"`
+		Client string     `json:"client,omitempty"`
 		Old    *PastValue `json:"old,omitempty"`
 		New    *PastValue `json:"new,omitempty"`
-	}{keyOf(c.Key), c.Time.UTC(), c.Origin, c.Old, c.New})
+	}{keyOf(c.Key), c.Time.UTC(), c.Origin, c.Client, c.Old, c.New})
 }
 
 // MarshalJSON encodes p in the format of the HTTP API.
@@ -154,4 +160,20 @@ func (c *Client) ListAt(ctx context.Context, keyspace, prefix string, o PastOpti
 // ChangesSince implements PastReader.
 func (c *Client) ChangesSince(ctx context.Context, keyspace, prefix string, o PastOptions) (Past, error) {
 	return documentOf[Past](c.Call(ctx, &Call{Op: OpChangesSince, Keyspace: keyspace, Key: prefix, Past: &o}))
+}
+
+// undoScopes implements Scopes for OpPlanUndo and OpUndo, given the permission to read the prefix.
+func (c *Call) undoScopes(read Scope) []Scope {
+	request := copyOf(copyOf(c.Past).Undo)
+	if request.OneKey && c.Key != "" {
+		read.End = ""
+	}
+	if c.Op == OpPlanUndo {
+		return []Scope{read}
+	}
+	write := read
+	if write.Right = RightWrite; request.Write.Override {
+		return []Scope{write, read, {Right: RightAdmin, Keyspace: c.Keyspace}}
+	}
+	return []Scope{write, read}
 }

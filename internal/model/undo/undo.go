@@ -1,0 +1,99 @@
+// Package undo defines the request and the result of client.OpPlanUndo and client.OpUndo. The
+// types live here to keep them out of the public API. Package revert has the planner.
+package undo
+
+// A Request selects changes in the history of a keyspace. The call supplies the prefix of the
+// keys, and the time of the oldest change to select.
+type Request struct {
+	// Rollback selects the changes after the call's time, instead of those at or after it. The
+	// call then fails if the history has a gap, and also counts the keys that have not changed.
+	Rollback bool `json:"rollback,omitempty"`
+
+	// UntilMs is the Unix time of the newest change to select, by the clock of the node that has
+	// the history. If it is 0, that node computes it from UntilAgoMs, unless that is 0 too.
+	UntilMs    int64 `json:"until,omitempty"`
+	UntilAgoMs int64 `json:"until_ago,omitempty"`
+	// MaxRevision, if not 0, is the newest revision of a strong keyspace to select.
+	MaxRevision uint64 `json:"max_revision,omitempty"`
+
+	OneKey bool   `json:"one_key,omitempty"` // the call's prefix is a whole key
+	Client string `json:"client,omitempty"`  // select only the changes of this client
+	Node   string `json:"node,omitempty"`    // select only the changes that were made at this node
+	Only   Action `json:"only,omitempty"`    // select only the changes that put, or that delete
+
+	// Pinned is true in the request that a [Result] returns. That request selects no change that
+	// is newer than the first page, and must be used for all later pages and for the writes.
+	Pinned bool `json:"pinned,omitempty"`
+	// Fences are the prefixes of a strong keyspace that are or were in an eventual keyspace.
+	Fences [][]byte `json:"fences,omitempty"`
+
+	Write Write `json:"write,omitzero"`
+}
+
+// Write holds the options of client.OpUndo.
+type Write struct {
+	// ID is appended to the name of the client in the history, so that a later request can
+	// select exactly these writes.
+	ID string `json:"id"`
+	// Deletes executes only the deletes of the plan. They come first, to make room for the puts.
+	Deletes bool `json:"deletes,omitempty"`
+	// Override writes to an eventual keyspace even if it is frozen or over its limits.
+	Override bool `json:"override,omitempty"`
+	// NoWait does not wait for the other replicas of an eventual keyspace.
+	NoWait bool `json:"no_wait,omitempty"`
+}
+
+// An Action is what a change or an undo does with a key.
+type Action string
+
+// The actions.
+const (
+	Put    Action = "put"
+	Delete Action = "delete"
+	Skip   Action = "skip"
+)
+
+// A Reason says why an undo leaves a key, or a part of it, alone.
+type Reason string
+
+// The reasons.
+const (
+	Changed   Reason = "it has changed since"
+	Unknown   Reason = "the history does not say who changed it, or when"
+	Erased    Reason = "the earlier value was erased"
+	Expired   Reason = "the earlier value has expired"
+	Bound     Reason = "a lock, or bound to a node or a lease session"
+	Ephemeral Reason = "changing its type would delete its ephemeral parts"
+	Conflict  Reason = "the earlier value conflicts with a value that was not selected"
+	Log       Reason = "a log"
+	Bounded   Reason = "a bounded counter"
+	Overflow  Reason = "the counter overflows"
+	Fenced    Reason = "its Consul prefix is or was in an eventual keyspace"
+)
+
+// A Result is one page of a plan, or of its execution.
+type Result struct {
+	Request Request // see Request.Pinned
+	Keys    []Key   // in key order; a key that is restored in part is listed twice
+	Equal   int     // keys that need no write
+	// AtStart counts the changes at exactly the time of a rollback, which it does not revert.
+	AtStart int
+	// Client is the name under which the history records the writes.
+	Client string
+	// Unreachable names the nodes whose writes may be missing from the history.
+	Unreachable []string
+	// Unconfirmed is true if some replica has not acknowledged the writes in time.
+	Unconfirmed bool
+}
+
+// A Key is what an undo does with one key.
+type Key struct {
+	Key    string
+	Action Action
+	Reason Reason // only for Skip
+	// Current and Then describe the values for people, in one short line each.
+	Current, Then string
+	// CurrentValue and ThenValue are set in a plan if both values are plain, and a description
+	// omits part of them.
+	CurrentValue, ThenValue []byte
+}
