@@ -214,7 +214,9 @@ func (c *Call) Scopes() []Scope {
 	scope := operations[c.Op].Scope
 	switch scope {
 	case op.ScopePrefix:
-		key.End = PrefixEnd(c.Key)
+		if key.End = PrefixEnd(c.Key); c.Op == OpPlanUndo || c.Op == OpUndo {
+			return c.undoScopes(key)
+		}
 		return []Scope{key}
 	case op.ScopeKey:
 		if !c.Changes() {

@@ -47,6 +47,8 @@ const (
 	OpGetAt        Operation = 42 // reads Call.Key in Call.Keyspace as it was, with the options Call.Past; returns a Past
 	OpListAt       Operation = 43 // lists the prefix Call.Key in Call.Keyspace as it was, with the options Call.Past; returns a Past
 	OpChangesSince Operation = 44 // lists the changes to the prefix Call.Key in Call.Keyspace, with the options Call.Past; returns a Past
+	OpPlanUndo     Operation = 45 // plans how to revert the changes to the prefix Call.Key in Call.Keyspace that Call.Past selects; returns a Past
+	OpUndo         Operation = 46 // like OpPlanUndo, but also executes the page of the plan
 
 	OpCreateKeyspace  Operation = 129 // creates Call.Keyspace as Call.Spec describes
 	OpRemoveKeyspace  Operation = 130 // removes Call.Keyspace
@@ -107,6 +109,8 @@ var operations = [256]row{
 	OpGetAt:        {"get at", op.Read, op.ScopeKey, op.AtReplica, op.Long, op.ReqPast, document[Past](), "history", op.Relayable},
 	OpListAt:       {"list at", op.Read, op.ScopePrefix, op.AtReplica, op.Long, op.ReqPast, document[Past](), "history", op.Relayable},
 	OpChangesSince: {"changes since", op.Read, op.ScopePrefix, op.AtReplica, op.Long, op.ReqPast, document[Past](), "history", op.Relayable},
+	OpPlanUndo:     {"plan undo", op.Read, op.ScopePrefix, op.AtReplica, op.Long, op.ReqPast, document[Past](), "history", op.Relayable},
+	OpUndo:         {"undo", op.Write, op.ScopePrefix, op.AtReplica, op.Long, op.ReqPast, document[Past](), "history", 0},
 
 	// The node and the cluster.
 	OpKeyspaces:    {"keyspaces", op.Read, op.ScopeAnyClient, op.AtNode, op.Long, op.ReqNone, document[[]KeyspaceInfo](), "keyspaces", op.Relayable},
