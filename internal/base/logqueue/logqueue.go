@@ -72,9 +72,7 @@ func (w *Writer) drain() {
 		w.lines, w.size, w.unreported = nil, 0, 0
 		w.mu.Unlock()
 		if gap > 0 && report != nil {
-			r := slog.NewRecord(time.Now(), slog.LevelWarn, "dropped log lines, because the log was not read fast enough", 0)
-			r.AddAttrs(slog.Int("lines", gap))
-			_ = report.Handle(context.Background(), r) // writes to w, which never fails
+			reportGap(report, gap)
 		}
 		var failed uint64 // only counted, because a report would fail too
 		for _, line := range lines {
@@ -101,11 +99,23 @@ func (w *Writer) Flush() {
 	w.mu.Lock()
 	drained := w.drained
 	w.mu.Unlock()
+	await(drained, FlushTimeout)
+}
+
+// await waits until drained is closed, unless it is nil.
+func await(drained <-chan struct{}, timeout time.Duration) {
 	if drained == nil {
 		return
 	}
 	select {
 	case <-drained:
-	case <-time.After(FlushTimeout):
+	case <-time.After(timeout):
 	}
+}
+
+// reportGap logs that lines were dropped, whatever the level of h.
+func reportGap(h slog.Handler, lines int) {
+	r := slog.NewRecord(time.Now(), slog.LevelWarn, "dropped log lines, because the log was not read fast enough", 0)
+	r.AddAttrs(slog.Int("lines", lines))
+	_ = h.Handle(context.Background(), r) // there is nowhere to report a failure
 }
