@@ -78,6 +78,9 @@ type Config struct {
 	// Join lists up to 64 seed addresses as host:port. A seed is redialed whenever no
 	// live member is at its address. Host names are resolved again on every attempt.
 	Join []string
+	// Discover, if not nil, returns more seed addresses as host:port. Together they count as
+	// one seed, [DiscoveredSeed]. Discover is called whenever a seed's host name would be resolved.
+	Discover func(context.Context) ([]string, error)
 	// Inc is the incarnation: the ID of this run of the process. It must increase with
 	// every restart.
 	Inc uint64

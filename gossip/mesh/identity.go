@@ -118,7 +118,7 @@ func (m *Mesh) loadIdentity(now time.Time) {
 	}
 	b.hadPeers = b.hadPeers || len(m.roster.former) > 0
 	b.fresh = b.fresh && len(m.savedMembers) == 0
-	if len(m.cfg.Join) > 0 || b.hadPeers {
+	if len(m.roster.seeds) > 0 || b.hadPeers {
 		b.searchUntil = now.Add(seedSearchWindow)
 	}
 	m.roster.cluster = b

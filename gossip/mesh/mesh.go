@@ -125,7 +125,11 @@ func New(cfg Config) (*Mesh, error) {
 	addr := net.JoinHostPort(t.ip.String(), strconv.Itoa(t.port))
 	m.self = hello{cluster: cfg.Cluster, name: cfg.Name, inc: cfg.Inc, addr: addr, helloExt: helloExt{level: LatestLevel(), process: cfg.Inc}}
 	m.me = Member{Name: cfg.Name, Addr: addr, APIAddr: cfg.APIAddr, Status: StatusAlive, Zone: cfg.Zone, Roles: cfg.Roles, Inc: cfg.Inc, Level: LatestLevel(), Secured: cfg.Security != nil}
-	m.roster = newRoster(m.self, m.cfg.Join, cfg.Timings, rand.New(rand.NewPCG(cfg.Inc, uint64(t.port))))
+	seeds := m.cfg.Join
+	if cfg.Discover != nil {
+		seeds = append([]string{DiscoveredSeed}, seeds...)
+	}
+	m.roster = newRoster(m.self, seeds, cfg.Timings, rand.New(rand.NewPCG(cfg.Inc, uint64(t.port))))
 	m.roster.wallClock = cfg.Now
 	m.roster.limit, m.roster.reapAfter = cfg.MaxLinks, cfg.ReapAfter
 	if cfg.Security != nil {

@@ -6,7 +6,8 @@ import (
 	"net/netip"
 )
 
-// A Network opens the sockets of one node. Addresses are host:port.
+// A Network opens the sockets of one node. Addresses are host:port. If ListenUDP returns
+// errors.ErrUnsupported, the node sends its membership packets over its links.
 type Network interface {
 	ListenTCP(addr string) (net.Listener, error)
 	ListenUDP(addr string) (net.PacketConn, error)

@@ -59,7 +59,10 @@ func (t *transport) sendWithin(b []byte, to swim.Address, hops byte) error {
 	case paths.Relay:
 		return t.sendThroughRelay(b, to.Name, rt.relays)
 	default:
-		return t.sendUDP(b, to.Addr)
+		if rt.link == nil { // a direct route has a link only if the network has no UDP
+			return t.sendUDP(b, to.Addr)
+		}
+		t.tunnel(rt.link, bytes.Clone(b))
 	}
 	return nil
 }
@@ -87,6 +90,9 @@ func (t *transport) sendReverseDialRequest(b []byte, name string) error {
 var errNoRoute = errors.New("the node cannot be dialed directly, and no other node can relay traffic to it")
 
 func (t *transport) sendUDP(b []byte, addr string) error {
+	if t.udp == nil {
+		return nil // as if the packet were lost: SWIM then probes over TCP, and updates also travel over links
+	}
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
 		return err

@@ -40,7 +40,9 @@ func (m *Mesh) ImpairedPaths() (impaired map[string]Path) {
 
 // pathTo returns the path to rec's member. m.mu must be held.
 func (m *Mesh) pathTo(now time.Time, rec *record) Path {
-	return rec.path.Quality(now, m.pathFacts(now, rec), m.roster.udp)
+	p := rec.path.Quality(now, m.pathFacts(now, rec), m.roster.udp)
+	p.NoUDP = p.NoUDP && m.transport.udp != nil
+	return p
 }
 
 // impairedBy returns the sorted names of the members whose path has the given fault.

@@ -79,10 +79,10 @@ func (m *Mesh) updateRoutes(now time.Time) {
 		f, l := m.pathFacts(now, rec), m.byName[rec.member.Name]
 		rec.path.Expire(now, f)
 		rt := route{Route: rec.path.Route(f)}
-		if rt.ForPacket(false) == paths.Link {
+		if rt.ForPacket(false) == paths.Link || m.transport.udp == nil && f.Link.Tunnels {
 			rt.link = l
 		}
-		if rt.Route != (paths.Route{}) {
+		if rt.Route != (paths.Route{}) || rt.link != nil {
 			ensureTable()
 			rt.relays = m.roster.liveRelays(rec)
 			table.byName[rec.member.Name] = rt

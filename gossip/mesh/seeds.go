@@ -28,7 +28,12 @@ const (
 	seedRefreshInterval = time.Minute
 	// maxBusyDoublings limits how often the delay between dials of a busy seed doubles.
 	maxBusyDoublings = 3
+	// discoverTimeout limits a call of Config.Discover.
+	discoverTimeout = 10 * time.Second
 )
+
+// DiscoveredSeed is the [SeedStatus.Addr] of the addresses from [Config.Discover].
+const DiscoveredSeed = "(discovered)"
 
 // A seed is an entry of Config.Join. Its host name may resolve to many nodes, including
 // this one.
@@ -84,6 +89,28 @@ func (m *Mesh) Seeds() []SeedStatus {
 		out = append(out, st)
 	}
 	return out
+}
+
+// SeedAddrs returns the addresses that the seeds last resolved to.
+func (m *Mesh) SeedAddrs() (addrs []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, s := range m.roster.seeds {
+		addrs = append(addrs, m.roster.addressesOf(s)...)
+	}
+	return addrs
+}
+
+// RefreshSeeds makes the mesh resolve its seeds again within [Timings.Redial], even if all
+// their addresses have been reached.
+func (m *Mesh) RefreshSeeds() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, s := range m.roster.seeds {
+		if !s.refreshAt.IsZero() {
+			s.refreshAt = time.Now()
+		}
+	}
 }
 
 // A seedAnswer is the result of dialing one address of a seed.
@@ -240,10 +267,10 @@ func (r *roster) isNewAddr(addr string) bool {
 // one does not delay the others.
 func (m *Mesh) dialSeed(ctx context.Context, s *seed, work *sync.WaitGroup) {
 	start := time.Now()
-	resolved, err := m.resolve(ctx, s.addr)
+	resolved, err := m.resolveSeed(ctx, s.addr)
 	if err != nil {
 		m.mu.Lock()
-		m.roster.seedDialed(start, s, nil, seedError(err, "cannot resolve the host name: "+describeDialError(err), ""))
+		m.roster.seedDialed(start, s, nil, err)
 		m.mu.Unlock()
 		return
 	}
@@ -344,6 +371,36 @@ func describeDialError(err error) string {
 		err = next
 	}
 	return fmt.Sprint(err)
+}
+
+// resolveSeed returns the addresses of a seed, or an error for SeedStatus.Err.
+func (m *Mesh) resolveSeed(ctx context.Context, seed string) ([]string, error) {
+	if seed != DiscoveredSeed {
+		addrs, err := m.resolve(ctx, seed)
+		if err != nil {
+			return nil, seedError(err, "cannot resolve the host name: "+describeDialError(err), "")
+		}
+		return addrs, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
+	defer cancel()
+	found, err := m.cfg.Discover(ctx)
+	if err != nil {
+		return nil, seedError(nil, "the function that lists the seeds failed: "+err.Error(), "")
+	}
+	if len(found) == 0 {
+		return []string{m.Addr()}, nil // like a host name that resolves only to this node
+	}
+	var addrs []string
+	for _, addr := range found[:min(len(found), maxResolved)] {
+		resolved, err := m.resolve(ctx, addr)
+		if err != nil {
+			resolved = []string{addr} // dialing it reports the error, and it counts as not reached
+		}
+		addrs = append(addrs, resolved...)
+	}
+	slices.Sort(addrs)
+	return slices.Compact(addrs), nil
 }
 
 func (m *Mesh) resolve(ctx context.Context, addr string) ([]string, error) {

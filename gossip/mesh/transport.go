@@ -33,8 +33,8 @@ type transport struct {
 	count       *counters
 	dialTimeout time.Duration
 	tcp         net.Listener
-	udp         net.PacketConn
-	ip          net.IP // advertised IP address at startup
+	udp         net.PacketConn // nil if the network has no UDP
+	ip          net.IP         // advertised IP address at startup
 	port        int
 
 	// onLink handles a mesh stream, in the stream's own goroutine, after the magic byte
@@ -88,6 +88,9 @@ func listen(n Network, bind string) (net.Listener, net.PacketConn, error) {
 			return nil, nil, bindError(bind, "TCP", err)
 		}
 		udp, err := n.ListenUDP(boundAddr(bind, tcp.Addr()))
+		if errors.Is(err, errors.ErrUnsupported) {
+			return tcp, nil, nil
+		}
 		if err == nil {
 			if c, ok := udp.(interface{ SetReadBuffer(int) error }); ok {
 				for size := udpRecvSpace; size > 0 && c.SetReadBuffer(size) != nil; size /= 2 {
@@ -140,7 +143,9 @@ func (t *transport) start() {
 		t.wg.Go(t.watchTrust)
 	}
 	t.wg.Go(t.acceptStreams)
-	t.wg.Go(t.readPackets)
+	if t.udp != nil {
+		t.wg.Go(t.readPackets)
+	}
 }
 
 func (t *transport) acceptStreams() {
@@ -247,7 +252,9 @@ func (t *transport) Shutdown() error {
 	t.cancel()
 	t.mu.Unlock()
 	t.tcp.Close()
-	t.udp.Close()
+	if t.udp != nil {
+		t.udp.Close()
+	}
 	t.wg.Wait()
 	return nil
 }
