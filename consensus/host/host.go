@@ -49,6 +49,12 @@ type Config struct {
 	// error while the server cannot rule out that a placement table exists; see
 	// ErrDiscovering.
 	MayBootstrap func() error
+	// Expect replaces Bootstrap if it is not 0. It is the number of servers, 1, 3 or 5, with
+	// which to create the placement table once all Candidates agree on them.
+	Expect int
+	// Candidates is required with Expect. It returns the names of all other running servers, or
+	// an error as MayBootstrap does, also while the list may be incomplete.
+	Candidates func() ([]string, error)
 	// Newcomer means that the node is about to join a cluster for the first time. The
 	// node may already have a placement table of its own. When two tables meet, the
 	// older or the restored one takes precedence. Newcomer therefore resets the times

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/placement"
@@ -31,6 +32,8 @@ const (
 
 // A bootstrapState is this server's progress in creating or joining the placement table.
 type bootstrapState struct {
+	proposal atomic.Pointer[proposal] // nil without Config.Expect
+
 	mu   sync.Mutex // protects the fields below
 	core *placement.Bootstrap
 	err  error // returned by Host.Stuck
@@ -72,7 +75,9 @@ func (h *Host) join() {
 		}
 	}
 	known := func() bool { _, ok := h.entries[System]; return ok }
-	if len(h.cfg.Bootstrap) == 0 {
+	if h.cfg.Expect > 0 {
+		h.bootstrapExpected()
+	} else if len(h.cfg.Bootstrap) == 0 {
 		soon, cancel := context.WithTimeout(h.ctx, tableSearchTimeout)
 		if h.await(soon, known) != nil {
 			h.boot.setErr(errNoPlacementTable)
@@ -248,6 +253,7 @@ func (h *Host) exchangeStatements() {
 // own bootstrap state, the system group's entry if that is known, or both.
 type statementReply struct {
 	Statement *placement.Statement `json:"statement,omitempty"`
+	Proposal  *proposal            `json:"proposal,omitempty"`
 	System    *Entry               `json:"system,omitempty"`
 }
 
@@ -256,7 +262,7 @@ func (h *Host) serveStatement(s placement.Statement) (statementReply, error) {
 	h.handleStatement(s)
 	h.boot.mu.Lock()
 	core := h.boot.core
-	var answer statementReply
+	answer := statementReply{Proposal: h.boot.proposal.Load()} // read before the entry; see expect.go
 	if core != nil {
 		mine := core.Statement()
 		answer.Statement = &mine
@@ -265,7 +271,7 @@ func (h *Host) serveStatement(s placement.Statement) (statementReply, error) {
 	if e, ok := h.Entry(System); ok {
 		answer.System = &e
 	}
-	if answer.Statement == nil && answer.System == nil {
+	if answer == (statementReply{}) {
 		return statementReply{}, fmt.Errorf("%w: server %s has no bootstrap list (--bootstrap-servers), so it cannot take part in creating the placement table of strong keyspaces", ErrNotReady, h.cfg.Name)
 	}
 	return answer, nil
