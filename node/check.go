@@ -29,6 +29,8 @@ func Check(ctx context.Context, cfg Config) (errs []error) {
 			errs = append(errs, err)
 		}
 	}
+	cfg, err := cfg.withTransport()
+	add(err)
 	running, err := checkDir(cfg)
 	if add(err); err != nil {
 		cfg.DataDir, cfg.Durability = "", DurabilityMemory // the directory's error is already recorded; check the rest as an in-memory node
@@ -72,7 +74,7 @@ func Check(ctx context.Context, cfg Config) (errs []error) {
 // checkDir checks that the data directory is writable or can be created, and reports
 // whether a running node uses it.
 func checkDir(c Config) (running bool, err error) {
-	if c.DataDir == "" || c.Durability == DurabilityMemory {
+	if c.inMemory() {
 		return false, nil
 	}
 	dir := c.DataDir

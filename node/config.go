@@ -15,6 +15,9 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/adminsocket"
+	"github.com/meshkv/meshkv/internal/base/pulse"
+	"github.com/meshkv/meshkv/internal/base/shortname"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -46,7 +49,8 @@ const (
 // loopback. Most applications set only Name, DataDir, Bind and Join.
 type Config struct {
 	// Name identifies the node, and must be unique in the cluster. It consists of at
-	// most 63 characters from [A-Za-z0-9._-]. Default: the name that is stored in
+	// most 253 characters from [A-Za-z0-9._-]. A name of more than 63 is shortened to its
+	// first 50 and a hash, which [Node.Name] returns. Default: the name that is stored in
 	// DataDir, or else the host name.
 	Name string
 	// Cluster is the name of the cluster. Nodes with different cluster names reject
@@ -63,8 +67,15 @@ type Config struct {
 	// through NAT. Default: Bind.
 	Advertise string
 	// HTTP is the address of the API, for HTTP clients and [client.Dial]. "off"
-	// disables the API. Default 127.0.0.1:7951.
+	// disables the API. Unless the cluster is secured, every process that can connect has all
+	// permissions. Default: "off" with [Run], and 127.0.0.1:7951 with [Start].
 	HTTP string
+	// AdminSocket is the path of a Unix socket that serves the API with all permissions, even
+	// if HTTP is off. Only the process's user can open it. "off" disables it. Default:
+	// meshkv.sock in DataDir for a secured node that stores its data, and otherwise none.
+	AdminSocket string
+	// SocketGroup is the name or number of a Unix group that can open AdminSocket too.
+	SocketGroup string
 	// Join lists the mesh addresses of other nodes (seeds). They need not be running:
 	// the node serves requests immediately, and retries the seeds at least every 2 s.
 	//
@@ -73,6 +84,12 @@ type Config struct {
 	// requests a certificate from HOST. The join token determines whether this node
 	// becomes a server. It is ignored once the node has a certificate.
 	Join []string
+	// Seeds, if not nil, returns more seeds as HOST or HOST:PORT, for example from a service
+	// registry. The result may include this node. The node calls Seeds every 2 s while the call
+	// fails or one of the seeds does not answer, and otherwise once a minute. Seeds must return
+	// when ctx is done. As with Join, the node is not ready until it reaches another node; see
+	// ReadyAlone.
+	Seeds func(ctx context.Context) ([]string, error)
 	// Init creates a secured cluster with a new certificate authority (CA), and makes
 	// this node its first server. It is ignored if DataDir already has a certificate.
 	Init bool
@@ -101,12 +118,20 @@ type Config struct {
 	StrongKeyspaces []string
 	// Server makes the node store Raft replicas of strong keyspaces, and adds "server"
 	// to Roles.
-	// A server also needs BootstrapServers to create a cluster, or Join to find one.
+	// A server also needs BootstrapServers or BootstrapExpect to create a cluster, or Join to find one.
 	Server bool
 	// BootstrapServers names the 1, 3 or 5 servers that form the first Raft group of a
 	// new cluster. Each of them must have the same list. A server without a list joins
 	// the existing servers.
 	BootstrapServers []string
+	// BootstrapExpect replaces BootstrapServers for identical replicas, whose names are not known
+	// in advance. It is 1, 3 or 5, and implies Server. The servers create the first Raft group
+	// once at least that many are running, all agree on the set of servers, and none knows of an
+	// existing group. They are not ready until they have created or found one.
+	//
+	// Join or Seeds must list every replica, ready or not; one DNS name is enough. While any
+	// listed address does not answer, no group is created. Use Authority to secure the cluster.
+	BootstrapExpect int
 	// LogStore selects the storage engine for a server's Raft logs: "journal" (the
 	// default) or "boltdb".
 	LogStore string
@@ -116,6 +141,11 @@ type Config struct {
 	StrongHistory time.Duration
 	// ReapAfter is how long a failed node remains in the member list. Default 24h.
 	ReapAfter time.Duration
+	// FailureTimeout is how long a member may be silent before this node can declare it failed,
+	// which hides the member's ephemeral keys. Raise it on a poor network, to the same value on
+	// all nodes. A crash is detected after up to twice this time. It does not affect Raft or
+	// leases. It is between 4 s and 5 minutes. Default 3.6 s.
+	FailureTimeout time.Duration
 	// ShutdownTimeout is the deadline for all phases of a shutdown together. Default:
 	// DefaultShutdownTimeout.
 	ShutdownTimeout time.Duration
@@ -163,12 +193,18 @@ type Config struct {
 	// c, has removed it. It is also called for a name that is no longer a member, and reports
 	// whether that name owned anything.
 	AfterForceLeave func(ctx context.Context, c client.Cluster, name string) (owned bool, err error)
+	// Transport, if not nil, replaces the mesh port with the application's own listener and
+	// dialer. Bind and Network are then ignored.
+	Transport *Transport
 	// Network is the transport for traffic between nodes. Tests set it to a simulated
-	// network. Default: the operating system's network.
+	// network, which also disables the default AdminSocket unless ListenLocal is set.
+	// Default: the operating system's network.
 	Network mesh.Network
 	// Listen opens the listener for the HTTP address. Default: a TCP listener of the
 	// operating system.
 	Listen func(addr string) (net.Listener, error)
+	// ListenLocal opens the listener for AdminSocket. Default: a Unix socket.
+	ListenLocal func(path string) (net.Listener, error)
 	// Now reads the wall clock. The node uses it for timestamps, for the expiry of values, to check
 	// certificates and tokens, and to schedule the periodic work of eventual keyspaces, which pauses
 	// if Now jumps backward. Network timeouts, Raft, leases and the Redis endpoint use the system's
@@ -184,10 +220,12 @@ type Config struct {
 	// SparseMetrics omits from /metrics the counters and histograms that have counted
 	// nothing, if they have a label other than keyspace or group.
 	SparseMetrics bool
-	// Logger receives the node's log. Default: discard.
+	// Logger receives the node's log. If its handler stalls, the node continues, and queues
+	// up to 4,096 records for it. Default: discard.
 	Logger *slog.Logger
 
-	secured bool // the node has a certificate, or will obtain one during Start
+	secured  bool // the node has a certificate, or will obtain one during Start
+	underRun bool // the node was started by Run
 
 	// The following fields are set only by [Node.rescue], which starts a temporary node
 	// on another node's data directory.
@@ -201,6 +239,29 @@ func (c *Config) now() time.Time {
 		return time.Now()
 	}
 	return c.Now()
+}
+
+// inMemory reports whether the node loses its data when it stops.
+func (c *Config) inMemory() bool { return c.DataDir == "" || c.Durability == DurabilityMemory }
+
+// The range of Config.FailureTimeout.
+const (
+	minFailureTimeout = 4 * time.Second
+	maxFailureTimeout = 5 * time.Minute
+)
+
+// timings translates FailureTimeout. A failure takes one probe and a suspicion of five more
+// intervals. Gossip and link pings keep their pace, so nodes with different values interoperate.
+func (c *Config) timings() mesh.Timings {
+	if c.FailureTimeout == 0 {
+		return mesh.Timings{}
+	}
+	probe := c.FailureTimeout / 6
+	return mesh.Timings{
+		ProbeInterval: probe, ProbeTimeout: probe * 2 / 3, GossipInterval: pulse.Beat,
+		DialTimeout: min(probe*5/2, peers.DialTimeout/3), LinkSilence: c.FailureTimeout * 3 / 2,
+		LinkWrite: max(30*time.Second, 2*c.FailureTimeout),
+	}
 }
 
 // listenAPI opens the listener for the HTTP address.
@@ -236,7 +297,7 @@ func (c Config) complete() (_ Config, errs []error) {
 		}
 	}
 	if len(errs) == 0 && !nodeName.MatchString(c.Name) && c.rescuedVault == nil {
-		invalid("invalid node name %q: use 1 to 63 of A-Z a-z 0-9 . _ -, starting with a letter or digit", c.Name)
+		invalid("invalid node name %q: use 1 to 253 of A-Z a-z 0-9 . _ -, starting with a letter or digit", c.Name)
 	}
 	if err := services.CheckNodeMeta(c.Meta); err != nil {
 		invalid("node metadata: %w", err)
@@ -259,6 +320,25 @@ func (c Config) complete() (_ Config, errs []error) {
 	}
 	if len(c.Keyspaces) > replicas.MaxSelected {
 		invalid("--keyspaces has %d names, but the limit is %d; use * to select all keyspaces", len(c.Keyspaces), replicas.MaxSelected)
+	}
+	switch expect := c.BootstrapExpect; {
+	case expect == 0:
+	case !slices.Contains([]int{1, 3, 5}, expect):
+		invalid("--bootstrap-expect must be 1, 3 or 5, not %d", expect)
+	case len(c.BootstrapServers) > 0:
+		invalid("--bootstrap-expect and --bootstrap-servers both choose the first servers; use only one of them")
+	case c.Init:
+		invalid("with --init, each replica would create its own CA; give --bootstrap-expect the CA file from 'meshkv ca init' in --authority")
+	case expect > 1 && len(c.Join) == 0 && c.Seeds == nil:
+		invalid("--bootstrap-expect requires --join with the addresses of all servers, or a name that resolves to them")
+	}
+	if d := c.FailureTimeout; d != 0 && (d < minFailureTimeout || d > maxFailureTimeout) {
+		invalid("--failure-timeout must be between %s and %s, not %s", minFailureTimeout, maxFailureTimeout, d)
+	}
+	if c.SocketGroup != "" {
+		if _, err := adminsocket.GroupID(c.SocketGroup); err != nil {
+			invalid("%w", err)
+		}
 	}
 	switch {
 	case len(c.BootstrapServers) == 0:
@@ -339,7 +419,8 @@ func (c Config) checkAddr(what, addr string) error {
 // host name, as it does after the host is renamed.
 func (c Config) defaultName() (name string, stored bool, err error) {
 	host, err := os.Hostname()
-	if c.DataDir != "" && c.Durability != DurabilityMemory {
+	host = shortname.Of(host)
+	if !c.inMemory() {
 		if last, _, err := incarnation.Last(c.DataDir); err == nil && last != "" && last != host {
 			return last, true, nil
 		}

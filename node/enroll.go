@@ -40,11 +40,15 @@ func Enroll(ctx context.Context, cfg Config) (Enrollment, error) {
 }
 
 func enroll(ctx context.Context, cfg Config) (Enrollment, error) {
-	if cfg.DataDir == "" || cfg.Durability == DurabilityMemory {
+	if cfg.inMemory() {
 		return Enrollment{}, fmt.Errorf("%w: a node that keeps its data in memory cannot store a certificate; set --data-dir, and the durability async or fsync", ErrConfig)
 	}
 	first := cfg.Init && cfg.Authority != ""
 	cfg.Init = cfg.Init && !first
+	cfg, err := cfg.withTransport()
+	if err != nil {
+		return Enrollment{}, err
+	}
 	cfg, plan, err := cfg.planSecurity(ctx)
 	if err != nil {
 		return Enrollment{}, err
@@ -66,9 +70,7 @@ func enroll(ctx context.Context, cfg Config) (Enrollment, error) {
 	}
 	defer lock.Close()
 
-	o := cfg.securityOptions()
-	o.First = first
-	m, err := plan.Open(ctx, o)
+	m, err := cfg.openSecurity(ctx, plan, first)
 	if err != nil {
 		return Enrollment{}, err
 	}

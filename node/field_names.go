@@ -5,6 +5,10 @@ import "github.com/meshkv/meshkv/internal/base/optnames"
 // fieldNames replaces the CLI flags in error messages with the corresponding fields of
 // Config, for applications that embed a node.
 var fieldNames = optnames.New(map[string]string{
+	"--admin-socket":      "Config.AdminSocket",
+	"--bootstrap-expect":  "Config.BootstrapExpect",
+	"--failure-timeout":   "Config.FailureTimeout",
+	"--socket-group":      "Config.SocketGroup",
 	"--advertise":         "Config.Advertise",
 	"--authority":         "Config.Authority",
 	"--bind":              "Config.Bind",

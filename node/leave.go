@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/shortname"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/services/subnets"
 )
@@ -28,7 +30,21 @@ const meshRetryInterval = 10 * time.Millisecond
 // stays, and the error matches client.ErrConflict or client.ErrNoQuorum and says what
 // LeaveByForce would lose. If the node refuses to leave after its replicas have moved, it
 // accepts replicas again.
-func (n *Node) Leave(ctx context.Context) error {
+//
+// Once the node has left, Leave waits for the shutdown as [Node.Stop] does, so the node's
+// ports and data directory are free when it returns.
+func (n *Node) Leave(ctx context.Context) error { return n.awaitDeparture(ctx, n.leave(ctx)) }
+
+// awaitDeparture waits for the shutdown, if the leave that returned err has started one.
+func (n *Node) awaitDeparture(ctx context.Context, err error) error {
+	if !n.stopping() {
+		return err
+	}
+	return cmp.Or(err, n.Stop(ctx))
+}
+
+// leave is Leave without the wait. The API uses it, because the shutdown waits for its requests.
+func (n *Node) leave(ctx context.Context) error {
 	n.admin.ResumeLeave()
 	if err := n.admin.PrepareLeave(ctx); err != nil {
 		if ctx.Err() == nil { // if ctx has ended, the replicas continue to move in the background
@@ -51,6 +67,10 @@ func (n *Node) abortLeave() {
 // LeaveByForce is like Leave, but moves no replicas of strong keyspaces, and leaves
 // even if no other member has received this node's eventual writes.
 func (n *Node) LeaveByForce(ctx context.Context) error {
+	return n.awaitDeparture(ctx, n.leaveByForce(ctx))
+}
+
+func (n *Node) leaveByForce(ctx context.Context) error {
 	n.admin.ResumeLeave()
 	if facts := n.health.Survey(ctx); facts != nil {
 		if lost := facts.Losses(n.cfg.Name); lost != "" {
@@ -102,6 +122,7 @@ func (n *Node) leaveMesh(ctx context.Context) error {
 // If that or [Config.AfterForceLeave] fails, ForceLeave returns the error, and the member
 // stays removed.
 func (n *Node) ForceLeave(ctx context.Context, name string) error {
+	name = shortname.Of(name)
 	err := n.removeMember(ctx, name)
 	if err != nil && !errors.Is(err, client.ErrNotFound) {
 		return err

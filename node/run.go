@@ -1,96 +1,58 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"sync"
+	"time"
 
-	"github.com/meshkv/meshkv/node/internal/security"
+	"github.com/meshkv/meshkv/client"
 )
 
-// run starts the node's goroutines, including one that shuts the node down once stop is
-// canceled. If any of the goroutines fails, the whole node stops.
-func (n *Node) run(stop context.Context) {
-	// Separate contexts allow an ordered shutdown: first the API, then the network
-	// tasks, and last the disk writer.
-	netCtx, stopNet := context.WithCancel(context.Background())
-	writerCtx, stopWriter := context.WithCancel(context.Background())
-	var network, writers sync.WaitGroup
-	if n.writer != nil {
-		writers.Go(func() {
-			if err := n.writer.Run(writerCtx); err != nil {
-				n.end.cancel(fmt.Errorf("%w: %w", ErrDataDir, err))
-			}
-		})
+// Run starts a node, calls f with it, and stops the node when f has returned. The context of
+// f ends when ctx does, or when the node stops by itself. The node keeps working until f
+// returns, so f can still write after ctx has ended, with [context.WithoutCancel]. Like
+// [Start], Run does not wait for the node to be ready; call [Node.WaitReady] in f.
+//
+// Run differs from Start and [Node.Stop] in two ways:
+//
+//   - The API is off unless [Config.HTTP] is set.
+//   - A node that keeps its data in memory leaves the cluster when it stops, as with
+//     [Config.LeaveOnStop]. A server first moves its Raft replicas to the other servers.
+//
+// Run returns the errors of f and of the node. It returns nil if f or the startup ended only
+// because ctx was canceled, or because the node has left the cluster.
+func Run(ctx context.Context, cfg Config, f func(ctx context.Context, n *Node) error) (err error) {
+	cfg.HTTP, cfg.underRun = cmp.Or(cfg.HTTP, "off"), true
+	n, err := Start(ctx, cfg)
+	if err != nil {
+		return unlessCanceled(ctx, err)
 	}
-	writers.Go(func() { n.history.Run(writerCtx) })
-	n.startTasks(netCtx, &network)
-	if n.serve.listener != nil {
-		n.serve.listener.Started()
-		network.Go(func() {
-			if err := n.serve.clients.Serve(n.serve.listener); err != nil && stop.Err() == nil {
-				n.end.cancel(fmt.Errorf("serve the API: %w", err))
-			}
-		})
-	}
-	go func() {
-		<-stop.Done()
-		n.drain()
-		stopNet()
-		network.Wait()
-		n.forward.Close()
-		n.end.background.Wait()
-		stopWriter() // the writer flushes its queue before it returns
-		writers.Wait()
-		n.incarnations.SaveOrigins()
-		err := errors.Join(n.security.Close(), n.store.Close())
-		if cause := context.Cause(stop); !errors.Is(cause, errStopped) {
-			err = cause
-			n.rescue(cause)
-		}
-		n.end.err = err
-		close(n.end.done)
+	running, cancel := context.WithCancelCause(ctx)
+	defer func() { // also if f panics, so that acknowledged writes are flushed
+		cancel(nil)
+		err = errors.Join(err, fieldNames.Error(n.stopBy(running, time.Now().Add(n.cfg.ShutdownTimeout))))
 	}()
+	go func() {
+		select {
+		case <-n.end.stopC:
+			cancel(fmt.Errorf("%w: the node has stopped", client.ErrClosed))
+		case <-running.Done():
+		}
+	}()
+	err = f(running, n)
+	if n.stopping() && errors.Is(err, client.ErrClosed) {
+		return nil // Stop returns the cause, if it is an error
+	}
+	return unlessCanceled(running, err)
 }
 
-// startTasks starts the background tasks of the node's components, and adds them to the
-// WaitGroup. They run until ctx is done.
-func (n *Node) startTasks(ctx context.Context, tasks *sync.WaitGroup) {
-	n.replicas.Reassess() // a node without peers is synced before any task or client asks
-	cancel := n.end.cancel
-	extend := make(chan struct{}, 1) // n.tick signals here when n.extendClock must persist a new clock bound
-	if n.writer != nil {
-		tasks.Go(func() { n.extendClock(ctx, extend) })
-		tasks.Go(func() { n.syncer.Run(ctx) })
+// unlessCanceled returns err, or nil if err only reports that ctx was canceled.
+func unlessCanceled(ctx context.Context, err error) error {
+	canceled := ctx.Err() == context.Canceled
+	if canceled && (errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(ctx))) {
+		return nil
 	}
-	tasks.Go(func() { n.upgraded.Run(ctx) })
-	tasks.Go(func() {
-		if err := n.mesh.Run(ctx); err != nil && ctx.Err() == nil {
-			cancel(security.ExplainRevocation(err))
-		}
-	})
-	tasks.Go(func() { n.initClusterID(ctx) })
-	if n.Secured() {
-		tasks.Go(func() { n.security.Run(ctx) })
-	}
-	tasks.Go(func() { n.replicas.ServeLinks(ctx, n.mesh.Links(), n.security.NewExchange) })
-	tasks.Go(func() { n.incarnations.WatchMembers(ctx, n.memberChanged) })
-	tasks.Go(func() { n.tick(ctx, extend) })
-	tasks.Go(func() { n.directory.Run(ctx) })
-	tasks.Go(func() { n.replicas.WatchRegistry(ctx) })
-	tasks.Go(func() { n.topology.Run(ctx, n.mesh, n.directory, n.replicas) })
-	tasks.Go(func() {
-		if err := n.incarnations.RunRenewals(ctx); err != nil {
-			cancel(err)
-		}
-	})
-	tasks.Go(func() { n.sealer.Run(ctx) })
-	tasks.Go(func() { n.serveMembers(ctx) })
-	tasks.Go(func() { n.strong.Run(ctx) })
-	tasks.Go(func() { n.mirrors.Run(ctx) })
-	tasks.Go(func() { n.ordered.Run(ctx) })
-	tasks.Go(func() { n.health.Run(ctx) })
-	tasks.Go(func() { n.status.Run(ctx) })
-	tasks.Go(func() { n.services.Run(ctx) })
+	return err
 }

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/shortname"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/security"
@@ -76,7 +78,7 @@ func (n *Node) JoinToken(server bool, life time.Duration, names ...string) (stri
 
 // ServeLocal serves the API on the additional listener l until the node stops, and then
 // closes l. Clients that connect through l have all permissions, so l should be a Unix
-// socket in the data directory.
+// socket in the data directory. [Config.AdminSocket] sets up such a listener.
 func (n *Node) ServeLocal(l net.Listener) error {
 	if n.serve.clients == nil {
 		l.Close()
@@ -104,18 +106,23 @@ func (c Config) securityOptions() security.Options {
 		Now:           c.now,
 		Logger:        c.Logger,
 	}
-	if c.DataDir != "" && c.Durability != DurabilityMemory {
+	if !c.inMemory() {
 		o.DataDir, o.IdentityPath = c.DataDir, filepath.Join(c.DataDir, identityFile)
 	}
 	return o
 }
 
 // planSecurity decides how the node obtains its certificate. It also returns a copy of
-// c with the join tokens removed from Join, and with the defaults of a secured node
+// c with long names shortened, the join tokens removed from Join, and the defaults of a secured node
 // applied if the node will be secured. Both results are usable even if err is not nil.
 func (c Config) planSecurity(ctx context.Context) (Config, *security.Plan, error) {
 	if c.rescuedVault != nil {
 		return c, security.PlanWith(c.rescuedVault), nil
+	}
+	c.Name, c.Server = shortname.Of(c.Name), c.Server || c.BootstrapExpect != 0
+	c.BootstrapServers = slices.Clone(c.BootstrapServers)
+	for i, name := range c.BootstrapServers {
+		c.BootstrapServers[i] = shortname.Of(name)
 	}
 	plan, err := security.NewPlan(ctx, c.securityOptions())
 	c.Join, c.secured = plan.Seeds, err == nil && plan.Method != security.MethodNone
@@ -125,6 +132,19 @@ func (c Config) planSecurity(ctx context.Context) (Config, *security.Plan, error
 		c.Server = c.Server || plan.IsServer()
 	}
 	return c, plan, err
+}
+
+// openSecurity obtains the node's certificate. Before it creates a CA, it also looks for an
+// existing cluster at the addresses from Config.Seeds.
+func (c Config) openSecurity(ctx context.Context, plan *security.Plan, first bool) (_ *security.Manager, err error) {
+	o := c.securityOptions()
+	o.First = first
+	if plan.Method == security.MethodInit {
+		if o.Join, err = c.currentSeeds(ctx); err != nil {
+			return nil, fmt.Errorf("look for an existing cluster before creating a CA: %w", err)
+		}
+	}
+	return plan.Open(ctx, o)
 }
 
 // attachSecurity connects the security manager to the cluster. It runs after newStrongServices.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // DefaultShutdownTimeout is the default of [Config.ShutdownTimeout]. It is below the 10
@@ -37,6 +40,9 @@ const (
 	memoryFlushTimeout = 5 * time.Second // for an in-memory node, whose writes would otherwise be lost
 )
 
+// flushMargin is how long before the deadline a stopping node gives up on a stalled logger.
+const flushMargin = 100 * time.Millisecond
+
 // errStopped is the cancellation cause of a deliberate shutdown, by Stop or Leave.
 var errStopped = errors.New("stopped")
 
@@ -48,6 +54,9 @@ type shutdownState struct {
 	stopC      <-chan struct{}         // closed by calling the cancel function below
 	cancel     context.CancelCauseFunc // starts the shutdown; a cause other than errStopped becomes the result of Node.Err
 	background sync.WaitGroup          // short-lived goroutines, which only the shutdown waits for
+
+	adminSocket net.Listener             // nil if there is none
+	release     func(deadline time.Time) // see Config.borrow
 
 	done chan struct{} // closed when the shutdown is complete
 	err  error         // the result of Node.Err; set before done is closed
@@ -66,6 +75,12 @@ func (n *Node) Stop(ctx context.Context) error {
 	if d, ok := ctx.Deadline(); ok && d.After(time.Now()) && d.Before(deadline) {
 		deadline = d
 	}
+	return n.stopBy(ctx, deadline)
+}
+
+// stopBy starts the shutdown, and waits until it is complete, or until both the deadline has
+// passed and ctx is done.
+func (n *Node) stopBy(ctx context.Context, deadline time.Time) error {
 	n.beginStop(deadline)
 	select {
 	case <-n.end.done:
@@ -76,7 +91,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	case <-n.end.done:
 		return n.end.err
 	case <-time.After(time.Until(deadline)):
-		return fmt.Errorf("stop: %w", ctx.Err())
+		return fieldNames.Error(fmt.Errorf("the node did not stop in time, so its latest writes may not be on disk; check the disk, or raise --shutdown-timeout: %w", ctx.Err()))
 	}
 }
 
@@ -112,15 +127,29 @@ func (n *Node) beginStop(deadline time.Time) {
 	if !first {
 		return // the node is already shutting down
 	}
-	if n.cfg.LeaveOnStop && !n.stopping() {
+	if n.leavesOnStop() && !n.stopping() {
 		leaving, cancel := budget.until(leavePhase)
 		defer cancel()
-		if err := n.Leave(leaving); err != nil {
+		if n.cfg.underRun { // the application is done, so its successor need not wait for the handover
+			n.router.Close(leaving)
+		}
+		if err := n.leave(leaving); err != nil {
 			n.log.Warn("failed to leave the cluster; stopping anyway", "err", err)
+			if n.cfg.inMemory() {
+				n.admin.Abandon(leaving)
+			}
 		}
 	}
 	n.end.draining.Store(true)
 	n.end.cancel(errStopped)
+}
+
+// leavesOnStop reports whether Stop first leaves the cluster.
+func (n *Node) leavesOnStop() bool {
+	if n.cfg.underRun && n.cfg.inMemory() && slices.ContainsFunc(n.directory.View().Others(), (*peers.Member).Alive) {
+		return true
+	}
+	return n.cfg.LeaveOnStop
 }
 
 // drain is the first part of a shutdown, while the network is still up. It stops the API
@@ -173,11 +202,11 @@ func (n *Node) flushToPeers(ctx context.Context) {
 		n.log.Warn("stopping before the latest writes were sent to all peers")
 	}
 	n.mesh.StopNewLinks()
-	peers := n.links.All()
-	for _, p := range peers {
+	linked := n.links.All()
+	for _, p := range linked {
 		p.Finish()
 	}
-	for _, p := range peers {
+	for _, p := range linked {
 		select {
 		case <-ctx.Done():
 			n.log.Warn("stopping before all peers have read the latest writes")

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/logqueue"
+	"github.com/meshkv/meshkv/internal/base/shortname"
 	"github.com/meshkv/meshkv/internal/startup"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
@@ -46,8 +49,17 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 
 // start implements Start. Its errors name CLI flags, which Start then replaces with
 // Config fields.
-func start(ctx context.Context, cfg Config) (*Node, error) {
-	named := cfg.Name != ""
+func start(ctx context.Context, cfg Config) (_ *Node, err error) {
+	named, apiByDefault := cfg.Name != "", cfg.HTTP == "" && cfg.Listen == nil
+	cfg, release, err := cfg.borrow()
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			release(time.Now().Add(logqueue.FlushTimeout))
+		}
+	}()
 	cfg, plan, err := cfg.planSecurity(ctx)
 	if err != nil {
 		return nil, err
@@ -67,7 +79,7 @@ func start(ctx context.Context, cfg Config) (*Node, error) {
 		started: time.Now(),
 		owners:  keyspace.NewOwners(),
 	}
-	n.end.done = make(chan struct{})
+	n.end.done, n.end.release = make(chan struct{}), release
 	stop, cancel := context.WithCancelCause(context.Background())
 	n.end.stopC, n.end.cancel = stop.Done(), cancel
 
@@ -75,6 +87,7 @@ func start(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	n.warnOfDefaults(apiByDefault)
 	n.run(stop) // from here on, the shutdown sequence closes what n.open has opened
 	n.replicas.AwaitDropsInBackground(awaitDrops)
 	if err := n.register(ctx); err != nil {
@@ -88,6 +101,43 @@ func start(ctx context.Context, cfg Config) (*Node, error) {
 	n.replicas.RepairRegistry(ctx)
 	n.log.Info("node started", "mesh", n.MeshAddr(), "api", n.APIAddr(), "data_dir", cfg.DataDir, "durability", cfg.Durability)
 	return n, nil
+}
+
+// borrow returns c with adapters for the application's logger and transport. The function release
+// closes the transport's listener, and waits for the logger until the deadline at most.
+func (c Config) borrow() (_ Config, release func(deadline time.Time), err error) {
+	stopAccepting := func() {}
+	if t := c.Transport; t != nil {
+		if c, err = c.withTransport(); err != nil {
+			if t.Listener != nil {
+				t.Listener.Close()
+			}
+			return c, nil, err
+		}
+		stopAccepting = c.Network.(*hostNetwork).accept()
+	}
+	log := logqueue.NewHandler(slog.DiscardHandler)
+	if c.Logger != nil {
+		log = logqueue.NewHandler(c.Logger.Handler())
+	}
+	c.Logger = slog.New(log)
+	return c, func(deadline time.Time) {
+		stopAccepting()
+		log.Flush(min(logqueue.FlushTimeout, time.Until(deadline)))
+	}, nil
+}
+
+// warnOfDefaults logs the defaults that an application is unlikely to want.
+func (n *Node) warnOfDefaults(apiByDefault bool) {
+	cfg := &n.cfg
+	if apiByDefault && !n.Secured() {
+		n.log.Warn(`the API is open by default, so any local process can write keys, read this process's stacks and make the node leave; set Config.HTTP to "off", or to the address to keep it`, "api", n.APIAddr())
+	}
+	hasPeers := len(cfg.Join) > 0 || cfg.Seeds != nil || len(cfg.BootstrapServers) > 1
+	leaves := cfg.LeaveOnStop || cfg.underRun
+	if cfg.Server && cfg.inMemory() && hasPeers && !leaves {
+		n.log.Warn("this server has no disk and remains a voter after it stops, so replacing a majority of such servers under new names loses all strong keyspaces; use a data directory, node.Run, Config.LeaveOnStop or --leave-on-terminate")
+	}
 }
 
 // open acquires the node's files and sockets and builds its components, in dependency
@@ -118,14 +168,14 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	if listenErr != nil { // reported only now, because a locked data directory explains a taken address
 		return nil, listenErr
 	}
-	if host, _ := os.Hostname(); !named && cfg.Name != host {
+	if host, _ := os.Hostname(); !named && cfg.Name != shortname.Of(host) {
 		n.log.Info("using the node name stored in the data directory instead of the host name", "host", host)
 	}
 	n.capacity = capacity.New(cfg.DataDir, n.pendingDiskBytes, cfg.MaxMemory)
 	if plan.Method == security.MethodEnroll {
 		n.serve.listener.SetActivity("waiting for a server to enroll it")
 	}
-	if n.security, err = plan.Open(ctx, cfg.securityOptions()); err != nil {
+	if n.security, err = cfg.openSecurity(ctx, plan, false); err != nil {
 		return nil, err
 	}
 	n.serve.listener.SetActivity(loadingData)
@@ -153,6 +203,11 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	opened = append(opened, n.services)
 	if err := n.buildAPIServers(); err != nil {
 		return nil, err
+	}
+	if n.end.adminSocket, err = n.listenAdminSocket(); err != nil {
+		return nil, err
+	} else if n.end.adminSocket != nil {
+		opened = append(opened, n.end.adminSocket)
 	}
 	if cfg.Server {
 		if err := n.openServer(); err != nil {
@@ -211,6 +266,8 @@ func (n *Node) meshConfig(inc crdt.Inc) mesh.Config {
 		Bind:      cfg.Bind,
 		Advertise: cfg.Advertise,
 		Join:      cfg.Join,
+		Discover:  cfg.discover(),
+		Timings:   cfg.timings(),
 		Inc:       uint64(inc),
 		Zone:      cfg.Zone,
 		Roles:     cfg.Roles,
@@ -242,7 +299,7 @@ func (n *Node) buildAPIServers() (err error) {
 		Services:        n.services,
 		Holds:           n.holds,
 	}
-	if n.serve.listener != nil || n.Secured() { // a secured node may serve a Unix socket even if the API is off; see ServeLocal
+	if n.serve.listener != nil || n.Secured() || n.cfg.adminSocketPath() != "" { // a node may serve a Unix socket even if the API is off
 		if n.serve.registry, err = n.newMetricsRegistry(); err != nil {
 			return fmt.Errorf("register metrics: %w", err)
 		}

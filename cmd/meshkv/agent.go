@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/internal/base/shortname"
 	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -71,7 +72,7 @@ func (a *app) impliedConfig(dataDir string) string {
 	dir := cmp.Or(dataDir, a.dataDir)
 	s, err := agent.ReadSettings(a.service.Config)
 	if err == nil && s.Name != "" {
-		if v, _ := vault.OpenReadOnly(dir, time.Now); v != nil && v.ID().Name != s.Name { // Start reports an unreadable certificate
+		if v, _ := vault.OpenReadOnly(dir, time.Now); v != nil && v.ID().Name != shortname.Of(s.Name) { // Start reports an unreadable certificate
 			err = fmt.Errorf("it names the node %s, but the certificate in %s is for %s", s.Name, dir, v.ID().Name)
 		}
 	}

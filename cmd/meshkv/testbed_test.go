@@ -155,14 +155,13 @@ func (s *virtualSystem) Listen(addr string) (net.Listener, error) {
 	return s.machine.Host.ListenTCP(addr)
 }
 
-// ListenLocal emulates the Unix socket without creating a file. Unlike a real socket,
+// listenLocal emulates the Unix socket without creating a file. Unlike a real socket,
 // it can be reached from all machines.
-func (s *virtualSystem) ListenLocal(dir string, _ int) (net.Listener, error) {
+func (s *virtualSystem) listenLocal(path string) (net.Listener, error) {
 	l, err := s.Listen(":0")
 	if err != nil {
 		return nil, err
 	}
-	path := filepath.Join(dir, agent.SocketFile)
 	s.bed.sockets.Store(path, l.Addr().String())
 	return unixListener{l, &net.UnixAddr{Net: "unix", Name: path}}, nil
 }
@@ -170,6 +169,7 @@ func (s *virtualSystem) ListenLocal(dir string, _ int) (net.Listener, error) {
 func (s *virtualSystem) Configure(cfg *node.Config) {
 	m := &s.machine.Config
 	cfg.Network, cfg.Listen, cfg.Now, cfg.Fsync = m.Network, m.Listen, m.Now, m.Fsync
+	cfg.ListenLocal = s.listenLocal
 }
 
 func (s *virtualSystem) canSudo() bool { return false }

@@ -2,9 +2,8 @@
 // dev".
 //
 // It adds to package node what a standalone process needs: [Settings] with a TOML
-// file that can be reloaded ([Config]), the etcd, Redis and Consul endpoints, the Unix
-// socket of a secured node, logging and tracing, systemd notifications, and a graceful
-// shutdown. [Start] returns an [Agent] that already serves, and [Agent.Run] blocks
+// file that can be reloaded ([Config]), the etcd, Redis and Consul endpoints, logging and
+// tracing, and systemd notifications. [Start] returns an [Agent] that already serves, and [Agent.Run] blocks
 // until it has stopped. [Check] validates settings without starting anything.
 //
 // Start assumes that the agent owns the process. It tunes the garbage collector and
@@ -25,6 +24,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/meshkv/meshkv/internal/base/failpoint"
+	"github.com/meshkv/meshkv/internal/base/optnames"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/cli/traces"
@@ -115,10 +115,6 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	for _, warning := range exposedSecrets(c.path, s) {
 		log.Warn(warning)
 	}
-	group, err := groupID(s.SocketGroup)
-	if err != nil {
-		return nil, err
-	}
 	memory, err := parseMaxMemory(s.MaxMemory)
 	if err != nil {
 		return nil, err
@@ -178,9 +174,6 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 		a.node.SetMaxMemory(memory)
 	})
 
-	if a.node.Secured() && s.Durability != "memory" {
-		a.serveSocket(o.System, group)
-	}
 	a.serveEtcd()
 	if err := a.serveRedis(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
@@ -320,13 +313,10 @@ func (a *Agent) closeEndpoints() {
 func (a *Agent) stopNode(ctx context.Context) error {
 	notifySystemd(daemon.SdNotifyStopping)
 	a.log.Info("node is stopping", "node", a.node.Name())
-	_, timeout := a.settings.shutdownTimeouts()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-	defer cancel()
-	if err := a.node.Stop(ctx); errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("the node did not stop in time, so its latest writes may not be on disk; check the disk, or raise --shutdown-timeout: %w", err)
-	} else if err != nil {
-		return fmt.Errorf("stop: %w", err)
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	cancel() // so that Stop does not wait beyond the shutdown timeout
+	if err := a.node.Stop(ctx); err != nil {
+		return fmt.Errorf("stop: %w", optnames.Original(err))
 	}
 	a.log.Info("node has stopped", "node", a.node.Name())
 	return nil

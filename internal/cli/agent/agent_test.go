@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"net"
 	"testing"
 
@@ -16,10 +15,6 @@ type virtualSystem struct{ machine *nodetest.Machine }
 
 func (s virtualSystem) Listen(addr string) (net.Listener, error) {
 	return s.machine.Host.ListenTCP(addr)
-}
-
-func (s virtualSystem) ListenLocal(string, int) (net.Listener, error) {
-	return nil, errors.ErrUnsupported
 }
 
 func (s virtualSystem) Configure(cfg *node.Config) {

@@ -12,10 +12,17 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/meshkv/meshkv/consensus/logstore"
+	"github.com/meshkv/meshkv/internal/base/adminsocket"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/node"
 )
+
+// SocketFile is the name of a secured node's Unix socket in its data directory.
+const SocketFile = adminsocket.File
+
+// securityDir is the subdirectory of a data directory that only its owner can access.
+const securityDir = "security"
 
 // Settings configure an agent. Each setting has one name, which is used as a flag
 // (--data-dir), in the environment (MESHKV_DATA_DIR) and in the configuration file
@@ -32,15 +39,18 @@ type Settings struct {
 	Init                bool
 	Authority           string
 	CertNames           []string
+	AdminSocket         string
 	SocketGroup         string
 	Zone                string
 	Roles               []string
 	Keyspaces           []string
 	Server              bool
 	BootstrapServers    []string
+	BootstrapExpect     int
 	LogStore            string
 	StrongHistory       string
 	ReapAfter           time.Duration
+	FailureTimeout      time.Duration
 	ShutdownTimeout     time.Duration
 	LeaveOnTerminate    bool
 	ReadyAlone          bool
@@ -78,7 +88,7 @@ func DefaultSettings() Settings {
 // AddFlags binds the settings to flags in f, and sets them to their defaults.
 func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	d := DefaultSettings()
-	f.StringVar(&s.Name, "name", "", "name of the node, unique in the cluster (default: the name stored in the data directory, or the host name)")
+	f.StringVar(&s.Name, "name", "", "name of the node, unique in the cluster; shortened with a hash if it has over 63 characters (default: the name stored in the data directory, or the host name)")
 	f.StringVar(&s.Cluster, "cluster", "", "name of the cluster; nodes with a different cluster name are rejected (default: meshkv)")
 	f.StringVar(&s.DataDir, "data-dir", "", "directory of the node's data (default: /var/lib/meshkv for root, else ~/.local/share/meshkv)")
 	f.StringVar(&s.Durability, "durability", d.Durability, "when writes are persisted: memory (never), async (written to disk shortly after the response) or fsync (before the response)")
@@ -89,15 +99,18 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.BoolVar(&s.Init, "init", false, "create a secured cluster, unless the data directory already belongs to one")
 	f.StringVar(&s.Authority, "authority", "", "CA file of a secured cluster, for servers that start without a join token; 'meshkv ca init' creates it")
 	f.StringSliceVar(&s.CertNames, "cert-names", nil, "comma-separated DNS names to add to a secured server's certificate, such as that of a load balancer or a Kubernetes Service")
+	f.StringVar(&s.AdminSocket, "admin-socket", "", "path of a Unix socket that grants full access, or 'off' (default: meshkv.sock in the data directory of a secured node)")
 	f.StringVar(&s.SocketGroup, "socket-group", "", "Unix group that gets full access to a secured node through meshkv.sock in the data directory")
 	f.StringVar(&s.Zone, "zone", "", "failure domain of the node, such as a rack or a site")
 	f.StringSliceVar(&s.Roles, "roles", nil, "comma-separated role labels, shown in the list of members")
 	f.StringSliceVar(&s.Keyspaces, "keyspaces", d.Keyspaces, "comma-separated keyspaces that the node replicates, or * for all; requests for others are forwarded to their replicas")
 	f.BoolVar(&s.Server, "server", false, "run as a server, which stores replicas of strong keyspaces and takes part in Raft")
 	f.StringSliceVar(&s.BootstrapServers, "bootstrap-servers", nil, "comma-separated names of the 1, 3 or 5 servers that form the first Raft group of a new cluster; pass the same list to each of them")
+	f.IntVar(&s.BootstrapExpect, "bootstrap-expect", 0, "number of identical servers, 1, 3 or 5, that form the first Raft group; --join must resolve to all of them. Implies --server, and --leave-on-terminate with --durability memory")
 	f.StringVar(&s.LogStore, "log-store", "", "storage for a server's Raft logs: journal or boltdb; cannot be changed later (default: journal)")
 	f.StringVar(&s.StrongHistory, "strong-history", "", "how long a server retains old revisions of strong keyspaces, such as 24h, or 'forever' to retain them until a client compacts them or space runs out (default: 1h)")
 	f.DurationVar(&s.ReapAfter, "reap-after", d.ReapAfter, "remove a failed node from the member list after this long")
+	f.DurationVar(&s.FailureTimeout, "failure-timeout", 0, "how long a member may be silent before it can be declared failed, from 4s to 5m; use one value on all nodes (default: 3.6s)")
 	f.DurationVar(&s.ShutdownTimeout, "shutdown-timeout", d.ShutdownTimeout, "exit within this time after SIGTERM or SIGINT")
 	f.BoolVar(&s.LeaveOnTerminate, "leave-on-terminate", false, "leave the cluster on SIGTERM or SIGINT, as 'meshkv leave' does; for nodes that do not return")
 	f.BoolVar(&s.ReadyAlone, "ready-alone", false, "report ready if no other node is reached within 5 s of the start, although the data may be stale; for starting a stopped cluster one node at a time")
@@ -150,9 +163,7 @@ func (s *Settings) validate(defaultDataDir string) (errs []error) {
 	if slices.ContainsFunc(s.Join, isBareToken) {
 		add(usererr.Usagef("--join: the token needs the address of a node; use TOKEN@HOST, as printed by 'meshkv join-token'"))
 	}
-	_, err := groupID(s.SocketGroup)
-	add(err)
-	_, err = parseMaxMemory(s.MaxMemory)
+	_, err := parseMaxMemory(s.MaxMemory)
 	add(err)
 	add(s.checkDatacenter())
 	add(s.checkConsulNodeTimeout())
@@ -207,6 +218,11 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 		Server: s.Server, BootstrapServers: s.BootstrapServers, LogStore: s.LogStore,
 		ReapAfter: s.ReapAfter, LeaveOnStop: s.LeaveOnTerminate, Logger: log,
 		SparseMetrics: s.SparseMetrics, ReadyAlone: s.ReadyAlone,
+		BootstrapExpect: s.BootstrapExpect, FailureTimeout: s.FailureTimeout,
+		AdminSocket: s.AdminSocket, SocketGroup: s.SocketGroup,
+	}
+	if s.BootstrapExpect != 0 && s.Durability == "memory" {
+		cfg.LeaveOnStop = true
 	}
 	if s.Etcd.Addr != "" {
 		cfg.StrongKeyspaces = []string{s.Etcd.Keyspace}

@@ -27,6 +27,8 @@ const (
 	drainCheckInterval = 2 * time.Second
 	// drainBlockedFor is how long a running drain may be unable to finish before it is canceled.
 	drainBlockedFor = 10 * time.Second
+	// abandonTimeout bounds Abandon.
+	abandonTimeout = time.Second
 	// leaveDrainTimeout bounds how long Leave waits for replicas to move.
 	leaveDrainTimeout = time.Hour
 )
@@ -150,6 +152,22 @@ func (a *Admin) PrepareLeave(ctx context.Context) error {
 func (a *Admin) AbortLeave() {
 	if h := a.cfg.Strong.Host(); h != nil {
 		h.AbortLeave()
+	}
+}
+
+// Abandon marks this server as draining although it could not leave, because it is about to stop
+// and lose its replicas. They are then replaced as soon as there is a spare server, and not only
+// after the grace period for a server that may return.
+func (a *Admin) Abandon(ctx context.Context) {
+	h := a.cfg.Strong.Host()
+	if h == nil || ctx.Err() != nil { // a leave that has run out of time keeps its mark
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, abandonTimeout)
+	defer cancel()
+	h.ResumeLeave()
+	if err := h.Drain(ctx, a.cfg.Name); err != nil {
+		a.cfg.Logger.Debug("failed to mark this server as draining", "err", err)
 	}
 }
 

@@ -44,6 +44,13 @@ func (m *HealthMonitor) NotReady() []string {
 	if groups := h.Displaced(); len(groups) > 0 {
 		return []string{fmt.Sprintf("this server has lost its Raft state and does not vote yet in %s; if this persists, run 'meshkv doctor'", health.List(groups))}
 	}
+	if m.cfg.Strong.AwaitsCluster() && !m.cfg.ReadyAlone { // keeps a rollout from stopping the servers that this one cannot reach
+		reason := "this server has not created or found the cluster's first Raft group"
+		if err := h.Stuck(); err != nil {
+			reason += ": " + err.Error()
+		}
+		return []string{reason}
+	}
 	if !checked {
 		return []string{"checking whether the cluster knows this server with another disk, which would mean that the server has lost its data"}
 	}

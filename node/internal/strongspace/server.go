@@ -46,6 +46,7 @@ type ServerConfig struct {
 
 	Zone         string
 	Bootstrap    []string
+	Expect       int
 	SystemVoters int
 	LogStore     logstore.Kind
 	Listener     net.Listener
@@ -78,6 +79,8 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 			c.Failed(diskError(err))
 		}
 	}
+	m.expects = c.Expect > 0
+	gate := &bootstrapGate{m: m, newCA: c.NewCA, fixedPort: c.FixedPort}
 	h, err := host.Open(host.Config{
 		HistoryRetention: c.HistoryRetention,
 
@@ -97,7 +100,9 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 		Now:          c.Now,
 		Fsync:        c.Fsync,
 		Logger:       m.cfg.Logger,
-		MayBootstrap: (&bootstrapGate{m: m, newCA: c.NewCA, fixedPort: c.FixedPort}).check,
+		MayBootstrap: gate.check,
+		Expect:       c.Expect,
+		Candidates:   gate.candidates,
 		Newcomer:     m.isNewcomer(c.IdentityPath),
 		Changed:      func() { wait.Notify(m.choice.changed) },
 	})

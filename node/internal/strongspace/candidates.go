@@ -1,0 +1,61 @@
+package strongspace
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/meshkv/meshkv/consensus/host"
+	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/node/internal/peers"
+)
+
+// candidates implements host.Config.Candidates. Identical replicas keep their bootstrap setting
+// forever, so every set of new replicas would create a cluster if it failed to find the live
+// one. The seeds are therefore taken as the complete list of replicas, with two conditions
+// that no timeout lifts:
+//
+//   - A member answers at every address. A silent address may be a replica of the live cluster.
+//   - Every other server's address is listed. That proves that the list is recent, and is not
+//     the address of a load balancer, which could hide the live cluster.
+func (g *bootstrapGate) candidates() (servers []string, err error) {
+	cfg := &g.m.cfg
+	blocked := func(fix, format string, args ...any) error {
+		return &problem.Error{Problem: problem.Problem{Code: problem.Bootstrap, Cause: fmt.Sprintf(format, args...), Fix: fix}}
+	}
+	if g.m.PlacementID() != "" {
+		return nil, host.ErrDiscovering
+	}
+	cfg.Mesh.RefreshSeeds()
+	listed := cfg.Mesh.SeedAddrs() // read first, so that the checks below cover all of these addresses
+	if silent := cfg.Seeds.Unanswered(); len(silent) > 0 && !cfg.Seeds.None() {
+		return nil, blocked("start the node there, or remove the address",
+			"join address %s leads to a node that has not answered, and that may belong to an existing cluster", silent[0])
+	}
+	if err := g.check(); err != nil {
+		return nil, err
+	}
+	for _, m := range cfg.Mesh.Snapshot().Members {
+		running := m.Status == mesh.StatusAlive || m.Status == mesh.StatusSuspect
+		if !running || m.Name == cfg.Name || !slices.Contains(m.Roles, peers.ServerRole) {
+			continue
+		}
+		if !slices.Contains(listed, m.Addr) {
+			return nil, blocked("set --join to a name that resolves to every server, ready or not, such as a headless Service with publishNotReadyAddresses",
+				"the join addresses do not include server %s at %s, so they may also omit the servers of an existing cluster", m.Name, m.Addr)
+		}
+		servers = append(servers, m.Name)
+	}
+	return servers, nil
+}
+
+// AwaitsCluster reports whether this server is one of several identical replicas, and has neither
+// created nor found a placement table.
+func (m *Manager) AwaitsCluster() bool {
+	h := m.host.Load()
+	if h == nil || !m.expects {
+		return false
+	}
+	id, _ := h.Catalog()
+	return id == ""
+}

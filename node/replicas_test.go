@@ -1,0 +1,281 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/node"
+	"github.com/meshkv/meshkv/trust"
+)
+
+// A deployment creates identical in-memory servers, which the DNS name "app" resolves to.
+type deployment struct {
+	cluster   *nodetest.Cluster
+	authority string
+
+	mu     sync.Mutex // protects listed
+	listed []netip.Addr
+}
+
+func newDeployment(t *testing.T, c *nodetest.Cluster) *deployment {
+	return &deployment{cluster: c, authority: writeAuthority(t, must(trust.NewAuthority(7, time.Now())))}
+}
+
+// add lists a new replica in DNS, and does not start it.
+func (d *deployment) add(name string) *nodetest.Machine {
+	m := d.cluster.NewMachine(node.Config{
+		Name: name, Authority: d.authority, Join: []string{"app:7950"}, BootstrapExpect: 3,
+		Durability: node.DurabilityMemory, HTTP: "off", StrongKeyspaces: []string{"jobs"},
+	})
+	m.Config.Network, m.Config.Bind = deploymentHost{m.Host, d}, m.Host.Addr(7950)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.listed = append(d.listed, m.Host.IP())
+	return m
+}
+
+func (d *deployment) start(names ...string) (started []*nodetest.Machine) {
+	for _, name := range names {
+		m := d.add(name)
+		m.Start()
+		started = append(started, m)
+	}
+	return started
+}
+
+func (d *deployment) unlist(m *nodetest.Machine) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.listed = slices.DeleteFunc(d.listed, func(ip netip.Addr) bool { return ip == m.Host.IP() })
+}
+
+type deploymentHost struct {
+	*testnet.Host
+	d *deployment
+}
+
+func (h deploymentHost) LookupNetIP(ctx context.Context, network, name string) ([]netip.Addr, error) {
+	if name != "app" {
+		return h.Host.LookupNetIP(ctx, network, name)
+	}
+	h.d.mu.Lock()
+	defer h.d.mu.Unlock()
+	if len(h.d.listed) == 0 {
+		return nil, &net.DNSError{Name: name, IsNotFound: true}
+	}
+	return slices.Clone(h.d.listed), nil
+}
+
+// requireWaiting fails the test unless each server has no Raft group, and gives the reason.
+func requireWaiting(t *testing.T, reason string, machines ...*nodetest.Machine) {
+	t.Helper()
+	for _, m := range machines {
+		if got := strings.Join(m.Node.NotReady(), "; "); !strings.Contains(got, reason) {
+			t.Fatalf("%s is not ready because of %q, want %q", m.Name(), got, reason)
+		}
+	}
+}
+
+func TestReplicasBootstrapOnceEnoughAgree(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		d := newDeployment(t, c)
+		all := d.start("m", "n")
+		nodetest.Settle(40 * time.Second)
+		requireWaiting(t, "2 of the 3 expected servers", all...)
+
+		all[1].Crash()
+		d.unlist(all[1])
+		all = append(all[:1], d.start("z", "a", "b")...)
+		nodetest.AwaitReady(t, all...)
+		nodetest.AwaitVoters(t, "_system", 3, all...)
+	})
+}
+
+// New replicas that cannot reach the live ones wait, however many they are, and join when they can.
+func TestNewReplicasNeverBootstrapBesideLiveOnes(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		d := newDeployment(t, c)
+		old := d.start("old1", "old2", "old3")
+		nodetest.AwaitReady(t, old...)
+		mustPut(t, openStrong(t, old[0].Node, "jobs"), "k", "v", nil)
+
+		names := []string{"new1", "new2", "new3", "new4"}
+		for _, name := range names {
+			c.Net.Host(name)
+		}
+		c.Net.Isolate(names...)
+		fresh := d.start(names...)
+		nodetest.Settle(45 * time.Second)
+		requireWaiting(t, "may belong to an existing cluster", fresh...)
+
+		c.Net.Heal()
+		nodetest.AwaitReady(t, slices.Concat(old, fresh)...)
+		awaitValue(t, openStrong(t, fresh[0].Node, "jobs"), "k", "v")
+	})
+}
+
+// A name that leads to only some replicas, as that of a load balancer does, could hide a live cluster.
+func TestReplicasRequireCompleteSeeds(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		d := newDeployment(t, c)
+		all := []*nodetest.Machine{d.add("a"), d.add("b"), d.add("c")}
+		d.unlist(all[2])
+		for _, m := range all {
+			m.Start()
+		}
+		nodetest.Settle(20 * time.Second)
+		requireWaiting(t, "do not include server c", all[:2]...)
+		requireWaiting(t, "has not created or found", all[2])
+	})
+}
+
+// A replicaEvent is a step of runReplica.
+type replicaEvent struct {
+	At   time.Time
+	Name string
+	Kind string // ready, leads, wrote or resigns
+	Key  string
+}
+
+// runReplica runs an application whose leader writes keys. It never unlocks, because Run does.
+func runReplica(ctx context.Context, cfg node.Config, report func(replicaEvent)) error {
+	return node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error {
+		event := func(kind, key string) { report(replicaEvent{time.Now(), n.Name(), kind, key}) }
+		if err := n.WaitReady(ctx); err != nil {
+			return err
+		}
+		jobs := must(n.Strong(ctx, "jobs"))
+		if _, err := jobs.Put(ctx, "started/"+n.Name(), nil, nil); err != nil {
+			return err
+		}
+		event("ready", "started/"+n.Name())
+		leader, err := jobs.Campaign(ctx, "leader", nil, nil)
+		if err != nil {
+			return err
+		}
+		event("leads", "")
+		defer event("resigns", "")
+		for i := 0; !wait.Closed(leader.Lost()); i++ {
+			key := fmt.Sprint(n.Name(), "/", i)
+			if _, err := jobs.Put(ctx, key, nil, nil); err != nil {
+				return err
+			}
+			event("wrote", key)
+			if err := wait.Sleep(ctx, 200*time.Millisecond); err != nil {
+				return err
+			}
+		}
+		return errors.New("lost the leadership")
+	})
+}
+
+// checkReplicaEvents checks that leaders never overlapped, and that n has every acknowledged key.
+// It returns the longest time without a leader.
+func checkReplicaEvents(t *testing.T, events []replicaEvent, n *node.Node) (gap time.Duration) {
+	t.Helper()
+	stored := map[string]bool{"": true}
+	for e, err := range openStrong(t, n, "jobs").List(t.Context(), "", nil) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		stored[e.Key] = true
+	}
+	slices.SortStableFunc(events, func(a, b replicaEvent) int { return a.At.Compare(b.At) })
+	var last replicaEvent // the latest change of leadership
+	for _, e := range events {
+		switch {
+		case !stored[e.Key]:
+			t.Errorf("the acknowledged key %s is lost", e.Key)
+		case e.Kind == "leads" && last.Kind == "leads":
+			t.Errorf("%s leads while %s does", e.Name, last.Name)
+		case e.Kind == "leads" && last.Kind != "":
+			gap = max(gap, e.At.Sub(last.At))
+		}
+		if e.Kind == "leads" || e.Kind == "resigns" {
+			last = e
+		}
+	}
+	if last.Kind != "leads" {
+		t.Error("no replica leads at the end")
+	}
+	return gap
+}
+
+// Even rounds start the new replica first, and odd rounds stop the old one first.
+func TestRunReplacesReplicasWithoutDisks(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		d := newDeployment(t, c)
+		var mu sync.Mutex // protects events
+		var events []replicaEvent
+		report := func(e replicaEvent) {
+			mu.Lock()
+			defer mu.Unlock()
+			events = append(events, e)
+		}
+		await := func(kind string, count int) {
+			nodetest.Await(t, fmt.Sprint(count, " replicas reported ", kind), func() bool {
+				mu.Lock()
+				defer mu.Unlock()
+				return len(slices.DeleteFunc(slices.Clone(events), func(e replicaEvent) bool { return e.Kind != kind })) >= count
+			})
+		}
+		var stops []func()
+		start := func() {
+			m := d.add(fmt.Sprint("app-", len(stops)))
+			ctx, terminate := context.WithCancel(context.Background())
+			exited := make(chan error, 1)
+			go func() { exited <- runReplica(ctx, m.Config, report) }()
+			stop := sync.OnceFunc(func() {
+				began := time.Now()
+				terminate()
+				if err := <-exited; err != nil {
+					t.Errorf("%s: %v", m.Name(), err)
+				}
+				t.Logf("%s stopped in %v", m.Name(), time.Since(began))
+				d.unlist(m)
+			})
+			t.Cleanup(stop)
+			stops = append(stops, stop)
+		}
+		for range 3 {
+			start()
+		}
+		await("ready", 3)
+		for round := range 20 {
+			if round%2 == 1 {
+				stops[round]()
+			}
+			start()
+			await("ready", len(stops))
+			stops[round]()
+		}
+		nodetest.Settle(time.Second)
+
+		observer := d.add("observer")
+		observer.Config.BootstrapExpect = 0
+		mu.Lock()
+		seen := slices.Clone(events)
+		mu.Unlock()
+		observer.Start()
+		nodetest.AwaitVoters(t, "jobs", 3, observer)
+		gap := checkReplicaEvents(t, seen, observer.Node)
+		if t.Logf("longest time without a leader: %v", gap); gap >= time.Second {
+			t.Error("want less than 1s")
+		}
+	})
+}
