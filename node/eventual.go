@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
@@ -28,10 +27,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 	cfg := &n.cfg
 	dataDir := n.inDir("")
 	n.links = peers.NewTable(cfg.now, &n.drops)
-	n.seeds = peers.NewSeeds(peers.SeedsConfig{
-		Mesh: n.mesh, Join: cfg.Join, Own: []string{n.mesh.Addr(), cfg.Bind, cfg.Advertise}, Cluster: cfg.Cluster,
-		Founder: slices.Equal(cfg.BootstrapServers, []string{cfg.Name}), Started: n.started,
-	})
+	n.seeds = n.newSeeds()
 	n.topology = peers.NewTopology(cfg.Name, cfg.Zone)
 	n.incarnations = incarnation.New(incarnation.Config{
 		Name:        cfg.Name,

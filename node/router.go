@@ -95,9 +95,9 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 	case client.OpReload:
 		r.Document, err = n.Reload(ctx, c.Key)
 	case client.OpLeave:
-		err = n.Leave(ctx)
+		err = n.leave(ctx)
 	case client.OpLeaveByForce:
-		err = n.LeaveByForce(ctx)
+		err = n.leaveByForce(ctx)
 	case client.OpForceLeave:
 		err = n.ForceLeave(ctx, c.Key)
 	case client.OpDecommission:

@@ -87,6 +87,7 @@ func (n *Node) openServer() error {
 		FixedPort:    peers.Port(n.cfg.Bind) != "0",
 		Zone:         n.cfg.Zone,
 		Bootstrap:    n.cfg.BootstrapServers,
+		Expect:       n.cfg.BootstrapExpect,
 		LogStore:     logstore.Kind(n.cfg.LogStore),
 		Listener:     &meshListener{conns: n.mesh.ServerConns(), addr: meshAddr(n.MeshAddr()), closed: make(chan struct{})},
 		Stopping:     n.end.draining.Load,
@@ -98,7 +99,7 @@ func (n *Node) openServer() error {
 	}
 	// The server that created a secured cluster needs no list of bootstrap servers. It
 	// starts the first Raft group alone, and later servers join that group.
-	if n.Secured() && n.security.Vault().First() && len(c.Bootstrap) == 0 {
+	if n.Secured() && n.security.Vault().First() && len(c.Bootstrap) == 0 && c.Expect == 0 {
 		c.Bootstrap, c.SystemVoters = []string{n.cfg.Name}, security.RecommendedServers
 	}
 	return n.strong.OpenHost(c)
@@ -137,8 +138,8 @@ func (n *Node) createKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 // Start does not reject such a server, because the servers of an existing cluster may
 // still connect to it.
 func (n *Node) lacksBootstrap() bool {
-	h := n.strong.Host()
-	if h == nil || len(n.cfg.BootstrapServers) > 0 || n.Secured() && n.security.Vault().First() {
+	h, bootstraps := n.strong.Host(), len(n.cfg.BootstrapServers) > 0 || n.cfg.BootstrapExpect > 0
+	if h == nil || bootstraps || n.Secured() && n.security.Vault().First() {
 		return false
 	}
 	id, _ := h.Catalog()
