@@ -24,12 +24,12 @@ func (a *app) netStatusCommand() *cobra.Command {
 		Short: "List the hosts of the container network, and test the path to each",
 		Long: "List the hosts and their subnets. On a host of the network, also send packets that fill the MTU to every other\n" +
 			"host, try DNS and TCP from this host's containers, and name the cause of each failure. It needs no quorum.\n" +
-			"Exit code 0: no problem was found; 1: there are problems; 3: no host has joined.",
+			"Exit code 0: no problem was found; 1: there are problems; 3: no host has joined; 5: the agent is down.",
 		Example: "  sudo meshkv net status",
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.withKernelAndNode(cmd.Context(), func(ctx context.Context, _ kernel.System, c remote.Node) error {
-				r, err := examineNet(ctx, c, dir)
+			err := a.withKernelAndNode(cmd.Context(), func(ctx context.Context, _ kernel.System, c remote.Node) error {
+				r, err := a.examineNet(ctx, c, dir)
 				if err != nil {
 					return fmt.Errorf("net status: %w", err)
 				}
@@ -38,27 +38,41 @@ func (a *app) netStatusCommand() *cobra.Command {
 				}
 				return a.printNetReport(r)
 			})
+			if errors.As(err, new(remote.UnreachableError)) { // the tunnel works without the agent
+				ctx, cancel := a.deadline(cmd.Context())
+				defer cancel()
+				if r, _ := a.examineNet(ctx, nil, dir); r.Self != "" {
+					_ = a.printNetReport(r) // err already sets the exit code
+				}
+			}
+			return err
 		},
 	}
 	stateDirFlag(cmd, &dir)
 	return a.clientFlagsWithTimeout(cmd, netTimeout, "give up after this long; 0 never gives up")
 }
 
-// examineNet diagnoses the container network. It sends probes if dir holds a subnet.
-func examineNet(ctx context.Context, c remote.Node, dir string) (r containernet.Report, err error) {
+// examineNet diagnoses the container network. It sends probes if dir holds a subnet. c is nil
+// if the agent is down.
+func (a *app) examineNet(ctx context.Context, c remote.Node, dir string) (r containernet.Report, err error) {
 	s, err := containernet.LoadState(dir)
-	if errors.Is(err, containernet.ErrNotJoined) {
+	if errors.Is(err, containernet.ErrNotJoined) && c != nil {
 		return containernet.Examine(ctx, containernet.ExamineOptions{Cluster: c})
 	} else if err != nil {
 		return r, err
 	}
 	err = withKernel(func(k kernel.System) error {
 		running, err := containernet.Running(k, dir)
-		if err == nil {
-			r, err = containernet.Examine(ctx, containernet.ExamineOptions{
-				Cluster: c, Catalog: netCatalog(c), Local: &s, Running: running, Prober: k, WireGuard: k.WireGuard(), Containers: k, Runtime: engine.Open(s.Runtime),
-			})
+		if err != nil {
+			return err
 		}
+		o := containernet.ExamineOptions{
+			Local: &s, Dir: dir, Refusal: a.agentRefusal(), Running: running, Prober: k, WireGuard: k.WireGuard(), Containers: k, Runtime: engine.Open(s.Runtime),
+		}
+		if c != nil {
+			o.Cluster, o.Agent, o.Catalog = c, c, netCatalog(c)
+		}
+		r, err = containernet.Examine(ctx, o)
 		return err
 	})
 	return r, err
@@ -69,7 +83,7 @@ func examineNet(ctx context.Context, c remote.Node, dir string) (r containernet.
 func (a *app) netProblems(ctx context.Context, dir string) []problem.Problem {
 	var r containernet.Report
 	err := a.withNode(ctx, func(ctx context.Context, c remote.Node) (err error) {
-		r, err = examineNet(ctx, c, dir)
+		r, err = a.examineNet(ctx, c, dir)
 		return err
 	})
 	if _, stateErr := containernet.LoadState(dir); err != nil && !errors.Is(stateErr, containernet.ErrNotJoined) {
@@ -136,6 +150,9 @@ func (a *app) printNetTable(r containernet.Report) error {
 			usage = "to attach a container: " + netUsage(h.Host)
 		case "ok":
 			path = fmt.Sprintf("ok, %.2f ms", h.RTT)
+			if h.Loss > 0 {
+				path += fmt.Sprintf(", %.0f%% lost", 100*h.Loss)
+			}
 		case "":
 		default:
 			path += " problem"

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/refusal"
 	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/agent"
@@ -80,6 +81,28 @@ func (a *app) preferSocket() {
 	}
 	if socket != "" {
 		a.addr = remote.UnixScheme + socket
+	}
+}
+
+// agentRefusal returns a function that reports why the cluster has refused the named node, if the
+// data directory of this machine's agent says so.
+func (a *app) agentRefusal() func(node string) string {
+	dir, _ := a.env(dataDirEnv)
+	dirs := []string{cmp.Or(dir, a.dataDir)}
+	if dir == "" && a.service.HasConfig() {
+		s, _ := agent.ReadSettings(a.service.Config) // as in preferSocket
+		dirs = append(dirs, s.DataDir)
+	}
+	if socket, ok := strings.CutPrefix(a.addr, remote.UnixScheme); ok {
+		dirs = append(dirs, filepath.Dir(socket))
+	}
+	return func(node string) (reason string) {
+		for _, dir := range dirs {
+			if reason == "" && dir != "" {
+				reason = refusal.Reason(dir, node)
+			}
+		}
+		return reason
 	}
 }
 

@@ -6,31 +6,36 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/containernet/vxlan"
 	"github.com/meshkv/meshkv/internal/containernet/wireguard"
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
-const (
-	smallProbe = 64 // bytes
-	// maxConcurrentPeers bounds how many peers are probed at once.
-	maxConcurrentPeers = 128
-	// mtuResolution is the precision, in bytes, to which the path MTU is measured.
-	mtuResolution = 8
-)
+// maxConcurrentPeers bounds how many peers are probed at once.
+const maxConcurrentPeers = 128
 
 // A Prober tests the network from one host. It changes nothing.
 type Prober interface {
-	// Ping sends ICMP echo requests of the given IP packet size, without fragmentation.
-	// It is safe for concurrent use.
-	Ping(ctx context.Context, to netip.Addr, size int) (rtt time.Duration, replied bool, err error)
+	// Ping sends one ICMP echo request of each IP packet size, without fragmentation, and returns
+	// their round trips; 0 stands for no reply. It is safe for concurrent use.
+	Ping(ctx context.Context, to netip.Addr, sizes []int) (rtts []time.Duration, err error)
+	// Route returns the route that the kernel chooses for an address. It is safe for concurrent use.
+	Route(to netip.Addr) (Route, error)
 	// ForwardingBlocked describes a setting that keeps h, the local host, from forwarding
 	// its containers' packets. The cause is empty if there is none.
 	ForwardingBlocked(ctx context.Context, h Host) (cause, fix string, err error)
+}
+
+// A Route is the kernel's decision about the packets for one address.
+type Route struct {
+	Device string // empty if the packets are rejected
+	MTU    int    // 0 for that of the device
+	Prefix netip.Prefix
+	Rule   string // the routing rule that selects another table than the main one, as "ip rule" prints it
 }
 
 // hostProblem returns a problem that concerns one host.
@@ -46,10 +51,11 @@ type HostStatus struct {
 	// Probe is "self", "ok", the code of the problem, or empty if the host was not probed.
 	Probe string  `json:"probe"`
 	RTT   float64 `json:"rtt_ms,omitempty"` // of a packet that fills the MTU
+	Loss  float64 `json:"loss,omitempty"`   // fraction of the small probes that got no reply
 	Path  *Path   `json:"path,omitempty"`   // nil if the host was not probed, or has no path
 
 	connection client.MemberConnection // of the host's node
-	admitted   bool                    // the WireGuard device has a route to the host
+	peer       *wireguard.Peer         // the entry of the WireGuard device that the host is routed to, if any
 }
 
 // A Report describes the network as one host sees it.
@@ -62,10 +68,15 @@ type Report struct {
 
 // ExamineOptions configure [Examine].
 type ExamineOptions struct {
+	// Cluster, Agent and Catalog are the host's agent. They are zero if it is down, which requires Local.
 	Cluster client.Cluster
+	Agent   client.Caller
 	// Local is the state of this host. If it is nil, Examine only reads the records, and
 	// ignores the remaining fields.
 	Local *State
+	Dir   string // state directory
+	// Refusal is as in [Options].
+	Refusal func(node string) string
 	// Running reports whether this host's daemon runs.
 	Running    bool
 	Prober     Prober
@@ -76,8 +87,11 @@ type ExamineOptions struct {
 }
 
 // Examine lists the hosts, and probes the path from this host to each of the others. It
-// needs no quorum.
+// needs no quorum and, on a host of the network, no agent.
 func Examine(ctx context.Context, o ExamineOptions) (Report, error) {
+	if o.Cluster == nil {
+		return examineAlone(ctx, o)
+	}
 	r := Report{Hosts: []HostStatus{}}
 	hosts, err := Hosts(ctx, o.Cluster)
 	if err != nil || len(hosts) == 0 && o.Local == nil {
@@ -104,6 +118,25 @@ func Examine(ctx context.Context, o ExamineOptions) (Report, error) {
 	return r, err
 }
 
+// examineAlone is Examine for a host whose agent is down. It takes the hosts from the state directory.
+func examineAlone(ctx context.Context, o ExamineOptions) (Report, error) {
+	self := o.Local.Host
+	stored, err := loadRoster(o.Dir)
+	if err != nil {
+		return Report{}, err
+	}
+	r := Report{Self: self.Name}
+	for _, h := range append(peersOf(self, stored.Hosts), self) {
+		r.Hosts = append(r.Hosts, statusOf(h, nil))
+	}
+	slices.SortFunc(r.Hosts, func(a, b HostStatus) int { return strings.Compare(a.Name, b.Name) })
+	if o.Refusal(self.Name) == "" {
+		r.add(problem.NetDaemon, "the agent does not answer, so the list of hosts may be outdated", "systemctl start meshkv")
+	}
+	err = r.probe(ctx, o, statusOf(self, nil))
+	return r, err
+}
+
 func hostDown(h HostStatus) problem.Problem {
 	return hostProblem(problem.NetHost, h.Name, fmt.Sprintf("%s holds the subnet %v, but its agent is %s", h.Name, h.Subnet, h.Agent),
 		fmt.Sprintf("start the host, or repair the network to it. If it is gone permanently, free the subnet: meshkv force-leave %s", h.Name))
@@ -117,21 +150,33 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions, own HostStatus) er
 		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, self.Name+" has lost its subnet: "+o.Local.Evicted, evictedAction))
 		return nil
 	}
+	if reason := o.Refusal(self.Name); reason != "" {
+		r.add(problem.NetClone, "the tunnel is stopped, because the cluster has refused the agent: "+reason, refusedAction)
+		return nil
+	}
 	if !o.Running {
 		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, "'meshkv net run' is not running on "+self.Name+", so routes are not updated and containers have no DNS", "systemctl start meshkv-net"))
 	}
-	if _, up, err := o.Prober.Ping(ctx, self.TunnelAddr(), smallProbe); err != nil {
+	if rtts, err := o.Prober.Ping(ctx, self.TunnelAddr(), []int{smallProbe}); err != nil {
 		return err
-	} else if !up { // then no probe says anything about a peer
+	} else if rtts[0] == 0 { // then no probe says anything about a peer
 		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, "the device "+self.Device()+" of "+self.Name+" is missing or does not answer", "start 'meshkv net run', and read its log"))
 		return nil
 	}
+	if i := slices.IndexFunc(r.Hosts, func(h HostStatus) bool { return h.Name == self.Name }); i >= 0 {
+		own.Reach = r.Hosts[i].Reach // which the state does not hold
+	}
+	tunnel := tunnelProbe{Prober: o.Prober, agent: o.Agent, self: own}
 	var peers []wireguard.Peer
 	if self.WireGuard != nil {
 		var err error
-		if peers, err = o.WireGuard.Peers(); err != nil {
+		if peers, err = o.WireGuard.Peers(); errors.Is(err, wireguard.ErrFrozen) {
+			r.add(problem.NetDaemon, err.Error(), "kill that process; 'meshkv net run' then starts a new one")
+			return nil
+		} else if err != nil {
 			return err
 		}
+		tunnel.deviceError = o.WireGuard.LastError()
 	}
 	r.findPaths(self, peers)
 	if cause, fix, err := o.Prober.ForwardingBlocked(ctx, self); err != nil {
@@ -144,7 +189,10 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions, own HostStatus) er
 	if err != nil {
 		return err
 	}
-	containers, err := containerAddrs(ctx, o.Catalog)
+	var containers []netip.Addr
+	if o.Cluster != nil {
+		containers, err = containerAddrs(ctx, o.Catalog)
+	}
 	if err != nil { // the tunnels can still be probed
 		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, "containers were not probed: "+err.Error(), "check the agent with 'meshkv status'"))
 	}
@@ -159,12 +207,11 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions, own HostStatus) er
 			slots <- struct{}{}
 			wg.Go(func() {
 				defer func() { <-slots }()
-				p := pinger{Prober: o.Prober}
-				if problems[i] = p.examine(ctx, own, h); p.err == nil && problems[i].Code == "" {
-					problems[i], p.err = local.probePeer(h.Host, containers)
+				if problems[i], errs[i] = tunnel.examine(ctx, h); errs[i] == nil && problems[i].Code == "" {
+					problems[i], errs[i] = local.probePeer(h.Host, containers)
 				}
-				if p.err != nil {
-					problems[i], errs[i] = problem.Problem{}, p.err
+				if errs[i] != nil {
+					problems[i] = problem.Problem{}
 				} else if h.Probe = string(problems[i].Code); h.Probe == "" {
 					h.Probe = "ok"
 				}
@@ -177,55 +224,6 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions, own HostStatus) er
 		return fmt.Errorf("probe %s: %w", r.Hosts[i].Name, errs[i])
 	}
 	return nil
-}
-
-// A pinger probes one peer. After an error, its results are meaningless.
-type pinger struct {
-	Prober
-	rtt time.Duration // of the last reply
-	err error
-}
-
-func (p *pinger) reaches(ctx context.Context, to netip.Addr, size int) (replied bool) {
-	if p.err == nil {
-		p.rtt, replied, p.err = p.Ping(ctx, to, size)
-	}
-	return replied
-}
-
-// examine narrows down the cause of a failure with two probes: a small packet to the
-// peer's tunnel, and one that fills the MTU.
-func (p *pinger) examine(ctx context.Context, self HostStatus, peer *HostStatus) problem.Problem {
-	if !p.reaches(ctx, peer.TunnelAddr(), smallProbe) {
-		if peer.Removed || peer.Agent != client.MemberAlive && !p.reaches(ctx, peer.Underlay, smallProbe) {
-			return hostDown(*peer)
-		}
-		return tunnelProblem(self, *peer)
-	}
-
-	mtu, overhead := min(self.MTU, peer.MTU), vxlan.Overhead
-	if self.WireGuard != nil {
-		overhead = wireguard.Overhead
-	}
-	if !p.reaches(ctx, peer.TunnelAddr(), mtu) {
-		passes, fails := smallProbe, mtu
-		for fails-passes > mtuResolution {
-			if size := (passes + fails) / 2; p.reaches(ctx, peer.TunnelAddr(), size) {
-				passes = size
-			} else {
-				fails = size
-			}
-		}
-		return hostProblem(problem.NetMTU, peer.Name,
-			fmt.Sprintf("wrong MTU: packets of %d bytes reach %s, but those of %d bytes do not", passes, peer.Name, mtu),
-			fmt.Sprintf("raise the MTU between %v and %v to %d, or use 'meshkv net run --mtu %d' on all hosts", self.Underlay, peer.Underlay, mtu+overhead, passes))
-	}
-	peer.RTT = float64(p.rtt.Microseconds()) / 1000
-	if self.MTU != peer.MTU {
-		return hostProblem(problem.NetMTU, peer.Name, fmt.Sprintf("wrong MTU: %s uses %d, but %s uses %d", peer.Name, peer.MTU, self.Name, self.MTU),
-			fmt.Sprintf("use 'meshkv net run --mtu %d' on all hosts", mtu))
-	}
-	return problem.Problem{}
 }
 
 // Running reports whether a daemon uses the state directory.

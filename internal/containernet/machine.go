@@ -43,6 +43,7 @@ type WireGuardDevice interface {
 	Listen(private wireguard.Key, port int) error
 	Peers() ([]wireguard.Peer, error)
 	Apply(wireguard.Plan) error
+	LastError() string
 }
 
 // The supported container runtimes.

@@ -28,17 +28,17 @@ func TestReleasedRoster(t *testing.T) {
 	if rejected := r.update(r.Hosts[0], r.Hosts); len(rejected) > 0 || len(r.Hosts) != 1 {
 		t.Errorf("rejected %v, admitted %+v; want n1 admitted", rejected, r.Hosts)
 	}
-	if text, _ := json.Marshal(r); !strings.HasPrefix(string(text), `{"format":1,`) {
-		t.Errorf("the roster is stored as %.20s, want format 1", text)
+	if text, _ := json.Marshal(r); !strings.HasPrefix(string(text), `{"format":2,`) {
+		t.Errorf("the roster is stored as %.20s, want format 2", text)
 	}
 }
 
 func TestRosterOfNewerVersion(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, rosterFile), []byte(`{"format":2,"owners":{"10.42.0.0/24":{"name":"n1"}}}`), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, rosterFile), []byte(`{"format":3,"owners":{"10.42.0.0/24":{"name":"n1"}}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := loadRoster(dir); err == nil || !strings.Contains(err.Error(), "format 2") || len(r.Owners) > 0 {
+	if r, err := loadRoster(dir); err == nil || !strings.Contains(err.Error(), "format 3") || len(r.Owners) > 0 {
 		t.Errorf("got %+v, %v; want an empty roster and an error that names the format", r, err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +17,9 @@ import (
 // switchGrace is how long a host keeps its previous tunnel after a switch. Each pair of
 // hosts moves its traffic once the new tunnel works for that pair.
 const switchGrace = 15 * time.Second
+
+// deviceLogInterval is the shortest time between two log records of the WireGuard device's own errors.
+const deviceLogInterval = time.Minute
 
 // maintainKernel programs the VXLAN routes when hosts change, and periodically repairs the
 // kernel. It is the only user of d.Kernel while the daemon runs, except for Kernel.Underlay.
@@ -93,6 +97,7 @@ func (d *daemon) programVXLAN(ctx context.Context, self Host, v view, switching 
 	for _, h := range peersOf(self, hosts) {
 		sources = append(sources, h.Underlay, h.LocalAddr())
 	}
+	sources = slices.DeleteFunc(sources, netip.Addr.Is6)
 	slices.SortFunc(sources, netip.Addr.Compare)
 	return d.Kernel.Admit(ctx, self, slices.Compact(sources))
 }
@@ -103,8 +108,10 @@ func (d *daemon) maintainPeers(ctx context.Context) {
 	tick := time.NewTicker(wireguard.StepInterval)
 	defer tick.Stop()
 	var router wireguard.Router
+	var local wireguard.Host
 	var hosts []wireguard.Host
-	var listened time.Time
+	var lastError string
+	var listened, logged time.Time
 	for stale := true; ; {
 		select {
 		case <-d.peers:
@@ -128,7 +135,7 @@ func (d *daemon) maintainPeers(ctx context.Context) {
 			if stale = !v.current && len(v.admitted) == 0; stale {
 				continue
 			}
-			hosts = wireGuardHosts(self, v.admitted)
+			local, hosts = wireGuardHosts(self, v.admitted)
 		}
 		peers, err := d.WireGuard.Peers()
 		var listenErr error
@@ -140,8 +147,13 @@ func (d *daemon) maintainPeers(ctx context.Context) {
 		var plan wireguard.Plan
 		// A device with peers keeps working with its previous key and port, so revocations must still reach it.
 		if err == nil && (listenErr == nil || len(peers) > 0) {
-			plan = router.Step(time.Now(), wireguard.Host{ID: self.index(), Key: self.WireGuard.Key}, hosts, peers)
+			router.Frozen = d.agentAbsent.Load()
+			plan = router.Step(time.Now(), local, hosts, peers)
 			err = d.WireGuard.Apply(plan)
+		}
+		if text := d.WireGuard.LastError(); text != "" && text != lastError && time.Since(logged) >= deviceLogInterval {
+			lastError, logged = text, time.Now()
+			d.Logger.Warn("WireGuard reports an error", "err", text)
 		}
 		d.report(ctx, WireGuard, cmp.Or(listenErr, err))
 		d.notePlan(plan)
@@ -169,29 +181,12 @@ func (d *daemon) notePlan(plan wireguard.Plan) {
 		d.Logger.Info("WireGuard links changed", "direct_peers", len(d.links))
 		wait.Notify(d.announcement)
 	}
+	if !reflect.DeepEqual(d.measured, plan.Measured) {
+		d.measured = plan.Measured
+		wait.Notify(d.announcement)
+	}
 	if len(d.paths) != len(plan.Paths) {
 		wait.Notify(d.routes)
 	}
 	d.paths = plan.Paths
-}
-
-// wireGuardHosts converts the admitted records, which are in order of precedence.
-func wireGuardHosts(self Host, admitted []Host) (hosts []wireguard.Host) {
-	taken := map[netip.Prefix]bool{self.Subnet: true}
-	for _, h := range peersOf(self, admitted) {
-		if h.WireGuard == nil || taken[h.Subnet] {
-			continue
-		}
-		taken[h.Subnet] = true
-		w := wireguard.Host{ID: h.index(), Key: h.WireGuard.Key, Subnet: h.Subnet, Links: h.WireGuard.Links, SameLAN: self.Local.Contains(h.LocalAddr())}
-		addrs := slices.Compact([]netip.Addr{h.Underlay, h.LocalAddr()})
-		if w.SameLAN {
-			slices.Reverse(addrs)
-		}
-		for _, addr := range addrs {
-			w.Endpoints = append(w.Endpoints, netip.AddrPortFrom(addr, uint16(h.WireGuard.Port)))
-		}
-		hosts = append(hosts, w)
-	}
-	return hosts
 }

@@ -24,26 +24,35 @@ const (
 // An Interface is the network interface that carries the tunnel.
 type Interface struct {
 	Name string
-	Addr netip.Prefix // the local IPv4 address, with the prefix length of its LAN
+	// Addr is the local address, with the prefix length of its LAN. It is IPv4, unless the
+	// interface has only IPv6.
+	Addr netip.Prefix
 	MTU  int
+	// Others are further addresses at which the host may be reachable: an IPv6 address of this
+	// interface, and the private addresses of other interfaces.
+	Others []netip.Addr
 }
 
 // chooseUnderlay sets the addresses and the MTU of h. advertised is the agent's host:port,
 // or empty if the agent does not answer.
 func chooseUnderlay(o Options, advertised string, h *Host) error {
-	public, _, _ := net.SplitHostPort(advertised)
+	host, _, _ := net.SplitHostPort(advertised)
 	if advertised == "" {
-		public = h.Underlay.String()
+		host = h.Underlay.String()
 	}
+	public, _ := netip.ParseAddr(host)
 	// If an address that was local is missing, a VPN may be down, and VXLAN must not bypass it.
-	wasLocal := h.WireGuard == nil && public == h.LocalAddr().String()
-	i, err := o.Kernel.Underlay(cmp.Or(o.Underlay, public), o.Underlay == "" && !wasLocal)
+	wasLocal := h.WireGuard == nil && (public == h.LocalAddr() || public.Is6())
+	i, err := o.Kernel.Underlay(cmp.Or(o.Underlay, host), o.Underlay == "" && !wasLocal)
 	if err != nil {
 		return fmt.Errorf("%w: choose the tunnel endpoint: %w; select the address or interface at which other hosts reach this one with --underlay", client.ErrBadRequest, err)
 	}
 	h.Underlay, h.Local, h.Interface = i.Addr.Addr(), i.Addr, i.Name
-	if addr, err := netip.ParseAddr(public); err == nil && o.Underlay == "" {
-		h.Underlay = addr
+	if h.Reach.Addrs = nil; o.Underlay == "" && h.WireGuard != nil {
+		h.Reach.Addrs = i.Others[:min(len(i.Others), maxAddrs)]
+	}
+	if o.Underlay == "" && public.Is4() {
+		h.Underlay = public
 	}
 	// The limit is that of VXLAN for both tunnels, so that a valid flag stays valid after a switch.
 	limit := min(i.MTU-vxlan.Overhead, MaxMTU)
@@ -54,7 +63,16 @@ func chooseUnderlay(o Options, advertised string, h *Host) error {
 	if h.WireGuard != nil {
 		h.MTU = max(MinMTU, min(cmp.Or(o.MTU, internetMTU-wireguard.Overhead), i.MTU-wireguard.Overhead))
 	}
-	return nil
+	return checkFamily(*h)
+}
+
+// checkFamily fails if h's tunnel cannot use its address. A host without a subnet does not know its tunnel yet.
+func checkFamily(h Host) error {
+	if h.Underlay.Is4() || h.WireGuard != nil || !h.Subnet.IsValid() {
+		return nil
+	}
+	return fmt.Errorf("%w: VXLAN needs IPv4, and %s has only IPv6; select another interface with --underlay, or run 'meshkv net init %v --tunnel wireguard'",
+		client.ErrBadRequest, h.Interface, h.Network.Range)
 }
 
 // followUnderlay moves the tunnel when the host's address changes.
@@ -65,14 +83,14 @@ func (d *daemon) followUnderlay(ctx context.Context) error {
 	}
 	err = d.changeState(func(h *Host) error { return chooseUnderlay(d.Options, status.MeshAddr, h) })
 	d.report(ctx, "underlay", err)
-	return err
+	return cmp.Or(err, d.noteAbsences(ctx, status))
 }
 
 // useTunnel makes h use t, and creates the host's key pair if necessary. The zero Tunnel changes nothing.
 func useTunnel(o Options, t Tunnel, h *Host) error {
 	switch {
 	case t.Kind == "":
-		return nil
+		return checkFamily(*h)
 	case t.Kind == VXLAN:
 		h.WireGuard = nil
 	default:

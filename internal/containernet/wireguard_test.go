@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/refusal"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/containernet/wireguard"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
@@ -24,6 +25,7 @@ import (
 type fakeWireGuard struct{ *fakeKernel }
 
 func (fakeWireGuard) Listen(wireguard.Key, int) error { return nil }
+func (fakeWireGuard) LastError() string               { return "" }
 
 func (k fakeWireGuard) Peers() (peers []wireguard.Peer, err error) {
 	k.with(func() {
@@ -326,5 +328,31 @@ func TestNewHostEncryptsAfterTheTunnelIsLost(t *testing.T) {
 		must(t, err)
 		server.join()
 		awaitPeers(t, server, hosts[0])
+	})
+}
+
+func TestRefusedAgentStopsTheTunnel(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		_, hosts := newWireGuardHosts(t, c, 2)
+		h, dir := hosts[0], t.TempDir()
+		h.kill()
+		h.options.Refusal = func(node string) string { return refusal.Reason(dir, node) }
+		h.runDaemon()
+		expectNoTunnel := func(when string) {
+			nodetest.Settle(2 * repairInterval)
+			h.kernel.with(func() {
+				if h.kernel.peers != nil {
+					t.Errorf("%s, the host has a tunnel", when)
+				}
+			})
+		}
+		nodetest.Settle(time.Second)
+		must(t, refusal.Record(dir, h.Name(), "name taken"))
+		expectNoTunnel("after the refusal")
+		h.powerOff()
+		h.run()
+		expectNoTunnel("after a reboot")
+		must(t, refusal.Clear(dir))
+		awaitPeers(t, hosts...)
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/netip"
 	"os"
 
@@ -67,36 +66,6 @@ func (linux) Lock(dir string) (unlock func(), err error) {
 		return nil, fmt.Errorf("lock %s: %w", dir, err)
 	}
 	return func() { f.Close() }, nil
-}
-
-func (linux) Underlay(nameOrAddr string, mapped bool) (containernet.Interface, error) {
-	want, _ := netip.ParseAddr(nameOrAddr)
-	if want.IsLoopback() || want.Is6() {
-		return containernet.Interface{}, fmt.Errorf("%v is not an IPv4 address that other hosts can reach", want)
-	}
-	if mapped && want.IsValid() { // the source of the route to a local address is that address
-		conn, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(want, 1))) // sends nothing
-		if err != nil {
-			return containernet.Interface{}, fmt.Errorf("%v is not an address of this host, and has no route", want)
-		}
-		want = conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
-		conn.Close()
-	}
-	addrs, err := netlink.AddrList(nil, unix.AF_INET)
-	if err != nil {
-		return containernet.Interface{}, fmt.Errorf("list addresses: %w", err)
-	}
-	named, _ := netlink.LinkByName(nameOrAddr) // nil for an address
-	for _, a := range addrs {
-		p := vxlan.Prefix(a.IPNet)
-		if p.Addr() != want && (named == nil || named.Attrs().Index != a.LinkIndex || p.Addr().IsLoopback()) {
-			continue
-		}
-		if link, err := netlink.LinkByIndex(a.LinkIndex); err == nil { // unless it has just disappeared
-			return containernet.Interface{Name: link.Attrs().Name, Addr: p, MTU: link.Attrs().MTU}, nil
-		}
-	}
-	return containernet.Interface{}, fmt.Errorf("%q is neither an address of this host nor an interface with an IPv4 address", nameOrAddr)
 }
 
 func (k linux) CheckRange(r netip.Prefix) error {

@@ -121,7 +121,7 @@ func TestKernelWireGuard(t *testing.T) {
 		var private wireguard.Key
 		rand.Read(private[:])
 		h.Host = wireguard.Host{
-			ID: i, Key: private.Public(), Subnet: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 42, byte(i), 0}), 24),
+			ID: i, MTU: 1420, Key: private.Public(), Subnet: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 42, byte(i), 0}), 24),
 			Endpoints: []netip.AddrPort{netip.AddrPortFrom(addr.Addr(), containernet.DefaultWireGuardPort)},
 		}
 		must(t, h.ns.Do(func() error {
@@ -155,7 +155,11 @@ func TestKernelWireGuard(t *testing.T) {
 				return errors.Join(err, h.kernel.wg.Apply(plan))
 			}))
 		}
-		must(t, a.ns.Do(func() (err error) { _, replied, err = a.kernel.Ping(t.Context(), b.Subnet.Addr(), 1420); return err }))
+		must(t, a.ns.Do(func() error {
+			rtts, err := a.kernel.Ping(t.Context(), b.Subnet.Addr(), []int{1420})
+			replied = err == nil && rtts[0] > 0
+			return err
+		}))
 		time.Sleep(wireguard.StepInterval)
 		return replied
 	}

@@ -59,7 +59,7 @@ func (d *Device) Tables() (Tables, error) {
 	}
 	for _, r := range routes {
 		if via, ok := netip.AddrFromSlice(r.Gw); ok {
-			t.Routes[Route{Prefix(r.Dst), via.Unmap()}] = true
+			t.Routes[Route{Prefix(r.Dst), via.Unmap(), r.MTU}] = true
 		}
 	}
 	return t, nil
@@ -121,7 +121,7 @@ func (d *Device) neighbor(n Neighbor) *netlink.Neigh {
 }
 
 func (d *Device) route(r Route) *netlink.Route {
-	return &netlink.Route{LinkIndex: d.link.Attrs().Index, Dst: IPNet(r.Subnet), Gw: r.Via.AsSlice(), Flags: int(netlink.FLAG_ONLINK)}
+	return &netlink.Route{LinkIndex: d.link.Attrs().Index, Dst: IPNet(r.Subnet), Gw: r.Via.AsSlice(), MTU: r.MTU, Flags: int(netlink.FLAG_ONLINK)}
 }
 
 // IPNet converts an IPv4 prefix to the type that package netlink uses.

@@ -35,6 +35,7 @@ type Neighbor struct {
 type Route struct {
 	Subnet netip.Prefix
 	Via    netip.Addr
+	MTU    int // 0 for that of the device
 }
 
 // Compare orders by subnet, then next hop.
@@ -63,6 +64,7 @@ type Target struct {
 	IP     netip.Addr
 	MAC    MAC
 	Subnet netip.Prefix // if valid, this subnet is routed via IP
+	MTU    int          // of that route; 0 for that of the device
 }
 
 // Desired computes the tables with which the host named self reaches the targets.
@@ -86,7 +88,7 @@ func Desired(self string, targets []Target) (t Tables, rejected []Target) {
 		t.Forwards[Forward{x.MAC, x.VTEP}] = true
 		t.Neighbors[x.IP] = x.MAC
 		if x.Subnet.IsValid() {
-			t.Routes[Route{x.Subnet, x.IP}] = true
+			t.Routes[Route{x.Subnet, x.IP, x.MTU}] = true
 		}
 	}
 	return t, rejected
@@ -114,6 +116,11 @@ func Diff(want, have Tables) Changes {
 		SetForward: missing(want.Forwards, have.Forwards, Forward.Compare), DropForward: missing(have.Forwards, want.Forwards, Forward.Compare),
 		SetRoute: missing(want.Routes, have.Routes, Route.Compare), DropRoute: missing(have.Routes, want.Routes, Route.Compare),
 	}
+	// Deleting a route without an MTU would also match the route that has replaced it.
+	c.DropRoute = slices.DeleteFunc(c.DropRoute, func(r Route) bool {
+		_, replaced := slices.BinarySearchFunc(c.SetRoute, r, Route.Compare)
+		return replaced
+	})
 	for ip, mac := range want.Neighbors {
 		if m, ok := have.Neighbors[ip]; !ok || m != mac {
 			c.SetNeighbor = append(c.SetNeighbor, Neighbor{ip, mac})

@@ -21,7 +21,7 @@ func TestDesiredRejectsLaterConflicts(t *testing.T) {
 	want := Tables{
 		Forwards:  map[Forward]bool{{peer.MAC, peer.VTEP}: true},
 		Neighbors: map[netip.Addr]MAC{peer.IP: peer.MAC},
-		Routes:    map[Route]bool{{peer.Subnet, peer.IP}: true},
+		Routes:    map[Route]bool{{Subnet: peer.Subnet, Via: peer.IP}: true},
 	}
 	if !reflect.DeepEqual(got, want) || !reflect.DeepEqual(rejected, losers) {
 		t.Errorf("got %v and rejected %v, want %v and %v", got, rejected, want, losers)
@@ -101,7 +101,7 @@ func genTables(t *rapid.T, name string, hosts int) Tables {
 	}
 	for range rapid.IntRange(0, 3).Draw(t, name+" routes") {
 		subnet := netip.PrefixFrom(addr(rapid.IntRange(1, 3).Draw(t, "subnet")), 24)
-		tb.Routes[Route{subnet, addr(rapid.IntRange(1, hosts).Draw(t, "via"))}] = true
+		tb.Routes[Route{Subnet: subnet, Via: addr(rapid.IntRange(1, hosts).Draw(t, "via"))}] = true
 	}
 	return tb
 }

@@ -1,17 +1,15 @@
 package wireguard
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"os/exec"
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"golang.org/x/net/icmp"
-	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
@@ -22,6 +20,15 @@ import (
 // keepalive keeps the mapping of a NAT open while no Router sends probes.
 const keepalive = 25 * time.Second
 
+const (
+	// callTimeout limits a call of the device, for which package wgctrl has no deadline.
+	callTimeout = 3 * time.Second
+	// routeInterval is how often the routes that have an MTU are repaired.
+	routeInterval = 10 * time.Second
+	// mtuRouteMetric keeps those routes from replacing others to the same subnet, such as those of VXLAN.
+	mtuRouteMetric = 7952
+)
+
 // A Device is a WireGuard device in the network namespace of the calling thread. It is not
 // safe for concurrent use.
 type Device struct {
@@ -29,6 +36,12 @@ type Device struct {
 
 	client  *wgctrl.Client // nil until it is needed
 	control string         // the name by which client knows the device
+	index   int            // of the link
+	overdue chan error     // receives the result of a call that has timed out; nil if there is none
+	prober  prober
+
+	mtus   map[netip.Prefix]int // as set at the time routed
+	routed time.Time
 }
 
 // Create creates a device in the kernel or, if that has no WireGuard, by starting userspace,
@@ -43,6 +56,8 @@ func Create(name string, userspace *exec.Cmd) (inKernel bool, err error) {
 
 // Close leaves the device as it is. A later call opens it again.
 func (d *Device) Close() {
+	d.prober.close()
+	d.mtus = nil
 	if d.client != nil {
 		d.client.Close()
 		d.client = nil
@@ -57,7 +72,7 @@ func (d *Device) open() error {
 	if err != nil {
 		return err
 	}
-	if d.control = d.Name; link.Type() != "wireguard" {
+	if d.control, d.index = d.Name, link.Attrs().Index; link.Type() != "wireguard" {
 		if d.control, err = socketName(); err != nil {
 			return err
 		}
@@ -66,11 +81,37 @@ func (d *Device) open() error {
 	return err
 }
 
-func (d *Device) read() (state *wgtypes.Device, err error) {
-	if err = d.open(); err == nil {
-		state, err = d.client.Device(d.control)
+// call runs f within callTimeout. A call that is overdue cannot be canceled, so all others fail
+// until it has returned. That keeps changes in order, and bounds the goroutines.
+func (d *Device) call(f func(c *wgctrl.Client, device string) error) error {
+	if d.overdue != nil && len(d.overdue) == 0 {
+		return ErrFrozen
 	}
-	if err != nil {
+	d.overdue = nil
+	if err := d.open(); err != nil {
+		return err
+	}
+	result, client, control := make(chan error, 1), d.client, d.control
+	go func() { result <- f(client, control) }()
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(callTimeout):
+		d.overdue = result
+		return ErrFrozen
+	}
+}
+
+func (d *Device) configure(config wgtypes.Config) error {
+	return d.call(func(c *wgctrl.Client, device string) error { return c.ConfigureDevice(device, config) })
+}
+
+func (d *Device) read() (*wgtypes.Device, error) {
+	var state *wgtypes.Device
+	if err := d.call(func(c *wgctrl.Client, device string) (err error) {
+		state, err = c.Device(device)
+		return err
+	}); err != nil {
 		d.Close()
 		return nil, fmt.Errorf("read %s: %w", d.Name, err)
 	}
@@ -83,7 +124,7 @@ func (d *Device) Listen(private Key, port int) error {
 	if err != nil || Key(state.PublicKey) == private.Public() && state.ListenPort == port {
 		return err
 	}
-	if err := d.client.ConfigureDevice(d.control, wgtypes.Config{PrivateKey: new(wgtypes.Key(private)), ListenPort: &port}); err != nil {
+	if err := d.configure(wgtypes.Config{PrivateKey: new(wgtypes.Key(private)), ListenPort: &port}); err != nil {
 		return fmt.Errorf("listen on UDP port %d: %w; if another program uses it, choose another with 'meshkv net init --wireguard-port'", port, err)
 	}
 	return nil
@@ -95,7 +136,7 @@ func (d *Device) Peers() ([]Peer, error) {
 	if err != nil {
 		return nil, err
 	}
-	peers := make([]Peer, len(state.Peers))
+	peers, replies := make([]Peer, len(state.Peers)), d.prober.takeReplies()
 	for i, p := range state.Peers {
 		endpoint := p.Endpoint.AddrPort()
 		peers[i] = Peer{
@@ -103,7 +144,8 @@ func (d *Device) Peers() ([]Peer, error) {
 			Established: p.LastHandshakeTime.Unix() > 0, Received: p.ReceiveBytes, Sent: p.TransmitBytes,
 		}
 		for _, subnet := range p.AllowedIPs {
-			peers[i].Subnets = append(peers[i].Subnets, vxlan.Prefix(&subnet))
+			prefix := vxlan.Prefix(&subnet)
+			peers[i].Subnets, peers[i].Replies = append(peers[i].Subnets, prefix), append(peers[i].Replies, replies[prefix.Addr()]...)
 		}
 	}
 	return peers, nil
@@ -127,33 +169,44 @@ func (d *Device) Apply(plan Plan) error {
 	}
 	err := d.open()
 	if err == nil && len(config.Peers) > 0 {
-		err = d.client.ConfigureDevice(d.control, config)
+		err = d.configure(config)
 	}
-	if err = cmp.Or(err, probe(plan.Probes)); err != nil {
+	if err == nil {
+		err = errors.Join(d.prober.send(plan.Probes), d.setMTUs(plan.MTUs))
+	}
+	if err != nil {
 		return fmt.Errorf("program %s: %w", d.Name, err)
 	}
 	return nil
 }
 
-// probe sends an echo request to each address. The replies show in the peers' counters.
-func probe(addrs []netip.Addr) error {
-	if len(addrs) == 0 {
+// setMTUs maintains the routes that have an MTU. Each is a narrower copy of the route that would
+// otherwise lead to the device, so it is in the same routing table.
+func (d *Device) setMTUs(want map[netip.Prefix]int) error {
+	if maps.Equal(want, d.mtus) && time.Since(d.routed) < routeInterval {
 		return nil
 	}
-	request, err := (&icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{}}).Marshal(nil)
-	if err != nil {
-		return err
+	routes, err := netlink.RouteListFiltered(unix.AF_INET, &netlink.Route{LinkIndex: d.index}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_TABLE)
+	errs := []error{err}
+	for _, r := range routes {
+		dst := vxlan.Prefix(r.Dst)
+		if r.MTU != 0 && want[dst] == 0 {
+			errs = append(errs, netlink.RouteDel(&r))
+		}
+		if r.MTU != 0 || r.Type != unix.RTN_UNICAST {
+			continue
+		}
+		for subnet, mtu := range want {
+			if dst.Bits() < subnet.Bits() && dst.Contains(subnet.Addr()) {
+				errs = append(errs, netlink.RouteReplace(&netlink.Route{
+					LinkIndex: d.index, Table: r.Table, Scope: r.Scope, Src: r.Src, Dst: vxlan.IPNet(subnet), MTU: mtu, Priority: mtuRouteMetric,
+				}))
+			}
+		}
 	}
-	conn, err := net.ListenIP("ip4:1", nil)
-	if err != nil {
-		return err
+	if err = errors.Join(errs...); err != nil {
+		return fmt.Errorf("set the MTU of a route: %w", err)
 	}
-	defer conn.Close()
-	if err := conn.SetDeadline(time.Now().Add(StepInterval)); err != nil {
-		return err
-	}
-	for _, addr := range addrs {
-		_, _ = conn.WriteToIP(request, &net.IPAddr{IP: addr.AsSlice()}) // an unsent probe counts as unanswered
-	}
+	d.mtus, d.routed = want, time.Now()
 	return nil
 }

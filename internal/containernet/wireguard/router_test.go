@@ -1,7 +1,9 @@
 package wireguard
 
 import (
+	"encoding/binary"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -21,6 +23,7 @@ type simHost struct {
 	peers    map[Key]*Peer
 	sessions map[Key]int
 	dead     bool
+	plan     Plan // the last one
 }
 
 type simulation struct {
@@ -30,6 +33,14 @@ type simulation struct {
 	hosts    []*simHost
 	blocked  map[[2]int]bool // from, to
 	sessions int
+	impair   func(from, to *simHost, at netip.Addr) impairment // may be nil
+	delay    time.Duration                                     // that the packets of send have accumulated
+}
+
+type impairment struct {
+	delay time.Duration
+	loss  float64
+	mtu   int
 }
 
 func newSimulation(t *testing.T, seed uint64) *simulation {
@@ -50,7 +61,7 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 					h.Endpoints = append(h.Endpoints, netip.AddrPortFrom(addr, 1))
 				}
 			}
-			h.SameLAN = true
+			h.Private, h.MTU, h.Measures = true, 1420, true
 			for _, other := range s.hosts { // firewalls make for paths with several relays
 				if s.random.IntN(4) == 0 {
 					s.blocked[[2]int{id, other.ID}], s.blocked[[2]int{other.ID, id}] = true, true
@@ -99,7 +110,9 @@ func (s *simulation) handshake(a *simHost, p *Peer) {
 }
 
 // send follows a packet with WireGuard's cryptokey routing. It returns the number of hops, or 0 if the packet is dropped.
-func (s *simulation) send(from, to *simHost) (hops int) {
+func (s *simulation) send(from, to *simHost) (hops int) { return s.sendSized(from, to, probeSize) }
+
+func (s *simulation) sendSized(from, to *simHost, size int) (hops int) {
 	for at := from; at != to; hops++ {
 		i := slices.IndexFunc(s.hosts, func(h *simHost) bool {
 			return at.peers[h.Key] != nil && slices.Contains(at.peers[h.Key].Subnets, to.Subnet)
@@ -112,6 +125,12 @@ func (s *simulation) send(from, to *simHost) (hops int) {
 		source := s.source(at, next, p.Endpoint, true)
 		if p.Sent += 64; !p.Established || q == nil || !q.Established || at.sessions[next.Key] != next.sessions[at.Key] || !source.IsValid() {
 			return 0
+		}
+		if s.impair != nil {
+			i := s.impair(at, next, p.Endpoint.Addr())
+			if s.delay += i.delay; s.random.Float64() < i.loss || i.mtu != 0 && size > i.mtu {
+				return 0
+			}
 		}
 		if q.Endpoint = source; !slices.Contains(q.Subnets, from.Subnet) {
 			return 0
@@ -130,7 +149,7 @@ func (s *simulation) step(h *simHost) int {
 			others = append(others, other.Host)
 		}
 		if p := h.peers[other.Key]; p != nil {
-			peers = append(peers, *p)
+			peers, p.Replies = append(peers, *p), nil
 		}
 	}
 	plan := h.router.Step(s.now, h.Host, others, peers)
@@ -155,12 +174,13 @@ func (s *simulation) step(h *simHost) int {
 			s.handshake(h, p)
 		}
 	}
-	for _, addr := range plan.Probes {
-		if to := s.hosts[addr.As4()[2]]; s.send(h, to) > 0 {
-			s.send(to, h)
+	for _, probe := range plan.Probes {
+		to := s.hosts[probe.To.As4()[2]]
+		if s.delay = 0; s.sendSized(h, to, probe.Size) > 0 && s.send(to, h) > 0 {
+			h.peers[to.Key].Replies = append(h.peers[to.Key].Replies, Reply{probe, s.now, s.delay})
 		}
 	}
-	h.Links = plan.Links
+	h.Links, h.Measured, h.plan = plan.Links, plan.Measured, plan
 	return len(plan.Changes)
 }
 
@@ -250,5 +270,191 @@ func TestRemovedHostLosesItsSubnet(t *testing.T) {
 	want := []Change{{Key: Key{2}, Remove: true}, {Key: Key{1}, Replace: true, Subnets: []netip.Prefix{relay.Subnet}}}
 	if fmt.Sprint(plan.Changes) != fmt.Sprint(want) {
 		t.Errorf("got %v, want %v", plan.Changes, want)
+	}
+}
+
+// newRelaySimulation returns two public hosts, and three hosts behind different NATs.
+func newRelaySimulation(t *testing.T, seed uint64) (s *simulation, relays, homes []*simHost) {
+	s = &simulation{t: t, random: rand.New(rand.NewPCG(seed, 0)), now: time.Unix(1e9, 0)}
+	for id := range 5 {
+		h := &simHost{site: id, private: netip.AddrFrom4([4]byte{192, 168, 1, byte(id)}), router: &Router{}, peers: map[Key]*Peer{}, sessions: map[Key]int{}}
+		h.Host = Host{ID: id, Subnet: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 42, byte(id), 0}), 24), MTU: 1420, Measures: true}
+		binary.BigEndian.PutUint64(h.Key[:], s.random.Uint64())
+		if h.Endpoints = []netip.AddrPort{netip.AddrPortFrom(h.private, 1)}; id < 2 {
+			h.public = netip.AddrFrom4([4]byte{203, 0, 113, byte(id)})
+			h.Endpoints = append(h.Endpoints, netip.AddrPortFrom(h.public, 1))
+		}
+		s.hosts = append(s.hosts, h)
+	}
+	return s, s.hosts[:2], s.hosts[2:]
+}
+
+// impairHost impairs all links of h.
+func (s *simulation) impairHost(h *simHost, how func() impairment) {
+	s.impair = func(from, to *simHost, _ netip.Addr) (i impairment) {
+		if from == h || to == h {
+			return how()
+		}
+		return i
+	}
+}
+
+// relaysOf returns the relay of each ordered pair of hosts.
+func relaysOf(hosts []*simHost) (relays []int) {
+	for _, from := range hosts {
+		for _, to := range hosts {
+			if from != to {
+				relays = append(relays, from.plan.Paths[to.ID])
+			}
+		}
+	}
+	return relays
+}
+
+func TestChoiceOfRelays(t *testing.T) {
+	for name, spoil := range map[string]func(*simulation, *simHost){
+		"far": func(s *simulation, h *simHost) {
+			s.impairHost(h, func() impairment { return impairment{delay: 150 * time.Millisecond} })
+		},
+		"lossy":     func(s *simulation, h *simHost) { s.impairHost(h, func() impairment { return impairment{loss: 0.2} }) },
+		"unwilling": func(_ *simulation, h *simHost) { h.NoRelay = true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(6) {
+				s, relays, homes := newRelaySimulation(t, seed)
+				s.run(10 * time.Second)
+				bad, good := relays[seed%2], relays[1-seed%2]
+				spoil(s, bad)
+				s.run(3 * time.Minute)
+				for range 100 {
+					if s.run(5 * time.Second); slices.Contains(relaysOf(homes), bad.ID) {
+						t.Fatalf("seed %d: the pairs use the relays %v, want only %d", seed, relaysOf(homes), good.ID)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestPathsStay(t *testing.T) {
+	far := func(s *simulation, h *simHost) {
+		s.impairHost(h, func() impairment { return impairment{delay: 150 * time.Millisecond} })
+	}
+	for name, change := range map[string]func(s *simulation, relay *simHost){
+		"with jitter and rare losses": func(s *simulation, relay *simHost) {
+			s.impairHost(relay, func() impairment {
+				return impairment{delay: time.Duration(s.random.IntN(30)) * time.Millisecond, loss: 0.005}
+			})
+		},
+		"while a host of version 0.4 would not follow": func(s *simulation, relay *simHost) {
+			s.hosts[4].Measures = false
+			far(s, relay)
+		},
+		"while an agent is down": func(s *simulation, relay *simHost) {
+			for _, h := range s.hosts {
+				h.router.Frozen = true
+			}
+			far(s, relay)
+		},
+		"when a router restarts": func(_ *simulation, relay *simHost) { relay.router = &Router{} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, _, homes := newRelaySimulation(t, 1)
+			s.run(10 * time.Second)
+			before := relaysOf(homes)
+			change(s, s.hosts[before[0]])
+			for range 10 * time.Minute / StepInterval {
+				if s.run(StepInterval); !slices.Equal(relaysOf(homes), before) {
+					t.Fatalf("the relays changed from %v to %v", before, relaysOf(homes))
+				}
+			}
+		})
+	}
+}
+
+func TestLinkLeavesAPoorEndpoint(t *testing.T) {
+	for name, poor := range map[string]impairment{"slow": {delay: 100 * time.Millisecond}, "lossy": {loss: 0.2}} {
+		s, relays, _ := newRelaySimulation(t, 1)
+		a, b := relays[0], relays[1]
+		s.hosts, b.site, a.Private, b.Private = relays, a.site, true, true
+		s.run(10 * time.Second)
+		s.impair = func(_, _ *simHost, at netip.Addr) (i impairment) {
+			if at.IsPrivate() {
+				return poor
+			}
+			return i
+		}
+		s.run(5 * time.Minute)
+		for range 100 {
+			if s.run(time.Second); a.peers[b.Key].Endpoint.Addr() != b.public {
+				t.Fatalf("%s: the link uses %v", name, a.peers[b.Key].Endpoint)
+			}
+		}
+	}
+}
+
+func TestMTUPerRoute(t *testing.T) {
+	s, relays, homes := newRelaySimulation(t, 1)
+	small, narrow, plain := homes[0], homes[1], homes[2]
+	small.MTU = 1380
+	s.impairHost(narrow, func() impairment { return impairment{mtu: 1290} }) // a black hole
+	expect := func(want map[netip.Prefix]int) {
+		t.Helper()
+		for _, h := range []*simHost{relays[0], plain} {
+			if !maps.Equal(h.plan.MTUs, want) {
+				t.Errorf("host %d has the MTUs %v, want %v", h.ID, h.plan.MTUs, want)
+			}
+		}
+	}
+	s.run(20 * time.Second)
+	expect(map[netip.Prefix]int{small.Subnet: 1380, narrow.Subnet: 1280})
+	s.impair = nil
+	s.run(2 * mtuInterval)
+	expect(map[netip.Prefix]int{small.Subnet: 1380})
+}
+
+func TestEveryEndpointGetsAWholeHandshake(t *testing.T) {
+	for count := range 4 {
+		var h Host
+		for port := range uint16(count + 1) {
+			h.Endpoints = append(h.Endpoints, netip.AddrPortFrom(netip.IPv6Loopback(), port))
+		}
+		var l link
+		var current netip.AddrPort
+		now := time.Unix(1e9, 0)
+		since, patient := now, map[netip.AddrPort]bool{}
+		for end := now.Add(time.Minute); now.Before(end); now = now.Add(StepInterval) {
+			if next := l.dial(now, h, Peer{}, true, false); next.IsValid() {
+				if now.Sub(since) >= handshakeTimeout {
+					patient[current] = true
+				}
+				current, since = next, now
+			}
+		}
+		if len(patient) != len(h.Endpoints) {
+			t.Errorf("of %v, only %v got %v", h.Endpoints, patient, handshakeTimeout)
+		}
+	}
+}
+
+func TestRivals(t *testing.T) {
+	at := func(port uint16) netip.AddrPort { return netip.AddrPortFrom(netip.IPv6Loopback(), port) }
+	for name, c := range map[string]struct {
+		ports        []uint16
+		losing, want bool
+	}{
+		"a clone":                 {[]uint16{1, 3, 1, 3, 1}, true, true},
+		"roaming":                 {[]uint16{1, 3, 4, 5, 1}, true, false},
+		"two uplinks":             {[]uint16{1, 3, 1, 3, 1}, false, false},
+		"its announced addresses": {[]uint16{1, 2, 1, 2, 1}, true, false},
+	} {
+		var r rivalry
+		now := time.Unix(1e9, 0)
+		for _, port := range c.ports {
+			r.observe(now, at(port), []netip.AddrPort{at(1), at(2)}, c.losing)
+		}
+		if got := r.endpoints(now); got != nil != c.want || r.endpoints(now.Add(rivalTimeout)) != nil {
+			t.Errorf("%s: the rivals are %v, and later %v", name, got, r.rivals)
+		}
 	}
 }

@@ -86,6 +86,10 @@ const (
 	NetWireGuard Code = "net-wireguard" // no WireGuard path to a live host works, or its key is not accepted
 	NetMTU       Code = "net-mtu"       // the tunnel carries only small packets
 	NetForward   Code = "net-forward"   // a host does not forward to its containers
+	NetRoute     Code = "net-route"     // a routing rule or an overlapping route keeps packets out of the tunnel
+	NetLoss      Code = "net-loss"      // the path to a host loses packets
+	NetClone     Code = "net-clone"     // two machines have one host's identity, or the cluster has refused its agent
+	NetUnknown   Code = "net-unknown"   // a host does not answer, and the evidence fits no known cause
 	NetDNS       Code = "net-dns"       // containers do not reach the resolver, or get other answers
 )
 
