@@ -34,14 +34,14 @@ const (
 
 // netRunFlags holds the flags of "net run".
 type netRunFlags struct {
-	dir, underlay       string
-	vxlanFrom           string
-	mtu                 int
-	runtime             containernet.RuntimeSpec
-	domain, datacenter  string
-	forwarders          []string
-	containersFirst     bool
-	logLevel, logFormat string
+	dir, underlay          string
+	vxlanFrom              string
+	mtu                    int
+	runtime                containernet.RuntimeSpec
+	domain, datacenter     string
+	forwarders             []string
+	containersFirst, relay bool
+	logLevel, logFormat    string
 }
 
 func (a *app) netRunCommand() *cobra.Command {
@@ -64,7 +64,8 @@ func (a *app) netRunCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.StringVar(&o.runtime.Kind, "runtime", "", "container runtime: docker, podman or cni (default: that of the last run, or the first engine whose socket exists)")
 	f.StringVar(&o.runtime.Path, "runtime-path", "", "socket of Docker or podman, or directory for the CNI configuration (default: the runtime's usual one)")
-	f.StringVar(&o.underlay, "underlay", "", "interface or local IPv4 address at which other hosts reach this one (default: the address that the agent advertises)")
+	f.StringVar(&o.underlay, "underlay", "", "interface or local address at which other hosts reach this one (default: the address that the agent advertises)")
+	f.BoolVar(&o.relay, "relay", true, "with WireGuard, forward packets between hosts that cannot reach each other")
 	f.IntVar(&o.mtu, "mtu", 0, "MTU of the containers (default: that of the underlay interface minus 50; with WireGuard minus 80, and at most 1420)")
 	f.StringVar(&o.vxlanFrom, "vxlan-from", "", "source addresses from which to accept VXLAN: hosts, or any if NAT rewrites them (default: that of the last run, or hosts; any after version 0.3)")
 	f.StringVar(&o.domain, "dns-domain", dns.DefaultDomain, "DNS domain under which containers find services and nodes")
@@ -115,6 +116,7 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 			return err
 		},
 		Agent: c, WireGuard: k.WireGuard(), Underlay: o.underlay, MTU: o.mtu, AnySource: anySource, ServeDNS: resolver.Serve,
+		NoRelay: !o.relay, Refusal: a.agentRefusal(),
 		Ready: func(h containernet.Host) {
 			log.Info("container network is ready", "node", h.Name, "subnet", h.Subnet, "mtu", h.MTU, "usage", netUsage(h))
 			_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // systemd treats a lost message as a slow start

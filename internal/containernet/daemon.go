@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/containernet/wireguard"
 )
 
 const (
@@ -58,6 +59,10 @@ type Options struct {
 	MTU int
 	// AnySource sets Host.AnySource. Default: the value of the last run, and false for a new host.
 	AnySource *bool
+	// NoRelay sets Reach.NoRelay.
+	NoRelay bool
+	// Refusal returns why the cluster has refused this machine's agent, if that has the given name, or "".
+	Refusal func(node string) string
 	// Bridge is normally the same system as Kernel.
 	Bridge Bridge
 	// ServeDNS serves DNS for the containers of h until ctx is done. It calls listening
@@ -81,6 +86,7 @@ type daemon struct {
 	create chan chan error
 
 	useWireGuard atomic.Bool            // Kernel.Configure has run for WireGuard
+	agentAbsent  atomic.Bool            // see noteAbsences
 	announced    atomic.Pointer[[]byte] // the record that announce wrote last
 	signature    signature              // owned by announce
 
@@ -94,9 +100,10 @@ type daemon struct {
 
 	mu       sync.Mutex // protects the fields below
 	state    State
-	problems map[string]string // the current error of each failing task
-	links    []int             // as in wireguard.Plan; nil until they are known
-	paths    map[int]int       // as in wireguard.Plan; never modified
+	problems map[string]string      // the current error of each failing task
+	links    []int                  // as in wireguard.Plan; nil until they are known
+	paths    map[int]int            // as in wireguard.Plan; never modified
+	measured wireguard.Measurements // as in wireguard.Plan; never modified
 }
 
 // Run joins the network and maintains this host's part of it, until ctx is done or
@@ -116,7 +123,7 @@ func Run(ctx context.Context, o Options) error {
 		*wake = make(chan struct{}, 1)
 	}
 	if d.state, err = join(ctx, o); err == nil {
-		if err = d.run(ctx); errors.Is(err, errRenamed) { // a clone must not answer for the original
+		if err = d.runWhileAdmitted(ctx); errors.Is(err, errRenamed) { // a clone must not answer for the original
 			err = errors.Join(err, o.Kernel.RemoveTunnel())
 		}
 	}
@@ -146,6 +153,7 @@ func (d *daemon) run(ctx context.Context) (err error) {
 	defer d.stop(nil)
 
 	wg.Go(func() { d.stop(d.followAgent(ctx)) })
+	wg.Go(func() { d.stop(d.watchRefusal(ctx)) })
 	wg.Go(func() { d.maintainPeers(ctx) })
 	wg.Go(func() { d.saveRoster(ctx) })
 	wg.Go(func() { d.followRuntime(ctx) })
@@ -323,6 +331,7 @@ func (d *daemon) self() Host {
 	h.Problems = slices.Sorted(maps.Values(d.problems))
 	if h.WireGuard != nil {
 		h.WireGuard = &WireGuardInfo{Key: h.WireGuard.Key, Port: h.WireGuard.Port, Links: d.links}
+		h.Reach.Measures, h.Reach.Links, h.Reach.NoRelay = true, d.measured, d.NoRelay
 	}
 	return h
 }

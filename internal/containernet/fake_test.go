@@ -53,7 +53,7 @@ func (k *fakeKernel) Lock(string) (unlock func(), err error) {
 }
 
 func (k *fakeKernel) Underlay(string, bool) (i Interface, err error) {
-	k.with(func() { i = Interface{"eth0", netip.PrefixFrom(k.addr, 24), 1500} })
+	k.with(func() { i = Interface{Name: "eth0", Addr: netip.PrefixFrom(k.addr, 24), MTU: 1500} })
 	return i, nil
 }
 
@@ -112,6 +112,7 @@ func (k *fakeKernel) Apply(c vxlan.Changes) error {
 		t.Neighbors[n.IP] = n.MAC
 	}
 	for _, r := range c.SetRoute {
+		maps.DeleteFunc(t.Routes, func(old vxlan.Route, _ bool) bool { return old.Subnet == r.Subnet })
 		t.Routes[r] = true
 	}
 	maps.DeleteFunc(t.Forwards, func(f vxlan.Forward, _ bool) bool { return slices.Contains(c.DropForward, f) })
@@ -220,6 +221,7 @@ func newHost(t *testing.T, m *nodetest.Machine, number int, token string) *testH
 		Underlay: "eth0", WireGuard: fakeWireGuard{h.kernel}, Agent: h,
 		Connect:  func(context.Context) error { return nil },
 		Ready:    func(Host) {},
+		Refusal:  func(string) string { return "" },
 		ServeDNS: func(ctx context.Context, _ Host, _ func()) error { <-ctx.Done(); return nil },
 	}
 	h.connect(m)

@@ -48,6 +48,10 @@ type Host struct {
 	Removed     bool              `json:"removed,omitempty"`    // force-leave could not free the subnet; set by subnets.Release
 	AnySource   bool              `json:"any_source,omitempty"` // the host accepts VXLAN from addresses that no host announces
 
+	// Version 0.4 lacks the remaining fields.
+
+	Reach Reach `json:"reach,omitzero"`
+
 	bindsPort53 bool // see Bridge.AllowsOnlyPort53; neither stored nor announced
 }
 
@@ -108,7 +112,8 @@ func (h Host) MAC() vxlan.MAC { return vxlan.DeriveMAC(h.Name) }
 
 // valid reports whether h describes a usable subnet of a usable network.
 func (h Host) valid() bool {
-	return h.Name != "" && h.Network.Validate() == nil && h.Underlay.Is4() && h.LocalAddr().Is4() && h.tunnel().Validate() == nil &&
+	addressed := h.Underlay.Is4() && h.LocalAddr().Is4() || h.Underlay.IsValid() && h.WireGuard != nil
+	return h.Name != "" && h.Network.Validate() == nil && addressed && h.tunnel().Validate() == nil &&
 		h.MTU >= MinMTU && h.MTU <= MaxMTU &&
 		h.Subnet == h.Subnet.Masked() && h.Subnet.Bits() == h.Network.SubnetBits && h.Network.Range.Contains(h.Subnet.Addr())
 }
@@ -154,11 +159,14 @@ func byPrecedence(a, b Host) int {
 // Desired returns the tables with which self reaches the other hosts of its network.
 // If several hosts announce one subnet, the newest allocation wins.
 func Desired(self Host, hosts []Host) vxlan.Tables {
-	all := append(peersOf(self, hosts), self)
+	all := append(slices.DeleteFunc(peersOf(self, hosts), func(h Host) bool { return !h.Underlay.Is4() }), self)
 	slices.SortFunc(all, byPrecedence)
 	targets := make([]vxlan.Target, len(all))
 	for i, h := range all {
 		targets[i] = vxlan.Target{Host: h.Name, VTEP: h.Underlay, IP: h.TunnelAddr(), MAC: h.MAC(), Subnet: h.Subnet}
+		if h.MTU < self.MTU {
+			targets[i].MTU = h.MTU
+		}
 	}
 	tables, _ := vxlan.Desired(self.Name, targets) // rejected hosts evict themselves
 	return tables

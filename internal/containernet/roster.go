@@ -18,8 +18,8 @@ import (
 const (
 	// rosterFile holds the roster in the state directory.
 	rosterFile = "peers.json"
-	// rosterFormat is the format of that file. Version 0.4 writes the same fields without the number.
-	rosterFormat = 1
+	// rosterFormat is the format of that file. Version 0.4 writes no number, and ignores the fields that it lacks.
+	rosterFormat = 2
 )
 
 // A roster decides which records a host acts on, and is stored so that the host can restore
@@ -55,7 +55,7 @@ func loadRoster(dir string) (*roster, error) {
 		return r, fmt.Errorf("%s has format %d, which a newer version of meshkv wrote", rosterFile, stored.Format)
 	}
 	if err == nil && stored.Owners != nil {
-		*r = stored
+		*r, r.Format = stored, rosterFormat
 		r.Hosts = slices.DeleteFunc(r.Hosts, func(h Host) bool { return !h.valid() })
 	} else if errors.Is(err, fs.ErrNotExist) {
 		err = nil

@@ -18,7 +18,9 @@ const (
 	stateFile = "state.json"
 	// A host with WireGuard writes a format that version 0.3 refuses, because that version
 	// would send its traffic in clear text.
-	vxlanFormat, stateFormat = 1, 2
+	vxlanFormat, wireGuardFormat = 1, 2
+	// stateFormat is written only if the host needs something that version 0.4 lacks.
+	stateFormat = 3
 	// keyFile holds the host's private WireGuard key.
 	keyFile = "wireguard.key"
 	// leavingFile exists from the start to the end of Leave. It makes the daemon exit.
@@ -59,7 +61,12 @@ func LoadState(dir string) (State, error) {
 
 // save replaces the state in dir atomically.
 func (s State) save(dir string) error {
-	if s.Format, s.Host.Problems = stateFormat, nil; s.Host.WireGuard == nil {
+	switch s.Host.Problems, s.Host.Reach = nil, (Reach{}); {
+	case s.Host.Underlay.Is6():
+		s.Format = stateFormat
+	case s.Host.WireGuard != nil:
+		s.Format = wireGuardFormat
+	default:
 		s.Format = vxlanFormat
 	}
 	text, err := json.MarshalIndent(s, "", "\t")
