@@ -173,7 +173,7 @@ func checkIsMsgpack(t *rapid.T, payload []byte) {
 func TestRequestRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := genCall(t)
-		head := wire.Head{ID: rapid.Uint64().Draw(t, "id"), Timeout: time.Duration(rapid.IntRange(0, 3_600_000_000).Draw(t, "timeout")) * time.Microsecond}
+		head := wire.Head{ID: rapid.Uint64().Draw(t, "id"), Timeout: time.Duration(rapid.Int64Range(0, 3_600_000_000).Draw(t, "timeout")) * time.Microsecond}
 		if want.Op == OpWatch {
 			head.Credit = rapid.Uint64().Draw(t, "credit")
 		}

@@ -112,7 +112,7 @@ func (r *Replicator) announce(l *link, sp crdt.Span) {
 // If a missing op carries this replica's own writer ID, another process may be using
 // that ID. That conflict is not checked here, but when the op itself arrives.
 func (r *Replicator) handleIHave(l *link, dots crdt.Dots, large bool) {
-	r.stats.IHavesReceived += int64(min(size(dots), 1<<32))
+	r.stats.IHavesReceived += min(int64(size(dots)), 1<<32)
 	l.unannounce(dots)
 	if missing := r.notReceived(dots); len(missing) > 0 {
 		r.expect(l, missing, large)

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 
@@ -214,7 +215,7 @@ func TestSpans(t *testing.T) {
 		}
 	})
 	huge := crdt.Dots{{Inc: 1, Lo: 1, Hi: 1<<64 - 1}, {Inc: 2, Lo: 1, Hi: 1<<64 - 1}}
-	if got := size(huge); got != 1<<63-1 {
+	if got := size(huge); got != math.MaxInt {
 		t.Fatalf("size of everything is %d", got)
 	}
 }

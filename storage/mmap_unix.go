@@ -3,6 +3,8 @@
 package storage
 
 import (
+	"fmt"
+	"math"
 	"os"
 	"syscall"
 )
@@ -18,6 +20,9 @@ func mapFile(path string) ([]byte, error) {
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
+	}
+	if info.Size() > math.MaxInt {
+		return nil, fmt.Errorf("%s is too large to be read by a 32-bit process", path)
 	}
 	return syscall.Mmap(int(f.Fd()), 0, int(info.Size()), syscall.PROT_READ, syscall.MAP_SHARED)
 }

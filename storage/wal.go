@@ -139,7 +139,7 @@ func (l *wal) append(b *Batch, dirty *dirtySet) (int64, error) {
 	l.enc.Reset(append(l.buf[:0], make([]byte, recordHeaderSize)...))
 	l.puts = encodeBatch(l.enc, b, l.puts[:0])
 	l.buf = l.enc.Bytes()
-	if len(l.buf) > maxRecordBytes {
+	if int64(len(l.buf)) > maxRecordBytes {
 		n := len(l.buf)
 		l.releaseBuffer()
 		return 0, fmt.Errorf("%w: a batch of %d bytes is too large for one log record in the write-ahead log", ErrInvalid, n)

@@ -142,6 +142,13 @@ func (d *Decoder) number(n int) uint64 {
 	return u
 }
 
+// length reads an n-byte length or count. One that exceeds the rest of the input is reduced to
+// just above it, so that it stays invalid, and cannot overflow a 32-bit int.
+func (d *Decoder) length(n int) int {
+	u := d.number(n)
+	return int(min(u, uint64(d.left())+1))
+}
+
 // Uint reads a number that is not negative.
 func (d *Decoder) Uint() uint64 {
 	c, ok := d.lead()
@@ -207,9 +214,9 @@ func (d *Decoder) Bin() []byte {
 	case c >= 0xa0 && c <= 0xbf:
 		return d.take(int(c & 0x1f))
 	case c >= 0xc4 && c <= 0xc6:
-		return d.take(int(d.number(1 << (c - 0xc4))))
+		return d.take(d.length(1 << (c - 0xc4)))
 	case c >= 0xd9 && c <= 0xdb:
-		return d.take(int(d.number(1 << (c - 0xd9))))
+		return d.take(d.length(1 << (c - 0xd9)))
 	}
 	d.Fail("a field is not bytes or a string")
 	return nil
@@ -229,9 +236,9 @@ func (d *Decoder) Array() int {
 	case c >= 0x90 && c <= 0x9f:
 		n = int(c & 0x0f)
 	case c == 0xdc:
-		n = int(d.number(2))
+		n = d.length(2)
 	case c == 0xdd:
-		n = int(d.number(4))
+		n = d.length(4)
 	default:
 		d.Fail("not an array")
 		return 0
@@ -280,9 +287,9 @@ func (d *Decoder) Skip(n, depth int) {
 		case c <= 0xbf:
 			d.take(int(c & 0x1f))
 		case c >= 0xc4 && c <= 0xc6:
-			d.take(int(d.number(1 << (c - 0xc4))))
+			d.take(d.length(1 << (c - 0xc4)))
 		case c >= 0xc7 && c <= 0xc9: // extensions
-			d.take(int(d.number(1<<(c-0xc7))) + 1)
+			d.take(d.length(1<<(c-0xc7)) + 1)
 		case c == 0xca, c == 0xce, c == 0xd2:
 			d.take(4)
 		case c == 0xcb, c == 0xcf, c == 0xd3:
@@ -294,11 +301,11 @@ func (d *Decoder) Skip(n, depth int) {
 		case c >= 0xd4 && c <= 0xd8:
 			d.take(1<<(c-0xd4) + 1)
 		case c >= 0xd9 && c <= 0xdb:
-			d.take(int(d.number(1 << (c - 0xd9))))
+			d.take(d.length(1 << (c - 0xd9)))
 		case c == 0xdc, c == 0xdd:
-			d.Skip(int(d.number(2<<(c-0xdc))), depth+1)
+			d.Skip(d.length(2<<(c-0xdc)), depth+1)
 		case c == 0xde, c == 0xdf:
-			d.Skip(2*int(d.number(2<<(c-0xde))), depth+1)
+			d.Skip(2*d.length(2<<(c-0xde)), depth+1)
 		default:
 			d.Fail("unknown type code in msgpack data")
 		}

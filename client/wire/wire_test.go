@@ -139,3 +139,17 @@ func TestAppendBody(t *testing.T) {
 		}
 	}
 }
+
+// A count of 2^31 or more would be negative as a 32-bit int.
+func TestHugeCountsAreRejected(t *testing.T) {
+	for _, lead := range []byte{0xdd, 0xdf} { // array 32, map 32
+		for _, top := range []byte{0x40, 0x80, 0xff} {
+			input := []byte{lead, top, 0, 0, 0, 1}
+			skip, array := NewDecoder(input), NewDecoder(input)
+			skip.Skip(1, 0)
+			if n := array.Array(); n != 0 || array.Err() == nil || skip.Err() == nil {
+				t.Errorf("% x: Array returned %d, %v; Skip failed with %v; want errors", input, n, array.Err(), skip.Err())
+			}
+		}
+	}
+}

@@ -75,7 +75,7 @@ func TestRestoreAdvancesCounters(t *testing.T) {
 				}
 				defer w.Close()
 				const floor = 5_000_000_000_000_000
-				bed.mustOn(m, "restore", file, "--wins", "backup", "--floor", display.Int(floor))
+				bed.mustOn(m, "restore", file, "--wins", "backup", "--floor", display.Int(uint64(floor)))
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 				defer cancel()
 				if _, err := w.Next(ctx); !errors.Is(err, client.ErrCompacted) {
