@@ -19,7 +19,7 @@ func TestMetricsReference(t *testing.T) {
 		{"membership", `status/metrics_membership`},
 		{"strong keyspaces", `status/metrics_strong`},
 		{"eventual keyspaces", `status/metrics_keyspaces`},
-		{"services", `^internal/services/|^node/status.go`},
+		{"services", `^internal/services/|^node/metrics.go`},
 		{"the API", `^internal/endpoint/|^node/api/`},
 		{"the node", ``},
 	}

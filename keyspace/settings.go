@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/features"
 	"github.com/meshkv/meshkv/keyspace/cells"
 )
 
@@ -54,6 +55,7 @@ func (k *Keyspace) SetSettings(now time.Time, s client.KeyspaceSettings) error {
 	r := &rules{KeyspaceSettings: s}
 	switch {
 	case s.Schema == "":
+	case !features.Schema: // checkValue rejects every value
 	case old != nil && old.Schema == s.Schema:
 		r.schema, r.schemaErr = old.schema, old.schemaErr
 	default:
@@ -126,12 +128,21 @@ func (k *Keyspace) checkValue(value []byte) error {
 	if err := k.checkSize(value); err != nil {
 		return err
 	}
-	if r := k.rules.Load(); r != nil && r.schema != nil {
+	r := k.rules.Load()
+	if r != nil && r.Schema != "" && !features.Schema {
+		return k.refuse(refusedInvalid, errNoSchemaSupport("keyspace "+k.name+" has a schema"))
+	}
+	if r != nil && r.schema != nil {
 		if err := r.schema.Check(value); err != nil {
 			return k.refuse(refusedInvalid, fmt.Errorf("%w; see the schema with 'meshkv keyspace info %s -o json'", err, k.name))
 		}
 	}
 	return nil
+}
+
+// errNoSchemaSupport returns the error of a request that needs JSON Schema in a build without it.
+func errNoSchemaSupport(need string) error {
+	return fmt.Errorf("%w: %s, but %w; send the request to a node that has it", client.ErrBadRequest, need, features.Missing("JSON Schema", "meshkv_noschema"))
 }
 
 // checkSize validates only a value's size. Map fields and log entries use it directly,

@@ -7,8 +7,6 @@ import (
 	"runtime/pprof"
 	"time"
 
-	"github.com/prometheus/common/expfmt"
-
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
@@ -37,16 +35,7 @@ func (n *Node) Inspect(ctx context.Context, what string) ([]byte, error) {
 	var b bytes.Buffer
 	switch what {
 	case client.InspectMetrics:
-		if n.serve.registry == nil {
-			return nil, fmt.Errorf("%w: this node serves no API, and has no metrics; enable its HTTP address to collect them", client.ErrBadRequest)
-		}
-		families, err := n.serve.registry.Gather()
-		for _, f := range families {
-			if _, err := expfmt.MetricFamilyToText(&b, f); err != nil {
-				return nil, err
-			}
-		}
-		return b.Bytes(), err
+		return n.metricsText()
 	case client.InspectSettings, client.InspectLog:
 		switch {
 		case n.cfg.Agent == nil:

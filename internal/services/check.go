@@ -110,7 +110,7 @@ func (r *registry) runProbes(ctx context.Context, c *check) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if ctx.Err() == nil {
-			r.metrics.probes.WithLabelValues(string(status)).Inc()
+			r.metrics.probes[status].Inc()
 			r.observe(c, status, output)
 		}
 	}

@@ -8,9 +8,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/features/prometheus"
 	"github.com/meshkv/meshkv/internal/format/body"
 	"github.com/meshkv/meshkv/internal/model/op"
 )

@@ -6,8 +6,7 @@ import (
 	"net"
 	"net/http"
 
-	"github.com/prometheus/client_golang/prometheus"
-
+	"github.com/meshkv/meshkv/internal/base/features/prometheus"
 	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -80,14 +79,10 @@ func (s *Server) Secured() bool { return s.opts.Security != nil }
 // IsStrong reports whether a keyspace is strong, as far as this node knows.
 func (s *Server) IsStrong(keyspace string) bool { return s.opts.IsStrong(keyspace) }
 
-// RegisterMetrics registers another protocol's metrics with the server's registry.
+// RegisterMetrics registers another protocol's metrics with the server's registry. It does
+// nothing in a build without metrics.
 func (s *Server) RegisterMetrics(metrics ...prometheus.Collector) error {
-	for _, m := range metrics {
-		if err := s.opts.Registry.Register(m); err != nil {
-			return err
-		}
-	}
-	return nil
+	return register(s.opts.Registry, metrics)
 }
 
 // UnreadReplies returns the budget for replies that clients have not read yet. Only the node's

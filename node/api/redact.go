@@ -3,9 +3,6 @@ package api
 import (
 	"slices"
 
-	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
-
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -53,29 +50,4 @@ func (s *permissions) redact(r *client.Reply) {
 // filter returns a copy of all with only the elements for which keep returns true.
 func filter[T any](all []T, keep func(*T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !keep(&v) })
-}
-
-// isKeyspaceLabel reports whether a metric label may hold a keyspace name. That
-// includes the label for a Raft group, because a group is named after its keyspace
-// unless several keyspaces share it.
-func isKeyspaceLabel(l *dto.LabelPair) bool {
-	return l.GetName() == "keyspace" || l.GetName() == "group"
-}
-
-// gatherer returns the metrics that the principal may see. A principal with read
-// permission on all keyspaces sees all of them, including those of system keyspaces and
-// of Raft logs that several keyspaces share.
-func (s *permissions) gatherer(all prometheus.Gatherer) prometheus.Gatherer {
-	if s.isAdmin() || s.grants.Allow(trust.Read, "*", trust.Whole) {
-		return all
-	}
-	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
-		families, err := all.Gather()
-		for _, f := range families {
-			f.Metric = slices.DeleteFunc(f.Metric, func(m *dto.Metric) bool {
-				return slices.ContainsFunc(m.Label, func(l *dto.LabelPair) bool { return isKeyspaceLabel(l) && !s.canSee(l.GetValue()) })
-			})
-		}
-		return slices.DeleteFunc(families, func(f *dto.MetricFamily) bool { return len(f.Metric) == 0 }), err
-	})
 }

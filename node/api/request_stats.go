@@ -2,8 +2,6 @@ package api
 
 import (
 	"time"
-
-	dto "github.com/prometheus/client_model/go"
 )
 
 // RequestStats returns the number and total duration of the completed data requests (keys,
@@ -16,12 +14,8 @@ func (s *Server) RequestStats() (requests uint64, took time.Duration) {
 			case opWatch, opMembers, opStatus, opKeyspaces, opLeave, opForceLeave, opAdmin, opOther:
 				continue
 			}
-			var sample dto.Metric
-			if h := s.metrics.seconds[t][op].Load(); h == nil || (*h).Write(&sample) != nil {
-				continue
-			}
-			requests += sample.GetHistogram().GetSampleCount()
-			seconds += sample.GetHistogram().GetSampleSum()
+			n, _, sum := s.metrics.seconds[t][op].read()
+			requests, seconds = requests+n, seconds+sum
 		}
 	}
 	return requests, time.Duration(seconds * float64(time.Second))

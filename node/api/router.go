@@ -12,12 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/client/wire"
-	"github.com/meshkv/meshkv/ui"
+	"github.com/meshkv/meshkv/internal/base/features"
 )
 
 // maxBody is the largest value that any keyspace accepts. A keyspace may have a lower
@@ -69,6 +66,9 @@ func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c, err := routeOf(r.Method, path)
+	if err != nil && !features.HTTP {
+		err = fmt.Errorf("%w: %w; use the Go client, the CLI, or another node", client.ErrBadRequest, features.Missing("the HTTP API and the web UI", "meshkv_nohttp"))
+	}
 	if s.guard != nil && !c.public() {
 		err = cmp.Or(s.guard.requireAnyPermission(), err, s.guard.checkBrowserSession(r, c)) // check credentials before reading the request body
 	}
@@ -226,35 +226,9 @@ func writeBody(w http.ResponseWriter, contentType string, body []byte) error {
 	return streamed(err)
 }
 
-// serveUI serves the files of the web UI under /ui/. It reports false if there is no
-// such file.
-func serveUI(w http.ResponseWriter, r *http.Request) bool {
-	if r.URL.Path == "/" && accepts(r, "text/html") || r.URL.Path == strings.TrimSuffix(ui.Path, "/") {
-		http.Redirect(w, r, ui.Path, http.StatusFound)
-		return true
-	}
-	return ui.Serve(w, r)
-}
-
 func (s *Server) serveLive(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	fmt.Fprintln(w, "ok")
-}
-
-// serveMetrics serves the metrics that the client may see.
-func (s *Server) serveMetrics(w http.ResponseWriter, r *http.Request) {
-	var metrics prometheus.Gatherer = s.opts.Registry
-	if s.guard != nil {
-		if err := s.guard.requireAnyPermission(); err != nil {
-			s.fail(w, err)
-			return
-		}
-		metrics = s.guard.principal.permissions().gatherer(metrics)
-	}
-	if s.opts.SparseMetrics {
-		metrics = sparse(metrics)
-	}
-	promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }
 
 func (s *Server) serveReady(w http.ResponseWriter, r *http.Request) {

@@ -11,12 +11,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/audit"
 	"github.com/meshkv/meshkv/internal/base/connlimit"
 	"github.com/meshkv/meshkv/internal/base/fairshare"
+	"github.com/meshkv/meshkv/internal/base/features/prometheus"
 	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/internal/services/hold"
@@ -143,9 +142,6 @@ func (o Options) withDefaults() Options {
 	if o.Warnings == nil {
 		o.Warnings = func() []string { return nil }
 	}
-	if o.Registry == nil {
-		o.Registry = prometheus.NewRegistry()
-	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -195,7 +191,8 @@ type service struct {
 func New(node client.Caller, o Options) *Server {
 	o = o.withDefaults()
 	draining, drain := context.WithCancel(context.Background())
-	metrics := newMetrics(o.Registry)
+	metrics := new(metrics)
+	o.Registry = metrics.export(o.Registry)
 	return &Server{service: &service{
 		limiter:  newConnLimiter(o, metrics),
 		unread:   &unread.Budget{MaxMemory: o.MaxMemory, Evicted: func() { metrics.rejected(rejectSlow) }},

@@ -96,7 +96,11 @@ func NewServer(node *api.Server, o Options) (*Server, error) {
 	s.metrics = newMetrics(s.commands)
 	s.notify.Store(new(string))
 	s.scripts = script.NewRunner()
-	return s, errors.Join(s.metrics.register(node), node.RegisterMetrics(scriptMetrics(s.scripts)...))
+	errs := []error{s.metrics.register(node)}
+	for _, m := range scriptMetrics(s.scripts) {
+		errs = append(errs, node.RegisterMetrics(m))
+	}
+	return s, errors.Join(errs...)
 }
 
 // acceptRetryDelay is how long Serve waits after a temporary error, such as a lack of

@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/features"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
@@ -163,7 +164,7 @@ func (m *Mirrors) setSource(ctx context.Context, mirror *keyspace.Keyspace, sour
 		<-f.done
 		delete(m.feeds, name)
 	}
-	if source == nil {
+	if source == nil || !features.Server {
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)

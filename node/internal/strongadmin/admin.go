@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/internal/base/coldsort"
+	"github.com/meshkv/meshkv/internal/base/features"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -77,6 +78,22 @@ func waitError(err error) error {
 // function local. Otherwise it calls the function remote with a connection to each live
 // server in turn, until one of the servers receives the request.
 func (a *Admin) run(ctx context.Context, local func(*host.Host) error, remote func(context.Context, *client.Client) error) error {
+	return a.runOnKeyspace(ctx, "", local, remote)
+}
+
+// runOnKeyspace is like run, but fails if name is an eventual keyspace. Both are small enough
+// to be inlined, so that a build without the Raft server drops the callers' local functions.
+func (a *Admin) runOnKeyspace(ctx context.Context, name string, local func(*host.Host) error, remote func(context.Context, *client.Client) error) error {
+	if !features.Server {
+		local = nil
+	}
+	return a.dispatch(ctx, name, local, remote)
+}
+
+func (a *Admin) dispatch(ctx context.Context, name string, local func(*host.Host) error, remote func(context.Context, *client.Client) error) error {
+	if name != "" && a.cfg.Strong.IsEventual(name) {
+		return fmt.Errorf("%w: %s is eventual and has no voters: every replica accepts writes. This operation applies only to strong keyspaces", client.ErrNeedsStrong, name)
+	}
 	if a.cfg.Draining() {
 		return client.ErrDraining
 	}
@@ -96,14 +113,6 @@ func (a *Admin) run(ctx context.Context, local func(*host.Host) error, remote fu
 		}
 	}
 	return err
-}
-
-// runOnKeyspace is like run, but fails if name is an eventual keyspace.
-func (a *Admin) runOnKeyspace(ctx context.Context, name string, local func(*host.Host) error, remote func(context.Context, *client.Client) error) error {
-	if a.cfg.Strong.IsEventual(name) {
-		return fmt.Errorf("%w: %s is eventual and has no voters: every replica accepts writes. This operation applies only to strong keyspaces", client.ErrNeedsStrong, name)
-	}
-	return a.run(ctx, local, remote)
 }
 
 // Create creates a strong keyspace, and waits until the live nodes know of it.

@@ -1,0 +1,6 @@
+//go:build meshkv_lean || meshkv_noschema
+
+package features
+
+// Schema reports whether this build has JSON Schema.
+const Schema = false
