@@ -22,8 +22,8 @@ ROUNDS ?= 5
 SIM_NODES ?= 10000
 SIM_SIZE ?= 256
 
-.PHONY: build demo test test-race test-smoke test-clients test-all campaign mutants race fuzz vulnerabilities lint api
-.PHONY: reference bench bench-compare bench-fleet sim overlay-lab clean
+.PHONY: build demo test test-race test-smoke test-lean test-clients test-arm test-newest test-all campaign mutants race fuzz vulnerabilities lint api
+.PHONY: reference size bench bench-compare bench-fleet sim overlay-lab clean
 
 build: ## bin/meshkv, one static file
 	go build -ldflags='-s -w' -o bin/meshkv ./cmd/meshkv
@@ -33,7 +33,7 @@ demo: build ## a cluster of 5 nodes in one process, with a shell
 
 # The tiers of tests; see docs/design/testing.md. Property tests draw new seeds
 # only in the campaign, so that a commit that passes once keeps passing.
-test test-race test-smoke test-all: export RAPID_SEED ?= 1
+test test-race test-smoke test-arm test-newest test-all: export RAPID_SEED ?= 1
 
 test: ## unit, property and whole-cluster tests; needs only Go
 	go test -count 1 ./...
@@ -52,19 +52,34 @@ SMOKE = EndpointsOfAgentProcess AgentSurvivesSIGHUPAndSIGPIPE KilledAgentKeepsDu
 test-smoke: ## one real-process test per endpoint, signals, a rolling upgrade, and the releases' calls
 	.ci/real-time $(SMOKE)
 
+test-lean: ## a node that was built without the optional parts, beside a complete agent
+	go test -count 1 -tags meshkv_lean,grpcnotrace ./compat/lean
+
 # Run ". .ci/tools" first to install the external programs.
-test-all: test ## adds the race detector, real processes, upgrades, real clients and 300 nodes
+test-all: test ## adds the race detector, real processes, upgrades, real clients, host programs, ARM and 300 nodes
 	$(RACE) -count 1 ./...
 	cd valkeyrie && $(RACE) -count 1 ./...
 	cd bench && $(RACE) -count 1 ./...
 	.ci/real-time
-	$(MAKE) test-clients
+	$(MAKE) test-lean test-clients test-arm test-newest
+	for part in server http metrics schema; do go build -tags meshkv_no$$part,grpcnotrace ./node ./etcd ./redis || exit; done
 	go test -count 1 -timeout 30m ./internal/testutil/nodetest -run TestFleet -fleet 300
 
 test-clients: ## third-party clients of etcd, Consul and Redis
 	go -C compat/etcd test -count 1 $(TESTFLAGS) $(INTEGRATION) .
 	go -C compat/consul test -count 1 -p 1 $(TESTFLAGS) $(INTEGRATION) ./...
 	go -C compat/redis test -count 1 -parallel 8 $(TESTFLAGS) $(INTEGRATION) .
+
+test-arm: export GOARCH = arm
+test-arm: ## builds everything for 32-bit ARM, and runs clusters under qemu
+	go build ./...
+	if command -v qemu-arm-static >/dev/null; then \
+		go test -count 1 -exec qemu-arm-static -timeout 30m ./client/wire ./internal/testutil/nodetest && \
+		go run -exec qemu-arm-static ./cmd/meshkv demo </dev/null; \
+	else echo "SKIPPED: qemu-user-static is not installed"; fi
+
+test-newest: ## the default tests with the newest version of every dependency
+	.ci/newest ./...
 
 # A release run fails if a test is skipped because the machine lacks something.
 NO_SKIPS = $(CURDIR)/.ci/no-skips
@@ -116,6 +131,11 @@ reference: ## regenerates the commands, settings, metrics, routes and limits und
 
 api: ## fails if the Go API is incompatible with the last release, or an engine package has grown
 	go -C .ci/apidiff run .
+
+size: ## the size of a stripped program that embeds a node, with and without the optional parts
+	for tag in default meshkv_noserver meshkv_nohttp meshkv_nometrics meshkv_noschema meshkv_lean; do \
+		go build -tags $$tag -ldflags='-s -w' -o bin/size/$$tag ./compat/lean/testdata/program && wc -c bin/size/$$tag || exit; \
+	done
 
 bench: build ## an embedded node and three agents; see docs/benchmarks.md
 	go -C bench run ./embedded
