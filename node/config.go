@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/adminsocket"
+	"github.com/meshkv/meshkv/internal/base/features"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/shortname"
 	"github.com/meshkv/meshkv/internal/services"
@@ -25,6 +26,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/report"
+	"github.com/meshkv/meshkv/node/internal/strongspace"
 	"github.com/meshkv/meshkv/trust/vault"
 )
 
@@ -393,6 +395,9 @@ func (c Config) complete() (_ Config, errs []error) {
 	}
 	if _, _, err := net.SplitHostPort(c.Advertise); err != nil && c.Advertise != "" {
 		invalid("invalid advertise address %q: use HOST:PORT", c.Advertise)
+	}
+	if c.Server && !features.Server {
+		invalid("cannot be a server: %w; join a cluster that has servers", strongspace.ErrNoServerSupport)
 	}
 	return c, errs
 }

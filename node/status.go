@@ -2,9 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
-
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/internal/status"
@@ -78,26 +75,4 @@ func (n *Node) newStatusReporter() *status.Reporter {
 		Now:          n.cfg.now,
 		Logger:       n.log,
 	})
-}
-
-// newMetricsRegistry returns the registry behind /metrics.
-func (n *Node) newMetricsRegistry() (*prometheus.Registry, error) {
-	registry, err := status.NewMetrics(status.MetricsConfig{
-		Version:  Version(),
-		Status:   n.status,
-		Mesh:     n.mesh,
-		Topology: n.topology,
-		Replicas: n.replicas,
-		Strong:   n.strong,
-		Health:   n.health,
-		Capacity: n.capacity,
-		Vault:    n.security.Vault(),
-	})
-	if err != nil {
-		return nil, err
-	}
-	holds := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "meshkv_holds", Help: "Services and keys that this node holds for running processes.",
-	}, func() float64 { return float64(n.holds.Len()) })
-	return registry, errors.Join(registry.Register(n.services), registry.Register(holds))
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/replica"
+	"github.com/meshkv/meshkv/internal/base/features"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
@@ -59,6 +60,9 @@ type ServerConfig struct {
 // OpenHost makes this node a server: it opens the Raft replicas on disk and starts to accept
 // new ones.
 func (m *Manager) OpenHost(c ServerConfig) (err error) {
+	if !features.Server {
+		return ErrNoServerSupport
+	}
 	m.dataDir, m.secured = c.DataDir, c.Secured
 	if c.DataDir == "" {
 		if m.tempDir, err = os.MkdirTemp("", "meshkv-strong-"); err != nil {
