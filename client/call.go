@@ -61,6 +61,11 @@ type Call struct {
 	// which answers from its own state. Only reads can be relayed.
 	Member string
 
+	// ExpectStrong marks a call on keys that was made through a [Strong]. A node that cannot tell
+	// yet whether the keyspace exists returns ErrJoining, instead of treating it as a new eventual
+	// keyspace. Nodes of version 0.4 or earlier ignore the field.
+	ExpectStrong bool
+
 	// laterPage is set when a listing fetches its second or a later page. Such a call
 	// waits for the consistency token that the previous page returned.
 	laterPage bool
@@ -124,6 +129,8 @@ func (c *Call) Waits() time.Duration {
 	switch {
 	case operations[c.Op].Deadline == op.Stream, c.After() != "":
 		return -1
+	case c.Op == OpMembers && c.Key != "":
+		return op.MembersWait
 	case c.Service != nil:
 		return c.Service.Query.MaxWait()
 	case c.Op == OpStrong:

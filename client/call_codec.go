@@ -42,6 +42,7 @@ const (
 	flagOverride
 	flagOneKey
 	flagHideSiblings
+	flagExpectStrong
 )
 
 // requestFields returns the number of fields that follow the header of a request, given
@@ -66,7 +67,7 @@ func requestFields(request Operation, layout op.Request) int {
 		return 3
 	case op.ReqStrong:
 		return 2
-	case op.ReqKeyspace, op.ReqName, op.ReqHistory, op.ReqSettings, op.ReqKnown, op.ReqService:
+	case op.ReqKeyspace, op.ReqName, op.ReqHistory, op.ReqSettings, op.ReqKnown, op.ReqService, op.ReqMembers:
 		return 1
 	}
 	return 0
@@ -117,6 +118,9 @@ func (c *Call) appendRequest(b []byte, h wire.Head) []byte {
 	request := c.request()
 	h.Type = uint8(request)
 	w := coder{left: requestFields(request, operations[c.Op].Request)}
+	if request == OpMembers && c.Key == "" {
+		w.left = 0 // only a blocking query has a field
+	}
 	w.b = wire.AppendHead(b, h, w.left)
 	w.call(c, request, &h)
 	return w.b
@@ -173,6 +177,10 @@ func (c *coder) call(v *Call, request Operation, h *wire.Head) {
 	case op.ReqName:
 		c.need(1)
 		text(c, &v.Key)
+	case op.ReqMembers:
+		if c.has(1) { // version 0.4 and earlier neither send nor read the field
+			text(c, &v.Key)
+		}
 	case op.ReqService:
 		c.options(orNew(c, &v.Service))
 	case op.ReqPast:
@@ -238,10 +246,11 @@ func (c *coder) acks(p *AckPolicy) {
 // keyOptions encodes or decodes the fields that follow the key or prefix of a put, get,
 // delete, list or watch.
 func (c *coder) keyOptions(v *Call, layout op.Request, request Operation, h *wire.Head) {
+	strong := bit{flagExpectStrong, &v.ExpectStrong}
 	switch layout {
 	case op.ReqPut:
 		o := orNew(c, &v.Put)
-		c.bits(bit{flagEphemeral, &o.Ephemeral}, bit{flagDurable, &o.Durable}, bit{flagIfAbsent, &o.IfAbsent}, bit{flagHideSiblings, &o.HideSiblings})
+		c.bits(bit{flagEphemeral, &o.Ephemeral}, bit{flagDurable, &o.Durable}, bit{flagIfAbsent, &o.IfAbsent}, bit{flagHideSiblings, &o.HideSiblings}, strong)
 		c.need(4)
 		c.data(&v.Value)
 		signed(c, &o.TTL)
@@ -259,7 +268,7 @@ func (c *coder) keyOptions(v *Call, layout op.Request, request Operation, h *wir
 		}
 	case op.ReqGet:
 		o := orNew(c, &v.Get)
-		c.bits(bit{flagLinearizable, &o.Linearizable}, bit{flagSiblings, &o.Siblings}, bit{flagLocal, &o.Local})
+		c.bits(bit{flagLinearizable, &o.Linearizable}, bit{flagSiblings, &o.Siblings}, bit{flagLocal, &o.Local}, strong)
 		c.need(1)
 		if text(c, &o.After); c.has(1) {
 			number(c, &o.Revision)
@@ -267,7 +276,7 @@ func (c *coder) keyOptions(v *Call, layout op.Request, request Operation, h *wir
 		c.sessionToken(new(Token), &o.Token)
 	case op.ReqDelete:
 		o := orNew(c, &v.Delete)
-		if c.bits(bit{flagDurable, &o.Durable}); c.has(2) {
+		if c.bits(bit{flagDurable, &o.Durable}, strong); c.has(2) {
 			c.version(&o.IfVersion)
 		}
 		if c.has(1) {
@@ -276,7 +285,7 @@ func (c *coder) keyOptions(v *Call, layout op.Request, request Operation, h *wir
 		c.sessionToken(&o.After, &o.Token)
 	case op.ReqList:
 		o := orNew(c, &v.List)
-		c.bits(bit{flagKeysOnly, &o.KeysOnly}, bit{flagLocal, &o.Local})
+		c.bits(bit{flagKeysOnly, &o.KeysOnly}, bit{flagLocal, &o.Local}, strong)
 		c.need(2)
 		text(c, &o.After)
 		if c.count(&o.Limit); c.has(1) {
@@ -288,7 +297,7 @@ func (c *coder) keyOptions(v *Call, layout op.Request, request Operation, h *wir
 	case op.ReqWatch:
 		o := orNew(c, &v.Watch)
 		oneKey := o.key != ""
-		c.bits(bit{flagUpdatesOnly, &o.UpdatesOnly}, bit{flagExact, &o.Exact}, bit{flagOneKey, &oneKey})
+		c.bits(bit{flagUpdatesOnly, &o.UpdatesOnly}, bit{flagExact, &o.Exact}, bit{flagOneKey, &oneKey}, strong)
 		c.need(2)
 		text(c, &o.From)
 		if number(c, &h.Credit); c.decode {
@@ -321,7 +330,7 @@ func (c *coder) typed(v *Call, layout op.Request) {
 	default:
 		o := orNew(c, &v.Update)
 		outer := c.open(4, 0)
-		c.bits(bit{flagDurable, &o.Durable}, bit{flagOverride, &o.Override})
+		c.bits(bit{flagDurable, &o.Durable}, bit{flagOverride, &o.Override}, bit{flagExpectStrong, &v.ExpectStrong})
 		text(c, &o.After)
 		c.acks(&o.Acks)
 		each(c, &v.Steps, (*coder).change)

@@ -67,8 +67,13 @@ func genCall(t *rapid.T) Call {
 	}
 	on := func(label string) bool { return rapid.Bool().Draw(t, label) }
 	switch c.Op {
-	case OpKeyspaces, OpMembers, OpStatus, OpLeave:
+	case OpKeyspaces, OpStatus, OpLeave:
 		return c
+	case OpMembers:
+		c.Key = "digest" + genString(t, "digest") // an empty one is omitted, so no unknown field can follow it
+		return c
+	case OpPut, OpGet, OpDelete, OpList, OpWatch, OpUpdate:
+		c.ExpectStrong = on("expect strong")
 	case OpForceLeave:
 		c.Key = genString(t, "member")
 		return c

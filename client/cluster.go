@@ -55,6 +55,13 @@ type Member struct {
 	Inc     string        `json:"inc"` // incarnation (ID of this run of the process), in hex
 	RTT     time.Duration `json:"-"`   // estimated round-trip time; 0 if unknown
 
+	// Meta is the member's metadata: Config.Meta of package node, as changed by UpdateMeta. It is
+	// empty if the member or the reporting node runs version 0.4 or earlier.
+	Meta map[string]string `json:"meta,omitempty" msgpack:",omitempty"`
+	// Self is true for the node that reports the list, unless it runs version 0.4 or earlier. A
+	// [Membership] sets it for those versions too.
+	Self bool `json:"-" msgpack:",omitempty"`
+
 	// Stopped is true if the member is suspect or failed because its process stopped cleanly.
 	// It is false for a crash, and if either node runs version 0.4 or earlier.
 	Stopped bool `json:"stopped,omitempty" msgpack:",omitempty"`

@@ -23,7 +23,11 @@
 //   - [NewMap] keeps a local copy of a prefix up to date.
 //   - [PutOptions] adds TTLs, ephemeral keys and compare-and-swap.
 //   - [CounterOf], [SetOf] and [MapOf] return CRDTs that merge concurrent updates.
+//   - [NewMembership] reports member events, and assigns keys to the live members.
+//   - [RunAsLeader] runs a function on one node at a time.
 //   - [Strong] has locks, elections, transactions and the [Allocator].
+//
+// Package [github.com/meshkv/meshkv] has a guide by task.
 //
 // # Keyspaces
 //

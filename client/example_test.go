@@ -406,3 +406,63 @@ func ExampleClient_Hold() {
 	fmt.Println(found.Instances[0].Host(), found.Instances[0].Service.Port)
 	// Output: 127.0.0.1 8080
 }
+
+// Receive member events, and divide keys among the live members.
+func ExampleNewMembership() {
+	n, stop := exampleNode()
+	defer stop()
+	ctx := context.Background()
+
+	if err := n.UpdateMeta(ctx, map[string]string{"port": "8080"}); err != nil {
+		log.Fatal(err)
+	}
+	members := client.NewMembership(n, &client.MembershipOptions{OnEvent: func(ev client.MemberEvent) {
+		fmt.Println(ev.Type, ev.Member.Name, ev.Member.Meta["port"])
+	}})
+	defer members.Close()
+	<-members.Changed() // after the first list, and after every change
+	fmt.Println("owns job-7:", members.Owns("job-7"))
+	// Output:
+	// join host-1 8080
+	// owns job-7: true
+}
+
+// Run a job on one node at a time.
+func ExampleRunAsLeader() {
+	jobs, stop := exampleStrong()
+	defer stop()
+	ctx := context.Background()
+
+	err := client.RunAsLeader(ctx, jobs, "billing", nil, func(ctx context.Context, token client.FencingToken) error {
+		fmt.Println("leading with fencing token", token)
+		guard := client.LockToken{Lock: "billing", Token: token} // rejects the write of a former leader
+		_, err := jobs.Put(ctx, "billed-until", []byte("March"), &client.PutOptions{Guard: guard})
+		return err
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	// Output: leading with fencing token 1
+}
+
+// Reconcile the world with a map, once at first and again after every change.
+func ExampleMap_Changed() {
+	ks, stop := exampleKeyspace()
+	defer stop()
+	routes := client.NewMap(ks, "routes/", nil)
+	defer routes.Close()
+	reconcile := func(routes *client.Map) {
+		fmt.Println("installing", routes.Len(), "routes")
+		routes.Close() // ends the example
+	}
+
+	for {
+		select {
+		case <-routes.Changed():
+			reconcile(routes)
+		case <-routes.Done():
+			return
+		}
+	}
+	// Output: installing 0 routes
+}

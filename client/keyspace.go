@@ -11,6 +11,9 @@ import (
 //
 // Keys are 1 to 1,024 arbitrary bytes, and prefixes match literally. Match errors with
 // errors.Is against the sentinels of this package.
+//
+// An embedded node checks a call's context only when the call has to wait. It therefore executes
+// a local read or an eventual write even if the context is done, which a [Client] does not.
 type Keyspace interface {
 	// Name returns the name of the keyspace.
 	Name() string

@@ -47,12 +47,13 @@ type MapOptions struct {
 // Its memory use is that of the entries, plus one unfinished transaction and the
 // watch's buffer.
 type Map struct {
-	ks     Keyspace
-	prefix string
-	opts   MapOptions
-	cancel context.CancelFunc
-	done   chan struct{} // closed when the map stops updating
-	synced chan struct{} // closed when the first snapshot is complete
+	ks      Keyspace
+	prefix  string
+	opts    MapOptions
+	cancel  context.CancelFunc
+	done    chan struct{} // closed when the map stops updating
+	synced  chan struct{} // closed when the first snapshot is complete
+	changed chan struct{} // capacity 1
 
 	mu         sync.RWMutex // protects the fields below
 	entries    entryIndex   // a B-tree; see treeOf
@@ -76,7 +77,7 @@ func NewMap(ks Keyspace, prefix string, o *MapOptions) *Map {
 		first.key = prefix
 	}
 	m := &Map{ks: ks, prefix: prefix, opts: opts, cancel: cancel, staleSince: time.Now(),
-		done: make(chan struct{}), synced: make(chan struct{}), view: newView(first)}
+		done: make(chan struct{}), synced: make(chan struct{}), changed: make(chan struct{}, 1), view: newView(first)}
 	m.entries = new(btree.Map[string, *Entry])
 	m.view.tracks, m.view.entries = true, m.entries // the Map stores the entries, so its watches need not keep a second copy
 	go func() {
@@ -139,14 +140,28 @@ func (m *Map) Range(prefix string) iter.Seq[Entry] {
 // the node is still fetching the keyspace from its peers, the channel is closed only
 // after that.
 //
-// There is one exception. An embedded node that has never reached its cluster stops
+// There is one exception. A node that has never reached its cluster stops
 // waiting after five seconds and serves its local data. The channel is then closed, but
 // [Map.Stale] reports true until the node has the cluster's data.
 func (m *Map) Synced() <-chan struct{} { return m.synced }
 
-// Stale reports whether the map may be missing changes, and since when. A map is stale
-// before its first complete copy, and from the loss of its connection until it has caught
-// up. A connection that dies silently is noticed after three DialOptions.PingIntervals.
+// Changed returns a channel that receives a value when the first copy is complete, and after
+// every later change. Changes are coalesced: the channel buffers one value, so a reconcile loop
+// that reads the map after each receive misses no state, and never delays the map. No value is
+// sent in the middle of a snapshot.
+//
+// The channel is meant for one receiver, and is never closed; also select on [Map.Done].
+func (m *Map) Changed() <-chan struct{} { return m.changed }
+
+// Stale reports whether the map may be missing changes, and since when. A map is stale before
+// its first complete copy, and from each of these events until it has caught up:
+//
+//   - Its connection is lost. One that dies silently is noticed after three
+//     DialOptions.PingIntervals.
+//   - Its node has had no link to any peer for 30 seconds, or has restarted.
+//   - The replica of a strong keyspace has had no leader for three seconds.
+//
+// A dialed node of version 0.4 or earlier does not report the last two.
 func (m *Map) Stale() (since time.Time, stale bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -158,7 +173,7 @@ func (m *Map) Stale() (since time.Time, stale bool) {
 }
 
 // WatchStaleSince returns the time since which w may have been missing changes, because
-// it lost its connection or its embedded node has not received the cluster's data yet.
+// it lost its connection or its node is not in sync with the cluster; see [Map.Stale].
 // It returns the zero time if w is up to date, or does not track staleness.
 //
 // A Watch from another package can support this function by implementing StaleSince()
@@ -167,10 +182,6 @@ func WatchStaleSince(w Watch) time.Time {
 	switch w := w.(type) {
 	case *filteredWatch:
 		return WatchStaleSince(w.Watch)
-	case *remoteWatch:
-		if at := w.interrupted.Load(); at != 0 {
-			return time.Unix(0, at)
-		}
 	case interface{ StaleSince() time.Time }:
 		return w.StaleSince()
 	}
@@ -181,8 +192,9 @@ func WatchStaleSince(w Watch) time.Time {
 // reason.
 func (m *Map) Done() <-chan struct{} { return m.done }
 
-// Err returns nil while the map is being updated. Afterwards it returns ErrClosed, or
-// the permanent error with which the keyspace rejected the watch.
+// Err returns nil while the map is being updated. Afterwards it returns ErrClosed, if the map, its
+// Client or its embedded node was closed, or else the permanent error with which the keyspace
+// rejected the watch.
 func (m *Map) Err() error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -263,8 +275,12 @@ func (m *Map) read(ctx context.Context) (received bool, err error) {
 		}
 		received = true
 		var buf [1]Event // most events change one key
-		for _, ev := range m.step(ev, buf[:0]) {
+		changes, complete := m.step(ev, buf[:0])
+		for _, ev := range changes {
 			m.notify(ev)
+		}
+		if complete && (len(changes) > 0 || ev.Type == EventSynced) {
+			wait.Notify(m.changed)
 		}
 	}
 	return received, ctx.Err()
@@ -272,8 +288,8 @@ func (m *Map) read(ctx context.Context) (received bool, err error) {
 
 // step applies ev to the map, appends the resulting change events to changes, and
 // returns that slice. The events of a transaction are buffered, and applied together
-// when its last event arrives.
-func (m *Map) step(ev Event, changes []Event) []Event {
+// when its last event arrives. The result complete is false during a snapshot.
+func (m *Map) step(ev Event, changes []Event) (_ []Event, complete bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	changes = m.view.step(ev, changes)
@@ -286,7 +302,7 @@ func (m *Map) step(ev Event, changes []Event) []Event {
 			close(m.synced)
 		}
 	}
-	return changes
+	return changes, m.view.phase == phaseLive
 }
 
 func (m *Map) notify(ev Event) {

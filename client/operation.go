@@ -29,7 +29,7 @@ const (
 	OpInfo       Operation = 8  // describes Call.Keyspace; returns a KeyspaceInfo
 	OpDigest     Operation = 9  // hashes the contents of Call.Keyspace; returns a Digest
 	OpKeyspaces  Operation = 10 // lists the node's keyspaces; returns a []KeyspaceInfo
-	OpMembers    Operation = 11 // lists the cluster's members; returns a []Member
+	OpMembers    Operation = 11 // lists the cluster's members, as Client.AwaitMembers does if Call.Key is set; returns a []Member
 	OpStatus     Operation = 12 // describes the node; returns a Status
 	OpLeave      Operation = 13 // makes the executing node leave the cluster
 	OpForceLeave Operation = 15 // marks the failed member named Call.Key as having left
@@ -114,7 +114,7 @@ var operations = [256]row{
 
 	// The node and the cluster.
 	OpKeyspaces:    {"keyspaces", op.Read, op.ScopeAnyClient, op.AtNode, op.Long, op.ReqNone, document[[]KeyspaceInfo](), "keyspaces", op.Relayable},
-	OpMembers:      {"members", op.Read, op.ScopeAnyClient, op.AtNode, op.Long, op.ReqNone, document[[]Member](), "members", op.Relayable},
+	OpMembers:      {"members", op.Read, op.ScopeAnyClient, op.AtNode, op.Long, op.ReqMembers, document[[]Member](), "members", op.Relayable},
 	OpStatus:       {"status", op.Read, op.ScopeAnyClient, op.AtNode, op.Long, op.ReqNone, document[Status](), "status", op.Relayable},
 	OpLeave:        {"leave", op.Write, op.ScopeCluster, op.AtNode, op.Long, op.ReqNone, noResult, "leave", 0},
 	OpForceLeave:   {"force-leave", op.Write, op.ScopeCluster, op.AtNode, op.Long, op.ReqName, noResult, "force_leave", 0},

@@ -22,8 +22,7 @@ const (
 // is reported by the handle's calls. The same name always yields the same handle, whose
 // default session is shared by all of its users.
 func (c *Client) Strong(ctx context.Context, name string) (Strong, error) {
-	ks, err := c.Keyspace(ctx, name)
-	if err != nil {
+	if _, err := c.Keyspace(ctx, name); err != nil {
 		return nil, err
 	}
 	c.mu.Lock()
@@ -33,10 +32,25 @@ func (c *Client) Strong(ctx context.Context, name string) (Strong, error) {
 	}
 	h := c.strong[name]
 	if h == nil {
-		h = NewStrong(c, ks)
+		h = NewStrong(c, NewKeyspace(strongExpecter{c}, name))
 		c.strong[name] = h
 	}
 	return h, nil
+}
+
+// A strongExpecter sets Call.ExpectStrong.
+type strongExpecter struct{ client *Client }
+
+func (s strongExpecter) Call(ctx context.Context, c *Call) (Reply, error) {
+	marked := *c
+	marked.ExpectStrong = true
+	return s.client.Call(ctx, &marked)
+}
+
+func (s strongExpecter) Watch(ctx context.Context, c *Call) (Watch, error) {
+	marked := *c
+	marked.ExpectStrong = true
+	return s.client.Watch(ctx, &marked)
 }
 
 // closeStrong closes all strong handles and revokes their sessions. If the client is

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // Watch implements Caller. It returns once the node has accepted the watch.
@@ -48,6 +49,8 @@ type remoteWatch struct {
 	// interrupted is when the connection was lost, in Unix nanoseconds. It is 0 once
 	// the watch has been reopened and has caught up.
 	interrupted atomic.Int64
+	// nodeStale is the time in the latest stale notice on the current stream, or nil.
+	nodeStale atomic.Pointer[time.Time]
 
 	mu     sync.Mutex // protects stream
 	stream *stream    // nil if a new stream must be opened
@@ -81,6 +84,10 @@ func (w *remoteWatch) Next(ctx context.Context) (Event, error) {
 			return ev, err // a Contents snapshot cannot be resumed, so w.view need not track it
 		}
 		switch {
+		case err == nil && ev.Type == EventHeartbeat:
+			if since, ok := op.ParseStaleNotice(string(ev.Reason), time.Now()); ok {
+				w.nodeStale.Store(&since)
+			}
 		case err == nil:
 			w.backoff = 0
 			w.pending = w.view.step(ev, w.pending)
@@ -159,6 +166,17 @@ func (w *remoteWatch) fromNode(ctx context.Context) (Event, error) {
 	return ev, err
 }
 
+// StaleSince implements the optional method that WatchStaleSince calls.
+func (w *remoteWatch) StaleSince() time.Time {
+	if since := w.nodeStale.Load(); since != nil && !since.IsZero() {
+		return *since
+	}
+	if at := w.interrupted.Load(); at != 0 {
+		return time.Unix(0, at)
+	}
+	return time.Time{}
+}
+
 // clearInterrupted marks the watch as up to date if it is receiving live changes again.
 func (w *remoteWatch) clearInterrupted() {
 	if w.view.phase == phaseLive && w.interrupted.Load() != 0 {
@@ -224,6 +242,7 @@ func (w *remoteWatch) connect(ctx context.Context) error {
 		return ErrClosed
 	}
 	w.stream = s
+	w.nodeStale.Store(nil)
 	w.clearInterrupted()
 	return nil
 }

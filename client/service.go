@@ -158,7 +158,7 @@ type ServiceNode struct {
 	// Checks starts with the membership check, followed by the checks that belong to the
 	// node and not to one of its services.
 	Checks []CheckResult `json:"checks"`
-	// Meta is the metadata with which the node was started. Nodes of version 0.3 do not report it.
+	// Meta is the node's metadata; see [Member.Meta]. Nodes of version 0.3 do not report it.
 	Meta map[string]string `json:"meta,omitempty" msgpack:",omitempty"`
 }
 

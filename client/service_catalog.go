@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -23,6 +25,21 @@ func ServicesOf(c Caller) ServiceCatalog { return ServiceCatalog{c} }
 // Services returns the service catalog at the connected node. Registrations belong to
 // that node, so dial a single address to manage them.
 func (c *Client) Services() ServiceCatalog { return ServicesOf(c) }
+
+// UpdateMeta changes the metadata of the connected node, which all members see as [Member.Meta].
+// It sets the given keys, removes those with an empty value, and keeps all others. The change
+// lasts until the node restarts.
+//
+// A key has 1 to 128 characters from A-Z a-z 0-9 _ -, and all keys and values of a node have at
+// most 4 KiB. In a secured cluster, UpdateMeta requires write permission on all services. A node
+// of version 0.4 or earlier returns ErrNotUpgraded.
+func (c *Client) UpdateMeta(ctx context.Context, changes map[string]string) error {
+	err := c.Services().change(ctx, ServiceCall{Kind: ServiceUpdateMeta, Meta: changes})
+	if errors.Is(err, ErrBadRequest) && strings.Contains(err.Error(), "is unknown or lacks its definition") {
+		return fmt.Errorf("%w: the node cannot change its metadata at run time; upgrade it", ErrNotUpgraded)
+	}
+	return err
+}
 
 // ServicePrefix returns the prefix of a service's keys in [ServicesKeyspace]. Read
 // permission on the prefix lets a client find the service, and write permission lets it
@@ -177,6 +194,7 @@ const (
 	ServiceRegisterCheck   ServiceCallKind = "register-check"
 	ServiceDeregisterCheck ServiceCallKind = "deregister-check"
 	ServiceUpdateCheck     ServiceCallKind = "update-check"
+	ServiceUpdateMeta      ServiceCallKind = "update-meta"
 )
 
 // The kinds of OpQueryServices.
@@ -202,4 +220,6 @@ type ServiceCall struct {
 	Status  CheckStatus     `json:"status,omitempty"`
 	Text    string          `json:"text,omitempty"` // the reason for maintenance, or a check's output
 	Query   ServiceQuery    `json:"query,omitzero"`
+
+	Meta map[string]string `json:"meta,omitempty"` // the argument of [Client.UpdateMeta]
 }

@@ -196,7 +196,12 @@ func (s *strongHandle) sleep(ctx context.Context, d time.Duration) error {
 // isTransient reports whether a call that failed with err was not executed and may
 // succeed later.
 func isTransient(err error) bool {
-	return isAny(err, ErrUnavailable, ErrNoQuorum, ErrOverloaded, ErrDraining, ErrJoining)
+	return isAny(err, ErrUnavailable, ErrNoQuorum, ErrOverloaded, ErrDraining, ErrJoining) && !errors.Is(err, op.ErrNodeStopped)
+}
+
+// isOutage is like isTransient, but also true for a call that got no answer.
+func isOutage(err error) bool {
+	return isTransient(err) || isAny(err, ErrTimeout, ErrUnknownOutcome)
 }
 
 // isDefinitive reports whether err is the keyspace's final result for a request. Such

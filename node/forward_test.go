@@ -125,7 +125,7 @@ func TestForwardWithoutReplica(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		n := startInMemory(cluster, node.Config{Name: "out", Keyspaces: []string{"a"}})
 		_, err := open(t, n, "b").Put(t.Context(), "k", nil, nil)
-		if !errors.Is(err, client.ErrUnavailable) || !strings.Contains(err.Error(), "--keyspaces b") {
+		if !errors.Is(err, client.ErrUnavailable) || !strings.Contains(err.Error(), "add it to Config.Keyspaces") {
 			t.Errorf("got %v", err)
 		}
 		if _, err := open(t, n, "b").Get(t.Context(), "k", nil); !errors.Is(err, client.ErrUnavailable) {

@@ -409,10 +409,13 @@ func TestUnwrittenKeyspaceIsCompleteAfterRestart(t *testing.T) {
 			m.Start()
 			ks := open(t, m, "empty")
 			synced := awaitSynced(t, ks)
-			if _, stale := synced.Stale(); stale {
-				t.Errorf("%s: the map is stale", m.Name())
+			if _, stale := synced.Stale(); !stale {
+				t.Errorf("%s: the map is not stale, although the node has reached no peer", m.Name())
 			}
 			synced.Close()
+			if slices.ContainsFunc(must(m.Node.Status(t.Context())).Keyspaces, func(k client.KeyspaceStatus) bool { return k.Joining }) {
+				t.Errorf("%s: a replica is incomplete", m.Name())
+			}
 			if _, err := ks.Get(t.Context(), "missing", nil); !errors.Is(err, client.ErrNotFound) {
 				t.Errorf("%s: Get = %v, want ErrNotFound", m.Name(), err)
 			}

@@ -22,7 +22,9 @@ func (n *Node) newRouter() *route.Router {
 		Forwarder:       n.forward,
 		Capacity:        n.capacity,
 		ProtocolVersion: n.directory.Level,
+		Servers:         func() []string { return n.directory.View().Servers() },
 		ExecuteAtNode:   n.execute,
+		Reword:          fieldNames.Error,
 		Draining:        &n.end.draining,
 		Stopping:        n.end.stopC,
 		Logger:          n.log,
@@ -81,7 +83,11 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 	case client.OpKeyspaces:
 		r.Document, err = n.Keyspaces(ctx)
 	case client.OpMembers:
-		r.Document, err = n.Members(ctx)
+		if c.Key == "" {
+			r.Document, err = n.Members(ctx)
+		} else {
+			r.Document, err = n.awaitMembers(ctx, c.Key)
+		}
 	case client.OpStatus:
 		if fromPeer { // skip the cluster-wide health check, which "meshkv doctor" would otherwise trigger at every member
 			r.Document = n.status.Local()
@@ -101,16 +107,16 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 	case client.OpForceLeave:
 		err = n.ForceLeave(ctx, c.Key)
 	case client.OpDecommission:
-		err = n.Decommission(ctx, c.Key)
+		err = n.admin.Decommission(ctx, c.Key)
 	case client.OpTakeBack:
-		err = n.TakeBack(ctx, c.Key)
+		err = n.admin.Recommission(ctx, c.Key)
 	case client.OpRecover:
 		if c.Recover == nil {
 			return r, errNoOptions(c)
 		}
-		r.Document, err = n.Recover(ctx, *c.Recover)
+		r.Document, err = n.admin.Recover(ctx, *c.Recover)
 	case client.OpQueryServices, client.OpChangeServices:
-		return n.services.Call(ctx, c)
+		return n.callServices(ctx, c)
 	case client.OpGetAt, client.OpListAt, client.OpChangesSince:
 		r.Document, err = n.history.Call(ctx, c, fromPeer)
 	case client.OpKnown:
@@ -147,20 +153,20 @@ func (n *Node) administerKeyspace(ctx context.Context, c *client.Call) (r client
 	case client.OpRemoveKeyspace:
 		err = n.RemoveKeyspace(ctx, c.Keyspace)
 	case client.OpStrongInfo:
-		r.Document, err = n.StrongInfo(ctx, c.Keyspace)
+		r.Document, err = n.strongInfo(ctx, c.Keyspace)
 	case client.OpAddVoter:
-		err = n.AddVoter(ctx, c.Keyspace, c.Key)
+		err = n.admin.AddVoter(ctx, c.Keyspace, c.Key)
 	case client.OpRemoveVoter:
-		err = n.RemoveVoter(ctx, c.Keyspace, c.Key)
+		err = n.admin.RemoveVoter(ctx, c.Keyspace, c.Key)
 	case client.OpSetVoters:
 		if c.Spec == nil {
 			return r, errNoOptions(c)
 		}
-		err = n.SetVoters(ctx, c.Keyspace, c.Spec.Voters)
+		err = n.admin.SetVoters(ctx, c.Keyspace, c.Spec.Voters)
 	case client.OpCompareReplicas:
-		r.Document, err = n.CompareReplicas(ctx, c.Keyspace)
+		r.Document, err = n.admin.CompareReplicas(ctx, c.Keyspace)
 	case client.OpRecoverKeyspace:
-		r.Document, err = n.RecoverKeyspace(ctx, c.Keyspace, c.Key)
+		r.Document, err = n.admin.RecoverKeyspace(ctx, c.Keyspace, c.Key)
 	case client.OpStartEpoch:
 		if c.Spec == nil || c.Epoch == nil {
 			return r, errNoOptions(c)

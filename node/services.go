@@ -9,11 +9,14 @@ import (
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/internal/services/hold"
 	"github.com/meshkv/meshkv/node/internal/replicas"
+	"github.com/meshkv/meshkv/node/internal/route"
 )
 
 // Services returns the service catalog. Services that are registered through it belong to
 // this node.
-func (n *Node) Services() client.ServiceCatalog { return client.ServicesOf(n.serve.local) }
+func (n *Node) Services() client.ServiceCatalog {
+	return client.ServicesOf(n.router.ApplicationCaller(n.serve.local))
+}
 
 // DeclareServices replaces the services and checks that come from service files. It exists
 // for "meshkv agent", and is not covered by the compatibility promise.
@@ -33,10 +36,18 @@ func (n *Node) OfferService(ctx context.Context, s client.Service, isOffered fun
 func (n *Node) Hold(ctx context.Context, e client.HoldEntry) (client.Hold, error) {
 	h, err := n.holds.Open(ctx, e)
 	if err != nil {
-		return nil, err
+		return nil, n.router.ForApplication(err)
 	}
-	return h, nil
+	return applicationHold{h, n.router}, nil
 }
+
+// An applicationHold converts the error with which a hold has ended; see route.Router.ForApplication.
+type applicationHold struct {
+	client.Hold
+	router *route.Router
+}
+
+func (h applicationHold) Err() error { return h.router.ForApplication(h.Hold.Err()) }
 
 // openServices builds the service catalog and the table of holds. The router must exist.
 func (n *Node) openServices() (err error) {

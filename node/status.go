@@ -34,9 +34,6 @@ func (n *Node) Warnings() []string {
 // is unknown and SafeToStop is false. The caller must not modify the result.
 func (n *Node) Health(ctx context.Context) client.Health { return n.health.Health(ctx) }
 
-// Members implements client.Cluster.
-func (n *Node) Members(context.Context) ([]client.Member, error) { return n.status.Members(), nil }
-
 // Status implements client.Cluster. It includes the result of Health, so it takes
 // a second or more while a server does not answer.
 func (n *Node) Status(ctx context.Context) (client.Status, error) {

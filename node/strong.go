@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -108,7 +109,7 @@ func (n *Node) openServer() error {
 // CreateKeyspace implements client.StrongAdmin. For an eventual keyspace, it is the same as
 // [Node.JoinKeyspace].
 func (n *Node) CreateKeyspace(ctx context.Context, spec client.KeyspaceSpec) error {
-	return fieldNames.Error(n.createKeyspace(ctx, spec))
+	return n.router.ForApplication(n.createKeyspace(ctx, spec))
 }
 
 // createKeyspace implements CreateKeyspace. Its errors name CLI flags, which
@@ -148,48 +149,60 @@ func (n *Node) lacksBootstrap() bool {
 
 // StrongInfo implements client.StrongAdmin.
 func (n *Node) StrongInfo(ctx context.Context, name string) (client.StrongInfo, error) {
-	return n.admin.Info(ctx, name)
+	info, err := n.strongInfo(ctx, name)
+	return info, n.router.ForApplication(err)
+}
+
+func (n *Node) strongInfo(ctx context.Context, name string) (client.StrongInfo, error) {
+	info, err := n.admin.Info(ctx, name)
+	if errors.Is(err, client.ErrNotFound) {
+		err = cmp.Or(n.router.CheckKnowsStrong(ctx, name), err)
+	}
+	return info, err
 }
 
 // AddVoter implements client.StrongAdmin.
 func (n *Node) AddVoter(ctx context.Context, keyspace, server string) error {
-	return n.admin.AddVoter(ctx, keyspace, server)
+	return n.router.ForApplication(n.admin.AddVoter(ctx, keyspace, server))
 }
 
 // RemoveVoter implements client.StrongAdmin.
 func (n *Node) RemoveVoter(ctx context.Context, keyspace, server string) error {
-	return n.admin.RemoveVoter(ctx, keyspace, server)
+	return n.router.ForApplication(n.admin.RemoveVoter(ctx, keyspace, server))
 }
 
 // SetVoters sets the number of voters of a strong keyspace; see [client.Client.SetVoters].
 func (n *Node) SetVoters(ctx context.Context, keyspace string, voters int) error {
-	return n.admin.SetVoters(ctx, keyspace, voters)
+	return n.router.ForApplication(n.admin.SetVoters(ctx, keyspace, voters))
 }
 
 // Decommission implements client.StrongAdmin.
 func (n *Node) Decommission(ctx context.Context, server string) error {
-	return n.admin.Decommission(ctx, server)
+	return n.router.ForApplication(n.admin.Decommission(ctx, server))
 }
 
 // TakeBack undoes [Node.Decommission], so that the server can hold replicas again.
 func (n *Node) TakeBack(ctx context.Context, server string) error {
-	return n.admin.Recommission(ctx, server)
+	return n.router.ForApplication(n.admin.Recommission(ctx, server))
 }
 
 // CompareReplicas compares the contents of the Raft replicas and the read-only replicas of a
 // strong keyspace.
 func (n *Node) CompareReplicas(ctx context.Context, name string) (client.ReplicaComparison, error) {
-	return n.admin.CompareReplicas(ctx, name)
+	report, err := n.admin.CompareReplicas(ctx, name)
+	return report, n.router.ForApplication(err)
 }
 
 // RecoverKeyspace implements client.StrongAdmin.
 func (n *Node) RecoverKeyspace(ctx context.Context, name, survivor string) (client.RecoveryReport, error) {
-	return n.admin.RecoverKeyspace(ctx, name, survivor)
+	report, err := n.admin.RecoverKeyspace(ctx, name, survivor)
+	return report, n.router.ForApplication(err)
 }
 
 // Recover restarts every Raft group that has lost its quorum; see [client.Client.Recover].
 func (n *Node) Recover(ctx context.Context, o client.RecoverOptions) (client.Recovery, error) {
-	return n.admin.Recover(ctx, o)
+	report, err := n.admin.Recover(ctx, o)
+	return report, n.router.ForApplication(err)
 }
 
 // floorPollInterval is how often StartEpoch checks whether the Raft group has applied

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // readyTimeout is how long a query waits for the view to become ready. It covers the first
@@ -85,6 +86,12 @@ func (c *Catalog) change(allow Authorizer, call *client.ServiceCall) error {
 			}
 		}
 		return r.setMaintenance(allow, call.ID, call.On, call.Text)
+	case call.Kind == client.ServiceUpdateMeta:
+		if err := allow(""); err != nil {
+			return err
+		}
+		defer wait.Notify(c.wake) // the worker opens the keyspace if necessary
+		return r.updateMeta(call.Meta)
 	case call.Kind == client.ServiceDeregister:
 		return r.deregister(allow, call.ID)
 	case call.Kind == client.ServiceDeregisterCheck:

@@ -64,7 +64,7 @@ type Cluster interface {
 // Config holds the dependencies of a Catalog. All fields but Meta and Dir are required.
 type Config struct {
 	Self    Member
-	Meta    map[string]string // of the node; must pass CheckNodeMeta
+	Meta    map[string]string // of the node, at its start; must pass CheckNodeMeta
 	Dir     string            // for the definitions; if empty, they are lost when the node stops
 	Cluster Cluster
 	// Level returns the protocol level whose formats the node may store.
@@ -102,7 +102,7 @@ func New(cfg Config) (*Catalog, error) {
 	c := &Catalog{cfg: cfg, metrics: newMetrics(), wake: make(chan struct{}, 1), stopped: make(chan struct{})}
 	c.view = newView(cfg.Self.Name, c.metrics)
 	r := &registry{
-		node: cfg.Self.Name, meta: maps.Clone(cfg.Meta), store: store{cfg.Dir}, dial: cfg.Dial, level: cfg.Level, log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
+		node: cfg.Self.Name, store: store{cfg.Dir}, dial: cfg.Dial, level: cfg.Level, log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
 		entries: make(map[string]*entry), checks: make(map[string]*check), declared: make(map[string]*definition),
 		publisher: publisher{
 			address: cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool), clock: &c.view.clock,
@@ -110,6 +110,7 @@ func New(cfg Config) (*Catalog, error) {
 			failed:  func() { wait.Notify(c.wake) },
 		},
 	}
+	r.meta.Store(new(maps.Clone(cfg.Meta)))
 	c.registry = r
 	if err := c.restore(time.Now()); err != nil {
 		c.Close()

@@ -2,7 +2,9 @@ package services
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -24,6 +26,41 @@ func CheckNodeMeta(meta map[string]string) error {
 	}
 	if size > maxNodeMeta {
 		return fmt.Errorf("the keys and values have %d bytes, and the limit is %d", size, maxNodeMeta)
+	}
+	return nil
+}
+
+// NodeMeta returns the node's current metadata, which the caller must not modify. It takes no lock.
+func (c *Catalog) NodeMeta() map[string]string { return c.registry.nodeMeta() }
+
+func (r *registry) nodeMeta() map[string]string { return *r.meta.Load() }
+
+// updateMeta implements [client.Client.UpdateMeta].
+func (r *registry) updateMeta(changes map[string]string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		return client.ErrDraining
+	}
+	meta := make(map[string]string)
+	maps.Copy(meta, r.nodeMeta())
+	for key, value := range changes {
+		if meta[key] = value; value == "" {
+			delete(meta, key)
+		}
+	}
+	if err := CheckNodeMeta(meta); err != nil {
+		return invalid("the node's metadata: %v", err)
+	}
+	r.meta.Store(&meta)
+	switch e := r.entries[""]; {
+	case e != nil:
+		r.publishEntry(e)
+	case r.replica == nil: // registry.attach will publish the record
+	case time.Now().Before(r.graceEnds) && r.wouldDropNodeChecks(r.ownKey()):
+		r.stale[r.ownKey()] = true // repair knows when it may replace the record of the previous run
+	default:
+		r.publish(r.ownKey())
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func (r *registry) wanted(key string) []byte {
 	if e := r.entryAt(key); e != nil {
 		return e.value
 	}
-	if len(r.meta) > 0 && key == r.ownKey() {
+	if len(r.nodeMeta()) > 0 && key == r.ownKey() {
 		value, _ := json.Marshal(r.metaRecord()) // a record always marshals
 		return value
 	}
@@ -124,7 +124,7 @@ func (r *registry) attach(replica *Replica) {
 	for _, e := range r.entries {
 		r.publish(e.key)
 	}
-	if len(r.meta) > 0 { // repair knows when it may replace the record of the previous run
+	if len(r.nodeMeta()) > 0 { // repair knows when it may replace the record of the previous run
 		r.stale[r.ownKey()] = true
 		r.failed()
 	}
@@ -195,5 +195,5 @@ func (r *registry) hasStale() bool {
 func (r *registry) isEmpty() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.entries) == 0 && len(r.meta) == 0
+	return len(r.entries) == 0 && len(r.nodeMeta()) == 0
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
@@ -19,7 +20,7 @@ import (
 // A registry holds the services and checks of this node. It is safe for concurrent use.
 type registry struct {
 	node    string
-	meta    map[string]string // of the node
+	meta    atomic.Pointer[map[string]string] // of the node; replaced with mu held
 	store   store
 	dial    dialFunc
 	level   func() int // see Config.Level
@@ -215,7 +216,7 @@ func (r *registry) recordOf(e *entry, latest bool) *record {
 		rec.indexes = e.last.indexes
 	}
 	if e.Service.ID == "" {
-		rec.Service.Meta = r.meta
+		rec.Service.Meta = r.nodeMeta()
 	}
 	for _, def := range e.Service.Checks {
 		c := r.checks[def.ID]

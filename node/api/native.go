@@ -115,13 +115,14 @@ type nativeConn struct {
 	err           error                   // why reading stopped; set before readerDone is closed
 	wg            sync.WaitGroup
 
-	mu       sync.Mutex // protects the fields below
-	active   map[uint64]*activeRequest
-	inflight int  // requests being executed, excluding watches
-	replies  int  // requests whose reply has not been queued yet
-	idle     int  // number of idle workers
-	draining bool // new requests are rejected
-	quiet    chan struct{}
+	mu        sync.Mutex // protects the fields below
+	active    map[uint64]*activeRequest
+	notifiers map[*staleNotifier]struct{} // of the open watches; nil before the first
+	inflight  int                         // requests being executed, excluding watches
+	replies   int                         // requests whose reply has not been queued yet
+	idle      int                         // number of idle workers
+	draining  bool                        // new requests are rejected
+	quiet     chan struct{}
 }
 
 // An activeRequest is a request or watch that the client can cancel.

@@ -56,6 +56,17 @@ func (c *nativeConn) watch(ctx context.Context, j *job, cr *credit) error {
 	if err := c.sendEmpty(ctx, j.head.ID, wire.Opened); err != nil {
 		return err
 	}
+	send := func(ev client.Event) error {
+		n, err := c.sender.Send(ctx, false, func(b []byte) []byte { return ev.AppendReply(b, j.head.ID) })
+		cr.use(n)
+		return err
+	}
+	staleness := &staleNotifier{watch: w, send: send}
+	reportsStale := !j.call.Watch.Contents() // a client does not expect heartbeats among the contents
+	if reportsStale {
+		staleness.check()
+		defer c.checkPeriodically(staleness)()
+	}
 	for {
 		if err := cr.wait(ctx); err != nil {
 			return err
@@ -67,11 +78,12 @@ func (c *nativeConn) watch(ctx context.Context, j *job, cr *credit) error {
 		if ev.Type == client.EventHeartbeat {
 			continue // the connection has its own pings
 		}
-		n, err := c.sender.Send(ctx, false, func(b []byte) []byte { return ev.AppendReply(b, j.head.ID) })
-		if err != nil {
+		if ev.Type == client.EventSynced && reportsStale {
+			staleness.check()
+		}
+		if err := send(ev); err != nil {
 			return err
 		}
-		cr.use(n)
 		c.server.metrics.events[overNative].Inc()
 	}
 }

@@ -58,3 +58,16 @@ func clientError(err error) error {
 	}
 	return err
 }
+
+// callError is like clientError, for a call with the context ctx. A replica reports a missing
+// leader whenever it gives up, but a caller that has canceled the call has learned nothing about
+// the leader.
+func callError(ctx context.Context, err error) error {
+	switch {
+	case !errors.Is(err, context.Canceled) || context.Cause(ctx) != context.Canceled:
+		return clientError(err)
+	case errors.Is(err, group.ErrUnknownOutcome):
+		return fmt.Errorf("%w: the write may still be applied: %w", client.ErrUnknownOutcome, context.Canceled)
+	}
+	return context.Canceled
+}

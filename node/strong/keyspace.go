@@ -56,6 +56,9 @@ func (s *Space) Delete(ctx context.Context, key string, o *client.DeleteOptions)
 // support that feature, do enables it (it raises the keyspace's feature level), and retries
 // the command.
 func (s *Space) do(ctx context.Context, body machine.Body, q machine.Request) (replica.Done, error) {
+	if err := ctx.Err(); err != nil { // otherwise the command might still be proposed
+		return replica.Done{}, callError(ctx, err)
+	}
 	d, err := s.r.Do(ctx, body, q)
 	if errors.Is(err, machine.ErrLevel) {
 		level := uint64(machine.MaxLevel)
@@ -77,7 +80,7 @@ func (s *Space) do(ctx context.Context, body machine.Body, q machine.Request) (r
 	if err == nil {
 		err = d.Err
 	}
-	return d, clientError(err)
+	return d, callError(ctx, err)
 }
 
 // mayRaise reports whether it is safe to raise the keyspace's feature level to
@@ -115,9 +118,11 @@ func (s *Space) view(ctx context.Context, local bool) (*machine.View, error) {
 	read := s.r.Read
 	if local {
 		read = s.r.LocalView
+	} else if err := ctx.Err(); err != nil {
+		return nil, callError(ctx, err)
 	}
 	v, err := read(ctx)
-	return v, clientError(err)
+	return v, callError(ctx, err)
 }
 
 // Snapshot returns a linearizable view of the keyspace, with its history.

@@ -21,6 +21,7 @@ type watch struct {
 	s      *Space
 	prefix string
 	exact  bool
+	opened time.Time
 
 	view   *machine.View // the snapshot being delivered; nil once it is complete
 	after  string        // the last snapshot key that was queued
@@ -52,7 +53,7 @@ func (s *Space) Watch(ctx context.Context, prefix string, o *client.WatchOptions
 }
 
 func (s *Space) open(ctx context.Context, prefix string, opts client.WatchOptions) (client.Watch, error) {
-	w := &watch{s: s, prefix: prefix, exact: opts.Exact}
+	w := &watch{s: s, opened: time.Now(), prefix: prefix, exact: opts.Exact}
 	if opts.From == "" {
 		// Catch up first: this replica may lag behind what the caller has read or
 		// written.
@@ -155,6 +156,14 @@ func (w *watch) Next(ctx context.Context) (client.Event, error) {
 			w.queueChanges(changes)
 		}
 	}
+}
+
+// StaleSince implements the optional method that client.WatchStaleSince calls.
+func (w *watch) StaleSince() time.Time {
+	if !w.s.OutOfContact() {
+		return time.Time{}
+	}
+	return cmp.Or(w.s.r.Group().LastContact(), w.opened)
 }
 
 // queuePage queues the next page of the snapshot, and EventSynced after the last.

@@ -8,6 +8,8 @@
 // public API.
 package op
 
+import "time"
+
 // A Spec describes one operation. The zero Spec stands for an unknown operation, which is
 // treated as a write and denied to all clients.
 type Spec struct {
@@ -86,6 +88,9 @@ const (
 	Stream
 )
 
+// MembersWait is how long a blocking query of client.OpMembers waits for a change.
+const MembersWait = 2 * time.Second
+
 // A Request is the wire layout of a request in the native protocol. The comment on each
 // constant lists the fields of client.Call that are sent. Operations with the same
 // arguments can share a layout.
@@ -110,6 +115,7 @@ const (
 	ReqAdmin                       // Keyspace, Key, Spec, and options as JSON; for operations above 128
 	ReqService                     // Service, as JSON
 	ReqPast                        // Keyspace, Key, and Past as JSON
+	ReqMembers                     // Key, which is optional
 )
 
 // A Reply describes the result of an operation on the wire.

@@ -156,6 +156,9 @@ type remoteWatch struct {
 	release func() // releases the connection; idempotent
 }
 
+// StaleSince implements the optional method that client.WatchStaleSince calls.
+func (w *remoteWatch) StaleSince() time.Time { return client.WatchStaleSince(w.Watch) }
+
 // Close implements client.Watch.
 func (w *remoteWatch) Close() error {
 	w.release()
@@ -176,7 +179,9 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 	maybeApplied := false // an earlier attempt may have applied the write
 	for i := 0; i < len(candidates); i++ {
 		peer := candidates[i]
-		if ctx.Err() != nil {
+		if context.Cause(ctx) == context.Canceled {
+			return withOutcome(maybeApplied, context.Canceled)
+		} else if ctx.Err() != nil {
 			return withOutcome(maybeApplied, fmt.Errorf("%w: %w", client.ErrTimeout, ctx.Err()))
 		}
 		attempt, cancel := ctx, context.CancelFunc(func() {})
@@ -235,7 +240,7 @@ func (f *Forwarder) errNoReplica(keyspace string) error {
 	if f.cfg.IsStrong(keyspace) {
 		return fmt.Errorf("%w: strong keyspace %s has no quorum, because none of its servers can be reached: start or reconnect them; \"meshkv doctor\" names them", client.ErrUnavailable, keyspace)
 	}
-	return fmt.Errorf("%w: no member of keyspace %s can be reached: start or reconnect one. If the keyspace has no members, start a node with --keyspaces %[2]s, or let this one join it (POST /v1/keyspaces/%[2]s)",
+	return fmt.Errorf("%w: no member of keyspace %s can be reached: start or reconnect one. If the keyspace has no members, add it to --keyspaces of a node, or run 'meshkv keyspace join %[2]s'",
 		client.ErrUnavailable, keyspace)
 }
 

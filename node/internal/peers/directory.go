@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/gossip/reconcile"
+	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
@@ -46,6 +47,8 @@ type DirectoryConfig struct {
 type Directory struct {
 	cfg     DirectoryConfig
 	changed chan struct{} // a source has changed; capacity 1
+
+	announceMu iomutex.Mutex // keeps an older record of this node from overwriting a newer one
 
 	mu         sync.Mutex // protects the fields below
 	view       *View
@@ -238,6 +241,8 @@ func (d *Directory) Register(ctx context.Context) error { return d.Announce(ctx,
 
 // Announce is like Register, and also names the incarnation to which this node is about to switch.
 func (d *Directory) Announce(ctx context.Context, next crdt.Inc) error {
+	d.announceMu.Lock()
+	defer d.announceMu.Unlock()
 	r := d.cfg.Self()
 	r.Next = next
 	if err := system.PutJSON(ctx, d.cfg.Keyspace, d.cfg.Name, r, &client.PutOptions{Ephemeral: true}); err != nil {

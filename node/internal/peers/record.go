@@ -34,6 +34,8 @@ type Record struct {
 	// Seeking is true if the node is new, and had yet to reach one of its seeds when it wrote the
 	// record. Version 0.4 and earlier do not send it.
 	Seeking bool `json:"seeking,omitempty"`
+	// Meta is the node's metadata. Version 0.4 and earlier do not send it.
+	Meta map[string]string `json:"meta,omitempty"`
 }
 
 // A PlacementClaim identifies the placement table to which a server belongs. A cluster

@@ -131,5 +131,5 @@ func (s *Set) Watch(r *Replica, c *client.Call) (client.Watch, error) {
 	if err != nil {
 		return nil, r.explain(err)
 	}
-	return &replicaWatch{w, r}, nil
+	return &replicaWatch{w, r, s}, nil
 }

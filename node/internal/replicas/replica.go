@@ -118,6 +118,7 @@ func (r *Replica) WatermarkDeadline(now time.Time, timeout time.Duration) time.T
 type replicaWatch struct {
 	client.Watch
 	replica *Replica
+	set     *Set
 }
 
 // Next implements client.Watch.
@@ -131,7 +132,12 @@ func (w *replicaWatch) Next(ctx context.Context) (client.Event, error) {
 
 // StaleSince returns the time since which the watch may be missing changes.
 // client.WatchStaleSince calls it.
-func (w *replicaWatch) StaleSince() time.Time { return client.WatchStaleSince(w.Watch) }
+func (w *replicaWatch) StaleSince() time.Time {
+	if since := w.set.StaleSince(); !since.IsZero() && w.replica.State() != knowledge.Synced {
+		return since
+	}
+	return client.WatchStaleSince(w.Watch)
+}
 
 // explain replaces the generic error of a closed keyspace with the reason why the replica
 // is gone. It returns other errors unchanged.

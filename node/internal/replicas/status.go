@@ -1,6 +1,7 @@
 package replicas
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -27,6 +28,8 @@ type view struct {
 	node    stateCell   // a copy of machine.State
 	seeking atomic.Bool // see Set.Seeking
 
+	lostContact atomic.Pointer[time.Time] // when the node last had a link before it was cut off; nil until then
+
 	// These fields belong to Set.Tick.
 	seekingInRecord bool      // the node's directory record may say that it is seeking
 	unverifiedSince time.Time // since when the member list has been synced, but not verified
@@ -51,6 +54,15 @@ func (s *Set) Status(name string) knowledge.Status {
 // which keyspaces exist and who replicates them. Once it is synced, a node that is not listed
 // as alive has failed or left. MemberList takes no lock.
 func (s *Set) MemberList() knowledge.State { return s.view.members.load() }
+
+// StaleSince returns since when the node may have missed writes, because it has just started or
+// was cut off. It returns the zero time while the node is synced, and takes no lock.
+func (s *Set) StaleSince() time.Time {
+	if s.view.node.load() == knowledge.Synced {
+		return time.Time{}
+	}
+	return *cmp.Or(s.view.lostContact.Load(), &s.cfg.Started)
+}
 
 // Reassess updates the status of the member list and of all replicas. It counts the members again
 // only if they have changed, and not at all while everything is synced and verified.
@@ -82,6 +94,9 @@ func (s *Set) reassess(now time.Time) {
 	linked := s.cfg.Links.Len() > 0
 	sole := !linked && s.alone()
 	if v.machine.Step(now, linked || sole) {
+		if isolatedFor, _ := v.machine.Isolated(now); v.node.load() == knowledge.Synced {
+			v.lostContact.Store(new(now.Add(-isolatedFor)))
+		}
 		s.resetAll(v.machine.State())
 	}
 	// A synced node keeps assessing its replicas during a short isolation.

@@ -26,7 +26,7 @@ func (r *Router) Keyspace(name string) (client.Keyspace, error) {
 	if !h.target.strong && set.Wants(name) && name != client.ServicesKeyspace && (known || set.KnowsKeyspaces()) { // if the node cannot tell yet whether the keyspace exists, the handle's first call opens it
 		replica, err := set.Open(name)
 		if err != nil {
-			return nil, err
+			return nil, r.ForApplication(err)
 		}
 		h.cached.Store(replica)
 	}
@@ -67,7 +67,9 @@ func (h *handle) replica() *replicas.Replica {
 }
 
 // routed returns a client.Keyspace that turns each method call into a client.Call on the target.
-func (h *handle) routed() client.Keyspace { return client.NewKeyspace(&h.target, h.target.name) }
+func (h *handle) routed() client.Keyspace {
+	return client.NewKeyspace(h.target.router.ApplicationCaller(&h.target), h.target.name)
+}
 
 // run calls method on the local replica if that replica can answer without waiting.
 // Otherwise, or if the replica was dropped during the call, run calls method on
@@ -75,7 +77,7 @@ func (h *handle) routed() client.Keyspace { return client.NewKeyspace(&h.target,
 func run[T any](ctx context.Context, h *handle, writes, addsData bool, method func(client.Keyspace) (T, error)) (T, error) {
 	if ks, replica := h.target.placeAtOnce(h.replica(), writes, addsData); ks != nil {
 		if v, err := method(ks); err == nil || !h.target.dropped(ctx, replica, err) {
-			return v, err
+			return v, h.target.router.ForApplication(err)
 		}
 	}
 	return method(h.routed())
@@ -108,7 +110,7 @@ func (h *handle) Get(ctx context.Context, key string, o *client.GetOptions) (cli
 	// Entry through run and its closure would take a third of the time of a local read.
 	if ks, replica := h.target.placeAtOnce(h.replica(), false, false); ks != nil {
 		if e, err := ks.Get(ctx, key, o); err == nil || !h.target.dropped(ctx, replica, err) {
-			return e, err
+			return e, h.target.router.ForApplication(err)
 		}
 	}
 	return h.routed().Get(ctx, key, o)
@@ -126,7 +128,7 @@ func (h *handle) List(ctx context.Context, prefix string, o *client.ListOptions)
 	}
 	t := h.target
 	t.list = new(listState)
-	return client.NewKeyspace(&t, t.name).List(ctx, prefix, o)
+	return client.NewKeyspace(t.router.ApplicationCaller(&t), t.name).List(ctx, prefix, o)
 }
 
 // Elements implements client.Keyspace.

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -130,20 +131,14 @@ func (w *pendingWatch) attach(ctx context.Context) error {
 
 // StaleSince implements the optional method that client.WatchStaleSince calls.
 func (w *pendingWatch) StaleSince() time.Time {
-	if w.unsureSince.IsZero() {
-		return time.Time{}
+	if inner := w.current(); inner != nil {
+		return client.WatchStaleSince(inner)
 	}
 	set := w.target.router.cfg.Replicas
-	var stale bool
-	if inner := w.current(); inner != nil {
-		stale = !client.WatchStaleSince(inner).IsZero()
-	} else {
-		stale = set.MayLackKeyspaces() || set.Discover(w.target.name)
+	if !set.MayLackKeyspaces() && (w.unsureSince.IsZero() || !set.Discover(w.target.name)) {
+		return time.Time{}
 	}
-	if stale {
-		return w.unsureSince
-	}
-	return time.Time{}
+	return cmp.Or(set.StaleSince(), w.unsureSince)
 }
 
 // Close implements client.Watch.
@@ -173,6 +168,9 @@ func (w *resyncWatch) Next(ctx context.Context) (client.Event, error) {
 	}
 	return w.Watch.Next(ctx)
 }
+
+// StaleSince implements the optional method that client.WatchStaleSince calls.
+func (w *resyncWatch) StaleSince() time.Time { return client.WatchStaleSince(w.Watch) }
 
 // watchFromSnapshot continues a watch that was opened before its keyspace existed, now
 // that a strong keyspace of that name has been created. The watch starts over with a

@@ -56,9 +56,13 @@ type Config struct {
 	Capacity *capacity.Monitor
 	// ProtocolVersion returns the highest protocol version that all members support.
 	ProtocolVersion func(nodes ...string) int
+	// Servers returns the names of the other live servers.
+	Servers func() []string
 	// ExecuteAtNode executes the operations whose route is op.AtNode. The argument
 	// fromPeer is true if the call came from another node.
 	ExecuteAtNode func(ctx context.Context, c *client.Call, fromPeer bool) (client.Reply, error)
+	// Reword replaces the CLI flags in an error with the terms of an embedding application.
+	Reword func(error) error
 	// Draining is set while the node is leaving or shutting down.
 	Draining *atomic.Bool
 	// Stopping is closed when the node starts to shut down.
@@ -72,13 +76,13 @@ type Router struct {
 	cfg       Config
 	revisions *replicas.Revisions
 
-	mu            sync.Mutex                     // protects strongHandles
-	strongHandles map[string]client.StrongHandle // by keyspace; nil after Close
+	mu            sync.Mutex                        // protects strongHandles
+	strongHandles map[strongKey]client.StrongHandle // nil after Close
 }
 
 // New returns a Router. The caller must Close it.
 func New(cfg Config) *Router {
-	return &Router{cfg: cfg, revisions: replicas.NewRevisions(), strongHandles: make(map[string]client.StrongHandle)}
+	return &Router{cfg: cfg, revisions: replicas.NewRevisions(), strongHandles: make(map[strongKey]client.StrongHandle)}
 }
 
 // Call implements client.Caller. It creates a missing keyspace only for a Put or an
@@ -87,11 +91,17 @@ func (r *Router) Call(ctx context.Context, c *client.Call) (client.Reply, error)
 	if op.IsNonBlocking(ctx) {
 		return r.getFromMemory(ctx, c)
 	}
+	if err := r.checkExpectation(ctx, c); err != nil {
+		return client.Reply{}, err
+	}
 	return r.call(ctx, c, false)
 }
 
 // Watch implements client.Caller.
 func (r *Router) Watch(ctx context.Context, c *client.Call) (client.Watch, error) {
+	if err := r.checkExpectation(ctx, c); err != nil {
+		return nil, err
+	}
 	return r.watch(ctx, c, false)
 }
 

@@ -7,15 +7,28 @@ import (
 	"sync"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/strongwrite"
 	"github.com/meshkv/meshkv/node/strong"
 )
 
-// Strong returns the handle of a strong keyspace. All callers share one handle per name, and
-// with it one default lease session, which lasts until Close.
+// Strong returns the handle of a strong keyspace for an embedding application. All callers share
+// one handle per name, and with it one default lease session, which lasts until Close.
 func (r *Router) Strong(name string) (client.Strong, error) {
-	if err := client.CheckKeyspaceName(name); err != nil {
+	h, err := r.strongHandle(strongKey{name: name})
+	return h, r.ForApplication(err)
+}
+
+// A strongKey identifies one of the router's handles of a strong keyspace.
+type strongKey struct {
+	name     string
+	forwards bool // the handle retries the calls that the router forwards, which any client may have made
+}
+
+func (r *Router) strongHandle(key strongKey) (client.Strong, error) {
+	if err := client.CheckKeyspaceName(key.name); err != nil {
 		return nil, err
 	}
 	r.mu.Lock()
@@ -23,10 +36,14 @@ func (r *Router) Strong(name string) (client.Strong, error) {
 	if r.strongHandles == nil {
 		return nil, client.ErrDraining
 	}
-	h := r.strongHandles[name]
+	h := r.strongHandles[key]
 	if h == nil {
-		h = client.NewStrong(r, &handle{target: target{router: r, name: name, strong: true}})
-		r.strongHandles[name] = h
+		var caller client.StrongCaller = applicationStrongCaller{r}
+		if key.forwards {
+			caller = r
+		}
+		h = client.NewStrong(caller, &handle{target: target{router: r, name: key.name, strong: true}})
+		r.strongHandles[key] = h
 	}
 	return h, nil
 }
@@ -73,7 +90,7 @@ func (r *Router) callStrong(ctx context.Context, c *client.Call, fromPeer bool) 
 		if r.cfg.Strong.IsEventual(name) {
 			return client.Reply{}, fmt.Errorf("%w: %s is eventual: transactions, sessions, locks and elections need a keyspace that was created with mode strong", client.ErrNeedsStrong, name)
 		}
-		return client.Reply{}, fmt.Errorf("%w: create it with mode strong", r.cfg.Replicas.MissingError(name))
+		return client.Reply{}, cmp.Or(r.CheckKnowsStrong(ctx, name), fmt.Errorf("%w: create it with mode strong", r.cfg.Replicas.MissingError(name)))
 	}
 	t := target{router: r, name: name, fromPeer: fromPeer, strong: true}
 	if fromPeer {
@@ -88,11 +105,38 @@ func (r *Router) awaitStrongExists(ctx context.Context, name string) bool {
 	return r.cfg.Strong.Exists(name) || r.cfg.Replicas.AwaitDiscovery(ctx, name) == nil && r.cfg.Strong.Exists(name)
 }
 
+// CheckKnowsStrong returns an error if this node has not heard of the keyspace, and cannot tell
+// whether it exists. The error is transient, so that a map or a campaign that starts before the
+// servers waits for them.
+func (r *Router) CheckKnowsStrong(ctx context.Context, name string) error {
+	set := r.cfg.Replicas
+	if r.cfg.Strong.IsStrong(name) || holdings.IsSystem(name) {
+		return nil
+	}
+	if err := set.AwaitDiscovery(ctx, name); err != nil || set.Discover(name) {
+		return err
+	}
+	// New nodes that have met only each other are synced, but not verified.
+	informed := set.Status(holdings.Catalog).Verified || r.cfg.Strong.IsServer() || len(r.cfg.Servers()) > 0
+	if set.MemberList() == knowledge.Synced && informed {
+		return nil
+	}
+	return fmt.Errorf("%w: this node is not in contact with its cluster's servers, so it cannot tell whether strong keyspace %s exists", client.ErrJoining, name)
+}
+
+// checkExpectation implements client.Call.ExpectStrong.
+func (r *Router) checkExpectation(ctx context.Context, c *client.Call) error {
+	if !c.ExpectStrong {
+		return nil
+	}
+	return r.CheckKnowsStrong(ctx, c.Keyspace)
+}
+
 // createConfigured creates a missing strong keyspace if the node is configured to create it
 // on first use, and otherwise reports that it is missing.
 func (r *Router) createConfigured(ctx context.Context, name string) error {
 	if !r.cfg.Strong.IsStrong(name) {
-		return r.cfg.Replicas.MissingError(name)
+		return cmp.Or(r.CheckKnowsStrong(ctx, name), r.cfg.Replicas.MissingError(name))
 	}
 	spec := &client.KeyspaceSpec{Name: name, Mode: string(client.ModeStrong)}
 	_, err := r.cfg.ExecuteAtNode(ctx, &client.Call{Op: client.OpCreateKeyspace, Keyspace: name, Spec: spec}, false)
@@ -116,7 +160,7 @@ func (t *target) writeStrong(ctx context.Context, exec strongwrite.Executor, c *
 // forwardStrongWrite forwards a Put, Delete or Update as a primitive call with a request ID.
 // That makes the write idempotent, so it can be retried at another server after a timeout.
 func (t *target) forwardStrongWrite(ctx context.Context, c *client.Call) (client.Reply, error) {
-	h, err := t.router.Strong(t.name)
+	h, err := t.router.strongHandle(strongKey{name: t.name, forwards: true})
 	if err != nil {
 		return client.Reply{}, err
 	}
@@ -135,7 +179,7 @@ func (t *target) forwardStrongCall(ctx context.Context, c *client.Call) (reply c
 	if !c.Strong.Kind.Spec().Has(op.RouterRetries) || c.Strong.Request != "" || !c.Changes() {
 		return t.send(ctx, c, false)
 	}
-	h, err := t.router.Strong(t.name)
+	h, err := t.router.strongHandle(strongKey{name: t.name, forwards: true})
 	if err == nil {
 		reply.Document, err = h.(client.StrongCaller).StrongCall(ctx, t.name, c.Strong)
 	}

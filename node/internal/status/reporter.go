@@ -145,6 +145,10 @@ func (r *Reporter) diagnosis() *client.Diagnosis {
 func (r *Reporter) Members() (members []client.Member) {
 	for _, m := range r.cfg.Directory.View().Monitored {
 		path, _ := r.cfg.Mesh.Member(m.Name)
+		var meta map[string]string
+		if m.Record != nil {
+			meta = maps.Clone(m.Record.Meta)
+		}
 		members = append(members, client.Member{
 			Name:    m.Name,
 			Addr:    m.Addr,
@@ -155,9 +159,11 @@ func (r *Reporter) Members() (members []client.Member) {
 			Inc:     m.Inc.String(),
 			RTT:     path.RTT,
 			Stopped: m.Stopped,
+			Self:    m.Self,
+			Meta:    meta,
 
 			Connection: connection(path),
-			Via:        path.Via,
+			Via:        slices.Clone(path.Via),
 		})
 	}
 	return members

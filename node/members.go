@@ -1,0 +1,67 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/internal/model/op"
+)
+
+// Members implements client.Cluster. To follow the changes, use [client.NewMembership].
+func (n *Node) Members(context.Context) ([]client.Member, error) { return n.status.Members(), nil }
+
+// AwaitMembers works like [client.Client.AwaitMembers]. It is a low-level API; use
+// [client.NewMembership].
+func (n *Node) AwaitMembers(ctx context.Context, digest string) ([]client.Member, error) {
+	members, err := n.awaitMembers(ctx, digest)
+	return members, n.router.ForApplication(err)
+}
+
+func (n *Node) awaitMembers(ctx context.Context, digest string) ([]client.Member, error) {
+	timeout := time.NewTimer(op.MembersWait)
+	defer timeout.Stop()
+	for !n.stopping() {
+		// Until it has synced, the node lists only some members, and would claim the others' keys.
+		var stateChanged, listChanged <-chan struct{} = n.replicas.Changed(), nil
+		synced := n.replicas.MemberList() != knowledge.NotSynced
+		if synced {
+			stateChanged, listChanged = nil, n.directory.View().Outdated()
+			if members := n.status.Members(); client.MembersDigest(members) != digest {
+				return members, nil
+			}
+		}
+		select {
+		case <-stateChanged:
+		case <-listChanged:
+		case <-n.end.stopC:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-timeout.C:
+			if synced {
+				return nil, nil
+			}
+			return nil, fmt.Errorf("%w: this node does not have its cluster's member list yet", client.ErrJoining)
+		}
+	}
+	return nil, client.ErrDraining
+}
+
+// UpdateMeta changes [Config.Meta] until the node stops. It sets the given keys, removes those
+// with an empty value, and keeps all others. Every [client.Membership] reports the change.
+func (n *Node) UpdateMeta(ctx context.Context, changes map[string]string) error {
+	call := &client.ServiceCall{Kind: client.ServiceUpdateMeta, Meta: changes}
+	_, err := n.callServices(ctx, &client.Call{Op: client.OpChangeServices, Service: call})
+	return n.router.ForApplication(err)
+}
+
+// callServices executes a call on the service catalog, which also stores the node's metadata.
+func (n *Node) callServices(ctx context.Context, c *client.Call) (client.Reply, error) {
+	r, err := n.services.Call(ctx, c)
+	if err == nil && c.Service.Kind == client.ServiceUpdateMeta {
+		err = n.directory.Register(ctx)
+	}
+	return r, err
+}
