@@ -28,6 +28,7 @@ type pkg struct {
 var layers = [][]string{
 	{"/", "/docs", "/packaging/helm", "/jepsen...", "/compat..."},
 	{"/examples..."},
+	{"/node/clustertest"},
 	{"/internal/testutil..."},
 	{"/cmd...", "/etcd", "/redis"},
 	{"/internal/cli..."},
@@ -148,7 +149,7 @@ var rules = []rule{
 	{name: "only commands import pflag", of: []string{"/..."}, exempt: []string{"/cmd...", "/internal/cli/agent"}, not: []string{"github.com/spf13/pflag..."}, direct: true},
 	{name: "only commands depend on cobra", of: []string{"/..."}, exempt: []string{"/cmd..."}, not: []string{"github.com/spf13/cobra..."}},
 	// Only direct imports are checked, because hashicorp/raft itself imports testing.
-	{name: "the product does not import testing", of: []string{"/..."}, exempt: []string{"/internal/testutil...", "/jepsen...", "/compat...", "/storage/storagetest", "/client/clienttest"}, not: []string{"testing..."}, direct: true},
+	{name: "the product does not import testing", of: []string{"/..."}, exempt: []string{"/internal/testutil...", "/jepsen...", "/compat...", "/storage/storagetest", "/client/clienttest", "/node/clustertest"}, not: []string{"testing..."}, direct: true},
 }
 
 // matches reports whether the import path matches pattern. A pattern is a path within this
