@@ -1,0 +1,137 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/node"
+	"github.com/meshkv/meshkv/node/clustertest"
+	"github.com/meshkv/meshkv/trust"
+)
+
+const targetCount = 30
+
+// A replica is a running agent.
+type replica struct {
+	node  *node.Node
+	owned atomic.Pointer[[]Target]
+	stop  func() // like SIGTERM; waits for the exit
+}
+
+func start(t *testing.T, cfg node.Config) *replica {
+	ctx, cancel := context.WithCancel(t.Context())
+	started, exited := make(chan *node.Node, 1), make(chan struct{})
+	r := &replica{stop: func() { cancel(); <-exited }}
+	r.owned.Store(new([]Target))
+	t.Cleanup(r.stop)
+	go func() {
+		defer close(exited)
+		defer close(started)
+		err := node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error {
+			started <- n
+			return agent{monitor: func(targets []Target) { r.owned.Store(&targets) }}.run(ctx, n)
+		})
+		if err != nil {
+			t.Errorf("%s: %v", cfg.Name, err)
+		}
+	}()
+	if r.node = <-started; r.node == nil {
+		t.FailNow()
+	}
+	return r
+}
+
+// awaitHealthy waits until the replicas monitor each target exactly once, and one of them has
+// reported that. It returns the index of that leader.
+func awaitHealthy(t *testing.T, replicas ...*replica) int {
+	t.Helper()
+	reports, err := replicas[0].node.Strong(t.Context(), "reports")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for deadline := time.Now().Add(5 * time.Minute); ; time.Sleep(time.Second) {
+		var monitored []string
+		for _, r := range replicas {
+			for _, target := range *r.owned.Load() {
+				monitored = append(monitored, target.Addr)
+			}
+		}
+		slices.Sort(monitored)
+		divided := len(monitored) == targetCount && len(slices.Compact(monitored)) == targetCount
+
+		report, err := reports.Get(t.Context(), "latest", nil)
+		name, counts, _ := strings.Cut(string(report.Value), ": ")
+		leader := slices.IndexFunc(replicas, func(r *replica) bool { return r.node.Name() == name })
+		if divided && leader >= 0 && counts == fmt.Sprintf("%d targets, %d agents", targetCount, len(replicas)) {
+			return leader
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("the replicas monitor %v, and the report is %q (%v)", monitored, report.Value, err)
+		}
+	}
+}
+
+// writeCA does what "meshkv ca init" does.
+func writeCA(t *testing.T) (path string) {
+	ca, err := trust.NewAuthority(1, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	path = filepath.Join(t.TempDir(), "authority.pem")
+	pem, err := ca.Encode()
+	if err == nil {
+		err = os.WriteFile(path, pem, 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestFailover(t *testing.T) {
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		names := []string{"a", "b", "c"}
+		cfg := config(writeCA(t), "a:7950", "b:7950", "c:7950")
+		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+		var all []*replica
+		for _, cfg.Name = range names {
+			all = append(all, start(t, c.Attach(cfg)))
+		}
+		if err := all[0].node.WaitReady(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		ks, err := all[0].node.Keyspace(t.Context(), "targets")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range targetCount {
+			addr := fmt.Sprintf("web-%d:80", i)
+			if _, err := client.NewTyped[Target](ks, client.JSONCodec{}).Put(t.Context(), addr, Target{addr}, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		without := func(i int) []*replica { return slices.Delete(slices.Clone(all), i, i+1) }
+		leader := awaitHealthy(t, all...)
+
+		t.Log("the leader is cut off")
+		c.Partition([]string{names[leader]})
+		awaitHealthy(t, without(leader)...)
+
+		t.Log("the partition heals")
+		c.Heal()
+		leader = awaitHealthy(t, all...)
+
+		t.Log("the leader receives SIGTERM")
+		all[leader].stop()
+		awaitHealthy(t, without(leader)...)
+	})
+}
