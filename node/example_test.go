@@ -6,33 +6,37 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node"
 )
 
-// Start an in-memory node, write a key and read it back.
+// Run an in-memory node, write a key and read it back.
 func Example() {
-	ctx := context.Background()
-	n, err := node.Start(ctx, node.Config{Name: "host-1", Bind: "127.0.0.1:0", HTTP: "off"})
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	cfg := node.Config{Name: "host-1", Bind: "127.0.0.1:0"}
+	err := node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error {
+		peers, err := n.Keyspace(ctx, "peers") // created on first use
+		if err != nil {
+			return err
+		}
+		if _, err := peers.Put(ctx, "host-1", []byte("10.0.0.1"), nil); err != nil {
+			return err
+		}
+		entry, err := peers.Get(ctx, "host-1", nil)
+		if err != nil {
+			return err
+		}
+		fmt.Printf("%s is at %s\n", entry.Key, entry.Value)
+		return nil
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer n.Stop(ctx)
-
-	peers, err := n.Keyspace(ctx, "peers") // created on first use
-	if err != nil {
-		log.Fatal(err)
-	}
-	if _, err := peers.Put(ctx, "host-1", []byte("10.0.0.1"), nil); err != nil {
-		log.Fatal(err)
-	}
-	entry, err := peers.Get(ctx, "host-1", nil)
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Printf("%s is at %s\n", entry.Key, entry.Value)
 	// Output: host-1 is at 10.0.0.1
 }
 
