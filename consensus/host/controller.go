@@ -368,6 +368,7 @@ func (c *controller) round(ctx context.Context, view *machine.View, work *sync.W
 		}
 	}
 	c.growSystemGroup(ctx)
+	c.forgetDeparted(ctx, view)
 	c.startDueChecks(ctx, now, work)
 }
 
@@ -472,7 +473,7 @@ func (c *controller) check(ctx context.Context, e Entry, servers []placement.Ser
 		return next
 	case placement.Record:
 		if _, _, err := c.h.writeEntry(ctx, c.r, a.Keyspace, e.Revision); err != nil {
-			c.h.log.Warn("failed to update the placement entry of a strong keyspace; will retry", "keyspace", e.Keyspace.Name, "err", err)
+			c.warn(ctx, "failed to update the placement entry of a strong keyspace; will retry", "keyspace", e.Keyspace.Name, "err", err)
 			return soon
 		}
 		return time.Now() // the next step can follow immediately
@@ -483,8 +484,15 @@ func (c *controller) check(ctx context.Context, e Entry, servers []placement.Ser
 		c.h.sendToMembers(ctx, e) // so that the new server opens its replica
 	}
 	if _, err := atLeader[bool](ctx, c.h, e, callStep, s); err != nil {
-		c.h.log.Warn("membership change step failed in a Raft group; will retry", "keyspace", e.Keyspace.Name, "step", a.Do, "replica", a.Replica.ID, "err", err)
+		c.warn(ctx, "membership change step failed in a Raft group; will retry", "keyspace", e.Keyspace.Name, "step", a.Do, "replica", a.Replica.ID, "err", err)
 		return soon
 	}
 	return time.Now()
+}
+
+// warn logs a failed step, unless it failed because this server has handed over its leadership.
+func (c *controller) warn(ctx context.Context, msg string, args ...any) {
+	if !errors.Is(ctx.Err(), context.Canceled) {
+		c.h.log.Warn(msg, args...)
+	}
 }
