@@ -241,12 +241,10 @@ func TestRunReplacesReplicasWithoutDisks(t *testing.T) {
 			exited := make(chan error, 1)
 			go func() { exited <- runReplica(ctx, m.Config, report) }()
 			stop := sync.OnceFunc(func() {
-				began := time.Now()
 				terminate()
 				if err := <-exited; err != nil {
 					t.Errorf("%s: %v", m.Name(), err)
 				}
-				t.Logf("%s stopped in %v", m.Name(), time.Since(began))
 				d.unlist(m)
 			})
 			t.Cleanup(stop)
@@ -276,6 +274,36 @@ func TestRunReplacesReplicasWithoutDisks(t *testing.T) {
 		gap := checkReplicaEvents(t, seen, observer.Node)
 		if t.Logf("longest time without a leader: %v", gap); gap >= time.Second {
 			t.Error("want less than 1s")
+		}
+	})
+}
+
+// A crashed spare server makes the cluster refuse a leave, because the spare might return. A replica
+// that stops anyway must be replaced at once, and not after the five minutes for a failed voter.
+func TestReplicasAreReplacedAfterSpareCrashed(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		d := newDeployment(t, c)
+		start := func(name string) *nodetest.Machine {
+			m := d.add(name)
+			m.Config.LeaveOnStop = true
+			m.Start()
+			return m
+		}
+		all := []*nodetest.Machine{start("a"), start("b"), start("c")}
+		nodetest.AwaitReady(t, all...)
+		mustPut(t, openStrong(t, all[0].Node, "jobs"), "k", "v", nil)
+		spare := start("spare")
+		nodetest.Settle(2 * time.Second)
+		spare.Crash()
+		d.unlist(spare)
+		nodetest.Settle(10 * time.Second)
+		all[0].Stop()
+		d.unlist(all[0])
+		successor, began := start("d"), time.Now()
+		nodetest.AwaitVoters(t, "jobs", 3, successor)
+		if took := time.Since(began); took > time.Minute {
+			t.Errorf("the voter was replaced after %v", took)
 		}
 	})
 }

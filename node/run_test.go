@@ -122,15 +122,16 @@ func TestStalledLoggerBlocksNothing(t *testing.T) {
 func TestStartWarnsOfRiskyDefaults(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-		for _, leaves := range []bool{false, true} {
+		for http, chosen := range map[string]bool{"": false, "127.0.0.1:7951": true} {
 			var log strings.Builder
-			m := c.Start(node.Config{
-				Name: fmt.Sprint(leaves), Server: true, Join: []string{"absent:7950"}, Durability: node.DurabilityMemory, LeaveOnStop: leaves,
-				Logger: slog.New(slog.NewTextHandler(&log, nil)),
-			})
-			m.Stop()
-			if warned := strings.Contains(log.String(), "has no disk"); warned == leaves {
-				t.Errorf("with LeaveOnStop %v, warned of the missing disk: %v", leaves, warned)
+			c.Start(node.Config{
+				Name: fmt.Sprint(chosen), Server: true, Join: []string{"absent:7950"}, Durability: node.DurabilityMemory,
+				HTTP: http, LeaveOnStop: chosen, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+			}).Stop()
+			for _, warning := range []string{"has no disk", "API is open"} {
+				if warned := strings.Contains(log.String(), warning); warned == chosen {
+					t.Errorf("with explicit settings: %v, logged %q: %v", chosen, warning, warned)
+				}
 			}
 		}
 	})

@@ -50,7 +50,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 // start implements Start. Its errors name CLI flags, which Start then replaces with
 // Config fields.
 func start(ctx context.Context, cfg Config) (_ *Node, err error) {
-	named, apiByDefault := cfg.Name != "", cfg.HTTP == "" && cfg.Listen == nil
+	named, apiByDefault := cfg.Name != "", cfg.HTTP == ""
 	cfg, release, err := cfg.borrow()
 	if err != nil {
 		return nil, err
