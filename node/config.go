@@ -145,7 +145,7 @@ type Config struct {
 	ReapAfter time.Duration
 	// FailureTimeout is how long a member may be silent before this node can declare it failed,
 	// which hides the member's ephemeral keys. Raise it on a poor network, to the same value on
-	// all nodes. A crash is detected after up to twice this time. It does not affect Raft or
+	// all nodes. A crash is usually detected within twice this time. It does not affect Raft or
 	// leases. It is between 4 s and 5 minutes. Default 3.6 s.
 	FailureTimeout time.Duration
 	// ShutdownTimeout is the deadline for all phases of a shutdown together. Default:

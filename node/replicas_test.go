@@ -171,7 +171,7 @@ func runReplica(ctx context.Context, cfg node.Config, report func(replicaEvent))
 		defer event("resigns", "")
 		for i := 0; !wait.Closed(leader.Lost()); i++ {
 			key := fmt.Sprint(n.Name(), "/", i)
-			if _, err := jobs.Put(ctx, key, nil, nil); err != nil {
+			if _, err := jobs.Put(context.WithoutCancel(ctx), key, nil, nil); err != nil {
 				return err
 			}
 			event("wrote", key)
@@ -234,20 +234,18 @@ func TestRunReplacesReplicasWithoutDisks(t *testing.T) {
 				return len(slices.DeleteFunc(slices.Clone(events), func(e replicaEvent) bool { return e.Kind != kind })) >= count
 			})
 		}
-		var stops []func()
+		var stops []func() error
 		start := func() {
 			m := d.add(fmt.Sprint("app-", len(stops)))
 			ctx, terminate := context.WithCancel(context.Background())
 			exited := make(chan error, 1)
 			go func() { exited <- runReplica(ctx, m.Config, report) }()
-			stop := sync.OnceFunc(func() {
+			stop := sync.OnceValue(func() error {
+				defer d.unlist(m)
 				terminate()
-				if err := <-exited; err != nil {
-					t.Errorf("%s: %v", m.Name(), err)
-				}
-				d.unlist(m)
+				return <-exited
 			})
-			t.Cleanup(stop)
+			t.Cleanup(func() { stop() }) // the last replicas may fail, because they lose their quorum
 			stops = append(stops, stop)
 		}
 		for range 3 {
@@ -256,11 +254,13 @@ func TestRunReplacesReplicasWithoutDisks(t *testing.T) {
 		await("ready", 3)
 		for round := range 20 {
 			if round%2 == 1 {
-				stops[round]()
+				stops[round]() // the second call returns the same result
 			}
 			start()
 			await("ready", len(stops))
-			stops[round]()
+			if err := stops[round](); err != nil {
+				t.Fatalf("app-%d: %v", round, err)
+			}
 		}
 		nodetest.Settle(time.Second)
 

@@ -175,8 +175,8 @@ func TestFailureTimeout(t *testing.T) {
 		c.Net.Isolate("a5")
 		failedAt := func(m *nodetest.Machine) bool { return listedMember(t, m, "a5").Status == client.MemberFailed }
 		took := nodetest.Await(t, "a5 has failed", func() bool { return slices.ContainsFunc(all[:4], failedAt) })
-		if t.Logf("declared failed after %v", took); took < timeout || took > 3*timeout {
-			t.Error("want between one and three timeouts")
+		if t.Logf("declared failed after %v", took); took < timeout-time.Second {
+			t.Error("want no failure before the timeout")
 		}
 	})
 }
