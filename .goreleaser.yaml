@@ -67,6 +67,8 @@ nfpms:
         dst: /usr/lib/systemd/system/meshkv.service
       - src: packaging/systemd/meshkv-net.service
         dst: /usr/lib/systemd/system/meshkv-net.service
+      - src: packaging/systemd/meshkv-net-guard.service
+        dst: /usr/lib/systemd/system/meshkv-net-guard.service
       - src: packaging/systemd/meshkv-files@.service
         dst: /usr/lib/systemd/system/meshkv-files@.service
       - src: packaging/systemd/meshkv-backup.service

@@ -28,7 +28,8 @@ const (
 
 func (a *app) netCommand() *cobra.Command {
 	return parentCommand("net", "Connect containers on different hosts (Linux)",
-		a.netInitCommand(), a.netRunCommand(), a.netStatusCommand(), a.netLeaveCommand(), a.netWireGuardCommand())
+		a.netInitCommand(), a.netRunCommand(), a.netCreateCommand(), a.netListCommand(), a.netRemoveCommand(), a.netStatusCommand(), a.netLeaveCommand(),
+		a.netGuardCommand(), a.netWireGuardCommand())
 }
 
 func stateDirFlag(cmd *cobra.Command, dir *string) {
@@ -98,6 +99,34 @@ func (a *app) netInitCommand() *cobra.Command {
 	return a.clientFlags(cmd)
 }
 
+func (a *app) netGuardCommand() *cobra.Command {
+	var dir string
+	cmd := &cobra.Command{
+		Use:   "guard",
+		Short: "Install this host's firewall and routing rules, before the engine starts",
+		Long: "Install the rules that isolate the networks, and that keep containers' packets from leaving outside the tunnel.\n" +
+			"The command needs neither the agent nor the engine. Run it at boot, before the engine restarts its containers; the\n" +
+			"package's unit meshkv-net-guard does that. It does nothing while 'meshkv net run' maintains the rules.",
+		Example: "  sudo meshkv net guard",
+		Args:    exactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return withKernel(func(k kernel.System) error {
+				h, err := containernet.StoredHost(dir)
+				if err != nil {
+					return err
+				}
+				if running, err := containernet.Running(k, dir); running || err != nil {
+					return err
+				}
+				_, err = k.Guard(cmd.Context(), h)
+				return err
+			})
+		},
+	}
+	stateDirFlag(cmd, &dir)
+	return cmd
+}
+
 // netWireGuardCommand is a process of its own, so that traffic continues while "net run" restarts.
 func (a *app) netWireGuardCommand() *cobra.Command {
 	return &cobra.Command{
@@ -139,7 +168,7 @@ func (a *app) netLeaveCommand() *cobra.Command {
 				s, err := containernet.LoadState(dir)
 				if err == nil {
 					node, err = containernet.Leave(ctx, containernet.Options{
-						Cluster: c, Catalog: netCatalog(c), Kernel: k, Runtime: engine.Open(s.Runtime), Dir: dir, Logger: slog.New(slog.DiscardHandler),
+						Cluster: c, Catalog: netCatalog(c), Kernel: k, Bridge: k, Runtime: engine.Open(s.Runtime), Dir: dir, Logger: slog.New(slog.DiscardHandler),
 					})
 				}
 				if err != nil {

@@ -42,6 +42,7 @@ type netRunFlags struct {
 	forwarders             []string
 	containersFirst, relay bool
 	logLevel, logFormat    string
+	requireWireGuard       bool
 }
 
 func (a *app) netRunCommand() *cobra.Command {
@@ -68,6 +69,7 @@ func (a *app) netRunCommand() *cobra.Command {
 	f.BoolVar(&o.relay, "relay", true, "with WireGuard, forward packets between hosts that cannot reach each other")
 	f.IntVar(&o.mtu, "mtu", 0, "MTU of the containers (default: that of the underlay interface minus 50; with WireGuard minus 80, and at most 1420)")
 	f.StringVar(&o.vxlanFrom, "vxlan-from", "", "source addresses from which to accept VXLAN: hosts, or any if NAT rewrites them (default: that of the last run, or hosts; any after version 0.3)")
+	f.BoolVar(&o.requireWireGuard, "require-wireguard", false, "never send clear text: use WireGuard even if the network is set, or switched, to VXLAN")
 	f.StringVar(&o.domain, "dns-domain", dns.DefaultDomain, "DNS domain under which containers find services and nodes")
 	f.StringVar(&o.datacenter, "datacenter", dns.DefaultDatacenter, "name of the datacenter in DNS names")
 	f.StringSliceVar(&o.forwarders, "dns-forward", nil, "comma-separated IP[:PORT] of the resolvers for other names (default: those in /etc/resolv.conf)")
@@ -116,7 +118,7 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 			return err
 		},
 		Agent: c, WireGuard: k.WireGuard(), Underlay: o.underlay, MTU: o.mtu, AnySource: anySource, ServeDNS: resolver.Serve,
-		NoRelay: !o.relay, Refusal: a.agentRefusal(),
+		RequireWireGuard: o.requireWireGuard, NoRelay: !o.relay, Refusal: a.agentRefusal(),
 		Ready: func(h containernet.Host) {
 			log.Info("container network is ready", "node", h.Name, "subnet", h.Subnet, "mtu", h.MTU, "usage", netUsage(h))
 			_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // systemd treats a lost message as a slow start

@@ -2,6 +2,7 @@ package containernet
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
@@ -14,45 +15,95 @@ const probeName = "meshkv-net-probe"
 // An aliasIndex finds containers by the names that the service catalog does not index.
 // All its names are in lower case.
 type aliasIndex struct {
-	named    map[string][]client.ServiceInstance // by ALIAS, and by ALIAS.PROJECT.meshkv
-	services map[string]bool                     // names of services, including containers
-	projects map[netip.Addr]string               // by the address of a container
+	named    map[scopedName][]client.ServiceInstance
+	names    map[string]bool      // those in named, on any network
+	services map[string]bool      // names of services, including the containers of the shared network
+	askers   map[netip.Addr]asker // by the address of a container
 }
 
-func qualifiedName(alias, project string) string { return alias + "." + project + "." + NetworkName }
+// A scopedName is ALIAS, ALIAS.PROJECT.meshkv or ALIAS.NETWORK.meshkv on one network.
+type scopedName struct {
+	network string // as in Container
+	name    string
+}
+
+// An asker is the container that has sent a query.
+type asker struct {
+	project  string
+	networks []string // as in Container; in order of preference
+}
+
+func qualifiedName(alias, scope string) string { return alias + "." + scope + "." + NetworkName }
 
 func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
-	x := aliasIndex{map[string][]client.ServiceInstance{}, map[string]bool{}, map[netip.Addr]string{}}
+	x := aliasIndex{map[scopedName][]client.ServiceInstance{}, map[string]bool{}, map[string]bool{}, map[netip.Addr]asker{}}
 	for _, i := range instances {
 		x.services[strings.ToLower(i.Service.Name)] = true
-		addr, err := netip.ParseAddr(i.Service.Address)
-		if err != nil || !strings.HasPrefix(i.Service.ID, containerIDPrefix) {
+		c, ok := containerOf(i.Service)
+		if !ok {
 			continue
 		}
-		project := strings.ToLower(i.Service.Meta[projectKey])
-		x.projects[addr] = project
-		for alias := range strings.FieldsSeq(strings.ToLower(i.Service.Meta[aliasesKey])) {
-			if alias == "localhost" { // a popular host name, which must keep its meaning
+		project := strings.ToLower(c.Project)
+		x.askers[c.Addr] = asker{project, []string{c.Network}}
+		if c.Network != "" {
+			c.Aliases = append(c.Aliases, c.Name)
+		}
+		names := map[string]bool{}
+		for _, alias := range c.Aliases {
+			if alias = strings.ToLower(alias); alias == "localhost" { // a popular host name, which must keep its meaning
 				continue
 			}
-			x.named[alias] = append(x.named[alias], i)
-			if name := qualifiedName(alias, project); project != "" {
-				x.named[name] = append(x.named[name], i)
+			names[alias] = true
+			for _, scope := range []string{project, c.Network} {
+				if scope != "" {
+					names[qualifiedName(alias, scope)] = true
+				}
 			}
+		}
+		for name := range names {
+			key := scopedName{c.Network, name}
+			x.named[key], x.names[name] = append(x.named[key], i), true
 		}
 	}
 	return x
 }
 
-// lookup returns the containers that a name means to the container at from: those of its
-// own project, or else all with that alias. It returns none of the latter if a container
-// or service has the name itself, so that a new project cannot divert its clients.
-func (x aliasIndex) lookup(name string, from netip.Addr) []client.ServiceInstance {
-	if own := x.named[qualifiedName(name, x.projects[from])]; len(own) > 0 {
-		return own
+// lookup returns the containers that a name means to a: those of its own project, or else those
+// with that alias, on the first of its networks that has any. On the shared network it returns none
+// of the latter if a container or service has the name itself, so that a new project cannot divert
+// its clients.
+func (x aliasIndex) lookup(name string, a asker) []client.ServiceInstance {
+	for _, network := range a.networks {
+		if own := x.named[scopedName{network, qualifiedName(name, a.project)}]; len(own) > 0 {
+			return own
+		}
 	}
-	if x.services[name] && !strings.Contains(name, ".") { // a service with a dot has no short name
-		return nil
+	isService := x.services[name] && !strings.Contains(name, ".") // a service with a dot has no short name
+	for _, network := range a.networks {
+		if all := x.named[scopedName{network, name}]; len(all) > 0 && (network != "" || !isService) {
+			return all
+		}
 	}
-	return x.named[name]
+	return nil
+}
+
+// lookupOnHost is lookup for a query from the host itself, which reaches the containers of every
+// network on it, and asks on behalf of those that use podman's own resolver.
+func (x aliasIndex) lookupOnHost(name string) []client.ServiceInstance {
+	networks := []string{""}
+	if scoped, ok := strings.CutSuffix(name, "."+NetworkName); ok {
+		networks = slices.Insert(networks, 0, scoped[strings.LastIndexByte(scoped, '.')+1:])
+	}
+	return x.lookup(name, asker{networks: networks})
+}
+
+// projectsOf returns the distinct projects of the containers, sorted.
+func projectsOf(instances []client.ServiceInstance) (projects []string) {
+	for _, i := range instances {
+		if project := i.Service.Meta[projectKey]; project != "" {
+			projects = append(projects, project)
+		}
+	}
+	slices.Sort(projects)
+	return slices.Compact(projects)
 }

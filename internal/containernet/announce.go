@@ -34,13 +34,11 @@ type view struct {
 func (d *daemon) refresh() (v view, ok bool) {
 	d.rosterMu.Lock()
 	defer d.rosterMu.Unlock()
+	defer func() { d.noteAdmitted(v.admitted) }()
 	self := d.self()
 	// Until the first snapshot is complete, a missing record may still exist.
 	if d.hosts == nil || self.WireGuard != nil && d.trustVersion == "" {
-		if self.WireGuard == nil || d.roster.Checked {
-			v.admitted = d.roster.Hosts
-		}
-		return v, true
+		return view{admitted: d.roster.stored(self)}, true
 	}
 	for e := range d.hosts.Range(hostPrefix) {
 		if h, ok := decodeHost(e); ok {
@@ -66,6 +64,17 @@ func (d *daemon) refresh() (v view, ok bool) {
 		d.stop(evictedBy(self, h))
 	}
 	return v, !superseded
+}
+
+// noteAdmitted passes the roster's hosts to the tasks of the named networks.
+func (d *daemon) noteAdmitted(hosts []Host) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !reflect.DeepEqual(d.admitted, hosts) {
+		d.admitted = hosts
+		wait.Notify(d.binding)
+		wait.Notify(d.isolation)
+	}
 }
 
 // changeRoster calls change with the roster locked, and then wakes the tasks that use it.
@@ -139,6 +148,21 @@ type signature struct {
 	trust.Attestation
 }
 
+// sign makes s the signature of the statement, unless it is already.
+func (d *daemon) sign(ctx context.Context, s *signature, statement, version string) error {
+	if s.statement == statement && s.version == version {
+		return nil
+	}
+	next := signature{statement: statement, version: version}
+	if statement != "" {
+		if err := d.ask(ctx, client.OpAttest, statement, &next.Attestation); err != nil {
+			return err
+		}
+	}
+	*s = next
+	return nil
+}
+
 // announce writes the host's record unless the stored one is up to date.
 func (d *daemon) announce(ctx context.Context) error {
 	if _, ok := d.refresh(); !ok {
@@ -155,13 +179,10 @@ func (d *daemon) announce(ctx context.Context) error {
 		if self.WireGuard.Links == nil || version == "" {
 			return nil // announcing no links before they are known would reroute the peers
 		}
-		if next := (signature{statement: self.statement(), version: version}); next.statement != d.signature.statement || version != d.signature.version {
-			if err := d.ask(ctx, client.OpAttest, next.statement, &next.Attestation); err != nil {
-				return err
-			}
-			d.signature = next
+		if err := errors.Join(d.sign(ctx, &d.signature, self.statement(), version), d.sign(ctx, &d.extension, self.extension(), version)); err != nil {
+			return err
 		}
-		self.Attestation = d.signature.Attestation
+		self.Attestation, self.ExtensionSignature = d.signature.Attestation, d.extension.Signature
 	}
 	value, err := json.Marshal(self)
 	if e, _ := d.hosts.Get(hostPrefix + self.Name); err != nil || bytes.Equal(e.Value, value) {

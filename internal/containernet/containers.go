@@ -11,17 +11,20 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
-// A Container is a running container on the network, as its runtime describes it.
+// A Container is a running container on one network, as its runtime describes it. A container
+// on several networks has one such entry for each.
 type Container struct {
 	Name       string
+	Network    string // empty for the shared network
 	Addr       netip.Addr
 	Aliases    []string // its other names on the network, including the host name
 	Project    string   // its Compose project, if any
-	Unhealthy  bool     // its health check fails
+	DependsOn  []string // the services of its project that Compose starts beside it
+	Unhealthy  bool     // it is paused, or its health check fails
 	ResolvConf string   // path of its resolv.conf on the host, if known
 }
 
-// An Attachment is a network namespace that is connected to the bridge. The kernel knows
+// An Attachment is the connection of a network namespace to one of the bridges. The kernel knows
 // it even while the runtime is down.
 type Attachment struct {
 	Addr  netip.Addr
@@ -33,59 +36,76 @@ type Attachment struct {
 
 // A Bridge is the kernel's side of one host's containers. It is safe for concurrent use.
 type Bridge interface {
-	// Attachments lists the namespaces on the bridge, and reports whether it could enter all of them.
+	// Isolate installs or repairs the firewall and routing rules of h, including the redirection
+	// of DNS queries, and describes the changes that it made. It needs no tunnel.
+	Isolate(ctx context.Context, h Host) (changes []string, err error)
+	// Attachments lists the namespaces on the bridges, and reports whether it could enter all of them.
 	Attachments(h Host) (_ []Attachment, complete bool, err error)
-	// AddRoutes routes the network's range and DNSAddr through the bridge, in the namespace of a.
+	// AddRoutes routes each network of the namespace of a through its bridge, and then DNSAddr.
 	AddRoutes(h Host, a Attachment) error
 	// AllowsOnlyPort53 reports whether a firewall that the daemon cannot override has an
 	// exception for port 53, which version 0.3 used, and none for DNSPort.
 	AllowsOnlyPort53(ctx context.Context) bool
-	// ReleaseDNS stops redirecting the queries that another name server could answer.
-	// Kernel.Configure redirects them again.
-	ReleaseDNS(ctx context.Context, h Host) error
+	// HoldDNS makes sure that the queries that another name server could answer are no longer
+	// redirected once release is called, or this process dies. Containers that inherited the host's
+	// name servers then reach them directly, and an older version of meshkv can bind port 53.
+	HoldDNS(h Host) (release func() error, err error)
 }
 
-// followRuntime runs the tasks that concern this host's containers, until ctx is done.
+// followRuntime runs the tasks that concern this host's containers, until ctx is done. A new
+// container needs its routes and its first DNS answer at once, so neither waits for the agent, or
+// for a network that is being created.
 func (d *daemon) followRuntime(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	names, routes := make(chan struct{}, 1), make(chan struct{}, 1)
+	listing, names := make(chan struct{}, 1), make(chan struct{}, 1)
 	ready := sync.OnceFunc(func() { d.Ready(d.self()) })
-	wg.Go(func() {
-		repeat(ctx, names, runtimeInterval, func(ctx context.Context) error { return d.syncRuntime(ctx, ready) })
+	wg.Go(func() { // syncNetworks has a timeout for each network
+		repeat(ctx, d.networks, runtimeInterval, func(context.Context) error { return d.syncNetworks(ctx, ready) })
 	})
-	// A new container needs its routes at once, so this task waits for neither the runtime nor the agent.
-	wg.Go(func() { repeat(ctx, routes, runtimeInterval, d.routeContainers) })
+	wg.Go(func() { repeat(ctx, d.containerRoutes, runtimeInterval, d.routeContainers) })
+	wg.Go(func() {
+		repeat(ctx, listing, runtimeInterval, func(ctx context.Context) error {
+			defer wait.Notify(names)
+			return d.listContainers(ctx)
+		})
+	})
+	wg.Go(func() { repeat(ctx, names, runtimeInterval, d.syncNames) })
+	changed := func() {
+		d.askers.expire()
+		for _, task := range []chan struct{}{d.containerRoutes, listing, d.networks} {
+			wait.Notify(task)
+		}
+	}
 	d.keepRunning(ctx, "events", func(working func()) error {
-		defer wait.Notify(names) // the runtime may have stopped its containers
-		return d.Runtime.Watch(ctx, func() { working(); wait.Notify(routes); wait.Notify(names) })
+		defer changed() // the runtime may have stopped its containers
+		return d.Runtime.Watch(ctx, func() { working(); changed() })
 	})
 }
 
-// syncRuntime creates the runtime's network if it is missing, calls ready, and
-// publishes the names of the containers.
-func (d *daemon) syncRuntime(ctx context.Context, ready func()) error {
-	exists, err := d.Runtime.Inspect(ctx, d.self())
-	if !exists && err == nil {
-		reply := make(chan error, 1)
-		select {
-		case d.create <- reply:
-			err = <-reply
-		case <-ctx.Done():
-			err = ctx.Err()
-		}
-		exists = err == nil
+// listContainers passes the runtime's containers to d.askers.
+func (d *daemon) listContainers(ctx context.Context) error {
+	generation := d.askers.generation()
+	containers, err := runningContainers(ctx, d.Options, d.self())
+	d.report(ctx, "containers", err)
+	// A container on several networks must have the routes of each before it uses a name, or has one.
+	seen := map[string]bool{}
+	for _, c := range containers {
+		seen[c.Name] = true
 	}
-	d.report(ctx, "runtime", err)
-	if !exists {
-		d.report(ctx, "names", d.withdrawStopped(ctx))
-		return err
+	if len(seen) < len(containers) {
+		_ = d.routeContainers(ctx) // it reports its error, and its own task retries
 	}
-	ready()
-	containers, err := d.Runtime.Containers(ctx)
-	if err == nil {
-		subnet := d.self().Subnet
-		err = publishNames(ctx, d.Catalog, slices.DeleteFunc(containers, func(c Container) bool { return !subnet.Contains(c.Addr) }), d.Logger)
+	d.askers.update(generation, containers, err == nil)
+	return err
+}
+
+// syncNames publishes the names of the containers.
+func (d *daemon) syncNames(ctx context.Context) (err error) {
+	if containers, ok := d.askers.listed(); ok {
+		err = publishNames(ctx, d.Catalog, containers, d.Logger)
+	} else {
+		err = d.withdrawStopped(ctx)
 	}
 	d.report(ctx, "names", err)
 	return err
@@ -127,19 +147,22 @@ func (d *daemon) routeContainers(ctx context.Context) error {
 	return err
 }
 
-// releaseDNS runs when the daemon stops. Containers that inherited the host's name
-// servers then reach them directly, and an older version of meshkv can bind port 53.
-func (d *daemon) releaseDNS(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
-	defer cancel()
-	if err := d.Bridge.ReleaseDNS(ctx, d.self()); err != nil {
-		d.Logger.Warn("cannot stop redirecting DNS queries", "err", err)
-	}
-}
-
 // containersOf lists the containers of r, within callTimeout.
-func containersOf(ctx context.Context, r Runtime) ([]Container, error) {
+func containersOf(ctx context.Context, r Runtime, h Host) ([]Container, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return r.Containers(ctx)
+	return r.Containers(ctx, h)
+}
+
+// runningContainers is like containersOf, but omits the reservations that remain if a CNI client
+// does not call DEL, for example because it has crashed.
+func runningContainers(ctx context.Context, o Options, h Host) ([]Container, error) {
+	containers, err := containersOf(ctx, o.Runtime, h)
+	if len(containers) == 0 || o.Runtime.Spec().Kind != CNI {
+		return containers, err
+	}
+	attached, complete, err := o.Bridge.Attachments(h)
+	return slices.DeleteFunc(containers, func(c Container) bool {
+		return complete && !slices.ContainsFunc(attached, func(a Attachment) bool { return a.Addr == c.Addr })
+	}), err
 }

@@ -39,6 +39,7 @@ var errLeaving = errors.New("the host is leaving the network")
 type Options struct {
 	Cluster client.Cluster // the agent on this host
 	Kernel  Kernel
+	Bridge  Bridge // normally the same system as Kernel
 	Runtime Runtime
 	Catalog client.ServiceCatalog // of the same agent
 	Dir     string                // state directory
@@ -63,11 +64,11 @@ type Options struct {
 	NoRelay bool
 	// Refusal returns why the cluster has refused this machine's agent, if that has the given name, or "".
 	Refusal func(node string) string
-	// Bridge is normally the same system as Kernel.
-	Bridge Bridge
+	// RequireWireGuard makes the host use WireGuard even if the network is set to VXLAN.
+	RequireWireGuard bool
 	// ServeDNS serves DNS for the containers of h until ctx is done. It calls listening
 	// once it has bound its port. The daemon calls ServeDNS again if it fails.
-	ServeDNS func(ctx context.Context, h Host, listening func()) error
+	ServeDNS func(ctx context.Context, h Host, askers *Askers, listening func()) error
 	// Ready is called once, when containers can use the network.
 	Ready func(Host)
 }
@@ -81,14 +82,20 @@ type daemon struct {
 
 	// Each channel wakes a task: maintainKernel, maintainPeers, announce, confirm and saveRoster.
 	routes, peers, announcement, allocation, saving chan struct{}
+	// These wake followDefinitions, maintainIsolation, syncNetworks and routeContainers.
+	binding, isolation, networks, containerRoutes chan struct{}
 	// create passes requests to create the runtime's network to the goroutine that owns
 	// the kernel, which replies on the given channel.
 	create chan chan error
 
-	useWireGuard atomic.Bool            // Kernel.Configure has run for WireGuard
-	agentAbsent  atomic.Bool            // see noteAbsences
-	announced    atomic.Pointer[[]byte] // the record that announce wrote last
-	signature    signature              // owned by announce
+	useWireGuard         atomic.Bool            // Kernel.Configure has run for WireGuard
+	agentAbsent          atomic.Bool            // see noteAbsences
+	announced            atomic.Pointer[[]byte] // the record that announce wrote last
+	signature, extension signature              // owned by announce
+
+	named    atomic.Pointer[client.Map] // the definitions; nil until the agent answers
+	isolated atomic.Pointer[[]Segment]  // the named networks whose rules the kernel has
+	askers   *Askers
 
 	rosterMu     sync.Mutex  // protects the fields below; acquired before mu
 	hosts        *client.Map // nil until its first snapshot is complete
@@ -100,6 +107,7 @@ type daemon struct {
 
 	mu       sync.Mutex // protects the fields below
 	state    State
+	admitted []Host                 // by the roster's last update; never modified
 	problems map[string]string      // the current error of each failing task
 	links    []int                  // as in wireguard.Plan; nil until they are known
 	paths    map[int]int            // as in wireguard.Plan; never modified
@@ -119,9 +127,10 @@ func Run(ctx context.Context, o Options) error {
 	}
 	defer unlock()
 	d := &daemon{Options: o, problems: map[string]string{}, create: make(chan chan error)}
-	for _, wake := range []*chan struct{}{&d.routes, &d.peers, &d.announcement, &d.allocation, &d.saving} {
+	for _, wake := range []*chan struct{}{&d.routes, &d.peers, &d.announcement, &d.allocation, &d.saving, &d.binding, &d.isolation, &d.networks, &d.containerRoutes} {
 		*wake = make(chan struct{}, 1)
 	}
+	d.askers = newAskers(d.self)
 	if d.state, err = join(ctx, o); err == nil {
 		if err = d.runWhileAdmitted(ctx); errors.Is(err, errRenamed) { // a clone must not answer for the original
 			err = errors.Join(err, o.Kernel.RemoveTunnel())
@@ -152,14 +161,22 @@ func (d *daemon) run(ctx context.Context) (err error) {
 	ctx, d.stop = context.WithCancelCause(ctx)
 	defer d.stop(nil)
 
+	// The rules come first, so that no packet is forwarded without them.
+	d.refresh()
+	installed := make(chan struct{})
+	wg.Go(func() { d.maintainIsolation(ctx, installed) })
+	select {
+	case <-installed:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 	wg.Go(func() { d.stop(d.followAgent(ctx)) })
 	wg.Go(func() { d.stop(d.watchRefusal(ctx)) })
 	wg.Go(func() { d.maintainPeers(ctx) })
 	wg.Go(func() { d.saveRoster(ctx) })
 	wg.Go(func() { d.followRuntime(ctx) })
-	defer d.releaseDNS(ctx)
 	wg.Go(func() {
-		d.keepRunning(ctx, "DNS", func(working func()) error { return d.ServeDNS(ctx, d.self(), working) })
+		d.keepRunning(ctx, "DNS", func(working func()) error { return d.ServeDNS(ctx, d.self(), d.askers, working) })
 	})
 	return d.maintainKernel(ctx)
 }
@@ -195,6 +212,7 @@ func (d *daemon) followAgent(ctx context.Context) (err error) {
 			d.changeRoster(func() { d.hosts = hosts })
 			wg.Go(func() { repeat(ctx, nil, trustInterval, d.followTrust) })
 			wg.Go(func() { repeat(ctx, d.announcement, confirmInterval, d.announce) })
+			wg.Go(func() { d.followDefinitions(ctx) })
 			wg.Go(func() { repeat(ctx, d.allocation, confirmInterval, d.confirm) })
 		case <-hosts.Done():
 			d.stop(fmt.Errorf("watch keyspace %s: %w", HostsKeyspace, hosts.Err()))
@@ -232,7 +250,7 @@ func (d *daemon) keepRunning(ctx context.Context, name string, task func(working
 	}
 }
 
-// createNetwork creates the runtime's network.
+// createNetwork creates the runtime's shared network.
 func (d *daemon) createNetwork(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -243,7 +261,7 @@ func (d *daemon) createNetwork(ctx context.Context) error {
 			return err
 		}
 	}
-	return d.Runtime.Create(ctx, d.self())
+	return d.Runtime.Create(ctx, d.self(), d.self().SharedSegment())
 }
 
 // confirm checks the host's allocation, and renews it if a restore or a force-leave has
@@ -272,11 +290,13 @@ func (d *daemon) confirm(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	tunnel, refused := d.acceptable(p.tunnel, self)
+	d.report(ctx, "tunnel", refused)
 	err = d.changeState(func(h *Host) error {
-		if h.Token = token; p.tunnel == h.tunnel() {
+		if h.Token = token; tunnel == h.tunnel() {
 			return nil
 		}
-		return useTunnel(d.Options, p.tunnel, h)
+		return useTunnel(d.Options, tunnel, h)
 	})
 	if d.report(ctx, "state", err); err == nil && token != self.Token {
 		d.Logger.Info("reclaimed the subnet, which was missing from the pool", "subnet", self.Subnet)
@@ -307,6 +327,8 @@ func (d *daemon) changeState(edit func(*Host) error) error {
 	}
 	d.wakeRouting()
 	wait.Notify(d.announcement)
+	wait.Notify(d.isolation)
+	wait.Notify(d.binding)
 	return nil
 }
 
@@ -328,7 +350,7 @@ func (d *daemon) self() Host {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	h := d.state.Host
-	h.Problems = slices.Sorted(maps.Values(d.problems))
+	h.Problems, h.admitted = slices.Sorted(maps.Values(d.problems)), d.admitted
 	if h.WireGuard != nil {
 		h.WireGuard = &WireGuardInfo{Key: h.WireGuard.Key, Port: h.WireGuard.Port, Links: d.links}
 		h.Reach.Measures, h.Reach.Links, h.Reach.NoRelay = true, d.measured, d.NoRelay

@@ -1,6 +1,7 @@
 package containernet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
@@ -82,13 +84,17 @@ func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*contai
 	} else if !complete {
 		r.Notes = append(r.Notes, "some containers were not examined, because their network namespaces are not accessible; run the command as root")
 	}
-	containers, _ := containersOf(ctx, o.Runtime) // the daemon reports a runtime that is down
+	containers, _ := containersOf(ctx, o.Runtime, p.self) // the daemon reports a runtime that is down
 	for _, c := range containers {
 		p.known[c.Addr] = c
 	}
+	if o.Cluster != nil {
+		all, _ := o.Catalog.Instances(ctx, &client.ServiceQuery{Tags: []string{ContainerTag}}) // the caller repeats the query, and reports its error
+		r.Notes = append(r.Notes, nameNotes(containers, newAliasIndex(all.Instances))...)
+	}
 	if misrouted := slices.DeleteFunc(slices.Clone(attached), func(a Attachment) bool { return !a.Misrouted }); len(misrouted) > 0 {
 		r.add(problem.NetForward, fmt.Sprintf("packets for other hosts leave %s through another network", p.describe(misrouted)),
-			fmt.Sprintf("check that 'meshkv net run' is running with CAP_SYS_ADMIN, and that no routing rule in the container overrides its route to %v", p.self.Network.Range))
+			"check that 'meshkv net run' is running with CAP_SYS_ADMIN, and that no routing rule in the container overrides its routes")
 	}
 	usable := slices.DeleteFunc(attached, func(a Attachment) bool { return a.Misrouted })
 	if o.Running && len(usable) > 0 {
@@ -96,7 +102,7 @@ func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*contai
 			return p, err
 		}
 	}
-	if len(usable) == 0 {
+	if usable = slices.DeleteFunc(usable, func(a Attachment) bool { return !p.self.Subnet.Contains(a.Addr) }); len(usable) == 0 {
 		return p, nil
 	}
 	p.source = usable[0]
@@ -114,6 +120,31 @@ func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*contai
 			"look for a rule that drops packets from "+BridgeName+" to "+BridgeName+" in 'iptables -S' and 'nft list ruleset'")
 	}
 	return p, err
+}
+
+// nameNotes describes the names that may not mean what this host's containers expect.
+func nameNotes(local []Container, x aliasIndex) (notes []string) {
+	for _, c := range local {
+		for _, alias := range c.Aliases {
+			// Docker answers a name that exists on the host by itself, whoever asks.
+			if projects := projectsOf(x.named[scopedName{c.Network, strings.ToLower(alias)}]); len(projects) > 1 {
+				notes = append(notes, fmt.Sprintf("the projects %s all have a container %s on the network %s, so the name can lead to the wrong one; give each project its own network with 'meshkv net create', or use %s",
+					strings.Join(projects, ", "), alias, cmp.Or(c.Network, NetworkName), qualifiedName(alias, "PROJECT")))
+			}
+		}
+		for _, service := range c.DependsOn {
+			var hosts []string
+			for _, i := range x.named[scopedName{c.Network, strings.ToLower(qualifiedName(service, c.Project))}] {
+				hosts = append(hosts, i.Node.Name)
+			}
+			if hosts = slices.Compact(slices.Sorted(slices.Values(hosts))); len(hosts) > 1 {
+				notes = append(notes, fmt.Sprintf("the service %s of the project %s runs on %s; if depends_on has started a second one, remove it, and use 'compose up --no-deps'",
+					service, c.Project, strings.Join(hosts, " and ")))
+			}
+		}
+	}
+	slices.Sort(notes)
+	return slices.Compact(notes)
 }
 
 // add records a problem of the probing host.
@@ -139,7 +170,11 @@ func (p *containerProbe) describe(containers []Attachment) string {
 // it, the others have firewalls of their own, and checkDNS returns only the former.
 func (p *containerProbe) checkDNS(ctx context.Context, r *Report, containers []Attachment) ([]Attachment, error) {
 	served, err := selectWhere(containers, func(a Attachment) (bool, error) {
-		_, replied, err := p.Query(ctx, a, p.self.Gateway(), probeName)
+		server := p.self.Gateway()
+		if !p.self.Subnet.Contains(a.Addr) { // a named network
+			server = DNSAddr
+		}
+		_, replied, err := p.Query(ctx, a, server, probeName)
 		return replied, err
 	})
 	if err != nil {

@@ -131,7 +131,9 @@ type fakeRuntime struct {
 	mu         sync.Mutex // protects the fields below
 	exists     bool
 	containers []Container
-	down       bool // it does not answer, although its containers may run
+	networks   map[string]netip.Prefix // the named ones
+	isolated   []Segment               // the rules in the kernel
+	down       bool                    // it does not answer, although its containers may run
 }
 
 func (r *fakeRuntime) with(f func()) {
@@ -147,13 +149,13 @@ func (r *fakeRuntime) set(containers ...Container) {
 
 func (r *fakeRuntime) Spec() RuntimeSpec { return RuntimeSpec{Kind: Docker} }
 
-func (r *fakeRuntime) Inspect(context.Context, Host) (exists bool, err error) {
+func (r *fakeRuntime) Inspect(_ context.Context, _ Host, s Segment) (exists bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.down {
 		return false, errors.New("the runtime is down")
 	}
-	return r.exists, nil
+	return s.Shared() && r.exists || r.networks[s.Name].IsValid(), nil
 }
 
 func (r *fakeRuntime) Attachments(Host) (attached []Attachment, complete bool, err error) {
@@ -165,23 +167,41 @@ func (r *fakeRuntime) Attachments(Host) (attached []Attachment, complete bool, e
 	return attached, true, nil
 }
 
-func (r *fakeRuntime) AllowsOnlyPort53(context.Context) bool  { return false }
-func (r *fakeRuntime) AddRoutes(Host, Attachment) error       { return nil }
-func (r *fakeRuntime) ReleaseDNS(context.Context, Host) error { return nil }
+func (r *fakeRuntime) AllowsOnlyPort53(context.Context) bool { return false }
+func (r *fakeRuntime) AddRoutes(Host, Attachment) error      { return nil }
+func (r *fakeRuntime) HoldDNS(Host) (func() error, error)    { return func() error { return nil }, nil }
 
-func (r *fakeRuntime) Create(context.Context, Host) error {
-	r.with(func() { r.exists = true })
+func (r *fakeRuntime) Isolate(_ context.Context, h Host) ([]string, error) {
+	r.with(func() { r.isolated = h.NamedSegments() })
+	return nil, nil
+}
+
+func (r *fakeRuntime) Create(_ context.Context, _ Host, s Segment) error {
+	r.with(func() {
+		if s.Shared() {
+			r.exists = true
+		} else {
+			r.networks[s.Name] = s.Subnet
+		}
+	})
 	return nil
 }
 
-func (r *fakeRuntime) Remove(context.Context) error {
-	r.with(func() { r.exists = false })
+func (r *fakeRuntime) Remove(_ context.Context, name string) error {
+	r.with(func() {
+		r.exists = r.exists && name != NetworkName
+		delete(r.networks, name)
+	})
 	return nil
 }
 
-func (r *fakeRuntime) Containers(context.Context) (containers []Container, err error) {
-	r.with(func() { containers = slices.Clone(r.containers) })
-	return containers, nil
+func (r *fakeRuntime) Containers(context.Context, Host) (containers []Container, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.down {
+		return nil, errors.New("the runtime is down")
+	}
+	return slices.Clone(r.containers), nil
 }
 
 func (r *fakeRuntime) Watch(ctx context.Context, changed func()) error {
@@ -213,7 +233,7 @@ type testHost struct {
 func newHost(t *testing.T, m *nodetest.Machine, number int, token string) *testHost {
 	h := &testHost{
 		Machine: m, t: t, token: token, cancel: func() {}, done: make(chan struct{}),
-		kernel: &fakeKernel{addr: netip.AddrFrom4([4]byte{192, 0, 2, byte(number)})}, runtime: &fakeRuntime{events: make(chan struct{}, 1)},
+		kernel: &fakeKernel{addr: netip.AddrFrom4([4]byte{192, 0, 2, byte(number)})}, runtime: &fakeRuntime{events: make(chan struct{}, 1), networks: map[string]netip.Prefix{}},
 	}
 	close(h.done)
 	h.options = Options{
@@ -222,7 +242,7 @@ func newHost(t *testing.T, m *nodetest.Machine, number int, token string) *testH
 		Connect:  func(context.Context) error { return nil },
 		Ready:    func(Host) {},
 		Refusal:  func(string) string { return "" },
-		ServeDNS: func(ctx context.Context, _ Host, _ func()) error { <-ctx.Done(); return nil },
+		ServeDNS: func(ctx context.Context, _ Host, _ *Askers, _ func()) error { <-ctx.Done(); return nil },
 	}
 	h.connect(m)
 	t.Cleanup(h.kill)

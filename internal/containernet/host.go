@@ -50,9 +50,14 @@ type Host struct {
 
 	// Version 0.4 lacks the remaining fields.
 
-	Reach Reach `json:"reach,omitzero"`
+	Reach              Reach  `json:"reach,omitzero"`
+	Named              Named  `json:"named,omitzero"`
+	ExtensionSignature []byte `json:"extension_signature,omitempty"` // of the extension, with the certificate of Attestation
 
-	bindsPort53 bool // see Bridge.AllowsOnlyPort53; neither stored nor announced
+	// These are neither stored nor announced.
+
+	bindsPort53 bool   // see Bridge.AllowsOnlyPort53
+	admitted    []Host // the hosts that the roster admits; never modified
 }
 
 // WireGuardInfo is the part of a record that only WireGuard needs.
@@ -68,6 +73,18 @@ func (h Host) statement() string {
 	w := h.WireGuard
 	return fmt.Sprintf("meshkv net host 1 %x", sha256.Sum256(fmt.Appendf(nil, "%q %v %v %d %v %v %x %d %v",
 		h.Name, h.Network.Range, h.Subnet, h.Token, h.Underlay, h.Local, w.Key[:], w.Port, w.Links)))
+}
+
+// extension is like statement, for the fields that version 0.4 lacks. It is empty if h has none of them.
+func (h Host) extension() string {
+	fields, _ := json.Marshal(struct { // cannot fail for these types
+		Named Named `json:"named,omitzero"`
+		Reach Reach `json:"reach,omitzero"`
+	}{h.Named, h.Reach})
+	if string(fields) == "{}" {
+		return ""
+	}
+	return fmt.Sprintf("meshkv net host 2 %x", sha256.Sum256(append([]byte(h.statement()), fields...)))
 }
 
 func (h Host) tunnel() Tunnel {
@@ -115,7 +132,7 @@ func (h Host) valid() bool {
 	addressed := h.Underlay.Is4() && h.LocalAddr().Is4() || h.Underlay.IsValid() && h.WireGuard != nil
 	return h.Name != "" && h.Network.Validate() == nil && addressed && h.tunnel().Validate() == nil &&
 		h.MTU >= MinMTU && h.MTU <= MaxMTU &&
-		h.Subnet == h.Subnet.Masked() && h.Subnet.Bits() == h.Network.SubnetBits && h.Network.Range.Contains(h.Subnet.Addr())
+		h.Subnet == h.Subnet.Masked() && h.Subnet.Bits() == h.Network.SubnetBits && h.Network.Range.Contains(h.Subnet.Addr()) && h.validNamed()
 }
 
 // decodeHost decodes a record, and reports whether it is valid.
@@ -168,7 +185,12 @@ func Desired(self Host, hosts []Host) vxlan.Tables {
 			targets[i].MTU = h.MTU
 		}
 	}
-	tables, _ := vxlan.Desired(self.Name, targets) // rejected hosts evict themselves
+	tables, rejected := vxlan.Desired(self.Name, targets) // rejected hosts evict themselves
+	for i, h := range all {
+		if h.Name != self.Name && h.Block().IsValid() && h.Named.Range == self.Named.Range && !slices.Contains(rejected, targets[i]) {
+			tables.Routes[vxlan.Route{Subnet: h.Block(), Via: h.TunnelAddr(), MTU: targets[i].MTU}] = true
+		}
+	}
 	return tables
 }
 

@@ -63,7 +63,7 @@ func join(ctx context.Context, o Options) (State, error) {
 	}
 	tunnel := s.Host.tunnel()
 	if isNew {
-		if _, err := containersOf(ctx, o.Runtime); err != nil { // fail before allocating
+		if _, err := containersOf(ctx, o.Runtime, s.Host); err != nil { // fail before allocating
 			return s, err
 		}
 		if err := retry(ctx, o, "waiting to allocate a subnet", func(ctx context.Context) (err error) {
@@ -73,10 +73,20 @@ func join(ctx context.Context, o Options) (State, error) {
 			return s, err
 		}
 	}
+	tunnel, _ = o.acceptable(tunnel, s.Host) // confirm reports the refusal
 	if err := useTunnel(o, tunnel, &s.Host); err != nil {
 		return s, err
 	}
 	return s, s.save(o.Dir)
+}
+
+// acceptable returns the tunnel that h uses if the network's is t, and an error if it refuses t.
+func (o Options) acceptable(t Tunnel, h Host) (_ Tunnel, refused error) {
+	if !o.RequireWireGuard || t.Kind == WireGuard {
+		return t, nil
+	}
+	return Tunnel{WireGuard, cmp.Or(h.tunnel().Port, DefaultWireGuardPort)},
+		fmt.Errorf("the network is not set to WireGuard, which this host requires; run 'meshkv net init %v --tunnel wireguard'", h.Network.Range)
 }
 
 // errRenamed means that the state directory belongs to another node than the agent.
@@ -146,6 +156,10 @@ func Allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefi
 	// A backup from before the switch to WireGuard names no tunnel, and VXLAN would send clear text.
 	if i := slices.IndexFunc(hosts, func(h Host) bool { return h.WireGuard != nil }); i >= 0 && p.tunnel.Kind == "" {
 		p.tunnel = hosts[i].tunnel()
+	}
+	// The runtime may still have the named networks of a host that has lost its state.
+	if i := slices.IndexFunc(hosts, func(r Host) bool { return r.Name == h.Name && r.Network == h.Network && r.Subnet == h.Subnet }); i >= 0 {
+		h.Named = hosts[i].Named
 	}
 	h.Token, err = p.claim(ctx, *h)
 	return p.tunnel, err

@@ -38,7 +38,7 @@ func Leave(ctx context.Context, o Options) (nodeName string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if err := requireNoContainers(ctx, o.Runtime); err != nil {
+	if err := requireNoContainers(ctx, o, s.Host); err != nil {
 		return "", err
 	}
 	if _, err := readPool(ctx, o.Cluster); err != nil && !errors.Is(err, ErrNoNetwork) {
@@ -60,8 +60,13 @@ func Leave(ctx context.Context, o Options) (nodeName string, err error) {
 	defer unlock()
 
 	// Stop using the subnet before another host can receive it.
-	if err := o.Runtime.Remove(ctx); err != nil {
+	if s, err = LoadState(o.Dir); err != nil { // the daemon may have added a network meanwhile
 		return "", err
+	}
+	for _, segment := range s.Host.Segments() {
+		if err := o.Runtime.Remove(ctx, segment.Name); err != nil {
+			return "", err
+		}
 	}
 	if err := o.Kernel.Remove(ctx, s.Host); err != nil {
 		return "", err
@@ -84,8 +89,8 @@ func Leave(ctx context.Context, o Options) (nodeName string, err error) {
 	return node.Name, durable.SyncDir(o.Dir)
 }
 
-func requireNoContainers(ctx context.Context, r Runtime) error {
-	containers, err := containersOf(ctx, r)
+func requireNoContainers(ctx context.Context, o Options, h Host) error {
+	containers, err := runningContainers(ctx, o, h)
 	if err != nil || len(containers) == 0 {
 		return err
 	}

@@ -24,19 +24,45 @@ const (
 
 	// The metadata of a container's instance. Aliases are not services of their own, since
 	// they would join the instances of an unrelated service with the same name.
-	aliasesKey = "aliases" // separated by spaces
-	projectKey = "project"
+	aliasesKey     = "aliases" // separated by spaces
+	projectKey     = "project"
+	networkMetaKey = "network" // absent on the shared network
+	// namedAliasesKey replaces aliasesKey on a named network, whose names version 0.4 would
+	// otherwise resolve on the shared network.
+	namedAliasesKey = "network-aliases"
 )
+
+// serviceName returns the name of c in the catalog. On a named network it has a dot, so it is
+// nobody's short name.
+func (c Container) serviceName() string {
+	if c.Network == "" {
+		return c.Name
+	}
+	return qualifiedName(c.Name, c.Network)
+}
+
+// containerOf is the inverse of Container.service. It reports whether s is a container.
+func containerOf(s client.Service) (c Container, ok bool) {
+	addr, err := netip.ParseAddr(s.Address)
+	c = Container{Name: s.Name, Network: s.Meta[networkMetaKey], Addr: addr, Project: s.Meta[projectKey], Aliases: strings.Fields(s.Meta[aliasesKey])}
+	if c.Network != "" {
+		c.Name, c.Aliases = strings.TrimSuffix(s.Name, qualifiedName("", c.Network)), strings.Fields(s.Meta[namedAliasesKey])
+	}
+	return c, err == nil && strings.HasPrefix(s.ID, containerIDPrefix)
+}
 
 // service returns the registration of c.
 func (c Container) service() client.Service {
-	s := client.Service{Name: c.Name, ID: containerIDPrefix + c.Name, Address: c.Addr.String(), Tags: []string{ContainerTag}}
-	aliases := slices.Compact(slices.Sorted(slices.Values(c.Aliases)))
-	s.Meta = map[string]string{aliasesKey: strings.TrimSpace(strings.Join(aliases, " ")), projectKey: c.Project}
+	s := client.Service{Name: c.serviceName(), ID: containerIDPrefix + c.serviceName(), Address: c.Addr.String(), Tags: []string{ContainerTag}}
+	key, aliases := aliasesKey, slices.Compact(slices.Sorted(slices.Values(c.Aliases)))
+	if c.Network != "" {
+		key = namedAliasesKey
+	}
+	s.Meta = map[string]string{key: strings.TrimSpace(strings.Join(aliases, " ")), projectKey: c.Project, networkMetaKey: c.Network}
 	maps.DeleteFunc(s.Meta, func(_, value string) bool { return value == "" })
 	if c.Unhealthy { // nothing updates this check, so it stays critical
 		s.Checks = []client.HealthCheck{{
-			ID: unhealthyPrefix + c.Name, Name: "container health", Notes: "the container's health check fails", Status: client.CheckCritical, TTL: time.Hour,
+			ID: unhealthyPrefix + s.Name, Name: "container health", Notes: "the container is paused, or its health check fails", Status: client.CheckCritical, TTL: time.Hour,
 		}}
 	}
 	return s
@@ -55,7 +81,7 @@ func publishNames(ctx context.Context, catalog client.ServiceCatalog, containers
 		s := c.service()
 		old := stale[s.ID]
 		delete(stale, s.ID)
-		wasUnhealthy := slices.ContainsFunc(old.Checks, func(r client.CheckResult) bool { return r.ID == unhealthyPrefix+c.Name })
+		wasUnhealthy := slices.ContainsFunc(old.Checks, func(r client.CheckResult) bool { return r.ID == unhealthyPrefix+s.Name })
 		if old.Service.Address == s.Address && maps.Equal(old.Service.Meta, s.Meta) && wasUnhealthy == c.Unhealthy {
 			continue
 		}
@@ -63,12 +89,12 @@ func publishNames(ctx context.Context, catalog client.ServiceCatalog, containers
 		keep := old.Service.Address == s.Address
 		err := catalog.Register(ctx, s, &client.RegisterOptions{KeepChecks: keep})
 		if err == nil && keep && wasUnhealthy && !c.Unhealthy {
-			err = catalog.DeregisterCheck(ctx, unhealthyPrefix+c.Name)
+			err = catalog.DeregisterCheck(ctx, unhealthyPrefix+s.Name)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("register container %s: %w", c.Name, err))
 		} else {
-			log.Info("registered a container", "name", c.Name, "addr", c.Addr, "healthy", !c.Unhealthy)
+			log.Info("registered a container", "name", s.Name, "addr", c.Addr, "healthy", !c.Unhealthy)
 		}
 	}
 	return errors.Join(append(errs, deregister(ctx, catalog, stale))...)

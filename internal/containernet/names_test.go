@@ -32,7 +32,7 @@ func TestAliases(t *testing.T) {
 		{"db.shop", 5, "[]"}, {"localhost", 4, "[]"}, {"other", 5, "[]"},
 	} {
 		var got []string
-		for _, i := range index.lookup(test.name, addr(test.from)) {
+		for _, i := range index.lookup(test.name, index.askers[addr(test.from)]) {
 			got = append(got, i.Service.Name)
 		}
 		if fmt.Sprint(got) != test.want {

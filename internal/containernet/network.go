@@ -13,6 +13,10 @@
 // If two hosts claim one subnet, the higher allocation token wins everywhere, and the
 // other host stops with [ErrEvicted].
 //
+// Beside this shared network, a host has a bridge and a subnet for each named network, which it
+// isolates from all others. A [Definition] in the eventual keyspace creates such a network, and
+// each host announces the subnet that it has chosen for it ([Named]).
+//
 // [Run] is the daemon, and [Examine] diagnoses the network. They reach the machine
 // through the interfaces [Kernel], [Runtime] and [Prober], which the packages kernel and
 // engine implement.
@@ -101,10 +105,13 @@ func (n Network) Capacity() int { return 1 << (n.SubnetBits - n.Range.Bits()) }
 func (n Network) subnetSize() uint64 { return 1 << (32 - n.SubnetBits) }
 
 // subnetAt returns the subnet that starts at the given integer of the pool.
-func (n Network) subnetAt(first uint64) netip.Prefix {
+func (n Network) subnetAt(first uint64) netip.Prefix { return prefixAt(first, n.SubnetBits) }
+
+// prefixAt is the inverse of firstOf.
+func prefixAt(first uint64, bits int) netip.Prefix {
 	var b [4]byte
 	binary.BigEndian.PutUint32(b[:], uint32(first))
-	return netip.PrefixFrom(netip.AddrFrom4(b), n.SubnetBits)
+	return netip.PrefixFrom(netip.AddrFrom4(b), bits)
 }
 
 // firstOf returns the first address of an IPv4 prefix as an integer of the pool.

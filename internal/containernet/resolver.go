@@ -2,6 +2,7 @@ package containernet
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -55,10 +56,15 @@ func (r Resolver) forwardsFirst(name string) bool {
 
 // Serve has the signature of Options.ServeDNS. It answers from its own copy of the
 // catalog, so names resolve while the agent restarts.
-func (r Resolver) Serve(ctx context.Context, h Host, listening func()) error {
-	var catalog catalogCopy
+func (r Resolver) Serve(ctx context.Context, h Host, askers *Askers, listening func()) error {
+	catalog := catalogCopy{askers: askers, gateway: h.Gateway()}
+	catalog.aliases.Store(&aliasIndex{})
 	server, err := dns.NewServer(dns.Options{
-		Catalog: &catalog, Node: h.Name, Domain: r.Domain, Datacenter: r.Datacenter, ShortNames: true, Clients: h.Network.Range,
+		Catalog: &catalog, Node: h.Name, Domain: r.Domain, Datacenter: r.Datacenter, ShortNames: true,
+		Clients: func(from netip.Addr) bool {
+			return h.Network.Range.Contains(from) || askers.self().Block().Contains(from)
+		},
+		Prepare: catalog.prepare, Exclusive: catalog.exclusive,
 		Aliases: func(name string, from netip.Addr) []client.ServiceInstance {
 			if name == probeName {
 				return []client.ServiceInstance{{Service: client.Service{Name: name, Address: h.Gateway().String()}}}
@@ -82,16 +88,24 @@ func (r Resolver) Serve(ctx context.Context, h Host, listening func()) error {
 	} else if err != nil {
 		return fmt.Errorf("%w; if another program listens on all addresses, restrict it to other interfaces", err)
 	}
+	// The named networks cannot rely on the gateway, which may exist only while the shared network has containers.
+	namedUDP, namedTCP, err := r.Listen(ctx, netip.AddrPortFrom(h.TunnelAddr(), h.ResolverPort()))
+	if err != nil {
+		return errors.Join(err, udp.Close(), tcp.Close())
+	}
 	listening()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { catalog.follow(ctx, r.Catalog) })
+	wg.Go(func() { server.Serve(ctx, namedUDP, namedTCP) })
 	server.Serve(ctx, udp, tcp)
 	return nil
 }
 
 // A catalogCopy is a dns.Catalog that holds the latest result from the agent.
 type catalogCopy struct {
+	askers  *Askers
+	gateway netip.Addr // the source of the host's own queries
 	latest  atomic.Pointer[services.Snapshot]
 	aliases atomic.Pointer[aliasIndex]
 }
@@ -114,11 +128,47 @@ func (c *catalogCopy) follow(ctx context.Context, catalog client.ServiceCatalog)
 	}
 }
 
-func (c *catalogCopy) aliased(name string, from netip.Addr) []client.ServiceInstance {
-	if x := c.aliases.Load(); x != nil {
-		return x.lookup(name, from)
+// identify returns who has the address, according to the runtime or else the catalog.
+func (c *catalogCopy) identify(from netip.Addr) (_ asker, known bool) {
+	if a, ok := c.askers.identify(from); ok {
+		return a, true
 	}
-	return nil
+	network, _ := c.askers.networkOf(from)
+	if a, ok := c.aliases.Load().askers[from]; ok && a.networks[0] == network {
+		return a, true
+	}
+	return asker{networks: []string{network}}, false
+}
+
+// prepare delays the query for a container's name until the runtime has said who asks. If it does
+// not, the query fails rather than mix the containers of several projects.
+func (c *catalogCopy) prepare(name string, from netip.Addr) func(context.Context) bool {
+	if !c.aliases.Load().names[name] || c.askers.current(from) {
+		return nil
+	}
+	return func(ctx context.Context) bool {
+		c.askers.await(ctx, from)
+		a, known := c.identify(from)
+		return known || len(projectsOf(c.aliases.Load().lookup(name, a))) <= 1
+	}
+}
+
+func (c *catalogCopy) aliased(name string, from netip.Addr) []client.ServiceInstance {
+	if from == c.gateway {
+		return c.aliases.Load().lookupOnHost(name)
+	}
+	a, _ := c.identify(from)
+	return c.aliases.Load().lookup(name, a)
+}
+
+// exclusive reports whether a name can only mean containers: a qualified name, or a short one
+// outside the shared network.
+func (c *catalogCopy) exclusive(name string, from netip.Addr) bool {
+	if name == "" || strings.Contains(name, ".") {
+		return strings.HasSuffix(name, "."+NetworkName)
+	}
+	a, _ := c.identify(from)
+	return !slices.Contains(a.networks, "")
 }
 
 func (c *catalogCopy) Instances(service string) ([]client.ServiceInstance, error) {

@@ -63,6 +63,14 @@ func loadRoster(dir string) (*roster, error) {
 	return r, err
 }
 
+// stored returns the hosts on which self may act before its agent has answered.
+func (r *roster) stored(self Host) []Host {
+	if self.WireGuard != nil && !r.Checked {
+		return nil
+	}
+	return r.Hosts
+}
+
 func (r *roster) setVerifier(v *trust.Verifier) { r.verifier, r.verdicts = v, nil }
 
 // notePool takes the owners of subnets from the pool. An older allocation, which a restore
@@ -130,11 +138,14 @@ func (r *roster) check(h Host, keys map[wireguard.Key]string, known map[[sha256.
 	if r.verifier == nil {
 		return nil
 	}
-	statement := h.statement()
-	id := sha256.Sum256(fmt.Appendf(nil, "%s %x %x", statement, h.Attestation.Certificate, h.Attestation.Signature))
+	statement, extension := h.statement(), h.extension()
+	id := sha256.Sum256(fmt.Appendf(nil, "%s %x %x %s %x", statement, h.Attestation.Certificate, h.Attestation.Signature, extension, h.ExtensionSignature))
 	verdict, ok := known[id]
 	if !ok {
 		verdict = r.verifier.Verify(h.Attestation, h.Name, []byte(statement))
+		if verdict == nil && extension != "" {
+			verdict = r.verifier.Verify(trust.Attestation{Certificate: h.Attestation.Certificate, Signature: h.ExtensionSignature}, h.Name, []byte(extension))
+		}
 	}
 	if r.verdicts[id] = verdict; verdict != nil {
 		return verdict

@@ -16,11 +16,9 @@ import (
 
 const (
 	stateFile = "state.json"
-	// A host with WireGuard writes a format that version 0.3 refuses, because that version
-	// would send its traffic in clear text.
-	vxlanFormat, wireGuardFormat = 1, 2
-	// stateFormat is written only if the host needs something that version 0.4 lacks.
-	stateFormat = 3
+	// A host writes the oldest format that is safe. Version 0.3 would send the traffic of a host
+	// with WireGuard in clear text, and version 0.4 would not isolate named networks, or use IPv6.
+	vxlanFormat, wireGuardFormat, stateFormat = 1, 2, 3
 	// keyFile holds the host's private WireGuard key.
 	keyFile = "wireguard.key"
 	// leavingFile exists from the start to the end of Leave. It makes the daemon exit.
@@ -59,10 +57,21 @@ func LoadState(dir string) (State, error) {
 	return s, nil
 }
 
+// StoredHost returns the record in dir, with the peers that the daemon last knew, or ErrNotJoined.
+func StoredHost(dir string) (Host, error) {
+	s, err := LoadState(dir)
+	if err != nil {
+		return Host{}, err
+	}
+	r, _ := loadRoster(dir) // without peers, the host's networks stay closed until the daemon runs
+	s.Host.admitted = r.stored(s.Host)
+	return s.Host, nil
+}
+
 // save replaces the state in dir atomically.
 func (s State) save(dir string) error {
 	switch s.Host.Problems, s.Host.Reach = nil, (Reach{}); {
-	case s.Host.Underlay.Is6():
+	case s.Host.Underlay.Is6() || len(s.Host.Named.Networks) > 0:
 		s.Format = stateFormat
 	case s.Host.WireGuard != nil:
 		s.Format = wireGuardFormat

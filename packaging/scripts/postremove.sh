@@ -4,7 +4,7 @@ set -e
 
 # remove_network undoes what "meshkv net run" did to this host. The binary is gone by now, and so may the cluster be.
 remove_network() {
-	rm -f /etc/cni/net.d/10-meshkv.conflist
+	rm -f /etc/cni/net.d/10-meshkv.conflist /etc/cni/net.d/90-meshkv-*.conflist
 	for device in meshkv-vx meshkv-wg; do
 		[ ! -e /sys/class/net/$device ] || ip link delete $device || echo "meshkv: the device $device remains until the next reboot"
 	done
@@ -16,9 +16,16 @@ remove_network() {
 		done
 	done
 	iptables -w -S FORWARD | sed -n 's/^-A \(FORWARD .* meshkv0 .*-j ACCEPT\)$/-D \1/p' | grep ' -[sd] ' | xargs -r -L1 iptables -w || true
+	for table in filter mangle; do
+		iptables -w -t $table -S | sed -n '/meshkv_+ \|meshkv0 .*0x80$/s/^-A/-D/p' | xargs -r -L1 iptables -w -t $table || true
+	done
+	for priority in 72 71 73 74 75; do
+		while ip rule delete priority $priority protocol kernel 2>/dev/null; do :; done
+	done
+	ip -4 route flush table all metric 7950 || echo "meshkv: some routes remain until the next reboot"
 	nft delete table ip meshkv 2>/dev/null || true # only hosts with an engine and nft have it
 	echo "meshkv: this host had not left the container network. To free its subnet, run 'meshkv force-leave NODE' on another host."
-	echo "meshkv: if it runs Docker or podman, also run 'docker network rm meshkv' or 'podman network rm meshkv'."
+	echo "meshkv: if it runs Docker or podman, also run 'docker network rm meshkv' or 'podman network rm meshkv', and remove the named networks."
 }
 
 if [ "$1" = purge ]; then

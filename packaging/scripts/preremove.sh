@@ -4,7 +4,7 @@ set -e
 case "$1" in
 remove | 0)
 	if [ -d /run/systemd/system ]; then
-		systemctl stop 'meshkv-files@*.service' || true
+		systemctl stop 'meshkv-files@*.service' meshkv-net-guard.service || true
 		systemctl disable meshkv-files@.service || true
 		systemctl disable --now meshkv-backup.timer meshkv-net.service meshkv.service || true
 	fi

@@ -3,13 +3,15 @@ package engine
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
-	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,7 +21,6 @@ import (
 )
 
 const (
-	cniFile = "10-meshkv.conflist"
 	// cniDataDir holds the reservations of the host-local plugin. It is on a tmpfs, so
 	// that a reboot frees the addresses of the containers that it ended.
 	cniDataDir      = "/run/meshkv-net"
@@ -39,7 +40,7 @@ const cniTemplate = `{
       "hairpinMode": true,
       "ipMasq": false,
       "ipam": {"type": "host-local", "dataDir": %q, "ranges": [[{"subnet": "%v", "gateway": "%v"}]]},
-      "dns": {"nameservers": ["%[6]v"]}
+      "dns": {"nameservers": ["%v"]}
     },
     {"type": "portmap", "capabilities": {"portMappings": true}}
   ]
@@ -55,68 +56,103 @@ type cni struct {
 
 func (c *cni) Spec() containernet.RuntimeSpec { return c.spec }
 
-func (c *cni) file() string { return filepath.Join(c.spec.Path, cniFile) }
+// file returns the configuration of a network. That of the shared network sorts first, because
+// some clients use only the first.
+func (c *cni) file(network string) string {
+	if network == containernet.NetworkName {
+		return filepath.Join(c.spec.Path, "10-meshkv.conflist")
+	}
+	return filepath.Join(c.spec.Path, "90-meshkv-"+network+".conflist")
+}
 
-func (c *cni) reservations() string { return filepath.Join(c.dataDir, containernet.NetworkName) }
-
-func (c *cni) config(h containernet.Host) []byte {
-	return fmt.Appendf(nil, cniTemplate, containernet.NetworkName, containernet.BridgeName, h.MTU, c.dataDir, h.Subnet, h.Gateway())
+func (c *cni) config(h containernet.Host, s containernet.Segment) []byte {
+	resolver := containernet.DNSAddr
+	if s.Shared() {
+		resolver = s.Gateway()
+	}
+	return fmt.Appendf(nil, cniTemplate, s.Name, s.Bridge, h.MTU, c.dataDir, s.Subnet, s.Gateway(), resolver)
 }
 
 // Inspect reports a file with other contents as missing, so that it is replaced.
-func (c *cni) Inspect(_ context.Context, h containernet.Host) (exists bool, err error) {
-	text, err := os.ReadFile(c.file())
+func (c *cni) Inspect(_ context.Context, h containernet.Host, s containernet.Segment) (exists bool, err error) {
+	if other := c.otherConfig(s.Name); other != "" && !s.Shared() {
+		return true, fmt.Errorf("%s already defines a CNI network %s; remove that file, or use another name", other, s.Name)
+	}
+	text, err := os.ReadFile(c.file(s.Name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
-	return bytes.Equal(text, c.config(h)), err
+	return bytes.Equal(text, c.config(h, s)), err
 }
 
-func (c *cni) Create(_ context.Context, h containernet.Host) error {
+// otherConfig returns the path of another program's configuration for that network, or "".
+func (c *cni) otherConfig(network string) string {
+	files, _ := os.ReadDir(c.spec.Path) // Create reports a directory that cannot be used
+	for _, f := range files {
+		path := filepath.Join(c.spec.Path, f.Name())
+		if path == c.file(network) || !slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(path)) {
+			continue
+		}
+		var config struct{ Name string }
+		if text, err := os.ReadFile(path); err == nil && json.Unmarshal(text, &config) == nil && config.Name == network {
+			return path
+		}
+	}
+	return ""
+}
+
+func (c *cni) Create(_ context.Context, h containernet.Host, s containernet.Segment) error {
 	if err := os.MkdirAll(c.spec.Path, 0o755); err != nil {
 		return err
 	}
-	return durable.ReplaceFile(c.file(), c.config(h))
+	return durable.ReplaceFile(c.file(s.Name), c.config(h, s))
 }
 
-func (c *cni) Remove(context.Context) error {
-	return errors.Join(os.RemoveAll(c.file()), os.RemoveAll(c.reservations()))
+func (c *cni) Remove(_ context.Context, name string) error {
+	return errors.Join(os.RemoveAll(c.file(name)), os.RemoveAll(filepath.Join(c.dataDir, name)))
 }
 
 // Containers reads the reservations: files that are named by an address and start with
 // a container ID.
-func (c *cni) Containers(context.Context) (containers []containernet.Container, err error) {
-	files, err := os.ReadDir(c.reservations())
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
-	}
-	for _, f := range files {
-		addr, err := netip.ParseAddr(f.Name())
-		if err != nil {
-			continue // the plugin's lock or cursor
-		}
-		text, err := os.ReadFile(filepath.Join(c.reservations(), f.Name()))
+func (c *cni) Containers(_ context.Context, h containernet.Host) (containers []containernet.Container, err error) {
+	for _, s := range h.Segments() {
+		dir := filepath.Join(c.dataDir, s.Name)
+		files, err := os.ReadDir(dir)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
-		if fields := strings.Fields(string(text)); len(fields) > 0 {
-			containers = append(containers, containernet.Container{Name: fields[0], Addr: addr})
+		for _, f := range files {
+			addr, _ := netip.ParseAddr(f.Name())
+			if !s.Subnet.Contains(addr) {
+				continue // the plugin's lock or cursor
+			}
+			text, err := os.ReadFile(filepath.Join(dir, f.Name()))
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return nil, err
+			}
+			if fields := strings.Fields(string(text)); len(fields) > 0 {
+				containers = append(containers, containernet.Container{Name: fields[0], Network: networkOf(s), Addr: addr})
+			}
 		}
 	}
 	return containers, nil
 }
 
+// Watch also counts the host's interfaces, because a container that ends without a DEL loses only its interface.
 func (c *cni) Watch(ctx context.Context, changed func()) error {
-	var last []containernet.Container
-	for first := true; ; first = false {
-		containers, err := c.Containers(ctx)
+	for last := ""; ; {
+		interfaces, err := net.Interfaces()
 		if err != nil {
 			return err
 		}
-		if first || !reflect.DeepEqual(containers, last) {
-			last = containers
+		state := fmt.Sprint(len(interfaces))
+		reservations, _ := filepath.Glob(filepath.Join(c.dataDir, "*", "[0-9]*")) // the pattern is valid
+		for _, path := range reservations {
+			id, _ := os.ReadFile(path) // Containers reports an error
+			state += path + string(id)
+		}
+		if state != last {
+			last = state
 			changed()
 		}
 		if err := wait.Sleep(ctx, cniPollInterval); err != nil {

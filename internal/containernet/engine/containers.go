@@ -14,8 +14,19 @@ import (
 	"github.com/meshkv/meshkv/internal/containernet"
 )
 
-// projectLabel is set by Docker Compose and podman-compose.
-const projectLabel = "com.docker.compose.project"
+// The labels of Docker Compose. podman-compose sets the first too.
+const (
+	projectLabel   = "com.docker.compose.project"
+	dependsOnLabel = "com.docker.compose.depends_on" // SERVICE:CONDITION:RESTART, separated by commas
+)
+
+// networkOf returns the value of Container.Network for a segment.
+func networkOf(s containernet.Segment) string {
+	if s.Shared() {
+		return ""
+	}
+	return s.Name
+}
 
 type networkSettings struct {
 	Networks map[string]struct {
@@ -24,45 +35,66 @@ type networkSettings struct {
 	}
 }
 
-func (e *engine) Containers(ctx context.Context) ([]containernet.Container, error) {
+// stoppedStates are those of containers without a process. Unless it is asked for all containers,
+// podman also omits the paused ones.
+var stoppedStates = []string{"created", "configured", "initialized", "exited", "stopped", "dead", "removing"}
+
+func (e *engine) Containers(ctx context.Context, h containernet.Host) ([]containernet.Container, error) {
 	var listed []struct {
 		ID              string
 		Names           []string
+		State           string
 		Labels          map[string]string
 		NetworkSettings networkSettings
 	}
-	if err := e.call(ctx, "GET", "/containers/json", nil, &listed); err != nil {
+	if err := e.call(ctx, "GET", "/containers/json?all=true", nil, &listed); err != nil {
 		return nil, err
 	}
 	var containers []containernet.Container
+	segments := h.Segments()
 	for _, l := range listed {
-		addr, err := netip.ParseAddr(l.NetworkSettings.Networks[containernet.NetworkName].IPAddress)
+		addrOn := func(s containernet.Segment) netip.Addr {
+			addr, _ := netip.ParseAddr(l.NetworkSettings.Networks[s.Name].IPAddress)
+			return addr
+		}
+		// A network of the engine's own may have the name of a segment, but not its subnet.
+		joined := slices.DeleteFunc(slices.Clone(segments), func(s containernet.Segment) bool { return !s.Subnet.Contains(addrOn(s)) })
 		// Other names, such as /app/db, are links.
 		i := slices.IndexFunc(l.Names, func(name string) bool { return strings.LastIndex(name, "/") <= 0 })
-		if err != nil || i < 0 {
+		if len(joined) == 0 || i < 0 || slices.Contains(stoppedStates, l.State) {
 			continue
 		}
 		var details struct {
-			ResolvConfPath  string
-			Config          struct{ Hostname string }
-			State           struct{ Health struct{ Status string } }
+			ResolvConfPath string
+			Config         struct{ Hostname string }
+			State          struct {
+				Paused bool
+				Health struct{ Status string }
+			}
 			NetworkSettings networkSettings
 		}
 		// If the container has just been removed, an event follows.
 		if err := e.call(ctx, "GET", "/containers/"+l.ID+"/json", nil, &details); err != nil && !errors.Is(err, errNotFound) {
 			return nil, err
 		}
-		containers = append(containers, containernet.Container{
-			Name: strings.TrimPrefix(l.Names[i], "/"), Addr: addr, Project: l.Labels[projectLabel],
-			Aliases:   append(details.NetworkSettings.Networks[containernet.NetworkName].Aliases, details.Config.Hostname),
-			Unhealthy: details.State.Health.Status == "unhealthy", ResolvConf: details.ResolvConfPath,
-		})
+		var dependsOn []string
+		for dependency := range strings.FieldsFuncSeq(l.Labels[dependsOnLabel], func(r rune) bool { return r == ',' }) {
+			service, _, _ := strings.Cut(dependency, ":")
+			dependsOn = append(dependsOn, service)
+		}
+		for _, s := range joined {
+			containers = append(containers, containernet.Container{
+				Name: strings.TrimPrefix(l.Names[i], "/"), Network: networkOf(s), Addr: addrOn(s), Project: l.Labels[projectLabel], DependsOn: dependsOn,
+				Aliases:   append(details.NetworkSettings.Networks[s.Name].Aliases, details.Config.Hostname),
+				Unhealthy: details.State.Paused || details.State.Health.Status == "unhealthy", ResolvConf: details.ResolvConfPath,
+			})
+		}
 	}
 	return containers, nil
 }
 
 // relevantActions are the events that change the network or its running containers.
-var relevantActions = []string{"start", "restart", "die", "died", "cleanup", "rename", "connect", "disconnect", "destroy", "remove"}
+var relevantActions = []string{"start", "restart", "die", "died", "cleanup", "rename", "pause", "unpause", "connect", "disconnect", "destroy", "remove"}
 
 func (e *engine) Watch(ctx context.Context, changed func()) error {
 	resp, err := e.request(ctx, "GET", "/events?filters="+url.QueryEscape(`{"type":["container","network"]}`), nil)

@@ -13,7 +13,9 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -146,22 +148,20 @@ type network struct {
 	Labels map[string]string
 }
 
-// network returns the engine's network, or nil.
-func (e *engine) network(ctx context.Context) (*network, error) {
-	var n network
-	err := e.call(ctx, "GET", "/networks/"+containernet.NetworkName, nil, &n)
-	if errors.Is(err, errNotFound) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
+// network returns the engine's network with that name, or nil.
+func (e *engine) network(ctx context.Context, name string) (*network, error) {
+	var all []network // asking for one network would also match a prefix of an ID
+	err := e.call(ctx, "GET", "/networks?filters="+url.QueryEscape(fmt.Sprintf(`{"name":[%q]}`, name)), nil, &all)
+	if i := slices.IndexFunc(all, func(n network) bool { return n.Name == name }); i >= 0 {
+		return &all[i], err
 	}
-	return &n, nil
+	return nil, err
 }
 
 // Inspect accepts any MTU. Containers with a larger one than the tunnel rely on path MTU
 // discovery, whereas a new network would leave stopped containers unable to start.
-func (e *engine) Inspect(ctx context.Context, h containernet.Host) (exists bool, err error) {
-	n, err := e.network(ctx)
+func (e *engine) Inspect(ctx context.Context, _ containernet.Host, s containernet.Segment) (exists bool, err error) {
+	n, err := e.network(ctx, s.Name)
 	if n == nil {
 		return false, err
 	}
@@ -171,43 +171,45 @@ func (e *engine) Inspect(ctx context.Context, h containernet.Host) (exists bool,
 	switch {
 	case n.Labels[ownerLabel] == "":
 		return true, mismatch("was not created by meshkv")
-	case len(n.IPAM.Config) == 0 || n.IPAM.Config[0].Subnet != h.Subnet.String():
-		return true, mismatch("does not have the subnet " + h.Subnet.String())
+	case len(n.IPAM.Config) == 0 || n.IPAM.Config[0].Subnet != s.Subnet.String():
+		return true, mismatch("does not have the subnet " + s.Subnet.String())
 	}
 	return true, nil
 }
 
-func (e *engine) Create(ctx context.Context, h containernet.Host) error {
+func (e *engine) Create(ctx context.Context, h containernet.Host, s containernet.Segment) error {
 	type object = map[string]any
 	labels, mtu := object{ownerLabel: h.Network.Range.String()}, strconv.Itoa(h.MTU)
 	options := object{
 		"com.docker.network.driver.mtu":                  mtu,
-		"com.docker.network.bridge.name":                 containernet.BridgeName,
+		"com.docker.network.bridge.name":                 s.Bridge,
 		"com.docker.network.bridge.enable_ip_masquerade": "false",
 	}
 	path, body := "/networks/create", object{
-		"Name": containernet.NetworkName, "Driver": "bridge", "CheckDuplicate": true, "Labels": labels, "Options": options,
-		"IPAM": object{"Config": []object{{"Subnet": h.Subnet, "Gateway": h.Gateway()}}},
+		"Name": s.Name, "Driver": "bridge", "CheckDuplicate": true, "Labels": labels, "Options": options,
+		"IPAM": object{"Config": []object{{"Subnet": s.Subnet, "Gateway": s.Gateway()}}},
 	}
 	if e.spec.Kind == containernet.Podman {
 		path, body = "/v4.0.0/libpod/networks/create", object{
-			"name": containernet.NetworkName, "driver": "bridge", "network_interface": containernet.BridgeName, "labels": labels,
-			"subnets":     []object{{"subnet": h.Subnet, "gateway": h.Gateway()}},
+			"name": s.Name, "driver": "bridge", "network_interface": s.Bridge, "labels": labels,
+			"subnets":     []object{{"subnet": s.Subnet, "gateway": s.Gateway()}},
 			"options":     object{"mtu": mtu},
 			"dns_enabled": false, // podman's resolver would take port 53 of the bridge
-			// For a container on several networks. The daemon's own route comes too late for a
-			// connection right at the start. podman ignores this field before version 4.6.
-			"routes": []object{{"destination": h.Network.Range, "gateway": h.Gateway()}},
+		}
+		// For a container on several networks. The daemon's own route comes too late for a
+		// connection right at the start. podman ignores this field before version 4.6.
+		if s.Shared() {
+			body["routes"] = []object{{"destination": h.Network.Range, "gateway": s.Gateway()}}
 		}
 	} else if major, err := e.majorVersion(ctx); err != nil {
 		return err
 	} else if major >= unprotectedSince {
 		// Otherwise Docker drops packets for containers from other interfaces, such as the
-		// tunnel. The chain MESHKV-FORWARD protects the containers instead.
+		// tunnel. The chains MESHKV-FORWARD protect the containers instead.
 		options["com.docker.network.bridge.gateway_mode_ipv4"] = "nat-unprotected"
 	}
 	if err := e.call(ctx, "POST", path, body, nil); err != nil {
-		return fmt.Errorf("create network %s: %w", containernet.NetworkName, err)
+		return fmt.Errorf("create network %s: %w", s.Name, err)
 	}
 	return nil
 }
@@ -221,13 +223,13 @@ func (e *engine) majorVersion(ctx context.Context) (int, error) {
 	return major, err
 }
 
-func (e *engine) Remove(ctx context.Context) error {
-	n, err := e.network(ctx)
+func (e *engine) Remove(ctx context.Context, name string) error {
+	n, err := e.network(ctx, name)
 	if n == nil || n.Labels[ownerLabel] == "" {
 		return err
 	}
-	if err := e.call(ctx, "DELETE", "/networks/"+containernet.NetworkName, nil, nil); err != nil {
-		return fmt.Errorf("%w: remove network %s: %w; remove its containers, including stopped ones, and repeat the command", client.ErrConflict, containernet.NetworkName, err)
+	if err := e.call(ctx, "DELETE", "/networks/"+name, nil, nil); err != nil {
+		return fmt.Errorf("%w: remove network %s: %w; remove its containers, including stopped ones, and repeat the command", client.ErrConflict, name, err)
 	}
 	return nil
 }

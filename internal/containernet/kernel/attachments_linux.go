@@ -21,52 +21,62 @@ import (
 // clients, and of any process. The last is the most expensive.
 var namespacePatterns = []string{"/run/docker/netns/*", "/run/snap.docker/netns/*", "/run/netns/*", "/proc/[0-9]*/ns/net"}
 
-// bridgePorts returns the bridge, or nil, and the links that are connected to it.
-func bridgePorts() (bridge netlink.Link, ports []netlink.Link, err error) {
+func listLinks() ([]netlink.Link, error) {
 	links, err := netlink.LinkList()
 	for attempt := 0; errors.Is(err, netlink.ErrDumpInterrupted) && attempt < 5; attempt++ { // a container has just started or stopped
 		links, err = netlink.LinkList()
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("list links: %w", err)
+		return nil, fmt.Errorf("list links: %w", err)
 	}
-	i := slices.IndexFunc(links, func(l netlink.Link) bool { return l.Attrs().Name == containernet.BridgeName })
+	return links, nil
+}
+
+// portsOf returns the named bridge, or nil, and the links that are connected to it.
+func portsOf(links []netlink.Link, name string) (bridge netlink.Link, ports []netlink.Link) {
+	i := slices.IndexFunc(links, func(l netlink.Link) bool { return l.Attrs().Name == name })
 	if i < 0 {
-		return nil, nil, nil
+		return nil, nil
 	}
-	bridge = links[i]
-	return bridge, slices.DeleteFunc(links, func(l netlink.Link) bool { return l.Attrs().MasterIndex != bridge.Attrs().Index }), nil
+	return links[i], slices.DeleteFunc(slices.Clone(links), func(l netlink.Link) bool { return l.Attrs().MasterIndex != links[i].Attrs().Index })
 }
 
 // Attachments implements containernet.Bridge. A port names the namespace of its other end
 // only by an ID, so Attachments tries the namespaces of the host until it has found all IDs.
 func (linux) Attachments(h containernet.Host) (attached []containernet.Attachment, complete bool, err error) {
-	_, ports, err := bridgePorts()
+	links, err := listLinks()
 	if err != nil {
 		return nil, false, err
 	}
-	missing := map[int]bool{}
-	for _, port := range ports {
-		if id := port.Attrs().NetNsID; id >= 0 {
-			missing[id] = true
+	segments, missing := h.Segments(), map[int]int{} // the number of ports, by ID
+	for _, s := range segments {
+		_, ports := portsOf(links, s.Bridge)
+		for _, port := range ports {
+			if id := port.Attrs().NetNsID; id >= 0 {
+				missing[id]++
+			}
 		}
 	}
+	complete = true
 	for _, pattern := range namespacePatterns {
 		if len(missing) == 0 {
 			break
 		}
 		paths, _ := filepath.Glob(pattern) // the patterns are valid
 		for _, path := range paths {
-			if id := namespaceID(path); missing[id] {
-				if a, _, err := examineNamespace(h, path); err == nil {
-					attached = append(attached, a)
+			if id := namespaceID(path); missing[id] > 0 {
+				if legs, err := examineNamespace(h, segments, path); err == nil {
+					for _, l := range legs {
+						attached = append(attached, containernet.Attachment{Addr: l.addr, Netns: path, Misrouted: len(l.missing) > 0})
+					}
+					complete = complete && len(legs) >= missing[id]
 					delete(missing, id)
 				}
 			}
 		}
 	}
 	slices.SortFunc(attached, func(a, b containernet.Attachment) int { return a.Addr.Compare(b.Addr) })
-	return attached, len(missing) == 0, nil
+	return attached, complete && len(missing) == 0, nil
 }
 
 // namespaceID returns this host's ID for the namespace at path, or -1.
@@ -83,26 +93,50 @@ func namespaceID(path string) int {
 	return id
 }
 
-// examineNamespace also returns the index of the namespace's link to the bridge.
-func examineNamespace(h containernet.Host, path string) (a containernet.Attachment, link int, err error) {
-	a.Netns = path
+// A leg is the connection of a namespace to one segment.
+type leg struct {
+	addr, gateway netip.Addr
+	link          int            // in the namespace
+	missing       []netip.Prefix // the routes that the namespace lacks on this link
+}
+
+// examineNamespace returns at least one leg. If the namespace lacks a route to the name server,
+// that is the last missing route of the last leg.
+func examineNamespace(h containernet.Host, segments []containernet.Segment, path string) (legs []leg, err error) {
 	err = inNamespace(path, func() error {
 		addrs, err := netlink.AddrList(nil, unix.AF_INET)
 		if err != nil {
 			return err
 		}
-		i := slices.IndexFunc(addrs, func(addr netlink.Addr) bool { return h.Subnet.Contains(vxlan.Prefix(addr.IPNet).Addr()) })
-		if i < 0 {
+		linkTo := func(addr netip.Addr) int {
+			if routes, err := netlink.RouteGet(addr.AsSlice()); err == nil && len(routes) > 0 { // fails if there is no route
+				return routes[0].LinkIndex
+			}
+			return 0
+		}
+		for _, s := range segments {
+			i := slices.IndexFunc(addrs, func(addr netlink.Addr) bool { return s.Subnet.Contains(vxlan.Prefix(addr.IPNet).Addr()) })
+			if i < 0 {
+				continue
+			}
+			l := leg{addr: vxlan.Prefix(addrs[i].IPNet).Addr(), gateway: s.Gateway(), link: addrs[i].LinkIndex}
+			// The named networks share one range, so each needs a route for each of its subnets.
+			l.missing = slices.DeleteFunc(slices.Clone(s.Peers), func(p netip.Prefix) bool { return linkTo(p.Addr()) == l.link })
+			if s.Shared() && linkTo(otherSubnet(h)) != l.link {
+				l.missing = append(l.missing, h.Network.Range)
+			}
+			legs = append(legs, l)
+		}
+		if len(legs) == 0 {
 			return unix.ENOENT // it is starting or stopping
 		}
-		a.Addr, link = vxlan.Prefix(addrs[i].IPNet).Addr(), addrs[i].LinkIndex
-		for _, to := range []netip.Addr{otherSubnet(h), containernet.DNSAddr} {
-			routes, err := netlink.RouteGet(to.AsSlice()) // fails if there is no route
-			a.Misrouted = a.Misrouted || err != nil || len(routes) == 0 || routes[0].LinkIndex != link
+		if link := linkTo(containernet.DNSAddr); !slices.ContainsFunc(legs, func(l leg) bool { return l.link == link }) {
+			last := &legs[len(legs)-1]
+			last.missing = append(last.missing, netip.PrefixFrom(containernet.DNSAddr, 32))
 		}
 		return nil
 	})
-	return a, link, err
+	return legs, err
 }
 
 // otherSubnet returns an address of the range that is not in the subnet of h.
@@ -114,14 +148,19 @@ func otherSubnet(h containernet.Host) netip.Addr {
 
 // AddRoutes implements containernet.Bridge.
 func (linux) AddRoutes(h containernet.Host, a containernet.Attachment) error {
-	_, link, err := examineNamespace(h, a.Netns)
-	// The route to the name server comes last, so a container that has resolved a name can reach it.
-	for _, dst := range []netip.Prefix{h.Network.Range, netip.PrefixFrom(containernet.DNSAddr, 32)} {
-		if err == nil {
-			err = inNamespace(a.Netns, func() error {
-				return netlink.RouteReplace(&netlink.Route{LinkIndex: link, Dst: vxlan.IPNet(dst), Gw: net.IP(h.Gateway().AsSlice())})
-			})
-		}
+	legs, err := examineNamespace(h, h.Segments(), a.Netns)
+	if err == nil {
+		// The route to the name server comes last, so a container that has resolved a name can reach it.
+		err = inNamespace(a.Netns, func() error {
+			for _, l := range legs {
+				for _, dst := range l.missing {
+					if err := netlink.RouteReplace(&netlink.Route{LinkIndex: l.link, Dst: vxlan.IPNet(dst), Gw: net.IP(l.gateway.AsSlice())}); err != nil {
+						return err
+					}
+				}
+			}
+			return nil
+		})
 	}
 	if err != nil {
 		return fmt.Errorf("add the routes of the container at %v: %w", a.Addr, err)

@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os/exec"
+	"regexp"
 	"slices"
+	"syscall"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -16,66 +19,42 @@ import (
 	"github.com/meshkv/meshkv/internal/endpoint/dns"
 )
 
-// tunnelPrefix starts the name of every tunnel device.
-const tunnelPrefix = "meshkv-"
-
-// configureBridge repairs the bridge, redirects the containers' DNS queries, and makes
-// exceptions for the network in the rules of the engine and of firewalld.
-func configureBridge(ctx context.Context, h containernet.Host, changed func(string)) error {
-	var errs []error
-	note := func(what string) func(bool, error) {
-		return func(done bool, err error) {
-			if err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", what, err))
-			} else if done {
-				changed(what)
-			}
+// repairBridges restores the address of each bridge that has containers. A bridge without
+// any may be one that the runtime is still setting up.
+func repairBridges(h containernet.Host) (repaired bool, err error) {
+	links, err := listLinks()
+	errs := []error{err}
+	for _, s := range h.Segments() {
+		bridge, ports := portsOf(links, s.Bridge)
+		if len(ports) == 0 {
+			continue
+		}
+		if err := netlink.AddrAdd(bridge, &netlink.Addr{IPNet: vxlan.IPNet(netip.PrefixFrom(s.Gateway(), s.Subnet.Bits()))}); !errors.Is(err, unix.EEXIST) {
+			repaired, errs = true, append(errs, err)
+		}
+		if bridge.Attrs().Flags&net.FlagUp == 0 {
+			repaired, errs = true, append(errs, netlink.LinkSetUp(bridge))
 		}
 	}
-	note("repair " + containernet.BridgeName)(repairBridge(h))
-	note("install the raw rules")(rawTable(h).editIfPresent(ctx, chain.repairs))
-	note("install the fallback rules")(fallbackTable(h).edit(ctx, chain.appendMissing))
-	note("install the nftables rules")(configureNFT(ctx, h))
-	note("redirect DNS")(redirectDNS(ctx, h))
-	note("add the network to firewalld's trusted zone")(trustInFirewalld(ctx, h))
-	return errors.Join(errs...)
+	if h.Runtime == containernet.CNI { // engines delete their bridges themselves
+		errs = append(errs, removeNamedBridges(links, h.NamedSegments()))
+	}
+	return repaired, errors.Join(errs...)
 }
 
-// removeBridgeRules undoes configureBridge.
-func removeBridgeRules(ctx context.Context, h containernet.Host) error {
-	_, rawErr := rawTable(h).editIfPresent(ctx, chain.removal)
-	_, fallbackErr := fallbackTable(h).edit(ctx, chain.deletePresent)
-	_, dnsErr := dnsTable(h, nil).edit(ctx, chain.removal)
-	_, nftErr := editNFT(ctx, h, deleteNFTTable)
-	return errors.Join(rawErr, fallbackErr, dnsErr, nftErr, distrustInFirewalld(ctx, h))
+// removeNamedBridges deletes the bridges of named networks, except for those of the given segments.
+func removeNamedBridges(links []netlink.Link, keep []containernet.Segment) (err error) {
+	for _, link := range links {
+		name := link.Attrs().Name
+		wanted := slices.ContainsFunc(keep, func(s containernet.Segment) bool { return s.Bridge == name })
+		if !wanted && link.Type() == "bridge" && namedBridge.MatchString(name) {
+			err = errors.Join(err, netlink.LinkDel(link))
+		}
+	}
+	return err
 }
 
-// repairBridge restores the address of a bridge that has containers. A bridge without
-// any may be one that the runtime is still setting up.
-func repairBridge(h containernet.Host) (repaired bool, err error) {
-	bridge, ports, err := bridgePorts()
-	if len(ports) == 0 {
-		return false, err
-	}
-	err = netlink.AddrAdd(bridge, &netlink.Addr{IPNet: vxlan.IPNet(netip.PrefixFrom(h.Gateway(), h.Subnet.Bits()))})
-	if repaired = err == nil; errors.Is(err, unix.EEXIST) {
-		err = nil
-	}
-	if bridge.Attrs().Flags&net.FlagUp == 0 {
-		return true, errors.Join(err, netlink.LinkSetUp(bridge))
-	}
-	return repaired, err
-}
-
-func rawTable(h containernet.Host) table {
-	return table{"raw", []chain{{"PREROUTING", []string{
-		// Since version 28, Docker drops packets for containers in this chain, unless they come from the bridge.
-		fmt.Sprintf("-s %v -d %v -i %s+ -j ACCEPT", h.Network.Range, h.Subnet, tunnelPrefix),
-		// A container that is still misrouted must repeat its query. With an answer, it
-		// would open a connection from the wrong address, and wait for that to time out.
-		fmt.Sprintf("-d %v/32 ! -i %s -j DROP", containernet.DNSAddr, containernet.BridgeName),
-	}}}}
-}
+var namedBridge = regexp.MustCompile(`^` + containernet.NamedBridgePrefix + `[0-9a-f]{8}$`)
 
 // fallbackTable repeats the rules with which an engine lets its containers communicate,
 // because engines do not restore them after a flush. They belong at the end of FORWARD
@@ -86,6 +65,20 @@ func fallbackTable(h containernet.Host) table {
 		fmt.Sprintf("-s %v -i %s -j ACCEPT", h.Subnet, containernet.BridgeName),
 		fmt.Sprintf("-d %v -o %s -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT", h.Subnet, containernet.BridgeName),
 	}}}}
+}
+
+// namedFallback is like fallbackTable, for the named networks.
+var namedFallback = chain{"FORWARD", []string{
+	"-i " + namedBridges + " -j ACCEPT",
+	"-o " + namedBridges + " -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT",
+}}
+
+// appendIf returns appendMissing if c is wanted, and otherwise deletePresent.
+func (c chain) appendIf(wanted bool) func(listing string) []string {
+	if wanted {
+		return c.appendMissing
+	}
+	return c.deletePresent
 }
 
 // appendMissing returns the commands that add the rules of c to the end of its parent.
@@ -110,10 +103,13 @@ func (c chain) deletePresent(listing string) (commands []string) {
 
 // dnsTable redirects queries to the resolver: those for DNSAddr, and those for the given servers.
 func dnsTable(h containernet.Host, servers []netip.Addr) table {
-	var forwarded, local []string
+	var named, forwarded, local []string
 	for _, server := range append([]netip.Addr{containernet.DNSAddr}, servers...) {
 		for _, protocol := range []string{"udp", "tcp"} {
 			redirect := fmt.Sprintf("-p %s -m %[1]s --dport 53 -j DNAT --to-destination %v:%d", protocol, h.Gateway(), h.ResolverPort())
+			if server != h.Gateway() && h.Block().IsValid() {
+				named = append(named, fmt.Sprintf("-d %v/32 -i %s -p %s -m %[3]s --dport 53 -j DNAT --to-destination %v:%d", server, namedBridges, protocol, h.TunnelAddr(), h.ResolverPort()))
+			}
 			if server == containernet.DNSAddr || server == h.Gateway() {
 				local = append(local, fmt.Sprintf("-d %v/32 %s", server, redirect))
 			} else {
@@ -121,7 +117,7 @@ func dnsTable(h containernet.Host, servers []netip.Addr) table {
 			}
 		}
 	}
-	return table{"nat", []chain{{"PREROUTING", append(forwarded, local...)}, {"OUTPUT", local}}}
+	return table{"nat", []chain{{"PREROUTING", slices.Concat(named, forwarded, local)}, {"OUTPUT", local}}}
 }
 
 // redirectDNS redirects the queries for the gateway, and for the name servers that containers inherit.
@@ -133,18 +129,23 @@ func redirectDNS(ctx context.Context, h containernet.Host) (changed bool, err er
 			return false, err
 		}
 		servers = append(servers, inheritedServers(dns.ResolvConf, func(ip netip.Addr) bool {
-			return h.Network.Range.Contains(ip) || slices.ContainsFunc(own, func(a net.Addr) bool { return a.(*net.IPNet).IP.Equal(ip.AsSlice()) })
+			return h.Network.Range.Contains(ip) || h.Named.Range.Contains(ip) || slices.ContainsFunc(own, func(a net.Addr) bool { return a.(*net.IPNet).IP.Equal(ip.AsSlice()) })
 		})...)
 	}
 	if changed, err = dnsTable(h, servers).edit(ctx, chain.repairs); !changed {
 		return false, err
 	}
 	// The rules apply only to new flows, and clients such as nginx send all queries from one socket.
-	var flows netlink.ConntrackFilter
-	err = errors.Join(flows.AddProtocol(unix.IPPROTO_UDP), flows.AddPort(netlink.ConntrackOrigDstPort, 53),
-		flows.AddIPNet(netlink.ConntrackOrigSrcIP, vxlan.IPNet(h.Subnet)), flows.AddIP(netlink.ConntrackReplySrcIP, h.Gateway().AsSlice()))
-	if err == nil {
-		_, err = netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, &flows)
+	for _, source := range []netip.Prefix{h.Subnet, h.Block()} {
+		if !source.IsValid() || err != nil {
+			continue
+		}
+		var flows netlink.ConntrackFilter
+		err = errors.Join(flows.AddProtocol(unix.IPPROTO_UDP), flows.AddPort(netlink.ConntrackOrigDstPort, 53),
+			flows.AddIPNet(netlink.ConntrackOrigSrcIP, vxlan.IPNet(source)), flows.AddIP(netlink.ConntrackReplySrcIP, h.Gateway().AsSlice()))
+		if err == nil {
+			_, err = netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, &flows)
+		}
 	}
 	return true, err
 }
@@ -168,9 +169,34 @@ func inheritedServers(read func(path string) []netip.AddrPort, isLocal func(neti
 	return servers
 }
 
-// ReleaseDNS implements containernet.Bridge.
-func (linux) ReleaseDNS(ctx context.Context, h containernet.Host) error {
-	_, err := dnsTable(h, nil).edit(ctx, chain.repairs)
-	_, nftErr := editNFT(ctx, h, "add table ip meshkv; add chain ip meshkv dns; flush chain ip meshkv dns\n")
-	return errors.Join(err, nftErr)
+// releaseScript waits until its input is closed, which the kernel does when the daemon dies. It
+// then runs its first argument with iptables-restore, and its second with nft. An older version
+// may be started at once, so the script survives the signals that stop the daemon.
+const releaseScript = `trap '' HUP INT TERM
+read -r _
+[ -z "$2" ] || nft "$2" 2>/dev/null
+printf %s "$1" | iptables-restore -w 10 --noflush`
+
+// HoldDNS implements containernet.Bridge.
+func (linux) HoldDNS(h containernet.Host) (release func() error, err error) {
+	h.Named = containernet.Named{} // they may change, and have no other name server to reach
+	t := dnsTable(h, nil)
+	var commands []string
+	for _, c := range t.chains {
+		commands = append(commands, c.fill()...)
+	}
+	var nft string
+	if needsNFT(h) {
+		nft = "flush chain ip meshkv dns" // fails only if there is no such chain
+	}
+	cmd := exec.Command("/bin/sh", "-c", releaseScript, "meshkv-release-dns", t.script(commands), nft)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	input, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("start the process that ends the redirection of DNS: %w", err)
+	}
+	return func() error { return errors.Join(input.Close(), cmd.Wait()) }, nil
 }

@@ -26,6 +26,9 @@ type System interface {
 	containernet.Bridge
 	containernet.Prober
 	containernet.ContainerProber
+	// Guard installs those rules of Bridge.Isolate that keep packets in. It needs neither the daemon
+	// nor the runtime, and leaves IP forwarding as it is.
+	Guard(ctx context.Context, h containernet.Host) (changes []string, err error)
 	// ListenDNS binds UDP and TCP at addr, even if the host does not have that address
 	// yet: podman and CNI create the bridge only for the first container.
 	ListenDNS(ctx context.Context, addr netip.AddrPort) (*net.UDPConn, net.Listener, error)

@@ -42,16 +42,16 @@ func (t table) list(ctx context.Context) (string, error) {
 }
 
 // editIfPresent is like edit, for changes that a kernel without the table does not need.
-func (t table) editIfPresent(ctx context.Context, plan func(c chain, listing string) []string) (edited bool, err error) {
-	if edited, err = t.edit(ctx, plan); errors.Is(err, errNoTable) {
+func (t table) editIfPresent(ctx context.Context, plan func(c chain, listing string) []string, more ...func(listing string) []string) (edited bool, err error) {
+	if edited, err = t.edit(ctx, plan, more...); errors.Is(err, errNoTable) {
 		return false, nil
 	}
 	return edited, err
 }
 
-// edit atomically runs the commands that plan returns for each chain, and reports
-// whether there were any.
-func (t table) edit(ctx context.Context, plan func(c chain, listing string) []string) (edited bool, err error) {
+// edit atomically runs the commands that plan returns for each chain, and those of more, and
+// reports whether there were any.
+func (t table) edit(ctx context.Context, plan func(c chain, listing string) []string, more ...func(listing string) []string) (edited bool, err error) {
 	listing, err := t.list(ctx)
 	if err != nil {
 		return false, err
@@ -60,33 +60,19 @@ func (t table) edit(ctx context.Context, plan func(c chain, listing string) []st
 	for _, c := range t.chains {
 		commands = append(commands, plan(c, listing)...)
 	}
+	for _, plan := range more {
+		commands = append(commands, plan(listing)...)
+	}
 	if len(commands) == 0 {
 		return false, nil
 	}
-	_, err = run(ctx, "*"+t.name+"\n"+strings.Join(commands, "\n")+"\nCOMMIT\n", "iptables-restore", "-w", "--noflush")
+	_, err = run(ctx, t.script(commands), "iptables-restore", "-w", "--noflush")
 	return err == nil, err
 }
 
-func configureFirewall(ctx context.Context, h containernet.Host, changed func(string)) error {
-	for _, t := range tablesFor(h) {
-		edited, err := t.edit(ctx, chain.repairs)
-		if err != nil {
-			return err
-		}
-		if edited {
-			changed("install the " + t.name + " rules")
-		}
-	}
-	return nil
-}
-
-func removeFirewall(ctx context.Context) error {
-	for _, t := range tablesFor(containernet.Host{}) { // only the names matter
-		if _, err := t.edit(ctx, chain.removal); err != nil {
-			return err
-		}
-	}
-	return nil
+// script returns the input with which iptables-restore runs the commands.
+func (t table) script(commands []string) string {
+	return "*" + t.name + "\n" + strings.Join(commands, "\n") + "\nCOMMIT\n"
 }
 
 // ForwardingBlocked implements containernet.Prober.

@@ -28,7 +28,7 @@ const nftTable = `table ip meshkv {
 	}
 	chain source {
 		type nat hook postrouting priority 99
-		ip saddr %[1]v oifname "%[4]s*" snat to ip saddr comment "%[1]v port %[3]d"
+		ip saddr { %[1]s } oifname "%[4]s*" snat to ip saddr comment "%[1]v port %[3]d"
 	}
 }
 `
@@ -57,8 +57,12 @@ func configureNFT(ctx context.Context, h containernet.Host) (changed bool, err e
 	if !needsNFT(h) {
 		return false, nil
 	}
-	want := fmt.Sprintf(nftTable, h.Subnet, h.Gateway(), h.ResolverPort(), tunnelPrefix)
-	comment := fmt.Sprintf(`comment "%v port %d"`, h.Subnet, h.ResolverPort())
+	own := h.Subnet.String()
+	if h.Block().IsValid() {
+		own += ", " + h.Block().String()
+	}
+	want := fmt.Sprintf(nftTable, own, h.Gateway(), h.ResolverPort(), tunnelPrefix)
+	comment := fmt.Sprintf(`comment "%s port %d"`, own, h.ResolverPort())
 	have, _ := run(ctx, "", "nft", "list", "table", "ip", "meshkv") // fails if the table is missing
 	if strings.Count(have, comment) == strings.Count(want, comment) {
 		return false, nil
@@ -79,7 +83,7 @@ func firewalldZones(ctx context.Context) string {
 // trustedInterfaces returns the devices that firewalld must trust. Engines see to their bridges themselves.
 func trustedInterfaces(h containernet.Host) []string {
 	if h.Runtime == containernet.CNI {
-		return []string{tunnelPrefix + "+", containernet.BridgeName}
+		return []string{tunnelPrefix + "+", containernet.BridgeName, namedBridges}
 	}
 	return []string{tunnelPrefix + "+"}
 }
@@ -132,7 +136,11 @@ func allowsOnlyPort53(ruleset string) bool {
 
 // InputBlocked implements containernet.ContainerProber.
 func (linux) InputBlocked(ctx context.Context, h containernet.Host) (cause, fix string, err error) {
-	return nftBlocked(ctx, h, "input", fmt.Sprintf(`iifname %q meta l4proto { tcp, udp } th dport { 53, %d } accept`, containernet.BridgeName, containernet.DNSPort))
+	bridges := containernet.BridgeName
+	if h.Block().IsValid() {
+		bridges = "meshkv*"
+	}
+	return nftBlocked(ctx, h, "input", fmt.Sprintf(`iifname %q meta l4proto { tcp, udp } th dport { 53, %d } accept`, bridges, containernet.DNSPort))
 }
 
 // nftBlocked describes a chain at the hook that drops the network's packets. The fix inserts the given rules.

@@ -2,6 +2,7 @@ package kernel
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -33,36 +34,45 @@ func tablesFor(h containernet.Host) []table {
 		fmt.Sprintf("-s %v -i %s -o %s -j ACCEPT", all, tunnel, bridge),
 		fmt.Sprintf("-s %v -i %s -o %s -j ACCEPT", own, bridge, tunnel),
 		fmt.Sprintf("-s %v -d %[1]v -i %s -o %[2]s -j ACCEPT", all, containernet.WireGuardName), // as a relay
+	}
+	input := append(acceptDNS(h, h.Gateway(), bridge), fmt.Sprintf("-d %v/32 -i %s -p icmp -j ACCEPT", h.TunnelAddr(), tunnel)) // probes
+	source := []string{
+		fmt.Sprintf("-s %v -o %s -j ACCEPT", own, tunnel), // skips the engine's masquerading
+		fmt.Sprintf("-s %v ! -d %v ! -o %s -j MASQUERADE", own, all, bridge),
+		// podman's own resolver forwards queries from the host, and ours answers only addresses of the range.
+		fmt.Sprintf("-o lo -m conntrack --ctorigdst %v -j SNAT --to-source %v", containernet.DNSAddr, h.Gateway()),
+	}
+	named, block := h.Named.Range, h.Block()
+	if block.IsValid() {
+		forward = append(forward, fmt.Sprintf("-s %v -d %[1]v -i %s -o %[2]s -j ACCEPT", named, ownDevices)) // what isolationTable has let pass
+		input = slices.Concat([]string{fmt.Sprintf("-s %v -i %s -j DROP", named, tunnel)}, input, acceptDNS(h, h.TunnelAddr(), namedBridges))
+		source = append(source,
+			fmt.Sprintf("-s %v -o %s -j ACCEPT", block, tunnel),
+			fmt.Sprintf("-s %v ! -d %v -j MASQUERADE", block, named))
+	}
+	forward = append(forward,
 		// The tunnel connects only the containers of this network. An engine's other
 		// networks would otherwise enter it, masqueraded as the tunnel's address.
 		fmt.Sprintf("-i %s -j DROP", tunnel),
 		fmt.Sprintf("-o %s -j DROP", tunnel),
 		// A neighbor that uses this host as its router reaches only published ports.
-		fmt.Sprintf("! -i %s -o %[1]s -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP", bridge),
-	}
+		fmt.Sprintf("! -i %s -o %[1]s -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP", bridge))
 	if h.Runtime == containernet.CNI { // Docker and podman allow outbound traffic and published ports themselves
 		forward = append(forward,
 			fmt.Sprintf("-s %v -i %s -j ACCEPT", own, bridge),
 			fmt.Sprintf("-o %s -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT", bridge))
+		if block.IsValid() {
+			forward = append(forward, namedFallback.rules...)
+		}
 	}
-	return []table{
-		{"filter", []chain{
-			{"FORWARD", forward},
-			{"INPUT", []string{
-				fmt.Sprintf("-d %v/32 -i %s -p udp -m udp --dport %d -j ACCEPT", h.Gateway(), bridge, h.ResolverPort()),
-				fmt.Sprintf("-d %v/32 -i %s -p tcp -m tcp --dport %d -j ACCEPT", h.Gateway(), bridge, h.ResolverPort()),
-				fmt.Sprintf("-d %v/32 -i %s -p icmp -j ACCEPT", h.TunnelAddr(), tunnel), // probes
-			}},
-		}},
-		{"nat", []chain{
-			{"POSTROUTING", []string{
-				fmt.Sprintf("-s %v -o %s -j ACCEPT", own, tunnel), // skips the engine's masquerading
-				fmt.Sprintf("-s %v ! -d %v ! -o %s -j MASQUERADE", own, all, bridge),
-				// podman's own resolver forwards queries from the host, and ours answers only addresses of the range.
-				fmt.Sprintf("-o lo -m conntrack --ctorigdst %v -j SNAT --to-source %v", containernet.DNSAddr, h.Gateway()),
-			}},
-		}},
+	return []table{{"filter", []chain{{"FORWARD", forward}, {"INPUT", input}}}, {"nat", []chain{{"POSTROUTING", source}}}}
+}
+
+func acceptDNS(h containernet.Host, resolver netip.Addr, bridge string) (rules []string) {
+	for _, protocol := range []string{"udp", "tcp"} {
+		rules = append(rules, fmt.Sprintf("-d %v/32 -i %s -p %s -m %[3]s --dport %d -j ACCEPT", resolver, bridge, protocol, h.ResolverPort()))
 	}
+	return rules
 }
 
 // rulesOf returns the rules of one chain in the output of "iptables -S".
@@ -78,13 +88,13 @@ func rulesOf(listing, chain string) (rules []string) {
 func hasLine(listing, line string) bool { return slices.Contains(strings.Split(listing, "\n"), line) }
 
 // repairs returns the iptables-restore commands that install c, given the listing of
-// its table. It returns none if c is in place.
+// its table. It returns none if c is in place. A chain without rules is removed.
 func (c chain) repairs(listing string) (commands []string) {
+	if len(c.rules) == 0 {
+		return c.removal(listing)
+	}
 	if !slices.Equal(rulesOf(listing, c.name()), c.rules) {
-		commands = append(commands, ":"+c.name()+" - [0:0]") // creates or flushes the chain
-		for _, rule := range c.rules {
-			commands = append(commands, "-A "+c.name()+" "+rule)
-		}
+		commands = c.fill()
 	}
 	// The jump must precede the engines' rules, but not the chain that Docker reserves
 	// for the administrator.
@@ -95,6 +105,15 @@ func (c chain) repairs(listing string) (commands []string) {
 		return commands
 	}
 	return append(append(commands, c.deleteJumps(listing)...), fmt.Sprintf("-I %s %d %s", c.parent, position+1, jump))
+}
+
+// fill returns the iptables-restore commands that create c, or replace its rules.
+func (c chain) fill() []string {
+	commands := []string{":" + c.name() + " - [0:0]"}
+	for _, rule := range c.rules {
+		commands = append(commands, "-A "+c.name()+" "+rule)
+	}
+	return commands
 }
 
 // removal returns the iptables-restore commands that delete c.

@@ -94,7 +94,7 @@ func TestKernelWithoutOptionalTables(t *testing.T) {
 		}
 	}
 	h := containernet.Host{Runtime: containernet.Docker}
-	if err := errors.Join(removeAdmission(t.Context()), removeBridgeRules(t.Context(), h)); err != nil {
+	if err := errors.Join(removeAdmission(t.Context()), removeFirewall(t.Context(), h)); err != nil {
 		t.Errorf("the host cannot leave: %v", err)
 	}
 	if changed, err := configureNFT(t.Context(), h); changed || err != nil {

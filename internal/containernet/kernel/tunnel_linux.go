@@ -71,10 +71,10 @@ func (k linux) configureTunnel(h containernet.Host, changed func(string)) (err e
 	} else {
 		link, err = k.ensureVXLAN(h, changed)
 	}
-	var errs []error
 	if err != nil {
-		errs = append(errs, fmt.Errorf("create %s: %w", h.Device(), err))
+		return fmt.Errorf("create %s: %w", h.Device(), err)
 	}
+	var errs []error
 	fix := func(needed bool, what string, do func() error) {
 		if !needed {
 			return
@@ -84,15 +84,6 @@ func (k linux) configureTunnel(h containernet.Host, changed func(string)) (err e
 		} else {
 			changed(what)
 		}
-	}
-	fixRoute := func(what string, route *netlink.Route, filter uint64) {
-		routes, err := k.nl.RouteListFiltered(unix.AF_INET, route, netlink.RT_FILTER_DST|filter)
-		errs = append(errs, err)
-		fix(len(routes) == 0, what, func() error { return k.nl.RouteReplace(route) })
-	}
-	// Even without a device, no packet for another host may leave through the default gateway.
-	if fixRoute("add the route for unassigned subnets", unreachableRoute(h), netlink.RT_FILTER_TYPE); err != nil {
-		return errors.Join(errs...)
 	}
 	addrs, err := k.nl.AddrList(link, unix.AF_INET)
 	if err != nil {
@@ -107,8 +98,8 @@ func (k linux) configureTunnel(h containernet.Host, changed func(string)) (err e
 		fix(!isOwn(a), "delete a stale address", func() error { return k.nl.AddrDel(link, &a) })
 	}
 	fix(attrs.Flags&net.FlagUp == 0, "set the tunnel up", func() error { return k.nl.LinkSetUp(link) })
-	if h.WireGuard != nil {
-		fixRoute("route the range to the tunnel", &netlink.Route{Dst: vxlan.IPNet(h.Network.Range), LinkIndex: attrs.Index, Scope: netlink.SCOPE_LINK}, netlink.RT_FILTER_OIF)
+	if routed, err := routeToTunnel(h); routed || err != nil {
+		fix(true, "route the range to the tunnel", func() error { return err })
 	}
 	return errors.Join(errs...)
 }

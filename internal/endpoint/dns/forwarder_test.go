@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"context"
 	"errors"
 	"net/netip"
 	"sync/atomic"
@@ -156,4 +157,23 @@ func TestForwarderIsBusy(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", question, summary(&x.response), want)
 		}
 	}
+}
+
+func TestPreparedAndExclusiveNames(t *testing.T) {
+	var prepared atomic.Bool
+	expect(t, serve(t, Options{
+		ShortNames: true, Forwarders: forwardTo(serve(t, Options{Domain: "test"})),
+		Prepare: func(name string, _ netip.Addr) func(context.Context) bool {
+			return func(context.Context) bool { prepared.Store(true); return name != "unsure" }
+		},
+		Aliases: func(name string, _ netip.Addr) []client.ServiceInstance {
+			if name != "db" || !prepared.Swap(false) {
+				return nil
+			}
+			return []client.ServiceInstance{{Service: client.Service{Name: "c", Address: "10.42.0.2"}}}
+		},
+		Exclusive: func(name string, _ netip.Addr) bool { return name != "n1.node.test" },
+	}), map[string]string{
+		"A db": "NOERROR; 10.42.0.2", "A unsure": "SERVFAIL", "A n1.node.test": "NOERROR; 10.0.0.1", "A web": "NXDOMAIN", "A web.service.test": "NXDOMAIN",
+	})
 }

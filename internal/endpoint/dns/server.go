@@ -2,7 +2,7 @@
 // uses. It serves both "meshkv agent --dns" and the containers of "meshkv net".
 //
 // A query for the catalog is answered from memory, on the goroutine that read it. Only
-// forwarded queries block.
+// forwarded queries block, and those that Options.Prepare delays.
 package dns
 
 import (
@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/netip"
 	"runtime"
+	"strings"
 	"sync"
 	"time"
 
@@ -39,6 +40,8 @@ const (
 	maxPrivateUDPSize = 65507
 	// maxQuerySize bounds a query over UDP.
 	maxQuerySize = 4096
+	// maxPreparing bounds the queries that wait for Options.Prepare. Further ones get SERVFAIL.
+	maxPreparing = 512
 	// errorDelay is the pause after a failed read or accept.
 	errorDelay = 50 * time.Millisecond
 )
@@ -66,12 +69,19 @@ type Options struct {
 	// ForwardFirst, if set, reports whether the forwarders take precedence over Aliases for a
 	// name. The instances then answer only if the forwarders lack the name, or do not respond.
 	ForwardFirst func(name string) bool
+	// Exclusive, if set, reports whether only Aliases can answer a name for the client. Such a
+	// name is neither a short name nor forwarded.
+	Exclusive func(name string, from netip.Addr) bool
+	// Prepare, if set, returns a function if Aliases cannot answer yet. The server calls that
+	// function, which may block briefly, before it answers. If the function returns false, the
+	// response is SERVFAIL.
+	Prepare func(name string, from netip.Addr) func(context.Context) bool
 	// Forwarders returns the resolvers for names outside Domain, in order of preference.
 	// If it is nil, the server refuses such names.
 	Forwarders func() []netip.AddrPort
-	// Clients, if valid, restricts the server to queries from these addresses. Otherwise
+	// Clients, if set, restricts the server to the addresses that it accepts. Otherwise
 	// the server answers everyone, but forwards only for private addresses.
-	Clients netip.Prefix
+	Clients func(netip.Addr) bool
 }
 
 // Validate returns an error if an option is invalid.
@@ -83,8 +93,10 @@ func (o Options) Validate() error {
 // A Server answers DNS queries. It is safe for concurrent use.
 type Server struct {
 	zone      zone
-	clients   netip.Prefix
-	forwarder *forwarder // nil if forwarding is disabled
+	clients   func(netip.Addr) bool                                         // may be nil
+	prepare   func(name string, from netip.Addr) func(context.Context) bool // may be nil
+	preparing chan struct{}                                                 // semaphore with maxPreparing permits
+	forwarder *forwarder                                                    // nil if forwarding is disabled
 
 	responses *prometheus.CounterVec
 	forwarded prometheus.Counter
@@ -98,7 +110,7 @@ func NewServer(o Options) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		zone: z, clients: o.Clients, byCode: map[int]prometheus.Counter{},
+		zone: z, clients: o.Clients, prepare: o.Prepare, preparing: make(chan struct{}, maxPreparing), byCode: map[int]prometheus.Counter{},
 		responses: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "meshkv_api_dns_responses_total", Help: "Responses to DNS queries, by code: noerror, nxdomain, servfail, refused or other."}, []string{"code"}),
 		forwarded: prometheus.NewCounter(prometheus.CounterOpts{Name: "meshkv_api_dns_forwarded_total", Help: "DNS queries that needed a forwarder."}),
 	}
@@ -199,11 +211,11 @@ func (s *Server) serveUDP(ctx context.Context, wg *sync.WaitGroup, socket udpSoc
 		x := s.start(in[:n], client.addr.Addr(), false)
 		switch {
 		case x == nil:
-		case x.upstream == "":
+		case !x.blocks():
 			socket.write(s.finish(x, out), client)
 		default:
 			wg.Go(func() {
-				s.forwarder.complete(ctx, x)
+				s.complete(ctx, x)
 				socket.write(s.finish(x, nil), client)
 			})
 		}
@@ -216,14 +228,18 @@ type exchange struct {
 	size            int    // limit of the response in bytes
 	upstream        string // the name that forwarder.complete must resolve, if any
 	fallback        bool   // the response is complete, and stays unless upstream exists
+	client          netip.Addr
+	prepare         func(context.Context) bool // must return before the zone can answer, if set
 }
+
+// blocks reports whether the exchange needs Server.complete.
+func (x *exchange) blocks() bool { return x.upstream != "" || x.prepare != nil }
 
 // headerSize is the size of a DNS header, and responseBit marks a response in its third byte.
 const headerSize, responseBit = 12, 0x80
 
 // start answers a packet as far as it can without blocking. It returns nil if the packet
-// deserves no response. If the result has an upstream name, the caller must pass it to
-// forwarder.complete.
+// deserves no response. If the result blocks, the caller must pass it to complete.
 func (s *Server) start(packet []byte, client netip.Addr, tcp bool) *exchange {
 	if len(packet) < headerSize || packet[2]&responseBit != 0 { // answering a response could start a loop
 		return nil
@@ -232,7 +248,9 @@ func (s *Server) start(packet []byte, client netip.Addr, tcp bool) *exchange {
 	err := x.query.Unpack(packet)
 	r, edns := x.response.SetReply(&x.query), x.query.IsEdns0()
 	client = client.Unmap()
-	private := s.clients.Contains(client) || isPrivate(client)
+	x.client = client
+	listed := s.clients != nil && s.clients(client)
+	private := listed || isPrivate(client)
 	switch {
 	case tcp:
 		x.size = dns.MaxMsgSize
@@ -249,20 +267,51 @@ func (s *Server) start(packet []byte, client netip.Addr, tcp bool) *exchange {
 		r.Rcode = dns.RcodeFormatError
 	case edns != nil && edns.Version() != 0:
 		r.Rcode = dns.RcodeBadVers
-	case s.clients.IsValid() && !s.clients.Contains(client), !isLookup(r.Question[0]):
+	case s.clients != nil && !listed, !isLookup(r.Question[0]):
 		r.Rcode = dns.RcodeRefused
 	default:
-		// The zone leaves a response that is correct if nothing is forwarded.
-		if name, fallback := s.zone.answer(r, x.size, client); name != "" && r.RecursionAvailable {
-			s.forwarded.Inc()
-			if s.forwarder.admit() {
-				x.upstream, x.fallback = name, fallback
-			} else if !fallback {
-				r.Rcode, r.Answer, r.Ns = dns.RcodeServerFailure, nil, nil
-			}
+		if s.prepare != nil {
+			x.prepare = s.prepare(strings.ToLower(strings.TrimSuffix(r.Question[0].Name, ".")), client)
+		}
+		if x.prepare == nil {
+			s.answer(x)
+			break
+		}
+		select {
+		case s.preparing <- struct{}{}:
+		default:
+			x.prepare, r.Rcode = nil, dns.RcodeServerFailure
 		}
 	}
 	return x
+}
+
+// answer consults the zone, which leaves a response that is correct if nothing is forwarded.
+func (s *Server) answer(x *exchange) {
+	r := &x.response
+	if name, fallback := s.zone.answer(r, x.size, x.client); name != "" && r.RecursionAvailable {
+		s.forwarded.Inc()
+		if s.forwarder.admit() {
+			x.upstream, x.fallback = name, fallback
+		} else if !fallback {
+			r.Rcode, r.Answer, r.Ns = dns.RcodeServerFailure, nil, nil
+		}
+	}
+}
+
+// complete finishes the work that start has left.
+func (s *Server) complete(ctx context.Context, x *exchange) {
+	if x.prepare != nil {
+		prepared := x.prepare(ctx)
+		if <-s.preparing; !prepared {
+			x.response.Rcode = dns.RcodeServerFailure
+			return
+		}
+		s.answer(x)
+	}
+	if x.upstream != "" {
+		s.forwarder.complete(ctx, x)
+	}
 }
 
 // isLookup reports whether q is an ordinary question, and not a zone transfer.

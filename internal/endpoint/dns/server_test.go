@@ -331,7 +331,7 @@ func TestWhoMayQuery(t *testing.T) {
 		return "forwarded"
 	}
 	open := newServer(t, Options{Forwarders: forwardTo()})
-	restricted := newServer(t, Options{Forwarders: forwardTo(), Clients: netip.MustParsePrefix("192.0.2.0/24")})
+	restricted := newServer(t, Options{Forwarders: forwardTo(), Clients: netip.MustParsePrefix("192.0.2.0/24").Contains})
 	full := newServer(t, Options{Forwarders: forwardTo()})
 	for range maxForwards {
 		try(full, "A a.example", "10.0.0.1")

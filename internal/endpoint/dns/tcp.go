@@ -49,12 +49,12 @@ func (s *Server) serveTCP(ctx context.Context, conns *connTable, conn net.Conn) 
 		switch x := s.start(packet, client.Addr(), true); {
 		case x == nil:
 			return
-		case x.upstream == "":
+		case !x.blocks():
 			respond(x)
 		default:
 			conns.touch(conn, +1)
 			wg.Go(func() {
-				s.forwarder.complete(ctx, x)
+				s.complete(ctx, x)
 				conns.touch(conn, -1)
 				respond(x)
 			})
