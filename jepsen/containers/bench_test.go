@@ -108,30 +108,32 @@ func compareThroughput(b *testing.B, initNetwork func(*host), script string) {
 	}
 	awaitHealthy(b, s.hosts[:2]...)
 
-	duration := 3 * time.Second
-	if testing.Short() {
-		duration = 100 * time.Millisecond
-	}
-	gigabits := func(from int) float64 {
-		client, server := connect(b, ends[from], ends[from+1], addrs[from+1])
-		go func() {
-			client.SetDeadline(time.Now().Add(duration))
-			for buf, err := make([]byte, 128<<10), error(nil); err == nil; {
-				_, err = client.Write(buf)
-			}
-			client.Close()
-		}()
-		start := time.Now()
-		n, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, struct{ io.Reader }{server}, make([]byte, 128<<10)) // the wrappers make it use the buffer
-		must(b, err)
-		return float64(n) * 8 / 1e9 / time.Since(start).Seconds()
-	}
 	var ours, manual []float64
 	for range rounds {
-		ours, manual = append(ours, gigabits(0)), append(manual, gigabits(2))
+		ours, manual = append(ours, gigabits(b, ends[0], ends[1], addrs[1])), append(manual, gigabits(b, ends[2], ends[3], addrs[3]))
 	}
 	b.Logf("Gbit/s: meshkv %.2f, by hand %.2f", ours, manual)
 	b.ReportMetric(median(ours), "Gbit/s")
 	b.ReportMetric(median(manual), "manual-Gbit/s")
 	b.ReportMetric(0, "ns/op")
+}
+
+// gigabits measures the throughput of one TCP connection.
+func gigabits(b *testing.B, from, to netlab.Namespace, addr netip.Addr) float64 {
+	duration := 3 * time.Second
+	if testing.Short() {
+		duration = 100 * time.Millisecond
+	}
+	client, server := connect(b, from, to, addr)
+	go func() {
+		client.SetDeadline(time.Now().Add(duration))
+		for buf, err := make([]byte, 128<<10), error(nil); err == nil; {
+			_, err = client.Write(buf)
+		}
+		client.Close()
+	}()
+	start := time.Now()
+	n, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, struct{ io.Reader }{server}, make([]byte, 128<<10)) // the wrappers make it use the buffer
+	must(b, err)
+	return float64(n) * 8 / 1e9 / time.Since(start).Seconds()
 }
