@@ -1,6 +1,7 @@
-// The hosts and subnets of the container network ("meshkv net"), shown below the nodes.
+// The hosts, networks and containers of "meshkv net", shown below the nodes.
 import { useEffect, useState } from 'preact/hooks'
-import { messageOf, stream } from './api.js'
+import { messageOf, path, request, stream } from './api.js'
+import { showsServices } from './catalog.js'
 import { cluster, isAlive } from './cluster.js'
 import { Alert, dash, NodeLink, Section, State, Text } from './common.js'
 import { html } from './html.js'
@@ -10,8 +11,11 @@ import { decodeBase64, plural } from './text.js'
 const keyspace = 'overlay'
 const pollIntervalMs = 3000
 const maxHosts = 1000
+const maxContainers = 12 // in one row
+const sharedNetwork = 'meshkv'
 
-/** @typedef {{name: string, range: string, subnet: string, underlay: string, mtu: string, runtime: string, problems: string[]}} Host */
+/** @typedef {{name: string, range: string, subnet: string, underlay: string, mtu: string, runtime: string, problems: string[], networks: {name: string, ready: boolean}[]}} Host */
+/** @typedef {{name: string, removed: boolean, ready: number, hosts: number, containers: Instance[] | null}} ContainerNetwork */
 
 /** Decodes a host's record. Returns null for a value that is not one. @param {{key?: string, value?: string}} entry @returns {Host | null} */
 function decodeHost(entry) {
@@ -20,24 +24,26 @@ function decodeHost(entry) {
     return entry.key !== `hosts/${h.name}` ? null : {
       name: `${h.name}`, range: `${h.network.range}`, subnet: `${h.subnet}`, underlay: `${h.underlay}`, mtu: `${h.mtu}`, runtime: `${h.runtime}`,
       problems: (h.problems ?? []).map(String),
+      networks: [{ name: sharedNetwork, ready: true }, ...(h.named?.networks ?? []).map((/** @type {any} */ n) => ({ name: `${n.name}`, ready: !!n.ready }))],
     }
   } catch {
     return null
   }
 }
 
-/** Polls the hosts while the keyspace exists. @param {string} [name] selects one host */
-export function useHosts(name = '') {
+/**
+ * Polls load while the keyspace exists, and starts again when key changes.
+ * @template T @param {T} empty @param {string} key @param {(signal: AbortSignal) => Promise<T>} load
+ */
+function usePolled(empty, key, load) {
   const exists = cluster.keyspaces.some((k) => k.name === keyspace)
-  const [state, setState] = useState({ hosts: /** @type {Host[]} */ ([]), error: '' })
+  const [state, setState] = useState({ ...empty, error: '' })
   useEffect(() => {
     if (!exists) return
     const abort = new AbortController()
     const refresh = async () => {
       try {
-        const hosts = []
-        for await (const entry of stream(`keys/${keyspace}?prefix=hosts/${encodeURIComponent(name)}&values&limit=${maxHosts}`, abort.signal)) hosts.push(decodeHost(entry))
-        setState({ hosts: hosts.filter((h) => h !== null).filter((h) => !name || h.name === name), error: '' })
+        setState({ ...await load(abort.signal), error: '' })
       } catch (err) {
         setState((old) => ({ ...old, error: messageOf(err) }))
       }
@@ -48,9 +54,26 @@ export function useHosts(name = '') {
       abort.abort()
       clearTimeout(timer)
     }
-  }, [exists, name])
-  return exists ? state : { hosts: [], error: '' }
+  }, [exists, key])
+  return exists ? state : { ...empty, error: '' }
 }
+
+/** @param {string} [name] selects one host */
+export const useHosts = (name = '') => usePolled({ hosts: /** @type {Host[]} */ ([]) }, name, async (signal) => {
+  const hosts = []
+  for await (const entry of stream(`keys/${keyspace}?prefix=hosts/${encodeURIComponent(name)}&values&limit=${maxHosts}`, signal)) hosts.push(decodeHost(entry))
+  return { hosts: hosts.filter((h) => h !== null).filter((h) => !name || h.name === name) }
+})
+
+/** Polls the names of the networks, and the containers. Either is null until it is known. */
+const useNetworks = () => usePolled({ names: /** @type {string[] | null} */ (null), containers: /** @type {Instance[] | null} */ (null) }, '', async (signal) => {
+  const prefix = 'network/named/'
+  const names = [sharedNetwork]
+  for await (const entry of stream(`keys/${keyspace}?prefix=${prefix}&limit=${maxHosts}`, signal)) names.push(`${entry.key}`.slice(prefix.length))
+  /** @type {Instance[] | null} */
+  const instances = showsServices() ? (await request('instances?tag=container', { signal })).instances : null
+  return { names, containers: instances && instances.filter((i) => i.service.id.startsWith('meshkv-net:')) }
+})
 
 /** @param {Host} host */
 function stateOf(host) {
@@ -81,6 +104,56 @@ const spec = {
   rowKey: (h) => h.name,
 }
 
+/** @param {ContainerNetwork} network @param {Instance} instance */
+const containerName = (network, { service }) => network.name === sharedNetwork ? service.name : service.name.slice(0, -`.${network.name}.${sharedNetwork}`.length)
+
+/** @param {ContainerNetwork} network */
+function containersOf(network) {
+  if (!network.containers?.length) return network.containers ? html`<span class="quiet">none</span>` : dash
+  const more = network.containers.length - maxContainers
+  return html`${network.containers.slice(0, maxContainers).map((i) => html`<div key=${`${i.node.name} ${i.service.id}`}>
+    <a href="#/services/${path(i.service.name)}"><${Text} value=${containerName(network, i)} /></a>${' '}
+    <span class="quiet">on <${Text} value=${i.node.name} />, <${Text} value=${i.service.address ?? ''} /></span>${' '}
+    ${i.status === 'critical' && html`<span class="badge warn">critical</span>`}
+  </div>`)}${more > 0 && html`<small>and ${more} more; <code>meshkv net ls</code> lists them</small>`}`
+}
+
+/** @param {ContainerNetwork} n */
+const networkStatus = (n) => n.removed ? 'removed' : n.ready < n.hosts ? 'incomplete' : 'ready'
+
+/** @type {ListSpec<ContainerNetwork>} */
+const networkSpec = {
+  noun: 'networks',
+  prefix: 'network-',
+  hint: 'Network or container',
+  columns: [
+    { title: 'Network', cell: (n) => html`<${Text} value=${n.name} />` },
+    { title: 'Kind', cell: (n) => n.name === sharedNetwork ? 'shared' : 'isolated' },
+    { title: 'Status', cell: (n) => html`<${State} level=${networkStatus(n) === 'ready' ? 'good' : 'warn'}>${n.removed ? 'removed, but still' : 'ready'} on ${n.ready} of ${plural(n.hosts, 'host')}<//>` },
+    { title: 'Containers', class: 'wide', cell: containersOf },
+  ],
+  statuses: ['incomplete', 'removed', 'ready'],
+  statusOf: networkStatus,
+  textOf: (n) => `${n.name} ${n.containers?.map((i) => `${i.service.name} ${i.service.address}`).join(' ') ?? ''}`,
+  rowKey: (n) => n.name,
+}
+
+/** @param {{hosts: Host[]}} props */
+function Networks({ hosts }) {
+  const { names, containers, error } = useNetworks()
+  if (!names) return html`<${Alert} value=${error} />`
+  const bound = hosts.flatMap((h) => h.networks)
+  const networks = [...new Set([...names, ...bound.map((b) => b.name)])].map((name) => ({
+    name, removed: !names.includes(name), hosts: hosts.length, ready: bound.filter((b) => b.name === name && b.ready).length,
+    containers: containers && containers.filter((i) => (i.service.meta?.network ?? sharedNetwork) === name),
+  }))
+  return html`<${Section} id="container-networks" title="Networks and containers" note=${plural(networks.length, 'network')}>
+    <${Alert} value=${error} />
+    ${listOf(networkSpec, networks).table}
+    <p class="footnote">To give an application a network of its own, run <code>meshkv net create NAME</code>.</p>
+  <//>`
+}
+
 export function Overlay() {
   const { hosts, error } = useHosts()
   if (!hosts.length) return null
@@ -89,5 +162,5 @@ export function Overlay() {
     <${Alert} value=${error} />
     ${listOf(spec, hosts).table}
     <p class="footnote">To test the paths between hosts, run <code>sudo meshkv net status</code> on one of them.</p>
-  <//>`
+  <//><${Networks} hosts=${hosts} />`
 }
