@@ -19,10 +19,11 @@ type Kernel interface {
 	// Underlay resolves an interface name or a local address. If mapped is true, it also
 	// accepts an address that NAT maps to this host. It is safe for concurrent use.
 	Underlay(nameOrAddr string, mapped bool) (Interface, error)
-	// CheckRange returns an error if r overlaps a route that the network did not create.
+	// CheckRange returns an error if r overlaps a route that the network did not create. It is
+	// safe for concurrent use.
 	CheckRange(r netip.Prefix) error
-	// Configure creates or repairs the tunnel device and the firewall rules of h, and
-	// describes the changes that it made. It deletes the device of the other kind of tunnel,
+	// Configure creates or repairs the tunnel device of h, and describes the changes that
+	// it made. It deletes the device of the other kind of tunnel,
 	// unless the host is switching.
 	Configure(ctx context.Context, h Host, switching bool) (changes []string, err error)
 	// Tables reads the entries of the VXLAN device.
@@ -34,7 +35,7 @@ type Kernel interface {
 	Admit(ctx context.Context, h Host, sources []netip.Addr) error
 	// RemoveTunnel deletes the tunnel devices, if they exist.
 	RemoveTunnel() error
-	// Remove deletes everything that Configure created, and the bridge.
+	// Remove deletes everything that Configure and Bridge.Isolate created, and the bridges.
 	Remove(ctx context.Context, h Host) error
 }
 
@@ -62,15 +63,15 @@ type RuntimeSpec struct {
 // A Runtime is the container runtime of one host. It is safe for concurrent use.
 type Runtime interface {
 	Spec() RuntimeSpec
-	// Inspect reports whether the runtime has a network named NetworkName. If that
-	// network does not match h, Inspect also returns an error.
-	Inspect(ctx context.Context, h Host) (exists bool, err error)
-	// Create creates the network for h.
-	Create(ctx context.Context, h Host) error
-	// Remove deletes the network, if it exists and Create made it.
-	Remove(ctx context.Context) error
-	// Containers lists the running containers on the network.
-	Containers(ctx context.Context) ([]Container, error)
+	// Inspect reports whether the runtime has a network with the name of s, a segment of h. If
+	// that network does not match s, or Create did not make it, Inspect also returns an error.
+	Inspect(ctx context.Context, h Host, s Segment) (exists bool, err error)
+	// Create creates the network for s, a segment of h.
+	Create(ctx context.Context, h Host, s Segment) error
+	// Remove deletes the named network, if it exists and Create made it.
+	Remove(ctx context.Context, name string) error
+	// Containers lists the running containers on the segments of h.
+	Containers(ctx context.Context, h Host) ([]Container, error)
 	// Watch calls changed once it is watching, and whenever the network or its containers
 	// may have changed. It returns when ctx is done or the runtime stops.
 	Watch(ctx context.Context, changed func()) error

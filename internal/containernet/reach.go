@@ -77,6 +77,9 @@ func wireGuardHosts(self Host, admitted []Host) (local wireguard.Host, hosts []w
 		}
 		taken[h.Subnet] = true
 		w := convert(h)
+		if h.Block().IsValid() && h.Named.Range == self.Named.Range {
+			w.More = []netip.Prefix{h.Block()}
+		}
 		if w.Endpoints = endpoints(self, h); len(w.Endpoints) == 0 { // the peer may have a family that it does not announce
 			w.Endpoints = []netip.AddrPort{netip.AddrPortFrom(h.Underlay, uint16(h.WireGuard.Port))}
 		}

@@ -22,7 +22,7 @@ const switchGrace = 15 * time.Second
 const deviceLogInterval = time.Minute
 
 // maintainKernel programs the VXLAN routes when hosts change, and periodically repairs the
-// kernel. It is the only user of d.Kernel while the daemon runs, except for Kernel.Underlay.
+// kernel. It is the only user of d.Kernel while the daemon runs, except for Underlay and CheckRange.
 func (d *daemon) maintainKernel(ctx context.Context) error {
 	tick := time.NewTicker(repairInterval)
 	defer tick.Stop()

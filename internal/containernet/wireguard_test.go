@@ -274,7 +274,7 @@ func TestRebootWithoutAgent(t *testing.T) {
 		awaitAgreement(t, hosts...)
 		h.powerOff()
 		serving := make(chan struct{})
-		h.options.ServeDNS = func(ctx context.Context, _ Host, _ func()) error { close(serving); <-ctx.Done(); return nil }
+		h.options.ServeDNS = func(ctx context.Context, _ Host, _ *Askers, _ func()) error { close(serving); <-ctx.Done(); return nil }
 		h.runDaemon()
 		nodetest.AwaitNil(t, func() error { return h.routesTo(hosts...) })
 		<-serving

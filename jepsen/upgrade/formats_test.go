@@ -91,7 +91,7 @@ var formats = []format{
 	{name: "service-record", number: replicated, json: []string{"internal/services.record"}},
 	{name: "consul-session", number: replicated, json: []string{"internal/endpoint/consul.sessionInfo"}},
 	{name: "consul-prefix", number: replicated, json: []string{"internal/format/consulmount.Mount", "internal/format/consulmount.Fence"}},
-	{name: "net-records", number: replicated, json: []string{"internal/containernet.Host", "internal/containernet.Tunnel"}},
+	{name: "net-records", number: replicated, json: []string{"internal/containernet.Host", "internal/containernet.Tunnel", "internal/containernet.Definition"}},
 }
 
 func (f format) listPath(number int) string {

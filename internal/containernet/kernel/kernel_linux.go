@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/netip"
 	"os"
+	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -82,7 +83,7 @@ func (k linux) CheckRange(r netip.Prefix) error {
 		device := ""
 		if link, err := k.nl.LinkByIndex(route.LinkIndex); err == nil {
 			name := link.Attrs().Name
-			if name == containernet.TunnelName || name == containernet.WireGuardName || name == containernet.BridgeName {
+			if strings.HasPrefix(name, tunnelPrefix) || name == containernet.BridgeName || namedBridge.MatchString(name) {
 				continue
 			}
 			device = " on " + name
@@ -95,8 +96,7 @@ func (k linux) CheckRange(r netip.Prefix) error {
 
 func (k linux) Configure(ctx context.Context, h containernet.Host, switching bool) (changes []string, err error) {
 	changed := func(what string) { changes = append(changes, what) }
-	// Install the rules first, so that no packet is forwarded without them.
-	err = errors.Join(configureFirewall(ctx, h, changed), k.configureTunnel(h, changed), enableForwarding(changed), configureBridge(ctx, h, changed))
+	err = errors.Join(k.configureTunnel(h, changed), enableForwarding(changed))
 	if !switching {
 		err = errors.Join(err, k.removeOtherTunnel(ctx, h, changed))
 	}
@@ -110,10 +110,6 @@ func (k linux) link(name string) (netlink.Link, error) {
 		return nil, nil
 	}
 	return link, err
-}
-
-func unreachableRoute(h containernet.Host) *netlink.Route {
-	return &netlink.Route{Dst: vxlan.IPNet(h.Network.Range), Type: unix.RTN_UNREACHABLE, Priority: unreachableMetric}
 }
 
 func forwardingEnabled() (bool, error) {
@@ -166,12 +162,9 @@ func (k linux) removeLink(name string) error {
 
 // Remove leaves IP forwarding enabled, because other networks may have come to rely on it.
 func (k linux) Remove(ctx context.Context, h containernet.Host) error {
-	errs := []error{k.RemoveTunnel(), removeFirewall(ctx), removeAdmission(ctx), removeBridgeRules(ctx, h)}
+	errs := []error{k.RemoveTunnel(), removeAdmission(ctx), removeIsolation(ctx, h)}
 	if h.Runtime == containernet.CNI { // engines delete their bridges themselves
 		errs = append(errs, k.removeLink(containernet.BridgeName))
-	}
-	if err := k.nl.RouteDel(unreachableRoute(h)); err != nil && !errors.Is(err, unix.ESRCH) {
-		errs = append(errs, fmt.Errorf("delete the route to %v: %w", h.Network.Range, err))
 	}
 	return errors.Join(errs...)
 }
