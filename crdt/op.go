@@ -20,6 +20,9 @@ type Op struct {
 	// its previous op. The op may be applied only after these dots and all earlier
 	// writes of its incarnation. If Seen is nil, the op may be applied immediately.
 	Seen *Dots
+	// Author says who has made the write, for the history of the keyspace. It is opaque to
+	// this package, and usually empty.
+	Author string
 }
 
 // MaxSeen is the maximum number of spans in [Op.Seen]. A writer with more dependencies
@@ -40,9 +43,10 @@ const (
 // so it is allowed in only two cases: the newer op removes that cell, or the older op
 // has no cell and is an earlier op of the same incarnation. Batches are never merged,
 // because they have several cells. Ops with causal dependencies are never merged
-// either, because other ops may have to be applied between the two.
+// either, because other ops may have to be applied between the two. Nor are the ops of
+// different authors, each of which may have to be undone by itself.
 func Coalesce(older, newer *Op) *Op {
-	if older.Key != newer.Key || len(older.More)+len(newer.More) > 0 {
+	if older.Key != newer.Key || older.Author != newer.Author || len(older.More)+len(newer.More) > 0 {
 		return nil
 	}
 	if older.Seen != nil || newer.Seen != nil {

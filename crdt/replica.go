@@ -73,6 +73,33 @@ type Changes struct {
 	// [Clock]). The peer treats every write of that writer as removed, even one that it
 	// never received, and anti-entropy copies that removal here.
 	Rejected []*Cell
+	// Runs says which ops have added and removed the cells. Anti-entropy has changed the others.
+	Runs []Run
+}
+
+// A Run is a sequence of ops with the same writer and [Op.Author]. They have changed the cells
+// Added[FirstAdded:EndAdded] and Removed[FirstRemoved:EndRemoved] of a [Changes].
+type Run struct {
+	Inc                      Inc
+	Author                   string
+	FirstAdded, EndAdded     int
+	FirstRemoved, EndRemoved int
+}
+
+// attribute notes that op has changed the cells from the given indexes on.
+func (c *Changes) attribute(op *Op, added, removed int) {
+	run := Run{op.Dot.Inc, op.Author, added, len(c.Added), removed, len(c.Removed)}
+	if run.EndAdded == added && run.EndRemoved == removed {
+		return
+	}
+	if n := len(c.Runs); n > 0 {
+		last := &c.Runs[n-1]
+		if adjacent := last.EndAdded == added && last.EndRemoved == removed; adjacent && last.Inc == run.Inc && last.Author == run.Author {
+			last.EndAdded, last.EndRemoved = run.EndAdded, run.EndRemoved
+			return
+		}
+	}
+	c.Runs = append(c.Runs, run)
 }
 
 // Empty reports whether nothing changed.
@@ -108,7 +135,7 @@ func (c *Changes) Reset() {
 	clear(c.Added)
 	clear(c.Removed)
 	clear(c.Rejected)
-	c.Rejected = c.Rejected[:0]
+	c.Rejected, c.Runs = c.Rejected[:0], c.Runs[:0]
 	c.Added, c.Removed, c.Clock = c.Added[:0], c.Removed[:0], c.Clock[:0]
 	c.PendingAdded, c.PendingDiscarded = c.PendingAdded[:0], c.PendingDiscarded[:0]
 }
@@ -358,6 +385,7 @@ func (r *Replica) Apply(op *Op) (fresh bool) {
 	if !dotIsNew && r.clock.ContainsAll(op.Covers) {
 		return false
 	}
+	defer r.changes.attribute(op, len(r.changes.Added), len(r.changes.Removed))
 	// Prefetch the keys of a batch that came from another node. A local batch needs no
 	// prefetch: its keys were read while the batch was built, so they are already in
 	// the CPU cache.

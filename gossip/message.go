@@ -91,14 +91,21 @@ func appendUints[N ~uint64](e *crdt.Encoder, numbers ...N) {
 }
 
 func appendOp(e *crdt.Encoder, op *crdt.Op) {
-	e.ArrayLen(2)
+	if op.Author == "" {
+		e.ArrayLen(2)
+	} else {
+		e.ArrayLen(3) // older versions skip the author
+	}
 	if len(op.More) > 0 {
 		e.Uint(kindBatch)
 		e.Batch(op)
-		return
+	} else {
+		e.Uint(kindOp)
+		e.Op(op)
 	}
-	e.Uint(kindOp)
-	e.Op(op)
+	if op.Author != "" {
+		e.Str(op.Author)
+	}
 }
 
 func appendDots(e *crdt.Encoder, kind uint64, d crdt.Dots) {

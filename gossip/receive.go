@@ -49,14 +49,16 @@ func (r *Replicator) dispatch(l *link, kind uint64, more *int) error {
 			r.checkPeerHorizon(l.peerInc, crdt.Inc(horizon))
 		}
 		return err
-	case kindOp:
-		op, err := d.Op()
-		if err == nil {
-			r.handleOp(l, op)
+	case kindOp, kindBatch:
+		decode := (*crdt.Decoder).Op
+		if kind == kindBatch {
+			decode = (*crdt.Decoder).Batch
 		}
-		return err
-	case kindBatch:
-		op, err := d.Batch()
+		op, err := decode(d)
+		if err == nil && *more > 0 {
+			*more--
+			op.Author, err = d.Str(maxAuthor)
+		}
 		if err == nil {
 			r.handleOp(l, op)
 		}

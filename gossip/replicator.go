@@ -70,6 +70,7 @@ type Replicator struct {
 	nowNs     int64 // monotonic time for timers; keeps advancing if the wall clock is set back
 	wallNs    int64 // wall clock, in Unix nanoseconds
 	mustRenew bool
+	author    string // see SetAuthor
 	// Peers discard writes from writer IDs (incarnations) that are older than a cutoff;
 	// see checkPeerHorizon.
 	//   - horizon is the highest cutoff received from a peer.
@@ -211,6 +212,12 @@ func (r *Replicator) Remove(now time.Time, dots []crdt.Dot, at crdt.HLC) (remove
 	return before - r.replica.Cells().Len(), err
 }
 
+// maxAuthor is the maximum length of [crdt.Op.Author].
+const maxAuthor = 512
+
+// SetAuthor sets [crdt.Op.Author] for later local writes. It cuts a long text.
+func (r *Replicator) SetAuthor(author string) { r.author = author[:min(len(author), maxAuthor)] }
+
 // write calls the function mint to apply a local write, and broadcasts the resulting
 // ops. It returns the dot of the last op, if any. The error is either ErrRenew or the
 // error from mint. If mint fails, it must leave the replica unchanged.
@@ -228,6 +235,9 @@ func (r *Replicator) write(now time.Time, at crdt.HLC, mint func() ([]*crdt.Op, 
 	r.processChanges()
 	r.noteOps(before, ops...)
 	r.attachSeen(ops)
+	for _, op := range ops {
+		op.Author = r.author
+	}
 	r.issue(ops)
 	return ops[len(ops)-1].Dot, true, nil
 }

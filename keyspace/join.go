@@ -14,7 +14,10 @@ import (
 // data written before the replica was created. While that is so, a new peer cannot
 // complete its own initial sync by syncing with this replica.
 func (k *Keyspace) SetJoining(now time.Time, joining bool) {
-	k.drive(now, func() { k.rep.SetJoining(joining) })
+	k.drive(now, func() {
+		k.joining = joining
+		k.rep.SetJoining(joining)
+	})
 }
 
 // SetStale sets whether this replica may have missed writes, for example because its node was

@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/reconcile"
+	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/base/container/shrink"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/keyspace/cells"
@@ -166,9 +167,11 @@ type Keyspace struct {
 	dropped      bool // the keyspace is closed and has also been removed from the store
 	suspended    bool // local writes are rejected; see Suspend
 	stale        bool // see SetStale
+	joining      bool // see SetJoining
 
-	undoLog  *undolog.Log // nil unless this node keeps the keyspace's history; protected by mu
-	repaired bool         // the change in progress concludes an anti-entropy round; protected by mu
+	undoLog  *undolog.Log  // nil unless this node keeps the keyspace's history; protected by mu
+	repaired bool          // the change in progress concludes an anti-entropy round; protected by mu
+	author   author.Author // of the local write in progress; protected by mu
 
 	acks       *ackTracker
 	rate       rateLimiter // limits the rate of puts; protected by mu

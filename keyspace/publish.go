@@ -37,6 +37,9 @@ func (k *Keyspace) publishChanges(now time.Time) (after afterUnlock) {
 	if !ch.Empty() {
 		k.surveyed, k.proposed = false, 0
 		k.tokens.changed()
+		if k.undoLog != nil { // before the store, so that no commit has a change that the history lacks
+			k.recordUndo(ch)
+		}
 		clock := k.rep.Replica().Clock()
 		if k.env.Writer != nil {
 			failpoint.Hit("keyspace.change.before-append")
@@ -52,9 +55,6 @@ func (k *Keyspace) publishChanges(now time.Time) (after afterUnlock) {
 		}
 		if k.rep.Replica().Annotated() && !k.annotated.Load() {
 			k.annotated.Store(true)
-		}
-		if k.undoLog != nil {
-			k.recordUndo(ch)
 		}
 		k.publish(ch, now.UnixMilli())
 		k.trackEphemeral(ch, now.UnixMilli())

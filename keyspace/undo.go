@@ -1,8 +1,6 @@
 package keyspace
 
 import (
-	"time"
-
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/undolog"
@@ -22,9 +20,8 @@ func (u Undo) Log() *undolog.Log {
 	return u.k.undoLog
 }
 
-// Open starts to record the keyspace's changes in the named log. complete is false during the
-// initial sync. Dropping the keyspace erases the log.
-func (u Undo) Open(s *undolog.Store, name string, retention time.Duration, complete bool) {
+// Attach starts to record the keyspace's changes in log, until the keyspace is dropped.
+func (u Undo) Attach(log *undolog.Log) {
 	k := u.k
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -35,27 +32,30 @@ func (u Undo) Open(s *undolog.Store, name string, retention time.Duration, compl
 		data, _ := k.rep.Root()
 		return data.Hash
 	}
-	k.undoLog = s.Open(name, undolog.Replica{Mu: &k.mu, Root: root, Clock: k.rep.Replica().Clock, Complete: complete}, retention)
+	k.undoLog = log
+	log.Attach(undolog.Replica{Mu: &k.mu, Root: root, Clock: k.rep.Replica().Clock, Node: k.writerName})
 }
 
-// Erase stops recording, and erases the log.
-func (u Undo) Erase() {
+// Detach stops recording.
+func (u Undo) Detach() {
 	u.k.mu.Lock()
 	defer u.k.mu.Unlock()
 	u.k.eraseUndoLog()
 }
 
-// eraseUndoLog implements Undo.Erase. The caller must hold k.mu.
+// eraseUndoLog implements Undo.Detach. The caller must hold k.mu.
 func (k *Keyspace) eraseUndoLog() {
 	if k.undoLog != nil {
-		k.undoLog.Erase()
+		k.undoLog.Detach()
 		k.undoLog = nil
 	}
 }
 
 // recordUndo appends ch to k.undoLog, which must not be nil. The caller must hold k.mu.
 func (k *Keyspace) recordUndo(ch *crdt.Changes) {
-	k.undoLog.Append(ch, undolog.Source{NowMs: k.nowMs, Self: k.rep.Replica().Inc(), Newest: k.rep.MaxHLC(), Stale: k.stale, Repair: k.repaired})
+	k.undoLog.Append(ch, undolog.Source{
+		NowMs: k.nowMs, Self: k.rep.Replica().Inc(), Author: k.author, Newest: k.rep.MaxHLC(), Stale: k.stale, Repair: k.repaired, Joining: k.joining,
+	})
 	k.repaired = false
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
+	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -158,14 +159,18 @@ func (k *Keyspace) commit(ctx context.Context, now time.Time, c concern, change 
 	if err := k.checkConcern(c); err != nil {
 		return err
 	}
+	by := author.Of(ctx)
+	name := by.String()
 	k.mu.Lock()
 	if k.done || k.suspended {
 		err := k.notWritableError()
 		k.mu.Unlock()
 		return err
 	}
-	k.local = true
+	k.local, k.author = true, by
+	k.rep.SetAuthor(name)
 	err := change(k.env.Clock.Now(now))
+	k.rep.SetAuthor("")
 	var w *ackWaiter
 	// A write that changes nothing waits for the node's latest write, which may be the
 	// reason that there was nothing to change.
@@ -173,7 +178,7 @@ func (k *Keyspace) commit(ctx context.Context, now time.Time, c concern, change 
 		w = k.requestAcks(now, crdt.Dot{Inc: r.Inc(), Seq: r.Seq()}, c)
 	}
 	after := k.publishChanges(now)
-	k.local = false
+	k.local, k.author = false, author.Author{}
 	k.mu.Unlock()
 	k.finish(after)
 	if errors.Is(err, gossip.ErrRenew) {

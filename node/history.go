@@ -2,26 +2,34 @@ package node
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/reply"
+	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/history"
+	"github.com/meshkv/meshkv/node/internal/strongspace"
 )
 
 var _ client.PastReader = (*Node)(nil)
 
-// newHistory returns the component that keeps the history of eventual keyspaces.
+// newHistory returns the component that keeps the history of keyspaces.
 func (n *Node) newHistory() *history.Keeper {
 	cfg := history.Config{
-		Name:      n.cfg.Name,
-		NoSync:    n.cfg.Fsync != nil,
-		Replicas:  n.replicas,
-		Registry:  n.registry,
-		Directory: n.directory,
-		Forwarder: n.forward,
-		Level:     n.upgraded.Level,
-		Now:       n.cfg.now,
-		Logger:    n.log,
+		Name:            n.cfg.Name,
+		NoSync:          n.cfg.Fsync != nil,
+		Replicas:        n.replicas,
+		Registry:        n.registry,
+		Directory:       n.directory,
+		Forwarder:       n.forward,
+		Strong:          func() *strongspace.Manager { return n.strong },
+		Temporary:       n.cfg.TemporaryHistory,
+		Server:          n.cfg.Server,
+		StrongRetention: n.cfg.StrongHistory,
+		Level:           n.upgraded.Level,
+		Now:             n.cfg.now,
+		Logger:          n.log,
 	}
 	if n.writer != nil {
 		cfg.DataDir = n.cfg.DataDir
@@ -42,6 +50,18 @@ func (n *Node) ListAt(ctx context.Context, keyspace, prefix string, o client.Pas
 // ChangesSince implements client.PastReader.
 func (n *Node) ChangesSince(ctx context.Context, keyspace, prefix string, o client.PastOptions) (client.Past, error) {
 	return n.readPast(ctx, client.OpChangesSince, keyspace, prefix, o)
+}
+
+// changeStrongSettings is ChangeSettings for a strong keyspace, whose only setting is the period of
+// its history.
+func (n *Node) changeStrongSettings(ctx context.Context, id holdings.ID, history *string) (client.KeyspaceSettings, error) {
+	if n.directory.Level() < protocol.HistoryHandover { // an older server would keep its revisions readable
+		return client.KeyspaceSettings{}, fmt.Errorf("set the history of strong keyspace %s: %w", id.Name, client.ErrNotUpgraded)
+	}
+	if err := n.registry.ChangeSettings(ctx, id, &client.SettingsChange{History: history}); err != nil {
+		return client.KeyspaceSettings{}, err
+	}
+	return n.registry.Settings(ctx, id)
 }
 
 func (n *Node) readPast(ctx context.Context, op client.Operation, keyspace, key string, o client.PastOptions) (client.Past, error) {

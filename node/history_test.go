@@ -21,7 +21,7 @@ import (
 
 // historyFiles returns the concatenated history files of a machine.
 func historyFiles(m *nodetest.Machine) (text string) {
-	for _, path := range must(filepath.Glob(filepath.Join(m.Disk.Dir, "history", "*"))) {
+	for _, path := range must(filepath.Glob(filepath.Join(m.Disk.Dir, "history", "*", "*"))) {
 		text += string(must(os.ReadFile(path)))
 	}
 	return text
@@ -226,4 +226,126 @@ func checkHistory(t *testing.T, cluster *nodetest.Cluster, rng *rand.Rand) {
 	if answers == 0 && len(crashed) < len(all) {
 		t.Error("all reads were refused")
 	}
+}
+
+// checkPast checks that the machine can read the given value of key k, and lists one change since.
+func checkPast(t *testing.T, m *nodetest.Machine, keyspace string, when client.Moment, want string) {
+	t.Helper()
+	if p, err := m.Node.GetAt(t.Context(), keyspace, "k", when); err != nil || string(p.Entry.Value) != want {
+		t.Errorf("%s at %s: got %+v, %v; want %q", keyspace, m.Name(), p.Entry, err, want)
+	}
+	if p, err := m.Node.ChangesSince(t.Context(), keyspace, "k", client.PastOptions{Moment: when}); err != nil || len(p.Changes) != 1 || p.Gap != "" {
+		t.Errorf("%s at %s: got %d changes, the gap %q and %v", keyspace, m.Name(), len(p.Changes), p.Gap, err)
+	}
+}
+
+// All nodes crash during writes, and are then replaced one by one. The history of a strong keyspace
+// does not depend on its revisions.
+func TestHistorySurvivesCrashAndReplacement(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{1, 3} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+				all := cluster.Form(nodetest.Shape{Servers: size})
+				cluster.CreateStrong("strong", size)
+				when := make(map[string]client.Moment)
+				for _, name := range []string{"eventual", "strong"} {
+					when[name] = overwrite(t, open(t, all[0], name), "k", "old", "new")
+				}
+				var last client.Version
+				for range 20 {
+					nodetest.Settle(7 * time.Millisecond)
+					must(open(t, all[0], "eventual").Put(t.Context(), "beat", nil, &client.PutOptions{Durable: true}))
+					last = must(open(t, all[0], "strong").Put(t.Context(), "beat", nil, nil))
+				}
+				must(all[0].Node.StrongCall(t.Context(), "strong", &client.StrongCall{Kind: client.CallCompact, Revision: last.Seq}))
+				for _, m := range all {
+					m.Crash()
+				}
+				for _, m := range all {
+					m.Start()
+				}
+				nodetest.AwaitReady(t, all...)
+				for name, when := range when {
+					checkPast(t, all[0], name, when, "old")
+				}
+				for i := range size {
+					m := cluster.Start(node.Config{Name: fmt.Sprint("new", i), Server: true, Join: []string{all[len(all)-1].JoinAddr(true)}})
+					all = append(all, m)
+					nodetest.AwaitReady(t, all[i:]...)
+					nodetest.Settle(5 * time.Second)
+					if err := all[i].Node.Leave(t.Context()); err != nil {
+						t.Fatal(err)
+					}
+					all[i].Stop()
+				}
+				for _, m := range all[size:] {
+					for name, when := range when {
+						checkPast(t, m, name, when, "old")
+					}
+				}
+			})
+		})
+	}
+}
+
+// Every keeper knows the client and the node of a put and a delete, even if they were forwarded.
+func TestHistoryNamesAuthors(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		all := cluster.Form(nodetest.Shape{Servers: 3, Agents: 1, Secured: true, Configure: func(c *node.Config) {
+			if !c.Server {
+				c.Keyspaces = []string{"other"}
+			}
+		}})
+		cluster.CreateStrong("strong", 3)
+		mustPut(t, open(t, all[0], "eventual"), "other", "", nil)
+		nodetest.AwaitConverged(t, "eventual", all[:3]...)
+		nodetest.Settle(2 * time.Second)
+		token := all[0].AdminToken()
+		for _, name := range []string{"eventual", "strong"} {
+			var want []string
+			for _, m := range all {
+				ks := must(m.Client(&client.DialOptions{AccessToken: token}).Keyspace(t.Context(), name))
+				mustPut(t, ks, "k", "", nil)
+				must(ks.Delete(t.Context(), "k", nil))
+				want = append(want, "admin@"+m.Name(), "admin@"+m.Name())
+				nodetest.Settle(time.Second)
+			}
+			for _, m := range all[:3] {
+				r := must(node.CallerOf(m.Node).Call(t.Context(), &client.Call{
+					Op: client.OpChangesSince, Keyspace: name, Key: "k", Member: m.Name(), Past: &client.PastOptions{Moment: client.Moment{Ago: time.Hour}},
+				}))
+				var got []string
+				for _, c := range slices.Backward(r.Document.(client.Past).Changes) {
+					got = append(got, c.Client+"@"+c.Origin)
+				}
+				if !slices.Equal(got, want) {
+					t.Errorf("%s at %s: got the authors %v, want %v", name, m.Name(), got, want)
+				}
+			}
+		}
+	})
+}
+
+func TestHistorySettingOfStrongKeyspace(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		m := cluster.Form(nodetest.Shape{Servers: 1, Configure: func(c *node.Config) { c.StrongHistory = time.Second }})[0]
+		cluster.CreateStrong("ks", 1)
+		set := func(history string) {
+			must(m.Node.ChangeSettings(t.Context(), "ks", client.SettingsChange{History: &history}))
+			nodetest.Settle(3 * time.Second)
+		}
+		set("1h")
+		when := overwrite(t, open(t, m, "ks"), "k", "hunter2", "new")
+		nodetest.Settle(2 * time.Minute)
+		checkPast(t, m, "ks", when, "hunter2")
+		for _, history := range []string{"0", "1h"} {
+			set(history)
+			if _, err := m.Node.GetAt(t.Context(), "ks", "k", when); !errors.Is(err, client.ErrCompacted) || strings.Contains(historyFiles(m), "hunter2") {
+				t.Errorf("history %s: got %v, or a file has the erased value", history, err)
+			}
+		}
+	})
 }

@@ -33,7 +33,7 @@ func (n *Node) openStore(ctx context.Context) (storage.State, error) {
 			var state storage.State
 			if state, err = store.Load(ctx); err == nil {
 				n.store = store
-				n.writer = storage.NewWriter(store, &storage.WriterOptions{Gather: storeBatchDelay})
+				n.writer = storage.NewWriter(store, &storage.WriterOptions{Gather: storeBatchDelay, BeforeCommit: func() { n.history.Barrier() }})
 				n.syncer = keyspace.NewSyncer(n.writer)
 				return state, nil
 			}

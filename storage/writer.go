@@ -30,6 +30,8 @@ type WriterOptions struct {
 	// Gather is how long the first change of a batch waits for more changes before it
 	// is committed. Wait and Hurry end the delay early. Default: no delay.
 	Gather time.Duration
+	// BeforeCommit, if not nil, is called before each commit, once its batch is complete.
+	BeforeCommit func()
 }
 
 const (
@@ -356,6 +358,9 @@ func (w *Writer) setFull(full bool) {
 // flush commits the changes in a and wakes all goroutines that wait for them.
 func (w *Writer) flush(running, ctx context.Context, a *accumulator) error {
 	c, bytes := a.commit, a.bytes
+	if w.opts.BeforeCommit != nil {
+		w.opts.BeforeCommit()
+	}
 	failpoint.Hit("storage.writer.before-commit")
 	err := w.commit(running, ctx, a.build(), bytes)
 	failpoint.Hit("storage.writer.after-commit")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/group"
+	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 )
 
@@ -65,6 +66,7 @@ func newBatcher(g *group.Group, pack func([]*proposal) []byte) *batcher {
 type proposal struct {
 	to      target
 	cmd     []byte
+	by      author.Author
 	done    chan struct{}
 	outcome *outcome // nil if err is set
 	err     error
@@ -95,7 +97,7 @@ func (b *batcher) propose(ctx context.Context, to target, cmd []byte) (outcome, 
 	if b.large != nil && len(cmd) >= largeBytes {
 		return b.large.propose(ctx, to, cmd)
 	}
-	p := &proposal{to: to, cmd: cmd, done: make(chan struct{})}
+	p := &proposal{to: to, cmd: cmd, by: author.Of(ctx), done: make(chan struct{})}
 	b.mu.Lock()
 	if b.closed {
 		b.mu.Unlock()
@@ -181,14 +183,14 @@ func (b *batcher) launch(waited bool) {
 		size += len(p.cmd)
 		n++
 	}
-	batch := append([]*proposal(nil), b.queue[:n]...)
+	batch := withNotes(b.queue[:n])
 	entry := b.pack(batch) // copy now: a caller that gives up may reuse its buffer
 	b.queue = append(b.queue[:0], b.queue[n:]...)
 	clear(b.queue[len(b.queue):cap(b.queue)])
 	b.bytes -= size
 	b.inFlight++
 	b.launched = time.Now()
-	b.work.Go(func() { b.proposeBatch(batch, entry) })
+	b.work.Go(func() { b.proposeBatch(batch, n, entry) })
 	b.launch(false) // commands that did not fit need a timer
 }
 
@@ -201,8 +203,8 @@ func (b *batcher) lingerExpired() {
 }
 
 // proposeBatch proposes one entry, launches the next batch, and delivers the results to
-// the callers.
-func (b *batcher) proposeBatch(batch []*proposal, entry []byte) {
+// the callers, of which there are n.
+func (b *batcher) proposeBatch(batch []*proposal, n int, entry []byte) {
 	start := time.Now()
 	// No deadline is needed: callers have their own, and Raft always resolves the
 	// proposal.
@@ -218,11 +220,14 @@ func (b *batcher) proposeBatch(batch []*proposal, entry []byte) {
 	b.inFlight--
 	b.roundTrip = roundTrip
 	if err == nil { // a rejection is instant, and would pass for the fastest commit
-		b.linger.observe(time.Since(start), len(batch), len(b.queue))
+		b.linger.observe(time.Since(start), n, len(b.queue))
 	}
 	b.launch(b.closed)
 	b.mu.Unlock()
 	for i, p := range batch {
+		if p.done == nil { // a note
+			continue
+		}
 		if p.err = err; err == nil {
 			p.outcome = &outcomes[i]
 		}

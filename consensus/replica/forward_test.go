@@ -25,7 +25,7 @@ func TestEveryMemberAcceptsCommands(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if valueAt(v, "key") != m.node || d.Index != uint64(i+1) || before > uint64(i) {
+			if valueAt(v, "key") != m.node || d.Index != uint64(2*i+2) || before > uint64(2*i) { // each put follows a note of its author
 				t.Errorf("%s sees %q at %d", m.node, valueAt(v, "key"), d.Index)
 			}
 		}

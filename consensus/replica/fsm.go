@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/internal/base/author"
 )
 
 // appendCommand appends cmd to a log entry. An entry is a sequence of commands, each
@@ -68,6 +69,7 @@ type state struct {
 	onApplied func([]outcome)          // called with the outcomes of each entry, in log order
 	onHalt    func(error)              // called once when halted is set
 	markers   map[string]*markerState  // no-op commands at which to capture the state for a replica comparison; usually empty
+	feed      feed
 }
 
 var _ group.FSM = (*state)(nil)
@@ -141,9 +143,13 @@ func (s *state) Apply(_ uint64, entry []byte) any {
 	}
 	outcomes := make([]outcome, 0, countCommands(entry))
 	floor, clock := s.machine.Floor(), s.machine.Time().Clock
+	var by author.Author
 	splitEntry(entry, func(cmd []byte) {
 		if s.halted {
 			return
+		}
+		if note, ok := parseNote(cmd); ok {
+			by = note
 		}
 		result := s.machine.Apply(s.applied+1, cmd)
 		if errors.Is(result.Err, machine.ErrUnknownCommand) || errors.Is(result.Err, machine.ErrUnknownVersion) {
@@ -156,6 +162,7 @@ func (s *state) Apply(_ uint64, entry []byte) any {
 		s.applied++
 		outcomes = append(outcomes, outcome{index: s.applied, result: result})
 		s.notifier.record(&result)
+		s.feed.record(&result, by)
 		s.origins.record(s.machine, cmd, &result)
 		if len(s.markers) > 0 {
 			s.captureIfMarker(cmd)
@@ -262,7 +269,7 @@ func (s *state) Restore(r io.Reader) error {
 // replaceMachine switches to a state machine that was restored from a snapshot. The
 // caller must hold mu.
 func (s *state) replaceMachine(m *machine.Machine, applied uint64) {
-	s.machine, s.applied = m, applied
+	s.machine, s.applied, s.feed = m, applied, feed{}
 	s.noteClock(0)
 	s.notifier.wakeAll()
 	s.abandonMarkers()

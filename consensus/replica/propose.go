@@ -19,7 +19,8 @@ import (
 // RPC kinds between replicas, each with its request → response format. The values are
 // part of the wire protocol: only append to this list.
 const (
-	// CallPropose forwards a command to the leader. The request is the encoded command.
+	// CallPropose forwards a command to the leader. The request is the encoded command,
+	// optionally after a note of its author (see appendNote).
 	// The response is the command index (u64, little-endian), followed by the encoded
 	// result.
 	CallPropose calls.Kind = iota + 1
@@ -70,6 +71,7 @@ func (r *Replica) Do(ctx context.Context, body machine.Body, q machine.Request) 
 	if err := r.reachFloor(ctx); err != nil {
 		return Done{}, fmt.Errorf("%w: %w", group.ErrNotApplied, err)
 	}
+	ctx = r.attributed(ctx, body)
 	d, err := r.do(ctx, body, q)
 	if !errors.Is(err, machine.ErrLevel) {
 		return d, err
@@ -242,7 +244,7 @@ func (r *Replica) attempt(ctx context.Context, leader string, cmd []byte) (Done,
 		o, err := r.propose(ctx, cmd)
 		return Done{o.result, o.index}, err
 	}
-	reply, err := r.call(ctx, leader, CallPropose, cmd)
+	reply, err := r.forwardProposal(ctx, leader, cmd)
 	if err != nil {
 		return Done{}, err
 	}
@@ -308,6 +310,7 @@ func (r *Replica) ServeNow(kind calls.Kind, body []byte) (reply []byte, ok bool)
 func (r *Replica) serve(ctx context.Context, kind calls.Kind, body []byte) ([]byte, error) {
 	switch kind {
 	case CallPropose:
+		ctx, body := cutNote(ctx, body)
 		// Keep commands that this version cannot decode out of the log: every replica
 		// of this version would halt on them.
 		if err := new(machine.Command).UnmarshalBinary(body); err != nil {

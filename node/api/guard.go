@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/audit"
+	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -57,6 +58,9 @@ func (g *guard) Call(ctx context.Context, c *client.Call) (client.Reply, error) 
 	}
 	if c.Op == client.OpChangeServices {
 		return g.changeServices(ctx, c)
+	}
+	if s := g.principal.permissions(); s.name != "" && s.peer == 0 && c.Changes() {
+		ctx = author.With(ctx, author.Author{Client: s.name})
 	}
 	r, err := g.next.Call(ctx, g.withOwner(c))
 	if g.next.opts.Audit != nil && isAdminCall(c) {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -19,15 +18,15 @@ const testKeys = 5
 
 // A testNode is a replica with a log, and a model of that log: a copy of every state.
 type testNode struct {
-	t       *testing.T
-	dir     string
-	now     int64 // the node's clock
-	free    int64
-	replica *crdt.Replica
-	store   *Store
-	log     *Log
-	stale   bool
-	newest  crdt.HLC
+	t          *testing.T
+	dir        string
+	now        int64 // the node's clock
+	free, size int64 // of the disk
+	replica    *crdt.Replica
+	store      *Store
+	log        *Log
+	stale      bool
+	newest     crdt.HLC
 
 	states []modelState
 }
@@ -38,7 +37,7 @@ type modelState struct {
 }
 
 func newTestNode(t *testing.T, inc crdt.Inc) *testNode {
-	n := &testNode{t: t, dir: t.TempDir(), now: 1e6, free: 1 << 40}
+	n := &testNode{t: t, dir: t.TempDir(), now: 1e6, free: 1 << 40, size: 1 << 40}
 	n.replica = crdt.NewReplica(crdt.State{Inc: inc, Cells: crdt.NewMapCells(), Clock: crdt.NewClock()})
 	n.states = []modelState{{at: n.now}}
 	n.open()
@@ -50,7 +49,7 @@ func (n *testNode) open() {
 	n.store = NewStore(Options{
 		Dir: n.dir, NoSync: true, Logger: slog.New(slog.DiscardHandler),
 		Now:   func() time.Time { return time.UnixMilli(n.now) },
-		Space: func() (int64, int64) { return n.free, 1 << 40 },
+		Space: func() (int64, int64) { return n.free, n.size },
 	})
 	root := func() (sum uint64) {
 		for _, c := range n.cells() {
@@ -58,14 +57,27 @@ func (n *testNode) open() {
 		}
 		return sum
 	}
-	n.log = n.store.Open("ks", Replica{Mu: new(sync.Mutex), Root: root, Clock: n.replica.Clock}, time.Hour)
+	n.log = n.store.Open("ks")
+	n.log.SetRetention(time.Hour)
+	n.log.Attach(Replica{Mu: new(sync.Mutex), Root: root, Clock: n.replica.Clock, Node: func(inc crdt.Inc) string { return fmt.Sprint("n", uint64(inc)) }})
+	n.log.Flush()
 }
 
 func (n *testNode) cells() (cells []*crdt.Cell) {
+	cells, _ = n.AppendCells(nil, "", "")
+	return cells
+}
+
+// Cells and AppendCells implement Live for the keys k0, k1 and so on.
+func (n *testNode) Cells(key string) []*crdt.Cell { return n.replica.Cells().ByKey(key) }
+
+func (n *testNode) AppendCells(cells []*crdt.Cell, _, from string) ([]*crdt.Cell, string) {
 	for i := range testKeys {
-		cells = append(cells, n.replica.Cells().ByKey(fmt.Sprint("k", i))...)
+		if key := fmt.Sprint("k", i); key >= from {
+			cells = append(cells, setOf(n.Cells(key)).sorted()...)
+		}
 	}
-	return setOf(cells).sorted()
+	return cells, ""
 }
 
 func (n *testNode) record(repair bool) {
@@ -105,11 +117,14 @@ func (n *testNode) pull(peer *testNode) {
 	n.record(true)
 }
 
-func anyKey(string) bool { return true }
-
 func (n *testNode) read(at int64) (string, Coverage) {
 	n.t.Helper()
-	cells, c, err := n.log.CellsAt(n.t.Context(), Query{AtMs: at, Match: anyKey}, n.cells())
+	var cells []*crdt.Cell
+	_, c, err := n.log.Keys(n.t.Context(), Query{AtMs: at}, "", false, n, func(t *Timeline) (bool, error) {
+		t.Rewind()
+		cells = append(cells, t.Cells()...)
+		return true, nil
+	})
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -191,16 +206,16 @@ func TestAgainstModel(t *testing.T) {
 					n.pull(peer.testNode)
 				case choice < 28: // a clean stop
 					n.log.Append(new(crdt.Changes), Source{NowMs: n.now})
-					n.store.Flush()
+					n.store.flush()
 					n.down, n.since, n.inbox = true, n.now, nil
-				case choice < 29: // kill -9
+				case choice < 29: // a power cut
 					n.down, n.since, n.inbox, n.doubtful = true, n.now, nil, 1<<62
 				case choice < 30 && step%4 == 0:
 					n.free = 0
-					n.store.Flush()
+					n.store.flush()
 					n.free, n.doubtful = 1<<40, n.now
 				case choice < 33:
-					n.store.Flush()
+					n.store.flush()
 				default:
 					at := n.now - rng.Int64N(n.now-1e6)
 					got, c := n.read(at)
@@ -232,119 +247,6 @@ func TestAgainstModel(t *testing.T) {
 	}
 }
 
-func TestGaps(t *testing.T) {
-	big := strings.Repeat("x", blockBytes)
-	for name, c := range map[string]struct {
-		fault func(n *testNode)
-		want  string
-	}{
-		"none":      {func(n *testNode) { n.open() }, ""},
-		"crash":     {func(n *testNode) { n.put("k1", "lost"); n.open() }, "after a crash"},
-		"full disk": {func(n *testNode) { n.free = 0; n.store.Flush(); n.free = 1 << 40 }, "nearly full"},
-		"age":       {func(n *testNode) { n.now += 2 * time.Hour.Milliseconds() }, "aged out"},
-		"crash after a put and its delete": {func(n *testNode) {
-			n.put("k1", "lost")
-			n.replica.Delete("k1", 0)
-			n.record(false)
-			n.open()
-		}, "after a crash"},
-		"slow disk": {func(n *testNode) {
-			n.store.queued.Add(maxQueued)
-			n.put("k1", big)
-			n.put("k1", "")
-			n.store.queued.Add(-maxQueued)
-		}, "too slow"},
-		"size": {func(n *testNode) {
-			n.store.opts.Space = func() (int64, int64) { return n.free, diskShare << 20 }
-			for range 30 {
-				n.put("k1", big)
-				n.store.Flush()
-			}
-			if n.log.size > 4<<20 {
-				n.t.Errorf("the file has %d bytes at a limit of 1 MiB", n.log.size)
-			}
-		}, "size limit"},
-		"failed write": {func(n *testNode) {
-			os.Remove(n.store.path("ks"))
-			os.Mkdir(n.store.path("ks"), 0o700)
-			n.put("k1", "lost")
-		}, "write to its file failed"},
-		"flipped bit":    {func(n *testNode) { n.edit(func(b string) string { return strings.ReplaceAll(b, "secret", "sedret") }) }, "damaged"},
-		"truncated file": {func(n *testNode) { n.edit(func(b string) string { return b[:2*os.Getpagesize()] }) }, "damaged"},
-		"zeroed pages": {func(n *testNode) {
-			n.edit(func(b string) string { return b[:2*os.Getpagesize()] + strings.Repeat("\x00", len(b)) })
-		}, "damaged"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			n := newTestNode(t, 1)
-			n.put("k0", "secret")
-			at := n.now
-			n.put("k0", "new")
-			n.store.Flush()
-			c.fault(n)
-			if got, coverage := n.read(at); c.want == "" && got != "k0=secret" || !strings.Contains(coverage.Gap, c.want) {
-				t.Errorf("got %q and the gap %q, want a gap with %q", got, coverage.Gap, c.want)
-			}
-			n.put("k0", "later")
-			at = n.now
-			n.put("k0", "last")
-			if got, coverage := n.read(at); got != n.want(at) {
-				t.Errorf("after the gap: got %.40q, %+v", got, coverage)
-			}
-			if queued := n.store.queued.Load(); queued != 0 {
-				t.Errorf("%d bytes still count as queued", queued)
-			}
-		})
-	}
-}
-
-// edit changes the file while the node is down.
-func (n *testNode) edit(change func(string) string) {
-	b, err := os.ReadFile(n.store.path("ks"))
-	if err == nil {
-		err = os.WriteFile(n.store.path("ks"), []byte(change(string(b))), 0o600)
-	}
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.open()
-}
-
-// A recycled block carries over no records, and is not reused while a flush still writes it.
-func TestRecycledBlocks(t *testing.T) {
-	n, puts := newTestNode(t, 1), 0
-	put := func(bytes int) {
-		puts++
-		n.put("k0", fmt.Sprintf("%d%s", puts, strings.Repeat("x", bytes)))
-	}
-	duringFlush := false
-	n.store.opts.Space = func() (int64, int64) { // called after a flush has taken the queue
-		if duringFlush {
-			put(1)
-		}
-		return n.free, 1 << 40
-	}
-	for range 3 {
-		for range 5 {
-			put(blockBytes / 2)
-		}
-		duringFlush = true
-		n.store.Flush()
-		if duringFlush = false; cap(n.log.queue[0].data) < blockBytes {
-			t.Fatal("the busy log has started with a small block")
-		}
-		n.store.Flush() // recycles a block that is not full
-	}
-	for _, s := range n.states[1:] {
-		if got, c := n.read(s.at); got != textOf(s.cells) {
-			t.Errorf("at %d: got %.10q and %+v, want %.10q", s.at, got, c, textOf(s.cells))
-		}
-	}
-	if queued := n.store.queued.Load(); queued != 0 {
-		t.Errorf("%d bytes still count as queued", queued)
-	}
-}
-
 func TestClockSetBack(t *testing.T) {
 	n := newTestNode(t, 1)
 	n.now += 1e9
@@ -356,17 +258,4 @@ func TestClockSetBack(t *testing.T) {
 	if got, c := n.read(at); got != "k0=good" {
 		t.Errorf("got %q, %+v", got, c)
 	}
-}
-
-func FuzzDecodeRecords(f *testing.F) {
-	cell := &crdt.Cell{Key: "k", Kind: crdt.KindRegister, Dot: crdt.Dot{Inc: 1, Seq: 1}}
-	f.Add(appendRecord(nil, &record{at: 1}, &crdt.Changes{Removed: []*crdt.Cell{cell}, Added: []*crdt.Cell{cell, cell}}))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		records, err := decodeRecords(b)
-		for _, r := range records {
-			if err == nil && slices.Contains(r.removed, nil) {
-				t.Error("a record has a nil cell")
-			}
-		}
-	})
 }

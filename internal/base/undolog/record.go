@@ -1,20 +1,24 @@
 package undolog
 
 import (
-	"math"
+	"encoding/binary"
+	"errors"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/author"
 )
 
-// A record is one atomic change of a replica. It has the removed cells in full, but only the
+// A record is a change of a replica by one author. It has the removed cells in full, but only the
 // IDs of the added cells: an added cell is either still live, or is in a later record.
 type record struct {
-	at      int64 // when the replica changed, in Unix milliseconds
-	flags   uint64
-	delay   int64    // milliseconds from the write, by its writer's clock, to at
-	writer  crdt.Inc // 0 if unknown
-	removed []*crdt.Cell
-	added   []cellID
+	at       int64 // when the replica changed, in Unix milliseconds
+	flags    uint64
+	delay    int64    // milliseconds from the write, by its writer's clock, to at
+	revision uint64   // 0 in an eventual keyspace
+	writer   crdt.Inc // 0 if unknown
+	author   author.Author
+	removed  []*crdt.Cell
+	added    []cellID
 }
 
 // The flags of a record.
@@ -22,6 +26,7 @@ const (
 	flagStale   = 1 << iota // the replica may have been missing writes, after a restart or a partition
 	flagCatchUp             // a stale replica received writes from a peer
 	flagUndated             // the change may have been made at any earlier time
+	flagAuthor              // only when encoded: the writer and author differ from the previous record's
 )
 
 type cellID struct {
@@ -29,56 +34,240 @@ type cellID struct {
 	dot crdt.Dot
 }
 
-// appendRecord appends r to b, but takes the cells from ch.
-func appendRecord(b []byte, r *record, ch *crdt.Changes) []byte {
-	var e crdt.Encoder
-	e.Reset(b)
-	e.Int(r.at)
-	e.Uint(r.flags)
-	e.Int(r.delay)
-	e.Uint(uint64(r.writer))
-	e.ArrayLen(len(ch.Removed))
-	for _, c := range ch.Removed {
-		e.Cell(c)
-	}
-	e.ArrayLen(len(ch.Added))
-	for i, c := range ch.Added {
-		if i < len(ch.Removed) && ch.Removed[i].Key == c.Key {
-			e.Nil() // an overwrite: the key is that of the removed cell
-		} else {
-			e.Str(c.Key)
-		}
-		e.Dot(c.Dot)
-	}
-	return e.Bytes()
+// cellOverhead estimates the memory of a cell or a record, apart from its strings.
+const cellOverhead = 128
+
+func sizeOf(c *crdt.Cell) int { return cellOverhead + len(c.Key) + len(c.Path) + len(c.Value) }
+
+// placeholder returns the cell that replaces c when its value is erased.
+func placeholder(c *crdt.Cell) *crdt.Cell { return &crdt.Cell{Key: c.Key, Dot: c.Dot, HLC: c.HLC} }
+
+// Erased reports whether c stands for a cell whose value was erased; see [Log.EraseCells].
+func Erased(c *crdt.Cell) bool { return c.Kind == 0 }
+
+// previous holds the fields that were coded last. To keep the history smaller than the write-ahead
+// log, the next fields are coded as differences from them.
+type previous struct {
+	at       int64
+	revision uint64
+	writer   crdt.Inc
+	author   author.Author
+	key      string
+	inc      crdt.Inc
+	hlc      crdt.HLC
 }
 
-// decodeRecords decodes the output of consecutive calls of appendRecord.
-func decodeRecords(b []byte) (records []record, err error) {
-	var d crdt.Decoder
-	length := func() (int, error) { return d.ArrayLen(math.MaxInt) }
-	key := func() (string, error) { return d.Str(crdt.MaxKeyBytes) }
-	for d.Reset(b); d.Len() > 0 && err == nil; {
-		r := record{at: read(&err, d.Int), flags: read(&err, d.Uint), delay: read(&err, d.Int), writer: crdt.Inc(read(&err, d.Uint))}
-		for range read(&err, length) {
-			r.removed = append(r.removed, read(&err, d.Cell))
-		}
-		for i := range read(&err, length) {
-			if err == nil && i < len(r.removed) && d.Nil() {
-				r.added = append(r.added, cellID{r.removed[i].Key, read(&err, d.Dot)})
-			} else {
-				r.added = append(r.added, cellID{read(&err, key), read(&err, d.Dot)})
-			}
-		}
-		records = append(records, r)
-	}
-	return records, err
+// An encoder appends records to b. Numbers are varints, and strings have a length prefix.
+type encoder struct {
+	b    []byte
+	last previous
 }
 
-// read calls decode unless *err is set already, and stores its error there.
-func read[T any](err *error, decode func() (T, error)) (v T) {
-	if *err == nil {
-		v, *err = decode()
-	}
-	return v
+func (e *encoder) uint(n uint64) { e.b = binary.AppendUvarint(e.b, n) }
+func (e *encoder) int(n int64)   { e.b = binary.AppendVarint(e.b, n) }
+
+func (e *encoder) string(s string) {
+	e.uint(uint64(len(s)))
+	e.b = append(e.b, s...)
 }
+
+func (e *encoder) record(r *record) {
+	if r.writer == e.last.writer && r.author == e.last.author {
+		e.uint(r.flags)
+	} else {
+		e.uint(r.flags | flagAuthor)
+		e.uint(uint64(r.writer))
+		e.string(r.author.Client)
+		e.string(r.author.Node)
+	}
+	e.int(r.at - e.last.at)
+	e.int(r.delay)
+	e.int(int64(r.revision - e.last.revision))
+	e.last.at, e.last.revision, e.last.writer, e.last.author = r.at, r.revision, r.writer, r.author
+	e.cells(r.removed)
+	e.uint(uint64(len(r.added)))
+	for _, id := range r.added {
+		e.id(id)
+	}
+}
+
+func (e *encoder) cells(cells []*crdt.Cell) {
+	e.uint(uint64(len(cells)))
+	for _, c := range cells {
+		e.id(cellID{c.Key, c.Dot})
+		e.int(int64(c.HLC - e.last.hlc))
+		e.last.hlc = c.HLC
+		e.int(c.Expires)
+		e.uint(uint64(c.Kind) | uint64(c.Flags)<<8)
+		e.string(c.Path)
+		e.uint(uint64(len(c.Value)))
+		e.b = append(e.b, c.Value...)
+	}
+}
+
+func (e *encoder) id(id cellID) {
+	shared := 0
+	for shared < min(len(id.key), len(e.last.key)) && id.key[shared] == e.last.key[shared] {
+		shared++
+	}
+	e.uint(uint64(shared))
+	e.string(id.key[shared:])
+	e.uint(uint64(id.dot.Inc ^ e.last.inc))
+	e.uint(id.dot.Seq)
+	e.last.key, e.last.inc = id.key, id.dot.Inc
+}
+
+var errMalformed = errors.New("malformed record")
+
+// A decoder reads the output of an encoder from b, to which the values of its cells refer. After
+// an error, it returns zero values.
+type decoder struct {
+	b    []byte
+	last previous
+	err  error
+}
+
+func (d *decoder) fail() { d.b, d.err = nil, errMalformed }
+
+func (d *decoder) uint() uint64 {
+	n, size := binary.Uvarint(d.b)
+	if size <= 0 {
+		d.fail()
+		return 0
+	}
+	d.b = d.b[size:]
+	return n
+}
+
+func (d *decoder) int() int64 {
+	n := d.uint()
+	return int64(n>>1) ^ -int64(n&1)
+}
+
+// count reads the length of a string or list, whose elements take at least a byte each.
+func (d *decoder) count() int {
+	n := d.uint()
+	if n > uint64(len(d.b)) {
+		d.fail()
+		return 0
+	}
+	return int(n)
+}
+
+func (d *decoder) bytes() (b []byte) {
+	n := d.count()
+	b, d.b = d.b[:n:n], d.b[n:]
+	return b
+}
+
+func (d *decoder) record() record {
+	flags := d.uint()
+	if flags&flagAuthor != 0 {
+		d.last.writer = crdt.Inc(d.uint())
+		d.last.author = author.Author{Client: string(d.bytes()), Node: string(d.bytes())}
+	}
+	d.last.at += d.int()
+	r := record{at: d.last.at, flags: flags &^ flagAuthor, delay: d.int(), writer: d.last.writer, author: d.last.author}
+	d.last.revision += uint64(d.int())
+	r.revision, r.removed = d.last.revision, d.cells()
+	for n := d.count(); n > 0 && d.err == nil; n-- {
+		r.added = append(r.added, d.id())
+	}
+	return r
+}
+
+func (d *decoder) cells() (cells []*crdt.Cell) {
+	for n := d.count(); n > 0 && d.err == nil; n-- {
+		id := d.id()
+		d.last.hlc += crdt.HLC(d.int())
+		expires, bits := d.int(), d.uint()
+		cells = append(cells, &crdt.Cell{
+			Key: id.key, Dot: id.dot, HLC: d.last.hlc, Expires: expires, Kind: crdt.Kind(bits), Flags: crdt.Flags(bits >> 8),
+			Path: string(d.bytes()), Value: d.bytes(),
+		})
+	}
+	return cells
+}
+
+func (d *decoder) id() cellID {
+	shared, rest := d.uint(), d.bytes()
+	if shared > uint64(len(d.last.key)) {
+		d.fail()
+		return cellID{}
+	}
+	d.last.key = d.last.key[:shared] + string(rest)
+	d.last.inc ^= crdt.Inc(d.uint())
+	return cellID{d.last.key, crdt.Dot{Inc: d.last.inc, Seq: d.uint()}}
+}
+
+// byKey splits r into one record for each key that matches, in the order of first appearance.
+func (r *record) byKey(match func(string) bool, visit func(key string, part *record)) {
+	if key, ok := r.onlyKey(); ok {
+		if match(key) {
+			visit(key, r)
+		}
+		return
+	}
+	var keys []string
+	parts := make(map[string]*record)
+	partOf := func(key string) *record {
+		if parts[key] == nil {
+			part := *r
+			part.removed, part.added = nil, nil
+			keys, parts[key] = append(keys, key), &part
+		}
+		return parts[key]
+	}
+	for _, c := range r.removed {
+		if match(c.Key) {
+			part := partOf(c.Key)
+			part.removed = append(part.removed, c)
+		}
+	}
+	for _, id := range r.added {
+		if match(id.key) {
+			part := partOf(id.key)
+			part.added = append(part.added, id)
+		}
+	}
+	for _, key := range keys {
+		visit(key, parts[key])
+	}
+}
+
+// onlyKey returns the key of a record that writes, overwrites or deletes a single cell.
+func (r *record) onlyKey() (key string, ok bool) {
+	switch {
+	case len(r.removed) == 1 && len(r.added) <= 1:
+		return r.removed[0].Key, len(r.added) == 0 || r.added[0].key == r.removed[0].Key
+	case len(r.removed) == 0 && len(r.added) == 1:
+		return r.added[0].key, true
+	}
+	return "", false
+}
+
+func (r *record) empty() bool { return len(r.removed)+len(r.added) == 0 }
+
+// size estimates the memory of r.
+func (r *record) size() int {
+	n := cellOverhead
+	for _, c := range r.removed {
+		n += sizeOf(c)
+	}
+	for _, id := range r.added {
+		n += cellOverhead/4 + len(id.key)
+	}
+	return n
+}
+
+// erase replaces the removed cells for which erased is true, and reports whether there were any.
+func (r *record) erase(erased func(*crdt.Cell) bool) (found bool) {
+	for i, c := range r.removed {
+		if !Erased(c) && erased(c) {
+			r.removed[i], found = placeholder(c), true
+		}
+	}
+	return found
+}
+
+func anyKey(string) bool { return true }

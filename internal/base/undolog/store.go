@@ -1,26 +1,24 @@
-// Package undolog keeps the history of a replica of an eventual keyspace on disk.
+// Package undolog keeps the history of a node's replicas on disk.
 //
-// A [Log] lists, for each change of the replica, the cells that were removed and the IDs of
-// those that were added. A dot is never reused, so
+// A [Log] lists, for each change of a replica, the cells that were removed and the IDs of those
+// that were added. A dot is never reused, so
 //
 //	cells at time T = (live cells ∪ cells removed since T) − cells added since T
 //
-// That needs every change since T. When one may be missing, the log therefore starts over, and
-// remembers when and why. To detect changes that a crash has lost, the file stores a
-// fingerprint of the replica after its last record, which must match when the log is reopened.
+// That is exact if the log has every change since T. A log that has missed changes records a
+// [Gap] and continues, and the changes on both sides of the gap can still be undone.
 //
-// Each log is one bbolt file (file.go), which a [Store] writes in the background.
+// A log is a directory of append-only segments (segment.go). A [Store] writes them in the
+// background, and evicts the oldest segments of all logs to stay within its budget (evict.go).
 // docs/design/history.md has the design.
 package undolog
 
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"log/slog"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -31,29 +29,19 @@ import (
 )
 
 const (
-	// MaxBytes limits the records of one log. A small disk lowers it to 1/diskShare of its size.
-	MaxBytes  = 256 << 20
-	diskShare = 32
-	// Once the files of a store are as large as fullLogs full logs, no log grows beyond minBytes
-	// or its current size.
-	fullLogs = 4
-	minBytes = 1 << 20
-	// minFree is the free disk space below which all logs are erased, or a third of a small
-	// disk. A node rejects puts only when even less is left.
-	minFree = 256 << 20
+	maxQueued = 64 << 20 // limits the memory of the records that wait for the disk
 
-	blockBytes = 256 << 10
-	maxQueued  = 64 << 20 // limits the full blocks that wait for the disk
-
-	// A change is written after shortDelay. To save fsyncs, it waits for longDelay if the last
-	// shortFlushes flushes have followed each other without a pause.
-	shortDelay   = 50 * time.Millisecond
-	longDelay    = 500 * time.Millisecond
-	shortFlushes = 20
+	// flushDelay is how long a record waits for others, and the longest wait of Store.Barrier.
+	flushDelay = 50 * time.Millisecond
+	// syncDelay is how long a record waits for its fsync. A power cut loses that much history.
+	// A shorter time would write a whole disk block for each change of a quiet keyspace.
+	syncDelay    = 5 * time.Second
 	trimInterval = time.Minute
-
-	fileSuffix = ".db"
+	warnInterval = 10 * time.Second
 )
+
+// ErrErased means that a log, or a value in it, was erased while the log was read.
+var ErrErased = errors.New("the history has just been erased")
 
 // Options configure a [Store]. All fields are required.
 type Options struct {
@@ -66,182 +54,227 @@ type Options struct {
 
 // A Store holds the logs of a node. It is safe for concurrent use.
 type Store struct {
-	opts        Options
-	dirty, full chan struct{} // notified when there is work, and when it is urgent
-	queued      atomic.Int64  // bytes in full blocks
-	buffers     sync.Pool     // of *[]byte, for blocks
+	opts Options
+	// These channels are notified when records are queued, when they must be written at once,
+	// when a file needs an fsync, and when there may be segments to delete.
+	dirty, urgent, unsynced, full chan struct{}
 
-	// fileMu serializes all access to the files. It is acquired before Replica.Mu.
-	fileMu sync.Mutex
-	total  int64 // size of all files, as of the last flush; protected by fileMu
+	queued       atomic.Int64 // the memory of the queued records
+	unflushed    atomic.Int64 // the logs that are scheduled or being flushed
+	lagging      atomic.Bool  // Barrier would wait in vain
+	segmentBytes atomic.Int64 // the size at which segments are sealed
+	warned       atomic.Int64 // the time of the last warning, in Unix milliseconds
+	buffers      sync.Pool    // of *[]byte
+	scans        scans
 
-	mu      sync.Mutex // protects the fields below; acquired after Replica.Mu
-	logs    map[string]*Log
-	orphans bool // the directory may have files of no open log
+	trimMu sync.Mutex // serializes trim, and protects clock; acquired before Log.fileMu
+	clock  steadyClock
+
+	mu        sync.Mutex // protects the fields below; acquired last
+	logs      map[string]*Log
+	doomed    map[string]*Log // the deleted logs whose files may still exist
+	scheduled []*Log
+	flushed   chan struct{} // closed after the scheduled logs are flushed; nil if nobody waits
 }
 
-// NewStore returns a store without open logs. Reopen the logs to keep before calling Run, which
-// deletes the others.
+// NewStore returns a store with the logs that are in its directory.
 func NewStore(o Options) *Store {
-	return &Store{opts: o, dirty: make(chan struct{}, 1), full: make(chan struct{}, 1), logs: make(map[string]*Log), orphans: true}
+	signal := func() chan struct{} { return make(chan struct{}, 1) }
+	s := &Store{opts: o, dirty: signal(), urgent: signal(), unsynced: signal(), full: signal(), logs: make(map[string]*Log), doomed: make(map[string]*Log)}
+	s.buffers.New = func() any { return new([]byte) }
+	s.scans.slots = make(chan struct{}, maxActiveScans)
+	s.segmentBytes.Store(min(max(s.Budget()/64, frameBytes), maxSegmentBytes))
+	entries, _ := os.ReadDir(o.Dir) // a log that is missed here is still found by its name
+	for _, e := range entries {
+		if name, old := strings.CutSuffix(e.Name(), format1Suffix); old || e.IsDir() {
+			s.Open(name)
+		} else if strings.HasPrefix(e.Name(), spillPrefix) {
+			os.Remove(s.path(e.Name()))
+		}
+		if info, err := e.Info(); err == nil {
+			s.clock.trustedMs = max(s.clock.trustedMs, info.ModTime().UnixMilli())
+		}
+	}
+	return s
 }
 
-func (s *Store) path(name string) string { return filepath.Join(s.opts.Dir, name+fileSuffix) }
-
-// Exists reports whether the named log has a file.
-func (s *Store) Exists(name string) bool {
-	_, err := os.Stat(s.path(name))
-	return err == nil
-}
-
-// Open starts to record the history of r. It continues the named file if that ends with the
-// current state of r. The caller must hold r.Mu. Open does no I/O.
-func (s *Store) Open(name string, r Replica, retention time.Duration) *Log {
-	start := r.fingerprint()
-	l := &Log{store: s, name: name, replica: r, writes: start.Writes}
-	l.state = state{Since: s.opts.Now().UnixMilli(), Reason: "the node began to keep it", Whole: r.Complete && start.Writes == 0, End: start}
-	l.SetRetention(retention)
-	l.dirty.Store(true)
+// Open returns the named log, which is new if the store has none of that name. It does no I/O, and
+// returns nil while the files of a deleted log with that name remain.
+func (s *Store) Open(name string) *Log {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.logs[name] = l
-	wait.Notify(s.dirty)
-	return l
+	if s.logs[name] == nil && s.doomed[name] == nil {
+		s.logs[name] = &Log{store: s, name: name}
+	}
+	return s.logs[name]
 }
 
-// Erase closes l, and has its file deleted in the background. The caller must hold Replica.Mu,
-// and must not call Append afterwards.
-func (l *Log) Erase() {
-	s := l.store
-	s.release(l.queue)
-	l.queue = nil
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.logs, l.name)
-	s.orphans = true
-	wait.Notify(s.dirty)
-}
-
-func (s *Store) lookup(name string) *Log {
+// Log returns the named log, or nil.
+func (s *Store) Log(name string) *Log {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.logs[name]
 }
 
-// newBlock returns the buffer for a block that is likely to fill up.
-func (s *Store) newBlock() []byte {
-	if b, ok := s.buffers.Get().(*[]byte); ok {
-		return (*b)[:blockHeader]
-	}
-	return make([]byte, blockHeader, blockBytes+blockBytes/8)
+// Logs returns all logs, in no particular order.
+func (s *Store) Logs() []*Log {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.logs))
 }
 
-// reserve accounts for a full block of n bytes, and reports whether the queues have room for it.
-func (s *Store) reserve(n int) bool {
-	queued := s.queued.Add(int64(n))
-	if queued > maxQueued/16 {
+// Delete removes l from its store, and has its files deleted in the background.
+func (l *Log) Delete() {
+	s := l.store
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !l.deleted.Swap(true) {
+		delete(s.logs, l.name)
+		s.doomed[l.name] = l
 		wait.Notify(s.full)
 	}
-	return queued <= maxQueued
 }
 
-// release undoes reserve for the full blocks among blocks, and recycles the large buffers.
-func (s *Store) release(blocks []block) {
-	for _, b := range blocks {
-		if len(b.data) >= blockBytes {
-			s.queued.Add(-int64(len(b.data)))
-		}
-		if cap(b.data) >= blockBytes {
-			s.buffers.Put(&b.data)
-		}
+func (s *Store) schedule(l *Log) {
+	s.unflushed.Add(1)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.scheduled = append(s.scheduled, l)
+	wait.Notify(s.dirty)
+}
+
+func (s *Store) reserve(bytes int64) {
+	if s.queued.Add(bytes) > maxQueued/16 {
+		wait.Notify(s.urgent)
 	}
 }
 
-// Run writes and trims the logs until ctx is done. Call Flush once more after the replicas have
+func (s *Store) written() { wait.Notify(s.unsynced) }
+func (s *Store) grown()   { wait.Notify(s.full) }
+
+// warn logs a warning, unless it has just logged one: a failing disk affects every log and flush.
+func (s *Store) warn(msg string, args ...any) {
+	now := time.Now().UnixMilli()
+	if last := s.warned.Load(); now-last >= warnInterval.Milliseconds() && s.warned.CompareAndSwap(last, now) {
+		s.opts.Logger.Warn(msg, args...)
+	}
+}
+
+// Barrier hands the queued records to the operating system. If it is called before the replicas'
+// changes are committed, a crash of the process leaves no gap. It waits for no fsync. If the disk
+// is slow, it gives up after flushDelay, and does not wait again until the disk has recovered.
+func (s *Store) Barrier() {
+	if s.unflushed.Load() == 0 || s.lagging.Load() {
+		return
+	}
+	s.mu.Lock()
+	if s.flushed == nil {
+		s.flushed = make(chan struct{})
+	}
+	flushed := s.flushed
+	s.mu.Unlock()
+	wait.Notify(s.urgent)
+	timeout := time.NewTimer(flushDelay)
+	defer timeout.Stop()
+	select {
+	case <-flushed:
+	case <-timeout.C:
+		s.lagging.Store(true)
+	}
+}
+
+// Run writes, syncs and trims the logs until ctx is done. Call Close after the replicas have
 // stopped changing.
 func (s *Store) Run(ctx context.Context) {
-	trim := time.NewTicker(trimInterval)
-	defer trim.Stop()
-	s.Flush()
-	for streak, last := 0, time.Now(); ; last = time.Now() {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { s.maintain(ctx) })
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case <-s.urgent:
+		case <-s.dirty:
+			select {
+			case <-ctx.Done():
+			case <-s.urgent:
+			case <-time.After(flushDelay):
+			}
+		}
+		start := time.Now()
+		s.flush()
+		s.lagging.Store(time.Since(start) >= flushDelay)
+	}
+	s.lagging.Store(true)
+	s.flush() // releases a Barrier that has just begun
+}
+
+func (s *Store) flush() {
+	s.mu.Lock()
+	logs, flushed := s.scheduled, s.flushed
+	s.scheduled, s.flushed = nil, nil
+	s.mu.Unlock()
+	for _, l := range logs {
+		l.Flush()
+	}
+	if s.unflushed.Add(-int64(len(logs))); flushed != nil {
+		close(flushed)
+	}
+}
+
+// maintain does the slow work, which must not hold up flushes.
+func (s *Store) maintain(ctx context.Context) {
+	ticker := time.NewTicker(trimInterval)
+	defer ticker.Stop()
+	var syncDue <-chan time.Time
+	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-trim.C:
-			s.Flush()
-			continue
-		case <-s.dirty:
-		}
-		delay := shortDelay
-		if streak++; time.Since(last) > longDelay {
-			streak = 0
-		} else if streak > shortFlushes {
-			delay = longDelay
-		}
-		select {
-		case <-ctx.Done():
+		case <-s.unsynced:
+			if syncDue == nil {
+				syncDue = time.After(syncDelay)
+			}
+		case <-syncDue:
+			syncDue = nil
+			s.sync()
 		case <-s.full:
-		case <-time.After(delay):
-		}
-		s.flush(false)
-	}
-}
-
-// Flush writes all queued records, trims the logs, and deletes the files of erased logs.
-func (s *Store) Flush() { s.flush(true) }
-
-// flush skips the logs without changes, unless all is set.
-func (s *Store) flush(all bool) {
-	s.fileMu.Lock()
-	defer s.fileMu.Unlock()
-	s.mu.Lock()
-	logs, orphans := slices.Collect(maps.Values(s.logs)), s.orphans
-	s.orphans = false
-	s.mu.Unlock()
-	if orphans {
-		if err := s.deleteOrphans(); err != nil {
-			s.opts.Logger.Warn("cannot erase the history of a keyspace; will retry", "err", err)
-			s.mu.Lock()
-			s.orphans = true
-			s.mu.Unlock()
-		}
-	}
-	s.total = 0
-	for _, l := range logs {
-		s.total += l.size
-	}
-	for _, l := range logs {
-		if all || l.dirty.Load() {
-			l.flush()
+			s.trim(false)
+		case <-ticker.C:
+			s.trim(true)
 		}
 	}
 }
 
-func (s *Store) deleteOrphans() error {
-	files, err := os.ReadDir(s.opts.Dir)
-	if errors.Is(err, fs.ErrNotExist) {
+func (s *Store) sync() {
+	for _, l := range s.Logs() {
+		if err := l.sync(); err != nil {
+			s.warn("cannot sync the history of a keyspace to disk", "history", l.name, "err", err)
+		}
+	}
+}
+
+func (s *Store) syncFile(path string) error {
+	if s.opts.NoSync {
 		return nil
 	}
-	for _, f := range files {
-		if name, ok := strings.CutSuffix(f.Name(), fileSuffix); ok && s.lookup(name) == nil {
-			err = errors.Join(err, os.Remove(s.path(name)))
-		}
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
 	}
-	return err
+	return errors.Join(f.Sync(), f.Close())
 }
 
-// limit returns how many bytes a log may hold that now holds used bytes. It returns 0 if the
-// disk is nearly full. The caller holds s.fileMu.
-func (s *Store) limit(used int64) int64 {
-	limit := int64(MaxBytes)
-	if free, size := s.opts.Space(); size > 0 {
-		if free < min(minFree, size/3) {
-			return 0
-		}
-		limit = min(limit, size/diskShare)
-	}
-	if s.total >= fullLogs*limit {
-		return min(limit, max(used, minBytes))
-	}
-	return limit
+// Purge deletes the files of deleted logs now.
+func (s *Store) Purge() error {
+	s.trimMu.Lock()
+	defer s.trimMu.Unlock()
+	return s.deleteDoomed()
+}
+
+// Close makes all records durable, and releases the temporary files of readers.
+func (s *Store) Close() {
+	s.flush()
+	s.trim(false)
+	s.sync()
+	s.scans.drop(func(*scan) bool { return true })
 }

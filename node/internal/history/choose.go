@@ -20,18 +20,18 @@ import (
 // stragglerTimeout is how long a read waits for the other keepers once one has the answer.
 const stragglerTimeout = time.Second
 
-// Call reads the past of an eventual keyspace. A call from a peer reads this node's history. Any
-// other call gets the best answer of the keepers; histories are never combined.
+// Call reads the past of a keyspace. A call from a peer reads this node's history. Any other call
+// must be for an eventual keyspace, and gets the best answer of its keepers.
 func (k *Keeper) Call(ctx context.Context, c *client.Call, fromPeer bool) (client.Past, error) {
 	p, err := newPage(c, k.cfg.Name, k.cfg.Now())
 	switch {
 	case err != nil:
 		return client.Past{}, err
-	case fromPeer:
+	case p.start.Node != "" && p.start.Node != k.cfg.Name && (!fromPeer || k.cfg.Strong().Exists(c.Keyspace)):
+		return k.ask(ctx, p.start.Node, c) // the cursor refers to that node's log
+	case fromPeer || p.start.Node != "":
 		err = k.read(ctx, c, p)
 		return p.Past, err
-	case p.start.Node != "":
-		return k.ask(ctx, p.start.Node, c)
 	}
 	if _, exists := k.cfg.Replicas.Life(c.Keyspace); !exists {
 		return client.Past{}, k.cfg.Replicas.MissingError(c.Keyspace)
@@ -42,14 +42,21 @@ func (k *Keeper) Call(ctx context.Context, c *client.Call, fromPeer bool) (clien
 		return client.Past{}, errNoHistory(c.Keyspace, "its history is turned off")
 	}
 	past, err := k.choose(ctx, c)
-	switch {
-	case err != nil || c.Op != client.OpGetAt:
-	case past.Entry == nil:
-		err = client.ErrNotFound
-	case past.Entry.Type != client.TypeRegister:
-		err = client.WrongType(past.Entry.Type, client.TypeRegister)
+	if err == nil && c.Op == client.OpGetAt {
+		err = checkEntry(past.Entry)
 	}
 	return past, err
+}
+
+// checkEntry returns the error of a GetAt that has found e.
+func checkEntry(e *client.Entry) error {
+	switch {
+	case e == nil:
+		return client.ErrNotFound
+	case e.Type != client.TypeRegister:
+		return client.WrongType(e.Type, client.TypeRegister)
+	}
+	return nil
 }
 
 // ask returns the answer of one keeper.
@@ -104,7 +111,7 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 	}
 	if len(answers) > 0 { // of equal answers, MinFunc returns that of the most senior node
 		return slices.MinFunc(answers, func(a, b client.Past) int {
-			return cmp.Or(cmp.Compare(min(len(a.Gap), 1), min(len(b.Gap), 1)), a.From.Compare(b.From), cmp.Compare(a.Late, b.Late))
+			return cmp.Or(cmp.Compare(min(len(a.Gap), 1), min(len(b.Gap), 1)), a.From.Compare(b.From), cmp.Compare(len(a.Gaps), len(b.Gaps)), cmp.Compare(a.Late, b.Late))
 		}), nil
 	}
 	switch why := strings.Join(reasons, "; "); {

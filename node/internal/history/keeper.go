@@ -1,50 +1,45 @@
-// Package history decides which nodes keep the history of an eventual keyspace on disk, and
-// answers reads of the past of eventual and strong keyspaces. Package undolog stores the
-// history, and docs/design/history.md has the design.
+// Package history decides which nodes keep the history of a keyspace on disk, hands it over to new
+// keepers, and answers reads of the past. Package undolog stores the history, and
+// docs/design/history.md has the design.
 package history
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/undolog"
-	"github.com/meshkv/meshkv/internal/model/knowledge"
-	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
+	"github.com/meshkv/meshkv/node/internal/strongspace"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
-const (
-	// The live nodes that replicate a keyspace and have a disk are ranked by seniority. A node
-	// starts to keep the history when it is among the first minKeepers. It continues while it is
-	// among the first maxKeepers, so a substitute keeps what it has recorded during an outage.
-	minKeepers = 3
-	maxKeepers = 6
-
-	seniorityFile = "seniority"
-	logDir        = "history"
-)
+const logDir = "history"
 
 // Config holds the dependencies of a [Keeper].
 type Config struct {
 	Name      string
 	DataDir   string // empty if the node stores nothing on disk
-	NoSync    bool
-	Replicas  *replicas.Set
-	Registry  *system.Registry
-	Directory *peers.Directory
-	Forwarder *forward.Forwarder
+	Temporary bool   // see node.Config.TemporaryHistory
+	// Server is true if the node can have strong keyspaces. Without a directory, it keeps their
+	// history in a temporary one, like their Raft logs.
+	Server          bool
+	StrongRetention time.Duration // see node.Config.StrongHistory
+	NoSync          bool
+	Replicas        *replicas.Set
+	Strong          func() *strongspace.Manager // not called before Run or ReviewAll
+	Registry        *system.Registry
+	Directory       *peers.Directory
+	Forwarder       *forward.Forwarder
 	// Level returns the protocol level whose formats the node may store. It is called only
 	// once the member list is known.
 	Level  func() int
@@ -56,131 +51,134 @@ type Config struct {
 // concurrent use.
 type Keeper struct {
 	cfg       Config
-	store     *undolog.Store // nil if the node has no disk
+	store     *undolog.Store // nil if the node keeps no history
+	tempDir   string         // removed when Run returns
 	seniority int64
-	mu        sync.Mutex // serializes Review
+
+	mu sync.Mutex // serializes the reviews of eventual keyspaces
+
+	strongDue chan struct{}
+	strongMu  sync.Mutex // serializes the reviews of strong keyspaces, and protects orphaned
+	// orphaned holds the time since which a strong keyspace's log has had no replica.
+	orphaned map[*undolog.Log]time.Time
+
+	heirs heirs
 }
 
 // New returns a Keeper. Review must be called for each stored replica before Run.
 func New(cfg Config) *Keeper {
-	k := &Keeper{cfg: cfg}
-	if cfg.DataDir == "" {
-		return k
-	}
-	space := func() (free, size int64) { return durable.Space(cfg.DataDir) }
-	k.store = undolog.NewStore(undolog.Options{Dir: filepath.Join(cfg.DataDir, logDir), Now: cfg.Now, Space: space, NoSync: cfg.NoSync, Logger: cfg.Logger})
-	// The file is not synced: a node that loses it merely ranks as a new one.
-	path := filepath.Join(cfg.DataDir, seniorityFile)
-	text, _ := os.ReadFile(path)
-	if k.seniority, _ = strconv.ParseInt(string(text), 10, 64); k.seniority <= 0 {
-		k.seniority = max(cfg.Now().UnixMilli(), 1)
-		if err := os.WriteFile(path, strconv.AppendInt(nil, k.seniority, 10), 0o600); err != nil {
-			cfg.Logger.Warn("cannot save the time of this node's first start, which decides whether it keeps history", "err", err)
+	k := &Keeper{cfg: cfg, strongDue: make(chan struct{}, 1), orphaned: make(map[*undolog.Log]time.Time), heirs: newHeirs()}
+	dir := cfg.DataDir
+	if dir == "" {
+		if !cfg.Server && !cfg.Temporary {
+			return k
 		}
+		var err error
+		if k.tempDir, err = os.MkdirTemp("", "meshkv-history-"); err != nil {
+			cfg.Logger.Warn("cannot create a temporary directory, so this node keeps no history of keyspaces", "err", err)
+			return k
+		}
+		dir = k.tempDir
 	}
+	if cfg.DataDir != "" || cfg.Temporary {
+		k.seniority = loadSeniority(&cfg, dir)
+	}
+	k.store = undolog.NewStore(undolog.Options{
+		Dir: filepath.Join(dir, logDir), Now: cfg.Now, NoSync: cfg.NoSync || cfg.DataDir == "", Logger: cfg.Logger,
+		Space: func() (free, size int64) { return durable.Space(dir) },
+	})
 	return k
 }
 
 // Seniority returns when the node first started with its disk, in Unix milliseconds, or 0 if it
-// has no disk.
+// keeps no history of eventual keyspaces.
 func (k *Keeper) Seniority() int64 { return k.seniority }
 
 // Run writes the history until ctx is done. The replicas must have stopped changing by then.
 func (k *Keeper) Run(ctx context.Context) {
-	if k.store != nil {
-		k.store.Run(ctx)
-		k.store.Flush()
+	if k.store == nil {
+		return
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { k.reviewStrong(ctx) })
+	wg.Go(func() { k.inherit(ctx) })
+	k.store.Run(ctx)
+	wg.Wait()
+	if k.store.Close(); k.tempDir != "" {
+		os.RemoveAll(k.tempDir)
 	}
 }
 
-// ReviewAll calls Review for all replicas. It must be called periodically.
+// Barrier must be called before the changes of eventual keyspaces are committed; see
+// [undolog.Store.Barrier].
+func (k *Keeper) Barrier() { k.store.Barrier() }
+
+// ReviewAll starts and stops keeping histories, as the keyspaces, their settings and the members
+// change. It must be called periodically, and does no I/O.
 func (k *Keeper) ReviewAll() {
+	if k.store == nil {
+		return
+	}
 	for _, r := range k.cfg.Replicas.All() {
 		k.Review(r)
 	}
-}
-
-// Review starts or stops keeping the history of r, as its settings and this node's rank require.
-func (k *Keeper) Review(r *replicas.Replica) {
-	name := r.ID.Name
-	if k.store == nil || system.IsReadOnly(name) || system.IsMirror(name) {
-		return
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if r.Gone() {
-		return
-	}
-	undo, retention := r.Keyspace.Undo(), r.Keyspace.Settings().HistoryRetention()
-	// Each erasure changes the name, so that it also reaches a node that was down at the time.
-	erasure := k.cfg.Registry.HistoryErasure(r.ID)
-	file := r.ID.String() + "@" + erasure
-	log := undo.Log()
-	var keep bool
-	switch {
-	case retention == 0:
-	case k.cfg.Replicas.MemberList() == knowledge.NotSynced:
-		keep = log != nil || k.store.Exists(file)
-	case log != nil:
-		keep = k.ranksBelow(name, maxKeepers)
-	default:
-		keep = k.ranksBelow(name, minKeepers) && k.cfg.Level() >= protocol.History
-	}
-	if log != nil && keep && log.Name() == file {
-		log.SetRetention(retention)
-		return
-	}
-	if log != nil {
-		undo.Erase()
-	}
-	// A replica that is behind may still hold an erased value. If its new history started now,
-	// it would record that value when the replica catches up.
-	if keep && (erasure == system.NeverErased || r.State() == knowledge.Synced || k.store.Exists(file)) {
-		undo.Open(k.store, file, retention, r.Complete())
+	k.deleteUnused()
+	if k.cfg.Server {
+		wait.Notify(k.strongDue)
 	}
 }
 
-// A candidate is a node that can keep history.
-type candidate struct {
-	seniority int64
-	name      string
+// The name of a log is the ID of its keyspace and the value of the keyspace's last erasure, joined
+// by "@". Each erasure changes the name, so that it also reaches a node that was down at the time.
+// The ID is NAME or NAME#GENERATION; see Keeper.StrongID for a strong keyspace.
+func (k *Keeper) logName(id holdings.ID) string {
+	return id.String() + "@" + k.cfg.Registry.HistoryErasure(id)
 }
 
-func (c candidate) compare(other candidate) int {
-	return cmp.Or(cmp.Compare(c.seniority, other.seniority), strings.Compare(c.name, other.name))
+func idOf(l *undolog.Log) holdings.ID { return parseLogName(l.Name()) }
+
+func parseLogName(name string) holdings.ID {
+	text, _, _ := strings.Cut(name, "@")
+	id, _ := system.ParseID(text)
+	return id
 }
 
-// eligible reports whether another node can keep the history of the keyspace.
-func eligible(m *peers.Member, keyspace string) bool {
-	keeps := m.Record != nil && m.Record.Seniority != 0 && m.Record.Holds(keyspace)
-	return keeps && !m.Self && m.Alive()
-}
-
-// ranksBelow reports whether fewer than n eligible nodes are senior to this one. On most nodes
-// of a large fleet, it returns after a few records.
-func (k *Keeper) ranksBelow(keyspace string, n int) bool {
-	self := candidate{k.seniority, k.cfg.Name}
-	for _, m := range k.cfg.Directory.View().Monitored {
-		if eligible(m, keyspace) && (candidate{m.Record.Seniority, m.Name}).compare(self) < 0 {
-			if n--; n == 0 {
-				return false
-			}
+// Logs returns this node's logs of the keyspaces with the given name, including those that have no
+// replica anymore.
+func (k *Keeper) Logs(keyspace string) (logs []*undolog.Log) {
+	if k.store == nil {
+		return nil
+	}
+	for _, l := range k.store.Logs() {
+		if idOf(l).Name == keyspace {
+			logs = append(logs, l)
 		}
 	}
-	return true
+	return logs
 }
 
-// keepers returns the nodes that may keep the history of the keyspace, most senior first.
-func (k *Keeper) keepers(keyspace string) []candidate {
-	var all []candidate
-	if k.store != nil && k.cfg.Replicas.Get(keyspace) != nil {
-		all = append(all, candidate{k.seniority, k.cfg.Name})
+// Keeps reports whether this node has a history of the keyspace.
+func (k *Keeper) Keeps(keyspace string) bool { return len(k.Logs(keyspace)) > 0 }
+
+// Retention returns the period of a keyspace's history. It is 0 if the history is turned off or the
+// keyspace does not exist, and negative if the period has no limit.
+func (k *Keeper) Retention(keyspace string) time.Duration {
+	if id, ok := k.StrongID(keyspace); ok {
+		return k.strongRetention(id)
 	}
-	for _, m := range k.cfg.Directory.View().Monitored {
-		if eligible(m, keyspace) {
-			all = append(all, candidate{m.Record.Seniority, m.Name})
-		}
+	settings, err := k.cfg.Replicas.Settings(context.Background(), keyspace)
+	if err != nil {
+		return 0
 	}
-	slices.SortFunc(all, candidate.compare)
-	return all[:min(len(all), maxKeepers)]
+	return settings.HistoryRetention()
+}
+
+// Purge deletes the files of the logs that this node has stopped keeping.
+func (k *Keeper) Purge() error {
+	if k.store == nil {
+		return nil
+	}
+	k.ReviewAll()
+	k.reviewStrongOnce(context.Background())
+	return k.store.Purge()
 }

@@ -28,10 +28,9 @@ const maxCursor = 32 << 10
 type cursor struct {
 	Node     string // the node that has read the earlier pages; empty for the first page
 	AtMs     int64
-	Revision uint64           // in a strong keyspace: the revision to read, or that of the first change
-	Position undolog.Position // in an eventual keyspace: the record of the first change
+	Position undolog.Position // the record of the first change
 	Key      string           // the first key
-	Skip     int              // how many items of that key or revision the earlier pages have had
+	Skip     int              // how many items of that key the earlier pages have had
 }
 
 func (c cursor) String() string {

@@ -3,139 +3,213 @@ package history
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"sort"
-	"strings"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/machine"
-	"github.com/meshkv/meshkv/internal/format/display"
-	"github.com/meshkv/meshkv/node/strong"
+	"github.com/meshkv/meshkv/consensus/replica"
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
-// maxClockLead is how far the timestamps of a strong keyspace may be ahead of this node's clock.
-// They never go backward, so after a write with a fast clock they say nothing about time.
-const maxClockLead = 5 * time.Second
+const (
+	// defaultStrongRetention is the default of node.Config.StrongHistory.
+	defaultStrongRetention = time.Hour
+	// orphanPeriod is how long a server keeps the log of a replica that has moved elsewhere, so that
+	// the new replica can inherit it. It also covers the time that a replica takes to open.
+	orphanPeriod = 10 * time.Minute
+	// maxClockLead is how far the timestamps of a strong keyspace may be ahead of this node's clock.
+	// They never go backward, so after a write with a fast clock they say nothing about time.
+	maxClockLead = 5 * time.Second
 
-// ReadStrong reads the past of a strong keyspace from the revisions of its local Raft replica.
-// node is the name of this node.
-func ReadStrong(ctx context.Context, space *strong.Space, c *client.Call, node string) (client.Past, error) {
-	p, err := newPage(c, node, time.Now())
-	if err == nil {
-		err = p.checkPast()
+	// strongGenerations is the lowest generation in the ID of a strong keyspace.
+	strongGenerations = 1 << 62
+)
+
+// StrongID returns the ID under which the keyspace registry holds the history settings of a strong
+// keyspace. Its generation identifies the placement table and the keyspace's generation there, and
+// is beyond those of eventual keyspaces.
+func (k *Keeper) StrongID(name string) (id holdings.ID, exists bool) {
+	e, _ := k.cfg.Strong().Entry(name)
+	return strongID(e)
+}
+
+func strongID(e host.Entry) (id holdings.ID, exists bool) {
+	name := e.Keyspace.Name
+	if name == "" || e.Keyspace.Removed || e.Keyspace.Shared || name == host.System {
+		return id, false
 	}
+	return holdings.ID{Name: name, Gen: strongGenerations | (xxhash.Sum64String(e.Cluster)+e.Keyspace.Gen)%strongGenerations}, true
+}
+
+func isStrong(id holdings.ID) bool { return id.Gen >= strongGenerations }
+
+func (k *Keeper) strongRetention(id holdings.ID) time.Duration {
+	if settings, _ := k.cfg.Registry.Settings(context.Background(), id); settings.History != "" {
+		return settings.HistoryRetention()
+	}
+	return cmp.Or(k.cfg.StrongRetention, defaultStrongRetention)
+}
+
+// reviewStrong keeps the history of the local Raft replicas until ctx is done.
+func (k *Keeper) reviewStrong(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-k.strongDue:
+			k.reviewStrongOnce(ctx)
+		}
+	}
+}
+
+func (k *Keeper) reviewStrongOnce(ctx context.Context) {
+	followed := make(map[*undolog.Log]bool)
+	for name := range k.cfg.Strong().Entries() {
+		log, err := k.follow(ctx, name)
+		if followed[log] = true; err != nil && ctx.Err() == nil {
+			k.cfg.Logger.Debug("cannot record the history of a strong keyspace; will retry", "keyspace", name, "err", err)
+		}
+	}
+	k.strongMu.Lock()
+	defer k.strongMu.Unlock()
+	orphaned := make(map[*undolog.Log]time.Time)
+	for _, l := range k.store.Logs() {
+		id := idOf(l)
+		if !isStrong(id) || followed[l] {
+			continue
+		}
+		since := cmp.Or(k.orphaned[l], time.Now())
+		current, _ := k.StrongID(id.Name)
+		_, known := k.cfg.Strong().Entry(id.Name)
+		if obsolete := known && (id != current || l.Name() != k.logName(id)); obsolete || time.Since(since) > orphanPeriod {
+			l.Delete()
+		} else {
+			orphaned[l] = since
+		}
+	}
+	k.orphaned = orphaned
+}
+
+// follow makes the log of a strong keyspace follow its local replica, and returns the log. The
+// result is nil if there is no such replica, or if the history is turned off.
+func (k *Keeper) follow(ctx context.Context, name string) (*undolog.Log, error) {
+	k.strongMu.Lock()
+	defer k.strongMu.Unlock()
+	r, entry := k.cfg.Strong().Replica(name)
+	id, exists := strongID(entry)
+	if !exists || k.store == nil {
+		return nil, nil
+	}
+	file, retention := k.logName(id), k.strongRetention(id)
+	log := k.store.Log(file)
+	if log == nil || retention == 0 {
+		r.Follow(0, nil)
+	}
+	if retention == 0 {
+		return nil, nil
+	}
+	if log = k.store.Open(file); log == nil {
+		return nil, undolog.ErrErased
+	}
+	if log.SetRetention(retention); r.Followed() {
+		return log, nil
+	}
+	k.heirs.add(log)
+	return log, k.catchUp(ctx, log, r, k.cfg.Registry.HistoryErasure(id) != system.NeverErased)
+}
+
+// catchUp records the revisions that r has in memory and log lacks, and then has log follow r. If
+// erased is set, a new log starts with the next revision.
+func (k *Keeper) catchUp(ctx context.Context, log *undolog.Log, r *replica.Replica, erased bool) error {
+	recorded, err := log.LastRevision()
 	if err != nil {
-		return client.Past{}, err
+		return err
+	}
+	last := machine.Revision(recorded)
+	if _, started := log.Reach(); !started {
+		if erased { // the replica must not apply a revision from before the erasure later
+			if _, err := r.Read(ctx); err != nil {
+				return err
+			}
+		}
+		last = k.skip(log, r.View(), erased)
+	}
+	record := func(rev machine.Revision, changes []*machine.Change, by author.Author) {
+		k.record(log, rev, changes, by)
+	}
+	for following := false; !following && ctx.Err() == nil; log.Flush() {
+		if last, following, err = r.Follow(last, record); errors.Is(err, machine.ErrCompacted) {
+			last = k.skip(log, r.View(), false)
+		}
+	}
+	return ctx.Err()
+}
+
+// skip makes log continue with the oldest revision in view or, if all is set, after the newest. It
+// returns the revision before that.
+func (k *Keeper) skip(log *undolog.Log, view *machine.View, all bool) machine.Revision {
+	st := view.Status()
+	last, atMs := st.Revision, k.cfg.Now().UnixMilli()
+	if oldest, _ := view.Events(st.Compacted, 1); len(oldest) > 0 && !all {
+		last, atMs = oldest[0].Revision-1, oldest[0].Modified.WallMs()-1
+	}
+	log.SkipTo(uint64(last), atMs, last <= 1 && st.Compacted <= 1)
+	return last
+}
+
+// record appends a revision to log. Keys that expire have no author.
+func (k *Keeper) record(log *undolog.Log, rev machine.Revision, changes []*machine.Change, by author.Author) {
+	if len(changes) == 0 {
+		log.AdvanceTo(uint64(rev))
+	}
+	for len(changes) > 0 {
+		r, expired := undolog.Revision{Number: uint64(rev), AtMs: changes[0].Modified.WallMs()}, changes[0].Expired
+		if !expired {
+			r.Author = by
+		}
+		for ; len(changes) > 0 && changes[0].Expired == expired; changes = changes[1:] {
+			if e := changes[0].Prev; e != nil {
+				r.Removed = append(r.Removed, cellOf(e))
+			}
+			if e := changes[0].Next; e != nil {
+				r.Added = append(r.Added, &crdt.Cell{Key: e.Key, Dot: dotOf(e)})
+			}
+		}
+		log.AppendRevision(r)
+	}
+}
+
+// openStrong prepares r for a read of a strong keyspace.
+func (k *Keeper) openStrong(ctx context.Context, r *reader) error {
+	name := r.call.Keyspace
+	space, ok := k.cfg.Strong().Local(name)
+	if !ok {
+		return fmt.Errorf("%w: server %s has no replica of keyspace %s", client.ErrUnavailable, k.cfg.Name, name)
 	}
 	view, err := space.Snapshot(ctx)
-	if err != nil {
-		return client.Past{}, err
+	if err == nil {
+		r.log, err = k.follow(ctx, name)
 	}
-	r := strongReader{p, view}
-	revision, gap := r.revisionAt()
-	switch {
-	case c.Op == client.OpChangesSince:
-		if p.Gap = gap; revision <= 1 && view.Status().Compacted <= 1 { // the history is as old as the keyspace
-			p.Gap, p.From = "", time.Time{}
-		}
-		r.changes(c.Key, revision)
-	case gap != "":
-		err = errNoHistory(c.Keyspace, gap)
-	case c.Op == client.OpGetAt:
-		var e client.Entry
-		e, err = space.Get(ctx, c.Key, &client.GetOptions{Revision: uint64(revision)})
-		p.Entry = &e
-	default:
-		err = r.contents(c.Key, machine.Revision(cmp.Or(p.start.Revision, uint64(revision))))
+	r.space, r.source = space, strongSource{view}
+	if err == nil && r.log == nil {
+		return errNoHistory(name, "its history is turned off")
 	}
-	return p.Past, err
+	return err
 }
 
-type strongReader struct {
-	*page
-	view *machine.View
-}
-
-// changesOf returns the changes of the first revision from rev on, which must not be compacted.
-func (r strongReader) changesOf(rev machine.Revision) []*machine.Change {
-	changes, _ := r.view.Events(rev, 1)
-	return changes
-}
-
-func timeOf(c *machine.Change) time.Time { return time.UnixMilli(c.Modified.WallMs()) }
-
-// revisionAt returns the last revision that was not written after r.At. If that revision is not
-// known, it returns the one before the history, and an explanation.
-func (r strongReader) revisionAt() (rev machine.Revision, gap string) {
-	st := r.view.Status()
-	oldest := r.changesOf(st.Compacted)
-	if len(oldest) == 0 {
-		return st.Revision, "the keyspace has not changed since it was created, restored or recovered"
+// checkClock adds a gap to c if a wrong clock has dated all of its changes in the future.
+func checkClock(c *undolog.Coverage, now time.Time) {
+	if c.LastMs > now.Add(maxClockLead).UnixMilli() && c.FirstMs > now.UnixMilli() {
+		c.Gap, c.Whole = "a node with a wrong clock has dated the later changes in the future, so their times are unknown", false
+		c.Gaps = append(c.Gaps, undolog.Gap{FromMs: c.FromMs, ToMs: c.LastMs, Reason: "a node with a wrong clock has dated the changes in the future"})
 	}
-	first := oldest[0].Revision
-	n := sort.Search(int(st.Revision-first)+1, func(i int) bool {
-		changes := r.changesOf(first + machine.Revision(i))
-		return len(changes) == 0 || timeOf(changes[0]).After(r.At)
-	})
-	if newest := r.changesOf(st.Revision); len(newest) > 0 && timeOf(newest[0]).Sub(r.Now) > maxClockLead {
-		if next := r.changesOf(first + machine.Revision(n)); len(next) > 0 && timeOf(next[0]).After(r.Now) {
-			gap = fmt.Sprintf("a node with a wrong clock has dated the changes from revision %d on in the future, so their times are unknown", next[0].Revision)
-		}
-	}
-	if n == 0 && gap == "" {
-		r.From = timeOf(oldest[0])
-		gap = "the history starts at " + display.Timestamp(r.From)
-	}
-	return first + machine.Revision(n) - 1, gap
-}
-
-func (r strongReader) contents(prefix string, rev machine.Revision) error {
-	span := machine.Prefix(prefix)
-	span.Key = r.start.Key
-	result, err := r.view.Range(&machine.Get{Span: span, Revision: rev, Limit: pageCells + 1})
-	if err != nil {
-		return fmt.Errorf("%w: revision %d is no longer available: %v", client.ErrCompacted, rev, err)
-	}
-	for i, e := range result.Entries {
-		if next := (cursor{Revision: uint64(rev), Key: e.Key}); i == pageCells {
-			r.continueAt(next)
-			break
-		} else if r.full(next) {
-			break
-		}
-		v := strongValue(e)
-		r.addContent(client.Change{Verb: client.VerbPut, Key: e.Key, Value: v.Value, Expires: v.Expires, Ephemeral: v.Ephemeral, N: int64(e.Flags), Bound: int64(e.LockIndex)})
-	}
-	return nil
-}
-
-// changes lists the changes after the revision since.
-func (r strongReader) changes(prefix string, since machine.Revision) {
-	newest, skip := r.view.Status().Revision, 0
-	if r.start.Node != "" {
-		newest, skip = min(newest, machine.Revision(r.start.Revision)), r.start.Skip
-	}
-	for rev := newest; rev > since; rev, skip = rev-1, 0 {
-		for i, c := range r.changesOf(rev) {
-			if i < skip || !strings.HasPrefix(c.Key(), prefix) {
-				continue
-			}
-			if r.full(cursor{Revision: uint64(rev), Skip: i}) {
-				return
-			}
-			r.addChange(client.PastChange{Key: c.Key(), Time: timeOf(c), Old: strongValue(c.Prev), New: strongValue(c.Next)})
-		}
-	}
-}
-
-func strongValue(e *machine.Entry) *client.PastValue {
-	if e == nil {
-		return nil
-	}
-	v := &client.PastValue{Value: e.Value, Ephemeral: e.Lease != 0}
-	if e.Expires != 0 {
-		v.Expires = time.UnixMilli(e.Expires)
-	}
-	return v
 }

@@ -3,7 +3,7 @@ package undolog
 import "testing"
 
 func TestLateWrites(t *testing.T) {
-	q := Query{AtMs: 10_000, Match: func(string) bool { return true }}
+	q := Query{AtMs: 10_000}
 	for name, tt := range map[string]struct {
 		made, arrived int64
 		want          int
