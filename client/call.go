@@ -66,6 +66,10 @@ type Call struct {
 	// keyspace. Nodes of version 0.4 or earlier ignore the field.
 	ExpectStrong bool
 
+	// Author says who has made a write that one node forwards to another, for the keyspace's
+	// history. Nodes ignore it in the calls of clients.
+	Author string
+
 	// laterPage is set when a listing fetches its second or a later page. Such a call
 	// waits for the consistency token that the previous page returned.
 	laterPage bool

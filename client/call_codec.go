@@ -121,9 +121,15 @@ func (c *Call) appendRequest(b []byte, h wire.Head) []byte {
 	if request == OpMembers && c.Key == "" {
 		w.left = 0 // only a blocking query has a field
 	}
-	w.b = wire.AppendHead(b, h, w.left)
+	if c.Author == "" {
+		w.b = wire.AppendHead(b, h, w.left)
+		w.call(c, request, &h)
+		return w.b
+	}
+	// The author follows the request's own fields, after a nil that tells it from future ones.
+	w.b = wire.AppendHead(b, h, w.left+2)
 	w.call(c, request, &h)
-	return w.b
+	return wire.AppendBin(wire.AppendNil(w.b), c.Author)
 }
 
 // ReadRequest decodes a request frame's payload into c. Value and the values in Steps
@@ -145,6 +151,10 @@ func (c *Call) ReadRequest(payload []byte) (wire.Head, error) {
 		c.Op = OpWatch
 	}
 	d.call(c, request, &h)
+	if d.left >= 2 && d.Nil() {
+		d.need(2)
+		text(&d, &c.Author)
+	}
 	d.close(0)
 	switch err := d.End(); {
 	case err != nil:

@@ -50,6 +50,9 @@ const (
 	OpPlanUndo     Operation = 45 // plans how to revert the changes to the prefix Call.Key in Call.Keyspace that Call.Past selects; returns a Past
 	OpUndo         Operation = 46 // like OpPlanUndo, but also executes the page of the plan
 
+	// OpHandOverHistory copies the history of a keyspace between nodes. Call.Past holds the request; it returns a []byte.
+	OpHandOverHistory Operation = 50
+
 	OpCreateKeyspace  Operation = 129 // creates Call.Keyspace as Call.Spec describes
 	OpRemoveKeyspace  Operation = 130 // removes Call.Keyspace
 	OpStrongInfo      Operation = 131 // describes the Raft group of Call.Keyspace; returns a StrongInfo
@@ -126,6 +129,9 @@ var operations = [256]row{
 	OpRecover:      {"recover", op.Write, op.ScopeCluster, op.AtNode, op.Long, op.ReqAdmin, document[Recovery](), "admin", 0},
 	OpInspect:      {"inspect", op.Read, op.ScopeAdmin, op.AtNode, op.Long, op.ReqAdmin, rawBytes, "admin", op.Relayable},
 	OpReload:       {"reload", op.Write, op.ScopeCluster, op.AtNode, op.Long, op.ReqAdmin, document[Reloaded](), "admin", 0},
+
+	// Calls between the nodes that keep history.
+	OpHandOverHistory: {"hand over history", op.Read, op.ScopePeers, op.AtNode, op.Long, op.ReqPast, rawBytes, "history", 0},
 
 	// The service catalog.
 	OpQueryServices:  {"query services", op.Read, op.ScopeService, op.AtNode, op.Long, op.ReqService, document[ServiceResult](), "services", 0},

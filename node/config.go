@@ -139,8 +139,12 @@ type Config struct {
 	LogStore string
 	// StrongHistory is how long the strong keyspaces that this server leads retain old
 	// revisions. Default 1h. If it is negative, only a client's compaction or a lack of
-	// space discards them. Give all servers the same value.
+	// space discards them. It is also how far back their changes can be undone, unless a
+	// keyspace sets its own period. Give all servers the same value.
 	StrongHistory time.Duration
+	// TemporaryHistory makes a node that stores its data only in memory keep the history of eventual
+	// keyspaces in a temporary directory, which it deletes when it stops. Otherwise such a node keeps none.
+	TemporaryHistory bool
 	// ReapAfter is how long a failed node remains in the member list. Default 24h.
 	ReapAfter time.Duration
 	// FailureTimeout is how long a member may be silent before this node can declare it failed,

@@ -75,6 +75,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 	})
 	n.env.Members, n.env.Level = n.directory.Registered, n.directory.KeyspaceLevel
 	n.forward = forward.New(forward.Config{
+		Name:     n.cfg.Name,
 		Dial:     n.mesh.DialAPI,
 		Replicas: n.directory.Holders,
 		IsStrong: func(name string) bool { return n.directory.View().IsStrong(name) },

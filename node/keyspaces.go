@@ -100,6 +100,9 @@ func (n *Node) ChangeSettings(ctx context.Context, name string, change client.Se
 	if err := system.CheckSettings(&change); err != nil {
 		return s, err
 	}
+	if id, strong := n.history.StrongID(name); strong && change.History != nil && change == (client.SettingsChange{History: change.History}) {
+		return n.changeStrongSettings(ctx, id, change.History)
+	}
 	if err := n.checkHasSettings(name); err != nil {
 		return s, err
 	}
@@ -117,7 +120,7 @@ func (n *Node) checkHasSettings(name string) error {
 		return err
 	}
 	if n.strong.IsStrong(name) {
-		return fmt.Errorf("%w: %s is strong, and strong keyspaces have no settings; set its quota when you create it, and use transactions to validate writes", client.ErrNeedsEventual, name)
+		return fmt.Errorf("%w: %s is strong, and strong keyspaces have no settings except their history; set its quota when you create it, and use transactions to validate writes", client.ErrNeedsEventual, name)
 	}
 	return nil
 }

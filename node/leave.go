@@ -52,6 +52,9 @@ func (n *Node) leave(ctx context.Context) error {
 		}
 		return err
 	}
+	if err := n.history.HandOver(ctx); err != nil {
+		return err
+	}
 	return n.depart(ctx, false)
 }
 

@@ -119,6 +119,11 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 		return n.callServices(ctx, c)
 	case client.OpGetAt, client.OpListAt, client.OpChangesSince:
 		r.Document, err = n.history.Call(ctx, c, fromPeer)
+	case client.OpHandOverHistory:
+		if !fromPeer {
+			return r, fmt.Errorf("%w: this call is only available to other nodes", client.ErrBadRequest)
+		}
+		r.Document, err = n.history.ServeHandover(ctx, c)
 	case client.OpKnown:
 		switch {
 		case !fromPeer:

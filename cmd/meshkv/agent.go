@@ -142,7 +142,7 @@ func (a *app) devCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "dev",
 		Short:   "Run a single in-memory node for development",
-		Long:    "Run a single node on the loopback interface until interrupted. Its data is kept in memory only.",
+		Long:    "Run a single node on the loopback interface until interrupted. Its data is lost when it stops.",
 		Example: "  meshkv dev\n  meshkv dev --http 127.0.0.1:8951 --bind 127.0.0.1:8950",
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -111,8 +111,7 @@ func TestRollbackToTime(t *testing.T) {
 				nodetest.Settle(20 * time.Second)
 				bad := run("ls KS -o raw").stdout
 
-				origin := map[string]string{"eventual": "a1", "strong": `\?`}[keyspace]
-				expect("history KS/p/ --since "+good, 0, `(?s)p/deleted +`+origin+` +old +\(none\)\n.*p/added +`+origin+` +\(none\) +new\n.*p/changed +`+origin+` +old +new\n`)
+				expect("history KS/p/ --since "+good, 0, `(?s)p/deleted +a1 +old +\(none\)\n.*p/added +a1 +\(none\) +new\n.*p/changed +a1 +old +new\n`)
 				expect("history KS --since "+good+" --limit 2 -o raw", 0, "^p/is-bound\np/lasting\n.*more changes")
 				expect("get KS/p/deleted --at "+good, 0, "^old\n$")
 				expect("get KS/p/added --at "+good, codeNotFound, "")

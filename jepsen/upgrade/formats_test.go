@@ -56,7 +56,7 @@ var formats = []format{
 	{name: "ordered-replica", number: "node/internal/readreplica.headerPrefix", files: `ordered/.+`,
 		binary: []string{"client.StrongChange"}},
 	{name: "history", number: "internal/base/undolog.format", files: `history/.+`,
-		json: []string{"internal/base/undolog.state"}, binary: []string{"internal/base/undolog.record", "internal/base/undolog.flag*"}},
+		json: []string{"internal/base/undolog.state"}, binary: []string{"internal/base/undolog.record", "internal/base/undolog.fingerprint", "internal/base/undolog.flag*", "internal/base/undolog.frameEnd", "internal/base/undolog.frameSeal"}},
 	{name: "service-definition", number: "internal/services.newestStoreFormat", files: `services/\w+\.(json|added)`,
 		json: []string{"internal/services.storedDefinition"}},
 	{name: "net-state", number: "internal/containernet.stateFormat", json: []string{"internal/containernet.State"}},

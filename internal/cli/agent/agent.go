@@ -209,7 +209,9 @@ func StartDev(ctx context.Context, o Options) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	n, err := startNode(ctx, s.nodeConfig(o.System, log))
+	cfg := s.nodeConfig(o.System, log)
+	cfg.TemporaryHistory = true
+	n, err := startNode(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@
 package forward
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -31,6 +33,7 @@ const AttemptTimeout = 3 * time.Second
 
 // Config holds the dependencies of a Forwarder.
 type Config struct {
+	Name string // of this node
 	// Dial connects to the API that a peer serves on its mesh port.
 	Dial func(ctx context.Context, peer string) (net.Conn, error)
 	// Replicas returns the other nodes that replicate a keyspace, including failed ones.
@@ -103,6 +106,7 @@ func policyOf(c *client.Call) retryPolicy {
 
 // Call executes c at the best replica of keyspace that answers.
 func (f *Forwarder) Call(ctx context.Context, keyspace string, c *client.Call) (reply client.Reply, err error) {
+	c = f.withAuthor(ctx, c)
 	policy := policyOf(c)
 	if policy == longRead && f.cfg.IsStrong(keyspace) { // another replica of an eventual keyspace may lack the caller's writes
 		return f.hedge(ctx, keyspace, nil, func(ctx context.Context, conn *peerConn) (client.Reply, error) {
@@ -116,10 +120,21 @@ func (f *Forwarder) Call(ctx context.Context, keyspace string, c *client.Call) (
 	return reply, err
 }
 
+// withAuthor returns c with its author, if it writes to a keyspace.
+func (f *Forwarder) withAuthor(ctx context.Context, c *client.Call) *client.Call {
+	if c.Keyspace == "" || !c.Changes() {
+		return c
+	}
+	by, call := author.Of(ctx), *c
+	by.Node = cmp.Or(by.Node, f.cfg.Name)
+	call.Author = by.String()
+	return &call
+}
+
 // CallPeer executes c at the named peer, without failing over to another one.
 func (f *Forwarder) CallPeer(ctx context.Context, peer string, c *client.Call) (reply client.Reply, err error) {
 	err = f.Client(ctx, peer, func(ctx context.Context, remote *client.Client) (err error) {
-		reply, err = remote.Call(ctx, c)
+		reply, err = remote.Call(ctx, f.withAuthor(ctx, c))
 		return err
 	})
 	return reply, err

@@ -10,7 +10,6 @@ import (
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/forward"
-	"github.com/meshkv/meshkv/node/internal/history"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/strongwrite"
 	"github.com/meshkv/meshkv/node/strong"
@@ -34,7 +33,7 @@ func (t *target) Call(ctx context.Context, c *client.Call) (reply client.Reply, 
 		case space != nil && writesKeys(c):
 			return t.writeStrong(ctx, space.Call, c, strongwrite.Options{})
 		case space != nil && c.Op.Spec().Request == op.ReqPast:
-			reply.Document, err = history.ReadStrong(ctx, space, c, cfg.Name)
+			reply, err = cfg.ExecuteAtNode(ctx, c, true) // reads this server's history
 		case p.local != nil:
 			if err = t.awaitOverwritten(ctx, c, p.replica); err == nil {
 				err = t.awaitWatermark(ctx, c, p.replica)

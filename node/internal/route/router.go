@@ -25,6 +25,7 @@ import (
 	"sync/atomic"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/capacity"
@@ -115,6 +116,9 @@ type peerCaller struct{ router *Router }
 func (p peerCaller) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
 	if op.IsNonBlocking(ctx) {
 		return p.router.getFromMemory(ctx, c)
+	}
+	if c.Author != "" {
+		ctx = author.With(ctx, author.Parse(c.Author))
 	}
 	return p.router.call(ctx, c, true)
 }
