@@ -28,6 +28,8 @@ type Status struct {
 
 	// ClusterName is the configured name of the cluster. It is empty on older nodes.
 	ClusterName string `msgpack:",omitempty"`
+	// MeshName is MeshAddr with the host name that the node advertises, or empty if it has none.
+	MeshName string `msgpack:",omitempty"`
 
 	// FailureTolerance and SafeToStop repeat two fields of Health for clients without
 	// admin permission, who do not see the details in Health.

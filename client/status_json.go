@@ -9,6 +9,7 @@ func (s Status) MarshalJSON() ([]byte, error) {
 		Inc       string               `json:"inc"`
 		Version   string               `json:"version"`
 		MeshAddr  string               `json:"mesh_addr"`
+		MeshName  string               `json:"mesh_name,omitempty"`
 		APIAddr   string               `json:"api_addr"`
 		Uptime    float64              `json:"uptime_seconds"`
 		Ready     bool                 `json:"ready"`
@@ -33,7 +34,7 @@ func (s Status) MarshalJSON() ([]byte, error) {
 		Health    *Health              `json:"health,omitempty"`
 		Diagnosis *Diagnosis           `json:"diagnosis,omitempty"`
 	}{
-		s.Name, s.Inc, s.Version, s.MeshAddr, s.APIAddr, s.Uptime.Seconds(), s.Ready, list(s.NotReady),
+		s.Name, s.Inc, s.Version, s.MeshAddr, s.MeshName, s.APIAddr, s.Uptime.Seconds(), s.Ready, list(s.NotReady),
 		dict(s.Members), list(s.Links), list(s.Keyspaces), list(s.Strong), s.Storage, s.Clock, dict(s.Drops), list(s.Warnings), list(s.Problems()),
 		s.ClusterID, s.ClusterName, s.NodeID, list(s.Seeds), s.Speaks, list(s.Older), s.FailureTolerance, s.SafeToStop, s.Health, s.Diagnosis,
 	})

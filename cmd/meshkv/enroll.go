@@ -329,7 +329,7 @@ func (a *app) describeReady(ctx context.Context, res *enrollResult, withTokens b
 	res.Ready = true
 	err := a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
 		st, err := c.Status(ctx)
-		res.host = withoutPort(st.MeshAddr, remote.MeshPort)
+		res.host = withoutPort(cmp.Or(st.MeshName, st.MeshAddr), remote.MeshPort)
 		return err
 	})
 	if err != nil || !withTokens {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
+	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
@@ -21,6 +22,9 @@ import (
 
 // addressCheckInterval is how often a node checks that its address is still valid.
 const addressCheckInterval = 8 * pulse.Beat
+
+// maxScanInterval is the longest time between two updates of a node's alternates.
+const maxScanInterval = 5 * time.Minute
 
 // addressing is the state of address changes. Mesh.mu protects it.
 type addressing struct {
@@ -63,7 +67,19 @@ func (m *Mesh) watchAddress(ctx context.Context) {
 	}
 	_, err := routed()
 	guessed := errors.Is(err, ErrNoAddress)
+	// Listing the interfaces is expensive, but they often get further addresses soon after a change.
+	var scanned string
+	var scanAt time.Time
+	var scanInterval time.Duration
 	for {
+		if addr := m.Addr(); addr != scanned {
+			scanned, scanAt, scanInterval = addr, time.Time{}, 0
+		}
+		if !time.Now().Before(scanAt) {
+			m.refreshAlternates()
+			scanInterval = backoff.Next(scanInterval, addressCheckInterval, maxScanInterval)
+			scanAt = time.Now().Add(scanInterval)
+		}
 		select {
 		case <-ctx.Done():
 			return

@@ -90,8 +90,14 @@ func (m *Mesh) probe(ctx context.Context, addr, name string) error {
 	return nil
 }
 
-// verifyMember checks that the named member answers a direct dial of addr. ctx must limit the time.
+// verifyMember checks that the named member answers a direct dial of addr, or of the alternate
+// that this node uses in its place. ctx must limit the time.
 func (m *Mesh) verifyMember(ctx context.Context, addr, name string) error {
+	return m.greet(ctx, m.transport.route(name).address(addr), name)
+}
+
+// greet is like verifyMember, but dials exactly addr.
+func (m *Mesh) greet(ctx context.Context, addr, name string) error {
 	conn, err := m.transport.dial(ctx, addr, target{})
 	if err != nil {
 		return fmt.Errorf("%w %s: %w", errDial, addr, err)

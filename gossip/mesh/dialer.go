@@ -88,6 +88,7 @@ func (m *Mesh) tick(ctx context.Context, due, now time.Time, work *sync.WaitGrou
 		m.condition.Store(&l)
 	}
 	m.updateRoutes(now)
+	m.startAddressTests(ctx, now, work)
 	m.updateWanted()
 	m.updateSecurity()
 	changed := len(m.roster.changed) > 0 // for example, a member became suspect
@@ -469,6 +470,7 @@ func (m *Mesh) register(ctx context.Context, conn net.Conn, self, peer hello, di
 	m.byName[peer.name] = l
 	m.roster.linkUp(time.Now(), peer, dialed)
 	rec := m.roster.records[peer.name]
+	rec.path.OtherFamily = l.otherFamily()
 	rec.path.EverLinked = rec.path.EverLinked || !l.reverse
 	l.wanted.Store(m.roster.needsLink(rec))
 	l.afterStall.Store(rec.path.Stalled())

@@ -73,7 +73,7 @@ func (m *Mesh) gatewayRoutes() (all []gatewayRoute) {
 // gatewayRoute returns the route to a gateway or a candidate. m.mu must be held.
 func (m *Mesh) gatewayRoute(g gateway) gatewayRoute {
 	addr, _ := m.roster.meshAddr(g.name) // if the member has just been reaped, the dial fails
-	return gatewayRoute{name: g.name, addr: cmp.Or(g.seedAddr, addr), link: m.byName[g.name]}
+	return gatewayRoute{name: g.name, addr: cmp.Or(g.seedAddr, m.transport.route(g.name).address(addr)), link: m.byName[g.name]}
 }
 
 // gateways returns this node's gateways.

@@ -57,6 +57,9 @@ type Member struct {
 	// Via names the members that relay traffic to this member. It is empty if the member
 	// is reached directly. Only [Mesh.Members] sets it.
 	Via []string
+	// Direct names the servers to which a server that has relays is linked without one. Only
+	// [Mesh.Members] sets it.
+	Direct []string
 	// Partial is true if the member reaches only some of the others, and so sends its own
 	// traffic through gateways too.
 	Partial bool
@@ -66,6 +69,8 @@ type Member struct {
 
 	reason      liveness.Reason // the evidence for Status
 	relays      []uint64        // IDs of the members that forward traffic to this member if it is behind NAT or a firewall
+	direct      []uint64        // IDs of the members in Direct
+	alternates  string          // the value of tagAlternates
 	natExpected bool            // the member cannot be dialed because of NAT, which is expected and causes no warning
 }
 
@@ -103,15 +108,17 @@ func LevelVersion(level int) string { return protocol.Version(level) }
 
 // The serf tags of a node.
 const (
-	tagInc       = "inc" // incarnation, in base 36
-	tagZone      = "zone"
-	tagRoles     = "roles" // comma-separated
-	tagAPI       = "api"
-	tagCluster   = "cluster"
-	tagLevel     = "lv"  // protocol level, in decimal
-	tagClusterID = "cid" // cluster ID, in hexadecimal
-	tagSecured   = "sec" // "1", or absent
-	tagRelays    = "via" // IDs of the members that relay for a member behind NAT; base 36, dot-separated
+	tagInc        = "inc" // incarnation, in base 36
+	tagZone       = "zone"
+	tagRoles      = "roles" // comma-separated
+	tagAPI        = "api"
+	tagCluster    = "cluster"
+	tagLevel      = "lv"  // protocol level, in decimal
+	tagClusterID  = "cid" // cluster ID, in hexadecimal
+	tagSecured    = "sec" // "1", or absent
+	tagRelays     = "via" // IDs of the members that relay for a member behind NAT; base 36, dot-separated
+	tagDirect     = "dir" // IDs of the members in Member.Direct, in the same format
+	tagAlternates = "alt" // further host:port addresses, comma-separated; see alternates.go
 )
 
 func tagsOf(m Member, cluster string) map[string]string {
@@ -125,6 +132,8 @@ func tagsOf(m Member, cluster string) map[string]string {
 	set(tagRoles, strings.Join(m.Roles, ","))
 	set(tagAPI, m.APIAddr)
 	set(tagCluster, cluster)
+	set(tagAlternates, m.alternates)
+	set(tagDirect, joinIDs(m.direct))
 	if m.Secured {
 		tags[tagSecured] = "1"
 	}
@@ -144,6 +153,7 @@ func memberOf(name, addr string, tags map[string]string, status Status) Member {
 		m.Roles = strings.Split(r, ",")
 	}
 	m.relays, m.natExpected = parseRelays(tags[tagRelays])
+	m.direct, m.alternates = parseIDs(tags[tagDirect], maxDirect), tags[tagAlternates]
 	m.Partial = strings.HasPrefix(tags[tagRelays], partialMark)
 	return m
 }

@@ -25,6 +25,7 @@ import (
 
 const (
 	maxRelays            = 3           // relays per undialable member
+	maxDirect            = 8           // elements of Member.Direct
 	relayUpdateInterval  = time.Second // minimum time between updates of the published relays
 	maxRelayDialFailures = 3           // consecutive failed dials after which another relay is preferred
 )
@@ -95,7 +96,9 @@ func (m *Mesh) chooseRelays(now time.Time) {
 		if working := slices.DeleteFunc(slices.Clone(linked), stalled); len(working) > 0 {
 			linked = working
 		}
-		relays = overlay.Relays(m.self.name, linked, maxRelays)
+		near, far := paths.Nearest(linked, m.relays.names, m.distance)
+		relays = overlay.Relays(m.self.name, near, maxRelays)
+		relays = append(relays, overlay.Relays(m.self.name, far, maxRelays-len(relays))...)
 		if len(relays) == 0 { // the lack of relays is most likely temporary, so keep the published ones
 			return
 		}
@@ -105,7 +108,14 @@ func (m *Mesh) chooseRelays(now time.Time) {
 	if partial {
 		tag = partialMark + tag
 	}
-	if tag == m.relays.tag || now.Sub(m.relays.at) < relayUpdateInterval {
+	if now.Sub(m.relays.at) < relayUpdateInterval {
+		return
+	}
+	if direct := m.directServers(needed); !slices.Equal(direct, m.me.direct) {
+		m.me.direct, m.relays.at = direct, now
+		m.updateTags()
+	}
+	if tag == m.relays.tag {
 		return
 	}
 	m.relays = publishedRelays{relays, tag, now}
@@ -116,6 +126,31 @@ func (m *Mesh) chooseRelays(now time.Time) {
 	if len(relays) > 0 && !m.local().Large { // catch up on the gossip that did not reach this node
 		m.requestJoin(m.byName[relays[0]].Peer.Addr)
 	}
+}
+
+// distance returns the shortest round trip of the link to the named member, or 0 if it is unknown.
+// Unlike the current round trip, it does not rise with the load. m.mu must be held.
+func (m *Mesh) distance(name string) time.Duration {
+	if l := m.byName[name]; l != nil {
+		return time.Duration(l.minRTT.Load())
+	}
+	return 0
+}
+
+// directServers returns the IDs for this node's Member.Direct. m.mu must be held.
+func (m *Mesh) directServers(relayed bool) (ids []uint64) {
+	const server = "server" // the role
+	if !relayed || !slices.Contains(m.me.Roles, server) {
+		return nil
+	}
+	for _, rec := range m.roster.activeRecords() {
+		l := m.byName[rec.member.Name]
+		direct := l != nil && (l.direct || !l.dialed && !l.reverse && !l.addrMismatch)
+		if direct && len(ids) < maxDirect && slices.Contains(rec.member.Roles, server) {
+			ids = append(ids, rec.id)
+		}
+	}
+	return ids
 }
 
 // relayCandidates returns the live, dialable members in records that support relaying.
@@ -175,11 +210,23 @@ func relaysTag(relays []string, natExpected bool) string {
 
 // parseRelays decodes the output of relaysTag, ignoring malformed elements.
 func parseRelays(tag string) (ids []uint64, natExpected bool) {
+	return parseIDs(tag, maxRelays), slices.Contains(strings.Split(tag, "."), natExpectedMark)
+}
+
+func joinIDs(ids []uint64) string {
+	parts := make([]string, len(ids))
+	for i, id := range ids {
+		parts[i] = strconv.FormatUint(id, 36)
+	}
+	return strings.Join(parts, ".")
+}
+
+// parseIDs returns the first limit elements of the output of joinIDs that are well formed.
+func parseIDs(tag string, limit int) (ids []uint64) {
 	for part := range strings.SplitSeq(tag, ".") {
-		if id, err := strconv.ParseUint(part, 36, 64); err == nil && len(ids) < maxRelays {
+		if id, err := strconv.ParseUint(part, 36, 64); err == nil && len(ids) < limit {
 			ids = append(ids, id)
 		}
-		natExpected = natExpected || part == natExpectedMark
 	}
-	return ids, natExpected
+	return ids
 }

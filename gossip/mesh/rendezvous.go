@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
 )
 
 // This file opens streams to members that cannot be dialed (see relay.go), by asking
@@ -153,7 +155,7 @@ func (m *Mesh) reverseDial(ctx context.Context, name string) (net.Conn, error) {
 }
 
 // pickRendezvous chooses the node that both this node and the named member will dial in
-// order to connect to each other. It returns one of this node's relays at random,
+// order to connect to each other. It returns one of this node's nearest relays at random,
 // excluding the named member. It returns "" if there is none, which normally means that
 // the member can dial this node directly.
 func (m *Mesh) pickRendezvous(name string) string {
@@ -162,6 +164,9 @@ func (m *Mesh) pickRendezvous(name string) string {
 	relays := slices.DeleteFunc(slices.Clone(m.relays.names), func(relay string) bool { return relay == name })
 	if len(relays) == 0 {
 		return ""
+	}
+	if active := slices.DeleteFunc(slices.Clone(relays), func(relay string) bool { return m.byName[relay] == nil || !m.byName[relay].active() }); len(active) > 0 {
+		relays, _ = paths.Nearest(active, nil, m.distance)
 	}
 	return relays[rand.IntN(len(relays))]
 }

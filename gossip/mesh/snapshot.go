@@ -7,7 +7,7 @@ import (
 
 // A Snapshot is an immutable member list that all callers share.
 type Snapshot struct {
-	// Members is like the result of [Mesh.Members], but without RTT and Via. It must not be
+	// Members is like the result of [Mesh.Members], but without RTT, Via and Direct. It must not be
 	// modified.
 	Members []Member
 
@@ -68,5 +68,5 @@ func (m *Mesh) addConnection(member *Member) {
 	if l := m.byName[member.Name]; l != nil {
 		member.RTT = l.RTT()
 	}
-	member.Via = m.roster.namesOf(member.relays)
+	member.Via, member.Direct = m.roster.namesOf(member.relays), m.roster.namesOf(member.direct)
 }

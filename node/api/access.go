@@ -245,7 +245,7 @@ func (s *service) joinToken(ctx context.Context, v *vault.Vault, o client.JoinTo
 		return client.JoinToken{}, err
 	}
 	status, err := queryNode[client.Status](ctx, s, client.OpStatus)
-	return client.JoinToken{Token: token.Text(), Addr: status.MeshAddr}, err
+	return client.JoinToken{Token: token.Text(), Addr: cmp.Or(status.MeshName, status.MeshAddr)}, err
 }
 
 func (s *Server) postClient(ctx context.Context, w http.ResponseWriter, r *http.Request, c *call, q *query) error {

@@ -65,6 +65,8 @@ type Replica struct {
 	State  State
 	// Lag is the number of committed log entries that the replica lacks, or 0 if unknown.
 	Lag uint64
+	// Detour is nil unless the replica's server depends on other servers as relays.
+	Detour *Detour
 }
 
 // A State is the condition of one replica.

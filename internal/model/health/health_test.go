@@ -283,3 +283,31 @@ func TestFirstElectionIsNoProblem(t *testing.T) {
 		}
 	}
 }
+
+func TestToleranceCountsPaths(t *testing.T) {
+	via := func(relays ...string) *Detour { return &Detour{Via: relays} }
+	for _, c := range []struct {
+		name    string
+		detours []*Detour // of the voters 0, 1 and so on
+		want    int
+	}{
+		{"one server behind NAT", []*Detour{nil, nil, via("0", "1")}, 1},
+		{"two homes and one relay", []*Detour{nil, via("0"), via("0")}, 0},
+		{"two servers in one home", []*Detour{nil, {Via: []string{"0"}, Direct: []string{"2"}}, via("0")}, 1},
+		{"a second relay that does not vote", []*Detour{nil, via("0", "spare"), via("0", "spare")}, 1},
+		{"a relay that does not vote", []*Detour{via("spare"), via("spare"), via("spare")}, 0},
+		{"three homes and two relays", []*Detour{nil, nil, via("0", "1"), via("0", "1"), via("0", "1")}, 1},
+		{"a voter is the gateway between the others", []*Detour{nil, nil, {Via: []string{"0"}, Partial: true}}, 0},
+	} {
+		g := Group{Name: SystemGroup, Leader: "0", Wanted: len(c.detours)}
+		for i, d := range c.detours {
+			name := fmt.Sprint(i)
+			g.Replicas = append(g.Replicas, Replica{ID: name, Server: name, Zone: name, Voter: true, State: Healthy, Detour: d})
+		}
+		f := Facts{Groups: []Group{g}}
+		explained := strings.Contains(strings.Join(f.UnsafeReasons(), " "), "is the only relay")
+		if got := g.Tolerance(); got != c.want || explained != (c.want == 0) || len(f.Problems()) > 0 {
+			t.Errorf("%s: the tolerance is %d, want %d; reasons %q, problems %v", c.name, got, c.want, f.UnsafeReasons(), f.Problems())
+		}
+	}
+}

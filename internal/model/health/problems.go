@@ -187,7 +187,7 @@ func (f *Facts) addLayoutProblems(set *problemSet, g *Group) {
 		set.add(g, p)
 		return
 	}
-	zone, critical := g.criticalZone(func(Replica) bool { return true })
+	zone, critical := g.criticalZone()
 	if !critical || voters < 3 || len(f.zones()) < 3 { // with fewer than three zones, no placement survives the loss of any one zone
 		return
 	}
@@ -281,6 +281,9 @@ func (f *Facts) UnsafeReasons() (reasons []string) {
 		g := &f.Groups[i]
 		if g.electing() {
 			notes.add(g, problem.Problem{Cause: "the first election of " + groupsPlaceholder + " is in progress"})
+		}
+		if cut := g.pathCut(min(1, g.spareVoters())); cut != nil {
+			notes.add(g, problem.Problem{Cause: fmt.Sprintf("%s is the only relay between voters of %s; add a member that accepts connections, or let the servers reach each other", cut[0], groupsPlaceholder)})
 		}
 		voters := len(g.Voters())
 		if voters >= 3 || g.Changing() {

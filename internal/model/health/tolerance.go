@@ -3,7 +3,8 @@ package health
 import "slices"
 
 // Tolerance returns how many more servers can fail before the group loses its quorum:
-// the number of healthy voters minus the size of a majority.
+// the number of healthy voters minus the size of a majority, or less if the voters need
+// other servers as relays.
 //
 // The result is negative only if so many voters are known to be missing that the quorum
 // is lost. If a majority remains but is still catching up, was not queried or has no
@@ -16,6 +17,14 @@ func (g *Group) Tolerance() int {
 	if g.Leader == "" {
 		return 0
 	}
+	if cut := g.pathCut(g.spareVoters()); cut != nil {
+		return len(cut) - 1
+	}
+	return g.spareVoters()
+}
+
+// spareVoters returns the number of healthy voters beyond a majority.
+func (g *Group) spareVoters() int {
 	return max(0, g.countVoters(func(r Replica) bool { return r.State == Healthy })-g.quorum())
 }
 
@@ -25,15 +34,23 @@ func (g *Group) QuorumLost() bool { return g.Tolerance() < 0 }
 // SurvivesZoneLoss reports whether a majority of healthy voters remains after the
 // loss of any one zone.
 func (g *Group) SurvivesZoneLoss() bool {
-	_, critical := g.criticalZone(func(r Replica) bool { return r.State == Healthy })
+	critical := slices.ContainsFunc(g.Voters(), func(lost Replica) bool {
+		var down []string
+		for _, r := range g.Replicas {
+			if r.Zone == lost.Zone {
+				down = append(down, r.Server)
+			}
+		}
+		return !g.survives(down)
+	})
 	return g.Leader != "" && len(g.Voters()) > 0 && !critical
 }
 
-// criticalZone returns a zone whose loss would leave the group without a majority. It
-// counts only the voters for which match returns true.
-func (g *Group) criticalZone(match func(Replica) bool) (zone string, found bool) {
+// criticalZone returns a zone whose loss would leave the group without a majority, even if all
+// other voters were healthy.
+func (g *Group) criticalZone() (zone string, found bool) {
 	for _, v := range g.Voters() {
-		if g.countVoters(func(r Replica) bool { return r.Zone != v.Zone && match(r) }) < g.quorum() {
+		if g.countVoters(func(r Replica) bool { return r.Zone != v.Zone }) < g.quorum() {
 			return v.Zone, true
 		}
 	}

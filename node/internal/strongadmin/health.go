@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
@@ -36,6 +38,7 @@ type HealthConfig struct {
 	Name       string    // name of this node
 	Started    time.Time // when this node started
 	ReadyAlone bool      // see node.Config.ReadyAlone
+	Mesh       *mesh.Mesh
 	Strong     *strongspace.Manager
 	Replicas   *replicas.Set
 	Directory  *peers.Directory
@@ -122,10 +125,35 @@ func (m *HealthMonitor) Survey(ctx context.Context) *health.Facts {
 	}
 	start := time.Now()
 	facts := h.Survey(ctx, m.cfg.Directory.View().Servers()...)
+	m.addDetours(&facts)
 	if ctx.Err() == nil {
 		m.lastSurvey.Store(&timedFacts{&facts, start})
 	}
 	return &facts
+}
+
+// addDetours records which replicas depend on other servers as relays.
+func (m *HealthMonitor) addDetours(f *health.Facts) {
+	for _, s := range f.Servers {
+		member, _ := m.cfg.Mesh.Member(s.Name)
+		// A relay that is not a server outlasts every failure of servers. Older versions do not say
+		// which servers they reach directly, and must not block the rolling upgrade that replaces them.
+		otherRelay := slices.ContainsFunc(member.Via, func(name string) bool {
+			relay, _ := m.cfg.Mesh.Member(name)
+			return relay.Status == mesh.StatusAlive && f.Server(name).Name == ""
+		})
+		if len(member.Via) == 0 || otherRelay || member.Level < protocol.DirectServers {
+			continue
+		}
+		detour := &health.Detour{Via: slices.DeleteFunc(member.Via, func(name string) bool { return !f.Server(name).Up }), Partial: member.Partial, Direct: member.Direct}
+		for _, g := range f.Groups {
+			for i, r := range g.Replicas {
+				if r.Server == s.Name {
+					g.Replicas[i].Detour = detour
+				}
+			}
+		}
+	}
 }
 
 // askServers fetches the health from the first server that knows it, using hedged requests.

@@ -2,6 +2,7 @@ package paths
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -128,5 +129,36 @@ func TestFactsEndWithTheProcess(t *testing.T) {
 	report()
 	if !p.Idle() || p.Verified("a:1") {
 		t.Errorf("after the restart: %+v", p)
+	}
+}
+
+func TestChoiceOfAddress(t *testing.T) {
+	const advertised, other, private = "203.0.113.1:1", "[2001:db8::1]:1", "10.0.0.1:1"
+	var p Peer
+	now := time.Unix(1e9, 0)
+	for _, step := range []struct {
+		name   string
+		millis map[string]time.Duration
+		want   string
+	}{
+		{"the advertised address is good enough", map[string]time.Duration{advertised: 30, other: 10}, ""},
+		{"it loses packets", map[string]time.Duration{advertised: 1030, other: 10}, other},
+		{"its recovery changes nothing", map[string]time.Duration{advertised: 10, other: 30}, other},
+		{"a private address comes first", map[string]time.Duration{other: 10, private: 30}, private},
+		{"unless it is far", map[string]time.Duration{advertised: 10, private: 300}, ""},
+	} {
+		var answers []Answer
+		for addr, ms := range step.millis {
+			answers = append(answers, Answer{netip.MustParseAddrPort(addr), ms * time.Millisecond})
+		}
+		if now = now.Add(maxTestInterval); p.StartAddressTest(now, false) {
+			t.Fatalf("%s: a test starts without a failure", step.name)
+		}
+		if p.DoubtAddress(); !p.StartAddressTest(now, false) || p.StartAddressTest(now, false) {
+			t.Fatalf("%s: a failure does not start exactly one test", step.name)
+		}
+		if p.FinishAddressTest(now, 0, advertised, answers); p.Address() != step.want {
+			t.Errorf("%s: chose %q, want %q", step.name, p.Address(), step.want)
+		}
 	}
 }

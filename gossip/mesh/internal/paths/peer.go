@@ -25,6 +25,8 @@ type Peer struct {
 	// newer process since. It may be more current than SWIM's, because SWIM accepts a new
 	// address only after the old process has failed.
 	LinkedAddr string
+	// OtherFamily is the peer's address on that link, if it advertises one of the other IP family.
+	OtherFamily string
 	// EverLinked is true if this node has had a link to the peer that took no detour.
 	EverLinked bool
 	// Heard is when a membership datagram last arrived from the peer's address. During a
@@ -50,6 +52,7 @@ type process struct {
 	dialOut     Result // of this node's latest dial-back to the peer, since the link opened
 	unreachable bool   // a direct dial failed, or reached another node, while a detour existed
 	stalls      stalls
+	addresses   addresses
 }
 
 // A Block records that a direct dial or a ping of a peer failed.
@@ -144,7 +147,8 @@ func (p *Peer) Idle() bool {
 	tested := p.DialIn != Untested || p.process.dialOut != Untested
 	detoured := p.Block != nil || p.Gateway != "" || p.process.unreachable
 	impaired := p.udp.count > 0 || p.process.stalls != stalls{}
-	return !tested && !detoured && !impaired
+	elsewhere := p.Address() != "" || p.process.addresses.failed
+	return !tested && !detoured && !impaired && !elsewhere
 }
 
 // Inbound is this node's conclusion from the dial-backs of its peers.
