@@ -311,7 +311,10 @@ func (c Config) complete() (_ Config, errs []error) {
 	c.Cluster = cmp.Or(c.Cluster, "meshkv")
 	c.Bind = cmp.Or(c.Bind, "127.0.0.1:"+peers.MeshPort)
 	c.HTTP = cmp.Or(c.HTTP, "127.0.0.1:"+peers.APIPort)
-	c.Bind, c.Advertise, c.HTTP = peers.IPWithPort(c.Bind, peers.MeshPort), peers.IPWithPort(c.Advertise, peers.MeshPort), peers.IPWithPort(c.HTTP, peers.APIPort)
+	c.Bind, c.HTTP = peers.IPWithPort(c.Bind, peers.MeshPort), peers.IPWithPort(c.HTTP, peers.APIPort)
+	if c.Advertise = peers.IPWithPort(c.Advertise, peers.MeshPort); c.Advertise != "" && !strings.Contains(c.Advertise, ":") {
+		c.Advertise = peers.WithPort(c.Advertise, peers.MeshPort)
+	}
 	c.Join = slices.Clone(c.Join)
 	for i, seed := range c.Join {
 		c.Join[i] = peers.IPWithPort(seed, peers.MeshPort)

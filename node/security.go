@@ -69,7 +69,7 @@ func (n *Node) JoinToken(server bool, life time.Duration, names ...string) (stri
 	if err != nil {
 		return "", err
 	}
-	addr := n.MeshAddr()
+	addr := cmp.Or(n.meshName(), n.MeshAddr())
 	if host, port, err := net.SplitHostPort(addr); err == nil && port == peers.MeshPort && !strings.Contains(host, ":") {
 		addr = host
 	}

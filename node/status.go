@@ -2,8 +2,11 @@ package node
 
 import (
 	"context"
+	"net"
+	"net/netip"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/status"
 )
 
@@ -34,6 +37,15 @@ func (n *Node) Warnings() []string {
 // is unknown and SafeToStop is false. The caller must not modify the result.
 func (n *Node) Health(ctx context.Context) client.Health { return n.health.Health(ctx) }
 
+// meshName returns the advertised host name with the mesh port, or "" if the node advertises no name.
+func (n *Node) meshName() string {
+	host, _, _ := net.SplitHostPort(n.cfg.Advertise)
+	if _, err := netip.ParseAddr(host); err == nil || host == "" {
+		return ""
+	}
+	return net.JoinHostPort(host, peers.Port(n.MeshAddr()))
+}
+
 // Status implements client.Cluster. It includes the result of Health, so it takes
 // a second or more while a server does not answer.
 func (n *Node) Status(ctx context.Context) (client.Status, error) {
@@ -50,6 +62,7 @@ func (n *Node) newStatusReporter() *status.Reporter {
 		Cluster:      n.cfg.Cluster,
 		Version:      Version(),
 		APIAddr:      n.APIAddr(),
+		MeshName:     n.meshName(),
 		Started:      n.started,
 		Env:          n.env,
 		Store:        n.store,

@@ -56,6 +56,7 @@ func (n *Node) newStrongServices() {
 		Name:       n.cfg.Name,
 		Started:    n.started,
 		ReadyAlone: n.cfg.ReadyAlone,
+		Mesh:       n.mesh,
 		Strong:     n.strong,
 		Replicas:   n.replicas,
 		Directory:  n.directory,

@@ -95,7 +95,7 @@ func (m *Mesh) dialBack(ctx context.Context, l *Link) {
 	m.dialing.Add(1)
 	// A peer that has been slow since the link opened looks distant instead of lagging.
 	lags := func() bool { return l.lags() || l.RTT() > m.cfg.Timings.DialTimeout/3 }
-	result := m.testAddress(ctx, l.Peer.Addr, l.Peer.Name, m.probe, lags)
+	result := m.testAddress(ctx, l.Peer.Addr, l.Peer.Name, m.probeInFamily(l), lags)
 	m.dialing.Add(-1)
 	if result == paths.Untested {
 		return // the peer asks again

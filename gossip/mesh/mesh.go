@@ -200,6 +200,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 		work.Go(func() { m.control(ctx, cancel, &work) })
 		work.Go(func() { m.verifyAddress(ctx) })
 		work.Go(func() { m.watchAddress(ctx) })
+		work.Go(func() { m.clearRefusal(ctx) })
 		work.Go(func() { m.serveRendezvous(ctx, &work) })
 		err = m.runSWIM(ctx)
 	}
@@ -208,6 +209,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 	work.Wait()
 	if cause := context.Cause(ctx); errors.Is(cause, ErrNameTaken) || errors.Is(cause, trust.ErrRevoked) {
 		err = cause
+		m.recordRefusal(cause)
 	}
 	m.mu.Lock()
 	m.phase = phaseEnded

@@ -60,7 +60,7 @@ func (t *transport) sendWithin(b []byte, to swim.Address, hops byte) error {
 		return t.sendThroughRelay(b, to.Name, rt.relays)
 	default:
 		if rt.link == nil { // a direct route has a link only if the network has no UDP
-			return t.sendUDP(b, to.Addr)
+			return t.sendUDP(b, to)
 		}
 		t.tunnel(rt.link, bytes.Clone(b))
 	}
@@ -75,7 +75,7 @@ func (t *transport) sendThroughRelay(b []byte, name string, relays []swim.Addres
 		t.tunnel(l, p)
 		return nil
 	}
-	return t.sendUDP(p, relay.Addr)
+	return t.sendUDP(p, relay)
 }
 
 // sendReverseDialRequest sends packet b, a request to open a connection, to a member
@@ -89,16 +89,16 @@ func (t *transport) sendReverseDialRequest(b []byte, name string) error {
 
 var errNoRoute = errors.New("the node cannot be dialed directly, and no other node can relay traffic to it")
 
-func (t *transport) sendUDP(b []byte, addr string) error {
+func (t *transport) sendUDP(b []byte, member swim.Address) error {
 	if t.udp == nil {
 		return nil // as if the packet were lost: SWIM then probes over TCP, and updates also travel over links
 	}
-	to, err := netip.ParseAddrPort(addr)
+	to, err := netip.ParseAddrPort(t.route(member.Name).address(member.Addr))
 	if err != nil {
 		return err
 	}
 	if t.security != nil {
-		if b, err = t.encrypt(b, addr); err != nil {
+		if b, err = t.encrypt(b, member.Addr); err != nil {
 			return err
 		}
 	}

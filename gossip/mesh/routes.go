@@ -20,14 +20,17 @@ type route struct {
 	paths.Route
 	link   *Link          // nil unless packets travel over it
 	relays []swim.Address // the member's live relays, used round-robin
+
+	advertised, alternate string // set if this node uses an alternate address; see alternates.go
 }
 
 // A routeTable holds the routes to all members that need one. It is immutable once
 // published.
 type routeTable struct {
-	byName   map[string]route
-	links    map[uint64]*Link // links to undialable members by member ID, for forwarding packets
-	gateways []gatewayRoute   // empty unless this node is partially connected
+	byName     map[string]route
+	links      map[uint64]*Link   // links to undialable members by member ID, for forwarding packets
+	alternates map[string]*record // by the address in use; only for holders of Mesh.mu
+	gateways   []gatewayRoute     // empty unless this node is partially connected
 }
 
 // route returns the route to the named member.
@@ -69,7 +72,7 @@ func (m *Mesh) updateRoutes(now time.Time) {
 	var table *routeTable
 	ensureTable := func() {
 		if table == nil {
-			table = &routeTable{byName: make(map[string]route), links: make(map[uint64]*Link), gateways: m.gatewayRoutes()}
+			table = &routeTable{byName: make(map[string]route), links: make(map[uint64]*Link), alternates: make(map[string]*record), gateways: m.gatewayRoutes()}
 		}
 	}
 	if m.roster.partial() {
@@ -82,7 +85,12 @@ func (m *Mesh) updateRoutes(now time.Time) {
 		if rt.ForPacket(false) == paths.Link || m.transport.udp == nil && f.Link.Tunnels {
 			rt.link = l
 		}
-		if rt.Route != (paths.Route{}) || rt.link != nil {
+		if rt.alternate = rec.path.Address(); rt.alternate != "" {
+			ensureTable()
+			rt.advertised, _ = m.roster.meshAddr(rec.member.Name)
+			table.alternates[rt.alternate] = rec
+		}
+		if rt.Route != (paths.Route{}) || rt.link != nil || rt.alternate != "" {
 			ensureTable()
 			rt.relays = m.roster.liveRelays(rec)
 			table.byName[rec.member.Name] = rt
@@ -106,6 +114,9 @@ func (r *roster) editPath(name string, edit func(*record, *paths.Peer)) {
 
 // pinged records a step in a probe of the named member, which has the given route.
 func (r *roster) pinged(now time.Time, name string, event swim.PingEvent, rt paths.Route) {
+	if event != swim.AckedOverUDP && !rt.Indirect() {
+		r.doubtAddress(name)
+	}
 	r.editPath(name, func(_ *record, p *paths.Peer) {
 		switch event {
 		case swim.AckedOverUDP:
@@ -131,7 +142,12 @@ func (m *Mesh) noteDatagram(from net.Addr, at time.Time) {
 	addr := udp.AddrPort()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if rec := m.roster.addrs[netip.AddrPortFrom(addr.Addr().Unmap().WithZone(""), addr.Port())]; rec != nil {
+	addr = netip.AddrPortFrom(addr.Addr().Unmap().WithZone(""), addr.Port())
+	rec := m.roster.addrs[addr]
+	if table := m.transport.routes.Load(); rec == nil && table != nil {
+		rec = table.alternates[addr.String()]
+	}
+	if rec != nil {
 		rec.path.Heard = at
 	}
 }
@@ -141,6 +157,7 @@ func (m *Mesh) noteBlocked(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.roster.noteBlocked(time.Now(), name)
+	m.roster.doubtAddress(name)
 	if l := m.byName[name]; l != nil && l.Peer.Level >= protocol.DialBacks && !m.local().Starved {
 		l.dialFailed.Store(m.roster.records[name].path.DialOut() == paths.Untested)
 	}
@@ -154,6 +171,7 @@ func (m *Mesh) noteUnreachable(name string, inc uint64) {
 	defer m.mu.Unlock()
 	now, changed := time.Now(), false
 	m.roster.noteBlocked(now, name)
+	m.roster.doubtAddress(name)
 	m.roster.editPath(name, func(rec *record, p *paths.Peer) {
 		hasDetour := len(rec.member.relays) > 0 || m.roster.partial()
 		changed = hasDetour && p.SetUnreachable(inc, true)
@@ -219,7 +237,7 @@ func (t *transport) connect(ctx context.Context, addr string, to target) (net.Co
 
 // connectDirectly dials addr, which belongs to the named member unless name is empty.
 func (t *transport) connectDirectly(ctx context.Context, addr, name string) (net.Conn, error) {
-	conn, err := t.network.DialTCP(ctx, addr)
+	conn, err := t.network.DialTCP(ctx, t.route(name).address(addr))
 	if err != nil && name != "" {
 		t.router.noteBlocked(name)
 	}

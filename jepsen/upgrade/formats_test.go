@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/refusal"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
@@ -70,6 +71,7 @@ var formats = []format{
 	{name: "keyspaces", files: `keyspaces`, json: []string{"node/holdings.Changes"}},
 	{name: "early", files: `early`, layout: `(\S+\n)*`},
 	{name: "identity", files: `identity`, layout: `node \w+\n(company\n)?(cluster \w+ \w+\n)*`},
+	{name: "refused", files: `refused`, layout: `\S+\n(?s).+\n`},
 	{name: "incarnation", files: `incarnation`, layout: `\S+ [0-9a-f]+\n`},
 	{name: "origins", files: `origins`, layout: `([0-9a-f]+ \S+\n)*`},
 	{name: "known-members", files: `members\.known`, layout: `(seed \S+\n|member \S+ \S+\n)*`},
@@ -176,6 +178,7 @@ func TestDataFilesHaveFormats(t *testing.T) {
 		lone := c.Start(node.Config{Name: "lone", Join: []string{s.server.Host.Addr(7950)}})
 		s.request(lone, "", "PUT", "/v1/kv/new/key", "value")
 		lone.Stop()
+		must(t, refusal.Record(lone.Disk.Dir, lone.Name(), "name taken")) // as the mesh does after a name conflict
 
 		seen := make(map[string]bool)
 		for _, m := range []*nodetest.Machine{s.server, s.member, lone} {

@@ -41,6 +41,7 @@ const (
 // Level 6: version 0.5.
 const (
 	ConsulPrefixes  = 6 // eventual keyspaces serve Consul's keys; strong keyspaces can be raised to machine.FenceLevel
+	DirectServers   = 6 // a server that has relays publishes the servers that it reaches without one
 	HistoryHandover = 6 // nodes copy history to new keepers, and keep that of strong keyspaces on disk
 	ServicePorts    = 6 // a node may store service definitions in format 3
 	StopNotices     = 6 // a node that stops announces it on its links

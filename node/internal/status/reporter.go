@@ -27,12 +27,13 @@ import (
 
 // Config holds the components on which a Reporter reports.
 type Config struct {
-	Name    string // name of this node
-	Cluster string // name of the cluster
-	Version string // version of the binary
-	APIAddr string // empty if the API is off
-	Started time.Time
-	Env     *keyspace.Env // source of the current incarnation
+	Name     string // name of this node
+	Cluster  string // name of the cluster
+	Version  string // version of the binary
+	APIAddr  string // empty if the API is off
+	MeshName string // see client.Status
+	Started  time.Time
+	Env      *keyspace.Env // source of the current incarnation
 
 	Store  storage.Store
 	Writer *storage.Writer // nil if the node persists nothing
@@ -90,6 +91,7 @@ func (r *Reporter) Local() client.Status {
 		Inc:      r.cfg.Env.Writing().String(),
 		Version:  r.cfg.Version,
 		MeshAddr: m.Addr(),
+		MeshName: r.cfg.MeshName,
 		APIAddr:  r.cfg.APIAddr,
 		Uptime:   time.Since(r.cfg.Started),
 		NotReady: r.NotReady(),
