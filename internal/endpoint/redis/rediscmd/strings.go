@@ -49,6 +49,9 @@ func set(name string, args [][]byte) (Plan, error) {
 		return Plan{}, err
 	}
 	step := program.Step{Op: program.OpSet, Key: string(args[0]), Value: args[1], If: o.If, Expiry: o.Expiry, KeepSession: o.Expiry.Kind == program.Keep}
+	if o.If == program.IfAbsent && (o.Expiry.Kind == program.After || o.Expiry.Kind == program.At) {
+		step.LockIndex = 1 // this is how Redis clients take a lock, which an undo must not touch
+	}
 	if o.Get {
 		step.Return = program.ReturnOld
 		return single(name, step, replyValue)
