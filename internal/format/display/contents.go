@@ -38,3 +38,32 @@ func PastSource(p client.Past) string {
 	}
 	return text
 }
+
+// Gap describes a period whose changes may be missing from a history.
+func Gap(g client.PastGap) string {
+	period := "before " + Timestamp(g.To)
+	if !g.From.IsZero() {
+		period = "from " + Timestamp(g.From) + " to " + Timestamp(g.To)
+	}
+	return period + " (" + Printable(g.Reason) + ")"
+}
+
+// PastValue describes the value before or after a change, in one short line.
+func PastValue(v *client.PastValue) string {
+	switch {
+	case v == nil:
+		return "(none)"
+	case v.Type != client.TypeRegister:
+		return v.Type.String() + " " + Shorten(v.Value)
+	}
+	return Shorten(v.Value)
+}
+
+// PastDiff returns the [Diff] of a change from one plain value to another, and otherwise nil.
+func PastDiff(c client.PastChange) []string {
+	plain := func(v *client.PastValue) bool { return v != nil && v.Type == client.TypeRegister }
+	if !plain(c.Old) || !plain(c.New) {
+		return nil
+	}
+	return Diff(c.Old.Value, c.New.Value)
+}

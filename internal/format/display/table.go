@@ -40,5 +40,12 @@ func (t *Table) Row(cells ...string) {
 	}
 }
 
+// Continue adds lines of text under the last row, starting in the given column.
+func (t *Table) Continue(column int, lines []string) {
+	for _, line := range lines {
+		fmt.Fprintln(t.w, strings.Repeat("\t", column)+Printable(strings.ReplaceAll(line, "\t", "    ")))
+	}
+}
+
 // Flush writes the buffered rows. Call it after the last row.
 func (t *Table) Flush() error { return t.w.Flush() }
