@@ -1,0 +1,183 @@
+package revert
+
+import (
+	"iter"
+	"slices"
+
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+// An Edit is the write that reverts the changes of one key. It is valid only while [Edit.Holds].
+type Edit struct {
+	Key    string
+	Remove []*crdt.Cell
+	Add    []crdt.Cell // to be written with new dots
+
+	expect []*crdt.Cell // the live cells on which the plan is based
+	paths  []string     // the elements that expect covers; nil for the whole key
+	kind   crdt.Kind    // of those elements
+
+	count     func(d *crdt.Draft, key string, delta int64) error // nil, or corrects a counter
+	delta     int64
+	setExpiry bool
+	deadline  int64
+}
+
+// edit returns the write that turns have into want, or the reason why there is none.
+func (u *unit) edit(have, want Value, nowMs int64) (Edit, undo.Reason) {
+	e := Edit{expect: u.live}
+	if len(u.live) > 0 {
+		e.Key = u.live[0].Key
+	} else {
+		e.Key = u.target[0].Key
+	}
+	kept := u.removeSelected(&e, have, want)
+	if want.single {
+		restored := copyOf(want.Parts[0])
+		restored.Expires = want.Deadline
+		e.Add = []crdt.Cell{restored}
+		return e, ""
+	}
+	if left := valueOf(kept, nowMs, u.element); want.Kind == crdt.KindCounter && left.Kind != 0 && left.Kind != want.Kind {
+		return Edit{}, undo.Conflict
+	}
+	stays := dotsOf(kept)
+	for _, c := range want.Parts {
+		if !stays[c.Dot] {
+			e.Add = append(e.Add, copyOf(c))
+		}
+	}
+	e.deadline = want.Deadline
+	e.setExpiry = want.Kind != 0 && (want.Deadline != 0 || slices.ContainsFunc(kept, setsDeadline))
+	if want.Kind == crdt.KindCounter && !u.restoreCounter(&e, kept, want, nowMs) {
+		return Edit{}, undo.Overflow
+	}
+	if len(e.Remove)+len(e.Add) == 0 && e.count == nil && !e.setExpiry {
+		return Edit{}, undo.Bound // only ephemeral elements differ
+	}
+	return e, ""
+}
+
+// removeSelected sets e.Remove, and returns the live cells that stay. A cell that was there before
+// the run stays, such as a concurrent value that the run has hidden but not replaced.
+func (u *unit) removeSelected(e *Edit, have, want Value) (kept []*crdt.Cell) {
+	before := dotsOf(u.target)
+	wanted := dotsOf(want.Parts)
+	for _, c := range u.live {
+		var stays bool
+		switch {
+		case c.Ephemeral():
+			stays = true
+		case have.Kind == 0: // the cells have expired, and their writers may be removing them
+		case want.single: // the value is written again, with its deadline
+			stays = before[c.Dot] && !wanted[c.Dot] && !c.Annotation()
+		case have.Kind == want.Kind && (want.Kind == crdt.KindCounter || c.Kind == crdt.KindExpiry):
+			stays = true
+		default:
+			stays = before[c.Dot] || wanted[c.Dot]
+		}
+		if stays {
+			kept = append(kept, c)
+		} else {
+			e.Remove = append(e.Remove, c)
+		}
+	}
+	return kept
+}
+
+// restoreCounter completes e for a counter. It reports false if the correction overflows.
+//
+// A writer that has not seen a delete continues its running total, which brings the whole total
+// back. Adding the lost amount would then count it twice. Instead, the deleted totals are written
+// again under their own paths, where reads take the higher of two totals. Only the remaining
+// difference is added.
+func (u *unit) restoreCounter(e *Edit, kept []*crdt.Cell, want Value, nowMs int64) bool {
+	for _, c := range u.totals {
+		if restored := copyOf(c); !slices.ContainsFunc(kept, hasPath(c.Path)) {
+			e.Add, kept = append(e.Add, restored), append(kept, &restored)
+		}
+	}
+	after := valueOf(kept, nowMs, false)
+	if e.delta = want.Number - after.Number; e.delta != 0 || after.Kind == 0 {
+		if e.count = (*crdt.Draft).CounterAdd; want.incremented {
+			e.count = (*crdt.Draft).Increment
+		}
+	}
+	return !after.overflows && e.delta < 0 == (want.Number < after.Number)
+}
+
+func setsDeadline(c *crdt.Cell) bool {
+	return c.Kind == crdt.KindExpiry || c.Flags&crdt.FlagKeyTTL != 0
+}
+
+func dotsOf(cells []*crdt.Cell) map[crdt.Dot]bool {
+	dots := make(map[crdt.Dot]bool, len(cells))
+	for _, c := range cells {
+		dots[c.Dot] = true
+	}
+	return dots
+}
+
+// copyOf returns c without the deadline of its key.
+func copyOf(c *crdt.Cell) crdt.Cell {
+	restored := *c
+	restored.Expires, restored.Flags = ownDeadline(c), c.Flags&^crdt.FlagKeyTTL
+	return restored
+}
+
+// Holds reports whether the key, or each element that e changes, still has the cells on which
+// the plan was based.
+func (e *Edit) Holds(cells crdt.Cells) bool {
+	var live []*crdt.Cell
+	if e.paths == nil {
+		live = cells.ByKey(e.Key)
+	} else if top := cells.Top(e.Key); top != nil && top.Kind != e.kind {
+		return false
+	}
+	for _, path := range e.paths {
+		live = cells.ByPath(live, e.Key, path)
+	}
+	return len(live) == len(e.expect) && !slices.ContainsFunc(e.expect, func(c *crdt.Cell) bool { return cells.ByDot(c.Dot) == nil })
+}
+
+// Grows reports whether e may increase the size of the key.
+func (e *Edit) Grows() bool {
+	growth := 0
+	for i := range e.Add {
+		growth += size(&e.Add[i])
+	}
+	for _, c := range e.Remove {
+		growth -= size(c)
+	}
+	return growth > 0 || e.count != nil && len(e.expect) == 0
+}
+
+func size(c *crdt.Cell) int { return len(c.Key) + len(c.Path) + len(c.Value) }
+
+// Drafts yields the parts of e that fit in one op each. They must be committed in order, without
+// other changes in between.
+func (e *Edit) Drafts() iter.Seq[func(*crdt.Draft) error] {
+	return func(yield func(func(*crdt.Draft) error) bool) {
+		remove, add := e.Remove, e.Add
+		for last := false; !last; {
+			removes, adds := min(len(remove), crdt.MaxRemoves), 0
+			for bytes := 0; adds < min(len(add), crdt.MaxBatchCells); adds++ {
+				if bytes += size(&add[adds]); bytes > crdt.MaxBatchBytes && adds > 0 {
+					break
+				}
+			}
+			last = removes == len(remove) && adds == len(add)
+			if !yield(func(d *crdt.Draft) error { return d.Rewrite(remove[:removes], add[:adds]) }) {
+				return
+			}
+			remove, add = remove[removes:], add[adds:]
+		}
+		if e.count != nil && !yield(func(d *crdt.Draft) error { return e.count(d, e.Key, e.delta) }) {
+			return
+		}
+		if e.setExpiry {
+			yield(func(d *crdt.Draft) error { return d.Expire(e.Key, e.deadline) })
+		}
+	}
+}

@@ -1,0 +1,115 @@
+package revert
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+
+	"github.com/meshkv/meshkv/crdt"
+)
+
+// A state is a set of cells of one key. It separates the few cells that decide when the key
+// expires from the elements, which may be many.
+type state struct {
+	heads    []*crdt.Cell
+	elements map[crdt.Dot]*crdt.Cell
+}
+
+func (s *state) add(c *crdt.Cell) {
+	switch {
+	case s.find(c.Dot) != nil:
+	case !isElement(c) && c.Kind != crdt.KindLog:
+		s.heads = append(s.heads, c)
+	case s.elements == nil:
+		s.elements = map[crdt.Dot]*crdt.Cell{c.Dot: c}
+	default:
+		s.elements[c.Dot] = c
+	}
+}
+
+func (s *state) find(dot crdt.Dot) *crdt.Cell {
+	if i := slices.IndexFunc(s.heads, hasDot(dot)); i >= 0 {
+		return s.heads[i]
+	}
+	return s.elements[dot]
+}
+
+func hasDot(dot crdt.Dot) func(*crdt.Cell) bool {
+	return func(c *crdt.Cell) bool { return c.Dot == dot }
+}
+
+func (s *state) cells() []*crdt.Cell {
+	return slices.AppendSeq(slices.Clone(s.heads), maps.Values(s.elements))
+}
+
+// A change is a step whose added cells are known.
+type change struct {
+	atMs           int64
+	choice         Choice
+	added, removed []*crdt.Cell
+}
+
+// resolve looks up the cells that step has added. s must be the state after the step.
+func (s *state) resolve(step Step) change {
+	ch := change{atMs: step.AtMs, choice: step.Choice, removed: step.Removed}
+	for _, dot := range step.Added {
+		if c := s.find(dot); c != nil {
+			ch.added = append(ch.added, c)
+		} else if slices.ContainsFunc(ch.removed, hasDot(dot)) { // the step has also removed the cell
+			ch.removed = slices.DeleteFunc(slices.Clone(ch.removed), hasDot(dot))
+		} else if ch.choice == Selected { // the step is newer than the live cells, or a gap follows it
+			ch.choice = Unselected
+		}
+	}
+	return ch
+}
+
+// back turns the state after ch into the state before it.
+func (s *state) back(ch change) {
+	for _, c := range ch.added {
+		s.heads = slices.DeleteFunc(s.heads, hasDot(c.Dot))
+		delete(s.elements, c.Dot)
+	}
+	for _, c := range ch.removed {
+		s.add(c)
+	}
+}
+
+// isCleanup reports whether ch has only removed cells that no read returned: expired cells, and
+// values that had lost to a concurrent put. s must be the state before ch.
+func (s *state) isCleanup(ch change) bool {
+	if len(ch.added) > 0 || len(ch.removed) == 0 {
+		return false
+	}
+	res := crdt.ResolveCells(s.heads)
+	visible := func(c *crdt.Cell) bool { return res.Visible(c, ch.atMs, crdt.OwnerAlive) == crdt.Shown }
+	lost := func(c *crdt.Cell) bool {
+		return c.Kind == crdt.KindRegister && slices.ContainsFunc(s.heads, func(winner *crdt.Cell) bool {
+			beats := winner.Kind == crdt.KindRegister && winner.Compare(c) > 0
+			return beats && visible(winner) && !slices.Contains(ch.removed, winner)
+		})
+	}
+	return !slices.ContainsFunc(ch.removed, func(c *crdt.Cell) bool { return visible(c) && !lost(c) })
+}
+
+// isEphemeral reports whether ch has changed only ephemeral cells, which no undo touches.
+func (ch change) isEphemeral() bool {
+	cells := slices.Concat(ch.added, ch.removed)
+	return len(cells) > 0 && !slices.ContainsFunc(cells, func(c *crdt.Cell) bool { return !c.Ephemeral() })
+}
+
+// renewal reports whether ch has changed no value, but at most a deadline, and returns the new
+// deadline.
+func (ch change) renewal() (deadline int64, ok bool) {
+	values := func(cells []*crdt.Cell) []*crdt.Cell {
+		return slices.DeleteFunc(slices.Clone(cells), func(c *crdt.Cell) bool { return c.Kind == crdt.KindExpiry })
+	}
+	for _, c := range ch.added {
+		deadline = max(deadline, c.Expires)
+	}
+	return deadline, slices.EqualFunc(values(ch.added), values(ch.removed), sameContent)
+}
+
+func sameContent(a, b *crdt.Cell) bool {
+	return a.Kind == b.Kind && a.Path == b.Path && bytes.Equal(a.Value, b.Value)
+}

@@ -1,0 +1,174 @@
+package revert
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+// A unit is a key or an element, whose changes are reverted together. It finds the run: the
+// newest unbroken series of selected changes.
+type unit struct {
+	element bool
+	live    []*crdt.Cell
+	state   state // before the changes that back has seen
+
+	found   bool         // the run has at least one change
+	ended   bool         // an unselected change precedes the run
+	target  []*crdt.Cell // the state before the run; set when the run has ended
+	thenMs  int64        // the time of the run's oldest change
+	totals  []*crdt.Cell // the running totals of a counter that the run has deleted, newest first
+	renewed int64        // the last deadline of the value from before the run
+	changed bool         // the run has changed more than deadlines
+	blocked bool         // an unselected change follows the run
+	earlier bool         // there are selected changes before the run
+	unknown bool         // some change may or may not be selected
+}
+
+func newUnit(live []*crdt.Cell, element bool) unit {
+	u := unit{element: element, live: live}
+	for _, c := range live {
+		u.state.add(c)
+	}
+	return u
+}
+
+// back takes the next older change.
+func (u *unit) back(ch change) {
+	u.state.back(ch)
+	if u.state.isCleanup(ch) {
+		return
+	}
+	u.unknown = u.unknown || ch.choice == Unknown && !ch.isEphemeral()
+	switch selected := ch.choice == Selected; {
+	case u.ended:
+		u.earlier = u.earlier || selected
+	case selected:
+		u.extendRun(ch)
+	case u.found:
+		forward := change{added: ch.removed, removed: ch.added}
+		u.state.back(forward)
+		u.ended, u.target = true, u.state.cells()
+		u.state.back(ch)
+	default:
+		u.blocked = true
+	}
+}
+
+func (u *unit) extendRun(ch change) {
+	u.found, u.thenMs = true, ch.atMs
+	if deadline, ok := ch.renewal(); ok {
+		u.renewed = max(u.renewed, deadline)
+	} else {
+		u.renewed, u.changed = 0, true
+	}
+	if slices.ContainsFunc(ch.added, isTotal) {
+		return // an add or a reset
+	}
+	for _, c := range ch.removed {
+		if isTotal(c) && !slices.ContainsFunc(u.totals, hasPath(c.Path)) {
+			u.totals = append(u.totals, c)
+		}
+	}
+}
+
+// isTotal reports whether c holds one writer's running total of a counter, or the totals at the
+// last reset. Increments and their bases do not count.
+func isTotal(c *crdt.Cell) bool {
+	return c.Kind == crdt.KindCounter && !c.Annotation() && len(c.Value) > 0
+}
+
+func hasPath(path string) func(*crdt.Cell) bool {
+	return func(c *crdt.Cell) bool { return c.Path == path }
+}
+
+// plan must be called after the last call of back.
+func (u *unit) plan(nowMs int64) (p Plan) {
+	p.Have = valueOf(u.live, nowMs, u.element)
+	if p.Exists = p.Have.Kind != 0; u.unknown {
+		p.Skipped = undo.Unknown
+	}
+	if !u.found {
+		return p
+	}
+	if !u.ended {
+		u.target = u.state.cells()
+	}
+	if slices.ContainsFunc(u.target, func(c *crdt.Cell) bool { return c.Kind == 0 }) {
+		p.Skipped = undo.Erased
+		return p
+	}
+	p.Want = valueOf(u.target, u.thenMs, u.element)
+	// A value whose owner kept renewing it gets its last deadline. If the run has only changed the
+	// deadline, that may be the mistake, so the earlier deadline applies unless it has passed.
+	if p.Want.Deadline != 0 && (u.changed || passed(p.Want.Deadline, nowMs)) {
+		p.Want.Deadline = max(p.Want.Deadline, u.renewed)
+	}
+	if !p.Want.single {
+		p.Want.Parts = withoutExpired(p.Want.Parts, p.Have.Parts, nowMs)
+	}
+	if u.earlier && (accumulates(p.Have) || accumulates(p.Want)) {
+		p.Skipped = cmp.Or(p.Skipped, undo.Changed)
+	}
+	if p.Have.equal(p.Want) {
+		return p
+	}
+	reason := u.obstacle(p.Have, p.Want, nowMs)
+	if reason == "" {
+		p.Edit, reason = u.edit(p.Have, p.Want, nowMs)
+	}
+	switch {
+	case reason != "":
+		p.Skipped = cmp.Or(p.Skipped, reason)
+	case p.Want.Kind == 0:
+		p.Action = undo.Delete
+	default:
+		p.Action = undo.Put
+	}
+	return p
+}
+
+// accumulates reports whether a change of v stays in effect after later changes.
+func accumulates(v Value) bool {
+	return !v.single && slices.Contains([]crdt.Kind{crdt.KindCounter, crdt.KindSet, crdt.KindMap}, v.Kind)
+}
+
+// withoutExpired returns the wanted elements, but the current version of those that have expired
+// by their own TTL. Their owner may have renewed them.
+func withoutExpired(want, have []*crdt.Cell, nowMs int64) (parts []*crdt.Cell) {
+	for _, c := range want {
+		if !passed(ownDeadline(c), nowMs) {
+			parts = append(parts, c)
+		} else if i, ok := slices.BinarySearchFunc(have, c.Path, comparePath); ok && have[i].Kind == c.Kind {
+			parts = append(parts, have[i])
+		}
+	}
+	return parts
+}
+
+func comparePath(c *crdt.Cell, path string) int { return cmp.Compare(c.Path, path) }
+
+// obstacle says why have must not be replaced with want. It returns "" if there is no reason.
+func (u *unit) obstacle(have, want Value, nowMs int64) undo.Reason {
+	either := func(kind crdt.Kind) bool { return have.Kind == kind || want.Kind == kind }
+	bound := func(v Value) bool { return v.single && v.ephemeral }
+	switch {
+	case bound(have) || bound(want):
+		return undo.Bound
+	case u.blocked:
+		return undo.Changed
+	case either(crdt.KindLog):
+		return undo.Log
+	case either(crdt.KindBounded):
+		return undo.Bounded
+	case have.overflows || want.overflows:
+		return undo.Overflow
+	case passed(want.Deadline, nowMs):
+		return undo.Expired
+	case have.ephemeral && want.Kind != 0 && want.Kind != have.Kind:
+		return undo.Ephemeral
+	}
+	return ""
+}
