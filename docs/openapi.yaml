@@ -148,7 +148,7 @@ paths:
       summary: List the changes to a keyspace since a time
       tags: [past]
       description: >-
-        Returns `changes`, newest first, as `{"key","time","origin"?,"old"?,"new"?}`. `old` and `new` are `{"value","type"?,"expires"?,"ephemeral"?}`; for a data type, `value` is a description. `limit` is at most 10,000.
+        Returns `changes`, newest first, as `{"key","time","origin"?,"client"?,"old"?,"new"?}`. `old` and `new` are `{"value","type"?,"expires"?,"ephemeral"?}`; for a data type, `value` is a description. `limit` is at most 10,000.
       operationId: getChanges
       parameters:
         - $ref: "#/components/parameters/pastSince"
@@ -161,6 +161,25 @@ paths:
       x-codeSamples:
         - lang: Shell
           source: curl 'localhost:7951/v1/changes/demo?since=10m'
+  /v1/bursts/{ks}:
+    parameters:
+      - $ref: "#/components/parameters/ks"
+      - $ref: "#/components/parameters/timeout"
+    get:
+      summary: Group the changes since a time into bursts
+      tags: [past]
+      description: >-
+        Returns `bursts`, the 20 newest or largest, each with a summary, the `meshkv undo` command for it, and diffs of three changes. It reads at most a million changes.
+      operationId: getBursts
+      parameters:
+        - $ref: "#/components/parameters/pastSince"
+        - $ref: "#/components/parameters/prefix"
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Bursts"}}}}
+        default: {$ref: "#/components/responses/Error"}
+      x-codeSamples:
+        - lang: Shell
+          source: curl 'localhost:7951/v1/bursts/demo?since=10m'
   /v1/past/{ks}:
     parameters:
       - $ref: "#/components/parameters/ks"
@@ -1578,8 +1597,8 @@ components:
     revision: {name: revision, in: query, description: "Read the state at this revision (strong keyspaces). May fail with `410 compacted` or `400 future_revision`", schema: {type: integer}}
     prefix: {name: prefix, in: query, description: "Only keys with this prefix. It is matched literally, so the prefix `net1` matches the key `net10`, but the prefix `net1/` does not", schema: {type: string}}
     limit: {name: limit, in: query, description: The maximum number of results, schema: {type: integer}}
-    pastAt: {name: at, in: query, description: "A duration ago, or a timestamp with a zone. Required without a cursor", schema: {type: string}}
-    pastSince: {name: since, in: query, description: "A duration ago, or a timestamp with a zone. Required without a cursor", schema: {type: string}}
+    pastAt: {name: at, in: query, description: "A duration ago, a timestamp or Unix seconds. Required without a cursor", schema: {type: string}}
+    pastSince: {name: since, in: query, description: "A duration ago, a timestamp or Unix seconds. Required without a cursor", schema: {type: string}}
     pastCursor: {name: cursor, in: query, description: "The field `next` of the previous page", schema: {type: string}}
     afterKey: {name: after, in: query, description: "In a list: only keys that sort after this key", schema: {type: string}}
     afterPosition: {name: after, in: query, description: "When reading a set, map or log: the field `next` of the previous page. A page has at most 10,000 elements and 256 KiB", schema: {type: string}}

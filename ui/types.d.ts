@@ -24,9 +24,8 @@ interface SignIn { secured: boolean; signed_in: boolean; client: string; read: s
 interface Value { value?: string; version: string; origin: string; modified?: string }
 interface Entry extends Value { key?: string; key_b64?: string; type?: string; expires?: string; ephemeral?: boolean; siblings?: Value[] }
 interface HistoryEvent { type: string; version?: string; origin?: string; modified?: string; arrived?: string; lag_ms?: number; bytes?: number; value?: string; shown: boolean }
-interface PastValue { type?: string; value?: string; expires?: string }
-interface PastChange { key?: string; key_b64?: string; time: string; origin?: string; old?: PastValue; new?: PastValue }
-interface Past { node: string; gap?: string; changes?: PastChange[]; next?: string }
+interface Burst { count: number; deletes?: boolean; first: string; last: string; summary: string; command: string; samples: { key: string; diff: string[] }[] }
+interface Bursts { node: string; changes: number; more?: boolean; gap?: string; bursts: Burst[] }
 interface Owner { host?: string; process?: string; client?: string; since?: string }
 interface Holder extends Owner { session: string; token: number; mode: string; value?: string; value_b64?: string; delayed?: boolean }
 interface Session extends Owner { id: string; ttl?: string; left?: string; keys?: string[] }

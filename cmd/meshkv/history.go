@@ -28,7 +28,9 @@ func (a *app) historyCommand() *cobra.Command {
 		Use:   "history KS/KEY | history KS[/PREFIX] --since TIME",
 		Short: "Print the history of a key, or the recent changes to a keyspace",
 		Long: "With --since, list the changes to all keys with a prefix, newest first, from the history that survives restarts.\n" +
-			"If that history does not reach back far enough, the command lists what it has, and fails.\n\n" +
+			"ORIGIN is the node that made the change, preceded by the client's name if there is one. A value that does not fit is\n" +
+			"followed by a line diff. The command groups bursts of changes, and prints the 'meshkv undo' command for the newest and\n" +
+			"the largest. If the history has a gap, it lists what it has, and fails.\n\n" +
 			"Without --since, print the history of one key, newest first.\n\n" +
 			"In an eventual keyspace, this is the history at the target node. The node forgets who deleted a value after a minute, and\n" +
 			"old values after a restart or after 65,536 changes to the keyspace. If no client watches the keyspace at this node,\n" +
@@ -83,6 +85,7 @@ func (a *app) printStrongHistory(ctx context.Context, s client.Strong, key strin
 			t = display.NewTable(w)
 			defer t.Flush()
 		}
+		var newer []byte
 		for n := 1; ; n++ {
 			e, err := versionAt(ctx, s, key, revision)
 			switch {
@@ -99,7 +102,10 @@ func (a *app) printStrongHistory(ctx context.Context, s client.Strong, key strin
 			}
 			if n == 1 && t != nil {
 				t.Row("VERSION", "PUTS", "VALUE", "MODIFIED", "SESSION")
+			} else if t != nil {
+				t.Continue(2, display.Diff(e.Value, newer))
 			}
+			newer = e.Value
 			if err := a.printVersionOf(w, t, e); err != nil {
 				return err
 			}

@@ -30,8 +30,11 @@ func (a *app) printEventualHistory(h client.History, err error) error {
 		return nil
 	}
 	t := display.NewTable(a.stdout, "ARRIVED", "EVENT", "ORIGIN", "LAG", "VALUE", "VERSION", "REMOVED")
-	for _, e := range h.Events {
+	for i, e := range h.Events {
 		t.Row(orUnknown(display.Timestamp(e.Arrived)), historyEvent(e), orUnknown(e.Origin), historyLag(e), historyValue(e), orUnknown(e.Version.String()), historyRemoved(e))
+		if older := h.Events[min(i+1, len(h.Events)-1)]; e.Value != nil && older.Value != nil {
+			t.Continue(4, display.Diff(older.Value, e.Value))
+		}
 	}
 	if err := t.Flush(); err != nil {
 		return err

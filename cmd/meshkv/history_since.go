@@ -1,14 +1,18 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/format/burst"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
 )
@@ -33,25 +37,40 @@ func (f *momentFlag) Set(text string) error {
 	return nil
 }
 
+// time returns the time that f means, by the clock of the node that has returned p. If there is no
+// such answer, it uses the local clock.
+func (f *momentFlag) time(p client.Past) time.Time {
+	return cmp.Or(p.At, f.At, time.Now().Add(-f.Ago))
+}
+
 // notePast says whose history a command has read.
 func (a *app) notePast(p client.Past) { fmt.Fprintln(a.stderr, "meshkv: "+display.PastSource(p)) }
 
 // getAt prints the value that a key had.
-func (a *app) getAt(ctx context.Context, keyspace, key string, when client.Moment) error {
+func (a *app) getAt(ctx context.Context, keyspace, key string, when momentFlag) error {
 	return a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
-		p, err := reply.Document[client.Past](c.Call(ctx, &client.Call{Op: client.OpGetAt, Keyspace: keyspace, Key: key, Past: &client.PastOptions{Moment: when}}))
+		p, err := reply.Document[client.Past](c.Call(ctx, &client.Call{Op: client.OpGetAt, Keyspace: keyspace, Key: key, Past: &client.PastOptions{Moment: *when.Moment}}))
+		if err == nil && p.Late > 0 {
+			a.notePast(p)
+		} else if _, exact := time.Parse(time.RFC3339, strings.Split(when.text, "@")[0]); exact != nil {
+			fmt.Fprintln(a.stderr, "meshkv: reading the value at "+display.Timestamp(when.time(p)))
+		}
 		if err == nil && p.Entry == nil { // the answer of one node, with --member
 			err = client.ErrNotFound
 		}
 		if err != nil {
 			return fmt.Errorf("get %s: %w", display.Printable(keyspace+"/"+key), err)
 		}
-		if p.Late > 0 {
-			a.notePast(p)
-		}
 		return a.printEntry(*p.Entry)
 	})
 }
+
+const (
+	// maxBurstRows is how many changes of one burst a terminal shows.
+	maxBurstRows = 10
+	// maxBursts is how many bursts are listed with the command that undoes them.
+	maxBursts = 6
+)
 
 // printChangesSince prints up to limit changes to the keys under address, newest first. If changes
 // may be missing, it prints the others and then fails.
@@ -65,9 +84,11 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 		return err
 	}
 	defer closer.Close()
-	t := display.NewTable(a.stdout)
+	t, groups := display.NewTable(a.stdout), burst.NewGrouper(keyspace, maxBursts)
+	collapse := limit == 0 && isTerminal(a.stdout)
 	var page client.Past
-	for n, first := 0, true; first || page.Next != "" && (limit == 0 || n < limit); first = false {
+	n, collapsed := 0, 0
+	for more := true; more; more = page.Next != "" && (limit == 0 || n < limit || groups.Open()) {
 		o := client.PastOptions{Moment: since, Cursor: page.Next, Limit: max(limit-n, 0)}
 		if page, err = reply.Document[client.Past](conn.Call(ctx, &client.Call{Op: client.OpChangesSince, Keyspace: keyspace, Key: prefix, Past: &o})); err != nil {
 			return fmt.Errorf("history: %w", err)
@@ -76,13 +97,17 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 			if n++; n == 1 && a.output == formatTable {
 				t.Row("TIME", "KEY", "ORIGIN", "OLD", "NEW")
 			}
-			switch a.output {
-			case formatJSON:
+			switch {
+			case limit > 0 && n > limit: // the command for a burst needs its start
+				groups.Extend(c)
+			case a.output == formatJSON:
 				err = display.WriteJSON(a.stdout, c)
-			case formatRaw:
+			case a.output == formatRaw:
 				_, err = fmt.Fprintln(a.stdout, display.Printable(c.Key))
+			case groups.Add(c) > maxBurstRows && collapse:
+				collapsed++
 			default:
-				t.Row(display.Timestamp(c.Time), display.Printable(c.Key), orUnknown(c.Origin), pastValue(c.Old), pastValue(c.New))
+				printChange(t, c)
 			}
 			if err != nil {
 				return err
@@ -92,22 +117,34 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 			return err
 		}
 	}
-	if page.Gap != "" {
-		return &usererr.Error{Cause: client.ErrCompacted, Text: "history: earlier changes may be missing: " + page.Gap}
+	if collapsed > 0 {
+		fmt.Fprintf(a.stderr, "meshkv: %s more changes of these bursts are not shown; --limit or a pipe lists them\n", display.Thousands(collapsed))
 	}
-	if page.Next != "" {
+	a.printBursts(groups.Bursts(page))
+	if page.Gap != "" {
+		return &usererr.Error{Cause: client.ErrCompacted, Text: "history: changes may be missing: " + page.Gap}
+	}
+	if page.Next != "" || limit > 0 && n > limit {
 		fmt.Fprintln(a.stderr, "meshkv: there are more changes; raise --limit to see them")
 	}
 	a.notePast(page)
 	return nil
 }
 
-func pastValue(v *client.PastValue) string {
-	switch {
-	case v == nil:
-		return "(none)"
-	case v.Type != client.TypeRegister:
-		return v.Type.String() + " " + display.Shorten(v.Value)
+func printChange(t *display.Table, c client.PastChange) {
+	origin := orUnknown(c.Origin)
+	if c.Client != "" {
+		origin = c.Client + "@" + origin
 	}
-	return display.Shorten(v.Value)
+	t.Row(display.Timestamp(c.Time), display.Printable(c.Key), origin, display.PastValue(c.Old), display.PastValue(c.New))
+	t.Continue(3, display.PastDiff(c))
+}
+
+func (a *app) printBursts(bursts []burst.Burst) {
+	if len(bursts) > 0 {
+		fmt.Fprintln(a.stderr, "\nTo undo the newest or the largest changes:")
+	}
+	for _, b := range bursts {
+		fmt.Fprintf(a.stderr, "  # %s: %s\n  %s\n", display.Timestamp(b.First), b.Summary, b.Command)
+	}
 }

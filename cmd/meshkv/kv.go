@@ -208,7 +208,7 @@ func (a *app) getCommand() *cobra.Command {
 			if at.Moment != nil && (o.Siblings || o.Revision != 0) {
 				return usererr.Usagef("--at does not work with --siblings or --revision")
 			} else if at.Moment != nil {
-				return a.getAt(cmd.Context(), keyspace, key, *at.Moment)
+				return a.getAt(cmd.Context(), keyspace, key, at)
 			}
 			return a.withKeyspace(cmd.Context(), keyspace, func(ctx context.Context, ks client.Keyspace) error {
 				e, err := ks.Get(ctx, key, &o)

@@ -38,6 +38,7 @@ var routes = []route{
 	{"GET", "/v1/digest/k", "", "read k"},
 	{"GET", "/v1/history/k/key", "", "read k"},
 	{"GET", "/v1/changes/k?since=1m", "", "read k"},
+	{"GET", "/v1/bursts/k?since=1m", "", "read k"},
 	{"GET", "/v1/past/k?at=1m", "", "read k"},
 	{"GET", "/v1/past/k/key?at=1m", "", "read k"},
 	{"POST", "/v1/update/k", `{"changes":[{"verb":"put","key":"x","value":"v"}]}`, "write k"},

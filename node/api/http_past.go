@@ -3,15 +3,19 @@ package api
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/burst"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
 // readPast returns a handler for an operation of client.PastReader. The query parameter with
 // the name when holds the time.
 func readPast(op client.Operation, when string) handler {
 	return func(s *Server, ctx context.Context, w http.ResponseWriter, _ *http.Request, c *call, q *query) error {
-		o := &client.PastOptions{Moment: parsed(q, when, "a duration ago such as 10m, a timestamp or Unix seconds", client.ParseMoment)}
+		o := &client.PastOptions{Moment: q.moment(when)}
 		req := &client.Call{Op: op, Keyspace: c.keyspace, Key: c.key, Past: o}
 		if op != client.OpGetAt {
 			req.Key, o.Cursor = q.string("prefix"), q.string("cursor")
@@ -24,4 +28,95 @@ func readPast(op client.Operation, when string) handler {
 		}
 		return s.respond(ctx, w, q, req)
 	}
+}
+
+// moment parses a time in the past. It returns the zero value if the parameter is absent.
+func (q *query) moment(name string) client.Moment {
+	return parsed(q, name, "a duration ago such as 10m, a timestamp or Unix seconds", client.ParseMoment)
+}
+
+// Limits of a list of bursts.
+const (
+	maxBursts       = 20
+	maxBurstSamples = 3
+	maxBurstChanges = 1_000_000 // changes that one request reads
+)
+
+// burstsJSON lists the newest and the largest bursts of changes.
+type burstsJSON struct {
+	Node    string      `json:"node"`           // the node whose history was read
+	At      time.Time   `json:"at"`             // the requested time, by that node's clock
+	Changes int         `json:"changes"`        // the number of changes that were read
+	More    bool        `json:"more,omitempty"` // older changes were not read
+	Gap     string      `json:"gap,omitempty"`  // why changes may be missing
+	Bursts  []burstJSON `json:"bursts"`         // newest first
+}
+
+type burstJSON struct {
+	Count   int               `json:"count"` // the number of changes
+	Deletes bool              `json:"deletes,omitempty"`
+	First   time.Time         `json:"first"`
+	Last    time.Time         `json:"last"`
+	Summary string            `json:"summary"` // what was changed and by whom
+	Command string            `json:"command"` // the shell command that undoes the burst
+	Samples []burstSampleJSON `json:"samples"` // the newest changes
+}
+
+type burstSampleJSON struct {
+	Key  string   `json:"key"`  // with unprintable characters escaped
+	Diff []string `json:"diff"` // lines for people; removed ones start with -, and added ones with +
+}
+
+// getBursts groups the changes since a time.
+func (s *Server) getBursts(ctx context.Context, w http.ResponseWriter, _ *http.Request, c *call, q *query) error {
+	o := &client.PastOptions{Moment: q.moment("since")}
+	req := &client.Call{Op: client.OpChangesSince, Keyspace: c.keyspace, Key: q.string("prefix"), Past: o}
+	if !q.values.Has("since") {
+		q.fail("parameter since is required, as in since=10m")
+	}
+	if err := q.finish(); err != nil {
+		return err
+	}
+	groups := burst.NewGrouper(c.keyspace, maxBursts)
+	groups.Samples = maxBurstSamples
+	out := burstsJSON{More: true, Bursts: []burstJSON{}}
+	var page client.Past
+	for ; out.More && out.Changes < maxBurstChanges; o.Cursor = page.Next {
+		var err error
+		if page, err = reply.Document[client.Past](s.Call(ctx, req)); err != nil {
+			return err
+		}
+		for _, change := range page.Changes {
+			groups.Add(change)
+		}
+		out.Changes, out.More = out.Changes+len(page.Changes), page.Next != ""
+	}
+	out.Node, out.At, out.Gap = page.Node, page.At.UTC(), page.Gap
+	for _, b := range groups.Bursts(page) {
+		item := burstJSON{Count: b.Count, Deletes: b.Deletes, First: b.First, Last: b.Last, Summary: b.Summary, Command: b.Command}
+		for _, change := range b.Changes {
+			item.Samples = append(item.Samples, burstSampleJSON{display.Printable(change.Key), changeLines(change)})
+		}
+		out.Bursts = append(out.Bursts, item)
+	}
+	return writeJSON(w, out)
+}
+
+// changeLines returns the line diff of a change or, if there is none, both values.
+func changeLines(c client.PastChange) []string {
+	lines := display.PastDiff(c)
+	if len(lines) > 0 {
+		return lines
+	}
+	for i, v := range []*client.PastValue{c.Old, c.New} {
+		if v == nil {
+			continue
+		}
+		line := "-+"[i:i+1] + display.PastValue(v)
+		if !v.Expires.IsZero() {
+			line += " (expires " + display.Timestamp(v.Expires) + ")"
+		}
+		lines = append(lines, line)
+	}
+	return lines
 }

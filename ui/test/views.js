@@ -111,7 +111,7 @@ try {
   const [node, ...majority] = nodes
   await waitUntil(async () => node.run('keyspace', 'create', 'jobs', '--mode', 'strong'), 'a strong keyspace')
   for (const key of ['config/db/primary', 'config/db/replica', `config/${longKey}`, 'config/motd', 'jobs/queue/1']) await node.send('PUT', `kv/${key}`, '10.0.0.5')
-  for (const port of [80, 8080]) await node.send('PUT', 'kv/config/motd', JSON.stringify({ host: 'web', port, tls: true }))
+  for (const port of [80, 8080]) await node.send('PUT', 'kv/config/motd', JSON.stringify({ host: 'web.eu-west-1.internal', root: '/srv/www/site', port, tls: true }))
   await node.send('PUT', 'local/services/db', '{"port":5432,"tags":["primary"]}')
   await majority[0].send('PUT', 'local/services/web-2', '{"name":"web","port":8080,"tags":["<b>blue</b>"]}')
   await majority[1].send('PUT', 'local/services/web-3', '{"name":"web","port":8080,"meta":{"version":"<i>2</i>"},"checks":[{"ttl":"1h"}]}')
@@ -142,11 +142,11 @@ try {
     'keys/config': async (page) => {
       await page.getByRole('button', { name: 'db/ 1 conflict 2 keys' }).waitFor()
       await page.getByRole('link', { name: 'primary conflict' }).waitFor()
-      const change = page.getByRole('listitem').filter({ hasText: 'motd changed by host-1' }).first()
+      const change = page.getByRole('listitem').filter({ hasText: 'motd' }).first()
       await change.waitFor()
-      assert.deepEqual(await change.locator('del, ins').allTextContents(), ['  "port": 80,', '  "port": 8080,'])
-      await change.getByText('Undo this').click()
-      await change.getByText(/^meshkv keyspace rollback config --to 20\S+Z@\S+$/).waitFor()
+      assert.deepEqual(await change.locator('.diff').first().locator('del, ins').allTextContents(), ['  "port": 80,', '  "port": 8080,'])
+      await change.getByText(/^Undo th/).click()
+      await change.getByText(/^meshkv undo config\/.* --since 20\S+Z@\S+ --until 20\S+Z --node host-1$/).waitFor()
     },
     'keys/config/db%2Fprimary': (page) => page.getByRole('heading', { name: '1 concurrent value' }).waitFor(),
     'locks': (page) => row(page, new RegExp(`^nightly-backup ${/** @type {Holder} */ (holder).host} – [\\d.]+ (ms|s|min) worker-1`)),

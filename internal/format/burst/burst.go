@@ -1,0 +1,201 @@
+// Package burst groups the changes in a history into bursts, and formats the command that undoes
+// each. The CLI and the web UI share it.
+package burst
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/display"
+)
+
+// maxPause is the longest time between two changes of one burst.
+const maxPause = time.Second
+
+// separators end a directory in a key.
+const separators = "/:"
+
+// A Burst is a series of puts or of deletes that one client has made at one node without a pause.
+type Burst struct {
+	Count       int // of changes
+	Deletes     bool
+	First, Last time.Time
+	Summary     string              // what was changed and by whom, as printable text
+	Command     string              // the shell command that undoes the burst
+	Changes     []client.PastChange // the newest, up to Grouper.Samples
+
+	author author
+	prefix string // of all keys
+	oneKey bool
+	wide   bool // the keys are in several top-level directories
+	index  int  // ascending from the newest burst
+}
+
+type author struct {
+	node, client string
+	deletes      bool
+}
+
+// Applications that share a node and have no client name differ only in their keys. A burst
+// therefore stays within one top-level directory, unless a single write spans several.
+type place struct {
+	author
+	directory string
+}
+
+// A Grouper takes changes, newest first. It keeps a bounded number of bursts: the newest and the
+// largest.
+type Grouper struct {
+	// Samples is how many changes each burst keeps.
+	Samples int
+
+	keyspace string
+	limit    int
+	bursts   []*Burst
+	started  int
+	oldest   time.Time // of all changes
+	byPlace  map[place]*Burst
+	byAuthor map[author]*Burst // the burst that each author has started last
+}
+
+// NewGrouper returns a Grouper for the changes of a keyspace that reports up to limit bursts.
+func NewGrouper(keyspace string, limit int) *Grouper {
+	return &Grouper{keyspace: keyspace, limit: limit, byPlace: make(map[place]*Burst), byAuthor: make(map[author]*Burst)}
+}
+
+// Add takes the next older change, and returns how many changes its burst has now.
+func (g *Grouper) Add(c client.PastChange) int {
+	if b := g.Extend(c); b != nil {
+		return b.Count
+	}
+	if g.started++; g.started%(4*g.limit) == 0 {
+		g.prune()
+	}
+	at := placeOf(c)
+	b := &Burst{Deletes: at.deletes, Last: c.Time.UTC(), author: at.author, prefix: c.Key, oneKey: true, index: g.started}
+	g.add(b, c)
+	g.bursts, g.byPlace[at], g.byAuthor[at.author] = append(g.bursts, b), b, b
+	return 1
+}
+
+// Extend is like Add, but starts no burst. It returns the burst of c, or nil.
+func (g *Grouper) Extend(c client.PastChange) *Burst {
+	g.oldest = c.Time
+	at := placeOf(c)
+	b := g.byPlace[at]
+	if b == nil || !g.isOpen(b) {
+		if b = g.byAuthor[at.author]; b == nil || !g.isOpen(b) || !b.wide && !b.First.Equal(c.Time) {
+			return nil
+		}
+		b.wide = true
+	}
+	g.add(b, c)
+	return b
+}
+
+func placeOf(c client.PastChange) place {
+	return place{author{c.Origin, c.Client, c.New == nil}, c.Key[:strings.IndexAny(c.Key, separators)+1]}
+}
+
+func (g *Grouper) add(b *Burst, c client.PastChange) {
+	same := 0
+	for same < min(len(b.prefix), len(c.Key)) && b.prefix[same] == c.Key[same] {
+		same++
+	}
+	b.oneKey = b.oneKey && c.Key == b.prefix
+	b.Count, b.First, b.prefix = b.Count+1, c.Time.UTC(), b.prefix[:same]
+	if len(b.Changes) < g.Samples {
+		b.Changes = append(b.Changes, c)
+	}
+}
+
+func (g *Grouper) isOpen(b *Burst) bool { return b.First.Sub(g.oldest) <= maxPause }
+
+// Open reports whether older changes may still belong to one of the bursts.
+func (g *Grouper) Open() bool { return slices.ContainsFunc(g.bursts, g.isOpen) }
+
+// prune forgets the bursts that have ended and will not be reported.
+func (g *Grouper) prune() {
+	chosen := g.choose()
+	g.bursts = slices.DeleteFunc(g.bursts, func(b *Burst) bool { return !g.isOpen(b) && !slices.Contains(chosen, b) })
+	maps.DeleteFunc(g.byPlace, func(_ place, b *Burst) bool { return !g.isOpen(b) })
+	maps.DeleteFunc(g.byAuthor, func(_ author, b *Burst) bool { return !g.isOpen(b) })
+}
+
+// choose returns the newest and the largest bursts, newest first.
+func (g *Grouper) choose() []*Burst {
+	chosen := slices.Clone(g.bursts)
+	slices.SortStableFunc(chosen[min(len(chosen), g.limit/2):], func(a, b *Burst) int { return cmp.Compare(b.Count, a.Count) })
+	chosen = chosen[:min(len(chosen), g.limit)]
+	slices.SortFunc(chosen, func(a, b *Burst) int { return cmp.Compare(a.index, b.index) })
+	return chosen
+}
+
+// Bursts returns the newest and the largest bursts, newest first. last is the last page of changes
+// that g has taken.
+func (g *Grouper) Bursts(last client.Past) []Burst {
+	bursts := []Burst{}
+	for _, chosen := range g.choose() {
+		b := *chosen
+		if !b.oneKey {
+			b.prefix = b.prefix[:strings.LastIndexAny(b.prefix, separators)+1]
+		}
+		b.Summary, b.Command = b.summary(), b.command(g.keyspace, last.Node)
+		if b.First.Sub(last.At) <= maxPause || last.Next != "" && g.isOpen(chosen) {
+			b.Summary += "; it may have started earlier"
+		}
+		bursts = append(bursts, b)
+	}
+	return bursts
+}
+
+func (b *Burst) summary() string {
+	text := display.Thousands(b.Count) + " put"
+	if b.Deletes {
+		text = display.Thousands(b.Count) + " delete"
+	}
+	if b.Count > 1 {
+		text += "s"
+	}
+	if b.oneKey {
+		text += " of " + b.prefix
+	} else if b.prefix != "" {
+		text += " under " + b.prefix
+	}
+	if took := b.Last.Sub(b.First); took >= time.Second {
+		text += " in " + display.Duration(took)
+	}
+	if b.author.client != "" {
+		text += " by " + b.author.client
+	}
+	if b.author.node != "" {
+		text += " at " + b.author.node
+	}
+	return display.Printable(text)
+}
+
+// command names the node that has the history, because each node records a change at another time.
+func (b *Burst) command(keyspace, node string) string {
+	words := []string{"meshkv", "undo", keyspace + "/" + b.prefix}
+	if b.oneKey {
+		words = append(words, "--exact")
+	}
+	words = append(words, "--since", display.Timestamp(b.First)+"@"+node, "--until", display.Timestamp(b.Last))
+	if b.Deletes {
+		words = append(words, "--deletes")
+	}
+	if b.author.client != "" {
+		words = append(words, "--client", b.author.client)
+	}
+	if b.author.node != "" {
+		words = append(words, "--node", b.author.node)
+	}
+	for i, word := range words {
+		words[i] = display.ShellQuote(word)
+	}
+	return strings.Join(words, " ")
+}
