@@ -60,6 +60,8 @@ func (k *Keeper) read(ctx context.Context, c *client.Call, p *page) (err error) 
 	switch c.Op {
 	case client.OpChangesSince:
 		return r.changes(ctx)
+	case client.OpPlanUndo, client.OpUndo:
+		return k.undo(ctx, &r)
 	case client.OpGetAt:
 		err = r.entry(ctx)
 	case client.OpListAt:

@@ -1,0 +1,301 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/revert"
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+// pageWrites is how many keys one call of client.OpUndo writes at most.
+const pageWrites = 2000
+
+var undoID = regexp.MustCompile(`^[a-z0-9]{1,16}$`)
+
+// An undoer answers client.OpPlanUndo and client.OpUndo for one page of keys. Both plan the page in
+// the same way, so no plan crosses the wire, and a client cannot have arbitrary cells written.
+type undoer struct {
+	*reader
+	keeper  *Keeper
+	result  undo.Result
+	request *undo.Request // in result
+	sinceMs int64         // the time of the oldest change to select
+	keys    []plannedKey
+}
+
+// A plannedKey is a key that is written or listed.
+type plannedKey struct {
+	revert.Plan
+	key    string
+	strong strongKey
+}
+
+// undo fills the page of r.
+func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
+	o, writes := cmp.Or(r.call.Past, new(client.PastOptions)), r.call.Op == client.OpUndo
+	switch {
+	case o.Undo == nil, o.Undo.Pinned && o.Node == "", writes && (!o.Undo.Pinned || !undoID.MatchString(o.Undo.Write.ID)):
+		return fmt.Errorf("%w: an undo needs the request that its plan has returned", client.ErrBadRequest)
+	case o.Undo.Pinned && o.Node != r.Node: // another server of a strong keyspace may know other authors
+		r.Past, err = k.ask(ctx, o.Node, r.call)
+		return err
+	}
+	u := &undoer{reader: r, keeper: k, result: undo.Result{Request: *o.Undo}, sinceMs: r.start.AtMs}
+	u.request, r.Undo = &u.result.Request, &u.result
+	if u.request.Rollback {
+		u.sinceMs++
+	}
+	r.query.AtMs, r.query.Exact = r.start.AtMs-1, u.request.OneKey
+	if err := u.pin(ctx); err != nil {
+		return err
+	}
+	if err := u.plan(ctx, writes); err != nil {
+		return err
+	}
+	if writes {
+		err = u.execute(ctx)
+	}
+	u.list(writes)
+	return err
+}
+
+// pin limits the first page's request to the changes that exist now. A rollback of an eventual
+// keyspace also reverts the later ones.
+func (u *undoer) pin(ctx context.Context) (err error) {
+	q := u.request
+	if q.Pinned {
+		return nil
+	}
+	if q.Pinned = true; q.UntilMs == 0 && q.UntilAgoMs != 0 {
+		q.UntilMs = u.Now.UnixMilli() - q.UntilAgoMs
+	}
+	if q.UntilMs != 0 && q.UntilMs < u.sinceMs {
+		return fmt.Errorf("%w: the end of the period, %s, is before its start, %s", client.ErrBadRequest, display.Timestamp(time.UnixMilli(q.UntilMs)), display.Timestamp(u.At))
+	}
+	switch {
+	case u.space != nil:
+		q.MaxRevision = uint64(u.source.(strongSource).view.Status().Revision)
+		q.Fences, err = u.fences(ctx)
+	case !q.Rollback && (q.UntilMs == 0 || q.UntilMs > u.Now.UnixMilli()):
+		q.UntilMs = u.Now.UnixMilli()
+	}
+	return err
+}
+
+// plan sets u.keys, and ends the page.
+func (u *undoer) plan(ctx context.Context, writes bool) error {
+	countsAll := u.request.Rollback && !writes
+	err := u.eachKey(ctx, !countsAll, func(t *undolog.Timeline) (bool, error) {
+		if next := (cursor{Key: t.Key}); writes && len(u.keys) == pageWrites {
+			u.continueAt(next)
+			return false, nil
+		} else if u.full(next) {
+			return false, nil
+		}
+		k, selected := u.planKey(t)
+		switch {
+		case writes && u.request.Write.Deletes && !u.frees(&k):
+		case k.Action != "" || k.Skipped != "":
+			u.keys, u.bytes = append(u.keys, k), u.bytes+k.size()
+		case selected && !countsAll, countsAll && k.Exists:
+			u.result.Equal++
+		}
+		return true, nil
+	})
+	if i := slices.IndexFunc(u.coverage.Gaps, func(g undolog.Gap) bool { return g.ToMs >= u.sinceMs }); u.request.Rollback && i >= 0 {
+		return errNoHistory(u.call.Keyspace, "at node "+u.Node+", "+u.coverage.Gap)
+	} else if u.request.Rollback {
+		u.Gap, u.Gaps = "", nil
+	}
+	return err
+}
+
+// planKey also reports whether the key has a selected change.
+func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
+	k.key = t.Key
+	convert := func(cells []*crdt.Cell) []*crdt.Cell { return cells }
+	if u.space != nil {
+		convert = k.strong.convert
+	}
+	live := convert(t.Cells())
+	k.Plan = revert.Key(live, func(yield func(revert.Step) bool) {
+		for s, ok := t.Back(); ok; s, ok = t.Back() {
+			if s.AtMs < u.sinceMs {
+				u.result.AtStart++
+				continue
+			}
+			step := revert.Step{AtMs: s.AtMs, Choice: u.choose(&s), Removed: convert(s.Removed), Added: s.Added}
+			if selected = selected || step.Choice == revert.Selected; !yield(step) {
+				return
+			}
+		}
+	}, u.Now.UnixMilli())
+	if len(live) > 0 {
+		k.strong.mod = live[0].Dot.Seq
+	}
+	if k.Action != "" && isFenced(k.key, u.request.Fences) {
+		k.Action, k.Skipped = "", undo.Fenced
+	}
+	return k, selected
+}
+
+// choose says whether the request selects s.
+func (u *undoer) choose(s *undolog.Step) revert.Choice {
+	q, action := u.request, undo.Put
+	if len(s.Added) == 0 {
+		action = undo.Delete
+	}
+	node, authored := u.nodeOf(s.Author, s.Writer), s.Author.Node != ""
+	switch {
+	case q.Only != "" && q.Only != action:
+		return revert.Unselected
+	case s.Unrecorded:
+		return revert.Unknown
+	case q.UntilMs != 0 && s.AtMs > q.UntilMs, q.MaxRevision != 0 && s.Revision > q.MaxRevision:
+		return revert.Unselected
+	case q.Node != "" && node != "" && q.Node != node, q.Client != "" && authored && q.Client != s.Author.Client:
+		return revert.Unselected
+	case q.Node != "" && node == "", q.Client != "" && !authored:
+		return revert.Unknown
+	}
+	return revert.Selected
+}
+
+// frees reports whether a full node accepts the write of k.
+func (u *undoer) frees(k *plannedKey) bool {
+	return k.Action == undo.Delete || k.Action == undo.Put && u.space == nil && !k.Edit.Grows()
+}
+
+// size estimates how many bytes k takes in a page.
+func (k *plannedKey) size() int {
+	n := 3*itemBytes + 2*len(k.key)
+	for _, c := range slices.Concat(k.Have.Parts, k.Want.Parts) {
+		n += len(c.Path) + len(c.Value)
+	}
+	return n
+}
+
+// execute writes u.keys. If a write is refused after others have succeeded, the page ends there, so
+// that the client learns what was done. The next page then returns the error.
+func (u *undoer) execute(ctx context.Context) error {
+	by := author.Of(ctx)
+	by.Client = strings.TrimPrefix(by.Client+"+undo-"+u.request.Write.ID, "+")
+	ctx, u.result.Client = author.With(ctx, by), by.Client
+	write := u.writeEventual
+	if u.space != nil {
+		write = u.writeStrong
+	}
+	var pending []*plannedKey
+	for i := range u.keys {
+		if u.keys[i].Action != "" {
+			pending = append(pending, &u.keys[i])
+		}
+	}
+	written := 0
+	for written < len(pending) {
+		batch := nextBatch(pending[written:])
+		var applied []bool
+		var err error
+		if slices.ContainsFunc(batch, func(k *plannedKey) bool { return !u.frees(k) }) {
+			err = u.keeper.cfg.CheckCapacity()
+		}
+		if err == nil {
+			applied, err = write(ctx, batch)
+		}
+		for i, ok := range applied {
+			if !ok {
+				batch[i].Action, batch[i].Skipped = "", undo.Changed
+			}
+		}
+		if written += len(applied); err == nil {
+			continue
+		} else if written == 0 || written == len(pending) || errors.Is(err, client.ErrUnknownOutcome) {
+			return err
+		}
+		next := pending[written].key
+		u.keys = slices.DeleteFunc(u.keys, func(k plannedKey) bool { return k.key >= next })
+		u.continueAt(cursor{Key: next})
+		break
+	}
+	if written > 0 && u.space == nil && !u.request.Write.NoWait {
+		u.awaitReplicas(ctx)
+	}
+	return nil
+}
+
+// nextBatch returns the first keys, as many as make a write of moderate size.
+func nextBatch(keys []*plannedKey) []*plannedKey {
+	const maxKeys, maxBytes = 500, 256 << 10
+	bytes := 0
+	for i, k := range keys {
+		if bytes += k.size(); i == maxKeys || i > 0 && bytes > maxBytes {
+			return keys[:i]
+		}
+	}
+	return keys
+}
+
+// list adds u.keys to the result.
+func (u *undoer) list(executed bool) {
+	for _, k := range u.keys {
+		listed := undo.Key{Key: k.key, Action: k.Action, Current: describeValue(k.Have), Then: describeValue(k.Want)}
+		if k.Action != "" {
+			if !executed && k.Have.Kind == crdt.KindRegister && k.Want.Kind == crdt.KindRegister {
+				if have, want := k.Have.Parts[0].Value, k.Want.Parts[0].Value; display.Truncated(have) || display.Truncated(want) {
+					listed.CurrentValue, listed.ThenValue = have, want
+				}
+			}
+			u.result.Keys = append(u.result.Keys, listed)
+		}
+		// The pass for the deletes leaves the skipped keys to the second pass, which sees them again.
+		if k.Skipped != "" && !(executed && u.request.Write.Deletes) {
+			u.result.Keys = append(u.result.Keys, undo.Key{Key: k.key, Action: undo.Skip, Reason: k.Skipped, Current: listed.Current})
+		}
+	}
+	if u.space == nil {
+		for _, m := range u.keeper.cfg.Directory.Holders(u.call.Keyspace) {
+			if !m.Alive() {
+				u.result.Unreachable = append(u.result.Unreachable, m.Name)
+			}
+		}
+	}
+}
+
+// describeValue returns one short line, or "" if there is no value.
+func describeValue(v revert.Value) string {
+	const maxParts = 16 // more than fit in the line
+	var parts []string
+	for _, c := range v.Parts[:min(len(v.Parts), maxParts)] {
+		switch v.Kind {
+		case crdt.KindRegister:
+			return cmp.Or(display.Shorten(c.Value), `""`)
+		case crdt.KindSet:
+			parts = append(parts, c.Path)
+		case crdt.KindMap:
+			parts = append(parts, strings.Join(crdt.FieldsOf(c.Path), ".")+"="+display.Shorten(c.Value))
+		case crdt.KindLog:
+			parts = append(parts, display.Shorten(c.Value))
+		}
+	}
+	switch v.Kind {
+	case 0:
+		return ""
+	case crdt.KindCounter:
+		parts = []string{display.Int(v.Number)}
+	case crdt.KindFlag, crdt.KindInverseFlag:
+		parts = []string{[...]string{"disabled", "enabled"}[v.Number]}
+	}
+	return strings.TrimSpace(v.Kind.String() + " " + display.Shorten([]byte(strings.Join(parts, ", "))))
+}

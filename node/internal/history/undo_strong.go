@@ -1,0 +1,106 @@
+package history
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/model/program"
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+// consulSemaphore is the value of Flags with which Consul's clients mark the keys of a semaphore.
+// The key that lists the holders has no lease session.
+const consulSemaphore = 0xe0f69a2baa414de0
+
+// isLock reports whether e is bound to a lease session, or is part of a lock without one. The
+// Redis endpoint sets LockIndex for SET with NX and a TTL.
+func isLock(e *machine.Entry) bool {
+	return e.Lease != 0 || e.LockIndex != 0 && e.Expires != 0 || e.Flags == consulSemaphore
+}
+
+// A strongKey holds what the planner does not know about a key of a strong keyspace.
+type strongKey struct {
+	mod       uint64 // the revision of the live entry, or 0
+	lockIndex uint64 // the highest that the key has had; a lower one would be given to a second holder
+}
+
+// convert returns entries as the planner needs them. Their path holds only Consul's flags, so that
+// equal values have equal contents, and locks are ephemeral.
+func (s *strongKey) convert(cells []*crdt.Cell) []*crdt.Cell {
+	converted := slices.Clone(cells)
+	for i, c := range cells {
+		if undolog.Erased(c) {
+			continue
+		}
+		e, plain := entryOf(c), *c
+		// The revision orders the entries, whatever the clocks were.
+		plain.Path, plain.HLC = strconv.FormatUint(e.Flags, 10), 0
+		if s.lockIndex = max(s.lockIndex, e.LockIndex); isLock(e) {
+			plain.Flags = crdt.FlagEphemeral
+		}
+		converted[i] = &plain
+	}
+	return converted
+}
+
+// writeStrong returns for each key whether it was still as planned. Each step has its own
+// condition, so a key that has changed does not stop the others.
+func (u *undoer) writeStrong(ctx context.Context, keys []*plannedKey) (applied []bool, err error) {
+	steps := make([]program.Step, len(keys))
+	for i, k := range keys {
+		s := &steps[i]
+		if *s = (program.Step{Op: program.OpDelete, Key: k.key, If: program.IfMod, Mod: k.strong.mod}); k.Action == undo.Delete {
+			continue
+		}
+		want := k.Want.Parts[0]
+		s.Op, s.Value = program.OpSet, want.Value
+		s.Flags, _ = strconv.ParseUint(want.Path, 10, 64) // see convert
+		if k.Want.Deadline != 0 {
+			s.Expiry = program.Expiry{Kind: program.At, Millis: k.Want.Deadline}
+		} else {
+			s.LockIndex = k.strong.lockIndex
+		}
+	}
+	done, err := u.space.Call(ctx, &client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Steps: steps}})
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range done.Outcome.Results {
+		applied = append(applied, r.Status == program.OK)
+	}
+	return applied, nil
+}
+
+// fences returns the prefixes that have been in an eventual keyspace at any time since the first
+// selected change. The history of the strong keyspace lacks their keys for that time.
+func (u *undoer) fences(ctx context.Context) (prefixes [][]byte, err error) {
+	q := undolog.Query{AtMs: u.query.AtMs, Prefix: program.FenceKey}
+	_, _, err = u.log.Keys(ctx, q, q.Prefix, false, u.source, func(t *undolog.Timeline) (bool, error) {
+		for cells, more := t.Cells(), true; more; {
+			for _, c := range cells {
+				if prefix, ok := program.FencedPrefix(c.Key, entryOf(c).LockIndex); ok {
+					prefixes = append(prefixes, []byte(prefix))
+					return true, nil
+				}
+			}
+			var s undolog.Step
+			s, more = t.Back()
+			cells = s.Removed
+		}
+		return true, nil
+	})
+	return prefixes, err
+}
+
+// isFenced reports whether key has one of the prefixes, or is the fence of one.
+func isFenced(key string, prefixes [][]byte) bool {
+	return slices.ContainsFunc(prefixes, func(prefix []byte) bool {
+		return strings.HasPrefix(key, string(prefix)) || key == program.FenceKey+string(prefix)
+	})
+}
