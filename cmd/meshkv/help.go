@@ -24,7 +24,7 @@ func (a *app) addCommands(root *cobra.Command) {
 		}
 	}
 	add("keys", "Read and write keys",
-		a.putCommand(), a.getCommand(), a.lsCommand(), a.delCommand(), a.expireCommand(), a.watchCommand(), a.historyCommand(), a.keyspaceCommand())
+		a.putCommand(), a.getCommand(), a.lsCommand(), a.delCommand(), a.expireCommand(), a.watchCommand(), a.historyCommand(), a.undoCommand(), a.keyspaceCommand())
 	add("run", "Run nodes", a.demoCommand(), a.devCommand(), a.initCommand(), a.joinCommand(), a.agentCommand())
 	add("monitor", "Check a cluster",
 		a.statusCommand(), a.membersCommand(), a.doctorCommand(), a.topCommand(), a.uiCommand(), a.waitCommand())

@@ -11,10 +11,8 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/undo"
 )
-
-// maxDifferences is how many keys a rollback lists for each action, unless it is a dry run.
-const maxDifferences = 10
 
 func (a *app) rollbackCommand() *cobra.Command {
 	var (
@@ -28,10 +26,11 @@ func (a *app) rollbackCommand() *cobra.Command {
 		Short: "Roll a keyspace back to an earlier time, or to an export",
 		Long: "Roll a keyspace back: put the keys that differ, and delete those that did not exist. The rollback consists of ordinary\n" +
 			"writes, so it replicates, reaches watches, and can be undone or repeated. It skips logs, bounded counters,\n" +
-			"expired values, and values that are bound to a node or a lease session.\n\n" +
+			"expired values, locks, and values that are bound to a node or a lease session. To revert one mistake and keep the\n" +
+			"other writes, use 'meshkv undo'.\n\n" +
 			"With --to, the earlier state comes from the keyspace's history. The command shows what differs, and asks for\n" +
 			"confirmation on a terminal. It changes nothing if the history does not cover that time. In a strong keyspace,\n" +
-			"it stops with exit code 4 rather than overwrite a key that has changed since the comparison.\n\n" +
+			"it skips the keys that have changed since the comparison, restores the others, and exits with code 4.\n\n" +
 			"With FILE, the state comes from 'meshkv export'. The keyspace must then be eventual, and frozen.",
 		Example: "  meshkv keyspace rollback nodes --to 10m --dry-run\n  meshkv keyspace rollback nodes --to 2026-01-02T15:04:05Z --prefix eu/\n" +
 			"  meshkv keyspace freeze nodes\n  meshkv keyspace rollback nodes nodes.jsonl\n  meshkv keyspace thaw nodes",
@@ -46,7 +45,7 @@ func (a *app) rollbackCommand() *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if to.Moment != nil {
-				return a.rollbackTo(cmd.Context(), args[0], prefix, *to.Moment, o, yes)
+				return a.rollbackTo(cmd.Context(), transfer.UndoOptions{Keyspace: args[0], Prefix: prefix, Since: *to.Moment, DryRun: o.DryRun}, yes)
 			}
 			res, err := a.transferClient().Rollback(cmd.Context(), args[0], a.input(args[1]), o)
 			if err != nil {
@@ -63,63 +62,27 @@ func (a *app) rollbackCommand() *cobra.Command {
 	return a.bulkClientFlags(cmd)
 }
 
-func (a *app) rollbackTo(ctx context.Context, keyspace, prefix string, when client.Moment, o transfer.RollbackOptions, yes bool) error {
-	if err := keypath.CheckKeyspace(keyspace); err != nil {
+func (a *app) rollbackTo(ctx context.Context, o transfer.UndoOptions, yes bool) error {
+	if err := keypath.CheckKeyspace(o.Keyspace); err != nil {
 		return err
 	}
-	plan, err := a.transferClient().RollbackTo(ctx, keyspace, prefix, when, o, func(p transfer.Plan) error {
-		a.notePast(client.Past{Node: p.Node, At: p.To, Late: p.Late})
-		ask := a.interactive && !yes && !p.DryRun && p.Put+p.Deleted > 0
-		if a.output == formatTable {
-			if err := a.printDifferences(p); err != nil {
-				return err
-			}
-		}
-		if !ask {
-			return nil
-		}
-		fmt.Fprintf(a.stderr, "This puts %s and deletes %s.\nType the keyspace's name to confirm: ", display.Keys(p.Put), display.Keys(p.Deleted))
-		return confirm(ctx, a.stdin, keyspace)
-	})
-	if err != nil && !plan.UndoTo.IsZero() && interrupted(ctx, err) {
-		fmt.Fprintf(a.stderr, "meshkv: to finish the rollback, repeat it with --to %s\n", plan.Moment(plan.To))
-	}
+	o.Request.Rollback = true
+	plan, err := a.revert(ctx, o, yes)
 	if !plan.UndoTo.IsZero() {
 		defer fmt.Fprintf(a.stderr, "meshkv: to undo the rollback, repeat it with --to %s\n", plan.Moment(plan.UndoTo))
 	}
 	switch {
-	case err != nil:
-		return err
-	case a.output == formatJSON:
-		return a.printJSON(plan)
-	case a.output == formatRaw:
-		return a.printImportResult(plan.Result)
-	}
-	would := ""
-	if plan.DryRun {
-		would = "would be "
-	}
-	_, err = fmt.Fprintf(a.stdout, "%s: %s %sput, %s deleted, %s equal, %s skipped\n", keyspace,
-		display.Thousands(plan.Put), would, display.Thousands(plan.Deleted), display.Thousands(plan.Equal), display.Thousands(plan.Left))
-	return err
-}
-
-func (a *app) printDifferences(p transfer.Plan) error {
-	if len(p.Differences) == 0 {
-		return nil
-	}
-	t := display.NewTable(a.stdout, "ACTION", "KEY", "NOW", "THEN")
-	listed, omitted := make(map[string]int), 0
-	for _, d := range p.Differences {
-		if listed[d.Action]++; listed[d.Action] > maxDifferences && !p.DryRun {
-			omitted++
-			continue
+	case err != nil && !plan.UndoTo.IsZero():
+		if interrupted(ctx, err) {
+			fmt.Fprintf(a.stderr, "meshkv: to finish the rollback, repeat it with --to %s\n", plan.Moment(plan.To))
 		}
-		t.Row(d.Action, d.Key, d.Current, d.Then)
+		return fmt.Errorf("rollback: stopped partway; repeat the command with --to %s to finish: %w", plan.Moment(plan.To), err)
+	case err != nil:
+		return fmt.Errorf("rollback: %w", err)
 	}
-	err := t.Flush()
-	if omitted > 0 {
-		fmt.Fprintf(a.stderr, "meshkv: and %s more; --dry-run lists them all\n", display.Thousands(omitted))
+	if changed := plan.Skipped(undo.Changed); len(changed) > 0 && plan.Strong && !plan.DryRun {
+		return &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("rollback: skipped %s that changed after the comparison, such as %.100q; the others are restored. To overwrite the new values, repeat the command with --to %s",
+			display.Keys(len(changed)), changed[0], plan.Moment(plan.To))}
 	}
-	return err
+	return nil
 }

@@ -196,7 +196,7 @@ func TestRollbackKeepsStrongKeysThatChangeAfterThePlan(t *testing.T) {
 		bed.cluster.CreateStrong("ks", 1)
 		run := func(line string) result { return bed.at(m, strings.Fields(line)...).run() }
 		n := 0
-		for _, ttl := range []string{"", " --ttl 1h"} { // restoring a TTL takes a program instead of a transaction
+		for _, ttl := range []string{"", " --ttl 1h"} {
 			for _, c := range []struct {
 				meanwhile, conflict string
 			}{
@@ -226,20 +226,20 @@ func TestRollbackKeepsStrongKeysThatChangeAfterThePlan(t *testing.T) {
 				good := pause()
 				do("put P/changed new", "del P/deleted", "put P/added new")
 
-				var before string
 				asked := bed.at(m, "keyspace", "rollback", "ks", "--prefix", prefix, "--to", good)
 				asked.app.interactive, asked.app.stdin = true, typedAnswer(func() string {
 					do(c.meanwhile)
-					before = values()
 					return "ks"
 				})
 				r, after := asked.run(), values()
-				ok := r.code == 0 && strings.HasPrefix(after, "added=changed=old\ndeleted=old\n") && strings.Contains(after, "mine")
+				want := map[string]string{"added": "", "changed": "old\n", "deleted": "old\n", "same": "old\n"}
+				words := strings.Fields(c.meanwhile)
+				want[strings.TrimPrefix(words[1], "P/")] = map[string]string{"put": "mine\n"}[words[0]]
+				ok := r.code == 0
 				if c.conflict != "" {
-					want := fmt.Sprintf(`nothing was changed: .*key "%s/%s" has changed`, prefix, c.conflict)
-					ok = r.code == codeConflict && after == before && regexp.MustCompile(want).MatchString(r.stderr) && !strings.Contains(r.stderr, "to undo")
+					ok = r.code == codeConflict && regexp.MustCompile(fmt.Sprintf(`skip +%s/%s .*changed since`, prefix, c.conflict)).MatchString(r.stdout)
 				}
-				if !ok {
+				if !ok || after != fmt.Sprintf("added=%schanged=%sdeleted=%ssame=%sunplanned=%s", want["added"], want["changed"], want["deleted"], want["same"], want["unplanned"]) {
 					t.Errorf("%s%s: got %+v and the values %q", c.meanwhile, ttl, r, after)
 				}
 			}

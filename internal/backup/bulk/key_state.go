@@ -20,9 +20,6 @@ type KeyState struct {
 	Kind         client.Type
 	Changes      []KeyChange
 	Unexportable string // describes contents that changes cannot recreate, such as "a log"; empty if there are none
-
-	written uint64          // in a listing of a strong keyspace, the revision of the key's last write
-	expired map[string]bool // the path IDs of the changes that withoutExpired has removed
 }
 
 // A KeyChange is one of the changes that recreate a key.
@@ -39,7 +36,7 @@ const BoundToNode = "bound to the node that wrote it"
 func currentKeys(ctx context.Context, ks client.Keyspace, prefix string, o *client.ListOptions) iter.Seq2[KeyState, error] {
 	return func(yield func(KeyState, error) bool) {
 		for e, err := range ks.List(ctx, prefix, o) {
-			k := KeyState{Key: e.Key, Kind: e.Type, written: e.Version.Seq}
+			k := KeyState{Key: e.Key, Kind: e.Type}
 			if err == nil {
 				if err = k.read(ctx, ks, &e); errors.Is(err, client.ErrNotFound) {
 					continue // deleted since it was listed
@@ -161,11 +158,6 @@ func (k KeyState) withoutExpired(now time.Time) KeyState {
 		} else if p.Verb == client.VerbExpire { // the whole key has expired
 			parts = nil
 			break
-		} else {
-			if k.expired == nil {
-				k.expired = make(map[string]bool)
-			}
-			k.expired[p.PathID()] = true
 		}
 	}
 	if len(parts) == 1 && parts[0].Verb == client.VerbExpire { // all elements have expired

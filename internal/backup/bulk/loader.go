@@ -117,7 +117,7 @@ func (l *loader) dropExpired(changes []client.Change, now time.Time) []client.Ch
 // the chunk. After the first such wait fails, later chunks no longer wait.
 func (l *loader) put(ctx context.Context, changes []client.Change) error {
 	if l.Strong != nil || l.skipAcks.Load() {
-		return l.apply(ctx, changes, nil, baseline{}, l.HasSettings())
+		return l.apply(ctx, changes, nil, l.HasSettings())
 	}
 	ctx, cancel := context.WithTimeout(ctx, replicationTimeout)
 	defer cancel()

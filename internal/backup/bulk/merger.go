@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -19,12 +18,6 @@ type Merger struct {
 	OnlyMissing bool // only add keys that do not exist yet
 	Override    bool // write even if the keyspace is frozen or over its limits
 	DryRun      bool // only count the changes
-	KeepRenewed bool // leave an element of a set or map alone if it has expired in the source
-
-	// Revision, if not 0, is the revision of a strong keyspace at which the argument have of Run
-	// was listed. Run then overwrites no key that has changed since. It stops with
-	// client.ErrConflict at the first batch that has such a key, and writes none of that batch.
-	Revision uint64
 
 	// Skip, if not nil, is called for each key with the changes that would turn have into want.
 	// If it returns true, the key is left alone.
@@ -36,7 +29,6 @@ type Merger struct {
 
 	batch []client.Change
 	flags map[string]uint64 // the nonzero flags of the keys in batch
-	since baseline          // of the keys in batch
 	bytes int               // estimated size of batch
 }
 
@@ -55,7 +47,6 @@ func (m *Merger) Run(ctx context.Context, have, want iter.Seq2[KeyState, error],
 	defer m.Conn.ShowProgress("")
 	seen := 0
 	m.flags = make(map[string]uint64)
-	m.since = baseline{m.Revision, make(map[string]uint64)}
 	err := Compare(have, want, func(have, want KeyState, now time.Time) error {
 		if seen++; seen%ProgressInterval == 0 {
 			m.Conn.ShowProgress(fmt.Sprintf("%s keys compared, %s in the source: %s put, %s deleted",
@@ -101,9 +92,6 @@ func (m *Merger) mergeKey(ctx context.Context, have, want KeyState, now time.Tim
 		m.Left++
 		return nil
 	}
-	if m.KeepRenewed && len(want.expired) > 0 && len(want.Changes) > 0 && have.Kind == want.Kind {
-		have.Changes = slices.DeleteFunc(have.Changes, func(p KeyChange) bool { return want.expired[p.PathID()] })
-	}
 	changes := have.ChangesTo(want, now)
 	switch {
 	case m.Skip != nil && m.Skip(have, want, changes):
@@ -120,9 +108,6 @@ func (m *Merger) mergeKey(ctx context.Context, have, want KeyState, now time.Tim
 	}
 	if len(changes) > 0 && len(want.Changes) > 0 && want.Changes[0].Flags != 0 {
 		m.flags[want.Key] = want.Changes[0].Flags
-	}
-	if len(changes) > 0 && have.Key != "" && m.Revision != 0 && !m.DryRun {
-		m.since.written[have.Key] = have.written
 	}
 	return m.add(ctx, changes)
 }
@@ -170,13 +155,12 @@ func (m *Merger) flush(ctx context.Context) error {
 			}
 			n++
 		}
-		if err := retryOverloaded(ctx, m.Conn.RetryTimeout, func() error { return m.apply(ctx, m.batch[:n], m.flags, m.since, m.Override) }); err != nil {
+		if err := retryOverloaded(ctx, m.Conn.RetryTimeout, func() error { return m.apply(ctx, m.batch[:n], m.flags, m.Override) }); err != nil {
 			return err
 		}
 		m.batch, m.Applied = m.batch[n:], m.Applied+n
 	}
 	m.bytes = 0
 	clear(m.flags)
-	clear(m.since.written)
 	return nil
 }

@@ -93,7 +93,7 @@ func (t *Target) scanKeys(ctx context.Context, span client.TxnGet, visit func(*c
 }
 
 // applyProgram atomically writes puts and deletes, with their flags and expiry times.
-func (t *Target) applyProgram(ctx context.Context, changes []client.Change, flags map[string]uint64, since baseline) error {
+func (t *Target) applyProgram(ctx context.Context, changes []client.Change, flags map[string]uint64) error {
 	steps := make([]program.Step, len(changes))
 	for i, c := range changes {
 		savedFlags, lockIndex := metadata(&c) // zero unless c comes from a backup
@@ -104,11 +104,7 @@ func (t *Target) applyProgram(ctx context.Context, changes []client.Change, flag
 			steps[i].Expiry = program.Expiry{Kind: program.At, Millis: c.Expires.UnixMilli()}
 		}
 	}
-	r, err := t.Conn.StrongCall(ctx, t.Name(), &client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Guards: since.guards(changes), Steps: steps}})
-	if err == nil && r.Outcome.Conflict {
-		return t.conflict(ctx, changes, since)
-	}
-	return err
+	return t.RunProgram(ctx, steps...)
 }
 
 // RunProgram executes steps atomically in a strong keyspace.

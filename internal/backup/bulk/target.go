@@ -86,6 +86,18 @@ func (t *Target) Mode() client.Mode {
 	return client.ModeEventual
 }
 
+// Revision returns the current revision of a strong keyspace, and 0 for an eventual one. It
+// needs read permission only on t.Prefix, whereas client.CallStatus needs it on all keys.
+func (t *Target) Revision(ctx context.Context) (uint64, error) {
+	if t.Strong == nil {
+		return 0, nil
+	}
+	r, err := t.Strong.Txn(ctx, &client.Txn{Then: []client.TxnOp{
+		{Get: &client.TxnGet{Key: t.Prefix, End: client.PrefixEnd(t.Prefix), Limit: 1, KeysOnly: true}},
+	}})
+	return r.Revision, err
+}
+
 // HasSettings reports whether the keyspace had non-default settings when it was opened.
 func (t *Target) HasSettings() bool { return t.Settings != client.KeyspaceSettings{} }
 
@@ -107,15 +119,15 @@ func (t *Target) ChangeSettings(ctx context.Context, change *client.SettingsChan
 
 // apply writes changes atomically, as an update or as a transaction. flags holds the
 // nonzero flags of strong keys. override is as in client.UpdateOptions.
-func (t *Target) apply(ctx context.Context, changes []client.Change, flags map[string]uint64, since baseline, override bool) error {
+func (t *Target) apply(ctx context.Context, changes []client.Change, flags map[string]uint64, override bool) error {
 	if t.Strong == nil {
 		_, err := t.Keyspace.Update(ctx, changes, &client.UpdateOptions{Override: override})
 		return err
 	}
 	if len(flags) > 0 || slices.ContainsFunc(changes, func(c client.Change) bool { return !c.Expires.IsZero() || c.N != 0 || c.Bound != 0 }) {
-		return t.applyProgram(ctx, changes, flags, since)
+		return t.applyProgram(ctx, changes, flags)
 	}
-	txn := client.Txn{Compares: since.compares(changes)}
+	var txn client.Txn
 	for _, c := range changes { // the source of a strong keyspace has only puts and deletes
 		if c.Verb == client.VerbDelete {
 			txn.Then = append(txn.Then, client.TxnOp{Delete: &client.TxnDelete{Key: c.Key}})
@@ -123,10 +135,7 @@ func (t *Target) apply(ctx context.Context, changes []client.Change, flags map[s
 			txn.Then = append(txn.Then, client.TxnOp{Put: &client.TxnPut{Key: c.Key, Value: c.Value}})
 		}
 	}
-	r, err := t.Strong.Txn(ctx, &txn)
-	if err == nil && !r.Succeeded {
-		return t.conflict(ctx, changes, since)
-	}
+	_, err := t.Strong.Txn(ctx, &txn)
 	return err
 }
 

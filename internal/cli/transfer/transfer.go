@@ -1,5 +1,5 @@
 // Package transfer moves the keys of a keyspace between a cluster and text files. It
-// implements the meshkv commands export, import, keyspace rollback and diff.
+// implements the meshkv commands export, import, undo, keyspace rollback and diff.
 //
 // Unlike a backup (package backup), an export is JSON lines that can be edited. An import
 // also reads etcd snapshots and the formats of package kvfile, by converting them to export

@@ -1,0 +1,189 @@
+package transfer
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/format/reply"
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+const (
+	// roomTimeout is how long a full node gets to free the memory of the keys that an undo has deleted.
+	roomTimeout = 30 * time.Second
+	retryDelay  = 100 * time.Millisecond
+	barWidth    = 20
+)
+
+// UndoOptions select the changes that [Client.Undo] reverts.
+type UndoOptions struct {
+	Keyspace, Prefix string
+	Since            client.Moment
+	Request          undo.Request
+	DryRun           bool // only plan
+}
+
+// Select validates the flags of an undo, and stores them in o. until may be nil.
+func (o *UndoOptions) Select(since, until *client.Moment, deletes bool) error {
+	switch {
+	case since == nil:
+		return usererr.Usagef("pass --since with the time of the first change to revert, such as 10m; 'meshkv history %s --since 1h' lists the changes", o.Keyspace)
+	case o.Request.OneKey && o.Prefix == "":
+		return usererr.Usagef("--exact needs a key, as in %s/KEY", o.Keyspace)
+	}
+	if o.Since = *since; deletes {
+		o.Request.Only = undo.Delete
+	}
+	switch {
+	case until == nil:
+		return nil
+	case o.Since.Node == "":
+		o.Since.Node = until.Node
+	case until.Node != "" && until.Node != since.Node:
+		return usererr.Usagef("--since and --until name different nodes; both times must come from the history of one node")
+	}
+	if o.Request.UntilAgoMs = until.Ago.Milliseconds(); !until.At.IsZero() {
+		o.Request.UntilMs = until.At.UnixMilli()
+	}
+	return nil
+}
+
+// Address formats the keys of o as arguments of a shell command.
+func (o *UndoOptions) Address() string {
+	address := display.ShellQuote(o.Keyspace + "/" + o.Prefix)
+	if o.Request.OneKey {
+		address += " --exact"
+	}
+	return address
+}
+
+// Undo reverts the selected changes, with ordinary writes. The node that has the history plans
+// and executes them. Undo first reads the whole plan, and writes only if approve returns nil for
+// it. Unless it rolls back an eventual keyspace, it then skips the keys that have changed since.
+func (t *Client) Undo(ctx context.Context, o UndoOptions, approve func(Plan) error) (plan Plan, err error) {
+	err = t.withPrefix(ctx, o.Keyspace, o.Prefix, func(c *bulk.Target) error {
+		defer t.ShowProgress("")
+		u := undoer{Target: c, since: o.Since, request: o.Request}
+		if plan, err = u.plan(ctx); err != nil {
+			return err
+		}
+		t.ShowProgress("")
+		plan.DryRun = o.DryRun
+		if err := approve(plan); err != nil || o.DryRun || plan.Put+plan.Deleted == 0 {
+			return err
+		}
+		plan, err = u.execute(ctx, plan)
+		return err
+	})
+	return plan, err
+}
+
+// An undoer is the state of one [Client.Undo].
+type undoer struct {
+	*bulk.Target
+	since   client.Moment
+	request undo.Request
+	skew    time.Duration // of the clock of the node that has the history, rounded down
+}
+
+func (u *undoer) call(ctx context.Context, op client.Operation, cursor string) (client.Past, error) {
+	o := &client.PastOptions{Moment: u.since, Cursor: cursor, Undo: &u.request}
+	page, err := reply.Document[client.Past](u.Conn.Call(ctx, &client.Call{Op: op, Keyspace: u.Name(), Key: u.Prefix, Past: o}))
+	if errors.Is(err, client.ErrBadRequest) && strings.Contains(err.Error(), "does not know the operation") {
+		err = &usererr.Error{Cause: client.ErrNotUpgraded, Text: "the target node, or those that keep the history, run version 0.4; upgrade them, or run 'meshkv keyspace rollback' with the binary of that version"}
+	}
+	return page, err
+}
+
+func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
+	if u.request.Rollback {
+		if err := requireReady(ctx, u.Target); err != nil {
+			return p, err
+		}
+	}
+	bounded := u.request.UntilMs != 0 || u.request.UntilAgoMs != 0
+	p = Plan{Result: Result{Name: u.Name()}, Differences: []KeyPlan{}, Strong: u.Strong != nil}
+	for page := (client.Past{}); p.Node == "" || page.Next != ""; {
+		if page, err = u.call(ctx, client.OpPlanUndo, page.Next); err != nil {
+			return p, err
+		}
+		if p.Node == "" {
+			u.since, u.request, u.skew = client.Moment{At: page.At, Node: page.Node}, page.Undo.Request, time.Until(page.Now)
+			p.To, p.Node = page.At.UTC(), page.Node
+		}
+		p.add(page)
+		p.Late, p.Equal, p.AtStart = max(p.Late, page.Late), p.Equal+page.Undo.Equal, p.AtStart+page.Undo.AtStart
+		u.Conn.ShowProgress("reading the history: " + display.Keys(p.Put+p.Deleted) + " to restore")
+	}
+	if bounded {
+		p.Until = time.UnixMilli(u.request.UntilMs).UTC()
+	}
+	return p, nil
+}
+
+// execute returns what it has done, even if it fails.
+func (u *undoer) execute(ctx context.Context, plan Plan) (done Plan, err error) {
+	done = plan
+	done.Put, done.Deleted, done.Left, done.Differences = 0, 0, 0, []KeyPlan{}
+	done.UndoTo = time.Now().Add(u.skew - time.Millisecond).Truncate(time.Millisecond).UTC()
+	u.request.Write = undo.Write{ID: strings.ToLower(rand.Text()[:8]), Override: u.Settings.Frozen}
+	// A node that a runaway writer has filled takes the puts only after the deletes.
+	frees := slices.ContainsFunc(plan.Differences, func(d KeyPlan) bool { return d.reason == "" && d.Current != "" })
+	if frees && plan.Put > 0 {
+		u.request.Write.Deletes = true
+		err = u.write(ctx, &done, plan.Put+plan.Deleted)
+	}
+	if u.request.Write.Deletes = false; err == nil {
+		err = u.write(ctx, &done, plan.Put+plan.Deleted)
+	}
+	if done.Put+done.Deleted == 0 && !errors.Is(err, client.ErrUnknownOutcome) && ctx.Err() == nil {
+		done.UndoTo = time.Time{}
+	}
+	return done, err
+}
+
+// write executes all pages once, and adds them to done.
+func (u *undoer) write(ctx context.Context, done *Plan, total int) error {
+	freed := done.Put+done.Deleted > 0
+	for cursor, progress := "", time.Now(); ; {
+		page, err := u.call(ctx, client.OpUndo, cursor)
+		if err != nil {
+			if !u.retries(err, time.Since(progress), freed) {
+				return err
+			}
+			if err := wait.Sleep(ctx, retryDelay); err != nil {
+				return err
+			}
+			continue
+		}
+		done.add(page)
+		done.Client, u.request.Write.NoWait = page.Undo.Client, u.request.Write.NoWait || page.Undo.Unconfirmed
+		written := min(done.Put+done.Deleted, total)
+		full := barWidth * written / total
+		u.Conn.ShowProgress(fmt.Sprintf("[%s%s] %s of %s", strings.Repeat("#", full), strings.Repeat("-", barWidth-full), display.Thousands(written), display.Keys(total)))
+		if cursor, progress = page.Next, time.Now(); cursor == "" {
+			return nil
+		}
+	}
+}
+
+// retries reports whether to repeat a page that has failed without writing anything.
+func (u *undoer) retries(err error, waited time.Duration, freed bool) bool {
+	switch {
+	case errors.Is(err, client.ErrUnknownOutcome):
+		return false
+	case errors.Is(err, client.ErrFull):
+		return freed && waited < roomTimeout
+	}
+	return errors.Is(err, client.ErrOverloaded) && (u.Conn.RetryTimeout == 0 || waited < u.Conn.RetryTimeout)
+}

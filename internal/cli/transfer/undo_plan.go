@@ -1,0 +1,107 @@
+package transfer
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+// A Plan describes an undo, or a rollback to an earlier time. Once it has been executed, it
+// describes what was done.
+type Plan struct {
+	Result
+	To          time.Time `json:"to"`             // the start of the selected changes, by the clock of Node
+	Until       time.Time `json:"until,omitzero"` // their end, if the options set one
+	Node        string    `json:"node"`           // the node whose history was read
+	Late        int       `json:"late"`           // see client.Past
+	Differences []KeyPlan `json:"differences"`
+	// UndoTo is the time to roll back to in order to undo the writes. It is zero if nothing was
+	// written. The history records the writes under the name Client.
+	UndoTo time.Time `json:"undo_to,omitzero"`
+	Client string    `json:"client,omitempty"`
+
+	Gaps        []client.PastGap `json:"gaps,omitempty"`
+	Unreachable []string         `json:"unreachable,omitempty"` // nodes whose writes may be missing from the history
+	AtStart     int              `json:"at_start,omitempty"`    // see undo.Result
+	Strong      bool             `json:"-"`
+}
+
+// Moment formats p.To or p.UndoTo for a flag. It names p.Node, because by another node's clock,
+// the time may fall in the middle of the writes to undo.
+func (p *Plan) Moment(t time.Time) string {
+	return display.Timestamp(t) + "@" + display.Printable(p.Node)
+}
+
+// Skipped returns the keys that are skipped for the given reason.
+func (p *Plan) Skipped(reason undo.Reason) (keys []string) {
+	for _, d := range p.Differences {
+		if d.reason == reason {
+			keys = append(keys, d.Key)
+		}
+	}
+	return keys
+}
+
+// SkippedAfter returns the keys that p skips, although the earlier plan did not.
+func (p *Plan) SkippedAfter(earlier Plan) (keys []KeyPlan) {
+	known := make(map[string]bool)
+	for _, d := range earlier.Differences {
+		known[d.Key] = known[d.Key] || d.reason != ""
+	}
+	for _, d := range p.Differences {
+		if d.reason != "" && !known[d.Key] {
+			keys = append(keys, d)
+		}
+	}
+	return keys
+}
+
+// Incomplete returns an error if the history cannot tell which changes the undo should revert.
+func (p *Plan) Incomplete() error {
+	unknown := p.Skipped(undo.Unknown)
+	switch {
+	case len(p.Gaps) > 0:
+		return &usererr.Error{Cause: client.ErrCompacted, Text: fmt.Sprintf("undo: incomplete, because the history has %s; changes made then may still be in effect, and a key that was written and deleted then may be back", display.Plural(len(p.Gaps), "gap"))}
+	case len(unknown) > 0:
+		return &usererr.Error{Cause: client.ErrCompacted, Text: fmt.Sprintf("undo: incomplete, because the history does not say who changed %s, such as %.100q; check them with 'meshkv history', or select by time alone", display.Keys(len(unknown)), unknown[0])}
+	}
+	return nil
+}
+
+// A KeyPlan is what an undo does with one key. All fields are text for people.
+type KeyPlan struct {
+	Action  string   `json:"action"` // put, delete or skip
+	Key     string   `json:"key"`
+	Current string   `json:"current"`
+	Then    string   `json:"then"`           // the earlier value, or why the key is skipped
+	Diff    []string `json:"diff,omitempty"` // from the current to the earlier value, if either is shortened
+
+	reason undo.Reason
+}
+
+// add takes one page of a plan or of its execution.
+func (p *Plan) add(page client.Past) {
+	for _, k := range page.Undo.Keys {
+		d := KeyPlan{Action: string(k.Action), Key: display.Printable(k.Key), Current: k.Current, Then: k.Then, Diff: display.Diff(k.CurrentValue, k.ThenValue), reason: k.Reason}
+		switch k.Action {
+		case undo.Put:
+			p.Put++
+		case undo.Delete:
+			p.Deleted++
+		default:
+			p.Left, d.Then = p.Left+1, "("+string(k.Reason)+")"
+		}
+		p.Differences = append(p.Differences, d)
+	}
+	for _, gap := range page.Gaps {
+		// A gap that has not ended yet grows from page to page.
+		same := func(known client.PastGap) bool { return known.From.Equal(gap.From) }
+		p.Gaps = append(slices.DeleteFunc(p.Gaps, same), client.PastGap{From: gap.From.UTC(), To: gap.To.UTC(), Reason: gap.Reason})
+	}
+	p.Unreachable = slices.Compact(slices.Sorted(slices.Values(append(p.Unreachable, page.Undo.Unreachable...))))
+}
