@@ -27,6 +27,7 @@ func (n *Node) newHistory() *history.Keeper {
 		Temporary:       n.cfg.TemporaryHistory,
 		Server:          n.cfg.Server,
 		StrongRetention: n.cfg.StrongHistory,
+		CheckCapacity:   n.capacity.Check,
 		Level:           n.upgraded.Level,
 		Now:             n.cfg.now,
 		Logger:          n.log,

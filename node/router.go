@@ -117,7 +117,7 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 		r.Document, err = n.admin.Recover(ctx, *c.Recover)
 	case client.OpQueryServices, client.OpChangeServices:
 		return n.callServices(ctx, c)
-	case client.OpGetAt, client.OpListAt, client.OpChangesSince:
+	case client.OpGetAt, client.OpListAt, client.OpChangesSince, client.OpPlanUndo, client.OpUndo:
 		r.Document, err = n.history.Call(ctx, c, fromPeer)
 	case client.OpHandOverHistory:
 		if !fromPeer {

@@ -54,6 +54,7 @@ func newRoutes() []route {
 		{"GET", "digest/KEYSPACE", opDigest, document(client.OpDigest)},
 		{"GET", "history/KEYSPACE/KEY", opHistory, (*Server).getHistory},
 		{"GET", "changes/KEYSPACE", opHistory, readPast(client.OpChangesSince, "since")},
+		{"GET", "bursts/KEYSPACE", opHistory, (*Server).getBursts},
 		{"GET", "past/KEYSPACE", opHistory, readPast(client.OpListAt, "at")},
 		{"GET", "past/KEYSPACE/KEY", opHistory, readPast(client.OpGetAt, "at")},
 

@@ -40,6 +40,7 @@ type Config struct {
 	Registry        *system.Registry
 	Directory       *peers.Directory
 	Forwarder       *forward.Forwarder
+	CheckCapacity   func() error // fails while the disk or the memory is full
 	// Level returns the protocol level whose formats the node may store. It is called only
 	// once the member list is known.
 	Level  func() int
