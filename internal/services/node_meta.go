@@ -33,7 +33,12 @@ func CheckNodeMeta(meta map[string]string) error {
 // NodeMeta returns the node's current metadata, which the caller must not modify. It takes no lock.
 func (c *Catalog) NodeMeta() map[string]string { return c.registry.nodeMeta() }
 
-func (r *registry) nodeMeta() map[string]string { return *r.meta.Load() }
+func (r *registry) nodeMeta() map[string]string {
+	if meta := r.meta.Load(); meta != nil {
+		return *meta
+	}
+	return nil
+}
 
 // updateMeta implements [client.Client.UpdateMeta].
 func (r *registry) updateMeta(changes map[string]string) error {
