@@ -6,7 +6,8 @@
 //
 //	go -C compat/consul run ./bench latency
 //
-// The benchmarks are latency, scale and dns. The scenario outage runs once, and reports what
+// The benchmarks are latency, scale and dns. The benchmark fleet starts a new cluster of 100
+// agents for each round. The scenario outage runs once, and reports what
 // DNS answers while all servers are down. The programs consul and nft must be in PATH.
 // Set MESH_BINARY to measure that binary instead of the working tree.
 package main
@@ -24,10 +25,11 @@ import (
 )
 
 var (
-	rounds   = flag.Int("rounds", 5, "rounds for each product")
-	window   = flag.Duration("time", 2*time.Second, "length of one measurement; scale measures CPU time for 8 times as long")
-	services = flag.Int("services", 1000, "services of the scale benchmark; each has 10 instances and 2 blocking queries")
-	picture  = flag.String("svg", "", "file in which outage draws its result")
+	rounds    = flag.Int("rounds", 5, "rounds for each product")
+	window    = flag.Duration("time", 2*time.Second, "length of one measurement; scale measures CPU time for 8 times as long")
+	services  = flag.Int("services", 1000, "services of the scale benchmark; each has 10 instances and 2 blocking queries")
+	fleetSize = flag.Int("agents", 100, "agents of the fleet benchmark, including three servers")
+	picture   = flag.String("svg", "", "file in which outage draws its result")
 )
 
 // A figure is one result of one round.
@@ -45,13 +47,14 @@ const writer, reader = 3, 4
 func main() {
 	flag.Parse()
 	run := map[string]func() error{
-		"latency": func() error { return compare(latency) },
-		"scale":   func() error { return compare(scale) },
-		"dns":     func() error { return compare(dnsRate) },
+		"latency": func() error { return compare(onFiveNodes(latency)) },
+		"scale":   func() error { return compare(onFiveNodes(scale)) },
+		"dns":     func() error { return compare(onFiveNodes(dnsRate)) },
+		"fleet":   func() error { return compare(fleet) },
 		"outage":  func() error { return outage(*picture) },
 	}[flag.Arg(0)]
-	if run == nil || flag.NArg() != 1 || *rounds < 1 || *services < 1 {
-		fmt.Fprintln(os.Stderr, "usage: bench [flags] latency|scale|dns|outage")
+	if run == nil || flag.NArg() != 1 || *rounds < 1 || *services < 1 || *fleetSize < writer+2*sampled {
+		fmt.Fprintln(os.Stderr, "usage: bench [flags] latency|scale|dns|fleet|outage")
 		os.Exit(1)
 	}
 	suite.Main(suite.Options{}, func() int {
@@ -63,23 +66,31 @@ func main() {
 	})
 }
 
-// compare runs the rounds of a benchmark, and prints the medians.
-func compare(b benchmark) error {
-	products := []testbed.Product{testbed.Meshkv, testbed.Consul}
-	measure := make([]func() ([]figure, error), len(products))
-	for i, p := range products {
-		c, err := testbed.Start(p, testbed.Shape{Servers: 3, Agents: 2})
-		if err != nil {
-			return err
+// onFiveNodes returns a function that runs one round of b. Each product keeps its cluster
+// from one round to the next.
+func onFiveNodes(b benchmark) func(testbed.Product) ([]figure, error) {
+	prepared := make(map[testbed.Product]func() ([]figure, error))
+	return func(p testbed.Product) ([]figure, error) {
+		if prepared[p] == nil {
+			c, err := testbed.Start(p, testbed.Shape{Servers: 3, Agents: 2})
+			if err != nil {
+				return nil, err
+			}
+			if prepared[p], err = b(c); err != nil {
+				return nil, fmt.Errorf("prepare: %w", err)
+			}
 		}
-		if measure[i], err = b(c); err != nil {
-			return fmt.Errorf("prepare %s: %w", p, err)
-		}
+		return prepared[p]()
 	}
+}
+
+// compare runs the rounds of a benchmark, and prints the medians.
+func compare(round func(testbed.Product) ([]figure, error)) error {
+	products := []testbed.Product{testbed.Meshkv, testbed.Consul}
 	results := make([][][]figure, len(products)) // by product and round
 	for range *rounds {
 		for i, p := range products {
-			figures, err := measure[i]()
+			figures, err := round(p)
 			if err != nil {
 				return fmt.Errorf("%s: %w", p, err)
 			}
