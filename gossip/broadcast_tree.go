@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -266,9 +267,17 @@ func (r *Replicator) broadcast(from *link, op *crdt.Op) {
 	o := r.tree.touch(op.Dot.Inc)
 	bytes := opBytes(op)
 	large := bytes > r.cfg.Limits.LargeBytes
+	children, planned := r.plannedChildren(op)
 	for _, l := range r.sortedLinks {
+		l.firstOpAt = cmp.Or(l.firstOpAt, r.nowNs)
 		switch {
 		case l == from || l.role == RoleQuiet:
+		case planned && l.role == RoleTree:
+			if slices.Contains(children, l) || o.mark(l)&grafted != 0 {
+				r.enqueue(l, op, bytes)
+			} else {
+				r.announceOp(l, op, large)
+			}
 		case !r.eager(from, l, o) || large && !r.proven(l, o):
 			r.announceOp(l, op, large)
 		default:
@@ -316,8 +325,8 @@ func (r *Replicator) noteDelivered(l *link, o *origin) {
 
 // noteDuplicateOp is called when l has delivered an op that was already known.
 //
-// A writer's first op crosses every link in both directions, and in a fleet most writers
-// rarely send a second. The PRUNE therefore waits for the next frame, at the latest the
+// A writer's first op that has no tree crosses every link in both directions, and in a fleet
+// most writers rarely send a second. The PRUNE therefore waits for the next frame, at the latest the
 // summary that follows the op, and this node withdraws its own copy if that is still queued.
 func (r *Replicator) noteDuplicateOp(l *link, op *crdt.Op) {
 	o := r.tree.touch(op.Dot.Inc)
@@ -464,6 +473,8 @@ func (r *Replicator) splitUrgent(announcer *link, dots crdt.Dots, large bool) (u
 		var parent *link
 		if o := r.tree.origins[inc]; o != nil {
 			parent = o.parentLink()
+		} else if announcer.role == RoleTree && r.cfg.Children != nil {
+			return false // the writer's first ops are probably on their way along a computed tree
 		}
 		return announcer.role != RoleReserve && (parent == nil || large && parent == announcer)
 	})

@@ -25,6 +25,7 @@ type testCluster struct {
 	stepSize time.Duration // virtual time per step
 	rng      *rand.Rand
 	nodes    []*Replicator
+	members  []overlay.Member
 	peers    [][]int // neighbors of each node
 	down     map[[2]int]bool
 	lost     func(from, to int, frame []byte) bool
@@ -40,6 +41,7 @@ func newTestCluster(t testing.TB, n int, seed uint64, lim Limits) *testCluster {
 		members = append(members, overlay.Member{Name: name, Zone: fmt.Sprint(i % 3)})
 		f.nodes = append(f.nodes, newReplicator(PeerID(name), crdt.Inc(i+1), lim))
 	}
+	f.members = members
 	o := overlay.New(members)
 	f.peers = make([][]int, n)
 	for i, r := range f.nodes {
@@ -146,6 +148,8 @@ func (f *testCluster) total() (s Stats) {
 		s.PrunesSent += x.PrunesSent
 		s.SessionsOpened += x.SessionsOpened
 		s.IHavesSent += x.IHavesSent
+		s.BeaconsSent += x.BeaconsSent
+		s.FramesSent += x.FramesSent
 		s.LargeSent += x.LargeSent
 		s.BytesSent += x.BytesSent
 		s.LinksEager += x.LinksEager

@@ -27,6 +27,10 @@ type Config struct {
 	// measure replication lag. Set it for keyspaces whose lag is not monitored. It does
 	// not affect the position announcements of a mirror.
 	NoBeacons bool
+	// Children, if not nil, returns the names of the neighbors to which this node forwards
+	// the first ops of a writer in a sparse topology; see overlay.Trees. If ok is false,
+	// those ops cross every link. It must not block.
+	Children func(writer crdt.Inc) (names []string, ok bool)
 	// Rand generates random link IDs and timer jitter. The Replicator takes ownership
 	// of it. Default: a generator seeded from Seed.
 	Rand *rand.Rand
@@ -71,7 +75,8 @@ type Limits struct {
 	// peer the IDs of the ops that this replica has. A batch is sent after IHaveEvery,
 	// or when it holds IHaveSpans ranges of IDs. Consecutive ops of one writer form a
 	// single range, so a steady stream of ops costs one message per IHaveEvery at any
-	// write rate. Defaults 50 ms and 32.
+	// write rate. In a sparse topology, a batch then waits for the next frame, but at most
+	// six times as long. Defaults 50 ms and 32.
 	IHaveEvery time.Duration
 	IHaveSpans int
 	// GraftAfter is how long to wait for an announced op to arrive before requesting it

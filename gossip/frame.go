@@ -64,6 +64,9 @@ func (r *Replicator) NextFrame(now time.Time, peer PeerID, buf []byte, limit int
 	}
 	r.enc.Reset(buf)
 	full := len(buf) + limit
+	if r.ready(l) && len(l.have) > 0 && r.nowNs-l.haveAt >= r.announceEvery(l) { // the announcements ride on this frame
+		l.haveDue = true
+	}
 	r.appendControl(l)
 	if !l.choked && !r.opsHeld() {
 		r.appendLanes(l, len(buf), full)
@@ -88,7 +91,7 @@ func (r *Replicator) NextFrame(now time.Time, peer PeerID, buf []byte, limit int
 func (r *Replicator) appendControl(l *link) {
 	if l.helloDue {
 		l.helloDue = false
-		appendUints(r.enc, kindHello, l.mine, l.theirs, uint64(r.replica.Inc()), uint64(r.replica.Clock().Horizon()))
+		appendUints(r.enc, kindHello, l.mine, l.theirs, uint64(r.replica.Inc()), uint64(r.replica.Clock().Horizon()), featurePositionRequests)
 	}
 	if l.chokeDue {
 		l.chokeDue = false

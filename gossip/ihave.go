@@ -69,7 +69,7 @@ func (r *Replicator) announceOp(l *link, op *crdt.Op, large bool) {
 	for _, sp := range op.Covers {
 		r.announce(l, sp)
 	}
-	if len(l.have) >= r.cfg.Limits.IHaveSpans || r.nowNs-l.haveAt >= r.announceEvery(l) || l.role == RoleReserve && r.mayLeaveZone(op) {
+	if len(l.have) >= r.cfg.Limits.IHaveSpans || r.nowNs >= r.announceDue(l) || l.role == RoleReserve && r.mayLeaveZone(op) {
 		l.haveDue = true
 	}
 }
@@ -96,6 +96,11 @@ func (r *Replicator) announceEvery(l *link) int64 {
 		every = every * int64(len(r.sortedLinks)) / directShare
 	}
 	return every
+}
+
+// announceDue returns when the pending announcements of l get a frame of their own.
+func (r *Replicator) announceDue(l *link) int64 {
+	return r.onSharedTick(l, l.haveAt+r.announceEvery(l))
 }
 
 func (r *Replicator) announce(l *link, sp crdt.Span) {

@@ -30,6 +30,11 @@ type link struct {
 	epoch   int      // incremented when this link must no longer be relied on to push any writer's ops; see origin.parent
 	peerInc crdt.Inc // the peer's incarnation; 0 if its hello did not include one
 
+	// State of the tree for the positions of a mirror.
+	asksForPositions    bool // the peer asks for an overdue position, so it need not be sent each one
+	skipsPositions      bool // the link is not part of the tree
+	nextPositionRequest int64
+
 	mine, theirs uint64 // random numbers that the two sides exchange in their hellos to identify this link
 	gotHello     bool   // the peer's hello has arrived
 	broken       bool   // the peer sent a malformed frame
@@ -70,6 +75,7 @@ type link struct {
 	// State of the exchange of summaries (Merkle roots).
 	sentRoot      reconcile.Root // local root in the last summary sent
 	sentAt        int64          // when the last summary was sent
+	firstOpAt     int64          // when the first op since then was applied, or 0
 	idleAt        int64          // when the next summary is due if the replica does not change
 	peerEmpty     bool           // the peer's last summary reported no cells
 	peerCells     int            // number of cells in the peer's last summary

@@ -11,7 +11,7 @@ import (
 // Message kinds. A frame is a sequence of messages, and each message is an array whose
 // first element is its kind. Receivers skip unknown kinds and extra elements.
 //
-//	hello       [1, token, peer's token, inc, horizon]  first message on a link; 0 means unknown
+//	hello       [1, token, peer's token, inc, horizon, features]  first message on a link; 0 means unknown
 //	op          [2, op]
 //	ihave       [3, dots, large]     the sender has these dots; if large, it will not push them
 //	graft       [4, dots]            the sender requests these dots
@@ -287,3 +287,6 @@ func requiredFields(kind uint64) int {
 	}
 	return -1
 }
+
+// featurePositionRequests is a bit in the last element of a hello; see link.asksForPositions.
+const featurePositionRequests = 1

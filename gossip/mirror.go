@@ -83,9 +83,10 @@ type mirror struct {
 	pruned  uint64        // the map deleted no longer has entries at or below this sequence number
 	load    *snapshotLoad // snapshot load in progress, or nil
 
-	newest  Position   // latest announced position
-	pending []Position // announced positions not reached yet, sorted by Seq
-	reached Position   // latest announced position that this replica has reached
+	newest   Position   // latest announced position
+	newestAt int64      // when newest was recorded, or 0
+	pending  []Position // announced positions not reached yet, sorted by Seq
+	reached  Position   // latest announced position that this replica has reached
 }
 
 // accepts reports whether op is valid in a read-only replica of a strong keyspace: it
@@ -410,103 +411,4 @@ func (m *mirror) noteArrived(cells []*crdt.Cell) {
 		return
 	}
 	m.load.arrived = append(m.load.arrived, cells...)
-}
-
-// Announce broadcasts the current position of the mirror's source keyspace. The other
-// replicas use the position to compute how stale they are. One of the nodes that feed
-// the mirror should call Announce at least once per second, even if nothing has
-// changed.
-func (r *Replicator) Announce(now time.Time, seq, revision uint64) {
-	r.beginCall(now)
-	p := Position{Seq: seq, Revision: revision, At: crdt.HLCAt(r.wallNs / int64(time.Millisecond))}
-	if r.mirror.origin == 0 || !p.newer(r.mirror.newest) {
-		return
-	}
-	r.recordPosition(p)
-	for _, l := range r.sortedLinks {
-		if l.role != RoleQuiet {
-			r.sendBeacon(l, beacon{origin: r.mirror.origin, at: p.At, position: p})
-		}
-	}
-}
-
-// handlePosition handles a beacon (heartbeat) that reports the progress of the strong
-// keyspace that this replica mirrors. It records the position, and forwards the beacon
-// on links other than from.
-//
-// In a sparse topology, the beacon is forwarded on every such link. Within a full mesh
-// it is not forwarded, because the first member to get it sends it to all others.
-func (r *Replicator) handlePosition(from *link, b beacon) {
-	if !b.position.newer(r.mirror.newest) {
-		return
-	}
-	ahead := b.at.WallMs() - r.wallNs/int64(time.Millisecond)
-	if ahead > r.cfg.Limits.MaxClockDrift.Milliseconds() {
-		r.stats.DropBeacon++ // the lag sample is dropped, but the position is still used
-	} else {
-		r.lags.record(r.lags.origin(b.origin), -ahead, r.nowNs)
-	}
-	r.recordPosition(b.position)
-	for _, l := range r.sortedLinks {
-		if l != from && forwardsByDefault(from, l) {
-			r.sendBeacon(l, b)
-		}
-	}
-}
-
-func (r *Replicator) recordPosition(p Position) {
-	m := &r.mirror
-	r.advanceReached()
-	m.newest = p
-	if n := len(m.pending); n > 0 && m.pending[n-1].Seq == p.Seq {
-		m.pending[n-1] = p
-		return
-	}
-	if len(m.pending) >= maxPendingPositions {
-		kept := m.pending[:0]
-		for i := 0; i < maxPendingPositions; i += 2 {
-			kept = append(kept, m.pending[i])
-		}
-		m.pending = kept
-	}
-	m.pending = append(m.pending, p)
-}
-
-// A MirrorPosition describes how far a mirror lags behind its source.
-type MirrorPosition struct {
-	// Seq is the sequence number up to which this replica has all of the source's ops.
-	Seq uint64
-	// Newest is the highest sequence number known to exist. The mirror is at least
-	// Newest-Seq ops behind.
-	Newest uint64
-	// Reached is the latest announced position that this replica has caught up with, or
-	// zero if there is none yet. The mirror has every write up to Reached.At, by the
-	// announcing node's clock.
-	Reached Position
-}
-
-// MirrorPosition returns the replication progress of this mirror, or the zero value if
-// the keyspace is not a mirror.
-func (r *Replicator) MirrorPosition() MirrorPosition {
-	m := &r.mirror
-	if m.origin == 0 {
-		return MirrorPosition{}
-	}
-	r.advanceReached()
-	e := r.replica.Clock().Entry(m.origin)
-	return MirrorPosition{Seq: e.Prefix, Newest: max(e.Max(), m.newest.Seq), Reached: m.reached}
-}
-
-// advanceReached updates mirror.reached to the latest announced position whose ops have
-// all been applied.
-func (r *Replicator) advanceReached() {
-	m := &r.mirror
-	prefix, n := r.replica.Clock().Entry(m.origin).Prefix, 0
-	for n < len(m.pending) && m.pending[n].Seq <= prefix {
-		p := m.pending[n]
-		p.At = max(p.At, m.reached.At) // keep At monotonic: a new announcer's clock may be behind
-		m.reached = p
-		n++
-	}
-	m.pending = slices.Delete(m.pending, 0, n)
 }

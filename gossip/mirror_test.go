@@ -524,3 +524,37 @@ func TestMirrorPositionInATree(t *testing.T) {
 		}
 	}
 }
+
+// Positions settle on a spanning tree, and find another one if a node stops without notice.
+func TestMirrorPositionsFollowATree(t *testing.T) {
+	const n = 40
+	f := newTestCluster(t, n, 1, Limits{})
+	f.stepSize = 5 * time.Millisecond
+	for _, r := range f.nodes {
+		r.mirror.origin = testOrigin
+	}
+	hung := -1
+	f.lost = func(from, to int, _ []byte) bool { return from == hung || to == hung }
+	announce := func(times int) (sent int64) {
+		sent = -f.total().BeaconsSent
+		for range times {
+			f.nodes[0].Announce(f.now, 0, 0)
+			f.run(100)
+			for i, r := range f.nodes {
+				if age := f.now.Sub(time.UnixMilli(r.mirror.newest.At.WallMs())); i != hung && age > 2*time.Second {
+					t.Fatalf("the position of node %d is %v old", i, age)
+				}
+			}
+		}
+		return sent + f.total().BeaconsSent
+	}
+	announce(2)
+	if sent := announce(10); sent > 10*n {
+		t.Errorf("10 positions took %d messages to reach %d nodes", sent, n)
+	}
+	hung = f.peers[0][0]
+	announce(10)
+	if sent := announce(10); sent > 15*n {
+		t.Errorf("after a failure, 10 positions took %d messages to reach %d nodes", sent, n)
+	}
+}

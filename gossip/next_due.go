@@ -51,17 +51,17 @@ func (r *Replicator) NextDue() (at time.Time, ok bool) {
 // true if the peer may not know this replica's current root.
 func (r *Replicator) linkDue(l *link, changed bool) int64 {
 	nowNs := r.nowNs
-	due := int64(math.MaxInt64)
+	due := r.positionRequestDue(l)
 	if l.round != nil { // any tick may resume, conclude or time out the round
 		due = nowNs
 	} else if l.need != needNone && l.gotHello && !l.broken {
-		due = max(l.needAt, nowNs)
+		due = min(due, max(l.needAt, nowNs))
 	}
 	if len(l.have) > 0 && !l.haveDue {
-		due = min(due, l.haveAt+r.announceEvery(l))
+		due = min(due, r.announceDue(l))
 	}
 	if !l.summaryDue {
-		at := l.sentAt + r.summaryEvery(l)
+		at := r.nextSummary(l)
 		if !changed {
 			at = max(at, l.idleAt)
 		}

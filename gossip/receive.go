@@ -33,19 +33,17 @@ func (r *Replicator) dispatch(l *link, kind uint64, more *int) error {
 	d := r.dec
 	switch kind {
 	case kindHello:
-		var theirs, mine, inc, horizon uint64
+		var theirs, mine, inc, horizon, features uint64
 		err := decodeUints(d, &theirs, &mine)
-		if err == nil && *more > 0 {
-			*more--
-			err = decodeUints(d, &inc)
-		}
-		if err == nil && *more > 0 {
-			*more--
-			err = decodeUints(d, &horizon)
+		for _, optional := range []*uint64{&inc, &horizon, &features} {
+			if err == nil && *more > 0 {
+				*more--
+				err = decodeUints(d, optional)
+			}
 		}
 		if err == nil {
 			r.handleHello(l, theirs, mine)
-			l.peerInc = crdt.Inc(inc)
+			l.peerInc, l.asksForPositions = crdt.Inc(inc), features&featurePositionRequests != 0
 			r.checkPeerHorizon(l.peerInc, crdt.Inc(horizon))
 		}
 		return err
@@ -160,7 +158,7 @@ func (r *Replicator) handleHello(l *link, theirs, mine uint64) {
 		r.abortRound(l)
 		r.tree.resetLink(l)
 		r.expediteWants()
-		l.choked, l.gotSummary, l.unequal = false, false, 0
+		l.choked, l.gotSummary, l.unequal, l.skipsPositions = false, false, 0, false
 		l.chokeDue, l.summaryDue = r.choked, true
 		r.ackLinkUp(l)
 	}

@@ -357,7 +357,7 @@ func (r *Replicator) SetRole(peer PeerID, role Role) {
 	if l.role == RoleQuiet && l.need != needRetry && l.need != needConfirm && l.need != needStart {
 		l.needAt = min(l.needAt, r.nowNs+int64(r.cfg.Limits.SummaryEvery))
 	}
-	l.role, l.since = role, r.nowNs
+	l.role, l.since, l.skipsPositions = role, r.nowNs, false
 	r.tree.resetLink(l) // both sides relearn the broadcast trees on this link
 	r.expediteWants()
 	if role == RoleQuiet {
@@ -381,7 +381,7 @@ func (r *Replicator) Tick(now time.Time) {
 	r.ring.expire(r.nowNs)
 	r.graftDue()
 	for _, l := range r.sortedLinks {
-		if len(l.have) > 0 && r.nowNs-l.haveAt >= r.announceEvery(l) {
+		if len(l.have) > 0 && r.nowNs >= r.announceDue(l) {
 			l.haveDue = true
 		}
 	}
@@ -390,6 +390,7 @@ func (r *Replicator) Tick(now time.Time) {
 	r.startRounds()
 	r.tickSummaries()
 	r.tickBeacon()
+	r.tickPositions()
 	r.tickAcks()
 	r.tickScrub()
 	for _, l := range r.sortedLinks {

@@ -183,11 +183,12 @@ func TestUnknownMessagesAndElementsAreSkipped(t *testing.T) {
 	b.LinkUp(start, "a", RoleDirect)
 	e := crdt.NewEncoder()
 	e.Reset(nil)
-	e.ArrayLen(6) // a hello with an extra element
+	e.ArrayLen(7) // a hello with an extra element
 	e.Uint(kindHello)
 	e.Uint(5)
 	e.Uint(0)
 	e.Uint(1)
+	e.Uint(0)
 	e.Uint(0)
 	e.Str("later")
 	e.ArrayLen(2) // a message kind from a future version

@@ -23,6 +23,16 @@ func (r *Replicator) summaryEvery(l *link) int64 {
 	return int64(r.cfg.Limits.SummaryEvery)
 }
 
+// nextSummary returns the earliest time for the next periodic summary on l. After a write,
+// the summary shares a frame with the write's announcement.
+func (r *Replicator) nextSummary(l *link) int64 {
+	due := l.sentAt + r.summaryEvery(l)
+	if l.role == RoleTree {
+		due = max(due, l.firstOpAt+r.announceEvery(l))
+	}
+	return r.onSharedTick(l, due)
+}
+
 // tickSummaries schedules the periodic summaries: every summaryEvery while the replica
 // changes or differs from the peer, and about every Limits.SummaryIdle otherwise.
 func (r *Replicator) tickSummaries() {
@@ -33,7 +43,7 @@ func (r *Replicator) tickSummaries() {
 	var current reconcile.Root
 	taken := false
 	for _, l := range r.sortedLinks {
-		if l.summaryDue || now-l.sentAt < r.summaryEvery(l) {
+		if l.summaryDue || now < r.nextSummary(l) {
 			continue
 		}
 		if !taken {
@@ -51,7 +61,7 @@ func (r *Replicator) sendSummary(l *link) {
 	appendSummary(r.enc, summary{root: s, cut: r.lastCut(), ask: l.ask, wallMs: uint64(r.wallNs / int64(time.Millisecond)), joining: r.join.joining, stale: r.join.stale, unverified: r.join.unverified})
 	r.stats.SummariesSent++
 	l.summaryDue, l.ask = false, false
-	l.sentRoot, l.sentAt = s, r.nowNs
+	l.sentRoot, l.sentAt, l.firstOpAt = s, r.nowNs, 0
 	l.idleAt = r.nextIdleSummary(l)
 }
 

@@ -55,6 +55,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Waker:    n.links,
 		Linked:   n.links.LinkedTo,
 		Holders:  n.topology.Members,
+		Children: n.topology.Children,
 		Closed:   n.incarnations.NoteClosed,
 		Lost:     n.incarnations.NoteLost,
 		Rejected: n.incarnations.NoteRejected,

@@ -2,6 +2,7 @@ package peers
 
 import (
 	"slices"
+	"time"
 
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/overlay"
@@ -22,11 +23,13 @@ type snapshot struct {
 type neighborhood struct {
 	members []string // sorted names of the live members, including this node
 	links   overlay.Links
+	trees   *overlay.Trees // nil in a full mesh
+	since   time.Time      // when the members last changed
 }
 
 func newNeighborhood(self string, members []overlay.Member, zones *overlay.Zones) neighborhood {
 	allVisible := func(string) bool { return true }
-	n := neighborhood{links: zones.Links(self, allVisible)}
+	n := neighborhood{links: zones.Links(self, allVisible), trees: zones.Trees(self), since: time.Now()}
 	for _, m := range members {
 		n.members = append(n.members, m.Name)
 	}

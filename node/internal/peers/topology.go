@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/gossip/overlay"
@@ -67,6 +68,28 @@ func (t *Topology) Members(keyspace string) []string {
 		return s.cluster.members
 	}
 	return s.keyspaces[keyspace].members
+}
+
+// settleTime is how long after a change of members all nodes are expected to have the same topology.
+const settleTime = 2 * maxDebounce
+
+// Children returns the neighbors to which this node forwards the first ops of a writer. The result
+// ok is false if other nodes are likely to compute another tree. It implements keyspace.Env.Children.
+func (t *Topology) Children(keyspace string, writer crdt.Inc) (names []string, ok bool) {
+	s := t.current.Load()
+	n, own := s.keyspaces[keyspace]
+	if !own {
+		n = s.cluster
+	}
+	if n.trees == nil || len(s.substitutes) > 0 || time.Since(n.since) < settleTime {
+		return nil, false
+	}
+	for _, m := range s.view.Monitored {
+		if m.Inc == writer && inSorted(n.members, m.Name) {
+			return n.trees.Children(m.Name), true
+		}
+	}
+	return nil, false
 }
 
 // Run recomputes the topology after every Invalidate until ctx is done. It passes the
