@@ -12,9 +12,9 @@ import (
 )
 
 // storeBatchDelay is how long writes from peers are batched before they go to disk.
-// Without the delay, all nodes would write each update to disk at the same moment. If
-// many nodes share a machine, that would slow down the update's propagation.
-const storeBatchDelay = 50 * time.Millisecond
+// Their writers have them on disk already, so they can share a commit. A local write, a
+// request for a durable acknowledgement, or a large batch ends the delay.
+const storeBatchDelay = 500 * time.Millisecond
 
 // openStore opens and loads the store. It salvages a damaged store if the peers can replace
 // what was lost.

@@ -28,7 +28,7 @@ type WriterOptions struct {
 	// delay early. A negative value disables the delay. Default: 20 ms.
 	Linger time.Duration
 	// Gather is how long the first change of a batch waits for more changes before it
-	// is committed. Wait and Hurry end the delay early. Default: no delay.
+	// is committed. Wait, Hurry and a batch of 256 KiB end the delay early. Default: no delay.
 	Gather time.Duration
 	// BeforeCommit, if not nil, is called before each commit, once its batch is complete.
 	BeforeCommit func()
@@ -39,6 +39,7 @@ const (
 	minBacklogDivisor = 16 // the adaptive limit never falls below MaxBacklog divided by this
 	defaultMaxLag     = 500 * time.Millisecond
 	minSampleBytes    = 256 << 10 // smaller batches are not used to estimate throughput
+	gatherBytes       = 256 << 10 // a batch of this size is worth a commit
 	defaultLinger     = 20 * time.Millisecond
 )
 
@@ -138,10 +139,13 @@ func (w *Writer) add(former, keyspace string, ch *crdt.Changes, clock *crdt.Cloc
 	n := a.keyspace(keyspace).add(ch, clock)
 	a.bytes += n
 	first := a.markNonEmpty()
-	t := Ticket{a.commit}
+	t, large := Ticket{a.commit}, a.bytes >= min(gatherBytes, w.limit.Load()/2)
 	w.mu.Unlock()
 
 	w.bytes.Add(n)
+	if large {
+		w.Hurry(t)
+	}
 	if first {
 		wait.Notify(w.wake)
 	}
