@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"net"
@@ -252,7 +253,11 @@ func (m *Mesh) deliver(ctx context.Context) {
 		}
 		m.mu.Unlock()
 		if o := &event.Member; isNew { // outside m.mu, which the handling of packets needs
-			m.cfg.Logger.Info("member", "peer", o.Name, "status", o.Status.String(),
+			level := slog.LevelInfo
+			if local := m.local(); o.Status == StatusAlive && local.Large && local.WarmingUp { // the node is still learning the members
+				level = slog.LevelDebug
+			}
+			m.cfg.Logger.Log(ctx, level, "member", "peer", o.Name, "status", o.Status.String(),
 				"addr", o.Addr, "peer_inc", fmt.Sprintf("%016x", o.Inc), "reason", string(o.reason))
 			if o.Status == StatusAlive {
 				wait.Notify(m.memberAlive)

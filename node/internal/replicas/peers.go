@@ -2,6 +2,7 @@ package replicas
 
 import (
 	"context"
+	"log/slog"
 	"strings"
 	"sync"
 	"time"
@@ -61,7 +62,7 @@ func (s *Set) servePeer(ctx context.Context, p *peers.Peer) {
 	}
 	s.cfg.Topology.Invalidate()
 	log := s.log.With("peer", p.Name())
-	log.Info("link up", "addr", p.Link.Addr())
+	log.Log(ctx, s.linkLogLevel(p), "link up", "addr", p.Link.Addr())
 
 	err := s.cfg.Links.Serve(ctx, p, s)
 
@@ -70,8 +71,17 @@ func (s *Set) servePeer(ctx context.Context, p *peers.Peer) {
 	s.mu.Unlock()
 	s.cfg.Topology.Invalidate()
 	if ctx.Err() == nil {
-		log.Info("link down", "err", err)
+		log.Log(ctx, s.linkLogLevel(p), "link down", "err", err)
 	}
+}
+
+// linkLogLevel returns the level at which to log that p's link has opened or closed. That is
+// routine outside a full mesh, because the neighbors change with the members.
+func (s *Set) linkLogLevel(p *peers.Peer) slog.Level {
+	if s.cfg.Topology.Role("", p.Name()) == gossip.RoleDirect {
+		return slog.LevelInfo
+	}
+	return slog.LevelDebug
 }
 
 // admitPeer adds p to the set. It returns false if p's link is already obsolete. If
