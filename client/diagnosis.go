@@ -31,6 +31,18 @@ type Diagnosis struct {
 	// Heard maps member names to the time since the last UDP packet from that member.
 	// Members that have sent none recently are omitted.
 	Heard map[string]time.Duration `json:"-"`
+	// History describes the histories that the node keeps, sorted by keyspace.
+	History []HistoryReach `json:"-" msgpack:",omitempty"`
+}
+
+// A HistoryReach says how far back one node's history of a keyspace goes.
+type HistoryReach struct {
+	Keyspace string
+	Since    time.Time // the start of the history, by the node's clock
+	Whole    bool      // the keyspace had no writes before Since
+	Evicted  bool      // the node's size limit has made the history shorter than its period
+	Gaps     int       // periods after Since whose changes are missing
+	Bytes    int64     // on disk
 }
 
 // MarshalJSON encodes d in the format of the HTTP API.

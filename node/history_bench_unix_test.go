@@ -24,13 +24,17 @@ func BenchmarkHistory(b *testing.B) {
 	for i := range keys {
 		keys[i] = fmt.Sprintf("%032d", i)
 	}
-	cpu := func() time.Duration {
-		var u syscall.Rusage
+	usage := func() (u syscall.Rusage) {
 		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 			b.Fatal(err)
 		}
+		return u
+	}
+	cpu := func() time.Duration {
+		u := usage()
 		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 	}
+	bytesWritten := func() int64 { return 512 * int64(usage().Oublock) } // on Linux
 	for _, via := range []string{"embedded", "remote"} {
 		for _, history := range []string{"0", "24h"} {
 			b.Run(via+"/history="+history, func(b *testing.B) {
@@ -57,7 +61,7 @@ func BenchmarkHistory(b *testing.B) {
 					b.SetParallelism(32)
 				}
 				b.ResetTimer()
-				start := cpu()
+				start, written := cpu(), bytesWritten()
 				b.RunParallel(func(pb *testing.PB) {
 					for pb.Next() {
 						put(keys[rand.IntN(len(keys))])
@@ -66,6 +70,7 @@ func BenchmarkHistory(b *testing.B) {
 				b.StopTimer()
 				b.ReportMetric(float64(cpu()-start)/float64(b.N), "cpu-ns/op")
 				time.Sleep(time.Second) // let the queues drain
+				b.ReportMetric(float64(bytesWritten()-written)/float64(b.N), "disk-B/op")
 				runtime.GC()
 				runtime.GC()
 				var m runtime.MemStats

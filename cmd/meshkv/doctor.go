@@ -74,7 +74,7 @@ func (a *app) printFindings(e *doctor.Survey, all []problem.Problem) error {
 	case formatJSON:
 		if err := a.printJSON(map[string]any{
 			"well": well, "findings": doctor.Findings(all), "nodes": nodes, "checked": e.Checked(),
-			"failure_tolerance": e.Cluster.FailureTolerance, "safe_to_stop": e.Cluster.SafeToStop,
+			"failure_tolerance": e.Cluster.FailureTolerance, "safe_to_stop": e.Cluster.SafeToStop, "undo": e.Reaches(),
 		}); err != nil {
 			return err
 		}
@@ -92,6 +92,9 @@ func (a *app) printFindings(e *doctor.Survey, all []problem.Problem) error {
 		}
 		if tolerance := doctor.DescribeTolerance(e.Cluster); tolerance != "" {
 			fmt.Fprintln(a.stdout, "failure tolerance:", tolerance)
+		}
+		if reach := doctor.DescribeReach(e.Reaches()); reach != "" {
+			fmt.Fprintln(a.stdout, "undo:", display.Printable(reach))
 		}
 		for _, line := range e.DescribeConnections() {
 			fmt.Fprintln(a.stdout, display.Printable(line))

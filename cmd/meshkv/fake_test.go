@@ -126,3 +126,8 @@ func fakeRun(t *testing.T, n remote.Node, stdin string, args ...string) result {
 	c.app.stdin = strings.NewReader(stdin)
 	return c.run()
 }
+
+// Call answers like a node of a version that lacks the operation.
+func (n *fakeNode) Call(context.Context, *client.Call) (client.Reply, error) {
+	return client.Reply{}, client.ErrBadRequest
+}

@@ -51,12 +51,13 @@ func (a *app) keyspaceSetCommand() *cobra.Command {
 	var maxValue, maxBytes, maxKeys, rate, settleAfter, schema, order, history, consulPrefix, consulKeyspace string
 	cmd := &cobra.Command{
 		Use:   "set KS [--max-value SIZE] [--max-keys N] [--max-bytes SIZE] [--rate N] [--settle-after D] [--schema FILE] [--order causal] [--history D] [--consul-prefix PREFIX]",
-		Short: "Set an eventual keyspace's limits, ordering, history or Consul prefix",
+		Short: "Set a keyspace's limits, ordering, history or Consul prefix",
 		Long: "Set the limits of an eventual keyspace. Each node checks the writes of its own clients. Replicated writes are\n" +
 			"never rejected, but are counted if they violate a limit ('meshkv keyspace info'). 'none' removes a limit, and\n" +
 			"settings that you do not pass stay unchanged.\n\n" +
 			"With --order causal, a write becomes visible only after all writes to the keyspace that its writer had seen.\n\n" +
-			"Replaced and deleted values, including secrets, stay on disk for the duration of --history. '--history 0' erases them.\n\n" +
+			"Replaced and deleted values, including secrets, stay on disk for the duration of --history. '--history 0' erases them.\n" +
+			"That is also the only setting of a strong keyspace, whose default is the servers' --strong-history.\n\n" +
 			"With --consul-prefix app/, every agent serves the Consul key app/X from the key X of KS, which needs no servers. The\n" +
 			"command moves the existing keys, and '--consul-prefix none' moves them back. A move needs a quorum. If it is\n" +
 			"interrupted, the keys may be read-only until you repeat the command.",

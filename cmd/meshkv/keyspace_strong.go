@@ -136,7 +136,7 @@ func (a *app) strongInfo(ctx context.Context, c remote.Node, name string) error 
 	}
 	switch a.output {
 	case formatJSON:
-		return a.printJSON(i)
+		return a.printJSON(withReach{i, readReach(ctx, c, name)})
 	case formatRaw:
 		_, err := fmt.Fprintln(a.stdout, i.Revision)
 		return err
@@ -158,6 +158,7 @@ func (a *app) strongInfo(ctx context.Context, c remote.Node, name string) error 
 	}
 	t.Row("keys", display.Int(i.Keys))
 	t.Row("bytes", fmt.Sprintf("%d of %d", i.Bytes, i.Quota))
+	readReach(ctx, c, name).addRows(t)
 	return t.Flush()
 }
 

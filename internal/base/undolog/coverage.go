@@ -38,6 +38,9 @@ type Coverage struct {
 	FirstMs, LastMs int64
 	// Late counts the changes after Query.AtMs that may have been made before that time.
 	Late int
+	// Repaired counts the records after Query.AtMs that have come from anti-entropy, and so have
+	// neither an author nor an exact time.
+	Repaired int
 }
 
 // coverage returns the coverage of q. Call it after reading the records, which may be evicted or
@@ -72,6 +75,9 @@ func (l *Log) coverage(ctx context.Context, q Query) (c Coverage, err error) {
 			return false
 		}
 		c.Late, c.FirstMs = c.Late+r.late(q), r.at
+		if r.flags&(flagCatchUp|flagUndated) != 0 {
+			c.Repaired++
+		}
 		if r.flags&flagStale == 0 {
 			caughtUp = 0
 		} else if r.flags&flagCatchUp != 0 && caughtUp == 0 {

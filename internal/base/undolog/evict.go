@@ -237,7 +237,6 @@ type Reach struct {
 	Whole   bool  // the keyspace had no writes before Start.ToMs
 	Evicted bool  // the budget has shortened the log to less than its retention period
 	Gaps    []Gap // oldest first
-	LastMs  int64 // the time of the last record
 	Bytes   int64
 }
 
@@ -251,9 +250,24 @@ func (l *Log) Reach() (r Reach, ok bool) {
 	return l.reach(), true
 }
 
+// RecentReach is like Reach, but returns its previous result instead of waiting for the disk.
+func (l *Log) RecentReach() (r Reach, ok bool) {
+	if l.fileMu.TryLock() {
+		if l.loaded && len(l.segments) > 0 {
+			r := l.reach()
+			l.recentReach.Store(&r)
+		}
+		l.fileMu.Unlock()
+	}
+	if r := l.recentReach.Load(); r != nil {
+		return *r, true
+	}
+	return Reach{}, false
+}
+
 // reach implements Reach. The caller must hold l.fileMu.
 func (l *Log) reach() Reach {
-	r := Reach{Start: Gap{ToMs: l.segments[0].since, Reason: l.state.Reason}, Whole: l.state.Whole, LastMs: l.lastAt, Bytes: l.bytes.Load()}
+	r := Reach{Start: Gap{ToMs: l.segments[0].since, Reason: l.state.Reason}, Whole: l.state.Whole, Bytes: l.bytes.Load()}
 	if l.segments[0].number > l.state.First {
 		retention := l.retention.Load()
 		r.Whole, r.Start.Reason = false, "the last change that has aged out was made"

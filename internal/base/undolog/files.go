@@ -289,6 +289,7 @@ func (l *Log) appendBytes(s *segment, b []byte) error {
 	s.size += int64(len(b))
 	l.bytes.Add(s.diskBytes())
 	l.frames++
+	l.store.written(int64(len(b)))
 	return nil
 }
 
@@ -352,7 +353,7 @@ func (l *Log) writeTemp(name string, content []byte) (string, error) {
 func (l *Log) needsSync(name string) {
 	if !slices.Contains(l.unsynced, name) {
 		l.unsynced = append(l.unsynced, name)
-		l.store.written()
+		l.store.written(0)
 	}
 }
 

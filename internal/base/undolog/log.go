@@ -44,13 +44,14 @@ func (r *Replica) writes() (n uint64) {
 
 // A Log is the history of one replica. It is safe for concurrent use.
 type Log struct {
-	store     *Store
-	name      string
-	retention atomic.Int64 // in milliseconds; 0 means no limit
-	bytes     atomic.Int64 // the disk space of the segments
-	deleted   atomic.Bool
-	erased    atomic.Pointer[func(*crdt.Cell) bool] // see EraseCells
-	rewriteMu sync.Mutex                            // serializes EraseCells and Inherit; acquired before fileMu
+	store       *Store
+	name        string
+	retention   atomic.Int64 // in milliseconds; 0 means no limit
+	bytes       atomic.Int64 // the disk space of the segments
+	recentReach atomic.Pointer[Reach]
+	deleted     atomic.Bool
+	erased      atomic.Pointer[func(*crdt.Cell) bool] // see EraseCells
+	rewriteMu   sync.Mutex                            // serializes EraseCells and Inherit; acquired before fileMu
 
 	fileMu sync.Mutex // protects files; acquired before Replica.Mu
 	files

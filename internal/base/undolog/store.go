@@ -34,10 +34,13 @@ const (
 	// flushDelay is how long a record waits for others, and the longest wait of Store.Barrier.
 	flushDelay = 50 * time.Millisecond
 	// syncDelay is how long a record waits for its fsync. A power cut loses that much history.
-	// A shorter time would write a whole disk block for each change of a quiet keyspace.
-	syncDelay    = 5 * time.Second
-	trimInterval = time.Minute
-	warnInterval = 10 * time.Second
+	// A shorter time would write a whole disk block for each change of a quiet keyspace, so
+	// busySyncDelay applies only once there are busyBytes.
+	syncDelay     = 5 * time.Second
+	busySyncDelay = 250 * time.Millisecond
+	busyBytes     = 32 << 10
+	trimInterval  = time.Minute
+	warnInterval  = 10 * time.Second
 )
 
 // ErrErased means that a log, or a value in it, was erased while the log was read.
@@ -59,13 +62,14 @@ type Store struct {
 	// when a file needs an fsync, and when there may be segments to delete.
 	dirty, urgent, unsynced, full chan struct{}
 
-	queued       atomic.Int64 // the memory of the queued records
-	unflushed    atomic.Int64 // the logs that are scheduled or being flushed
-	lagging      atomic.Bool  // Barrier would wait in vain
-	segmentBytes atomic.Int64 // the size at which segments are sealed
-	warned       atomic.Int64 // the time of the last warning, in Unix milliseconds
-	buffers      sync.Pool    // of *[]byte
-	scans        scans
+	queued        atomic.Int64 // the memory of the queued records
+	unsyncedBytes atomic.Int64
+	unflushed     atomic.Int64 // the logs that are scheduled or being flushed
+	lagging       atomic.Bool  // Barrier would wait in vain
+	segmentBytes  atomic.Int64 // the size at which segments are sealed
+	warned        atomic.Int64 // the time of the last warning, in Unix milliseconds
+	buffers       sync.Pool    // of *[]byte
+	scans         scans
 
 	trimMu sync.Mutex // serializes trim, and protects clock; acquired before Log.fileMu
 	clock  steadyClock
@@ -149,8 +153,14 @@ func (s *Store) reserve(bytes int64) {
 	}
 }
 
-func (s *Store) written() { wait.Notify(s.unsynced) }
-func (s *Store) grown()   { wait.Notify(s.full) }
+// written notes that a file needs an fsync, and has grown by the given size.
+func (s *Store) written(bytes int64) {
+	if total := s.unsyncedBytes.Add(bytes); bytes == 0 || total >= busyBytes && total-bytes < busyBytes {
+		wait.Notify(s.unsynced)
+	}
+}
+
+func (s *Store) grown() { wait.Notify(s.full) }
 
 // warn logs a warning, unless it has just logged one: a failing disk affects every log and flush.
 func (s *Store) warn(msg string, args ...any) {
@@ -226,16 +236,19 @@ func (s *Store) maintain(ctx context.Context) {
 	ticker := time.NewTicker(trimInterval)
 	defer ticker.Stop()
 	var syncDue <-chan time.Time
+	busy := false
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-s.unsynced:
-			if syncDue == nil {
+			if s.unsyncedBytes.Load() >= busyBytes && !busy {
+				syncDue, busy = time.After(busySyncDelay), true
+			} else if syncDue == nil {
 				syncDue = time.After(syncDelay)
 			}
 		case <-syncDue:
-			syncDue = nil
+			syncDue, busy = nil, false
 			s.sync()
 		case <-s.full:
 			s.trim(false)
@@ -246,6 +259,7 @@ func (s *Store) maintain(ctx context.Context) {
 }
 
 func (s *Store) sync() {
+	s.unsyncedBytes.Store(0)
 	for _, l := range s.Logs() {
 		if err := l.sync(); err != nil {
 			s.warn("cannot sync the history of a keyspace to disk", "history", l.name, "err", err)

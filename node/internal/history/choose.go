@@ -111,7 +111,10 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 	}
 	if len(answers) > 0 { // of equal answers, MinFunc returns that of the most senior node
 		return slices.MinFunc(answers, func(a, b client.Past) int {
-			return cmp.Or(cmp.Compare(min(len(a.Gap), 1), min(len(b.Gap), 1)), a.From.Compare(b.From), cmp.Compare(len(a.Gaps), len(b.Gaps)), cmp.Compare(a.Late, b.Late))
+			return cmp.Or(
+				cmp.Compare(min(len(a.Gap), 1), min(len(b.Gap), 1)), a.From.Compare(b.From), cmp.Compare(len(a.Gaps), len(b.Gaps)),
+				cmp.Compare(a.Late, b.Late), cmp.Compare(a.Repaired, b.Repaired),
+			)
 		}), nil
 	}
 	switch why := strings.Join(reasons, "; "); {

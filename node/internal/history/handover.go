@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -83,16 +84,10 @@ func (h *heirs) has(l *undolog.Log) bool {
 	return h.logs[l] != nil
 }
 
-// next returns the log that is due first, or nil.
-func (h *heirs) next() (first *undolog.Log, a *attempt) {
+func (h *heirs) all() map[*undolog.Log]*attempt {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for l, other := range h.logs {
-		if a == nil || other.due.Before(a.due) {
-			first, a = l, other
-		}
-	}
-	return first, a
+	return maps.Clone(h.logs)
 }
 
 func (h *heirs) finish(l *undolog.Log, a *attempt) {
@@ -106,25 +101,31 @@ func (h *heirs) finish(l *undolog.Log, a *attempt) {
 // inherit extends new logs with those of the other keepers, one at a time, until ctx is done.
 func (k *Keeper) inherit(ctx context.Context) {
 	for ctx.Err() == nil {
-		var due <-chan time.Time
-		l, a := k.heirs.next()
-		if l != nil {
-			due = time.After(time.Until(a.due))
+		pending := k.heirs.all()
+		for l, a := range pending {
+			if ctx.Err() == nil && !time.Now().Before(a.due) {
+				k.try(ctx, l, a)
+			}
+		}
+		if len(pending) > 0 {
+			wait.Sleep(ctx, minRetryDelay/2)
+			continue
 		}
 		select {
 		case <-ctx.Done():
 		case <-k.heirs.wake:
-		case <-due:
-			if err := k.inheritOnce(ctx, l); err == nil {
-				k.heirs.finish(l, a)
-			} else {
-				k.cfg.Logger.Debug("cannot copy the earlier history of a keyspace; will retry", "history", l.Name(), "err", err)
-				if a.delay = backoff.Next(a.delay, minRetryDelay, maxRetryDelay); errors.Is(err, errNotSettled) {
-					a.delay = minRetryDelay
-				}
-				a.due = time.Now().Add(a.delay)
-			}
 		}
+	}
+}
+
+func (k *Keeper) try(ctx context.Context, l *undolog.Log, a *attempt) {
+	switch err := k.inheritOnce(ctx, l); {
+	case err == nil:
+		k.heirs.finish(l, a)
+	case !errors.Is(err, errNotSettled):
+		k.cfg.Logger.Debug("cannot copy the earlier history of a keyspace; will retry", "history", l.Name(), "err", err)
+		a.delay = backoff.Next(a.delay, minRetryDelay, maxRetryDelay)
+		a.due = time.Now().Add(a.delay)
 	}
 }
 
@@ -133,32 +134,35 @@ var errNotSettled = errors.New("the replica has not caught up with its peers yet
 // inheritOnce copies the log of the keeper that reaches back furthest. It fails if a keeper that may
 // reach further has not answered.
 func (k *Keeper) inheritOnce(ctx context.Context, l *undolog.Log) error {
-	own, ok := l.Reach()
-	switch {
-	case !ok:
+	if isStrong(idOf(l)) && !l.CanInherit() { // the start of an eventual log moves until it has settled
 		return nil
-	case !k.settled(ctx, l):
+	}
+	if !k.settled(ctx, l) {
 		return errNotSettled
-	case !l.CanInherit():
+	}
+	own, ok := l.Reach()
+	if !ok || !l.CanInherit() {
 		return nil
-	case k.cfg.Now().Sub(time.UnixMilli(own.Start.ToMs)).Abs() < settleDelay:
+	}
+	if k.cfg.Now().Sub(time.UnixMilli(own.Start.ToMs)).Abs() < settleDelay {
 		return errNotSettled
 	}
 	var donor string
 	var skewMs int64
+	var growing bool
 	var errs error
 	startMs := own.Start.ToMs
 	for _, node := range k.otherKeepers(l) {
 		r, skew, err := k.askKeeper(ctx, node, handoverRequest{Log: l.Name()})
-		if r.Inheriting && r.Reach.Start.ToMs-skew >= startMs {
-			continue // it asks the same keepers
-		}
 		if !errors.Is(err, client.ErrNotFound) {
 			errs = errors.Join(errs, err)
 		}
 		if start := r.Reach.Start.ToMs - skew; err == nil && start < startMs {
-			donor, skewMs, startMs = node, skew, start
+			donor, skewMs, startMs, growing = node, skew, start, r.Inheriting && !r.Reach.Whole
 		}
+	}
+	if growing {
+		errs = errors.Join(errs, fmt.Errorf("node %s is still copying the history itself", donor))
 	}
 	if donor == "" {
 		return errs
@@ -266,13 +270,22 @@ func (k *Keeper) HandOver(ctx context.Context) error {
 	progress, progressAt := int64(0), time.Now()
 	for time.Since(progressAt) < stallTimeout {
 		var starts int64 // changes whenever a successor has copied a piece
+		silent := make(map[string]bool)
 		for l, nodes := range pending {
+			own, _ := l.Reach()
 			pending[l] = slices.DeleteFunc(nodes, func(node string) bool {
+				if silent[node] {
+					return false
+				}
 				ctx, cancel := context.WithTimeout(ctx, stallTimeout/4)
 				defer cancel()
-				r, _, err := k.askKeeper(ctx, node, handoverRequest{Log: l.Name(), Adopt: true})
+				r, skewMs, err := k.askKeeper(ctx, node, handoverRequest{Log: l.Name(), Adopt: true})
+				if err != nil {
+					silent[node] = ctx.Err() != nil
+					return errors.Is(err, client.ErrNotFound)
+				}
 				starts += r.Reach.Start.ToMs
-				return errors.Is(err, client.ErrNotFound) || err == nil && (!r.Inheriting || r.Reach.Whole)
+				return !r.Inheriting || r.Reach.Start.ToMs-skewMs <= own.Start.ToMs
 			})
 			if len(pending[l]) == 0 {
 				delete(pending, l)

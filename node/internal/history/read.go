@@ -83,7 +83,7 @@ func (r *reader) setCoverage(c undolog.Coverage) {
 	if r.space != nil {
 		checkClock(&c, r.Now)
 	}
-	if r.coverage, r.Late = c, c.Late; c.Gap == "" || c.Whole {
+	if r.coverage, r.Late, r.Repaired = c, c.Late, c.Repaired; c.Gap == "" || c.Whole {
 		return
 	}
 	if r.Gap = "at node " + r.Node + ", " + c.Gap; c.FromMs > r.start.AtMs {

@@ -40,6 +40,7 @@ func NewMetrics(cfg MetricsConfig) (*prometheus.Registry, error) {
 	all := []prometheus.Collector{
 		newNodeCollector(cfg),
 		newKeyspaceCollector(cfg.Replicas),
+		newHistoryCollector(&cfg.Status.cfg),
 		newStrongCollector(cfg.Strong, cfg.Health),
 		newMembershipCollector(cfg.Mesh, cfg.Topology),
 		build,

@@ -1,0 +1,39 @@
+package history
+
+import (
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
+)
+
+// Reaches returns how far back this node's histories go, sorted by keyspace. It does not wait for
+// the disk.
+func (k *Keeper) Reaches() (all []client.HistoryReach) {
+	if k.store == nil {
+		return nil
+	}
+	for _, l := range k.store.Logs() {
+		r, ok := l.RecentReach()
+		id := idOf(l)
+		if current, _ := k.StrongID(id.Name); !ok || l.Name() != k.logName(id) || id != current && !l.Attached() {
+			continue
+		}
+		reach := client.HistoryReach{Keyspace: id.Name, Since: time.UnixMilli(r.Start.ToMs), Whole: r.Whole, Evicted: r.Evicted, Gaps: len(r.Gaps), Bytes: r.Bytes}
+		if !isStrong(id) && k.cfg.Strong().Exists(id.Name) {
+			reach.Keyspace += client.EventualSuffix
+		}
+		all = append(all, reach)
+	}
+	coldsort.SortFunc(all, func(a, b client.HistoryReach) int { return strings.Compare(a.Keyspace, b.Keyspace) })
+	return all
+}
+
+// Budget returns how many bytes this node's histories may take together, or 0 if it keeps none.
+func (k *Keeper) Budget() int64 {
+	if k.store == nil {
+		return 0
+	}
+	return k.store.Budget()
+}
