@@ -58,6 +58,9 @@ type Past struct {
 	// Late is the number of changes that reached Node after At, but may have been made before,
 	// because of a partition or a slow clock. They count as made after At.
 	Late int `json:"late,omitempty"`
+	// Repaired is above 0 if changes after At have reached Node through anti-entropy, which carries
+	// neither their authors nor their exact times.
+	Repaired int `json:"-" msgpack:",omitempty"`
 	// Gap, if not empty, says why changes may be missing. From is then the time at which the
 	// history starts, if that is after At.
 	Gap  string    `json:"gap,omitempty"`

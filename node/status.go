@@ -78,6 +78,7 @@ func (n *Node) newStatusReporter() *status.Reporter {
 		Reachability: status.NewReachability(n.cfg.Name, n.mesh, n.directory, n.forward, n.log),
 		Security:     n.security,
 		Capacity:     n.capacity,
+		History:      n.history,
 		Sealer:       n.sealer,
 		Drops:        &n.drops,
 		API:          n.API,

@@ -49,7 +49,7 @@ func (a *app) keyspaceCommand() *cobra.Command {
 					if err != nil {
 						return fmt.Errorf("keyspace info: %w", err)
 					}
-					return a.printKeyspaceInfo(info)
+					return a.printKeyspaceInfo(info, nil)
 				})
 			}
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error { return a.keyspaceInfo(ctx, c, args[0]) })
@@ -79,11 +79,11 @@ func (a *app) keyspaceInfo(ctx context.Context, c remote.Node, name string) erro
 	}
 	i := slices.IndexFunc(infos, func(info client.KeyspaceInfo) bool { return info.Name == name })
 	if i >= 0 && infos[i].Mode != modeStrong {
-		return a.printKeyspaceInfo(infos[i])
+		return a.printKeyspaceInfo(infos[i], readReach(ctx, c, name))
 	}
 	if i < 0 { // not listed: the keyspace does not exist, was only watched, or is stored on other nodes
 		if info, err := describeKeyspace(ctx, c, name); err == nil && info.Mode != modeStrong && len(info.Members) == 0 {
-			return a.printKeyspaceInfo(info)
+			return a.printKeyspaceInfo(info, nil)
 		}
 		members, err := c.Members(ctx)
 		if err != nil {
@@ -124,10 +124,10 @@ func (a *app) printKeyspaces(infos []client.KeyspaceInfo) error {
 	return t.Flush()
 }
 
-func (a *app) printKeyspaceInfo(i client.KeyspaceInfo) error {
+func (a *app) printKeyspaceInfo(i client.KeyspaceInfo, reach *undoReach) error {
 	switch a.output {
 	case formatJSON:
-		return a.printJSON(i)
+		return a.printJSON(withReach{i, reach})
 	case formatRaw:
 		_, err := fmt.Fprintln(a.stdout, i.Digest)
 		return err
@@ -142,6 +142,7 @@ func (a *app) printKeyspaceInfo(i client.KeyspaceInfo) error {
 	t.Row("digest", i.Digest)
 	addConsulPrefixRow(t, i.ConsulPrefix)
 	addSettingRows(t, i.Settings)
+	reach.addRows(t)
 	if i.Invalid > 0 {
 		t.Row("invalid", display.Int(i.Invalid)+" replicated values violate the limits")
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/capacity"
+	"github.com/meshkv/meshkv/node/internal/history"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/readreplica"
@@ -50,6 +51,7 @@ type Config struct {
 	Security     *security.Manager
 	Capacity     *capacity.Monitor
 	Sealer       *incarnation.Sealer
+	History      *history.Keeper
 	Drops        *report.Drops
 
 	// API returns the server for clients, or nil if there is none.
@@ -130,7 +132,7 @@ func (r *Reporter) Local() client.Status {
 
 // diagnosis returns the resource usage and other facts that "meshkv doctor" examines.
 func (r *Reporter) diagnosis() *client.Diagnosis {
-	d := &client.Diagnosis{Problems: r.Warnings(), Time: r.cfg.Now(), Heard: r.cfg.Mesh.Heard()}
+	d := &client.Diagnosis{Problems: r.Warnings(), Time: r.cfg.Now(), Heard: r.cfg.Mesh.Heard(), History: r.cfg.History.Reaches()}
 	d.OpenFiles, d.MaxFiles = int(r.openFiles.Load()), int(r.maxFiles.Load())
 	d.Memory, d.MaxMemory = r.cfg.Capacity.Memory.InUse(), r.cfg.Capacity.Memory.Limit()
 	d.DiskFree, d.DiskSize = r.cfg.Capacity.Disk.Space()
