@@ -409,3 +409,31 @@ func TestStrongWriteCanceledInFlightDoesNotBlameTheQuorum(t *testing.T) {
 		}
 	})
 }
+
+// New nodes that have met only each other are ready, but know nothing of the cluster's keyspaces.
+func TestStrongHandleWaitsForServersBesideAnotherNewNode(t *testing.T) {
+	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+		ctx := t.Context()
+		server := c.Form(nodetest.Shape{Servers: 1})[0]
+		c.CreateStrong("jobs", 1)
+		valueOf(valueOf(server.Node.Strong(ctx, "jobs")).Put(ctx, "k", nil, nil))
+		seed := server.JoinAddr(false)
+		server.Stop()
+		first := c.Start(node.Config{Name: "first", Join: []string{seed}})
+		second := c.Start(node.Config{Name: "second", Join: []string{seed, first.JoinAddr(false)}})
+		nodetest.Settle(20 * time.Second)
+
+		jobs := valueOf(open(second).Strong(ctx, "jobs"))
+		m := client.NewMap(jobs, "", nil)
+		defer m.Close()
+		if _, err := jobs.Put(ctx, "lost", nil, nil); !errors.Is(err, client.ErrJoining) {
+			t.Errorf("Put before any server was reached: got %v, want ErrJoining", err)
+		}
+		nodetest.Settle(10 * time.Second)
+		server.Start()
+		nodetest.Await(t, "the map has the key, or has ended", func() bool { return m.Len() == 1 || m.Err() != nil })
+		if m.Err() != nil {
+			t.Error(m.Err())
+		}
+	})
+}

@@ -48,7 +48,9 @@ type Directory struct {
 	cfg     DirectoryConfig
 	changed chan struct{} // a source has changed; capacity 1
 
-	announceMu iomutex.Mutex // keeps an older record of this node from overwriting a newer one
+	// announceMu keeps an older record of this node from overwriting a newer one.
+	announceMu iomutex.Mutex
+	announced  Record // the record that was published last; protected by announceMu
 
 	mu         sync.Mutex // protects the fields below
 	view       *View
@@ -244,7 +246,10 @@ func (d *Directory) Announce(ctx context.Context, next crdt.Inc) error {
 	d.announceMu.Lock()
 	defer d.announceMu.Unlock()
 	r := d.cfg.Self()
-	r.Next = next
+	if r.Next = next; next == 0 && r.Inc == d.announced.Inc {
+		r.Next = d.announced.Next // a change of the metadata must not withdraw the announcement
+	}
+	d.announced = r
 	if err := system.PutJSON(ctx, d.cfg.Keyspace, d.cfg.Name, r, &client.PutOptions{Ephemeral: true}); err != nil {
 		return fmt.Errorf("register this node in the member directory: %w", err)
 	}

@@ -22,7 +22,7 @@ func (r *Router) Keyspace(name string) (client.Keyspace, error) {
 	if shadowed {
 		return r.Lookup(name)
 	}
-	h := &handle{target: target{router: r, name: name, strong: r.cfg.Strong.IsStrong(name)}}
+	h := newHandle(target{router: r, name: name, strong: r.cfg.Strong.IsStrong(name)})
 	if !h.target.strong && set.Wants(name) && name != client.ServicesKeyspace && (known || set.KnowsKeyspaces()) { // if the node cannot tell yet whether the keyspace exists, the handle's first call opens it
 		replica, err := set.Open(name)
 		if err != nil {
@@ -41,7 +41,7 @@ func (r *Router) Lookup(name string) (client.Keyspace, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &handle{target: t}, nil
+	return newHandle(t), nil
 }
 
 // A handle implements client.Keyspace for an embedding application. It stays valid when
@@ -52,7 +52,14 @@ func (r *Router) Lookup(name string) (client.Keyspace, error) {
 // client.Call and routed like a call from a network client.
 type handle struct {
 	target target
+	routed client.Keyspace // turns each method call into a client.Call on the target
 	cached atomic.Pointer[replicas.Replica] // avoids the lookup by name; may be nil, or a replica that has been dropped
+}
+
+func newHandle(t target) *handle {
+	h := &handle{target: t}
+	h.routed = client.NewKeyspace(t.router.ApplicationCaller(&h.target), t.name)
+	return h
 }
 
 // replica returns this node's eventual replica of the keyspace, or nil.
@@ -66,21 +73,16 @@ func (h *handle) replica() *replicas.Replica {
 	return replica
 }
 
-// routed returns a client.Keyspace that turns each method call into a client.Call on the target.
-func (h *handle) routed() client.Keyspace {
-	return client.NewKeyspace(h.target.router.ApplicationCaller(&h.target), h.target.name)
-}
-
 // run calls method on the local replica if that replica can answer without waiting.
 // Otherwise, or if the replica was dropped during the call, run calls method on
-// h.routed(), which takes the normal routing path.
+// h.routed, which takes the normal routing path.
 func run[T any](ctx context.Context, h *handle, writes, addsData bool, method func(client.Keyspace) (T, error)) (T, error) {
 	if ks, replica := h.target.placeAtOnce(h.replica(), writes, addsData); ks != nil {
 		if v, err := method(ks); err == nil || !h.target.dropped(ctx, replica, err) {
 			return v, h.target.router.ForApplication(err)
 		}
 	}
-	return method(h.routed())
+	return method(h.routed)
 }
 
 // Name implements client.Keyspace.
@@ -113,7 +115,7 @@ func (h *handle) Get(ctx context.Context, key string, o *client.GetOptions) (cli
 			return e, h.target.router.ForApplication(err)
 		}
 	}
-	return h.routed().Get(ctx, key, o)
+	return h.routed.Get(ctx, key, o)
 }
 
 // View implements client.Keyspace.
@@ -136,18 +138,18 @@ func (h *handle) Elements(ctx context.Context, key string, o *client.ElementsOpt
 	if ks, _ := h.target.placeAtOnce(h.replica(), false, false); ks != nil {
 		return ks.Elements(ctx, key, o)
 	}
-	return h.routed().Elements(ctx, key, o)
+	return h.routed.Elements(ctx, key, o)
 }
 
 // Info implements client.Keyspace. It describes this node's replica if there is one, even
 // during the initial sync.
-func (h *handle) Info(ctx context.Context) (client.KeyspaceInfo, error) { return h.routed().Info(ctx) }
+func (h *handle) Info(ctx context.Context) (client.KeyspaceInfo, error) { return h.routed.Info(ctx) }
 
 // Digest implements client.Keyspace. It uses the same replica as Info.
-func (h *handle) Digest(ctx context.Context) (client.Digest, error) { return h.routed().Digest(ctx) }
+func (h *handle) Digest(ctx context.Context) (client.Digest, error) { return h.routed.Digest(ctx) }
 
 // Watch implements client.Keyspace. During the initial sync, the watch delivers the data as it
 // arrives, and sends its synced event when the sync is complete.
 func (h *handle) Watch(ctx context.Context, prefix string, o *client.WatchOptions) (client.Watch, error) {
-	return h.routed().Watch(ctx, prefix, o)
+	return h.routed.Watch(ctx, prefix, o)
 }

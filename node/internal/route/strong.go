@@ -42,7 +42,7 @@ func (r *Router) strongHandle(key strongKey) (client.Strong, error) {
 		if key.forwards {
 			caller = r
 		}
-		h = client.NewStrong(caller, &handle{target: target{router: r, name: key.name, strong: true}})
+		h = client.NewStrong(caller, newHandle(target{router: r, name: key.name, strong: true}))
 		r.strongHandles[key] = h
 	}
 	return h, nil
