@@ -122,7 +122,7 @@ func TestSampler(t *testing.T) {
 		t.Errorf("got %v, want only the span with a sampled parent", c.spans)
 	}
 	t.Setenv("OTEL_TRACES_SAMPLER", "jaeger_remote")
-	if log := export(t); !strings.Contains(log, "jaeger_remote") {
+	if log := export(t); !strings.Contains(log, "unsupported sampler") { // newer SDKs omit the name
 		t.Errorf("an unsupported sampler: got the log %q", log)
 	}
 }
