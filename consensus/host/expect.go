@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/placement"
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
@@ -51,7 +52,7 @@ func (p proposal) advance(others []proposal) (next proposal, voters []placement.
 		return next, nil, bootstrapProblem("start the others, and check that --join lists them before they are ready",
 			"%d of the %d expected servers are running", len(found), p.Expect)
 	}
-	next.Servers = slices.SortedFunc(slices.Values(found), func(a, b placement.Identity) int { return strings.Compare(a.Name, b.Name) })
+	next.Servers = coldsort.SortedFunc(slices.Values(found), func(a, b placement.Identity) int { return strings.Compare(a.Name, b.Name) })
 	if agreed && slices.Equal(next.Servers, p.Servers) {
 		voters = next.Servers[:p.Expect]
 	}

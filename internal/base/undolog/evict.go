@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 const (
@@ -153,7 +155,7 @@ func evictOldest(logs []*Log, bytes int64) error {
 		}
 		l.fileMu.Unlock()
 	}
-	slices.SortFunc(all, func(a, b candidate) int { return cmp.Compare(a.endMs, b.endMs) })
+	coldsort.SortFunc(all, func(a, b candidate) int { return cmp.Compare(a.endMs, b.endMs) })
 	var errs error
 	for ; bytes > 0 && len(all) > 0; all = all[1:] {
 		l := all[0].log

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 )
 
 // A Gap is an interval whose changes may be missing from a log. It excludes FromMs and includes
@@ -39,7 +41,7 @@ func addGap(gaps []Gap, g Gap) []Gap {
 		}
 	}
 	gaps = append(gaps, g)
-	slices.SortStableFunc(gaps, func(a, b Gap) int { return cmp.Compare(a.FromMs, b.FromMs) })
+	coldsort.SortStableFunc(gaps, func(a, b Gap) int { return cmp.Compare(a.FromMs, b.FromMs) })
 	if len(gaps) > maxGaps {
 		gaps[1].FromMs, gaps[1].ToMs = gaps[0].FromMs, max(gaps[0].ToMs, gaps[1].ToMs)
 		gaps = gaps[1:]

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
@@ -77,6 +77,6 @@ func (k *Keeper) keepers(keyspace string) []candidate {
 			all = append(all, candidate{m.Record.Seniority, m.Name})
 		}
 	}
-	slices.SortFunc(all, candidate.compare)
+	coldsort.SortFunc(all, candidate.compare)
 	return all[:min(len(all), maxKeepers)]
 }
