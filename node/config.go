@@ -105,7 +105,8 @@ type Config struct {
 	// Zone is the node's failure domain, such as a rack or an availability zone. Other
 	// members see it as [client.Member.Zone].
 	Zone string
-	// Meta describes the node in the service catalog, as [client.ServiceNode.Meta]. A key has 1 to
+	// Meta is the node's initial metadata, which members see as [client.Member.Meta] and
+	// [client.ServiceNode.Meta]; see [Node.UpdateMeta]. A key has 1 to
 	// 128 characters from A-Z a-z 0-9 _ -, and all keys and values together have at most 4 KiB.
 	Meta map[string]string
 	// Roles are labels that other members see as [client.Member.Roles].

@@ -1,6 +1,7 @@
 // Package node runs a meshkv node inside a Go program. The node is a full cluster member,
 // like "meshkv agent", and serves reads of its eventual keyspaces from the program's memory.
-// To connect to a node in another process instead, use [client.Dial].
+// To connect to a node in another process instead, use [client.Dial]. The guide is in
+// [github.com/meshkv/meshkv].
 //
 //	cfg := node.Config{Name: "host-1", DataDir: "/var/lib/app/meshkv"}
 //	err := node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error {
@@ -44,7 +45,7 @@
 // [Node.Status], [Node.Members], [Node.Health] and [Node.Warnings] are for monitoring, and
 // [Node.Collector] adds the node's metrics to the application's Prometheus registry. Most
 // other methods are administrative operations that the CLI also offers. Applications do not
-// need [Node.API], [Node.StrongCall], [Node.Wake] or [Agent], which are
+// need [Node.API], [Node.StrongCall], [Node.AwaitMembers], [Node.Wake] or [Agent], which are
 // low-level APIs for meshkv's own packages.
 //
 // A Node, and every handle obtained from it, is safe for concurrent use.

@@ -21,6 +21,7 @@ var fieldNames = optnames.New(map[string]string{
 	"--join":              "Config.Join",
 	"--join TOKEN@HOST":   "TOKEN@HOST in Config.Join",
 	"--keyspaces":         "Config.Keyspaces",
+	"--max-memory":        "Config.MaxMemory",
 	"--name":              "Config.Name",
 	"--ready-alone":       "Config.ReadyAlone",
 	"--reap-after":        "Config.ReapAfter",

@@ -300,6 +300,7 @@ func TestReplicasAreReplacedAfterSpareCrashed(t *testing.T) {
 		nodetest.Settle(10 * time.Second)
 		all[0].Stop()
 		d.unlist(all[0])
+		nodetest.Settle(10 * time.Second) // until it no longer counts as alive
 		successor, began := start("d"), time.Now()
 		nodetest.AwaitVoters(t, "jobs", 3, successor)
 		if took := time.Since(began); took > time.Minute {
