@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"regexp"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
@@ -369,5 +371,45 @@ func TestPastHasPages(t *testing.T) {
 				t.Errorf("%s: got %s", keyspace, got)
 			}
 		}
+	})
+}
+
+// A nodeV04 answers like a node of version 0.4, which cannot plan an undo.
+type nodeV04 struct{ remote.Node }
+
+func (n nodeV04) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
+	if c.Op == client.OpPlanUndo || c.Op == client.OpUndo {
+		return client.Reply{}, fmt.Errorf("%w: this node does not know the operation operation %d", client.ErrBadRequest, c.Op)
+	}
+	return n.Node.Call(ctx, c)
+}
+
+func TestRollbackDuringUpgrade(t *testing.T) {
+	inBothModes(t, func(t *testing.T, _, s shell, strong bool) {
+		old := func(line string) *command {
+			c := s.bed.at(s.m, strings.Fields(line)...)
+			dial := c.app.dial
+			c.app.dial = func(ctx context.Context, addrs string, o *client.DialOptions) (remote.Node, error) {
+				n, err := dial(ctx, addrs, o)
+				return nodeV04{n}, err
+			}
+			return c
+		}
+		s.do("put ks/a old", "put ks/b old --ttl 1h", "put ks/c old --ttl 3s")
+		good := pause()
+		s.do("del ks/a", "put ks/b bad", "put ks/c renewed", "put ks/d bad")
+		pause()
+		old("undo ks --since "+good).run().expect(t, codeUsage, "version 0.4", "keyspace rollback")
+		if strong {
+			asked := old("keyspace rollback ks --to " + good)
+			asked.app.interactive, asked.app.stdin = true, typedAnswer(func() string {
+				s.do("put ks/d mine")
+				return "ks"
+			})
+			asked.run().expect(t, codeConflict, "has changed")
+			s.values("b=bad c=renewed d=mine")
+		}
+		old("keyspace rollback ks --to "+good).run().expect(t, codeOK, "version 0.4", "2 put, 1 deleted, 0 equal, 1 skipped")
+		s.values("a=old b=old c=renewed")
 	})
 }

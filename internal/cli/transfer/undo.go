@@ -25,6 +25,8 @@ const (
 	barWidth    = 20
 )
 
+var errV04 = &usererr.Error{Cause: client.ErrNotUpgraded, Text: "the target node, or those that keep the history, run version 0.4; upgrade them, or use 'meshkv keyspace rollback'"}
+
 // UndoOptions select the changes that [Client.Undo] reverts.
 type UndoOptions struct {
 	Keyspace, Prefix string
@@ -74,7 +76,10 @@ func (t *Client) Undo(ctx context.Context, o UndoOptions, approve func(Plan) err
 	err = t.withPrefix(ctx, o.Keyspace, o.Prefix, func(c *bulk.Target) error {
 		defer t.ShowProgress("")
 		u := undoer{Target: c, since: o.Since, request: o.Request}
-		if plan, err = u.plan(ctx); err != nil {
+		if plan, err = u.plan(ctx); errors.Is(err, errV04) && o.Request.Rollback {
+			plan, err = rollbackV04(ctx, c, o, approve)
+			return err
+		} else if err != nil {
 			return err
 		}
 		t.ShowProgress("")
@@ -100,7 +105,7 @@ func (u *undoer) call(ctx context.Context, op client.Operation, cursor string) (
 	o := &client.PastOptions{Moment: u.since, Cursor: cursor, Undo: &u.request}
 	page, err := reply.Document[client.Past](u.Conn.Call(ctx, &client.Call{Op: op, Keyspace: u.Name(), Key: u.Prefix, Past: o}))
 	if errors.Is(err, client.ErrBadRequest) && strings.Contains(err.Error(), "does not know the operation") {
-		err = &usererr.Error{Cause: client.ErrNotUpgraded, Text: "the target node, or those that keep the history, run version 0.4; upgrade them, or run 'meshkv keyspace rollback' with the binary of that version"}
+		err = errV04
 	}
 	return page, err
 }
@@ -135,7 +140,7 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 func (u *undoer) execute(ctx context.Context, plan Plan) (done Plan, err error) {
 	done = plan
 	done.Put, done.Deleted, done.Left, done.Differences = 0, 0, 0, []KeyPlan{}
-	done.UndoTo = time.Now().Add(u.skew - time.Millisecond).Truncate(time.Millisecond).UTC()
+	done.UndoTo = timeAt(u.skew)
 	u.request.Write = undo.Write{ID: strings.ToLower(rand.Text()[:8]), Override: u.Settings.Frozen}
 	// A node that a runaway writer has filled takes the puts only after the deletes.
 	frees := slices.ContainsFunc(plan.Differences, func(d KeyPlan) bool { return d.reason == "" && d.Current != "" })
@@ -150,6 +155,11 @@ func (u *undoer) execute(ctx context.Context, plan Plan) (done Plan, err error) 
 		done.UndoTo = time.Time{}
 	}
 	return done, err
+}
+
+// timeAt returns the last full millisecond of a clock with the given skew.
+func timeAt(skew time.Duration) time.Time {
+	return time.Now().Add(skew - time.Millisecond).Truncate(time.Millisecond).UTC()
 }
 
 // write executes all pages once, and adds them to done.
