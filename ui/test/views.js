@@ -142,7 +142,7 @@ try {
     'keys/config': async (page) => {
       await page.getByRole('button', { name: 'db/ 1 conflict 2 keys' }).waitFor()
       await page.getByRole('link', { name: 'primary conflict' }).waitFor()
-      const change = page.getByRole('listitem').filter({ hasText: 'motd' }).first()
+      const change = page.locator('.history > li').filter({ hasText: 'motd' }).first()
       await change.waitFor()
       assert.deepEqual(await change.locator('.diff').first().locator('del, ins').allTextContents(), ['  "port": 80,', '  "port": 8080,'])
       await change.getByText(/^Undo th/).click()
