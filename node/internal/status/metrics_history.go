@@ -1,3 +1,5 @@
+//go:build !meshkv_lean && !meshkv_nometrics
+
 package status
 
 import (
