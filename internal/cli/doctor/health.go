@@ -10,10 +10,6 @@ import (
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
-// maxGoneFindings is the largest number of failed members that are reported
-// individually. Beyond it, a single finding lists them all.
-const maxGoneFindings = 3
-
 // uncheckedWithoutAdmin lists what a node hides from callers without admin permission.
 const uncheckedWithoutAdmin = "the warnings of the nodes, addresses, clocks, free disk space, open files, memory, certificates, names and the voters of strong keyspaces"
 
@@ -84,21 +80,6 @@ func (e *Survey) Checked() []string {
 		return []string{"who reaches whom", "versions"}
 	}
 	return subjects
-}
-
-// summarizeGone merges the findings about many failed members into one.
-func summarizeGone(all []problem.Problem, state, fix string) []problem.Problem {
-	if len(all) <= maxGoneFindings {
-		return all
-	}
-	var names []string
-	for _, f := range all {
-		names = append(names, f.Nodes...)
-	}
-	return []problem.Problem{newProblem(
-		problem.Gone, names, fmt.Sprintf("%d members %s: %s", len(names), state, formatNames(names)),
-		fix+". If they are gone permanently: meshkv force-leave --failed",
-	)}
 }
 
 // DescribeTolerance summarizes how many server failures the cluster can survive. It

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/problem"
@@ -41,7 +40,7 @@ func Diagnose(e *Survey) (all []problem.Problem) {
 		e.Nodes[i].gone = e.isGone(&e.Nodes[i])
 	}
 	for _, rule := range []func(*Survey) []problem.Problem{
-		(*Survey).checkCoverage, (*Survey).checkTimeout, (*Survey).checkFailedMembers, (*Survey).checkVoters, (*Survey).checkAddresses, (*Survey).checkLinks, (*Survey).checkClocks,
+		(*Survey).checkMinority, (*Survey).checkCoverage, (*Survey).checkTimeout, (*Survey).checkFailedMembers, (*Survey).checkVoters, (*Survey).checkAddresses, (*Survey).checkLinks, (*Survey).checkClocks,
 		(*Survey).checkDisks, (*Survey).checkLimits, (*Survey).checkNeighbors, (*Survey).checkVersions, (*Survey).remainingWarnings,
 	} {
 		all = append(all, rule(e)...)
@@ -78,40 +77,6 @@ func (e *Survey) responding() (all []*Node) {
 // hasWarning reports whether the node has a warning with the given code and subject.
 func (n *Node) hasWarning(code problem.Code, subject string) bool {
 	return slices.ContainsFunc(n.warnings, func(p problem.Problem) bool { return p.Code == code && p.Subject == subject })
-}
-
-func isDown(s client.MemberStatus) bool { return s == client.MemberSuspect || s == client.MemberFailed }
-
-// isGone reports whether n is unreachable, and every responding node that lists it considers it
-// suspect or failed. A node that joined after the failure does not list it.
-func (e *Survey) isGone(n *Node) bool {
-	return n.Err != nil && isDown(n.Status) && !slices.ContainsFunc(e.responding(), func(o *Node) bool {
-		m, listed := o.members[n.Name]
-		return listed && !isDown(m.Status)
-	})
-}
-
-// checkFailedMembers reports nodes that are down or that no other node can reach.
-func (e *Survey) checkFailedMembers() []problem.Problem {
-	var silent, stopped []problem.Problem
-	for i := range e.Nodes {
-		n := &e.Nodes[i]
-		if !n.gone {
-			continue
-		}
-		for _, o := range e.responding() {
-			e.explain(o, problem.Member, n.Name)
-		}
-		if n.Stopped {
-			stopped = append(stopped, newProblem(problem.Gone, []string{n.Name}, fmt.Sprintf("%s at %s was stopped", n.Name, n.Addr),
-				fmt.Sprintf("start its agent ('systemctl start meshkv' on %s). If it is gone permanently: meshkv force-leave %[1]s", n.Name)))
-			continue
-		}
-		silent = append(silent, newProblem(problem.Gone, []string{n.Name}, fmt.Sprintf("%s at %s does not answer any other node", n.Name, n.Addr),
-			fmt.Sprintf("start its agent ('systemctl start meshkv' on %s) or repair the network to it. If it is gone permanently: meshkv force-leave %s", n.Name, n.Name)))
-	}
-	return append(summarizeGone(silent, "do not answer any other node", "start their agents, or repair the network to them"),
-		summarizeGone(stopped, "were stopped", "start their agents")...)
 }
 
 // checkAddresses reports nodes that others cannot reach at their advertised address.

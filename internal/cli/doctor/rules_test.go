@@ -118,6 +118,18 @@ func TestDiagnose(t *testing.T) {
 			}
 			n[0].warn("member n3", "no link to n3")
 		}, []string{"gone n3: n3 at 10.0.0.3:7950 does not answer | systemctl start meshkv"}},
+		{"this node is cut off", 3, func(_ *Survey, n []Node) {
+			stop(n, 2)
+			n[1].Stopped, n[2].Stopped = false, false
+		}, []string{
+			"minority n1: n1 reaches 0 of 2 other members | run 'meshkv doctor' on n2",
+			"gone n2: n2 at 10.0.0.2:7950 does not answer n1 | first check from the other side",
+			"gone n3: does not answer n1 | first check from the other side",
+		}},
+		{"two nodes are down", 5, func(_ *Survey, n []Node) {
+			stop(n, 2)
+			n[3].Stopped = false
+		}, []string{"gone n4: does not answer n1, n2, n3 | start its agent", "gone n5: was stopped | start its agent"}},
 		{"a node was stopped", 3, func(_ *Survey, n []Node) { stop(n, 1) },
 			[]string{"gone n3: n3 at 10.0.0.3:7950 was stopped | on n3). If it is gone permanently: meshkv force-leave n3"}},
 		{"many nodes were stopped", 6, func(_ *Survey, n []Node) { stop(n, 4) },
@@ -194,8 +206,8 @@ func TestDoctorSummarizesFailedMembers(t *testing.T) {
 		n.setUnreachable()
 		e.Nodes[0].members[n.Name] = n.Member
 	}
-	got := Findings(Diagnose(e))
-	if len(got) != 1 || len(got[0].Nodes) != 39 || len(fmt.Sprint(got[0].Problem, got[0].Action)) > 300 || !strings.Contains(got[0].Action, "force-leave --failed") {
+	got := Findings(Diagnose(e))[1:] // the first says that n1 may be cut off
+	if len(got) != 1 || len(got[0].Nodes) != 39 || len(fmt.Sprint(got[0].Problem, got[0].Action)) > 400 || !strings.Contains(got[0].Action, "force-leave --failed") {
 		t.Errorf("got %+v, want one short finding about 39 members", got)
 	}
 }

@@ -6,7 +6,8 @@ type Code string
 
 // Problems of the network between nodes.
 const (
-	Gone          Code = "gone"           // a member answers no other node
+	Gone          Code = "gone"           // a member answers none of the nodes that doctor reached
+	Minority      Code = "minority"       // this node reaches no majority of the members, and may be cut off
 	FailedMembers Code = "failed_members" // the failed members nearly fill the record of their times of failure
 	RestartRate   Code = "restart_rate"   // nodes restart nearly as fast as their incarnations can be sealed and retired
 	Firewall      Code = "firewall"       // traffic between two nodes is blocked
