@@ -15,6 +15,14 @@ func TestEveryCommand(t *testing.T) {
 	walk = func(cmd *cobra.Command) {
 		path := strings.Fields(cmd.CommandPath())[1:]
 		r := meshkv(t, append(path, "--help")...)
+		if !cmd.HasParent() {
+			r = meshkv(t, "help", "--all")
+		}
+		for line := range strings.Lines(r.stdout) {
+			if len(line) > maxHelpWidth+1 && !strings.Contains(cmd.Example+"\n"+cmd.Long+"\n", line) {
+				t.Errorf("%s --help: a line is too long: %s", cmd.CommandPath(), line)
+			}
+		}
 		if r.code != 0 || !strings.Contains(r.stdout, "--output") || r.stderr != "" {
 			t.Errorf("%s --help: %+v", cmd.CommandPath(), r)
 		}

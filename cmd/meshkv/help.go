@@ -3,12 +3,15 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/helptext"
 )
 
 func init() { cobra.EnableCommandSorting = false } // list commands in the order in which they are added
@@ -41,6 +44,7 @@ func (a *app) addCommands(root *cobra.Command) {
 	add("security", "Control access", a.tokenCommand(), a.certCommand(), a.revokeCommand(), a.caCommand())
 	add("debug", "Troubleshoot", a.debugCommand(), a.reachabilityCommand(), a.rttCommand(), a.diffCommand(), a.digestCommand())
 	add("other", "Other", a.versionCommand(), a.completionCommand(), a.healthcheckCommand())
+	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) { a.printHelp(cmd, false) })
 	root.SetHelpCommand(a.helpCommand())
 	root.SetHelpCommandGroupID("other")
 	for _, cmd := range root.Commands() {
@@ -90,10 +94,11 @@ func parentCommand(use, short string, subcommands ...*cobra.Command) *cobra.Comm
 }
 
 func (a *app) helpCommand() *cobra.Command {
-	return &cobra.Command{
-		Use:     "help [COMMAND]",
-		Short:   "Describe a command",
-		Example: "  meshkv help put\n  meshkv help keyspace create",
+	var all bool
+	help := &cobra.Command{
+		Use:     "help [COMMAND | --all]",
+		Short:   "Describe a command, or list all commands",
+		Example: "  meshkv help put\n  meshkv help keyspace create\n  meshkv help --all",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			// The error can be ignored: Find fails only for commands without an Args
 			// validator. Unknown names are left in rest.
@@ -102,8 +107,33 @@ func (a *app) helpCommand() *cobra.Command {
 				return unknownCommand(target, rest)
 			}
 			target.InitDefaultHelpFlag()
-			return target.Help()
+			a.printHelp(target, all)
+			return nil
 		},
+	}
+	help.Flags().BoolVar(&all, "all", false, "list every command, not only the everyday ones")
+	disableEnv(help, "all")
+	return help
+}
+
+// everydayCommands are the commands that "meshkv --help" lists.
+var everydayCommands = strings.Fields("put get ls del watch history undo keyspace demo init join status members doctor ui lock service files")
+
+// maxHelpWidth is the width of help on a wide terminal, and in a pipe.
+const maxHelpWidth = 100
+
+// printHelp prints the help of cmd. For the root, it lists only the everyday commands unless all is true.
+func (a *app) printHelp(cmd *cobra.Command, all bool) {
+	width := maxHelpWidth
+	if f, ok := a.stdout.(*os.File); ok {
+		if columns, _, err := term.GetSize(int(f.Fd())); err == nil && columns > 0 {
+			width = min(width, columns)
+		}
+	}
+	if cmd.HasParent() || all {
+		fmt.Fprint(a.stdout, helptext.Page(cmd, width))
+	} else {
+		fmt.Fprint(a.stdout, helptext.Overview(cmd, everydayCommands, width))
 	}
 }
 
@@ -136,7 +166,11 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 	if best := suggestCommand(cmd, args); best != "" {
 		hint = fmt.Sprintf("did you mean '%s %s'? ", cmd.CommandPath(), best)
 	}
-	return usererr.Usagef("unknown command %q: %s'%s --help' lists the commands", args[0], hint, cmd.CommandPath())
+	list := cmd.CommandPath() + " --help"
+	if !cmd.HasParent() {
+		list = "meshkv help --all"
+	}
+	return usererr.Usagef("unknown command %q: %s'%s' lists the commands", args[0], hint, list)
 }
 
 // suggestCommand returns the subcommand of cmd that the user probably meant, or "".

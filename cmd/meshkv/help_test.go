@@ -48,10 +48,17 @@ func TestEveryCommandHasDescriptionAndExample(t *testing.T) {
 }
 
 func TestHelpStartsWithEverydayCommands(t *testing.T) {
-	help := must(t, "--help")
-	first := regexp.MustCompile(`(?m)^[A-Z].*:\n  ([a-z-]+)  `).FindStringSubmatch(help)
-	if first == nil || first[1] != "put" || strings.Contains(help, "Additional Commands") {
-		t.Errorf("got\n%s", help)
+	command := regexp.MustCompile(`(?m)^  ([a-z-]+)  +[A-Z]`)
+	short := must(t, "--help")
+	if listed := command.FindAllStringSubmatch(short, -1); len(listed) != len(everydayCommands) || listed[0][1] != "put" || strings.Count(short, "\n") > 24 {
+		t.Errorf("want the everyday commands on one screen, got\n%s", short)
+	}
+	root := newApp(nil, io.Discard, io.Discard, func(string) (string, bool) { return "", false }).rootCommand()
+	all := must(t, "help", "--all")
+	for _, cmd := range root.Commands() {
+		if !cmd.Hidden && !strings.Contains(all, "\n  "+cmd.Name()+"  ") {
+			t.Errorf("help --all lacks %s", cmd.Name())
+		}
 	}
 }
 

@@ -1,0 +1,102 @@
+// Package helptext lays out the help of a command for a given width.
+package helptext
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+)
+
+// Page returns the help of cmd, with all its subcommands and flags. Examples are not wrapped,
+// so that they can be copied.
+func Page(cmd *cobra.Command, width int) string {
+	var b strings.Builder
+	b.WriteString(description(cmd, width) + "\nUsage:\n")
+	if cmd.Runnable() && cmd.HasParent() {
+		b.WriteString(wrap("  ", cmd.UseLine(), "      ", width))
+	}
+	if cmd.HasAvailableSubCommands() {
+		fmt.Fprintf(&b, "  %s COMMAND\n", cmd.CommandPath())
+	}
+	section(&b, "Aliases:", wrap("  ", strings.Join(cmd.Aliases, ", "), "  ", width))
+	section(&b, "Examples:", cmd.Example)
+	for _, group := range append(slices.Clone(cmd.Groups()), &cobra.Group{Title: "Commands:"}) {
+		section(&b, group.Title, list(cmd, width, func(sub *cobra.Command) bool { return sub.GroupID == group.ID }))
+	}
+	section(&b, "Flags:", cmd.LocalFlags().FlagUsagesWrapped(width))
+	section(&b, "Global flags:", cmd.InheritedFlags().FlagUsagesWrapped(width))
+	return b.String()
+}
+
+// Overview returns the short help of root, which lists only the named commands.
+func Overview(root *cobra.Command, names []string, width int) string {
+	var b strings.Builder
+	b.WriteString(wrap("", root.Short+".", "", width))
+	section(&b, "Everyday commands:", list(root, width, func(sub *cobra.Command) bool { return slices.Contains(names, sub.Name()) }))
+	more := fmt.Sprintf("A key is written KS/KEY, where KS is its keyspace. '%s help COMMAND' describes a command, and '%[1]s help --all' lists all of them.", root.Name())
+	return b.String() + "\n" + wrap("", more, "", width)
+}
+
+func section(b *strings.Builder, title, body string) {
+	if strings.TrimSpace(body) != "" {
+		fmt.Fprintf(b, "\n%s\n%s\n", title, strings.TrimRight(body, " \n"))
+	}
+}
+
+// list returns a line for each visible subcommand that matches.
+func list(cmd *cobra.Command, width int, match func(*cobra.Command) bool) string {
+	var subs []*cobra.Command
+	longest := 0
+	for _, sub := range cmd.Commands() {
+		if match(sub) && (sub.IsAvailableCommand() || sub.Name() == "help") {
+			subs, longest = append(subs, sub), max(longest, len(sub.Name()))
+		}
+	}
+	var b strings.Builder
+	for _, sub := range subs {
+		name := fmt.Sprintf("  %-*s  ", longest, sub.Name())
+		b.WriteString(wrap(name, sub.Short, strings.Repeat(" ", len(name)), width))
+	}
+	return b.String()
+}
+
+// description fills the paragraphs of cmd's description. An indented line belongs to a list or a
+// sample, and keeps its layout.
+func description(cmd *cobra.Command, width int) string {
+	text := cmd.Long
+	if text == "" {
+		text = cmd.Short
+	}
+	var filled, paragraph string
+	for line := range strings.SplitSeq(strings.TrimRight(text, "\n"), "\n") {
+		if line != "" && line[0] != ' ' && line[0] != '\t' {
+			paragraph += " " + line
+			continue
+		}
+		filled, paragraph = filled+wrap("", paragraph, "", width)+line+"\n", ""
+	}
+	return filled + wrap("", paragraph, "", width)
+}
+
+// wrap breaks text into lines of at most width characters, unless a word is longer. The first
+// line starts with prefix, and the others with indent. It returns "" if text has no words.
+func wrap(prefix, text, indent string, width int) string {
+	words := strings.Fields(text)
+	if len(words) == 0 {
+		return ""
+	}
+	var b strings.Builder
+	line := prefix + words[0]
+	for _, word := range words[1:] {
+		if utf8.RuneCountInString(line+word) >= width {
+			b.WriteString(line + "\n")
+			line = indent + word
+		} else {
+			line += " " + word
+		}
+	}
+	return b.String() + line + "\n"
+}
