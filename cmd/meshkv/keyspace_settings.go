@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 
@@ -217,9 +218,13 @@ func (a *app) changeSettings(ctx context.Context, name string, change client.Set
 		return err
 	}
 	return a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
+		infos, listErr := c.Keyspaces(ctx) // only for the note, so an error does not prevent the change
 		s, err := c.ChangeSettings(ctx, name, change)
 		if err != nil {
 			return fmt.Errorf("keyspace %s: %w", name, err)
+		}
+		if listErr == nil && !slices.ContainsFunc(infos, func(i client.KeyspaceInfo) bool { return i.Name == name }) {
+			fmt.Fprintf(a.stderr, "meshkv: this node listed no keyspace %s, so the command may have created it; 'meshkv keyspace ls' lists the keyspaces\n", name)
 		}
 		return a.printSettings(name, s, "")
 	})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -130,8 +131,16 @@ func (a *app) put(ctx context.Context, address, value string, o *client.PutOptio
 		if err != nil {
 			return fmt.Errorf("put %s: %w", display.Printable(address), err)
 		}
+		if file, ok := strings.CutPrefix(value, "@"); ok && isFile(file) {
+			fmt.Fprintf(a.stderr, "meshkv: stored the text %q; to store the file's contents, run: meshkv put %s - < %s\n", value, display.Printable(address), display.Printable(file))
+		}
 		return a.printVersion("stored", v)
 	})
+}
+
+func isFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular()
 }
 
 // valueOf returns arg as bytes, or the contents of stdin if arg is "-".

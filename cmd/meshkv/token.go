@@ -138,6 +138,7 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 	if err != nil {
 		return fmt.Errorf("token %s: %w", display.Printable(name), err)
 	}
+	a.noteTokenChange(name, known, access.Token != "")
 	switch a.output {
 	case formatJSON:
 		return a.printJSON(access)
@@ -157,6 +158,17 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 		fmt.Fprintf(a.stderr, "the token expires at %s\n", expiryOf(access))
 	}
 	return nil
+}
+
+// noteTokenChange mentions the effects of "meshkv token NAME" that look like something else.
+func (a *app) noteTokenChange(name string, known, issued bool) {
+	switch {
+	case known && issued:
+		fmt.Fprintf(a.stderr, "meshkv: issued a new token for %s. Its previous token stops working within an hour, by %s, so give the new one to every application that uses it. 'meshkv token' without a name lists the clients and changes nothing\n",
+			display.Printable(name), display.Timestamp(time.Now().Add(time.Hour).Truncate(time.Second)))
+	case !known && slices.Contains([]string{"create", "add", "new", "ls", "list"}, name):
+		fmt.Fprintf(a.stderr, "meshkv: created a client named %q, which is not a subcommand; 'meshkv token rm %[1]s' removes it\n", name)
+	}
 }
 
 // expiryOf formats the expiry time of a client's newest token. It returns "" if the

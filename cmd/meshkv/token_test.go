@@ -48,6 +48,14 @@ func TestClientLifecycle(t *testing.T) {
 			}
 		}
 
+		if r := bed.meshkv("token", "web", "-o", "raw", admin); !strings.HasPrefix(r.stdout, "mkvt_") || !strings.Contains(r.stderr, "previous token stops working") {
+			t.Errorf("a new token for a known client: %+v", r)
+		}
+		if r := bed.meshkv("token", "create", "--read", "net", admin); !strings.Contains(r.stderr, "'meshkv token rm create'") {
+			t.Errorf("a client named like a subcommand: %+v", r)
+		}
+		bed.must("token", "rm", "create", admin)
+
 		ca := bed.must("ca", "show", "--data-dir", server.dir)
 		if r := asWeb("ca", "show"); r.stdout != ca || !strings.Contains(ca, "BEGIN CERTIFICATE") {
 			t.Errorf("ca show: got %+v over TLS, and %q from the data directory", r, ca)

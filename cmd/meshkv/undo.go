@@ -104,6 +104,9 @@ func (a *app) revert(ctx context.Context, o transfer.UndoOptions, yes bool) (tra
 	if err := a.printDifferences(done.SkippedAfter(planned), true); err != nil {
 		return done, err
 	}
+	if o.Prefix != "" && done.Put+done.Deleted+done.Equal+done.Left == 0 {
+		fmt.Fprintf(a.stderr, "meshkv: no key that starts with %q has such a change; a prefix does not include the keyspace's name\n", o.Prefix)
+	}
 	if !slices.Equal(done.Unreachable, planned.Unreachable) {
 		a.noteUnreachable(done.Unreachable)
 	}
