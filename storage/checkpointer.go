@@ -21,17 +21,18 @@ func (s *disk) checkpointLoop(ctx context.Context) {
 		idle = ticker.C
 	}
 	for {
-		due := true
+		var err error
 		select {
 		case <-ctx.Done():
 			return
 		case <-s.kick:
-		case <-idle:
-			due = s.dueEarly()
-		}
-		var err error
-		if due {
 			err = s.checkpoint(ctx)
+		case <-idle:
+			if s.dueEarly() {
+				err = s.checkpoint(ctx)
+			}
+		case result := <-s.purges:
+			err = s.purge(ctx, result)
 		}
 		if errors.Is(err, ErrFull) { // the checkpoint could not start; the log is unchanged, so retry later
 			s.markFull()

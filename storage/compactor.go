@@ -8,8 +8,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/base/failpoint"
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/meshkv/meshkv/internal/base/failpoint"
 )
 
 const (
@@ -62,21 +63,28 @@ func (s *disk) compactIfSparse(ctx context.Context) error {
 	if !s.pages.sparse() || time.Now().Before(s.compactAfter) {
 		return nil
 	}
+	_, fatal := s.tryCompact(ctx)
+	return fatal
+}
+
+// tryCompact compacts the bbolt file. The result postponed is the reason why the store has kept the
+// old file, and fatal is an error that leaves the store unusable. s.fileMu must be held.
+func (s *disk) tryCompact(ctx context.Context) (postponed, fatal error) {
 	if err := s.failure(); err != nil { // a failed store may have a stuck transaction, which would block the copy
-		return err
+		return nil, err
 	}
 	before, start := s.pages, time.Now()
 	err := errors.Join(s.compact(ctx), removeNewCellFile(s.dir))
 	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrFailed) || ctx.Err() != nil {
-		return err
+		return nil, err
 	}
 	if err == nil {
 		s.log.Info("compacted the database file", "bytes_before", before.used+before.free, "bytes_after", s.pages.used+s.pages.free, "took", time.Since(start))
-		return nil
+		return nil, nil
 	}
 	s.compactAfter = time.Now().Add(compactionRetryInterval)
 	s.log.Warn("cannot compact the database file; will retry", "dir", s.dir, "reclaimable_bytes", before.free, "err", err)
-	return s.settleFile()
+	return err, s.settleFile()
 }
 
 // compact replaces the bbolt file with a copy that has no free pages. s.fileMu must be

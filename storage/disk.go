@@ -12,12 +12,13 @@ import (
 	"sync"
 	"time"
 
+	bolt "go.etcd.io/bbolt"
+
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/damage"
-	bolt "go.etcd.io/bbolt"
 )
 
 // disk is the on-disk Store: a write-ahead log in front of a bbolt file.
@@ -28,7 +29,8 @@ type disk struct {
 	lock  *os.File
 	space func(dir string) (free, size int64) // durable.Space, except in tests
 
-	kick   chan struct{} // capacity 1; requests a checkpoint
+	kick   chan struct{}     // capacity 1; requests a checkpoint
+	purges chan chan<- error // requests a purge, and carries the channel for its result
 	cancel context.CancelFunc
 	done   sync.WaitGroup // waits for checkpointLoop
 
@@ -72,7 +74,7 @@ const (
 // Open creates dir if needed and locks it. The files are not read until Load. The error
 // matches ErrLocked if another process holds the lock.
 func Open(dir string, o *Options) (Store, error) {
-	s := &disk{dir: dir, space: durable.Space, kick: make(chan struct{}, 1), spaceChanged: make(chan struct{})}
+	s := &disk{dir: dir, space: durable.Space, kick: make(chan struct{}, 1), purges: make(chan chan<- error), spaceChanged: make(chan struct{})}
 	if o != nil {
 		s.opts = *o
 	}
