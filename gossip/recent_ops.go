@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -24,6 +25,20 @@ func (r *Replicator) RecentOps(key string) (ops []RecentOp) {
 		}
 	}
 	return ops
+}
+
+// ForgetRecentOps drops the buffered ops up to the newest one that has a cell for which match is
+// true. A peer that still lacks one of them gets it by anti-entropy.
+func (r *Replicator) ForgetRecentOps(match func(*crdt.Cell) bool) {
+	n := r.ring.ops.Len()
+	for ; n > 0; n-- {
+		if op := r.ring.at(n - 1).op; op.Cell != nil && match(op.Cell) || slices.ContainsFunc(op.More, match) {
+			break
+		}
+	}
+	for range n {
+		r.ring.drop()
+	}
 }
 
 // RecentSince returns the arrival time of the oldest op that RecentOps can return, or

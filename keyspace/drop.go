@@ -31,17 +31,20 @@ func (k *Keyspace) Drop() (wait func(context.Context) error) {
 		err = k.teardown(k.deleteFromStore)
 	}
 	ticket := k.ticket
-	return func(ctx context.Context) error {
-		k.feed.Wait()
-		if k.env.Writer == nil {
-			return nil
-		}
-		if err := cmp.Or(err, k.env.Writer.Wait(ctx, ticket)); err != nil {
-			return fmt.Errorf("drop keyspace %s: %w", k.name, err)
-		}
-		failpoint.Hit("keyspace.drop.after-persist")
+	return func(ctx context.Context) error { return k.awaitDrop(ctx, ticket, err) }
+}
+
+// awaitDrop waits for the deletion from the store, which has returned ticket and err.
+func (k *Keyspace) awaitDrop(ctx context.Context, ticket storage.Ticket, err error) error {
+	k.feed.Wait()
+	if k.env.Writer == nil {
 		return nil
 	}
+	if err := cmp.Or(err, k.env.Writer.Wait(ctx, ticket)); err != nil {
+		return fmt.Errorf("drop keyspace %s: %w", k.name, err)
+	}
+	failpoint.Hit("keyspace.drop.after-persist")
+	return nil
 }
 
 func (k *Keyspace) deleteFromStore(w *storage.Writer) (storage.Ticket, error) { return w.Drop(k.id) }

@@ -25,7 +25,7 @@ const firstCompacted = 1
 // compact, and copies the cells while they are still in the CPU cache. See Compact for moved.
 func (x *Index) CompactFilled(moved func(from, to *cellblock.Block)) {
 	for n := range x.cells.filled {
-		x.compactChunk(n, math.MaxUint64, moved)
+		x.compactChunk(n, math.MaxUint64, maxCopiesPerChange, moved)
 	}
 	x.cells.filled = nil
 }
@@ -59,15 +59,24 @@ func (x *Index) Compact(before crdt.HLC, cells int, moved func(from, to *cellblo
 		}
 		n := x.compacted
 		if changes := int(x.cells.changes[n]); changes > 0 && changes*maxCopiesPerChange >= x.cells.refs.Used(n) {
-			cells -= visitCost + x.compactChunk(n, before, moved)
+			cells -= visitCost + x.compactChunk(n, before, maxCopiesPerChange, moved)
 		}
 	}
 	return false
 }
 
-// compactChunk replaces chunk n of the slab with a compacted chunk, unless too few of
-// its cells would change. It returns the number of cells that it copied.
-func (x *Index) compactChunk(n int, before crdt.HLC, moved func(from, to *cellblock.Block)) (copied int) {
+// Purge rebuilds the block of chunk n if it still contains a cell that has been removed, and reports
+// whether there are further chunks. See Compact for the other arguments.
+func (x *Index) Purge(n int, before crdt.HLC, moved func(from, to *cellblock.Block)) (more bool) {
+	if n < len(x.cells.changes) && x.cells.changes[n] > 0 && x.cells.chunk(n).Load().block.Len() > 0 {
+		x.compactChunk(n, before, slabCells, moved)
+	}
+	return n+1 < len(x.cells.changes)
+}
+
+// compactChunk replaces chunk n of the slab with a compacted chunk, unless that takes more than
+// maxCopies copies for each cell that would change. It returns the number of cells that it copied.
+func (x *Index) compactChunk(n int, before crdt.HLC, maxCopies int, moved func(from, to *cellblock.Block)) (copied int) {
 	s, first := x.cells, ref(n*slabCells)
 	old, next := s.chunk(n).Load(), new(slabChunk)
 	var kept, added, recent int // cells that stay in the block, enter it now, and may enter it later
@@ -85,7 +94,7 @@ func (x *Index) compactChunk(n int, before crdt.HLC, moved func(from, to *cellbl
 			next.inBlock.Add(uint32(r))
 		}
 	}
-	if changed := added + old.block.Len() - kept; changed == 0 || changed*maxCopiesPerChange < kept {
+	if changed := added + old.block.Len() - kept; changed == 0 || changed*maxCopies < kept {
 		s.changes[n] = uint16(changed + recent)
 		return 0
 	}

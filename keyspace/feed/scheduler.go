@@ -52,6 +52,9 @@ type scheduler struct {
 	backlog atomic.Pointer[backlog] // nil while no watch needs one
 	used    atomic.Bool             // a watch has requested the backlog since the last idle check
 	spent   atomic.Int64            // total cost of the events that watches have consumed; see overBudget
+	// forgotten is the number of the newest change that Feed.Forget has dropped. A concurrent gather
+	// may store a backlog that still has that change, which watches must not read.
+	forgotten atomic.Uint64
 
 	mu      sync.Mutex // protects the fields below; acquired after all other mutexes
 	waiting []*watch   // FIFO queue, without duplicates
@@ -93,7 +96,15 @@ func (t *scheduler) signal() {
 // for a while.
 func (t *scheduler) useBacklog() *backlog {
 	t.used.Store(true) // must precede the load, so that stopIfIdle does not release a backlog that is about to be read
-	return t.backlog.Load()
+	return t.loadBacklog()
+}
+
+// loadBacklog returns the backlog, or nil if there is none or it may have a forgotten change.
+func (t *scheduler) loadBacklog() *backlog {
+	if b := t.backlog.Load(); b != nil && b.since.Load() > t.forgotten.Load() {
+		return b
+	}
+	return nil
 }
 
 func (t *scheduler) run() {
@@ -194,7 +205,7 @@ func (t *scheduler) stopIfIdle() bool {
 // gather copies changes into the backlog before the log drops them. The argument last
 // is the number of the newest change to copy.
 func (t *scheduler) gather(last uint64) {
-	b := t.backlog.Load()
+	b := t.loadBacklog()
 	if b == nil { // start well after the oldest change, which the log may drop at any moment
 		b = newBacklog(max(t.hub.log.oldest(), last-min(last, MaxChanges*3/4)))
 	}
