@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -134,7 +135,7 @@ func (g *Group) Replay(ctx context.Context, newFSM func() FSM) (FSM, error) {
 		return *fsm, nil
 	}
 	fsm := newFSM()
-	err := g.replayInto(fsm) // ignores ctx, or clients with short timeouts would start it again and again
+	err := g.snapshots.replay(g.ctx, fsm, g.cfg.Log, g.startCommit.index) // ignores ctx, or clients with short timeouts would start it again and again
 	if err == nil {
 		g.replayed.Store(&fsm)
 	}
@@ -148,16 +149,16 @@ func (g *Group) Replay(ctx context.Context, newFSM func() FSM) (FSM, error) {
 	return fsm, nil
 }
 
-// replayInto restores the newest snapshot into fsm, and applies the later commands up to
-// the saved commit.
-func (g *Group) replayInto(fsm FSM) error {
-	list, err := g.snapshots.List()
+// replay restores the newest snapshot into fsm, and applies the later commands of log up to the
+// index last. It returns ErrClosed if ctx is done first.
+func (s *snapshotStore) replay(ctx context.Context, fsm FSM, log raft.LogStore, last uint64) error {
+	list, err := s.List()
 	if err != nil {
 		return err
 	}
 	next := uint64(1)
 	if len(list) > 0 {
-		meta, r, err := g.snapshots.Open(list[0].ID)
+		meta, r, err := s.Open(list[0].ID)
 		if err == nil {
 			err = newApplier(fsm, nil).Restore(r)
 		}
@@ -166,12 +167,12 @@ func (g *Group) replayInto(fsm FSM) error {
 		}
 		next = meta.Index + 1
 	}
-	for ; next <= g.startCommit.index; next++ {
-		if g.ctx.Err() != nil {
+	for ; next <= last; next++ {
+		if ctx.Err() != nil {
 			return ErrClosed
 		}
 		var entry raft.Log
-		if err := g.cfg.Log.GetLog(next, &entry); err != nil {
+		if err := log.GetLog(next, &entry); err != nil {
 			return fmt.Errorf("read entry %d: %w", next, err)
 		}
 		if entry.Type == raft.LogCommand {

@@ -56,8 +56,9 @@ func (s *Store) wakeCleaner() {
 }
 
 // removable returns the oldest segment if that segment should be removed, and otherwise
-// nil. It should be removed in either of two cases:
+// nil. It should be removed in any of these cases:
 //
+//   - Purge has been called since it was written.
 //   - It has no live entries.
 //   - The segments before the current one are together larger than twice their live
 //     data, and larger than two segments of the default size.
@@ -73,8 +74,9 @@ func (s *Store) removable() *segment {
 		size += seg.size
 		live += seg.live.Load() + seg.stateBytes.Load()
 	}
-	if s.segments[0].live.Load() == 0 || size > max(2*s.opts.segmentBytes, 2*live) {
-		return s.segments[0]
+	sparse := size > max(2*s.opts.segmentBytes, 2*live)
+	if oldest := s.segments[0]; sparse || oldest.live.Load() == 0 || oldest.number < s.purgeBelow.Load() {
+		return oldest
 	}
 	return nil
 }

@@ -80,6 +80,7 @@ type Store struct {
 	diskFull     atomic.Bool     // the preallocator has no space for the next segment
 	nearlyFull   atomic.Bool     // the current segment is more than three quarters full
 	wantClean    chan struct{}   // wakes the cleaner
+	purgeBelow   atomic.Uint32   // the cleaner removes all segments with a lower number; see Purge
 	background   sync.WaitGroup
 
 	// The following fields are owned by the writer, the goroutine that holds

@@ -252,12 +252,9 @@ func (s *Store) ensureSpace(n, reserve int64) (state []byte, err error) {
 		if s.current.fits(n) {
 			return nil, nil
 		}
-		if err := s.writeFrame(appendRecord(make([]byte, frameHeadBytes), record{kind: recordSeal, number: s.spare.number})); err != nil {
-			return nil, fmt.Errorf("write the end marker of a Raft log segment: %w", err)
+		if err := s.seal(); err != nil {
+			return nil, err
 		}
-		failpoint.Hit("raftlog.segment.after-seal")
-		s.setCurrent(s.spare)
-		s.spare, s.requested = nil, false
 	}
 	state = appendRecord(nil, stateRecord(s.nextGroup, maps.Values(s.byName)))
 	if n += int64(len(state)); !s.current.fits(n + reserve) {
@@ -273,6 +270,17 @@ func (s *Store) ensureSpace(n, reserve int64) (state []byte, err error) {
 		}
 	}
 	return state, nil
+}
+
+// seal ends the current segment, and switches to s.spare.
+func (s *Store) seal() error {
+	if err := s.writeFrame(appendRecord(make([]byte, frameHeadBytes), record{kind: recordSeal, number: s.spare.number})); err != nil {
+		return fmt.Errorf("write the end marker of a Raft log segment: %w", err)
+	}
+	failpoint.Hit("raftlog.segment.after-seal")
+	s.setCurrent(s.spare)
+	s.spare, s.requested = nil, false
+	return nil
 }
 
 // setCurrent makes seg the current segment. seg either follows the last segment, or

@@ -31,6 +31,7 @@ func samples() []Command {
 	for i, b := range bodies {
 		all = append(all, Command{Wall: int64(i), Body: b}, Command{Request: Request{"client", 3, 2, 1}, Body: b})
 	}
+	all = append(all, Command{Level: FenceLevel, Body: &Erase{"k", 2}})
 	all = append(all, Command{Level: floorLevel, Body: &LoadPool{Pool{"p", 1, 9}, []Allocation{{First: 2, Size: 1, Token: 3, Label: "label"}}}})
 	for _, b := range []Body{
 		&Tick{}, &Grant{1, MaxLongTTL, LeaseOptions{}}, &Grant{1, MinTTL, LeaseOptions{true, 5, "info"}}, &Checkpoint{[]Left{{1, MaxTTL + 1}}},

@@ -19,8 +19,8 @@ type Command struct {
 	Level uint64
 	// Body is the operation: a Txn, Compact, SetQuota, Grant, Revoke, Expire,
 	// Checkpoint, Acquire, Release, Abort, EndDelay, Proclaim, DefinePool, RemovePool,
-	// Allocate, Free, LoadPool, Raise, Advance, Run or Tick, or an Owned that wraps
-	// one of these.
+	// Allocate, Free, LoadPool, Raise, Advance, Run, Tick or Erase, or an Owned
+	// that wraps one of these.
 	Body Body
 }
 
@@ -58,6 +58,7 @@ const (
 	kindLoadPool
 	kindRun
 	kindTick
+	kindErase
 )
 
 var bodies = [...]func() Body{
@@ -83,6 +84,7 @@ var bodies = [...]func() Body{
 	kindLoadPool:   func() Body { return new(LoadPool) },
 	kindRun:        func() Body { return new(Run) },
 	kindTick:       func() Body { return new(Tick) },
+	kindErase:      func() Body { return new(Erase) },
 }
 
 // newBody returns an empty Body of kind k, or nil if k is unknown.

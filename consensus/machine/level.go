@@ -31,6 +31,7 @@ func (e *LevelError) Unwrap() error { return ErrLevel }
 //     lease IDs continue from the proposer's wall time in microseconds, so they do not
 //     repeat those of a cluster that was wiped.
 //   - FenceLevel lets a key protect a prefix from writes, which then fail with ErrFenced.
+//     It also adds Erase.
 //
 // A replica that does not support the level halts at the Raise. Otherwise it would
 // reject later commands that the other replicas apply, and diverge. Raise is therefore

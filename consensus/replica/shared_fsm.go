@@ -95,9 +95,12 @@ type sharedFSM struct {
 	epoch  uint64      // the number of recoveries of the log, which is added to each keyspace's own epoch
 	halted atomic.Bool // an entry from a newer version was found
 	onHalt func(error) // called once when halted is set
+	// onDelete is LogConfig.Deleted, and may be nil.
+	onDelete func(id string, last *machine.View)
 
-	mu  sync.Mutex // protects all; acquired before any state.mu
-	all map[string]*state
+	mu      sync.Mutex // protects the fields below; acquired before any state.mu
+	all     map[string]*state
+	deleted chan struct{} // closed when all calls of onDelete so far have returned; nil before the first
 }
 
 var _ group.FSM = (*sharedFSM)(nil)
@@ -195,6 +198,9 @@ func (s *sharedFSM) Apply(index uint64, entry []byte) any {
 			s.mu.Lock()
 			st := s.all[to.id]
 			delete(s.all, to.id)
+			if st != nil && s.onDelete != nil && st.exists() {
+				s.reportDeletion(to.id, st.view())
+			}
 			s.mu.Unlock()
 			if st != nil {
 				st.close(false)
@@ -210,6 +216,29 @@ func (s *sharedFSM) Apply(index uint64, entry []byte) any {
 		return errNewerVersion
 	}
 	return outcomes
+}
+
+// reportDeletion calls onDelete in the background, after the earlier calls. The caller must hold mu.
+func (s *sharedFSM) reportDeletion(id string, last *machine.View) {
+	earlier, done := s.deleted, make(chan struct{})
+	s.deleted = done
+	go func() { // Log.Close waits for it
+		defer close(done)
+		if earlier != nil {
+			<-earlier
+		}
+		s.onDelete(id, last)
+	}()
+}
+
+// awaitDeletions waits for the calls of onDelete that have been started.
+func (s *sharedFSM) awaitDeletions() {
+	s.mu.Lock()
+	done := s.deleted
+	s.mu.Unlock()
+	if done != nil {
+		<-done
+	}
 }
 
 // create marks the keyspace as existing in the shared log. Creation counts as the
@@ -274,7 +303,10 @@ func (s *sharedFSM) Snapshot() (group.Snapshot, error) {
 		}
 		st.mu.Unlock()
 	}
-	return all.write, nil
+	return func(w io.Writer) error {
+		s.awaitDeletions() // until there is a snapshot, a restart replays the deletion and repeats the call
+		return all.write(w)
+	}, nil
 }
 
 func (all sharedSnapshot) write(to io.Writer) error {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/group"
+	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -37,8 +38,11 @@ type LogConfig struct {
 	// because its own view may be stale. Re-creating a removed keyspace would reissue
 	// its fencing tokens.
 	Exists func(ctx context.Context, id string) error
-	Halted func(error)
-	Logger *slog.Logger
+	// Deleted, if not nil, is called in the background with the last state of each keyspace that the
+	// log deletes. If the process crashes before it returns, it is called again after the restart.
+	Deleted func(id string, last *machine.View)
+	Halted  func(error)
+	Logger  *slog.Logger
 }
 
 // A Log is one member of a Raft group that several strong keyspaces share. Their
@@ -67,7 +71,7 @@ func OpenLog(c LogConfig) (*Log, error) {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	l := &Log{cfg: c, fsm: newSharedFSM(c.Epoch), wake: make(chan struct{}, 1)}
-	l.fsm.onHalt = c.Halted
+	l.fsm.onHalt, l.fsm.onDelete = c.Halted, c.Deleted
 	c.Group.FSM = l.fsm
 	g, err := group.Open(c.Group)
 	if err != nil {
@@ -100,6 +104,9 @@ func (l *Log) Open(id string, c Config) (*Replica, error) {
 // LogConfig.Ended is true. A new leader does that on its own. The local replicas of
 // those keyspaces must be closed first.
 func (l *Log) Tidy() { wait.Notify(l.wake) }
+
+// Keyspaces returns the IDs of the keyspaces that exist in this member's state.
+func (l *Log) Keyspaces() []string { return l.fsm.ids() }
 
 // Group returns the Raft group, for access to its status and configuration.
 func (l *Log) Group() *group.Group { return l.group }
@@ -147,6 +154,7 @@ func (l *Log) Close(ctx context.Context) error {
 		l.fsm.close()
 		l.err = l.group.Close(ctx)
 		l.work.Wait()
+		l.fsm.awaitDeletions()
 		l.batcher.wait() // Raft has resolved every proposal by now
 	})
 	return l.err
