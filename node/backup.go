@@ -133,16 +133,20 @@ func (n *Node) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (*Ba
 		o = new(RestoreOptions)
 	}
 	return n.runBulk(o.Timeout, func(c *bulk.Conn) (*backup.Report, error) {
-		restore, err := backup.OpenRestore(bulk.Input{Path: "the input", Reader: r}, backup.RestoreOptions{
-			Keyspaces: o.Keyspaces, As: o.As, Wins: string(o.Wins), Exact: o.Exact, DryRun: o.DryRun,
-			Floor: o.Floor, NoEpoch: o.NoEpoch, NoSecurity: o.NoSecurity, Names: restoreNames,
-		})
+		restore, err := backup.OpenRestore(bulk.Input{Path: "the input", Reader: r}, o.internal())
 		if err != nil {
 			return nil, err
 		}
 		defer restore.Close()
 		return restore.Run(ctx, c)
 	})
+}
+
+func (o *RestoreOptions) internal() backup.RestoreOptions {
+	return backup.RestoreOptions{
+		Keyspaces: o.Keyspaces, As: o.As, Wins: string(o.Wins), Exact: o.Exact, DryRun: o.DryRun,
+		Floor: o.Floor, NoEpoch: o.NoEpoch, NoSecurity: o.NoSecurity, Names: restoreNames,
+	}
 }
 
 // The messages of Backup and Restore name the fields of their options.

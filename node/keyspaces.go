@@ -72,20 +72,6 @@ func (n *Node) LeaveKeyspace(ctx context.Context, name string, force bool) error
 	return n.handoff.LeaveKeyspace(ctx, name, force)
 }
 
-// RemoveKeyspace permanently removes a keyspace from all nodes. Nodes that are down drop it
-// when they return, and none of its data comes back. A later write under the same name
-// creates a new, empty keyspace.
-func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
-	base, eventual := strings.CutSuffix(name, client.EventualSuffix)
-	if err := system.CheckUserName(base); err != nil {
-		return err
-	}
-	if n.strong.Exists(base) && !eventual {
-		return n.admin.Remove(ctx, name)
-	}
-	return n.replicas.Remove(base)
-}
-
 // Settings implements client.KeyspaceOperator.
 func (n *Node) Settings(ctx context.Context, name string) (client.KeyspaceSettings, error) {
 	if err := n.checkHasSettings(name); err != nil {
@@ -95,8 +81,19 @@ func (n *Node) Settings(ctx context.Context, name string) (client.KeyspaceSettin
 }
 
 // ChangeSettings implements client.KeyspaceOperator. It works at any node, because every
-// node replicates the keyspace registry, which holds the settings.
+// node replicates the keyspace registry, which holds the settings. Turning the history off also
+// erases the past values of all keys; [Node.Erasure] reports on that.
 func (n *Node) ChangeSettings(ctx context.Context, name string, change client.SettingsChange) (s client.KeyspaceSettings, err error) {
+	if s, err = n.changeSettings(ctx, name, change); err != nil || !system.ErasesHistory(&change) {
+		return s, err
+	}
+	if _, err := n.eraser.Erase(ctx, name, "", false); err != nil {
+		return s, fmt.Errorf("the history of keyspace %s is turned off, but its past values are not erased; repeat the change: %w", name, err)
+	}
+	return s, nil
+}
+
+func (n *Node) changeSettings(ctx context.Context, name string, change client.SettingsChange) (s client.KeyspaceSettings, err error) {
 	if err := system.CheckSettings(&change); err != nil {
 		return s, err
 	}

@@ -13,11 +13,13 @@ import (
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/capacity"
+	"github.com/meshkv/meshkv/node/internal/erasure"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/history"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/readreplica"
+	"github.com/meshkv/meshkv/node/internal/removed"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/route"
@@ -62,6 +64,8 @@ type Node struct {
 	handoff      *incarnation.Handoff
 	watermarks   *replicas.Watermarks
 	history      *history.Keeper
+	removed      *removed.Keeper
+	eraser       *erasure.Eraser
 	upgraded     *upgrade.Mark
 	forward      *forward.Forwarder
 	strong       *strongspace.Manager

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/group"
@@ -155,6 +156,20 @@ func (h *Host) replaceIdentity(cause error) error {
 	return id.update(func(f *identityFile) { f.Cluster, f.System, f.Joined = old.Cluster, old.System, old.Joined })
 }
 
+// archivePrefix starts the name of each directory that archiveState creates.
+const archivePrefix = "incomplete-"
+
+// Archives returns the directories into which the host has moved incomplete Raft state.
+func (h *Host) Archives() (paths []string) {
+	entries, _ := os.ReadDir(h.cfg.Dir) // Open has read it
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), archivePrefix) {
+			paths = append(paths, filepath.Join(h.cfg.Dir, e.Name()))
+		}
+	}
+	return paths
+}
+
 // archiveState moves the Raft state into a new subdirectory of dir, and returns the
 // subdirectory's path. It does not rename dir itself, which may be a mount point. The
 // identity file moves first, so that the next start completes the move after a crash.
@@ -163,7 +178,7 @@ func archiveState(dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	archive, err := os.MkdirTemp(dir, "incomplete-"+time.Now().UTC().Format("20060102")+"-")
+	archive, err := os.MkdirTemp(dir, archivePrefix+time.Now().UTC().Format("20060102")+"-")
 	if err != nil {
 		return "", err
 	}

@@ -164,7 +164,7 @@ func (h *Host) reconcile(e Entry) error {
 		}
 	}
 	if storedGroup != "" && (storedGroup != current || duty == placement.Absent) { // leftover data of a group that no longer runs here
-		if err := h.discard(store, storedGroup); err != nil {
+		if err := h.discardRemoved(store, storedGroup); err != nil {
 			return err
 		}
 	}
@@ -190,7 +190,7 @@ func (h *Host) discardOlder(k *placement.Keyspace) error {
 		if n, err := strconv.ParseUint(gen, 10, 64); name != k.Name || err != nil || n >= k.Gen {
 			continue
 		}
-		if err := h.discard(store, group); err != nil {
+		if err := h.discardRemoved(store, group); err != nil {
 			return err
 		}
 	}

@@ -249,6 +249,6 @@ func (h *Host) openShared(k *placement.Keyspace, gc group.Config) (*replica.Log,
 	name := k.Group()
 	return replica.OpenLog(replica.LogConfig{
 		Group: gc, Name: name, Epoch: k.Epoch, Node: h.cfg.Name, Calls: h.client, Logger: gc.Logger, Ended: h.isRemoved, Exists: h.checkExists,
-		Halted: func(err error) { h.onHalted(name, err) },
+		Deleted: h.reportDeleted, Halted: func(err error) { h.onHalted(name, err) },
 	})
 }

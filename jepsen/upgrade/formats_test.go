@@ -39,7 +39,7 @@ const replicated = "protocol level"
 var formats = []format{
 	{name: "export", number: "internal/cli/transfer.exportFormat",
 		json: []string{"internal/cli/transfer.exportHeader", "internal/cli/transfer.exportLine", "client.Verb"}},
-	{name: "backup", number: "internal/backup.Format",
+	{name: "backup", number: "internal/backup.Format", files: `removed/.+`,
 		json:   []string{"internal/backup.Head", "internal/backup.Keyspace", "internal/backup.Pool", "internal/backup.Missing", "internal/backup.Count"},
 		binary: []string{"internal/backup.frame*", "client.Change"}},
 
@@ -66,6 +66,9 @@ var formats = []format{
 		json: []string{"internal/cli/files/plan.Push", "internal/cli/files/plan.Index", "internal/cli/files/plan.Report", "internal/cli/files/plan.ChunkBytes*"}},
 	{name: "files-state", number: "internal/cli/files/livedir.stateFormat", json: []string{"internal/cli/files/livedir.State"}},
 
+	{name: "finished-erasures", number: "node/internal/erasure.recordFormat", files: `erased`,
+		json: []string{"node/internal/erasure.record", "node/internal/erasure.replicaKinds"}},
+	{name: "erasure-records", number: replicated, json: []string{"node/internal/system.Erasure", "client.RemovedKeyspace"}},
 	{name: "security-records", files: `security/records`, binary: []string{"trust.Statement"}},
 	{name: "audit-log", files: `audit\.log`, json: []string{"internal/base/audit.Event"}},
 	{name: "keyspaces", files: `keyspaces`, json: []string{"node/holdings.Changes"}},

@@ -9,9 +9,11 @@ import (
 	"hash/crc32"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -56,6 +58,9 @@ type orderedFile struct {
 	history   string
 	level     func(nodes ...string) int
 	currentAt func() time.Time // see Contact.CurrentAt
+
+	oldest        atomic.Pointer[uint64]             // the first revision in the file; nil until this process has written it
+	stopAppending atomic.Pointer[context.CancelFunc] // makes write return, so that the file is written again
 }
 
 // restore loads the replica's data from f, if f is usable.
@@ -152,6 +157,9 @@ func (f *orderedFile) write(ctx context.Context, data *strong.Follower) error {
 		return err
 	}
 	defer out.Close()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	f.stopAppending.Store(&stop)
 	for appended := 0; appended < max(size, minRewrite); {
 		// Once ctx is done, the calls return what has already arrived, so that a node
 		// that shuts down saves everything.
@@ -194,6 +202,7 @@ func (f *orderedFile) rewrite(ctx context.Context, data *strong.Follower, curren
 	defer out.Close()
 	frames := bufio.NewWriter(out)
 	size, _ = frames.WriteString(f.header()) // Flush reports the error
+	oldest := uint64(math.MaxUint64)
 	for reply, err := range data.Dump() {
 		if err = errors.Join(err, ctx.Err()); err != nil {
 			return 0, 0, err
@@ -202,7 +211,7 @@ func (f *orderedFile) rewrite(ctx context.Context, data *strong.Follower, curren
 		if err != nil {
 			return 0, 0, err
 		}
-		revision, size = reply.Revision, size+n
+		oldest, revision, size = min(oldest, reply.Revision), reply.Revision, size+n
 	}
 	if err := errors.Join(frames.Flush(), os.Chtimes(temp, time.Time{}, currentAt), out.Sync(), out.Close()); err != nil {
 		return 0, 0, err
@@ -210,7 +219,11 @@ func (f *orderedFile) rewrite(ctx context.Context, data *strong.Follower, curren
 	if err := os.Rename(temp, f.path); err != nil {
 		return 0, 0, err
 	}
-	return revision, size, durable.SyncDir(filepath.Dir(f.path))
+	if err := durable.SyncDir(filepath.Dir(f.path)); err != nil {
+		return 0, 0, err
+	}
+	f.oldest.Store(&oldest)
+	return revision, size, nil
 }
 
 func writeFrame(w io.Writer, reply *client.StrongReply) (int, error) {

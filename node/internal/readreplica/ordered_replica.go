@@ -56,6 +56,7 @@ type orderedReplica struct {
 	stop    func() // stops the replica and waits for its goroutines
 
 	data    atomic.Pointer[strong.Follower] // nil until the initial sync is complete
+	file    atomic.Pointer[orderedFile]     // nil if the node has no disk
 	contact atomic.Pointer[Contact]         // never nil
 	changed chan struct{}                   // capacity 1; signaled when data is replaced
 	failed  chan struct{}                   // capacity 1; signaled when the followed server fails
@@ -78,6 +79,7 @@ func startReplica(ctx context.Context, cfg *OrderedConfig, name, history string)
 		if cfg.Dir != "" {
 			f := &orderedFile{path: filepath.Join(cfg.Dir, name), history: history, level: cfg.Level}
 			f.currentAt = func() time.Time { return r.contact.Load().CurrentAt }
+			r.file.Store(f)
 			r.restore(f)
 			work.Go(func() { r.persist(ctx, f) })
 		}

@@ -215,9 +215,17 @@ func (s *Set) dropReplica(e holdings.Drop) (awaitDrop func(context.Context) erro
 	s.replicas.Delete(e.ID.Name)
 	s.cfg.Topology.Invalidate()
 	s.log.Info("keyspace dropped", "keyspace", e.ID.Name, "generation", e.ID.Gen)
-	awaitDrop = r.Keyspace.Drop() // start the deletion now, so that it cannot affect a replica that is reopened later
+	awaitDrop = s.drop(r.ID, r.Keyspace, e.Removed) // start the deletion now, so that it cannot affect a replica that is reopened later
 	s.setJoinMarker(r.ID, false)
 	return awaitDrop
+}
+
+// drop closes ks, and starts to delete it from the store.
+func (s *Set) drop(id holdings.ID, ks *keyspace.Keyspace, removed bool) (awaitDrop func(context.Context) error) {
+	if removed && s.cfg.OnRemove != nil {
+		return s.cfg.OnRemove(id, ks)
+	}
+	return ks.Drop()
 }
 
 // moveProvisional moves the writes of a provisional keyspace to a new ID. The node

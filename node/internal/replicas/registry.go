@@ -125,7 +125,7 @@ func (s *Set) RepairRegistry(ctx context.Context) {
 	}
 }
 
-// Remove permanently removes an eventual keyspace from the whole cluster.
+// Remove removes an eventual keyspace from the whole cluster.
 func (s *Set) Remove(name string) error {
 	if s.cfg.Lifecycle.Draining() {
 		return client.ErrDraining

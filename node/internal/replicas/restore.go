@@ -82,7 +82,11 @@ func (s *Set) Restore(
 			ks = keyspace.Open(text, s.cfg.Env, st, now)
 		}
 		if ks == nil {
-			awaitDrops = append(awaitDrops, keyspace.Open(text, s.cfg.Env, storage.KeyspaceState{}, now).Drop())
+			removed := !mirror && !current
+			if !removed {
+				st = storage.KeyspaceState{} // nothing will read it
+			}
+			awaitDrops = append(awaitDrops, s.drop(id, keyspace.Open(text, s.cfg.Env, st, now), removed))
 			s.setJoinMarker(id, false)
 			continue
 		}

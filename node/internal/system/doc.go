@@ -13,6 +13,8 @@
 //	ID/SETTING             one setting of one generation of a keyspace, as text
 //	_keyspaces/watched/ID  empty; a client has watched the keyspace before it was created
 //	_keyspaces/claims/NAME/GENERATION/INCARNATION  the Generation of a [Claim], in decimal
+//	_keyspaces/removals/NAME/MODE/GENERATION  a removal that can be undone, as a JSON client.RemovedKeyspace without copies
+//	_keyspaces/erasures/ID  an [Erasure], as JSON
 //
 // Removing a keyspace increments its generation, so its data and settings never carry over
 // to a later keyspace of the same name. Concurrent writes of an entry become siblings,

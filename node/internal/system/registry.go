@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"sync"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/keyspace"
@@ -15,6 +16,9 @@ import (
 type Registry struct {
 	ks    *keyspace.Keyspace
 	drops *report.Drops
+
+	mu       sync.Mutex          // protects erasures
+	erasures map[string]*Erasure // the last result of Erasures, by registry key
 }
 
 // NewRegistry returns the keyspace registry that is stored in ks. Settings that this

@@ -1,0 +1,102 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// An Erasure reports how far the nodes have come in erasing the past values of a key, or a whole
+// keyspace.
+type Erasure struct {
+	ID       string    `json:"id"`
+	Keyspace string    `json:"keyspace"`
+	Mode     Mode      `json:"mode"`
+	At       time.Time `json:"at"`
+	// Live is true if the key had a value when the erasure began. That value is not erased.
+	Live bool `json:"live"`
+	// Compacted is the oldest revision of a strong keyspace that the erasure has left readable.
+	Compacted uint64        `json:"compacted,omitempty"`
+	Nodes     []ErasureNode `json:"nodes"` // sorted by name
+}
+
+// Done reports whether every member has erased the values.
+func (e Erasure) Done() bool {
+	return !slices.ContainsFunc(e.Nodes, func(n ErasureNode) bool { return n.State != ErasureDone && n.State != ErasureLeft })
+}
+
+// An ErasureNode is the progress of an [Erasure] at one node.
+type ErasureNode struct {
+	Name   string       `json:"name"`
+	State  ErasureState `json:"state"`
+	Detail string       `json:"detail,omitempty"` // for people: what the node waits for, or what else it has deleted
+}
+
+// An ErasureState says whether a node has erased the values.
+type ErasureState string
+
+// The states of an [ErasureNode].
+const (
+	ErasureDone        ErasureState = "done"        // the values are in none of the node's answers and files
+	ErasurePending     ErasureState = "pending"     // the node is working on it, or waits for something
+	ErasureDown        ErasureState = "down"        // the node erases the values when it returns
+	ErasureUnsupported ErasureState = "unsupported" // the node's version or its log store cannot erase the values
+	ErasureLeft        ErasureState = "left"        // the node has left the cluster, and may have the values on its disk
+)
+
+// Erase makes every node erase the past values of a key, including the nodes that are down when
+// they return. The current value stays, so delete or overwrite a secret first. In a strong keyspace,
+// Erase compacts the history of all keys up to the key's last change. The nodes also delete the
+// damaged files that they have set aside, because these cannot be searched.
+//
+// Erase does not wait for the nodes; call [Client.Erasure] until [Erasure.Done] is true. It
+// is safe to repeat, and requires admin permission on the keyspace.
+func (c *Client) Erase(ctx context.Context, keyspace, key string) (Erasure, error) {
+	return documentOf[Erasure](c.Call(ctx, &Call{Op: OpErase, Keyspace: keyspace, Key: key}))
+}
+
+// EraseKeyspace removes a keyspace so that it cannot be restored, and erases all its values as
+// [Client.Erase] does. The keyspace may have been removed already.
+func (c *Client) EraseKeyspace(ctx context.Context, keyspace string) (Erasure, error) {
+	return documentOf[Erasure](c.Call(ctx, &Call{Op: OpEraseKeyspace, Keyspace: keyspace}))
+}
+
+// Erasure asks all members about the latest erasure of a key or, if key is empty, of the whole
+// keyspace. It returns ErrNotFound if there was none.
+func (c *Client) Erasure(ctx context.Context, keyspace, key string) (Erasure, error) {
+	return documentOf[Erasure](c.Call(ctx, &Call{Op: OpErasure, Keyspace: keyspace, Key: key}))
+}
+
+// A RemovedKeyspace is a keyspace that was removed, and whose history period has not ended.
+type RemovedKeyspace struct {
+	Name       string    `json:"name"`
+	Mode       Mode      `json:"mode"`
+	Generation uint64    `json:"generation"` // distinguishes the keyspaces that have had this name and mode
+	At         time.Time `json:"at"`
+	Until      time.Time `json:"until"` // the end of the history period
+	// Node is the node that removed the keyspace, and Writes is how many writes it had seen. A copy
+	// with fewer writes is stale.
+	Node   string `json:"node"`
+	Writes uint64 `json:"writes"`
+
+	Settings KeyspaceSettings `json:"settings,omitzero"`
+	Voters   int              `json:"voters,omitempty"`
+	OwnLog   bool             `json:"own_log,omitempty"`
+
+	// Copies lists the copies at the nodes that have answered, the most recent first.
+	Copies []RemovedCopy `json:"copies"`
+}
+
+// A RemovedCopy is one node's copy of a [RemovedKeyspace].
+type RemovedCopy struct {
+	Node   string `json:"node"`
+	Writes uint64 `json:"writes"`
+	Bytes  int64  `json:"bytes"`
+	Saving bool   `json:"saving,omitempty"` // the node is still writing the copy
+}
+
+// RemovedKeyspaces lists the removed keyspaces that "meshkv keyspace restore" can bring back, newest
+// first. If name is not empty, it lists only those with that name. It requires admin permission.
+func (c *Client) RemovedKeyspaces(ctx context.Context, name string) ([]RemovedKeyspace, error) {
+	return documentOf[[]RemovedKeyspace](c.Call(ctx, &Call{Op: OpRemovedKeyspaces, Keyspace: name}))
+}

@@ -1,0 +1,119 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/node/internal/erasure"
+	"github.com/meshkv/meshkv/node/internal/system"
+)
+
+// newEraser returns the component that erases past values.
+func (n *Node) newEraser() *erasure.Eraser {
+	return erasure.New(erasure.Config{
+		Name:      n.cfg.Name,
+		DataDir:   n.inDir(""),
+		Store:     n.store,
+		Writer:    n.writer,
+		Registry:  n.registry,
+		Replicas:  n.replicas,
+		Strong:    n.strong,
+		Mirrors:   n.mirrors,
+		Ordered:   n.ordered,
+		Removed:   n.removed,
+		Directory: n.directory,
+		Forwarder: n.forward,
+		History:   n.history,
+		Now:       n.cfg.now,
+		Logger:    n.log,
+	})
+}
+
+// Erase makes every node erase the past values of a key; see [client.Client.Erase].
+func (n *Node) Erase(ctx context.Context, keyspace, key string) (client.Erasure, error) {
+	return n.erase(ctx, keyspace, key, false)
+}
+
+func (n *Node) erase(ctx context.Context, keyspace, key string, fromPeer bool) (client.Erasure, error) {
+	if key == "" && !fromPeer { // a peer forwards an implied erasure
+		return client.Erasure{}, fmt.Errorf("%w: the key to erase must not be empty", client.ErrBadRequest)
+	}
+	x, err := n.eraser.Erase(ctx, keyspace, key, fromPeer)
+	switch {
+	case err != nil:
+		return client.Erasure{}, err
+	case fromPeer:
+		return erasure.Summary(x), nil
+	}
+	return n.eraser.Report(ctx, x), nil
+}
+
+// EraseKeyspace removes a keyspace so that it cannot be restored, and erases all its values; see
+// [client.Client.EraseKeyspace].
+func (n *Node) EraseKeyspace(ctx context.Context, name string) (client.Erasure, error) {
+	g, removed, err := n.eraser.Current(name)
+	if err != nil {
+		return client.Erasure{}, err
+	}
+	x := &system.Erasure{Generation: g, Removed: true}
+	if removed {
+		err = n.eraser.Record(ctx, x)
+	} else {
+		err = n.removeAndErase(ctx, x)
+	}
+	for _, r := range n.registry.Removals(g.Name) {
+		if err == nil {
+			err = n.registry.DeleteRemoval(ctx, system.GenerationOf(&r))
+		}
+	}
+	if err != nil {
+		return client.Erasure{}, err
+	}
+	return n.eraser.Report(ctx, x), nil
+}
+
+// removeAndErase removes the keyspace of x. It records x first, so that no node saves a copy, and so
+// that a crash cannot leave the keyspace removed but not erased.
+func (n *Node) removeAndErase(ctx context.Context, x *system.Erasure) error {
+	if err := n.eraser.Record(ctx, x); err != nil {
+		return err
+	}
+	err := n.remove(ctx, x.Generation)
+	if err != nil && !errors.Is(err, client.ErrUnknownOutcome) {
+		return errors.Join(err, n.registry.DeleteErasure(context.WithoutCancel(ctx), x))
+	}
+	return err
+}
+
+// Erasure reports the progress of an erasure; see [client.Client.Erasure].
+func (n *Node) Erasure(ctx context.Context, keyspace, key string) (client.Erasure, error) {
+	x, err := n.eraser.Latest(keyspace, key)
+	if err != nil {
+		return client.Erasure{}, err
+	}
+	return n.eraser.Report(ctx, x), nil
+}
+
+// executeErasure is the part of execute for erasures and removed keyspaces. A peer asks only for this
+// node's own progress and copies.
+func (n *Node) executeErasure(ctx context.Context, c *client.Call, fromPeer bool) (any, error) {
+	switch c.Op {
+	case client.OpErase:
+		return n.erase(ctx, c.Keyspace, c.Key, fromPeer)
+	case client.OpEraseKeyspace:
+		return n.EraseKeyspace(ctx, c.Keyspace)
+	case client.OpErasure:
+		if fromPeer {
+			return client.Erasure{Nodes: []client.ErasureNode{n.eraser.Progress(c.Key)}}, nil
+		}
+		return n.Erasure(ctx, c.Keyspace, c.Key)
+	case client.OpRemovedKeyspaces:
+		if fromPeer {
+			return n.removed.Local(c.Keyspace), nil
+		}
+		return n.RemovedKeyspaces(ctx, c.Keyspace)
+	}
+	return n.removed.Read(c.Keyspace, c.Key)
+}

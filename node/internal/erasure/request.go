@@ -1,0 +1,194 @@
+package erasure
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/format/reply"
+	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/node/internal/forward"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/system"
+)
+
+// recordPollInterval is how often a node checks whether an erasure that a peer has recorded has arrived.
+const recordPollInterval = 20 * time.Millisecond
+
+// Current returns the keyspace that a client's name refers to. If that name is free, it returns the last
+// keyspace that had it, and removed is true.
+func (e *Eraser) Current(address string) (g system.Generation, removed bool, err error) {
+	name, eventualOnly := strings.CutSuffix(address, client.EventualSuffix)
+	if err := system.CheckUserName(name); err != nil {
+		return g, false, err
+	}
+	life, isEventual := e.cfg.Replicas.Life(name)
+	entry, wasStrong := e.cfg.Strong.Entry(name)
+	wasStrong = wasStrong && !eventualOnly
+	strong := system.Generation{Name: name, Mode: client.ModeStrong, Number: entry.Keyspace.Gen}
+	eventual := system.Generation{Name: name, Mode: client.ModeEventual, Number: life.Generation}
+	switch {
+	case wasStrong && !entry.Keyspace.Removed:
+		return strong, false, nil
+	case isEventual:
+		return eventual, false, nil
+	case wasStrong: // erasing it also purges the store of eventual keyspaces
+		return strong, true, nil
+	case life.Generation > 0:
+		eventual.Number--
+		return eventual, true, nil
+	}
+	return g, false, e.cfg.Replicas.MissingError(name)
+}
+
+// Record adds an erasure to the keyspace registry, and sets its ID and time.
+func (e *Eraser) Record(ctx context.Context, erasure *system.Erasure) error {
+	erasure.ID, erasure.At = rand.Text(), e.cfg.Now()
+	defer wait.Notify(e.wake)
+	return e.cfg.Registry.PutErasure(ctx, erasure, e.cfg.Writer != nil)
+}
+
+// Erase starts to erase the past values of a key. That takes a replica of the keyspace, so a node
+// without one forwards the request, unless it came from a peer.
+//
+// An empty key starts an implied erasure of all keys. In an eventual keyspace, that needs no replica,
+// because turning the history off must work while none is reachable.
+func (e *Eraser) Erase(ctx context.Context, address, key string, fromPeer bool) (*system.Erasure, error) {
+	g, removed, err := e.Current(address)
+	if err != nil {
+		return nil, err
+	}
+	erasure := &system.Erasure{Generation: g, Key: []byte(key), Removed: removed, Implied: key == ""}
+	local := removed
+	if !removed {
+		if local, err = e.describe(ctx, erasure); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case local, erasure.Implied && g.Mode == client.ModeEventual:
+		return erasure, e.Record(ctx, erasure)
+	case fromPeer:
+		return nil, fmt.Errorf("%w: this node has no replica of keyspace %s that has completed its initial sync", client.ErrUnavailable, g.Name)
+	}
+	return e.forward(ctx, g, &client.Call{Op: client.OpErase, Keyspace: address, Key: key})
+}
+
+// describe records in erasure which values are past, and removes them from the state of a strong
+// keyspace. It reports false if the node has no replica for that.
+func (e *Eraser) describe(ctx context.Context, erasure *system.Erasure) (local bool, err error) {
+	key := string(erasure.Key)
+	if erasure.Mode == client.ModeEventual {
+		r := e.cfg.Replicas.Get(erasure.Name)
+		if r == nil || r.ID.Gen != erasure.Number || !r.Serves() {
+			return false, nil
+		}
+		seen, live := r.Keyspace.Undo().BeginErasure(e.cfg.Now(), key)
+		erasure.Seen, erasure.Kept = system.Dots(seen), system.Dots(live)
+		_, err := r.Keyspace.View(ctx, key, nil)
+		erasure.Live = err == nil
+		return true, nil
+	}
+	space, ok := e.cfg.Strong.Local(erasure.Name)
+	if !ok {
+		return false, nil
+	}
+	before, compacted, err := space.Erase(ctx, key)
+	if err != nil {
+		return true, err
+	}
+	erasure.Compacted, erasure.Below = uint64(compacted), uint64(before.Status().Revision)+1
+	if live := before.Get(key); live != nil {
+		erasure.Live, erasure.Below = true, uint64(live.Mod)
+	}
+	return true, nil
+}
+
+// forward executes c at a replica, and waits for the resulting erasure to arrive in the registry.
+func (e *Eraser) forward(ctx context.Context, g system.Generation, c *client.Call) (*system.Erasure, error) {
+	view := e.cfg.Directory.View()
+	holders := view.ConfiguredHolders(g.Name)
+	if g.Mode == client.ModeStrong {
+		holders = view.RaftHolders(g.Name)
+	}
+	var started client.Erasure
+	err := fmt.Errorf("%w: no node that replicates keyspace %s is reachable", client.ErrUnavailable, g.Name)
+	for _, m := range holders {
+		switch {
+		case !m.Alive() || m.Self:
+			continue
+		case m.Level < protocol.Erasures:
+			err = fmt.Errorf("%w: %s replicates keyspace %s, but its version cannot erase", client.ErrNotUpgraded, m.Name, g.Name)
+			continue
+		}
+		if started, err = reply.Document[client.Erasure](e.cfg.Forwarder.CallPeer(ctx, m.Name, c)); !forward.Unreached(err) {
+			break
+		}
+	}
+	for ; err == nil; err = wait.Sleep(ctx, recordPollInterval) {
+		all := e.cfg.Registry.Erasures()
+		if i := slices.IndexFunc(all, func(x *system.Erasure) bool { return x.ID == started.ID }); i >= 0 {
+			return all[i], nil
+		}
+	}
+	return nil, err
+}
+
+// Latest returns the latest erasure of a key or, if key is empty, of the whole keyspace.
+func (e *Eraser) Latest(address, key string) (*system.Erasure, error) {
+	for _, x := range slices.Backward(e.cfg.Registry.Erasures()) {
+		if x.Name == strings.TrimSuffix(address, client.EventualSuffix) && string(x.Key) == key {
+			return x, nil
+		}
+	}
+	return nil, fmt.Errorf("%w: there is no record of such an erasure in keyspace %s", client.ErrNotFound, address)
+}
+
+// Summary describes an erasure, without its progress.
+func Summary(x *system.Erasure) client.Erasure {
+	return client.Erasure{ID: x.ID, Keyspace: x.Name, Mode: x.Mode, At: x.At, Live: x.Live, Compacted: x.Compacted}
+}
+
+// Report asks all members for their progress with an erasure. A peer gets the erasure's ID as the key.
+func (e *Eraser) Report(ctx context.Context, x *system.Erasure) client.Erasure {
+	report := Summary(x)
+	report.Nodes = []client.ErasureNode{e.Progress(x.ID)}
+	var asked []string
+	for _, m := range e.cfg.Directory.View().All {
+		switch n, known := progressOf(m); {
+		case m.Self || m.Inc == 0 && !m.Unmonitored: // this node, or a member that runs only serf
+		case known:
+			report.Nodes = append(report.Nodes, n)
+		default:
+			asked = append(asked, m.Name)
+		}
+	}
+	for i, r := range e.cfg.Forwarder.CallEach(ctx, asked, &client.Call{Op: client.OpErasure, Keyspace: x.Name, Key: x.ID}) {
+		theirs, err := reply.Document[client.Erasure](r.Reply, r.Err)
+		if err != nil {
+			theirs.Nodes = []client.ErasureNode{{Name: asked[i], State: client.ErasurePending, Detail: "does not answer: " + err.Error()}}
+		}
+		report.Nodes = append(report.Nodes, theirs.Nodes...)
+	}
+	slices.SortFunc(report.Nodes, func(a, b client.ErasureNode) int { return strings.Compare(a.Name, b.Name) })
+	return report
+}
+
+// progressOf returns the progress of a member that cannot be asked.
+func progressOf(m *peers.Member) (n client.ErasureNode, known bool) {
+	n.Name = m.Name
+	switch {
+	case m.Left():
+		n.State, n.Detail = client.ErasureLeft, "erases the values only if it rejoins; otherwise wipe its data directory"
+	case !m.Alive():
+		n.State, n.Detail = client.ErasureDown, "erases the values when it returns, unless it has already"
+	case m.Level < protocol.Erasures:
+		n.State, n.Detail = client.ErasureUnsupported, "runs version "+protocol.Version(m.Level)+", and erases the values once it is upgraded"
+	}
+	return n, n.State != ""
+}

@@ -1,0 +1,262 @@
+// Package removed keeps removed keyspaces for their history period, so that an admin can restore
+// them. docs/design/erasure.md has the design.
+//
+// Before a node deletes its replica of a removed keyspace, it saves the last state as a *copy*, in the
+// format of package backup. A copy is readable only while the keyspace registry has a record of the
+// removal. That record expires with the history period, and the copy is deleted soon after.
+package removed
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"math"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/iomutex"
+	"github.com/meshkv/meshkv/node/internal/capacity"
+	"github.com/meshkv/meshkv/node/internal/system"
+)
+
+// Dir is the subdirectory of the data directory that holds the copies. Their names have the form
+// NAME#MODE#GENERATION#WRITES.
+const Dir = "removed"
+
+const (
+	tempFile = "new"
+	// diskReserve is the disk space that copies leave free, or a third of a small disk. It is more
+	// than the reserve at which the node rejects writes, so that copies never cause that.
+	diskReserve = 2 * capacity.DiskReserve
+	// maxMemoryBytes bounds the copies of a node that has no disk.
+	maxMemoryBytes = 64 << 20
+	// unrecordedGrace is how long a copy is kept without a record of its removal. The record may
+	// arrive after the removal, and a clock that is ahead may hide it for a while.
+	unrecordedGrace = 10 * time.Minute
+	// shortageGrace is how long the disk must be short of space before copies are deleted.
+	shortageGrace = time.Minute
+)
+
+var errNoSpace = errors.New("the node is short of space")
+
+// A stored is a copy that is complete, or being written.
+type stored struct {
+	writes   uint64
+	size     int64
+	saving   bool
+	data     []byte    // the contents, if the node has no disk
+	recorded time.Time // when the record of the removal was last seen, or the copy was added
+}
+
+// A store holds the copies of one node. It is safe for concurrent use.
+type store struct {
+	dir   string // empty if the node has no disk
+	space func(dir string) (free, size int64)
+	log   *slog.Logger
+
+	lastAmple time.Time // when the disk last had enough space; used only by sweep
+
+	writing iomutex.Mutex // held while a file is written or deleted; acquired before mu
+	mu      sync.Mutex    // protects copies
+	copies  map[system.Generation]stored
+}
+
+// openStore finds the copies in dir, and deletes one that a crash has left incomplete.
+func openStore(dir string, log *slog.Logger) *store {
+	s := &store{dir: dir, space: durable.Space, log: log, lastAmple: time.Now(), copies: make(map[system.Generation]stored)}
+	files, _ := os.ReadDir(dir) // the directory usually does not exist
+	for _, f := range files {
+		parts := strings.Split(f.Name(), "#")
+		info, err := f.Info()
+		if err != nil || len(parts) != 4 {
+			_ = os.Remove(filepath.Join(dir, f.Name())) // the next start tries again
+			continue
+		}
+		number, _ := strconv.ParseUint(parts[2], 10, 64)
+		writes, _ := strconv.ParseUint(parts[3], 10, 64)
+		g := system.Generation{Name: parts[0], Mode: client.Mode(parts[1]), Number: number}
+		s.copies[g] = stored{writes: writes, size: info.Size(), recorded: time.Now()}
+	}
+	return s
+}
+
+func (s *store) path(g system.Generation, writes uint64) string {
+	return filepath.Join(s.dir, fmt.Sprintf("%s#%s#%d#%d", g.Name, g.Mode, g.Number, writes))
+}
+
+func (s *store) all() map[system.Generation]stored {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.copies)
+}
+
+func (s *store) get(g system.Generation) (stored, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c, ok := s.copies[g]
+	return c, ok
+}
+
+// begin announces a copy that save is going to write. It reports false if the copy exists.
+func (s *store) begin(g system.Generation) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, exists := s.copies[g]
+	if !exists {
+		s.copies[g] = stored{saving: true}
+	}
+	return !exists
+}
+
+// save writes or replaces the copy of g. If that fails, there is no copy of g afterwards.
+func (s *store) save(g system.Generation, writes uint64, write func(io.Writer) error) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	var memory bytes.Buffer
+	out := &boundedWriter{store: s, to: &memory}
+	var err error
+	if s.dir == "" {
+		err = write(out)
+	} else {
+		err = s.writeFile(s.path(g, writes), out, write)
+	}
+	if err != nil {
+		return errors.Join(err, s.deleteLocked(g))
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.copies[g] = stored{writes: writes, size: out.size, data: memory.Bytes(), recorded: time.Now()}
+	return nil
+}
+
+func (s *store) writeFile(path string, out *boundedWriter, write func(io.Writer) error) error {
+	if err := os.MkdirAll(s.dir, 0o700); err != nil {
+		return err
+	}
+	temp := filepath.Join(s.dir, tempFile)
+	f, err := os.OpenFile(temp, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	defer os.Remove(temp) // fails after the rename
+	out.to = f
+	buffered := bufio.NewWriterSize(out, 1<<20)
+	if err := errors.Join(write(buffered), buffered.Flush(), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(temp, path); err != nil {
+		return err
+	}
+	return errors.Join(durable.SyncDir(s.dir), durable.SyncDir(filepath.Dir(s.dir)))
+}
+
+// A boundedWriter fails instead of using space that the node needs.
+type boundedWriter struct {
+	store *store
+	to    io.Writer
+	size  int64
+}
+
+func (w *boundedWriter) Write(b []byte) (int, error) {
+	w.size += int64(len(b))
+	needed := int64(len(b))
+	if w.store.dir == "" {
+		needed = w.size
+	}
+	if w.store.available() < needed {
+		return 0, errNoSpace
+	}
+	return w.to.Write(b)
+}
+
+// available returns how many more bytes the copies may use, which may be negative.
+func (s *store) available() int64 {
+	if s.dir == "" {
+		left := int64(maxMemoryBytes)
+		for _, c := range s.all() {
+			left -= c.size
+		}
+		return left
+	}
+	free, size := s.space(s.dir)
+	if size == 0 { // unknown
+		return math.MaxInt64
+	}
+	return free - min(diskReserve, size/3)
+}
+
+// open returns the contents of the complete copy of g, and a function that releases them.
+func (s *store) open(g system.Generation) (_ io.ReaderAt, release func() error, err error) {
+	c, ok := s.get(g)
+	switch {
+	case !ok || c.saving:
+		return nil, nil, fmt.Errorf("%w: this node has no copy of the removed keyspace %s", client.ErrNotFound, g.Name)
+	case s.dir == "":
+		return bytes.NewReader(c.data), func() error { return nil }, nil
+	}
+	f, err := os.Open(s.path(g, c.writes))
+	return f, f.Close, err
+}
+
+func (s *store) delete(g system.Generation) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	return s.deleteLocked(g)
+}
+
+// deleteLocked implements delete. The caller must hold s.writing.
+func (s *store) deleteLocked(g system.Generation) error {
+	if c, ok := s.get(g); ok && !c.saving && s.dir != "" {
+		if err := os.Remove(s.path(g, c.writes)); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+		if err := durable.SyncDir(s.dir); err != nil {
+			return err
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.copies, g)
+	return nil
+}
+
+// sweep deletes the copies whose removal has not been among the records for unrecordedGrace. The
+// records are sorted newest first. If the disk stays short of space, it also deletes the oldest copy.
+func (s *store) sweep(records []client.RemovedKeyspace) {
+	var oldest *system.Generation
+	s.mu.Lock()
+	for i := range records {
+		g := system.GenerationOf(&records[i])
+		if c, ok := s.copies[g]; ok && !c.saving {
+			c.recorded = time.Now()
+			s.copies[g], oldest = c, &g
+		}
+	}
+	s.mu.Unlock()
+	if oldest == nil || s.available() >= 0 {
+		s.lastAmple = time.Now()
+	}
+	short := time.Since(s.lastAmple) >= shortageGrace
+	for g, c := range s.all() {
+		evict := short && g == *oldest
+		if c.saving || !evict && time.Since(c.recorded) < unrecordedGrace {
+			continue
+		}
+		if evict {
+			s.log.Warn("deleting the copy of a removed keyspace before the end of its history period, because the disk is nearly full", "keyspace", g.Name)
+		}
+		if err := s.delete(g); err != nil {
+			s.log.Warn("cannot delete the copy of a removed keyspace; will retry", "keyspace", g.Name, "err", err)
+		}
+	}
+}

@@ -1,0 +1,132 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/removed"
+	"github.com/meshkv/meshkv/node/internal/system"
+)
+
+// newRemoved returns the component that keeps copies of removed keyspaces.
+func (n *Node) newRemoved() *removed.Keeper {
+	return removed.New(removed.Config{
+		Name:      n.cfg.Name,
+		Version:   Version(),
+		Dir:       n.inDir(removed.Dir),
+		Seniority: n.history.Seniority(),
+		Registry:  n.registry,
+		Directory: n.directory,
+		Forwarder: n.forward,
+		Now:       n.cfg.now,
+		Logger:    n.log,
+	})
+}
+
+// RemoveKeyspace removes a keyspace from all nodes. Nodes that are down drop it when they return, and
+// no call reads its data any more. A later write under the same name creates a new, empty keyspace.
+//
+// [Node.RestoreKeyspace] can bring the keys back within the keyspace's history period. To keep nothing,
+// use [Node.EraseKeyspace].
+func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
+	base, eventual := strings.CutSuffix(name, client.EventualSuffix)
+	if err := system.CheckUserName(base); err != nil {
+		return err
+	}
+	rm := client.RemovedKeyspace{Name: base, Mode: client.ModeEventual, At: n.cfg.now(), Node: n.cfg.Name}
+	var period time.Duration
+	if entry, _ := n.strong.Entry(base); n.strong.Exists(base) && !eventual {
+		if n.strong.Host() == nil { // the server that gets the call knows the period
+			return n.admin.Remove(ctx, base)
+		}
+		k := &entry.Keyspace
+		rm.Mode, rm.Generation, rm.Voters, rm.OwnLog = client.ModeStrong, k.Gen, k.Voters, k.Log == ""
+		if r, _ := n.strong.Replica(base); r != nil {
+			rm.Writes = uint64(r.Status().Revision)
+		}
+		id, _ := n.history.StrongID(base)
+		rm.Settings, _ = n.registry.Settings(context.WithoutCancel(ctx), id) // fails only if the context is done
+		if period = n.history.Retention(base); period < 0 {                  // unlimited
+			period = client.DefaultHistory
+		}
+	} else {
+		life, exists := n.replicas.Life(base)
+		if !exists {
+			return n.replicas.Remove(base) // explains the error
+		}
+		ctx = context.WithoutCancel(ctx) // nothing below waits for another node
+		settings, err := n.registry.Settings(ctx, holdings.ID{Name: base, Gen: life.Generation})
+		if err != nil {
+			return err
+		}
+		if r := n.replicas.Get(base); r != nil {
+			rm.Writes = r.Keyspace.Undo().Writes()
+		}
+		rm.Generation, rm.Settings, period = life.Generation, settings, settings.HistoryRetention()
+	}
+	g := system.GenerationOf(&rm)
+	if period == 0 {
+		return n.removeAndErase(ctx, &system.Erasure{Generation: g, Removed: true, Implied: true})
+	}
+	rm.Until = rm.At.Add(period)
+	durable := n.writer != nil && g.Mode == client.ModeStrong // an eventual removal follows the record in the same log
+	if err := n.registry.PutRemoval(ctx, &rm, durable); err != nil {
+		return err
+	}
+	return n.remove(ctx, g) // if this fails, RemovedKeyspaces ignores the record
+}
+
+func (n *Node) remove(ctx context.Context, g system.Generation) error {
+	if g.Mode == client.ModeStrong {
+		return n.admin.Remove(ctx, g.Name)
+	}
+	return n.replicas.Remove(g.Name)
+}
+
+// isRemoved reports whether this node knows that a keyspace has been removed.
+func (n *Node) isRemoved(g system.Generation) bool {
+	if g.Mode == client.ModeStrong {
+		e, _ := n.strong.Entry(g.Name)
+		return e.Keyspace.Gen > g.Number || e.Keyspace.Gen == g.Number && e.Keyspace.Removed
+	}
+	life, _ := n.replicas.Life(g.Name)
+	return life.Generation > g.Number
+}
+
+// RemovedKeyspaces lists the removed keyspaces that can be restored; see
+// [client.Client.RemovedKeyspaces].
+func (n *Node) RemovedKeyspaces(ctx context.Context, name string) ([]client.RemovedKeyspace, error) {
+	if name != "" {
+		if err := system.CheckUserName(name); err != nil {
+			return nil, err
+		}
+	}
+	erasures := n.registry.Erasures()
+	all := slices.DeleteFunc(n.registry.Removals(name), func(r client.RemovedKeyspace) bool {
+		g := system.GenerationOf(&r)
+		return !n.isRemoved(g) || slices.ContainsFunc(erasures, func(x *system.Erasure) bool { return x.Destroys(g) })
+	})
+	n.removed.Locate(ctx, name, all)
+	return all, nil
+}
+
+// RestoreKeyspace undoes the last removal of a keyspace, within its history period. Like [Node.Restore],
+// it restores keys, settings and pools, but no locks, lease sessions or ephemeral keys, and new fencing
+// tokens are higher than all earlier ones. It ignores o.Keyspaces.
+//
+// If the name has keys again, set o.Wins or o.As. The error matches client.ErrNotFound if no removal
+// can be undone, and client.ErrUnavailable if no reachable node has a current copy.
+func (n *Node) RestoreKeyspace(ctx context.Context, name string, o *RestoreOptions) (*BackupReport, error) {
+	if o == nil {
+		o = new(RestoreOptions)
+	}
+	options := backup.RemovedOptions{RestoreOptions: o.internal()}
+	options.Names.AllowStale = "'meshkv keyspace restore --allow-stale'"
+	return n.runBulk(o.Timeout, func(c *bulk.Conn) (*backup.Report, error) { return backup.RestoreRemoved(ctx, c, name, options) })
+}

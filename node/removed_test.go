@@ -1,0 +1,196 @@
+package node_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/node"
+)
+
+func checkNothingKept(t *testing.T, all []*nodetest.Machine) {
+	t.Helper()
+	awaitErasure(t, all[0], "")
+	if files := filesWithSecret(all...); files != nil {
+		t.Errorf("the secret is in %v", files)
+	}
+	if _, err := all[0].Node.RestoreKeyspace(t.Context(), "ks", nil); !errors.Is(err, client.ErrNotFound) {
+		t.Errorf("restoring an erased keyspace: got %v", err)
+	}
+}
+
+func TestRestoreRemovedKeyspace(t *testing.T) {
+	forEachKind(t, nodetest.Shape{Servers: 3, Agents: 1}, func(t *testing.T, all []*nodetest.Machine, strong bool) {
+		ctx, agent := t.Context(), all[3]
+		ks := open(t, agent, "ks")
+		mustPut(t, ks, "a", "1", nil)
+		var token client.FencingToken
+		var block client.Allocation
+		if strong {
+			s := openStrong(t, agent.Node, "ks")
+			session := must(s.NewSession(ctx, nil))
+			mustPut(t, s, "bound", "x", &client.PutOptions{Session: session.ID()})
+			must(agent.Node.ChangeSettings(ctx, "ks", client.SettingsChange{History: new("2h")}))
+			nodetest.Settle(time.Second)
+			token = must(s.Lock(ctx, "lock", nil)).Token()
+			if err := s.Allocator("ids").Define(ctx, 1, 9); err != nil {
+				t.Fatal(err)
+			}
+			block = must(s.Allocator("ids").Allocate(ctx, nil))
+		} else {
+			mustPut(t, ks, "ephemeral", "x", &client.PutOptions{Ephemeral: true})
+			must(agent.Node.ChangeSettings(ctx, "ks", client.SettingsChange{MaxKeys: new(int64(99))}))
+		}
+		mustPut(t, ks, "last", "2", &client.PutOptions{TTL: time.Hour})
+		mustRemove(t, agent.Node, "ks")
+		nodetest.Settle(time.Second)
+		for _, m := range all {
+			m.Crash()
+		}
+		for _, m := range all {
+			m.Start()
+		}
+		nodetest.AwaitReady(t, all...)
+		if _, err := agent.Node.GetAt(ctx, "ks", "a", client.Moment{Ago: time.Second}); err == nil || holds(t, agent, "ks") {
+			t.Errorf("the removed keyspace is still there: %v", err)
+		}
+
+		if r := must(agent.Node.RestoreKeyspace(ctx, "ks", nil)); r.Keys != 2 {
+			t.Errorf("got %+v, want 2 keys", r)
+		}
+		ks = open(t, agent, "ks")
+		if e := must(ks.Get(ctx, "last", nil)); value(ks, "a") != "1" || string(e.Value) != "2" || e.Expires.IsZero() {
+			t.Errorf("got %q and %+v", value(ks, "a"), e)
+		}
+		if strong {
+			s := openStrong(t, agent.Node, "ks")
+			if got := must(s.TryLock(ctx, "lock", nil)).Token(); got <= token {
+				t.Errorf("got the fencing token %d after %d", got, token)
+			}
+			if blocks := must(s.Allocator("ids").List(ctx)); len(blocks) != 1 || blocks[0] != block {
+				t.Errorf("got the blocks %v, want %v", blocks, block)
+			}
+		}
+
+		mustPut(t, ks, "a", "newer", nil)
+		mustDelete(t, ks, "last")
+		if _, err := agent.Node.RestoreKeyspace(ctx, "ks", nil); !errors.Is(err, client.ErrConflict) {
+			t.Errorf("restoring over new keys: got %v", err)
+		}
+		must(agent.Node.RestoreKeyspace(ctx, "ks", &node.RestoreOptions{Wins: node.WinsMissing}))
+		if value(ks, "a") != "newer" || value(ks, "last") != "2" {
+			t.Errorf("got %q and %q", value(ks, "a"), value(ks, "last"))
+		}
+		nodetest.Settle(time.Second)
+		mustRemove(t, agent.Node, "ks")
+		nodetest.Settle(time.Second)
+		if all := must(agent.Node.RemovedKeyspaces(ctx, "ks")); len(all) != 2 || all[0].Settings != all[1].Settings || all[0].OwnLog != all[1].OwnLog {
+			t.Errorf("the restored keyspace had another configuration: %+v", all)
+		}
+	})
+}
+
+func TestEraseRemovedKeyspace(t *testing.T) {
+	forEachKind(t, nodetest.Shape{Servers: 3, Agents: 1}, func(t *testing.T, all []*nodetest.Machine, strong bool) {
+		ctx, n := t.Context(), all[0].Node
+		fill := func() {
+			mustPut(t, open(t, all[0], "ks"), "key", erasedSecret, nil)
+			mustPut(t, open(t, all[0], "ks"), "other", "kept", nil)
+			nodetest.Settle(3 * time.Second)
+		}
+		fill()
+		mustRemove(t, n, "ks")
+		must(n.Erase(ctx, "ks", "key"))
+		awaitErasure(t, all[0], "key")
+		if files := filesWithSecret(all...); files != nil {
+			t.Errorf("after erasing the key, the secret is in %v", files)
+		}
+		if r := must(n.RestoreKeyspace(ctx, "ks", nil)); r.Keys != 1 {
+			t.Errorf("got %+v, want only the other key", r)
+		}
+
+		fill()
+		all[2].Stop()
+		must(n.EraseKeyspace(ctx, "ks"))
+		nodetest.Settle(5 * time.Second)
+		all[2].Start()
+		checkNothingKept(t, all)
+	})
+}
+
+// A node that crashes after it has recorded the removal still has the replica, and saves it at its start.
+func TestRestoreAfterCrashDuringRemoval(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		all := cluster.Form(nodetest.Shape{Agents: 2}) // the keyspace of a lone node is provisional
+		m := all[0]
+		mustPut(t, open(t, m, "ks"), "a", "1", nil)
+		nodetest.Settle(time.Second)
+		all[1].Stop()
+		files, logs := m.Disk.Snapshot(), make(map[string][]byte)
+		err := node.RemoveUpToDrop(m.Node, "ks", func() { // Snapshot would wait for the drop
+			for _, path := range must(filepath.Glob(filepath.Join(m.Disk.Dir, "wal-*"))) {
+				logs[path] = must(os.ReadFile(path))
+			}
+		})
+		m.Stop()
+		m.Disk.RollBack(files)
+		for path, log := range logs {
+			err = errors.Join(err, os.WriteFile(path, log, 0o600))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.Start()
+		if r := must(m.Node.RestoreKeyspace(t.Context(), "ks", &node.RestoreOptions{DryRun: true})); r.Keys != 1 {
+			t.Errorf("got %+v, want 1 key", r)
+		}
+	})
+}
+
+func TestRemovedKeyspaceExpires(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		m := cluster.Form(nodetest.Shape{Agents: 1})[0]
+		mustPut(t, open(t, m, "ks"), "a", "1", nil)
+		must(m.Node.ChangeSettings(t.Context(), "ks", client.SettingsChange{History: new("1m")}))
+		mustRemove(t, m.Node, "ks")
+		nodetest.Settle(50 * time.Second)
+		must(m.Node.RestoreKeyspace(t.Context(), "ks", &node.RestoreOptions{DryRun: true}))
+		nodetest.Settle(20 * time.Second)
+		if _, err := m.Node.RestoreKeyspace(t.Context(), "ks", nil); !errors.Is(err, client.ErrNotFound) {
+			t.Errorf("after the history period: got %v", err)
+		}
+		nodetest.Settle(11 * time.Minute)
+		if files := must(os.ReadDir(filepath.Join(m.Disk.Dir, "removed"))); len(files) > 0 {
+			t.Errorf("%v is left", files)
+		}
+	})
+}
+
+// The copy of a node that was down at the removal is not restored as if it were current.
+func TestRestoreRefusesStaleCopy(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		all := cluster.Form(nodetest.Shape{Agents: 2})
+		mustPut(t, open(t, all[0], "ks"), "a", "1", nil)
+		nodetest.AwaitConverged(t, "ks", all...)
+		all[1].Stop()
+		mustPut(t, open(t, all[0], "ks"), "a", "2", nil)
+		mustRemove(t, all[0].Node, "ks")
+		all[1].Start()
+		nodetest.Settle(10 * time.Second)
+		all[0].Stop()
+		if _, err := all[1].Node.RestoreKeyspace(t.Context(), "ks", nil); !errors.Is(err, client.ErrUnavailable) {
+			t.Errorf("got %v", err)
+		}
+		all[0].Start()
+		nodetest.Settle(10 * time.Second)
+		must(all[1].Node.RestoreKeyspace(t.Context(), "ks", nil))
+		awaitValue(t, open(t, all[1], "ks"), "a", "2")
+	})
+}
