@@ -16,6 +16,7 @@ import (
 )
 
 func (a *app) keyspaceCommand() *cobra.Command {
+	var removed bool
 	list := &cobra.Command{
 		Use:     "ls",
 		Short:   "List the keyspaces of the target node",
@@ -23,6 +24,9 @@ func (a *app) keyspaceCommand() *cobra.Command {
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
+				if removed {
+					return a.listRemoved(ctx, c)
+				}
 				infos, err := c.Keyspaces(ctx)
 				if err != nil {
 					return fmt.Errorf("keyspace ls: %w", err)
@@ -31,6 +35,8 @@ func (a *app) keyspaceCommand() *cobra.Command {
 			})
 		},
 	}
+	list.Flags().BoolVar(&removed, "removed", false, "list the cluster's removed keyspaces that 'keyspace restore' can bring back")
+	disableEnv(list, "removed")
 	info := &cobra.Command{
 		Use:     "info KS",
 		Short:   "Describe a keyspace as the target node sees it",
@@ -58,7 +64,7 @@ func (a *app) keyspaceCommand() *cobra.Command {
 	cmd := parentCommand("keyspace", "List, create, configure and remove keyspaces", a.clientFlags(list), a.clientFlags(info), a.keyspaceCreateCommand())
 	cmd.AddCommand(a.keyspaceAdminCommands()...)
 	cmd.AddCommand(a.keyspaceSettingsCommands()...)
-	cmd.AddCommand(a.rollbackCommand(), a.keyspaceCheckCommand(), a.keyspaceRecoverCommand())
+	cmd.AddCommand(a.rollbackCommand(), a.keyspaceRestoreCommand(), a.keyspaceCheckCommand(), a.keyspaceRecoverCommand())
 	return cmd
 }
 

@@ -24,25 +24,34 @@ import (
 // keyspaceAdminCommands returns the "keyspace" subcommands that remove keyspaces and
 // manage the target node's replicas.
 func (a *app) keyspaceAdminCommands() []*cobra.Command {
-	var force, yes bool
+	var force, yes, erase bool
 	remove := &cobra.Command{
 		Use:   "rm KS",
-		Short: "Permanently remove a keyspace from all nodes",
-		Long: "Permanently remove a keyspace from all nodes, including those that are down. A later put to the same name creates an\n" +
-			"empty keyspace. On a terminal, the command asks for confirmation first.",
-		Example: "  meshkv keyspace rm scratch\n  meshkv keyspace rm scratch --yes",
+		Short: "Remove a keyspace from all nodes",
+		Long: "Remove a keyspace from all nodes, including those that are down. A later put to the same name creates an\n" +
+			"empty keyspace. On a terminal, the command asks for confirmation first.\n\n" +
+			"A few nodes keep a copy for the keyspace's history period, from which 'keyspace restore' can bring it back. With --erase, nothing is\n" +
+			"kept: all values are erased from every node, as by 'meshkv erase'. That also works for a keyspace that is already removed.",
+		Example: "  meshkv keyspace rm scratch\n  meshkv keyspace rm scratch --erase --yes",
 		Args:    exactArgs("KS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if a.interactive && !yes {
-				if err := a.confirmRemoval(cmd.Context(), args[0]); err != nil {
+				if err := a.confirmRemoval(cmd.Context(), args[0], erase); err != nil {
 					return err
 				}
+			}
+			if erase {
+				if err := keypath.CheckKeyspace(args[0]); err != nil {
+					return err
+				}
+				return a.runErasure(cmd.Context(), &client.Call{Op: client.OpEraseKeyspace, Keyspace: args[0]}, defaultEraseWait)
 			}
 			return a.changeKeyspace(cmd.Context(), http.MethodDelete, args[0], "", "removed")
 		},
 	}
 	remove.Flags().BoolVar(&yes, "yes", false, yesUsage)
-	disableEnv(remove, "yes")
+	remove.Flags().BoolVar(&erase, "erase", false, "keep no copy, and erase all values from the memory and files of every node")
+	disableEnv(remove, "yes", "erase")
 	join := &cobra.Command{
 		Use:   "join KS",
 		Short: "Start replicating a keyspace on the target node",
@@ -85,7 +94,7 @@ func (a *app) keyspaceAdminCommands() []*cobra.Command {
 
 // confirmRemoval describes what removing a keyspace destroys, and asks the user to
 // confirm it.
-func (a *app) confirmRemoval(ctx context.Context, name string) error {
+func (a *app) confirmRemoval(ctx context.Context, name string, erase bool) error {
 	if err := keypath.CheckKeyspace(name); err != nil {
 		return err
 	}
@@ -110,7 +119,11 @@ func (a *app) confirmRemoval(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(a.stderr, "This permanently removes keyspace %s from all nodes, with %s.\nType the keyspace's name to confirm: ", name, contents)
+	undo := "'meshkv keyspace restore' can bring back the keys only within the keyspace's history period."
+	if erase {
+		undo = "This cannot be undone."
+	}
+	fmt.Fprintf(a.stderr, "This removes keyspace %s from all nodes, with %s.\n%s\nType the keyspace's name to confirm: ", name, contents, undo)
 	return confirm(ctx, a.stdin, name)
 }
 
