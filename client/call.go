@@ -222,6 +222,12 @@ func (c *Call) Scopes() []Scope {
 		}
 		return scopes
 	}
+	switch admin := (Scope{Right: RightAdmin, Keyspace: c.Keyspace}); c.Op {
+	case OpErasure, OpRemovedKeyspaces:
+		return []Scope{admin}
+	case OpReadRemoved:
+		return []Scope{admin, whole}
+	}
 	scope := operations[c.Op].Scope
 	switch scope {
 	case op.ScopePrefix:

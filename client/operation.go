@@ -83,6 +83,12 @@ const (
 	OpBackupSecurity  Operation = 152 // reads security records from the cursor Call.Key (see Client.BackupSecurity); returns a SecurityPage
 	OpRestoreSecurity Operation = 153 // restores the records in Call.Security; returns a RestoredSecurity
 
+	OpErase            Operation = 154 // executes Client.Erase for Call.Key in Call.Keyspace; returns an Erasure
+	OpEraseKeyspace    Operation = 155 // executes Client.EraseKeyspace for Call.Keyspace; returns an Erasure
+	OpErasure          Operation = 156 // executes Client.Erasure for Call.Key in Call.Keyspace; returns an Erasure
+	OpRemovedKeyspaces Operation = 157 // lists the restorable removals of Call.Keyspace, or of all keyspaces if that is empty; returns a []RemovedKeyspace
+	OpReadRemoved      Operation = 158 // reads a part of the node's copy of the removed Call.Keyspace; Call.Key is MODE/GENERATION/OFFSET; returns a []byte, which is empty at the end
+
 	OpAttest   Operation = 160 // signs Call.Key with the node's key; returns a trust.Attestation as JSON, in a []byte
 	OpVerifier Operation = 161 // describes what the node trusts, unless that has the version Call.Key; returns JSON in a []byte
 )
@@ -148,6 +154,13 @@ var operations = [256]row{
 	OpCompareReplicas: {"compare replicas", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[ReplicaComparison](), "admin", 0},
 	OpRecoverKeyspace: {"recover keyspace", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[RecoveryReport](), "admin", 0},
 	OpStartEpoch:      {"start epoch", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[uint64](), "admin", 0},
+
+	// Erasing, and removed keyspaces.
+	OpErase:            {"erase", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[Erasure](), "admin", 0},
+	OpEraseKeyspace:    {"erase keyspace", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[Erasure](), "admin", 0},
+	OpErasure:          {"erasure", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[Erasure](), "admin", 0},
+	OpRemovedKeyspaces: {"removed keyspaces", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[[]RemovedKeyspace](), "admin", 0},
+	OpReadRemoved:      {"read removed", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, rawBytes, "admin", op.Relayable},
 
 	// Consul's keys in eventual keyspaces.
 	OpMoveConsulPrefix: {"move consul prefix", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, noResult, "admin", 0},

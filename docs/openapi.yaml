@@ -1016,10 +1016,10 @@ paths:
         - lang: Shell
           source: curl -X POST localhost:7951/v1/keyspaces/locks -d '{"mode":"strong","voters":1}'
     delete:
-      summary: Remove a keyspace at every node, permanently
+      summary: Remove a keyspace at every node
       tags: [keyspaces]
       description: >-
-        Returns `{"name","removed":true}`.
+        Returns `{"name","removed":true}`. An admin can [restore it](howto.md#restore-a-removed-keyspace) within its history period.
       operationId: deleteKeyspaces
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Removed"}}}}

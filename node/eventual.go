@@ -121,11 +121,15 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 			n.history.Review(r)
 		},
 		OnSettings: func(r *replicas.Replica) { n.history.Review(r) },
+		OnRemove: func(id holdings.ID, ks *keyspace.Keyspace) func(context.Context) error {
+			return n.removed.DropEventual(id, ks)
+		},
 	})
 	n.env.Inquire = n.replicas.Inquire
 	n.incarnations.Attach(incarnation.Deps{Env: n.env, Replicas: n.replicas, Directory: n.directory, Links: n.links, Mesh: n.mesh})
 	n.upgraded = n.loadUpgradeMark()
 	n.history = n.newHistory()
+	n.removed = n.newRemoved()
 	n.handoff = incarnation.NewHandoff(incarnation.HandoffConfig{
 		Name:         cfg.Name,
 		Persistent:   n.writer != nil,

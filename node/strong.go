@@ -52,6 +52,7 @@ func (n *Node) newStrong() {
 // newStrongServices builds the components that read and administer strong keyspaces.
 func (n *Node) newStrongServices() {
 	n.ordered = n.newOrdered()
+	n.eraser = n.newEraser()
 	n.health = strongadmin.NewHealthMonitor(strongadmin.HealthConfig{
 		Name:       n.cfg.Name,
 		Started:    n.started,
@@ -94,6 +95,7 @@ func (n *Node) openServer() error {
 		Listener:     &meshListener{conns: n.mesh.ServerConns(), addr: meshAddr(n.MeshAddr()), closed: make(chan struct{})},
 		Stopping:     n.end.draining.Load,
 		Failed:       n.end.cancel,
+		Removed:      n.removed.SaveStrong,
 		Now:          n.cfg.Now,
 		Fsync:        n.cfg.Fsync,
 

@@ -94,6 +94,7 @@ func (n *Node) startTasks(ctx context.Context, tasks *sync.WaitGroup) {
 	tasks.Go(func() { n.strong.Run(ctx) })
 	tasks.Go(func() { n.mirrors.Run(ctx) })
 	tasks.Go(func() { n.ordered.Run(ctx) })
+	tasks.Go(func() { n.eraser.Run(ctx) })
 	tasks.Go(func() { n.health.Run(ctx) })
 	tasks.Go(func() { n.status.Run(ctx) })
 	tasks.Go(func() { n.services.Run(ctx) })

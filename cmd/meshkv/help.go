@@ -41,7 +41,7 @@ func (a *app) addCommands(root *cobra.Command) {
 	add("net", "Connect containers", a.netCommand())
 	add("cluster", "Change a cluster",
 		a.joinTokenCommand(), a.leaveCommand(), a.forceLeaveCommand(), a.votersCommand(), a.decommissionCommand(), a.reloadCommand(), a.recoverCommand())
-	add("security", "Control access", a.tokenCommand(), a.certCommand(), a.revokeCommand(), a.caCommand())
+	add("security", "Control access", a.tokenCommand(), a.certCommand(), a.revokeCommand(), a.eraseCommand(), a.caCommand())
 	add("debug", "Troubleshoot", a.debugCommand(), a.reachabilityCommand(), a.rttCommand(), a.diffCommand(), a.digestCommand())
 	add("other", "Other", a.versionCommand(), a.completionCommand(), a.healthcheckCommand())
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) { a.printHelp(cmd, false) })

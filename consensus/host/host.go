@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/heartbeat"
 	"github.com/meshkv/meshkv/consensus/logstore"
+	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/consensus/raftnet"
 	"github.com/meshkv/meshkv/consensus/replica"
@@ -76,6 +77,10 @@ type Config struct {
 	// Publish distributes a committed entry to all nodes. The placement leader calls it
 	// for each change, and periodically for all entries. It must not block for long.
 	Publish func(Entry)
+	// Removed, if set, is called before the server deletes its replica of a removed keyspace, with the
+	// keyspace's ID (NAME#GENERATION) and a function that returns its last state. It may block.
+	// After a crash, it may be called again.
+	Removed func(id string, last func() (*machine.View, error))
 	// Failed is called at most once, after a fatal error such as a failure of the log
 	// store.
 	Failed func(error)

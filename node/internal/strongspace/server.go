@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/logstore"
+	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/internal/base/features"
 	"github.com/meshkv/meshkv/internal/base/wait"
@@ -41,6 +42,8 @@ type ServerConfig struct {
 	// remember this node can reconnect to it.
 	FixedPort bool
 
+	// Removed is host.Config.Removed.
+	Removed func(id string, last func() (*machine.View, error))
 	// HistoryRetention is how long a strong keyspace that this server leads retains history.
 	// The default is one hour. A negative value means no limit on age.
 	HistoryRetention time.Duration
@@ -87,6 +90,7 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 	gate := &bootstrapGate{m: m, newCA: c.NewCA, fixedPort: c.FixedPort}
 	h, err := host.Open(host.Config{
 		HistoryRetention: c.HistoryRetention,
+		Removed:          c.Removed,
 
 		Name:         m.cfg.Name,
 		Zone:         c.Zone,
