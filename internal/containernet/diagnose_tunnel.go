@@ -80,13 +80,19 @@ type tunnelProbe struct {
 
 // examine probes the peer, and sets its round trip and loss. It returns the zero Problem if there is none.
 func (t tunnelProbe) examine(ctx context.Context, peer *HostStatus) (none problem.Problem, err error) {
-	route, err := t.Route(peer.TunnelAddr())
-	if err != nil {
-		return none, err
-	}
-	// During a switch, either device may carry the packets. Without a route, the peer is not admitted.
-	if route.Rule != "" || route.Device != "" && route.Device != TunnelName && route.Device != WireGuardName {
-		return t.diverted(peer, route), nil
+	var route Route // finally that of the subnet
+	for _, p := range [][2]netip.Prefix{{peer.Block(), peer.Named.Range}, {peer.Subnet, peer.Network.Range}} {
+		addresses, within := p[0], p[1]
+		if !addresses.IsValid() {
+			continue
+		} else if route, err = t.Route(addresses.Addr()); err != nil {
+			return none, err
+		}
+		// During a switch, either device may carry the packets. Without a route, the peer is not admitted.
+		ours := route.Device == TunnelName || route.Device == WireGuardName
+		if !ours && route.Device != "" {
+			return t.diverted(peer, route, within), nil
+		}
 	}
 	if p := t.clone(peer); p.Code != "" {
 		return p, nil
@@ -133,12 +139,12 @@ func (h *HostStatus) describePath() string {
 	return "at " + h.Path.Endpoint.String()
 }
 
-// diverted describes a route that keeps the peer's packets out of the tunnel.
-func (t tunnelProbe) diverted(peer *HostStatus, r Route) problem.Problem {
-	all := t.self.Network.Range
+// diverted describes a route that keeps the peer's packets out of the tunnel. They are
+// for an address in the range all.
+func (t tunnelProbe) diverted(peer *HostStatus, r Route, all netip.Prefix) problem.Problem {
 	if r.Rule != "" {
 		return hostProblem(problem.NetRoute, peer.Name,
-			fmt.Sprintf("on %s, the routing rule '%s' sends the packets for %s to %s instead of the tunnel", t.self.Name, r.Rule, peer.Name, cmp.Or(r.Device, "no device")),
+			fmt.Sprintf("on %s, the routing rule '%s' sends the packets for %s to %s instead of the tunnel", t.self.Name, r.Rule, peer.Name, r.Device),
 			fmt.Sprintf("such a rule usually belongs to a VPN; exclude %v from the VPN, or run 'ip rule add pref 1 to %[1]v lookup main'", all))
 	}
 	return hostProblem(problem.NetRoute, peer.Name,

@@ -5,6 +5,8 @@ package containers
 import (
 	"encoding/json"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -75,6 +77,12 @@ func TestWireGuardFaults(t *testing.T) {
 	a.startDaemon()
 	a.awaitOutput("mtu 1280", "ip", "route", "get", subnet.Addr().String())
 	awaitHealthy(t, a, b)
+
+	// No agent is refused if a clone starts only its tunnel.
+	clone := s.addBare("clone", containernet.CNI)
+	must(t, os.CopyFS(filepath.Join(clone.disk, "lib/meshkv-net"), os.DirFS(filepath.Join(b.disk, "lib/meshkv-net"))))
+	clone.startDaemon()
+	a.awaitOnlyProblem("net-clone", "two machines use the WireGuard key of h2")
 }
 
 // A host that has only IPv6 uses strong keyspaces and the tunnel, with a server that advertises IPv4.
