@@ -35,7 +35,8 @@ func (c *Client) Services() ServiceCatalog { return ServicesOf(c) }
 // of version 0.4 or earlier returns ErrNotUpgraded.
 func (c *Client) UpdateMeta(ctx context.Context, changes map[string]string) error {
 	err := c.Services().change(ctx, ServiceCall{Kind: ServiceUpdateMeta, Meta: changes})
-	if errors.Is(err, ErrBadRequest) && strings.Contains(err.Error(), "is unknown or lacks its definition") {
+	// An older node rejects the field or, if there are no changes, the kind of the call.
+	if errors.Is(err, ErrBadRequest) && (strings.Contains(err.Error(), `unknown field "meta"`) || len(changes) == 0) {
 		return fmt.Errorf("%w: the node cannot change its metadata at run time; upgrade it", ErrNotUpgraded)
 	}
 	return err
