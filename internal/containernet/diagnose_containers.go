@@ -78,6 +78,7 @@ func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*contai
 	if p.self.AnySource && p.self.WireGuard == nil {
 		r.Notes = append(r.Notes, "this host accepts VXLAN from any address; unless NAT rewrites the addresses of other hosts, pass --vxlan-from hosts to 'meshkv net run'")
 	}
+	r.checkRelays(p.self)
 	attached, complete, err := p.Attachments(p.self)
 	if err != nil {
 		return p, err
@@ -120,6 +121,19 @@ func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*contai
 			"look for a rule that drops packets from "+BridgeName+" to "+BridgeName+" in 'iptables -S' and 'nft list ruleset'")
 	}
 	return p, err
+}
+
+// checkRelays finds the relays that carry only the shared network, over which all probes travel.
+func (r *Report) checkRelays(self Host) {
+	for _, peer := range r.Hosts {
+		if peer.Path == nil || !peer.Block().IsValid() || peer.Named.Range != self.Named.Range {
+			continue
+		}
+		if slices.ContainsFunc(r.Hosts, func(h HostStatus) bool { return h.Name == peer.Path.Relay && h.Named.Range != self.Named.Range }) {
+			r.add(problem.NetForward, fmt.Sprintf("the named networks do not reach %s, because the relay %s does not have them", peer.Name, peer.Path.Relay),
+				fmt.Sprintf("upgrade %s to version 0.5; if it has that, 'meshkv net ls NAME' shows why it lacks them", peer.Path.Relay))
+		}
+	}
 }
 
 // nameNotes describes the names that may not mean what this host's containers expect.

@@ -392,3 +392,15 @@ func TestNameNotes(t *testing.T) {
 		}
 	}
 }
+
+func TestRelayWithoutNamedNetworks(t *testing.T) {
+	self := Host{Network: testNetwork, Subnet: netip.MustParsePrefix("10.42.0.0/24")}
+	self.bindAll([]Definition{{"shop", testNetwork.defaultNamedRange()}}, anyRange)
+	for want, relay := range []Host{self, {}} {
+		relay.Name = "relay"
+		r := Report{Hosts: []HostStatus{{Host: self, Path: &Path{Kind: PathRelay, Relay: relay.Name}}, {Host: relay, Path: &Path{Kind: PathPublic}}}}
+		if r.checkRelays(self); len(r.Problems) != want {
+			t.Errorf("with the relay %+v, got %+v", relay.Named, r.Problems)
+		}
+	}
+}

@@ -142,7 +142,7 @@ func TestNamedNetworksAreIsolated(t *testing.T) {
 			const state = "for t in raw mangle; do iptables -t $t -S; done; ip rule; ip route show table all | grep -v 'table local'; " + hostState
 			before := b.run("sh", "-c", state)
 			await(t, func() error { _, err := a.try("meshkv", "net", "init", testRange, "--tunnel", tunnel); return err })
-			b.run("sysctl", "-w", "net.ipv4.conf.all.rp_filter=2") // as on Ubuntu
+			b.run("sh", "-c", "echo 2 >/proc/sys/net/ipv4/conf/all/rp_filter") // as on Ubuntu
 			a.startDaemon()
 			b.startDaemon()
 			awaitHealthy(t, a, b)
@@ -519,4 +519,45 @@ func BenchmarkNamedNetworks(b *testing.B) {
 	b.ReportMetric(median(results[0]), "one-Gbit/s")
 	b.ReportMetric(median(results[1]), "twenty-Gbit/s")
 	b.ReportMetric(0, "ns/op")
+}
+
+// dockerNFT imitates the nftables backend of Docker 29, for bridges in the mode nat-unprotected. It accepts all packets.
+const dockerNFT = `table ip docker-bridges {
+	chain filter-FORWARD { type filter hook forward priority filter; oifname "meshkv*" accept comment "UNPROTECTED"; iifname "meshkv*" accept comment "OUTGOING"; }
+}`
+
+// With its nftables backend, Docker has no DOCKER-USER, sets no policy of FORWARD, and does not enable forwarding.
+func TestDockerWithoutIptables(t *testing.T) {
+	needRuntimes(t)
+	t.Parallel()
+	s := newSite(t)
+	h := s.add("h1", containernet.Docker)
+	h.run("sh", "-ec", `mkdir /etc/docker; echo '{"iptables": false, "ip-forward": false}' >/etc/docker/daemon.json; nft "$0"`, dockerNFT)
+	h.initNetwork()
+	h.startEngine()
+	h.startDaemon()
+	awaitHealthy(t, h)
+	var all []*container
+	for i, network := range []string{"shop", "shop", "blog"} {
+		createNetwork(network, h)
+		id := fmt.Sprint("c", i)
+		h.run("docker", "run", "-d", "--name", id, "--network", network, "--cgroup-parent", os.Getenv(cgroupEnv), "localhost/box", "/bin/sleep", "3600")
+		all = append(all, h.adopt(id, network))
+	}
+	expectSource(t, all[0], s.outside, gateway, h.addr)
+	router := &host{t: t, name: "router", ns: s.outside, init: h.init}
+	router.run("ip", "route", "add", h.record().Block().String(), "via", h.addr.String())
+	inbox := listenUDP(t, all[0].ns, ":80")
+	defer inbox.Close()
+	for _, from := range []netlab.Namespace{s.outside, all[2].ns, all[1].ns} {
+		conn := listenUDP(t, from, ":0")
+		defer conn.Close()
+		_, err := conn.WriteTo([]byte("x"), net.UDPAddrFromAddrPort(netip.AddrPortFrom(all[0].addr, 80)))
+		must(t, err)
+	}
+	inbox.SetDeadline(time.Now().Add(awaitTimeout))
+	if _, from, err := inbox.ReadFrom(make([]byte, 1)); err != nil || !strings.HasPrefix(from.String(), all[1].addr.String()+":") {
+		t.Errorf("the first datagram came from %v (%v), want %v", from, err, all[1].addr)
+	}
+	awaitHealthy(t, h)
 }
