@@ -17,15 +17,14 @@ const payload = "payload that must be encrypted"
 // started. That container sends datagrams to a container of another host.
 const engineScript = `cat >/usr/local/bin/engine <<'EOF'
 #!/bin/bash -e
-echo 1 >/proc/sys/net/ipv4/ip_forward
-until ip route | grep -q default; do sleep 0.1; done
+until grep -q 1 /proc/sys/net/ipv4/ip_forward; do sleep 0.1; done
 ip neigh replace 10.0.0.254 lladdr 02:00:00:00:00:fe dev eth0
 ip link add meshkv0 up type bridge
 ip addr add 10.42.0.1/24 dev meshkv0
 ip netns add app
 ip link add name port master meshkv0 up type veth peer name eth0 netns app
 nsenter --net=/run/netns/app bash -ec 'ip link set eth0 up; ip addr add 10.42.0.2/24 dev eth0; ip route add default via 10.42.0.1
-until ping -c1 -W1 10.42.0.1; do :; done
+until echo >/dev/udp/10.42.0.1/9; ip neigh | grep -q REACHABLE; do sleep 0.1; done
 for i in 1 2 3; do echo "` + payload + `" >/dev/udp/10.42.1.2/9; done'
 EOF
 chmod +x /usr/local/bin/engine
@@ -67,6 +66,8 @@ printf 'MESHKV_RUNTIME=cni\nMESHKV_REQUIRE_WIREGUARD=true\n' >/etc/default/meshk
 	leaksAtBoot := func() int64 {
 		readable := s.capture()
 		h.reboot()
+		// Docker would do this, but systemd-nspawn mounts the file read-only.
+		must(t, h.ns.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0) }))
 		h.await("systemctl is-active meshkv-net", "^active$") // it starts after the engine
 		h.run("systemctl is-active docker || { journalctl --no-pager --unit docker; false; }")
 		return readable.Load()
