@@ -31,8 +31,11 @@ import (
 const (
 	maxQueued = 64 << 20 // limits the memory of the records that wait for the disk
 
-	// flushDelay is how long a record waits for others, and the longest wait of Store.Barrier.
+	// flushDelay is how long a record waits for others, unless a commit is due.
 	flushDelay = 50 * time.Millisecond
+	// stallTimeout is the longest wait of Store.Barrier. A busy node must not reach it, or its
+	// history would have a gap after exactly the crash that follows a large mistake.
+	stallTimeout = time.Second
 	// syncDelay is how long a record waits for its fsync. A power cut loses that much history.
 	// A shorter time would write a whole disk block for each change of a quiet keyspace, so
 	// busySyncDelay applies only once there are busyBytes.
@@ -172,9 +175,13 @@ func (s *Store) warn(msg string, args ...any) {
 
 // Barrier hands the queued records to the operating system. If it is called before the replicas'
 // changes are committed, a crash of the process leaves no gap. It waits for no fsync. If the disk
-// is slow, it gives up after flushDelay, and does not wait again until the disk has recovered.
+// stalls, it gives up after stallTimeout, and does not wait again until the disk has recovered.
 func (s *Store) Barrier() {
-	if s.unflushed.Load() == 0 || s.lagging.Load() {
+	if s.unflushed.Load() == 0 {
+		return
+	}
+	if s.lagging.Load() {
+		wait.Notify(s.urgent)
 		return
 	}
 	s.mu.Lock()
@@ -184,7 +191,7 @@ func (s *Store) Barrier() {
 	flushed := s.flushed
 	s.mu.Unlock()
 	wait.Notify(s.urgent)
-	timeout := time.NewTimer(flushDelay)
+	timeout := time.NewTimer(stallTimeout)
 	defer timeout.Stop()
 	select {
 	case <-flushed:
@@ -212,7 +219,7 @@ func (s *Store) Run(ctx context.Context) {
 		}
 		start := time.Now()
 		s.flush()
-		s.lagging.Store(time.Since(start) >= flushDelay)
+		s.lagging.Store(time.Since(start) >= stallTimeout)
 	}
 	s.lagging.Store(true)
 	s.flush() // releases a Barrier that has just begun

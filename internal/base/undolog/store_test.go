@@ -1,6 +1,7 @@
 package undolog
 
 import (
+	"context"
 	"fmt"
 	"hash/crc32"
 	"math/rand/v2"
@@ -9,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -382,5 +384,39 @@ func FuzzDecodeFrame(f *testing.F) {
 				t.Errorf("got %+v, want %+v", again, f)
 			}
 		}
+	})
+}
+
+// A barrier waits for a flush that takes long on a busy node, but only once for a stalled disk.
+func TestBarrier(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, 1)
+		var delay atomic.Int64
+		n.store.opts.Space = func() (int64, int64) {
+			time.Sleep(time.Duration(delay.Load()))
+			return 0, 0
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		go n.store.Run(ctx)
+		synctest.Wait()
+		commit := func(value string) time.Duration {
+			start := time.Now()
+			n.log.AppendRevision(Revision{AtMs: n.now, Removed: []*crdt.Cell{{Key: "k", Kind: crdt.KindRegister, Value: []byte(value)}}})
+			n.store.Barrier()
+			return time.Since(start)
+		}
+		delay.Store(int64(stallTimeout / 4))
+		for _, value := range []string{"first", "second"} {
+			if commit(value); !strings.Contains(n.files(), value) {
+				t.Errorf("the %s record is not in a file", value)
+			}
+		}
+		delay.Store(int64(2 * stallTimeout))
+		if first, second := commit(""), commit(""); first != stallTimeout || second != 0 {
+			t.Errorf("the barriers of a stalled disk took %v and %v", first, second)
+		}
+		delay.Store(0)
+		time.Sleep(2 * stallTimeout)
 	})
 }

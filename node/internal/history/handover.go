@@ -131,8 +131,8 @@ func (k *Keeper) try(ctx context.Context, l *undolog.Log, a *attempt) {
 
 var errNotSettled = errors.New("the replica has not caught up with its peers yet")
 
-// inheritOnce copies the log of the keeper that reaches back furthest. It fails if a keeper that may
-// reach further has not answered.
+// inheritOnce extends l with the logs of the other keepers. It fails if one that may reach further
+// has not answered.
 func (k *Keeper) inheritOnce(ctx context.Context, l *undolog.Log) error {
 	if isStrong(idOf(l)) && !l.CanInherit() { // the start of an eventual log moves until it has settled
 		return nil
@@ -147,30 +147,54 @@ func (k *Keeper) inheritOnce(ctx context.Context, l *undolog.Log) error {
 	if k.cfg.Now().Sub(time.UnixMilli(own.Start.ToMs)).Abs() < settleDelay {
 		return errNotSettled
 	}
-	var donor string
-	var skewMs int64
-	var growing bool
 	var errs error
-	startMs := own.Start.ToMs
-	for _, node := range k.otherKeepers(l) {
-		r, skew, err := k.askKeeper(ctx, node, handoverRequest{Log: l.Name()})
+	for nodes := k.otherKeepers(l); l.CanInherit(); own, _ = l.Reach() {
+		d, err := k.bestDonor(ctx, l, nodes, own.Start.ToMs)
+		if errs = errors.Join(errs, err); d.node == "" {
+			break
+		}
+		if d.growing {
+			errs = errors.Join(errs, fmt.Errorf("node %s is still copying the history itself", d.node))
+		}
+		errs = errors.Join(errs, l.Inherit(ctx, d.skewMs, func(below uint64, untilMs int64) (undolog.Piece, error) {
+			r, _, err := k.askKeeper(ctx, d.node, handoverRequest{Log: l.Name(), Below: below, UntilMs: untilMs})
+			return r.Piece, err
+		}))
+		nodes = slices.DeleteFunc(nodes, func(node string) bool { return node == d.node })
+	}
+	return errs
+}
+
+// A donor is a keeper whose log starts before this node's.
+type donor struct {
+	node    string
+	skewMs  int64
+	growing bool  // its log may still grow backward
+	fromMs  int64 // its log has no gap from then until the start of this node's
+}
+
+// bestDonor returns the node whose log goes back furthest from startMs without a gap, or the zero
+// donor. The error says which nodes have not answered.
+func (k *Keeper) bestDonor(ctx context.Context, l *undolog.Log, nodes []string, startMs int64) (best donor, errs error) {
+	for _, node := range nodes {
+		r, skewMs, err := k.askKeeper(ctx, node, handoverRequest{Log: l.Name()})
 		if !errors.Is(err, client.ErrNotFound) {
 			errs = errors.Join(errs, err)
 		}
-		if start := r.Reach.Start.ToMs - skew; err == nil && start < startMs {
-			donor, skewMs, startMs, growing = node, skew, start, r.Inheriting && !r.Reach.Whole
+		d := donor{node, skewMs, r.Inheriting && !r.Reach.Whole, r.Reach.Start.ToMs - skewMs}
+		if err != nil || d.fromMs >= startMs {
+			continue
+		}
+		for _, g := range r.Reach.Gaps {
+			if g.FromMs-skewMs < startMs {
+				d.fromMs = max(d.fromMs, g.ToMs-skewMs)
+			}
+		}
+		if best.node == "" || d.fromMs < best.fromMs {
+			best = d
 		}
 	}
-	if growing {
-		errs = errors.Join(errs, fmt.Errorf("node %s is still copying the history itself", donor))
-	}
-	if donor == "" {
-		return errs
-	}
-	return errors.Join(errs, l.Inherit(ctx, skewMs, func(below uint64, untilMs int64) (undolog.Piece, error) {
-		r, _, err := k.askKeeper(ctx, donor, handoverRequest{Log: l.Name(), Below: below, UntilMs: untilMs})
-		return r.Piece, err
-	}))
+	return best, errs
 }
 
 // settled reports whether the replica of l, if there is one, has the writes of its peers.
