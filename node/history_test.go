@@ -308,6 +308,7 @@ func TestHistoryNamesAuthors(t *testing.T) {
 			for _, m := range all {
 				ks := must(m.Client(&client.DialOptions{AccessToken: token}).Keyspace(t.Context(), name))
 				mustPut(t, ks, "k", "", nil)
+				nodetest.Settle(time.Second) // or gossip may merge the put into the delete
 				must(ks.Delete(t.Context(), "k", nil))
 				want = append(want, "admin@"+m.Name(), "admin@"+m.Name())
 				nodetest.Settle(time.Second)
