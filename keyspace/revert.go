@@ -32,7 +32,7 @@ func (u Undo) Revert(ctx context.Context, edits []*revert.Edit, override bool) (
 		}
 	}
 	now := k.env.now()
-	err = k.write(ctx, now, concern{durable: true}, nil, func(h crdt.HLC) error {
+	err = k.write(ctx, now, concern{durable: k.env.Writer != nil}, nil, func(h crdt.HLC) error {
 		for _, e := range edits {
 			if !e.Holds(k.index) {
 				applied = append(applied, false)
