@@ -134,7 +134,7 @@ var effects = []string{"context", "crypto/rand", "io/fs...", "log...", "net...",
 
 var rules = []rule{
 	{name: "crdt is pure", of: []string{"/crdt"}, not: append([]string{"time", "math/rand..."}, effects...), direct: true},
-	{name: "cores are pure", of: cores[1:], not: effects, direct: true},
+	{name: "cores are pure", of: cores[1:], not: effects, except: []string{"net/netip"}, direct: true},
 	{name: "the strong state machine is pure, except for synchronizing readers", of: cores[:1], not: effects, except: []string{"sync", "sync/atomic"}, direct: true},
 	{name: "cores import no driver", of: cores, not: []string{"/..."}, except: append([]string{"/internal/base/backoff", "/internal/base/coldsort", "/internal/model/cellblock", "/internal/base/container/fifo", "/internal/base/pulse", "/internal/base/container/slots"}, cores...)},
 	{name: "replication and storage do not depend on the API", of: []string{"/gossip...", "/consensus...", "/storage..."}, not: []string{"/client..."}},
