@@ -31,7 +31,8 @@ func (n *Node) newEraser() *erasure.Eraser {
 	})
 }
 
-// Erase makes every node erase the past values of a key; see [client.Client.Erase].
+// Erase makes every node erase the past values of a key; see [client.Client.Erase]. In a secured
+// cluster, only a server can forward the request and ask the members for their progress.
 func (n *Node) Erase(ctx context.Context, keyspace, key string) (client.Erasure, error) {
 	return n.erase(ctx, keyspace, key, false)
 }

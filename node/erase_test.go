@@ -269,3 +269,34 @@ func TestTurningHistoryOffErases(t *testing.T) {
 		checkNothingKept(t, all)
 	})
 }
+
+// Erasing takes admin permission, and reading a removed keyspace also takes read permission.
+func TestErasePermissions(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx, ks := within(t, time.Minute), []string{"ks"}
+		all := cluster.Form(nodetest.Shape{Servers: 1, Agents: 1, Secured: true})
+		dial := func(name string, access client.AccessChange) *client.Client {
+			access.Token = true
+			return all[0].Client(&client.DialOptions{AccessToken: must(socketClient(t, all[0]).ChangeAccess(ctx, name, access)).Token})
+		}
+		user, admin, both := dial("user", client.AccessChange{Read: ks, Write: ks}), dial("admin", client.AccessChange{Admin: ks}), dial("both", client.AccessChange{Admin: ks, Read: ks})
+		mustPut(t, open(t, all[0], "ks"), "key", "v", nil)
+		nodetest.AwaitConverged(t, "ks", all...)
+		must(admin.Erase(ctx, "ks", "key"))
+		nodetest.Await(t, "the erasure is done", func() bool { return must(admin.Erasure(ctx, "ks", "key")).Done() })
+		mustRemove(t, admin, "ks")
+		nodetest.Settle(time.Second)
+
+		read := &client.Call{Op: client.OpReadRemoved, Keyspace: "ks", Key: "eventual/0/0", Member: "a1"}
+		must(both.Call(ctx, read))
+		if _, err := admin.Call(ctx, read); !errors.Is(err, client.ErrDenied) {
+			t.Errorf("reading the copy without read permission: got %v", err)
+		}
+		for _, op := range []client.Operation{client.OpErase, client.OpEraseKeyspace, client.OpErasure, client.OpRemovedKeyspaces, client.OpReadRemoved} {
+			if _, err := user.Call(ctx, &client.Call{Op: op, Keyspace: "ks", Key: read.Key}); !errors.Is(err, client.ErrDenied) {
+				t.Errorf("%v without admin permission: got %v", op, err)
+			}
+		}
+	})
+}

@@ -118,7 +118,8 @@ func (n *Node) RemovedKeyspaces(ctx context.Context, name string) ([]client.Remo
 
 // RestoreKeyspace undoes the last removal of a keyspace, within its history period. Like [Node.Restore],
 // it restores keys, settings and pools, but no locks, lease sessions or ephemeral keys, and new fencing
-// tokens are higher than all earlier ones. It ignores o.Keyspaces.
+// tokens are higher than all earlier ones. It ignores o.Keyspaces. In a secured cluster, only a server
+// can read the copies of other nodes.
 //
 // If the name has keys again, set o.Wins or o.As. The error matches client.ErrNotFound if no removal
 // can be undone, and client.ErrUnavailable if no reachable node has a current copy.
