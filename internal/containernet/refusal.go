@@ -41,7 +41,9 @@ func (d *daemon) runWhileAdmitted(ctx context.Context) error {
 		if err := d.run(ctx); !errors.Is(err, errRefused) {
 			return err
 		}
-		d.hosts = nil // closed; no task is running
+		// No task is running. The maps are closed, and the next roster has no verifier until followTrust sets it.
+		d.hosts, d.trustVersion, d.links, d.paths, d.measured = nil, "", nil, nil, nil
+		d.named.Store(nil)
 	}
 }
 

@@ -333,7 +333,10 @@ func TestNewHostEncryptsAfterTheTunnelIsLost(t *testing.T) {
 
 func TestRefusedAgentStopsTheTunnel(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-		_, hosts := newWireGuardHosts(t, c, 2)
+		server, hosts := newWireGuardHosts(t, c, 3)
+		must(t, server.Client(&client.DialOptions{AccessToken: server.token}).RevokeNode(t.Context(), hosts[2].Name()))
+		hosts = hosts[:2]
+		awaitPeers(t, hosts...)
 		h, dir := hosts[0], t.TempDir()
 		h.kill()
 		h.options.Refusal = func(node string) string { return refusal.Reason(dir, node) }
@@ -349,6 +352,11 @@ func TestRefusedAgentStopsTheTunnel(t *testing.T) {
 		nodetest.Settle(time.Second)
 		must(t, refusal.Record(dir, h.Name(), "name taken"))
 		expectNoTunnel("after the refusal")
+		must(t, refusal.Clear(dir))
+		nodetest.Settle(2 * repairInterval)
+		must(t, h.peersAre(hosts...)) // and not the revoked host
+
+		must(t, refusal.Record(dir, h.Name(), "name taken"))
 		h.powerOff()
 		h.run()
 		expectNoTunnel("after a reboot")
