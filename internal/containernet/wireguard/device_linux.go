@@ -36,7 +36,6 @@ type Device struct {
 
 	client  *wgctrl.Client // nil until it is needed
 	control string         // the name by which client knows the device
-	index   int            // of the link
 	overdue chan error     // receives the result of a call that has timed out; nil if there is none
 	prober  prober
 
@@ -72,7 +71,7 @@ func (d *Device) open() error {
 	if err != nil {
 		return err
 	}
-	if d.control, d.index = d.Name, link.Attrs().Index; link.Type() != "wireguard" {
+	if d.control = d.Name; link.Type() != "wireguard" {
 		if d.control, err = socketName(); err != nil {
 			return err
 		}
@@ -186,7 +185,12 @@ func (d *Device) setMTUs(want map[netip.Prefix]int) error {
 	if maps.Equal(want, d.mtus) && time.Since(d.routed) < routeInterval {
 		return nil
 	}
-	routes, err := netlink.RouteListFiltered(unix.AF_INET, &netlink.Route{LinkIndex: d.index}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_TABLE)
+	link, err := netlink.LinkByName(d.Name) // the device may have been recreated since it was opened
+	if err != nil {
+		return err
+	}
+	index := link.Attrs().Index
+	routes, err := netlink.RouteListFiltered(unix.AF_INET, &netlink.Route{LinkIndex: index}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_TABLE)
 	errs := []error{err}
 	for _, r := range routes {
 		dst := vxlan.Prefix(r.Dst)
@@ -199,7 +203,7 @@ func (d *Device) setMTUs(want map[netip.Prefix]int) error {
 		for subnet, mtu := range want {
 			if dst.Bits() < subnet.Bits() && dst.Contains(subnet.Addr()) {
 				errs = append(errs, netlink.RouteReplace(&netlink.Route{
-					LinkIndex: d.index, Table: r.Table, Scope: r.Scope, Src: r.Src, Dst: vxlan.IPNet(subnet), MTU: mtu, Priority: mtuRouteMetric,
+					LinkIndex: index, Table: r.Table, Scope: r.Scope, Src: r.Src, Dst: vxlan.IPNet(subnet), MTU: mtu, Priority: mtuRouteMetric,
 				}))
 			}
 		}

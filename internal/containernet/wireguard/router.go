@@ -31,7 +31,8 @@ const (
 	fastDialInterval = time.Second
 
 	// A link that costs exploreCost or more tries the peer's other endpoints, one every
-	// exploreInterval, because a failed trial loses packets. It starts over after exploreAgain.
+	// exploreInterval, because a failed trial loses packets. It starts over after exploreAgain, if
+	// it is lossy or has become clearly slower.
 	exploreCost     = 50
 	exploreInterval = 20 * time.Second
 	exploreAgain    = time.Hour
@@ -79,6 +80,7 @@ type link struct {
 // An exploration is the state of a link's search for a better endpoint.
 type exploration struct {
 	tried    int // endpoints
+	cost     int // of the link, at the last trial
 	next     time.Time
 	started  time.Time
 	fallback netip.AddrPort // the previous endpoint; valid during a trial
@@ -219,15 +221,21 @@ func (l *link) explore(now time.Time, h Host, p Peer) (endpoint netip.AddrPort) 
 		e.fallback = netip.AddrPort{}
 		return endpoint
 	}
-	if cost, _ := l.gauge.measuredCost(now); cost >= exploreCost && len(l.gauge.probes) >= window/4 && !now.Before(e.next) {
-		i := e.tried % len(h.Endpoints)
-		if e.tried, e.next = i+1, now.Add(exploreInterval); e.tried == len(h.Endpoints) {
-			e.next = now.Add(exploreAgain)
-		}
-		// The peer's packets come from another address if it is behind NAT, and its own are then out of reach.
-		if h.Endpoints[i] != p.Endpoint && slices.Contains(h.Endpoints, p.Endpoint) && !l.onTrial() {
-			endpoint, e.fallback, e.started, e.limit = h.Endpoints[i], p.Endpoint, now, time.Duration(cost)*time.Millisecond*2/3
-		}
+	cost, _ := l.gauge.measuredCost(now)
+	_, lost, _ := l.gauge.measure(now)
+	poor := cost >= exploreCost && len(l.gauge.probes) >= window/4
+	merelyLong := e.tried == len(h.Endpoints) && lost <= toleratedLosses && !clearlyAbove(cost, e.cost)
+	if !poor || merelyLong || now.Before(e.next) {
+		return endpoint
+	}
+	i := e.tried % len(h.Endpoints)
+	if e.tried, e.cost, e.next = i+1, cost, now.Add(exploreInterval); e.tried == len(h.Endpoints) {
+		e.next = now.Add(exploreAgain)
+	}
+	// The peer's packets come from another address if it is behind NAT, and its own are then out of reach.
+	reachable := slices.Contains(h.Endpoints, p.Endpoint) && (h.Private || !h.Endpoints[i].Addr().IsPrivate())
+	if reachable && h.Endpoints[i] != p.Endpoint && !l.onTrial() {
+		endpoint, e.fallback, e.started, e.limit = h.Endpoints[i], p.Endpoint, now, time.Duration(cost)*time.Millisecond*2/3
 	}
 	return endpoint
 }
@@ -279,8 +287,12 @@ func (l *link) dial(now time.Time, h Host, p Peer, exists, leads bool) (endpoint
 	if !slices.Equal(l.endpoints, h.Endpoints) {
 		l.endpoints, l.dials, l.nextDial = h.Endpoints, 0, time.Time{}
 	}
+	var stagger time.Duration // handshakes that cross each other both fail
+	if leads {
+		stagger = StepInterval
+	}
 	if !p.Established && p.Received != l.received && !l.responding {
-		l.responding, l.nextDial = true, now.Add(handshakeTimeout)
+		l.responding, l.nextDial = true, now.Add(handshakeTimeout+stagger)
 	}
 	if l.received = p.Received; exists && now.Before(l.nextDial) {
 		return endpoint
@@ -293,9 +305,6 @@ func (l *link) dial(now time.Time, h Host, p Peer, exists, leads bool) (endpoint
 	if l.dials >= fastDials && (l.dials-fastDials)%(len(candidates)+1) == 0 {
 		delay = handshakeTimeout
 	}
-	if leads { // handshakes that cross each other both fail
-		delay += StepInterval
-	}
 	endpoint = candidates[l.dials%len(candidates)]
 	if l.unanswered > 0 {
 		l.rivalry.lost = now
@@ -304,7 +313,7 @@ func (l *link) dial(now time.Time, h Host, p Peer, exists, leads bool) (endpoint
 	*l = link{
 		endpoints: l.endpoints, learned: l.learned, rivalry: l.rivalry,
 		gauge: gauge{cost: l.gauge.cost, known: l.gauge.known}, search: mtuSearch{mtu: l.search.mtu},
-		dials: l.dials + 1, nextDial: now.Add(delay), heard: now, spoke: now, tryLAN: leads && h.Private,
+		dials: l.dials + 1, nextDial: now.Add(delay + stagger), heard: now, spoke: now, tryLAN: leads && h.Private,
 	}
 	return endpoint
 }

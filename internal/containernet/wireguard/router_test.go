@@ -393,6 +393,39 @@ func TestLinkLeavesAPoorEndpoint(t *testing.T) {
 	}
 }
 
+// A trial of an endpoint that does not work loses packets, so a link that is merely long stops trying.
+func TestDistantLinkStaysAtItsEndpoint(t *testing.T) {
+	for sameRange, want := range map[bool]int{false: 0, true: 2} { // one trial each by preferLAN and explore
+		s, relays, _ := newRelaySimulation(t, 1)
+		a, b := relays[0], relays[1]
+		s.hosts, a.Private, b.Private = relays, sameRange, sameRange
+		s.impairHost(a, func() impairment { return impairment{delay: 40 * time.Millisecond} })
+		s.run(3 * time.Second)
+		outages := 0
+		for range (2*exploreAgain + time.Minute) / StepInterval {
+			if s.run(StepInterval); a.peers[b.Key].Endpoint.Addr() != b.public || b.peers[a.Key].Endpoint.Addr() != a.public {
+				outages++
+			}
+		}
+		if outages > want {
+			t.Errorf("with the same private range: %v, the link was interrupted %d times, want at most %d", sameRange, outages, want)
+		}
+	}
+}
+
+// Handshakes that cross each other both fail, so the next two must not start together.
+func TestCrossedHandshakesDiverge(t *testing.T) {
+	h, now := Host{Endpoints: make([]netip.AddrPort, 1)}, time.Unix(1e9, 0)
+	var leader, follower link
+	for _, p := range []Peer{{}, {Received: initiationSize}} {
+		leader.dial(now, h, p, true, true)
+		follower.dial(now, h, p, true, false)
+		if now = now.Add(StepInterval); leader.nextDial.Equal(follower.nextDial) {
+			t.Errorf("after receiving %d bytes, both ends dial at the same time", p.Received)
+		}
+	}
+}
+
 func TestMTUPerRoute(t *testing.T) {
 	s, relays, homes := newRelaySimulation(t, 1)
 	small, narrow, plain := homes[0], homes[1], homes[2]
