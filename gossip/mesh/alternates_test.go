@@ -121,6 +121,22 @@ func TestNearestRelayIsTheRendezvous(t *testing.T) {
 	})
 }
 
+// Two members behind NAT meet at a distant relay if one of them cannot reach the other's nearest.
+func TestRendezvousAvoidsAnUnreachableRelay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		relays := c.form(2, nil)
+		near, far := relays[0].self.name, relays[1].self.name
+		c.net.SetDelay(testnet.Route{From: "h", To: far}, 150*time.Millisecond)
+		h, i := c.start("h", incNow(8), behindNAT, relays[1].Addr()), c.start("i", incNow(9), behindNAT, relays[1].Addr())
+		waitFullMesh(waitTimeout, h, i, relays[0], relays[1])
+		time.Sleep(waitTimeout)
+		c.net.Block(testnet.Route{From: "i", To: near, Traffic: testnet.Requests})
+		h.reaches(i)
+	})
+}
+
 func TestRefusalIsRecorded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -118,8 +118,19 @@ var errReverseDial = errors.New("no answer to the request to open a connection (
 
 // reverseDial opens a stream to the named undialable member by asking it to dial out.
 func (m *Mesh) reverseDial(ctx context.Context, name string) (net.Conn, error) {
-	token := rand.Uint64()
 	relay := m.pickRendezvous(name)
+	conn, err := m.reverseDialAt(ctx, name, relay)
+	if err != nil && relay != "" && !errors.Is(err, context.Canceled) && !errors.Is(err, errNoRoute) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.roster.editPath(name, func(_ *record, p *paths.Peer) { p.MissedRendezvous(time.Now(), relay) })
+	}
+	return conn, err
+}
+
+// reverseDialAt is like reverseDial, given the result of pickRendezvous.
+func (m *Mesh) reverseDialAt(ctx context.Context, name, relay string) (net.Conn, error) {
+	token := rand.Uint64()
 	if relay == "" {
 		other, _ := m.rendezvous.pair(token, nil)
 		conn, err := m.requestReverseDial(ctx, name, token, memberID(m.self.name), other)
@@ -156,14 +167,17 @@ func (m *Mesh) reverseDial(ctx context.Context, name string) (net.Conn, error) {
 
 // pickRendezvous chooses the node that both this node and the named member will dial in
 // order to connect to each other. It returns one of this node's nearest relays at random,
-// excluding the named member. It returns "" if there is none, which normally means that
-// the member can dial this node directly.
+// excluding the named member and avoiding those that it has failed to reach. It returns ""
+// if there is none, which normally means that the member can dial this node directly.
 func (m *Mesh) pickRendezvous(name string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	relays := slices.DeleteFunc(slices.Clone(m.relays.names), func(relay string) bool { return relay == name })
 	if len(relays) == 0 {
 		return ""
+	}
+	if rec := m.roster.records[name]; rec != nil {
+		relays = rec.path.Rendezvous(time.Now(), relays)
 	}
 	if active := slices.DeleteFunc(slices.Clone(relays), func(relay string) bool { return m.byName[relay] == nil || !m.byName[relay].active() }); len(active) > 0 {
 		relays, _ = paths.Nearest(active, nil, m.distance)

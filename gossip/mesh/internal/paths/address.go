@@ -2,6 +2,7 @@ package paths
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -9,7 +10,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/backoff"
 )
 
-// The interval between two tests of a peer's addresses doubles while none of them works.
+// The interval between two tests of a peer's addresses doubles while failures continue and the choice stays.
 const minTestInterval, maxTestInterval = 2 * time.Second, 30 * time.Second
 
 // addresses is the choice among the addresses of one process.
@@ -55,9 +56,7 @@ func (p *Peer) FinishAddressTest(now time.Time, inc uint64, advertised string, a
 	}
 	old := p.process.addresses
 	a := addresses{tested: true, interval: minTestInterval}
-	if len(answers) == 0 {
-		a.interval = backoff.Next(old.interval, minTestInterval, maxTestInterval)
-	} else {
+	if len(answers) > 0 {
 		fastest := slices.MinFunc(answers, func(x, y Answer) int { return cmp.Compare(x.Took, y.Took) }).Took
 		rank := func(x Answer) []bool {
 			return []bool{!clearlySlower(x.Took, fastest), x.Addr.Addr().IsPrivate(), x.Addr.String() == old.chosen, x.Addr.String() == advertised}
@@ -69,9 +68,12 @@ func (p *Peer) FinishAddressTest(now time.Time, inc uint64, advertised string, a
 			a.chosen = best.Addr.String()
 		}
 	}
-	if a.next = now.Add(a.interval); a.chosen != old.chosen {
+	if a.chosen != old.chosen {
 		p.process.verified, p.process.unreachable = "", false // these were about the previous address
+	} else if now.Sub(old.next) < maxTestInterval {
+		a.interval = backoff.Next(old.interval, minTestInterval, maxTestInterval)
 	}
+	a.next = now.Add(a.interval)
 	p.process.addresses = a
 }
 
@@ -110,4 +112,26 @@ func Nearest(candidates, inUse []string, distance func(name string) time.Duratio
 		}
 	}
 	return near, far
+}
+
+// avoidRendezvous is how long a relay is passed over after a peer has failed to come there.
+const avoidRendezvous = time.Minute
+
+// MissedRendezvous records that a reverse dial of the peer through the relay has failed.
+func (p *Peer) MissedRendezvous(now time.Time, relay string) {
+	maps.DeleteFunc(p.missed, func(_ string, at time.Time) bool { return now.Sub(at) >= avoidRendezvous })
+	if p.missed == nil {
+		p.missed = map[string]time.Time{}
+	}
+	p.missed[relay] = now
+}
+
+// Rendezvous returns the relays at which no reverse dial of the peer has failed lately. If there is
+// none, it returns the one whose failure is the oldest. relays must not be empty.
+func (p *Peer) Rendezvous(now time.Time, relays []string) []string {
+	missed := func(relay string) bool { return now.Sub(p.missed[relay]) < avoidRendezvous }
+	if untried := slices.DeleteFunc(slices.Clone(relays), missed); len(untried) > 0 {
+		return untried
+	}
+	return []string{slices.MinFunc(relays, func(a, b string) int { return p.missed[a].Compare(p.missed[b]) })}
 }

@@ -162,3 +162,25 @@ func TestChoiceOfAddress(t *testing.T) {
 		}
 	}
 }
+
+// If UDP is blocked, every ping casts doubt on an address that every test confirms.
+func TestConfirmedAddressIsTestedLessOften(t *testing.T) {
+	var p Peer
+	at, now := netip.MustParseAddrPort("203.0.113.1:1"), time.Unix(1e9, 0)
+	failFor := func(d time.Duration) (tests int) {
+		for end := now.Add(d); now.Before(end); now = now.Add(time.Second) {
+			if p.DoubtAddress(); p.StartAddressTest(now, false) {
+				p.FinishAddressTest(now, 0, at.String(), []Answer{{at, time.Millisecond}})
+				tests++
+			}
+		}
+		return tests
+	}
+	if tests := failFor(10 * maxTestInterval); tests > 15 {
+		t.Errorf("%d tests in %v", tests, 10*maxTestInterval)
+	}
+	now = now.Add(3 * maxTestInterval)
+	if tests := failFor(2 * minTestInterval); tests != 2 {
+		t.Errorf("after a quiet period, failures start %d tests, want 2", tests)
+	}
+}

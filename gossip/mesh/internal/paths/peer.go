@@ -40,6 +40,7 @@ type Peer struct {
 	// Gateway names the gateway that carried the last stream to the peer, if any.
 	Gateway string
 
+	missed  map[string]time.Time // by relay; see MissedRendezvous
 	udp     udpMisses
 	process process
 }
