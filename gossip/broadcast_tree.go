@@ -272,12 +272,10 @@ func (r *Replicator) broadcast(from *link, op *crdt.Op) {
 		l.firstOpAt = cmp.Or(l.firstOpAt, r.nowNs)
 		switch {
 		case l == from || l.role == RoleQuiet:
+		case slices.Contains(children, l), planned && l.role == RoleTree && o.mark(l)&grafted != 0:
+			r.enqueue(l, op, bytes)
 		case planned && l.role == RoleTree:
-			if slices.Contains(children, l) || o.mark(l)&grafted != 0 {
-				r.enqueue(l, op, bytes)
-			} else {
-				r.announceOp(l, op, large)
-			}
+			r.announceOp(l, op, large)
 		case !r.eager(from, l, o) || large && !r.proven(l, o):
 			r.announceOp(l, op, large)
 		default:
@@ -415,6 +413,9 @@ func (r *Replicator) unqueuePruned(l *link) {
 		return o != nil && o.mark(l)&pruned != 0 && (l.role != RoleDirect || r.originates(inc)) // ops entering a full mesh are pushed regardless; see forwardsByDefault
 	}
 	opPruned := func(op *crdt.Op) bool {
+		if children, _ := r.plannedChildren(op); slices.Contains(children, l) {
+			return false // a PRUNE shapes the learned tree, whose other links do not push this op
+		}
 		return originPruned(op.Dot.Inc) && !slices.ContainsFunc(op.Covers, func(sp crdt.Span) bool { return !originPruned(sp.Inc) })
 	}
 	for _, q := range []*queue{&l.queue, &l.large} {
@@ -467,15 +468,16 @@ func (r *Replicator) markGrafted(l *link, dots crdt.Dots) {
 //   - The op is large, and the parent link announced it instead of pushing it.
 //
 // Dots announced on a backup link between zones (RoleReserve) are never urgent. Such
-// announcements normally arrive before the primary path delivers the op.
+// announcements normally arrive before the primary path delivers the op. Nor are ops that
+// follow a computed tree, unless the writer's parent link has been lost.
 func (r *Replicator) splitUrgent(announcer *link, dots crdt.Dots, large bool) (urgent, rest crdt.Dots) {
 	return split(dots, func(inc crdt.Inc) bool {
 		var parent *link
 		if o := r.tree.origins[inc]; o != nil {
 			parent = o.parentLink()
-		} else if announcer.role == RoleTree && r.cfg.Children != nil {
-			return false // the writer's first ops are probably on their way along a computed tree
 		}
-		return announcer.role != RoleReserve && (parent == nil || large && parent == announcer)
+		urgent := announcer.role != RoleReserve && (parent == nil || large && parent == announcer)
+		lostParent := parent == nil && r.tree.origins[inc] != nil
+		return urgent && (lostParent || announcer.role != RoleTree || !r.arePlanned(dots, inc))
 	})
 }

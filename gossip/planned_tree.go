@@ -14,8 +14,9 @@ import (
 const plannedOps = 8
 
 // plannedChildren returns the links of the role RoleTree on which op is pushed if it follows a
-// computed tree. The result ok is false if it does not. A node whose member list differs may
-// be left out, and then requests the op when it is announced.
+// computed tree. The result ok is false if it does not, or if a child has no link; the other
+// children still depend on this node then. A node whose member list differs may be left out,
+// and then requests the op when it is announced.
 func (r *Replicator) plannedChildren(op *crdt.Op) (children []*link, ok bool) {
 	if op.Dot.Seq > plannedOps || r.cfg.Children == nil {
 		return nil, false
@@ -27,4 +28,14 @@ func (r *Replicator) plannedChildren(op *crdt.Op) (children []*link, ok bool) {
 		}
 	}
 	return children, ok && len(children) == len(names)
+}
+
+// arePlanned reports whether all the ops of writer among dots follow a computed tree.
+func (r *Replicator) arePlanned(dots crdt.Dots, writer crdt.Inc) bool {
+	isLater := func(sp crdt.Span) bool { return sp.Inc == writer && sp.Hi > plannedOps }
+	if r.cfg.Children == nil || slices.ContainsFunc(dots, isLater) {
+		return false
+	}
+	_, ok := r.cfg.Children(writer)
+	return ok
 }

@@ -1,7 +1,9 @@
 package gossip
 
 import (
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/overlay"
@@ -48,5 +50,81 @@ func TestPlannedTreeSurvivesAHungNode(t *testing.T) {
 	f.run(450)
 	if missing := f.numMissing(dot); missing != 1 {
 		t.Errorf("%d nodes lack the write, want only the hung one", missing)
+	}
+}
+
+func (f *testCluster) putLarge(node int) crdt.Dot {
+	dot, err := f.nodes[node].Put(f.now, crdt.Write{Key: "large", Kind: crdt.KindRegister, Value: make([]byte, 32<<10), HLC: crdt.HLCAt(f.now.UnixMilli())})
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return dot
+}
+
+// Without a tree, nobody pushes a large op, so each hop must request it at once.
+func TestLargeOpWithoutAPlannedTreeIsNotAwaited(t *testing.T) {
+	f := newTestCluster(t, 40, 1, Limits{})
+	for _, r := range f.nodes {
+		r.cfg.Children = func(crdt.Inc) ([]string, bool) { return nil, false }
+	}
+	f.untilSpread(f.putLarge(0), 150)
+}
+
+// newClusterWithBothTrees returns a cluster that has learned a tree from the beacons of node 0.
+// It differs from the planned tree, which the node's next ops follow.
+func newClusterWithBothTrees(t *testing.T) *testCluster {
+	f := newTestCluster(t, 40, 1, Limits{})
+	f.plan()
+	for _, r := range f.nodes {
+		r.cfg.NoBeacons = false
+	}
+	mustPut(t, f.nodes[0], f.now, "first")
+	f.stepSize = 10 * time.Millisecond
+	f.run(1000)
+	f.stepSize = time.Millisecond
+	return f
+}
+
+func TestPlannedTreeIgnoresTheLearnedOne(t *testing.T) {
+	for name, put := range map[string]func(*testCluster) crdt.Dot{
+		"small": func(f *testCluster) crdt.Dot { return mustPut(f.t, f.nodes[0], f.now, "small") },
+		"large": func(f *testCluster) crdt.Dot { return f.putLarge(0) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newClusterWithBothTrees(t)
+			f.untilSpread(put(f), 10)
+			f.run(500)
+			if s := f.total(); s.PrunesSent == 0 || s.GraftsSent > 0 || s.OpsDuplicate > 0 {
+				t.Errorf("%d prunes, %d grafts and %d duplicates; want only prunes", s.PrunesSent, s.GraftsSent, s.OpsDuplicate)
+			}
+		})
+	}
+}
+
+func TestLostLinkToAChildDoesNotDelayItsSiblings(t *testing.T) {
+	f := newClusterWithBothTrees(t)
+	children := func(node int) (all []int) {
+		names, _ := f.nodes[node].cfg.Children(1)
+		for _, name := range names {
+			all = append(all, slices.IndexFunc(f.members, func(m overlay.Member) bool { return m.Name == name }))
+		}
+		return all
+	}
+	var siblings []int
+	for _, parent := range children(0) {
+		if all := children(parent); len(all) > 1 {
+			f.cut(parent, all[len(all)-1])
+			siblings = append(siblings, all[:len(all)-1]...)
+			for _, l := range f.nodes[parent].sortedLinks { // as if other links had been faster
+				f.nodes[parent].handlePrune(l, []crdt.Inc{1})
+			}
+		}
+	}
+	dot := mustPut(t, f.nodes[0], f.now, "second")
+	f.run(10)
+	for _, i := range siblings {
+		if !f.nodes[i].Replica().Clock().Contains(dot) {
+			t.Errorf("node %d lacks the write", i)
+		}
 	}
 }
