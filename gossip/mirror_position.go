@@ -68,9 +68,10 @@ func (r *Replicator) handlePosition(from *link, b beacon) {
 // handleKnownPosition handles a position that is no newer than this mirror's.
 func (r *Replicator) handleKnownPosition(from *link, p Position) {
 	m := &r.mirror
+	age := m.newest.At.WallMs() - p.At.WallMs() // negative if an earlier leader's clock was ahead
 	switch {
 	case from.role != RoleTree || !from.asksForPositions:
-	case m.newest.At.WallMs()-p.At.WallMs() >= outdatedPosition.Milliseconds():
+	case age < 0 || age >= outdatedPosition.Milliseconds():
 		from.skipsPositions = false
 		r.sendPosition(from)
 	case r.nowNs-m.newestAt < int64(outdatedPosition): // otherwise the peer waits for a position, as this node does
@@ -105,6 +106,9 @@ func (r *Replicator) recordPosition(p Position) {
 	m := &r.mirror
 	r.advanceReached()
 	m.newest, m.newestAt = p, r.nowNs
+	for _, l := range r.sortedLinks {
+		l.nextPositionRequest = 0
+	}
 	if n := len(m.pending); n > 0 && m.pending[n-1].Seq == p.Seq {
 		m.pending[n-1] = p
 		return

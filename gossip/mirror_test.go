@@ -558,3 +558,43 @@ func TestMirrorPositionsFollowATree(t *testing.T) {
 		t.Errorf("after a failure, 10 positions took %d messages to reach %d nodes", sent, n)
 	}
 }
+
+// A broken tree is repaired in time, even though the new leader's clock is behind that of the
+// old one, or the nodes have been asking for a position for long.
+func TestMirrorPositionsRecoverAfterAnElection(t *testing.T) {
+	for name, c := range map[string]struct{ skew, gap time.Duration }{"slow clock": {skew: time.Minute}, "long outage": {gap: 12 * time.Second}} {
+		t.Run(name, func(t *testing.T) {
+			f := newTestCluster(t, 40, 1, Limits{})
+			f.stepSize = 5 * time.Millisecond
+			for _, r := range f.nodes {
+				r.mirror.origin = testOrigin
+			}
+			var seq uint64
+			announce := func(times int, skew time.Duration) {
+				for range times {
+					seq++
+					leader := f.nodes[0]
+					leader.recordPosition(Position{Seq: seq, At: crdt.HLCAt(f.now.Add(-skew).UnixMilli())})
+					for _, l := range leader.sortedLinks {
+						leader.sendPosition(l)
+					}
+					f.run(100)
+				}
+			}
+			announce(2, 0)
+			f.run(int(c.gap / f.stepSize))
+			if c.gap > 0 {
+				announce(1, 0)
+			}
+			hung := f.peers[0][0]
+			f.lost = func(from, to int, _ []byte) bool { return from == hung || to == hung }
+			before := seq
+			announce(4, c.skew)
+			for i, r := range f.nodes {
+				if i != hung && r.mirror.newest.Seq <= before {
+					t.Errorf("node %d has had no position for 2 s", i)
+				}
+			}
+		})
+	}
+}
