@@ -20,7 +20,8 @@ func TestLikelyTyposGetANote(t *testing.T) {
 			"keyspace set config --max-keys 9":                   "",
 			"put config/a @" + file:                              "- < " + file,
 			"put config/b @someone":                              "",
-			"keyspace rollback config --to 10s --prefix config/": "no key that starts with",
+			"keyspace rollback config --to 10s --prefix config/": "repeats the keyspace's name",
+			"undo config/other --since 10s":                      "has such a change\n",
 		} {
 			if r := bed.at(m, strings.Fields(command)...).run(); r.code != codeOK || !strings.Contains(r.stderr, note) || note == "" && r.stderr != "" {
 				t.Errorf("%s: got %+v, want the note %q", command, r, note)

@@ -105,7 +105,11 @@ func (a *app) revert(ctx context.Context, o transfer.UndoOptions, yes bool) (tra
 		return done, err
 	}
 	if o.Prefix != "" && done.Put+done.Deleted+done.Equal+done.Left == 0 {
-		fmt.Fprintf(a.stderr, "meshkv: no key that starts with %q has such a change; a prefix does not include the keyspace's name\n", o.Prefix)
+		hint := ""
+		if rest, ok := strings.CutPrefix(o.Prefix, o.Keyspace+"/"); ok {
+			hint = fmt.Sprintf("; the prefix repeats the keyspace's name, so you may mean %q", rest)
+		}
+		fmt.Fprintf(a.stderr, "meshkv: no key that starts with %q has such a change%s\n", o.Prefix, hint)
 	}
 	if !slices.Equal(done.Unreachable, planned.Unreachable) {
 		a.noteUnreachable(done.Unreachable)

@@ -111,7 +111,7 @@ func outage(g *Group, lastResort string) problem.Problem {
 	}
 	p.Cause = fmt.Sprintf("%s: the quorum is lost, because %s", groupsPlaceholder, strings.Join(causes, " and "))
 	if len(left)+len(silent) >= g.quorum() {
-		p.Fix = "Start what is down, or repair the network to it. This node may be the one that is cut off, so check from the other side; only if it is lost permanently, " + lastResort
+		p.Fix = "Start what is down, or repair the network to it. This node may be the one that is cut off, so check from the other side. Only if those servers are lost permanently, " + lastResort
 	} else {
 		p.Fix = "Restart the servers with their old data directories if these still exist; otherwise " + lastResort
 	}
