@@ -5,15 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"pgregory.net/rapid"
+
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/storage"
 	"github.com/meshkv/meshkv/storage/storagetest"
-	"pgregory.net/rapid"
 )
 
 // A slowStore is an in-memory store whose commits are delayed and recorded, and can be
@@ -167,11 +169,15 @@ func TestWriterGathersUnlessHurried(t *testing.T) {
 			t.Fatal(err)
 		}
 		expect("awaited", 3, time.Second)
+		if _, err := w.Append("ks", added(storagetest.Cell(1, 1, "k", strings.Repeat("v", 256<<10))), crdt.NewClock()); err != nil {
+			t.Fatal(err)
+		}
+		expect("large", 4, time.Second)
 		w.Bound(6)
 		if err := stop(); err != nil {
 			t.Fatal(err)
 		}
-		expect("at the end", 4, time.Second)
+		expect("at the end", 5, time.Second)
 	})
 }
 
