@@ -132,7 +132,7 @@ func (a *app) put(ctx context.Context, address, value string, o *client.PutOptio
 			return fmt.Errorf("put %s: %w", display.Printable(address), err)
 		}
 		if file, ok := strings.CutPrefix(value, "@"); ok && isFile(file) {
-			fmt.Fprintf(a.stderr, "meshkv: stored the text %q; to store the file's contents, run: meshkv put %s - < %s\n", value, display.Printable(address), display.Printable(file))
+			fmt.Fprintf(a.stderr, "meshkv: stored the text %q; to store the file's contents, run: meshkv put %s - < %s\n", value, display.ShellQuote(address), display.ShellQuote(file))
 		}
 		return a.printVersion("stored", v)
 	})
