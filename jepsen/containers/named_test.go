@@ -509,15 +509,24 @@ func BenchmarkNamedNetworks(b *testing.B) {
 		}
 		pairs = append(pairs, pair)
 	}
-	var results [2][]float64
+	cpuTime := func() time.Duration { // includes the kernel's work on this process's packets
+		var usage unix.Rusage
+		must(b, unix.Getrusage(unix.RUSAGE_SELF, &usage))
+		return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+	}
+	var speeds, perCPU [2][]float64
 	for range 2*rounds - 1 {
 		for i, p := range pairs {
-			results[i] = append(results[i], gigabits(b, p[0].ns, p[1].ns, p[1].addr))
+			start, used := time.Now(), cpuTime()
+			speed := gigabits(b, p[0].ns, p[1].ns, p[1].addr)
+			speeds[i], perCPU[i] = append(speeds[i], speed), append(perCPU[i], speed*time.Since(start).Seconds()/(cpuTime()-used).Seconds())
 		}
 	}
-	b.Logf("Gbit/s: one network %.2f, 20 networks %.2f", results[0], results[1])
-	b.ReportMetric(median(results[0]), "one-Gbit/s")
-	b.ReportMetric(median(results[1]), "twenty-Gbit/s")
+	for i, name := range []string{"one", "twenty"} {
+		b.Logf("%s: Gbit/s %.2f, per second of CPU time %.2f", name, speeds[i], perCPU[i])
+		b.ReportMetric(median(speeds[i]), name+"-Gbit/s")
+		b.ReportMetric(median(perCPU[i]), name+"-Gbit/CPU-s")
+	}
 	b.ReportMetric(0, "ns/op")
 }
 

@@ -116,7 +116,9 @@ func rawTable(h containernet.Host) table {
 			const drop = "! -d %v -i %s -p udp -m udp --dport %d -j DROP"
 			rules = append(rules, fmt.Sprintf(drop, named, namedBridges, h.Network.Port), fmt.Sprintf(drop, h.Network.Range, containernet.BridgeName, h.Network.Port))
 		}
-		rules = append(rules, fmt.Sprintf("-s %v -i %s -j ACCEPT", named, tunnels))
+		rules = append(rules,
+			fmt.Sprintf("! -s %v ! -i %s -j RETURN", named, namedBridges), // spares the host's other packets the rules below
+			fmt.Sprintf("-s %v -i %s -j ACCEPT", named, tunnels))
 		for _, s := range h.NamedSegments() {
 			rules = append(rules, fmt.Sprintf("-s %v -i %s -j RETURN", s.Subnet, s.Bridge))
 		}
