@@ -16,7 +16,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	ctx := context.Background()
-	n, err := node.Start(ctx, node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}, Roles: []string{etcd.Role(ln.Addr())}})
+	n, err := node.Start(ctx, node.Config{Name: "n1", HTTP: "off", Server: true, BootstrapServers: []string{"n1"}, Roles: []string{etcd.Role(ln.Addr())}})
 	if err != nil {
 		log.Fatal(err)
 	}

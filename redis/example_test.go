@@ -16,7 +16,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	ctx := context.Background()
-	n, err := node.Start(ctx, node.Config{Name: "n1"})
+	n, err := node.Start(ctx, node.Config{Name: "n1", HTTP: "off"})
 	if err != nil {
 		log.Fatal(err)
 	}
