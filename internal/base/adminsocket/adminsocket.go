@@ -20,6 +20,9 @@ import (
 // File is the name of a secured node's socket in its data directory.
 const File = "meshkv.sock"
 
+// securityDir is the subdirectory of a secured node's data directory that only its owner can access.
+const securityDir = "security"
+
 // GroupID resolves a group name or number.
 func GroupID(name string) (int, error) {
 	g, err := user.LookupGroup(name)
@@ -64,12 +67,17 @@ func Listen(path, group, dataDir string) (net.Listener, error) {
 	if err := checkUnused(path); err != nil {
 		return nil, err
 	}
-	private := filepath.Join(filepath.Dir(path), fmt.Sprintf(".%08x", rand.Uint32()))
-	if err := os.Mkdir(private, 0o700); err != nil {
-		return nil, err
+	private := filepath.Join(filepath.Dir(path), securityDir) // a full disk has no room for a new directory
+	if info, err := os.Stat(private); !inDataDir || err != nil || info.Mode().Perm()&0o077 != 0 {
+		private = filepath.Join(filepath.Dir(path), fmt.Sprintf(".%08x", rand.Uint32()))
+		if err := os.Mkdir(private, 0o700); err != nil {
+			return nil, err
+		}
+		defer os.Remove(private)
 	}
-	defer os.RemoveAll(private)
 	temp := filepath.Join(private, "s") // no longer than a path that ends in File
+	os.Remove(temp)
+	defer os.Remove(temp)
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: temp})
 	if errors.Is(err, syscall.EINVAL) {
 		return nil, fmt.Errorf("%s is too long for a Unix socket, whose path is limited to about 100 bytes; use a shorter --data-dir or --admin-socket", path)
