@@ -106,6 +106,11 @@ func start(ctx context.Context, cfg Config) (_ *Node, err error) {
 // borrow returns c with adapters for the application's logger and transport. The function release
 // closes the transport's listener, and waits for the logger until the deadline at most.
 func (c Config) borrow() (_ Config, release func(deadline time.Time), err error) {
+	log := logqueue.NewHandler(slog.DiscardHandler)
+	if c.Logger != nil {
+		log = logqueue.NewHandler(c.Logger.Handler())
+	}
+	c.Logger = slog.New(log)
 	stopAccepting := func() {}
 	if t := c.Transport; t != nil {
 		if c, err = c.withTransport(); err != nil {
@@ -114,13 +119,8 @@ func (c Config) borrow() (_ Config, release func(deadline time.Time), err error)
 			}
 			return c, nil, err
 		}
-		stopAccepting = c.Network.(*hostNetwork).accept()
+		stopAccepting = c.Network.(*hostNetwork).accept(c.Logger)
 	}
-	log := logqueue.NewHandler(slog.DiscardHandler)
-	if c.Logger != nil {
-		log = logqueue.NewHandler(c.Logger.Handler())
-	}
-	c.Logger = slog.New(log)
 	return c, func(deadline time.Time) {
 		stopAccepting()
 		log.Flush(min(logqueue.FlushTimeout, time.Until(deadline)))

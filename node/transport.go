@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
 	"sync"
@@ -67,13 +68,16 @@ func (h *hostNetwork) DialTCP(ctx context.Context, addr string) (net.Conn, error
 
 // accept passes the application's connections to the results of ListenTCP, until the returned
 // function is called. That function closes the application's listener.
-func (h *hostNetwork) accept() (stop func()) {
+func (h *hostNetwork) accept(log *slog.Logger) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var accepting sync.WaitGroup
 	accepting.Go(func() {
 		for delay := time.Duration(0); wait.Sleep(ctx, delay) == nil && ctx.Err() == nil; {
 			conn, err := h.Listener.Accept()
 			if err != nil {
+				if delay == 0 && ctx.Err() == nil {
+					log.Warn("Config.Transport.Listener has failed, so other nodes cannot connect to this one; will retry", "err", err)
+				}
 				delay = backoff.Next(delay, 5*time.Millisecond, time.Second) // most likely out of file descriptors
 				continue
 			}
