@@ -52,10 +52,25 @@ func (n *Node) leave(ctx context.Context) error {
 		}
 		return err
 	}
-	if err := n.history.HandOver(ctx); err != nil {
+	if err := n.handOverHistory(ctx); err != nil {
 		return err
 	}
 	return n.depart(ctx, false)
+}
+
+// handOverHistory waits until other nodes have this node's history. A node that is stopping
+// anyway gains nothing by failing here, so it saves half of its time for the departure.
+func (n *Node) handOverHistory(ctx context.Context) error {
+	deadline, limited := ctx.Deadline()
+	if !limited || n.end.deadline.Load() == nil {
+		return n.history.HandOver(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
+	defer cancel()
+	if err := n.history.HandOver(ctx); err != nil {
+		n.log.Warn("leaving before other nodes have confirmed that they have the history", "err", err)
+	}
+	return nil
 }
 
 // abortLeave lets this server hold replicas again after a leave has failed. It does

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -32,7 +31,9 @@ func Run(ctx context.Context, cfg Config, f func(ctx context.Context, n *Node) e
 	running, cancel := context.WithCancelCause(ctx)
 	defer func() { // also if f panics, so that acknowledged writes are flushed
 		cancel(nil)
-		err = errors.Join(err, fieldNames.Error(n.stopBy(running, time.Now().Add(n.cfg.ShutdownTimeout))))
+		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.cfg.ShutdownTimeout)
+		defer cancel()
+		err = errors.Join(err, fieldNames.Error(n.Stop(stopping)))
 	}()
 	go func() {
 		select {

@@ -75,12 +75,6 @@ func (n *Node) Stop(ctx context.Context) error {
 	if d, ok := ctx.Deadline(); ok && d.After(time.Now()) && d.Before(deadline) {
 		deadline = d
 	}
-	return n.stopBy(ctx, deadline)
-}
-
-// stopBy starts the shutdown, and waits until it is complete, or until both the deadline has
-// passed and ctx is done.
-func (n *Node) stopBy(ctx context.Context, deadline time.Time) error {
 	n.beginStop(deadline)
 	select {
 	case <-n.end.done:
@@ -131,7 +125,9 @@ func (n *Node) beginStop(deadline time.Time) {
 		leaving, cancel := budget.until(leavePhase)
 		defer cancel()
 		if n.cfg.underRun { // the application is done, so its successor need not wait for the handover
-			n.router.Close(leaving)
+			revoking, cancel := budget.until(leavePhase / 2) // without a quorum, this uses up all its time
+			n.router.Close(revoking)
+			cancel()
 		}
 		if err := n.leave(leaving); err != nil {
 			n.log.Warn("failed to leave the cluster; stopping anyway", "err", err)

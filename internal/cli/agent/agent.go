@@ -315,8 +315,9 @@ func (a *Agent) closeEndpoints() {
 func (a *Agent) stopNode(ctx context.Context) error {
 	notifySystemd(daemon.SdNotifyStopping)
 	a.log.Info("node is stopping", "node", a.node.Name())
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	cancel() // so that Stop does not wait beyond the shutdown timeout
+	_, timeout := a.settings.shutdownTimeouts()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	defer cancel()
 	if err := a.node.Stop(ctx); err != nil {
 		return fmt.Errorf("stop: %w", optnames.Original(err))
 	}
