@@ -96,6 +96,22 @@ func TestLeaveReturnsAfterShutdown(t *testing.T) {
 	})
 }
 
+// The wait for a silent keeper of the history is longer than the whole shutdown.
+func TestStopLeavesWithoutHistoryKeeper(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Agents: 3, Configure: func(cfg *node.Config) { cfg.LeaveOnStop = true }})
+		mustPut(t, open(t, all[0], "data"), "k", "v", nil)
+		nodetest.Settle(10 * time.Second)
+		c.Net.Isolate("a3")
+		all[0].Stop()
+		nodetest.Settle(time.Second)
+		if got := listedMember(t, all[1], "a1").Status; got != client.MemberLeft {
+			t.Errorf("a1 is %s, want left", got)
+		}
+	})
+}
+
 // A stalledLog blocks until it is closed.
 type stalledLog chan struct{}
 
@@ -152,6 +168,22 @@ func TestSeedsFunction(t *testing.T) {
 		requireWaiting(t, "the registry is down", b)
 		registryUp.Store(true)
 		nodetest.AwaitReady(t, a, b)
+	})
+}
+
+func TestSeedsFunctionIsPolledWhileAlone(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		a, listedAt := c.Start(node.Config{Name: "a"}), time.Now().Add(time.Second)
+		b := c.Start(node.Config{Name: "b", Seeds: func(context.Context) ([]string, error) {
+			if time.Now().Before(listedAt) {
+				return nil, nil
+			}
+			return []string{"a"}, nil
+		}})
+		if nodetest.AwaitReady(t, a, b); time.Since(listedAt) > 10*time.Second {
+			t.Errorf("b joined %v after a was listed", time.Since(listedAt))
+		}
 	})
 }
 

@@ -21,6 +21,9 @@ func (c *Config) discover() func(context.Context) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
+		if len(seeds) == 0 && c.BootstrapExpect > 0 { // probably a registry that has not loaded yet, which would hide a live cluster
+			return nil, errors.New("it returned nothing, but with Config.BootstrapExpect it must list every replica, including this one")
+		}
 		addrs := make([]string, len(seeds))
 		for i, seed := range seeds {
 			if strings.Contains(seed, "@") { // resolving a token would leak it to DNS servers

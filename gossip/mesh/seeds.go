@@ -227,6 +227,9 @@ func (r *roster) seedDialed(start time.Time, s *seed, answers []seedAnswer, err 
 	s.next = start.Add(r.healDelay(r.timing.Redial<<min(s.busy, maxBusyDoublings), r.alive))
 	if host, _, _ := net.SplitHostPort(s.addr); err == nil && net.ParseIP(host) == nil {
 		s.refreshAt = start.Add(r.healDelay(seedRefreshInterval, r.alive))
+		if s.addr == DiscoveredSeed && r.alive == 0 { // the function may not know of any other node yet
+			s.refreshAt = start
+		}
 	}
 	for _, a := range answers {
 		if a.name != "" {
