@@ -87,9 +87,9 @@ type Config struct {
 	// becomes a server. It is ignored once the node has a certificate.
 	Join []string
 	// Seeds, if not nil, returns more seeds as HOST or HOST:PORT, for example from a service
-	// registry. The result may include this node. The node calls Seeds every 2 s while the call
-	// fails or one of the seeds does not answer, and otherwise once a minute. Seeds must return
-	// when ctx is done. As with Join, the node is not ready until it reaches another node; see
+	// registry. The result may include this node. The node calls Seeds every 2 s while it has no
+	// peer, the call fails or one of the seeds does not answer, and otherwise once a minute. Seeds must
+	// return when ctx is done. As with Join, the node is not ready until it reaches another node; see
 	// ReadyAlone.
 	Seeds func(ctx context.Context) ([]string, error)
 	// Init creates a secured cluster with a new certificate authority (CA), and makes
@@ -250,6 +250,13 @@ func (c *Config) now() time.Time {
 
 // inMemory reports whether the node loses its data when it stops.
 func (c *Config) inMemory() bool { return c.DataDir == "" || c.Durability == DurabilityMemory }
+
+// disposable reports whether a server is a replica that a rollout replaces under a new name. Other
+// servers that leave when they stop are not included, because their readiness needs no quorum.
+func (c *Config) disposable() bool {
+	temporary := c.inMemory() || c.LeaveOnStop
+	return temporary && (c.BootstrapExpect > 0 || c.underRun)
+}
 
 // The range of Config.FailureTimeout.
 const (

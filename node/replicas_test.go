@@ -308,3 +308,43 @@ func TestReplicasAreReplacedAfterSpareCrashed(t *testing.T) {
 		}
 	})
 }
+
+// A rollout stops the next replica once the new one is ready, and that handover may run out of time.
+func TestNewReplicaIsReadyOnlyOnceItVotes(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		d := newDeployment(t, c)
+		old := d.start("a", "b", "c")
+		nodetest.AwaitReady(t, old...)
+		mustPut(t, openStrong(t, old[0].Node, "jobs"), "k", "v", nil)
+		if err := old[0].Node.Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		d.unlist(old[0])
+
+		slow := d.add("d")
+		for _, m := range old {
+			c.Net.SetDelay(testnet.Route{From: m.Name(), To: "d"}, 200*time.Millisecond)
+		}
+		slow.Start()
+		nodetest.Await(t, "d is ready", func() bool { return len(slow.Node.NotReady()) == 0 })
+		old[1].Crash()
+		awaitValue(t, openStrong(t, slow.Node, "jobs"), "k", "v")
+
+		old[2].Crash() // d now has the only copy, so the rollout must not continue
+		late := d.start("e")
+		nodetest.Settle(20 * time.Second)
+		requireWaiting(t, "has not registered", late...)
+	})
+}
+
+// A registry that does not even list the caller says nothing about the live replicas.
+func TestReplicaDistrustsEmptySeeds(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Start(node.Config{Name: "a", BootstrapExpect: 1, Seeds: func(context.Context) ([]string, error) { return nil, nil }})
+		nodetest.Settle(40 * time.Second)
+		requireWaiting(t, "must list every replica", m)
+		requireWaiting(t, "has not created or found", m)
+	})
+}

@@ -38,6 +38,7 @@ type HealthConfig struct {
 	Name       string    // name of this node
 	Started    time.Time // when this node started
 	ReadyAlone bool      // see node.Config.ReadyAlone
+	Disposable bool      // the node is expected to be replaced by one with another name and an empty disk
 	Mesh       *mesh.Mesh
 	Strong     *strongspace.Manager
 	Replicas   *replicas.Set
@@ -53,6 +54,7 @@ type HealthMonitor struct {
 
 	lastSurvey  atomic.Pointer[timedFacts] // nil before the first survey
 	wipeChecked atomic.Bool                // set once this server knows whether it has lost Raft state; see checkWiped
+	handover    atomic.Pointer[string]     // what awaitHandover waits for; nil once it is done
 
 	mu      sync.Mutex    // protects the fields below
 	running chan struct{} // closed when the check in progress ends; nil if there is none
@@ -68,7 +70,13 @@ type timedFacts struct {
 }
 
 // NewHealthMonitor returns a HealthMonitor.
-func NewHealthMonitor(cfg HealthConfig) *HealthMonitor { return &HealthMonitor{cfg: cfg} }
+func NewHealthMonitor(cfg HealthConfig) *HealthMonitor {
+	m := &HealthMonitor{cfg: cfg}
+	if cfg.Disposable {
+		m.handover.Store(new("it has not asked the other servers"))
+	}
+	return m
+}
 
 // Health implements node.Node.Health.
 func (m *HealthMonitor) Health(ctx context.Context) client.Health {

@@ -24,7 +24,7 @@ const (
 	surveyTTL = watchInterval + 2*checkTimeout
 )
 
-// Run performs a server's background checks until ctx is done: first the readiness check, and
+// Run performs a server's background checks until ctx is done: first the readiness checks, and
 // then a survey whenever a group may have lost its quorum. A healthy cluster causes no traffic.
 // On other nodes, Run returns at once.
 func (m *HealthMonitor) Run(ctx context.Context) {
@@ -33,6 +33,9 @@ func (m *HealthMonitor) Run(ctx context.Context) {
 		return
 	}
 	m.checkWiped(ctx, h)
+	if m.cfg.Disposable {
+		m.awaitHandover(ctx, h)
+	}
 	for wait.Sleep(ctx, pulse.Until(time.Now(), watchInterval)) == nil {
 		if len(m.stalledGroups(time.Now()).Groups) > 0 || len(h.Displaced()) > 0 {
 			m.Survey(ctx)

@@ -22,6 +22,9 @@ import (
 // therefore not ready until it has checked whether the placement table already lists it
 // as a replica. That check needs no quorum and ends in bounded time, so it does not
 // keep a new cluster from forming.
+//
+// A disposable server replaces one with another name, and a server that stops cannot wait long
+// for its replicas to move. The new server therefore holds up the rollout; see awaitHandover.
 
 const (
 	// discoveryTime is how long a server with an empty disk waits to be contacted by an
@@ -32,6 +35,10 @@ const (
 	// checkWiped retries with exponential backoff between these delays.
 	minWipeCheckDelay = 10 * time.Millisecond
 	maxWipeCheckDelay = 200 * time.Millisecond
+
+	// awaitHandover surveys the servers with exponential backoff between these delays.
+	minHandoverDelay = 50 * time.Millisecond
+	maxHandoverDelay = time.Second
 )
 
 // NotReady returns the reasons why this node is not ready as a server. It returns nil on other nodes.
@@ -54,7 +61,29 @@ func (m *HealthMonitor) NotReady() []string {
 	if !checked {
 		return []string{"checking whether the cluster knows this server with another disk, which would mean that the server has lost its data"}
 	}
+	if pending := m.handover.Load(); pending != nil {
+		return []string{"this server cannot replace another yet: " + *pending + "; if this persists, run 'meshkv doctor'"}
+	}
 	return nil
+}
+
+// awaitHandover keeps a disposable server from being ready until the next server may stop, or
+// until ctx is done. A server that is ready without a placement table replaces no other.
+func (m *HealthMonitor) awaitHandover(ctx context.Context, h *host.Host) {
+	for delay := time.Duration(0); wait.Sleep(ctx, delay) == nil; delay = backoff.Next(delay, minHandoverDelay, maxHandoverDelay) {
+		if m.cfg.Strong.AwaitsCluster() && !m.cfg.ReadyAlone {
+			continue
+		}
+		var pending string
+		if joined, _ := h.Catalog(); joined != "" || m.cfg.Strong.PlacementID() != "" {
+			pending = m.Survey(ctx).PendingHandover(m.cfg.Name)
+		}
+		if pending == "" {
+			m.handover.Store(nil)
+			return
+		}
+		m.handover.Store(&pending)
+	}
 }
 
 // checkWiped waits until this server knows whether it has lost its Raft state, or
