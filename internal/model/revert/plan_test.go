@@ -206,6 +206,20 @@ func TestConcurrentValueSurvives(t *testing.T) {
 	}
 }
 
+func TestIncrementArrivesBeforeTheMistake(t *testing.T) {
+	r, culprit, healthy := newReplica(t, 1), newReplica(t, 2), newReplica(t, 3)
+	r.do(Unselected, increment(10))
+	culprit.receive(Unselected, r)
+	culprit.do(Unselected, del, increment(7))
+	healthy.receive(Unselected, culprit)
+	healthy.do(Unselected, increment(1))
+	r.receive(Unselected, healthy)
+	r.receive(Selected, culprit)
+	if p := r.undo(); p.Skipped != undo.Changed || r.String() != "counter 8" {
+		t.Errorf("got %s, skipped for %q", r, p.Skipped)
+	}
+}
+
 func TestMissingChanges(t *testing.T) {
 	r := newReplica(t, 1)
 	r.do(Unselected, put("a", 0))

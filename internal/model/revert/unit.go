@@ -157,7 +157,7 @@ func (u *unit) obstacle(have, want Value, nowMs int64) undo.Reason {
 	switch {
 	case bound(have) || bound(want):
 		return undo.Bound
-	case u.blocked:
+	case u.blocked || u.overtaken():
 		return undo.Changed
 	case either(crdt.KindLog):
 		return undo.Log
@@ -171,4 +171,15 @@ func (u *unit) obstacle(have, want Value, nowMs int64) undo.Reason {
 		return undo.Ephemeral
 	}
 	return ""
+}
+
+// overtaken reports whether an increment that precedes the run adds to a value that the run has
+// written. It was made after the run, and has only arrived first.
+func (u *unit) overtaken() bool {
+	for _, base := range crdt.ResolveCells(u.target).Orphans() {
+		if slices.ContainsFunc(u.live, hasDot(base)) {
+			return true
+		}
+	}
+	return false
 }
