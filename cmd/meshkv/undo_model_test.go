@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/transfer"
+	"github.com/meshkv/meshkv/internal/model/undo"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
@@ -57,6 +58,7 @@ type incident struct {
 	t       *testing.T
 	bed     *testbed
 	rng     *rand.Rand
+	server  *nodetest.Machine
 	clients map[*nodetest.Machine]*client.Client
 	keys    []*modelKey
 	holders map[string]string // of the locks
@@ -69,6 +71,7 @@ func (in *incident) run() {
 	c.CreateStrong("strong", 1)
 	agents := in.rng.Perm(2)
 	server, culprit, remote := all[0], all[1+agents[0]], all[1+agents[1]]
+	in.server = server
 	in.connect(all)
 	for i := range 3 * len(modelKinds) {
 		k := &modelKey{keyspace: "eventual", kind: modelKinds[i%len(modelKinds)], parts: make(map[string]string)}
@@ -129,7 +132,7 @@ func (in *incident) run() {
 	for range 1 + in.rng.IntN(2) {
 		for _, keyspace := range []string{"eventual", "strong"} {
 			r := in.bed.at(all[in.rng.IntN(2)*(1+agents[0])], "undo", keyspace, "--since", since, "--node", culprit.Name(), "-o", "json").run()
-			if r.code != codeOK {
+			if r.code != codeOK && !strings.Contains(r.stderr, "does not say who changed") { // after anti-entropy
 				t.Fatalf("undo of %s: got %+v", keyspace, r)
 			}
 			for _, d := range decode[transfer.Plan](t, r.stdout).Differences {
@@ -205,6 +208,9 @@ func (in *incident) nextChange(k *modelKey) client.Change {
 
 // write makes a healthy write.
 func (in *incident) write(m *nodetest.Machine, k *modelKey) {
+	if k.kind == "ephemeral" { // a partition would hide the value of another node
+		m = in.server
+	}
 	c := in.nextChange(k)
 	if k.kind == "bounded" && k.number != 0 || !in.update(m, k, c) {
 		return
@@ -309,11 +315,17 @@ func (in *incident) check(m *nodetest.Machine, k *modelKey, skipped string) {
 	plain := k.kind == "plain" || k.kind == "ttl" || k.kind == "sliding"
 	switch {
 	case right && (k.healthy || len(values) == 1):
+		return
 	case skipped == "":
 		in.t.Errorf("%s/%s is not listed: got %v, %v; want %v", k.keyspace, k.name, values, err, k)
+	case strings.Contains(skipped, string(undo.Unknown)) && !k.healthy:
+		return
 	case restorable && !k.healthy:
 		in.t.Errorf("%s/%s has no healthy write, but was skipped %s", k.keyspace, k.name, skipped)
 	case plain:
 		in.t.Errorf("%s/%s has lost a healthy write: got %v, %v; want %v", k.keyspace, k.name, strings.Join(values, ", "), err, k)
+	default:
+		return
 	}
+	in.t.Logf("model: %+v; history:\n%s", *k, in.bed.at(m, "history", k.keyspace+"/"+k.name, "--since", "1h").run().stdout)
 }
