@@ -12,7 +12,7 @@ import (
 )
 
 // storeBatchDelay is how long writes from peers are batched before they go to disk.
-// Their writers have them on disk already, so they can share a commit. A local write, a
+// Other nodes have them too, so they can wait for a shared commit. A local write, a
 // request for a durable acknowledgement, or a large batch ends the delay.
 const storeBatchDelay = 500 * time.Millisecond
 
