@@ -44,7 +44,7 @@ func (s *Store) NewLock(_ context.Context, key string, o *store.LockOptions) (st
 // Lock implements store.Locker. It blocks until the lock is acquired or ctx is done.
 // The returned channel is closed when the lock may have been lost.
 func (l *locker) Lock(ctx context.Context) (<-chan struct{}, error) {
-	held, err := l.s.ks.Lock(ctx, l.key, &client.LockOptions{TTL: l.o.TTL, Value: l.o.Value})
+	held, err := l.s.strong.Lock(ctx, l.key, &client.LockOptions{TTL: l.o.TTL, Value: l.o.Value})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", store.ErrCannotLock, storeError(err))
 	}

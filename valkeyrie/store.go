@@ -50,7 +50,8 @@ type Config struct {
 // A Store implements store.Store. Safe for concurrent use.
 type Store struct {
 	c      *client.Client
-	ks     client.Strong // may be an eventual keyspace, which then rejects the strong calls
+	ks     client.Keyspace // for the calls on keys, which create a missing keyspace as an eventual one
+	strong client.Strong   // the same keyspace, for locks, sessions and transactions
 	end    context.CancelFunc
 	closed <-chan struct{}
 
@@ -73,13 +74,18 @@ func New(ctx context.Context, endpoints []string, config *Config) (*Store, error
 	if err != nil {
 		return nil, err
 	}
-	ks, err := c.Strong(ctx, cmp.Or(cfg.Keyspace, "valkeyrie"))
+	name := cmp.Or(cfg.Keyspace, "valkeyrie")
+	ks, err := c.Keyspace(ctx, name)
+	var strong client.Strong
+	if err == nil {
+		strong, err = c.Strong(ctx, name)
+	}
 	if err != nil {
 		c.Close()
 		return nil, err
 	}
 	lifetime, end := context.WithCancel(context.Background())
-	return &Store{c: c, ks: ks, end: end, closed: lifetime.Done(), sessions: make(map[time.Duration]client.Session)}, nil
+	return &Store{c: c, ks: ks, strong: strong, end: end, closed: lifetime.Done(), sessions: make(map[time.Duration]client.Session)}, nil
 }
 
 // Close closes the connection and all watches, and releases all locks and the keys
@@ -201,7 +207,7 @@ func (s *Store) session(ctx context.Context, ttl time.Duration) (client.SessionI
 			return x.ID(), nil
 		}
 	}
-	x, err := s.ks.NewSession(ctx, &client.SessionOptions{TTL: ttl})
+	x, err := s.strong.NewSession(ctx, &client.SessionOptions{TTL: ttl})
 	if err != nil {
 		return 0, err
 	}
@@ -220,7 +226,7 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 
 // DeleteTree implements store.Store. It does not delete the directory's own key.
 func (s *Store) DeleteTree(ctx context.Context, directory string) error {
-	_, err := client.DeletePrefix(ctx, s.ks, prefixOf(directory))
+	_, err := client.DeletePrefix(ctx, s.strong, prefixOf(directory))
 	return storeError(err)
 }
 

@@ -176,3 +176,20 @@ func TestWithoutQuorum(t *testing.T) {
 		}
 	})
 }
+
+// An eventual keyspace is created on first use, even by a node that is cut off.
+func TestEventualAtCutOffNode(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		m := cluster.Form(nodetest.Shape{Servers: 1, Agents: 1})[1]
+		cluster.Net.Isolate(m.Name())
+		nodetest.Await(t, "the node is cut off", func() bool { return len(m.Node.NotReady()) > 0 })
+		kv := open(t, m, "eventual")
+		if _, err := kv.Get(t.Context(), "k", nil); !errors.Is(err, store.ErrKeyNotFound) {
+			t.Errorf("Get: got %v, want ErrKeyNotFound", err)
+		}
+		if err := kv.Put(t.Context(), "k", nil, nil); err != nil {
+			t.Errorf("Put: %v", err)
+		}
+	})
+}
