@@ -6,6 +6,7 @@ import (
 	"iter"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidwall/btree"
@@ -54,6 +55,8 @@ type Map struct {
 	done    chan struct{} // closed when the map stops updating
 	synced  chan struct{} // closed when the first snapshot is complete
 	changed chan struct{} // capacity 1
+
+	recheckDue atomic.Bool // a call of recheckStale is scheduled
 
 	mu         sync.RWMutex // protects the fields below
 	entries    entryIndex   // a B-tree; see treeOf
@@ -148,7 +151,8 @@ func (m *Map) Synced() <-chan struct{} { return m.synced }
 // Changed returns a channel that receives a value when the first copy is complete, and after
 // every later change. Changes are coalesced: the channel buffers one value, so a reconcile loop
 // that reads the map after each receive misses no state, and never delays the map. No value is
-// sent in the middle of a snapshot.
+// sent in the middle of a snapshot. After [Map.Stale] has reported true, a value also follows when
+// the map has caught up, so the loop can postpone work until then.
 //
 // The channel is meant for one receiver, and is never closed; also select on [Map.Done].
 func (m *Map) Changed() <-chan struct{} { return m.changed }
@@ -169,7 +173,22 @@ func (m *Map) Stale() (since time.Time, stale bool) {
 	if since.IsZero() {
 		since = WatchStaleSince(m.watch)
 	}
+	if !since.IsZero() && m.err == nil && m.recheckDue.CompareAndSwap(false, true) {
+		time.AfterFunc(staleRecheckInterval, m.recheckStale)
+	}
 	return since, !since.IsZero()
+}
+
+// staleRecheckInterval is how often a map that was found stale checks whether it has caught up.
+// A watch has no event for that.
+const staleRecheckInterval = 500 * time.Millisecond
+
+// recheckStale signals Changed if the map has caught up. Otherwise Stale schedules it again.
+func (m *Map) recheckStale() {
+	m.recheckDue.Store(false)
+	if _, stale := m.Stale(); !stale {
+		wait.Notify(m.changed)
+	}
 }
 
 // WatchStaleSince returns the time since which w may have been missing changes, because
