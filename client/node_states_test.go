@@ -92,17 +92,18 @@ const (
 	ready
 	cutOff
 	stopped // the embedded node
+	down    // the node of a client has stopped
 	hungUp  // the client is closed
 )
 
 func (s nodeState) String() string {
-	return [...]string{"joining", "ready", "cut off", "stopped", "closed"}[s]
+	return [...]string{"joining", "ready", "cut off", "stopped", "down", "closed"}[s]
 }
 
 // A probe is one call, and its outcome in each state. An empty outcome is not checked.
 type probe struct {
 	name string
-	want [4]outcome // after Client.Close, every call returns ErrClosed
+	want [4]outcome // see runProbes for the states of a client
 	call func(context.Context) error
 }
 
@@ -192,6 +193,9 @@ func probes(e entryPoint, data client.Keyspace, jobs client.Strong) []probe {
 	}
 }
 
+// offlineProbes are the calls that a client answers without its node.
+var offlineProbes = []string{"Keyspace", "Strong", "Observe"}
+
 const probeTimeout = 8 * time.Second
 
 var cliFlag = regexp.MustCompile(`(^|[ (])--[a-z]`)
@@ -206,7 +210,11 @@ func runProbes(t *testing.T, state nodeState, embedded bool, all []probe) {
 			defer cancel()
 			start := time.Now()
 			err := p.call(ctx)
-			if want := append(p.want[:], closed)[state]; want != "" && outcomeOf(err) != want {
+			whileDown := later
+			if slices.Contains(offlineProbes, p.name) {
+				whileDown = ok
+			}
+			if want := append(p.want[:], whileDown, closed)[state]; want != "" && outcomeOf(err) != want {
 				t.Errorf("%v: %s: got %s (%v), want %s", state, p.name, outcomeOf(err), err, want)
 			}
 			if took := time.Since(start); took > probeTimeout+time.Second {
@@ -257,7 +265,7 @@ func follow(t *testing.T, e entryPoint, data client.Keyspace, jobs client.Strong
 	return f
 }
 
-// check returns an error unless the followers reflect the state of a running node.
+// check returns an error unless the followers reflect a state that is not final.
 func (f *followers) check(state nodeState, clusterSize int) error {
 	for name, m := range f.maps {
 		keys := 1
@@ -272,7 +280,7 @@ func (f *followers) check(state nodeState, clusterSize int) error {
 	if state == ready {
 		live = clusterSize
 	}
-	if _, stale := f.members.Stale(); stale || len(f.members.Live()) != live {
+	if _, stale := f.members.Stale(); stale != (state == down) || !stale && len(f.members.Live()) != live || f.members.Err() != nil {
 		return fmt.Errorf("%v: the membership has %d members, stale = %v, error %v", state, len(f.members.Live()), stale, f.members.Err())
 	}
 	if len(f.led) > 0 {
@@ -354,6 +362,11 @@ func TestHandlesInEveryNodeState(t *testing.T) {
 				if embedded {
 					m.Stop()
 				} else {
+					m.Stop()
+					verify(down)
+					m.Start()
+					nodetest.AwaitReady(t, c.Machines()...)
+					verify(ready)
 					end = hungUp
 					e.(*client.Client).Close()
 				}
@@ -412,25 +425,72 @@ func TestStrongWriteCanceledInFlightDoesNotBlameTheQuorum(t *testing.T) {
 
 // New nodes that have met only each other are ready, but know nothing of the cluster's keyspaces.
 func TestStrongHandleWaitsForServersBesideAnotherNewNode(t *testing.T) {
+	for _, servers := range []bool{false, true} {
+		t.Run(fmt.Sprint("servers=", servers), func(t *testing.T) {
+			bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+				ctx := t.Context()
+				server := c.Form(nodetest.Shape{Servers: 1})[0]
+				c.CreateStrong("jobs", 1)
+				valueOf(valueOf(server.Node.Strong(ctx, "jobs")).Put(ctx, "k", nil, nil))
+				seed := server.JoinAddr(false)
+				server.Stop()
+				first := c.Start(node.Config{Name: "first", Server: servers, Join: []string{seed}})
+				second := c.Start(node.Config{Name: "second", Server: servers, Join: []string{seed, first.JoinAddr(false)}})
+				nodetest.Settle(20 * time.Second)
+
+				jobs := valueOf(open(second).Strong(ctx, "jobs"))
+				m := client.NewMap(jobs, "", nil)
+				defer m.Close()
+				if _, err := jobs.Put(ctx, "lost", nil, nil); !errors.Is(err, client.ErrJoining) {
+					t.Errorf("Put before any server was reached: got %v, want ErrJoining", err)
+				}
+				nodetest.Settle(10 * time.Second)
+				server.Start()
+				nodetest.Await(t, "the map has the key, or has ended", func() bool { return m.Len() == 1 || m.Err() != nil })
+				if m.Err() != nil {
+					t.Error(m.Err())
+				}
+			})
+		})
+	}
+}
+
+// A cluster without servers has no strong keyspaces, so its members need not wait for one.
+func TestStrongHandleAtCutOffNodeWithoutServers(t *testing.T) {
+	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+		m := c.Form(nodetest.Shape{Agents: 2})[0]
+		nodetest.Settle(10 * time.Second)
+		c.Net.Isolate(m.Name())
+		nodetest.Await(t, "the node is cut off", func() bool { return len(m.Node.NotReady()) > 0 })
+		jobs := valueOf(open(m).Strong(t.Context(), "jobs"))
+		for name, err := range map[string]error{"Get": errOf(jobs.Get(t.Context(), "k", nil)), "Lock": errOf(jobs.Lock(t.Context(), "k", nil))} {
+			if !errors.Is(err, client.ErrNotFound) {
+				t.Errorf("%s: got %v, want ErrNotFound", name, err)
+			}
+		}
+	})
+}
+
+func TestStrongMapWaitsAtNodeThatMissedTheCreation(t *testing.T) {
 	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
 		ctx := t.Context()
-		server := c.Form(nodetest.Shape{Servers: 1})[0]
+		machines := c.Form(nodetest.Shape{Servers: 1, Agents: 1})
+		server, agent := machines[0], machines[1]
+		nodetest.Settle(10 * time.Second)
+		agent.Stop()
 		c.CreateStrong("jobs", 1)
 		valueOf(valueOf(server.Node.Strong(ctx, "jobs")).Put(ctx, "k", nil, nil))
-		seed := server.JoinAddr(false)
-		server.Stop()
-		first := c.Start(node.Config{Name: "first", Join: []string{seed}})
-		second := c.Start(node.Config{Name: "second", Join: []string{seed, first.JoinAddr(false)}})
-		nodetest.Settle(20 * time.Second)
+		c.Net.Isolate(agent.Name())
+		agent.Start()
 
-		jobs := valueOf(open(second).Strong(ctx, "jobs"))
+		jobs := valueOf(open(agent).Strong(ctx, "jobs"))
 		m := client.NewMap(jobs, "", nil)
 		defer m.Close()
 		if _, err := jobs.Put(ctx, "lost", nil, nil); !errors.Is(err, client.ErrJoining) {
 			t.Errorf("Put before any server was reached: got %v, want ErrJoining", err)
 		}
 		nodetest.Settle(10 * time.Second)
-		server.Start()
+		c.Net.Heal()
 		nodetest.Await(t, "the map has the key, or has ended", func() bool { return m.Len() == 1 || m.Err() != nil })
 		if m.Err() != nil {
 			t.Error(m.Err())

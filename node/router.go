@@ -22,7 +22,6 @@ func (n *Node) newRouter() *route.Router {
 		Forwarder:       n.forward,
 		Capacity:        n.capacity,
 		ProtocolVersion: n.directory.Level,
-		Servers:         func() []string { return n.directory.View().Servers() },
 		ExecuteAtNode:   n.execute,
 		Reword:          fieldNames.Error,
 		Draining:        &n.end.draining,

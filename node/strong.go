@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -160,7 +159,7 @@ func (n *Node) StrongInfo(ctx context.Context, name string) (client.StrongInfo, 
 func (n *Node) strongInfo(ctx context.Context, name string) (client.StrongInfo, error) {
 	info, err := n.admin.Info(ctx, name)
 	if errors.Is(err, client.ErrNotFound) {
-		err = cmp.Or(n.router.CheckKnowsStrong(ctx, name), err)
+		err = n.router.ConfirmMissing(ctx, name, err)
 	}
 	return info, err
 }

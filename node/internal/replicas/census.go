@@ -108,6 +108,10 @@ func (s *Set) isNewKeyspace(r *Replica) bool {
 // member directory is first verified.
 var newcomerMarker = holdings.ID{Name: holdings.Members}
 
+// Newcomer reports whether this node has never had its cluster's history, which includes the list
+// of strong keyspaces. It takes no lock.
+func (s *Set) Newcomer() bool { return s.view.newcomer.Load() }
+
 // Seeking reports whether this node has never had its cluster's history, and has yet to reach one
 // of its seeds. It publishes that in the member directory, so that nodes that reach only this
 // node do not take themselves for the whole cluster. It takes no lock.

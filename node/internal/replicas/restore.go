@@ -44,7 +44,8 @@ func (s *Set) Restore(
 	if !ranBefore {
 		s.setJoinMarker(newcomerMarker, true)
 	}
-	s.view.seeking.Store((!ranBefore || s.joinMarkers[newcomerMarker]) && !s.cfg.Seeds.None())
+	s.view.newcomer.Store(!ranBefore || s.joinMarkers[newcomerMarker])
+	s.view.seeking.Store(s.Newcomer() && !s.cfg.Seeds.None())
 	s.view.seekingInRecord = s.Seeking()
 	s.state = holdings.New(system.MaxKeyspaces, sel.wishes(), provisional)
 	for _, ks := range s.cfg.System.All() {

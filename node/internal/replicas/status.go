@@ -24,9 +24,10 @@ func (c *stateCell) store(s knowledge.State) bool { return c.v.Swap(uint32(s)) !
 
 // A view is what a node knows as a whole.
 type view struct {
-	members stateCell   // see Set.MemberList
-	node    stateCell   // a copy of machine.State
-	seeking atomic.Bool // see Set.Seeking
+	members  stateCell   // see Set.MemberList
+	node     stateCell   // a copy of machine.State
+	seeking  atomic.Bool // see Set.Seeking
+	newcomer atomic.Bool // see Set.Newcomer
 
 	lostContact atomic.Pointer[time.Time] // when the node last had a link before it was cut off; nil until then
 
@@ -210,6 +211,9 @@ func (s *Set) publish(r *Replica, before knowledge.Status) knowledge.Status {
 	}
 	if r.ID == newcomerMarker && status.Verified {
 		s.setJoinMarker(newcomerMarker, false)
+	}
+	if r.ID.Name == holdings.Strong && status.Verified {
+		s.view.newcomer.Store(false)
 	}
 	if r.ID.Name == holdings.Catalog && status.Verified {
 		for _, r := range s.All() {

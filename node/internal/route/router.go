@@ -57,8 +57,6 @@ type Config struct {
 	Capacity *capacity.Monitor
 	// ProtocolVersion returns the highest protocol version that all members support.
 	ProtocolVersion func(nodes ...string) int
-	// Servers returns the names of the other live servers.
-	Servers func() []string
 	// ExecuteAtNode executes the operations whose route is op.AtNode. The argument
 	// fromPeer is true if the call came from another node.
 	ExecuteAtNode func(ctx context.Context, c *client.Call, fromPeer bool) (client.Reply, error)

@@ -5,8 +5,10 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -90,7 +92,7 @@ func (r *Router) callStrong(ctx context.Context, c *client.Call, fromPeer bool) 
 		if r.cfg.Strong.IsEventual(name) {
 			return client.Reply{}, fmt.Errorf("%w: %s is eventual: transactions, sessions, locks and elections need a keyspace that was created with mode strong", client.ErrNeedsStrong, name)
 		}
-		return client.Reply{}, cmp.Or(r.CheckKnowsStrong(ctx, name), fmt.Errorf("%w: create it with mode strong", r.cfg.Replicas.MissingError(name)))
+		return client.Reply{}, r.ConfirmMissing(ctx, name, fmt.Errorf("%w: create it with mode strong", r.cfg.Replicas.MissingError(name)))
 	}
 	t := target{router: r, name: name, fromPeer: fromPeer, strong: true}
 	if fromPeer {
@@ -105,10 +107,22 @@ func (r *Router) awaitStrongExists(ctx context.Context, name string) bool {
 	return r.cfg.Strong.Exists(name) || r.cfg.Replicas.AwaitDiscovery(ctx, name) == nil && r.cfg.Strong.Exists(name)
 }
 
-// CheckKnowsStrong returns an error if this node has not heard of the keyspace, and cannot tell
+// ConfirmMissing returns missing, the error of a lookup that has not found a strong keyspace, if
+// this node can vouch for it. Otherwise it returns client.ErrJoining.
+func (r *Router) ConfirmMissing(ctx context.Context, name string, missing error) error {
+	if err := r.checkKnowsStrong(ctx, name); err != nil {
+		return err
+	}
+	if r.cfg.Strong.Exists(name) {
+		return fmt.Errorf("%w: this node has only just learned of strong keyspace %s; retry", client.ErrJoining, name)
+	}
+	return missing
+}
+
+// checkKnowsStrong returns an error if this node has not heard of the keyspace, and cannot tell
 // whether it exists. The error is transient, so that a map or a campaign that starts before the
 // servers waits for them.
-func (r *Router) CheckKnowsStrong(ctx context.Context, name string) error {
+func (r *Router) checkKnowsStrong(ctx context.Context, name string) error {
 	set := r.cfg.Replicas
 	if r.cfg.Strong.IsStrong(name) || holdings.IsSystem(name) {
 		return nil
@@ -116,12 +130,27 @@ func (r *Router) CheckKnowsStrong(ctx context.Context, name string) error {
 	if err := set.AwaitDiscovery(ctx, name); err != nil || set.Discover(name) {
 		return err
 	}
-	// New nodes that have met only each other are synced, but not verified.
-	informed := set.Status(holdings.Catalog).Verified || r.cfg.Strong.IsServer() || len(r.cfg.Servers()) > 0
-	if set.MemberList() == knowledge.Synced && informed {
-		return nil
+	// The nodes of a new cluster are synced shortly before they have a placement table.
+	settling, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	for !r.knowsStrongKeyspaces() {
+		if set.MemberList() != knowledge.Synced || wait.Sleep(settling, settlePollInterval) != nil {
+			return fmt.Errorf("%w: this node is not in contact with its cluster's servers, so it cannot tell whether strong keyspace %s exists", client.ErrJoining, name)
+		}
 	}
-	return fmt.Errorf("%w: this node is not in contact with its cluster's servers, so it cannot tell whether strong keyspace %s exists", client.ErrJoining, name)
+	set.Discover(name) // apply an entry that has arrived meanwhile
+	return nil
+}
+
+const settleTimeout, settlePollInterval = 3 * time.Second, 50 * time.Millisecond
+
+// knowsStrongKeyspaces reports whether this node would have heard of every strong keyspace.
+func (r *Router) knowsStrongKeyspaces() bool {
+	newcomer := r.cfg.Replicas.Newcomer() // new nodes that have met only each other are synced too
+	if r.cfg.Strong.PlacementID() == "" {
+		return !newcomer // a cluster without servers has none
+	}
+	return r.cfg.Replicas.MemberList() == knowledge.Synced && (!newcomer || r.cfg.Strong.HasEntries())
 }
 
 // checkExpectation implements client.Call.ExpectStrong.
@@ -129,14 +158,14 @@ func (r *Router) checkExpectation(ctx context.Context, c *client.Call) error {
 	if !c.ExpectStrong {
 		return nil
 	}
-	return r.CheckKnowsStrong(ctx, c.Keyspace)
+	return r.checkKnowsStrong(ctx, c.Keyspace)
 }
 
 // createConfigured creates a missing strong keyspace if the node is configured to create it
 // on first use, and otherwise reports that it is missing.
 func (r *Router) createConfigured(ctx context.Context, name string) error {
 	if !r.cfg.Strong.IsStrong(name) {
-		return cmp.Or(r.CheckKnowsStrong(ctx, name), r.cfg.Replicas.MissingError(name))
+		return r.ConfirmMissing(ctx, name, r.cfg.Replicas.MissingError(name))
 	}
 	spec := &client.KeyspaceSpec{Name: name, Mode: string(client.ModeStrong)}
 	_, err := r.cfg.ExecuteAtNode(ctx, &client.Call{Op: client.OpCreateKeyspace, Keyspace: name, Spec: spec}, false)
