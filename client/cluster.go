@@ -13,7 +13,8 @@ type Cluster interface {
 	// if the name does not match [a-z0-9][a-z0-9._-]{0,62}.
 	Keyspace(ctx context.Context, name string) (Keyspace, error)
 	// Strong opens an existing strong keyspace. If there is none with that name, either
-	// Strong or the first call on the handle returns ErrNeedsStrong or ErrNotFound. The
+	// Strong or the first call on the handle returns ErrNeedsStrong or ErrNotFound, or
+	// ErrJoining while the node is new or cut off from the servers, and so cannot tell. The
 	// same name always yields the same handle. Closing the Cluster ends the handle's
 	// default session, and so releases the locks that were acquired through it.
 	Strong(ctx context.Context, name string) (Strong, error)
@@ -56,7 +57,8 @@ type Member struct {
 	RTT     time.Duration `json:"-"`   // estimated round-trip time; 0 if unknown
 
 	// Meta is the member's metadata: Config.Meta of package node, as changed by UpdateMeta. It is
-	// empty if the member or the reporting node runs version 0.4 or earlier.
+	// empty if the member or the reporting node runs version 0.4 or earlier, and for a client of a
+	// secured cluster that may read no service.
 	Meta map[string]string `json:"meta,omitempty" msgpack:",omitempty"`
 	// Self is true for the node that reports the list, unless it runs version 0.4 or earlier. A
 	// [Membership] sets it for those versions too.

@@ -14,8 +14,8 @@ import (
 
 // LeaderOptions configure [RunAsLeader]. A nil pointer and zero fields select the defaults.
 type LeaderOptions struct {
-	// TTL is the duration of the leader's lease: how long the job has no leader after a crash,
-	// and the longest outage that the leader survives. Default 15s, at least 1s.
+	// TTL is the duration of the leader's lease: how long the job has no leader after a crash.
+	// The leader survives an outage of about half the TTL. Default 15s, at least 1s.
 	TTL time.Duration
 	// Value is published to the election's observers; see Strong.Observe.
 	Value []byte

@@ -2,9 +2,8 @@ package client
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -23,31 +22,6 @@ const (
 	// memberPollInterval is the pause after an error, and between requests that do not block.
 	memberPollInterval = time.Second
 )
-
-// MembersDigest returns a hash of everything in members that a [Membership] reacts to.
-//
-// Low-level API: most applications do not need this.
-func MembersDigest(members []Member) string {
-	h := sha256.New()
-	for i := range members {
-		fmt.Fprintln(h, members[i].description(), members[i].isLive())
-	}
-	return hex.EncodeToString(h.Sum(nil)[:16])
-}
-
-// AwaitMembers is a blocking query. It returns the result of Members once the node has a member
-// list whose [MembersDigest] is not digest, or no members if the list stays the same for two
-// seconds. A node of version 0.4 or earlier returns its list at once.
-//
-// Low-level API: most applications call [NewMembership] instead.
-func (c *Client) AwaitMembers(ctx context.Context, digest string) ([]Member, error) {
-	return documentOf[[]Member](c.Call(ctx, &Call{Op: OpMembers, Key: digest}))
-}
-
-// A memberWaiter is a Cluster with a blocking query for its members.
-type memberWaiter interface {
-	AwaitMembers(ctx context.Context, digest string) ([]Member, error)
-}
 
 // A memberFeed fetches the successive member lists of a node. It is not safe for concurrent use.
 type memberFeed struct {
@@ -79,20 +53,21 @@ func (f *memberFeed) fetch(ctx context.Context) (members []Member, err error) {
 	request, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	f.pause = memberPollInterval
-	waiter, blocks := f.cluster.(memberWaiter)
+	// A Client and an embedded node both expose their Caller through their service catalog.
+	node, blocks := f.cluster.(interface{ Services() ServiceCatalog })
 	if !blocks {
 		if members, err = f.cluster.Members(request); err != nil {
 			return nil, err
 		}
 		return f.identify(ctx, members)
 	}
-	digest := MembersDigest(f.last)
-	members, err = waiter.AwaitMembers(request, digest)
+	digest := op.MembersDigest(f.last, (*Member).state)
+	members, err = documentOf[[]Member](node.Services().caller.Call(request, &Call{Op: OpMembers, Key: digest}))
 	switch {
 	case err != nil:
 	case len(members) > 0 && !slices.ContainsFunc(members, func(m Member) bool { return m.Self }): // the node is too old to block
 		return f.identify(ctx, members)
-	case MembersDigest(members) != digest: // a later version may hash more, and then never blocks
+	case op.MembersDigest(members, (*Member).state) != digest: // a later version may hash more, and then never blocks
 		f.pause = memberBatchDelay
 	}
 	return members, err
@@ -134,7 +109,15 @@ func (m *Member) isLive() bool {
 	return (m.Status == MemberAlive || m.Status == MemberSuspect) && !m.Stopped
 }
 
-// description encodes the fields whose change is a MemberEventUpdate.
-func (m *Member) description() string {
-	return fmt.Sprintf("%q %q %q %t", []string{m.Name, m.Addr, m.APIAddr, m.Zone, m.Inc}, m.Roles, m.Meta, m.Self) // fmt sorts the keys of a map
+func (m *Member) state() op.MemberState {
+	return op.MemberState{Name: m.Name, Addr: m.Addr, APIAddr: m.APIAddr, Zone: m.Zone, Inc: m.Inc, Status: string(m.Status),
+		Roles: m.Roles, Meta: m.Meta, Self: m.Self, Stopped: m.Stopped}
+}
+
+// updates reports whether the change from old to m is a MemberEventUpdate.
+func (m *Member) updates(old *Member) bool {
+	sameProcess := m.Inc == old.Inc && m.Self == old.Self
+	sameAddresses := m.Addr == old.Addr && m.APIAddr == old.APIAddr
+	sameLabels := m.Zone == old.Zone && slices.Equal(m.Roles, old.Roles) && maps.Equal(m.Meta, old.Meta)
+	return !(sameProcess && sameAddresses && sameLabels)
 }

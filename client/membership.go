@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -62,6 +63,9 @@ type Membership struct {
 // NewMembership starts tracking the members of c, which is an embedded node or a [Client] of
 // one node, and returns immediately. The caller must Close the membership.
 //
+// In a secured cluster, a Client needs read permission on at least one service, because the
+// members include their metadata.
+//
 // A node of version 0.4 or earlier, or a Cluster of another type, is polled once a second.
 func NewMembership(c Cluster, o *MembershipOptions) *Membership {
 	ctx, cancel := context.WithCancel(context.Background()) // runs until Close
@@ -82,7 +86,8 @@ func (m *Membership) Close() error {
 	return nil
 }
 
-// Live returns the live members, sorted by name. It does no I/O.
+// Live returns the live members, sorted by name. It does no I/O. Their RTT, Connection and Via may
+// be out of date; Cluster.Members has the current values.
 func (m *Membership) Live() []Member {
 	live, _ := m.snapshot()
 	return slices.Clone(live)
@@ -134,7 +139,7 @@ func (m *Membership) follow(ctx context.Context, feed *memberFeed) {
 			return
 		case err == nil:
 			m.apply(all)
-		case isOutage(err):
+		case isOutage(err), errors.Is(err, context.DeadlineExceeded): // even an embedded node misses a deadline if its process is paused
 			m.markStale(nil)
 		default:
 			m.markStale(err)
@@ -197,7 +202,7 @@ func memberEvents(before, after, all []Member) (events []MemberEvent) {
 	for _, member := range after {
 		if old, known := findMember(before, member.Name); !known {
 			events = append(events, MemberEvent{MemberEventJoin, member})
-		} else if old.description() != member.description() {
+		} else if member.updates(&old) {
 			events = append(events, MemberEvent{MemberEventUpdate, member})
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -100,6 +101,12 @@ func TestMemberEvents(t *testing.T) {
 		log.expect(t, "leave a2 81")
 		machines[2].Start()
 		log.expect(t, "join a3 80")
+
+		// The failure detector reports a process before its metadata arrives.
+		for _, name := range []string{"n1", "n2", "n3"} {
+			c.Start(node.Config{Name: name, Meta: map[string]string{"port": "90"}, Join: []string{machines[0].JoinAddr(false)}})
+			log.expect(t, "join "+name+" 90")
+		}
 	})
 }
 
@@ -114,7 +121,7 @@ func TestMembersReturnsACopy(t *testing.T) {
 	})
 }
 
-func TestUpdateMetaRequiresPermission(t *testing.T) {
+func TestMetaRequiresPermission(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		s1 := c.Form(nodetest.Shape{Servers: 1, Secured: true})[0]
 		admin := s1.Client(&client.DialOptions{AccessToken: s1.AdminToken()})
@@ -126,6 +133,16 @@ func TestUpdateMetaRequiresPermission(t *testing.T) {
 		if err := admin.UpdateMeta(t.Context(), map[string]string{"k": "admin"}); err != nil {
 			t.Fatal(err)
 		}
+		if got := valueOf(app.Members(t.Context()))[0].Meta; got != nil {
+			t.Errorf("a client that may not read the service catalog got the metadata %v", got)
+		}
+		denied := track(t, app, nil)
+		if nodetest.Settle(time.Second); !errors.Is(denied.Err(), client.ErrDenied) {
+			t.Errorf("its membership has the error %v, want ErrDenied", denied.Err())
+		}
+
+		valueOf(admin.ChangeAccess(t.Context(), "app", client.AccessChange{Read: []string{"_services/web/"}}))
+		nodetest.Settle(time.Second)
 		members := track(t, app, nil)
 		<-members.Synced()
 		if got := members.Live()[0].Meta["k"]; got != "admin" {
@@ -137,12 +154,18 @@ func TestUpdateMetaRequiresPermission(t *testing.T) {
 // An oldNode answers like a node of version 0.4: at once, and without Member.Self.
 type oldNode struct{ client.Cluster }
 
-func (o oldNode) AwaitMembers(ctx context.Context, _ string) ([]client.Member, error) {
+func (o oldNode) Services() client.ServiceCatalog { return client.ServicesOf(o) }
+
+func (o oldNode) Watch(context.Context, *client.Call) (client.Watch, error) {
+	return nil, client.ErrBadRequest
+}
+
+func (o oldNode) Call(ctx context.Context, _ *client.Call) (client.Reply, error) {
 	members, err := o.Members(ctx)
 	for i := range members {
 		members[i].Self = false
 	}
-	return members, err
+	return client.Reply{Document: members}, err
 }
 
 // ownerCounts returns the lowest and the highest number of memberships that own a key.
@@ -220,11 +243,15 @@ type fixedCluster struct {
 	names []string // sorted; the first is the node itself
 }
 
-func (f fixedCluster) AwaitMembers(context.Context, string) (members []client.Member, _ error) {
-	for i, name := range f.names {
-		members = append(members, client.Member{Name: name, Status: client.MemberAlive, Self: i == 0})
+func (f fixedCluster) Members(context.Context) (members []client.Member, _ error) {
+	for _, name := range f.names {
+		members = append(members, client.Member{Name: name, Status: client.MemberAlive})
 	}
 	return members, nil
+}
+
+func (f fixedCluster) Status(context.Context) (client.Status, error) {
+	return client.Status{Name: f.names[0], Ready: true}, nil
 }
 
 func TestOwners(t *testing.T) {
@@ -306,5 +333,49 @@ func TestMapChanged(t *testing.T) {
 		expect(m, "after 50 writes", true)
 		valueOf(ks.Delete(ctx, "in/a0", nil))
 		expect(m, "after a delete", true)
+	})
+}
+
+// A reconcile loop that has postponed work because the map was stale must get another turn.
+func TestMapChangedWhenNoLongerStale(t *testing.T) {
+	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+		ks := valueOf(open(c.Form(nodetest.Shape{Agents: 2})[0]).Keyspace(t.Context(), "data"))
+		valueOf(ks.Put(t.Context(), "k", nil, nil))
+		m := client.NewMap(ks, "", nil)
+		defer m.Close()
+		<-m.Changed()
+		c.Net.Isolate("a1")
+		nodetest.Await(t, "the map is stale", func() bool { _, stale := m.Stale(); return stale })
+		c.Net.Heal()
+		nodetest.Await(t, "the map signals", func() bool { return signaled(m.Changed()) })
+		if _, stale := m.Stale(); stale {
+			t.Error("the map is still stale")
+		}
+	})
+}
+
+// A pausedCluster misses the deadline of its first request, as a process does that is paused.
+type pausedCluster struct {
+	fixedCluster
+	resumed bool
+}
+
+func (p *pausedCluster) Members(ctx context.Context) ([]client.Member, error) {
+	if !p.resumed {
+		p.resumed = true
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return p.fixedCluster.Members(ctx)
+}
+
+func TestMembershipSurvivesAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := track(t, &pausedCluster{fixedCluster: fixedCluster{names: []string{"a"}}}, nil)
+		select {
+		case <-m.Synced():
+		case <-m.Done():
+			t.Error(m.Err())
+		}
 	})
 }

@@ -29,7 +29,7 @@ const (
 	OpInfo       Operation = 8  // describes Call.Keyspace; returns a KeyspaceInfo
 	OpDigest     Operation = 9  // hashes the contents of Call.Keyspace; returns a Digest
 	OpKeyspaces  Operation = 10 // lists the node's keyspaces; returns a []KeyspaceInfo
-	OpMembers    Operation = 11 // lists the cluster's members, as Client.AwaitMembers does if Call.Key is set; returns a []Member
+	OpMembers    Operation = 11 // lists the cluster's members; returns a []Member. Call.Key is reserved for a Membership
 	OpStatus     Operation = 12 // describes the node; returns a Status
 	OpLeave      Operation = 13 // makes the executing node leave the cluster
 	OpForceLeave Operation = 15 // marks the failed member named Call.Key as having left

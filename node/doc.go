@@ -45,8 +45,8 @@
 // [Node.Status], [Node.Members], [Node.Health] and [Node.Warnings] are for monitoring, and
 // [Node.Collector] adds the node's metrics to the application's Prometheus registry. Most
 // other methods are administrative operations that the CLI also offers. Applications do not
-// need [Node.API], [Node.StrongCall], [Node.AwaitMembers], [Node.Wake] or [Agent], which are
-// low-level APIs for meshkv's own packages.
+// need [Node.API], [Node.StrongCall], [Node.Wake] or [Agent], which are low-level APIs for
+// meshkv's own packages.
 //
 // A Node, and every handle obtained from it, is safe for concurrent use.
 package node

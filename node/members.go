@@ -3,23 +3,19 @@ package node
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // Members implements client.Cluster. To follow the changes, use [client.NewMembership].
 func (n *Node) Members(context.Context) ([]client.Member, error) { return n.status.Members(), nil }
 
-// AwaitMembers works like [client.Client.AwaitMembers]. It is a low-level API; use
-// [client.NewMembership].
-func (n *Node) AwaitMembers(ctx context.Context, digest string) ([]client.Member, error) {
-	members, err := n.awaitMembers(ctx, digest)
-	return members, n.router.ForApplication(err)
-}
-
+// awaitMembers executes a blocking query; see op.MembersWait.
 func (n *Node) awaitMembers(ctx context.Context, digest string) ([]client.Member, error) {
 	timeout := time.NewTimer(op.MembersWait)
 	defer timeout.Stop()
@@ -28,8 +24,10 @@ func (n *Node) awaitMembers(ctx context.Context, digest string) ([]client.Member
 		var stateChanged, listChanged <-chan struct{} = n.replicas.Changed(), nil
 		synced := n.replicas.MemberList() != knowledge.NotSynced
 		if synced {
-			stateChanged, listChanged = nil, n.directory.View().Outdated()
-			if members := n.status.Members(); client.MembersDigest(members) != digest {
+			view := n.directory.View()
+			stateChanged, listChanged = nil, view.Outdated()
+			members := n.status.Describe(slices.DeleteFunc(slices.Clone(view.Monitored), awaitsRecord))
+			if op.MembersDigest(members, memberState) != digest {
 				return members, nil
 			}
 		}
@@ -47,6 +45,21 @@ func (n *Node) awaitMembers(ctx context.Context, digest string) ([]client.Member
 		}
 	}
 	return nil, client.ErrDraining
+}
+
+// awaitsRecord reports whether the failure detector has announced a process whose directory record
+// has yet to arrive. A Membership would report it without metadata, or with that of its previous run.
+func awaitsRecord(m *peers.Member) bool {
+	if m.Self || !m.Alive() {
+		return false
+	}
+	return m.Record == nil || m.Record.Incarnation() < m.Inc && m.Record.Next != m.Inc
+}
+
+// memberState must agree with its counterpart in package client, or else blocking queries never block.
+func memberState(m *client.Member) op.MemberState {
+	return op.MemberState{Name: m.Name, Addr: m.Addr, APIAddr: m.APIAddr, Zone: m.Zone, Inc: m.Inc, Status: string(m.Status),
+		Roles: m.Roles, Meta: m.Meta, Self: m.Self, Stopped: m.Stopped}
 }
 
 // UpdateMeta changes [Config.Meta] until the node stops. It sets the given keys, removes those

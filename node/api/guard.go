@@ -152,6 +152,9 @@ func (g *guard) decide(ctx context.Context, s *permissions, c *client.Call) erro
 	if err := s.requireAny(); err != nil {
 		return err
 	}
+	if c.Op == client.OpMembers && c.Key != "" { // without the metadata, a Membership's filter would choose other owners than its peers do
+		return s.requireNodeMeta()
+	}
 	if required == op.ScopeAnyClient || s.allowsBackup(c) {
 		return nil
 	}

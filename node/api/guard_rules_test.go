@@ -53,6 +53,12 @@ func TestRulesOfOperations(t *testing.T) {
 			}
 			c.Key = "k/app/"
 		}
+		if op == client.OpMembers { // a key makes it the blocking query of a Membership
+			if err := owner.check(t.Context(), c); !errors.Is(err, client.ErrDenied) {
+				t.Errorf("blocking %v, without permission on any service: got %v", op, err)
+			}
+			c.Key = ""
+		}
 		known := !strings.HasPrefix(op.String(), "operation ")
 		if err := all.check(t.Context(), c); errors.Is(err, client.ErrDenied) != (!known || op == client.OpKnown || op == client.OpHandOverHistory || op == client.OpAttest || op == client.OpVerifier) {
 			t.Errorf("%v, with all permissions: got %v", op, err)

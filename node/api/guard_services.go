@@ -101,6 +101,10 @@ func (g *guard) changeServices(ctx context.Context, c *client.Call) (client.Repl
 	return r, err
 }
 
+// requireNodeMeta returns an error unless the principal may read the metadata of nodes, which is
+// part of the service catalog's list of nodes.
+func (s *permissions) requireNodeMeta() error { return s.requireServiceRead("") }
+
 // checkServiceWrite is the services.Authorizer of the guard's principal.
 func (g *guard) checkServiceWrite(service string) error {
 	return g.checkServices(client.OpChangeServices, func(s *permissions) error { return s.requireService(trust.Write, service) })

@@ -18,11 +18,19 @@ func (s *permissions) isAdmin() bool {
 	return s.all || s.peer != 0 || s.grants.Allow(trust.Admin, clusterScope, trust.Whole)
 }
 
-// redact removes from r the information about keyspaces that the principal may not see.
+// redact removes from r the information that the principal may not see.
 func (s *permissions) redact(r *client.Reply) {
 	switch d := r.Document.(type) {
 	case []client.KeyspaceInfo:
 		r.Document = filter(d, func(k *client.KeyspaceInfo) bool { return s.canSee(k.Name) })
+	case []client.Member:
+		if s.peer == 0 && s.requireNodeMeta() != nil {
+			d = slices.Clone(d)
+			for i := range d {
+				d[i].Meta = nil
+			}
+			r.Document = d
+		}
 	case client.StrongInfo:
 		d.Beside = filter(d.Beside, func(name *string) bool { return s.canSee(*name) })
 		r.Document = d

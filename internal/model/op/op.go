@@ -8,8 +8,6 @@
 // public API.
 package op
 
-import "time"
-
 // A Spec describes one operation. The zero Spec stands for an unknown operation, which is
 // treated as a write and denied to all clients.
 type Spec struct {
@@ -87,9 +85,6 @@ const (
 	// Stream operations run until they are closed, through client.Caller.Watch.
 	Stream
 )
-
-// MembersWait is how long a blocking query of client.OpMembers waits for a change.
-const MembersWait = 2 * time.Second
 
 // A Request is the wire layout of a request in the native protocol. The comment on each
 // constant lists the fields of client.Call that are sent. Operations with the same

@@ -146,8 +146,11 @@ func (r *Reporter) diagnosis() *client.Diagnosis {
 }
 
 // Members returns the members of the cluster, sorted by name.
-func (r *Reporter) Members() (members []client.Member) {
-	for _, m := range r.cfg.Directory.View().Monitored {
+func (r *Reporter) Members() []client.Member { return r.Describe(r.cfg.Directory.View().Monitored) }
+
+// Describe converts members of the directory's view for a client. The result shares no memory with them.
+func (r *Reporter) Describe(listed []*peers.Member) (members []client.Member) {
+	for _, m := range listed {
 		path, _ := r.cfg.Mesh.Member(m.Name)
 		var meta map[string]string
 		if m.Record != nil {
