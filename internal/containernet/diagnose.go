@@ -166,6 +166,9 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions, own HostStatus) er
 	if i := slices.IndexFunc(r.Hosts, func(h HostStatus) bool { return h.Name == self.Name }); i >= 0 {
 		own.Reach = r.Hosts[i].Reach // which the state does not hold
 	}
+	if i := slices.IndexFunc(r.Hosts, func(h HostStatus) bool { return h.WireGuard != nil && !h.Removed && !h.Reach.Measures }); i >= 0 && own.Reach.NoRelay {
+		r.Notes = append(r.Notes, "this host may relay despite --relay=false until no host runs version 0.4, as "+r.Hosts[i].Name+" does")
+	}
 	tunnel := tunnelProbe{Prober: o.Prober, agent: o.Agent, self: own}
 	var peers []wireguard.Peer
 	if self.WireGuard != nil {

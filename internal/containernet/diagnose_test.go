@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/containernet/wireguard"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
@@ -49,6 +50,12 @@ func (p *fakePath) ForwardingBlocked(context.Context, Host) (cause, fix string, 
 	return "", "", nil
 }
 
+type overloaded struct{ client.Caller }
+
+func (overloaded) Call(context.Context, *client.Call) (client.Reply, error) {
+	return client.Reply{}, client.ErrOverloaded
+}
+
 // Each cause is the only problem that is reported, and only a silent port is blamed on the port.
 func TestDiagnosis(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
@@ -81,9 +88,13 @@ func TestDiagnosis(t *testing.T) {
 			{"a black hole that the route avoids", func() { p.mtu, p.route.MTU = 1300, 1280 }, "", ""},
 			{"a black hole", func() { p.mtu = 1303 }, problem.NetMTU, "packets of 130"},
 			{"a closed port", noHandshake, problem.NetWireGuard, "no WireGuard handshake at [192.0.2.3:7952]"},
+			{"a closed port at the peer only", func() { noHandshake(); p.peer.Received = 148 }, problem.NetWireGuard, "in one direction"},
 			{"a rejected key", func() { noHandshake(); p.peer.Subnets = nil }, problem.NetWireGuard, "has not accepted the key"},
 			{"a VPN's rule", func() { noHandshake(); p.route = Route{Device: "wg0", Rule: "pref 50 lookup 51820"} }, problem.NetRoute, "'pref 50 lookup 51820' sends the packets for a2 to wg0"},
 			{"an overlapping route", func() { p.route = Route{Device: "flannel.1", Prefix: b.subnet()} }, problem.NetRoute, "on flannel.1 overlaps"},
+			{"a blackhole route", func() { p.route = Route{} }, problem.NetRoute, "rejects the packets for a2"},
+			{"an overloaded agent", func() { p.dropEvery, o.Agent = 1, overloaded{} }, problem.NetUnknown, "could not be asked"},
+			{"a peer of version 0.4 and only IPv6", func() { noHandshake(); o.Local.Host.Underlay = netip.MustParseAddr("2001:db8::1") }, problem.NetWireGuard, "a2 runs version 0.4"},
 			{"packet loss", func() { p.dropEvery = 4 }, problem.NetLoss, "10 of 40 probes"},
 			{"a clone of the peer", func() { sawRivals(a, b) }, problem.NetClone, "key of a2: a1 receives it alternately"},
 			{"a clone of this host", func() { sawRivals(b, a) }, problem.NetClone, "key of a1: a2 receives it alternately"},
@@ -117,7 +128,7 @@ func TestDiagnosis(t *testing.T) {
 				}
 			} else if len(r.Problems) != 1 || len(r.Hosts) != 2 || r.Problems[0].Code != c.code || !strings.Contains(r.Problems[0].Cause, c.text) {
 				t.Errorf("%s: %d hosts have the problems %+v, want only %s: %s", c.name, len(r.Hosts), r.Problems, c.code, c.text)
-			} else if blamesPort := strings.Contains(r.Problems[0].Fix, "allow UDP"); blamesPort != (c.name == "a closed port") {
+			} else if blamesPort := strings.Contains(r.Problems[0].Fix, "allow UDP"); blamesPort != strings.HasPrefix(c.name, "a closed port") {
 				t.Errorf("%s: the fix is %q", c.name, r.Problems[0].Fix)
 			}
 		}

@@ -3,6 +3,7 @@ package containernet
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -109,7 +110,7 @@ func (t tunnelProbe) examine(ctx context.Context, peer *HostStatus) (none proble
 	}
 	lost := smallProbes - len(answered(small))
 	if peer.Loss = float64(lost) / smallProbes; lost == smallProbes {
-		return t.silence(ctx, peer), nil
+		return t.silence(ctx, peer, route), nil
 	} else if lost >= minLost {
 		return hostProblem(problem.NetLoss, peer.Name, fmt.Sprintf("the path to %s loses packets: %d of %d probes got no reply, %s", peer.Name, lost, smallProbes, peer.describePath()),
 			fmt.Sprintf("look for congestion, a weak radio link or a rate limit between the hosts, for example with 'mtr %v'", peer.Underlay)), nil
@@ -201,11 +202,11 @@ func (t tunnelProbe) askAgent(ctx context.Context, peer *HostStatus) (up, silent
 	ctx, cancel := context.WithTimeout(ctx, agentQueryTimeout)
 	defer cancel()
 	_, err := t.agent.Call(ctx, &client.Call{Op: client.OpStatus, Member: peer.Name})
-	return err == nil, err != nil && temporary(err)
+	return err == nil, errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrTimeout) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// silence explains why no probe of a peer was answered.
-func (t tunnelProbe) silence(ctx context.Context, peer *HostStatus) problem.Problem {
+// silence explains why no probe of a peer was answered, given the route to its subnet.
+func (t tunnelProbe) silence(ctx context.Context, peer *HostStatus, route Route) problem.Problem {
 	const useWireGuard = "meshkv net init %v --tunnel wireguard"
 	self := t.self
 	found := func(code problem.Code, cause, fix string) problem.Problem {
@@ -224,13 +225,22 @@ func (t tunnelProbe) silence(ctx context.Context, peer *HostStatus) problem.Prob
 	case ours.Kind == WireGuard && peer.peer == nil:
 		return found(problem.NetWireGuard, fmt.Sprintf("%s has not accepted the key of %s: that host was revoked, or its record is not validly signed or claims another host's subnet", self.Name, peer.Name),
 			fmt.Sprintf("'journalctl -u meshkv-net' on %s has the reason. Start 'meshkv net run' on %s, which signs its record again; if it was revoked, free its subnet: meshkv force-leave %[2]s", self.Name, peer.Name))
+	case ours.Kind == WireGuard && self.Underlay.Is6() && !peer.Reach.Measures:
+		return found(problem.NetWireGuard, fmt.Sprintf("%s runs version 0.4, which ignores %s because that host has only IPv6", peer.Name, self.Name), "upgrade "+peer.Name)
+	case route.Device == "":
+		return found(problem.NetRoute, fmt.Sprintf("%s has no route to %v, or one that rejects the packets for %s", self.Name, peer.Subnet, peer.Name),
+			fmt.Sprintf("check that 'meshkv net run' is running, and look in 'ip rule' and 'ip route show table all' for a blackhole, unreachable or prohibit entry that covers %v", peer.Subnet))
 	case !up:
 		return t.unknown(peer, "its agent could not be asked")
 	case ours.Kind == WireGuard && peer.Path != nil && peer.Path.Relay != "":
 		return found(problem.NetWireGuard, fmt.Sprintf("%s is up, but does not answer through the relay %s", peer.Name, peer.Path.Relay),
 			fmt.Sprintf("run 'meshkv net status' on %s and on %s", peer.Path.Relay, peer.Name))
-	case ours.Kind == WireGuard && (peer.peer.Established || peer.peer.Received > 0):
+	case ours.Kind == WireGuard && peer.peer.Established:
 		return t.unknown(peer, "its agent answers")
+	case ours.Kind == WireGuard && peer.peer.Received > 0:
+		return found(problem.NetWireGuard,
+			fmt.Sprintf("packets pass in one direction only: those of %s arrive from %v, but no WireGuard handshake with it completes%s", peer.Name, peer.peer.Endpoint, t.describeError()),
+			fmt.Sprintf("allow UDP port %d into %s, and out of %s", theirs.Port, peer.Name, self.Name))
 	case ours.Kind == WireGuard && len(endpoints(self.Host, peer.Host)) == 0:
 		return found(problem.NetWireGuard, fmt.Sprintf("%s has only %v and %s has only %v, and no relay connects them", self.Name, self.Underlay, peer.Name, peer.Underlay),
 			"add a host that has both IPv4 and IPv6")
@@ -253,7 +263,7 @@ func (t tunnelProbe) silence(ctx context.Context, peer *HostStatus) problem.Prob
 // unknown lists the evidence about a silent peer that fits no known cause.
 func (t tunnelProbe) unknown(peer *HostStatus, agent string) problem.Problem {
 	evidence := agent + ", and this host routes to the tunnel"
-	if p := peer.peer; p != nil && (p.Established || p.Received > 0) {
+	if p := peer.peer; p != nil && p.Established {
 		evidence += fmt.Sprintf("; WireGuard has received %d bytes from %v, so its port was open", p.Received, p.Endpoint)
 	}
 	return hostProblem(problem.NetUnknown, peer.Name, fmt.Sprintf("%s answers none of %d probes, and the cause is unknown: %s%s", peer.Name, smallProbes, evidence, t.describeError()),
