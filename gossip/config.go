@@ -27,10 +27,13 @@ type Config struct {
 	// measure replication lag. Set it for keyspaces whose lag is not monitored. It does
 	// not affect the position announcements of a mirror.
 	NoBeacons bool
-	// Children, if not nil, returns the names of the neighbors to which this node forwards
-	// the first ops of a writer in a sparse topology; see overlay.Trees. If ok is false,
-	// those ops cross every link. It must not block.
-	Children func(writer crdt.Inc) (names []string, ok bool)
+	// Plan, if not nil, computes the trees that a writer's first ops follow in a sparse
+	// topology; see overlay.Trees.
+	Plan interface {
+		// Children returns the names of the neighbors to which this node forwards those
+		// ops. If ok is false, they cross every link. It must not block.
+		Children(writer crdt.Inc) (names []string, ok bool)
+	}
 	// Rand generates random link IDs and timer jitter. The Replicator takes ownership
 	// of it. Default: a generator seeded from Seed.
 	Rand *rand.Rand

@@ -17,7 +17,7 @@
 // op sends PRUNE, and from then on that link only announces the origin's ops, with
 // IHAVE. A node that misses an announced op requests it with GRAFT, which also adds the
 // link back to the tree. An origin's first ops follow a tree that is computed from the
-// member list instead; see [Config.Children]. A write never waits for a peer: a send queue
+// member list instead; see [Config.Plan]. A write never waits for a peer: a send queue
 // that grows too long is dropped.
 //
 // # Anti-entropy

@@ -18,10 +18,10 @@ const plannedOps = 8
 // children still depend on this node then. A node whose member list differs may be left out,
 // and then requests the op when it is announced.
 func (r *Replicator) plannedChildren(op *crdt.Op) (children []*link, ok bool) {
-	if op.Dot.Seq > plannedOps || r.cfg.Children == nil {
+	if op.Dot.Seq > plannedOps || r.cfg.Plan == nil {
 		return nil, false
 	}
-	names, ok := r.cfg.Children(op.Dot.Inc)
+	names, ok := r.cfg.Plan.Children(op.Dot.Inc)
 	for _, l := range r.sortedLinks {
 		if name, _, _ := strings.Cut(string(l.peer), "/"); l.role == RoleTree && slices.Contains(names, name) {
 			children = append(children, l)
@@ -33,9 +33,9 @@ func (r *Replicator) plannedChildren(op *crdt.Op) (children []*link, ok bool) {
 // arePlanned reports whether all the ops of writer among dots follow a computed tree.
 func (r *Replicator) arePlanned(dots crdt.Dots, writer crdt.Inc) bool {
 	isLater := func(sp crdt.Span) bool { return sp.Inc == writer && sp.Hi > plannedOps }
-	if r.cfg.Children == nil || slices.ContainsFunc(dots, isLater) {
+	if r.cfg.Plan == nil || slices.ContainsFunc(dots, isLater) {
 		return false
 	}
-	_, ok := r.cfg.Children(writer)
+	_, ok := r.cfg.Plan.Children(writer)
 	return ok
 }

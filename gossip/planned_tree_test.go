@@ -9,13 +9,17 @@ import (
 	"github.com/meshkv/meshkv/gossip/overlay"
 )
 
+type planFunc func(crdt.Inc) ([]string, bool)
+
+func (f planFunc) Children(writer crdt.Inc) ([]string, bool) { return f(writer) }
+
 // plan makes the nodes compute the trees of first ops.
 func (f *testCluster) plan() {
 	zones := overlay.NewZones(f.members, false)
 	for _, r := range f.nodes {
 		trees := zones.Trees(string(r.cfg.Self))
 		r.cfg.NoBeacons = true
-		r.cfg.Children = func(writer crdt.Inc) ([]string, bool) { return trees.Children(f.members[writer-1].Name), true }
+		r.cfg.Plan = planFunc(func(writer crdt.Inc) ([]string, bool) { return trees.Children(f.members[writer-1].Name), true })
 	}
 }
 
@@ -65,7 +69,7 @@ func (f *testCluster) putLarge(node int) crdt.Dot {
 func TestLargeOpWithoutAPlannedTreeIsNotAwaited(t *testing.T) {
 	f := newTestCluster(t, 40, 1, Limits{})
 	for _, r := range f.nodes {
-		r.cfg.Children = func(crdt.Inc) ([]string, bool) { return nil, false }
+		r.cfg.Plan = planFunc(func(crdt.Inc) ([]string, bool) { return nil, false })
 	}
 	f.untilSpread(f.putLarge(0), 150)
 }
@@ -104,7 +108,7 @@ func TestPlannedTreeIgnoresTheLearnedOne(t *testing.T) {
 func TestLostLinkToAChildDoesNotDelayItsSiblings(t *testing.T) {
 	f := newClusterWithBothTrees(t)
 	children := func(node int) (all []int) {
-		names, _ := f.nodes[node].cfg.Children(1)
+		names, _ := f.nodes[node].cfg.Plan.Children(1)
 		for _, name := range names {
 			all = append(all, slices.IndexFunc(f.members, func(m overlay.Member) bool { return m.Name == name }))
 		}

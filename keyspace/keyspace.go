@@ -54,7 +54,7 @@ type Env struct {
 	// keyspace's mutex held and must not block. If Holders is nil, every live node is
 	// assumed to have every keyspace.
 	Holders func(keyspace string) []string
-	// Children, if not nil, provides [gossip.Config.Children] for each keyspace. It is called
+	// Children, if not nil, provides [gossip.Config.Plan] for each keyspace. It is called
 	// with the keyspace's mutex held.
 	Children func(keyspace string, writer crdt.Inc) (names []string, ok bool)
 	// Members returns the sorted names of all members registered for a keyspace,
@@ -229,12 +229,8 @@ func open(id string, origin crdt.Inc, env *Env, st storage.KeyspaceState, now ti
 		k.lifetimes.add(c, nowMs, env.Owners.Get(c.Dot.Inc).State)
 	}
 	k.trackBounded(st.Cells, nil)
-	var children func(crdt.Inc) ([]string, bool)
-	if env.Children != nil {
-		children = func(writer crdt.Inc) ([]string, bool) { return env.Children(k.name, writer) }
-	}
 	k.rep = gossip.New(gossip.Config{
-		Children:    children,
+		Plan:        treePlan{k},
 		Keyspace:    id,
 		Self:        env.Self,
 		Seed:        xxhash.Sum64String(id),

@@ -14,6 +14,16 @@ import (
 // (closed incarnations). A scan also runs whenever an incarnation is closed.
 const sweepEvery = 16 * pulse.Beat
 
+// A treePlan is a keyspace's gossip.Config.Plan.
+type treePlan struct{ k *Keyspace }
+
+func (p treePlan) Children(writer crdt.Inc) (names []string, ok bool) {
+	if p.k.env.Children == nil {
+		return nil, false
+	}
+	return p.k.env.Children(p.k.name, writer)
+}
+
 // LinkUp notifies the replicator of a new stream to peer.
 func (k *Keyspace) LinkUp(now time.Time, peer gossip.PeerID, role gossip.Role) {
 	k.drive(now, func() { k.rep.LinkUp(now, peer, role) })
