@@ -54,7 +54,7 @@ func (k *Keyspace) deleteFromStore(w *storage.Writer) (storage.Ticket, error) { 
 func (k *Keyspace) teardown(drop func(*storage.Writer) (storage.Ticket, error)) (err error) {
 	k.env.rememberLastDot(k.id, k.rep.Replica())
 	k.done, k.dropped = true, true
-	k.eraseUndoLog()
+	k.detachUndoLog()
 	k.acks.end()
 	for _, l := range k.rep.Links() { // free the queued ops, which count toward the node's memory budget
 		k.rep.LinkDown(l.Peer)

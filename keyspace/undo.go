@@ -1,6 +1,8 @@
 package keyspace
 
 import (
+	"time"
+
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/undolog"
@@ -20,14 +22,21 @@ func (u Undo) Log() *undolog.Log {
 	return u.k.undoLog
 }
 
-// Attach starts to record the keyspace's changes in log, until the keyspace is dropped.
-func (u Undo) Attach(log *undolog.Log) {
+// Open starts to record the keyspace's changes in the named log, until the keyspace is dropped. It
+// does nothing while the files of an erased log with that name remain. complete is ignored, because
+// the log itself notices an initial sync.
+func (u Undo) Open(s *undolog.Store, name string, retention time.Duration, complete bool) {
 	k := u.k
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.done {
 		return
 	}
+	log := s.Open(name)
+	if log == nil {
+		return
+	}
+	log.SetRetention(retention)
 	root := func() uint64 {
 		data, _ := k.rep.Root()
 		return data.Hash
@@ -36,15 +45,18 @@ func (u Undo) Attach(log *undolog.Log) {
 	log.Attach(undolog.Replica{Mu: &k.mu, Root: root, Clock: k.rep.Replica().Clock, Node: k.writerName})
 }
 
-// Detach stops recording.
-func (u Undo) Detach() {
+// Erase stops recording, and erases the log.
+func (u Undo) Erase() {
 	u.k.mu.Lock()
 	defer u.k.mu.Unlock()
-	u.k.eraseUndoLog()
+	if log := u.k.undoLog; log != nil {
+		u.k.detachUndoLog()
+		log.Delete()
+	}
 }
 
-// eraseUndoLog implements Undo.Detach. The caller must hold k.mu.
-func (k *Keyspace) eraseUndoLog() {
+// detachUndoLog stops recording. The caller must hold k.mu.
+func (k *Keyspace) detachUndoLog() {
 	if k.undoLog != nil {
 		k.undoLog.Detach()
 		k.undoLog = nil

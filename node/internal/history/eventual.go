@@ -40,19 +40,15 @@ func (k *Keeper) review(r *replicas.Replica, rank int) {
 		log.SetRetention(retention)
 		return
 	}
-	if log != nil {
-		undo.Detach()
-		log.Delete()
-	}
+	undo.Erase()
 	// A replica that is behind may still hold an erased value. If its new history started now,
 	// it would record that value when the replica catches up.
 	mayHoldErased := k.cfg.Registry.HistoryErasure(r.ID) != system.NeverErased && r.State() != knowledge.Synced
 	if !keep || mayHoldErased && !stored {
 		return
 	}
-	if log = k.store.Open(file); log != nil {
-		log.SetRetention(retention)
-		undo.Attach(log)
+	undo.Open(k.store, file, retention, r.Complete())
+	if log = undo.Log(); log != nil {
 		k.heirs.add(log)
 	}
 }
