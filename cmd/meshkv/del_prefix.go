@@ -14,7 +14,10 @@ import (
 // deletePrefix implements "del --prefix". Deleting all keys of a keyspace requires
 // confirmation or --yes. This guards against accidents, because KS/$PREFIX selects all
 // keys if the shell variable is unset.
-func (a *app) deletePrefix(ctx context.Context, address string, dryRun, yes bool) error {
+//
+// Unless the user has set --timeout, that limits each request instead of the whole
+// command, so that a large deletion does not stop halfway.
+func (a *app) deletePrefix(ctx context.Context, address string, dryRun, yes, timeoutSet bool) error {
 	keyspace, prefix, err := keypath.ParsePrefix(address)
 	if err != nil {
 		return err
@@ -29,20 +32,12 @@ func (a *app) deletePrefix(ctx context.Context, address string, dryRun, yes bool
 			return err
 		}
 	}
-	count := 0
-	err = a.withStrong(ctx, keyspace, func(ctx context.Context, ks client.Strong) (err error) { // despite its name, withStrong also works for eventual keyspaces
-		if dryRun {
-			for _, err := range ks.List(ctx, prefix, &client.ListOptions{KeysOnly: true}) {
-				if err != nil {
-					return err
-				}
-				count++
-			}
-			return nil
-		}
-		count, err = client.DeletePrefix(ctx, ks, prefix)
-		return err
-	})
+	if timeoutSet {
+		var cancel context.CancelFunc
+		ctx, cancel = a.deadline(ctx)
+		defer cancel()
+	}
+	count, err := a.deleteKeys(ctx, keyspace, prefix, dryRun)
 	what := display.Printable(address)
 	switch {
 	case err != nil && count > 0:
@@ -59,4 +54,29 @@ func (a *app) deletePrefix(ctx context.Context, address string, dryRun, yes bool
 		Keys    int  `json:"keys"`
 		DryRun  bool `json:"dry_run,omitempty"`
 	}{count > 0 && !dryRun, count, dryRun}, display.Int(count), verb+display.Keys(count))
+}
+
+// deleteKeys deletes the keys under prefix, or only counts them.
+func (a *app) deleteKeys(ctx context.Context, keyspace, prefix string, dryRun bool) (count int, err error) {
+	dialing, cancel := a.deadline(ctx)
+	defer cancel()
+	c, err := a.dialer().Connect(dialing)
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+	ks, err := c.Strong(ctx, keyspace) // also works for an eventual keyspace
+	if err != nil {
+		return 0, fmt.Errorf("open keyspace %s: %w", keyspace, err)
+	}
+	if !dryRun {
+		return client.DeletePrefix(ctx, ks, prefix)
+	}
+	for _, err := range ks.List(ctx, prefix, &client.ListOptions{KeysOnly: true}) {
+		if err != nil {
+			return 0, err
+		}
+		count++
+	}
+	return count, nil
 }

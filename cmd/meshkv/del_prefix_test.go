@@ -1,6 +1,13 @@
 package main
 
-import "testing"
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
+)
 
 func TestDeletePrefix(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
@@ -29,5 +36,27 @@ func TestDeletePrefix(t *testing.T) {
 			remaining("")
 		}
 		bed.meshkv("del", "--prefix", "missing/a", addr).expect(t, codeOK, "deleted 0 keys")
+	})
+}
+
+// The default timeout must not stop a deletion that makes progress.
+func TestDeletePrefixOutlastsDefaultTimeout(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		host := bed.startServer("host-1")
+		addr := "--addr=" + host.http
+		ks, err := bed.dial(host.http, "").Keyspace(t.Context(), "ks")
+		for batch := 0; batch < 6 && err == nil; batch++ {
+			changes := make([]client.Change, client.MaxUpdateChanges)
+			for i := range changes {
+				changes[i] = client.Change{Verb: client.VerbPut, Key: fmt.Sprintf("p/%d/%d", batch, i)}
+			}
+			_, err = ks.Update(t.Context(), changes, nil)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		bed.cluster.Net.SetDelay(testnet.Route{From: bed.operator.machine.Name()}, 2*time.Second)
+		bed.meshkv("del", "--prefix", "ks/p/", addr).expect(t, codeOK, "deleted 6,144 keys")
+		bed.meshkv("del", "--prefix", "ks/p/", "--dry-run", "--timeout=5s", addr).expect(t, codeTimeout)
 	})
 }

@@ -293,7 +293,8 @@ func (a *app) delCommand() *cobra.Command {
 			"the target node has not seen yet survives the deletion.\n\n" +
 			"With --prefix, delete every key that starts with KEY: hosts/net1 also matches net10, and hosts/net1/ does not.\n" +
 			"This is atomic in a strong keyspace. An eventual keyspace is deleted in batches, and the command can be\n" +
-			"repeated if it fails. An empty prefix deletes all keys, and requires confirmation or --yes.",
+			"repeated if it fails. Without --timeout, it continues as long as the node answers. An empty prefix deletes\n" +
+			"all keys, and requires confirmation or --yes.",
 		Example: "  meshkv del config/greeting\n  meshkv del --prefix hosts/rack-1/ --dry-run\n  meshkv del --prefix hosts/rack-1/",
 		Args:    exactArgs("KS/KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -301,7 +302,7 @@ func (a *app) delCommand() *cobra.Command {
 			case prefix && (ifVersion != "" || acks != "local" || o.Durable || a.after != "" || a.showToken):
 				return usererr.Usagef("--prefix cannot be combined with --if-version, --acks, --durable, --after or --show-token; to wait for replication, use 'meshkv wait --synced KEYSPACE'")
 			case prefix:
-				return a.deletePrefix(cmd.Context(), args[0], dryRun, yes)
+				return a.deletePrefix(cmd.Context(), args[0], dryRun, yes, cmd.Flags().Changed("timeout"))
 			case dryRun:
 				return usererr.Usagef("--dry-run requires --prefix")
 			}
