@@ -33,7 +33,8 @@ func (n *Node) openStore(ctx context.Context) (storage.State, error) {
 			var state storage.State
 			if state, err = store.Load(ctx); err == nil {
 				n.store = store
-				n.writer = storage.NewWriter(store, &storage.WriterOptions{Gather: storeBatchDelay, BeforeCommit: func() { n.history.Barrier() }})
+				barrier := func(needed func() bool) { n.history.Barrier(needed) }
+				n.writer = storage.NewWriter(store, &storage.WriterOptions{Gather: storeBatchDelay, BeforeCommit: barrier})
 				n.syncer = keyspace.NewSyncer(n.writer)
 				return state, nil
 			}

@@ -30,8 +30,10 @@ type WriterOptions struct {
 	// Gather is how long the first change of a batch waits for more changes before it
 	// is committed. Wait, Hurry and a batch of 256 KiB end the delay early. Default: no delay.
 	Gather time.Duration
-	// BeforeCommit, if not nil, is called before each commit, once its batch is complete.
-	BeforeCommit func()
+	// BeforeCommit, if not nil, is called before each commit, once its batch is complete. It
+	// should return soon after needed reports that a caller waits for the writer, or that the
+	// backlog is approaching its limit.
+	BeforeCommit func(needed func() bool)
 }
 
 const (
@@ -359,11 +361,18 @@ func (w *Writer) setFull(full bool) {
 	}
 }
 
+// needed reports whether a further delay of c, the current commit, would delay or fail a write.
+func (w *Writer) needed(c *commit) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return c.waited.Load() || w.open.commit.waited.Load() || w.bytes.Load() >= w.limit.Load()/2
+}
+
 // flush commits the changes in a and wakes all goroutines that wait for them.
 func (w *Writer) flush(running, ctx context.Context, a *accumulator) error {
 	c, bytes := a.commit, a.bytes
 	if w.opts.BeforeCommit != nil {
-		w.opts.BeforeCommit()
+		w.opts.BeforeCommit(func() bool { return w.needed(c) })
 	}
 	failpoint.Hit("storage.writer.before-commit")
 	err := w.commit(running, ctx, a.build(), bytes)

@@ -181,6 +181,32 @@ func TestWriterGathersUnlessHurried(t *testing.T) {
 	})
 }
 
+// BeforeCommit learns of a caller that waits for the held commit, or for the one behind it.
+func TestWriterReportsNeededCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := storage.NewWriter(newSlowStore(t, 0), &storage.WriterOptions{Linger: -1, BeforeCommit: func(needed func() bool) {
+			for i := 0; i < 1000 && !needed(); i++ {
+				time.Sleep(time.Millisecond)
+			}
+		}})
+		defer run(t, w)()
+		for _, behind := range []bool{false, true} {
+			ticket := w.Bound(1)
+			time.Sleep(100 * time.Millisecond)
+			if _, lag := w.Backlog(); lag != 100*time.Millisecond {
+				t.Fatalf("the commit was not held: the lag is %v", lag)
+			}
+			if behind {
+				ticket = w.Bound(2)
+			}
+			start := time.Now()
+			if err := w.Wait(t.Context(), ticket); err != nil || time.Since(start) > time.Millisecond {
+				t.Errorf("behind = %v: Wait returned %v after %v", behind, err, time.Since(start))
+			}
+		}
+	})
+}
+
 func TestWriterFlushesOnShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSlowStore(t, 100*time.Millisecond)

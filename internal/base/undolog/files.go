@@ -69,14 +69,15 @@ func (l *Log) Flush() {
 }
 
 // flush writes the queued records, or records a gap in their place. It fails only if the log
-// cannot be loaded, and then leaves them queued. The caller must hold l.fileMu, as for all
-// unexported methods in this file.
+// cannot be loaded, and then leaves them queued up to a limit. The caller must hold l.fileMu, as for
+// all unexported methods in this file.
 func (l *Log) flush() error {
 	if l.deleted.Load() {
 		l.store.queued.Add(-l.take(batch{}).bytes)
 		return ErrErased
 	}
 	if err := l.load(); err != nil {
+		l.strand()
 		return err
 	}
 	b := l.take(l.spare)
@@ -294,8 +295,9 @@ func (l *Log) appendBytes(s *segment, b []byte) error {
 }
 
 // seal ends the last segment if it has records, and creates the next one.
-func (l *Log) seal() (err error) {
-	if l.firstAt != 0 {
+func (l *Log) seal() error {
+	err := l.saveState() // the next segment has the fingerprint, which then no longer reveals a gap
+	if err == nil && l.firstAt != 0 {
 		_, err = l.appendFrames([]frame{{flags: frameSeal}})
 	}
 	if err == nil && l.last().size == 0 {

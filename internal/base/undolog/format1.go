@@ -101,6 +101,9 @@ func (l *Log) copyFormat1(root *bbolt.Bucket) error {
 	if value := root.Get([]byte("state")); !intactFormat1(value) || json.Unmarshal(value[4:], &old) != nil || old.Format != 1 {
 		return errFormat1
 	}
+	if !l.store.hasSpace() {
+		return errLowSpace
+	}
 	copiedUntil := l.lastAt
 	if len(l.segments) == 0 {
 		l.begin(old.Since, old.Reason, old.Whole)
@@ -121,6 +124,11 @@ func (l *Log) copyFormat1(root *bbolt.Bucket) error {
 		records = slices.DeleteFunc(records, func(r record) bool { return r.at < copiedUntil })
 		if _, err := l.write(records, l.end); err != nil {
 			return err
+		}
+		for len(l.segments) > 2 && !l.store.hasSpace() { // the copy must not fill the disk
+			if _, err := l.dropFirst(); err != nil {
+				return err
+			}
 		}
 	}
 	if damaged {

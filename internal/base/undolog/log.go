@@ -276,6 +276,19 @@ func (l *Log) take(next batch) batch {
 	return b
 }
 
+// strand is take for a log whose files cannot be opened. The next change tries again. Records beyond
+// maxStranded become a gap, because the other logs need the store's queue.
+func (l *Log) strand() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.dirty = false
+	if q := &l.queue; q.bytes > maxStranded {
+		q.gaps = addGap(q.gaps, Gap{q.records[0].at - 1, q.records[len(q.records)-1].at, "its files could not be opened"})
+		l.store.queued.Add(-q.bytes)
+		q.records, q.removed, q.added, q.bytes = nil, nil, nil, 0
+	}
+}
+
 // emptied returns an empty batch with the memory of b, if b has used a good part of it.
 func (b *batch) emptied() batch {
 	if cap(b.records) > 4*len(b.records) || cap(b.removed)+cap(b.added) > 1<<15 {

@@ -30,12 +30,16 @@ import (
 
 const (
 	maxQueued = 64 << 20 // limits the memory of the records that wait for the disk
+	// maxStranded is how much of that a log may take while its files cannot be opened.
+	maxStranded = maxQueued / 16
 
 	// flushDelay is how long a record waits for others, unless a commit is due.
 	flushDelay = 50 * time.Millisecond
-	// stallTimeout is the longest wait of Store.Barrier. A busy node must not reach it, or its
-	// history would have a gap after exactly the crash that follows a large mistake.
+	// stallTimeout is how long Store.Barrier holds a commit that no write waits for. A busy node must
+	// not reach it, or its history would have a gap after exactly the crash that follows a large mistake.
 	stallTimeout = time.Second
+	// gracePeriod is how long it holds any other commit. It allows for scheduling delays on a busy machine.
+	gracePeriod = 50 * time.Millisecond
 	// syncDelay is how long a record waits for its fsync. A power cut loses that much history.
 	// A shorter time would write a whole disk block for each change of a quiet keyspace, so
 	// busySyncDelay applies only once there are busyBytes.
@@ -68,7 +72,6 @@ type Store struct {
 	queued        atomic.Int64 // the memory of the queued records
 	unsyncedBytes atomic.Int64
 	unflushed     atomic.Int64 // the logs that are scheduled or being flushed
-	lagging       atomic.Bool  // Barrier would wait in vain
 	segmentBytes  atomic.Int64 // the size at which segments are sealed
 	warned        atomic.Int64 // the time of the last warning, in Unix milliseconds
 	buffers       sync.Pool    // of *[]byte
@@ -82,6 +85,8 @@ type Store struct {
 	doomed    map[string]*Log // the deleted logs whose files may still exist
 	scheduled []*Log
 	flushed   chan struct{} // closed after the scheduled logs are flushed; nil if nobody waits
+	// behindSince is when a Barrier began to wait for a flush that has yet to end, or zero.
+	behindSince time.Time
 }
 
 // NewStore returns a store with the logs that are in its directory.
@@ -173,30 +178,31 @@ func (s *Store) warn(msg string, args ...any) {
 	}
 }
 
-// Barrier hands the queued records to the operating system. If it is called before the replicas'
-// changes are committed, a crash of the process leaves no gap. It waits for no fsync. If the disk
-// stalls, it gives up after stallTimeout, and does not wait again until the disk has recovered.
-func (s *Store) Barrier() {
+// Barrier hands the queued records to the operating system, without an fsync. If it is called before
+// the replicas' changes are committed, a crash of the process leaves no gap.
+//
+// It gives up after stallTimeout, or after gracePeriod once needed reports that a write waits for the
+// commit. Successive calls share these limits until a flush ends, so a stall costs them only once.
+func (s *Store) Barrier(needed func() bool) {
 	if s.unflushed.Load() == 0 {
-		return
-	}
-	if s.lagging.Load() {
-		wait.Notify(s.urgent)
 		return
 	}
 	s.mu.Lock()
 	if s.flushed == nil {
 		s.flushed = make(chan struct{})
 	}
-	flushed := s.flushed
+	if s.behindSince.IsZero() {
+		s.behindSince = time.Now()
+	}
+	flushed, since := s.flushed, s.behindSince
 	s.mu.Unlock()
 	wait.Notify(s.urgent)
-	timeout := time.NewTimer(stallTimeout)
-	defer timeout.Stop()
-	select {
-	case <-flushed:
-	case <-timeout.C:
-		s.lagging.Store(true)
+	for waited := time.Since(since); waited < gracePeriod || waited < stallTimeout && !needed(); waited = time.Since(since) {
+		select {
+		case <-flushed:
+			return
+		case <-time.After(gracePeriod - waited%gracePeriod):
+		}
 	}
 }
 
@@ -217,11 +223,8 @@ func (s *Store) Run(ctx context.Context) {
 			case <-time.After(flushDelay):
 			}
 		}
-		start := time.Now()
 		s.flush()
-		s.lagging.Store(time.Since(start) >= stallTimeout)
 	}
-	s.lagging.Store(true)
 	s.flush() // releases a Barrier that has just begun
 }
 
@@ -234,6 +237,9 @@ func (s *Store) flush() {
 		l.Flush()
 	}
 	if s.unflushed.Add(-int64(len(logs))); flushed != nil {
+		s.mu.Lock()
+		s.behindSince = time.Time{}
+		s.mu.Unlock()
 		close(flushed)
 	}
 }

@@ -174,6 +174,25 @@ func TestChangeWithinGap(t *testing.T) {
 	}
 }
 
+// Evicting the last records stores the replica's fingerprint, which then no longer reveals a gap.
+func TestGapSurvivesEviction(t *testing.T) {
+	n := newTestNode(t, 1)
+	n.put("k0", "old")
+	n.store.flush()
+	at := n.now
+	n.free = 0
+	n.put("k0", "unrecorded")
+	n.store.flush()
+	if err := evictOldest(n.store.Logs(), 1); err != nil {
+		t.Fatal(err)
+	}
+	n.free = n.size
+	n.open()
+	if got, c := n.read(at); c.Gap == "" {
+		t.Errorf("got %q without a gap", got)
+	}
+}
+
 // After a crash, the log may have changes that the replica's store has not committed. Only a
 // replica that is much older has a gap.
 func TestLogAheadOfReplica(t *testing.T) {
@@ -387,7 +406,7 @@ func FuzzDecodeFrame(f *testing.F) {
 	})
 }
 
-// A barrier waits for a flush that takes long on a busy node, but only once for a stalled disk.
+// A barrier waits for a slow flush unless a write needs the commit, and only once for a stalled disk.
 func TestBarrier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, 1)
@@ -400,20 +419,30 @@ func TestBarrier(t *testing.T) {
 		defer stop()
 		go n.store.Run(ctx)
 		synctest.Wait()
-		commit := func(value string) time.Duration {
+		commit := func(value string, needed bool) time.Duration {
 			start := time.Now()
 			n.log.AppendRevision(Revision{AtMs: n.now, Removed: []*crdt.Cell{{Key: "k", Kind: crdt.KindRegister, Value: []byte(value)}}})
-			n.store.Barrier()
+			n.store.Barrier(func() bool { return needed })
 			return time.Since(start)
 		}
 		delay.Store(int64(stallTimeout / 4))
 		for _, value := range []string{"first", "second"} {
-			if commit(value); !strings.Contains(n.files(), value) {
+			if commit(value, false); !strings.Contains(n.files(), value) {
 				t.Errorf("the %s record is not in a file", value)
 			}
 		}
+		if first, second := commit("", true), commit("", true); first != gracePeriod || second != 0 {
+			t.Errorf("a slow flush has delayed two writes by %v and %v", first, second)
+		}
+		if commit("third", false); !strings.Contains(n.files(), "third") {
+			t.Error("after a commit that has not waited, the next record is not in a file")
+		}
+		delay.Store(int64(gracePeriod / 4))
+		if commit("fourth", true); !strings.Contains(n.files(), "fourth") {
+			t.Error("the record of a durable write is not in a file")
+		}
 		delay.Store(int64(2 * stallTimeout))
-		if first, second := commit(""), commit(""); first != stallTimeout || second != 0 {
+		if first, second := commit("", false), commit("", false); first != stallTimeout || second != 0 {
 			t.Errorf("the barriers of a stalled disk took %v and %v", first, second)
 		}
 		delay.Store(0)

@@ -112,7 +112,7 @@ func (k *Keeper) Run(ctx context.Context) {
 
 // Barrier must be called before the changes of eventual keyspaces are committed; see
 // [undolog.Store.Barrier].
-func (k *Keeper) Barrier() { k.store.Barrier() }
+func (k *Keeper) Barrier(needed func() bool) { k.store.Barrier(needed) }
 
 // ReviewAll starts and stops keeping histories, as the keyspaces, their settings and the members
 // change. It must be called periodically, and does no I/O.
