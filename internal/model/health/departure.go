@@ -72,6 +72,23 @@ func (f *Facts) CheckDeparture(server string) error {
 	return nil
 }
 
+// CheckRelay returns an error if the other voters of a group could not form a quorum without
+// the server as their relay. A decommissioned server keeps relaying, but one that leaves does not.
+func (f *Facts) CheckRelay(server string) error {
+	var cut []*Group
+	for i := range f.Groups {
+		rest := f.Groups[i]
+		rest.Replicas = slices.DeleteFunc(slices.Clone(rest.Replicas), func(r Replica) bool { return r.Server == server })
+		if rest.survives(nil) && !rest.survives([]string{server}) {
+			cut = append(cut, &f.Groups[i])
+		}
+	}
+	if len(cut) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w, and %s is the only relay between the other voters of %s; first start another server that they can dial", ErrNeeded, server, Describe(cut))
+}
+
 // Losses describes what the cluster would lose, such as data or a quorum, if the server
 // and its replicas were destroyed. It returns "" if every group would keep its quorum.
 func (f *Facts) Losses(server string) string {

@@ -306,6 +306,9 @@ func TestToleranceCountsPaths(t *testing.T) {
 		}
 		f := Facts{Groups: []Group{g}}
 		explained := strings.Contains(strings.Join(f.UnsafeReasons(), " "), "is the only relay")
+		if needed := f.CheckRelay("0") != nil || f.CheckRelay("spare") != nil; needed != (c.want == 0) {
+			t.Errorf("%s: a relay may leave: %v", c.name, !needed)
+		}
 		if got := g.Tolerance(); got != c.want || explained != (c.want == 0) || len(f.Problems()) > 0 {
 			t.Errorf("%s: the tolerance is %d, want %d; reasons %q, problems %v", c.name, got, c.want, f.UnsafeReasons(), f.Problems())
 		}

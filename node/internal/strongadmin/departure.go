@@ -183,9 +183,11 @@ func (a *Admin) ResumeLeave() {
 func (a *Admin) drainSelf(ctx context.Context, h *host.Host) error {
 	self := a.cfg.Name
 	facts, err := a.checkDeparture(ctx, self)
-	switch {
+	switch relaying := facts.CheckRelay(self); {
 	case errors.Is(err, client.ErrTimeout):
 		return err
+	case relaying != nil:
+		return departureError(relaying)
 	case !facts.Holds(self), a.isEmptyCluster(facts):
 		return nil
 	case err == nil:
