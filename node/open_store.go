@@ -16,6 +16,11 @@ import (
 // request for a durable acknowledgement, or a large batch ends the delay.
 const storeBatchDelay = 500 * time.Millisecond
 
+// A historyBarrier lets the store's writer wait for the history, which is created after it.
+type historyBarrier struct{ n *Node }
+
+func (b historyBarrier) Barrier(needed func() bool) { b.n.history.Barrier(needed) }
+
 // openStore opens and loads the store. It salvages a damaged store if the peers can replace
 // what was lost.
 func (n *Node) openStore(ctx context.Context) (storage.State, error) {
@@ -33,8 +38,7 @@ func (n *Node) openStore(ctx context.Context) (storage.State, error) {
 			var state storage.State
 			if state, err = store.Load(ctx); err == nil {
 				n.store = store
-				barrier := func(needed func() bool) { n.history.Barrier(needed) }
-				n.writer = storage.NewWriter(store, &storage.WriterOptions{Gather: storeBatchDelay, BeforeCommit: barrier})
+				n.writer = storage.NewWriter(store, &storage.WriterOptions{Gather: storeBatchDelay, BeforeCommit: historyBarrier{n}})
 				n.syncer = keyspace.NewSyncer(n.writer)
 				return state, nil
 			}

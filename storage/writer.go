@@ -33,7 +33,7 @@ type WriterOptions struct {
 	// BeforeCommit, if not nil, is called before each commit, once its batch is complete. It
 	// should return soon after needed reports that a caller waits for the writer, or that the
 	// backlog is approaching its limit.
-	BeforeCommit func(needed func() bool)
+	BeforeCommit interface{ Barrier(needed func() bool) }
 }
 
 const (
@@ -372,7 +372,7 @@ func (w *Writer) needed(c *commit) bool {
 func (w *Writer) flush(running, ctx context.Context, a *accumulator) error {
 	c, bytes := a.commit, a.bytes
 	if w.opts.BeforeCommit != nil {
-		w.opts.BeforeCommit(func() bool { return w.needed(c) })
+		w.opts.BeforeCommit.Barrier(func() bool { return w.needed(c) })
 	}
 	failpoint.Hit("storage.writer.before-commit")
 	err := w.commit(running, ctx, a.build(), bytes)

@@ -181,14 +181,19 @@ func TestWriterGathersUnlessHurried(t *testing.T) {
 	})
 }
 
+// A slowBarrier holds a commit for a second, or until it is needed.
+type slowBarrier struct{}
+
+func (slowBarrier) Barrier(needed func() bool) {
+	for i := 0; i < 1000 && !needed(); i++ {
+		time.Sleep(time.Millisecond)
+	}
+}
+
 // BeforeCommit learns of a caller that waits for the held commit, or for the one behind it.
 func TestWriterReportsNeededCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := storage.NewWriter(newSlowStore(t, 0), &storage.WriterOptions{Linger: -1, BeforeCommit: func(needed func() bool) {
-			for i := 0; i < 1000 && !needed(); i++ {
-				time.Sleep(time.Millisecond)
-			}
-		}})
+		w := storage.NewWriter(newSlowStore(t, 0), &storage.WriterOptions{Linger: -1, BeforeCommit: slowBarrier{}})
 		defer run(t, w)()
 		for _, behind := range []bool{false, true} {
 			ticket := w.Bound(1)
