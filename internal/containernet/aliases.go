@@ -16,7 +16,7 @@ const probeName = "meshkv-net-probe"
 // All its names are in lower case.
 type aliasIndex struct {
 	named    map[scopedName][]client.ServiceInstance
-	names    map[string]bool      // those in named, on any network
+	scopes   map[string][]scope   // of the containers with each name in named; distinct
 	services map[string]bool      // names of services, including the containers of the shared network
 	askers   map[netip.Addr]asker // by the address of a container
 }
@@ -27,16 +27,21 @@ type scopedName struct {
 	name    string
 }
 
+// A scope is the network and the project of a container.
+type scope struct{ network, project string }
+
 // An asker is the container that has sent a query.
 type asker struct {
 	project  string
 	networks []string // as in Container; in order of preference
 }
 
-func qualifiedName(alias, scope string) string { return alias + "." + scope + "." + NetworkName }
+func qualifiedName(alias, qualifier string) string {
+	return alias + "." + qualifier + "." + NetworkName
+}
 
 func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
-	x := aliasIndex{map[scopedName][]client.ServiceInstance{}, map[string]bool{}, map[string]bool{}, map[netip.Addr]asker{}}
+	x := aliasIndex{map[scopedName][]client.ServiceInstance{}, map[string][]scope{}, map[string]bool{}, map[netip.Addr]asker{}}
 	for _, i := range instances {
 		x.services[strings.ToLower(i.Service.Name)] = true
 		c, ok := containerOf(i.Service)
@@ -54,15 +59,18 @@ func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
 				continue
 			}
 			names[alias] = true
-			for _, scope := range []string{project, c.Network} {
-				if scope != "" {
-					names[qualifiedName(alias, scope)] = true
+			for _, qualifier := range []string{project, c.Network} {
+				if qualifier != "" {
+					names[qualifiedName(alias, qualifier)] = true
 				}
 			}
 		}
 		for name := range names {
 			key := scopedName{c.Network, name}
-			x.named[key], x.names[name] = append(x.named[key], i), true
+			x.named[key] = append(x.named[key], i)
+			if s := (scope{c.Network, project}); !slices.Contains(x.scopes[name], s) {
+				x.scopes[name] = append(x.scopes[name], s)
+			}
 		}
 	}
 	return x
@@ -85,6 +93,15 @@ func (x aliasIndex) lookup(name string, a asker) []client.ServiceInstance {
 		}
 	}
 	return nil
+}
+
+// dependsOnAsker reports whether lookup can have different results for two containers on a network.
+func (x aliasIndex) dependsOnAsker(name, network string) bool {
+	scopes := x.scopes[name]
+	if len(scopes) != 1 {
+		return len(scopes) > 1
+	}
+	return scopes[0].network != network || network == "" && x.services[name]
 }
 
 // lookupOnHost is lookup for a query from the host itself, which reaches the containers of every

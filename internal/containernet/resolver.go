@@ -140,10 +140,10 @@ func (c *catalogCopy) identify(from netip.Addr) (_ asker, known bool) {
 	return asker{networks: []string{network}}, false
 }
 
-// prepare delays the query for a container's name until the runtime has said who asks. If it does
-// not, the query fails rather than mix the containers of several projects.
+// prepare delays a query whose answer depends on who asks, until the runtime has said that. If it
+// does not, the query fails rather than mix the containers of several projects.
 func (c *catalogCopy) prepare(name string, from netip.Addr) func(context.Context) bool {
-	if !c.aliases.Load().names[name] || c.askers.current(from) {
+	if network, _ := c.askers.networkOf(from); !c.aliases.Load().dependsOnAsker(name, network) || c.askers.current(from) {
 		return nil
 	}
 	return func(ctx context.Context) bool {
