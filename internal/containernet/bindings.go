@@ -51,6 +51,9 @@ func (d *daemon) followDefinitions(ctx context.Context) {
 		definitions, _ := d.definitions()
 		admitted := d.self().admitted
 		err := d.changeState(func(h *Host) error {
+			if h.Named.Epoch == 0 && len(definitions) > 0 { // others may still act on the record of an earlier owner of the subnet
+				h.Named.Epoch = uint64(time.Now().UnixMilli())
+			}
 			failed = h.bindAll(definitions, d.Kernel.CheckRange)
 			h.Named.catchUp(admitted)
 			return nil

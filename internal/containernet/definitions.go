@@ -181,6 +181,9 @@ func CreateNetwork(ctx context.Context, c client.Cluster, d Definition, checkRan
 		if err := checkRange(d.Range); err != nil {
 			return rangeError(err)
 		}
+		if err := checkMembers(ctx, c, hosts, d.Range); err != nil {
+			return err
+		}
 	case d.Range != inUse:
 		return fmt.Errorf("%w: the named networks use the range %v; to change it, first remove all of them", client.ErrConflict, inUse)
 	}
@@ -193,6 +196,30 @@ func CreateNetwork(ctx context.Context, c client.Cluster, d Definition, checkRan
 		_, err = ks.Put(ctx, definitionPrefix+d.Name, value, &client.PutOptions{Durable: true})
 	}
 	return err
+}
+
+// checkMembers returns an error if r contains the address of a member or of a tunnel. A host that reaches it through
+// its default gateway has no overlapping route, and once it is cut off, it may not learn of a removal.
+func checkMembers(ctx context.Context, c client.Cluster, hosts []Host, r netip.Prefix) error {
+	members, err := c.Members(ctx)
+	if err != nil {
+		return fmt.Errorf("list members: %w", err)
+	}
+	owners := map[netip.Addr]string{}
+	for _, m := range members {
+		if addr, err := netip.ParseAddrPort(m.Addr); err == nil && m.Status != client.MemberLeft {
+			owners[addr.Addr()] = m.Name
+		}
+	}
+	for _, h := range hosts {
+		owners[h.Underlay], owners[h.LocalAddr()] = h.Name, h.Name
+	}
+	for _, addr := range slices.SortedFunc(maps.Keys(owners), netip.Addr.Compare) {
+		if r.Contains(addr) {
+			return rangeError(fmt.Errorf("the range %v contains %v, the address of %s", r, addr, owners[addr]))
+		}
+	}
+	return nil
 }
 
 // rangeError replaces the advice in an error of Kernel.CheckRange, which concerns the shared network.

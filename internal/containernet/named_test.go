@@ -218,10 +218,32 @@ func TestRemoveNetwork(t *testing.T) {
 	})
 }
 
+// A host in a partition may still act on the record from before the other host left.
+func TestEpochGrowsAcrossLeave(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1})
+		h := hosts[0]
+		h.join()
+		awaitAgreement(t, h)
+		must(t, h.create("shop"))
+		awaitNetworks(t, hosts, "shop")
+		before := h.record().Named.Epoch
+		_, err := Leave(t.Context(), h.options)
+		must(t, err)
+		h.kill()
+		h.join()
+		awaitNetworks(t, hosts, "shop")
+		if since := h.record().Named.Networks[0].Since; since <= before {
+			t.Errorf("the new binding has the epoch %d, and the host had reached %d before it left", since, before)
+		}
+	})
+}
+
 func TestLimitsOfNamedNetworks(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		hosts := newHosts(t, c, nodetest.Shape{Servers: 1})
 		h := hosts[0]
+		h.kernel.addr = netip.MustParseAddr("10.50.0.1")
 		h.join()
 		awaitAgreement(t, h)
 		create := func(name, r string) error {
@@ -231,6 +253,9 @@ func TestLimitsOfNamedNetworks(t *testing.T) {
 			if !errors.Is(err, client.ErrBadRequest) {
 				t.Errorf("got %v, want ErrBadRequest", err)
 			}
+		}
+		if err := create("a", "10.48.0.0/13"); !strings.Contains(fmt.Sprint(err), "the address of "+h.Name()) {
+			t.Errorf("a range with the address of a host = %v, want a refusal that names the host", err)
 		}
 		names := []string{"first"}
 		must(t, create("first", "172.24.0.0/13"))
@@ -374,6 +399,21 @@ func TestFirstLookupKnowsItsProject(t *testing.T) {
 			t.Errorf("an address that is never listed got %q after %v, want a failure and shop-db after %v", got, time.Since(start), askerTimeout)
 		}
 	})
+}
+
+// Every event of the runtime outdates its list, so on a busy host most lookups would wait.
+func TestUnambiguousNameDoesNotWait(t *testing.T) {
+	c, shared, shop, blog := testResolver()
+	c.register(Container{Name: "wiki-db", Addr: shared(2), Project: "wiki", Aliases: []string{"db"}}, Container{Name: "cache", Network: "shop", Addr: shop(2)})
+	for _, test := range []struct {
+		name  string
+		from  netip.Addr
+		waits bool
+	}{{"db", shared(9), false}, {"cache", shop(9), false}, {"db", shop(9), true}, {"cache", blog(9), true}} {
+		if waits := c.prepare(test.name, test.from) != nil; waits != test.waits {
+			t.Errorf("the lookup of %s from %v waits: %v, want %v", test.name, test.from, waits, test.waits)
+		}
+	}
 }
 
 func TestNameNotes(t *testing.T) {
