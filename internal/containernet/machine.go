@@ -54,6 +54,10 @@ const (
 	CNI    = "cni"
 )
 
+// CNIDataDir holds the reservations of the CNI plugin host-local: for each network, a directory of files
+// that are named by an address. It is on a tmpfs, so that a reboot frees the addresses.
+const CNIDataDir = "/run/meshkv-net"
+
 // A RuntimeSpec identifies a container runtime.
 type RuntimeSpec struct {
 	Kind string `json:"kind"` // Docker, Podman or CNI

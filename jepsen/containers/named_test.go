@@ -261,6 +261,111 @@ func testGuard(t *testing.T, named, shared, namedPeer, sharedPeer *container) {
 	h.run("ip", "rule", "del", "pref", "50")
 }
 
+// arrives reports whether a datagram for addr soon reaches the namespace to.
+func arrives(t *testing.T, from, to netlab.Namespace, addr netip.Addr) bool {
+	inbox, conn := listenUDP(t, to, ":4001"), listenUDP(t, from, ":0")
+	defer inbox.Close()
+	defer conn.Close()
+	conn.WriteTo([]byte("x"), net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, 4001))) // fails if the host drops it
+	inbox.SetDeadline(time.Now().Add(200 * time.Millisecond))
+	_, _, err := inbox.ReadFrom(make([]byte, 1))
+	return err == nil
+}
+
+// A host keeps the more specific routes that other programs have into the range, as with version 0.4.
+func TestRoutesIntoTheRange(t *testing.T) {
+	t.Parallel()
+	need(t)
+	s := newSite(t)
+	h := s.add("h1", containernet.CNI)
+	h.useWireGuard()
+	h.startDaemon()
+	awaitHealthy(t, h)
+	c, router := h.endpoint(), &host{t: t, name: "router", ns: s.outside, init: h.init}
+	router.run("sh", "-ec", "for i in 200 201 202; do ip addr add 10.42.$i.1/32 dev eth0; done")
+	h.run("sh", "-ec", "ip route add 10.42.200.0/24 via $0; ip route add 10.42.201.0/24 via $0 table 52; ip route add default via $0 table 52; ip rule add pref 5270 lookup 52", gateway.String())
+	h.run("ip", "rule", "add", "pref", "5000", "to", "10.42.200.0/24", "lookup", "main")
+	for _, text := range []string{"10.42.200.1", "10.42.201.1"} {
+		addr := netip.MustParseAddr(text)
+		await(t, func() error {
+			if !arrives(t, h.ns, s.outside, addr) {
+				return fmt.Errorf("the host does not reach %v", addr)
+			}
+			return nil
+		})
+		if arrives(t, c.ns, s.outside, addr) {
+			t.Errorf("a container's packet for %v has left in clear text", addr)
+		}
+	}
+	h.run("ip", "rule", "add", "pref", "50", "lookup", "52")
+	if arrives(t, h.ns, s.outside, netip.MustParseAddr("10.42.202.1")) {
+		t.Error("a packet for the rest of the range has left in clear text")
+	}
+}
+
+// No container reaches the VXLAN port of a host, not even one on the engine's default bridge.
+func TestContainersCannotSendVXLAN(t *testing.T) {
+	t.Parallel()
+	need(t)
+	s := newSite(t)
+	a, b := s.add("h1", containernet.CNI), s.add("h2", containernet.CNI)
+	a.initNetwork()
+	a.startDaemon()
+	b.startDaemon()
+	awaitHealthy(t, a, b)
+	createNetwork("shop", a, b)
+	named, shared, other := a.endpointOn("shop"), a.endpointOn(containernet.NetworkName), newNamespace()
+	a.run("sh", "-ec", "ip link add docker0 up type bridge; ip addr add 172.17.0.1/16 dev docker0; iptables -t nat -A POSTROUTING -s 172.17.0.0/16 -j MASQUERADE")
+	must(t, other.Create())
+	must(t, netlab.Plug(a.ns, "docker0", netlab.Port{Name: other.Name, Inside: other, Link: "eth0", Addr: netip.MustParsePrefix("172.17.0.2/16"), Gateway: netip.MustParseAddr("172.17.0.1")}))
+	for _, h := range s.hosts { // counts the datagrams below, by their length
+		h.run("nft", "table ip test { chain in { type filter hook input priority -200; udp dport 4789 udp length 9 counter; }; }")
+	}
+	for _, from := range []netlab.Namespace{named.ns, shared.ns, other} {
+		conn := listenUDP(t, from, ":0")
+		defer conn.Close()
+		for _, to := range []netip.Addr{a.addr, b.addr, a.segment("shop").Gateway(), a.record().Gateway(), b.record().TunnelAddr()} {
+			_, err := conn.WriteTo([]byte("x"), net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, containernet.DefaultPort)))
+			must(t, err)
+		}
+		connect(t, from, b.ns, b.addr) // follows the datagrams
+	}
+	for _, h := range s.hosts {
+		if rules := h.run("nft", "list", "table", "ip", "test"); !strings.Contains(rules, "packets 0 ") {
+			t.Errorf("containers have reached the VXLAN port of %s:\n%s", h.name, rules)
+		}
+	}
+}
+
+// Two hosts behind NAT use their named networks over a relay. The relay and one of them run firewalld.
+func TestNamedNetworksOverRelay(t *testing.T) {
+	need(t)
+	needPrograms(t, "dbus-daemon")
+	root := unpacked(t, "MESH_FIREWALLD_ROOT")
+	t.Parallel()
+	internet := newSite(t)
+	relay := internet.add("relay", containernet.CNI)
+	join := "--join=" + relay.run("meshkv", "join-token", "-o", "raw")
+	a := internet.newLAN("198.51.100.100", "192.168.1.254", homeRouter).addBare("a", containernet.CNI).enroll(join)
+	b := internet.newLAN("198.51.100.101", "192.168.2.254", homeRouter).addBare("b", containernet.CNI).enroll(join)
+	relay.startFirewalld(root)
+	a.startFirewalld(root)
+	relay.useWireGuard()
+	for _, h := range []*host{relay, a, b} {
+		h.startDaemon()
+	}
+	a.awaitPath(b, containernet.PathRelay)
+	createNetwork("shop", relay, a, b)
+	createNetwork("blog", relay, a, b)
+	all := []*container{a.endpointOn("shop"), b.endpointOn("shop"), a.endpointOn("blog"), b.endpointOn("blog"), relay.endpointOn("blog")}
+	expectIsolation(t, "at first", all...)
+	expectSource(t, all[0], all[1].ns, all[1].addr, all[0].addr)
+	expectSource(t, all[0], internet.outside, gateway, netip.MustParseAddr("198.51.100.100"))
+	(&host{t: t, name: "shop", ns: all[0].ns, init: a.init}).awaitOutput(gateway.String(), "busybox", "nslookup", "-type=a", "outside.test", containernet.DNSAddr.String())
+	a.run("firewall-cmd", "--reload")
+	expectIsolation(t, "after a reload", all...)
+}
+
 // appFile is the Compose file of the guide, with programs that the test image has.
 const appFile = `x-service: &service
   image: localhost/box
@@ -417,7 +522,8 @@ func testLifecycle(t *testing.T, vps, home *host) {
 	home.run("docker", "network", "inspect", "wiki")
 }
 
-// A CNI client starts a container on a named network, and the container ends without a DEL.
+// A CNI client starts containers on a named network, and they end without a DEL. An address
+// is then freed, unless a published port still leads to it.
 func TestNamedNetworkWithCNI(t *testing.T) {
 	needRuntimes(t)
 	t.Parallel()
@@ -426,9 +532,15 @@ func TestNamedNetworkWithCNI(t *testing.T) {
 	h.startDaemon()
 	awaitHealthy(t, h)
 	createNetwork("shop", h)
-	h.run("sh", "-ec", `ip netns add job
+	const add = `ip netns add $0
 sed -n '/"type": "bridge"/,/^    }/p' /etc/cni/net.d/90-meshkv-shop.conflist | sed '1i{"cniVersion": "1.0.0", "name": "shop",' | sed '$s/,//' |
-	CNI_COMMAND=ADD CNI_CONTAINERID=job CNI_NETNS=/run/netns/job CNI_IFNAME=eth0 CNI_PATH=/usr/lib/cni /usr/lib/cni/bridge`)
+	CNI_COMMAND=ADD CNI_CONTAINERID=$0 CNI_NETNS=/run/netns/$0 CNI_IFNAME=eth0 CNI_PATH=/usr/lib/cni /usr/lib/cni/bridge`
+	for _, name := range []string{"job", "published", "crashed"} {
+		h.run("sh", "-ec", add, name)
+	}
+	h.run("sh", "-ec", "iptables -t nat -A PREROUTING -p tcp --dport 8080 -j DNAT --to 10.48.0.3:80; ip netns del published")
+	h.run("ip", "netns", "del", "crashed")
+	h.awaitOutput("10.48.0.2 10.48.0.3 end", "sh", "-c", "cd /run/meshkv-net/shop; echo 10.* end")
 	h.awaitOutput("Address: 10.48.0.2", "ip", "netns", "exec", "job", "busybox", "nslookup", "-type=a", "job", containernet.DNSAddr.String())
 	must(t, h.fails(4, "job on h1", "meshkv", "net", "rm", "shop"))
 	h.run("ip", "netns", "del", "job")

@@ -20,12 +20,7 @@ import (
 	"github.com/meshkv/meshkv/internal/containernet"
 )
 
-const (
-	// cniDataDir holds the reservations of the host-local plugin. It is on a tmpfs, so
-	// that a reboot frees the addresses of the containers that it ended.
-	cniDataDir      = "/run/meshkv-net"
-	cniPollInterval = 500 * time.Millisecond
-)
+const cniPollInterval = 500 * time.Millisecond
 
 // cniTemplate uses version 1.0.0, because widely installed plugins reject later ones.
 const cniTemplate = `{

@@ -71,7 +71,7 @@ func Identify(ctx context.Context, spec containernet.RuntimeSpec) containernet.R
 // Open returns the runtime that spec describes. It does not connect yet.
 func Open(spec containernet.RuntimeSpec) containernet.Runtime {
 	if spec.Kind == containernet.CNI {
-		return &cni{spec: spec, dataDir: cniDataDir}
+		return &cni{spec: spec, dataDir: containernet.CNIDataDir}
 	}
 	return &engine{spec: spec, http: &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,

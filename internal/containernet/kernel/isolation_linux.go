@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
+	"strings"
 
 	"github.com/meshkv/meshkv/internal/containernet"
 )
@@ -49,9 +51,11 @@ func (s *steps) guard(ctx context.Context, h containernet.Host) {
 	if named {
 		edit = table.edit
 	}
-	s.note("install the routing rules")(configurePolicy(h))
+	guarded, err := guardedRanges(h)
+	s.note("list the routes")(false, err)
+	s.note("install the routing rules")(configurePolicy(h, guarded))
 	s.note("install the raw rules")(edit(rawTable(h), ctx, chain.repairs))
-	s.note("install the mangle rules")(edit(isolationTable(h), ctx, chain.repairs, markPublished.appendIf(named)))
+	s.note("install the mangle rules")(edit(isolationTable(h, guarded), ctx, chain.repairs, markPublished.appendIf(named)))
 	for _, t := range tablesFor(h) {
 		s.note("install the " + t.name + " rules")(t.edit(ctx, chain.repairs))
 	}
@@ -71,6 +75,7 @@ func (linux) Isolate(ctx context.Context, h containernet.Host) (changes []string
 	s.guard(ctx, h)
 	s.note("route the ranges to the tunnel")(routeToTunnel(h))
 	s.note("repair the bridges")(repairBridges(h))
+	s.note("free the addresses of ended containers")(freeReservations(ctx, h))
 	s.note("install the fallback rules")(fallbackTable(h).edit(ctx, chain.appendMissing, namedFallback.appendIf(h.Block().IsValid())))
 	s.note("install the nftables rules")(configureNFT(ctx, h))
 	s.note("redirect DNS")(redirectDNS(ctx, h))
@@ -95,7 +100,7 @@ func removeFirewall(ctx context.Context, h containernet.Host) error {
 		remove(t.edit(ctx, chain.removal))
 	}
 	remove(rawTable(h).editIfPresent(ctx, chain.removal))
-	remove(isolationTable(h).editIfPresent(ctx, chain.removal, markPublished.deletePresent))
+	remove(isolationTable(h, nil).editIfPresent(ctx, chain.removal, markPublished.deletePresent))
 	remove(fallbackTable(h).edit(ctx, chain.deletePresent, namedFallback.deletePresent))
 	remove(editNFT(ctx, h, deleteNFTTable))
 	remove(false, distrustInFirewalld(ctx, h))
@@ -104,18 +109,18 @@ func removeFirewall(ctx context.Context, h containernet.Host) error {
 
 // rawTable checks source addresses, before connection tracking can match a forged packet.
 func rawTable(h containernet.Host) table {
-	rules := []string{
+	var rules []string
+	for _, device := range barredFromVXLAN(h) { // for this host, also as a broadcast
+		rules = append(rules, fmt.Sprintf("-i %s -p udp -m udp --dport %d -m addrtype ! --dst-type UNICAST -j DROP", device, h.Network.Port))
+	}
+	rules = append(rules,
 		// Since version 28, Docker drops packets for containers in this chain, unless they come from the bridge.
 		fmt.Sprintf("-s %v -d %v -i %s -j ACCEPT", h.Network.Range, h.Subnet, tunnels),
 		// A container that is still misrouted must repeat its query. With an answer, it
 		// would open a connection from the wrong address, and wait for that to time out.
 		fmt.Sprintf("-d %v/32 ! -i %s -j DROP", containernet.DNSAddr, ownDevices),
-	}
+	)
 	if named := h.Named.Range; named.IsValid() {
-		if h.WireGuard == nil { // a host would accept a container's own VXLAN packets, once they are masqueraded
-			const drop = "! -d %v -i %s -p udp -m udp --dport %d -j DROP"
-			rules = append(rules, fmt.Sprintf(drop, named, namedBridges, h.Network.Port), fmt.Sprintf(drop, h.Network.Range, containernet.BridgeName, h.Network.Port))
-		}
 		rules = append(rules,
 			fmt.Sprintf("! -s %v ! -i %s -j RETURN", named, namedBridges), // spares the host's other packets the rules below
 			fmt.Sprintf("-s %v -i %s -j ACCEPT", named, tunnels))
@@ -127,16 +132,32 @@ func rawTable(h containernet.Host) table {
 	return table{"raw", []chain{{"PREROUTING", rules}}}
 }
 
+// barredFromVXLAN returns the devices from which containers could send VXLAN packets of their own,
+// with any inner source. A host would accept them once they are masqueraded, or if the outer source
+// is forged too. The engines' bridges are known by name, so that the rules cover future ones.
+func barredFromVXLAN(h containernet.Host) []string {
+	if h.WireGuard != nil || !h.Block().IsValid() {
+		return nil
+	}
+	return slices.DeleteFunc([]string{ownDevices, "docker+", "br-+", "podman+", "cni+", "nerdctl+"}, func(pattern string) bool {
+		return strings.HasPrefix(h.Interface, strings.TrimSuffix(pattern, "+"))
+	})
+}
+
 // isolationTable separates the named networks. With WireGuard, it also drops the packets for
-// containers that a route would send anywhere but into the tunnel.
-func isolationTable(h containernet.Host) table {
+// containers that a route would send anywhere but into the tunnel: all those for the guarded
+// ranges, and those that containers send to the rest of the range.
+func isolationTable(h containernet.Host, guarded []netip.Prefix) table {
 	var forward, leaving []string
 	if named := h.Named.Range; named.IsValid() {
-		forward = []string{
+		for _, device := range barredFromVXLAN(h) {
+			forward = append(forward, fmt.Sprintf("-i %s ! -o %[1]s -p udp -m udp --dport %d -j DROP", device, h.Network.Port))
+		}
+		forward = append(forward,
 			"-m conntrack --ctstate RELATED,ESTABLISHED -j RETURN", // so the number of networks does not affect throughput
 			fmt.Sprintf("! -i %s ! -o %[1]s -m conntrack --ctstate DNAT -j RETURN", tunnels),
 			fmt.Sprintf("-i %s -o %[1]s -j RETURN", containernet.WireGuardName), // as a relay
-		}
+		)
 		for _, s := range h.NamedSegments() {
 			forward = append(forward, fmt.Sprintf("-i %s -o %[1]s -j RETURN", s.Bridge))
 			for _, peer := range s.Peers {
@@ -148,9 +169,12 @@ func isolationTable(h containernet.Host) table {
 		forward = append(forward, fmt.Sprintf("-d %v -j DROP", named), fmt.Sprintf("-s %v -d %v -j DROP", named, h.Network.Range))
 	}
 	if h.WireGuard != nil {
-		leaving = []string{"-o lo -j RETURN"}
-		for _, r := range rangesOf(h) {
-			leaving = append(leaving, fmt.Sprintf("-d %v ! -o %s -j DROP", r, ownDevices))
+		leaving = []string{
+			"-o lo -j RETURN", fmt.Sprintf("-o %s -j RETURN", ownDevices),
+			fmt.Sprintf("-s %v -d %v -m conntrack ! --ctstate DNAT -j DROP", h.Subnet, h.Network.Range), // a published port may reply
+		}
+		for _, r := range guarded {
+			leaving = append(leaving, fmt.Sprintf("-d %v -j DROP", r))
 		}
 	}
 	return table{"mangle", []chain{{"FORWARD", forward}, {"POSTROUTING", leaving}}}

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/netip"
 	"os"
-	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -83,7 +82,7 @@ func (k linux) CheckRange(r netip.Prefix) error {
 		device := ""
 		if link, err := k.nl.LinkByIndex(route.LinkIndex); err == nil {
 			name := link.Attrs().Name
-			if strings.HasPrefix(name, tunnelPrefix) || name == containernet.BridgeName || namedBridge.MatchString(name) {
+			if isOwnDevice(name) {
 				continue
 			}
 			device = " on " + name

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -58,10 +59,54 @@ type policy struct {
 	routes []route
 }
 
-func policyFor(h containernet.Host) (p policy) {
+// guardedRanges returns the addresses whose packets may leave only through the network's devices.
+// It omits the parts of the shared range for which another program has a more specific route, in
+// any table: the host may have moved into a LAN that overlaps the range, or may run k3s.
+func guardedRanges(h containernet.Host) (guarded []netip.Prefix, err error) {
+	if h.WireGuard == nil && !h.Block().IsValid() { // there is neither encryption nor isolation to protect
+		return nil, nil
+	}
+	routes, err := netlink.RouteListFiltered(unix.AF_INET, &netlink.Route{}, netlink.RT_FILTER_TABLE) // all tables
+	if errors.Is(err, netlink.ErrDumpInterrupted) {                                                   // the next repair sees the change
+		err = nil
+	}
+	links, linksErr := listLinks()
+	foreignDevice := map[int]bool{0: true} // a route with several next hops has no device
+	for _, link := range links {
+		foreignDevice[link.Attrs().Index] = !isOwnDevice(link.Attrs().Name)
+	}
+	var foreign []netip.Prefix
+	for _, r := range routes {
+		if dst := vxlan.Prefix(r.Dst); r.Type == unix.RTN_UNICAST && foreignDevice[r.LinkIndex] && dst.Bits() > h.Network.Range.Bits() {
+			foreign = append(foreign, dst)
+		}
+	}
+	return append(subtract(h.Network.Range, foreign), rangesOf(h)[1:]...), errors.Join(err, linksErr)
+}
+
+func isOwnDevice(name string) bool {
+	return strings.HasPrefix(name, tunnelPrefix) || name == containernet.BridgeName || namedBridge.MatchString(name)
+}
+
+// subtract returns the fewest prefixes that cover the addresses of p outside the holes.
+func subtract(p netip.Prefix, holes []netip.Prefix) []netip.Prefix {
+	holes = slices.DeleteFunc(slices.Clone(holes), func(hole netip.Prefix) bool { return !hole.Overlaps(p) })
+	if len(holes) == 0 {
+		return []netip.Prefix{p}
+	} else if slices.ContainsFunc(holes, func(hole netip.Prefix) bool { return hole.Bits() <= p.Bits() }) {
+		return nil
+	}
+	upper := p.Addr().As4()
+	upper[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
+	return append(subtract(netip.PrefixFrom(p.Addr(), p.Bits()+1), holes), subtract(netip.PrefixFrom(netip.AddrFrom4(upper), p.Bits()+1), holes)...)
+}
+
+func policyFor(h containernet.Host, guarded []netip.Prefix) (p policy) {
 	for _, r := range rangesOf(h) {
 		// Even without a tunnel, no packet for another host may leave through the default gateway.
 		p.routes = append(p.routes, route{unix.RT_TABLE_MAIN, unix.RTN_UNREACHABLE, r})
+	}
+	for _, r := range guarded {
 		p.rules = append(p.rules, rule{priority: rangePriority, to: r, table: unix.RT_TABLE_MAIN})
 	}
 	named := h.Named.Range
@@ -90,8 +135,8 @@ func policyFor(h containernet.Host) (p policy) {
 	return p
 }
 
-func configurePolicy(h containernet.Host) (changed bool, err error) {
-	changed, err = policyFor(h).install()
+func configurePolicy(h containernet.Host, guarded []netip.Prefix) (changed bool, err error) {
+	changed, err = policyFor(h, guarded).install()
 	if !h.Named.Range.IsValid() {
 		return changed, err
 	}
@@ -120,7 +165,7 @@ func enableSysctl(device, name, value string) error {
 // install makes p the host's policy. The order of its steps lets no packet pass that both the old
 // and the new policy would drop.
 func (p policy) install() (changed bool, err error) {
-	have, err := readPolicy()
+	have, err := readPolicy(p.rules)
 	if err != nil {
 		return false, err
 	}
@@ -169,9 +214,9 @@ func without[T comparable](a, b []T) []T {
 	return slices.DeleteFunc(slices.Clone(a), func(x T) bool { return set[x] })
 }
 
-func readPolicy() (p policy, err error) {
+func readPolicy(wanted []rule) (p policy, err error) {
 	rules, err := netlink.RuleList(unix.AF_INET)
-	if err != nil {
+	if err != nil && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EAFNOSUPPORT) { // VXLAN works on a kernel without rules
 		return p, fmt.Errorf("list routing rules: %w", err)
 	}
 	prefix := func(n *net.IPNet) (p netip.Prefix) {
@@ -181,8 +226,10 @@ func readPolicy() (p policy, err error) {
 		return p
 	}
 	for _, r := range rules {
-		if r.Protocol == unix.RTPROT_KERNEL && r.Priority >= genuinePriority && r.Priority <= rangePriority {
-			p.rules = append(p.rules, rule{r.Priority, prefix(r.Src), prefix(r.Dst), r.IifName, r.Mark, max(r.Goto, 0), r.Table})
+		found := rule{r.Priority, prefix(r.Src), prefix(r.Dst), r.IifName, r.Mark, max(r.Goto, 0), r.Table}
+		own := r.Protocol == unix.RTPROT_KERNEL || slices.Contains(wanted, found) // Linux stores the protocol only since 4.17
+		if own && r.Priority >= genuinePriority && r.Priority <= rangePriority {
+			p.rules = append(p.rules, found)
 		}
 	}
 	routes, err := netlink.RouteListFiltered(unix.AF_INET, &netlink.Route{}, netlink.RT_FILTER_TABLE) // all tables

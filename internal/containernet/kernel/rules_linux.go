@@ -48,7 +48,7 @@ func tablesFor(h containernet.Host) []table {
 		input = slices.Concat([]string{fmt.Sprintf("-s %v -i %s -j DROP", named, tunnel)}, input, acceptDNS(h, h.TunnelAddr(), namedBridges))
 		source = append(source,
 			fmt.Sprintf("-s %v -o %s -j ACCEPT", block, tunnel),
-			fmt.Sprintf("-s %v ! -d %v -j MASQUERADE", block, named))
+			fmt.Sprintf("-s %v ! -d %v ! -o %s -j MASQUERADE", block, named, namedBridges))
 	}
 	forward = append(forward,
 		// The tunnel connects only the containers of this network. An engine's other
