@@ -116,6 +116,7 @@ func (s *Store) remove(seg *segment) error {
 	}
 	s.mu.Lock() // waits for readers of seg
 	s.segments = s.segments[1:]
+	s.removing.Store(true)
 	err := seg.file.Close()
 	s.mu.Unlock()
 	if err != nil {
@@ -126,7 +127,9 @@ func (s *Store) remove(seg *segment) error {
 		return err
 	}
 	failpoint.Hit("raftlog.clean.after-remove")
-	return durable.SyncDir(s.dir) // sync before removing the next segment, so that a crash leaves no gap
+	err = durable.SyncDir(s.dir) // sync before removing the next segment, so that a crash leaves no gap
+	s.removing.Store(err != nil)
+	return err
 }
 
 // evacuate copies the live entries of seg to the end of the journal.

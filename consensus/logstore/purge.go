@@ -22,9 +22,9 @@ func (s *Store) Purge(ctx context.Context) error {
 			rolled, err = s.tryRoll()
 		}
 		s.mu.RLock()
-		purged := rolled && len(s.segments) > 0 && s.segments[0].number >= s.purgeBelow.Load()
+		evacuated := len(s.segments) > 0 && s.segments[0].number >= s.purgeBelow.Load()
 		s.mu.RUnlock()
-		if purged {
+		if rolled && evacuated && !s.removing.Load() {
 			return nil
 		}
 		if err == nil && s.diskFull.Load() {

@@ -81,6 +81,7 @@ type Store struct {
 	nearlyFull   atomic.Bool     // the current segment is more than three quarters full
 	wantClean    chan struct{}   // wakes the cleaner
 	purgeBelow   atomic.Uint32   // the cleaner removes all segments with a lower number; see Purge
+	removing     atomic.Bool     // the cleaner has yet to delete the file of a segment that it has closed
 	background   sync.WaitGroup
 
 	// The following fields are owned by the writer, the goroutine that holds
