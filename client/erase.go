@@ -29,7 +29,7 @@ func (e Erasure) Done() bool {
 type ErasureNode struct {
 	Name   string       `json:"name"`
 	State  ErasureState `json:"state"`
-	Detail string       `json:"detail,omitempty"` // for people: what the node waits for, or what else it has deleted
+	Detail string       `json:"detail,omitempty"` // for people: what the node waits for, or cannot erase
 }
 
 // An ErasureState says whether a node has erased the values.
@@ -40,14 +40,14 @@ const (
 	ErasureDone        ErasureState = "done"        // the values are in none of the node's answers and files
 	ErasurePending     ErasureState = "pending"     // the node is working on it, or waits for something
 	ErasureDown        ErasureState = "down"        // the node erases the values when it returns
-	ErasureUnsupported ErasureState = "unsupported" // the node's version or its log store cannot erase the values
+	ErasureUnsupported ErasureState = "unsupported" // the node's version, its log store or damaged files keep it from erasing all values
 	ErasureLeft        ErasureState = "left"        // the node has left the cluster, and may have the values on its disk
 )
 
 // Erase makes every node erase the past values of a key, including the nodes that are down when
 // they return. The current value stays, so delete or overwrite a secret first. In a strong keyspace,
-// Erase compacts the history of all keys up to the key's last change. The nodes also delete the
-// damaged files that they have set aside, because these cannot be searched.
+// Erase compacts the history of all keys up to the key's last change. A node that has set damaged
+// files aside cannot search them, and is not done until an operator deletes them.
 //
 // Erase does not wait for the nodes; call [Client.Erasure] until [Erasure.Done] is true. It
 // is safe to repeat, and requires admin permission on the keyspace.

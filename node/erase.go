@@ -65,8 +65,8 @@ func (n *Node) EraseKeyspace(ctx context.Context, name string) (client.Erasure, 
 		err = n.removeAndErase(ctx, x)
 	}
 	for _, r := range n.registry.Removals(g.Name) {
-		if err == nil {
-			err = n.registry.DeleteRemoval(ctx, system.GenerationOf(&r))
+		if earlier := system.GenerationOf(&r); err == nil && x.Reaches(earlier) {
+			err = n.registry.DeleteRemoval(ctx, earlier)
 		}
 	}
 	if err != nil {

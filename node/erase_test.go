@@ -150,6 +150,16 @@ func TestEraseUnderWrites(t *testing.T) {
 		if !e.Live || e.Done() || len(e.Nodes) != len(all) || (e.Compacted > 0) != strong {
 			t.Errorf("got %+v", e)
 		}
+		nodetest.Await(t, "a1 reports its damaged files", func() bool {
+			n := must(outsider.Node.Erasure(ctx, "ks", "key")).Nodes[0]
+			return n.State == client.ErasureUnsupported && strings.Contains(n.Detail, damaged)
+		})
+		if files := filesWithSecret(a1); len(files) != 1 {
+			t.Errorf("got the secret in %v, want it only in the damaged file", files)
+		}
+		if err := os.RemoveAll(damaged); err != nil {
+			t.Fatal(err)
+		}
 		awaitErasure(t, outsider, "key", "s3", "a2")
 		if files := filesWithSecret(s1, all[1], a1, outsider); files != nil {
 			t.Errorf("the nodes that are done have the secret in %v", files)
@@ -268,6 +278,38 @@ func TestTurningHistoryOffErases(t *testing.T) {
 		mustRemove(t, all[0].Node, "ks")
 		checkNothingKept(t, all)
 	})
+}
+
+// An erasure that cannot finish leaves the later changes in the change feed.
+func TestUnfinishedErasureKeepsFeed(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		m := cluster.Form(nodetest.Shape{Agents: 1})[0]
+		ks := open(t, m, "ks")
+		mustPut(t, ks, "key", "a", nil)
+		blockErasures(t, m)
+		must(m.Node.Erase(t.Context(), "ks", "key"))
+		nodetest.Settle(time.Second)
+		mustPut(t, ks, "key", "b", nil)
+		mustPut(t, ks, "key", "c", nil)
+		nodetest.Settle(time.Minute)
+		if h := must(m.Node.History(t.Context(), "ks", "key", nil)); len(h.Events) < 2 {
+			t.Errorf("got %+v, want the two changes after the erasure", h.Events)
+		}
+	})
+}
+
+// blockErasures keeps the machines from finishing an erasure until the returned function is called.
+func blockErasures(t *testing.T, machines ...*nodetest.Machine) (unblock func()) {
+	each := func(do func(path string) error) {
+		for _, m := range machines {
+			if err := do(filepath.Join(m.Disk.Dir, "erased")); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	each(func(path string) error { return os.Mkdir(path, 0o700) })
+	return func() { each(os.Remove) }
 }
 
 // Erasing takes admin permission, and reading a removed keyspace also takes read permission.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -119,6 +120,119 @@ func TestEraseRemovedKeyspace(t *testing.T) {
 		nodetest.Settle(5 * time.Second)
 		all[2].Start()
 		checkNothingKept(t, all)
+	})
+}
+
+// Erasures that finish only after a removal leave the current values in the copies.
+func TestRestoreAfterLateErasure(t *testing.T) {
+	forEachKind(t, nodetest.Shape{Servers: 1, Agents: 1}, func(t *testing.T, all []*nodetest.Machine, _ bool) {
+		ctx, ks := t.Context(), open(t, all[0], "ks")
+		mustPut(t, ks, "key", erasedSecret, nil)
+		mustPut(t, ks, "key", "current", nil)
+		unblock := blockErasures(t, all...)
+		must(all[0].Node.Erase(ctx, "ks", "key"))
+		for _, period := range []string{"0", "1h"} {
+			must(all[0].Node.ChangeSettings(ctx, "ks", client.SettingsChange{History: &period}))
+		}
+		nodetest.Settle(time.Second)
+		mustRemove(t, all[0].Node, "ks")
+		nodetest.Settle(time.Second)
+		for _, m := range all {
+			m.Restart()
+		}
+		unblock()
+		nodetest.AwaitReady(t, all...)
+		awaitErasure(t, all[0], "key")
+		awaitErasure(t, all[0], "")
+		must(all[0].Node.RestoreKeyspace(ctx, "ks", nil))
+		awaitValue(t, open(t, all[0], "ks"), "key", "current")
+	})
+}
+
+// The copy of a replica that had missed the overwrite has the secret as its current value.
+func TestEraseFromStaleCopy(t *testing.T) {
+	forEachKind(t, nodetest.Shape{Servers: 3}, func(t *testing.T, all []*nodetest.Machine, _ bool) {
+		ks := open(t, all[0], "ks")
+		mustPut(t, ks, "key", erasedSecret, nil)
+		nodetest.Settle(10 * time.Second)
+		all[2].Stop()
+		nodetest.Settle(5 * time.Second)
+		mustPut(t, ks, "key", "current", nil)
+		must(all[0].Node.Erase(t.Context(), "ks", "key"))
+		mustRemove(t, all[0].Node, "ks")
+		all[2].Start()
+		awaitErasure(t, all[0], "key")
+		if files := filesWithSecret(all...); files != nil {
+			t.Errorf("the secret is in %v", files)
+		}
+	})
+}
+
+func TestEraseKeepsCopyThatItCannotRewrite(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx, m := t.Context(), cluster.Form(nodetest.Shape{Agents: 1})[0]
+		mustPut(t, open(t, m, "ks"), "key", erasedSecret, nil)
+		mustPut(t, open(t, m, "ks"), "other", "kept", nil)
+		mustRemove(t, m.Node, "ks")
+		nodetest.Settle(time.Second)
+		obstacle := filepath.Join(m.Disk.Dir, "removed", "new")
+		if err := os.Mkdir(obstacle, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		must(m.Node.Erase(ctx, "ks", "key"))
+		nodetest.Settle(5 * time.Second)
+		if err := os.Remove(obstacle); err != nil {
+			t.Fatal(err)
+		}
+		awaitErasure(t, m, "key")
+		if r := must(m.Node.RestoreKeyspace(ctx, "ks", nil)); r.Keys != 1 {
+			t.Errorf("got %+v, want only the other key", r)
+		}
+	})
+}
+
+// A write after the removal creates an eventual keyspace with the same name.
+func TestEraseAfterNameIsReused(t *testing.T) {
+	forEachKind(t, nodetest.Shape{Servers: 1}, func(t *testing.T, all []*nodetest.Machine, _ bool) {
+		mustPut(t, open(t, all[0], "ks"), "key", erasedSecret, nil)
+		mustRemove(t, all[0].Node, "ks")
+		nodetest.Settle(time.Second)
+		mustPut(t, open(t, all[0], "ks"), "heartbeat", "v", nil)
+		must(all[0].Node.EraseKeyspace(t.Context(), "ks"))
+		checkNothingKept(t, all)
+	})
+}
+
+// A deposed leader has as many writes as the others, but lacks an acknowledged write.
+func TestRestoreIgnoresDeposedLeader(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx, all := t.Context(), cluster.Form(nodetest.Shape{Servers: 3})
+		if err := all[0].Node.CreateKeyspace(ctx, keyspaceKinds["own log"]); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.AwaitVoters(t, "ks", 3, all...)
+		nodetest.Settle(10 * time.Second)
+		leader := must(all[0].Node.StrongInfo(ctx, "ks")).Leader
+		i := slices.IndexFunc(all, func(m *nodetest.Machine) bool { return m.Name() == leader })
+		deposed, others := all[i], slices.Delete(slices.Clone(all), i, i+1)
+		ks := open(t, deposed, "ks")
+		mustPut(t, ks, "key", "first", nil)
+		cluster.Net.Isolate(leader)
+		_, _ = ks.Put(within(t, time.Second), "key", []byte("never committed"), nil)
+		deposed.Crash()
+		nodetest.Settle(10 * time.Second)
+		mustPut(t, open(t, others[0], "ks"), "key", "acknowledged", nil)
+		mustRemove(t, others[0].Node, "ks")
+		cluster.Net.Heal()
+		deposed.Start()
+		nodetest.Await(t, "all servers have a copy", func() bool {
+			removals := must(deposed.Node.RemovedKeyspaces(ctx, "ks"))
+			return len(removals) == 1 && len(removals[0].Copies) == 3
+		})
+		must(deposed.Node.RestoreKeyspace(ctx, "ks", nil)) // among equal copies, a node prefers its own
+		awaitValue(t, open(t, others[0], "ks"), "key", "acknowledged")
 	})
 }
 

@@ -65,8 +65,9 @@ func (g *Group) Purge(ctx context.Context) error {
 }
 
 // ReadStored fills c.FSM, which must be empty, from the newest snapshot in c.Dir and all later
-// commands in c.Log, committed or not. The replica must not be running.
-func ReadStored(ctx context.Context, c Config) error {
+// commands in c.Log, committed or not. It calls atCommit when the FSM has the commands that are known
+// to be committed. The replica must not be running.
+func ReadStored(ctx context.Context, c Config, atCommit func()) error {
 	snapshots, err := openSnapshots(c.Dir, c.Logger, newLogger(c.Logger))
 	if err != nil {
 		return err
@@ -75,5 +76,14 @@ func ReadStored(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	return snapshots.replay(ctx, c.FSM, c.Log, last)
+	commit := readCommit(c.Dir)
+	if term, found := commit.termIn(c.Log); !found || term != commit.term {
+		commit.index = 0
+	}
+	next, err := snapshots.replay(ctx, c.FSM, c.Log, commit.index)
+	if err != nil {
+		return err
+	}
+	atCommit()
+	return applyLog(ctx, c.FSM, c.Log, next, last)
 }

@@ -135,7 +135,7 @@ func (g *Group) Replay(ctx context.Context, newFSM func() FSM) (FSM, error) {
 		return *fsm, nil
 	}
 	fsm := newFSM()
-	err := g.snapshots.replay(g.ctx, fsm, g.cfg.Log, g.startCommit.index) // ignores ctx, or clients with short timeouts would start it again and again
+	_, err := g.snapshots.replay(g.ctx, fsm, g.cfg.Log, g.startCommit.index) // ignores ctx, or clients with short timeouts would start it again and again
 	if err == nil {
 		g.replayed.Store(&fsm)
 	}
@@ -150,23 +150,28 @@ func (g *Group) Replay(ctx context.Context, newFSM func() FSM) (FSM, error) {
 }
 
 // replay restores the newest snapshot into fsm, and applies the later commands of log up to the
-// index last. It returns ErrClosed if ctx is done first.
-func (s *snapshotStore) replay(ctx context.Context, fsm FSM, log raft.LogStore, last uint64) error {
+// index last. It returns the index of the first entry that fsm lacks.
+func (s *snapshotStore) replay(ctx context.Context, fsm FSM, log raft.LogStore, last uint64) (next uint64, err error) {
 	list, err := s.List()
 	if err != nil {
-		return err
+		return 0, err
 	}
-	next := uint64(1)
+	next = 1
 	if len(list) > 0 {
 		meta, r, err := s.Open(list[0].ID)
 		if err == nil {
 			err = newApplier(fsm, nil).Restore(r)
 		}
 		if err != nil {
-			return err
+			return 0, err
 		}
 		next = meta.Index + 1
 	}
+	return max(next, last+1), applyLog(ctx, fsm, log, next, last)
+}
+
+// applyLog applies the commands of log from the index next to last. It returns ErrClosed if ctx is done first.
+func applyLog(ctx context.Context, fsm FSM, log raft.LogStore, next, last uint64) error {
 	for ; next <= last; next++ {
 		if ctx.Err() != nil {
 			return ErrClosed

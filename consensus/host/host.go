@@ -78,9 +78,9 @@ type Config struct {
 	// for each change, and periodically for all entries. It must not block for long.
 	Publish func(Entry)
 	// Removed, if set, is called before the server deletes its replica of a removed keyspace, with the
-	// keyspace's ID (NAME#GENERATION) and a function that returns its last state. It may block.
-	// After a crash, it may be called again.
-	Removed func(id string, last func() (*machine.View, error))
+	// keyspace's ID (NAME#GENERATION) and a function that returns its last state, and the last revision of
+	// that state that is known to be committed. It may block. After a crash, it may be called again.
+	Removed func(id string, last func() (*machine.View, machine.Revision, error))
 	// Failed is called at most once, after a fatal error such as a failure of the log
 	// store.
 	Failed func(error)

@@ -76,17 +76,17 @@ func (h *Host) catchUp(ctx context.Context, name string) (groups []*group.Group,
 // reportDeleted passes a keyspace that its shared log has deleted to Config.Removed.
 func (h *Host) reportDeleted(id string, last *machine.View) {
 	if h.cfg.Removed != nil {
-		h.cfg.Removed(id, func() (*machine.View, error) { return last, nil })
+		h.cfg.Removed(id, func() (*machine.View, machine.Revision, error) { return last, last.Status().Revision, nil })
 	}
 }
 
 // discardRemoved is like discard, but first passes a removed keyspace to Config.Removed.
 func (h *Host) discardRemoved(store, groupID string) error {
 	if h.cfg.Removed != nil && h.isRemoved(store) {
-		h.cfg.Removed(store, func() (*machine.View, error) {
+		h.cfg.Removed(store, func() (*machine.View, machine.Revision, error) {
 			log, err := h.engine.Group(store)
 			if err != nil {
-				return nil, err
+				return nil, 0, err
 			}
 			// Close must not interrupt this, because the files are deleted next.
 			return replica.ReadStored(context.WithoutCancel(h.ctx), group.Config{Dir: h.groupDir(store), Log: log, Logger: h.log}, epochOf(groupID))

@@ -41,12 +41,12 @@ func (r *Replica) Erase(ctx context.Context, key string) (before *machine.View, 
 }
 
 // ReadStored returns the state of a stopped replica that has its own Raft group; see
-// group.ReadStored. It ignores c.FSM.
-func ReadStored(ctx context.Context, c group.Config, epoch uint64) (*machine.View, error) {
+// group.ReadStored. The revisions after committed may be those of a deposed leader. It ignores c.FSM.
+func ReadStored(ctx context.Context, c group.Config, epoch uint64) (_ *machine.View, committed machine.Revision, err error) {
 	s := newState(epoch)
 	c.FSM = s
-	if err := group.ReadStored(ctx, c); err != nil {
-		return nil, err
+	if err := group.ReadStored(ctx, c, func() { committed = s.view().Status().Revision }); err != nil {
+		return nil, 0, err
 	}
-	return s.view(), nil
+	return s.view(), committed, nil
 }

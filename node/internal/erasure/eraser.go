@@ -16,6 +16,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
@@ -39,10 +40,10 @@ const File = "erased"
 
 const (
 	pollInterval = 2 * pulse.Beat
-	// retryDelay is the delay after a failure to rewrite the files, which may have cost much I/O.
+	// retryDelay is the minimum delay after a failure to rewrite the files.
 	retryDelay = 15 * time.Second
-	// restRatio limits the time spent on implied erasures, which scripts may cause at any rate. After
-	// rewriting its files, the node postpones them for this multiple of the time that it took.
+	// restRatio limits the time spent on retries, and on implied erasures, which scripts may cause at any
+	// rate. After rewriting its files, the node postpones both for this multiple of the time that it took.
 	restRatio = 10
 )
 
@@ -92,6 +93,9 @@ type Eraser struct {
 	// These fields are used only by Run.
 	retryAt   map[string]time.Time // by erasure ID
 	restUntil time.Time            // see restRatio
+	// forgotten has the replicas that have forgotten the values of each unfinished erasure, by its ID.
+	// They do so only once, because it can force their watches to resync.
+	forgotten map[string]replicaKinds
 
 	mu       sync.Mutex         // protects the fields below, which only Run modifies
 	finished map[string]outcome // by erasure ID
@@ -100,7 +104,8 @@ type Eraser struct {
 
 // New returns an Eraser. If it cannot read its file, it repeats all erasures.
 func New(cfg Config) *Eraser {
-	e := &Eraser{cfg: cfg, run: rand.Text(), wake: make(chan struct{}, 1), retryAt: make(map[string]time.Time), finished: make(map[string]outcome)}
+	e := &Eraser{cfg: cfg, run: rand.Text(), wake: make(chan struct{}, 1), finished: make(map[string]outcome)}
+	e.retryAt, e.forgotten = make(map[string]time.Time), make(map[string]replicaKinds)
 	if cfg.DataDir == "" {
 		return e
 	}
@@ -159,15 +164,16 @@ func (e *Eraser) step(ctx context.Context, all []*system.Erasure) {
 			continue
 		}
 		delete(e.retryAt, erasure.ID)
-		if err := errors.Join(e.forget(erasure), historyErr); err != nil {
+		if err := errors.Join(e.prepare(erasure, kinds), historyErr); err != nil {
 			waiting[erasure.ID] = err.Error()
 			continue
 		}
 		if waiting[erasure.ID] = "rewriting its files"; erasure.Implied && time.Now().Before(e.restUntil) {
 			continue
 		}
-		jobs = append(jobs, &job{erasure, !done, outcome{Replicas: kinds | last.Replicas, Detail: last.Detail}})
+		jobs = append(jobs, &job{erasure, !done, outcome{Replicas: kinds | last.Replicas, Unsupported: last.Unsupported, Detail: last.Detail}})
 	}
+	maps.DeleteFunc(e.forgotten, func(id string, _ replicaKinds) bool { return waiting[id] == "" })
 	e.publish(e.finished, waiting)
 	if len(jobs) == 0 {
 		return
@@ -177,6 +183,21 @@ func (e *Eraser) step(ctx context.Context, all []*system.Erasure) {
 	failed := e.purge(ctx, all, jobs)
 	e.restUntil = time.Now().Add(restRatio * time.Since(start))
 	e.conclude(ctx, all, jobs, failed)
+}
+
+// prepare makes the node's replicas forget the past values. It returns an error that says what the node
+// waits for before it can rewrite its files.
+func (e *Eraser) prepare(erasure *system.Erasure, kinds replicaKinds) error {
+	if last, ok := e.forgotten[erasure.ID]; !ok || last != kinds {
+		if err := e.forget(erasure); err != nil {
+			return err
+		}
+		e.forgotten[erasure.ID] = kinds
+	}
+	if e.cfg.Removed.Saving() {
+		return errors.New("saving the copy of a removed keyspace")
+	}
+	return nil
 }
 
 // conclude saves and publishes the outcome of the jobs, and forgets the erasures that are not among all.
@@ -199,9 +220,10 @@ func (e *Eraser) conclude(ctx context.Context, all []*system.Erasure, jobs []*jo
 	for _, j := range jobs {
 		if err := errors.Join(failed[j.ID], saveErr); err == nil {
 			delete(waiting, j.ID)
+			delete(e.forgotten, j.ID)
 			e.cfg.Logger.Info("erased past values", "keyspace", j.Name, "erasure", j.ID)
 		} else if ctx.Err() == nil {
-			waiting[j.ID], e.retryAt[j.ID] = err.Error(), time.Now().Add(retryDelay)
+			waiting[j.ID], e.retryAt[j.ID] = err.Error(), time.Now().Add(max(retryDelay, time.Until(e.restUntil)))
 			e.cfg.Logger.Warn("cannot erase past values from this node's files; will retry", "keyspace", j.Name, "erasure", j.ID, "err", err)
 		}
 	}
@@ -236,6 +258,7 @@ func (e *Eraser) save(finished map[string]outcome) error {
 
 // Progress returns how far this node has come with the erasure that has the given ID.
 func (e *Eraser) Progress(id string) client.ErasureNode {
+	unsearchable := e.unsearchable(id)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	o, done := e.finished[id]
@@ -248,8 +271,11 @@ func (e *Eraser) Progress(id string) client.ErasureNode {
 		n.Detail = "has not started yet"
 	case o.Unsupported:
 		n.State, n.Detail = client.ErasureUnsupported, o.Detail
+	case len(unsearchable) > 0:
+		n.State = client.ErasureUnsupported
+		n.Detail = "cannot search the damaged files in " + strings.Join(unsearchable, ", ") + "; check whether you need their other data, and then delete them"
 	default:
-		n.State, n.Detail = client.ErasureDone, o.Detail
+		n.State = client.ErasureDone
 	}
 	return n
 }

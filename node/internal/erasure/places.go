@@ -5,14 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/model/damage"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
@@ -59,15 +55,15 @@ func (e *Eraser) replicasOf(erasure *system.Erasure) (kinds replicaKinds) {
 // forget drops the past values from memory. It returns an error that says what the node waits for if
 // a replica may still have an erased value as its current one, or may yet receive it.
 func (e *Eraser) forget(erasure *system.Erasure) error {
-	forget := e.forgetEventual
+	if erasure.Earlier != nil {
+		if err := e.forget(&system.Erasure{Generation: *erasure.Earlier, Removed: true}); err != nil {
+			return err
+		}
+	}
 	if erasure.Mode == client.ModeStrong {
-		forget = e.forgetStrong
+		return e.forgetStrong(erasure)
 	}
-	err := forget(erasure)
-	if err == nil && e.cfg.Removed.Saving() {
-		return errors.New("saving the copy of a removed keyspace")
-	}
-	return err
+	return e.forgetEventual(erasure)
 }
 
 // replica returns the named replica, or nil. Unlike Replicas.Get, it waits for a drop that is under way.
@@ -78,7 +74,7 @@ func (e *Eraser) replica(name string) (r *replicas.Replica) {
 
 var errNotRemoved = errors.New("has yet to remove the keyspace")
 
-func (e *Eraser) forgetEventual(erasure *system.Erasure) (err error) {
+func (e *Eraser) forgetEventual(erasure *system.Erasure) error {
 	r := e.replica(erasure.Name)
 	switch {
 	case r == nil || r.ID.Gen > erasure.Number:
@@ -88,13 +84,13 @@ func (e *Eraser) forgetEventual(erasure *system.Erasure) (err error) {
 	}
 	replica := r.Keyspace.Undo()
 	if replica.Lacks(crdt.Dots(erasure.Seen), r.State() == knowledge.Synced) {
-		err = errors.New("its replica has yet to receive writes that precede the erasure; if only a lost node had them, remove that node with 'meshkv force-leave'")
+		return errors.New("its replica has yet to receive writes that precede the erasure; if only a lost node had them, remove that node with 'meshkv force-leave'")
 	}
 	replica.Forget(e.cfg.Now(), string(erasure.Key))
-	return err
+	return nil
 }
 
-func (e *Eraser) forgetStrong(erasure *system.Erasure) (err error) {
+func (e *Eraser) forgetStrong(erasure *system.Erasure) error {
 	name := erasure.Name
 	entry, known := e.cfg.Strong.Entry(name)
 	k := &entry.Keyspace
@@ -106,18 +102,21 @@ func (e *Eraser) forgetStrong(erasure *system.Erasure) (err error) {
 	if known && k.Gen < erasure.Number || live && erasure.Removed {
 		return errNotRemoved
 	}
+	if err := e.cfg.Ordered.Purge(name, compacted); err != nil {
+		return err
+	}
 	if r := e.replica(keyspace.MirrorName(name)); r != nil {
 		switch {
 		case k.Removed || r.Keyspace.Origin() != e.cfg.Mirrors.History(entry):
 			return errors.New("has yet to delete an obsolete read-only replica")
 		case r.Keyspace.MirrorPosition().Revision < compacted:
-			err = errors.New("its read-only replica has not caught up")
+			return errors.New("its read-only replica has not caught up")
 		}
 		if k.Gen == erasure.Number {
 			r.Keyspace.Undo().Forget(e.cfg.Now(), string(erasure.Key))
 		}
 	}
-	return cmp.Or(err, e.cfg.Ordered.Purge(name, compacted))
+	return nil
 }
 
 // purge removes the past values from the files. It returns the failures by erasure ID.
@@ -125,7 +124,7 @@ func (e *Eraser) purge(ctx context.Context, all []*system.Erasure, jobs []*job) 
 	failed = make(map[string]error)
 	raft := make(map[string]error) // the result of purging the Raft files, by keyspace
 	for _, j := range jobs {
-		if h := e.cfg.Strong.Host(); h != nil && j.Mode == client.ModeStrong {
+		if h := e.cfg.Strong.Host(); h != nil && j.TouchesStrong() {
 			if _, done := raft[j.Name]; !done {
 				raft[j.Name] = h.Purge(ctx, j.Name)
 			}
@@ -137,7 +136,7 @@ func (e *Eraser) purge(ctx context.Context, all []*system.Erasure, jobs []*job) 
 			}
 		}
 		if j.first {
-			failed[j.ID] = errors.Join(e.cfg.Removed.Erase(j.reaches, string(j.Key)), e.deleteDamaged(j))
+			failed[j.ID] = e.cfg.Removed.Erase(j.Erasure)
 		}
 	}
 	if slices.ContainsFunc(jobs, func(j *job) bool { return failed[j.ID] == nil }) {
@@ -165,41 +164,16 @@ func (e *Eraser) purgeStore(ctx context.Context) error {
 	return nil
 }
 
-// reaches reports whether the erasure applies to the copy of a removed keyspace. A copy of the
-// erasure's own generation is included, because its replica may have been behind when it was removed.
-func (j *job) reaches(g system.Generation) bool {
-	if j.Implied {
-		return g == j.Generation
-	}
-	return g.Name == j.Name && (g.Mode != j.Mode || g.Number <= j.Number)
-}
-
-// deleteDamaged deletes the files that the node has set aside because they were damaged or incomplete.
-// They cannot be searched for a key.
-func (e *Eraser) deleteDamaged(j *job) error {
+// unsearchable returns the directories into which the node has moved damaged or incomplete files that may
+// have an erased value. Only an operator may delete them, because they may have the only copy of other data.
+func (e *Eraser) unsearchable(id string) []string {
 	if e.cfg.DataDir == "" {
 		return nil
 	}
 	dirs := damage.Dirs(e.cfg.DataDir)
-	if h := e.cfg.Strong.Host(); h != nil && j.Mode == client.ModeStrong {
+	strong := func(x *system.Erasure) bool { return x.ID == id && x.TouchesStrong() }
+	if h := e.cfg.Strong.Host(); h != nil && slices.ContainsFunc(e.cfg.Registry.Erasures(), strong) {
 		dirs = append(dirs, h.Archives()...)
 	}
-	if len(dirs) == 0 {
-		return nil
-	}
-	verb := "deleted "
-	if j.Implied {
-		verb = "kept "
-	}
-	j.outcome.Detail = strings.TrimPrefix(j.outcome.Detail+"; "+verb+strings.Join(dirs, ", "), "; ")
-	if j.Implied {
-		return nil
-	}
-	for _, dir := range dirs {
-		e.cfg.Logger.Warn("deleting damaged files, because they may contain an erased value", "dir", dir, "erasure", j.ID)
-		if err := errors.Join(os.RemoveAll(dir), durable.SyncDir(filepath.Dir(dir))); err != nil {
-			return err
-		}
-	}
-	return nil
+	return dirs
 }

@@ -37,7 +37,7 @@ func (e *Eraser) Current(address string) (g system.Generation, removed bool, err
 		return strong, false, nil
 	case isEventual:
 		return eventual, false, nil
-	case wasStrong: // erasing it also purges the store of eventual keyspaces
+	case wasStrong:
 		return strong, true, nil
 	case life.Generation > 0:
 		eventual.Number--
@@ -46,11 +46,26 @@ func (e *Eraser) Current(address string) (g system.Generation, removed bool, err
 	return g, false, e.cfg.Replicas.MissingError(name)
 }
 
-// Record adds an erasure to the keyspace registry, and sets its ID and time.
+// Record adds an erasure to the keyspace registry, and sets its ID, its time and the earlier keyspace.
 func (e *Eraser) Record(ctx context.Context, erasure *system.Erasure) error {
 	erasure.ID, erasure.At = rand.Text(), e.cfg.Now()
+	if !erasure.Implied {
+		erasure.Earlier = e.removedInOtherMode(erasure.Generation)
+	}
 	defer wait.Notify(e.wake)
 	return e.cfg.Registry.PutErasure(ctx, erasure, e.cfg.Writer != nil)
+}
+
+// removedInOtherMode returns the last removed keyspace with g's name and the other mode, or nil.
+func (e *Eraser) removedInOtherMode(g system.Generation) *system.Generation {
+	if g.Mode == client.ModeEventual {
+		if entry, _ := e.cfg.Strong.Entry(g.Name); entry.Keyspace.Removed {
+			return &system.Generation{Name: g.Name, Mode: client.ModeStrong, Number: entry.Keyspace.Gen}
+		}
+	} else if life, _ := e.cfg.Replicas.Life(g.Name); life.Generation > 0 {
+		return &system.Generation{Name: g.Name, Mode: client.ModeEventual, Number: life.Generation - 1}
+	}
+	return nil
 }
 
 // Erase starts to erase the past values of a key. That takes a replica of the keyspace, so a node

@@ -30,7 +30,7 @@ import (
 )
 
 // Dir is the subdirectory of the data directory that holds the copies. Their names have the form
-// NAME#MODE#GENERATION#WRITES.
+// NAME#MODE#GENERATION#WRITES#ERASED; see position.
 const Dir = "removed"
 
 const (
@@ -49,9 +49,17 @@ const (
 
 var errNoSpace = errors.New("the node is short of space")
 
+// A position says how current the replica was when it was saved.
+type position struct {
+	writes uint64 // the number of writes or, in a strong keyspace, the last revision known to be committed
+	// erased is the time, in Unix nanoseconds, of the last erasure in an eventual keyspace whose
+	// preceding writes the replica had seen.
+	erased int64
+}
+
 // A stored is a copy that is complete, or being written.
 type stored struct {
-	writes   uint64
+	position
 	size     int64
 	saving   bool
 	data     []byte    // the contents, if the node has no disk
@@ -78,20 +86,21 @@ func openStore(dir string, log *slog.Logger) *store {
 	for _, f := range files {
 		parts := strings.Split(f.Name(), "#")
 		info, err := f.Info()
-		if err != nil || len(parts) != 4 {
+		if err != nil || len(parts) != 5 {
 			_ = os.Remove(filepath.Join(dir, f.Name())) // the next start tries again
 			continue
 		}
 		number, _ := strconv.ParseUint(parts[2], 10, 64)
 		writes, _ := strconv.ParseUint(parts[3], 10, 64)
+		erased, _ := strconv.ParseInt(parts[4], 10, 64)
 		g := system.Generation{Name: parts[0], Mode: client.Mode(parts[1]), Number: number}
-		s.copies[g] = stored{writes: writes, size: info.Size(), recorded: time.Now()}
+		s.copies[g] = stored{position: position{writes, erased}, size: info.Size(), recorded: time.Now()}
 	}
 	return s
 }
 
-func (s *store) path(g system.Generation, writes uint64) string {
-	return filepath.Join(s.dir, fmt.Sprintf("%s#%s#%d#%d", g.Name, g.Mode, g.Number, writes))
+func (s *store) path(g system.Generation, at position) string {
+	return filepath.Join(s.dir, fmt.Sprintf("%s#%s#%d#%d#%d", g.Name, g.Mode, g.Number, at.writes, at.erased))
 }
 
 func (s *store) all() map[system.Generation]stored {
@@ -118,8 +127,8 @@ func (s *store) begin(g system.Generation) bool {
 	return !exists
 }
 
-// save writes or replaces the copy of g. If that fails, there is no copy of g afterwards.
-func (s *store) save(g system.Generation, writes uint64, write func(io.Writer) error) error {
+// save writes or replaces the copy of g. If that fails, an existing copy stays.
+func (s *store) save(g system.Generation, at position, write func(io.Writer) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	var memory bytes.Buffer
@@ -128,14 +137,14 @@ func (s *store) save(g system.Generation, writes uint64, write func(io.Writer) e
 	if s.dir == "" {
 		err = write(out)
 	} else {
-		err = s.writeFile(s.path(g, writes), out, write)
+		err = s.writeFile(s.path(g, at), out, write)
 	}
 	if err != nil {
-		return errors.Join(err, s.deleteLocked(g))
+		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.copies[g] = stored{writes: writes, size: out.size, data: memory.Bytes(), recorded: time.Now()}
+	s.copies[g] = stored{position: at, size: out.size, data: memory.Bytes(), recorded: time.Now()}
 	return nil
 }
 
@@ -204,20 +213,15 @@ func (s *store) open(g system.Generation) (_ io.ReaderAt, release func() error, 
 	case s.dir == "":
 		return bytes.NewReader(c.data), func() error { return nil }, nil
 	}
-	f, err := os.Open(s.path(g, c.writes))
+	f, err := os.Open(s.path(g, c.position))
 	return f, f.Close, err
 }
 
 func (s *store) delete(g system.Generation) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	return s.deleteLocked(g)
-}
-
-// deleteLocked implements delete. The caller must hold s.writing.
-func (s *store) deleteLocked(g system.Generation) error {
 	if c, ok := s.get(g); ok && !c.saving && s.dir != "" {
-		if err := os.Remove(s.path(g, c.writes)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := os.Remove(s.path(g, c.position)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 		if err := durable.SyncDir(s.dir); err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/format/reply"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -70,28 +71,43 @@ func (k *Keeper) DropEventual(id holdings.ID, ks *keyspace.Keyspace) (awaitDrop 
 	contents, drop := ks.Undo().DropLater(k.cfg.Now())
 	return func(ctx context.Context) error {
 		defer k.busy.Add(-1)
-		k.save(g, ks.Undo().Writes(), backup.Keyspace{}, func(w *backup.Writer) error { return writeEventual(w, contents) })
+		k.save(g, k.positionOf(g, ks.Undo()), backup.Keyspace{}, func(w *backup.Writer) error { return writeEventual(w, contents) })
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropTimeout)
 		defer cancel()
 		return drop(ctx)
 	}
 }
 
+// positionOf returns the position of a closed replica of the eventual keyspace g.
+func (k *Keeper) positionOf(g system.Generation, replica keyspace.Undo) position {
+	at := position{writes: replica.Writes()}
+	for _, e := range k.cfg.Registry.Erasures() {
+		if e.Generation != g || len(e.Seen) == 0 {
+			continue
+		}
+		if replica.Lacks(crdt.Dots(e.Seen), false) {
+			break
+		}
+		at.erased = e.At.UnixNano()
+	}
+	return at
+}
+
 // SaveStrong implements host.Config.Removed.
-func (k *Keeper) SaveStrong(id string, last func() (*machine.View, error)) {
+func (k *Keeper) SaveStrong(id string, last func() (*machine.View, machine.Revision, error)) {
 	name, number, _ := strings.Cut(id, "#")
 	g := system.Generation{Name: name, Mode: client.ModeStrong}
 	if g.Number, _ = strconv.ParseUint(number, 10, 64); !k.begin(g) {
 		return
 	}
-	v, err := last()
+	v, committed, err := last()
 	if err != nil {
 		k.warnUnsaved(g, errors.Join(err, k.store.delete(g)))
 		return
 	}
 	st := v.Status()
 	head := backup.Keyspace{Revision: uint64(st.Revision), Quota: st.Quota, HighWater: v.HighWater()}
-	k.save(g, uint64(st.Revision), head, func(w *backup.Writer) error { return writeStrong(w, v) })
+	k.save(g, position{writes: uint64(committed)}, head, func(w *backup.Writer) error { return writeStrong(w, v) })
 }
 
 // begin announces the copy of g, unless it exists or the keyspace is being erased.
@@ -100,13 +116,13 @@ func (k *Keeper) begin(g system.Generation) bool {
 	return !slices.ContainsFunc(k.cfg.Registry.Erasures(), erases) && k.store.begin(g)
 }
 
-func (k *Keeper) save(g system.Generation, writes uint64, head backup.Keyspace, body func(*backup.Writer) error) {
+func (k *Keeper) save(g system.Generation, at position, head backup.Keyspace, body func(*backup.Writer) error) {
 	head.Name, head.Mode = g.Name, string(g.Mode)
-	err := k.store.save(g, writes, func(w io.Writer) error {
+	err := k.store.save(g, at, func(w io.Writer) error {
 		return writeCopy(w, backup.Head{Node: k.cfg.Name, Program: k.cfg.Version, At: k.cfg.Now().UTC()}, head, body)
 	})
 	if err != nil {
-		k.warnUnsaved(g, err)
+		k.warnUnsaved(g, errors.Join(err, k.store.delete(g)))
 	}
 }
 
@@ -162,29 +178,41 @@ func (k *Keeper) Saving() bool {
 	return k.busy.Load() > 0
 }
 
-// Erase removes a key from the copies for which match is true, or deletes them if key is empty. It also
-// deletes a copy that it cannot rewrite. No such copy may be in the process of being saved.
-func (k *Keeper) Erase(match func(system.Generation) bool, key string) error {
+// Erase removes the key of e from the copies that may have an erased value, or deletes them if e erases
+// all keys. A copy that it cannot rewrite stays as it is, because it may be the only one.
+func (k *Keeper) Erase(e *system.Erasure) (err error) {
 	for g, c := range k.store.all() {
-		if !match(g) {
-			continue
+		switch {
+		case !e.Reaches(g):
+		case c.saving:
+			err = errors.New("it is still being saved")
+		case g == e.Generation && c.follows(e):
+		case len(e.Key) == 0:
+			err = k.store.delete(g)
+		default:
+			err = k.rewriteWithout(g, c.position, string(e.Key))
 		}
-		if key != "" {
-			err := k.rewriteWithout(g, c.writes, key)
-			if err == nil {
-				continue
-			}
-			k.warnUnsaved(g, err)
-		}
-		if err := k.store.delete(g); err != nil {
-			return fmt.Errorf("delete the copy of the removed keyspace: %w", err)
+		if err != nil {
+			return fmt.Errorf("erase from the copy of the removed keyspace %s, generation %d: %w", g.Name, g.Number, err)
 		}
 	}
 	return nil
 }
 
-func (k *Keeper) rewriteWithout(g system.Generation, writes uint64, key string) error {
-	return k.store.save(g, writes, func(to io.Writer) error {
+// follows reports whether a replica of e's keyspace at this position had replaced all the values that e
+// erases. Its copy then has only values that must stay.
+func (p position) follows(e *system.Erasure) bool {
+	switch {
+	case e.Removed:
+		return false
+	case e.Mode == client.ModeStrong:
+		return p.writes+1 >= e.Compacted
+	}
+	return len(e.Seen) == 0 || p.erased >= e.At.UnixNano()
+}
+
+func (k *Keeper) rewriteWithout(g system.Generation, at position, key string) error {
+	return k.store.save(g, at, func(to io.Writer) error {
 		old, release, err := k.store.open(g)
 		if err != nil {
 			return err
@@ -240,10 +268,10 @@ func (k *Keeper) Locate(ctx context.Context, name string, records []client.Remov
 }
 
 // Read executes client.OpReadRemoved.
-func (k *Keeper) Read(name, position string) ([]byte, error) {
+func (k *Keeper) Read(name, cursor string) ([]byte, error) {
 	g := system.Generation{Name: name}
 	var offset int64
-	mode, numbers, _ := strings.Cut(position, "/")
+	mode, numbers, _ := strings.Cut(cursor, "/")
 	if _, err := fmt.Sscanf(numbers, "%d/%d", &g.Number, &offset); err != nil || offset < 0 {
 		return nil, fmt.Errorf("%w: a position in a removed keyspace has the form MODE/GENERATION/OFFSET", client.ErrBadRequest)
 	}

@@ -43,7 +43,7 @@ type ServerConfig struct {
 	FixedPort bool
 
 	// Removed is host.Config.Removed.
-	Removed func(id string, last func() (*machine.View, error))
+	Removed func(id string, last func() (*machine.View, machine.Revision, error))
 	// HistoryRetention is how long a strong keyspace that this server leads retains history.
 	// The default is one hour. A negative value means no limit on age.
 	HistoryRetention time.Duration

@@ -32,9 +32,12 @@ type Erasure struct {
 	// Removed means that the generation has been removed, or is about to be.
 	Removed bool `json:"removed,omitempty"`
 	// Implied means that the erasure follows from a history period of 0. It spares the copies of other
-	// generations and the damaged files, which may have the only copy of other data.
+	// generations.
 	Implied bool `json:"implied,omitempty"`
 	Live    bool `json:"live,omitempty"` // the key had a value
+	// Earlier is the last removed keyspace of the other mode that had the name, if the erasure also
+	// applies to it. A write to the name of a removed strong keyspace creates an eventual one.
+	Earlier *Generation `json:"earlier,omitempty"`
 
 	// In an eventual keyspace, Seen has the writes that the erasing replica had seen, and Kept the
 	// key's live cells.
@@ -60,6 +63,20 @@ func (e *Erasure) Covers(c *crdt.Cell) bool {
 	}
 	return c.HLC.WallMs() < e.At.UnixMilli() || crdt.Dots(e.Seen).Contains(c.Dot)
 }
+
+// Reaches reports whether e applies to the keyspace g, which may be an earlier one with the same name.
+func (e *Erasure) Reaches(g Generation) bool {
+	if e.Implied {
+		return g == e.Generation
+	}
+	upTo := func(last Generation) bool {
+		return g.Name == last.Name && g.Mode == last.Mode && g.Number <= last.Number
+	}
+	return upTo(e.Generation) || e.Earlier != nil && upTo(*e.Earlier)
+}
+
+// TouchesStrong reports whether e applies to a strong keyspace.
+func (e *Erasure) TouchesStrong() bool { return e.Mode == client.ModeStrong || e.Earlier != nil }
 
 // Destroys reports whether e erases all of the removed keyspace g.
 func (e *Erasure) Destroys(g Generation) bool {
