@@ -220,6 +220,25 @@ func TestIncrementArrivesBeforeTheMistake(t *testing.T) {
 	}
 }
 
+// The value from before the run may itself be a mistake, which another writer has only renewed.
+func TestEarlierMistakeStaysInEffect(t *testing.T) {
+	for name, c := range map[string]struct {
+		between write
+		skipped undo.Reason
+	}{
+		"expire": {expire(9000), undo.Changed}, "renewing put": {put("bad", 9000), undo.Changed}, "correction": {put("fixed", 0), ""},
+	} {
+		r := newReplica(t, 1)
+		r.do(Unselected, put("good", 0))
+		r.do(Selected, put("bad", 0))
+		r.do(Unselected, c.between)
+		r.do(Selected, put("worse", 0))
+		if p := r.undo(); p.Action != undo.Put || p.Skipped != c.skipped {
+			t.Errorf("%s: got %s, skipped for %q", name, r, p.Skipped)
+		}
+	}
+}
+
 func TestMissingChanges(t *testing.T) {
 	r := newReplica(t, 1)
 	r.do(Unselected, put("a", 0))

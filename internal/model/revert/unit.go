@@ -24,6 +24,7 @@ type unit struct {
 	changed bool         // the run has changed more than deadlines
 	blocked bool         // an unselected change follows the run
 	earlier bool         // there are selected changes before the run
+	tainted bool         // one of them has written a value that is in target
 	unknown bool         // some change may or may not be selected
 }
 
@@ -45,6 +46,7 @@ func (u *unit) back(ch change) {
 	switch selected := ch.choice == Selected; {
 	case u.ended:
 		u.earlier = u.earlier || selected
+		u.tainted = u.tainted || selected && u.wroteTarget(ch)
 	case selected:
 		u.extendRun(ch)
 	case u.found:
@@ -55,6 +57,14 @@ func (u *unit) back(ch change) {
 	default:
 		u.blocked = true
 	}
+}
+
+// wroteTarget reports whether ch has put a plain value that the key still had before the run, because
+// the changes in between have only renewed it, or were concurrent with it.
+func (u *unit) wroteTarget(ch change) bool {
+	return slices.ContainsFunc(ch.added, func(c *crdt.Cell) bool {
+		return c.Kind == crdt.KindRegister && slices.ContainsFunc(u.target, func(t *crdt.Cell) bool { return sameContent(c, t) })
+	})
 }
 
 func (u *unit) extendRun(ch change) {
@@ -109,7 +119,7 @@ func (u *unit) plan(nowMs int64) (p Plan) {
 	if !p.Want.single {
 		p.Want.Parts = withoutExpired(p.Want.Parts, p.Have.Parts, nowMs)
 	}
-	if u.earlier && (accumulates(p.Have) || accumulates(p.Want)) {
+	if accumulated := accumulates(p.Have) || accumulates(p.Want); u.tainted || u.earlier && accumulated {
 		p.Skipped = cmp.Or(p.Skipped, undo.Changed)
 	}
 	if p.Have.equal(p.Want) {
