@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -141,8 +142,12 @@ func (g *Grouper) Bursts(last client.Past) []Burst {
 	bursts := []Burst{}
 	for _, chosen := range g.choose() {
 		b := *chosen
-		if !b.oneKey {
-			b.prefix = b.prefix[:strings.LastIndexAny(b.prefix, separators)+1]
+		switch end := strings.LastIndexAny(b.prefix, separators) + 1; {
+		case b.oneKey:
+		case end > 0:
+			b.prefix = b.prefix[:end]
+		default: // an empty prefix would also select the changes in all directories
+			b.prefix = strings.TrimRight(b.prefix, string(utf8.RuneError)) // part of a character
 		}
 		b.Summary, b.Command = b.summary(), b.command(g.keyspace, last.Node)
 		if b.First.Sub(last.At) <= maxPause || last.Next != "" && g.isOpen(chosen) {

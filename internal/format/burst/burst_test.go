@@ -44,3 +44,12 @@ func TestMistakeAmongHealthyWrites(t *testing.T) {
 		t.Errorf("got\n%q\nwant\n%q", got, want)
 	}
 }
+
+// The command for keys outside any directory must not select the whole keyspace needlessly.
+func TestCommandForTopLevelKeys(t *testing.T) {
+	got := group([]client.PastChange{{Key: "user-é", Time: at(5000)}, {Key: "user-è", Time: at(5001)}})
+	want := "2 deletes under user- | meshkv undo ks/user- --since 2026-01-02T15:00:05.000Z@keeper --until 2026-01-02T15:00:05.001Z --deletes"
+	if !slices.Equal(got, []string{want}) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
