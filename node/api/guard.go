@@ -184,7 +184,9 @@ func (g *guard) decide(ctx context.Context, s *permissions, c *client.Call) erro
 
 // isAdminCall reports whether c requires admin permission.
 func isAdminCall(c *client.Call) bool {
-	if scope := c.Op.Spec().Scope; scope == op.ScopeKey || scope == op.ScopePrefix || scope == op.ScopeService { // never administrative; skip c.Scopes, which allocates
+	scope := c.Op.Spec().Scope
+	onKeys := scope == op.ScopeKey || scope == op.ScopePrefix || scope == op.ScopeService
+	if onKeys && c.Op != client.OpUndo { // never administrative; skip c.Scopes, which allocates
 		return false
 	}
 	return slices.ContainsFunc(c.Scopes(), func(s client.Scope) bool { return s.Right == client.RightAdmin })

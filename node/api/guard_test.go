@@ -17,6 +17,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/audit"
+	"github.com/meshkv/meshkv/internal/model/undo"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/trust"
@@ -329,6 +330,7 @@ func TestNodes(t *testing.T) {
 			return c
 		}
 		member, server := dial(trust.Member), dial(trust.Server)
+		override := &client.Call{Op: client.OpUndo, Keyspace: "k", Past: &client.PastOptions{Undo: &undo.Request{Write: undo.Write{Override: true}}}}
 		if e, err := must(member.Keyspace(t.Context(), "k")).Get(t.Context(), "key", nil); err != nil || string(e.Value) != "value" {
 			t.Errorf("get: got %q, %v", e.Value, err)
 		}
@@ -338,6 +340,8 @@ func TestNodes(t *testing.T) {
 		}{
 			"leave":                         {server.Leave(t.Context()), true},
 			"admin of a member":             {member.RemoveKeyspace(t.Context(), "s"), true},
+			"an override by a member":       {errorOf(member.Call(t.Context(), override)), true},
+			"an override by a server":       {errorOf(server.Call(t.Context(), override)), false},
 			"admin of a server":             {server.RemoveKeyspace(t.Context(), "none"), false},
 			"a keyspace made by a member":   {member.CreateKeyspace(t.Context(), client.KeyspaceSpec{Name: "new", Mode: "strong", Voters: 1}), false},
 			"Known of a client at the port": {errorOf(must(s.dial(s.client("all", "read *", "write *", "admin *"))).Known(t.Context(), "k", 1)), true},
