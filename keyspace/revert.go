@@ -2,6 +2,7 @@ package keyspace
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
@@ -16,10 +17,15 @@ func (u Undo) Revert(ctx context.Context, edits []*revert.Edit, override bool) (
 	k := u.k
 	for _, e := range edits {
 		for i := range e.Add {
-			if c := &e.Add[i]; !override && c.Kind == crdt.KindRegister {
-				if err := k.checkValue(c.Value); err != nil {
-					return nil, err
-				}
+			switch c := &e.Add[i]; {
+			case override:
+			case c.Kind == crdt.KindRegister:
+				err = k.checkValue(c.Value)
+			case c.Kind == crdt.KindMap:
+				err = k.checkSize(c.Value)
+			}
+			if err != nil {
+				return nil, fmt.Errorf("restore key %.100q: %w", e.Key, err)
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -75,7 +76,8 @@ func (a *app) undo(ctx context.Context, o transfer.UndoOptions, yes bool) error 
 	}
 	switch {
 	case err != nil && !plan.UndoTo.IsZero():
-		fmt.Fprintf(a.stderr, "meshkv: the undo has stopped partway; to finish it, repeat the command with --since %s\n", plan.Moment(plan.To))
+		fmt.Fprintf(a.stderr, "meshkv: the undo has stopped partway; to finish it, repeat the command with --since %s --until %s\n",
+			display.ShellQuote(plan.Moment(plan.To)), display.Timestamp(cmp.Or(plan.Until, plan.Planned)))
 		fallthrough
 	case err != nil:
 		return fmt.Errorf("undo: %w", err)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -12,7 +13,9 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/format/reply"
 	strongprogram "github.com/meshkv/meshkv/internal/model/program"
+	"github.com/meshkv/meshkv/internal/model/undo"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
@@ -203,6 +206,75 @@ func TestRollbackKeepsRedisLocks(t *testing.T) {
 		redis("DEL cache once lock:a lock:c", "SET lock:a second NX PX 600000", "SET lock:b second NX PX 600000")
 		s.expect("keyspace rollback ks --to "+good, codeOK, `(?s)skip +lock:a +second +\(a lock.*2 put, 0 deleted, 0 equal, 3 skipped`)
 		s.values("cache=good lock:a=second lock:b=second once=good")
+
+		redis("SET lock:a second XX PX 600000") // some clients renew a lock in this way
+		good = pause()
+		redis("DEL lock:a", "SET lock:a third NX PX 600000", "SET lock:a third XX PX 600000")
+		s.expect("keyspace rollback ks --to "+good, codeOK, `skip +lock:a +third +\(a lock`)
+	})
+}
+
+func TestRollbackKeepsKeyThatExpiredAndReturned(t *testing.T) {
+	inBothModes(t, func(t *testing.T, _, s shell, _ bool) {
+		s.do("put ks/beat 1 --ttl 5s")
+		good := pause()
+		nodetest.Settle(10 * time.Second)
+		s.do("put ks/beat 2 --ttl 1h")
+		s.expect("keyspace rollback ks --to "+good, codeOK, "has expired")
+		s.values("beat=2")
+	})
+}
+
+// The request that a plan returns passes through the client, so the node cannot rely on it.
+func TestUndoChecksPinnedRequest(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Servers: 3})
+		bed.cluster.CreateStrong("ks", 3)
+		c := all[0].Client(nil)
+		run := func(steps ...strongprogram.Step) {
+			if _, err := c.StrongCall(t.Context(), "ks", &client.StrongCall{Kind: client.CallProgram, Program: &strongprogram.Program{Steps: steps}}); err != nil {
+				t.Fatal(err)
+			}
+			pause()
+		}
+		call := func(op client.Operation, prefix string, o client.PastOptions) (client.Past, error) {
+			return reply.Document[client.Past](c.Call(t.Context(), &client.Call{Op: op, Keyspace: "ks", Key: prefix, Past: &o}))
+		}
+		fence := strongprogram.Step{Op: strongprogram.OpSet, Key: strongprogram.FenceKey + "moved/", LockIndex: strongprogram.FenceMark}
+		run(fence)
+		since := client.Moment{At: time.Now(), Node: "s1"}
+		run(fence, strongprogram.Step{Op: strongprogram.OpDelete, Key: fence.Key})
+
+		if p, err := call(client.OpPlanUndo, "app/", client.PastOptions{Moment: since, Undo: new(undo.Request)}); err != nil || len(p.Undo.Request.Fences) > 0 {
+			t.Errorf("a plan for another prefix reveals the fence: %+v, %v", p.Undo, err)
+		}
+		pinned := &undo.Request{Pinned: true, Write: undo.Write{ID: "x"}}
+		if p, err := call(client.OpUndo, "", client.PastOptions{Moment: since, Undo: pinned}); err != nil || len(p.Undo.Keys) != 1 || p.Undo.Keys[0].Reason != undo.Fenced {
+			t.Errorf("an undo does not skip the fence, which only an admin may set: %+v, %v", p.Undo, err)
+		}
+
+		p, err := call(client.OpChangesSince, "", client.PastOptions{Moment: client.Moment{Ago: time.Hour}, Limit: 1})
+		if since.Node = map[bool]string{true: "s2", false: "s1"}[p.Node == "s1"]; err != nil || p.Next == "" {
+			t.Fatalf("got %+v, %v", p, err)
+		}
+		if _, err := call(client.OpPlanUndo, "", client.PastOptions{Moment: since, Cursor: p.Next, Undo: pinned}); !errors.Is(err, client.ErrBadRequest) {
+			t.Errorf("with the cursor of another server: got %v", err)
+		}
+	})
+}
+
+// The command that finishes an undo must not select the writes that were made since its plan.
+func TestStoppedUndoCanBeFinished(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}
+		s.do("put ks/a too-long")
+		since := pause()
+		s.do("del ks/a", "put ks/b bad", "keyspace set ks --max-value 4")
+		r := s.expect("undo ks --since "+since, codeError, `key "a"`)
+		_, flags, _ := strings.Cut(r.stderr, "repeat the command with ")
+		flags, _, _ = strings.Cut(flags, "\n")
+		s.do("keyspace set ks --max-value 1KiB", "put ks/c healthy", "undo ks "+flags)
+		s.values("a=too-long c=healthy")
 	})
 }
 

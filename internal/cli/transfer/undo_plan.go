@@ -29,6 +29,7 @@ type Plan struct {
 	Unreachable []string         `json:"unreachable,omitempty"` // nodes whose writes may be missing from the history
 	AtStart     int              `json:"at_start,omitempty"`    // see undo.Result
 	Strong      bool             `json:"-"`
+	Planned     time.Time        `json:"-"` // when Node began the plan
 }
 
 // Moment formats p.To or p.UndoTo for a flag. It names p.Node, because by another node's clock,

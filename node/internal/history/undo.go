@@ -45,8 +45,9 @@ type plannedKey struct {
 // undo fills the page of r.
 func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	o, writes := cmp.Or(r.call.Past, new(client.PastOptions)), r.call.Op == client.OpUndo
+	foreignCursor := r.start.Node != "" && r.start.Node != o.Node // two servers would pass the call back and forth
 	switch {
-	case o.Undo == nil, o.Undo.Pinned && o.Node == "", writes && (!o.Undo.Pinned || !undoID.MatchString(o.Undo.Write.ID)):
+	case o.Undo == nil, o.Undo.Pinned && (o.Node == "" || foreignCursor), writes && (!o.Undo.Pinned || !undoID.MatchString(o.Undo.Write.ID)):
 		return fmt.Errorf("%w: an undo needs the request that its plan has returned", client.ErrBadRequest)
 	case o.Undo.Pinned && o.Node != r.Node: // another server of a strong keyspace may know other authors
 		r.Past, err = k.ask(ctx, o.Node, r.call)
@@ -141,12 +142,18 @@ func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
 				return
 			}
 		}
+		// A rollback wants the value at its time, even if that had expired before the first change.
+		if u.request.Rollback && selected {
+			yield(revert.Step{AtMs: u.start.AtMs, Choice: revert.Selected})
+		}
 	}, u.Now.UnixMilli())
 	if len(live) > 0 {
 		k.strong.mod = live[0].Dot.Seq
 	}
-	if k.Action != "" && isFenced(k.key, u.request.Fences) {
-		k.Action, k.Skipped = "", undo.Fenced
+	if k.Action != "" && u.space != nil {
+		if reason := k.strongObstacle(u.request.Fences); reason != "" {
+			k.Action, k.Skipped = "", reason
+		}
 	}
 	return k, selected
 }

@@ -6,11 +6,14 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/model/program"
+	"github.com/meshkv/meshkv/internal/model/revert"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
@@ -28,6 +31,8 @@ func isLock(e *machine.Entry) bool {
 type strongKey struct {
 	mod       uint64 // the revision of the live entry, or 0
 	lockIndex uint64 // the highest that the key has had; a lower one would be given to a second holder
+
+	lockValues map[uint64]bool // the hashes of the values that the key has had as a lock with a TTL
 }
 
 // convert returns entries as the planner needs them. Their path holds only Consul's flags, so that
@@ -43,6 +48,12 @@ func (s *strongKey) convert(cells []*crdt.Cell) []*crdt.Cell {
 		plain.Path, plain.HLC = strconv.FormatUint(e.Flags, 10), 0
 		if s.lockIndex = max(s.lockIndex, e.LockIndex); isLock(e) {
 			plain.Flags = crdt.FlagEphemeral
+		}
+		if isLock(e) && e.Expires != 0 {
+			if s.lockValues == nil {
+				s.lockValues = make(map[uint64]bool)
+			}
+			s.lockValues[xxhash.Sum64(e.Value)] = true
 		}
 		converted[i] = &plain
 	}
@@ -77,15 +88,18 @@ func (u *undoer) writeStrong(ctx context.Context, keys []*plannedKey) (applied [
 	return applied, nil
 }
 
-// fences returns the prefixes that have been in an eventual keyspace at any time since the first
-// selected change. The history of the strong keyspace lacks their keys for that time.
+// fences returns the prefixes that overlap the call's, and have been in an eventual keyspace at any
+// time since the first selected change. The history of the strong keyspace lacks their keys for
+// that time.
 func (u *undoer) fences(ctx context.Context) (prefixes [][]byte, err error) {
 	q := undolog.Query{AtMs: u.query.AtMs, Prefix: program.FenceKey}
 	_, _, err = u.log.Keys(ctx, q, q.Prefix, false, u.source, func(t *undolog.Timeline) (bool, error) {
 		for cells, more := t.Cells(), true; more; {
 			for _, c := range cells {
 				if prefix, ok := program.FencedPrefix(c.Key, entryOf(c).LockIndex); ok {
-					prefixes = append(prefixes, []byte(prefix))
+					if strings.HasPrefix(prefix, u.call.Key) || strings.HasPrefix(u.call.Key, prefix) {
+						prefixes = append(prefixes, []byte(prefix))
+					}
 					return true, nil
 				}
 			}
@@ -98,9 +112,19 @@ func (u *undoer) fences(ctx context.Context) (prefixes [][]byte, err error) {
 	return prefixes, err
 }
 
-// isFenced reports whether key has one of the prefixes, or is the fence of one.
-func isFenced(key string, prefixes [][]byte) bool {
-	return slices.ContainsFunc(prefixes, func(prefix []byte) bool {
-		return strings.HasPrefix(key, string(prefix)) || key == program.FenceKey+string(prefix)
-	})
+// strongObstacle says why a strong key must not be written, although the planner would. It returns ""
+// if there is no reason. fences comes from the client, so a fence itself is recognized without it.
+func (k *plannedKey) strongObstacle(fences [][]byte) undo.Reason {
+	_, isFence := program.FencedPrefix(k.key, k.strong.lockIndex)
+	// A holder that renews its lock with SET clears the LockIndex, but keeps the value.
+	renewed := func(v revert.Value) bool {
+		return v.Deadline != 0 && k.strong.lockValues[xxhash.Sum64(v.Parts[0].Value)]
+	}
+	switch {
+	case isFence, slices.ContainsFunc(fences, func(prefix []byte) bool { return strings.HasPrefix(k.key, string(prefix)) }):
+		return undo.Fenced
+	case renewed(k.Have), renewed(k.Want):
+		return undo.Bound
+	}
+	return ""
 }
