@@ -375,13 +375,19 @@ func TestPastHasPages(t *testing.T) {
 }
 
 // A nodeV04 answers like a node of version 0.4, which cannot plan an undo.
-type nodeV04 struct{ remote.Node }
+type nodeV04 struct {
+	remote.Node
+	secured bool
+}
 
 func (n nodeV04) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
-	if c.Op == client.OpPlanUndo || c.Op == client.OpUndo {
-		return client.Reply{}, fmt.Errorf("%w: this node does not know the operation operation %d", client.ErrBadRequest, c.Op)
+	switch {
+	case c.Op != client.OpPlanUndo && c.Op != client.OpUndo:
+		return n.Node.Call(ctx, c)
+	case n.secured:
+		return client.Reply{}, fmt.Errorf("%w: clients may not make this request: operation %d is for nodes of the cluster only, or is unknown to this node", client.ErrDenied, c.Op)
 	}
-	return n.Node.Call(ctx, c)
+	return client.Reply{}, fmt.Errorf("%w: this node does not know the operation operation %d", client.ErrBadRequest, c.Op)
 }
 
 func TestRollbackDuringUpgrade(t *testing.T) {
@@ -391,7 +397,7 @@ func TestRollbackDuringUpgrade(t *testing.T) {
 			dial := c.app.dial
 			c.app.dial = func(ctx context.Context, addrs string, o *client.DialOptions) (remote.Node, error) {
 				n, err := dial(ctx, addrs, o)
-				return nodeV04{n}, err
+				return nodeV04{Node: n, secured: strong}, err
 			}
 			return c
 		}

@@ -104,7 +104,7 @@ type undoer struct {
 func (u *undoer) call(ctx context.Context, op client.Operation, cursor string) (client.Past, error) {
 	o := &client.PastOptions{Moment: u.since, Cursor: cursor, Undo: &u.request}
 	page, err := reply.Document[client.Past](u.Conn.Call(ctx, &client.Call{Op: op, Keyspace: u.Name(), Key: u.Prefix, Past: o}))
-	if errors.Is(err, client.ErrBadRequest) && strings.Contains(err.Error(), "does not know the operation") {
+	if reply.IsUnknownOperation(err) {
 		err = errV04
 	}
 	return page, err
@@ -124,7 +124,7 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 		}
 		if p.Node == "" {
 			u.since, u.request, u.skew = client.Moment{At: page.At, Node: page.Node}, page.Undo.Request, time.Until(page.Now)
-			p.To, p.Node = page.At.UTC(), page.Node
+			p.To, p.Node, p.Planned = page.At.UTC(), page.Node, page.Now.UTC()
 		}
 		p.add(page)
 		p.Late, p.Equal, p.AtStart = max(p.Late, page.Late), p.Equal+page.Undo.Equal, p.AtStart+page.Undo.AtStart
@@ -166,6 +166,9 @@ func timeAt(skew time.Duration) time.Time {
 func (u *undoer) write(ctx context.Context, done *Plan, total int) error {
 	freed := done.Put+done.Deleted > 0
 	for cursor, progress := "", time.Now(); ; {
+		written := min(done.Put+done.Deleted, total)
+		full := barWidth * written / total
+		u.Conn.ShowProgress(fmt.Sprintf("[%s%s] %s of %s", strings.Repeat("#", full), strings.Repeat("-", barWidth-full), display.Thousands(written), display.Keys(total)))
 		page, err := u.call(ctx, client.OpUndo, cursor)
 		if err != nil {
 			if !u.retries(err, time.Since(progress), freed) {
@@ -178,9 +181,6 @@ func (u *undoer) write(ctx context.Context, done *Plan, total int) error {
 		}
 		done.add(page)
 		done.Client, u.request.Write.NoWait = page.Undo.Client, u.request.Write.NoWait || page.Undo.Unconfirmed
-		written := min(done.Put+done.Deleted, total)
-		full := barWidth * written / total
-		u.Conn.ShowProgress(fmt.Sprintf("[%s%s] %s of %s", strings.Repeat("#", full), strings.Repeat("-", barWidth-full), display.Thousands(written), display.Keys(total)))
 		if cursor, progress = page.Next, time.Now(); cursor == "" {
 			return nil
 		}

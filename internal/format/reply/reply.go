@@ -23,8 +23,8 @@ func Document[T any](r client.Reply, err error) (T, error) {
 // share.
 func IsSharedLog(group string) bool { return strings.HasPrefix(group, "_log-") }
 
-// IsUnknownOperation reports whether a node of version 0.2 or earlier rejected a call
-// that it does not implement.
+// IsUnknownOperation reports whether a node of an earlier version rejected a call that it
+// does not implement.
 func IsUnknownOperation(err error) bool {
 	if !errors.Is(err, client.ErrBadRequest) && !errors.Is(err, client.ErrDenied) {
 		return false
