@@ -18,7 +18,7 @@ import (
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
-// maxDifferences is how many puts and how many deletes a plan lists, unless it is a dry run.
+// maxDifferences is how many puts, deletes and expired keys a plan lists, unless it is a dry run.
 const maxDifferences = 10
 
 func (a *app) undoCommand() *cobra.Command {
@@ -152,7 +152,7 @@ func (a *app) noteUnreachable(nodes []string) {
 	}
 }
 
-// printDifferences lists all skipped keys. Of the others, it lists only a few unless all is true.
+// printDifferences lists the keys. Of the routine ones, it lists only a few unless all is true.
 func (a *app) printDifferences(keys []transfer.KeyPlan, all bool) error {
 	if len(keys) == 0 || a.output == formatJSON {
 		return nil
@@ -167,9 +167,11 @@ func (a *app) printDifferences(keys []transfer.KeyPlan, all bool) error {
 		if i == 0 {
 			t.Row("ACTION", "KEY", "NOW", "THEN")
 		}
-		if listed[d.Action]++; listed[d.Action] > maxDifferences && !all && d.Action != string(undo.Skip) {
-			omitted++
-			continue
+		if d.Routine() && !all {
+			if listed[d.Action]++; listed[d.Action] > maxDifferences {
+				omitted++
+				continue
+			}
 		}
 		t.Row(d.Action, d.Key, d.Current, d.Then)
 		t.Continue(2, d.Diff)

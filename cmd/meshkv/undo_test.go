@@ -214,14 +214,14 @@ func TestRollbackKeepsRedisLocks(t *testing.T) {
 	})
 }
 
-func TestRollbackKeepsKeyThatExpiredAndReturned(t *testing.T) {
+func TestRollbackListsExpiredKeys(t *testing.T) {
 	inBothModes(t, func(t *testing.T, _, s shell, _ bool) {
-		s.do("put ks/beat 1 --ttl 5s")
+		s.do("put ks/a old", "put ks/beat 1 --ttl 5s", "put ks/gone 1 --ttl 9500ms")
 		good := pause()
 		nodetest.Settle(10 * time.Second)
-		s.do("put ks/beat 2 --ttl 1h")
-		s.expect("keyspace rollback ks --to "+good, codeOK, "has expired")
-		s.values("beat=2")
+		s.do("put ks/beat 2 --ttl 1h", "del ks/a", "put ks/new bad")
+		s.expect("keyspace rollback ks -o json --to "+good, codeOK, `"left":2,.*"key":"a".*"key":"beat"[^}]*has expired.*"key":"gone"[^}]*has expired.*"key":"new"`)
+		s.values("a=old beat=2")
 	})
 }
 

@@ -151,6 +151,7 @@ func (u *undoer) execute(ctx context.Context, plan Plan) (done Plan, err error) 
 	if u.request.Write.Deletes = false; err == nil {
 		err = u.write(ctx, &done, plan.Put+plan.Deleted)
 	}
+	slices.SortStableFunc(done.Differences, func(a, b KeyPlan) int { return strings.Compare(a.Key, b.Key) })
 	if done.Put+done.Deleted == 0 && !errors.Is(err, client.ErrUnknownOutcome) && ctx.Err() == nil {
 		done.UndoTo = time.Time{}
 	}

@@ -85,6 +85,9 @@ type KeyPlan struct {
 	reason undo.Reason
 }
 
+// Routine reports whether a long list may omit d: the key is written, or has only expired.
+func (d KeyPlan) Routine() bool { return d.reason == "" || d.reason == undo.Expired }
+
 // add takes one page of a plan or of its execution.
 func (p *Plan) add(page client.Past) {
 	for _, k := range page.Undo.Keys {

@@ -151,6 +151,10 @@ func (w *walk) planElements(nowMs int64) Plan {
 	if p.Action != "" && len(staying)+len(p.Edit.Add) == 0 {
 		p.Action = undo.Delete
 	}
+	for _, path := range p.Edit.paths {
+		delete(staying, path)
+	}
+	p.Have.Others, p.Want.Others = len(staying), len(staying)
 	return p
 }
 

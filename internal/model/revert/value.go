@@ -14,6 +14,7 @@ type Value struct {
 	Parts    []*crdt.Cell
 	Number   int64 // the value of a counter; 1 for an enabled flag
 	Deadline int64 // in Unix milliseconds; 0 means never
+	Others   int   // how many elements a plan omits from Parts, because it keeps them
 
 	single      bool // a register or one element, whose Deadline is not in Parts
 	ephemeral   bool // the value, or one of its elements, is ephemeral

@@ -98,7 +98,8 @@ func (u *undoer) pin(ctx context.Context) (err error) {
 // plan sets u.keys, and ends the page.
 func (u *undoer) plan(ctx context.Context, writes bool) error {
 	countsAll := u.request.Rollback && !writes
-	err := u.eachKey(ctx, !countsAll, func(t *undolog.Timeline) (bool, error) {
+	changedOnly := !u.request.Rollback || writes && u.request.Write.Deletes // a key expires without a change
+	err := u.eachKey(ctx, changedOnly, func(t *undolog.Timeline) (bool, error) {
 		if next := (cursor{Key: t.Key}); writes && len(u.keys) == pageWrites {
 			u.continueAt(next)
 			return false, nil
@@ -143,10 +144,13 @@ func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
 			}
 		}
 		// A rollback wants the value at its time, even if that had expired before the first change.
-		if u.request.Rollback && selected {
+		if u.request.Rollback {
 			yield(revert.Step{AtMs: u.start.AtMs, Choice: revert.Selected})
 		}
 	}, u.Now.UnixMilli())
+	if u.request.Rollback && !selected && k.Skipped != undo.Expired {
+		k.Plan = revert.Plan{Exists: k.Exists}
+	}
 	if len(live) > 0 {
 		k.strong.mod = live[0].Dot.Seq
 	}
@@ -304,5 +308,9 @@ func describeValue(v revert.Value) string {
 	case crdt.KindFlag, crdt.KindInverseFlag:
 		parts = []string{[...]string{"disabled", "enabled"}[v.Number]}
 	}
-	return strings.TrimSpace(v.Kind.String() + " " + display.Shorten([]byte(strings.Join(parts, ", "))))
+	text := strings.TrimSpace(v.Kind.String() + " " + display.Shorten([]byte(strings.Join(parts, ", "))))
+	if v.Others > 0 {
+		text += " (" + display.Thousands(v.Others) + " unchanged)"
+	}
+	return text
 }
