@@ -128,6 +128,7 @@ func TestExamplesNameCommands(t *testing.T) {
 		pages = append(pages, found...)
 	}
 	root := rootForDocs()
+	root.InitDefaultHelpCmd()
 	example := regexp.MustCompile(`\bmeshkv ([a-z][^|;&)']*)`)
 	seen := 0
 	for _, page := range pages {

@@ -90,11 +90,11 @@ func (a *app) printFindings(e *doctor.Survey, all []problem.Problem) error {
 		if well {
 			fmt.Fprintf(a.stdout, "all is well. Checked on %s: %s\n", display.Plural(asked, "node"), doctor.DescribeSubjects())
 		}
-		if tolerance := doctor.DescribeTolerance(e.Cluster); tolerance != "" {
-			fmt.Fprintln(a.stdout, "failure tolerance:", tolerance)
-		}
 		if reach := doctor.DescribeReach(e.Reaches()); reach != "" {
 			fmt.Fprintln(a.stdout, "undo:", display.Printable(reach))
+		}
+		if tolerance := doctor.DescribeTolerance(e.Cluster); tolerance != "" {
+			fmt.Fprintln(a.stdout, "failure tolerance:", tolerance)
 		}
 		for _, line := range e.DescribeConnections() {
 			fmt.Fprintln(a.stdout, display.Printable(line))
