@@ -15,6 +15,9 @@ type Erasure struct {
 	At       time.Time `json:"at"`
 	// Live is true if the key had a value when the erasure began. That value is not erased.
 	Live bool `json:"live"`
+	// Unknown is true if neither the keyspace nor its history knew the key, which suggests a typo. Only
+	// [Client.Erase] sets it.
+	Unknown bool `json:"unknown,omitempty"`
 	// Compacted is the oldest revision of a strong keyspace that the erasure has left readable.
 	Compacted uint64        `json:"compacted,omitempty"`
 	Nodes     []ErasureNode `json:"nodes"` // sorted by name
@@ -50,7 +53,7 @@ const (
 // files aside cannot search them, and is not done until an operator deletes them.
 //
 // Erase does not wait for the nodes; call [Client.Erasure] until [Erasure.Done] is true. It
-// is safe to repeat, and requires admin permission on the keyspace.
+// is safe to repeat, and requires admin permission on the keyspace. In a secured cluster, call a server.
 func (c *Client) Erase(ctx context.Context, keyspace, key string) (Erasure, error) {
 	return documentOf[Erasure](c.Call(ctx, &Call{Op: OpErase, Keyspace: keyspace, Key: key}))
 }

@@ -1,9 +1,13 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/internal/erasure"
@@ -32,7 +36,7 @@ func (n *Node) newEraser() *erasure.Eraser {
 }
 
 // Erase makes every node erase the past values of a key; see [client.Client.Erase]. In a secured
-// cluster, only a server can forward the request and ask the members for their progress.
+// cluster, it works only at a server.
 func (n *Node) Erase(ctx context.Context, keyspace, key string) (client.Erasure, error) {
 	return n.erase(ctx, keyspace, key, false)
 }
@@ -41,21 +45,57 @@ func (n *Node) erase(ctx context.Context, keyspace, key string, fromPeer bool) (
 	if key == "" && !fromPeer { // a peer forwards an implied erasure
 		return client.Erasure{}, fmt.Errorf("%w: the key to erase must not be empty", client.ErrBadRequest)
 	}
-	x, err := n.eraser.Erase(ctx, keyspace, key, fromPeer)
-	switch {
-	case err != nil:
-		return client.Erasure{}, err
-	case fromPeer:
+	if fromPeer {
+		x, err := n.eraser.Erase(ctx, keyspace, key, true)
+		if err != nil {
+			return client.Erasure{}, err
+		}
 		return erasure.Summary(x), nil
 	}
-	return n.eraser.Report(ctx, x), nil
+	if err := n.checkMayAskMembers(); err != nil {
+		return client.Erasure{}, err
+	}
+	unrecorded := n.historyLacks(ctx, keyspace, key)
+	x, err := n.eraser.Erase(ctx, keyspace, key, false)
+	if err != nil {
+		return client.Erasure{}, err
+	}
+	report := n.eraser.Report(ctx, x)
+	report.Unknown = unrecorded && !x.Live && !x.Removed
+	return report, nil
+}
+
+// keySearchTimeout limits how long historyLacks may delay an erasure.
+const keySearchTimeout = 3 * time.Second
+
+// historyLacks reports whether a search of the change feed and the history finds no change of the key.
+func (n *Node) historyLacks(ctx context.Context, keyspace, key string) bool {
+	ctx, cancel := context.WithTimeout(ctx, keySearchTimeout)
+	defer cancel()
+	if recent, _ := n.History(ctx, keyspace, key, nil); len(recent.Events) > 0 { // fails for a strong keyspace
+		return false
+	}
+	period := n.history.Retention(keyspace)
+	if period <= 0 {
+		period = client.DefaultHistory
+	}
+	past, _ := n.ChangesSince(ctx, keyspace, key, client.PastOptions{Moment: client.Moment{Ago: period}}) // fails if there is no history
+	return ctx.Err() == nil && !slices.ContainsFunc(past.Changes, func(c client.PastChange) bool { return c.Key == key })
+}
+
+// checkMayAskMembers returns an error if the members would not tell this node about their erasures and copies.
+func (n *Node) checkMayAskMembers() error {
+	if n.Secured() && n.strong.Host() == nil {
+		return fmt.Errorf("%w: this call must be sent to a server, and this node is not one; use one of these: %s", client.ErrDenied, strings.Join(n.directory.View().Servers(), ", "))
+	}
+	return nil
 }
 
 // EraseKeyspace removes a keyspace so that it cannot be restored, and erases all its values; see
 // [client.Client.EraseKeyspace].
 func (n *Node) EraseKeyspace(ctx context.Context, name string) (client.Erasure, error) {
 	g, removed, err := n.eraser.Current(name)
-	if err != nil {
+	if err = cmp.Or(n.checkMayAskMembers(), err); err != nil {
 		return client.Erasure{}, err
 	}
 	x := &system.Erasure{Generation: g, Removed: true}
@@ -91,7 +131,7 @@ func (n *Node) removeAndErase(ctx context.Context, x *system.Erasure) error {
 // Erasure reports the progress of an erasure; see [client.Client.Erasure].
 func (n *Node) Erasure(ctx context.Context, keyspace, key string) (client.Erasure, error) {
 	x, err := n.eraser.Latest(keyspace, key)
-	if err != nil {
+	if err = cmp.Or(n.checkMayAskMembers(), err); err != nil {
 		return client.Erasure{}, err
 	}
 	return n.eraser.Report(ctx, x), nil

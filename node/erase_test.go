@@ -325,6 +325,13 @@ func TestErasePermissions(t *testing.T) {
 		user, admin, both := dial("user", client.AccessChange{Read: ks, Write: ks}), dial("admin", client.AccessChange{Admin: ks}), dial("both", client.AccessChange{Admin: ks, Read: ks})
 		mustPut(t, open(t, all[0], "ks"), "key", "v", nil)
 		nodetest.AwaitConverged(t, "ks", all...)
+		_, eraseErr := all[1].Node.Erase(ctx, "ks", "key")
+		_, restoreErr := all[1].Node.RestoreKeyspace(ctx, "ks", nil)
+		for _, err := range []error{eraseErr, restoreErr} {
+			if !errors.Is(err, client.ErrDenied) || !strings.Contains(err.Error(), "s1") {
+				t.Errorf("at an agent: got %v, want a refusal that names the server", err)
+			}
+		}
 		must(admin.Erase(ctx, "ks", "key"))
 		nodetest.Await(t, "the erasure is done", func() bool { return must(admin.Erasure(ctx, "ks", "key")).Done() })
 		mustRemove(t, admin, "ks")

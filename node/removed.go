@@ -107,6 +107,9 @@ func (n *Node) RemovedKeyspaces(ctx context.Context, name string) ([]client.Remo
 			return nil, err
 		}
 	}
+	if err := n.checkMayAskMembers(); err != nil {
+		return nil, err
+	}
 	erasures := n.registry.Erasures()
 	all := slices.DeleteFunc(n.registry.Removals(name), func(r client.RemovedKeyspace) bool {
 		g := system.GenerationOf(&r)
@@ -118,8 +121,8 @@ func (n *Node) RemovedKeyspaces(ctx context.Context, name string) ([]client.Remo
 
 // RestoreKeyspace undoes the last removal of a keyspace, within its history period. Like [Node.Restore],
 // it restores keys, settings and pools, but no locks, lease sessions or ephemeral keys, and new fencing
-// tokens are higher than all earlier ones. It ignores o.Keyspaces. In a secured cluster, only a server
-// can read the copies of other nodes.
+// tokens are higher than all earlier ones. It ignores o.Keyspaces. In a secured cluster, it works
+// only at a server.
 //
 // If the name has keys again, set o.Wins or o.As. The error matches client.ErrNotFound if no removal
 // can be undone, and client.ErrUnavailable if no reachable node has a current copy.

@@ -26,7 +26,8 @@ func (a *app) eraseCommand() *cobra.Command {
 		Short: "Erase a key's past values from the memory and files of every node",
 		Long: "Erase a key's past values from every node: from the history, the change feed, the database and log files, read-only replicas,\n" +
 			"and the copies of removed keyspaces. The current value stays, so delete or overwrite a secret first. Nodes that are down erase\n" +
-			"the values when they return. This requires admin permission on the keyspace.\n\n" +
+			"the values when they return. This takes one exact key, requires admin permission on the keyspace, and in a secured cluster\n" +
+			"must be sent to a server.\n\n" +
 			"In a strong keyspace, the history of all keys is compacted up to the key's last change. Every node rewrites its database file.\n" +
 			"A node with damaged files (damaged-N/) is not done until you delete them. Backups and exports are out of reach.\n\n" +
 			"The command lists the nodes. If one is not done, the exit code is 5; check again with --status, which also accepts KS alone\n" +

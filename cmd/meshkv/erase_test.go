@@ -11,7 +11,10 @@ func TestEraseCommand(t *testing.T) {
 			bed.meshkv("erase", key, "--status", addr).expect(t, codeNotFound, "no record")
 			bed.meshkv("erase", key, addr).expect(t, codeOK, "NOT erased")
 			bed.must("del", key, addr)
-			bed.meshkv("erase", key, "--wait", "0", addr).expect(t, codeUnavailable, "pending", "meshkv erase "+key+" --status")
+			for _, wrong := range []string{key + "d", key[:len(key)-1]} {
+				bed.meshkv("erase", wrong, addr).expect(t, codeOK, "WARNING", "one exact key")
+			}
+			bed.meshkv("erase", key, "--wait", "0", addr).expect(t, codeUnavailable, "pending", "The past values of", "meshkv erase "+key+" --status")
 			bed.meshkv("erase", key, "--status", addr).expect(t, codeOK, "erased at 1 of 1 node", "Out of reach: backups")
 		}
 		bed.meshkv("erase", "vault/password", "--status", addr).expect(t, codeOK, "Keyspace vault is compacted")
@@ -25,7 +28,7 @@ func TestKeyspaceRestoreCommand(t *testing.T) {
 		addr := "--addr=" + bed.startServer("host-1").http
 		for _, value := range []string{"first", "second"} {
 			bed.must("put", "config/k", value, addr)
-			bed.must("keyspace", "rm", "config", addr)
+			bed.meshkv("keyspace", "rm", "config", addr).expect(t, codeOK, "'meshkv keyspace restore config' can undo this until")
 		}
 		bed.meshkv("keyspace", "ls", "--removed", addr).expect(t, codeOK, "config", "host-1")
 		bed.must("put", "config/new", "v", addr)

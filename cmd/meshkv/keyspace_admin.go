@@ -46,7 +46,12 @@ func (a *app) keyspaceAdminCommands() []*cobra.Command {
 				}
 				return a.runErasure(cmd.Context(), &client.Call{Op: client.OpEraseKeyspace, Keyspace: args[0]}, defaultEraseWait)
 			}
-			return a.changeKeyspace(cmd.Context(), http.MethodDelete, args[0], "", "removed")
+			began := time.Now()
+			err := a.changeKeyspace(cmd.Context(), http.MethodDelete, args[0], "", "removed")
+			if err == nil && a.output != formatJSON && a.output != formatRaw {
+				a.noteRestorable(cmd.Context(), args[0], began)
+			}
+			return err
 		},
 	}
 	remove.Flags().BoolVar(&yes, "yes", false, yesUsage)

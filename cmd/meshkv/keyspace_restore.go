@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -25,7 +26,8 @@ func (a *app) keyspaceRestoreCommand() *cobra.Command {
 		Short: "Undo the removal of a keyspace, within its history period",
 		Long: "Undo 'keyspace rm'. This works within the keyspace's history period; 'keyspace ls --removed' lists the candidates. It restores\n" +
 			"keys of every type, expiry times, settings and pools, but no locks, lease sessions, ephemeral keys or history. The revisions and\n" +
-			"fencing tokens of a strong keyspace continue above all earlier ones. This requires admin, read and write permission.\n\n" +
+			"fencing tokens of a strong keyspace continue above all earlier ones. This requires admin, read and write permission,\n" +
+			"and in a secured cluster must be sent to a server.\n\n" +
 			"If clients have written to the name since the removal, or an earlier restore was interrupted, --wins or --as is required.",
 		Example: "  meshkv keyspace restore config\n  meshkv keyspace restore config --wins missing\n  meshkv keyspace restore config --as config-old",
 		Args:    exactArgs("KS"),
@@ -57,6 +59,21 @@ func (a *app) keyspaceRestoreCommand() *cobra.Command {
 	return a.bulkClientFlags(cmd)
 }
 
+// noteRestorable tells the user how to undo the removal of a keyspace, which began at the given time.
+func (a *app) noteRestorable(ctx context.Context, name string, began time.Time) {
+	name = strings.TrimSuffix(name, client.EventualSuffix)
+	_ = a.withNode(ctx, func(ctx context.Context, c remote.Node) error { // the removal has succeeded in any case
+		all, err := reply.Document[[]client.RemovedKeyspace](c.Call(ctx, &client.Call{Op: client.OpRemovedKeyspaces, Keyspace: name}))
+		switch {
+		case len(all) > 0 && !all[0].At.Before(began):
+			fmt.Fprintf(a.stderr, "meshkv: 'meshkv keyspace restore %s' can undo this until %s\n", name, display.Timestamp(all[0].Until))
+		case !reply.IsUnknownOperation(err): // the history is off, or the node cannot tell
+			fmt.Fprintf(a.stderr, "meshkv: 'meshkv keyspace restore %s' can undo this within the keyspace's history period, unless that was 0\n", name)
+		}
+		return nil
+	})
+}
+
 // listRemoved implements "keyspace ls --removed".
 func (a *app) listRemoved(ctx context.Context, c remote.Node) error {
 	all, err := reply.Document[[]client.RemovedKeyspace](c.Call(ctx, &client.Call{Op: client.OpRemovedKeyspaces}))
@@ -78,7 +95,11 @@ func (a *app) listRemoved(ctx context.Context, c remote.Node) error {
 		for _, c := range r.Copies {
 			nodes = append(nodes, c.Node)
 		}
-		t.Row(r.Name, string(r.Mode), display.Int(r.Generation), display.Timestamp(r.At), display.Timestamp(r.Until), strings.Join(nodes, ", "))
+		until := display.Timestamp(r.Until)
+		if len(nodes) == 0 {
+			until = "no running node has a copy"
+		}
+		t.Row(r.Name, string(r.Mode), display.Int(r.Generation), display.Timestamp(r.At), until, strings.Join(nodes, ", "))
 	}
 	return t.Flush()
 }

@@ -21,11 +21,14 @@ const minErasePoll, maxErasePoll = 100 * time.Millisecond, 2 * time.Second
 func Erase(ctx context.Context, c *bulk.Conn, call *client.Call, timeout time.Duration) (client.Erasure, error) {
 	defer c.ShowProgress("")
 	deadline := time.Now().Add(timeout)
+	unknown := false // only the first reply says so
 	for delay := minErasePoll; ; delay = backoff.Next(delay, minErasePoll, maxErasePoll) {
 		e, err := reply.Document[client.Erasure](c.Call(ctx, call))
 		if reply.IsUnknownOperation(err) {
 			err = fmt.Errorf("%w: the node runs version 0.4 or earlier, which cannot erase; use --addr to choose another", client.ErrNotUpgraded)
 		}
+		unknown = unknown || e.Unknown
+		e.Unknown = unknown
 		pending := 0
 		for _, n := range e.Nodes {
 			if n.State == client.ErasurePending {

@@ -25,6 +25,10 @@ func WriteErasure(w io.Writer, e client.Erasure, key string) error {
 		subject = Printable(e.Keyspace + "/" + key)
 	}
 	text := fmt.Sprintf("\nThe past values of %s are erased at %d of %s.\n", subject, done, Plural(len(e.Nodes), "node"))
+	if e.Unknown {
+		text = fmt.Sprintf("\nWARNING: neither the keyspace nor its history knows the key %s. Check its spelling: erase takes one exact key, not a prefix.\n"+
+			"If the key is right, its past values are erased at %d of %s.\n", subject, done, Plural(len(e.Nodes), "node"))
+	}
 	if e.Live {
 		text += "The key still had a value, which was NOT erased. To erase it too, delete the key and erase again.\n"
 	}
