@@ -135,6 +135,8 @@ func printChange(t *display.Table, c client.PastChange) {
 	origin := orUnknown(c.Origin)
 	if c.Client != "" {
 		origin = c.Client + "@" + origin
+	} else if burst.IsExpiry(c) {
+		origin = "(expired)"
 	}
 	t.Row(display.Timestamp(c.Time), display.Printable(c.Key), origin, display.PastValue(c.Old), display.PastValue(c.New))
 	t.Continue(3, display.PastDiff(c))

@@ -21,6 +21,7 @@ const maxPause = time.Second
 const separators = "/:"
 
 // A Burst is a series of puts or of deletes that one client has made at one node without a pause.
+// If a named client deletes keys and writes them again, both series form one burst.
 type Burst struct {
 	Count       int // of changes
 	Deletes     bool
@@ -34,6 +35,18 @@ type Burst struct {
 	oneKey bool
 	wide   bool // the keys are in several top-level directories
 	index  int  // ascending from the newest burst
+
+	created map[string]bool // up to maxCreated keys that the puts of a named client have created
+	partner *Burst          // the puts that rewrite these deletes, or the reverse
+	deleted int             // how many changes of a merged burst are deletes
+}
+
+const maxCreated = 1000
+
+// IsExpiry reports whether c is the end of a key's TTL. It belongs to no burst.
+func IsExpiry(c client.PastChange) bool {
+	timed := c.Old != nil && !c.Old.Expires.IsZero()
+	return c.New == nil && timed && !c.Time.Before(c.Old.Expires)
 }
 
 type author struct {
@@ -72,6 +85,8 @@ func NewGrouper(keyspace string, limit int) *Grouper {
 func (g *Grouper) Add(c client.PastChange) int {
 	if b := g.Extend(c); b != nil {
 		return b.Count
+	} else if IsExpiry(c) {
+		return 0
 	}
 	if g.started++; g.started%(4*g.limit) == 0 {
 		g.prune()
@@ -85,7 +100,9 @@ func (g *Grouper) Add(c client.PastChange) int {
 
 // Extend is like Add, but starts no burst. It returns the burst of c, or nil.
 func (g *Grouper) Extend(c client.PastChange) *Burst {
-	g.oldest = c.Time
+	if g.oldest = c.Time; IsExpiry(c) {
+		return nil
+	}
 	at := placeOf(c)
 	b := g.byPlace[at]
 	if b == nil || !g.isOpen(b) {
@@ -103,15 +120,50 @@ func placeOf(c client.PastChange) place {
 }
 
 func (g *Grouper) add(b *Burst, c client.PastChange) {
-	same := 0
-	for same < min(len(b.prefix), len(c.Key)) && b.prefix[same] == c.Key[same] {
-		same++
-	}
 	b.oneKey = b.oneKey && c.Key == b.prefix
-	b.Count, b.First, b.prefix = b.Count+1, c.Time.UTC(), b.prefix[:same]
+	b.Count, b.First, b.prefix = b.Count+1, c.Time.UTC(), commonPrefix(b.prefix, c.Key)
 	if len(b.Changes) < g.Samples {
 		b.Changes = append(b.Changes, c)
 	}
+	switch {
+	case c.Client == "" || b.partner != nil: // without a name, the puts may be those of a healthy writer
+	case b.Deletes:
+		at := placeOf(c)
+		at.deletes = false
+		if puts := cmp.Or(g.byPlace[at], g.byAuthor[at.author]); puts != nil && puts.partner == nil && puts.created[c.Key] {
+			b.partner, puts.partner, puts.created = puts, b, nil
+		}
+	case c.Old == nil && b.created == nil:
+		b.created = map[string]bool{c.Key: true}
+	case c.Old == nil && len(b.created) < maxCreated:
+		b.created[c.Key] = true
+	}
+}
+
+func commonPrefix(a, b string) string {
+	same := 0
+	for same < min(len(a), len(b)) && a[same] == b[same] {
+		same++
+	}
+	return a[:same]
+}
+
+// merged returns a copy of b that includes its partner, unless the puts began before the deletes.
+func (b *Burst) merged() Burst {
+	puts, deletes := b, b.partner
+	if b.Deletes {
+		puts, deletes = deletes, puts
+	}
+	if b.partner == nil || puts.First.Before(deletes.First) {
+		return *b
+	}
+	m := *puts
+	m.Count, m.deleted, m.First = puts.Count+deletes.Count, deletes.Count, deletes.First
+	m.prefix, m.oneKey = commonPrefix(puts.prefix, deletes.prefix), puts.oneKey && deletes.oneKey
+	if deletes.Last.After(m.Last) {
+		m.Last = deletes.Last
+	}
+	return m
 }
 
 func (g *Grouper) isOpen(b *Burst) bool { return b.First.Sub(g.oldest) <= maxPause }
@@ -141,7 +193,10 @@ func (g *Grouper) choose() []*Burst {
 func (g *Grouper) Bursts(last client.Past) []Burst {
 	bursts := []Burst{}
 	for _, chosen := range g.choose() {
-		b := *chosen
+		b := chosen.merged()
+		if slices.ContainsFunc(bursts, func(listed Burst) bool { return listed.index == b.index }) {
+			continue
+		}
 		switch end := strings.LastIndexAny(b.prefix, separators) + 1; {
 		case b.oneKey:
 		case end > 0:
@@ -159,12 +214,17 @@ func (g *Grouper) Bursts(last client.Past) []Burst {
 }
 
 func (b *Burst) summary() string {
-	text := display.Thousands(b.Count) + " put"
-	if b.Deletes {
-		text = display.Thousands(b.Count) + " delete"
+	count := func(n int, noun string) string {
+		if n > 1 {
+			noun += "s"
+		}
+		return display.Thousands(n) + " " + noun
 	}
-	if b.Count > 1 {
-		text += "s"
+	text := count(b.Count-b.deleted, "put")
+	if b.Deletes {
+		text = count(b.Count, "delete")
+	} else if b.deleted > 0 {
+		text = count(b.deleted, "delete") + " and " + text
 	}
 	if b.oneKey {
 		text += " of " + b.prefix

@@ -53,3 +53,18 @@ func TestCommandForTopLevelKeys(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// Undoing only the puts, or only the deletes, would not restore keys that a client has rewritten.
+// An expiry is no mistake.
+func TestRewriteHasOneCommand(t *testing.T) {
+	v := new(client.PastValue)
+	got := group([]client.PastChange{
+		{Key: "app/a", Time: at(5000), Client: "ci", Old: v}, {Key: "app/b", Time: at(5000), Client: "ci", Old: v},
+		{Key: "app/a", Time: at(5100), Client: "ci", New: v},
+		{Key: "cache", Time: at(9001), Old: &client.PastValue{Expires: at(9000)}},
+	})
+	want := "2 deletes and 1 put under app/ by ci | meshkv undo ks/app/ --since 2026-01-02T15:00:05.000Z@keeper --until 2026-01-02T15:00:05.100Z --client ci"
+	if !slices.Equal(got, []string{want}) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
