@@ -106,7 +106,15 @@ func (a *app) revert(ctx context.Context, o transfer.UndoOptions, yes bool) (tra
 	if err := a.printDifferences(done.SkippedAfter(planned), true); err != nil {
 		return done, err
 	}
-	if o.Prefix != "" && done.Put+done.Deleted+done.Equal+done.Left == 0 {
+	switch {
+	case done.Put+done.Deleted+done.Equal+done.Left > 0:
+	case o.Request.Client != "":
+		hint := ""
+		if len(done.OtherClients) > 0 {
+			hint = "; there are changes by " + display.Printable(strings.Join(done.OtherClients, ", "))
+		}
+		fmt.Fprintf(a.stderr, "meshkv: the selection has no change by client %q%s\n", o.Request.Client, hint)
+	case o.Prefix != "":
 		hint := ""
 		if rest, ok := strings.CutPrefix(o.Prefix, o.Keyspace+"/"); ok {
 			hint = fmt.Sprintf("; the prefix repeats the keyspace's name, so you may mean %q", rest)
@@ -133,7 +141,12 @@ func (a *app) revert(ctx context.Context, o transfer.UndoOptions, yes bool) (tra
 
 // notePlan says which history a plan is based on, and what that history may lack.
 func (a *app) notePlan(p transfer.Plan) {
-	a.notePast(client.Past{Node: p.Node, At: p.To, Late: p.Late})
+	past := client.Past{Node: p.Node, At: p.To, Late: p.Late}
+	if i := slices.IndexFunc(p.Gaps, func(g client.PastGap) bool { return g.From.IsZero() }); i >= 0 {
+		fmt.Fprintf(a.stderr, "meshkv: selecting the changes since %s\n", display.Timestamp(p.To))
+		past.At = p.Gaps[i].To
+	}
+	a.notePast(past)
 	if !p.Until.IsZero() {
 		fmt.Fprintf(a.stderr, "meshkv: selecting the changes until %s\n", display.Timestamp(p.Until))
 	}

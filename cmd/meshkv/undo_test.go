@@ -122,6 +122,28 @@ func TestUndoSelectsChanges(t *testing.T) {
 	})
 }
 
+// A change and its undo cancel out, so they do not keep a later undo from an earlier change.
+func TestUndosInSeries(t *testing.T) {
+	inBothModes(t, func(t *testing.T, server, agent shell, _ bool) {
+		server.do("put ks/a good", "put ks/b good")
+		first := " --node a1 --since " + pause()
+		agent.do("del ks/a", "put ks/b bad")
+		first += " --until " + pause()
+		second := " --node a1 --since " + pause()
+		agent.do("put ks/a worse", "put ks/b worse")
+		second += " --until " + pause()
+
+		server.do("undo ks" + second)
+		r := server.expect("undo ks"+first, codeOK, "2 put, 0 deleted, 0 equal, 0 skipped")
+		server.values("a=good b=good")
+		server.do(suggestedUndo(t, r.stderr, "to undo this"))
+		server.values("b=bad")
+		server.do("put ks/b healthy")
+		server.expect("undo ks"+first, codeOK, "1 put, 0 deleted, 0 equal, 1 skipped")
+		server.values("a=good b=healthy")
+	})
+}
+
 // The command that history prints reverts a whole burst, even if only its end is listed. A rollback
 // to the time of its first change would not, and says so.
 func TestHistoryPrintsUndoCommand(t *testing.T) {
@@ -167,6 +189,7 @@ func TestHistoryShowsClientAndDiff(t *testing.T) {
 			undo := []string{"undo", ks, "--since", since, "--client", "deploy-" + ks}
 			bed.meshkv("history", ks, "--since", since, admin).expect(t, codeOK, "deploy-"+ks+"@host-1", "-  root /srv/GOOD;", "+  root /srv/BAD;", "--client deploy-"+ks)
 			bed.meshkv("history", ks+"/site", admin).expect(t, codeOK, "-  root /srv/GOOD;", "+  root /srv/BAD;")
+			bed.meshkv("undo", ks, "--since", since, "--client", "deplyo", admin).expect(t, codeOK, `no change by client "deplyo"`, "deploy-"+ks)
 			bed.meshkv(append(undo, reader...)...).expect(t, codeDenied, "-  root /srv/BAD;", "+  root /srv/GOOD;")
 			bed.meshkv(append(undo, deploy...)...).expect(t, codeOK, "1 put, 0 deleted", "--client deploy-"+ks+"+undo-")
 		}

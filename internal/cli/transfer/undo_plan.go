@@ -25,11 +25,12 @@ type Plan struct {
 	UndoTo time.Time `json:"undo_to,omitzero"`
 	Client string    `json:"client,omitempty"`
 
-	Gaps        []client.PastGap `json:"gaps,omitempty"`
-	Unreachable []string         `json:"unreachable,omitempty"` // nodes whose writes may be missing from the history
-	AtStart     int              `json:"at_start,omitempty"`    // see undo.Result
-	Strong      bool             `json:"-"`
-	Planned     time.Time        `json:"-"` // when Node began the plan
+	Gaps         []client.PastGap `json:"gaps,omitempty"`
+	Unreachable  []string         `json:"unreachable,omitempty"` // nodes whose writes may be missing from the history
+	AtStart      int              `json:"at_start,omitempty"`    // see undo.Result
+	Strong       bool             `json:"-"`
+	Planned      time.Time        `json:"-"` // when Node began the plan
+	OtherClients []string         `json:"-"` // see undo.Result
 }
 
 // Moment formats p.To or p.UndoTo for a flag. It names p.Node, because by another node's clock,
@@ -106,6 +107,9 @@ func (p *Plan) add(page client.Past) {
 		// A gap that has not ended yet grows from page to page.
 		same := func(known client.PastGap) bool { return known.From.Equal(gap.From) }
 		p.Gaps = append(slices.DeleteFunc(p.Gaps, same), client.PastGap{From: gap.From.UTC(), To: gap.To.UTC(), Reason: gap.Reason})
+	}
+	if len(p.OtherClients) == 0 {
+		p.OtherClients = page.Undo.OtherClients
 	}
 	p.Unreachable = slices.Compact(slices.Sorted(slices.Values(append(p.Unreachable, page.Undo.Unreachable...))))
 }

@@ -4,7 +4,8 @@
 // The planner walks back through the changes of the key. It reverts the newest unbroken run of
 // selected changes, and only if no other change follows that run. The elements of a set or map
 // without a key TTL are independent, so each element is planned on its own. A plan is empty if the
-// key already has the value from before the run, which makes an undo repeatable.
+// key already has the value from before the run, which makes an undo repeatable. An earlier undo
+// and the changes that it has reverted cancel out, so they do not count as following the run.
 package revert
 
 import (
@@ -22,6 +23,7 @@ import (
 type Step struct {
 	AtMs    int64
 	Choice  Choice
+	ByUndo  bool         // an undo has written it
 	Removed []*crdt.Cell // a cell whose value has been erased has the kind 0
 	Added   []crdt.Dot
 }

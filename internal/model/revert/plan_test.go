@@ -297,6 +297,20 @@ func TestUndoRestoresAnyValue(t *testing.T) {
 			return r.String()
 		}
 		good, bad := run(Unselected), run(Selected)
+		if rapid.Bool().Draw(t, "a later mistake is undone first") {
+			first := r.steps
+			r.steps = nil
+			run(Selected)
+			second := len(r.steps)
+			r.undo()
+			for i := range r.steps {
+				r.steps[i].Choice, r.steps[i].ByUndo = Unselected, i < len(r.steps)-second
+			}
+			passesThrough := second > 1 || len(r.steps) == second // the value may have returned without the undo
+			if r.steps = append(r.steps, first...); passesThrough && r.plan().Skipped == undo.Changed {
+				return
+			}
+		}
 		undone := len(r.steps)
 		if p := r.undo(); r.String() != good || p.Skipped != "" {
 			t.Fatalf("got %q from %q, skipped for %q; want %q", r, bad, p.Skipped, good)

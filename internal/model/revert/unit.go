@@ -26,7 +26,14 @@ type unit struct {
 	earlier bool         // there are selected changes before the run
 	tainted bool         // one of them has written a value that is in target
 	unknown bool         // some change may or may not be selected
+
+	restored   *Value // the value that the newest change, an undo, has written; nil once that is found
+	restoredMs int64  // the time of that undo
+	rest       *unit  // takes the changes before those that the undo has reverted
 }
+
+// maxRestoredElements limits the size of a key whose states are compared with what an undo has restored.
+const maxRestoredElements = 64
 
 func newUnit(live []*crdt.Cell, element bool) unit {
 	u := unit{element: element, live: live}
@@ -38,7 +45,16 @@ func newUnit(live []*crdt.Cell, element bool) unit {
 
 // back takes the next older change.
 func (u *unit) back(ch change) {
+	if u.rest != nil {
+		u.rest.back(ch)
+	}
+	if newest := !u.found && !u.blocked; newest && ch.byUndo && ch.choice == Unselected {
+		u.restored, u.restoredMs = new(valueOf(u.state.cells(), ch.atMs, u.element)), ch.atMs
+	}
 	u.state.back(ch)
+	if u.restored != nil {
+		u.seekRestored(ch)
+	}
 	if u.state.isCleanup(ch) {
 		return
 	}
@@ -56,6 +72,21 @@ func (u *unit) back(ch change) {
 		u.state.back(ch)
 	default:
 		u.blocked = true
+	}
+}
+
+// seekRestored sets u.rest if the state before ch is the one that the undo has restored. It gives
+// up at a change that the undo has left in effect, such as a concurrent put.
+func (u *unit) seekRestored(ch change) {
+	stays := func(c *crdt.Cell) bool {
+		return c.Kind == crdt.KindRegister && slices.ContainsFunc(u.live, hasDot(c.Dot))
+	}
+	switch {
+	case ch.choice == Unknown, len(u.state.elements) > maxRestoredElements, !ch.byUndo && slices.ContainsFunc(ch.added, stays):
+		u.restored = nil
+	case valueOf(u.state.cells(), u.restoredMs, u.element).equal(*u.restored):
+		rest := newUnit(u.state.cells(), u.element)
+		rest.live, u.rest, u.restored = u.live, &rest, nil
 	}
 }
 
@@ -126,7 +157,9 @@ func (u *unit) plan(nowMs int64) (p Plan) {
 		return p
 	}
 	reason := u.obstacle(p.Have, p.Want, nowMs)
-	if reason == "" {
+	if reason == undo.Changed && u.rest != nil {
+		return u.rest.plan(nowMs)
+	} else if reason == "" {
 		p.Edit, reason = u.edit(p.Have, p.Want, nowMs)
 	}
 	switch {

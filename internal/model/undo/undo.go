@@ -80,6 +80,8 @@ type Result struct {
 	AtStart int
 	// Client is the name under which the history records the writes.
 	Client string
+	// OtherClients names a few clients whose changes Request.Client excludes.
+	OtherClients []string
 	// Unreachable names the nodes whose writes may be missing from the history.
 	Unreachable []string
 	// Unconfirmed is true if some replica has not acknowledged the writes in time.

@@ -22,7 +22,15 @@ import (
 // pageWrites is how many keys one call of client.OpUndo writes at most.
 const pageWrites = 2000
 
+// maxOtherClients limits undo.Result.OtherClients.
+const maxOtherClients = 10
+
 var undoID = regexp.MustCompile(`^[a-z0-9]{1,16}$`)
+
+// isUndo reports whether the history records the writes of an undo under this client name.
+func isUndo(name string) bool {
+	return strings.HasPrefix(name, "undo-") || strings.Contains(name, "+undo-")
+}
 
 // An undoer answers client.OpPlanUndo and client.OpUndo for one page of keys. Both plan the page in
 // the same way, so no plan crosses the wire, and a client cannot have arbitrary cells written.
@@ -138,7 +146,8 @@ func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
 				u.result.AtStart++
 				continue
 			}
-			step := revert.Step{AtMs: s.AtMs, Choice: u.choose(&s), Removed: convert(s.Removed), Added: s.Added}
+			step := revert.Step{AtMs: s.AtMs, Choice: u.choose(&s), ByUndo: isUndo(s.Author.Client), Removed: convert(s.Removed), Added: s.Added}
+			u.noteClient(s.Author.Client)
 			if selected = selected || step.Choice == revert.Selected; !yield(step) {
 				return
 			}
@@ -160,6 +169,14 @@ func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
 		}
 	}
 	return k, selected
+}
+
+// noteClient adds the client of a change to the result, if the request selects another one.
+func (u *undoer) noteClient(name string) {
+	others := &u.result.OtherClients
+	if differs := u.request.Client != "" && name != "" && name != u.request.Client; differs && len(*others) < maxOtherClients && !slices.Contains(*others, name) {
+		*others = append(*others, name)
+	}
 }
 
 // choose says whether the request selects s.
