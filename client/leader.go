@@ -35,6 +35,8 @@ var errLeadershipLost = fmt.Errorf("%w: the leader's lease has ended", ErrSessio
 // later than the servers elect another leader. A process can still be paused between checking
 // the context and acting. Only the fencing token protects against that: pass it to the resource
 // that run modifies, for example in [PutOptions.Guard], and have the resource reject old tokens.
+// If all servers lose their data, fencing tokens continue above the old ones only after a restore
+// or recovery, or if the servers bootstrap by count (node.Config.BootstrapExpect).
 //
 // RunAsLeader always waits for run to return, and then resigns. It campaigns again if the lease
 // had ended, or if run returned an error of this package that is caused by an outage, such as

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/machine"
@@ -47,16 +48,23 @@ func (h *Host) now() time.Time {
 //
 // The floor is zero unless s.Epoch is set or a predecessor had a floor. In the latter
 // case, a zero floor would make the counters restart below the predecessor's.
+//
+// With Config.Expect, there may be predecessors that nobody knows, because identical replicas
+// create a new placement table after all of them have lost their state.
 func (h *Host) floorFor(s Spec, earlier ...placement.Keyspace) (placement.Floor, error) {
 	if s.Epoch != nil {
 		return s.Epoch.floorAbove(earlier...)
 	}
-	for _, k := range earlier {
-		if k.CurrentFloor().Value > 0 {
-			return (&EpochRequest{Now: h.now()}).floorAbove(earlier...)
-		}
+	hadFloor := slices.ContainsFunc(earlier, func(k placement.Keyspace) bool { return k.CurrentFloor().Value > 0 })
+	if !hadFloor && h.cfg.Expect == 0 {
+		return placement.Floor{}, nil
 	}
-	return placement.Floor{}, nil
+	f, err := (&EpochRequest{Now: h.now()}).floorAbove(earlier...)
+	restored := slices.ContainsFunc(earlier, func(k placement.Keyspace) bool { return k.CurrentFloor().Time > 0 })
+	if h.cfg.Expect > 0 && !restored {
+		f.Time = 0 // or else LastRestore would let an accidental second table supersede the first
+	}
+	return f, err
 }
 
 // StartEpoch makes the revisions, fencing tokens and lease IDs of the keyspace s.Name
