@@ -156,7 +156,8 @@ func (s *strongHandle) retryTracking(ctx context.Context, c *StrongCall, inFligh
 			return reply, nil
 		}
 		late := errors.Is(err, ErrTimeout) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
-		unknown := errors.Is(err, ErrUnknownOutcome) || changes && late
+		unanswered := late && !errors.Is(err, ErrNoQuorum) // with ErrNoQuorum, the node has confirmed that it applied nothing
+		unknown := errors.Is(err, ErrUnknownOutcome) || changes && unanswered
 		switch {
 		case unknown:
 			unknownErr, *inFlight = err, true

@@ -498,7 +498,7 @@ func (h *Host) checkReplaceable(ctx context.Context, s placement.Server) error {
 	m := placement.Member{ID: s.Replica().ID}
 	m.Heard, m.Silent = h.probe(ctx, m.ID)
 	switch {
-	case m.Heard:
+	case m.Heard && !s.Draining: // a server that has just left still counts as heard
 		return fmt.Errorf("%w: another live server is named %s; give this server its own name and data directory", ErrConflict, s.Name)
 	case !h.cfg.Policy.YieldsToNewDisk(m):
 		return fmt.Errorf("%w: server %s is registered with another disk (data directory), which cannot be replaced yet: the server that uses the old directory has been unreachable for only %s and may return", ErrNotReady, s.Name, m.Silent.Round(time.Second))

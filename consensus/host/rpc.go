@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/group"
@@ -111,11 +112,12 @@ func toRefusal(err error) *calls.Refusal {
 
 // fromRefusal is the inverse of toRefusal.
 func fromRefusal(r *calls.Refusal) error {
+	wrap := func(is error) error { return fmt.Errorf("%w: %s", is, strings.TrimPrefix(r.Detail, is.Error()+": ")) }
 	if r.Code == refusedUnknown {
-		return fmt.Errorf("%w: %s", group.ErrUnknownOutcome, r.Detail)
+		return wrap(group.ErrUnknownOutcome)
 	}
 	if is, ok := hostErrors[r.Code]; ok {
-		return fmt.Errorf("%w: %s", is, r.Detail)
+		return wrap(is)
 	}
 	return errors.New(r.Detail)
 }

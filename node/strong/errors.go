@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/group"
@@ -52,9 +53,13 @@ var errGone = fmt.Errorf("%w: the keyspace is no longer served here, because thi
 // clientError wraps err in the corresponding error of package client, if there is one.
 func clientError(err error) error {
 	for _, f := range errorMap {
-		if errors.Is(err, f.is) {
-			return fmt.Errorf("%w: %w", f.as, err)
+		if !errors.Is(err, f.is) {
+			continue
 		}
+		if strings.HasPrefix(err.Error(), f.as.Error()+":") {
+			return fmt.Errorf("%.0w%w", f.as, err) // matches f.as without repeating its text
+		}
+		return fmt.Errorf("%w: %w", f.as, err)
 	}
 	return err
 }
