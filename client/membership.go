@@ -196,6 +196,8 @@ func memberEvents(before, after, all []Member) (events []MemberEvent) {
 		if !listed {
 			gone = old
 			gone.Status = MemberFailed
+		} else if !gone.isLive() && len(gone.Meta) == 0 { // the metadata is deleted when a member leaves
+			gone.Meta = old.Meta
 		}
 		events = append(events, MemberEvent{MemberEventLeave, gone})
 	}

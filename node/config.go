@@ -134,6 +134,9 @@ type Config struct {
 	//
 	// Join or Seeds must list every replica, ready or not; one DNS name is enough. While any
 	// listed address does not answer, no group is created. Use Authority to secure the cluster.
+	//
+	// If the replicas have a DataDir but get new names in a rollout, also set LeaveOnStop.
+	// Otherwise a stopped replica remains a voter for 5 minutes, and new ones are not ready meanwhile.
 	BootstrapExpect int
 	// LogStore selects the storage engine for a server's Raft logs: "journal" (the
 	// default) or "boltdb".
@@ -154,7 +157,7 @@ type Config struct {
 	// leases. It is between 4 s and 5 minutes. Default 3.6 s.
 	FailureTimeout time.Duration
 	// ShutdownTimeout is the deadline for all phases of a shutdown together. Default:
-	// DefaultShutdownTimeout.
+	// DefaultShutdownTimeout, or 25 s for a node without a disk under [Run].
 	ShutdownTimeout time.Duration
 	// ReadyAlone makes the node ready if it reaches no other node within 5 s of its start,
 	// although its data may then be stale or missing. Use it to start a stopped cluster one
@@ -253,9 +256,13 @@ func (c *Config) inMemory() bool { return c.DataDir == "" || c.Durability == Dur
 
 // disposable reports whether a server is a replica that a rollout replaces under a new name. Other
 // servers that leave when they stop are not included, because their readiness needs no quorum.
+// An identical replica with a disk may keep its name, but cannot know that.
 func (c *Config) disposable() bool {
 	temporary := c.inMemory() || c.LeaveOnStop
-	return temporary && (c.BootstrapExpect > 0 || c.underRun)
+	if c.BootstrapExpect > 0 {
+		return temporary || !c.ReadyAlone
+	}
+	return temporary && c.underRun
 }
 
 // The range of Config.FailureTimeout.
@@ -317,6 +324,7 @@ func (c Config) complete() (_ Config, errs []error) {
 		invalid("node metadata: %w", err)
 	}
 	c.Cluster = cmp.Or(c.Cluster, "meshkv")
+	onlyLoopback := c.Bind == "" && c.Network == nil // a secured node has another default by now
 	c.Bind = cmp.Or(c.Bind, "127.0.0.1:"+peers.MeshPort)
 	c.HTTP = cmp.Or(c.HTTP, "127.0.0.1:"+peers.APIPort)
 	c.Bind, c.HTTP = peers.IPWithPort(c.Bind, peers.MeshPort), peers.IPWithPort(c.HTTP, peers.APIPort)
@@ -348,6 +356,8 @@ func (c Config) complete() (_ Config, errs []error) {
 		invalid("with --init, each replica would create its own CA; give --bootstrap-expect the CA file from 'meshkv ca init' in --authority")
 	case expect > 1 && len(c.Join) == 0 && c.Seeds == nil:
 		invalid("--bootstrap-expect requires --join with the addresses of all servers, or a name that resolves to them")
+	case expect > 1 && onlyLoopback:
+		invalid("--bootstrap-expect needs a CA, without which the node listens only on loopback; set --authority to the file from 'meshkv ca init', or set --insecure and --bind on a trusted network")
 	}
 	if d := c.FailureTimeout; d != 0 && (d < minFailureTimeout || d > maxFailureTimeout) {
 		invalid("--failure-timeout must be between %s and %s, not %s", minFailureTimeout, maxFailureTimeout, d)
@@ -375,6 +385,9 @@ func (c Config) complete() (_ Config, errs []error) {
 	}
 	if c.ShutdownTimeout < 0 {
 		invalid("--shutdown-timeout must be positive, not %s", c.ShutdownTimeout)
+	}
+	if c.underRun && c.inMemory() {
+		c.ShutdownTimeout = cmp.Or(c.ShutdownTimeout, handoverShutdownTimeout)
 	}
 	c.ShutdownTimeout = cmp.Or(c.ShutdownTimeout, DefaultShutdownTimeout)
 	c.ReapAfter = cmp.Or(c.ReapAfter, 24*time.Hour)

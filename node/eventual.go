@@ -186,6 +186,7 @@ func (n *Node) directoryRecord() peers.Record {
 	r := peers.Record{Inc: n.Inc(), Addr: n.MeshAddr(), API: n.APIAddr(), Zone: n.cfg.Zone, Roles: n.cfg.Roles, Placement: n.strong.Claim(), Level: mesh.LatestLevel()}
 	r.Seniority, r.Seeking = n.history.Seniority(), n.replicas.Seeking()
 	r.Meta = n.services.NodeMeta()
+	r.Stopping, r.Diskless = n.end.announced.Load(), n.cfg.inMemory() && n.cfg.disposable()
 	r.SetKeyspaces(n.replicas.Wishes())
 	return r
 }

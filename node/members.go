@@ -26,7 +26,11 @@ func (n *Node) awaitMembers(ctx context.Context, digest string) ([]client.Member
 		if synced {
 			view := n.directory.View()
 			stateChanged, listChanged = nil, view.Outdated()
-			members := n.status.Describe(slices.DeleteFunc(slices.Clone(view.Monitored), awaitsRecord))
+			listed := slices.DeleteFunc(slices.Clone(view.Monitored), awaitsRecord)
+			members := n.status.Describe(listed)
+			for i, m := range listed {
+				members[i].Stopped = m.Stopped || m.Alive() && announcedStop(m)
+			}
 			if op.MembersDigest(members, memberState) != digest {
 				return members, nil
 			}

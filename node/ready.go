@@ -23,8 +23,8 @@ const (
 // and continue after the error.
 //
 // Readiness does not imply that strong keyspaces have a quorum; see [Node.Health] for that.
-// However, under [Run] or with [Config.BootstrapExpect], a server without a disk or with
-// [Config.LeaveOnStop] first becomes ready when the Raft replicas of its predecessor have moved.
+// However, a server with [Config.BootstrapExpect] first becomes ready when the Raft replicas of
+// its predecessor have moved. So does one under [Run] that has no disk, or has [Config.LeaveOnStop].
 //
 // If ctx is done first, the error matches both [client.ErrUnavailable] and ctx.Err(), and
 // says why the node is not ready. If the node stops, it matches [client.ErrClosed].

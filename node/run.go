@@ -18,9 +18,11 @@ import (
 //
 //   - The API is off unless [Config.HTTP] is set.
 //   - A node that keeps its data in memory leaves the cluster when it stops, as with
-//     [Config.LeaveOnStop]. A server first moves its Raft replicas to the other servers.
+//     [Config.LeaveOnStop]. A server first moves its Raft replicas to the other servers, and
+//     [Config.ShutdownTimeout] defaults to 25 s for that. If the node stops with data that
+//     no other node has taken over, the error matches [ErrHandover].
 //
-// Run returns the errors of f and of the node. It returns nil if f or the startup ended only
+// Run returns the errors of f and of the node. It is no error if f or the startup ended only
 // because ctx was canceled, or because the node has left the cluster.
 func Run(ctx context.Context, cfg Config, f func(ctx context.Context, n *Node) error) (err error) {
 	cfg.HTTP, cfg.underRun = cmp.Or(cfg.HTTP, "off"), true
@@ -34,6 +36,9 @@ func Run(ctx context.Context, cfg Config, f func(ctx context.Context, n *Node) e
 		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.cfg.ShutdownTimeout)
 		defer cancel()
 		err = errors.Join(err, fieldNames.Error(n.Stop(stopping)))
+		if failed := n.end.handoverErr.Load(); failed != nil {
+			err = errors.Join(err, fieldNames.Error(*failed))
+		}
 	}()
 	go func() {
 		select {

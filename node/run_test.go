@@ -276,6 +276,7 @@ func TestInvalidEmbeddingConfig(t *testing.T) {
 		"Config.BootstrapExpect requires Config.Join": {BootstrapExpect: 3},
 		"each replica would create its own CA":        {BootstrapExpect: 3, Join: join, Init: true},
 		"use only one of them":                        {BootstrapExpect: 1, BootstrapServers: []string{"a"}},
+		"set Config.Authority":                        {BootstrapExpect: 3, Join: join},
 		"Config.FailureTimeout must be":               {FailureTimeout: time.Second},
 		"needs both a Listener":                       {Transport: &node.Transport{}},
 		"invalid node name":                           {Name: strings.Repeat("x", 254)},

@@ -34,6 +34,10 @@ const (
 // take, if Config.LeaveOnStop is set. The other phases then divide the remaining time.
 const leavePhase = 60
 
+// revokeTimeout bounds the revocation of lease sessions before a leave. Without a quorum, the
+// revocation uses all of it.
+const revokeTimeout = 2 * time.Second
+
 // A stopping node waits at most this long for its peers to receive its latest eventual writes.
 const (
 	flushTimeout       = time.Second
@@ -50,6 +54,9 @@ var errStopped = errors.New("stopped")
 type shutdownState struct {
 	draining atomic.Bool               // set while the node is stopping or leaving the cluster
 	deadline atomic.Pointer[time.Time] // when the shutdown must be complete; nil until it starts
+
+	announced   atomic.Bool           // see peers.Record.Stopping
+	handoverErr atomic.Pointer[error] // for Run; nil unless the handover has failed
 
 	stopC      <-chan struct{}         // closed by calling the cancel function below
 	cancel     context.CancelCauseFunc // starts the shutdown; a cause other than errStopped becomes the result of Node.Err
@@ -121,15 +128,16 @@ func (n *Node) beginStop(deadline time.Time) {
 	if !first {
 		return // the node is already shutting down
 	}
-	if n.leavesOnStop() && !n.stopping() {
+	if handsOver := n.handsOver(); (handsOver || n.cfg.LeaveOnStop) && !n.stopping() {
 		leaving, cancel := budget.until(leavePhase)
 		defer cancel()
-		if n.cfg.underRun { // the application is done, so its successor need not wait for the handover
-			revoking, cancel := budget.until(leavePhase / 2) // without a quorum, this uses up all its time
-			n.router.Close(revoking)
-			cancel()
-		}
-		if err := n.leave(leaving); err != nil {
+		n.releaseWork(leaving)
+		if handsOver {
+			if err := n.handOver(budget); err != nil {
+				n.log.Error("failed to leave the cluster; stopping anyway", "err", err)
+				n.end.handoverErr.Store(&err)
+			}
+		} else if err := n.leave(leaving); err != nil {
 			n.log.Warn("failed to leave the cluster; stopping anyway", "err", err)
 			if n.cfg.inMemory() {
 				n.admin.Abandon(leaving)
@@ -140,12 +148,19 @@ func (n *Node) beginStop(deadline time.Time) {
 	n.end.cancel(errStopped)
 }
 
-// leavesOnStop reports whether Stop first leaves the cluster.
-func (n *Node) leavesOnStop() bool {
-	if n.cfg.underRun && n.cfg.inMemory() && slices.ContainsFunc(n.directory.View().Others(), (*peers.Member).Alive) {
-		return true
+// releaseWork lets other nodes take over the application's keys and locks before this node has
+// left, which can take seconds.
+func (n *Node) releaseWork(ctx context.Context) {
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithTimeout(ctx, min(time.Until(deadline)/2, revokeTimeout))
+	defer cancel()
+	n.end.announced.Store(true)
+	if err := n.directory.Register(ctx); err != nil {
+		n.log.Warn("failed to announce that this node is stopping", "err", err)
 	}
-	return n.cfg.LeaveOnStop
+	if n.cfg.underRun { // only then is the application known to be done with its locks
+		n.router.Close(ctx)
+	}
 }
 
 // drain is the first part of a shutdown, while the network is still up. It stops the API
@@ -199,6 +214,9 @@ func (n *Node) flushToPeers(ctx context.Context) {
 	}
 	n.mesh.StopNewLinks()
 	linked := n.links.All()
+	if n.cfg.inMemory() && len(linked) == 0 && slices.ContainsFunc(n.directory.View().Others(), (*peers.Member).Failed) {
+		n.log.Warn("stopping without a disk or a reachable peer; eventual writes that only this node has are lost")
+	}
 	for _, p := range linked {
 		p.Finish()
 	}

@@ -36,6 +36,12 @@ type Record struct {
 	Seeking bool `json:"seeking,omitempty"`
 	// Meta is the node's metadata. Version 0.4 and earlier do not send it.
 	Meta map[string]string `json:"meta,omitempty"`
+	// Stopping is true once the node has begun to leave in order to stop. Version 0.4 and earlier
+	// do not send it.
+	Stopping bool `json:"stopping,omitempty"`
+	// Diskless is true for a replaceable replica that cannot restart with its Raft state. Version
+	// 0.4 and earlier do not send it.
+	Diskless bool `json:"diskless,omitempty"`
 }
 
 // A PlacementClaim identifies the placement table to which a server belongs. A cluster

@@ -1,0 +1,123 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/node/internal/peers"
+)
+
+// ErrHandover is returned by [Run] if a node without a disk has stopped before other nodes took
+// over its Raft replicas or confirmed its eventual writes. Expect it when a whole cluster stops.
+var ErrHandover = errors.New("stopped without handing over its data")
+
+const (
+	// handoverShutdownTimeout is the default of Config.ShutdownTimeout for a node that hands over.
+	// It is below the 30 s after which Kubernetes kills a pod. An earlier kill costs no more than
+	// giving up would, because the node has nothing to write to disk.
+	handoverShutdownTimeout = 25 * time.Second
+	// handoverPhase is the percentage of the shutdown timeout that moving Raft replicas may take.
+	handoverPhase = 80
+	// successorTimeout is how long a server tries to move its Raft replicas while it sees no server
+	// that stays. It is long enough for the replacement of a deleted pod to join.
+	successorTimeout = 4 * time.Second
+	// handoverRetry is the interval of attempts to move the replicas, and of checks for a successor.
+	handoverRetry = 250 * time.Millisecond
+	// confirmTimeout bounds the confirmation of eventual writes after the Raft replicas failed to move.
+	confirmTimeout = time.Second
+)
+
+// handsOver reports whether the node's data must move to other nodes before it stops.
+func (n *Node) handsOver() bool {
+	hasPeers := n.cfg.BootstrapExpect > 1 || slices.ContainsFunc(n.directory.View().Others(), (*peers.Member).Belongs)
+	return n.cfg.underRun && n.cfg.inMemory() && hasPeers
+}
+
+// handOver leaves the cluster. If that fails, it returns an error that says what is lost.
+func (n *Node) handOver(budget shutdownBudget) error {
+	moving, cancel := budget.until(handoverPhase)
+	defer cancel()
+	leaving, cancel := budget.until(flushPhase + 5)
+	defer cancel()
+
+	if err := n.moveReplicas(moving); err != nil {
+		lost := fmt.Errorf("its Raft replicas did not move, so strong keyspaces may have lost their quorum or their data: %v", err)
+		n.admin.Abandon(moving)
+		confirming, cancel := context.WithTimeout(leaving, confirmTimeout)
+		defer cancel()
+		undo, err := n.handoff.HandOffAll(confirming)
+		if err == nil {
+			undo() // the node does not leave, so the usual shutdown follows
+			return fmt.Errorf("%w: %v", ErrHandover, lost)
+		}
+		return fmt.Errorf("%w: %v; %v", ErrHandover, unconfirmedWrites(err), lost)
+	}
+	n.handOverHistory(leaving) // only logs a failure, because the node is stopping
+	err := n.depart(leaving, false)
+	if err != nil && !n.stopping() {
+		return fmt.Errorf("%w: %v", ErrHandover, unconfirmedWrites(err))
+	} else if err != nil {
+		n.log.Warn("failed to leave the cluster; stopping anyway", "err", err)
+	}
+	return nil
+}
+
+// unconfirmedWrites replaces the advice in an error of HandOffAll, which assumes a data directory.
+func unconfirmedWrites(err error) error {
+	if cause := errors.Unwrap(err); cause != nil {
+		err = cause
+	}
+	return fmt.Errorf("eventual writes that only this node has are lost: %w", err)
+}
+
+// moveReplicas moves this server's Raft replicas to other servers. It retries after a refusal,
+// because the servers that can take them may still be starting.
+func (n *Node) moveReplicas(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	watched := make(chan struct{})
+	defer func() { cancel(nil); <-watched }()
+	go func() {
+		defer close(watched)
+		for seen := time.Now(); wait.Sleep(ctx, handoverRetry) == nil; {
+			if slices.ContainsFunc(n.directory.View().Others(), isSuccessor) {
+				seen = time.Now()
+			} else if time.Since(seen) >= successorTimeout {
+				cancel(errors.New("all other servers are stopping or unreachable"))
+			}
+		}
+	}()
+	var refusal error
+	for {
+		n.admin.ResumeLeave()
+		err := n.admin.PrepareLeave(ctx)
+		if err == nil || n.stopping() {
+			return err
+		}
+		if ctx.Err() == nil {
+			refusal = err
+		}
+		if wait.Sleep(ctx, handoverRetry) == nil {
+			continue
+		}
+		if cause := context.Cause(ctx); cause != context.DeadlineExceeded {
+			return cause
+		} else if refusal != nil {
+			return refusal
+		}
+		return errors.New("the time ran out; raise --shutdown-timeout and the supervisor's grace period")
+	}
+}
+
+// isSuccessor reports whether m could take over a Raft replica.
+func isSuccessor(m *peers.Member) bool {
+	return m.IsServer() && m.Alive() && !m.Stopped && !announcedStop(m)
+}
+
+// announcedStop reports whether the member's current process has begun to hand over its data.
+func announcedStop(m *peers.Member) bool {
+	return m.Record != nil && m.Record.Stopping && m.Record.Incarnation() == m.Inc
+}
