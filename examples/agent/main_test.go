@@ -2,10 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -15,7 +14,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/node/clustertest"
-	"github.com/meshkv/meshkv/trust"
 )
 
 const targetCount = 30
@@ -40,7 +38,8 @@ func start(t *testing.T, cfg node.Config) *replica {
 			started <- n
 			return agent{monitor: func(targets []Target) { r.owned.Store(&targets) }}.run(ctx, n)
 		})
-		if err != nil {
+		lastOnes := t.Context().Err() != nil && errors.Is(err, node.ErrHandover) // at the end, no replica is left to take over
+		if err != nil && !lastOnes {
 			t.Errorf("%s: %v", cfg.Name, err)
 		}
 	}()
@@ -80,27 +79,10 @@ func awaitHealthy(t *testing.T, replicas ...*replica) int {
 	}
 }
 
-// writeCA does what "meshkv ca init" does.
-func writeCA(t *testing.T) (path string) {
-	ca, err := trust.NewAuthority(1, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	path = filepath.Join(t.TempDir(), "authority.pem")
-	pem, err := ca.Encode()
-	if err == nil {
-		err = os.WriteFile(path, pem, 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
-
 func TestFailover(t *testing.T) {
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
 		names := []string{"a", "b", "c"}
-		cfg := config(writeCA(t), "a:7950", "b:7950", "c:7950")
+		cfg := config(c.NewAuthority(), "a:7950", "b:7950", "c:7950")
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 		var all []*replica
 		for _, cfg.Name = range names {

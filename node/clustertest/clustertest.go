@@ -14,6 +14,8 @@ package clustertest
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -22,6 +24,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/node"
+	"github.com/meshkv/meshkv/trust"
 )
 
 const (
@@ -38,6 +41,8 @@ type Cluster struct {
 	t       testing.TB
 	network *testnet.Network
 	seeds   []string // the addresses of the nodes that Start has started
+	servers []string // the names of the servers among them
+	hosts   []string // the names of all attached nodes
 }
 
 // Run calls test with an empty cluster in virtual time; see [testing/synctest]. Timeouts and
@@ -62,24 +67,24 @@ func New(t testing.TB) *Cluster {
 // The nodes stop when the test ends.
 //
 // The first three nodes of the first call are servers, or only the first node if there are fewer.
-// The nodes of later calls join them.
+// The nodes of later calls join them. To restart a stopped node, pass its name again. A server
+// then returns as a server.
 func (c *Cluster) Start(cfg node.Config, names ...string) []*node.Node {
 	c.t.Helper()
-	var servers []string
 	switch {
 	case len(c.seeds) > 0:
 	case len(names) >= 3:
-		servers = names[:3]
+		c.servers = slices.Clone(names[:3])
 	default:
-		servers = names[:min(len(names), 1)]
+		c.servers = slices.Clone(names[:min(len(names), 1)])
 	}
 	ctx, cancel := context.WithTimeout(c.t.Context(), startTimeout)
 	defer cancel()
 	var nodes []*node.Node
 	for _, name := range names {
 		own := cfg
-		if own.Name = name; slices.Contains(servers, name) {
-			own.Server, own.BootstrapServers = true, servers
+		if own.Name = name; slices.Contains(c.servers, name) {
+			own.Server, own.BootstrapServers = true, c.servers
 		}
 		n, err := node.Start(ctx, c.Attach(own))
 		if err != nil {
@@ -109,11 +114,31 @@ func (c *Cluster) Attach(cfg node.Config) node.Config {
 		c.t.Fatal("attach a node: Config.Name is empty")
 	}
 	host := c.network.Host(cfg.Name)
+	c.hosts = append(c.hosts, cfg.Name)
 	cfg.Network, cfg.Listen = host, host.ListenTCP
 	if len(cfg.Join) == 0 {
 		cfg.Join = slices.Clone(c.seeds)
 	}
 	return cfg
+}
+
+// NewAuthority creates a CA, as "meshkv ca init" does, and returns the path for
+// [node.Config.Authority]. The file is deleted when the test ends.
+func (c *Cluster) NewAuthority() (path string) {
+	c.t.Helper()
+	ca, err := trust.NewAuthority(1, time.Now())
+	if err != nil {
+		c.t.Fatalf("create a CA: %v", err)
+	}
+	path = filepath.Join(c.t.TempDir(), "authority.pem")
+	pem, err := ca.Encode()
+	if err == nil {
+		err = os.WriteFile(path, pem, 0o600)
+	}
+	if err != nil {
+		c.t.Fatalf("write the CA: %v", err)
+	}
+	return path
 }
 
 // Dial connects a client to the API of n. The client runs on the node's host, so a partition
@@ -135,8 +160,16 @@ func (c *Cluster) Dial(n *node.Node, o *client.DialOptions) *client.Client {
 
 // Partition lets the named nodes reach only the nodes of their own group. The nodes that are not
 // listed form one more group. Traffic between groups is dropped silently, as by a broken cable.
-// Partition replaces any earlier partition.
-func (c *Cluster) Partition(groups ...[]string) { c.network.Partition(groups...) }
+// Partition replaces any earlier partition. Each name must have been passed to Start or Attach.
+func (c *Cluster) Partition(groups ...[]string) {
+	c.t.Helper()
+	for _, name := range slices.Concat(groups...) {
+		if !slices.Contains(c.hosts, name) {
+			c.t.Fatalf("partition the cluster: no node is named %q", name)
+		}
+	}
+	c.network.Partition(groups...)
+}
 
 // Heal ends the partition. The nodes then need a few seconds to find each other.
 func (c *Cluster) Heal() { c.network.Heal() }

@@ -3,6 +3,7 @@ package clustertest_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -51,4 +52,17 @@ func TestRealTime(t *testing.T) {
 	if err != nil || len(members) != 1 {
 		t.Errorf("got %v, %v, want one member", members, err)
 	}
+}
+
+func TestRestartedServerIsServer(t *testing.T) {
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(node.Config{}, "a", "b", "c")
+		if err := nodes[0].Stop(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		members, _ := c.Start(node.Config{}, "a")[0].Members(t.Context())
+		if a := members[0]; !a.Self || !slices.Contains(a.Roles, "server") {
+			t.Errorf("got %+v, want a server", a)
+		}
+	})
 }
