@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/internal/base/features"
 	"github.com/meshkv/meshkv/internal/base/wait"
@@ -24,6 +25,13 @@ import (
 
 // openTimeout is how long a call waits for a local replica that is being opened.
 const openTimeout = 3 * time.Second
+
+// A failed voter is replaced after these times. One without a disk cannot restart with its data,
+// so the wait only covers a brief partition.
+const (
+	replaceAfter         = 5 * time.Minute
+	replaceDisklessAfter = 10 * time.Second
+)
 
 // ServerConfig holds the settings that only a server needs. See host.Config for the fields
 // without a comment.
@@ -91,6 +99,7 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 	h, err := host.Open(host.Config{
 		HistoryRetention: c.HistoryRetention,
 		Removed:          c.Removed,
+		Policy:           placement.Policy{ReplaceAfter: replaceAfter},
 
 		Name:         m.cfg.Name,
 		Zone:         c.Zone,
@@ -252,6 +261,9 @@ func (m *Manager) aliveSince(name string) (bool, time.Time) {
 	member := view.Member(name)
 	if !member.Self && view.Departed(name) {
 		return false, time.Time{}
+	}
+	if member.Failed() && member.Record != nil && member.Record.Diskless {
+		return false, member.Since.Add(replaceDisklessAfter - replaceAfter) // backdated, so that the policy's wait ends early
 	}
 	return member.Self || member.Alive(), member.Since
 }
