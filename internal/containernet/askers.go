@@ -7,17 +7,25 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
-// askerTimeout is how long the queries from a new address wait for the runtime to list its
-// container. It is below the 4 s after which Docker's resolver gives up.
-const askerTimeout = 2500 * time.Millisecond
+const (
+	// askerTimeout is how long the queries from a new address wait for the runtime to list its
+	// container. It is below the 4 s after which Docker's resolver gives up.
+	askerTimeout = 2500 * time.Millisecond
+	// relistDelay is how soon the runtime is asked again for a list that may lag behind its
+	// events. Docker reports that a container has joined or left a network before its list shows that.
+	relistDelay = 500 * time.Millisecond
+)
 
 // Askers holds the runtime's list of this host's containers, so that the resolver can tell who
 // asks. A container may ask before the runtime lists it, and may have the address of one that is
 // still listed. Askers is safe for concurrent use.
 type Askers struct {
-	self func() Host
+	self    func() Host
+	listing chan struct{} // wakes the task that lists the containers
 
 	mu         sync.Mutex               // protects the fields below
 	containers []Container              // of the last listing that succeeded; never modified
@@ -29,7 +37,7 @@ type Askers struct {
 }
 
 func newAskers(self func() Host) *Askers {
-	return &Askers{self: self, events: 1, updated: make(chan struct{}), deadlines: map[netip.Addr]time.Time{}}
+	return &Askers{self: self, listing: make(chan struct{}, 1), events: 1, updated: make(chan struct{}), deadlines: map[netip.Addr]time.Time{}}
 }
 
 // expire records that the containers may have changed.
@@ -107,7 +115,8 @@ func (a *Askers) current(addr netip.Addr) bool {
 	return !local || a.settled(addr, a.events)
 }
 
-// await waits until the list is up to date for addr, for at most askerTimeout.
+// await waits until the list is up to date for addr, for at most askerTimeout. It requests
+// further listings meanwhile, since no event may follow.
 func (a *Askers) await(ctx context.Context, addr netip.Addr) {
 	a.mu.Lock()
 	generation := a.events
@@ -121,6 +130,8 @@ func (a *Askers) await(ctx context.Context, addr netip.Addr) {
 		a.mu.Unlock()
 		select {
 		case <-updated:
+		case <-time.After(relistDelay):
+			wait.Notify(a.listing)
 		case <-ctx.Done():
 		}
 		a.mu.Lock()

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
@@ -58,7 +59,7 @@ type Bridge interface {
 func (d *daemon) followRuntime(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	listing, names := make(chan struct{}, 1), make(chan struct{}, 1)
+	listing, names := d.askers.listing, make(chan struct{}, 1)
 	ready := sync.OnceFunc(func() { d.Ready(d.self()) })
 	wg.Go(func() { // syncNetworks has a timeout for each network
 		repeat(ctx, d.networks, runtimeInterval, func(context.Context) error { return d.syncNetworks(ctx, ready) })
@@ -71,8 +72,11 @@ func (d *daemon) followRuntime(ctx context.Context) {
 		})
 	})
 	wg.Go(func() { repeat(ctx, names, runtimeInterval, d.syncNames) })
+	relist := time.AfterFunc(relistDelay, func() { wait.Notify(listing) })
+	defer relist.Stop()
 	changed := func() {
 		d.askers.expire()
+		relist.Reset(relistDelay)
 		for _, task := range []chan struct{}{d.containerRoutes, listing, d.networks} {
 			wait.Notify(task)
 		}
