@@ -1,9 +1,11 @@
 package containernet
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -12,13 +14,30 @@ import (
 // an agent. It shows whether a container's queries reach the resolver.
 const probeName = "meshkv-net-probe"
 
+const (
+	// reservationTime is how long a name stays reserved for a project that no longer has such a container.
+	reservationTime = 24 * time.Hour
+	// maxReservations bounds the reservations. The oldest are dropped first.
+	maxReservations = 4096
+)
+
 // An aliasIndex finds containers by the names that the service catalog does not index.
 // All its names are in lower case.
 type aliasIndex struct {
 	named    map[scopedName][]client.ServiceInstance
-	scopes   map[string][]scope   // of the containers with each name in named; distinct
+	scopes   map[string][]scope   // of the containers and reservations with each name; distinct
 	services map[string]bool      // names of services, including the containers of the shared network
 	askers   map[netip.Addr]asker // by the address of a container
+
+	reservations []reservation // oldest first
+}
+
+// A reservation keeps a name on a named network from leading to another project while its own
+// container is stopped.
+type reservation struct {
+	name string
+	scope
+	expires time.Time
 }
 
 // A scopedName is ALIAS, ALIAS.PROJECT.meshkv or ALIAS.NETWORK.meshkv on one network.
@@ -41,7 +60,7 @@ func qualifiedName(alias, qualifier string) string {
 }
 
 func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
-	x := aliasIndex{map[scopedName][]client.ServiceInstance{}, map[string][]scope{}, map[string]bool{}, map[netip.Addr]asker{}}
+	x := aliasIndex{map[scopedName][]client.ServiceInstance{}, map[string][]scope{}, map[string]bool{}, map[netip.Addr]asker{}, nil}
 	for _, i := range instances {
 		x.services[strings.ToLower(i.Service.Name)] = true
 		c, ok := containerOf(i.Service)
@@ -76,15 +95,71 @@ func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
 	return x
 }
 
-// lookup returns the containers that a name means to a: those of its own project, or else those
-// with that alias, on the first of its networks that has any. On the shared network it returns none
-// of the latter if a container or service has the name itself, so that a new project cannot divert
-// its clients.
+// reserve takes over the reservations of the previous index, and adds those for the names that
+// projects have lost since. It skips the names that had a single meaning, such as the random host
+// names of short jobs, which would displace the others.
+func (x *aliasIndex) reserve(previous *aliasIndex, now time.Time) {
+	candidates, known := slices.Clone(previous.reservations), map[reservation]bool{}
+	for _, r := range candidates {
+		known[reservation{name: r.name, scope: r.scope}] = true
+	}
+	for name, scopes := range previous.scopes {
+		if len(scopes) == 1 && (!previous.services[name] || strings.Contains(name, ".")) {
+			continue
+		}
+		for _, s := range scopes {
+			if s.network != "" && s.project != "" && !known[reservation{name: name, scope: s}] {
+				candidates = append(candidates, reservation{name, s, now.Add(reservationTime)})
+			}
+		}
+	}
+	candidates = slices.DeleteFunc(candidates, func(r reservation) bool {
+		return !now.Before(r.expires) || slices.Contains(x.scopes[r.name], r.scope)
+	})
+	x.reservations = candidates[max(0, len(candidates)-maxReservations):]
+	for _, r := range x.reservations {
+		x.scopes[r.name] = append(x.scopes[r.name], r.scope)
+	}
+}
+
+// qualifierOf returns the project or network in a name under .meshkv, and otherwise "".
+func qualifierOf(name string) string {
+	if scoped, ok := strings.CutSuffix(name, "."+NetworkName); ok {
+		return scoped[strings.LastIndexByte(scoped, '.')+1:]
+	}
+	return ""
+}
+
+// preferredProject returns the project that a name spells out, or else that of the asker.
+func (a asker) preferredProject(name string) string { return cmp.Or(qualifierOf(name), a.project) }
+
+// ofProject returns the containers of a project that have the name on a network.
+func (x aliasIndex) ofProject(name string, s scope) []client.ServiceInstance {
+	return slices.DeleteFunc(slices.Clone(x.named[scopedName{s.network, name}]), func(i client.ServiceInstance) bool {
+		return s.project == "" || strings.ToLower(i.Service.Meta[projectKey]) != s.project
+	})
+}
+
+// reserved reports whether the project that a prefers has a reservation for the name, on one of a's networks.
+func (x aliasIndex) reserved(name string, a asker) bool {
+	project := a.preferredProject(name)
+	return slices.ContainsFunc(x.reservations, func(r reservation) bool {
+		return r.name == name && r.project == project && slices.Contains(a.networks, r.network)
+	})
+}
+
+// lookup returns the containers that a name means to a: those of the preferred project, or else,
+// unless the name is reserved, those with that alias, on the first of its networks that has any. On
+// the shared network it returns none of the latter if a container or service has the name itself,
+// so that a new project cannot divert its clients.
 func (x aliasIndex) lookup(name string, a asker) []client.ServiceInstance {
 	for _, network := range a.networks {
-		if own := x.named[scopedName{network, qualifiedName(name, a.project)}]; len(own) > 0 {
+		if own := x.ofProject(name, scope{network, a.preferredProject(name)}); len(own) > 0 {
 			return own
 		}
+	}
+	if x.reserved(name, a) {
+		return nil
 	}
 	isService := x.services[name] && !strings.Contains(name, ".") // a service with a dot has no short name
 	for _, network := range a.networks {
@@ -108,8 +183,8 @@ func (x aliasIndex) dependsOnAsker(name, network string) bool {
 // network on it, and asks on behalf of those that use podman's own resolver.
 func (x aliasIndex) lookupOnHost(name string) []client.ServiceInstance {
 	networks := []string{""}
-	if scoped, ok := strings.CutSuffix(name, "."+NetworkName); ok {
-		networks = slices.Insert(networks, 0, scoped[strings.LastIndexByte(scoped, '.')+1:])
+	if qualifier := qualifierOf(name); qualifier != "" {
+		networks = slices.Insert(networks, 0, qualifier)
 	}
 	return x.lookup(name, asker{networks: networks})
 }

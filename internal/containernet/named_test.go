@@ -322,7 +322,9 @@ func testResolver() (c *catalogCopy, shared, shop, blog func(n int) netip.Addr) 
 		return func(n int) netip.Addr { return prefixAt(firstOf(s.Subnet)+uint64(n), 32).Addr() }
 	}
 	s := h.Segments()
-	return &catalogCopy{askers: newAskers(func() Host { return h }), gateway: h.Gateway()}, in(s[0]), in(s[1]), in(s[2])
+	c = &catalogCopy{askers: newAskers(func() Host { return h }), gateway: h.Gateway()}
+	c.aliases.Store(&aliasIndex{})
+	return c, in(s[0]), in(s[1]), in(s[2])
 }
 
 func (c *catalogCopy) register(containers ...Container) {
@@ -330,7 +332,7 @@ func (c *catalogCopy) register(containers ...Container) {
 	for _, container := range containers {
 		instances = append(instances, client.ServiceInstance{Service: container.service()})
 	}
-	c.aliases.Store(new(newAliasIndex(instances)))
+	c.reindex(instances)
 }
 
 // resolve follows the steps of the DNS server.

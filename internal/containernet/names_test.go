@@ -1,10 +1,14 @@
 package containernet
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
@@ -80,5 +84,79 @@ func TestNamesFollowContainers(t *testing.T) {
 		expect(map[string]client.CheckStatus{"web": client.CheckCritical, "db2": client.CheckPassing}, web, db)
 		h.runtime.with(func() { h.runtime.down = true })
 		expect(map[string]client.CheckStatus{"db2": client.CheckPassing}, db)
+	})
+}
+
+// Docker reports that a container has joined a network before its list shows that.
+func TestListLagsBehindEvent(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1})
+		h, served := hosts[0], make(chan *Askers, 1)
+		h.options.ServeDNS = func(ctx context.Context, _ Host, a *Askers, _ func()) error { served <- a; <-ctx.Done(); return nil }
+		h.join()
+		awaitAgreement(t, h)
+		must(t, h.create("blog"))
+		awaitNetworks(t, hosts, "blog")
+		askers := <-served
+		nodetest.Settle(2 * relistDelay) // the listings that follow the start
+		web := Container{Name: "web", Project: "shop", Addr: h.subnet().Addr().Next().Next()}
+		onBlog := Container{Name: "web", Project: "shop", Network: "blog", Addr: h.segments()[0].Subnet.Addr().Next().Next()}
+		connect := func(lag time.Duration) {
+			h.runtime.set(web)
+			time.AfterFunc(lag, func() { h.runtime.with(func() { h.runtime.containers = []Container{web, onBlog} }) })
+			nodetest.Settle(time.Millisecond)
+		}
+
+		connect(relistDelay / 2)
+		nodetest.Settle(2 * relistDelay)
+		if _, ok := askers.identify(onBlog.Addr); !ok {
+			t.Error("a container that sends no query is not listed on its new network")
+		}
+		connect(3 * relistDelay / 2)
+		askers.await(t.Context(), onBlog.Addr)
+		if a, _ := askers.identify(onBlog.Addr); a.project != "shop" || len(a.networks) != 2 {
+			t.Errorf("a query from the new address comes from %+v, want the project shop on both networks", a)
+		}
+	})
+}
+
+func TestNamesStayWithTheirProject(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, shared, shop, blog := testResolver()
+		db := []string{"db"}
+		shopDB := Container{Name: "shop-db", Project: "shop", Network: "shop", Addr: shop(2), Aliases: db}
+		others := []Container{
+			{Name: "copy-db", Project: "copy", Network: "shop", Addr: shop(3), Aliases: db},
+			{Name: "blog-db", Project: "blog", Network: "blog", Addr: blog(2), Aliases: db},
+		}
+		web, copyWeb := blog(4), shop(5)
+		c.askers.update(c.askers.generation(), []Container{
+			{Name: "web", Project: "shop", Network: "shop", Addr: shop(4)},
+			{Name: "web", Project: "shop", Network: "blog", Addr: web},
+			{Name: "web", Project: "shop", Addr: shared(4)},
+			{Name: "copy-web", Project: "copy", Network: "shop", Addr: copyWeb},
+		}, true)
+		expect := func(when, want string, running ...Container) {
+			t.Helper()
+			c.register(running...)
+			got := fmt.Sprint([]string{
+				c.resolve(t.Context(), "db", web), c.resolve(t.Context(), "db.blog.meshkv", web),
+				c.resolve(t.Context(), "db", copyWeb), c.resolve(t.Context(), "db.shop.meshkv", copyWeb),
+			})
+			if got != want {
+				t.Errorf("%s: got %s, want %s", when, got, want)
+			}
+		}
+		all := append(slices.Clone(others), shopDB)
+		expect("all run", "[shop-db blog-db copy-db shop-db]", all...)
+		expect("shop-db has stopped", "[NXDOMAIN blog-db copy-db NXDOMAIN]", others...)
+		expect("all have stopped", "[NXDOMAIN NXDOMAIN NXDOMAIN NXDOMAIN]")
+		expect("the others have returned first", "[NXDOMAIN blog-db copy-db NXDOMAIN]", others...)
+		expect("shop-db has returned", "[shop-db blog-db copy-db shop-db]", all...)
+		c.register(others...)
+		time.Sleep(reservationTime - time.Second)
+		expect("before the reservation expires", "[NXDOMAIN blog-db copy-db NXDOMAIN]", others...)
+		time.Sleep(time.Second)
+		expect("after the reservation has expired", "[blog-db blog-db copy-db copy-db]", others...)
 	})
 }

@@ -113,19 +113,29 @@ type catalogCopy struct {
 // follow updates the copy until ctx is done. It keeps the old copy while the agent is
 // down or has not synced.
 func (c *catalogCopy) follow(ctx context.Context, catalog client.ServiceCatalog) {
+	var instances []client.ServiceInstance
 	for index := uint64(0); ctx.Err() == nil; {
 		limited, cancel := context.WithTimeout(ctx, catalogWait+callTimeout)
 		result, err := catalog.Instances(limited, &client.ServiceQuery{Index: index, Wait: catalogWait})
 		cancel()
 		if err != nil {
 			index = 0
-		} else if result.Index != index {
-			index = result.Index
-			c.aliases.Store(new(newAliasIndex(result.Instances)))
+		} else if result.Index == index {
+			c.reindex(instances) // reservations expire
+		} else {
+			index, instances = result.Index, result.Instances
+			c.reindex(instances)
 			c.latest.Store(services.NewSnapshot(result))
 		}
 		_ = wait.Sleep(ctx, catalogDelay) // the loop checks ctx
 	}
+}
+
+// reindex replaces the alias index. It must not be called concurrently.
+func (c *catalogCopy) reindex(instances []client.ServiceInstance) {
+	x := newAliasIndex(instances)
+	x.reserve(c.aliases.Load(), time.Now())
+	c.aliases.Store(&x)
 }
 
 // identify returns who has the address, according to the runtime or else the catalog.
@@ -162,13 +172,13 @@ func (c *catalogCopy) aliased(name string, from netip.Addr) []client.ServiceInst
 }
 
 // exclusive reports whether a name can only mean containers: a qualified name, or a short one
-// outside the shared network.
+// that is reserved or asked outside the shared network.
 func (c *catalogCopy) exclusive(name string, from netip.Addr) bool {
 	if name == "" || strings.Contains(name, ".") {
 		return strings.HasSuffix(name, "."+NetworkName)
 	}
 	a, _ := c.identify(from)
-	return !slices.Contains(a.networks, "")
+	return !slices.Contains(a.networks, "") || c.aliases.Load().reserved(name, a)
 }
 
 func (c *catalogCopy) Instances(service string) ([]client.ServiceInstance, error) {
