@@ -138,17 +138,27 @@ func (r *Report) checkRelays(self Host) {
 
 // nameNotes describes the names that may not mean what this host's containers expect.
 func nameNotes(local []Container, x aliasIndex) (notes []string) {
+	// Docker answers a name that exists on the host by itself, whoever asks.
+	clashes := map[string]map[string][]string{} // the projects, by network and alias
+	for key, instances := range x.named {
+		if projects := projectsOf(instances); len(projects) > 1 && qualifierOf(key.name) == "" {
+			if clashes[key.network] == nil {
+				clashes[key.network] = map[string][]string{}
+			}
+			clashes[key.network][key.name] = projects
+		}
+	}
 	for _, c := range local {
-		for _, alias := range c.Aliases {
-			// Docker answers a name that exists on the host by itself, whoever asks.
-			if projects := projectsOf(x.named[scopedName{c.Network, strings.ToLower(alias)}]); len(projects) > 1 {
+		for alias, projects := range clashes[c.Network] {
+			// The shared network may have many projects that do not concern this host.
+			if c.Network != "" || slices.Contains(projects, c.Project) || slices.Contains(c.Aliases, alias) {
 				notes = append(notes, fmt.Sprintf("the projects %s all have a container %s on the network %s, so the name can lead to the wrong one; give each project its own network with 'meshkv net create', or use %s",
 					strings.Join(projects, ", "), alias, cmp.Or(c.Network, NetworkName), qualifiedName(alias, "PROJECT")))
 			}
 		}
 		for _, service := range c.DependsOn {
 			var hosts []string
-			for _, i := range x.named[scopedName{c.Network, strings.ToLower(qualifiedName(service, c.Project))}] {
+			for _, i := range x.ofProject(strings.ToLower(service), scope{c.Network, strings.ToLower(c.Project)}) {
 				hosts = append(hosts, i.Node.Name)
 			}
 			if hosts = slices.Compact(slices.Sorted(slices.Values(hosts))); len(hosts) > 1 {

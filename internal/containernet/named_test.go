@@ -435,6 +435,19 @@ func TestNameNotes(t *testing.T) {
 	}
 }
 
+func TestClashIsNotedAtTheAsker(t *testing.T) {
+	addr := netip.MustParseAddr("10.48.0.2")
+	var instances []client.ServiceInstance
+	for _, project := range []string{"shop", "copy"} { // each on its own host
+		db := Container{Name: project + "-db", Network: "shop", Addr: addr, Project: project, Aliases: []string{"db"}}
+		instances = append(instances, client.ServiceInstance{Service: db.service(), Node: client.ServiceNode{Name: project}})
+	}
+	web := Container{Name: "web", Network: "shop", Addr: addr, Project: "shop", DependsOn: []string{"db"}}
+	if notes := nameNotes([]Container{web}, newAliasIndex(instances)); len(notes) != 1 || !strings.Contains(notes[0], "copy, shop all have a container db") {
+		t.Errorf("got the notes %q, want only the clash", notes)
+	}
+}
+
 func TestRelayWithoutNamedNetworks(t *testing.T) {
 	self := Host{Network: testNetwork, Subnet: netip.MustParsePrefix("10.42.0.0/24")}
 	self.bindAll([]Definition{{"shop", testNetwork.defaultNamedRange()}}, anyRange)
