@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -209,9 +210,19 @@ func (e *engine) Create(ctx context.Context, h containernet.Host, s containernet
 		options["com.docker.network.bridge.gateway_mode_ipv4"] = "nat-unprotected"
 	}
 	if err := e.call(ctx, "POST", path, body, nil); err != nil {
-		return fmt.Errorf("create network %s: %w", s.Name, err)
+		return fmt.Errorf("create network %s: %w", s.Name, explainMissingChain(err))
 	}
 	return nil
+}
+
+// missingChain matches the errors of each variant of iptables about a chain that Docker creates only when it starts.
+var missingChain = regexp.MustCompile(`DOCKER.*: (Chain 'DOCKER[^']*' does not exist|No chain/target/match by that name|Couldn't load target .DOCKER[^']*')`)
+
+func explainMissingChain(err error) error {
+	if m := missingChain.FindStringSubmatch(err.Error()); m != nil {
+		return fmt.Errorf("the iptables chains of Docker are missing (%s), as after a flush of the firewall; run 'systemctl restart docker' on that host, which stops its containers unless live-restore is on", m[1])
+	}
+	return err
 }
 
 // majorVersion returns 0 for a development build.
