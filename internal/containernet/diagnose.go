@@ -53,6 +53,8 @@ type HostStatus struct {
 	RTT   float64 `json:"rtt_ms,omitempty"` // of a packet that fills the MTU
 	Loss  float64 `json:"loss,omitempty"`   // fraction of the small probes that got no reply
 	Path  *Path   `json:"path,omitempty"`   // nil if the host was not probed, or has no path
+	// Untested lists the networks that Probe does not cover, for lack of containers to probe.
+	Untested []string `json:"untested,omitempty"`
 
 	connection client.MemberConnection // of the host's node
 	peer       *wireguard.Peer         // the entry of the WireGuard device that the host is routed to, if any
@@ -211,7 +213,7 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions, own HostStatus) er
 			wg.Go(func() {
 				defer func() { <-slots }()
 				if problems[i], errs[i] = tunnel.examine(ctx, h); errs[i] == nil && problems[i].Code == "" {
-					problems[i], errs[i] = local.probePeer(h.Host, containers)
+					problems[i], errs[i] = local.probePeer(r, h, containers)
 				}
 				if errs[i] != nil {
 					problems[i] = problem.Problem{}
@@ -222,6 +224,11 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions, own HostStatus) er
 		}
 	}
 	wg.Wait()
+	if o.Cluster == nil || err != nil {
+		r.noteUntested("the test needs the agent's list of containers")
+	} else {
+		r.noteUntested("the test needs a running container at both ends")
+	}
 	r.Problems = append(r.Problems, slices.DeleteFunc(problems, func(p problem.Problem) bool { return p.Code == "" })...)
 	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
 		return fmt.Errorf("probe %s: %w", r.Hosts[i].Name, errs[i])

@@ -66,15 +66,18 @@ func selectWhere[T any](items []T, test func(T) (bool, error)) (selected []T, er
 // A containerProbe examines the network as the containers of one host see it.
 type containerProbe struct {
 	ContainerProber
-	self   Host
-	known  map[netip.Addr]Container // what the runtime says about them
-	source Attachment               // sends the probes to other containers; the host if it has no usable container
+	self  Host
+	known map[netip.Addr]Container // what the runtime says about them
+	// sources holds, by network, the container that sends the probes. On the shared network,
+	// the host does so if it has no usable container.
+	sources     map[string]Attachment
+	connections chan struct{} // a semaphore
 }
 
 // probeContainers checks the routes and the DNS of this host's containers, and the path
 // between them. The result probes the containers of other hosts.
 func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*containerProbe, error) {
-	p := &containerProbe{ContainerProber: o.Containers, self: o.Local.Host, known: map[netip.Addr]Container{}}
+	p := &containerProbe{ContainerProber: o.Containers, self: o.Local.Host, known: map[netip.Addr]Container{}, sources: map[string]Attachment{}, connections: make(chan struct{}, maxConnections)}
 	if p.self.AnySource && p.self.WireGuard == nil {
 		r.Notes = append(r.Notes, "this host accepts VXLAN from any address; unless NAT rewrites the addresses of other hosts, pass --vxlan-from hosts to 'meshkv net run'")
 	}
@@ -103,37 +106,29 @@ func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*contai
 			return p, err
 		}
 	}
-	if usable = slices.DeleteFunc(usable, func(a Attachment) bool { return !p.self.Subnet.Contains(a.Addr) }); len(usable) == 0 {
-		return p, nil
-	}
-	p.source = usable[0]
-	// A neighbor that ignores even its host has a firewall of its own.
-	neighbors, err := selectWhere(usable[1:min(len(usable), 1+maxProbedContainers)], func(a Attachment) (bool, error) { return p.Connect(Attachment{}, a.Addr) })
-	if err != nil {
-		return p, err
-	}
-	cutOff, err := selectWhere(neighbors, func(a Attachment) (bool, error) {
-		answered, err := p.Connect(p.source, a.Addr)
-		return !answered, err
-	})
-	if len(cutOff) > 0 && len(cutOff) == len(neighbors) {
-		r.add(problem.NetForward, fmt.Sprintf("%s cannot connect to %s on the same host", p.describe(usable[:1]), p.describe(cutOff)),
-			"look for a rule that drops packets from "+BridgeName+" to "+BridgeName+" in 'iptables -S' and 'nft list ruleset'")
-	}
-	return p, err
+	return p, p.probeNeighbors(r, usable)
 }
 
-// checkRelays finds the relays that carry only the shared network, over which all probes travel.
+// checkRelays finds the relays that carry only the shared network.
 func (r *Report) checkRelays(self Host) {
 	for _, peer := range r.Hosts {
-		if peer.Path == nil || !peer.Block().IsValid() || peer.Named.Range != self.Named.Range {
-			continue
-		}
-		if slices.ContainsFunc(r.Hosts, func(h HostStatus) bool { return h.Name == peer.Path.Relay && h.Named.Range != self.Named.Range }) {
+		if r.relayLacksNamed(self, peer) {
 			r.add(problem.NetForward, fmt.Sprintf("the named networks do not reach %s, because the relay %s does not have them", peer.Name, peer.Path.Relay),
 				fmt.Sprintf("upgrade %s to version 0.5; if it has that, 'meshkv net ls NAME' shows why it lacks them", peer.Path.Relay))
 		}
 	}
+}
+
+func (r *Report) relayLacksNamed(self Host, peer HostStatus) bool {
+	if peer.Path == nil || !peer.Block().IsValid() || peer.Named.Range != self.Named.Range {
+		return false
+	}
+	for i := range r.Hosts { // without copying an entry, because probes write to them concurrently
+		if h := &r.Hosts[i]; h.Name == peer.Path.Relay {
+			return h.Named.Range != self.Named.Range
+		}
+	}
+	return false
 }
 
 // nameNotes describes the names that may not mean what this host's containers expect.
@@ -213,6 +208,14 @@ func (p *containerProbe) checkDNS(ctx context.Context, r *Report, containers []A
 		return containers, err
 	}
 
+	if named := func(a Attachment) bool { return !p.self.Subnet.Contains(a.Addr) }; slices.ContainsFunc(containers, named) && !slices.ContainsFunc(served, named) {
+		if cause, fix, err := p.InputBlocked(ctx, p.self); err != nil {
+			return nil, err
+		} else if cause != "" {
+			r.add(problem.NetDNS, fmt.Sprintf("the containers of named networks get no answer from the name server %v: %s", DNSAddr, cause), fix)
+		}
+	}
+
 	var mu sync.Mutex                     // protects diverted
 	diverted := map[string][]Attachment{} // by search domain
 	unset, err := selectWhere(served, func(a Attachment) (bool, error) {
@@ -255,32 +258,4 @@ func (p *containerProbe) checkSettings(ctx context.Context, a Attachment) (lacks
 		}
 	}
 	return false, "", nil
-}
-
-// probePeer connects to some of the containers of a peer that answers through the tunnel.
-// It uses TCP, because engines and firewalls that drop connections often let pings pass.
-func (p *containerProbe) probePeer(peer Host, containers []netip.Addr) (problem.Problem, error) {
-	there := slices.DeleteFunc(slices.Clone(containers), func(ip netip.Addr) bool { return !peer.Subnet.Contains(ip) })
-	there = there[:min(len(there), maxProbedContainers)]
-	silent := func(from Attachment) (bool, error) {
-		ignored, err := selectWhere(there, func(ip netip.Addr) (bool, error) {
-			answered, err := p.Connect(from, ip)
-			return !answered, err
-		})
-		return len(there) > 0 && len(ignored) == len(there), err
-	}
-	if failed, err := silent(p.source); !failed {
-		return problem.Problem{}, err
-	}
-	if p.source != (Attachment{}) {
-		if failed, err := silent(Attachment{}); !failed {
-			return hostProblem(problem.NetForward, peer.Name,
-				fmt.Sprintf("%s reaches the containers of %s, but %s does not: a FORWARD policy or rule on %[1]s, or one for this address on %[2]s, drops the packets",
-					p.self.Name, peer.Name, p.describe([]Attachment{p.source})),
-				"look for that rule in 'iptables -S' and 'nft list ruleset'"), err
-		}
-	}
-	return hostProblem(problem.NetForward, peer.Name,
-		fmt.Sprintf("%s answers through the tunnel, but its container at %v does not answer over TCP: a FORWARD policy or rule on %[1]s probably drops the packets", peer.Name, there[0]),
-		fmt.Sprintf("run 'meshkv net status' on %s, which names the chain", peer.Name)), nil
 }

@@ -149,8 +149,12 @@ func nftBlocked(ctx context.Context, h containernet.Host, hook string, rules ...
 	if errors.Is(err, exec.ErrNotFound) { // then the host has no firewall that is managed with nft
 		return "", "", nil
 	}
-	name, how := droppingChain(ruleset, hook, h.Network.Range)
+	name, how := droppingChain(ruleset, hook, h.Network.Range, anyDevice)
 	cause = fmt.Sprintf("the nftables chain '%s' %s, and no exception for the network", name, how)
+	if name == "" && h.Block().IsValid() {
+		name, how = droppingChain(ruleset, hook, h.Named.Range, namedDevice)
+		cause = fmt.Sprintf("the nftables chain '%s' %s, and no exception for the named networks", name, how)
+	}
 	switch {
 	case name == "":
 		return "", "", err
@@ -170,19 +174,21 @@ var (
 	// finalDrop matches a chain whose last rule drops or rejects every packet.
 	finalDrop  = regexp.MustCompile(`\n\t\t(counter packets \d+ bytes \d+ |log( prefix "[^"]*")? )*(drop|reject)\b.*\n\t}`)
 	ipv4Prefix = regexp.MustCompile(`\b\d+\.\d+\.\d+\.\d+/\d+`)
+	// anyDevice matches every device and chain of meshkv, and namedDevice those that the packets of named networks pass.
+	anyDevice, namedDevice = regexp.MustCompile(`(?i)meshkv`), regexp.MustCompile(`(?i)meshkv[-_*]`)
 )
 
 // droppingChain finds an IPv4 chain at a hook that drops by default, in the output of "nft
 // list ruleset". It skips tables that make an exception for the network, which they do by
 // mentioning its devices, its chains or its range. The name is empty if there is no such chain.
-func droppingChain(ruleset, hook string, network netip.Prefix) (name, how string) {
+func droppingChain(ruleset, hook string, network netip.Prefix, devices *regexp.Regexp) (name, how string) {
 	for text := range strings.SplitSeq("\n"+ruleset, "\ntable ") {
 		table, _, _ := strings.Cut(text, " {")
 		if !strings.HasPrefix(table, "ip ") && !strings.HasPrefix(table, "inet ") {
 			continue
 		}
 		chains := chainsAt(text, hook)
-		exempt := mentions(strings.Join(chains, ""), network)
+		exempt := mentions(strings.Join(chains, ""), network, devices)
 		for _, body := range chains {
 			chain, _, _ := strings.Cut(body, " {")
 			hooked := !exempt && strings.Contains(body, " hook "+hook)
@@ -205,8 +211,8 @@ func chainsAt(table, hook string) []string {
 	})
 }
 
-func mentions(rules string, network netip.Prefix) bool {
-	return strings.Contains(strings.ToLower(rules), "meshkv") || slices.ContainsFunc(ipv4Prefix.FindAllString(rules, -1), func(text string) bool {
+func mentions(rules string, network netip.Prefix, devices *regexp.Regexp) bool {
+	return devices.MatchString(rules) || slices.ContainsFunc(ipv4Prefix.FindAllString(rules, -1), func(text string) bool {
 		p, err := netip.ParsePrefix(text)
 		return err == nil && p.Bits() <= network.Bits() && p.Contains(network.Addr())
 	})

@@ -57,8 +57,15 @@ func TestDroppingChain(t *testing.T) {
 		{fmt.Sprintf(dockerChain, "drop"), "forward", "ip docker-bridges filter-forward-in__meshkv0"},
 		{fmt.Sprintf(dockerChain, "accept"), "forward", ""},
 	} {
-		if got, _ := droppingChain(test.rules+harmless, test.hook, netip.MustParsePrefix("10.42.0.0/16")); got != test.want {
+		if got, _ := droppingChain(test.rules+harmless, test.hook, netip.MustParsePrefix("10.42.0.0/16"), anyDevice); got != test.want {
 			t.Errorf("found %q at the hook %s, want %q, in\n%s", got, test.hook, test.want, test.rules)
+		}
+	}
+	for rule, want := range map[string]string{
+		`iifname "meshkv0" accept`: "inet fw c", "ip saddr 10.42.0.0/16 accept": "inet fw c", `iifname "meshkv*" accept`: "", "ip saddr 10.0.0.0/8 accept": "",
+	} {
+		if got, _ := droppingChain(table("inet fw", "forward", "drop", rule)+harmless, "forward", netip.MustParsePrefix("10.48.0.0/13"), namedDevice); got != want {
+			t.Errorf("with the rule %s, found %q for the named networks, want %q", rule, got, want)
 		}
 	}
 }
