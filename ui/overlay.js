@@ -21,10 +21,12 @@ const sharedNetwork = 'meshkv'
 function decodeHost(entry) {
   try {
     const h = JSON.parse(new TextDecoder().decode(decodeBase64(entry.value ?? '')))
+    const problems = (h.problems ?? []).map(String)
+    const failing = (/** @type {string} */ name) => problems.some((/** @type {string} */ p) => p.startsWith('runtime: ') || p.startsWith(`network ${name}: `))
     return entry.key !== `hosts/${h.name}` ? null : {
       name: `${h.name}`, range: `${h.network.range}`, subnet: `${h.subnet}`, underlay: `${h.underlay}`, mtu: `${h.mtu}`, runtime: `${h.runtime}`,
-      problems: (h.problems ?? []).map(String),
-      networks: [{ name: sharedNetwork, ready: true }, ...(h.named?.networks ?? []).map((/** @type {any} */ n) => ({ name: `${n.name}`, ready: !!n.ready }))],
+      problems,
+      networks: [{ name: sharedNetwork, ready: true }, ...(h.named?.networks ?? [])].map((/** @type {any} */ n) => ({ name: `${n.name}`, ready: !!n.ready && !failing(n.name) })),
     }
   } catch {
     return null

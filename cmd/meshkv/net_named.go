@@ -61,7 +61,7 @@ func (a *app) netRemoveCommand() *cobra.Command {
 		Use:   "rm NAME",
 		Short: "Remove a named network that has no containers",
 		Long: "Remove a named network from every host. The command needs no quorum, and names the hosts that have not removed the\n" +
-			"network yet. Each of them keeps its subnet until it has learned of the removal, and has no container there.\n" +
+			"network yet. Each of them keeps its subnet until it has learned of the removal and its containers there are gone.\n" +
 			"Exit code 3: there is no such network; 4: it has containers.",
 		Example: "  meshkv net rm shop",
 		Args:    exactArgs("NAME"),
@@ -90,7 +90,7 @@ func (a *app) reportNetwork(ctx context.Context, c remote.Node, name string) err
 	var failed []string
 	for _, h := range n.Hosts {
 		if n.Removed || !h.Ready {
-			text += "\n" + display.Printable(h.Name+": "+segmentState(n, h))
+			text += "\n" + display.Printable(h.Name+": "+n.Describe(h))
 		}
 		if !n.Removed && h.Problem != "" {
 			failed = append(failed, display.Printable(h.Name))
@@ -99,25 +99,11 @@ func (a *app) reportNetwork(ctx context.Context, c remote.Node, name string) err
 	if err := a.printDone(n, name, text); err != nil || len(failed) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w: the network cannot be created on %s; correct the cause, or run 'meshkv net rm %s'", client.ErrConflict, strings.Join(failed, ", "), name)
+	return fmt.Errorf("%w: the network cannot be created on %s, for the reason above; 'meshkv net run' retries until that is fixed, or until you run 'meshkv net rm %s'", client.ErrConflict, strings.Join(failed, ", "), name)
 }
 
 func readyHosts(n containernet.NetworkStatus) int {
 	return len(slices.DeleteFunc(slices.Clone(n.Hosts), func(h containernet.SegmentStatus) bool { return !h.Ready }))
-}
-
-func segmentState(n containernet.NetworkStatus, h containernet.SegmentStatus) string {
-	switch reachable := h.Agent == client.MemberAlive; {
-	case n.Removed && !reachable:
-		return fmt.Sprintf("unreachable; it keeps %v until it is back, and has no container there", h.Subnet)
-	case n.Removed:
-		return cmp.Or(h.Problem, fmt.Sprintf("keeps %v until it has learned of the removal, and has no container there", h.Subnet))
-	case h.Ready:
-		return "ready"
-	case !reachable:
-		return "unreachable; it creates the network when it is back"
-	}
-	return cmp.Or(h.Problem, "not ready yet; it must be reachable, and run 'meshkv net run' of version 0.5 or later")
 }
 
 func (a *app) netListCommand() *cobra.Command {
@@ -192,7 +178,7 @@ func (a *app) printNetwork(n containernet.NetworkStatus) error {
 				names = append(names, c.Name)
 			}
 		}
-		table.Row(display.Printable(h.Name), subnet, string(h.Agent), display.Printable(cmp.Or(strings.Join(names, ", "), "-")), display.Printable(segmentState(n, h)))
+		table.Row(display.Printable(h.Name), subnet, string(h.Agent), display.Printable(cmp.Or(strings.Join(names, ", "), "-")), display.Printable(n.Describe(h)))
 	}
 	return table.Flush()
 }

@@ -151,10 +151,14 @@ func (n *lateNode) Close() error {
 
 // netUsage says how to attach a container to the network on h.
 func netUsage(h containernet.Host) string {
-	if h.Runtime == containernet.CNI {
-		return fmt.Sprintf("use the CNI network %s, with the name server %v", containernet.NetworkName, containernet.DNSAddr)
+	network, choices := containernet.NetworkName, ""
+	if h.Block().IsValid() {
+		network, choices = "NETWORK", "; 'meshkv net ls' lists the networks"
 	}
-	return fmt.Sprintf("%s run --network %s --dns %v --name NAME IMAGE", h.Runtime, containernet.NetworkName, containernet.DNSAddr)
+	if h.Runtime == containernet.CNI {
+		return fmt.Sprintf("use the CNI network %s, with the name server %v%s", network, containernet.DNSAddr, choices)
+	}
+	return fmt.Sprintf("%s run --network %s --dns %v --name NAME IMAGE%s", h.Runtime, network, containernet.DNSAddr, choices)
 }
 
 // awaitLocalAgent connects to the agent, and waits for it if necessary.

@@ -23,7 +23,8 @@ func (a *app) netStatusCommand() *cobra.Command {
 		Use:   "status",
 		Short: "List the hosts of the container network, and test the path to each",
 		Long: "List the hosts and their subnets. On a host of the network, also send packets that fill the MTU to every other\n" +
-			"host, try DNS and TCP from this host's containers, and name the cause of each failure. It needs no quorum.\n" +
+			"host, try DNS and TCP from this host's containers on each network, and name the cause of each failure. A note lists the\n" +
+			"networks that were not tested, for lack of containers. The command needs no quorum.\n" +
 			"Exit code 0: no problem was found; 1: there are problems; 3: no host has joined; 5: the agent is down.",
 		Example: "  sudo meshkv net status",
 		Args:    exactArgs(),
@@ -34,7 +35,7 @@ func (a *app) netStatusCommand() *cobra.Command {
 					return fmt.Errorf("net status: %w", err)
 				}
 				if len(r.Hosts) == 0 && r.Self == "" {
-					return fmt.Errorf("%w, and no other host is: run 'meshkv net init RANGE' once, and 'meshkv net run' on every host", containernet.ErrNotJoined)
+					return containernet.NoHostsError(ctx, c)
 				}
 				return a.printNetReport(r)
 			})
@@ -150,6 +151,9 @@ func (a *app) printNetTable(r containernet.Report) error {
 			usage = "to attach a container: " + netUsage(h.Host)
 		case "ok":
 			path = fmt.Sprintf("ok, %.2f ms", h.RTT)
+			if len(h.Untested) > 0 {
+				path = "tunnel " + path
+			}
 			if h.Loss > 0 {
 				path += fmt.Sprintf(", %.0f%% lost", 100*h.Loss)
 			}

@@ -16,6 +16,9 @@ import (
 // a slot, maintainIsolation installs the slot's rules, and syncNetworks creates the runtime's network.
 // It disappears in the opposite order, so no container ever runs without the rules of its network.
 
+// The tasks under which a host reports that its runtime does not answer, and that it cannot install its rules.
+const runtimeTask, firewallTask = "runtime", "firewall"
+
 // The tasks under which a host reports the problems of one network.
 func bindingTask(network string) string { return "subnet of network " + network }
 func networkTask(network string) string { return "network " + network }
@@ -92,7 +95,7 @@ func (d *daemon) maintainIsolation(ctx context.Context, installed chan<- struct{
 			if len(changes) > 0 {
 				d.Logger.Info("configured the kernel", "changes", strings.Join(changes, ", "))
 			}
-			d.report(ctx, "firewall", err)
+			d.report(ctx, firewallTask, err)
 			if isolated := d.isolated.Load(); err == nil && (isolated == nil || !reflect.DeepEqual(*isolated, segments)) {
 				d.isolated.Store(&segments)
 				wait.Notify(d.networks)
@@ -118,11 +121,21 @@ func (d *daemon) maintainIsolation(ctx context.Context, installed chan<- struct{
 // syncNetworks creates the networks that the runtime lacks, and removes the named networks that
 // have neither a definition nor containers. It calls ready once the shared network exists.
 func (d *daemon) syncNetworks(ctx context.Context, ready func()) error {
-	exists, err := d.syncShared(ctx)
-	if d.report(ctx, "runtime", err); !exists { // the runtime is probably down
+	inspection, cancel := context.WithTimeout(ctx, callTimeout)
+	exists, err := d.Runtime.Inspect(inspection, d.self(), d.self().SharedSegment())
+	cancel()
+	if !exists && err != nil {
+		d.report(ctx, runtimeTask, err)
 		return err
 	}
-	ready()
+	d.report(ctx, runtimeTask, nil)
+	if !exists {
+		err = d.requestShared(ctx)
+		exists = err == nil
+	}
+	if d.report(ctx, networkTask(NetworkName), err); exists {
+		ready()
+	}
 	self, errs := d.self(), []error{err}
 	for _, s := range self.NamedSegments() {
 		err := d.syncNamed(ctx, self, s)
@@ -132,21 +145,17 @@ func (d *daemon) syncNetworks(ctx context.Context, ready func()) error {
 	return errors.Join(errs...)
 }
 
-func (d *daemon) syncShared(ctx context.Context) (exists bool, err error) {
+// requestShared has maintainKernel create the shared network.
+func (d *daemon) requestShared(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	exists, err = d.Runtime.Inspect(ctx, d.self(), d.self().SharedSegment())
-	if !exists && err == nil {
-		reply := make(chan error, 1)
-		select {
-		case d.create <- reply:
-			err = <-reply
-		case <-ctx.Done():
-			err = ctx.Err()
-		}
-		exists = err == nil
+	reply := make(chan error, 1)
+	select {
+	case d.create <- reply:
+		return <-reply
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	return exists, err
 }
 
 func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment) error {
@@ -167,7 +176,8 @@ func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment) error {
 	if !exists && err == nil {
 		isolated := d.isolated.Load()
 		if isolated == nil || !slices.ContainsFunc(*isolated, func(i Segment) bool { return i.Name == s.Name && i.Subnet == s.Subnet }) {
-			return nil // maintainIsolation wakes this task, or reports why it cannot
+			// maintainIsolation wakes this task, or reports why it cannot.
+			return d.changeState(func(h *Host) error { h.Named.setReady(s.Name, false); return nil })
 		}
 		if err = d.Runtime.Create(ctx, self, s); err == nil {
 			d.Logger.Info("created a network", "network", s.Name, "subnet", s.Subnet)

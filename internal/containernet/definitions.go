@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -53,6 +54,31 @@ type SegmentStatus struct {
 	Subnet  netip.Prefix        `json:"subnet,omitzero"`
 	Ready   bool                `json:"ready"`
 	Problem string              `json:"problem,omitempty"`
+
+	supported bool // the host's record shows that its daemon knows named networks
+}
+
+// Describe returns the state of the network on one of its hosts, in words.
+func (n NetworkStatus) Describe(h SegmentStatus) string {
+	switch reachable := h.Agent == client.MemberAlive; {
+	case n.Removed && !reachable:
+		return fmt.Sprintf("unreachable; it keeps %v until it is back and its containers on the network are gone", h.Subnet)
+	case n.Removed:
+		return cmp.Or(h.Problem, fmt.Sprintf("keeps %v until it has learned of the removal and its containers on the network are gone", h.Subnet))
+	case h.Ready && !reachable:
+		return "unreachable; it was ready when last seen"
+	case h.Ready:
+		return "ready"
+	case !reachable:
+		return "unreachable; it creates the network when it is back"
+	case h.Problem != "":
+		return h.Problem
+	case h.Subnet.IsValid():
+		return "not ready yet; its runtime has not finished creating the network"
+	case h.supported:
+		return "not ready yet; 'meshkv net run' there is slow or stopped"
+	}
+	return "not ready yet; 'meshkv net run' there is slow, stopped, or older than version 0.5"
 }
 
 // A ContainerStatus is a container as the service catalog knows it.
@@ -115,18 +141,36 @@ func FindNetwork(networks []NetworkStatus, name string) (NetworkStatus, error) {
 }
 
 func segmentStatus(h HostStatus, network string) SegmentStatus {
-	s := SegmentStatus{Name: h.Name, Agent: h.Agent}
+	s := SegmentStatus{Name: h.Name, Agent: h.Agent, supported: h.Named.Epoch > 0 || h.Reach.Measures}
 	if b, ok := h.Named.find(network); ok {
 		s.Subnet, s.Ready = h.subnetOf(b), b.Ready
 	} else if network == NetworkName {
 		s.Subnet, s.Ready = h.Subnet, true
 	}
+	problems := map[string]string{}
 	for _, p := range h.Problems {
-		if task, text, _ := strings.Cut(p, ": "); task == networkTask(network) || task == bindingTask(network) {
-			s.Ready, s.Problem = false, text
-		}
+		task, text, _ := strings.Cut(p, ": ")
+		problems[task] = text
+	}
+	// While the runtime does not answer, the host does not update the problem of each network.
+	s.Problem = cmp.Or(problems[bindingTask(network)], problems[runtimeTask], problems[networkTask(network)])
+	if s.Ready = s.Ready && s.Problem == ""; !s.Ready {
+		s.Problem = cmp.Or(s.Problem, problems[firewallTask])
 	}
 	return s
+}
+
+// NoHostsError returns the error for a network without hosts, which matches ErrNotJoined and names the next step.
+func NoHostsError(ctx context.Context, c client.Cluster) error {
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	defer cancel()
+	next := "run 'meshkv net run' on every host, after 'meshkv net init RANGE' if the network is new" // without a quorum, that is unknown
+	if _, err := readPool(ctx, c); err == nil {
+		next = "run 'meshkv net run' on every host"
+	} else if errors.Is(err, ErrNoNetwork) {
+		next = "run 'meshkv net init RANGE' once, and 'meshkv net run' on every host"
+	}
+	return fmt.Errorf("%w, and no other host is: %s", ErrNotJoined, next)
 }
 
 // readNamed returns at least one host, and the definitions in the order of their names.
@@ -134,7 +178,7 @@ func readNamed(ctx context.Context, c client.Cluster) (hosts []Host, definitions
 	if hosts, err = Hosts(ctx, c); err != nil {
 		return nil, nil, err
 	} else if len(hosts) == 0 {
-		return nil, nil, fmt.Errorf("%w, and no other host is: run 'meshkv net init RANGE' once, and 'meshkv net run' on every host", ErrNotJoined)
+		return nil, nil, NoHostsError(ctx, c)
 	}
 	ks, err := c.Keyspace(ctx, HostsKeyspace)
 	if err != nil {
