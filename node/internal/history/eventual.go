@@ -6,6 +6,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -68,6 +69,12 @@ func (k *Keeper) deleteUnused() {
 		}
 	}
 }
+
+// followsRemoval reports whether id is an eventual keyspace whose name was in use before. Its log may
+// start with its first write, but still lacks the changes of the removed keyspace, whose keys a restore
+// may have brought back. The log of a strong keyspace notices this itself, because revisions skip ahead
+// when a name is reused.
+func followsRemoval(id holdings.ID) bool { return !isStrong(id) && id.Gen > 0 }
 
 // openEventual prepares r for a read of an eventual keyspace.
 func (k *Keeper) openEventual(r *reader) error {

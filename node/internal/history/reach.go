@@ -20,7 +20,8 @@ func (k *Keeper) Reaches() (all []client.HistoryReach) {
 		if current, _ := k.StrongID(id.Name); !ok || l.Name() != k.logName(id) || id != current && !l.Attached() {
 			continue
 		}
-		reach := client.HistoryReach{Keyspace: id.Name, Since: time.UnixMilli(r.Start.ToMs), Whole: r.Whole, Evicted: r.Evicted, Gaps: len(r.Gaps), Bytes: r.Bytes}
+		whole := r.Whole && !followsRemoval(id)
+		reach := client.HistoryReach{Keyspace: id.Name, Since: time.UnixMilli(r.Start.ToMs), Whole: whole, Evicted: r.Evicted, Gaps: len(r.Gaps), Bytes: r.Bytes}
 		if !isStrong(id) && k.cfg.Strong().Exists(id.Name) {
 			reach.Keyspace += client.EventualSuffix
 		}

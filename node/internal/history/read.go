@@ -83,6 +83,7 @@ func (r *reader) setCoverage(c undolog.Coverage) {
 	if r.space != nil {
 		checkClock(&c, r.Now)
 	}
+	c.Whole = c.Whole && !followsRemoval(idOf(r.log))
 	if r.coverage, r.Late, r.Repaired = c, c.Late, c.Repaired; c.Gap == "" || c.Whole {
 		return
 	}
