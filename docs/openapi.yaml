@@ -1687,6 +1687,33 @@ components:
         create: {type: object, required: [], properties: {bound: {type: integer, format: int64}, value: {type: integer, format: int64}}}
         add: {type: integer, format: int64}
         transfer: {type: object, required: [], properties: {to: {type: string}, "n": {type: integer, format: int64}}}
+    Burst:
+      type: object
+      required: [count, first, last, summary, command, samples]
+      properties:
+        count: {type: integer, format: int64, description: "the number of changes"}
+        deletes: {type: boolean}
+        first: {type: string, format: date-time}
+        last: {type: string, format: date-time}
+        summary: {type: string, description: "what was changed and by whom"}
+        command: {type: string, description: "the shell command that undoes the burst"}
+        samples: {type: array, items: {$ref: "#/components/schemas/BurstSample"}, description: "the newest changes"}
+    BurstSample:
+      type: object
+      required: [key, diff]
+      properties:
+        key: {type: string, description: "with unprintable characters escaped"}
+        diff: {type: array, items: {type: string}, description: "lines for people; removed ones start with -, and added ones with +"}
+    Bursts:
+      type: object
+      required: [node, at, changes, bursts]
+      properties:
+        node: {type: string, description: "the node whose history was read"}
+        at: {type: string, format: date-time, description: "the requested time, by that node's clock"}
+        changes: {type: integer, format: int64, description: "the number of changes that were read"}
+        more: {type: boolean, description: "older changes were not read"}
+        gap: {type: string, description: "why changes may be missing"}
+        bursts: {type: array, items: {$ref: "#/components/schemas/Burst"}, description: "newest first"}
     ChangeBody:
       type: object
       properties:
@@ -2234,6 +2261,7 @@ components:
         zone: {type: string}
         roles: {type: array, items: {type: string}}
         inc: {type: string, description: "incarnation (ID of this run of the process), in hex"}
+        meta: {type: object, additionalProperties: {type: string}}
         stopped: {type: boolean}
         connection: {type: string}
         via: {type: array, items: {type: string}}
@@ -2274,6 +2302,7 @@ components:
         late: {type: integer, format: int64}
         gap: {type: string}
         from: {type: string, format: date-time}
+        gaps: {type: array, items: {$ref: "#/components/schemas/PastGap"}}
         entry: {$ref: "#/components/schemas/Entry"}
         changes: {type: array, items: {$ref: "#/components/schemas/PastChange"}, description: "newest first"}
         next: {type: string, description: "the cursor of the next page; empty on the last page"}
@@ -2283,10 +2312,18 @@ components:
       properties:
         time: {type: string, format: date-time}
         origin: {type: string}
+        client: {type: string}
         old: {$ref: "#/components/schemas/PastValue"}
         new: {$ref: "#/components/schemas/PastValue"}
         key: {type: string}
         key_b64: {type: string, contentEncoding: base64}
+    PastGap:
+      type: object
+      required: [to, reason]
+      properties:
+        from: {type: string, format: date-time, description: "zero if the history starts at To"}
+        to: {type: string, format: date-time}
+        reason: {type: string}
     PastValue:
       type: object
       required: [value]
@@ -2598,6 +2635,7 @@ components:
         inc: {type: string}
         version: {type: string}
         mesh_addr: {type: string}
+        mesh_name: {type: string}
         api_addr: {type: string}
         uptime_seconds: {type: number}
         ready: {type: boolean}

@@ -7,5 +7,5 @@ import (
 )
 
 func TestLimitsReference(t *testing.T) {
-	reference.Limit(t, "history: %s, %s of the quota", reference.Duration(historyAge), reference.Fraction(historyShare))
+	reference.Limit(t, "reads by revision: %s, %s of the quota", reference.Duration(historyAge), reference.Fraction(historyShare))
 }

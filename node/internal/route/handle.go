@@ -52,7 +52,7 @@ func (r *Router) Lookup(name string) (client.Keyspace, error) {
 // client.Call and routed like a call from a network client.
 type handle struct {
 	target target
-	routed client.Keyspace // turns each method call into a client.Call on the target
+	routed client.Keyspace                  // turns each method call into a client.Call on the target
 	cached atomic.Pointer[replicas.Replica] // avoids the lookup by name; may be nil, or a replica that has been dropped
 }
 
