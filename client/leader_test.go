@@ -73,7 +73,7 @@ func TestRunAsLeaderFailsOver(t *testing.T) {
 		leader, _ := successor("")
 
 		c.Net.Isolate(leader)
-		leader, _ = successor(leader)
+		successor(leader)
 
 		c.Net.Partition([]string{"s1"}, []string{"s2"}, []string{"s3"})
 		if nodetest.Settle(time.Minute); j.current() != "" {
