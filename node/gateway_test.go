@@ -81,7 +81,13 @@ func TestThreeSites(t *testing.T) {
 					if err != nil {
 						t.Errorf("lock at %s: %v", m.Name(), err)
 					}
-					if warnings := statusOf(t, m).Warnings; len(warnings) > 0 {
+					// The test network translates no addresses. Unless a LAN host uses the gateway itself,
+					// its LAN therefore looks like a firewall, which is reported.
+					aboutFirewall := func(warning string) bool {
+						onLAN := strings.HasPrefix(m.Name(), "lan") || strings.HasPrefix(warning, "lan")
+						return onLAN && strings.Contains(warning, "the address that it advertises")
+					}
+					if warnings := slices.DeleteFunc(statusOf(t, m).Warnings, aboutFirewall); len(warnings) > 0 {
 						t.Errorf("%s warns: %q", m.Name(), warnings)
 					}
 				}
