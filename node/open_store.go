@@ -14,7 +14,7 @@ import (
 // storeBatchDelay is how long writes from peers are batched before they go to disk.
 // Other nodes have them too, so they can wait for a shared commit. A local write, a
 // request for a durable acknowledgement, or a large batch ends the delay.
-const storeBatchDelay = 500 * time.Millisecond
+const storeBatchDelay = 50 * time.Millisecond
 
 // A historyBarrier lets the store's writer wait for the history, which is created after it.
 type historyBarrier struct{ n *Node }
