@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/logqueue"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/base/shortname"
 	"github.com/meshkv/meshkv/internal/startup"
 	"github.com/meshkv/meshkv/keyspace"
@@ -338,7 +339,7 @@ func (n *Node) register(ctx context.Context) error {
 // bindError explains why the node cannot listen on addr. what names the listener, such
 // as "API", and flag is the CLI flag that sets its address.
 func bindError(what, flag, addr string, err error) error {
-	if errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, mesh.ErrAddrInUse) {
+	if oserr.Is(err, syscall.EADDRINUSE) || errors.Is(err, mesh.ErrAddrInUse) {
 		return fmt.Errorf("%w: %s address %s is taken: stop the other process or choose another with %s", ErrAddrInUse, what, addr, flag)
 	}
 	if errors.Is(err, mesh.ErrConfig) {

@@ -10,10 +10,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 )
 
 const (
@@ -187,7 +187,7 @@ func (l *wal) write(record []byte) error {
 // wrapDiskFull wraps err in ErrFull if it means that the disk is full or the quota is
 // exhausted.
 func wrapDiskFull(err error) error {
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+	if oserr.DiskFull(err) {
 		return fmt.Errorf("%w: %w", ErrFull, err)
 	}
 	return err

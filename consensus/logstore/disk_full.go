@@ -3,10 +3,11 @@ package logstore
 import (
 	"errors"
 	"fmt"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -27,7 +28,7 @@ const (
 // wrapIfFull makes err match storage.ErrFull if the disk is full or the disk quota is
 // exhausted.
 func wrapIfFull(err error) error {
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+	if oserr.DiskFull(err) {
 		return fmt.Errorf("%w: %w", storage.ErrFull, err)
 	}
 	return err

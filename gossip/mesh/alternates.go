@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"context"
-	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 )
 
 // SWIM knows one address per member. A member also publishes its alternates in a serf tag: its
@@ -94,7 +94,7 @@ func (l *Link) otherFamily() string {
 func (m *Mesh) probeInFamily(l *Link) func(ctx context.Context, addr, name string) error {
 	return func(ctx context.Context, addr, name string) error {
 		err := m.probe(ctx, addr, name)
-		noRoute := errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.EAFNOSUPPORT)
+		noRoute := oserr.Is(err, syscall.ENETUNREACH, syscall.EADDRNOTAVAIL, syscall.EAFNOSUPPORT)
 		if other := l.otherFamily(); noRoute && other != "" {
 			return m.probe(ctx, other, name)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/internal/base/nowait"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -250,7 +251,7 @@ func isConnError(err error) bool {
 func isPlaintextPeer(err error) bool {
 	var header tls.RecordHeaderError
 	return errors.Is(err, errPeerAuth) &&
-		(errors.As(err, &header) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE))
+		(errors.As(err, &header) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || oserr.Is(err, syscall.ECONNRESET, syscall.EPIPE))
 }
 
 // isHandshakeRejected reports whether err is a TLS alert from the peer. A client sees

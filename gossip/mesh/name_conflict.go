@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
@@ -78,7 +79,7 @@ func (m *Mesh) resolveNameConflict(ctx context.Context, c claim) error {
 		case err == nil:
 			conn.Close() // the node at that address has another name
 			return nil
-		case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, errDial) && graceExpired:
+		case oserr.Is(err, syscall.ECONNREFUSED), errors.Is(err, errDial) && graceExpired:
 			return nil // no process listens at that address
 		case errors.Is(err, errDial): // possibly a local network problem; retry
 		case !errors.As(err, &refused) || refused.code != refusedName:

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -357,7 +358,7 @@ func seedError(err error, cause, fix string) error {
 func describeDialError(err error) string {
 	var dns *net.DNSError
 	switch {
-	case errors.Is(err, syscall.ECONNREFUSED):
+	case oserr.Is(err, syscall.ECONNREFUSED):
 		return "nothing listens there"
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
 		return "no answer"

@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -101,14 +102,14 @@ func listen(n Network, bind string) (net.Listener, net.PacketConn, error) {
 		tcp.Close()
 		// With port 0, the port that the kernel chose for TCP may be in use for UDP;
 		// try another.
-		if port != "0" || attempt == 16 || !errors.Is(err, syscall.EADDRINUSE) {
+		if port != "0" || attempt == 16 || !oserr.Is(err, syscall.EADDRINUSE) {
 			return nil, nil, bindError(bind, "UDP", err)
 		}
 	}
 }
 
 func bindError(bind, what string, err error) error {
-	if errors.Is(err, syscall.EADDRINUSE) {
+	if oserr.Is(err, syscall.EADDRINUSE) {
 		return fmt.Errorf("%w: cannot listen on %s %s: stop the process that uses it, or bind the mesh to another port", ErrAddrInUse, what, bind)
 	}
 	return fmt.Errorf("mesh: listen on %s %s: %w", what, bind, err)

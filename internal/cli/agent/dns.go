@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/endpoint/dns"
 	"github.com/meshkv/meshkv/node"
@@ -85,7 +86,7 @@ func listenUDP(addr string, forwarders []netip.AddrPort) (*net.UDPConn, error) {
 		}
 	}
 	conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(self))
-	if errors.Is(err, syscall.EADDRINUSE) {
+	if oserr.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("%w: dns address %s is taken for UDP: stop the other process or choose another with --dns", node.ErrAddrInUse, addr)
 	}
 	return conn, err

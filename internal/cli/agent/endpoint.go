@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/node"
@@ -59,7 +59,7 @@ func openEndpoint(sys System, protocol, addr string, s *Settings) (*endpoint, er
 		return nil, usererr.Usagef("--%s %q is not loopback, and this node is not secured: create a secured cluster with --init, join one with --join TOKEN@HOST, or pass --insecure if the whole network is trusted", protocol, display.Printable(addr))
 	}
 	ln, err := sys.Listen(addr)
-	if errors.Is(err, syscall.EADDRINUSE) {
+	if oserr.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("%w: %s address %s is taken: stop the other process or choose another with --%s", node.ErrAddrInUse, protocol, addr, protocol)
 	}
 	if err != nil {

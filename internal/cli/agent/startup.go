@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/optnames"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/cli/packaged"
@@ -68,14 +69,14 @@ func (a *Agent) openPatiently(ctx context.Context, o Options, open func() error)
 
 // lacksAddress reports whether err can go away when the machine's network comes up.
 func lacksAddress(err error) bool {
-	return errors.Is(err, mesh.ErrNoAddress) || errors.Is(err, syscall.EADDRNOTAVAIL) || errors.As(err, new(*net.DNSError))
+	return errors.Is(err, mesh.ErrNoAddress) || oserr.Is(err, syscall.EADDRNOTAVAIL) || errors.As(err, new(*net.DNSError))
 }
 
 // withSandboxAdvice adds the fix to an error that the unit's sandbox may have caused.
 func withSandboxAdvice(err error, dataDir string) error {
 	var op *net.OpError
 	switch denied := errors.Is(err, fs.ErrPermission); {
-	case errors.Is(err, node.ErrDataDir) && dataDir != packaged.StateDir && (denied || errors.Is(err, syscall.EROFS)):
+	case errors.Is(err, node.ErrDataDir) && dataDir != packaged.StateDir && (denied || oserr.Is(err, syscall.EROFS)):
 		return fmt.Errorf("%w; or, under systemd, %s", err, packaged.DataDirAdvice(dataDir))
 	case denied && errors.As(err, &op) && op.Op == "listen":
 		return fmt.Errorf("%w; for a port below 1024 under systemd, %s", err, packaged.PortAdvice)

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/report"
 )
@@ -57,7 +57,7 @@ func Last(dir string) (name string, inc crdt.Inc, err error) {
 // only when the cluster reaps inc as a failed member.
 func (m *Manager) persist(inc crdt.Inc) error {
 	err := durable.ReplaceFile(filepath.Join(m.cfg.DataDir, incarnationFile), fmt.Appendf(nil, "%s %s\n", m.cfg.DataDirName, inc))
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+	if oserr.DiskFull(err) {
 		m.log.Debug("cannot write the incarnation file because the disk is full; will retry", "err", err)
 		wait.Notify(m.diskFull)
 		return nil

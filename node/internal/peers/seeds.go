@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
@@ -128,7 +129,7 @@ func seedProblem(addr string, err error, cluster string) problem.Problem {
 	case errors.Is(err, mesh.ErrOtherCluster):
 		p.Cause += fmt.Sprintf(", and this node belongs to cluster %q", cluster)
 		p.Fix = "correct --cluster or --join"
-	case errors.Is(err, syscall.ECONNREFUSED):
+	case oserr.Is(err, syscall.ECONNREFUSED):
 		p.Fix = "start its node, or correct --join"
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
 		p.Fix = "is that machine up, and does its firewall allow TCP and UDP port " + Port(addr) + "?"
