@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
 )
 
 // The ring matches a simple slice model: it holds the newest ops within its limits,
@@ -107,23 +107,14 @@ func BenchmarkRing(b *testing.B) {
 		g := ring{maxOps: 65_536, maxBytes: 64 << 20, maxAge: time.Minute}
 		var worst int64
 		for few := range slices.Chunk(ops, batch) {
-			began := threadTime(b)
+			began := cputime.UsedByThread().Nanoseconds()
 			for _, op := range few {
 				g.push(0, op)
 			}
-			worst = max(worst, threadTime(b)-began)
+			worst = max(worst, cputime.UsedByThread().Nanoseconds()-began)
 		}
 		times = append(times, worst)
 	}
 	slices.Sort(times)
 	b.ReportMetric(float64(times[len(times)/2])/1000, "worst-us")
-}
-
-// threadTime returns the CPU time of the current thread in nanoseconds.
-func threadTime(b *testing.B) int64 {
-	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &ts); err != nil {
-		b.Fatal(err)
-	}
-	return ts.Nano()
 }

@@ -7,6 +7,8 @@ import (
 	"runtime/metrics"
 	"testing"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
 )
 
 // BenchmarkCollection measures the scanned heap and CPU time of one Go garbage
@@ -30,11 +32,11 @@ func BenchmarkCollection(b *testing.B) {
 	p.move(b)
 	p.sides[0], from = nil, nil
 	runtime.GC()
-	began := cpuTime()
+	began := cputime.Used()
 	for b.Loop() {
 		runtime.GC()
 	}
-	b.ReportMetric(float64((cpuTime()-began).Microseconds())/1000/float64(b.N), "cpu-ms")
+	b.ReportMetric(float64((cputime.Used()-began).Microseconds())/1000/float64(b.N), "cpu-ms")
 	scan := []metrics.Sample{{Name: "/gc/scan/heap:bytes"}}
 	metrics.Read(scan)
 	b.ReportMetric(float64(scan[0].Value.Uint64())/1e6, "scanned-MB")

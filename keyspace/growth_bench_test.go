@@ -7,9 +7,8 @@ import (
 	"sync"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
 	"github.com/meshkv/meshkv/keyspace/cells"
 	"github.com/meshkv/meshkv/keyspace/feed"
 )
@@ -34,11 +33,11 @@ func BenchmarkGrowth(b *testing.B) {
 			change := empty()
 			var worst int64
 			for few := range slices.Chunk(all, batch) {
-				began := threadTime(b)
+				began := cputime.UsedByThread().Nanoseconds()
 				for _, c := range few {
 					change(c)
 				}
-				worst = max(worst, threadTime(b)-began)
+				worst = max(worst, cputime.UsedByThread().Nanoseconds()-began)
 			}
 			times = append(times, worst)
 		}
@@ -54,13 +53,4 @@ func BenchmarkGrowth(b *testing.B) {
 			return func(c *crdt.Cell) { f.Tell(feed.Change{Next: c}) }
 		})
 	})
-}
-
-// threadTime returns the CPU time of the current thread in nanoseconds.
-func threadTime(b *testing.B) int64 {
-	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &ts); err != nil {
-		b.Fatal(err)
-	}
-	return ts.Nano()
 }

@@ -3,20 +3,11 @@ package keyspace
 import (
 	"context"
 	"fmt"
-	"syscall"
 	"testing"
 	"time"
-)
 
-// cpuTime returns the CPU time that this process has used. Unlike wall time, it is
-// comparable on a busy machine.
-func cpuTime() time.Duration {
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		return 0
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-}
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
+)
 
 // BenchmarkJoin fills an empty replica from a peer. It measures both sides, running
 // alternately without a network.
@@ -30,9 +21,9 @@ func BenchmarkJoin(b *testing.B) {
 				to := openEmpty(peerEnv())
 				p := newPipe(from, to)
 				b.StartTimer()
-				began := cpuTime()
+				began := cputime.Used()
 				p.join(b)
-				cpu += cpuTime() - began
+				cpu += cputime.Used() - began
 				b.StopTimer()
 				from.LinkDown(p.now, to.env.Self)
 				b.ReportMetric(float64(p.bytes)/float64(n), "B/key")
@@ -64,9 +55,9 @@ func BenchmarkRepair(b *testing.B) {
 				}
 				p.bytes = 0
 				b.StartTimer()
-				began := cpuTime()
+				began := cputime.Used()
 				p.join(b)
-				cpu += cpuTime() - began
+				cpu += cputime.Used() - began
 				b.StopTimer()
 				b.ReportMetric(float64(p.bytes), "B")
 				b.StartTimer()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
 )
 
 // BenchmarkSpread overwrites random keys among 100,000 in updates of 16, as Redis
@@ -30,7 +31,7 @@ func BenchmarkSpread(b *testing.B) {
 	var buf []byte
 	round := func(key func() string) {
 		p.now = p.now.Add(100 * time.Microsecond)
-		began := threadTime(b)
+		began := cputime.UsedByThread().Nanoseconds()
 		for range updates {
 			steps := make([]client.Change, changes)
 			for i := range steps {
@@ -47,12 +48,12 @@ func BenchmarkSpread(b *testing.B) {
 				break
 			}
 			buf = frame
-			middle := threadTime(b)
+			middle := cputime.UsedByThread().Nanoseconds()
 			asked += middle - began
 			if err := to.Step(p.now, from.env.Self, frame); err != nil {
 				b.Fatal(err)
 			}
-			began = threadTime(b)
+			began = cputime.UsedByThread().Nanoseconds()
 			other += began - middle
 		}
 	}

@@ -9,9 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
 )
 
 // BenchmarkWatchedPut measures how much watches slow down a writer. One writer cycles
@@ -51,11 +50,11 @@ func BenchmarkWatchedPut(b *testing.B) {
 				for i := range bench.watchers {
 					readers = append(readers, newReader(b, w, bench.prefix(i), begin))
 				}
-				all := processTime(b)
+				all := cputime.Used()
 				took := w.put(b, bench.late)
 				close(begin)
 				took += w.put(b, puts-bench.late)
-				rest += processTime(b) - all - took
+				rest += cputime.Used() - all - took
 				w.end(b, readers)
 				for _, r := range readers {
 					events, resyncs = events+r.events, resyncs+r.resyncs
@@ -201,13 +200,4 @@ func newReader(b *testing.B, of *writer, prefix string, begin <-chan struct{}) *
 		}
 	}()
 	return r
-}
-
-// processTime returns the CPU time of all threads of this process.
-func processTime(b *testing.B) time.Duration {
-	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &ts); err != nil {
-		b.Fatal(err)
-	}
-	return time.Duration(ts.Nano())
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -29,10 +30,6 @@ func BenchmarkHistory(b *testing.B) {
 			b.Fatal(err)
 		}
 		return u
-	}
-	cpu := func() time.Duration {
-		u := usage()
-		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 	}
 	bytesWritten := func() int64 { return 512 * int64(usage().Oublock) } // on Linux
 	for _, via := range []string{"embedded", "remote"} {
@@ -61,14 +58,14 @@ func BenchmarkHistory(b *testing.B) {
 					b.SetParallelism(32)
 				}
 				b.ResetTimer()
-				start, written := cpu(), bytesWritten()
+				start, written := cputime.Used(), bytesWritten()
 				b.RunParallel(func(pb *testing.PB) {
 					for pb.Next() {
 						put(keys[rand.IntN(len(keys))])
 					}
 				})
 				b.StopTimer()
-				b.ReportMetric(float64(cpu()-start)/float64(b.N), "cpu-ns/op")
+				b.ReportMetric(float64(cputime.Used()-start)/float64(b.N), "cpu-ns/op")
 				time.Sleep(time.Second) // let the queues drain
 				b.ReportMetric(float64(bytesWritten()-written)/float64(b.N), "disk-B/op")
 				runtime.GC()

@@ -10,11 +10,11 @@ import (
 	"sort"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -162,7 +162,7 @@ func BenchmarkAsync(b *testing.B) {
 		fmt.Sscan(v, &rate)
 	}
 	before := s.Stats()
-	cpu := cpuTime()
+	cpu := cputime.Used()
 	b.ResetTimer()
 
 	stopLag := make(chan struct{})
@@ -201,7 +201,7 @@ func BenchmarkAsync(b *testing.B) {
 	st := s.Stats()
 	b.ReportMetric(float64(b.N)/elapsed.Seconds(), "puts/s")
 	b.ReportMetric((<-lagDone).Seconds()*1e3, "maxlag-ms")
-	b.ReportMetric(float64(cpuTime()-cpu)/float64(elapsed), "cores")
+	b.ReportMetric(float64(cputime.Used()-cpu)/float64(elapsed), "cores")
 	b.ReportMetric(float64(st.Commits-before.Commits)/elapsed.Seconds(), "commits/s")
 	b.ReportMetric(float64(st.Checkpoints-before.Checkpoints), "checkpoints")
 	b.ReportMetric(st.CheckpointSecs-before.CheckpointSecs, "checkpoint-s")
@@ -321,12 +321,4 @@ func watchLag(w *storage.Writer, stop <-chan struct{}) (worst time.Duration) {
 			worst = max(worst, lag)
 		}
 	}
-}
-
-func cpuTime() time.Duration {
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		return 0
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

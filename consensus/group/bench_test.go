@@ -16,7 +16,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/raftnet"
 	"github.com/meshkv/meshkv/consensus/streams"
-	"golang.org/x/sys/unix"
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
 )
 
 // tcpNodes starts n nodes on loopback TCP, each with a replica of every named group. It
@@ -100,15 +100,6 @@ func waitLeader(b *testing.B, replicas []*group.Group) *group.Group {
 	return nil
 }
 
-func cpuTime(b *testing.B) time.Duration {
-	b.Helper()
-	var u unix.Rusage
-	if err := unix.Getrusage(unix.RUSAGE_SELF, &u); err != nil {
-		b.Fatal(err)
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-}
-
 // BenchmarkIdle measures the CPU usage, in percent of a core, of 50 idle groups on 3
 // nodes in this process. Each iteration lasts one second.
 func BenchmarkIdle(b *testing.B) {
@@ -122,13 +113,13 @@ func BenchmarkIdle(b *testing.B) {
 			for _, name := range names {
 				waitLeader(b, replicas[name])
 			}
-			before := cpuTime(b)
+			before := cputime.Used()
 			b.ResetTimer()
 			for range b.N {
 				time.Sleep(time.Second)
 			}
 			b.StopTimer()
-			b.ReportMetric(100*float64(cpuTime(b)-before)/float64(b.Elapsed()), "%core")
+			b.ReportMetric(100*float64(cputime.Used()-before)/float64(b.Elapsed()), "%core")
 			var m runtime.MemStats
 			runtime.GC()
 			runtime.ReadMemStats(&m)
@@ -145,7 +136,7 @@ func BenchmarkPropose(b *testing.B) {
 			var next atomic.Int64
 			var wg sync.WaitGroup
 			cmd := fmt.Appendf(nil, "k=%098d", 0)
-			before := cpuTime(b)
+			before := cputime.Used()
 			b.ResetTimer()
 			for range proposers {
 				wg.Go(func() {
@@ -159,7 +150,7 @@ func BenchmarkPropose(b *testing.B) {
 			}
 			wg.Wait()
 			b.StopTimer()
-			b.ReportMetric(float64(cpuTime(b)-before)/1e3/float64(b.N), "µs-cpu/op")
+			b.ReportMetric(float64(cputime.Used()-before)/1e3/float64(b.N), "µs-cpu/op")
 		})
 	}
 }

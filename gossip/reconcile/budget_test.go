@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
@@ -169,7 +170,7 @@ func BenchmarkBootstrap(b *testing.B) {
 	}
 	all := Snapshot{Data: trie.Snapshot(), Clock: clock}
 	b.ResetTimer()
-	defer reportCPU(b, cpuTime())
+	defer reportCPU(b, cputime.Used())
 	for range b.N {
 		sides, rounds := exchange(b, Snapshot{Data: NewTrie(testSeed), Clock: crdt.NewClock()}, all, 64<<10)
 		if len(sides[0].provided) != n {

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
@@ -288,7 +289,7 @@ func BenchmarkReplace(b *testing.B) {
 	}
 	b.ReportAllocs()
 	b.ResetTimer()
-	began := cpuTime()
+	began := cputime.Used()
 	for i := range b.N {
 		k := i * 7919 % n
 		if !trie.Replace(cells[k], &fresh[i]) {

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
 	"github.com/meshkv/meshkv/internal/testutil/strongtest"
 )
 
@@ -50,7 +50,7 @@ func BenchmarkEvents(b *testing.B) {
 			}
 			ticker := time.NewTicker(time.Millisecond)
 			defer ticker.Stop()
-			began := cpuTime()
+			began := cputime.Used()
 			n := 0
 			for b.Loop() {
 				<-ticker.C
@@ -59,17 +59,8 @@ func BenchmarkEvents(b *testing.B) {
 				}
 				n++
 			}
-			b.ReportMetric(float64((cpuTime()-began).Microseconds())/float64(n), "cpu-µs/put")
+			b.ReportMetric(float64((cputime.Used()-began).Microseconds())/float64(n), "cpu-µs/put")
 			b.ReportMetric(float64(told.Load())/float64(n), "events/put")
 		})
 	}
-}
-
-// cpuTime returns the CPU time that this process has used.
-func cpuTime() time.Duration {
-	var u syscall.Rusage
-	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
-		return 0
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/cputime"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
@@ -58,9 +59,9 @@ func runFleet(t *testing.T, size int) (idleCPU float64) {
 		// measure runs a phase, and returns the bytes that the average node sent meanwhile.
 		measure := func(name string, phase func()) (sent float64) {
 			defer profileCPU(outside, name)()
-			start, cpu, bytes, heap := time.Now(), cpuTime(), c.Net.Sent(), allocated()
+			start, cpu, bytes, heap := time.Now(), cputime.Used(), c.Net.Sent(), allocated()
 			phase()
-			seconds, ms := time.Since(start).Seconds(), (cpuTime()-cpu).Seconds()*1e3/float64(size)
+			seconds, ms := time.Since(start).Seconds(), (cputime.Used()-cpu).Seconds()*1e3/float64(size)
 			sent = float64(c.Net.Sent()-bytes) / float64(size)
 			t.Logf("%-12s %5.1f s; per node: %6.1f ms of CPU (%.2f per s), %7.1f kB sent (%.2f per s), %5.1f MB allocated",
 				name, seconds, ms, ms/seconds, sent/1e3, sent/1e3/seconds, float64(allocated()-heap)/1e6/float64(size))
@@ -109,9 +110,9 @@ func runFleet(t *testing.T, size int) (idleCPU float64) {
 		measure("calm down", func() { nodetest.Settle(max(time.Minute, time.Duration(size)*150*time.Millisecond)) })
 
 		window := measuringWindow(size)
-		cpu := cpuTime()
+		cpu := cputime.Used()
 		idle := measure("idle", func() { nodetest.Settle(window) })
-		idleCPU = float64(cpuTime()-cpu) / float64(window) / float64(size)
+		idleCPU = float64(cputime.Used()-cpu) / float64(window) / float64(size)
 		restart := measure("restart", func() {
 			all[size/2].Restart()
 			nodetest.Settle(window)
@@ -244,12 +245,6 @@ func profileCPU(outside func(func()), name string) (stop func()) {
 		outside(pprof.StopCPUProfile)
 		must(0, f.Close())
 	}
-}
-
-func cpuTime() time.Duration {
-	var usage syscall.Rusage
-	must(0, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
-	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
 // peakMemory returns the largest resident size that the process has had, in bytes.
