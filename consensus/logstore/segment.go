@@ -74,21 +74,34 @@ func segmentPath(dir string, number uint32) string {
 // createSegment durably creates an empty segment, replacing any unused segment with the
 // same number. It writes a temporary file, and renames it once it is complete and
 // synced. After storage.ErrFull, no file remains.
-func createSegment(dir string, store uint64, number uint32, size int64, sync func(*os.File) error) (_ *segment, err error) {
+func createSegment(dir string, store uint64, number uint32, size int64, sync func(*os.File) error) (*segment, error) {
 	path := segmentPath(dir, number)
 	temp := path + tempSuffix
-	f, err := os.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, wrapIfFull(err)
 	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(wrapIfFull(err), f.Close())
-			_ = os.Remove(temp) // if this fails, the next Open removes the file
-		}
-	}()
+	err = errors.Join(initSegmentFile(f, store, number, size, sync), f.Close()) // Windows cannot rename an open file
+	if err == nil {
+		failpoint.Hit("raftlog.segment.before-rename")
+		err = os.Rename(temp, path)
+	}
+	if err != nil {
+		_ = os.Remove(temp) // if this fails, the next Open removes the file
+		return nil, wrapIfFull(err)
+	}
+	failpoint.Hit("raftlog.segment.after-rename")
+	if err := durable.SyncDir(dir); err != nil {
+		return nil, wrapIfFull(err)
+	}
+	seg, _, err := openSegment(dir, number)
+	return seg, err
+}
+
+// initSegmentFile writes a segment's header to f, fills the rest with zeros, and syncs it.
+func initSegmentFile(f *os.File, store uint64, number uint32, size int64, sync func(*os.File) error) error {
 	if err := allocate(f, size); err != nil {
-		return nil, err
+		return err
 	}
 	head := append(make([]byte, 0, segmentHeadBytes), segmentMagic...)
 	head = binary.LittleEndian.AppendUint32(head, formatVersion)
@@ -101,24 +114,16 @@ func createSegment(dir string, store uint64, number uint32, size int64, sync fun
 	for at := int64(0); at < size; at += int64(len(chunk)) {
 		chunk = chunk[:min(size-at, int64(len(chunk)))]
 		if _, err := f.WriteAt(chunk, at); err != nil {
-			return nil, err
+			return err
 		}
 		if end := at + int64(len(chunk)); end%chunkBytes == 0 || end == size {
 			if err := sync(f); err != nil {
-				return nil, err
+				return err
 			}
 		}
 		clear(chunk[:min(len(head), len(chunk))])
 	}
-	failpoint.Hit("raftlog.segment.before-rename")
-	if err := os.Rename(temp, path); err != nil {
-		return nil, err
-	}
-	failpoint.Hit("raftlog.segment.after-rename")
-	if err := durable.SyncDir(dir); err != nil {
-		return nil, err
-	}
-	return &segment{number: number, path: path, file: f, size: size, used: segmentHead, lastFrame: segmentHead}, nil
+	return nil
 }
 
 // openSegment opens the segment with the given number and verifies its header. It also

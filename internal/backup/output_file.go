@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 )
 
@@ -68,10 +69,7 @@ func writeAtomically(name string, write func(io.Writer) (complete bool, err erro
 	if err := os.Rename(f.Name(), name); err != nil {
 		return "", err
 	}
-	if dir, err := os.Open(filepath.Dir(name)); err == nil { // sync the directory to persist the rename; this fails on Windows
-		defer dir.Close()
-		_ = dir.Sync() // best effort: the file's contents are already synced
-	}
+	_ = durable.SyncDir(filepath.Dir(name)) // best effort: the directory may be unreadable, and the contents are already synced
 	return diverted, nil
 }
 

@@ -30,3 +30,20 @@ func TestSpace(t *testing.T) {
 		t.Errorf("got %d of %d bytes free", free, size)
 	}
 }
+
+func TestCreateUnlinkedLeavesNothing(t *testing.T) {
+	dir := t.TempDir()
+	f, err := CreateUnlinked(dir, "scratch-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := make([]byte, 4)
+	_, writeErr := f.WriteString("data")
+	_, readErr := f.ReadAt(got, 0)
+	if err := errors.Join(writeErr, readErr, f.Close()); err != nil || string(got) != "data" {
+		t.Errorf("read back %q, %v", got, err)
+	}
+	if left, err := os.ReadDir(dir); len(left) != 0 || err != nil {
+		t.Errorf("left %v, %v", left, err)
+	}
+}

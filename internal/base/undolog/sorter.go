@@ -11,6 +11,8 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"github.com/meshkv/meshkv/internal/base/durable"
 )
 
 const (
@@ -109,12 +111,11 @@ func (s *sorter) endRun() {
 		return
 	}
 	if s.file == nil {
-		file, err := os.CreateTemp(s.dir, spillPrefix)
+		file, err := durable.CreateUnlinked(s.dir, spillPrefix)
 		if s.fail(err); err != nil {
 			return
 		}
 		s.file = file
-		os.Remove(file.Name()) // where that is possible, a crash leaves nothing behind
 	}
 	s.writeRun(s.file)
 	s.runs = append(s.runs, &run{source: s.file, committed: s.size, end: s.size + int64(size)})
@@ -225,7 +226,6 @@ func (s *sorter) commit() {
 func (s *sorter) close() {
 	if s.file != nil {
 		s.file.Close()
-		os.Remove(s.file.Name())
 	}
 }
 

@@ -3,6 +3,7 @@ package agent
 import (
 	"math"
 	"os"
+	"path"
 	"path/filepath"
 	"runtime/debug"
 	"strconv"
@@ -65,7 +66,7 @@ func containerMemory(root string) int64 {
 	}
 	group, _, _ = strings.Cut(group, "\n")
 	var least int64
-	for dir := filepath.Clean("/" + group); ; dir = filepath.Dir(dir) {
+	for dir := path.Clean("/" + group); ; dir = path.Dir(dir) {
 		text, _ := os.ReadFile(filepath.Join(root, "sys/fs/cgroup", dir, "memory.max")) // the root cgroup has no such file
 		if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && n > 0 && (least == 0 || n < least) {
 			least = n

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 )
 
@@ -105,17 +106,13 @@ func examineMachine(e *Survey, n *Node, dir, defaultDir string) *machine {
 // syncSamples is the number of writes that measureSync times.
 const syncSamples = 5
 
-// measureSync returns the median time of a write and fsync in dir. It unlinks its
-// temporary file before writing, so it leaves nothing behind.
+// measureSync returns the median time of a write and fsync in dir. It leaves nothing behind.
 func measureSync(dir string) (time.Duration, error) {
-	f, err := os.CreateTemp(dir, ".meshkv-doctor-")
+	f, err := durable.CreateUnlinked(dir, ".meshkv-doctor-")
 	if err != nil {
 		return 0, err
 	}
 	defer f.Close()
-	if err := os.Remove(f.Name()); err != nil {
-		return 0, err
-	}
 	var took []time.Duration
 	for range syncSamples {
 		start := time.Now()
