@@ -44,6 +44,11 @@ nfpms:
     formats: [deb, rpm]
     bindir: /usr/bin
     section: database
+    overrides: # postinstall.sh runs useradd
+      deb:
+        dependencies: [passwd]
+      rpm:
+        dependencies: [/usr/sbin/useradd]
     contents:
       # postinstall.sh copies this file to /etc, so that an upgrade never changes a setting or asks about one.
       - src: packaging/meshkv.toml

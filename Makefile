@@ -22,7 +22,7 @@ ROUNDS ?= 5
 SIM_NODES ?= 10000
 SIM_SIZE ?= 256
 
-.PHONY: build demo test test-race test-smoke test-lean test-clients test-arm test-newest test-all campaign mutants race fuzz vulnerabilities lint api
+.PHONY: build demo test test-race test-smoke test-lean test-clients test-arm test-platforms test-newest test-all campaign mutants race fuzz vulnerabilities lint api
 .PHONY: reference size bench bench-compare bench-fleet sim overlay-lab clean
 
 build: ## bin/meshkv, one static file
@@ -56,12 +56,12 @@ test-lean: ## a node that was built without the optional parts, beside a complet
 	go test -count 1 -tags meshkv_lean,grpcnotrace ./compat/lean
 
 # Run ". .ci/tools" first to install the external programs.
-test-all: test ## adds the race detector, real processes, upgrades, real clients, host programs, ARM and 300 nodes
+test-all: test ## adds the race detector, real processes, upgrades, real clients, host programs, other platforms and 300 nodes
 	$(RACE) -count 1 ./...
 	cd valkeyrie && $(RACE) -count 1 ./...
 	cd bench && $(RACE) -count 1 ./...
 	.ci/real-time
-	$(MAKE) test-lean test-clients test-arm test-newest
+	$(MAKE) test-lean test-clients test-arm test-platforms test-newest
 	for part in server http metrics schema; do go build -tags meshkv_no$$part,grpcnotrace ./node ./etcd ./redis || exit; done
 	go test -count 1 -timeout 30m ./internal/testutil/nodetest -run TestFleet -fleet 300
 
@@ -77,6 +77,13 @@ test-arm: ## builds everything for 32-bit ARM, and runs clusters under qemu
 		go test -count 1 -exec qemu-arm-static -timeout 30m ./client/wire ./internal/testutil/nodetest && \
 		go run -exec qemu-arm-static ./cmd/meshkv demo </dev/null; \
 	else echo "SKIPPED: qemu-user-static is not installed"; fi
+
+test-platforms: ## builds every released binary, and type-checks the tests for Windows and macOS
+	for os in linux darwin windows; do for arch in amd64 arm64; do \
+		GOOS=$$os GOARCH=$$arch go build -o /dev/null ./cmd/meshkv || exit; \
+	done; done
+	GOOS=windows GOARCH=amd64 go vet ./...
+	GOOS=darwin GOARCH=arm64 go vet ./...
 
 test-newest: ## the default tests with the newest version of every dependency
 	.ci/newest ./...

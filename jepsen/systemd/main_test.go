@@ -74,7 +74,7 @@ func probe() error {
 const buildScript = `
 goreleaser=$(grep -m1 '^goreleaser ' docs/install.md)
 build() { # OUTPUT ALL-PLATFORMS [FLAG]
-	narrow="s/^    goos: .*/    goos: [linux]/; s/^    goarch: .*/    goarch: [amd64]/; s/formats: .deb, rpm./formats: [deb]/; s/formats: .tar.gz./formats: [none]/"
+	narrow="s/^    goos: .*/    goos: [linux]/; s/^    goarch: .*/    goarch: [amd64]/; s/formats: .tar.gz./formats: [none]/"
 	[ "$2" = false ] || narrow=
 	{ sed "$narrow" .goreleaser.yaml && echo "dist: $1/dist"; } >"$1/goreleaser.yaml"
 	$goreleaser --config "$1/goreleaser.yaml" $3 >&2
