@@ -18,20 +18,18 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
-const (
-	// sampled is the number of agents that watch a new service, and that crash.
-	sampled = 10
-	// warmup is the time for which a new cluster is left alone, so that it counts as idle.
-	warmup = 40 * time.Second
-	// afterglow is how long a cluster may go on working after a change has become visible.
-	// That work counts as the cost of the change.
-	afterglow = 3 * time.Second
-)
+// settleTime is how long a cluster may go on working after a change has become visible.
+// That work counts as the cost of the change.
+const settleTime = 3 * time.Second
 
 // A fleetRun is one round of the fleet benchmark.
 type fleetRun struct {
-	nodes   []*testbed.Node
-	figures []figure
+	nodes []*testbed.Node
+	// watchers and victims are ten agents each, or fewer in a small cluster. Watchers run the
+	// queries, and victims crash. Neither are servers.
+	watchers, victims []*testbed.Node
+	idleCores         float64 // CPU time per second of the idle cluster
+	figures           []figure
 }
 
 // fleet starts a large cluster, takes it through its daily events, and stops it.
@@ -42,14 +40,15 @@ func fleet(p testbed.Product) ([]figure, error) {
 		return nil, err
 	}
 	defer c.Stop()
-	f := &fleetRun{nodes: c.Nodes}
+	sampled := min(10, (len(c.Nodes)-writer)/2)
+	f := &fleetRun{nodes: c.Nodes, watchers: c.Nodes[writer:][:sampled], victims: c.Nodes[len(c.Nodes)-sampled:]}
 	f.add("start until all agents list all, s", time.Since(start).Seconds())
 	used, err := f.cpuTime()
 	if err != nil {
 		return nil, err
 	}
 	f.add("CPU time of the start, s", used.Seconds())
-	time.Sleep(warmup)
+	time.Sleep(15 * *window) // until the work of the start is done
 	for _, step := range []func() error{f.idle, f.registerAll, f.newServices, f.crashAndRestart} {
 		if err := step(); err != nil {
 			return nil, err
@@ -93,7 +92,8 @@ func (f *fleetRun) idle() error {
 	if err != nil {
 		return err
 	}
-	f.add("idle CPU per agent, %", 100*used.Seconds()/period.Seconds()/float64(len(f.nodes)))
+	f.idleCores = used.Seconds() / period.Seconds()
+	f.add("idle CPU per agent, %", 100*f.idleCores/float64(len(f.nodes)))
 	var mebibytes []float64
 	for _, n := range f.nodes {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.PID()))
@@ -111,43 +111,43 @@ func (f *fleetRun) idle() error {
 	return nil
 }
 
-// registerAll registers one instance at each agent in turn.
+// registerAll registers one instance at each agent in turn. The instances have no check of
+// their own, because Consul would restore it as critical when its agent restarts.
 func (f *fleetRun) registerAll() error {
+	start := time.Now()
 	used, err := f.cpuDuring(func() error {
 		for _, n := range f.nodes {
-			if err := n.Client.Agent().ServiceRegister(instance("web", "web")); err != nil {
+			if err := n.Client.Agent().ServiceRegister(&api.AgentServiceRegistration{Name: "web", Port: 8080}); err != nil {
 				return err
 			}
 		}
-		for _, n := range f.watchers() {
+		for _, n := range f.watchers {
 			if _, err := awaitPassing(n, "web", len(f.nodes), 0); err != nil {
 				return err
 			}
 		}
-		time.Sleep(afterglow)
+		time.Sleep(settleTime)
 		return nil
 	})
 	f.add("CPU time for every agent to register one service, s", used.Seconds())
+	f.add("the same without the idle CPU time, s", used.Seconds()-f.idleCores*time.Since(start).Seconds())
 	return err
 }
-
-// watchers returns agents that are no servers, and that do not crash.
-func (f *fleetRun) watchers() []*testbed.Node { return f.nodes[writer : writer+sampled] }
 
 // newServices measures the time from a registration until a blocking query at another agent
 // returns it. Each service is registered at a different agent.
 func (f *fleetRun) newServices() error {
 	var samples []float64
-	for i, origin := range f.nodes[len(f.nodes)-sampled:] {
-		service, seen, errs := serviceName(i), make([]time.Time, sampled), make([]error, sampled)
+	for i, origin := range f.victims {
+		service, seen, errs := serviceName(i), make([]time.Time, len(f.watchers)), make([]error, len(f.watchers))
 		var queries sync.WaitGroup
-		for j, n := range f.watchers() {
+		for j, n := range f.watchers {
 			queries.Go(func() {
 				_, errs[j] = awaitPassing(n, service, 1, 0)
 				seen[j] = time.Now()
 			})
 		}
-		time.Sleep(afterglow / 2) // for the queries to start blocking
+		time.Sleep(time.Second) // for the queries to start blocking
 		start := time.Now()
 		if err := origin.Client.Agent().ServiceRegister(instance(service, service)); err != nil {
 			return err
@@ -160,21 +160,21 @@ func (f *fleetRun) newServices() error {
 			samples = append(samples, at.Sub(start).Seconds()*1000)
 		}
 	}
-	f.add("a new service is seen at ten agents, p50, ms", median(samples))
+	f.add(fmt.Sprintf("a new service is seen at %d agents, p50, ms", len(f.watchers)), median(samples))
 	return nil
 }
 
 // crashAndRestart kills agents, waits until their instances no longer pass, and starts them again.
 func (f *fleetRun) crashAndRestart() error {
-	victims, observer, start := f.nodes[len(f.nodes)-sampled:], f.watchers()[0], time.Now()
+	victims, observer, start := f.victims, f.watchers[0], time.Now()
 	for _, n := range victims {
 		n.Kill()
 	}
-	if _, err := awaitPassing(observer, "web", len(f.nodes)-sampled, 0); err != nil {
+	if _, err := awaitPassing(observer, "web", len(f.nodes)-len(victims), 0); err != nil {
 		return err
 	}
-	f.add("ten crashes are detected, s", time.Since(start).Seconds())
-	time.Sleep(afterglow)
+	f.add(fmt.Sprintf("%d crashes are detected, s", len(victims)), time.Since(start).Seconds())
+	time.Sleep(settleTime)
 
 	start = time.Now()
 	for _, n := range victims {
@@ -197,6 +197,6 @@ func (f *fleetRun) crashAndRestart() error {
 			return err
 		}
 	}
-	f.add("ten restarted agents are back, s", time.Since(start).Seconds())
+	f.add(fmt.Sprintf("%d restarted agents are back, s", len(victims)), time.Since(start).Seconds())
 	return nil
 }

@@ -26,7 +26,7 @@ import (
 
 var (
 	rounds    = flag.Int("rounds", 5, "rounds for each product")
-	window    = flag.Duration("time", 2*time.Second, "length of one measurement; scale measures CPU time for 8 times as long")
+	window    = flag.Duration("time", 2*time.Second, "length of one measurement; scale measures CPU time for 8 times as long, and fleet for 10 times")
 	services  = flag.Int("services", 1000, "services of the scale benchmark; each has 10 instances and 2 blocking queries")
 	fleetSize = flag.Int("agents", 100, "agents of the fleet benchmark, including three servers")
 	picture   = flag.String("svg", "", "file in which outage draws its result")
@@ -53,7 +53,7 @@ func main() {
 		"fleet":   func() error { return compare(fleet) },
 		"outage":  func() error { return outage(*picture) },
 	}[flag.Arg(0)]
-	if run == nil || flag.NArg() != 1 || *rounds < 1 || *services < 1 || *fleetSize < writer+2*sampled {
+	if run == nil || flag.NArg() != 1 || *rounds < 1 || *services < 1 || *fleetSize < writer+2 {
 		fmt.Fprintln(os.Stderr, "usage: bench [flags] latency|scale|dns|fleet|outage")
 		os.Exit(1)
 	}
