@@ -295,7 +295,7 @@ func (c *coder) keyOptions(v *Call, layout op.Request, request Operation, h *wir
 		c.sessionToken(&o.After, &o.Token)
 	case op.ReqList:
 		o := orNew(c, &v.List)
-		c.bits(bit{flagKeysOnly, &o.KeysOnly}, bit{flagLocal, &o.Local}, strong)
+		c.bits(bit{flagKeysOnly, &o.KeysOnly}, bit{flagSiblings, &o.Conflicts}, bit{flagLocal, &o.Local}, strong)
 		c.need(2)
 		text(c, &o.After)
 		if c.count(&o.Limit); c.has(1) {

@@ -150,6 +150,11 @@ type KeyspaceInfo struct {
 	Invalid uint64 `json:"invalid,omitempty"`
 	// ConsulPrefix is the prefix of Consul's keys that the keyspace serves, if any.
 	ConsulPrefix string `json:"consul_prefix,omitempty" msgpack:",omitempty"`
+	// Conflicts counts the keys that have concurrent values; see [KeyspaceStatus.Conflicts].
+	Conflicts int `json:"conflicts,omitempty" msgpack:",omitempty"`
+	// SizeUnknown means that Keys, Cells and Bytes say nothing about this strong keyspace, because
+	// the node has no replica of it, or is still rebuilding its replica after a restart.
+	SizeUnknown bool `json:"size_unknown,omitempty" msgpack:",omitempty"`
 }
 
 // A Digest summarizes a keyspace on one node. Two nodes with equal contents have equal

@@ -165,6 +165,9 @@ type ListOptions struct {
 	// first entry is yielded. Eventual keyspaces have no revisions and leave it
 	// unchanged.
 	At *uint64
+	// Conflicts lists only the keys that have concurrent values, which [GetOptions.Siblings]
+	// returns. It needs an eventual keyspace. A node of version 0.4 or earlier lists all keys.
+	Conflicts bool
 }
 
 // WatchOptions configure a Watch. A nil pointer and zero fields select the defaults.

@@ -57,6 +57,7 @@ var (
 	errRevision     = fmt.Errorf("%w: an eventual keyspace has no revisions", ErrNeedsStrong)
 	errExact        = fmt.Errorf("%w: an eventual keyspace cannot guarantee that a watch resumes exactly where it stopped: omit the watch's option \"exact\"", ErrNeedsStrong)
 	errEphemeral    = fmt.Errorf("%w: ephemeral entries exist only in eventual keyspaces; bind the entry to a session, or set a TTL", ErrNeedsEventual)
+	errConflicts    = fmt.Errorf("%w: a strong keyspace orders all writes, so it has no conflicts to list", ErrNeedsEventual)
 	errAcks         = fmt.Errorf("%w: the option acks. Omit it: in a strong keyspace, every write is already on disk on a majority of voters when it returns", ErrNeedsEventual)
 )
 
@@ -82,6 +83,7 @@ var (
 	}
 	listOptions = []option[ListOptions]{
 		{Offer{"List", "Revision", errRevision, nil}, func(o *ListOptions) bool { return o.Revision != 0 }},
+		{Offer{"List", "Conflicts", nil, errConflicts}, func(o *ListOptions) bool { return o.Conflicts }},
 	}
 	watchOptions = []option[WatchOptions]{
 		{Offer{"Watch", "Exact", errExact, nil}, func(o *WatchOptions) bool { return o.Exact }},

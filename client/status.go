@@ -118,6 +118,10 @@ type KeyspaceStatus struct {
 	// Joining is set until the replica has completed its initial sync. Versions before
 	// 0.3 do not report it.
 	Joining bool `json:"joining,omitempty" msgpack:",omitempty"`
+	// Conflicts counts the keys that have concurrent values, of which reads return only the
+	// newest. [ListOptions.Conflicts] lists them. Above 1,000, the count may include keys whose
+	// other values have expired. Versions before 0.5 do not report it.
+	Conflicts int `json:"conflicts,omitempty" msgpack:",omitempty"`
 }
 
 // StrongStatus describes one node's replica of a strong keyspace, and how stale its

@@ -293,8 +293,9 @@ func (k *Keyspace) Info(context.Context) (client.KeyspaceInfo, error) {
 		Bytes:  k.index.Bytes(),
 		Digest: hexSum(data),
 
-		Settings: k.Settings(),
-		Invalid:  k.violations.invalid.Load(),
+		Settings:  k.Settings(),
+		Invalid:   k.violations.invalid.Load(),
+		Conflicts: k.countConflicts(),
 	}, nil
 }
 

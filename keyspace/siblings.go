@@ -53,7 +53,7 @@ func (k *Keyspace) settleSiblings(now time.Time) {
 	}
 	own := k.rep.Replica().Inc()
 	var losers []crdt.Dot
-	for _, key := range k.index.SiblingKeys() {
+	for key := range k.index.ConflictKeys() {
 		winner := k.shownOf(key)
 		if winner == nil || winner.Dot.Inc != own || winner.Kind != crdt.KindRegister {
 			continue
@@ -65,4 +65,31 @@ func (k *Keyspace) settleSiblings(now time.Time) {
 		}
 	}
 	k.remove(now, k.losers.due(losers, now.UnixMilli(), after))
+}
+
+// maxConflictChecks limits the keys that countConflicts examines while it holds the lock.
+const maxConflictChecks = 1000
+
+// countConflicts returns the number of keys for which hasConflict is true. Beyond
+// maxConflictChecks, it assumes that no value is hidden. The caller must hold k.mu.
+func (k *Keyspace) countConflicts() int {
+	count, checked := k.index.Conflicts(), 0
+	for key := range k.index.ConflictKeys() {
+		if checked++; checked > maxConflictChecks {
+			break
+		}
+		if !k.hasConflict(key) {
+			count--
+		}
+	}
+	return count
+}
+
+// hasConflict reports whether a Get of key with its siblings returns any. The caller must hold k.mu.
+func (k *Keyspace) hasConflict(key string) bool {
+	if !k.index.HasConflict(key) {
+		return false
+	}
+	e, _ := k.getSiblings(key) // a key that cannot be read has no siblings
+	return len(e.Siblings) > 0
 }

@@ -58,6 +58,7 @@ func (k *Keyspace) Status() client.KeyspaceStatus {
 		Pending:      s.Pending,
 		ClockEntries: s.ClockEntries,
 		Rejected:     k.rejected.Load(),
+		Conflicts:    k.countConflicts(),
 		Joining:      k.rep.JoinProgress().Joining,
 	}
 	clock := k.rep.Replica().Clock()

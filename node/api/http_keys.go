@@ -161,7 +161,8 @@ func (s *Server) listKeys(ctx context.Context, w http.ResponseWriter, _ *http.Re
 	prefix := q.string("prefix")
 	o := client.ListOptions{Limit: q.count("limit"), After: q.string("after"), KeysOnly: !q.bool("values")}
 	o.Seen, o.Token = q.after("seen")
-	siblings := q.bool("siblings") && !s.IsStrong(c.keyspace) // strong keyspaces have no concurrent values
+	o.Conflicts = q.bool("conflicts")
+	siblings := (q.bool("siblings") || o.Conflicts) && !s.IsStrong(c.keyspace) // strong keyspaces have no concurrent values
 	var linearizable bool
 	o.Local, linearizable = q.consistency()
 	if linearizable && s.guard != nil { // check permissions first, because the error below reveals the keyspace's mode
@@ -181,6 +182,9 @@ func (s *Server) listKeys(ctx context.Context, w http.ResponseWriter, _ *http.Re
 		for e, err := range ks.List(ctx, prefix, &o) {
 			if siblings && err == nil && e.Type == client.TypeRegister {
 				e, err = withSiblings(ctx, ks, e)
+			}
+			if o.Conflicts && err == nil && len(e.Siblings) == 0 { // overwritten since, or listed by an older node
+				continue
 			}
 			if o.KeysOnly || e.Type != client.TypeRegister {
 				e.Value = nil

@@ -66,6 +66,7 @@ func keyspaceMeasures() (all []keyspaceMeasure) {
 
 	add(gauge, "keys", "Keys that are visible to readers of the keyspace.", func(s *keyspaceSample) float64 { return float64(s.status.Keys) })
 	add(gauge, "cells", "Stored values (cells). This includes values that a normal read does not return, such as older concurrent values (siblings) and the ephemeral keys of failed nodes.", func(s *keyspaceSample) float64 { return float64(s.status.Cells) })
+	add(gauge, "conflicts", "Keys that have concurrent values, of which reads return only the newest. \"meshkv ls KS --conflicts\" lists them.", func(s *keyspaceSample) float64 { return float64(s.status.Conflicts) })
 	add(gauge, "cell_bytes", "Total size of the stored keys and values, including those that reads do not return.", func(s *keyspaceSample) float64 { return float64(s.status.Bytes) })
 	detail(gauge, "clock_entries", "Writers in the keyspace's version vector. Each run of a node (an incarnation) is a separate writer.", func(s *keyspaceSample) float64 { return float64(s.status.ClockEntries) })
 	detail(gauge, "clock_closed", "Writers in the keyspace's version vector that have stopped permanently.", func(s *keyspaceSample) float64 { return float64(s.status.ClockClosed) })
