@@ -16,6 +16,9 @@ type Health struct {
 	// at least 1, and no voter is being replaced. It is true in a cluster without
 	// servers.
 	SafeToStop bool `json:"safe_to_stop"`
+	// SeenBy names the server that queried the others, and whose view this is. In a partition,
+	// a server on the other side reports something else. It is empty if no server answered.
+	SeenBy string `json:"seen_by,omitempty" msgpack:",omitempty"`
 	// Reasons explains why SafeToStop is false.
 	Reasons  []string        `json:"reasons"`
 	Problems []HealthProblem `json:"problems"` // the most serious first

@@ -87,7 +87,7 @@ func (e Event) MarshalJSON() ([]byte, error) {
 // MarshalJSON encodes m in the format of the HTTP API.
 func (m Member) MarshalJSON() ([]byte, error) {
 	type plain Member
-	m.Roles = list(m.Roles)
+	m.Roles, m.LastSeen = list(m.Roles), m.LastSeen.UTC()
 	return marshalPlain(struct {
 		plain
 		RTT float64 `json:"rtt_ms,omitempty"`

@@ -11,6 +11,9 @@ import "github.com/meshkv/meshkv/internal/model/problem"
 //   - Nodes lists the nodes concerned. If it is empty, that is the reporting node.
 //   - Cause says what is wrong, and Fix what to do. Both are for people, and their
 //     wording may change. Fix is empty if there is no specific advice.
+//   - SeenBy lists the nodes that observe the problem. If it is empty, that is the
+//     reporting node. Other nodes may see the cluster differently.
+//   - AgeSeconds is how long ago the problem was first observed, or 0.
 //
 // Its String method returns the cause and the fix as one sentence.
 type Problem = problem.Problem

@@ -111,6 +111,7 @@ paths:
         - $ref: "#/components/parameters/afterKey"
         - $ref: "#/components/parameters/values"
         - $ref: "#/components/parameters/siblings"
+        - $ref: "#/components/parameters/conflicts"
         - $ref: "#/components/parameters/seen"
         - $ref: "#/components/parameters/consistency"
         - $ref: "#/components/parameters/revision"
@@ -794,7 +795,7 @@ paths:
       summary: List keyspaces
       tags: [keyspaces]
       description: >-
-        Returns an object with the list `keyspaces`. Each keyspace has the fields `name`, `mode`, `members` (the nodes that have a replica), `keys`, `cells`, `bytes` and `digest`. `cells` counts the stored values, including concurrent values and the elements of sets, maps and logs.
+        Returns an object with the list `keyspaces`. Each keyspace has the fields `name`, `mode`, `members` (the nodes that have a replica), `keys`, `cells`, `bytes` and `digest`. `cells` counts the stored values, including concurrent values and the elements of sets, maps and logs. `conflicts`, if present, counts the keys that have concurrent values. If `size_unknown` is true, the node has no usable replica of that strong keyspace, so ignore `keys`, `cells` and `bytes`.
       operationId: listKeyspaces
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Keyspaces"}}}}
@@ -1280,7 +1281,7 @@ paths:
       summary: List members
       tags: [members]
       description: >-
-        Returns an object with the list `members`. Each member has the fields `name`, `addr`, `status`, `zone`, `roles` and `inc` (the ID of its current run), and optionally `api_addr`, `rtt_ms`, `connection` and `via`. `connection` is `relay` for a member [behind NAT](operations.md#machines-behind-nat), and `gateway` for one that [reaches only some members](operations.md#networks-behind-a-gateway). `via` names the members that carry its traffic. `status` is `alive`, `suspect`, `failed` or `left`.
+        Returns an object with the list `members`. Each member has the fields `name`, `addr`, `status`, `zone`, `roles` and `inc` (the ID of its current run), and optionally `api_addr`, `rtt_ms`, `connection` and `via`. `connection` is `relay` for a member [behind NAT](operations.md#machines-behind-nat), and `gateway` for one that [reaches only some members](operations.md#networks-behind-a-gateway). `via` names the members that carry its traffic. `status` is `alive`, `suspect`, `failed` or `left`, as this node sees it. `last_seen` is when this node declared a failed member failed, unless that was before its own start.
       operationId: getMembers
       parameters:
         - {name: member, in: query, description: Return this member's response instead of the target node's, schema: {type: string}}
@@ -1593,6 +1594,7 @@ components:
     boundTo: {name: session, in: query, description: Delete the key when this lease session expires or is revoked (strong keyspaces), schema: {type: string}}
     requestId: {name: request-id, in: query, description: "A unique ID of 1 to 64 bytes, which [makes the request safe to retry](http.md#request-ids) (strong keyspaces)", schema: {type: string}}
     siblings: {name: siblings, in: query, description: "Include the key's concurrently written values (its siblings). In a list, this costs one more read per key. The siblings' values are returned even without `values`, and may be newer than the consistency token that the list returns", schema: {type: boolean}}
+    conflicts: {name: conflicts, in: query, description: "List only the keys that have concurrently written values, with their `siblings` (eventual keyspaces)", schema: {type: boolean}}
     consistency: {name: consistency, in: query, description: "`local` reads this node's replica, and may return stale data. A node without a replica forwards the read to a node that has one. `linearizable` requires a strong keyspace, and is the default there", schema: {type: string}}
     revision: {name: revision, in: query, description: "Read the state at this revision (strong keyspaces). May fail with `410 compacted` or `400 future_revision`", schema: {type: integer}}
     prefix: {name: prefix, in: query, description: "Only keys with this prefix. It is matched literally, so the prefix `net1` matches the key `net10`, but the prefix `net1/` does not", schema: {type: string}}

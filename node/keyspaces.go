@@ -21,6 +21,12 @@ const maxAllowDrops = time.Hour
 // eventual ones of which this node has a replica. It omits system keyspaces.
 func (n *Node) Keyspaces(ctx context.Context) ([]client.KeyspaceInfo, error) {
 	infos := n.strong.Infos()
+	for i, info := range infos {
+		if mirror, ok := n.mirrors.Readable(info.Name); ok && info.SizeUnknown && n.mirrors.Synced(mirror) {
+			size, _ := mirror.Info(ctx) // cannot fail, because it only reads memory
+			infos[i].Keys, infos[i].Cells, infos[i].Bytes, infos[i].SizeUnknown = size.Keys, size.Keys, size.Bytes, false
+		}
+	}
 	for _, h := range n.replicas.All() {
 		if system.IsReadOnly(h.ID.Name) || system.IsMirror(h.ID.Name) {
 			continue

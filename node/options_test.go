@@ -65,7 +65,7 @@ var httpOptions = map[string]string{
 	"Get.Token": "after=", "Get.Siblings": "siblings",
 	"Delete.Durable": "durable", "Delete.Acks": "acks=all", "Delete.IfVersion": "if-version=VERSION", "Delete.After": "after=VERSION", "Delete.Token": "after=",
 	"List.Limit": "limit=1", "List.After": "after=a", "List.KeysOnly": "values=false", "List.Seen": "seen=VERSION", "List.Token": "seen=",
-	"List.At": "values", "List.Local": "consistency=local", "List.Revision": "revision=1",
+	"List.At": "values", "List.Local": "consistency=local", "List.Revision": "revision=1", "List.Conflicts": "conflicts",
 	"Watch.From": "from=", "Watch.UpdatesOnly": "updates-only", "Watch.Exact": "exact", "Watch.Only": "only=put", "Watch.Types": "types=register",
 	"Watch.NotMine": "not-mine",
 }

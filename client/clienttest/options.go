@@ -227,6 +227,8 @@ var probes = map[string]probe{
 		func(key string, _ client.Version) client.ListOptions { return client.ListOptions{After: key} }),
 	"List.KeysOnly": listWith(func(all []client.Entry) bool { return len(all) == 1 && all[0].Value == nil },
 		func(string, client.Version) client.ListOptions { return client.ListOptions{KeysOnly: true} }),
+	"List.Conflicts": listWith(func(all []client.Entry) bool { return len(all) == 0 },
+		func(string, client.Version) client.ListOptions { return client.ListOptions{Conflicts: true} }),
 	"List.Local":    listWith(value("2"), func(string, client.Version) client.ListOptions { return client.ListOptions{Local: true} }),
 	"List.Revision": listWith(value("1"), func(_ string, v client.Version) client.ListOptions { return client.ListOptions{Revision: v.Seq} }),
 	"List.At": func(ctx context.Context, s *optionsTest, key string, first client.Version) error {

@@ -40,7 +40,7 @@ func (a *app) membersCommand() *cobra.Command {
 				total := len(members)
 				members = slices.DeleteFunc(members, func(m client.Member) bool { return !filter.matches(m) })
 				if a.output == formatTable && (total > longList || len(filter) > 0) { // on stderr, so that stdout remains a table
-					fmt.Fprintf(a.stderr, "%s: %s; %d listed\n", display.Plural(total, "member"), describeMemberCounts(counts), len(members))
+					fmt.Fprintf(a.stderr, "%s: %s; %d listed\n", display.Plural(total, "member"), display.MemberCounts(counts), len(members))
 				}
 				return a.printMembers(members)
 			})
@@ -66,18 +66,14 @@ func (a *app) printMembers(members []client.Member) error {
 	if slices.ContainsFunc(members, func(m client.Member) bool { return len(m.Via) > 0 }) {
 		header = append(header, "VIA")
 	}
-	columns := len(header)
-	if slices.ContainsFunc(members, func(m client.Member) bool { return m.Stopped }) {
+	columns, now := len(header), time.Now()
+	if slices.ContainsFunc(members, func(m client.Member) bool { return display.MemberNote(m, now) != "" }) {
 		header = append(header, "NOTE") // last, because scripts read the other columns by position
 	}
 	t := display.NewTable(a.stdout, header...)
 	for _, m := range members {
 		row := []string{m.Name, string(m.Status), m.Addr, m.APIAddr, m.Zone, strings.Join(m.Roles, ","), display.Duration(m.RTT), strings.Join(m.Via, ",")}
-		note := ""
-		if m.Stopped {
-			note = "stopped"
-		}
-		t.Row(append(row[:columns], note)[:len(header)]...)
+		t.Row(append(row[:columns], display.MemberNote(m, now))[:len(header)]...)
 	}
 	return t.Flush()
 }

@@ -1,19 +1,13 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"io"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/doctor"
 	"github.com/meshkv/meshkv/internal/format/display"
-	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 func (a *app) doctorCommand() *cobra.Command {
@@ -45,82 +39,22 @@ func (a *app) doctor(ctx context.Context, dir, netDir string) error {
 	if err == nil {
 		problems = append(problems, a.netProblems(ctx, netDir)...)
 	}
-	return cmp.Or(a.printFindings(e, problems), err)
-}
-
-// printFindings prints the findings, or that all is well. If there are problems, it
-// returns errSilent to set the exit code.
-func (a *app) printFindings(e *doctor.Survey, all []problem.Problem) error {
-	type nodeJSON struct {
-		Name  string `json:"name"`
-		Asked bool   `json:"asked"`
-		Error string `json:"error,omitempty"`
-
-		Connection client.MemberConnection `json:"connection,omitempty"`
-		Via        []string                `json:"via,omitempty"`
-	}
-	nodes, asked := []nodeJSON{}, 0
-	for _, n := range e.Nodes {
-		text := ""
-		if n.Err != nil {
-			text = display.OneLine(n.Err.Error())
-		} else {
-			asked++
-		}
-		nodes = append(nodes, nodeJSON{n.Name, n.Err == nil, text, n.Connection, n.Via})
-	}
-	well := len(all) == 0 && asked == len(nodes) && asked > 0
+	report := doctor.NewReport(e, problems)
 	switch a.output {
 	case formatJSON:
-		if err := a.printJSON(map[string]any{
-			"well": well, "findings": doctor.Findings(all), "nodes": nodes, "checked": e.Checked(),
-			"failure_tolerance": e.Cluster.FailureTolerance, "safe_to_stop": e.Cluster.SafeToStop, "undo": e.Reaches(),
-		}); err != nil {
+		if err := a.printJSON(report); err != nil {
 			return err
 		}
 	case formatRaw:
-		for _, p := range all {
-			fmt.Fprintf(a.stdout, "%s\t%s\t%s\t%s\n", problem.Kind(p), strings.Join(p.Nodes, ","), display.Printable(p.Cause), display.Printable(p.Fix))
-		}
+		report.WriteRaw(a.stdout)
 	default:
-		if len(nodes) > longList && !well {
-			fmt.Fprintf(a.stdout, "%d of %d nodes responded; %s\n", asked, len(nodes), display.Plural(len(all), "finding"))
-		}
-		printProblems(a.stdout, doctor.Summarize(all))
-		if well {
-			fmt.Fprintf(a.stdout, "all is well. Checked on %s: %s\n", display.Plural(asked, "node"), doctor.DescribeSubjects())
-		}
-		if reach := doctor.DescribeReach(e.Reaches()); reach != "" {
-			fmt.Fprintln(a.stdout, "undo:", display.Printable(reach))
-		}
-		if tolerance := doctor.DescribeTolerance(e.Cluster); tolerance != "" {
-			fmt.Fprintln(a.stdout, "failure tolerance:", tolerance)
-		}
-		for _, line := range e.DescribeConnections() {
-			fmt.Fprintln(a.stdout, display.Printable(line))
-		}
-		nodes = slices.DeleteFunc(nodes, func(n nodeJSON) bool {
-			return n.Asked || slices.ContainsFunc(all, func(p problem.Problem) bool { return slices.Contains(p.Nodes, n.Name) })
-		})
-		for _, n := range nodes[:min(len(nodes), longList)] {
-			fmt.Fprintf(a.stderr, "%s could not be queried: %s\n", display.Printable(n.Name), n.Error)
-		}
-		if len(nodes) > longList {
-			fmt.Fprintf(a.stderr, "and %d more: -o json shows all\n", len(nodes)-longList)
-		}
+		report.WriteText(a.stdout, a.stderr)
 	}
 	if e.SkippedViews > 0 {
 		fmt.Fprintf(a.stderr, "%s may see the members differently too, but doctor compares only a sample of member lists; 'meshkv reachability' compares all\n", display.Plural(e.SkippedViews, "more node"))
 	}
-	if !well && asked > 0 {
+	if !report.Well && report.Responded() > 0 {
 		return errSilent
 	}
-	return nil
-}
-
-// printProblems prints the cause of each problem, and its fix on a second line.
-func printProblems(w io.Writer, all []problem.Problem) {
-	for _, p := range all {
-		fmt.Fprintf(w, "%s\n  -> %s\n", display.Printable(p.Cause), display.Printable(p.Fix))
-	}
+	return err
 }

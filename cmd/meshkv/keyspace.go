@@ -31,6 +31,7 @@ func (a *app) keyspaceCommand() *cobra.Command {
 				if err != nil {
 					return fmt.Errorf("keyspace ls: %w", err)
 				}
+				remote.FillSizes(ctx, c, infos)
 				return a.printKeyspaces(infos)
 			})
 		},
@@ -125,7 +126,8 @@ func (a *app) printKeyspaces(infos []client.KeyspaceInfo) error {
 	}
 	t := display.NewTable(a.stdout, "NAME", "MODE", "KEYS", "CELLS", "BYTES", "NODES", "DIGEST")
 	for _, i := range infos {
-		t.Row(i.Name, i.Mode, display.Int(i.Keys), display.Int(i.Cells), display.Int(i.Bytes), display.Int(len(i.Members)), i.Digest)
+		size := func(n int64) string { return display.Unless(i.SizeUnknown, display.Int(n)) }
+		t.Row(i.Name, i.Mode, size(int64(i.Keys)), size(int64(i.Cells)), size(i.Bytes), display.Int(len(i.Members)), i.Digest)
 	}
 	return t.Flush()
 }
@@ -149,6 +151,9 @@ func (a *app) printKeyspaceInfo(i client.KeyspaceInfo, reach *undoReach) error {
 	addConsulPrefixRow(t, i.ConsulPrefix)
 	addSettingRows(t, i.Settings)
 	reach.addRows(t)
+	if i.Conflicts > 0 {
+		t.Row("conflicts", fmt.Sprintf("%s with concurrent values; see 'meshkv ls %s --conflicts'", display.Keys(i.Conflicts), i.Name))
+	}
 	if i.Invalid > 0 {
 		t.Row("invalid", display.Int(i.Invalid)+" replicated values violate the limits")
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/internal/cli/doctor"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/containernet"
 	"github.com/meshkv/meshkv/internal/containernet/engine"
@@ -166,7 +167,7 @@ func (a *app) printNetTable(r containernet.Report) error {
 	if err := table.Flush(); err != nil {
 		return err
 	}
-	printProblems(a.stdout, r.Problems)
+	doctor.WriteProblems(a.stdout, r.Problems)
 	for _, note := range r.Notes {
 		fmt.Fprintln(a.stdout, "note:", display.Printable(note))
 	}

@@ -87,9 +87,9 @@ func bootstrapProgress(st client.Status) string {
 	what := fmt.Sprintf("%d keyspaces", len(running))
 	from := ""
 	if len(running) == 1 {
-		what = shortName(running[0].Name)
+		what = display.ShortName(running[0].Name)
 		if peer := running[0].Bootstrap.Peer; peer != "" {
-			from = " from " + shortName(peer)
+			from = " from " + display.ShortName(peer)
 		}
 	}
 	full := 0

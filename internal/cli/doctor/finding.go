@@ -9,13 +9,17 @@ type Finding struct {
 	Nodes   []string     `json:"nodes"`
 	Problem string       `json:"problem"`
 	Action  string       `json:"remedy"`
+	// SeenBy lists the nodes that observe the problem. It is empty if doctor itself does.
+	SeenBy []string `json:"seen_by"`
+	// AgeSeconds is how long ago the first of them noticed. It is absent if that is unknown.
+	AgeSeconds int64 `json:"age_seconds,omitempty"`
 }
 
 // Findings converts problems to their JSON format, in which no list is null.
 func Findings(problems []problem.Problem) []Finding {
 	all := make([]Finding, len(problems))
 	for i, p := range problems {
-		all[i] = Finding{p.Code, problem.Kind(p), append([]string{}, p.Nodes...), p.Cause, p.Fix}
+		all[i] = Finding{p.Code, problem.Kind(p), append([]string{}, p.Nodes...), p.Cause, p.Fix, append([]string{}, p.SeenBy...), p.AgeSeconds}
 	}
 	return all
 }

@@ -1,20 +1,19 @@
 package doctor
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // maxGoneFindings is the largest number of failed members that are reported
 // individually. Beyond it, a single finding lists them all.
 const maxGoneFindings = 3
-
-// checkOtherSide precedes any advice that would do harm if the unreachable members are running.
-const checkOtherSide = "first check from the other side, because the cluster may be running there: run 'meshkv doctor' on one of the unreachable hosts"
 
 func isDown(s client.MemberStatus) bool { return s == client.MemberSuspect || s == client.MemberFailed }
 
@@ -27,20 +26,31 @@ func (e *Survey) isGone(n *Node) bool {
 	})
 }
 
-// silent returns the names of the members that are gone without having announced a stop.
-func (e *Survey) silent() (names []string) {
+// sides divides the members as the first node sees them. The silent ones are down without having
+// announced a stop. The reached ones are up and have responded, and include the first node.
+func (e *Survey) sides() (reached int, silent []string) {
 	for i := range e.Nodes {
-		if n := &e.Nodes[i]; n.gone && !n.Stopped {
-			names = append(names, n.Name)
+		switch n := &e.Nodes[i]; {
+		case !isDown(n.Status) && (n.Err == nil || errors.Is(n.Err, errOutOfTime)):
+			reached++
+		case isDown(n.Status) && !n.Stopped:
+			silent = append(silent, n.Name)
 		}
 	}
-	return names
+	return reached, silent
 }
 
-// inMinority reports whether the silent members could be the larger side of a partition.
+// inMinority reports whether the first node may be on the smaller side of a partition. A member
+// that has not responded counts for the other side even before it is suspected.
 func (e *Survey) inMinority() bool {
-	silent := len(e.silent())
-	return silent > 0 && silent >= len(e.responding())
+	reached, silent := e.sides()
+	unsuspected := 0
+	for i := range e.Nodes {
+		if n := &e.Nodes[i]; !isDown(n.Status) {
+			unsuspected++
+		}
+	}
+	return len(silent) > 0 && problem.IsMinority(reached, len(silent)+unsuspected-reached)
 }
 
 // checkMinority reports that doctor's own side may be the one that is cut off.
@@ -48,57 +58,67 @@ func (e *Survey) checkMinority() []problem.Problem {
 	if !e.inMinority() {
 		return nil
 	}
-	cause := fmt.Sprintf("%s reaches %d of %s, so it may be the one that is cut off", e.firstNode, len(e.responding())-1, display.Plural(len(e.Nodes)-1, "other member"))
-	return []problem.Problem{newProblem(problem.Minority, []string{e.firstNode}, cause, "check from another host: run 'meshkv doctor' on "+e.silent()[0])}
+	reached, silent := e.sides()
+	return []problem.Problem{seenBy(problem.NewMinority(e.firstNode, max(reached-1, 0), len(e.Nodes)-1, silent[0]), e.firstNode)}
 }
 
 // checkFailedMembers reports nodes that are down or that no responding node can reach.
 func (e *Survey) checkFailedMembers() []problem.Problem {
-	responding, caution := e.responding(), ""
-	witnesses := "any other node"
-	if len(responding) < len(e.Nodes)-1 || e.inMinority() {
-		var names []string
-		for _, o := range responding {
-			names = append(names, o.Name)
-		}
-		witnesses = formatNames(names)
-	}
-	if e.inMinority() {
-		caution = checkOtherSide + ". Otherwise "
-	}
+	responding := e.responding()
 	var silent, stopped []problem.Problem
 	for i := range e.Nodes {
 		n := &e.Nodes[i]
 		if !n.gone {
 			continue
 		}
-		for _, o := range responding {
-			e.explain(o, problem.Member, n.Name)
-		}
+		p := e.observeGone(n, responding)
 		start := fmt.Sprintf("start its agent ('systemctl start meshkv' on %s)", n.Name)
 		remove := ". If it is gone permanently: meshkv force-leave " + n.Name
 		if n.Stopped {
-			stopped = append(stopped, newProblem(problem.Gone, []string{n.Name}, fmt.Sprintf("%s at %s was stopped", n.Name, n.Addr), start+remove))
-			continue
+			p.Cause, p.Fix = fmt.Sprintf("%s at %s was stopped", n.Name, n.Addr), start+remove
+			stopped = append(stopped, p)
+		} else {
+			p.Cause, p.Fix = fmt.Sprintf("%s at %s does not answer", n.Name, n.Addr), start+" or repair the network to it"+remove
+			silent = append(silent, p)
 		}
-		silent = append(silent, newProblem(problem.Gone, []string{n.Name}, fmt.Sprintf("%s at %s does not answer %s", n.Name, n.Addr, witnesses),
-			caution+start+" or repair the network to it"+remove))
 	}
-	return append(summarizeGone(silent, "do not answer "+witnesses, caution+"start their agents, or repair the network to them"),
+	return append(summarizeGone(silent, "do not answer", "start their agents, or repair the network to them"),
 		summarizeGone(stopped, "were stopped", "start their agents")...)
 }
 
-// summarizeGone merges the findings about many failed members into one.
+// observeGone returns a problem without a text that says which nodes list n as down, and how
+// long ago the last of them saw it. It marks their warnings about n as explained.
+func (e *Survey) observeGone(n *Node, responding []*Node) problem.Problem {
+	p := problem.Problem{Code: problem.Gone, Nodes: []string{n.Name}}
+	for _, o := range responding {
+		e.explain(o, problem.Member, n.Name)
+		m, listed := o.members[n.Name]
+		if !listed {
+			continue
+		}
+		p.SeenBy = append(p.SeenBy, o.Name)
+		if !m.LastSeen.IsZero() {
+			age := max(int64(time.Since(m.LastSeen.Add(-o.clockOffset)).Seconds()), 1)
+			p.AgeSeconds = min(age, cmp.Or(p.AgeSeconds, age))
+		}
+	}
+	if len(p.SeenBy) == 0 { // the first node has provided the member list, and failed afterwards
+		p.SeenBy = []string{e.firstNode}
+	}
+	return p
+}
+
+// summarizeGone merges the findings about many failed members into one, which has the age of
+// the latest failure.
 func summarizeGone(all []problem.Problem, state, fix string) []problem.Problem {
 	if len(all) <= maxGoneFindings {
 		return all
 	}
-	var names []string
+	p := problem.Problem{Code: problem.Gone, Fix: fix + ". If they are gone permanently: meshkv force-leave --failed", AgeSeconds: all[0].AgeSeconds}
 	for _, f := range all {
-		names = append(names, f.Nodes...)
+		p.Nodes, p.AgeSeconds = append(p.Nodes, f.Nodes...), min(p.AgeSeconds, f.AgeSeconds)
+		p = seenBy(p, f.SeenBy...)
 	}
-	return []problem.Problem{newProblem(
-		problem.Gone, names, fmt.Sprintf("%d members %s: %s", len(names), state, formatNames(names)),
-		fix+". If they are gone permanently: meshkv force-leave --failed",
-	)}
+	p.Cause = fmt.Sprintf("%d members %s: %s", len(p.Nodes), state, formatNames(p.Nodes))
+	return []problem.Problem{p}
 }

@@ -1,12 +1,15 @@
 package doctor
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
@@ -14,13 +17,18 @@ import (
 const uncheckedWithoutAdmin = "the warnings of the nodes, addresses, clocks, free disk space, open files, memory, certificates, names and the voters of strong keyspaces"
 
 // checkVoters reports the problems of the Raft groups, as seen by the node that doctor
-// connected to first.
+// connected to first, or by the server that this node asked.
 func (e *Survey) checkVoters() (all []problem.Problem) {
 	if e.Cluster.Health == nil {
 		return nil
 	}
+	observer := cmp.Or(e.Cluster.Health.SeenBy, e.firstNode)
 	for _, p := range e.Cluster.Health.Problems {
-		all = append(all, newProblem(problem.Code(p.Kind), p.Servers, p.Problem, p.Action))
+		found := seenBy(newProblem(problem.Code(p.Kind), p.Servers, p.Problem, p.Action), observer)
+		if running := e.runningAmong(p.Servers); len(running) == len(p.Servers) && len(running) > 0 {
+			found.Fix = repairNetwork(observer, running)
+		}
+		all = append(all, found)
 		if problem.Code(p.Kind) != problem.Majority {
 			continue
 		}
@@ -30,8 +38,52 @@ func (e *Survey) checkVoters() (all []problem.Problem) {
 			for _, w := range n.warnings {
 				if w.Code == problem.Majority {
 					e.explain(n, w.Code, w.Subject)
+					if n.Name == observer {
+						all[len(all)-1].AgeSeconds = w.AgeSeconds
+					}
 				}
 			}
+		}
+	}
+	return all
+}
+
+// runningAmong returns those of the servers that have responded to doctor, although the Raft
+// groups report them as unreachable.
+func (e *Survey) runningAmong(servers []string) (running []string) {
+	for _, n := range e.responding() {
+		unreachable := func(r client.ReplicaHealth) bool { return r.Server == n.Name && r.State == string(health.Unreachable) }
+		if slices.Contains(servers, n.Name) && slices.ContainsFunc(e.Cluster.Health.Groups, func(g client.GroupHealth) bool { return slices.ContainsFunc(g.Replicas, unreachable) }) {
+			running = append(running, n.Name)
+		}
+	}
+	return running
+}
+
+// repairNetwork replaces the advice to remove or recover servers that are known to be running.
+func repairNetwork(from string, running []string) string {
+	return fmt.Sprintf("doctor has reached %s, so do not remove or recover anything: repair the network between there and %s", formatNames(running), from)
+}
+
+// quorumElsewhere returns the server that has reported a quorum in every Raft group, or "".
+func (e *Survey) quorumElsewhere() string {
+	if h := e.Cluster.Health; h != nil && h.FailureTolerance != nil && !slices.ContainsFunc(h.Groups, func(g client.GroupHealth) bool { return g.Leader == "" }) {
+		return h.SeenBy
+	}
+	return ""
+}
+
+// startupPeriod is how long a node may take to become ready before doctor reports it.
+const startupPeriod = 30 * time.Second
+
+// checkReadiness reports the nodes that are not ready, unless another problem names them.
+func (e *Survey) checkReadiness(others []problem.Problem) (all []problem.Problem) {
+	for _, n := range e.responding() {
+		st := &n.NodeStatus
+		named := func(p problem.Problem) bool { return slices.Contains(p.Nodes, n.Name) }
+		if len(st.NotReady) > 0 && st.Uptime >= startupPeriod && !slices.ContainsFunc(others, named) {
+			all = append(all, problem.ReportedBy(n.Name, newProblem(problem.NotReady, nil, "this node is not ready: "+st.NotReady[0],
+				"wait if it is catching up, and otherwise repair the network between this node and the other members")))
 		}
 	}
 	return all
@@ -94,7 +146,11 @@ func DescribeTolerance(st client.Status) string {
 	var text string
 	switch n := *st.FailureTolerance; {
 	case n < 0:
-		return fmt.Sprintf("%d servers: a quorum is lost", n)
+		observer := st.Name
+		if st.Health != nil {
+			observer = cmp.Or(st.Health.SeenBy, observer)
+		}
+		return fmt.Sprintf("%d servers: %s reaches no quorum", n, cmp.Or(observer, "the node"))
 	case st.Health != nil && st.Health.SurvivesZoneLoss:
 		text = display.Plural(n, "server") + " or one zone"
 	default:

@@ -45,7 +45,25 @@ func Diagnose(e *Survey) (all []problem.Problem) {
 	} {
 		all = append(all, rule(e)...)
 	}
+	all = append(all, e.checkReadiness(all)...)
+	problem.AddCaution(all, e.inMinority())
 	return all
+}
+
+// seenBy adds nodes to the witnesses of p.
+func seenBy(p problem.Problem, nodes ...string) problem.Problem {
+	p.SeenBy = slices.Compact(slices.Sorted(slices.Values(slices.Concat(p.SeenBy, nodes))))
+	return p
+}
+
+// reported adds n to the witnesses of p if it has a warning with the given code and subject. The
+// age of p becomes at least that of the warning.
+func (n *Node) reported(p problem.Problem, code problem.Code, subject string) problem.Problem {
+	if w, ok := n.warning(code, subject); ok {
+		p.AgeSeconds = max(p.AgeSeconds, w.AgeSeconds)
+		return seenBy(p, n.Name)
+	}
+	return p
 }
 
 func newProblem(code problem.Code, nodes []string, cause, fix string) problem.Problem {
@@ -74,9 +92,22 @@ func (e *Survey) responding() (all []*Node) {
 	return all
 }
 
-// hasWarning reports whether the node has a warning with the given code and subject.
+// warning returns the node's warning with the given code and subject, if it has one.
+func (n *Node) warning(code problem.Code, subject string) (problem.Problem, bool) {
+	if i := slices.IndexFunc(n.warnings, func(p problem.Problem) bool { return p.Code == code && p.Subject == subject }); i >= 0 {
+		return n.warnings[i], true
+	}
+	return problem.Problem{}, false
+}
+
 func (n *Node) hasWarning(code problem.Code, subject string) bool {
-	return slices.ContainsFunc(n.warnings, func(p problem.Problem) bool { return p.Code == code && p.Subject == subject })
+	_, ok := n.warning(code, subject)
+	return ok
+}
+
+// misses reports whether n lists the other node as down, or warns that it cannot reach it.
+func (n *Node) misses(other *Node) bool {
+	return n.hasWarning(problem.Member, other.Name) || isDown(n.members[other.Name].Status)
 }
 
 // checkAddresses reports nodes that others cannot reach at their advertised address.
@@ -87,25 +118,28 @@ func (e *Survey) checkAddresses() (all []problem.Problem) {
 		if n.gone {
 			continue
 		}
-		var cannotDial []string
+		p := problem.Problem{Code: problem.Address, Nodes: []string{n.Name}}
 		for _, o := range responding {
 			// Node o reports that it cannot dial n, yet it has measured a round-trip
 			// time to n. So a connection exists, and n must have opened it.
 			if o.hasWarning(problem.Member, n.Name) && o.members[n.Name].RTT > 0 {
-				cannotDial = append(cannotDial, o.Name)
+				p = o.reported(p, problem.Member, n.Name)
 			}
 		}
-		if len(cannotDial) == 0 && !n.hasWarning(problem.NotReached, "") {
+		own, notReached := n.warning(problem.NotReached, "")
+		if len(p.SeenBy) == 0 && !notReached {
 			continue
 		}
+		cannotDial := cmp.Or(formatNames(seenBy(p, own.SeenBy...).SeenBy), "some nodes") // older versions name them only in their text
 		for _, o := range e.responding() {
 			e.explain(o, problem.Member, n.Name)
 			e.explain(o, problem.NoUDP, "")
 			e.explain(n, problem.Member, o.Name)
 		}
 		e.explain(n, problem.NotReached, "")
-		all = append(all, newProblem(problem.Address, []string{n.Name}, fmt.Sprintf("%s advertises %s, but other nodes cannot reach it there", n.Name, n.Addr),
-			fmt.Sprintf("start %s with --advertise HOST:PORT set to a reachable address, or without that setting. If the address is correct, open TCP and UDP port %s on it", n.Name, portOf(n.Addr))))
+		p.Cause = fmt.Sprintf("%s advertises %s, but %s cannot reach it there", n.Name, n.Addr, cannotDial)
+		p.Fix = fmt.Sprintf("start %s with --advertise HOST:PORT set to a reachable address, or without that setting. If the address is correct, open TCP and UDP port %s from %s to it", n.Name, portOf(n.Addr), cannotDial)
+		all = append(all, n.reported(p, problem.NotReached, ""))
 	}
 	return all
 }
@@ -143,22 +177,39 @@ func (e *Survey) checkLinks() (all []problem.Problem) {
 	for i := range e.Nodes {
 		for j := i + 1; j < len(e.Nodes); j++ {
 			a, b := &e.Nodes[i], &e.Nodes[j]
-			disconnected := a.hasWarning(problem.Member, b.Name) || b.hasWarning(problem.Member, a.Name) ||
-				a.Err == nil && isDown(a.members[b.Name].Status) || b.Err == nil && isDown(b.members[a.Name].Status)
+			disconnected := a.misses(b) || b.misses(a)
 			if !disconnected || a.gone || b.gone || e.explained[warning{a.Name, problem.Member, b.Name}] || e.explained[warning{b.Name, problem.Member, a.Name}] {
 				continue
 			}
 			e.explain(a, problem.Member, b.Name)
 			e.explain(b, problem.Member, a.Name)
-			all = append(all, blockedLink(a, b, e.receivesUDP(b, a), e.receivesUDP(a, b)))
+			p := blockedLink(a, b, e.receivesUDP(b, a), e.receivesUDP(a, b), e.reachesBoth(a, b))
+			for _, ends := range [][2]*Node{{a, b}, {b, a}} {
+				if n, other := ends[0], ends[1]; n.misses(other) {
+					p = n.reported(seenBy(p, n.Name), problem.Member, other.Name)
+				}
+			}
+			all = append(all, p)
 		}
 	}
 	return all
 }
 
+// reachesBoth returns a clause that names a third node with a link to both a and b, or "".
+func (e *Survey) reachesBoth(a, b *Node) string {
+	for i := range e.Nodes {
+		o := &e.Nodes[i]
+		linked := func(n *Node) bool { return o != n && o.members[n.Name].RTT > 0 && !o.misses(n) }
+		if linked(a) && linked(b) {
+			return ", though " + o.Name + " reaches both"
+		}
+	}
+	return ""
+}
+
 // blockedLink describes why nodes a and b have no link. aToB and bToA state
-// whether UDP packets arrive in each direction.
-func blockedLink(a, b *Node, aToB, bToA tristate) problem.Problem {
+// whether UDP packets arrive in each direction, and contrast is the result of reachesBoth.
+func blockedLink(a, b *Node, aToB, bToA tristate, contrast string) problem.Problem {
 	if aToB == yes && bToA != yes { // swap the nodes, so that the blocked direction is from a to b
 		a, b, aToB, bToA = b, a, bToA, aToB
 	}
@@ -170,14 +221,17 @@ func blockedLink(a, b *Node, aToB, bToA tristate) problem.Problem {
 		f.Cause = fmt.Sprintf("UDP passes between %s and %s, but TCP does not", a.Name, b.Name)
 		f.Fix = fmt.Sprintf("open TCP port %s between %s and %s, in both directions", port, from, to)
 	case aToB == no && bToA == no:
-		f.Cause = fmt.Sprintf("no traffic passes between %s and %s, though other nodes reach both", a.Name, b.Name)
+		f.Cause = fmt.Sprintf("no traffic passes between %s and %s%s", a.Name, b.Name, contrast)
 		f.Fix = fmt.Sprintf("open TCP and UDP port %s between %s and %s, in both directions: check the firewalls and routes of both, and the network between them", port, from, to)
 	case bToA == yes:
 		f.Cause = fmt.Sprintf("traffic from %s does not reach %s, though traffic from %s reaches %s", a.Name, b.Name, b.Name, a.Name)
+		if aToB == unknown {
+			f.Cause = "it seems that " + f.Cause
+		}
 	// The direction is unknown. A node stops pinging a peer that it considers dead, so
 	// missing pings do not prove that a direction is blocked.
 	default:
-		f.Cause = fmt.Sprintf("%s and %s have no link, though other nodes reach both", a.Name, b.Name)
+		f.Cause = fmt.Sprintf("%s and %s have no link%s", a.Name, b.Name, contrast)
 		f.Fix = fmt.Sprintf("open TCP and UDP port %s between %s and %s, in both directions", port, from, to)
 	}
 	return f
@@ -234,11 +288,11 @@ func (e *Survey) checkDisks() (all []problem.Problem) {
 		switch {
 		case n.hasWarning(problem.DiskFull, ""):
 			e.explain(n, problem.DiskFull, "")
-			all = append(all, newProblem(problem.DiskFull, []string{n.Name}, fmt.Sprintf("the disk of %s has %s of %s left, so puts are rejected", n.Name, display.Size(d.DiskFree), display.Size(d.DiskSize)),
-				fmt.Sprintf("free space on the disk of %s on %s, or make the disk larger", s.Path, n.Name)))
+			all = append(all, n.reported(newProblem(problem.DiskFull, []string{n.Name}, fmt.Sprintf("the disk of %s has %s of %s left, so puts are rejected", n.Name, display.Size(d.DiskFree), display.Size(d.DiskSize)),
+				fmt.Sprintf("free space on the disk of %s on %s, or make the disk larger", s.Path, n.Name)), problem.DiskFull, ""))
 		case s.Lag > maxStorageLag:
-			all = append(all, newProblem(problem.DiskSlow, []string{n.Name}, fmt.Sprintf("the disk of %s is too slow: a change has waited %v to be written", n.Name, s.Lag.Round(time.Second)),
-				fmt.Sprintf("check which other processes write to the disk of %s ('iostat -x 1'), or use a faster one", s.Path)))
+			all = append(all, seenBy(newProblem(problem.DiskSlow, []string{n.Name}, fmt.Sprintf("the disk of %s is too slow: a change has waited %v to be written", n.Name, s.Lag.Round(time.Second)),
+				fmt.Sprintf("check which other processes write to the disk of %s ('iostat -x 1'), or use a faster one", s.Path)), n.Name))
 		}
 	}
 	m := e.machine
@@ -265,8 +319,8 @@ func (e *Survey) checkLimits() (all []problem.Problem) {
 	for _, n := range e.responding() {
 		if d := n.NodeStatus.Diagnosis; d != nil && (d.MaxFiles > 0 && d.MaxFiles < minOpenFiles || n.hasWarning(problem.Files, "")) {
 			e.explain(n, problem.Files, "")
-			all = append(all, newProblem(problem.Files, []string{n.Name}, fmt.Sprintf("%s is limited to %d open files, and has %d open", n.Name, d.MaxFiles, d.OpenFiles),
-				fmt.Sprintf("raise the limit on %s (LimitNOFILE=65536 in its unit, or 'ulimit -n 65536') and restart the agent", n.Name)))
+			all = append(all, seenBy(newProblem(problem.Files, []string{n.Name}, fmt.Sprintf("%s is limited to %d open files, and has %d open", n.Name, d.MaxFiles, d.OpenFiles),
+				fmt.Sprintf("raise the limit on %s (LimitNOFILE=65536 in its unit, or 'ulimit -n 65536') and restart the agent", n.Name)), n.Name))
 		}
 	}
 	if m := e.machine; m != nil && m.memory > 0 && m.available < m.memory/20 {
@@ -327,6 +381,7 @@ var perNode = []problem.Code{problem.Memory, problem.Connections, problem.Certif
 // several nodes share becomes one problem.
 func (e *Survey) remainingWarnings() (all []problem.Problem) {
 	at := make(map[problem.Key]int) // index in all
+	quorumAt := e.quorumElsewhere()
 	for _, n := range e.responding() {
 		for _, p := range n.warnings {
 			if e.explained[warning{n.Name, p.Code, p.Subject}] {
@@ -335,11 +390,15 @@ func (e *Survey) remainingWarnings() (all []problem.Problem) {
 			if i, had := at[problem.KeyOf(p)]; had && !slices.Contains(perNode, p.Code) {
 				if !slices.Contains(all[i].Nodes, n.Name) {
 					all[i].Nodes = append(all[i].Nodes, n.Name)
+					all[i] = n.reported(all[i], p.Code, p.Subject)
 				}
 				continue
 			}
 			at[problem.KeyOf(p)] = len(all)
 			p.Fix = cmp.Or(p.Fix, defaultFix)
+			if p.Code == problem.Majority && quorumAt != "" && quorumAt != n.Name {
+				p.Fix = quorumAt + " reaches a quorum, so do not recover anything: repair the network between this node and the servers"
+			}
 			all = append(all, problem.ReportedBy(n.Name, p))
 		}
 	}

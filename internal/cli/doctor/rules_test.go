@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -90,12 +91,12 @@ func TestDiagnose(t *testing.T) {
 		{"one direction, the far end not asked", 4, func(_ *Survey, n []Node) {
 			sever(&n[0], &n[2])
 			n[2].setUnreachable()
-		}, []string{"firewall n1,n3: traffic from n1 does not reach n3, though | from 10.0.0.1"}},
+		}, []string{"firewall n1,n3: it seems that traffic from n1 does not reach n3, though | from 10.0.0.1"}},
 		{"the other direction, the far end not asked", 4, func(_ *Survey, n []Node) {
 			sever(&n[0], &n[2])
 			delete(n[0].NodeStatus.Diagnosis.Heard, "n3")
 			n[2].setUnreachable()
-		}, []string{"firewall n1,n3: n1 and n3 have no link, though other nodes reach both | in both directions"}},
+		}, []string{"firewall n1,n3: n1 and n3 have no link, though n2 reaches both | in both directions"}},
 		{"both directions", 4, func(_ *Survey, n []Node) {
 			sever(&n[0], &n[2])
 			delete(n[0].NodeStatus.Diagnosis.Heard, "n3")
@@ -123,13 +124,42 @@ func TestDiagnose(t *testing.T) {
 			n[1].Stopped, n[2].Stopped = false, false
 		}, []string{
 			"minority n1: n1 reaches 0 of 2 other members | run 'meshkv doctor' on n2",
-			"gone n2: n2 at 10.0.0.2:7950 does not answer n1 | first check from the other side",
-			"gone n3: does not answer n1 | first check from the other side",
+			"gone n2: n2 at 10.0.0.2:7950 does not answer | first check from the other side",
+			"gone n3: does not answer | first check from the other side",
 		}},
+		{"this node is cut off, but doctor reaches the others", 3, func(e *Survey, n []Node) {
+			for i := 1; i < 3; i++ {
+				sever(&n[0], &n[i])
+				n[i].Status = client.MemberFailed
+			}
+			e.Cluster.Health = &client.Health{
+				SeenBy:   "n1",
+				Problems: []client.HealthProblem{{Kind: "majority", Servers: []string{"n2", "n3"}, Problem: "n1 reaches no quorum", Action: "meshkv recover"}},
+				Groups:   []client.GroupHealth{{Replicas: []client.ReplicaHealth{{Server: "n2", State: "unreachable"}, {Server: "n3", State: "unreachable"}}}},
+			}
+		}, []string{
+			"minority n1: n1 reaches 0 of 2 | on n2",
+			"majority n2,n3: n1 reaches no quorum | doctor has reached n2, n3, so do not remove or recover",
+			"firewall n1,n2: between n1 and n2 | open TCP",
+			"firewall n1,n3: between n1 and n3 | open TCP",
+		}},
+		{"a minority is advised to remove a member", 3, func(_ *Survey, n []Node) {
+			stop(n, 2)
+			n[1].Stopped = false
+			n[0].report(problem.Problem{Code: problem.InitialSync, Cause: "no source", Fix: "Start n2, or run 'meshkv force-leave n2'"})
+		}, []string{"minority n1: 0 of 2 | on n2", "gone n2: not answer | first check", "gone n3: was stopped | start", "keyspace n1: no source | unreachable hosts. Otherwise start n2"}},
+		{"the other side has been reaped, except for one member", 3, func(_ *Survey, n []Node) {
+			stop(n, 1)
+			n[2].Stopped = false
+			n[0].report(problem.Problem{Code: problem.Majority, Cause: "no quorum", Fix: "check"})
+		}, []string{"gone n3: does not answer | first check from the other side", "majority n1: no quorum | check"}},
+		{"a node has forgotten its cluster", 1, func(_ *Survey, n []Node) {
+			n[0].NodeStatus.NotReady, n[0].NodeStatus.Uptime = []string{"cut off"}, time.Hour
+		}, []string{"not_ready n1: n1 is not ready: cut off | repair the network"}},
 		{"two nodes are down", 5, func(_ *Survey, n []Node) {
 			stop(n, 2)
 			n[3].Stopped = false
-		}, []string{"gone n4: does not answer n1, n2, n3 | start its agent", "gone n5: was stopped | start its agent"}},
+		}, []string{"gone n4: does not answer | start its agent", "gone n5: was stopped | start its agent"}},
 		{"a node was stopped", 3, func(_ *Survey, n []Node) { stop(n, 1) },
 			[]string{"gone n3: n3 at 10.0.0.3:7950 was stopped | on n3). If it is gone permanently: meshkv force-leave n3"}},
 		{"many nodes were stopped", 6, func(_ *Survey, n []Node) { stop(n, 4) },
@@ -137,7 +167,7 @@ func TestDiagnose(t *testing.T) {
 		{"wrong address", 3, func(_ *Survey, n []Node) {
 			n[2].warn("not reached", "n1 cannot reach this node")
 			n[0].warn("member n3", "n3 does not answer")
-		}, []string{"address n3: n3 advertises 10.0.0.3:7950 | --advertise"}},
+		}, []string{"address n3: n3 advertises 10.0.0.3:7950, but n1 cannot | --advertise"}},
 		{"a clock is ahead", 3, func(_ *Survey, n []Node) {
 			n[1].clockOffset = time.Hour
 			n[1].warn("clock", "the clock of this node is off")
@@ -222,7 +252,7 @@ func TestFixWithPunctuationStaysIntact(t *testing.T) {
 	const cause, fix = "one thing. Another: a third; a fourth", "do this. Then: 'meshkv diff a b'; or do that"
 	e := healthy(1)
 	e.Nodes[0].report(problem.Problem{Code: problem.NameConflict, Cause: cause, Fix: fix})
-	want := []Finding{{problem.NameConflict, "name", []string{"n1"}, cause, fix}}
+	want := []Finding{{problem.NameConflict, "name", []string{"n1"}, cause, fix, []string{"n1"}, 0}}
 	if got := Findings(Diagnose(e)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -233,7 +263,7 @@ func TestOlderNodeSharesAFinding(t *testing.T) {
 	e := healthy(2)
 	e.Nodes[0].warn("authority expiry", "the CA expires: replace it")
 	e.Nodes[1].report(p)
-	p.Nodes = []string{"n1", "n2"}
+	p.Nodes, p.SeenBy = []string{"n1", "n2"}, []string{"n1", "n2"}
 	if got := Diagnose(e); !reflect.DeepEqual(got, []problem.Problem{p}) {
 		t.Errorf("got %#v, want %#v", got, p)
 	}
@@ -263,4 +293,22 @@ func TestFindingsNameTheServer(t *testing.T) {
 	if want := []string{"n1 has a second table", "n1 cannot lead", "n2 cannot lead"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
+}
+
+func TestFindingSaysWhoSawItAndWhen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := healthy(4)
+		stop(e.Nodes, 1)
+		delete(e.Nodes[2].members, "n4")
+		for i, ago := range []time.Duration{time.Minute, 42 * time.Second} {
+			m := e.Nodes[i].members["n4"]
+			m.LastSeen = time.Now().Add(-ago)
+			e.Nodes[i].members["n4"] = m
+		}
+		var out strings.Builder
+		WriteProblems(&out, Diagnose(e))
+		if want := "n4 at 10.0.0.4:7950 was stopped (according to n1, n2, for 42s)\n"; !strings.HasPrefix(out.String(), want) {
+			t.Errorf("got %q, want %q", out.String(), want)
+		}
+	})
 }

@@ -98,7 +98,7 @@ func outage(g *Group, lastResort string) problem.Problem {
 	missing := g.servers(State.Missing)
 	p := problem.Problem{Code: problem.Majority, Subject: strings.Join(missing, " "), Nodes: missing}
 	if !g.QuorumLost() {
-		p.Cause = fmt.Sprintf("%s: there is no leader, although a majority of the voters is running (%s)", groupsPlaceholder, List(left))
+		p.Cause = fmt.Sprintf("%s: this node knows of no leader, although a majority of the voters is running (%s)", groupsPlaceholder, List(left))
 		p.Fix = "If this lasts longer than an election, check the disks of these servers and look for a firewall between them"
 		return p
 	}
@@ -109,12 +109,16 @@ func outage(g *Group, lastResort string) problem.Problem {
 	if len(wiped) > 0 {
 		causes = append(causes, "the Raft state of "+List(wiped)+" was lost")
 	}
-	p.Cause = fmt.Sprintf("%s: the quorum is lost, because %s", groupsPlaceholder, strings.Join(causes, " and "))
+	verdict := "the quorum is lost"
+	p.Fix = "Restart the servers with their old data directories if these still exist; otherwise " + lastResort
 	if len(left)+len(silent) >= g.quorum() {
-		p.Fix = "Start what is down, or repair the network to it. This node may be the one that is cut off, so check from the other side. Only if those servers are lost permanently, " + lastResort
-	} else {
-		p.Fix = "Restart the servers with their old data directories if these still exist; otherwise " + lastResort
+		verdict = "this node reaches no quorum"
+		p.Fix = "Start what is down, or repair the network to it. Only if those servers are lost permanently, " + lastResort
 	}
+	if slices.ContainsFunc(g.Voters(), func(r Replica) bool { return r.State == Unreachable }) {
+		p.Fix = "This node may be the one that is cut off, so " + problem.CheckOtherSide + ". " + p.Fix
+	}
+	p.Cause = fmt.Sprintf("%s: %s, because %s", groupsPlaceholder, verdict, strings.Join(causes, " and "))
 	return p
 }
 
@@ -147,7 +151,7 @@ func (f *Facts) addVoterProblems(set *problemSet, g *Group) {
 			p.Cause = "is not running its replica of"
 			p.Fix = "if it is not starting or stopping right now, look for the cause in its log"
 		default:
-			p.Cause = "does not answer, and is a voter of"
+			p.Cause = "does not answer this node, and is a voter of"
 			p.Fix = "start it, or repair the network to it; if it is lost permanently, " + f.lostServerAction(r.Server)
 		}
 		p.Cause = fmt.Sprintf("server %s %s %s", r.Server, p.Cause, groupsPlaceholder)

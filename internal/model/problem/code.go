@@ -50,6 +50,7 @@ const (
 	Connections    Code = "connections"     // the connection limit in Subject is nearly reached
 	Neighbors      Code = "neighbors"       // the kernel's neighbor (ARP) table is too small for the members
 	Memory         Code = "memory"          // memory is running out
+	NotReady       Code = "not_ready"       // a node that has been running for a while is not ready
 	Version        Code = "version"         // members run different versions
 )
 

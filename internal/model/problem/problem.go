@@ -6,7 +6,10 @@
 // exception is [FromWarning], for nodes that send only text.
 package problem
 
-import "strings"
+import (
+	"strings"
+	"time"
+)
 
 // A Problem is a condition that needs an operator's attention.
 type Problem struct {
@@ -24,7 +27,16 @@ type Problem struct {
 	Cause string `json:"cause"`
 	// Fix says what to do. It is empty if there is no specific advice.
 	Fix string `json:"fix,omitempty" msgpack:",omitempty"`
+	// SeenBy lists the nodes that observe the problem. Other nodes may see the cluster
+	// differently. If it is empty in a node's status, that node is the observer.
+	SeenBy []string `json:"seen_by,omitempty" msgpack:",omitempty"`
+	// AgeSeconds is how long ago the problem was first observed. It is 0 if the problem is new,
+	// or only its present state is known.
+	AgeSeconds int64 `json:"age_seconds,omitempty" msgpack:",omitempty"`
 }
+
+// Age returns AgeSeconds as a duration.
+func (p Problem) Age() time.Duration { return time.Duration(p.AgeSeconds) * time.Second }
 
 // A Key identifies a problem for as long as it lasts, even if its text changes.
 type Key struct {
@@ -36,11 +48,15 @@ type Key struct {
 func KeyOf(p Problem) Key { return Key{p.Code, p.Subject} }
 
 // ReportedBy returns p for display beside the problems of other nodes: it concerns the
-// given node, and its text calls that node by name.
+// given node, which is its observer, and its text calls that node by name.
 func ReportedBy(node string, p Problem) Problem {
-	named := strings.NewReplacer("this node", node, "this server", node)
-	p.Nodes, p.Cause, p.Fix = []string{node}, named.Replace(p.Cause), named.Replace(p.Fix)
+	p.Nodes, p.SeenBy, p.Cause, p.Fix = []string{node}, []string{node}, Named(node, p.Cause), Named(node, p.Fix)
 	return p
+}
+
+// Named returns a text of the given node with the node's name in place of "this node".
+func Named(node, text string) string {
+	return strings.NewReplacer("this node", node, "This node", node, "this server", node).Replace(text)
 }
 
 // An Error is a problem that also makes an operation fail.

@@ -25,6 +25,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/report"
 )
 
 // AttemptTimeout bounds one attempt at a short read or an idempotent write, as long as
@@ -252,11 +253,25 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 
 // errNoReplica explains that no replica of keyspace is alive.
 func (f *Forwarder) errNoReplica(keyspace string) error {
+	names := listNames(f.cfg.Replicas(keyspace))
 	if f.cfg.IsStrong(keyspace) {
-		return fmt.Errorf("%w: strong keyspace %s has no quorum, because none of its servers can be reached: start or reconnect them; \"meshkv doctor\" names them", client.ErrUnavailable, keyspace)
+		return fmt.Errorf("%w: no quorum of strong keyspace %s, because %s reaches none of its servers%s: start or reconnect them, or use another node", client.ErrUnavailable, keyspace, f.cfg.Name, names)
 	}
-	return fmt.Errorf("%w: no member of keyspace %s can be reached: start or reconnect one. If the keyspace has no members, add it to --keyspaces of a node, or run 'meshkv keyspace join %[2]s'",
-		client.ErrUnavailable, keyspace)
+	return fmt.Errorf("%w: no member of keyspace %s can be reached%s: start or reconnect one. If the keyspace has no members, add it to --keyspaces of a node, or run 'meshkv keyspace join %[2]s'",
+		client.ErrUnavailable, keyspace, names)
+}
+
+// listNames returns a text such as " (a, b)", or "" if there are no members.
+func listNames(members []*peers.Member) string {
+	if len(members) == 0 {
+		return ""
+	}
+	names := make([]string, len(members))
+	for i, m := range members {
+		names[i] = m.Name
+	}
+	slices.Sort(names)
+	return " (" + report.List(names) + ")"
 }
 
 // withOutcome makes err match client.ErrUnknownOutcome if the write may have been applied.

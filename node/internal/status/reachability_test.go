@@ -60,7 +60,7 @@ func TestFirewallWarnings(t *testing.T) {
 		},
 		{
 			name: "no link, and no peer views", members: []memberPath{me, two, newMember("s3", "10.0.0.3:7950", suspect, false)}, unresponsive: []string{"s3"},
-			want: []string{"no link to s3 at 10.0.0.3:7950, though others reach it"},
+			want: []string{"no link to s3 at 10.0.0.3:7950, though it has not been declared failed"},
 		},
 		{
 			name: "a member advertises a wrong address", members: []memberPath{me, two, newMember("s3", "10.9.9.9:7950", suspect, true)}, unresponsive: []string{"s3"}, noUDP: []string{"s3"},

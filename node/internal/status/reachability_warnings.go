@@ -103,9 +103,10 @@ func firewallWarnings(self string, members []memberPath, unresponsive, noUDP, ca
 	port := peers.Port(byName[self].Addr)
 	if len(cannotReachUs) > 0 {
 		all = append(all, problem.Problem{
-			Code:  problem.NotReached,
-			Cause: fmt.Sprintf("%s cannot reach this node at %s, the address that it advertises", joinNames(cannotReachUs), byName[self].Addr),
-			Fix:   fmt.Sprintf("correct --advertise, or open port %s of this machine for TCP and UDP", port),
+			Code:   problem.NotReached,
+			SeenBy: slices.Clone(cannotReachUs),
+			Cause:  fmt.Sprintf("%s cannot reach this node at %s, the address that it advertises", joinNames(cannotReachUs), byName[self].Addr),
+			Fix:    fmt.Sprintf("correct --advertise, or open port %s of this machine for TCP and UDP", port),
 		})
 	}
 	noUDP = slices.DeleteFunc(slices.Clone(noUDP), func(name string) bool {
@@ -130,7 +131,7 @@ func firewallWarnings(self string, members []memberPath, unresponsive, noUDP, ca
 				Fix:     fmt.Sprintf("correct --advertise of %s, or open port %s of its machine for TCP and UDP", name, peers.Port(m.Addr)),
 			})
 		default:
-			evidence := "others reach it"
+			evidence := "it has not been declared failed"
 			if linkedPeer[name] != "" {
 				evidence = linkedPeer[name] + " has one"
 			}

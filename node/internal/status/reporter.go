@@ -65,6 +65,7 @@ type Config struct {
 type Reporter struct {
 	cfg      Config
 	farAhead recentGrowth // writes from a clock that is too far ahead, counted by keyspace
+	logged   loggedWarnings
 
 	// The number of open file descriptors and their limit, as of the last count by Run.
 	openFiles, maxFiles atomic.Int64
@@ -156,6 +157,10 @@ func (r *Reporter) Describe(listed []*peers.Member) (members []client.Member) {
 		if m.Record != nil {
 			meta = maps.Clone(m.Record.Meta)
 		}
+		var lastSeen time.Time
+		if m.Failed() && m.SeenAlive {
+			lastSeen = m.Since.Round(0)
+		}
 		members = append(members, client.Member{
 			Name:    m.Name,
 			Addr:    m.Addr,
@@ -169,6 +174,7 @@ func (r *Reporter) Describe(listed []*peers.Member) (members []client.Member) {
 			Self:    m.Self,
 			Meta:    meta,
 
+			LastSeen:   lastSeen,
 			Connection: connection(path),
 			Via:        slices.Clone(path.Via),
 		})

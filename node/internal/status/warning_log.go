@@ -3,6 +3,7 @@ package status
 import (
 	"context"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/coldsort"
@@ -26,7 +27,6 @@ const (
 // Run performs the periodic checks behind the warnings, and logs each warning when it appears
 // and when it clears. It returns when ctx is done.
 func (r *Reporter) Run(ctx context.Context) {
-	logged := make(loggedWarnings)
 	var counted time.Time // when the file descriptors were last counted
 	for {
 		now := time.Now()
@@ -43,7 +43,7 @@ func (r *Reporter) Run(ctx context.Context) {
 		if !r.cfg.Links.EverLinked() { // before the first link is up, collectWarnings omits unreachable seeds, so add them here
 			all = append(all, r.cfg.Seeds.OverdueWarnings()...)
 		}
-		appeared, cleared := logged.update(time.Now(), all)
+		appeared, cleared := r.logged.update(time.Now(), all)
 		for _, w := range appeared {
 			r.cfg.Logger.Warn("warning", "text", w.String())
 		}
@@ -57,30 +57,50 @@ func (r *Reporter) Run(ctx context.Context) {
 }
 
 // loggedWarnings holds, by key, the warnings that have been logged and have not cleared yet.
-type loggedWarnings map[problem.Key]*loggedWarning
+// The zero value is ready to use, and it is safe for concurrent use.
+type loggedWarnings struct {
+	mu    sync.Mutex // protects byKey
+	byKey map[problem.Key]*loggedWarning
+}
 
 type loggedWarning struct {
 	problem.Problem
-	lastSeen time.Time
+	firstSeen, lastSeen time.Time
 }
 
 // update records the current warnings. It returns those that are new, and those that have been
 // absent for clearDelay.
-func (l loggedWarnings) update(now time.Time, current []problem.Problem) (appeared, cleared []problem.Problem) {
+func (l *loggedWarnings) update(now time.Time, current []problem.Problem) (appeared, cleared []problem.Problem) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.byKey == nil {
+		l.byKey = make(map[problem.Key]*loggedWarning)
+	}
 	for _, w := range current {
-		if old := l[problem.KeyOf(w)]; old != nil {
+		if old := l.byKey[problem.KeyOf(w)]; old != nil {
 			old.Problem, old.lastSeen = w, now
-		} else if len(l) < report.MaxWarnings {
-			l[problem.KeyOf(w)] = &loggedWarning{w, now}
+		} else if len(l.byKey) < report.MaxWarnings {
+			l.byKey[problem.KeyOf(w)] = &loggedWarning{w, now, now}
 			appeared = append(appeared, w)
 		}
 	}
-	for key, old := range l {
+	for key, old := range l.byKey {
 		if now.Sub(old.lastSeen) >= clearDelay {
-			delete(l, key)
+			delete(l.byKey, key)
 			cleared = append(cleared, old.Problem)
 		}
 	}
 	coldsort.SortFunc(cleared, func(a, b problem.Problem) int { return strings.Compare(a.Cause, b.Cause) })
 	return appeared, cleared
+}
+
+// setAges sets the age of each warning to the time since it was logged.
+func (l *loggedWarnings) setAges(now time.Time, warnings []problem.Problem) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i, w := range warnings {
+		if old := l.byKey[problem.KeyOf(w)]; old != nil {
+			warnings[i].AgeSeconds = int64(now.Sub(old.firstSeen).Seconds())
+		}
+	}
 }

@@ -25,6 +25,7 @@ const nameConflictTTL = 10 * time.Minute
 // Warnings returns the node's current problems, truncated to report.MaxWarnings.
 func (r *Reporter) Warnings() []problem.Problem {
 	all := r.collectWarnings()
+	r.logged.setAges(time.Now(), all)
 	if over := len(all) - report.MaxWarnings; over > 0 {
 		all = append(all[:report.MaxWarnings], problem.Problem{Code: problem.More, Cause: fmt.Sprintf("and %d more", over)})
 	}
@@ -77,7 +78,9 @@ func (r *Reporter) collectWarnings() (all []problem.Problem) {
 	if len(annotated) > 0 {
 		all = append(all, oldMemberWarnings(r.cfg.Directory.View().Monitored, annotated)...)
 	}
-	return slices.Concat(all, clockSkewWarnings(slices.Collect(maps.Values(offsets))), r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings(), r.cfg.Sealer.Warnings())
+	all = slices.Concat(all, clockSkewWarnings(slices.Collect(maps.Values(offsets))), r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings(), r.cfg.Sealer.Warnings())
+	problem.AddCaution(all, len(all) > 0 && r.cfg.Health.InMinority())
+	return all
 }
 
 // wrongClockWarnings reports a wall clock that is so wrong that nodes refuse to connect.

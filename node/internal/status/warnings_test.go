@@ -44,7 +44,7 @@ func TestOldMemberWarnings(t *testing.T) {
 }
 
 func TestWarningsAreLoggedOnce(t *testing.T) {
-	logged := make(loggedWarnings)
+	var logged loggedWarnings
 	now := time.Unix(1_000_000, 0)
 	step := func(after time.Duration, appeared, cleared int, all ...problem.Problem) {
 		t.Helper()

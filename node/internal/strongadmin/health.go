@@ -1,6 +1,7 @@
 package strongadmin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,7 +87,7 @@ func (m *HealthMonitor) Health(ctx context.Context) client.Health {
 	defer cancel()
 	return m.coalesce(ctx, func(ctx context.Context) client.Health {
 		if facts := m.Survey(ctx); facts != nil {
-			return summarize(facts)
+			return summarize(facts, m.cfg.Name, m.InMinority())
 		}
 		return m.askServers(ctx)
 	})
@@ -206,7 +207,9 @@ func (m *HealthMonitor) askServer(ctx context.Context, server string) (result cl
 		result = unknownHealth("the servers run an older version that does not report it")
 		result.Problems[0].Action = "upgrade a server to a version that reports cluster health"
 	case err != nil:
-		result = unknownHealth(fmt.Sprintf("no server answers (%s: %v)", server, err))
+		result = unknownHealth(fmt.Sprintf("no server answers %s (%s: %v)", m.cfg.Name, server, err))
+	default:
+		result.SeenBy = cmp.Or(result.SeenBy, server) // older versions omit it
 	}
 	return result
 }
@@ -219,7 +222,7 @@ func (m *HealthMonitor) healthWithoutServers() client.Health {
 	})
 	switch {
 	case hadServers:
-		return unknownHealth("no server is alive")
+		return unknownHealth(m.cfg.Name + " reaches no server")
 	case !m.cfg.Seeds.None() && !m.cfg.Links.EverLinked():
 		return unknownHealth("the node has not joined its cluster yet")
 	}
@@ -234,14 +237,34 @@ func unknownHealth(why string) client.Health {
 	}
 }
 
-// summarize converts the result of a survey to its API form.
-func summarize(f *health.Facts) client.Health {
-	h := client.Health{SurvivesZoneLoss: f.SurvivesZoneLoss(), SafeToStop: f.SafeToStop(), Reasons: f.UnsafeReasons()}
+// InMinority reports whether this node may be on the smaller side of a partition.
+func (m *HealthMonitor) InMinority() bool {
+	reached, silent := 0, 0
+	for _, member := range m.cfg.Directory.View().Monitored {
+		switch {
+		case member.Healthy():
+			reached++
+		case !member.Left() && !member.Stopped:
+			silent++
+		}
+	}
+	return problem.IsMinority(reached, silent)
+}
+
+// summarize converts the result of a server's survey to its API form. The texts call the server
+// by name, because other nodes pass them on.
+func summarize(f *health.Facts, server string, inMinority bool) client.Health {
+	h := client.Health{SurvivesZoneLoss: f.SurvivesZoneLoss(), SafeToStop: f.SafeToStop(), SeenBy: server}
+	for _, reason := range f.UnsafeReasons() {
+		h.Reasons = append(h.Reasons, problem.Named(server, reason))
+	}
 	if tolerance, known := f.Tolerance(); known {
 		h.FailureTolerance = &tolerance
 	}
-	for _, p := range f.Problems() {
-		h.Problems = append(h.Problems, client.HealthProblem{Kind: string(p.Code), Servers: p.Nodes, Problem: p.Cause, Action: p.Fix})
+	problems := f.Problems()
+	problem.AddCaution(problems, inMinority)
+	for _, p := range problems {
+		h.Problems = append(h.Problems, client.HealthProblem{Kind: string(p.Code), Servers: p.Nodes, Problem: problem.Named(server, p.Cause), Action: problem.Named(server, p.Fix)})
 	}
 	h.Reasons, h.Problems = h.Reasons[:min(len(h.Reasons), report.MaxWarnings)], h.Problems[:min(len(h.Problems), report.MaxWarnings)]
 	for _, g := range f.Groups {

@@ -1,7 +1,8 @@
-package main
+package overview
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -43,7 +44,7 @@ func troubledStatus(now time.Time) client.Status {
 func TestStatusFitsATerminal(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	var out strings.Builder
-	if err := printStatus(&out, troubledStatus(now), now); err != nil {
+	if err := WriteStatus(&out, troubledStatus(now), now, false); err != nil {
 		t.Fatal(err)
 	}
 	t.Log("\n" + out.String())
@@ -68,4 +69,16 @@ func TestStatusFitsATerminal(t *testing.T) {
 	before("host-27", "host-2 ")
 	before("filling 34%", "peers differs from host-4 for 1m30s")
 	before("keyspace overlay: 34,120 of 100,000 cells from host-3", "LINK")
+}
+
+func TestSystemKeyspacesAreFolded(t *testing.T) {
+	st := client.Status{Keyspaces: []client.KeyspaceStatus{
+		{Name: "_catalog", Keys: 2, Neighbours: 1}, {Name: "_members", Keys: 3, Neighbours: 1}, {Name: "_seals", Diverged: true}, {Name: "config"},
+	}}
+	for fold, want := range map[bool]string{true: `(?s)\n_seals .*\nconfig .*\n\(2 system\) +5 .* in sync\n$`, false: `(?s)\n_catalog .*\n_members `} {
+		var out strings.Builder
+		if err := WriteStatus(&out, st, time.Now(), fold); err != nil || !regexp.MustCompile(want).MatchString(out.String()) {
+			t.Errorf("fold=%t: got %v and\n%s", fold, err, out.String())
+		}
+	}
 }
