@@ -35,7 +35,7 @@ function Tolerance({ status }) {
   const n = status.failure_tolerance ?? null
   if (n === null) return status.safe_to_stop ? null : html`<${State} level="warn">failure tolerance unknown<//>`
   const title = status.safe_to_stop ? 'It is safe to stop a server' : ['It is not safe to stop a server', ...status.health?.reasons ?? []].join('\n')
-  return html`<span title=${title}><${State} level=${n < 0 ? 'bad' : status.safe_to_stop ? 'good' : 'warn'}>${n < 0 ? 'quorum lost' : `failure tolerance ${n}`}<//></span>`
+  return html`<span title=${title}><${State} level=${n < 0 ? 'bad' : status.safe_to_stop ? 'good' : 'warn'}>${n < 0 ? `no quorum at ${status.health?.seen_by ?? status.name}` : `failure tolerance ${n}`}<//></span>`
 }
 
 /** @param {{status: Status}} props */

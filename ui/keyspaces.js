@@ -29,7 +29,7 @@ const votersOf = (name) => cluster.groups[name]?.voters.filter((v) => v.role ===
 
 /** @param {string} name @returns {[Level, string]} */
 function strongState(name) {
-  if (quorumLost(name)) return ['bad', 'quorum lost']
+  if (quorumLost(name)) return ['bad', 'no quorum']
   const group = cluster.groups[name]
   if (!group) return ['idle', 'unknown']
   if (!group.leader) return ['warn', 'no leader']
@@ -60,6 +60,10 @@ function toleranceOf(k) {
   return html`<${State} level=${n < 0 ? 'bad' : n ? 'good' : 'warn'}>${n < 0 ? 'exceeded' : plural(n, 'server')}<//>`
 }
 
+/** @param {KeyspaceInfo} k */
+const keysOf = (k) => k.size_unknown ? dash
+  : html`${count(k.keys)}${!!k.conflicts && html`<small title="meshkv ls ${k.name} --conflicts lists them">${plural(k.conflicts, 'conflict')}</small>`}`
+
 /** @param {number | undefined} rate */
 const formatRate = (rate) => rate === undefined ? dash : rate && rate < 10 ? rate.toFixed(1) : count(rate)
 
@@ -71,8 +75,8 @@ const columns = [
   { title: 'Replicas', cell: replicasOf },
   { title: 'Leader', cell: (k) => cluster.groups[k.name]?.leader ? html`<${NodeLink} name=${cluster.groups[k.name].leader} />` : dash },
   { title: 'Failure tolerance', cell: toleranceOf },
-  { title: 'Keys', class: 'number', cell: (k) => count(k.keys) },
-  { title: 'Size', class: 'number', cell: (k) => size(k.bytes) },
+  { title: 'Keys', class: 'number', cell: keysOf },
+  { title: 'Size', class: 'number', cell: (k) => k.size_unknown ? dash : size(k.bytes) },
   { title: 'Writes/s', class: 'number', cell: (k) => formatRate(cluster.rates[k.name]) },
 ]
 

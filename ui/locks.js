@@ -18,7 +18,7 @@ const maxListed = 10
 /** @param {string} keyspace @returns {Promise<Listing>} */
 async function fetchListing(keyspace) {
   const empty = { keyspace, locks: [], moreLocks: false, sessions: [], totalSessions: 0 }
-  if (quorumLost(keyspace)) return { ...empty, error: 'Locks cannot be listed, because this keyspace has lost its quorum.' }
+  if (quorumLost(keyspace)) return { ...empty, error: 'Locks cannot be listed, because this node reaches no quorum of the keyspace.' }
   try {
     const [{ locks, after }, { sessions, total }] = await Promise.all([request(`lock/${path(keyspace)}`), request(`session/${path(keyspace)}`)])
     return { keyspace, locks, moreLocks: after !== undefined, sessions, totalSessions: total, error: '' }

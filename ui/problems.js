@@ -1,14 +1,14 @@
 // The problem list: unreachable nodes, unhealthy Raft groups, services without a passing instance and the observers' warnings.
 import { path } from './api.js'
 import { catalog, mayReadServices, showsServices } from './catalog.js'
-import { cluster, isAlive, isStale, notify, observers } from './cluster.js'
+import { cluster, isAlive, isStale, notify, observers, silentMajority } from './cluster.js'
 import { Message, NodeLink, Section, Stale, Text } from './common.js'
 import { html } from './html.js'
 import { count, duration, plural } from './text.js'
 
 /**
  * One entry of the list, which stands for several problems if it has a count.
- * @typedef {{key: string, level: 'bad' | 'warn', cause: any, fix?: any, reporters: string[], count?: number}} Item
+ * @typedef {{key: string, level: 'bad' | 'warn', cause: any, fix?: any, reporters: string[], ageMs?: number, count?: number}} Item
  */
 
 /** How many services of each kind get an entry of their own. */
@@ -21,33 +21,42 @@ const joinNames = (names) => names.length > 5 ? `${names.slice(0, 5).join(', ')}
 function clusterProblems() {
   /** @type {Map<string, Item>} */
   const byText = new Map()
-  /** @param {'bad' | 'warn'} level @param {string[]} reporters @param {string} cause @param {string} [fix] */
-  const add = (level, reporters, cause, fix = '') => {
+  /** @param {'bad' | 'warn'} level @param {string[]} reporters @param {string} cause @param {string} [fix] @param {number} [ageMs] */
+  const add = (level, reporters, cause, fix = '', ageMs = 0) => {
     const key = cause + fix
     const existing = byText.get(key)
     if (existing) existing.reporters.push(...reporters)
-    else byText.set(key, { key, level, cause: html`<${Message} value=${cause} />`, fix: fix && html`<${Message} value=${fix} />`, reporters: [...reporters] })
+    else byText.set(key, { key, level, cause: html`<${Message} value=${cause} />`, fix: fix && html`<${Message} value=${fix} />`, reporters: [...reporters], ageMs })
   }
   const self = [cluster.status?.name ?? '']
   const observed = observers().map((m) => m.name)
   const failed = new Set(cluster.members.filter((m) => m.status === 'failed').map((m) => m.name))
+  const silent = silentMajority()
+  if (silent.length) {
+    const reached = cluster.members.filter((m) => m.status === 'alive').length - 1
+    add('bad', self, `${self[0]} reaches ${reached} of ${plural(cluster.members.length - 1, 'other member')}, so it may be the one that is cut off`,
+      `Check from another host before you remove or recover anything: open the web UI of ${silent[0].name}, or run 'meshkv doctor' there.`)
+  }
   if (failed.size) {
+    const ages = cluster.members.filter((m) => failed.has(m.name)).map((m) => m.last_seen ? Date.now() - Date.parse(m.last_seen) : 0)
+    const caution = silent.length || (cluster.status?.failure_tolerance ?? 0) < 0 ? 'First check from the other side, because the cluster may be running there. ' : ''
     const reporters = observed.filter((name) => !isStale(name) && cluster.memberLists[name]?.some((m) => m.status === 'failed' && failed.has(m.name)))
-    add('bad', reporters, `${joinNames([...failed])} ${failed.size > 1 ? 'are' : 'is'} unreachable`,
-      "Check the machine, its agent and the network. If a node is permanently gone, remove it with 'meshkv force-leave NODE'.")
+    add('bad', reporters, `${joinNames([...failed])} ${failed.size > 1 ? 'are' : 'is'} unreachable from ${self[0]}`,
+      `${caution}Check the machine, its agent and the network. If a node is permanently gone, remove it with 'meshkv force-leave NODE'.`, Math.min(...ages))
   }
   const health = cluster.status?.health
-  for (const p of health?.problems ?? []) add(p.kind === 'majority' ? 'bad' : 'warn', self, p.problem, p.action)
-  const repeatsHealth = (/** @type {Problem} */ { cause }) => health?.problems.some((p) => p.problem === cause)
+  const surveyor = health?.seen_by ?? self[0]
+  for (const p of health?.problems ?? []) add(p.kind === 'majority' ? 'bad' : 'warn', [surveyor], p.problem, p.action)
+  const repeatsHealth = (/** @type {Problem} */ { cause }) => health?.problems.some((p) => p.problem === cause || p.problem === cause.replaceAll('this node', surveyor))
   for (const name of observed.filter((name) => !failed.has(name))) {
     const report = cluster.reports[name]
     for (const reason of report?.status?.not_ready ?? []) add('bad', [name], `Not ready: ${reason}`)
-    for (const p of report?.status?.problems ?? []) if (!repeatsHealth(p)) add('warn', [name], p.cause, p.fix)
+    for (const p of report?.status?.problems ?? []) if (!repeatsHealth(p)) add('warn', [name], p.cause, p.fix, (p.age_seconds ?? 0) * 1000)
     const error = isAlive(name) ? report?.error : 'it is not responding'
     if (error) add('warn', self, `Cannot get the status of ${name}: ${error}`)
   }
   if (!health && (cluster.status?.failure_tolerance ?? 0) < 0) {
-    add('bad', self, 'A strong keyspace has lost its quorum', 'Sign in with admin permission to see the details.')
+    add('bad', self, `${self[0]} reaches no quorum of a strong keyspace`, 'Sign in with admin permission to see the details.')
   }
   if (catalog.error && !cluster.error) add('warn', self, `Cannot check the services: ${catalog.error}`)
   return [...byText.values()]
@@ -110,9 +119,9 @@ function allClear() {
   ].filter(Boolean).join(' ')
 }
 
-/** @param {{names: string[]}} props */
-const Reporters = ({ names }) => names.length > 0 && html`<p class="quiet">
-  reported by ${names.length > 3 ? `${names.length} nodes` : names.map((name, i) => html`${i > 0 && ', '}<${NodeLink} name=${name} />`)} ${names.every(isStale) && html`<${Stale} />`}
+/** @param {{names: string[], ageMs?: number}} props */
+const Reporters = ({ names, ageMs = 0 }) => names.length > 0 && html`<p class="quiet">
+  reported by ${names.length > 3 ? `${names.length} nodes` : names.map((name, i) => html`${i > 0 && ', '}<${NodeLink} name=${name} />`)}${ageMs >= 1000 && ` for ${duration(ageMs)}`} ${names.every(isStale) && html`<${Stale} />`}
 </p>`
 
 export function Problems() {
@@ -124,7 +133,7 @@ export function Problems() {
   return html`<${Section} id="problems" title=${plural(total, 'problem')} note=${note}>
     <ul class="problems">${items.map((p) => html`<li key=${p.key} class=${p.level}>
       <p><span class="hidden">${p.level === 'bad' ? 'Error' : 'Warning'}: </span><b>${p.cause}</b></p>
-      <${Reporters} names=${p.reporters} />
+      <${Reporters} names=${p.reporters} ageMs=${p.ageMs} />
       ${p.fix && html`<p class="fix">${p.fix}</p>`}
     </li>`)}</ul>
   <//>`

@@ -1,6 +1,6 @@
 // The parts of the HTTP API's responses that the web UI uses; see docs/http.md and docs/metrics.md.
 
-interface Member { name: string; addr: string; api_addr?: string; status: 'alive' | 'suspect' | 'failed' | 'left'; zone: string; roles: string[]; rtt_ms?: number; connection?: 'relay' | 'gateway'; via?: string[] }
+interface Member { name: string; addr: string; api_addr?: string; status: 'alive' | 'suspect' | 'failed' | 'left'; zone: string; roles: string[]; rtt_ms?: number; connection?: 'relay' | 'gateway'; via?: string[]; stopped?: boolean; last_seen?: string }
 interface Link { peer: string; rtt_ms: number; sent_bytes: number; recv_bytes: number; queued: number }
 interface Lag { count: number; p50_ms: number; p99_ms: number }
 interface Origin extends Lag { name: string; heard?: string }
@@ -9,16 +9,16 @@ interface KeyspaceStatus {
   neighbours: number; fuse_held: number; diverged: boolean; bootstrap: { running: boolean; done: number; total: number }; lag: Lag; origins: Origin[]
 }
 interface StrongStatus { name: string; role: string; leader?: string; revision: number; behind: number; age_seconds: number | null }
-interface Health { survives_zone_loss: boolean; reasons: string[]; problems: { kind: string; problem: string; action: string }[]; groups?: GroupHealth[] }
+interface Health { seen_by?: string; survives_zone_loss: boolean; reasons: string[]; problems: { kind: string; problem: string; action: string }[]; groups?: GroupHealth[] }
 interface GroupHealth { name: string; keyspaces?: string[]; failure_tolerance: number }
-interface Problem { code: string; subject?: string; nodes?: string[]; cause: string; fix?: string }
+interface Problem { code: string; subject?: string; nodes?: string[]; cause: string; fix?: string; age_seconds?: number }
 interface Diagnosis { memory_bytes?: number; disk_bytes?: number; disk_free_bytes?: number }
 interface Status {
   name: string; version: string; cluster_id: string; cluster_name?: string; uptime_seconds: number; ready: boolean; not_ready: string[]; problems: Problem[]
   members: Record<string, number>; links: Link[]; keyspaces: KeyspaceStatus[]; strong: StrongStatus[]
   failure_tolerance?: number | null; safe_to_stop?: boolean; health?: Health; diagnosis?: Diagnosis; storage: { path: string; bytes: number }
 }
-interface KeyspaceInfo { name: string; mode: 'eventual' | 'strong'; members: string[]; keys: number; bytes: number; voters?: string[]; leader?: string }
+interface KeyspaceInfo { name: string; mode: 'eventual' | 'strong'; members: string[]; keys: number; bytes: number; size_unknown?: boolean; conflicts?: number; voters?: string[]; leader?: string }
 interface Group { leader: string; term: number; voters: { server: string; role: 'voter' | 'learner'; alive: boolean }[]; quota: number }
 interface SignIn { secured: boolean; signed_in: boolean; client: string; read: string[]; write: string[]; admin: string[] }
 interface Value { value?: string; version: string; origin: string; modified?: string }

@@ -199,9 +199,9 @@ try {
   await serverless.goto(`http://${two.api}/ui/`)
   await serverless.getByRole('row', { name: /^jobs healthy/ }).waitFor()
   one.process?.kill('SIGSTOP')
-  await serverless.getByRole('row', { name: /^jobs quorum lost/ }).waitFor()
+  await serverless.getByRole('row', { name: /^jobs no quorum/ }).waitFor()
   await serverless.keyboard.press('3')
-  await serverless.getByText('has lost its quorum').waitFor()
+  await serverless.getByText('reaches no quorum of the keyspace').waitFor()
   logStep('a node that reaches no server reports the lost quorum, and sends no request that must fail')
 } finally {
   await browser.close()

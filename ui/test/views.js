@@ -235,13 +235,17 @@ try {
   }
   await checkViews('partitioned', {
     '': async (page) => {
-      await page.getByText('host-2 and host-3 are unreachable').waitFor()
+      await page.getByText('host-2 and host-3 are unreachable from host-1').waitFor()
+      assert.match(await page.locator('#problems li').first().innerText(), /host-1 reaches 0 of 2 other members/)
+      for (const fix of await page.locator('#problems .fix', { hasText: /meshkv (recover|force-leave|decommission)/ }).allInnerTexts()) {
+        assert.match(fix, /check from the other side.*meshkv (recover|force-leave|decommission)/is)
+      }
       await row(page, /^config 2 nodes unreachable/)
-      await row(page, /^jobs quorum lost strong 1 of 3 voters/)
+      await row(page, /^jobs no quorum strong 1 of 3 voters/)
       assert.equal(await page.locator('#keyspaces .state.good').count(), 0, 'a keyspace is green during a partition')
       await row(page, /^host-2 stale /)
     },
-    'nodes': (page) => row(page, /^host-2 failed stale figures from .* MiB/),
+    'nodes': (page) => row(page, /^host-2 failed stale figures from .* last seen .* MiB/),
     'nodes/host-2': async (page) => {
       await page.getByText('host-1 gets no response from this node.').waitFor()
       await page.locator('#links').getByText('stale').waitFor()
@@ -254,7 +258,7 @@ try {
       await page.getByText('this value may be stale').waitFor()
       await page.locator('.detail pre').getByText('10.0.0.5').waitFor()
     },
-    'locks': (page) => page.getByText('has lost its quorum').waitFor(),
+    'locks': (page) => page.getByText('reaches no quorum of the keyspace').waitFor(),
     'help': (page) => page.getByText('Fencing token').waitFor(),
   }, partition)
 } finally {
