@@ -43,11 +43,13 @@ func (r *faultRun) checkCore(core []*managedNode) {
 	r.atEach(core, "register a service", func(ctx context.Context, n *managedNode) error {
 		return n.conn.Services().Register(ctx, client.Service{Name: coreService}, &client.RegisterOptions{Transient: true})
 	})
+	observed := coreObserved
 	if r.plan.Churn || r.plan.Soak { // a node that is away for longer than RetireAfter may lose writes
-		time.Sleep(shortRetireAfter - shortRenewAfter - coreSettles - recoveryTime)
-	} else {
-		time.Sleep(coreObserved)
+		observed = shortRetireAfter - shortRenewAfter - coreSettles - recoveryTime
 	}
+	permanent := slices.DeleteFunc(slices.Clone(r.faults), func(f *fault) bool { return !f.step.Has(operator.Forever) })
+	r.askDoctors(observed-doctorTimeout, permanent, time.Now().Add(observed), core)
+	time.Sleep(observed)
 	for _, m := range failureRecord.FindAllStringSubmatch(r.log.String()[settled:], -1) {
 		if inCore(m[1]) && inCore(m[2]) {
 			r.failf(operator.FalseFailure, "%s has declared %s failed, and both are in the core", m[1], m[2])

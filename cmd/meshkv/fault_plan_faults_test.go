@@ -37,16 +37,24 @@ func faultKinds() []string {
 
 // A fault is a step that is, or was, in effect.
 type fault struct {
-	step   operator.Step
-	killed []*managedNode // the nodes that wait for their restart
-	hits   func() int     // how often the fault has dropped or delayed something; nil if it does not count
-	heal   func()         // restarts no node; any goroutine may call it, also repeatedly
+	step    operator.Step
+	victims []*managedNode
+	killed  []*managedNode // the nodes that wait for their restart
+	hits    func() int     // how often the fault has dropped or delayed something; nil if it does not count
+	heal    func()         // restarts no node; any goroutine may call it, also repeatedly
 }
 
 // suffer injects a fault for 2 to 14 s. The longest faults outlast failure detection.
 func (r *faultRun) suffer(s operator.Step) {
 	d := time.Duration(2+3*(s.Target%5)) * time.Second
 	f := r.inject(s, r.victims(s, func(*managedNode) bool { return true }), false)
+	if d > detectionTime {
+		var certain []*fault // a later step may restart or replace the victims of an overlapping fault
+		if !s.Has(operator.Overlap) {
+			certain = []*fault{f}
+		}
+		r.askDoctors(max(detectionTime, d-doctorTimeout/2), certain, time.Now().Add(d), nil)
+	}
 	if f.killed != nil {
 		time.Sleep(d) // without churn, because a new agent may need the servers to start
 		r.restart(f)
@@ -137,7 +145,7 @@ func (r *faultRun) inject(s operator.Step, victims []*managedNode, confined bool
 	r.load.burst()
 	r.pacer.burst()
 	time.Sleep(2 * nodetest.Latency) // so that requests are in flight
-	f, undo := &fault{step: s}, func() {}
+	f, undo := &fault{step: s, victims: victims}, func() {}
 	switch k, isCut := cuts.KindOf(s.Kind); {
 	case s.Kind == operator.Starved, s.Kind == operator.StarvedAll:
 		f.hits, undo = starve(victims, time.Duration(1+s.Target%4)*500*time.Millisecond)

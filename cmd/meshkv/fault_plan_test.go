@@ -59,8 +59,9 @@ type faultRun struct {
 	jobs      []*workloadJob // one for each workload
 	served    []*managedNode // the nodes that have the workloads' clients
 	pacer     pacer
-	faults    []*fault  // all that were injected
-	nextChurn time.Time // when the next agent is replaced
+	faults    []*fault       // all that were injected
+	rounds    []*doctorRound // not checked yet
+	nextChurn time.Time      // when the next agent is replaced
 }
 
 // runFaultPlan is like runPlan, for a fault plan.
@@ -80,6 +81,7 @@ func runFaultPlan(t *testing.T, plan operator.Plan) *operatorRun {
 
 func (r *faultRun) script() {
 	defer r.closeHistories()
+	defer r.awaitDoctors()
 	defer r.healAll()
 	r.prepare()
 	if r.plan.Churn || r.plan.Soak {
@@ -112,6 +114,7 @@ func (r *faultRun) script() {
 	if len(core) < len(r.nodes) {
 		r.checkCore(core)
 	}
+	r.checkDoctors()
 	r.endFaults()
 	if r.plan.Soak {
 		r.soak()

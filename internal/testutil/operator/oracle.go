@@ -16,6 +16,8 @@ const (
 	LostWrite     Rule = "an acknowledged write is lost"
 	Unavailable   Rule = "a keyspace is unavailable"
 	FalseHealth   Rule = "doctor reports an unhealthy cluster as healthy"
+	FalseClaim    Rule = "doctor claims more than it has seen"
+	UnsafeAdvice  Rule = "doctor's advice could lose data"
 	UselessAdvice Rule = "a suggested command does not clear its warning"
 	Stuck         Rule = "a documented procedure does not work"
 	Anomaly       Rule = "a workload's checker does not pass"
