@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/meshkv/meshkv/internal/format/display"
-	"github.com/meshkv/meshkv/node/holdings"
 )
 
 // describeConflicts returns a line about the keys that have concurrent values, if there are any.
@@ -15,7 +15,7 @@ func (e *Survey) describeConflicts() []string {
 	most := make(map[string]int) // by keyspace, at any node
 	for _, n := range e.responding() {
 		for i := range n.NodeStatus.Keyspaces {
-			if k := &n.NodeStatus.Keyspaces[i]; k.Conflicts > most[k.Name] && !holdings.IsSystem(k.Name) {
+			if k := &n.NodeStatus.Keyspaces[i]; k.Conflicts > most[k.Name] && !strings.HasPrefix(k.Name, "_") {
 				most[k.Name] = k.Conflicts
 			}
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -103,7 +102,7 @@ func ActivityOf(before, now *doctor.Survey, took time.Duration) *Activity {
 			issued[k.Name] = k.OpsIssued
 		}
 		for _, k := range n.NodeStatus.Keyspaces {
-			if strings.HasPrefix(k.Name, "_") { // skip system keyspaces
+			if isSystem(k.Name) {
 				continue
 			}
 			s := spaces[k.Name]

@@ -16,7 +16,6 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/doctor"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/problem"
-	"github.com/meshkv/meshkv/node/holdings"
 )
 
 const (
@@ -108,7 +107,7 @@ func printHealth(t *display.Table, st client.Status) {
 
 // printConflicts adds a row for each keyspace that has keys with concurrent values.
 func printConflicts(t *display.Table, all []client.KeyspaceStatus) {
-	all = slices.DeleteFunc(slices.Clone(all), func(k client.KeyspaceStatus) bool { return k.Conflicts == 0 || holdings.IsSystem(k.Name) })
+	all = slices.DeleteFunc(slices.Clone(all), func(k client.KeyspaceStatus) bool { return k.Conflicts == 0 || isSystem(k.Name) })
 	for _, k := range all[:min(len(all), maxStatusRows)] {
 		t.Row("conflicts", fmt.Sprintf("%s; see 'meshkv ls %s --conflicts'", display.Keys(k.Conflicts), k.Name))
 	}
@@ -153,13 +152,16 @@ func printKeyspaces(w io.Writer, keyspaces []client.KeyspaceStatus, fold bool) e
 	return finishTable(t, w, len(all))
 }
 
+// isSystem reports whether meshkv itself writes to the keyspace, as to the service catalog.
+func isSystem(keyspace string) bool { return strings.HasPrefix(keyspace, "_") }
+
 // foldSystem replaces the system keyspaces that need no attention with one last row, which has
 // their total size and their highest lag.
 func foldSystem(all []client.KeyspaceStatus) (rows []client.KeyspaceStatus) {
 	var sum client.KeyspaceStatus
 	folded := 0
 	for _, k := range all {
-		if !holdings.IsSystem(k.Name) || severity(k) > 1 {
+		if !isSystem(k.Name) || severity(k) > 1 {
 			rows = append(rows, k)
 			continue
 		}

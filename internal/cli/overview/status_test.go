@@ -73,9 +73,9 @@ func TestStatusFitsATerminal(t *testing.T) {
 
 func TestSystemKeyspacesAreFolded(t *testing.T) {
 	st := client.Status{Keyspaces: []client.KeyspaceStatus{
-		{Name: "_catalog", Keys: 2, Neighbours: 1}, {Name: "_members", Keys: 3, Neighbours: 1}, {Name: "_seals", Diverged: true}, {Name: "config"},
+		{Name: "_services", Keys: 2, Neighbours: 1}, {Name: "_members", Keys: 3, Neighbours: 1}, {Name: "_seals", Diverged: true}, {Name: "config"},
 	}}
-	for fold, want := range map[bool]string{true: `(?s)\n_seals .*\nconfig .*\n\(2 system\) +5 .* in sync\n$`, false: `(?s)\n_catalog .*\n_members `} {
+	for fold, want := range map[bool]string{true: `(?s)\n_seals .*\nconfig .*\n\(2 system\) +5 .* in sync\n$`, false: `(?s)\n_services .*\n_members `} {
 		var out strings.Builder
 		if err := WriteStatus(&out, st, time.Now(), fold); err != nil || !regexp.MustCompile(want).MatchString(out.String()) {
 			t.Errorf("fold=%t: got %v and\n%s", fold, err, out.String())
