@@ -260,6 +260,9 @@ func (k *Keyspace) List(ctx context.Context, prefix string, o *client.ListOption
 			now := k.env.now().UnixMilli()
 			k.mu.Lock()
 			page, next, more = k.page(page[:0], prefix, next, func(key string) *crdt.Cell {
+				if opts.Conflicts && !k.hasConflict(key) {
+					return nil
+				}
 				if c := k.index.Top(key); k.visibleTop(c, now) {
 					return k.summaryOf(c)
 				}

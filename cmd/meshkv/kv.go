@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -383,6 +384,8 @@ func (a *app) lsCommand() *cobra.Command {
 	}
 	cmd.Flags().IntVar(&o.Limit, "limit", 0, "list at most this many keys; 0 lists all")
 	cmd.Flags().StringVar(&o.After, "after", "", "list only keys after this one")
+	cmd.Flags().BoolVar(&o.Conflicts, "conflicts", false, "list only the keys that were written concurrently, with the values that won and lost")
+	disableEnv(cmd, "conflicts")
 	cmd.Flags().StringVar(&seen, "seen", "", usageAfter)
 	cmd.Flags().BoolVar(&o.Local, "local", false, "list the target node's own replica, which may be stale in strong keyspaces")
 	cmd.Flags().Uint64Var(&o.Revision, "revision", 0, "list as of this revision (strong keyspaces only)")
@@ -391,9 +394,12 @@ func (a *app) lsCommand() *cobra.Command {
 
 // printList writes the entries under prefix in the given output format.
 func printList(ctx context.Context, w io.Writer, format string, ks client.Keyspace, prefix string, o *client.ListOptions) error {
-	entries := ks.List(ctx, prefix, o)
+	entries, writeTable := ks.List(ctx, prefix, o), display.WriteEntries
+	if o.Conflicts {
+		entries, writeTable = remote.ListConflicts(ctx, ks, prefix, *o), display.WriteConflicts
+	}
 	if format == formatTable {
-		return display.WriteEntries(w, entries)
+		return writeTable(w, entries)
 	}
 	for e, err := range entries {
 		if err != nil {

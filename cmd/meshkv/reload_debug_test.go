@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/cli/overview"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
@@ -86,7 +87,7 @@ func TestOperateAgents(t *testing.T) {
 		}
 
 		top := bed.command("top", "--every", "100ms", "-o", "json", "--addr", first.http).start()
-		if l := decode[activity](t, top.stdout.nextLine(t)); len(l.Nodes) != 2 || !l.Nodes[1].Asked || len(l.Keyspaces) != 1 {
+		if l := decode[overview.Activity](t, top.stdout.nextLine(t)); len(l.Nodes) != 2 || !l.Nodes[1].Asked || len(l.Keyspaces) != 1 {
 			t.Errorf("top: got %+v", l)
 		}
 		top.interrupt()
