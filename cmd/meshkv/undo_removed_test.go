@@ -30,5 +30,11 @@ func TestHistoryOfRestoredKeyspaceStartsAfterItsRemoval(t *testing.T) {
 		pause()
 		agent.do("undo ks --since " + restored)
 		server.values("a=good b=bad")
+
+		// A period that includes the restore must not delete the restored keys.
+		agent.do("put ks/a worse")
+		pause()
+		agent.expect("undo ks --since "+early, codeError, "incomplete")
+		server.values("a=good b=bad")
 	})
 }

@@ -237,6 +237,7 @@ func (l *Log) expire(nowMs, wallMs int64) error {
 type Reach struct {
 	Start   Gap   // the time before the log
 	Whole   bool  // the keyspace had no writes before Start.ToMs
+	Trimmed bool  // the oldest changes have aged out or were evicted
 	Evicted bool  // the budget has shortened the log to less than its retention period
 	Gaps    []Gap // oldest first
 	Bytes   int64
@@ -272,7 +273,7 @@ func (l *Log) reach() Reach {
 	r := Reach{Start: Gap{ToMs: l.segments[0].since, Reason: l.state.Reason}, Whole: l.state.Whole, Bytes: l.bytes.Load()}
 	if l.segments[0].number > l.state.First {
 		retention := l.retention.Load()
-		r.Whole, r.Start.Reason = false, "the last change that has aged out was made"
+		r.Whole, r.Trimmed, r.Start.Reason = false, true, "the last change that has aged out was made"
 		if r.Evicted = retention == 0 || r.Start.ToMs > l.store.opts.Now().UnixMilli()-retention; r.Evicted {
 			r.Start.Reason = "the last change that was dropped for the size limit was made"
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/revert"
 	"github.com/meshkv/meshkv/internal/model/undo"
+	"github.com/meshkv/meshkv/node/holdings"
 )
 
 // pageWrites is how many keys one call of client.OpUndo writes at most.
@@ -41,6 +42,9 @@ type undoer struct {
 	request *undo.Request // in result
 	sinceMs int64         // the time of the oldest change to select
 	keys    []plannedKey
+	// spansRemoval is true if the period reaches back to a removed keyspace with the same name. A
+	// change that creates a value may then be a restore of that keyspace, and must not be reverted.
+	spansRemoval bool
 }
 
 // A plannedKey is a key that is written or listed.
@@ -66,6 +70,9 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	if u.request.Rollback {
 		u.sinceMs++
 	}
+	if reach, ok := r.log.Reach(); ok && !reach.Trimmed && u.sinceMs < reach.Start.ToMs {
+		u.spansRemoval = k.reusesName(idOf(r.log))
+	}
 	r.query.AtMs, r.query.Exact = r.start.AtMs-1, u.request.OneKey
 	if err := u.pin(ctx); err != nil {
 		return err
@@ -78,6 +85,15 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	}
 	u.list(writes)
 	return err
+}
+
+// reusesName reports whether a removed keyspace has had the name of id.
+func (k *Keeper) reusesName(id holdings.ID) bool {
+	if !isStrong(id) {
+		return followsRemoval(id)
+	}
+	e, _ := k.cfg.Strong().Entry(id.Name)
+	return e.Keyspace.Gen > 1
 }
 
 // pin limits the first page's request to the changes that exist now. A rollback of an eventual
@@ -195,7 +211,7 @@ func (u *undoer) choose(s *undolog.Step) revert.Choice {
 		return revert.Unselected
 	case q.Node != "" && node != "" && q.Node != node, q.Client != "" && authored && q.Client != s.Author.Client:
 		return revert.Unselected
-	case q.Node != "" && node == "", q.Client != "" && !authored:
+	case q.Node != "" && node == "", q.Client != "" && !authored, u.spansRemoval && len(s.Removed) == 0:
 		return revert.Unknown
 	}
 	return revert.Selected
