@@ -131,7 +131,7 @@ func TestShell(t *testing.T) {
 	in := &script{lines: []string{
 		"services", "dig none", "dig host-2.node.consul", "dig a..b", "register a/b", "kill 1,9",
 		"lock locks/a", "use 2", "lock locks/a", "locks", "unlock locks/a", "unlock locks/a", "lock locks/a", "unlock locks/a", "use 1",
-		"", "help", "frob", "put", "put net/a  two   words ", "put net/c   ", "get net/a", "get net/none", "use 9", "latency x", "latency 1ms", "heal",
+		"", "help", "frob", "# a comment", "put net/color #fff  # white", "get net/color   # as in the README", "put", "put net/a  two   words ", "put net/c   ", "get net/a", "get net/none", "use 9", "latency x", "latency 1ms", "heal",
 		"partition 1", "put net/a left", "use host-2", "put net/a right", "heal", "get net/a", "del net/a", "del net/a",
 		"ls", "ls endpoints", "kill 3", "kill 3", "use 3", "get net/a", "dig web", "services", "register x", "restart 3", "restart 3", "heal", "ls nodes/host-3", "status", "watch net", "put net/b seen",
 		"get net/b", "watch off", "watch off", "partition 1,9", "quit", "put net/after quit",
@@ -143,7 +143,7 @@ func TestShell(t *testing.T) {
 	for _, want := range []string{
 		"10.42.3.2  passing", "NXDOMAIN", "\n127.0.0.1\n", "resolve a..b at host-1", "register a/b on host-1",
 		"host-1 holds locks/a", "locks/a is already held", "released locks/a", "was not acquired in this shell", "host-2 holds locks/a",
-		"partition N,N", `unknown command "frob"`, "usage: put KS/KEY VALUE", "two   words  (by host-1", "not found", `unknown node "9"`, `invalid latency "x"`,
+		"partition N,N", `unknown command "frob"`, "usage: put KS/KEY VALUE", "#fff  (by host-1", "two   words  (by host-1", "not found", `unknown node "9"`, `invalid latency "x"`,
 		"partitioned: 1 | the rest", "concurrent: ", "equal digests after", "deleted, version", "there was no such key", "10.42.1.2", "killed host-3;",
 		"host-3 is already down", "restart 3' starts it", "host-3 serves again", "host-3 is already running", "3 alive", "changes of net on host-3",
 	} {

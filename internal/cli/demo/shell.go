@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -155,8 +156,12 @@ func runShell(ctx context.Context, c *cluster, in prompter, out io.Writer) error
 	}
 }
 
+// comment matches a comment at the end of a line. It needs a space after the #, so a value such as #fff is not one.
+var comment = regexp.MustCompile(`(^|\s)#(\s.*)?$`)
+
 // execute runs one input line. The caller shows a returned error to the user.
 func (s *shell) execute(ctx context.Context, line string) error {
+	line = comment.ReplaceAllString(line, "")
 	words := strings.Fields(line)
 	s.line = line
 	if len(words) == 0 {
