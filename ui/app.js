@@ -18,7 +18,7 @@ import { Nodes } from './nodes.js'
 import { Overlay } from './overlay.js'
 import { problems, Problems } from './problems.js'
 import { Service, Services } from './services.js'
-import { count, decodePercent, duration, plural } from './text.js'
+import { canonicalKeyID, count, decodePercent, duration, plural } from './text.js'
 import { nextTheme, theme } from './theme.js'
 
 /** The views and the prefixes of their URL fragments, in the order of their shortcut digits. */
@@ -87,7 +87,7 @@ function View() {
   switch (view) {
     case 'keys':
       if (!name && !first) return html`<${Keyspaces} />`
-      return html`<${Keys} keyspace=${name || first} id=${segments.slice(1).join('/')} />`
+      return html`<${Keys} keyspace=${name || first} id=${canonicalKeyID(segments.slice(1).join('/'))} />`
     case 'files':
       return html`<${Files} />`
     case 'locks':

@@ -25,11 +25,16 @@ const ReportTable = ({ member, id, title, columns, rows, rowKey }) => rows.lengt
 
 /** @typedef {{name: string, role: string, local?: KeyspaceStatus, strong?: StrongStatus}} Replica */
 
+/** Ends the name under which a status lists the read-only replica of a strong keyspace. */
+const mirrorSuffix = '~strong'
+
 /** Lists a node's replicas of the users' keyspaces. @param {Status} status @returns {Replica[]} */
 function replicasOf(status) {
-  const eventual = status.keyspaces.filter((k) => !status.strong.some((s) => s.name === k.name))
+  const eventual = status.keyspaces.filter((k) => !k.name.endsWith(mirrorSuffix) && !status.strong.some((s) => s.name === k.name))
+  const mirrors = status.keyspaces.filter((k) => k.name.endsWith(mirrorSuffix)).map((k) => ({ ...k, name: k.name.slice(0, -mirrorSuffix.length) }))
   return [
     ...status.strong.map((s) => ({ name: s.name, role: s.role === 'copy' ? 'strong, read-only replica' : `strong, ${s.role}`, strong: s })),
+    ...mirrors.filter((k) => !status.strong.some((s) => s.name === k.name)).map((k) => ({ name: k.name, role: 'strong, read-only replica', local: k })),
     ...eventual.map((k) => ({ name: k.name, role: 'eventual', local: k })),
   ].filter((r) => !r.name.startsWith('_'))
 }

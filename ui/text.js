@@ -124,3 +124,15 @@ export function decodePercent(text) {
     return text
   }
 }
+
+/**
+ * Returns the ID under which lists have the key in a URL. A user who types the URL leaves characters such as slashes unescaped.
+ * @param {string} typed
+ */
+export function canonicalKeyID(typed) {
+  try {
+    return encodeURIComponent(decodeURIComponent(typed.replace(/%(?![0-9a-f]{2})/gi, '%25')))
+  } catch {
+    return typed // the key is not UTF-8, so its link has escaped every byte
+  }
+}

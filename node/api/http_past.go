@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"net/http"
 	"time"
@@ -102,11 +103,21 @@ func (s *Server) getBursts(ctx context.Context, w http.ResponseWriter, _ *http.R
 	return writeJSON(w, out)
 }
 
-// changeLines returns the line diff of a change or, if there is none, both values.
+// changeLines returns the line diff of a change or, if there is none, its values.
 func changeLines(c client.PastChange) []string {
 	lines := display.PastDiff(c)
 	if len(lines) > 0 {
 		return lines
+	}
+	plain := func(v *client.PastValue) bool { return v != nil && v.Type == client.TypeRegister }
+	if plain(c.Old) && plain(c.New) && bytes.Equal(c.Old.Value, c.New.Value) {
+		note := "unchanged"
+		if !c.New.Expires.IsZero() {
+			note += "; now expires " + display.Timestamp(c.New.Expires)
+		} else if !c.Old.Expires.IsZero() {
+			note += "; no longer expires"
+		}
+		return []string{" " + display.PastValue(c.New) + " (" + note + ")"}
 	}
 	for i, v := range []*client.PastValue{c.Old, c.New} {
 		if v == nil {

@@ -159,6 +159,15 @@ try {
   await page.getByRole('button', { name: 'big/' }).waitFor()
   logStep('a large folder does not hide the folders after it')
 
+  await one.send('PUT', 'kv/typed/db/host:5432', 'primary')
+  await one.send('PUT', 'kv/typed/db/host:5432', 'primary')
+  await page.goto(`http://${one.api}/ui/#/keys/typed/db/host:5432`)
+  await page.getByRole('article', { name: 'Key' }).getByText('primary').first().waitFor()
+  await page.goto(`http://${one.api}/ui/#/keys/typed`)
+  await page.getByText('primary (unchanged)').waitFor()
+  assert.equal(await page.locator('.diff del').count(), 0)
+  logStep('a typed URL finds its key, and a rewrite with the same value has no diff')
+
   await page.close()
 
   const admin = await openPage(browser, {}, isUnauthorized)
