@@ -22,8 +22,10 @@ func arm64(t *testing.T) string {
 
 // windows builds meshkv for Windows, and returns a script that runs it under Wine.
 func windows(t *testing.T) string {
-	startWine(t)
+	require(t, "wine")
+	t.Setenv("GOOS", "windows")
 	binary := build(t)
+	startWine(t)
 	code, err := os.ReadFile(binary)
 	must(t, err)
 	// Go opens a UDP socket with two ioctls. Wine 8 lacks SIO_UDP_NETRESET, so this copy repeats SIO_UDP_CONNRESET instead.
@@ -45,11 +47,11 @@ printf '.text\n.globl entry\nentry: mov $1, %%eax\nret\n' | as -o entry.o -
 objcopy -O pe-x86-64 -j .text entry.o entry.obj
 ld -m i386pep --shared -e entry -o drive_c/windows/system32/bcryptprimitives.dll entry.obj forward.def`
 
-// startWine sets the test's environment so that the go command compiles for Windows, and Wine runs the result.
+// startWine gives the test its own Wine prefix and server. The server outlives its clients by a minute, so that no
+// agent starts another, which would die with that agent.
 func startWine(t *testing.T) {
 	require(t, "wine", "wineserver", "as", "objcopy", "ld")
 	prefix := t.TempDir()
-	t.Setenv("GOOS", "windows")
 	t.Setenv("WINEPREFIX", prefix)
 	t.Setenv("WINEDEBUG", "-all")
 	t.Setenv("WINEDLLOVERRIDES", "mscoree,mshtml=") // Wine would offer to download Mono and Gecko

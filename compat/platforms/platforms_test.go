@@ -70,7 +70,7 @@ func testServers(t *testing.T, binary string) {
 	file, err := os.Open(backup)
 	must(t, err)
 	defer file.Close()
-	restore := exec.CommandContext(ctx, binary, "restore", "-", "--force", "--addr", first.Addr())
+	restore := exec.CommandContext(ctx, binary, "restore", "-", "--wins", "backup", "--addr", first.Addr())
 	restore.Stdin = file
 	_, err = agents.Output(restore)
 	must(t, err)
@@ -89,6 +89,7 @@ var filePackages = []string{"./storage", "./consensus/logstore", "./consensus/gr
 
 func TestFilePackagesOnWindows(t *testing.T) {
 	startWine(t)
+	t.Setenv("GOOS", "windows")
 	cmd := exec.CommandContext(t.Context(), "go", append([]string{"test", "-count=1", "-exec=wine"}, filePackages...)...)
 	cmd.Dir = "../.."
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -77,7 +77,7 @@ func segmentPath(dir string, number uint32) string {
 func createSegment(dir string, store uint64, number uint32, size int64, sync func(*os.File) error) (*segment, error) {
 	path := segmentPath(dir, number)
 	temp := path + tempSuffix
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := os.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, wrapIfFull(err)
 	}
