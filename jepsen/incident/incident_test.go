@@ -13,7 +13,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -166,13 +165,6 @@ func (in *incident) replace(old, replacement *agents.Agent) {
 	check(in.t, replacement.AwaitReady(in.t.Context()))
 	in.must(replacement, "wait", timeout)
 	in.target.Store(replacement)
-	check(in.t, old.Await(in.t.Context(), agents.Timeout, "its replacement", func(ctx context.Context) error {
-		members, err := old.Members(ctx)
-		if err == nil && !slices.Contains(members["alive"], replacement.Name) {
-			err = fmt.Errorf("the members are %v", members)
-		}
-		return err
-	}))
 	in.must(old, "wait", "--safe-to-stop", timeout)
 	in.must(old, "leave", timeout)
 	old.Kill()

@@ -18,6 +18,9 @@ const (
 	// leave, waits for an election to end or for a new server to register. After that,
 	// the request is refused.
 	departureGrace = 3 * time.Second
+	// newServerGrace replaces departureGrace while this node may be yet to learn the address of a
+	// new server, or to connect to it.
+	newServerGrace = 10 * time.Second
 	// departureRetry is the interval of the checks during departureGrace.
 	departureRetry = 250 * time.Millisecond
 	// registrationTimeout is how long a decommission waits for a server that restarted
@@ -53,7 +56,7 @@ func (a *Admin) Recommission(ctx context.Context, server string) error {
 // checkDeparture asks all servers for the state of their Raft replicas, and returns the
 // result. It also returns an error if the named server cannot give up its replicas.
 func (a *Admin) checkDeparture(ctx context.Context, server string) (*health.Facts, error) {
-	for deadline := time.Now().Add(departureGrace); ; {
+	for start := time.Now(); ; {
 		facts := a.cfg.Health.Survey(ctx)
 		if ctx.Err() != nil { // the servers had no time to answer
 			return facts, fmt.Errorf("%w: could not check the replicas of server %s in time: %w", client.ErrTimeout, server, ctx.Err())
@@ -62,13 +65,34 @@ func (a *Admin) checkDeparture(ctx context.Context, server string) (*health.Fact
 		if err == nil {
 			return facts, nil
 		}
-		tolerance, _ := facts.Tolerance()
-		electing := errors.Is(err, health.ErrNoLeader) && tolerance >= 0
-		registering := errors.Is(err, health.ErrNeeded) && slices.ContainsFunc(facts.Servers, func(s health.Server) bool { return s.Up && !s.Registered })
-		if !electing && !registering || time.Now().After(deadline) || wait.Sleep(ctx, departureRetry) != nil {
+		if time.Since(start) >= a.refusalGrace(facts, err) || wait.Sleep(ctx, departureRetry) != nil {
 			return facts, departureError(err)
 		}
 	}
+}
+
+// refusalGrace returns how long to retry a departure that was refused with err, because the
+// cause may end by itself.
+func (a *Admin) refusalGrace(facts *health.Facts, err error) time.Duration {
+	view := a.cfg.Directory.View()
+	// The placement table can list a new server before gossip has reported it to this node.
+	unreached := func(s health.Server) bool {
+		m := view.Member(s.Name)
+		isNew := m.Unmonitored || m.Alive() && time.Since(m.Since) < newServerGrace
+		return isNew && !s.Up && !s.Left && !s.Draining
+	}
+	tolerance, _ := facts.Tolerance()
+	switch {
+	case errors.Is(err, health.ErrNoLeader) && tolerance >= 0:
+		return departureGrace
+	case !errors.Is(err, health.ErrNeeded):
+		return 0
+	case slices.ContainsFunc(facts.Servers, unreached):
+		return newServerGrace
+	case slices.ContainsFunc(facts.Servers, func(s health.Server) bool { return s.Up && !s.Registered }):
+		return departureGrace
+	}
+	return 0
 }
 
 // departureError converts an error of health.Facts.CheckDeparture to an error of the API.
