@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -86,7 +85,7 @@ func elementsAs(ctx context.Context, ks Keyspace, key string, want Type, o Eleme
 	o.Type = want
 	return func(yield func(Element, error) bool) {
 		for e, err := range ks.Elements(ctx, key, &o) {
-			if errors.Is(err, ErrNotFound) || !yield(e, err) {
+			if isAbsent(err) || !yield(e, err) {
 				return
 			}
 		}

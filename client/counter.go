@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 )
 
 // A Counter is a handle on a key of type counter, a CRDT in which concurrent increments
@@ -46,7 +45,7 @@ func (c *Counter) Value(ctx context.Context) (int64, error) {
 func viewAs(ctx context.Context, ks Keyspace, key string, want Type) (View, error) {
 	v, err := ks.View(ctx, key, nil)
 	switch {
-	case errors.Is(err, ErrNotFound):
+	case isAbsent(err):
 		return View{Key: key, Type: want}, nil
 	case err != nil:
 		return View{}, err

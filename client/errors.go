@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client/wire"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // Errors that any operation can return, whether embedded or remote. Match them with
@@ -33,8 +34,12 @@ var (
 )
 
 // ErrNoKeyspace means that the node knows no keyspace with that name. It matches
-// ErrNotFound, which is what older nodes return in this case.
+// ErrNotFound, which is what older nodes return in this case. If the node cannot tell yet
+// whether a strong keyspace exists, the error also matches ErrJoining.
 var ErrNoKeyspace = fmt.Errorf("%w: no such keyspace", ErrNotFound)
+
+// isAbsent reports whether err shows that a key or keyspace does not exist.
+func isAbsent(err error) bool { return errors.Is(err, ErrNotFound) && !errors.Is(err, ErrJoining) }
 
 // ErrNotUpgraded means that a call needs a feature that some member of the cluster does not
 // support yet. The call was not executed. The error matches ErrBadRequest.
@@ -83,6 +88,9 @@ func (e *nodeError) Unwrap() error { return e.err }
 func remoteError(f *wire.Failure) error {
 	if f.Code == "write_concern" {
 		return &nodeError{f.Message, &WriteConcernError{Acked: int(min(f.Acked, math.MaxInt32)), Want: int(min(f.Want, math.MaxInt32))}}
+	}
+	if f.Detail == NoKeyspaceDetail && f.Code == "joining" {
+		return &nodeError{f.Message, errors.Join(ErrJoining, ErrNoKeyspace)}
 	}
 	if f.Detail == NoKeyspaceDetail {
 		return &nodeError{f.Message, ErrNoKeyspace}
@@ -136,7 +144,7 @@ const settingsDetail = "settings"
 func Detail(err error) string {
 	var c *ConflictError
 	switch {
-	case errors.Is(err, ErrNoKeyspace):
+	case errors.Is(err, ErrNoKeyspace), errors.Is(err, op.ErrMayExist):
 		return NoKeyspaceDetail
 	case errors.Is(err, ErrNotUpgraded):
 		return notUpgradedDetail

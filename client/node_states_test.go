@@ -77,7 +77,7 @@ func outcomeOf(err error) outcome {
 		return ok
 	case is(client.ErrClosed):
 		return closed
-	case is(client.ErrNotFound):
+	case is(client.ErrNotFound) && !is(client.ErrJoining):
 		return missing
 	case slices.ContainsFunc([]error{client.ErrUnavailable, client.ErrNoQuorum, client.ErrJoining, client.ErrUnknownOutcome, client.ErrTimeout}, is):
 		return later
@@ -443,6 +443,12 @@ func TestStrongHandleWaitsForServersBesideAnotherNewNode(t *testing.T) {
 				defer m.Close()
 				if _, err := jobs.Put(ctx, "lost", nil, nil); !errors.Is(err, client.ErrJoining) {
 					t.Errorf("Put before any server was reached: got %v, want ErrJoining", err)
+				}
+				// Programs for version 0.4 test for ErrNotFound, and then create the keyspace.
+				for _, err := range []error{errOf(jobs.Get(ctx, "k", nil)), errOf(jobs.Lock(ctx, "k", nil))} {
+					if !errors.Is(err, client.ErrJoining) || !errors.Is(err, client.ErrNoKeyspace) {
+						t.Errorf("got %v, want an error that matches ErrJoining and ErrNoKeyspace", err)
+					}
 				}
 				nodetest.Settle(10 * time.Second)
 				server.Start()

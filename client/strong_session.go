@@ -189,7 +189,7 @@ func (x *session) keepAlive(ctx context.Context, sent instant) {
 		case err == nil:
 			x.extend(sent)
 			delay, next = 0, x.ttl/3-(x.s.now().mono-sent.mono)
-		case errors.Is(err, ErrSessionLost), errors.Is(err, ErrNotFound), errors.Is(err, ErrClosed):
+		case isAny(err, ErrSessionLost, ErrClosed), isAbsent(err):
 			x.lose()
 			return
 		default:

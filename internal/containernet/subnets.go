@@ -107,7 +107,7 @@ func readPool(ctx context.Context, c client.Cluster) (*pool, error) {
 	if err == nil {
 		e, err = strong.Get(ctx, networkKey, nil)
 	}
-	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrNeedsStrong) {
+	if errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrJoining) || errors.Is(err, client.ErrNeedsStrong) {
 		return nil, ErrNoNetwork
 	} else if err != nil {
 		return nil, fmt.Errorf("read the network: %w", err)

@@ -53,7 +53,7 @@ func (t Tunnel) Validate() error {
 
 func readTunnel(ctx context.Context, strong client.Strong) (t Tunnel, err error) {
 	e, err := strong.Get(ctx, tunnelKey, nil)
-	if errors.Is(err, client.ErrNotFound) {
+	if errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrJoining) {
 		return t, nil
 	} else if err != nil {
 		return t, fmt.Errorf("read the network: %w", err)

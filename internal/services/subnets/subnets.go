@@ -95,7 +95,7 @@ func free(ctx context.Context, c client.Cluster, name string) (found bool, err e
 	if err == nil {
 		e, err = strong.Get(ctx, NetworkKey, nil)
 	}
-	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrNeedsStrong) {
+	if errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrJoining) || errors.Is(err, client.ErrNeedsStrong) {
 		return false, nil
 	} else if err != nil {
 		return false, err

@@ -22,8 +22,16 @@ func (r *Router) ForApplication(err error) error {
 	if wait.Closed(r.cfg.Stopping) && mayBeDueToShutdown(err) {
 		return stoppedError{err}
 	}
+	if errors.Is(err, op.ErrMayExist) {
+		err = mayExistError{err}
+	}
 	return r.cfg.Reword(err)
 }
+
+// A mayExistError also matches client.ErrNoKeyspace; see op.ErrMayExist.
+type mayExistError struct{ error }
+
+func (e mayExistError) Unwrap() []error { return []error{e.error, client.ErrNoKeyspace} }
 
 // mayBeDueToShutdown reports whether a call had no effect, because a part of the node was missing.
 func mayBeDueToShutdown(err error) bool {

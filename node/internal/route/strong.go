@@ -135,7 +135,7 @@ func (r *Router) checkKnowsStrong(ctx context.Context, name string) error {
 	defer cancel()
 	for !r.knowsStrongKeyspaces() {
 		if set.MemberList() != knowledge.Synced || wait.Sleep(settling, settlePollInterval) != nil {
-			return fmt.Errorf("%w: this node is not in contact with its cluster's servers, so it cannot tell whether strong keyspace %s exists", client.ErrJoining, name)
+			return fmt.Errorf("%w: this node is not in contact with its cluster's servers, and has not heard of strong keyspace %s; %w", client.ErrJoining, name, op.ErrMayExist)
 		}
 	}
 	set.Discover(name) // apply an entry that has arrived meanwhile
