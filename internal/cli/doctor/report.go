@@ -81,7 +81,7 @@ func (r *Report) WriteText(stdout, stderr io.Writer) {
 	if tolerance := DescribeTolerance(r.survey.Cluster); tolerance != "" {
 		fmt.Fprintln(stdout, "failure tolerance:", display.Printable(tolerance))
 	}
-	for _, line := range slices.Concat(r.survey.DescribeConnections(), r.survey.describeConflicts()) {
+	for _, line := range slices.Concat(r.survey.describeSpares(), r.survey.DescribeConnections(), r.survey.describeConflicts()) {
 		fmt.Fprintln(stdout, display.Printable(line))
 	}
 	unexplained := slices.DeleteFunc(slices.Clone(r.Nodes), func(n NodeReport) bool {

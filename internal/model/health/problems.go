@@ -48,6 +48,7 @@ func (f *Facts) Problems() []problem.Problem {
 		f.addVoterProblems(&rest, g)
 		if !g.Changing() {
 			f.addLayoutProblems(&rest, g)
+			f.addDecommissionProblem(&rest, g)
 		} else if g.countVoters(func(r Replica) bool { return r.State == Wiped }) == 0 {
 			rest.add(g, problem.Problem{Code: problem.VoterChange, Cause: changeText(g), Fix: "wait until the change is complete; 'meshkv status' shows the progress"})
 		}
