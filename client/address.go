@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"strings"
+
+	"github.com/meshkv/meshkv/internal/base/socketfile"
 )
 
 const (
@@ -106,7 +108,7 @@ func (c *Client) dial(ctx context.Context, addr string) (net.Conn, error) {
 		return c.opts.Dialer(ctx)
 	}
 	if path, ok := strings.CutPrefix(addr, socketScheme); ok {
-		return (&net.Dialer{}).DialContext(ctx, "unix", path)
+		return socketfile.Dial(ctx, new(net.Dialer).DialContext, path)
 	}
 	return (&net.Dialer{}).DialContext(ctx, "tcp", hostOf(addr))
 }

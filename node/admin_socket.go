@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"slices"
 
 	"github.com/meshkv/meshkv/internal/base/adminsocket"
+	"github.com/meshkv/meshkv/internal/base/socketfile"
 )
 
 // adminSocketPath returns the path of the node's admin socket, or "" if it has none.
@@ -15,12 +17,19 @@ func (c *Config) adminSocketPath() string {
 	switch {
 	case c.AdminSocket == "off":
 		return ""
-	case c.AdminSocket != "":
+	case c.namesAdminSocket():
 		return c.AdminSocket
 	case !c.secured || c.inMemory() || simulated:
 		return ""
+	case c.AdminSocket == "" && !c.underRun: // the application may listen at the usual path after Start, for ServeLocal
+		return filepath.Join(c.DataDir, socketfile.Fallback)
 	}
-	return filepath.Join(c.DataDir, adminsocket.File)
+	return filepath.Join(c.DataDir, socketfile.Name)
+}
+
+// namesAdminSocket reports whether AdminSocket is a path.
+func (c *Config) namesAdminSocket() bool {
+	return !slices.Contains([]string{"", "on", "off"}, c.AdminSocket)
 }
 
 // listenAdminSocket opens the admin socket. It returns nil if the node has none. The node runs
@@ -38,7 +47,7 @@ func (n *Node) listenAdminSocket() (l net.Listener, err error) {
 	if err == nil {
 		return l, nil
 	}
-	if n.cfg.AdminSocket != "" {
+	if n.cfg.namesAdminSocket() {
 		return nil, fmt.Errorf("%w: --admin-socket: %w", ErrConfig, err)
 	}
 	n.log.Warn("cannot create the Unix socket; commands on this machine need an access token", "err", fieldNames.Error(err))

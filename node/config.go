@@ -19,6 +19,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/features"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/shortname"
+	"github.com/meshkv/meshkv/internal/model/role"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -73,8 +74,10 @@ type Config struct {
 	// permissions. Default: "off" with [Run], and 127.0.0.1:7951 with [Start].
 	HTTP string
 	// AdminSocket is the path of a Unix socket that serves the API with all permissions, even
-	// if HTTP is off. Only the process's user can open it. "off" disables it. Default:
-	// meshkv.sock in DataDir for a secured node that stores its data, and otherwise none.
+	// if HTTP is off. Only the process's user can open it. "off" disables it. "on" selects
+	// meshkv.sock in DataDir for a secured node that stores its data, and otherwise none. That is the
+	// default with [Run]. [Start] defaults to meshkv-node.sock instead, which leaves meshkv.sock to
+	// [Node.ServeLocal]; clients fall back to it if nothing listens at meshkv.sock.
 	AdminSocket string
 	// SocketGroup is the name or number of a Unix group that can open AdminSocket too.
 	SocketGroup string
@@ -83,8 +86,8 @@ type Config struct {
 	//
 	// An entry of the form TOKEN@HOST, with a join token and an optional port, enrolls
 	// the node in a secured cluster. Start then blocks for up to 2 minutes while it
-	// requests a certificate from HOST. The join token determines whether this node
-	// becomes a server. It is ignored once the node has a certificate.
+	// requests a certificate from HOST, or else from the entries that follow. The join token
+	// determines whether this node becomes a server. It is ignored once the node has a certificate.
 	Join []string
 	// Seeds, if not nil, returns more seeds as HOST or HOST:PORT, for example from a service
 	// registry. The result may include this node. The node calls Seeds every 2 s while it has no
@@ -167,6 +170,11 @@ type Config struct {
 	// would otherwise count as failed members for ReapAfter. If the node cannot leave in
 	// time, it logs the reason and stops anyway.
 	LeaveOnStop bool
+	// Disposable marks a node that may vanish at any time, as in an autoscaling group. It implies
+	// LeaveOnStop, and adds "meshkv:disposable" to Roles. If the node fails, the cluster removes it
+	// within seconds, as with [Node.ForceLeave]. Write concerns at other nodes neither count it nor
+	// wait for it, unless only disposable nodes replicate the keyspace. A server cannot be disposable.
+	Disposable bool
 	// RenewAfter is how long the node keeps an incarnation (its writer ID; see
 	// [Node.Inc]) before it switches to a new one. The metadata of old incarnations is
 	// garbage-collected oldest first, so an incarnation that stayed in use forever
@@ -236,6 +244,8 @@ type Config struct {
 
 	secured  bool // the node has a certificate, or will obtain one during Start
 	underRun bool // the node was started by Run
+	// archive is set only by Enroll; see security.Options.Archive.
+	archive func() error
 
 	// The following fields are set only by [Node.rescue], which starts a temporary node
 	// on another node's data directory.
@@ -254,10 +264,10 @@ func (c *Config) now() time.Time {
 // inMemory reports whether the node loses its data when it stops.
 func (c *Config) inMemory() bool { return c.DataDir == "" || c.Durability == DurabilityMemory }
 
-// disposable reports whether a server is a replica that a rollout replaces under a new name. Other
+// replacedInRollout reports whether a server is a replica that a rollout replaces under a new name. Other
 // servers that leave when they stop are not included, because their readiness needs no quorum.
 // An identical replica with a disk may keep its name, but cannot know that.
-func (c *Config) disposable() bool {
+func (c *Config) replacedInRollout() bool {
 	temporary := c.inMemory() || c.LeaveOnStop
 	if c.BootstrapExpect > 0 {
 		return temporary || !c.ReadyAlone
@@ -377,6 +387,13 @@ func (c Config) complete() (_ Config, errs []error) {
 	if c.Server && !slices.Contains(c.Roles, peers.ServerRole) {
 		c.Roles = append(slices.Clone(c.Roles), peers.ServerRole)
 	}
+	if c.Disposable && c.Server {
+		invalid("--disposable is not for servers, whose loss must raise an alarm; remove it, or join with a token that is not for servers")
+	}
+	if c.Disposable && !role.IsDisposable(c.Roles) {
+		c.Roles = append(slices.Clone(c.Roles), role.Disposable)
+	}
+	c.LeaveOnStop = c.LeaveOnStop || c.Disposable
 	if c.ReapAfter < 0 {
 		invalid("--reap-after must be positive, not %s", c.ReapAfter)
 	}

@@ -23,7 +23,8 @@ type Enrollment struct {
 	Name      string // of the node
 	ClusterID string
 	Server    bool
-	New       bool // false if the directory already had the certificate
+	New       bool   // false if the directory already had the certificate
+	Archive   string // the directory to which the data of a node that had left was moved, if any
 }
 
 // Enroll stores a certificate in cfg.DataDir as [Start] would, but starts no node. A later
@@ -31,6 +32,10 @@ type Enrollment struct {
 //
 // Unlike Start, Enroll accepts Init together with [Config.Authority]. The node then
 // becomes the first server of a new cluster that has this CA.
+//
+// A node that has left its cluster (see [Node.Leave]), and has not started since, starts over if
+// the join token is for another cluster, or is not for servers although the node was one. Once it
+// has the new certificate, the contents of DataDir move to [Enrollment.Archive].
 //
 // Enroll can be repeated, even while the node runs. It returns an error that matches
 // [client.ErrConflict] if the running node would need another certificate.
@@ -48,6 +53,13 @@ func enroll(ctx context.Context, cfg Config) (Enrollment, error) {
 	cfg, err := cfg.withTransport()
 	if err != nil {
 		return Enrollment{}, err
+	}
+	var archive string
+	if awaitExit(ctx, cfg.DataDir); hasLeft(cfg.DataDir) {
+		cfg.archive = func() (err error) {
+			archive, err = archiveDataDir(cfg.DataDir, cfg.now())
+			return err
+		}
 	}
 	cfg, plan, err := cfg.planSecurity(ctx)
 	if err != nil {
@@ -80,7 +92,9 @@ func enroll(ctx context.Context, cfg Config) (Enrollment, error) {
 			return Enrollment{}, fmt.Errorf("%w: %w", ErrDataDir, err)
 		}
 	}
-	return enrollmentOf(m.Vault(), plan.Method != security.MethodStored), nil
+	e := enrollmentOf(m.Vault(), plan.Method != security.MethodStored)
+	e.Archive = archive
+	return e, nil
 }
 
 func enrollmentOf(v *vault.Vault, isNew bool) Enrollment {

@@ -74,7 +74,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Mesh:     n.mesh,
 		Self:     n.directoryRecord,
 	})
-	n.env.Members, n.env.Level = n.directory.Registered, n.directory.KeyspaceLevel
+	n.env.Members, n.env.Level = n.directory.Acknowledgers, n.directory.KeyspaceLevel
 	n.forward = forward.New(forward.Config{
 		Name:     n.cfg.Name,
 		Dial:     n.mesh.DialAPI,
@@ -186,7 +186,7 @@ func (n *Node) directoryRecord() peers.Record {
 	r := peers.Record{Inc: n.Inc(), Addr: n.MeshAddr(), API: n.APIAddr(), Zone: n.cfg.Zone, Roles: n.cfg.Roles, Placement: n.strong.Claim(), Level: mesh.LatestLevel()}
 	r.Seniority, r.Seeking = n.history.Seniority(), n.replicas.Seeking()
 	r.Meta = n.services.NodeMeta()
-	r.Stopping, r.Diskless = n.end.announced.Load(), n.cfg.inMemory() && n.cfg.disposable()
+	r.Stopping, r.Diskless = n.end.announced.Load(), n.cfg.inMemory() && n.cfg.replacedInRollout()
 	r.SetKeyspaces(n.replicas.Wishes())
 	return r
 }

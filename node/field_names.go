@@ -15,6 +15,7 @@ var fieldNames = optnames.New(map[string]string{
 	"--bootstrap-servers":  "Config.BootstrapServers",
 	"--cluster":            "Config.Cluster",
 	"--data-dir":           "Config.DataDir",
+	"--disposable":         "Config.Disposable",
 	"--http":               "Config.HTTP",
 	"--init":               "Config.Init",
 	"--insecure":           "Config.Insecure",

@@ -117,6 +117,9 @@ func (n *Node) depart(ctx context.Context, force bool) error {
 		n.end.draining.Store(false)
 		return fmt.Errorf("%w: the node is still starting, or has stopped: %w", client.ErrUnavailable, err)
 	}
+	if !errors.Is(err, mesh.ErrNotRunning) {
+		n.markLeft()
+	}
 	n.end.cancel(errStopped) // stop even on error: peers may have received the announcement
 	if err != nil {
 		return fmt.Errorf("leave: this node announced that it is leaving, but the announcement was not confirmed, so other members may report this node as failed: %w", err)

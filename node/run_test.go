@@ -316,3 +316,37 @@ func TestAdminSocketOfEmbeddedNode(t *testing.T) {
 		}
 	}
 }
+
+// Before version 0.5, an application had to create meshkv.sock itself. This test uses real sockets.
+func TestStartLeavesSocketPathToApplication(t *testing.T) {
+	t.Parallel()
+	dir := must(os.MkdirTemp("", "m"))
+	defer os.RemoveAll(dir)
+	ctx, path := t.Context(), filepath.Join(dir, "meshkv.sock")
+	start := func(dir string) *node.Node {
+		return must(node.Start(ctx, node.Config{Name: "a", Init: true, DataDir: dir, Bind: "127.0.0.1:0", HTTP: "off"}))
+	}
+	administer := func(when string) {
+		c, err := client.Dial(ctx, "unix://"+path, nil)
+		if err != nil {
+			t.Fatalf("dial %s: %v", when, err)
+		}
+		defer c.Close()
+		if _, err := c.Clients(ctx); err != nil {
+			t.Errorf("list the clients %s: %v", when, err)
+		}
+	}
+	n := start(dir)
+	defer n.Stop(ctx)
+	administer("through the node's own socket")
+	l, err := net.Listen("unix", path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	go n.ServeLocal(l)
+	administer("through the application's socket")
+
+	if err := start(filepath.Join(dir, strings.Repeat("x", 120))).Stop(ctx); err != nil {
+		t.Errorf("a data directory that is too long for a socket: %v", err)
+	}
+}

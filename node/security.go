@@ -105,6 +105,7 @@ func (c Config) securityOptions() security.Options {
 		Network:       c.Network,
 		Now:           c.now,
 		Logger:        c.Logger,
+		Archive:       c.archive,
 	}
 	if !c.inMemory() {
 		o.DataDir, o.IdentityPath = c.DataDir, filepath.Join(c.DataDir, identityFile)

@@ -88,6 +88,7 @@ func start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err != nil {
 		return nil, err
 	}
+	n.unmarkLeft()
 	n.warnOfDefaults(apiByDefault)
 	n.run(stop) // from here on, the shutdown sequence closes what n.open has opened
 	n.replicas.AwaitDropsInBackground(awaitDrops)

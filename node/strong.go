@@ -56,7 +56,7 @@ func (n *Node) newStrongServices() {
 		Name:       n.cfg.Name,
 		Started:    n.started,
 		ReadyAlone: n.cfg.ReadyAlone,
-		Disposable: n.cfg.disposable(),
+		Disposable: n.cfg.replacedInRollout(),
 		Mesh:       n.mesh,
 		Strong:     n.strong,
 		Replicas:   n.replicas,

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/security"
 )
 
@@ -82,6 +83,7 @@ func (n *Node) startTasks(ctx context.Context, tasks *sync.WaitGroup) {
 	tasks.Go(func() { n.incarnations.WatchMembers(ctx, n.memberChanged) })
 	tasks.Go(func() { n.tick(ctx, extend) })
 	tasks.Go(func() { n.directory.Run(ctx) })
+	tasks.Go(func() { peers.Reaper{Directory: n.directory, Remove: n.removeMember, Logger: n.log}.Run(ctx) })
 	tasks.Go(func() { n.replicas.WatchRegistry(ctx) })
 	tasks.Go(func() { n.topology.Run(ctx, n.mesh, n.directory, n.replicas) })
 	tasks.Go(func() {

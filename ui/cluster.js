@@ -129,9 +129,12 @@ export function isStale(name) {
 /** Reports whether the serving node has other members, and reaches none of them. */
 export const isCutOff = () => cluster.members.length > 1 && cluster.members.every((m) => m.status !== 'alive' || m.name === cluster.status?.name)
 
-/** Returns the silent members if they could be the larger side of a partition, and otherwise none. A member that announced its stop is on neither side. */
+/** Reports whether a member may vanish at any time, which is no problem. */
+export const isDisposable = (member) => member.roles.includes('meshkv:disposable')
+
+/** Returns the silent members if they could be the larger side of a partition, and otherwise none. A member that announced its stop, or is disposable, is on neither side. */
 export function silentMajority() {
-  const silent = cluster.members.filter((m) => m.status !== 'alive' && !m.stopped)
+  const silent = cluster.members.filter((m) => m.status !== 'alive' && !m.stopped && !isDisposable(m))
   return silent.length >= cluster.members.filter((m) => m.status === 'alive').length ? silent : []
 }
 

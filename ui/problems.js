@@ -1,7 +1,7 @@
 // The problem list: unreachable nodes, unhealthy Raft groups, services without a passing instance and the observers' warnings.
 import { path } from './api.js'
 import { catalog, mayReadServices, showsServices } from './catalog.js'
-import { cluster, isAlive, isStale, notify, observers, silentMajority } from './cluster.js'
+import { cluster, isAlive, isDisposable, isStale, notify, observers, silentMajority } from './cluster.js'
 import { Message, NodeLink, Section, Stale, Text } from './common.js'
 import { html } from './html.js'
 import { count, duration, plural } from './text.js'
@@ -30,7 +30,7 @@ function clusterProblems() {
   }
   const self = [cluster.status?.name ?? '']
   const observed = observers().map((m) => m.name)
-  const failed = new Set(cluster.members.filter((m) => m.status === 'failed').map((m) => m.name))
+  const failed = new Set(cluster.members.filter((m) => m.status === 'failed' && !isDisposable(m)).map((m) => m.name))
   const silent = silentMajority()
   if (silent.length) {
     const reached = cluster.members.filter((m) => m.status === 'alive').length - 1

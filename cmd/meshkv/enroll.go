@@ -51,10 +51,12 @@ type enrollResult struct {
 	Ready      bool   `json:"ready"`
 	ServerJoin string `json:"server_join,omitempty"`
 	MemberJoin string `json:"member_join,omitempty"`
-	Run        string `json:"run,omitempty"` // the command that starts the agent, if there is no service
+	Archive    string `json:"archive,omitempty"` // where the data of a node that had left was moved
+	Run        string `json:"run,omitempty"`     // the command that starts the agent, if there is no service
 
 	enrolled bool   // the certificate is new
 	host     string // the node's advertised address, if it is ready
+	others   string // the addresses of the other servers, each preceded by a comma
 }
 
 func (a *app) initCommand() *cobra.Command {
@@ -92,7 +94,9 @@ func (a *app) joinCommand() *cobra.Command {
 		Use:   "join TOKEN@HOST [--name NAME]",
 		Short: "Add this host to a secured cluster, and start its service",
 		Long: "Add this host to a secured cluster, with a join token from 'meshkv init' or 'meshkv join-token'. The token is not\n" +
-			"stored. Other users of the host can see a command line, so scripts should use --token-file.\n\n" + enrollHelp,
+			"stored. Other users of the host can see a command line, so scripts should use --token-file.\n" +
+			"After 'meshkv leave', a host can join another cluster, and a server can join as an ordinary node. Its old data and\n" +
+			"keys then move to a subdirectory of the data directory.\n\n" + enrollHelp,
 		Example: "  sudo meshkv join TOKEN@10.0.0.1\n  sudo meshkv join --token-file /run/secrets/meshkv-join\n  sudo meshkv join --token-file ca/join-token 10.0.0.1",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if r.join, err = a.joinEntries(args, file); err != nil {
@@ -190,7 +194,14 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 	} else if err != nil {
 		return err
 	}
-	res := enrollResult{Name: e.Name, ClusterID: e.ClusterID, Server: e.Server, Changed: e.New, enrolled: e.New}
+	res := enrollResult{Name: e.Name, ClusterID: e.ClusterID, Server: e.Server, Changed: e.New, Archive: e.Archive, enrolled: e.New}
+	running = running && node.InUse(s.DataDir) // an agent that had just left has exited by now
+	if e.Archive != "" {
+		fmt.Fprintf(progress, "this node had left its cluster, so its data and keys were moved to %s; delete that directory once you no longer need them\n", e.Archive)
+	}
+	if !e.New && e.Server && r.join != nil && strings.HasPrefix(r.join[0], "mkvj_") {
+		fmt.Fprintln(progress, "the join token was not used, and this node remains a server; to make it an ordinary node, run 'meshkv leave' and repeat this command")
+	}
 
 	if unit != nil {
 		res.Changed = res.Changed || !running || !unit.Enabled()
@@ -342,6 +353,9 @@ func (a *app) describeReady(ctx context.Context, res *enrollResult, withTokens b
 			return fmt.Errorf("the node is ready, but cannot create a join token: %w", err)
 		}
 		res.ServerJoin, res.MemberJoin = servers.Token+"@"+res.host, members.Token+"@"+res.host
+		for _, host := range joinHosts(ctx, c, servers.Addr)[1:] {
+			res.others += "," + host
+		}
 		return nil
 	})
 }
@@ -370,8 +384,8 @@ func (a *app) printEnrolled(r enrollRequest, res enrollResult) error {
 			fmt.Fprintf(&b, "then repeat '%s', which prints the commands for the other hosts\n", sudoIfRoot("meshkv init"))
 		}
 	case res.ServerJoin != "":
-		fmt.Fprintf(&b, "  %-36s sudo meshkv join %s\n", forServers, res.ServerJoin)
-		fmt.Fprintf(&b, "  %-36s sudo meshkv join %s\nready", forMembers, res.MemberJoin)
+		fmt.Fprintf(&b, "  %-36s sudo meshkv join %s\n", forServers, res.ServerJoin+res.others)
+		fmt.Fprintf(&b, "  %-36s sudo meshkv join %s\nready", forMembers, res.MemberJoin+res.others)
 	default:
 		b.WriteString("ready\nto check the cluster, run: sudo meshkv status")
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/spf13/cobra"
@@ -11,6 +12,8 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/health"
+	"github.com/meshkv/meshkv/internal/model/role"
 )
 
 func (a *app) forceLeaveCommand() *cobra.Command {
@@ -66,6 +69,7 @@ const maxConcurrentRemovals = 64
 // error. The calls are concurrent, because without a quorum each one can wait for seconds
 // to free a subnet, and the remaining members must still be removed within --timeout.
 func (a *app) forceLeave(ctx context.Context, c remote.Node, names []string) (last error) {
+	before := membersOf(ctx, c)
 	errs, slots := make([]error, len(names)), make(chan struct{}, maxConcurrentRemovals)
 	var calls sync.WaitGroup
 	for i, name := range names {
@@ -76,6 +80,10 @@ func (a *app) forceLeave(ctx context.Context, c remote.Node, names []string) (la
 		})
 	}
 	calls.Wait()
+	defer a.noteRemovals(ctx, c, slices.DeleteFunc(before, func(m client.Member) bool {
+		i := slices.Index(names, m.Name)
+		return i < 0 || errs[i] != nil
+	}))
 	for i, name := range names {
 		if errs[i] == nil {
 			if err := a.printDone(map[string]any{"left": name}, name, display.Printable(name)+" was removed"); err != nil {
@@ -89,4 +97,23 @@ func (a *app) forceLeave(ctx context.Context, c remote.Node, names []string) (la
 		last = fmt.Errorf("force-leave %s: %w", display.Printable(name), errs[i])
 	}
 	return last
+}
+
+// noteRemovals says what force-leave has destroyed. removed lists the members as they were before.
+func (a *app) noteRemovals(ctx context.Context, c remote.Node, removed []client.Member) {
+	var names []string
+	server := false
+	for _, m := range removed {
+		if m.Status == client.MemberLeft {
+			fmt.Fprintln(a.stderr, display.Printable(m.Name), "had already left")
+			continue
+		}
+		names, server = append(names, m.Name), server || slices.Contains(m.Roles, role.Server)
+	}
+	if len(names) > 0 {
+		fmt.Fprintf(a.stderr, "deleted the ephemeral keys and service instances of %s; a node that returns publishes them again\n", display.Printable(health.List(names)))
+	}
+	if server {
+		a.warnIfUnsafe(ctx, c)
+	}
 }

@@ -61,6 +61,9 @@ func TestForceLeave(t *testing.T) {
 		}
 		one.awaitStatus("host-3", "left")
 		agents[1].awaitStatus("host-3", "left")
+		if r := bed.meshkv("force-leave", "host-3", "--addr", one.http); r.code != codeOK || r.stderr != "host-3 had already left\n" {
+			t.Errorf("repeated: %+v", r)
+		}
 
 		bed.must("put", "net/k", "v", "--addr", one.http)
 		if got := bed.must("keyspace", "allow-drops", "net", "--for", "30s", "-o", "raw", "--addr", one.http); got != "net\n" {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/role"
 )
 
 func (a *app) joinTokenCommand() *cobra.Command {
@@ -24,8 +26,8 @@ func (a *app) joinTokenCommand() *cobra.Command {
 		Use:   "join-token [--server] [--valid D] [--rotate]",
 		Short: "Print the command, with a join token, that adds a node",
 		Long: "Create a join token, and print the command that adds a node to the secured cluster with it. A token admits any number of machines\n" +
-			"until it expires: by default after an hour for servers, and after a day for other nodes. With -o raw, print\n" +
-			"only TOKEN@HOST, the format of MESHKV_JOIN. Run it on a server.",
+			"until it expires: by default after an hour for servers, and after a day for other nodes. The command names every\n" +
+			"running server. With -o raw, print only TOKEN@HOST with this server, the format of MESHKV_JOIN. Run it on a server.",
 		Example: "  meshkv join-token\n  meshkv join-token --server --valid 10m",
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -42,17 +44,19 @@ func (a *app) joinTokenCommand() *cobra.Command {
 					return fmt.Errorf("join-token: %w", err)
 				}
 				join := t.Token + "@" + withoutPort(t.Addr, remote.MeshPort)
+				hosts := joinHosts(ctx, c, t.Addr)
 				switch a.output {
 				case formatJSON:
 					return a.printJSON(struct {
-						Join   string `json:"join"`
-						Server bool   `json:"server"`
-						Valid  string `json:"valid"`
-					}{join, o.Server, valid.String()})
+						Join   string   `json:"join"`
+						Server bool     `json:"server"`
+						Valid  string   `json:"valid"`
+						Hosts  []string `json:"hosts"`
+					}{join, o.Server, valid.String(), hosts})
 				case formatRaw:
 					_, err = fmt.Fprintln(a.stdout, join)
 				default:
-					_, err = fmt.Fprintln(a.stdout, a.joinCommandLine(join, a.toTerminal))
+					_, err = fmt.Fprintln(a.stdout, a.joinCommandLine(t.Token+"@"+strings.Join(hosts, ","), a.toTerminal))
 				}
 				return err
 			})
@@ -64,6 +68,28 @@ func (a *app) joinTokenCommand() *cobra.Command {
 	cmd.Flags().StringArrayVar(&o.Names, "dns", nil, "additional host name for the certificates of joining nodes, for browsers and curl")
 	disableEnv(cmd, "server", "rotate")
 	return a.clientFlags(cmd)
+}
+
+// joinHosts returns own, the mesh address of the server c, and those of the other running servers
+// that accept connections. A join command with all of them outlasts the loss of any one.
+func joinHosts(ctx context.Context, c administrator, own string) []string {
+	hosts := []string{withoutPort(own, remote.MeshPort)}
+	for _, m := range membersOf(ctx, c) {
+		dialable := m.Status == client.MemberAlive && m.Connection != client.ConnectionRelay
+		if dialable && slices.Contains(m.Roles, role.Server) && !m.Self && m.Addr != own {
+			hosts = append(hosts, withoutPort(m.Addr, remote.MeshPort))
+		}
+	}
+	return hosts
+}
+
+// membersOf returns the members that the node c lists, or nil if it does not answer. It serves
+// output that a command can do without.
+func membersOf(ctx context.Context, c any) (members []client.Member) {
+	if cluster, ok := c.(client.Cluster); ok {
+		members, _ = cluster.Members(ctx)
+	}
+	return members
 }
 
 // withoutPort removes the port from addr if it equals port and the host is not an IPv6
@@ -116,10 +142,5 @@ func (a *app) revokeCommand() *cobra.Command {
 // isServer reports whether the named member is a server. It returns false if that
 // cannot be determined.
 func (a *app) isServer(ctx context.Context, c administrator, name string) bool {
-	cluster, ok := c.(client.Cluster)
-	if !ok {
-		return false
-	}
-	members, err := cluster.Members(ctx)
-	return err == nil && slices.ContainsFunc(members, func(m client.Member) bool { return m.Name == name && slices.Contains(m.Roles, "server") })
+	return slices.ContainsFunc(membersOf(ctx, c), func(m client.Member) bool { return m.Name == name && slices.Contains(m.Roles, role.Server) })
 }

@@ -67,5 +67,6 @@ func (a *app) leave(ctx context.Context, c remote.Node, force bool) error {
 	if err != nil {
 		return stillInProgress(ctx, fmt.Errorf("leave: %w", err), "the node leaves once its replicas have moved; 'meshkv status' shows the progress")
 	}
+	defer fmt.Fprintln(a.stderr, "its ephemeral keys were deleted; its data directory is intact, so it rejoins if its agent starts again")
 	return a.printDone(result, st.Name, display.Printable(st.Name)+" has left")
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/refusal"
+	"github.com/meshkv/meshkv/internal/base/socketfile"
 	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/agent"
@@ -148,11 +149,12 @@ func (a *app) probeSocket(dir string) string {
 	if dir == "" {
 		return ""
 	}
-	path, err := filepath.Abs(filepath.Join(dir, agent.SocketFile))
-	if err != nil || !a.accepts("unix", path) {
-		return ""
+	for _, name := range []string{socketfile.Name, socketfile.Fallback} {
+		if path, err := filepath.Abs(filepath.Join(dir, name)); err == nil && a.accepts("unix", path) {
+			return path
+		}
 	}
-	return path
+	return ""
 }
 
 // accepts reports whether this user can connect to an address on this machine.

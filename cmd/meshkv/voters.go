@@ -63,6 +63,12 @@ func (a *app) votersCommand() *cobra.Command {
 				if err := change(c, ctx, args[0], args[2]); err != nil {
 					return stillInProgress(ctx, fmt.Errorf("voters: %w", err), "'meshkv voters "+args[0]+"' shows it")
 				}
+				if info, err := c.StrongInfo(ctx, args[0]); err == nil && len(info.Beside) > 0 {
+					fmt.Fprintln(a.stderr, "the change also applies to the keyspaces in the same log:", display.Printable(strings.Join(info.Beside, ", ")))
+				}
+				if args[1] == "rm" {
+					a.warnIfUnsafe(ctx, c)
+				}
 				return a.printDone(map[string]any{"name": args[0], verb: args[2]}, args[2], fmt.Sprintf("%s: %s %s", args[0], display.Printable(args[2]), result))
 			})
 		},
@@ -92,6 +98,9 @@ func (a *app) setVoters(ctx context.Context, keyspace, count string) error {
 		info, err := c.StrongInfo(ctx, keyspace)
 		if err != nil {
 			return fmt.Errorf("voters: the number of voters was changed, but reading the keyspace's new state failed: %w", err)
+		}
+		if n == 1 {
+			a.warnIfUnsafe(ctx, c)
 		}
 		text := fmt.Sprintf("%s: voter count is %d", keyspace, n)
 		if len(info.Beside) > 0 {
@@ -161,6 +170,7 @@ func (a *app) decommissionCommand() *cobra.Command {
 				if err := c.Decommission(ctx, args[0]); err != nil {
 					return stillInProgress(ctx, fmt.Errorf("decommission %s: %w", display.Printable(args[0]), err), "run the command again to wait longer")
 				}
+				fmt.Fprintf(a.stderr, "%s stays decommissioned, even after a restart, until 'meshkv decommission %[1]s --undo'\n", display.Printable(args[0]))
 				a.warnIfUnsafe(ctx, c)
 				return a.printDone(map[string]any{"decommissioned": args[0]}, args[0], display.Printable(args[0])+" no longer has replicas of strong keyspaces")
 			})

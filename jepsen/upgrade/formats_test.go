@@ -85,6 +85,7 @@ var formats = []format{
 	{name: "services-down", files: `services/down`, layout: `(\S*\n)+`},
 	{name: "raft-commit", files: `strong/groups/.+/commit`, layout: `(?s).{0,20}`},
 	{name: "certificates", files: `security/\w+\.pem`, layout: `(-----BEGIN [A-Z ]+-----\n[^-]+-----END [A-Z ]+-----\n)+`},
+	{name: "left", files: `left`, layout: `^`},
 	{name: "markers", files: `lock|security/first`, layout: `^`},
 
 	{name: "member-record", number: replicated, json: []string{"node/internal/peers.Record"}},

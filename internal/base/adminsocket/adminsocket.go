@@ -17,9 +17,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/posixacl"
 )
 
-// File is the name of a secured node's socket in its data directory.
-const File = "meshkv.sock"
-
 // securityDir is the subdirectory of a secured node's data directory that only its owner can access.
 const securityDir = "security"
 
@@ -75,7 +72,7 @@ func Listen(path, group, dataDir string) (net.Listener, error) {
 		}
 		defer os.Remove(private)
 	}
-	temp := filepath.Join(private, "s") // no longer than a path that ends in File
+	temp := filepath.Join(private, "s") // no longer than the default path
 	os.Remove(temp)
 	defer os.Remove(temp)
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: temp})

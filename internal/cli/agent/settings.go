@@ -12,14 +12,14 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/meshkv/meshkv/consensus/logstore"
-	"github.com/meshkv/meshkv/internal/base/adminsocket"
+	"github.com/meshkv/meshkv/internal/base/socketfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/node"
 )
 
 // SocketFile is the name of a secured node's Unix socket in its data directory.
-const SocketFile = adminsocket.File
+const SocketFile = socketfile.Name
 
 // securityDir is the subdirectory of a data directory that only its owner can access.
 const securityDir = "security"
@@ -53,6 +53,7 @@ type Settings struct {
 	FailureTimeout      time.Duration
 	ShutdownTimeout     time.Duration
 	LeaveOnTerminate    bool
+	Disposable          bool
 	ReadyAlone          bool
 	Insecure            bool
 	MaxMemory           string
@@ -113,6 +114,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.DurationVar(&s.FailureTimeout, "failure-timeout", 0, "how long a member may be silent before it can be declared failed, from 4s to 5m; use one value on all nodes (default: 3.6s)")
 	f.DurationVar(&s.ShutdownTimeout, "shutdown-timeout", d.ShutdownTimeout, "exit within this time after SIGTERM or SIGINT")
 	f.BoolVar(&s.LeaveOnTerminate, "leave-on-terminate", false, "leave the cluster on SIGTERM or SIGINT, as 'meshkv leave' does; for nodes that do not return")
+	f.BoolVar(&s.Disposable, "disposable", false, "the node may vanish at any time, as in an autoscaling group: it is removed as soon as it fails, and writes do not wait for it. Implies --leave-on-terminate; not for servers")
 	f.BoolVar(&s.ReadyAlone, "ready-alone", false, "report ready if no other node is reached within 5 s of the start, although the data may be stale; for starting a stopped cluster one node at a time")
 	f.BoolVar(&s.Insecure, "insecure", false, "allow non-loopback addresses on a node that is not secured")
 	f.StringVar(&s.MaxMemory, "max-memory", "", "memory limit, such as 2GiB, or 'none'; near the limit, writes that add data are rejected (default: the limit of the container or service, if any)")
@@ -216,10 +218,10 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 		Bind: s.Bind, Advertise: s.Advertise, HTTP: s.HTTP, Join: join,
 		Init: s.Init, Authority: s.Authority, CertNames: s.CertNames, Insecure: s.Insecure,
 		Server: s.Server, BootstrapServers: s.BootstrapServers, LogStore: s.LogStore,
-		ReapAfter: s.ReapAfter, LeaveOnStop: s.LeaveOnTerminate, Logger: log,
+		ReapAfter: s.ReapAfter, LeaveOnStop: s.LeaveOnTerminate, Disposable: s.Disposable, Logger: log,
 		SparseMetrics: s.SparseMetrics, ReadyAlone: s.ReadyAlone,
 		BootstrapExpect: s.BootstrapExpect, FailureTimeout: s.FailureTimeout,
-		AdminSocket: s.AdminSocket, SocketGroup: s.SocketGroup,
+		AdminSocket: cmp.Or(s.AdminSocket, "on"), SocketGroup: s.SocketGroup,
 	}
 	if s.BootstrapExpect != 0 && s.Durability == "memory" {
 		cfg.LeaveOnStop = true

@@ -179,6 +179,7 @@ func collect(ctx context.Context, d *remote.Dialer, match func(client.Member) bo
 		e.Nodes = append(e.Nodes, unlisted...)
 		slices.SortFunc(e.Nodes, func(a, b Node) int { return strings.Compare(a.Name, b.Name) })
 	}
+	e.dropVanished()
 	e.SkippedViews = max(int(wanted.Load())-(maxViews-1), 0)
 	return e, nil
 }

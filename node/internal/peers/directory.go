@@ -54,12 +54,15 @@ type Directory struct {
 
 	mu         sync.Mutex // protects the fields below
 	view       *View
-	version    sourceVersion // of the sources of view
-	entries    []entry       // as of version.entries, including malformed ones
-	placement  placement     // replaced, never modified
-	placements uint64        // counts the replacements
-	registered map[string][]string
+	version    sourceVersion          // of the sources of view
+	entries    []entry                // as of version.entries, including malformed ones
+	placement  placement              // replaced, never modified
+	placements uint64                 // counts the replacements
+	holders    map[string]holderNames // by keyspace; derived from view
 }
+
+// holderNames caches two lists of a view, because every write that waits for acknowledgements asks.
+type holderNames struct{ registered, acknowledgers []string }
 
 // A sourceVersion changes whenever a source of the view changes. Reading it costs the same in a
 // cluster of any size.
@@ -106,7 +109,7 @@ func (d *Directory) refresh() *View {
 		s.entries = slices.DeleteFunc(slices.Clone(s.entries), malformed)
 	}
 	old := d.view
-	d.view, d.version, d.registered = old.merge(time.Now(), s), version, nil
+	d.view, d.version, d.holders = old.merge(time.Now(), s), version, nil
 	close(old.outdated)
 	return d.view
 }
@@ -197,25 +200,39 @@ func (d *Directory) NoteInterest(p *Peer, i *holdings.Interest) {
 	d.View()
 }
 
-// Registered returns [View.Registered] for the current view. It implements keyspace.Env.Members.
+// Registered returns [View.Registered] for the current view.
 //
 // The result complete is false until the directory has synced with a peer. Until then,
 // the list may lack nodes that this node has never seen or that joined while it was
 // down. The exception is a node that has no seeds and remembers no other node: it is
 // known to be alone.
 func (d *Directory) Registered(keyspace string) (names []string, complete bool) {
+	h, complete := d.holderNames(keyspace)
+	return h.registered, complete
+}
+
+// Acknowledgers is like Registered, but for [View.Acknowledgers]. It implements keyspace.Env.Members.
+func (d *Directory) Acknowledgers(keyspace string) (names []string, complete bool) {
+	h, complete := d.holderNames(keyspace)
+	return h.acknowledgers, complete
+}
+
+func (d *Directory) holderNames(keyspace string) (_ holderNames, complete bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	v := d.refresh()
-	names, cached := d.registered[keyspace]
-	if !cached { // every write that waits for acknowledgements asks
-		if d.registered == nil || len(d.registered) > system.MaxKeyspaces {
-			d.registered = make(map[string][]string)
+	h, cached := d.holders[keyspace]
+	if !cached {
+		if d.holders == nil || len(d.holders) > system.MaxKeyspaces {
+			d.holders = make(map[string]holderNames)
 		}
-		names = v.Registered(keyspace)
-		d.registered[keyspace] = names
+		h.registered = v.Registered(keyspace)
+		if h.acknowledgers = h.registered; slices.ContainsFunc(v.All, (*Member).Disposable) {
+			h.acknowledgers = v.Acknowledgers(keyspace)
+		}
+		d.holders[keyspace] = h
 	}
-	return names, v.synced || len(names) == 1 && d.cfg.Seeds.None()
+	return h, v.synced || len(h.registered) == 1 && d.cfg.Seeds.None()
 }
 
 // Level returns [View.Level] for the current view.
@@ -243,6 +260,16 @@ func (d *Directory) Register(ctx context.Context) error { return d.Announce(ctx,
 
 // Announce is like Register, and also names the incarnation to which this node is about to switch.
 func (d *Directory) Announce(ctx context.Context, next crdt.Inc) error {
+	return d.publish(ctx, next, &client.PutOptions{Ephemeral: true})
+}
+
+// confirmQuorum returns nil if this node reaches a majority of the permanent members. The member
+// list cannot show that, because a node that is cut off detects the failures one by one.
+func (d *Directory) confirmQuorum(ctx context.Context) error {
+	return d.publish(ctx, 0, &client.PutOptions{Ephemeral: true, Acks: client.AcksQuorum})
+}
+
+func (d *Directory) publish(ctx context.Context, next crdt.Inc, o *client.PutOptions) error {
 	d.announceMu.Lock()
 	defer d.announceMu.Unlock()
 	r := d.cfg.Self()
@@ -250,7 +277,7 @@ func (d *Directory) Announce(ctx context.Context, next crdt.Inc) error {
 		r.Next = d.announced.Next // a change of the metadata must not withdraw the announcement
 	}
 	d.announced = r
-	if err := system.PutJSON(ctx, d.cfg.Keyspace, d.cfg.Name, r, &client.PutOptions{Ephemeral: true}); err != nil {
+	if err := system.PutJSON(ctx, d.cfg.Keyspace, d.cfg.Name, r, o); err != nil {
 		return fmt.Errorf("register this node in the member directory: %w", err)
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/role"
 	"github.com/meshkv/meshkv/node/holdings"
 )
 
@@ -73,6 +74,9 @@ func (m *Member) Belongs() bool { return !m.Unmonitored && m.Inc != 0 && !m.Left
 // IsServer reports whether the member can host replicas of strong keyspaces.
 func (m *Member) IsServer() bool { return slices.Contains(m.Roles, ServerRole) }
 
+// Disposable reports whether the member may vanish at any time; see [Reaper].
+func (m *Member) Disposable() bool { return role.IsDisposable(m.Roles) }
+
 // ClientStatus returns the status that the API reports.
 func (m *Member) ClientStatus() client.MemberStatus {
 	switch m.Status {
@@ -106,7 +110,7 @@ func (m *Member) Holds(keyspace string) bool {
 func (m *Member) MayHold(keyspace string) bool { return !m.described() || m.Holds(keyspace) }
 
 // CountsForAcks reports whether a write to the keyspace may have to wait for the member's
-// acknowledgement. Unlike Belongs, it is also true for an unmonitored member.
+// acknowledgement; see [View.Acknowledgers]. Unlike Belongs, it is also true for an unmonitored member.
 func (m *Member) CountsForAcks(keyspace string) bool {
 	return m.Self || m.described() && !m.Left() && m.Holds(keyspace)
 }

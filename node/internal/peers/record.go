@@ -6,11 +6,12 @@ import (
 	"strconv"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/model/role"
 	"github.com/meshkv/meshkv/node/holdings"
 )
 
 // ServerRole is the role of the nodes that can host replicas of strong keyspaces.
-const ServerRole = "server"
+const ServerRole = role.Server
 
 // A Record is what a node publishes about itself.
 type Record struct {

@@ -216,6 +216,20 @@ func (v *View) Registered(keyspace string) (names []string) {
 	return names
 }
 
+// Acknowledgers returns the sorted names of the members that count toward a write concern. Other
+// disposable members do not, unless the keyspace has no permanent replica. A write thus never
+// waits for a node that has vanished, and is not confirmed by copies that may vanish with it.
+func (v *View) Acknowledgers(keyspace string) []string {
+	names := v.Registered(keyspace)
+	if !slices.ContainsFunc(names, func(name string) bool { return !v.find(name).Disposable() }) {
+		return names
+	}
+	return slices.DeleteFunc(names, func(name string) bool {
+		m := v.find(name)
+		return m.Disposable() && !m.Self
+	})
+}
+
 // Level returns the highest protocol level that all members of the cluster support. Failed members
 // count, because they may come back. The arguments name further nodes that the caller knows to
 // exist. Level returns 0 while the level of one of them is unknown.

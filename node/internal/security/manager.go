@@ -126,7 +126,8 @@ func (m *Manager) isRunning(name string) bool {
 }
 
 // isServerName reports whether name belongs to a server, running or not: a member with that
-// name has the server role, or a strong keyspace has a replica there.
+// name has the server role and has not left, or a strong keyspace has a replica there.
 func (m *Manager) isServerName(name string) bool {
-	return m.cluster.HasReplicas(name) || m.cluster.Directory.View().Member(name).IsServer()
+	member := m.cluster.Directory.View().Member(name)
+	return m.cluster.HasReplicas(name) || member.IsServer() && !member.Left()
 }

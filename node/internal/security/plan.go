@@ -32,6 +32,9 @@ type Options struct {
 	CertNames     []string // additional host names for a server's certificate
 	Server        bool     // the node is configured as a server
 	Permissive    bool     // the node also accepts unencrypted connections
+	// Archive, if not nil, means that the node has left its cluster, and may start over with a
+	// join token. It moves the contents of DataDir aside.
+	Archive func() error
 
 	Network mesh.Network     // nil means the machine's network
 	Now     func() time.Time // the node's wall clock
@@ -62,6 +65,7 @@ type Plan struct {
 	authority  *trust.Authority // CA to sign with; nil if the node has none
 	token      trust.JoinToken  // zero if Options.Join has none
 	tokenHosts []string         // the HOST parts of TOKEN@HOST, with ports
+	startsOver bool             // the contents of dir must be archived before the new certificate is stored
 }
 
 // NewPlan chooses how the node obtains its certificate. It changes nothing on disk. Along
@@ -88,10 +92,24 @@ func NewPlan(ctx context.Context, o Options) (*Plan, error) {
 	if errors.Is(err, ErrOtherCluster) && p.authority == nil && p.tokenIsOfSuccessor(ctx, o) {
 		p.Method, err = MethodEnroll, nil
 	}
+	if o.Archive != nil && p.tokenSupersedesStored(err) {
+		p.stored, p.startsOver = nil, true
+		p.Method, err = p.decide(o)
+	}
 	if err != nil {
 		return p, err
 	}
 	return p, p.validate(o)
+}
+
+// tokenSupersedesStored reports whether the join token is for another cluster than the stored
+// certificate, or would turn a server into an ordinary node. err is the error of decide.
+func (p *Plan) tokenSupersedesStored(err error) bool {
+	if p.stored == nil || !p.hasToken() || p.authority != nil {
+		return false
+	}
+	demotes := p.stored.ID().Kind == trust.Server && p.token.Kind != trust.Server
+	return errors.Is(err, ErrOtherCluster) || err == nil && demotes
 }
 
 // PlanWith returns a plan that reuses the credentials of a node that has just stopped.
@@ -145,7 +163,11 @@ func (p *Plan) parseJoin(addrs []string) error {
 			if strings.HasPrefix(addr, "mkvj_") || strings.HasPrefix(addr, "mkvs_") {
 				return fmt.Errorf("%w: join: the token needs the address of a node: TOKEN@HOST", report.ErrConfig)
 			}
-			seeds = append(seeds, addr)
+			if p.hasToken() { // TOKEN@HOST,HOST was split at the comma
+				p.tokenHosts = append(p.tokenHosts, peers.WithPort(addr, peers.MeshPort))
+			} else {
+				seeds = append(seeds, addr)
+			}
 			continue
 		}
 		token, err := trust.ParseJoinToken(text)
@@ -200,7 +222,7 @@ func (p *Plan) choose(o Options) (Method, error) {
 func (p *Plan) chooseOnRestart(o Options) (Method, error) {
 	id, now := p.stored.ID(), p.stored.Now()
 	if p.hasToken() && !p.isClusterCA(p.token.Authority) || p.authority != nil && !p.isClusterCA(p.authority.Hash) {
-		return MethodNone, fmt.Errorf("%w %v, not to the cluster of the join token or CA; to join, move all of %s aside or choose another --data-dir", ErrOtherCluster, id.Cluster, p.dir)
+		return MethodNone, fmt.Errorf("%w %v, not to the cluster of the join token or CA; to join, run 'meshkv leave' and then 'meshkv join', move all of %s aside or choose another --data-dir", ErrOtherCluster, id.Cluster, p.dir)
 	}
 	name, replaced := cmp.Or(o.Name, id.Name), p.hasReplacementCA()
 	var unusable error // why the stored certificate cannot be used
@@ -329,7 +351,12 @@ func (p *Plan) execute(ctx context.Context, o Options) (v *vault.Vault, err erro
 		if enrollErr != nil {
 			return nil, enrollErr
 		}
-		v, err = vault.Keep(p.dir, w, o.Now)
+		if p.startsOver {
+			err = o.Archive()
+		}
+		if err == nil {
+			v, err = vault.Keep(p.dir, w, o.Now)
+		}
 	default:
 		return nil, nil
 	}

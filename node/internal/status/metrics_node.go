@@ -41,6 +41,7 @@ func newNodeCollector(cfg MetricsConfig) prometheus.Collector {
 		}
 
 		gauge(describe("ready", "1 if the node is ready. Alert on 0."), oneIf(len(cfg.Status.NotReady()) == 0))
+		gauge(describe("disposable", "1 if the node is disposable, so that its disappearance needs no alert."), oneIf(cfg.Status.cfg.Directory.View().Member(cfg.Status.cfg.Name).Disposable()))
 		gauge(describe("warnings", "Number of warnings that need an operator's attention. Alert if it stays above 0."), float64(len(cfg.Status.Warnings())))
 		gauge(describe("sealing_stalled_keyspaces", "Keyspaces with the warning sealing_stalled, whose version vectors keep growing. Only one member reports each keyspace, so sum over the nodes."), float64(cfg.Status.cfg.Sealer.Stalled()))
 		batch, maxBatch := cfg.Status.cfg.Sealer.Batch()

@@ -244,7 +244,7 @@ func (m *HealthMonitor) InMinority() bool {
 		switch {
 		case member.Healthy():
 			reached++
-		case !member.Left() && !member.Stopped:
+		case !member.Left() && !member.Stopped && !member.Disposable():
 			silent++
 		}
 	}

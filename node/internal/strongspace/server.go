@@ -259,7 +259,8 @@ func (m *Manager) Replica(name string) (*replica.Replica, host.Entry) {
 func (m *Manager) aliveSince(name string) (bool, time.Time) {
 	view := m.cfg.Directory.View()
 	member := view.Member(name)
-	if !member.Self && view.Departed(name) {
+	demoted := !member.Unmonitored && !member.IsServer() // the placement table still lists a server that has rejoined as an ordinary node
+	if !member.Self && (view.Departed(name) || demoted) {
 		return false, time.Time{}
 	}
 	if member.Failed() && member.Record != nil && member.Record.Diskless {
