@@ -42,6 +42,7 @@ const (
 const (
 	ConsulPrefixes  = 6 // eventual keyspaces serve Consul's keys; strong keyspaces can be raised to machine.FenceLevel
 	DirectServers   = 6 // a server that has relays publishes the servers that it reaches without one
+	Disposables     = 6 // a node removes the disposable members that have failed
 	Erasures        = 6 // a node erases past values, and keeps copies of removed keyspaces
 	HistoryHandover = 6 // nodes copy history to new keepers, and keep that of strong keyspaces on disk
 	ServicePorts    = 6 // a node may store service definitions in format 3
