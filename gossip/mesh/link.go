@@ -50,6 +50,7 @@ const (
 	frameStopped = 10 // payload: incarnation (u64) and node name of a process that has stopped cleanly; since level 6
 
 	writeChunk        = 64 << 10
+	maxBuffered       = 4 << 10 // bytes that BufferFrame holds back
 	initialReadBuffer = 4 << 10 // initial read buffer size; grows to writeChunk on a busy link
 	maxQueuedPackets  = 64      // maximum tunneled packets queued per link; the queue holds as many again for other frames
 )
@@ -83,7 +84,7 @@ type Link struct {
 	readDeadline   slidingDeadline
 
 	wmu           iomutex.Mutex // protects the fields below and serializes writes to conn
-	wbuf          []byte
+	wbuf          []byte        // frames that have not been written yet
 	writeDeadline slidingDeadline
 	finished      bool // Finish has been called
 
@@ -252,17 +253,51 @@ func (l *Link) WriteFrame(payload []byte) error {
 	return l.writeAny(frameData, payload)
 }
 
+// BufferFrame is like WriteFrame, but may hold a small frame back until the link's next write
+// or Flush. Many small frames thus share one system call and one packet.
+func (l *Link) BufferFrame(payload []byte) error {
+	l.wmu.Lock()
+	fits := !l.finished && len(l.wbuf)+frameHead+len(payload) <= maxBuffered
+	if fits {
+		l.wbuf = append(appendFrameHead(l.wbuf, frameData, payload), payload...)
+	}
+	l.wmu.Unlock()
+	if fits {
+		return nil
+	}
+	return l.WriteFrame(payload)
+}
+
+// Flush sends the frames that BufferFrame has held back.
+func (l *Link) Flush() error {
+	l.wmu.Lock()
+	defer l.wmu.Unlock()
+	if len(l.wbuf) == 0 {
+		return nil
+	}
+	return l.flush(nil)
+}
+
+func appendFrameHead(b []byte, kind byte, payload []byte) []byte {
+	b = binary.BigEndian.AppendUint32(b, uint32(kind)<<28|uint32(len(payload)))
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(payload, castagnoli))
+}
+
 func (l *Link) writeAny(kind byte, payload []byte) error {
 	l.wmu.Lock()
 	defer l.wmu.Unlock()
+	first := min(len(payload), writeChunk)
+	l.wbuf = append(appendFrameHead(l.wbuf, kind, payload), payload[:first]...)
+	return l.flush(payload[first:])
+}
+
+// flush writes l.wbuf, followed by rest. The caller holds l.wmu.
+func (l *Link) flush(rest []byte) error {
+	b := l.wbuf
+	l.wbuf = b[:0]
 	if l.finished {
 		return ErrLinkClosed // the link stays open for reading
 	}
-	b := binary.BigEndian.AppendUint32(l.wbuf[:0], uint32(kind)<<28|uint32(len(payload)))
-	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(payload, castagnoli))
-	first := min(len(payload), writeChunk)
-	b = append(b, payload[:first]...)
-	l.wbuf = b
 	if err := failpoint.Err("mesh.link.before-write"); err != nil {
 		return l.fail(err)
 	}
@@ -270,7 +305,7 @@ func (l *Link) writeAny(kind byte, payload []byte) error {
 		return l.fail(err)
 	}
 	failpoint.Hit("mesh.link.after-write")
-	for rest := payload[first:]; len(rest) > 0; {
+	for len(rest) > 0 {
 		n := min(len(rest), writeChunk)
 		if err := l.writeTimed(rest[:n]); err != nil {
 			return l.fail(err)

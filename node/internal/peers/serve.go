@@ -85,6 +85,7 @@ func (t *Table) send(ctx context.Context, p *Peer, h Handler) error {
 			if err := p.sendInterest(h); err != nil {
 				return err
 			}
+			sent := 0 // the frames of one round share their writes
 			for id := range dirty {
 				if err := p.sendInterest(h); err != nil {
 					return err
@@ -105,11 +106,17 @@ func (t *Table) send(ctx context.Context, p *Peer, h Handler) error {
 					continue
 				}
 				failpoint.Hit("node.link.before-send")
-				if err := p.Link.WriteFrame(frame); err != nil {
+				if err := p.Link.BufferFrame(frame); err != nil {
+					return fmt.Errorf("write frame: %w", err)
+				}
+				sent += len(frame)
+			}
+			if sent > 0 {
+				if err := p.Link.Flush(); err != nil {
 					return fmt.Errorf("write frame: %w", err)
 				}
 				failpoint.Hit("node.link.after-send")
-				t.pacer.sent(time.Now(), len(frame))
+				t.pacer.sent(time.Now(), sent)
 			}
 			if lastRound {
 				break
