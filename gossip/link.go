@@ -34,6 +34,7 @@ type link struct {
 	asksForPositions    bool // the peer asks for an overdue position, so it need not be sent each one
 	skipsPositions      bool // the link is not part of the tree
 	nextPositionRequest int64
+	position            Position // the last position that this side has sent on the link, or first received on it
 
 	mine, theirs uint64 // random numbers that the two sides exchange in their hellos to identify this link
 	gotHello     bool   // the peer's hello has arrived

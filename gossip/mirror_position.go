@@ -13,10 +13,11 @@ import (
 // duplicate, and both stop using the link. If the tree breaks, the nodes behind the break
 // send their outdated position on all links, which makes their peers use those links again.
 const (
-	// positionOverdue is how long a mirror waits for a new position before it asks for one.
-	// While none comes, the wait grows up to maxPositionWait.
-	positionOverdue = int64(1100 * time.Millisecond)
-	maxPositionWait = int64(5 * time.Second)
+	// positionOverdue is how long a mirror waits for a new position before it asks for one, and
+	// idlePositionOverdue how long if the last position reported no change. While none comes, the
+	// wait grows up to idlePositionOverdue.
+	positionOverdue     = int64(1100 * time.Millisecond)
+	idlePositionOverdue = int64(6 * time.Second)
 	// outdatedPosition is the age, relative to the newest position, at which a received
 	// position is a request and not a duplicate.
 	outdatedPosition = 750 * time.Millisecond
@@ -24,8 +25,8 @@ const (
 
 // Announce broadcasts the current position of the mirror's source keyspace. The other
 // replicas use the position to compute how stale they are. One of the nodes that feed
-// the mirror should call Announce at least once per second, even if nothing has
-// changed.
+// the mirror should call Announce at least once per second. Once it has announced the same
+// position twice, every five seconds is enough until the position changes.
 func (r *Replicator) Announce(now time.Time, seq, revision uint64) {
 	r.beginCall(now)
 	p := Position{Seq: seq, Revision: revision, At: crdt.HLCAt(r.wallNs / int64(time.Millisecond))}
@@ -52,12 +53,14 @@ func (r *Replicator) handlePosition(from *link, b beacon) {
 		return
 	}
 	ahead := b.at.WallMs() - r.wallNs/int64(time.Millisecond)
-	if ahead > r.cfg.Limits.MaxClockDrift.Milliseconds() {
+	switch {
+	case ahead > r.cfg.Limits.MaxClockDrift.Milliseconds():
 		r.stats.DropBeacon++ // the lag sample is dropped, but the position is still used
-	} else {
+	case r.mirror.newestAt != 0: // the first position may predate this mirror; see sendFirstPosition
 		r.lags.record(r.lags.origin(b.origin), -ahead, r.nowNs)
 	}
 	r.recordPosition(b.position)
+	from.position = b.position
 	for _, l := range r.sortedLinks {
 		if l != from && forwardsByDefault(from, l) && !l.skipsPositions {
 			r.sendPosition(l)
@@ -76,11 +79,23 @@ func (r *Replicator) handleKnownPosition(from *link, p Position) {
 		r.sendPosition(from)
 	case r.nowNs-m.newestAt < int64(outdatedPosition): // otherwise the peer waits for a position, as this node does
 		from.skipsPositions = true
+		if from.position != m.newest { // only this end had stopped using the link, so the peer has seen no duplicate
+			r.sendPosition(from)
+		}
 	}
 }
 
 func (r *Replicator) sendPosition(l *link) {
+	l.position = r.mirror.newest
 	r.sendBeacon(l, beacon{origin: r.mirror.origin, at: r.mirror.newest.At, position: r.mirror.newest})
+}
+
+// sendFirstPosition sends the newest position to a peer that has just opened its mirror or its
+// link, unless the position is overdue. The peer may need a position to complete its initial sync.
+func (r *Replicator) sendFirstPosition(l *link) {
+	if r.mirror.newestAt != 0 && r.nowNs < r.mirror.overdueAt {
+		r.sendPosition(l)
+	}
 }
 
 // positionRequestDue returns when to ask the peer of l for a new position.
@@ -88,14 +103,14 @@ func (r *Replicator) positionRequestDue(l *link) int64 {
 	if l.role != RoleTree || r.mirror.newestAt == 0 {
 		return math.MaxInt64
 	}
-	return r.onSharedTick(l, max(r.mirror.newestAt+positionOverdue, l.nextPositionRequest))
+	return r.onSharedTick(l, max(r.mirror.overdueAt, l.nextPositionRequest))
 }
 
 // tickPositions asks the neighbors for a new position if that is overdue.
 func (r *Replicator) tickPositions() {
 	for _, l := range r.sortedLinks {
 		if r.nowNs >= r.positionRequestDue(l) {
-			l.nextPositionRequest = r.nowNs + min((r.nowNs-r.mirror.newestAt)/2, maxPositionWait)
+			l.nextPositionRequest = r.nowNs + min((r.nowNs-r.mirror.newestAt)/2, idlePositionOverdue)
 			l.skipsPositions = false
 			r.sendPosition(l)
 		}
@@ -105,6 +120,10 @@ func (r *Replicator) tickPositions() {
 func (r *Replicator) recordPosition(p Position) {
 	m := &r.mirror
 	r.advanceReached()
+	m.overdueAt = r.nowNs + positionOverdue
+	if m.newestAt == 0 || p.Seq == m.newest.Seq && p.Revision == m.newest.Revision {
+		m.overdueAt = r.nowNs + idlePositionOverdue
+	}
 	m.newest, m.newestAt = p, r.nowNs
 	for _, l := range r.sortedLinks {
 		l.nextPositionRequest = 0

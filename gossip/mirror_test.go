@@ -535,10 +535,12 @@ func TestMirrorPositionsFollowATree(t *testing.T) {
 	}
 	hung := -1
 	f.lost = func(from, to int, _ []byte) bool { return from == hung || to == hung }
+	var seq uint64
 	announce := func(times int) (sent int64) {
 		sent = -f.total().BeaconsSent
 		for range times {
-			f.nodes[0].Announce(f.now, 0, 0)
+			seq++
+			f.nodes[0].Announce(f.now, seq, 0)
 			f.run(100)
 			for i, r := range f.nodes {
 				if age := f.now.Sub(time.UnixMilli(r.mirror.newest.At.WallMs())); i != hung && age > 2*time.Second {
@@ -556,6 +558,60 @@ func TestMirrorPositionsFollowATree(t *testing.T) {
 	announce(10)
 	if sent := announce(10); sent > 15*n {
 		t.Errorf("after a failure, 10 positions took %d messages to reach %d nodes", sent, n)
+	}
+}
+
+// The mirrors of an idle keyspace do not ask for positions between the rare announcements, unless
+// their tree is broken.
+func TestIdleMirrorsWaitForPositions(t *testing.T) {
+	const n = 40
+	f := newTestCluster(t, n, 1, Limits{})
+	f.stepSize = 10 * time.Millisecond
+	for _, r := range f.nodes {
+		r.mirror.origin = testOrigin
+	}
+	announce := func(times int) (sent int64) {
+		before := f.total().BeaconsSent
+		for range times {
+			f.nodes[0].Announce(f.now, 0, 0)
+			f.run(480)
+		}
+		return f.total().BeaconsSent - before
+	}
+	announce(2)
+	if sent := announce(3); sent > 3*n {
+		t.Errorf("3 positions took %d messages to reach %d nodes", sent, n)
+	}
+	for _, r := range f.nodes { // as if one end of each link had asked for a position that was merely late
+		for _, l := range r.sortedLinks {
+			l.skipsPositions = l.skipsPositions && l.initiator
+		}
+	}
+	announce(1)
+	if sent := announce(1); sent > n {
+		t.Errorf("after a delay, a position took %d messages to reach %d nodes", sent, n)
+	}
+	hung, since := f.peers[0][0], f.now
+	f.lost = func(from, to int, _ []byte) bool { return from == hung || to == hung }
+	announce(1)
+	for i, r := range f.nodes {
+		if i != hung && r.mirror.newest.At.WallMs() < since.UnixMilli() {
+			t.Errorf("node %d has missed a position", i)
+		}
+	}
+}
+
+// A new mirror need not wait for the next announcement, and takes the age of an earlier one
+// neither for lag nor, if it is overdue, for a sign of life.
+func TestNewMirrorGetsTheLastPosition(t *testing.T) {
+	for age, want := range map[time.Duration]uint64{4 * time.Second: 7, time.Minute: 0} {
+		a, b := newMirror("a", 1), newMirror("b", 2)
+		a.Announce(start, 0, 7)
+		linkUp(start.Add(age), a, b)
+		pump(t, start.Add(age), a, b)
+		if lag, _ := b.Lags(1); b.MirrorPosition().Reached.Revision != want || lag.Recent > 0 {
+			t.Errorf("after %v: %+v and lag %+v; want revision %d and no lag", age, b.MirrorPosition(), lag, want)
+		}
 	}
 }
 

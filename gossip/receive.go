@@ -163,6 +163,7 @@ func (r *Replicator) handleHello(l *link, theirs, mine uint64) {
 		r.ackLinkUp(l)
 	}
 	l.gotHello, l.theirs = true, theirs
+	r.sendFirstPosition(l)
 }
 
 // handleOp applies an op that arrived on l and forwards it to other peers. In a
