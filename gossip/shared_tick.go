@@ -13,7 +13,11 @@ func (r *Replicator) onSharedTick(l *link, due int64) int64 {
 	if l.role != RoleTree {
 		return due
 	}
-	period := sharedTickFactor * int64(r.cfg.Limits.IHaveEvery)
+	return r.alignUp(due, sharedTickFactor*int64(r.cfg.Limits.IHaveEvery))
+}
+
+// alignUp returns the first time from due on at which the wall clock is a multiple of period.
+func (r *Replicator) alignUp(due, period int64) int64 {
 	wall := due - r.nowNs + r.wallNs
 	return due + (period-wall%period)%period
 }
