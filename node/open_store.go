@@ -13,8 +13,9 @@ import (
 
 // storeBatchDelay is how long writes from peers are batched before they go to disk.
 // Other nodes have them too, so they can wait for a shared commit. A local write, a
-// request for a durable acknowledgement, or a large batch ends the delay.
-const storeBatchDelay = 50 * time.Millisecond
+// request for a durable acknowledgement, or a large batch ends the delay. Together with
+// the commit, it stays within the documented 100 ms.
+const storeBatchDelay = 80 * time.Millisecond
 
 // A historyBarrier lets the store's writer wait for the history, which is created after it.
 type historyBarrier struct{ n *Node }

@@ -270,10 +270,14 @@ func (w *Writer) adaptLimit(bytes int64, took time.Duration) {
 // pending waits and later calls. Run must be called exactly once.
 func (w *Writer) Run(ctx context.Context) error {
 	commitCtx := context.WithoutCancel(ctx) // the final flush must outlive ctx
+	var lastStart time.Time
 	for {
 		select {
 		case <-w.wake:
 			w.pause(ctx, time.Now(), w.opts.Gather, func(c *commit) bool { return c.hurried.Load() || c.waited.Load() })
+			if !lastStart.IsZero() { // lingering here, and not after the commit, saves an idle writer a wakeup
+				w.pause(ctx, lastStart, w.opts.Linger, func(c *commit) bool { return c.waited.Load() })
+			}
 		case <-ctx.Done():
 		}
 		// Check ctx before taking the batch. In the other order, a change appended
@@ -290,9 +294,7 @@ func (w *Writer) Run(ctx context.Context) error {
 		if err := w.flush(ctx, commitCtx, a); err != nil {
 			return err
 		}
-		if !ending {
-			w.pause(ctx, start, w.opts.Linger, func(c *commit) bool { return c.waited.Load() })
-		}
+		lastStart = start
 	}
 }
 
