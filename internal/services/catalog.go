@@ -252,8 +252,9 @@ func (c *Catalog) watch(ctx context.Context, replica *Replica) {
 		case err != nil:
 			return
 		case ev.Type == client.EventPut || ev.Type == client.EventDelete:
-			c.view.clock.observeValue(ev.Entry.Value)
-			c.view.refresh(replica, ev.Entry.Key)
+			if !c.view.refresh(replica, ev.Entry.Key) { // otherwise the view has decoded the record
+				c.view.clock.observeValue(ev.Entry.Value)
+			}
 			if ownerOf(ev.Entry.Key) == c.cfg.Self.Name {
 				c.registry.verify(ev.Entry.Key)
 			}

@@ -128,18 +128,20 @@ func (v *view) load(replica *Replica) {
 }
 
 // refresh rereads one key of the given replica. It does nothing while the view is
-// waiting to load that replica.
-func (v *view) refresh(replica *Replica, key string) {
+// waiting to load that replica. It reports whether the view has a record for the key.
+func (v *view) refresh(replica *Replica, key string) (stored bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.replica == nil && v.notReady == nil { // the keyspace was created just now, so no older data is missing
 		v.replica = replica
 	}
-	if v.replica == replica {
-		changes := newChangeSet()
-		v.reread(key, changes)
-		v.commit(changes)
+	if v.replica != replica {
+		return false
 	}
+	changes := newChangeSet()
+	v.reread(key, changes)
+	v.commit(changes)
+	return v.records[key] != nil
 }
 
 // refreshAll is like refresh for every key that the view has.
@@ -243,9 +245,21 @@ func (v *view) store(key string, value []byte, changes changeSet) {
 	if either.Service.Name != "" {
 		name := strings.ToLower(either.Service.Name)
 		v.byService.set(name, key, next)
-		changes.services[name] = changes.services[name] || old == nil || next == nil ||
-			old.Service.Name != next.Service.Name || !slices.Equal(old.Service.Tags, next.Service.Tags)
+		changes.services[name] = changes.services[name] || affectsSummary(v.names[name], old, next)
 	}
+}
+
+// affectsSummary reports whether replacing a record can change the name or the tags in the
+// summary of its service. Either record may be nil. Recomputing a summary visits all instances.
+func affectsSummary(summary client.ServiceSummary, old, next *record) bool {
+	switch {
+	case next == nil:
+		return true
+	case old == nil:
+		isNew := func(tag string) bool { return !slices.Contains(summary.Tags, tag) }
+		return next.Service.Name != summary.Name || slices.ContainsFunc(next.Service.Tags, isNew)
+	}
+	return old.Service.Name != next.Service.Name || !slices.Equal(old.Service.Tags, next.Service.Tags)
 }
 
 // commit derives the nodes and the names from the changes, and wakes the affected queries.
