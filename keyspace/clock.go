@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -29,7 +30,20 @@ const boundAhead = 4 * time.Second
 type Clock struct {
 	last  atomic.Uint64
 	bound atomic.Uint64 // persisted upper bound on issued timestamps
+
+	observed atomic.Uint64               // the newest remote timestamp that has advanced last
+	queued   atomic.Pointer[queuedBound] // see extendAlongside
 }
+
+// A queuedBound is an upper bound that has been passed to the store's writer.
+type queuedBound struct {
+	bound  crdt.HLC
+	ticket storage.Ticket
+}
+
+// requeueAfter is how far the wall clock advances between two calls of storage.Writer.Bound for
+// the writes of peers.
+const requeueAfter = 100 * time.Millisecond
 
 // NewClock returns a clock that continues after the persisted bound, so that no
 // timestamp from before a restart is issued again.
@@ -76,31 +90,66 @@ func (c *Clock) Extend(ctx context.Context, w *storage.Writer) error {
 
 // ExtendAt is like Extend, but takes the current wall-clock time as an argument.
 func (c *Clock) ExtendAt(ctx context.Context, now time.Time, w *storage.Writer) error {
-	// Measure boundAhead from the wall clock, not from the last timestamp. Otherwise
-	// each quick restart would push the clock further ahead.
-	bound := max(crdt.HLCAt(now.Add(boundAhead).UnixMilli()), c.next(now)+crdt.HLCAt(100))
+	if q := c.queued.Load(); q != nil && c.adopt(q, w) && c.Covered(now) {
+		return nil
+	}
+	bound := c.nextBound(now)
 	failpoint.Hit("keyspace.bound.before-persist")
 	if err := w.WaitIfRoom(ctx, w.Bound(bound)); err != nil {
 		return fmt.Errorf("cannot reserve timestamps for new writes: write the clock's upper bound to disk: %w", err)
 	}
 	failpoint.Hit("keyspace.bound.after-persist")
+	c.raiseBound(bound)
+	return nil
+}
+
+// nextBound measures boundAhead from the wall clock, not from the last timestamp. Otherwise each
+// quick restart would push the clock further ahead.
+func (c *Clock) nextBound(now time.Time) crdt.HLC {
+	return max(BoundAt(now), c.next(now)+crdt.HLCAt(100))
+}
+
+// raiseBound records that a bound is on disk, and reports whether it is the highest so far.
+func (c *Clock) raiseBound(bound crdt.HLC) (raised bool) {
 	for {
 		old := c.bound.Load()
 		if old >= uint64(bound) || c.bound.CompareAndSwap(old, uint64(bound)) {
-			return nil
+			return old < uint64(bound)
 		}
 	}
 }
 
+// extendAlongside adds a new bound to the commit that a peer's write has just caused. A local
+// write that follows then need not wait for the disk, and the bound costs no commit of its own.
+// It does not block.
+func (c *Clock) extendAlongside(now time.Time, w *storage.Writer) {
+	bound := c.nextBound(now)
+	if q := c.queued.Load(); q != nil {
+		if bound.WallMs()-q.bound.WallMs() < requeueAfter.Milliseconds() || !wait.Closed(q.ticket.Done()) {
+			return
+		}
+		c.adopt(q, w)
+	}
+	c.queued.Store(&queuedBound{bound, w.Bound(bound)})
+}
+
+// adopt raises the clock's bound to q if that is on disk, and reports whether it did.
+func (c *Clock) adopt(q *queuedBound, w *storage.Writer) bool {
+	return wait.Closed(q.ticket.Done()) && w.Wait(context.Background(), q.ticket) == nil && c.raiseBound(q.bound)
+}
+
 // ExtendDue reports whether a new upper bound on the timestamps should be written to
-// disk now. That is the case if the clock is close to the current bound and has been
-// used recently. An idle node thus writes nothing to disk; in exchange, its next write
+// disk now. That is the case if the clock is close to the current bound and has
+// recently issued its newest timestamp. An idle node thus writes nothing to disk; in exchange, its next write
 // must wait until a new bound is on disk.
 func (c *Clock) ExtendDue(now time.Time) bool {
 	left := crdt.HLC(c.bound.Load()).WallMs() - c.next(now).WallMs()
 	used := now.UnixMilli() - c.Last().WallMs()
-	return left < boundAhead.Milliseconds()/2 && used < boundAhead.Milliseconds()
+	return left < boundAhead.Milliseconds()/2 && used < boundAhead.Milliseconds() && c.issuedLast()
 }
+
+// issuedLast reports whether the newest timestamp is a local one.
+func (c *Clock) issuedLast() bool { return c.last.Load() != c.observed.Load() }
 
 // NextExtend returns the time at which ExtendDue becomes true, assuming that no more
 // timestamps are issued or observed. ok is false if that never happens.
@@ -110,7 +159,7 @@ func (c *Clock) NextExtend(now time.Time) (at time.Time, ok bool) {
 	}
 	ms := crdt.HLC(c.bound.Load()).WallMs() - boundAhead.Milliseconds()/2 + 1
 	used := ms - c.Last().WallMs()
-	return time.UnixMilli(ms), ms > now.UnixMilli() && used < boundAhead.Milliseconds()
+	return time.UnixMilli(ms), ms > now.UnixMilli() && used < boundAhead.Milliseconds() && c.issuedLast()
 }
 
 // Last returns the newest timestamp that was issued or observed.
@@ -124,7 +173,11 @@ func (c *Clock) Observe(now time.Time, h crdt.HLC) {
 	}
 	for {
 		last := c.last.Load()
-		if uint64(h) <= last || c.last.CompareAndSwap(last, uint64(h)) {
+		if uint64(h) <= last {
+			return
+		}
+		if c.last.CompareAndSwap(last, uint64(h)) {
+			c.observed.Store(uint64(h))
 			return
 		}
 	}

@@ -42,6 +42,7 @@ func (k *Keyspace) LinkDown(now time.Time, peer gossip.PeerID) {
 // Step processes one frame received from peer. An error means that the peer violated
 // the protocol, and the caller must close the link.
 func (k *Keyspace) Step(now time.Time, peer gossip.PeerID, frame []byte) (err error) {
+	changed := false
 	k.drive(now, func() {
 		var before int64
 		counts := failpoint.Enabled || k.undoLog != nil
@@ -56,7 +57,11 @@ func (k *Keyspace) Step(now time.Time, peer gossip.PeerID, frame []byte) (err er
 			}
 		}
 		k.env.Clock.Observe(now, k.rep.MaxHLC())
+		changed = !k.rep.Changes().Empty()
 	})
+	if changed && k.env.Writer != nil {
+		k.env.Clock.extendAlongside(now, k.env.Writer)
+	}
 	return err
 }
 
