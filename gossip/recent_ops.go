@@ -30,6 +30,7 @@ func (r *Replicator) RecentOps(key string) (ops []RecentOp) {
 // ForgetRecentOps drops the buffered ops up to the newest one that has a cell for which match is
 // true. A peer that still lacks one of them gets it by anti-entropy.
 func (r *Replicator) ForgetRecentOps(match func(*crdt.Cell) bool) {
+	r.data.Flush() // the Merkle tree refers to a removed cell until its removal has left the queue
 	n := r.ring.ops.Len()
 	for ; n > 0; n-- {
 		if op := r.ring.at(n - 1).op; op.Cell != nil && match(op.Cell) || slices.ContainsFunc(op.More, match) {

@@ -474,26 +474,9 @@ const prefetchCells = 32
 
 // processChanges propagates the replica's changes since markChanges to the Merkle
 // trees, the running anti-entropy rounds, and the causal and acknowledgement state.
-//
-// It handles all additions before the removals, which is safe because a removed dot is
-// never added again. Most additions are overwrites. If the next removed cell has the
-// same key as an added cell, the two are therefore handled as one Merkle tree update.
 func (r *Replicator) processChanges() {
 	ch := r.replica.Changes()
-	removed := ch.Removed[r.removed:]
-	for added := range slices.Chunk(ch.Added[r.added:], prefetchCells) {
-		r.data.Warm(removed, added)
-		for _, c := range added {
-			if len(removed) > 0 && removed[0].Key == c.Key && r.data.Replace(removed[0], c) {
-				removed = removed[1:]
-			} else {
-				r.data.Insert(c)
-			}
-		}
-	}
-	for _, c := range removed {
-		r.data.Remove(c)
-	}
+	r.data.Apply(ch.Added[r.added:], ch.Removed[r.removed:])
 	for _, inc := range ch.Clock[r.clocked:] {
 		r.clock.touch(inc)
 	}

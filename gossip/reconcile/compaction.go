@@ -13,22 +13,18 @@ import (
 // Relocate does not change the trie's contents.
 func (t *Trie) Relocate(from, to *cellblock.Block) {
 	t.mustBeMutable()
-	var c crdt.Cell
+	if from.Len() > 0 { // the queue may refer to it
+		t.Flush()
+	}
 	if to.Len() > 0 {
-		number := t.cells.addBlock(t.epoch, to)
-		for i := range to.Len() {
-			unused := blockRef(number, i)
-			if it := t.ownItem(to.View(i, &c)); it != nil {
-				unused, it.ref = it.ref, unused
-			}
-			t.cells.drop(t.epoch, unused)
-		}
+		t.share(to)
 	}
 	if from.Len() == 0 || !slices.Contains(t.cells.blocks, from) {
 		return
 	}
 	// A live cell leaves its block if, for example, its key gets a sibling. That one
 	// cell must not keep the whole block in memory.
+	var c crdt.Cell
 	for i := range from.Len() {
 		if it := t.ownItem(from.View(i, &c)); it != nil && t.cells.isIn(it.ref, from) {
 			it.ref = t.cells.replace(t.epoch, it.ref, from.Copy(i))
@@ -36,7 +32,32 @@ func (t *Trie) Relocate(from, to *cellblock.Block) {
 	}
 }
 
-// ownItem returns the item of c, or nil if c is not in the trie. The item is not shared
+// share makes the trie refer to the cells of b. New cells are usually still in the queue, in the
+// order of b, and then need no lookup in the tree.
+func (t *Trie) share(b *cellblock.Block) {
+	var c crdt.Cell
+	number, at := t.cells.addBlock(t.epoch, b), -1
+	for i := range b.Len() {
+		unused := blockRef(number, i)
+		if at >= 0 {
+			at = t.findQueued(b.Dot(i), at+1)
+		}
+		if at < 0 {
+			if it := t.ownItem(b.View(i, &c)); it != nil {
+				unused, it.ref = it.ref, unused
+			} else {
+				at = t.findQueued(c.Dot, 0)
+			}
+		}
+		if at >= 0 {
+			t.queue[at].add.cell, t.queue[at].add.ref = nil, unused
+		} else {
+			t.cells.drop(t.epoch, unused)
+		}
+	}
+}
+
+// ownItem returns the item of c, or nil if c is not in the tree. The item is not shared
 // with any snapshot.
 func (t *Trie) ownItem(c *crdt.Cell) *item {
 	pos, hash := DataHash(t.seed, c)
@@ -61,7 +82,8 @@ func (t *Trie) ownItem(c *crdt.Cell) *item {
 // sizes partly empty. The pass copies the leaves of each inner node into one array
 // without spare capacity. It proceeds by subtrees at depth 2, so it skips a small trie.
 func (t *Trie) Compact(cells int) (done bool) {
-	t.mustBeMutable()
+	t.Flush()
+	t.queue = nil
 	if t.compacted == 0 {
 		if !t.scattered {
 			return true

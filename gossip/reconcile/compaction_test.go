@@ -73,7 +73,6 @@ func TestRelocate(t *testing.T) {
 		if slices.Contains(trie.cells.blocks, from) {
 			t.Fatal("the trie still refers to the old block")
 		}
-		trie.Warm(then, then)
 		check(snapshot, then)
 		check(trie, then)
 		for _, c := range cells[1:] {

@@ -14,7 +14,7 @@
 // The main types are:
 //
 //   - [Trie], a Merkle tree over the live cells of a replica. The caller keeps it up to
-//     date, and can take an immutable snapshot in O(1).
+//     date with [Trie.Apply], and can take an immutable snapshot in O(1).
 //   - [KeyScan], which reads a snapshot of a Trie in key order, for backups.
 //   - [Snapshot], a consistent view of a replica's cells, clock and pending removals.
 //   - [Session], one side of one anti-entropy round. It exchanges encoded payloads with

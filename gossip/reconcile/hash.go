@@ -50,8 +50,11 @@ func DataHash(seed uint64, c *crdt.Cell) (pos, hash uint64) {
 // dataHash is like DataHash, but takes the cell's keyHash and dot.
 func dataHash(key uint64, d crdt.Dot) (pos, hash uint64) {
 	hash = mix(mix(mix(key+0x9e3779b97f4a7c15)+uint64(d.Inc)) + d.Seq)
-	return key&^(1<<32-1) | hash>>32, hash
+	return positionOf(key, hash), hash
 }
+
+// positionOf returns the position of the cell with the given keyHash and hash.
+func positionOf(key, hash uint64) uint64 { return key&^(1<<32-1) | hash>>32 }
 
 // EntryHash returns the hash of e, the clock entry for the incarnation inc.
 func EntryHash(seed uint64, inc crdt.Inc, e crdt.Entry) uint64 {

@@ -2,47 +2,46 @@ package reconcile
 
 import "github.com/meshkv/meshkv/crdt"
 
-// warmAtOnce is the number of cells whose lookups Warm interleaves.
-const warmAtOnce = 32
+// A lookup in a large trie is a chain of dependent cache misses. The functions in this file
+// perform the same step of many lookups in a row, so that the CPU overlaps the misses. Each loop
+// is short enough for the CPU to run several iterations ahead.
 
-// Warm prefetches into the CPU cache the memory that upcoming calls will need: Insert
-// of cells[i], or Replace of old[i] with cells[i] where the two have the same key. Warm
-// does not change the trie's contents. A single lookup is a chain of dependent cache
-// misses, so Warm interleaves many lookups to make their misses overlap.
-func (t *Trie) Warm(old, cells []*crdt.Cell) {
-	if t.Len() == 0 {
-		return
-	}
-	for len(cells) > 1 {
-		n := min(len(cells), warmAtOnce)
-		t.warm(old[:min(n, len(old))], cells[:n])
-		old, cells = old[min(n, len(old)):], cells[n:]
-	}
-}
+// prefetchUpdates is the number of updates whose lookups are interleaved. With more, the first
+// pages would leave the CPU's TLB before they are used.
+const prefetchUpdates = 32
 
-func (t *Trie) warm(old, cells []*crdt.Cell) {
-	var keys, hashes [warmAtOnce]uint64
-	var leaves [warmAtOnce][]item
-	for i, c := range cells {
-		keys[i] = keyHash(t.seed, c)
-		if i < len(old) {
-			_, hashes[i] = dataHash(keys[i], old[i].Dot)
+// prefetch loads the memory that at most prefetchUpdates updates will need.
+func (t *Trie) prefetch(updates []update) {
+	var leaves [prefetchUpdates]*node
+	for i := range updates {
+		leaves[i] = &t.root
+	}
+	for depth, deeper := uint8(0), true; deeper && depth < maxDepth; depth++ {
+		deeper = false
+		for i := range updates {
+			if kids := leaves[i].kids; kids != nil {
+				leaves[i], deeper = &kids.nodes[nibble(updates[i].key, depth)], true
+			}
 		}
-	}
-	for i, key := range keys[:len(cells)] { // a loop of its own, short enough for the CPU to run several iterations ahead
-		leaf, _ := t.find(prefix{key, maxDepth})
-		leaves[i] = leaf.items
 	}
 	sum := uint64(0)
-	for _, items := range leaves[:len(cells)] {
-		for i := len(items) - 1; i >= 0; i -= 5 { // touch one item per cache line
-			sum += uint64(items[i].low)
+	for i := range updates {
+		items := leaves[i].items
+		if !updates[i].removes && len(items) < cap(items) { // an insert touches only the end
+			sum += uint64(items[:len(items)+1][len(items)].low)
+			continue
+		}
+		for at := len(items) - 1; at >= 0; at -= 5 { // one item per cache line
+			sum += uint64(items[at].low)
 		}
 	}
-	refs := make([]ref, 0, warmAtOnce)
-	for i := range old {
-		for _, it := range leaves[i] {
-			if it.hash() == hashes[i] {
+	refs := make([]ref, 0, prefetchUpdates)
+	for i := range updates {
+		if !updates[i].removes {
+			continue
+		}
+		for _, it := range leaves[i].items {
+			if it.hash() == updates[i].old.hash {
 				refs = append(refs, it.ref)
 				break
 			}
@@ -51,5 +50,32 @@ func (t *Trie) warm(old, cells []*crdt.Cell) {
 	for _, r := range refs {
 		sum += t.cells.dot(r).Seq
 	}
-	t.warmed = sum // store the result, or the compiler could remove the loads
+	t.warmed = sum
 }
+
+// prefetchKeys loads the keys of a leaf that is about to be split.
+func (t *Trie) prefetchKeys(items []item) {
+	var keys [splitAbove + 1]string
+	items = items[:min(len(items), len(keys))]
+	sum := uint64(0)
+	for _, it := range items {
+		if it.ref&inBlock != 0 {
+			number, _ := it.ref.block()
+			sum += uint64(t.cells.blocks[number].Len())
+		}
+	}
+	for i, it := range items {
+		keys[i] = t.cells.key(it.ref)
+	}
+	for _, key := range keys[:len(items)] {
+		if key != "" {
+			sum += uint64(key[0]) + uint64(key[len(key)-1])
+		}
+	}
+	t.warmed = sum
+}
+
+// Warm does nothing.
+//
+// Deprecated: Use [Trie.Apply], which prefetches by itself.
+func (t *Trie) Warm(old, cells []*crdt.Cell) {}

@@ -70,6 +70,9 @@ func (s *Scrub) Wrong() int { return s.wrong }
 
 // Has reports whether c is in the trie.
 func (t *Trie) Has(c *crdt.Cell) bool {
+	if !t.frozen {
+		t.Flush()
+	}
 	pos, hash := DataHash(t.seed, c)
 	leaf, _ := t.find(prefix{pos, maxDepth})
 	return t.indexOf(leaf.items, hash, c.Dot) >= 0
@@ -77,4 +80,9 @@ func (t *Trie) Has(c *crdt.Cell) bool {
 
 // All yields every cell in t, leaf by leaf in order of position. t must not be modified
 // during the iteration.
-func (t *Trie) All(yield func(*crdt.Cell) bool) { t.walk(prefix{}).rest(yield) }
+func (t *Trie) All(yield func(*crdt.Cell) bool) {
+	if !t.frozen {
+		t.Flush()
+	}
+	t.walk(prefix{}).rest(yield)
+}

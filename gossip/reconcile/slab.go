@@ -90,6 +90,15 @@ func (s *slab) dot(r ref) crdt.Dot {
 	return s.blocks[number].Dot(i)
 }
 
+// key returns the key of the cell with ref r.
+func (s *slab) key(r ref) string {
+	if r&inBlock == 0 {
+		return s.standalone(r).Key
+	}
+	number, i := r.block()
+	return s.blocks[number].Key(i)
+}
+
 // isIn reports whether r refers to a cell of b.
 func (s *slab) isIn(r ref, b *cellblock.Block) bool {
 	number, _ := r.block()

@@ -1,10 +1,6 @@
 package reconcile
 
-import (
-	"slices"
-
-	"github.com/meshkv/meshkv/crdt"
-)
+import "github.com/meshkv/meshkv/crdt"
 
 const (
 	splitAbove = 64 // a leaf with more items is split
@@ -30,7 +26,10 @@ type Trie struct {
 	frozen bool
 	root   node
 	cells  slab
-	warmed uint64 // sink that keeps the compiler from removing the loads in Warm
+	warmed uint64 // sink that keeps the compiler from removing the loads that prefetch
+
+	queue  []update // the changes from Apply that root does not have yet, oldest first
+	queued Sum      // their effect on the digest
 
 	scattered bool // a leaf may have gained spare capacity since the last pass of Compact began
 	compacted int  // number of subtrees that the current pass of Compact has visited
@@ -68,17 +67,20 @@ func (it item) hash() uint64 { return uint64(it.high)<<32 | uint64(it.low) }
 func NewTrie(seed uint64) *Trie { return &Trie{seed: seed} }
 
 // Root returns the digest of all cells.
-func (t *Trie) Root() Sum { return t.root.sum() }
+func (t *Trie) Root() Sum {
+	return Sum{t.root.hash + t.queued.Hash, t.root.count() + t.queued.Count}
+}
 
 // Len returns the number of cells.
-func (t *Trie) Len() int { return int(t.root.count()) }
+func (t *Trie) Len() int { return int(t.Root().Count) }
 
-// Snapshot returns an immutable snapshot of t in O(1). Later changes to t copy the
+// Snapshot returns an immutable snapshot of t, in a time that does not depend on its size. Later changes to t copy the
 // nodes that they modify.
 func (t *Trie) Snapshot() *Trie {
 	if t.frozen {
 		return t
 	}
+	t.Flush()
 	t.epoch++
 	return &Trie{seed: t.seed, frozen: true, root: t.root, cells: t.cells.snapshot()}
 }
@@ -131,8 +133,14 @@ func capacityFor(n int) int {
 
 // Insert adds a live cell, which must not be in the trie.
 func (t *Trie) Insert(c *crdt.Cell) {
-	t.mustBeMutable()
-	pos, hash := DataHash(t.seed, c)
+	t.Flush()
+	key := keyHash(t.seed, c)
+	t.insert(key, additionOf(key, c))
+}
+
+// insert adds a cell whose keyHash is key.
+func (t *Trie) insert(key uint64, a addition) {
+	pos, hash := positionOf(key, a.hash), a.hash
 	n, depth := &t.root, uint8(0)
 	for ; n.kids != nil; depth++ {
 		t.own(n)
@@ -145,7 +153,7 @@ func (t *Trie) Insert(c *crdt.Cell) {
 	if len(n.items) == cap(n.items) {
 		t.growLeaf(n)
 	}
-	n.items = append(n.items, newItem(hash, t.cells.put(t.epoch, c)))
+	n.items = append(n.items, newItem(hash, t.store(a)))
 	if len(n.items) > splitAbove && depth < maxDepth {
 		t.split(n, depth)
 	}
@@ -155,12 +163,16 @@ func (t *Trie) Insert(c *crdt.Cell) {
 // That is nearly always the case for cells of the same key. Otherwise Replace changes
 // nothing and reports false.
 func (t *Trie) Replace(old, c *crdt.Cell) bool {
-	t.mustBeMutable()
-	key := keyHash(t.seed, c)
-	pos, hash := dataHash(key, c.Dot)
-	_, was := dataHash(key, old.Dot) // assumes that both cells have the same key; if not, the lookup below fails
+	t.Flush()
+	key := keyHash(t.seed, c) // assumes that both cells have the same key; if not, the lookup of old fails
+	return t.replace(key, identify(key, old), additionOf(key, c))
+}
+
+// replace is Replace for two cells whose keyHash is key.
+func (t *Trie) replace(key uint64, old identity, a addition) bool {
+	pos, hash, was := positionOf(key, a.hash), a.hash, old.hash
 	leaf, _ := t.find(prefix{pos, maxDepth})
-	i := t.indexOf(leaf.items, was, old.Dot)
+	i := t.indexOf(leaf.items, was, old.dot)
 	if i < 0 {
 		return false
 	}
@@ -172,12 +184,18 @@ func (t *Trie) Replace(old, c *crdt.Cell) bool {
 	}
 	t.own(n)
 	n.hash += hash - was
-	n.items[i] = newItem(hash, t.cells.replace(t.epoch, n.items[i].ref, c))
+	if r := n.items[i].ref; a.cell != nil {
+		n.items[i] = newItem(hash, t.cells.replace(t.epoch, r, a.cell))
+	} else {
+		t.cells.drop(t.epoch, r)
+		n.items[i] = newItem(hash, a.ref)
+	}
 	return true
 }
 
 // split turns the leaf n, which is at the given depth, into an inner node.
 func (t *Trie) split(n *node, depth uint8) {
+	t.prefetchKeys(n.items)
 	var counts [fanout]int
 	targets := make([]int, 0, splitAbove+1) // the child of each item
 	for i, it := range n.items {
@@ -208,15 +226,21 @@ func (t *Trie) split(n *node, depth uint8) {
 // it is recomputed instead of stored.
 func (t *Trie) position(it item) uint64 {
 	var buf crdt.Cell
-	return keyHash(t.seed, t.cells.peek(it.ref, &buf))&^(1<<32-1) | uint64(it.high)
+	return positionOf(keyHash(t.seed, t.cells.peek(it.ref, &buf)), it.hash())
 }
 
 // Remove removes c and reports whether it was in the trie.
 func (t *Trie) Remove(c *crdt.Cell) bool {
-	t.mustBeMutable()
-	pos, hash := DataHash(t.seed, c)
+	t.Flush()
+	key := keyHash(t.seed, c)
+	return t.remove(key, identify(key, c))
+}
+
+// remove is Remove for a cell whose keyHash is key.
+func (t *Trie) remove(key uint64, c identity) bool {
+	pos, hash := positionOf(key, c.hash), c.hash
 	leaf, _ := t.find(prefix{pos, maxDepth})
-	i := t.indexOf(leaf.items, hash, c.Dot)
+	i := t.indexOf(leaf.items, hash, c.dot)
 	if i < 0 {
 		return false
 	}
@@ -225,7 +249,7 @@ func (t *Trie) Remove(c *crdt.Cell) bool {
 		if n.kids.count <= mergeBelow {
 			n.items = n.appendItems(make([]item, 0, capacityFor(int(n.kids.count))))
 			n.kids, n.epoch = nil, t.epoch
-			i = t.indexOf(n.items, hash, c.Dot)
+			i = t.indexOf(n.items, hash, c.dot)
 			break
 		}
 		t.own(n)
@@ -247,10 +271,9 @@ func (t *Trie) Remove(c *crdt.Cell) bool {
 	return true
 }
 
-// indexOf returns the index of the cell with the given hash and dot, or -1. It searches from
-// the end, because Relocate mostly looks for cells that have just been inserted.
+// indexOf returns the index of the cell with the given hash and dot, or -1.
 func (t *Trie) indexOf(items []item, hash uint64, d crdt.Dot) int {
-	for i, it := range slices.Backward(items) {
+	for i, it := range items {
 		if it.hash() == hash && t.cells.dot(it.ref) == d {
 			return i
 		}

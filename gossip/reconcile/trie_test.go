@@ -118,7 +118,6 @@ func TestTrieModel(t *testing.T) {
 					}
 				}
 			case 4:
-				trie.Warm(order[:len(order)/2], order)
 				for k := range min(n, len(order)) {
 					i := (n + k) * 7919 % len(order)
 					old := order[i]
@@ -145,7 +144,6 @@ func TestTrieModel(t *testing.T) {
 				checkTrie(t, trie, live, prefix{})
 			}
 		}
-		trie.Warm(order, order)
 		checkTrie(t, trie, live, prefix{})
 		for _, f := range snapshots {
 			checkTrie(t, f.trie, f.live, prefix{})
