@@ -46,6 +46,9 @@ type Cells interface {
 	Warm(n int, key func(i int) string)
 }
 
+// prefetchCells is the number of cells of a batch that are prefetched and then added together.
+const prefetchCells = 32
+
 // MapCells is a simple map-based implementation of Cells.
 type MapCells struct {
 	keys map[string][]*Cell

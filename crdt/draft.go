@@ -49,7 +49,8 @@ type Draft struct {
 	// It maps the log's key to the remaining entries, oldest first. Any other removal
 	// from a log deletes that log from the cache.
 	logs       map[string][]*Cell
-	removedSet map[Dot]struct{} // dots of the removed cells; built once there are more than maxRemovedScan
+	removedSet map[Dot]struct{} // dots of the removed cells; built on the first lookup among more than maxRemovedScan
+	changed    keyFilter        // the keys of the added and removed cells
 	// newest is a cache for kindOf. It maps a key to the key's newest visible cell in
 	// the replica, ignoring cells that this draft has removed. Keys for which Cells.Top
 	// already returns that cell are not cached.
@@ -78,7 +79,12 @@ func (r *Replica) Draft(at HLC, visible func(*Cell) bool) *Draft {
 
 // reset discards the changes and keeps the buffers for the next draft.
 func (d *Draft) reset() {
-	*d = Draft{added: resetSlice(d.added), removed: resetSlice(d.removed), pathBuf: resetSlice(d.pathBuf)}
+	clear(d.added)
+	clear(d.removed)
+	if cap(d.removed) > 2*MaxBatchCells {
+		d.removed = nil
+	}
+	*d = Draft{added: d.added[:0], removed: d.removed[:0], pathBuf: resetSlice(d.pathBuf), changed: d.changed.emptied()}
 }
 
 // Commit applies the draft and returns the ops to replicate: one op, or none if the
@@ -215,11 +221,20 @@ func (d *Draft) kindOf(key string, top *Cell) Kind {
 // retains reports whether the replica's cell c will still exist after the draft is
 // committed.
 func (d *Draft) retains(c *Cell) bool {
-	if d.removedSet != nil {
-		_, gone := d.removedSet[c.Dot]
-		return !gone
+	if !d.changed.mayContain(c.Key) {
+		return true
 	}
-	return !slices.ContainsFunc(d.removed, func(g *Cell) bool { return g.Dot == c.Dot })
+	if len(d.removed) <= maxRemovedScan {
+		return !slices.ContainsFunc(d.removed, func(g *Cell) bool { return g.Dot == c.Dot })
+	}
+	if d.removedSet == nil {
+		d.removedSet = make(map[Dot]struct{}, 2*len(d.removed))
+		for _, g := range d.removed {
+			d.removedSet[g.Dot] = struct{}{}
+		}
+	}
+	_, gone := d.removedSet[c.Dot]
+	return !gone
 }
 
 // cellsAt returns the cells of the given key, path and kind, with the draft's changes
@@ -296,6 +311,7 @@ func (d *Draft) add(c Cell) error {
 	if d.index != nil {
 		d.index.add(cell)
 	}
+	d.noteChanged(cell.Key)
 	return nil
 }
 
@@ -321,12 +337,8 @@ func (d *Draft) remove(c *Cell) error {
 	}
 	if d.removed = append(d.removed, c); d.removedSet != nil {
 		d.removedSet[c.Dot] = struct{}{}
-	} else if len(d.removed) > maxRemovedScan {
-		d.removedSet = make(map[Dot]struct{}, 2*maxRemovedScan)
-		for _, g := range d.removed {
-			d.removedSet[g.Dot] = struct{}{}
-		}
 	}
+	d.noteChanged(c.Key)
 	return nil
 }
 

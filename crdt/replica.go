@@ -386,12 +386,6 @@ func (r *Replica) Apply(op *Op) (fresh bool) {
 		return false
 	}
 	defer r.changes.attribute(op, len(r.changes.Added), len(r.changes.Removed))
-	// Prefetch the keys of a batch that came from another node. A local batch needs no
-	// prefetch: its keys were read while the batch was built, so they are already in
-	// the CPU cache.
-	if len(op.More) > 0 && op.Dot.Inc != r.inc {
-		r.cells.Warm(len(op.More), func(i int) string { return op.More[i].Key })
-	}
 	more := r.unknownCells(op.More)
 	r.addToClock(Span{op.Dot.Inc, op.Dot.Seq, op.Dot.Seq})
 	if len(op.Covers) > 0 {
@@ -404,9 +398,14 @@ func (r *Replica) Apply(op *Op) (fresh bool) {
 	if born && r.cells.ByDot(op.Dot) == nil { // the cell may already be here if an unfinished anti-entropy round delivered it
 		r.addCell(op.Cell, op.Removes)
 	}
-	for _, c := range more {
-		if !r.IsPending(c.Dot) && r.cells.ByDot(c.Dot) == nil {
-			r.addCell(c, op.Removes)
+	for cells := range slices.Chunk(more, prefetchCells) {
+		if op.Dot.Inc != r.inc { // the keys of a local batch are in the CPU cache, because its draft has read them
+			r.cells.Warm(len(cells), func(i int) string { return cells[i].Key })
+		}
+		for _, c := range cells {
+			if !r.IsPending(c.Dot) && r.cells.ByDot(c.Dot) == nil {
+				r.addCell(c, op.Removes)
+			}
 		}
 	}
 	if r.annotated {
