@@ -220,6 +220,10 @@ func (k *Keyspace) growthOfBatch(d *crdt.Draft) (g growth) {
 	return g
 }
 
+// usedKeys and usedBytes return the usage that the limits apply to. The caller must hold k.mu.
+func (k *Keyspace) usedKeys() int64  { return int64(k.index.Keys() - k.hiddenKeys.Len()) }
+func (k *Keyspace) usedBytes() int64 { return k.index.Bytes() - k.lifetimes.hiddenBytes }
+
 // checkLimits rejects a local write if the keyspace is frozen, or if its growth g would
 // exceed a limit. Otherwise it charges the write to the rate limiter. The caller must
 // hold k.mu.
@@ -231,11 +235,11 @@ func (k *Keyspace) checkLimits(now time.Time, g growth) error {
 	if r.Frozen {
 		return k.refuse(refusedFrozen, fmt.Errorf("%w: keyspace %s rejects writes; unfreeze it with 'meshkv keyspace thaw %s'", client.ErrFrozen, k.name, k.name))
 	}
-	if keys := int64(k.index.Keys() - k.hiddenKeys.Len()); r.MaxKeys > 0 && g.keys > 0 && keys+g.keys > r.MaxKeys {
+	if keys := k.usedKeys(); r.MaxKeys > 0 && g.keys > 0 && keys+g.keys > r.MaxKeys {
 		return k.refuse(refusedKeys, fmt.Errorf("%w: keyspace %s has %d keys and its limit is %d; delete keys, or raise the limit with 'meshkv keyspace set %s --max-keys'",
 			client.ErrFull, k.name, keys, r.MaxKeys, k.name))
 	}
-	if bytes := k.index.Bytes() - k.lifetimes.hiddenBytes; r.MaxBytes > 0 && g.bytes > 0 && bytes+g.bytes > r.MaxBytes {
+	if bytes := k.usedBytes(); r.MaxBytes > 0 && g.bytes > 0 && bytes+g.bytes > r.MaxBytes {
 		return k.refuse(refusedBytes, fmt.Errorf("%w: keyspace %s has %d bytes and its limit is %d; delete data, or raise the limit with 'meshkv keyspace set %s --max-bytes'",
 			client.ErrFull, k.name, bytes, r.MaxBytes, k.name))
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // Update implements client.Keyspace.
@@ -47,10 +48,8 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 		return client.Version{}, err
 	}
 	var dot crdt.Dot
+	merged := op.IsMerged(ctx)
 	err = k.write(ctx, now, concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
-		if len(changes) > 1 {
-			k.index.Warm(len(changes), func(i int) string { return changes[i].Key })
-		}
 		for i := range changes {
 			if c := &changes[i]; annotates(c) || k.resolutions.get(c.Key) != nil {
 				k.trimExpired(c.Key, now)
@@ -58,15 +57,19 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 		}
 		dot, _, err = k.rep.Update(now, h, k.lifetimes.visible, func(d *crdt.Draft) error {
 			d.SetTime(now.UnixMilli())
-			for i := range changes {
-				if err := k.change(d, &changes[i], now, hideSiblings); err != nil {
+			for c := range prefetched(k, changes, func(c *client.Change) string { return c.Key }) {
+				if err := k.change(d, c, now, hideSiblings); err != nil {
 					return err
 				}
 			}
-			if opts.Override {
-				return nil
+			switch {
+			case opts.Override:
+			case !merged:
+				return k.checkLimits(now, k.growthOfBatch(d))
+			case !k.admitMerged(now, maxGrowthOfPuts(changes)):
+				return errNoRoomToMerge
 			}
-			return k.checkLimits(now, k.growthOfBatch(d))
+			return nil
 		})
 		if err != nil {
 			return err

@@ -153,6 +153,9 @@ func (e *Edit) Grows() bool {
 	return growth > 0 || e.count != nil && len(e.expect) == 0
 }
 
+// OnlyRewrites reports whether e.Remove and e.Add are all that e does.
+func (e *Edit) OnlyRewrites() bool { return e.count == nil && !e.setExpiry }
+
 func size(c *crdt.Cell) int { return len(c.Key) + len(c.Path) + len(c.Value) }
 
 // Drafts yields the parts of e that fit in one op each. They must be committed in order, without
