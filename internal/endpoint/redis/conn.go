@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/unread"
+	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/node/api"
 )
 
@@ -59,6 +60,8 @@ type conn struct {
 	writeCall client.Call     // reused by callWrite
 	calls     context.Context // parent context of all calls; canceled by abort
 	ctx       context.Context // cached context for calls; see the method context
+	mergedCtx context.Context // ctx, marked with op.WithMerged
+	merging   bool            // the current call is an update of merged SETs
 	cancel    context.CancelFunc
 	deadline  time.Time // deadline of ctx
 
@@ -275,6 +278,10 @@ func (c *conn) context() context.Context {
 		c.cancel()
 		c.deadline = now.Add(2 * timeout)
 		c.ctx, c.cancel = context.WithDeadline(c.calls, c.deadline)
+		c.mergedCtx = op.WithMerged(c.ctx)
+	}
+	if c.merging {
+		return c.mergedCtx
 	}
 	return c.ctx
 }

@@ -52,6 +52,7 @@ type Server struct {
 	get, set *command            // the commands that have a fast path
 	metrics  *metrics
 	locks    keyLocks
+	groups   setGroups
 	cursors  cursors
 	scripts  *script.Runner
 	notify   atomic.Pointer[string] // the stored value of notify-keyspace-events
@@ -90,6 +91,7 @@ func NewServer(node *api.Server, o Options) (*Server, error) {
 	}
 	s := &Server{api: node, opts: o, started: time.Now(), stopped: make(chan struct{}), conns: make(map[*conn]struct{})}
 	s.trackers, s.warned = make(map[string]*tracker), make(map[string]time.Time)
+	s.groups.open = make(map[groupID]*setGroup)
 	s.locks.seed = maphash.MakeSeed()
 	s.commands = newCommands()
 	s.get, s.set = s.commands["get"], s.commands["set"]

@@ -22,11 +22,14 @@ const (
 	maxBatchBytes = client.MaxUpdateBytes / 2
 )
 
+// batchedSize returns how much of maxBatchBytes a SET takes.
+func batchedSize(key string, value []byte) int { return 64 + len(key) + len(value) }
+
 // deferSet adds a SET to the batch. It executes the SET immediately if it is large or
 // invalid.
 func (c *conn) deferSet(key string, value []byte, ttl time.Duration) {
 	c.sets.deferred++
-	size := 64 + len(key) + len(value)
+	size := batchedSize(key, value)
 	if size > maxBatchBytes || client.CheckKey(key) != nil {
 		c.flushSets()
 		c.replyToSet(c.set(key, value, ttl))
@@ -52,39 +55,50 @@ func (c *conn) flushSets() {
 		c.out.failed = false // a failed SET must not count against the current command
 	}()
 	c.sets.steps, c.sets.bytes = steps[:0], 0
-	if len(steps) > 1 {
-		if err := c.updateShared(steps); err == nil || !isPerKeyError(err) {
-			for range steps {
-				c.replyToSet(err)
-			}
-			return
+	if settled, err := c.setTogether(steps); settled {
+		for range steps {
+			c.replyToSet(err)
 		}
+		return
 	}
 	for i := range steps {
 		c.replyToSet(c.set(steps[i].Key, steps[i].Value, steps[i].TTL))
 	}
 }
 
-// updateShared applies unconditional changes as one update, holding the locks of their keys in shared mode.
-func (c *conn) updateShared(steps []client.Change) error {
+// setTogether tries to apply SETs as one update: a pipeline by itself, and a single SET with those
+// of other connections. If settled is false, none of them has had an effect.
+func (c *conn) setTogether(steps []client.Change) (settled bool, err error) {
 	var p stripeSet
 	for i := range steps {
 		p |= c.server.locks.stripe(steps[i].Key)
 	}
 	c.share(p)
 	defer c.unshare(p)
-	return c.update(steps...)
+	if len(steps) == 1 {
+		return c.setInGroup(steps[0])
+	}
+	return c.updateMerged(steps)
 }
 
-// isPerKeyError reports whether err may have been caused by only some of an update's
-// changes. If so, the other changes can still succeed when they are retried one by one.
+// updateMerged applies independent SETs as one update. If settled is false, the update was rejected
+// for a reason that may concern only some of them, and each must be repeated by itself.
+func (c *conn) updateMerged(steps []client.Change) (settled bool, err error) {
+	c.merging = true
+	err = c.update(steps...)
+	c.merging = false
+	return err == nil || !isPerKeyError(err), err
+}
+
+// isPerKeyError reports whether an update that failed with err had no effect, and some of its
+// changes may succeed alone.
 func isPerKeyError(err error) bool {
-	for _, of := range []error{client.ErrWrongType, client.ErrDenied, client.ErrBadRequest, client.ErrTooLarge, client.ErrNeedsEventual} {
+	for _, of := range []error{client.ErrWrongType, client.ErrDenied, client.ErrBadRequest, client.ErrTooLarge, client.ErrNeedsEventual, client.ErrFull} {
 		if errors.Is(err, of) {
-			return true
+			return !errors.Is(err, client.ErrUnknownOutcome)
 		}
 	}
-	return false
+	return errors.As(err, new(interface{ BySettings() }))
 }
 
 // set is like conn.put, but is for callers that do not already hold the key's lock.
