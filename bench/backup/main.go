@@ -27,13 +27,14 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
-// A bench holds the flags and the cluster of a run.
+// A bench holds the flags and the state of a run.
 type bench struct {
 	binary, redis, profiles    string
 	agents, keys, rate, rounds int
 	settle                     time.Duration
 
-	cluster *agents.Cluster
+	cluster        *agents.Cluster
+	restoreSeconds float64
 }
 
 func main() {
@@ -92,6 +93,13 @@ func (b *bench) run(ctx context.Context) (err error) {
 func (b *bench) restore(ctx context.Context, file string) error {
 	defer profile(ctx, b.cluster, b.profiles, "restore")()
 	var restored, synced timings
+	conn, err := client.Dial(ctx, b.cluster.Agents[0].API, &client.DialOptions{Timeout: time.Minute})
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	probe := &writers{ks: client.NewKeyspace(conn, keyspace), keys: b.keys, rate: 100, probe: true}
+	defer probe.start(ctx)()
 	if err := b.timeCommand(ctx, &restored, "restore", file); err != nil {
 		return err
 	}
@@ -100,6 +108,8 @@ func (b *bench) restore(ctx context.Context, file string) error {
 	}
 	fmt.Printf("restore of %d keys: %.1f s, equal digests at all nodes after %.1f s; CPU of the agents %.1f s\n",
 		b.keys, restored.wall[0], restored.wall[0]+synced.wall[0], restored.cpu[0]+synced.cpu[0])
+	fmt.Printf("single writes during the restore: %s\n", probe.take())
+	b.restoreSeconds = restored.wall[0] + synced.wall[0]
 	return nil
 }
 
@@ -131,6 +141,7 @@ func (b *bench) backUpIdle(ctx context.Context, file string) error {
 		saves = append(saves, time.Since(began).Seconds())
 	}
 	fmt.Printf("idle backup: %v\nRedis SAVE: %s s; backup ÷ SAVE: %.2f\n", backups, measure.Summary(saves), measure.Median(backups.wall)/measure.Median(saves))
+	fmt.Printf("restore ÷ backup: %.1f\n", b.restoreSeconds/measure.Median(backups.wall))
 	return nil
 }
 

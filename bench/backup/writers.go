@@ -16,6 +16,7 @@ import (
 type writers struct {
 	ks         client.Keyspace
 	keys, rate int
+	probe      bool // delete a missing key instead, which waits like any write but changes nothing
 
 	mu     sync.Mutex // protects the fields below
 	times  []time.Duration
@@ -31,8 +32,7 @@ func (w *writers) start(ctx context.Context) (stop func()) {
 			every := time.Second * goroutines / time.Duration(w.rate)
 			for due := time.Now().Add(every * time.Duration(g) / goroutines); ctx.Err() == nil; due = due.Add(every) {
 				time.Sleep(time.Until(due))
-				i := rand.IntN(w.keys/1000)*1000 + 5
-				_, err := w.ks.Put(ctx, keyOf(i), value(i+1), nil)
+				err := w.write(ctx)
 				w.mu.Lock()
 				if w.times = append(w.times, time.Since(due)); err != nil && ctx.Err() == nil {
 					w.failed++
@@ -42,6 +42,16 @@ func (w *writers) start(ctx context.Context) (stop func()) {
 		})
 	}
 	return func() { cancel(); working.Wait() }
+}
+
+func (w *writers) write(ctx context.Context) (err error) {
+	if w.probe {
+		_, err = w.ks.Delete(ctx, "missing", nil)
+		return err
+	}
+	i := rand.IntN(w.keys/1000)*1000 + 5
+	_, err = w.ks.Put(ctx, keyOf(i), value(i+1), nil)
+	return err
 }
 
 // take returns a summary of the writes since the last call.
