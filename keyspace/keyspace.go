@@ -180,6 +180,7 @@ type Keyspace struct {
 	rate       rateLimiter // limits the rate of puts; protected by mu
 	violations violationCounts
 	issued     atomic.Uint64
+	dueAt      atomic.Int64  // the result of CachedNextDue in Unix nanoseconds, or 0; stored with mu held
 	rejected   atomic.Uint64 // number of cells passed to Env.Rejected
 }
 

@@ -9,6 +9,27 @@ import "time"
 func (k *Keyspace) NextDue(now time.Time) time.Time {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	return k.nextDue(now)
+}
+
+// CachedNextDue is like NextDue, but costs an idle keyspace only an atomic load. The result is
+// recomputed after a write, a frame or a tick. It can miss rarer causes of work, such as new
+// settings, so the caller must also tick the keyspace every few seconds.
+func (k *Keyspace) CachedNextDue(now time.Time) time.Time {
+	if at := k.dueAt.Load(); at != 0 {
+		return time.Unix(0, at)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	due := k.nextDue(now)
+	if due.After(now) {
+		k.dueAt.Store(due.UnixNano())
+	}
+	return due
+}
+
+// nextDue implements NextDue. The caller holds k.mu.
+func (k *Keyspace) nextDue(now time.Time) time.Time {
 	switch {
 	case k.dropped: // a dropped keyspace has no work
 		return now.Add(sweepEvery)

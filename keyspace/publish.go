@@ -33,6 +33,9 @@ type afterUnlock struct {
 // may change the replica. The caller must then unlock and pass the result to finish.
 func (k *Keyspace) publishChanges(now time.Time) (after afterUnlock) {
 	k.nowMs = now.UnixMilli()
+	if k.dueAt.Load() != 0 { // a load is cheaper than a store
+		k.dueAt.Store(0)
+	}
 	ch := k.rep.Changes()
 	if !ch.Empty() {
 		k.surveyed, k.proposed = false, 0

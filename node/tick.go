@@ -9,7 +9,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
-	"github.com/meshkv/meshkv/keyspace"
+	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -19,6 +19,9 @@ const (
 	// housekeepingInterval is the period of housekeeping, and thus the longest time that an
 	// idle node sleeps between two ticks.
 	housekeepingInterval = 2 * pulse.Beat
+	// housekeepingBatch bounds the average number of replicas that housekeeping checks per
+	// period. A node with more replicas checks them less often: every 9.6 s with 1,000.
+	housekeepingBatch = 128
 )
 
 // tick drives the node's time-based work until ctx is done. An idle node sleeps until
@@ -29,6 +32,7 @@ const (
 // node's timestamps.
 func (n *Node) tick(ctx context.Context, extend chan<- struct{}) {
 	var nextHousekeeping time.Time
+	periods := 0 // of housekeeping, since it last checked the replicas
 	timer := time.NewTimer(tickInterval)
 	defer timer.Stop()
 	for {
@@ -43,17 +47,26 @@ func (n *Node) tick(ctx context.Context, extend chan<- struct{}) {
 		}
 		n.env.Doze.Wake()
 		now, wall := time.Now(), n.cfg.now()
-		keyspaces := n.replicas.Keyspaces()
-		for _, ks := range keyspaces {
-			ks.Tick(wall)
+		all, checkAll := n.replicas.All(), false
+		if !now.Before(nextHousekeeping) {
+			nextHousekeeping = now.Add(pulse.Until(now, housekeepingInterval))
+			n.forward.Sweep(now)
+			periods++
+			checkAll = periods*housekeepingBatch >= len(all)
+		}
+		starting := n.replicas.MemberList() == knowledge.NotSynced
+		for _, r := range all {
+			if checkAll || starting || isSyncing(r) || !r.Keyspace.CachedNextDue(wall).After(wall) {
+				r.Keyspace.Tick(wall)
+			}
 		}
 		n.replicas.Tick(ctx)
 		if n.writer != nil && n.clock.ExtendDue(wall) {
 			wait.Notify(extend)
 		}
-		if !now.Before(nextHousekeeping) {
-			nextHousekeeping = now.Add(pulse.Until(now, housekeepingInterval))
-			n.housekeep(ctx, now, wall, keyspaces)
+		if checkAll {
+			periods = 0
+			n.checkReplicas(ctx, wall, all)
 		}
 		if n.mesh.ShedsLoad() { // send the summaries and announcements of all keyspaces in one wakeup
 			timer.Reset(pulse.Until(time.Now(), pulse.Beat))
@@ -64,16 +77,19 @@ func (n *Node) tick(ctx context.Context, extend chan<- struct{}) {
 	}
 }
 
-// housekeep runs the periodic checks that are not urgent. now is the current time by
-// the system's clock, and wall is the current time by Config.Now.
-func (n *Node) housekeep(ctx context.Context, now, wall time.Time, keyspaces []*keyspace.Keyspace) {
-	n.forward.Sweep(now)
+// isSyncing reports whether r is in its initial sync. That has no deadline, so every tick polls it.
+func isSyncing(r *replicas.Replica) bool {
+	return (!r.Serves() || r.State() == knowledge.NotSynced) && !r.Gone()
+}
+
+// checkReplicas runs the periodic checks that are not urgent. wall is the current time by Config.Now.
+func (n *Node) checkReplicas(ctx context.Context, wall time.Time, all []*replicas.Replica) {
 	n.replicas.RebuildDamaged(wall)
 	n.replicas.RepairRegistry(ctx)
 	n.history.ReviewAll()
 	for _, p := range n.links.All() {
-		for _, ks := range keyspaces {
-			ks.SetRTT(p.ID, p.Link.RTT())
+		for _, r := range all {
+			r.Keyspace.SetRTT(p.ID, p.Link.RTT())
 		}
 	}
 }
@@ -90,10 +106,10 @@ func (n *Node) nextDue(now time.Time) time.Time {
 		return now
 	}
 	for _, h := range n.replicas.All() {
-		if (!h.Serves() || h.State() == knowledge.NotSynced) && !h.Gone() { // a sync has no deadline, so poll it at every tick
+		if isSyncing(h) {
 			return now
 		}
-		if at := h.Keyspace.NextDue(now); at.Before(due) {
+		if at := h.Keyspace.CachedNextDue(now); at.Before(due) {
 			due = at
 		}
 		if due.Before(now.Add(tickInterval)) { // already the shortest possible sleep, so the remaining replicas need no check
