@@ -21,6 +21,10 @@ type AccessChange struct {
 	// Valid is the lifetime of the new token, in whole seconds. Zero means that it
 	// never expires.
 	Valid time.Duration `json:"valid,omitempty"`
+	// Undo withdraws the client's newest access token, and keeps the token that it has
+	// replaced, which must still be valid. Valid is then the remaining lifetime of that
+	// token. Undo cannot be combined with Token. Servers before version 0.5 reject it.
+	Undo bool `json:"undo,omitempty"`
 }
 
 // Access lists the permissions of one client of a secured cluster.

@@ -152,13 +152,21 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 	if name == localClient && change.Token {
 		return client.Access{}, fmt.Errorf("%w: the client name %s is reserved for callers without a token, so no token can be issued for it; grant it permissions without requesting a token, or choose another name", client.ErrBadRequest, name)
 	}
-	if change.Valid != 0 && !change.Token {
+	if change.Undo && change.Token {
+		return client.Access{}, fmt.Errorf("%w: one request cannot both issue and withdraw an access token", client.ErrBadRequest)
+	}
+	if change.Valid != 0 && !change.Token && !change.Undo {
 		return client.Access{}, fmt.Errorf("%w: a token lifetime was given, but no new access token was requested; request a token, or omit the lifetime", client.ErrBadRequest)
 	}
 	var token string
 	signed, err := v.Change(func(s *trust.Store, a *trust.Authority) (*trust.Record, error) {
 		now := v.Now()
 		record := s.ClientFor(a, name)
+		if change.Undo {
+			if err := withdrawNewestToken(&record, change.Valid, now); err != nil {
+				return nil, err
+			}
+		}
 		var credentials []trust.Credential
 		for i, c := range record.Credentials {
 			if record.Accepts(i, now) {
@@ -204,6 +212,21 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 	access := accessOf(&signed.Statement, v.Now())
 	access.Token = token
 	return access, nil
+}
+
+// withdrawNewestToken removes the last credential of record, and makes the one before it
+// expire after valid, or never if valid is 0. It does not revive an expired credential.
+func withdrawNewestToken(record *trust.Statement, valid time.Duration, now time.Time) error {
+	previous := len(record.Credentials) - 2
+	if previous < 0 || !record.Accepts(previous, now) {
+		return fmt.Errorf("%w: client %s has no replaced token that is still valid; give its newest token to the applications", client.ErrConflict, record.Name)
+	}
+	record.Credentials = slices.Clone(record.Credentials[:previous+1])
+	record.Credentials[previous].Until = 0
+	if valid != 0 {
+		record.Credentials[previous].Until = uint64(now.Add(valid).Unix())
+	}
+	return nil
 }
 
 // revoke signs the revocation of a client, a node's certificate, or all join tokens.
