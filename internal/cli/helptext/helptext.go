@@ -10,8 +10,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Page returns the help of cmd, with all its subcommands and flags. Examples are not wrapped,
-// so that they can be copied.
+// Page returns the help of cmd, with all its subcommands and flags.
 func Page(cmd *cobra.Command, width int) string {
 	var b strings.Builder
 	b.WriteString(description(cmd, width) + "\nUsage:\n")
@@ -22,7 +21,7 @@ func Page(cmd *cobra.Command, width int) string {
 		fmt.Fprintf(&b, "  %s COMMAND\n", cmd.CommandPath())
 	}
 	section(&b, "Aliases:", wrap("  ", strings.Join(cmd.Aliases, ", "), "  ", width))
-	section(&b, "Examples:", cmd.Example)
+	section(&b, "Examples:", examples(cmd.Example, width))
 	for _, group := range append(slices.Clone(cmd.Groups()), &cobra.Group{Title: "Commands:"}) {
 		section(&b, group.Title, list(cmd, width, func(sub *cobra.Command) bool { return sub.GroupID == group.ID }))
 	}
@@ -64,7 +63,7 @@ func list(cmd *cobra.Command, width int, match func(*cobra.Command) bool) string
 }
 
 // description fills the paragraphs of cmd's description. An indented line belongs to a list or a
-// sample, and keeps its layout.
+// sample, and keeps its layout if it fits.
 func description(cmd *cobra.Command, width int) string {
 	text := cmd.Long
 	if text == "" {
@@ -76,7 +75,11 @@ func description(cmd *cobra.Command, width int) string {
 			paragraph += " " + line
 			continue
 		}
-		filled, paragraph = filled+wrap("", paragraph, "", width)+line+"\n", ""
+		if line += "\n"; utf8.RuneCountInString(line) > width+1 {
+			lastColumn := strings.LastIndex(line, "  ") + 2
+			line = wrap(line[:lastColumn], line[lastColumn:], strings.Repeat(" ", lastColumn), width)
+		}
+		filled, paragraph = filled+wrap("", paragraph, "", width)+line, ""
 	}
 	return filled + wrap("", paragraph, "", width)
 }
@@ -84,19 +87,63 @@ func description(cmd *cobra.Command, width int) string {
 // wrap breaks text into lines of at most width characters, unless a word is longer. The first
 // line starts with prefix, and the others with indent. It returns "" if text has no words.
 func wrap(prefix, text, indent string, width int) string {
-	words := strings.Fields(text)
+	return fill(prefix, strings.Fields(text), "", indent, width)
+}
+
+// fill is like wrap for a list of words, and ends each line but the last with continued.
+func fill(prefix string, words []string, continued, indent string, width int) string {
 	if len(words) == 0 {
 		return ""
 	}
 	var b strings.Builder
 	line := prefix + words[0]
 	for _, word := range words[1:] {
-		if utf8.RuneCountInString(line+word) >= width {
-			b.WriteString(line + "\n")
+		if utf8.RuneCountInString(line+word+continued) >= width {
+			b.WriteString(line + continued + "\n")
 			line = indent + word
 		} else {
 			line += " " + word
 		}
 	}
 	return b.String() + line + "\n"
+}
+
+// examples breaks the long lines of a shell script so that it can still be copied: a comment moves
+// above its command, and a command continues after a backslash. Quoted text is never broken.
+func examples(script string, width int) string {
+	var b strings.Builder
+	var quote rune // the open quotation mark, which may be on an earlier line
+	for line := range strings.SplitSeq(script, "\n") {
+		var words []string
+		prefix, comment, start := "  ", "", 0
+		if quote != 0 {
+			prefix = "" // the indentation is part of the quoted text
+		}
+		for i, r := range line + " " {
+			switch {
+			case quote != 0 && r == quote:
+				quote = 0
+			case quote != 0 && i < len(line):
+			case r == '\'' || r == '"':
+				quote = r
+			case r == '#' && i == start:
+				comment = line[i+1:]
+			case r == ' ':
+				if i > start {
+					words = append(words, line[start:i])
+				}
+				start = i + 1
+			}
+			if comment != "" {
+				break
+			}
+		}
+		if utf8.RuneCountInString(line) <= width {
+			b.WriteString(line + "\n")
+			continue
+		}
+		b.WriteString(wrap("  # ", comment, "  # ", width))
+		b.WriteString(fill(prefix, words, " \\", "      ", width))
+	}
+	return b.String()
 }
