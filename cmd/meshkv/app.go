@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/logqueue"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/advice"
 	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -75,15 +75,19 @@ func (a *app) run(ctx context.Context, args []string) int {
 	root.SetIn(a.stdin)
 	root.SetOut(a.stdout)
 	root.SetErr(a.stderr)
-	err := root.ExecuteContext(ctx)
+	cmd, err := root.ExecuteContextC(ctx)
 	if a.showToken && a.token != "" {
 		fmt.Fprintln(a.stderr, a.token)
 	}
 	if err == nil {
 		return codeOK
 	}
-	if line := errorLine(ctx, err); line != "" {
-		fmt.Fprintln(a.stderr, "meshkv: "+line+a.sudoHint(err))
+	in := advice.Invocation{
+		Command: strings.TrimPrefix(cmd.CommandPath(), "meshkv "), CanSudo: a.sys.canSudo(),
+		Anonymous: a.useLocalNode && !strings.HasPrefix(a.addr, remote.UnixScheme),
+	}
+	if line := errorLine(ctx, err, in); line != "" {
+		fmt.Fprintln(a.stderr, "meshkv: "+line)
 	}
 	return exitCode(ctx, err)
 }
@@ -141,12 +145,12 @@ func (a *app) rootCommand() *cobra.Command {
 		}
 		var wrong *pflag.InvalidValueError
 		if errors.As(err, &wrong) && wrong.GetFlag().Value.Type() == "duration" {
-			return usererr.Usagef("--%s %q is not a duration: %s", wrong.GetFlag().Name, display.Printable(wrong.GetValue()), durationHint(wrong.GetValue()))
+			return usererr.Usagef("--%s %q is not a duration: %s", wrong.GetFlag().Name, display.Printable(wrong.GetValue()), advice.Duration(wrong.GetValue()))
 		}
 		if wrong != nil && strings.Contains(wrong.GetFlag().Value.Type(), "int") {
 			return usererr.Usagef("--%s %q is not an integer, or is out of range", wrong.GetFlag().Name, display.Printable(wrong.GetValue()))
 		}
-		return usererr.Usagef("%v; '%s --help' lists the flags", err, cmd.CommandPath())
+		return usererr.Usagef("%v; %s'%s --help' lists the flags", err, flagHint(cmd, err), cmd.CommandPath())
 	})
 	root.PersistentFlags().StringVarP(&a.output, "output", "o", formatTable, "output format: table, json or raw")
 	a.addCommands(root)
@@ -203,7 +207,7 @@ func applyEnv(flags *pflag.FlagSet, env func(string) (string, bool)) (errs []err
 			if err := flags.Set(f.Name, v); err != nil {
 				usage := f.Usage
 				if f.Value.Type() == "duration" {
-					usage = durationHint(v)
+					usage = advice.Duration(v)
 				}
 				errs = append(errs, usererr.Usagef("%s: %q is not a valid value for --%s (%s)", envName(f.Name), v, f.Name, usage))
 			}
@@ -212,17 +216,26 @@ func applyEnv(flags *pflag.FlagSet, env func(string) (string, bool)) (errs []err
 	return errs
 }
 
-// durationHint suggests a valid duration in place of the invalid text.
-func durationHint(text string) string {
-	number := strings.TrimRight(text, "dD")
-	n, err := strconv.ParseUint(number, 10, 16)
-	switch {
-	case err != nil || len(text) > len(number)+1:
-		return "write 500ms, 30s, 5m or 24h"
-	case text == number:
-		return fmt.Sprintf("it has no unit: write %ds for seconds, %dm for minutes", n, n)
+// flagHint suggests a flag of cmd in place of the one that err reports as unknown.
+func flagHint(cmd *cobra.Command, err error) string {
+	var unknown *pflag.NotExistError
+	if !errors.As(err, &unknown) {
+		return ""
 	}
-	return fmt.Sprintf("hours are the largest unit: write %dh", 24*n)
+	typed, _, _ := strings.Cut(cmp.Or(unknown.GetSpecifiedShortnames(), unknown.GetSpecifiedName()), "=")
+	if typed != "" && typed[0] >= '0' && typed[0] <= '9' {
+		return "put -- before an argument that starts with a dash; "
+	}
+	var names []string
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			names = append(names, f.Name)
+		}
+	})
+	if name := advice.Flag(typed, names); name != "" {
+		return "did you mean --" + name + "? "
+	}
+	return ""
 }
 
 // exactArgs requires exactly the named positional arguments.

@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -58,7 +59,11 @@ func (a *app) backupCommand() *cobra.Command {
 				return fmt.Errorf("backup: %w", err)
 			}
 			defer closer.Close()
+			replaced := notes.Overwrites(out.Path)
 			r, err := backup.Save(cmd.Context(), c, out, o)
+			if err == nil && out.Writer == nil && !o.DryRun {
+				a.note(replaced)
+			}
 			if r == nil {
 				return err
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -85,13 +86,17 @@ func (a *app) mapCommand() *cobra.Command {
 			if err := expiry.check(); err != nil {
 				return err
 			}
-			return a.change(cmd.Context(), args[0], "put", &concern, func(key string) ([]client.Change, error) {
-				last := len(args) - 1
+			last := len(args) - 1
+			err := a.change(cmd.Context(), args[0], "put", &concern, func(key string) ([]client.Change, error) {
 				value, err := a.valueOf(args[last])
 				return []client.Change{{
 					Verb: client.VerbMapPut, Key: key, Path: args[1:last], Value: value, TTL: expiry.ttl, Ephemeral: expiry.ephemeral,
 				}}, err
 			})
+			if err == nil {
+				a.note(notes.FileName(args[last], append([]string{"map", "put"}, args[:last]...)...))
+			}
+			return err
 		},
 	}), "field")
 	rm := concern.flags(&cobra.Command{

@@ -9,7 +9,7 @@ import (
 func TestWatchOfNodeThatIsGone(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		a := bed.newAgent("host-1").start()
-		watch := bed.command("watch", "net", "--addr", a.http, "--timeout", "0").start()
+		watch := bed.command("watch", "net", "-o", "raw", "--addr", a.http, "--timeout", "0").start()
 		watch.stdout.await(t, "synced\n")
 		a.kill()
 		r := watch.wait()

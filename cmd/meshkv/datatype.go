@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -14,6 +15,8 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -51,7 +54,7 @@ func withNegativeNumberHint(cmd *cobra.Command, example string) *cobra.Command {
 func parseNumber(name, text string) (int64, error) {
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
-		return 0, usererr.Usagef("%s %q is not a 64-bit integer", name, display.Printable(text))
+		return 0, usererr.Usagef("%s %q is not a 64-bit integer; write a whole number, such as 5", name, display.Printable(text))
 	}
 	return n, nil
 }
@@ -95,11 +98,16 @@ func (a *app) update(ctx context.Context, keyspace, done string, changes []clien
 	if err != nil {
 		return err
 	}
-	return a.withKeyspace(ctx, keyspace, func(ctx context.Context, ks client.Keyspace) error {
+	return a.withNodeAndKeyspace(ctx, keyspace, func(ctx context.Context, c remote.Node, ks client.Keyspace) error {
+		effect := notes.Changes(ctx, ks, changes)
 		v, err := ks.Update(ctx, changes, &client.UpdateOptions{Durable: concern.durable, Acks: acks, After: client.Token(a.after), Token: a.wantedToken()})
 		if err != nil {
 			return fmt.Errorf("update: %w", err)
 		}
+		if v.IsZero() {
+			effect = cmp.Or(notes.Lookup(ctx, c, keyspace).Absent(), effect, "nothing in "+keyspace+" matched, so nothing was changed")
+		}
+		a.note(effect, notes.Written(ctx, c, keyspace, v))
 		return a.printVersion(done, v)
 	})
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -37,13 +39,22 @@ func (a *app) deletePrefix(ctx context.Context, address string, dryRun, yes, tim
 		ctx, cancel = a.deadline(ctx)
 		defer cancel()
 	}
-	count, err := a.deleteKeys(ctx, keyspace, prefix, dryRun)
 	what := display.Printable(address)
+	dialing, cancel := a.deadline(ctx)
+	defer cancel()
+	c, err := a.dialer().Connect(dialing)
+	if err != nil {
+		return fmt.Errorf("del --prefix %s: %w", what, err)
+	}
+	defer c.Close()
+	count, err := deleteKeys(ctx, c, keyspace, prefix, dryRun)
 	switch {
 	case err != nil && count > 0:
 		return fmt.Errorf("del --prefix %s: stopped after deleting %s, and can be repeated to delete the rest: %w", what, display.Keys(count), err)
 	case err != nil && !errors.Is(err, client.ErrNotFound): // a missing keyspace is not an error: there is nothing to delete
 		return fmt.Errorf("del --prefix %s: %w", what, err)
+	case count == 0:
+		a.note(notes.NoPrefix(ctx, c, keyspace, prefix))
 	}
 	verb := "deleted "
 	if dryRun {
@@ -57,14 +68,7 @@ func (a *app) deletePrefix(ctx context.Context, address string, dryRun, yes, tim
 }
 
 // deleteKeys deletes the keys under prefix, or only counts them.
-func (a *app) deleteKeys(ctx context.Context, keyspace, prefix string, dryRun bool) (count int, err error) {
-	dialing, cancel := a.deadline(ctx)
-	defer cancel()
-	c, err := a.dialer().Connect(dialing)
-	if err != nil {
-		return 0, err
-	}
-	defer c.Close()
+func deleteKeys(ctx context.Context, c remote.Node, keyspace, prefix string, dryRun bool) (count int, err error) {
 	ks, err := c.Strong(ctx, keyspace) // also works for an eventual keyspace
 	if err != nil {
 		return 0, fmt.Errorf("open keyspace %s: %w", keyspace, err)

@@ -19,7 +19,7 @@ import (
 const defaultEraseWait = 2 * time.Minute
 
 func (a *app) eraseCommand() *cobra.Command {
-	var status bool
+	var status, yes bool
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "erase KS/KEY",
@@ -45,11 +45,16 @@ func (a *app) eraseCommand() *cobra.Command {
 			} else if key == "" {
 				return usererr.Usagef("%q has no key; use KS/KEY. To erase the past values of all keys, use 'meshkv keyspace set %s --history 0'", args[0], name)
 			}
+			warning := "This erases the past values of " + args[0] + " from every node, and cannot be undone. In a strong keyspace, it also erases the older history of all keys."
+			if err := a.confirmOnTerminal(cmd.Context(), yes || status, warning, name); err != nil {
+				return err
+			}
 			return a.runErasure(cmd.Context(), call, wait)
 		},
 	}
 	cmd.Flags().BoolVar(&status, "status", false, "erase nothing, and report which nodes have finished the last erasure")
 	cmd.Flags().DurationVar(&wait, "wait", defaultEraseWait, "how long to wait for the running nodes; the erasure continues afterwards")
+	yesFlag(cmd, &yes)
 	disableEnv(cmd, "status", "wait")
 	return a.bulkClientFlags(cmd)
 }

@@ -4,13 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
-	"github.com/meshkv/meshkv/internal/cli/remote"
-	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/cli/advice"
 )
 
 // Exit codes, shared by all commands and documented in docs/cli.md.
@@ -81,59 +78,14 @@ func interrupted(ctx context.Context, err error) bool {
 
 // errorLine formats err as one line, with a suggested action if there is one. It
 // returns "" if nothing should be printed.
-func errorLine(ctx context.Context, err error) string {
-	var child *childExit
-	if errors.Is(err, errSilent) || errors.As(err, &child) {
+func errorLine(ctx context.Context, err error, in advice.Invocation) string {
+	switch {
+	case errors.Is(err, errSilent), errors.As(err, new(*childExit)):
 		return ""
-	}
-	if interrupted(ctx, err) {
+	case interrupted(ctx, err):
 		return "interrupted"
 	}
-	line := display.OneLine(err.Error())
-	if errors.Is(err, client.ErrNoQuorum) || errors.Is(err, client.ErrTimeout) || errors.Is(err, client.ErrUnavailable) {
-		line = strings.ReplaceAll(line, ": "+context.DeadlineExceeded.Error(), "") // the line already has a cause
-	}
-	var unreachable remote.UnreachableError
-	action := ""
-	switch {
-	case strings.Contains(line, "--bootstrap-servers"), strings.Contains(line, "--keyspaces"): // the message already suggests an action
-	case errors.Is(err, client.ErrUnknownOutcome):
-		action = "the write may or may not have been applied: read the key before writing again"
-	case errors.Is(err, client.ErrNoQuorum):
-		action = "a majority of the keyspace's voters is needed: 'meshkv voters KEYSPACE' lists them"
-	case errors.Is(err, client.ErrNeedsStrong):
-		action = "'meshkv keyspace create KEYSPACE --mode strong' creates one"
-	case errors.Is(err, client.ErrFull):
-		action = "deletes still work"
-	case errors.As(err, &unreachable) && unreachable.Advise != nil:
-		action = unreachable.Advise()
-	case errors.Is(err, client.ErrUnavailable):
-		if !errors.As(err, new(*usererr.Error)) { // such a message has its own advice
-			action = "'meshkv doctor' shows which nodes are down or not ready; --addr selects another node"
-		}
-	case errors.Is(err, client.ErrTimeout), errors.Is(err, context.DeadlineExceeded):
-		action = "a larger --timeout allows more time"
-	case errors.Is(err, client.ErrJoining):
-		action = "'meshkv wait' returns when the node is ready"
-	}
-	if action != "" {
-		line += "; " + action
-	}
-	return line
-}
-
-// sudoHint returns the advice to use sudo, as a suffix for the error line, if err is a
-// permission error that root would not get. Root reaches a secured local node through
-// its Unix socket, which needs no access token.
-func (a *app) sudoHint(err error) string {
-	switch {
-	case !a.sys.canSudo():
-	case errors.Is(err, client.ErrDenied) && a.useLocalNode && !strings.HasPrefix(a.addr, remote.UnixScheme):
-		return "; on a node of a secured cluster, run the command with sudo for full access"
-	case errors.Is(err, fs.ErrPermission):
-		return "; run the command with sudo, or as the user who owns the file"
-	}
-	return ""
+	return advice.Line(err, in)
 }
 
 // A childExit makes meshkv exit with the exit code of the command that it ran.

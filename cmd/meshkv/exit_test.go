@@ -10,6 +10,8 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/advice"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 )
 
 func TestExitCode(t *testing.T) {
@@ -68,7 +70,7 @@ func TestExitCode(t *testing.T) {
 
 func TestErrorLineIsOneLine(t *testing.T) {
 	err := fmt.Errorf("put: \x1b[2J\r\nsecond\n\n%w", client.ErrUnavailable)
-	line := errorLine(context.Background(), err)
+	line := errorLine(context.Background(), err, advice.Invocation{})
 	if strings.ContainsAny(line, "\n\r\x1b") {
 		t.Errorf("got %q", line)
 	}
@@ -87,22 +89,29 @@ type userSystem struct {
 
 func (s userSystem) canSudo() bool { return !s.root }
 
-func TestSudoHint(t *testing.T) {
+func TestSudoComesFirst(t *testing.T) {
+	denied := &fs.PathError{Op: "open", Path: "/etc/a", Err: fs.ErrPermission}
+	socket := fmt.Errorf("connect to unix:///a.sock: %w: %w", client.ErrUnavailable, fs.ErrPermission)
 	for _, c := range []struct {
 		name string
-		app  app
+		root bool
+		args string
 		err  error
-		want bool
+		want string
 	}{
-		{"user, local node", app{sys: userSystem{}, useLocalNode: true, addr: defaultAPIAddr}, client.ErrDenied, true},
-		{"user, unreadable file", app{sys: userSystem{}}, fs.ErrPermission, true},
-		{"root", app{sys: userSystem{root: true}, useLocalNode: true, addr: defaultAPIAddr}, client.ErrDenied, false},
-		{"user with an address or a token", app{sys: userSystem{}, addr: defaultAPIAddr}, client.ErrDenied, false},
-		{"user on the socket", app{sys: userSystem{}, useLocalNode: true, addr: "unix:///run/a.sock"}, client.ErrDenied, false},
-		{"another error", app{sys: userSystem{}, useLocalNode: true}, client.ErrNotFound, false},
+		{"user, local node", false, "", client.ErrDenied, "on a node of a secured cluster, run the command with sudo: denied"},
+		{"user, unreadable file", false, "", denied, "run the command with sudo: /etc/a: permission denied"},
+		{"user, closed socket", false, "--addr unix:///a.sock", socket, "run the command with sudo: " + socket.Error()},
+		{"root", true, "", client.ErrDenied, "denied"},
+		{"user with an address", false, "--addr host-1", client.ErrDenied, "denied"},
+		{"user on the socket", false, "--addr unix:///a.sock", client.ErrDenied, "denied"},
+		{"file of the node", false, "", errors.New("a.hcl: permission denied"), "a.hcl: permission denied; give this user access, or choose another path"},
 	} {
-		if hint := c.app.sudoHint(c.err); strings.Contains(hint, "sudo") != c.want {
-			t.Errorf("%s: got hint %q", c.name, hint)
+		cmd := newCommand(t, strings.Fields("members "+c.args)...)
+		cmd.app.sys = userSystem{root: c.root}
+		cmd.app.dial = func(context.Context, string, *client.DialOptions) (remote.Node, error) { return nil, c.err }
+		if r := cmd.run(); r.stderr != "meshkv: "+c.want+"\n" {
+			t.Errorf("%s: got %q, want %q", c.name, r.stderr, c.want)
 		}
 	}
 }

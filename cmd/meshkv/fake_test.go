@@ -34,6 +34,14 @@ func (n *fakeNode) Strong(_ context.Context, name string) (client.Strong, error)
 	return n.strong, nil
 }
 
+// Keyspaces fails unless the test has defined it. Commands call it for their notes.
+func (n *fakeNode) Keyspaces(ctx context.Context) ([]client.KeyspaceInfo, error) {
+	if n.Cluster == nil {
+		return nil, client.ErrUnavailable
+	}
+	return n.Cluster.Keyspaces(ctx)
+}
+
 // History fails as it does for a strong keyspace.
 func (n *fakeNode) History(context.Context, string, string, *client.HistoryOptions) (client.History, error) {
 	return client.History{}, client.ErrNeedsEventual

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,9 +18,9 @@ import (
 
 // pushFlags are the flags that "files push" and "files rollback" share.
 type pushFlags struct {
-	dryRun, diff bool
-	stageList    string
-	stages       []plan.Stage // parsed from stageList
+	dryRun, diff, yes bool
+	stageList         string
+	stages            []plan.Stage // parsed from stageList
 	files.PublishOptions
 }
 
@@ -31,6 +32,7 @@ func (a *app) addPushFlags(cmd *cobra.Command, p *pushFlags) *cobra.Command {
 	f.StringVar(&p.Service, "service", "", "with --stages: a service that must stay healthy on every host of a stage")
 	f.DurationVar(&p.HealthyFor, "healthy-for", 30*time.Second, "how long --service must stay healthy before the next stage starts; choose more than the interval of its check")
 	f.DurationVar(&p.Wait, "wait", time.Minute, "how long the hosts may take to apply the push, per stage; 0 does not wait, and requires a push without stages")
+	yesFlag(cmd, &p.yes)
 	disableEnv(cmd, "service", "wait")
 	cmd.PreRunE = func(*cobra.Command, []string) (err error) {
 		if p.Service == "" {
@@ -61,7 +63,8 @@ func (a *app) filesPushCommand() *cobra.Command {
 	return a.addPushFlags(&cobra.Command{
 		Use:   "push DIR KS/NAME",
 		Short: "Publish a directory, and wait for the hosts",
-		Long: "Publish the files in DIR, except for .git, and wait until every reachable host has applied them. No server is needed.\n\n" +
+		Long: "Publish the files in DIR, except for .git, and wait until every reachable host has applied them. No server is needed.\n" +
+			"If the push removes files, the command asks for confirmation on a terminal.\n\n" +
 			"With --stages, the push widens only while every host so far runs it. Otherwise those hosts revert, and the command\n" +
 			"fails with the host's name and output. If this command dies or is cut off, they revert within a minute.\n\n" +
 			"-o json prints the fields push, changes (path, change, diff), stages, sent_chunks, sent_bytes, applied and unreachable.",
@@ -154,6 +157,12 @@ func (a *app) publishFiles(ctx context.Context, store *files.Store, content *fil
 		}
 		return a.printDone(doc, display.Int(len(doc.Changes)), "dry run: "+display.Plural(len(doc.Changes), "file")+" would change")
 	}
+	if removed := slices.DeleteFunc(slices.Clone(draft.Changes), func(c plan.Change) bool { return c.New != nil }); len(removed) > 0 {
+		warning := fmt.Sprintf("This removes %s from every host; 'meshkv files rollback' can undo it.", display.Plural(len(removed), "file"))
+		if err := a.confirmOnTerminal(ctx, flags.yes, warning, "yes"); err != nil {
+			return err
+		}
+	}
 	flags.Progress = progress
 	r, err := store.Publish(ctx, draft, flags.PublishOptions)
 	if err != nil {
@@ -161,6 +170,9 @@ func (a *app) publishFiles(ctx context.Context, store *files.Store, content *fil
 	}
 	doc.Push, doc.SentChunks, doc.SentBytes, doc.Applied = r.Push.ID, r.SentChunks, r.SentBytes, r.Applied
 	text := fmt.Sprintf("push %s: %s, %s sent", r.Push.ID, display.Plural(r.Push.Files, "file"), display.Size(r.SentBytes))
+	if flags.Wait > 0 && len(r.Applied)+len(doc.Unreachable) == 0 {
+		a.note("no host syncs this directory yet; check its name, or start 'meshkv files sync' on the hosts")
+	}
 	if flags.Wait > 0 {
 		text += fmt.Sprintf(", live on %d of %s", len(r.Applied), display.Plural(len(r.Applied)+len(doc.Unreachable), "host"))
 	}

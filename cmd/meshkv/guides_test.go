@@ -223,7 +223,8 @@ func (r *reader) meshkv(h *readerHost, s manual.Step, args []string, sudo bool) 
 	}
 	// A person types more slowly than the test, so reads may wait for the cluster. So may
 	// the commands that the pages say to repeat. All others must succeed at once.
-	if slices.Contains([]string{"get", "ls", "members", "doctor"}, args[0]) || slices.Contains(args, "--dry-run") || slices.Contains(args, "--finish") {
+	repeated := slices.ContainsFunc(args, func(arg string) bool { return arg == "--dry-run" || arg == "--finish" || arg == "--synced" })
+	if repeated || slices.Contains([]string{"get", "ls", "members", "doctor"}, args[0]) {
 		nodetest.AwaitNil(r.t, run)
 	} else if err := run(); err != nil {
 		r.t.Fatal(err)

@@ -5,8 +5,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
+
+	"github.com/meshkv/meshkv/internal/cli/helptext"
 )
 
 // Every command has a one-line description, and an example that uses the command with
@@ -84,6 +87,18 @@ func TestGuessedCommands(t *testing.T) {
 		r := meshkv(t, strings.Fields(guess)...)
 		if r.code != codeUsage || !strings.Contains(r.stderr, "did you mean 'meshkv "+want+"'?") {
 			t.Errorf("meshkv %s: got %+v, want a suggestion of %q", guess, r, want)
+		}
+	}
+}
+
+func TestHelpFitsTheTerminal(t *testing.T) {
+	for _, cmd := range allCommands() {
+		for _, width := range []int{80, maxHelpWidth} {
+			for line := range strings.SplitSeq(helptext.Page(cmd, width), "\n") {
+				if utf8.RuneCountInString(line) > width {
+					t.Errorf("%s: longer than %d columns: %s", cmd.CommandPath(), width, line)
+				}
+			}
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/burst"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -126,6 +127,9 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 	}
 	if page.Next != "" || limit > 0 && n > limit {
 		fmt.Fprintln(a.stderr, "meshkv: there are more changes; raise --limit to see them")
+	}
+	if n == 0 && a.output == formatTable {
+		a.note("no change matches" + notes.PrefixHint(keyspace, prefix))
 	}
 	a.notePast(page)
 	return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/supervisor"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -65,10 +66,15 @@ func (a *app) holdEntry(ctx context.Context, what string, entry client.HoldEntry
 	if !ok {
 		return fmt.Errorf("hold %s: this connection does not support holds", what)
 	}
+	replaced := ""
+	if entry.Service == nil {
+		replaced = notes.Held(starting, c, entry.Keyspace, entry.Key)
+	}
 	h, err := holder.Hold(starting, entry)
 	if err != nil {
 		return fmt.Errorf("hold %s: %w", what, err)
 	}
+	a.note(replaced)
 	err = a.whileHolding(ctx, what, h, argv)
 	if err := h.Close(); err != nil {
 		fmt.Fprintf(a.stderr, "meshkv: the node did not confirm the removal of %s: %s\n", what, display.OneLine(err.Error()))

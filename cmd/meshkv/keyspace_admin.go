@@ -2,21 +2,17 @@ package main
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -47,8 +43,8 @@ func (a *app) keyspaceAdminCommands() []*cobra.Command {
 				return a.runErasure(cmd.Context(), &client.Call{Op: client.OpEraseKeyspace, Keyspace: args[0]}, defaultEraseWait)
 			}
 			began := time.Now()
-			err := a.changeKeyspace(cmd.Context(), http.MethodDelete, args[0], "", "removed")
-			if err == nil && a.output != formatJSON && a.output != formatRaw {
+			err := a.changeKeyspace(cmd.Context(), http.MethodDelete, args[0], "", "removed", notes.Keyspace.Removed)
+			if err == nil {
 				a.noteRestorable(cmd.Context(), args[0], began)
 			}
 			return err
@@ -65,7 +61,7 @@ func (a *app) keyspaceAdminCommands() []*cobra.Command {
 		Example: "  meshkv keyspace join endpoints",
 		Args:    exactArgs("KS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.changeKeyspace(cmd.Context(), http.MethodPost, args[0], `{"join":true}`, "joined")
+			return a.changeKeyspace(cmd.Context(), http.MethodPost, args[0], `{"join":true}`, "joined", notes.Keyspace.Created)
 		},
 	}
 	leave := &cobra.Command{
@@ -77,7 +73,8 @@ func (a *app) keyspaceAdminCommands() []*cobra.Command {
 		Example: "  meshkv keyspace leave endpoints",
 		Args:    exactArgs("KS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.changeKeyspace(cmd.Context(), http.MethodPost, args[0], fmt.Sprintf(`{"leave":true,"force":%v}`, force), "left")
+			return a.changeKeyspace(cmd.Context(), http.MethodPost, args[0], fmt.Sprintf(`{"leave":true,"force":%v}`, force), "left",
+				func(k notes.Keyspace) string { return k.Left(force) })
 		},
 	}
 	leave.Flags().BoolVar(&force, "force", false, "leave even if no other replica has all the data")
@@ -90,7 +87,7 @@ func (a *app) keyspaceAdminCommands() []*cobra.Command {
 		Example: "  meshkv keyspace allow-drops endpoints --for 5m",
 		Args:    exactArgs("KS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.changeKeyspace(cmd.Context(), http.MethodPost, args[0], fmt.Sprintf(`{"allow_drops":%q}`, during), "drops_allowed")
+			return a.changeKeyspace(cmd.Context(), http.MethodPost, args[0], fmt.Sprintf(`{"allow_drops":%q}`, during), "drops_allowed", notes.Keyspace.Absent)
 		},
 	}
 	allow.Flags().DurationVar(&during, "for", time.Minute, "how long to allow mass deletions, at most an hour")
@@ -109,7 +106,9 @@ func (a *app) confirmRemoval(ctx context.Context, name string, erase bool) error
 		// report its counts can still be removed.
 		infos, _ := c.Keyspaces(ctx)
 		if i := slices.IndexFunc(infos, func(info client.KeyspaceInfo) bool { return info.Name == name }); i >= 0 {
-			contents = "its " + display.Keys(infos[i].Keys)
+			if remote.FillSizes(ctx, c, infos[i:i+1]); !infos[i].SizeUnknown {
+				contents = "its " + display.Keys(infos[i].Keys)
+			}
 			if infos[i].Mode != modeStrong {
 				return nil
 			}
@@ -132,55 +131,18 @@ func (a *app) confirmRemoval(ctx context.Context, name string, erase bool) error
 	return confirm(ctx, a.stdin, name)
 }
 
-// changeKeyspace sends one request to /v1/keyspaces/NAME, and prints the word in done
-// on success. It uses HTTP because the native client protocol lacks these operations.
-func (a *app) changeKeyspace(ctx context.Context, method, name, body, done string) error {
+// changeKeyspace sends one request to /v1/keyspaces/NAME. On success, it prints the word in done,
+// and the note for the keyspace's previous state.
+func (a *app) changeKeyspace(ctx context.Context, method, name, body, done string, note func(notes.Keyspace) string) error {
 	if err := keypath.CheckKeyspace(name); err != nil {
 		return err
 	}
-	if err := a.callHTTP(ctx, method, "/v1/keyspaces/"+url.PathEscape(name), body); err != nil {
-		return err // the node's error already names the keyspace
-	}
-	return a.printDone(map[string]any{"name": name, done: true}, name, name+": "+done)
-}
-
-// callHTTP sends a request to the HTTP API of the node at --addr, within --timeout, and
-// converts an error response into a client error.
-func (a *app) callHTTP(ctx context.Context, method, path, body string) error {
 	return a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
-		at, ok := c.(interface {
-			DialHTTP(context.Context) (net.Conn, error)
-		})
-		if !ok {
-			return errors.New("internal error: the connection to the node does not support HTTP; please report this as a bug")
+		before := notes.Lookup(ctx, c, name)
+		if err := a.dialer().CallHTTP(ctx, c, method, "/v1/keyspaces/"+url.PathEscape(name), body); err != nil {
+			return err // the node's error already names the keyspace
 		}
-		timeout := a.timeout
-		if timeout <= 0 {
-			timeout = remote.NoTimeout
-		}
-		req, err := http.NewRequestWithContext(ctx, method, "http://localhost"+path+"?timeout="+timeout.String(), strings.NewReader(body))
-		if err != nil {
-			return err
-		}
-		// A Transport without a Proxy function ignores HTTP_PROXY, as the CLI's other
-		// connections do.
-		direct := http.Transport{DisableKeepAlives: true,
-			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return at.DialHTTP(ctx) }}
-		resp, err := direct.RoundTrip(req)
-		if err != nil {
-			return fmt.Errorf("%w: %w", client.ErrUnknownOutcome, err)
-		}
-		defer resp.Body.Close()
-		var answer struct {
-			Error struct{ Code, Message string }
-		}
-		err = json.NewDecoder(io.LimitReader(resp.Body, 1<<16)).Decode(&answer)
-		switch {
-		case resp.StatusCode == http.StatusOK:
-			return nil
-		case err != nil || answer.Error.Code == "":
-			return fmt.Errorf("%w: the node answered with status %d", client.ErrUnknownOutcome, resp.StatusCode)
-		}
-		return client.ErrorOf(answer.Error.Code, answer.Error.Message)
+		a.note(note(before))
+		return a.printDone(map[string]any{"name": name, done: true}, name, name+": "+done)
 	})
 }

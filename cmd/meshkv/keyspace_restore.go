@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -21,6 +22,7 @@ func (a *app) keyspaceRestoreCommand() *cobra.Command {
 	o.Names.WinsChoices = "--wins missing to keep them, --wins backup to overwrite them with the removed keys, or --as NAME"
 	o.Names.Resume = "'meshkv keyspace restore --wins backup'"
 	var generation uint64
+	var yes bool
 	cmd := &cobra.Command{
 		Use:   "restore KS",
 		Short: "Undo the removal of a keyspace, within its history period",
@@ -37,6 +39,13 @@ func (a *app) keyspaceRestoreCommand() *cobra.Command {
 			}
 			if cmd.Flags().Changed("generation") {
 				o.Generation = &generation
+			}
+			if o.Wins == backup.WinsBackup {
+				target := cmp.Or(o.As, args[0])
+				warning := "With --wins backup, the removed keys overwrite those that were written to " + target + " since."
+				if err := a.confirmOnTerminal(cmd.Context(), yes || o.DryRun, warning, target); err != nil {
+					return err
+				}
 			}
 			conn, closer, err := a.transferClient().Connect(cmd.Context())
 			if err != nil {
@@ -55,6 +64,7 @@ func (a *app) keyspaceRestoreCommand() *cobra.Command {
 	cmd.Flags().Uint64Var(&generation, "generation", 0, "which of the removed keyspaces with this name to restore (default: the last)")
 	cmd.Flags().BoolVar(&o.AllowStale, "allow-stale", false, "accept a copy that lacks the last writes, if no better one is reachable")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, dryRunUsage)
+	yesFlag(cmd, &yes)
 	disableEnv(cmd, "wins", "as", "generation", "allow-stale")
 	return a.bulkClientFlags(cmd)
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strconv"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/endpoint/consul"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -218,14 +218,12 @@ func (a *app) changeSettings(ctx context.Context, name string, change client.Set
 		return err
 	}
 	return a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
-		infos, listErr := c.Keyspaces(ctx) // only for the note, so an error does not prevent the change
+		before := notes.Lookup(ctx, c, name)
 		s, err := c.ChangeSettings(ctx, name, change)
 		if err != nil {
 			return fmt.Errorf("keyspace %s: %w", name, err)
 		}
-		if listErr == nil && !slices.ContainsFunc(infos, func(i client.KeyspaceInfo) bool { return i.Name == name }) {
-			fmt.Fprintf(a.stderr, "meshkv: this node listed no keyspace %s, so the command may have created it; 'meshkv keyspace ls' lists the keyspaces\n", name)
-		}
+		a.note(before.Changed(change, s))
 		return a.printSettings(name, s, "")
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
@@ -95,6 +96,7 @@ func (a *app) keyspaceCreateCommand() *cobra.Command {
 				settings.Order = &o
 			}
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
+				before := notes.Lookup(ctx, c, spec.Name)
 				if err := c.CreateKeyspace(ctx, spec); err != nil {
 					return fmt.Errorf("keyspace create: %w", err)
 				}
@@ -102,6 +104,9 @@ func (a *app) keyspaceCreateCommand() *cobra.Command {
 					if _, err := c.ChangeSettings(ctx, spec.Name, settings); err != nil {
 						return fmt.Errorf("keyspace create: %s was created, but setting its order failed: %w", spec.Name, err)
 					}
+				}
+				if before.Mode == spec.Mode {
+					a.note("keyspace " + spec.Name + " already existed, and keeps its keys")
 				}
 				return a.printDone(map[string]any{"name": spec.Name, "mode": spec.Mode}, spec.Name, spec.Name+": created, "+spec.Mode)
 			})

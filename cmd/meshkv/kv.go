@@ -3,16 +3,19 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/advice"
+	"github.com/meshkv/meshkv/internal/cli/flagvalue"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -126,22 +129,15 @@ func (a *app) put(ctx context.Context, address, value string, o *client.PutOptio
 	if err != nil {
 		return err
 	}
-	return a.withKeyspace(ctx, keyspace, func(ctx context.Context, ks client.Keyspace) error {
+	return a.withNodeAndKeyspace(ctx, keyspace, func(ctx context.Context, c remote.Node, ks client.Keyspace) error {
 		o.After, o.Token = client.Token(a.after), a.wantedToken()
 		v, err := ks.Put(ctx, key, stored, o)
 		if err != nil {
 			return fmt.Errorf("put %s: %w", display.Printable(address), err)
 		}
-		if file, ok := strings.CutPrefix(value, "@"); ok && isFile(file) {
-			fmt.Fprintf(a.stderr, "meshkv: stored the text %q; to store the file's contents, run: meshkv put %s - < %s\n", value, display.ShellQuote(address), display.ShellQuote(file))
-		}
+		a.note(notes.FileName(value, "put", address), notes.Written(ctx, c, keyspace, v))
 		return a.printVersion("stored", v)
 	})
-}
-
-func isFile(path string) bool {
-	info, err := os.Stat(path)
-	return err == nil && info.Mode().IsRegular()
 }
 
 // valueOf returns arg as bytes, or the contents of stdin if arg is "-".
@@ -222,6 +218,11 @@ func (a *app) getCommand() *cobra.Command {
 			}
 			return a.withKeyspace(cmd.Context(), keyspace, func(ctx context.Context, ks client.Keyspace) error {
 				e, err := ks.Get(ctx, key, &o)
+				if errors.Is(err, client.ErrWrongType) {
+					if v, viewErr := ks.View(ctx, key, nil); viewErr == nil && v.Type != client.TypeRegister {
+						err = &usererr.Error{Text: client.ErrWrongType.Error() + ": " + advice.Read(args[0], v), Cause: err}
+					}
+				}
 				if err != nil {
 					return fmt.Errorf("get %s: %w", display.Printable(args[0]), err)
 				}
@@ -317,11 +318,14 @@ func (a *app) delCommand() *cobra.Command {
 			if o.Acks, err = parseAcks(acks); err != nil {
 				return err
 			}
-			return a.withKeyspace(cmd.Context(), keyspace, func(ctx context.Context, ks client.Keyspace) error {
+			return a.withNodeAndKeyspace(cmd.Context(), keyspace, func(ctx context.Context, c remote.Node, ks client.Keyspace) error {
 				o.After, o.Token = client.Token(a.after), a.wantedToken()
 				d, err := ks.Delete(ctx, key, &o)
 				if err != nil {
 					return fmt.Errorf("del %s: %w", display.Printable(args[0]), err)
+				}
+				if !d.Deleted {
+					a.note(notes.NoKey(ctx, c, keyspace, key))
 				}
 				return a.printDeletion(d)
 			})
@@ -377,8 +381,22 @@ func (a *app) lsCommand() *cobra.Command {
 			o.KeysOnly = a.output == formatRaw
 			o.Seen = client.Token(seen)
 			o.Token = a.wantedToken()
-			return a.withKeyspace(cmd.Context(), keyspace, func(ctx context.Context, ks client.Keyspace) error {
-				return a.buffered(func(w *bufio.Writer) error { return printList(ctx, w, a.output, ks, prefix, &o) })
+			return a.withNodeAndKeyspace(cmd.Context(), keyspace, func(ctx context.Context, c remote.Node, ks client.Keyspace) error {
+				var listed, unknown int
+				err := a.buffered(func(w *bufio.Writer) (err error) {
+					listed, unknown, err = printList(ctx, w, a.output, ks, prefix, &o)
+					return err
+				})
+				switch {
+				case err != nil:
+				case listed == 0 && o.Conflicts:
+					a.note(notes.Lookup(ctx, c, keyspace).Absent())
+				case listed == 0 && o.After == "" && a.output == formatTable:
+					a.note(notes.NoPrefix(ctx, c, keyspace, prefix))
+				case unknown > 0 && !o.KeysOnly:
+					a.note("could not read the value of " + display.Plural(unknown, "flag") + "; a larger --timeout allows more time")
+				}
+				return err
 			})
 		},
 	}
@@ -392,27 +410,41 @@ func (a *app) lsCommand() *cobra.Command {
 	return a.clientFlags(a.consistencyTokenFlags(cmd))
 }
 
-// printList writes the entries under prefix in the given output format.
-func printList(ctx context.Context, w io.Writer, format string, ks client.Keyspace, prefix string, o *client.ListOptions) error {
-	entries, writeTable := ks.List(ctx, prefix, o), display.WriteEntries
+// printList writes the entries under prefix in the given output format. It counts them, and the
+// flags among them whose values are unknown.
+func printList(ctx context.Context, w io.Writer, format string, ks client.Keyspace, prefix string, o *client.ListOptions) (listed, unknown int, err error) {
+	keys, writeTable := ks.List(ctx, prefix, o), display.WriteEntries
 	if o.Conflicts {
-		entries, writeTable = remote.ListConflicts(ctx, ks, prefix, *o), display.WriteConflicts
+		keys, writeTable = remote.ListConflicts(ctx, ks, prefix, *o), display.WriteConflicts
+	}
+	entries := func(yield func(flagvalue.Entry, error) bool) {
+		for e, err := range flagvalue.List(ctx, ks, keys, o.KeysOnly) {
+			if listed++; e.Unknown() {
+				unknown++
+			}
+			if !yield(e, err) {
+				return
+			}
+		}
 	}
 	if format == formatTable {
-		return writeTable(w, entries)
+		err = writeTable(w, func(yield func(client.Entry, error) bool) {
+			entries(func(e flagvalue.Entry, err error) bool { return yield(e.Row(), err) })
+		})
+		return listed, unknown, err
 	}
 	for e, err := range entries {
-		if err != nil {
-			return fmt.Errorf("ls: %w", err)
-		}
-		if format == formatJSON {
+		switch {
+		case err != nil:
+			err = fmt.Errorf("ls: %w", err)
+		case format == formatJSON:
 			err = display.WriteJSON(w, e)
-		} else {
+		default:
 			_, err = fmt.Fprintln(w, e.Key)
 		}
 		if err != nil {
-			return err
+			return 0, 0, err
 		}
 	}
-	return nil
+	return listed, unknown, nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -164,9 +165,10 @@ func (a *app) listLocks(ctx context.Context, keyspace, prefix string) error {
 	if a.output == formatTable {
 		table = display.NewTable(a.stdout, "LOCK", "STATE", "MODE", "TOKEN", "SESSION", "HOST", "PROCESS", "CLIENT", "AGE", "VALUE")
 	}
+	listed := 0
 	err := a.forStrongKeyspaces(ctx, keyspace, func(keyspace string, call strongCall) error {
 		for l, err := range activeLocks(call, prefix) {
-			if err == nil {
+			if listed++; err == nil {
 				err = a.printLock(table, keyspace, l)
 			}
 			if err != nil {
@@ -178,10 +180,13 @@ func (a *app) listLocks(ctx context.Context, keyspace, prefix string) error {
 	if err != nil {
 		return fmt.Errorf("locks ls: %w", err)
 	}
-	if table != nil {
-		return table.Flush()
+	if table == nil {
+		return nil
 	}
-	return nil
+	if listed == 0 && prefix != "" {
+		a.note(fmt.Sprintf("no lock that is held or waited for starts with %q%s", prefix, notes.PrefixHint(keyspace, prefix)))
+	}
+	return table.Flush()
 }
 
 // printLock prints l as JSON or raw output, or else adds its rows to table.

@@ -57,6 +57,7 @@ func (a *app) netCreateCommand() *cobra.Command {
 }
 
 func (a *app) netRemoveCommand() *cobra.Command {
+	var yes bool
 	cmd := &cobra.Command{
 		Use:   "rm NAME",
 		Short: "Remove a named network that has no containers",
@@ -66,6 +67,9 @@ func (a *app) netRemoveCommand() *cobra.Command {
 		Example: "  meshkv net rm shop",
 		Args:    exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := a.confirmOnTerminal(cmd.Context(), yes, "This removes the network "+args[0]+" from every host, and frees its addresses.", args[0]); err != nil {
+				return err
+			}
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
 				if err := containernet.RemoveNetwork(ctx, c, netCatalog(c), args[0]); err != nil {
 					return fmt.Errorf("net rm: %w", err)
@@ -74,6 +78,7 @@ func (a *app) netRemoveCommand() *cobra.Command {
 			})
 		},
 	}
+	yesFlag(cmd, &yes)
 	return a.clientFlagsWithTimeout(cmd, netTimeout, "give up after this long; 0 never gives up")
 }
 

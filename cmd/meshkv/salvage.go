@@ -13,7 +13,8 @@ import (
 )
 
 func (a *app) salvageCommand() *cobra.Command {
-	return &cobra.Command{
+	var yes bool
+	cmd := &cobra.Command{
 		Use:   "salvage DIR",
 		Short: "Keep the readable data of a stopped node whose store is damaged",
 		Long: "Rebuild the store of eventual keyspaces in the data directory DIR from every value that is still readable, and list what\n" +
@@ -23,6 +24,10 @@ func (a *app) salvageCommand() *cobra.Command {
 		Example: "  sudo meshkv salvage /var/lib/meshkv",
 		Args:    exactArgs("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			warning := "If the store in " + args[0] + " is damaged, this replaces it with the readable values. Deleted keys may return. The damaged files are kept."
+			if err := a.confirmOnTerminal(cmd.Context(), yes, warning, "salvage"); err != nil {
+				return err
+			}
 			r, err := agent.Salvage(cmd.Context(), args[0])
 			if err != nil {
 				return fmt.Errorf("salvage: %w", err)
@@ -40,4 +45,6 @@ func (a *app) salvageCommand() *cobra.Command {
 			return a.printDone(r, r.DamagedFiles, fmt.Sprintf("Kept:\n%sLost:\n%sThe damaged files are in %s. You can start the node now.", &text, r.Lost, r.DamagedFiles))
 		},
 	}
+	yesFlag(cmd, &yes)
+	return cmd
 }

@@ -287,6 +287,9 @@ func (a *app) listServices(ctx context.Context, catalog client.ServiceCatalog, q
 	default:
 		r, err = catalog.Instances(ctx, q)
 	}
+	if empty := len(r.Services)+len(r.Instances) == 0; err == nil && empty && q.Service == "" && a.output == formatTable {
+		a.note("no service matches")
+	}
 	switch {
 	case err != nil:
 		return err

@@ -54,7 +54,7 @@ func TestStrongCommands(t *testing.T) {
 		run(codeError, "keyspace create KEYSPACE --mode strong", "voters", "net")
 		run(codeError, "keyspace create KEYSPACE --mode strong", "keyspace", "check", "net")
 		run(codeError, "keyspace create KEYSPACE --mode strong", "keyspace", "recover", "net", "--survivor", "a", "--yes")
-		run(codeNotFound, "voters: not found: not in the placement table: strong keyspace none", "voters", "none")
+		run(codeNotFound, "voters: not found: unknown name: strong keyspace none", "voters", "none")
 		run(codeError, "keyspace create KEYSPACE --mode strong", "get", "net/a", "--consistency", "linearizable")
 		run(codeNotFound, "none", "keyspace", "info", "none")
 		run(codeOK, "removed", "keyspace", "rm", "locks")

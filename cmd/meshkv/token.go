@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -46,15 +46,19 @@ func (a *app) withAdministrator(ctx context.Context, fn func(ctx context.Context
 // token.
 const localClient = "local"
 
+// tokenForms is the advice for a user who has guessed a subcommand of "meshkv token".
+const tokenForms = "'meshkv token' lists the clients, 'meshkv token NAME --read KEYSPACE' creates one, and 'meshkv token rm NAME' removes one"
+
 func (a *app) tokenCommand() *cobra.Command {
 	var change client.AccessChange
 	cmd := &cobra.Command{
-		Use:   "token [NAME] [--read KS[/PREFIX]] [--write KS[/PREFIX]] [--admin KS] [--valid D]",
+		Use:   "token [NAME] [--read KS[/PREFIX]] [--write KS[/PREFIX]] [--admin KS] [--valid D] [--undo]",
 		Short: "Create an access token for a client, or list the clients",
 		Long: "Without NAME, list the clients of a secured cluster and their permissions. With a new NAME and\n" +
 			"permissions, create the client and print its access token, which is shown only once. For an existing client, permissions are added,\n" +
 			"or replaced with --only; without permissions, it gets a new token and the old one stays valid for one more hour.\n" +
-			"With --valid, a new token is always issued, and expires after that time.\n" +
+			"Within that hour, --undo withdraws the new token and keeps the old one.\n" +
+			"With --valid, a new token is issued even if permissions are given, and expires after that time.\n" +
 			"The client 'local' represents applications on the nodes' own machines that present no token.\n" +
 			"A keyspace may end in *, and * alone matches all. Run it on a server, through its socket or as a client with --admin '*'.",
 		Example: "  meshkv token web --read endpoints --write endpoints/web/\n" +
@@ -63,12 +67,15 @@ func (a *app) tokenCommand() *cobra.Command {
 			if len(args) == 0 {
 				return nil
 			}
+			if len(args) > 1 && notes.LooksLikeCommand(args[0]) {
+				return usererr.Usagef("unknown command %q; %s", args[0], tokenForms)
+			}
 			return exactArgs("NAME")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			given := len(change.Read) + len(change.Write) + len(change.Admin)
 			if len(args) == 0 {
-				if given > 0 || change.Only || change.Valid != 0 {
+				if given > 0 || change.Only || change.Valid != 0 || change.Undo {
 					return usererr.Usagef("NAME is missing: name the client that gets these permissions; usage: %s", cmd.UseLine())
 				}
 				return a.withAdministrator(cmd.Context(), a.listClients)
@@ -83,6 +90,8 @@ func (a *app) tokenCommand() *cobra.Command {
 	cmd.Flags().StringArrayVar(&change.Admin, "admin", nil, "KEYSPACE that the client may administer; '*' for the whole cluster")
 	cmd.Flags().BoolVar(&change.Only, "only", false, "replace the client's permissions with the given ones, instead of adding to them")
 	cmd.Flags().DurationVar(&change.Valid, "valid", 0, "issue a token that expires after this long, such as 720h (default: it does not expire)")
+	cmd.Flags().BoolVar(&change.Undo, "undo", false, "withdraw the client's newest token, and keep the one that it replaced; --valid then applies to that token")
+	disableEnv(cmd, "undo")
 	remove := &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove a client and invalidate its tokens",
@@ -90,8 +99,12 @@ func (a *app) tokenCommand() *cobra.Command {
 		Args:    exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.withAdministrator(cmd.Context(), func(ctx context.Context, c administrator) error {
+				before, _ := findClient(ctx, c, args[0]) // only for the note; the removal must be tried in any case
 				if err := c.RemoveClient(ctx, args[0]); err != nil {
 					return fmt.Errorf("token rm %s: %w", display.Printable(args[0]), err)
+				}
+				if before.Name != "" {
+					a.note(fmt.Sprintf("%s had %s, and could %s", before.Name, display.Plural(before.Tokens, "valid token"), notes.Permissions(before)))
 				}
 				return a.printDone(map[string]any{"removed": args[0]}, args[0], display.Printable(args[0])+" was removed, and its tokens are no longer valid")
 			})
@@ -124,21 +137,30 @@ func (a *app) listClients(ctx context.Context, c administrator) error {
 
 // changeClient grants permissions to a client, issues it an access token, or both.
 func (a *app) changeClient(ctx context.Context, c administrator, name string, change client.AccessChange) error {
-	clients, err := c.Clients(ctx)
+	before, err := findClient(ctx, c, name)
 	if err != nil {
 		return fmt.Errorf("token %s: %w", display.Printable(name), err)
 	}
-	known := slices.ContainsFunc(clients, func(c client.Access) bool { return c.Name == name })
-	hasPermissions := len(change.Read)+len(change.Write)+len(change.Admin) > 0
-	if !hasPermissions && (!known || name == localClient) {
+	known, hasPermissions := before.Name != "", len(change.Read)+len(change.Write)+len(change.Admin) > 0
+	switch {
+	case change.Undo && !known:
+		return fmt.Errorf("token %s: client %w", display.Printable(name), client.ErrNotFound)
+	case change.Undo:
+	case !hasPermissions && !known && notes.LooksLikeCommand(name):
+		return usererr.Usagef("unknown command %q; %s", name, tokenForms)
+	case !hasPermissions && (!known || name == localClient):
 		return usererr.Usagef("token %s: specify the client's permissions, such as --read KEYSPACE or --write KEYSPACE/PREFIX", display.Printable(name))
+	default:
+		change.Token = name != localClient && (!known || !hasPermissions) || change.Valid != 0
 	}
-	change.Token = name != localClient && (!known || !hasPermissions) || change.Valid != 0
 	access, err := c.ChangeAccess(ctx, name, change)
+	if change.Undo && err != nil && strings.Contains(err.Error(), `unknown field "undo"`) {
+		err = fmt.Errorf("%w: the server runs version 0.4 or earlier, which has no --undo; use --addr to choose an upgraded one", client.ErrBadRequest)
+	}
 	if err != nil {
 		return fmt.Errorf("token %s: %w", display.Printable(name), err)
 	}
-	a.noteTokenChange(name, known, access.Token != "")
+	a.note(notes.Access(before, access, change, time.Now())...)
 	switch a.output {
 	case formatJSON:
 		return a.printJSON(access)
@@ -153,22 +175,11 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 			return err
 		}
 	}
-	fmt.Fprintf(a.stderr, "%s may %s\n", display.Printable(name), describePermissions(access))
+	fmt.Fprintf(a.stderr, "%s may %s\n", display.Printable(name), notes.Permissions(access))
 	if access.Token != "" && !access.Expires.IsZero() {
 		fmt.Fprintf(a.stderr, "the token expires at %s\n", expiryOf(access))
 	}
 	return nil
-}
-
-// noteTokenChange mentions the effects of "meshkv token NAME" that look like something else.
-func (a *app) noteTokenChange(name string, known, issued bool) {
-	switch {
-	case known && issued:
-		fmt.Fprintf(a.stderr, "meshkv: issued a new token for %s. Its previous token stops working within an hour, by %s, so give the new one to every application that uses it. 'meshkv token' without a name lists the clients and changes nothing\n",
-			display.Printable(name), display.Timestamp(time.Now().Add(time.Hour).Truncate(time.Second)))
-	case !known && slices.Contains([]string{"create", "add", "new", "ls", "list"}, name):
-		fmt.Fprintf(a.stderr, "meshkv: created a client named %q, which is not a subcommand; 'meshkv token rm %[1]s' removes it\n", name)
-	}
 }
 
 // expiryOf formats the expiry time of a client's newest token. It returns "" if the
@@ -180,30 +191,24 @@ func expiryOf(c client.Access) string {
 	return c.Expires.UTC().Format(time.RFC3339)
 }
 
+// findClient returns the named client, or the zero Access if it does not exist.
+func findClient(ctx context.Context, c administrator, name string) (client.Access, error) {
+	clients, err := c.Clients(ctx)
+	if i := slices.IndexFunc(clients, func(c client.Access) bool { return c.Name == name }); i >= 0 {
+		return clients[i], nil
+	}
+	return client.Access{}, err
+}
+
 // requireClient returns an error if the named client does not exist. Clients are
 // created with "meshkv token".
 func (a *app) requireClient(ctx context.Context, c administrator, name string) error {
-	clients, err := c.Clients(ctx)
+	found, err := findClient(ctx, c, name)
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(clients, func(c client.Access) bool { return c.Name == name }) {
+	if found.Name == "" {
 		return &usererr.Error{Text: fmt.Sprintf("client %s does not exist; 'meshkv token %[1]s --read KEYSPACE' creates it", display.Printable(name)), Cause: client.ErrNotFound}
 	}
 	return nil
-}
-
-// describePermissions lists a client's permissions in words, such as "read net, write
-// net/a".
-func describePermissions(c client.Access) string {
-	var all []string
-	for _, r := range []struct {
-		right string
-		on    []string
-	}{{"read", c.Read}, {"write", c.Write}, {"administer", c.Admin}} {
-		if len(r.on) > 0 {
-			all = append(all, r.right+" "+display.Printable(strings.Join(r.on, " ")))
-		}
-	}
-	return cmp.Or(strings.Join(all, ", "), "do nothing")
 }

@@ -5,6 +5,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/trust"
 )
 
 // An operator creates a client, extends its permissions, issues a certificate for
@@ -68,6 +72,42 @@ func TestClientLifecycle(t *testing.T) {
 		bed.must("token", "rm", "web", admin)
 		if r := asWeb("get", "net/a"); r.code != codeDenied {
 			t.Errorf("get after the client was removed: %+v", r)
+		}
+	})
+}
+
+// An operator replaces a token by mistake, and keeps the old one.
+func TestUndoOfANewToken(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		server := bed.startSecured("host-1")
+		admin := "--addr=" + server.socket()
+		bed.must("put", "net/a", "1", admin)
+		get := func(token string) int {
+			return bed.meshkv("get", "net/a", "--token-file", writeFile(t, token), "--addr", "https://"+server.http).code
+		}
+		old := bed.must("token", "web", "--read", "net", admin)
+		wantResult(t, bed.meshkv("token", "web", "--undo", admin), codeConflict, "no replaced token")
+		wantResult(t, bed.meshkv("token", "wbe", "--undo", admin), codeNotFound, "'meshkv token' lists")
+		replaced := bed.meshkv("token", "web", admin)
+		wantResult(t, replaced, codeOK, ": meshkv token web --undo\n")
+		open := client.NewKeyspace(bed.dial("https://"+server.http, strings.TrimSpace(old)), "net")
+		if r := bed.meshkv("token", "web", "--undo", admin); r.stdout != "" || !strings.Contains(r.stderr, "does not expire") {
+			t.Errorf("undo: %+v", r)
+		}
+
+		expiring := bed.must("token", "job", "--read", "net", "--valid", "10m", admin)
+		wantResult(t, bed.meshkv("token", "job", admin), codeOK, "meshkv token job --undo --valid ")
+		bed.must("token", "job", "--undo", "--valid", "10m", admin)
+		lost := bed.must("token", "late", "--read", "net", admin)
+		bed.must("token", "late", admin)
+
+		time.Sleep(trust.ReplacementGrace + time.Minute)
+		wantResult(t, bed.meshkv("token", "late", "--undo", admin), codeConflict, "no replaced token")
+		if got, want := [4]int{get(old), get(replaced.stdout), get(expiring), get(lost)}, [4]int{codeOK, codeDenied, codeDenied, codeDenied}; got != want {
+			t.Errorf("exit codes with the kept, withdrawn, expiring and replaced tokens: %v, want %v", got, want)
+		}
+		if _, err := open.Get(t.Context(), "a", nil); err != nil {
+			t.Errorf("a connection with the kept token: %v", err)
 		}
 	})
 }

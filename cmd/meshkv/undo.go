@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/undo"
@@ -115,11 +116,9 @@ func (a *app) revert(ctx context.Context, o transfer.UndoOptions, yes bool) (tra
 		}
 		fmt.Fprintf(a.stderr, "meshkv: the selection has no change by client %q%s\n", o.Request.Client, hint)
 	case o.Prefix != "":
-		hint := ""
-		if rest, ok := strings.CutPrefix(o.Prefix, o.Keyspace+"/"); ok {
-			hint = fmt.Sprintf("; the prefix repeats the keyspace's name, so you may mean %q", rest)
-		}
-		fmt.Fprintf(a.stderr, "meshkv: no key that starts with %q has such a change%s\n", o.Prefix, hint)
+		a.note(fmt.Sprintf("no key that starts with %q has such a change%s", o.Prefix, notes.PrefixHint(o.Keyspace, o.Prefix)))
+	default:
+		a.note("no key in " + o.Keyspace + " has such a change")
 	}
 	if !slices.Equal(done.Unreachable, planned.Unreachable) {
 		a.noteUnreachable(done.Unreachable)

@@ -12,7 +12,9 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/flagvalue"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/cli/supervisor"
 	"github.com/meshkv/meshkv/internal/cli/trigger"
@@ -74,7 +76,7 @@ func (a *app) watchCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&o.Exact, "exact", false, "with --from: if the missed events were compacted, fail instead of sending a snapshot (strong keyspaces only)")
 	cmd.Flags().BoolVar(&o.UpdatesOnly, "updates-only", false, "skip the initial snapshot")
 	cmd.Flags().StringVar(&only, "only", "", "report only these kinds of changes, comma-separated: put,deleted,expired,owner-failed")
-	cmd.Flags().StringVar(&types, "types", "", "report only keys of these types, comma-separated: register,counter,set,map,flag,inverse-flag,log,bounded")
+	cmd.Flags().StringVar(&types, "types", "", "report only keys of these types, comma-separated: register, counter, set, map, flag, inverse-flag, log or bounded")
 	cmd.Flags().BoolVar(&o.NotMine, "not-mine", false, "skip changes made on the node that serves the watch (eventual keyspaces only)")
 	cmd.Flags().BoolVar(&untilSynced, "until-synced", false, "exit after the initial snapshot")
 	a.clientFlags(cmd)
@@ -103,7 +105,34 @@ func (a *app) watch(ctx context.Context, keyspace, prefix string, o *client.Watc
 	}
 	defer c.Close()
 	defer w.Close()
-	return a.printEvents(ctx, w, untilSynced)
+	ks := client.NewKeyspace(c, keyspace)
+	// Only a complete snapshot shows that the prefix matches nothing.
+	noteEmpty := a.output == formatTable && !o.UpdatesOnly && o.From == ""
+	for {
+		ev, err := w.Next(ctx)
+		switch {
+		case errors.Is(err, client.ErrUnavailable):
+			return &usererr.Error{
+				Text:  fmt.Sprintf("watch: the node at %s was not reachable for %v", a.addr, remote.WatchTimeout),
+				Cause: client.ErrUnavailable, // not ErrTimeout, because --timeout was not the cause
+			}
+		case err != nil:
+			return fmt.Errorf("watch: %w", err)
+		case ev.Type == client.EventSynced && noteEmpty:
+			a.note("no key matches yet" + notes.PrefixHint(keyspace, prefix))
+		}
+		noteEmpty = noteEmpty && ev.Type == client.EventHeartbeat
+		var entry flagvalue.Entry
+		if ev.Type == client.EventPut {
+			entry = flagvalue.Read(ctx, ks, ev.Entry, false) // a newer value has its own event
+		}
+		if err := printEvent(a.stdout, a.output, ev, entry); err != nil {
+			return err
+		}
+		if untilSynced && ev.Type == client.EventSynced {
+			return nil
+		}
+	}
 }
 
 // runOnChanges runs the command argv after each burst of changes, until ctx is done.
@@ -165,36 +194,18 @@ func (a *app) openWatch(ctx context.Context, keyspace, prefix string, o *client.
 	return c, w, nil
 }
 
-func (a *app) printEvents(ctx context.Context, w client.Watch, untilSynced bool) error {
-	for {
-		ev, err := w.Next(ctx)
-		switch {
-		case errors.Is(err, client.ErrUnavailable):
-			return &usererr.Error{
-				Text:  fmt.Sprintf("watch: the node at %s was not reachable for %v", a.addr, remote.WatchTimeout),
-				Cause: client.ErrUnavailable, // not ErrTimeout, because --timeout was not the cause
-			}
-		case err != nil:
-			return fmt.Errorf("watch: %w", err)
-		}
-		if err := printEvent(a.stdout, a.output, ev); err != nil {
-			return err
-		}
-		if untilSynced && ev.Type == client.EventSynced {
-			return nil
-		}
-	}
-}
-
-// printEvent writes a watch event in the given output format.
-func printEvent(w io.Writer, format string, ev client.Event) (err error) {
+// printEvent writes a watch event in the given output format. put is the entry of a put event.
+func printEvent(w io.Writer, format string, ev client.Event, put flagvalue.Entry) (err error) {
 	switch {
 	case format == formatJSON:
-		return display.WriteJSON(w, ev)
+		return display.WriteJSON(w, put.Extend(ev))
 	case format == formatRaw && ev.Type == client.EventPut:
-		_, err = fmt.Fprintf(w, "put\t%s\t%s\n", display.Printable(ev.Entry.Key), display.Printable(string(ev.Entry.Value)))
+		_, err = fmt.Fprintf(w, "put\t%s\t%s\n", display.Printable(ev.Entry.Key), display.Printable(put.Raw()))
 	case format == formatRaw && ev.Type == client.EventDelete:
 		_, err = fmt.Fprintf(w, "%s\t%s\n", ev.Type, display.Printable(ev.Entry.Key))
+	case ev.Type == client.EventPut:
+		ev.Entry = put.Row()
+		fallthrough
 	default:
 		err = display.WriteEvent(w, ev)
 	}

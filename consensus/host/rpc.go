@@ -74,7 +74,7 @@ var (
 	// existing keyspace with other settings.
 	ErrConflict = errors.New("refused")
 	// ErrNotFound means that no keyspace or server has the given name.
-	ErrNotFound = errors.New("not in the placement table")
+	ErrNotFound = errors.New("unknown name")
 	// ErrNoServer means that no server is eligible to hold a replica.
 	ErrNoServer = errors.New("no server can hold a replica")
 	// ErrInvalid means that the request is invalid, or that the server does not know

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/usererr"
@@ -21,6 +23,9 @@ type Output struct {
 // IncompleteSuffix is appended to the name of an incomplete backup, so that it does not
 // replace an earlier file.
 const IncompleteSuffix = ".incomplete"
+
+// partialInfix is part of the name of a backup's temporary file.
+const partialInfix = ".partial-"
 
 // writeAtomically calls write with a temporary file, and renames that file to name if
 // write succeeds. It follows symbolic links. If name is a pipe or a device, it writes
@@ -45,7 +50,12 @@ func writeAtomically(name string, write func(io.Writer) (complete bool, err erro
 	if name, err = resolveSymlinks(name); err != nil {
 		return "", err
 	}
-	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".partial-")
+	defer func() { // the user does not know the temporary file
+		if path := (*fs.PathError)(nil); errors.As(err, &path) && strings.Contains(path.Path, partialInfix) {
+			err = &fs.PathError{Op: "write", Path: name, Err: path.Err}
+		}
+	}()
+	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+partialInfix)
 	if err != nil {
 		return "", err
 	}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +13,7 @@ import (
 	"github.com/BurntSushi/toml"
 	"github.com/spf13/pflag"
 
+	"github.com/meshkv/meshkv/internal/base/spelling"
 	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -30,12 +32,12 @@ func ApplyConfigFile(path string, flags *pflag.FlagSet) (errs []error) {
 	}
 	values := map[string]any{}
 	if _, err := toml.Decode(string(text), &values); err != nil {
-		return []error{usererr.Usagef("config file %s: %s", path, strings.TrimPrefix(display.OneLine(err.Error()), "toml: "))}
+		return []error{usererr.Usagef(`config file %s: %s; the file is TOML, with lines such as name = "host-1" and join = ["10.0.0.1"]`, path, strings.TrimPrefix(display.OneLine(err.Error()), "toml: "))}
 	}
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		f := flags.Lookup(key)
 		if f == nil || !IsSetting(key) {
-			errs = append(errs, usererr.Usagef("config file %s: unknown key %q; the keys are: %s", path, key, strings.Join(configKeys(flags), ", ")))
+			errs = append(errs, usererr.Usagef("config file %s: unknown key %q; %s", path, key, keyHint(key, values[key], flags)))
 			continue
 		}
 		text, err := flagText(values[key], f.Value.Type() == new(RedisDatabases).Type())
@@ -47,10 +49,28 @@ func ApplyConfigFile(path string, flags *pflag.FlagSet) (errs []error) {
 			continue
 		}
 		if err := flags.Set(key, text); err != nil {
-			errs = append(errs, usererr.Usagef("config file %s: %s = %q is not a valid value (%s)", path, key, text, f.Usage))
+			errs = append(errs, usererr.Usagef("config file %s: %s = %q is not a valid value (%s)", path, key, text, cmp.Or(valueHints[f.Value.Type()], f.Usage)))
 		}
 	}
 	return errs
+}
+
+// valueHints says how to write a value of a flag's type.
+var valueHints = map[string]string{
+	"bool":     "write true or false",
+	"duration": `write a duration with a unit, such as "30s" or "24h"`,
+	"int":      "write a whole number",
+}
+
+// keyHint says what to write in place of an unknown key.
+func keyHint(key string, value any, flags *pflag.FlagSet) string {
+	if _, isTable := value.(map[string]any); isTable {
+		return "the file has no [sections], so put each key at the top level"
+	}
+	if near := spelling.Nearest(key, configKeys(flags)); near != "" {
+		return fmt.Sprintf("did you mean %q?", near)
+	}
+	return "the keys are the flags that 'meshkv agent --help' lists, without the leading dashes"
 }
 
 // IsSetting reports whether a flag may appear in the configuration file. The other

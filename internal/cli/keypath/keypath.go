@@ -42,6 +42,9 @@ func ParsePrefix(arg string) (keyspace, prefix string, err error) {
 // system keyspaces, because they can be read; the node rejects other operations on
 // them.
 func CheckKeyspace(name string) error {
+	if name == "" {
+		return usererr.Usagef("invalid keyspace name \"\": keys are written KEYSPACE/KEY, without a leading slash")
+	}
 	if client.CheckKeyspaceAddress(name) != nil {
 		return usererr.Usagef("invalid keyspace name %q: use 1 to 63 of a-z 0-9 . _ -, starting with a letter or digit (keys are written KEYSPACE/KEY)", display.Printable(name))
 	}

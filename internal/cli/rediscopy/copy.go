@@ -60,7 +60,7 @@ func Copy(ctx context.Context, from, to Endpoint, o Options) (Result, error) {
 	c := &copier{from: open("source", from), to: open("destination", to), opts: o, result: Result{DryRun: o.DryRun}}
 	defer c.from.pool.Close()
 	defer c.to.pool.Close()
-	if err := c.inspect(ctx, from.DB); err != nil {
+	if err := c.inspect(ctx, from.DB, to.DB); err != nil {
 		return c.result, err
 	}
 	for cursor := "0"; ; {
@@ -69,14 +69,17 @@ func Copy(ctx context.Context, from, to Endpoint, o Options) (Result, error) {
 			return c.result, err
 		}
 		if err := c.copyKeys(ctx, keys); err != nil || next == "0" {
+			if err == nil && o.Note != nil && c.result == (Result{DryRun: o.DryRun}) {
+				o.Note(fmt.Sprintf("no key in database %d of the source matches %q", from.DB, cmp.Or(o.Match, "*")))
+			}
 			return c.result, err
 		}
 		cursor = next
 	}
 }
 
-// inspect checks both servers, and reports the data that the copy will not cover.
-func (c *copier) inspect(ctx context.Context, sourceDB int) error {
+// inspect checks both servers, and reports the data that the copy will not cover, or may replace.
+func (c *copier) inspect(ctx context.Context, sourceDB, destinationDB int) error {
 	from, err := c.from.info(ctx)
 	if err != nil {
 		return err
@@ -88,6 +91,12 @@ func (c *copier) inspect(ctx context.Context, sourceDB int) error {
 	c.toMeshkv = strings.Contains(to, "meshkv_version:")
 	if c.opts.Note == nil {
 		return nil
+	}
+	for line := range strings.Lines(to) {
+		var db, keys int
+		if n, _ := fmt.Sscanf(line, "db%d:keys=%d", &db, &keys); n == 2 && db == destinationDB && keys > 0 {
+			c.opts.Note(fmt.Sprintf("the destination already has keys (%d); those that the source also has are replaced", keys))
+		}
 	}
 	for line := range strings.Lines(from) {
 		var db, keys int

@@ -68,7 +68,7 @@ type Dialer struct {
 func (d *Dialer) Connect(ctx context.Context) (Node, error) {
 	c, err := d.ConnectTo(ctx, d.Addr)
 	if errors.Is(err, client.ErrUnavailable) && !errors.Is(err, client.ErrJoining) { // a node that is starting has answered
-		err = UnreachableError{err, d.Advise}
+		err = UnreachableError{err, d.Addr, d.Advise}
 	}
 	return c, err
 }
@@ -77,6 +77,7 @@ func (d *Dialer) Connect(ctx context.Context) (Node, error) {
 // client.ErrUnavailable may come from a target node that could not reach another node.
 type UnreachableError struct {
 	error
+	Addr   string        // as the user wrote it
 	Advise func() string // may be nil
 }
 

@@ -1,0 +1,64 @@
+package advice
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/cli/packaged"
+	"github.com/meshkv/meshkv/internal/cli/remote"
+)
+
+// forConnection returns the advice for a target node that does not answer.
+func forConnection(err error, line string) string {
+	var unreachable remote.UnreachableError
+	if !errors.As(err, &unreachable) {
+		return ""
+	}
+	switch addr := unreachable.Addr; {
+	case strings.HasPrefix(addr, "/"):
+		return "for a Unix socket, write --addr " + remote.UnixScheme + "/PATH"
+	case strings.HasSuffix(addr, ":"+remote.MeshPort):
+		return "port " + remote.MeshPort + " is for traffic between nodes; --addr takes the API address, whose default port is " + remote.APIPort
+	case strings.Contains(line, ": lookup "):
+		return "check the host name in --addr or MESHKV_ADDR"
+	case strings.HasSuffix(line, "permission denied"):
+		return "" // the node may be running
+	case strings.HasSuffix(line, "no route to host"), strings.HasSuffix(line, "network is unreachable"):
+		return "check the address in --addr or MESHKV_ADDR, and the firewalls on the way"
+	case unreachable.Advise != nil:
+		return unreachable.Advise()
+	}
+	return ""
+}
+
+// unitTimeout limits the query for the state of the packaged service.
+const unitTimeout = 2 * time.Second
+
+// Start says how to start the node at addr. If addr belongs to this machine's node, service is its
+// packaged service, and otherwise nil.
+func Start(addr string, service *packaged.Service) string {
+	if socket, ok := strings.CutPrefix(addr, remote.UnixScheme); ok && agent.LacksCertificate(filepath.Dir(socket)) {
+		return "the node has no certificate, and opens its socket only once it has one; if it is running, it is waiting for a server " +
+			"to enroll it, or is not secured; pass its API address to --addr for its status"
+	}
+	if service == nil {
+		return "is the node running? Check --addr or MESHKV_ADDR; an agent's --http sets its API address, which is on loopback by default"
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), unitTimeout)
+	defer cancel()
+	switch unit, _ := service.Unit(ctx); { // if systemd does not answer, the general advice remains
+	case unit == nil:
+		return "is the node running? 'meshkv dev' starts one; --addr or MESHKV_ADDR selects another"
+	case unit.Failed():
+		return "the meshkv service has failed; 'journalctl -u meshkv' shows why"
+	case unit.Running():
+		return "the meshkv service is running, but does not answer there; 'systemctl status meshkv' shows what it waits for, and --addr selects another address"
+	case unit.Enabled():
+		return "the meshkv service is stopped; 'sudo systemctl start meshkv' starts it"
+	}
+	return "the meshkv service is not enabled; 'sudo meshkv init' or 'sudo meshkv join' sets this host up"
+}

@@ -1,0 +1,69 @@
+package notes
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/trust"
+)
+
+// LooksLikeCommand reports whether a client's name is one that users try as a subcommand of
+// "meshkv token".
+func LooksLikeCommand(name string) bool {
+	return slices.Contains(strings.Fields("create add new issue generate ls list show get info rotate renew delete del remove revoke"), name)
+}
+
+// Access returns the notes for a change to a client. before is the zero Access if the client is new.
+func Access(before, after client.Access, change client.AccessChange, now time.Time) (notes []string) {
+	name := after.Name
+	switch {
+	case before.Name == "" && LooksLikeCommand(name):
+		notes = append(notes, fmt.Sprintf("created a client named %q, which is not a subcommand; 'meshkv token rm %[1]s' removes it", name))
+	case change.Undo && after.Expires.IsZero():
+		notes = append(notes, fmt.Sprintf("the newest token of %s is no longer valid, and the one before it does not expire", name))
+	case change.Undo:
+		notes = append(notes, fmt.Sprintf("the newest token of %s is no longer valid, and the one before it expires at %s", name, display.Timestamp(after.Expires)))
+	case after.Token != "" && before.Tokens > 0:
+		notes = append(notes, Replaced(before, now))
+	}
+	without := func(old, kept []string) []string {
+		return slices.DeleteFunc(slices.Clone(old), func(grant string) bool { return slices.Contains(kept, grant) })
+	}
+	lost := client.Access{Read: without(before.Read, after.Read), Write: without(before.Write, after.Write), Admin: without(before.Admin, after.Admin)}
+	if len(lost.Read)+len(lost.Write)+len(lost.Admin) > 0 {
+		notes = append(notes, fmt.Sprintf("--only removed these permissions of %s: %s", name, Permissions(lost)))
+	}
+	return notes
+}
+
+// Replaced is the note for a new access token or certificate of a client that already had one.
+func Replaced(before client.Access, now time.Time) string {
+	ends, undo := now.Add(trust.ReplacementGrace), "meshkv token "+before.Name+" --undo"
+	if !before.Expires.IsZero() {
+		undo += fmt.Sprintf(" --valid %v", max(before.Expires.Sub(now).Truncate(time.Second), time.Second))
+		if before.Expires.Before(ends) {
+			ends = before.Expires
+		}
+	}
+	return fmt.Sprintf("issued a new token for %s. Its previous token stops working at %s. To keep the previous token and withdraw the new one, run before then: %s",
+		before.Name, display.Timestamp(ends.Truncate(time.Second)), undo)
+}
+
+// Permissions lists a client's permissions in words, such as "read net, write net/a".
+func Permissions(c client.Access) string {
+	var all []string
+	for _, p := range []struct {
+		verb string
+		on   []string
+	}{{"read", c.Read}, {"write", c.Write}, {"administer", c.Admin}} {
+		if len(p.on) > 0 {
+			all = append(all, p.verb+" "+display.Printable(strings.Join(p.on, " ")))
+		}
+	}
+	return cmp.Or(strings.Join(all, ", "), "do nothing")
+}
