@@ -1434,7 +1434,7 @@ paths:
       summary: Grant permissions to a client, or issue an access token
       tags: [clients]
       description: >-
-        Body: `{"read":["KS"],"write":["KS/PREFIX"],"admin":["*"],"only":bool,"token":bool,"valid":"720h"}`. Creates or updates the client, and returns it. The listed permissions are added to the existing ones; with `only`, they replace the existing ones. With `token`, the response contains a new access token, which you cannot retrieve again later. The client's earlier tokens then expire within an hour. `valid` optionally sets the lifetime of the new token.
+        Body: `{"read":["KS"],"write":["KS/PREFIX"],"admin":["*"],"only":bool,"token":bool,"undo":bool,"valid":"720h"}`. Creates or updates the client, and returns it. The listed permissions are added to the existing ones; with `only`, they replace the existing ones. With `token`, the response contains a new access token, which you cannot retrieve again later. The client's earlier tokens then expire within an hour. `valid` optionally sets the lifetime of the new token. Within that hour, `undo` withdraws the newest token and keeps the one that it replaced, to which `valid` then applies.
       operationId: postClients
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ClientBody"}}}}
       responses:
@@ -1771,6 +1771,7 @@ components:
         admin: {type: array, items: {type: string}}
         only: {type: boolean}
         token: {type: boolean}
+        undo: {type: boolean}
     ClientRemoved:
       type: object
       required: [removed]

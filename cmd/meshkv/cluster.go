@@ -1,13 +1,11 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/doctor"
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -162,7 +161,7 @@ func (a *app) wait(ctx context.Context, keyspace string, safeToStop bool) error 
 			return a.printWaited(keyspace, safeToStop, time.Since(start))
 		// After the deadline, a poll only reports a timeout. Keep the previous reason,
 		// which is more useful.
-		case !expired(ctx) && pending != reason:
+		case (!expired(ctx) || strings.HasPrefix(pending, remote.NoAnswer)) && pending != reason:
 			reason = pending
 			if line == "" {
 				line = "waiting: " + pending
@@ -240,8 +239,11 @@ func (a *app) pollWait(ctx context.Context, keyspace string, safeToStop bool) (p
 	case keyspace == "":
 		return "", "", nil
 	}
-	pending, err = a.pollSynced(ctx, c, st, keyspace)
-	return pending, bootstrapProgress(st), err
+	synced := a.dialer().CompareReplicas(ctx, c, st, keyspace)
+	if synced.Pending == "" && len(synced.Skipped) > 0 {
+		a.note(fmt.Sprintf("not compared, because %s cannot reach them: %s", st.Name, plan.ListNames(synced.Skipped)))
+	}
+	return synced.Pending, bootstrapProgress(st), nil
 }
 
 // whyUnsafe explains why st.SafeToStop is false. It returns an error if the node's
@@ -254,62 +256,4 @@ func whyUnsafe(st client.Status) (string, error) {
 		return "it is not safe to stop a server; to see the reasons, use an access token with admin permission on all keyspaces (*)", nil
 	}
 	return "", fmt.Errorf("wait: %s runs version %s, which does not report whether a server can be stopped; use --addr to ask an upgraded server", display.Printable(st.Name), display.Printable(st.Version))
-}
-
-// pollSynced compares the keyspace's digest across all live replicas. It returns a
-// description of the first difference, or "" if they are in sync.
-func (a *app) pollSynced(ctx context.Context, c client.Cluster, st client.Status, keyspace string) (string, error) {
-	members, err := c.Members(ctx)
-	if err != nil {
-		return display.OneLine(err.Error()), nil
-	}
-	for _, k := range st.Keyspaces { // the status lists neither strong keyspaces nor those of other nodes
-		switch {
-		case k.Name != keyspace:
-		case k.Joining:
-			return fmt.Sprintf("%s has not completed its initial sync of keyspace %s", st.Name, keyspace), nil
-		case k.Unequal > 0:
-			return fmt.Sprintf("a peer of %s has different contents for this keyspace", st.Name), nil
-		}
-	}
-	info, err := describeKeyspace(ctx, c, keyspace)
-	if errors.Is(err, client.ErrNotFound) {
-		return fmt.Sprintf("keyspace %s does not exist yet", keyspace), nil
-	} else if err != nil {
-		return display.OneLine(err.Error()), nil
-	}
-	want, err := remote.Digest(ctx, c, keyspace)
-	if err != nil {
-		return display.OneLine(err.Error()), nil
-	}
-	members = slices.DeleteFunc(members, func(m client.Member) bool {
-		return m.Status != client.MemberAlive || m.Name == st.Name || !slices.Contains(info.Members, m.Name)
-	})
-	for batch := range slices.Chunk(members, remote.MaxConcurrentQueries) {
-		differences := make([]string, len(batch))
-		var queries sync.WaitGroup
-		for i, m := range batch {
-			queries.Go(func() {
-				if got, err := a.digestAt(ctx, m, keyspace); err != nil {
-					differences[i] = fmt.Sprintf("%s: %s", m.Name, display.OneLine(err.Error()))
-				} else if got.Digest != want.Digest || got.Clock != want.Clock {
-					differences[i] = fmt.Sprintf("nodes %s and %s differ (%d and %d entries)", st.Name, m.Name, want.Entries, got.Entries)
-				}
-			})
-		}
-		queries.Wait()
-		if first := cmp.Or(differences...); first != "" {
-			return first, nil
-		}
-	}
-	return "", nil
-}
-
-func (a *app) digestAt(ctx context.Context, m client.Member, keyspace string) (client.Digest, error) {
-	c, err := a.dialer().ConnectMember(ctx, m)
-	if err != nil {
-		return client.Digest{}, err
-	}
-	defer c.Close()
-	return remote.Digest(ctx, c, keyspace)
 }
