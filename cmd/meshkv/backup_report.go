@@ -49,6 +49,9 @@ func (a *app) printReport(w io.Writer, r *backup.Report) error {
 // otherwise.
 func keyspaceLine(k *backup.KeyspaceReport, would string) string {
 	text := fmt.Sprintf("%s %ssaved", display.Keys(k.Keys), would)
+	if k.SizeUnknown {
+		text = "all keys " + would + "saved; this node has no replica to count them"
+	}
 	switch k.State {
 	case backup.StateNew:
 		text = fmt.Sprintf("%screated, %s %[1]sput", would, display.Keys(k.Put))

@@ -21,7 +21,7 @@ const (
 
 // isolatingFaults are the kinds of fault that leave their victims unable to work with the others.
 // A cluster can work around the other kinds.
-var isolatingFaults = []string{killOne, killMinority, killServers, "split", "cut", "one-mute", "one-deaf", "one-way-halves", "no-tcp", "no-tcp-one"}
+var isolatingFaults = []string{killOne, killMinority, killServers, "split", "cut", "one-mute", "one-deaf", "one-way-halves", "no-tcp", "no-tcp-one", "black-hole"}
 
 // A doctorRound runs doctor on the machine of every running node at once, in the background.
 type doctorRound struct {
@@ -102,7 +102,9 @@ func (r *faultRun) checkDoctors() {
 // degradation returns why doctor must not have said that all is well, or "".
 func (r *faultRun) degradation(round *doctorRound, run *doctorRun) string {
 	for _, f := range round.faults {
-		if !slices.Contains(isolatingFaults, f.step.Kind) || !run.ended.Before(round.until) {
+		// A disk that hangs shows only once a write has waited for several seconds.
+		degrades := slices.Contains(isolatingFaults, f.step.Kind) || f.step.Kind == hungDisk && f.step.Has(operator.Forever)
+		if !degrades || !run.ended.Before(round.until) {
 			continue
 		}
 		// With churn, the others soon reap a victim. While churn continues, new agents can also

@@ -33,6 +33,8 @@ func TestNodeWithoutServersStatesOnlyItsOwnView(t *testing.T) {
 			a.awaitMatch(`(?m)^jobs +strong +1 `, "keyspace", "ls")
 		}
 
+		partial.awaitMatch(`jobs \(strong\): all keys would be saved`, "backup", "-", "--dry-run")
+
 		bed.cluster.Net.Partition([]string{partial.sys.machine.Name()}, []string{s.sys.machine.Name(), mirror.sys.machine.Name()})
 		partial.awaitMatch(`(?m)^s1 +failed .* last seen \d+s ago\n`, "members")
 		partial.awaitMatch(`(?m)^jobs +strong +- +- +- `, "keyspace", "ls")

@@ -28,6 +28,7 @@ type KeyspaceReport struct {
 	Blocks       int    `json:"blocks,omitempty"`
 	BlocksInUse  int    `json:"blocks_in_use,omitempty"` // saved pool blocks that were not restored, because they overlap an existing allocation
 	PoolsUnknown bool   `json:"pools_unknown,omitempty"` // the backup could not list the keyspace's pools
+	SizeUnknown  bool   `json:"size_unknown,omitempty"`  // a dry run could not count the keys
 	Stale        bool   `json:"stale,omitempty"`
 	Floor        uint64 `json:"floor,omitempty"` // after the restore, revisions and fencing tokens start above this number
 

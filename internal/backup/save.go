@@ -88,7 +88,7 @@ func (j *saveJob) run(ctx context.Context, out Output) error {
 		return err
 	case j.opts.DryRun:
 		for _, info := range all {
-			j.report.add(KeyspaceReport{Name: info.Name, Mode: info.Mode, Keys: info.Keys})
+			j.report.add(KeyspaceReport{Name: info.Name, Mode: info.Mode, Keys: info.Keys, SizeUnknown: info.SizeUnknown})
 		}
 		return nil
 	case out.Writer != nil:

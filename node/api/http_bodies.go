@@ -128,6 +128,8 @@ type (
 		Digest  string   `json:"digest"`
 		Voters  []string `json:"voters"`
 		Leader  string   `json:"leader"`
+
+		SizeUnknown bool `json:"size_unknown,omitempty"`
 	}
 	keyspaceCreatedJSON struct {
 		Mode string `json:"mode"`

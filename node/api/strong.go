@@ -13,7 +13,7 @@ func strongKeyspaceOf(info client.KeyspaceInfo, group client.StrongInfo) strongK
 	for i, v := range group.Voters {
 		voters[i] = v.Server
 	}
-	return strongKeyspaceJSON{info.Name, info.Mode, append([]string{}, info.Members...), info.Keys, info.Bytes, info.Digest, voters, group.Leader}
+	return strongKeyspaceJSON{info.Name, info.Mode, append([]string{}, info.Members...), info.Keys, info.Bytes, info.Digest, voters, group.Leader, info.SizeUnknown}
 }
 
 // StrongCall implements client.StrongCaller.

@@ -273,7 +273,7 @@ func (s *shell) ls(ctx context.Context, args []string) error {
 		}
 		t := display.NewTable(s.out, "KEYSPACE", "MODE", "KEYS", "DIGEST")
 		for _, i := range infos {
-			t.Row(i.Name, i.Mode, display.Int(i.Keys), i.Digest)
+			t.Row(i.Name, i.Mode, display.Unless(i.SizeUnknown, display.Int(i.Keys)), i.Digest)
 		}
 		return t.Flush()
 	}
