@@ -46,11 +46,12 @@ func (x *addedIndex) remove(c *Cell) {
 // key. It returns a superset of those cells in two cases:
 //   - The draft is small enough to scan.
 //   - key sorts after all added keys, so there are no such cells. This is always true
-//     for batches with ascending keys, such as restores and most imports.
+//     for batches with ascending keys, such as restores and most imports. In
+//     other batches, d.changed rules out nearly every new key.
 //
 // Otherwise it makes sure that d.index is built, and returns ok == false.
 func (d *Draft) addedWithoutIndex(key string) (cells []*Cell, ok bool) {
-	if key > d.maxKey {
+	if key > d.maxKey || !d.changed.mayContain(key) {
 		return nil, true
 	}
 	if d.index == nil && len(d.added) > maxAddedScan {

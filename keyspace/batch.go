@@ -1,13 +1,34 @@
 package keyspace
 
 import (
+	"context"
 	"errors"
 	"iter"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
 )
+
+// largeBatch is the number of changes above which a write takes turns with other large writes.
+const largeBatch = 128
+
+// writeBatch is like write, for n changes. Only one large batch waits for k.mu at a time, so a single
+// write is delayed by at most two of them, however many a restore has sent.
+func (k *Keyspace) writeBatch(ctx context.Context, now time.Time, n int, c concern, token *client.Token, change func(crdt.HLC) error) error {
+	if n <= largeBatch {
+		return k.write(ctx, now, c, token, change)
+	}
+	k.batchTurn.Lock()
+	endTurn := sync.OnceFunc(k.batchTurn.Unlock)
+	defer endTurn()
+	return k.write(ctx, now, c, token, func(h crdt.HLC) error {
+		endTurn()
+		return change(h)
+	})
+}
 
 // prefetchKeys is the number of keys that are prefetched and then changed together.
 const prefetchKeys = 32

@@ -176,6 +176,7 @@ type Keyspace struct {
 	repaired bool          // the change in progress concludes an anti-entropy round; protected by mu
 	author   author.Author // of the local write in progress; protected by mu
 
+	batchTurn  sync.Mutex // held by the one large batch that may wait for mu; see writeBatch
 	acks       *ackTracker
 	rate       rateLimiter // limits the rate of puts; protected by mu
 	violations violationCounts

@@ -40,7 +40,7 @@ func (u Undo) Revert(ctx context.Context, edits []*revert.Edit, override bool) (
 		}
 	}
 	now := k.env.now()
-	err = k.write(ctx, now, concern{durable: k.env.Writer != nil}, nil, func(h crdt.HLC) error {
+	err = k.writeBatch(ctx, now, len(edits), concern{durable: k.env.Writer != nil}, nil, func(h crdt.HLC) error {
 		for rest := edits; len(rest) > 0; rest = edits[len(applied):] {
 			run, g := mergeable(rest)
 			if len(run) > 1 && (override || k.admitMerged(now, g)) {

@@ -49,7 +49,7 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 	}
 	var dot crdt.Dot
 	merged := op.IsMerged(ctx)
-	err = k.write(ctx, now, concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
+	err = k.writeBatch(ctx, now, len(changes), concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
 		for i := range changes {
 			if c := &changes[i]; annotates(c) || k.resolutions.get(c.Key) != nil {
 				k.trimExpired(c.Key, now)
