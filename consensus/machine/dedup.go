@@ -40,7 +40,8 @@ type Request struct {
 	Since uint64
 }
 
-// A client is one client's entry in the deduplication table. It is immutable.
+// A client is one client's entry in the deduplication table. It is immutable once a View
+// contains it.
 type client struct {
 	id       string
 	floor    uint64
@@ -92,32 +93,28 @@ func (m *Machine) deduplicate(q Request) (c *client, res Result, answered bool) 
 	return c, forgotten, q.Number <= max(c.floor, q.Floor)
 }
 
-// touch marks the client c as most recently active. Clients are immutable, so it stores
-// and returns an updated copy. The copy drops the results that the client has
-// acknowledged with q.Floor, and includes any result passed in add.
-func (m *Machine) touch(c *client, q Request, add ...*recordedResult) *client {
-	next := &client{id: c.id, floor: max(c.floor, q.Floor), lastUsed: m.applied}
-	released, exact := searchResults(c.results, next.floor)
+// touch marks the client c as most recently active, and drops the results that the client has
+// acknowledged with q.Floor. If a View may contain c, it updates and returns a copy instead.
+func (m *Machine) touch(c *client, q Request) *client {
+	if c.lastUsed <= m.viewed {
+		c = &client{id: c.id, floor: c.floor, results: slices.Clone(c.results)}
+		m.clients.Set(c.id, c)
+	}
+	c.floor, c.lastUsed = max(c.floor, q.Floor), m.applied
+	released, exact := searchResults(c.results, c.floor)
 	if exact {
 		released++
 	}
-	for _, rec := range c.results[:released] {
+	m.dropResults(c, released)
+	return c
+}
+
+// dropResults removes the n oldest results of c, which no View may contain.
+func (m *Machine) dropResults(c *client, n int) {
+	for _, rec := range c.results[:n] {
 		m.uncountResult(rec)
 	}
-	// Copy into a new slice, because a subslice would keep the released results in
-	// memory.
-	kept := c.results[released:]
-	at := len(kept)
-	for _, rec := range add {
-		at, _ = searchResults(kept, rec.number)
-		m.resultBytes += uint64(len(rec.result))
-		m.results++
-	}
-	next.results = slices.Concat(kept[:at], add, kept[at:])
-	m.lru.Delete(c.lastUsed)
-	m.lru.Set(next.lastUsed, next)
-	m.clients.Set(next.id, next)
-	return next
+	c.results = slices.Delete(c.results, 0, n)
 }
 
 func (m *Machine) uncountResult(rec *recordedResult) {
@@ -133,28 +130,41 @@ func (m *Machine) record(c *client, q Request, res *Result) {
 	}
 	if c == nil {
 		c = &client{id: q.Client, lastUsed: m.applied}
+		m.clients.Set(c.id, c)
+		m.lru.Set(c.lastUsed, c.id)
 	}
+	c = m.touch(c, q)
 	m.enc.Reset(m.enc.Bytes()[:0])
 	(&coder{Encoder: m.enc}).result(res)
-	c = m.touch(c, q, &recordedResult{q.Number, bytes.Clone(m.enc.Bytes())})
+	at, _ := searchResults(c.results, q.Number)
+	c.results = slices.Insert(c.results, at, &recordedResult{q.Number, bytes.Clone(m.enc.Bytes())})
+	m.resultBytes += uint64(m.enc.Len())
+	m.results++
 	for {
 		overLimit := m.clients.Len() > MaxClients || m.resultBytes > m.maxRecorded()
 		switch {
 		case overLimit && m.clients.Len() > 1:
 			m.evictClient() // never evicts c, the most recently active client
 		case overLimit || len(c.results) > RequestWindow:
-			// It is safe to modify c, because no View contains it yet.
-			m.uncountResult(c.results[0])
-			c.floor, c.results = c.results[0].number, c.results[1:]
+			c.floor = c.results[0].number
+			m.dropResults(c, 1)
 		default:
 			return
 		}
 	}
 }
 
-// evictClient removes the least recently active client from the deduplication table.
+// evictClient removes the least recently active client from the deduplication table. A
+// command does not move its client in m.lru, so evictClient first moves those that it finds misplaced.
 func (m *Machine) evictClient() {
-	_, c, _ := m.lru.PopMin()
+	var c *client
+	for {
+		used, id, _ := m.lru.PopMin()
+		if c, _ = m.clients.Get(id); c.lastUsed == used {
+			break
+		}
+		m.lru.Set(c.lastUsed, id)
+	}
 	m.clients.Delete(c.id)
 	m.lastEvicted = c.lastUsed
 	for _, rec := range c.results {

@@ -55,7 +55,6 @@ func (e *Erase) apply(m *Machine, res *Result) {
 			m.uncountResult(rec)
 		}
 		next := &client{id: c.id, floor: c.results[n-1].number, lastUsed: c.lastUsed, results: slices.Clone(c.results[n:])}
-		m.lru.Set(next.lastUsed, next)
 		m.clients.Set(next.id, next)
 	}
 }

@@ -7,6 +7,7 @@ import "github.com/meshkv/meshkv/crdt"
 type Machine struct {
 	state
 	view   *View
+	viewed uint64        // the value of applied when the last View was made
 	wall   int64         // Command.Wall of the command being applied
 	caller *Owned        // the client whose command is being applied; nil if there is none
 	enc    *crdt.Encoder // reused for encoding recorded results
@@ -25,7 +26,7 @@ func New() *Machine {
 // same View until the next command is applied.
 func (m *Machine) View() *View {
 	if m.view == nil {
-		m.view = m.newView()
+		m.view, m.viewed = m.newView(), m.applied
 	}
 	return m.view
 }
