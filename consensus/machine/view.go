@@ -1,6 +1,9 @@
 package machine
 
-import "iter"
+import (
+	"iter"
+	"sort"
+)
 
 // A View is an immutable snapshot of the state. Any number of goroutines may read it
 // while the Machine applies further commands.
@@ -61,11 +64,44 @@ func (v *View) Range(op *Get) (OpResult, error) {
 	if err != nil {
 		return res, err
 	}
+	if op.NoEntries && !op.Span.isSingleKey() {
+		if n, ok := v.count(op.Span, rev); ok {
+			return OpResult{Count: uint64(n)}, nil
+		}
+	}
 	if rev == v.revision {
 		rev++ // scan reads only the live entries if rev is above the current revision, which is faster
 	}
 	v.scan(op.Span, rev, func(e *Entry) bool { return op.collect(v.current(e), &res) })
 	return res, nil
+}
+
+// count returns the number of keys in sp as of revision rev. It counts the current keys by their
+// ranks, and undoes the changes since rev. It gives up if these outnumber the keys, because a scan
+// of the keys is then faster.
+func (v *View) count(sp Span, rev Revision) (n int, ok bool) {
+	live := btreeOf(v.live)
+	rank := func(reached func(key string) bool) int {
+		return sort.Search(live.Len(), func(i int) bool {
+			key, _, _ := live.GetAt(i)
+			return reached(key)
+		})
+	}
+	n = max(rank(func(key string) bool { return !sp.belowEnd(key) })-rank(func(key string) bool { return key >= sp.Key }), 0)
+	budget := n
+	for c := range v.log.from(rev + 1) {
+		if budget--; budget < 0 {
+			return 0, false
+		}
+		switch {
+		case !sp.Contains(c.key):
+		case c.Prev == nil:
+			n--
+		case !c.put:
+			n++
+		}
+	}
+	return n, true
 }
 
 // Txn executes a transaction against the view, without going through the log. The
