@@ -97,20 +97,37 @@ func (b *batcher) propose(ctx context.Context, to target, cmd []byte) (outcome, 
 	if b.large != nil && len(cmd) >= largeBytes {
 		return b.large.propose(ctx, to, cmd)
 	}
-	p := &proposal{to: to, cmd: cmd, by: author.Of(ctx), done: make(chan struct{})}
+	p := &proposal{to: to, cmd: cmd, by: author.Of(ctx)}
+	b.enqueue(p)
+	return b.await(ctx, p)
+}
+
+// enqueue queues commands together, so that they can share an entry. The caller must await each.
+func (b *batcher) enqueue(proposals ...*proposal) {
 	b.mu.Lock()
-	if b.closed {
-		b.mu.Unlock()
-		return outcome{}, fmt.Errorf("%w: %w", group.ErrNotApplied, group.ErrClosed)
+	defer b.mu.Unlock()
+	for _, p := range proposals {
+		switch p.done = make(chan struct{}); {
+		case b.closed:
+			p.reject(group.ErrClosed)
+		case b.bytes > 0 && b.bytes+len(p.cmd) > queuedBytes:
+			p.reject(group.ErrOverloaded)
+		default:
+			b.queue = append(b.queue, p)
+			b.bytes += len(p.cmd)
+		}
 	}
-	if b.bytes > 0 && b.bytes+len(cmd) > queuedBytes {
-		b.mu.Unlock()
-		return outcome{}, fmt.Errorf("%w: %w", group.ErrNotApplied, group.ErrOverloaded)
-	}
-	b.queue = append(b.queue, p)
-	b.bytes += len(cmd)
 	b.launch(false)
-	b.mu.Unlock()
+}
+
+// reject fails a proposal that is in no queue and no entry.
+func (p *proposal) reject(cause error) {
+	p.err = fmt.Errorf("%w: %w", group.ErrNotApplied, cause)
+	close(p.done)
+}
+
+// await waits for the outcome of a proposal that was passed to enqueue.
+func (b *batcher) await(ctx context.Context, p *proposal) (outcome, error) {
 	select {
 	case <-p.done:
 		if p.err != nil {
@@ -249,8 +266,7 @@ func (b *batcher) rejectAll() {
 	b.queue, b.bytes = nil, 0
 	b.mu.Unlock()
 	for _, p := range queue {
-		p.err = fmt.Errorf("%w: %w", group.ErrNotApplied, group.ErrClosed)
-		close(p.done)
+		p.reject(group.ErrClosed)
 	}
 	if b.large != nil {
 		b.large.rejectAll()

@@ -115,10 +115,15 @@ func (r *Replica) propose(ctx context.Context, cmd []byte) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
+	return r.batcher.propose(ctx, r.to, r.stamped(cmd))
+}
+
+// stamped returns cmd with the leader's stamp, if the keyspace has a clock.
+func (r *Replica) stamped(cmd []byte) []byte {
 	if c := r.time.clock.Load(); c != nil && r.state.hasClock.Load() {
-		cmd = machine.Stamp(c.now(), cmd)
+		return machine.Stamp(c.now(), cmd)
 	}
-	return r.batcher.propose(ctx, r.to, cmd)
+	return cmd
 }
 
 // tick advances the keyspace's clock, and deletes up to machine.MaxExpiredKeys expired keys.

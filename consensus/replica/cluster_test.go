@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -28,6 +29,9 @@ type testCluster struct {
 	t       *testing.T
 	network *testnet.Network
 	members []*member
+
+	bundles       atomic.Int64 // number of bundles sent
+	rejectBundles atomic.Bool  // the members treat a bundle as one command, as older versions do
 
 	mu    sync.Mutex // protects the fields below
 	calls int
@@ -131,7 +135,14 @@ func (r *testCluster) Call(ctx context.Context, node, name string, kind calls.Ki
 	r.calls++
 	handle := r.handle
 	r.mu.Unlock()
+	isBundle := kind == CallPropose && len(body) > 0 && body[0] == bundleMarker
+	if isBundle {
+		r.bundles.Add(1)
+	}
 	deliver := func() ([]byte, error) {
+		if isBundle && r.rejectBundles.Load() {
+			return nil, toRefusal(checkForwarded(body))
+		}
 		if reply, ok := r.members[i].ServeNow(kind, slices.Clone(body)); ok { // try the fast path first, as package host does
 			return reply, nil
 		}

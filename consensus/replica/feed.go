@@ -3,12 +3,9 @@ package replica
 import (
 	"bytes"
 	"context"
-	"errors"
 	"slices"
 	"sort"
-	"strings"
 
-	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/internal/base/author"
 )
@@ -66,18 +63,6 @@ func (r *Replica) attributed(ctx context.Context, body machine.Body) context.Con
 		}
 	}
 	return ctx
-}
-
-// forwardProposal sends a command and its author to the leader.
-func (r *Replica) forwardProposal(ctx context.Context, leader string, cmd []byte) ([]byte, error) {
-	if by := author.Of(ctx); by != (author.Author{}) {
-		reply, err := r.call(ctx, leader, CallPropose, append(appendNote(nil, by), cmd...))
-		olderLeader := errors.Is(err, group.ErrNotApplied) && strings.HasSuffix(err.Error(), machine.ErrMalformed.Error())
-		if !olderLeader {
-			return reply, err
-		}
-	}
-	return r.call(ctx, leader, CallPropose, cmd)
 }
 
 const (

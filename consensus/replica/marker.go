@@ -69,8 +69,8 @@ func (r *Replica) ExpectMarker(marker []byte) {
 // append the marker twice. A replica that skipped the first copy by installing a
 // snapshot would capture its state at the second copy, and wrongly appear to differ.
 func (r *Replica) Mark(ctx context.Context, marker []byte) error {
-	return r.atLeader(ctx, func(ctx context.Context, leader string) error {
-		_, err := r.attempt(ctx, leader, marker)
+	return r.retryAtLeader(ctx, func(leaderCtx context.Context, leader string) error {
+		_, err := r.attempt(ctx, leaderCtx, leader, nil, marker)
 		if errors.Is(err, group.ErrUnknownOutcome) {
 			return permanentError{err}
 		}

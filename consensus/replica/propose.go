@@ -20,7 +20,8 @@ import (
 // part of the wire protocol: only append to this list.
 const (
 	// CallPropose forwards a command to the leader. The request is the encoded command,
-	// optionally after a note of its author (see appendNote).
+	// optionally after a note of its author (see appendNote), or a bundle of commands
+	// (see bundleMarker).
 	// The response is the command index (u64, little-endian), followed by the encoded
 	// result.
 	CallPropose calls.Kind = iota + 1
@@ -123,9 +124,9 @@ func (r *Replica) doWithRetries(ctx context.Context, cmd *machine.Command) (d Do
 		return Done{}, false, fmt.Errorf("%w: %w", group.ErrNotApplied, &machine.LevelError{Level: cmd.Level})
 	}
 	idempotent := cmd.Request != machine.Request{}
-	err = r.atLeader(ctx, func(ctx context.Context, leader string) error {
+	err = r.retryAtLeader(ctx, func(leaderCtx context.Context, leader string) error {
 		var aerr error
-		d, aerr = r.attempt(ctx, leader, encoded)
+		d, aerr = r.attempt(ctx, leaderCtx, leader, cmd.Body, encoded)
 		if aerr == nil && errors.Is(d.Err, machine.ErrClock) {
 			return fmt.Errorf("%w: %w: %w", group.ErrNotApplied, group.ErrOverloaded, d.Err)
 		}
@@ -181,6 +182,12 @@ func (f permanentError) Unwrap() error { return f.error }
 // retries with backoff, following leader hints, until op succeeds, op fails
 // permanently, or ctx is done.
 func (r *Replica) atLeader(ctx context.Context, op func(ctx context.Context, leader string) error) error {
+	return r.retryAtLeader(ctx, func(leaderCtx context.Context, leader string) error { return r.attemptAt(ctx, leaderCtx, leader, op) })
+}
+
+// retryAtLeader is like atLeader, for an op that limits its own duration. It passes op the
+// argument leaderCtx of attemptAt.
+func (r *Replica) retryAtLeader(ctx context.Context, op func(leaderCtx context.Context, leader string) error) error {
 	hint := "" // the leader named by the last rejection
 	delay := minBackoff
 	var last error = ErrNoLeader
@@ -191,11 +198,12 @@ func (r *Replica) atLeader(ctx context.Context, op func(ctx context.Context, lea
 		leader, known := r.leader(hint)
 		hint = ""
 		if known {
-			err := r.attemptAt(ctx, leaderCtx, leader, op)
+			err := op(leaderCtx, leader)
+			if err == nil {
+				return nil
+			}
 			var nl *group.NotLeaderError
 			switch {
-			case err == nil:
-				return nil
 			case errors.As(err, new(permanentError)), errors.Is(err, group.ErrClosed) && leader == "", errors.Is(err, storage.ErrFull):
 				return err
 			case errors.As(err, &nl) && nl.Leader.Addr != "" && nodeOf(nl.Leader.Addr) != leader:
@@ -238,13 +246,13 @@ func nodeOf(addr string) string {
 	return addr
 }
 
-// attempt submits an encoded command to the leader once.
-func (r *Replica) attempt(ctx context.Context, leader string, cmd []byte) (Done, error) {
+// attempt submits an encoded command to the leader once. body is its decoded body, or nil.
+func (r *Replica) attempt(ctx, leaderCtx context.Context, leader string, body machine.Body, cmd []byte) (Done, error) {
 	if leader == "" {
 		o, err := r.propose(ctx, cmd)
 		return Done{o.result, o.index}, err
 	}
-	reply, err := r.forwardProposal(ctx, leader, cmd)
+	reply, err := r.forward(ctx, leaderCtx, leader, body, cmd)
 	if err != nil {
 		return Done{}, err
 	}
@@ -310,17 +318,18 @@ func (r *Replica) ServeNow(kind calls.Kind, body []byte) (reply []byte, ok bool)
 func (r *Replica) serve(ctx context.Context, kind calls.Kind, body []byte) ([]byte, error) {
 	switch kind {
 	case CallPropose:
+		if len(body) > 0 && body[0] == bundleMarker {
+			return r.serveBundle(ctx, body[1:])
+		}
 		ctx, body := cutNote(ctx, body)
-		// Keep commands that this version cannot decode out of the log: every replica
-		// of this version would halt on them.
-		if err := new(machine.Command).UnmarshalBinary(body); err != nil {
-			return nil, fmt.Errorf("%w: %w", group.ErrNotApplied, err)
+		if err := checkForwarded(body); err != nil {
+			return nil, err
 		}
 		o, err := r.propose(ctx, body)
 		if err != nil {
 			return nil, err
 		}
-		return o.result.AppendBinary(binary.LittleEndian.AppendUint64(make([]byte, 0, 64), o.index))
+		return o.appendResponse(make([]byte, 0, 64))
 	case CallReadIndex:
 		if len(body) < 8 {
 			return nil, fmt.Errorf("%w: the request from another server is malformed: it has an invalid length of %d bytes", ErrUnknownCall, len(body))

@@ -83,17 +83,18 @@ func (c Config) withDefaults() (Config, error) {
 
 // A Replica is one node's replica of a strong keyspace. It is safe for concurrent use.
 type Replica struct {
-	cfg      Config
-	log      *slog.Logger
-	group    *group.Group
-	shared   *Log   // the Raft log shared with other keyspaces, which owns group and batcher; nil if not shared
-	to       target // identifies this keyspace in a shared log
-	state    *state
-	batcher  *batcher
-	requests *requestPool
-	reads    *reader
-	tasks    *leaderTasks
-	time     timekeeper
+	cfg       Config
+	log       *slog.Logger
+	group     *group.Group
+	shared    *Log   // the Raft log shared with other keyspaces, which owns group and batcher; nil if not shared
+	to        target // identifies this keyspace in a shared log
+	state     *state
+	batcher   *batcher
+	forwarder forwarder
+	requests  *requestPool
+	reads     *reader
+	tasks     *leaderTasks
+	time      timekeeper
 
 	reservations reservations              // used while this replica is the leader
 	scripts      scriptcache.Cache[string] // sources of Redis scripts; used while this replica is the leader
