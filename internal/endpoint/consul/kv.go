@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/program"
@@ -94,10 +93,7 @@ func (r *request) setKeyspaceHeaders(index uint64) {
 // separator that follows the prefix, and drops the resulting duplicates.
 func keyNames(entries []client.StrongEntry, prefix, separator string) []string {
 	return slices.Compact(convertAll(entries, func(e *client.StrongEntry) string {
-		if i := strings.Index(e.Key[len(prefix):], separator); i >= 0 && separator != "" {
-			return e.Key[:len(prefix)+i+len(separator)]
-		}
-		return e.Key
+		return cmp.Or(folderOf(e.Key, prefix, separator), e.Key)
 	}))
 }
 

@@ -21,6 +21,8 @@ const (
 	eventsTimeout = time.Second
 	// rereadDelay throttles a blocking query that cannot wait for changes.
 	rereadDelay = 250 * time.Millisecond
+	// firstFolderPage is the number of keys that a listing of folders reads before it skips the rest of a folder.
+	firstFolderPage = 128
 )
 
 // A keyQuery is a read of one key or of all keys with a prefix, which may block.
@@ -184,8 +186,10 @@ func (q *keyQuery) read() (keyResult, error) { return q.readStrong(q.stale) }
 // revision.
 func (q *keyQuery) readStrong(local bool) (res keyResult, err error) {
 	for _, span := range q.readableSpans() {
-		span.KeysOnly, span.Revision = q.keysOnly, res.revision
-		res.revision, err = strongkv.Scan(q.ctx, q.callStrong, span, local, func(page []client.StrongEntry) error {
+		if span.KeysOnly, span.Revision = q.keysOnly, res.revision; q.skipsFolders() {
+			span.Limit = firstFolderPage
+		}
+		res.revision, err = strongkv.ScanSkipping(q.ctx, q.callStrong, span, local, q.skippableFolder, func(page []client.StrongEntry) error {
 			res.entries = append(res.entries, page...)
 			return nil
 		})
@@ -201,6 +205,29 @@ func (q *keyQuery) readStrong(local bool) (res keyResult, err error) {
 		err = q.server.checkFences(q.ctx, res.revision, q.mounts, spanOf(q.key, q.prefix))
 	}
 	return res, err
+}
+
+// skipsFolders reports whether one key of each folder is enough for the response. A blocking query
+// needs all keys to find out whether any has changed, and a mount hides some keys.
+func (q *keyQuery) skipsFolders() bool {
+	return q.keysOnly && q.params.Get("separator") != "" && q.index == 0 && len(q.mounts) == 0
+}
+
+// skippableFolder returns the folder of e if its other keys need not be read, and otherwise "".
+func (q *keyQuery) skippableFolder(e *client.StrongEntry) string {
+	if !q.skipsFolders() || isFence(e.Key, e.LockIndex) {
+		return ""
+	}
+	return folderOf(e.Key, q.key, q.params.Get("separator"))
+}
+
+// folderOf returns key up to and including the first separator after the prefix, or "" if there
+// is no such separator.
+func folderOf(key, prefix, separator string) string {
+	if i := strings.Index(key[len(prefix):], separator); i >= 0 && separator != "" {
+		return key[:len(prefix)+i+len(separator)]
+	}
+	return ""
 }
 
 func isFence(key string, lockIndex uint64) bool {

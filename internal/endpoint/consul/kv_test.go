@@ -223,3 +223,24 @@ func TestAgeAtARestartedServer(t *testing.T) {
 		}
 	})
 }
+
+// A listing skips most keys of a large folder, but none of the names around it.
+func TestListLargeFolders(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		a := startAgents(t, c, nodetest.Shape{Servers: 1})[0]
+		var want []string
+		for _, name := range []string{"a", "b/", "b0", "c/", "d", "e/"} {
+			want = append(want, "dir/"+name)
+			if !strings.HasSuffix(name, "/") {
+				a.await("PUT kv/dir/"+name+" v", "200 true")
+				continue
+			}
+			for i := range firstFolderPage + 2 {
+				a.expect(fmt.Sprintf("PUT kv/dir/%s%d v", name, i), "200 true")
+			}
+		}
+		a.expect("PUT kv/other v", "200 true")
+		a.expect("GET kv/dir/?keys&separator=/", `200 ["`+strings.Join(want, `","`)+`"]`)
+		a.expect("GET kv/?keys&separator=/", `200 ["dir/","other"]`)
+	})
+}

@@ -14,7 +14,14 @@ type CallFunc func(context.Context, *client.StrongCall) (client.StrongReply, err
 // the pages may come from the local replica. All pages show the same revision, which Scan
 // returns: span.Revision, or the current revision if that is 0.
 func Scan(ctx context.Context, call CallFunc, span client.TxnGet, local bool, visit func([]client.StrongEntry) error) (revision uint64, err error) {
-	for {
+	return ScanSkipping(ctx, call, span, local, func(*client.StrongEntry) string { return "" }, visit)
+}
+
+// ScanSkipping is like Scan, but passes the last entry of each page to skip. If that returns a prefix
+// of the entry's key, the scan continues after all keys with the prefix. span.Limit is the size of the
+// first page, and of those that follow a skip. Any other page is twice as large as the one before.
+func ScanSkipping(ctx context.Context, call CallFunc, span client.TxnGet, local bool, skip func(*client.StrongEntry) string, visit func([]client.StrongEntry) error) (revision uint64, err error) {
+	for firstLimit := span.Limit; ; {
 		reply, err := call(ctx, &client.StrongCall{Kind: client.CallRange, Range: &span, Local: local})
 		if err != nil {
 			return 0, err
@@ -24,6 +31,18 @@ func Scan(ctx context.Context, call CallFunc, span client.TxnGet, local bool, vi
 		if err := visit(page.Entries); err != nil || !page.More || len(page.Entries) == 0 {
 			return span.Revision, err
 		}
-		span.Key = page.Entries[len(page.Entries)-1].Key + "\x00"
+		last := &page.Entries[len(page.Entries)-1]
+		prefix := skip(last)
+		if prefix == "" {
+			span.Key = last.Key + "\x00"
+			if span.Limit > 0 {
+				span.Limit = 2 * len(page.Entries)
+			}
+			continue
+		}
+		span.Key, span.Limit = client.PrefixEnd(prefix), firstLimit
+		if unbounded := client.PrefixEnd(""); span.Key == unbounded || span.End != unbounded && span.Key >= span.End {
+			return span.Revision, nil
+		}
 	}
 }
