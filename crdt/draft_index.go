@@ -2,6 +2,23 @@ package crdt
 
 import "slices"
 
+// indexedCells is implemented by Cells that spare a draft the scan of a large key.
+type indexedCells interface {
+	// CountCells returns the number of cells of key that have the given kind.
+	CountCells(key string, kind Kind) int
+	// DescendShown is like Cells.Descend, but may skip cells that are not visible.
+	DescendShown(key string, yield func(*Cell) bool)
+}
+
+// descendShown is Cells.Descend for a caller that ignores the cells that are not visible.
+func (d *Draft) descendShown(key string, yield func(*Cell) bool) {
+	if cells, ok := d.r.cells.(indexedCells); ok {
+		cells.DescendShown(key, yield)
+		return
+	}
+	d.r.cells.Descend(key, yield)
+}
+
 // maxAddedScan is the largest number of added cells that a draft searches linearly.
 // With more cells, the draft builds an addedIndex.
 const maxAddedScan = 16
@@ -12,10 +29,11 @@ const maxAddedScan = 16
 type addedIndex struct {
 	byKey  map[string][]*Cell
 	byPath map[[2]string][]*Cell
+	nested bool // a nested map field has been added
 }
 
 func newAddedIndex(cells []*Cell) *addedIndex {
-	x := &addedIndex{make(map[string][]*Cell, 4*len(cells)), make(map[[2]string][]*Cell)}
+	x := &addedIndex{byKey: make(map[string][]*Cell, 4*len(cells)), byPath: make(map[[2]string][]*Cell)}
 	for _, c := range cells {
 		x.add(c)
 	}
@@ -23,6 +41,7 @@ func newAddedIndex(cells []*Cell) *addedIndex {
 }
 
 func (x *addedIndex) add(c *Cell) {
+	x.nested = x.nested || c.Kind == KindMap && len(c.Path) > 1+int(c.Path[0])
 	x.byKey[c.Key] = append(x.byKey[c.Key], c)
 	if keyPath := [2]string{c.Key, c.Path}; c.Path != "" {
 		x.byPath[keyPath] = append(x.byPath[keyPath], c)
@@ -78,4 +97,14 @@ func (d *Draft) addedAt(key, path string) []*Cell {
 		return cells
 	}
 	return d.index.byPath[[2]string{key, path}]
+}
+
+// addedUnder returns a superset of the added cells with the given key and kind whose path starts
+// with the given path. The caller must filter it.
+func (d *Draft) addedUnder(key, path string, kind Kind) []*Cell {
+	cells := d.addedOf(key)
+	if kind == KindMap && d.index != nil && !d.index.nested {
+		return d.addedAt(key, path)
+	}
+	return cells
 }

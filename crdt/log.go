@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"iter"
-	"slices"
 )
 
 // Cell paths of a log.
@@ -33,7 +32,8 @@ func (d *Draft) LogAppend(key string, value []byte) error {
 	if err := d.add(Cell{Key: key, Path: string(path), Kind: KindLog, Value: value}); err != nil {
 		return err
 	}
-	d.logs[key] = append(d.logs[key], d.added[len(d.added)-1])
+	d.logs[key].entries++
+	d.logs[key].appended++
 	return nil
 }
 
@@ -52,6 +52,13 @@ func (d *Draft) LogCap(key string, n int) error {
 	return d.trimLog(key, 0)
 }
 
+// A draftLog describes a log with a draft's changes applied.
+type draftLog struct {
+	entries  int     // number of entries, including hidden ones
+	appended int     // number of entries that the draft has appended
+	oldest   []*Cell // some of the oldest entries, in order
+}
+
 // trimLog removes a log's oldest entries to make room for the number of new entries
 // given by more.
 //
@@ -59,22 +66,51 @@ func (d *Draft) LogCap(key string, n int) error {
 // remain over its capacity, for example after a partition in which both sides filled
 // it. Reads hide the excess entries, and later appends remove them.
 func (d *Draft) trimLog(key string, more int) error {
-	keep := logCap(d.cellsAt(key, capPath, KindLog)) - more
-	entries, ok := d.logs[key]
-	if !ok {
-		entries = slices.Collect(d.cellsUnder(key, entryPrefix, KindLog)) // oldest first: the replica's entries precede the draft's
+	caps := d.cellsAt(key, capPath, KindLog)
+	log := d.logs[key]
+	if log == nil {
+		log = &draftLog{entries: d.countCells(key, KindLog) - len(caps)}
 	}
-	n := min(max(len(entries)-keep, 0), MaxRemoves-len(d.removed))
-	for _, c := range entries[:n] {
+	n := min(max(log.entries+more-logCap(caps), 0), MaxRemoves-len(d.removed))
+	if n > len(log.oldest) {
+		// Each search first skips the entries that the draft has removed. Reading as many
+		// entries ahead as it has appended keeps the total cost linear.
+		log.oldest = nil
+		for c := range d.cellsUnder(key, entryPrefix, KindLog) { // oldest first: the replica's entries precede the draft's
+			if log.oldest = append(log.oldest, c); len(log.oldest) == n+log.appended {
+				break
+			}
+		}
+		n = min(n, len(log.oldest))
+	}
+	for _, c := range log.oldest[:n] {
 		if err := d.remove(c); err != nil {
 			return err
 		}
 	}
 	if d.logs == nil {
-		d.logs = make(map[string][]*Cell)
+		d.logs = make(map[string]*draftLog)
 	}
-	d.logs[key] = entries[n:]
+	log.entries, log.oldest = log.entries-n, log.oldest[n:]
+	d.logs[key] = log
 	return nil
+}
+
+// countCells returns the number of cells of the given key and kind, with the draft's changes applied.
+func (d *Draft) countCells(key string, kind Kind) int {
+	count := func(cells []*Cell) (n int) {
+		for _, c := range cells {
+			if c.Kind == kind && c.Key == key {
+				n++
+			}
+		}
+		return n
+	}
+	changed := count(d.addedOf(key)) - count(d.removed)
+	if cells, ok := d.r.cells.(indexedCells); ok {
+		return cells.CountCells(key, kind) + changed
+	}
+	return count(d.r.cells.ByKey(key)) + changed
 }
 
 // logCap returns the capacity stored in the newest of a log's capPath cells, or

@@ -142,6 +142,34 @@ func TestNewValuesAreCompactAtOnce(t *testing.T) {
 	}
 }
 
+// Values that the store has loaded into blocks expire, hide their older siblings, and are removed.
+func TestLoadedValuesExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = 3 * cellblock.MaxCells
+		st := storedState(t, n+1)
+		for _, c := range st.Cells[:n] {
+			c.Expires, c.Flags = time.Now().Add(time.Minute).UnixMilli(), crdt.FlagHidesOlder
+		}
+		older := *st.Cells[n]
+		older.Key, older.HLC = benchKey(0), older.HLC-1
+		st.Cells[n] = &older
+		env := testEnv()
+		env.Owners.Set(older.Dot.Inc, Owner{Name: "ended", State: crdt.OwnerClosed})
+		k := Open("ks", env, inBlocks(st), time.Now())
+		if e, err := k.Get(t.Context(), benchKey(n-1), nil); err != nil || time.Until(e.Expires) != time.Minute || !isCompacted(k, e.Key) {
+			t.Fatalf("got %+v and error %v, want a compacted value that expires in a minute", e, err)
+		}
+		time.Sleep(time.Minute)
+		k.Tick(time.Now())
+		if info, _ := k.Info(t.Context()); info.Keys != 0 {
+			t.Errorf("%d keys are left after their expiry", info.Keys)
+		}
+		if idle(k, 5*time.Minute); k.index.Len() != 0 {
+			t.Errorf("%d cells were not removed", k.index.Len())
+		}
+	})
+}
+
 func TestGetOfCompactedValueDoesNotAllocate(t *testing.T) {
 	k := putAll(t, 1000)
 	idle(k, time.Minute)

@@ -1,15 +1,20 @@
 package keyspace
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
+	"math"
+	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // pageElements is the number of elements read per acquisition of the mutex.
@@ -27,51 +32,37 @@ func (k *Keyspace) View(ctx context.Context, key string, o *client.GetOptions) (
 	if err := k.Await(ctx, opts.After); err != nil {
 		return client.View{}, err
 	}
-	v, err := k.view(key)
-	w := tokenRecorder{k: k, out: opts.Token}
-	if w.out != nil {
-		if werr := w.record(ctx, k.dotsOfView(key, v.Type)...); werr != nil {
+	v, err := k.view(key, op.SampleOf(ctx))
+	if w := (tokenRecorder{k: k, out: opts.Token}); w.out != nil {
+		if werr := w.record(ctx, k.provisionalDots(key)...); werr != nil {
 			return client.View{}, werr
 		}
 	}
-	if err != nil || v.Type != client.TypeSet && v.Type != client.TypeMap && v.Type != client.TypeLog {
-		return v, err
-	}
-	// Count page by page, so that a large set does not block writers. Concurrent
-	// changes may or may not be counted.
-	for _, err := range k.recordedElements(ctx, key, client.ElementsOptions{Type: v.Type}, &w) {
-		if err != nil {
-			return client.View{}, err
-		}
-		v.Len++
-	}
-	return v, nil
+	return v, err
 }
 
-// dotsOfView returns the IDs (dots) of the writes that a View of key reflects, for the
-// consistency token. For a set, map or log it returns only the newest, because View
-// adds the others to the token as it counts the elements.
-func (k *Keyspace) dotsOfView(key string, t client.Type) (dots []crdt.Dot) {
+// provisionalDots returns the IDs (dots) of the cells of key that the clock lacks, because they
+// come from an unfinished anti-entropy round. A consistency token must list them.
+func (k *Keyspace) provisionalDots(key string) (dots []crdt.Dot) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	switch t {
-	case client.TypeSet, client.TypeMap, client.TypeLog:
-		if top := k.index.Top(key); top != nil {
-			dots = append(dots, top.Dot)
-		}
-		return dots
+	clock := k.rep.Replica().Clock()
+	if k.index.CoveredBy(key, clock) {
+		return nil
 	}
 	for c := range k.index.Ascend(key, "") {
-		dots = append(dots, c.Dot)
+		if !clock.Contains(c.Dot) {
+			dots = append(dots, c.Dot)
+		}
 	}
 	return dots
 }
 
-// view returns the view of key without its Len.
-func (k *Keyspace) view(key string) (v client.View, err error) {
-	now := k.env.now().UnixMilli()
+// view returns the view of key. If the key is a set and sample is not nil, it also fills in sample.
+func (k *Keyspace) view(key string, sample *op.Sample) (v client.View, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	now := k.catchUpExpiry()
 	shown := k.visibleSibling(key)
 	if shown == nil {
 		return v, client.ErrNotFound
@@ -80,6 +71,14 @@ func (k *Keyspace) view(key string) (v client.View, err error) {
 	v = client.View{Key: key, Type: e.Type, Version: e.Version, Modified: e.Modified, Expires: e.Expires}
 	cells := k.visibleFrom(key, "", shown.Kind, now)
 	switch shown.Kind {
+	case crdt.KindSet:
+		if v.Len = k.index.CountShown(key, crdt.KindSet); sample != nil && sample.Count <= v.Len/2 {
+			sample.Elements = k.sample(key, sample, now)
+		}
+	case crdt.KindMap:
+		v.Len = k.index.CountShown(key, crdt.KindMap)
+	case crdt.KindLog:
+		v.Len, _ = k.countEntries(key, now)
 	case crdt.KindCounter:
 		res := k.resolutions.get(key)
 		v.Number, err = res.CounterValue(cells, func(c *crdt.Cell) bool { return k.visibleIn(res, c, now) })
@@ -99,12 +98,41 @@ func (k *Keyspace) view(key string) (v client.View, err error) {
 	return v, nil
 }
 
+// sampleAttempts limits the cells that sample examines for each element that it needs.
+const sampleAttempts = 32
+
+// sample chooses elements of the set at key, each with the same probability. It returns nil if
+// the set is small, or if most of its cells are not distinct elements. The caller must hold k.mu.
+func (k *Keyspace) sample(key string, s *op.Sample, nowMs int64) (elements []string) {
+	chosen := make(map[string]bool)
+	for range s.Count * sampleAttempts {
+		c := k.index.PickShown(key, rand.IntN)
+		if c == nil {
+			break
+		}
+		if chosen[c.Path] {
+			continue
+		}
+		// Concurrent adds give an element several cells, of which only the first may count.
+		for first := range k.visibleFrom(key, c.Path, crdt.KindSet, nowMs) {
+			if first.Dot == c.Dot {
+				elements, chosen[c.Path] = append(elements, c.Path), s.Distinct
+			}
+			break
+		}
+		if len(elements) == s.Count {
+			return elements
+		}
+	}
+	return nil
+}
+
 // visibleFrom yields the visible cells of key that have the given kind and a path >=
 // from, in path order. The caller must hold k.mu.
 func (k *Keyspace) visibleFrom(key, from string, kind crdt.Kind, nowMs int64) iter.Seq[*crdt.Cell] {
 	return func(yield func(*crdt.Cell) bool) {
 		res := k.resolutions.get(key)
-		for c := range k.index.Ascend(key, from) {
+		for c := range k.index.AscendShown(key, from) {
 			if c.Kind == kind && k.visibleIn(res, c, nowMs) && !yield(c) {
 				return
 			}
@@ -115,18 +143,12 @@ func (k *Keyspace) visibleFrom(key, from string, kind crdt.Kind, nowMs int64) it
 // Elements implements client.Keyspace.
 func (k *Keyspace) Elements(ctx context.Context, key string, o *client.ElementsOptions) iter.Seq2[client.Element, error] {
 	opts := optionsOf(o)
-	return k.recordedElements(ctx, key, opts, &tokenRecorder{k: k, out: opts.Token})
-}
-
-// recordedElements implements Elements. It adds the returned cells to the consistency
-// token that w builds.
-func (k *Keyspace) recordedElements(ctx context.Context, key string, opts client.ElementsOptions, w *tokenRecorder) iter.Seq2[client.Element, error] {
 	return func(yield func(client.Element, error) bool) {
 		if err := k.checkElements(ctx, key, &opts); err != nil {
 			yield(client.Element{}, err)
 			return
 		}
-		n := 0
+		w, n := tokenRecorder{k: k, out: opts.Token}, 0
 		var page []*crdt.Cell
 		for at, more := string(opts.After), true; more; {
 			if err := ctx.Err(); err != nil {
@@ -134,7 +156,7 @@ func (k *Keyspace) recordedElements(ctx context.Context, key string, opts client
 				return
 			}
 			var err error
-			page, at, more, err = k.elements(page[:0], key, at, &opts)
+			page, at, more, err = k.elements(page[:0], key, at, cmp.Or(opts.Limit, math.MaxInt)-n, &opts)
 			if w.out != nil {
 				if werr := w.record(ctx, dotsOf(page)...); werr != nil {
 					err = werr
@@ -169,13 +191,13 @@ func (k *Keyspace) checkElements(ctx context.Context, key string, o *client.Elem
 	return k.Await(ctx, o.Seen)
 }
 
-// elements appends one page of key's elements to page. The argument after is the
+// elements appends one page of key's elements to page, but at most limit. The argument after is the
 // position at which the previous page ended. If the result more is true, there are
 // further elements, and the caller passes the result last as the next position.
-func (k *Keyspace) elements(page []*crdt.Cell, key, after string, o *client.ElementsOptions) (_ []*crdt.Cell, last string, more bool, err error) {
-	now := k.env.now().UnixMilli()
+func (k *Keyspace) elements(page []*crdt.Cell, key, after string, limit int, o *client.ElementsOptions) (_ []*crdt.Cell, last string, more bool, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	now := k.catchUpExpiry()
 	shown := k.visibleSibling(key)
 	if shown == nil {
 		return page, "", false, client.ErrNotFound
@@ -189,7 +211,7 @@ func (k *Keyspace) elements(page []*crdt.Cell, key, after string, o *client.Elem
 		return page, "", false, err
 	}
 	if kind == crdt.KindLog {
-		return k.entries(page, key, after, now), "", false, nil
+		return k.entries(page, key, after, limit, now), "", false, nil
 	}
 	if kind == crdt.KindMap && k.shadowedByParent(key, under, o.Under, now) {
 		return page, "", false, nil
@@ -214,7 +236,7 @@ func (k *Keyspace) elements(page []*crdt.Cell, key, after string, o *client.Elem
 	}
 	for c := range all {
 		page = append(page, c)
-		if last = c.Path; len(page) == pageElements {
+		if last = c.Path; len(page) == min(limit, pageElements) {
 			more = true
 			break
 		}
@@ -283,11 +305,40 @@ func (k *Keyspace) shadowedByParent(key, path string, fields []string, nowMs int
 	return false
 }
 
-// entries appends one page of the entries of a key of type log. The argument after is
-// the position at which the previous page ended.
-func (k *Keyspace) entries(page []*crdt.Cell, key, after string, nowMs int64) []*crdt.Cell {
-	for _, c := range crdt.LogEntries(k.visibleFrom(key, "", crdt.KindLog, nowMs)) {
-		if c.Path > after {
+// countEntries returns the number of entries that reads of the log at key return, and the number
+// of older ones that they skip because concurrent appends have exceeded the log's capacity.
+func (k *Keyspace) countEntries(key string, nowMs int64) (entries, excess int) {
+	var caps []*crdt.Cell
+	for c := range k.visibleFrom(key, "", crdt.KindLog, nowMs) {
+		if !setsCapacity(c) { // those cells sort before the entries
+			break
+		}
+		caps = append(caps, c)
+	}
+	all := k.index.CountShown(key, crdt.KindLog) - min(len(caps), 1)
+	entries = min(all, crdt.CapOf(slices.Values(caps)))
+	return entries, all - entries
+}
+
+// setsCapacity reports whether a cell of a log holds its capacity, and not an entry.
+func setsCapacity(c *crdt.Cell) bool { return len(c.Path) == 1 }
+
+// entries appends at most limit entries of the log at key that follow the position after.
+func (k *Keyspace) entries(page []*crdt.Cell, key, after string, limit int, nowMs int64) []*crdt.Cell {
+	_, excess := k.countEntries(key, nowMs)
+	for c := range k.visibleFrom(key, "", crdt.KindLog, nowMs) {
+		if excess == 0 {
+			break
+		}
+		if !setsCapacity(c) {
+			after, excess = max(after, c.Path), excess-1
+		}
+	}
+	for c := range k.visibleFrom(key, after+"\x00", crdt.KindLog, nowMs) {
+		if len(page) == limit {
+			break
+		}
+		if !setsCapacity(c) {
 			page = append(page, c)
 		}
 	}

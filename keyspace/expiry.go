@@ -66,6 +66,29 @@ func (k *Keyspace) checkLevel(changes []client.Change, now time.Time) (hideSibli
 	return false, nil
 }
 
+// hideExpired publishes the expiry of the cells whose time has come. If the wall clock has gone
+// backwards, it also shows the cells that expired too early. The caller must hold k.mu.
+func (k *Keyspace) hideExpired(nowMs int64) {
+	if nowMs < k.lastExpiryMs-clockStep.Milliseconds() {
+		k.lastExpiryMs = nowMs
+		for _, c := range k.lifetimes.rewind(nowMs) {
+			k.reevaluate(c, nowMs)
+		}
+	}
+	k.lastExpiryMs = max(k.lastExpiryMs, nowMs) // a tick may bring an older time than a read did
+	for _, c := range k.lifetimes.takeExpired(nowMs) {
+		k.reevaluate(c, nowMs)
+	}
+}
+
+// catchUpExpiry returns the current time, after making the versions and lengths of all keys
+// exact for that time. Otherwise they would lag until the next tick. The caller must hold k.mu.
+func (k *Keyspace) catchUpExpiry() (nowMs int64) {
+	k.nowMs = k.env.now().UnixMilli()
+	k.hideExpired(k.nowMs)
+	return k.nowMs
+}
+
 // trimExpired removes the expired cells of a large key ahead of a write. A write that
 // creates the key again removes them itself, but one op can remove only crdt.MaxRemoves
 // cells. The caller must hold k.mu.
@@ -78,7 +101,7 @@ func (k *Keyspace) trimExpired(key string, now time.Time) {
 		deadline := res.Deadline(c)
 		return deadline != 0 && deadline <= nowMs
 	}
-	if newest := k.index.Family(key).Highest(func(c *crdt.Cell) bool { return !c.Annotation() }); newest == nil || !expired(newest) {
+	if newest := k.newestValue(key); newest == nil || !expired(newest) {
 		return
 	}
 	var dots []crdt.Dot

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/container/shrink"
+	"github.com/meshkv/meshkv/internal/model/cellblock"
 	"github.com/meshkv/meshkv/keyspace/cells"
 )
 
@@ -22,13 +23,15 @@ const clockStep = time.Second
 // them watches consider hidden, and which are due for garbage collection. It never
 // changes the replica, performs no I/O, and is not safe for concurrent use.
 type lifetimes struct {
+	index   *cells.Index                          // the live cells, which lifetimes keeps informed of the hidden ones
 	byOwner map[crdt.Inc]*trackedCells            // tracked cells by writer; no element is empty
 	hidden  shrink.Map[crdt.Dot, crdt.Visibility] // hidden cells, including untracked ones that a crdt.Resolution hides
 	// hiddenSums holds, for each set, map or other multi-cell key, the hash of its
 	// hidden cells. The key's version is the hash of its visible cells, which
 	// Keyspace.summaryOf computes by subtracting this hash from that of all cells.
 	hiddenSums shrink.Map[string, cells.Sum]
-	due        dueHeap // upcoming expiry and collection times
+	due        dueHeap // upcoming expiry times
+	garbage    dueHeap // upcoming collection times of the cells that have expired
 	monoMs     int64   // monotonic time of the last tick, in ms since the keyspace was opened
 
 	tracked         int   // number of cells in byOwner
@@ -36,21 +39,18 @@ type lifetimes struct {
 	hiddenPermanent int   // number of cells in hidden that have no TTL and are not ephemeral
 }
 
-// trackedCells holds the tracked cells of one writer by sequence number. It has no pointers to
-// cells that only have a TTL: there may be millions, and the garbage collector would follow
-// them in hash order, with a cache miss for each.
+// trackedCells describes the tracked cells of one writer.
 type trackedCells struct {
-	all       shrink.Map[uint64, struct{}]
-	ephemeral shrink.Map[uint64, *crdt.Cell]
+	count     int
+	ephemeral shrink.Map[uint64, *crdt.Cell] // by sequence number
 }
 
-// A dueCell is a scheduled action on a cell: hiding it when it expires or, if collect
-// is set, garbage-collecting it.
+// A dueCell schedules the expiry or the garbage collection of a cell. It names the cell by its
+// dot, so that compaction can move the cell, and Go's garbage collector need not scan the schedule.
 type dueCell struct {
-	at      int64 // when the action is due, in Unix milliseconds
-	monoMs  int64 // the cell's expiry by the monotonic clock, in ms since the keyspace was opened
-	cell    *crdt.Cell
-	collect bool
+	at     int64 // when the action is due, in Unix milliseconds
+	monoMs int64 // the cell's expiry by the monotonic clock, in ms since the keyspace was opened
+	dot    crdt.Dot
 }
 
 type dueHeap []dueCell
@@ -61,13 +61,29 @@ func (h dueHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
 func (h *dueHeap) Push(x any)        { *h = append(*h, x.(dueCell)) }
 func (h *dueHeap) Pop() any {
 	last := (*h)[len(*h)-1]
-	(*h)[len(*h)-1] = dueCell{}
 	*h = (*h)[:len(*h)-1]
 	return last
 }
 
-func newLifetimes() *lifetimes {
-	return &lifetimes{byOwner: make(map[crdt.Inc]*trackedCells)}
+// add is heap.Push without its allocation.
+func (h *dueHeap) add(d dueCell) {
+	*h = append(*h, d)
+	heap.Fix(h, len(*h)-1)
+}
+
+// takeDue removes and returns the earliest entry, if it is due at nowMs.
+func (h *dueHeap) takeDue(nowMs int64) (d dueCell, ok bool) {
+	if len(*h) == 0 || (*h)[0].at > nowMs {
+		*h = shrink.Slice(*h)
+		return d, false
+	}
+	return heap.Pop(h).(dueCell), true
+}
+
+func newLifetimes(index *cells.Index) *lifetimes {
+	l := &lifetimes{index: index, byOwner: make(map[crdt.Inc]*trackedCells)}
+	index.SkipHidden(func(c *crdt.Cell) bool { return !l.visible(c) })
+	return l
 }
 
 func permanent(c *crdt.Cell) bool { return c.Expires == 0 && !c.Ephemeral() }
@@ -83,7 +99,7 @@ func (l *lifetimes) add(c *crdt.Cell, nowMs int64, owner crdt.OwnerState) {
 		cells = new(trackedCells)
 		l.byOwner[c.Dot.Inc] = cells
 	}
-	cells.all.Set(c.Dot.Seq, struct{}{})
+	cells.count++
 	if c.Ephemeral() {
 		cells.ephemeral.Set(c.Dot.Seq, c)
 	}
@@ -94,10 +110,25 @@ func (l *lifetimes) add(c *crdt.Cell, nowMs int64, owner crdt.OwnerState) {
 	}
 }
 
-// schedule makes tick return the tracked cell c when it expires, and again when it is
-// due for garbage collection.
+// addBlock calls add for the cells of b, and appends the keys of those that hide their
+// older siblings to keys.
+func (l *lifetimes) addBlock(b *cellblock.Block, nowMs int64, keys []string) []string {
+	if b.Permanent() {
+		return keys
+	}
+	var c crdt.Cell
+	for i := range b.Len() {
+		if l.add(b.View(i, &c), nowMs, crdt.OwnerAlive); c.HidesOlder() {
+			keys = append(keys, c.Key)
+		}
+	}
+	return keys
+}
+
+// schedule makes takeExpired return the tracked cell c when it expires, and takeGarbage
+// return it when it is due for garbage collection.
 func (l *lifetimes) schedule(c *crdt.Cell, nowMs int64) {
-	heap.Push(&l.due, dueCell{at: c.Expires, monoMs: l.monoMs + max(c.Expires-nowMs, 0), cell: c})
+	l.due.add(dueCell{at: c.Expires, monoMs: l.monoMs + max(c.Expires-nowMs, 0), dot: c.Dot})
 }
 
 // remove stops tracking a cell that is no longer live. Its heap entry is discarded when
@@ -106,32 +137,28 @@ func (l *lifetimes) remove(c *crdt.Cell) {
 	if l.mayBeHidden(c) {
 		l.set(c, crdt.Shown)
 	}
-	if permanent(c) || !l.tracks(c) {
+	if permanent(c) {
 		return
 	}
 	cells := l.byOwner[c.Dot.Inc]
 	cells.ephemeral.Delete(c.Dot.Seq)
-	if cells.all.Delete(c.Dot.Seq); cells.all.Len() == 0 {
+	if cells.count--; cells.count == 0 {
 		delete(l.byOwner, c.Dot.Inc)
 	}
 	l.tracked--
 	l.compact()
 }
 
-// compact rebuilds the heap when most entries belong to removed cells. Otherwise a key
-// whose TTL is renewed repeatedly would accumulate entries, and each entry keeps its
-// cell in memory.
+// compact rebuilds the heaps when most entries belong to removed cells. Otherwise a key
+// whose TTL is renewed repeatedly would accumulate entries.
 func (l *lifetimes) compact() {
-	if len(l.due) < max(16, 4*l.tracked) {
+	if len(l.due)+len(l.garbage) < max(16, 4*l.tracked) {
 		return
 	}
-	l.due = shrink.Slice(slices.DeleteFunc(l.due, func(d dueCell) bool { return !l.tracks(d.cell) }))
-	heap.Init(&l.due)
-}
-
-func (l *lifetimes) tracks(c *crdt.Cell) bool {
-	cells := l.byOwner[c.Dot.Inc]
-	return cells != nil && cells.all.Has(c.Dot.Seq)
+	for _, h := range [...]*dueHeap{&l.due, &l.garbage} {
+		*h = shrink.Slice(slices.DeleteFunc(*h, func(d dueCell) bool { return !l.index.Has(d.dot) }))
+		heap.Init(h)
+	}
 }
 
 // visible reports whether c is visible according to what has been published to watches.
@@ -147,59 +174,68 @@ func (l *lifetimes) mayBeHidden(c *crdt.Cell) bool {
 	return l.hiddenPermanent > 0 || l.hidden.Len() > 0 && !permanent(c)
 }
 
-// tick returns the cells that have expired since the last tick, and those that are due
-// for garbage collection. Collection must be due by both the wall clock nowMs and the
-// monotonic clock monoMs, which counts milliseconds since the keyspace was opened.
-func (l *lifetimes) tick(nowMs, monoMs int64) (expired, collect []*crdt.Cell) {
-	l.monoMs = monoMs
-	for len(l.due) > 0 && l.due[0].at <= nowMs {
-		d := heap.Pop(&l.due).(dueCell)
-		early := d.monoMs + collectAfter.Milliseconds() - monoMs
-		switch {
-		case !l.tracks(d.cell):
-		case !d.collect:
-			expired = append(expired, d.cell)
-			d.at, d.collect = d.at+collectAfter.Milliseconds(), true
-			heap.Push(&l.due, d)
-		case early > 0:
-			d.at = nowMs + early
-			heap.Push(&l.due, d)
-		default:
-			collect = append(collect, d.cell)
+// takeExpired returns the cells that have expired since the last call.
+func (l *lifetimes) takeExpired(nowMs int64) (expired []*crdt.Cell) {
+	for d, ok := l.due.takeDue(nowMs); ok; d, ok = l.due.takeDue(nowMs) {
+		if c := l.index.ByDot(d.dot); c != nil {
+			expired = append(expired, c)
+			d.at += collectAfter.Milliseconds()
+			l.garbage.add(d)
 		}
 	}
-	l.due = shrink.Slice(l.due)
-	return expired, collect
+	return expired
+}
+
+// takeGarbage returns the cells that are due for garbage collection. Collection must be due
+// by both the wall clock nowMs and the monotonic clock monoMs, which counts milliseconds since
+// the keyspace was opened.
+func (l *lifetimes) takeGarbage(nowMs, monoMs int64) (garbage []*crdt.Cell) {
+	l.monoMs = monoMs
+	for d, ok := l.garbage.takeDue(nowMs); ok; d, ok = l.garbage.takeDue(nowMs) {
+		switch early := d.monoMs + collectAfter.Milliseconds() - monoMs; {
+		case !l.index.Has(d.dot):
+		case early > 0:
+			d.at = nowMs + early
+			l.garbage.add(d)
+		default:
+			garbage = append(garbage, l.index.ByDot(d.dot))
+		}
+	}
+	return garbage
 }
 
 // rewind reschedules all cells after the wall clock has gone backwards. It returns the
 // cells that were hidden as expired but have not expired by the corrected clock.
 func (l *lifetimes) rewind(nowMs int64) (early []*crdt.Cell) {
-	for i := range l.due {
-		d := &l.due[i]
-		d.at, d.collect = d.cell.Expires, false
-		if d.at > nowMs && l.hidden.Get(d.cell.Dot) == crdt.HiddenExpired {
-			early = append(early, d.cell)
+	for _, d := range l.garbage {
+		if c := l.index.ByDot(d.dot); c != nil {
+			d.at = c.Expires
+			l.due.add(d)
 		}
 	}
-	heap.Init(&l.due)
+	l.garbage = nil
+	for _, d := range l.due {
+		if d.at > nowMs && l.hidden.Get(d.dot) == crdt.HiddenExpired && l.index.Has(d.dot) {
+			early = append(early, l.index.ByDot(d.dot))
+		}
+	}
 	slices.SortFunc(early, func(a, b *crdt.Cell) int { return a.Dot.Compare(b.Dot) })
 	return early
 }
 
-// nextDue returns when tick next has work to do, in Unix milliseconds. ok is false if
-// nothing is scheduled.
+// nextDue returns when a cell next expires or is due for garbage collection, in Unix
+// milliseconds. ok is false if nothing is scheduled.
 func (l *lifetimes) nextDue() (ms int64, ok bool) {
-	if len(l.due) == 0 {
-		return 0, false
+	for _, h := range [...]dueHeap{l.due, l.garbage} {
+		if len(h) > 0 && (!ok || h[0].at < ms) {
+			ms, ok = h[0].at, true
+		}
 	}
-	return l.due[0].at, true
+	return ms, ok
 }
 
 // retryCollect schedules another collection attempt for c at the given time.
-func (l *lifetimes) retryCollect(c *crdt.Cell, at int64) {
-	heap.Push(&l.due, dueCell{at: at, cell: c, collect: true})
-}
+func (l *lifetimes) retryCollect(c *crdt.Cell, at int64) { l.garbage.add(dueCell{at: at, dot: c.Dot}) }
 
 // ownedBy returns the ephemeral cells of inc in ascending dot order.
 func (l *lifetimes) ownedBy(inc crdt.Inc) []*crdt.Cell {
@@ -231,6 +267,7 @@ func (l *lifetimes) set(c *crdt.Cell, v crdt.Visibility) (changed bool) {
 	}
 	if (old == crdt.Shown) != (v == crdt.Shown) && c.Kind != crdt.KindRegister {
 		l.updateHiddenSum(c, v != crdt.Shown)
+		l.index.Refresh(c)
 	}
 	return old != v
 }

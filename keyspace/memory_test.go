@@ -129,6 +129,22 @@ func TestMemoryPerKey(t *testing.T) {
 	}
 }
 
+func TestMemoryPerKeyWithTTL(t *testing.T) {
+	const limit = 150
+	n := heapTestKeys(t)
+	live, _ := idleHeap(func() *Keyspace {
+		k := openEmpty(testEnv())
+		for i := range n {
+			putBenchKey(t, k, i, &client.PutOptions{TTL: time.Hour, HideSiblings: true})
+		}
+		return k
+	})
+	overhead := live/float64(n) - benchKeyBytes - benchValueBytes
+	if t.Logf("%.1f B per key", overhead); overhead > limit {
+		t.Errorf("got an overhead of %.1f B per key, want at most %d", overhead, limit)
+	}
+}
+
 // A keyspace releases the memory of removed keys, including the heap pages that they
 // shared with the remaining keys.
 func TestMemoryIsReleased(t *testing.T) {

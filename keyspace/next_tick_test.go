@@ -35,7 +35,7 @@ type seenState struct {
 	Wakes     int
 	Queued    int64
 	SweepAt   time.Time
-	Scheduled int // entries in lifetimes.due
+	Scheduled int // changes when an entry of the schedule is added, moved or removed
 	Hidden    map[crdt.Dot]crdt.Visibility
 	Removed   int
 	Settled   map[crdt.Dot]int64
@@ -48,7 +48,7 @@ func stateOf(k *Keyspace) seenState {
 	data, clock := k.rep.Root()
 	s := seenState{
 		Stats: k.rep.Stats(), Links: k.rep.Links(), Data: hexSum(data) + hexSum(clock), Wakes: k.env.Waker.(*countWakes).n,
-		Queued: k.env.queues.bytes.Load(), SweepAt: k.sweepAt, Scheduled: len(k.lifetimes.due), Hidden: make(map[crdt.Dot]crdt.Visibility),
+		Queued: k.env.queues.bytes.Load(), SweepAt: k.sweepAt, Scheduled: len(k.lifetimes.due) + 2*len(k.lifetimes.garbage), Hidden: make(map[crdt.Dot]crdt.Visibility),
 		Removed: len(k.ephemerals.removed), Settled: maps.Clone(k.losers.since), Log: k.feed.Last(),
 	}
 	for d := range k.lifetimes.hidden.Keys() {

@@ -143,7 +143,7 @@ func (k *Keyspace) newestVisible(key string, res *crdt.Resolution) (found *crdt.
 		}
 		return nil
 	}
-	k.index.Descend(key, func(c *crdt.Cell) bool {
+	k.index.DescendShown(key, func(c *crdt.Cell) bool {
 		if k.visibleIn(res, c, now) {
 			found = c
 		}
@@ -210,21 +210,23 @@ func (k *Keyspace) writerName(inc crdt.Inc) string {
 }
 
 // Written returns a version to wait for in order to see this node's writes to key on
-// another replica. If the key has a live cell that this node wrote, the result is that
-// cell's version. Otherwise this node may have deleted the key, so the result is the
-// version of its latest write to the keyspace. The second result is false if this node
+// another replica. If the key has a live plain value that this node wrote, the result is
+// that value's version. Otherwise this node may have deleted the key or one of its elements, so
+// the result is the version of its latest write to the keyspace. The second result is false if this node
 // has written nothing.
 func (k *Keyspace) Written(key string) (client.Version, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r := k.rep.Replica()
 	d := crdt.Dot{Inc: r.Inc()}
-	for _, c := range k.index.ByKey(key) {
-		if c.Dot.Inc == d.Inc {
+	plain := true
+	k.index.Descend(key, func(c *crdt.Cell) bool {
+		if plain = c.Kind == crdt.KindRegister; c.Dot.Inc == d.Inc {
 			d.Seq = max(d.Seq, c.Dot.Seq)
 		}
-	}
-	if d.Seq == 0 {
+		return plain
+	})
+	if d.Seq == 0 || !plain {
 		d.Seq = r.Seq()
 	}
 	return versionOf(d), d.Seq > 0
@@ -257,8 +259,8 @@ func (k *Keyspace) List(ctx context.Context, prefix string, o *client.ListOption
 				yield(client.Entry{}, err)
 				return
 			}
-			now := k.env.now().UnixMilli()
 			k.mu.Lock()
+			now := k.catchUpExpiry()
 			page, next, more = k.page(page[:0], prefix, next, func(key string) *crdt.Cell {
 				if opts.Conflicts && !k.hasConflict(key) {
 					return nil

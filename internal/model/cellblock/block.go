@@ -30,6 +30,13 @@ type Block struct {
 	text     string // the key and then the path of each cell
 	values   []byte
 	pathLens *[MaxCells]uint8 // nil if no cell has a path
+	expiries *expiries        // nil if no cell has an expiry time or flags
+}
+
+// expiries holds the fields that only cells with a TTL use.
+type expiries struct {
+	times [MaxCells]int64
+	flags [MaxCells]crdt.Flags
 }
 
 // An entry holds the fixed-size fields of a cell, and locates the others in the block. A
@@ -45,10 +52,10 @@ const (
 	seqMask = 1<<seqBits - 1
 )
 
-// Accepts reports whether a block can store c. That is true for a small register without
-// an expiry time or flags.
+// Accepts reports whether a block can store c. That is true for a small register that
+// is not ephemeral.
 func Accepts(c *crdt.Cell) bool {
-	return c.Kind == crdt.KindRegister && c.Flags == 0 && c.Expires == 0 && len(c.Key)+len(c.Path)+len(c.Value) <= MaxCellBytes
+	return c.Kind == crdt.KindRegister && c.Flags&^crdt.FlagHidesOlder == 0 && len(c.Key)+len(c.Path)+len(c.Value) <= MaxCellBytes
 }
 
 // New returns a block with copies of the given cells, in the same order. There must be
@@ -81,6 +88,12 @@ func New(cells []crdt.Cell) Block {
 			b.pathLens[i] = uint8(len(c.Path))
 			text.WriteString(c.Path)
 		}
+		if c.Expires != 0 || c.Flags != 0 {
+			if b.expiries == nil {
+				b.expiries = new(expiries)
+			}
+			b.expiries.times[i], b.expiries.flags[i] = c.Expires, c.Flags
+		}
 		b.values = append(b.values, c.Value...)
 		b.entries[i] = entry{
 			hlc: c.HLC, dot: uint32(n)<<seqBits | uint32(c.Dot.Seq&seqMask), textEnd: uint16(text.Len()), valueEnd: uint16(len(b.values)),
@@ -92,6 +105,9 @@ func New(cells []crdt.Cell) Block {
 
 // Len returns the number of cells.
 func (b *Block) Len() int { return len(b.entries) }
+
+// Permanent reports whether no cell has an expiry time or flags.
+func (b *Block) Permanent() bool { return b.expiries == nil }
 
 // Dot returns the dot of cell i.
 func (b *Block) Dot(i int) crdt.Dot {
@@ -127,6 +143,9 @@ func (b *Block) View(i int, c *crdt.Cell) *crdt.Cell {
 	c.Path = b.text[int(text)+len(c.Key) : e.textEnd]
 	c.Value = b.values[value:e.valueEnd:e.valueEnd]
 	c.Dot, c.HLC, c.Expires, c.Kind, c.Flags = b.Dot(i), e.hlc, 0, crdt.KindRegister, 0
+	if b.expiries != nil {
+		c.Expires, c.Flags = b.expiries.times[i], b.expiries.flags[i]
+	}
 	return c
 }
 

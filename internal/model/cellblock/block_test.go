@@ -28,6 +28,9 @@ func TestBlockReturnsItsCells(t *testing.T) {
 					Key: strings.Repeat(string([]byte{byte(i)}), key), Path: strings.Repeat("p", path), Value: bytes.Repeat([]byte{^byte(i)}, value),
 					Dot: crdt.Dot{Inc: crdt.Inc(1 + i%writers), Seq: rng.Uint64()}, HLC: crdt.HLC(rng.Uint64()), Kind: crdt.KindRegister,
 				}
+				if name == "mixed" && rng.IntN(2) == 0 {
+					cells[i].Expires, cells[i].Flags = rng.Int64(), crdt.FlagHidesOlder*crdt.Flags(rng.IntN(2))
+				}
 			}
 			b := New(cells)
 			for i, want := range cells {
@@ -50,7 +53,6 @@ func TestAccepts(t *testing.T) {
 	}
 	for name, c := range map[string]crdt.Cell{
 		"set element": {Key: "k", Kind: crdt.KindSet},
-		"TTL":         {Key: "k", Kind: crdt.KindRegister, Expires: 1},
 		"ephemeral":   {Key: "k", Kind: crdt.KindRegister, Flags: crdt.FlagEphemeral},
 		"too large":   {Key: "k", Path: "p", Kind: crdt.KindRegister, Value: make([]byte, MaxCellBytes-1)},
 	} {
