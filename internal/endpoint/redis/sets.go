@@ -1,12 +1,14 @@
 package redis
 
 import (
-	"errors"
+	"cmp"
+	"math"
 	"math/rand/v2"
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // changeElements adds elements to a set or map, or removes them. It returns how many
@@ -103,91 +105,162 @@ func smismember(c *conn, args [][]byte) {
 
 // size returns the handler of SCARD or HLEN.
 func size(t client.Type) func(*conn, [][]byte) {
-	return func(c *conn, args [][]byte) {
-		if c.api.IsStrong(c.keyspace) {
-			c.replyErr(c.needsEventual("a " + redisType(t)))
-			return
-		}
-		v, err := c.view(string(args[1]))
-		switch {
-		case errors.Is(err, client.ErrNotFound):
-			err = nil
-		case err == nil && v.Type != t:
-			err = client.ErrWrongType
-		}
-		c.replyCount(v.Len, err)
+	return func(c *conn, args [][]byte) { c.replyCount(c.countElements(string(args[1]), t)) }
+}
+
+// countElements returns the size of the set or map at key, which must have type t. A missing
+// key has no elements.
+func (c *conn) countElements(key string, t client.Type) (int, error) {
+	if c.api.IsStrong(c.keyspace) {
+		return 0, c.needsEventual("a " + redisType(t))
+	}
+	switch v, err := c.view(key); {
+	case isAbsent(err):
+		return 0, nil
+	case err == nil && v.Type != t:
+		return 0, client.ErrWrongType
+	default:
+		return v.Len, err
 	}
 }
 
 // srandmember implements SRANDMEMBER key [count]. With a negative count, elements may
 // repeat.
 func srandmember(c *conn, args [][]byte) {
-	l, err := c.collect(string(args[1]), client.TypeSet)
-	names := l.names
-	if err != nil {
-		c.replyErr(err)
-		return
-	}
-	if len(args) == 2 {
-		if len(names) == 0 {
-			c.out.null()
+	n := int64(1)
+	if len(args) > 2 {
+		var err error
+		if n, err = rediscmd.ParseInteger(args[2]); err != nil || n < -maxCollected/32 {
+			c.replyErr(rediscmd.ErrNotInteger)
 			return
 		}
-		c.out.text(names[rand.IntN(len(names))])
-		return
 	}
-	n, err := rediscmd.ParseInteger(args[2])
-	switch {
-	case err != nil || n < -maxCollected/32:
-		c.replyErr(rediscmd.ErrNotInteger)
+	switch names, err := c.randomElements(string(args[1]), int(min(max(n, -n), math.MaxInt32)), n > 0); {
+	case err != nil:
+		c.replyErr(err)
+	case len(args) > 2:
+		c.out.texts(names)
 	case len(names) == 0:
-		c.out.array(0)
-	case n < 0:
-		var some collection
-		for range -n {
-			if err := some.add(names[rand.IntN(len(names))], nil); err != nil {
-				c.replyErr(err)
-				return
-			}
-		}
-		c.out.texts(some.names)
+		c.out.null()
 	default:
-		rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
-		c.out.texts(names[:min(int64(len(names)), n)])
+		c.out.text(names[0])
 	}
 }
 
-// combine returns the handler of SINTER, SUNION or SDIFF. keep decides whether an
-// element is in the result, given whether the first set has it (first), how many sets
-// have it (in), and the total number of sets (sets).
-func combine(union bool, keep func(first bool, in, sets int) bool) func(*conn, [][]byte) {
-	return func(c *conn, args [][]byte) {
-		type seen struct {
-			first bool
-			in    int
+// maxSample limits the elements that a replica chooses while it blocks the keyspace's writers.
+const maxSample = 4096
+
+// randomElements chooses n elements of a set. If they must be distinct, it returns at most as
+// many as the set has.
+func (c *conn) randomElements(key string, n int, distinct bool) ([]string, error) {
+	if 0 < n && n <= maxSample {
+		// If the view fails, so does the listing below, which reports the error.
+		sample := op.Sample{Count: n, Distinct: distinct}
+		_, err := c.api.Call(op.WithSample(c.context(), &sample), &client.Call{Op: client.OpView, Keyspace: c.keyspace, Key: key})
+		if err == nil && sample.Elements != nil {
+			return sample.Elements, nil
 		}
-		all := make(map[string]seen)
-		var l collection
-		for i, key := range args[1:] {
-			err := c.elements(string(key), client.TypeSet, client.ElementsOptions{}, func(e *client.Element) error {
-				s, known := all[e.Path[0]]
-				if !known && i > 0 && !union {
-					return nil
-				}
-				all[e.Path[0]] = seen{s.first || i == 0, s.in + 1}
-				if known {
-					return nil
-				}
-				return l.add(e.Path[0], nil)
-			})
-			if err != nil {
-				c.replyErr(err)
-				return
-			}
-		}
-		c.replySet(slices.DeleteFunc(l.names, func(name string) bool {
-			s := all[name]
-			return !keep(s.first, s.in, len(args)-1)
-		}), nil)
 	}
+	all, err := c.collect(key, client.TypeSet)
+	names := all.names
+	if err != nil || len(names) == 0 {
+		return nil, err
+	}
+	if distinct {
+		rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+		return names[:min(len(names), n)], nil
+	}
+	var some collection
+	for range n {
+		if err := some.add(names[rand.IntN(len(names))], nil); err != nil {
+			return nil, err
+		}
+	}
+	return some.names, nil
+}
+
+func sunion(c *conn, args [][]byte) {
+	var union collection
+	seen := make(map[string]bool)
+	for _, key := range args[1:] {
+		err := c.elements(string(key), client.TypeSet, client.ElementsOptions{}, func(e *client.Element) error {
+			if seen[e.Path[0]] {
+				return nil
+			}
+			seen[e.Path[0]] = true
+			return union.add(e.Path[0], nil)
+		})
+		if err != nil {
+			c.replyErr(err)
+			return
+		}
+	}
+	c.replySet(union.names, nil)
+}
+
+func sinter(c *conn, args [][]byte) { c.replySet(c.filterSets(args[1:], true)) }
+
+func sdiff(c *conn, args [][]byte) { c.replySet(c.filterSets(args[1:], false)) }
+
+// A sizedSet is the key of a set and its number of elements.
+type sizedSet struct {
+	key  string
+	size int
+}
+
+// filterSets returns the elements of the first set that are in all of the other sets if
+// intersect is true, and otherwise those that are in none of them.
+func (c *conn) filterSets(keys [][]byte, intersect bool) ([]string, error) {
+	sets := make([]sizedSet, len(keys))
+	for i, key := range keys {
+		size, err := c.countElements(string(key), client.TypeSet)
+		if err != nil {
+			return nil, err
+		}
+		sets[i] = sizedSet{string(key), size}
+	}
+	if intersect {
+		slices.SortStableFunc(sets, func(a, b sizedSet) int { return cmp.Compare(a.size, b.size) })
+	}
+	first, err := c.collect(sets[0].key, client.TypeSet)
+	if err != nil {
+		return nil, err
+	}
+	names := first.names
+	for _, set := range sets[1:] {
+		found, err := c.findElements(set, names)
+		if err != nil {
+			return nil, err
+		}
+		names = slices.DeleteFunc(names, func(name string) bool { return found[name] != intersect })
+	}
+	return names, nil
+}
+
+// lookupCost is the cost of looking up one element, in elements listed. It is high enough for a
+// lookup that is forwarded to another node.
+const lookupCost = 64
+
+// findElements reports for each of names whether set contains it.
+func (c *conn) findElements(set sizedSet, names []string) (map[string]bool, error) {
+	found := make(map[string]bool, len(names))
+	if len(names) <= set.size/lookupCost {
+		for _, name := range names {
+			e, err := c.element(set.key, client.TypeSet, name)
+			if err != nil {
+				return nil, err
+			}
+			found[name] = e != nil
+		}
+		return found, nil
+	}
+	for _, name := range names {
+		found[name] = false
+	}
+	return found, c.elements(set.key, client.TypeSet, client.ElementsOptions{}, func(e *client.Element) error {
+		if _, wanted := found[e.Path[0]]; wanted {
+			found[e.Path[0]] = true
+		}
+		return nil
+	})
 }

@@ -156,16 +156,28 @@ func (c *conn) transact(compares []client.Compare, ops ...client.TxnOp) (client.
 	return r.Txn, err
 }
 
-// scanStrong returns the strong handler of KEYS or DBSIZE. If the keyspace is too large for
-// one program, or the cluster does not support programs yet, it calls paged instead, which
-// is not atomic.
-func scanStrong(paged func(*conn, [][]byte)) func(*conn, [][]byte) {
-	return func(c *conn, args [][]byte) {
-		if err := c.replyStrong(args); errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrNotUpgraded) {
-			paged(c, args)
-		} else if err != nil {
-			c.replyErr(err)
-		}
+// keysStrong is the strong handler of KEYS. If the keyspace is too large for one program, or
+// the cluster does not support programs yet, it lists the keys in pages, which is not atomic.
+func keysStrong(c *conn, args [][]byte) {
+	if err := c.replyStrong(args); errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrNotUpgraded) {
+		keysLike(c, args)
+	} else if err != nil {
+		c.replyErr(err)
+	}
+}
+
+// dbsizeStrong is the strong handler of DBSIZE. It reads a range, which counts keys without
+// visiting them, unlike a program.
+func dbsizeStrong(c *conn, args [][]byte) {
+	all := &client.TxnGet{End: client.PrefixEnd(""), Limit: 1, KeysOnly: true, Count: true}
+	r, err := c.callStrong(&client.StrongCall{Kind: client.CallRange, Range: all})
+	switch {
+	case errors.Is(err, client.ErrBadRequest), err == nil && r.Txn.Results[0].Count < uint64(len(r.Txn.Results[0].Entries)):
+		dbsize(c, args) // a server of version 0.1 cannot count a range
+	case err != nil:
+		c.replyErr(err)
+	default:
+		c.out.integer(int64(r.Txn.Results[0].Count))
 	}
 }
 
