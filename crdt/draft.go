@@ -45,10 +45,9 @@ type Draft struct {
 	maxKey    string      // highest key ever added to this draft
 	index     *addedIndex // index of the added cells; built on the first lookup in a large draft
 	removed   []*Cell     // cells of the replica to remove
-	// logs caches the entries of each log that this draft has trimmed to its capacity.
-	// It maps the log's key to the remaining entries, oldest first. Any other removal
-	// from a log deletes that log from the cache.
-	logs       map[string][]*Cell
+	// logs describes each log that this draft has trimmed to its capacity, by key. Any
+	// other removal from a log deletes that log from this cache.
+	logs       map[string]*draftLog
 	removedSet map[Dot]struct{} // dots of the removed cells; built on the first lookup among more than maxRemovedScan
 	changed    keyFilter        // the keys of the added and removed cells
 	// newest is a cache for kindOf. It maps a key to the key's newest visible cell in
@@ -202,7 +201,7 @@ func (d *Draft) kindOf(key string, top *Cell) Kind {
 		return top.Kind
 	}
 	var newest *Cell
-	d.r.cells.Descend(key, func(c *Cell) bool {
+	d.descendShown(key, func(c *Cell) bool {
 		if d.retains(c) && d.visible(c) {
 			newest = c
 		}
@@ -263,7 +262,7 @@ func (d *Draft) cellsUnder(key, path string, kind Kind) iter.Seq[*Cell] {
 				return
 			}
 		}
-		for _, c := range d.addedOf(key) {
+		for _, c := range d.addedUnder(key, path, kind) {
 			if c.Key == key && strings.HasPrefix(c.Path, path) && (kind == 0 || c.Kind == kind) && !yield(c) {
 				return
 			}

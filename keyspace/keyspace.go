@@ -196,13 +196,14 @@ func Open(id string, env *Env, st storage.KeyspaceState, now time.Time) *Keyspac
 
 func open(id string, origin crdt.Inc, env *Env, st storage.KeyspaceState, now time.Time) *Keyspace {
 	name, _, _ := strings.Cut(id, "#")
+	index := cells.New()
 	k := &Keyspace{
 		name:        name,
 		id:          id,
 		origin:      origin,
 		env:         env,
-		index:       cells.New(),
-		lifetimes:   newLifetimes(),
+		index:       index,
+		lifetimes:   newLifetimes(index),
 		resolutions: newResolutions(),
 		acks:        newAckTracker(),
 		tokens:      newTokenIssuer(id),
@@ -221,7 +222,10 @@ func open(id string, origin crdt.Inc, env *Env, st storage.KeyspaceState, now ti
 	nowMs := now.UnixMilli()
 	k.nowMs, k.lastExpiryMs, k.opened = nowMs, nowMs, now
 	var unresolved []string
-	for _, c := range st.Cells { // the cells in st.Blocks are permanent plain values
+	for _, b := range st.Blocks {
+		unresolved = k.lifetimes.addBlock(b, nowMs, unresolved)
+	}
+	for _, c := range st.Cells {
 		if c.Annotation() {
 			k.annotated.Store(true)
 		}

@@ -319,14 +319,8 @@ func (k *Keyspace) shownOf(key string) *crdt.Cell {
 }
 
 // shownCell returns the newest cell of key that watches consider visible, or nil.
-func (k *Keyspace) shownCell(key string) (shown *crdt.Cell) {
-	k.index.Descend(key, func(c *crdt.Cell) bool {
-		if k.lifetimes.visible(c) {
-			shown = c
-		}
-		return shown == nil
-	})
-	return shown
+func (k *Keyspace) shownCell(key string) *crdt.Cell {
+	return k.index.Family(key).Highest(k.lifetimes.visible)
 }
 
 // updateHiddenKey adds key to k.hiddenKeys or removes it. The argument shown is the

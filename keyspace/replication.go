@@ -129,16 +129,8 @@ func (k *Keyspace) Tick(now time.Time) {
 // monotonic clock.
 func (k *Keyspace) expire(now time.Time) {
 	nowMs := now.UnixMilli()
-	if nowMs < k.lastExpiryMs-clockStep.Milliseconds() {
-		for _, c := range k.lifetimes.rewind(nowMs) {
-			k.reevaluate(c, nowMs)
-		}
-	}
-	k.lastExpiryMs = nowMs
-	expired, collect := k.lifetimes.tick(nowMs, now.Sub(k.opened).Milliseconds())
-	for _, c := range expired {
-		k.reevaluate(c, nowMs)
-	}
+	k.hideExpired(nowMs)
+	collect := k.lifetimes.takeGarbage(nowMs, now.Sub(k.opened).Milliseconds())
 	if len(collect) == 0 {
 		return
 	}

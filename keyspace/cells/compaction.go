@@ -34,7 +34,7 @@ func (x *Index) CompactFilled(moved func(from, to *cellblock.Block)) {
 // whether the pass is complete. The next call then starts a new pass. A step copies
 // about the given number of cells.
 //
-// The pass copies the small, permanent registers that were written before the given
+// The pass copies the small registers that were written before the given
 // time into blocks, one for each chunk of the slab. It rebuilds the blocks in which many
 // cells have been overwritten or removed. That also undoes heap fragmentation: the Go
 // runtime does not move objects, so a few surviving cells would keep the pages of all

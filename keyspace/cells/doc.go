@@ -13,6 +13,7 @@
 //	ordered.go    refs in key order
 //	dots.go       dot to ref
 //	cell_tree.go  B-trees for keys with many cells: sets, maps and counters
+//	shown.go      the cells of such a key that are not hidden, and their number
 //	prefetch.go   cache prefetching for batches
 //
 // General-purpose maps would need a fifth of the code. The custom structures exist to
