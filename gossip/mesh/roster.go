@@ -16,7 +16,7 @@ import (
 
 const (
 	dialBackoff            = 100 * time.Millisecond // first retry delay for a live member; doubles up to Redial
-	higherNameDelay        = time.Second            // the node with the higher name waits this long for the other to dial first
+	higherNameDelay        = time.Second            // one of two nodes waits this long for the other to dial first; see firstDial
 	joinBackoff            = time.Second            // first retry delay for a push/pull with a linked peer
 	maxJoinBackoff         = 8 * time.Second        // maximum delay between push/pulls with a peer that has a link but is unknown to serf
 	maxPulls               = 8                      // maximum push/pulls started in one joinBackoff interval, across all peers
@@ -24,9 +24,7 @@ const (
 	maxFailedJoinBackoff   = time.Minute            // maximum delay between push/pulls with a peer that has a link but that serf reports as failed
 	stableAfter            = time.Minute            // a member that stays alive this long no longer counts as flapping
 	simultaneousDialWindow = 2 * time.Second        // two links to one peer within this time count as simultaneous dials
-	maxFormerBackoff       = 15 * time.Second
-	maxFormer              = 64
-	maxUnknown             = 256 // limit on records of peers that serf does not know yet
+	maxUnknown             = 256                    // limit on records of peers that serf does not know yet
 
 	// maxAhead is how far in the future, by the local clock, the start time in a peer's
 	// incarnation ID may be. The limit is needed because a node's newer incarnation
@@ -67,6 +65,7 @@ type roster struct {
 	inbound     paths.Inbound // whether peers can dial this node
 	udp         paths.UDP
 	former      []formerMember // members that are redialed although serf no longer knows them; at most maxFormer
+	formerDials int            // how many more of the saved members may be dialed at once; see addFormer
 	seeds       []*seed
 	changed     []string // queue of member names with a pending event, without duplicates
 	left        bool     // this node has left or is shutting down, so no new links are made
@@ -136,15 +135,6 @@ type linkState struct {
 	wanted        bool      // the peer wants the link, according to its last frameWant
 	unwantedSince time.Time // when both sides stopped wanting the link; zero if either side wants it
 	live          bool      // recent traffic on the link shows that the peer is running; see checkLinkLiveness
-}
-
-// A formerMember is a member that serf does not know but that is still redialed. It was
-// either reaped after it failed, or saved by an earlier run.
-type formerMember struct {
-	name, addr string
-	dialing    bool
-	fails      int
-	next       time.Time
 }
 
 type actionKind uint8
@@ -268,7 +258,7 @@ func (r *roster) updateMember(now time.Time, m Member) {
 		rec.linklessSince, rec.full = time.Time{}, false
 		if m.Status == StatusAlive && rec.link == nil && r.wants(m.Name) {
 			rec.linklessSince = now
-			rec.nextDial = r.firstDial(now, m.Name)
+			rec.nextDial = r.firstDial(now, rec)
 		}
 		rec.joinOnce = m.Status == StatusAlive && m.Inc == 0 && before.Status == StatusFailed
 		switch m.Status {
@@ -297,8 +287,15 @@ func (r *roster) updateMember(now time.Time, m Member) {
 	r.queueEvent(rec)
 }
 
-func (r *roster) firstDial(now time.Time, name string) time.Time {
-	if r.self.name < name {
+// firstDial returns when to dial a member whose link is missing. One of the two nodes waits, so
+// that they do not open two connections. In a full mesh, that is the one with the higher name.
+// In a large cluster it is the older process, because gossip takes seconds to tell it of a new one.
+func (r *roster) firstDial(now time.Time, rec *record) time.Time {
+	first := r.self.name < rec.member.Name
+	if r.local(now).Large {
+		first = r.self.inc > rec.member.Inc
+	}
+	if first {
 		return now
 	}
 	return now.Add(r.jitter(higherNameDelay))

@@ -158,7 +158,7 @@ func (r *roster) linkDown(now time.Time, name string) {
 		rec.nextDial = r.firstHeal(now)
 	case r.wants(name):
 		rec.linklessSince = now
-		rec.nextDial = r.firstDial(now, name)
+		rec.nextDial = r.firstDial(now, rec)
 	}
 	r.queueEvent(rec)
 }

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"slices"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -79,36 +78,6 @@ func (r *roster) firstHeal(now time.Time) time.Time {
 // the constant healers.
 func (r *roster) mayHeal(now time.Time) bool {
 	return r.healLimiter.AllowN(now, 1)
-}
-
-// addFormer adds members known from an earlier run. They are dialed immediately, and
-// then with exponential backoff.
-func (r *roster) addFormer(known []formerMember) {
-	for _, f := range known {
-		if f.name != r.self.name && f.addr != r.self.addr && r.records[f.name] == nil && len(r.former) < maxFormer {
-			r.former = append(r.former, f)
-		}
-	}
-}
-
-// formerDialed records the result of a dial to a former member, one that serf no longer
-// knows. The argument answered is the name of the node that answered, if any. If
-// another node now has the address, the former member is dropped.
-func (r *roster) formerDialed(start time.Time, name, answered string) {
-	for i := range r.former {
-		f := &r.former[i]
-		if f.name != name {
-			continue
-		}
-		if answered != "" && answered != name {
-			r.former = slices.Delete(r.former, i, i+1)
-			return
-		}
-		f.dialing = false
-		f.next = start.Add(r.healDelay(min(maxFormerBackoff, r.timing.Redial<<min(f.fails, 10)), r.alive))
-		f.fails++
-		return
-	}
 }
 
 // tick returns the actions that are due. The argument budget limits how many of those
@@ -201,18 +170,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 	if a, ok := r.tickSearch(now); ok {
 		acts = append(acts, a)
 	}
-	for i := range r.former {
-		f := &r.former[i]
-		if f.next.IsZero() && !f.dialing && r.isSeedAddr(f.addr) { // the seed's dial comes first; see nextSeedAddrs
-			f.next = now.Add(r.timing.Redial)
-		}
-		if !f.dialing && !now.Before(f.next) && dials < budget {
-			dials++
-			f.dialing = true
-			acts = append(acts, action{kind: actFormer, name: f.name, addr: f.addr})
-		}
-	}
-	return acts
+	return append(acts, r.tickFormer(now, budget-dials)...)
 }
 
 // tickLink appends any action that is due for a linked peer to the list acts.
@@ -259,7 +217,7 @@ func (r *roster) tickLinkless(now time.Time, rec *record, belowLimit bool) bool 
 	}
 	if rec.linklessSince.IsZero() {
 		rec.linklessSince = now
-		rec.nextDial = r.firstDial(now, rec.member.Name)
+		rec.nextDial = r.firstDial(now, rec)
 	}
 	if r.local(now).DistrustsDials() {
 		rec.linklessSince = now

@@ -173,14 +173,14 @@ func (h swimHost) Pinged(name string, event swim.PingEvent) {
 // PushPullsNeeded returns 0 if serf knows the member by now: a join can be queued twice if the
 // first one is slow. After a partition it takes two exchanges. In the first, each node learns
 // that the other side considers it dead, and issues a refutation. The second delivers the
-// refutations.
+// refutations. A new process has nothing to refute.
 func (h swimHost) PushPullsNeeded(with swim.Address) int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if rec := h.roster.records[with.Name]; rec != nil && rec.link != nil && !h.roster.needsJoin(rec) {
 		return 0
 	}
-	if rec := h.roster.recordAt(with.Addr); rec != nil && rec.member.Status == StatusFailed {
+	if rec := h.roster.recordAt(with.Addr); rec != nil && rec.member.Status == StatusFailed && !rec.restarted() {
 		return 2
 	}
 	return 1
