@@ -16,6 +16,10 @@ type snapshot struct {
 	// substitutes holds the links that replace unreliable neighbors, by keyspace name. The
 	// key for the cluster's neighborhood is "".
 	substitutes map[string]overlay.Links
+
+	postponed bool     // the node opens no links to its neighbors yet; see interim.go
+	interim   []string // sorted; peers that act as neighbors until those have links
+	detached  bool     // no neighbor has a link, so all links act as those of neighbors
 }
 
 // A neighborhood describes the topology of one set of nodes: its members, and which of them
@@ -25,6 +29,7 @@ type neighborhood struct {
 	links   overlay.Links
 	trees   *overlay.Trees // nil in a full mesh
 	since   time.Time      // when the members last changed
+	own     bool           // the links are those of a keyspace, not of the cluster
 }
 
 func newNeighborhood(self string, members []overlay.Member, zones *overlay.Zones) neighborhood {

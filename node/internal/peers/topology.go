@@ -28,6 +28,7 @@ type Replicas interface {
 // It is safe for concurrent use.
 type Topology struct {
 	self         overlay.Member
+	started      time.Time
 	current      atomic.Pointer[snapshot]
 	invalidated  chan struct{} // capacity 1
 	computations atomic.Int64
@@ -36,7 +37,7 @@ type Topology struct {
 // NewTopology returns the topology of the named node. Until Run has computed the
 // neighbors for the first time, every link has the role gossip.RoleDirect.
 func NewTopology(name, zone string) *Topology {
-	t := &Topology{self: overlay.Member{Name: name, Zone: zone}, invalidated: make(chan struct{}, 1)}
+	t := &Topology{self: overlay.Member{Name: name, Zone: zone}, started: time.Now(), invalidated: make(chan struct{}, 1)}
 	t.current.Store(&snapshot{layout: &layout{cluster: neighborhood{links: overlay.Links{Complete: true}}}})
 	return t
 }
@@ -57,7 +58,11 @@ func (t *Topology) Role(keyspace, peer string) gossip.Role {
 	if role := roleOf(n.links, peer); role != gossip.RoleQuiet {
 		return role
 	}
-	return roleOf(s.substitutes[keyspace], peer)
+	role := roleOf(s.substitutes[keyspace], peer)
+	if role == gossip.RoleQuiet && (s.detached || inSorted(s.interim, peer)) {
+		return gossip.RoleTree
+	}
+	return role
 }
 
 // Members returns the sorted names of the live nodes that replicate a keyspace, or
@@ -81,7 +86,7 @@ func (t *Topology) Children(keyspace string, writer crdt.Inc) (names []string, o
 	if !own {
 		n = s.cluster
 	}
-	if n.trees == nil || len(s.substitutes) > 0 || time.Since(n.since) < settleTime {
+	if n.trees == nil || len(s.substitutes)+len(s.interim) > 0 || time.Since(n.since) < settleTime {
 		return nil, false
 	}
 	for _, m := range s.view.Monitored {
@@ -102,6 +107,7 @@ func (t *Topology) Run(ctx context.Context, m *mesh.Mesh, dir *Directory, replic
 	rotate := time.NewTicker(partnerEvery)
 	defer rotate.Stop()
 	var random partner
+	var resume <-chan time.Time // nil unless links are postponed
 	for {
 		select {
 		case <-ctx.Done():
@@ -114,10 +120,15 @@ func (t *Topology) Run(ctx context.Context, m *mesh.Mesh, dir *Directory, replic
 		case <-rotate.C:
 			random.due = !m.ShedsLoad() // a new link costs a handshake for each keyspace
 			t.Invalidate()
+		case <-resume:
+			scheduled = true
+			timer.Reset(0)
 		case due := <-timer.C:
-			scheduled = false
+			scheduled, resume = false, nil
 			delay.fired(due, time.Now())
-			t.compute(m, dir.View(), replicas, &random)
+			if s := t.compute(m, dir.View(), replicas, &random); s.postponed {
+				resume = time.After(time.Until(s.cluster.since.Add(joinPause)))
+			}
 		}
 	}
 }
@@ -155,31 +166,52 @@ func (l *layout) update(self string, view *View) *layout {
 
 // among returns the neighborhood of self among the live holders of a keyspace. It returns known,
 // a neighborhood in the same layout, if that has the same members.
-func (l *layout) among(self overlay.Member, holders []*Member, known neighborhood) neighborhood {
+//
+// The keyspaces of a new member, one of undescribed, become known later than the member itself.
+// A keyspace that all other members hold keeps the cluster's links meanwhile, because links of its
+// own would be obsolete at once.
+func (l *layout) among(self overlay.Member, holders, undescribed []*Member, known neighborhood) neighborhood {
 	holders = slices.DeleteFunc(holders, func(m *Member) bool { return !m.Alive() })
 	if len(holders) == len(l.zoneOf) {
 		return l.cluster
 	}
+	if unknown := without(undescribed, holders); len(holders)+len(unknown) == len(l.zoneOf) {
+		n := l.cluster
+		n.members, n.trees = slices.DeleteFunc(slices.Clone(n.members), func(name string) bool { return inSorted(unknown, name) }), nil
+		return n
+	}
 	isNew := func(m *Member) bool { return !inSorted(known.members, m.Name) }
-	if len(known.members) == 1+len(holders) && !slices.ContainsFunc(holders, isNew) {
+	if known.own && len(known.members) == 1+len(holders) && !slices.ContainsFunc(holders, isNew) {
 		return known
 	}
 	members := append(make([]overlay.Member, 0, 1+len(holders)), self)
 	for _, m := range holders {
 		members = append(members, overlay.Member{Name: m.Name, Zone: m.Zone})
 	}
-	return newNeighborhood(self.Name, members, overlay.NewZones(members, l.bridged))
+	n := newNeighborhood(self.Name, members, overlay.NewZones(members, l.bridged))
+	n.own = true
+	return n
+}
+
+// without returns the names of the members that are not in excluded.
+func without(members, excluded []*Member) (names []string) {
+	for _, m := range members {
+		if !slices.Contains(excluded, m) {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }
 
 // compute builds and publishes a new snapshot. Most calls follow the opening or closing of
 // a link, so it reuses every part of the previous snapshot whose inputs are unchanged.
-func (t *Topology) compute(m *mesh.Mesh, view *View, replicas Replicas, random *partner) {
+func (t *Topology) compute(m *mesh.Mesh, view *View, replicas Replicas, random *partner) *snapshot {
 	old := t.current.Load()
 	s := &snapshot{layout: old.layout, view: view, keyspaces: make(map[string]neighborhood), substitutes: make(map[string]overlay.Links)}
 	if view != old.view {
 		s.layout = old.update(t.self.Name, view)
 	}
-	var wanted, unreliable []string
+	var wanted, own, unreliable []string
 	if !m.ShedsLoad() { // more links would feed the overload
 		unreliable = m.Unreliable()
 	}
@@ -191,6 +223,7 @@ func (t *Topology) compute(m *mesh.Mesh, view *View, replicas Replicas, random *
 		}
 	}
 	want("", s.cluster)
+	undescribed := view.others(func(m *Member) bool { return m.Alive() && !m.described() })
 	for _, name := range replicas.Names() {
 		if holdings.IsSystem(name) {
 			continue
@@ -200,17 +233,22 @@ func (t *Topology) compute(m *mesh.Mesh, view *View, replicas Replicas, random *
 			n = neighborhood{}
 		}
 		if !known || view != old.view {
-			n = s.among(t.self, view.Holders(name), n)
+			n = s.among(t.self, view.Holders(name), undescribed, n)
 		}
 		s.keyspaces[name] = n
-		want(name, n)
+		if want(name, n); n.own {
+			own = append(own, neighbors(n.links)...)
+		}
+	}
+	if wanted = sortedSet(wanted); time.Since(t.started) < startPeriod {
+		wanted = append(s.useInterim(old, t.self.Name, wanted), own...) // interim neighbors need not hold a keyspace with its own links
 	}
 	if name := random.current(s.zones, t.self.Name, s.zoneOf); name != "" {
 		wanted = append(wanted, name)
 	}
 	t.current.Store(s)
 	t.computations.Add(1)
-	slices.Sort(wanted)
-	m.Want(slices.Compact(wanted))
+	m.Want(wanted)
 	replicas.ApplyTopology(s.zoneOf)
+	return s
 }

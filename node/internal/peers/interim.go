@@ -1,0 +1,77 @@
+package peers
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/gossip/overlay"
+)
+
+// In a mass start, most of a node's neighbors are soon displaced by members that join later.
+// A link costs a handshake and a comparison of every keyspace, so a node postpones the links to
+// its neighbors until the joins pause. Meanwhile it gossips with a few interim neighbors.
+
+const (
+	// startPeriod is how long after its start a node may have interim neighbors. A member that
+	// started less than this before the node counts as having started with it.
+	startPeriod = 30 * time.Second
+	// joinPause is how long the members must be unchanged for a mass start to be over.
+	joinPause = maxDebounce
+	// minInterim is the number of interim neighbors below which a node opens further links.
+	minInterim = 2
+)
+
+// useInterim chooses the interim neighbors of a node that has started recently, and returns the
+// links to want. The argument wanted lists its neighbors in all keyspaces.
+func (s *snapshot) useInterim(old *snapshot, self string, wanted []string) []string {
+	previous, linked := sortedSet(slices.Concat(old.interim, neighbors(old.cluster.links))), linkedAmong(s.view, wanted)
+	s.postponed = time.Since(s.cluster.since) < joinPause && inMassStart(s.view, s.view.Member(self))
+	switch {
+	case s.postponed:
+		s.interim = interimNeighbors(s.view, previous, wanted)
+		wanted, linked = slices.Clone(s.interim), linkedAmong(s.view, s.interim)
+	case len(linked) < len(wanted):
+		s.interim = linkedAmong(s.view, old.interim)
+		wanted = append(wanted, s.interim...)
+	}
+	s.detached = len(linked) == 0 && len(wanted) > 0
+	return wanted
+}
+
+// inMassStart reports whether the cluster is too large for a full mesh, and most of its live
+// members have started together with self.
+func inMassStart(view *View, self *Member) bool {
+	others := view.others((*Member).Alive)
+	recent := 0
+	for _, m := range others {
+		if self.Inc.BirthMs()-m.Inc.BirthMs() < startPeriod.Milliseconds() {
+			recent++
+		}
+	}
+	return len(others) >= overlay.MaxComplete && 2*recent > len(others)
+}
+
+// interimNeighbors returns the sorted names of the peers to gossip with instead of those in
+// current. It keeps the previous ones that have a link. If these are too few, it adds the oldest
+// members of current, which connects each node to the part of the cluster that formed before it.
+func interimNeighbors(view *View, previous, current []string) []string {
+	names := linkedAmong(view, previous)
+	byAge := slices.SortedFunc(slices.Values(current), func(a, b string) int { return cmp.Compare(view.Member(a).Inc, view.Member(b).Inc) })
+	for _, name := range byAge {
+		if len(names) < minInterim && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return sortedSet(append(names, linkedAmong(view, current)...))
+}
+
+// linkedAmong returns those of the named members that have a link.
+func linkedAmong(view *View, names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return view.Member(name).link.inc == 0 })
+}
+
+func sortedSet(names []string) []string {
+	slices.Sort(names)
+	return slices.Compact(names)
+}
