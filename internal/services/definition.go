@@ -48,7 +48,7 @@ const (
 var (
 	namePattern  = regexp.MustCompile(`^[ -.0-~]+$`) // printable ASCII but the slash, which ends the name in a key
 	plainPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
-	hostPattern  = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,253}$`)
+	hostPattern  = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]*$`)
 	tokenPattern = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$") // RFC 9110, section 5.6.2
 )
 
@@ -113,7 +113,8 @@ func normalizeService(s client.Service, scripts ...Script) (client.Service, erro
 	if err := normalizePorts(&s); err != nil {
 		return s, err
 	}
-	if _, err := netip.ParseAddr(s.Address); err != nil && s.Address != "" && !hostPattern.MatchString(s.Address) {
+	isHost := len(s.Address) <= 254 && hostPattern.MatchString(s.Address)
+	if _, err := netip.ParseAddr(s.Address); err != nil && s.Address != "" && !isHost {
 		return s, invalid("invalid service address %.60q: use an IP address or a host name, and give the port separately", s.Address)
 	}
 	if s.Port < 0 || s.Port > 65535 {

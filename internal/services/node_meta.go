@@ -13,13 +13,13 @@ import (
 // a result repeats them.
 const maxNodeMeta = 4 << 10
 
-var metaKeyPattern = regexp.MustCompile(`^[A-Za-z0-9_-]{1,128}$`)
+var metaKeyPattern = regexp.MustCompile(`^[A-Za-z0-9_-]+$`)
 
 // CheckNodeMeta returns an error if a node cannot have this metadata.
 func CheckNodeMeta(meta map[string]string) error {
 	size := 0
 	for _, key := range sortedKeys(meta) {
-		if !metaKeyPattern.MatchString(key) {
+		if len(key) > 128 || !metaKeyPattern.MatchString(key) {
 			return fmt.Errorf("invalid key %.140q: use 1 to 128 of A-Z a-z 0-9 _ -", key)
 		}
 		size += len(key) + len(meta[key])

@@ -8,13 +8,13 @@ import (
 	"regexp"
 )
 
-var long = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{63,252}$`)
+var valid = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
 // Of returns the first 50 characters of name and a hash of all of it, if name is valid except
 // that it has 64 to 253 characters. It returns any other name unchanged. Certificates and data
 // directories store the result, so the formula must never change.
 func Of(name string) string {
-	if !long.MatchString(name) {
+	if len(name) < 64 || len(name) > 253 || !valid.MatchString(name) {
 		return name
 	}
 	sum := sha256.Sum256([]byte(name))

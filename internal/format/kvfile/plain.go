@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 )
 
@@ -81,12 +82,12 @@ func tableDelimiters(lines []string) (found string) {
 	return found
 }
 
-var columnName = regexp.MustCompile(`^\s*\p{Lu}[\pL _.-]*$`)
+var columnName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^\s*\p{Lu}[\pL _.-]*$`) })
 
 // isHeader reports whether line consists of capitalized names that c separates.
 func isHeader(line string, c rune) bool {
 	cells := strings.Split(strings.TrimSpace(line), string(c))
-	return len(cells) > 1 && !slices.ContainsFunc(cells, func(cell string) bool { return !columnName.MatchString(cell) })
+	return len(cells) > 1 && !slices.ContainsFunc(cells, func(cell string) bool { return !columnName().MatchString(cell) })
 }
 
 // shellAssignment matches the assignments of shells other than sh.
