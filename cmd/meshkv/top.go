@@ -78,6 +78,9 @@ func (a *app) top(ctx context.Context, interval func(nodes int) time.Duration, f
 	if err != nil {
 		return err
 	}
+	if len(before.Nodes) == 0 && len(filter) > 0 {
+		a.note("--filter matches no member; 'meshkv members' lists them")
+	}
 	live := a.isLiveView()
 	tick := time.NewTicker(interval(1)) // show the first page early
 	defer tick.Stop()
