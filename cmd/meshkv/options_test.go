@@ -20,7 +20,7 @@ var flagsOf = map[string]string{
 	"Delete.Durable": "--durable", "Delete.Acks": "--acks all", "Delete.IfVersion": "--if-version VERSION", "Delete.After": "--after VERSION",
 	"Delete.Token": "--show-token",
 	"List.Limit":   "--limit 1", "List.After": "--after a", "List.KeysOnly": "-o raw", "List.Seen": "--seen VERSION", "List.Token": "--show-token",
-	"List.At": "", "List.Local": "--local", "List.Revision": "--revision 1",
+	"List.At": "", "List.Local": "--local", "List.Revision": "--revision 1", "List.Conflicts": "--conflicts",
 	"Watch.From": "--from CURSOR", "Watch.UpdatesOnly": "--updates-only", "Watch.Exact": "--from CURSOR --exact", "Watch.Only": "--only put",
 	"Watch.Types": "--types register", "Watch.NotMine": "--not-mine",
 }
