@@ -34,7 +34,7 @@ func (a *app) caCommand() *cobra.Command {
 			return cmd.Help()
 		},
 	}
-	cmd.AddCommand(a.caInitCommand(), a.caShowCommand(), a.caRotateCommand(), a.caExtendCommand())
+	cmd.AddCommand(a.caInitCommand(), a.caShowCommand(), a.caExportCommand(), a.caRotateCommand(), a.caExtendCommand())
 	return cmd
 }
 

@@ -104,6 +104,15 @@ func TestRotate(t *testing.T) {
 		nodetest.Await(t, "the rotation can be finished", func() bool {
 			return bed.meshkv("ca", "rotate", "--finish", "--addr", one.socket()).code == codeOK
 		})
-		bed.newAgent("host-2", one.joinLine()).start().awaitAlive(2)
+		two := bed.newAgent("host-2", one.joinLine())
+		two.start().awaitAlive(2)
+
+		ca, err := trust.ParseAuthority([]byte(bed.must("ca", "export", "--data-dir", one.dir)))
+		if err != nil || len(ca.Chain()) != 2 {
+			t.Errorf("ca export: got %v, %v, want the new CA", ca, err)
+		}
+		if r := bed.meshkv("ca", "export", "--data-dir", two.dir); r.code != codeNotFound || r.stdout != "" {
+			t.Errorf("ca export on a plain member: got %+v", r)
+		}
 	})
 }

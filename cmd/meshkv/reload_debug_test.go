@@ -112,6 +112,14 @@ func TestOperateAgents(t *testing.T) {
 			}
 		}
 
+		// With --out -, stdout carries nothing but the archive.
+		if err := os.WriteFile(path, []byte(bed.meshkv("debug", "--out", "-", "--addr", first.http).stdout), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if piped := unpackArchive(t, path); len(piped) != len(files) {
+			t.Errorf("--out -: got %d files, want %d", len(piped), len(files))
+		}
+
 		// An interrupted debug command keeps what it has collected.
 		path = filepath.Join(t.TempDir(), "some.tar.gz")
 		debug := bed.command("debug", "--out", path, "--addr", first.http).start()
