@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 
+	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 )
 
@@ -59,11 +60,10 @@ func (in Input) Open() (*os.File, error) {
 // Spool returns a temporary file with the output of write. The file is unlinked, so it
 // disappears when it is closed.
 func Spool(write func(io.Writer) error) (*os.File, error) {
-	f, err := os.CreateTemp("", "meshkv-import-")
+	f, err := durable.CreateUnlinked("", "meshkv-import-")
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("the input needs a temporary file; set TMPDIR to a writable directory: %w", err)
 	}
-	os.Remove(f.Name())
 	w := bufio.NewWriter(f)
 	if err = write(w); err == nil {
 		err = w.Flush()
