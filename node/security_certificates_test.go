@@ -76,6 +76,40 @@ func TestCertificatesAreRenewed(t *testing.T) {
 	})
 }
 
+// A member gets the address of its port mapping into its certificate only once a server
+// allows that, and keeps it when the CA is rotated.
+func TestCertAddr(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		mapped := netip.MustParseAddr("2001:db8::7")
+		a := cluster.Start(node.Config{Name: "a", Init: true})
+		b := cluster.Start(node.Config{Name: "b", Join: []string{a.JoinAddr(false)}, CertAddr: mapped})
+		hasBoth := func() bool {
+			terms := node.VaultOf(b.Node).Identity().Terms()
+			return terms.Addr == b.Host.IP() && terms.MappedAddr == mapped
+		}
+		if nodetest.Settle(10 * time.Second); hasBoth() {
+			t.Fatal("a server without AllowCertAddr has granted the address")
+		}
+		a.Stop()
+		a.Config.CertAddr = mapped
+		if err := a.TryStart(); err == nil || !strings.Contains(err.Error(), "Config.CertAddr is only for") {
+			t.Fatalf("a server with CertAddr: got %v, want a refusal", err)
+		}
+		a.Config.CertAddr, a.Config.AllowCertAddr = netip.Addr{}, true
+		a.Start()
+		nodetest.Settle(time.Minute)
+		nodetest.Await(t, "b's certificate has the address", hasBoth)
+
+		if err := node.VaultOf(a.Node).Succeed(false); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Await(t, "b's certificate from the new CA has the address", func() bool {
+			return node.VaultOf(b.Node).Identity().Knows(node.VaultOf(a.Node).Authority().Hash) && hasBoth()
+		})
+	})
+}
+
 // A member whose certificate has expired fails to start, with an error that names the
 // date and the fix. With a join token it enrolls again and keeps its data.
 func TestExpiredNodeJoinsAgain(t *testing.T) {

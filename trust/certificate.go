@@ -77,6 +77,9 @@ type Terms struct {
 	Revocations uint64     // how often the node's name has been revoked so far
 	Addr        netip.Addr // the node's IP address, added to the certificate; the zero value adds none
 	Names       []string   // additional host names, for clients such as browsers and curl
+	// MappedAddr is an additional IP address from which a port is mapped to the node, such as
+	// that of a container's host. The zero value adds none.
+	MappedAddr netip.Addr
 }
 
 // CheckNames checks that names can be added to a certificate as host names. The error
@@ -121,6 +124,9 @@ func (a *Authority) Issue(r *Request, terms Terms, now time.Time) (*x509.Certifi
 	}
 	if terms.Addr.IsValid() {
 		template.IPAddresses = append(template.IPAddresses, terms.Addr.Unmap().AsSlice())
+	}
+	if ip := terms.MappedAddr.Unmap().AsSlice(); ip != nil && a.permits(ip) {
+		template.IPAddresses = append(template.IPAddresses, ip)
 	}
 	// Add the loopback addresses last, because Identity.Terms takes the first address
 	// to be the node's own.

@@ -92,6 +92,10 @@ func (i *Identity) Terms() Terms {
 	if ips := i.chain[0].IPAddresses; len(ips) > 0 {
 		addr, _ := netip.AddrFromSlice(ips[0])
 		t.Addr = addr.Unmap()
+		if len(ips) > 1 && !ips[1].IsLoopback() {
+			mapped, _ := netip.AddrFromSlice(ips[1])
+			t.MappedAddr = mapped.Unmap()
+		}
 	}
 	return t
 }

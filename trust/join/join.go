@@ -2,10 +2,13 @@ package join
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"fmt"
 	"net"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -47,7 +50,7 @@ func (e *NotServerError) Error() string {
 // The error may be a *NotServerError, or match an error of this package or of package
 // trust. trust.ErrForeign means that conn leads to another cluster.
 func Join(ctx context.Context, conn net.Conn, token trust.JoinToken, name string, clock trust.Clock) (*Welcome, error) {
-	w, err := requestCertificate(ctx, tls.Client(conn, token.Dial(clock)), token.Text(), name)
+	w, err := requestCertificate(ctx, tls.Client(conn, token.Dial(clock)), token.Text(), name, netip.Addr{})
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +67,13 @@ func Join(ctx context.Context, conn net.Conn, token trust.JoinToken, name string
 // own. Otherwise it behaves like Join. During a CA rotation, the new CA signs the
 // certificate, and a renewing server also receives the new CA's key.
 func Renew(ctx context.Context, conn net.Conn, own *trust.Identity, authorities []*x509.Certificate, clock trust.Clock) (*Welcome, error) {
-	w, err := requestCertificate(ctx, tls.Client(conn, own.Dial(authorities, clock, trust.JoinProtocol)), "", own.Name)
+	return RenewMapped(ctx, conn, own, authorities, clock, netip.Addr{})
+}
+
+// RenewMapped is like Renew, but also asks for the address mapped in the certificate (see
+// trust.Terms.MappedAddr). A server that does not allow this omits the address.
+func RenewMapped(ctx context.Context, conn net.Conn, own *trust.Identity, authorities []*x509.Certificate, clock trust.Clock, mapped netip.Addr) (*Welcome, error) {
+	w, err := requestCertificate(ctx, tls.Client(conn, own.Dial(authorities, clock, trust.JoinProtocol)), "", own.Name, mapped)
 	if err != nil {
 		return nil, err
 	}
@@ -77,13 +86,16 @@ func Renew(ctx context.Context, conn net.Conn, own *trust.Identity, authorities 
 
 // requestCertificate generates a key, requests a certificate for it, and builds the
 // Welcome from the answer.
-func requestCertificate(ctx context.Context, conn *tls.Conn, token, name string) (w *Welcome, err error) {
+func requestCertificate(ctx context.Context, conn *tls.Conn, token, name string, mapped netip.Addr) (w *Welcome, err error) {
 	defer conn.NetConn().Close()
 	key, err := trust.NewKey()
 	if err != nil {
 		return nil, err
 	}
 	csr, err := trust.NewRequest(name, key)
+	if err == nil && mapped.IsValid() { // as a subject alternative name, which older servers ignore
+		csr, err = x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{mapped.AsSlice()}}, key)
+	}
 	if err != nil {
 		return nil, err
 	}

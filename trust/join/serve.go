@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io"
 	"net"
@@ -20,6 +21,9 @@ const (
 
 // A Host gives Serve access to the node's view of the cluster. It must be safe for
 // concurrent use.
+//
+// Serve grants the address in a request of [RenewMapped] only if the Host also has a method
+// AllowsMappedAddr() bool that returns true, because it cannot verify the address.
 type Host interface {
 	// Trust calls f with the record store, which f must not modify or retain.
 	Trust(f func(*trust.Store))
@@ -145,7 +149,7 @@ func admit(ctx context.Context, conn *tls.Conn, addr netip.Addr, message []byte,
 	if err != nil {
 		return id, answer{}, err
 	}
-	terms.Addr = addr
+	terms.Addr, terms.MappedAddr = addr, grantedAddr(host, req.csr)
 	cert, err := authority.Issue(csr, terms, now)
 	if err != nil {
 		return id, answer{}, err
@@ -160,6 +164,17 @@ func admit(ctx context.Context, conn *tls.Conn, addr netip.Addr, message []byte,
 		}
 	}
 	return trust.ID{Cluster: authority.Cluster, Kind: terms.Kind, Name: csr.Name, Revocations: terms.Revocations}, reply, nil
+}
+
+// grantedAddr returns the mapped address that a valid request asks for, if the host allows it.
+func grantedAddr(host Host, der []byte) (addr netip.Addr) {
+	if policy, ok := host.(interface{ AllowsMappedAddr() bool }); !ok || !policy.AllowsMappedAddr() {
+		return addr
+	}
+	if csr, err := x509.ParseCertificateRequest(der); err == nil && len(csr.IPAddresses) == 1 {
+		addr, _ = netip.AddrFromSlice(csr.IPAddresses[0])
+	}
+	return addr
 }
 
 // withTimeout calls f, and interrupts it by closing conn when ctx is done or the

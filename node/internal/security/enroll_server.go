@@ -59,6 +59,9 @@ type enrollmentHost struct {
 // Servers implements join.Host.
 func (h enrollmentHost) Servers() []string { return h.m.ServerAddrs() }
 
+// AllowsMappedAddr implements the optional method of join.Host.
+func (h enrollmentHost) AllowsMappedAddr() bool { return h.m.opts.AllowCertAddr }
+
 // Free implements join.Host.
 func (h enrollmentHost) Free(ctx context.Context, name string, kind trust.Kind) error {
 	if kind != trust.Server && h.m.isServerName(name) {

@@ -35,6 +35,7 @@ func (m *Manager) renewLoop(ctx context.Context) {
 	// Also renew a certificate that was issued while the clock was ahead, so that it no
 	// longer has an issue date in the future. This happens only once.
 	outdated := terms.Addr != addr.Addr() || peers.Postdated(m.vault.Issued().UnixMilli(), m.vault.Now()) || !slices.Equal(m.certNames(), terms.Names)
+	outdated = outdated || m.lacksCertAddr()
 	delay := renewRetryDelay
 	for {
 		addrChanged := m.cluster.Mesh.AddrChanged()
@@ -54,7 +55,8 @@ func (m *Manager) renewLoop(ctx context.Context) {
 				// because the certificate has the address that the server saw.
 				outdated, delay = false, renewCheckInterval
 				m.cluster.Logger.Info("certificate renewed", "expires", m.vault.Identity().Expires)
-			case due || nextCA != nil:
+			case due || nextCA != nil || m.lacksCertAddr():
+				outdated = outdated || errors.Is(err, errCertAddrOmitted)
 				m.cluster.Logger.Warn("failed to renew this node's certificate; will retry", "expires", m.vault.Identity().Expires, "again_in", delay, "err", err)
 			}
 		} else {
@@ -138,7 +140,7 @@ func (m *Manager) renew(ctx context.Context, addr netip.Addr, nextCA *x509.Certi
 		if err != nil {
 			return nil, err
 		}
-		w, err := join.Renew(ctx, conn, m.vault.Identity(), authorities, m.vault.Now)
+		w, err := join.RenewMapped(ctx, conn, m.vault.Identity(), authorities, m.vault.Now, m.opts.CertAddr)
 		if err == nil && nextCA != nil && (trust.HashOf(w.Identity.Authority()) != trust.HashOf(nextCA) || w.Identity.Authority().NotAfter.Before(nextCA.NotAfter)) {
 			fallback, err = w, errOldCA
 		}
@@ -150,7 +152,18 @@ func (m *Manager) renew(ctx context.Context, addr netip.Addr, nextCA *x509.Certi
 	if err != nil {
 		return err
 	}
-	return m.vault.Renew(w)
+	if err := m.vault.Renew(w); err != nil || !m.lacksCertAddr() {
+		return err
+	}
+	return errCertAddrOmitted
+}
+
+var errCertAddrOmitted = errors.New("the server left the address of --cert-addr out of the new certificate; start all servers with --allow-cert-addr")
+
+// lacksCertAddr reports whether the node's certificate is not valid for Options.CertAddr.
+func (m *Manager) lacksCertAddr() bool {
+	want, terms := m.opts.CertAddr.Unmap(), m.vault.Identity().Terms()
+	return want.IsValid() && !want.IsLoopback() && want != terms.Addr && want != terms.MappedAddr
 }
 
 // dialServer connects to a server for a renewal. It takes the mesh's route to the server,
