@@ -1,9 +1,10 @@
-// Package helm_test checks the Helm chart. The test in compat/kubernetes also installs it with a real API server.
+// Package helm_test checks the Helm chart. The tests in compat/kubernetes also run it under a kubelet.
 package helm_test
 
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -30,10 +31,11 @@ func helm(t *testing.T, args ...string) ([]byte, error) {
 	return out, err
 }
 
-// objectsByKind decodes a stream of YAML documents that are all of different kinds.
-func objectsByKind(t *testing.T, text []byte) map[any]map[string]any {
+// objectsByName decodes a stream of YAML documents, and keys them by kind and name. It removes how
+// the chart and the manifests each get around the immutability of a Job.
+func objectsByName(t *testing.T, text []byte) map[string]map[string]any {
 	t.Helper()
-	objects := make(map[any]map[string]any)
+	objects := make(map[string]map[string]any)
 	for d := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var o map[string]any
 		err := d.Decode(&o)
@@ -41,10 +43,12 @@ func objectsByKind(t *testing.T, text []byte) map[any]map[string]any {
 			return objects
 		}
 		check(t, err)
-		if objects[o["kind"]] != nil {
-			t.Fatalf("there are two objects of kind %v", o["kind"])
+		metadata := o["metadata"].(map[string]any)
+		if o["kind"] == "Job" {
+			metadata["name"] = "setup"
+			delete(o["spec"].(map[string]any), "ttlSecondsAfterFinished")
 		}
-		objects[o["kind"]] = o
+		objects[fmt.Sprint(o["kind"], " ", metadata["name"])] = o
 	}
 }
 
@@ -68,6 +72,24 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 	}
 }
 
+// Secrets and directories that the user has chosen are left to the user.
+func TestOwnSecretsAndDirectory(t *testing.T) {
+	for values, absent := range map[string][]string{
+		"authoritySecret=ca":    {"secrets"},
+		"joinSecret=token":      {"secrets"},
+		"agents.hostPath=/data": {"MESHKV_DATA_DIR"},
+		"setup.enabled=false":   {"MESHKV_DATA_DIR", "Job", "rbac"},
+	} {
+		rendered, err := helm(t, "template", "meshkv", "./meshkv", "--set=image=meshkv,"+values)
+		check(t, err)
+		for _, text := range absent {
+			if bytes.Contains(rendered, []byte(text)) {
+				t.Errorf("%s: the output contains %q", values, text)
+			}
+		}
+	}
+}
+
 // The manifests in packaging/kubernetes are the chart with its default values.
 func TestManifestsEqualTheChart(t *testing.T) {
 	rendered, err := helm(t, "template", "meshkv", "./meshkv", "--set=image=meshkv")
@@ -76,13 +98,13 @@ func TestManifestsEqualTheChart(t *testing.T) {
 	check(t, err)
 	agents, err := os.ReadFile("../kubernetes/agents.yaml")
 	check(t, err)
-	chart, manifests := objectsByKind(t, rendered), objectsByKind(t, bytes.Join([][]byte{servers, agents}, []byte("---\n")))
+	chart, manifests := objectsByName(t, rendered), objectsByName(t, bytes.Join([][]byte{servers, agents}, []byte("---\n")))
 	if len(chart) != len(manifests) {
 		t.Errorf("the chart has %d objects, and the manifests have %d", len(chart), len(manifests))
 	}
-	for kind, o := range manifests {
-		if !reflect.DeepEqual(chart[kind], o) {
-			t.Errorf("the %v differs:\n    chart: %v\nmanifests: %v", kind, chart[kind], o)
+	for name, o := range manifests {
+		if !reflect.DeepEqual(chart[name], o) {
+			t.Errorf("the %v differs:\n    chart: %v\nmanifests: %v", name, chart[name], o)
 		}
 	}
 }

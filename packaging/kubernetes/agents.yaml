@@ -7,6 +7,7 @@ kind: DaemonSet
 metadata:
   name: meshkv-agent
   labels: {app.kubernetes.io/name: meshkv}
+  annotations: {meshkv/data-dir-from: meshkv-agent}
 spec:
   selector:
     matchLabels: {app.kubernetes.io/name: meshkv, app.kubernetes.io/component: agent}
@@ -31,8 +32,17 @@ spec:
               valueFrom: {secretKeyRef: {name: meshkv-join, key: token}}
             - name: MESHKV_JOIN
               value: $(TOKEN)@meshkv
+            - name: MESHKV_CERT_ADDR
+              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+            - name: MESHKV_DATA_DIR
+              valueFrom: {configMapKeyRef: {name: meshkv-agent, key: dataDir}}
+            - {name: TMPDIR, value: /data}
           ports:
             - {name: api, containerPort: 7951, hostPort: 7951, protocol: TCP}
+          startupProbe: # allows a slow start ten minutes
+            httpGet: {path: /livez, port: api, scheme: HTTPS}
+            periodSeconds: 2
+            failureThreshold: 300
           livenessProbe:
             httpGet: {path: /livez, port: api, scheme: HTTPS}
             periodSeconds: 10

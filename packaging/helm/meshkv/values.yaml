@@ -1,13 +1,18 @@
-# The chart needs the two Secrets below. For a release named meshkv, create them with:
-#
-#   meshkv ca init --out ca
-#   kubectl create secret generic meshkv --from-file=authority.pem=ca/authority.pem
-#   kubectl create secret generic meshkv-join --from-literal=token="$(cat ca/join-token)"
-
 # Required: the image that you built from packaging/Containerfile, with its tag.
 image: ""
 imagePullSecrets: []
 
+# A Job creates the two Secrets below unless they exist, and chooses the agents' directory. It needs a Role in the namespace.
+# Without the Job, you create the Secrets, and the agents use agents.hostPath itself.
+setup:
+  enabled: true
+
+# If you set either of these names, the Job creates no Secret. Create both yourself:
+#
+#   meshkv ca init --out ca
+#   kubectl create secret generic meshkv --from-file=authority.pem=ca/authority.pem
+#   kubectl create secret generic meshkv-join --from-literal=token="$(cat ca/join-token)"
+#
 # The Secret with the key authority.pem, which only the servers mount. Default: the release's name.
 authoritySecret: ""
 # The Secret with the key token, with which the agents join. Default: the release's name and "-join".
@@ -17,7 +22,8 @@ joinSecret: ""
 clusterDomain: cluster.local
 
 servers:
-  # 1, 3 or 5. Before you lower the number, run "meshkv decommission POD" for each pod that will be deleted.
+  # 1, 3 or 5. Before you lower the number, run "meshkv decommission POD" for each pod that will be deleted. After you
+  # raise it again, run "meshkv decommission POD --undo". With 5, run "meshkv voters KEYSPACE 5" to tolerate two failures.
   replicas: 3
   # Kubernetes does not let an upgrade change the size or the class. An empty class selects the default one.
   storage: 10Gi
@@ -35,7 +41,8 @@ servers:
 # The agents use host ports and a host directory, so their namespace must allow the privileged Pod Security level.
 agents:
   enabled: true
-  # The data directory on each Kubernetes node. Default: /var/lib/RELEASE-agent.
+  # The data directory on each Kubernetes node. Default: a subdirectory of /var/lib/RELEASE-agent that is new for each
+  # installation. If you set it, empty it on every node before you install a new cluster.
   hostPath: ""
   hostPort: 7951
   extraArgs: []

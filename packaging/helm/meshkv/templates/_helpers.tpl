@@ -15,9 +15,22 @@ app.kubernetes.io/name: {{ .Release.Name | quote }}
 {{ .Values.monitoring.secret | default (print .Release.Name "-metrics") }}
 {{- end }}
 
-{{/* The pod settings that servers and agents share. The argument is a list of the root context and the component's values. */}}
+{{/* Not empty if the setup Job runs. An upgrade from 0.4 with --reuse-values has no value "setup". */}}
+{{- define "meshkv.setup" -}}
+{{ if ne (toString (.Values.setup).enabled) "false" }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if the setup Job creates the Secrets. */}}
+{{- define "meshkv.createsSecrets" -}}
+{{ if not (or .Values.authoritySecret .Values.joinSecret) }}{{ include "meshkv.setup" . }}{{ end }}
+{{- end }}
+
+{{- define "meshkv.image" -}}
+{{ required "set image to the image that you built from packaging/Containerfile, as in --set image=registry.example.com/meshkv:TAG" .Values.image | quote }}
+{{- end }}
+
+{{/* The settings that all pods share. The argument is a list of the root context and the component's values. */}}
 {{- define "meshkv.pod" -}}
-automountServiceAccountToken: false
 enableServiceLinks: false # the variables for a Service named meshkv-* would start with MESHKV_, like meshkv's settings
 {{- with (first .).Values.imagePullSecrets }}
 imagePullSecrets: {{ toJson . }}
@@ -31,7 +44,11 @@ imagePullSecrets: {{ toJson . }}
 
 {{/* The container settings that servers and agents share. The argument is that of meshkv.pod. */}}
 {{- define "meshkv.container" -}}
-image: {{ required "set image to the image that you built from packaging/Containerfile, as in --set image=registry.example.com/meshkv:TAG" (first .).Values.image | quote }}
+image: {{ include "meshkv.image" (first .) }}
+startupProbe: # allows a slow start ten minutes
+  httpGet: {path: /livez, port: api, scheme: HTTPS}
+  periodSeconds: 2
+  failureThreshold: 300
 livenessProbe:
   httpGet: {path: /livez, port: api, scheme: HTTPS}
   periodSeconds: 10

@@ -1,11 +1,15 @@
 {{- $name := .Release.Name }}
 {{- $agents := .Values.agents }}
+{{- $chosenDir := and (include "meshkv.setup" .) (not $agents.hostPath) }}
 {{- if $agents.enabled -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: {{ $name }}-agent
   labels: { {{- include "meshkv.label" . -}} }
+  {{- if $chosenDir }}
+  annotations: {meshkv/data-dir-from: {{ $name }}-agent}
+  {{- end }}
 spec:
   selector:
     matchLabels: {{ include "meshkv.agentLabels" . }}
@@ -17,6 +21,7 @@ spec:
       {{- end }}
     spec:
       {{- include "meshkv.pod" (list . $agents) | nindent 6 }}
+      automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30
       securityContext: {runAsUser: 0, seccompProfile: {type: RuntimeDefault}} # the hostPath directory belongs to root
       containers:
@@ -33,6 +38,13 @@ spec:
               valueFrom: {secretKeyRef: {name: {{ .Values.joinSecret | default (print $name "-join") | quote }}, key: token}}
             - name: MESHKV_JOIN
               value: $(TOKEN)@{{ $name }}
+            - name: MESHKV_CERT_ADDR
+              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+            {{- if $chosenDir }}
+            - name: MESHKV_DATA_DIR
+              valueFrom: {configMapKeyRef: {name: {{ $name }}-agent, key: dataDir}}
+            {{- end }}
+            - {name: TMPDIR, value: /data}
             {{- if .Values.zones.enabled }}
             {{- include "meshkv.zoneEnv" . | nindent 12 }}
             {{- end }}

@@ -3,6 +3,12 @@
 {{- $pods := list }}
 {{- range until (int $servers.replicas) }}
 {{- $pods = append $pods (printf "%s-%d" $name .) }}
+{{- end }}
+{{- $certNames := list }}
+{{- range $service := list $name (print $name "-client") }}
+{{- range list "" ".$(NAMESPACE)" ".$(NAMESPACE).svc" (print ".$(NAMESPACE).svc." $.Values.clusterDomain) }}
+{{- $certNames = append $certNames (print $service .) }}
+{{- end }}
 {{- end -}}
 apiVersion: v1
 kind: Service
@@ -20,6 +26,30 @@ spec:
     {{- if .Values.consul.enabled }}
     - {name: consul, port: 8500, protocol: TCP}
     {{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-client
+  labels: { {{- include "meshkv.label" . -}} }
+spec: # for applications: only the servers that are ready
+  selector: {{ include "meshkv.serverLabels" . }}
+  ports:
+    - {name: api, port: 7951, protocol: TCP}
+    {{- if .Values.consul.enabled }}
+    - {name: consul, port: 8500, protocol: TCP}
+    {{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-ready
+  labels: { {{- include "meshkv.label" . -}} }
+spec: # for the preStop hook: the name stops resolving when all servers are being deleted
+  clusterIP: None
+  selector: {{ include "meshkv.serverLabels" . }}
+  ports:
+    - {name: api, port: 7951, protocol: TCP}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -49,6 +79,7 @@ spec:
       {{- end }}
     spec:
       {{- include "meshkv.pod" (list . $servers) | nindent 6 }}
+      automountServiceAccountToken: false
       terminationGracePeriodSeconds: 150 # the preStop hook, and then the shutdown
       securityContext:
         runAsNonRoot: true
@@ -82,13 +113,15 @@ spec:
             - --authority=/authority/authority.pem
             - --bootstrap-servers={{ join "," $pods }}
             - --join={{ $name }}
-            - --cert-names={{ $name }},{{ $name }}.$(NAMESPACE),{{ $name }}.$(NAMESPACE).svc,{{ $name }}.$(NAMESPACE).svc.{{ .Values.clusterDomain }}
+            - --cert-names={{ join "," $certNames }}
             {{- include "meshkv.args" (list . $servers) | nindent 12 }}
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - {name: MESHKV_ALLOW_CERT_ADDR, value: "true"} # the agents' certificates name their hosts' addresses
+            - {name: TMPDIR, value: /data}
             {{- if .Values.zones.enabled }}
             {{- include "meshkv.zoneEnv" . | nindent 12 }}
             {{- end }}
@@ -105,7 +138,7 @@ spec:
           {{- if gt (len $pods) 1 }}{{/* It is never safe to stop the only server. */}}
           lifecycle:
             preStop: # Kubernetes stops the pod even if this times out
-              exec: {command: [/meshkv, wait, --safe-to-stop, --timeout=120s]}
+              exec: {command: [/meshkv, kubernetes-pre-stop, {{ $name }}-ready, --timeout=120s]}
           {{- end }}
           volumeMounts:
             - {name: data, mountPath: /data}
