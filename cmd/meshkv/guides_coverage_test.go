@@ -30,7 +30,7 @@ var blockRunners = map[string][]string{
 	"docs/install.md#Without systemd":     {"jepsen/systemd TestWithoutSystemd"},
 	"docs/install.md#Container image":     {"jepsen/containers TestImage"},
 	"docs/install.md#Compose":             {"jepsen/containers TestCompose"},
-	"docs/install.md#Kubernetes":          {"compat/kubernetes TestHelmChart; kubectl exec needs a kubelet"},
+	"docs/install.md#Kubernetes":          slices.Repeat([]string{"compat/kubernetes TestKubelet"}, 7),
 	"docs/install.md#Uninstall":           {"jepsen/systemd TestRetiredServer"},
 }
 

@@ -5,14 +5,12 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/meshkv/meshkv/internal/testutil/agents"
-	"github.com/meshkv/meshkv/internal/testutil/manual"
 )
 
 const chart = "../../packaging/helm/meshkv"
@@ -30,13 +28,9 @@ spec:
 `
 
 // TestHelmChart installs the chart with its defaults, and upgrades it to use every option. The controllers must be able to
-// create its pods. No container runs, because there is no kubelet.
+// create its pods. No container runs; TestKubelet covers that.
 func TestHelmChart(t *testing.T) {
-	for _, name := range append([]string{"helm"}, programs...) {
-		if _, err := find("", name); err != nil {
-			t.Skipf("SKIPPED, NOT TESTED: %v; .ci/tools installs it", err)
-		}
-	}
+	need(t, "helm")
 	ctx, cancel := context.WithTimeout(t.Context(), startTimeout+roundTimeout)
 	defer cancel()
 	check := func(err error) {
@@ -47,7 +41,7 @@ func TestHelmChart(t *testing.T) {
 	}
 	binary, err := agents.Binary(ctx, t.TempDir())
 	check(err)
-	c, err := startCluster(ctx, t.TempDir(), "", binary)
+	c, err := startCluster(ctx, t.TempDir(), "", binary, nil)
 	check(err)
 	defer c.stop()
 	kubectl := func(stdin string, args ...string) {
@@ -82,12 +76,8 @@ func TestHelmChart(t *testing.T) {
 	for kind, plural := range map[string]string{"PodMonitor": "podmonitors", "PrometheusRule": "prometheusrules"} {
 		kubectl(fmt.Sprintf(operatorDefinition, kind, plural), "apply", "-f", "-")
 	}
-	installAsDocumented(ctx, t, c, binary)
+	helm("install", "meshkv", chart, "--set", "image=meshkv")
 	await("meshkv-0 meshkv-1 meshkv-2", "pods", "-l=app.kubernetes.io/component=server", podNames)
-	// The secrets that the page creates are those that the pods refer to.
-	await("meshkv", "pod", "meshkv-0", "-o=jsonpath={..secretName}")
-	await("meshkv-join token", "daemonset", "-o=jsonpath={..secretKeyRef.name} {..secretKeyRef.key}")
-	await("meshkv meshkv-join", "secrets", "--field-selector=type=Opaque", podNames)
 	await(nodeName+" zone-a", "pods", "-l=app.kubernetes.io/component=agent", `-o=jsonpath={.items[*].spec.nodeName} {.items[*].metadata.labels.topology\.kubernetes\.io/zone}`)
 
 	// The storage class of a StatefulSet cannot change.
@@ -99,26 +89,4 @@ func TestHelmChart(t *testing.T) {
 	// A second release in the same namespace shares no object with the first.
 	helm("install", "second", chart, "--values", chart+"/../testdata/everything.yaml", "--set", "servers.replicas=1,agents.enabled=false,dns.clusterIP=")
 	await("second-0", "pods", "-l=app.kubernetes.io/name=second", podNames)
-}
-
-// installAsDocumented runs the commands of the installation page up to "kubectl exec", which needs a kubelet.
-func installAsDocumented(ctx context.Context, t *testing.T, c *cluster, binary string) {
-	t.Helper()
-	packaging, err := filepath.Abs("../../packaging")
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	for name, target := range map[string]string{"packaging": packaging, "meshkv": binary} {
-		if err := os.Symlink(target, filepath.Join(dir, name)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	script, _, _ := strings.Cut(manual.Blocks(t, "../../docs/install.md", "Kubernetes")[0], "kubectl exec")
-	cmd := exec.CommandContext(ctx, "sh", "-ec", script)
-	cmd.Dir = dir
-	cmd.Env = append(cmd.Environ(), "HOME="+c.dir, "KUBECONFIG="+filepath.Join(c.dir, "kubeconfig"), "PATH="+dir+":"+os.Getenv("PATH"))
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v\n%s", script, err, out)
-	}
 }

@@ -122,8 +122,8 @@ func (c *cluster) startEtcd(_ context.Context, binary string, clients []string) 
 }
 
 // startCluster starts the store and the control plane, and waits until the API server
-// is ready.
-func startCluster(ctx context.Context, dir, bin, program string) (_ *cluster, err error) {
+// is ready. The map flags overrides flags of the "apiserver", the "controllers" or the "scheduler".
+func startCluster(ctx context.Context, dir, bin, program string, flags map[string][]string) (_ *cluster, err error) {
 	paths := make(map[string]string)
 	for _, name := range programs {
 		path, err := find(bin, name)
@@ -167,6 +167,9 @@ func startCluster(ctx context.Context, dir, bin, program string) (_ *cluster, er
 		c.daemon("controllers", paths["kube-controller-manager"], "--kubeconfig", config, "--leader-elect=false", "--bind-address", "127.0.0.1",
 			"--secure-port", port(addrs[1]), "--service-account-private-key-file", key, "--controllers", "*,-node-lifecycle-controller"),
 		c.daemon("scheduler", paths["kube-scheduler"], "--kubeconfig", config, "--leader-elect=false", "--bind-address", "127.0.0.1", "--secure-port", port(addrs[2])),
+	}
+	for _, d := range c.plane {
+		d.Args = append(d.Args, flags[d.Name]...)
 	}
 	if err := c.plane[0].Start(); err != nil {
 		return nil, err

@@ -12,11 +12,7 @@ import (
 // TestKubernetes runs a Kubernetes control plane on three agents through one round of the script, and has its API server validate
 // the manifests that the project ships.
 func TestKubernetes(t *testing.T) {
-	for _, name := range programs {
-		if _, err := find("", name); err != nil {
-			t.Skipf("SKIPPED, NOT TESTED: %v; .ci/tools installs it", err)
-		}
-	}
+	need(t)
 	binary, err := agents.Binary(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -77,7 +77,7 @@ func run(ctx context.Context, o options, out io.Writer) error {
 		return err
 	}
 	start := time.Now()
-	c, err := startCluster(ctx, dir, o.bin, store)
+	c, err := startCluster(ctx, dir, o.bin, store, nil)
 	if err != nil {
 		return err
 	}
