@@ -16,6 +16,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/trust"
@@ -146,9 +147,13 @@ func (a *app) certCommand() *cobra.Command {
 				if err := a.requireClient(ctx, c, args[0]); err != nil {
 					return err
 				}
+				before, _ := findClient(ctx, c, args[0]) // only for the note
 				access, err := c.ChangeAccess(ctx, args[0], client.AccessChange{Token: true, Valid: valid})
 				if err != nil {
 					return fmt.Errorf("cert %s: %w", display.Printable(args[0]), err)
+				}
+				if before.Tokens > 0 {
+					a.note(notes.Replaced(before, time.Now()))
 				}
 				text, err := encodeClientPEM(access.Token)
 				if err != nil {

@@ -49,7 +49,7 @@ func (a *app) debug(ctx context.Context, out string, filter memberFilter) (err e
 	}
 	defer func() {
 		if err == nil && len(filter) > 0 && !matched.Load() {
-			fmt.Fprintf(a.stderr, "meshkv: --filter %s matched no member, so the archive has no settings, logs, metrics or profiles\n", display.Printable(filter.String()))
+			a.note("--filter " + filter.String() + " matched no member, so the archive has no settings, logs, metrics or profiles")
 		}
 	}()
 	if out == "-" || a.isStdout(out) {
