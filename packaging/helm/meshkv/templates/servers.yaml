@@ -122,6 +122,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: MESHKV_ALLOW_CERT_ADDR, value: "true"} # the agents' certificates name their hosts' addresses
             - {name: TMPDIR, value: /data}
+            {{- if and (eq (len $pods) 1) (not .Values.agents.enabled) }}
+            - {name: MESHKV_READY_ALONE, value: "true"} # after a scale-down, the only node must not wait for the others
+            {{- end }}
             {{- if .Values.zones.enabled }}
             {{- include "meshkv.zoneEnv" . | nindent 12 }}
             {{- end }}
