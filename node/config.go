@@ -105,6 +105,13 @@ type Config struct {
 	// CertNames are additional host names for the certificate of a server in a secured cluster, such
 	// as the name of a load balancer. Default: the names that the certificate already has.
 	CertNames []string
+	// CertAddr is an additional IP address for the certificate of a node that is not a server. Set it
+	// if clients connect through a port mapping, such as a Kubernetes hostPort. It requires
+	// AllowCertAddr on the servers.
+	CertAddr netip.Addr
+	// AllowCertAddr makes this server grant the CertAddr of other nodes. It cannot verify the
+	// address, so any member can then get a certificate for any IP address.
+	AllowCertAddr bool
 	// Zone is the node's failure domain, such as a rack or an availability zone. Other
 	// members see it as [client.Member.Zone].
 	Zone string

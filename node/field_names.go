@@ -13,6 +13,7 @@ var fieldNames = optnames.New(map[string]string{
 	"--authority":          "Config.Authority",
 	"--bind":               "Config.Bind",
 	"--bootstrap-servers":  "Config.BootstrapServers",
+	"--cert-addr":          "Config.CertAddr",
 	"--cluster":            "Config.Cluster",
 	"--data-dir":           "Config.DataDir",
 	"--disposable":         "Config.Disposable",

@@ -100,6 +100,8 @@ func (c Config) securityOptions() security.Options {
 		Init:          c.Init,
 		AuthorityFile: c.Authority,
 		CertNames:     c.CertNames,
+		CertAddr:      c.CertAddr,
+		AllowCertAddr: c.AllowCertAddr,
 		Server:        c.Server,
 		Permissive:    c.Insecure,
 		Network:       c.Network,

@@ -21,12 +21,13 @@ var (
 	// readingCommands change nothing in the cluster.
 	readingCommands = commandList(`get, ls, watch, history, keyspace ls, keyspace info, keyspace check, status, members, doctor, top, ui,
 		wait, locks ls, sessions ls, service ls, files status, files history, counter get, set ls, map get, flag get, log ls, bounded get,
-		export, net ls, net status, ca show, debug, reachability, rtt, diff, digest, version, completion, healthcheck, help`)
+		export, net ls, net status, ca show, debug, reachability, rtt, diff, digest, version, completion, healthcheck, help,
+		kubernetes-pre-stop`)
 
 	// harmlessCommands change something, but lose nothing that existed before.
 	harmlessCommands = commandList(`demo, dev, agent, init, join, reload, lock, elect, keyspace create, keyspace join, keyspace freeze,
 		keyspace thaw, service run, service maintenance, service check, files sync, counter add, set add, bounded create, bounded add,
-		bounded transfer, net init, net run, net create, net guard, ca init, ca extend, ca export`)
+		bounded transfer, net init, net run, net create, net guard, ca init, ca extend, ca export, kubernetes-setup`)
 
 	// destructiveCommands says for each other command how to reverse it, or what it reports.
 	destructiveCommands = map[string]string{

@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"log/slog"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -39,6 +40,8 @@ type Settings struct {
 	Init                bool
 	Authority           string
 	CertNames           []string
+	CertAddr            netip.Addr
+	AllowCertAddr       bool
 	AdminSocket         string
 	SocketGroup         string
 	Zone                string
@@ -100,6 +103,8 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.BoolVar(&s.Init, "init", false, "create a secured cluster, unless the data directory already belongs to one")
 	f.StringVar(&s.Authority, "authority", "", "CA file of a secured cluster, for servers that start without a join token; 'meshkv ca init' creates it")
 	f.StringSliceVar(&s.CertNames, "cert-names", nil, "comma-separated DNS names to add to a secured server's certificate, such as that of a load balancer or a Kubernetes Service")
+	f.TextVar(&s.CertAddr, "cert-addr", netip.Addr{}, "`IP` address to add to the certificate of a secured node that is not a server, if clients reach it through a port mapping; requires --allow-cert-addr on the servers")
+	f.BoolVar(&s.AllowCertAddr, "allow-cert-addr", false, "let this server grant the --cert-addr of other nodes; any member can then get a certificate for any IP address")
 	f.StringVar(&s.AdminSocket, "admin-socket", "", "path of a Unix socket that grants full access, or 'off' (default: meshkv.sock in the data directory of a secured node)")
 	f.StringVar(&s.SocketGroup, "socket-group", "", "Unix group that gets full access to a secured node through meshkv.sock in the data directory")
 	f.StringVar(&s.Zone, "zone", "", "failure domain of the node, such as a rack or a site")
@@ -216,7 +221,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 		Name: s.Name, Cluster: s.Cluster, Zone: s.Zone, Roles: s.Roles,
 		DataDir: s.DataDir, Durability: node.Durability(s.Durability), Keyspaces: s.Keyspaces,
 		Bind: s.Bind, Advertise: s.Advertise, HTTP: s.HTTP, Join: join,
-		Init: s.Init, Authority: s.Authority, CertNames: s.CertNames, Insecure: s.Insecure,
+		Init: s.Init, Authority: s.Authority, CertNames: s.CertNames, CertAddr: s.CertAddr, AllowCertAddr: s.AllowCertAddr, Insecure: s.Insecure,
 		Server: s.Server, BootstrapServers: s.BootstrapServers, LogStore: s.LogStore,
 		ReapAfter: s.ReapAfter, LeaveOnStop: s.LeaveOnTerminate, Disposable: s.Disposable, Logger: log,
 		SparseMetrics: s.SparseMetrics, ReadyAlone: s.ReadyAlone,

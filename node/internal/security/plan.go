@@ -36,6 +36,9 @@ type Options struct {
 	// join token. It moves the contents of DataDir aside.
 	Archive func() error
 
+	CertAddr      netip.Addr // additional IP address for the certificate of a plain member
+	AllowCertAddr bool       // this server grants the CertAddr of other nodes
+
 	Network mesh.Network     // nil means the machine's network
 	Now     func() time.Time // the node's wall clock
 	Logger  *slog.Logger     // required by Plan.Open only
@@ -293,6 +296,9 @@ func (p *Plan) validate(o Options) error {
 	}
 	if len(o.CertNames) > 0 && !p.IsServer() {
 		return fmt.Errorf("%w: cert-names is for servers of a secured cluster; other nodes get their names from 'meshkv join-token --dns NAME'", report.ErrConfig)
+	}
+	if o.CertAddr.IsValid() && (p.Method == MethodNone || p.IsServer()) {
+		return fmt.Errorf("%w: --cert-addr is only for nodes of a secured cluster that are not servers; remove it", report.ErrConfig)
 	}
 	switch p.Method {
 	case MethodInit:
