@@ -83,16 +83,19 @@ func testServers(t *testing.T, binary string) {
 	}
 }
 
-// filePackages rename, replace, truncate, lock or remove files, which Windows restricts while they are open.
-var filePackages = []string{"./storage", "./consensus/logstore", "./consensus/group", "./consensus/host", "./internal/base/audit",
-	"./internal/base/durable", "./internal/base/oserr", "./internal/base/undolog", "./node/internal/removed"}
-
-func TestFilePackagesOnWindows(t *testing.T) {
+// TestUnitsOnWindows runs the unit tests of what Windows does differently: error codes, and replacing or removing open
+// files. Most other tests cannot clean up, because Wine 8 lacks the system call behind os.RemoveAll.
+func TestUnitsOnWindows(t *testing.T) {
 	startWine(t)
 	t.Setenv("GOOS", "windows")
-	cmd := exec.CommandContext(t.Context(), "go", append([]string{"test", "-count=1", "-exec=wine"}, filePackages...)...)
-	cmd.Dir = "../.."
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
+	for pkg, name := range map[string]string{
+		"consensus/logstore":    "TestLargeEntries",
+		"internal/base/durable": "TestCreateUnlinkedLeavesNothing",
+		"internal/base/oserr":   "TestIsMatchesRealSocketErrors",
+	} {
+		out, err := exec.CommandContext(t.Context(), "go", "test", "-v", "-count=1", "-exec=wine", "-run=^"+name+"$", "../../"+pkg).CombinedOutput()
+		if err != nil || !strings.Contains(string(out), "--- PASS: "+name) {
+			t.Errorf("%s: %v\n%s", pkg, err, out)
+		}
 	}
 }

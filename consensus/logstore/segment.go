@@ -92,7 +92,7 @@ func createSegment(dir string, store uint64, number uint32, size int64, sync fun
 	}
 	failpoint.Hit("raftlog.segment.after-rename")
 	if err := durable.SyncDir(dir); err != nil {
-		return nil, wrapIfFull(err)
+		return nil, err
 	}
 	seg, _, err := openSegment(dir, number)
 	return seg, err

@@ -258,18 +258,28 @@ func (s *Store) ensureSpace(n, reserve int64) (state []byte, err error) {
 	}
 	state = appendRecord(nil, stateRecord(s.nextGroup, maps.Values(s.byName)))
 	if n += int64(len(state)); !s.current.fits(n + reserve) {
-		small := s.current
-		size := segmentHead + align(n+reserve, frameAlign) + sealBytes
-		large, err := createSegment(s.dir, s.id, small.number, size, s.opts.Fsync)
-		if err != nil {
+		if err := s.enlargeCurrent(segmentHead + align(n+reserve, frameAlign) + sealBytes); err != nil {
 			return nil, fmt.Errorf("create a larger Raft log segment for a large write: %w", err)
-		}
-		s.setCurrent(large)
-		if err := small.file.Close(); err != nil {
-			return nil, err
 		}
 	}
 	return state, nil
+}
+
+// enlargeCurrent replaces the current segment, which must be unused, with one of the given size.
+func (s *Store) enlargeCurrent(size int64) error {
+	number := s.current.number
+	if err := s.current.file.Close(); err != nil { // Windows cannot replace an open file
+		return err
+	}
+	seg, err := createSegment(s.dir, s.id, number, size, s.opts.Fsync)
+	if err != nil {
+		var openErr error
+		if seg, _, openErr = openSegment(s.dir, number); openErr != nil {
+			return openErr
+		}
+	}
+	s.setCurrent(seg)
+	return err
 }
 
 // seal ends the current segment, and switches to s.spare.
