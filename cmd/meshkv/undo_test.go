@@ -234,6 +234,11 @@ func TestRollbackKeepsRedisLocks(t *testing.T) {
 		good = pause()
 		redis("DEL lock:a", "SET lock:a third NX PX 600000", "SET lock:a third XX PX 600000")
 		s.expect("keyspace rollback ks --to "+good, codeOK, `skip +lock:a +third +\(a lock`)
+
+		redis("SETNX lock:d first") // older clients set the TTL separately
+		good = pause()
+		redis("EXPIRE lock:d 600", "DEL lock:d")
+		s.expect("keyspace rollback ks --to "+good, codeOK, `skip +lock:d .*\(a lock`)
 	})
 }
 

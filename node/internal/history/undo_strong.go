@@ -22,7 +22,7 @@ import (
 const consulSemaphore = 0xe0f69a2baa414de0
 
 // isLock reports whether e is bound to a lease session, or is part of a lock without one. The
-// Redis endpoint sets LockIndex for SET with NX and a TTL.
+// Redis endpoint sets LockIndex for SETNX and for SET with NX.
 func isLock(e *machine.Entry) bool {
 	return e.Lease != 0 || e.LockIndex != 0 && e.Expires != 0 || e.Flags == consulSemaphore
 }
@@ -116,14 +116,14 @@ func (u *undoer) fences(ctx context.Context) (prefixes [][]byte, err error) {
 // if there is no reason. fences comes from the client, so a fence itself is recognized without it.
 func (k *plannedKey) strongObstacle(fences [][]byte) undo.Reason {
 	_, isFence := program.FencedPrefix(k.key, k.strong.lockIndex)
-	// A holder that renews its lock with SET clears the LockIndex, but keeps the value.
-	renewed := func(v revert.Value) bool {
-		return v.Deadline != 0 && k.strong.lockValues[xxhash.Sum64(v.Parts[0].Value)]
+	// A lock has the same value before its TTL is set, and after a renewal with SET, which clears the LockIndex.
+	wasLock := func(v revert.Value) bool {
+		return len(v.Parts) > 0 && k.strong.lockValues[xxhash.Sum64(v.Parts[0].Value)]
 	}
 	switch {
 	case isFence, slices.ContainsFunc(fences, func(prefix []byte) bool { return strings.HasPrefix(k.key, string(prefix)) }):
 		return undo.Fenced
-	case renewed(k.Have), renewed(k.Want):
+	case wasLock(k.Have), wasLock(k.Want):
 		return undo.Bound
 	}
 	return ""

@@ -43,14 +43,18 @@ func getrange(name string, args [][]byte) (Plan, error) {
 	})
 }
 
+// possibleLock is the LockIndex of a key that was set only if absent. With a TTL, which may follow in
+// another command, that is how Redis clients take a lock, and an undo must not touch the key.
+const possibleLock = 1
+
 func set(name string, args [][]byte) (Plan, error) {
 	o, err := ParseSet(args[2:])
 	if err != nil {
 		return Plan{}, err
 	}
 	step := program.Step{Op: program.OpSet, Key: string(args[0]), Value: args[1], If: o.If, Expiry: o.Expiry, KeepSession: o.Expiry.Kind == program.Keep}
-	if o.If == program.IfAbsent && (o.Expiry.Kind == program.After || o.Expiry.Kind == program.At) {
-		step.LockIndex = 1 // this is how Redis clients take a lock, which an undo must not touch
+	if o.If == program.IfAbsent {
+		step.LockIndex = possibleLock
 	}
 	if o.Get {
 		step.Return = program.ReturnOld
@@ -74,7 +78,7 @@ func setex(name string, args [][]byte) (Plan, error) {
 }
 
 func setnx(name string, args [][]byte) (Plan, error) {
-	return single(name, program.Step{Op: program.OpSet, Key: string(args[0]), Value: args[1], If: program.IfAbsent}, replyDone)
+	return single(name, program.Step{Op: program.OpSet, Key: string(args[0]), Value: args[1], If: program.IfAbsent, LockIndex: possibleLock}, replyDone)
 }
 
 func getset(name string, args [][]byte) (Plan, error) {
