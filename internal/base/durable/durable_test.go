@@ -32,7 +32,10 @@ func TestSpace(t *testing.T) {
 }
 
 func TestCreateUnlinkedLeavesNothing(t *testing.T) {
-	dir := t.TempDir()
+	dir, err := os.MkdirTemp("", "unlinked-") // Wine cannot remove a t.TempDir
+	if err != nil {
+		t.Fatal(err)
+	}
 	f, err := CreateUnlinked(dir, "scratch-")
 	if err != nil {
 		t.Fatal(err)
@@ -43,7 +46,7 @@ func TestCreateUnlinkedLeavesNothing(t *testing.T) {
 	if err := errors.Join(writeErr, readErr, f.Close()); err != nil || string(got) != "data" {
 		t.Errorf("read back %q, %v", got, err)
 	}
-	if left, err := os.ReadDir(dir); len(left) != 0 || err != nil {
-		t.Errorf("left %v, %v", left, err)
+	if err := os.Remove(dir); err != nil {
+		t.Errorf("the directory should be empty: %v", err)
 	}
 }
