@@ -226,6 +226,9 @@ func flagHint(cmd *cobra.Command, err error) string {
 	if typed != "" && typed[0] >= '0' && typed[0] <= '9' {
 		return "put -- before an argument that starts with a dash; "
 	}
+	if typed == formatJSON || typed == formatRaw {
+		return "did you mean -o " + typed + "? "
+	}
 	var names []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden {

@@ -43,6 +43,9 @@ func Line(err error, in Invocation) string {
 // internals matches the steps and system calls in a message that mean nothing to a user.
 var internals = regexp.MustCompile(`: (create session|(listen|dial) (tcp|udp|unix)[46]? \S+(: bind|: connect)?): `)
 
+// quotedOpen matches the system call in a file error that a usage error quotes.
+var quotedOpen = regexp.MustCompile(`(^|: )open (\S+: )`)
+
 // noStrongKeyspace matches a node's advice for a missing strong keyspace, which fits any protocol.
 var noStrongKeyspace = regexp.MustCompile(`(\S+): create it with mode strong$`)
 
@@ -51,6 +54,8 @@ func plain(err error) string {
 	line := err.Error()
 	if path := (*fs.PathError)(nil); errors.As(err, &path) {
 		line = strings.Replace(line, path.Error(), path.Path+": "+path.Err.Error(), 1)
+	} else if errors.As(err, new(*usererr.UsageError)) {
+		line = quotedOpen.ReplaceAllString(line, "$1$2")
 	}
 	if errors.Is(err, client.ErrNoQuorum) || errors.Is(err, client.ErrTimeout) || errors.Is(err, client.ErrUnavailable) {
 		line = strings.ReplaceAll(line, ": "+context.DeadlineExceeded.Error(), "") // the line already has a cause
@@ -90,10 +95,12 @@ var suffixes = [][2]string{
 	{"Access is denied.", "give this user access, or choose another path"},
 	{"disk quota exceeded", "free some space, or choose a path on another disk"},
 	{"too many open files", "raise the limit with 'ulimit -n', or with LimitNOFILE under systemd"},
+	{"source: connection refused", "check the host and port of FROM, and that the server is running"},
+	{"destination: connection refused", "check the host and port of TO; an agent needs --redis"},
 	{"cannot assign requested address", "use an address that this machine has"},
 	{"command not found, or not executable", "check the command's name, its permissions and PATH"},
 	{"access token: invalid or truncated token", "copy the whole token, which starts with mkvt_ (a join token does not work here); 'meshkv token NAME' on a server issues a new one"},
-	{"invalid or truncated token", "copy the whole command that 'meshkv join-token' prints on a server; a join token starts with mkvj_"},
+	{"invalid or truncated token", "copy the whole command that 'meshkv join-token' prints on a server"},
 }
 
 func forSuffix(line string) string {
@@ -116,7 +123,7 @@ func forClass(err error, line, command string) string {
 	case errors.Is(err, client.ErrNeedsStrong):
 		return "'meshkv keyspace create KEYSPACE --mode strong' creates one"
 	case errors.Is(err, client.ErrFull):
-		return "deletes still work, and 'meshkv keyspace info KEYSPACE' shows the limits"
+		return "deletes still work"
 	case errors.Is(err, client.ErrUnavailable):
 		if !errors.As(err, new(*usererr.Error)) && !errors.As(err, new(remote.UnreachableError)) { // such a message has its own advice
 			return "'meshkv doctor' shows which nodes are down or not ready; --addr selects another node"
@@ -126,6 +133,8 @@ func forClass(err error, line, command string) string {
 	case errors.Is(err, client.ErrJoining):
 		return "'meshkv wait' returns when the node is ready"
 	case strings.Contains(line, "meshkv "): // as above
+	case strings.Contains(line, "the schema is not valid JSON"):
+		return `pass a file with a JSON Schema, such as {"type":"object"}`
 	case errors.As(err, new(*client.ConflictError)):
 		return "'meshkv get KS/KEY -o json' prints the current value and version"
 	case errors.Is(err, client.ErrWrongType):
@@ -149,7 +158,7 @@ var listings = map[string]string{
 	"map": listKeys, "flag": listKeys, "log": listKeys, "bounded": listKeys,
 	"keyspace": listKeyspaces, "export": listKeyspaces, "backup": listKeyspaces, "digest": listKeyspaces,
 	"force-leave": listMembers, "decommission": listMembers, "bounded transfer": listMembers,
-	"voters":           listKeyspaces + ", and " + listMembers,
+	"voters":           "only strong keyspaces and servers have voters; " + listKeyspaces + ", and " + listMembers,
 	"keyspace restore": "'meshkv keyspace ls --removed' lists the removed keyspaces",
 	"token":            "'meshkv token' lists the clients",
 	"service":          "'meshkv service ls --local' lists the target node's instances and their IDs",

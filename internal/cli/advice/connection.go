@@ -45,6 +45,9 @@ func Start(addr string, service *packaged.Service) string {
 		return "the node has no certificate, and opens its socket only once it has one; if it is running, it is waiting for a server " +
 			"to enroll it, or is not secured; pass its API address to --addr for its status"
 	}
+	if service == nil && strings.HasPrefix(addr, remote.UnixScheme) {
+		return "is the node running? Check --addr or MESHKV_ADDR; the socket is " + agent.SocketFile + " in the data directory of a secured node"
+	}
 	if service == nil {
 		return "is the node running? Check --addr or MESHKV_ADDR; an agent's --http sets its API address, which is on loopback by default"
 	}

@@ -13,7 +13,7 @@ import (
 var flagSynonyms = map[string][]string{
 	"endpoint": {"addr"}, "endpoints": {"addr"}, "host": {"addr"}, "server": {"addr"}, "url": {"addr"}, "http-addr": {"addr"}, "address": {"addr", "bind"},
 	"port": {"addr", "bind"}, "listen": {"bind"}, "recurse": {"prefix"}, "recursive": {"prefix"}, "force": {"yes"}, "y": {"yes"},
-	"token": {"token-file"}, "json": {"output"}, "format": {"output"}, "write-out": {"output"}, "dir": {"data-dir"}, "node": {"name"},
+	"token": {"token-file"}, "format": {"output"}, "write-out": {"output"}, "dir": {"data-dir"}, "node": {"name"},
 	"retry-join": {"join"}, "expire": {"ttl", "valid"}, "ttl": {"valid"},
 }
 
