@@ -36,7 +36,7 @@ func TestDisposableNodeVanishes(t *testing.T) {
 		rest := append(slices.Clone(permanent), disposable[2])
 		for _, m := range rest {
 			if _, err := open(t, m, "data").Put(within(t, 2*time.Second), m.Name(), nil, &client.PutOptions{Acks: client.AcksAll}); err != nil {
-				t.Errorf("acks=all at %s, before the failure is detected: %v", m.Name(), err)
+				t.Errorf("acks=all at %s: %v", m.Name(), err)
 			}
 		}
 		awaitListed(t, disposable[0], client.MemberLeft, rest...)

@@ -33,7 +33,8 @@ const (
 )
 
 const enrollHelp = "The command reads /etc/meshkv.toml, enables and starts meshkv.service, and waits until the node is ready.\n" +
-	"Without systemd, it prints the command that starts the agent instead. It is safe to repeat."
+	"Without systemd, it prints the command that starts the agent instead. It is safe to repeat.\n" +
+	"To use another data directory, set data-dir in /etc/meshkv.toml."
 
 // An enrollRequest holds the arguments of "init" or "join".
 type enrollRequest struct {

@@ -43,6 +43,9 @@ func (a *app) joinTokenCommand() *cobra.Command {
 				if err != nil {
 					return fmt.Errorf("join-token: %w", err)
 				}
+				if o.Rotate {
+					fmt.Fprintln(a.stderr, "all earlier join tokens are now void; replace those that scripts and autoscaling groups use")
+				}
 				join := t.Token + "@" + withoutPort(t.Addr, remote.MeshPort)
 				hosts := joinHosts(ctx, c, t.Addr)
 				switch a.output {
