@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/base/pulse"
 )
 
 const (
@@ -264,7 +263,7 @@ func (r *Replicator) proven(l *link, o *origin) bool {
 // origin's broadcast tree and announces the op on the other links. The argument from is
 // the link on which the op arrived, which is skipped; it is nil for a local write.
 func (r *Replicator) broadcast(from *link, op *crdt.Op) {
-	r.ring.push(r.alignUp(r.nowNs, 2*int64(pulse.Beat))-1, op) // so that its expiry needs no wakeup of its own
+	r.ring.push(r.nowNs, op)
 	o := r.tree.touch(op.Dot.Inc)
 	bytes := opBytes(op)
 	large := bytes > r.cfg.Limits.LargeBytes

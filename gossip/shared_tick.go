@@ -13,11 +13,7 @@ func (r *Replicator) onSharedTick(l *link, due int64) int64 {
 	if l.role != RoleTree {
 		return due
 	}
-	return r.alignUp(due, sharedTickFactor*int64(r.cfg.Limits.IHaveEvery))
-}
-
-// alignUp returns the first time from due on at which the wall clock is a multiple of period.
-func (r *Replicator) alignUp(due, period int64) int64 {
+	period := sharedTickFactor * int64(r.cfg.Limits.IHaveEvery)
 	wall := due - r.nowNs + r.wallNs
 	return due + (period-wall%period)%period
 }
