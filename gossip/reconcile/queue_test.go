@@ -53,6 +53,11 @@ func TestApplyEqualsOneByOne(t *testing.T) {
 				single.Insert(c)
 			}
 		}
+		if len(added) > 0 && round%4 == 0 { // a sibling comes and goes within the batch
+			seq++
+			sibling := cellAt(added[0].Key, 9, seq)
+			added, removed = append(added, sibling), slices.Insert(removed, 0, sibling)
+		}
 		batched.Apply(added, removed)
 		longest = max(longest, len(batched.queue))
 		for unblocked = append(unblocked, added...); len(unblocked) >= cellblock.MaxCells; unblocked = unblocked[cellblock.MaxCells:] {
