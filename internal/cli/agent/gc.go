@@ -20,10 +20,8 @@ const (
 	gcInterval     = 4 * time.Second
 	busyGCHeadroom = 16 << 20
 	// That limit rises to the size of the scannable heap, or to what the agent allocates in
-	// minGCInterval, but not above maxGCHeadroom. If a collection is expensive, that interval
-	// grows until collections take only 1/gcCostRatio of a core.
+	// minGCInterval, but not above maxGCHeadroom.
 	minGCInterval = 200 * time.Millisecond
-	gcCostRatio   = 20
 	maxGCHeadroom = 64 << 20
 	// An agent on an overloaded machine allocates slowly, but a collection every gcInterval
 	// would still take most of the CPU time that it gets. Up to startupGCHeadroom, the heap
@@ -65,18 +63,17 @@ func releaseAfterStartup() {
 // A heapSample describes the heap at one moment.
 type heapSample struct {
 	at        time.Time
-	live      uint64  // bytes in use after the last collection
-	scannable uint64  // the part of live that may contain pointers
-	allocated uint64  // bytes allocated since the process started
-	gcSeconds float64 // CPU time of all collections so far
+	live      uint64 // bytes in use after the last collection
+	scannable uint64 // the part of live that may contain pointers
+	allocated uint64 // bytes allocated since the process started
 }
 
 func sampleHeap() heapSample {
-	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}, {Name: "/gc/heap/allocs:bytes"}, {Name: "/cpu/classes/gc/total:cpu-seconds"}}
+	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(s)
 	live := s[0].Value.Uint64()
 	scannable := min(s[1].Value.Uint64(), live) // the metric includes objects allocated since the collection
-	return heapSample{time.Now(), live, scannable, s[2].Value.Uint64(), s[3].Value.Float64()}
+	return heapSample{time.Now(), live, scannable, s[2].Value.Uint64()}
 }
 
 // A gcTuner adjusts the GC percentage after each collection.
@@ -91,8 +88,7 @@ type gcTuner struct {
 func (g gcTuner) headroom(now heapSample) uint64 {
 	elapsed := max(now.at.Sub(g.last.at), time.Millisecond)
 	rate := float64(now.allocated-g.last.allocated) / elapsed.Seconds()
-	interval := max(minGCInterval.Seconds(), gcCostRatio*(now.gcSeconds-g.last.gcSeconds))
-	limit := max(busyGCHeadroom, float64(now.scannable), rate*interval)
+	limit := max(busyGCHeadroom, float64(now.scannable), rate*minGCInterval.Seconds())
 	bytes := uint64(min(rate*gcInterval.Seconds(), limit, maxGCHeadroom))
 	switch {
 	case now.at.Before(g.startupEnd):

@@ -52,16 +52,6 @@ func TestGCHeadroomFollowsAllocationRate(t *testing.T) {
 	}
 }
 
-func TestGCHeadroomFollowsCost(t *testing.T) {
-	start := time.Now()
-	g := gcTuner{last: heapSample{at: start, gcSeconds: 8}}
-	for cost, want := range map[float64]uint64{1.0 / 128: busyGCHeadroom, 1.0 / 32: 20 << 20, 1.0 / 16: 40 << 20, 1: maxGCHeadroom} {
-		if got := g.headroom(heapSample{at: start.Add(time.Second), allocated: 32 << 20, gcSeconds: 8 + cost}); got != want {
-			t.Errorf("after a collection of %v s: got %d bytes, want %d", cost, got, want)
-		}
-	}
-}
-
 // After startup the agent returns unused memory to the OS, unless its heap is so large
 // that this would be slow.
 func TestMemoryReleasedAfterStartup(t *testing.T) {
