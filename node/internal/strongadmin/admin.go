@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -38,10 +39,13 @@ type Config struct {
 }
 
 // An Admin executes or forwards administrative operations for one node.
-type Admin struct{ cfg Config }
+type Admin struct {
+	cfg        Config
+	announcing sync.Map // keyspace name to its running *announcement
+}
 
 // New returns an Admin.
-func New(cfg Config) *Admin { return &Admin{cfg} }
+func New(cfg Config) *Admin { return &Admin{cfg: cfg} }
 
 // clientErrors maps the errors of a host to the errors of the API. The first match applies.
 var clientErrors = []struct{ from, to error }{
@@ -130,8 +134,11 @@ func (a *Admin) Create(ctx context.Context, spec client.KeyspaceSpec) error {
 		}
 		return err
 	}, func(ctx context.Context, c *client.Client) error { return c.CreateKeyspace(ctx, spec) })
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
+	case a.cfg.Strong.Host() == nil: // the server has waited for the other nodes
+		return a.cfg.Strong.AwaitCreated(ctx, spec.Name)
 	}
 	return a.announce(ctx, spec.Name)
 }
@@ -141,12 +148,36 @@ func hostSpec(spec client.KeyspaceSpec) host.Spec {
 }
 
 // announce waits until this node, and then all live nodes, know of a new strong keyspace.
+// Concurrent calls share one announcement, because every agent of a new fleet may create the
+// keyspace of its endpoint, and every node acknowledges each announcement.
 func (a *Admin) announce(ctx context.Context, name string) error {
 	if err := a.cfg.Strong.AwaitCreated(ctx, name); err != nil {
 		return err
 	}
-	a.cfg.Strong.Spread(ctx, name)
+	own := &announcement{done: make(chan struct{})}
+	for ctx.Err() == nil {
+		running, shared := a.announcing.LoadOrStore(name, own)
+		if !shared {
+			a.cfg.Strong.Spread(ctx, name)
+			own.abandoned = ctx.Err() != nil
+			a.announcing.Delete(name)
+			close(own.done)
+			break
+		}
+		select {
+		case <-running.(*announcement).done:
+			if !running.(*announcement).abandoned {
+				return nil
+			}
+		case <-ctx.Done():
+		}
+	}
 	return nil
+}
+
+type announcement struct {
+	done      chan struct{}
+	abandoned bool // its caller gave up; set before done is closed
 }
 
 // Remove permanently removes a strong keyspace.
