@@ -161,7 +161,7 @@ func startCluster(ctx context.Context, dir, bin, program string, flags map[strin
 	c.plane = []*agents.Daemon{
 		c.daemon("apiserver", paths["kube-apiserver"], "--etcd-servers", strings.Join(urls, ","), "--bind-address", "127.0.0.1", "--secure-port", port(addrs[0]),
 			"--cert-dir", filepath.Join(dir, "certificates"), "--token-auth-file", filepath.Join(dir, "tokens"), "--authorization-mode", "RBAC",
-			"--service-cluster-ip-range", "10.0.0.0/24", "--endpoint-reconciler-type", "none",
+			"--service-cluster-ip-range", "10.0.0.0/24", "--endpoint-reconciler-type", "none", "--advertise-address", "127.0.0.1",
 			"--feature-gates", "PodTopologyLabelsAdmission=true", // the default from Kubernetes 1.35 on; the Helm chart's zones depend on it
 			"--service-account-issuer", "https://kubernetes", "--service-account-key-file", key, "--service-account-signing-key-file", key),
 		c.daemon("controllers", paths["kube-controller-manager"], "--kubeconfig", config, "--leader-elect=false", "--bind-address", "127.0.0.1",

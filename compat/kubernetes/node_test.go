@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -25,25 +24,19 @@ const (
 	previousCommit = "41740053"
 	volumes        = 60
 
-	cgroupEnv = "MESH_TEST_CGROUP" // names the node's cgroup
+	cgroupEnv   = "MESH_TEST_CGROUP"     // names the node's cgroup
+	previousEnv = "MESH_PREVIOUS_BINARY" // a prebuilt meshkv 0.4.0
 )
-
-var previousBinary = flag.String("previous", "", "binary of meshkv 0.4.0 (default: build it)")
 
 // TestMain runs the tests as the first process of new namespaces. When that process exits, the
 // kernel kills everything that the tests have started, and removes their mounts.
 func TestMain(m *testing.M) {
-	flag.Parse()
 	var cgroup string
 	isolate.Main(isolate.Options{
 		PIDs: true, Optional: true,
 		Prepare: func(dir string) error {
 			cgroup = filepath.Base(dir)
-			if err := errors.Join(os.Setenv(cgroupEnv, cgroup), os.Setenv("TMPDIR", dir)); err != nil || missingProgram(programs...) != nil {
-				return err
-			}
-			binary, err := agents.Binary(context.Background(), dir)
-			return errors.Join(err, os.Setenv(agents.BinaryEnv, binary))
+			return errors.Join(os.Setenv(cgroupEnv, cgroup), os.Setenv("TMPDIR", dir), buildBinaries(dir))
 		},
 		Cleanup: func() {
 			own, _ := os.ReadFile("/proc/self/cgroup") // without it, the node has created no cgroup
@@ -53,6 +46,19 @@ func TestMain(m *testing.M) {
 			}
 		},
 	}, func(string) int { return m.Run() })
+}
+
+// buildBinaries builds what the tests need while the module proxy is still reachable.
+func buildBinaries(dir string) error {
+	if missingProgram(programs...) != nil {
+		return nil
+	}
+	binary, err := agents.Binary(context.Background(), dir)
+	previous := os.Getenv(previousEnv)
+	if err == nil && previous == "" && os.Geteuid() == 0 { // only TestKubelet uses it
+		previous, err = agents.BuildCommit(context.Background(), dir, previousCommit)
+	}
+	return errors.Join(err, os.Setenv(agents.BinaryEnv, binary), os.Setenv(previousEnv, previous))
 }
 
 func missingProgram(names ...string) error {
@@ -98,13 +104,9 @@ func startNode(t *testing.T) *node {
 	checkout, err := filepath.Abs("../..")
 	check(t, err)
 	n := &node{checkout: checkout, binary: os.Getenv(agents.BinaryEnv)}
-	if *previousBinary == "" {
-		*previousBinary, err = agents.BuildCommit(ctx, dir, previousCommit)
-		check(t, err)
-	}
 	env := []string{
 		"HOME=" + dir, "IP=" + nodeIP, "CGROUP=" + os.Getenv(cgroupEnv), "CHECKOUT=" + checkout,
-		"BINARY=" + n.binary, "IMAGE=" + image, "PREVIOUS=" + *previousBinary, "PREVIOUS_IMAGE=" + previousImage,
+		"BINARY=" + n.binary, "IMAGE=" + image, "PREVIOUS=" + os.Getenv(previousEnv), "PREVIOUS_IMAGE=" + previousImage,
 	}
 	scripts := filepath.Join(checkout, "compat/kubernetes/testdata")
 	run := func(args ...string) {
