@@ -95,6 +95,18 @@ func TestUndoOfANewToken(t *testing.T) {
 			t.Errorf("undo: %+v", r)
 		}
 
+		if log := server.auditLog(); !strings.Contains(log, `"subject":"web","detail":"undo","outcome":"done"`) {
+			t.Errorf("the audit log lacks the undo:\n%s", log)
+		}
+
+		// After two mistakes, one undo does not save the first token.
+		bed.must("token", "web", admin)
+		bed.must("token", "web", admin)
+		wantResult(t, bed.meshkv("token", "web", "--undo", admin), codeOK, "repeat --undo")
+		if r := bed.meshkv("token", "web", "--undo", admin); r.code != codeOK || strings.Contains(r.stderr, "repeat") {
+			t.Errorf("second undo: %+v", r)
+		}
+
 		expiring := bed.must("token", "job", "--read", "net", "--valid", "10m", admin)
 		wantResult(t, bed.meshkv("token", "job", admin), codeOK, "meshkv token job --undo --valid ")
 		bed.must("token", "job", "--undo", "--valid", "10m", admin)

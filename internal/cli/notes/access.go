@@ -24,10 +24,8 @@ func Access(before, after client.Access, change client.AccessChange, now time.Ti
 	switch {
 	case before.Name == "" && LooksLikeCommand(name):
 		notes = append(notes, fmt.Sprintf("created a client named %q, which is not a subcommand; 'meshkv token rm %[1]s' removes it", name))
-	case change.Undo && after.Expires.IsZero():
-		notes = append(notes, fmt.Sprintf("the newest token of %s is no longer valid, and the one before it does not expire", name))
 	case change.Undo:
-		notes = append(notes, fmt.Sprintf("the newest token of %s is no longer valid, and the one before it expires at %s", name, display.Timestamp(after.Expires)))
+		notes = append(notes, withdrawn(after))
 	case after.Token != "" && before.Tokens > 0:
 		notes = append(notes, Replaced(before, now))
 	}
@@ -41,10 +39,23 @@ func Access(before, after client.Access, change client.AccessChange, now time.Ti
 	return notes
 }
 
+// withdrawn is the note for a client whose newest token was withdrawn.
+func withdrawn(after client.Access) string {
+	expiry := "does not expire"
+	if !after.Expires.IsZero() {
+		expiry = "expires at " + display.Timestamp(after.Expires)
+	}
+	note := fmt.Sprintf("the newest token of %s is no longer valid, and the one before it %s", after.Name, expiry)
+	if after.Tokens > 1 {
+		note += "; an even older token still stops working within the hour, so repeat --undo if the applications use that one"
+	}
+	return note
+}
+
 // Replaced is the note for a new access token or certificate of a client that already had one.
 func Replaced(before client.Access, now time.Time) string {
 	ends, undo := now.Add(trust.ReplacementGrace), "meshkv token "+before.Name+" --undo"
-	if !before.Expires.IsZero() {
+	if before.Expires.After(now) { // if the newest token has expired, an older one is being replaced
 		undo += fmt.Sprintf(" --valid %v", max(before.Expires.Sub(now).Truncate(time.Second), time.Second))
 		if before.Expires.Before(ends) {
 			ends = before.Expires
