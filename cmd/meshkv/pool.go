@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -60,6 +61,9 @@ func (a *app) poolCommand() *cobra.Command {
 			o.Exact = cmd.Flags().Changed("at")
 			return a.withStrong(cmd.Context(), keyspace, func(ctx context.Context, s client.Strong) error {
 				p := poolCall{a: a, pool: s.Allocator(pool), name: pool}
+				if args[1] == "define" || args[1] == "rm" {
+					p.oldRange = notes.Pool(ctx, s, keyspace, pool)
+				}
 				if err := p.do(ctx, args[1], numbers, &o, client.FencingToken(token)); err != nil {
 					return fmt.Errorf("pool %s: %w", args[1], err)
 				}
@@ -96,6 +100,15 @@ type poolCall struct {
 	a    *app
 	pool client.Allocator
 	name string
+
+	oldRange string // before a define or rm, if known
+}
+
+// noteRange reports the range that the pool had, unless it equals newRange.
+func (p *poolCall) noteRange(newRange string) {
+	if p.oldRange != "" && p.oldRange != newRange {
+		p.a.note("pool " + p.name + " had the range " + p.oldRange)
+	}
 }
 
 func (p *poolCall) do(ctx context.Context, verb string, numbers []uint64, o *client.AllocateOptions, token client.FencingToken) error {
@@ -104,8 +117,9 @@ func (p *poolCall) do(ctx context.Context, verb string, numbers []uint64, o *cli
 		if err := p.pool.Define(ctx, numbers[0], numbers[1]); err != nil {
 			return err
 		}
-		return p.a.printDone(map[string]any{"name": p.name, "first": numbers[0], "last": numbers[1]}, p.name,
-			fmt.Sprintf("%s: %d to %d", display.Printable(p.name), numbers[0], numbers[1]))
+		newRange := fmt.Sprintf("%d to %d", numbers[0], numbers[1])
+		p.noteRange(newRange)
+		return p.a.printDone(map[string]any{"name": p.name, "first": numbers[0], "last": numbers[1]}, p.name, display.Printable(p.name)+": "+newRange)
 	case "alloc":
 		block, err := p.pool.Allocate(ctx, o)
 		if err != nil {
@@ -122,6 +136,7 @@ func (p *poolCall) do(ctx context.Context, verb string, numbers []uint64, o *cli
 		if err := p.pool.Remove(ctx); err != nil {
 			return err
 		}
+		p.noteRange("")
 		return p.a.printDone(map[string]any{"name": p.name, "removed": true}, p.name, display.Printable(p.name)+": removed")
 	}
 	blocks, err := p.pool.List(ctx)

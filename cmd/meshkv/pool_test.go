@@ -106,3 +106,20 @@ func TestWatchOfStrongKeyspace(t *testing.T) {
 		t.Errorf("--exact alone: got %+v", r)
 	}
 }
+
+func TestPoolReportsTheRangeThatItHad(t *testing.T) {
+	runSafetyBed(t, func(t *testing.T, bed safetyBed) {
+		for _, c := range [][2]string{
+			{"pool jobs/p10 define 7 8", ""}, // sorts between "p" and "p2"
+			{"pool jobs/p3 define 7 8", ""},
+			{"pool jobs/p2 define 1 9", ""},
+			{"pool jobs/p2 define 1 9", ""},
+			{"pool jobs/p2 define 1 5", "meshkv: pool p2 had the range 1 to 9\n"},
+			{"pool jobs/p2 rm", "meshkv: pool p2 had the range 1 to 5\n"},
+		} {
+			if r := bed.line(c[0]).run(); r.code != codeOK || r.stderr != c[1] {
+				t.Errorf("%s: got %+v, want the note %q", c[0], r, c[1])
+			}
+		}
+	})
+}

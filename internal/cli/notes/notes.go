@@ -213,6 +213,24 @@ func Changes(ctx context.Context, ks client.Keyspace, changes []client.Change) s
 	return strings.Join(all, "; ")
 }
 
+// Pool returns the range of a pool, such as "1 to 9", or "" if it is unknown or there is no such pool.
+func Pool(ctx context.Context, s client.Strong, keyspace, name string) string {
+	ctx, cancel := limit(ctx)
+	defer cancel()
+	c, ok := s.(client.StrongCaller)
+	// The only call that returns a range describes the pool after a given name.
+	for after := name[:max(len(name)-1, 0)]; ok && after < name; {
+		r, err := c.StrongCall(ctx, keyspace, &client.StrongCall{Kind: client.CallNextPool, Name: after})
+		if err != nil || len(r.Keys) == 0 {
+			break
+		}
+		if after = r.Keys[0]; after == name {
+			return fmt.Sprintf("%d to %d", r.First, r.First+r.Size)
+		}
+	}
+	return ""
+}
+
 // Held is the note for holding a key that exists. Call it before the key is written.
 func Held(ctx context.Context, c client.Caller, keyspace, key string) string {
 	ctx, cancel := limit(ctx)
