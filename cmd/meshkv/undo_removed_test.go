@@ -34,7 +34,7 @@ func TestHistoryOfRestoredKeyspaceStartsAfterItsRemoval(t *testing.T) {
 		// A period that includes the restore must not delete the restored keys.
 		agent.do("put ks/a worse")
 		pause()
-		agent.expect("undo ks --since "+early, codeError, "incomplete")
+		agent.expect("undo ks --since "+early, codeError, `(?s)skip +b .*may have been restored.*incomplete`)
 		server.values("a=good b=bad")
 	})
 }

@@ -60,6 +60,7 @@ type Reason string
 const (
 	Changed   Reason = "it has changed since"
 	Unknown   Reason = "the history does not say who changed it, or when"
+	Restored  Reason = "it may have been restored after the keyspace's removal"
 	Erased    Reason = "the earlier value was erased"
 	Expired   Reason = "the earlier value has expired"
 	Bound     Reason = "a lock, or bound to a node or a lease session"

@@ -70,8 +70,9 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	if u.request.Rollback {
 		u.sinceMs++
 	}
-	if reach, ok := r.log.Reach(); ok && !reach.Trimmed && u.sinceMs < reach.Start.ToMs {
-		u.spansRemoval = k.reusesName(idOf(r.log))
+	if reach, ok := r.log.Reach(); ok && u.sinceMs < reach.Start.ToMs {
+		agedOut := reach.Trimmed && !reach.Evicted // a large restore may have evicted its own start
+		u.spansRemoval = !agedOut && k.reusesName(idOf(r.log))
 	}
 	r.query.AtMs, r.query.Exact = r.start.AtMs-1, u.request.OneKey
 	if err := u.pin(ctx); err != nil {
@@ -155,7 +156,7 @@ func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
 	if u.space != nil {
 		convert = k.strong.convert
 	}
-	live := convert(t.Cells())
+	live, restored := convert(t.Cells()), false
 	k.Plan = revert.Key(live, func(yield func(revert.Step) bool) {
 		for s, ok := t.Back(); ok; s, ok = t.Back() {
 			if s.AtMs < u.sinceMs {
@@ -164,6 +165,7 @@ func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
 			}
 			step := revert.Step{AtMs: s.AtMs, Choice: u.choose(&s), ByUndo: isUndo(s.Author.Client), Removed: convert(s.Removed), Added: s.Added}
 			u.noteClient(s.Author.Client)
+			restored = restored || step.Choice == revert.Unknown && u.mayRestore(&s)
 			if selected = selected || step.Choice == revert.Selected; !yield(step) {
 				return
 			}
@@ -175,6 +177,9 @@ func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
 	}, u.Now.UnixMilli())
 	if u.request.Rollback && !selected && k.Skipped != undo.Expired {
 		k.Plan = revert.Plan{Exists: k.Exists}
+	}
+	if restored && k.Skipped == undo.Unknown {
+		k.Skipped = undo.Restored
 	}
 	if len(live) > 0 {
 		k.strong.mod = live[0].Dot.Seq
@@ -211,11 +216,14 @@ func (u *undoer) choose(s *undolog.Step) revert.Choice {
 		return revert.Unselected
 	case q.Node != "" && node != "" && q.Node != node, q.Client != "" && authored && q.Client != s.Author.Client:
 		return revert.Unselected
-	case q.Node != "" && node == "", q.Client != "" && !authored, u.spansRemoval && len(s.Removed) == 0:
+	case q.Node != "" && node == "", q.Client != "" && !authored, u.mayRestore(s):
 		return revert.Unknown
 	}
 	return revert.Selected
 }
+
+// mayRestore reports whether s may be part of the restore of a removed keyspace.
+func (u *undoer) mayRestore(s *undolog.Step) bool { return u.spansRemoval && len(s.Removed) == 0 }
 
 // frees reports whether a full node accepts the write of k.
 func (u *undoer) frees(k *plannedKey) bool {

@@ -46,7 +46,7 @@ func writeEventual(w *backup.Writer, contents client.Watch) error {
 func writeStrong(w *backup.Writer, v *machine.View) error {
 	var p client.Portion
 	for e := range v.All() {
-		redisLock := e.LockIndex != 0 && e.Expires != 0 // written by SET with NX and a TTL
+		redisLock := e.LockIndex != 0 && e.Expires != 0 // written by SETNX or SET with NX, and has a TTL
 		if lease := v.Lease(e.Lease); redisLock || lease != nil && !lease.Options.Release {
 			continue
 		}
