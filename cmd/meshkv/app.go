@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/logqueue"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/advice"
+	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -228,6 +230,13 @@ func flagHint(cmd *cobra.Command, err error) string {
 	}
 	if typed == formatJSON || typed == formatRaw {
 		return "did you mean -o " + typed + "? "
+	}
+	if name := cmd.CommandPath(); name == "meshkv init" || name == "meshkv join" {
+		service, _, _ := cmd.Root().Find([]string{"agent"})
+		impliedByCommand := slices.Contains([]string{"init", "join", "server"}, typed)
+		if service.Flags().Lookup(typed) != nil && agent.IsSetting(typed) && !impliedByCommand {
+			return "set " + typed + " in /etc/meshkv.toml, which the service also reads; "
+		}
 	}
 	var names []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {

@@ -107,6 +107,8 @@ func verify(input io.ReaderAt, name string) (*File, error) {
 	f, err := Read(input)
 	var corrupt *CorruptionError
 	switch {
+	case errors.As(err, &corrupt) && corrupt.At == 0:
+		return nil, fmt.Errorf("%s is empty, and nothing was changed; pass a file that 'meshkv backup' has written (kubectl exec and docker exec forward stdin only with -i)", name)
 	case errors.As(err, &corrupt):
 		return nil, fmt.Errorf("%s is corrupt, and nothing was changed: %s", name, display.Printable(corrupt.Error()))
 	case errors.Is(err, ErrFormat):

@@ -41,7 +41,7 @@ func Line(err error, in Invocation) string {
 }
 
 // internals matches the steps and system calls in a message that mean nothing to a user.
-var internals = regexp.MustCompile(`: (create session|(listen|dial) (tcp|udp|unix)[46]? \S+(: bind|: connect)?): `)
+var internals = regexp.MustCompile(`: (create session|(listen|dial) (tcp|udp|unix)[46]? \S+(: bind|: connect|: connectex)?): `)
 
 // quotedOpen matches the system call in a file error that a usage error quotes.
 var quotedOpen = regexp.MustCompile(`(^|: )open (\S+: )`)

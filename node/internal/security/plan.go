@@ -5,10 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
@@ -89,7 +92,7 @@ func NewPlan(ctx context.Context, o Options) (*Plan, error) {
 	}
 	var err error
 	if p.stored, err = vault.OpenReadOnly(p.dir, o.Now); err != nil && !errors.Is(err, vault.ErrNone) {
-		return p, fmt.Errorf("%w: cannot load the identity of the node: %w; choose another --data-dir, or move its directory 'security' aside and join again", report.ErrDataDir, err)
+		return p, identityError(p.dir, err)
 	}
 	p.Method, err = p.decide(o)
 	if errors.Is(err, ErrOtherCluster) && p.authority == nil && p.tokenIsOfSuccessor(ctx, o) {
@@ -103,6 +106,19 @@ func NewPlan(ctx context.Context, o Options) (*Plan, error) {
 		return p, err
 	}
 	return p, p.validate(o)
+}
+
+// identityError explains why the node's identity could not be loaded from dir.
+func identityError(dir string, err error) error {
+	switch info, statErr := os.Stat(dir); {
+	case statErr == nil && !info.IsDir():
+		return fmt.Errorf("%w: %s is a file: choose a directory (--data-dir)", report.ErrDataDir, dir)
+	case errors.Is(statErr, syscall.ENOTDIR):
+		return fmt.Errorf("%w: a parent of %s is a file: choose a directory (--data-dir)", report.ErrDataDir, dir)
+	case errors.Is(err, fs.ErrPermission): // the identity is probably intact, so it must stay
+		return fmt.Errorf("%w: cannot load the identity of the node: %w; give this user access, or choose another --data-dir", report.ErrDataDir, err)
+	}
+	return fmt.Errorf("%w: cannot load the identity of the node: %w; choose another --data-dir, or move its directory 'security' aside and join again", report.ErrDataDir, err)
 }
 
 // tokenSupersedesStored reports whether the join token is for another cluster than the stored
