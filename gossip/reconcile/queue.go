@@ -16,6 +16,9 @@ const (
 	keepQueued = cellblock.MaxCells
 	// maxQueued bounds the queue, and so the time that Flush takes.
 	maxQueued = 4096
+	// maxQueuedGarbage bounds the bytes of the removed values that stay in memory because their
+	// removal is in the queue.
+	maxQueuedGarbage = 256 << 10
 )
 
 // An update adds a cell, removes a cell, or does both for the same key and path.
@@ -81,6 +84,9 @@ func (t *Trie) Apply(added, removed []*crdt.Cell) {
 	if len(t.queue) >= 2*keepQueued {
 		t.dequeue(len(t.queue) - keepQueued)
 	}
+	for _, c := range removed {
+		t.garbage += len(c.Value)
+	}
 	// Most additions are overwrites, and come in the same order as the cells that they replace.
 	// A cell that is itself among the additions must wait until all of those are in.
 	var lowest, highest crdt.Dot
@@ -101,6 +107,10 @@ func (t *Trie) Apply(added, removed []*crdt.Cell) {
 	for _, c := range removed {
 		key := keyHash(t.seed, c)
 		t.enqueue(&update{key: key, old: identify(key, c), removes: true})
+	}
+	if t.garbage > maxQueuedGarbage {
+		t.Flush()
+		t.garbage = 0
 	}
 }
 

@@ -97,3 +97,22 @@ func TestApplyEqualsOneByOne(t *testing.T) {
 		t.Error("the empty trie retains a queue or a block")
 	}
 }
+
+// The queue does not keep many overwritten or deleted values in memory.
+func TestQueueReleasesLargeValues(t *testing.T) {
+	trie := NewTrie(testSeed)
+	for i := range uint64(2 * queueAbove) {
+		trie.Insert(cellAt(fmt.Sprint(i), 1, i+1))
+	}
+	value := make([]byte, 64<<10)
+	var live []*crdt.Cell
+	for i := range uint64(keepQueued) {
+		c := cellAt("large", 2, i+1)
+		c.Value = value
+		trie.Apply([]*crdt.Cell{c}, live)
+		live = []*crdt.Cell{c}
+		if overwritten := (len(trie.queue) - 1) * len(value); overwritten > maxQueuedGarbage {
+			t.Fatalf("the queue retains %d bytes of overwritten values, want at most %d", overwritten, maxQueuedGarbage)
+		}
+	}
+}

@@ -28,8 +28,9 @@ type Trie struct {
 	cells  slab
 	warmed uint64 // sink that keeps the compiler from removing the loads that prefetch
 
-	queue  []update // the changes from Apply that root does not have yet, oldest first
-	queued Sum      // their effect on the digest
+	queue   []update // the changes from Apply that root does not have yet, oldest first
+	queued  Sum      // their effect on the digest
+	garbage int      // an upper bound on the size of the values that they remove
 
 	scattered bool // a leaf may have gained spare capacity since the last pass of Compact began
 	compacted int  // number of subtrees that the current pass of Compact has visited
@@ -74,8 +75,8 @@ func (t *Trie) Root() Sum {
 // Len returns the number of cells.
 func (t *Trie) Len() int { return int(t.Root().Count) }
 
-// Snapshot returns an immutable snapshot of t, in a time that does not depend on its size. Later changes to t copy the
-// nodes that they modify.
+// Snapshot returns an immutable snapshot of t, in a time that does not depend on its size.
+// Later changes to t copy the nodes that they modify.
 func (t *Trie) Snapshot() *Trie {
 	if t.frozen {
 		return t
