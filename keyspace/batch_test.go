@@ -113,6 +113,9 @@ func TestMergedPutsEqualSinglePuts(t *testing.T) {
 			}
 		}
 		w.check(t)
+		if got, want := w.batched.issued.Load(), w.single.issued.Load(); got != want {
+			t.Errorf("counted %d writes, but one by one %d", got, want)
+		}
 		if merged == 0 != settings.Frozen {
 			t.Errorf("%d updates were merged", merged)
 		}

@@ -79,6 +79,9 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 		}
 		return nil
 	})
+	if merged && err == nil {
+		k.issued.Add(uint64(len(changes) - 1)) // the write rate must not depend on how puts were merged
+	}
 	return client.Version{Inc: uint64(dot.Inc), Seq: dot.Seq}, err
 }
 
