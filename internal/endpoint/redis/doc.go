@@ -8,5 +8,6 @@
 //
 // Each connection is served by one goroutine. Pipelined commands that arrive together
 // form a batch: consecutive SETs become one update, and the replies are written
-// together. A [Server] is safe for concurrent use.
+// together. Single SETs that arrive at the same time on several connections also become
+// one update. A [Server] is safe for concurrent use.
 package redis

@@ -93,9 +93,12 @@ func (c *conn) updateMerged(steps []client.Change) (settled bool, err error) {
 // isPerKeyError reports whether an update that failed with err had no effect, and some of its
 // changes may succeed alone.
 func isPerKeyError(err error) bool {
+	if errors.Is(err, client.ErrUnknownOutcome) {
+		return false
+	}
 	for _, of := range []error{client.ErrWrongType, client.ErrDenied, client.ErrBadRequest, client.ErrTooLarge, client.ErrNeedsEventual, client.ErrFull} {
 		if errors.Is(err, of) {
-			return !errors.Is(err, client.ErrUnknownOutcome)
+			return true
 		}
 	}
 	return errors.As(err, new(interface{ BySettings() }))

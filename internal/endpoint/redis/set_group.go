@@ -91,13 +91,22 @@ func (c *conn) setInGroup(step client.Change) (settled bool, err error) {
 	if leads {
 		runtime.Gosched()
 		c.server.groups.close(id)
-		if len(g.steps) > 1 && c.hasSyncedReplica() {
-			g.settled, g.err = c.updateMerged(g.steps)
-		}
+		g.settled, g.err = c.commitGroup(g.steps)
 		g.done.Done()
 	}
 	g.done.Wait()
 	return g.settled, g.err
+}
+
+// commitGroup tries to apply the SETs of a group that c leads. If settled is false, none of them has
+// had an effect.
+func (c *conn) commitGroup(steps []client.Change) (settled bool, err error) {
+	if len(steps) == 1 || !c.hasSyncedReplica() {
+		return false, nil
+	}
+	settled, err = c.updateMerged(steps)
+	// The leader has retried only until its own timeout. The others may have more time.
+	return settled && !isRetryable(err), err
 }
 
 // hasSyncedReplica reports whether this node serves the selected keyspace from memory. Otherwise a

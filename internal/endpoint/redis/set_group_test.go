@@ -1,7 +1,11 @@
 package redis
 
 import (
+	"context"
+	"net"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -45,4 +49,27 @@ func TestWhichSetsShareAGroup(t *testing.T) {
 	if g, leads := groups.join(1, alice, small, 1); g == first || !leads {
 		t.Error("a SET joined a closed group")
 	}
+}
+
+// An overloadedKeyspace serves reads, and rejects every update.
+type overloadedKeyspace struct{ fullKeyspace }
+
+// Update implements client.Keyspace.
+func (*overloadedKeyspace) Update(context.Context, []client.Change, *client.UpdateOptions) (client.Version, error) {
+	return client.Version{}, client.ErrOverloaded
+}
+
+// A leader whose time is up does not fail the SETs of the other connections.
+func TestGroupOutlivesTheTimeoutOfItsLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFakeServer(t, &fakeNode{&overloadedKeyspace{}})
+		_, far := net.Pipe()
+		leader := newConn(s, far, 1)
+		defer leader.abort(nil)
+		leader.api, leader.received = s.api, time.Now().Add(-s.opts.Timeout)
+		settled, err := leader.commitGroup([]client.Change{{Verb: client.VerbPut, Key: "a"}, {Verb: client.VerbPut, Key: "b"}})
+		if settled || !isRetryable(err) {
+			t.Errorf("got settled = %v and %v, want an overload that each connection retries", settled, err)
+		}
+	})
 }
