@@ -16,11 +16,11 @@ import (
 
 // SkipHidden sets the function that reports whether a cell is hidden. It must be called before
 // the first cell is added. When the result changes for a cell, call [Index.Refresh].
-func (x *Index) SkipHidden(hidden func(*crdt.Cell) bool) { x.hidden = hidden }
+func (x *Index) SkipHidden(hidden func(*crdt.Cell) bool) { x.hidden = &hidden }
 
 // shows reports whether c is a shown cell.
 func (x *Index) shows(c *crdt.Cell) bool {
-	return x.hidden == nil || c.Kind == crdt.KindRegister || c.Annotation() || !x.hidden(c)
+	return x.hidden == nil || c.Kind == crdt.KindRegister || c.Annotation() || !(*x.hidden)(c)
 }
 
 // Refresh records that c has become hidden or visible. It ignores a cell that is not live.
