@@ -67,12 +67,11 @@ func (c *coder) request(q *Request) {
 	c.check(q.Client != "" && q.Number > 0 || *q == Request{})
 }
 
-// deduplicate looks up a request in the deduplication table, and returns the request's
-// client, or nil if the client is unknown. If the last result is true, the command must
-// not be applied, and res holds the recorded result or ErrRequestForgotten.
-func (m *Machine) deduplicate(q Request) (c *client, res Result, answered bool) {
+// deduplicate looks up a request in the deduplication table. If answered is true, the command
+// must not be applied, and res holds the recorded result or ErrRequestForgotten.
+func (m *Machine) deduplicate(q Request) (res Result, answered bool) {
 	if q.Client == "" {
-		return nil, Result{}, false
+		return Result{}, false
 	}
 	forgotten := Result{Err: ErrRequestForgotten, Revision: m.revision}
 	c, known := m.clients.Get(q.Client)
@@ -81,16 +80,16 @@ func (m *Machine) deduplicate(q Request) (c *client, res Result, answered bool) 
 		if q.Since == 0 {
 			dropped = q.Floor > 0
 		}
-		return nil, forgotten, dropped || q.Number <= q.Floor
+		return forgotten, dropped || q.Number <= q.Floor
 	}
 	if at, ok := searchResults(c.results, q.Number); ok {
 		var recorded Result // not res, which would then escape to the heap in every call
 		newReader(c.results[at].result).result(&recorded)
 		recorded.Duplicate = true
 		m.touch(c, q)
-		return c, recorded, true
+		return recorded, true
 	}
-	return c, forgotten, q.Number <= max(c.floor, q.Floor)
+	return forgotten, q.Number <= max(c.floor, q.Floor)
 }
 
 // touch marks the client c as most recently active, and drops the results that the client has
@@ -123,17 +122,20 @@ func (m *Machine) uncountResult(rec *recordedResult) {
 }
 
 // record stores the result of a request that was just applied, and evicts others as
-// necessary. c is the request's client, or nil if it is new.
-func (m *Machine) record(c *client, q Request, res *Result) {
+// necessary.
+func (m *Machine) record(q Request, res *Result) {
 	if q.Client == "" {
 		return
 	}
-	if c == nil {
+	c, known := m.clients.Get(q.Client) // an Erase may have replaced the client that deduplicate found
+	if !known {
 		c = &client{id: q.Client, lastUsed: m.applied}
 		m.clients.Set(c.id, c)
 		m.lru.Set(c.lastUsed, c.id)
 	}
-	c = m.touch(c, q)
+	if c = m.touch(c, q); q.Number <= c.floor { // an Erase has discarded a later result
+		return
+	}
 	m.enc.Reset(m.enc.Bytes()[:0])
 	(&coder{Encoder: m.enc}).result(res)
 	at, _ := searchResults(c.results, q.Number)

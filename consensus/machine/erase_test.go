@@ -46,3 +46,17 @@ func TestErase(t *testing.T) {
 		t.Errorf("got the target %d after %d, or the current value has changed", got, target)
 	}
 }
+
+// The client that sends an Erase may have a result with the erased value. Whether a replica
+// has made a View since that result must not matter.
+func TestEraseResultOfSameClient(t *testing.T) {
+	for _, erase := range []Request{{Client: "c", Number: 3, Floor: 2}, {Client: "c", Number: 1}} {
+		r, now := newReplicaPair(t), Time{1000, 0}
+		r.must(&Raise{FenceLevel})
+		r.at(now, puts("k"))
+		r.command(Command{Time: now, Request: Request{Client: "c", Number: 2}, Body: &Txn{Then: []Op{&Put{Key: "k", Prev: true}}}})
+		wantErr(t, r.command(Command{Time: now, Request: erase, Body: &Erase{"k", r.m.View().ErasureTarget("k")}}).Err, nil)
+		r.checkEqual()
+		r.restoreTwin()
+	}
+}

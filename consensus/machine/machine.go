@@ -47,8 +47,7 @@ func (m *Machine) Apply(index uint64, cmd []byte) Result {
 	if c.Level > m.level {
 		return Result{Err: ErrLevel, Revision: m.revision}
 	}
-	client, recorded, answered := m.deduplicate(c.Request)
-	if answered {
+	if recorded, answered := m.deduplicate(c.Request); answered {
 		return recorded
 	}
 	expired, ready := m.advanceClock(&c)
@@ -62,6 +61,6 @@ func (m *Machine) Apply(index uint64, cmd []byte) Result {
 		res.Changes = append(expired, res.Changes...)
 	}
 	res.Revision = m.revision
-	m.record(client, c.Request, res)
+	m.record(c.Request, res)
 	return *res
 }
