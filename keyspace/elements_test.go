@@ -194,3 +194,24 @@ func TestSampleIsUniform(t *testing.T) {
 		}
 	}
 }
+
+// A tick that was delayed brings an older time than a read has seen. That is no step of the clock.
+func TestLateTickRevivesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := openEmpty(dueEnv("a", incA))
+		put(t, k, "k", "v", &client.PutOptions{TTL: time.Second})
+		w := mustWatch(t, k, "", &client.WatchOptions{UpdatesOnly: true})
+		defer w.Close()
+		next(t, w)
+		tick := time.Now()
+		time.Sleep(time.Second + clockStep)
+		if _, err := k.View(t.Context(), "k", nil); !errors.Is(err, client.ErrNotFound) || next(t, w).Type != client.EventDelete {
+			t.Fatalf("got error %v, want an expired key", err)
+		}
+		k.Tick(tick)
+		put(t, k, "later", "v", nil)
+		if ev := next(t, w); ev.Entry.Key != "later" {
+			t.Errorf("got %+v, want the later put", ev)
+		}
+	})
+}

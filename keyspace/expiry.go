@@ -69,15 +69,16 @@ func (k *Keyspace) checkLevel(changes []client.Change, now time.Time) (hideSibli
 // hideExpired publishes the expiry of the cells whose time has come. If the wall clock has gone
 // backwards, it also shows the cells that expired too early. The caller must hold k.mu.
 func (k *Keyspace) hideExpired(nowMs int64) {
-	if nowMs < k.lastExpiryMs-clockStep.Milliseconds() {
+	// A delayed tick brings an older time than a read has seen, so consult the clock too.
+	if limit := k.lastExpiryMs - clockStep.Milliseconds(); nowMs < limit && k.env.now().UnixMilli() < limit {
 		k.lastExpiryMs = nowMs
 		for _, c := range k.lifetimes.rewind(nowMs) {
 			k.reevaluate(c, nowMs)
 		}
 	}
-	k.lastExpiryMs = max(k.lastExpiryMs, nowMs) // a tick may bring an older time than a read did
+	k.lastExpiryMs = max(k.lastExpiryMs, nowMs)
 	for _, c := range k.lifetimes.takeExpired(nowMs) {
-		k.reevaluate(c, nowMs)
+		k.reevaluate(c, k.lastExpiryMs)
 	}
 }
 
