@@ -21,7 +21,7 @@ const (
 	eventsTimeout = time.Second
 	// rereadDelay throttles a blocking query that cannot wait for changes.
 	rereadDelay = 250 * time.Millisecond
-	// firstFolderPage is the number of keys that a listing of folders reads before it skips the rest of a folder.
+	// firstFolderPage is the size of the first page of a listing of folders, after which it can skip the rest of a folder.
 	firstFolderPage = 128
 )
 

@@ -19,9 +19,9 @@ func Scan(ctx context.Context, call CallFunc, span client.TxnGet, local bool, vi
 
 // ScanSkipping is like Scan, but passes the last entry of each page to skip. If that returns a prefix
 // of the entry's key, the scan continues after all keys with the prefix. span.Limit is the size of the
-// first page, and of those that follow a skip. Any other page is twice as large as the one before.
+// first page. Each further page is twice as large, because a page may cost a round trip to the leader.
 func ScanSkipping(ctx context.Context, call CallFunc, span client.TxnGet, local bool, skip func(*client.StrongEntry) string, visit func([]client.StrongEntry) error) (revision uint64, err error) {
-	for firstLimit := span.Limit; ; {
+	for {
 		reply, err := call(ctx, &client.StrongCall{Kind: client.CallRange, Range: &span, Local: local})
 		if err != nil {
 			return 0, err
@@ -31,16 +31,16 @@ func ScanSkipping(ctx context.Context, call CallFunc, span client.TxnGet, local 
 		if err := visit(page.Entries); err != nil || !page.More || len(page.Entries) == 0 {
 			return span.Revision, err
 		}
+		if span.Limit > 0 {
+			span.Limit = 2 * len(page.Entries)
+		}
 		last := &page.Entries[len(page.Entries)-1]
 		prefix := skip(last)
 		if prefix == "" {
 			span.Key = last.Key + "\x00"
-			if span.Limit > 0 {
-				span.Limit = 2 * len(page.Entries)
-			}
 			continue
 		}
-		span.Key, span.Limit = client.PrefixEnd(prefix), firstLimit
+		span.Key = client.PrefixEnd(prefix)
 		if unbounded := client.PrefixEnd(""); span.Key == unbounded || span.End != unbounded && span.Key >= span.End {
 			return span.Revision, nil
 		}

@@ -3,7 +3,9 @@ package strongkv
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"sort"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -88,4 +90,29 @@ func TestAwaitBacksOff(t *testing.T) {
 			t.Errorf("polled from the revisions %v, want %v", from, want)
 		}
 	})
+}
+
+// Each page may cost a round trip to the leader, so skipping small folders must not keep the pages small.
+func TestScanOfSmallFolders(t *testing.T) {
+	var all []client.StrongEntry
+	for i := range 10_000 {
+		all = append(all, client.StrongEntry{Key: fmt.Sprintf("%04d/%d", i/5, i%5)})
+	}
+	calls, folders := 0, make(map[string]bool)
+	call := func(_ context.Context, c *client.StrongCall) (client.StrongReply, error) {
+		calls++
+		rest := all[sort.Search(len(all), func(i int) bool { return all[i].Key >= c.Range.Key }):]
+		page := client.TxnOpResult{Entries: rest[:min(len(rest), c.Range.Limit)], More: len(rest) > c.Range.Limit}
+		return client.StrongReply{Txn: client.TxnResult{Results: []client.TxnOpResult{page}}}, nil
+	}
+	folder := func(e *client.StrongEntry) string { return e.Key[:len("0000/")] }
+	_, err := ScanSkipping(t.Context(), call, client.TxnGet{End: client.PrefixEnd(""), Limit: 128}, false, folder, func(page []client.StrongEntry) error {
+		for i := range page {
+			folders[folder(&page[i])] = true
+		}
+		return nil
+	})
+	if err != nil || len(folders) != len(all)/5 || calls > 7 {
+		t.Errorf("got %d folders in %d calls and error %v, want %d in at most 7", len(folders), calls, err, len(all)/5)
+	}
 }
