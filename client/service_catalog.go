@@ -213,8 +213,8 @@ const (
 // Low-level API: most applications do not need this.
 type ServiceCall struct {
 	Kind    ServiceCallKind `json:"kind"`
-	ID      string          `json:"id,omitempty"` // of a service or a check
-	Service *Service        `json:"service,omitempty"`
+	ID      string          `json:"id,omitempty"`      // of a service or a check
+	Service *Service        `json:"service,omitempty"` // to register; its ID, or else its Name, narrows ServiceLocal
 	Check   *HealthCheck    `json:"check,omitempty"`
 	Options RegisterOptions `json:"options,omitzero"`
 	On      bool            `json:"on,omitempty"`

@@ -198,15 +198,11 @@ func consulOperations(ctx context.Context, s *server, n int) (operations []opera
 		session  = `PUT session/create {"TTL":"1h"}`
 	)
 	for _, path := range []string{"kv/@", "kv/@?recurse", "kv/?keys&separator=/", "health/service/#", "health/checks/#", "catalog/service/#",
-		"catalog/nodes", "agent/self", "status/leader"} {
+		"agent/service/#", "agent/health/service/id/#", "agent/health/service/name/#", "catalog/nodes", "agent/self", "status/leader"} {
 		add(0, path, "GET "+path)
 	}
 	add(n, "kv/?recurse", "GET kv/?recurse")
 	for _, path := range []string{"catalog/services", "catalog/node/growth", "health/node/growth", "health/state/any", "agent/services", "agent/checks", "session/list"} {
-		add(services, path, "GET "+path)
-	}
-	// These read all services of the agent to return one, but no services of other nodes.
-	for _, path := range []string{"agent/service/#", "agent/health/service/id/#", "agent/health/service/name/#"} {
 		add(services, path, "GET "+path)
 	}
 	add(0, "put a key", "PUT kv/@ v")

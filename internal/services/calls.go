@@ -47,7 +47,7 @@ func (c *Catalog) Call(ctx context.Context, call *client.Call) (r client.Reply, 
 		}
 		err = c.change(allow, call.Service)
 	case call.Service.Kind == client.ServiceLocal:
-		node, instances := c.registry.local(c.cfg.Self)
+		node, instances := c.registry.local(c.cfg.Self, call.Service.Service)
 		r.Document = client.ServiceResult{Index: 1, Nodes: []client.ServiceNode{node}, Instances: instances}
 	default:
 		r.Document, err = c.query(ctx, call.Service.Kind, call.Service.Query)

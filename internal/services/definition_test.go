@@ -120,7 +120,7 @@ func TestAdditionsToATransientServiceSurviveRestarts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, instances := c.registry.local(c.cfg.Self)
+		_, instances := c.registry.local(c.cfg.Self, nil)
 		for _, check := range instances[0].Checks {
 			got += fmt.Sprintf("%s=%s ", check.ID, check.Status)
 		}
@@ -163,7 +163,7 @@ func TestProbesAreBounded(t *testing.T) {
 			}
 		}
 		time.Sleep(defaultTimeout + time.Second)
-		if _, instances := c.registry.local(c.cfg.Self); !strings.HasSuffix(instances[0].Checks[0].Output, "no response within 10s") {
+		if _, instances := c.registry.local(c.cfg.Self, nil); !strings.HasSuffix(instances[0].Checks[0].Output, "no response within 10s") {
 			t.Errorf("got %+v", instances[0].Checks)
 		}
 	})

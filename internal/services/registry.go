@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -238,8 +237,9 @@ func (r *registry) recordOf(e *entry, latest bool) *record {
 	return rec
 }
 
-// local returns the node, which has the given membership, and its instances.
-func (r *registry) local(self Member) (client.ServiceNode, []client.ServiceInstance) {
+// local returns the node, which has the given membership, and its instances. If only is not
+// nil, it selects the instance with that ID or, without an ID, the instances with that name.
+func (r *registry) local(self Member, only *client.Service) (client.ServiceNode, []client.ServiceInstance) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	own := r.metaRecord()
@@ -248,12 +248,29 @@ func (r *registry) local(self Member) (client.ServiceNode, []client.ServiceInsta
 	}
 	node := nodeOf(self, alive, own)
 	var instances []client.ServiceInstance
-	for _, e := range slices.SortedFunc(maps.Values(r.entries), func(a, b *entry) int { return strings.Compare(a.key, b.key) }) {
+	for _, e := range r.selectEntries(only) {
 		if e.Service.ID != "" {
 			instances = append(instances, r.recordOf(e, true).instance(&node))
 		}
 	}
 	return node, instances
+}
+
+// selectEntries returns the entries for local, in key order. The caller must hold r.mu.
+func (r *registry) selectEntries(only *client.Service) (selected []*entry) {
+	if only != nil && only.ID != "" {
+		if e := r.entries[only.ID]; e != nil {
+			selected = append(selected, e)
+		}
+		return selected
+	}
+	for _, e := range r.entries {
+		if only == nil || e.Service.Name == only.Name {
+			selected = append(selected, e)
+		}
+	}
+	slices.SortFunc(selected, func(a, b *entry) int { return strings.Compare(a.key, b.key) })
+	return selected
 }
 
 // close stops all checks. The node's records stay published.

@@ -19,15 +19,17 @@ import (
 // hashPollInterval is how often a query with ?hash looks for a change.
 const hashPollInterval = time.Second
 
-// local returns the agent's node and the instances that were registered at it.
-func (r *request) local() (client.ServiceResult, error) {
-	res, err := r.services().Local(r.ctx)
+// local returns the agent's node and the instances that were registered at it. If only is not
+// nil, they are those with its ID or name.
+func (r *request) local(only *client.Service) (client.ServiceResult, error) {
+	reply, err := r.api.Call(r.ctx, &client.Call{Op: client.OpQueryServices, Service: &client.ServiceCall{Kind: client.ServiceLocal, Service: only}})
+	res, _ := reply.Document.(client.ServiceResult)
 	res.Instances = keep(res.Instances, func(in *client.ServiceInstance) bool { return !isOwnService(&in.Service) })
 	return res, err
 }
 
 func listLocalServices(r *request) (any, error) {
-	local, err := r.local()
+	local, err := r.local(nil)
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +38,7 @@ func listLocalServices(r *request) (any, error) {
 }
 
 func listLocalChecks(r *request) (any, error) {
-	local, err := r.local()
+	local, err := r.local(nil)
 	if err != nil {
 		return nil, err
 	}
@@ -51,15 +53,14 @@ func listLocalChecks(r *request) (any, error) {
 
 // localInstance returns the agent's instance with the ID r.arg.
 func (r *request) localInstance() (*client.ServiceInstance, error) {
-	local, err := r.local()
+	local, err := r.local(&client.Service{ID: r.arg})
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(local.Instances, func(in client.ServiceInstance) bool { return in.Service.ID == r.arg })
-	if i < 0 {
+	if len(local.Instances) == 0 {
 		return nil, statusErrorf(http.StatusNotFound, "no service with the ID %.60q is registered at this agent", r.arg)
 	}
-	return &local.Instances[i], nil
+	return &local.Instances[0], nil
 }
 
 // describeLocalService blocks while the hash of the definition equals ?hash.
@@ -111,15 +112,14 @@ func localHealthByID(r *request) (any, error) {
 }
 
 func localHealthByName(r *request) (any, error) {
-	local, err := r.local()
+	local, err := r.local(&client.Service{Name: r.arg})
 	if err != nil {
 		return nil, err
 	}
-	named := keep(local.Instances, func(in *client.ServiceInstance) bool { return in.Service.Name == r.arg })
-	if len(named) == 0 {
+	if len(local.Instances) == 0 {
 		return nil, statusErrorf(http.StatusNotFound, "no service with the name %.140q is registered at this agent", r.arg)
 	}
-	all := convertAll(named, localHealthOf)
+	all := convertAll(local.Instances, localHealthOf)
 	return r.healthReply(all, all...)
 }
 
