@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/role"
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
@@ -100,18 +101,21 @@ func TestRankingIsCached(t *testing.T) {
 }
 
 func TestRankingUsesPaths(t *testing.T) {
-	paths := map[string]mesh.Path{"far": {RTT: time.Second}, "near": {RTT: time.Millisecond}, "hanging": {RTT: time.Microsecond, Unreliable: true}}
+	paths := map[string]mesh.Path{"disposable": {RTT: time.Microsecond}, "far": {RTT: time.Second}, "near": {RTT: time.Millisecond}, "hanging": {RTT: time.Microsecond, Unreliable: true}}
 	f := New(Config{
 		Path: func(peer string) mesh.Path { return paths[peer] },
 		Replicas: func(string) (all []*peers.Member) {
-			for _, name := range []string{"stopped", "hanging", "unmeasured", "far", "near"} {
+			for _, name := range []string{"stopped", "hanging", "unmeasured", "disposable", "far", "near"} {
 				all = append(all, &peers.Member{Name: name, Status: mesh.StatusAlive, Stopped: name == "stopped"})
+				if name == "disposable" {
+					all[len(all)-1].Roles = []string{role.Disposable}
+				}
 			}
 			return all
 		},
 	})
 	f.Prefer("ks", "stopped")
-	if got, want := f.Candidates("ks"), []string{"near", "far", "unmeasured", "hanging", "stopped"}; !slices.Equal(got, want) {
+	if got, want := f.Candidates("ks"), []string{"near", "far", "unmeasured", "disposable", "hanging", "stopped"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -80,7 +80,7 @@ func (f *Forwarder) Candidates(keyspace string) []string {
 }
 
 // rank orders the live replicas of keyspace: the preferred peer, peers in this zone, other
-// peers, those with an unreliable path or in a cooldown, and those that have
+// peers, disposable ones, those with an unreliable path or in a cooldown, and those that have
 // stopped. Within each class, a lower round-trip time comes first and an unknown one last.
 func (f *Forwarder) rank(keyspace string) []string {
 	live := slices.DeleteFunc(f.cfg.Replicas(keyspace), func(m *peers.Member) bool { return !m.Alive() })
@@ -94,11 +94,13 @@ func (f *Forwarder) rank(keyspace string) []string {
 	class := func(m *peers.Member) int {
 		switch {
 		case m.Stopped:
-			return 4
+			return 5
 		case now.Before(avoidUntil[m.Name]), paths[m.Name].Unreliable:
-			return 3
+			return 4
 		case m.Name == preferred:
 			return 0
+		case m.Disposable(): // if it vanishes, a write hangs or is lost
+			return 3
 		case m.Zone == f.cfg.Zone:
 			return 1
 		}

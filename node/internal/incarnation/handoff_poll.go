@@ -103,7 +103,12 @@ func (p *poll) run(ctx context.Context) error {
 // pick chooses the next node to ask, and marks it as busy. Among the given nodes that
 // are alive and not busy, it picks the node that has been asked least often. It returns
 // a nil candidate if there is none.
+//
+// A disposable node may vanish with the data, so it is asked only if no permanent node is alive.
 func (p *poll) pick(holders []*peers.Member) (member *peers.Member, best *candidate) {
+	if slices.ContainsFunc(holders, func(m *peers.Member) bool { return m.Alive() && !m.Disposable() }) {
+		holders = slices.DeleteFunc(holders, (*peers.Member).Disposable)
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, m := range holders {
