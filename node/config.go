@@ -216,7 +216,8 @@ type Config struct {
 	Agent Agent
 	// AfterForceLeave, if not nil, releases what a member owns after [Node.ForceLeave] on this node,
 	// c, has removed it. It is also called for a name that is no longer a member, and reports
-	// whether that name owned anything.
+	// whether that name owned anything. One node also calls it ten minutes after a disposable
+	// member has gone, and again every minute while it fails.
 	AfterForceLeave func(ctx context.Context, c client.Cluster, name string) (owned bool, err error)
 	// Transport, if not nil, replaces the mesh port with the application's own listener and
 	// dialer. Bind and Network are then ignored.

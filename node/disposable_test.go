@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -105,4 +106,47 @@ func TestServerCannotBeDisposable(t *testing.T) {
 	if !errors.Is(err, node.ErrConfig) || !strings.Contains(err.Error(), "Config.Disposable") {
 		t.Errorf("got %v, want ErrConfig that names Config.Disposable", err)
 	}
+}
+
+func TestDisposableNodeIsReleased(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		released := make(chan string, 100)
+		all := c.Form(nodetest.Shape{Agents: 4, Configure: func(cfg *node.Config) {
+			cfg.Disposable = cfg.Name > "a2"
+			cfg.AfterForceLeave = func(_ context.Context, _ client.Cluster, name string) (bool, error) {
+				released <- name
+				return true, nil
+			}
+		}})
+		if err := all[1].Node.Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		all[2].Crash()
+		all[3].Stop()
+		if nodetest.Settle(9 * time.Minute); len(released) > 0 {
+			t.Fatalf("%s was released early", <-released)
+		}
+		if nodetest.Settle(4 * time.Minute); len(released) != 2 || <-released != "a3" || <-released != "a4" {
+			t.Error("want one release each of a3 and a4")
+		}
+	})
+}
+
+// The permanent replica is cut off, but not yet declared failed.
+func TestHandoffSkipsDisposableNodes(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Agents: 3, Configure: func(cfg *node.Config) {
+			cfg.Disposable, cfg.FailureTimeout = cfg.Name == "a3", time.Minute
+		}})
+		mustPut(t, open(t, all[0], "data"), "old", "1", nil)
+		nodetest.AwaitConverged(t, "data", all...)
+		c.Net.Isolate(all[1].Name())
+		mustPut(t, open(t, all[0], "data"), "new", "1", nil)
+		if err := all[0].Node.Leave(t.Context()); !errors.Is(err, client.ErrUnavailable) {
+			t.Errorf("got %v, want ErrUnavailable, because only a disposable node has the write", err)
+		}
+		c.Net.Heal()
+	})
 }

@@ -83,7 +83,9 @@ func (n *Node) startTasks(ctx context.Context, tasks *sync.WaitGroup) {
 	tasks.Go(func() { n.incarnations.WatchMembers(ctx, n.memberChanged) })
 	tasks.Go(func() { n.tick(ctx, extend) })
 	tasks.Go(func() { n.directory.Run(ctx) })
-	tasks.Go(func() { peers.Reaper{Directory: n.directory, Remove: n.removeMember, Logger: n.log}.Run(ctx) })
+	reaper := peers.Reaper{Directory: n.directory, Remove: n.removeMember, Release: n.ForceLeave, Logger: n.log}
+	tasks.Go(func() { reaper.Run(ctx) })
+	tasks.Go(func() { reaper.RunReleases(ctx) })
 	tasks.Go(func() { n.replicas.WatchRegistry(ctx) })
 	tasks.Go(func() { n.topology.Run(ctx, n.mesh, n.directory, n.replicas) })
 	tasks.Go(func() {

@@ -189,6 +189,28 @@ func TestSubnetOutlivesMembership(t *testing.T) {
 	})
 }
 
+func TestDisposableHostVanishes(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 2, Configure: func(cfg *node.Config) { cfg.Disposable = !cfg.Server }})
+		server, away, next := hosts[0], hosts[1], hosts[2]
+		server.join()
+		subnet := away.join()
+		awaitAgreement(t, server, away)
+
+		c.Net.Isolate(away.Name())
+		nodetest.Settle(time.Minute)
+		if r, err := Examine(t.Context(), ExamineOptions{Cluster: server.Node}); err != nil || len(r.Hosts) != 2 || len(r.Problems) > 0 {
+			t.Errorf("got %+v and %v, want two hosts and no problem", r, err)
+		}
+		nodetest.Settle(11 * time.Minute)
+		if got := next.join(); got != subnet {
+			t.Errorf("the next host got %v, want the freed %v", got, subnet)
+		}
+		c.Net.Heal()
+		away.expectEvicted()
+	})
+}
+
 func TestForceLeave(t *testing.T) {
 	for _, givenAway := range []bool{false, true} {
 		nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {

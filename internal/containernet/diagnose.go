@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/containernet/wireguard"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/internal/model/role"
 )
 
 // maxConcurrentPeers bounds how many peers are probed at once.
@@ -117,6 +118,11 @@ func Examine(ctx context.Context, o ExamineOptions) (Report, error) {
 			r.Problems = append(r.Problems, hostDown(h))
 		}
 	}
+	r.Problems = slices.DeleteFunc(r.Problems, func(p problem.Problem) bool { // the cluster frees the subnet of a disposable host
+		return slices.ContainsFunc(members, func(m client.Member) bool {
+			return m.Status != client.MemberAlive && role.IsDisposable(m.Roles) && slices.Contains(p.Nodes, m.Name)
+		})
+	})
 	return r, err
 }
 

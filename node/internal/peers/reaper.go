@@ -3,9 +3,11 @@ package peers
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 )
@@ -22,6 +24,11 @@ const (
 	// healDelay is how long a node that had no quorum removes no member. When a partition heals,
 	// the members on the other side remain listed as failed for some seconds.
 	healDelay = 25 * time.Second
+	// releaseDelay is how long a disposable member that has left keeps what it owns, in case it was
+	// only cut off or is rebooting. releaseInterval is the time between two checks.
+	releaseDelay, releaseInterval = 10 * time.Minute, time.Minute
+	// releaseTimeout bounds one call of Reaper.Release.
+	releaseTimeout = 10 * time.Second
 )
 
 // A Reaper removes the disposable members that have failed, as an operator would with
@@ -33,7 +40,10 @@ const (
 type Reaper struct {
 	Directory *Directory
 	Remove    func(ctx context.Context, name string) error // fails unless the member has failed or left
-	Logger    *slog.Logger
+	// Release frees what a member that has left still owns, such as its container subnet. It is
+	// idempotent, and fails if the member is alive.
+	Release func(ctx context.Context, name string) error
+	Logger  *slog.Logger
 }
 
 // Run removes members until ctx is done.
@@ -46,11 +56,8 @@ func (r Reaper) Run(ctx context.Context) {
 			awaitChange(ctx, view, next)
 			continue
 		}
-		confirming, cancel := context.WithTimeout(ctx, quorumTimeout)
-		err := r.Directory.confirmQuorum(confirming)
-		cancel()
 		pause := reapInterval
-		if err != nil {
+		if err := r.confirmQuorum(ctx); err != nil {
 			r.Logger.Debug("not removing failed disposable members, because this node has no quorum", "err", err)
 			cutOff, pause = time.Now(), quorumRetry
 		} else if healing := time.Until(cutOff.Add(healDelay)); healing > 0 {
@@ -60,6 +67,41 @@ func (r Reaper) Run(ctx context.Context) {
 		}
 		wait.Sleep(ctx, pause)
 	}
+}
+
+// RunReleases calls Release for each disposable member that has been gone for releaseDelay, until
+// ctx is done. An autoscaling group would otherwise use up the subnets.
+func (r Reaper) RunReleases(ctx context.Context) {
+	released := make(map[string]crdt.Inc) // by name; only members that are still listed as left
+	for wait.Sleep(ctx, releaseInterval) == nil {
+		view := r.Directory.View()
+		maps.DeleteFunc(released, func(name string, _ crdt.Inc) bool { return !view.Member(name).Left() })
+		var due []*Member
+		for _, m := range view.Monitored {
+			gone := m.Left() && m.Disposable() && time.Since(m.Since) >= releaseDelay
+			if gone && released[m.Name] != m.Inc {
+				due = append(due, m)
+			}
+		}
+		if len(due) == 0 || view.reaperRank() != 0 || r.confirmQuorum(ctx) != nil {
+			continue
+		}
+		for _, m := range due {
+			releasing, cancel := context.WithTimeout(ctx, releaseTimeout)
+			if err := r.Release(releasing, m.Name); err != nil {
+				r.Logger.Debug("failed to free what a disposable member owned", "peer", m.Name, "err", err)
+			} else {
+				released[m.Name] = m.Inc
+			}
+			cancel()
+		}
+	}
+}
+
+func (r Reaper) confirmQuorum(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
+	defer cancel()
+	return r.Directory.confirmQuorum(ctx)
 }
 
 func (r Reaper) remove(ctx context.Context, names []string) {
