@@ -35,6 +35,7 @@ func Check(ctx context.Context, cfg Config) (errs []error) {
 	if add(err); err != nil {
 		cfg.DataDir, cfg.Durability = "", DurabilityMemory // the directory's error is already recorded; check the rest as an in-memory node
 	}
+	add(cfg.checkNoPartialArchive())
 	offline, cancel := context.WithCancel(ctx)
 	cancel() // a canceled context keeps planSecurity from contacting other nodes
 	c, plan, err := cfg.planSecurity(offline)

@@ -54,7 +54,10 @@ func enroll(ctx context.Context, cfg Config) (Enrollment, error) {
 	if err != nil {
 		return Enrollment{}, err
 	}
-	var archive string
+	archive, err := resumeArchive(cfg.DataDir, cfg.now())
+	if err != nil {
+		return Enrollment{}, fmt.Errorf("%w: %w", ErrDataDir, err)
+	}
 	if awaitExit(ctx, cfg.DataDir); hasLeft(cfg.DataDir) {
 		cfg.archive = func() (err error) {
 			archive, err = archiveDataDir(cfg.DataDir, cfg.now())

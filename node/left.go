@@ -1,13 +1,12 @@
 package node
 
 import (
+	"cmp"
 	"context"
-	"errors"
+	"crypto/rand"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -21,6 +20,8 @@ const (
 	leftFile = "left"
 	// archivePrefix starts the names of the subdirectories that hold the data of earlier enrollments.
 	archivePrefix = "before-join-"
+	// partialArchive is the name of that subdirectory until all files are in it.
+	partialArchive = archivePrefix + "partial"
 	// exitTimeout is how long Enroll waits for a node that has just left to stop.
 	exitTimeout = 30 * time.Second
 	// exitPollInterval is how often it checks.
@@ -61,37 +62,56 @@ func awaitExit(ctx context.Context, dir string) {
 	}
 }
 
+// hasPartialArchive reports whether archiveDataDir has started on dir, but not finished.
+func hasPartialArchive(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, partialArchive))
+	return err == nil
+}
+
+// checkNoPartialArchive keeps a node from starting on a part of its old files.
+func (c *Config) checkNoPartialArchive() error {
+	if c.inMemory() || !hasPartialArchive(c.DataDir) {
+		return nil
+	}
+	return fmt.Errorf("%w: joining another cluster was interrupted while the old data was moved to %s; repeat 'meshkv join', or move the files back and delete that directory",
+		ErrDataDir, filepath.Join(c.DataDir, partialArchive))
+}
+
+// resumeArchive completes an interrupted archiveDataDir. It returns "" if there is none.
+func resumeArchive(dir string, now time.Time) (string, error) {
+	if !hasPartialArchive(dir) {
+		return "", nil
+	}
+	lock, err := lockDataDir(dir)
+	if err != nil {
+		return "", err
+	}
+	defer lock.Close()
+	return archiveDataDir(dir, now)
+}
+
 // archiveDataDir moves the contents of dir to a new subdirectory, whose path it returns. The
 // directory itself stays, because it may be a mount point. The caller holds the lock on dir.
-//
-// The certificate moves last. After a crash, the node thus still belongs to its old cluster, or
-// has none of that cluster's data, which must never replicate to the new one.
 func archiveDataDir(dir string, now time.Time) (string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return "", err
 	}
-	archive, err := os.MkdirTemp(dir, archivePrefix+now.UTC().Format("20060102-"))
-	if err != nil {
+	partial := filepath.Join(dir, partialArchive)
+	if err := cmp.Or(os.MkdirAll(partial, 0o700), durable.SyncDir(dir)); err != nil {
 		return "", err
 	}
-	var data []string
-	last := []string{"security", leftFile}
 	for _, e := range entries {
-		stays := e.Name() == "lock" || e.Name() == "lost+found" || strings.HasPrefix(e.Name(), archivePrefix)
-		if !stays && !slices.Contains(last, e.Name()) {
-			data = append(data, e.Name())
+		if e.Name() == "lock" || e.Name() == "lost+found" || strings.HasPrefix(e.Name(), archivePrefix) {
+			continue
+		}
+		if err := os.Rename(filepath.Join(dir, e.Name()), filepath.Join(partial, e.Name())); err != nil {
+			return "", fmt.Errorf("move the old cluster's data aside: %w", err)
 		}
 	}
-	for _, names := range [][]string{data, last} {
-		for _, name := range names {
-			if err := os.Rename(filepath.Join(dir, name), filepath.Join(archive, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return "", fmt.Errorf("move the old cluster's data to %s: %w", archive, err)
-			}
-		}
-		if err := errors.Join(durable.SyncDir(archive), durable.SyncDir(dir)); err != nil {
-			return "", err
-		}
+	if err := cmp.Or(durable.SyncDir(partial), durable.SyncDir(dir)); err != nil {
+		return "", err
 	}
-	return archive, nil
+	archive := filepath.Join(dir, archivePrefix+now.UTC().Format("20060102-")+strings.ToLower(rand.Text()[:8]))
+	return archive, cmp.Or(os.Rename(partial, archive), durable.SyncDir(dir))
 }

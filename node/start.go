@@ -61,6 +61,9 @@ func start(ctx context.Context, cfg Config) (_ *Node, err error) {
 			release(time.Now().Add(logqueue.FlushTimeout))
 		}
 	}()
+	if err := cfg.checkNoPartialArchive(); err != nil {
+		return nil, err
+	}
 	cfg, plan, err := cfg.planSecurity(ctx)
 	if err != nil {
 		return nil, err
