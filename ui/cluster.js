@@ -134,8 +134,9 @@ export const isDisposable = (member) => member.roles.includes('meshkv:disposable
 
 /** Returns the silent members if they could be the larger side of a partition, and otherwise none. A member that announced its stop, or is disposable, is on neither side. */
 export function silentMajority() {
-  const silent = cluster.members.filter((m) => m.status !== 'alive' && !m.stopped && !isDisposable(m))
-  return silent.length >= cluster.members.filter((m) => m.status === 'alive').length ? silent : []
+  const members = cluster.members.every(isDisposable) ? cluster.members : cluster.members.filter((m) => !isDisposable(m))
+  const silent = members.filter((m) => m.status !== 'alive' && !m.stopped)
+  return silent.length >= members.filter((m) => m.status === 'alive').length ? silent : []
 }
 
 /** Returns the members that are polled for their own view: the serving node, then the first others by name. */

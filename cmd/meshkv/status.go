@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/overview"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -67,9 +68,13 @@ func (a *app) status(ctx context.Context, prefix string) error {
 			_, err := fmt.Fprintln(a.stdout, display.Readiness(st))
 			return err
 		}
+		var members []client.Member
+		if overview.NeedsMembers(st) {
+			members = membersOf(ctx, c)
+		}
 		var page bytes.Buffer // written at once, so that a terminal does not flicker
 		page.WriteString(prefix)
-		if err := overview.WriteStatus(&page, st, time.Now(), isTerminal(a.stdout)); err != nil {
+		if err := overview.WriteStatus(&page, st, members, time.Now(), isTerminal(a.stdout)); err != nil {
 			return err
 		}
 		_, err = a.stdout.Write(page.Bytes())

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/internal/model/role"
 )
 
 // maxGoneFindings is the largest number of failed members that are reported
@@ -26,40 +27,44 @@ func (e *Survey) isGone(n *Node) bool {
 	})
 }
 
-// sides divides the members as the first node sees them. The silent ones are down without having
-// announced a stop. The reached ones are up and have responded, and include the first node.
-func (e *Survey) sides() (reached int, silent []string) {
-	for i := range e.Nodes {
-		switch n := &e.Nodes[i]; {
-		case !isDown(n.Status) && (n.Err == nil || errors.Is(n.Err, errOutOfTime)):
-			reached++
-		case isDown(n.Status) && !n.Stopped:
-			silent = append(silent, n.Name)
-		}
-	}
-	return reached, silent
+// reached reports whether n is up as the first node sees it, and has not failed to respond.
+func (n *Node) reached() bool {
+	return !isDown(n.Status) && (n.Err == nil || errors.Is(n.Err, errOutOfTime))
 }
 
-// inMinority reports whether the first node may be on the smaller side of a partition. A member
-// that has not responded counts for the other side even before it is suspected.
-func (e *Survey) inMinority() bool {
-	reached, silent := e.sides()
-	unsuspected := 0
-	for i := range e.Nodes {
-		if n := &e.Nodes[i]; !isDown(n.Status) {
-			unsuspected++
+// otherSide returns a member that is down without having announced a stop, if the first node may be
+// on the smaller side of a partition. Otherwise it returns "". A member that has not responded
+// counts for the other side even before it is suspected.
+func (e *Survey) otherSide() (name string) {
+	reached, silent := 0, 0
+	for _, n := range role.PreferPermanent(e.Nodes, func(n Node) []string { return n.Roles }) {
+		switch {
+		case n.reached():
+			reached++
+		case !isDown(n.Status):
+			silent++
+		case !n.Stopped:
+			silent, name = silent+1, cmp.Or(name, n.Name)
 		}
 	}
-	return len(silent) > 0 && problem.IsMinority(reached, len(silent)+unsuspected-reached)
+	if !problem.IsMinority(reached, silent) {
+		return ""
+	}
+	return name
 }
 
 // checkMinority reports that doctor's own side may be the one that is cut off.
 func (e *Survey) checkMinority() []problem.Problem {
-	if !e.inMinority() {
+	other, reached := e.otherSide(), 0
+	if other == "" {
 		return nil
 	}
-	reached, silent := e.sides()
-	return []problem.Problem{seenBy(problem.NewMinority(e.firstNode, max(reached-1, 0), len(e.Nodes)-1, silent[0]), e.firstNode)}
+	for i := range e.Nodes {
+		if n := &e.Nodes[i]; n.reached() && n.Name != e.firstNode {
+			reached++
+		}
+	}
+	return []problem.Problem{seenBy(problem.NewMinority(e.firstNode, reached, len(e.Nodes)+len(e.vanished)-1, other), e.firstNode)}
 }
 
 // checkFailedMembers reports nodes that are down or that no responding node can reach.

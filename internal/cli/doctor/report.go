@@ -84,6 +84,9 @@ func (r *Report) WriteText(stdout, stderr io.Writer) {
 	for _, line := range slices.Concat(r.survey.describeSpares(), r.survey.DescribeConnections(), r.survey.describeConflicts()) {
 		fmt.Fprintln(stdout, display.Printable(line))
 	}
+	if names := r.survey.vanished; len(names) > 0 {
+		fmt.Fprintln(stderr, "not checked, because these disposable nodes did not answer:", display.Printable(formatNames(names)))
+	}
 	unexplained := slices.DeleteFunc(slices.Clone(r.Nodes), func(n NodeReport) bool {
 		return n.Asked || slices.ContainsFunc(r.problems, func(p problem.Problem) bool { return slices.Contains(p.Nodes, n.Name) })
 	})

@@ -35,6 +35,11 @@ func Diagnose(e *Survey) (all []problem.Problem) {
 	e.explained = make(map[warning]bool)
 	for _, n := range e.responding() {
 		n.warnings = n.NodeStatus.Problems()
+		for _, p := range n.warnings {
+			if p.Code == problem.Member && slices.Contains(e.vanished, p.Subject) {
+				e.explain(n, p.Code, p.Subject)
+			}
+		}
 	}
 	for i := range e.Nodes {
 		e.Nodes[i].gone = e.isGone(&e.Nodes[i])
@@ -46,7 +51,7 @@ func Diagnose(e *Survey) (all []problem.Problem) {
 		all = append(all, rule(e)...)
 	}
 	all = append(all, e.checkReadiness(all)...)
-	problem.AddCaution(all, e.inMinority())
+	problem.AddCaution(all, e.otherSide() != "")
 	return all
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/internal/model/role"
 )
 
 // healthy returns the survey of a healthy cluster of n nodes, named n1, n2 and so on.
@@ -143,6 +144,11 @@ func TestDiagnose(t *testing.T) {
 			"firewall n1,n2: between n1 and n2 | open TCP",
 			"firewall n1,n3: between n1 and n3 | open TCP",
 		}},
+		{"disposable nodes do not make a majority", 5, func(_ *Survey, n []Node) {
+			stop(n, 2)
+			n[3].Stopped, n[4].Stopped = false, false
+			n[1].Roles, n[2].Roles = []string{role.Disposable}, []string{role.Disposable}
+		}, []string{"minority n1: 2 of 4 | on n4", "gone n4: not answer | first check", "gone n5: not answer | first check"}},
 		{"a minority is advised to remove a member", 3, func(_ *Survey, n []Node) {
 			stop(n, 2)
 			n[1].Stopped = false

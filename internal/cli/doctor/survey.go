@@ -51,6 +51,7 @@ func DescribeSubjects() string {
 // this machine. It is the input of [Diagnose].
 type Survey struct {
 	Nodes     []Node   // members that have not left, sorted by name
+	vanished  []string // disposable members that did not respond, and are not in Nodes
 	firstNode string   // name of the node that provided the member list; empty if no node responded
 	machine   *machine // nil if this machine was not examined
 	// Cluster is the status of the first node, which includes the health of the Raft
@@ -179,7 +180,9 @@ func collect(ctx context.Context, d *remote.Dialer, match func(client.Member) bo
 		e.Nodes = append(e.Nodes, unlisted...)
 		slices.SortFunc(e.Nodes, func(a, b Node) int { return strings.Compare(a.Name, b.Name) })
 	}
-	e.dropVanished()
+	if withViews {
+		e.dropVanished()
+	}
 	e.SkippedViews = max(int(wanted.Load())-(maxViews-1), 0)
 	return e, nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/doctor"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/internal/model/role"
 )
 
 const (
@@ -27,11 +28,17 @@ const (
 	maxOriginRows = 5
 )
 
-// WriteStatus writes a status as tables, which fit in 80 columns unless names are long. If fold
-// is set, the system keyspaces that need no attention share one row.
-func WriteStatus(w io.Writer, st client.Status, now time.Time, fold bool) error {
-	printKeyspaceStates := func(w io.Writer, st client.Status, _ time.Time) error { return printKeyspaces(w, st.Keyspaces, fold) }
-	for _, print := range []func(io.Writer, client.Status, time.Time) error{printNode, printKeyspaceStates, printStrongStates, printDivergences, printLinks, printOrigins} {
+// WriteStatus writes a status as tables, which fit in 80 columns unless names are long. members is
+// the node's member list; see [NeedsMembers]. If fold is set, the system keyspaces that need no
+// attention share one row.
+func WriteStatus(w io.Writer, st client.Status, members []client.Member, now time.Time, fold bool) error {
+	if err := printNode(w, st, members); err != nil {
+		return err
+	}
+	if err := printKeyspaces(w, st.Keyspaces, fold); err != nil {
+		return err
+	}
+	for _, print := range []func(io.Writer, client.Status, time.Time) error{printStrongStates, printDivergences, printLinks, printOrigins} {
 		if err := print(w, st, now); err != nil {
 			return err
 		}
@@ -39,13 +46,32 @@ func WriteStatus(w io.Writer, st client.Status, now time.Time, fold bool) error 
 	return nil
 }
 
-func printNode(w io.Writer, st client.Status, _ time.Time) error {
-	t := display.NewTable(w)
-	t.Row("node", fmt.Sprintf("%s, %s, up %v", st.Name, display.Readiness(st), st.Uptime.Round(time.Second)))
-	if alive, down := st.Members[client.MemberAlive], st.Members[client.MemberFailed]+st.Members[client.MemberSuspect]; problem.IsMinority(alive, down) {
-		p := problem.NewMinority(st.Name, max(alive-1, 0), alive+down-1, "a member that is unreachable from here")
+// NeedsMembers reports whether some member is down. Otherwise [WriteStatus] needs no member list.
+func NeedsMembers(st client.Status) bool {
+	return st.Members[client.MemberFailed]+st.Members[client.MemberSuspect] > 0
+}
+
+// printMinority adds a row if the node may be on the smaller side of a partition.
+func printMinority(t *display.Table, st client.Status, members []client.Member) {
+	members = slices.DeleteFunc(slices.Clone(members), func(m client.Member) bool { return m.Status == client.MemberLeft })
+	reached, silent := 0, []string(nil)
+	for _, m := range role.PreferPermanent(members, func(m client.Member) []string { return m.Roles }) {
+		if m.Status == client.MemberAlive {
+			reached++
+		} else if !m.Stopped {
+			silent = append(silent, m.Name)
+		}
+	}
+	if problem.IsMinority(reached, len(silent)) {
+		p := problem.NewMinority(st.Name, max(st.Members[client.MemberAlive]-1, 0), len(members)-1, silent[0])
 		t.Row("PROBLEM", p.Cause+". "+capitalized(p.Fix))
 	}
+}
+
+func printNode(w io.Writer, st client.Status, members []client.Member) error {
+	t := display.NewTable(w)
+	t.Row("node", fmt.Sprintf("%s, %s, up %v", st.Name, display.Readiness(st), st.Uptime.Round(time.Second)))
+	printMinority(t, st, members)
 	for _, reason := range st.NotReady {
 		t.Row("waits for", reason)
 	}

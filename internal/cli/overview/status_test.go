@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/role"
 )
 
 // troubledStatus returns a status that has something to report in every section.
@@ -44,7 +45,7 @@ func troubledStatus(now time.Time) client.Status {
 func TestStatusFitsATerminal(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	var out strings.Builder
-	if err := WriteStatus(&out, troubledStatus(now), now, false); err != nil {
+	if err := WriteStatus(&out, troubledStatus(now), nil, now, false); err != nil {
 		t.Fatal(err)
 	}
 	t.Log("\n" + out.String())
@@ -77,8 +78,33 @@ func TestSystemKeyspacesAreFolded(t *testing.T) {
 	}}
 	for fold, want := range map[bool]string{true: `(?s)\n_seals .*\nconfig .*\n\(2 system\) +5 .* in sync\n$`, false: `(?s)\n_services .*\n_members `} {
 		var out strings.Builder
-		if err := WriteStatus(&out, st, time.Now(), fold); err != nil || !regexp.MustCompile(want).MatchString(out.String()) {
+		if err := WriteStatus(&out, st, nil, time.Now(), fold); err != nil || !regexp.MustCompile(want).MatchString(out.String()) {
 			t.Errorf("fold=%t: got %v and\n%s", fold, err, out.String())
+		}
+	}
+}
+
+func TestMinorityCountsPermanentMembers(t *testing.T) {
+	alive, failed := client.Member{Status: client.MemberAlive}, client.Member{Status: client.MemberFailed}
+	stopped, vanished, disposable := failed, failed, alive
+	stopped.Stopped, vanished.Roles, disposable.Roles = true, []string{role.Disposable}, []string{role.Disposable}
+	for name, c := range map[string]struct {
+		members []client.Member
+		want    bool
+	}{
+		"cut off":                       {[]client.Member{alive, failed, failed}, true},
+		"the others were stopped":       {[]client.Member{alive, stopped, stopped}, false},
+		"scale-in":                      {[]client.Member{alive, vanished, vanished}, false},
+		"cut off with disposable nodes": {[]client.Member{alive, disposable, disposable, failed, failed}, true},
+		"no permanent member":           {[]client.Member{disposable, vanished, vanished}, true},
+	} {
+		st := client.Status{Members: make(map[client.MemberStatus]int)}
+		for _, m := range c.members {
+			st.Members[m.Status]++
+		}
+		var out strings.Builder
+		if err := WriteStatus(&out, st, c.members, time.Now(), false); err != nil || strings.Contains(out.String(), "cut off") != c.want {
+			t.Errorf("%s: got %v and\n%s", name, err, out.String())
 		}
 	}
 }

@@ -14,3 +14,13 @@ const (
 
 // IsDisposable reports whether a member with these roles is disposable.
 func IsDisposable(roles []string) bool { return slices.Contains(roles, Disposable) }
+
+// PreferPermanent returns the members that are not disposable, or all if each one is. These decide
+// which side of a partition is the larger one. It does not modify members.
+func PreferPermanent[M any](members []M, rolesOf func(M) []string) []M {
+	permanent := slices.DeleteFunc(slices.Clone(members), func(m M) bool { return IsDisposable(rolesOf(m)) })
+	if len(permanent) == 0 {
+		return members
+	}
+	return permanent
+}

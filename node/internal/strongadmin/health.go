@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/internal/model/role"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
@@ -240,11 +241,12 @@ func unknownHealth(why string) client.Health {
 // InMinority reports whether this node may be on the smaller side of a partition.
 func (m *HealthMonitor) InMinority() bool {
 	reached, silent := 0, 0
-	for _, member := range m.cfg.Directory.View().Monitored {
+	members := slices.DeleteFunc(slices.Clone(m.cfg.Directory.View().Monitored), (*peers.Member).Left)
+	for _, member := range role.PreferPermanent(members, func(m *peers.Member) []string { return m.Roles }) {
 		switch {
 		case member.Healthy():
 			reached++
-		case !member.Left() && !member.Stopped && !member.Disposable():
+		case !member.Stopped:
 			silent++
 		}
 	}
