@@ -102,7 +102,7 @@ func (s *Store) Close() error {
 // write that may have been applied, because callers would retry the write.
 func storeError(err error) error {
 	switch {
-	case errors.Is(err, client.ErrNotFound):
+	case errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrJoining): // with both, the key may exist
 		return store.ErrKeyNotFound
 	case errors.Is(err, client.ErrNeedsStrong):
 		return fmt.Errorf("%w: %w", store.ErrCallNotSupported, err)

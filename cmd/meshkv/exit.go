@@ -56,7 +56,7 @@ func exitCode(ctx context.Context, err error) int {
 		return codeTimeout
 	case errors.Is(err, client.ErrBadRequest), errors.Is(err, client.ErrFutureRevision):
 		return codeUsage
-	case errors.Is(err, client.ErrNotFound):
+	case errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrJoining): // with both, the keyspace may exist
 		return codeNotFound
 	case errors.Is(err, client.ErrConflict), errors.Is(err, client.ErrSessionLost), errors.Is(err, client.ErrNotHeld),
 		errors.Is(err, client.ErrPoolExhausted), errors.Is(err, client.ErrFrozen):

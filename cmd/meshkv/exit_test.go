@@ -39,6 +39,7 @@ func TestExitCode(t *testing.T) {
 		{client.ErrNeedsStrong, nil, 1},
 		{client.ErrUnavailable, nil, 5},
 		{client.ErrJoining, nil, 5},
+		{errors.Join(client.ErrJoining, client.ErrNoKeyspace), nil, 5},
 		{client.ErrDraining, nil, 5},
 		{client.ErrFrozen, nil, 4},
 		{client.ErrOverloaded, nil, 5},
