@@ -4,8 +4,6 @@ import (
 	"context"
 	"net"
 	"net/netip"
-
-	"github.com/meshkv/meshkv/internal/base/nowait"
 )
 
 // A Network opens the sockets of one node. Addresses are host:port. If ListenUDP returns
@@ -37,21 +35,12 @@ func awaitCPU(n Network) {
 // systemNetwork is the operating system's network.
 type systemNetwork struct{}
 
-func (systemNetwork) ListenTCP(addr string) (net.Listener, error) {
-	l, err := net.Listen("tcp", addr)
-	if err != nil {
-		return nil, err
-	}
-	return nowait.RawListener(l), nil
-}
-
+func (systemNetwork) ListenTCP(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
 func (systemNetwork) ListenUDP(addr string) (net.PacketConn, error) {
-	conn, err := net.ListenPacket("udp", addr)
-	return nowait.RawPacketConn(conn), err
+	return net.ListenPacket("udp", addr)
 }
 
 func (systemNetwork) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	var d net.Dialer
-	conn, err := d.DialContext(ctx, "tcp", addr)
-	return nowait.RawConn(conn), err
+	return d.DialContext(ctx, "tcp", addr)
 }

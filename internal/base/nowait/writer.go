@@ -1,7 +1,6 @@
 // Package nowait provides non-blocking writes to TCP and TLS connections. A goroutine
 // can use them to send a small message directly, instead of waking a writer goroutine,
-// without the risk of blocking on a slow peer. [RawConn] makes the small reads and writes
-// of a mostly idle process cheaper.
+// without the risk of blocking on a slow peer.
 package nowait
 
 import (
