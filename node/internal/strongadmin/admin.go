@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -40,8 +39,8 @@ type Config struct {
 
 // An Admin executes or forwards administrative operations for one node.
 type Admin struct {
-	cfg        Config
-	announcing sync.Map // keyspace name to its running *announcement
+	cfg           Config
+	announcements announcements
 }
 
 // New returns an Admin.
@@ -148,36 +147,13 @@ func hostSpec(spec client.KeyspaceSpec) host.Spec {
 }
 
 // announce waits until this node, and then all live nodes, know of a new strong keyspace.
-// Concurrent calls share one announcement, because every agent of a new fleet may create the
-// keyspace of its endpoint, and every node acknowledges each announcement.
 func (a *Admin) announce(ctx context.Context, name string) error {
 	if err := a.cfg.Strong.AwaitCreated(ctx, name); err != nil {
 		return err
 	}
-	own := &announcement{done: make(chan struct{})}
-	for ctx.Err() == nil {
-		running, shared := a.announcing.LoadOrStore(name, own)
-		if !shared {
-			a.cfg.Strong.Spread(ctx, name)
-			own.abandoned = ctx.Err() != nil
-			a.announcing.Delete(name)
-			close(own.done)
-			break
-		}
-		select {
-		case <-running.(*announcement).done:
-			if !running.(*announcement).abandoned {
-				return nil
-			}
-		case <-ctx.Done():
-		}
-	}
+	e, _ := a.cfg.Strong.Entry(name)
+	a.announcements.share(ctx, e.Keyspace, func() { a.cfg.Strong.Spread(ctx, name) })
 	return nil
-}
-
-type announcement struct {
-	done      chan struct{}
-	abandoned bool // its caller gave up; set before done is closed
 }
 
 // Remove permanently removes a strong keyspace.
