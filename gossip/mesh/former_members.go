@@ -68,14 +68,14 @@ func (r *roster) tickFormer(now time.Time, budget int) (acts []action) {
 // name of the node that answered, if any. If another node now has the address, the former
 // member is dropped.
 func (r *roster) formerDialed(start time.Time, name, answered string) {
+	if r.links == 0 {
+		r.formerDials = min(r.formerDials+formerFanout, maxFormer)
+	}
 	i := slices.IndexFunc(r.former, func(f formerMember) bool { return f.name == name })
 	if i < 0 {
 		return
 	}
 	f := &r.former[i]
-	if r.links == 0 {
-		r.formerDials = min(r.formerDials+formerFanout, maxFormer)
-	}
 	if answered != "" && answered != name {
 		r.former = slices.Delete(r.former, i, i+1)
 		return

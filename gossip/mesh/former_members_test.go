@@ -54,3 +54,14 @@ func TestRosterOfLargeClusterDialsOlderProcessesFirst(t *testing.T) {
 	expect(t, "at once", kinds(r.tick(epoch, 9)), []string{"dial a:1"})
 	expect(t, "later", kinds(r.tick(epoch.Add(higherNameDelay), 9)), []string{"dial z:1"})
 }
+
+func TestRosterDialsFurtherSavedMembersIfTheFirstAreDropped(t *testing.T) {
+	r := rosterOfLargeCluster()
+	for _, a := range r.tick(epoch, maxDialing) {
+		r.updateMember(epoch, member(a.name, 1, StatusLeft))
+		r.formerDialed(epoch, a.name, "")
+	}
+	if wave := r.tickFormer(epoch, maxDialing); len(wave) != 10 {
+		t.Errorf("%d dials, want 10", len(wave))
+	}
+}
