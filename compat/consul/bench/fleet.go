@@ -48,8 +48,7 @@ func fleet(p testbed.Product) ([]figure, error) {
 		return nil, err
 	}
 	f.add("CPU time of the start, s", used.Seconds())
-	time.Sleep(15 * *window) // until the work of the start is done
-	for _, step := range []func() error{f.idle, f.registerAll, f.newServices, f.crashAndRestart} {
+	for _, step := range []func() error{f.settle, f.registerAll, f.newServices, f.crashAndRestart} {
 		if err := step(); err != nil {
 			return nil, err
 		}
@@ -82,6 +81,25 @@ func (f *fleetRun) cpuDuring(work func() error) (time.Duration, error) {
 	}
 	after, err := f.cpuTime()
 	return after - before, err
+}
+
+// settle waits until the cluster is idle, and measures it. The CPU time above the idle level in
+// between counts as part of the start, because a product may postpone work until it looks ready.
+func (f *fleetRun) settle() error {
+	period := 15 * *window
+	late, err := f.cpuDuring(func() error { time.Sleep(period); return nil })
+	if err != nil {
+		return err
+	}
+	total, err := f.cpuTime()
+	if err != nil {
+		return err
+	}
+	if err := f.idle(); err != nil {
+		return err
+	}
+	f.add("CPU time of the start and of the work that it left, s", total.Seconds()-min(late.Seconds(), f.idleCores*period.Seconds()))
+	return nil
 }
 
 var anonymousMemory = regexp.MustCompile(`RssAnon:\s+(\d+) kB`)

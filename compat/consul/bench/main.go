@@ -53,7 +53,8 @@ func main() {
 		"fleet":   func() error { return compare(fleet) },
 		"outage":  func() error { return outage(*picture) },
 	}[flag.Arg(0)]
-	if run == nil || flag.NArg() != 1 || *rounds < 1 || *services < 1 || *fleetSize < writer+2 {
+	fleetFits := *fleetSize >= writer+2 && *fleetSize <= 254 // the addresses of one /24
+	if run == nil || flag.NArg() != 1 || *rounds < 1 || *services < 1 || !fleetFits {
 		fmt.Fprintln(os.Stderr, "usage: bench [flags] latency|scale|dns|fleet|outage")
 		os.Exit(1)
 	}
