@@ -24,18 +24,22 @@ const (
 
 // useInterim chooses the interim neighbors of a node that has started recently, and returns the
 // links to want. The argument wanted lists its neighbors in all keyspaces.
-func (s *snapshot) useInterim(old *snapshot, self string, wanted []string) []string {
+func (s *snapshot) useInterim(old *snapshot, self string, wanted []string, overloaded bool) []string {
 	previous, linked := sortedSet(slices.Concat(old.interim, neighbors(old.cluster.links))), linkedAmong(s.view, wanted)
-	s.postponed = time.Since(s.cluster.since) < joinPause && inMassStart(s.view, s.view.Member(self))
+	inRings := len(s.cluster.links.Direct) == 0 // the members of a small zone form a full mesh, which does not forward
+	s.postponed = inRings && time.Since(s.cluster.since) < joinPause && inMassStart(s.view, s.view.Member(self))
 	switch {
 	case s.postponed:
 		s.interim = interimNeighbors(s.view, previous, wanted)
-		wanted, linked = slices.Clone(s.interim), linkedAmong(s.view, s.interim)
+		wanted, linked = slices.Concat(s.interim, s.cluster.links.Bridge), linkedAmong(s.view, s.interim) // nothing replaces a bridge
 	case len(linked) < len(wanted):
 		s.interim = linkedAmong(s.view, old.interim)
 		wanted = append(wanted, s.interim...)
 	}
-	s.detached = len(linked) == 0 && len(wanted) > 0
+	// In a mass start, nodes know different members, so a peer may rely on a link that is not
+	// to a neighbor of this node. An overloaded node leaves such a peer to anti-entropy.
+	detached := len(linked) == 0 && len(wanted) > 0
+	s.pushesToAll = detached || s.postponed && !overloaded
 	return wanted
 }
 
@@ -45,18 +49,25 @@ func inMassStart(view *View, self *Member) bool {
 	others := view.others((*Member).Alive)
 	recent := 0
 	for _, m := range others {
-		if self.Inc.BirthMs()-m.Inc.BirthMs() < startPeriod.Milliseconds() {
+		if startedWith(m, self) {
 			recent++
 		}
 	}
 	return len(others) >= overlay.MaxComplete && 2*recent > len(others)
 }
 
+// startedWith reports whether m was still in its start period when other started.
+func startedWith(m, other *Member) bool {
+	return other.Inc.BirthMs()-m.Inc.BirthMs() < startPeriod.Milliseconds()
+}
+
 // interimNeighbors returns the sorted names of the peers to gossip with instead of those in
-// current. It keeps the previous ones that have a link. If these are too few, it adds the oldest
-// members of current, which connects each node to the part of the cluster that formed before it.
+// current. It keeps the previous ones that have a link, unless they are past their start period
+// and thus push only to their neighbors. If too few remain, it adds the oldest members of current,
+// which connects each node to the part of the cluster that formed before it.
 func interimNeighbors(view *View, previous, current []string) []string {
-	names := linkedAmong(view, previous)
+	newest := slices.MaxFunc(view.Monitored, func(a, b *Member) int { return cmp.Compare(a.Inc, b.Inc) })
+	names := slices.DeleteFunc(linkedAmong(view, previous), func(name string) bool { return !startedWith(view.Member(name), newest) })
 	byAge := slices.SortedFunc(slices.Values(current), func(a, b string) int { return cmp.Compare(view.Member(a).Inc, view.Member(b).Inc) })
 	for _, name := range byAge {
 		if len(names) < minInterim && !slices.Contains(names, name) {

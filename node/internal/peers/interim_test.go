@@ -43,7 +43,7 @@ func (c *growingCluster) step(quiet time.Duration) {
 		old, self, view := t.current.Load(), t.self.Name, c.view(t.self.Name)
 		s := &snapshot{layout: old.update(self, view), view: view}
 		s.cluster.since = time.Now().Add(-quiet)
-		for _, peer := range s.useInterim(old, self, neighbors(s.cluster.links)) {
+		for _, peer := range s.useInterim(old, self, neighbors(s.cluster.links), false) {
 			c.opened[[2]string{self, peer}], c.opened[[2]string{peer, self}] = true, true
 		}
 		t.current.Store(s)
@@ -86,6 +86,49 @@ func TestMassStartOpensFewLinksAndStaysConnected(t *testing.T) {
 		if missing := len(s.cluster.links.Tree) - len(linkedAmong(s.view, s.cluster.links.Tree)); missing > 0 || len(s.interim) > 0 {
 			t.Errorf("after the joins, %s lacks %d links, and has the interim neighbors %v", node.self.Name, missing, s.interim)
 		}
+	}
+}
+
+func TestMassStartLinksZonesAtOnce(t *testing.T) {
+	c := &growingCluster{opened: make(map[[2]string]bool)}
+	for i, m := range numberedMembers(60, func() string { return "" }) {
+		c.join(m.Name, midnightMs+int64(i))
+		c.members[i].Zone = []string{"large", "large", "vast", "vast", "small"}[i%5]
+	}
+	c.step(-time.Hour)
+	for _, node := range c.topologies {
+		links := node.current.Load().cluster.links
+		for _, peer := range slices.Concat(links.Direct, links.Bridge) {
+			if !c.opened[[2]string{node.self.Name, peer}] {
+				t.Fatalf("%s has no link to %s, although its links are %+v", node.self.Name, peer, links)
+			}
+		}
+	}
+}
+
+// Each link must carry writes in both directions, whichever of the two nodes has chosen the other.
+func TestMassStartPushesToPeersThatKnowOtherMembers(t *testing.T) {
+	c := &growingCluster{opened: make(map[[2]string]bool)}
+	for i, m := range numberedMembers(40, func() string { return "" }) {
+		c.join(m.Name, midnightMs+int64(i))
+	}
+	c.step(-time.Hour)
+	c.step(-time.Hour)
+	if role := c.topologies[0].Role("", "unknown"); role != gossip.RoleTree {
+		t.Errorf("the link has the role %v, want tree", role)
+	}
+}
+
+func TestMassStartDoesNotRelyOnOldMembers(t *testing.T) {
+	c := &growingCluster{opened: map[[2]string]bool{{"new0", "a"}: true, {"new0", "b"}: true}}
+	c.join("a", midnightMs)
+	c.join("b", midnightMs)
+	for _, name := range []string{"new0", "new1", "new2"} {
+		c.join(name, midnightMs+startPeriod.Milliseconds())
+	}
+	current := []string{"new1", "new2"}
+	if got := interimNeighbors(c.view("new0"), []string{"a", "b"}, current); !slices.Equal(got, current) {
+		t.Errorf("got %v, want %v", got, current)
 	}
 }
 

@@ -17,9 +17,9 @@ type snapshot struct {
 	// key for the cluster's neighborhood is "".
 	substitutes map[string]overlay.Links
 
-	postponed bool     // the node opens no links to its neighbors yet; see interim.go
-	interim   []string // sorted; peers that act as neighbors until those have links
-	detached  bool     // no neighbor has a link, so all links act as those of neighbors
+	postponed   bool     // the node opens no links to its neighbors yet; see interim.go
+	interim     []string // sorted; peers that act as neighbors until those have links
+	pushesToAll bool     // all links act as those of neighbors
 }
 
 // A neighborhood describes the topology of one set of nodes: its members, and which of them

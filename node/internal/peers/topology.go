@@ -59,7 +59,7 @@ func (t *Topology) Role(keyspace, peer string) gossip.Role {
 		return role
 	}
 	role := roleOf(s.substitutes[keyspace], peer)
-	if role == gossip.RoleQuiet && (s.detached || inSorted(s.interim, peer)) {
+	if role == gossip.RoleQuiet && (s.pushesToAll || inSorted(s.interim, peer)) {
 		return gossip.RoleTree
 	}
 	return role
@@ -241,7 +241,7 @@ func (t *Topology) compute(m *mesh.Mesh, view *View, replicas Replicas, random *
 		}
 	}
 	if wanted = sortedSet(wanted); time.Since(t.started) < startPeriod {
-		wanted = append(s.useInterim(old, t.self.Name, wanted), own...) // interim neighbors need not hold a keyspace with its own links
+		wanted = append(s.useInterim(old, t.self.Name, wanted, m.ShedsLoad()), own...) // interim neighbors need not hold a keyspace with its own links
 	}
 	if name := random.current(s.zones, t.self.Name, s.zoneOf); name != "" {
 		wanted = append(wanted, name)
