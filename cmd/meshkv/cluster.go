@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/doctor"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -87,10 +88,13 @@ func (a *app) digestCommand() *cobra.Command {
 			if err := keypath.CheckKeyspace(args[0]); err != nil {
 				return err
 			}
-			return a.withKeyspace(cmd.Context(), args[0], func(ctx context.Context, ks client.Keyspace) error {
+			return a.withNodeAndKeyspace(cmd.Context(), args[0], func(ctx context.Context, c remote.Node, ks client.Keyspace) error {
 				d, err := ks.Digest(ctx)
 				if err != nil {
 					return fmt.Errorf("digest: %w", err)
+				}
+				if d.Entries == 0 { // a mistyped name has the same digest at every node
+					a.note(notes.Lookup(ctx, c, args[0]).Absent())
 				}
 				switch a.output {
 				case formatJSON:

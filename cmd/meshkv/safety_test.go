@@ -183,6 +183,7 @@ func TestNotes(t *testing.T) {
 			{nil, "ls config/config/", "repeats the keyspace's name"},
 			{nil, "ls config/none -o json", ""},
 			{nil, "ls none", "keyspace none does not exist"},
+			{nil, "digest none", "keyspace none does not exist"},
 			{nil, "watch config/none --until-synced", "no key matches yet"},
 			{nil, "watch config --until-synced", ""},
 			{nil, "history config/none --since 10s", "no change matches"},
@@ -366,5 +367,11 @@ func TestWaitSyncedNamesTheNodeThatIsCutOff(t *testing.T) {
 		wantResult(t, wait("1s"), codeTimeout, "host-3")
 		agents[0].awaitStatus("host-3", client.MemberFailed)
 		wantResult(t, wait("1m"), codeOK, "not compared, because host-1 cannot reach them: host-3")
+	})
+}
+
+func TestDataTypeInStrongKeyspaceNamesACommand(t *testing.T) {
+	runSafetyBed(t, func(t *testing.T, bed safetyBed) {
+		wantResult(t, bed.line("counter add jobs/n").run(), codeError, "use a transaction ('meshkv txn')")
 	})
 }

@@ -49,6 +49,13 @@ var quotedOpen = regexp.MustCompile(`(^|: )open (\S+: )`)
 // noStrongKeyspace matches a node's advice for a missing strong keyspace, which fits any protocol.
 var noStrongKeyspace = regexp.MustCompile(`(\S+): create it with mode strong$`)
 
+// rewordings replaces the parts of a message that are meant for Go programmers, or repeat its class.
+var rewordings = strings.NewReplacer(
+	": mesh: unknown member", ": unknown member",
+	"(Strong.Txn or POST /v1/txn)", "('meshkv txn'), or an eventual keyspace",
+	"nothing suitable is free: nothing suitable is free in the pool", "nothing suitable is free in the pool",
+)
+
 // plain returns the text of err as one line, in the terms of the command line.
 func plain(err error) string {
 	line := err.Error()
@@ -61,7 +68,7 @@ func plain(err error) string {
 		line = strings.ReplaceAll(line, ": "+context.DeadlineExceeded.Error(), "") // the line already has a cause
 	}
 	line = internals.ReplaceAllString(display.OneLine(line), ": ")
-	line = strings.Replace(line, ": mesh: unknown member", ": unknown member", 1)
+	line = rewordings.Replace(line)
 	return noStrongKeyspace.ReplaceAllString(line, "$1; 'meshkv keyspace create $1 --mode strong' creates it")
 }
 
@@ -135,6 +142,10 @@ func forClass(err error, line, command string) string {
 	case strings.Contains(line, "meshkv "): // as above
 	case strings.Contains(line, "the schema is not valid JSON"):
 		return `pass a file with a JSON Schema, such as {"type":"object"}`
+	case errors.Is(err, client.ErrPoolExhausted) && command == "pool":
+		return "free a block, or widen the range with 'meshkv pool KS/POOL define FIRST LAST'"
+	case errors.Is(err, client.ErrNotHeld) && command == "pool":
+		return "'meshkv pool KS/POOL ls' lists the blocks and their allocation tokens"
 	case errors.As(err, new(*client.ConflictError)):
 		return "'meshkv get KS/KEY -o json' prints the current value and version"
 	case errors.Is(err, client.ErrWrongType):

@@ -98,10 +98,10 @@ func (k Keyspace) Removed() string {
 
 // Left is the note for deleting the target node's replica of k.
 func (k Keyspace) Left(force bool) string {
-	if !force || !k.Exists {
+	if !force || !k.Exists || k.Mode == "strong" { // a read-only replica has no writes of its own
 		return k.Absent()
 	}
-	return fmt.Sprintf("keyspace %s had %s; because of --force, the writes that only this node had are lost", k.Name, display.Keys(k.Keys))
+	return fmt.Sprintf("keyspace %s had %s; because of --force, any writes that only this node had are lost", k.Name, display.Keys(k.Keys))
 }
 
 // Changed is the note for a change of settings. k is the state before it.
