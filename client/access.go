@@ -37,6 +37,9 @@ type Access struct {
 	Token  string   `json:"token,omitempty"` // newly issued token; no node stores it, so it cannot be retrieved later
 	// Expires is when the client's newest token expires, or zero if it never does.
 	Expires time.Time `json:"expires,omitzero"`
+	// ReplacedExpires is when the first of the replaced tokens that are still valid expires.
+	// It is zero if there is none, or if the node runs version 0.4 or earlier.
+	ReplacedExpires time.Time `json:"replaced_expires,omitzero"`
 }
 
 // String returns the client's name. It omits the token, so an Access is safe to log.

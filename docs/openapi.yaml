@@ -1644,6 +1644,7 @@ components:
         tokens: {type: integer, format: int64, description: "number of valid access tokens"}
         token: {type: string, description: "newly issued token; no node stores it, so it cannot be retrieved later"}
         expires: {type: string, format: date-time}
+        replaced_expires: {type: string, format: date-time}
     Allocation:
       type: object
       required: [first, size, token]

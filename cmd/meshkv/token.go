@@ -131,6 +131,9 @@ func (a *app) listClients(ctx context.Context, c administrator) error {
 	t := display.NewTable(a.stdout, "CLIENT", "READ", "WRITE", "ADMIN", "TOKENS", "EXPIRES")
 	for _, c := range clients {
 		t.Row(c.Name, strings.Join(c.Read, " "), strings.Join(c.Write, " "), strings.Join(c.Admin, " "), display.Int(c.Tokens), expiryOf(c))
+		if !c.ReplacedExpires.IsZero() {
+			a.note("a replaced token of " + c.Name + " stops working at " + display.Timestamp(c.ReplacedExpires))
+		}
 	}
 	return t.Flush()
 }

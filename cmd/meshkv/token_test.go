@@ -103,6 +103,7 @@ func TestUndoOfANewToken(t *testing.T) {
 		bed.must("token", "web", admin)
 		bed.must("token", "web", admin)
 		wantResult(t, bed.meshkv("token", "web", "--undo", admin), codeOK, "repeat --undo")
+		wantResult(t, bed.meshkv("token", admin), codeOK, "a replaced token of web stops working at 20")
 		if r := bed.meshkv("token", "web", "--undo", admin); r.code != codeOK || strings.Contains(r.stderr, "repeat") {
 			t.Errorf("second undo: %+v", r)
 		}

@@ -113,6 +113,10 @@ func accessOf(record *trust.Statement, now time.Time) client.Access {
 	for i, c := range record.Credentials {
 		if record.Accepts(i, now) {
 			a.Tokens++
+			ends, replaced := time.Unix(int64(c.Until), 0).UTC(), i < len(record.Credentials)-1 && c.Until != 0
+			if replaced && (a.ReplacedExpires.IsZero() || ends.Before(a.ReplacedExpires)) {
+				a.ReplacedExpires = ends
+			}
 		}
 		if i == len(record.Credentials)-1 && c.Until != 0 {
 			a.Expires = time.Unix(int64(c.Until), 0).UTC()

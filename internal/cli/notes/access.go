@@ -46,8 +46,8 @@ func withdrawn(after client.Access) string {
 		expiry = "expires at " + display.Timestamp(after.Expires)
 	}
 	note := fmt.Sprintf("the newest token of %s is no longer valid, and the one before it %s", after.Name, expiry)
-	if after.Tokens > 1 {
-		note += "; an even older token still stops working within the hour, so repeat --undo if the applications use that one"
+	if !after.ReplacedExpires.IsZero() {
+		note += "; an even older token still stops working at " + display.Timestamp(after.ReplacedExpires) + ", so repeat --undo if the applications use that one"
 	}
 	return note
 }
