@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/advice"
 	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -22,7 +23,7 @@ func (a *app) checkAgent(cmd *cobra.Command, config string, s *agent.Settings) e
 	}
 	warnings, invalid := agent.Check(cmd.Context(), a.agentOptions(cmd, *s), config)
 	for _, warning := range warnings {
-		fmt.Fprintln(a.stderr, "warning:", warning)
+		fmt.Fprintln(a.stderr, "warning:", advice.Redact(warning))
 	}
 	if path, err := filepath.Abs(config); err == nil && config != "" && path == a.service.Config {
 		if unit, err := a.service.Unit(cmd.Context()); err != nil {
@@ -39,7 +40,7 @@ func (a *app) checkAgent(cmd *cobra.Command, config string, s *agent.Settings) e
 func (a *app) printCheckErrors(errs []error) error {
 	texts := []string{}
 	for _, err := range errs {
-		if text := display.OneLine(err.Error()); !slices.Contains(texts, text) {
+		if text := advice.Redact(display.OneLine(err.Error())); !slices.Contains(texts, text) {
 			texts = append(texts, text)
 		}
 	}

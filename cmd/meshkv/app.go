@@ -231,6 +231,9 @@ func flagHint(cmd *cobra.Command, err error) string {
 	if typed == formatJSON || typed == formatRaw {
 		return "did you mean -o " + typed + "? "
 	}
+	if (typed == modeStrong || typed == "eventual") && cmd.Flags().Lookup("mode") != nil {
+		return "did you mean --mode " + typed + "? "
+	}
 	if name := cmd.CommandPath(); name == "meshkv init" || name == "meshkv join" {
 		service, _, _ := cmd.Root().Find([]string{"agent"})
 		impliedByCommand := slices.Contains([]string{"init", "join", "server"}, typed)

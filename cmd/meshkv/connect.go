@@ -18,9 +18,9 @@ func (a *app) dialer() *remote.Dialer {
 // startAdvice says what to do if the target node does not answer.
 func (a *app) startAdvice() string {
 	if a.useLocalNode || strings.HasSuffix(a.addr, strings.TrimPrefix(defaultAPIAddr, "http://")) {
-		return advice.Start(a.addr, &a.service)
+		return advice.Start(a.addr, &a.service, a.usedDataDir())
 	}
-	return advice.Start(a.addr, nil)
+	return advice.Start(a.addr, nil, "")
 }
 
 // withNode connects to the node at --addr and calls fn. --timeout limits both.

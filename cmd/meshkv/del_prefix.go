@@ -55,6 +55,8 @@ func (a *app) deletePrefix(ctx context.Context, address string, dryRun, yes, tim
 		return fmt.Errorf("del --prefix %s: %w", what, err)
 	case count == 0:
 		a.note(notes.NoPrefix(ctx, c, keyspace, prefix))
+	case !dryRun && a.output == formatTable:
+		a.note("'meshkv undo' can restore the keys within the keyspace's history period; 'meshkv history " + display.ShellQuote(address) + " --since 10m' prints the command")
 	}
 	verb := "deleted "
 	if dryRun {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
@@ -102,6 +103,9 @@ func (a *app) confirmRemoval(ctx context.Context, name string, erase bool) error
 	}
 	contents := "all its keys"
 	err := a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
+		if absent := notes.Lookup(ctx, c, name).Absent(); absent != "" && !erase { // --erase also applies to a removed keyspace
+			return &usererr.Error{Text: absent, Cause: client.ErrNotFound}
+		}
 		// The counts are only informative, so ignore errors. A keyspace that cannot
 		// report its counts can still be removed.
 		infos, _ := c.Keyspaces(ctx)

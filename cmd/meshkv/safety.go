@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/internal/cli/advice"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -17,7 +18,7 @@ func (a *app) note(notes ...string) {
 	}
 	for _, text := range notes {
 		if text != "" {
-			fmt.Fprintln(a.stderr, "meshkv: "+display.Printable(text))
+			fmt.Fprintln(a.stderr, "meshkv: "+display.Printable(advice.Redact(text)))
 		}
 	}
 }

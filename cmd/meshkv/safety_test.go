@@ -179,6 +179,7 @@ func TestNotes(t *testing.T) {
 			{nil, "del hsots/site", "keyspace hsots does not exist; did you mean hosts?"},
 			{nil, "del --prefix config/s*", "* is not a wildcard"},
 			{nil, "del --prefix none/a", "keyspace none does not exist"},
+			{[]string{"put config/tmp/a 1"}, "del --prefix config/tmp/", "'meshkv history config/tmp/ --since 10m'"},
 			{nil, "ls config", ""},
 			{nil, "ls config/config/", "repeats the keyspace's name"},
 			{nil, "ls config/none -o json", ""},
@@ -370,8 +371,20 @@ func TestWaitSyncedNamesTheNodeThatIsCutOff(t *testing.T) {
 	})
 }
 
-func TestDataTypeInStrongKeyspaceNamesACommand(t *testing.T) {
+func TestErrorsOfASecuredServerNameTheFix(t *testing.T) {
 	runSafetyBed(t, func(t *testing.T, bed safetyBed) {
 		wantResult(t, bed.line("counter add jobs/n").run(), codeError, "use a transaction ('meshkv txn')")
+		wantResult(t, bed.line("keyspace rm confg").typing("").run(), codeNotFound, "does not exist; did you mean config?\n")
 	})
+}
+
+func TestAdviceForAStoppedAgentIsNotDev(t *testing.T) {
+	a := newApp(nil, io.Discard, io.Discard, func(string) (string, bool) { return "", false })
+	a.useLocalNode, a.dataDir = true, t.TempDir()
+	if err := os.WriteFile(filepath.Join(a.dataDir, "lock"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got := a.startAdvice(); !strings.Contains(got, a.dataDir) || strings.Contains(got, "meshkv dev") {
+		t.Errorf("got %q, want advice to start the agent", got)
+	}
 }

@@ -85,6 +85,23 @@ func (a *app) preferSocket() {
 	}
 }
 
+// usedDataDir returns the data directory of a node that has run on this machine, or "".
+func (a *app) usedDataDir() string {
+	dir, _ := a.env(dataDirEnv)
+	if dir = cmp.Or(dir, a.dataDir); agent.HasNode(dir) {
+		return dir
+	}
+	if a.service.HasConfig() {
+		if s, _ := agent.ReadSettings(a.service.Config); agent.HasNode(s.DataDir) {
+			return s.DataDir
+		}
+	}
+	if _, err := os.ReadDir(packaged.StateDir); a.dataDir != "" && errors.Is(err, fs.ErrPermission) { // root's node
+		return packaged.StateDir
+	}
+	return ""
+}
+
 // agentRefusal returns a function that reports why the cluster has refused the named node, if the
 // data directory of this machine's agent says so.
 func (a *app) agentRefusal() func(node string) string {

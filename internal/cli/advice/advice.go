@@ -31,6 +31,9 @@ type Invocation struct {
 // Line formats err. If sudo is the fix, the line starts with that. Other advice follows the cause.
 func Line(err error, in Invocation) string {
 	line := plain(err)
+	if display.ContainsToken([]byte(line)) { // the user has passed it in the wrong place
+		return Redact(line) + "; a token does not belong there: --token-file takes the path of a file with the token, and MESHKV_ACCESS_TOKEN an access token itself"
+	}
 	if first := sudo(err, line, in); first != "" {
 		return first + ": " + line
 	}
@@ -39,6 +42,9 @@ func Line(err error, in Invocation) string {
 	}
 	return line
 }
+
+// Redact removes access tokens and join tokens from a message that may quote the user's input.
+func Redact(message string) string { return string(display.RedactTokens([]byte(message))) }
 
 // internals matches the steps and system calls in a message that mean nothing to a user.
 var internals = regexp.MustCompile(`: (create session|(listen|dial) (tcp|udp|unix)[46]? \S+(: bind|: connect|: connectex)?): `)
@@ -107,6 +113,7 @@ var suffixes = [][2]string{
 	{"cannot assign requested address", "use an address that this machine has"},
 	{"command not found, or not executable", "check the command's name, its permissions and PATH"},
 	{"access token: invalid or truncated token", "copy the whole token, which starts with mkvt_ (a join token does not work here); 'meshkv token NAME' on a server issues a new one"},
+	{"requires an access token at this address", "write --addr https://HOST, and pass the token with --token-file or MESHKV_ACCESS_TOKEN; 'meshkv token NAME --read KEYSPACE' on a server creates one"},
 	{"invalid or truncated token", "copy the whole command that 'meshkv join-token' prints on a server"},
 }
 
@@ -139,7 +146,7 @@ func forClass(err error, line, command string) string {
 		return "a larger --timeout allows more time"
 	case errors.Is(err, client.ErrJoining):
 		return "'meshkv wait' returns when the node is ready"
-	case strings.Contains(line, "meshkv "): // as above
+	case strings.Contains(line, "meshkv "), strings.Contains(line, "did you mean"): // as above
 	case strings.Contains(line, "the schema is not valid JSON"):
 		return `pass a file with a JSON Schema, such as {"type":"object"}`
 	case errors.Is(err, client.ErrPoolExhausted) && command == "pool":

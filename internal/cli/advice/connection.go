@@ -39,8 +39,8 @@ func forConnection(err error, line string) string {
 const unitTimeout = 2 * time.Second
 
 // Start says how to start the node at addr. If addr belongs to this machine's node, service is its
-// packaged service, and otherwise nil.
-func Start(addr string, service *packaged.Service) string {
+// packaged service, and otherwise nil. dataDir is that node's data directory, or "" if none is known.
+func Start(addr string, service *packaged.Service, dataDir string) string {
 	if socket, ok := strings.CutPrefix(addr, remote.UnixScheme); ok && agent.LacksCertificate(filepath.Dir(socket)) {
 		return "the node has no certificate, and opens its socket only once it has one; if it is running, it is waiting for a server " +
 			"to enroll it, or is not secured; pass its API address to --addr for its status"
@@ -54,6 +54,8 @@ func Start(addr string, service *packaged.Service) string {
 	ctx, cancel := context.WithTimeout(context.Background(), unitTimeout)
 	defer cancel()
 	switch unit, _ := service.Unit(ctx); { // if systemd does not answer, the general advice remains
+	case unit == nil && dataDir != "": // 'meshkv dev' would take the node's place, and lose the writes that it gets
+		return "is the agent running? This machine has a node in " + dataDir + ", so start 'meshkv agent' again with its usual settings; --addr selects another node"
 	case unit == nil:
 		return "is the node running? 'meshkv dev' starts one; --addr or MESHKV_ADDR selects another"
 	case unit.Failed():

@@ -32,7 +32,9 @@ func ApplyConfigFile(path string, flags *pflag.FlagSet) (errs []error) {
 	}
 	values := map[string]any{}
 	if _, err := toml.Decode(string(text), &values); err != nil {
-		return []error{usererr.Usagef(`config file %s: %s; the file is TOML, with lines such as name = "host-1" and join = ["10.0.0.1"]`, path, strings.TrimPrefix(display.OneLine(err.Error()), "toml: "))}
+		cause := strings.TrimPrefix(display.OneLine(err.Error()), "toml: ")
+		cause = strings.Replace(cause, "Invalid float value", "this value needs quotation marks", 1) // usually an IP address
+		return []error{usererr.Usagef(`config file %s: %s; the file is TOML, with lines such as name = "host-1" and join = ["10.0.0.1"]`, path, cause)}
 	}
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		f := flags.Lookup(key)
