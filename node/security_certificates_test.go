@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"strings"
@@ -100,6 +101,15 @@ func TestCertAddr(t *testing.T) {
 		a.Start()
 		nodetest.Settle(time.Minute)
 		nodetest.Await(t, "b's certificate has the address", hasBoth)
+
+		other := cluster.Start(node.Config{Name: "other", Join: []string{a.JoinAddr(true)}, AllowCertAddr: true})
+		nodetest.AwaitReady(t, a, b, other)
+		for i, server := range []*nodetest.Machine{a, other} {
+			m := cluster.Start(node.Config{Name: fmt.Sprint("c", i), Join: []string{a.JoinAddr(false)}, CertAddr: server.Host.IP()})
+			if nodetest.Settle(10 * time.Second); node.VaultOf(m.Node).Identity().Terms().MappedAddr.IsValid() {
+				t.Fatalf("a member got a certificate for the address of the server %s", server.Config.Name)
+			}
+		}
 
 		if err := node.VaultOf(a.Node).Succeed(false); err != nil {
 			t.Fatal(err)

@@ -23,7 +23,8 @@ const (
 // concurrent use.
 //
 // Serve grants the address in a request of [RenewMapped] only if the Host also has a method
-// AllowsMappedAddr() bool that returns true, because it cannot verify the address.
+// GrantMappedAddr(name string, addr netip.Addr) bool that returns true, because it cannot verify
+// the address.
 type Host interface {
 	// Trust calls f with the record store, which f must not modify or retain.
 	Trust(f func(*trust.Store))
@@ -149,7 +150,7 @@ func admit(ctx context.Context, conn *tls.Conn, addr netip.Addr, message []byte,
 	if err != nil {
 		return id, answer{}, err
 	}
-	terms.Addr, terms.MappedAddr = addr, grantedAddr(host, req.csr)
+	terms.Addr, terms.MappedAddr = addr, grantedAddr(host, csr.Name, req.csr)
 	cert, err := authority.Issue(csr, terms, now)
 	if err != nil {
 		return id, answer{}, err
@@ -167,14 +168,16 @@ func admit(ctx context.Context, conn *tls.Conn, addr netip.Addr, message []byte,
 }
 
 // grantedAddr returns the mapped address that a valid request asks for, if the host allows it.
-func grantedAddr(host Host, der []byte) (addr netip.Addr) {
-	if policy, ok := host.(interface{ AllowsMappedAddr() bool }); !ok || !policy.AllowsMappedAddr() {
-		return addr
+func grantedAddr(host Host, name string, der []byte) netip.Addr {
+	policy, ok := host.(interface {
+		GrantMappedAddr(name string, addr netip.Addr) bool
+	})
+	if csr, err := x509.ParseCertificateRequest(der); ok && err == nil && len(csr.IPAddresses) == 1 {
+		if addr, _ := netip.AddrFromSlice(csr.IPAddresses[0]); policy.GrantMappedAddr(name, addr.Unmap()) {
+			return addr
+		}
 	}
-	if csr, err := x509.ParseCertificateRequest(der); err == nil && len(csr.IPAddresses) == 1 {
-		addr, _ = netip.AddrFromSlice(csr.IPAddresses[0])
-	}
-	return addr
+	return netip.Addr{}
 }
 
 // withTimeout calls f, and interrupts it by closing conn when ctx is done or the

@@ -104,7 +104,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Authority, "authority", "", "CA file of a secured cluster, for servers that start without a join token; 'meshkv ca init' creates it")
 	f.StringSliceVar(&s.CertNames, "cert-names", nil, "comma-separated DNS names to add to a secured server's certificate, such as that of a load balancer or a Kubernetes Service")
 	f.TextVar(&s.CertAddr, "cert-addr", netip.Addr{}, "`IP` address to add to the certificate of a secured node that is not a server, if clients reach it through a port mapping; requires --allow-cert-addr on the servers")
-	f.BoolVar(&s.AllowCertAddr, "allow-cert-addr", false, "let this server grant the --cert-addr of other nodes; any member can then get a certificate for any IP address")
+	f.BoolVar(&s.AllowCertAddr, "allow-cert-addr", false, "let this server grant the --cert-addr of other nodes; any member can then get a certificate for any IP address except a server's")
 	f.StringVar(&s.AdminSocket, "admin-socket", "", "path of a Unix socket that grants full access, or 'off' (default: meshkv.sock in the data directory of a secured node)")
 	f.StringVar(&s.SocketGroup, "socket-group", "", "Unix group that gets full access to a secured node through meshkv.sock in the data directory")
 	f.StringVar(&s.Zone, "zone", "", "failure domain of the node, such as a rack or a site")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"net/netip"
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
@@ -59,8 +60,27 @@ type enrollmentHost struct {
 // Servers implements join.Host.
 func (h enrollmentHost) Servers() []string { return h.m.ServerAddrs() }
 
-// AllowsMappedAddr implements the optional method of join.Host.
-func (h enrollmentHost) AllowsMappedAddr() bool { return h.m.opts.AllowCertAddr }
+// GrantMappedAddr implements the optional method of join.Host. It logs its decision, because
+// nothing else records which addresses a node has claimed.
+func (h enrollmentHost) GrantMappedAddr(name string, addr netip.Addr) bool {
+	granted := h.m.opts.AllowCertAddr && !h.m.isServerAddr(addr)
+	h.m.cluster.Logger.Info("certificate requested for an additional address", "peer", name, "addr", addr, "granted", granted)
+	return granted
+}
+
+// isServerAddr reports whether ip is the address of a server, running or not.
+func (m *Manager) isServerAddr(ip netip.Addr) bool {
+	matches := func(text string) bool {
+		addr, _ := netip.ParseAddrPort(text) // the zero value matches nothing
+		return addr.Addr().Unmap() == ip
+	}
+	for _, member := range m.cluster.Directory.View().Others() {
+		if member.IsServer() && !member.Left() && matches(member.Addr) {
+			return true
+		}
+	}
+	return matches(m.cluster.Mesh.Addr())
+}
 
 // Free implements join.Host.
 func (h enrollmentHost) Free(ctx context.Context, name string, kind trust.Kind) error {

@@ -158,7 +158,7 @@ func (m *Manager) renew(ctx context.Context, addr netip.Addr, nextCA *x509.Certi
 	return errCertAddrOmitted
 }
 
-var errCertAddrOmitted = errors.New("the server left the address of --cert-addr out of the new certificate; start all servers with --allow-cert-addr")
+var errCertAddrOmitted = errors.New("the server left the address of --cert-addr out of the new certificate; start all servers with --allow-cert-addr, and choose an address that no server has")
 
 // lacksCertAddr reports whether the node's certificate is not valid for Options.CertAddr.
 func (m *Manager) lacksCertAddr() bool {
