@@ -90,6 +90,20 @@ func TestOwnSecretsAndDirectory(t *testing.T) {
 	}
 }
 
+// A GitOps tool renders the chart without access to the cluster, and may keep an old image.
+func TestOldImageGetsNoNewCommands(t *testing.T) {
+	for image, old := range map[string]bool{"meshkv:0.4.0": true, "host:5000/meshkv:v0.4.1@sha256:00": true, "meshkv:0.5.0": false, "meshkv:0.40.0": false} {
+		rendered, err := helm(t, "template", "meshkv", "./meshkv", "--set=image="+image)
+		check(t, err)
+		objectsByName(t, rendered)
+		for text, want := range map[string]bool{"kubernetes-setup": !old, "kubernetes-pre-stop": !old, "--safe-to-stop": old, "dataDir: /data": old} {
+			if got := bytes.Contains(rendered, []byte(text)); got != want {
+				t.Errorf("%s: the output contains %q: got %t, want %t", image, text, got, want)
+			}
+		}
+	}
+}
+
 // The manifests in packaging/kubernetes are the chart with its default values.
 func TestManifestsEqualTheChart(t *testing.T) {
 	rendered, err := helm(t, "template", "meshkv", "./meshkv", "--set=image=meshkv")

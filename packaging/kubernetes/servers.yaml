@@ -159,6 +159,8 @@ rules:
   - {apiGroups: [apps], resources: [daemonsets], resourceNames: [meshkv-agent], verbs: [get]}
   - {apiGroups: [""], resources: [secrets], resourceNames: [meshkv, meshkv-join], verbs: [get]}
   - {apiGroups: [""], resources: [secrets], verbs: [create]} # Kubernetes cannot limit this verb to names
+  - {apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: [data-meshkv-0], verbs: [get]}
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [meshkv], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -39,6 +39,7 @@ type metadata struct {
 	UID         string
 	Generation  int
 	Created     time.Time `json:"creationTimestamp"`
+	Deleted     time.Time `json:"deletionTimestamp"`
 	Annotations map[string]string
 }
 
@@ -81,6 +82,9 @@ func (s Setup) createCA(ctx context.Context, now time.Time) (*trust.Authority, e
 	if err := trust.CheckClock(now); err != nil {
 		return nil, err
 	}
+	if err := s.checkNoCluster(ctx); err != nil {
+		return nil, err
+	}
 	ca, err := trust.NewAuthority(trust.ClusterID(rand.Uint32()), now)
 	if err != nil {
 		return nil, err
@@ -90,6 +94,37 @@ func (s Setup) createCA(ctx context.Context, now time.Time) (*trust.Authority, e
 		return nil, err
 	}
 	return ca, s.createSecret(ctx, s.Release, authorityKey, text)
+}
+
+// checkNoCluster returns an error if the servers seem to belong to a cluster already. They would
+// refuse to start with a new CA.
+func (s Setup) checkNoCluster(ctx context.Context) error {
+	var claim, servers struct {
+		Metadata metadata
+		Status   struct {
+			Phase         string
+			ReadyReplicas int
+		}
+	}
+	// The StatefulSet creates the claim, so read them in the reverse order.
+	claimName := "data-" + s.Release + "-0"
+	if err := s.API.do(ctx, http.MethodGet, coreGroup, "persistentvolumeclaims/"+claimName, nil, &claim); err != nil && !errors.Is(err, errNotFound) {
+		return err
+	}
+	err := s.API.do(ctx, http.MethodGet, appsGroup, "statefulsets/"+s.Release, nil, &servers)
+	if err != nil && !errors.Is(err, errNotFound) {
+		return err
+	}
+	hasVolume := claim.Status.Phase == "Bound" && claim.Metadata.Deleted.IsZero()
+	inherited := err != nil || claim.Metadata.Created.Before(servers.Metadata.Created)
+	switch {
+	case servers.Status.ReadyReplicas > 0:
+		return fmt.Errorf("the servers are running, but the Secret %s with their CA is missing; run 'meshkv ca export > %s' for a server's pod, and create the Secret from that file", s.Release, authorityKey)
+	case hasVolume && inherited:
+		return fmt.Errorf("the claim %s is older than this installation, but the Secret %s with its CA is missing; create the Secret from the cluster's %s, or uninstall and delete the claims to start an empty cluster",
+			claimName, s.Release, authorityKey)
+	}
+	return nil
 }
 
 func (s Setup) readSecret(ctx context.Context, name string) (data map[string][]byte, found bool, err error) {

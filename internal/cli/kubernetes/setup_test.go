@@ -75,6 +75,31 @@ func TestCreateSecrets(t *testing.T) {
 	}
 }
 
+func TestLostCAIsNotReplaced(t *testing.T) {
+	const (
+		servers = `{"metadata": {"creationTimestamp": "2030-01-02T00:00:00Z"}`
+		earlier = `{"metadata": {"creationTimestamp": "2030-01-01T00:00:00Z"`
+		bound   = `, "status": {"phase": "Bound"}}`
+	)
+	for _, tt := range []struct {
+		name, claim, servers string
+		creates              bool
+	}{
+		{"new claim", servers + bound, servers + "}", true},
+		{"old claim", earlier + "}" + bound, servers + "}", false},
+		{"old claim, before the servers are applied", earlier + "}" + bound, "", false},
+		{"old claim without a volume", earlier + "}}", servers + "}", true},
+		{"old claim that is being deleted", earlier + `, "deletionTimestamp": "2030-01-01T12:00:00Z"}` + bound, servers + "}", true},
+		{"running servers", servers + bound, servers + `, "status": {"readyReplicas": 3}}`, false},
+	} {
+		f := fakeAPI{"persistentvolumeclaims/data-kv-0": tt.claim, "statefulsets/kv": tt.servers}
+		err := f.setup().CreateSecrets(t.Context(), time.Now())
+		if created := f["secrets/kv"] != ""; created != tt.creates || (err == nil) != tt.creates {
+			t.Errorf("%s: got the error %v and a new CA: %t, want a new CA: %t", tt.name, err, created, tt.creates)
+		}
+	}
+}
+
 func TestChooseDataDir(t *testing.T) {
 	const (
 		config  = `{"metadata": {"uid": "42", "creationTimestamp": "2030-01-02T00:00:00Z"}}`

@@ -7,7 +7,8 @@ imagePullSecrets: []
 setup:
   enabled: true
 
-# If you set either of these names, the Job creates no Secret. Create both yourself:
+# If you set either of these names, the Job creates no Secret. Set them if a controller such as Sealed Secrets creates the
+# Secrets, because the Job could be faster. To create both yourself:
 #
 #   meshkv ca init --out ca
 #   kubectl create secret generic meshkv --from-file=authority.pem=ca/authority.pem

@@ -15,14 +15,19 @@ app.kubernetes.io/name: {{ .Release.Name | quote }}
 {{ .Values.monitoring.secret | default (print .Release.Name "-metrics") }}
 {{- end }}
 
-{{/* Not empty if the setup Job runs. An upgrade from 0.4 with --reuse-values has no value "setup". */}}
+{{/* Not empty if the image's tag names a version that lacks the commands of the setup Job and of the preStop hook. */}}
+{{- define "meshkv.oldImage" -}}
+{{ if regexMatch ":v?0[.][1-4][.][0-9]+(@|$)" (toString .Values.image) }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if the setup is enabled. An upgrade from 0.4 with --reuse-values has no value "setup". */}}
 {{- define "meshkv.setup" -}}
 {{ if ne (toString (.Values.setup).enabled) "false" }}true{{ end }}
 {{- end }}
 
 {{/* Not empty if the setup Job creates the Secrets. */}}
 {{- define "meshkv.createsSecrets" -}}
-{{ if not (or .Values.authoritySecret .Values.joinSecret) }}{{ include "meshkv.setup" . }}{{ end }}
+{{ if not (or .Values.authoritySecret .Values.joinSecret (include "meshkv.oldImage" .)) }}{{ include "meshkv.setup" . }}{{ end }}
 {{- end }}
 
 {{- define "meshkv.image" -}}

@@ -141,7 +141,11 @@ spec:
           {{- if gt (len $pods) 1 }}{{/* It is never safe to stop the only server. */}}
           lifecycle:
             preStop: # Kubernetes stops the pod even if this times out
+              {{- if include "meshkv.oldImage" . }}
+              exec: {command: [/meshkv, wait, --safe-to-stop, --timeout=120s]}
+              {{- else }}
               exec: {command: [/meshkv, kubernetes-pre-stop, {{ $name }}-ready, --timeout=120s]}
+              {{- end }}
           {{- end }}
           volumeMounts:
             - {name: data, mountPath: /data}

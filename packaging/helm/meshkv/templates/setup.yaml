@@ -28,9 +28,13 @@ metadata:
   labels: { {{- include "meshkv.label" . -}} }
 {{- /* The Job comes to the same result, but cannot run if an upgrade from 0.4 keeps the old image. */}}
 {{- $config := lookup "v1" "ConfigMap" .Release.Namespace $agent }}
-{{- if ternary (lookup "apps/v1" "DaemonSet" .Release.Namespace $agent) (eq (dig "data" "dataDir" "" $config) "/data") (empty $config) }}
+{{- $chosen := dig "data" "dataDir" "" $config }}
+{{- $upgraded := and (empty $config) (lookup "apps/v1" "DaemonSet" .Release.Namespace $agent) }}
+{{- if or (eq $chosen "/data") $upgraded (and (include "meshkv.oldImage" .) (not $chosen)) }}
 data: {dataDir: /data}
 {{- end }}
+{{- end }}
+{{- if and (include "meshkv.setup" .) (not (include "meshkv.oldImage" .)) }}
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -49,6 +53,8 @@ rules:
   {{- if include "meshkv.createsSecrets" . }}
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ quote $name }}, {{ $name }}-join], verbs: [get]}
   - {apiGroups: [""], resources: [secrets], verbs: [create]} # Kubernetes cannot limit this verb to names
+  - {apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: [data-{{ $name }}-0], verbs: [get]}
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ quote $name }}], verbs: [get]}
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
