@@ -110,7 +110,7 @@ type Config struct {
 	// AllowCertAddr on the servers.
 	CertAddr netip.Addr
 	// AllowCertAddr makes this server grant the CertAddr of other nodes. It cannot verify the
-	// address, so any member can then get a certificate for any IP address.
+	// address, so any member can then get a certificate for any IP address except a server's.
 	AllowCertAddr bool
 	// Zone is the node's failure domain, such as a rack or an availability zone. Other
 	// members see it as [client.Member.Zone].
