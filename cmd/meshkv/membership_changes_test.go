@@ -69,6 +69,15 @@ func TestScaleDownAndUpOnOldDisks(t *testing.T) {
 	})
 }
 
+func TestThreeServersWithOneVoter(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		at := bed.startServers(3)[0]
+		bed.must("voters", "locks", "1", "--addr", at.socket())
+		bed.must("voters", "_system", "1", "--addr", at.socket())
+		bed.followDoctor(at, codeOK, `voters (?:_system|locks) 3`, 1)
+	})
+}
+
 func TestFiveServersWithThreeVoters(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		bed.followDoctor(bed.startServers(5)[0], codeOK, `voters \S+ 5`, 2)

@@ -165,7 +165,7 @@ func (f *Facts) addVoterProblems(set *problemSet, g *Group) {
 func (f *Facts) lostServerAction(server string) string {
 	switch err := f.CheckDeparture(server); {
 	case err == nil:
-		return fmt.Sprintf("run 'meshkv decommission %s'", server)
+		return fmt.Sprintf("run 'meshkv decommission %s' to remove its votes", server)
 	case errors.Is(err, ErrNoLeader):
 		return "restore the quorum first, and then decommission it"
 	default:
@@ -187,7 +187,7 @@ func (f *Facts) addLayoutProblems(set *problemSet, g *Group) {
 		// Also suggest the command that sets the voter count. If a manual change has
 		// paused the automatic placement of voters, that command resumes it.
 		if possible == g.Wanted {
-			p.Fix += fmt.Sprintf(", or run 'meshkv voters %s %d'", g.Name, g.Wanted)
+			p.Fix += fmt.Sprintf(", or run 'meshkv voters %s %d'", g.commandName(), g.Wanted)
 		}
 		set.add(g, p)
 		return
@@ -208,7 +208,7 @@ func (f *Facts) addLayoutProblems(set *problemSet, g *Group) {
 func (g *Group) zoneAction(crowded string, spares []Server) string {
 	voters := len(g.Voters())
 	if to, ok := g.betterZone(crowded, spares); ok {
-		return fmt.Sprintf("wait until the cluster spreads the voters, or run 'meshkv voters %s add %s' and then 'meshkv voters %s %d'", g.Name, to.Name, g.Name, min(g.Wanted, voters-1+voters%2))
+		return fmt.Sprintf("wait until the cluster spreads the voters, or run 'meshkv voters %s add %s' and then 'meshkv voters %s %d'", g.commandName(), to.Name, g.commandName(), min(g.Wanted, voters-1+voters%2))
 	}
 	const addServers = "start more servers in the other zones, so that no zone holds half of the voters or more"
 	switch n := g.zoneSafeVoters(); {
@@ -220,7 +220,7 @@ func (g *Group) zoneAction(crowded string, spares []Server) string {
 		return "wait until the cluster removes a voter in that zone, or " + addServers
 	default:
 		n = min(n, g.Wanted)
-		return fmt.Sprintf("%s; or, if %d voters are enough, run 'meshkv voters %s %d'", addServers, n, g.Name, n)
+		return fmt.Sprintf("%s; or, if %d voters are enough, run 'meshkv voters %s %d'", addServers, n, g.commandName(), n)
 	}
 }
 
@@ -296,7 +296,7 @@ func (f *Facts) UnsafeReasons() (reasons []string) {
 		}
 		fix := "add servers until there are three"
 		if g.Wanted < 3 && voters+len(f.spares(g)) >= 3 {
-			fix = fmt.Sprintf("run 'meshkv voters %s 3'", g.Name)
+			fix = fmt.Sprintf("run 'meshkv voters %s 3'", g.commandName())
 		}
 		count := "a single voter"
 		if voters == 2 {
@@ -326,6 +326,15 @@ func Describe(groups []*Group) string {
 		parts = append(parts, "the shared log "+groups[0].Name) // a Raft log whose keyspaces were all removed has only its own name
 	}
 	return strings.Join(parts, " and ")
+}
+
+// commandName returns a name by which users know the group, for "meshkv voters". That command
+// applies to all keyspaces of a group.
+func (g *Group) commandName() string {
+	if len(g.Keyspaces) == 0 || g.Name == SystemGroup {
+		return g.Name
+	}
+	return g.Keyspaces[0]
 }
 
 func keyspacesOf(groups []*Group) (names []string) {
