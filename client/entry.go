@@ -153,7 +153,7 @@ type KeyspaceInfo struct {
 	// Conflicts counts the keys that have concurrent values; see [KeyspaceStatus.Conflicts].
 	Conflicts int `json:"conflicts,omitempty" msgpack:",omitempty"`
 	// SizeUnknown means that Keys, Cells and Bytes say nothing about this strong keyspace, because
-	// the node has no replica of it, or is still rebuilding its replica after a restart.
+	// the node has no replica of it, is still rebuilding its replica after a restart, or knows no leader.
 	SizeUnknown bool `json:"size_unknown,omitempty" msgpack:",omitempty"`
 }
 

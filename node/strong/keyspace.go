@@ -251,8 +251,9 @@ func scan(view *machine.View, get machine.Get, limit int) iter.Seq2[*machine.Ent
 
 // Info implements client.Keyspace.
 func (s *Space) Info(context.Context) (client.KeyspaceInfo, error) {
+	outdated := s.Replaying() || s.r.Group().Leader().ID == ""
 	st := s.r.View().Status()
-	return client.KeyspaceInfo{Name: s.name, Mode: "strong", Keys: st.Keys, Cells: st.Keys, Bytes: int64(st.Bytes), SizeUnknown: s.Replaying()}, nil
+	return client.KeyspaceInfo{Name: s.name, Mode: "strong", Keys: st.Keys, Cells: st.Keys, Bytes: int64(st.Bytes), SizeUnknown: outdated}, nil
 }
 
 // Digest implements client.Keyspace. The digest covers the whole state, including the

@@ -203,6 +203,9 @@ func foldSystem(all []client.KeyspaceStatus) (rows []client.KeyspaceStatus) {
 	return append(rows, sum)
 }
 
+// maxReplicaAge is the age beyond which a replica cannot tell how far behind it is.
+const maxReplicaAge = 15 * time.Second
+
 // printStrongStates prints the node's replicas of strong keyspaces, the stalest first.
 func printStrongStates(w io.Writer, st client.Status, _ time.Time) error {
 	if len(st.Strong) == 0 {
@@ -225,7 +228,9 @@ func printStrongStates(w io.Writer, st client.Status, _ time.Time) error {
 		if s.Age >= 0 {
 			old = display.Duration(s.Age)
 		}
-		t.Row(display.ShortName(s.Name), s.Role, display.ShortName(cmp.Or(s.Leader, "-")), display.Thousands(s.Revision), display.Thousands(s.Behind), old)
+		outOfTouch := age(s) > maxReplicaAge || s.Role != "copy" && s.Leader == ""
+		t.Row(display.ShortName(s.Name), s.Role, display.ShortName(cmp.Or(s.Leader, "-")), display.Unless(s.Age < 0 && s.Revision == 0, display.Thousands(s.Revision)),
+			display.Unless(outOfTouch && s.Behind == 0, display.Thousands(s.Behind)), old)
 	}
 	return finishTable(t, w, len(all))
 }

@@ -108,3 +108,14 @@ func TestMinorityCountsPermanentMembers(t *testing.T) {
 		}
 	}
 }
+
+func TestReplicaOutOfTouchShowsNoZero(t *testing.T) {
+	st := client.Status{Strong: []client.StrongStatus{
+		{Name: "a", Role: "copy", Age: -1}, {Name: "b", Role: "candidate", Revision: 18, Age: time.Second}, {Name: "c", Role: "copy", Revision: 7},
+	}}
+	var out strings.Builder
+	want := regexp.MustCompile(`\na +copy +- +- +- +unknown\nb +candidate +- +18 +- .*\nc +copy +- +7 +0 `)
+	if err := WriteStatus(&out, st, nil, time.Now(), false); err != nil || !want.MatchString(out.String()) {
+		t.Errorf("got %v and\n%s", err, out.String())
+	}
+}
