@@ -67,6 +67,10 @@ func (a *app) leave(ctx context.Context, c remote.Node, force bool) error {
 	if err != nil {
 		return stillInProgress(ctx, fmt.Errorf("leave: %w", err), "the node leaves once its replicas have moved; 'meshkv status' shows the progress")
 	}
-	defer fmt.Fprintln(a.stderr, "its ephemeral keys were deleted; its data directory is intact, so it rejoins if its agent starts again")
+	note := "its ephemeral keys were deleted; its data directory is intact, so it rejoins if its agent starts again"
+	if st.Members[client.MemberAlive] == 1 {
+		note += "\nit reached no other member, so that directory may have the only copy of its data"
+	}
+	defer fmt.Fprintln(a.stderr, note)
 	return a.printDone(result, st.Name, display.Printable(st.Name)+" has left")
 }
