@@ -67,8 +67,8 @@ type Member struct {
 	// Stopped is true if the member is suspect or failed because its process stopped cleanly.
 	// It is false for a crash, and if either node runs version 0.4 or earlier.
 	Stopped bool `json:"stopped,omitempty" msgpack:",omitempty"`
-	// LastSeen is when the reporting node declared the member failed, a few seconds after their
-	// last contact. It is zero unless the member is failed. It is also zero if the reporting node
+	// LastSeen is when the reporting node declared the member failed. Their last contact was
+	// earlier, especially if many members failed at once. It is zero unless the member is failed. It is also zero if the reporting node
 	// has not seen the member since its own start, or runs version 0.4 or earlier.
 	LastSeen time.Time `json:"last_seen,omitzero" msgpack:",omitempty"`
 

@@ -11,7 +11,7 @@ export const roleOf = (m) => (m.roles.includes('server') ? m.roles : ['member', 
 export function healthOf(m) {
   const report = cluster.reports[m.name]
   const age = report?.status && isStale(m.name) && html` <${Stale} /><small>figures from ${duration(Math.max(Date.now() - report.at, 1000))} ago</small>`
-  if (m.status !== 'alive') return html`<${State} level=${m.status === 'failed' ? 'bad' : 'warn'}>${m.status}<//>${age}${m.last_seen && html`<small>last seen ${ago(m.last_seen, Date.now())}</small>`}`
+  if (m.status !== 'alive') return html`<${State} level=${m.status === 'failed' ? 'bad' : 'warn'}>${m.status}<//>${age}${m.last_seen && html`<small>last seen over ${ago(m.last_seen, Date.now())}</small>`}`
   if (report?.error) return html`<${State} level="warn">no status<//>${age}<small>${report.error}</small>`
   if (report?.status?.ready === false) return html`<${State} level="warn">not ready<//>${age}`
   const warnings = report?.status?.problems.length

@@ -104,7 +104,7 @@ func TestCleanStopIsShown(t *testing.T) {
 		wantResult(t, bed.meshkv("doctor", addr), codeError, "host-3 at "+agents[2].bind+" was stopped")
 		table := bed.must("members", addr)
 		rows := strings.Split(table, "\n")
-		if row := strings.Fields(rows[3]); len(row) != 12 || row[1] != "failed" || strings.Join(row[7:10], " ") != "stopped, last seen" || strings.Count(table, "stopped") != 1 {
+		if row := strings.Fields(rows[3]); len(row) != 13 || row[1] != "failed" || strings.Join(row[7:10], " ") != "stopped, last seen" || strings.Count(table, "stopped") != 1 {
 			t.Errorf("want host-3 to be failed, with a note in an eighth column:\n%s", table)
 		}
 	})

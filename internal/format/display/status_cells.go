@@ -42,7 +42,7 @@ func MemberNote(m client.Member, now time.Time) string {
 		parts = append(parts, "stopped")
 	}
 	if !m.LastSeen.IsZero() {
-		parts = append(parts, "last seen "+Age(now.Sub(m.LastSeen))+" ago")
+		parts = append(parts, "last seen over "+Age(now.Sub(m.LastSeen))+" ago") // the failure was detected then
 	}
 	return strings.Join(parts, ", ")
 }
