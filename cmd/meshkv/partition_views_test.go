@@ -36,7 +36,7 @@ func TestNodeWithoutServersStatesOnlyItsOwnView(t *testing.T) {
 		partial.awaitMatch(`jobs \(strong\): all keys would be saved`, "backup", "-", "--dry-run")
 
 		bed.cluster.Net.Partition([]string{partial.sys.machine.Name()}, []string{s.sys.machine.Name(), mirror.sys.machine.Name()})
-		partial.awaitMatch(`(?m)^s1 +failed .* last seen \d+s ago\n`, "members")
+		partial.awaitMatch(`(?m)^s1 +failed .* last seen over \d+s ago\n`, "members")
 		partial.awaitMatch(`(?m)^jobs +strong +- +- +- `, "keyspace", "ls")
 		partial.awaitMatch(`"keys":0,.*"size_unknown":true`, "keyspace", "ls", "-o", "json")
 		partial.awaitMatch(`no quorum of strong keyspace jobs, because a2 reaches none of its servers \(s1\)`, "get", "jobs/a")
