@@ -45,7 +45,8 @@ func (e *WriteConcernError) Error() string {
 		return fmt.Sprintf("%v: the node does not know yet which members replicate the keyspace; %d replicas acknowledged. The write was applied and continues to replicate: raise the timeout, or check meshkv members",
 			ErrWriteConcern, e.Acked)
 	}
-	return fmt.Sprintf("%v: %d of %d members acknowledged in time; the write was applied and continues to replicate: raise the timeout, check meshkv members, or remove dead nodes with meshkv force-leave",
+	return fmt.Sprintf("%v: %d of %d members acknowledged in time; the write was applied and continues to replicate: raise the timeout, or check meshkv members. "+
+		"The serving node may be the one that is cut off, so check from the other side before you remove dead nodes with meshkv force-leave",
 		ErrWriteConcern, e.Acked, e.Want)
 }
 

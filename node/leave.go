@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/shortname"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/services/subnets"
 )
@@ -162,9 +163,17 @@ func (n *Node) ForceLeave(ctx context.Context, name string) error {
 // removeMember is ForceLeave without releasing what the member owns.
 func (n *Node) removeMember(ctx context.Context, name string) error {
 	err := n.retryWhileStarting(ctx, func() error { return n.mesh.ForceLeave(ctx, name) })
-	switch {
+	switch m := n.directory.View().Member(name); {
 	case errors.Is(err, mesh.ErrAlive):
-		return fmt.Errorf("%w: %w: stop it, or wait until it counts as failed", client.ErrBadRequest, err)
+		text := fmt.Sprintf("%s is alive at %s, and only a failed node can be removed; run 'meshkv leave' on it, or stop it and wait until it counts as failed", name, m.Addr)
+		if name == n.cfg.Name {
+			text = name + " is alive, and is the node that received this call; 'meshkv leave' removes it"
+		} else if !m.Healthy() {
+			text = name + " may still be alive, and only a failed node can be removed; retry when 'meshkv members' lists it as failed"
+		}
+		return &usererr.Error{Text: fmt.Sprintf("%v: %s", client.ErrBadRequest, text), Cause: errors.Join(client.ErrBadRequest, err)}
+	case errors.Is(err, mesh.ErrUnknownMember) && m.Unmonitored && m.Record != nil:
+		return fmt.Errorf("%w: %w: this node does not know its status yet; retry when 'meshkv members' lists it as failed", client.ErrNotFound, err)
 	case errors.Is(err, mesh.ErrUnknownMember):
 		return fmt.Errorf("%w: %w", client.ErrNotFound, err)
 	case err != nil:

@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/health"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/model/role"
 )
 
@@ -24,6 +25,7 @@ func (a *app) forceLeaveCommand() *cobra.Command {
 		Long: "Mark failed nodes as having left, on all nodes. They no longer count toward write quorums, their ephemeral keys\n" +
 			"are deleted, and their voters are replaced if there is a spare server. A node that returns becomes a member\n" +
 			"again, with all its data. A node that is alive is refused with exit code 2; the other nodes are still removed.\n" +
+			"On a node that reaches only a minority of the members, the command warns that the nodes may still be running.\n" +
 			"If a node has a subnet of the container network ('meshkv net'), the subnet is freed, which needs a quorum.",
 		Example: "  meshkv force-leave host-3 host-4\n  meshkv force-leave --failed",
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -80,7 +82,7 @@ func (a *app) forceLeave(ctx context.Context, c remote.Node, names []string) (la
 		})
 	}
 	calls.Wait()
-	defer a.noteRemovals(ctx, c, slices.DeleteFunc(before, func(m client.Member) bool {
+	defer a.noteRemovals(ctx, c, before, slices.DeleteFunc(slices.Clone(before), func(m client.Member) bool {
 		i := slices.Index(names, m.Name)
 		return i < 0 || errs[i] != nil
 	}))
@@ -99,21 +101,50 @@ func (a *app) forceLeave(ctx context.Context, c remote.Node, names []string) (la
 	return last
 }
 
-// noteRemovals says what force-leave has destroyed. removed lists the members as they were before.
-func (a *app) noteRemovals(ctx context.Context, c remote.Node, removed []client.Member) {
+// noteRemovals says what force-leave has destroyed. Both lists describe the members before the removal.
+func (a *app) noteRemovals(ctx context.Context, c remote.Node, all, removed []client.Member) {
 	var names []string
 	server := false
 	for _, m := range removed {
 		if m.Status == client.MemberLeft {
-			fmt.Fprintln(a.stderr, display.Printable(m.Name), "had already left")
+			fmt.Fprintln(a.stderr, display.Printable(m.Name), "was no longer a member even before this command")
 			continue
 		}
 		names, server = append(names, m.Name), server || slices.Contains(m.Roles, role.Server)
 	}
 	if len(names) > 0 {
 		fmt.Fprintf(a.stderr, "deleted the ephemeral keys and service instances of %s; a node that returns publishes them again\n", display.Printable(health.List(names)))
+		a.warnIfMinority(all, removed)
 	}
 	if server {
 		a.warnIfUnsafe(ctx, c)
+	}
+}
+
+// warnIfMinority explains the consequences of a removal by a node that may be the one that is cut
+// off. The removal cannot be refused: it is also how the survivors of a real loss continue.
+func (a *app) warnIfMinority(all, removed []client.Member) {
+	isSilent := func(m client.Member) bool {
+		return !m.Stopped && (m.Status == client.MemberFailed || m.Status == client.MemberSuspect)
+	}
+	self, members, reached, silent := "the node", 0, 0, 0
+	for _, m := range all {
+		if m.Self {
+			self = display.Printable(m.Name)
+		}
+		if m.Status != client.MemberLeft {
+			members++
+		}
+		if m.Status == client.MemberAlive {
+			reached++
+		} else if isSilent(m) && !role.IsDisposable(m.Roles) {
+			silent++
+		}
+	}
+	if problem.IsMinority(reached, silent) && slices.ContainsFunc(removed, isSilent) {
+		fmt.Fprintf(a.stderr, "warning: %s reached only %d of %d other members, so it may be the one that is cut off, and the removed nodes may still be running.\n"+
+			"  At %[1]s, writes with --acks quorum or all now succeed without a copy on them, and 'meshkv doctor' no longer lists them.\n"+
+			"  Check from the other side: run 'meshkv doctor' on one of them. If they are running, repair the network, and they become members again.\n",
+			self, reached-1, members-1)
 	}
 }

@@ -30,6 +30,25 @@ func TestForceLeaveMany(t *testing.T) {
 	})
 }
 
+func TestForceLeaveFromMinority(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		agents := bed.threeAgents()
+		one := agents[0]
+		bed.must("put", "app/k", "v", "--acks", "all", "--addr", one.http)
+		bed.cluster.Net.Isolate(one.sys.machine.Name())
+		one.awaitMatch(`(?s)host-2 +failed.*host-3 +failed`, "members")
+		const cautious = `cut off, so (first )?check from the other side.*force-leave`
+		one.awaitMatch(cautious, "put", "app/k", "w", "--acks", "all", "--timeout", "1s")
+		one.awaitMatch(`no link to any known node.*`+cautious, "status")
+		r := one.sys.command("force-leave", "--failed", "--addr", one.http).run()
+		if r.code != codeOK || r.stdout != "host-2 was removed\nhost-3 was removed\n" || !strings.Contains(r.stderr, "warning: host-1 reached only 0 of 2 other members") {
+			t.Errorf("got %+v", r)
+		}
+		bed.cluster.Net.Heal()
+		one.awaitAlive(3) // as the warning promises
+	})
+}
+
 func TestLeaveOnTerminate(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		one := bed.newAgent("host-1").start()
@@ -48,7 +67,7 @@ func TestForceLeave(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		agents := bed.threeAgents()
 		one, three := agents[0], agents[2]
-		if r := bed.meshkv("force-leave", "host-3", "--addr", one.http); r.code != codeUsage || !strings.Contains(r.stderr, "alive") {
+		if r := bed.meshkv("force-leave", "host-3", "--addr", one.http); r.code != codeUsage || !strings.Contains(r.stderr, "bad request: host-3 is alive at ") || strings.Count(r.stderr, "stop") != 1 {
 			t.Errorf("alive: %+v", r)
 		}
 		if r := bed.meshkv("force-leave", "unknown", "--addr", one.http); r.code != codeNotFound {
@@ -56,12 +75,12 @@ func TestForceLeave(t *testing.T) {
 		}
 		three.kill()
 		one.awaitStatus("host-3", "failed")
-		if got := bed.must("force-leave", "host-3", "--addr", one.http); got != "host-3 was removed\n" {
-			t.Errorf("got %q", got)
+		if r := bed.meshkv("force-leave", "host-3", "--addr", one.http); r.code != codeOK || r.stdout != "host-3 was removed\n" || strings.Contains(r.stderr, "warning") {
+			t.Errorf("from the majority: %+v", r)
 		}
 		one.awaitStatus("host-3", "left")
 		agents[1].awaitStatus("host-3", "left")
-		if r := bed.meshkv("force-leave", "host-3", "--addr", one.http); r.code != codeOK || r.stderr != "host-3 had already left\n" {
+		if r := bed.meshkv("force-leave", "host-3", "--addr", one.http); r.code != codeOK || r.stderr != "host-3 was no longer a member even before this command\n" {
 			t.Errorf("repeated: %+v", r)
 		}
 

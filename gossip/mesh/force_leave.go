@@ -102,7 +102,7 @@ func (r *roster) forceLeave(name string) (removal, error) {
 		r.queueEvent(rec)
 		return removal{name: name, inc: v.Inc}, nil
 	default:
-		return removal{}, fmt.Errorf("%w: its status is %s at %s; only a failed node can be removed, so stop the node first", ErrAlive, v.Status, v.Addr)
+		return removal{}, fmt.Errorf("%w: its status is %s at %s, and only a failed node can be removed", ErrAlive, v.Status, v.Addr)
 	}
 }
 

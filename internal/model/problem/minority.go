@@ -9,6 +9,12 @@ import (
 // CheckOtherSide precedes any advice that would do harm if the unreachable members are running.
 const CheckOtherSide = "first check from the other side, because the cluster may be running there: run 'meshkv doctor' on one of the unreachable hosts"
 
+// RemovalAdvice returns the advice to remove a node that does not answer, for an error whose
+// source cannot tell which side of a partition it is on. name may be a placeholder.
+func RemovalAdvice(name string) string {
+	return "This node may be the one that is cut off, so " + CheckOtherSide + ". Only if a node is gone permanently, remove it with 'meshkv force-leave " + name + "'"
+}
+
 // removesMembers lists the codes whose fix may be to remove an unreachable member. The fix of
 // [Majority] includes [CheckOtherSide] on either side of a partition.
 var removesMembers = []Code{Gone, Voter, InitialSync, FailedMembers, RestartRate, SealingStalled}

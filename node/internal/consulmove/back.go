@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/model/program"
 )
 
@@ -184,8 +185,8 @@ func (m *move) askReplicas(ctx context.Context) (infos []client.KeyspaceInfo, er
 	for _, name := range known.Members {
 		reply, err := m.Router.Call(ctx, &client.Call{Op: client.OpInfo, Keyspace: m.mount.Keyspace, Member: name})
 		if err != nil {
-			return nil, fmt.Errorf("%w: member %s may have writes to keyspace %s that no other member has, and does not answer; start it, or remove it with 'meshkv force-leave': %v",
-				client.ErrUnavailable, name, m.mount.Keyspace, err)
+			return nil, fmt.Errorf("%w: member %s may have writes to keyspace %s that no other member has, and does not answer (%v); start it. %s",
+				client.ErrUnavailable, name, m.mount.Keyspace, err, problem.RemovalAdvice(name))
 		}
 		infos = append(infos, reply.Document.(client.KeyspaceInfo))
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/damage"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -84,7 +85,7 @@ func (e *Eraser) forgetEventual(erasure *system.Erasure) error {
 	}
 	replica := r.Keyspace.Undo()
 	if replica.Lacks(crdt.Dots(erasure.Seen), r.State() == knowledge.Synced) {
-		return errors.New("its replica has yet to receive writes that precede the erasure; if only a lost node had them, remove that node with 'meshkv force-leave'")
+		return errors.New("its replica has yet to receive writes that precede the erasure; start any node that is down and may have them. " + problem.RemovalAdvice("NAME"))
 	}
 	replica.Forget(e.cfg.Now(), string(erasure.Key))
 	return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -174,6 +175,6 @@ func (s *Set) warnUnverified(now time.Time) {
 	slices.Sort(h.failed)
 	slices.Sort(h.seeking)
 	s.log.Warn("part of the cluster is unaccounted for, so reads may miss its data, and a write can create a removed keyspace again; "+
-		"start the missing nodes, or remove them with 'meshkv force-leave NAME' and from --join",
+		"start the missing nodes. "+problem.RemovalAdvice("NAME")+" and from --join",
 		"failed_members", health.List(h.failed), "pending_seeds", health.List(s.pendingSeeds()), "members_with_pending_seeds", health.List(h.seeking))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 )
@@ -89,8 +90,8 @@ func (s *Set) describeIsolation(state knowledge.State, d time.Duration) string {
 	case state == knowledge.NotSynced:
 		return "no member reached yet: " + health.List(names)
 	}
-	return fmt.Sprintf("cut off: this node has had no link to any known node (%s) for %s, so its data may be stale; start one of them or repair the network, or remove each node that will not return with 'meshkv force-leave NAME'",
-		health.List(names), d.Round(time.Second))
+	return fmt.Sprintf("cut off: this node has had no link to any known node (%s) for %s, so its data may be stale; start one of them or repair the network. %s",
+		health.List(names), d.Round(time.Second), problem.RemovalAdvice("NAME"))
 }
 
 // describeProgress formats the progress of a replica's initial sync for operators.

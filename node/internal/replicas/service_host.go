@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -103,7 +104,7 @@ func (h *ServiceHost) checkCluster(purpose services.Purpose) error {
 	view := h.cfg.Directory.View()
 	for _, name := range view.Registered(holdings.Members) {
 		if view.Level(name) < protocol.Services {
-			return fmt.Errorf("%w: the service catalog is not in use yet, and this node cannot tell whether member %s supports it; if that member is down, start it, or remove it with \"meshkv force-leave %[2]s\"", client.ErrJoining, name)
+			return fmt.Errorf("%w: the service catalog is not in use yet, and this node cannot tell whether member %s supports it; if that member is down, start it. %s", client.ErrJoining, name, problem.RemovalAdvice(name))
 		}
 	}
 	return nil
