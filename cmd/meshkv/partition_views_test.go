@@ -46,6 +46,38 @@ func TestNodeWithoutServersStatesOnlyItsOwnView(t *testing.T) {
 	})
 }
 
+// SWIM does not tell a node about the members that failed before it started.
+func TestRestartWithoutServersListsThem(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		servers := bed.startServers(3)
+		join := servers[0].joinLine()
+		a := bed.newAgent("a1", join).start()
+		others := []*testAgent{bed.newAgent("a2", join).start(), bed.newAgent("a3", join).start()}
+		a.awaitAlive(6)
+		nodetest.Settle(time.Minute)
+		for _, s := range servers {
+			s.kill()
+		}
+		for _, other := range others {
+			for _, s := range servers {
+				other.awaitStatus(s.name, client.MemberFailed)
+			}
+		}
+		a.kill()
+		a.start()
+		time.Sleep(3 * time.Second)
+		for range 20 {
+			if got := bed.must("members", "--addr", a.socket()); len(regexp.MustCompile(`(?m)^db-\d +(suspect|failed) `).FindAllString(got, -1)) != 3 {
+				t.Fatalf("members lacks a server:\n%s", got)
+			}
+			if got := bed.meshkv("status", "--addr", a.socket()).stdout; strings.Contains(got, "servers needed") {
+				t.Fatalf("status claims that servers are missing:\n%s", got)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
 func TestConflictsAreVisible(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		a := bed.newAgent("a").start()

@@ -102,6 +102,33 @@ func (v *View) find(name string) *Member {
 	return v.All[i]
 }
 
+// reportDelay is how long SWIM may take to report a new live member whose directory entry has arrived.
+const reportDelay = 2 * time.Second
+
+// Listed returns the members to show to a user. In addition to the monitored members, these are
+// the members that only the directory knows, such as those that failed just before this node
+// started. Their status is unknown until the mesh lists them, so Listed returns them as suspect.
+func (v *View) Listed(now time.Time) []*Member {
+	if len(v.Monitored) == len(v.All) {
+		return v.All
+	}
+	listed := make([]*Member, 0, len(v.All))
+	for _, m := range v.All {
+		if !m.Unmonitored {
+			listed = append(listed, m)
+		} else if unheard := !m.Self && !m.SeenAlive && m.link.inc == 0; unheard && now.Sub(m.Since) >= reportDelay {
+			suspect := *m
+			suspect.Status = mesh.StatusSuspect
+			listed = append(listed, &suspect)
+		}
+	}
+	return listed
+}
+
+// Synced reports whether the directory has completed its initial sync. Until then, the view may
+// lack members.
+func (v *View) Synced() bool { return v.synced }
+
 // Departed reports whether the named node is known to have left or to have been reaped. SWIM does
 // not list a node that left before this node started, but a synced directory has no entry for it.
 func (v *View) Departed(name string) bool {

@@ -41,17 +41,18 @@ func (m *Manager) Warnings(clients *api.Server) []problem.Problem {
 		})
 	}
 	all = append(all, m.replacementWarnings()...)
-	members, servers := m.cluster.Directory.View().Monitored, 0
+	view := m.cluster.Directory.View()
+	members, servers := view.Monitored, 0
 	all = append(all, m.readmissionWarnings(members)...)
 	if m.opts.Permissive && clients != nil {
 		all = append(all, permissiveWarnings(members, clients.UnauthorizedClients(), time.Now())...)
 	}
-	for _, member := range members {
+	for _, member := range view.All { // SWIM does not report a server that failed before this node started
 		if member.IsServer() {
 			servers++
 		}
 	}
-	if len(members) >= RecommendedServers && servers < RecommendedServers {
+	if view.Synced() && len(members) >= RecommendedServers && servers < RecommendedServers {
 		all = append(all, problem.Problem{
 			Code:  problem.FewServers,
 			Cause: fmt.Sprintf("the cluster has %d of the %d servers needed to survive the loss of one", servers, RecommendedServers),

@@ -106,9 +106,9 @@ func (r *Reporter) Local() client.Status {
 	s.ClusterName = r.cfg.Cluster
 	s.Ready = len(s.NotReady) == 0
 	s.Storage, _ = r.Storage()
-	for _, member := range view.Monitored {
+	for _, member := range view.Listed(time.Now()) {
 		s.Members[member.ClientStatus()]++
-		if !member.Left() && member.Level < mesh.LatestLevel() {
+		if !member.Unmonitored && !member.Left() && member.Level < mesh.LatestLevel() {
 			s.Older = append(s.Older, member.Name)
 		}
 	}
@@ -147,7 +147,9 @@ func (r *Reporter) diagnosis() *client.Diagnosis {
 }
 
 // Members returns the members of the cluster, sorted by name.
-func (r *Reporter) Members() []client.Member { return r.Describe(r.cfg.Directory.View().Monitored) }
+func (r *Reporter) Members() []client.Member {
+	return r.Describe(r.cfg.Directory.View().Listed(time.Now()))
+}
 
 // Describe converts members of the directory's view for a client. The result shares no memory with them.
 func (r *Reporter) Describe(listed []*peers.Member) (members []client.Member) {
