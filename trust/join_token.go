@@ -27,6 +27,15 @@ var (
 	ErrTokenVoid = errors.New("the join token was voided")
 )
 
+// accessTokenError is the ErrToken for an access token in place of a join token.
+type accessTokenError struct{}
+
+func (accessTokenError) Unwrap() error { return ErrToken }
+
+func (accessTokenError) Error() string {
+	return "this is an access token, which is for clients; a node needs a join token, which 'meshkv join-token' prints on a server"
+}
+
 const (
 	serverPrefix = "mkvs_"
 	memberPrefix = "mkvj_"
@@ -141,6 +150,9 @@ func (a *Authority) mac(body []byte) ([]byte, error) {
 // ParseJoinToken decodes a token without verifying it; only a server can do that, with
 // CheckJoinToken. The error matches ErrToken.
 func ParseJoinToken(text string) (JoinToken, error) {
+	if strings.HasPrefix(text, accessPrefix) {
+		return JoinToken{}, accessTokenError{}
+	}
 	raw, err := decodeToken(text, serverPrefix, memberPrefix)
 	if err != nil || len(raw) < len(KeyHash{})+macSize {
 		return JoinToken{}, ErrToken

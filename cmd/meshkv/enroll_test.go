@@ -139,9 +139,32 @@ func TestJoinWithoutSystemd(t *testing.T) {
 	})
 }
 
+// A join under a live node's name reports the conflict at once, and succeeds if that node has crashed.
+func TestJoinWithTakenName(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		server := bed.startSecured("db-1")
+		join := server.joinLine()
+		owner := bed.newAgent("web-1", join).start()
+		server.awaitAlive(2)
+		h := bed.newPackagedHost("web-2")
+		h.name = owner.name
+		h.configure("")
+		h.service.Systemctl = func(context.Context, ...string) (string, error) { return "", packaged.ErrNoSystemd }
+		for timeout, code := range map[string]int{"4s": codeTimeout, "45s": codeDenied} {
+			r := h.command("join", join, "--timeout", timeout).run()
+			if r.code != code || !strings.Contains(r.stderr, "another node has this name") || !strings.Contains(r.stderr, "a node of this name is running") || strings.Contains(r.stderr, "no server") {
+				t.Errorf("--timeout %s: got %+v, want code %d", timeout, r, code)
+			}
+		}
+		owner.kill()
+		h.enroll("join", join)
+	})
+}
+
 func TestEnrollRefusals(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
-		join := bed.startSecured("db-1").joinLine()
+		server := bed.startSecured("db-1")
+		join := server.joinLine()
 		token, _, _ := strings.Cut(join, "@")
 		for i, c := range []struct {
 			prepare func(*packagedHost)
@@ -153,6 +176,9 @@ func TestEnrollRefusals(t *testing.T) {
 			{nil, []string{"join", token}, codeUsage, "TOKEN@HOST"},
 			{nil, []string{"join", join, join}, codeUsage, "too many"},
 			{nil, []string{"join", join[:20] + "@10.0.0.1"}, codeUsage, "truncated"},
+			{nil, []string{"join", "mkvt_abc@10.0.0.1"}, codeUsage, "this is an access token"},
+			{nil, []string{"agent", "--data-dir", t.TempDir(), "--join", "mkvt_abc"}, codeUsage, "this is an access token"},
+			{nil, []string{"join", token + "@" + server.http, "--timeout", "2500ms"}, codeError, "use the node's mesh port (7950"},
 			{nil, []string{"join", "--token-file", writeFile(t, token), join}, codeUsage, "only HOST"},
 			{nil, []string{"init", "--name", "other"}, codeUsage, "differs"},
 			{func(h *packagedHost) { h.configure("zonne = 1") }, []string{"init"}, codeUsage, "zonne"},
@@ -226,6 +252,15 @@ func TestReloadForServiceManager(t *testing.T) {
 		h.configure("")
 		if r := h.command(reload...).run(); r.code != codeError || !strings.Contains(r.stderr, "send SIGHUP") {
 			t.Errorf("without an API: got %+v", r)
+		}
+	})
+}
+
+func TestListenErrorNamesFlag(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		a := bed.newAgent("db-1").withFlags("--init", "--bind", "127.9.9.9:7950")
+		if a.tryStart() || a.exitCode() != codeUsage || !strings.Contains(a.log.String(), "mesh address 127.9.9.9:7950 (--bind): ") {
+			t.Errorf("got %s", a.log.String())
 		}
 	})
 }

@@ -13,7 +13,8 @@
 //	answer    [outcome, servers, certificates, records, authority.pem or empty]
 //
 // A request without a token renews the certificate that the client presented in the
-// handshake.
+// handshake. A server holds a request for the name of a live node until the name is free, for a
+// limited time, unless the certificate request has the organizational unit "no-wait".
 //
 // [Serve] is the server side; [Join] and [Renew] are the client side. All return when
 // their context is done, and time out if the peer stalls.

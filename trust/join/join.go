@@ -19,6 +19,9 @@ import (
 // server may wait for the requested node name to become free.
 const callTimeout = 2 * time.Minute
 
+// noWaitUnit is the organizational unit in the certificate request of [TryJoin].
+const noWaitUnit = "no-wait"
+
 // A Welcome is the result of an enrollment or renewal. A new node must persist all of
 // it before it starts.
 type Welcome struct {
@@ -50,7 +53,17 @@ func (e *NotServerError) Error() string {
 // The error may be a *NotServerError, or match an error of this package or of package
 // trust. trust.ErrForeign means that conn leads to another cluster.
 func Join(ctx context.Context, conn net.Conn, token trust.JoinToken, name string, clock trust.Clock) (*Welcome, error) {
-	w, err := requestCertificate(ctx, tls.Client(conn, token.Dial(clock)), token.Text(), name, netip.Addr{})
+	return enroll(ctx, conn, token, pkix.Name{CommonName: name}, clock)
+}
+
+// TryJoin is like Join, but asks the server to return ErrNameTaken at once, instead of waiting
+// for the name to become free. Servers before version 0.5 wait anyway.
+func TryJoin(ctx context.Context, conn net.Conn, token trust.JoinToken, name string, clock trust.Clock) (*Welcome, error) {
+	return enroll(ctx, conn, token, pkix.Name{CommonName: name, OrganizationalUnit: []string{noWaitUnit}}, clock)
+}
+
+func enroll(ctx context.Context, conn net.Conn, token trust.JoinToken, subject pkix.Name, clock trust.Clock) (*Welcome, error) {
+	w, err := requestCertificate(ctx, tls.Client(conn, token.Dial(clock)), token.Text(), subject, netip.Addr{})
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +86,7 @@ func Renew(ctx context.Context, conn net.Conn, own *trust.Identity, authorities 
 // RenewMapped is like Renew, but also asks for the address mapped in the certificate (see
 // trust.Terms.MappedAddr). A server that does not allow this omits the address.
 func RenewMapped(ctx context.Context, conn net.Conn, own *trust.Identity, authorities []*x509.Certificate, clock trust.Clock, mapped netip.Addr) (*Welcome, error) {
-	w, err := requestCertificate(ctx, tls.Client(conn, own.Dial(authorities, clock, trust.JoinProtocol)), "", own.Name, mapped)
+	w, err := requestCertificate(ctx, tls.Client(conn, own.Dial(authorities, clock, trust.JoinProtocol)), "", pkix.Name{CommonName: own.Name}, mapped)
 	if err != nil {
 		return nil, err
 	}
@@ -86,15 +99,20 @@ func RenewMapped(ctx context.Context, conn net.Conn, own *trust.Identity, author
 
 // requestCertificate generates a key, requests a certificate for it, and builds the
 // Welcome from the answer.
-func requestCertificate(ctx context.Context, conn *tls.Conn, token, name string, mapped netip.Addr) (w *Welcome, err error) {
+func requestCertificate(ctx context.Context, conn *tls.Conn, token string, subject pkix.Name, mapped netip.Addr) (w *Welcome, err error) {
+	name := subject.CommonName
 	defer conn.NetConn().Close()
 	key, err := trust.NewKey()
 	if err != nil {
 		return nil, err
 	}
 	csr, err := trust.NewRequest(name, key)
-	if err == nil && mapped.IsValid() { // as a subject alternative name, which older servers ignore
-		csr, err = x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{mapped.AsSlice()}}, key)
+	if err == nil && (mapped.IsValid() || subject.OrganizationalUnit != nil) { // older servers ignore both
+		template := &x509.CertificateRequest{Subject: subject}
+		if mapped.IsValid() {
+			template.IPAddresses = []net.IP{mapped.AsSlice()}
+		}
+		csr, err = x509.CreateCertificateRequest(rand.Reader, template, key)
 	}
 	if err != nil {
 		return nil, err
@@ -116,6 +134,9 @@ func requestCertificate(ctx context.Context, conn *tls.Conn, token, name string,
 		message, err := receive(conn, maxAnswer)
 		if err != nil {
 			return err
+		}
+		if len(message) == 0 {
+			return fmt.Errorf("%w: the node closed the connection without an answer, and may be stopping", ErrMessage)
 		}
 		lost := peer.Kind == trust.Server
 		if reply, err = parseAnswer(message); err == nil && (!lost || reply.outcome == 0 && len(reply.certificates) == 0) {

@@ -3,6 +3,7 @@ package join
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509/pkix"
 	"errors"
 	"io"
 	"net"
@@ -177,7 +178,7 @@ func TestRejectedRequests(t *testing.T) {
 		return Renew(context.Background(), conn, w.Identity, w.Store.Authorities(), time.Now)
 	}
 	if _, err, _, _ := h.exchange(func(conn net.Conn) (*Welcome, error) {
-		return requestCertificate(context.Background(), tls.Client(conn, w.Identity.Dial(w.Store.Authorities(), time.Now, trust.JoinProtocol)), "", "host-8", netip.Addr{})
+		return requestCertificate(context.Background(), tls.Client(conn, w.Identity.Dial(w.Store.Authorities(), time.Now, trust.JoinProtocol)), "", pkix.Name{CommonName: "host-8"}, netip.Addr{})
 	}); !errors.Is(err, trust.ErrRequest) {
 		t.Errorf("renewal under another name: got %v, want ErrRequest", err)
 	}
@@ -187,7 +188,7 @@ func TestRejectedRequests(t *testing.T) {
 	}
 	// A request needs a token or a certificate.
 	if _, err, _, _ := h.exchange(func(conn net.Conn) (*Welcome, error) {
-		return requestCertificate(context.Background(), tls.Client(conn, good.Dial(time.Now)), "", "host-7", netip.Addr{})
+		return requestCertificate(context.Background(), tls.Client(conn, good.Dial(time.Now)), "", pkix.Name{CommonName: "host-7"}, netip.Addr{})
 	}); !errors.Is(err, trust.ErrNoCertificate) {
 		t.Errorf("without anything: got %v, want ErrNoCertificate", err)
 	}

@@ -7,10 +7,13 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/join"
 )
@@ -53,15 +56,29 @@ func (p *Plan) tokenIsOfSuccessor(ctx context.Context, o Options) bool {
 
 // enroll requests this node's certificate with the join token. It retries until a server
 // grants or rejects the request, or until enrollTimeout.
+//
+// A name may be taken only because its previous owner has not been declared failed yet. So after
+// reporting the conflict, enroll sends a second request, which the server holds until the name is free.
 func (p *Plan) enroll(parent context.Context, o Options) (*join.Welcome, error) {
 	ctx, cancel := context.WithTimeout(parent, enrollTimeout)
 	defer cancel()
-	for first := true; ; first = false {
-		w, err := p.enrollOnce(ctx, o)
+	for warned := false; ; warned = true {
+		began := time.Now()
+		w, err := p.enrollOnce(ctx, o, join.TryJoin)
+		if errors.Is(err, join.ErrNameTaken) && time.Since(began) < nameReleaseTimeout { // an older server has already waited
+			o.Logger.Warn("another node has this name; waiting in case it has just stopped. Otherwise stop that node, or choose another name", "name", o.Name, "for", nameReleaseTimeout)
+			w, err = p.enrollOnce(ctx, o, join.Join)
+			if errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil {
+				return nil, &usererr.Error{
+					Text:  fmt.Sprintf("timed out waiting for the name %s: %v; stop that node, or give this one another name. A node that has just stopped keeps its name for up to %v", o.Name, join.ErrNameTaken, nameReleaseTimeout),
+					Cause: errors.Join(ErrNoServer, err),
+				}
+			}
+		}
 		if err == nil || isPermanent(err) {
 			return w, explainRejection(err, o.Name)
 		}
-		if first {
+		if !warned {
 			o.Logger.Warn("no server of the cluster answers this node's request for a certificate; retrying", "hosts", p.tokenHosts, "for", enrollTimeout, "err", err)
 		}
 		if wait.Sleep(ctx, enrollRetryInterval) != nil {
@@ -73,10 +90,13 @@ func (p *Plan) enroll(parent context.Context, o Options) (*join.Welcome, error) 
 	}
 }
 
+// A joinFunc is join.Join or join.TryJoin.
+type joinFunc func(context.Context, net.Conn, trust.JoinToken, string, trust.Clock) (*join.Welcome, error)
+
 // enrollOnce asks the token's hosts for a certificate, and then the servers to which they
 // redirect. If such a server cannot be reached, the host that named it is asked to forward
 // the request.
-func (p *Plan) enrollOnce(ctx context.Context, o Options) (*join.Welcome, error) {
+func (p *Plan) enrollOnce(ctx context.Context, o Options, send joinFunc) (*join.Welcome, error) {
 	request := func(host, forwardTo string) (*join.Welcome, error) {
 		conn, err := o.dial(ctx, host)
 		if err != nil {
@@ -88,7 +108,8 @@ func (p *Plan) enrollOnce(ctx context.Context, o Options) (*join.Welcome, error)
 				return nil, err
 			}
 		}
-		return join.Join(ctx, conn, p.token, o.Name, o.Now)
+		w, err := send(ctx, conn, p.token, o.Name, o.Now)
+		return w, explainWrongPort(err)
 	}
 	namedBy := make(map[string]string) // by server address
 	return requestCertificate(p.tokenHosts, func(host string) (*join.Welcome, error) {
@@ -108,6 +129,15 @@ func (p *Plan) enrollOnce(ctx context.Context, o Options) (*join.Welcome, error)
 		}
 		return w, err
 	})
+}
+
+// explainWrongPort rewords the error of a TLS handshake with a listener of another protocol.
+// crypto/tls exports no error for the alert.
+func explainWrongPort(err error) error {
+	if err == nil || !strings.HasSuffix(err.Error(), "tls: no application protocol") && !errors.As(err, new(tls.RecordHeaderError)) {
+		return err
+	}
+	return &usererr.Error{Text: "this is not a mesh port, and may be the API's; use the node's mesh port (" + peers.MeshPort + " by default), as 'meshkv join-token' prints it", Cause: err}
 }
 
 // errNoAuthority indicates that every server has lost the CA key. Retrying does not help.
