@@ -349,5 +349,8 @@ func bindError(what, flag, addr string, err error) error {
 	if errors.Is(err, mesh.ErrConfig) {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	return fmt.Errorf("%w: listen on %s address %s: %w", ErrConfig, what, addr, err)
+	if op := (*net.OpError)(nil); errors.As(err, &op) {
+		err = op // the mesh's wrapping repeats the address
+	}
+	return fmt.Errorf("%w: listen on %s address %s (%s): %w", ErrConfig, what, addr, flag, err)
 }

@@ -147,7 +147,8 @@ func examineAlone(ctx context.Context, o ExamineOptions) (Report, error) {
 
 func hostDown(h HostStatus) problem.Problem {
 	return hostProblem(problem.NetHost, h.Name, fmt.Sprintf("%s holds the subnet %v, but its agent is %s", h.Name, h.Subnet, h.Agent),
-		fmt.Sprintf("start the host, or repair the network to it. If it is gone permanently, free the subnet: meshkv force-leave %s", h.Name))
+		"start the host, or repair the network to it. This host may be the one that is cut off, so "+problem.CheckOtherSide+
+			". If the host is gone permanently, free the subnet: meshkv force-leave "+h.Name)
 }
 
 // probe checks this host, and then its peers.

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/trust"
@@ -31,7 +32,8 @@ type Host interface {
 	// Servers returns the mesh addresses of the cluster's servers.
 	Servers() []string
 	// Free returns nil once the given name is available to an enrolling machine. If a
-	// live node has the name, Free waits for a while and then returns ErrNameTaken.
+	// live node has the name, Free waits for a while, or until ctx is done, and then
+	// returns ErrNameTaken.
 	// Free returns ErrServerName if the name belongs to a server, running or not, and
 	// the machine does not enroll as a server.
 	Free(ctx context.Context, name string, kind trust.Kind) error
@@ -133,7 +135,7 @@ func admit(ctx context.Context, conn *tls.Conn, addr netip.Addr, message []byte,
 		if err != nil {
 			return id, reply, &RevokedNameError{csr.Name}
 		}
-		if err := host.Free(ctx, csr.Name, terms.Kind); err != nil {
+		if err := claimName(ctx, host, req.csr, csr.Name, terms.Kind); err != nil {
 			return id, reply, err
 		}
 	}
@@ -165,6 +167,16 @@ func admit(ctx context.Context, conn *tls.Conn, addr netip.Addr, message []byte,
 		}
 	}
 	return trust.ID{Cluster: authority.Cluster, Kind: terms.Kind, Name: csr.Name, Revocations: terms.Revocations}, reply, nil
+}
+
+// claimName calls host.Free. For a request of [TryJoin], it leaves the host no time to wait.
+func claimName(ctx context.Context, host Host, der []byte, name string, kind trust.Kind) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if csr, err := x509.ParseCertificateRequest(der); err == nil && slices.Contains(csr.Subject.OrganizationalUnit, noWaitUnit) {
+		cancel()
+	}
+	return host.Free(ctx, name, kind)
 }
 
 // grantedAddr returns the mapped address that a valid request asks for, if the host allows it.

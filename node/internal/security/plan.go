@@ -182,6 +182,10 @@ func (p *Plan) parseJoin(addrs []string) error {
 			if strings.HasPrefix(addr, "mkvj_") || strings.HasPrefix(addr, "mkvs_") {
 				return fmt.Errorf("%w: join: the token needs the address of a node: TOKEN@HOST", report.ErrConfig)
 			}
+			if strings.HasPrefix(addr, "mkvt_") { // as a seed, the secret would be logged
+				_, err := trust.ParseJoinToken(addr)
+				return fmt.Errorf("%w: join: %w", report.ErrConfig, err)
+			}
 			if p.hasToken() { // TOKEN@HOST,HOST was split at the comma
 				p.tokenHosts = append(p.tokenHosts, peers.WithPort(addr, peers.MeshPort))
 			} else {

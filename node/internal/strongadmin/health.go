@@ -241,12 +241,8 @@ func unknownHealth(why string) client.Health {
 // InMinority reports whether this node may be on the smaller side of a partition.
 func (m *HealthMonitor) InMinority() bool {
 	reached, silent := 0, 0
-<<<<<<< Updated upstream
-	members := slices.DeleteFunc(slices.Clone(m.cfg.Directory.View().Monitored), (*peers.Member).Left)
+	members := slices.DeleteFunc(slices.Clone(m.cfg.Directory.View().Listed(time.Now())), (*peers.Member).Left)
 	for _, member := range role.PreferPermanent(members, func(m *peers.Member) []string { return m.Roles }) {
-=======
-	for _, member := range m.cfg.Directory.View().Listed(time.Now()) {
->>>>>>> Stashed changes
 		switch {
 		case member.Healthy():
 			reached++
