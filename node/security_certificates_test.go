@@ -78,7 +78,7 @@ func TestCertificatesAreRenewed(t *testing.T) {
 }
 
 // A member gets the address of its port mapping into its certificate only once a server
-// allows that, and keeps it when the CA is rotated.
+// allows that, and keeps it when the CA is rotated. It never gets a server's address.
 func TestCertAddr(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
@@ -104,11 +104,9 @@ func TestCertAddr(t *testing.T) {
 
 		other := cluster.Start(node.Config{Name: "other", Join: []string{a.JoinAddr(true)}, AllowCertAddr: true})
 		nodetest.AwaitReady(t, a, b, other)
+		var impostors []*nodetest.Machine
 		for i, server := range []*nodetest.Machine{a, other} {
-			m := cluster.Start(node.Config{Name: fmt.Sprint("c", i), Join: []string{a.JoinAddr(false)}, CertAddr: server.Host.IP()})
-			if nodetest.Settle(10 * time.Second); node.VaultOf(m.Node).Identity().Terms().MappedAddr.IsValid() {
-				t.Fatalf("a member got a certificate for the address of the server %s", server.Config.Name)
-			}
+			impostors = append(impostors, cluster.Start(node.Config{Name: fmt.Sprint("c", i), Join: []string{a.JoinAddr(false)}, CertAddr: server.Host.IP()}))
 		}
 
 		if err := node.VaultOf(a.Node).Succeed(false); err != nil {
@@ -117,6 +115,15 @@ func TestCertAddr(t *testing.T) {
 		nodetest.Await(t, "b's certificate from the new CA has the address", func() bool {
 			return node.VaultOf(b.Node).Identity().Knows(node.VaultOf(a.Node).Authority().Hash) && hasBoth()
 		})
+		for _, m := range impostors {
+			nodetest.Await(t, m.Config.Name+" has renewed its certificate", func() bool {
+				return node.VaultOf(m.Node).Identity().Knows(node.VaultOf(a.Node).Authority().Hash)
+			})
+			leaf := node.VaultOf(m.Node).Identity().Serve(time.Now).Certificates[0].Leaf
+			if leaf.VerifyHostname(m.Config.CertAddr.String()) == nil {
+				t.Errorf("%s got a certificate for the server's address %v", m.Config.Name, m.Config.CertAddr)
+			}
+		}
 	})
 }
 
