@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"testing"
 
@@ -73,13 +72,13 @@ func TestKeyspaceAdmin(t *testing.T) {
 		{"keyspace recover k --survivor host-2 --yes", "recover k host-2", "k: recovered from the replica on host-2 (log index 90, term 4); epoch 2\n"},
 		{"keyspace recover _log-3-1 --survivor host-2 --yes -o json", "recover _log-3-1 host-2", `{"epoch":2,"survivor":"host-2","index":90,"term":4}` + "\n"},
 		{"keyspace recover _system --survivor host-2 --yes -o json", "recover _system host-2", `{"epoch":2,"survivor":"host-2","index":90,"term":4}` + "\n"},
-		{"voters k add host-4", "add k host-4", "k: host-4 is a voter\n"},
-		{"voters k rm host-4 -o json", "rm k host-4", `{"name":"k","removed":"host-4"}` + "\n"},
+		{"voters k add host-4", "add k host-4, info k", "k: host-4 is a voter\n"},
+		{"voters k rm host-4 -o json", "rm k host-4, info k", `{"name":"k","removed":"host-4"}` + "\n"},
 		{"decommission host-4", "decommission host-4", "host-4 no longer has replicas of strong keyspaces\n"},
 		{"decommission host-4 -o raw", "decommission host-4", "host-4\n"},
 	} {
 		f := &fakeAdmin{}
-		if r := fakeRun(t, &fakeNode{StrongAdmin: f}, "", strings.Fields(c.args)...); r.code != 0 || r.stdout != c.stdout || !slices.Equal(f.calls, []string{c.call}) {
+		if r := fakeRun(t, &fakeNode{StrongAdmin: f}, "", strings.Fields(c.args)...); r.code != 0 || r.stdout != c.stdout || strings.Join(f.calls, ", ") != c.call {
 			t.Errorf("%s: %+v, called %q; want %q and %q", c.args, r, f.calls, c.stdout, c.call)
 		}
 	}

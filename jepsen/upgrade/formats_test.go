@@ -184,8 +184,11 @@ func TestDataFilesHaveFormats(t *testing.T) {
 		lone.Stop()
 		must(t, refusal.Record(lone.Disk.Dir, lone.Name(), "name taken")) // as the mesh does after a name conflict
 
+		departed := c.Start(node.Config{Name: "departed"})
+		must(t, departed.Node.Leave(t.Context()))
+
 		seen := make(map[string]bool)
-		for _, m := range []*nodetest.Machine{s.server, s.member, lone} {
+		for _, m := range []*nodetest.Machine{s.server, s.member, lone, departed} {
 			checkDataFiles(t, os.DirFS(m.Disk.Dir), seen)
 		}
 		for _, f := range formats {
