@@ -163,6 +163,9 @@ func (c *conn) replyFromMemory(key []byte) bool {
 
 // prepare does the checks and the bookkeeping that precede a command in either mode.
 func (c *conn) prepare(cmd *command, args [][]byte) error {
+	if c.outage.rejects(c.keyspace) && cmd.usesData() {
+		return errBehindNoQuorum
+	}
 	if c.declared && cmd.usesData() {
 		if err := c.checkMode(); err != nil {
 			return err

@@ -72,6 +72,7 @@ type conn struct {
 	out      reply
 	replies  replyMode
 	sets     setBatch
+	outage   outage
 	written  lastWrite
 	tracking *tracking    // nil unless CLIENT TRACKING is on
 	held     stripeSet    // key locks that the running EXEC already holds
@@ -201,6 +202,7 @@ func (c *conn) batch() error {
 		c.tracking.out.hold(true)
 	}
 	rest := c.in
+	keyspace, strong := "", false // saves a lookup of the mode for each command
 	for len(rest) > 0 && !c.quit {
 		args, left, err := nextCommand(rest, c.args)
 		if err != nil {
@@ -211,9 +213,21 @@ func (c *conn) batch() error {
 		if len(left) == len(rest) {
 			break
 		}
+		c.outage.advance(len(rest) - len(left))
 		c.args, rest = args, left
-		if len(args) > 0 {
+		if keyspace != c.keyspace {
+			keyspace, strong = c.keyspace, c.strong()
+		}
+		switch {
+		case len(args) == 0:
+		case !c.mayWait(args[0], strong):
 			c.dispatch(args)
+		default:
+			c.flushSets()
+			if err := c.writeReplies(); err != nil { // do not delay the replies that are known
+				return err
+			}
+			c.dispatchWaiting(args, len(rest))
 		}
 		if len(c.out.b) > flushThreshold {
 			if err := c.flush(); err != nil {
@@ -235,17 +249,22 @@ func (c *conn) batch() error {
 	return err
 }
 
-// flush writes the buffered replies.
+// flush writes the buffered replies, followed by the pending invalidations.
 func (c *conn) flush() error {
 	if c.tracking != nil {
 		c.tracking.out.appendTo(&c.out)
 	}
+	return c.writeReplies()
+}
+
+// writeReplies writes the buffered replies.
+func (c *conn) writeReplies() error {
 	if len(c.out.b) == 0 {
 		return nil
 	}
 	if c.authenticated { // buffer no input for unauthenticated clients
-		c.input.beginWrite()
-		defer c.input.endWrite()
+		c.input.beginWait()
+		defer c.input.endWait()
 	}
 	err := c.write(c.out.b)
 	if c.out.b = c.out.b[:0]; cap(c.out.b) > 2*flushThreshold {

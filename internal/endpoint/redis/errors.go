@@ -35,6 +35,9 @@ var codes = []struct {
 // replyErr buffers the error reply for err. The text may quote client input that
 // contains line breaks, which is safe because reply.fail keeps it on one line.
 func (c *conn) replyErr(err error) {
+	if errors.Is(err, client.ErrNoQuorum) {
+		c.outage = outage{keyspace: c.keyspace, detected: true}
+	}
 	var own *rediscmd.Error
 	switch {
 	case errors.As(err, &own):

@@ -15,7 +15,7 @@ const (
 	// not read replies, and maxTotalReadAhead limits the sum over all connections.
 	maxReadAhead      = 64 << 20
 	maxTotalReadAhead = 256 << 20
-	// stallCheck is the interval at which a busy connection checks for a blocked write.
+	// stallCheck is the interval at which a busy connection checks for a stalled wait.
 	stallCheck = 250 * time.Millisecond
 	// readAheadChunk is the size of one read by the read-ahead goroutine.
 	readAheadChunk = 64 << 10
@@ -27,20 +27,21 @@ const (
 // reading while its write is blocked, both sides would wait for each other. So once a
 // write has stalled, a goroutine takes over reading, and buffers the commands until the
 // connection's goroutine can execute them. Until then, Read reads the socket directly,
-// which is faster.
+// which is faster. The same happens while a command waits for a quorum, so that the
+// connection knows which commands are queued behind it.
 type input struct {
 	net      net.Conn
 	share    fairshare.Share // of maxTotalReadAhead
 	progress func()          // called after each read by the goroutine
 	running  sync.WaitGroup
 
-	// Until a write stalls, a request touches only these two fields, and takes no lock.
-	state atomic.Uint64 // counts the starts and ends of writes; see the constants below
+	// Until a wait stalls, a request touches only these two fields, and takes no lock.
+	state atomic.Uint64 // counts the starts and ends of waits; see the constants below
 	armed atomic.Bool   // the timer is pending; changed only with mu held
 
 	mu       sync.Mutex // protects the fields below
 	changed  sync.Cond
-	timer    *time.Timer // calls checkStall; nil before the first write
+	timer    *time.Timer // calls checkStall; nil before the first wait
 	armedAt  uint64      // the value of state when the timer was started
 	chunks   [][]byte    // input that the goroutine has read
 	buffered int         // bytes in chunks
@@ -49,7 +50,7 @@ type input struct {
 
 // Bits of input.state.
 const (
-	writing   = 1       // the connection's goroutine is writing, and so is not in Read
+	waiting   = 1       // the connection's goroutine waits for a write or a quorum, and so is not in Read
 	takenOver = 1 << 63 // the read-ahead goroutine reads the socket from now on
 )
 
@@ -59,9 +60,9 @@ func newInput(nc net.Conn, share fairshare.Share, progress func()) *input {
 	return in
 }
 
-// beginWrite marks the start of a write by the goroutine that calls Read. To keep writes
+// beginWait marks the start of a wait by the goroutine that calls Read. To keep waits
 // cheap, they share one timer, which is started at most once per stallCheck.
-func (in *input) beginWrite() {
+func (in *input) beginWait() {
 	if in.state.Add(1)&takenOver == 0 && !in.armed.Load() {
 		in.mu.Lock()
 		defer in.mu.Unlock()
@@ -69,10 +70,10 @@ func (in *input) beginWrite() {
 	}
 }
 
-// endWrite marks the end of the write.
-func (in *input) endWrite() { in.state.Add(1) }
+// endWait marks the end of the wait.
+func (in *input) endWait() { in.state.Add(1) }
 
-// arm starts the timer for the current write. The caller must hold in.mu.
+// arm starts the timer for the current wait. The caller must hold in.mu.
 func (in *input) arm() {
 	in.armed.Store(true)
 	in.armedAt = in.state.Load()
@@ -83,16 +84,16 @@ func (in *input) arm() {
 	in.timer.Reset(stallCheck)
 }
 
-// checkStall starts the read-ahead goroutine if one write has lasted for stallCheck.
+// checkStall starts the read-ahead goroutine if one wait has lasted for stallCheck.
 func (in *input) checkStall() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.armed.Store(false) // before loading state, so that any later write restarts the timer
+	in.armed.Store(false) // before loading state, so that any later wait restarts the timer
 	switch state := in.state.Load(); {
-	case state&(writing|takenOver) != writing || in.err != nil:
+	case state&(waiting|takenOver) != waiting || in.err != nil:
 	case state != in.armedAt:
 		in.arm()
-	case in.state.CompareAndSwap(state, state|takenOver): // fails if the write has just ended
+	case in.state.CompareAndSwap(state, state|takenOver): // fails if the wait has just ended
 		in.running.Go(in.readAhead)
 	}
 }
@@ -138,6 +139,13 @@ func (in *input) count(n int) {
 	in.buffered += n
 	in.share.Add(int64(n))
 	in.changed.Broadcast()
+}
+
+// pending returns the number of bytes that have been read ahead.
+func (in *input) pending() int {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.buffered
 }
 
 // Read implements io.Reader.
