@@ -130,17 +130,17 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context) (err error) {
 			t.Conn.Notef(`warning: %s: skipped %s under %q, because Consul's keys there have moved to an eventual keyspace; to restore them, run "meshkv keyspace set KEYSPACE --consul-prefix none" first`,
 				t.Name(), display.Keys(fenced), fences)
 		}
-		r.Put, r.Deleted, r.Equal, r.Kept = m.Put, m.Deleted, m.Equal, m.Left
+		r.Put, r.Deleted, r.Equal, r.Kept, r.Expired = m.Put, m.Deleted, m.Equal, m.Left, m.Expired
 		return err
 	}
-	r.Put = r.Keys
+	var counts bulk.LoadCounts
 	if k.opts.DryRun {
-		return nil
+		counts, err = bulk.CountLoad(k.changes())
+	} else if counts, err = t.Load(ctx, k.changes(), k.part.Count.Changes); err != nil {
+		err = fmt.Errorf("%w: the restore is incomplete; resume it with %s", err, k.opts.Names.Resume)
 	}
-	if r.Expired, err = t.Load(ctx, k.changes(), k.part.Count.Changes); err != nil {
-		return fmt.Errorf("%w: the restore is incomplete; resume it with %s", err, k.opts.Names.Resume)
-	}
-	return nil
+	r.Put, r.Expired = counts.Put, counts.Expired
+	return err
 }
 
 // changes yields the saved keys. Under another name, it omits the fences, because the eventual

@@ -20,6 +20,8 @@ type KeyState struct {
 	Kind         client.Type
 	Changes      []KeyChange
 	Unexportable string // describes contents that changes cannot recreate, such as "a log"; empty if there are none
+
+	expired int // values that withoutExpired has removed
 }
 
 // A KeyChange is one of the changes that recreate a key.
@@ -163,8 +165,17 @@ func (k KeyState) withoutExpired(now time.Time) KeyState {
 	if len(parts) == 1 && parts[0].Verb == client.VerbExpire { // all elements have expired
 		parts = nil
 	}
+	k.expired = countValues(k.Changes) - countValues(parts)
 	k.Changes = parts
 	return k
+}
+
+// countValues returns the number of a key's changes, without its expiry.
+func countValues(changes []KeyChange) int {
+	if n := len(changes); n > 0 && changes[n-1].Verb == client.VerbExpire {
+		return n - 1
+	}
+	return len(changes)
 }
 
 // ChangesTo returns the changes that turn the key's current state k into the desired

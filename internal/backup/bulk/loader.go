@@ -28,7 +28,7 @@ const (
 // A loader is the state of one [Target.Load].
 type loader struct {
 	*Target
-	expired int
+	filter expiryFilter
 
 	skipAcks atomic.Bool // set once a member is too slow or down; later chunks do not wait for replication
 	workers  sync.WaitGroup
@@ -36,9 +36,8 @@ type loader struct {
 }
 
 // Load writes the chunks of a backup into an empty keyspace, several at a time. total is
-// the number of changes in chunks. Load returns how many of them it skipped because they
-// had expired.
-func (t *Target) Load(ctx context.Context, chunks iter.Seq2[[]client.Change, error], total int) (expired int, err error) {
+// the number of changes in chunks. Load skips what has expired.
+func (t *Target) Load(ctx context.Context, chunks iter.Seq2[[]client.Change, error], total int) (_ LoadCounts, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer t.Conn.ShowProgress("")
@@ -55,7 +54,7 @@ func (t *Target) Load(ctx context.Context, chunks iter.Seq2[[]client.Change, err
 		default:
 		}
 	}
-	return l.expired, err
+	return l.filter.LoadCounts, err
 }
 
 // dispatch starts a worker for each chunk, until one of them fails.
@@ -66,7 +65,7 @@ func (l *loader) dispatch(ctx context.Context, chunks iter.Seq2[[]client.Change,
 		if err != nil {
 			return err
 		}
-		if changes = l.dropExpired(changes, time.Now()); len(changes) == 0 {
+		if changes = l.filter.apply(changes, time.Now()); len(changes) == 0 {
 			continue
 		}
 		// This chunk continues the last key of the previous chunk. Wait for that
@@ -93,24 +92,6 @@ func (l *loader) dispatch(ctx context.Context, chunks iter.Seq2[[]client.Change,
 		l.Conn.ShowProgress(fmt.Sprintf("%s: %s of %s values", l.Name(), display.Thousands(sent), display.Thousands(total)))
 	}
 	return nil
-}
-
-// dropExpired removes expired changes in place. For changes that expire later, it also
-// sets a TTL, because older nodes ignore the Expires field.
-func (l *loader) dropExpired(changes []client.Change, now time.Time) []client.Change {
-	kept := changes[:0]
-	for _, c := range changes {
-		// An expiry is sent even if it has passed, because an earlier chunk may have
-		// created the key.
-		if !c.Expires.IsZero() && c.Verb != client.VerbExpire {
-			if c.TTL = c.Expires.Sub(now); c.TTL <= 0 {
-				l.expired++
-				continue
-			}
-		}
-		kept = append(kept, c)
-	}
-	return kept
 }
 
 // put writes one chunk. For an eventual keyspace, it also waits until all members have

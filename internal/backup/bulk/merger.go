@@ -26,6 +26,7 @@ type Merger struct {
 	// Run sets these fields, even if it fails.
 	Counts
 	Applied int // changes written
+	Expired int // values of the source that had expired
 
 	batch []client.Change
 	flags map[string]uint64 // the nonzero flags of the keys in batch
@@ -85,6 +86,7 @@ func Compare(have, want iter.Seq2[KeyState, error], fn func(have, want KeyState,
 // mergeKey counts and queues the changes that turn a key's state in the keyspace (have)
 // into its state in the source (want).
 func (m *Merger) mergeKey(ctx context.Context, have, want KeyState, now time.Time) error {
+	m.Expired += want.expired
 	switch {
 	case len(want.Changes) == 0 && !m.Exact:
 		return nil
