@@ -1,37 +1,11 @@
-// Command meshkv runs meshkv nodes and is their command-line client.
-//
-// This package only parses flags and prints results. Simple commands call package
-// client directly. The larger ones are implemented under internal:
-//
-//   - agent: the daemon behind "meshkv agent" and "meshkv dev"
-//   - transfer: backup, restore, export, import, rollback and diff
-//   - doctor: diagnosis and the debug bundle
-//   - demo: the in-process demo cluster
-//   - supervisor: the child processes of "meshkv lock" and "meshkv elect"
-//
-// The commands, their output and their exit codes are described in docs/cli.md.
+// Command meshkv runs meshkv nodes and is their command-line client. The commands, their
+// output and their exit codes are described in docs/cli.md.
 package main
 
 import (
-	"context"
 	"os"
-	"os/signal"
-	"syscall"
 
-	"github.com/meshkv/meshkv/internal/cli/packaged"
+	"github.com/meshkv/meshkv/internal/cli/commands"
 )
 
-func main() {
-	a := newApp(os.Stdin, os.Stdout, os.Stderr, os.LookupEnv)
-	a.dataDir, a.service = defaultDataDir(), packaged.Default()
-	os.Exit(a.runProcess())
-}
-
-// runProcess runs os.Args with signal handling installed, and returns the exit code.
-func (a *app) runProcess() int {
-	ctx, cancel := context.WithCancelCause(context.Background())
-	a.signals.in = make(chan os.Signal, 2)
-	signal.Notify(a.signals.in, os.Interrupt, syscall.SIGTERM)
-	go a.signals.run(cancel)
-	return a.run(ctx, os.Args[1:])
-}
+func main() { os.Exit(commands.Main()) }

@@ -1,0 +1,140 @@
+//go:build linux
+
+package commands
+
+// Fault plans run the fault suite on whole nodes in virtual time: the workloads and checkers
+// of jepsen/, under faults, churn and the random operator's procedures. See jepsen/README.md.
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/operator"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
+)
+
+// TestFaultPlans is not parallel, because it counts the goroutines of the process.
+func TestFaultPlans(t *testing.T) {
+	switch {
+	case *operatorPlan != "":
+		checkPlan(t, parsePlan(t, *operatorPlan), runFaultPlan)
+	case *operatorSeeds != "":
+		first, last := parseSeeds(t)
+		checkFaultSeeds(t, first, last)
+	default:
+		for name, plan := range map[string]string{
+			"discovery":                             "secured servers=3 agents=2 zones=3 nat=1 workloads=services,holds,subnets fault/split+leader+overlap wipe:1+hurry fault/kill:1+agent fault/cut+leader+forever",
+			"follower without a link to its leader": "open servers=3 agents=0 workloads=cas,lock fault/no-tcp-pair+leader+forever",
+			"starved nodes":                         "open servers=3 agents=2 workloads=set,cas fault/starved-all:3 fault/starved:2+agent+restart fault/starved:1+leader+forever",
+		} {
+			t.Run(name, func(t *testing.T) { checkPlan(t, parsePlan(t, plan), runFaultPlan) })
+		}
+	}
+}
+
+func TestResourcesLevelOffUnderChurn(t *testing.T) {
+	if tier.Race {
+		t.Skip("too slow under the race detector")
+	}
+	checkPlan(t, parsePlan(t, "open servers=1 agents=2 soak"), runFaultPlan)
+}
+
+func checkFaultSeeds(t *testing.T, first, last uint64) {
+	for seed := first; seed <= last; seed++ {
+		t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) {
+			plan := operator.GenerateFaults(seed, virtualWorkloads(), faultKinds())
+			t.Log(plan)
+			checkPlan(t, plan, runFaultPlan)
+		})
+	}
+}
+
+// A faultRun is one execution of a fault plan. Only the test's goroutine uses it.
+type faultRun struct {
+	*operatorRun
+	dir       string         // for the histories
+	jobs      []*workloadJob // one for each workload
+	served    []*managedNode // the nodes that have the workloads' clients
+	pacer     pacer
+	faults    []*fault       // all that were injected
+	rounds    []*doctorRound // not checked yet
+	nextChurn time.Time      // when the next agent is replaced
+}
+
+// runFaultPlan is like runPlan, for a fault plan.
+func runFaultPlan(t *testing.T, plan operator.Plan) *operatorRun {
+	r := &faultRun{dir: t.TempDir()}
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		r.operatorRun = newOperatorRun(t, c, plan)
+		r.execute(r.script)
+	})
+	if r.violation == nil { // outside the bubble, because the checkers' time limits are real
+		if r.violation = r.checkHistories(t); r.violation != nil {
+			r.notef("VIOLATION %v", r.violation)
+		}
+	}
+	return r.operatorRun
+}
+
+func (r *faultRun) script() {
+	defer r.closeHistories()
+	defer r.awaitDoctors()
+	defer r.healAll()
+	r.prepare()
+	if r.plan.Churn || r.plan.Soak {
+		// An agent that created the keyspace with its last write could be destroyed before any
+		// initial sync completes. The other replicas would then wait for it until it is reaped.
+		r.must(r.nodes[0], "keyspace", "create", churnSpace)
+	}
+	r.startWorkloads()
+	var forever []operator.Step
+	for _, step := range r.plan.Steps {
+		r.beginStep(step)
+		switch {
+		case step.Has(operator.Forever):
+			forever = append(forever, step)
+		case step.Procedure == operator.Fault:
+			r.suffer(step)
+		case step.Procedure == operator.WrongClock && slices.Contains(r.plan.Workloads, "ttl"):
+			r.skip(step, "expiry relies on a monotonic clock, which virtual time lacks")
+		default:
+			r.pacer.burst()
+			r.performAndCheck(step)
+		}
+		r.pass(time.Second)
+	}
+
+	core := r.injectForever(forever)
+	time.Sleep(2 * time.Second)
+	r.stopWorkloads()
+	r.load.stop()
+	if len(core) < len(r.nodes) {
+		r.checkCore(core)
+	}
+	r.checkDoctors()
+	r.endFaults()
+	if r.plan.Soak {
+		r.soak()
+	}
+
+	r.settle()
+	r.checkConverged(operator.Diverged, time.Minute, r.nodes)
+	for _, n := range r.readers() {
+		r.checkData(n)
+		r.checkLocalReplicas(n)
+	}
+	r.finishWorkloads()
+}
+
+// pass lets d pass, during which the plan's churn continues.
+func (r *faultRun) pass(d time.Duration) {
+	end := time.Now().Add(d)
+	for r.plan.Churn && r.nextChurn.Before(end) {
+		time.Sleep(time.Until(r.nextChurn))
+		r.replaceAgent()
+	}
+	time.Sleep(time.Until(end))
+}

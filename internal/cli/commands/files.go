@@ -1,0 +1,213 @@
+package commands
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/files"
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
+	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/format/display"
+)
+
+const filesTimeoutUsage = "give up if the node does not answer a request within this time; 0 never gives up"
+
+func (a *app) filesCommand() *cobra.Command {
+	return parentCommand("files", "Distribute a directory to every host",
+		a.filesPushCommand(), a.filesSyncCommand(), a.filesStatusCommand(), a.filesHistoryCommand(), a.filesRollbackCommand())
+}
+
+// withFiles calls fn with the published directory KS/NAME. --timeout limits each request.
+func (a *app) withFiles(ctx context.Context, arg string, fn func(*files.Store) error) error {
+	addr, err := files.ParseAddress(arg)
+	if err != nil {
+		return err
+	}
+	dialing, cancel := a.deadline(ctx)
+	defer cancel()
+	c, err := a.dialer().Connect(dialing)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	cluster, ok := c.(files.Cluster)
+	if !ok {
+		return fmt.Errorf("the connection to %s has no service catalog", a.addr)
+	}
+	store, err := files.Open(ctx, cluster, addr, cmp.Or(a.timeout, remote.NoTimeout))
+	if err != nil {
+		return err
+	}
+	return fn(store)
+}
+
+func (a *app) filesSyncCommand() *cobra.Command {
+	var check, reload, host string
+	var commandTimeout time.Duration
+	cmd := &cobra.Command{
+		Use:   "sync KS/NAME DIR",
+		Short: "Keep a local directory equal to the newest push",
+		Long: "Keep DIR equal to the newest push that is released to this host, until interrupted.\n\n" +
+			"All files switch at once. If the check or the reload fails, the previous files stay or return. Files in DIR\n" +
+			"that sync did not write are never changed. While the node is down, empty or cut off, DIR keeps its files.",
+		Example: "  meshkv files sync deploy/nginx /etc/nginx/site --check 'nginx -t -c $PWD/nginx.conf' --reload 'nginx -s reload'",
+		Args:    exactArgs("KS/NAME", "DIR"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			source, err := files.ParseAddress(args[0])
+			switch err = cmp.Or(err, cmp.Or(a.envErrors...)); { // the root command leaves these to a command with --check
+			case err != nil:
+				return err
+			case strings.Contains(host, "/") || host != display.Printable(host):
+				return usererr.Usagef("--host %q must be printable, and have no slash", host)
+			case commandTimeout <= 0:
+				return usererr.Usagef("--command-timeout must be positive")
+			}
+			a.signals.handleHangup()
+			return files.Sync(cmd.Context(), files.SyncOptions{
+				Source: source, Dir: args[1], Host: host, Dial: a.dialForSync,
+				Check: files.Shell(check, commandTimeout), Reload: files.Shell(reload, commandTimeout),
+				Logger: slog.New(slog.NewTextHandler(a.stderr, nil)),
+			})
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&check, "check", "", "shell command that must succeed before a push goes live; its working directory holds the candidate files")
+	f.StringVar(&reload, "reload", "", "shell command to run in DIR after the files have changed; if it fails, the previous files return")
+	f.DurationVar(&commandTimeout, "command-timeout", 30*time.Second, "kill a check or reload after this long, and count it as failed")
+	f.StringVar(&host, "host", "", "name of this host in stages and in 'files status' (default: the name of the node)")
+	return a.clientFlagsWithTimeout(cmd, dialTimeout, "has no effect: sync waits for its node indefinitely")
+}
+
+// dialForSync looks for the local node again, because its socket may not have existed at the start.
+func (a *app) dialForSync(ctx context.Context) (files.Node, error) {
+	a.preferSocket()
+	c, err := a.dialer().Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	node, ok := c.(files.Node)
+	if !ok {
+		c.Close()
+		return nil, fmt.Errorf("the connection to %s does not support holds", a.addr)
+	}
+	return node, nil
+}
+
+// filesReportCommand completes a command that prints the records of a directory.
+func (a *app) filesReportCommand(cmd *cobra.Command, print func(w *bufio.Writer, snap files.Snapshot) error) *cobra.Command {
+	cmd.Args = exactArgs("KS/NAME")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return a.withFiles(cmd.Context(), args[0], func(store *files.Store) error {
+			snap, err := store.Snapshot(cmd.Context())
+			switch {
+			case err != nil:
+				return err
+			case snap.Unreadable != nil:
+				fmt.Fprintln(a.stderr, "meshkv: "+display.OneLine(snap.Unreadable.Error()))
+			case len(snap.Pushes) == 0 && len(snap.Hosts) == 0:
+				return &usererr.Error{Text: args[0] + " has no push and no host; 'meshkv files push DIR " + args[0] + "' publishes a directory", Cause: client.ErrNotFound}
+			}
+			return a.buffered(func(w *bufio.Writer) error { return print(w, snap) })
+		})
+	}
+	return a.clientFlags(cmd)
+}
+
+type filesHostJSON struct {
+	Host   string         `json:"host"`
+	Push   string         `json:"push"`
+	State  plan.Condition `json:"state"`
+	Detail string         `json:"detail,omitempty"`
+}
+
+func (a *app) filesStatusCommand() *cobra.Command {
+	return a.filesReportCommand(&cobra.Command{
+		Use:   "status KS/NAME",
+		Short: "Show which host runs which push, and why not",
+		Long: "Show which push each host runs. The state of a host is ok, pending, verifying, waiting, failed or unreachable.\n\n" +
+			"-o json prints one line per host, with the fields host, push, state and detail.",
+		Example: "  meshkv files status deploy/nginx",
+	}, func(w *bufio.Writer, snap files.Snapshot) error {
+		now := time.Now()
+		var rows []filesHostJSON
+		for _, h := range snap.Hosts {
+			state, detail := h.Describe(snap.Pushes, now)
+			rows = append(rows, filesHostJSON{h.Name, h.Live, state, detail})
+		}
+		if a.output == formatTable {
+			current, _ := snap.Pushes.Current()
+			fmt.Fprintln(w, "current push:", cmp.Or(current.ID, "none"))
+			if len(snap.Pushes) > 0 && snap.Pushes[0].ID != current.ID {
+				fmt.Fprintf(w, "newest push: %s, %s\n", snap.Pushes[0].ID, snap.Pushes[0].StateAt(now))
+			}
+		}
+		return printFilesRows(a, w, rows, []string{"HOST", "PUSH", "STATE", "DETAIL"}, func(r filesHostJSON) []string {
+			return []string{r.Host, cmp.Or(r.Push, "-"), string(r.State), cmp.Or(r.Detail, "-")}
+		})
+	})
+}
+
+type filesPushJSON struct {
+	Push   string     `json:"push"`
+	Time   time.Time  `json:"time"`
+	Node   string     `json:"node"`
+	Files  int        `json:"files"`
+	Bytes  int64      `json:"bytes"`
+	State  plan.State `json:"state"`
+	Reason string     `json:"reason,omitempty"`
+}
+
+func (a *app) filesHistoryCommand() *cobra.Command {
+	return a.filesReportCommand(&cobra.Command{
+		Use:   "history KS/NAME",
+		Short: "List the pushes of a directory",
+		Long: "List the retained pushes, newest first. The state of a push is complete, staged, withdrawn or abandoned.\n\n" +
+			"-o json prints one line per push, with the fields push, time, node, files, bytes, state and reason.",
+		Example: "  meshkv files history deploy/nginx",
+	}, func(w *bufio.Writer, snap files.Snapshot) error {
+		var rows []filesPushJSON
+		for _, p := range snap.Pushes {
+			rows = append(rows, filesPushJSON{p.ID, time.UnixMilli(p.TimeMs).UTC(), p.Node, p.Files, p.Bytes, p.StateAt(time.Now()), p.Reason})
+		}
+		return printFilesRows(a, w, rows, []string{"PUSH", "TIME", "NODE", "FILES", "SIZE", "STATE", "REASON"}, func(r filesPushJSON) []string {
+			return []string{r.Push, display.Timestamp(r.Time), r.Node, display.Int(r.Files), display.Size(r.Bytes), string(r.State), cmp.Or(r.Reason, "-")}
+		})
+	})
+}
+
+// printFilesRows prints rows as a table, as JSON lines, or as tab-separated cells.
+func printFilesRows[R any](a *app, w *bufio.Writer, rows []R, header []string, cellsOf func(R) []string) error {
+	var table *display.Table
+	if a.output == formatTable {
+		table = display.NewTable(w, header...)
+	}
+	for _, row := range rows {
+		cells := cellsOf(row)
+		for i := range cells {
+			cells[i] = display.Printable(display.OneLine(cells[i]))
+		}
+		switch a.output {
+		case formatTable:
+			table.Row(cells...)
+		case formatRaw:
+			fmt.Fprintln(w, strings.Join(cells, "\t"))
+		default:
+			if err := display.WriteJSON(w, row); err != nil {
+				return err
+			}
+		}
+	}
+	if table == nil {
+		return nil
+	}
+	return table.Flush()
+}

@@ -1,0 +1,64 @@
+//go:build linux || darwin
+
+package commands
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/manual"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+func TestFiles(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		node := bed.startServer("host-1")
+		source, target := t.TempDir(), t.TempDir()
+		expect := func(code int, want, line string) {
+			t.Helper()
+			r := bed.meshkv(append(strings.Fields(strings.ReplaceAll(line, "DIR", source)), "--addr", node.http)...)
+			if r.code != code || !(manual.Step{Output: want}).Matches(r.stdout+r.stderr) {
+				t.Errorf("%s: got %+v, want code %d and %q", line, r, code, want)
+			}
+		}
+		write := func(text string, mode os.FileMode) {
+			name := filepath.Join(source, "run")
+			os.Remove(name)
+			if err := os.WriteFile(name, []byte(text), mode); err != nil {
+				t.Fatal(err)
+			}
+		}
+		expect(codeError, "…no files…", "files push DIR config/site")
+		write("one\n", 0o755)
+		expect(codeUsage, "…is not KS/NAME…", "files push DIR config/a/b")
+		expect(codeUsage, "…last stage…", "files push DIR config/site --stages 1")
+		expect(codeUsage, "…requires --stages…", "files push DIR config/site --service web")
+		expect(codeUnavailable, "…no host syncs…", "files push DIR config/site --stages 100%")
+		expect(codeOK, "added run executable: true @@ line 1 +one dry run: 1 file would change", "files push DIR config/site --dry-run")
+		expect(codeNotFound, "…has no push…", "files status config/site")
+		expect(codeOK, "…", "keyspace create locks --mode strong")
+		expect(codeUsage, "…is strong…", "files push DIR locks/site")
+
+		sync := bed.command("files", "sync", "config/site", target, "--addr", node.http).start()
+		bed.awaitOutput("host-1\t-\tok\t-\n", "files", "status", "config/site", "-o", "raw", "--addr", node.http)
+		expect(codeOK, "added run push …: 1 file, … sent, live on 1 of 1 host", "files push DIR config/site")
+		expect(codeNotFound, "…no host is known to have run an earlier push…", "files rollback config/site")
+		write("two\n", 0o644)
+		expect(codeOK, `{"push":"…","changes":[{"path":"run","change":"changed"}],"stages":[["host-1"]],"sent_chunks":2,"sent_bytes":…,"applied":["host-1"]} stage 1 of 1: host-1`,
+			"files push DIR config/site --stages 100% -o json")
+		expect(codeOK, "changed run executable: true @@ line 1 -two +one push …", "files rollback config/site --diff")
+		if info, err := os.Stat(filepath.Join(target, "run")); err != nil || info.Mode()&0o100 == 0 {
+			t.Errorf("the file is not executable again: %v, %v", info, err)
+		}
+		expect(codeOK, "PUSH TIME NODE FILES SIZE STATE REASON … complete … complete … complete", "files history config/site")
+		expect(codeOK, `{"host":"host-1","push":"…","state":"ok"}`, "files status config/site -o json")
+		if r := sync.interrupt(); r.code != codeOK {
+			t.Errorf("sync: got %+v", r)
+		}
+		nodetest.Settle(5 * time.Second)
+		expect(codeOK, "… host-1 … unreachable …", "files status config/site")
+	})
+}

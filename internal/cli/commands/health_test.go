@@ -1,0 +1,65 @@
+package commands
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// wantResult checks the exit code of a command, and that its output contains all texts.
+func wantResult(t *testing.T, r result, code int, texts ...string) {
+	t.Helper()
+	ok := r.code == code
+	for _, text := range texts {
+		ok = ok && strings.Contains(r.stdout+r.stderr, text)
+	}
+	if !ok {
+		t.Errorf("got %+v, want code %d and %q", r, code, texts)
+	}
+}
+
+func TestHealthCommandsFollowTheVoters(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		flags := []string{"--server", "--bootstrap-servers", "s1,s2,s3"}
+		s1 := bed.newAgent("s1").withFlags(flags...).start()
+		bed.newAgent("s2", s1.bind).withFlags(flags...).start()
+		s3 := bed.newAgent("s3", s1.bind).withFlags(flags...).start()
+		at := func(args ...string) result { return bed.meshkv(append(args, "--addr", s1.http)...) }
+
+		wantResult(t, at("wait", "--safe-to-stop", "--timeout", "1m"), codeOK, "safe to stop a server")
+		wantResult(t, at("status"), codeOK, "1 server; safe to stop a server")
+		wantResult(t, at("doctor"), codeOK, "all is well", "failure tolerance: 1 server")
+
+		// Membership forgets a server after force-leave, but its Raft groups do not.
+		s3.kill()
+		s1.awaitStatus("s3", client.MemberFailed)
+		wantResult(t, at("force-leave", "s3"), codeOK)
+		wantResult(t, at("wait", "--safe-to-stop", "--timeout", "2s"), codeTimeout, "server s3 does not answer")
+		wantResult(t, at("doctor"), codeError, "server s3 does not answer", "'meshkv decommission s3'", "failure tolerance: 0 servers")
+		wantResult(t, at("leave"), codeConflict, "too few voters", "loses the quorum of the placement table")
+
+		wantResult(t, at("decommission", "s3"), codeOK, "not safe to stop")
+		wantResult(t, at("doctor"), codeOK, "all is well", "not safe to stop")
+	})
+}
+
+func TestOnlyServer(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := bed.startSecured("s1")
+		at := func(args ...string) result { return bed.meshkv(append(args, "--addr", s.socket())...) }
+		wantResult(t, at("keyspace", "create", "locks", "--mode", "strong"), codeOK)
+		wantResult(t, at("wait", "--safe-to-stop", "--timeout", "2s"), codeTimeout, "can never survive the loss of a server; add servers")
+
+		token := strings.TrimSpace(at("token", "watcher", "--read", "other", "-o", "raw").stdout)
+		r := bed.command("doctor", "--addr", "https://"+s.http).withEnv(map[string]string{accessTokenEnv: token}).run()
+		wantResult(t, r, codeError, "without admin permission, doctor could not check", "failure tolerance: 0 servers")
+		if strings.Contains(r.stdout, " locks") {
+			t.Errorf("doctor names a keyspace that the token cannot read: %s", r.stdout)
+		}
+
+		wantResult(t, at("leave"), codeConflict, "s1 is the last voter")
+		wantResult(t, at("leave", "--force"), codeOK, "loses the only copy of the placement table and keyspace locks", "s1 has left")
+		s.exitCode()
+	})
+}

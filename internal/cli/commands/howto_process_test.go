@@ -1,0 +1,88 @@
+//go:build integration
+
+package commands
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// asProgram is a shell script that provides the "meshkv" command. It makes commands
+// that would run until interrupted exit after printing the current state.
+const asProgram = `#!/bin/bash
+export %s=1
+case " $* " in
+*" watch "*" -- "*)
+	exec 3< <(exec %[2]q "$@")
+	read -r line <&3 && kill $! ;;
+*" watch "*) exec %[2]q "$@" --until-synced ;;
+*" --observe "*)
+	exec 3< <(exec %[2]q "$@")
+	read -r line <&3
+	kill $!
+	echo "$line" ;;
+*) exec %[2]q "$@" ;;
+esac
+`
+
+// The recipes in docs/howto.md work as written, in order.
+func TestHowTo(t *testing.T) {
+	bash, err := exec.LookPath("bash")
+	if err != nil {
+		t.Skip("SKIPPED, NOT TESTED: there is no bash")
+	}
+	t.Parallel()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	if err := os.MkdirAll(filepath.Join(dir, "conf", "db"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{
+		"meshkv":            fmt.Sprintf(asProgram, runAsProgram, self),
+		"backup.sh":         "#!/bin/sh\ntest -n \"$MESHKV_FENCING_TOKEN\"\n",
+		"reload.sh":         "#!/bin/sh\necho reloaded\n",
+		"conf/db/url":       "postgres://db1",
+		"scheduler":         "#!/bin/sh\ntrue\n",
+		"proxy.json":        `{"port":80}`,
+		"app.env":           "export DB_HOST=db1\nCITY=\"Zurich office\"\n",
+		"hosts.csv":         "Host name,IP address\nweb-1,10.0.0.1\n",
+		"merged.json":       `{"port":8080}`,
+		"proxy.schema.json": `{"type":"object","required":["port"]}`,
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	a := startAgentProcess(t, "host-1", "--server", "--bootstrap-servers", "host-1")
+
+	recipes := strings.Split(readDoc(t, "howto.md"), "\n## ")[1:]
+	if len(recipes) < 7 {
+		t.Fatalf("got %d recipes, want at least 7", len(recipes))
+	}
+	for _, recipe := range recipes {
+		title, text, _ := strings.Cut(recipe, "\n")
+		var commands strings.Builder
+		for i, block := range strings.Split(text, "```") {
+			if i%2 == 1 {
+				commands.WriteString(strings.TrimPrefix(block, "sh\n"))
+			}
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+		cmd := exec.CommandContext(ctx, bash, "-euc", strings.ReplaceAll(commands.String(), "10.0.0.8", a.API))
+		cmd.Dir, cmd.WaitDelay = dir, waitTimeout // an observer holds stderr open until it has handled its signal
+		cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "HOME="+dir, raceOptions, "MESHKV_ADDR="+a.API, "MESHKV_TIMEOUT=60s")
+		out, err := cmd.CombinedOutput()
+		cancel()
+		if err != nil || commands.Len() == 0 {
+			t.Errorf("%s: %v\n%s\n%s", title, err, &commands, out)
+		}
+	}
+}
