@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/op"
@@ -175,16 +174,18 @@ func (c *conn) callWrite(call client.Call) error {
 
 // put writes a string, replacing a key of any type. When the string expires, the
 // concurrent values that lost to it stay hidden.
-func (c *conn) put(key string, value []byte, ttl time.Duration) error {
-	var o *client.PutOptions
-	if ttl != 0 {
-		o = &client.PutOptions{TTL: ttl, HideSiblings: true}
+func (c *conn) put(key string, value []byte, to newExpiry) error {
+	call := client.Call{Op: client.OpPut, Key: key, Value: value}
+	if !to.at.IsZero() { // only an update can carry an expiry time
+		call = client.Call{Op: client.OpUpdate, Steps: []client.Change{to.putChange(key, value)}}
+	} else if to.ttl != 0 {
+		call.Put = &client.PutOptions{TTL: to.ttl, HideSiblings: true}
 	}
-	err := c.callWrite(client.Call{Op: client.OpPut, Key: key, Value: value, Put: o})
+	err := c.callWrite(call)
 	if !errors.Is(err, client.ErrWrongType) {
 		return err
 	}
-	write := client.Change{Verb: client.VerbPut, Key: key, Value: value, TTL: ttl, HideSiblings: ttl != 0}
+	write := to.putChange(key, value)
 	err = c.update(client.Change{Verb: client.VerbDelete, Key: key}, write)
 	if errors.Is(err, client.ErrTooLarge) { // the old set or map is too large to delete within an update
 		if _, err = c.remove(key); err == nil {
@@ -201,11 +202,3 @@ func (c *conn) remove(key string) (bool, error) {
 }
 
 func isAbsent(err error) bool { return errors.Is(err, client.ErrNotFound) }
-
-// remainingTTL returns the time until expires, at least 1ms, or 0 if expires is zero.
-func remainingTTL(expires time.Time) time.Duration {
-	if expires.IsZero() {
-		return 0
-	}
-	return max(time.Until(expires), time.Millisecond)
-}

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -56,10 +57,28 @@ func ttl(c *conn, args [][]byte) {
 	}
 }
 
-// A newExpiry is the expiry that a command gives a key, relative to the node's clock.
+// A newExpiry is the expiry that a command gives a key.
 type newExpiry struct {
 	ttl  time.Duration // 0 means no expiry, unless past is set
+	at   time.Time     // if not zero, the exact time, which ttl approximates for older nodes
 	past bool          // the expiry time has already passed
+}
+
+// expiryAt returns the expiry at time t, or no expiry if t is zero.
+func expiryAt(t time.Time) newExpiry {
+	if t.IsZero() {
+		return newExpiry{}
+	}
+	e := newExpiry{ttl: min(max(time.Until(t), time.Millisecond), maxTTL)}
+	if t.Before(time.Unix(0, math.MaxInt64)) { // a call cannot encode a time after the year 2262
+		e.at = t
+	}
+	return e
+}
+
+// putChange returns the change that writes a string with the expiry e.
+func (e newExpiry) putChange(key string, value []byte) client.Change {
+	return client.Change{Verb: client.VerbPut, Key: key, Value: value, TTL: e.ttl, Expires: e.at, HideSiblings: e.ttl != 0}
 }
 
 // maxTTL is the longest TTL in an eventual keyspace: about 292 years, which is what a
@@ -73,8 +92,10 @@ func resolveExpiry(e program.Expiry) newExpiry {
 	case program.After:
 		return newExpiry{ttl: time.Duration(min(e.Millis, maxTTL.Milliseconds())) * time.Millisecond, past: e.Millis == 0}
 	case program.At:
-		ttl := min(time.Until(time.UnixMilli(e.Millis)), maxTTL)
-		return newExpiry{ttl: max(ttl, 0), past: ttl <= 0}
+		if e.Millis <= nowMillis() {
+			return newExpiry{past: true}
+		}
+		return expiryAt(time.UnixMilli(e.Millis))
 	}
 	return newExpiry{}
 }
@@ -83,7 +104,7 @@ func resolveExpiry(e program.Expiry) newExpiry {
 // of EXPIRE. A zero old means never.
 func (e newExpiry) satisfies(when program.When, old time.Time) bool {
 	holds := program.WhenExpiring
-	switch was, next := old.UnixMilli(), time.Now().Add(e.ttl).UnixMilli(); {
+	switch was, next := old.UnixMilli(), cmp.Or(e.at, time.Now().Add(e.ttl)).UnixMilli(); {
 	case old.IsZero():
 		holds = program.WhenPermanent | program.WhenEarlier
 	case next > was:
@@ -128,16 +149,16 @@ func (c *conn) setExpiry(key string, k keyExpiry, to newExpiry) (bool, error) {
 	if to.past {
 		return c.remove(key)
 	}
-	step := client.Change{Verb: client.VerbExpire, Key: key, TTL: to.ttl}
+	step := client.Change{Verb: client.VerbExpire, Key: key, TTL: to.ttl, Expires: to.at}
 	if to.ttl == 0 {
 		step.Verb = client.VerbPersist
 	}
 	r, err := c.call(&client.Call{Op: client.OpUpdate, Steps: []client.Change{step}})
 	switch {
 	case needsUpgrade(err):
-		return true, c.expireByRewriting(key, k.kind, to.ttl)
+		return true, c.expireByRewriting(key, k.kind, to)
 	case err == nil && k.perElement:
-		err = c.rewriteElements(key, k.kind, 0) // from now on, the elements expire with the key
+		err = c.rewriteElements(key, k.kind, newExpiry{}) // from now on, the elements expire with the key
 	}
 	return !r.Version.IsZero(), err
 }

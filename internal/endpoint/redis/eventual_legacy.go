@@ -4,7 +4,6 @@ import (
 	"errors"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -21,27 +20,26 @@ func needsUpgrade(err error) bool {
 	return errors.Is(err, client.ErrNotUpgraded) || errors.Is(err, client.ErrBadRequest) && strings.Contains(err.Error(), "unknown verb")
 }
 
-// expireByRewriting writes key again with a new TTL, or without one if ttl is 0.
-func (c *conn) expireByRewriting(key string, t client.Type, ttl time.Duration) error {
+// expireByRewriting writes key again with a new expiry.
+func (c *conn) expireByRewriting(key string, t client.Type, to newExpiry) error {
 	switch t {
 	case client.TypeSet, client.TypeMap:
-		return c.rewriteElements(key, t, ttl)
+		return c.rewriteElements(key, t, to)
 	case client.TypeRegister, client.TypeCounter:
 		e, err := c.getString(key)
 		if err != nil {
 			return err
 		}
-		return c.put(key, e.Value, ttl)
+		return c.put(key, e.Value, to)
 	}
 	return errorf("a %s cannot expire until all nodes are upgraded: delete it with DEL instead", t)
 }
 
-// rewriteElements writes all elements of a set or map again, with a TTL of their own
-// unless ttl is 0.
-func (c *conn) rewriteElements(key string, t client.Type, ttl time.Duration) error {
+// rewriteElements writes all elements of a set or map again, each with the given expiry.
+func (c *conn) rewriteElements(key string, t client.Type, to newExpiry) error {
 	b := updateBatcher{conn: c}
 	err := c.elements(key, t, client.ElementsOptions{}, func(e *client.Element) error {
-		step := client.Change{Verb: client.VerbSetAdd, Key: key, Path: e.Path, TTL: ttl}
+		step := client.Change{Verb: client.VerbSetAdd, Key: key, Path: e.Path, TTL: to.ttl, Expires: to.at}
 		if t == client.TypeMap {
 			step.Verb, step.Value = client.VerbMapPut, e.Value
 		}
@@ -60,7 +58,7 @@ func (c *conn) addByRewriting(key string, old *client.Entry, n, sum int64) error
 	case old == nil || old.Type == client.TypeCounter:
 		return c.update(client.Change{Verb: client.VerbCounterAdd, Key: key, N: n})
 	case !old.Expires.IsZero(): // a counter cannot expire yet
-		return c.put(key, strconv.AppendInt(nil, sum, 10), remainingTTL(old.Expires))
+		return c.put(key, strconv.AppendInt(nil, sum, 10), expiryAt(old.Expires))
 	}
 	return c.update(client.Change{Verb: client.VerbDelete, Key: key}, client.Change{Verb: client.VerbCounterAdd, Key: key, N: sum})
 }

@@ -19,13 +19,13 @@ func get(c *conn, args [][]byte) {
 func set(c *conn, args [][]byte) {
 	key, value := string(args[1]), args[2]
 	if len(args) == 3 {
-		c.deferSet(key, value, 0)
+		c.deferSet(key, value, newExpiry{})
 		return
 	}
 	o, err := rediscmd.ParseSet(args[3:])
 	to := resolveExpiry(o.Expiry)
 	if err == nil && o.If == program.Always && !o.Get && o.Expiry.Kind != program.Keep && !to.past {
-		c.deferSet(key, value, to.ttl)
+		c.deferSet(key, value, to)
 		return
 	}
 	c.flushSets()
@@ -49,9 +49,9 @@ func (c *conn) setWith(key string, value []byte, o rediscmd.SetOptions, to newEx
 	err := c.modify(key, func(e client.Entry, found bool) (change, error) {
 		before, had = e, found
 		if o.Expiry.Kind == program.Keep {
-			to.ttl = remainingTTL(e.Expires)
+			to = expiryAt(e.Expires)
 		}
-		return change{remove: to.past, value: value, ttl: to.ttl}, nil
+		return change{remove: to.past, value: value, expiry: to}, nil
 	})
 	switch {
 	case err != nil:
@@ -71,7 +71,7 @@ func setex(c *conn, args [][]byte) {
 	name := c.server.lookup(args[0]).name
 	e, err := rediscmd.ParseSetex(name, args[2])
 	if err == nil {
-		err = c.set(string(args[1]), args[3], resolveExpiry(e).ttl)
+		err = c.set(string(args[1]), args[3], resolveExpiry(e))
 	}
 	c.replyOK(err)
 }

@@ -2,7 +2,6 @@ package redis
 
 import (
 	"errors"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
@@ -12,7 +11,7 @@ import (
 type change struct {
 	remove bool
 	value  []byte
-	ttl    time.Duration
+	expiry newExpiry
 }
 
 // modify reads a string and applies the change that f returns. It is atomic only among
@@ -31,7 +30,7 @@ func (c *conn) modify(key string, f func(e client.Entry, found bool) (change, er
 			_, err = c.remove(key)
 			return err
 		}
-		return c.put(key, to.value, to.ttl)
+		return c.put(key, to.value, to.expiry)
 	})
 }
 

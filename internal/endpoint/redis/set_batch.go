@@ -2,7 +2,6 @@ package redis
 
 import (
 	"errors"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -27,12 +26,12 @@ func batchedSize(key string, value []byte) int { return 64 + len(key) + len(valu
 
 // deferSet adds a SET to the batch. It executes the SET immediately if it is large or
 // invalid.
-func (c *conn) deferSet(key string, value []byte, ttl time.Duration) {
+func (c *conn) deferSet(key string, value []byte, to newExpiry) {
 	c.sets.deferred++
 	size := batchedSize(key, value)
 	if size > maxBatchBytes || client.CheckKey(key) != nil {
 		c.flushSets()
-		c.replyToSet(c.set(key, value, ttl))
+		c.replyToSet(c.set(key, value, to))
 		c.out.failed = false // replyToSet has already counted the failure
 		return
 	}
@@ -40,7 +39,7 @@ func (c *conn) deferSet(key string, value []byte, ttl time.Duration) {
 		c.flushSets()
 	}
 	c.sets.bytes += size
-	c.sets.steps = append(c.sets.steps, client.Change{Verb: client.VerbPut, Key: key, Value: value, TTL: ttl, HideSiblings: ttl != 0})
+	c.sets.steps = append(c.sets.steps, to.putChange(key, value))
 }
 
 // flushSets applies the batched SETs and replies to them. It runs before every other
@@ -62,7 +61,7 @@ func (c *conn) flushSets() {
 		return
 	}
 	for i := range steps {
-		c.replyToSet(c.set(steps[i].Key, steps[i].Value, steps[i].TTL))
+		c.replyToSet(c.set(steps[i].Key, steps[i].Value, newExpiry{ttl: steps[i].TTL, at: steps[i].Expires}))
 	}
 }
 
@@ -105,11 +104,11 @@ func isPerKeyError(err error) bool {
 }
 
 // set is like conn.put, but is for callers that do not already hold the key's lock.
-func (c *conn) set(key string, value []byte, ttl time.Duration) error {
+func (c *conn) set(key string, value []byte, to newExpiry) error {
 	p := c.server.locks.stripe(key)
 	c.share(p)
 	defer c.unshare(p)
-	return c.put(key, value, ttl)
+	return c.put(key, value, to)
 }
 
 // replyToSet replies to one SET, and records it in the metrics and traces.

@@ -41,7 +41,8 @@ func (c *conn) changeElements(key string, t client.Type, verb client.Verb, names
 			} // An existing element is added again, so that it wins over a concurrent removal.
 			step := client.Change{Verb: verb, Key: key, Path: []string{path}}
 			if !removes {
-				step.TTL = remainingTTL(expires)
+				to := expiryAt(expires)
+				step.TTL, step.Expires = to.ttl, to.at
 			}
 			if values != nil {
 				step.Value = values[i]
