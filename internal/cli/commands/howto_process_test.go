@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/testutil/manual"
 )
 
 // asProgram is a shell script that provides the "meshkv" command. It makes commands
@@ -30,7 +32,8 @@ case " $* " in
 esac
 `
 
-// The recipes in docs/howto.md work as written, in order.
+// The recipes in docs/howto.md work as written, in order, and the commands of their console
+// blocks print what the page shows.
 func TestHowTo(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	if err != nil {
@@ -46,16 +49,14 @@ func TestHowTo(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{
-		"meshkv":            fmt.Sprintf(asProgram, runAsProgram, self),
-		"backup.sh":         "#!/bin/sh\ntest -n \"$MESHKV_FENCING_TOKEN\"\n",
-		"reload.sh":         "#!/bin/sh\necho reloaded\n",
-		"conf/db/url":       "postgres://db1",
-		"scheduler":         "#!/bin/sh\ntrue\n",
-		"proxy.json":        `{"port":80}`,
-		"app.env":           "export DB_HOST=db1\nCITY=\"Zurich office\"\n",
-		"hosts.csv":         "Host name,IP address\nweb-1,10.0.0.1\n",
-		"merged.json":       `{"port":8080}`,
-		"proxy.schema.json": `{"type":"object","required":["port"]}`,
+		"meshkv":      fmt.Sprintf(asProgram, runAsProgram, self),
+		"backup.sh":   "#!/bin/sh\ntest -n \"$MESHKV_FENCING_TOKEN\"\n",
+		"reload.sh":   "#!/bin/sh\necho reloaded\n",
+		"conf/db/url": "postgres://db1",
+		"scheduler":   "#!/bin/sh\ntrue\n",
+		"app.env":     "export DB_HOST=db1\nCITY=\"Zurich office\"\n",
+		"hosts.csv":   "Host name,IP address\nweb-1,10.0.0.1\n",
+		"merged.json": `{"port":8080}`,
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755); err != nil {
 			t.Fatal(err)
@@ -70,9 +71,24 @@ func TestHowTo(t *testing.T) {
 	for _, recipe := range recipes {
 		title, text, _ := strings.Cut(recipe, "\n")
 		var commands strings.Builder
+		var steps []manual.Step
+		output := func(step int) string { return filepath.Join(dir, fmt.Sprint("output-", step)) }
 		for i, block := range strings.Split(text, "```") {
-			if i%2 == 1 {
-				commands.WriteString(strings.TrimPrefix(block, "sh\n"))
+			if i%2 == 0 {
+				continue
+			}
+			language, code, _ := strings.Cut(block, "\n")
+			if language != "console" {
+				commands.WriteString(code)
+				continue
+			}
+			for _, step := range manual.Steps(t, code) {
+				want := ""
+				if strings.HasPrefix(step.Output, "meshkv: ") { // the page shows an error
+					want = "&& exit 1"
+				}
+				fmt.Fprintf(&commands, "%s >%q 2>&1 %s\n", step.Command, output(len(steps)), want)
+				steps = append(steps, step)
 			}
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
@@ -83,6 +99,12 @@ func TestHowTo(t *testing.T) {
 		cancel()
 		if err != nil || commands.Len() == 0 {
 			t.Errorf("%s: %v\n%s\n%s", title, err, &commands, out)
+			continue
+		}
+		for i, step := range steps {
+			if got := manual.Read(t, output(i)); !step.Matches(got) {
+				t.Errorf("%s: %s printed\n%swant\n%s", title, step.Command, got, step.Output)
+			}
 		}
 	}
 }
