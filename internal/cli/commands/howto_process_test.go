@@ -83,11 +83,11 @@ func TestHowTo(t *testing.T) {
 				continue
 			}
 			for _, step := range manual.Steps(t, code) {
-				want := ""
+				format := "%s >%q 2>&1\n"
 				if strings.HasPrefix(step.Output, "meshkv: ") { // the page shows an error
-					want = "&& exit 1"
+					format = "! %s >%q 2>&1 || exit 1\n"
 				}
-				fmt.Fprintf(&commands, "%s >%q 2>&1 %s\n", step.Command, output(len(steps)), want)
+				fmt.Fprintf(&commands, format, step.Command, output(len(steps)))
 				steps = append(steps, step)
 			}
 		}
