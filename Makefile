@@ -95,7 +95,7 @@ RELEASE_TEST = -exec '$(NO_SKIPS)' -timeout 4h
 # Run "MESH_LONG=1 . .ci/tools" first. The last step is the only one that needs the internet.
 campaign: mutants fuzz ## everything that takes longer or draws new seeds; several hours
 	MESH_LONG=1 go test -count 1 -p 1 $(RELEASE_TEST) $(INTEGRATION) ./...
-	MESH_LONG=1 go test -count 1 $(RELEASE_TEST) -tags failpoints,grpcnotrace ./internal/cli/commands -run TestFaultPlansReachFailpoints
+	MESH_LONG=1 go test -count 1 $(RELEASE_TEST) -tags failpoints,grpcnotrace ./jepsen/plans -run TestFaultPlansReachFailpoints
 	MESH_LONG=1 $(MAKE) test-clients TESTFLAGS="$(RELEASE_TEST)"
 	go -C bench run ./compare -base f258ae5 -rounds 1
 	'$(NO_SKIPS)' go run ./jepsen/cmd/jepsen suite -budget 30m

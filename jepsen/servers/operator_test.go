@@ -3,7 +3,7 @@
 package servers
 
 // These tests perform a few operator procedures with real processes and the real
-// command line. TestRandomOperator in internal/cli/commands covers their combinations.
+// command line. TestRandomOperator in jepsen/plans covers their combinations.
 
 import (
 	"context"

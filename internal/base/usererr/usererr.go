@@ -2,7 +2,13 @@
 // behind it, including package backup, so that they need not know about exit codes.
 package usererr
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+)
+
+// ErrInterrupted is the cause with which SIGINT or SIGTERM cancels the context of a command.
+var ErrInterrupted = errors.New("interrupted")
 
 // A UsageError reports invalid input from the user: a bad flag, argument,
 // environment variable or configuration file. The CLI exits with code 2 for it.

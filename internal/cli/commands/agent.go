@@ -66,7 +66,7 @@ func (a *app) agentCommand() *cobra.Command {
 // file if the agent uses the service's data directory, so that both run the same node.
 // Otherwise it returns "". dataDir is the value of --data-dir.
 func (a *app) impliedConfig(dataDir string) string {
-	if !a.service.HasConfig() || a.sys.canSudo() && dataDir == "" && a.dataDir != packaged.StateDir {
+	if !a.service.HasConfig() || a.sys.CanSudo() && dataDir == "" && a.dataDir != packaged.StateDir {
 		return "" // other users have their own default directory
 	}
 	dir := cmp.Or(dataDir, a.dataDir)

@@ -56,7 +56,7 @@ type app struct {
 
 	signals   *signalRouter
 	envErrors []error // invalid MESHKV_* variables
-	sys       system
+	sys       System
 	dial      remote.DialFunc // nil except in tests
 }
 
@@ -85,7 +85,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 		return codeOK
 	}
 	in := advice.Invocation{
-		Command: strings.TrimPrefix(cmd.CommandPath(), "meshkv "), CanSudo: a.sys.canSudo(),
+		Command: strings.TrimPrefix(cmd.CommandPath(), "meshkv "), CanSudo: a.sys.CanSudo(),
 		Anonymous: a.useLocalNode && !strings.HasPrefix(a.addr, remote.UnixScheme),
 	}
 	if line := errorLine(ctx, err, in); line != "" {

@@ -127,7 +127,7 @@ func TestStolenCA(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		conn, err := bed.operator.dial(t.Context(), "tcp", remote.WithPort(host, remote.MeshPort))
+		conn, err := bed.operator.Dial(t.Context(), "tcp", remote.WithPort(host, remote.MeshPort))
 		if err != nil {
 			t.Fatal(err)
 		}

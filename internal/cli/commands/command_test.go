@@ -18,13 +18,13 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/clitest"
 )
 
-// waitTimeout bounds every wait of a test. Only a failing test reaches it.
-const waitTimeout = 2 * time.Minute
+const waitTimeout = clitest.WaitTimeout
 
 var errTestTimeout = errors.New("the test has stopped waiting for the command")
 
@@ -37,20 +37,18 @@ type result struct {
 // A command is one run of meshkv in this process. A test may edit app and env
 // before it calls run or start.
 type command struct {
+	*clitest.Process
 	app            *app
 	env            map[string]string
 	stdout, stderr output
 
-	t      *testing.T
-	args   []string
-	cancel context.CancelCauseFunc
-	done   chan struct{}
-	code   int // valid once done is closed
+	t    *testing.T
+	args []string
 }
 
 // newCommand prepares a command with an empty stdin and an empty environment.
 func newCommand(t *testing.T, args ...string) *command {
-	c := &command{t: t, args: args, env: make(map[string]string), done: make(chan struct{})}
+	c := &command{Process: clitest.NewProcess(), t: t, args: args, env: make(map[string]string)}
 	c.app = newApp(strings.NewReader(""), &c.stdout, &c.stderr, func(name string) (string, bool) {
 		value, ok := c.env[name]
 		return value, ok
@@ -66,18 +64,7 @@ func (c *command) withEnv(env map[string]string) *command {
 
 // start runs the command in the background, at most until the test ends.
 func (c *command) start() *command {
-	var ctx context.Context
-	ctx, c.cancel = context.WithCancelCause(context.Background())
-	go func() {
-		defer close(c.done)
-		defer c.stdout.close()
-		defer c.stderr.close()
-		c.code = c.app.run(ctx, c.args)
-	}()
-	c.t.Cleanup(func() {
-		c.cancel(errInterrupted)
-		<-c.done
-	})
+	c.Start(c.t, func(ctx context.Context) int { return c.app.run(ctx, c.args) }, &c.stdout.Output, &c.stderr.Output)
 	return c
 }
 
@@ -85,19 +72,18 @@ func (c *command) start() *command {
 func (c *command) wait() result {
 	c.t.Helper()
 	select {
-	case <-c.done:
+	case <-c.Done():
 	case <-time.After(waitTimeout):
 		c.t.Errorf("meshkv %s: still running after %v", strings.Join(c.args, " "), waitTimeout)
-		c.cancel(errTestTimeout)
-		<-c.done
+		c.Cancel(errTestTimeout)
 	}
-	return result{c.code, c.stdout.String(), c.stderr.String()}
+	return result{c.Code(), c.stdout.String(), c.stderr.String()}
 }
 
 // interrupt has the effect of SIGINT or SIGTERM, and waits until the command exits.
 func (c *command) interrupt() result {
 	c.t.Helper()
-	c.cancel(errInterrupted)
+	c.Interrupt()
 	return c.wait()
 }
 
@@ -129,70 +115,16 @@ func must(t *testing.T, args ...string) string {
 	return newCommand(t, args...).must()
 }
 
-// An output collects what a command or process writes, and lets a test wait for
-// it. The zero value is ready to use. It is safe for concurrent use.
+// An output is a [clitest.Output] that a test can read line by line.
 type output struct {
-	mu       sync.Mutex // protects the fields below
-	text     strings.Builder
+	clitest.Output
 	consumed int // bytes that nextLine has returned
-	closed   bool
-	changed  chan struct{} // closed by the next Write or close; nil until a test waits
-}
-
-func (o *output) Write(b []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.wake()
-	return o.text.Write(b)
-}
-
-// close records that the writer has exited.
-func (o *output) close() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.wake()
-	o.closed = true
-}
-
-func (o *output) wake() {
-	if o.changed != nil {
-		close(o.changed)
-		o.changed = nil
-	}
-}
-
-func (o *output) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.text.String()
-}
-
-// until waits until cond accepts the text, and calls it with o.mu held. It
-// returns false if the writer exits first, or after waitTimeout.
-func (o *output) until(cond func(text string) bool) bool {
-	timeout := time.After(waitTimeout)
-	for {
-		o.mu.Lock()
-		if o.changed == nil {
-			o.changed = make(chan struct{})
-		}
-		ok, closed, changed := cond(o.text.String()), o.closed, o.changed
-		o.mu.Unlock()
-		if ok || closed {
-			return ok
-		}
-		select {
-		case <-changed:
-		case <-timeout:
-			return false
-		}
-	}
 }
 
 // await waits until the text contains want.
 func (o *output) await(t *testing.T, want string) {
 	t.Helper()
-	if !o.until(func(text string) bool { return strings.Contains(text, want) }) {
+	if !o.Until(func(text string) bool { return strings.Contains(text, want) }) {
 		t.Fatalf("the output lacks %q:\n%s", want, o)
 	}
 }
@@ -200,7 +132,7 @@ func (o *output) await(t *testing.T, want string) {
 // nextLine waits for the next complete line, and returns it without its newline.
 func (o *output) nextLine(t *testing.T) (line string) {
 	t.Helper()
-	ok := o.until(func(text string) (complete bool) {
+	ok := o.Until(func(text string) (complete bool) {
 		if line, _, complete = strings.Cut(text[o.consumed:], "\n"); complete {
 			o.consumed += len(line) + 1
 		}

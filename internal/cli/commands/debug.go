@@ -39,7 +39,7 @@ func (a *app) debugCommand() *cobra.Command {
 
 func (a *app) debug(ctx context.Context, out string, filter memberFilter) (err error) {
 	o := doctor.BundleOptions{
-		Dialer: a.dialer(), Name: "meshkv-debug-" + time.Now().UTC().Format("20060102-150405"), DefaultDataDir: a.dataDir, Journal: a.sys.journal,
+		Dialer: a.dialer(), Name: "meshkv-debug-" + time.Now().UTC().Format("20060102-150405"), DefaultDataDir: a.dataDir, Journal: a.sys.Journal,
 	}
 	var matched atomic.Bool
 	o.Match = func(m client.Member) bool {

@@ -89,14 +89,14 @@ func startDuplicates(t *testing.T, bed *testbed, servers int) {
 // same name. Then it kills the server.
 func (a *testAgent) awaitRegistrationOutcome() {
 	a.t.Helper()
-	if a.log.until(func(log string) bool {
+	if a.log.Until(func(log string) bool {
 		return strings.Contains(log, "registered") || strings.Count(log, "waiting for the other bootstrap servers") >= 2
 	}) {
 		a.kill()
 		return
 	}
 	select {
-	case <-a.cmd.done:
+	case <-a.cmd.Done():
 	case <-time.After(time.Second):
 		a.t.Fatalf("%s neither exits nor learns whether it is registered", a.name)
 	}

@@ -171,7 +171,7 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 	if err != nil {
 		return err
 	}
-	if unit != nil && a.sys.canSudo() {
+	if unit != nil && a.sys.CanSudo() {
 		return &usererr.Error{Text: "only root can set up meshkv.service; run the command with sudo", Cause: client.ErrDenied}
 	}
 	s, err := a.serviceSettings(r.name)

@@ -17,7 +17,7 @@ func TestEtcdEndpoint(t *testing.T) {
 		at := a.sys.machine.Host.Addr(2379)
 		a.flags = []string{"--server", "--bootstrap-servers", "host-1", "--etcd", at}
 		a.start()
-		conn, err := grpc.NewClient("passthrough:///"+at, grpc.WithContextDialer(bed.operator.dialAPI), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		conn, err := grpc.NewClient("passthrough:///"+at, grpc.WithContextDialer(bed.operator.DialAPI), grpc.WithTransportCredentials(insecure.NewCredentials()))
 		if err != nil {
 			t.Fatal(err)
 		}

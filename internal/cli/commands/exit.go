@@ -24,7 +24,7 @@ const (
 )
 
 var (
-	errInterrupted = errors.New("interrupted")
+	errInterrupted = usererr.ErrInterrupted
 	// errSilent makes a command exit with code 1 without an error line, because it has
 	// already printed the problem.
 	errSilent = errors.New("the problem was already reported")

@@ -88,7 +88,7 @@ type userSystem struct {
 	root bool
 }
 
-func (s userSystem) canSudo() bool { return !s.root }
+func (s userSystem) CanSudo() bool { return !s.root }
 
 func TestSudoComesFirst(t *testing.T) {
 	denied := &fs.PathError{Op: "open", Path: "/etc/a", Err: fs.ErrPermission}

@@ -201,7 +201,7 @@ func (r *reader) meshkv(h *readerHost, s manual.Step, args []string, sudo bool) 
 	wantError := strings.HasPrefix(s.Output, "meshkv: ")
 	if (args[0] == "lock" || args[0] == "watch") && !wantError {
 		c := prepare().start()
-		if !c.stdout.until(s.Matches) {
+		if !c.stdout.Until(s.Matches) {
 			r.t.Fatalf("%s printed:\n%s\nThe page shows:\n%s", s, &c.stdout, s.Output)
 		}
 		if h.foreground = c; s.Interrupt {

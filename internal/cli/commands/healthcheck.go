@@ -48,7 +48,7 @@ func (a *app) healthcheck(ctx context.Context) error {
 	}
 	transport := &http.Transport{
 		DisableKeepAlives: true,
-		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return a.sys.dial(ctx, network, addr) },
+		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return a.sys.Dial(ctx, network, addr) },
 	}
 	resp, err := transport.RoundTrip(req)
 	if err == nil {

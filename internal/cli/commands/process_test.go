@@ -91,8 +91,8 @@ func startProcess(t *testing.T, cmd *exec.Cmd) *process {
 	t.Cleanup(p.Kill)
 	go func() {
 		<-p.Done()
-		p.stdout.close()
-		p.stderr.close()
+		p.stdout.End()
+		p.stderr.End()
 	}()
 	return p
 }

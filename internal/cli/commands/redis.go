@@ -75,7 +75,7 @@ func (a *app) redisEndpoint(name, url string, side redisSide) (rediscopy.Endpoin
 	if err != nil {
 		return e, usererr.Usagef("%s: %v", name, err)
 	}
-	e.Timeout, e.Dial = a.timeout, a.sys.dial
+	e.Timeout, e.Dial = a.timeout, a.sys.Dial
 	flag := "--" + strings.ToLower(name)
 	if side.passwordFile != "" {
 		text, err := textfile.ReadFile(side.passwordFile)

@@ -20,7 +20,7 @@ func TestAgentServesRedis(t *testing.T) {
 		if m == nil {
 			t.Fatalf("got no address in the log:\n%s", a.log)
 		}
-		conn, err := bed.operator.dial(t.Context(), "tcp", m[1])
+		conn, err := bed.operator.Dial(t.Context(), "tcp", m[1])
 		if err != nil {
 			t.Fatal(err)
 		}

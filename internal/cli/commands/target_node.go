@@ -178,7 +178,7 @@ func (a *app) probeSocket(dir string) string {
 func (a *app) accepts(network, addr string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	nc, err := a.sys.dial(ctx, network, addr)
+	nc, err := a.sys.Dial(ctx, network, addr)
 	if err == nil {
 		nc.Close()
 	}

@@ -5,32 +5,28 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/testutil/clitest"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
-	"github.com/meshkv/meshkv/node"
 )
 
 // A testbed runs meshkv commands, including "meshkv agent", in this process, in
 // virtual time and on an in-memory network. Package nodetest explains the rules
 // for such tests.
 type testbed struct {
+	*clitest.Bed
 	t        *testing.T
 	cluster  *nodetest.Cluster
 	operator *virtualSystem // runs all commands except the agents
-	sockets  sync.Map       // path of a Unix socket -> TCP address that emulates it
 }
 
 // runTestbed calls test with an empty test bed. The test runs in parallel with
@@ -39,7 +35,7 @@ func runTestbed(t *testing.T, test func(t *testing.T, bed *testbed)) {
 	t.Helper()
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-		bed := &testbed{t: t, cluster: c}
+		bed := &testbed{Bed: &clitest.Bed{Cluster: c}, t: t, cluster: c}
 		bed.operator = bed.newSystem()
 		test(t, bed)
 	})
@@ -74,7 +70,7 @@ func (bed *testbed) awaitOutput(want string, args ...string) {
 // dial connects a client from the operator's machine, until the test ends.
 func (bed *testbed) dial(addr, accessToken string) *client.Client {
 	bed.t.Helper()
-	c, err := client.Dial(bed.t.Context(), addr, &client.DialOptions{AccessToken: accessToken, DialTo: bed.operator.dialAPI})
+	c, err := client.Dial(bed.t.Context(), addr, &client.DialOptions{AccessToken: accessToken, DialTo: bed.operator.DialAPI})
 	if err != nil {
 		bed.t.Fatalf("dial %s: %v", addr, err)
 	}
@@ -86,7 +82,7 @@ func (bed *testbed) dial(addr, accessToken string) *client.Client {
 func (bed *testbed) httpClient(addr string) *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
-		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return bed.operator.dialAPI(ctx, addr) },
+		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return bed.operator.DialAPI(ctx, addr) },
 	}}
 }
 
@@ -104,115 +100,23 @@ func (bed *testbed) takenAddr() string {
 // deadAddr returns an address that refuses connections.
 func (bed *testbed) deadAddr() string { return bed.cluster.Net.Host("dead").Addr(7951) }
 
-// A virtualSystem is one machine of a test bed. It implements system.
+// A virtualSystem is one machine of a test bed.
 type virtualSystem struct {
+	*clitest.System
 	bed     *testbed
-	machine *nodetest.Machine // provides the host, the disk and the clock
+	machine *nodetest.Machine
 }
 
 func (bed *testbed) newSystem() *virtualSystem {
-	name := fmt.Sprint("machine-", len(bed.cluster.Machines()))
-	return &virtualSystem{bed, bed.cluster.NewMachine(node.Config{Name: name})}
+	s := bed.NewSystem()
+	return &virtualSystem{s, bed, s.Machine}
 }
 
 // command prepares a command on this machine.
 func (s *virtualSystem) command(args ...string) *command {
-	c := newCommand(s.bed.t, args...)
-	// With these variables set, an agent does not change the process-wide GC settings.
-	c.env["GOGC"], c.env["GOMEMLIMIT"] = "100", "off"
-	c.app.sys = s
-	c.app.dial = func(ctx context.Context, addrs string, o *client.DialOptions) (remote.Node, error) {
-		o.DialTo = s.dialAPI
-		cl, err := client.Dial(ctx, addrs, o)
-		if err != nil {
-			return nil, err
-		}
-		return unprofiledClient{cl}, nil
-	}
+	c := newCommand(s.bed.t, args...).withEnv(clitest.Env())
+	c.app.sys, c.app.dial = s, s.DialNode
 	return c
-}
-
-// dialAPI connects to an address in the format of remote.ParseAddr.
-func (s *virtualSystem) dialAPI(ctx context.Context, addr string) (net.Conn, error) {
-	if path, ok := strings.CutPrefix(addr, remote.UnixScheme); ok {
-		return s.dial(ctx, "unix", path)
-	}
-	return s.dial(ctx, "tcp", strings.TrimPrefix(addr, "https://"))
-}
-
-func (s *virtualSystem) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	if network == "unix" {
-		target, ok := s.bed.sockets.Load(addr)
-		if !ok {
-			return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ENOENT}
-		}
-		addr = target.(string)
-	}
-	return s.machine.Host.DialTCP(ctx, addr)
-}
-
-func (s *virtualSystem) Listen(addr string) (net.Listener, error) {
-	return s.machine.Host.ListenTCP(addr)
-}
-
-// listenLocal emulates the Unix socket without creating a file. Unlike a real socket,
-// it can be reached from all machines.
-func (s *virtualSystem) listenLocal(path string) (net.Listener, error) {
-	l, err := s.Listen(":0")
-	if err != nil {
-		return nil, err
-	}
-	s.bed.sockets.Store(path, l.Addr().String())
-	return unixListener{l, &net.UnixAddr{Net: "unix", Name: path}}, nil
-}
-
-func (s *virtualSystem) Configure(cfg *node.Config) {
-	m := &s.machine.Config
-	cfg.Network, cfg.Listen, cfg.Now, cfg.Fsync = m.Network, m.Listen, m.Now, m.Fsync
-	cfg.ListenLocal = s.listenLocal
-}
-
-func (s *virtualSystem) canSudo() bool { return false }
-
-func (s *virtualSystem) journal(context.Context) ([]byte, error) { return nil, exec.ErrNotFound }
-
-// A unixListener makes its connections look like those of a Unix socket, on which
-// a node requires no access token.
-type unixListener struct {
-	net.Listener
-	addr net.Addr
-}
-
-func (l unixListener) Accept() (net.Conn, error) {
-	c, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return unixConn{c, l.addr}, nil
-}
-
-type unixConn struct {
-	net.Conn
-	addr net.Addr
-}
-
-func (c unixConn) LocalAddr() net.Addr  { return c.addr }
-func (c unixConn) RemoteAddr() net.Addr { return c.addr }
-
-// An unprofiledClient only pretends to take CPU profiles: the profiler is global
-// to the process, and would stop virtual time.
-type unprofiledClient struct{ *client.Client }
-
-func (c unprofiledClient) Inspect(ctx context.Context, what string) ([]byte, error) {
-	if what != client.InspectCPU {
-		return c.Client.Inspect(ctx, what)
-	}
-	select {
-	case <-time.After(3 * time.Second):
-		return []byte("profile"), nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
 }
 
 // A testAgent is "meshkv agent" on its own virtual machine. It keeps its addresses and
@@ -282,7 +186,7 @@ func (a *testAgent) tryStart() bool {
 	a.cmd = a.sys.command(append(args, a.flags...)...).withEnv(a.env)
 	a.log = &a.cmd.stderr
 	reviewLog(a.t, a.name, a.log)
-	return a.cmd.start().stdout.until(func(text string) bool { return strings.HasSuffix(text, "\n") })
+	return a.cmd.start().stdout.AwaitLine()
 }
 
 // reviewLog checks at the end of the test that an agent has logged no token, and
@@ -341,7 +245,7 @@ func (a *testAgent) connect() (context.Context, *client.Client) {
 	a.t.Helper()
 	ctx, cancel := context.WithTimeout(a.t.Context(), waitTimeout)
 	a.t.Cleanup(cancel)
-	if _, secured := a.sys.bed.sockets.Load(filepath.Join(a.dir, agent.SocketFile)); secured {
+	if a.sys.bed.HasSocket(filepath.Join(a.dir, agent.SocketFile)) {
 		return ctx, a.sys.bed.dial(a.socket(), "")
 	}
 	return ctx, a.sys.bed.dial(a.http, "")

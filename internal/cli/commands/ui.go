@@ -127,12 +127,12 @@ func browserURL(api string) (string, error) {
 // httpClient returns an HTTP client with the command's credentials, and the base URL
 // for host, which is in the format of remote.ParseAddr.
 func (a *app) httpClient(host string) (*http.Client, string, error) {
-	t := &http.Transport{DialContext: a.sys.dial}
+	t := &http.Transport{DialContext: a.sys.Dial}
 	socket, local := strings.CutPrefix(host, remote.UnixScheme)
 	switch {
 	case local:
 		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return a.sys.dial(ctx, "unix", socket)
+			return a.sys.Dial(ctx, "unix", socket)
 		}
 		return &http.Client{Transport: t}, "http://localhost", nil
 	case a.accessToken == "":

@@ -4,7 +4,7 @@
 // [Generate] derives a [Plan] from a seed. A driver executes the plan and reports
 // what clients saw to an [Oracle], and what it knows about the cluster as [Facts].
 // [Minimize] reduces a failing plan to a short one. The driver is TestRandomOperator
-// in internal/cli/commands, which runs the real commands in virtual time.
+// in jepsen/plans, which runs the real commands in virtual time.
 //
 // [GenerateFaults] derives plans that add faults, churn, larger clusters and the
 // workloads of the fault suite. Their driver is TestFaultPlans, in the same package.

@@ -1,4 +1,4 @@
-package commands
+package plans
 
 import (
 	"context"
@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/testutil/clitest"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/operator"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
@@ -43,10 +44,12 @@ const procedureTimeout = 7 * time.Minute
 // Its methods report a violation by calling failf, which unwinds to execute. They do
 // not fail the test, because the shrinker needs to run failing plans.
 type operatorRun struct {
-	bed    *testbed
-	plan   operator.Plan // after a violation, truncated to the steps that were reached
-	oracle *operator.Oracle
-	load   *clientLoad
+	t           *testing.T
+	bed         *clitest.Bed
+	workstation *clitest.System // runs the clients, and all commands except the agents and the doctor of fault plans
+	plan        operator.Plan   // after a violation, truncated to the steps that were reached
+	oracle      *operator.Oracle
+	load        *clientLoad
 
 	nodes       []*managedNode  // the operator's inventory, oldest first
 	named       int             // number of node names assigned so far
@@ -61,18 +64,17 @@ type operatorRun struct {
 	faultsEnd    time.Time
 	majorityLost bool // the current step has destroyed a majority of some group
 
-	timeline  output // what the operator did
-	log       output // the timeline, interleaved with the logs of all nodes
+	timeline  clitest.Output // what the operator did
+	log       clitest.Output // the timeline, interleaved with the logs of all nodes
 	skipped   []string
 	violation *operator.Violation
 	elapsed   time.Duration
 }
 
 func newOperatorRun(t *testing.T, c *nodetest.Cluster, plan operator.Plan) *operatorRun {
-	bed := &testbed{t: t, cluster: c}
-	bed.operator = bed.newSystem()
+	bed := &clitest.Bed{Cluster: c}
 	oracle := new(operator.Oracle)
-	return &operatorRun{bed: bed, plan: plan, oracle: oracle, load: newClientLoad(oracle, tier.Rand(bed.t)), destroyed: make(map[string]bool)}
+	return &operatorRun{t: t, bed: bed, workstation: bed.NewSystem(), plan: plan, oracle: oracle, load: newClientLoad(oracle, tier.Rand(t)), destroyed: make(map[string]bool)}
 }
 
 // execute calls script, and records the violation that ends it, if any.
@@ -161,7 +163,7 @@ type managedNode struct {
 	joinToken string // empty unless secured; like bootstrap, it stays in the configuration
 	enrolls   bool   // the next start must obtain a certificate with joinToken
 
-	sys   *virtualSystem
+	sys   *clitest.System
 	addr  string // for --addr: the admin socket of a secured node, or else the API
 	agent *command
 	conn  *client.Client
@@ -196,14 +198,14 @@ func (n *managedNode) running() bool {
 		return false
 	}
 	select {
-	case <-n.agent.done:
+	case <-n.agent.Done():
 		return false
 	default:
 		return true
 	}
 }
 
-func (n *managedNode) disk() *nodetest.Disk { return n.sys.machine.Disk }
+func (n *managedNode) disk() *nodetest.Disk { return n.sys.Machine.Disk }
 
 // addNode adds a node with a new name to the inventory, and does not start it.
 func (r *operatorRun) addNode(server bool) *managedNode {
@@ -222,22 +224,22 @@ func (r *operatorRun) provision(n *managedNode) {
 	if n.sys != nil {
 		r.unplug(n)
 	}
-	if n.sys = r.bed.newSystem(); n.nat {
+	if n.sys = r.bed.NewSystem(); n.nat {
 		r.hideBehindNAT(n)
 	}
 }
 
 // hideBehindNAT lets only the operator and the clients open connections to a node's machine.
 func (r *operatorRun) hideBehindNAT(n *managedNode) {
-	host, network := n.sys.machine.Host, r.bed.cluster.Net
+	host, network := n.sys.Machine.Host, r.bed.Cluster.Net
 	host.Masquerade(network.Host("nat-" + host.Name()).IP())
 	network.Block(testnet.Route{To: host.Name(), Traffic: testnet.Requests | testnet.Packets})
-	network.Unblock(testnet.Route{From: r.bed.operator.machine.Name(), To: host.Name()})
+	network.Unblock(testnet.Route{From: r.workstation.Machine.Name(), To: host.Name()})
 }
 
 // unplug makes a node's machine drop all traffic, like a terminated instance.
 func (r *operatorRun) unplug(n *managedNode) {
-	r.bed.cluster.Net.Block(testnet.Route{To: n.sys.machine.Name()})
+	r.bed.Cluster.Net.Block(testnet.Route{To: n.sys.Machine.Name()})
 }
 
 // removeNode removes a stopped node from the inventory.
@@ -335,7 +337,7 @@ func (r *operatorRun) otherServers(n *managedNode) []*managedNode {
 func (n *managedNode) agentArgs(seeds []*managedNode) []string {
 	var join []string
 	for _, seed := range seeds {
-		join = append(join, strings.TrimPrefix(n.joinToken+"@"+seed.sys.machine.Host.Addr(7950), "@"))
+		join = append(join, strings.TrimPrefix(n.joinToken+"@"+seed.sys.Machine.Host.Addr(7950), "@"))
 	}
 	args := []string{"agent", "-o", "json", "--name", n.name, "--data-dir", n.disk().Dir, "--zone", n.zone, "--join", strings.Join(join, ",")}
 	if n.server {
@@ -350,21 +352,21 @@ func (n *managedNode) agentArgs(seeds []*managedNode) []string {
 // tryStart starts an agent, and reports whether it serves instead of exiting.
 func (r *operatorRun) tryStart(n *managedNode, seeds []*managedNode) bool {
 	args := n.agentArgs(seeds)
-	r.notef("start %s at %v: %s", n.name, n.sys.machine.Host.IP(), strings.Join(args[7:], " "))
-	n.agent = n.sys.command(args...)
-	n.agent.app.stderr = io.MultiWriter(&n.agent.stderr, prefixWriter{n.name + " ", &r.log})
+	r.notef("start %s at %v: %s", n.name, n.sys.Machine.Host.IP(), strings.Join(args[7:], " "))
+	n.agent = newCommand(n.sys, args...)
+	n.agent.Stderr = io.MultiWriter(&n.agent.stderr, prefixWriter{n.name + " ", &r.log})
 	if r.plan.Churn || r.plan.Soak {
-		n.agent.app.sys = shortLivedSystem{n.sys}
+		n.agent.System = shortLivedSystem{n.sys}
 	}
 	// Clients can reach the process before it prints that it serves. If it has to enroll, it
 	// need not serve until then, because the servers wait for the old process to be declared failed.
 	r.starts++
-	process := processState{pid: r.starts, stopping: n.enrolls, done: n.agent.done, conn: n.conn, machine: n.sys.machine}
+	process := processState{pid: r.starts, stopping: n.enrolls, done: n.agent.Done(), conn: n.conn, machine: n.sys.Machine}
 	if old := n.process.Load(); old != nil {
 		process.changes = old.changes + 1
 	}
 	n.process.Store(&process)
-	serves := n.agent.start().stdout.until(func(text string) bool { return strings.HasSuffix(text, "\n") })
+	serves := n.agent.start(r.t).stdout.AwaitLine()
 	if !serves {
 		r.interrupt(n)
 		r.notef("%s did not start: %s", n.name, lastLines(n.agent.stderr.String(), 1))
@@ -390,7 +392,7 @@ func (r *operatorRun) startWithSeeds(n *managedNode, seeds []*managedNode) {
 // connect points the operator's commands and the clients at the node's address. An
 // existing connection stays if the address is the same, so sessions span restarts.
 func (r *operatorRun) connect(n *managedNode) {
-	addr := n.sys.machine.Host.Addr(7951)
+	addr := n.sys.Machine.Host.Addr(7951)
 	if r.plan.Secured {
 		addr = remote.UnixScheme + n.disk().Dir + "/" + agent.SocketFile
 	}
@@ -413,12 +415,12 @@ func (r *operatorRun) disconnect(n *managedNode) {
 }
 
 func (r *operatorRun) dial(addr, accessToken string) *client.Client {
-	o := &client.DialOptions{DialTo: r.bed.operator.dialAPI, AccessToken: accessToken, Lazy: true, FailFast: true, MaxBackoff: 250 * time.Millisecond}
+	o := &client.DialOptions{DialTo: r.workstation.DialAPI, AccessToken: accessToken, Lazy: true, FailFast: true, MaxBackoff: 250 * time.Millisecond}
 	c, err := client.Dial(context.Background(), addr, o)
 	if err != nil {
-		r.bed.t.Fatalf("dial %s: %v", addr, err)
+		r.t.Fatalf("dial %s: %v", addr, err)
 	}
-	r.bed.t.Cleanup(func() { c.Close() })
+	r.t.Cleanup(func() { c.Close() })
 	return c
 }
 
@@ -426,20 +428,20 @@ func (r *operatorRun) dial(addr, accessToken string) *client.Client {
 func (r *operatorRun) stop(n *managedNode) {
 	r.notef("stop %s", n.name)
 	r.load.burst()
-	if r.interrupt(n); n.agent.code != codeOK {
-		r.failf(operator.Stuck, "%s exits with code %d after SIGTERM: %s", n.name, n.agent.code, lastLines(n.agent.stderr.String(), 1))
+	if r.interrupt(n); n.agent.Code() != codeOK {
+		r.failf(operator.Stuck, "%s exits with code %d after SIGTERM: %s", n.name, n.agent.Code(), lastLines(n.agent.stderr.String(), 1))
 	}
 }
 
 func (r *operatorRun) interrupt(n *managedNode) {
 	n.setStopping(true)
-	n.agent.cancel(errInterrupted)
+	n.agent.Interrupt()
 	r.awaitExit(n)
 }
 
 func (r *operatorRun) awaitExit(n *managedNode) {
 	select {
-	case <-n.agent.done:
+	case <-n.agent.Done():
 	case <-time.After(time.Minute):
 		r.failf(operator.Stuck, "%s does not exit", n.name)
 	}
@@ -462,7 +464,7 @@ func (r *operatorRun) kill(nodes ...*managedNode) {
 		synctest.Wait()
 		n.disk().RollBack(files[i])
 		n.disk().Heal()
-		n.sys.machine.Host.Revive()
+		n.sys.Machine.Host.Revive()
 	}
 }
 
@@ -471,9 +473,9 @@ func (r *operatorRun) terminate(n *managedNode) {
 	r.notef("kill %s", n.name)
 	r.oracle.Crash(n.name, time.Now())
 	n.setStopping(true)
-	n.sys.machine.Host.Kill()
+	n.sys.Machine.Host.Kill()
 	n.disk().Fail(syscall.EIO)
-	n.agent.cancel(errInterrupted)
+	n.agent.Interrupt()
 }
 
 // run runs a command against a node, without a terminal.
@@ -485,11 +487,11 @@ func (r *operatorRun) run(at *managedNode, args ...string) result {
 
 // query is like run, but adds nothing to the timeline.
 func (r *operatorRun) query(at *managedNode, args ...string) result {
-	c := r.bed.command(args...).withEnv(map[string]string{"MESHKV_ADDR": at.addr})
+	c := newCommand(r.workstation, args...)
+	c.Env["MESHKV_ADDR"] = at.addr
 	ctx, cancel := context.WithTimeout(context.Background(), 2*procedureTimeout)
 	defer cancel()
-	code := c.app.run(ctx, args)
-	return result{code, c.stdout.String(), c.stderr.String()}
+	return c.run(ctx)
 }
 
 // must runs a command that has to succeed, and returns its stdout. If the command fails
@@ -619,9 +621,9 @@ const (
 )
 
 // A shortLivedSystem gives its agent the short timeouts.
-type shortLivedSystem struct{ *virtualSystem }
+type shortLivedSystem struct{ *clitest.System }
 
 func (s shortLivedSystem) Configure(cfg *node.Config) {
-	s.virtualSystem.Configure(cfg)
+	s.System.Configure(cfg)
 	cfg.SealAfter, cfg.ReapAfter, cfg.RenewAfter, cfg.RetireAfter = shortSealAfter, shortReapAfter, shortRenewAfter, shortRetireAfter
 }

@@ -1,4 +1,4 @@
-package commands
+package plans
 
 import (
 	"context"
@@ -37,7 +37,7 @@ func (r *operatorRun) perform(s operator.Step) {
 		operator.Create: r.create, operator.SetVoters: r.setVoters,
 	}[s.Procedure]
 	if procedure == nil {
-		r.bed.t.Fatalf("step %v needs TestFaultPlans", s)
+		r.t.Fatalf("step %v needs TestFaultPlans", s)
 	}
 	if reason := procedure(s); reason != "" {
 		r.skip(s, reason)
@@ -201,7 +201,7 @@ func (r *operatorRun) deleteRaftLog(n *managedNode) {
 	r.notef("delete %d Raft log segments of %s", len(segments), n.name)
 	for _, path := range segments {
 		if err := os.Remove(path); err != nil {
-			r.bed.t.Fatal(err)
+			r.t.Fatal(err)
 		}
 	}
 }
@@ -362,7 +362,7 @@ func (r *operatorRun) wrongClock(s operator.Step) (skipped string) {
 		r.stop(n)
 	}
 	r.notef("set the clock of %s off by %v", n.name, skew)
-	n.sys.machine.SkewClock(skew)
+	n.sys.Machine.SkewClock(skew)
 	if live || r.tryStart(n, r.otherServers(n)) { // a node may refuse an implausible clock
 		time.Sleep(3 * time.Second)
 		if len(r.nodes) > 1 {
@@ -372,7 +372,7 @@ func (r *operatorRun) wrongClock(s operator.Step) (skipped string) {
 	if n.running() {
 		r.stop(n)
 	}
-	n.sys.machine.SkewClock(0)
+	n.sys.Machine.SkewClock(0)
 	r.start(n)
 	r.awaitReady(n)
 	return ""
@@ -387,7 +387,7 @@ type savedBackup struct {
 
 func (r *operatorRun) takeBackup(s operator.Step) (skipped string) {
 	n := r.target(s)
-	r.backup = &savedBackup{filepath.Join(r.bed.t.TempDir(), "backup"), time.Now(), slices.Clone(r.strong)}
+	r.backup = &savedBackup{filepath.Join(r.t.TempDir(), "backup"), time.Now(), slices.Clone(r.strong)}
 	r.checkData(n)
 	r.must(n, "backup", r.backup.path)
 	return ""

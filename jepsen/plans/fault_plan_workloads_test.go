@@ -1,6 +1,6 @@
 //go:build linux
 
-package commands
+package plans
 
 import (
 	"context"
@@ -103,7 +103,7 @@ func (r *faultRun) startWorkloads() {
 	for i, name := range r.plan.Workloads {
 		w, known := workload.Find(name)
 		if !known || w.NeedsLab() {
-			r.bed.t.Fatalf("unknown workload %q; use any of %v", name, virtualWorkloads())
+			r.t.Fatalf("unknown workload %q; use any of %v", name, virtualWorkloads())
 		}
 		mode := client.EventualMode
 		if w.Strong {
@@ -113,7 +113,7 @@ func (r *faultRun) startWorkloads() {
 		j := &workloadJob{Workload: w}
 		h, err := history.Create(r.historyFile(j))
 		if err != nil {
-			r.bed.t.Fatal(err)
+			r.t.Fatal(err)
 		}
 		j.site = &workload.Site{
 			Nodes: workload.NodesOf(r.served), History: h, Keyspace: name, Seed: uint64(len(r.plan.String()) + i),
@@ -175,7 +175,7 @@ func (r *faultRun) closeHistories() {
 	for _, j := range r.jobs {
 		_ = j.stop() // stopWorkloads has reported the error, unless a violation came first
 		if err := j.site.History.Close(); err != nil {
-			r.bed.t.Error(err)
+			r.t.Error(err)
 		}
 	}
 }

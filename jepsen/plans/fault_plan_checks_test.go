@@ -1,6 +1,6 @@
 //go:build linux
 
-package commands
+package plans
 
 import (
 	"context"
@@ -177,7 +177,7 @@ func (r *faultRun) soak() {
 		{Name: "goroutines", Slack: leak, Noise: 0.05},
 		{Name: "bytes per second", Noise: 0.3},
 	}
-	network := r.bed.cluster.Net
+	network := r.bed.Cluster.Net
 	for range soakRounds {
 		sent := network.Sent()
 		r.replaceAgent()

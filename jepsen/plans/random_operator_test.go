@@ -1,8 +1,4 @@
-package commands
-
-// The random operator performs seeded sequences of documented procedures on a cluster
-// under client load, with the real commands and in virtual time. Package
-// internal/testutil/operator has the plans and the oracle. See jepsen/README.md.
+package plans
 
 import (
 	"flag"
@@ -99,7 +95,7 @@ func checkPlan(t *testing.T, plan operator.Plan, runPlan func(*testing.T, operat
 	if strings.HasPrefix(t.Name(), "TestRandomOperator") {
 		test = "TestRandomOperator"
 	}
-	t.Logf("shrunk to %d steps: %v\n%s\nlogs of all nodes: %s\nrerun with: go test ./internal/cli/commands -run '%s$' -operator.plan '%v'",
+	t.Logf("shrunk to %d steps: %v\n%s\nlogs of all nodes: %s\nrerun with: go test ./jepsen/plans -run '%s$' -operator.plan '%v'",
 		len(run.plan.Steps), run.violation, lastLines(run.timeline.String(), 40), saveLog(t, run.log.String()), test, run.plan)
 }
 

@@ -1,9 +1,6 @@
 //go:build linux
 
-package commands
-
-// Fault plans run the fault suite on whole nodes in virtual time: the workloads and checkers
-// of jepsen/, under faults, churn and the random operator's procedures. See jepsen/README.md.
+package plans
 
 import (
 	"fmt"

@@ -1,6 +1,6 @@
 //go:build linux && integration
 
-package commands
+package plans
 
 import "testing"
 

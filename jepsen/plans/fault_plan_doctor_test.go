@@ -1,6 +1,6 @@
 //go:build linux
 
-package commands
+package plans
 
 import (
 	"context"
@@ -53,11 +53,11 @@ func (r *faultRun) askDoctors(delay time.Duration, faults []*fault, until time.T
 		round.runs = append(round.runs, &doctorRun{node: n, process: n.process.Load()})
 	}
 	for _, run := range round.runs {
-		c := run.node.sys.command("doctor", "-o", "json", "--timeout", doctorTimeout.String(), "--addr", run.node.addr)
+		c := newCommand(run.node.sys, "doctor", "-o", "json", "--timeout", doctorTimeout.String(), "--addr", run.node.addr)
 		round.done.Go(func() {
 			time.Sleep(delay)
-			code := c.app.run(context.Background(), c.args)
-			run.result, run.ended = result{code, c.stdout.String(), c.stderr.String()}, time.Now()
+			run.result = c.run(context.Background())
+			run.ended = time.Now()
 			for _, other := range round.runs {
 				if other.process != nil && other.node.process.Load() == other.process && !other.process.stopping {
 					run.running = append(run.running, other.node.name)

@@ -1,6 +1,6 @@
 //go:build linux
 
-package commands
+package plans
 
 import (
 	"math/rand/v2"
@@ -150,7 +150,7 @@ func (r *faultRun) inject(s operator.Step, victims []*managedNode, confined bool
 	case s.Kind == operator.Starved, s.Kind == operator.StarvedAll:
 		f.hits, undo = starve(victims, time.Duration(1+s.Target%4)*500*time.Millisecond)
 	case !slices.Contains(faultKinds(), s.Kind):
-		r.bed.t.Fatalf("unknown fault %q; use one of %v", s.Kind, append(faultKinds(), operator.Starved, operator.StarvedAll))
+		r.t.Fatalf("unknown fault %q; use one of %v", s.Kind, append(faultKinds(), operator.Starved, operator.StarvedAll))
 	case isCut:
 		others := r.shuffled(s, victims...)
 		if i := slices.Index(others, r.contact(victims...)); i > 0 && k.One { // a single node may reach its seed
@@ -161,7 +161,7 @@ func (r *faultRun) inject(s operator.Step, victims []*managedNode, confined bool
 		victims[0].disk().Hang()
 		undo = victims[0].disk().Heal
 	case s.Kind == highLatency:
-		undo = setOnRoutes(r, machinesOf(victims), r.bed.cluster.Net.SetDelay, 100*time.Millisecond, nodetest.Latency)
+		undo = setOnRoutes(r, machinesOf(victims), r.bed.Cluster.Net.SetDelay, 100*time.Millisecond, nodetest.Latency)
 	default:
 		f.killed = victims
 		r.kill(victims...)
@@ -183,7 +183,7 @@ func (r *faultRun) inject(s operator.Step, victims []*managedNode, confined bool
 func starve(nodes []*managedNode, pause time.Duration) (hits func() int, undo func()) {
 	var all []*testnet.Starvation
 	for _, n := range nodes {
-		all = append(all, n.sys.machine.Host.Starve(pause))
+		all = append(all, n.sys.Machine.Host.Starve(pause))
 	}
 	hits = func() (sum int) {
 		for _, s := range all {
@@ -206,7 +206,7 @@ func (r *faultRun) cut(k cuts.Kind, a, b []string, confined bool) (hits func() i
 			pairs[p] = !confined || slices.Contains(a, p.From) || slices.Contains(a, p.To)
 		}
 	}
-	network, rng := r.bed.cluster.Net, rand.New(rand.NewPCG(1, 1))
+	network, rng := r.bed.Cluster.Net, rand.New(rand.NewPCG(1, 1))
 	filter := network.AddFilter(func(route testnet.Route, size int) bool {
 		udp := route.Traffic == testnet.Packets
 		return pairs[cuts.Pair{From: route.From, To: route.To}] && k.Selects(udp, size) && (k.Percent == 0 || udp && rng.IntN(100) < k.Percent)
@@ -234,13 +234,13 @@ func setOnRoutes[T any](r *faultRun, machines []string, set func(testnet.Route, 
 		}
 	}
 	setAll(machines, value)
-	setAll([]string{r.bed.operator.machine.Name()}, normal)
+	setAll([]string{r.workstation.Machine.Name()}, normal)
 	return func() { setAll(machines, normal) }
 }
 
 func machinesOf(nodes []*managedNode) (names []string) {
 	for _, n := range nodes {
-		names = append(names, n.sys.machine.Name())
+		names = append(names, n.sys.Machine.Name())
 	}
 	return names
 }

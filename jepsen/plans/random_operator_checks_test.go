@@ -1,4 +1,4 @@
-package commands
+package plans
 
 import (
 	"context"
@@ -147,7 +147,7 @@ func (r *operatorRun) checkHealthy() {
 			continue
 		}
 		facts.Running = append(facts.Running, n.name)
-		if time.Until(n.sys.machine.Now()).Abs() > 2*doctor.ClockTolerance {
+		if time.Until(n.sys.Machine.Now()).Abs() > 2*doctor.ClockTolerance {
 			facts.WrongClocks = append(facts.WrongClocks, n.name)
 		}
 	}
@@ -173,7 +173,7 @@ func (r *operatorRun) checkHealthy() {
 // checkAccessToken checks that every node of a secured cluster accepts the client.
 func (r *operatorRun) checkAccessToken() {
 	for _, n := range r.nodes {
-		c := r.dial("https://"+n.sys.machine.Host.Addr(7951), r.accessToken)
+		c := r.dial("https://"+n.sys.Machine.Host.Addr(7951), r.accessToken)
 		r.retry(operator.Stuck, maxWritePause, func(ctx context.Context) error {
 			if err := r.load.write(ctx, n.name, c, mainSpace, operator.Strong); err != nil {
 				return fmt.Errorf("write with an access token at %s: %w", n.name, err)
@@ -256,7 +256,7 @@ func (r *operatorRun) correctSeeds(findings []doctor.Finding) bool {
 		return false
 	}
 	n := r.find(findings[0].Nodes[0])
-	if slices.Equal(n.agent.args, n.agentArgs(r.otherServers(n))) {
+	if slices.Equal(n.agent.Args, n.agentArgs(r.otherServers(n))) {
 		return false
 	}
 	r.stop(n)

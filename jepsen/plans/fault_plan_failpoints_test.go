@@ -1,6 +1,6 @@
 //go:build linux && failpoints
 
-package commands
+package plans
 
 import (
 	"slices"
