@@ -36,7 +36,7 @@ var layers = [][]string{
 	{"/internal/endpoint..."},
 	{"/node"},
 	{"/node/internal..."},
-	{"/node/api", "/node/strong", "/node/holdings"},
+	{"/node/api", "/node/strong...", "/node/holdings"},
 	// The one exception to the directory tree: these rules are shared by the router and
 	// by released APIs that work without a router.
 	{"/node/internal/missing", "/node/internal/strongwrite"},

@@ -1,4 +1,4 @@
-package services_test
+package catalogtest
 
 import (
 	"net/http"

@@ -1,4 +1,4 @@
-package strong_test
+package spacetest
 
 import (
 	"testing"

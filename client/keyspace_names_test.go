@@ -1,4 +1,4 @@
-package trust_test
+package client_test
 
 import (
 	"strings"
@@ -12,7 +12,7 @@ import (
 
 // Grants accept the same keyspace names as package client. The rule is duplicated
 // because trust does not import client.
-func TestKeyspaceNamesMatchClientPackage(t *testing.T) {
+func TestGrantsAcceptTheSameKeyspaceNames(t *testing.T) {
 	names := rapid.OneOf(rapid.StringMatching(`[a-c9._-]{0,3}`), rapid.StringMatching(`[a-z0-9]{62,64}`), rapid.StringN(0, 2, 4))
 	rapid.Check(t, func(t *rapid.T) {
 		name := names.Draw(t, "name")
