@@ -4,14 +4,20 @@ export CGO_ENABLED = 0
 export GOFLAGS := $(shell go env GOFLAGS) -trimpath -tags=grpcnotrace
 INTEGRATION = -tags integration,grpcnotrace
 
-# The race detector needs cgo. It crashes when a synctest bubble runs on several CPUs
-# (golang/go#78156), hence -cpu 1. "make test" has already run go vet on the same code.
-RACE = CGO_ENABLED=1 go test -race -cpu 1 -vet=off -parallel 4 -timeout 20m
+# go test with progress and a summary. The packages precede the flags.
+RUNTESTS = go run ./internal/testutil/runtests
+
+# "make lint" runs all checks of go vet. The subset in go test would analyze every dependency a second time.
+ONCE = -count 1 -vet=off
+
+# The race detector needs CGO_ENABLED=1. It crashes when a synctest bubble runs on several CPUs
+# (golang/go#78156), hence -cpu 1.
+RACE = -race -cpu 1 -parallel 4 -timeout 20m
 
 # Pinned versions, so that a new check never fails an old commit.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.11.0
-LINTED = . valkeyrie bench compat/consul compat/etcd compat/redis .ci/apidiff
+LINTED = bench compat/consul compat/etcd compat/redis .ci/apidiff
 
 FUZZTIME ?= 100000x
 
@@ -22,7 +28,8 @@ ROUNDS ?= 5
 SIM_NODES ?= 10000
 SIM_SIZE ?= 256
 
-.PHONY: build demo test test-race test-smoke test-lean test-clients test-arm test-platforms test-newest test-all campaign mutants race fuzz vulnerabilities lint api
+.PHONY: build demo test test-harness test-race test-smoke test-lean test-all test-processes test-clients test-race-all test-fleet
+.PHONY: test-tags test-arm test-platforms test-newest campaign mutants race fuzz vulnerabilities lint api
 .PHONY: reference size bench bench-compare bench-fleet sim overlay-lab clean
 
 build: ## bin/meshkv, one static file
@@ -33,17 +40,38 @@ demo: build ## a cluster of 5 nodes in one process, with a shell
 
 # The tiers of tests; see docs/design/testing.md. Property tests draw new seeds
 # only in the campaign, so that a commit that passes once keeps passing.
-test test-race test-smoke test-arm test-newest test-all: export RAPID_SEED ?= 1
+test test-harness test-race test-race-all test-smoke test-processes test-arm test-newest test-all: export RAPID_SEED ?= 1
 
-test: ## unit, property and whole-cluster tests; needs only Go
-	go test -count 1 ./...
-	go -C valkeyrie test -count 1 ./...
+MODULE = github.com/meshkv/meshkv
+WORKSPACE = GOWORK='$(CURDIR)/.ci/valkeyrie.work'
 
-# A package that imports neither context nor sync is a pure core or a simulator.
-CONCURRENT = {{range .Imports}}{{if eq . "context" "sync"}}{{println $$.ImportPath}}{{end}}{{end}}
+# The packages that have tests.
+TESTED = $(or $(shell $(WORKSPACE) go list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... ./valkeyrie/...),$(error go list failed))
+
+# The fault harness, the simulators and the tooling. jepsen/upgrade tests the product's stored data.
+HARNESS = jepsen/% gossip/sim gossip/sim/% gossip/faultnet internal/testutil/% internal/base/plot
+
+# go test starts packages in the order of its arguments. The slowest go first, so that none of them runs alone at the end.
+SLOW = node internal/cli/commands jepsen/plans
+
+# Each of these functions takes a list of import paths.
+harness = $(filter-out $(MODULE)/jepsen/upgrade,$(filter $(HARNESS:%=$(MODULE)/%),$1))
+product = $(filter-out $(call harness,$1),$1)
+slow-first = $(foreach p,$(SLOW:%=$(MODULE)/%),$(filter $p,$1)) $(filter-out $(SLOW:%=$(MODULE)/%),$1)
+
+test: ## the product's unit, property and whole-cluster tests; needs only Go
+	@$(WORKSPACE) $(RUNTESTS) $(call slow-first,$(call product,$(TESTED))) $(ONCE)
+
+test-harness: ## the tests of the fault harness, the simulators and the tooling
+	@$(RUNTESTS) $(call slow-first,$(call harness,$(TESTED))) $(ONCE)
+
+# A package that imports neither context nor sync is a pure core or a simulator, unless it consists only of cluster tests.
+CLUSTER_TESTS = jepsen/plans internal/backup/backuptest internal/services/catalogtest node/strong/internal/spacetest
+CONCURRENT = $(CLUSTER_TESTS:%=$(MODULE)/%) \
+	$(or $(shell go list -e -f '{{range .Imports}}{{if eq . "context" "sync"}}{{println $$.ImportPath}}{{end}}{{end}}' ./...),$(error go list failed))
 
 test-race: ## the concurrent packages under the race detector
-	$(RACE) -count 1 $$(go list -f '$(CONCURRENT)' ./... | uniq)
+	@CGO_ENABLED=1 $(RUNTESTS) $(call slow-first,$(filter $(CONCURRENT),$(TESTED))) $(ONCE) $(RACE)
 
 SMOKE = EndpointsOfAgentProcess AgentSurvivesSIGHUPAndSIGPIPE KilledAgentKeepsDurablePuts CommandAsProcess \
 	SocketOfSecuredAgent UnderServiceManager LockChild LockChildWithNode LockIsHeldForWorkers \
@@ -53,30 +81,41 @@ test-smoke: ## one real-process test per endpoint, signals, a rolling upgrade, a
 	.ci/real-time $(SMOKE)
 
 test-lean: ## a node that was built without the optional parts, beside a complete agent
-	go test -count 1 -tags meshkv_lean,grpcnotrace ./compat/lean
+	go vet -tags meshkv_lean,grpcnotrace ./compat/lean
+	$(RUNTESTS) ./compat/lean $(ONCE) -tags meshkv_lean,grpcnotrace
 
-# Run ". .ci/tools" first to install the external programs.
-test-all: test ## adds the race detector, real processes, upgrades, real clients, host programs, other platforms and 300 nodes
-	$(RACE) -count 1 ./...
-	cd valkeyrie && $(RACE) -count 1 ./...
-	cd bench && $(RACE) -count 1 ./...
+# The parts of test-all, in order. Run ". .ci/tools" before you make one of them directly.
+PARTS = test-processes test-clients test test-harness test-race-all test-lean test-fleet test-tags test-arm test-platforms test-newest
+
+test-all: ## installs the external programs, makes all PARTS, and fails if a test lacks a program; needs root
+	@.ci/all $(PARTS)
+
+test-processes: ## the tests tagged "integration": real processes, upgrades, containers and kernel faults
 	.ci/real-time
-	$(MAKE) test-lean test-clients test-arm test-platforms test-newest
-	for part in server http metrics schema; do go build -tags meshkv_no$$part,grpcnotrace ./node ./etcd ./redis || exit; done
-	go test -count 1 -timeout 30m ./internal/testutil/nodetest -run TestFleet -fleet 300
 
 test-clients: ## third-party clients of etcd, Consul and Redis
-	go -C compat/etcd test -count 1 $(TESTFLAGS) $(INTEGRATION) .
-	go -C compat/consul test -count 1 -p 1 $(TESTFLAGS) $(INTEGRATION) ./...
-	go -C compat/redis test -count 1 -parallel 8 $(TESTFLAGS) $(INTEGRATION) .
+	status=0; \
+	$(RUNTESTS) -C compat/etcd . $(ONCE) $(TESTFLAGS) $(INTEGRATION) || status=1; \
+	$(RUNTESTS) -C compat/consul ./... $(ONCE) -p 1 $(TESTFLAGS) $(INTEGRATION) || status=1; \
+	$(RUNTESTS) -C compat/redis . $(ONCE) -parallel 8 $(TESTFLAGS) $(INTEGRATION) || status=1; \
+	exit $$status
+
+test-race-all: ## test, test-harness and the benchmarks' own tests under the race detector
+	@CGO_ENABLED=1 $(WORKSPACE) $(RUNTESTS) $(call slow-first,$(TESTED)) $(ONCE) $(RACE)
+	CGO_ENABLED=1 $(RUNTESTS) -C bench ./... $(ONCE) $(RACE)
+
+test-fleet: ## 300 nodes in virtual time
+	$(RUNTESTS) ./internal/testutil/nodetest $(ONCE) -timeout 30m -run TestFleet -fleet 300
+
+test-tags: ## builds a node without each of its optional parts
+	for part in server http metrics schema; do go build -tags meshkv_no$$part,grpcnotrace ./node ./etcd ./redis || exit; done
 
 test-arm: export GOARCH = arm
 test-arm: ## builds everything for 32-bit ARM, and runs clusters under qemu
 	go build ./...
-	if command -v qemu-arm-static >/dev/null; then \
-		go test -count 1 -exec qemu-arm-static -timeout 30m ./client/wire ./internal/testutil/nodetest && \
-		go run -exec qemu-arm-static ./cmd/meshkv demo </dev/null; \
-	else echo "SKIPPED: qemu-user-static is not installed"; fi
+	@command -v qemu-arm-static >/dev/null || { echo "SKIPPED: qemu-user-static is not installed"; exit; }; set -x; \
+	go test $(ONCE) -exec qemu-arm-static -timeout 30m ./client/wire ./internal/testutil/nodetest && \
+	go run -exec qemu-arm-static ./cmd/meshkv demo </dev/null
 
 test-platforms: ## builds every released binary, and type-checks the tests for Windows and macOS
 	for os in linux darwin windows; do for arch in amd64 arm64; do \
@@ -86,19 +125,16 @@ test-platforms: ## builds every released binary, and type-checks the tests for W
 	GOOS=darwin GOARCH=arm64 go vet ./...
 
 test-newest: ## the default tests with the newest version of every dependency
-	.ci/newest ./...
+	@.ci/newest $(call slow-first,$(filter-out $(MODULE)/valkeyrie%,$(TESTED)))
 
 # A release run fails if a test is skipped because the machine lacks something.
-NO_SKIPS = $(CURDIR)/.ci/no-skips
-RELEASE_TEST = -exec '$(NO_SKIPS)' -timeout 4h
-
 # Run "MESH_LONG=1 . .ci/tools" first. The last step is the only one that needs the internet.
 campaign: mutants fuzz ## everything that takes longer or draws new seeds; several hours
-	MESH_LONG=1 go test -count 1 -p 1 $(RELEASE_TEST) $(INTEGRATION) ./...
-	MESH_LONG=1 go test -count 1 $(RELEASE_TEST) -tags failpoints,grpcnotrace ./jepsen/plans -run TestFaultPlansReachFailpoints
-	MESH_LONG=1 $(MAKE) test-clients TESTFLAGS="$(RELEASE_TEST)"
+	MESH_LONG=1 .ci/no-skips $(RUNTESTS) ./... $(ONCE) -p 1 -timeout 4h $(INTEGRATION)
+	MESH_LONG=1 .ci/no-skips $(RUNTESTS) ./jepsen/plans $(ONCE) -timeout 4h -tags failpoints,grpcnotrace -run TestFaultPlansReachFailpoints
+	MESH_LONG=1 .ci/no-skips $(MAKE) test-clients TESTFLAGS='-timeout 4h'
 	go -C bench run ./compare -base f258ae5 -rounds 1
-	'$(NO_SKIPS)' go run ./jepsen/cmd/jepsen suite -budget 30m
+	.ci/no-skips go run ./jepsen/cmd/jepsen suite -budget 30m
 	$(MAKE) bench-fleet
 	$(MAKE) vulnerabilities
 
@@ -106,10 +142,10 @@ mutants: ## checks that the tests catch every deliberate bug
 	go test -count 1 $(INTEGRATION) -timeout 1h ./crdt/model -run TestMutantRules -mutants -1
 	go test -count 1 $(INTEGRATION) -timeout 1h ./jepsen/mutants -run TestChecksAreNeeded -mutant all
 	go test -count 1 $(INTEGRATION) -timeout 1h ./jepsen/mutants -run TestOperatorCatchesMutants -mutant all
-	'$(NO_SKIPS)' go run ./jepsen/cmd/jepsen mutants -jobs 3
+	.ci/no-skips go run ./jepsen/cmd/jepsen mutants -jobs 3
 
 race: ## the default tests five times under the race detector
-	$(RACE) -count 5 -timeout 30m ./...
+	CGO_ENABLED=1 $(RUNTESTS) ./... $(RACE) -vet=off -count 5 -timeout 30m
 
 fuzz: ## every fuzz target, for FUZZTIME inputs
 	.ci/fuzz $(FUZZTIME)
@@ -121,6 +157,9 @@ vulnerabilities: ## known vulnerabilities in dependencies; needs the internet
 # The linters for Python, JavaScript and the workflow come from ". .ci/tools".
 lint: ## gofmt, go vet, staticcheck, ruff, oxlint, actionlint, and the types of the web UI and the examples
 	! gofmt -l . | grep .
+	$(WORKSPACE) go vet $(INTEGRATION) ./... ./valkeyrie/...
+	$(WORKSPACE) go run $(STATICCHECK) $(INTEGRATION) ./... ./valkeyrie/...
+	go -C valkeyrie list -deps -test ./... >/dev/null # checks its go.mod and go.sum without the workspace
 	for module in $(LINTED); do \
 		go -C $$module vet $(INTEGRATION) ./... && go -C $$module run $(STATICCHECK) $(INTEGRATION) ./... || exit; \
 	done
@@ -134,7 +173,7 @@ lint: ## gofmt, go vet, staticcheck, ruff, oxlint, actionlint, and the types of 
 # One package at a time, because several packages write docs/limits.md.
 reference: ## regenerates the commands, settings, metrics, routes and limits under docs/
 	MESH_UPDATE=1 go test -count 1 -p 1 -vet=off -run 'Reference$$' \
-		$$(git grep -l --untracked '^func Test.*Reference(' -- '*_test.go' | sed 's|^|./|; s|/[^/]*$$||' | sort -u)
+		$$(grep -rl --include '*_test.go' --exclude-dir bin --exclude-dir node_modules '^func Test.*Reference(' . | sed 's|/[^/]*$$||' | sort -u)
 
 api: ## fails if the Go API is incompatible with the last release, or an engine package has grown
 	go -C .ci/apidiff run .
