@@ -19,3 +19,10 @@ func (s *Server) CheckRead(keyspace, key string) error {
 func (s *Server) HasAnyPermission() bool {
 	return s.guard == nil || s.guard.principal.permissions().requireAny() == nil
 }
+
+// MayList reports whether the client bound to s may list all keys of a keyspace. It records
+// no denial in the audit log.
+func (s *Server) MayList(keyspace string) bool {
+	call := &client.Call{Op: client.OpList, Keyspace: keyspace}
+	return s.guard == nil || s.guard.decide(context.Background(), s.guard.principal.permissions(), call) == nil
+}

@@ -1,7 +1,9 @@
 package redis
 
 import (
+	"context"
 	"fmt"
+	"math"
 	"os"
 	"runtime"
 	"slices"
@@ -85,9 +87,59 @@ func (c *conn) infoKeyspace(b *strings.Builder) {
 		name := c.server.opts.keyspace(n)
 		for i := range all {
 			if all[i].Name == name && all[i].Keys > 0 {
-				fmt.Fprintf(b, "db%d:keys=%d,expires=0,avg_ttl=0\r\n", n, all[i].Keys)
+				size := c.measureDatabase(name, all[i].Keys)
+				fmt.Fprintf(b, "db%d:keys=%d,expires=%d,avg_ttl=%d\r\n", n, size.keys, size.expiring, size.averageTTL)
 			}
 		}
+	}
+}
+
+// A databaseSize holds the figures of one line of INFO keyspace.
+type databaseSize struct {
+	keys       int
+	expiring   int   // keys with a TTL, or notCounted
+	averageTTL int64 // of those keys, in milliseconds, or notCounted
+}
+
+const (
+	// maxCountedKeys is the size of the largest database whose TTLs INFO counts. Replicas keep
+	// no such count, so INFO lists the keys, and some clients send it on every new connection.
+	maxCountedKeys = 1000
+	// countTimeout limits that listing, which can wait for a replica to catch up.
+	countTimeout = 250 * time.Millisecond
+	// notCounted replaces an unknown figure. The field cannot be omitted or hold a word,
+	// because exporters then discard the whole line, including the number of keys.
+	notCounted = -1
+)
+
+// measureDatabase counts the TTLs in the local replica of a keyspace that has about the given
+// number of keys. It counts only a small keyspace of which the client may read every key.
+func (c *conn) measureDatabase(keyspace string, keys int) databaseSize {
+	unknown := databaseSize{keys, notCounted, notCounted}
+	if keys > maxCountedKeys || !c.api.MayList(keyspace) {
+		return unknown
+	}
+	ctx, cancel := context.WithTimeout(c.context(), countTimeout)
+	defer cancel()
+	var size databaseSize
+	var totalTTL int64
+	now := nowMillis()
+	for o := (client.ListOptions{KeysOnly: true, Local: true, Limit: maxCountedKeys + 1}); ; {
+		r, err := c.api.Call(ctx, &client.Call{Op: client.OpList, Keyspace: keyspace, List: &o})
+		if size.keys += len(r.Entries); err != nil || size.keys > maxCountedKeys {
+			return unknown
+		}
+		for i := range r.Entries {
+			if expires := r.Entries[i].Expires; !expires.IsZero() {
+				size.expiring++
+				totalTTL += min(max(expires.UnixMilli()-now, 0), math.MaxInt64/maxCountedKeys)
+			}
+		}
+		if !r.More || len(r.Entries) == 0 {
+			size.averageTTL = totalTTL / int64(max(size.expiring, 1))
+			return size
+		}
+		o.After = r.Entries[len(r.Entries)-1].Key
 	}
 }
 
