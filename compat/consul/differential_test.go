@@ -180,9 +180,13 @@ func TestDifferencesAreDocumented(t *testing.T) {
 	page, err := os.ReadFile("../../docs/consul.md")
 	check(t, err)
 	_, section, _ := strings.Cut(string(page), "## Differences from Consul")
+	details, err := os.ReadFile("../../docs/design/consul.md")
+	check(t, err)
+	_, smaller, _ := strings.Cut(string(details), "## Smaller differences from Consul")
+	section += smaller
 	for _, d := range knownDifferences {
 		if !slices.ContainsFunc(strings.Split(section, "\n"), func(row string) bool { return strings.HasPrefix(row, "| "+d.subject+" |") }) {
-			t.Errorf("docs/consul.md has no row for the difference %q", d.subject)
+			t.Errorf("neither docs/consul.md nor docs/design/consul.md has a row for the difference %q", d.subject)
 		}
 	}
 }
