@@ -30,7 +30,15 @@ archives:
     format_overrides:
       - goos: windows
         formats: [zip]
-    files: [LICENSE, README.md, CHANGELOG.md, dist-docs/**/*, packaging/meshkv.toml, packaging/script-checks.conf, packaging/systemd/*, packaging/scripts/*, packaging/monitoring/*]
+    files:
+      - {src: dist-docs/manual, dst: .} # README.md, LICENSE, docs/ and more; see internal/cli/userdocs
+      - dist-docs/man/*
+      - dist-docs/completions/*
+      - packaging/meshkv.toml
+      - packaging/script-checks.conf
+      - packaging/systemd/*
+      - packaging/scripts/*
+      - packaging/monitoring/*
 
 nfpms:
   - package_name: meshkv
@@ -61,6 +69,9 @@ nfpms:
         dst: /usr/share/meshkv/script-checks.conf
       - src: packaging/monitoring/*
         dst: /usr/share/meshkv/monitoring/
+      - src: dist-docs/manual
+        dst: /usr/share/doc/meshkv
+        type: tree
       - src: LICENSE
         dst: /usr/share/doc/meshkv/copyright
         packager: deb

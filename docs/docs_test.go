@@ -23,15 +23,21 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// pages returns the Markdown files of the repository. It skips the directories that hold third-party programs.
+// pages returns the Markdown files of the repository.
 func pages(t *testing.T) []string {
+	t.Helper()
+	return files(t, func(path string) bool { return filepath.Ext(path) == ".md" })
+}
+
+// files returns the files of the repository that match. It skips the directories that hold third-party programs or build output.
+func files(t *testing.T, match func(path string) bool) []string {
 	t.Helper()
 	var found []string
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && (strings.HasPrefix(d.Name(), ".") && path != "." || path == "bin" || d.Name() == "node_modules") {
+		if err == nil && d.IsDir() && (strings.HasPrefix(d.Name(), ".") && path != "." || path == "bin" || path == "dist" || path == "dist-docs" || d.Name() == "node_modules") {
 			return filepath.SkipDir
 		}
-		if filepath.Ext(path) == ".md" {
+		if err == nil && !d.IsDir() && match(path) {
 			found = append(found, path)
 		}
 		return err
@@ -107,6 +113,31 @@ func TestLinks(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// TestPagesThatSourcesName checks the pages and headings that the code, the web UI, the chart, the alert rules and the
+// other packaged files refer to, in messages or in comments. Such a reference starts with "docs/".
+func TestPagesThatSourcesName(t *testing.T) {
+	mention := regexp.MustCompile(`\b(docs/[\w/-]+\.(?:md|yaml))(?:#([\w-]+))?`)
+	source := regexp.MustCompile(`\.(go|js|ts|html|yaml|json|tpl|txt|toml|conf|service|timer|sh)$`)
+	mentions := 0
+	for _, path := range files(t, func(path string) bool { return source.MatchString(path) && !strings.HasSuffix(path, "_test.go") }) {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range mention.FindAllStringSubmatch(string(text), -1) {
+			mentions++
+			if _, err := os.Stat(m[1]); err != nil {
+				t.Errorf("%s names %s: %v", path, m[0], err)
+			} else if m[2] != "" && !anchors(t, m[1])[m[2]] {
+				t.Errorf("%s names %s: the page has no such heading", path, m[0])
+			}
+		}
+	}
+	if mentions < 20 {
+		t.Errorf("got %d references to pages, want at least 20", mentions)
 	}
 }
 

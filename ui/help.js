@@ -13,6 +13,16 @@ const terms = [
   ['Fencing token', 'A number that increases with each grant of a lock, so that other systems can reject a former holder.'],
 ]
 
+const manual = 'https://github.com/meshkv/meshkv/blob/main/'
+
+const pages = [
+  ['README.md', 'Overview, and a list of all pages'],
+  ['docs/concepts.md#glossary', 'Glossary'],
+  ['docs/troubleshooting.md#warnings', 'Warnings and their fixes'],
+  ['docs/runbooks.md', 'Runbooks'],
+  ['docs/cli.md', 'Commands'],
+]
+
 const shortcuts = [['1 to 7', 'Switch views'], ['/', 'Focus the filter'], ['↑ ↓', 'Move through the keys'], ['Escape', 'Close the open key']]
 
 /** @param {{items: string[][]}} props */
@@ -21,6 +31,7 @@ const Definitions = ({ items }) => html`<dl class="definitions">${items.map(([te
 export const Help = () => html`
   <${Section} id="terms" title="Terms"><${Definitions} items=${terms} /><//>
   <${Section} id="shortcuts" title="Keyboard shortcuts"><${Definitions} items=${shortcuts} /><//>
-  <${Section} id="manual" title="More help">
-    <p><code>meshkv doctor</code> checks every node and suggests fixes. <code>meshkv --help</code> lists all commands. The manual is in the <code>docs</code> directory of the source code.</p>
+  <${Section} id="manual" title="Manual">
+    <ul>${pages.map(([page, title]) => html`<li key=${page}><a href=${manual + page} target="_blank" rel="noreferrer">${title}</a></li>`)}</ul>
+    <p>Without internet access, read the copy in <code>/usr/share/doc/meshkv</code>, which the package installs. <code>meshkv doctor</code> checks every node and suggests fixes, and <code>meshkv help --all</code> lists all commands.</p>
   <//>`

@@ -171,7 +171,10 @@ try {
       await row(page, /^web-3 \w{8} unreachable/)
       await row(page, /^web-1 \w{8} ok/)
     },
-    'help': (page) => page.getByText('Fencing token').waitFor(),
+    'help': async (page) => {
+      await page.getByText('Fencing token').waitFor()
+      await page.locator('a[href$="/docs/runbooks.md"]').waitFor()
+    },
   }, mockConflict)
 
   await checkViews('problem', {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/helptext"
+	"github.com/meshkv/meshkv/internal/cli/userdocs"
 )
 
 func init() { cobra.EnableCommandSorting = false } // list commands in the order in which they are added
@@ -134,6 +135,13 @@ func (a *app) printHelp(cmd *cobra.Command, all bool) {
 		fmt.Fprint(a.stdout, helptext.Page(cmd, width))
 	} else {
 		fmt.Fprint(a.stdout, helptext.Overview(cmd, everydayCommands, width))
+	}
+	if !cmd.HasParent() {
+		if all {
+			fmt.Fprintln(a.stdout)
+		}
+		executable, _ := os.Executable() // if the path is unknown, Location returns the URL
+		fmt.Fprintln(a.stdout, "Manual:", userdocs.Location(executable))
 	}
 }
 

@@ -65,6 +65,14 @@ func TestHelpStartsWithEverydayCommands(t *testing.T) {
 	}
 }
 
+func TestHelpLeadsToTheManual(t *testing.T) {
+	for _, args := range [][]string{{"--help"}, {"help", "--all"}} {
+		if got := must(t, args...); !strings.Contains(got, "\nManual: https://github.com/meshkv/meshkv#readme") {
+			t.Errorf("meshkv %s does not name the manual:\n%s", args, got)
+		}
+	}
+}
+
 func TestGuessedCommands(t *testing.T) {
 	for guess, want := range map[string]string{
 		"kv get a/b":                "get",

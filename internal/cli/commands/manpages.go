@@ -13,10 +13,12 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
+
+	"github.com/meshkv/meshkv/internal/cli/userdocs"
 )
 
-// With the manpages build tag, the binary only writes man pages and shell completions
-// into a directory and exits. This keeps the generator out of the released binary.
+// With the manpages build tag, the binary only writes the manual, man pages and shell completions
+// into a directory and exits. It must run in the root of the repository. The tag keeps the generator out of the released binary.
 func init() {
 	if len(os.Args) != 2 {
 		fmt.Fprintln(os.Stderr, "usage: go run -tags manpages ./cmd/meshkv DIR")
@@ -37,7 +39,9 @@ func writeManual(dir string) error {
 		}
 	}
 	root := newApp(nil, nil, nil, os.LookupEnv).rootCommand()
+	root.Long += "\n\nThe package installs the manual as /usr/share/doc/meshkv/README.md. It is also at " + userdocs.Repository + "."
 	return errors.Join(
+		userdocs.Write(filepath.Join(dir, "manual"), os.DirFS(".")),
 		writePages(root, pages),
 		root.GenBashCompletionFileV2(filepath.Join(completions, "meshkv.bash"), true),
 		root.GenZshCompletionFile(filepath.Join(completions, "_meshkv")),

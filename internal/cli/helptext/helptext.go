@@ -34,8 +34,8 @@ func Page(cmd *cobra.Command, width int) string {
 func Overview(root *cobra.Command, names []string, width int) string {
 	var b strings.Builder
 	b.WriteString(wrap("", root.Short+".", "", width))
-	section(&b, "Everyday commands:", list(root, width, func(sub *cobra.Command) bool { return slices.Contains(names, sub.Name()) }))
-	more := fmt.Sprintf("A key is written KS/KEY, where KS is its keyspace. '%s help COMMAND' describes a command, and '%[1]s help --all' lists all of them.", root.Name())
+	section(&b, "Everyday commands (a key is written KS/KEY, where KS is its keyspace):", list(root, width, func(sub *cobra.Command) bool { return slices.Contains(names, sub.Name()) }))
+	more := fmt.Sprintf("'%s help COMMAND' describes a command; '%[1]s help --all' lists all commands.", root.Name())
 	return b.String() + "\n" + wrap("", more, "", width)
 }
 
