@@ -81,7 +81,7 @@ paths:
       summary: Delete a key
       tags: [keys]
       description: >-
-        Returns `{"deleted":bool,"version","token"}`. The version and token are empty if the key did not exist.
+        Returns `{"deleted":bool,"version","token"}`. The version and the consistency token are empty if the key did not exist.
       operationId: deleteKv
       parameters:
         - $ref: "#/components/parameters/durable"
@@ -600,7 +600,7 @@ paths:
       summary: Campaign in an election, and wait until elected
       tags: [strong]
       description: >-
-        Body: `{"session","value","wait"}`. Returns `{"leader","value","token","known":true}`. `leader` is the session ID.
+        Body: `{"session","value","wait"}`. Returns `{"leader","value","token","known":true}`. `leader` is the ID of the leader's lease session.
       operationId: postElection
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ClaimBody"}}}}
       responses:
@@ -766,7 +766,7 @@ paths:
       summary: Renew a lease session
       tags: [strong]
       description: >-
-        A keep-alive: renews the session for another `ttl`, and returns the session's `id` and `ttl`. Fails with `409 session_lost` if the session has expired.
+        This keep-alive extends the lease session by another `ttl`. Returns its `id` and `ttl`. Fails with `409 session_lost` if the session has expired.
       operationId: putSession
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Session"}}}}
@@ -795,7 +795,7 @@ paths:
       summary: List keyspaces
       tags: [keyspaces]
       description: >-
-        Returns an object with the list `keyspaces`. Each keyspace has the fields `name`, `mode`, `members` (the nodes that have a replica), `keys`, `cells`, `bytes` and `digest`. `cells` counts the stored values, including concurrent values and the elements of sets, maps and logs. `conflicts`, if present, counts the keys that have concurrent values. If `size_unknown` is true, the node has no usable replica of that strong keyspace, so ignore `keys`, `cells` and `bytes`.
+        Returns an object with the list `keyspaces`. Each keyspace has the fields `name`, `mode`, `members` (the nodes that have a replica), `keys`, `cells`, `bytes` and `digest`. `conflicts`, if present, counts the keys that have concurrent values. If `size_unknown` is true, the node has no usable replica of that strong keyspace, so ignore `keys`, `cells` and `bytes`.
       operationId: listKeyspaces
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Keyspaces"}}}}
@@ -840,7 +840,7 @@ paths:
       summary: Describe the replicas of a strong keyspace
       tags: [voters]
       description: >-
-        Returns the state of the keyspace's Raft group. Use `_system` as the keyspace name for the placement table, which lists the servers and strong keyspaces.
+        Returns the state of the keyspace's Raft group. Use `_system` as the keyspace name for the [placement table](concepts.md#glossary).
       operationId: getKeyspacesStrong
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/StrongInfo"}}}}
@@ -1281,7 +1281,7 @@ paths:
       summary: List members
       tags: [members]
       description: >-
-        Returns an object with the list `members`. Each member has the fields `name`, `addr`, `status`, `zone`, `roles` and `inc` (the ID of its current run), and optionally `api_addr`, `rtt_ms`, `connection` and `via`. `connection` is `relay` for a member [behind NAT](operations.md#machines-behind-nat), and `gateway` for one that [reaches only some members](operations.md#networks-behind-a-gateway). `via` names the members that carry its traffic. `status` is `alive`, `suspect`, `failed` or `left`, as this node sees it. `last_seen` is when this node declared a failed member failed, unless that was before its own start.
+        Returns an object with the list `members`. Each member has the fields `name`, `addr`, `status`, `zone`, `roles` and `inc` (its incarnation), and optionally `api_addr`, `rtt_ms`, `connection` and `via`. `connection` is `relay` for a member [behind NAT](operations.md#machines-behind-nat), and `gateway` for one that [reaches only some members](operations.md#networks-behind-a-gateway). `via` names the members that carry its traffic. `status` is `alive`, `suspect`, `failed` or `left`, as this node sees it. `last_seen` is when this node declared a failed member failed, unless that was before its own start.
       operationId: getMembers
       parameters:
         - {name: member, in: query, description: Return this member's response instead of the target node's, schema: {type: string}}
@@ -1340,7 +1340,7 @@ paths:
       summary: Read the caller's identity and permissions
       tags: [sign-in]
       description: >-
-        Returns `{"secured","signed_in","client","read":[…],"write":[…],"admin":[…]}`: the caller's identity and permissions.
+        Returns `{"secured","signed_in","client","read":[…],"write":[…],"admin":[…]}`.
       operationId: getSignIn
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/SignedIn"}}}}
@@ -1367,7 +1367,7 @@ paths:
       summary: Leave the cluster permanently, and stop
       tags: [members]
       description: >-
-        The node leaves the cluster permanently, returns `{"left":true}`, and exits. A server first moves its replicas away, and continues to move them even if the request times out. If the node cannot leave safely, the request fails with `409 conflict` or `503 no_quorum`, and the message says what would be lost. `?force=true` makes the node leave anyway; the response then has that message in `"overridden"`.
+        The node returns `{"left":true}`, and exits. A server first moves its replicas away, and continues to move them even if the request times out. If the node cannot leave safely, the request fails with `409 conflict` or `503 no_quorum`, and the message says what would be lost. `?force=true` makes the node leave anyway; the response then has that message in `"overridden"`.
       operationId: postLeave
       parameters:
         - {name: force, in: query, description: Leave even if data is lost, schema: {type: boolean}}
@@ -1385,7 +1385,7 @@ paths:
       summary: Mark a failed member as left
       tags: [members]
       description: >-
-        Marks a failed member as left on all nodes, and returns `{"left":name}`. Fails with `400 bad_request` if the member is alive. It also frees the member's [container subnet](network.md#remove-a-host), if it has one, which needs a quorum.
+        The change applies on all nodes. Returns `{"left":name}`. Fails with `400 bad_request` if the member is alive. It also frees the member's [container subnet](network.md#remove-a-host), if it has one, which needs a quorum.
       operationId: postMembersForceLeave
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/MemberLeft"}}}}
@@ -1418,7 +1418,7 @@ paths:
       summary: List clients and their permissions
       tags: [clients]
       description: >-
-        Returns an object with the list `clients`. Each client has a `name`, and its permissions in the optional lists `read`, `write` and `admin`. `tokens` is the number of its valid access tokens, and the optional `expires` is when the newest token expires.
+        Returns an object with the list `clients`. Each client has a `name`, and its permissions in the optional lists `read`, `write` and `admin`. `tokens` is the number of its valid access tokens, and the optional `expires` is when the newest of them expires.
       operationId: listClients
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Clients"}}}}
@@ -1434,7 +1434,7 @@ paths:
       summary: Grant permissions to a client, or issue an access token
       tags: [clients]
       description: >-
-        Body: `{"read":["KS"],"write":["KS/PREFIX"],"admin":["*"],"only":bool,"token":bool,"undo":bool,"valid":"720h"}`. Creates or updates the client, and returns it. The listed permissions are added to the existing ones; with `only`, they replace the existing ones. With `token`, the response contains a new access token, which you cannot retrieve again later. The client's earlier tokens then expire within an hour. `valid` optionally sets the lifetime of the new token. Within that hour, `undo` withdraws the newest token and keeps the one that it replaced, to which `valid` then applies.
+        Body: `{"read":["KS"],"write":["KS/PREFIX"],"admin":["*"],"only":bool,"token":bool,"undo":bool,"valid":"720h"}`. Creates or updates the client, and returns it. The listed permissions are added to the existing ones; with `only`, they replace the existing ones. With `token`, the response contains a new access token, which you cannot retrieve again later. The client's earlier access tokens then expire within an hour. `valid` optionally sets the lifetime of the new token. Within that hour, `undo` withdraws the newest token and keeps the one that it replaced, to which `valid` then applies.
       operationId: postClients
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ClientBody"}}}}
       responses:
@@ -1462,7 +1462,7 @@ paths:
       summary: Create a join token
       tags: [clients]
       description: >-
-        Body: `{"server":bool,"valid":"1h","rotate":bool,"names":["HOST"]}`. Returns `{"token","addr","server","valid"}`. A new node joins with `--join TOKEN@HOST`. In the request, `rotate` invalidates all earlier join tokens, and `names` adds host names to the certificates that are issued with this token.
+        Body: `{"server":bool,"valid":"1h","rotate":bool,"names":["HOST"]}`. Returns `{"token","addr","server","valid"}`. A new node joins with `meshkv join TOKEN@HOST`. In the request, `rotate` invalidates all earlier join tokens, and `names` adds host names to the certificates that are issued with this token.
       operationId: postJoinTokens
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/JoinTokenBody"}}}}
       responses:
@@ -1583,7 +1583,7 @@ components:
     server: {name: server, in: path, required: true, description: The name of a server, schema: {type: string}}
     durable: {name: durable, in: query, description: Wait until the write is on this node's disk, schema: {type: boolean}}
     acks: {name: acks, in: query, description: "Wait until this many members have the write: `local`, `quorum`, `all` or a number. See [write concern](guarantees.md#write-concern)", schema: {type: string}}
-    afterToken: {name: after, in: query, description: "First wait until the node has the writes that this consistency token covers. If you have no token yet, pass an empty value. The response then has a token that covers all writes that the node has seen", schema: {type: string}}
+    afterToken: {name: after, in: query, description: "First wait until the node has the writes that this consistency token covers. If you have none yet, pass an empty value. The response then has a consistency token that covers all writes that the node has seen", schema: {type: string}}
     seen: {name: seen, in: query, description: "First wait until the node has the writes that this consistency token covers. Lists use this name because they use `after` for pagination", schema: {type: string}}
     ttl: {name: ttl, in: query, description: "Expire the entry after this duration, such as `30s`. A strong keyspace rounds it up to milliseconds. In a set or map, it applies only to the elements or fields that the request adds", schema: {type: string}}
     ephemeral: {name: ephemeral, in: query, description: "Keep the entry visible only while the node that serves the request is alive. In a set or map, it applies only to the elements or fields that the request adds", schema: {type: boolean}}
@@ -1593,7 +1593,7 @@ components:
     guard: {name: guard, in: query, description: "`TOKEN:LOCK`. Write only if the lock is held with this fencing token; otherwise fail with `409 not_held` (strong keyspaces)", schema: {type: string}}
     boundTo: {name: session, in: query, description: Delete the key when this lease session expires or is revoked (strong keyspaces), schema: {type: string}}
     requestId: {name: request-id, in: query, description: "A unique ID of 1 to 64 bytes, which [makes the request safe to retry](http.md#request-ids) (strong keyspaces)", schema: {type: string}}
-    siblings: {name: siblings, in: query, description: "Include the key's concurrently written values (its siblings). In a list, this costs one more read per key. The siblings' values are returned even without `values`, and may be newer than the consistency token that the list returns", schema: {type: boolean}}
+    siblings: {name: siblings, in: query, description: "Include the key's siblings. In a list, this costs one more read per key. The siblings' values are returned even without `values`, and may be newer than the consistency token that the list returns", schema: {type: boolean}}
     conflicts: {name: conflicts, in: query, description: "List only the keys that have concurrently written values, with their `siblings` (eventual keyspaces)", schema: {type: boolean}}
     consistency: {name: consistency, in: query, description: "`local` reads this node's replica, and may return stale data. A node without a replica forwards the read to a node that has one. `linearizable` requires a strong keyspace, and is the default there", schema: {type: string}}
     revision: {name: revision, in: query, description: "Read the state at this revision (strong keyspaces). May fail with `410 compacted` or `400 future_revision`", schema: {type: integer}}
@@ -1967,6 +1967,7 @@ components:
         failure_tolerance: {anyOf: [{type: integer, format: int64}, {type: "null"}]}
         survives_zone_loss: {type: boolean}
         safe_to_stop: {type: boolean}
+        seen_by: {type: string}
         reasons: {type: array, items: {type: string}}
         problems: {type: array, items: {$ref: "#/components/schemas/HealthProblem"}, description: "the most serious first"}
         groups: {type: array, items: {$ref: "#/components/schemas/GroupHealth"}, description: "sorted by name"}
@@ -2088,6 +2089,8 @@ components:
         settings: {$ref: "#/components/schemas/KeyspaceSettings"}
         invalid: {type: integer, format: int64}
         consul_prefix: {type: string}
+        conflicts: {type: integer, format: int64}
+        size_unknown: {type: boolean}
     KeyspaceJoined:
       type: object
       required: [joined, left, name]
@@ -2147,6 +2150,7 @@ components:
         refused: {type: object, additionalProperties: {type: integer, format: int64}, description: "client writes that the keyspace settings rejected, by reason"}
         invalid: {type: integer, format: int64, description: "values replicated from other nodes that violate the settings"}
         joining: {type: boolean}
+        conflicts: {type: integer, format: int64}
     Keyspaces:
       type: object
       required: [keyspaces]
@@ -2267,6 +2271,7 @@ components:
         inc: {type: string, description: "incarnation (ID of this run of the process), in hex"}
         meta: {type: object, additionalProperties: {type: string}}
         stopped: {type: boolean}
+        last_seen: {type: string, format: date-time}
         connection: {type: string}
         via: {type: array, items: {type: string}}
     MemberLeft:
@@ -2357,6 +2362,8 @@ components:
         nodes: {type: array, items: {type: string}}
         cause: {type: string}
         fix: {type: string}
+        seen_by: {type: array, items: {type: string}}
+        age_seconds: {type: integer, format: int64}
     ProclaimBody:
       type: object
       properties:
@@ -2718,6 +2725,7 @@ components:
         digest: {type: string}
         voters: {type: array, items: {type: string}}
         leader: {type: string}
+        size_unknown: {type: boolean}
     StrongStatus:
       type: object
       required: [age_seconds, name, role, revision, behind]

@@ -31,6 +31,7 @@ type parameter struct {
 }
 
 // TestRoutesReference generates the requests and parameters of docs/http.md from docs/openapi.yaml, one section per tag.
+// A parameter that several sections use is described once, in a section of its own.
 // Package api compares that file with the routing table.
 func TestRoutesReference(t *testing.T) {
 	text, err := os.ReadFile("docs/openapi.yaml")
@@ -67,10 +68,35 @@ func TestRoutesReference(t *testing.T) {
 			requests[tag] = append(requests[tag], []string{"`" + request + "`", strings.Join(names, ", "), description})
 		}
 	}
-	for tag, rows := range requests {
-		slices.SortFunc(parameters[tag], slices.Compare)
-		tables := reference.Table([]string{"request", "parameters", "description"}, rows) +
-			reference.Table([]string{"parameter", "meaning"}, slices.CompactFunc(parameters[tag], slices.Equal))
-		reference.Section(t, "http.md", "openapi.yaml, tag "+tag, strings.ReplaceAll(tables, "](http.md#", "](#"))
+	sections := make(map[[2]string]int) // for each parameter, the number of sections that use it
+	for tag, rows := range parameters {
+		slices.SortFunc(rows, slices.Compare)
+		parameters[tag] = slices.CompactFunc(rows, slices.Equal)
+		for _, row := range parameters[tag] {
+			sections[[2]string(row)]++
+		}
 	}
+	write := func(source, text string) {
+		reference.Section(t, "http.md", "openapi.yaml, "+source, strings.ReplaceAll(text, "](http.md#", "](#"))
+	}
+	head := []string{"parameter", "meaning"}
+	var shared [][]string
+	for tag, rows := range requests {
+		var own [][]string
+		var sharedNames []string
+		for _, row := range parameters[tag] {
+			if sections[[2]string(row)] > 1 {
+				shared, sharedNames = append(shared, row), append(sharedNames, row[0])
+			} else {
+				own = append(own, row)
+			}
+		}
+		text := reference.Table([]string{"request", "parameters", "description"}, rows) + reference.Table(head, own)
+		if len(sharedNames) > 0 {
+			text += "[Shared parameters](#shared-parameters): " + strings.Join(sharedNames, ", ") + "."
+		}
+		write("tag "+tag, text)
+	}
+	slices.SortFunc(shared, slices.Compare)
+	write("shared parameters", reference.Table(head, slices.CompactFunc(shared, slices.Equal)))
 }

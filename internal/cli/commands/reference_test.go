@@ -21,6 +21,12 @@ func TestCommandReference(t *testing.T) {
 	common := new(app).clientFlags(new(cobra.Command)).Flags()
 	common.AddFlagSet(root.PersistentFlags())
 	reference.Section(t, "cli.md", "the common flags", flagTable(common, nil))
+	groups := sharedFlagGroups(t, root)
+	for _, g := range groups {
+		if g.heading != "" {
+			reference.Section(t, "cli.md", "the "+strings.ToLower(g.heading), flagTable(g.flags, nil))
+		}
+	}
 
 	var index [][]string
 	var sections strings.Builder
@@ -31,17 +37,116 @@ func TestCommandReference(t *testing.T) {
 		for _, cmd := range root.Commands() {
 			if cmd.GroupID == group.ID && !cmd.Hidden {
 				links = append(links, fmt.Sprintf("[`%s`](#meshkv-%[1]s)", cmd.Name()))
-				describeCommand(&sections, cmd, common)
+				describeCommand(&sections, cmd, common, groups)
 			}
 		}
 		index = append(index, []string{title, strings.Join(links, ", ")})
 	}
 	reference.Section(t, "cli.md", "the command groups", reference.Table([]string{"task", "commands"}, index))
 	reference.Section(t, "cli.md", "the help texts", sections.String())
+
+	repeats := make(map[string]int)
+	for line := range strings.Lines(sections.String()) {
+		if repeats[line]++; repeats[line] == 3 && strings.HasPrefix(line, "| `-") {
+			t.Errorf("docs/cli.md would repeat this flag for three or more commands; add it to sharedFlagGroups:\n%s", line)
+		}
+	}
 }
 
-// describeCommand writes the sections of cmd and its subcommands. It omits the common flags.
-func describeCommand(b *strings.Builder, cmd *cobra.Command, common *pflag.FlagSet) {
+// A flagGroup is a set of flags that several commands share. docs/cli.md describes the flags once, and each command links to them.
+type flagGroup struct {
+	heading string         // the group's own section, if it has one
+	home    *cobra.Command // otherwise, the command whose section describes the flags
+	flags   *pflag.FlagSet
+}
+
+// sharedFlagGroups returns the groups. Each flag is given as a command that has it, followed by the flag's name.
+func sharedFlagGroups(t *testing.T, root *cobra.Command) []flagGroup {
+	group := func(heading string, sources ...string) flagGroup {
+		g := flagGroup{heading: heading, flags: pflag.NewFlagSet("", pflag.ContinueOnError)}
+		for _, source := range sources {
+			words := strings.Split(source, " --")
+			cmd, _, _ := root.Find(strings.Fields(words[0])) // for an unknown command, the flags are not found
+			for _, name := range words[1:] {
+				f := cmd.Flags().Lookup(name)
+				if f == nil {
+					t.Fatalf("meshkv %s has no flag --%s", words[0], name)
+				}
+				g.flags.AddFlag(f)
+			}
+			if heading == "" {
+				g.home = cmd
+			}
+		}
+		return g
+	}
+	return []flagGroup{
+		group("Consistency flags", "put --acks --after --durable --show-token", "ls --seen"),
+		group("Paging flags", "set ls --after --limit"),
+		group("Other shared flags", "undo --timeout --yes", "net run --state-dir --log-format"),
+		group("", "lock --grace --timeout --ttl"),
+		group("", "service run --address --check-http --check-interval --check-tcp --check-timeout --check-ttl --meta --port --tag"),
+		group("", "files push --diff --dry-run --healthy-for --service --stages --timeout --wait"),
+	}
+}
+
+// hasSameFlag reports whether flags has a flag with the same name, meaning and default as f.
+func hasSameFlag(flags *pflag.FlagSet, f *pflag.Flag) bool {
+	same := flags.Lookup(f.Name)
+	return same != nil && same.Usage == f.Usage && same.DefValue == f.DefValue
+}
+
+// link returns the sentence that refers to g for the named flags.
+func (g flagGroup) link(names []string) string {
+	anchor := func(heading string) string { return strings.ReplaceAll(strings.ToLower(heading), " ", "-") }
+	if g.home != nil {
+		return fmt.Sprintf("As for [`%s`](#%s): %s.", g.home.CommandPath(), anchor(g.home.CommandPath()), strings.Join(names, ", "))
+	}
+	return fmt.Sprintf("[%s](#%s): %s.", g.heading, anchor(g.heading), strings.Join(names, ", "))
+}
+
+// describeFlags writes a table of the flags that only cmd has, and links for those that it shares. It omits the common flags.
+func describeFlags(b *strings.Builder, cmd *cobra.Command, common *pflag.FlagSet, groups []flagGroup) {
+	var notes []string
+	shared := make([][]string, len(groups))
+	isAgent := cmd.Name() == "agent"
+	b.WriteString(flagTable(cmd.LocalFlags(), func(f *pflag.Flag) bool {
+		if hasSameFlag(common, f) || isAgent && agent.IsSetting(f.Name) {
+			return true
+		}
+		if same := common.Lookup(f.Name); same != nil && same.Usage == f.Usage {
+			notes = append(notes, fmt.Sprintf("[`--%s`](#common-flags) defaults to `%s`.", f.Name, f.DefValue))
+			return true
+		}
+		i := slices.IndexFunc(groups, func(g flagGroup) bool { return g.home != cmd && hasSameFlag(g.flags, f) })
+		if i >= 0 {
+			shared[i] = append(shared[i], "`--"+f.Name+"`"+noEnvMark(f))
+		}
+		return i >= 0
+	}))
+	for i, names := range shared {
+		if len(names) > 0 {
+			notes = append(notes, groups[i].link(names))
+		}
+	}
+	if isAgent {
+		notes = append(notes, "The other flags are the agent's [settings](configuration.md).")
+	}
+	if len(notes) > 0 {
+		b.WriteString(strings.Join(notes, "\n") + "\n\n")
+	}
+}
+
+// noEnvMark returns the mark of a flag that has no environment variable, or "".
+func noEnvMark(f *pflag.Flag) string {
+	if _, noEnv := f.Annotations[noEnvAnnotation]; noEnv {
+		return " †"
+	}
+	return ""
+}
+
+// describeCommand writes the sections of cmd and its subcommands.
+func describeCommand(b *strings.Builder, cmd *cobra.Command, common *pflag.FlagSet, groups []flagGroup) {
 	fmt.Fprintf(b, "### %s\n\n", cmd.CommandPath())
 	if !cmd.HasSubCommands() || talksToNode(cmd) {
 		fmt.Fprintf(b, "`%s`\n\n", strings.TrimSuffix(cmd.UseLine(), " [flags]"))
@@ -55,17 +160,10 @@ func describeCommand(b *strings.Builder, cmd *cobra.Command, common *pflag.FlagS
 	if cmd.Example != "" && (!cmd.HasSubCommands() || talksToNode(cmd)) {
 		fmt.Fprintf(b, "```sh%s\n```\n\n", strings.ReplaceAll("\n"+cmd.Example, "\n  ", "\n"))
 	}
-	isAgent := cmd.Name() == "agent"
-	b.WriteString(flagTable(cmd.LocalFlags(), func(f *pflag.Flag) bool {
-		same := common.Lookup(f.Name)
-		return same != nil && same.Usage == f.Usage && same.DefValue == f.DefValue || isAgent && agent.IsSetting(f.Name)
-	}))
-	if isAgent {
-		b.WriteString("The other flags are the agent's [settings](configuration.md).\n\n")
-	}
+	describeFlags(b, cmd, common, groups)
 	for _, sub := range cmd.Commands() {
 		if !sub.Hidden {
-			describeCommand(b, sub, common)
+			describeCommand(b, sub, common, groups)
 		}
 	}
 }
@@ -82,10 +180,7 @@ func flagTable(flags *pflag.FlagSet, omit func(*pflag.Flag) bool) string {
 		if f.Shorthand != "" {
 			name = "`-" + f.Shorthand + "`, " + name
 		}
-		if _, noEnv := f.Annotations[noEnvAnnotation]; noEnv {
-			name += " †"
-		}
-		rows = append(rows, flagRow(name, f))
+		rows = append(rows, flagRow(name+noEnvMark(f), f))
 	})
 	return reference.Table([]string{"flag", "default", "meaning"}, rows)
 }
