@@ -396,7 +396,7 @@ func (c Config) complete() (_ Config, errs []error) {
 		c.Roles = append(slices.Clone(c.Roles), peers.ServerRole)
 	}
 	if c.Disposable && c.Server {
-		invalid("--disposable is not for servers, whose loss must raise an alarm; remove it, or join with a token that is not for servers")
+		invalid("--disposable is not for servers, whose loss must raise an alarm; remove it, or use a join token that is not for servers")
 	}
 	if c.Disposable && !role.IsDisposable(c.Roles) {
 		c.Roles = append(slices.Clone(c.Roles), role.Disposable)

@@ -62,7 +62,7 @@ func (n *Node) JoinToken(server bool, life time.Duration, names ...string) (stri
 		return "", fmt.Errorf("%w: this cluster is not secured; create a secured one with Config.Init", client.ErrBadRequest)
 	}
 	if v.Authority() == nil {
-		return "", fmt.Errorf("%w: this node cannot sign tokens, and only a server can create join tokens: %s", client.ErrDenied, strings.Join(n.security.ServerAddrs(), ", "))
+		return "", fmt.Errorf("%w: only a server can create join tokens: %s", client.ErrDenied, strings.Join(n.security.ServerAddrs(), ", "))
 	}
 	call := &client.Call{Op: client.OpJoinToken, Join: &client.JoinTokenOptions{Server: server, Valid: life, Names: names}}
 	reply, err := n.serve.clients.Call(context.Background(), call)

@@ -89,7 +89,7 @@ func TestSecuredRefusals(t *testing.T) {
 			want error
 			text string
 		}{
-			{"the token of another cluster", node.Config{Join: []string{strings.Split(foreign, "@")[0] + "@" + a.Node.MeshAddr()}}, node.ErrWrongCluster, "not the cluster of this token"},
+			{"the token of another cluster", node.Config{Join: []string{strings.Split(foreign, "@")[0] + "@" + a.Node.MeshAddr()}}, node.ErrWrongCluster, "not the cluster of this join token"},
 			{"a directory of another cluster", node.Config{DataDir: enrolledDir, Join: []string{foreign}}, node.ErrOtherCluster, "this directory belongs to cluster "},
 			{"the name of a server", node.Config{Name: "a", Join: []string{good}}, node.ErrNotAdmitted, "--server"},
 			{"a server with the certificate of a member", node.Config{DataDir: enrolledDir, Server: true}, node.ErrConfig, "join-token --server"},

@@ -5,7 +5,7 @@ package services
 import "github.com/prometheus/client_golang/prometheus"
 
 var (
-	probesDesc      = prometheus.NewDesc("meshkv_services_probes_total", "HTTP and TCP health checks that this node has run, by result.", []string{"status"}, nil)
+	probesDesc      = prometheus.NewDesc("meshkv_services_probes_total", "HTTP, TCP, gRPC and script checks that this node has run, by result.", []string{"status"}, nil)
 	writesDesc      = prometheus.NewDesc("meshkv_services_writes_total", "Registrations, deregistrations and status changes that this node has replicated.", nil, nil)
 	wakeupsDesc     = prometheus.NewDesc("meshkv_services_wakeups_total", "Blocking queries of the service catalog that a change has woken.", nil, nil)
 	malformedDesc   = prometheus.NewDesc("meshkv_services_malformed_total", "Replicated service records that this node could not decode.", nil, nil)

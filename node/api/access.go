@@ -40,7 +40,7 @@ func (s *service) administer(ctx context.Context, c *client.Call) (r client.Repl
 	}
 	v := s.opts.Security
 	if v == nil {
-		return r, fmt.Errorf("%w: this cluster is not secured, so it has no clients or tokens; create a secured cluster with \"meshkv agent --init\"", client.ErrBadRequest)
+		return r, fmt.Errorf("%w: this cluster is not secured, so it has no clients, access tokens or join tokens; create a secured cluster with \"meshkv init\"", client.ErrBadRequest)
 	}
 	switch c.Op {
 	case client.OpClients:
@@ -154,7 +154,7 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 		}
 	}
 	if name == localClient && change.Token {
-		return client.Access{}, fmt.Errorf("%w: the client name %s is reserved for callers without a token, so no token can be issued for it; grant it permissions without requesting a token, or choose another name", client.ErrBadRequest, name)
+		return client.Access{}, fmt.Errorf("%w: the client name %s is reserved for callers without an access token, so none can be issued for it; grant it permissions without requesting one, or choose another name", client.ErrBadRequest, name)
 	}
 	if change.Undo && change.Token {
 		return client.Access{}, fmt.Errorf("%w: one request cannot both issue and withdraw an access token", client.ErrBadRequest)
@@ -223,7 +223,7 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 func withdrawNewestToken(record *trust.Statement, valid time.Duration, now time.Time) error {
 	previous := len(record.Credentials) - 2
 	if previous < 0 || !record.Accepts(previous, now) {
-		return fmt.Errorf("%w: client %s has no replaced token that is still valid; give its newest token to the applications", client.ErrConflict, record.Name)
+		return fmt.Errorf("%w: client %s has no replaced access token that is still valid; give its newest token to the applications", client.ErrConflict, record.Name)
 	}
 	record.Credentials = slices.Clone(record.Credentials[:previous+1])
 	record.Credentials[previous].Until = 0

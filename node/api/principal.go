@@ -217,7 +217,7 @@ func (s *permissions) requireAny() error {
 		return fmt.Errorf("%w: request from another node rejected: the node was revoked, or presented no certificate of this cluster", client.ErrDenied)
 	case s.name == localClient && s.via == viaLocal:
 		return errUnauthenticated{fmt.Errorf("%w: local processes without an access token have no permissions yet: grant some with \"meshkv token local --read KEYSPACE\", "+
-			"or create a token with \"meshkv token NAME --read KEYSPACE\"", client.ErrDenied)}
+			"or create an access token with \"meshkv token NAME --read KEYSPACE\"", client.ErrDenied)}
 	case s.via == viaNothing:
 		return errUnauthenticated{fmt.Errorf("%w: an access token is missing: create one with \"meshkv token NAME --read KEYSPACE\"", client.ErrDenied)}
 	case s.name == "":

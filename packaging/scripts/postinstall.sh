@@ -20,7 +20,7 @@ case $(stat -c '%U:%G %a' $config 2>/dev/null) in
 	if grep -q 'mkv[a-z]_' $config; then
 		chgrp meshkv $config
 		chmod 0640 $config
-		echo "meshkv: $config contains a token and was readable by all users; it now has mode 0640 and group meshkv"
+		echo "meshkv: $config contains a join token and was readable by all users; it now has mode 0640 and group meshkv"
 	fi
 	;;
 esac

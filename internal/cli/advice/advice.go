@@ -92,6 +92,9 @@ func sudo(err error, line string, in Invocation) string {
 	return ""
 }
 
+// packagedService follows an error that advises the agent's flags --init and --join.
+const packagedService = "for the packaged service, run 'sudo meshkv init' or 'sudo meshkv join TOKEN@HOST' instead of passing --init or --join"
+
 // suffixes maps a cause to its fix. A cause is matched as text, because it may come from a node or be
 // quoted in a usage error. It must end the line, so a message that has its own advice gets no other.
 var suffixes = [][2]string{
@@ -111,6 +114,8 @@ var suffixes = [][2]string{
 	{"source: connection refused", "check the host and port of FROM, and that the server is running"},
 	{"destination: connection refused", "check the host and port of TO; an agent needs --redis"},
 	{"cannot assign requested address", "use an address that this machine has"},
+	{"--insecure if the network is trusted", packagedService},
+	{"--insecure if the whole network is trusted", packagedService},
 	{"command not found, or not executable", "check the command's name, its permissions and PATH"},
 	{"access token: invalid or truncated token", "copy the whole token, which starts with mkvt_ (a join token does not work here); 'meshkv token NAME' on a server issues a new one"},
 	{"requires an access token at this address", "write --addr https://HOST, and pass the token with --token-file or MESHKV_ACCESS_TOKEN; 'meshkv token NAME --read KEYSPACE' on a server creates one"},

@@ -168,7 +168,7 @@ func (s *Settings) validate(defaultDataDir string) (errs []error) {
 		add(usererr.Usagef("--log-store %q: use journal or boltdb", s.LogStore))
 	}
 	if slices.ContainsFunc(s.Join, isBareToken) {
-		add(usererr.Usagef("--join: the token needs the address of a node; use TOKEN@HOST, as printed by 'meshkv join-token'"))
+		add(usererr.Usagef("--join: the join token needs the address of a node; use TOKEN@HOST, as printed by 'meshkv join-token'"))
 	}
 	_, err := parseMaxMemory(s.MaxMemory)
 	add(err)

@@ -33,7 +33,7 @@ func (a *app) agentCommand() *cobra.Command {
 			"environment (MESHKV_DATA_DIR for --data-dir) or in the TOML file given by --config (data-dir = \"...\"). The command line\n" +
 			"takes precedence over the environment, and the environment over the file.\n\n" +
 			"On a host with the packaged service, use 'meshkv init' or 'meshkv join' instead.",
-		Example: "  meshkv agent --init\n" +
+		Example: "  meshkv agent --init   # without the packaged service, as in a container\n" +
 			"  meshkv agent --join TOKEN@HOST\n" +
 			"  meshkv agent --name host-1 --data-dir data/host-1\n" +
 			"  meshkv agent --name host-2 --data-dir data/host-2 --bind 127.0.0.1:7960 --http 127.0.0.1:7961 --join 127.0.0.1:7950",

@@ -37,7 +37,7 @@ func (a *app) backupCommand() *cobra.Command {
 		Use:   "backup FILE|-",
 		Short: "Save a cluster's keyspaces, permissions and revocations to a file",
 		Long: "Save all keyspaces for 'meshkv restore': keys of every type, expiry times, settings and pools. Each keyspace is a\n" +
-			"point-in-time snapshot, and writers are not blocked. If FILE is -, the backup goes to stdout. Values bound to a node or a session are omitted.\n" +
+			"point-in-time snapshot, and writers are not blocked. If FILE is -, the backup goes to stdout. Values bound to a node or a lease session are omitted.\n" +
 			"The backup of a secured cluster includes revocations and permissions, but no private keys. It requires read on '*'.\n\n" +
 			"The file is replaced atomically. If some keyspaces are unavailable, the others are saved and the exit code is 5; an existing\n" +
 			"FILE is then kept, and the backup is written to FILE" + backup.IncompleteSuffix + ".",

@@ -139,7 +139,7 @@ func (a *app) certCommand() *cobra.Command {
 		Use:   "cert NAME [--valid D]",
 		Short: "Issue a TLS client certificate and key",
 		Long: "Print a new private key and certificate for an existing client, in PEM, for applications that cannot send an access\n" +
-			"token. The client's earlier tokens and keys stay valid for one more hour. Run it on a server.",
+			"token. The client's earlier access tokens and keys stay valid for one more hour. Run it on a server.",
 		Example: "  meshkv cert web > web.pem\n  curl --cacert ca.pem --cert web.pem https://10.0.0.1:7951/v1/kv/endpoints/web/1",
 		Args:    exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {

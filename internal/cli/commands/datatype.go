@@ -67,7 +67,7 @@ type expiryFlags struct {
 
 func (l *expiryFlags) flags(cmd *cobra.Command, what string) *cobra.Command {
 	cmd.Flags().DurationVar(&l.ttl, "ttl", 0, "let the "+what+" expire after this long")
-	cmd.Flags().BoolVar(&l.ephemeral, "ephemeral", false, "remove the "+what+" when the node that stores it fails or leaves")
+	cmd.Flags().BoolVar(&l.ephemeral, "ephemeral", false, "remove the "+what+" when the node that accepted the write fails or leaves")
 	return cmd
 }
 

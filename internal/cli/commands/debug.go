@@ -26,7 +26,7 @@ func (a *app) debugCommand() *cobra.Command {
 		Use:   "debug [--out FILE|-] [--filter PATTERNS]",
 		Short: "Collect diagnostics from all nodes into an archive",
 		Long: "Collect diagnostics from all nodes into one archive: doctor's findings, status, metrics, settings, recent logs, stacks and\n" +
-			"profiles. It contains no values, tokens or private keys. Settings, logs, metrics and profiles require admin permission on all\n" +
+			"profiles. It contains no values, access tokens, join tokens or private keys. Settings, logs, metrics and profiles require admin permission on all\n" +
 			"keyspaces; missing.txt lists what could not be collected. If interrupted, the command keeps what it has collected.",
 		Example: "  meshkv debug --out meshkv-debug.tar.gz\n  kubectl exec meshkv-0 -- /meshkv debug --out - > meshkv-debug.tar.gz",
 		Args:    exactArgs(),

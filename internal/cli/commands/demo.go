@@ -23,7 +23,8 @@ func (a *app) demoCommand() *cobra.Command {
 		Long: "Start a cluster in this process, on free loopback ports, with sample services and keys. Every node serves DNS.\n" +
 			"Three nodes are servers, and the strong keyspace \"locks\" is ready for locks and elections.\n" +
 			"On a terminal, it opens a shell: put, get, del, ls, watch, lock, services, register, dig, kill, restart, partition,\n" +
-			"heal, latency, status. Try \"kill servers\" and \"dig db\": service discovery needs no servers.\n" +
+			"heal, latency, status. Try \"kill servers\", and then \"dig db\" or \"put config/log-level debug\":\n" +
+			"discovery and configuration need no servers.\n" +
 			"Otherwise, or with --tour, a scripted tour checks the guarantees of eventual keyspaces, and fails if one does not hold.\n" +
 			"All data is deleted on exit.",
 		Example: "  meshkv demo\n  meshkv demo --nodes 3 --tour",

@@ -25,7 +25,7 @@ func (a *app) joinTokenCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join-token [--server] [--valid D] [--rotate]",
 		Short: "Print the command, with a join token, that adds a node",
-		Long: "Create a join token, and print the command that adds a node to the secured cluster with it. A token admits any number of machines\n" +
+		Long: "Create a join token, and print the command that adds a node to the secured cluster with it. A join token admits any number of machines\n" +
 			"until it expires: by default after an hour for servers, and after a day for other nodes. The command names every\n" +
 			"running server. With -o raw, print only TOKEN@HOST with this server, the format of MESHKV_JOIN. Run it on a server.",
 		Example: "  meshkv join-token\n  meshkv join-token --server --valid 10m",
@@ -35,7 +35,7 @@ func (a *app) joinTokenCommand() *cobra.Command {
 			case !cmd.Flags().Changed("valid") && o.Server:
 				valid = serverTokenTTL
 			case valid < 0 || valid%time.Second != 0:
-				return usererr.Usagef("--valid %v: use whole seconds, or 0 for a token that never expires", valid)
+				return usererr.Usagef("--valid %v: use whole seconds, or 0 for a join token that never expires", valid)
 			}
 			o.Valid = valid
 			return a.withAdministrator(cmd.Context(), func(ctx context.Context, c administrator) error {
@@ -112,7 +112,7 @@ func (a *app) revokeCommand() *cobra.Command {
 		Short: "Revoke a node's certificate and remove it from the cluster",
 		Long: "Revoke a node's certificate, for example because its machine was stolen. All nodes disconnect from it, and it is\n" +
 			"removed from the members. Its data stays on its disk. The name can only join again with a join token that is\n" +
-			"issued afterwards. Older tokens still admit other names: void them with 'meshkv join-token --rotate'.\n\n" +
+			"issued afterwards. Older join tokens still admit other names: invalidate them with 'meshkv join-token --rotate'.\n\n" +
 			"The command refuses a name that the server does not know, and a voter without which a strong keyspace would lose\n" +
 			"its quorum, unless you pass --force. Run it on a server.",
 		Example: "  meshkv revoke host-3",

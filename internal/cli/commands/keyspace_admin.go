@@ -69,8 +69,8 @@ func (a *app) keyspaceAdminCommands() []*cobra.Command {
 		Use:   "leave KS [--force]",
 		Short: "Hand off a keyspace's writes and stop replicating it on the target node",
 		Long: "Stop replicating a keyspace on the target node. This persists across restarts and overrides --keyspaces. The node rejects\n" +
-			"writes until a remaining replica has all its data on disk. If none confirms that in time (version\n" +
-			"0.1.0 cannot), the exit code is 5 and nothing changes. Watches continue at another replica.",
+			"writes until a remaining replica has all its data on disk. If none confirms that in time,\n" +
+			"the exit code is 5 and nothing changes. Watches continue at another replica.",
 		Example: "  meshkv keyspace leave endpoints",
 		Args:    exactArgs("KS"),
 		RunE: func(cmd *cobra.Command, args []string) error {

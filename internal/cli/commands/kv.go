@@ -59,8 +59,8 @@ func (a *app) putCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().DurationVar(&o.TTL, "ttl", 0, "let the value expire after this long")
-	cmd.Flags().BoolVar(&o.Ephemeral, "ephemeral", false, "remove the value when the node that stores it fails or leaves")
-	cmd.Flags().BoolVar(&o.Durable, "durable", false, "wait until the value is on disk, on this node and on the members counted by --acks")
+	cmd.Flags().BoolVar(&o.Ephemeral, "ephemeral", false, "remove the value when the node that accepted the write fails or leaves")
+	cmd.Flags().BoolVar(&o.Durable, "durable", false, "wait until the change is on disk, on this node and on the members counted by --acks")
 	acksFlag(cmd, &acks)
 	cmd.Flags().BoolVar(&o.IfAbsent, "if-absent", false, "write only if the key does not exist; otherwise exit with code 4 (strong keyspaces only)")
 	cmd.Flags().StringVar(&ifVersion, "if-version", "", "write only if the key has this version; otherwise exit with code 4 (strong keyspaces only)")
@@ -335,7 +335,7 @@ func (a *app) delCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "with --prefix, only count the keys")
 	cmd.Flags().BoolVar(&yes, "yes", false, "with an empty prefix, "+yesUsage)
 	disableEnv(cmd, "prefix", "yes") // an inherited MESHKV_* variable must not turn a single delete into a prefix delete
-	cmd.Flags().BoolVar(&o.Durable, "durable", false, "wait until the deletion is on disk, on this node and on the members counted by --acks")
+	cmd.Flags().BoolVar(&o.Durable, "durable", false, "wait until the change is on disk, on this node and on the members counted by --acks")
 	acksFlag(cmd, &acks)
 	cmd.Flags().StringVar(&ifVersion, "if-version", "", "delete only if the key has this version; otherwise exit with code 4 (strong keyspaces only)")
 	return a.clientFlags(a.consistencyTokenFlags(cmd))

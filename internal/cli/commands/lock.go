@@ -70,7 +70,7 @@ func (a *app) lockCommand() *cobra.Command {
 			"With --once-per, the command starts at most once in each period, even if it fails, and the other callers exit with\n" +
 			"code 0. Periods are multiples of the duration in UTC, on the clock of the keyspace's leader. Each begins " + cronlock.Tolerance.String() + " early\n" +
 			"(at most half a period), which is the tolerance for clock differences. The key NAME" + cronlock.KeySuffix + " records the last start.\n\n" +
-			"Without a command the lock is held until interrupted, and its token printed.",
+			"Without a command the lock is held until interrupted, and its fencing token is printed.",
 		Example: "  meshkv lock locks/backup --timeout 1m -- ./backup.sh\n  meshkv lock locks/slots --places 3 -- make\n  meshkv lock locks/report --once-per 1h -- ./report.sh",
 		Args:    argsAndCommand("KS/NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {

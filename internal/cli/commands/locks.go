@@ -46,7 +46,7 @@ func (a *app) locksCommand() *cobra.Command {
 	release := &cobra.Command{
 		Use:   "release KS/NAME",
 		Short: "Release a stuck lock by revoking its holder's session",
-		Long: "Release a lock whose holder hangs but keeps its session alive. (The lock of a holder that has died expires\n" +
+		Long: "Release a lock whose holder hangs but keeps its lease session alive. (The lock of a holder that has died expires\n" +
 			"by itself.) This revokes the holder's session, which also releases its other locks, keys and pool allocations.\n\n" +
 			"The next waiter gets the lock at once, but the old holder notices only at its next keep-alive, up to a third\n" +
 			"of its TTL later. Until then both may run, so stop the holder first unless the resource checks fencing tokens.\n\n" +
@@ -267,7 +267,7 @@ func holderOf(call strongCall, name string, token client.FencingToken) (none cli
 	case len(reply.Holders) == 0:
 		return none, &usererr.Error{Cause: client.ErrNotFound, Text: "the lock is not held"}
 	case i < 0:
-		return none, &usererr.Error{Cause: client.ErrNotHeld, Text: fmt.Sprintf("the lock is not held with token %d; 'meshkv locks ls' shows its current holders", token)}
+		return none, &usererr.Error{Cause: client.ErrNotHeld, Text: fmt.Sprintf("the lock is not held with fencing token %d; 'meshkv locks ls' shows its current holders", token)}
 	case token == 0 && len(reply.Holders) > 1:
 		return none, usererr.Usagef("the lock has %d holders; choose one with --token ('meshkv locks ls' lists them)", len(reply.Holders))
 	case reply.Holders[i].Delayed:

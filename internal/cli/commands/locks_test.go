@@ -63,7 +63,7 @@ func TestListAndReleaseLock(t *testing.T) {
 		release := []string{"locks", "release", "jobs/backup", addr}
 		bed.meshkv(release...).expect(t, codeUsage, "--yes")
 		bed.command(release...).withEnv(map[string]string{"MESHKV_YES": "true"}).run().expect(t, codeUsage)
-		bed.meshkv(append(release, "--token=999")...).expect(t, codeConflict, "not held with token 999")
+		bed.meshkv(append(release, "--token=999")...).expect(t, codeConflict, "not held with fencing token 999")
 		bed.meshkv("locks", "release", "jobs/other", "--yes", addr).expect(t, codeNotFound, "not held")
 		bed.command(release...).typing("no").run().expect(t, codeError, "host "+host, "nothing was changed")
 		if got := next.stdout.String(); got != "" {

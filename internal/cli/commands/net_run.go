@@ -68,7 +68,7 @@ func (a *app) netRunCommand() *cobra.Command {
 	f.StringVar(&o.underlay, "underlay", "", "interface or local address at which other hosts reach this one (default: the address that the agent advertises)")
 	f.BoolVar(&o.relay, "relay", true, "with WireGuard, forward packets between hosts that cannot reach each other")
 	f.IntVar(&o.mtu, "mtu", 0, "MTU of the containers (default: that of the underlay interface minus 50; with WireGuard minus 80, and at most 1420)")
-	f.StringVar(&o.vxlanFrom, "vxlan-from", "", "source addresses from which to accept VXLAN: hosts, or any if NAT rewrites them (default: that of the last run, or hosts; any after version 0.3)")
+	f.StringVar(&o.vxlanFrom, "vxlan-from", "", "source addresses from which to accept VXLAN: hosts, or any if NAT rewrites them (default: that of the last run, or hosts for a new host)")
 	f.BoolVar(&o.requireWireGuard, "require-wireguard", false, "never send clear text: use WireGuard even if the network is set, or switched, to VXLAN")
 	f.StringVar(&o.domain, "dns-domain", dns.DefaultDomain, "DNS domain under which containers find services and nodes")
 	f.StringVar(&o.datacenter, "datacenter", dns.DefaultDatacenter, "name of the datacenter in DNS names")

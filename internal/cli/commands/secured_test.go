@@ -86,7 +86,7 @@ func TestRefusedTokens(t *testing.T) {
 			{"one letter changed", mistyped + "@" + host, codeDenied, "join-token"},
 			{"truncated", token[:20] + "@" + host, codeUsage, "truncated"},
 			{"voided", voided, codeDenied, "join-token"},
-			{"of another cluster", theirs + "@" + host, codeError, "not the cluster of this token"},
+			{"of another cluster", theirs + "@" + host, codeError, "not the cluster of this join token"},
 			{"without an address", token, codeUsage, "TOKEN@HOST"},
 		} {
 			a := bed.newAgent("host-2", c.join)
@@ -120,6 +120,9 @@ func TestAddressBeyondLoopback(t *testing.T) {
 		r := bed.meshkv("agent", "--bind", "10.0.0.1:7950", "--data-dir", t.TempDir())
 		if r.code != codeUsage || strings.Count(r.stderr, "\n") != 1 || !strings.Contains(r.stderr, "is not loopback, and this node is not secured: create a secured cluster with --init, join one with --join TOKEN@HOST, or set --insecure") {
 			t.Errorf("got %+v", r)
+		}
+		if !strings.Contains(r.stderr, "run 'sudo meshkv init'") {
+			t.Errorf("got %q, want the advice for the packaged service", r.stderr)
 		}
 	})
 }

@@ -56,10 +56,10 @@ func (a *app) tokenCommand() *cobra.Command {
 		Short: "Create an access token for a client, or list the clients",
 		Long: "Without NAME, list the clients of a secured cluster and their permissions. With a new NAME and\n" +
 			"permissions, create the client and print its access token, which is shown only once. For an existing client, permissions are added,\n" +
-			"or replaced with --only; without permissions, it gets a new token and the old one stays valid for one more hour.\n" +
+			"or replaced with --only; without permissions, it gets a new access token and the old one stays valid for one more hour.\n" +
 			"Within that hour, --undo withdraws the new token and keeps the old one.\n" +
-			"With --valid, a new token is issued even if permissions are given, and expires after that time.\n" +
-			"The client 'local' represents applications on the nodes' own machines that present no token.\n" +
+			"With --valid, a new access token is issued even if permissions are given, and expires after that time.\n" +
+			"The client 'local' represents applications on the nodes' own machines that present no access token.\n" +
 			"A keyspace may end in *, and * alone matches all. Run it on a server, through its socket or as a client with --admin '*'.",
 		Example: "  meshkv token web --read endpoints --write endpoints/web/\n" +
 			"  meshkv token local --read '*'\n  meshkv token rm web",
@@ -89,12 +89,12 @@ func (a *app) tokenCommand() *cobra.Command {
 	cmd.Flags().StringArrayVar(&change.Write, "write", nil, "KEYSPACE[/PREFIX] that the client may write")
 	cmd.Flags().StringArrayVar(&change.Admin, "admin", nil, "KEYSPACE that the client may administer; '*' for the whole cluster")
 	cmd.Flags().BoolVar(&change.Only, "only", false, "replace the client's permissions with the given ones, instead of adding to them")
-	cmd.Flags().DurationVar(&change.Valid, "valid", 0, "issue a token that expires after this long, such as 720h (default: it does not expire)")
-	cmd.Flags().BoolVar(&change.Undo, "undo", false, "withdraw the client's newest token, and keep the one that it replaced; --valid then applies to that token")
+	cmd.Flags().DurationVar(&change.Valid, "valid", 0, "issue an access token that expires after this long, such as 720h (default: it does not expire)")
+	cmd.Flags().BoolVar(&change.Undo, "undo", false, "withdraw the client's newest access token, and keep the one that it replaced; --valid then applies to that token")
 	disableEnv(cmd, "undo")
 	remove := &cobra.Command{
 		Use:     "rm NAME",
-		Short:   "Remove a client and invalidate its tokens",
+		Short:   "Remove a client and invalidate its access tokens",
 		Example: "  meshkv token rm web",
 		Args:    exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -106,7 +106,7 @@ func (a *app) tokenCommand() *cobra.Command {
 				if before.Name != "" {
 					a.note(fmt.Sprintf("%s had %s, and could %s", before.Name, display.Plural(before.Tokens, "valid token"), notes.Permissions(before)))
 				}
-				return a.printDone(map[string]any{"removed": args[0]}, args[0], display.Printable(args[0])+" was removed, and its tokens are no longer valid")
+				return a.printDone(map[string]any{"removed": args[0]}, args[0], display.Printable(args[0])+" was removed, and its access tokens are no longer valid")
 			})
 		},
 	}
@@ -132,7 +132,7 @@ func (a *app) listClients(ctx context.Context, c administrator) error {
 	for _, c := range clients {
 		t.Row(c.Name, strings.Join(c.Read, " "), strings.Join(c.Write, " "), strings.Join(c.Admin, " "), display.Int(c.Tokens), expiryOf(c))
 		if !c.ReplacedExpires.IsZero() {
-			a.note("a replaced token of " + c.Name + " stops working at " + display.Timestamp(c.ReplacedExpires))
+			a.note("a replaced access token of " + c.Name + " stops working at " + display.Timestamp(c.ReplacedExpires))
 		}
 	}
 	return t.Flush()

@@ -86,7 +86,7 @@ func TestUndoOfANewToken(t *testing.T) {
 			return bed.meshkv("get", "net/a", "--token-file", writeFile(t, token), "--addr", "https://"+server.http).code
 		}
 		old := bed.must("token", "web", "--read", "net", admin)
-		wantResult(t, bed.meshkv("token", "web", "--undo", admin), codeConflict, "no replaced token")
+		wantResult(t, bed.meshkv("token", "web", "--undo", admin), codeConflict, "no replaced access token")
 		wantResult(t, bed.meshkv("token", "wbe", "--undo", admin), codeNotFound, "'meshkv token' lists")
 		replaced := bed.meshkv("token", "web", admin)
 		wantResult(t, replaced, codeOK, ": meshkv token web --undo\n")
@@ -103,7 +103,7 @@ func TestUndoOfANewToken(t *testing.T) {
 		bed.must("token", "web", admin)
 		bed.must("token", "web", admin)
 		wantResult(t, bed.meshkv("token", "web", "--undo", admin), codeOK, "repeat --undo")
-		wantResult(t, bed.meshkv("token", admin), codeOK, "a replaced token of web stops working at 20")
+		wantResult(t, bed.meshkv("token", admin), codeOK, "a replaced access token of web stops working at 20")
 		if r := bed.meshkv("token", "web", "--undo", admin); r.code != codeOK || strings.Contains(r.stderr, "repeat") {
 			t.Errorf("second undo: %+v", r)
 		}
@@ -115,7 +115,7 @@ func TestUndoOfANewToken(t *testing.T) {
 		bed.must("token", "late", admin)
 
 		time.Sleep(trust.ReplacementGrace + time.Minute)
-		wantResult(t, bed.meshkv("token", "late", "--undo", admin), codeConflict, "no replaced token")
+		wantResult(t, bed.meshkv("token", "late", "--undo", admin), codeConflict, "no replaced access token")
 		if got, want := [4]int{get(old), get(replaced.stdout), get(expiring), get(lost)}, [4]int{codeOK, codeDenied, codeDenied, codeDenied}; got != want {
 			t.Errorf("exit codes with the kept, withdrawn, expiring and replaced tokens: %v, want %v", got, want)
 		}

@@ -45,7 +45,7 @@ func withdrawn(after client.Access) string {
 	if !after.Expires.IsZero() {
 		expiry = "expires at " + display.Timestamp(after.Expires)
 	}
-	note := fmt.Sprintf("the newest token of %s is no longer valid, and the one before it %s", after.Name, expiry)
+	note := fmt.Sprintf("the newest access token of %s is no longer valid, and the one before it %s", after.Name, expiry)
 	if !after.ReplacedExpires.IsZero() {
 		note += "; an even older token still stops working at " + display.Timestamp(after.ReplacedExpires) + ", so repeat --undo if the applications use that one"
 	}
@@ -61,7 +61,7 @@ func Replaced(before client.Access, now time.Time) string {
 			ends = before.Expires
 		}
 	}
-	return fmt.Sprintf("issued a new token for %s. Its previous token stops working at %s. To keep the previous token and withdraw the new one, run before then: %s",
+	return fmt.Sprintf("issued a new access token for %s. Its previous token stops working at %s. To keep the previous token and withdraw the new one, run before then: %s",
 		before.Name, display.Timestamp(ends.Truncate(time.Second)), undo)
 }
 

@@ -34,9 +34,9 @@ var replacements = []struct{ settings, advice string }{
 	{"telemetry", "use --http, which serves /metrics"},
 	{"encrypt encrypt_verify_incoming encrypt_verify_outgoing tls auto_encrypt ca_file ca_path cert_file key_file " +
 		"verify_incoming verify_incoming_rpc verify_incoming_https verify_outgoing verify_server_hostname",
-		"use --init and --join TOKEN@HOST, which secure a cluster with its own certificates"},
+		`use "meshkv init" and "meshkv join", which secure a cluster with its own certificates`},
 	{"acl acl_datacenter acl_default_policy acl_down_policy acl_token acl_agent_token acl_master_token",
-		`use --init to secure the cluster, and "meshkv token" to grant permissions`},
+		`use "meshkv init" to secure the cluster, and "meshkv token" to grant permissions`},
 	{"watches", `run "consul watch" as a process of its own`},
 }
 

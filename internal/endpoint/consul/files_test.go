@@ -144,7 +144,7 @@ func TestReadDefinitions(t *testing.T) {
 		t.Errorf("got %+v, want %+v", d.Declarations, want)
 	}
 	wantWarnings(t, d, "the check has no service_id", `b.JSON: line 1: ignored the Consul setting "data_dir": use --data-dir`,
-		`line 2: ignored the Consul setting "encrypt": use --init`, `line 4: ignored the Consul setting "ports.dns": use --dns`,
+		`line 2: ignored the Consul setting "encrypt": use "meshkv init"`, `line 4: ignored the Consul setting "ports.dns": use --dns`,
 		`line 5: ignored "ports.grpc": no setting replaces it`, `line 7: ignored "check_update_interval"`, "template.hcl: line 1: invalid character")
 }
 

@@ -37,7 +37,7 @@ func (r *request) runProgram(local bool, steps ...program.Step) (client.StrongRe
 	}
 	for _, result := range reply.Outcome.Results {
 		if result.Status == program.NotOwner {
-			return reply, fmt.Errorf("%w: the session belongs to another client; create a session with your own token", client.ErrDenied)
+			return reply, fmt.Errorf("%w: the session belongs to another client; create a session with your own access token", client.ErrDenied)
 		}
 	}
 	return reply, err

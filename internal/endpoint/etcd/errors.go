@@ -14,7 +14,7 @@ import (
 
 var (
 	errCompare    = status.Error(codes.InvalidArgument, "etcdserver: a compare has an unknown result or target; check the transaction's compare list")
-	errNotSecured = status.Error(codes.FailedPrecondition, "etcdserver: cannot enable authentication, because this cluster is not secured: create a secured one with 'meshkv agent --init'")
+	errNotSecured = status.Error(codes.FailedPrecondition, "etcdserver: cannot enable authentication, because this cluster is not secured: create a secured one with 'meshkv init'")
 	errLeaseID    = status.Error(codes.InvalidArgument, "etcdserver: a lease ID must not be negative")
 )
 

@@ -125,7 +125,7 @@ func strongOnly(c *conn, args [][]byte) { c.replyErr(c.needsStrong(strings.ToUpp
 
 // Explanations for Redis commands that meshkv does not support.
 const (
-	whyLists   = "meshkv has no lists. For append-only entries, use a log: see docs/types.md"
+	whyLists   = "meshkv has no lists. For append-only entries, use a log: see docs/concepts.md#data-types"
 	whySorted  = "meshkv has no sorted sets. Keys are sorted by their bytes, and SCAN lists them in that order"
 	whyStreams = "meshkv has no streams. To be notified of changed keys, use PSUBSCRIBE __keyspace@0__:*"
 	whyMessage = "meshkv has no pub/sub between clients. To be notified of changed keys, use PSUBSCRIBE __keyspace@0__:*"

@@ -88,7 +88,7 @@ func (o Options) checkNoCluster(ctx context.Context) error {
 	work.Wait()
 	select {
 	case evidence := <-found:
-		return fmt.Errorf("%w: --init would create a second CA: a secured cluster exists, and %s; replace --init with --join TOKEN@HOST ('meshkv join-token --server' prints a token on a server), "+
+		return fmt.Errorf("%w: --init would create a second CA: a secured cluster exists, and %s; replace --init with --join TOKEN@HOST ('meshkv join-token --server' prints a join token on a server), "+
 			"or, to create a separate cluster, use another --bind address and no --join", report.ErrConfig, evidence)
 	default:
 		return context.Cause(ctx)

@@ -216,7 +216,7 @@ func explainRejection(err error, name string) error {
 	case errors.Is(err, join.ErrNameTaken):
 		return fmt.Errorf("%w: %w; stop that node, or give this one a name other than %s", ErrNotAdmitted, err, name)
 	case errors.Is(err, join.ErrServerName):
-		return fmt.Errorf("%w: %w; give this node a name other than %s, or, if it is that server, use a token from 'meshkv join-token --server'", ErrNotAdmitted, err, name)
+		return fmt.Errorf("%w: %w; give this node a name other than %s, or, if it is that server, use a join token from 'meshkv join-token --server'", ErrNotAdmitted, err, name)
 	case errors.Is(err, trust.ErrTokenExpired), errors.Is(err, trust.ErrTokenVoid), errors.Is(err, trust.ErrTokenForeign), errors.Is(err, trust.ErrToken),
 		errors.Is(err, trust.ErrTokenPredatesRevocation):
 		return fmt.Errorf("%w: %w: %s", ErrNotAdmitted, err, tokenAdvice)

@@ -167,7 +167,7 @@ func (p *Plan) kind(m Method) trust.Kind {
 // CheckToken returns an error if the plan relies on a join token that has expired.
 func (p *Plan) CheckToken(now time.Time) error {
 	if expiry := p.token.Made.Add(p.token.Life); p.Method == MethodEnroll && p.token.Life > 0 && now.After(expiry) {
-		return fmt.Errorf("%w: join: the token expired on %s; %s", report.ErrConfig, expiry.UTC().Format(time.RFC3339), tokenAdvice)
+		return fmt.Errorf("%w: the join token expired on %s; %s", report.ErrConfig, expiry.UTC().Format(time.RFC3339), tokenAdvice)
 	}
 	return nil
 }
@@ -180,7 +180,7 @@ func (p *Plan) parseJoin(addrs []string) error {
 		text, host, ok := strings.Cut(addr, "@")
 		if !ok {
 			if strings.HasPrefix(addr, "mkvj_") || strings.HasPrefix(addr, "mkvs_") {
-				return fmt.Errorf("%w: join: the token needs the address of a node: TOKEN@HOST", report.ErrConfig)
+				return fmt.Errorf("%w: the join token needs the address of a node: TOKEN@HOST", report.ErrConfig)
 			}
 			if strings.HasPrefix(addr, "mkvt_") { // as a seed, the secret would be logged
 				_, err := trust.ParseJoinToken(addr)
@@ -201,7 +201,7 @@ func (p *Plan) parseJoin(addrs []string) error {
 			return fmt.Errorf("%w: join TOKEN@HOST: the address of a node is missing after the @", report.ErrConfig)
 		}
 		if p.hasToken() && p.token.Text() != token.Text() {
-			return fmt.Errorf("%w: join: two different tokens were given; use only one", report.ErrConfig)
+			return fmt.Errorf("%w: two different join tokens were given; use only one", report.ErrConfig)
 		}
 		p.token = token
 		p.tokenHosts = append(p.tokenHosts, peers.WithPort(host, peers.MeshPort))
@@ -215,7 +215,7 @@ func (p *Plan) parseJoin(addrs []string) error {
 func (p *Plan) decide(o Options) (Method, error) {
 	m, err := p.choose(o)
 	if m != MethodNone && o.Server && p.kind(m) != trust.Server {
-		return MethodNone, fmt.Errorf("%w: --server: this node joins or has joined as a plain member; use a server token, which 'meshkv join-token --server' prints on a server", report.ErrConfig)
+		return MethodNone, fmt.Errorf("%w: --server: this node joins or has joined as a plain member; use a join token for servers, which 'meshkv join-token --server' prints on a server", report.ErrConfig)
 	}
 	return m, err
 }

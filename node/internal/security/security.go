@@ -29,7 +29,7 @@ var (
 	// than the join token or CA in the configuration.
 	ErrOtherCluster = errors.New("this directory belongs to cluster")
 	// ErrWrongCluster indicates that the server or CA belongs to another cluster than the join token.
-	ErrWrongCluster = errors.New("not the cluster of this token")
+	ErrWrongCluster = errors.New("not the cluster of this join token")
 	// ErrNotAdmitted indicates that the cluster rejected the node, or that its certificate
 	// has expired or was revoked. It matches client.ErrDenied.
 	ErrNotAdmitted = fmt.Errorf("%w: not admitted to the cluster", client.ErrDenied)

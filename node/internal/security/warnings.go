@@ -93,7 +93,7 @@ func (m *Manager) replacementWarnings() []problem.Problem {
 		return []problem.Problem{{
 			Code:  problem.CAReplacement,
 			Cause: "the cluster's CA was replaced",
-			Fix:   "restart this node with --join TOKEN@HOST, or it will be locked out. To get the token, run 'meshkv join-token' on a server that has the new CA",
+			Fix:   "restart this node with --join TOKEN@HOST, or it will be locked out. To get the join token, run 'meshkv join-token' on a server that has the new CA",
 		}}
 	}
 	if !inProgress {
@@ -165,7 +165,7 @@ func permissiveWarnings(members []*peers.Member, clients []api.UnauthorizedClien
 		}
 	}
 	add(problem.PlainMembers, "members without a certificate", unsecured,
-		"restart them one at a time with --join TOKEN@HOST --insecure; 'meshkv join-token' prints the token on a server (add --server for servers)")
+		"restart them one at a time with --join TOKEN@HOST --insecure; 'meshkv join-token' prints the join token on a server (add --server for servers)")
 	add(problem.PlainClients, "clients without an access token, which this node will reject without --insecure", remote,
 		"create one with 'meshkv token NAME --read KEYSPACE --write KEYSPACE'")
 	add(problem.LocalClients, "applications on this machine without the permissions they use, which this node will reject without --insecure", local,
