@@ -2,9 +2,9 @@
 // loopback ports, with a network that can be partitioned and delayed.
 //
 // [RunShell] lets a user read, write and inject faults interactively. [RunTour]
-// runs a fixed script that checks convergence after a partition and a crash, and service
-// discovery without servers. Both use temporary data directories, which they delete
-// before they return.
+// runs a fixed script that checks convergence after a partition and a crash, and that
+// service discovery and configuration work without servers. Both use temporary data
+// directories, which they delete before they return.
 package demo
 
 import (
@@ -56,7 +56,8 @@ func RunShell(ctx context.Context, o Options, out io.Writer, openUI func(url str
 		}
 		n := c.last() // so that the web UI outlives the servers
 		url := "http://" + n.http + ui.Path
-		fmt.Fprintf(out, "Started %d nodes in %v, with the services web and db, and sample records of an overlay network.\n", o.Nodes, display.Duration(time.Since(start)))
+		fmt.Fprintf(out, "Started %d nodes in %v, with the services web and db, the key %s/%s, and sample records of an overlay network.\n",
+			o.Nodes, display.Duration(time.Since(start)), configKeyspace, logLevelKey)
 		fmt.Fprintf(out, "host-1 to host-%d are servers, and replicate the strong keyspace %q.\n\n", servers, locksKeyspace)
 		fmt.Fprintf(out, "  Web UI:               %s\n", url)
 		fmt.Fprintf(out, "  In another terminal:  export MESHKV_ADDR=http://%s\n", n.http)
@@ -64,6 +65,7 @@ func RunShell(ctx context.Context, o Options, out io.Writer, openUI func(url str
 		fmt.Fprintf(out, "                        dig +short @%s web%s\n\n", strings.Replace(n.dns, ":", " -p ", 1), serviceDomain)
 		if o.Nodes > servers {
 			fmt.Fprintln(out, "Try 'kill servers' and then 'dig db': service discovery works without the servers.")
+			fmt.Fprintf(out, "So does configuration: try 'put %[1]s/%[2]s debug', 'use %[3]d' and 'get %[1]s/%[2]s'.\n", configKeyspace, logLevelKey, servers+1)
 		}
 		fmt.Fprintf(out, "Try 'lock %s/backup' and 'locks', or 'ls endpoints', 'kill 2' and 'ls endpoints' again.\n"+
 			"'help' lists the commands, and 'quit' exits.\n", locksKeyspace)
@@ -76,7 +78,7 @@ func RunShell(ctx context.Context, o Options, out io.Writer, openUI func(url str
 
 // startWithSamples starts the cluster, and waits until every node has the sample data.
 func (c *cluster) startWithSamples(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{c.start, c.announceAll, c.createLocks, c.registerSamples} {
+	for _, step := range []func(context.Context) error{c.start, c.announceAll, c.createLocks, c.registerSamples, c.storeConfig} {
 		if err := step(ctx); err != nil {
 			return err
 		}

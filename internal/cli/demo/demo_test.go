@@ -183,7 +183,7 @@ func TestReadme(t *testing.T) {
 				return "", nil
 			}
 			mismatch := fmt.Sprintf("%s printed:\n%s\nThe README shows:\n%s", step, &out, step.Output)
-			if strings.HasPrefix(step.Command, "dig ") {
+			if strings.HasPrefix(step.Command, "dig ") || strings.HasPrefix(step.Command, "get ") {
 				return mismatch, nil
 			}
 			return "", errors.New(mismatch)

@@ -62,6 +62,15 @@ func (n *demoNode) get(ctx context.Context, keyspace, key string) (client.Entry,
 	return ks.Get(ctx, key, &client.GetOptions{Siblings: true})
 }
 
+// watch opens a watch that delivers only future changes.
+func (n *demoNode) watch(ctx context.Context, keyspace, prefix string) (client.Watch, error) {
+	ks, err := n.node.Keyspace(ctx, keyspace)
+	if err != nil {
+		return nil, err
+	}
+	return ks.Watch(ctx, prefix, &client.WatchOptions{UpdatesOnly: true})
+}
+
 func (n *demoNode) del(ctx context.Context, keyspace, key string) error {
 	ks, err := n.node.Keyspace(ctx, keyspace)
 	if err != nil {

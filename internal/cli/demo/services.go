@@ -110,6 +110,9 @@ func (t *tour) loseServers(ctx context.Context) (string, error) {
 	if err := t.c.registerSamples(ctx); err != nil {
 		return "", err
 	}
+	if err := t.c.storeConfig(ctx); err != nil {
+		return "", err
+	}
 	for _, n := range t.c.nodes[:servers] {
 		if err := t.c.kill(ctx, n); err != nil {
 			return "", err

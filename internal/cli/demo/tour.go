@@ -54,9 +54,11 @@ func (t *tour) run(ctx context.Context, report func(StepResult) error) error {
 		{fmt.Sprintf("kill %d: its endpoints disappear from the others", len(c.nodes)), t.kill},
 		{fmt.Sprintf("restart %d with its old disk: what was deleted meanwhile stays deleted", len(c.nodes)), t.restart},
 	}
-	// The last survivor of a cluster cannot tell that the others have failed, so this step needs two.
+	// The last survivor of a cluster cannot tell that the others have failed, so these steps need two.
 	if len(c.nodes) >= servers+2 {
-		steps = append(steps, step{"kill every server: DNS keeps following the services", t.loseServers})
+		steps = append(steps,
+			step{"kill every server: DNS keeps following the services", t.loseServers},
+			step{"with the servers still down, a change of configuration reaches the other nodes", t.reconfigure})
 	}
 	for i, s := range steps {
 		start := time.Now()
@@ -119,11 +121,7 @@ func (t *tour) propagate(ctx context.Context) (string, error) {
 	defer cancel()
 	var watches []client.Watch
 	for _, n := range t.c.nodes[1:] {
-		ks, err := n.node.Keyspace(ctx, routesKeyspace)
-		if err != nil {
-			return "", err
-		}
-		w, err := ks.Watch(ctx, "probe-", &client.WatchOptions{UpdatesOnly: true})
+		w, err := n.watch(ctx, routesKeyspace, "probe-")
 		if err != nil {
 			return "", err
 		}
