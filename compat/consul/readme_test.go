@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,13 +15,18 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/manual"
 )
 
-// TestReadmeOutage runs the command that draws the README's picture, and checks the README's claim.
+// TestReadmeOutage runs the benchmarks' command that draws the README's picture, and checks the README's claim.
 func TestReadmeOutage(t *testing.T) {
 	needsLong(t)
 	suite.Needs(t, "consul")
-	cmd := exec.CommandContext(t.Context(), "sh", "-ec", manual.Blocks(t, "../../README.md", "Try the outage")[1])
-	cmd.Dir = "../.."
 	const picture = "outage.svg"
+	blocks := manual.Blocks(t, "../../docs/benchmarks.md", "Service discovery and Consul")
+	i := slices.IndexFunc(blocks, func(block string) bool { return strings.Contains(block, picture) })
+	if i < 0 {
+		t.Fatalf("docs/benchmarks.md has no command that draws %s", picture)
+	}
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", blocks[i])
+	cmd.Dir = "../.."
 	t.Cleanup(func() { os.Remove(picture) })
 	out, err := agents.Output(cmd)
 	check(t, err)

@@ -3,8 +3,10 @@
 package commands
 
 import (
+	"debug/elf"
 	"encoding/json"
 	"os/exec"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -32,14 +34,27 @@ func TestDemoTour(t *testing.T) {
 	}
 }
 
-// TestMakeDemo runs the README's first command. With five nodes, the tour ends by killing the servers.
+// TestMakeDemo runs the README's first command. With five nodes, the tour ends by killing the servers, and
+// changing the configuration without them.
 func TestMakeDemo(t *testing.T) {
 	t.Parallel()
 	line, _, _ := strings.Cut(manual.Blocks(t, "../../../README.md", "")[0], "\n")
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", line)
 	cmd.Dir = "../../.."
 	out, err := agents.Output(cmd)
-	if err != nil || !strings.Contains(out, "kill every server") || !strings.Contains(out, "every check held") {
+	if err != nil || !strings.Contains(out, "kill every server") || !strings.Contains(out, "a change of configuration") ||
+		!strings.Contains(out, "every check held") {
 		t.Errorf("%s: %v\n%s", line, err, out)
+	}
+	if runtime.GOOS != "linux" {
+		return
+	}
+	binary, err := elf.Open("../../../bin/meshkv")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer binary.Close()
+	if libraries, err := binary.ImportedLibraries(); err != nil || len(libraries) > 0 {
+		t.Errorf("the binary needs the libraries %q (%v), want a static one", libraries, err)
 	}
 }

@@ -10,7 +10,9 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/manual"
 )
 
-// blockRunners has an entry for each sh or console block of the README and the installation page, by section and in order. An
+const checkoutRoot = "../../.."
+
+// blockRunners has an entry for each code block of the README and the installation page, by section and in order. An
 // entry is "DIR TEST" for the test that reads the block from the page and runs it. Text after a semicolon
 // names a command of the block that the test leaves out, with the reason.
 //
@@ -20,8 +22,12 @@ var blockRunners = map[string][]string{
 		"internal/cli/commands TestMakeDemo; make test is the suite that contains these tests, and .ci/run runs it",
 		"packaging TestModule",
 	},
-	"README.md#Try the outage":            {"internal/cli/demo TestReadme", "compat/consul TestReadmeOutage"},
+	"README.md#Try the outage":            {"internal/cli/demo TestReadme"},
 	"README.md#Run a cluster":             {"internal/cli/commands TestReadme"},
+	"README.md#Find services":             {"jepsen/containers TestReadmeServices"},
+	"README.md#Ship configuration":        slices.Repeat([]string{"jepsen/containers TestReadmeConfiguration"}, 2),
+	"README.md#Embed in a Go daemon":      {"jepsen/containers TestReadmeDaemon"},
+	"README.md#Connect containers":        {"jepsen/containers TestReadmeContainers"},
 	"docs/install.md#":                    {"jepsen/systemd TestMain", "jepsen/systemd TestDevelopmentNode", "packaging TestModule"},
 	"docs/install.md#A development node":  {"jepsen/systemd TestDevelopmentNode", "jepsen/systemd TestDevelopmentNode"},
 	"docs/install.md#Packages":            {"jepsen/systemd TestMain", "jepsen/systemd TestTutorial"},
@@ -36,14 +42,13 @@ var blockRunners = map[string][]string{
 
 // TestEveryBlockIsRun fails if the first pages that a user reads gain a block of commands that no test is known to run.
 func TestEveryBlockIsRun(t *testing.T) {
-	const root = "../../.."
 	fence := regexp.MustCompile("(?m)^ *```(\\w+)$")
 	found := make(map[string]int)
 	for _, page := range []string{"README.md", "docs/install.md", "docs/tutorial.md"} {
-		for _, section := range strings.Split("\n"+manual.Read(t, filepath.Join(root, page)), "\n## ") {
+		for _, section := range strings.Split("\n"+manual.Read(t, filepath.Join(checkoutRoot, page)), "\n## ") {
 			heading, _, _ := strings.Cut(section, "\n")
 			for _, m := range fence.FindAllStringSubmatch(section, -1) {
-				if m[1] != "go" && (page != "docs/tutorial.md" || m[1] != "console") {
+				if page != "docs/tutorial.md" || m[1] != "console" {
 					found[page+"#"+heading]++
 				}
 			}
@@ -60,10 +65,101 @@ func TestEveryBlockIsRun(t *testing.T) {
 		}
 		for _, runner := range runners {
 			runner, _, _ = strings.Cut(runner, ";")
-			dir, test, _ := strings.Cut(runner, " ")
-			files, err := filepath.Glob(filepath.Join(root, dir, "*_test.go"))
-			if err != nil || !slices.ContainsFunc(files, func(f string) bool { return strings.Contains(manual.Read(t, f), "\nfunc "+test+"(") }) {
-				t.Errorf("%s: %s has no %s (%v)", section, dir, test, err)
+			checkTestExists(t, section, runner)
+		}
+	}
+}
+
+// checkTestExists fails unless test, which has the form "DIR TEST", names a test of the repository.
+func checkTestExists(t *testing.T, subject, test string) {
+	t.Helper()
+	dir, name, _ := strings.Cut(test, " ")
+	files, err := filepath.Glob(filepath.Join(checkoutRoot, dir, "*_test.go"))
+	if err != nil || !slices.ContainsFunc(files, func(f string) bool { return strings.Contains(manual.Read(t, f), "\nfunc "+name+"(") }) {
+		t.Errorf("%s: %s has no %s (%v)", subject, dir, name, err)
+	}
+}
+
+// readmeClaims lists the tests, as "DIR TEST", for each claim that the README makes outside its code blocks. A key is a quotation.
+// The comparison table's columns for other systems have no entries, and [TestReadmeFigures] checks the performance table.
+var readmeClaims = map[string][]string{
+	"one static binary": {"internal/cli/commands TestMakeDemo"},
+	"or a Go library":   {"packaging TestModule"},
+	"serves existing Consul, etcd and Redis clients":       {"compat/consul TestCLI", "compat/etcd TestEtcdctl", "compat/redis TestRueidis"},
+	"every node has the data and accepts writes":           {"node TestPutIsReadEverywhere"},
+	"even in a network partition or with all servers down": {"internal/cli/commands TestMakeDemo", "compat/consul TestOutage"},
+	"the replicas converge":                                {"internal/cli/commands TestDemoTour", "jepsen/partition TestPartition"},
+	"which use Raft and do need a quorum":                  {"node/clustertest TestPartitionAndHeal"},
+	"with a shell to kill nodes and partition the network": {"internal/cli/demo TestShell"},
+
+	"meshkv answers correctly throughout":                                    {"compat/consul TestReadmeOutage"},
+	"Consul's catalog API keeps working":                                     {"internal/endpoint/consul TestDiscoveryWithoutServers"},
+	"`consul kv`, `consul watch`, consul-template and Traefik":               {"compat/consul TestPrefixWithoutServers"},
+	"without a quorum they allow only stale reads":                           {"internal/endpoint/consul TestStaleReadsWithoutServers", "internal/endpoint/etcd TestAgentWithoutServers"},
+	"the two sides of a partition can give different answers until it heals": {"compat/consul TestOutage"},
+	"when only one instance may act":                                         {"client TestLockExcludes", "client TestPausedHolderIsFenced"},
+
+	"a cluster with mutual TLS":                                     {"internal/cli/commands TestInitAndJoin", "node TestSecuredCluster", "node TestSecuredTrafficIsEncrypted"},
+	"Every node serves a web UI":                                    {"internal/cli/commands TestUI", "ui TestBrowser"},
+	"DNS omits the instances that fail their checks":                {"jepsen/containers TestReadmeServices"},
+	"If the reload fails, that machine restores its previous files": {"jepsen/containers TestReadmeConfiguration"},
+	"even if it restarts while all other nodes are down":            {"jepsen/containers TestReadmeDaemon"},
+	"Its containers reach each other by name":                       {"jepsen/containers TestReadmeContainers"},
+	"WireGuard encrypts their traffic between hosts":                {"jepsen/containers TestSwitchTunnel", "jepsen/systemd TestNoClearTextAtBoot"},
+
+	"| data model | keys, CRDT types |":                               {"node TestConformanceEmbedded", "node TestTypesEmbedded"},
+	"| reads without a quorum | yes, possibly stale |":                {"node TestLoneSurvivorServesButIsNotReady"},
+	"| cluster-wide compare-and-swap | in strong keyspaces |":         {"node TestStrongConformance"},
+	"| locks with sessions or leases | in strong keyspaces |":         {"node/api TestLocksAndSessions"},
+	"| service discovery | health checks and DNS, without a quorum |": {"compat/consul TestOutage"},
+	"| container network | WireGuard or VXLAN |":                      {"jepsen/containers TestNamedNetworksAreIsolated"},
+	"| queries | key, prefix |":                                       {"keyspace TestListPagesInOrder"},
+
+	"All data must fit in memory": {"node TestMemoryLimit"},
+	"Keys are limited to 1,024 bytes, and values to 64 KiB, or 1.5 MiB in a strong keyspace": {"crdt TestPutLimits", "consensus/machine TestTxnLimits", "node TestLargestStrongValue"},
+	"An eventual keyspace has no compare-and-swap":                                           {"keyspace TestRefusals"},
+	"reads return the newest value, and the others remain":                                   {"node TestPutResolvesSiblings"},
+	"Some administration needs the servers":                                                  {"internal/containernet TestOnlyJoiningAndLeavingNeedAQuorum"},
+	"listen only on loopback unless you pass `--insecure`":                                   {"internal/cli/commands TestAddressBeyondLoopback"},
+	"for 24 hours, or for an hour in a strong keyspace":                                      {"internal/cli/commands TestDefaultHistoryPeriods"},
+	"unless you [erase it]":                                                                  {"internal/cli/commands TestEraseCommand", "node TestEraseHistory"},
+	"run under emulation":                                                                    {"compat/platforms TestARM64", "compat/platforms TestWindows"},
+}
+
+// TestReadmeClaimsHaveTests fails if a claim of the README is reworded, or loses a test.
+func TestReadmeClaimsHaveTests(t *testing.T) {
+	text := strings.Join(strings.Fields(manual.Read(t, checkoutRoot+"/README.md")), " ")
+	for claim, tests := range readmeClaims {
+		if !strings.Contains(text, claim) {
+			t.Errorf("the README no longer says %q; check that its tests cover the new wording, and update readmeClaims", claim)
+		}
+		for _, test := range tests {
+			checkTestExists(t, claim, test)
+		}
+	}
+}
+
+// TestReadmeFigures checks that each row of the README's performance table names a cluster size, and that its
+// two figures are in the section of the benchmarks to which it links.
+func TestReadmeFigures(t *testing.T) {
+	sections := make(map[string]string) // by anchor
+	for _, section := range strings.Split(readDoc(t, "benchmarks.md"), "\n## ") {
+		heading, _, _ := strings.Cut(section, "\n")
+		sections[strings.NewReplacer(" ", "-", ",", "").Replace(strings.ToLower(heading))] = section
+	}
+	_, table, _ := strings.Cut(manual.Read(t, checkoutRoot+"/README.md"), "\n## Performance\n")
+	_, table, _ = strings.Cut(table, "---|\n")
+	table, _, _ = strings.Cut(table, "\n\n")
+	row := regexp.MustCompile(`^\| \[.+\]\(docs/benchmarks\.md#(.+)\) \| \d[^|]* \| ([\d.,]+)[^|]* \| [^|]+: ([\d.,]+)[^|]* \|$`)
+	for line := range strings.SplitSeq(table, "\n") {
+		m := row.FindStringSubmatch(line)
+		if m == nil {
+			t.Errorf("got the row %q, want | [MEASUREMENT](LINK) | SIZE | FIGURE | SYSTEM: FIGURE |", line)
+			continue
+		}
+		for _, figure := range m[2:] {
+			if !regexp.MustCompile(`[ (]` + regexp.QuoteMeta(figure) + `[ %]`).MatchString(sections[m[1]]) {
+				t.Errorf("the README has the figure %s, but docs/benchmarks.md#%s does not", figure, m[1])
 			}
 		}
 	}

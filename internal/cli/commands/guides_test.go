@@ -24,8 +24,12 @@ func TestTutorial(t *testing.T) {
 }
 
 func TestReadme(t *testing.T) {
-	block := manual.Blocks(t, "../../../README.md", "Run a cluster")[0]
-	runTestbed(t, func(t *testing.T, bed *testbed) { newReader(bed).script(block) })
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		r := newReader(bed)
+		for _, heading := range []string{"Run a cluster", "Ship configuration"} {
+			r.script(manual.Blocks(t, "../../../README.md", heading)[0])
+		}
+	})
 }
 
 // TestRunbooks runs each runbook in its own cluster of three servers. Afterwards, the
