@@ -1,9 +1,9 @@
 // Package tier sizes tests for the tier they run in.
 //
-// "make test" runs every test without a build tag. "make test-all" adds the
-// race detector and the files tagged "integration". "make campaign" also sets
-// MESH_LONG=1, which selects the long variant of a test. See
-// docs/design/testing.md.
+// "make test" and "make test-harness" run the tests without a build tag.
+// "make test-all" adds the race detector and the files tagged "integration".
+// "make campaign" also sets MESH_LONG=1, which selects the long variant of a
+// test. See docs/design/testing.md.
 package tier
 
 import (
