@@ -3,6 +3,8 @@ package heartbeat
 import (
 	"encoding/binary"
 	"errors"
+
+	"github.com/meshkv/meshkv/internal/base/binread"
 )
 
 // A Beat is a heartbeat: it announces the leader of a group in a term.
@@ -71,75 +73,48 @@ func appendRepeated(b []byte, s, last string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))+1), s...)
 }
 
-// A decoder reads the fields of a message. It sets bad at the first truncated or
-// invalid field.
-type decoder struct {
-	b   []byte
-	bad bool
-}
+// A decoder reads the fields of a message.
+type decoder struct{ binread.Reader }
 
-func (d *decoder) u8() byte {
-	if len(d.b) == 0 {
-		d.bad = true
-		return 0
+func (d *decoder) text(n uint64) string {
+	if n > maxText {
+		d.Fail()
 	}
-	v := d.b[0]
-	d.b = d.b[1:]
-	return v
-}
-
-func (d *decoder) number() uint64 {
-	v, n := binary.Uvarint(d.b)
-	if n <= 0 {
-		d.bad, d.b = true, nil
-		return 0
-	}
-	d.b = d.b[n:]
-	return v
-}
-
-func (d *decoder) bytes(n uint64) string {
-	if n > maxText || n > uint64(len(d.b)) {
-		d.bad, d.b = true, nil
-		return ""
-	}
-	s := string(d.b[:n])
-	d.b = d.b[n:]
-	return s
+	return string(d.Bytes(n))
 }
 
 func (d *decoder) repeated(last string) string {
-	n := d.number()
+	n := d.Uvarint()
 	if n == 0 {
 		return last
 	}
-	return d.bytes(n - 1)
+	return d.text(n - 1)
 }
 
 func decodeBeats(b []byte) ([]groupBeat, error) {
-	d := decoder{b: b}
-	if d.u8() != version {
+	d := decoder{binread.New(b)}
+	if d.Fixed(1) != version {
 		return nil, ErrMalformed
 	}
-	n := d.number()
-	if d.bad || n > maxBeats || n > uint64(len(d.b)) {
+	n := d.Uvarint()
+	if d.Failed() || n > maxBeats || n > uint64(d.Len()) {
 		return nil, ErrMalformed
 	}
 	beats := make([]groupBeat, 0, n)
 	var last Beat
 	for range n {
 		var a groupBeat
-		a.group = d.bytes(d.number())
-		a.Term = d.number()
+		a.group = d.text(d.Uvarint())
+		a.Term = d.Uvarint()
 		a.Leader = d.repeated(last.Leader)
 		a.Addr = d.repeated(last.Addr)
-		if d.bad {
+		if d.Failed() {
 			return nil, ErrMalformed
 		}
 		beats = append(beats, a)
 		last = a.Beat
 	}
-	if len(d.b) != 0 {
+	if d.Len() != 0 {
 		return nil, ErrMalformed
 	}
 	return beats, nil
@@ -162,22 +137,22 @@ func appendAnswer(b []byte, a Answer, ok bool) []byte {
 // decodeAnswers decodes the answers to n heartbeats. An unanswered heartbeat has a nil
 // entry.
 func decodeAnswers(b []byte, n int) ([]*Answer, error) {
-	d := decoder{b: b}
-	if d.u8() != version {
+	d := decoder{binread.New(b)}
+	if d.Fixed(1) != version {
 		return nil, ErrMalformed
 	}
 	answers := make([]*Answer, n)
 	for i := range answers {
-		kind := d.u8()
+		kind := d.Fixed(1)
 		if kind == unanswered {
 			continue
 		}
-		answers[i] = &Answer{OK: kind == accepted, Term: d.number(), Last: d.number(), Commit: d.number()}
+		answers[i] = &Answer{OK: kind == accepted, Term: d.Uvarint(), Last: d.Uvarint(), Commit: d.Uvarint()}
 		if kind > accepted {
-			d.bad = true
+			d.Fail()
 		}
 	}
-	if d.bad || len(d.b) != 0 {
+	if d.Failed() || d.Len() != 0 {
 		return nil, ErrMalformed
 	}
 	return answers, nil

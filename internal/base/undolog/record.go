@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/base/binread"
 )
 
 // A record is a change of a replica by one author. It has the removed cells in full, but only the
@@ -119,68 +120,50 @@ func (e *encoder) id(id cellID) {
 
 var errMalformed = errors.New("malformed record")
 
-// A decoder reads the output of an encoder from b, to which the values of its cells refer. After
-// an error, it returns zero values.
+// A decoder reads the output of an encoder. The values of its cells alias the input.
 type decoder struct {
-	b    []byte
+	binread.Reader
 	last previous
-	err  error
-}
-
-func (d *decoder) fail() { d.b, d.err = nil, errMalformed }
-
-func (d *decoder) uint() uint64 {
-	n, size := binary.Uvarint(d.b)
-	if size <= 0 {
-		d.fail()
-		return 0
-	}
-	d.b = d.b[size:]
-	return n
 }
 
 func (d *decoder) int() int64 {
-	n := d.uint()
+	n := d.Uvarint()
 	return int64(n>>1) ^ -int64(n&1)
 }
 
-// count reads the length of a string or list, whose elements take at least a byte each.
+// count reads the length of a list, whose elements take at least a byte each.
 func (d *decoder) count() int {
-	n := d.uint()
-	if n > uint64(len(d.b)) {
-		d.fail()
+	n := d.Uvarint()
+	if n > uint64(d.Len()) {
+		d.Fail()
 		return 0
 	}
 	return int(n)
 }
 
-func (d *decoder) bytes() (b []byte) {
-	n := d.count()
-	b, d.b = d.b[:n:n], d.b[n:]
-	return b
-}
+func (d *decoder) bytes() []byte { return d.Bytes(d.Uvarint()) }
 
 func (d *decoder) record() record {
-	flags := d.uint()
+	flags := d.Uvarint()
 	if flags&flagAuthor != 0 {
-		d.last.writer = crdt.Inc(d.uint())
+		d.last.writer = crdt.Inc(d.Uvarint())
 		d.last.author = author.Author{Client: string(d.bytes()), Node: string(d.bytes())}
 	}
 	d.last.at += d.int()
 	r := record{at: d.last.at, flags: flags &^ flagAuthor, delay: d.int(), writer: d.last.writer, author: d.last.author}
 	d.last.revision += uint64(d.int())
 	r.revision, r.removed = d.last.revision, d.cells()
-	for n := d.count(); n > 0 && d.err == nil; n-- {
+	for n := d.count(); n > 0 && !d.Failed(); n-- {
 		r.added = append(r.added, d.id())
 	}
 	return r
 }
 
 func (d *decoder) cells() (cells []*crdt.Cell) {
-	for n := d.count(); n > 0 && d.err == nil; n-- {
+	for n := d.count(); n > 0 && !d.Failed(); n-- {
 		id := d.id()
 		d.last.hlc += crdt.HLC(d.int())
-		expires, bits := d.int(), d.uint()
+		expires, bits := d.int(), d.Uvarint()
 		cells = append(cells, &crdt.Cell{
 			Key: id.key, Dot: id.dot, HLC: d.last.hlc, Expires: expires, Kind: crdt.Kind(bits), Flags: crdt.Flags(bits >> 8),
 			Path: string(d.bytes()), Value: d.bytes(),
@@ -190,14 +173,14 @@ func (d *decoder) cells() (cells []*crdt.Cell) {
 }
 
 func (d *decoder) id() cellID {
-	shared, rest := d.uint(), d.bytes()
+	shared, rest := d.Uvarint(), d.bytes()
 	if shared > uint64(len(d.last.key)) {
-		d.fail()
+		d.Fail()
 		return cellID{}
 	}
 	d.last.key = d.last.key[:shared] + string(rest)
-	d.last.inc ^= crdt.Inc(d.uint())
-	return cellID{d.last.key, crdt.Dot{Inc: d.last.inc, Seq: d.uint()}}
+	d.last.inc ^= crdt.Inc(d.Uvarint())
+	return cellID{d.last.key, crdt.Dot{Inc: d.last.inc, Seq: d.Uvarint()}}
 }
 
 // byKey splits r into one record for each key that matches, in the order of first appearance.

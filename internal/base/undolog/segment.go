@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"math"
+
+	"github.com/meshkv/meshkv/internal/base/binread"
 )
 
 // A log is a directory with a state file and consecutively numbered segments. The name of a
@@ -101,14 +103,14 @@ func decodeFrame(body []byte, checksum uint32) (f frame) {
 	if crc32.Checksum(body, castagnoli) != checksum {
 		return frame{damaged: true}
 	}
-	d := decoder{b: body}
-	if f.flags = d.uint(); f.flags&frameEnd != 0 {
-		f.end = fingerprint{d.uint(), d.uint(), d.uint()}
+	d := decoder{Reader: binread.New(body)}
+	if f.flags = d.Uvarint(); f.flags&frameEnd != 0 {
+		f.end = fingerprint{d.Uvarint(), d.Uvarint(), d.Uvarint()}
 	}
-	for len(d.b) > 0 {
+	for d.Len() > 0 {
 		f.records = append(f.records, d.record())
 	}
-	if d.err != nil {
+	if d.Failed() {
 		return frame{damaged: true}
 	}
 	return f

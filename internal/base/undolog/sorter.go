@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/meshkv/meshkv/internal/base/binread"
 	"github.com/meshkv/meshkv/internal/base/durable"
 )
 
@@ -188,9 +189,9 @@ func (s *sorter) peek() (c Cursor, ok bool) {
 // pop consumes the item that peek has returned, and returns a decoder for its data.
 func (s *sorter) pop() decoder {
 	r := s.heads[0]
-	d := decoder{b: make([]byte, r.dataSize)}
-	d.last.key = r.head.Key
-	_, err := io.ReadFull(r.reader, d.b)
+	data := make([]byte, r.dataSize)
+	d := decoder{binread.New(data), previous{key: r.head.Key}}
+	_, err := io.ReadFull(r.reader, data)
 	s.fail(err)
 	s.advance(r)
 	return d

@@ -64,7 +64,9 @@ func (t *Timeline) Peek() (Step, bool) {
 	if c, ok := t.sorter.peek(); len(t.ahead) == 0 && ok && c.Key == t.Key {
 		d := t.sorter.pop()
 		r := d.record()
-		t.sorter.fail(d.err)
+		if d.Failed() {
+			t.sorter.fail(errMalformed)
+		}
 		t.ahead = append(t.ahead, stepOf(c.Position, &r))
 	}
 	for len(t.gaps) > 0 && len(t.ahead) < 2 {

@@ -26,6 +26,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/binread"
 )
 
 const (
@@ -233,78 +234,62 @@ func parse(b []byte) (t Token, err error) {
 	case body[0] != format:
 		return t, fmt.Errorf("%w: it has format %d, but this node supports only format %d", ErrMalformed, body[0], format)
 	}
-	d := decoder{b: body[1:]}
-	t.Keyspace = uint32(d.fixed(4))
+	d := decoder{binread.New(body[1:])}
+	t.Keyspace = uint32(d.Fixed(4))
 	t.Generation = d.uvarint()
-	n := int(d.fixed(1))
+	n := int(d.Fixed(1))
 	for range n {
-		if d.bad || n > 2*MaxParts {
+		if d.Failed() || n > 2*MaxParts {
 			break
 		}
 		t.Parts = append(t.Parts, d.part())
 	}
-	if d.bad || len(d.b) > 0 || len(t.Parts) != n {
+	if d.Failed() || d.Len() > 0 || len(t.Parts) != n {
 		return Token{}, fmt.Errorf("%w: it has invalid contents", ErrMalformed)
 	}
 	return t, nil
 }
 
-// A decoder consumes values from b. After invalid input it sets bad, and the values
-// that it returns are meaningless.
-type decoder struct {
-	b   []byte
-	bad bool
-}
+// A decoder reads the fields of a token.
+type decoder struct{ binread.Reader }
 
-func (d *decoder) fixed(n int) (u uint64) {
-	if len(d.b) < n {
-		d.bad, d.b = true, nil
-		return 0
-	}
-	for _, c := range d.b[:n] {
-		u = u<<8 | uint64(c)
-	}
-	d.b = d.b[n:]
-	return u
-}
-
+// uvarint accepts only the shortest encoding of a number.
 func (d *decoder) uvarint() uint64 {
-	u, n := binary.Uvarint(d.b)
-	if n <= 0 || n > 1 && d.b[n-1] == 0 { // invalid, or not the shortest encoding
-		d.bad, d.b = true, nil
-		return 0
+	before := d.Len()
+	u := d.Uvarint()
+	if size := before - d.Len(); size > 1 && u>>(7*(size-1)) == 0 {
+		d.Fail()
 	}
-	d.b = d.b[n:]
 	return u
 }
 
 func (d *decoder) part() (p Part) {
-	head := byte(d.fixed(1))
+	head := byte(d.Fixed(1))
 	p.Kind, p.Provisional = Kind(head&^(flagIssuer|flagProvisional)), head&flagProvisional != 0
 	if head&flagIssuer != 0 {
-		p.Issuer = Replica{crdt.Inc(d.fixed(8)), uint32(d.fixed(4))}
+		p.Issuer = Replica{crdt.Inc(d.Fixed(8)), uint32(d.Fixed(4))}
 		p.Version = d.uvarint()
 	}
 	anonymous := p.Issuer == Replica{}
 	if p.Kind > Seen || anonymous && (head&(flagIssuer|flagProvisional) != 0 || p.Kind == Summed || p.Kind == Asked) {
-		d.bad = true
+		d.Fail()
 	}
 	switch p.Kind {
 	case Summed:
-		p.Newest = crdt.Inc(d.fixed(8))
-		p.Rest = Sum{d.fixed(8), d.uvarint()}
+		p.Newest = crdt.Inc(d.Fixed(8))
+		p.Rest = Sum{d.Fixed(8), d.uvarint()}
 	case Asked:
 		return p
 	}
 	n := d.uvarint()
 	if n > maxSpans {
-		d.bad = true
+		d.Fail()
 		return p
 	}
 	var last crdt.Span
 	for range n {
 		sp := d.span(last)
-		if d.bad {
+		if d.Failed() {
 			return p
 		}
 		p.Dots = append(p.Dots, sp)
@@ -318,15 +303,15 @@ func (d *decoder) part() (p Part) {
 func (d *decoder) span(last crdt.Span) (sp crdt.Span) {
 	incDelta, gap, size := d.uvarint(), d.uvarint(), d.uvarint()
 	if incDelta > math.MaxUint64-uint64(last.Inc) {
-		d.bad = true
+		d.Fail()
 	}
 	if incDelta > 0 {
 		last.Hi = 0
 	} else if last.Inc == 0 || gap == 0 { // incarnation 0 is invalid, and adjacent spans must be merged
-		d.bad = true
+		d.Fail()
 	}
 	if last.Hi == math.MaxUint64 || gap > math.MaxUint64-last.Hi-1 || size > math.MaxUint64-last.Hi-1-gap {
-		d.bad = true
+		d.Fail()
 	}
 	lo := last.Hi + 1 + gap
 	return crdt.Span{Inc: last.Inc + crdt.Inc(incDelta), Lo: lo, Hi: lo + size}
