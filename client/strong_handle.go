@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/model/op"
 )
 
@@ -94,15 +95,10 @@ func (s *strongHandle) Close(ctx context.Context) error {
 	sessions := s.sessions
 	s.sessions = nil
 	s.mu.Unlock()
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, 64) // limits concurrent revocations
+	wg := fanout.New(64) // limits concurrent revocations
 	errs := make(chan error, len(sessions))
 	for x := range sessions {
-		slots <- struct{}{}
-		wg.Go(func() {
-			errs <- x.revoke(ctx)
-			<-slots
-		})
+		wg.Go(func() { errs <- x.revoke(ctx) })
 	}
 	wg.Wait()
 	close(errs)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/placement"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 )
 
 // A report is a server's answer to a health check ([survey]): its disk ID, and the
@@ -119,12 +120,9 @@ func (h *Host) legacyReport(ctx context.Context, server string, entries []Entry)
 		}
 	}
 	var mu sync.Mutex // protects r.Groups
-	var work sync.WaitGroup
-	slots := make(chan struct{}, maxConcurrentChecks)
+	work := fanout.New(maxConcurrentChecks)
 	for _, k := range hosted {
-		slots <- struct{}{}
 		work.Go(func() {
-			defer func() { <-slots }()
 			// An error means either that the replica has no leader or that it is not
 			// running. Assume that it runs without a leader, so that a running majority
 			// is never reported as lost.

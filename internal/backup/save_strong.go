@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
@@ -34,15 +35,10 @@ type strongSource struct {
 // a keyspace without a quorum blocks until it times out.
 func (j *saveJob) probeAll(ctx context.Context, all []client.KeyspaceInfo) []strongSource {
 	sources := make([]strongSource, len(all))
-	permits := make(chan struct{}, concurrentProbes)
-	var work sync.WaitGroup
+	work := fanout.New(concurrentProbes)
 	for i, info := range all {
 		if info.Mode == client.StrongMode {
-			permits <- struct{}{}
-			work.Go(func() {
-				sources[i] = j.probe(ctx, info.Name)
-				<-permits
-			})
+			work.Go(func() { sources[i] = j.probe(ctx, info.Name) })
 		}
 	}
 	work.Wait()

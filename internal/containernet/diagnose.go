@@ -7,10 +7,10 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/containernet/wireguard"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/model/role"
@@ -208,17 +208,14 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions, own HostStatus) er
 	if err != nil { // the tunnels can still be probed
 		r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, self.Name, "containers were not probed: "+err.Error(), "check the agent with 'meshkv status'"))
 	}
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, maxConcurrentPeers)
+	wg := fanout.New(maxConcurrentPeers)
 	problems, errs := make([]problem.Problem, len(r.Hosts)), make([]error, len(r.Hosts))
 	for i := range r.Hosts {
 		switch h := &r.Hosts[i]; {
 		case h.Name == self.Name:
 			h.Probe = "self"
 		case h.Network == self.Network:
-			slots <- struct{}{}
 			wg.Go(func() {
-				defer func() { <-slots }()
 				if problems[i], errs[i] = tunnel.examine(ctx, h); errs[i] == nil && problems[i].Code == "" {
 					problems[i], errs[i] = local.probePeer(r, h, containers)
 				}

@@ -14,6 +14,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
@@ -42,15 +43,10 @@ type ContainerProber interface {
 // selectWhere tests all items concurrently, and returns those that pass. A container that stops
 // meanwhile does not pass.
 func selectWhere[T any](items []T, test func(T) (bool, error)) (selected []T, err error) {
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, maxConcurrentContainers)
+	wg := fanout.New(maxConcurrentContainers)
 	passed, errs := make([]bool, len(items)), make([]error, len(items))
 	for i, item := range items {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			passed[i], errs[i] = test(item)
-		})
+		wg.Go(func() { passed[i], errs[i] = test(item) })
 	}
 	wg.Wait()
 	for i, item := range items {

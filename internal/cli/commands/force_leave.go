@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -72,14 +72,10 @@ const maxConcurrentRemovals = 64
 // to free a subnet, and the remaining members must still be removed within --timeout.
 func (a *app) forceLeave(ctx context.Context, c remote.Node, names []string) (last error) {
 	before := membersOf(ctx, c)
-	errs, slots := make([]error, len(names)), make(chan struct{}, maxConcurrentRemovals)
-	var calls sync.WaitGroup
+	errs := make([]error, len(names))
+	calls := fanout.New(maxConcurrentRemovals)
 	for i, name := range names {
-		slots <- struct{}{}
-		calls.Go(func() {
-			errs[i] = c.ForceLeave(ctx, name)
-			<-slots
-		})
+		calls.Go(func() { errs[i] = c.ForceLeave(ctx, name) })
 	}
 	calls.Wait()
 	defer a.noteRemovals(ctx, c, before, slices.DeleteFunc(slices.Clone(before), func(m client.Member) bool {

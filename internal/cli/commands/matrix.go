@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -47,15 +47,10 @@ func (a *app) collectViews(ctx context.Context) (names []string, all []memberVie
 		names = append(names, m.Name)
 		all = append(all, memberView{node: m.Name})
 	}
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, remote.MaxConcurrentQueries)
+	wg := fanout.New(remote.MaxConcurrentQueries)
 	for i, name := range names {
 		m := members[slices.IndexFunc(members, func(m client.Member) bool { return m.Name == name })]
-		wg.Go(func() {
-			slots <- struct{}{}
-			defer func() { <-slots }()
-			all[i].members, all[i].linked, all[i].err = a.queryView(ctx, m)
-		})
+		wg.Go(func() { all[i].members, all[i].linked, all[i].err = a.queryView(ctx, m) })
 	}
 	wg.Wait()
 	return names, all, nil

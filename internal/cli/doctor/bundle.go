@@ -5,10 +5,10 @@ import (
 	"io"
 	"os/exec"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node"
@@ -91,14 +91,9 @@ func collectBundle(ctx context.Context, p *archive, o BundleOptions) {
 		{{client.InspectSettings, "settings.toml"}, {client.InspectLog, "log.txt"}, {client.InspectMetrics, "metrics.txt"}, {client.InspectGoroutines, "goroutines.txt"}},
 		{{"heap", "heap.pprof"}, {client.InspectCPU, "cpu.pprof"}},
 	} {
-		var wg sync.WaitGroup
-		slots := make(chan struct{}, remote.MaxConcurrentQueries)
+		wg := fanout.New(remote.MaxConcurrentQueries)
 		for _, n := range nodes {
-			slots <- struct{}{}
-			wg.Go(func() {
-				defer func() { <-slots }()
-				inspect(queryCtx, o.Dialer, p, n, round)
-			})
+			wg.Go(func() { inspect(queryCtx, o.Dialer, p, n, round) })
 		}
 		wg.Wait()
 	}

@@ -17,11 +17,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
@@ -143,14 +143,9 @@ func collect(ctx context.Context, d *remote.Dialer, match func(client.Member) bo
 	wantView := func(n *Node) bool {
 		return withViews && (n.Name == st.Name || (small || n.disagrees(st)) && wanted.Add(1) < maxViews)
 	}
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, remote.MaxConcurrentQueries)
+	wg := fanout.New(remote.MaxConcurrentQueries)
 	startQuery := func(n *Node) {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			query(ctx, d, n, wantView)
-		})
+		wg.Go(func() { query(ctx, d, n, wantView) })
 	}
 	var failed []*Node
 	for i := range e.Nodes {

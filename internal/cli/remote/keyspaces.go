@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 )
 
 // sizeTimeout limits FillSizes, so that a listing stays quick while the servers are unreachable.
@@ -18,17 +18,14 @@ const sizeTimeout = 2 * time.Second
 func FillSizes(ctx context.Context, c client.Cluster, infos []client.KeyspaceInfo) {
 	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
 	defer cancel()
-	var wg sync.WaitGroup
+	wg := fanout.New(MaxConcurrentQueries)
 	defer wg.Wait()
-	slots := make(chan struct{}, MaxConcurrentQueries)
 	for i := range infos {
 		info := &infos[i]
 		if info.Mode != string(client.ModeStrong) || info.Keys > 0 && !info.SizeUnknown { // older nodes report an unknown size as zero
 			continue
 		}
-		slots <- struct{}{}
 		wg.Go(func() {
-			defer func() { <-slots }()
 			var size client.KeyspaceInfo
 			ks, err := c.Keyspace(ctx, info.Name)
 			if err == nil {

@@ -2,10 +2,10 @@ package forward
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 )
 
 const (
@@ -23,12 +23,9 @@ type Result struct {
 // CallEach executes c at each of the peers, and returns the results in the same order.
 func (f *Forwarder) CallEach(ctx context.Context, peers []string, c *client.Call) []Result {
 	results := make([]Result, len(peers))
-	permits := make(chan struct{}, eachConcurrency)
-	var calls sync.WaitGroup
+	calls := fanout.New(eachConcurrency)
 	for i, peer := range peers {
-		permits <- struct{}{}
 		calls.Go(func() {
-			defer func() { <-permits }()
 			ctx, cancel := context.WithTimeout(ctx, eachTimeout)
 			defer cancel()
 			results[i].Reply, results[i].Err = f.CallPeer(ctx, peer, c)

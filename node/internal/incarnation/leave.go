@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -77,15 +78,12 @@ func (h *Handoff) HandOffAll(ctx context.Context) (undo func(), err error) {
 	var mu sync.Mutex // protects done and firstErr
 	var done []*replicas.Replica
 	var firstErr error
-	var wg sync.WaitGroup
-	permits := make(chan struct{}, maxConcurrentHandoffs)
+	wg := fanout.New(maxConcurrentHandoffs)
 	for _, r := range h.cfg.Replicas.All() {
 		if system.IsInternal(r.ID.Name) || r.ID.Name == client.ServicesKeyspace || !r.Keyspace.Touched() { // this node's services leave with it
 			continue
 		}
-		permits <- struct{}{}
 		wg.Go(func() {
-			defer func() { <-permits }()
 			err := h.lockAndHandOff(ctx, r)
 			mu.Lock()
 			defer mu.Unlock()

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/forward"
@@ -56,8 +56,7 @@ func (m *Mirrors) Compare(ctx context.Context, forwarder *forward.Forwarder, c *
 // function read returns.
 func compareAll(ctx context.Context, forwarder *forward.Forwarder, name string, nodes []*peers.Member, read func() (*machine.View, error)) []client.ReadOnlyReplica {
 	results := make([]client.ReadOnlyReplica, len(nodes))
-	permits := make(chan struct{}, maxConcurrentComparisons)
-	var work sync.WaitGroup
+	work := fanout.New(maxConcurrentComparisons)
 	defer work.Wait()
 	checked := 0
 	for i, m := range nodes {
@@ -72,9 +71,7 @@ func compareAll(ctx context.Context, forwarder *forward.Forwarder, name string, 
 			continue
 		}
 		checked++
-		permits <- struct{}{}
 		work.Go(func() {
-			defer func() { <-permits }()
 			err := forwarder.Client(ctx, m.Name, func(ctx context.Context, remote *client.Client) (err error) {
 				result.Why, err = compareRemote(ctx, remote, name, read)
 				return err

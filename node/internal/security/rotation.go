@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -68,15 +69,12 @@ func (m *Manager) finishRotation(ctx context.Context) error {
 // certificate from ca, including those that cannot be reached.
 func (m *Manager) membersWithoutCA(ctx context.Context, ca trust.KeyHash) (names []string) {
 	var mu sync.Mutex // protects names
-	var probes sync.WaitGroup
-	permits := make(chan struct{}, maxCertificateProbes)
+	probes := fanout.New(maxCertificateProbes)
 	for _, member := range m.cluster.Directory.View().Monitored {
 		if member.Self || !member.Alive() {
 			continue
 		}
-		permits <- struct{}{}
 		probes.Go(func() {
-			defer func() { <-permits }()
 			if peer, err := m.cluster.Mesh.Certificate(ctx, member.Name); err != nil || peer.Authority != ca {
 				mu.Lock()
 				names = append(names, member.Name)
