@@ -48,14 +48,16 @@ WORKSPACE = GOWORK='$(CURDIR)/.ci/valkeyrie.work'
 # The packages that have tests.
 TESTED = $(or $(shell $(WORKSPACE) go list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... ./valkeyrie/...),$(error go list failed))
 
-# The fault harness, the simulators and the tooling. jepsen/upgrade tests the product's stored data.
-HARNESS = jepsen/% gossip/sim gossip/sim/% gossip/faultnet internal/testutil/% internal/base/plot
+# The fault harness, the simulators and the tooling. The exceptions test the product: its stored data, and whole clusters.
+HARNESS = jepsen/% gossip/sim gossip/sim/% gossip/faultnet internal/testutil/% internal/base/plot compat/kubernetes
+NOT_HARNESS = jepsen/upgrade internal/testutil/nodetest
 
 # go test starts packages in the order of its arguments. The slowest go first, so that none of them runs alone at the end.
-SLOW = node internal/cli/commands jepsen/plans
+SLOW = node internal/cli/commands gossip/mesh internal/cli/files internal/cli/cronlock internal/containernet jepsen/plans \
+	internal/endpoint/consul client internal/testutil/nodetest node/api storage
 
 # Each of these functions takes a list of import paths.
-harness = $(filter-out $(MODULE)/jepsen/upgrade,$(filter $(HARNESS:%=$(MODULE)/%),$1))
+harness = $(filter-out $(NOT_HARNESS:%=$(MODULE)/%),$(filter $(HARNESS:%=$(MODULE)/%),$1))
 product = $(filter-out $(call harness,$1),$1)
 slow-first = $(foreach p,$(SLOW:%=$(MODULE)/%),$(filter $p,$1)) $(filter-out $(SLOW:%=$(MODULE)/%),$1)
 
