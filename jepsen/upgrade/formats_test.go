@@ -184,13 +184,18 @@ func TestDataFilesHaveFormats(t *testing.T) {
 		lone.Stop()
 		must(t, refusal.Record(lone.Disk.Dir, lone.Name(), "name taken")) // as the mesh does after a name conflict
 
-		departed := c.Start(node.Config{Name: "departed"})
-		must(t, departed.Node.Leave(t.Context()))
-
 		seen := make(map[string]bool)
-		for _, m := range []*nodetest.Machine{s.server, s.member, lone, departed} {
+		for _, m := range []*nodetest.Machine{s.server, s.member, lone} {
 			checkDataFiles(t, os.DirFS(m.Disk.Dir), seen)
 		}
+
+		// A node of a secured cluster records that it has left.
+		s.server.Start()
+		s.member.Start()
+		nodetest.AwaitReady(t, s.server, s.member)
+		must(t, s.member.Node.Leave(t.Context()))
+		checkDataFiles(t, os.DirFS(s.member.Disk.Dir), seen)
+
 		for _, f := range formats {
 			if f.layout != "" && !seen[f.name] {
 				t.Errorf("no node has written a file of format %s", f.name)
