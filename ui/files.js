@@ -13,12 +13,6 @@ const maxKeyspaces = 50
 const maxDirectories = 20
 const maxRows = 100
 
-/** @typedef {{id: string, time_ms: number, node: string, files: number, state: string, hosts?: string[], lease_end_ms?: number, reason?: string}} Push */
-/** @typedef {{live?: string, verifying?: boolean, skipped?: string, failed?: boolean, reason?: string, warning?: string}} HostReport */
-/** @typedef {{name: string, online: boolean, report: HostReport}} SyncHost */
-/** @typedef {{name: string, live?: string, state: string, detail?: string}} HostRow */
-/** @typedef {{address: string, pushes: Push[], hosts: HostRow[], error: string}} Directory */
-
 /** @param {string} keyspace @param {string} prefix @param {string} query @returns {Promise<{key: string, value?: string}[]>} */
 async function list(keyspace, prefix, query) {
   const entries = []

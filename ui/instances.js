@@ -18,11 +18,9 @@ export const checkStatuses = ['critical', 'warning', 'passing']
 /** @type {Record<CheckStatus, Level>} */
 export const levels = { passing: 'good', warning: 'warn', critical: 'bad' }
 
-/** @typedef {{index: number, instances: Instance[], nodes?: ServiceNode[]}} Answer */
-
 /** Follows a list of instances with blocking queries. After an error, the last answer stays. @param {string} target a path of the API, with any query */
 export function useInstances(target) {
-  const [state, setState] = useState({ answer: /** @type {Answer | null} */ (null), error: '' })
+  const [state, setState] = useState({ answer: /** @type {InstancesAnswer | null} */ (null), error: '' })
   useEffect(() => {
     const abort = new AbortController()
     let index = 0
@@ -31,7 +29,7 @@ export function useInstances(target) {
       try {
         if (!document.hidden) {
           const blocking = index ? `${target.includes('?') ? '&' : '?'}index=${index}&wait=${waitSeconds}s` : ''
-          /** @type {Answer} */
+          /** @type {InstancesAnswer} */
           const answer = await request(target + blocking, { seconds: waitSeconds + 10, signal: abort.signal })
           index = answer.index
           pauseMs = Math.max(pauseMs, answer.instances.length * pausePerInstanceMs)

@@ -2,9 +2,6 @@
 import { APIError, messageOf, path, request, stream } from './api.js'
 import { decodeBase64 } from './text.js'
 
-/** @typedef {{type: string, entry: Entry}} Change */
-/** A listed key. changedAt is when the watch last reported a change, or 0. @typedef {{id: string, text: string, bytes: Uint8Array, entry: Entry, changedAt: number}} Row */
-
 const utf8 = new TextEncoder()
 /** How many keys are listed at first, and added by each "Show more". */
 const pageSize = 200
@@ -18,7 +15,7 @@ const idOf = (e) => e.key !== undefined ? encodeURIComponent(e.key) : [...decode
 /** Formats a binary key, with \xNN for bytes outside printable ASCII. @param {Uint8Array} bytes */
 const escapeBytes = (bytes) => [...bytes].map((b) => b > 31 && b < 127 ? String.fromCharCode(b) : `\\x${b.toString(16).padStart(2, '0')}`).join('')
 
-/** @param {Entry} entry @param {number} changedAt @returns {Row} */
+/** @param {Entry} entry @param {number} changedAt @returns {KeyRow} */
 function rowOf(entry, changedAt) {
   const bytes = entry.key !== undefined ? utf8.encode(entry.key) : decodeBase64(entry.key_b64 ?? '')
   return { id: idOf(entry), text: entry.key ?? escapeBytes(bytes), bytes, entry, changedAt }
@@ -47,7 +44,7 @@ export class KeyList {
     this.root = prefix.slice(0, prefix.lastIndexOf('/') + 1)
     this.mode = mode
     this.onChange = onChange
-    /** @type {Row[]} */
+    /** @type {KeyRow[]} */
     this.rows = []
     this.limit = pageSize
     /** Whether more keys follow the last row. */
@@ -64,7 +61,7 @@ export class KeyList {
     this.lastListing = Promise.resolve()
     /** How many listings are queued or running. */
     this.pendingListings = 0
-    /** Changes that arrived during a listing. @type {Change[]} */
+    /** Changes that arrived during a listing. @type {KeyChange[]} */
     this.buffered = []
     if (mode === 'local') this.reloadAndReport()
     else this.watch()
@@ -183,7 +180,7 @@ export class KeyList {
     return [...folders]
   }
 
-  /** @param {Change} change */
+  /** @param {KeyChange} change */
   apply(change) {
     if (this.pendingListings) return void this.buffered.push(change)
     const row = rowOf(change.entry, Date.now())

@@ -12,10 +12,7 @@ const maxKeyspaces = 20
 /** How many of a lock's waiters, or of a session's keys, are listed. */
 const maxListed = 10
 
-/** @typedef {{keyspace: string, locks: Lock[], moreLocks: boolean, sessions: Session[], totalSessions: number, error: string}} Listing */
-/** One holder of a lock. A lock that has only waiters is listed without one. @typedef {{lock: Lock, holder?: Holder}} Row */
-
-/** @param {string} keyspace @returns {Promise<Listing>} */
+/** @param {string} keyspace @returns {Promise<LockListing>} */
 async function fetchListing(keyspace) {
   const empty = { keyspace, locks: [], moreLocks: false, sessions: [], totalSessions: 0 }
   if (quorumLost(keyspace)) return { ...empty, error: 'Locks cannot be listed, because this node reaches no quorum of the keyspace.' }
@@ -44,12 +41,12 @@ const ownerColumns = (ownerOf) => [
   { title: 'Age', cell: (row) => age(ownerOf(row)?.since, Date.now()) || dash },
 ]
 
-/** @type {Column<Row>[]} */
+/** @type {Column<LockRow>[]} */
 const lockColumns = [
   { title: 'Lock or election', cell: ({ lock, holder }) => html`<${Text} value=${lock.name} />
     ${holder && holder.mode !== 'exclusive' && html` <span class="badge">${holder.mode}</span>`}
     ${holder?.delayed && html` <span class="badge warn" title="The session has expired. The lock stays blocked until its lock delay ends.">lock delay</span>`}` },
-  ...ownerColumns((/** @type {Row} */ row) => row.holder),
+  ...ownerColumns((/** @type {LockRow} */ row) => row.holder),
   { title: 'Value', cell: (row) => optional(valueOf(row.holder)) },
   { title: 'Session', cell: (row) => row.holder?.session ?? dash },
   { title: 'Fencing token', cell: (row) => row.holder?.token ?? dash },
@@ -73,11 +70,11 @@ const Release = ({ keyspace, name, holder, close }) => html`<${Confirm} title="R
     ${' '}This also releases the session's other locks and pool allocations, and deletes its attached keys. The holder may keep working until it notices.</p>
 <//>`
 
-/** @param {{listing: Listing}} props */
+/** @param {{listing: LockListing}} props */
 function Keyspace({ listing: { keyspace, locks, moreLocks, sessions, totalSessions, error } }) {
-  const [releasing, setReleasing] = useState(/** @type {Row | null} */ (null))
-  const rows = locks.flatMap((lock) => /** @type {Row[]} */ (lock.holders.length ? lock.holders.map((holder) => ({ lock, holder })) : [{ lock }]))
-  /** @type {Column<Row>} */
+  const [releasing, setReleasing] = useState(/** @type {LockRow | null} */ (null))
+  const rows = locks.flatMap((lock) => /** @type {LockRow[]} */ (lock.holders.length ? lock.holders.map((holder) => ({ lock, holder })) : [{ lock }]))
+  /** @type {Column<LockRow>} */
   const actions = { title: 'Action', cell: (row) => row.holder && !row.holder.delayed ? html`<button class="plain" onClick=${() => setReleasing(row)}>Release…</button>` : dash }
   // The API restricts a browser that used a sign-in link to reads and single-key writes, whatever its permissions.
   const canRelease = hasPermission('write', keyspace) && !cluster.signIn?.signed_in
@@ -85,7 +82,7 @@ function Keyspace({ listing: { keyspace, locks, moreLocks, sessions, totalSessio
   return html`<${Section} id="locks-${keyspace}" title=${keyspace} note=${!error && `${moreLocks ? 'first ' : ''}${plural(locks.length, 'lock')}, ${plural(totalSessions, 'session')}`}>
     ${error && html`<p><${State} level="bad"><${Message} value=${error} /><//></p>`}
     <div class="stack">
-      ${rows.length > 0 && html`<${Table} label="Locks in ${keyspace}" columns=${columns} rows=${rows} rowKey=${(/** @type {Row} */ r) => `${r.lock.name} ${r.holder?.token}`} />`}
+      ${rows.length > 0 && html`<${Table} label="Locks in ${keyspace}" columns=${columns} rows=${rows} rowKey=${(/** @type {LockRow} */ r) => `${r.lock.name} ${r.holder?.token}`} />`}
       ${sessions.length > 0 && html`<${Table} label="Sessions in ${keyspace}" columns=${sessionColumns} rows=${sessions} rowKey=${(/** @type {Session} */ s) => s.id} />`}
     </div>
     ${!canRelease && rows.length > 0 && html`<p class="footnote">To release a stuck lock, run <code>meshkv locks release ${keyspace}/NAME</code>.</p>`}
@@ -94,7 +91,7 @@ function Keyspace({ listing: { keyspace, locks, moreLocks, sessions, totalSessio
 }
 
 export function Locks() {
-  const [listings, setListings] = useState(/** @type {Listing[] | null} */ (null))
+  const [listings, setListings] = useState(/** @type {LockListing[] | null} */ (null))
   const strong = cluster.keyspaces.filter((k) => k.mode === 'strong' && !k.name.startsWith('_')).map((k) => k.name)
   const names = strong.slice(0, maxKeyspaces)
   useEffect(() => {

@@ -23,8 +23,6 @@ const ReportTable = ({ member, id, title, columns, rows, rowKey }) => rows.lengt
   ${rows.length > maxRows && html`<p class="footnote">Showing ${maxRows} of ${count(rows.length)}. <code>meshkv status</code> on the node lists all of them.</p>`}
 <//>`
 
-/** @typedef {{name: string, role: string, local?: KeyspaceStatus, strong?: StrongStatus}} Replica */
-
 /** Ends the name under which a status lists the read-only replica of a strong keyspace. */
 const mirrorSuffix = '~strong'
 

@@ -14,10 +14,7 @@ const maxHosts = 1000
 const maxContainers = 12 // in one row
 const sharedNetwork = 'meshkv'
 
-/** @typedef {{name: string, range: string, subnet: string, underlay: string, mtu: string, runtime: string, problems: string[], networks: {name: string, ready: boolean}[]}} Host */
-/** @typedef {{name: string, removed: boolean, ready: number, hosts: number, containers: Instance[] | null}} ContainerNetwork */
-
-/** Decodes a host's record. Returns null for a value that is not one. @param {{key?: string, value?: string}} entry @returns {Host | null} */
+/** Decodes a host's record. Returns null for a value that is not one. @param {{key?: string, value?: string}} entry @returns {NetworkHost | null} */
 function decodeHost(entry) {
   try {
     const h = JSON.parse(new TextDecoder().decode(decodeBase64(entry.value ?? '')))
@@ -61,7 +58,7 @@ function usePolled(empty, key, load) {
 }
 
 /** @param {string} [name] selects one host */
-export const useHosts = (name = '') => usePolled({ hosts: /** @type {Host[]} */ ([]) }, name, async (signal) => {
+export const useHosts = (name = '') => usePolled({ hosts: /** @type {NetworkHost[]} */ ([]) }, name, async (signal) => {
   const hosts = []
   for await (const entry of stream(`keys/${keyspace}?prefix=hosts/${encodeURIComponent(name)}&values&limit=${maxHosts}`, signal)) hosts.push(decodeHost(entry))
   return { hosts: hosts.filter((h) => h !== null).filter((h) => !name || h.name === name) }
@@ -77,7 +74,7 @@ const useNetworks = () => usePolled({ names: /** @type {string[] | null} */ (nul
   return { names, containers: instances && instances.filter((i) => i.service.id.startsWith('meshkv-net:')) }
 })
 
-/** @param {Host} host */
+/** @param {NetworkHost} host */
 function stateOf(host) {
   const status = cluster.memberByName.get(host.name)?.status ?? 'unknown'
   if (status !== 'alive') return html`<${State} level=${status === 'failed' ? 'bad' : 'warn'}>agent ${status}<//><small>keeps its subnet and routes</small>`
@@ -85,7 +82,7 @@ function stateOf(host) {
   return html`<${State} level="good">agent alive<//>`
 }
 
-/** The columns after the name. A node's page shows the same facts. @type {Column<Host>[]} */
+/** The columns after the name. A node's page shows the same facts. @type {Column<NetworkHost>[]} */
 export const hostColumns = [
   { title: 'Status', class: 'wide', cell: stateOf },
   { title: 'Subnet', cell: (h) => html`<${Text} value=${h.subnet} />` },
@@ -94,7 +91,7 @@ export const hostColumns = [
   { title: 'MTU', class: 'number', cell: (h) => html`<${Text} value=${h.mtu} />` },
 ]
 
-/** @type {ListSpec<Host>} */
+/** @type {ListSpec<NetworkHost>} */
 const spec = {
   noun: 'hosts',
   prefix: 'host-',
@@ -140,7 +137,7 @@ const networkSpec = {
   rowKey: (n) => n.name,
 }
 
-/** @param {{hosts: Host[]}} props */
+/** @param {{hosts: NetworkHost[]}} props */
 function Networks({ hosts }) {
   const { names, containers, error } = useNetworks()
   if (!names) return html`<${Alert} value=${error} />`

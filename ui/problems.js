@@ -6,20 +6,15 @@ import { Message, NodeLink, Section, Stale, Text } from './common.js'
 import { html } from './html.js'
 import { count, duration, plural } from './text.js'
 
-/**
- * One entry of the list, which stands for several problems if it has a count.
- * @typedef {{key: string, level: 'bad' | 'warn', cause: any, fix?: any, reporters: string[], ageMs?: number, count?: number}} Item
- */
-
 /** How many services of each kind get an entry of their own. */
 const maxServices = 5
 
 /** Joins names for a sentence, abbreviating a long list. @param {string[]} names */
 const joinNames = (names) => names.length > 5 ? `${names.slice(0, 5).join(', ')} and ${names.length - 5} more` : names.join(names.length === 2 ? ' and ' : ', ')
 
-/** Returns the problems of nodes and Raft groups. Identical reports from several nodes are merged. @returns {Item[]} */
+/** Returns the problems of nodes and Raft groups. Identical reports from several nodes are merged. @returns {ProblemItem[]} */
 function clusterProblems() {
-  /** @type {Map<string, Item>} */
+  /** @type {Map<string, ProblemItem>} */
   const byText = new Map()
   /** @param {'bad' | 'warn'} level @param {string[]} reporters @param {string} cause @param {string} [fix] @param {number} [ageMs] */
   const add = (level, reporters, cause, fix = '', ageMs = 0) => {
@@ -74,11 +69,11 @@ function dismissButton(names) {
   return html`<button class="plain" onClick=${dismiss}>Dismiss</button>`
 }
 
-/** Returns the services that have no passing instance, or whose last instance was deregistered while the page was open. @returns {Item[]} */
+/** Returns the services that have no passing instance, or whose last instance was deregistered while the page was open. @returns {ProblemItem[]} */
 function serviceProblems() {
   const reporters = [cluster.status?.name ?? '']
   const down = (catalog.services ?? []).filter((s) => !s.passing).sort((a, b) => Math.sign(a.warning) - Math.sign(b.warning))
-  /** @type {Item[]} */
+  /** @type {ProblemItem[]} */
   const items = down.slice(0, maxServices).map((s) => ({
     key: `service/${s.name}`, level: s.warning ? 'warn' : 'bad', reporters, cause: html`${serviceLink(s.name)} has no passing instance`,
     fix: s.warning ? `Instances: ${count(s.warning)} warning, ${count(s.critical)} critical. DNS still returns those with a warning.` : `${plural(s.critical, 'instance')} critical. DNS returns no address for this service.`,

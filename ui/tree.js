@@ -12,15 +12,12 @@ const maxDepth = 6
 /** How long a changed key is highlighted. */
 const highlightMs = 3000
 
-/** @typedef {import('./keylist.js').Row} Row */
-/** A visible line of the tree: a key, or a folder with the listed keys below it. @typedef {{depth: number, label: string} & ({row: Row} | {folder: string, rows: Row[]})} Line */
-
 /**
  * Returns the visible lines for the sorted rows below a folder.
- * @param {Row[]} rows @param {string} parent @param {number} depth @param {(folder: string) => boolean} isExpanded @returns {Line[]}
+ * @param {KeyRow[]} rows @param {string} parent @param {number} depth @param {(folder: string) => boolean} isExpanded @returns {TreeLine[]}
  */
 function linesOf(rows, parent, depth, isExpanded) {
-  /** Binary keys are not split, because their escaped text is not a usable prefix. @param {Row} row */
+  /** Binary keys are not split, because their escaped text is not a usable prefix. @param {KeyRow} row */
   const folderOf = (row) => depth < maxDepth && row.entry.key !== undefined ? row.text.slice(0, row.text.indexOf('/', parent.length) + 1) : ''
   return [...Map.groupBy(rows, (row) => folderOf(row) || row)].flatMap(([group, members]) => {
     if (typeof group !== 'string') return [{ depth, row: group, label: group.text.startsWith(parent) && group.text.slice(parent.length) || group.text }]
@@ -47,14 +44,14 @@ export function Tree({ list, openID, setPrefix }) {
   const lines = linesOf(list.rows, list.root, 0, isExpanded)
   const unlisted = list.truncated ? list.laterFolders.filter((folder) => !list.rows.some((r) => r.text.startsWith(folder))) : []
 
-  /** @param {Row} row @param {string} label */
+  /** @param {KeyRow} row @param {string} label */
   const keyLine = (row, label) => html`<a class="line" href="#/keys/${encodeURIComponent(list.keyspace)}/${row.id}" aria-current=${row.id === openID ? 'true' : undefined}>
     <span class="key"><${Text} value=${label} />${list.conflicts.has(row.id) && html` <span class="badge warn">conflict</span>`}</span>
     <span class="preview"><${Preview} entry=${row.entry} /></span>
     <span class="detail-text">${ago(row.entry.modified, now)}</span>
   </a>`
 
-  /** @param {string} folder @param {Row[]} rows @param {string} label */
+  /** @param {string} folder @param {KeyRow[]} rows @param {string} label */
   const folderLine = (folder, rows, label) => {
     const conflicts = rows.filter((r) => list.conflicts.has(r.id)).length
     const partial = list.truncated && rows.at(-1) === list.rows.at(-1)

@@ -1,4 +1,4 @@
-// The parts of the HTTP API's responses that the web UI uses; see docs/http.md and docs/metrics.md.
+// The types of the web UI, which are not served. Most are parts of the HTTP API's responses; see docs/http.md and docs/metrics.md.
 
 interface Member { name: string; addr: string; api_addr?: string; status: 'alive' | 'suspect' | 'failed' | 'left'; zone: string; roles: string[]; rtt_ms?: number; connection?: 'relay' | 'gateway'; via?: string[]; stopped?: boolean; last_seen?: string }
 interface Link { peer: string; rtt_ms: number; sent_bytes: number; recv_bytes: number; queued: number }
@@ -63,3 +63,38 @@ declare class uPlot {
   setSize(size: { width: number; height: number }): void
   destroy(): void
 }
+
+// files.js
+type Push = {id: string, time_ms: number, node: string, files: number, state: string, hosts?: string[], lease_end_ms?: number, reason?: string}
+type HostReport = {live?: string, verifying?: boolean, skipped?: string, failed?: boolean, reason?: string, warning?: string}
+type SyncHost = {name: string, online: boolean, report: HostReport}
+type HostRow = {name: string, live?: string, state: string, detail?: string}
+type Directory = {address: string, pushes: Push[], hosts: HostRow[], error: string}
+
+// instances.js
+type InstancesAnswer = {index: number, instances: Instance[], nodes?: ServiceNode[]}
+
+// keylist.js
+type KeyChange = {type: string, entry: Entry}
+/** A listed key. changedAt is when the watch last reported a change, or 0. */
+type KeyRow = {id: string, text: string, bytes: Uint8Array, entry: Entry, changedAt: number}
+
+// locks.js
+type LockListing = {keyspace: string, locks: Lock[], moreLocks: boolean, sessions: Session[], totalSessions: number, error: string}
+/** One holder of a lock. A lock that has only waiters is listed without one. */
+type LockRow = {lock: Lock, holder?: Holder}
+
+// node.js
+type Replica = {name: string, role: string, local?: KeyspaceStatus, strong?: StrongStatus}
+
+// overlay.js
+type NetworkHost = {name: string, range: string, subnet: string, underlay: string, mtu: string, runtime: string, problems: string[], networks: {name: string, ready: boolean}[]}
+type ContainerNetwork = {name: string, removed: boolean, ready: number, hosts: number, containers: Instance[] | null}
+
+// problems.js
+/** One entry of the list, which stands for several problems if it has a count. */
+type ProblemItem = {key: string, level: 'bad' | 'warn', cause: any, fix?: any, reporters: string[], ageMs?: number, count?: number}
+
+// tree.js
+/** A visible line of the tree: a key, or a folder with the listed keys below it. */
+type TreeLine = {depth: number, label: string} & ({row: KeyRow} | {folder: string, rows: KeyRow[]})
