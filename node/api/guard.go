@@ -291,7 +291,7 @@ func (s *service) errNotServer(ctx context.Context) error {
 	if len(servers) == 0 {
 		return fmt.Errorf("%w: administrative calls must be sent to a server, and none is alive; check \"meshkv members\"", client.ErrUnavailable)
 	}
-	return fmt.Errorf("%w: administrative calls must be sent to a server, and this node is not one; use one of these: %s", client.ErrDenied, strings.Join(servers[:min(len(servers), 5)], ", "))
+	return fmt.Errorf("%w: administrative calls must be sent to a server that has the current CA, and this node is not one; use one of these: %s", client.ErrDenied, strings.Join(servers[:min(len(servers), 5)], ", "))
 }
 
 // serverRole is the value in Member.Roles that marks a server.
