@@ -35,7 +35,7 @@ func Overview(root *cobra.Command, names []string, width int) string {
 	var b strings.Builder
 	b.WriteString(wrap("", root.Short+".", "", width))
 	section(&b, "Everyday commands (a key is written KS/KEY, where KS is its keyspace):", list(root, width, func(sub *cobra.Command) bool { return slices.Contains(names, sub.Name()) }))
-	more := fmt.Sprintf("'%s help COMMAND' describes a command; '%[1]s help --all' lists all commands.", root.Name())
+	more := fmt.Sprintf("'%s help COMMAND' describes a command; '%[1]s help --all' lists them all.", root.Name())
 	return b.String() + "\n" + wrap("", more, "", width)
 }
 
