@@ -129,7 +129,7 @@ export function isStale(name) {
 /** Reports whether the serving node has other members, and reaches none of them. */
 export const isCutOff = () => cluster.members.length > 1 && cluster.members.every((m) => m.status !== 'alive' || m.name === cluster.status?.name)
 
-/** Reports whether a member may vanish at any time, which is no problem. */
+/** Reports whether a member may vanish at any time, which is no problem. @param {Member} member */
 export const isDisposable = (member) => member.roles.includes('meshkv:disposable')
 
 /** Returns the silent members if they could be the larger side of a partition, and otherwise none. A member that announced its stop, or is disposable, is on neither side. */
