@@ -7,12 +7,12 @@ const keyspace = '_services'
 const vanishedRetentionMs = 10 * 60_000
 
 export const catalog = {
-	/** The services that the caller may read, or null if the catalog has not been queried. @type {ServiceSummary[] | null} */
-	services: null,
-	/** When each service was first missing from an answer. The catalog itself forgets a service with its last instance. @type {Map<string, number>} */
-	vanished: new Map(),
-	/** Why the last poll failed; empty if it succeeded. */
-	error: '',
+  /** The services that the caller may read, or null if the catalog has not been queried. @type {ServiceSummary[] | null} */
+  services: null,
+  /** When each service was first missing from an answer. The catalog itself forgets a service with its last instance. @type {Map<string, number>} */
+  vanished: new Map(),
+  /** Why the last poll failed; empty if it succeeded. */
+  error: '',
 }
 
 /** Reports whether the caller may read at least one service. */
@@ -27,27 +27,27 @@ export const showsServices = () => hasPermission('read', keyspace) ? !!cluster.s
 
 /** @param {ServiceSummary[]} services @param {number} now */
 function recordVanished(services, now) {
-	const present = new Set(services.map((s) => s.name.toLowerCase()))
-	for (const { name } of catalog.services ?? []) if (!present.has(name.toLowerCase())) catalog.vanished.set(name, now)
-	for (const [name, since] of catalog.vanished) {
-		const key = name.toLowerCase()
-		if (present.has(key) || now - since > vanishedRetentionMs || !hasPermission('read', keyspace, `${key}/`)) catalog.vanished.delete(name)
-	}
+  const present = new Set(services.map((s) => s.name.toLowerCase()))
+  for (const { name } of catalog.services ?? []) if (!present.has(name.toLowerCase())) catalog.vanished.set(name, now)
+  for (const [name, since] of catalog.vanished) {
+    const key = name.toLowerCase()
+    if (present.has(key) || now - since > vanishedRetentionMs || !hasPermission('read', keyspace, `${key}/`)) catalog.vanished.delete(name)
+  }
 }
 
 /** Polls the catalog once. */
 export async function pollCatalog() {
-	// A request without permission would add a denial to the audit log.
-	if (!(location.hash.startsWith('#/services') ? mayReadServices() : showsServices())) {
-		Object.assign(catalog, { services: null, vanished: new Map(), error: '' })
-		return
-	}
-	try {
-		const { services } = await request('services')
-		recordVanished(services, Date.now())
-		Object.assign(catalog, { services, error: '' })
-	} catch (err) {
-		catalog.error = messageOf(err)
-	}
-	notify()
+  // A request without permission would add a denial to the audit log.
+  if (!(location.hash.startsWith('#/services') ? mayReadServices() : showsServices())) {
+    Object.assign(catalog, { services: null, vanished: new Map(), error: '' })
+    return
+  }
+  try {
+    const { services } = await request('services')
+    recordVanished(services, Date.now())
+    Object.assign(catalog, { services, error: '' })
+  } catch (err) {
+    catalog.error = messageOf(err)
+  }
+  notify()
 }

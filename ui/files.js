@@ -15,89 +15,89 @@ const maxRows = 100
 
 /** @param {string} keyspace @param {string} prefix @param {string} query @returns {Promise<{key: string, value?: string}[]>} */
 async function list(keyspace, prefix, query) {
-	const entries = []
-	for await (const entry of stream(`keys/${path(keyspace)}?prefix=${encodeURIComponent(prefix)}&${query}`, AbortSignal.timeout(5000))) if (entry.key) entries.push(entry)
-	return entries
+  const entries = []
+  for await (const entry of stream(`keys/${path(keyspace)}?prefix=${encodeURIComponent(prefix)}&${query}`, AbortSignal.timeout(5000))) if (entry.key) entries.push(entry)
+  return entries
 }
 
 /** Returns the names of the directories that the caller may read. It reads one key of each, and skips its chunks. @param {string} keyspace */
 async function directoryNames(keyspace) {
-	const granted = grantedPrefixes('read', keyspace)
-	if (!granted.some((prefix) => root.startsWith(prefix))) return granted.flatMap((prefix) => prefix.match(/^~meshkv\/files\/([^/]+)\/$/)?.[1] ?? [])
-	const names = []
-	for (let after = root; names.length <= maxDirectories;) {
-		const [entry] = await list(keyspace, root, `limit=1&after=${encodeURIComponent(after)}`)
-		if (!entry) break
-		const [name] = entry.key.slice(root.length).split('/')
-		names.push(name)
-		after = `${root}${name}/~`
-	}
-	return [...new Set(names)]
+  const granted = grantedPrefixes('read', keyspace)
+  if (!granted.some((prefix) => root.startsWith(prefix))) return granted.flatMap((prefix) => prefix.match(/^~meshkv\/files\/([^/]+)\/$/)?.[1] ?? [])
+  const names = []
+  for (let after = root; names.length <= maxDirectories;) {
+    const [entry] = await list(keyspace, root, `limit=1&after=${encodeURIComponent(after)}`)
+    if (!entry) break
+    const [name] = entry.key.slice(root.length).split('/')
+    names.push(name)
+    after = `${root}${name}/~`
+  }
+  return [...new Set(names)]
 }
 
 /** Returns a stored record, or null if it is damaged or has another format. @param {{value?: string}} entry */
 function decode(entry) {
-	try {
-		const record = JSON.parse(new TextDecoder().decode(decodeBase64(entry.value ?? '')))
-		return record.format === format ? record : null
-	} catch {
-		return null
-	}
+  try {
+    const record = JSON.parse(new TextDecoder().decode(decodeBase64(entry.value ?? '')))
+    return record.format === format ? record : null
+  } catch {
+    return null
+  }
 }
 
 /** Applies the rules of Host.Describe in internal/cli/files/plan. @param {SyncHost} host @param {Push[]} pushes @returns {[string, string?]} */
 function describe({ name, online, report }, pushes) {
-	const due = pushes.find((p) => p.state === 'complete' || p.state === 'staged' && p.hosts?.includes(name))
-	if (!online) return ['unreachable', 'sync is not running, or its node is down or cut off']
-	if (report.skipped) return [report.failed ? 'failed' : 'waiting', `push ${report.skipped}: ${report.reason}`]
-	if (report.verifying) return ['verifying', 'waiting for the service to stay healthy']
-	if (due && due.id !== report.live) return ['pending', report.warning || `push ${due.id} is not applied yet`]
-	return ['ok', report.warning]
+  const due = pushes.find((p) => p.state === 'complete' || p.state === 'staged' && p.hosts?.includes(name))
+  if (!online) return ['unreachable', 'sync is not running, or its node is down or cut off']
+  if (report.skipped) return [report.failed ? 'failed' : 'waiting', `push ${report.skipped}: ${report.reason}`]
+  if (report.verifying) return ['verifying', 'waiting for the service to stay healthy']
+  if (due && due.id !== report.live) return ['pending', report.warning || `push ${due.id} is not applied yet`]
+  return ['ok', report.warning]
 }
 
 /** @param {string} keyspace @param {string} name @returns {Promise<Directory>} */
 async function fetchDirectory(keyspace, name) {
-	const prefix = `${root}${name}/`
-	const address = `${keyspace}/${name}`
-	try {
-		const records = (await list(keyspace, `${prefix}pushes/`, 'values')).map(decode)
-		/** @type {Push[]} */
-		const pushes = records.filter(Boolean).map((p) => p.state === 'staged' && Date.now() >= p.lease_end_ms ? { ...p, state: 'abandoned' } : p)
-		pushes.sort((a, b) => b.time_ms - a.time_ms || (a.id < b.id ? 1 : -1))
-		/** @type {Map<string, SyncHost>} */
-		const byName = new Map()
-		for (const entry of await list(keyspace, `${prefix}hosts/`, 'values')) {
-			const [, hostName, kind] = entry.key.slice(prefix.length).split('/')
-			const host = byName.get(hostName) ?? { name: hostName, online: false, report: {} }
-			if (kind === 'online') host.online = true
-			if (kind === 'report') host.report = decode(entry) ?? { warning: 'cannot read the report' }
-			byName.set(hostName, host)
-		}
-		const hosts = [...byName.values()].map((host) => {
-			const [state, detail] = describe(host, pushes)
-			return { name: host.name, live: host.report.live, state, detail }
-		})
-		hosts.sort((a, b) => Number(a.state === 'ok') - Number(b.state === 'ok'))
-		return { address, pushes, hosts, error: pushes.length < records.length ? 'A push is damaged, or was made by a newer version of meshkv.' : '' }
-	} catch (err) {
-		return { address, pushes: [], hosts: [], error: messageOf(err) }
-	}
+  const prefix = `${root}${name}/`
+  const address = `${keyspace}/${name}`
+  try {
+    const records = (await list(keyspace, `${prefix}pushes/`, 'values')).map(decode)
+    /** @type {Push[]} */
+    const pushes = records.filter(Boolean).map((p) => p.state === 'staged' && Date.now() >= p.lease_end_ms ? { ...p, state: 'abandoned' } : p)
+    pushes.sort((a, b) => b.time_ms - a.time_ms || (a.id < b.id ? 1 : -1))
+    /** @type {Map<string, SyncHost>} */
+    const byName = new Map()
+    for (const entry of await list(keyspace, `${prefix}hosts/`, 'values')) {
+      const [, hostName, kind] = entry.key.slice(prefix.length).split('/')
+      const host = byName.get(hostName) ?? { name: hostName, online: false, report: {} }
+      if (kind === 'online') host.online = true
+      if (kind === 'report') host.report = decode(entry) ?? { warning: 'cannot read the report' }
+      byName.set(hostName, host)
+    }
+    const hosts = [...byName.values()].map((host) => {
+      const [state, detail] = describe(host, pushes)
+      return { name: host.name, live: host.report.live, state, detail }
+    })
+    hosts.sort((a, b) => Number(a.state === 'ok') - Number(b.state === 'ok'))
+    return { address, pushes, hosts, error: pushes.length < records.length ? 'A push is damaged, or was made by a newer version of meshkv.' : '' }
+  } catch (err) {
+    return { address, pushes: [], hosts: [], error: messageOf(err) }
+  }
 }
 
 /** Reads the keyspaces one at a time, to leave the browser's connections to the other polls. @param {string[]} keyspaces */
 async function fetchDirectories(keyspaces) {
-	/** @type {Directory[]} */
-	const directories = []
-	for (const keyspace of keyspaces) {
-		try {
-			for (const name of await directoryNames(keyspace)) {
-				if (directories.length <= maxDirectories) directories.push(await fetchDirectory(keyspace, name))
-			}
-		} catch (err) {
-			directories.push({ address: keyspace, pushes: [], hosts: [], error: messageOf(err) })
-		}
-	}
-	return directories
+  /** @type {Directory[]} */
+  const directories = []
+  for (const keyspace of keyspaces) {
+    try {
+      for (const name of await directoryNames(keyspace)) {
+        if (directories.length <= maxDirectories) directories.push(await fetchDirectory(keyspace, name))
+      }
+    } catch (err) {
+      directories.push({ address: keyspace, pushes: [], hosts: [], error: messageOf(err) })
+    }
+  }
+  return directories
 }
 
 /** @type {Record<string, string>} */
@@ -111,60 +111,60 @@ const optional = (value) => value ? html`<${Text} value=${String(value)} multili
 
 /** @type {Column<HostRow>[]} */
 const hostColumns = [
-	{ title: 'Host', cell: (h) => optional(h.name) },
-	{ title: 'Runs push', cell: (h) => optional(h.live) },
-	{ title: 'State', cell: (h) => stateCell(h.state) },
-	{ title: 'Why', class: 'wide', cell: (h) => optional(h.detail) },
+  { title: 'Host', cell: (h) => optional(h.name) },
+  { title: 'Runs push', cell: (h) => optional(h.live) },
+  { title: 'State', cell: (h) => stateCell(h.state) },
+  { title: 'Why', class: 'wide', cell: (h) => optional(h.detail) },
 ]
 
 /** @param {HostRow[]} hosts @returns {Column<Push>[]} */
 const pushColumns = (hosts) => [
-	{ title: 'Push', cell: (p) => optional(p.id) },
-	{ title: 'State', cell: (p) => stateCell(p.state) },
-	{ title: 'Hosts', cell: (p) => count(hosts.filter((h) => h.live === p.id).length) },
-	{ title: 'Files', cell: (p) => count(p.files) },
-	{ title: 'Age', cell: (p) => age(new Date(p.time_ms).toJSON(), Date.now()) || dash },
-	{ title: 'From node', cell: (p) => optional(p.node) },
-	{ title: 'Why', class: 'wide', cell: (p) => optional(p.reason) },
+  { title: 'Push', cell: (p) => optional(p.id) },
+  { title: 'State', cell: (p) => stateCell(p.state) },
+  { title: 'Hosts', cell: (p) => count(hosts.filter((h) => h.live === p.id).length) },
+  { title: 'Files', cell: (p) => count(p.files) },
+  { title: 'Age', cell: (p) => age(new Date(p.time_ms).toJSON(), Date.now()) || dash },
+  { title: 'From node', cell: (p) => optional(p.node) },
+  { title: 'Why', class: 'wide', cell: (p) => optional(p.reason) },
 ]
 
 /** @param {{directory: Directory, index: number}} props */
 function DirectorySection({ directory: { address, pushes, hosts, error }, index }) {
-	const current = pushes.find((p) => p.state === 'complete')
-	const note = current && `${count(hosts.filter((h) => h.live === current.id).length)} of ${plural(hosts.length, 'host')} on the current push, ${current.id}`
-	return html`<${Section} id="files-${index}" title=${html`<${Text} value=${address} />`} note=${note}>
-		<${Alert} value=${error} />
-		<div class="stack">
-			${hosts.length > 0 && html`<${Table} label="Hosts of ${address}" columns=${hostColumns} rows=${hosts.slice(0, maxRows)} rowKey=${(/** @type {HostRow} */ h) => h.name} />`}
-			${pushes.length > 0 && html`<${Table} label="Pushes of ${address}" columns=${pushColumns(hosts)} rows=${pushes.slice(0, maxRows)} rowKey=${(/** @type {Push} */ p) => p.id} />`}
-		</div>
-		${hosts.length > maxRows && html`<p class="footnote">Showing ${maxRows} of ${count(hosts.length)} hosts, problems first. <code>meshkv files status</code> lists all.</p>`}
-	<//>`
+  const current = pushes.find((p) => p.state === 'complete')
+  const note = current && `${count(hosts.filter((h) => h.live === current.id).length)} of ${plural(hosts.length, 'host')} on the current push, ${current.id}`
+  return html`<${Section} id="files-${index}" title=${html`<${Text} value=${address} />`} note=${note}>
+    <${Alert} value=${error} />
+    <div class="stack">
+      ${hosts.length > 0 && html`<${Table} label="Hosts of ${address}" columns=${hostColumns} rows=${hosts.slice(0, maxRows)} rowKey=${(/** @type {HostRow} */ h) => h.name} />`}
+      ${pushes.length > 0 && html`<${Table} label="Pushes of ${address}" columns=${pushColumns(hosts)} rows=${pushes.slice(0, maxRows)} rowKey=${(/** @type {Push} */ p) => p.id} />`}
+    </div>
+    ${hosts.length > maxRows && html`<p class="footnote">Showing ${maxRows} of ${count(hosts.length)} hosts, problems first. <code>meshkv files status</code> lists all.</p>`}
+  <//>`
 }
 
 export function Files() {
-	const [directories, setDirectories] = useState(/** @type {Directory[] | null} */ (null))
-	const eventual = cluster.keyspaces.filter((k) => k.mode === 'eventual' && /^[^_][^~]*$/.test(k.name)).map((k) => k.name)
-	const names = eventual.slice(0, maxKeyspaces)
-	useEffect(() => {
-		let canceled = false
-		let timer = 0
-		const poll = async () => {
-			if (!document.hidden) {
-				const fetched = await fetchDirectories(names)
-				if (!canceled) setDirectories(fetched)
-			}
-			if (!canceled) timer = setTimeout(poll, pollIntervalMs)
-		}
-		poll()
-		return () => {
-			canceled = true
-			clearTimeout(timer)
-		}
-	}, [names.join()])
-	if (!directories) return html`<p class="quiet">Loading…</p>`
-	const partial = directories.length > maxDirectories || eventual.length > names.length
-	return html`${directories.slice(0, maxDirectories).map((directory, index) => html`<${DirectorySection} key=${directory.address} directory=${directory} index=${index} />`)}
-		${!directories.length && html`<${Section} id="files" title="Files"><p class="quiet">There is no directory that you may read. Publish one with <code>meshkv files push DIR KS/NAME</code>.</p><//>`}
-		${partial && html`<p class="quiet">This view shows up to ${maxDirectories} directories in the first ${maxKeyspaces} keyspaces. <code>meshkv files status KS/NAME</code> shows any other.</p>`}`
+  const [directories, setDirectories] = useState(/** @type {Directory[] | null} */ (null))
+  const eventual = cluster.keyspaces.filter((k) => k.mode === 'eventual' && /^[^_][^~]*$/.test(k.name)).map((k) => k.name)
+  const names = eventual.slice(0, maxKeyspaces)
+  useEffect(() => {
+    let canceled = false
+    let timer = 0
+    const poll = async () => {
+      if (!document.hidden) {
+        const fetched = await fetchDirectories(names)
+        if (!canceled) setDirectories(fetched)
+      }
+      if (!canceled) timer = setTimeout(poll, pollIntervalMs)
+    }
+    poll()
+    return () => {
+      canceled = true
+      clearTimeout(timer)
+    }
+  }, [names.join()])
+  if (!directories) return html`<p class="quiet">Loading…</p>`
+  const partial = directories.length > maxDirectories || eventual.length > names.length
+  return html`${directories.slice(0, maxDirectories).map((directory, index) => html`<${DirectorySection} key=${directory.address} directory=${directory} index=${index} />`)}
+    ${!directories.length && html`<${Section} id="files" title="Files"><p class="quiet">There is no directory that you may read. Publish one with <code>meshkv files push DIR KS/NAME</code>.</p><//>`}
+    ${partial && html`<p class="quiet">This view shows up to ${maxDirectories} directories in the first ${maxKeyspaces} keyspaces. <code>meshkv files status KS/NAME</code> shows any other.</p>`}`
 }

@@ -16,18 +16,18 @@ const sharedNetwork = 'meshkv'
 
 /** Decodes a host's record. Returns null for a value that is not one. @param {{key?: string, value?: string}} entry @returns {NetworkHost | null} */
 function decodeHost(entry) {
-	try {
-		const h = JSON.parse(new TextDecoder().decode(decodeBase64(entry.value ?? '')))
-		const problems = (h.problems ?? []).map(String)
-		const failing = (/** @type {string} */ name) => problems.some((/** @type {string} */ p) => p.startsWith('runtime: ') || p.startsWith(`network ${name}: `))
-		return entry.key !== `hosts/${h.name}` ? null : {
-			name: `${h.name}`, range: `${h.network.range}`, subnet: `${h.subnet}`, underlay: `${h.underlay}`, mtu: `${h.mtu}`, runtime: `${h.runtime}`,
-			problems,
-			networks: [{ name: sharedNetwork, ready: true }, ...(h.named?.networks ?? [])].map((/** @type {any} */ n) => ({ name: `${n.name}`, ready: !!n.ready && !failing(n.name) })),
-		}
-	} catch {
-		return null
-	}
+  try {
+    const h = JSON.parse(new TextDecoder().decode(decodeBase64(entry.value ?? '')))
+    const problems = (h.problems ?? []).map(String)
+    const failing = (/** @type {string} */ name) => problems.some((/** @type {string} */ p) => p.startsWith('runtime: ') || p.startsWith(`network ${name}: `))
+    return entry.key !== `hosts/${h.name}` ? null : {
+      name: `${h.name}`, range: `${h.network.range}`, subnet: `${h.subnet}`, underlay: `${h.underlay}`, mtu: `${h.mtu}`, runtime: `${h.runtime}`,
+      problems,
+      networks: [{ name: sharedNetwork, ready: true }, ...(h.named?.networks ?? [])].map((/** @type {any} */ n) => ({ name: `${n.name}`, ready: !!n.ready && !failing(n.name) })),
+    }
+  } catch {
+    return null
+  }
 }
 
 /**
@@ -35,72 +35,72 @@ function decodeHost(entry) {
  * @template T @param {T} empty @param {string} key @param {(signal: AbortSignal) => Promise<T>} load
  */
 function usePolled(empty, key, load) {
-	const exists = cluster.keyspaces.some((k) => k.name === keyspace)
-	const [state, setState] = useState({ ...empty, error: '' })
-	useEffect(() => {
-		if (!exists) return
-		const abort = new AbortController()
-		const refresh = async () => {
-			try {
-				setState({ ...await load(abort.signal), error: '' })
-			} catch (err) {
-				setState((old) => ({ ...old, error: messageOf(err) }))
-			}
-			if (!abort.signal.aborted) timer = setTimeout(refresh, pollIntervalMs)
-		}
-		let timer = setTimeout(refresh)
-		return () => {
-			abort.abort()
-			clearTimeout(timer)
-		}
-	}, [exists, key])
-	return exists ? state : { ...empty, error: '' }
+  const exists = cluster.keyspaces.some((k) => k.name === keyspace)
+  const [state, setState] = useState({ ...empty, error: '' })
+  useEffect(() => {
+    if (!exists) return
+    const abort = new AbortController()
+    const refresh = async () => {
+      try {
+        setState({ ...await load(abort.signal), error: '' })
+      } catch (err) {
+        setState((old) => ({ ...old, error: messageOf(err) }))
+      }
+      if (!abort.signal.aborted) timer = setTimeout(refresh, pollIntervalMs)
+    }
+    let timer = setTimeout(refresh)
+    return () => {
+      abort.abort()
+      clearTimeout(timer)
+    }
+  }, [exists, key])
+  return exists ? state : { ...empty, error: '' }
 }
 
 /** @param {string} [name] selects one host */
 export const useHosts = (name = '') => usePolled({ hosts: /** @type {NetworkHost[]} */ ([]) }, name, async (signal) => {
-	const hosts = []
-	for await (const entry of stream(`keys/${keyspace}?prefix=hosts/${encodeURIComponent(name)}&values&limit=${maxHosts}`, signal)) hosts.push(decodeHost(entry))
-	return { hosts: hosts.filter((h) => h !== null).filter((h) => !name || h.name === name) }
+  const hosts = []
+  for await (const entry of stream(`keys/${keyspace}?prefix=hosts/${encodeURIComponent(name)}&values&limit=${maxHosts}`, signal)) hosts.push(decodeHost(entry))
+  return { hosts: hosts.filter((h) => h !== null).filter((h) => !name || h.name === name) }
 })
 
 /** Polls the names of the networks, and the containers. Either is null until it is known. */
 const useNetworks = () => usePolled({ names: /** @type {string[] | null} */ (null), containers: /** @type {Instance[] | null} */ (null) }, '', async (signal) => {
-	const prefix = 'network/named/'
-	const names = [sharedNetwork]
-	for await (const entry of stream(`keys/${keyspace}?prefix=${prefix}&limit=${maxHosts}`, signal)) names.push(`${entry.key}`.slice(prefix.length))
-	/** @type {Instance[] | null} */
-	const instances = showsServices() ? (await request('instances?tag=container', { signal })).instances : null
-	return { names, containers: instances && instances.filter((i) => i.service.id.startsWith('meshkv-net:')) }
+  const prefix = 'network/named/'
+  const names = [sharedNetwork]
+  for await (const entry of stream(`keys/${keyspace}?prefix=${prefix}&limit=${maxHosts}`, signal)) names.push(`${entry.key}`.slice(prefix.length))
+  /** @type {Instance[] | null} */
+  const instances = showsServices() ? (await request('instances?tag=container', { signal })).instances : null
+  return { names, containers: instances && instances.filter((i) => i.service.id.startsWith('meshkv-net:')) }
 })
 
 /** @param {NetworkHost} host */
 function stateOf(host) {
-	const status = cluster.memberByName.get(host.name)?.status ?? 'unknown'
-	if (status !== 'alive') return html`<${State} level=${status === 'failed' ? 'bad' : 'warn'}>agent ${status}<//><small>keeps its subnet and routes</small>`
-	if (host.problems.length) return html`<${State} level="warn">${plural(host.problems.length, 'problem')}<//>${host.problems.map((p) => html`<small><${Text} value=${p} /></small>`)}`
-	return html`<${State} level="good">agent alive<//>`
+  const status = cluster.memberByName.get(host.name)?.status ?? 'unknown'
+  if (status !== 'alive') return html`<${State} level=${status === 'failed' ? 'bad' : 'warn'}>agent ${status}<//><small>keeps its subnet and routes</small>`
+  if (host.problems.length) return html`<${State} level="warn">${plural(host.problems.length, 'problem')}<//>${host.problems.map((p) => html`<small><${Text} value=${p} /></small>`)}`
+  return html`<${State} level="good">agent alive<//>`
 }
 
 /** The columns after the name. A node's page shows the same facts. @type {Column<NetworkHost>[]} */
 export const hostColumns = [
-	{ title: 'Status', class: 'wide', cell: stateOf },
-	{ title: 'Subnet', cell: (h) => html`<${Text} value=${h.subnet} />` },
-	{ title: 'Underlay address', cell: (h) => html`<${Text} value=${h.underlay} />` },
-	{ title: 'Runtime', cell: (h) => h.runtime ? html`<${Text} value=${h.runtime} />` : dash },
-	{ title: 'MTU', class: 'number', cell: (h) => html`<${Text} value=${h.mtu} />` },
+  { title: 'Status', class: 'wide', cell: stateOf },
+  { title: 'Subnet', cell: (h) => html`<${Text} value=${h.subnet} />` },
+  { title: 'Underlay address', cell: (h) => html`<${Text} value=${h.underlay} />` },
+  { title: 'Runtime', cell: (h) => h.runtime ? html`<${Text} value=${h.runtime} />` : dash },
+  { title: 'MTU', class: 'number', cell: (h) => html`<${Text} value=${h.mtu} />` },
 ]
 
 /** @type {ListSpec<NetworkHost>} */
 const spec = {
-	noun: 'hosts',
-	prefix: 'host-',
-	hint: 'Name, subnet or address',
-	columns: [{ title: 'Host', cell: (h) => html`<${NodeLink} name=${h.name} />` }, ...hostColumns],
-	statuses: ['unreachable', 'warning', 'healthy'],
-	statusOf: (h) => !isAlive(h.name) ? 'unreachable' : h.problems.length ? 'warning' : 'healthy',
-	textOf: (h) => `${h.name} ${h.subnet} ${h.underlay} ${h.runtime}`,
-	rowKey: (h) => h.name,
+  noun: 'hosts',
+  prefix: 'host-',
+  hint: 'Name, subnet or address',
+  columns: [{ title: 'Host', cell: (h) => html`<${NodeLink} name=${h.name} />` }, ...hostColumns],
+  statuses: ['unreachable', 'warning', 'healthy'],
+  statusOf: (h) => !isAlive(h.name) ? 'unreachable' : h.problems.length ? 'warning' : 'healthy',
+  textOf: (h) => `${h.name} ${h.subnet} ${h.underlay} ${h.runtime}`,
+  rowKey: (h) => h.name,
 }
 
 /** @param {ContainerNetwork} network @param {Instance} instance */
@@ -108,13 +108,13 @@ const containerName = (network, { service }) => network.name === sharedNetwork ?
 
 /** @param {ContainerNetwork} network */
 function containersOf(network) {
-	if (!network.containers?.length) return network.containers ? html`<span class="quiet">none</span>` : dash
-	const more = network.containers.length - maxContainers
-	return html`${network.containers.slice(0, maxContainers).map((i) => html`<div key=${`${i.node.name} ${i.service.id}`}>
-		<a href="#/services/${path(i.service.name)}"><${Text} value=${containerName(network, i)} /></a>${' '}
-		<span class="quiet">on <${Text} value=${i.node.name} />, <${Text} value=${i.service.address ?? ''} /></span>${' '}
-		${i.status === 'critical' && html`<span class="badge warn">critical</span>`}
-	</div>`)}${more > 0 && html`<small>and ${more} more; <code>meshkv net ls</code> lists them</small>`}`
+  if (!network.containers?.length) return network.containers ? html`<span class="quiet">none</span>` : dash
+  const more = network.containers.length - maxContainers
+  return html`${network.containers.slice(0, maxContainers).map((i) => html`<div key=${`${i.node.name} ${i.service.id}`}>
+    <a href="#/services/${path(i.service.name)}"><${Text} value=${containerName(network, i)} /></a>${' '}
+    <span class="quiet">on <${Text} value=${i.node.name} />, <${Text} value=${i.service.address ?? ''} /></span>${' '}
+    ${i.status === 'critical' && html`<span class="badge warn">critical</span>`}
+  </div>`)}${more > 0 && html`<small>and ${more} more; <code>meshkv net ls</code> lists them</small>`}`
 }
 
 /** @param {ContainerNetwork} n */
@@ -122,44 +122,44 @@ const networkStatus = (n) => n.removed ? 'removed' : n.ready < n.hosts ? 'incomp
 
 /** @type {ListSpec<ContainerNetwork>} */
 const networkSpec = {
-	noun: 'networks',
-	prefix: 'network-',
-	hint: 'Network or container',
-	columns: [
-		{ title: 'Network', cell: (n) => html`<${Text} value=${n.name} />` },
-		{ title: 'Kind', cell: (n) => n.name === sharedNetwork ? 'shared' : 'isolated' },
-		{ title: 'Status', cell: (n) => html`<${State} level=${networkStatus(n) === 'ready' ? 'good' : 'warn'}>${n.removed ? 'removed, but still' : 'ready'} on ${n.ready} of ${plural(n.hosts, 'host')}<//>` },
-		{ title: 'Containers', class: 'wide', cell: containersOf },
-	],
-	statuses: ['incomplete', 'removed', 'ready'],
-	statusOf: networkStatus,
-	textOf: (n) => `${n.name} ${n.containers?.map((i) => `${i.service.name} ${i.service.address}`).join(' ') ?? ''}`,
-	rowKey: (n) => n.name,
+  noun: 'networks',
+  prefix: 'network-',
+  hint: 'Network or container',
+  columns: [
+    { title: 'Network', cell: (n) => html`<${Text} value=${n.name} />` },
+    { title: 'Kind', cell: (n) => n.name === sharedNetwork ? 'shared' : 'isolated' },
+    { title: 'Status', cell: (n) => html`<${State} level=${networkStatus(n) === 'ready' ? 'good' : 'warn'}>${n.removed ? 'removed, but still' : 'ready'} on ${n.ready} of ${plural(n.hosts, 'host')}<//>` },
+    { title: 'Containers', class: 'wide', cell: containersOf },
+  ],
+  statuses: ['incomplete', 'removed', 'ready'],
+  statusOf: networkStatus,
+  textOf: (n) => `${n.name} ${n.containers?.map((i) => `${i.service.name} ${i.service.address}`).join(' ') ?? ''}`,
+  rowKey: (n) => n.name,
 }
 
 /** @param {{hosts: NetworkHost[]}} props */
 function Networks({ hosts }) {
-	const { names, containers, error } = useNetworks()
-	if (!names) return html`<${Alert} value=${error} />`
-	const bound = hosts.flatMap((h) => h.networks)
-	const networks = [...new Set([...names, ...bound.map((b) => b.name)])].map((name) => ({
-		name, removed: !names.includes(name), hosts: hosts.length, ready: bound.filter((b) => b.name === name && b.ready).length,
-		containers: containers && containers.filter((i) => (i.service.meta?.network ?? sharedNetwork) === name),
-	}))
-	return html`<${Section} id="container-networks" title="Networks and containers" note=${plural(networks.length, 'network')}>
-		<${Alert} value=${error} />
-		${listOf(networkSpec, networks).table}
-		<p class="footnote">To give an application a network of its own, run <code>meshkv net create NAME</code>.</p>
-	<//>`
+  const { names, containers, error } = useNetworks()
+  if (!names) return html`<${Alert} value=${error} />`
+  const bound = hosts.flatMap((h) => h.networks)
+  const networks = [...new Set([...names, ...bound.map((b) => b.name)])].map((name) => ({
+    name, removed: !names.includes(name), hosts: hosts.length, ready: bound.filter((b) => b.name === name && b.ready).length,
+    containers: containers && containers.filter((i) => (i.service.meta?.network ?? sharedNetwork) === name),
+  }))
+  return html`<${Section} id="container-networks" title="Networks and containers" note=${plural(networks.length, 'network')}>
+    <${Alert} value=${error} />
+    ${listOf(networkSpec, networks).table}
+    <p class="footnote">To give an application a network of its own, run <code>meshkv net create NAME</code>.</p>
+  <//>`
 }
 
 export function Overlay() {
-	const { hosts, error } = useHosts()
-	if (!hosts.length) return null
-	const count = hosts.length < maxHosts ? plural(hosts.length, 'host') : `the first ${maxHosts} hosts`
-	return html`<${Section} id="overlay" title="Container network" note=${html`${count} in <${Text} value=${hosts[0].range} />`}>
-		<${Alert} value=${error} />
-		${listOf(spec, hosts).table}
-		<p class="footnote">To test the paths between hosts, run <code>sudo meshkv net status</code> on one of them.</p>
-	<//><${Networks} hosts=${hosts} />`
+  const { hosts, error } = useHosts()
+  if (!hosts.length) return null
+  const count = hosts.length < maxHosts ? plural(hosts.length, 'host') : `the first ${maxHosts} hosts`
+  return html`<${Section} id="overlay" title="Container network" note=${html`${count} in <${Text} value=${hosts[0].range} />`}>
+    <${Alert} value=${error} />
+    ${listOf(spec, hosts).table}
+    <p class="footnote">To test the paths between hosts, run <code>sudo meshkv net status</code> on one of them.</p>
+  <//><${Networks} hosts=${hosts} />`
 }

@@ -16,38 +16,38 @@ const healthOf = (s) => html`<${State} level=${levels[statusOf(s)]}>${count(s.pa
 
 /** @type {ListSpec<ServiceSummary>} */
 const spec = {
-	noun: 'services',
-	hint: 'Name or tag',
-	columns: [
-		{ title: 'Service', cell: (s) => html`<a href="#/services/${path(s.name)}"><${Text} value=${s.name} /></a>` },
-		{ title: 'Health', class: 'wide', cell: healthOf },
-		{ title: 'Warning', class: 'number', cell: (s) => s.warning ? count(s.warning) : dash },
-		{ title: 'Critical', class: 'number', cell: (s) => s.critical ? count(s.critical) : dash },
-		{ title: 'Tags', class: 'wide', cell: (s) => tagsOf(s.tags) },
-	],
-	statuses: checkStatuses,
-	statusOf,
-	textOf: (s) => `${s.name} ${s.tags.join(' ')}`,
-	rowKey: (s) => s.name,
+  noun: 'services',
+  hint: 'Name or tag',
+  columns: [
+    { title: 'Service', cell: (s) => html`<a href="#/services/${path(s.name)}"><${Text} value=${s.name} /></a>` },
+    { title: 'Health', class: 'wide', cell: healthOf },
+    { title: 'Warning', class: 'number', cell: (s) => s.warning ? count(s.warning) : dash },
+    { title: 'Critical', class: 'number', cell: (s) => s.critical ? count(s.critical) : dash },
+    { title: 'Tags', class: 'wide', cell: (s) => tagsOf(s.tags) },
+  ],
+  statuses: checkStatuses,
+  statusOf,
+  textOf: (s) => `${s.name} ${s.tags.join(' ')}`,
+  rowKey: (s) => s.name,
 }
 
 /** @param {ServiceSummary[] | null} services */
 function contentOf(services) {
-	if (!mayReadServices()) return html`<p class="quiet">Listing services requires read permission on <code>_services</code>.</p>`
-	if (!services) return !catalog.error && html`<p class="quiet">Loading…</p>`
-	if (!services.length) return html`<p class="quiet">No service is registered. Add one with <code>meshkv service run NAME --port PORT -- COMMAND</code>.</p>`
-	return html`${listOf(spec, services).table}
-		${isCutOff() && html`<p class="footnote">${cluster.status?.name} reaches no other node, so these counts include the last known status of their instances.</p>`}`
+  if (!mayReadServices()) return html`<p class="quiet">Listing services requires read permission on <code>_services</code>.</p>`
+  if (!services) return !catalog.error && html`<p class="quiet">Loading…</p>`
+  if (!services.length) return html`<p class="quiet">No service is registered. Add one with <code>meshkv service run NAME --port PORT -- COMMAND</code>.</p>`
+  return html`${listOf(spec, services).table}
+    ${isCutOff() && html`<p class="footnote">${cluster.status?.name} reaches no other node, so these counts include the last known status of their instances.</p>`}`
 }
 
 export const Services = () => html`<${Section} id="services" title="Services" note=${catalog.services?.length ? plural(catalog.services.length, 'service') : ''}>
-	<${Alert} value=${catalog.error} />${contentOf(catalog.services)}
+  <${Alert} value=${catalog.error} />${contentOf(catalog.services)}
 <//>`
 
 /** @param {{name: string}} props */
 export function Service({ name }) {
-	const { answer, error } = useInstances(`services/${path(name)}`)
-	return html`<${Section} id="service" title=${html`<a href="#/services">Services</a> / <${Text} value=${name} />`} note=${answer?.instances.length ? plural(answer.instances.length, 'instance') : ''}>
-		<${InstanceList} instances=${answer?.instances} error=${error} of="service" />
-	<//>`
+  const { answer, error } = useInstances(`services/${path(name)}`)
+  return html`<${Section} id="service" title=${html`<a href="#/services">Services</a> / <${Text} value=${name} />`} note=${answer?.instances.length ? plural(answer.instances.length, 'instance') : ''}>
+    <${InstanceList} instances=${answer?.instances} error=${error} of="service" />
+  <//>`
 }

@@ -5,8 +5,8 @@ interface Link { peer: string; rtt_ms: number; sent_bytes: number; recv_bytes: n
 interface Lag { count: number; p50_ms: number; p99_ms: number }
 interface Origin extends Lag { name: string; heard?: string }
 interface KeyspaceStatus {
-	name: string; keys: number; bytes: number; ops_issued: number; ops_applied: number; links_behind: number; unequal: number; sessions_running: number
-	neighbours: number; fuse_held: number; diverged: boolean; bootstrap: { running: boolean; done: number; total: number }; lag: Lag; origins: Origin[]
+  name: string; keys: number; bytes: number; ops_issued: number; ops_applied: number; links_behind: number; unequal: number; sessions_running: number
+  neighbours: number; fuse_held: number; diverged: boolean; bootstrap: { running: boolean; done: number; total: number }; lag: Lag; origins: Origin[]
 }
 interface StrongStatus { name: string; role: string; leader?: string; revision: number; behind: number; age_seconds: number | null }
 interface Health { seen_by?: string; survives_zone_loss: boolean; reasons: string[]; problems: { kind: string; problem: string; action: string }[]; groups?: GroupHealth[] }
@@ -14,9 +14,9 @@ interface GroupHealth { name: string; keyspaces?: string[]; failure_tolerance: n
 interface Problem { code: string; subject?: string; nodes?: string[]; cause: string; fix?: string; age_seconds?: number }
 interface Diagnosis { memory_bytes?: number; disk_bytes?: number; disk_free_bytes?: number }
 interface Status {
-	name: string; version: string; cluster_id: string; cluster_name?: string; uptime_seconds: number; ready: boolean; not_ready: string[]; problems: Problem[]
-	members: Record<string, number>; links: Link[]; keyspaces: KeyspaceStatus[]; strong: StrongStatus[]
-	failure_tolerance?: number | null; safe_to_stop?: boolean; health?: Health; diagnosis?: Diagnosis; storage: { path: string; bytes: number }
+  name: string; version: string; cluster_id: string; cluster_name?: string; uptime_seconds: number; ready: boolean; not_ready: string[]; problems: Problem[]
+  members: Record<string, number>; links: Link[]; keyspaces: KeyspaceStatus[]; strong: StrongStatus[]
+  failure_tolerance?: number | null; safe_to_stop?: boolean; health?: Health; diagnosis?: Diagnosis; storage: { path: string; bytes: number }
 }
 interface KeyspaceInfo { name: string; mode: 'eventual' | 'strong'; members: string[]; keys: number; bytes: number; size_unknown?: boolean; conflicts?: number; voters?: string[]; leader?: string }
 interface Group { leader: string; term: number; voters: { server: string; role: 'voter' | 'learner'; alive: boolean }[]; quota: number }
@@ -36,8 +36,8 @@ interface ServiceSummary { name: string; tags: string[]; passing: number; warnin
 interface Check { id: string; name: string; type: string; status: CheckStatus; notes?: string; output?: string }
 interface ServiceNode { name: string; address: string; zone?: string; checks: Check[] }
 interface Instance {
-	service: { name: string; id: string; address?: string; port?: number; tags?: string[]; meta?: Record<string, string> }
-	node: ServiceNode; status: CheckStatus; checks: Check[]; held?: boolean
+  service: { name: string; id: string; address?: string; port?: number; tags?: string[]; meta?: Record<string, string> }
+  node: ServiceNode; status: CheckStatus; checks: Check[]; held?: boolean
 }
 
 /** The last status that a member reported, when it arrived, and why the latest attempt to refresh it failed. */
@@ -51,17 +51,17 @@ interface Column<T> { title: string; class?: 'number' | 'wide'; cell: (row: T) =
 
 /** Describes a list with filters. statusOf must return one of statuses, and the text filter searches what textOf returns. */
 interface ListSpec<T> {
-	noun: string; hint: string; columns: Column<T>[]; statuses: string[]
-	statusOf: (row: T) => string; textOf: (row: T) => string; rowKey: (row: T) => string
-	/** Distinguishes the list's URL parameters if it is the second list of a page. */
-	prefix?: string
+  noun: string; hint: string; columns: Column<T>[]; statuses: string[]
+  statusOf: (row: T) => string; textOf: (row: T) => string; rowKey: (row: T) => string
+  /** Distinguishes the list's URL parameters if it is the second list of a page. */
+  prefix?: string
 }
 
 declare class uPlot {
-	constructor(options: object, data: (number | null)[][], into: Element)
-	setData(data: (number | null)[][]): void
-	setSize(size: { width: number; height: number }): void
-	destroy(): void
+  constructor(options: object, data: (number | null)[][], into: Element)
+  setData(data: (number | null)[][]): void
+  setSize(size: { width: number; height: number }): void
+  destroy(): void
 }
 
 // files.js

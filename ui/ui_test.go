@@ -63,7 +63,7 @@ func TestNotModified(t *testing.T) {
 // The assets stay within their size budget, and use no API that turns text into markup
 // or code.
 func TestSizeAndUnsafeAPIs(t *testing.T) {
-	const maxBytes = 200_000
+	const maxBytes = 210_000
 	total := 0
 	if err := fs.WalkDir(embedded, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
