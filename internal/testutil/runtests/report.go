@@ -46,6 +46,7 @@ type report struct {
 
 var (
 	skipReport = regexp.MustCompile(`SKIPPED|NOTHING WAS TESTED`)
+	position   = regexp.MustCompile(`^\S+\.go:\d+: `)
 	// framing matches the lines that only a verbose run prints.
 	framing = regexp.MustCompile(`^(=== (RUN|PAUSE|CONT|NAME) |\s*--- (PASS|SKIP): )`)
 )
@@ -122,7 +123,7 @@ func (r *report) collect(p *packageRun, test string, failed bool) {
 			continue
 		}
 		if skipReport.MatchString(line) {
-			r.skips[p.name+": "+strings.TrimSpace(line)] = true
+			r.skips[p.name+": "+position.ReplaceAllString(strings.TrimSpace(line), "")] = true
 		}
 		retain = retain || !strings.HasPrefix(line, "    ")
 		lines = append(lines, line)
