@@ -24,13 +24,13 @@ const (
 	minGCInterval = 200 * time.Millisecond
 	maxGCHeadroom = 64 << 20
 	// An agent on an overloaded machine allocates slowly, but a collection every gcInterval
-	// would still take most of the CPU time that it gets. Up to startupGCHeadroom, the heap
+	// would still take most of the CPU time that it gets. Up to busyGCHeadroom, the heap
 	// may therefore grow by as much as the agent allocates in slowGCInterval.
 	slowGCInterval = 30 * time.Second
 	// startupGCHeadroom is the minimum heap growth between collections during the first
 	// startupPeriod. A joining node learns about all other members at once, and would
 	// otherwise collect every few hundred milliseconds.
-	startupGCHeadroom = 16 << 20
+	startupGCHeadroom = 4 << 20
 	startupPeriod     = 30 * time.Second
 	// maxHeapForRelease is the largest live heap at which the agent returns unused
 	// memory to the OS after startup. With a larger heap, the forced collection would
@@ -96,7 +96,7 @@ func (g gcTuner) headroom(now heapSample) uint64 {
 	case g.last.at.Before(g.startupEnd): // the rate includes the startup, so the agent may well be idle by now
 		return bytes
 	}
-	return max(bytes, uint64(min(rate*slowGCInterval.Seconds(), startupGCHeadroom)))
+	return max(bytes, uint64(min(rate*slowGCInterval.Seconds(), busyGCHeadroom)))
 }
 
 // adjust sets the GC percentage, and arranges to run again after the next collection.

@@ -37,7 +37,7 @@ func TestGCHeadroomFollowsAllocationRate(t *testing.T) {
 		{"starting", time.Second, time.Second, 0, 1 << 20, startupGCHeadroom},
 		{"just started", 32 * time.Second, 32 * time.Second, 0, 8 << 20, 1 << 20},
 		{"idle", time.Hour, 128 * time.Second, 0, 4 << 20, 960 << 10},
-		{"starved of CPU", time.Hour, 4 * time.Second, 0, 4 << 20, startupGCHeadroom},
+		{"starved of CPU", time.Hour, 4 * time.Second, 0, 4 << 20, busyGCHeadroom},
 		{"busy", time.Hour, time.Second, 1 << 30, 5 << 20, 20 << 20},
 		{"busy with few pointers", time.Hour, time.Second, 8 << 20, 50 << 20, busyGCHeadroom},
 		{"busy with more pointers", time.Hour, time.Second, 40 << 20, 50 << 20, 40 << 20},
