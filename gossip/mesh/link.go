@@ -382,12 +382,26 @@ func (l *Link) run(ctx context.Context, dialBack func()) {
 		case <-l.clusterIDsChanged:
 			l.writeAny(frameClusterIDs, appendClusterIDs(nil, *l.clusterIDs.Load()))
 		case f := <-l.queue:
-			l.writeAny(f.kind, f.payload)
+			l.writeQueued(f)
 		case <-l.dialBackRequested:
 			dialBack()
 		case <-next.C:
 			next.Reset(l.untilPing(time.Now()))
 			l.ping()
+		}
+	}
+}
+
+// writeQueued sends first and the frames that are queued behind it in one write. A flood
+// of membership updates would otherwise cost a system call and a packet for each update.
+func (l *Link) writeQueued(first queuedFrame) {
+	l.wmu.Lock()
+	defer l.wmu.Unlock()
+	for f := first; ; f = <-l.queue { // cannot block: run is the only receiver
+		l.wbuf = append(appendFrameHead(l.wbuf, f.kind, f.payload), f.payload...)
+		if len(l.queue) == 0 || len(l.wbuf) >= maxBuffered {
+			l.flush(nil) // an error closes the link
+			return
 		}
 	}
 }

@@ -2,7 +2,10 @@ package mesh
 
 import (
 	"bytes"
+	"errors"
+	"io"
 	"net"
+	"slices"
 	"testing"
 	"time"
 )
@@ -46,5 +49,25 @@ func TestBufferedFramesShareWritesAndKeepTheirOrder(t *testing.T) {
 		if got, err := l.ReadFrame(nil); err != nil || !bytes.Equal(got, want) {
 			t.Fatalf("frame %d: got %d bytes, %v", i, len(got), err)
 		}
+	}
+}
+
+func TestQueuedFramesShareWritesAndKeepTheirOrder(t *testing.T) {
+	conn := new(recordingConn)
+	l := newLink(conn, Member{}, Timings{})
+	var got, want [][]byte
+	l.onControlFrame = func(_ byte, payload []byte) error { got = append(got, payload); return nil }
+	for i := range 50 {
+		want = append(want, bytes.Repeat([]byte{byte(i)}, 100))
+		l.enqueue(framePacket, want[i])
+	}
+	for len(l.queue) > 0 {
+		l.writeQueued(<-l.queue)
+	}
+	if conn.writes != 2 { // a full buffer, and the rest
+		t.Errorf("%d frames took %d writes, want 2", len(want), conn.writes)
+	}
+	if _, err := l.ReadFrame(nil); !errors.Is(err, io.EOF) || !slices.EqualFunc(got, want, bytes.Equal) {
+		t.Errorf("got %d frames and then %v, want the %d queued frames in order", len(got), err, len(want))
 	}
 }
