@@ -25,7 +25,7 @@ var benchmarks = []benchmark{
 	{name: "propagation", program: "cluster", args: "-meshkv ./meshkv -puts 100 -missed 0"},
 	{name: "get", program: "embedded", args: "-only get -keys 100000 -runs 3"},
 	{name: "put", program: "embedded", args: "-only put -keys 100000 -duration 500ms"},
-	{name: "heap", program: "embedded", args: "-only heap -keys 250000", once: "-rest 30s"},
+	{name: "heap", program: "embedded", args: "-only heap -keys 250000", once: "-rest 45s"}, // a replica drops its recent changes after 30 to 40 s
 	// With -calm 100, the window starts after a fixed delay, however busy the agents are.
 	{name: "idle", program: "agents", args: "-meshkv ./meshkv -calm 100 -windows 1 -window 3s"},
 }
