@@ -73,7 +73,7 @@ func (s *service) administer(ctx context.Context, c *client.Call) (r client.Repl
 	}
 	switch {
 	case errors.Is(err, vault.ErrNoAuthority):
-		err = s.errNotServer(ctx)
+		err = s.errNoAuthority(ctx)
 	case errors.Is(err, trust.ErrFull):
 		err = fmt.Errorf("%w: %w", client.ErrFull, err)
 	case errors.Is(err, trust.ErrClock):

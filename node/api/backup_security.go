@@ -42,7 +42,7 @@ func (s *service) restoreSecurity(ctx context.Context, c *client.Call) (client.R
 	}
 	authority := v.Authority()
 	if authority == nil {
-		return client.Reply{}, s.errNotServer(ctx)
+		return client.Reply{}, s.errNoAuthority(ctx)
 	}
 	if c.Security == nil {
 		return client.Reply{}, fmt.Errorf("%w: operation %v was sent without records to restore", client.ErrBadRequest, c.Op)

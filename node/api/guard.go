@@ -272,6 +272,22 @@ func rightOnAnyKey(c *client.Call) trust.Right {
 // calls.
 func (s *service) isServer() bool { return s.opts.Security.ID().Kind == trust.Server }
 
+// errNoAuthority returns the error for a call that needs the CA's key, which this node does not
+// have. On a server, the error names no alternative, because the member list does not show which
+// servers have the key.
+func (s *service) errNoAuthority(ctx context.Context) error {
+	if !s.isServer() {
+		return s.errNotServer(ctx)
+	}
+	v, replaced := s.opts.Security, false
+	v.Trust(func(store *trust.Store) { replaced = store.Replaced(trust.HashOf(v.Identity().Authority())) })
+	if replaced {
+		return fmt.Errorf("%w: \"meshkv ca rotate\" has replaced this server's CA; use the server on which that command ran, "+
+			"or stop this agent and run the join command for servers that it printed", client.ErrDenied)
+	}
+	return fmt.Errorf("%w: this server lacks the CA's key; use another server, or copy security/authority.pem from one and restart this agent", client.ErrDenied)
+}
+
 // errNotServer returns the error for an administrative call that reached a node that is
 // not a server. The error names the servers to use instead. The node does not forward
 // the call, so that admin credentials are never passed on to other machines.
@@ -291,7 +307,7 @@ func (s *service) errNotServer(ctx context.Context) error {
 	if len(servers) == 0 {
 		return fmt.Errorf("%w: administrative calls must be sent to a server, and none is alive; check \"meshkv members\"", client.ErrUnavailable)
 	}
-	return fmt.Errorf("%w: administrative calls must be sent to a server that has the current CA, and this node is not one; use one of these: %s", client.ErrDenied, strings.Join(servers[:min(len(servers), 5)], ", "))
+	return fmt.Errorf("%w: administrative calls must be sent to a server, and this node is not one; use one of these: %s", client.ErrDenied, strings.Join(servers[:min(len(servers), 5)], ", "))
 }
 
 // serverRole is the value in Member.Roles that marks a server.

@@ -96,7 +96,7 @@ func TestStolenCA(t *testing.T) {
 				t.Errorf("ca rotate: got %s\nwithout %s", shown, want)
 			}
 		}
-		if r := bed.meshkv("join-token", "--addr", two.socket()); r.code != codeDenied {
+		if r := bed.meshkv("join-token", "--addr", two.socket()); r.code != codeDenied || !strings.Contains(r.stderr, "has replaced this server's CA") {
 			t.Errorf("a join token of the old CA: got %+v", r)
 		}
 		two.stop()

@@ -116,3 +116,17 @@ func TestRotate(t *testing.T) {
 		}
 	})
 }
+
+func TestServerWithoutCAKeySaysSo(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		a := bed.startSecured("host-1")
+		a.stop()
+		if err := os.Remove(filepath.Join(a.dir, "security", authorityFile)); err != nil {
+			t.Fatal(err)
+		}
+		a.start()
+		if r := bed.meshkv("join-token", "--addr", a.socket()); r.code != codeDenied || !strings.Contains(r.stderr, "copy security/authority.pem") {
+			t.Errorf("got %+v, want code %d and advice to copy the key", r, codeDenied)
+		}
+	})
+}
