@@ -195,7 +195,7 @@ func TestSampleIsUniform(t *testing.T) {
 	}
 }
 
-// A tick that was delayed brings an older time than a read has seen. That is no step of the clock.
+// A tick that was delayed brings an older time than a read has seen. That does not mean that the clock has gone backwards.
 func TestLateTickRevivesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := openEmpty(dueEnv("a", incA))
