@@ -56,7 +56,7 @@ type enrollResult struct {
 	Run        string `json:"run,omitempty"`     // the command that starts the agent, if there is no service
 
 	enrolled bool   // the certificate is new
-	host     string // the node's advertised address, if it is ready
+	host     string // the node's advertised address, if it is running
 	others   string // the addresses of the other servers, each preceded by a comma
 }
 
@@ -218,10 +218,19 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 		return a.printEnrolled(r, res)
 	}
 	a.addr = remote.UnixScheme + filepath.Join(s.DataDir, agent.SocketFile)
-	if err := a.awaitService(ctx, progress); err != nil {
+	first := r.join == nil && e.Server
+	// A first server that remembers other nodes, or is configured to join them, is not ready until
+	// one of them connects. If its CA is new, they cannot do so without this command's join tokens.
+	if res.Ready, err = a.awaitService(ctx, progress, first); err != nil {
 		return err
 	}
-	if err := a.describeReady(ctx, &res, r.join == nil && e.Server); err != nil {
+	if !res.Ready && !e.New {
+		fmt.Fprintln(progress, "waiting for another node to connect; if none has a certificate from this CA yet, run 'meshkv join-token --server' on this host to add one")
+		if res.Ready, err = a.awaitService(ctx, progress, false); err != nil {
+			return err
+		}
+	}
+	if err := a.describeRunning(ctx, &res, first); err != nil {
 		return err
 	}
 	progress.show("")
@@ -315,30 +324,33 @@ func (a *app) serviceError(ctx context.Context, cause error) error {
 	return &usererr.Error{Text: fmt.Sprintf("meshkv.service did not start: %v; 'journalctl -u meshkv' shows its log", cause), Cause: ctx.Err()}
 }
 
-// awaitService waits until the node at a.addr is ready, or until its service has failed.
-func (a *app) awaitService(ctx context.Context, progress *statusLine) error {
+// awaitService waits until the node at a.addr is ready, or until its service has failed. With
+// orAlone, it also returns once the node has given up waiting for its first peer.
+func (a *app) awaitService(ctx context.Context, progress *statusLine, orAlone bool) (ready bool, err error) {
 	reason := "a response from the node"
 	for {
 		pending, line, err := a.pollWait(ctx, "", false)
 		if err != nil || pending == "" {
-			return err
+			return err == nil, err
+		}
+		if orAlone && strings.Contains(pending, "--ready-alone") { // the node suggests this flag only in that state
+			return false, nil
 		}
 		if !expired(ctx) {
 			reason = pending
 			progress.show(truncateLine(cmp.Or(line, "waiting: "+pending)))
 		}
 		if unit, err := a.service.Unit(ctx); err == nil && unit.Failed() {
-			return a.serviceError(ctx, errors.New("the agent has exited"))
+			return false, a.serviceError(ctx, errors.New("the agent has exited"))
 		}
 		if wait.Sleep(ctx, servicePollInterval) != nil {
-			return &usererr.Error{Text: "the agent keeps running, but is still waiting for: " + reason, Cause: ctx.Err()}
+			return false, &usererr.Error{Text: "the agent keeps running, but is still waiting for: " + reason, Cause: ctx.Err()}
 		}
 	}
 }
 
-// describeReady completes res from the ready node at a.addr, optionally with new join tokens.
-func (a *app) describeReady(ctx context.Context, res *enrollResult, withTokens bool) error {
-	res.Ready = true
+// describeRunning completes res from the node at a.addr, optionally with new join tokens.
+func (a *app) describeRunning(ctx context.Context, res *enrollResult, withTokens bool) error {
 	err := a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
 		st, err := c.Status(ctx)
 		res.host = withoutPort(cmp.Or(st.MeshName, st.MeshAddr), remote.MeshPort)
@@ -351,7 +363,7 @@ func (a *app) describeReady(ctx context.Context, res *enrollResult, withTokens b
 		servers, serversErr := c.NewJoinToken(ctx, client.JoinTokenOptions{Server: true, Valid: serverTokenTTL})
 		members, membersErr := c.NewJoinToken(ctx, client.JoinTokenOptions{Valid: memberTokenTTL})
 		if err := cmp.Or(serversErr, membersErr); err != nil {
-			return fmt.Errorf("the node is ready, but cannot create a join token: %w", err)
+			return fmt.Errorf("the node is running, but cannot create a join token: %w", err)
 		}
 		res.ServerJoin, res.MemberJoin = servers.Token+"@"+res.host, members.Token+"@"+res.host
 		for _, host := range joinHosts(ctx, c, servers.Addr)[1:] {
@@ -386,7 +398,12 @@ func (a *app) printEnrolled(r enrollRequest, res enrollResult) error {
 		}
 	case res.ServerJoin != "":
 		fmt.Fprintf(&b, "  %-36s sudo meshkv join %s\n", forServers, res.ServerJoin+res.others)
-		fmt.Fprintf(&b, "  %-36s sudo meshkv join %s\nready", forMembers, res.MemberJoin+res.others)
+		fmt.Fprintf(&b, "  %-36s sudo meshkv join %s\n", forMembers, res.MemberJoin+res.others)
+		if res.Ready {
+			b.WriteString("ready")
+		} else {
+			b.WriteString("this node becomes ready when another node has joined")
+		}
 	default:
 		b.WriteString("ready\nto check the cluster, run: sudo meshkv status")
 	}
