@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
 	"strings"
 	"time"
 
@@ -50,6 +51,22 @@ func (a *app) withFiles(ctx context.Context, arg string, fn func(*files.Store) e
 	return fn(store)
 }
 
+func isFilesAddress(arg string) bool {
+	_, err := files.ParseAddress(arg)
+	return err == nil
+}
+
+func isDirectory(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}
+
+// swappedArgs returns the error for a command that has received its two arguments in reverse order.
+func swappedArgs(cmd *cobra.Command, args []string) error {
+	return usererr.Usagef("the arguments are in the wrong order; the source comes first: %s %s %s",
+		cmd.CommandPath(), display.ShellQuote(args[1]), display.ShellQuote(args[0]))
+}
+
 func (a *app) filesSyncCommand() *cobra.Command {
 	var check, reload, host string
 	var commandTimeout time.Duration
@@ -64,6 +81,8 @@ func (a *app) filesSyncCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			source, err := files.ParseAddress(args[0])
 			switch err = cmp.Or(err, cmp.Or(a.envErrors...)); { // the root command leaves these to a command with --check
+			case !isFilesAddress(args[0]) && isFilesAddress(args[1]):
+				return swappedArgs(cmd, args)
 			case err != nil:
 				return err
 			case strings.Contains(host, "/") || host != display.Printable(host):

@@ -72,9 +72,16 @@ func (a *app) filesPushCommand() *cobra.Command {
 			"  meshkv files push ./nginx deploy/nginx --stages 1,25%,100% --service web",
 		Args: exactArgs("DIR", "KS/NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if !isDirectory(args[0]) && isFilesAddress(args[0]) && isDirectory(args[1]) {
+				return swappedArgs(cmd, args)
+			}
 			content, err := files.ReadDir(args[0])
 			if err != nil {
 				return err
+			}
+			if len(content.Private) > 0 {
+				a.note("warning: a push does not keep file modes, so every user of a host can read these private files, " +
+					"unless the mode of the host's directory or the umask of 'files sync' prevents it: " + plan.ListNames(content.Private))
 			}
 			return a.withFiles(cmd.Context(), args[1], func(store *files.Store) error {
 				return a.publishFiles(cmd.Context(), store, content, flags)
@@ -148,9 +155,12 @@ func (a *app) publishFiles(ctx context.Context, store *files.Store, content *fil
 		}
 	}
 	progress := func(line string) { fmt.Fprintln(a.stderr, display.Printable(display.OneLine(line))) }
-	if len(doc.Unreachable) > 0 {
-		progress("unreachable, and left to take the push later if it completes: " + plan.ListNames(doc.Unreachable))
+	reportUnreachable := func(hosts []string) {
+		if len(hosts) > 0 {
+			progress("unreachable, and left to take the push later if it completes: " + plan.ListNames(hosts))
+		}
 	}
+	reportUnreachable(doc.Unreachable)
 	if flags.dryRun {
 		for i := range doc.Stages {
 			progress(draft.Rollout.Describe(i))
@@ -168,6 +178,8 @@ func (a *app) publishFiles(ctx context.Context, store *files.Store, content *fil
 	if err != nil {
 		return err
 	}
+	reportUnreachable(r.Lost)
+	doc.Unreachable = slices.Sorted(slices.Values(slices.Concat(doc.Unreachable, r.Lost)))
 	doc.Push, doc.SentChunks, doc.SentBytes, doc.Applied = r.Push.ID, r.SentChunks, r.SentBytes, r.Applied
 	text := fmt.Sprintf("push %s: %s, %s sent", r.Push.ID, display.Plural(r.Push.Files, "file"), display.Size(r.SentBytes))
 	if flags.Wait > 0 && len(r.Applied)+len(doc.Unreachable) == 0 {

@@ -3,6 +3,7 @@
 package commands
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,13 +28,18 @@ func TestFiles(t *testing.T) {
 		write := func(text string, mode os.FileMode) {
 			name := filepath.Join(source, "run")
 			os.Remove(name)
-			if err := os.WriteFile(name, []byte(text), mode); err != nil {
+			if err := errors.Join(os.WriteFile(name, []byte(text), mode), os.Chmod(name, mode)); err != nil { // whatever the umask
 				t.Fatal(err)
 			}
 		}
 		expect(codeError, "…no files…", "files push DIR config/site")
 		write("one\n", 0o755)
 		expect(codeUsage, "…is not KS/NAME…", "files push DIR config/a/b")
+		expect(codeUsage, "…wrong order…meshkv files push "+source+" config/site", "files push config/site DIR")
+		expect(codeUsage, "…wrong order…meshkv files sync config/site "+source, "files sync DIR config/site")
+		write("one\n", 0o600)
+		expect(codeOK, "…1 file would change meshkv: warning: …every user…: run", "files push DIR config/site --dry-run")
+		write("one\n", 0o755)
 		expect(codeUsage, "…last stage…", "files push DIR config/site --stages 1")
 		expect(codeUsage, "…requires --stages…", "files push DIR config/site --service web")
 		expect(codeUnavailable, "…no host syncs…", "files push DIR config/site --stages 100%")
@@ -60,5 +66,21 @@ func TestFiles(t *testing.T) {
 		}
 		nodetest.Settle(5 * time.Second)
 		expect(codeOK, "… host-1 … unreachable …", "files status config/site")
+	})
+}
+
+func TestPushReportsAHostThatHasJustDied(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		first := bed.startServer("host-1")
+		second := bed.newAgent("host-2", first.bind).start()
+		bed.must("put", "config/a", "1", "--addr", first.http)
+		sync := bed.command("files", "sync", "config/site", t.TempDir(), "--addr", second.http).start()
+		defer sync.interrupt()
+		bed.awaitOutput("host-2\t-\tok\t-\n", "files", "status", "config/site", "-o", "raw", "--addr", first.http)
+		second.kill()
+		r := bed.meshkv("files", "push", filepath.Dir(writeFile(t, "one")), "config/site", "--addr", first.http)
+		if r.code != codeOK || !strings.Contains(r.stdout, "live on 0 of 1 host") || !strings.Contains(r.stderr, "later if it completes: host-2\n") {
+			t.Errorf("got %+v", r)
+		}
 	})
 }

@@ -18,6 +18,9 @@ import (
 
 // Content is a set of files in memory, ready to be pushed.
 type Content struct {
+	// Private lists the files that not every local user may read. A push does not keep that restriction.
+	Private []string
+
 	index  plan.Index
 	chunks plan.Chunks
 	bytes  int64
@@ -86,6 +89,9 @@ func (c *Content) addFile(top, name string) error {
 		return fmt.Errorf("%s is larger than %d MiB", name, plan.MaxFileBytes>>20)
 	case c.bytes > plan.MaxTotalBytes || len(c.index.Files) == plan.MaxFiles:
 		return fmt.Errorf("a push has at most %d files and %d MiB; split the directory", plan.MaxFiles, plan.MaxTotalBytes>>20)
+	}
+	if info.Mode()&0o004 == 0 {
+		c.Private = append(c.Private, name)
 	}
 	c.index.Files = append(c.index.Files, plan.File{Path: name, Executable: info.Mode()&0o100 != 0, Chunks: c.chunks.Add(data)})
 	return nil

@@ -3,6 +3,7 @@
 package files
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -14,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
@@ -170,6 +172,36 @@ func TestUnreachableHostTakesOnlyACompletePush(t *testing.T) {
 			t.Errorf("a1 has loaded %v", f.hosts[0].loaded)
 		}
 	})
+}
+
+// A push stops waiting for a host that becomes unreachable. A plain push succeeds without that
+// host, but a stage fails, because the push may be what has brought the host down.
+func TestPushDoesNotWaitForAHostThatHasJustDied(t *testing.T) {
+	for name, stages := range map[string]string{"plain": "", "staged": "1,100%"} {
+		t.Run(name, func(t *testing.T) {
+			runFleet(t, 3, func(t *testing.T, f *fleet) {
+				f.addHosts(f.agents...)
+				f.push(f.agents[2], v1)
+				f.hosts[0].Crash()
+				began := time.Now()
+				job := f.startPush(f.agents[2], v2, stages, PublishOptions{Wait: 5 * time.Minute})
+				err := job.wait()
+				if took := time.Since(began); took > 30*time.Second {
+					t.Errorf("the push took %v", took)
+				}
+				if stages == "" {
+					if err != nil || !slices.Equal(job.Applied, []string{"a2", "a3"}) || !slices.Equal(job.Lost, []string{"a1"}) {
+						t.Errorf("applied on %v, lost %v, error %v", job.Applied, job.Lost, err)
+					}
+					return
+				}
+				wantError(t, err, "withdrawn at stage 1", "a1 (unreachable)")
+				if got := f.everLoaded(v2); len(got) > 0 || !errors.Is(err, client.ErrUnavailable) {
+					t.Errorf("the push reached %v, and returned %v", got, err)
+				}
+			})
+		})
+	}
 }
 
 func TestSyncOutlivesItsNode(t *testing.T) {

@@ -51,6 +51,7 @@ type Result struct {
 	SentChunks int
 	SentBytes  int64
 	Applied    []string // the hosts that run the push
+	Lost       []string // the hosts that became unreachable while a plain push waited for them
 }
 
 // A pusher publishes one draft.
@@ -134,7 +135,7 @@ func (p *pusher) run(ctx context.Context) error {
 	} else if err := p.runStages(ctx); err != nil {
 		return err
 	}
-	p.Applied = d.online
+	p.Applied = slices.DeleteFunc(slices.Clone(d.online), func(name string) bool { return slices.Contains(p.Lost, name) })
 	return nil
 }
 
@@ -192,19 +193,26 @@ func (p *pusher) runStages(ctx context.Context) error {
 	return p.write(ctx, plan.Complete)
 }
 
-// await returns nil as soon as all the named hosts run the push.
+// await returns nil as soon as all the named hosts run the push. It does not wait for a host that
+// has become unreachable. A plain push records that host in p.Lost. A stage fails instead, because
+// the push may have brought the host down.
 func (p *pusher) await(ctx context.Context, names []string) error {
 	limit := p.opts.Wait + p.opts.HealthyFor
-	deadline := time.Now().Add(limit)
+	began := time.Now()
 	poll := time.NewTicker(pollEvery)
 	defer poll.Stop()
 	for {
 		now := time.Now()
+		synced := wait.Closed(p.hosts.Synced()) // until then, every host appears to be offline
 		history, _ := p.decodePushes(p.pushes.Range(""))
 		progress := plan.Assess(p.Push.ID, names, p.decodeHosts(p.hosts.Range("")))
 		successor, superseded := history.Successor(p.Push, now)
 		_, stale := p.hosts.Stale()
 		mayWiden := !stale || p.Push.State != plan.Staged // old reports may hide a failure
+		var lost []plan.Host
+		if synced {
+			lost = slices.DeleteFunc(slices.Clone(progress.Pending), func(h plan.Host) bool { return h.Online })
+		}
 		switch {
 		case len(progress.Failed) > 0:
 			return describeFailures(progress.Failed)
@@ -216,7 +224,12 @@ func (p *pusher) await(ctx context.Context, names []string) error {
 			return nil
 		case p.hosts.Err() != nil:
 			return fmt.Errorf("the reports of the hosts cannot be read: %w", p.hosts.Err())
-		case !now.Before(deadline):
+		case len(lost) > 0 && p.Push.State == plan.Staged:
+			return describePending(lost, history, now.Sub(began).Round(time.Second))
+		case len(lost) > 0 && len(lost) == len(progress.Pending):
+			_, p.Lost = plan.SplitOnline(lost)
+			return nil
+		case now.Sub(began) >= limit:
 			return describePending(progress.Pending, history, limit)
 		case p.Push.State == plan.Staged && now.Sub(p.written) >= renewEvery:
 			if err := p.write(ctx, plan.Staged); err != nil {
@@ -249,7 +262,7 @@ func describeFailures(hosts []plan.Host) error {
 	return fmt.Errorf("it failed on %s: %s", hosts[0].Name, hosts[0].Reason)
 }
 
-func describePending(hosts []plan.Host, history plan.History, limit time.Duration) error {
+func describePending(hosts []plan.Host, history plan.History, waited time.Duration) error {
 	var names []string
 	for _, h := range hosts {
 		condition, _ := h.Describe(history, time.Now())
@@ -258,7 +271,7 @@ func describePending(hosts []plan.Host, history plan.History, limit time.Duratio
 	if len(names) == 0 {
 		names = []string{"the pusher's own node (unreachable)"}
 	}
-	return &usererr.Error{Text: fmt.Sprintf("there is no confirmation after %s from %s", limit, plan.ListNames(names)), Cause: client.ErrUnavailable}
+	return &usererr.Error{Text: fmt.Sprintf("there is no confirmation after %s from %s", waited, plan.ListNames(names)), Cause: client.ErrUnavailable}
 }
 
 // withdraw ends a staged push, and gives its hosts time to revert. It returns cause, with the outcome.
