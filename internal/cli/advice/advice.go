@@ -131,12 +131,17 @@ func forSuffix(line string) string {
 	return ""
 }
 
+const unknownOutcome = "the write may or may not have been applied: read the key before writing again"
+
 // forClass returns the advice for the class of a node's error.
 func forClass(err error, line, command string) string {
 	switch {
 	case strings.Contains(line, "--bootstrap-servers"), strings.Contains(line, "--keyspaces"): // the message already suggests an action
+	case errors.Is(err, client.ErrUnknownOutcome) && strings.Contains(line, client.ErrUnavailable.Error()): // a node sends the cause only as text
+		return "a node that the write needs did not answer, and a strong keyspace may have lost its quorum: " +
+			"'meshkv doctor' shows which nodes are down; " + unknownOutcome
 	case errors.Is(err, client.ErrUnknownOutcome):
-		return "the write may or may not have been applied: read the key before writing again"
+		return unknownOutcome
 	case errors.Is(err, client.ErrNoQuorum):
 		return "a majority of the keyspace's voters is needed: 'meshkv voters KEYSPACE' lists them"
 	case errors.Is(err, client.ErrNeedsStrong):

@@ -10,10 +10,14 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/node"
 )
 
-// forConnection returns the advice for a target node that does not answer.
+// forConnection returns the advice for a target node or a join address that does not answer.
 func forConnection(err error, line string) string {
+	if errors.Is(err, node.ErrNoServer) && strings.Contains(line, ":"+remote.APIPort+": ") {
+		return "port " + remote.APIPort + " is for the API; a node joins at the mesh address, whose default port is " + remote.MeshPort
+	}
 	var unreachable remote.UnreachableError
 	if !errors.As(err, &unreachable) {
 		return ""

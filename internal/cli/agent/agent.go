@@ -166,6 +166,11 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 		}
 		return err
 	})
+	if errors.Is(err, node.ErrAddrInUse) && s.Durability != "memory" && node.InUse(s.DataDir) {
+		text := "this node's agent is already running, so the data directory " + s.DataDir + " is in use: " +
+			"stop that agent first, or give a second node its own --data-dir and addresses"
+		return nil, &usererr.Error{Text: text, Cause: err}
+	}
 	if err != nil {
 		return nil, err
 	}

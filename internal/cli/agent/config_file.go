@@ -33,7 +33,9 @@ func ApplyConfigFile(path string, flags *pflag.FlagSet) (errs []error) {
 	values := map[string]any{}
 	if _, err := toml.Decode(string(text), &values); err != nil {
 		cause := strings.TrimPrefix(display.OneLine(err.Error()), "toml: ")
-		cause = strings.Replace(cause, "Invalid float value", "this value needs quotation marks", 1) // usually an IP address
+		if before, start, ok := strings.Cut(cause, "Invalid float value: "); ok { // usually an IP address
+			cause = fmt.Sprintf("%sthis value needs quotation marks: %q", before, bareValue(string(text), err, strings.Trim(start, `"`)))
+		}
 		return []error{usererr.Usagef(`config file %s: %s; the file is TOML, with lines such as name = "host-1" and join = ["10.0.0.1"]`, path, cause)}
 	}
 	for _, key := range slices.Sorted(maps.Keys(values)) {
@@ -55,6 +57,23 @@ func ApplyConfigFile(path string, flags *pflag.FlagSet) (errs []error) {
 		}
 	}
 	return errs
+}
+
+// bareValue returns the whole unquoted value that a syntax error concerns. The parser reports only
+// its start, up to the first character that no number has, such as the colon before a port.
+func bareValue(text string, err error, start string) string {
+	var syntax toml.ParseError
+	if !errors.As(err, &syntax) {
+		return start
+	}
+	value := text[min(max(syntax.Position.Start, 0), len(text)):]
+	if end := strings.IndexAny(value, " \t\r\n,]#"); end >= 0 {
+		value = value[:end]
+	}
+	if !strings.HasPrefix(value, start) {
+		return start
+	}
+	return value
 }
 
 // valueHints says how to write a value of a flag's type.

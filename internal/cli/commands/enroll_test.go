@@ -80,6 +80,16 @@ func (h *packagedHost) enroll(args ...string) enrollResult {
 	return decode[enrollResult](h.t, h.command(append(args, "-o", "json")...).must())
 }
 
+func TestJoinAtTheAPIPort(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		token, _, _ := strings.Cut(bed.newPackagedHost("db-1").enroll("init").MemberJoin, "@")
+		r := bed.newPackagedHost("db-2").command("join", token+"@"+bed.deadAddr(), "--timeout", "5s").run()
+		if r.code == codeOK || !strings.Contains(r.stderr, "whose default port is 7950") {
+			t.Errorf("got %+v", r)
+		}
+	})
+}
+
 // One command on each of three hosts yields three servers that survive a power cut.
 // Repeating the commands changes nothing, even after the token has expired.
 func TestInitAndJoin(t *testing.T) {

@@ -69,6 +69,17 @@ func TestExitCode(t *testing.T) {
 	}
 }
 
+// A node's error keeps only its first class, so the cause arrives as text.
+func TestUnknownOutcomeNamesTheQuorum(t *testing.T) {
+	err := fmt.Errorf("%w: %v: %v", client.ErrUnknownOutcome, client.ErrUnavailable, context.DeadlineExceeded)
+	line := errorLine(context.Background(), err, advice.Invocation{Command: "put"})
+	for _, want := range []string{"quorum", "meshkv doctor", "read the key"} {
+		if !strings.Contains(line, want) {
+			t.Errorf("got %q, want it to say %q", line, want)
+		}
+	}
+}
+
 func TestErrorLineIsOneLine(t *testing.T) {
 	err := fmt.Errorf("put: \x1b[2J\r\nsecond\n\n%w", client.ErrUnavailable)
 	line := errorLine(context.Background(), err, advice.Invocation{})
