@@ -150,7 +150,9 @@ func testScale(ns *namespace) {
 	// One of three servers cannot become ready, and no quorum depends on it.
 	ns.sh("kubectl delete daemonset meshkv-agent --cascade=foreground; kubectl scale statefulset meshkv --replicas 1")
 	ns.await("{ server status || true; } | grep 'not ready'")
-	ns.expect("kubectl get endpointslices -l kubernetes.io/service-name=meshkv-client -o 'jsonpath={..ready}'", "false")
+	const ready = "kubectl get endpointslices -l kubernetes.io/service-name=meshkv-client -o 'jsonpath={..ready}'"
+	ns.await(`[ -n "$(` + ready + `)" ]`) // a controller adds the endpoint some time after the pod has started
+	ns.expect(ready, "false")
 	ns.stopsPromptly("kubectl delete pod meshkv-0")
 
 	// With two of three, the quorum depends on each, so the hook holds until its timeout.
