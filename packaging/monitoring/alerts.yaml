@@ -3,7 +3,7 @@ groups:
   - name: meshkv
     rules:
       - alert: MeshkvDown
-        expr: up{job="meshkv"} == 0 unless on (job, instance) last_over_time(meshkv_disposable[1d]) == 1
+        expr: (up{job="meshkv"} unless on (job, instance) last_over_time(meshkv_disposable[1d]) == 1) == 0
         for: 2m
         labels: {severity: critical}
         annotations:
