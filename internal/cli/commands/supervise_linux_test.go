@@ -46,7 +46,7 @@ func TestCommandStartsAsIfDirectly(t *testing.T) {
 	cmd.Env, cmd.ExtraFiles = append(cmd.Env, "odd.name=1"), []*os.File{file}
 	runLocked(t, cmd).wantEnd("inherited\nodd.name=1\n", 0, released)
 
-	if r := startLocked(t, "lock", "locks/a", "--", text).wait(); r.code != codeError || !strings.Contains(r.stderr, "start the command: exec "+text+": exec format error") {
+	if r := startLocked(t, "lock", "locks/a", "--", text).wait(); r.code != codeError || !strings.Contains(r.stderr, "start the command: "+text+": exec format error") {
 		t.Errorf("a file that is no program: got %+v", r)
 	}
 }
