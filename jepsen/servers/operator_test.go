@@ -170,7 +170,8 @@ func TestRecoverAsDoctorSuggests(t *testing.T) {
 				}
 			}
 		}
-		return advice != nil
+		// While a server does not answer, the advice is conditional, and recover refuses.
+		return advice != nil && !strings.Contains(output, "no answer from")
 	})
 	s.must(survivor, append(advice, "--yes")...) // there is no terminal on which to confirm
 	j.Progress(50)
