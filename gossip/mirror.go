@@ -83,11 +83,10 @@ type mirror struct {
 	pruned  uint64        // the map deleted no longer has entries at or below this sequence number
 	load    *snapshotLoad // snapshot load in progress, or nil
 
-	newest    Position   // latest announced position
-	newestAt  int64      // when newest was recorded, or 0
-	overdueAt int64      // when to ask the neighbors for the next position
-	pending   []Position // announced positions not reached yet, sorted by Seq
-	reached   Position   // latest announced position that this replica has reached
+	newest   Position   // latest announced position
+	newestAt int64      // when newest was recorded, or 0
+	pending  []Position // announced positions not reached yet, sorted by Seq
+	reached  Position   // latest announced position that this replica has reached
 }
 
 // accepts reports whether op is valid in a read-only replica of a strong keyspace: it

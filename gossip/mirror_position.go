@@ -13,11 +13,10 @@ import (
 // duplicate, and both stop using the link. If the tree breaks, the nodes behind the break
 // send their outdated position on all links, which makes their peers use those links again.
 const (
-	// positionOverdue is how long a mirror waits for a new position before it asks for one, and
-	// idlePositionOverdue how long if the last position reported no change. While none comes, the
-	// wait grows up to idlePositionOverdue.
-	positionOverdue     = int64(1100 * time.Millisecond)
-	idlePositionOverdue = int64(6 * time.Second)
+	// positionOverdue is how long a mirror waits for a new position before it asks for one.
+	// While none comes, the wait grows up to maxPositionWait.
+	positionOverdue = int64(1100 * time.Millisecond)
+	maxPositionWait = int64(5 * time.Second)
 	// outdatedPosition is the age, relative to the newest position, at which a received
 	// position is a request and not a duplicate.
 	outdatedPosition = 750 * time.Millisecond
@@ -25,8 +24,8 @@ const (
 
 // Announce broadcasts the current position of the mirror's source keyspace. The other
 // replicas use the position to compute how stale they are. One of the nodes that feed
-// the mirror should call Announce at least once per second. Once it has announced the same
-// position twice, every five seconds is enough until the position changes.
+// the mirror should call Announce at least once per second, even if nothing has
+// changed.
 func (r *Replicator) Announce(now time.Time, seq, revision uint64) {
 	r.beginCall(now)
 	p := Position{Seq: seq, Revision: revision, At: crdt.HLCAt(r.wallNs / int64(time.Millisecond))}
@@ -93,7 +92,7 @@ func (r *Replicator) sendPosition(l *link) {
 // sendFirstPosition sends the newest position to a peer that has just opened its mirror or its
 // link, unless the position is overdue. The peer may need a position to complete its initial sync.
 func (r *Replicator) sendFirstPosition(l *link) {
-	if r.mirror.newestAt != 0 && r.nowNs < r.mirror.overdueAt {
+	if r.mirror.newestAt != 0 && r.nowNs < r.mirror.newestAt+positionOverdue {
 		r.sendPosition(l)
 	}
 }
@@ -103,14 +102,14 @@ func (r *Replicator) positionRequestDue(l *link) int64 {
 	if l.role != RoleTree || r.mirror.newestAt == 0 {
 		return math.MaxInt64
 	}
-	return r.onSharedTick(l, max(r.mirror.overdueAt, l.nextPositionRequest))
+	return r.onSharedTick(l, max(r.mirror.newestAt+positionOverdue, l.nextPositionRequest))
 }
 
 // tickPositions asks the neighbors for a new position if that is overdue.
 func (r *Replicator) tickPositions() {
 	for _, l := range r.sortedLinks {
 		if r.nowNs >= r.positionRequestDue(l) {
-			l.nextPositionRequest = r.nowNs + min((r.nowNs-r.mirror.newestAt)/2, idlePositionOverdue)
+			l.nextPositionRequest = r.nowNs + min((r.nowNs-r.mirror.newestAt)/2, maxPositionWait)
 			l.skipsPositions = false
 			r.sendPosition(l)
 		}
@@ -120,10 +119,6 @@ func (r *Replicator) tickPositions() {
 func (r *Replicator) recordPosition(p Position) {
 	m := &r.mirror
 	r.advanceReached()
-	m.overdueAt = r.nowNs + positionOverdue
-	if m.newestAt == 0 || p.Seq == m.newest.Seq && p.Revision == m.newest.Revision {
-		m.overdueAt = r.nowNs + idlePositionOverdue
-	}
 	m.newest, m.newestAt = p, r.nowNs
 	for _, l := range r.sortedLinks {
 		l.nextPositionRequest = 0

@@ -561,9 +561,8 @@ func TestMirrorPositionsFollowATree(t *testing.T) {
 	}
 }
 
-// The mirrors of an idle keyspace do not ask for positions between the rare announcements, unless
-// their tree is broken.
-func TestIdleMirrorsWaitForPositions(t *testing.T) {
+// A link that only one end has pruned from the tree of positions does not carry duplicates forever.
+func TestMirrorPositionsPruneBothEndsOfALink(t *testing.T) {
 	const n = 40
 	f := newTestCluster(t, n, 1, Limits{})
 	f.stepSize = 10 * time.Millisecond
@@ -574,7 +573,7 @@ func TestIdleMirrorsWaitForPositions(t *testing.T) {
 		before := f.total().BeaconsSent
 		for range times {
 			f.nodes[0].Announce(f.now, 0, 0)
-			f.run(480)
+			f.run(60)
 		}
 		return f.total().BeaconsSent - before
 	}
@@ -591,20 +590,12 @@ func TestIdleMirrorsWaitForPositions(t *testing.T) {
 	if sent := announce(1); sent > n {
 		t.Errorf("after a delay, a position took %d messages to reach %d nodes", sent, n)
 	}
-	hung, since := f.peers[0][0], f.now
-	f.lost = func(from, to int, _ []byte) bool { return from == hung || to == hung }
-	announce(1)
-	for i, r := range f.nodes {
-		if i != hung && r.mirror.newest.At.WallMs() < since.UnixMilli() {
-			t.Errorf("node %d has missed a position", i)
-		}
-	}
 }
 
 // A new mirror need not wait for the next announcement, and takes the age of an earlier one
 // neither for lag nor, if it is overdue, for a sign of life.
 func TestNewMirrorGetsTheLastPosition(t *testing.T) {
-	for age, want := range map[time.Duration]uint64{4 * time.Second: 7, time.Minute: 0} {
+	for age, want := range map[time.Duration]uint64{time.Second: 7, time.Minute: 0} {
 		a, b := newMirror("a", 1), newMirror("b", 2)
 		a.Announce(start, 0, 7)
 		linkUp(start.Add(age), a, b)

@@ -21,11 +21,9 @@ import (
 const (
 	// announceInterval is how often the Raft leader gossips the keyspace's latest
 	// sequence number and revision. Mirrors use these announcements to tell how stale
-	// they are, so the interval limits the precision of that estimate.
+	// they are, so the interval limits the precision of that estimate. Users alert on the
+	// estimate, so an idle keyspace announces just as often.
 	announceInterval = pulse.Beat
-	// idleAnnounceInterval replaces announceInterval while the keyspace does not change.
-	// Each announcement wakes every node that has a mirror.
-	idleAnnounceInterval = 8 * pulse.Beat
 	// feedRetryDelay is how long a feeder waits after the mirror has rejected a batch.
 	feedRetryDelay = time.Second
 )
@@ -138,24 +136,10 @@ func (f *feeder) follow(ctx context.Context) error {
 // announce periodically gossips the keyspace's latest sequence number and revision
 // while this node is the Raft leader.
 func (f *feeder) announce(ctx context.Context) {
-	var (
-		announced [2]uint64 // the sequence number and the revision
-		repeats   int       // how often this leader has announced them
-		idleDue   time.Time
-	)
 	for {
 		if f.source.Leads(ctx) {
-			st, now := f.source.View().Status(), time.Now()
-			if current := [2]uint64{uint64(st.Seq), uint64(st.Revision)}; current != announced {
-				announced, repeats = current, 0
-			}
-			if repeats < 2 || !now.Before(idleDue) { // the first repetition tells the mirrors to expect a pause
-				f.mirror.Announce(f.now(), announced[0], announced[1])
-				repeats++
-				idleDue = now.Add(announceInterval / 2).Truncate(idleAnnounceInterval).Add(idleAnnounceInterval - announceInterval/2) // tolerates an early timer
-			}
-		} else {
-			repeats = 0
+			st := f.source.View().Status()
+			f.mirror.Announce(f.now(), uint64(st.Seq), uint64(st.Revision))
 		}
 		if wait.Sleep(ctx, pulse.Until(time.Now(), announceInterval)) != nil {
 			return

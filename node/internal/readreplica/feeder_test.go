@@ -161,28 +161,17 @@ func TestFeederStopsWhenClosed(t *testing.T) {
 	})
 }
 
-func TestFeederAnnouncesRarelyWhileIdle(t *testing.T) {
+// Users alert on a mirror's age, so the age must not depend on the rate of writes.
+func TestIdleMirrorStaysCurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ks, src := openTestMirror(t), newFakeSource(t)
 		go (&feeder{ks, src, slog.New(slog.DiscardHandler), time.Now}).run(t.Context())
-		announcements := func(intervals int) (n int) {
-			for range intervals {
-				before := ks.MirrorPosition().AsOf
-				time.Sleep(announceInterval)
-				synctest.Wait()
-				if ks.MirrorPosition().AsOf.After(before) {
-					n++
-				}
+		for range 200 {
+			time.Sleep(100 * time.Millisecond)
+			synctest.Wait()
+			if age := time.Since(ks.MirrorPosition().AsOf); age >= time.Second {
+				t.Fatalf("the mirror is %v old, want less than a second", age)
 			}
-			return n
-		}
-		announcements(8)
-		if n := announcements(80); n != 10 {
-			t.Errorf("%d announcements in 48 idle seconds, want 10", n)
-		}
-		src.stream <- src.put("k")
-		if n := announcements(2); n != 2 {
-			t.Errorf("%d announcements after a change, want one and its repetition", n)
 		}
 	})
 }
