@@ -274,7 +274,12 @@ func (a *app) obtainCertificate(ctx context.Context, s agent.Settings, r enrollR
 		}
 	}
 	progress.show(truncateLine(s.EnrollmentStatus()))
-	return agent.Enroll(ctx, agent.Options{Settings: s, Log: progress, System: a.sys})
+	for { // a node gives up on its servers after two minutes, but this command waits until its --timeout
+		e, err := agent.Enroll(ctx, agent.Options{Settings: s, Log: progress, System: a.sys})
+		if !errors.Is(err, node.ErrNoServer) || ctx.Err() != nil {
+			return e, err
+		}
+	}
 }
 
 // withoutTokens returns the addresses of a list of HOST and TOKEN@HOST entries.

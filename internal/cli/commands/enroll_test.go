@@ -149,6 +149,26 @@ func TestJoinWithoutSystemd(t *testing.T) {
 	})
 }
 
+// A host may boot long before its servers do, so only --timeout limits the wait for them.
+func TestJoinWaitsUntilItsTimeout(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		server, h := bed.startSecured("db-1"), bed.newPackagedHost("web-1")
+		join := server.joinLine()
+		server.stop()
+		limited := h.command("join", join).start()
+		time.Sleep(enrollTimeout)
+		if r := limited.wait(); r.code != codeTimeout || !strings.Contains(r.stderr, "no server of the cluster answers") {
+			t.Errorf("without a server: got %+v, want a timeout", r)
+		}
+		patient := h.command("join", join, "--timeout", "0").start()
+		time.Sleep(2 * enrollTimeout)
+		server.start()
+		if r := patient.wait(); r.code != codeOK {
+			t.Errorf("--timeout 0: got %+v", r)
+		}
+	})
+}
+
 // A join under a live node's name reports the conflict at once, and succeeds if that node has crashed.
 func TestJoinWithTakenName(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {

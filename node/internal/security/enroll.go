@@ -79,7 +79,7 @@ func (p *Plan) enroll(parent context.Context, o Options) (*join.Welcome, error) 
 			return w, explainRejection(err, o.Name)
 		}
 		if !warned {
-			o.Logger.Warn("no server of the cluster answers this node's request for a certificate; retrying", "hosts", p.tokenHosts, "for", enrollTimeout, "err", err)
+			o.Logger.Warn("no server of the cluster answers this node's request for a certificate; retrying", "hosts", p.tokenHosts, "err", err)
 		}
 		if wait.Sleep(ctx, enrollRetryInterval) != nil {
 			if errors.Is(parent.Err(), context.Canceled) {
