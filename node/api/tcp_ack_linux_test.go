@@ -28,8 +28,9 @@ func TestAwaitsAckOfVanishedPeer(t *testing.T) {
 	}
 	raw, err := peer.SyscallConn()
 	check(err)
-	check(raw.Control(func(fd uintptr) { // the peer's socket drops all packets from now on
-		check(unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET}}))
+	check(raw.Control(func(fd uintptr) {
+		// The peer's socket drops all packets from now on. Unlike a socket filter, this option needs no privilege.
+		check(unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MINTTL, 255))
 	}))
 	_, err = conn.Write([]byte("heartbeat"))
 	check(err)
