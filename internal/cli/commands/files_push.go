@@ -31,7 +31,7 @@ func (a *app) addPushFlags(cmd *cobra.Command, p *pushFlags) *cobra.Command {
 	f.StringVar(&p.stageList, "stages", "", "release the push in stages, given as numbers or percentages of all hosts, such as 1,25%,100%")
 	f.StringVar(&p.Service, "service", "", "with --stages: a service that must stay healthy on every host of a stage")
 	f.DurationVar(&p.HealthyFor, "healthy-for", 30*time.Second, "how long --service must stay healthy before the next stage starts; choose more than the interval of its check")
-	f.DurationVar(&p.Wait, "wait", time.Minute, "how long the hosts may take to apply the push, per stage; 0 does not wait, and requires a push without stages")
+	f.DurationVar(&p.Wait, "wait", time.Minute, "how long the hosts may take to apply the push, per stage, in addition to --healthy-for; 0 does not wait, and requires a push without stages")
 	yesFlag(cmd, &p.yes)
 	disableEnv(cmd, "service", "wait")
 	cmd.PreRunE = func(*cobra.Command, []string) (err error) {
@@ -63,8 +63,8 @@ func (a *app) filesPushCommand() *cobra.Command {
 	return a.addPushFlags(&cobra.Command{
 		Use:   "push DIR KS/NAME",
 		Short: "Publish a directory, and wait for the hosts",
-		Long: "Publish the files in DIR, except for .git, and wait until every reachable host has applied them. No server is needed.\n" +
-			"If the push removes files, the command asks for confirmation on a terminal.\n\n" +
+		Long: "Publish the files in DIR, except for .git and .meshkv, and wait until every reachable host has applied them.\n" +
+			"No server is needed. If the push removes files, the command asks for confirmation on a terminal.\n\n" +
 			"With --stages, the push widens only while every host so far runs it. Otherwise those hosts revert, and the command\n" +
 			"fails with the host's name and output. If this command dies or is cut off, they revert within a minute.\n\n" +
 			"-o json prints the fields push, changes (path, change, diff), stages, sent_chunks, sent_bytes, applied and unreachable.",
