@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
@@ -156,9 +157,12 @@ func TestJoinWaitsUntilItsTimeout(t *testing.T) {
 		join := server.joinLine()
 		server.stop()
 		limited := h.command("join", join).start()
-		time.Sleep(enrollTimeout)
-		if r := limited.wait(); r.code != codeTimeout || !strings.Contains(r.stderr, "no server of the cluster answers") {
-			t.Errorf("without a server: got %+v, want a timeout", r)
+		time.Sleep(enrollTimeout - time.Second)
+		if wait.Closed(limited.Done()) {
+			t.Error("the command gave up before its timeout")
+		}
+		if r := limited.wait(); r.code != codeError || !strings.Contains(r.stderr, "meshkv: no server of the cluster answers") {
+			t.Errorf("without a server: got %+v", r)
 		}
 		patient := h.command("join", join, "--timeout", "0").start()
 		time.Sleep(2 * enrollTimeout)
