@@ -68,7 +68,7 @@ func (h *Host) quarantine(name, group, store string, why error) {
 		Code:    problem.ReplicaDamaged,
 		Subject: name,
 		Cause:   fmt.Sprintf("the replica of %s does not vote, because its files on this server are damaged (%v)", name, why),
-		Fix:     "It is rebuilt automatically if the other voters have a majority. Otherwise, restore its files in " + h.groupDir(store),
+		Fix:     "It is rebuilt automatically once the other voters form a quorum. If they are lost, or there are none, run 'meshkv recover'",
 	}}
 	h.notifyChanged()
 	h.mu.Unlock()
@@ -81,12 +81,15 @@ func (h *Host) replaceDamaged(name, group, store string) {
 	d := damagedReplica{Keyspace: name, ID: h.identity.server(h.cfg.Zone).Replica().ID}
 	var lastLogged time.Time
 	for {
+		if e, ok := h.Entry(name); ok && e.Keyspace.Group() != group {
+			return // a recovery has replaced the group, and this server's replica in the new group is intact
+		}
 		ctx, cancel := context.WithTimeout(h.ctx, stepTimeout)
 		e, err := changeEntry(ctx, h, callDamaged, d)
 		cancel()
 		switch {
 		case errors.Is(err, ErrConflict):
-			h.log.Error("damaged replica cannot be rebuilt: restore its files, or re-create the keyspace and import an export of its data", "keyspace", name, "err", err)
+			h.log.Error("damaged replica cannot be rebuilt: run 'meshkv recover --force', and then restore a backup", "keyspace", name, "dir", h.groupDir(store), "err", err)
 			return
 		case err != nil:
 			if time.Since(lastLogged) >= problemLogInterval {
@@ -126,7 +129,6 @@ func (h *Host) discardDamaged(group, store string) error {
 	}
 	h.mu.Lock()
 	delete(h.stopped, group)
-	delete(h.damaged, group)
 	h.mu.Unlock()
 	h.triggerReconcile()
 	return nil

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/logstore"
@@ -25,24 +26,7 @@ func TestDamagedReplica(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		r := replicaOf(t, ctx, c.hosts["b"], "spoiled")
-		for range 2 {
-			putKey(t, ctx, r, "key", "value")
-			if err := r.Group().Snapshot(); err != nil {
-				t.Fatal(err)
-			}
-		}
-		c.stop("b")
-		files, err := filepath.Glob(filepath.Join(c.dir, "b", "groups", "spoiled#*", "snapshots", "*", "state.bin"))
-		if err != nil || len(files) != 2 {
-			t.Fatalf("got snapshots %q, %v", files, err)
-		}
-		for _, f := range files {
-			if err := os.Truncate(f, 10); err != nil {
-				t.Fatal(err)
-			}
-		}
-		c.emptyLog("b", "spoiled#1") // as after installing a snapshot from the leader
+		files := c.stopAndDamage(ctx, "b", "spoiled")
 		b := c.start("b", names...)
 		replicaOf(t, ctx, b, "whole")
 		v, err := replicaOf(t, ctx, b, "spoiled").Read(ctx) // waits until the replica has been rebuilt
@@ -58,6 +42,57 @@ func TestDamagedReplica(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Nothing can rebuild a damaged sole voter. Its warning lasts until a forced recovery, and no longer.
+func TestDamagedSoleVoter(t *testing.T) {
+	t.Parallel()
+	withCluster(t, func(t *testing.T, ctx context.Context, c *cluster) {
+		names := c.startAll("a")
+		c.awaitRegistered(ctx, len(names))
+		if _, err := c.hosts["a"].Create(ctx, host.Spec{Name: "spoiled", Voters: 1, OwnLog: true}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second) // until the placement table has recorded that the group has started
+		c.stopAndDamage(ctx, "a", "spoiled")
+		a := c.start("a", names...)
+		time.Sleep(10 * time.Second)
+		if faults := a.Faults(); len(faults) != 1 {
+			t.Fatalf("got the faults %v, want one", faults)
+		}
+		if _, err := a.RecoverAll(ctx, host.RecoverOptions{Servers: names, Force: true, Upgraded: true}); err != nil {
+			t.Fatal(err)
+		}
+		putKey(t, ctx, replicaOf(t, ctx, a, "spoiled"), "key", "restored")
+		if faults := a.Faults(); len(faults) != 0 {
+			t.Errorf("after the recovery, got the faults %v", faults)
+		}
+	})
+}
+
+// stopAndDamage stops a server, and truncates the snapshots of its replica. It returns their file names.
+func (c *cluster) stopAndDamage(ctx context.Context, server, keyspace string) []string {
+	t := c.t
+	t.Helper()
+	r := replicaOf(t, ctx, c.hosts[server], keyspace)
+	for range 2 {
+		putKey(t, ctx, r, "key", "value")
+		if err := r.Group().Snapshot(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.stop(server)
+	files, err := filepath.Glob(filepath.Join(c.dir, server, "groups", keyspace+"#*", "snapshots", "*", "state.bin"))
+	if err != nil || len(files) != 2 {
+		t.Fatalf("got snapshots %q, %v", files, err)
+	}
+	for _, f := range files {
+		if err := os.Truncate(f, 10); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.emptyLog(server, keyspace+"#1") // as after installing a snapshot from the leader
+	return files
 }
 
 // emptyLog deletes all entries from a Raft log of a stopped server.

@@ -376,6 +376,9 @@ func (h *Host) discard(store, group string) error {
 	}
 	failpoint.Hit("host.discard.after-snapshots")
 	h.log.Info("data of a replica deleted", "group", group)
+	h.mu.Lock()
+	delete(h.damaged, group)
+	h.mu.Unlock()
 	return h.identity.setStoreGroup(store, "")
 }
 
