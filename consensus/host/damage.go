@@ -18,17 +18,24 @@ import (
 type damagedReplica struct {
 	Keyspace string `json:"keyspace"` // name of the keyspace or shared log
 	ID       string `json:"id"`
+	Group    string `json:"group,omitempty"` // empty if the server runs version 0.4 or earlier
+}
+
+// isSuperseded reports whether a recovery has replaced the replica's group with k's. The server
+// keeps its replica ID, but its replica in the new group is intact.
+func (d damagedReplica) isSuperseded(k *placement.Keyspace) bool {
+	return d.Group != "" && d.Group != k.Group()
 }
 
 // planRemoval returns k with a change that removes the replica. It returns k unchanged
-// if the replica is already removed or being removed.
+// if the replica is already removed, being removed, or superseded.
 func (d damagedReplica) planRemoval(k placement.Keyspace) (placement.Keyspace, error) {
 	is := func(r placement.Replica) bool { return r.ID == d.ID }
 	member := slices.ContainsFunc(k.Members, is)
 	added := k.Change != nil && slices.ContainsFunc(k.Change.Add, is)
 	others := func(r placement.Replica) bool { return !r.Learner && !is(r) }
 	switch {
-	case k.Removed, !member && !added, d.isBeingRemoved(&k):
+	case k.Removed, !member && !added, d.isBeingRemoved(&k), d.isSuperseded(&k):
 		return k, nil
 	case !slices.ContainsFunc(k.Members, others):
 		return k, fmt.Errorf("%w: no other server has a replica of %s from which to rebuild the damaged one", ErrConflict, k.Name)
@@ -68,34 +75,39 @@ func (h *Host) quarantine(name, group, store string, why error) {
 		Code:    problem.ReplicaDamaged,
 		Subject: name,
 		Cause:   fmt.Sprintf("the replica of %s does not vote, because its files on this server are damaged (%v)", name, why),
-		Fix:     "It is rebuilt automatically once the other voters form a quorum. If they are lost, or there are none, run 'meshkv recover'",
+		Fix: "It is rebuilt automatically once the other voters form a quorum. If they are lost, run 'meshkv recover'. " +
+			"If there are none, " + h.soleReplicaAdvice(),
 	}}
 	h.notifyChanged()
 	h.mu.Unlock()
 	h.work.Go(func() { h.replaceDamaged(name, group, store) })
 }
 
+// soleReplicaAdvice says what to do about a damaged replica that no other voter can rebuild.
+func (h *Host) soleReplicaAdvice() string {
+	return "keep a copy of " + h.cfg.Dir + ", run 'meshkv recover --force', which deletes the replica's data, and restore a backup"
+}
+
 // replaceDamaged asks the placement table to remove the damaged replica from its group,
 // then deletes its files and adds this server to the group again.
 func (h *Host) replaceDamaged(name, group, store string) {
-	d := damagedReplica{Keyspace: name, ID: h.identity.server(h.cfg.Zone).Replica().ID}
+	d := damagedReplica{Keyspace: name, ID: h.identity.server(h.cfg.Zone).Replica().ID, Group: group}
 	var lastLogged time.Time
 	for {
-		if e, ok := h.Entry(name); ok && e.Keyspace.Group() != group {
-			return // a recovery has replaced the group, and this server's replica in the new group is intact
-		}
 		ctx, cancel := context.WithTimeout(h.ctx, stepTimeout)
 		e, err := changeEntry(ctx, h, callDamaged, d)
 		cancel()
 		switch {
 		case errors.Is(err, ErrConflict):
-			h.log.Error("damaged replica cannot be rebuilt: run 'meshkv recover --force', and then restore a backup", "keyspace", name, "dir", h.groupDir(store), "err", err)
+			h.log.Error("damaged replica cannot be rebuilt", "keyspace", name, "fix", h.soleReplicaAdvice(), "err", err)
 			return
 		case err != nil:
 			if time.Since(lastLogged) >= problemLogInterval {
 				lastLogged = time.Now()
 				h.log.Warn("damaged replica is still a member of its group and cannot be rebuilt until it is removed; will retry", "keyspace", name, "err", err)
 			}
+		case d.isSuperseded(&e.Keyspace):
+			return // reconcile deletes the files
 		case !d.isBeingRemoved(&e.Keyspace):
 			if err = h.discardDamaged(group, store); err == nil {
 				h.addAgain(name)

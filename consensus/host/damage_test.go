@@ -132,7 +132,8 @@ func TestPlanRemovalOfDamagedReplica(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		k        placement.Keyspace
-		removing bool // the replica is being removed afterward
+		group    string // the damaged replica's; an older server sends none
+		removing bool   // the replica is being removed afterward
 		err      error
 	}{
 		"member":         {k: placement.Keyspace{Members: members("a/1", "b/1")}, removing: true},
@@ -140,9 +141,11 @@ func TestPlanRemovalOfDamagedReplica(t *testing.T) {
 		"removed":        {k: placement.Keyspace{Members: members("b/1")}},
 		"being added":    {k: placement.Keyspace{Members: members("b/1"), Change: change("a/1", "")}, removing: true},
 		"the only one":   {k: placement.Keyspace{Members: members("a/1")}, err: host.ErrConflict},
+		"same group":     {k: placement.Keyspace{Name: "k", Gen: 1, Members: members("a/1", "b/1")}, group: "k#1.0", removing: true},
+		"recovered":      {k: placement.Keyspace{Name: "k", Gen: 1, Epoch: 1, Members: members("a/1", "b/1")}, group: "k#1.0"},
 		"another change": {k: placement.Keyspace{Members: members("a/1", "b/1"), Change: change("c/1", "")}, err: host.ErrBusy},
 	} {
-		removing, err := host.WithoutDamaged(test.k, "a/1")
+		removing, err := host.WithoutDamaged(test.k, test.group, "a/1")
 		if removing != test.removing || !errors.Is(err, test.err) {
 			t.Errorf("%s: removing %v, %v, want %v, %v", name, removing, err, test.removing, test.err)
 		}

@@ -19,10 +19,10 @@ func (h *Host) AwaitReplica(ctx context.Context, name string) (r *replica.Replic
 	return r, err
 }
 
-// WithoutDamaged plans the removal of the damaged replica id from k, and reports
+// WithoutDamaged plans the removal of the damaged replica id of group from k, and reports
 // whether the resulting change removes it.
-func WithoutDamaged(k placement.Keyspace, id string) (removing bool, err error) {
-	d := damagedReplica{ID: id}
+func WithoutDamaged(k placement.Keyspace, group, id string) (removing bool, err error) {
+	d := damagedReplica{ID: id, Group: group}
 	k, err = d.planRemoval(k)
 	return err == nil && d.isBeingRemoved(&k), err
 }
