@@ -48,7 +48,8 @@ func (m *Manager) Warnings() (all []problem.Problem) {
 				Code: problem.SecondCluster,
 				Cause: "this server is alone in its cluster, and refuses connections from nodes of another one; if the server belongs to that other cluster, a leftover --init or --bootstrap-servers " +
 					"has created a second cluster",
-				Fix: "stop it, empty its data directory, and start it with --join instead of that flag",
+				Fix: "stop it, move its data directory aside, and start it with --join instead of that flag. " +
+					"If you have restored a backup on this server, keep it running, and stop the nodes of the old cluster instead",
 			})
 		}
 		for _, c := range h.Comparisons() {
