@@ -24,8 +24,9 @@ const floorUsage = "make new revisions, fencing tokens and lease IDs higher than
 
 // partitionWarning is shown before every recovery, because servers cannot distinguish a
 // partition from a failure.
-const partitionWarning = "Make sure that the lost servers are down, and not just unreachable from here. A majority behind a partition keeps accepting\n" +
-	"writes and granting locks, so a lock could have two holders, and those writes are lost when the network heals."
+const partitionWarning = "Make sure that the lost servers are down, and not just unreachable from here. If they are only partitioned, they still have\n" +
+	"a quorum, and recovery creates a second one. Both sides could then grant the same lock, and the other side's writes are\n" +
+	"lost when the network heals."
 
 // A recoverer is a connection that can recover Raft groups.
 type recoverer interface {
