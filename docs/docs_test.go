@@ -166,6 +166,9 @@ func TestTables(t *testing.T) {
 			for strings.HasPrefix(lines[head-1], "|") {
 				head--
 			}
+			if n == head && !strings.HasPrefix(lines[n+1], "|-") {
+				t.Errorf("%s:%d: the head of the table is not followed by a delimiter row", page, n)
+			}
 			if got, want := cells(line), cells(lines[head]); got != want {
 				t.Errorf("%s:%d: got %d cells, want %d as in the head of the table", page, n, got, want)
 			}
