@@ -108,6 +108,21 @@ func (s *syncer) relink() error {
 	return s.dir.Switch(state.Live.ID)
 }
 
+// reopenIfDeleted starts over as a restart would, if someone has deleted or moved the directory or its trees.
+func (s *syncer) reopenIfDeleted() error {
+	if s.dir.Intact() {
+		return nil
+	}
+	if err := s.dir.Reopen(); err != nil {
+		return err
+	}
+	if err := s.relink(); err != nil {
+		return err
+	}
+	s.Logger.Warn("the directory or its stored files were deleted on this host; restoring them", "dir", s.dir.Path())
+	return nil
+}
+
 // reload is not interrupted by a shutdown, which would leave the service's state unknown.
 func (s *syncer) reload(ctx context.Context) error {
 	if s.Reload == nil {

@@ -119,3 +119,25 @@ func TestSyncRepairsLinksWithoutItsNode(t *testing.T) {
 		f.await(v1, h)
 	})
 }
+
+func TestSyncRebuildsADeletedDirectory(t *testing.T) {
+	for name, damage := range map[string]func(dir string) error{
+		"deleted":       os.RemoveAll,
+		"moved":         func(dir string) error { return os.Rename(dir, filepath.Join(t.TempDir(), "old")) },
+		"state deleted": func(dir string) error { return os.RemoveAll(filepath.Join(dir, ".meshkv")) },
+		"trees deleted": func(dir string) error { return os.RemoveAll(filepath.Join(dir, ".meshkv/trees")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runFleet(t, 1, func(t *testing.T, f *fleet) {
+				f.addHosts(f.agents...)
+				h := f.hosts[0]
+				f.push(h.Machine, v1)
+				must(t, damage(h.dir))
+				f.await(v1, h)
+				must(t, damage(h.dir))
+				f.push(h.Machine, v2)
+				f.await(v2, h)
+			})
+		})
+	}
+}

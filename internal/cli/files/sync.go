@@ -91,6 +91,12 @@ func Sync(ctx context.Context, o SyncOptions) error {
 
 // step does whatever is due, and returns the time until the next step.
 func (s *syncer) step(ctx context.Context) time.Duration {
+	err := s.reopenIfDeleted()
+	s.note("reopen the directory", err)
+	if err != nil { // change nothing, because another process may hold the lock by now
+		s.report(ctx)
+		return idleEvery
+	}
 	if s.dir.State().Switching {
 		s.note("return to the live push", s.revert(ctx))
 	}

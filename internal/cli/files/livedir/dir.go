@@ -127,6 +127,33 @@ func (d *Dir) Close() {
 	d.root.Close()
 }
 
+// Intact reports whether the path still leads to the directory that Open locked, and the tree of
+// the live push still exists.
+func (d *Dir) Intact() bool {
+	locked, err := d.lock.Stat()
+	if err != nil {
+		return false
+	}
+	if found, err := os.Stat(filepath.Join(d.Path(), lockPath)); err != nil || !os.SameFile(locked, found) {
+		return false
+	}
+	_, err = d.root.Stat(indexPath(d.state.Live.ID))
+	return err == nil || d.state.Live.ID == ""
+}
+
+// Reopen closes the directory, and opens whatever is now at its path. After an error, the
+// directory is not intact, and Reopen can be repeated.
+func (d *Dir) Reopen() error {
+	d.lock.Close() // the path may still lead to the same lock
+	reopened, err := Open(d.Path(), d.state.Source, d.opts)
+	if err != nil {
+		return err
+	}
+	d.root.Close()
+	d.root, d.lock, d.state = reopened.root, reopened.lock, reopened.state
+	return nil
+}
+
 // Path returns the absolute path of the directory.
 func (d *Dir) Path() string { return d.root.Name() }
 
