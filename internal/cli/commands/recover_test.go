@@ -103,7 +103,7 @@ func TestRecoverAfterDisksWereReplaced(t *testing.T) {
 				t.Errorf("plan = %+v, want s1 as the survivor and two lost voters", g)
 			}
 		}
-		if r := bed.on(s2, "recover"); r.code != codeUsage || !strings.Contains(r.stderr, "will be lost") || !strings.Contains(r.stderr, "behind a partition") {
+		if r := bed.on(s2, "recover"); r.code != codeUsage || !strings.Contains(r.stderr, "will be lost") || !strings.Contains(r.stderr, "only partitioned") {
 			t.Errorf("recover without --yes: got %+v, want the plan and code %d", r, codeUsage)
 		}
 		if r := bed.on(s1, "keyspace", "recover", "jobs", "--survivor", "s1", "--yes"); r.code != codeUnavailable || !strings.Contains(r.stderr, "'meshkv recover'") {
