@@ -112,9 +112,10 @@ test-fleet: ## 300 nodes in virtual time
 test-tags: ## builds a node without each of its optional parts
 	for part in server http metrics schema; do go build -tags meshkv_no$$part,grpcnotrace ./node ./etcd ./redis || exit; done
 
+# The fault harness needs go-fuse, which does not compile for 32-bit ARM.
 test-arm: export GOARCH = arm
-test-arm: ## builds everything for 32-bit ARM, and runs clusters under qemu
-	go build ./...
+test-arm: ## builds everything but the fault harness for 32-bit ARM, and runs clusters under qemu
+	go build $$(go list -f '{{if .GoFiles}}{{.ImportPath}}{{end}}' ./... | grep -v '^$(MODULE)/jepsen/')
 	@command -v qemu-arm-static >/dev/null || { echo "SKIPPED: qemu-user-static is not installed"; exit; }; set -x; \
 	go test $(ONCE) -exec qemu-arm-static -timeout 30m ./client/wire ./internal/testutil/nodetest && \
 	go run -exec qemu-arm-static ./cmd/meshkv demo </dev/null
