@@ -8,25 +8,26 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/node"
 )
 
-// exampleNode starts an in-memory server on free ports, in place of "meshkv agent".
-func exampleNode() (n *node.Node, stop func()) {
-	n, err := node.Start(context.Background(), node.Config{
-		Name: "host-1", Bind: "127.0.0.1:0", HTTP: "127.0.0.1:0",
-		Server: true, BootstrapServers: []string{"host-1"},
-	})
+// addr is the address of an agent. The examples expect a new one:
+//
+//	meshkv agent --name host-1 --server --bootstrap-servers host-1
+var addr = "127.0.0.1:7951"
+
+// exampleClient connects to the agent.
+func exampleClient() (c *client.Client, stop func()) {
+	c, err := client.Dial(context.Background(), addr, nil)
 	if err != nil {
 		log.Fatal(err)
 	}
-	return n, func() { n.Stop(context.Background()) }
+	return c, func() { c.Close() }
 }
 
 // exampleKeyspace returns an empty eventual keyspace.
 func exampleKeyspace() (ks client.Keyspace, stop func()) {
-	n, stop := exampleNode()
-	ks, err := n.Keyspace(context.Background(), "example")
+	c, stop := exampleClient()
+	ks, err := c.Keyspace(context.Background(), "example")
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -37,11 +38,11 @@ func exampleKeyspace() (ks client.Keyspace, stop func()) {
 func exampleStrong() (ks client.Strong, stop func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	n, stop := exampleNode()
-	if err := n.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "jobs", Mode: client.StrongMode}); err != nil {
+	c, stop := exampleClient()
+	if err := c.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "jobs", Mode: client.StrongMode}); err != nil {
 		log.Fatal(err)
 	}
-	ks, err := n.Strong(ctx, "jobs")
+	ks, err := c.Strong(ctx, "jobs")
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -50,9 +51,7 @@ func exampleStrong() (ks client.Strong, stop func()) {
 
 // Connect to a node, and write, list and delete keys.
 func ExampleDial() {
-	n, stop := exampleNode()
-	defer stop()
-	ctx, addr := context.Background(), n.APIAddr()
+	ctx := context.Background()
 
 	c, err := client.Dial(ctx, addr, nil) // for example "127.0.0.1:7951"
 	if err != nil {
@@ -379,10 +378,8 @@ func ExampleAllocator() {
 
 // Register a service for as long as this process lives, and find it.
 func ExampleClient_Hold() {
-	n, stop := exampleNode()
-	defer stop()
 	ctx := context.Background()
-	c, err := client.Dial(ctx, n.APIAddr(), nil)
+	c, err := client.Dial(ctx, addr, nil)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -409,7 +406,7 @@ func ExampleClient_Hold() {
 
 // Receive member events, and divide keys among the live members.
 func ExampleNewMembership() {
-	n, stop := exampleNode()
+	n, stop := exampleClient() // or an embedded node
 	defer stop()
 	ctx := context.Background()
 
