@@ -5,10 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/testutil/gosource"
 )
 
 const module = "github.com/meshkv/meshkv"
@@ -19,6 +20,7 @@ type pkg struct {
 	Imports    []string // direct imports
 	Deps       []string // transitive imports
 	Export     string   // the compiled archive, with the flag -export
+	ForTest    string   // the package for whose tests this one is compiled again, with the flag -test
 }
 
 // layers is the architecture, from top to bottom. A package may import only packages that
@@ -140,7 +142,7 @@ var rules = []rule{
 	{name: "replication and storage do not depend on the API", of: []string{"/gossip...", "/consensus...", "/storage..."}, not: []string{"/client..."}},
 	{name: "gossip does not depend on storage", of: []string{"/gossip..."}, not: []string{"/storage..."}},
 	{name: "trust depends only on crdt", of: []string{"/trust", "/trust/join"}, not: []string{"/..."}, except: []string{"/crdt"}},
-	{name: "the vault depends only on trust and file helpers", of: []string{"/trust/vault"}, not: []string{"/..."}, except: []string{"/crdt", "/trust", "/trust/join", "/internal/base/durable", "/internal/base/failpoint"}},
+	{name: "the vault depends only on trust and file helpers", of: []string{"/trust/vault"}, not: []string{"/..."}, except: []string{"/crdt", "/trust", "/trust/join", "/internal/base/durable", "/internal/base/failpoint", "/internal/base/iomutex"}},
 	{name: "a node and its clients need no library of an endpoint or of the container network", of: []string{"/node...", "/client..."}, not: []string{"google.golang.org/grpc...", "go.etcd.io/etcd...", "github.com/tidwall/redcon", "github.com/yuin/gopher-lua", "github.com/hashicorp/hcl...", "github.com/vishvananda/netlink..."}},
 	{name: "the product needs no etcd client", of: []string{"/cmd...", "/etcd"}, not: []string{"go.etcd.io/etcd/client..."}},
 	{name: "the product needs no test code", of: []string{"/cmd...", "/etcd", "/redis"}, not: []string{"/gossip/sim...", "/storage/storagetest...", "/client/clienttest...", "pgregory.net/rapid"}},
@@ -234,17 +236,30 @@ func TestRulesDetectViolations(t *testing.T) {
 	}
 }
 
+// If a package has tests of its internals, go test compiles a second copy of every package
+// that lies between it and the imports of its other tests.
+func TestTestsRecompileFewPackages(t *testing.T) {
+	const limit = 5
+	copies := make(map[string][]string)
+	for _, p := range listPackages(t, "-test", "-deps", "-tags=integration", "./...") {
+		path, _, _ := strings.Cut(p.ImportPath, " ")
+		if p.ForTest != "" && strings.TrimSuffix(path, "_test") != p.ForTest {
+			copies[p.ForTest] = append(copies[p.ForTest], path)
+		}
+	}
+	for tested, paths := range copies {
+		if len(paths) > limit {
+			t.Errorf("the tests of %s recompile %d packages, but may recompile %d; move its cluster tests to a directory of their own:\n%s",
+				tested, len(paths), limit, strings.Join(paths, "\n"))
+		}
+	}
+}
+
 // listPackages runs "go list" with args. It needs no network, because all
 // dependencies were downloaded to build the tests.
 func listPackages(t *testing.T, args ...string) []pkg {
 	t.Helper()
-	cmd := exec.Command("go", append([]string{"list", "-e", "-json=ImportPath,Imports,Deps,Export"}, args...)...)
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("go list: %v\n%s", err, stderr.Bytes())
-	}
+	out := gosource.List(t, append([]string{"-e", "-json=ImportPath,Imports,Deps,Export,ForTest"}, args...)...)
 	var pkgs []pkg
 	dec := json.NewDecoder(bytes.NewReader(out))
 	for {

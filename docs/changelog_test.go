@@ -11,6 +11,7 @@ import (
 // TestChangelog checks that each release in CHANGELOG.md has a date, and that each section starts with a list of the five
 // things that a user will notice.
 func TestChangelog(t *testing.T) {
+	enterRoot(t)
 	text, err := os.ReadFile("CHANGELOG.md")
 	if err != nil {
 		t.Fatal(err)

@@ -15,13 +15,9 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/gosource"
 )
 
-// TestMain runs the tests in the repository root, because the paths that the pages mention are relative to it.
-func TestMain(m *testing.M) {
-	if err := os.Chdir(".."); err != nil {
-		panic(err)
-	}
-	m.Run()
-}
+// enterRoot runs a test in the repository root, because the paths that the pages mention are relative to it.
+// Go's test cache would miss a change of directory in TestMain, and then watch the wrong files.
+func enterRoot(t *testing.T) { t.Chdir("..") }
 
 // pages returns the Markdown files of the repository.
 func pages(t *testing.T) []string {
@@ -95,6 +91,7 @@ func anchors(t *testing.T, page string) map[string]bool {
 
 // TestLinks follows the links of all pages to files of the repository, and to headings in them.
 func TestLinks(t *testing.T) {
+	enterRoot(t)
 	for _, page := range pages(t) {
 		for n, line := range prose(t, page) {
 			for _, m := range link.FindAllStringSubmatch(codeSpan.ReplaceAllString(line, ""), -1) {
@@ -119,6 +116,7 @@ func TestLinks(t *testing.T) {
 // TestPagesThatSourcesName checks the pages and headings that the code, the web UI, the chart, the alert rules and the
 // other packaged files refer to, in messages or in comments. Such a reference starts with "docs/".
 func TestPagesThatSourcesName(t *testing.T) {
+	enterRoot(t)
 	mention := regexp.MustCompile(`\b(docs/[\w/-]+\.(?:md|yaml))(?:#([\w-]+))?`)
 	source := regexp.MustCompile(`\.(go|js|ts|html|yaml|json|tpl|txt|toml|conf|service|timer|sh)$`)
 	mentions := 0
@@ -143,6 +141,7 @@ func TestPagesThatSourcesName(t *testing.T) {
 
 // TestPagesThatReleasesName keeps the pages that the messages and packaged files of released versions refer to.
 func TestPagesThatReleasesName(t *testing.T) {
+	enterRoot(t)
 	for _, page := range []string{"consul", "network", "operations", "redis", "troubleshooting", "types"} {
 		if _, err := os.Stat("docs/" + page + ".md"); err != nil {
 			t.Errorf("a released version names this page: %v", err)
@@ -153,6 +152,7 @@ func TestPagesThatReleasesName(t *testing.T) {
 // TestTables counts the cells of each row. An unescaped "|" ends a cell even inside a code span,
 // and GitHub drops the excess cells.
 func TestTables(t *testing.T) {
+	enterRoot(t)
 	cells := func(line string) int {
 		return strings.Count(strings.ReplaceAll(strings.TrimSpace(line), `\|`, ""), "|") - 1
 	}
@@ -179,6 +179,7 @@ func TestTables(t *testing.T) {
 // TestGoPage checks that each Go block of docs/go.md is an excerpt of an example that is
 // compiled and run. Of a whole program, it compares the body of main.
 func TestGoPage(t *testing.T) {
+	enterRoot(t)
 	read := func(path string) string {
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -250,6 +251,7 @@ func exported(t *testing.T, dir string) map[string]bool {
 
 // TestGoNames checks that the client and node identifiers that the pages mention exist.
 func TestGoNames(t *testing.T) {
+	enterRoot(t)
 	has := map[string]map[string]bool{"client": exported(t, "client"), "node": exported(t, "node")}
 	name := regexp.MustCompile(`\b(client|node)\.([A-Z]\w*(?:\.[A-Z]\w*)?)`)
 	for _, page := range pages(t) {

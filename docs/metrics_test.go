@@ -14,6 +14,7 @@ import (
 // TestMetricsReference generates the tables of docs/metrics.md from the declarations of the metrics. It reads the source,
 // because no scrape has all metrics: many appear only with their first event. Package node compares the page with a scrape.
 func TestMetricsReference(t *testing.T) {
+	enterRoot(t)
 	// The first pattern that matches a file selects the table of its metrics.
 	tables := []struct{ name, files string }{
 		{"membership", `status/metrics_membership`},

@@ -34,6 +34,7 @@ type parameter struct {
 // A parameter that several sections use is described once, in a section of its own.
 // Package api compares that file with the routing table.
 func TestRoutesReference(t *testing.T) {
+	enterRoot(t)
 	text, err := os.ReadFile("docs/openapi.yaml")
 	if err != nil {
 		t.Fatal(err)

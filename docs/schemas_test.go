@@ -11,13 +11,13 @@ import (
 	"io"
 	"maps"
 	"os"
-	"os/exec"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/meshkv/meshkv/internal/testutil/gosource"
 	"github.com/meshkv/meshkv/internal/testutil/reference"
 )
 
@@ -30,6 +30,7 @@ const (
 // TestSchemasReference generates the schemas of docs/openapi.yaml. Each schema to which an operation refers is derived from
 // the Go type of that name; see schemaName. It reads the source, because reflection cannot see what a MarshalJSON method encodes.
 func TestSchemasReference(t *testing.T) {
+	enterRoot(t)
 	g := loadSchemaSource(t)
 	reference.Edit(t, "openapi.yaml", func(text string) (string, error) {
 		const start = "\n  schemas:\n"
@@ -70,10 +71,7 @@ type schemaGenerator struct {
 }
 
 func loadSchemaSource(t *testing.T) *schemaGenerator {
-	listing, err := exec.Command("go", "list", "-export", "-deps", "-f", `{{.ImportPath}}|{{.Export}}{{range .GoFiles}}|{{$.Dir}}/{{.}}{{end}}`, apiPackage).Output()
-	if err != nil {
-		t.Fatal("go list:", err)
-	}
+	listing := gosource.List(t, "-export", "-deps", "-f", `{{.ImportPath}}|{{.Export}}{{range .GoFiles}}|{{$.Dir}}/{{.}}{{end}}`, apiPackage)
 	files := make(map[string][]string) // the export data of a package, followed by its source files
 	for line := range strings.Lines(string(listing)) {
 		fields := strings.Split(strings.TrimSpace(line), "|")
@@ -95,6 +93,7 @@ func loadSchemaSource(t *testing.T) *schemaGenerator {
 			parsed = append(parsed, f)
 		}
 		info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
+		var err error
 		if g.packages[path], err = config.Check(path, fset, parsed, info); err != nil {
 			t.Fatal(err)
 		}

@@ -13,6 +13,7 @@ import (
 // TestSimulationPage compares the tables of docs/design/sim.md with the files that 'make sim' writes. The leading cells of a
 // table row select a CSV record, and the remaining cells must match its fields.
 func TestSimulationPage(t *testing.T) {
+	enterRoot(t)
 	const page = "docs/design/sim.md"
 	text, err := os.ReadFile(page)
 	if err != nil {

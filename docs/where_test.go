@@ -15,6 +15,7 @@ import (
 // TestWhere checks that every file named in docs/design/where.md exists and contains the identifiers that
 // follow it.
 func TestWhere(t *testing.T) {
+	enterRoot(t)
 	const page = "docs/design/where.md"
 	text, err := os.ReadFile(page)
 	if err != nil {
@@ -66,6 +67,7 @@ func identifiers(t *testing.T, file string) map[string]bool {
 
 // TestFolders compares folders with the tables of the pages that introduce them.
 func TestFolders(t *testing.T) {
+	enterRoot(t)
 	for _, c := range []struct{ page, dir string }{
 		{"docs/design/overview.md", "."},
 		{"docs/design/strong.md", "consensus"},
@@ -100,6 +102,7 @@ func TestFolders(t *testing.T) {
 
 // TestPaths checks that the paths in the design pages and CONTRIBUTING.md exist.
 func TestPaths(t *testing.T) {
+	enterRoot(t)
 	pages, err := filepath.Glob("docs/design/*.md")
 	if err != nil {
 		t.Fatal(err)

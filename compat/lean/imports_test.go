@@ -1,22 +1,17 @@
 package lean
 
 import (
-	"os/exec"
 	"strings"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/testutil/agents"
+	"github.com/meshkv/meshkv/internal/testutil/gosource"
 )
 
 // The linker keeps the initialization of every imported package, so a part is only left out if
 // no file imports its library.
 func TestTagsRemoveImports(t *testing.T) {
 	imports := func(tag string) string {
-		out, err := agents.Output(exec.CommandContext(t.Context(), "go", "list", "-deps", "-tags", tag, "../../node"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return out
+		return string(gosource.List(t, "-deps", "-tags", tag, "../../node"))
 	}
 	all, lean := imports(""), imports("meshkv_lean")
 	for tag, packages := range map[string][]string{

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/meshkv/meshkv/internal/testutil/gosource"
 )
 
 // helm runs Helm, and returns its standard output, or an error with its standard error.
@@ -21,6 +23,7 @@ func helm(t *testing.T, args ...string) ([]byte, error) {
 	if _, err := exec.LookPath("helm"); err != nil {
 		t.Skip("SKIPPED, NOT TESTED: helm is missing; .ci/tools installs it")
 	}
+	gosource.DependOn(t, ".")
 	var stderr strings.Builder
 	cmd := exec.CommandContext(t.Context(), "helm", args...)
 	cmd.Stderr = &stderr

@@ -46,7 +46,7 @@ func InspectTree(t testing.TB, dir string, visit func(path string, n ast.Node)) 
 			return err
 		case !d.IsDir():
 			inspectFile(t, path, func(n ast.Node) { visit(filepath.ToSlash(path), n) })
-		case path != dir && (slices.Contains([]string{"testdata", "bin", "node_modules"}, d.Name()) || strings.HasPrefix(d.Name(), ".")):
+		case path != dir && isForeignDir(d.Name()):
 			return fs.SkipDir
 		}
 		return nil
@@ -54,6 +54,11 @@ func InspectTree(t testing.TB, dir string, visit func(path string, n ast.Node)) 
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// isForeignDir reports whether a directory with this name holds none of the module's packages.
+func isForeignDir(name string) bool {
+	return slices.Contains([]string{"testdata", "bin", "node_modules"}, name) || strings.HasPrefix(name, ".")
 }
 
 func inspectFile(t testing.TB, path string, visit func(ast.Node)) {
