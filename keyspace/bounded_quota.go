@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/container/shrink"
 )
 
 // TransferQuota gives this process's quota in all bounded counters to a live peer, if
@@ -25,7 +26,7 @@ func (k *Keyspace) TransferQuota(now time.Time) (counters int) {
 // given incarnation, and returns the number of counters affected. The caller must hold
 // k.mu.
 func (k *Keyspace) moveQuota(now time.Time, to crdt.Inc) (counters int) {
-	for _, key := range slices.Sorted(k.bounded.Keys()) {
+	for _, key := range slices.Sorted(shrink.Keys(&k.bounded)) {
 		n := crdt.BoundedRights(k.index.Ascend(key, ""), k.rep.Replica().Inc())
 		if n == 0 {
 			continue

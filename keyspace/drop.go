@@ -71,18 +71,26 @@ func (k *Keyspace) teardown(drop func(*storage.Writer) (storage.Ticket, error)) 
 // rememberLastDot records the last dot that this process issued in a keyspace that is
 // being dropped or rebuilt, so that a later replica continues after it.
 func (e *Env) rememberLastDot(id string, r *crdt.Replica) {
-	if r.Seq() > 0 {
-		e.lastDots.Store(id, crdt.Dot{Inc: r.Inc(), Seq: r.Seq()})
+	if r.Seq() == 0 {
+		return
 	}
+	e.lastDotsMu.Lock()
+	defer e.lastDotsMu.Unlock()
+	if e.lastDots == nil {
+		e.lastDots = make(map[string]crdt.Dot)
+	}
+	e.lastDots[id] = crdt.Dot{Inc: r.Inc(), Seq: r.Seq()}
 }
 
 // lastSeq returns the last sequence number that the current incarnation issued in a
 // dropped replica of keyspace id, or 0 if there is none.
 func (e *Env) lastSeq(id string) (seq uint64) {
-	same, _ := e.lastDots.Load(id)
-	provisional, _ := e.lastDots.LoadAndDelete(anyGeneration(id))
-	for _, last := range []any{same, provisional} {
-		if dot, ok := last.(crdt.Dot); ok && dot.Inc == e.Writing() {
+	e.lastDotsMu.Lock()
+	same, provisional := e.lastDots[id], e.lastDots[anyGeneration(id)]
+	delete(e.lastDots, anyGeneration(id))
+	e.lastDotsMu.Unlock()
+	for _, dot := range []crdt.Dot{same, provisional} {
+		if dot.Inc == e.Writing() {
 			seq = max(seq, dot.Seq)
 		}
 	}

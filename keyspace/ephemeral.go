@@ -156,7 +156,7 @@ func (r *ownEphemerals) nextDue() (ms int64, ok bool) {
 // The caller sets it if other nodes wrongly declared this process dead and removed its
 // cells.
 func (r *ownEphemerals) take(includeRemoved bool) []*crdt.Cell {
-	out := slices.Collect(r.cells.Values())
+	out := slices.Collect(shrink.Values(&r.cells))
 	if includeRemoved {
 		for p, cells := range r.restorable {
 			if p.path == "" {

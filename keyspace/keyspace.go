@@ -105,11 +105,13 @@ type Env struct {
 	// never received them, and treat them as deleted.
 	Rejected func(keyspace string, cells []*crdt.Cell)
 
-	lastDots sync.Map      // last write ID that this process used in each dropped keyspace, by keyspace ID
-	rounds   roundLimiter  // limits the anti-entropy rounds of all keyspaces
-	stalled  roundLimiter  // likewise, for the rounds with stalled peers
-	renewed  atomic.Uint64 // the current incarnation after a renewal; if 0, Env.Inc is still current
-	queues   budget        // bytes queued for peers
+	lastDotsMu sync.Mutex          // protects lastDots
+	lastDots   map[string]crdt.Dot // last write ID that this process used in each dropped keyspace, by keyspace ID
+
+	rounds  roundLimiter  // limits the anti-entropy rounds of all keyspaces
+	stalled roundLimiter  // likewise, for the rounds with stalled peers
+	renewed atomic.Uint64 // the current incarnation after a renewal; if 0, Env.Inc is still current
+	queues  budget        // bytes queued for peers
 }
 
 func (e *Env) now() time.Time {
@@ -266,7 +268,7 @@ func open(id string, origin crdt.Inc, env *Env, st storage.KeyspaceState, now ti
 			k.resolve(key, nil, nowMs)
 		}
 	}
-	for d := range k.lifetimes.hidden.Keys() {
+	for d := range shrink.Keys(&k.lifetimes.hidden) {
 		if key := k.index.ByDot(d).Key; k.keyTakesQuota(key) {
 			k.updateHiddenKey(key, k.shownOf(key))
 		}

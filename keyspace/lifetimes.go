@@ -242,7 +242,7 @@ func (l *lifetimes) ownedBy(inc crdt.Inc) []*crdt.Cell {
 	if l.byOwner[inc] == nil {
 		return nil
 	}
-	return slices.SortedFunc(l.byOwner[inc].ephemeral.Values(), func(a, b *crdt.Cell) int { return a.Dot.Compare(b.Dot) })
+	return slices.SortedFunc(shrink.Values(&l.byOwner[inc].ephemeral), func(a, b *crdt.Cell) int { return a.Dot.Compare(b.Dot) })
 }
 
 // set records the visibility of a live cell and reports whether it changed.

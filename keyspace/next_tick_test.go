@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
+	"github.com/meshkv/meshkv/internal/base/container/shrink"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -51,7 +52,7 @@ func stateOf(k *Keyspace) seenState {
 		Queued: k.env.queues.bytes.Load(), SweepAt: k.sweepAt, Scheduled: len(k.lifetimes.due) + 2*len(k.lifetimes.garbage), Hidden: make(map[crdt.Dot]crdt.Visibility),
 		Removed: len(k.ephemerals.removed), Settled: maps.Clone(k.losers.since), Log: k.feed.Last(),
 	}
-	for d := range k.lifetimes.hidden.Keys() {
+	for d := range shrink.Keys(&k.lifetimes.hidden) {
 		s.Hidden[d] = k.lifetimes.hidden.Get(d)
 	}
 	s.Total, s.Lags = k.rep.Lags(allOrigins)

@@ -22,8 +22,5 @@ func (g *Group) LastContact() time.Time {
 // current only then.
 func (g *Group) Unreachable() []Server {
 	voters, _ := g.voters() // none if Raft has shut down
-	return slices.DeleteFunc(voters, func(v Server) bool {
-		_, failed := g.transport.unanswered.Load(v.ID)
-		return !failed
-	})
+	return slices.DeleteFunc(voters, func(v Server) bool { return !g.transport.preVoteFailed(v.ID) })
 }

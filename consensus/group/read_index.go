@@ -84,8 +84,10 @@ type reader struct {
 
 	committedTerm  atomic.Uint64 // latest term in which this leader is known to have committed an entry
 	appliedThrough atomic.Uint64 // all commands up to this index are applied, as last verified by waitApplied
-	probes         sync.Map      // voter ID → *voterProbe
 	turn           atomic.Uint32 // rotates which voter is probed first
+
+	probesMu sync.Mutex             // protects probes
+	probes   map[string]*voterProbe // by voter ID
 
 	fastMu      sync.Mutex // held by tryFastRound; protects the fields below
 	fastVoter   int        // selects the voter that tryFastRound probes
@@ -99,7 +101,7 @@ type voterProbe struct {
 }
 
 func newReader(g *Group) *reader {
-	return &reader{g: g, queue: make(chan *readRequest, maxQueuedReads)}
+	return &reader{g: g, queue: make(chan *readRequest, maxQueuedReads), probes: make(map[string]*voterProbe)}
 }
 
 func (r *reader) run() {
@@ -319,11 +321,14 @@ func (r *reader) probeOrder(voters []Server) []Server {
 }
 
 func (r *reader) probeOf(v Server) *voterProbe {
-	a, ok := r.probes.Load(v.ID)
-	if !ok {
-		a, _ = r.probes.LoadOrStore(v.ID, &voterProbe{inFlight: make(chan struct{}, 1)})
+	r.probesMu.Lock()
+	defer r.probesMu.Unlock()
+	probe := r.probes[v.ID]
+	if probe == nil {
+		probe = &voterProbe{inFlight: make(chan struct{}, 1)}
+		r.probes[v.ID] = probe
 	}
-	return a.(*voterProbe)
+	return probe
 }
 
 // probeInTurn is like probe, but first waits up to probeWait for the previous probe to the

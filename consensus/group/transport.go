@@ -37,9 +37,12 @@ type transport struct {
 	heartbeats   *heartbeat.Line // nil if heartbeats are not coalesced
 	resigned     atomic.Uint64   // the last term in which this replica gave up leadership
 	abstainUntil atomic.Pointer[time.Time]
-	unanswered   sync.Map // IDs of the voters to which the last pre-vote request failed
-	closing      sync.Once
-	closed       chan struct{}
+
+	unansweredMu sync.Mutex      // protects unanswered
+	unanswered   map[string]bool // IDs of the voters to which the last pre-vote request failed
+
+	closing sync.Once
+	closed  chan struct{}
 }
 
 func newTransport(m *raftnet.Member, p *progress, capCommit func(commit uint64) uint64, h *heartbeat.Line) *transport {
@@ -53,7 +56,7 @@ func newTransport(m *raftnet.Member, p *progress, capCommit func(commit uint64) 
 		},
 		Broken: p.resetCommitAt,
 	})
-	return &transport{Member: m, progress: p, capCommit: capCommit, heartbeats: h, closed: make(chan struct{})}
+	return &transport{Member: m, progress: p, capCommit: capCommit, heartbeats: h, closed: make(chan struct{}), unanswered: make(map[string]bool)}
 }
 
 // SetHeartbeatHandler implements raft.Transport, but ignores the handler. Raft calls
@@ -172,11 +175,13 @@ func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req 
 		return errAbstains
 	}
 	err := t.Member.RequestPreVote(id, to, req, resp)
+	t.unansweredMu.Lock()
 	if err != nil {
-		t.unanswered.Store(string(id), nil)
+		t.unanswered[string(id)] = true
 	} else {
-		t.unanswered.Delete(string(id))
+		delete(t.unanswered, string(id))
 	}
+	t.unansweredMu.Unlock()
 	return err
 }
 
@@ -241,4 +246,11 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	p.t.progress.sent.Add(1)
 	p.SetRoundTrip(p.t.roundTrip(string(p.addr)))
 	return p.Pipeline.AppendEntries(req, resp)
+}
+
+// preVoteFailed reports whether the last pre-vote request to a voter failed.
+func (t *transport) preVoteFailed(id string) bool {
+	t.unansweredMu.Lock()
+	defer t.unansweredMu.Unlock()
+	return t.unanswered[id]
 }

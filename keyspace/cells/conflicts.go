@@ -4,6 +4,7 @@ import (
 	"iter"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/container/shrink"
 )
 
 // isValue reports whether c is a plain value, as opposed to a part of a data type or an annotation.
@@ -31,4 +32,4 @@ func (x *Index) Conflicts() int { return x.conflicts.Len() }
 func (x *Index) HasConflict(key string) bool { return x.conflicts.Has(key) }
 
 // ConflictKeys yields the keys that count toward [Index.Conflicts], in no particular order.
-func (x *Index) ConflictKeys() iter.Seq[string] { return x.conflicts.Keys() }
+func (x *Index) ConflictKeys() iter.Seq[string] { return shrink.Keys(x.conflicts) }

@@ -170,7 +170,7 @@ func (x *Index) DotsOf(inc crdt.Inc) []crdt.Dot {
 		return nil
 	}
 	var dots []crdt.Dot
-	for page := range x.dots.incs[inc].Values() {
+	for page := range shrink.Values(x.dots.incs[inc]) {
 		for _, r := range page.refs {
 			if r != 0 {
 				dots = append(dots, x.cells.locate(r).dot())

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/container/shrink"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
@@ -49,7 +50,7 @@ func TestDotIndexEqualsMap(t *testing.T) {
 			check()
 		}
 		for _, pages := range x.incs {
-			for p := range pages.Values() {
+			for p := range shrink.Values(pages) {
 				if len(p.refs) >= minCompactSlots && len(p.refs) > 2*p.live {
 					t.Fatalf("got a page of %d slots for %d cells, want at most twice as many", len(p.refs), p.live)
 				}

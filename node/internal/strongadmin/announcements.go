@@ -10,7 +10,8 @@ import (
 // announcements lets concurrent calls share the announcement of a keyspace. Every agent of a new
 // fleet may create the keyspace of its endpoint, and every node acknowledges each announcement.
 type announcements struct {
-	running sync.Map // announcementKey to *announcement
+	mu      sync.Mutex // protects running
+	running map[announcementKey]*announcement
 }
 
 // An announcementKey includes the generation and the epoch, because an announcement that started
@@ -30,20 +31,39 @@ type announcement struct {
 func (a *announcements) share(ctx context.Context, ks placement.Keyspace, announce func()) {
 	key, own := announcementKey{ks.Name, ks.Gen, ks.Epoch}, &announcement{done: make(chan struct{})}
 	for ctx.Err() == nil {
-		v, shared := a.running.LoadOrStore(key, own)
-		if !shared {
+		current := a.claim(key, own)
+		if current == own {
 			announce()
 			own.abandoned = ctx.Err() != nil
-			a.running.Delete(key)
+			a.release(key)
 			close(own.done)
 			return
 		}
 		select {
-		case <-v.(*announcement).done:
-			if !v.(*announcement).abandoned {
+		case <-current.done:
+			if !current.abandoned {
 				return
 			}
 		case <-ctx.Done():
 		}
 	}
+}
+
+// claim returns the running announcement for key, which becomes own if there is none.
+func (a *announcements) claim(key announcementKey, own *announcement) *announcement {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.running == nil {
+		a.running = make(map[announcementKey]*announcement)
+	}
+	if a.running[key] == nil {
+		a.running[key] = own
+	}
+	return a.running[key]
+}
+
+func (a *announcements) release(key announcementKey) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	delete(a.running, key)
 }

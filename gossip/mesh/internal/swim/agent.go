@@ -151,6 +151,7 @@ func New(cfg Config, host Host) *Agent {
 	a := &Agent{
 		cfg: cfg, host: host,
 		packets: make(chan *memberlist.Packet, 64), streams: make(chan net.Conn), joins: make(chan Address, joinQueue),
+		conns:     streamSet{open: make(map[*stream]bool)},
 		pushPulls: newPushPullGate(), received: newDedupFilter(), flooded: newDedupFilter(), passedOn: make(map[string]uint64),
 	}
 	a.accusations.RefutationPeriod = time.Duration(cfg.SuspicionMult) * cfg.ProbeInterval // the shortest suspicion timeout
@@ -204,7 +205,7 @@ func (a *Agent) Live() (names []string, ok bool) {
 	if s == nil || a.Count.Merges.Load() == 0 {
 		return nil, false
 	}
-	for _, n := range s.Memberlist().Members() {
+	for _, n := range s.memberlist.Members() {
 		names = append(names, n.Name)
 	}
 	return names, true

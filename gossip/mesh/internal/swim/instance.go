@@ -17,10 +17,28 @@ import (
 
 const broadcastTimeout = 1500 * time.Millisecond
 
+// serfAPI and memberlistAPI are the methods of the libraries that an instance calls. With the
+// concrete types, every package that imports a Mesh would compile memberlist's B-tree (golang/go#56718).
+type (
+	serfAPI interface {
+		Join(addrs []string, ignoreOld bool) (int, error)
+		Leave() error
+		RemoveFailedNode(name string) error
+		Shutdown() error
+	}
+	memberlistAPI interface {
+		Join(addrs []string) (int, error)
+		LocalNode() *memberlist.Node
+		Members() []*memberlist.Node
+		UpdateNode(timeout time.Duration) error
+	}
+)
+
 // An instance is a running serf and the goroutines that use it. memberlist cannot change its
 // address, so each address needs a new instance.
 type instance struct {
-	*serf.Serf
+	serfAPI
+	memberlist  memberlistAPI
 	stopJoining context.CancelFunc
 	calls       sync.WaitGroup // goroutines that call serf
 	ended       chan struct{}  // closed when serf sends no more events
@@ -32,11 +50,11 @@ type instance struct {
 
 // Start starts the protocol for the process inc, which advertises addr. The Agent tries to
 // join the given members in random order, until one join succeeds.
-func (a *Agent) Start(ctx context.Context, addr netip.AddrPort, inc uint64, rejoin []Address) (err error) {
+func (a *Agent) Start(ctx context.Context, addr netip.AddrPort, inc uint64, rejoin []Address) error {
 	// Each instance has its own channel: memberlist's timers may fire after its shutdown.
 	events := make(chan serf.Event, 256)
 	meta := a.meta.Load()
-	config := a.serfConfig(addr)
+	config := serfConfig(a, addr)
 	config.EventCh, config.Tags = events, decodeTags(*meta)
 	config.MemberlistConfig.Transport = newTransport(a, addr, func() {
 		c := config.MemberlistConfig
@@ -47,12 +65,14 @@ func (a *Agent) Start(ctx context.Context, addr netip.AddrPort, inc uint64, rejo
 	})
 	s := &instance{ended: make(chan struct{})}
 	s.consuming.Go(func() { a.consumeEvents(events, s.ended) })
-	if s.Serf, err = serf.Create(config); err != nil {
+	created, err := serf.Create(config)
+	if err != nil {
 		close(s.ended)
 		s.consuming.Wait()
 		return fmt.Errorf("start the membership protocol: %w", err)
 	}
-	a.advanceIncarnation(s.Memberlist().LocalNode(), inc)
+	s.serfAPI, s.memberlist = created, created.Memberlist()
+	a.advanceIncarnation(s.memberlist.LocalNode(), inc)
 	ctx, s.stopJoining = context.WithCancel(ctx)
 	s.calls.Go(func() { a.joinLoop(ctx, s) })
 	s.calls.Go(func() { s.rejoin(ctx, rejoin) })
@@ -121,10 +141,10 @@ func (a *Agent) Leave(prepare func() (peer string), announced func()) (<-chan er
 func (s *instance) broadcastTags() {
 	s.updateMu.Lock()
 	defer s.updateMu.Unlock()
-	_ = s.Memberlist().UpdateNode(time.Nanosecond) // only queue the broadcast; the timeout error is expected
+	_ = s.memberlist.UpdateNode(time.Nanosecond) // only queue the broadcast; the timeout error is expected
 }
 
-func (a *Agent) serfConfig(addr netip.AddrPort) *serf.Config {
+func serfConfig(a *Agent, addr netip.AddrPort) *serf.Config {
 	cfg, lib := &a.cfg, a.log.logger()
 
 	ml := memberlist.DefaultLANConfig()

@@ -44,7 +44,7 @@ func (a *Agent) joinLoop(ctx context.Context, s *instance) {
 				a.Count.Joins.Add(1)
 				var err error
 				if announced {
-					_, err = s.Memberlist().Join([]string{with.String()})
+					_, err = s.memberlist.Join([]string{with.String()})
 				} else {
 					err = s.join(with.String())
 					announced = err == nil
@@ -64,7 +64,7 @@ func (s *instance) rejoin(ctx context.Context, members []Address) {
 		if ctx.Err() != nil {
 			return
 		}
-		if _, err := s.Memberlist().Join([]string{members[i].String()}); err == nil {
+		if _, err := s.memberlist.Join([]string{members[i].String()}); err == nil {
 			return
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,8 +15,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/serf/serf"
+
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
+	"github.com/meshkv/meshkv/internal/testutil/gosource"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
@@ -159,7 +161,7 @@ func TestLibraryCountersStartAtFloor(t *testing.T) {
 		if sent := sentMessages[alive](t, b, aliveType); !slices.ContainsFunc(sent, raised) {
 			t.Errorf("no alive message has an incarnation above %d: %+v", b.floor, sent)
 		}
-		if clock, _ := strconv.ParseUint(b.instance().Stats()["member_time"], 10, 64); clock < uint64(b.floor) {
+		if clock, _ := strconv.ParseUint(b.instance().serfAPI.(*serf.Serf).Stats()["member_time"], 10, 64); clock < uint64(b.floor) {
 			t.Errorf("serf's clock is %d, want at least %d", clock, b.floor)
 		}
 	})
@@ -257,10 +259,7 @@ func TestLibraryLogsTCPOnlyAck(t *testing.T) {
 // The log lines that this package matches are still in the libraries' source. Some, such as
 // that of a full queue, cannot be provoked reliably.
 func TestLibraryLogLines(t *testing.T) {
-	dirs, err := exec.Command("go", "list", "-f", "{{.Dir}}", "github.com/hashicorp/memberlist", "github.com/hashicorp/serf/serf").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
+	dirs := gosource.List(t, "-f", "{{.Dir}}", "github.com/hashicorp/memberlist", "github.com/hashicorp/serf/serf")
 	var source []byte
 	for dir := range strings.Lines(string(dirs)) {
 		files, _ := filepath.Glob(filepath.Join(strings.TrimSpace(dir), "*.go"))

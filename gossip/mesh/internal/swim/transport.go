@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"net/netip"
 	"sync"
@@ -145,15 +146,14 @@ func (t *transport) DialAddressTimeout(to memberlist.Address, timeout time.Durat
 // sockets stay open for the next instance.
 func (t *transport) Shutdown() error {
 	t.cancel()
-	for c := range t.agent.conns.open.Range {
-		c.(*stream).Close()
-	}
+	t.agent.conns.closeAll()
 	return nil
 }
 
 // A streamSet holds the open streams that memberlist owns. It is safe for concurrent use.
 type streamSet struct {
-	open sync.Map // the keys are *stream
+	mu   sync.Mutex // protects open
+	open map[*stream]bool
 }
 
 type stream struct {
@@ -164,8 +164,19 @@ type stream struct {
 
 func (s *streamSet) track(conn net.Conn, first []byte) *stream {
 	c := &stream{conn, s, first}
-	s.open.Store(c, nil)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open[c] = true
 	return c
+}
+
+func (s *streamSet) closeAll() {
+	s.mu.Lock()
+	open := maps.Clone(s.open)
+	s.mu.Unlock()
+	for c := range open {
+		c.Close()
+	}
 }
 
 func (c *stream) Read(b []byte) (int, error) {
@@ -178,6 +189,8 @@ func (c *stream) Read(b []byte) (int, error) {
 }
 
 func (c *stream) Close() error {
-	c.set.open.Delete(c)
+	c.set.mu.Lock()
+	delete(c.set.open, c)
+	c.set.mu.Unlock()
 	return c.Conn.Close()
 }

@@ -88,7 +88,9 @@ func (m *Map[K, V]) Delete(key K) {
 
 // Keys yields the keys in no particular order. The map must not be modified during the
 // iteration.
-func (m *Map[K, V]) Keys() iter.Seq[K] {
+//
+// It is not a method, because every package that imports a type with a Map in it compiles all methods.
+func Keys[K comparable, V any](m *Map[K, V]) iter.Seq[K] {
 	if m.single {
 		return slices.Values([]K{m.key})
 	}
@@ -96,7 +98,7 @@ func (m *Map[K, V]) Keys() iter.Seq[K] {
 }
 
 // Values is like Keys, but yields the values.
-func (m *Map[K, V]) Values() iter.Seq[V] {
+func Values[K comparable, V any](m *Map[K, V]) iter.Seq[V] {
 	if m.single {
 		return slices.Values([]V{m.value})
 	}

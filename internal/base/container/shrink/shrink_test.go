@@ -24,7 +24,7 @@ func TestMap(t *testing.T) {
 			t.Fatalf("got a map for %d entries, want at most four times %d", m.peak, m.Len())
 		}
 	}
-	keys, values := slices.Sorted(m.Keys()), slices.Sorted(m.Values())
+	keys, values := slices.Sorted(Keys(&m)), slices.Sorted(Values(&m))
 	if !slices.Equal(keys, []int{n - 2, n - 1}) || !slices.Equal(values, []int{1 - n, 2 - n}) {
 		t.Errorf("got the keys %v and the values %v, want the last two entries", keys, values)
 	}
@@ -49,7 +49,7 @@ func TestSmallMap(t *testing.T) {
 					t.Fatalf("key %d: got %d, %t; want %d, %t", key, m.Get(key), m.Has(key), value, has)
 				}
 			}
-			keys, values := slices.Sorted(m.Keys()), slices.Sorted(m.Values())
+			keys, values := slices.Sorted(Keys(&m)), slices.Sorted(Values(&m))
 			if m.Len() != len(want) || !slices.Equal(keys, slices.Sorted(maps.Keys(want))) || !slices.Equal(values, slices.Sorted(maps.Values(want))) {
 				t.Fatalf("got %d entries, the keys %v and the values %v; want %v", m.Len(), keys, values, want)
 			}
