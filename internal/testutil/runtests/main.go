@@ -1,5 +1,5 @@
-// Runtests runs "go test", and reports its progress. It prints one line for each package as soon
-// as the package has finished, the full output of every failed test, and a summary.
+// Runtests runs "go test", and reports its progress. It prints one line for each package that is not
+// cached as soon as it has finished, the full output of every failed test, and a summary.
 //
 //	go run ./internal/testutil/runtests [-C DIR] PACKAGE... [FLAG...]
 //

@@ -46,7 +46,9 @@ func TestRun(t *testing.T) {
 		passes bool
 		want   []string
 	}{
-		{"./untested ./passing", true, []string{"ok   sample/passing", "[1/1]", "skipped in sample/passing: SKIPPED: there is no helm", "PASS: 1 tests passed, 0 failed and 1 skipped in 1 packages"}},
+		{"./untested ./passing -count 1", true, []string{"ok   sample/passing", "[1/1]", "skipped in sample/passing: SKIPPED: there is no helm", "PASS: 1 tests passed, 0 failed and 1 skipped in 1 packages"}},
+		{"./passing", true, nil},
+		{"./passing", true, []string{"cached: 1 packages", "SKIPPED: there is no helm", "PASS: 1 tests passed, 0 failed and 1 skipped in 1 packages"}},
 		{"./failing", false, []string{"log of the parent", "wrong answer", "written to stderr", "failed: sample/failing TestFail\n", "FAIL: 2 tests passed, 1 failed"}},
 		{"./crashing", false, []string{"log before the crash", "panic: out of bounds", "failed: sample/crashing"}},
 		{"./broken", false, []string{"undefined: undeclared", "failed: sample/broken"}},

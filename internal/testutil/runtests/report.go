@@ -24,6 +24,7 @@ type event struct {
 type packageRun struct {
 	name    string
 	seconds float64
+	cached  bool // go test replayed an earlier pass
 	// pending has the output of each unfinished test. The package's own output has the key "".
 	pending map[string]*strings.Builder
 	// retained is the output of finished tests that is printed if the package fails.
@@ -38,10 +39,11 @@ type report struct {
 	start, lastPrint time.Time
 
 	running  map[string]*packageRun // by name
-	finished []*packageRun
-	results  map[string]int  // the number of top-level tests, by their final action
-	skips    map[string]bool // the lines that match skipReport, each with its package
-	failures []string        // one line for each failed package
+	finished []*packageRun          // without the cached ones
+	cached   int                    // packages
+	results  map[string]int         // the number of top-level tests, by their final action
+	skips    map[string]bool        // the lines that match skipReport, each with its package
+	failures []string               // one line for each failed package
 }
 
 var (
@@ -84,6 +86,9 @@ func (r *report) add(line []byte) {
 	}
 	switch e.Action {
 	case "output":
+		if e.Test == "" && strings.HasPrefix(e.Output, "ok  \t"+e.Package+"\t(cached)") {
+			p.cached = true
+		}
 		if p.pending[e.Test] == nil {
 			p.pending[e.Test] = new(strings.Builder)
 		}
@@ -143,6 +148,10 @@ func (r *report) finishPackage(p *packageRun, e event) {
 	for _, test := range slices.Backward(slices.Sorted(maps.Keys(p.pending))) {
 		r.collect(p, test, true)
 	}
+	if p.cached {
+		r.cached++
+		return
+	}
 	p.seconds = e.Elapsed
 	r.finished = append(r.finished, p)
 	result := "ok"
@@ -151,7 +160,7 @@ func (r *report) finishPackage(p *packageRun, e event) {
 		r.printf("%s", &p.retained)
 		r.failures = append(r.failures, strings.Join(append([]string{p.name}, p.failed...), " "))
 	}
-	progress := fmt.Sprint(len(r.finished))
+	progress := fmt.Sprint(len(r.finished) + r.cached)
 	if r.total > 0 {
 		progress += fmt.Sprint("/", r.total)
 	}
@@ -181,6 +190,9 @@ func (r *report) summarize(exit error) bool {
 		}
 		r.printf("slowest: %s\n", strings.Join(slowest, ", "))
 	}
+	if r.cached > 0 {
+		r.printf("cached: %d packages are unchanged since they passed, and did not run\n", r.cached)
+	}
 	for _, failure := range r.failures {
 		r.printf("failed: %s\n", failure)
 	}
@@ -193,6 +205,6 @@ func (r *report) summarize(exit error) bool {
 		result = "FAIL"
 	}
 	r.printf("%s: %d tests passed, %d failed and %d skipped in %d packages (%v)\n",
-		result, r.results["pass"], r.results["fail"], r.results["skip"], len(r.finished), r.elapsed())
+		result, r.results["pass"], r.results["fail"], r.results["skip"], len(r.finished)+r.cached, r.elapsed())
 	return passed
 }
