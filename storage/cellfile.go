@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
@@ -120,17 +121,15 @@ func openCellFile(dir string, readOnly bool) (*bolt.DB, error) {
 		db     *bolt.DB
 		opened *os.File
 	)
+	options := cellFileOptions(dir)
+	options.Timeout = time.Second // should never wait: the directory lock excludes other processes
+	options.ReadOnly = readOnly
+	options.OpenFile = func(name string, flag int, mode os.FileMode) (f *os.File, err error) {
+		opened, err = os.OpenFile(name, flag, mode)
+		return opened, err
+	}
 	err = catchFaults(path, func() (err error) {
-		db, err = bolt.Open(path, 0o600, &bolt.Options{
-			Timeout:        time.Second, // should never wait: the directory lock excludes other processes
-			ReadOnly:       readOnly,
-			NoFreelistSync: true,
-			FreelistType:   bolt.FreelistMapType,
-			OpenFile: func(name string, flag int, mode os.FileMode) (f *os.File, err error) {
-				opened, err = os.OpenFile(name, flag, mode)
-				return opened, err
-			},
-		})
+		db, err = bolt.Open(path, 0o600, options)
 		return err
 	})
 	if err == nil {
@@ -181,7 +180,20 @@ func createNewCellFile(dir string) (*bolt.DB, error) {
 	if err := removeNewCellFile(dir); err != nil {
 		return nil, err
 	}
-	return bolt.Open(filepath.Join(dir, newCellFileName), 0o600, &bolt.Options{NoFreelistSync: true, FreelistType: bolt.FreelistMapType})
+	return bolt.Open(filepath.Join(dir, newCellFileName), 0o600, cellFileOptions(dir))
+}
+
+func cellFileOptions(dir string) *bolt.Options {
+	simulated := durable.Simulated(dir)
+	return &bolt.Options{NoFreelistSync: true, FreelistType: bolt.FreelistMapType, NoSync: simulated, NoGrowSync: simulated}
+}
+
+// commitTx is tx.Commit, subject to the faults of a simulated disk.
+func commitTx(tx *bolt.Tx) error {
+	if err := durable.SimulateSync(tx.DB().Path()); err != nil {
+		return errors.Join(err, tx.Rollback())
+	}
+	return tx.Commit()
 }
 
 // removeNewCellFile removes the file with the temporary name, if it exists.

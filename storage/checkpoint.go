@@ -120,7 +120,7 @@ func (c *checkpoint) tryUpdate(fn func(*bolt.Tx) error) error {
 			return err
 		}
 		failpoint.Hit("storage.checkpoint.before-commit")
-		return tx.Commit()
+		return commitTx(tx)
 	})
 	if err == nil {
 		failpoint.Hit("storage.checkpoint.after-commit")

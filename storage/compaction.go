@@ -86,7 +86,7 @@ func (c *compaction) bucket(path [][]byte) *bolt.Bucket {
 func (c *compaction) commit() error {
 	c.txPairs, c.txBytes = 0, 0
 	failpoint.Hit("storage.compaction.before-commit")
-	return c.tx.Commit()
+	return commitTx(c.tx)
 }
 
 // nextTx commits the open transaction of dst, pauses, and starts another.

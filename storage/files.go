@@ -41,7 +41,7 @@ func FilesWithSync(sync func(*os.File) error) Files { return osFiles{sync} }
 
 // osFiles implements Files with the operating system's file system.
 type osFiles struct {
-	sync func(*os.File) error // nil means (*os.File).Sync
+	sync func(*os.File) error // nil means durable.SyncFile
 }
 
 type osFile struct {
@@ -51,7 +51,7 @@ type osFile struct {
 
 func (f osFile) Sync() error {
 	if f.sync == nil {
-		return f.File.Sync()
+		return durable.SyncFile(f.File)
 	}
 	return f.sync(f.File)
 }
@@ -103,7 +103,7 @@ func rewrite(path string, off, end int64) error {
 			_, err = f.WriteAt(b, off)
 		}
 	}
-	return errors.Join(err, f.Sync(), f.Close())
+	return errors.Join(err, durable.SyncFile(f), f.Close())
 }
 
 func syncDir(dir string) error { return durable.SyncDir(dir) }

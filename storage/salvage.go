@@ -133,7 +133,7 @@ func copyFile(from, to string) error {
 		return err
 	}
 	_, err = io.Copy(out, in)
-	return errors.Join(err, out.Sync(), out.Close())
+	return errors.Join(err, durable.SyncFile(out), out.Close())
 }
 
 // writeNewCellFile writes st to a bbolt file under the temporary name.

@@ -124,7 +124,12 @@ func (k *snapshotSink) Write(b []byte) (int, error) {
 }
 
 // Close implements io.Closer.
-func (k *snapshotSink) Close() error { return k.finish(k.SnapshotSink.Close()) }
+func (k *snapshotSink) Close() error {
+	if err := durable.SimulateSync(k.store.dir); err != nil {
+		return errors.Join(err, k.Cancel())
+	}
+	return k.finish(k.SnapshotSink.Close())
+}
 
 // Cancel implements raft.SnapshotSink.
 func (k *snapshotSink) Cancel() error { return k.finish(k.SnapshotSink.Cancel()) }

@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/placement"
+	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
@@ -53,7 +54,7 @@ func newCluster(t *testing.T) *cluster {
 	network := testnet.New(1)
 	network.SetDelay(testnet.Route{}, latency)
 	return &cluster{
-		t: t, network: network, dir: t.TempDir(),
+		t: t, network: network, dir: unsyncedDir(t),
 		addrs: make(map[string]string), down: make(map[string]time.Time), hosts: make(map[string]*host.Host),
 	}
 }
@@ -173,12 +174,16 @@ func (c *cluster) openAt(ln net.Listener, name string, bootstrap ...string) (*ho
 	return host.Open(host.Config{
 		Name: name, Zone: c.zones[name], Dir: filepath.Join(c.dir, name), Listener: ln, Dial: c.dialer(name), Alive: c.alive, Bootstrap: bootstrap, Policy: c.policy, LogStore: c.logStore, CompareEvery: c.compareEvery,
 		Publish: c.publish, Failed: func(err error) { c.t.Errorf("host %s failed: %v", name, err) },
-		Fsync: skipFsync, Logger: slog.New(out).With("node", name),
+		Logger: slog.New(out).With("node", name),
 	})
 }
 
-// skipFsync saves the wait for the disk. No test here simulates a power loss.
-func skipFsync(*os.File) error { return nil }
+// unsyncedDir returns a directory in which fsync does nothing. No test here simulates a power loss.
+func unsyncedDir(t testing.TB) string {
+	dir := t.TempDir()
+	t.Cleanup(durable.Mount(dir, func() error { return nil }))
+	return dir
+}
 
 func (c *cluster) stop(name string) {
 	c.mu.Lock()

@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/iomutex"
 )
 
 // ErrIdentity means that the identity file cannot be read or written, or does not match
@@ -29,8 +30,8 @@ var ErrIdentity = errors.New("server identity")
 type identity struct {
 	path string
 
-	writing sync.Mutex // serializes update; acquired before mu
-	mu      sync.Mutex // protects file; never held during disk I/O
+	writing iomutex.Mutex // serializes update; acquired before mu
+	mu      sync.Mutex    // protects file; never held during disk I/O
 	// file is the current contents. Its maps and slices are immutable; update replaces
 	// them with copies.
 	file identityFile

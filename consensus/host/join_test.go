@@ -56,7 +56,7 @@ func TestDuplicateServerNameIsRejected(t *testing.T) {
 		real := c.addrs[victim]
 		c.addrs[victim] = "duplicate"
 		c.mu.Unlock()
-		duplicate, err := host.Open(host.Config{Name: victim, Dir: t.TempDir(), Listener: ln, Dial: c.dialer(victim), Alive: c.alive, Bootstrap: names, Policy: quick, Fsync: skipFsync})
+		duplicate, err := host.Open(host.Config{Name: victim, Dir: unsyncedDir(t), Listener: ln, Dial: c.dialer(victim), Alive: c.alive, Bootstrap: names, Policy: quick})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/storage"
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
@@ -22,7 +22,7 @@ type boltFiles struct {
 	dir     string
 	entries int // capacity of each group's entry cache
 
-	mu     sync.Mutex // protects the fields below; held while files are opened and removed, which is rare
+	mu     iomutex.Mutex // protects the fields below; held while files are opened and removed, which is rare
 	open   map[string]boltFile
 	closed bool
 }
@@ -32,6 +32,15 @@ type boltFile struct {
 	raft.LogStore // a cache that wraps file
 	raft.StableStore
 	file *raftboltdb.BoltStore
+	path string
+}
+
+// StoreLogs implements raft.LogStore, subject to the faults of a simulated disk.
+func (f boltFile) StoreLogs(logs []*raft.Log) error {
+	if err := durable.SimulateSync(f.path); err != nil {
+		return err
+	}
+	return f.LogStore.StoreLogs(logs)
 }
 
 func openBoltDB(dir string, o *Options) *boltFiles {
@@ -81,7 +90,7 @@ func (b *boltFiles) Group(name string) (Log, error) {
 		return nil, fmt.Errorf("%w: the log store cannot hold more than %d groups", storage.ErrInvalid, maxGroups)
 	}
 	path := b.path(name)
-	store, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: boltOptions()})
+	store, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: boltOptions(), NoSync: durable.Simulated(path)})
 	if err != nil {
 		return nil, openError(path, err)
 	}
@@ -92,7 +101,7 @@ func (b *boltFiles) Group(name string) (Log, error) {
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
-	f = boltFile{cache, store, store}
+	f = boltFile{cache, store, store, path}
 	b.open[name] = f
 	return f, nil
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/storage"
 	"pgregory.net/rapid"
 )
@@ -210,7 +211,7 @@ func TestTorn(t *testing.T) {
 // A segment with a newer format version is reported as storage.ErrFormat.
 func TestNewerFormatVersion(t *testing.T) {
 	dir := t.TempDir()
-	seg, err := createSegment(dir, 1, 1, 8<<10, datasync)
+	seg, err := createSegment(dir, 1, 1, 8<<10, durable.SyncData)
 	if err != nil {
 		t.Fatal(err)
 	}

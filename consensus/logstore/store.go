@@ -45,7 +45,7 @@ func (o *Options) orDefaults() Options {
 		got.commit = func(put func() error) error { return put() }
 	}
 	if got.Fsync == nil {
-		got.Fsync = datasync
+		got.Fsync = durable.SyncData
 	}
 	return got
 }

@@ -73,7 +73,7 @@ func writeAtomically(name string, write func(io.Writer) (complete bool, err erro
 		name += IncompleteSuffix
 		diverted = name
 	}
-	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+	if err := errors.Join(durable.SyncFile(f), f.Close()); err != nil {
 		return "", err
 	}
 	if err := os.Rename(f.Name(), name); err != nil {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/join"
 )
@@ -41,7 +42,7 @@ type Vault struct {
 
 	// writeMu serializes changes to the fields below and to the files. It is acquired
 	// before mu.
-	writeMu sync.Mutex
+	writeMu iomutex.Mutex
 	unsaved bool // the records file is out of date; protected by writeMu
 
 	mu        sync.RWMutex     // protects the fields below

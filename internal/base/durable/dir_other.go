@@ -7,8 +7,7 @@ import (
 	"os"
 )
 
-// SyncDir persists the creation, renaming and removal of files in a directory.
-func SyncDir(path string) error {
+func syncDir(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
 		return err

@@ -7,11 +7,11 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// SyncDir persists the creation, renaming and removal of files in a directory.
+// syncDir persists the creation, renaming and removal of files in a directory.
 //
 // Windows flushes only handles with write access, which os.Open does not request (golang/go#75541). Some file systems, and
-// directories such as the root of a drive, cannot be flushed at all. SyncDir then relies on the file system's own journal.
-func SyncDir(path string) error {
+// directories such as the root of a drive, cannot be flushed at all. syncDir then relies on the file system's own journal.
+func syncDir(path string) error {
 	name, err := windows.UTF16PtrFromString(path)
 	if err != nil {
 		return err

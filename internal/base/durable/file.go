@@ -1,4 +1,5 @@
 // Package durable writes files and directories so that they survive a crash, and reports free disk space.
+// All fsyncs of the product go through it, so that a test can simulate the disk; see [Mount].
 package durable
 
 import (
@@ -20,7 +21,7 @@ func ReplaceFile(path string, content []byte) error {
 	}
 	_, err = f.Write(content)
 	failpoint.Hit("durable.file.before-sync")
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+	if err = errors.Join(err, SyncFile(f), f.Close()); err != nil {
 		return err
 	}
 	failpoint.Hit("durable.file.before-rename")

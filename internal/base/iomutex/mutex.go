@@ -30,6 +30,17 @@ func (m *Mutex) Lock() {
 	m.locked = true
 }
 
+// TryLock locks m if it is unlocked, and reports whether it did.
+func (m *Mutex) TryLock() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.locked {
+		return false
+	}
+	m.locked = true
+	return true
+}
+
 // Unlock unlocks m. It panics if m is not locked.
 func (m *Mutex) Unlock() {
 	m.mu.Lock()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/base/iomutex"
 )
 
 // A Replica is the replica of an eventual keyspace whose changes a [Log] records.
@@ -51,9 +52,9 @@ type Log struct {
 	recentReach atomic.Pointer[Reach]
 	deleted     atomic.Bool
 	erased      atomic.Pointer[func(*crdt.Cell) bool] // see EraseCells
-	rewriteMu   sync.Mutex                            // serializes EraseCells and Inherit; acquired before fileMu
+	rewriteMu   iomutex.Mutex                         // serializes EraseCells and Inherit; acquired before fileMu
 
-	fileMu sync.Mutex // protects files; acquired before Replica.Mu
+	fileMu iomutex.Mutex // protects files; acquired before Replica.Mu
 	files
 
 	mu         sync.Mutex // protects the fields below; acquired after Replica.Mu

@@ -25,6 +25,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -77,7 +79,7 @@ type Store struct {
 	buffers       sync.Pool    // of *[]byte
 	scans         scans
 
-	trimMu sync.Mutex // serializes trim, and protects clock; acquired before Log.fileMu
+	trimMu iomutex.Mutex // serializes trim, and protects clock; acquired before Log.fileMu
 	clock  steadyClock
 
 	mu        sync.Mutex // protects the fields below; acquired last
@@ -288,7 +290,7 @@ func (s *Store) syncFile(path string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Sync(), f.Close())
+	return errors.Join(durable.SyncFile(f), f.Close())
 }
 
 // Purge deletes the files of deleted logs now.

@@ -19,7 +19,8 @@ func (s virtualSystem) Listen(addr string) (net.Listener, error) {
 
 func (s virtualSystem) Configure(cfg *node.Config) {
 	m := &s.machine.Config
-	cfg.Network, cfg.Listen, cfg.Now, cfg.Fsync = m.Network, m.Listen, m.Now, m.Fsync
+	cfg.Network, cfg.Listen, cfg.Now = m.Network, m.Listen, m.Now
+	s.machine.Disk.Attach(cfg)
 }
 
 // An agent works without flags or a configuration file, and both ways of shutting it

@@ -119,7 +119,7 @@ func measureSync(dir string) (time.Duration, error) {
 		if _, err := f.Write(make([]byte, 4096)); err != nil {
 			return 0, err
 		}
-		if err := f.Sync(); err != nil {
+		if err := durable.SyncFile(f); err != nil {
 			return 0, err
 		}
 		took = append(took, time.Since(start))

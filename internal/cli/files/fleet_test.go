@@ -130,6 +130,7 @@ func (f *fleet) addHosts(machines ...*nodetest.Machine) {
 }
 
 func (h *host) start() {
+	h.Disk.Mount(h.dir)
 	ctx, cancel := context.WithCancel(context.Background())
 	exited := make(chan struct{})
 	h.exited, h.kill = exited, func() {
@@ -151,7 +152,7 @@ func (h *host) start() {
 				}
 				return c, nil
 			},
-			Disk: livedir.Options{NoFsync: true, BeforeStep: func() {
+			Disk: livedir.Options{BeforeStep: func() {
 				if h.onStep(); h.crashIn.Add(-1) == 0 {
 					runtime.Goexit()
 				}

@@ -98,7 +98,8 @@ func (s *System) listenLocal(path string) (net.Listener, error) {
 // Configure makes a node use the network, the disk and the clock of this machine.
 func (s *System) Configure(cfg *node.Config) {
 	m := &s.Machine.Config
-	cfg.Network, cfg.Listen, cfg.Now, cfg.Fsync = m.Network, m.Listen, m.Now, m.Fsync
+	cfg.Network, cfg.Listen, cfg.Now = m.Network, m.Listen, m.Now
+	s.Machine.Disk.Attach(cfg)
 	cfg.ListenLocal = s.listenLocal
 }
 

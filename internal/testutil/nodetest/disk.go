@@ -7,30 +7,58 @@ import (
 	"sync"
 	"testing/synctest"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/node"
 )
 
 // A Disk holds the data directory of a machine, in real temporary files.
 //
-// Its faults apply to the fsync of the write-ahead log and of the Raft journal,
-// on which every acknowledgement of durability depends. Otherwise these fsyncs do
-// nothing, because the test bed does not lose unsynced writes. Package
-// jepsen/lossyfs simulates that.
+// Its faults apply to every fsync in that directory. Otherwise an fsync does nothing,
+// because the test bed does not lose unsynced writes. Package jepsen/lossyfs simulates that.
 type Disk struct {
 	// Dir is the data directory.
 	Dir string
 
 	machine *Machine
 
-	mu      sync.Mutex // protects the fields below
-	hung    bool
-	err     error
-	changed *sync.Cond
+	mu       sync.Mutex // protects the fields below
+	hung     bool
+	err      error
+	changed  *sync.Cond
+	unmounts []func()
 }
 
 func newDisk(m *Machine) *Disk {
 	d := &Disk{Dir: filepath.Join(m.t.TempDir(), "data"), machine: m}
 	d.changed = sync.NewCond(&d.mu)
+	d.Mount(filepath.Dir(d.Dir))
+	m.t.Cleanup(d.unmountAll)
 	return d
+}
+
+// Mount puts another directory on the disk until the test ends. Any goroutine may call it.
+func (d *Disk) Mount(dir string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.unmounts = append(d.unmounts, durable.Mount(dir, d.fsync))
+}
+
+func (d *Disk) unmountAll() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, unmount := range d.unmounts {
+		unmount()
+	}
+}
+
+// Attach puts the files of a node with this configuration on the disk. [Machine.Start] calls it.
+func (d *Disk) Attach(cfg *node.Config) {
+	if cfg.DataDir != "" {
+		d.Mount(cfg.DataDir)
+	} else if cfg.Fsync == nil { // a server then keeps its Raft journal in a directory that it chooses
+		cfg.Fsync = func(*os.File) error { return d.fsync() }
+	}
 }
 
 // Hang blocks every fsync until Heal or Fail.
@@ -56,7 +84,7 @@ func (d *Disk) setFault(hung bool, err error) {
 	d.changed.Broadcast()
 }
 
-func (d *Disk) fsync(*os.File) error {
+func (d *Disk) fsync() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for d.hung {

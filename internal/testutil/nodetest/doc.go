@@ -12,7 +12,7 @@
 //	})
 //
 // The nodes are the product with its default timeouts. They use the seams of
-// [node.Config]: Network, Listen, Now and Fsync.
+// [node.Config]: Network, Listen and Now. Their data directories are on a simulated [Disk].
 //
 // # Virtual time
 //

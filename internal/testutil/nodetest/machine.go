@@ -45,7 +45,7 @@ func (c *Cluster) NewMachine(cfg node.Config) *Machine {
 func (c *Cluster) NewMachineOn(host *testnet.Host, cfg node.Config) *Machine {
 	m := &Machine{Host: host, t: c.t, cluster: c}
 	m.Disk = newDisk(m)
-	cfg.Network, cfg.Listen, cfg.Now, cfg.Fsync = host, host.ListenTCP, m.Now, m.Disk.fsync
+	cfg.Network, cfg.Listen, cfg.Now = host, host.ListenTCP, m.Now
 	m.Disk.Dir = cmp.Or(cfg.DataDir, m.Disk.Dir)
 	if cfg.Durability != node.DurabilityMemory {
 		cfg.DataDir = m.Disk.Dir
@@ -79,7 +79,9 @@ func (m *Machine) Start() {
 func (m *Machine) TryStart() error {
 	m.t.Helper()
 	m.requireStopped("start")
-	n, err := node.Start(m.t.Context(), m.Config)
+	cfg := m.Config
+	m.Disk.Attach(&cfg)
+	n, err := node.Start(m.t.Context(), cfg)
 	if err == nil {
 		m.Node = n
 	}

@@ -141,6 +141,21 @@ func TestHungDiskBlocksDurableWrites(t *testing.T) {
 	})
 }
 
+// A service registration is stored in a file of its own, not in a log.
+func TestHungDiskBlocksOtherFiles(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Start(node.Config{Name: "a"})
+		m.Disk.Hang()
+		time.AfterFunc(time.Second, m.Disk.Heal)
+		if err := m.Node.Services().Register(t.Context(), client.Service{Name: "web"}, nil); err != nil {
+			t.Fatal(err)
+		}
+		if m.Disk.Hung() {
+			t.Error("a registration was acknowledged while the disk hung")
+		}
+	})
+}
+
 func TestFailedDiskStopsNode(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		m := c.Start(node.Config{Name: "a"})

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -56,10 +57,10 @@ type Keeper struct {
 	tempDir   string         // removed when Run returns
 	seniority int64
 
-	mu sync.Mutex // serializes the reviews of eventual keyspaces
+	mu iomutex.Mutex // serializes the reviews of eventual keyspaces
 
 	strongDue chan struct{}
-	strongMu  sync.Mutex // serializes the reviews of strong keyspaces, and protects orphaned
+	strongMu  iomutex.Mutex // serializes the reviews of strong keyspaces, and protects orphaned
 	// orphaned holds the time since which a strong keyspace's log has had no replica.
 	orphaned map[*undolog.Log]time.Time
 

@@ -213,7 +213,7 @@ func (f *orderedFile) rewrite(ctx context.Context, data *strong.Follower, curren
 		}
 		oldest, revision, size = min(oldest, reply.Revision), reply.Revision, size+n
 	}
-	if err := errors.Join(frames.Flush(), os.Chtimes(temp, time.Time{}, currentAt), out.Sync(), out.Close()); err != nil {
+	if err := errors.Join(frames.Flush(), os.Chtimes(temp, time.Time{}, currentAt), durable.SyncFile(out), out.Close()); err != nil {
 		return 0, 0, err
 	}
 	if err := os.Rename(temp, f.path); err != nil {

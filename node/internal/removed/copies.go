@@ -160,7 +160,7 @@ func (s *store) writeFile(path string, out *boundedWriter, write func(io.Writer)
 	defer os.Remove(temp) // fails after the rename
 	out.to = f
 	buffered := bufio.NewWriterSize(out, 1<<20)
-	if err := errors.Join(write(buffered), buffered.Flush(), f.Sync(), f.Close()); err != nil {
+	if err := errors.Join(write(buffered), buffered.Flush(), durable.SyncFile(f), f.Close()); err != nil {
 		return err
 	}
 	if err := os.Rename(temp, path); err != nil {

@@ -24,6 +24,7 @@ import (
 	"path"
 	"path/filepath"
 
+	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
 
@@ -55,7 +56,6 @@ type State struct {
 
 // Options are the seams for tests. The zero value is for production.
 type Options struct {
-	NoFsync bool
 	// BeforeStep, if set, is called before each change to the file system.
 	BeforeStep func()
 }
@@ -225,9 +225,6 @@ func (d *Dir) steps(changes ...func() error) error {
 // fsync persists files and directories. It works on several at once, so that the file system
 // can combine their journal commits.
 func (d *Dir) fsync(names ...string) error {
-	if d.opts.NoFsync {
-		return nil
-	}
 	workers := min(len(names), 16)
 	results := make(chan error)
 	for w := range workers {
@@ -236,7 +233,7 @@ func (d *Dir) fsync(names ...string) error {
 			for i := w; i < len(names) && err == nil; i += workers {
 				var f *os.File
 				if f, err = d.root.Open(names[i]); err == nil {
-					err = errors.Join(f.Sync(), f.Close())
+					err = errors.Join(durable.SyncFile(f), f.Close())
 				}
 			}
 			results <- err

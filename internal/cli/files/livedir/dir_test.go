@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
 
@@ -25,7 +26,8 @@ func must(t *testing.T, err error) {
 
 func open(t *testing.T, dir string) *Dir {
 	t.Helper()
-	d, err := Open(dir, "ks/name", Options{NoFsync: true})
+	t.Cleanup(durable.Mount(dir, func() error { return nil }))
+	d, err := Open(dir, "ks/name", Options{})
 	must(t, err)
 	t.Cleanup(d.Close)
 	return d

@@ -6,16 +6,6 @@ import (
 	"syscall"
 )
 
-// datasync flushes f's data and length to disk, but not its timestamps.
-func datasync(f *os.File) error {
-	for {
-		err := syscall.Fdatasync(int(f.Fd()))
-		if !errors.Is(err, syscall.EINTR) {
-			return os.NewSyscallError("fdatasync", err)
-		}
-	}
-}
-
 // allocate reserves disk space for n bytes of f, if the file system supports that. On a
 // nearly full disk it fails early, instead of filling the disk with a segment that
 // cannot be completed.
