@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -40,7 +39,7 @@ var (
 // Start opens the data directory, binds the node's addresses, and returns a running node.
 // It does not wait for the nodes in [Config.Join] to answer, unless it has to enroll with
 // a join token. ctx limits only the startup; call [Node.Stop] to stop the node. During a slow
-// startup, the API answers /livez, and every other request with status 503.
+// startup, the API answers health probes, and other requests wait; see [Config.StartupWait].
 //
 // Call [Node.WaitReady] before you rely on the node having the cluster's data.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
@@ -184,6 +183,7 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 		return nil, err
 	}
 	n.serve.listener.SetActivity(loadingData)
+	n.serve.listener.SetVault(n.security.Vault())
 	opened = append(opened, n.security)
 	n.started = time.Now() // restart the uptime, because obtaining a certificate may have taken minutes
 
@@ -234,13 +234,10 @@ func (n *Node) listenEarly(ctx context.Context, plan *security.Plan) error {
 	if err != nil {
 		return bindError("API", "--http", n.cfg.HTTP, err)
 	}
-	var config *tls.Config
+	n.serve.listener = startup.Listen(ln, startup.WaitLimit(n.cfg.StartupWait), plan.Method != security.MethodNone, loadingData)
 	if plan.Method == security.MethodStored {
-		config = startup.TLSConfig(plan.Stored())
-	} else if plan.Method != security.MethodNone {
-		config = startup.TLSConfig(nil)
+		n.serve.listener.SetVault(plan.Stored())
 	}
-	n.serve.listener = startup.Listen(ln, config, loadingData)
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -47,8 +48,9 @@ func probeSlowStart(t *testing.T, m *nodetest.Machine, token, activity string, u
 	expect("GET", "/livez", 200, "ok\n")
 	expect("GET", "/readyz", 503, "not ready\n")
 	expect("GET", "/readyz?verbose", 503, activity)
+	web.Timeout = 4 * time.Second
 	expect("PUT", "/v1/kv/a/b", 503, `{"error":{"code":"joining","message":"the node is starting: it is `+activity)
-	_, err := client.Dial(within(t, time.Second), addr, &client.DialOptions{AccessToken: token, DialTo: m.Host.DialTCP})
+	_, err := client.Dial(within(t, 4*time.Second), addr, &client.DialOptions{AccessToken: token, DialTo: m.Host.DialTCP})
 	if !errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrDenied) {
 		t.Errorf("dial: got %v, want an error that is worth a retry", err)
 	}
@@ -84,6 +86,74 @@ func TestAliveWhileLoading(t *testing.T) {
 			m.Stop()
 			m.Disk.Hang()
 			probeSlowStart(t, m, token, "loading its data", m.Disk.Heal)
+		})
+	}
+}
+
+// A script waits for the port, and then sends requests, which keep their credentials.
+func TestRequestsWaitForStart(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		secured, enrolls bool
+		setting, takes   time.Duration
+	}{
+		"open":      {takes: 2 * time.Second},
+		"secured":   {secured: true, takes: 2 * time.Second},
+		"no limit":  {secured: true, setting: -1, takes: time.Minute},
+		"enrolling": {secured: true, enrolls: true, setting: -1, takes: 10 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				m := c.Form(nodetest.Shape{Servers: 1, Secured: test.secured})[0]
+				scheme, token, anonymous := "http://", "", http.StatusOK
+				if test.secured {
+					scheme, token, anonymous = "https://", m.AdminToken(), http.StatusUnauthorized
+				}
+				if test.enrolls {
+					m = c.NewMachine(node.Config{Name: "a1", Join: []string{m.JoinAddr(false)}})
+				} else {
+					m.Stop()
+				}
+				addr, remote := m.Host.Addr(7951), c.NewMachine(node.Config{Name: "remote"})
+				m.Config.HTTP, m.Config.StartupWait = addr, test.setting
+				m.Disk.Hang()
+				var wg sync.WaitGroup
+				defer wg.Wait()
+				wg.Go(func() {
+					if err := m.TryStart(); err != nil {
+						t.Error(err)
+					}
+				})
+				nodetest.Settle(1500 * time.Millisecond)
+				time.AfterFunc(test.takes, m.Disk.Heal)
+
+				wg.Go(func() {
+					web := remote.HTTPClient()
+					web.Timeout = 0
+					web.Transport.(*http.Transport).TLSClientConfig = &tls.Config{InsecureSkipVerify: true}
+					resp, err := web.Get(scheme + addr + "/v1/status")
+					if err != nil {
+						t.Error(err)
+						return
+					}
+					resp.Body.Close()
+					if resp.StatusCode != anonymous {
+						t.Errorf("without credentials: got status %d, want %d", resp.StatusCode, anonymous)
+					}
+					if test.secured && strings.Contains(resp.TLS.PeerCertificates[0].Subject.CommonName, "without a certificate") {
+						t.Error("the certificate is self-signed")
+					}
+				})
+				conn, err := client.Dial(within(t, time.Hour), addr, &client.DialOptions{AccessToken: token, DialTo: remote.Host.DialTCP, DialTimeout: time.Hour})
+				if err == nil {
+					defer conn.Close()
+					_, err = conn.Status(t.Context())
+				}
+				awaitsTokens := test.enrolls && errors.Is(err, client.ErrJoining) && !strings.Contains(err.Error(), "is starting")
+				if err != nil && !awaitsTokens {
+					t.Error(err)
+				}
+			})
 		})
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/nowait"
+	"github.com/meshkv/meshkv/internal/startup"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -51,13 +52,6 @@ func newSecureListener(ln net.Listener, v *vault.Vault, plain bool, protocols ..
 	return l
 }
 
-// tls12Suites are the cipher suites for clients that lack TLS 1.3, such as older Java
-// versions. All have forward secrecy and authenticated encryption. Nodes always use
-// TLS 1.3 with each other.
-var tls12Suites = []uint16{
-	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
-}
-
 // RequiresTLS reports whether clients must use TLS, unless they connect from a loopback
 // address.
 func (s *Server) RequiresTLS() bool { return s.opts.Security != nil && !s.opts.Permissive }
@@ -72,8 +66,7 @@ func serveConfig(v *vault.Vault, protocols []string) *tls.Config {
 		mu.Lock()
 		defer mu.Unlock()
 		if id := v.Identity(); id != of {
-			of, config = id, id.Serve(v.Now)
-			config.MinVersion, config.CipherSuites = tls.VersionTLS12, tls12Suites
+			of, config = id, startup.AllowTLS12(id.Serve(v.Now))
 			if len(protocols) > 0 {
 				config.NextProtos = protocols
 			}
@@ -98,11 +91,13 @@ func (l *secureListener) Accept() (net.Conn, error) {
 func (l *secureListener) accept() {
 	for {
 		c, err := l.Listener.Accept()
-		switch {
+		switch state := earlyHandshake(c); {
 		case err != nil:
 			if !l.deliver(nil, err) {
 				return
 			}
+		case state != nil:
+			l.deliver(&earlyTLSConn{c, state}, nil)
 		case c.LocalAddr().Network() == "unix":
 			l.deliver(c, nil)
 		case !l.plain && !isLoopback(c.RemoteAddr().String()):
@@ -187,3 +182,26 @@ func (c *peekedConn) Read(b []byte) (int, error) {
 
 // NoWait implements nowait.Conn.
 func (c *peekedConn) NoWait() *nowait.Writer { return nowait.NewWriter(c.Conn) }
+
+// earlyHandshake returns the TLS state of c if its handshake took place while the node was starting.
+func earlyHandshake(c net.Conn) *tls.ConnectionState {
+	if counted, ok := c.(*countedConn); ok {
+		c = counted.Conn
+	}
+	return startup.TLSState(c)
+}
+
+// An earlyTLSConn is a connection that package startup encrypts and decrypts.
+type earlyTLSConn struct {
+	net.Conn
+	state *tls.ConnectionState
+}
+
+// ConnectionState is where net/http gets Request.TLS from.
+func (c *earlyTLSConn) ConnectionState() tls.ConnectionState { return *c.state }
+
+// NetConn returns the connection that c wraps.
+func (c *earlyTLSConn) NetConn() net.Conn { return c.Conn }
+
+// NoWait implements nowait.Conn.
+func (c *earlyTLSConn) NoWait() *nowait.Writer { return nowait.NewWriter(c.Conn) }

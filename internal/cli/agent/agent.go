@@ -157,7 +157,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 				cfg.Served = spans.Served
 			}
 			cfg.MaxMemory, cfg.Agent = memory, c
-			started := a.refuseWhileEnrolling()
+			started := a.refuseWhileEnrolling(cfg.StartupWait)
 			a.node, err = startNode(ctx, cfg)
 			started()
 		}

@@ -54,6 +54,7 @@ type Settings struct {
 	StrongHistory       string
 	ReapAfter           time.Duration
 	FailureTimeout      time.Duration
+	StartupWait         string
 	ShutdownTimeout     time.Duration
 	LeaveOnTerminate    bool
 	Disposable          bool
@@ -117,6 +118,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.StrongHistory, "strong-history", "", "how long a server retains old revisions of strong keyspaces, such as 24h, or 'forever' to retain them until a client compacts them or space runs out (default: 1h)")
 	f.DurationVar(&s.ReapAfter, "reap-after", d.ReapAfter, "remove a failed node from the member list after this long")
 	f.DurationVar(&s.FailureTimeout, "failure-timeout", 0, "how long a member may be silent before it can be declared failed, from 4s to 5m; use one value on all nodes (default: 3.6s)")
+	f.StringVar(&s.StartupWait, "startup-wait", "", "how long a request waits for a starting node before it is refused, such as 1m, or 'forever' (default: 3s)")
 	f.DurationVar(&s.ShutdownTimeout, "shutdown-timeout", d.ShutdownTimeout, "exit within this time after SIGTERM or SIGINT")
 	f.BoolVar(&s.LeaveOnTerminate, "leave-on-terminate", false, "leave the cluster on SIGTERM or SIGINT, as 'meshkv leave' does; for nodes that do not return")
 	f.BoolVar(&s.Disposable, "disposable", false, "the node may vanish at any time, as in an autoscaling group: it is removed as soon as it fails, and writes do not wait for it. Implies --leave-on-terminate; not for servers")
@@ -178,6 +180,8 @@ func (s *Settings) validate(defaultDataDir string) (errs []error) {
 	add(err)
 	_, err = parseStrongHistory(s.StrongHistory)
 	add(err)
+	_, err = parseStartupWait(s.StartupWait)
+	add(err)
 	return errs
 }
 
@@ -236,6 +240,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 	}
 	cfg.StrongKeyspaces = append(cfg.StrongKeyspaces, s.redisOptions().StrongKeyspaces()...)
 	cfg.StrongHistory, _ = parseStrongHistory(s.StrongHistory) // validate has reported any error
+	cfg.StartupWait, _ = parseStartupWait(s.StartupWait)       // likewise
 	cfg.Meta, _ = s.nodeMeta()                                 // likewise
 	if s.Consul.Addr != "" {
 		cfg.StrongKeyspaces = append(cfg.StrongKeyspaces, s.Consul.Keyspace)

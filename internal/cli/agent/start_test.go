@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	miekg "github.com/miekg/dns"
@@ -49,7 +50,7 @@ func TestEndpointsAnswerWhileEnrolling(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer conn.Close()
-			conn.SetDeadline(time.Now().Add(time.Second))
+			conn.SetDeadline(time.Now().Add(4 * time.Second))
 			io.WriteString(conn, request)
 			if line, err := bufio.NewReader(conn).ReadString('\n'); !strings.HasPrefix(line, want) {
 				t.Errorf("%q: got %q, %v; want %q", request, line, err, want)
@@ -68,13 +69,87 @@ func TestEndpointsAnswerWhileEnrolling(t *testing.T) {
 	})
 }
 
+func TestEndpointsWaitWhileEnrolling(t *testing.T) {
+	for _, setting := range []string{"2m", "forever"} {
+		nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+			s1 := c.Form(nodetest.Shape{Servers: 1, Secured: true})[0]
+			o, m := virtualOptions(c)
+			s := &o.Settings
+			s.Join, s.Redis.Addr, s.StartupWait = []string{s1.JoinAddr(false)}, m.Host.Addr(6379), setting
+			c.Net.Isolate("s1")
+			time.AfterFunc(10*time.Second, c.Net.Heal)
+			reply := make(chan string, 1)
+			time.AfterFunc(2*time.Second, func() {
+				conn, err := m.Host.DialTCP(t.Context(), s.Redis.Addr)
+				if err != nil {
+					reply <- err.Error()
+					return
+				}
+				defer conn.Close()
+				io.WriteString(conn, "QUIT\r\n")
+				line, _ := bufio.NewReader(conn).ReadString('\n')
+				reply <- line
+			})
+			a, err := Start(t.Context(), o)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer a.Stop(context.Background())
+			if got := <-reply; got != "+OK\r\n" {
+				t.Errorf("%s: got %q", setting, got)
+			}
+		})
+	}
+}
+
+func TestStartupWaitSetting(t *testing.T) {
+	for text, want := range map[string]time.Duration{"": 0, "0": 1, "1m": time.Minute, "forever": -1} {
+		s := Settings{StartupWait: text}
+		if got := s.nodeConfig(OSSystem{}, nil).StartupWait; got != want {
+			t.Errorf("%q: got %v, want %v", text, got, want)
+		}
+	}
+	for _, text := range []string{"-1s", "3", "never"} {
+		s := Settings{Durability: "memory", Datacenter: defaultDatacenter, StartupWait: text}
+		if errs := s.validate(""); len(errs) != 1 {
+			t.Errorf("%q: got %v, want one error", text, errs)
+		}
+	}
+}
+
+// An idleSocket receives nothing, and records whether it was read.
+type idleSocket struct {
+	net.PacketConn
+	read bool
+}
+
+func (s *idleSocket) SetReadDeadline(time.Time) error { return nil }
+
+func (s *idleSocket) ReadFrom([]byte) (int, net.Addr, error) {
+	s.read = true
+	return 0, nil, net.ErrClosed
+}
+
+func TestQueriesWaitForQuickEnrollment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var socket idleSocket
+		stop := failQueries(&socket, 3*time.Second)
+		time.Sleep(2 * time.Second)
+		stop()
+		time.Sleep(time.Minute)
+		if socket.read {
+			t.Error("the queries were not left for the DNS server")
+		}
+	})
+}
+
 func TestQueriesFailWhileEnrolling(t *testing.T) {
 	conn, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	defer failQueries(conn)()
+	defer failQueries(conn, 0)()
 	reply, _, err := (&miekg.Client{Timeout: time.Minute}).Exchange(new(miekg.Msg).SetQuestion("web.service.consul.", miekg.TypeA), conn.LocalAddr().String())
 	if err != nil || reply.Rcode != miekg.RcodeServerFailure {
 		t.Errorf("got %v, %v", reply, err)
