@@ -48,7 +48,7 @@ func (*RedisDatabases) Type() string { return "numbers" }
 // redisOptions returns the options of the Redis endpoint, except for its logger.
 func (s *Settings) redisOptions() redis.Options {
 	return redis.Options{
-		Keyspace: s.Redis.Keyspace, Strong: s.RedisStrong, Version: node.Version(),
+		Keyspace: s.Redis.Keyspace, Strong: s.RedisStrong, LenientScripts: s.RedisLenientScripts, Version: node.Version(),
 		Fsync: node.Durability(s.Durability) == node.DurabilityFsync,
 	}
 }

@@ -67,6 +67,7 @@ type Settings struct {
 	EtcdMaxTxnOps       int
 	Redis               EndpointSettings
 	RedisStrong         RedisDatabases
+	RedisLenientScripts bool
 	Consul              EndpointSettings
 	Datacenter          string
 	NodeMeta            []string // KEY=VALUE pairs
@@ -134,6 +135,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Redis.Addr, "redis", "", "HOST:PORT to listen on for Redis clients (default: disabled)")
 	f.StringVar(&s.Redis.Keyspace, "redis-keyspace", "", "keyspace for Redis database 0; database N uses this name with the suffix -N (default: redis)")
 	f.Var(&s.RedisStrong, "redis-strong", "comma-separated numbers of the Redis databases that are strong, or 'all'; they are created on first use (default: none)")
+	f.BoolVar(&s.RedisLenientScripts, "redis-lenient-scripts", false, "let a Lua script catch the error of a Redis feature that meshkv lacks, and keep its earlier writes, instead of stopping it")
 	s.addConsulFlags(f)
 	s.DNS.addFlags(f)
 }

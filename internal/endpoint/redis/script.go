@@ -76,7 +76,7 @@ func (c *conn) runScripts(commands []script.Command, watched watchList) ([]redis
 			defer c.invalidateWritten(c.server.commands["del"], declared)
 		}
 	}
-	return c.server.scripts.Run(c.context(), script.Request{Client: c.api, Keyspace: c.keyspace, Commands: commands, Watched: watched.guards})
+	return c.server.scripts.Run(c.context(), script.Request{Client: c.api, Keyspace: c.keyspace, Commands: commands, Watched: watched.guards, Lenient: c.server.opts.LenientScripts})
 }
 
 // hasScript reports whether the commands of a MULTI block include a script.

@@ -244,26 +244,46 @@ func TestScriptsHaveCallersPermissions(t *testing.T) {
 	})
 }
 
+// refusedStatements work in Redis, and not in meshkv. The key "full" must have 1 MB.
+var refusedStatements = []string{
+	`redis.call("SADD", "s", "a")`, `redis.pcall("HMGET", "h", "f")`, `redis.pcall("JSON.GET", "j")`,
+	`redis.pcall("SET", "a", "2", "IFEQ", "1")`, `redis.pcall("GET", "")`, `redis.pcall("APPEND", "full", ("x"):rep(6e5))`,
+	`redis.pcall("SET", "a", ("x"):rep(2e6))`, `redis.setresp(3)`, `redis.set_repl(3)`, `cjson.encode_sparse_array(true)`,
+	`cmsgpack.pack(1)`, `struct.pack("b", 1)`, `os.clock()`, `coroutine.running()`, `load()`, `loadstring("")`, `collectgarbage()`,
+}
+
 // A script is not written for errors that Redis does not have.
 func TestRefusalStopsScript(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		r := serveScripts(t, c, 1, c.Form(nodetest.Shape{Servers: 1})...)[0]
 		wantReply(t, r, "OK", "EVAL", `return redis.call("SET", "full", ("x"):rep(1e6))`, 0)
-		for _, statement := range []string{
-			`redis.call("SADD", "s", "a")`, `redis.pcall("HMGET", "h", "f")`, `redis.pcall("JSON.GET", "j")`,
-			`redis.pcall("SET", "a", "2", "IFEQ", "1")`, `redis.pcall("GET", "")`, `redis.pcall("APPEND", "full", ("x"):rep(6e5))`,
-			`redis.pcall("SET", "a", ("x"):rep(2e6))`, `redis.setresp(3)`, `redis.set_repl(3)`, `cjson.encode_sparse_array(true)`,
-			`cmsgpack.pack(1)`, `struct.pack("b", 1)`, `os.clock()`, `coroutine.running()`, `load()`, `loadstring("")`, `collectgarbage()`,
-		} {
+		for _, statement := range refusedStatements {
 			for _, form := range []string{"%s", "pcall(function() %s end)", "xpcall(function() %s end, function() end)"} {
 				wantReply(t, r, "!the script was stopped, and has changed nothing", "EVAL", `redis.call("INCR", "n") `+fmt.Sprintf(form, statement), 0)
 			}
 		}
 		wantReply(t, r, "0", "EXISTS", "n")
+		wantReply(t, r, "!--redis-lenient-scripts", "EVAL", `pcall(redis.setresp, 3)`, 0)
 
 		// Errors that Redis has too can be caught, and a script can test for a function.
 		wantReply(t, r, "1", "EVAL", `redis.pcall("BOGUS") redis.pcall("MULTI") redis.pcall("GET") if redis.set_repl then redis.set_repl(3) end return redis.call("INCR", "n")`, 0)
 		// A condition that does not hold is no refusal.
 		wantReply(t, r, "0", "EVAL", `return redis.call("MSETNX", "n", "2", "other", "2")`, 0)
+	})
+}
+
+func TestLenientScriptCatchesRefusal(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Servers: 1})[0]
+		c.CreateStrong(scriptKeyspace, 1)
+		r := dial(t, serve(t, m, redis.Options{Keyspace: scriptKeyspace, LenientScripts: true}))
+		wantReply(t, r, "OK", "EVAL", `return redis.call("SET", "full", ("x"):rep(1e6))`, 0)
+		for i, statement := range refusedStatements {
+			source := `local ok, reply = pcall(function() return ` + statement + ` end) assert(not ok or reply.err) return redis.call("INCR", "n")`
+			wantReply(t, r, fmt.Sprint(i+1), "EVAL", source, 0)
+		}
+		wantReply(t, r, "!nonexistent global variable 'cmsgpack'", "EVAL", `redis.call("SET", "n", "kept") cmsgpack.pack(1)`, 0)
+		wantReply(t, r, "!It has changed nothing", "EVAL", `redis.call("DEL", "n") pcall(string.rep, "x", 1e9)`, 0)
+		wantReply(t, r, "kept", "GET", "n")
 	})
 }

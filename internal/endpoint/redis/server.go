@@ -28,6 +28,10 @@ type Options struct {
 	// database fail if its keyspace is eventual. See also [Options.StrongKeyspaces]. A
 	// database that is not declared has the mode of its keyspace.
 	Strong [16]bool
+	// LenientScripts makes a Redis feature that meshkv lacks an ordinary error in a script: pcall
+	// catches it, and the script's earlier writes are kept. By default, the script is stopped and
+	// changes nothing.
+	LenientScripts bool
 	// Fsync tells the server that the node syncs writes to eventual keyspaces to disk
 	// before it acknowledges them. It affects only what CONFIG GET reports.
 	Fsync bool

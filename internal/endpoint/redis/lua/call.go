@@ -76,7 +76,7 @@ func (s *sandbox) libraryError(format string, args ...any) {
 
 func (s *sandbox) typeError(verb string, v value, from origin) {
 	if verb == "call" && v == nil {
-		refuseIfIn(missingFunctions, from.name)
+		s.refuseIfIn(missingFunctions, from.name)
 	}
 	if from.kind != "" {
 		s.runtimeError("attempt to %s %s '%s' (a %s value)", verb, from.kind, from.name, typeName(v))

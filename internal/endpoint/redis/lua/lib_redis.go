@@ -64,7 +64,9 @@ func redisLibrary() library {
 		"log":                func(*sandbox) int { return 0 },
 		"setresp": func(s *sandbox) int {
 			if s.checkInt(1) != 2 {
-				panic(stop{rediscmd.Refusalf("scripts in meshkv receive replies in RESP2 only; remove the call to redis.setresp")})
+				const reason = "scripts in meshkv receive replies in RESP2 only; remove the call to redis.setresp"
+				s.refuse(reason)
+				s.libraryError(reason)
 			}
 			return 0
 		},

@@ -15,9 +15,17 @@ var (
 		encode_invalid_numbers encode_keep_buffer encode_max_depth encode_number_precision encode_sparse_array`)
 )
 
-// refuseIfIn stops the script if name is among missing. The script cannot catch that.
-func refuseIfIn(missing []string, name string) {
+// refuseIfIn calls refuse if name is among missing.
+func (s *sandbox) refuseIfIn(missing []string, name string) {
 	if slices.Contains(missing, name) {
-		panic(stop{rediscmd.Refusalf("scripts in meshkv cannot use '%s'", name)})
+		s.refuse("scripts in meshkv cannot use '" + name + "'")
+	}
+}
+
+// refuse stops the script, which cannot catch that. In a lenient run it returns instead, and the
+// caller raises an ordinary error.
+func (s *sandbox) refuse(reason string) {
+	if !s.lenient {
+		panic(stop{rediscmd.Refusalf("%s", reason)})
 	}
 }

@@ -21,6 +21,7 @@ type sandbox struct {
 type execution struct {
 	*meter
 	commands Commands
+	lenient  bool   // see Invocation.Lenient
 	random   uint64 // state of math.random
 
 	stack       []value
@@ -45,7 +46,7 @@ func newSandbox() *sandbox {
 	}, baseLibrary())
 	s.setGlobal("_G", s.globals)
 	s.globals.meta = s.newLibrary(nil, library{"__index": func(s *sandbox) int {
-		refuseIfIn(missingGlobals, s.checkString(2))
+		s.refuseIfIn(missingGlobals, s.checkString(2))
 		s.libraryError("Script attempted to access nonexistent global variable '%.100s'", s.checkString(2))
 		return 0
 	}})

@@ -75,6 +75,8 @@ type Invocation struct {
 	Keys, Args [][]byte
 	Commands   Commands
 	Limits     Limits
+	// Lenient makes the use of a missing library or function an ordinary error instead of a refusal.
+	Lenient bool
 	// Used, if not nil, holds what earlier runs have used of Limits. Run adds its own use.
 	Used *Limits
 	// Idle, if not nil, grows by the time in Commands that does not count toward Limits.
@@ -93,7 +95,7 @@ func (script *Script) Run(ctx context.Context, in Invocation) (rediscmd.Value, e
 	m, finish := startMeter(ctx, in)
 	defer finish()
 	s := sandboxes.Get().(*sandbox)
-	s.execution = execution{meter: m, commands: in.Commands, random: rand.Uint64(), stack: make([]value, 0, 32)}
+	s.execution = execution{meter: m, commands: in.Commands, lenient: in.Lenient, random: rand.Uint64(), stack: make([]value, 0, 32)}
 	defer func() {
 		s.setGlobal("KEYS", false)
 		s.setGlobal("ARGV", false)

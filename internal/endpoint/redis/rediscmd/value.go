@@ -40,8 +40,8 @@ func boolean(yes bool) Value {
 // An Error is a Redis error reply.
 type Error struct {
 	Code, Text string
-	// Refusal means that Redis would not have failed. No script is written for such an error, so
-	// it stops the script and discards the script's writes.
+	// Refusal means that Redis would not have failed. Few scripts are written for such an error, so
+	// by default it stops the script and discards the script's writes.
 	Refusal bool
 }
 

@@ -100,11 +100,15 @@ func (e execution) run(ctx context.Context, limits lua.Limits) error {
 				*reply, err = e.command(ctx, c.Args, false)
 				return err
 			}
-			*reply, err = c.Script.Run(ctx, lua.Invocation{Keys: c.Keys, Args: c.Args, Limits: limits, Used: used, Idle: &e.snapshot.idle, Commands: func(args [][]byte) (rediscmd.Value, error) {
+			*reply, err = c.Script.Run(ctx, lua.Invocation{Keys: c.Keys, Args: c.Args, Limits: limits, Lenient: e.job.Lenient, Used: used, Idle: &e.snapshot.idle, Commands: func(args [][]byte) (rediscmd.Value, error) {
 				if limits == quickLimits && time.Since(started) > maxQuickWait {
 					return rediscmd.Value{}, lua.ErrLimit
 				}
-				return e.command(ctx, args, c.ReadOnly || c.Script.ReadOnly)
+				result, err := e.command(ctx, args, c.ReadOnly || c.Script.ReadOnly)
+				if e.job.Lenient && isRefusal(err) {
+					return rediscmd.ErrorValue(err), nil
+				}
+				return result, err
 			}})
 			return err
 		})
@@ -115,7 +119,8 @@ func (e execution) run(ctx context.Context, limits lua.Limits) error {
 		case isRefusal(err) && c.Script == nil:
 			*reply = rediscmd.ErrorValue(err)
 		case isRefusal(err):
-			*reply = errorReply("ERR", err.Error()+"; the script was stopped, and has changed nothing")
+			*reply = errorReply("ERR", err.Error()+"; the script was stopped, and has changed nothing. "+
+				"To let pcall catch this error, set --redis-lenient-scripts (Options.LenientScripts in Go)")
 		case errors.Is(err, lua.ErrLimit) && limits == fullLimits:
 			e.job.stopped++
 			*reply = errorReply("ERR", err.Error()+". It has changed nothing; split the work into several scripts")

@@ -52,6 +52,7 @@ type Request struct {
 	Keyspace string
 	Commands []Command
 	Watched  []program.Guard
+	Lenient  bool // a refusal is an ordinary error, which a script can catch
 }
 
 // A Command is a call of a script or, if Script is nil, the Redis command in Args.
