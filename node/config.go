@@ -176,6 +176,9 @@ type Config struct {
 	// although its data may then be stale or missing. Use it to start a stopped cluster one
 	// node at a time. It does not allow a server to bootstrap a Raft group.
 	ReadyAlone bool
+	// QuietHolds keeps an idle response of POST /v1/hold alive with spaces instead of heartbeat
+	// lines, for clients that take any further line for the end of the hold.
+	QuietHolds bool
 	// LeaveOnStop makes Stop leave the cluster first. Use it for short-lived nodes, which
 	// would otherwise count as failed members for ReapAfter. If the node cannot leave in
 	// time, it logs the reason and stops anyway.

@@ -81,6 +81,7 @@ func (n *Node) openServices() (err error) {
 			return n.replicas.AwaitDiscovery(ctx, name) == nil && n.IsStrong(name)
 		},
 		Replicates: n.replicas.Wants,
+		Quiet:      n.cfg.QuietHolds,
 		Logger:     n.log,
 	})
 	return nil

@@ -192,8 +192,12 @@ func (s *Server) awaitHoldEnd(ctx context.Context, out *lineStream, r *http.Requ
 		wg.Go(func() { end(readKeepalives(r.Body, received)) })
 		defer out.rc.SetReadDeadline(time.Unix(1, 0)) // ends the read
 	}
-	heartbeat, stop := startHeartbeats(out, func() { end(errClientGone) })
+	heartbeat, space, stop := startHeartbeats(out, func() { end(errClientGone) })
 	defer stop()
+	onIdle := heartbeat
+	if s.opts.Holds.Quiet() && !out.sse { // a space would corrupt the next server-sent event
+		onIdle = space
+	}
 	idle := time.NewTicker(s.opts.Heartbeat)
 	defer idle.Stop()
 	var silent, ackDue <-chan time.Time
@@ -220,7 +224,7 @@ func (s *Server) awaitHoldEnd(ctx context.Context, out *lineStream, r *http.Requ
 			idle.Reset(s.opts.Heartbeat)
 			heartbeat()
 		case <-idle.C: // HTTP clients and proxies close a response that stays silent
-			heartbeat()
+			onIdle()
 			if from.probed != nil && ackDue == nil {
 				ackDue = time.After(missedKeepalives * holdKeepalive)
 			}
@@ -233,22 +237,29 @@ func (s *Server) awaitHoldEnd(ctx context.Context, out *lineStream, r *http.Requ
 }
 
 // startHeartbeats starts a goroutine that owns out until stop returns, and writes an event after
-// each call of heartbeat. Its writes have no deadline, because a client that never reads the
-// response keeps its hold.
-func startHeartbeats(out *lineStream, failed func()) (heartbeat, stop func()) {
-	timeout, due := out.timeout, make(chan struct{}, 1)
+// each call of heartbeat, and a space after each call of space. Its writes have no deadline, because
+// a client that never reads the response keeps its hold.
+func startHeartbeats(out *lineStream, failed func()) (heartbeat, space, stop func()) {
+	timeout, due, spaceDue := out.timeout, make(chan struct{}, 1), make(chan struct{}, 1)
 	out.timeout = 0
 	_ = out.rc.SetWriteDeadline(time.Time{})
 	var writer sync.WaitGroup
 	writer.Go(func() {
-		for range due {
-			if err := (holdEvent{Type: "heartbeat"}).send(out); err != nil {
-				failed()
-				return
+		var err error
+		for err == nil {
+			select {
+			case _, open := <-due:
+				if !open {
+					return
+				}
+				err = holdEvent{Type: "heartbeat"}.send(out)
+			case <-spaceDue:
+				err = cmp.Or(out.buf.WriteByte(' '), out.flush())
 			}
 		}
+		failed()
 	})
-	return func() { wait.Notify(due) }, func() {
+	return func() { wait.Notify(due) }, func() { wait.Notify(spaceDue) }, func() {
 		close(due)
 		_ = out.rc.SetWriteDeadline(time.Now().Add(holdKeepalive)) // ends a blocked write
 		writer.Wait()

@@ -21,7 +21,7 @@ func TestUnreadHeartbeatsDoNotEndHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, _ := net.Pipe()
 		failed := make(chan struct{}, 1)
-		heartbeat, stop := startHeartbeats(newLineStream(connResponse{httptest.NewRecorder(), conn}, time.Second, false), func() { failed <- struct{}{} })
+		heartbeat, _, stop := startHeartbeats(newLineStream(connResponse{httptest.NewRecorder(), conn}, time.Second, false), func() { failed <- struct{}{} })
 		for range 10 {
 			heartbeat()
 			time.Sleep(time.Hour)

@@ -63,6 +63,7 @@ type Settings struct {
 	MaxMemory           string
 	LogLevel, LogFormat string
 	SparseMetrics       bool
+	QuietHolds          bool
 	Etcd                EndpointSettings
 	EtcdMaxTxnOps       int
 	Redis               EndpointSettings
@@ -129,6 +130,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.LogLevel, "log-level", d.LogLevel, "lowest level to log: debug, info, warn or error")
 	f.StringVar(&s.LogFormat, "log-format", d.LogFormat, "log format: text or json")
 	f.BoolVar(&s.SparseMetrics, "sparse-metrics", false, "omit from /metrics the label combinations that have never occurred")
+	f.BoolVar(&s.QuietHolds, "quiet-holds", false, "keep an idle HTTP hold alive with spaces instead of heartbeat lines, for clients that take any further line for the end of the hold")
 	f.StringVar(&s.Etcd.Addr, "etcd", "", "HOST:PORT to listen on for etcd v3 clients (default: disabled)")
 	f.StringVar(&s.Etcd.Keyspace, "etcd-keyspace", "", "strong keyspace for etcd clients, created on first use (default: etcd)")
 	f.IntVar(&s.EtcdMaxTxnOps, "etcd-max-txn-ops", 0, "most operations in one etcd transaction, up to 4096 (default: 128)")
@@ -230,7 +232,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 		Init: s.Init, Authority: s.Authority, CertNames: s.CertNames, CertAddr: s.CertAddr, AllowCertAddr: s.AllowCertAddr, Insecure: s.Insecure,
 		Server: s.Server, BootstrapServers: s.BootstrapServers, LogStore: s.LogStore,
 		ReapAfter: s.ReapAfter, LeaveOnStop: s.LeaveOnTerminate, Disposable: s.Disposable, Logger: log,
-		SparseMetrics: s.SparseMetrics, ReadyAlone: s.ReadyAlone,
+		SparseMetrics: s.SparseMetrics, ReadyAlone: s.ReadyAlone, QuietHolds: s.QuietHolds,
 		BootstrapExpect: s.BootstrapExpect, FailureTimeout: s.FailureTimeout,
 		AdminSocket: cmp.Or(s.AdminSocket, "on"), SocketGroup: s.SocketGroup,
 	}

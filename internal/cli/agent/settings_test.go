@@ -24,3 +24,15 @@ func TestFlagsOfIdenticalReplicas(t *testing.T) {
 		}
 	}
 }
+
+func TestSettingsForOlderClients(t *testing.T) {
+	var s Settings
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	s.AddFlags(flags)
+	if err := flags.Parse([]string{"--quiet-holds", "--redis-lenient-scripts"}); err != nil {
+		t.Fatal(err)
+	}
+	if quiet, lenient := s.nodeConfig(OSSystem{}, nil).QuietHolds, s.redisOptions().LenientScripts; !quiet || !lenient {
+		t.Errorf("QuietHolds is %v, and LenientScripts is %v", quiet, lenient)
+	}
+}

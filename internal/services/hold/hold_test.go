@@ -247,3 +247,36 @@ func TestHoldSendsHeartbeats(t *testing.T) {
 		}
 	})
 }
+
+func TestQuietHoldSendsNoUnaskedLine(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Start(node.Config{Name: "a", QuietHolds: true})
+		nodetest.AwaitReady(t, m)
+		const held, heartbeat, released = `{"keepalive_ms":0,"type":"held"}` + "\n", `{"type":"heartbeat"}` + "\n", `{"type":"released"}` + "\n"
+		for _, test := range []struct{ query, accept, want string }{
+			{"timeout=40s", "*/*", held + "  " + released},
+			{"stream", "*/*", held + " " + heartbeat + released},
+			{"timeout=20s", "text/event-stream", "event: held\ndata: " + held + "\nevent: heartbeat\ndata: " + heartbeat + "\nevent: released\ndata: " + released + "\n"},
+		} {
+			body, w := io.Pipe()
+			go func() {
+				defer w.Close()
+				io.WriteString(w, `{"keyspace":"ks","key":"k"}`)
+				if test.query == "stream" {
+					time.Sleep(20 * time.Second)
+					io.WriteString(w, "\n")
+					time.Sleep(time.Second)
+				}
+			}()
+			req := must(http.NewRequest("POST", "http://"+m.Node.APIAddr()+"/v1/hold?"+test.query, body))
+			req.Header.Set("Accept", test.accept)
+			resp := must(m.HTTPClient().Do(req))
+			got, err := io.ReadAll(resp.Body)
+			resp.Body.Close()
+			if string(got) != test.want {
+				t.Errorf("%s: got %q, %v; want %q", test.query, got, err, test.want)
+			}
+		}
+	})
+}

@@ -29,6 +29,7 @@ type Config struct {
 	// Replicates reports whether the node is configured to replicate an eventual keyspace.
 	Replicates func(keyspace string) bool
 	Logger     *slog.Logger
+	Quiet      bool // see node.Config.QuietHolds
 }
 
 // A Table has the open holds of a node. It is safe for concurrent use.
@@ -41,6 +42,9 @@ type Table struct {
 
 // NewTable returns an empty table. The caller must Close it.
 func NewTable(cfg Config) *Table { return &Table{cfg: cfg, holds: make(map[*Hold]bool)} }
+
+// Quiet reports whether an idle HTTP hold gets spaces instead of heartbeat lines.
+func (t *Table) Quiet() bool { return t.cfg.Quiet }
 
 // Open creates an entry. The caller checks the permission to write it.
 func (t *Table) Open(ctx context.Context, e client.HoldEntry) (*Hold, error) {
