@@ -3,6 +3,7 @@ package commands
 import (
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -65,5 +66,64 @@ func TestEtcdEndpointBadSettings(t *testing.T) {
 				t.Errorf("%s: code %d, %s", c.args, r.code, r.stderr)
 			}
 		}
+	})
+}
+
+// The commands of "Compaction does not erase a secret" in docs/etcd.md.
+func TestEtcdCompactionAndSecrets(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		a := bed.newAgent("host-1")
+		at := a.sys.machine.Host.Addr(2379)
+		a.flags = []string{"--server", "--bootstrap-servers", "host-1", "--etcd", at}
+		a.start()
+		check := func(_ any, err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		conn, err := grpc.NewClient("passthrough:///"+at, grpc.WithContextDialer(bed.operator.DialAPI), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		check(conn, err)
+		defer conn.Close()
+		ctx, kv, key := t.Context(), pb.NewKVClient(conn), []byte("password")
+
+		var leaked string // a time at which the key held the secret
+		leakAndCompact := func() {
+			bed.must("put", "etcd/password", "hunter2", "--addr", a.http)
+			time.Sleep(2 * time.Second)
+			leaked = time.Now().Format(time.RFC3339)
+			time.Sleep(2 * time.Second)
+			put, err := kv.Put(ctx, &pb.PutRequest{Key: key, Value: []byte("new")})
+			check(put, err)
+			time.Sleep(10 * time.Second)
+			past := &pb.RangeRequest{Key: key, Revision: put.Header.Revision - 1}
+			check(kv.Range(ctx, past))
+			check(kv.Compact(ctx, &pb.CompactionRequest{Revision: put.Header.Revision, Physical: true}))
+			check(pb.NewMaintenanceClient(conn).Defragment(ctx, &pb.DefragmentRequest{}))
+			if r, err := kv.Range(ctx, past); err == nil {
+				t.Errorf("a compacted revision has %v", r)
+			}
+		}
+		wantReadable := func(when string, want bool) {
+			t.Helper()
+			for _, command := range []string{"get etcd/password --at " + leaked, "history etcd/ --since 1h"} {
+				if r := bed.meshkv(append(strings.Fields(command), "--addr", a.http)...); strings.Contains(r.stdout, "hunter2") != want {
+					t.Errorf("%s, %s: got %+v", when, command, r)
+				}
+			}
+			bed.awaitOutput("new\n", "get", "etcd/password", "--addr", a.http)
+		}
+
+		leakAndCompact()
+		wantReadable("by default", true)
+		bed.must("erase", "etcd/password", "--addr", a.http)
+		wantReadable("after erase", false)
+
+		leakAndCompact()
+		wantReadable("after another leak", true)
+		bed.must("keyspace", "set", "etcd", "--history", "0", "--addr", a.http)
+		wantReadable("after turning the history off", false)
+		leakAndCompact()
+		wantReadable("without a history", false)
 	})
 }
