@@ -127,6 +127,8 @@ func TestRequestsWaitForStart(t *testing.T) {
 				nodetest.Settle(1500 * time.Millisecond)
 				time.AfterFunc(test.takes, m.Disk.Heal)
 
+				// A node that has just enrolled runs, but may not know the cluster's permissions yet.
+				awaitsTokens := func(answer string) bool { return test.enrolls && strings.Contains(answer, "access tokens") }
 				wg.Go(func() {
 					web := remote.HTTPClient()
 					web.Timeout = 0
@@ -136,9 +138,9 @@ func TestRequestsWaitForStart(t *testing.T) {
 						t.Error(err)
 						return
 					}
-					resp.Body.Close()
-					if resp.StatusCode != anonymous {
-						t.Errorf("without credentials: got status %d, want %d", resp.StatusCode, anonymous)
+					defer resp.Body.Close()
+					if body := string(must(io.ReadAll(resp.Body))); resp.StatusCode != anonymous && !awaitsTokens(body) {
+						t.Errorf("without credentials: got %d %s, want %d", resp.StatusCode, body, anonymous)
 					}
 					if test.secured && strings.Contains(resp.TLS.PeerCertificates[0].Subject.CommonName, "without a certificate") {
 						t.Error("the certificate is self-signed")
@@ -149,8 +151,7 @@ func TestRequestsWaitForStart(t *testing.T) {
 					defer conn.Close()
 					_, err = conn.Status(t.Context())
 				}
-				awaitsTokens := test.enrolls && errors.Is(err, client.ErrJoining) && !strings.Contains(err.Error(), "is starting")
-				if err != nil && !awaitsTokens {
+				if err != nil && !awaitsTokens(err.Error()) {
 					t.Error(err)
 				}
 			})
