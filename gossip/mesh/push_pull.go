@@ -2,21 +2,18 @@ package mesh
 
 import (
 	"math/rand/v2"
-	"slices"
+	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 )
 
-// MembersSynced reports whether this node has received a peer's member list, and
-// [Mesh.Members] lists every live member that it has heard of.
+// MembersSynced reports whether this node has received a peer's member list, and [Mesh.Members]
+// lists the live members in it and all linked peers as alive. It waits for those members for at
+// most 5 s. A node that gets a link after it was isolated needs a new list.
 func (m *Mesh) MembersSynced() bool {
-	live, merged := m.swim.Live()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return merged && !slices.ContainsFunc(live, func(name string) bool {
-		rec := m.roster.records[name]
-		return name != m.self.name && (rec == nil || rec.member.Status == StatusUnknown)
-	})
+	return m.roster.membersSynced(time.Now())
 }
 
 // requestJoin queues a push/pull (a full exchange of member lists) with the node at addr.

@@ -71,6 +71,7 @@ type roster struct {
 	left        bool     // this node has left or is shutting down, so no new links are made
 	cluster     clusterState
 	search      gatewaySearch
+	lists       listSync
 
 	clockConflict ClockConflict // the most recent connection refused because of a clock difference
 	reapAfter     time.Duration // when to reap members that serf does not know (orphans); serf reaps the others

@@ -103,6 +103,7 @@ func (r *roster) unknown() (n int) {
 
 // linkUp records a link that offer accepted.
 func (r *roster) linkUp(now time.Time, peer hello, dialed bool) {
+	r.expireList(now)
 	rec := r.record(peer.name)
 	if rec.link == nil {
 		r.links++
@@ -126,11 +127,11 @@ func (r *roster) linkUp(now time.Time, peer hello, dialed bool) {
 // link. Normally the node waits, because gossip is likely to announce the peer and make
 // the exchange unnecessary.
 //
-// The exchange happens at once if gossip cannot help: this node has no other peers, the
-// peer was marked as failed, or the peer has a new address.
+// The exchange happens at once if gossip cannot help: this node has no other peers or
+// needs a whole list, the peer was marked as failed, or the peer has a new address.
 func (r *roster) firstJoin(now time.Time, rec *record) time.Time {
 	m := rec.member
-	if r.alive == 0 || m.Status == StatusFailed || m.Status == StatusAlive && m.Addr != rec.link.peer.addr {
+	if r.alive == 0 || r.needsList() || m.Status == StatusFailed || m.Status == StatusAlive && m.Addr != rec.link.peer.addr {
 		return now
 	}
 	return now.Add(r.timing.GossipInterval * time.Duration(bits.Len(uint(r.alive)))) // gossip needs about log2(n) rounds
@@ -145,6 +146,7 @@ func (r *roster) linkDown(now time.Time, name string) {
 	rec.link = nil
 	rec.path.SetProcess(rec.inc())
 	r.links--
+	r.lists.lastContact = now
 	if r.isGateway(name) { // look for a replacement now, not after the backoff
 		r.search.next, r.search.interval = now, 0
 	}

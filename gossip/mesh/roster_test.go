@@ -15,10 +15,13 @@ import (
 
 var epoch = time.Unix(1_700_000_000, 0)
 
+// testRoster returns the roster of a node that has received a member list at epoch.
 func testRoster(name string, inc uint64, seeds ...string) *roster {
 	var t Timings
 	t.setDefaults()
-	return newRoster(hello{cluster: "c", name: name, inc: inc, addr: name + ":1"}, seeds, t, rand.New(rand.NewPCG(1, 2)))
+	r := newRoster(hello{cluster: "c", name: name, inc: inc, addr: name + ":1"}, seeds, t, rand.New(rand.NewPCG(1, 2)))
+	r.noteList(epoch, nil)
+	return r
 }
 
 func member(name string, inc uint64, s Status) Member {

@@ -195,7 +195,7 @@ func (r *roster) tickLink(now time.Time, rec *record, acts []action) []action {
 		rec.nextJoin = now.Add(r.jitter(min(limit, joinBackoff<<min(rec.joins, 10))))
 		rec.joins++
 		a := action{kind: actJoin, name: rec.member.Name, addr: l.peer.addr}
-		if rec.member.Status == StatusAlive && !rec.orphan() && l.peer.addr != rec.member.Addr { // memberlist ignores the new address while the old process is alive
+		if rec.member.Status == StatusAlive && !rec.orphan() && rec.restarted() && l.peer.addr != rec.member.Addr { // memberlist ignores the new address while the old process is alive
 			a = action{kind: actSuspect, name: rec.member.Name, inc: l.peer.inc}
 		}
 		acts = append(acts, a)
@@ -239,11 +239,11 @@ func (r *roster) failedDials(name string) int {
 }
 
 // needsJoin reports whether a push/pull with rec's linked peer is needed, because serf
-// does not know yet that the linked process is alive.
+// does not know yet that the linked process is alive, or this node needs a member list.
 func (r *roster) needsJoin(rec *record) bool {
 	switch rec.member.Status {
 	case StatusAlive, StatusLeft:
-		return rec.link.peer.inc > rec.member.Inc || rec.orphan()
+		return rec.link.peer.inc > rec.member.Inc || rec.orphan() || r.needsList()
 	default:
 		return true
 	}

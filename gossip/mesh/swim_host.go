@@ -150,6 +150,12 @@ func (h swimHost) Changed(n swim.Node, status liveness.Status) {
 	h.poke()
 }
 
+func (h swimHost) Listed(alive []swim.Node) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.roster.noteList(time.Now(), alive)
+}
+
 func (h swimHost) Conflict(known, reported swim.Node) {
 	claimOf := func(n swim.Node) claim {
 		m := memberOf(n.Name, n.Addr.String(), n.Tags, StatusAlive)

@@ -89,6 +89,9 @@ type Members interface {
 	// Admit returns an error if the nodes do not belong to this cluster. It is called with a
 	// single node that is reported alive, or with the member list of a node that joins.
 	Admit(nodes []Node) error
+	// Listed reports the members that a peer lists as alive and not suspect, in a join that either
+	// side has started. It precedes the calls to Changed that the list causes.
+	Listed(alive []Node)
 	// Changed reports a member's new state. It must not wait for a call to the Agent.
 	Changed(n Node, status liveness.Status)
 	// Conflict reports that two addresses claim one name. It must not block.
@@ -196,17 +199,4 @@ func (a *Agent) Remove(name string) {
 			a.cfg.Logger.Debug("cannot broadcast member removal", "peer", name, "err", err)
 		}
 	})
-}
-
-// Live returns the names of the live members, including this node. Their events may not have
-// reached the Host yet. The result ok is false until the Agent has merged a peer's member list.
-func (a *Agent) Live() (names []string, ok bool) {
-	s := a.instance()
-	if s == nil || a.Count.Merges.Load() == 0 {
-		return nil, false
-	}
-	for _, n := range s.memberlist.Members() {
-		names = append(names, n.Name)
-	}
-	return names, true
 }

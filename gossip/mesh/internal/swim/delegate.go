@@ -49,7 +49,17 @@ func (d delegate) NotifyMerge(list []*memberlist.Node) error {
 	for i, n := range list {
 		nodes[i] = nodeOf(n)
 	}
-	return d.agent.host.Admit(nodes)
+	if err := d.agent.host.Admit(nodes); err != nil {
+		return err
+	}
+	alive := nodes[:0]
+	for i, n := range list {
+		if n.State == memberlist.StateAlive {
+			alive = append(alive, nodes[i])
+		}
+	}
+	d.agent.host.Listed(alive)
+	return nil
 }
 
 func nodeOf(n *memberlist.Node) Node {

@@ -95,5 +95,6 @@ func (h *fakeHost) Vouches(a Address) (ok bool) {
 func (h *fakeHost) IgnoresProbe(string) bool   { return h.Local().IgnoresProbe(0) }
 func (*fakeHost) SendToAnyPeer([]byte, string) {}
 func (*fakeHost) Admit([]Node) error           { return nil }
+func (*fakeHost) Listed([]Node)                {}
 func (*fakeHost) Conflict(_, _ Node)           {}
 func (*fakeHost) PushPullsNeeded(Address) int  { return 1 }

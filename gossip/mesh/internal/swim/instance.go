@@ -29,7 +29,6 @@ type (
 	memberlistAPI interface {
 		Join(addrs []string) (int, error)
 		LocalNode() *memberlist.Node
-		Members() []*memberlist.Node
 		UpdateNode(timeout time.Duration) error
 	}
 )
