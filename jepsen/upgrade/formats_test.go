@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -69,6 +70,8 @@ var formats = []format{
 	{name: "finished-erasures", number: "node/internal/erasure.recordFormat", files: `erased`,
 		json: []string{"node/internal/erasure.record", "node/internal/erasure.replicaKinds"}},
 	{name: "erasure-records", number: replicated, json: []string{"node/internal/system.Erasure", "client.RemovedKeyspace"}},
+	{name: "removed-names", binary: []string{"node/internal/removed.Dir*", "node/internal/removed.nameLayout*", "node/internal/system.Generation", "node/internal/removed.position"}},
+	{name: "once-per", binary: []string{"internal/cli/cronlock.KeySuffix*", "internal/cli/cronlock.recordLayout*", "internal/cli/cronlock.Tolerance*"}},
 	{name: "security-records", files: `security/records`, binary: []string{"trust.Statement"}},
 	{name: "audit-log", files: `audit\.log`, json: []string{"internal/base/audit.Event"}},
 	{name: "keyspaces", files: `keyspaces`, json: []string{"node/holdings.Changes"}},
@@ -90,6 +93,8 @@ var formats = []format{
 
 	{name: "member-record", number: replicated, json: []string{"node/internal/peers.Record"}},
 	{name: "keyspace-registry", number: replicated, json: []string{"node/holdings.Life", "client.KeyspaceSettings"}},
+	{name: "registry-keys", number: replicated, binary: []string{"node/internal/system.claimsPrefix*", "node/internal/system.groupMark*", "node/internal/system.extensionMark*",
+		"node/internal/system.erasuresPrefix*", "node/internal/system.removalsPrefix*", "node/internal/system.watchedPrefix*"}},
 	{name: "seal-records", number: replicated, json: []string{"node/internal/incarnation.absenceRecord", "node/internal/incarnation.proposalRecord",
 		"node/internal/incarnation.surveyRecord", "node/internal/incarnation.agreementRecord"}},
 	{name: "placement-table", number: replicated, json: []string{"consensus/host.Entry", "consensus/placement.Server"}},
@@ -143,6 +148,43 @@ func TestFormatsAreFrozen(t *testing.T) {
 				t.Errorf("the format differs from %s, and so needs a new number\nadded: %q\nremoved: %q", path, linesOnlyIn(got, string(want)), linesOnlyIn(string(want), got))
 			}
 		})
+	}
+}
+
+// The table of formats has a row for every frozen list. A row needs a list too, unless its number is
+// older than the format's first list.
+func TestFormatsAreDocumented(t *testing.T) {
+	page, err := os.ReadFile("../../docs/design/storage.md")
+	must(t, err)
+	_, table, _ := strings.Cut(string(page), "\n## Format versions\n")
+	table, _, _ = strings.Cut(table, "\n## ")
+	lists, err := filepath.Glob(filepath.Join("testdata", "formats", "*"))
+	must(t, err)
+
+	documented := make(map[string]bool)
+	for _, row := range regexp.MustCompile(`(?m)^\| ([^|]+) \| (\d+) \|`).FindAllStringSubmatch(table, -1) {
+		number, err := strconv.Atoi(row[2])
+		must(t, err)
+		for name := range strings.SplitSeq(strings.ReplaceAll(row[1], "`", ""), ", ") {
+			i := slices.IndexFunc(formats, func(f format) bool { return f.name == name })
+			if i < 0 {
+				t.Errorf("the table in storage.md has the format %q, which formats lacks", name)
+				continue
+			}
+			path, hasOlderList := formats[i].listPath(number), false
+			for older := range number {
+				hasOlderList = hasOlderList || slices.Contains(lists, formats[i].listPath(older))
+			}
+			if hasOlderList && !slices.Contains(lists, path) {
+				t.Errorf("the table in storage.md has %s %d, but %s is missing", name, number, path)
+			}
+			documented[path] = true
+		}
+	}
+	for _, path := range lists {
+		if !documented[path] {
+			t.Errorf("the table in storage.md has no row for %s", path)
+		}
 	}
 }
 

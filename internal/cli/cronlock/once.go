@@ -22,6 +22,8 @@ const (
 	Tolerance = 30 * time.Second
 	// KeySuffix follows the name of a lock in the key that records the job's last start.
 	KeySuffix = ".once-per"
+	// recordLayout is the layout of the time in that key. Hosts of all versions must agree on both.
+	recordLayout = time.RFC3339Nano
 	// pollInterval is how often a host that waits for the lock checks whether the job has started.
 	pollInterval = time.Second
 )
@@ -103,7 +105,7 @@ func (j *Job) record(ctx context.Context, period int64, token client.FencingToke
 	}
 	r, err := j.Keyspace.Txn(ctx, &client.Txn{
 		Compares: []client.Compare{client.Guard(j.Name, token)},
-		Then:     []client.TxnOp{{Put: &client.TxnPut{Key: j.key(), Value: []byte(s.now.Format(time.RFC3339Nano))}}},
+		Then:     []client.TxnOp{{Put: &client.TxnPut{Key: j.key(), Value: []byte(s.now.Format(recordLayout))}}},
 	})
 	if err == nil && !r.Succeeded {
 		return client.ErrSessionLost
@@ -136,7 +138,7 @@ func (j *Job) read(ctx context.Context) (s state, err error) {
 	}
 	s.now = time.UnixMilli(r.Outcome.Now).UTC()
 	if found := r.Outcome.Results[0].Entries; len(found) > 0 {
-		if s.started, err = time.Parse(time.RFC3339Nano, string(found[0].Value)); err != nil {
+		if s.started, err = time.Parse(recordLayout, string(found[0].Value)); err != nil {
 			return s, fmt.Errorf("the key %s is needed for the time of the last start, but has another value; delete it, or rename the lock", display.Printable(j.key()))
 		}
 	}

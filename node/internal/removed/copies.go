@@ -34,7 +34,9 @@ import (
 const Dir = "removed"
 
 const (
-	tempFile = "new"
+	// nameLayout cannot change, because every version deletes the files in Dir that have another.
+	nameLayout = "%s#%s#%d#%d#%d"
+	tempFile   = "new"
 	// diskReserve is the disk space that copies leave free, or a third of a small disk. It is more
 	// than the reserve at which the node rejects writes, so that copies never cause that.
 	diskReserve = 2 * capacity.DiskReserve
@@ -100,7 +102,7 @@ func openStore(dir string, log *slog.Logger) *store {
 }
 
 func (s *store) path(g system.Generation, at position) string {
-	return filepath.Join(s.dir, fmt.Sprintf("%s#%s#%d#%d#%d", g.Name, g.Mode, g.Number, at.writes, at.erased))
+	return filepath.Join(s.dir, fmt.Sprintf(nameLayout, g.Name, g.Mode, g.Number, at.writes, at.erased))
 }
 
 func (s *store) all() map[system.Generation]stored {
