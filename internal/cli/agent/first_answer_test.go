@@ -136,6 +136,60 @@ func TestFirstAnswer(t *testing.T) {
 	}
 }
 
+// A node can receive all data before it learns that the owner of a service or an ephemeral key is
+// alive. It must wait for the member list, but neither for a link to that owner nor for the victim.
+func TestFirstAnswerAwaitsMemberList(t *testing.T) {
+	t.Parallel()
+	for _, way := range []struct {
+		name     string
+		restart  bool
+		isolated time.Duration
+	}{
+		{"restart", true, 0},
+		{"restart while cut off", true, 15 * time.Second},
+		{"long partition", false, 45 * time.Second},
+	} {
+		t.Run(way.name, func(t *testing.T) {
+			t.Parallel()
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				s := newScene(t, c, nil)
+				m, owner := s.subject, s.peer.Name()
+				network := &slowLists{Host: m.Host}
+				m.Config.Network = network
+				if way.restart {
+					c.Net.Isolate(m.Name())
+				}
+				s.stopEndpoints()
+				m.Restart()
+				s.serveEndpoints()
+				if !way.restart {
+					nodetest.Settle(10 * time.Second)
+					s.askAll("before the partition", s.change, false)
+					c.Net.Isolate(m.Name())
+				}
+				s.makeChange()
+				nodetest.Settle(way.isolated)
+				if len(m.Node.NotReady()) == 0 {
+					t.Fatal("a node that is cut off is ready")
+				}
+
+				network.delayed.Store(0)
+				c.Net.AddFilter(func(r testnet.Route, _ int) bool {
+					return r.From == owner && r.To == m.Name() || r.From == m.Name() && r.To == owner
+				})
+				c.Net.Heal()
+				t.Logf("ready after %v", s.awaitReady(way.name, 0))
+				// The owner is also the only server, which the strong reads would have to reach.
+				s.probes = slices.DeleteFunc(s.probes, func(p probe) bool { return p.name == "Consul KV" || p.name == "etcd" })
+				s.askAll(way.name, s.change, false)
+				if network.delayed.Load() == 0 {
+					t.Error("no exchange of member lists was delayed")
+				}
+			})
+		})
+	}
+}
+
 // TestFirstAnswerSeeded plays random comebacks with a reachable peer, under steady writes.
 func TestFirstAnswerSeeded(t *testing.T) {
 	t.Parallel()
@@ -170,6 +224,7 @@ type scene struct {
 
 	change        int  // number of the latest change
 	busy          bool // the peer keeps writing while the subject returns
+	probes        []probe
 	stopEndpoints func()
 }
 
@@ -178,7 +233,7 @@ const victimPort = 60000
 
 func newScene(t *testing.T, c *nodetest.Cluster, log *slog.Logger) *scene {
 	all := c.Form(nodetest.Shape{Servers: 1, Agents: 3, Configure: func(cfg *node.Config) { cfg.Logger = log }})
-	s := &scene{t: t, cluster: c, peer: all[0], witness: all[1], victim: all[2], subject: all[3]}
+	s := &scene{t: t, cluster: c, peer: all[0], witness: all[1], victim: all[2], subject: all[3], probes: slices.Clone(probes)}
 	c.CreateStrong("strong", 1)
 	s.makeChange()
 	s.check(s.victim.Node.Services().Register(t.Context(), client.Service{Name: "web", Port: victimPort}, nil))
@@ -291,17 +346,22 @@ func (s *scene) play(way comeback) time.Duration {
 		s.askAll(way.name+", while cut off", s.change-1, true)
 		s.cluster.Net.Heal()
 	}
-	// Poll much more often than WaitReady, whose delays would hide a short window.
-	start := time.Now()
-	for reasons := m.Node.NotReady(); len(reasons) > 0; reasons = m.Node.NotReady() {
-		if time.Since(start) > time.Minute {
-			s.t.Fatalf("%s: not ready: %q", way.name, reasons)
-		}
-		time.Sleep(max(nodetest.Latency, way.latency/4, time.Since(start)/200))
-	}
-	took := time.Since(start)
+	took := s.awaitReady(way.name, way.latency)
 	s.askAll(way.name, s.change, false)
 	return took
+}
+
+// awaitReady returns how long the subject took to become ready.
+func (s *scene) awaitReady(when string, latency time.Duration) time.Duration {
+	// Poll much more often than WaitReady, whose delays would hide a short window.
+	start := time.Now()
+	for reasons := s.subject.Node.NotReady(); len(reasons) > 0; reasons = s.subject.Node.NotReady() {
+		if time.Since(start) > time.Minute {
+			s.t.Fatalf("%s: not ready: %q", when, reasons)
+		}
+		time.Sleep(max(nodetest.Latency, latency/4, time.Since(start)/200))
+	}
+	return time.Since(start)
 }
 
 func (s *scene) setLatency(d time.Duration) {
@@ -334,7 +394,7 @@ func (s *scene) askAll(when string, change int, cutOff bool) {
 	defer cancel()
 	want := fmt.Sprint(change)
 	var wg sync.WaitGroup
-	for _, p := range probes {
+	for _, p := range s.probes {
 		wg.Go(func() {
 			switch got, err := p.ask(ctx, s.subject, want); {
 			case cutOff && !p.stored:

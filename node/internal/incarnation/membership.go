@@ -74,11 +74,13 @@ func (m *Manager) WatchMembers(ctx context.Context, applied func(peers.Event)) {
 }
 
 // MembersApplied reports whether this node has received a peer's member list, and the replicas
-// know the incarnation of every live member in it. Until then, they hide the ephemeral keys of
+// no longer count any live member in it as failed. Until then, they hide the ephemeral keys of
 // such a member.
 func (m *Manager) MembersApplied() bool {
-	unknown := func(member *peers.Member) bool { return member.Alive() && !m.cfg.Owners.Has(member.Inc) }
-	return m.deps.Mesh.MembersSynced() && !slices.ContainsFunc(m.deps.Directory.View().Others(), unknown) && !m.observing.Load()
+	hidden := func(member *peers.Member) bool {
+		return member.Alive() && m.cfg.Owners.Get(member.Inc).State == crdt.OwnerFailed
+	}
+	return m.deps.Mesh.MembersSynced() && !slices.ContainsFunc(m.deps.Directory.View().Others(), hidden) && !m.observing.Load()
 }
 
 // observe applies a membership event. It returns false, and does nothing, if the event

@@ -3,14 +3,12 @@ package replicas
 import (
 	"cmp"
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
@@ -106,7 +104,7 @@ func (s *Set) reassess(now time.Time) {
 	members := knowledge.Unreachable
 	if assess {
 		members = knowledge.Arriving
-		if s.MemberList() == knowledge.Synced || sole || s.membersArrived(now) {
+		if s.MemberList() == knowledge.Synced || sole || s.cfg.MembersApplied() {
 			members = knowledge.Known
 		}
 	}
@@ -114,15 +112,17 @@ func (s *Set) reassess(now time.Time) {
 	for _, name := range holdings.System() {
 		systemSynced = s.advance(now, s.Get(name), members, sole).State == knowledge.Synced && systemSynced
 	}
-	if members == knowledge.Known && s.MemberList() != knowledge.Synced && !systemSynced {
-		members = knowledge.Arriving
-	}
-	if assess && systemSynced && s.MemberList() != knowledge.Synced {
+	// The member list needs both of its sources. The system keyspaces arrive over a link, and the
+	// members' liveness over a separate connection, so either can be first.
+	switch {
+	case members != knowledge.Known, s.MemberList() == knowledge.Synced:
+	case systemSynced:
 		s.cfg.Strong.RefreshAll()
 		s.applyRegistry()
 		v.members.store(knowledge.Synced)
 		s.changes.notify()
-		members = knowledge.Known
+	default:
+		members = knowledge.Arriving
 	}
 
 	synced := members == knowledge.Known
@@ -248,13 +248,4 @@ func (s *Set) describeToPeers(now time.Time, r *Replica, before knowledge.Status
 func (s *Set) alone() bool {
 	names, complete := s.cfg.Directory.Registered(holdings.Members)
 	return len(names) == 1 && complete
-}
-
-// membersArrived reports whether the node has applied a peer's member list, and every linked peer
-// is in it. If one is not, the list may have come from a node that has just started too. Only a
-// starting node checks that, because a seed may get new links all the time.
-func (s *Set) membersArrived(now time.Time) bool {
-	unlisted := func(p *peers.Peer) bool { return !s.cfg.Directory.View().Member(p.Name()).Belongs() }
-	starting := now.Sub(s.cfg.Started) <= knowledge.AloneAfter
-	return s.cfg.MembersApplied() && !(starting && slices.ContainsFunc(s.cfg.Links.All(), unlisted))
 }
