@@ -11,7 +11,7 @@ before:
 # Packages of snapshots sort by the time of their commit, after every earlier release and before their own. In a
 # repository without a remote, GoReleaser ignores the commit, and the time of the build stands in.
 snapshot:
-  version_template: '0.5.0-{{ if eq .ShortCommit "none" }}{{ .Timestamp }}{{ else }}{{ .CommitTimestamp }}.g{{ .ShortCommit }}{{ end }}'
+  version_template: '0.6.0-{{ if eq .ShortCommit "none" }}{{ .Timestamp }}{{ else }}{{ .CommitTimestamp }}.g{{ .ShortCommit }}{{ end }}'
 
 builds:
   - id: meshkv

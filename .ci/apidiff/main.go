@@ -30,7 +30,7 @@ import (
 )
 
 const (
-	released = "4174005396db81f5574868abfeef76d6b3d2bb98" // 0.4.0
+	released = "85d5c32251648d2a5605dc5ff0be95ce093756ad" // 0.5.0
 	module   = "github.com/meshkv/meshkv"
 	root     = "../.."
 )

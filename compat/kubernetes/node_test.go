@@ -19,7 +19,7 @@ import (
 
 const (
 	nodeIP         = "192.168.77.1"
-	image          = "registry.example.com/meshkv:0.5.0" // as in the manual
+	image          = "registry.example.com/meshkv:0.6.0" // as in the manual
 	previousImage  = "registry.example.com/meshkv:0.4.0"
 	previousCommit = "41740053"
 	volumes        = 60

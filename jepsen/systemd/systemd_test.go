@@ -190,7 +190,7 @@ func TestOneHost(t *testing.T) {
 	h.expect(unitState, "^inactive$")
 	h.expect("meshkv version -o raw", "^"+sourceVersion(t)+`($|\+)`)
 	h.expect("dpkg-query --show --showformat '${Version}' meshkv", "^"+sourceVersion(t)+`~\d{10}\b`)
-	h.run("dpkg --compare-versions $(dpkg-deb --field dist/*amd64.deb Version) gt 0.4.0") // a package from a tag
+	h.run("dpkg --compare-versions $(dpkg-deb --field dist/*amd64.deb Version) gt 0.5.0") // a package from a tag
 	h.run("cd /usr/share; ls doc/meshkv/copyright meshkv/monitoring/alerts.yaml meshkv/monitoring/dashboard.json man/man1/meshkv-agent.1.gz")
 	h.run("cd /usr/share/doc/meshkv; ls README.md docs/cli.md docs/images/architecture.svg && meshkv --help | grep -x \"Manual: $PWD/README.md\"")
 	h.expect("cmp packaging/meshkv.toml /etc/meshkv.toml; stat -c '%U:%G %a' /etc/meshkv.toml", "^root:meshkv 640$")
