@@ -11,10 +11,15 @@ import (
 	"github.com/meshkv/meshkv/trust"
 )
 
-// The roster that version 0.4.0 stored has no format number. It opens, and the signature of its
-// host still matches the host's statement.
+// The rosters that releases stored open, and the signatures of their hosts still match the hosts'
+// statements. That of version 0.4.0 has no format number.
 func TestReleasedRoster(t *testing.T) {
-	const dir = "../../jepsen/upgrade/testdata/0.4.0-secured"
+	for dataset, networks := range map[string]int{"0.4.0-secured": 0, "0.5.0-secured": 1} {
+		t.Run(dataset, func(t *testing.T) { checkReleasedRoster(t, "../../jepsen/upgrade/testdata/"+dataset, networks) })
+	}
+}
+
+func checkReleasedRoster(t *testing.T, dir string, networks int) {
 	r, err := loadRoster(dir)
 	if err != nil || len(r.Hosts) != 1 || r.Owners[r.Hosts[0].Subnet].Name != "n1" {
 		t.Fatalf("got %+v, %v; want the host n1 and its subnet", r, err)
@@ -25,8 +30,8 @@ func TestReleasedRoster(t *testing.T) {
 	}
 	ca, _ := pem.Decode(text)
 	r.setVerifier(&trust.Verifier{Authorities: [][]byte{ca.Bytes}})
-	if rejected := r.update(r.Hosts[0], r.Hosts); len(rejected) > 0 || len(r.Hosts) != 1 {
-		t.Errorf("rejected %v, admitted %+v; want n1 admitted", rejected, r.Hosts)
+	if rejected := r.update(r.Hosts[0], r.Hosts); len(rejected) > 0 || len(r.Hosts) != 1 || len(r.Hosts[0].Named.Networks) != networks {
+		t.Errorf("rejected %v, admitted %+v; want n1 admitted with %d named networks", rejected, r.Hosts, networks)
 	}
 	if text, _ := json.Marshal(r); !strings.HasPrefix(string(text), `{"format":2,`) {
 		t.Errorf("the roster is stored as %.20s, want format 2", text)

@@ -187,10 +187,19 @@ func findField(text, name string) string {
 }
 
 // shellFunctions precede each command. "start" runs a command in the background until it has
-// printed something. "stop" terminates that command, and has its exit code and first line.
+// printed something. "stop" terminates that command, and has its exit code and first line. "synced"
+// runs a command beside a "files sync" that is up to date, and that rejects files with the word "bad".
 const shellFunctions = `
 start() { : >started; "$@" >started & while [ ! -s started ] && kill -0 $!; do sleep 0.02; done; }
 stop() { kill $!; wait $!; code=$?; head -n 1 started; return $code; }
+synced() {
+	meshkv files sync deploy/site live --host web --check '! grep bad conf.d/a' --reload true --command-timeout 50s >&2 &
+	until meshkv files status deploy/site | grep -q '"ok"'; do kill -0 $! || return; sleep 0.05; done
+	"$@"; code=$?
+	kill $!; wait $!
+	until meshkv files status deploy/site | grep -q '"unreachable"'; do sleep 0.05; done
+	return $code
+}
 `
 
 func (x *caller) shell(ctx context.Context, a *agents.Agent, c tableCall) (outcome, string) {

@@ -39,10 +39,11 @@ var (
 	v020 = release{"0.2.0", released020, "0.2"}
 	v030 = release{"0.3.0", released030, "0.3"}
 	v040 = release{"0.4.0", released040, "0.4"}
+	v050 = release{"0.5.0", released050, "0.5"}
 )
 
 // releases lists the releases, oldest first.
-var releases = []release{v010, v020, v030, v040}
+var releases = []release{v010, v020, v030, v040, v050}
 
 // currentProtocol is the protocol version of the working tree.
 var currentProtocol = protocol.Version(protocol.Latest)

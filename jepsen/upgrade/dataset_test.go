@@ -31,6 +31,9 @@ type dataset struct {
 	// undo means that the dataset also has what version 0.4.0 added: the history of an eventual
 	// keyspace, a service with tagged addresses, and a container network with WireGuard.
 	undo bool
+	// files means that the dataset also has what version 0.5.0 added: a push and its synced directory,
+	// erasures, removed keyspaces, Consul prefixes, a service with named ports, and a named container network.
+	files bool
 }
 
 var datasets = []dataset{
@@ -39,6 +42,7 @@ var datasets = []dataset{
 	{name: "0.2.0-secured", commit: released020, snapshotVersion: 2, secured: true, backup: true},
 	{name: "0.3.0-secured", commit: released030, snapshotVersion: 4, ownSnapshotVersion: 3, secured: true, backup: true, extended: true},
 	{name: "0.4.0-secured", commit: released040, snapshotVersion: 4, ownSnapshotVersion: 3, secured: true, backup: true, extended: true, undo: true},
+	{name: "0.5.0-secured", commit: released050, snapshotVersion: 5, secured: true, backup: true, extended: true, undo: true, files: true},
 }
 
 // revokedNode is the node that a secured dataset has revoked. Only its key and
@@ -47,6 +51,15 @@ const revokedNode = "n3"
 
 // taggedService is a registration that needs version 0.4.0, and format 2 of service definitions.
 const taggedService = `{"name":"web","port":8081,"tagged_addresses":{"wan":{"address":"192.0.2.7","port":443}}}`
+
+// serviceWithPorts is a registration that needs version 0.5.0, and format 3 of service definitions.
+const serviceWithPorts = `{"name":"web","ports":[{"name":"http","port":8082,"default":true},{"name":"admin","port":8083}]}`
+
+// The directory deploy/site of a dataset has one file.
+const (
+	pushedFile = "conf.d/site.conf"
+	pushedText = "listen 8080;\n"
+)
 
 func (d dataset) path(file string) string { return filepath.Join("testdata", d.name, file) }
 

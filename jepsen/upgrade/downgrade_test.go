@@ -15,8 +15,7 @@ import (
 
 // A cluster that has finished its upgrade goes back to the last release, node by node and under
 // load. It stays one cluster, loses no data, and keeps every feature of that release. The release
-// cannot read the newer history, and starts its own. It does read the export and the backup that
-// the newer version wrote.
+// reads the history, the export and the backup that the newer version wrote.
 func TestDowngradeToLastRelease(t *testing.T) {
 	t.Parallel()
 	before, now := released[releases[len(releases)-1].commit].Path(t), current.Path(t)
@@ -42,11 +41,13 @@ func TestDowngradeToLastRelease(t *testing.T) {
 	export, backup := filepath.Join(t.TempDir(), "export"), filepath.Join(t.TempDir(), "backup")
 	must(t, os.WriteFile(export, []byte(c.meshkv(first, now, "export", "--all", "--partial")+"\n"), 0o600))
 	c.meshkv(first, now, "backup", backup)
+	saved := time.Now().UTC().Format(time.RFC3339Nano)
 	c.meshkv(first, now, "put", "notes/k", "changed", "--acks", "all")
 
 	for _, n := range slices.Backward(c.Nodes) {
 		roll(n, before)
 		c.expect(n, "tagged_addresses", "service", "ls", "--local", "-o", "json")
+		c.expect(n, `"ports"`, "service", "ls", "--local", "-o", "json")
 		c.useFeatures(n)
 		c.useFeatures(first)
 	}
@@ -56,8 +57,9 @@ func TestDowngradeToLastRelease(t *testing.T) {
 	downgraded := time.Now().UTC().Format(time.RFC3339Nano)
 	c.meshkv(first, before, "put", "notes/k", "changed again", "--acks", "all")
 	if got := c.meshkv(first, before, "get", "notes/k", "--at", downgraded); got != "changed" {
-		t.Errorf("the new history has %q, want the value at the time of the downgrade", got)
+		t.Errorf("the history has %q, want the value at the time of the downgrade", got)
 	}
+	c.expect(first, "saved", "get", "notes/k", "--at", saved)
 
 	for _, command := range [][]string{{"import", "--all", export}, {"restore", backup, "--no-security"}} {
 		empty := startCluster(t, lab.Options{Nodes: 3, Servers: 3, Binary: before, Plain: true})
@@ -78,6 +80,7 @@ func (c *cluster) useLocalFeatures(n *lab.Node) {
 func (c *cluster) useFeatures(n *lab.Node) {
 	c.t.Helper()
 	c.useLocalFeatures(n)
+	must(c.t, n.Do(c.ctx, "PUT", "/v1/local/services/ports", serviceWithPorts, nil))
 	c.meshkv(n, n.Binary, "put", "notes/expiring", "v")
 	c.meshkv(n, n.Binary, "expire", "notes/expiring", "48h")
 	c.meshkv(n, n.Binary, "put", strong+"/expiring", "v", "--ttl", "48h")

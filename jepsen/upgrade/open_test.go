@@ -4,19 +4,24 @@ import (
 	"archive/tar"
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/cli/files"
+	"github.com/meshkv/meshkv/internal/cli/files/livedir"
 	"github.com/meshkv/meshkv/internal/containernet"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
@@ -37,6 +42,11 @@ func TestOpenReleasedDirectories(t *testing.T) {
 				}
 				if d.undo {
 					s.checkHistory()
+				}
+				if d.files {
+					s.checkErasures()
+					s.checkConsulPrefixes()
+					s.checkPush()
 				}
 				if d.secured {
 					s.checkSecurityRecords()
@@ -119,16 +129,26 @@ func reopen(t *testing.T, c *nodetest.Cluster, d dataset) *reopened {
 func (s *reopened) machine(cfg node.Config) *nodetest.Machine {
 	m := s.cluster.NewMachine(cfg)
 	must(s.t, os.MkdirAll(m.Disk.Dir, 0o700))
-	archive := tar.NewReader(s.dataset.gunzip(s.t, cfg.Name+".tar.gz"))
+	s.extract(cfg.Name+".tar.gz", m.Disk.Dir)
+	return m
+}
+
+// extract unpacks an archive of the dataset into dir.
+func (s *reopened) extract(file, dir string) {
+	archive := tar.NewReader(s.dataset.gunzip(s.t, file))
 	for {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
-			return m
+			return
 		}
 		must(s.t, err)
-		path, perm := filepath.Join(m.Disk.Dir, h.Name), h.FileInfo().Mode().Perm()
+		path, perm := filepath.Join(dir, h.Name), h.FileInfo().Mode().Perm()
 		if h.Typeflag == tar.TypeDir {
 			must(s.t, os.MkdirAll(path, perm))
+			continue
+		}
+		if h.Typeflag == tar.TypeSymlink {
+			must(s.t, os.Symlink(h.Linkname, path))
 			continue
 		}
 		data, err := io.ReadAll(archive)
@@ -224,11 +244,79 @@ func (s *reopened) checkHistory() {
 	}
 }
 
+// checkErasures checks that the erasures are finished, that the interrupted one continues, and that
+// the removed keyspaces have their copies.
+func (s *reopened) checkErasures() {
+	for _, ks := range []string{"things", "locks"} {
+		e, err := s.server.Node.Erasure(s.t.Context(), ks, "secret")
+		if err != nil || !e.Done() {
+			s.t.Errorf("stored erasure in %s: got %+v, %v; want it done", ks, e, err)
+		}
+	}
+	nodetest.Await(s.t, "the interrupted erasure is done", func() bool {
+		e, err := s.server.Node.Erasure(s.t.Context(), "own", "secret")
+		return err == nil && e.Done()
+	})
+	for _, ks := range []string{"removed-eventual", "removed-strong"} {
+		removed, err := s.server.Node.RemovedKeyspaces(s.t.Context(), ks)
+		if err != nil || len(removed) != 1 || len(removed[0].Copies) == 0 || removed[0].Copies[0].Writes == 0 {
+			s.t.Errorf("stored removal of %s: got %+v, %v; want one, with a copy of its writes", ks, removed, err)
+		}
+	}
+}
+
+// checkConsulPrefixes checks that the moved prefixes are still mounted and fenced. One fence is
+// in a Raft snapshot, and the other in the journal.
+func (s *reopened) checkConsulPrefixes() {
+	for _, ks := range []string{"snapshotted", "journaled"} {
+		var info client.KeyspaceInfo
+		s.call("GET", "/v1/keyspaces/"+ks, "", &info)
+		if info.ConsulPrefix != ks+"/" {
+			s.t.Errorf("%s serves the Consul prefix %q, want %s/", ks, info.ConsulPrefix, ks)
+		}
+		if a := s.request(s.server, s.info.AdminToken, "PUT", "/v1/kv/own/"+ks+"/key", "v"); a.Status != http.StatusConflict {
+			s.t.Errorf("writing behind the fence of %s/: %d %s, want a conflict", ks, a.Status, a.Body)
+		}
+	}
+}
+
+// checkPush checks that the stored directory is intact, and that a new host can apply the stored push.
+func (s *reopened) checkPush() {
+	if runtime.GOOS == "windows" {
+		return // it has no "files sync"
+	}
+	source, stored, empty := files.Address{Keyspace: "deploy", Name: "site"}, s.t.TempDir(), s.t.TempDir()
+	s.extract("synced.tar.gz", stored)
+	dir, err := livedir.Open(stored, source.String(), livedir.Options{})
+	must(s.t, err)
+	defer dir.Close()
+	missing, err := dir.Repair()
+	if err != nil || len(missing) > 0 || !dir.Intact() || dir.State().Live.Files != 1 {
+		s.t.Errorf("stored directory: got %+v without %q, %v; want an intact push of one file", dir.State(), missing, err)
+	}
+
+	c := s.server.Client(&client.DialOptions{AccessToken: s.info.AdminToken})
+	ctx, cancel := context.WithTimeout(s.t.Context(), 3*time.Second)
+	defer cancel()
+	must(s.t, files.Sync(ctx, files.SyncOptions{
+		Source: source, Dir: empty, Host: "new", Logger: slog.New(slog.NewTextHandler(s.t.Output(), nil)),
+		Dial: func(context.Context) (files.Node, error) { return c, nil },
+	}))
+	for _, dir := range []string{stored, empty} {
+		if got, err := os.ReadFile(filepath.Join(dir, pushedFile)); string(got) != pushedText {
+			s.t.Errorf("pushed file: got %q, %v; want %q", got, err, pushedText)
+		}
+	}
+}
+
 // checkService checks that the server has registered its stored services again.
 func (s *reopened) checkService() {
 	instances := `{"service":{"id":"web-1","name":"web","port":8080,"tags":["v1"],"meta":{"zone":"a"}},"checks":[{"id":"service:web-1"}]}`
 	if s.dataset.undo {
 		instances += `,{"service":` + taggedService + `}`
+	}
+	if s.dataset.files {
+		instances += `,{"service":` + serviceWithPorts + `}`
 	}
 	want := `{"instances":[` + instances + `]}`
 	got := s.request(s.server, s.info.AdminToken, "GET", "/v1/local/services", "")

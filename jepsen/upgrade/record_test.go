@@ -143,8 +143,17 @@ func recordDataset(t *testing.T, d dataset) {
 	if d.extended {
 		r.writeExtensions()
 	}
+	if d.files {
+		r.writeErasures()
+	}
 	if d.snapshotVersion > 0 {
 		r.writeSnapshots(d.snapshotVersion)
+	}
+	synced := t.TempDir()
+	if d.files {
+		r.moveConsulPrefix("journaled")
+		r.writePush(synced)
+		r.write(call{"PUT", "/v1/local/services/web-3", serviceWithPorts})
 	}
 	info := clusterInfo{Server: r.server.Name, Member: r.member.Name}
 	if d.secured {
@@ -182,7 +191,12 @@ func recordDataset(t *testing.T, d dataset) {
 	if d.extended {
 		recordNetworkState(t, d, r.binary)
 	}
-	must(t, r.server.Kill())
+	if d.files {
+		r.archive(d.path("synced.tar.gz"), synced, ".")
+		r.killDuringErasure()
+	} else {
+		must(t, r.server.Kill())
+	}
 	must(t, r.member.Stop())
 	for _, n := range all {
 		dir := "."
@@ -191,8 +205,7 @@ func recordDataset(t *testing.T, d dataset) {
 		} else if n != r.server && n != r.member {
 			continue
 		}
-		_, err := agents.Output(exec.CommandContext(c.ctx, "tar", "-czf", d.path(n.Name+".tar.gz"), "--owner=0", "--group=0", "--exclude=meshkv.sock", "-C", n.Data(), dir))
-		must(t, err)
+		r.archive(d.path(n.Name+".tar.gz"), n.Data(), dir)
 	}
 
 	writeCompressed(t, d.path("answers.json.gz"), answers)
@@ -200,6 +213,12 @@ func recordDataset(t *testing.T, d dataset) {
 	text, err := json.MarshalIndent(info, "", " ")
 	must(t, err)
 	must(t, os.WriteFile(d.path("cluster.json"), append(text, '\n'), 0o644))
+}
+
+// archive writes the directory dir of parent to a gzipped tar file.
+func (r *recorder) archive(file, parent, dir string) {
+	_, err := agents.Output(exec.CommandContext(r.ctx, "tar", "-czf", file, "--owner=0", "--group=0", "--exclude=meshkv.sock", "-C", parent, dir))
+	must(r.t, err)
 }
 
 // writeCompressed writes v to a file as gzipped JSON.
@@ -261,6 +280,69 @@ func (r *recorder) writeHistory() time.Time {
 	return at
 }
 
+// writeErasures erases a key and removes a keyspace, in each mode. The erasure moves the
+// snapshots of "locks" to version 5.
+func (r *recorder) writeErasures() {
+	for _, key := range []string{"things/secret", "locks/secret"} {
+		r.cli("put", key, "leaked")
+		r.cli("put", key, "replaced")
+		r.cli("erase", key, "--yes")
+	}
+	must(r.t, r.CreateStrong(r.ctx, "removed-strong", 3, waitTimeout))
+	for _, ks := range []string{"removed-eventual", "removed-strong"} {
+		r.cli("put", ks+"/key", "restorable")
+		r.cli("keyspace", "set", ks, "--history", "48h") // the default of a strong keyspace ends before the tests start
+		r.cli("keyspace", "rm", ks)
+	}
+}
+
+// killDuringErasure kills the server while its journal has the Raft command of an erasure. A finished
+// erasure replaces the journal with a snapshot, so files take the place of the snapshots' directories meanwhile.
+func (r *recorder) killDuringErasure() {
+	dirs, err := filepath.Glob(filepath.Join(r.server.Data(), "strong/groups/*/snapshots"))
+	must(r.t, err)
+	for _, dir := range dirs {
+		must(r.t, errors.Join(os.Rename(dir, dir+".moved"), os.WriteFile(dir, nil, 0o600)))
+	}
+	r.cli("put", "own/secret", "leaked")
+	r.cli("del", "own/secret")
+	at, err := client.Dial(r.ctx, r.socket(), nil)
+	must(r.t, err)
+	defer at.Close()
+	_, err = at.Erase(r.ctx, "own", "secret")
+	must(r.t, err)
+	r.converge("_keyspaces") // the member stores the record of the erasure
+	must(r.t, r.server.Kill())
+	for _, dir := range dirs {
+		must(r.t, errors.Join(os.Remove(dir), os.Rename(dir+".moved", dir)))
+	}
+}
+
+// socket returns the address of a secured server's admin socket.
+func (r *recorder) socket() string { return "unix://" + filepath.Join(r.server.Data(), "meshkv.sock") }
+
+// moveConsulPrefix moves the prefix NAME/ of the strong keyspace "own" to the eventual keyspace NAME.
+func (r *recorder) moveConsulPrefix(name string) {
+	r.cli("put", "own/"+name+"/key", "moved")
+	r.cli("keyspace", "set", name, "--consul-keyspace", "own", "--consul-prefix", name+"/")
+	r.paths = append(slices.Clone(r.paths), "/v1/keys/"+name+"?values")
+}
+
+// writePush pushes a directory, and syncs it to dir.
+func (r *recorder) writePush(dir string) {
+	source := r.t.TempDir()
+	file := filepath.Join(source, pushedFile)
+	must(r.t, os.MkdirAll(filepath.Dir(file), 0o755))
+	must(r.t, os.WriteFile(file, []byte(pushedText), 0o644))
+	r.cli("files", "push", source, "deploy/site", "--wait", "0")
+	sync, err := agents.Start(exec.Command(r.binary, "files", "sync", "deploy/site", dir, "--addr", r.socket()), "")
+	must(r.t, err)
+	defer sync.Kill()
+	must(r.t, r.Await(r.ctx, []*lab.Node{r.server}, waitTimeout, "apply the push", func(*lab.Node) (bool, error) {
+		return findField(r.cli("files", "status", "deploy/site", "-o", "json"), "state") == "ok", nil
+	}))
+}
+
 // networkScript prepares an empty network namespace for a container network of one host.
 const networkScript = `
 ip link set lo up
@@ -290,11 +372,20 @@ until grep -qs signature net/peers.json; do kill -0 $!; sleep 0.1; done
 "$0" ca show --data-dir data -o raw >net/ca.pem
 `
 
+// namedNetworkScript continues wireGuardScript until the host has stored a named network.
+const namedNetworkScript = `
+"$0" net create shop
+until grep -qs shop net/state.json && grep -qs shop net/peers.json; do kill -0 $!; sleep 0.1; done
+`
+
 // recordNetworkState stores the files of "meshkv net run". It needs root.
 func recordNetworkState(t *testing.T, d dataset, binary string) {
 	script, files := vxlanScript, []string{"state.json"}
 	if d.undo {
 		script, files = wireGuardScript, append(files, "peers.json", "ca.pem")
+	}
+	if d.files {
+		script += namedNetworkScript
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*waitTimeout)
 	defer cancel()
@@ -328,6 +419,9 @@ func (r *recorder) writeSnapshots(version int) {
 		file := filepath.Join(r.t.TempDir(), "backup")
 		r.cli("backup", file, "--keyspaces", "own")
 		r.cli("restore", file, "--wins", "backup")
+	}
+	if version >= 5 { // a fence moves "own" to version 5
+		r.moveConsulPrefix("snapshotted")
 	}
 	r.converge("things")
 

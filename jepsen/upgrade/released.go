@@ -16,4 +16,9 @@ const (
 	released030 = "137307f1004d68cf59c34532e9373428e7c57285"
 	// released040 is version 0.4.0.
 	released040 = "4174005396db81f5574868abfeef76d6b3d2bb98"
+	// released050 is version 0.5.0.
+	released050 = "85d5c32251648d2a5605dc5ff0be95ce093756ad"
 )
+
+// LastRelease is the commit of the newest release.
+const LastRelease = released050

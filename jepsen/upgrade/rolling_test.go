@@ -29,6 +29,8 @@ func TestRollingUpgrade(t *testing.T) {
 		{name: "0.3.0", from: v030},
 		{name: "0.4.0-secured", from: v040, secured: true},
 		{name: "0.4.0", from: v040},
+		{name: "0.5.0-secured", from: v050, secured: true},
+		{name: "0.5.0", from: v050},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if tc.long {

@@ -12,7 +12,7 @@ import (
 )
 
 // checkServices checks that an upgraded node rejects registrations with a clear error while
-// any member is older than 0.3.0, or than 0.4.0 for tagged addresses, and accepts them afterwards.
+// any member is older than the release that introduced their fields, and accepts them afterwards.
 func (c *cluster) checkServices(n *lab.Node, from release) {
 	c.t.Helper()
 	at, err := n.Client(c.ctx)
@@ -24,6 +24,7 @@ func (c *cluster) checkServices(n *lab.Node, from release) {
 	}{
 		{v030, client.Service{Name: "web"}},
 		{v040, client.Service{Name: "tagged", TaggedAddresses: map[string]client.ServiceAddress{"wan": {Address: "192.0.2.7"}}}},
+		{v050, client.Service{Name: "ports", Ports: []client.ServicePort{{Name: "http", Port: 80, Default: true}}}},
 	} {
 		err := at.Services().Register(c.ctx, tc.service, nil)
 		rejected := errors.Is(err, client.ErrBadRequest) && strings.Contains(err.Error(), "on every member")
