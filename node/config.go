@@ -167,7 +167,8 @@ type Config struct {
 	// leases. It is between 4 s and 5 minutes. Default 3.6 s.
 	FailureTimeout time.Duration
 	// StartupWait is how long a request to the API waits for Start to finish before it gets status
-	// 503. Health probes do not wait. Default 3 s. If it is negative, there is no limit.
+	// 503. Default 3 s. If it is negative, there is no limit. Health probes wait only if they use
+	// TLS while the node has no certificate yet.
 	StartupWait time.Duration
 	// ShutdownTimeout is the deadline for all phases of a shutdown together. Default:
 	// DefaultShutdownTimeout, or 25 s for a node without a disk under [Run].

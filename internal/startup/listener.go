@@ -8,6 +8,7 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -210,10 +211,11 @@ func (l *Listener) await(ctx context.Context, c *replayConn, event <-chan struct
 	c.SetReadDeadline(time.Time{})
 	var reader sync.WaitGroup
 	reader.Go(func() {
-		if c.fill(maxReadAhead) == nil {
+		err := c.fill(maxReadAhead)
+		if err == nil {
 			return
 		}
-		if len(c.unread) > 0 { // a client such as nc closes only its own direction, and still reads
+		if errors.Is(err, io.EOF) && len(c.unread) > 0 { // a client such as nc closes only its own direction, and still reads
 			_ = wait.Sleep(ctx, defaultWait) // either outcome ends the wait
 		}
 		cancel()
