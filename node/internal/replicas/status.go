@@ -3,10 +3,10 @@ package replicas
 import (
 	"cmp"
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -36,7 +36,7 @@ type view struct {
 
 	// mu serializes the steps of all state machines of package knowledge, and protects them. It is
 	// acquired before Set.mu.
-	mu      sync.Mutex
+	mu      iomutex.Mutex
 	machine knowledge.Node
 }
 
