@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
@@ -11,7 +12,6 @@ import (
 	"go/types"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"reflect"
 	"regexp"
@@ -20,7 +20,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshkv/meshkv/internal/testutil/agents"
+	"github.com/meshkv/meshkv/internal/testutil/gosource"
 )
 
 const module = "github.com/meshkv/meshkv/"
@@ -42,17 +42,16 @@ type listedPackage struct {
 
 // newSource returns a source for the packages that the formats name.
 func newSource(t *testing.T, formats []format) *source {
-	args := []string{"list", "-deps", "-export", "-json=ImportPath,Dir,Export,GoFiles"}
+	args := []string{"-deps", "-export", "-json=ImportPath,Dir,Export,GoFiles"}
 	for _, f := range formats {
 		for _, name := range slices.Concat(f.json, f.binary) {
 			path, _, _ := strings.Cut(name, ".")
 			args = append(args, module+path)
 		}
 	}
-	out, err := agents.Output(exec.CommandContext(t.Context(), "go", args...))
-	must(t, err)
+	out := gosource.List(t, args...)
 	s := &source{fset: token.NewFileSet(), listed: make(map[string]listedPackage), checked: make(map[string]*types.Package)}
-	for in := json.NewDecoder(strings.NewReader(out)); in.More(); {
+	for in := json.NewDecoder(bytes.NewReader(out)); in.More(); {
 		var p listedPackage
 		must(t, in.Decode(&p))
 		s.listed[p.ImportPath] = p

@@ -11,10 +11,13 @@ package main
 
 import (
 	"bufio"
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +27,7 @@ import (
 const statusInterval = 20 * time.Second
 
 func main() {
+	signal.Notify(make(chan os.Signal, 1), os.Interrupt) // Ctrl-C ends go test, and run must still finish
 	if !run(os.Args[1:], os.Stdout) {
 		os.Exit(1)
 	}
@@ -47,7 +51,15 @@ func run(args []string, out io.Writer) bool {
 	}
 	r := newReport(out, countPackages(args))
 	r.follow(events)
-	return r.summarize(cmd.Wait())
+	err = cmd.Wait()
+	if !slices.ContainsFunc(args, disablesCache) {
+		edited, touchErr := touchEditedSince(cmp.Or(dir, "."), r.start)
+		err = errors.Join(err, touchErr)
+		if len(edited) > 0 {
+			r.printf("%s changed during the run, so the result may be out of date\n", edited[len(edited)-1])
+		}
+	}
+	return r.summarize(err)
 }
 
 // countPackages returns the number of packages that args name, or 0 if a pattern hides it.

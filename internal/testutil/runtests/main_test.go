@@ -19,6 +19,15 @@ var sample = map[string]string{
 		import "testing"
 		func TestPass(t *testing.T) { t.Log("log of a passing test") }
 		func TestSkip(t *testing.T) { t.Skip("SKIPPED: there is no helm") }`,
+	"edited/page": "right",
+	// The test breaks its input after it has read it. Go caches nothing if an input is less than 2 s old.
+	"edited/a_test.go": `package edited
+		import ("os"; "testing"; "time")
+		func TestPage(t *testing.T) {
+			if page, _ := os.ReadFile("page"); string(page) != "right" { t.Fatal("broken page") }
+			os.WriteFile("page", []byte("wrong"), 0o600)
+			time.Sleep(2100 * time.Millisecond)
+		}`,
 	"failing/a_test.go": `package failing
 		import "testing"
 		func TestPass(t *testing.T) { t.Log("log of a passing test") }
@@ -49,6 +58,8 @@ func TestRun(t *testing.T) {
 		{"./untested ./passing -count 1", true, []string{"ok   sample/passing", "[1/1]", "skipped in sample/passing: SKIPPED: there is no helm", "PASS: 1 tests passed, 0 failed and 1 skipped in 1 packages"}},
 		{"./passing", true, nil},
 		{"./passing", true, []string{"cached: 1 packages", "SKIPPED: there is no helm", "PASS: 1 tests passed, 0 failed and 1 skipped in 1 packages"}},
+		{"./edited", true, []string{"page changed during the run"}},
+		{"./edited", false, []string{"broken page"}},
 		{"./failing", false, []string{"log of the parent", "wrong answer", "written to stderr", "failed: sample/failing TestFail\n", "FAIL: 2 tests passed, 1 failed"}},
 		{"./crashing", false, []string{"log before the crash", "panic: out of bounds", "failed: sample/crashing"}},
 		{"./broken", false, []string{"undefined: undeclared", "failed: sample/broken"}},
