@@ -4,11 +4,21 @@ export CGO_ENABLED = 0
 export GOFLAGS := $(shell go env GOFLAGS) -trimpath -tags=grpcnotrace
 INTEGRATION = -tags integration,grpcnotrace
 
+# Less garbage collection, in the tests and in the Go tools that build them; see docs/benchmarks.md.
+test test-harness test-full test-repeat test-race test-race-all test-newest api build lint: export GOGC ?= 400
+
 # go test with progress and a summary. The packages precede the flags.
 RUNTESTS = go run ./internal/testutil/runtests
 
 # "make lint" runs all checks of go vet. The subset in go test would analyze every dependency a second time.
 ONCE = -count 1 -vet=off
+
+# Go's test cache misses the variables that a test reads before it starts, so these turn the cache off.
+TEST_VARIABLES = $(filter-out RAPID_SEED=1,$(foreach v,$(filter MESH_LONG MESH_LOG MESH_UPDATE RAPID_%,$(.VARIABLES)),$v=$($v)))
+CACHED = $(if $(NO_TEST_CACHE)$(TEST_VARIABLES),$(ONCE),-vet=off)
+
+# The smallest size of each test, on one CPU: a simulated cluster wastes a second CPU on waking threads.
+QUICK = -short -cpu 1 -parallel 2
 
 # The race detector needs CGO_ENABLED=1. It crashes when a synctest bubble runs on several CPUs
 # (golang/go#78156), hence -cpu 1.
@@ -21,6 +31,9 @@ LINTED = bench compat/consul compat/etcd compat/redis .ci/apidiff
 
 FUZZTIME ?= 100000x
 
+# How long test-repeat runs, after it has compiled the tests.
+REPEAT_TIME ?= 20m
+
 # Runs of each benchmark in bench-compare.
 ROUNDS ?= 5
 
@@ -29,6 +42,8 @@ SIM_NODES ?= 10000
 SIM_SIZE ?= 256
 
 .PHONY: build demo test test-harness test-race test-smoke test-lean test-all test-processes test-clients test-race-all test-fleet
+.PHONY: test-full test-repeat test-containers test-packages test-upgrades test-faults
+.PHONY: test-release test-release-containers test-release-packages
 .PHONY: test-tags test-arm test-platforms test-newest campaign mutants race fuzz vulnerabilities lint api
 .PHONY: reference size bench bench-compare bench-fleet sim overlay-lab clean
 
@@ -39,8 +54,9 @@ demo: build ## a cluster of 5 nodes in one process, with a shell
 	bin/meshkv demo --nodes 5
 
 # The tiers of tests; see docs/design/testing.md. Property tests draw new seeds
-# only in the campaign, so that a commit that passes once keeps passing.
-test test-harness test-race test-race-all test-smoke test-processes test-arm test-newest test-all: export RAPID_SEED ?= 1
+# only in the campaign, so that a failure can be repeated.
+test: export RAPID_SEED ?= 1
+test-%: export RAPID_SEED ?= 1
 
 MODULE = github.com/meshkv/meshkv
 WORKSPACE = GOWORK='$(CURDIR)/.ci/valkeyrie.work'
@@ -54,46 +70,84 @@ NOT_HARNESS = jepsen/upgrade internal/testutil/nodetest
 
 # go test starts packages in the order of its arguments. The slowest go first, so that none of them runs alone at the end.
 SLOW = node internal/cli/commands gossip/mesh internal/cli/files internal/cli/cronlock internal/containernet jepsen/plans \
-	internal/endpoint/consul client internal/testutil/nodetest node/api storage
+	internal/endpoint/consul client/internal/fleettest internal/testutil/nodetest node/api storage
 
 # Each of these functions takes a list of import paths.
 harness = $(filter-out $(NOT_HARNESS:%=$(MODULE)/%),$(filter $(HARNESS:%=$(MODULE)/%),$1))
 product = $(filter-out $(call harness,$1),$1)
 slow-first = $(foreach p,$(SLOW:%=$(MODULE)/%),$(filter $p,$1)) $(filter-out $(SLOW:%=$(MODULE)/%),$1)
 
-test: ## the product's unit, property and whole-cluster tests; needs only Go
-	@$(WORKSPACE) $(RUNTESTS) $(call slow-first,$(call product,$(TESTED))) $(ONCE)
+test: ## the product's unit, property and whole-cluster tests that a change affects; needs only Go
+	@$(WORKSPACE) $(RUNTESTS) $(call slow-first,$(call product,$(TESTED))) $(CACHED) $(QUICK)
 
 test-harness: ## the tests of the fault harness, the simulators and the tooling
-	@$(RUNTESTS) $(call slow-first,$(call harness,$(TESTED))) $(ONCE)
+	@$(RUNTESTS) $(call slow-first,$(call harness,$(TESTED))) $(ONCE) $(QUICK)
+
+test-full: ## test and test-harness at their full size, on all CPUs
+	@$(WORKSPACE) $(RUNTESTS) $(call slow-first,$(TESTED)) $(ONCE)
+
+# The packages whose tests run nodes on the simulated network.
+SIMULATED = $(sort $(shell go list -e -f '{{range .TestImports}}{{$$.ImportPath}} {{println .}}{{end}}{{range .XTestImports}}{{$$.ImportPath}} {{println .}}{{end}}' ./... | \
+	awk '$$2 ~ "/(testnet|nodetest|clitest|strongtest|clustertest)$$" { print $$1 }'))
+
+test-repeat: ## repeats the cluster tests for REPEAT_TIME, and reports the failure rate and CPU time of each
+	@go run ./internal/testutil/repeat -short -for $(REPEAT_TIME) $(SIMULATED)
 
 # A package that imports neither context nor sync is a pure core or a simulator, unless it consists only of cluster tests.
-CLUSTER_TESTS = jepsen/plans internal/backup/backuptest internal/services/catalogtest node/strong/internal/spacetest
+CLUSTER_TESTS = client/internal/fleettest jepsen/plans internal/backup/backuptest internal/services/catalogtest node/strong/internal/spacetest
 CONCURRENT = $(CLUSTER_TESTS:%=$(MODULE)/%) \
 	$(or $(shell go list -e -f '{{range .Imports}}{{if eq . "context" "sync"}}{{println $$.ImportPath}}{{end}}{{end}}' ./...),$(error go list failed))
 
 test-race: ## the concurrent packages under the race detector
-	@CGO_ENABLED=1 $(RUNTESTS) $(call slow-first,$(filter $(CONCURRENT),$(TESTED))) $(ONCE) $(RACE)
+	@CGO_ENABLED=1 $(RUNTESTS) $(call slow-first,$(filter $(CONCURRENT),$(TESTED))) $(ONCE) $(RACE) -short
 
 SMOKE = EndpointsOfAgentProcess AgentSurvivesSIGHUPAndSIGPIPE KilledAgentKeepsDurablePuts CommandAsProcess \
 	SocketOfSecuredAgent UnderServiceManager LockChild LockChildWithNode LockIsHeldForWorkers \
-	RollingUpgrade/0.4.0-secured Replay ContainersAreCompiledOnlyWhereUsed MutantsCompile
+	RollingUpgrade/0.5.0-secured Replay ClientExamples ContainersAreCompiledOnlyWhereUsed ImportingNodeIsCheap MutantsCompile
 
 test-smoke: ## one real-process test per endpoint, signals, a rolling upgrade, and the releases' calls
-	.ci/real-time $(SMOKE)
+	.ci/real-time -run '$(SMOKE)' ./...
 
 test-lean: ## a node that was built without the optional parts, beside a complete agent
 	go vet -tags meshkv_lean,grpcnotrace ./compat/lean
 	$(RUNTESTS) ./compat/lean $(ONCE) -tags meshkv_lean,grpcnotrace
 
 # The parts of test-all, in order. Run ". .ci/tools" before you make one of them directly.
-PARTS = test-processes test-clients test test-harness test-race-all test-lean test-fleet test-tags test-arm test-platforms test-newest
+PARTS = test-full test-processes test-faults test-upgrades test-containers test-packages test-clients \
+	test-release test-release-containers test-release-packages \
+	test-repeat test-race-all test-lean test-fleet test-tags test-arm test-platforms test-newest
 
-test-all: ## installs the external programs, makes all PARTS, and fails if a test lacks a program; needs root
+test-all: ## installs the external programs, and makes the PARTS that have not passed at this commit; needs root
 	@.ci/all $(PARTS)
 
-test-processes: ## the tests tagged "integration": real processes, upgrades, containers and kernel faults
-	.ci/real-time
+# These five parts divide the tests that are tagged "integration".
+UPGRADES = $(MODULE)/jepsen/upgrade
+CONTAINERS = $(MODULE)/jepsen/containers
+PACKAGES = $(addprefix $(MODULE)/,jepsen/systemd compat/kubernetes packaging)
+OTHERS = $(filter-out $(UPGRADES) $(CONTAINERS) $(PACKAGES),$(shell go list -e $(INTEGRATION) ./...))
+
+test-processes: ## real processes, a browser, and other platforms under emulation
+	@.ci/real-time $(filter-out $(MODULE)/jepsen/%,$(OTHERS))
+
+test-faults: ## real processes under the faults of the kernel's network and disks
+	@.ci/real-time $(filter $(MODULE)/jepsen/%,$(OTHERS))
+
+test-upgrades: ## rolling upgrades from every release
+	.ci/real-time $(UPGRADES)
+
+test-containers: ## the container network under Docker and podman
+	.ci/real-time $(CONTAINERS)
+
+test-packages: ## the packages under systemd, and the Helm chart under Kubernetes
+	.ci/real-time $(PACKAGES)
+
+LAST_RELEASE = go run ./jepsen/internal/lastrelease
+
+test-release: ## the last release's manual, client tests and real-process tests, against this binary
+	$(LAST_RELEASE) manual clients processes
+
+test-release-containers test-release-packages: ## the rest of the last release's tests
+	$(LAST_RELEASE) $(@:test-release-%=%)
 
 test-clients: ## third-party clients of etcd, Consul and Redis
 	status=0; \
@@ -146,6 +200,7 @@ mutants: ## checks that the tests catch every deliberate bug
 	go test -count 1 $(INTEGRATION) -timeout 1h ./jepsen/mutants -run TestChecksAreNeeded -mutant all
 	go test -count 1 $(INTEGRATION) -timeout 1h ./jepsen/mutants -run TestOperatorCatchesMutants -mutant all
 	.ci/no-skips go run ./jepsen/cmd/jepsen mutants -jobs 3
+	$(LAST_RELEASE) -mutants
 
 race: ## the default tests five times under the race detector
 	CGO_ENABLED=1 $(RUNTESTS) ./... $(RACE) -vet=off -count 5 -timeout 30m
@@ -158,8 +213,9 @@ vulnerabilities: ## known vulnerabilities in dependencies; needs the internet
 	go run $(GOVULNCHECK) ./...
 
 # The linters for Python, JavaScript and the workflow come from ". .ci/tools".
-lint: ## gofmt, go vet, staticcheck, ruff, oxlint, actionlint, and the types of the web UI and the examples
+lint: ## gofmt, the rules for new code, go vet, staticcheck, ruff, oxlint, actionlint, and the types of the web UI and the examples
 	! gofmt -l . | grep .
+	go run ./internal/testutil/sourcecheck
 	$(WORKSPACE) go vet $(INTEGRATION) ./... ./valkeyrie/...
 	$(WORKSPACE) go run $(STATICCHECK) $(INTEGRATION) ./... ./valkeyrie/...
 	go -C valkeyrie list -deps -test ./... >/dev/null # checks its go.mod and go.sum without the workspace

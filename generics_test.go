@@ -48,3 +48,18 @@ func TestContainersAreCompiledOnlyWhereUsed(t *testing.T) {
 		}
 	}
 }
+
+// TestImportingNodeIsCheap limits the functions that a package compiles merely because it mentions a Node.
+func TestImportingNodeIsCheap(t *testing.T) {
+	const limit = 800
+	importer := listPackages(t, "-export", "./testdata/importer")[0]
+	symbols, err := exec.Command("go", "tool", "nm", importer.Export).Output()
+	if err != nil {
+		t.Fatal("go tool nm:", err)
+	}
+	functions := bytes.Count(symbols, []byte(" T "))
+	t.Logf("%d functions", functions)
+	if functions > limit {
+		t.Errorf("an importer of node compiles %d functions, want at most %d; \"go tool nm %s\" shows which generic types to hide", functions, limit, importer.Export)
+	}
+}

@@ -40,6 +40,7 @@ func TestAllResumes(t *testing.T) {
 	}{
 		{"a part fails", resumeSetup + "; echo false >bin/a", "a b", false},
 		{"a part skips a test", "echo echo SKIPPED >bin/a", "a", false},
+		{"another run accepted the skip", "MESH_ACCEPT_SKIPS=. .ci/all a", "a", false},
 		{"the rest passes", "rm bin/a", "a", true},
 		{"nothing is left", ":", "", true},
 		{"uncommitted change", "touch new", "a b", true},

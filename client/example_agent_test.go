@@ -13,8 +13,8 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/gosource"
 )
 
-// TestExamples runs each example that has an output against a new agent.
-func TestExamples(t *testing.T) {
+// TestClientExamples runs each example that has an output against a new agent.
+func TestClientExamples(t *testing.T) {
 	binary, err := agents.Binary(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// exampleAddrEnv holds the address of the agent that TestExamples has started for an example.
+// exampleAddrEnv holds the address of the agent that TestClientExamples has started for an example.
 const exampleAddrEnv = "MESH_EXAMPLE_ADDR"
 
 // TestMain skips the examples unless they have an agent of their own. They would otherwise

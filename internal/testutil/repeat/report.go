@@ -27,9 +27,10 @@ func report(tallies []*tally, dir string, out io.Writer) error {
 	slices.SortStableFunc(tallies, func(a, b *tally) int { return cmp.Compare(b.cpuPerRun(), a.cpuPerRun()) })
 	rows := []string{" CPU/run   runs  failed  test\n"}
 	var failed []string
-	runs := 0
+	runs, fewest := 0, tallies[0].runs
 	for _, t := range tallies {
 		runs += t.runs
+		fewest = min(fewest, t.runs)
 		rate := 100 * float64(t.failures) / float64(t.runs)
 		rows = append(rows, fmt.Sprintf("%7.2fs %6d %6.1f%%  %v\n", t.cpuPerRun().Seconds(), t.runs, rate, t.test))
 		if t.failures > 0 {
@@ -38,7 +39,7 @@ func report(tallies []*tally, dir string, out io.Writer) error {
 	}
 	table := filepath.Join(dir, "tests.txt")
 	fmt.Fprintf(out, "\n%s\n%s", strings.Join(rows[:min(len(rows), 1+costliest)], ""), strings.Join(failed, ""))
-	fmt.Fprintf(out, "%d runs of %d tests, and %d tests with failures; %s lists all tests\n", runs, len(tallies), len(failed), table)
+	fmt.Fprintf(out, "%d runs of %d tests (at least %d each), and %d tests with failures; %s lists all tests\n", runs, len(tallies), fewest, len(failed), table)
 	err := os.WriteFile(table, []byte(strings.Join(rows, "")), 0o644)
 	if len(failed) > 0 {
 		return errors.Join(errFailures, err)
