@@ -20,6 +20,9 @@ func TestThreeSites(t *testing.T) {
 	t.Parallel()
 	for name, secured := range map[string]bool{"open": false, "secured": true} {
 		t.Run(name, func(t *testing.T) {
+			if !secured {
+				tier.RequireFull(t)
+			}
 			t.Parallel()
 			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 				all := cluster.Form(nodetest.Shape{Servers: 3, Agents: 1, Secured: secured})

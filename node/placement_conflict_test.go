@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -16,6 +17,9 @@ func TestMovedNodeDoesNotFenceItsNewCluster(t *testing.T) {
 	t.Parallel()
 	for name, moves := range map[string]int{"server": 2, "agent": 3} {
 		t.Run(name, func(t *testing.T) {
+			if name == "agent" {
+				tier.RequireFull(t)
+			}
 			t.Parallel()
 			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 				former := c.Form(nodetest.Shape{Servers: 3, Agents: 1})

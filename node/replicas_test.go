@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -252,7 +253,7 @@ func TestRunReplacesReplicasWithoutDisks(t *testing.T) {
 			start()
 		}
 		await("ready", 3)
-		for round := range 20 {
+		for round := range tier.Short(4, 20) {
 			if round%2 == 1 {
 				stops[round]() // the second call returns the same result
 			}

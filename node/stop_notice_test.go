@@ -7,13 +7,14 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // Every member learns of a clean stop at once, also without a link to the node. The node's
 // ephemeral keys stay visible until it counts as failed.
 func TestCleanStopIsAnnounced(t *testing.T) {
 	t.Parallel()
-	for _, size := range []int{3, 24} {
+	for _, size := range []int{3, tier.Short(19, 24)} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 				all := cluster.Form(nodetest.Shape{Agents: size})

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // merged returns the key after concurrent commands, which all started from the state
@@ -178,7 +180,7 @@ func (s *expirySchedule) round() {
 // the conflict rules say, whatever earlier conflicts have left behind.
 func TestExpirySchedules(t *testing.T) {
 	first := firstSeed(t)
-	for i := range *schedules {
+	for i := range tier.Short(200, *schedules) {
 		seed := first + uint64(i)
 		s := &expirySchedule{expiryWorld: newExpiryWorld(seed), set: seed%2 == 0}
 		for step := range *steps / 8 {

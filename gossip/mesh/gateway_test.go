@@ -123,6 +123,9 @@ func TestGateways(t *testing.T) {
 		}, [][2]string{{"gw2", ""}, {"b1", "gw2"}, {"b2", "gw2"}, {"gw1", "gw2"}, {"a1", "gw1"}, {"a2", "gw1"}}, 15 * time.Second},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
+			if tc.name == "three sites, secured and one by one" || tc.name == "two gateways" {
+				tier.RequireFull(t)
+			}
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				c := newSecuredCluster(t)
@@ -405,6 +408,9 @@ func TestDistantGateways(t *testing.T) {
 	for _, rtt := range []time.Duration{260 * time.Millisecond, 500 * time.Millisecond} {
 		for _, chain := range [][]string{{"s", "gw", "a"}, {"s", "gw1", "gw2", "a"}} {
 			t.Run(fmt.Sprint(chain, rtt), func(t *testing.T) {
+				if rtt < 500*time.Millisecond {
+					tier.RequireFull(t)
+				}
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
 					c := newSecuredCluster(t)

@@ -132,7 +132,7 @@ func (h manyHosts) LookupNetIP(context.Context, string, string) ([]netip.Addr, e
 // address. In any start order, they form one cluster soon after the last start.
 func TestOneClusterInAnyOrder(t *testing.T) {
 	random := tier.Rand(t)
-	for run := range *starts {
+	for run := range tier.Short(1, *starts) {
 		t.Run(fmt.Sprint(run), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/gossip/overlay"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -60,6 +61,9 @@ func TestSlownessIsNotEvidenceOfNAT(t *testing.T) {
 		{"large cluster, some starved, secured", true, 20, 5},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
+			if tc.secured && tc.nodes > 8 {
+				tier.RequireFull(t)
+			}
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				c := newSecuredCluster(t)

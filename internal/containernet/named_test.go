@@ -108,7 +108,7 @@ func TestNamedNetworksInPartitions(t *testing.T) {
 		server, hosts := newWireGuardHosts(t, c, 4)
 		server.Crash()
 		counts := map[string]int{}
-		for range tier.Size(100, 2000) {
+		for range tier.Size(tier.Short(50, 100), 2000) {
 			h, name := hosts[random.IntN(len(hosts))], fmt.Sprint("net", random.IntN(3))
 			step := []string{"create", "create", "create", "remove", "remove", "remove", "partition", "partition", "heal", "kill", "run"}[random.IntN(11)]
 			switch step {

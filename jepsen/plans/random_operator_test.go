@@ -27,7 +27,7 @@ func TestRandomOperator(t *testing.T) {
 		checkPlan(t, parsePlan(t, *operatorPlan), runPlan)
 		return
 	}
-	first, last, steps := uint64(1), uint64(4), 4
+	first, last, steps := uint64(1), tier.Short[uint64](2, 4), 4
 	switch {
 	case *operatorSeeds != "":
 		steps = *operatorSteps

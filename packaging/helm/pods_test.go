@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -82,7 +83,7 @@ func install(t *testing.T, c *nodetest.Cluster, servers int) *release {
 	r := &release{t: t, c: c, authority: filepath.Join(t.TempDir(), "authority.pem")}
 	check(t, os.WriteFile(r.authority, pem, 0o600))
 	r.scaleUp(servers)
-	for _, name := range []string{"worker-1", "worker-2"} {
+	for _, name := range []string{"worker-1", "worker-2"}[:tier.Short(1, 2)] {
 		r.agents = append(r.agents, r.addPod(node.Config{Name: name, Join: []string{token.Text() + "@" + serviceName + ":7950"}}))
 	}
 	nodetest.AwaitReady(t, r.pods()...)
@@ -236,6 +237,9 @@ func TestEveryPodGetsANewAddress(t *testing.T) {
 		{"upgrade from 3 to 5 servers", 3, func(r *release) { r.scaleUp(5); nodetest.AwaitReady(r.t, r.pods()...); r.rollOut() }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
+			if tt.name == "upgrade from 3 to 5 servers" {
+				tier.RequireFull(t)
+			}
 			t.Parallel()
 			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 				r := install(t, c, tt.servers)

@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 )
 
 // Fifty clients compete for the blocks of a pool through three servers, while the leader
-// crashes and restarts five times. A client either releases its block or abandons it until
+// crashes and restarts repeatedly. A client either releases its block or abandons it until
 // its lease session expires. No block may have two holders at once, each block's allocation
 // tokens must increase, and all blocks must be free at the end.
 func TestAllocatorsRaceWhileLeadersDie(t *testing.T) {
@@ -58,7 +59,7 @@ func TestAllocatorsRaceWhileLeadersDie(t *testing.T) {
 			}
 		}
 		progress("before the first crash")
-		for range 5 {
+		for range tier.Short(2, 5) {
 			nodetest.AwaitVoters(t, "ipam", 3, servers...)
 			name := valueOf(admin.StrongInfo(t.Context(), "ipam")).Leader
 			leader := servers[slices.IndexFunc(servers, func(m *nodetest.Machine) bool { return m.Name() == name })]

@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // exportText returns an export of a keyspace with a valid trailer. Each change is a
@@ -51,7 +52,7 @@ func TestF11DamagedExportIsRefused(t *testing.T) {
 		}
 	})
 	damaged := map[string]string{"twice": text + text, "empty": "", "another file": "hello\n", "of a later version": strings.Replace(text, "export/1", "export/2", 1)}
-	for i := range len(text) - 1 { // an export that lacks only its final newline is valid
+	for i := 0; i < len(text)-1; i += tier.Short(7, 1) { // an export that lacks only its final newline is valid
 		damaged[fmt.Sprintf("%d bytes", i)] = text[:i]
 		damaged[fmt.Sprintf("another byte %d", i)] = text[:i] + string(text[i]^1) + text[i+1:]
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 // jobAt returns the job of a client of m.
@@ -40,7 +41,8 @@ func run(t *testing.T, j *Job, d time.Duration) error {
 func TestRunsOncePerPeriod(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-		const periods, period = 100, 30 * time.Second
+		const period = 30 * time.Second
+		periods, restartEvery := tier.Short(9, 100), tier.Short(3, 10)
 		hosts := c.Form(nodetest.Shape{Servers: 3, Agents: 2})
 		c.CreateStrong("jobs", 3)
 		var jobs []*Job
@@ -51,8 +53,8 @@ func TestRunsOncePerPeriod(t *testing.T) {
 		first := time.Now().Truncate(period).Add(2 * period)
 		for i := range periods {
 			boundary := first.Add(time.Duration(i) * period)
-			if i%10 == 9 {
-				hosts[i/10%3].Restart()
+			if (i+1)%restartEvery == 0 {
+				hosts[i/restartEvery%3].Restart()
 			}
 			var runs atomic.Int32
 			var wg sync.WaitGroup

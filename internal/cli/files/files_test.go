@@ -19,6 +19,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 var (
@@ -98,7 +99,7 @@ func TestFailedPushLeavesThePreviousFiles(t *testing.T) {
 }
 
 func TestBrokenServiceStopsAtOneOfTwentyHosts(t *testing.T) {
-	runFleet(t, 20, func(t *testing.T, f *fleet) {
+	runFleet(t, tier.Short(8, 20), func(t *testing.T, f *fleet) {
 		f.addHosts(f.agents...)
 		f.registerServices()
 		health := PublishOptions{Service: "web", HealthyFor: 3 * time.Second}
@@ -242,6 +243,7 @@ func TestSyncOutlivesItsNode(t *testing.T) {
 // TestSyncRecoversFromACrashAtEveryStep covers a push that works, and one whose reload fails.
 func TestSyncRecoversFromACrashAtEveryStep(t *testing.T) {
 	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.retention = plan.Retention{Pushes: 3, Grace: 5 * time.Second} // each push decodes all retained ones
 		f.addHosts(f.agents...)
 		h := f.hosts[0]
 		for _, verdict := range []string{"works", "fail reload"} {

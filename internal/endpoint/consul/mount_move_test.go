@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
 func TestMoveRefusals(t *testing.T) {
@@ -239,7 +240,7 @@ func TestMoveUnderWrites(t *testing.T) {
 			return err == nil
 		}
 		for round, finished := 0, false; !finished && !t.Failed(); round++ {
-			after := time.Duration(round) * 25 * time.Millisecond
+			after := time.Duration(round*tier.Short(100, 25)) * time.Millisecond
 			finished = true
 			for _, move := range [][2]string{{"app/", ""}, {"", "app/"}} {
 				if finished = interrupt(move[0], after) && finished; round%2 == 1 {

@@ -16,7 +16,7 @@ import (
 
 // TestDayInTheLife takes a secured cluster of five through a partition and the
 // replacement of a server, and then lets it run: for 24 hours in the campaign, and
-// for 12 minutes otherwise. No acknowledged write may be lost, a lock must stay
+// for 2 or 12 minutes otherwise. No acknowledged write may be lost, a lock must stay
 // with its holder throughout, and the cluster must end up without warnings.
 func TestDayInTheLife(t *testing.T) {
 	t.Parallel()
@@ -72,7 +72,7 @@ func TestDayInTheLife(t *testing.T) {
 		nodetest.AwaitVoters(t, "_system", 3, all...)
 		nodetest.AwaitVoters(t, "strong", 3, all...)
 
-		for range 24 {
+		for range tier.Short(4, 24) {
 			time.Sleep(tier.Size(30*time.Second, time.Hour))
 			write(all...)
 		}

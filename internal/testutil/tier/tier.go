@@ -1,9 +1,8 @@
 // Package tier sizes tests for the tier they run in.
 //
-// "make test" and "make test-harness" run the tests without a build tag.
-// "make test-all" adds the race detector and the files tagged "integration".
-// "make campaign" also sets MESH_LONG=1, which selects the long variant of a
-// test. See docs/design/testing.md.
+// "make test" and the gate pass -short, which selects the smallest size that catches a test's bug.
+// "make test-all" and plain "go test" run the normal size. "make campaign" sets MESH_LONG=1, which
+// selects the long variant of a test. See docs/design/testing.md.
 package tier
 
 import (
@@ -21,6 +20,22 @@ func Size[T any](normal, long T) T {
 		return long
 	}
 	return normal
+}
+
+// Short returns short under "go test -short", and full otherwise. Use it in the tests that take the most CPU time.
+func Short[T any](short, full T) T {
+	if testing.Short() && !Long() {
+		return short
+	}
+	return full
+}
+
+// RequireFull skips a case under "go test -short". Use it only if the test's other cases cover the same code.
+func RequireFull(t testing.TB) {
+	t.Helper()
+	if Short(true, false) {
+		t.Skip(`runs in "make test-full"`)
+	}
 }
 
 // RequireLong skips the test unless it runs as part of the campaign.
