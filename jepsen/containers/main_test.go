@@ -22,6 +22,9 @@ import (
 // cgroupEnv names the parent cgroup of all containers.
 const cgroupEnv = "MESHKV_TEST_CGROUP"
 
+// releasedEnv names the binary of version 0.4.0.
+const releasedEnv = "MESHKV_TEST_RELEASED"
+
 // TestMain runs the tests as the first process of new namespaces. When that process exits,
 // the kernel ends everything that the tests have started.
 func TestMain(m *testing.M) {
@@ -35,7 +38,13 @@ func TestMain(m *testing.M) {
 		Prepare: func(dir string) error {
 			cgroup = filepath.Base(dir)
 			binary, err := agents.Binary(context.Background(), dir)
-			return errors.Join(err, os.Setenv(agents.BinaryEnv, binary), os.Setenv(cgroupEnv, "/"+cgroup), os.Setenv("TMPDIR", dir))
+			if err != nil {
+				return err
+			}
+			// The release has its own dependencies, and the tests cannot reach the module proxy.
+			released, err := agents.BuildCommit(context.Background(), dir, "41740053")
+			return errors.Join(err, os.Setenv(releasedEnv, released),
+				os.Setenv(agents.BinaryEnv, binary), os.Setenv(cgroupEnv, "/"+cgroup), os.Setenv("TMPDIR", dir))
 		},
 		Cleanup: func() { isolate.RemoveCgroups(cgroup) },
 	}, func(string) int { return m.Run() })

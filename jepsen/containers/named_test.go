@@ -557,8 +557,7 @@ sed -n '/"type": "bridge"/,/^    }/p' /etc/cni/net.d/90-meshkv-shop.conflist | s
 func TestUpgradeWithRunningContainers(t *testing.T) {
 	needRuntimes(t)
 	t.Parallel()
-	released, err := agents.BuildCommit(t.Context(), t.TempDir(), "41740053")
-	must(t, err)
+	released := os.Getenv(releasedEnv)
 	s := newSite(t)
 	a, b := s.addBare("h1", containernet.Docker), s.addBare("h2", containernet.Podman)
 	for _, h := range s.hosts {
