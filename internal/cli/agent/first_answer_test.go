@@ -190,6 +190,39 @@ func TestFirstAnswerAwaitsMemberList(t *testing.T) {
 	}
 }
 
+// A script that waits only for the port asks before the node is ready. Its requests must wait for
+// the member list, instead of finding no ephemeral key or no server.
+func TestEarlyReadsAwaitMemberList(t *testing.T) {
+	t.Parallel()
+	for _, delay := range []time.Duration{0, time.Second} { // before and after the data has arrived
+		nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+			s := newScene(t, c, nil)
+			m := s.subject
+			m.Config.Network = &slowLists{Host: m.Host}
+			s.stopEndpoints()
+			m.Restart()
+			s.serveEndpoints()
+			time.Sleep(delay)
+			if len(m.Node.NotReady()) == 0 {
+				t.Fatal("the node is ready without a member list")
+			}
+			s.probes = slices.DeleteFunc(s.probes, func(p probe) bool { return p.stored })
+			s.probes = append(s.probes, probe{"forwarded watch", false, func(ctx context.Context, m *nodetest.Machine, change string) (string, error) {
+				ks, err := m.Node.Keyspace(ctx, "strong")
+				if err != nil {
+					return "", err
+				}
+				w, err := ks.Watch(ctx, "", nil)
+				if err != nil {
+					return "", err
+				}
+				return change, w.Close()
+			}})
+			s.askAll(fmt.Sprint(delay, " after the start"), s.change, false)
+		})
+	}
+}
+
 // TestFirstAnswerSeeded plays random comebacks with a reachable peer, under steady writes.
 func TestFirstAnswerSeeded(t *testing.T) {
 	t.Parallel()

@@ -90,9 +90,9 @@ func (s *Set) progress(r *Replica) knowledge.Copy {
 	return s.refresh(r).Copy
 }
 
-// AwaitKnown waits while r is not yet synced, but only right after the node's start: for
-// firstLinkTimeout if the node has no link, and otherwise for knowledge.AloneAfter. It returns before the
-// deadline of ctx, so that the caller can still answer from the stored data.
+// AwaitKnown waits while the member list or r, which may be nil, is not yet synced, but only right after
+// the node's start: for firstLinkTimeout if the node has no link, and otherwise for knowledge.AloneAfter.
+// It returns before the deadline of ctx, so that the caller can still answer from the stored data.
 func (s *Set) AwaitKnown(ctx context.Context, r *Replica) {
 	ctx, cancel := wait.WithMargin(ctx)
 	defer cancel()
@@ -103,7 +103,9 @@ func (s *Set) AwaitKnown(ctx context.Context, r *Replica) {
 			limit = knowledge.AloneAfter
 		}
 		left := limit - time.Since(s.cfg.Started)
-		if r.State() != knowledge.NotSynced || r.Gone() || left <= 0 {
+		replicaKnown := r == nil || r.State() != knowledge.NotSynced || r.Gone()
+		known := replicaKnown && s.MemberList() != knowledge.NotSynced
+		if known || left <= 0 {
 			return
 		}
 		select {

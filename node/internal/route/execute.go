@@ -44,6 +44,7 @@ func (t *target) Call(ctx context.Context, c *client.Call) (reply client.Reply, 
 		case p.replica != nil:
 			reply, err = t.readWhileJoining(ctx, c, p.replica)
 		default:
+			t.awaitPeers(ctx)
 			if reply, err = t.forward(ctx, c, p.strong); t.awaitLocalFallback(ctx, p, err) {
 				continue
 			}
@@ -64,17 +65,32 @@ func (t *target) Call(ctx context.Context, c *client.Call) (reply client.Reply, 
 	return reply, fmt.Errorf("%w: keyspace %s was removed repeatedly during the call; retry the call", client.ErrUnavailable, t.name)
 }
 
+// awaitPeers waits briefly for the member list if the node has just started, and does not know a
+// live replica to which it could forward a call.
+func (t *target) awaitPeers(ctx context.Context) {
+	cfg := &t.router.cfg
+	if !t.fromPeer && cfg.Replicas.MemberList() == knowledge.NotSynced && len(cfg.Forwarder.Candidates(t.name)) == 0 {
+		cfg.Replicas.AwaitKnown(ctx, nil)
+	}
+}
+
 // executeSynced runs c on p.local. If a replica that has not synced since the node's start
 // finds nothing, the data may just not have arrived. executeSynced then waits briefly for the
 // sync, and repeats the read.
 func executeSynced(ctx context.Context, set *replicas.Set, p placement, c *client.Call) (client.Reply, error) {
-	unsure := p.replica != nil && p.replica.State() == knowledge.NotSynced
+	unsure := p.replica != nil && mayMissKeys(set, p.replica)
 	reply, err := execute(ctx, p.local, c)
 	if unsure && foundNothing(c, &reply, err) {
 		set.AwaitKnown(ctx, p.replica)
 		return execute(ctx, p.local, c)
 	}
 	return reply, err
+}
+
+// mayMissKeys reports whether r may lack keys because the node is still catching up. Until the
+// member list has arrived, even a synced replica hides the ephemeral keys of other nodes.
+func mayMissKeys(set *replicas.Set, r *replicas.Replica) bool {
+	return r.State() == knowledge.NotSynced || set.MemberList() == knowledge.NotSynced
 }
 
 // foundNothing reports whether c is a read of keys whose result is "not found" or an empty list.

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/keyspace/feed"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -83,7 +82,7 @@ func (t *target) placeAtOnce(replica *replicas.Replica, writes, addsData bool) (
 		// The call must be rejected. Leave that to the slow path, which returns the
 		// error.
 	case replica != nil && !t.strong && (t.shadowed || !replica.Shadowed()):
-		if !replica.BehindWatermark.Load() && (writes && !replica.Leaving() || !writes && replica.Serves() && replica.State() != knowledge.NotSynced) {
+		if !replica.BehindWatermark.Load() && (writes && !replica.Leaving() || !writes && replica.Serves() && !mayMissKeys(t.router.cfg.Replicas, replica)) {
 			return replica.Keyspace, replica
 		}
 	case !t.shadowed:

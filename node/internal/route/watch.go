@@ -42,6 +42,7 @@ func (t *target) openWatch(ctx context.Context, c *client.Call) (client.Watch, e
 	case p.strong && c.Watch != nil && c.Watch.From == feed.EmptyCursor:
 		return t.watchFromSnapshot(ctx, c)
 	case p.local == nil:
+		t.awaitPeers(ctx)
 		w, err := cfg.Forwarder.Watch(ctx, t.name, c)
 		if p.replica != nil && forward.Unreached(err) {
 			return nil, t.errNoSyncedReplica(err)
