@@ -55,8 +55,10 @@ demo: build ## a cluster of 5 nodes in one process, with a shell
 
 # The tiers of tests; see docs/design/testing.md. Property tests draw new seeds
 # only in the campaign, so that a failure can be repeated.
+ifndef MESH_LONG
 test: export RAPID_SEED ?= 1
 test-%: export RAPID_SEED ?= 1
+endif
 
 MODULE = github.com/meshkv/meshkv
 WORKSPACE = GOWORK='$(CURDIR)/.ci/valkeyrie.work'
