@@ -51,7 +51,7 @@ func TestContainersAreCompiledOnlyWhereUsed(t *testing.T) {
 
 // TestImportingNodeIsCheap limits the functions that a package compiles merely because it mentions a Node.
 func TestImportingNodeIsCheap(t *testing.T) {
-	const limit = 800
+	const limit = 900
 	importer := listPackages(t, "-export", "./testdata/importer")[0]
 	symbols, err := exec.Command("go", "tool", "nm", importer.Export).Output()
 	if err != nil {

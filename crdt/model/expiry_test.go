@@ -180,7 +180,7 @@ func (s *expirySchedule) round() {
 // the conflict rules say, whatever earlier conflicts have left behind.
 func TestExpirySchedules(t *testing.T) {
 	first := firstSeed(t)
-	for i := range tier.Short(200, *schedules) {
+	for i := range tier.Short(min(200, *schedules), *schedules) {
 		seed := first + uint64(i)
 		s := &expirySchedule{expiryWorld: newExpiryWorld(seed), set: seed%2 == 0}
 		for step := range *steps / 8 {

@@ -24,7 +24,7 @@ func firstSeed(t *testing.T) uint64 {
 
 func TestSchedules(t *testing.T) {
 	first := firstSeed(t)
-	n := tier.Short(200, *schedules)
+	n := tier.Short(min(200, *schedules), *schedules)
 	t.Logf("%d schedules of %d steps from seed %d", n, *steps, first)
 	var all tally
 	sum := reflect.ValueOf(&all).Elem()

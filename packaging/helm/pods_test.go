@@ -72,7 +72,7 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// install starts the servers and two agents, and creates the strong keyspace "locks".
+// install starts the servers and one or two agents, and creates the strong keyspace "locks".
 func install(t *testing.T, c *nodetest.Cluster, servers int) *release {
 	ca, err := trust.NewAuthority(7, time.Now())
 	check(t, err)

@@ -98,7 +98,7 @@ func TestFailedPushLeavesThePreviousFiles(t *testing.T) {
 	})
 }
 
-func TestBrokenServiceStopsAtOneOfTwentyHosts(t *testing.T) {
+func TestBrokenServiceStopsAtTheFirstHost(t *testing.T) {
 	runFleet(t, tier.Short(8, 20), func(t *testing.T, f *fleet) {
 		f.addHosts(f.agents...)
 		f.registerServices()
@@ -243,7 +243,8 @@ func TestSyncOutlivesItsNode(t *testing.T) {
 // TestSyncRecoversFromACrashAtEveryStep covers a push that works, and one whose reload fails.
 func TestSyncRecoversFromACrashAtEveryStep(t *testing.T) {
 	runFleet(t, 1, func(t *testing.T, f *fleet) {
-		f.retention = plan.Retention{Pushes: 3, Grace: 5 * time.Second} // each push decodes all retained ones
+		// Each push decodes all retained ones.
+		f.retention = tier.Short(plan.Retention{Pushes: 3, Grace: 5 * time.Second}, f.retention)
 		f.addHosts(f.agents...)
 		h := f.hosts[0]
 		for _, verdict := range []string{"works", "fail reload"} {

@@ -240,7 +240,7 @@ func TestMoveUnderWrites(t *testing.T) {
 			return err == nil
 		}
 		for round, finished := 0, false; !finished && !t.Failed(); round++ {
-			after := time.Duration(round*tier.Short(100, 25)) * time.Millisecond
+			after := time.Duration(round*tier.Short(50, 25)) * time.Millisecond
 			finished = true
 			for _, move := range [][2]string{{"app/", ""}, {"", "app/"}} {
 				if finished = interrupt(move[0], after) && finished; round%2 == 1 {
