@@ -20,7 +20,7 @@ import (
 // limited returns a client of a database with the given settings.
 func limited(t *testing.T, cluster *nodetest.Cluster, change client.SettingsChange) *goredis.Client {
 	m := cluster.Start(node.Config{Name: "n1"})
-	c := dial(t, serve(t, m, redis.Options{}), func(o *goredis.Options) { o.PoolSize = 40 })
+	c := dial(t, serve(t, m, redis.Options{}))
 	if err := c.Set(t.Context(), "old", "", 0).Err(); err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,7 @@ const scriptKeyspace = "scripts"
 func serveScripts(t *testing.T, c *nodetest.Cluster, voters int, machines ...*nodetest.Machine) (clients []*goredis.Client) {
 	c.CreateStrong(scriptKeyspace, voters)
 	for _, m := range machines {
-		clients = append(clients, dial(t, serve(t, m, redis.Options{Keyspace: scriptKeyspace}), func(o *goredis.Options) { o.PoolSize = 64 }))
+		clients = append(clients, dial(t, serve(t, m, redis.Options{Keyspace: scriptKeyspace})))
 	}
 	return clients
 }
@@ -141,7 +141,7 @@ func TestScriptsOnHotKeySurviveLeaderCrash(t *testing.T) {
 		leader := machines[at]
 		var clients []*goredis.Client
 		for _, m := range slices.Delete(machines, at, at+1) {
-			clients = append(clients, dial(t, serve(t, m, redis.Options{Keyspace: scriptKeyspace}), func(o *goredis.Options) { o.PoolSize = 64 }))
+			clients = append(clients, dial(t, serve(t, m, redis.Options{Keyspace: scriptKeyspace})))
 		}
 
 		const workers, rounds = 50, 6

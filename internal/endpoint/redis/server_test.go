@@ -66,6 +66,9 @@ func dial(t *testing.T, addr address, change ...func(*goredis.Options)) *goredis
 		MaxRetries:  -1,
 		ReadTimeout: time.Minute,
 		Dialer:      func(ctx context.Context, _, _ string) (net.Conn, error) { return addr.connect(ctx) },
+		// No call may wait for a connection: go-redis would take a timer from a global pool, and a
+		// timer of another synctest bubble crashes the process. The default is 10 per CPU.
+		PoolSize: 256,
 	}
 	for _, f := range change {
 		f(o)
