@@ -61,9 +61,9 @@ func build(ctx context.Context, o options, dir string) ([]test, error) {
 
 // A result is the outcome of a batch, which ends at its first failure.
 type result struct {
-	passes       int
-	failure      []byte // the output of the run that failed, or nil
-	elapsed, cpu time.Duration
+	passes  int
+	failure []byte // the output of the run that failed, or nil
+	cpu     time.Duration
 }
 
 func (t test) run(ctx context.Context, b batch, short bool) result {
@@ -72,10 +72,9 @@ func (t test) run(ctx context.Context, b batch, short bool) result {
 	cmd.Dir = t.dir
 	cmd.Env = append(os.Environ(), fmt.Sprint("GOMAXPROCS=", b.cpus))
 	cmd.WaitDelay = time.Minute // a child of the test may keep the output open
-	start := time.Now()
 	output, err := cmd.CombinedOutput()
 	parts := bytes.Split(output, []byte("--- PASS: "+t.name+" ("))
-	r := result{passes: len(parts) - 1, elapsed: time.Since(start)}
+	r := result{passes: len(parts) - 1}
 	if cmd.ProcessState != nil {
 		r.cpu = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	}

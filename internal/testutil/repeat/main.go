@@ -3,8 +3,8 @@
 //
 //	go run ./internal/testutil/repeat [-for DURATION] [-run REGEXP] [-short] PACKAGE...
 //
-// Every test runs once, in a process of its own. The rest of the time is shared equally among the
-// tests, so cheap tests run more often. A single failure fails the command.
+// Every test runs once, in a process of its own. Further rounds follow until the time is up.
+// A single failure fails the command.
 package main
 
 import (

@@ -44,15 +44,14 @@ func TestFailureRates(t *testing.T) {
 	}
 }
 
-func TestScheduleSharesTime(t *testing.T) {
+func TestScheduleRepeatsCostlyTestsToo(t *testing.T) {
 	cost := map[string]time.Duration{"cheap": 100 * time.Millisecond, "costly": 2 * time.Second}
-	for budget, want := range map[time.Duration][2]int{0: {1, 1}, 20 * time.Second: {101, 5}} {
+	for budget, want := range map[time.Duration][2]int{0: {1, 1}, 20 * time.Second: {11, 11}} {
 		s := newSchedule([]test{{name: "cheap"}, {name: "costly"}}, 1000)
 		remaining := budget
 		for next, b := s.next(remaining); next != nil; next, b = s.next(remaining) {
-			elapsed := cost[next.test.name] * time.Duration(b.runs)
-			next.add(result{passes: b.runs, elapsed: elapsed})
-			remaining -= elapsed
+			next.add(result{passes: b.runs})
+			remaining -= cost[next.test.name] * time.Duration(b.runs)
 		}
 		if got := [2]int{s.tallies[0].runs, s.tallies[1].runs}; got != want {
 			t.Errorf("runs in %v: got %v, want %v", budget, got, want)

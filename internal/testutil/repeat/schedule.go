@@ -2,9 +2,6 @@ package main
 
 import "time"
 
-// batchTime is the intended duration of a batch. It is long compared with the start of a process.
-const batchTime = 500 * time.Millisecond
-
 // A batch is a number of consecutive runs of one test in one process.
 type batch struct{ runs, cpus int }
 
@@ -12,7 +9,7 @@ type batch struct{ runs, cpus int }
 type tally struct {
 	test                    test
 	runs, failures, batches int
-	elapsed, cpu            time.Duration
+	cpu                     time.Duration
 	running, skipped        bool
 }
 
@@ -25,13 +22,13 @@ func (t *tally) add(r result) {
 		t.runs++
 		t.failures++
 	}
-	t.elapsed += r.elapsed
 	t.cpu += r.cpu
 }
 
 func (t *tally) cpuPerRun() time.Duration { return t.cpu / time.Duration(t.runs) }
 
-// A schedule shares time equally among tests.
+// A schedule runs all tests equally often. Equal shares of time would neglect the largest tests, which have
+// the most interleavings.
 type schedule struct {
 	tallies []*tally
 	maxRuns int
@@ -45,7 +42,7 @@ func newSchedule(tests []test, maxRuns int) *schedule {
 	return s
 }
 
-// next marks the test that has had the least time as running, and returns its next batch. It
+// next marks the test that has had the fewest runs as running, and returns its next batch. It
 // returns nil if no test is due. Every test gets its first run, even if no time remains.
 func (s *schedule) next(remaining time.Duration) (*tally, batch) {
 	var least *tally
@@ -55,7 +52,7 @@ func (s *schedule) next(remaining time.Duration) (*tally, batch) {
 		if t.running || finished || late {
 			continue
 		}
-		if least == nil || t.elapsed < least.elapsed {
+		if least == nil || t.runs < least.runs {
 			least = t
 		}
 	}
@@ -63,7 +60,8 @@ func (s *schedule) next(remaining time.Duration) (*tally, batch) {
 		return nil, batch{}
 	}
 	least.running = true
-	fitting := int(batchTime * time.Duration(least.runs) / max(least.elapsed, 1))
+	// After the first run, a process runs its test twice, which exposes state that a run leaves behind.
+	runs := min(least.runs+1, 2, s.maxRuns-least.runs)
 	// "make test" uses one CPU, and some interleavings need two.
-	return least, batch{runs: min(max(fitting, 1), s.maxRuns-least.runs), cpus: 1 + least.batches%2}
+	return least, batch{runs: runs, cpus: 1 + least.batches%2}
 }
