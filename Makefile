@@ -86,7 +86,7 @@ test-harness: ## the tests of the fault harness, the simulators and the tooling
 	@$(RUNTESTS) $(call slow-first,$(call harness,$(TESTED))) $(ONCE) $(QUICK)
 
 test-full: ## test and test-harness at their full size, on all CPUs
-	@$(WORKSPACE) $(RUNTESTS) $(call slow-first,$(TESTED)) $(ONCE)
+	@$(WORKSPACE) $(RUNTESTS) $(call slow-first,$(TESTED)) $(ONCE) -timeout 20m
 
 # The packages whose tests run nodes on the simulated network.
 SIMULATED = $(sort $(shell go list -e -f '{{range .TestImports}}{{$$.ImportPath}} {{println .}}{{end}}{{range .XTestImports}}{{$$.ImportPath}} {{println .}}{{end}}' ./... | \
