@@ -159,7 +159,7 @@ func report(s suite, got results, elapsed time.Duration) (err error) {
 		verdict = "FAIL"
 		fmt.Print(got.failureOutput())
 	}
-	fmt.Printf("%-4s %-10s %-24s %5.0fs  %d of %d tests passed\n", verdict, s.part, s.dir, elapsed.Seconds(), got.count(s.tests, "pass"), len(s.tests))
+	fmt.Printf("%-4s %-24s %5.0fs  %s: %d of %d tests passed\n", verdict, s.dir, elapsed.Seconds(), s.part, got.count(s.tests, "pass"), len(s.tests))
 	for _, test := range got.failures() {
 		if reason := s.accepted[test]; reason != "" {
 			fmt.Printf("accepted in %s: %s %s\n", s.dir, test, reason)
