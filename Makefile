@@ -7,6 +7,12 @@ INTEGRATION = -tags integration,grpcnotrace
 # Less garbage collection, in the tests and in the Go tools that build them; see docs/benchmarks.md.
 test test-harness test-full test-repeat test-race test-race-all test-newest api build lint: export GOGC ?= 400
 
+# Temporary files go into memory if /dev/shm has 4 GiB free and allows executables. The other tiers use the disk.
+MEMORY_DIR := $(shell grep -qs ' /dev/shm .*noexec' /proc/mounts || { test -w /dev/shm && df -Pk /dev/shm | awk 'NR == 2 && $$4 > 4 * 2^20 { print "/dev/shm" }'; })
+ifneq ($(MEMORY_DIR),)
+test test-harness test-repeat test-race: export TMPDIR ?= $(MEMORY_DIR)
+endif
+
 # go test with progress and a summary. The packages precede the flags.
 RUNTESTS = go run ./internal/testutil/runtests
 
