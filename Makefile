@@ -23,7 +23,7 @@ ONCE = -count 1 -vet=off
 TEST_VARIABLES = $(filter-out RAPID_SEED=1,$(foreach v,$(filter MESH_LONG MESH_LOG MESH_UPDATE RAPID_%,$(.VARIABLES)),$v=$($v)))
 CACHED = $(if $(NO_TEST_CACHE)$(TEST_VARIABLES),$(ONCE),-vet=off)
 
-# The smallest size of each test, on one CPU: a simulated cluster wastes a second CPU on waking threads.
+# The smallest size of each test, on one CPU, because go test already runs one package on each CPU.
 QUICK = -short -cpu 1 -parallel 2
 
 # The race detector needs CGO_ENABLED=1. It crashes when a synctest bubble runs on several CPUs
