@@ -3,11 +3,15 @@ package node_test
 import (
 	"context"
 	"fmt"
+	"net"
+	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -73,4 +77,72 @@ func TestDeadMembersAreReapedAcrossRestarts(t *testing.T) {
 			t.Errorf("reaped after %v, want about %v", took, reapAfter)
 		}
 	})
+}
+
+// A new node knows a member that was cut off during the join only from the member directory, and
+// that member does not know the new node at all. They find each other although their seed is gone.
+func TestNewNodeReachesMemberFromDirectory(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Agents: 2})
+		seed, member := all[0], all[1]
+		c.Net.Isolate(member.Name())
+		nodetest.Settle(time.Minute)
+		joiner := c.Start(node.Config{Name: "joiner", Join: []string{seed.JoinAddr(false)}})
+		nodetest.AwaitReady(t, seed, joiner)
+		seed.Crash()
+		c.Net.Heal()
+		requireReplication(t, member, joiner)
+	})
+}
+
+// A seed can deliver its data, and lose power before its member list has arrived.
+func TestSeedFailsBeforeSendingItsMemberList(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Agents: 2})
+		seed, member := all[0], all[1]
+		joiner := c.NewMachine(node.Config{Name: "joiner", Join: []string{seed.JoinAddr(false)}})
+		network := &oneDialNetwork{Host: joiner.Host}
+		joiner.Config.Network = network
+		c.Net.Cut(seed.Name(), joiner.Name())
+		joiner.Start()
+		nodetest.Settle(100 * time.Millisecond)
+		c.Net.Isolate(seed.Name())
+		network.repaired.Store(true)
+		requireReplication(t, member, joiner)
+	})
+}
+
+// A oneDialNetwork fails every dial but the first, until it is repaired.
+type oneDialNetwork struct {
+	*testnet.Host
+	dialed, repaired atomic.Bool
+}
+
+func (n *oneDialNetwork) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
+	if n.dialed.Swap(true) && !n.repaired.Load() {
+		return nil, os.ErrDeadlineExceeded
+	}
+	return n.Host.DialTCP(ctx, addr)
+}
+
+// requireReplication checks that a write at from is readable at to after half a minute.
+func requireReplication(t *testing.T, from, to *nodetest.Machine) {
+	t.Helper()
+	ks, err := from.Node.Keyspace(t.Context(), "config")
+	if err == nil {
+		_, err = ks.Put(t.Context(), "color", []byte("green"), nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	nodetest.Settle(30 * time.Second)
+	ks, err = to.Node.Keyspace(t.Context(), "config")
+	if err == nil {
+		_, err = ks.Get(t.Context(), "color", nil)
+	}
+	if err != nil {
+		t.Errorf("read the write of %s at %s: %v", from.Name(), to.Name(), err)
+	}
 }

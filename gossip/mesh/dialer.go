@@ -159,7 +159,7 @@ func (m *Mesh) act(ctx context.Context, a action, work *sync.WaitGroup) {
 		work.Go(func() { m.dialSeed(ctx, a.seed, work) })
 	case actSearch:
 		work.Go(func() { m.searchGateways(ctx, a) })
-	case actDial, actProbe, actFormer:
+	case actDial, actProbe, actVerify, actFormer:
 		work.Go(func() {
 			if l := m.runDial(ctx, a); l != nil {
 				m.serve(ctx, l)
@@ -184,7 +184,7 @@ func (m *Mesh) refreshLinkLiveness(now time.Time) {
 func (m *Mesh) runDial(ctx context.Context, a action) *Link {
 	m.dialing.Add(1)
 	defer m.dialing.Add(-1)
-	start := time.Now()
+	start, join := time.Now(), false
 	switch a.kind {
 	case actDial, actFormer:
 		l, err := m.dial(ctx, a.addr, a.name, false)
@@ -209,18 +209,26 @@ func (m *Mesh) runDial(ctx context.Context, a action) *Link {
 		}
 		m.mu.Unlock()
 		return l
-	default: // actProbe: test whether a failed plain serf node is back
+	case actVerify: // unlike a link's handshake, a service's never merges two clusters
+		self := m.currentHello()
+		self.expects = a.name
+		conn, peer, err := m.handshake(ctx, kindRelay, a.addr, self)
+		if err == nil {
+			conn.Close()
+			join = peer.name == a.name && m.clusterSnapshot.Load().shares(peer.clusterIDs)
+		}
+	case actProbe: // test whether a failed plain serf node is back
 		ctx, cancel := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
 		defer cancel()
-		ok := m.probe(ctx, a.addr, a.name) == nil
-		if ok {
-			m.requestJoin(a.addr)
-		}
-		m.mu.Lock()
-		m.roster.dialed(start, a.name, false) // even after a success, record a failure, so that the next probe waits for Timings.Redial
-		m.mu.Unlock()
-		return nil
+		join = m.probe(ctx, a.addr, a.name) == nil
 	}
+	if join {
+		m.requestJoin(a.addr)
+	}
+	m.mu.Lock()
+	m.roster.dialed(start, a.name, false) // even after a success, record a failure, so that the next attempt waits for Timings.Redial
+	m.mu.Unlock()
+	return nil
 }
 
 var errDial = errors.New("mesh: dial")

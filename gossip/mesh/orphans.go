@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"cmp"
+	"slices"
 	"time"
 )
 
@@ -21,9 +22,9 @@ const orphanTimeout = 15 * time.Second
 // gone, and a later call may correct that duration. If member.Level is 0,
 // [Mesh.Level] treats the member's protocol level as unknown.
 //
-// The member can be removed with ForceLeave. It is redialed once it has been absent for
-// ten minutes, and reaped once it has been absent for ReapAfter. AddFailed has no
-// effect on a member that the membership protocol already knows.
+// The member can be removed with ForceLeave. It is redialed, and reaped once it has been
+// absent for ReapAfter. AddFailed has no effect on a member that the membership protocol
+// already knows.
 func (m *Mesh) AddFailed(member Member, absent time.Duration) {
 	m.mu.Lock()
 	added := m.roster.addFailed(time.Now(), member, absent)
@@ -40,10 +41,11 @@ func (r *roster) addFailed(now time.Time, m Member, absent time.Duration) (added
 	rec := r.records[m.Name]
 	if added = rec == nil; added {
 		known := m.Level > 0
+		saved := slices.ContainsFunc(r.former, func(f formerMember) bool { return f.name == m.Name && f.addr == m.Addr })
 		m.Status, m.Level = StatusFailed, cmp.Or(m.Level, r.self.level) // 0 would mark the member as running version 0.1
 		r.updateMember(now, m)
 		rec = r.records[m.Name]
-		rec.orphaned, rec.secondhand, rec.levelUnknown = now, true, !known
+		rec.orphaned, rec.secondhand, rec.levelUnknown = now, !saved, !known
 		rec.suspectUntil = time.Time{} // no refutation can be on its way
 	}
 	if since := now.Add(-absent); rec.orphan() && rec.member.Inc == m.Inc && since.Before(rec.goneSince) {
@@ -52,11 +54,11 @@ func (r *roster) addFailed(now time.Time, m Member, absent time.Duration) (added
 	return added
 }
 
-// mayBeNewForeignNode reports whether dialing this member could accidentally merge two
-// clusters.
+// mayBeNewForeignNode reports whether opening a link to this member could accidentally merge
+// two clusters, so that its cluster ID must be verified first.
 //
 // A node that moves here from another cluster brings along records of its old peers,
-// and AddFailed adds them as failed members. Dialing such a peer is unsafe if it
+// and AddFailed adds them as failed members. A link to such a peer is unsafe if it
 // created its cluster less than rejoinWindow ago. The peer would assume that it had
 // lost its disk and that its previous cluster was calling, and would merge its cluster
 // with ours.

@@ -143,6 +143,7 @@ type actionKind uint8
 const (
 	actDial    actionKind = iota + 1 // open a link to the named member at addr; report the result with roster.dialed
 	actProbe                         // probe a stock serf member at addr and join it; report with roster.dialed
+	actVerify                        // join the named member at addr if it has this cluster's ID; report with roster.dialed
 	actSeed                          // resolve and dial a seed address; report the result with roster.seedDialed
 	actFormer                        // dial a member that serf no longer knows; report the result with roster.formerDialed
 	actJoin                          // push/pull with addr

@@ -43,7 +43,7 @@ func drain(r *roster) (out []string) {
 }
 
 func kinds(acts []action) (out []string) {
-	names := map[actionKind]string{actDial: "dial", actProbe: "probe", actSeed: "seed", actFormer: "former", actJoin: "join", actDrop: "drop", actSurplus: "surplus", actSuspect: "suspect"}
+	names := map[actionKind]string{actDial: "dial", actProbe: "probe", actVerify: "verify", actSeed: "seed", actFormer: "former", actJoin: "join", actDrop: "drop", actSurplus: "surplus", actSuspect: "suspect"}
 	for _, a := range acts {
 		out = append(out, names[a.kind]+" "+a.addr)
 	}
@@ -565,5 +565,22 @@ func TestRosterLevelOfAbsentMember(t *testing.T) {
 		if got, with := r.level(), r.level("a"); got != c.want || with != c.wantWithMember {
 			t.Errorf("%+v: got %d and %d", c, got, with)
 		}
+	}
+}
+
+// A member that an earlier run has saved is dialed and saved as before. One that only the directory
+// lists may belong to another cluster.
+func TestRosterDialsAbsentMembers(t *testing.T) {
+	r := testRoster("m", 5)
+	r.reapAfter = time.Hour
+	saved, listed := member("a", 1, StatusFailed), member("b", 1, StatusFailed)
+	saved.Addr, listed.Addr = "10.0.0.1:1", "10.0.0.2:1"
+	former := []formerMember{{name: saved.Name, addr: saved.Addr}}
+	r.addFormer(former)
+	r.addFailed(epoch, saved, 0)
+	r.addFailed(epoch, listed, 0)
+	expect(t, "dials", kinds(r.tick(epoch.Add(r.timing.Redial), 9)), []string{"dial 10.0.0.1:1", "verify 10.0.0.2:1"})
+	if got := r.membersToSave(former); !slices.Equal(got, former) {
+		t.Errorf("members to save: got %v, want %v", got, former)
 	}
 }

@@ -150,9 +150,8 @@ func (r *roster) tick(now time.Time, budget int) []action {
 			}
 		case StatusFailed:
 			if rec.mayBeNewForeignNode(now) {
-				continue
-			}
-			if m.Inc == 0 {
+				kind = actVerify
+			} else if m.Inc == 0 {
 				kind = actProbe
 			}
 		default:
