@@ -35,12 +35,35 @@ type boltFile struct {
 	path string
 }
 
-// StoreLogs implements raft.LogStore, subject to the faults of a simulated disk.
-func (f boltFile) StoreLogs(logs []*raft.Log) error {
+// commit calls write, subject to the faults of a simulated disk.
+func (f boltFile) commit(write func() error) error {
 	if err := durable.SimulateSync(f.path); err != nil {
 		return err
 	}
-	return f.LogStore.StoreLogs(logs)
+	return write()
+}
+
+// StoreLog implements raft.LogStore.
+func (f boltFile) StoreLog(log *raft.Log) error { return f.StoreLogs([]*raft.Log{log}) }
+
+// StoreLogs implements raft.LogStore.
+func (f boltFile) StoreLogs(logs []*raft.Log) error {
+	return f.commit(func() error { return f.LogStore.StoreLogs(logs) })
+}
+
+// DeleteRange implements raft.LogStore.
+func (f boltFile) DeleteRange(first, last uint64) error {
+	return f.commit(func() error { return f.LogStore.DeleteRange(first, last) })
+}
+
+// Set implements raft.StableStore.
+func (f boltFile) Set(key, value []byte) error {
+	return f.commit(func() error { return f.StableStore.Set(key, value) })
+}
+
+// SetUint64 implements raft.StableStore.
+func (f boltFile) SetUint64(key []byte, value uint64) error {
+	return f.commit(func() error { return f.StableStore.SetUint64(key, value) })
 }
 
 func openBoltDB(dir string, o *Options) *boltFiles {
