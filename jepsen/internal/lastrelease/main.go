@@ -209,7 +209,7 @@ func (r *runner) runMutants(ctx context.Context) error {
 
 var caughtBy = regexp.MustCompile(`(?m)^Caught by: (\S+) (\w+)$`)
 
-// runMutant returns an error unless the test that a patch names fails for the patched binary.
+// runMutant returns an error unless the test that a patch names passes without the patch, and fails with it.
 func (r *runner) runMutant(ctx context.Context, patch string) error {
 	text, err := os.ReadFile(patch)
 	if err != nil {
@@ -220,7 +220,11 @@ func (r *runner) runMutant(ctx context.Context, patch string) error {
 	if i < 0 {
 		return errors.New(`no line "Caught by: DIR TEST" names a test that runs`)
 	}
-	s := r.suites[i].only(regexp.MustCompile(" " + m[2] + "$"))
+	only := regexp.MustCompile("^" + regexp.QuoteMeta(m[1]+" "+m[2]) + "$")
+	s := r.suites[i].only(only)
+	if err := r.runParts(ctx, []string{s.part}, only); err != nil {
+		return fmt.Errorf("without the patch: %w", err)
+	}
 	overlay, err := mutants.BuildOverlay(ctx, patch, r.temp)
 	if err != nil {
 		return err
