@@ -5,12 +5,12 @@ export GOFLAGS := $(shell go env GOFLAGS) -trimpath -tags=grpcnotrace
 INTEGRATION = -tags integration,grpcnotrace
 
 # Less garbage collection, in the tests and in the Go tools that build them; see docs/benchmarks.md.
-test test-harness test-full test-repeat test-race test-race-all test-newest api build lint: export GOGC ?= 400
+test test-harness test-full test-repeat test-race test-race-slow test-race-rest test-newest api build lint: export GOGC ?= 400
 
 # Temporary files go into memory if /dev/shm has 4 GiB free and allows executables. The other tiers use the disk.
 MEMORY_DIR := $(shell grep -qs ' /dev/shm .*noexec' /proc/mounts || { test -w /dev/shm && df -Pk /dev/shm | awk 'NR == 2 && $$4 > 4 * 2^20 { print "/dev/shm" }'; })
 ifneq ($(MEMORY_DIR),)
-test test-harness test-repeat test-race: export TMPDIR ?= $(MEMORY_DIR)
+test test-harness test-repeat test-race test-newest: export TMPDIR ?= $(MEMORY_DIR)
 endif
 
 # go test with progress and a summary. The packages precede the flags.
@@ -48,7 +48,7 @@ SIM_NODES ?= 10000
 SIM_SIZE ?= 256
 
 .PHONY: build demo test test-harness test-race test-smoke test-lean test-all test-processes test-clients test-race-all test-fleet
-.PHONY: test-full test-repeat test-containers test-packages test-upgrades test-faults
+.PHONY: test-full test-repeat test-containers test-packages test-upgrades test-faults test-race-slow test-race-rest
 .PHONY: test-release test-release-containers test-release-packages
 .PHONY: test-tags test-arm test-platforms test-newest campaign mutants race fuzz vulnerabilities lint api
 .PHONY: reference size bench bench-compare bench-fleet sim overlay-lab clean
@@ -123,7 +123,7 @@ test-lean: ## a node that was built without the optional parts, beside a complet
 # The parts of test-all, in order. Run ". .ci/tools" before you make one of them directly.
 PARTS = test-full test-processes test-faults test-upgrades test-containers test-packages test-clients \
 	test-release test-release-containers test-release-packages \
-	test-repeat test-race-all test-lean test-fleet test-tags test-arm test-platforms test-newest
+	test-repeat test-race-slow test-race-rest test-lean test-fleet test-tags test-arm test-platforms test-newest
 
 test-all: ## installs the external programs, and makes the PARTS that have not passed at this commit; needs root
 	@.ci/all $(PARTS)
@@ -164,8 +164,15 @@ test-clients: ## third-party clients of etcd, Consul and Redis
 	$(RUNTESTS) -C compat/redis . $(ONCE) -parallel 8 $(TESTFLAGS) $(INTEGRATION) || status=1; \
 	exit $$status
 
-test-race-all: ## test, test-harness and the benchmarks' own tests under the race detector
-	@CGO_ENABLED=1 $(WORKSPACE) $(RUNTESTS) $(call slow-first,$(TESTED)) $(ONCE) $(RACE)
+test-race-all: test-race-slow test-race-rest ## test-full and the benchmarks' own tests under the race detector
+
+SLOWEST = $(addprefix $(MODULE)/,$(wordlist 1,4,$(SLOW)))
+
+test-race-slow:
+	@CGO_ENABLED=1 $(RUNTESTS) $(SLOWEST) $(ONCE) $(RACE)
+
+test-race-rest:
+	@CGO_ENABLED=1 $(WORKSPACE) $(RUNTESTS) $(call slow-first,$(filter-out $(SLOWEST),$(TESTED))) $(ONCE) $(RACE)
 	CGO_ENABLED=1 $(RUNTESTS) -C bench ./... $(ONCE) $(RACE)
 
 test-fleet: ## 300 nodes in virtual time
@@ -190,7 +197,7 @@ test-platforms: ## builds every released binary, and type-checks the tests for W
 	GOOS=darwin GOARCH=arm64 go vet ./...
 
 test-newest: ## the default tests with the newest version of every dependency
-	@.ci/newest $(call slow-first,$(filter-out $(MODULE)/valkeyrie%,$(TESTED)))
+	@.ci/newest $(call slow-first,$(filter-out $(MODULE)/valkeyrie%,$(TESTED))) $(QUICK)
 
 # A release run fails if a test is skipped because the machine lacks something.
 # Run "MESH_LONG=1 . .ci/tools" first. The last step is the only one that needs the internet.
