@@ -159,7 +159,7 @@ func (m *Mesh) act(ctx context.Context, a action, work *sync.WaitGroup) {
 		work.Go(func() { m.dialSeed(ctx, a.seed, work) })
 	case actSearch:
 		work.Go(func() { m.searchGateways(ctx, a) })
-	case actDial, actProbe, actVerify, actFormer:
+	case actDial, actProbe, actIdentify, actFormer:
 		work.Go(func() {
 			if l := m.runDial(ctx, a); l != nil {
 				m.serve(ctx, l)
@@ -184,7 +184,7 @@ func (m *Mesh) refreshLinkLiveness(now time.Time) {
 func (m *Mesh) runDial(ctx context.Context, a action) *Link {
 	m.dialing.Add(1)
 	defer m.dialing.Add(-1)
-	start, join := time.Now(), false
+	start := time.Now()
 	switch a.kind {
 	case actDial, actFormer:
 		l, err := m.dial(ctx, a.addr, a.name, false)
@@ -209,26 +209,29 @@ func (m *Mesh) runDial(ctx context.Context, a action) *Link {
 		}
 		m.mu.Unlock()
 		return l
-	case actVerify: // unlike a link's handshake, a service's never merges two clusters
+	case actIdentify: // a relay handshake returns the peer's cluster IDs without merging them
 		self := m.currentHello()
 		self.expects = a.name
 		conn, peer, err := m.handshake(ctx, kindRelay, a.addr, self)
 		if err == nil {
 			conn.Close()
-			join = peer.name == a.name && m.clusterSnapshot.Load().shares(peer.clusterIDs)
 		}
-	case actProbe: // test whether a failed plain serf node is back
+		m.mu.Lock()
+		m.roster.identified(start, a.name, peer)
+		m.mu.Unlock()
+		return nil
+	default: // actProbe: test whether a failed plain serf node is back
 		ctx, cancel := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
 		defer cancel()
-		join = m.probe(ctx, a.addr, a.name) == nil
+		ok := m.probe(ctx, a.addr, a.name) == nil
+		if ok {
+			m.requestJoin(a.addr)
+		}
+		m.mu.Lock()
+		m.roster.dialed(start, a.name, false) // even after a success, record a failure, so that the next probe waits for Timings.Redial
+		m.mu.Unlock()
+		return nil
 	}
-	if join {
-		m.requestJoin(a.addr)
-	}
-	m.mu.Lock()
-	m.roster.dialed(start, a.name, false) // even after a success, record a failure, so that the next attempt waits for Timings.Redial
-	m.mu.Unlock()
-	return nil
 }
 
 var errDial = errors.New("mesh: dial")
@@ -237,7 +240,7 @@ var errDial = errors.New("mesh: dial")
 // message of the given kind. It returns the connection and the peer's hello.
 func (m *Mesh) handshake(ctx context.Context, kind byte, addr string, self hello) (net.Conn, hello, error) {
 	to := anyRoute(self.expects)
-	if kind == kindRelay { // this dial is itself part of a reverse dial, and must not start another
+	if kind == kindRelay { // this dial may itself be part of a reverse dial, and must not start another
 		to.reverse = false
 	}
 	return m.handshakeWith(ctx, kind, addr, self, to)

@@ -66,6 +66,17 @@ func (rec *record) mayBeNewForeignNode(now time.Time) bool {
 	return rec.secondhand && now.Sub(rec.goneSince) < rejoinWindow
 }
 
+// identified records the answer to an actIdentify, which is zero if the dial failed. A member of
+// this cluster is dialed like any other from now on.
+func (r *roster) identified(start time.Time, name string, answer hello) {
+	rec := r.records[name]
+	ours := rec != nil && answer.name == name && r.cluster.shares(answer.clusterIDs)
+	if ours {
+		rec.secondhand = false
+	}
+	r.dialed(start, name, ours)
+}
+
 func (rec *record) orphan() bool { return !rec.orphaned.IsZero() }
 
 // orphanAll records that serf has been restarted and no longer knows any of the

@@ -141,16 +141,16 @@ type linkState struct {
 type actionKind uint8
 
 const (
-	actDial    actionKind = iota + 1 // open a link to the named member at addr; report the result with roster.dialed
-	actProbe                         // probe a stock serf member at addr and join it; report with roster.dialed
-	actVerify                        // join the named member at addr if it has this cluster's ID; report with roster.dialed
-	actSeed                          // resolve and dial a seed address; report the result with roster.seedDialed
-	actFormer                        // dial a member that serf no longer knows; report the result with roster.formerDialed
-	actJoin                          // push/pull with addr
-	actSuspect                       // make memberlist suspect the old process of a member that has restarted as inc
-	actDrop                          // close the link to the named member, because a newer process has the same name
-	actSurplus                       // close the link to the named member, because neither side wants it
-	actSearch                        // test whether the named member at addr needs a gateway; report the result with roster.searched
+	actDial     actionKind = iota + 1 // open a link to the named member at addr; report the result with roster.dialed
+	actProbe                          // probe a stock serf member at addr and join it; report with roster.dialed
+	actIdentify                       // ask the named member at addr for its cluster IDs; report with roster.identified
+	actSeed                           // resolve and dial a seed address; report the result with roster.seedDialed
+	actFormer                         // dial a member that serf no longer knows; report the result with roster.formerDialed
+	actJoin                           // push/pull with addr
+	actSuspect                        // make memberlist suspect the old process of a member that has restarted as inc
+	actDrop                           // close the link to the named member, because a newer process has the same name
+	actSurplus                        // close the link to the named member, because neither side wants it
+	actSearch                         // test whether the named member at addr needs a gateway; report the result with roster.searched
 )
 
 // An action is I/O that the roster asks its driver to perform.
@@ -312,7 +312,11 @@ func (r *roster) reaped(now time.Time, m Member) {
 		if len(r.former) == maxFormer {
 			r.former = slices.Delete(r.former, 0, 1)
 		}
-		r.former = append(r.former, formerMember{name: m.Name, addr: rec.member.Addr, fails: 10, next: now.Add(r.jitter(maxFormerBackoff))})
+		next := now.Add(r.jitter(maxFormerBackoff))
+		if rec.mayBeNewForeignNode(next) {
+			next = rec.goneSince.Add(rejoinWindow)
+		}
+		r.former = append(r.former, formerMember{name: m.Name, addr: rec.member.Addr, fails: 10, next: next})
 	}
 	rec.member.Status = StatusReaped
 	r.queueEvent(rec)

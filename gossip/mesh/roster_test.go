@@ -43,7 +43,7 @@ func drain(r *roster) (out []string) {
 }
 
 func kinds(acts []action) (out []string) {
-	names := map[actionKind]string{actDial: "dial", actProbe: "probe", actVerify: "verify", actSeed: "seed", actFormer: "former", actJoin: "join", actDrop: "drop", actSurplus: "surplus", actSuspect: "suspect"}
+	names := map[actionKind]string{actDial: "dial", actProbe: "probe", actIdentify: "identify", actSeed: "seed", actFormer: "former", actJoin: "join", actDrop: "drop", actSurplus: "surplus", actSuspect: "suspect"}
 	for _, a := range acts {
 		out = append(out, names[a.kind]+" "+a.addr)
 	}
@@ -579,8 +579,27 @@ func TestRosterDialsAbsentMembers(t *testing.T) {
 	r.addFormer(former)
 	r.addFailed(epoch, saved, 0)
 	r.addFailed(epoch, listed, 0)
-	expect(t, "dials", kinds(r.tick(epoch.Add(r.timing.Redial), 9)), []string{"dial 10.0.0.1:1", "verify 10.0.0.2:1"})
+	expect(t, "dials", kinds(r.tick(epoch.Add(r.timing.Redial), 9)), []string{"dial 10.0.0.1:1", "identify 10.0.0.2:1"})
 	if got := r.membersToSave(former); !slices.Equal(got, former) {
 		t.Errorf("members to save: got %v, want %v", got, former)
 	}
+
+	answer := peer("b", 1)
+	r.cluster.ids, answer.clusterIDs = []ClusterID{{ID: 1}}, []ClusterID{{ID: 2}}
+	r.identified(epoch, "b", answer)
+	expect(t, "another cluster's ID", kinds(r.tick(epoch.Add(time.Minute), 9)), []string{"identify 10.0.0.2:1"})
+	answer.clusterIDs = r.cluster.ids
+	r.identified(epoch, "b", answer)
+	expect(t, "this cluster's ID", kinds(r.tick(epoch.Add(time.Minute), 9)), []string{"dial 10.0.0.2:1"})
+}
+
+// A short reap timeout must not cause the link that mayBeNewForeignNode prevents.
+func TestRosterDelaysDialOfReapedAbsentMember(t *testing.T) {
+	r := testRoster("m", 5)
+	r.reapAfter = time.Minute
+	listed := member("a", 1, StatusFailed)
+	r.addFailed(epoch, listed, 0)
+	r.tick(epoch.Add(r.reapAfter), 9)
+	expect(t, "within the window", kinds(r.tick(epoch.Add(rejoinWindow-time.Second), 9)), nil)
+	expect(t, "after it", kinds(r.tick(epoch.Add(rejoinWindow), 9)), []string{"former " + listed.Addr})
 }

@@ -150,7 +150,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 			}
 		case StatusFailed:
 			if rec.mayBeNewForeignNode(now) {
-				kind = actVerify
+				kind = actIdentify
 			} else if m.Inc == 0 {
 				kind = actProbe
 			}
