@@ -5,7 +5,8 @@ export GOFLAGS := $(shell go env GOFLAGS) -trimpath -tags=grpcnotrace
 INTEGRATION = -tags integration,grpcnotrace
 
 # Less garbage collection, in the tests and in the Go tools that build them; see docs/benchmarks.md.
-test test-harness test-full test-repeat test-race test-race-slow test-race-rest test-newest api build lint: export GOGC ?= 400
+test test-harness test-full test-repeat test-race test-race-slow test-race-rest test-newest: export GOGC ?= 400
+api build lint test-tags test-arm test-platforms: export GOGC ?= 400
 
 # Temporary files go into memory if /dev/shm has 4 GiB free and allows executables. The other tiers use the disk.
 MEMORY_DIR := $(shell grep -qs ' /dev/shm .*noexec' /proc/mounts || { test -w /dev/shm && df -Pk /dev/shm | awk 'NR == 2 && $$4 > 4 * 2^20 { print "/dev/shm" }'; })
