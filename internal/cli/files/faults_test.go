@@ -27,7 +27,7 @@ var faultRuns = flag.Int("fault-runs", tier.Size(3, 200), "number of seeds of Te
 // the storage must level off.
 func TestFaults(t *testing.T) {
 	first := tier.Seed(t)
-	for i := range uint64(tier.Short(1, *faultRuns)) {
+	for i := range uint64(tier.Short(2, *faultRuns)) {
 		t.Run(fmt.Sprint(first+i), func(t *testing.T) {
 			runFleet(t, 4, func(t *testing.T, f *fleet) {
 				r := &faultRun{fleet: f, rand: rand.New(rand.NewPCG(first+i, 0))}
