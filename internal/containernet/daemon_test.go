@@ -31,10 +31,10 @@ func remove(ctx context.Context, c client.Cluster, name string) error {
 func TestRandomSteps(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		random := rand.New(rand.NewPCG(tier.Seed(t), 0))
-		hosts := newHosts(t, c, nodetest.Shape{Servers: 3, Agents: tier.Short(2, 7)})
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 3, Agents: 7})
 		steps := []string{"join", "join", "join", "join", "leave", "leave", "kill daemon", "kill agent", "reboot", "partition", "heal", "heal"}
 		counts := map[string]int{}
-		for range tier.Short(80, 200) {
+		for range 200 {
 			h, step := hosts[random.IntN(len(hosts))], steps[random.IntN(len(steps))]
 			t.Log(step, h.Name())
 			switch step {

@@ -137,7 +137,7 @@ func TestThreeZonesInVirtualTime(t *testing.T) {
 		leader := leaderOf(t, machines, machines[0])
 		t.Logf("the leader is in zone %s", zones[leader])
 
-		l := checkLoad(t, agents, tier.Size(10.0, 5), tier.Size(tier.Short(10*time.Second, 20*time.Second), time.Hour))
+		l := checkLoad(t, agents, tier.Size(10.0, 5), tier.Size(20*time.Second, time.Hour))
 		for zone, name := range zones {
 			if got, direct := percentile(l.propagation[zone], 50), farthest(zone); got < direct || got > direct*12/10 {
 				t.Errorf("median propagation from zone %s: got %v, want 1 to 1.2 times %v", name, got, direct)
