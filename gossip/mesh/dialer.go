@@ -159,7 +159,7 @@ func (m *Mesh) act(ctx context.Context, a action, work *sync.WaitGroup) {
 		work.Go(func() { m.dialSeed(ctx, a.seed, work) })
 	case actSearch:
 		work.Go(func() { m.searchGateways(ctx, a) })
-	case actDial, actProbe, actIdentify, actFormer:
+	case actDial, actProbe, actFormer:
 		work.Go(func() {
 			if l := m.runDial(ctx, a); l != nil {
 				m.serve(ctx, l)
@@ -184,10 +184,22 @@ func (m *Mesh) refreshLinkLiveness(now time.Time) {
 func (m *Mesh) runDial(ctx context.Context, a action) *Link {
 	m.dialing.Add(1)
 	defer m.dialing.Add(-1)
-	start := time.Now()
+	start, ours := time.Now(), !a.verify
+	if a.verify { // unlike a link, a relay handshake never adopts or merges cluster IDs
+		self := m.currentHello()
+		self.expects = a.name
+		if conn, peer, err := m.handshake(ctx, kindRelay, a.addr, self); err == nil {
+			conn.Close()
+			ours = m.clusterSnapshot.Load().shares(peer.clusterIDs)
+		}
+	}
 	switch a.kind {
 	case actDial, actFormer:
-		l, err := m.dial(ctx, a.addr, a.name, false)
+		var l *Link
+		var err error
+		if ours {
+			l, err = m.dial(ctx, a.addr, a.name, false)
+		}
 		answered := ""
 		var refused *refusedError
 		if l != nil {
@@ -203,23 +215,12 @@ func (m *Mesh) runDial(ctx context.Context, a action) *Link {
 		if a.kind == actDial && full && answered == a.name {
 			m.roster.dialRefused(start, a.name)
 		} else if a.kind == actDial {
-			m.roster.dialed(start, a.name, err == nil && answered == a.name)
+			m.roster.dialed(start, a.name, l != nil && answered == a.name)
 		} else {
 			m.roster.formerDialed(start, a.name, answered)
 		}
 		m.mu.Unlock()
 		return l
-	case actIdentify: // a relay handshake returns the peer's cluster IDs without merging them
-		self := m.currentHello()
-		self.expects = a.name
-		conn, peer, err := m.handshake(ctx, kindRelay, a.addr, self)
-		if err == nil {
-			conn.Close()
-		}
-		m.mu.Lock()
-		m.roster.identified(start, a.name, peer)
-		m.mu.Unlock()
-		return nil
 	default: // actProbe: test whether a failed plain serf node is back
 		ctx, cancel := context.WithTimeout(ctx, m.cfg.Timings.DialTimeout)
 		defer cancel()

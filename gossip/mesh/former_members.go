@@ -22,6 +22,8 @@ type formerMember struct {
 	dialing    bool
 	fails      int
 	next       time.Time // zero until the first dial has been scheduled
+
+	verifyUntil time.Time // see record.verifyUntil
 }
 
 // addFormer adds members known from an earlier run. In a full mesh, all are dialed at once,
@@ -58,7 +60,7 @@ func (r *roster) tickFormer(now time.Time, budget int) (acts []action) {
 		}
 		if !f.dialing && !now.Before(f.next) && len(acts) < budget {
 			f.dialing = true
-			acts = append(acts, action{kind: actFormer, name: f.name, addr: f.addr})
+			acts = append(acts, action{kind: actFormer, name: f.name, addr: f.addr, verify: now.Before(f.verifyUntil)})
 		}
 	}
 	return acts

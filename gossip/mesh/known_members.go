@@ -241,7 +241,9 @@ func (r *roster) membersToSave(last []formerMember) []formerMember {
 		}
 	}
 	for _, f := range r.former {
-		add(f.name, f.addr)
+		if f.verifyUntil.IsZero() { // likewise
+			add(f.name, f.addr)
+		}
 	}
 	coldsort.SortFunc(out, func(a, b formerMember) int { return strings.Compare(a.name, b.name) })
 	return out

@@ -41,7 +41,9 @@ func (r *roster) addFailed(now time.Time, m Member, absent time.Duration) (added
 	rec := r.records[m.Name]
 	if added = rec == nil; added {
 		known := m.Level > 0
-		saved := slices.ContainsFunc(r.former, func(f formerMember) bool { return f.name == m.Name && f.addr == m.Addr })
+		saved := slices.ContainsFunc(r.former, func(f formerMember) bool {
+			return f.name == m.Name && f.addr == m.Addr && f.verifyUntil.IsZero()
+		})
 		m.Status, m.Level = StatusFailed, cmp.Or(m.Level, r.self.level) // 0 would mark the member as running version 0.1
 		r.updateMember(now, m)
 		rec = r.records[m.Name]
@@ -54,27 +56,19 @@ func (r *roster) addFailed(now time.Time, m Member, absent time.Duration) (added
 	return added
 }
 
-// mayBeNewForeignNode reports whether opening a link to this member could accidentally merge
-// two clusters, so that its cluster ID must be verified first.
+// verifyUntil returns the time until which a dial of this member must first verify its cluster
+// ID, so as not to merge two clusters by accident. It is zero for a member that this node has seen.
 //
 // A node that moves here from another cluster brings along records of its old peers,
 // and AddFailed adds them as failed members. A link to such a peer is unsafe if it
 // created its cluster less than rejoinWindow ago. The peer would assume that it had
 // lost its disk and that its previous cluster was calling, and would merge its cluster
 // with ours.
-func (rec *record) mayBeNewForeignNode(now time.Time) bool {
-	return rec.secondhand && now.Sub(rec.goneSince) < rejoinWindow
-}
-
-// identified records the answer to an actIdentify, which is zero if the dial failed. A member of
-// this cluster is dialed like any other from now on.
-func (r *roster) identified(start time.Time, name string, answer hello) {
-	rec := r.records[name]
-	ours := rec != nil && answer.name == name && r.cluster.shares(answer.clusterIDs)
-	if ours {
-		rec.secondhand = false
+func (rec *record) verifyUntil() time.Time {
+	if !rec.secondhand {
+		return time.Time{}
 	}
-	r.dialed(start, name, ours)
+	return rec.goneSince.Add(rejoinWindow)
 }
 
 func (rec *record) orphan() bool { return !rec.orphaned.IsZero() }

@@ -141,16 +141,15 @@ type linkState struct {
 type actionKind uint8
 
 const (
-	actDial     actionKind = iota + 1 // open a link to the named member at addr; report the result with roster.dialed
-	actProbe                          // probe a stock serf member at addr and join it; report with roster.dialed
-	actIdentify                       // ask the named member at addr for its cluster IDs; report with roster.identified
-	actSeed                           // resolve and dial a seed address; report the result with roster.seedDialed
-	actFormer                         // dial a member that serf no longer knows; report the result with roster.formerDialed
-	actJoin                           // push/pull with addr
-	actSuspect                        // make memberlist suspect the old process of a member that has restarted as inc
-	actDrop                           // close the link to the named member, because a newer process has the same name
-	actSurplus                        // close the link to the named member, because neither side wants it
-	actSearch                         // test whether the named member at addr needs a gateway; report the result with roster.searched
+	actDial    actionKind = iota + 1 // open a link to the named member at addr; report the result with roster.dialed
+	actProbe                         // probe a stock serf member at addr and join it; report with roster.dialed
+	actSeed                          // resolve and dial a seed address; report the result with roster.seedDialed
+	actFormer                        // dial a member that serf no longer knows; report the result with roster.formerDialed
+	actJoin                          // push/pull with addr
+	actSuspect                       // make memberlist suspect the old process of a member that has restarted as inc
+	actDrop                          // close the link to the named member, because a newer process has the same name
+	actSurplus                       // close the link to the named member, because neither side wants it
+	actSearch                        // test whether the named member at addr needs a gateway; report the result with roster.searched
 )
 
 // An action is I/O that the roster asks its driver to perform.
@@ -162,6 +161,7 @@ type action struct {
 	seed *seed
 
 	candidates []gateway // for actSearch
+	verify     bool      // for actDial and actFormer: open the link only if the member has this cluster's ID
 }
 
 func newRoster(self hello, seeds []string, t Timings, r *rand.Rand) *roster {
@@ -312,11 +312,9 @@ func (r *roster) reaped(now time.Time, m Member) {
 		if len(r.former) == maxFormer {
 			r.former = slices.Delete(r.former, 0, 1)
 		}
-		next := now.Add(r.jitter(maxFormerBackoff))
-		if rec.mayBeNewForeignNode(next) {
-			next = rec.goneSince.Add(rejoinWindow)
-		}
-		r.former = append(r.former, formerMember{name: m.Name, addr: rec.member.Addr, fails: 10, next: next})
+		r.former = append(r.former, formerMember{
+			name: m.Name, addr: rec.member.Addr, fails: 10, next: now.Add(r.jitter(maxFormerBackoff)), verifyUntil: rec.verifyUntil(),
+		})
 	}
 	rec.member.Status = StatusReaped
 	r.queueEvent(rec)

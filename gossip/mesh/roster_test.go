@@ -43,9 +43,13 @@ func drain(r *roster) (out []string) {
 }
 
 func kinds(acts []action) (out []string) {
-	names := map[actionKind]string{actDial: "dial", actProbe: "probe", actIdentify: "identify", actSeed: "seed", actFormer: "former", actJoin: "join", actDrop: "drop", actSurplus: "surplus", actSuspect: "suspect"}
+	names := map[actionKind]string{actDial: "dial", actProbe: "probe", actSeed: "seed", actFormer: "former", actJoin: "join", actDrop: "drop", actSurplus: "surplus", actSuspect: "suspect"}
 	for _, a := range acts {
-		out = append(out, names[a.kind]+" "+a.addr)
+		text := names[a.kind] + " " + a.addr
+		if a.verify {
+			text += " if verified"
+		}
+		out = append(out, text)
 	}
 	return out
 }
@@ -568,38 +572,32 @@ func TestRosterLevelOfAbsentMember(t *testing.T) {
 	}
 }
 
-// A member that an earlier run has saved is dialed and saved as before. One that only the directory
-// lists may belong to another cluster.
+// A member that an earlier run has saved is treated like any failed member. One that only the
+// directory lists may belong to another cluster, even after it has been reaped.
 func TestRosterDialsAbsentMembers(t *testing.T) {
 	r := testRoster("m", 5)
-	r.reapAfter = time.Hour
+	r.reapAfter = time.Minute
 	saved, listed := member("a", 1, StatusFailed), member("b", 1, StatusFailed)
 	saved.Addr, listed.Addr = "10.0.0.1:1", "10.0.0.2:1"
 	former := []formerMember{{name: saved.Name, addr: saved.Addr}}
 	r.addFormer(former)
 	r.addFailed(epoch, saved, 0)
 	r.addFailed(epoch, listed, 0)
-	expect(t, "dials", kinds(r.tick(epoch.Add(r.timing.Redial), 9)), []string{"dial 10.0.0.1:1", "identify 10.0.0.2:1"})
-	if got := r.membersToSave(former); !slices.Equal(got, former) {
-		t.Errorf("members to save: got %v, want %v", got, former)
+	for _, step := range []struct {
+		after time.Duration
+		want  []string
+	}{
+		{r.timing.Redial, []string{"dial 10.0.0.1:1", "dial 10.0.0.2:1 if verified"}},
+		{r.reapAfter, nil},
+		{2 * r.reapAfter, []string{"former 10.0.0.1:1", "former 10.0.0.2:1 if verified"}},
+		{rejoinWindow, []string{"former 10.0.0.1:1", "former 10.0.0.2:1"}},
+	} {
+		now := epoch.Add(step.after)
+		expect(t, step.after.String(), kinds(r.tick(now, 9)), step.want)
+		r.formerDialed(now, saved.Name, "")
+		r.formerDialed(now, listed.Name, "")
+		if got := r.membersToSave(former); !slices.Equal(got, former) {
+			t.Errorf("members to save after %v: got %v, want %v", step.after, got, former)
+		}
 	}
-
-	answer := peer("b", 1)
-	r.cluster.ids, answer.clusterIDs = []ClusterID{{ID: 1}}, []ClusterID{{ID: 2}}
-	r.identified(epoch, "b", answer)
-	expect(t, "another cluster's ID", kinds(r.tick(epoch.Add(time.Minute), 9)), []string{"identify 10.0.0.2:1"})
-	answer.clusterIDs = r.cluster.ids
-	r.identified(epoch, "b", answer)
-	expect(t, "this cluster's ID", kinds(r.tick(epoch.Add(time.Minute), 9)), []string{"dial 10.0.0.2:1"})
-}
-
-// A short reap timeout must not cause the link that mayBeNewForeignNode prevents.
-func TestRosterDelaysDialOfReapedAbsentMember(t *testing.T) {
-	r := testRoster("m", 5)
-	r.reapAfter = time.Minute
-	listed := member("a", 1, StatusFailed)
-	r.addFailed(epoch, listed, 0)
-	r.tick(epoch.Add(r.reapAfter), 9)
-	expect(t, "within the window", kinds(r.tick(epoch.Add(rejoinWindow-time.Second), 9)), nil)
-	expect(t, "after it", kinds(r.tick(epoch.Add(rejoinWindow), 9)), []string{"former " + listed.Addr})
 }

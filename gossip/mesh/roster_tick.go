@@ -142,16 +142,14 @@ func (r *roster) tick(now time.Time, budget int) []action {
 			rec.joinOnce = false
 			acts = append(acts, action{kind: actJoin, name: m.Name, addr: m.Addr})
 		}
-		kind := actDial
+		kind, verify := actDial, now.Before(rec.verifyUntil())
 		switch m.Status {
 		case StatusAlive:
 			if m.Inc == 0 || !r.tickLinkless(now, rec, belowLimit) {
 				continue
 			}
 		case StatusFailed:
-			if rec.mayBeNewForeignNode(now) {
-				kind = actIdentify
-			} else if m.Inc == 0 {
+			if m.Inc == 0 && !verify {
 				kind = actProbe
 			}
 		default:
@@ -162,7 +160,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		}
 		dials++
 		rec.dialing = true
-		acts = append(acts, action{kind: kind, name: m.Name, addr: m.Addr})
+		acts = append(acts, action{kind: kind, name: m.Name, addr: m.Addr, verify: verify})
 	}
 	r.alive, r.failed, r.monitor.Members = alive, failed, alive+1
 	r.pullLimiter.SetLimitAt(now, rate.Limit(min(maxPulls, maxPulledMembers/float64(1+alive))/joinBackoff.Seconds()))
