@@ -35,7 +35,7 @@ func forConnection(err error, line string) string {
 	case strings.HasSuffix(line, "no route to host"), strings.HasSuffix(line, "network is unreachable"):
 		return "check the address in --addr or MESHKV_ADDR, and the firewalls on the way"
 	case unreachable.Advise != nil && (errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)):
-		return unreachable.Advise() + "; if the node is starting with a long --startup-wait, wait for its /readyz"
+		return unreachable.Advise() + "; if the node is starting with a long --startup-wait, retry once its /readyz returns 200"
 	case unreachable.Advise != nil:
 		return unreachable.Advise()
 	}
