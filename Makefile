@@ -49,7 +49,7 @@ SIM_NODES ?= 10000
 SIM_SIZE ?= 256
 
 .PHONY: build demo test test-harness test-race test-smoke test-lean test-all test-processes test-clients test-race-all test-fleet
-.PHONY: test-full test-repeat test-containers test-packages test-upgrades test-faults test-race-slow test-race-rest
+.PHONY: test-full test-repeat test-containers test-packages test-upgrades test-faults test-hosts test-race-slow test-race-rest
 .PHONY: test-release test-release-containers test-release-packages
 .PHONY: test-tags test-arm test-platforms test-newest campaign mutants race fuzz vulnerabilities lint api
 .PHONY: reference size bench bench-compare bench-fleet sim overlay-lab clean
@@ -122,21 +122,25 @@ test-lean: ## a node that was built without the optional parts, beside a complet
 	$(RUNTESTS) ./compat/lean $(ONCE) -tags meshkv_lean,grpcnotrace
 
 # The parts of test-all, in order. Run ". .ci/tools" before you make one of them directly.
-PARTS = test-full test-processes test-faults test-upgrades test-containers test-packages test-clients \
+PARTS = test-full test-processes test-hosts test-faults test-upgrades test-containers test-packages test-clients \
 	test-release test-release-containers test-release-packages \
 	test-repeat test-race-slow test-race-rest test-lean test-fleet test-tags test-arm test-platforms test-newest
 
 test-all: ## installs the external programs, and makes the PARTS that have not passed at this commit; needs root
 	@.ci/all $(PARTS)
 
-# These five parts divide the tests that are tagged "integration".
+# These six parts divide the tests that are tagged "integration".
 UPGRADES = $(MODULE)/jepsen/upgrade
 CONTAINERS = $(MODULE)/jepsen/containers
 PACKAGES = $(addprefix $(MODULE)/,jepsen/systemd compat/kubernetes packaging)
-OTHERS = $(filter-out $(UPGRADES) $(CONTAINERS) $(PACKAGES),$(shell go list -e $(INTEGRATION) ./...))
+HOSTS = $(addprefix $(MODULE)/compat/,hosts platforms)
+OTHERS = $(filter-out $(HOSTS) $(UPGRADES) $(CONTAINERS) $(PACKAGES),$(shell go list -e $(INTEGRATION) ./...))
 
-test-processes: ## real processes, a browser, and other platforms under emulation
+test-processes: ## real processes and a browser
 	@.ci/real-time $(filter-out $(MODULE)/jepsen/%,$(OTHERS))
+
+test-hosts: ## a node in programs that have other dependencies, and on other platforms under emulation
+	.ci/real-time $(HOSTS)
 
 test-faults: ## real processes under the faults of the kernel's network and disks
 	@.ci/real-time $(filter $(MODULE)/jepsen/%,$(OTHERS))
