@@ -23,7 +23,7 @@ type formerMember struct {
 	fails      int
 	next       time.Time // zero until the first dial has been scheduled
 
-	verifyUntil time.Time // see record.verifyUntil
+	verifyUntil time.Time // see record.verifyUntil; zero once it has passed
 }
 
 // addFormer adds members known from an earlier run. In a full mesh, all are dialed at once,
@@ -45,6 +45,9 @@ func (r *roster) addFormer(known []formerMember) {
 func (r *roster) tickFormer(now time.Time, budget int) (acts []action) {
 	for i := range r.former {
 		f := &r.former[i]
+		if !now.Before(f.verifyUntil) {
+			f.verifyUntil = time.Time{}
+		}
 		switch {
 		case !f.next.IsZero():
 		case r.isSeedAddr(f.addr): // the seed's dial comes first; see nextSeedAddrs
@@ -60,7 +63,7 @@ func (r *roster) tickFormer(now time.Time, budget int) (acts []action) {
 		}
 		if !f.dialing && !now.Before(f.next) && len(acts) < budget {
 			f.dialing = true
-			acts = append(acts, action{kind: actFormer, name: f.name, addr: f.addr, verify: now.Before(f.verifyUntil)})
+			acts = append(acts, action{kind: actFormer, name: f.name, addr: f.addr, verify: !f.verifyUntil.IsZero()})
 		}
 	}
 	return acts

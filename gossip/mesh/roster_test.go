@@ -596,6 +596,9 @@ func TestRosterDialsAbsentMembers(t *testing.T) {
 		expect(t, step.after.String(), kinds(r.tick(now, 9)), step.want)
 		r.formerDialed(now, saved.Name, "")
 		r.formerDialed(now, listed.Name, "")
+		if step.after == rejoinWindow {
+			former = append(former, formerMember{name: listed.Name, addr: listed.Addr})
+		}
 		if got := r.membersToSave(former); !slices.Equal(got, former) {
 			t.Errorf("members to save after %v: got %v, want %v", step.after, got, former)
 		}
