@@ -53,7 +53,7 @@ func TestF11DamagedExportIsRefused(t *testing.T) {
 	})
 	damaged := map[string]string{"twice": text + text, "empty": "", "another file": "hello\n", "of a later version": strings.Replace(text, "export/1", "export/2", 1)}
 	damaged["another key count"] = strings.Replace(text, `"keys":2`, `"keys":3`, 1) // the checksum does not cover it
-	for i := 0; i < len(text)-1; i += tier.Short(7, 1) { // an export that lacks only its final newline is valid
+	for i := 0; i < len(text)-1; i += tier.Short(7, 1) {                            // an export that lacks only its final newline is valid
 		damaged[fmt.Sprintf("%d bytes", i)] = text[:i]
 		damaged[fmt.Sprintf("another byte %d", i)] = text[:i] + string(text[i]^1) + text[i+1:]
 	}
