@@ -22,8 +22,6 @@ type formerMember struct {
 	dialing    bool
 	fails      int
 	next       time.Time // zero until the first dial has been scheduled
-
-	verifyUntil time.Time // see record.verifyUntil; zero once it has passed
 }
 
 // addFormer adds members known from an earlier run. In a full mesh, all are dialed at once,
@@ -45,9 +43,6 @@ func (r *roster) addFormer(known []formerMember) {
 func (r *roster) tickFormer(now time.Time, budget int) (acts []action) {
 	for i := range r.former {
 		f := &r.former[i]
-		if !now.Before(f.verifyUntil) {
-			f.verifyUntil = time.Time{}
-		}
 		switch {
 		case !f.next.IsZero():
 		case r.isSeedAddr(f.addr): // the seed's dial comes first; see nextSeedAddrs
@@ -63,7 +58,7 @@ func (r *roster) tickFormer(now time.Time, budget int) (acts []action) {
 		}
 		if !f.dialing && !now.Before(f.next) && len(acts) < budget {
 			f.dialing = true
-			acts = append(acts, action{kind: actFormer, name: f.name, addr: f.addr, verify: !f.verifyUntil.IsZero()})
+			acts = append(acts, action{kind: actFormer, name: f.name, addr: f.addr})
 		}
 	}
 	return acts

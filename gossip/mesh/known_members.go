@@ -241,9 +241,7 @@ func (r *roster) membersToSave(last []formerMember) []formerMember {
 		}
 	}
 	for _, f := range r.former {
-		if f.verifyUntil.IsZero() { // likewise
-			add(f.name, f.addr)
-		}
+		add(f.name, f.addr)
 	}
 	coldsort.SortFunc(out, func(a, b formerMember) int { return strings.Compare(a.name, b.name) })
 	return out

@@ -41,9 +41,7 @@ func (r *roster) addFailed(now time.Time, m Member, absent time.Duration) (added
 	rec := r.records[m.Name]
 	if added = rec == nil; added {
 		known := m.Level > 0
-		saved := slices.ContainsFunc(r.former, func(f formerMember) bool {
-			return f.name == m.Name && f.addr == m.Addr && f.verifyUntil.IsZero()
-		})
+		saved := slices.ContainsFunc(r.former, func(f formerMember) bool { return f.name == m.Name && f.addr == m.Addr })
 		m.Status, m.Level = StatusFailed, cmp.Or(m.Level, r.self.level) // 0 would mark the member as running version 0.1
 		r.updateMember(now, m)
 		rec = r.records[m.Name]

@@ -161,7 +161,7 @@ type action struct {
 	seed *seed
 
 	candidates []gateway // for actSearch
-	verify     bool      // for actDial and actFormer: open the link only if the member has this cluster's ID
+	verify     bool      // for actDial: open the link only if the member has this cluster's ID
 }
 
 func newRoster(self hello, seeds []string, t Timings, r *rand.Rand) *roster {
@@ -312,9 +312,7 @@ func (r *roster) reaped(now time.Time, m Member) {
 		if len(r.former) == maxFormer {
 			r.former = slices.Delete(r.former, 0, 1)
 		}
-		r.former = append(r.former, formerMember{
-			name: m.Name, addr: rec.member.Addr, fails: 10, next: now.Add(r.jitter(maxFormerBackoff)), verifyUntil: rec.verifyUntil(),
-		})
+		r.former = append(r.former, formerMember{name: m.Name, addr: rec.member.Addr, fails: 10, next: now.Add(r.jitter(maxFormerBackoff))})
 	}
 	rec.member.Status = StatusReaped
 	r.queueEvent(rec)

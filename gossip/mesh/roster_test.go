@@ -589,14 +589,13 @@ func TestRosterDialsAbsentMembers(t *testing.T) {
 	}{
 		{r.timing.Redial, []string{"dial 10.0.0.1:1", "dial 10.0.0.2:1 if verified"}},
 		{r.reapAfter, nil},
-		{2 * r.reapAfter, []string{"former 10.0.0.1:1", "former 10.0.0.2:1 if verified"}},
-		{rejoinWindow, []string{"former 10.0.0.1:1", "former 10.0.0.2:1"}},
+		{2 * r.reapAfter, []string{"former 10.0.0.1:1", "former 10.0.0.2:1"}},
 	} {
 		now := epoch.Add(step.after)
 		expect(t, step.after.String(), kinds(r.tick(now, 9)), step.want)
 		r.formerDialed(now, saved.Name, "")
 		r.formerDialed(now, listed.Name, "")
-		if step.after == rejoinWindow {
+		if step.after == r.reapAfter {
 			former = append(former, formerMember{name: listed.Name, addr: listed.Addr})
 		}
 		if got := r.membersToSave(former); !slices.Equal(got, former) {
