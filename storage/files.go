@@ -49,6 +49,13 @@ type osFile struct {
 	sync func(*os.File) error
 }
 
+func (f osFile) Write(b []byte) (int, error) {
+	if err := durable.SimulateGrowth(f.Name()); err != nil {
+		return 0, err
+	}
+	return f.File.Write(b)
+}
+
 func (f osFile) Sync() error {
 	if f.sync == nil {
 		return durable.SyncFile(f.File)

@@ -100,6 +100,9 @@ func createSegment(dir string, store uint64, number uint32, size int64, sync fun
 
 // initSegmentFile writes a segment's header to f, fills the rest with zeros, and syncs it.
 func initSegmentFile(f *os.File, store uint64, number uint32, size int64, sync func(*os.File) error) error {
+	if err := durable.SimulateGrowth(f.Name()); err != nil {
+		return err
+	}
 	if err := allocate(f, size); err != nil {
 		return err
 	}

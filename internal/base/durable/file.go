@@ -15,6 +15,9 @@ import (
 // for the same path must not overlap.
 func ReplaceFile(path string, content []byte) error {
 	tmp := path + ".new"
+	if err := SimulateGrowth(tmp); err != nil {
+		return err
+	}
 	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err

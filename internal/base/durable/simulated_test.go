@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -30,14 +31,29 @@ func TestMount(t *testing.T) {
 		}
 	}
 	errFirst, errSecond := errors.New("first disk"), errors.New("second disk")
-	unmountFirst := Mount(filepath.Join(root, "data"), func() error { return errFirst })
+	unmountFirst := Mount(filepath.Join(root, "data"), func() error { return errFirst }, realSpace)
 	check("data", errFirst)
 	check("data/raft", errFirst)
 	check("data2", nil)
 
-	unmountSecond := Mount(filepath.Join(root, "data"), func() error { return errSecond })
+	unmountSecond := Mount(filepath.Join(root, "data"), func() error { return errSecond }, realSpace)
 	unmountFirst()
 	check("data", errSecond)
 	unmountSecond()
 	check("data", nil)
+}
+
+func realSpace() (free, size int64) { return 0, 0 }
+
+func TestSimulatedSpace(t *testing.T) {
+	dir := t.TempDir()
+	for free, want := range []error{syscall.ENOSPC, nil} {
+		t.Cleanup(Mount(dir, func() error { return nil }, func() (int64, int64) { return int64(free), 100 }))
+		if got, size := Space(dir); got != int64(free) || size != 100 {
+			t.Errorf("Space = %d, %d; want %d, 100", got, size, free)
+		}
+		if err := ReplaceFile(filepath.Join(dir, "f"), nil); !errors.Is(err, want) {
+			t.Errorf("ReplaceFile with %d bytes free: got %v, want %v", free, err, want)
+		}
+	}
 }

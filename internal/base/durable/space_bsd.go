@@ -4,8 +4,7 @@ package durable
 
 import "syscall"
 
-// Space returns the available and the total bytes of the file system that contains dir, or zeros if they are unknown.
-func Space(dir string) (free, size int64) {
+func space(dir string) (free, size int64) {
 	var s syscall.Statfs_t
 	if syscall.Statfs(dir, &s) != nil {
 		return 0, 0

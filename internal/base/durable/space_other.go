@@ -2,5 +2,5 @@
 
 package durable
 
-// Space returns zeros, which mean that the free space is unknown.
-func Space(string) (free, size int64) { return 0, 0 }
+// space returns zeros, which mean that the free space is unknown.
+func space(string) (free, size int64) { return 0, 0 }

@@ -2,8 +2,7 @@ package durable
 
 import "golang.org/x/sys/windows"
 
-// Space returns the available and the total bytes of the file system that contains dir, or zeros if they are unknown.
-func Space(dir string) (free, size int64) {
+func space(dir string) (free, size int64) {
 	var available, total uint64
 	name, err := windows.UTF16PtrFromString(dir + `\`) // the root of a network share requires the backslash
 	if err != nil || windows.GetDiskFreeSpaceEx(name, &available, &total, nil) != nil {

@@ -12,6 +12,9 @@ import (
 	"github.com/meshkv/meshkv/node"
 )
 
+// DiskSize is the size in bytes of a disk whose free space is simulated.
+const DiskSize = 64 << 30
+
 // A Disk holds the data directory of a machine, in real temporary files.
 //
 // Its faults apply to every fsync in that directory. Otherwise an fsync does nothing,
@@ -22,11 +25,12 @@ type Disk struct {
 
 	machine *Machine
 
-	mu       sync.Mutex // protects the fields below
-	hung     bool
-	err      error
-	changed  *sync.Cond
-	unmounts []func()
+	mu         sync.Mutex // protects the fields below
+	hung       bool
+	err        error
+	free, size int64 // zeros unless the free space is simulated
+	changed    *sync.Cond
+	unmounts   []func()
 }
 
 func newDisk(m *Machine) *Disk {
@@ -41,7 +45,7 @@ func newDisk(m *Machine) *Disk {
 func (d *Disk) Mount(dir string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.unmounts = append(d.unmounts, durable.Mount(dir, d.fsync))
+	d.unmounts = append(d.unmounts, durable.Mount(dir, d.fsync, d.Space))
 }
 
 func (d *Disk) unmountAll() {
@@ -69,6 +73,21 @@ func (d *Disk) Hung() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.hung
+}
+
+// SetFree simulates the free space, in bytes. Writes do not reduce it, and neither Heal nor a
+// crash resets it. With 0, the logs cannot grow and files cannot be replaced. Any goroutine may call it.
+func (d *Disk) SetFree(free int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.free, d.size = free, DiskSize
+}
+
+// Space returns the simulated free and total bytes, or zeros before SetFree. Any goroutine may call it.
+func (d *Disk) Space() (free, size int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.free, d.size
 }
 
 // Fail makes every fsync return err until Heal.

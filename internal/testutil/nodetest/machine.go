@@ -57,6 +57,7 @@ func (c *Cluster) NewMachineOn(host *testnet.Host, cfg node.Config) *Machine {
 	c.machines = append(c.machines, m)
 	c.t.Cleanup(func() {
 		m.Disk.Heal()
+		m.Disk.SetFree(DiskSize)
 		if m.Running() {
 			m.Stop()
 		}
