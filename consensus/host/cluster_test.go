@@ -181,7 +181,7 @@ func (c *cluster) openAt(ln net.Listener, name string, bootstrap ...string) (*ho
 // unsyncedDir returns a directory in which fsync does nothing. No test here simulates a power loss.
 func unsyncedDir(t testing.TB) string {
 	dir := t.TempDir()
-	t.Cleanup(durable.Mount(dir, func() error { return nil }))
+	t.Cleanup(durable.Mount(dir, func() error { return nil }, nil))
 	return dir
 }
 

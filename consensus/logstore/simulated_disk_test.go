@@ -12,7 +12,7 @@ import (
 func TestBoltDBWritesFailWithSimulatedDisk(t *testing.T) {
 	dir := t.TempDir()
 	var fault error
-	defer durable.Mount(dir, func() error { return fault })()
+	defer durable.Mount(dir, func() error { return fault }, nil)()
 	engine := openBoltDB(dir, nil)
 	defer engine.Close()
 	log, err := engine.Group("group")

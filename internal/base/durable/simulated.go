@@ -19,7 +19,7 @@ type mount struct {
 }
 
 // Mount puts dir and everything below it on a simulated disk: this package then calls fsync and space in
-// place of the system calls. While space returns a size of 0, the real free space applies.
+// place of the system calls. If space is nil, or returns a size of 0, the real free space applies.
 // A later mount of the same directory replaces this one. Only tests call Mount.
 func Mount(dir string, fsync func() error, space func() (free, size int64)) (unmount func()) {
 	dir = filepath.Clean(dir)
@@ -57,7 +57,7 @@ func SimulateSync(path string) error {
 
 // simulatedSpace returns zeros unless the free space at path is simulated.
 func simulatedSpace(path string) (free, size int64) {
-	if m := mountOf(path); m != nil {
+	if m := mountOf(path); m != nil && m.space != nil {
 		return m.space()
 	}
 	return 0, 0

@@ -31,19 +31,17 @@ func TestMount(t *testing.T) {
 		}
 	}
 	errFirst, errSecond := errors.New("first disk"), errors.New("second disk")
-	unmountFirst := Mount(filepath.Join(root, "data"), func() error { return errFirst }, realSpace)
+	unmountFirst := Mount(filepath.Join(root, "data"), func() error { return errFirst }, nil)
 	check("data", errFirst)
 	check("data/raft", errFirst)
 	check("data2", nil)
 
-	unmountSecond := Mount(filepath.Join(root, "data"), func() error { return errSecond }, realSpace)
+	unmountSecond := Mount(filepath.Join(root, "data"), func() error { return errSecond }, nil)
 	unmountFirst()
 	check("data", errSecond)
 	unmountSecond()
 	check("data", nil)
 }
-
-func realSpace() (free, size int64) { return 0, 0 }
 
 func TestSimulatedSpace(t *testing.T) {
 	dir := t.TempDir()

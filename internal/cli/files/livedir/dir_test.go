@@ -26,7 +26,7 @@ func must(t *testing.T, err error) {
 
 func open(t *testing.T, dir string) *Dir {
 	t.Helper()
-	t.Cleanup(durable.Mount(dir, func() error { return nil }))
+	t.Cleanup(durable.Mount(dir, func() error { return nil }, nil))
 	d, err := Open(dir, "ks/name", Options{})
 	must(t, err)
 	t.Cleanup(d.Close)
