@@ -153,6 +153,9 @@ func (n *Node) memberChanged(ev peers.Event) {
 	n.topology.Invalidate()
 	if m, changed := ev.Verdict(); changed && !m.Self {
 		n.services.MemberChanged(replicas.ServiceMember(m))
+		if old := ev.Old; old != nil && (old.Alive() != m.Alive() || old.Inc != m.Inc) {
+			n.forward.Reset(m.Name)
+		}
 	}
 	if ev.New != nil && ev.New.Record != nil {
 		n.strong.NoteClaim(ev.New.Record.Placement)

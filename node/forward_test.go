@@ -120,6 +120,28 @@ func TestForwardedWatchMoves(t *testing.T) {
 }
 
 // If no replica can be reached, the error explains how to provide one.
+// The first read after a partition must not fail with the error of the connection that it broke.
+func TestForwardedReadAfterPartition(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		replica := startNodes(cluster, 1)[0]
+		out := startInMemory(cluster, node.Config{Name: "out", Join: []string{replica.Node.MeshAddr()}, Keyspaces: []string{"none"}})
+		mustPut(t, open(t, replica, "b"), "k", "v", nil)
+		remote := open(t, out, "b")
+		awaitValue(t, remote, "k", "v")
+		for seconds := 25; seconds < 32; seconds++ { // the partition heals in each phase of the backoff
+			cluster.Net.Isolate(out.Name())
+			nodetest.Settle(time.Duration(seconds) * time.Second)
+			cluster.Net.Heal()
+			nodetest.Await(t, "the replica is alive", func() bool { return listedMember(t, out, replica.Name()).Status == client.MemberAlive })
+			if got := value(remote, "k"); got != "v" {
+				t.Errorf("after a partition of %d s: %s", seconds, got)
+				awaitValue(t, remote, "k", "v")
+			}
+		}
+	})
+}
+
 func TestForwardWithoutReplica(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -92,7 +94,9 @@ func (f *Forwarder) dial(peer string, conn *peerConn) {
 	})
 	if conn.err != nil { // forget the failed connection, so that the next call dials again
 		f.mu.Lock()
-		delete(f.conns, peer)
+		if f.conns[peer] == conn {
+			delete(f.conns, peer)
+		}
 		f.mu.Unlock()
 	}
 	close(conn.ready)
@@ -111,15 +115,50 @@ func (f *Forwarder) release(conn *peerConn) {
 	conn.lastUsed = time.Now()
 }
 
-// Sweep closes idle connections. The node calls it periodically.
+// Reset makes the next call to peer dial again. The node calls it when the peer has failed,
+// returned or restarted. Otherwise calls would keep failing after the peer's return, until the backoff of the
+// broken connection ends. The calls and watches that use the old connection continue.
+func (f *Forwarder) Reset(peer string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.retire(peer)
+}
+
+// retire moves the connection to peer, if any, to f.retired. The caller must hold f.mu.
+func (f *Forwarder) retire(peer string) {
+	if conn := f.conns[peer]; conn != nil {
+		delete(f.conns, peer)
+		f.retired = append(f.retired, conn)
+	}
+}
+
+// Sweep closes idle connections, and unused ones that Reset has replaced. The node calls it periodically.
 func (f *Forwarder) Sweep(now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for peer, conn := range f.conns {
-		if conn.refs == 0 && wait.Closed(conn.ready) && now.Sub(conn.lastUsed) > idleTimeout {
-			delete(f.conns, peer)
-			f.background.Go(func() { conn.client.Close() })
+		if conn.unused() && now.Sub(conn.lastUsed) > idleTimeout {
+			f.retire(peer)
 		}
+	}
+	var used []*peerConn
+	for _, conn := range f.retired {
+		if conn.unused() {
+			f.background.Go(conn.close)
+		} else {
+			used = append(used, conn)
+		}
+	}
+	f.retired = used
+}
+
+// unused reports whether c may be closed. The caller must hold Forwarder.mu.
+func (c *peerConn) unused() bool { return c.refs == 0 && wait.Closed(c.ready) }
+
+// close closes the client, if the dial has succeeded.
+func (c *peerConn) close() {
+	if c.client != nil {
+		c.client.Close()
 	}
 }
 
@@ -127,14 +166,12 @@ func (f *Forwarder) Sweep(now time.Time) {
 func (f *Forwarder) Close() {
 	f.mu.Lock()
 	f.closed = true
-	conns := f.conns
-	f.conns = nil
+	conns := slices.AppendSeq(f.retired, maps.Values(f.conns))
+	f.conns, f.retired = nil, nil
 	f.mu.Unlock()
 	f.stopDials()
 	f.background.Wait()
 	for _, conn := range conns {
-		if conn.client != nil {
-			conn.client.Close()
-		}
+		conn.close()
 	}
 }

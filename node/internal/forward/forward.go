@@ -58,6 +58,7 @@ type Forwarder struct {
 
 	mu         sync.Mutex           // protects the fields below
 	conns      map[string]*peerConn // by peer name
+	retired    []*peerConn          // no longer in conns; Sweep closes them once they are unused
 	preferred  map[string]string    // keyspace → the peer that most recently answered a call on it
 	avoidUntil map[string]time.Time // peer → time until which it is tried last, after a failure
 	rankings   map[string]ranking   // by keyspace
