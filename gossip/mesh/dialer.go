@@ -188,9 +188,13 @@ func (m *Mesh) runDial(ctx context.Context, a action) *Link {
 	if a.verify { // unlike a link, a relay handshake never adopts or merges cluster IDs
 		self := m.currentHello()
 		self.expects = a.name
-		if conn, peer, err := m.handshake(ctx, kindRelay, a.addr, self); err == nil {
+		conn, peer, err := m.handshake(ctx, kindRelay, a.addr, self)
+		if err == nil {
 			conn.Close()
 			ours = m.clusterSnapshot.Load().shares(peer.clusterIDs)
+		}
+		if !ours {
+			m.cfg.Logger.Debug("not linking with a member that has not shown this cluster's ID", "peer", a.name, "addr", a.addr, "err", err)
 		}
 	}
 	switch a.kind {

@@ -41,6 +41,10 @@ func (r *roster) addFormer(known []formerMember) {
 
 // tickFormer returns up to budget dials of former members that are due.
 func (r *roster) tickFormer(now time.Time, budget int) (acts []action) {
+	r.former = slices.DeleteFunc(r.former, func(f formerMember) bool {
+		rec := r.records[f.name] // see addFailed
+		return rec != nil && rec.member.Status == StatusFailed && rec.left()
+	})
 	for i := range r.former {
 		f := &r.former[i]
 		switch {

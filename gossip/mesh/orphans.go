@@ -41,11 +41,17 @@ func (r *roster) addFailed(now time.Time, m Member, absent time.Duration) (added
 	rec := r.records[m.Name]
 	if added = rec == nil; added {
 		known := m.Level > 0
-		saved := slices.ContainsFunc(r.former, func(f formerMember) bool { return f.name == m.Name && f.addr == m.Addr })
+		var saved formerMember
+		if i := slices.IndexFunc(r.former, func(f formerMember) bool { return f.name == m.Name }); i >= 0 {
+			saved = r.former[i]
+		}
 		m.Status, m.Level = StatusFailed, cmp.Or(m.Level, r.self.level) // 0 would mark the member as running version 0.1
 		r.updateMember(now, m)
 		rec = r.records[m.Name]
-		rec.orphaned, rec.secondhand, rec.levelUnknown = now, !saved, !known
+		rec.orphaned, rec.secondhand, rec.levelUnknown = now, saved.addr != m.Addr, !known
+		if saved.name != "" && rec.secondhand { // either address may be the newer one, so dial both
+			r.former = append(r.former, saved)
+		}
 		rec.suspectUntil = time.Time{} // no refutation can be on its way
 	}
 	if since := now.Add(-absent); rec.orphan() && rec.member.Inc == m.Inc && since.Before(rec.goneSince) {
@@ -55,7 +61,7 @@ func (r *roster) addFailed(now time.Time, m Member, absent time.Duration) (added
 }
 
 // verifyUntil returns the time until which a dial of this member must first verify its cluster
-// ID, so as not to merge two clusters by accident. It is zero for a member that this node has seen.
+// ID, so as not to merge two clusters by accident. It is zero if this node has seen the member at its address.
 //
 // A node that moves here from another cluster brings along records of its old peers,
 // and AddFailed adds them as failed members. A link to such a peer is unsafe if it

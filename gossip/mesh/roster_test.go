@@ -603,3 +603,26 @@ func TestRosterDialsAbsentMembers(t *testing.T) {
 		}
 	}
 }
+
+// The directory's address of a member may be older than the saved one.
+func TestRosterKeepsSavedAddress(t *testing.T) {
+	r := testRoster("m", 5)
+	r.reapAfter = 24 * time.Hour
+	listed := member("a", 1, StatusFailed)
+	listed.Addr = "10.0.0.1:1"
+	former := []formerMember{{name: listed.Name, addr: "10.0.0.2:1"}}
+	r.addFormer(former)
+	r.addFailed(epoch, listed, 0)
+	got := kinds(r.tick(epoch.Add(r.timing.Redial), 9))
+	slices.Sort(got)
+	expect(t, "both addresses", got, []string{"dial 10.0.0.1:1 if verified", "former 10.0.0.2:1"})
+	if got := r.membersToSave(former); !slices.Equal(got, former) {
+		t.Errorf("members to save: got %v, want %v", got, former)
+	}
+
+	r.formerDialed(epoch, listed.Name, "")
+	if _, err := r.forceLeave(listed.Name); err != nil {
+		t.Fatal(err)
+	}
+	expect(t, "after a removal", kinds(r.tickFormer(epoch.Add(time.Hour), 9)), nil)
+}
