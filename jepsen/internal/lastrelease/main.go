@@ -197,6 +197,9 @@ func (r *runner) test(ctx context.Context, s suite, binary string) (results, err
 }
 
 func (r *runner) runMutants(ctx context.Context) error {
+	if os.Getenv(agents.BinaryEnv) != "" {
+		return fmt.Errorf("a mutant must be compared with the working tree; unset %s", agents.BinaryEnv)
+	}
 	dir := filepath.Join(r.tree, ownDir, "mutants")
 	patches, all := os.ReadDir(dir)
 	for _, patch := range patches {
