@@ -76,7 +76,8 @@ func (d *Disk) Hung() bool {
 }
 
 // SetFree simulates the free space, in bytes. Writes do not reduce it, and neither Heal nor a
-// crash resets it. With 0, the logs cannot grow and files cannot be replaced. Any goroutine may call it.
+// crash resets it. With 0, the store's log cannot grow, and neither Raft segments nor replaced files
+// can be created. Other writes, such as bbolt's, still succeed. Any goroutine may call it.
 func (d *Disk) SetFree(free int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
