@@ -2,7 +2,6 @@ package storage
 
 import (
 	"slices"
-	"time"
 
 	"github.com/meshkv/meshkv/crdt"
 )
@@ -16,22 +15,23 @@ const (
 	dotCost   = 16
 )
 
-// An accumulator collects changes until the next commit takes them. Appending is kept
-// cheap: changes that cancel out are eliminated later, in build, by the committing
+// An accumulator collects changes until the next write takes them. Appending is kept
+// cheap: changes that cancel out are eliminated later, in build, by the writing
 // goroutine.
 type accumulator struct {
-	commit    *commit
+	number    uint64 // of the batch, counted from 1
 	keyspaces map[string]*keyspaceChanges
 	last      *keyspaceChanges // the most recently used entry of keyspaces, to save a map lookup
 	bound     crdt.HLC
 	bytes     int64
-	since     time.Time // when the first change was added
+	coalesced int64 // bytes after the latest call of coalesce
 	empty     bool
+	written   chan struct{} // closed after the batch's write; nil unless a call of Flush waits for that
 	batch     Batch
 }
 
 func newAccumulator() *accumulator {
-	return &accumulator{keyspaces: make(map[string]*keyspaceChanges), commit: newCommit(), empty: true}
+	return &accumulator{keyspaces: make(map[string]*keyspaceChanges), empty: true}
 }
 
 // keyspace returns the accumulated changes of the named keyspace, creating the entry if
@@ -61,7 +61,19 @@ func (a *accumulator) build() Batch {
 	return a.batch
 }
 
-// reset empties a for the next commit. It reuses its buffers unless they have grown
+// coalesce eliminates the changes that cancel out, and returns by how many bytes that has shrunk a.
+func (a *accumulator) coalesce() (freed int64) {
+	before := a.bytes
+	a.bytes = 0
+	for _, g := range a.keyspaces {
+		g.cancel()
+		a.bytes += g.size()
+	}
+	a.coalesced = a.bytes
+	return before - a.bytes
+}
+
+// reset empties a for the next batch. It reuses its buffers unless they have grown
 // unusually large.
 func (a *accumulator) reset() {
 	clear(a.batch.Keyspaces)
@@ -72,7 +84,7 @@ func (a *accumulator) reset() {
 		}
 		g.reset()
 	}
-	a.commit, a.last, a.bound, a.bytes, a.empty = newCommit(), nil, 0, 0, true
+	a.last, a.bound, a.bytes, a.coalesced, a.empty = nil, 0, 0, 0, true
 }
 
 // maxRetainedChanges is the largest per-keyspace buffer, in changes, that reset
@@ -115,7 +127,7 @@ func (g *keyspaceChanges) add(ch *crdt.Changes, clock *crdt.Clock) int64 {
 	g.round++
 	for _, c := range ch.Added {
 		g.added = append(g.added, c)
-		bytes += int64(len(c.Key)+len(c.Path)+len(c.Value)) + cellCost
+		bytes += cellSize(c)
 	}
 	for _, c := range ch.Removed {
 		g.removed = append(g.removed, c.Dot)
@@ -129,6 +141,20 @@ func (g *keyspaceChanges) add(ch *crdt.Changes, clock *crdt.Clock) int64 {
 	}
 	return bytes
 }
+
+// size returns the backlog bytes of the accumulated changes.
+func (g *keyspaceChanges) size() int64 {
+	bytes := int64(len(g.removed)+len(g.pending)) * dotCost
+	for _, c := range g.added {
+		bytes += cellSize(c)
+	}
+	for _, e := range g.clock {
+		bytes += entrySize(e.Entry)
+	}
+	return bytes
+}
+
+func cellSize(c *crdt.Cell) int64 { return int64(len(c.Key)+len(c.Path)+len(c.Value)) + cellCost }
 
 // shortClock is the number of clock entries up to which linear search is used instead
 // of a map.
@@ -199,7 +225,11 @@ func (g *keyspaceChanges) addPending(ch *crdt.Changes) int64 {
 		g.pending[d] = true
 	}
 	for _, d := range ch.PendingDiscarded {
-		g.pending[d] = false
+		if g.pending[d] { // the store has never had it
+			delete(g.pending, d)
+		} else {
+			g.pending[d] = false
+		}
 	}
 	return int64(len(ch.PendingAdded)+len(ch.PendingDiscarded)) * dotCost
 }
@@ -253,6 +283,7 @@ func (g *keyspaceChanges) cancel() {
 		return canceled
 	})
 	g.removed = slices.DeleteFunc(g.removed, func(d crdt.Dot) bool { return g.canceled[d] })
+	clear(g.canceled)
 }
 
 // A seqByInc maps writer IDs (incarnations) to sequence numbers. The first entry is
@@ -295,16 +326,13 @@ func (g *keyspaceChanges) reset() {
 	clear(g.added)
 	clear(g.clock)
 	clear(g.pending)
-	clear(g.canceled)
 	g.added, g.removed, g.clock, g.clockAt, g.copiedIn = g.added[:0], g.removed[:0], g.clock[:0], nil, g.copiedIn[:0]
 }
 
-// markNonEmpty records that a change was added, and reports whether it is the first
-// since the last commit.
-func (a *accumulator) markNonEmpty() bool {
-	if !a.empty {
-		return false
+// releaseWaiters wakes the calls of Flush that wait for a's batch. Writer.mu must be held.
+func (a *accumulator) releaseWaiters() {
+	if a.written != nil {
+		close(a.written)
+		a.written = nil
 	}
-	a.empty, a.since = false, time.Now()
-	return true
 }

@@ -61,7 +61,7 @@ func (s *disk) checkpointLoop(ctx context.Context) {
 func (s *disk) markFull() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.stats.RefusedCommits++
+	s.updateStats(countRefusal)
 	s.full = true
 	close(s.spaceChanged)
 	s.spaceChanged = make(chan struct{})
@@ -101,9 +101,11 @@ func (s *disk) checkpoint(ctx context.Context) error {
 	paths := s.wal.release(c.end.next)
 	s.updateDataSize()
 	s.full = false
-	s.stats.Checkpoints++
-	s.stats.CheckpointSecs += time.Since(start).Seconds()
-	s.stats.CheckpointWrites += c.written
+	s.updateStats(func(st *Stats) {
+		st.Checkpoints++
+		st.CheckpointSecs += time.Since(start).Seconds()
+		st.CheckpointWrites += c.written
+	})
 	close(s.spaceChanged)
 	s.spaceChanged = make(chan struct{})
 	s.mu.Unlock()
@@ -123,15 +125,21 @@ func (s *disk) checkpoint(ctx context.Context) error {
 // log segment, so that the checkpoint covers whole segments. It returns nil if the log
 // is empty. This is the only step of a checkpoint that blocks commits.
 func (s *disk) freeze() (*checkpoint, error) {
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failed != nil || s.closed || s.wal.next == s.wal.segments[0].first {
 		return nil, s.failed
 	}
 	if last := s.wal.segments[len(s.wal.segments)-1]; last.first != s.wal.next {
+		if err := s.wal.sync(); err != nil {
+			return nil, s.failSync(err)
+		}
 		if err := s.wal.startSegment(); err != nil {
 			return nil, err
 		}
+		s.updateStats(func(*Stats) {})
 	}
 	p := &throttle{store: s, start: s.wal.size(), since: time.Now()}
 	c := &checkpoint{

@@ -170,7 +170,7 @@ func (s *disk) swapCellFile() error {
 	s.db, s.pages = db, pages
 	s.updateDataSize()
 	if renameErr == nil {
-		s.stats.Compactions++
+		s.updateStats(func(st *Stats) { st.Compactions++ })
 	}
 	return renameErr
 }

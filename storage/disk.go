@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -18,7 +17,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/internal/model/damage"
 )
 
 // disk is the on-disk Store: a write-ahead log in front of a bbolt file.
@@ -44,6 +42,10 @@ type disk struct {
 	// writes to it. It is acquired before mu.
 	swapMu iomutex.Mutex
 
+	// syncMu is held during each fsync of the log, and while its last segment is replaced or
+	// closed. It is acquired before mu.
+	syncMu iomutex.Mutex
+
 	mu           iomutex.Mutex // protects the fields below
 	db           *bolt.DB      // nil before the first Load; fileMu or swapMu also suffices for reading it after that
 	wal          *wal          // nil before the first Load
@@ -61,7 +63,9 @@ type disk struct {
 	closed     bool
 	dataSize   int64
 	lastCommit time.Time // time of the last commit
-	stats      Stats
+
+	statsMu sync.Mutex // protects stats; never held during I/O, so that Stats works while the disk hangs
+	stats   Stats
 }
 
 const (
@@ -293,7 +297,7 @@ func (s *disk) reopenLog(nodeID string, r replayResult) (*wal, error) {
 	// Always sync. The previous process may have died before its fsync, and records
 	// read from the page cache would then be served without being durable.
 	if err == nil {
-		err = s.rewriteLastRecord(f, r.segments)
+		err = s.rewriteTail(f, r.segments)
 	}
 	if err = errors.Join(err, f.Sync(), s.opts.Files.SyncDir(s.dir)); err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -301,14 +305,14 @@ func (s *disk) reopenLog(nodeID string, r replayResult) (*wal, error) {
 	return log, nil
 }
 
-// rewriteLastRecord rewrites the last record of the log, because its fsync may have
-// failed. Earlier records are safe, since each record is written only after the
-// previous one is durable. The last record is normally in f, the last segment. If f has
-// no records, it is the end marker of the previous segment.
-func (s *disk) rewriteLastRecord(f File, segments []segment) error {
+// rewriteTail rewrites the last records of the log, because their fsync may have
+// failed. Earlier records are safe, since a later syncMark covers them. The last records
+// are normally in f, the last segment. If f has no records, the last one is the end
+// marker of the previous segment.
+func (s *disk) rewriteTail(f File, segments []segment) error {
 	last := segments[len(segments)-1]
-	if last.last < last.size || len(segments) == 1 {
-		return f.Renew(last.last)
+	if last.tail < last.size || len(segments) == 1 {
+		return f.Renew(last.tail)
 	}
 	before := segments[len(segments)-2]
 	if before.size == 0 {
@@ -318,11 +322,19 @@ func (s *disk) rewriteLastRecord(f File, segments []segment) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(sealed.Renew(before.last), sealed.Sync(), sealed.Close())
+	return errors.Join(sealed.Renew(before.tail), sealed.Sync(), sealed.Close())
 }
 
 // Commit implements Store.
 func (s *disk) Commit(ctx context.Context, b Batch) error {
+	if err := s.write(ctx, b); err != nil {
+		return err
+	}
+	return s.sync()
+}
+
+// write implements twoStepStore.
+func (s *disk) write(ctx context.Context, b Batch) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -342,18 +354,45 @@ func (s *disk) Commit(ctx context.Context, b Batch) error {
 		return err
 	}
 	if errors.Is(err, ErrFull) {
-		s.stats.RefusedCommits++
+		s.updateStats(countRefusal)
 		return err
 	}
 	if err != nil {
 		return s.fail(fmt.Errorf("write log record to the write-ahead log: %w", err))
 	}
 	s.cells.apply(&b)
-	s.stats.Commits++
-	s.stats.CommittedBytes += uint64(n)
+	s.updateStats(func(st *Stats) { st.CommittedBytes += uint64(n) })
 	s.lastCommit = time.Now()
 	s.maybeKick()
 	return nil
+}
+
+// sync implements twoStepStore.
+func (s *disk) sync() error {
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if file, records := s.wal.file, s.wal.unsynced; records > 0 { // a checkpoint or Close may have synced them
+		if s.failed != nil {
+			return s.failed
+		}
+		s.mu.Unlock() // writes continue
+		err := syncSegment(file)
+		s.mu.Lock()
+		if err != nil {
+			return s.failSync(err)
+		}
+		s.wal.unsynced -= records
+	}
+	s.updateStats(func(st *Stats) { st.Commits++ })
+	return nil
+}
+
+// failSync fails the store after a failed fsync. s.syncMu must still be held, because
+// another fsync could succeed without writing the records.
+func (s *disk) failSync(err error) error {
+	return s.fail(fmt.Errorf("sync the write-ahead log: %w", err))
 }
 
 // waitForSpace blocks while the log is at MaxLogBytes, and returns an error if the
@@ -370,11 +409,11 @@ func (s *disk) waitForSpace(ctx context.Context) error {
 		case s.wal.size() < s.opts.MaxLogBytes:
 			return nil
 		case s.full:
-			s.stats.RefusedCommits++
+			s.updateStats(countRefusal)
 			return ErrFull
 		}
 		if !waited {
-			s.stats.ThrottledCommits++
+			s.updateStats(func(st *Stats) { st.ThrottledCommits++ })
 		}
 		changed := s.spaceChanged
 		s.maybeKick()
@@ -429,17 +468,25 @@ func (s *disk) updateDataSize() {
 	if info, err := os.Stat(s.db.Path()); err == nil {
 		s.dataSize = info.Size()
 	}
+	s.updateStats(func(st *Stats) { st.DataBytes = s.dataSize })
 }
+
+// updateStats applies change to the statistics, and refreshes the size of the log in them. s.mu must be held.
+func (s *disk) updateStats(change func(*Stats)) {
+	s.statsMu.Lock()
+	defer s.statsMu.Unlock()
+	change(&s.stats)
+	s.stats.LogBytes, s.stats.LogSegments = s.wal.size(), len(s.wal.segments)
+}
+
+func countRefusal(st *Stats) { st.RefusedCommits++ }
 
 // Stats implements Store.
 func (s *disk) Stats() Stats {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.statsMu.Lock()
+	defer s.statsMu.Unlock()
 	st := s.stats
-	st.Path, st.DataBytes = s.dir, s.dataSize
-	if s.wal != nil {
-		st.LogBytes, st.LogSegments = s.wal.size(), len(s.wal.segments)
-	}
+	st.Path = s.dir
 	return st
 }
 
@@ -460,69 +507,22 @@ func (s *disk) Close() error {
 		cancel()
 	}
 	s.done.Wait()
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var err error
-	if s.wal != nil {
-		if s.failed == nil {
-			s.saveLogEnd()
+	if s.wal != nil && s.failed == nil {
+		if err = s.wal.sync(); err != nil {
+			err = s.failSync(err)
 		}
-		err = s.wal.close()
+		s.saveLogEnd()
+	}
+	if s.wal != nil {
+		err = errors.Join(err, s.wal.close())
 	}
 	if s.db != nil && !s.stuckTx {
 		err = errors.Join(err, s.db.Close())
 	}
 	return errors.Join(err, s.lock.Close())
-}
-
-// Discard moves the files of a closed store into a new subdirectory of dir, named
-// damaged-<n>, and returns its path. The next Open creates an empty store with a new
-// node ID. [Salvage] keeps the readable data instead.
-func Discard(dir string) (movedTo string, err error) {
-	lock, err := lockDir(dir)
-	if err != nil {
-		return "", fmt.Errorf("move the damaged store aside: %w", err)
-	}
-	defer func() { err = errors.Join(err, lock.Close()) }()
-	if movedTo, err = makeDamagedDir(dir); err != nil {
-		return "", fmt.Errorf("move the damaged store aside: %w", err)
-	}
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return "", fmt.Errorf("move the damaged store aside: %w", err)
-	}
-	// Move the bbolt file first. If Discard is then interrupted, Load finds a log
-	// without a bbolt file and reports damage, instead of loading partial data.
-	for _, name := range append([]string{cellFileName}, names(entries)...) {
-		isSegment := strings.HasPrefix(name, segmentPrefix) && strings.HasSuffix(name, segmentSuffix)
-		if !isSegment && !slices.Contains([]string{cellFileName, newCellFileName, logEndFileName}, name) {
-			continue
-		}
-		err := os.Rename(filepath.Join(dir, name), filepath.Join(movedTo, name))
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return "", fmt.Errorf("move the damaged store aside: %w", err)
-		}
-	}
-	if err := errors.Join(syncDir(movedTo), syncDir(dir)); err != nil {
-		return "", fmt.Errorf("move the damaged store aside: %w", err)
-	}
-	return movedTo, nil
-}
-
-// makeDamagedDir creates the next subdirectory of dir for damaged files.
-func makeDamagedDir(dir string) (string, error) {
-	for n := 1; ; n++ {
-		path := damage.Dir(dir, n)
-		if err := os.Mkdir(path, 0o700); !errors.Is(err, os.ErrExist) {
-			return path, err
-		}
-	}
-}
-
-func names(entries []os.DirEntry) []string {
-	out := make([]string, 0, len(entries))
-	for _, e := range entries {
-		out = append(out, e.Name())
-	}
-	return out
 }

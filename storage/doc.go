@@ -34,10 +34,12 @@
 //
 //	segment  magic "meshkvW\n", format version u32, 0 u32, node ID zero-padded to 32 bytes,
 //	         first sequence number u64, 0 u32, checksum of the preceding 60 bytes u32, records...
-//	record   0xC5, kind u8 (1: batch, 2: seal), 0 u16, payload length u32, sequence number u64
+//	record   0xC5, kind u8 (1: batch, 2: seal), sync mark u16, payload length u32, sequence number u64
 //	         (from 1 over the lifetime of the directory), checksum of the stored payload u32,
 //	         checksum of the preceding 20 bytes u32, payload, 0xEE.
 //	         The payload is XORed with a pattern derived from the sequence number.
+//	         The sync mark counts the earlier records that were not durable when this one was
+//	         written; 65535 means at least as many. Versions before 0.6 write 0, and ignore it.
 //	batch    msgpack [HLC bound, [[name, [cell…], [dropped dot…], [clock entry…], [pending dot…],
 //	         [no longer pending dot…], reset]…]]. If reset is 1, the keyspace's previous content is
 //	         deleted, and so is the keyspace itself if the element has no other changes.

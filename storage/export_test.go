@@ -204,3 +204,11 @@ func LogBufferBytes(s Store) int {
 	}
 	return cap(l.buf)
 }
+
+// WriteUnsynced appends b to the log without an fsync.
+func WriteUnsynced(t *testing.T, s Store, b Batch) {
+	t.Helper()
+	if err := s.(*disk).write(t.Context(), b); err != nil {
+		t.Fatal(err)
+	}
+}

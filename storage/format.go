@@ -44,7 +44,7 @@ func (s *disk) raiseFormat(b *Batch) error {
 	case s.closed:
 		return ErrClosed
 	case errors.Is(err, ErrFull) && !c.stuckTx:
-		s.stats.RefusedCommits++
+		s.updateStats(countRefusal)
 		return err
 	}
 	return s.fail(fmt.Errorf("write the format version to the database file: %w", err))

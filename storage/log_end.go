@@ -63,7 +63,7 @@ func (e logEnd) checkLog(nodeID string, r replayResult) error {
 // saveLogEnd records where the log ends now. A failure, such as a full disk, is only logged,
 // because the previous record remains true. s.mu must be held.
 func (s *disk) saveLogEnd() {
-	e := logEnd{s.wal.nodeID, s.wal.next}
+	e := logEnd{s.wal.nodeID, s.wal.next - s.wal.unsynced}
 	if e == s.savedEnd {
 		return
 	}

@@ -3,6 +3,7 @@ package storage
 import (
 	"encoding/binary"
 	"hash/crc32"
+	"math"
 )
 
 // Constants of the log format, which the package documentation describes.
@@ -33,7 +34,7 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
 // A recordHeader precedes each payload:
 //
-//	magic u8 | kind u8 | 0 u16 | length u32 | seq u64 | payload crc u32 | header crc u32
+//	magic u8 | kind u8 | syncMark u16 | length u32 | seq u64 | payload crc u32 | header crc u32
 type recordHeader struct {
 	kind   byte
 	length uint32
@@ -44,9 +45,26 @@ type recordHeader struct {
 // size returns the size of the whole record on disk, including header and trailer.
 func (h recordHeader) size() int64 { return recordHeaderSize + int64(h.length) + 1 }
 
-func (h recordHeader) put(b []byte) {
+// A syncMark states how much of the log was durable when its record was written. Versions before
+// 0.6 sync each record before they write the next. They write the zero mark, and ignore it.
+type syncMark struct {
+	unsynced uint16 // how many earlier records were not durable; math.MaxUint16 means at least as many
+}
+
+func newSyncMark(unsynced uint64) syncMark { return syncMark{uint16(min(unsynced, math.MaxUint16))} }
+
+// syncMarkOf returns the mark in a valid header.
+func syncMarkOf(header []byte) syncMark { return syncMark{binary.LittleEndian.Uint16(header[2:])} }
+
+// covers reports whether the record that is distance records before the marked one was durable.
+func (m syncMark) covers(distance uint64) bool {
+	return m.unsynced < math.MaxUint16 && distance > uint64(m.unsynced)
+}
+
+func (h recordHeader) put(b []byte, mark syncMark) {
 	_ = b[recordHeaderSize-1]
-	b[0], b[1], b[2], b[3] = recordMagic, h.kind, 0, 0
+	b[0], b[1] = recordMagic, h.kind
+	binary.LittleEndian.PutUint16(b[2:], mark.unsynced)
 	binary.LittleEndian.PutUint32(b[4:], h.length)
 	binary.LittleEndian.PutUint64(b[8:], h.seq)
 	binary.LittleEndian.PutUint32(b[16:], h.crc)
@@ -70,10 +88,10 @@ func parseRecordHeader(b []byte) (h recordHeader, ok bool) {
 
 // finishRecord turns b, a payload preceded by space for the header, into a complete
 // record.
-func finishRecord(b []byte, kind byte, seq uint64) []byte {
+func finishRecord(b []byte, kind byte, seq uint64, mark syncMark) []byte {
 	payload := b[recordHeaderSize:]
 	mask(payload, seq)
-	recordHeader{kind: kind, length: uint32(len(payload)), seq: seq, crc: checksum(payload)}.put(b)
+	recordHeader{kind: kind, length: uint32(len(payload)), seq: seq, crc: checksum(payload)}.put(b, mark)
 	return append(b, recordTrailer)
 }
 
@@ -96,19 +114,19 @@ func mask(payload []byte, seq uint64) {
 // tornTail distinguishes a torn write from damage. A valid record with the sequence
 // number seq was expected at the offset base of a segment. The slice rest holds the
 // segment's bytes from that offset on. tornTail returns true if these bytes could be
-// one unacknowledged record whose write was interrupted by a crash. Otherwise it
+// records that a crash kept from reaching the disk. Otherwise it
 // returns a description of the damage.
 //
 // A crash can leave a short file or, after a power loss, unwritten sectors that read as
-// zeros. A record of full length with wrong content is damage. Invalid bytes that
-// precede a valid record are damage too, because a record is written only after the
-// previous record is durable.
+// zeros. A record of full length with wrong content is damage. So is an invalid
+// record that the syncMark of a later one declares durable.
 func tornTail(rest []byte, base int64, seq uint64) (torn bool, reason string) {
 	for i := 1; i+recordHeaderSize <= len(rest); i++ {
 		if rest[i] != recordMagic {
 			continue
 		}
-		if h, ok := parseRecordHeader(rest[i:]); ok && h.seq >= seq {
+		h, ok := parseRecordHeader(rest[i:])
+		if ok && (h.seq == seq || h.seq > seq && syncMarkOf(rest[i:]).covers(h.seq-seq)) {
 			return false, "corrupt write-ahead log: a log record that fails its checksum precedes a valid one, so a crash cannot explain the damage"
 		}
 	}

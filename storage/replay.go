@@ -78,7 +78,7 @@ func replay(ctx context.Context, dir string, files Files, nodeID string, next ui
 			break
 		}
 		prev = s
-		r.segments = append(r.segments, segment{path: path, first: first, size: s.end, last: s.last})
+		r.segments = append(r.segments, segment{path: path, first: first, size: s.end, tail: s.tail})
 	}
 	r.last = prev
 	return r, nil

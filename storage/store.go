@@ -135,6 +135,22 @@ type Store interface {
 	Close() error
 }
 
+// A twoStepStore offers the two steps of Store.Commit separately. They may run concurrently.
+type twoStepStore interface {
+	// write hands b to the operating system, so that it survives a crash of the process. Its
+	// errors are those of Commit.
+	write(ctx context.Context, b Batch) error
+	// sync makes the earlier writes durable.
+	sync() error
+}
+
+// oneStep is the twoStepStore of any other Store.
+type oneStep struct{ Store }
+
+func (s oneStep) write(ctx context.Context, b Batch) error { return s.Commit(ctx, b) }
+
+func (oneStep) sync() error { return nil }
+
 // Stats holds a store's sizes and counters.
 type Stats struct {
 	Path             string // the data directory; empty for an in-memory store

@@ -1,10 +1,8 @@
 package storage
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -60,6 +58,7 @@ type wal struct {
 	segments []segment // oldest first
 	file     File      // the open last segment
 	next     uint64    // sequence number of the next record
+	unsynced uint64    // how many of the records before next may not be durable
 	enc      *crdt.Encoder
 	buf      []byte
 	puts     []loggedCell // the cells of the latest batch
@@ -69,7 +68,7 @@ type segment struct {
 	path  string
 	first uint64
 	size  int64
-	last  int64 // offset of the last record found by Load, or of the end if there was none
+	tail  int64 // see scanResult.tail; set by Load
 }
 
 // maxRetainedBuffer is the largest encoding buffer that is reused for the next commit.
@@ -77,7 +76,7 @@ const maxRetainedBuffer = 32 << 20
 
 // startSegment creates a new last segment, and appends an end marker (a seal record) to
 // the previous segment, if any. The marker tells Load that a later segment must exist,
-// so that Load can detect its loss.
+// so that Load can detect its loss. All records must be durable.
 func (l *wal) startSegment() error {
 	path := segmentPath(l.dir, l.next)
 	f, err := l.files.Create(path)
@@ -89,9 +88,12 @@ func (l *wal) startSegment() error {
 	}
 	if l.file != nil {
 		failpoint.Hit("storage.segment.before-seal")
-		seal := finishRecord(make([]byte, recordHeaderSize), recordSeal, l.next)
+		seal := finishRecord(make([]byte, recordHeaderSize), recordSeal, l.next, syncMark{})
 		if err := l.write(seal); err != nil {
 			return l.abandon(f, path, err)
+		}
+		if err := syncSegment(l.file); err != nil {
+			return errors.Join(err, f.Close())
 		}
 		if err := l.file.Close(); err != nil {
 			return errors.Join(err, f.Close())
@@ -130,8 +132,8 @@ func (l *wal) writeHeader(f File) error {
 	return l.files.SyncDir(l.dir)
 }
 
-// append writes and syncs b as the next record, and adds it to dirty. It returns the
-// record's size.
+// append writes b as the next record, without an fsync, and adds it to dirty. It returns
+// the record's size.
 func (l *wal) append(b *Batch, dirty *dirtySet) (int64, error) {
 	if l.enc == nil {
 		l.enc = crdt.NewEncoder()
@@ -144,7 +146,7 @@ func (l *wal) append(b *Batch, dirty *dirtySet) (int64, error) {
 		l.releaseBuffer()
 		return 0, fmt.Errorf("%w: a batch of %d bytes is too large for one log record in the write-ahead log", ErrInvalid, n)
 	}
-	l.buf = finishRecord(l.buf, recordBatch, l.next)
+	l.buf = finishRecord(l.buf, recordBatch, l.next, newSyncMark(l.unsynced))
 	n := int64(len(l.buf))
 	record, puts := logRecord{l.next, l.segments[len(l.segments)-1].size + recordHeaderSize}, l.puts
 	err := l.write(l.buf)
@@ -156,6 +158,7 @@ func (l *wal) append(b *Batch, dirty *dirtySet) (int64, error) {
 	}
 	dirty.apply(b, record, puts)
 	l.next++
+	l.unsynced++
 	return n, nil
 }
 
@@ -176,10 +179,26 @@ func (l *wal) write(record []byte) error {
 		return err
 	}
 	last.size += int64(len(record))
+	return nil
+}
+
+// sync makes all records durable.
+func (l *wal) sync() error {
+	if l.unsynced == 0 {
+		return nil
+	}
+	if err := syncSegment(l.file); err != nil {
+		return err
+	}
+	l.unsynced = 0
+	return nil
+}
+
+func syncSegment(f File) error {
 	if err := failpoint.Err("storage.log.before-sync"); err != nil {
 		return err
 	}
-	err := l.file.Sync()
+	err := f.Sync()
 	failpoint.Hit("storage.log.after-sync")
 	return err
 }
@@ -221,120 +240,4 @@ func (l *wal) close() error {
 	err := l.file.Close()
 	l.file = nil
 	return err
-}
-
-// A scanResult describes one segment after scan has read it.
-type scanResult struct {
-	header segmentHeader
-	next   uint64 // sequence number that follows the last valid record
-	last   int64  // offset of the last valid record, or of the end if there is none
-	end    int64  // offset just past the last valid record
-	torn   bool   // a partially written record follows the last valid one
-	sealed bool
-	blank  bool // the segment header was never completely written
-}
-
-// scan reads a segment and passes each batch's payload to visit, which must not retain it.
-// It returns a DamageError for invalid content other than a torn tail.
-func scan(f File, path string, visit func(record logRecord, payload []byte) error) (s scanResult, err error) {
-	damage := func(format string, args ...any) (scanResult, error) {
-		return s, &DamageError{File: path, Reason: fmt.Sprintf(format, args...)}
-	}
-	size, err := f.Size()
-	if err != nil {
-		return s, err
-	}
-	r := bufio.NewReaderSize(io.NewSectionReader(f, 0, size), 1<<20)
-	head := make([]byte, segmentHeaderSize)
-	n, err := io.ReadFull(r, head)
-	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
-		return s, err
-	}
-	var ok bool
-	if s.header, ok = parseSegmentHeader(head[:n]); !ok {
-		if n < segmentHeaderSize || allZero(head) {
-			s.blank = true
-			return s, nil
-		}
-		return damage("corrupt write-ahead log: segment header fails its checksum")
-	}
-	if s.header.version != formatVersion {
-		return s, &DamageError{File: path, Cause: ErrFormat,
-			Reason: fmt.Sprintf("format version %d is not supported; this version of meshkv reads format version %d", s.header.version, formatVersion)}
-	}
-	s.next, s.last, s.end = s.header.first, segmentHeaderSize, segmentHeaderSize
-	var buf []byte
-	for s.end < size {
-		if s.sealed {
-			return damage("corrupt write-ahead log: unexpected data after the end of the segment, at offset %d", s.end)
-		}
-		h, payload, err := readRecord(r, size-s.end, buf)
-		if err != nil {
-			return s, err
-		}
-		if payload == nil || h.seq != s.next {
-			rest := make([]byte, size-s.end)
-			if _, err := f.ReadAt(rest, s.end); err != nil && !errors.Is(err, io.EOF) {
-				return s, err
-			}
-			torn, reason := tornTail(rest, s.end, s.next)
-			if !torn {
-				return damage("%s, at offset %d", reason, s.end)
-			}
-			s.torn = true
-			return s, nil
-		}
-		switch {
-		case h.kind == recordSeal && h.length == 0:
-			s.sealed = true
-		case h.kind == recordBatch:
-			mask(payload, h.seq)
-			if err := visit(logRecord{h.seq, s.end + recordHeaderSize}, payload); err != nil {
-				return s, err
-			}
-			s.next++
-		default:
-			return damage("corrupt write-ahead log: log record of unknown kind %d, at offset %d", h.kind, s.end)
-		}
-		buf, s.last = payload, s.end
-		s.end += h.size()
-	}
-	return s, nil
-}
-
-// readRecord reads one record from r. The argument left is the number of bytes that
-// remain in r. The payload is nil if the record is invalid, and may reuse buf.
-func readRecord(r *bufio.Reader, left int64, buf []byte) (h recordHeader, payload []byte, err error) {
-	if left < recordHeaderSize {
-		return h, nil, nil
-	}
-	head, err := r.Peek(recordHeaderSize)
-	if err != nil {
-		return h, nil, err
-	}
-	h, ok := parseRecordHeader(head)
-	if !ok || h.size() > left {
-		return h, nil, nil
-	}
-	if _, err := r.Discard(recordHeaderSize); err != nil {
-		return h, nil, err
-	}
-	b := slices.Grow(buf[:0], int(h.length)+1)[:h.length+1]
-	if _, err := io.ReadFull(r, b); err != nil {
-		return h, nil, err
-	}
-	payload = b[:h.length]
-	if b[h.length] != recordTrailer || checksum(payload) != h.crc {
-		return h, nil, nil
-	}
-	return h, payload, nil
-}
-
-func allZero(b []byte) bool {
-	for _, x := range b {
-		if x != 0 {
-			return false
-		}
-	}
-	return true
 }

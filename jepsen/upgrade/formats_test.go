@@ -46,6 +46,7 @@ var formats = []format{
 
 	{name: "store", number: "storage.annotatedFormat", files: `meshkv\.db|wal-\w+\.log`,
 		binary: []string{"storage.Batch", "storage.recordHeader", "storage.segmentHeader"}},
+	{name: "sync-mark", binary: []string{"storage.syncMark"}},
 	{name: "raft-journal", number: "consensus/logstore.formatVersion", files: `strong/raft-log/\d+\.seg`,
 		binary: []string{"consensus/logstore.record"}},
 	{name: "raft-command", number: "consensus/machine.FenceLevel",

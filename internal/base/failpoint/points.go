@@ -17,10 +17,10 @@ var Points = []Point{
 
 	// The storage engine of eventual keyspaces.
 	{Name: "storage.writer.before-commit", Where: "a batch of changes is collected but not written"},
-	{Name: "storage.writer.after-commit", Where: "the batch is on disk, but its waiters are not notified"},
+	{Name: "storage.writer.after-commit", Where: "a commit is on disk, but its waiters are not notified"},
 	{Name: "storage.log.before-write", Where: "a log record is encoded but not written", Fails: true},
 	{Name: "storage.log.before-sync", Where: "a log record is written but not synced", Fails: true},
-	{Name: "storage.log.after-sync", Where: "a log record is on disk, but is not yet marked for inclusion in the next checkpoint"},
+	{Name: "storage.log.after-sync", Where: "the log is synced, but the store has not recorded that"},
 	{Name: "storage.segment.before-sync", Where: "a new segment's header is written but not synced"},
 	{Name: "storage.segment.after-sync", Where: "a new segment is synced, but its directory is not"},
 	{Name: "storage.segment.before-seal", Where: "the next log segment exists, but the previous one has no closing (seal) record"},
