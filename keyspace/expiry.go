@@ -145,3 +145,60 @@ func ownExpiry(c *crdt.Cell) time.Time {
 	}
 	return timeOf(c.Expires)
 }
+
+// expire hides the cells that have expired, and garbage-collects those that expired
+// more than collectAfter ago. alone is the result of collectsAlone.
+//
+// If the wall clock is ahead, cells are hidden on this node until it is corrected, but are not
+// removed from the cluster. If it jumps ahead, collection is not yet due by the monotonic clock.
+// If it was ahead when a cell of another process arrived, the clocks of the peers disagree.
+func (k *Keyspace) expire(now time.Time, alone bool) {
+	nowMs := now.UnixMilli()
+	k.hideExpired(nowMs)
+	collect := k.lifetimes.takeGarbage(nowMs, now.Sub(k.opened).Milliseconds())
+	if len(collect) == 0 {
+		return
+	}
+	chosen, peerMs := k.Chosen(), k.latestPeerTime(now)
+	var dots []crdt.Dot
+	for _, c := range collect {
+		again := true // if another node must remove c, check later that it has
+		if k.collects(c, chosen && (alone || c.Expires <= peerMs)) {
+			var garbage []crdt.Dot
+			garbage, again = k.garbageOf(c)
+			dots = append(dots, garbage...)
+		}
+		if again {
+			k.lifetimes.retryCollect(c, nowMs+collectAfter.Milliseconds())
+		}
+	}
+	slices.SortFunc(dots, crdt.Dot.Compare)
+	k.remove(now, slices.Compact(dots))
+}
+
+// collectsAlone reports whether a collection is due, and the keyspace has no other member whose
+// clock could confirm an expiry. It must be called without k.mu.
+func (k *Keyspace) collectsAlone(now time.Time) bool {
+	if k.env.Members == nil {
+		return true
+	}
+	k.mu.Lock()
+	dueMs, scheduled := k.lifetimes.nextDue()
+	k.mu.Unlock()
+	if !scheduled || dueMs > now.UnixMilli() {
+		return false
+	}
+	names, known := k.env.Members(k.name)
+	return known && len(names) <= 1
+}
+
+// latestPeerTime returns the time on the linked peer's clock that is furthest ahead, in Unix
+// milliseconds, or 0 if there is no such peer. The caller must hold k.mu.
+func (k *Keyspace) latestPeerTime(now time.Time) (ms int64) {
+	for _, l := range k.rep.Links() {
+		if l.Heard {
+			ms = max(ms, now.Add(l.ClockOffset).UnixMilli())
+		}
+	}
+	return ms
+}

@@ -100,13 +100,13 @@ func (k *Keyspace) step(now time.Time, call func()) (more bool) {
 // about every 50 ms, skipping ticks before NextDue if desired.
 func (k *Keyspace) Tick(now time.Time) {
 	k.releaseAcked() // the member list may have changed
-	swept := false
+	swept, alone := false, k.collectsAlone(now)
 	k.drive(now, func() {
 		k.compact(now)
 		k.unchoke(now)
 		k.rep.AwaitAcks(now, k.acks.lowest())
 		k.rep.Tick(now)
-		k.expire(now)
+		k.expire(now, alone)
 		k.ephemerals.tick(now.UnixMilli())
 		if !now.Before(k.sweepAt) {
 			k.sweepAt = now.Add(pulse.Until(now, sweepEvery))
@@ -119,36 +119,6 @@ func (k *Keyspace) Tick(now time.Time) {
 	if swept {
 		k.feed.Trim(now)
 	}
-}
-
-// expire hides the cells that have expired, and garbage-collects those that expired
-// more than collectAfter ago.
-//
-// If the wall clock jumps ahead, cells are hidden on this node until it is corrected.
-// They are not removed from the cluster, because collection must also be due by the
-// monotonic clock.
-func (k *Keyspace) expire(now time.Time) {
-	nowMs := now.UnixMilli()
-	k.hideExpired(nowMs)
-	collect := k.lifetimes.takeGarbage(nowMs, now.Sub(k.opened).Milliseconds())
-	if len(collect) == 0 {
-		return
-	}
-	chosen := k.Chosen()
-	var dots []crdt.Dot
-	for _, c := range collect {
-		again := true // if another node must remove c, check later that it has
-		if k.collects(c, chosen) {
-			var garbage []crdt.Dot
-			garbage, again = k.garbageOf(c)
-			dots = append(dots, garbage...)
-		}
-		if again {
-			k.lifetimes.retryCollect(c, nowMs+collectAfter.Milliseconds())
-		}
-	}
-	slices.SortFunc(dots, crdt.Dot.Compare)
-	k.remove(now, slices.Compact(dots))
 }
 
 // setVisibility records a change in c's visibility and publishes it to watches.

@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -32,5 +33,35 @@ func TestExpireAfterRestartWithFailedMember(t *testing.T) {
 			}
 			return err
 		})
+	})
+}
+
+// A node whose clock is ahead from its start hides the keys of ended processes, but does not delete them.
+func TestFastClockDeletesNothing(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Agents: 2})
+		fast, right := all[0], all[1]
+		var keyspaces []string // enough that each node is the designated replica of one
+		for i := range 6 {
+			keyspaces = append(keyspaces, fmt.Sprint("ks", i))
+			mustPut(t, open(t, fast, keyspaces[i]), "k", "v", &client.PutOptions{TTL: 4 * time.Minute})
+			nodetest.AwaitConverged(t, keyspaces[i], all...)
+		}
+		fast.Stop()
+		fast.SkewClock(10 * time.Minute)
+		fast.Start()
+		nodetest.Settle(3 * time.Minute)
+		for _, name := range keyspaces {
+			if got := value(open(t, right, name), "k"); got != "v" {
+				t.Errorf("%s, before the TTL has elapsed: got %q", name, got)
+			}
+		}
+		nodetest.Settle(3 * time.Minute)
+		for _, name := range keyspaces {
+			if cells := digest(t, right, name).Entries; cells != 0 {
+				t.Errorf("%s, after the TTL: %d cells remain", name, cells)
+			}
+		}
 	})
 }
