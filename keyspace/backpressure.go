@@ -24,11 +24,17 @@ type budget struct{ bytes atomic.Int64 }
 
 func (b *budget) Add(n int) (over bool) { return b.bytes.Add(int64(n)) > queueBytes }
 
+// mustPause reports whether the changes from other nodes must wait for the disk. Those of system
+// keyspaces never do: they are small, and the node needs them to follow its cluster.
+func (k *Keyspace) mustPause() bool {
+	return k.env.Writer != nil && k.env.Writer.Saturated() && !k.isSystem()
+}
+
 // Throttle applies backpressure, and must be called after each received frame. If the
-// disk is overloaded, it asks the peers to pause. If the backlog keeps growing anyway,
+// store's writer is saturated, it asks the peers to pause. If the backlog keeps growing anyway,
 // it blocks until the disk catches up, so that the stream's flow control stops them.
 func (k *Keyspace) Throttle(ctx context.Context) error {
-	if k.env.Writer == nil || !k.env.Writer.Overloaded() {
+	if !k.mustPause() {
 		return nil
 	}
 	now := k.env.now()
@@ -42,10 +48,10 @@ func (k *Keyspace) Throttle(ctx context.Context) error {
 	return k.env.Writer.Wait(ctx, ticket)
 }
 
-// unchoke lets the peers resume sending writes once the disk has caught up. The caller
-// must hold k.mu.
+// unchoke lets the peers resume sending writes once the disk has caught up, or has turned out
+// to be stalled. The caller must hold k.mu.
 func (k *Keyspace) unchoke(now time.Time) {
-	if k.rep.Choked() && !k.env.Writer.Overloaded() {
+	if k.rep.Choked() && !k.mustPause() {
 		k.rep.SetChoked(now, false)
 	}
 }

@@ -41,8 +41,8 @@ type queuedBound struct {
 	ticket storage.Ticket
 }
 
-// requeueAfter is how far the wall clock advances between two calls of storage.Writer.Bound for
-// the writes of peers.
+// requeueAfter is how far the wall clock advances between two calls of storage.Writer.Bound in
+// extendAlongside.
 const requeueAfter = 100 * time.Millisecond
 
 // NewClock returns a clock that continues after the persisted bound, so that no
@@ -119,9 +119,9 @@ func (c *Clock) raiseBound(bound crdt.HLC) (raised bool) {
 	}
 }
 
-// extendAlongside adds a new bound to the commit that a peer's write has just caused. A local
-// write that follows then need not wait for the disk, and the bound costs no commit of its own.
-// It does not block.
+// extendAlongside adds a new bound to the commit of a write that needs no bound on disk: a peer's
+// write, or one to a system keyspace. A local write that follows then need not wait for the disk,
+// and the bound costs no commit of its own. It does not block.
 func (c *Clock) extendAlongside(now time.Time, w *storage.Writer) {
 	bound := c.nextBound(now)
 	if q := c.queued.Load(); q != nil {

@@ -103,7 +103,7 @@ func strongFields(c *crdt.Cell) (version client.Version, expires time.Time) {
 // and the caller should catch up later with FeedState. client.ErrUnavailable means that
 // this node no longer has the keyspace.
 func (k *Keyspace) Feed(now time.Time, ops []*crdt.Op) error {
-	if k.env.Writer != nil && k.env.Writer.Overloaded() {
+	if k.mustPause() {
 		return fmt.Errorf("%w: the disk is too slow for the changes of keyspace %s, so this node's read-only replica is falling behind", client.ErrOverloaded, k.strongName())
 	}
 	return k.supply(now, func() error { return k.rep.Feed(now, ops) })
@@ -154,11 +154,11 @@ func (k *Keyspace) FeedState(ctx context.Context, st MirrorState) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if w := k.env.Writer; w != nil && w.Overloaded() {
+		if k.mustPause() {
 			k.mu.Lock()
 			ticket := k.ticket
 			k.mu.Unlock()
-			if err := w.Wait(ctx, ticket); err != nil {
+			if err := k.env.Writer.Wait(ctx, ticket); err != nil {
 				return err
 			}
 		}

@@ -105,10 +105,17 @@ func (k *Keyspace) Delete(ctx context.Context, key string, o *client.DeleteOptio
 
 // admit prepares for a write that adds data. It rejects the write if the disk is
 // overloaded or full, and persists a new upper bound for the HLC if necessary. The
-// state of peers never makes admit wait or fail. Writes to system keyspaces are never
-// rejected: they are small, and the node needs them even when its disk is full.
+// state of peers never makes admit wait or fail. Writes to system keyspaces never
+// wait or fail: they are small, and the node needs them even when its disk is full or hung.
+// Their bound only precedes them in the log.
 func (k *Keyspace) admit(ctx context.Context) error {
 	if k.env.Writer == nil {
+		return nil
+	}
+	if k.isSystem() {
+		if now := k.env.now(); !k.env.Clock.Covered(now) {
+			k.env.Clock.extendAlongside(now, k.env.Writer)
+		}
 		return nil
 	}
 	slow := k.env.Writer.Overloaded()
@@ -120,8 +127,6 @@ func (k *Keyspace) admit(ctx context.Context) error {
 		}
 	}
 	switch {
-	case k.isSystem():
-		return nil
 	case full:
 		return fmt.Errorf("%w: the disk of this node is full", client.ErrFull)
 	case slow:
@@ -194,7 +199,7 @@ func (k *Keyspace) commit(ctx context.Context, now time.Time, c concern, change 
 	}
 	failpoint.Hit("keyspace.write.after-apply")
 	k.issued.Add(1)
-	if (c.durable || k.env.Sync) && k.env.Writer != nil {
+	if (c.durable || k.syncsEveryWrite()) && k.env.Writer != nil {
 		if err := k.env.Writer.WaitIfRoom(ctx, after.ticket); err != nil {
 			k.acks.remove(w)
 			// The write is applied in memory and is replicating, but may not be
@@ -208,3 +213,7 @@ func (k *Keyspace) commit(ctx context.Context, now time.Time, c concern, change 
 	}
 	return nil
 }
+
+// syncsEveryWrite reports whether Env.Sync applies. The service catalog is exempt, so that check results
+// do not depend on the disk: a node publishes its records again at every start.
+func (k *Keyspace) syncsEveryWrite() bool { return k.env.Sync && k.name != client.ServicesKeyspace }

@@ -17,7 +17,8 @@ import (
 // being ready after 30 s without a link, and keeps serving its stored data. A keyspace that
 // is created later does not affect readiness, because another member serves its reads until
 // its data has arrived. A server that has lost its Raft state is not ready until it votes
-// again. A node that is stopping is never ready. See docs/guarantees.md.
+// again. Nor is a node that has had to pause replication, because its disk is full or hung.
+// A node that is stopping is never ready. See docs/guarantees.md.
 func (n *Node) NotReady() []string { return n.status.NotReady() }
 
 // Warnings returns the conditions that need an operator's attention, each with a suggested
@@ -77,6 +78,7 @@ func (n *Node) newStatusReporter() *status.Reporter {
 		Health:       n.health,
 		Reachability: status.NewReachability(n.cfg.Name, n.mesh, n.directory, n.forward, n.log),
 		Security:     n.security,
+		Services:     n.services,
 		Capacity:     n.capacity,
 		History:      n.history,
 		Sealer:       n.sealer,

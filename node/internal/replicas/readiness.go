@@ -44,6 +44,9 @@ func (s *Set) NotReady() (reasons []string) {
 			reasons = append(reasons, "the member list is not synced with a peer yet")
 		}
 	}
+	if w := s.cfg.Env.Writer; w != nil && w.Stalled() && w.Saturated() {
+		reasons = append(reasons, "the disk is full or does not respond, and no more changes fit in memory, so replication is paused; free some disk space, or repair the disk")
+	}
 	for _, r := range all {
 		// Report large deletes that a peer has made and this replica has not applied
 		// yet. Only peers with a link count, so a network partition never makes the
