@@ -40,7 +40,8 @@ type Durability string
 // The values of [Config.Durability].
 const (
 	// DurabilityAsync acknowledges a write once it is in memory, and normally persists
-	// it within 100 ms. It is the default for a node with a data directory.
+	// it within 100 ms. A write through the API or another endpoint also survives a crash
+	// of the process. It is the default for a node with a data directory.
 	DurabilityAsync Durability = "async"
 	// DurabilityMemory stores nothing on disk.
 	DurabilityMemory Durability = "memory"

@@ -36,6 +36,9 @@ func (n *Node) newAPIServer(caller client.Caller, o api.Options) *api.Server {
 	o.IsStrong, o.NotReady, o.Warnings, o.Keyspaces = n.IsStrong, n.NotReady, n.Warnings, n
 	o.SparseMetrics = n.cfg.SparseMetrics
 	o.ProtocolVersion = n.directory.ClusterLevel
+	if n.writer != nil {
+		o.Flush = n.writer.Flush
+	}
 	return api.New(caller, o)
 }
 

@@ -50,7 +50,11 @@ func (s *service) Call(ctx context.Context, c *client.Call) (r client.Reply, err
 		r, err = s.node.Call(ctx, c)
 	}
 	switch {
-	case err == nil || !c.Changes():
+	case !c.Changes():
+	case err == nil:
+		if c.Op != client.OpStrong && !op.DefersFlush(ctx) {
+			err = s.flush()
+		}
 	case c.Op >= client.OpCreateKeyspace && errors.Is(err, client.ErrTimeout):
 	// Keep the error: it already says that the administrative change continues in the
 	// background.
@@ -58,6 +62,20 @@ func (s *service) Call(ctx context.Context, c *client.Call) (r client.Reply, err
 		err = writeFailure(err)
 	}
 	return r, err
+}
+
+// Flush waits until the writes that Call has accepted would survive a crash of the process. Only the
+// node's own endpoints use it, if they reply to several calls at once.
+func (s *Server) Flush() error { return s.flush() }
+
+func (s *service) flush() error {
+	if s.opts.Flush == nil {
+		return nil
+	}
+	if err := s.opts.Flush(); err != nil {
+		return fmt.Errorf("%w: the write was applied in memory, but is not on disk: %w", client.ErrUnknownOutcome, err)
+	}
+	return nil
 }
 
 // Watch implements client.Caller.

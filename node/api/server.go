@@ -71,6 +71,9 @@ type Options struct {
 	NotReady func() []string
 	// Warnings returns the problems that /readyz?verbose reports even though the node is ready. Default: none.
 	Warnings func() []string
+	// Flush returns once the node's writes to eventual keyspaces would survive a crash of the
+	// process. The server calls it before it acknowledges a write. Default: it does not wait.
+	Flush func() error
 	// Keyspaces serves the HTTP requests that join or leave a keyspace, or that
 	// override the circuit breaker for mass deletions. Default: such requests are
 	// rejected.

@@ -88,7 +88,7 @@ type conn struct {
 
 func newConn(s *Server, nc net.Conn, id int64) *conn {
 	c := &conn{server: s, net: nc, id: id, since: time.Now(), cancel: func() {}}
-	c.calls, c.abort = context.WithCancelCause(context.Background())
+	c.calls, c.abort = context.WithCancelCause(op.WithDeferredFlush(context.Background()))
 	c.input = newInput(nc, s.readAhead.Share(nc.RemoteAddr().String(), maxTotalReadAhead), func() {
 		if !c.ending.Load() { // the client is still writing its pipeline, and may read afterward
 			nc.SetWriteDeadline(time.Now().Add(s.opts.WriteTimeout * 3 / 2))
@@ -257,10 +257,13 @@ func (c *conn) flush() error {
 	return c.writeReplies()
 }
 
-// writeReplies writes the buffered replies.
+// writeReplies writes the buffered replies, once the writes that they acknowledge would survive a crash.
 func (c *conn) writeReplies() error {
 	if len(c.out.b) == 0 {
 		return nil
+	}
+	if err := c.server.api.Flush(); err != nil {
+		return err
 	}
 	if c.authenticated { // buffer no input for unauthenticated clients
 		c.input.beginWait()
