@@ -49,7 +49,7 @@ type applicationHold struct {
 
 func (h applicationHold) Err() error { return h.router.ForApplication(h.Hold.Err()) }
 
-// openServices builds the service catalog and the table of holds. The router must exist.
+// openServices builds the service catalog and the table of holds.
 func (n *Node) openServices() (err error) {
 	host := replicas.NewServiceHost(replicas.ServiceHostConfig{
 		Mesh: n.mesh, Links: n.links, Replicas: n.replicas, Directory: n.directory,
@@ -61,14 +61,15 @@ func (n *Node) openServices() (err error) {
 		dial = n.cfg.Network.DialTCP
 	}
 	n.services, err = services.New(services.Config{
-		Self:          services.Member{Name: n.cfg.Name, Address: host.Address(), Zone: n.cfg.Zone, Inc: n.Inc(), Status: client.MemberAlive},
-		Meta:          n.cfg.Meta,
-		Dir:           n.inDir(services.DirName),
-		Cluster:       host,
-		Level:         n.upgraded.Level,
-		CheckCapacity: n.capacity.Check,
-		Dial:          dial,
-		Logger:        n.log,
+		Self:        services.Member{Name: n.cfg.Name, Address: host.Address(), Zone: n.cfg.Zone, Inc: n.Inc(), Status: client.MemberAlive},
+		Meta:        n.cfg.Meta,
+		Dir:         n.inDir(services.DirName),
+		Cluster:     host,
+		Level:       n.upgraded.Level,
+		CheckMemory: n.capacity.Memory.Check,
+		CheckDisk:   n.capacity.Disk.Check,
+		Dial:        dial,
+		Logger:      n.log,
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrDataDir, err)

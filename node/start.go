@@ -200,12 +200,12 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	n.newStrongServices()
 	n.attachSecurity()
 	n.sealer = n.newSealer()
-	n.status = n.newStatusReporter()
-	n.router = n.newRouter()
 	if err := n.openServices(); err != nil {
 		return nil, err
 	}
 	opened = append(opened, n.services)
+	n.status = n.newStatusReporter()
+	n.router = n.newRouter()
 	if err := n.buildAPIServers(); err != nil {
 		return nil, err
 	}

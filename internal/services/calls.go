@@ -119,7 +119,7 @@ func (c *Catalog) Hold(s client.Service) (release func(), err error) {
 	return c.registry.hold(s)
 }
 
-// prepare authorizes a registration of s, normalizes s, and calls prepareWrite.
+// prepare authorizes a registration of s, normalizes s, checks the memory, and calls prepareWrite.
 func (c *Catalog) prepare(allow Authorizer, s client.Service) (client.Service, error) {
 	err := checkName(s.Name)
 	if err == nil {
@@ -127,6 +127,9 @@ func (c *Catalog) prepare(allow Authorizer, s client.Service) (client.Service, e
 	}
 	if err == nil {
 		s, err = normalizeService(s)
+	}
+	if err == nil {
+		err = c.cfg.CheckMemory()
 	}
 	if err != nil {
 		return s, err
@@ -137,9 +140,6 @@ func (c *Catalog) prepare(allow Authorizer, s client.Service) (client.Service, e
 // prepareWrite opens the keyspace for a registration. A node that has not reached its cluster
 // accepts registrations, and publishes them when it has.
 func (c *Catalog) prepareWrite() error {
-	if err := c.cfg.CheckCapacity(); err != nil {
-		return err
-	}
 	if _, err := c.attach(ForWriting); !errors.Is(err, client.ErrJoining) {
 		return err
 	}

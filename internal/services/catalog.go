@@ -2,6 +2,7 @@ package services
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -15,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // retryInterval is how often the catalog does pending work. It also limits the rate of
@@ -69,8 +71,9 @@ type Config struct {
 	Cluster Cluster
 	// Level returns the protocol level whose formats the node may store.
 	Level func() int
-	// CheckCapacity returns an error while the node is too full for new registrations.
-	CheckCapacity func() error
+	// CheckMemory returns an error while the node has no memory for clients' registrations, and
+	// CheckDisk while it has no space to store one.
+	CheckMemory, CheckDisk func() error
 	// Dial opens the TCP connections of health checks.
 	Dial   func(ctx context.Context, addr string) (net.Conn, error)
 	Logger *slog.Logger
@@ -82,6 +85,7 @@ type Catalog struct {
 	metrics  *metrics
 	registry *registry
 	view     *view
+	damaged  []string // the paths of the definitions that New has skipped
 
 	active     atomic.Bool   // a query has arrived, so the view must be kept up to date
 	everSynced atomic.Bool   // State has been Synced
@@ -102,7 +106,8 @@ func New(cfg Config) (*Catalog, error) {
 	c := &Catalog{cfg: cfg, metrics: newMetrics(), wake: make(chan struct{}, 1), stopped: make(chan struct{})}
 	c.view = newView(cfg.Self.Name, c.metrics)
 	r := &registry{
-		node: cfg.Self.Name, store: store{cfg.Dir}, dial: cfg.Dial, level: cfg.Level, log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
+		node: cfg.Self.Name, store: store{cfg.Dir}, dial: cfg.Dial, level: cfg.Level, checkDisk: cfg.CheckDisk,
+		log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
 		entries: make(map[string]*entry), checks: make(map[string]*check), declared: make(map[string]*definition),
 		publisher: publisher{
 			address: cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool), clock: &c.view.clock,
@@ -126,6 +131,7 @@ func (c *Catalog) restore(now time.Time) error {
 	if err != nil {
 		return err
 	}
+	c.damaged = stored.damaged
 	replica, err := c.attach(IfPresent)
 	if err != nil {
 		return err
@@ -152,6 +158,21 @@ func (c *Catalog) restore(now time.Time) error {
 		r.install(d.Service.ID, d)
 	}
 	return nil
+}
+
+// Warnings returns a problem for each stored definition that is still damaged.
+func (c *Catalog) Warnings() (all []problem.Problem) {
+	for _, path := range c.damaged {
+		if _, err := c.registry.store.read(path); errors.Is(err, errDamaged) {
+			all = append(all, problem.Problem{
+				Code:    problem.ServiceDamaged,
+				Subject: path,
+				Cause:   fmt.Sprintf("this node has started without a registered service: %s: %v", path, err),
+				Fix:     "see which service 'meshkv service ls' lacks, and register it again; if it is no longer needed, delete that file",
+			})
+		}
+	}
+	return all
 }
 
 // Close stops the health checks and ends the blocking queries. The node's services stay in

@@ -3,6 +3,7 @@ package services
 import (
 	"cmp"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -55,31 +56,40 @@ func errHeld(id string) error {
 // register installs s, which is normalized and whose name has been authorized.
 func (r *registry) register(allow Authorizer, s client.Service, o client.RegisterOptions) error {
 	return r.change(func() (string, *definition, error) {
-		next := definition{Service: s, transient: o.Transient}
 		if e := r.entries[s.ID]; e == nil || e.Service.Address != s.Address {
 			if err := CheckHost(s.Address); err != nil {
 				r.log.Warn("service has an unusable address", "service", s.ID, "err", err)
 			}
 		}
-		if r.clientEntry(s.ID) == nil {
-			if o.Transient {
-				next = r.withAdditions(next)
-			}
-			return s.ID, &next, nil
-		}
-		old, err := r.find(allow, s.ID)
-		if err == nil && old.held {
-			err = errHeld(s.ID)
-		}
-		next.Maintenance, next.Reason = old.Maintenance, old.Reason
-		for _, c := range old.Service.Checks {
-			if o.KeepChecks && indexOfCheck(s.Checks, c.ID) < 0 {
-				transient := slices.Contains(old.transientChecks, c.ID) || old.transient && next.transient && !slices.Contains(old.addedChecks, c.ID)
-				next = next.withCheck(c, transient).withScript(c.ID, old.scripts[c.ID])
-			}
+		next, err := r.registered(allow, s, o)
+		if toStore := next.persistent(); err == nil && toStore != nil && !reflect.DeepEqual(toStore, r.stored(s.ID)) {
+			err = r.checkDisk()
 		}
 		return s.ID, &next, err
 	})
+}
+
+// registered returns the definition that results from a registration of s. The caller holds r.mu.
+func (r *registry) registered(allow Authorizer, s client.Service, o client.RegisterOptions) (definition, error) {
+	next := definition{Service: s, transient: o.Transient}
+	if r.clientEntry(s.ID) == nil {
+		if o.Transient {
+			next = r.withAdditions(next)
+		}
+		return next, nil
+	}
+	old, err := r.find(allow, s.ID)
+	if err == nil && old.held {
+		err = errHeld(s.ID)
+	}
+	next.Maintenance, next.Reason = old.Maintenance, old.Reason
+	for _, c := range old.Service.Checks {
+		if o.KeepChecks && indexOfCheck(s.Checks, c.ID) < 0 {
+			transient := slices.Contains(old.transientChecks, c.ID) || old.transient && next.transient && !slices.Contains(old.addedChecks, c.ID)
+			next = next.withCheck(c, transient).withScript(c.ID, old.scripts[c.ID])
+		}
+	}
+	return next, err
 }
 
 func (r *registry) deregister(allow Authorizer, id string) error {

@@ -75,31 +75,18 @@ func (ds *Declarations) attach(d *definition, c client.HealthCheck, script Scrip
 // Declare replaces the node's previous declarations with ds, which must not be modified
 // afterwards. It reports whether that has changed any definition. Unchanged checks keep
 // running, and unchanged services are not published again. Unless the disk fails, an error
-// means that nothing has changed.
+// means that nothing has changed. A node that is short of disk space or memory accepts ds, because
+// it could not start otherwise.
 //
 // A declared service replaces a client's registration with the same ID. The checks and the
 // maintenance that clients add to a declared service last for as long as the service does.
 func (c *Catalog) Declare(ds *Declarations) (changed bool, err error) {
 	if len(ds.byID) > 0 {
-		// A node that is full must still accept a reload that adds no service, such as one that
-		// raises its memory limit.
-		if err := c.prepareWrite(); err != nil && !c.registry.hasDeclared(ds) {
+		if err := c.prepareWrite(); err != nil {
 			return false, err
 		}
 	}
 	return c.registry.declare(ds)
-}
-
-// hasDeclared reports whether the previous declarations have all IDs of ds.
-func (r *registry) hasDeclared(ds *Declarations) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for id := range ds.byID {
-		if r.declared[id] == nil {
-			return false
-		}
-	}
-	return true
 }
 
 func (r *registry) declare(ds *Declarations) (changed bool, err error) {

@@ -31,7 +31,8 @@ func (unreachedCluster) Open(p Purpose) (*Replica, error) {
 // openCatalog returns a catalog whose probes never get an answer.
 func openCatalog(t *testing.T, dir string) (*Catalog, error) {
 	c, err := New(Config{
-		Self: Member{Name: "a"}, Dir: dir, Cluster: unreachedCluster{}, Level: func() int { return protocol.ServiceDefinitions }, CheckCapacity: func() error { return nil }, Logger: slog.New(slog.DiscardHandler),
+		Self: Member{Name: "a"}, Dir: dir, Cluster: unreachedCluster{}, Level: func() int { return protocol.ServiceDefinitions }, Logger: slog.New(slog.DiscardHandler),
+		CheckMemory: func() error { return nil }, CheckDisk: func() error { return nil },
 		Dial: func(ctx context.Context, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
 	})
 	if err == nil {
@@ -253,11 +254,9 @@ func TestStore(t *testing.T) {
 	if !errors.Is(err, client.ErrUnknownOutcome) || len(c.registry.checks) != 2 {
 		t.Errorf("after a failed save: got %v, and the checks %v", err, sortedKeys(c.registry.checks))
 	}
-	for text, want := range map[string]string{`{"format":4}`: "newer version", `{"format":1,`: "remove the file", `{}`: "not written by meshkv"} {
-		os.WriteFile(path, []byte(text), 0o600)
-		if _, err := openCatalog(t, dir); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), path) {
-			t.Errorf("%s: got %v, want an error with %q and the path", text, err, want)
-		}
+	os.WriteFile(path, []byte(`{"format":4}`), 0o600)
+	if _, err := openCatalog(t, dir); err == nil || !strings.Contains(err.Error(), "newer version") || !strings.Contains(err.Error(), path) {
+		t.Errorf("a newer format: got %v, want an error with the cause and the path", err)
 	}
 }
 

@@ -18,15 +18,16 @@ import (
 
 // A registry holds the services and checks of this node. It is safe for concurrent use.
 type registry struct {
-	node    string
-	meta    atomic.Pointer[map[string]string] // of the node; replaced with mu held
-	store   store
-	dial    dialFunc
-	level   func() int // see Config.Level
-	log     *slog.Logger
-	metrics *metrics
-	probing sync.WaitGroup // the goroutines of the checks without a TTL
-	unsaved chan struct{}  // wakes Catalog.prepareNextRun; capacity 1
+	node      string
+	meta      atomic.Pointer[map[string]string] // of the node; replaced with mu held
+	store     store
+	dial      dialFunc
+	level     func() int   // see Config.Level
+	checkDisk func() error // see Config.CheckDisk
+	log       *slog.Logger
+	metrics   *metrics
+	probing   sync.WaitGroup // the goroutines of the checks without a TTL
+	unsaved   chan struct{}  // wakes Catalog.prepareNextRun; capacity 1
 
 	// changeMu serializes changes to definitions. It is held while a change is written to
 	// disk, so that check results, which need only mu, do not wait for that.
@@ -84,7 +85,7 @@ func (r *registry) commit(id string, next *definition) (err error) {
 	if e := r.entries[id]; e != nil {
 		previous = e.definition
 	}
-	stored, toStore := cmp.Or(previous.persistent(), r.additions[id]), (*definition)(nil)
+	stored, toStore := r.stored(id), (*definition)(nil)
 	// Until the upgrade has finished, this node must remain able to run the older version.
 	format, feature := formatOf(next.persistent())
 	if had, _ := formatOf(stored); format > had && r.level() < formatLevels[format] {
@@ -108,6 +109,14 @@ func (r *registry) commit(id string, next *definition) (err error) {
 		delete(r.additions, id)
 	}
 	return err
+}
+
+// stored returns what the store has for an ID, or nil. The caller holds r.mu.
+func (r *registry) stored(id string) *definition {
+	if e := r.entries[id]; e != nil {
+		return cmp.Or(e.persistent(), r.additions[id])
+	}
+	return r.additions[id]
 }
 
 // admit returns an error if d would exceed a limit, or has a check that belongs to

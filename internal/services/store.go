@@ -75,6 +75,7 @@ type store struct{ dir string }
 type storeContents struct {
 	definitions  []*definition
 	additions    map[string]*definition // by service ID
+	damaged      []string               // the paths of the definitions that failed with errDamaged
 	hasHeartbeat bool
 	heartbeat    time.Time // zero if the file is damaged
 	down         []string
@@ -108,6 +109,10 @@ func (s store) load() (c storeContents, err error) {
 		switch ext := filepath.Ext(path); { // any other file was left by an interrupted save
 		case ext == definitionExt || ext == additionsExt:
 			d, err := s.read(path)
+			if errors.Is(err, errDamaged) {
+				c.damaged = append(c.damaged, path)
+				continue
+			}
 			if err != nil {
 				return c, fmt.Errorf("read the registered service in %s: %w; to start without this service, remove the file", path, err)
 			}
@@ -132,6 +137,9 @@ func (s store) load() (c storeContents, err error) {
 	return c, nil
 }
 
+// errDamaged means that a file holds no valid definition. That must not take down the node's other services.
+var errDamaged = errors.New("the file is damaged")
+
 func (s store) read(path string) (*definition, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -140,24 +148,24 @@ func (s store) read(path string) (*definition, error) {
 	var stored storedDefinition
 	err = json.Unmarshal(text, &stored)
 	stored.transient = filepath.Ext(path) == additionsExt
-	switch d := &stored.definition; {
+	d := &stored.definition
+	switch {
 	case stored.Format > newestStoreFormat:
 		return nil, fmt.Errorf("the file has format %d, which a newer version of meshkv wrote", stored.Format)
 	case err != nil:
-		return nil, err
 	case stored.Format < storeFormat || s.path(d) != path:
-		return nil, errors.New("the file was not written by meshkv")
+		err = errors.New("it was not written by meshkv")
 	case d.Service.ID != "":
 		d.Service, err = normalizeService(d.Service)
-		return d, err
 	default:
-		for i := range d.Service.Checks {
-			if d.Service.Checks[i], err = normalizeCheck(d.Service.Checks[i]); err != nil {
-				return nil, err
-			}
+		for i := 0; i < len(d.Service.Checks) && err == nil; i++ {
+			d.Service.Checks[i], err = normalizeCheck(d.Service.Checks[i])
 		}
-		return d, nil
 	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errDamaged, err)
+	}
+	return d, nil
 }
 
 // save replaces the stored definition old with next. Either may be nil. It returns once the

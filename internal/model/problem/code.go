@@ -46,6 +46,7 @@ const (
 	DiskSlow       Code = "disk_slow"       // writes take too long to reach the disk
 	DiskUnwritable Code = "disk_unwritable" // the data directory cannot be written
 	StoreDamaged   Code = "store_damaged"   // the data directory keeps the files of a damaged store, in the directory in Subject
+	ServiceDamaged Code = "service_damaged" // the file in Subject, which held a registered service, is damaged
 	Files          Code = "files"           // file descriptors are running out
 	Connections    Code = "connections"     // the connection limit in Subject is nearly reached
 	Neighbors      Code = "neighbors"       // the kernel's neighbor (ARP) table is too small for the members

@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/capacity"
@@ -49,6 +50,7 @@ type Config struct {
 	Health       *strongadmin.HealthMonitor
 	Reachability *Reachability
 	Security     *security.Manager
+	Services     *services.Catalog
 	Capacity     *capacity.Monitor
 	Sealer       *incarnation.Sealer
 	History      *history.Keeper

@@ -38,6 +38,7 @@ func (r *Reporter) collectWarnings() (all []problem.Problem) {
 		all = append(all, problem.FromError(err, problem.DiskFull))
 	}
 	all = append(all, r.cfg.Capacity.Disk.DamagedStores()...)
+	all = append(all, r.cfg.Services.Warnings()...)
 	if err := r.cfg.Capacity.Memory.Check(); err != nil {
 		all = append(all, problem.FromError(err, problem.Memory))
 	}
