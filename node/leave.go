@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/shortname"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/internal/services/subnets"
 )
 
@@ -182,6 +183,9 @@ func (n *Node) removeMember(ctx context.Context, name string) error {
 	// Close the member's incarnations now, which deletes its ephemeral keys. The
 	// membership event would do that too, but possibly after the caller's next read.
 	n.incarnations.CloseNode(name)
+	if n.directory.View().Member(name).Unmonitored { // a member that was reaped causes no event
+		n.services.MemberChanged(services.Member{Name: name, Status: client.MemberLeft})
+	}
 	return nil
 }
 

@@ -39,6 +39,9 @@ const (
 	unknown                    // the node has records, and this one is cut off and does not list it as a member
 )
 
+// presumedAlive reports whether the node counts as alive only because this one may be cut off.
+func (v verdict) presumedAlive() bool { return v == unreachable || v == unknown }
+
 // liveness turns membership into verdicts. A node that is cut off sees all others fail,
 // and cannot tell that from their real failure. So a failure counts only if the member list
 // shows it while that list is synced. It does no I/O and reads no clock.

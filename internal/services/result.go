@@ -89,7 +89,7 @@ func (v *view) instancesOf(service string) []client.ServiceInstance {
 	for k := range instances {
 		i := &instances[k]
 		replaces := func(local client.ServiceInstance) bool { return local.HasTags(i.Service.Tags...) }
-		if n := v.nodes[i.Node.Name]; n.verdict == unreachable && slices.ContainsFunc(replacements, replaces) {
+		if n := v.nodes[i.Node.Name]; n.verdict.presumedAlive() && slices.ContainsFunc(replacements, replaces) {
 			i.Node, i.Status = n.asFailed, client.CheckCritical
 		}
 	}

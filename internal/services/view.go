@@ -66,7 +66,7 @@ func (x recordIndex) set(name, key string, r *record) {
 type viewNode struct {
 	verdict  verdict
 	reported client.ServiceNode
-	asFailed client.ServiceNode // set if the verdict is unreachable, or returnedAs is set
+	asFailed client.ServiceNode // set if the node is presumed alive, or returnedAs is set
 	// returnedAs is the node's incarnation if it has just restarted after being down. The
 	// records that other incarnations wrote are then still critical.
 	returnedAs string
@@ -279,7 +279,7 @@ func (v *view) commit(changes changeSet) {
 			continue
 		}
 		for _, r := range v.byService[name] { // see view.instancesOf
-			if n := v.nodes[r.Node]; n != nil && n.verdict == unreachable {
+			if n := v.nodes[r.Node]; n != nil && n.verdict.presumedAlive() {
 				v.bump(nodeTopic(r.Node))
 			}
 		}
@@ -324,7 +324,7 @@ func (v *view) describeNode(name string) *viewNode {
 	if _, returned := v.liveness.returned[name]; returned {
 		n.returnedAs = member.Inc
 	}
-	if n.reported = nodeOf(member, n.verdict, own); n.verdict == unreachable || n.returnedAs != "" {
+	if n.reported = nodeOf(member, n.verdict, own); n.verdict.presumedAlive() || n.returnedAs != "" {
 		n.asFailed = nodeOf(member, failed, own)
 	}
 	return n

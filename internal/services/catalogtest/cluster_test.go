@@ -215,6 +215,30 @@ func TestNodeHealthAndDeparture(t *testing.T) {
 	})
 }
 
+func TestLastNodeAfterReapingTheOthers(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		last := c.Start(node.Config{Name: "a1", ReapAfter: time.Minute})
+		dead := c.Start(node.Config{Name: "a2", Join: []string{last.JoinAddr(false)}})
+		register(t, last, client.Service{Name: "web"})
+		register(t, dead, client.Service{Name: "web"})
+		register(t, dead, client.Service{Name: "db"})
+		nodetest.Settle(settled)
+		dead.Crash()
+		await(t, last, "web", "a1/web=passing a2/web=critical")
+		states := follow(t, last, "web")
+		nodetest.Settle(2 * time.Minute)
+		wantStates(t, states(), "a1/web=passing a2/web=critical")
+
+		must(t, last.Node.ForceLeave(t.Context(), "a2"))
+		await(t, last, "db", "")
+		nodetest.Settle(time.Minute)
+		if got := instances(t, last, "db"); got != "" {
+			t.Errorf("a minute after the removal: got %q", got)
+		}
+	})
+}
+
 func TestCutOffNodeKeepsItsTargets(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
