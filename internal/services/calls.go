@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,14 +64,14 @@ func (c *Catalog) change(allow Authorizer, call *client.ServiceCall) error {
 		if err != nil {
 			return err
 		}
-		return r.register(allow, s, call.Options)
+		return r.register(allow, s, call.Options, c.cfg.CheckDisk())
 	case call.Kind == client.ServiceRegisterCheck && call.Check != nil:
 		if err := r.authorize(allow, call.ID); err != nil {
 			return err
 		}
 		check, err := normalizeCheck(*call.Check)
 		if err == nil && call.ID == "" {
-			err = c.prepareWrite()
+			err = cmp.Or(c.cfg.CheckMemory(), c.prepareWrite())
 		}
 		if err != nil {
 			return err

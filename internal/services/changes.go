@@ -53,8 +53,9 @@ func errHeld(id string) error {
 	return fmt.Errorf("%w: the service ID %q is held by a running process; stop that process, or put the service into maintenance", client.ErrConflict, id)
 }
 
-// register installs s, which is normalized and whose name has been authorized.
-func (r *registry) register(allow Authorizer, s client.Service, o client.RegisterOptions) error {
+// register installs s, which is normalized and whose name has been authorized. If that requires a
+// write to the store, it fails with diskErr, unless that is nil.
+func (r *registry) register(allow Authorizer, s client.Service, o client.RegisterOptions, diskErr error) error {
 	return r.change(func() (string, *definition, error) {
 		if e := r.entries[s.ID]; e == nil || e.Service.Address != s.Address {
 			if err := CheckHost(s.Address); err != nil {
@@ -63,7 +64,7 @@ func (r *registry) register(allow Authorizer, s client.Service, o client.Registe
 		}
 		next, err := r.registered(allow, s, o)
 		if toStore := next.persistent(); err == nil && toStore != nil && !reflect.DeepEqual(toStore, r.stored(s.ID)) {
-			err = r.checkDisk()
+			err = diskErr
 		}
 		return s.ID, &next, err
 	})

@@ -18,16 +18,15 @@ import (
 
 // A registry holds the services and checks of this node. It is safe for concurrent use.
 type registry struct {
-	node      string
-	meta      atomic.Pointer[map[string]string] // of the node; replaced with mu held
-	store     store
-	dial      dialFunc
-	level     func() int   // see Config.Level
-	checkDisk func() error // see Config.CheckDisk
-	log       *slog.Logger
-	metrics   *metrics
-	probing   sync.WaitGroup // the goroutines of the checks without a TTL
-	unsaved   chan struct{}  // wakes Catalog.prepareNextRun; capacity 1
+	node    string
+	meta    atomic.Pointer[map[string]string] // of the node; replaced with mu held
+	store   store
+	dial    dialFunc
+	level   func() int // see Config.Level
+	log     *slog.Logger
+	metrics *metrics
+	probing sync.WaitGroup // the goroutines of the checks without a TTL
+	unsaved chan struct{}  // wakes Catalog.prepareNextRun; capacity 1
 
 	// changeMu serializes changes to definitions. It is held while a change is written to
 	// disk, so that check results, which need only mu, do not wait for that.
