@@ -254,7 +254,9 @@ func (w *Writer) endGather(c *commit) {
 }
 
 // Flush waits until the operating system has the changes that were passed to Hurry, so that they
-// survive a crash of the process. It does not wait for an fsync, and concurrent calls share one write.
+// survive a crash of the process. Concurrent calls share one write, which waits for an fsync only
+// while a checkpoint starts.
+//
 // While the writer is [Writer.Stalled], it returns nil without waiting. Run must have been called.
 func (w *Writer) Flush() error {
 	target := w.hurried.Load()

@@ -79,8 +79,9 @@ type conn struct {
 	txn      *transaction // nil outside MULTI
 	watched  watchList
 
-	ending atomic.Bool
-	subs   subscriptions
+	flushDue atomic.Bool // a buffered reply acknowledges a write; see op.WithDeferredFlush
+	ending   atomic.Bool
+	subs     subscriptions
 
 	mu          iomutex.Mutex // held while writing to net; protects the fields below
 	deadlineSet time.Time     // when the write deadline was last set
@@ -88,7 +89,7 @@ type conn struct {
 
 func newConn(s *Server, nc net.Conn, id int64) *conn {
 	c := &conn{server: s, net: nc, id: id, since: time.Now(), cancel: func() {}}
-	c.calls, c.abort = context.WithCancelCause(op.WithDeferredFlush(context.Background()))
+	c.calls, c.abort = context.WithCancelCause(op.WithDeferredFlush(context.Background(), &c.flushDue))
 	c.input = newInput(nc, s.readAhead.Share(nc.RemoteAddr().String(), maxTotalReadAhead), func() {
 		if !c.ending.Load() { // the client is still writing its pipeline, and may read afterward
 			nc.SetWriteDeadline(time.Now().Add(s.opts.WriteTimeout * 3 / 2))
@@ -262,8 +263,10 @@ func (c *conn) writeReplies() error {
 	if len(c.out.b) == 0 {
 		return nil
 	}
-	if err := c.server.api.Flush(); err != nil {
-		return err
+	if c.flushDue.Swap(false) {
+		if err := c.server.api.Flush(); err != nil {
+			return err
+		}
 	}
 	if c.authenticated { // buffer no input for unauthenticated clients
 		c.input.beginWait()

@@ -95,6 +95,7 @@ func (c *conn) setInGroup(step client.Change) (settled bool, err error) {
 		g.done.Done()
 	}
 	g.done.Wait()
+	c.flushDue.Store(true) // the write has set only the leader's
 	return g.settled, g.err
 }
 
