@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 const (
@@ -16,6 +18,7 @@ const (
 	// to pause at a much smaller backlog, and the data in flight at that point stays
 	// below this limit.
 	stopBacklog = 96 << 20
+	backlogPoll = 5 * time.Millisecond
 )
 
 // budget implements gossip.Budget. It counts the bytes that a node has queued for
@@ -32,20 +35,29 @@ func (k *Keyspace) mustPause() bool {
 
 // Throttle applies backpressure, and must be called after each received frame. If the
 // store's writer is saturated, it asks the peers to pause. If the backlog keeps growing anyway,
-// it blocks until the disk catches up, so that the stream's flow control stops them.
+// it blocks until the disk catches up, so that the stream's flow control stops them. It does not
+// wait for a stalled disk, because the stream carries the system keyspaces too.
 func (k *Keyspace) Throttle(ctx context.Context) error {
 	if !k.mustPause() {
 		return nil
 	}
 	now := k.env.now()
 	k.drive(now, func() { k.rep.SetChoked(now, true) })
-	if bytes, _ := k.env.Writer.Backlog(); bytes < stopBacklog {
-		return nil
+	return waitWhile(ctx, func() bool {
+		bytes, _ := k.env.Writer.Backlog()
+		return bytes >= stopBacklog && !k.env.Writer.Stalled()
+	})
+}
+
+// waitWhile polls a state of the store's writer. It does not wait for a commit, because the disk
+// may turn out to be stalled.
+func waitWhile(ctx context.Context, behind func() bool) error {
+	for behind() {
+		if err := wait.Sleep(ctx, backlogPoll); err != nil {
+			return err
+		}
 	}
-	k.mu.Lock()
-	ticket := k.ticket
-	k.mu.Unlock()
-	return k.env.Writer.Wait(ctx, ticket)
+	return nil
 }
 
 // unchoke lets the peers resume sending writes once the disk has caught up, or has turned out

@@ -150,7 +150,7 @@ func ownExpiry(c *crdt.Cell) time.Time {
 // more than collectAfter ago. alone is the result of collectsAlone.
 //
 // If the wall clock is ahead, cells are hidden on this node until it is corrected, but are not
-// removed from the cluster. If it jumps ahead, collection is not yet due by the monotonic clock.
+// collected. If it jumps ahead, collection is not yet due by the monotonic clock.
 // If it was ahead when a cell of another process arrived, the clocks of the peers disagree.
 func (k *Keyspace) expire(now time.Time, alone bool) {
 	nowMs := now.UnixMilli()

@@ -154,13 +154,8 @@ func (k *Keyspace) FeedState(ctx context.Context, st MirrorState) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if k.mustPause() {
-			k.mu.Lock()
-			ticket := k.ticket
-			k.mu.Unlock()
-			if err := k.env.Writer.Wait(ctx, ticket); err != nil {
-				return err
-			}
+		if err := waitWhile(ctx, k.mustPause); err != nil {
+			return err
 		}
 		now := k.env.now()
 		err := k.supply(now, func() error { return k.rep.SupplyState(now, page) })

@@ -107,7 +107,7 @@ func (k *Keyspace) Delete(ctx context.Context, key string, o *client.DeleteOptio
 // overloaded or full, and persists a new upper bound for the HLC if necessary. The
 // state of peers never makes admit wait or fail. Writes to system keyspaces never
 // wait or fail: they are small, and the node needs them even when its disk is full or hung.
-// Their bound only precedes them in the log.
+// Their bound is persisted on a best-effort basis.
 func (k *Keyspace) admit(ctx context.Context) error {
 	if k.env.Writer == nil {
 		return nil

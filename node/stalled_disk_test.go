@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
@@ -84,6 +85,9 @@ func testFollowing(t *testing.T, c *nodetest.Cluster, cfg node.Config, stall fun
 			_, err := openStrong(t, peer.Node, "conf").Put(within(t, 5*time.Second), "k", []byte(text), nil)
 			return err
 		})
+		if cfg.Server { // its Raft replica serves the reads until it counts as stalled
+			nodetest.Settle(group.StallTimeout)
+		}
 		follows("a linearizable read", func() bool {
 			e, _ := openStrong(t, m.Node, "conf").Get(within(t, 5*time.Second), "k", nil)
 			return string(e.Value) == text
@@ -146,6 +150,27 @@ func TestBacklogOfStalledDiskIsBounded(t *testing.T) {
 		})
 		repairDisk(m.Disk)
 		nodetest.AwaitConverged(t, "ks", m, peer)
+		nodetest.AwaitReady(t, m, peer)
+	})
+}
+
+// A keyspace that the node created before it reached its cluster replicates only once the disk has
+// recorded that. Until then, the node keeps running, and is not ready.
+func TestProvisionalKeyspaceOnFullDisk(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		peer := c.Form(nodetest.Shape{Agents: 1})[0]
+		c.Net.Isolate(peer.Name())
+		m := c.Start(node.Config{Name: "late", Join: []string{peer.JoinAddr(false)}})
+		mustPut(t, open(t, m, "ks"), "k", "early", &client.PutOptions{Durable: true})
+		m.Disk.SetFree(0)
+		c.Net.Heal()
+		nodetest.Settle(time.Minute)
+		if reasons := m.Node.NotReady(); !m.Running() || !strings.Contains(fmt.Sprint(reasons), "replication is paused") {
+			t.Fatalf("running: %t, not ready: %q", m.Running(), reasons)
+		}
+		repairDisk(m.Disk)
+		awaitValue(t, open(t, peer, "ks"), "k", "early")
 		nodetest.AwaitReady(t, m, peer)
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/reconcile"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -42,6 +43,9 @@ func (s *Set) confirmUnshared(ctx context.Context) {
 	if len(unshared) == 0 || registry.Evidence == knowledge.None {
 		return
 	}
+	if w := s.cfg.Env.Writer; w != nil && w.Stalled() {
+		return // the next stage needs the disk; see pausedByDisk
+	}
 	for _, r := range unshared {
 		s.applyEntry(ctx, r.ID.Name) // WatchRegistry may not have seen the entry yet
 		// The claims must be on disk before the list of provisional keyspaces forgets r.
@@ -52,7 +56,7 @@ func (s *Set) confirmUnshared(ctx context.Context) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.apply(s.cfg.Now(), holdings.CatalogSynced{}, nil).err; err != nil {
+	if err := s.apply(s.cfg.Now(), holdings.CatalogSynced{}, nil).err; err != nil && !oserr.DiskFull(err) {
 		s.failDataDir(err) // stop the node, or it would keep accepting writes that it never replicates
 	}
 }

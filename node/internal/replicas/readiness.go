@@ -44,8 +44,8 @@ func (s *Set) NotReady() (reasons []string) {
 			reasons = append(reasons, "the member list is not synced with a peer yet")
 		}
 	}
-	if w := s.cfg.Env.Writer; w != nil && w.Stalled() && w.Saturated() {
-		reasons = append(reasons, "the disk is full or does not respond, and no more changes fit in memory, so replication is paused; free some disk space, or repair the disk")
+	if s.pausedByDisk(all) {
+		reasons = append(reasons, "the disk is full or does not respond, so replication is paused; free some disk space, or repair the disk")
 	}
 	for _, r := range all {
 		// Report large deletes that a peer has made and this replica has not applied
@@ -56,6 +56,22 @@ func (s *Set) NotReady() (reasons []string) {
 		}
 	}
 	return reasons
+}
+
+// maxDiskLag is how far the disk must be behind before a pause of replication makes the node
+// unready. A disk that is merely slow causes shorter pauses.
+const maxDiskLag = 10 * time.Second
+
+// pausedByDisk reports whether one of the replicas cannot follow its peers until the disk recovers.
+func (s *Set) pausedByDisk(all []*Replica) bool {
+	w := s.cfg.Env.Writer
+	if w == nil || !w.Stalled() || s.cfg.Links.Len() == 0 {
+		return false
+	}
+	if _, lag := w.Backlog(); lag < maxDiskLag {
+		return false
+	}
+	return w.Saturated() || slices.ContainsFunc(all, func(r *Replica) bool { return s.IsProvisional(r.ID.Name) })
 }
 
 // lacksSource reports whether the replica of the named keyspace cannot get its initial data,
