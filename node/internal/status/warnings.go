@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/problem"
@@ -101,7 +103,12 @@ func (r *Reporter) wrongClockWarnings() []problem.Problem {
 	if c.Ahead == 0 {
 		cause = fmt.Sprintf("%s refuses this node, whose clock is more than %v ahead of that peer's", c.Peer, mesh.MaxClockAhead)
 	}
-	return []problem.Problem{{Code: problem.Clock, Cause: cause, Fix: "compare the clocks of the two machines and correct the wrong one; the nodes then reconnect by themselves"}}
+	return []problem.Problem{{
+		Code:  problem.Clock,
+		Nodes: []string{r.cfg.Name, c.Peer},
+		Cause: cause,
+		Fix:   "compare the clocks of the two machines and correct the wrong one; the nodes then reconnect by themselves",
+	}}
 }
 
 // clockSkewWarnings returns a warning if this node's clock differs too much from the
@@ -153,9 +160,21 @@ func (r *Reporter) keyspaceWarnings(ks *keyspace.Keyspace) (all []problem.Proble
 	for _, d := range ks.Divergences() {
 		peer := keyspace.PeerName(d.Peer)
 		warn(problem.Diverged, fmt.Sprintf("differs from %s since %s: %s", peer, d.Since.UTC().Format(time.RFC3339), d.Reason),
-			fmt.Sprintf("'meshkv diff %s %s %s' shows the keys", ks.Name(), r.cfg.Name, peer))
+			compareAdvice(ks.Name(), r.cfg.Strong.Exists(ks.Name()), r.cfg.Name, peer))
 	}
 	return all
+}
+
+// compareAdvice returns the command that compares two nodes' replicas of a gossiped keyspace.
+// shadowed means that a strong keyspace has the same name.
+func compareAdvice(name string, shadowed bool, self, peer string) string {
+	if strong, mirror := strings.CutSuffix(name, keyspace.MirrorSuffix); mirror {
+		return fmt.Sprintf("'meshkv keyspace check %s' compares the read-only replicas with the voters, and rebuilds them if they differ", strong)
+	}
+	if shadowed {
+		name += client.EventualSuffix
+	}
+	return fmt.Sprintf("'meshkv diff %s %s %s' shows the keys", name, self, peer)
 }
 
 // oldMemberWarnings reports running members that are too old to replicate the given

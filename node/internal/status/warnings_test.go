@@ -79,3 +79,19 @@ func TestDescriptorWarnings(t *testing.T) {
 		t.Errorf("at the threshold: got %q, want one warning with the counts and the fix", got)
 	}
 }
+
+func TestCompareAdvice(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		shadowed bool
+		want     string
+	}{
+		{"config", false, "meshkv diff config n1 n2"},
+		{"locks", true, "meshkv diff locks~eventual n1 n2"},
+		{"locks~strong", false, "meshkv keyspace check locks"},
+	} {
+		if got := compareAdvice(c.name, c.shadowed, "n1", "n2"); !strings.HasPrefix(got, "'"+c.want+"'") {
+			t.Errorf("%s: got %q, want the command %q", c.name, got, c.want)
+		}
+	}
+}
