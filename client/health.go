@@ -44,6 +44,9 @@ type GroupHealth struct {
 	Leader           string          `json:"leader,omitempty"` // server name
 	Change           string          `json:"change,omitempty"` // the membership change in progress
 	Replicas         []ReplicaHealth `json:"replicas"`
+	// WantedVoters is the configured number of voters. The group has fewer if the cluster
+	// lacks servers. It is 0 if the server runs version 0.5 or earlier.
+	WantedVoters int `json:"wanted_voters,omitempty" msgpack:",omitempty"`
 }
 
 // ReplicaHealth describes one member of a Raft group.

@@ -1945,6 +1945,7 @@ components:
         leader: {type: string, description: "server name"}
         change: {type: string, description: "the membership change in progress"}
         replicas: {type: array, items: {$ref: "#/components/schemas/ReplicaHealth"}}
+        wanted_voters: {type: integer, format: int64}
     GroupRecovery:
       type: object
       required: [name, keyspaces, voters, lost, action, done, epoch]

@@ -108,6 +108,9 @@ func (a *app) keyspaceCreateCommand() *cobra.Command {
 				if before.Mode == spec.Mode {
 					a.note("keyspace " + spec.Name + " already existed, and keeps its keys")
 				}
+				if spec.Voters > 1 {
+					a.note(fewVotersWarning(ctx, c, spec.Name))
+				}
 				return a.printDone(map[string]any{"name": spec.Name, "mode": spec.Mode}, spec.Name, spec.Name+": created, "+spec.Mode)
 			})
 		},
@@ -118,6 +121,17 @@ func (a *app) keyspaceCreateCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&spec.OwnLog, "own-log", false, "give a strong keyspace its own Raft group, instead of sharing one with other keyspaces")
 	cmd.Flags().StringVar(&order, "order", "", "ordering of an eventual keyspace: "+orderUsage)
 	return a.clientFlags(cmd)
+}
+
+// fewVotersWarning returns a warning if a strong keyspace has fewer voters than it is configured
+// to have, and otherwise "".
+func fewVotersWarning(ctx context.Context, c remote.Node, keyspace string) string {
+	i, err := c.StrongInfo(ctx, keyspace)
+	if err != nil || len(i.Voters) >= i.WantedVoters {
+		return ""
+	}
+	return fmt.Sprintf("warning: keyspace %s has %d of %d voters, because too few servers are available; it gets the others when more servers join",
+		keyspace, len(i.Voters), i.WantedVoters)
 }
 
 // printDone prints a command's result in the selected output format: doc for -o json,

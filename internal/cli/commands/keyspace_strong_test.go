@@ -68,7 +68,7 @@ func TestKeyspaceAdmin(t *testing.T) {
 		{"keyspace create k", fmt.Sprintf("create %+v", client.KeyspaceSpec{Name: "k", Mode: "eventual"}), "k: created, eventual\n"},
 		{"keyspace create k --mode strong -o raw", fmt.Sprintf("create %+v", client.KeyspaceSpec{Name: "k", Mode: "strong"}), "k\n"},
 		{"keyspace create k --mode strong --voters 5 --quota 512MiB -o json",
-			fmt.Sprintf("create %+v", client.KeyspaceSpec{Name: "k", Mode: "strong", Voters: 5, Quota: 512 << 20}), `{"mode":"strong","name":"k"}` + "\n"},
+			fmt.Sprintf("create %+v, info k", client.KeyspaceSpec{Name: "k", Mode: "strong", Voters: 5, Quota: 512 << 20}), `{"mode":"strong","name":"k"}` + "\n"},
 		{"keyspace recover k --survivor host-2 --yes", "recover k host-2", "k: recovered from the replica on host-2 (log index 90, term 4); epoch 2\n"},
 		{"keyspace recover _log-3-1 --survivor host-2 --yes -o json", "recover _log-3-1 host-2", `{"epoch":2,"survivor":"host-2","index":90,"term":4}` + "\n"},
 		{"keyspace recover _system --survivor host-2 --yes -o json", "recover _system host-2", `{"epoch":2,"survivor":"host-2","index":90,"term":4}` + "\n"},

@@ -270,7 +270,7 @@ func summarize(f *health.Facts, server string, inMinority bool) client.Health {
 	}
 	h.Reasons, h.Problems = h.Reasons[:min(len(h.Reasons), report.MaxWarnings)], h.Problems[:min(len(h.Problems), report.MaxWarnings)]
 	for _, g := range f.Groups {
-		group := client.GroupHealth{Name: g.Name, Keyspaces: g.Keyspaces, FailureTolerance: g.Tolerance(), Leader: g.Leader, Change: g.Change}
+		group := client.GroupHealth{Name: g.Name, Keyspaces: g.Keyspaces, FailureTolerance: g.Tolerance(), Leader: g.Leader, Change: g.Change, WantedVoters: g.Wanted}
 		for _, r := range g.Replicas {
 			group.Replicas = append(group.Replicas, client.ReplicaHealth{ID: r.ID, Server: r.Server, Zone: r.Zone, Voter: r.Voter, State: string(r.State), Lag: r.Lag})
 		}
