@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
 	"github.com/meshkv/meshkv/internal/testutil/manual"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
@@ -82,5 +83,33 @@ func TestPushReportsAHostThatHasJustDied(t *testing.T) {
 		if r.code != codeOK || !strings.Contains(r.stdout, "live on 0 of 1 host") || !strings.Contains(r.stderr, "later if it completes: host-2\n") {
 			t.Errorf("got %+v", r)
 		}
+	})
+}
+
+func TestDoctorNotesFailedPushes(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		node := bed.newAgent("host-1").start()
+		at := "--addr=" + node.http
+		report := func(directory, host, report string, online bool) {
+			prefix := "config/~meshkv/files/" + directory + "/hosts/" + host
+			bed.must("put", prefix+"/report", report, at)
+			if online {
+				bed.must("put", prefix+"/online", "1", at)
+			}
+		}
+		good, failed := string(plan.Report{Format: 1, Live: "new"}.Encode()), string(plan.Report{Format: 1, Live: "old", Skipped: "new", Failed: true}.Encode())
+		bed.must("put", "config/~meshkv/files/site", "a key that belongs to no directory", at)
+		report("site", "web-1", good, true)
+		report("site", "web-2", failed, true)
+		report("site", "web-3", failed, true)
+		report("site", "web-4", failed, false)
+		report("site-2", "web-1", failed, true)
+		wantResult(t, bed.meshkv("doctor", at), codeOK, "note: push new of config/site has failed on web-2, web-3\n  -> 'meshkv files status config/site'",
+			"note: push new of config/site-2 has failed on web-1\n", "the cluster works, with 2 notes")
+
+		report("site", "web-2", good, true)
+		report("site", "web-3", good, true)
+		report("site-2", "web-1", good, true)
+		wantResult(t, bed.meshkv("doctor", at), codeOK, "all is well")
 	})
 }

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/cli/doctor"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // wantResult checks the exit code of a command, and that its output contains all texts.
@@ -40,7 +42,16 @@ func TestHealthCommandsFollowTheVoters(t *testing.T) {
 		wantResult(t, at("leave"), codeConflict, "too few voters", "loses the quorum of the placement table")
 
 		wantResult(t, at("decommission", "s3"), codeOK, "not safe to stop")
-		wantResult(t, at("doctor"), codeOK, "all is well", "not safe to stop")
+		wantResult(t, at("doctor"), codeOK, "note: only 2 of 3 voters hold the placement table", "the cluster works, with 1 note", "not safe to stop")
+		if r := decode[doctor.Report](t, at("doctor", "-o", "json").stdout); !r.Well || len(r.Findings) > 0 || len(r.Notes) != 1 || r.Notes[0].Code != problem.FewServers {
+			t.Errorf("got %+v, want a healthy cluster with one note", r)
+		}
+		if r := at("doctor", "-o", "raw"); r.stdout != "" || !strings.HasPrefix(r.stderr, "note: ") {
+			t.Errorf("got %+v, want the note on stderr", r)
+		}
+
+		bed.newAgent("s4", s1.bind).withFlags("--server").start() // as the note suggests
+		s1.awaitMatch("^all is well", "doctor")
 	})
 }
 

@@ -42,7 +42,7 @@ func TestNodeWithoutServersStatesOnlyItsOwnView(t *testing.T) {
 		partial.awaitMatch(`no quorum of strong keyspace jobs, because a2 reaches none of its servers \(s1\)`, "get", "jobs/a")
 		partial.awaitMatch(`PROBLEM +a2 reaches 0 of 2 other members`, "status")
 		partial.awaitMatch(`(?s)^a2 reaches 0 of 2 other members.*\ns1 at \S+ does not answer \(according to a2, for \d+s\)\n  -> first check from the other side`+
-			`.*a2 reaches no quorum[^\n]*\n  -> a2 may be the one that is cut off, so first check from the other side`, "doctor")
+			`.*a2 reaches no quorum[^\n]*\n    -> a2 may be the one that is cut off, so first check from the other side`, "doctor")
 	})
 }
 

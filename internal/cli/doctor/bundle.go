@@ -66,7 +66,7 @@ func collectBundle(ctx context.Context, p *archive, o BundleOptions) {
 	p.addMissing("the cluster", err)
 	e.machine = examineMachine(e, e.localNode(o.Dialer.Addr), "", o.DefaultDataDir)
 	problems := Diagnose(e)
-	p.addJSON("findings.json", Findings(problems))
+	p.addJSON("findings.json", e.Findings(problems))
 	members := []client.Member{}
 	for i := range e.Nodes {
 		n := &e.Nodes[i]

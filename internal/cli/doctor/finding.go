@@ -13,13 +13,18 @@ type Finding struct {
 	SeenBy []string `json:"seen_by"`
 	// AgeSeconds is how long ago the first of them noticed. It is absent if that is unknown.
 	AgeSeconds int64 `json:"age_seconds,omitempty"`
+	// CausedBy is the code of the finding of which this one is a symptom, if there is one.
+	CausedBy problem.Code `json:"caused_by,omitempty"`
 }
 
 // Findings converts problems to their JSON format, in which no list is null.
-func Findings(problems []problem.Problem) []Finding {
+func (e *Survey) Findings(problems []problem.Problem) []Finding {
 	all := make([]Finding, len(problems))
 	for i, p := range problems {
-		all[i] = Finding{p.Code, problem.Kind(p), append([]string{}, p.Nodes...), p.Cause, p.Fix, append([]string{}, p.SeenBy...), p.AgeSeconds}
+		all[i] = Finding{p.Code, problem.Kind(p), append([]string{}, p.Nodes...), p.Cause, p.Fix, append([]string{}, p.SeenBy...), p.AgeSeconds, ""}
+		if cause := e.causeOf(p, problems); cause != noCause {
+			all[i].CausedBy = problems[cause].Code
+		}
 	}
 	return all
 }

@@ -52,8 +52,7 @@ func (e *Survey) checkVoters() (all []problem.Problem) {
 // groups report them as unreachable.
 func (e *Survey) runningAmong(servers []string) (running []string) {
 	for _, n := range e.responding() {
-		unreachable := func(r client.ReplicaHealth) bool { return r.Server == n.Name && r.State == string(health.Unreachable) }
-		if slices.Contains(servers, n.Name) && slices.ContainsFunc(e.Cluster.Health.Groups, func(g client.GroupHealth) bool { return slices.ContainsFunc(g.Replicas, unreachable) }) {
+		if slices.Contains(servers, n.Name) && e.hasReplica(n.Name, health.Unreachable) {
 			running = append(running, n.Name)
 		}
 	}

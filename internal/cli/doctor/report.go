@@ -21,12 +21,13 @@ type Report struct {
 	FailureTolerance *int         `json:"failure_tolerance"`
 	Findings         []Finding    `json:"findings"`
 	Nodes            []NodeReport `json:"nodes"`
+	Notes            []Finding    `json:"notes"` // about a setup that works; they do not affect Well
 	SafeToStop       bool         `json:"safe_to_stop"`
 	Undo             []Reach      `json:"undo"`
 	Well             bool         `json:"well"` // every node responded, and there is no finding
 
-	survey   *Survey
-	problems []problem.Problem
+	survey          *Survey
+	problems, notes []problem.Problem
 }
 
 // A NodeReport says whether a member responded.
@@ -39,11 +40,11 @@ type NodeReport struct {
 	Via        []string                `json:"via,omitempty"`
 }
 
-// NewReport returns the report on a survey and its problems.
-func NewReport(e *Survey, problems []problem.Problem) *Report {
+// NewReport returns the report on a survey, its problems and its notes.
+func NewReport(e *Survey, problems, notes []problem.Problem) *Report {
 	r := &Report{
-		Checked: e.Checked(), FailureTolerance: e.Cluster.FailureTolerance, Findings: Findings(problems), Nodes: []NodeReport{},
-		SafeToStop: e.Cluster.SafeToStop, Undo: e.Reaches(), survey: e, problems: problems,
+		Checked: e.Checked(), FailureTolerance: e.Cluster.FailureTolerance, Findings: e.Findings(problems), Nodes: []NodeReport{},
+		Notes: e.Findings(notes), SafeToStop: e.Cluster.SafeToStop, Undo: e.Reaches(), survey: e, problems: problems, notes: notes,
 	}
 	for _, n := range e.Nodes {
 		text := ""
@@ -59,10 +60,18 @@ func NewReport(e *Survey, problems []problem.Problem) *Report {
 // Responded returns the number of nodes that responded.
 func (r *Report) Responded() int { return len(r.survey.responding()) }
 
-// WriteRaw writes each finding as a line of tab-separated fields.
-func (r *Report) WriteRaw(w io.Writer) {
+// WriteRaw writes each finding as a line of tab-separated fields. Notes go to stderr, because
+// scripts treat any line on stdout as a fault.
+func (r *Report) WriteRaw(stdout, stderr io.Writer) {
 	for _, p := range r.problems {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", problem.Kind(p), strings.Join(p.Nodes, ","), display.Printable(p.Cause+describeWitnesses(p)), display.Printable(p.Fix))
+		fmt.Fprintf(stdout, "%s\t%s\t%s\t%s\n", problem.Kind(p), strings.Join(p.Nodes, ","), display.Printable(p.Cause+describeWitnesses(p)), display.Printable(p.Fix))
+	}
+	r.writeNotes(stderr)
+}
+
+func (r *Report) writeNotes(w io.Writer) {
+	for _, p := range Summarize(r.notes) {
+		writeProblem(w, "", "note: ", p)
 	}
 }
 
@@ -71,9 +80,22 @@ func (r *Report) WriteText(stdout, stderr io.Writer) {
 	if len(r.Nodes) > longList && !r.Well {
 		fmt.Fprintf(stdout, "%d of %d nodes responded; %s\n", r.Responded(), len(r.Nodes), display.Plural(len(r.problems), "finding"))
 	}
-	WriteProblems(stdout, Summarize(r.problems))
+	for _, g := range r.survey.group(r.problems) {
+		writeProblem(stdout, "", "", g.Problem)
+		for _, p := range g.symptoms {
+			if p.Fix == g.Fix {
+				p.Fix = ""
+			}
+			writeProblem(stdout, "  ", "symptom: ", p)
+		}
+	}
+	r.writeNotes(stdout)
 	if r.Well {
-		fmt.Fprintf(stdout, "all is well. Checked on %s: %s\n", display.Plural(len(r.Nodes), "node"), DescribeSubjects())
+		verdict := "all is well"
+		if len(r.notes) > 0 {
+			verdict = "the cluster works, with " + display.Plural(len(r.notes), "note")
+		}
+		fmt.Fprintf(stdout, "%s. Checked on %s: %s\n", verdict, display.Plural(len(r.Nodes), "node"), DescribeSubjects())
 	}
 	if reach := DescribeReach(r.Undo); reach != "" {
 		fmt.Fprintln(stdout, "undo:", display.Printable(reach))
@@ -101,7 +123,14 @@ func (r *Report) WriteText(stdout, stderr io.Writer) {
 // WriteProblems writes the cause of each problem with its witnesses, and its fix on a second line.
 func WriteProblems(w io.Writer, all []problem.Problem) {
 	for _, p := range all {
-		fmt.Fprintf(w, "%s\n  -> %s\n", display.Printable(p.Cause+describeWitnesses(p)), display.Printable(p.Fix))
+		writeProblem(w, "", "", p)
+	}
+}
+
+func writeProblem(w io.Writer, indent, label string, p problem.Problem) {
+	fmt.Fprintf(w, "%s%s%s\n", indent, label, display.Printable(p.Cause+describeWitnesses(p)))
+	if p.Fix != "" {
+		fmt.Fprintf(w, "%s  -> %s\n", indent, display.Printable(p.Fix))
 	}
 }
 

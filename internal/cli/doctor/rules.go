@@ -3,7 +3,6 @@ package doctor
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -13,11 +12,10 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/keyspace"
 )
 
 const (
-	// ClockTolerance is the largest acceptable difference between two nodes' clocks.
-	ClockTolerance = time.Second
 	// minOpenFiles is the lowest acceptable limit on open files. The connection limits
 	// derive from it.
 	minOpenFiles = 2048
@@ -32,7 +30,7 @@ const (
 
 // Diagnose applies all rules to a survey and returns the problems that they find. It performs no I/O.
 func Diagnose(e *Survey) (all []problem.Problem) {
-	e.explained = make(map[warning]bool)
+	e.explained, e.refused = make(map[warning]bool), make(map[string]bool)
 	for _, n := range e.responding() {
 		n.warnings = n.NodeStatus.Problems()
 		for _, p := range n.warnings {
@@ -45,13 +43,16 @@ func Diagnose(e *Survey) (all []problem.Problem) {
 		e.Nodes[i].gone = e.isGone(&e.Nodes[i])
 	}
 	for _, rule := range []func(*Survey) []problem.Problem{
-		(*Survey).checkMinority, (*Survey).checkCoverage, (*Survey).checkTimeout, (*Survey).checkFailedMembers, (*Survey).checkVoters, (*Survey).checkAddresses, (*Survey).checkLinks, (*Survey).checkClocks,
-		(*Survey).checkDisks, (*Survey).checkLimits, (*Survey).checkNeighbors, (*Survey).checkVersions, (*Survey).remainingWarnings,
+		(*Survey).checkMinority, (*Survey).checkCoverage, (*Survey).checkTimeout,
+		(*Survey).checkClocks, (*Survey).checkRefusals, // before the rules that would blame the network
+		(*Survey).checkFailedMembers, (*Survey).checkVoters, (*Survey).checkAddresses, (*Survey).checkLinks,
+		(*Survey).checkDisks, (*Survey).checkStalledReplicas, (*Survey).checkLimits, (*Survey).checkNeighbors, (*Survey).checkVersions, (*Survey).remainingWarnings,
 	} {
 		all = append(all, rule(e)...)
 	}
 	all = append(all, e.checkReadiness(all)...)
 	problem.AddCaution(all, e.otherSide() != "")
+	e.inheritFixes(all)
 	return all
 }
 
@@ -120,7 +121,7 @@ func (e *Survey) checkAddresses() (all []problem.Problem) {
 	responding := e.responding()
 	for i := range e.Nodes {
 		n := &e.Nodes[i]
-		if n.gone {
+		if n.gone || e.refused[n.Name] {
 			continue
 		}
 		p := problem.Problem{Code: problem.Address, Nodes: []string{n.Name}}
@@ -183,7 +184,7 @@ func (e *Survey) checkLinks() (all []problem.Problem) {
 		for j := i + 1; j < len(e.Nodes); j++ {
 			a, b := &e.Nodes[i], &e.Nodes[j]
 			disconnected := a.misses(b) || b.misses(a)
-			if !disconnected || a.gone || b.gone || e.explained[warning{a.Name, problem.Member, b.Name}] || e.explained[warning{b.Name, problem.Member, a.Name}] {
+			if !disconnected || a.gone || b.gone || e.refused[a.Name] || e.refused[b.Name] || e.explained[warning{a.Name, problem.Member, b.Name}] || e.explained[warning{b.Name, problem.Member, a.Name}] {
 				continue
 			}
 			e.explain(a, problem.Member, b.Name)
@@ -242,50 +243,6 @@ func blockedLink(a, b *Node, aToB, bToA tristate, contrast string) problem.Probl
 	return f
 }
 
-// checkClocks reports nodes whose clock differs from the median.
-func (e *Survey) checkClocks() (all []problem.Problem) {
-	var nodes []*Node
-	for _, n := range e.responding() {
-		if n.NodeStatus.Diagnosis != nil {
-			nodes = append(nodes, n)
-		}
-	}
-	if len(nodes) < 2 {
-		return nil
-	}
-	slices.SortStableFunc(nodes, func(a, b *Node) int { return cmp.Compare(a.clockOffset, b.clockOffset) })
-	median := nodes[len(nodes)/2] // assume that the median clock is right; this fails with only two nodes
-	var wrong []*Node
-	for _, n := range nodes {
-		if (n.clockOffset - median.clockOffset).Abs() > ClockTolerance+n.clockError+median.clockError {
-			wrong = append(wrong, n)
-		}
-	}
-	if len(wrong) == 0 {
-		return nil
-	}
-	for _, n := range nodes {
-		e.explain(n, problem.Clock, "")
-	}
-	const fix = "enable time synchronization, for example with 'timedatectl set-ntp true' or 'chronyc makestep'"
-	if len(nodes) == 2 {
-		names := []string{nodes[0].Name, nodes[1].Name}
-		slices.Sort(names)
-		return []problem.Problem{newProblem(problem.Clock, names, fmt.Sprintf("the clocks of %s and %s differ by %s", names[0], names[1], formatSkew(nodes[1].clockOffset-nodes[0].clockOffset)), "on the node whose clock is wrong, "+fix)}
-	}
-	for _, n := range wrong {
-		direction := "ahead of"
-		if n.clockOffset < median.clockOffset {
-			direction = "behind"
-		}
-		all = append(all, newProblem(problem.Clock, []string{n.Name}, fmt.Sprintf("the clock of %s is %s %s most others", n.Name, formatSkew(n.clockOffset-median.clockOffset), direction), "on "+n.Name+" "+fix))
-	}
-	return all
-}
-
-// formatSkew formats a clock difference, rounded to the precision of the measurement.
-func formatSkew(d time.Duration) string { return d.Abs().Round(100 * time.Millisecond).String() }
-
 // checkDisks reports disks that are full, slow or read-only.
 func (e *Survey) checkDisks() (all []problem.Problem) {
 	for _, n := range e.responding() {
@@ -295,7 +252,7 @@ func (e *Survey) checkDisks() (all []problem.Problem) {
 			e.explain(n, problem.DiskFull, "")
 			all = append(all, n.reported(newProblem(problem.DiskFull, []string{n.Name}, fmt.Sprintf("the disk of %s has %s of %s left, so puts are rejected", n.Name, display.Size(d.DiskFree), display.Size(d.DiskSize)),
 				fmt.Sprintf("free space on the disk of %s on %s, or make the disk larger", s.Path, n.Name)), problem.DiskFull, ""))
-		case s.Lag > maxStorageLag:
+		case n.stalled():
 			all = append(all, seenBy(newProblem(problem.DiskSlow, []string{n.Name}, fmt.Sprintf("the disk of %s is too slow: a change has waited %v to be written", n.Name, s.Lag.Round(time.Second)),
 				fmt.Sprintf("check which other processes write to the disk of %s ('iostat -x 1'), or use a faster one", s.Path)), n.Name))
 		}
@@ -315,6 +272,47 @@ func (e *Survey) checkDisks() (all []problem.Problem) {
 	case m.syncLatency > maxSyncLatency:
 		all = append(all, newProblem(problem.DiskSlow, nodes, fmt.Sprintf("the disk of %s on %s takes %v to sync a write", m.dir, who, m.syncLatency.Round(time.Millisecond)),
 			"check which other processes write to that disk ('iostat -x 1'), or use a faster disk"))
+	}
+	return all
+}
+
+// stalled reports whether the node's disk has stopped storing writes.
+func (n *Node) stalled() bool { return n.NodeStatus.Storage.Lag > maxStorageLag }
+
+// checkStalledReplicas reports the replicas that differ from their peers only because a disk
+// stores no writes. The nodes report them as diverged, but they need no repair: they catch up
+// once the disk works.
+func (e *Survey) checkStalledReplicas() (all []problem.Problem) {
+	responding := e.responding()
+	behind := make(map[string]*problem.Problem) // by stalled node
+	keyspaces := make(map[string][]string)
+	for _, n := range responding {
+		if n.stalled() {
+			behind[n.Name] = &problem.Problem{Code: problem.ReplicaBehind, Nodes: []string{n.Name}, Fix: "repair the disk of " + n.Name}
+		}
+	}
+	for _, n := range responding {
+		for i := range n.NodeStatus.Keyspaces {
+			k, explained := &n.NodeStatus.Keyspaces[i], 0
+			for _, d := range k.Divergences {
+				if p := cmp.Or(behind[n.Name], behind[d.Peer]); p != nil {
+					*p = n.reported(seenBy(*p, n.Name), problem.Diverged, k.Name)
+					keyspaces[p.Nodes[0]] = append(keyspaces[p.Nodes[0]], strings.TrimSuffix(k.Name, keyspace.MirrorSuffix))
+					explained++
+				}
+			}
+			if explained > 0 && explained == len(k.Divergences) {
+				e.explain(n, problem.Diverged, k.Name)
+			}
+		}
+	}
+	for _, n := range responding {
+		if names := keyspaces[n.Name]; len(names) > 0 {
+			slices.Sort(names)
+			p := behind[n.Name]
+			p.Cause = fmt.Sprintf("%s is out of sync with its peers until its disk stores writes again, and may serve stale values of %s", n.Name, formatNames(slices.Compact(names)))
+			all = append(all, *p)
+		}
 	}
 	return all
 }
@@ -367,12 +365,8 @@ func (e *Survey) checkVersions() []problem.Problem {
 	if len(by) < 2 {
 		return nil
 	}
-	var parts, nodes []string
-	for _, version := range slices.Sorted(maps.Keys(by)) {
-		parts, nodes = append(parts, fmt.Sprintf("%s (%s)", version, formatNames(by[version]))), append(nodes, by[version]...)
-	}
-	slices.Sort(nodes)
-	return []problem.Problem{newProblem(problem.Version, nodes, "the nodes run different versions: "+strings.Join(parts, ", "), "finish the upgrade: replace the binary on the nodes with the older version, one at a time")}
+	versions, nodes := describeValues(by)
+	return []problem.Problem{newProblem(problem.Version, nodes, "the nodes run different versions: "+versions, "finish the upgrade: replace the binary on the nodes with the older version, one at a time")}
 }
 
 // defaultFix is the fix for a warning that has none.

@@ -215,7 +215,7 @@ func TestDiagnose(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			e := healthy(c.nodes)
 			c.do(e, e.Nodes)
-			got := Findings(Diagnose(e))
+			got := e.Findings(Diagnose(e))
 			if len(got) != len(c.want) {
 				t.Fatalf("got %d findings, want %d: %+v", len(got), len(c.want), got)
 			}
@@ -242,7 +242,7 @@ func TestDoctorSummarizesFailedMembers(t *testing.T) {
 		n.setUnreachable()
 		e.Nodes[0].members[n.Name] = n.Member
 	}
-	got := Findings(Diagnose(e))[1:] // the first says that n1 may be cut off
+	got := e.Findings(Diagnose(e))[1:] // the first says that n1 may be cut off
 	if len(got) != 1 || len(got[0].Nodes) != 39 || len(fmt.Sprint(got[0].Problem, got[0].Action)) > 400 || !strings.Contains(got[0].Action, "force-leave --failed") {
 		t.Errorf("got %+v, want one short finding about 39 members", got)
 	}
@@ -258,8 +258,8 @@ func TestFixWithPunctuationStaysIntact(t *testing.T) {
 	const cause, fix = "one thing. Another: a third; a fourth", "do this. Then: 'meshkv diff a b'; or do that"
 	e := healthy(1)
 	e.Nodes[0].report(problem.Problem{Code: problem.NameConflict, Cause: cause, Fix: fix})
-	want := []Finding{{problem.NameConflict, "name", []string{"n1"}, cause, fix, []string{"n1"}, 0}}
-	if got := Findings(Diagnose(e)); !reflect.DeepEqual(got, want) {
+	want := []Finding{{problem.NameConflict, "name", []string{"n1"}, cause, fix, []string{"n1"}, 0, ""}}
+	if got := e.Findings(Diagnose(e)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/internal/model/role"
@@ -24,8 +23,7 @@ func (e *Survey) describeSpares() []string {
 	}
 	var commands []string
 	for _, g := range h.Groups {
-		voters := slices.DeleteFunc(slices.Clone(g.Replicas), func(r client.ReplicaHealth) bool { return !r.Voter })
-		if len(voters) >= possible {
+		if countVoters(g) >= possible {
 			continue
 		}
 		name := g.Name

@@ -5,7 +5,8 @@
 // concurrently and return a [Survey]. [Diagnose] applies rules to a survey, without
 // I/O, and returns the problems, each with its cause and a suggested fix. The rules
 // compare the views of different nodes to find one root cause, such as a firewall
-// that blocks one direction, for warnings that several nodes report. [WriteBundle]
+// that blocks one direction, for warnings that several nodes report. A [Report] shows each
+// cause once, with its symptoms under it, and adds the [Notes] about a setup that works. [WriteBundle]
 // saves the findings together with each node's logs, metrics and profiles.
 //
 // A Survey is not safe for concurrent use.
@@ -24,6 +25,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/internal/model/role"
 )
 
 // queryTimeout limits how long one node may take to respond.
@@ -40,7 +42,7 @@ var (
 
 // subjects lists the areas that doctor checks. Scripts match on these values in its JSON
 // output, so they must not change.
-var subjects = []string{"who reaches whom", "addresses", "clocks", "disks", "open files", "memory", "certificates", "names", "versions", "majorities of strong keyspaces", "voters", "zones"}
+var subjects = []string{"who reaches whom", "addresses", "clocks", "disks", "open files", "memory", "certificates", "names", "versions", "majorities of strong keyspaces", "voters", "zones", "settings", "pushes"}
 
 // DescribeSubjects lists the areas that doctor checks, for the CLI's help and text output.
 func DescribeSubjects() string {
@@ -62,7 +64,10 @@ type Survey struct {
 	// not fetched because the survey already had enough views.
 	SkippedViews int
 
+	servers int // members that are servers, including those that have left
+
 	explained map[warning]bool // the node warnings whose root cause a rule has found
+	refused   map[string]bool  // the nodes whose clock is so wrong that they cannot connect to others
 }
 
 // A Node is a cluster member and its responses to doctor's queries.
@@ -72,6 +77,7 @@ type Node struct {
 	NodeStatus    client.Status            // the node's own status
 	warnings      []client.Problem         // NodeStatus.Problems(), which Diagnose computes once
 	members       map[string]client.Member // the node's view of the other members, by name; nil if it was not fetched
+	settings      map[string]any           // the agent's settings; nil if they are unknown
 	gone          bool                     // the result of isGone, which Diagnose computes once
 	clockOffset   time.Duration            // how far the node's clock is ahead of this machine's
 	clockError    time.Duration            // error bound of clockOffset: half the round-trip time
@@ -117,7 +123,7 @@ func CollectStatus(ctx context.Context, d *remote.Dialer, match func(client.Memb
 	return collect(ctx, d, match, false)
 }
 
-func collect(ctx context.Context, d *remote.Dialer, match func(client.Member) bool, withViews bool) (*Survey, error) {
+func collect(ctx context.Context, d *remote.Dialer, match func(client.Member) bool, forDiagnosis bool) (*Survey, error) {
 	e := &Survey{}
 	c, err := d.Connect(ctx)
 	if err != nil {
@@ -134,6 +140,9 @@ func collect(ctx context.Context, d *remote.Dialer, match func(client.Member) bo
 		return e, fmt.Errorf("members: %w", err)
 	}
 	for _, m := range members {
+		if slices.Contains(m.Roles, role.Server) {
+			e.servers++
+		}
 		if m.Status != client.MemberLeft && match(m) {
 			e.Nodes = append(e.Nodes, Node{Member: m})
 		}
@@ -141,11 +150,11 @@ func collect(ctx context.Context, d *remote.Dialer, match func(client.Member) bo
 	small := len(e.Nodes) <= maxViews
 	var wanted atomic.Int64 // member lists, other than the first node's
 	wantView := func(n *Node) bool {
-		return withViews && (n.Name == st.Name || (small || n.disagrees(st)) && wanted.Add(1) < maxViews)
+		return forDiagnosis && (n.Name == st.Name || (small || n.disagrees(st)) && wanted.Add(1) < maxViews)
 	}
 	wg := fanout.New(remote.MaxConcurrentQueries)
 	startQuery := func(n *Node) {
-		wg.Go(func() { query(ctx, d, n, wantView) })
+		wg.Go(func() { query(ctx, d, n, wantView, forDiagnosis) })
 	}
 	var failed []*Node
 	for i := range e.Nodes {
@@ -175,7 +184,7 @@ func collect(ctx context.Context, d *remote.Dialer, match func(client.Member) bo
 		e.Nodes = append(e.Nodes, unlisted...)
 		slices.SortFunc(e.Nodes, func(a, b Node) int { return strings.Compare(a.Name, b.Name) })
 	}
-	if withViews {
+	if forDiagnosis {
 		e.dropVanished()
 	}
 	e.SkippedViews = max(int(wanted.Load())-(maxViews-1), 0)
@@ -211,7 +220,7 @@ func (e *Survey) unlistedMembers(listed []client.Member) (nodes []Node) {
 
 // query fetches the status of n and estimates its clock offset. If wantView then reports true,
 // it also fetches the member list of n.
-func query(ctx context.Context, d *remote.Dialer, n *Node, wantView func(*Node) bool) {
+func query(ctx context.Context, d *remote.Dialer, n *Node, wantView func(*Node) bool, withSettings bool) {
 	if ctx.Err() != nil {
 		n.Err = errOutOfTime
 		return
@@ -231,6 +240,9 @@ func query(ctx context.Context, d *remote.Dialer, n *Node, wantView func(*Node) 
 	if took := time.Since(start); n.NodeStatus.Diagnosis != nil {
 		n.clockError = took / 2
 		n.clockOffset = n.NodeStatus.Diagnosis.Time.Sub(start.Add(took / 2).Round(0)) // Round(0) strips the monotonic reading, to compare wall clocks
+	}
+	if withSettings && !IsRedacted(n.NodeStatus) {
+		defer func() { n.settings = fetchSettings(ctx, c) }() // last, so that it cannot use up the time for the member list
 	}
 	if !wantView(n) {
 		return

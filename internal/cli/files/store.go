@@ -37,8 +37,11 @@ func ParseAddress(text string) (Address, error) {
 
 func (a Address) String() string { return a.Keyspace + "/" + a.Name }
 
+// root is the common prefix of the keys of all directories in a keyspace.
+const root = "~meshkv/files/"
+
 // The keys of a directory. docs/design/files.md describes their values.
-func (a Address) prefix() string               { return "~meshkv/files/" + a.Name + "/" }
+func (a Address) prefix() string               { return root + a.Name + "/" }
 func (a Address) pushKey(id string) string     { return a.prefix() + "pushes/" + id }
 func (a Address) chunkKey(h plan.Hash) string  { return a.prefix() + "chunks/" + string(h) }
 func (a Address) hostsPrefix() string          { return a.prefix() + "hosts/" }

@@ -53,6 +53,9 @@ const (
 	Memory         Code = "memory"          // memory is running out
 	NotReady       Code = "not_ready"       // a node that has been running for a while is not ready
 	Version        Code = "version"         // members run different versions
+	ReplicaBehind  Code = "replica_behind"  // a node's replicas lack writes, because its disk stores none
+	Setting        Code = "setting"         // agents disagree on the setting in Subject
+	PushFailed     Code = "push_failed"     // hosts have failed to apply a push of the directory in Subject
 )
 
 // Problems of a secured cluster.

@@ -47,7 +47,9 @@ func (m *Manager) Warnings(clients *api.Server) []problem.Problem {
 	if m.opts.Permissive && clients != nil {
 		all = append(all, permissiveWarnings(members, clients.UnauthorizedClients(), time.Now())...)
 	}
-	for _, member := range view.All { // SWIM does not report a server that failed before this node started
+	// SWIM does not report a server that failed before this node started, so use all members. Servers
+	// that have left count too: a warning would make "meshkv doctor" fail, which prints a note instead.
+	for _, member := range view.All {
 		if member.IsServer() {
 			servers++
 		}

@@ -1,0 +1,54 @@
+package files
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+)
+
+// A Failure lists the hosts that failed to apply one push of a directory.
+type Failure struct {
+	Directory Address
+	Push      string
+	Hosts     []string // sorted
+}
+
+// Failures returns the failures that running hosts report, for all directories of an eventual
+// keyspace. timeout limits each call to the node.
+func Failures(ctx context.Context, c client.Cluster, keyspace string, timeout time.Duration) (all []Failure, _ error) {
+	ks, err := c.Keyspace(ctx, keyspace)
+	if err != nil {
+		return nil, err
+	}
+	s := &Store{addr: Address{Keyspace: keyspace}, ks: ks, timeout: timeout}
+	for after := ""; ; {
+		next, err := s.list(ctx, root, &client.ListOptions{After: after, Limit: 1, KeysOnly: true})
+		if err != nil || len(next) == 0 {
+			return all, err
+		}
+		s.addr.Name, _, _ = strings.Cut(strings.TrimPrefix(next[0].Key, root), "/")
+		after = next[0].Key
+		if end := s.addr.prefix() + "~"; strings.HasPrefix(after, s.addr.prefix()) && after < end {
+			after = end // skip the other keys of the directory
+		}
+		entries, err := s.list(ctx, s.addr.hostsPrefix(), nil)
+		if err != nil {
+			return all, err
+		}
+		for _, h := range s.decodeHosts(slices.Values(entries)) {
+			if !h.Online || !h.Failed {
+				continue
+			}
+			i := slices.IndexFunc(all, func(f Failure) bool { return f.Directory == s.addr && f.Push == h.Skipped })
+			if i < 0 {
+				i, all = len(all), append(all, Failure{Directory: s.addr, Push: h.Skipped})
+			}
+			if !slices.Contains(all[i].Hosts, h.Name) { // a stray key can cause a second visit
+				all[i].Hosts = append(all[i].Hosts, h.Name)
+			}
+		}
+	}
+}
