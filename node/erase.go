@@ -86,7 +86,12 @@ func (n *Node) historyLacks(ctx context.Context, keyspace, key string) bool {
 // checkMayAskMembers returns an error if the members would not tell this node about their erasures and copies.
 func (n *Node) checkMayAskMembers() error {
 	if n.Secured() && n.strong.Host() == nil {
-		return fmt.Errorf("%w: this call must be sent to a server, and this node is not one; use one of these: %s", client.ErrDenied, strings.Join(n.directory.View().Servers(), ", "))
+		view := n.directory.View()
+		advice := "use one of these: " + strings.Join(view.Servers(), ", ")
+		if len(view.Servers()) == 0 {
+			advice = "it reaches none of these: " + strings.Join(view.KnownServers(), ", ")
+		}
+		return fmt.Errorf("%w: this call must be sent to a server, and this node is not one; %s", client.ErrDenied, advice)
 	}
 	return nil
 }

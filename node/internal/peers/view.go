@@ -179,6 +179,25 @@ func (v *View) Servers() (names []string) {
 	return names
 }
 
+// KnownServers returns the sorted names of the other servers, whether or not they are alive. A
+// server that has left or was reaped counts for as long as it holds a Raft replica.
+func (v *View) KnownServers() (names []string) {
+	for _, m := range v.All {
+		if !m.Self && m.IsServer() && !m.Left() {
+			names = append(names, m.Name)
+		}
+	}
+	for _, servers := range v.placement {
+		for _, name := range servers {
+			if !slices.Contains(names, name) && !v.Member(name).Self {
+				names = append(names, name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // IsStrong reports whether the placement table has a keyspace of that name.
 func (v *View) IsStrong(name string) bool {
 	_, strong := v.placement[name]

@@ -1,6 +1,7 @@
 package strongadmin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -106,7 +107,7 @@ func (a *Admin) dispatch(ctx context.Context, name string, local func(*host.Host
 	if h := a.cfg.Strong.Host(); h != nil {
 		return toClientError(local(h))
 	}
-	err := fmt.Errorf("%w: this operation needs a server, but no server is known here: start a node with --server and --bootstrap-servers", client.ErrUnavailable)
+	var err error
 	for _, server := range a.cfg.Directory.View().Servers() {
 		if ctx.Err() != nil {
 			break
@@ -115,7 +116,11 @@ func (a *Admin) dispatch(ctx context.Context, name string, local func(*host.Host
 			return err
 		}
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	why, _ := a.cfg.Health.whyNoServer()
+	return fmt.Errorf("%w: this operation needs a server, but %s", client.ErrUnavailable, cmp.Or(why, "no server is known here: start a node with --server and --bootstrap-servers"))
 }
 
 // Create creates a strong keyspace, and waits until the live nodes know of it.

@@ -218,16 +218,28 @@ func (m *HealthMonitor) askServer(ctx context.Context, server string) (result cl
 // healthWithoutServers returns the cluster's health when this node sees no live server.
 // A cluster that has never had servers is healthy.
 func (m *HealthMonitor) healthWithoutServers() client.Health {
-	hadServers := m.cfg.Strong.HasEntries() || slices.ContainsFunc(m.cfg.Directory.View().Monitored, func(member *peers.Member) bool {
-		return !member.Left() && member.IsServer()
-	})
-	switch {
-	case hadServers:
-		return unknownHealth(m.cfg.Name + " reaches no server")
-	case !m.cfg.Seeds.None() && !m.cfg.Links.EverLinked():
-		return unknownHealth("the node has not joined its cluster yet")
+	why, servers := m.whyNoServer()
+	if why == "" {
+		return client.Health{SafeToStop: true}
 	}
-	return client.Health{SafeToStop: true}
+	h := unknownHealth(why)
+	h.Problems[0].Servers = servers
+	return h
+}
+
+// whyNoServer explains why a node that is not a server cannot use one, and returns the servers that
+// it knows. The explanation is empty if the cluster has never had a server.
+func (m *HealthMonitor) whyNoServer() (why string, servers []string) {
+	servers = m.cfg.Directory.View().KnownServers()
+	switch {
+	case len(servers) > 0:
+		why = fmt.Sprintf("%s reaches no server (%s)", m.cfg.Name, report.List(servers))
+	case m.cfg.Strong.HasEntries():
+		why = m.cfg.Name + " reaches no server"
+	case !m.cfg.Seeds.None() && !m.cfg.Links.EverLinked():
+		why = "the node has not joined its cluster yet"
+	}
+	return why, servers
 }
 
 func unknownHealth(why string) client.Health {
