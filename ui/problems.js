@@ -12,20 +12,60 @@ const maxServices = 5
 /** Joins names for a sentence, abbreviating a long list. @param {string[]} names */
 const joinNames = (names) => names.length > 5 ? `${names.slice(0, 5).join(', ')} and ${names.length - 5} more` : names.join(names.length === 2 ? ' and ' : ', ')
 
-/** Returns the problems of nodes and Raft groups. Identical reports from several nodes are merged. @returns {ProblemItem[]} */
+/** How long a write may wait for the disk before the node counts as stalled, as in 'meshkv doctor'. */
+const maxStorageLagSeconds = 5
+
+/** @param {string} name */
+const isStalled = (name) => !isStale(name) && (cluster.reports[name]?.status?.storage.lag_seconds ?? 0) > maxStorageLagSeconds
+
+/** Returns the nodes whose failure would explain a node's warning. @param {Problem} p */
+function suspectsOf({ code, subject = '' }) {
+  if (code === 'majority' || code === 'member') return subject.split(' ').filter(Boolean)
+  return code === 'seed' ? cluster.members.filter((m) => m.addr === subject || subject.startsWith(`${m.name}:`)).map((m) => m.name) : []
+}
+
+/**
+ * Returns the problems of nodes and Raft groups. Identical reports from several nodes are merged, and
+ * the symptoms of a wrong clock, an unreachable node or a stalled disk are listed under that cause.
+ * internal/cli/doctor/causes.go has the same rules. @returns {ProblemItem[]}
+ */
 function clusterProblems() {
   /** @type {Map<string, ProblemItem>} */
   const byText = new Map()
+  /** The item that explains why a node does not work, by node name. Earlier entries are more specific. @type {Map<string, ProblemItem>} */
+  const causes = new Map()
   /** @param {'bad' | 'warn'} level @param {string[]} reporters @param {string} cause @param {string} [fix] @param {number} [ageMs] */
   const add = (level, reporters, cause, fix = '', ageMs = 0) => {
     const key = cause + fix
-    const existing = byText.get(key)
-    if (existing) existing.reporters.push(...reporters)
-    else byText.set(key, { key, level, cause: html`<${Message} value=${cause} />`, fix: fix && html`<${Message} value=${fix} />`, reporters: [...reporters], ageMs })
+    const item = byText.get(key) ?? { key, level, cause: html`<${Message} value=${cause} />`, fix: fix && html`<${Message} value=${fix} />`, reporters: [], ageMs }
+    item.reporters = [...new Set([...item.reporters, ...reporters])]
+    byText.set(key, item)
+    return item
+  }
+  /** Records that item explains the failure of the named nodes. @param {string[]} names @param {ProblemItem} item */
+  const blame = (names, item) => names.forEach((name) => causes.has(name) || causes.set(name, item))
+  /** Moves item under the cause of the suspects' failure, if each of them has one. @param {string[]} suspects @param {ProblemItem} item */
+  const explain = (suspects, item) => {
+    if (!suspects.length || !suspects.every((name) => causes.has(name))) return
+    item.parent = [...causes].find(([name]) => suspects.includes(name))?.[1]
   }
   const self = [cluster.status?.name ?? '']
   const observed = observers().map((m) => m.name)
   const failed = new Set(cluster.members.filter((m) => m.status === 'failed' && !isDisposable(m)).map((m) => m.name))
+  const reporting = observed.filter((name) => !failed.has(name))
+  const problemsOf = (/** @type {string} */ name) => cluster.reports[name]?.status?.problems ?? []
+  const addWarning = (/** @type {string} */ name, /** @type {Problem} */ p) => add('warn', [name], p.cause, p.fix, (p.age_seconds ?? 0) * 1000)
+  const isRefusal = (/** @type {Problem} */ p) => p.code === 'clock' && p.nodes
+  for (const name of reporting) {
+    for (const p of problemsOf(name).filter(isRefusal)) {
+      const peers = p.nodes?.filter((peer) => peer !== name) ?? []
+      const item = peers.map((peer) => causes.get(peer)).find(Boolean) ?? addWarning(name, p) // each reporter measures another difference
+      item.reporters = [...new Set([...item.reporters, name])]
+      item.replacesFixes = true
+      blame(peers, item)
+    }
+  }
+  const refused = new Set(causes.keys())
   const silent = silentMajority()
   if (silent.length) {
     const reached = cluster.members.filter((m) => m.status === 'alive').length - 1
@@ -36,25 +76,54 @@ function clusterProblems() {
     const ages = cluster.members.filter((m) => failed.has(m.name)).map((m) => m.last_seen ? Date.now() - Date.parse(m.last_seen) : 0)
     const caution = silent.length || (cluster.status?.failure_tolerance ?? 0) < 0 ? 'First check from the other side, because the cluster may be running there. ' : ''
     const reporters = observed.filter((name) => !isStale(name) && cluster.memberLists[name]?.some((m) => m.status === 'failed' && failed.has(m.name)))
-    add('bad', reporters, `${joinNames([...failed])} ${failed.size > 1 ? 'are' : 'is'} unreachable from ${self[0]}`,
+    const item = add('bad', reporters, `${joinNames([...failed])} ${failed.size > 1 ? 'are' : 'is'} unreachable from ${self[0]}`,
       `${caution}Check the machine, its agent and the network. If a node is permanently gone, remove it with 'meshkv force-leave NODE'.`, Math.min(...ages))
+    explain([...failed], item)
+    blame([...failed], item)
+  }
+  for (const name of reporting) {
+    const error = isAlive(name) ? cluster.reports[name]?.error : 'it is not responding'
+    if (error && !refused.has(name)) blame([name], add('warn', self, `Cannot get the status of ${name}: ${error}`))
+    const full = problemsOf(name).find((p) => p.code === 'disk_full')
+    if (!full && !isStalled(name)) continue
+    const item = full ? add('warn', [name], full.cause.replaceAll('this node', name), full.fix, (full.age_seconds ?? 0) * 1000)
+      : add('warn', [name], `the disk of ${name} is too slow`, 'check which other processes write to that disk, or use a faster one')
+    item.replacesFixes = true
+    blame([name], item)
   }
   const health = cluster.status?.health
   const surveyor = health?.seen_by ?? self[0]
-  for (const p of health?.problems ?? []) add(p.kind === 'majority' ? 'bad' : 'warn', [surveyor], p.problem, p.action)
+  for (const p of health?.problems ?? []) {
+    const item = add(p.kind === 'majority' ? 'bad' : 'warn', [surveyor], p.problem, p.action)
+    if (['majority', 'voter', 'health_unknown'].includes(p.kind)) explain(p.servers ?? [], item)
+  }
   const repeatsHealth = (/** @type {Problem} */ { cause }) => health?.problems.some((p) => p.problem === cause || p.problem === cause.replaceAll('this node', surveyor))
-  for (const name of observed.filter((name) => !failed.has(name))) {
-    const report = cluster.reports[name]
-    for (const reason of report?.status?.not_ready ?? []) add('bad', [name], `Not ready: ${reason}`)
-    for (const p of report?.status?.problems ?? []) if (!repeatsHealth(p)) add('warn', [name], p.cause, p.fix, (p.age_seconds ?? 0) * 1000)
-    const error = isAlive(name) ? report?.error : 'it is not responding'
-    if (error) add('warn', self, `Cannot get the status of ${name}: ${error}`)
+  for (const name of reporting) {
+    const status = cluster.reports[name]?.status
+    for (const reason of status?.not_ready ?? []) add('bad', [name], `Not ready: ${reason}`)
+    for (const p of problemsOf(name).filter((p) => !repeatsHealth(p) && !isRefusal(p) && p.code !== 'disk_full')) {
+      const peers = p.code === 'diverged' && status?.keyspaces.find((k) => k.name === p.subject)?.divergences?.map((d) => d.peer) || []
+      const stalled = peers.length && isStalled(name) ? [name] : peers.every(isStalled) ? peers : []
+      for (const node of stalled) explain([node], add('warn', [name], `${node} is out of sync with its peers until its disk stores writes again`))
+      if (!stalled.length) explain(p.code === 'raft_stalled' ? [name] : suspectsOf(p), addWarning(name, p))
+    }
   }
   if (!health && (cluster.status?.failure_tolerance ?? 0) < 0) {
     add('bad', self, `${self[0]} reaches no quorum of a strong keyspace`, 'Sign in with admin permission to see the details.')
   }
   if (catalog.error && !cluster.error) add('warn', self, `Cannot check the services: ${catalog.error}`)
-  return [...byText.values()]
+  return nest([...byText.values()])
+}
+
+/** Returns the items without a parent, each with its symptoms. A cause is as severe as its worst symptom. @param {ProblemItem[]} items */
+function nest(items) {
+  for (const item of items) {
+    const root = item.parent?.parent ?? item.parent
+    if (!root) continue
+    root.symptoms = [...root.symptoms ?? [], root.replacesFixes ? { ...item, fix: '' } : item]
+    if (item.level === 'bad') root.level = 'bad'
+  }
+  return items.filter((item) => !item.parent)
 }
 
 /** @param {string} name */
@@ -130,6 +199,7 @@ export function Problems() {
       <p><span class="hidden">${p.level === 'bad' ? 'Error' : 'Warning'}: </span><b>${p.cause}</b></p>
       <${Reporters} names=${p.reporters} ageMs=${p.ageMs} />
       ${p.fix && html`<p class="fix">${p.fix}</p>`}
+      ${p.symptoms?.map((s) => html`<div key=${s.key} class="symptom"><p><span class="quiet">Symptom: </span>${s.cause}</p>${s.fix && html`<p class="fix">${s.fix}</p>`}</div>`)}
     </li>`)}</ul>
   <//>`
 }

@@ -6,17 +6,17 @@ interface Lag { count: number; p50_ms: number; p99_ms: number }
 interface Origin extends Lag { name: string; heard?: string }
 interface KeyspaceStatus {
   name: string; keys: number; bytes: number; ops_issued: number; ops_applied: number; links_behind: number; unequal: number; sessions_running: number
-  neighbours: number; fuse_held: number; diverged: boolean; bootstrap: { running: boolean; done: number; total: number }; lag: Lag; origins: Origin[]
+  neighbours: number; fuse_held: number; diverged: boolean; divergences?: { peer: string }[]; bootstrap: { running: boolean; done: number; total: number }; lag: Lag; origins: Origin[]
 }
 interface StrongStatus { name: string; role: string; leader?: string; revision: number; behind: number; age_seconds: number | null }
-interface Health { seen_by?: string; survives_zone_loss: boolean; reasons: string[]; problems: { kind: string; problem: string; action: string }[]; groups?: GroupHealth[] }
+interface Health { seen_by?: string; survives_zone_loss: boolean; reasons: string[]; problems: { kind: string; servers?: string[]; problem: string; action: string }[]; groups?: GroupHealth[] }
 interface GroupHealth { name: string; keyspaces?: string[]; failure_tolerance: number }
 interface Problem { code: string; subject?: string; nodes?: string[]; cause: string; fix?: string; age_seconds?: number }
 interface Diagnosis { memory_bytes?: number; disk_bytes?: number; disk_free_bytes?: number }
 interface Status {
   name: string; version: string; cluster_id: string; cluster_name?: string; uptime_seconds: number; ready: boolean; not_ready: string[]; problems: Problem[]
   members: Record<string, number>; links: Link[]; keyspaces: KeyspaceStatus[]; strong: StrongStatus[]
-  failure_tolerance?: number | null; safe_to_stop?: boolean; health?: Health; diagnosis?: Diagnosis; storage: { path: string; bytes: number }
+  failure_tolerance?: number | null; safe_to_stop?: boolean; health?: Health; diagnosis?: Diagnosis; storage: { path: string; bytes: number; lag_seconds?: number }
 }
 interface KeyspaceInfo { name: string; mode: 'eventual' | 'strong'; members: string[]; keys: number; bytes: number; size_unknown?: boolean; conflicts?: number; voters?: string[]; leader?: string }
 interface Group { leader: string; term: number; voters: { server: string; role: 'voter' | 'learner'; alive: boolean }[]; quota: number }
@@ -93,7 +93,12 @@ type ContainerNetwork = {name: string, removed: boolean, ready: number, hosts: n
 
 // problems.js
 /** One entry of the list, which stands for several problems if it has a count. */
-type ProblemItem = {key: string, level: 'bad' | 'warn', cause: any, fix?: any, reporters: string[], ageMs?: number, count?: number}
+type ProblemItem = {
+  key: string, level: 'bad' | 'warn', cause: any, fix?: any, reporters: string[], ageMs?: number, count?: number
+  parent?: ProblemItem, symptoms?: ProblemItem[]
+  /** The fixes of the symptoms are omitted, because they assume that the node is down. */
+  replacesFixes?: boolean
+}
 
 // tree.js
 /** A visible line of the tree: a key, or a folder with the listed keys below it. */

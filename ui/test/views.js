@@ -1,5 +1,5 @@
 // Checks every view, in both themes and at desktop and phone width, for console errors, axe violations and cut-off text.
-// It covers a healthy cluster, a warning, the minority side of a partition, and 1,000 nodes with 10,000 service instances.
+// It covers a healthy cluster, a warning, causes with their symptoms, the minority side of a partition, and 1,000 nodes with 10,000 service instances.
 // SCREENSHOTS=DIR saves a picture of each view.
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
@@ -33,6 +33,31 @@ const problem = { code: 'no_udp', cause: 'UDP does not pass. TCP does: the link 
 const mockProblem = (page) => page.route('**/v1/status?member=host-3*', async (route) => {
   await route.fulfill({ json: { ...await (await route.fetch()).json(), problems: [problem] } })
 })
+
+/**
+ * Changes the status of each node. Raft reports host-3 as a missing voter.
+ * @param {(status: any) => void} change @param {string} [memberStatus] of host-3
+ * @returns {(page: Page) => Promise<void>}
+ */
+const mockFault = (change, memberStatus = 'alive') => async (page) => {
+  await page.route('**/v1/status*', async (route) => {
+    const status = await (await route.fetch()).json()
+    status.health?.problems.push({ kind: 'voter', servers: ['host-3'], problem: 'server host-3 is a missing voter', action: "run 'meshkv decommission host-3'" })
+    change(status)
+    await route.fulfill({ json: status })
+  })
+  await page.route('**/v1/members*', async (route) => {
+    const { members } = await (await route.fetch()).json()
+    members[2].status = memberStatus
+    await route.fulfill({ json: { members } })
+  })
+}
+
+/** Checks that only one card mentions host-3, and that its text matches. @param {RegExp} text @returns {(page: Page) => Promise<void>} */
+const expectOneCard = (text) => async (page) => {
+  const cards = page.locator('#problems li', { has: page.locator('b, .symptom', { hasText: 'host-3' }) })
+  await waitUntil(async () => await cards.count() === 1 && text.test(await cards.innerText()), `one card that matches ${text}`)
+}
 
 /**
  * Adds 997 members with long names to the node's responses. One in 13 has failed, one is relayed, and some run another version.
@@ -190,6 +215,23 @@ try {
     },
     'services/web/host-3/web-3': (page) => page.getByText(problem.cause, { exact: true }).waitFor(),
   }, mockProblem)
+
+  await checkViews('stopped', { '': expectOneCard(/host-3 is unreachable.*Symptom: server host-3 is a missing voter.*decommission.*Symptom: seed host-3/s) }, mockFault((status) => {
+    if (status.name === 'host-2') status.problems.push({ code: 'seed', subject: nodes[2].mesh, cause: 'seed host-3: nothing listens there' })
+  }, 'failed'))
+
+  await checkViews('clock', { '': expectOneCard(/^(?!.*(force-leave|decommission)).*refuses host-3.*Symptom: host-3 is unreachable.*Symptom: server host-3/s) }, mockFault((status) => {
+    if (status.name !== 'host-3') status.problems.push({ code: 'clock', nodes: [status.name, 'host-3'], cause: `${status.name} refuses host-3, whose clock is ahead`, fix: 'correct it' })
+  }, 'failed'))
+
+  await checkViews('disk', { '': expectOneCard(/^(?!.*differs).*the disk of host-3 has only.*Symptom: host-3 is out of sync/s) }, mockFault((status) => {
+    const peer = status.name === 'host-3' ? 'host-1' : 'host-3'
+    status.keyspaces.find((/** @type {KeyspaceStatus} */ k) => k.name === 'config').divergences = [{ peer }]
+    status.problems.push({ code: 'diverged', subject: 'config', cause: `keyspace config: ${status.name} differs from ${peer}` })
+    if (status.name !== 'host-3') return
+    status.storage.lag_seconds = 60
+    status.problems.push({ code: 'disk_full', cause: 'the disk of this node has only 0 MiB left', fix: 'free some disk space' })
+  }))
 
   await checkViews('large', {
     '': async (page) => {
