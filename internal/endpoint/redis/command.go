@@ -102,7 +102,7 @@ func (c *conn) do(args [][]byte) {
 	}
 	cmd.calls.Add(1)
 	c.out.failed = false
-	deferred := c.sets.deferred
+	deferred := c.deferredSets
 	switch {
 	case cmd.arity >= 0 && len(args) != cmd.arity, len(args) < -cmd.arity:
 		c.replyErr(rediscmd.ArityError(cmd.name))
@@ -122,7 +122,7 @@ func (c *conn) do(args [][]byte) {
 	if c.out.failed {
 		cmd.failures.Add(1)
 	}
-	if cmd != c.server.set || c.sets.deferred == deferred { // skip a SET that was just batched: replyToSet reports it to tracing once the batch is applied
+	if cmd != c.server.set || c.deferredSets == deferred { // skip a SET that was just batched: replyToSet reports it to tracing once the batch is applied
 		c.report(cmd, c.out.failed)
 	}
 }

@@ -65,13 +65,15 @@ type conn struct {
 	cancel    context.CancelFunc
 	deadline  time.Time // deadline of ctx
 
+	sets         batch  // consecutive SETs that have not been applied yet
+	deferredSets uint64 // number of deferSet calls so far
+
 	input    *input
 	in       []byte    // input that has not been executed yet
 	received time.Time // when the latest input arrived
 	args     [][]byte
 	out      reply
 	replies  replyMode
-	sets     setBatch
 	outage   outage
 	written  lastWrite
 	tracking *tracking    // nil unless CLIENT TRACKING is on

@@ -48,36 +48,6 @@ func del(c *conn, args [][]byte) {
 	c.out.integer(int64(n))
 }
 
-// An updateBatcher applies changes in as few updates as their size allows.
-type updateBatcher struct {
-	conn  *conn
-	steps []client.Change
-	bytes int
-}
-
-func (b *updateBatcher) add(step client.Change) error {
-	size := 64 + len(step.Key) + len(step.Value)
-	for _, p := range step.Path {
-		size += len(p) + 1
-	}
-	if len(b.steps) == maxBatchChanges || b.bytes+size > maxBatchBytes && len(b.steps) > 0 {
-		if err := b.flush(); err != nil {
-			return err
-		}
-	}
-	b.steps, b.bytes = append(b.steps, step), b.bytes+size
-	return nil
-}
-
-func (b *updateBatcher) flush() error {
-	steps := b.steps
-	b.steps, b.bytes = b.steps[:0], 0
-	if len(steps) == 0 {
-		return nil
-	}
-	return b.conn.update(steps...)
-}
-
 // flushdb implements FLUSHDB. It is not atomic.
 func flushdb(c *conn, args [][]byte) {
 	err := rediscmd.CheckFlushMode(args[1:])

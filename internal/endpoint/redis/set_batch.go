@@ -6,59 +6,45 @@ import (
 	"github.com/meshkv/meshkv/client"
 )
 
-// A setBatch holds consecutive SETs of one connection that will be applied as one
-// update.
-type setBatch struct {
-	steps    []client.Change
-	bytes    int
-	deferred uint64 // number of deferSet calls so far
-}
-
-const (
-	// maxBatchChanges limits the changes in one update.
-	maxBatchChanges = 512
-	// maxBatchBytes limits their size, well within client.MaxUpdateBytes.
-	maxBatchBytes = client.MaxUpdateBytes / 2
-)
-
-// batchedSize returns how much of maxBatchBytes a SET takes.
-func batchedSize(key string, value []byte) int { return 64 + len(key) + len(value) }
-
-// deferSet adds a SET to the batch. It executes the SET immediately if it is large or
+// deferSet adds a SET to the connection's batch. It executes the SET immediately if it is large or
 // invalid.
 func (c *conn) deferSet(key string, value []byte, to newExpiry) {
-	c.sets.deferred++
-	size := batchedSize(key, value)
-	if size > maxBatchBytes || client.CheckKey(key) != nil {
+	c.deferredSets++
+	step := to.putChange(key, value)
+	if batchedSize(&step) > maxBatchBytes || client.CheckKey(key) != nil {
 		c.flushSets()
 		c.replyToSet(c.set(key, value, to))
 		c.out.failed = false // replyToSet has already counted the failure
 		return
 	}
-	if len(c.sets.steps) == maxBatchChanges || c.sets.bytes+size > maxBatchBytes {
-		c.flushSets()
+	for !c.sets.add(step) {
+		// A pipeline that keeps writing one key must not yield to other connections for each SET.
+		c.applySets(len(c.sets.steps) > 1)
 	}
-	c.sets.bytes += size
-	c.sets.steps = append(c.sets.steps, to.putChange(key, value))
 }
 
 // flushSets applies the batched SETs and replies to them. It runs before every other
 // command.
 func (c *conn) flushSets() {
-	steps := c.sets.steps
-	if len(steps) == 0 {
-		return
+	if len(c.sets.steps) > 0 {
+		c.applySets(true)
 	}
+}
+
+// applySets applies the batched SETs and replies to them. If merge is set, it first tries setTogether.
+func (c *conn) applySets(merge bool) {
 	defer func() {
-		clear(steps)
+		c.sets.reset()
 		c.out.failed = false // a failed SET must not count against the current command
 	}()
-	c.sets.steps, c.sets.bytes = steps[:0], 0
-	if settled, err := c.setTogether(steps); settled {
-		for range steps {
-			c.replyToSet(err)
+	steps := c.sets.steps
+	if merge {
+		if settled, err := c.setTogether(steps); settled {
+			for range steps {
+				c.replyToSet(err)
+			}
+			return
 		}
-		return
 	}
 	for i := range steps {
 		c.replyToSet(c.set(steps[i].Key, steps[i].Value, newExpiry{ttl: steps[i].TTL, at: steps[i].Expires}))

@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"hash/maphash"
 	"runtime"
 	"sync"
 
@@ -13,16 +12,12 @@ import (
 const maxGroupSets = 64
 
 // A setGroup is a group commit: it merges SETs that different connections have received at the same
-// time into one update, as a setBatch does for a pipeline.
+// time into one update, as a connection does for a pipeline.
 //
 // The first connection leads the group. It yields the processor once, so that the connections that
 // are ready to run can join, and then writes for all of them. It never waits for a timer or for input.
 type setGroup struct {
-	steps []client.Change
-	bytes int
-	// keys has a bit for the hash of each key. A key is never in a group twice, because watches
-	// and the history would miss its first value.
-	keys [64]uint64
+	batch
 
 	done    sync.WaitGroup
 	settled bool  // err is the result of every SET; otherwise none was applied
@@ -39,31 +34,19 @@ type setGroups struct {
 	lastConn int64 // the connection of the latest SET
 }
 
-// add adds a SET whose key has the given hash, and reports whether it fits.
-func (g *setGroup) add(step client.Change, hash uint64) bool {
-	word, bit := &g.keys[hash>>6%uint64(len(g.keys))], uint64(1)<<(hash&63)
-	size := batchedSize(step.Key, step.Value)
-	if *word&bit != 0 || len(g.steps) == maxGroupSets || g.bytes+size > maxBatchBytes {
-		return false
-	}
-	*word |= bit
-	g.steps, g.bytes = append(g.steps, step), g.bytes+size
-	return true
-}
-
 // join adds the SET of a connection to a group, and reports whether the connection leads it. The
 // group is nil if the SET does not fit, or if no other connection seems to be writing.
-func (s *setGroups) join(conn int64, id groupID, step client.Change, hash uint64) (g *setGroup, leads bool) {
+func (s *setGroups) join(conn int64, id groupID, step client.Change) (g *setGroup, leads bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	alone := s.lastConn == conn || s.lastConn == 0
 	s.lastConn = conn
 	if g = s.open[id]; g == nil && !alone {
-		g, leads = &setGroup{steps: make([]client.Change, 0, 16)}, true
+		g, leads = &setGroup{batch: batch{steps: make([]client.Change, 0, 16)}}, true
 		g.done.Add(1)
 		s.open[id] = g
 	}
-	if g == nil || !g.add(step, hash) { // a batched SET always fits in an empty group
+	if g == nil || len(g.steps) == maxGroupSets || !g.add(step) {
 		return nil, false
 	}
 	return g, leads
@@ -84,7 +67,7 @@ func (c *conn) setInGroup(step client.Change) (settled bool, err error) {
 		return false, nil
 	}
 	id := groupID{c.keyspace, writer}
-	g, leads := c.server.groups.join(c.id, id, step, maphash.String(c.server.locks.seed, step.Key))
+	g, leads := c.server.groups.join(c.id, id, step)
 	if g == nil {
 		return false, nil
 	}

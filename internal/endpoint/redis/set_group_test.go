@@ -3,6 +3,7 @@ package redis
 import (
 	"context"
 	"net"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,12 +14,13 @@ import (
 func TestWhichSetsShareAGroup(t *testing.T) {
 	groups := setGroups{open: make(map[groupID]*setGroup)}
 	alice, small := groupID{"redis", "alice"}, client.Change{Key: "k"}
+	other := client.Change{Key: "other"}
 	for range 2 {
-		if g, _ := groups.join(1, alice, small, 1); g != nil {
+		if g, _ := groups.join(1, alice, small); g != nil {
 			t.Fatal("the only writer got a group")
 		}
 	}
-	first, leads := groups.join(2, alice, small, 1)
+	first, leads := groups.join(2, alice, small)
 	if !leads {
 		t.Fatal("the second writer leads no group")
 	}
@@ -26,27 +28,26 @@ func TestWhichSetsShareAGroup(t *testing.T) {
 		name   string
 		id     groupID
 		step   client.Change
-		hash   uint64
 		shares bool
 	}{
-		{"another key", alice, small, 2, true},
-		{"the same key", alice, small, 1, false},
-		{"another client", groupID{"redis", "bob"}, small, 3, false},
-		{"another keyspace", groupID{"redis-1", "alice"}, small, 4, false},
-		{"too large", alice, client.Change{Value: make([]byte, maxBatchBytes-100)}, 5, false},
+		{"another key", alice, other, true},
+		{"the same key", alice, small, false},
+		{"another client", groupID{"redis", "bob"}, client.Change{Key: "a"}, false},
+		{"another keyspace", groupID{"redis-1", "alice"}, client.Change{Key: "b"}, false},
+		{"too large", alice, client.Change{Value: make([]byte, maxBatchBytes-100)}, false},
 	} {
-		if g, _ := groups.join(int64(3+i), c.id, c.step, c.hash); g == first != c.shares {
+		if g, _ := groups.join(int64(3+i), c.id, c.step); g == first != c.shares {
 			t.Errorf("%s: shares the group: got %v, want %v", c.name, g == first, c.shares)
 		}
 	}
 	for i := range 2 * maxGroupSets {
-		groups.join(int64(100+i), alice, small, uint64(100+i))
+		groups.join(int64(100+i), alice, client.Change{Key: strconv.Itoa(i)})
 	}
 	if len(first.steps) != maxGroupSets {
 		t.Errorf("the group has %d SETs, want %d", len(first.steps), maxGroupSets)
 	}
 	groups.close(alice)
-	if g, leads := groups.join(1, alice, small, 1); g == first || !leads {
+	if g, leads := groups.join(1, alice, small); g == first || !leads {
 		t.Error("a SET joined a closed group")
 	}
 }
