@@ -30,30 +30,63 @@ func Diff(before, after []byte) []string {
 	if a, b := indentJSON(before), indentJSON(after); a != nil && b != nil && !bytes.Equal(a, b) {
 		before, after = a, b
 	}
-	lines := linediff.Lines(before, after)
-	if bytes.HasSuffix(before, []byte("\n")) == bytes.HasSuffix(after, []byte("\n")) {
-		lines = slices.DeleteFunc(lines, func(line string) bool { return line[0] == '\\' }) // the notes of a missing newline
+	sameEnding := bytes.HasSuffix(before, []byte("\n")) == bytes.HasSuffix(after, []byte("\n"))
+	var lines []string // those to show, and then those that may be their counterparts
+	total := 0
+	for line := range linediff.Lines(before, after) {
+		if sameEnding && line[0] == '\\' { // the note of a missing newline
+			continue
+		}
+		total++
+		if total <= maxDiffLines || line[0] != '-' && len(lines) < 2*maxDiffLines {
+			lines = append(lines, line)
+		}
 	}
 	shown := slices.Clone(lines[:min(len(lines), maxDiffLines)])
 	for i, line := range shown {
 		shown[i] = excerpt(line, counterpart(lines, i))
 	}
-	if omitted := len(lines) - len(shown); omitted > 0 {
+	if omitted := total - len(shown); omitted > 0 {
 		shown = append(shown, fmt.Sprintf("... and %s", Plural(omitted, "more line")))
 	}
 	return shown
 }
 
 // indentJSON returns nil unless v is a JSON document in one line. The indentation of deeply nested
-// arrays is quadratic, so it also returns nil if there are many.
+// arrays is quadratic, so it also returns nil if there are many, or if the result might be large.
 func indentJSON(v []byte) []byte {
-	const maxContainers = 1000
+	const maxContainers, maxIndentation = 1000, 2 << 20
 	var out bytes.Buffer
 	nested := bytes.Count(v, []byte("[")) + bytes.Count(v, []byte("{"))
-	if nested > maxContainers || bytes.Contains(bytes.TrimSpace(v), []byte("\n")) || json.Indent(&out, v, "", "  ") != nil {
+	if nested > maxContainers || bytes.Contains(bytes.TrimSpace(v), []byte("\n")) || indentation(v) > maxIndentation {
+		return nil
+	}
+	if json.Indent(&out, v, "", "  ") != nil {
 		return nil
 	}
 	return out.Bytes()
+}
+
+// indentation returns an upper bound on the bytes that indentJSON puts before the lines of v.
+func indentation(v []byte) (size int64) {
+	depth, inString := 0, false
+	for i := 0; i < len(v); i++ {
+		switch c := v[i]; {
+		case c == '"':
+			inString = !inString
+		case inString && c == '\\':
+			i++
+		case inString:
+		case c == '[', c == '{':
+			depth++
+			size += int64(4 * depth) // also for the line that closes it
+		case c == ']', c == '}':
+			depth--
+		case c == ',':
+			size += int64(2 * max(depth, 0))
+		}
+	}
+	return size
 }
 
 // counterpart returns the line that replaces the removed line at index i, or that the added line

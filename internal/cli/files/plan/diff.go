@@ -55,5 +55,5 @@ func (c Change) Diff(chunks Chunks) (lines []string) {
 			lines = append(lines, fmt.Sprint("executable: ", after.Executable))
 		}
 	}
-	return append(lines, linediff.Lines(chunks.Join(before.Chunks), chunks.Join(after.Chunks))...)
+	return slices.AppendSeq(lines, linediff.Lines(chunks.Join(before.Chunks), chunks.Join(after.Chunks)))
 }
