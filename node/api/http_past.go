@@ -39,8 +39,10 @@ func (q *query) moment(name string) client.Moment {
 // Limits of a list of bursts.
 const (
 	maxBursts       = 20
-	maxBurstSamples = 3
 	maxBurstChanges = 1_000_000 // changes that one request reads
+	// maxBurstPages is how many pages of changes all requests group at once. A page and the
+	// diff of one of its changes take a few times the size of the largest value.
+	maxBurstPages = 4
 )
 
 // burstsJSON lists the newest and the largest bursts of changes.
@@ -79,28 +81,46 @@ func (s *Server) getBursts(ctx context.Context, w http.ResponseWriter, _ *http.R
 		return err
 	}
 	groups := burst.NewGrouper(c.keyspace, maxBursts)
-	groups.Samples = maxBurstSamples
+	groups.Describe = changeLines
 	out := burstsJSON{More: true, Bursts: []burstJSON{}}
+	add := func(c client.PastChange) {
+		groups.Add(c)
+		out.Changes++
+	}
 	var page client.Past
 	for ; out.More && out.Changes < maxBurstChanges; o.Cursor = page.Next {
 		var err error
-		if page, err = reply.Document[client.Past](s.Call(ctx, req)); err != nil {
+		if page, err = s.readPage(ctx, req, add); err != nil {
 			return err
 		}
-		for _, change := range page.Changes {
-			groups.Add(change)
-		}
-		out.Changes, out.More = out.Changes+len(page.Changes), page.Next != ""
+		out.More = page.Next != ""
 	}
 	out.Node, out.At, out.Gap = page.Node, page.At.UTC(), page.Gap
 	for _, b := range groups.Bursts(page) {
 		item := burstJSON{Count: b.Count, Deletes: b.Deletes, First: b.First, Last: b.Last, Summary: b.Summary, Command: b.Command}
-		for _, change := range b.Changes {
-			item.Samples = append(item.Samples, burstSampleJSON{display.Printable(change.Key), changeLines(change)})
+		for _, sample := range b.Samples {
+			item.Samples = append(item.Samples, burstSampleJSON{display.Printable(sample.Key), sample.Diff})
 		}
 		out.Bursts = append(out.Bursts, item)
 	}
 	return writeJSON(w, out)
+}
+
+// readPage waits for one of the maxBurstPages slots, and passes the changes of the page that req
+// selects to visit. It returns the page without its changes.
+func (s *Server) readPage(ctx context.Context, req *client.Call, visit func(client.PastChange)) (client.Past, error) {
+	select {
+	case s.burstPages <- struct{}{}:
+		defer func() { <-s.burstPages }()
+	case <-ctx.Done():
+		return client.Past{}, ctx.Err()
+	}
+	page, err := reply.Document[client.Past](s.Call(ctx, req))
+	for _, change := range page.Changes {
+		visit(change)
+	}
+	page.Changes = nil
+	return page, err
 }
 
 // changeLines returns the line diff of a change or, if there is none, its values.

@@ -26,9 +26,9 @@ type Burst struct {
 	Count       int // of changes
 	Deletes     bool
 	First, Last time.Time
-	Summary     string              // what was changed and by whom, as printable text
-	Command     string              // the shell command that undoes the burst
-	Changes     []client.PastChange // the newest, up to Grouper.Samples
+	Summary     string   // what was changed and by whom, as printable text
+	Command     string   // the shell command that undoes the burst
+	Samples     []Sample // the newest changes, if the Grouper has Describe
 
 	author author
 	prefix string // of all keys
@@ -41,7 +41,16 @@ type Burst struct {
 	deleted int             // how many changes of a merged burst are deletes
 }
 
-const maxCreated = 1000
+// A Sample describes one change. It has no reference to the values, which may be large.
+type Sample struct {
+	Key  string
+	Diff []string
+}
+
+const (
+	maxCreated = 1000
+	maxSamples = 3
+)
 
 // IsExpiry reports whether c is the end of a key's TTL. It belongs to no burst.
 func IsExpiry(c client.PastChange) bool {
@@ -64,8 +73,8 @@ type place struct {
 // A Grouper takes changes, newest first. It keeps a bounded number of bursts: the newest and the
 // largest.
 type Grouper struct {
-	// Samples is how many changes each burst keeps.
-	Samples int
+	// Describe, if set, returns the Diff of a Sample.
+	Describe func(client.PastChange) []string
 
 	keyspace string
 	limit    int
@@ -122,8 +131,8 @@ func placeOf(c client.PastChange) place {
 func (g *Grouper) add(b *Burst, c client.PastChange) {
 	b.oneKey = b.oneKey && c.Key == b.prefix
 	b.Count, b.First, b.prefix = b.Count+1, c.Time.UTC(), commonPrefix(b.prefix, c.Key)
-	if len(b.Changes) < g.Samples {
-		b.Changes = append(b.Changes, c)
+	if g.Describe != nil && len(b.Samples) < maxSamples {
+		b.Samples = append(b.Samples, Sample{c.Key, g.Describe(c)})
 	}
 	switch {
 	case c.Client == "" || b.partner != nil: // without a name, the puts may be those of a healthy writer
