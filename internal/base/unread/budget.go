@@ -26,6 +26,10 @@ type Budget struct {
 	// Evicted is called for each reply that is given up.
 	Evicted func()
 
+	encodings encodings
+	scans     chan struct{} // has an element for each scan in progress
+	scansOnce sync.Once     // makes scans
+
 	mu    sync.Mutex // protects the fields below
 	total int64
 	holds list.List // of *Hold, oldest first

@@ -2,6 +2,8 @@ package consul
 
 import (
 	"cmp"
+	"encoding/base64"
+	"encoding/json"
 	"net/http"
 	"slices"
 
@@ -34,6 +36,30 @@ func entryJSONOf(e *client.StrongEntry) entryJSON {
 		out.Session = formatSessionID(e.Session)
 	}
 	return out
+}
+
+// An entryList is a handler's result that is sent as a JSON array. It can be as large as the keyspace.
+type entryList []client.StrongEntry
+
+// size returns the approximate size of the JSON array.
+func (l entryList) size() (n int) {
+	for i := range l {
+		n += 128 + len(l[i].Key) + base64.StdEncoding.EncodedLen(len(l[i].Value))
+	}
+	return n
+}
+
+// reply encodes one entry at a time, because json.Marshal needs several times the size of its result.
+func (l entryList) reply() reply {
+	body := append(make([]byte, 0, l.size()), '[')
+	for i := range l {
+		if i > 0 {
+			body = append(body, ',')
+		}
+		entry, _ := json.Marshal(entryJSONOf(&l[i])) // an entryJSON always marshals
+		body = append(body, entry...)
+	}
+	return reply{contentType: typeJSON, body: append(body, ']')}
 }
 
 func getKeys(r *request) (any, error) {
@@ -75,7 +101,7 @@ func (q *keyQuery) format(entries []client.StrongEntry) (any, error) {
 		r.header.Set("Content-Security-Policy", "sandbox")
 		return reply{contentType: "text/plain", body: entries[0].Value}, nil
 	}
-	return convertAll(entries, entryJSONOf), nil
+	return entryList(entries), nil
 }
 
 // setKeyspaceHeaders sets the headers of a query on the strong keyspace. For a stale

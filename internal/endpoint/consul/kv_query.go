@@ -185,11 +185,13 @@ func (q *keyQuery) read() (keyResult, error) { return q.readStrong(q.stale) }
 // readStrong is like read. If local is set, it accepts a stale result. All pages come from one
 // revision.
 func (q *keyQuery) readStrong(local bool) (res keyResult, err error) {
+	call, end := strongkv.Throttle(q.api.UnreadReplies(), q.callStrong)
+	defer end()
 	for _, span := range q.readableSpans() {
 		if span.KeysOnly, span.Revision = q.keysOnly, res.revision; q.skipsFolders() {
 			span.Limit = firstFolderPage
 		}
-		res.revision, err = strongkv.ScanSkipping(q.ctx, q.callStrong, span, local, q.skippableFolder, func(page []client.StrongEntry) error {
+		res.revision, err = strongkv.ScanSkipping(q.ctx, call, span, local, q.skippableFolder, func(page []client.StrongEntry) error {
 			res.entries = append(res.entries, page...)
 			return nil
 		})

@@ -35,6 +35,10 @@ func jsonReply(status int, v any) (reply, error) {
 
 // encode converts a handler's results to a response, and sets the response's headers.
 func (r *request) encode(result any, err error) (status int, body []byte) {
+	if entries, ok := result.(entryList); ok {
+		defer r.server.node.API().UnreadReplies().BeginEncoding(int64(entries.size()))()
+		result = entries.reply()
+	}
 	out, encoded := result.(reply)
 	if err == nil && !encoded && result != nil {
 		out, err = jsonReply(http.StatusOK, result)

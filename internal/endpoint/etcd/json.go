@@ -43,7 +43,7 @@ func (g *gateway) register(d *grpc.ServiceDesc, pathsOf func(method string) []st
 	g.s.grpc.RegisterService(d, nil)
 	for i := range d.Methods {
 		for _, path := range pathsOf(d.Methods[i].MethodName) {
-			g.routes[path] = func(w http.ResponseWriter, r *http.Request) { serveUnary(w, r, &d.Methods[i]) }
+			g.routes[path] = func(w http.ResponseWriter, r *http.Request) { g.serveUnary(w, r, &d.Methods[i]) }
 		}
 	}
 	for i := range d.Streams {
@@ -117,7 +117,7 @@ func messageOf(v any) proto.Message {
 }
 
 // serveUnary executes a unary gRPC method for an HTTP request.
-func serveUnary(w http.ResponseWriter, r *http.Request, d *grpc.MethodDesc) {
+func (g *gateway) serveUnary(w http.ResponseWriter, r *http.Request, d *grpc.MethodDesc) {
 	out, err := d.Handler(nil, r.Context(), func(in any) error {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
@@ -129,7 +129,10 @@ func serveUnary(w http.ResponseWriter, r *http.Request, d *grpc.MethodDesc) {
 		fail(w, err)
 		return
 	}
-	text, err := marshalOptions.Marshal(messageOf(out))
+	size := rangeSize(out) * 3 / 2 // for base64 and the names of the fields
+	end := g.s.opts.API.UnreadReplies().BeginEncoding(size)
+	text, err := marshalOptions.MarshalAppend(make([]byte, 0, size), messageOf(out))
+	end()
 	if err != nil {
 		fail(w, err)
 		return

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 )
 
 // maxRestarts bounds how often a read starts again because its revision was compacted between two pages.
@@ -141,7 +142,9 @@ func (st *store) read(ctx context.Context, get *client.TxnGet, local bool) (read
 }
 
 func (st *store) readOnce(ctx context.Context, get *client.TxnGet, local bool) (*client.TxnOpResult, uint64, error) {
-	reply, err := st.call(ctx, &client.StrongCall{Kind: client.CallRange, Range: get, Local: local})
+	call, end := strongkv.Throttle(st.api.UnreadReplies(), st.call)
+	defer end()
+	reply, err := call(ctx, &client.StrongCall{Kind: client.CallRange, Range: get, Local: local})
 	if err != nil {
 		return nil, 0, err
 	}
@@ -154,7 +157,7 @@ func (st *store) readOnce(ctx context.Context, get *client.TxnGet, local bool) (
 		}
 		page.Key, page.Count = read.Entries[len(read.Entries)-1].Key+"\x00", false
 		page.Revision = cmp.Or(get.Revision, revision)
-		reply, err := st.call(ctx, &client.StrongCall{Kind: client.CallRange, Range: &page, Local: local})
+		reply, err := call(ctx, &client.StrongCall{Kind: client.CallRange, Range: &page, Local: local})
 		if err != nil {
 			return nil, 0, err
 		}

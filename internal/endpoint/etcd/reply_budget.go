@@ -4,6 +4,7 @@ import (
 	"context"
 	"runtime"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
@@ -42,6 +43,7 @@ type budgetCodec struct{ encoding.CodecV2 }
 
 func (c budgetCodec) Marshal(v any) (mem.BufferSlice, error) {
 	out := v.(outgoing)
+	defer out.to.api.UnreadReplies().BeginEncoding(rangeSize(out.message))()
 	data, err := c.CodecV2.Marshal(out.message)
 	for i, buffer := range data {
 		if hold := out.to.api.UnreadReplies().Hold(out.to.conn, buffer.Len()); hold != nil {
@@ -53,6 +55,16 @@ func (c budgetCodec) Marshal(v any) (mem.BufferSlice, error) {
 		}
 	}
 	return data, err
+}
+
+// rangeSize returns the approximate size of a response to Range, which can be as large as the
+// keyspace. It returns 0 for other messages, whose size is limited.
+func rangeSize(message any) (size int64) {
+	response, _ := message.(*pb.RangeResponse)
+	for _, kv := range response.GetKvs() {
+		size += int64(64 + len(kv.Key) + len(kv.Value))
+	}
+	return size
 }
 
 // A heldBuffer is the pool to which gRPC returns a buffer that it no longer needs.

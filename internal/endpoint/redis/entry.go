@@ -3,6 +3,7 @@ package redis
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/meshkv/meshkv/client"
@@ -146,6 +147,14 @@ func (l *collection) add(name string, value []byte) error {
 	}
 	l.names, l.values = append(l.names, name), append(l.values, value)
 	return nil
+}
+
+// beginReply waits until the node has the memory to encode a reply with the items of l, and makes
+// room for it. The caller must call end once it has buffered the reply.
+func (c *conn) beginReply(l *collection) (end func()) {
+	end = c.server.api.UnreadReplies().BeginEncoding(int64(l.bytes))
+	c.out.b = slices.Grow(c.out.b, l.bytes)
+	return end
 }
 
 // collect returns all elements of a set, or all top-level values of a map.

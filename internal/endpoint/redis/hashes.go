@@ -69,6 +69,7 @@ func hgetall(c *conn, args [][]byte) {
 		c.replyErr(err)
 		return
 	}
+	defer c.beginReply(&l)()
 	c.out.dictionary(len(l.names))
 	for i, name := range l.names {
 		c.out.text(name)
@@ -82,6 +83,7 @@ func hkeys(c *conn, args [][]byte) {
 		c.replyErr(err)
 		return
 	}
+	defer c.beginReply(&l)()
 	c.out.texts(l.names)
 }
 
@@ -91,6 +93,7 @@ func hvals(c *conn, args [][]byte) {
 		c.replyErr(err)
 		return
 	}
+	defer c.beginReply(&l)()
 	c.out.array(len(l.values))
 	for _, value := range l.values {
 		c.out.bulk(value)

@@ -64,6 +64,7 @@ func (c *conn) replyValues(names [][]byte, get func(name []byte) ([]byte, error)
 			return
 		}
 	}
+	defer c.beginReply(&l)()
 	c.out.array(len(l.values))
 	for _, value := range l.values {
 		if value == nil {

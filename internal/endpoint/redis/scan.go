@@ -192,5 +192,6 @@ func keysLike(c *conn, args [][]byte) {
 		c.replyErr(err)
 		return
 	}
+	defer c.beginReply(&l)()
 	c.out.texts(l.names)
 }

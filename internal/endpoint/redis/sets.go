@@ -68,6 +68,9 @@ func srem(c *conn, args [][]byte) {
 
 func smembers(c *conn, args [][]byte) {
 	l, err := c.collect(string(args[1]), client.TypeSet)
+	if err == nil {
+		defer c.beginReply(&l)()
+	}
 	c.replySet(l.names, err)
 }
 

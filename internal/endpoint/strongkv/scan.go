@@ -5,10 +5,37 @@ import (
 	"context"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/unread"
 )
 
 // A CallFunc executes a call on the keyspace, with one principal's permissions.
 type CallFunc func(context.Context, *client.StrongCall) (client.StrongReply, error)
+
+// Throttle wraps call for one read that keeps all its pages in memory. Once those are large, the
+// next call waits for [unread.Budget.BeginScan]. The caller must call end after the last page.
+func Throttle(budget *unread.Budget, call CallFunc) (throttled CallFunc, end func()) {
+	var size int
+	var endScan func()
+	throttled = func(ctx context.Context, c *client.StrongCall) (reply client.StrongReply, err error) {
+		if size >= unread.MinEncodingSize && endScan == nil {
+			if endScan, err = budget.BeginScan(ctx); err != nil {
+				return reply, err
+			}
+		}
+		if reply, err = call(ctx, c); err == nil {
+			entries := reply.Txn.Results[0].Entries
+			for i := range entries {
+				size += len(entries[i].Key) + len(entries[i].Value)
+			}
+		}
+		return reply, err
+	}
+	return throttled, func() {
+		if endScan != nil {
+			endScan()
+		}
+	}
+}
 
 // Scan reads all keys in span, and passes them to visit one page at a time. If local is set,
 // the pages may come from the local replica. All pages show the same revision, which Scan
