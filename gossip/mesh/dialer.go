@@ -87,6 +87,11 @@ func (m *Mesh) tick(ctx context.Context, due, now time.Time, work *sync.WaitGrou
 	if l := m.roster.local(now); l != m.local() {
 		m.condition.Store(&l)
 	}
+	if isolated := m.local().Isolated; isolated != m.me.linkless {
+		m.me.linkless = isolated
+		m.swim.NoteIsolation()
+		m.updateTags()
+	}
 	m.updateRoutes(now)
 	m.startAddressTests(ctx, now, work)
 	m.updateWanted()

@@ -38,6 +38,8 @@ func (m *Mesh) ForceLeave(_ context.Context, name string) error {
 	}
 	m.mu.Lock()
 	r, err := m.roster.forceLeave(name)
+	rec := m.roster.records[name]
+	isolated := rec != nil && rec.member.linkless
 	m.mu.Unlock()
 	if err != nil {
 		return fmt.Errorf("remove node %s: %w", name, err)
@@ -45,7 +47,9 @@ func (m *Mesh) ForceLeave(_ context.Context, name string) error {
 	if r != (removal{}) { // a zero removal means that the member is already gone
 		m.poke()
 		m.floodRemoval(r, "")
-		m.swim.Remove(name)
+		if !isolated { // serf would mark the live member as leaving, and take its next crash for a leave
+			m.swim.Remove(name)
+		}
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ func (m *Mesh) SetInc(inc uint64) error {
 // updateTags re-encodes this node's serf tags and gossips them. m.mu must be held.
 func (m *Mesh) updateTags() {
 	tags := m.tags()
-	for _, optional := range []string{tagDirect, tagAlternates, tagRelays} { // New has checked that the other tags fit
+	for _, optional := range []string{tagDirect, tagAlternates, tagRelays, tagIsolated} { // New has checked that the other tags fit
 		if swim.TagsSize(tags) > swim.MaxTagsSize {
 			delete(tags, optional)
 		}

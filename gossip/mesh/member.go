@@ -24,7 +24,8 @@ const (
 	// the member as failed although the link still carries traffic. A member that has just
 	// stopped is suspect too.
 	StatusSuspect = Status(liveness.Suspect)
-	// StatusFailed means that SWIM found the member unreachable. It may come back.
+	// StatusFailed means that SWIM found the member unreachable, or that the member is
+	// isolated (see Member.Isolated). It may come back.
 	StatusFailed = Status(liveness.Failed)
 	// StatusLeft means that the member left the cluster deliberately.
 	StatusLeft = Status(liveness.Left)
@@ -66,11 +67,15 @@ type Member struct {
 	// Stopped is true if the process has announced that it stopped cleanly. The member is
 	// suspect until SWIM declares it failed.
 	Stopped bool
+	// Isolated is true if the member counts as failed although it answers pings, because it has
+	// reported that it has no working link to any member.
+	Isolated bool
 
 	reason      liveness.Reason // the evidence for Status
 	relays      []uint64        // IDs of the members that forward traffic to this member if it is behind NAT or a firewall
 	direct      []uint64        // IDs of the members in Direct
 	alternates  string          // the value of tagAlternates
+	linkless    bool            // the member's tags have tagIsolated; a working link outweighs that
 	natExpected bool            // the member cannot be dialed because of NAT, which is expected and causes no warning
 }
 
@@ -78,9 +83,12 @@ func (m Member) equal(o Member) bool {
 	sameProcess := m.Name == o.Name && m.Inc == o.Inc && m.Level == o.Level
 	sameAddresses := m.Addr == o.Addr && m.APIAddr == o.APIAddr && m.Secured == o.Secured
 	sameLabels := m.Zone == o.Zone && slices.Equal(m.Roles, o.Roles)
-	sameStatus := m.Status == o.Status && m.Stopped == o.Stopped
+	sameStatus := m.Status == o.Status && m.Stopped == o.Stopped && m.Isolated == o.Isolated
 	return sameProcess && sameAddresses && sameLabels && sameStatus
 }
+
+// needsHealing reports whether all nodes redial the member, not only those that want a link to it.
+func (m *Member) needsHealing() bool { return m.Status == StatusFailed || m.linkless }
 
 // A MemberEvent carries the latest state of a member that changed.
 //
@@ -119,6 +127,7 @@ const (
 	tagRelays     = "via" // IDs of the members that relay for a member behind NAT; base 36, dot-separated
 	tagDirect     = "dir" // IDs of the members in Member.Direct, in the same format
 	tagAlternates = "alt" // further host:port addresses, comma-separated; see alternates.go
+	tagIsolated   = "iso" // "1" while liveness.Local.Isolated is true, or absent
 )
 
 func tagsOf(m Member, cluster string) map[string]string {
@@ -136,6 +145,9 @@ func tagsOf(m Member, cluster string) map[string]string {
 	set(tagDirect, joinIDs(m.direct))
 	if m.Secured {
 		tags[tagSecured] = "1"
+	}
+	if m.linkless {
+		tags[tagIsolated] = "1"
 	}
 	return tags
 }
@@ -155,6 +167,7 @@ func memberOf(name, addr string, tags map[string]string, status Status) Member {
 	m.relays, m.natExpected = parseRelays(tags[tagRelays])
 	m.direct, m.alternates = parseIDs(tags[tagDirect], maxDirect), tags[tagAlternates]
 	m.Partial = strings.HasPrefix(tags[tagRelays], partialMark)
+	m.linkless = status == StatusAlive && tags[tagIsolated] == "1"
 	return m
 }
 

@@ -255,10 +255,13 @@ func (r *roster) updateMember(now time.Time, m Member) {
 	if m.Status == StatusFailed && r.local(now).DelaysFailures() && !rec.restarted() {
 		rec.suspectUntil = now.Add(liveness.MaxFailureDelay)
 	}
-	if m.Status != StatusAlive || m.Inc != before.Inc || before.Status != StatusAlive {
+	stillAlive := m.Status == StatusAlive && before.Status == StatusAlive
+	if !stillAlive || m.Inc != before.Inc || m.linkless != before.linkless {
 		rec.fails, rec.unlinked = 0, false
 		rec.linklessSince, rec.full = time.Time{}, false
-		if m.Status == StatusAlive && rec.link == nil && r.wants(m.Name) {
+		if m.linkless {
+			rec.nextDial = r.firstHeal(now)
+		} else if m.Status == StatusAlive && rec.link == nil && r.wants(m.Name) {
 			rec.linklessSince = now
 			rec.nextDial = r.firstDial(now, rec)
 		}
@@ -281,8 +284,8 @@ func (r *roster) updateMember(now time.Time, m Member) {
 		case StatusAlive:
 			if before.Status != StatusAlive {
 				rec.aliveSince = now
-				rec.forceRemoved = rec.forceRemoved && before.Status != StatusFailed // a member that comes back is no longer removed
 			}
+			rec.forceRemoved = rec.forceRemoved && !before.needsHealing() // a member that comes back is no longer removed
 		}
 	}
 	r.former = slices.DeleteFunc(r.former, func(f formerMember) bool { return f.name == m.Name })

@@ -156,7 +156,7 @@ func (r *roster) linkDown(now time.Time, name string) {
 	}
 	rec.linklessSince = time.Time{}
 	switch {
-	case rec.member.Status == StatusFailed:
+	case rec.member.needsHealing():
 		rec.nextDial = r.firstHeal(now)
 	case r.wants(name):
 		rec.linklessSince = now

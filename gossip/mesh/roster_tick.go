@@ -19,7 +19,7 @@ func (r *roster) dialed(start time.Time, name string, ok bool) {
 	if ok {
 		return
 	}
-	if rec.member.Status == StatusAlive {
+	if rec.member.Status == StatusAlive && !rec.member.linkless {
 		rec.nextDial = start.Add(r.jitter(min(r.timing.Redial, dialBackoff<<min(rec.fails, 10))))
 	} else {
 		rec.nextDial = start.Add(r.healDelay(r.timing.Redial, max(r.alive, r.failed)))
@@ -114,6 +114,9 @@ func (r *roster) tick(now time.Time, budget int) []action {
 			rec.suspectUntil = time.Time{}
 			r.queueEvent(rec)
 		}
+		if rec.member.linkless { // its link may have stalled, or have proven the path
+			r.queueEvent(rec)
+		}
 		m := rec.member
 		switch m.Status {
 		case StatusAlive:
@@ -145,7 +148,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		kind, verify := actDial, now.Before(rec.verifyUntil())
 		switch m.Status {
 		case StatusAlive:
-			if m.Inc == 0 || !r.tickLinkless(now, rec, belowLimit) {
+			if m.Inc == 0 || !m.linkless && !r.tickLinkless(now, rec, belowLimit) {
 				continue
 			}
 		case StatusFailed:
@@ -155,7 +158,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		default:
 			continue
 		}
-		if rec.dialing || now.Before(rec.nextDial) || dials >= budget || m.Status == StatusFailed && !r.mayHeal(now) {
+		if rec.dialing || now.Before(rec.nextDial) || dials >= budget || m.needsHealing() && !r.mayHeal(now) {
 			continue
 		}
 		dials++
@@ -163,11 +166,28 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		acts = append(acts, action{kind: kind, name: m.Name, addr: m.Addr, verify: verify})
 	}
 	r.alive, r.failed, r.monitor.Members = alive, failed, alive+1
+	r.monitor.NoteLinks(now, r.lacksAllLinks(now))
 	r.pullLimiter.SetLimitAt(now, rate.Limit(min(maxPulls, maxPulledMembers/float64(1+alive))/joinBackoff.Seconds()))
 	if a, ok := r.tickSearch(now); ok {
 		acts = append(acts, a)
 	}
 	return append(acts, r.tickFormer(now, budget-dials)...)
+}
+
+// lacksAllLinks reports whether this node has no working link, although SWIM reports a live member
+// to which it should have one.
+func (r *roster) lacksAllLinks(now time.Time) (lacks bool) {
+	for _, rec := range r.activeRecords() {
+		if rec.link != nil && !rec.path.BlackHole(now) {
+			return false
+		}
+		if m := &rec.member; m.Status == StatusAlive && !rec.left() {
+			// The topology omits the members that this node refuses, and those that are isolated too.
+			omitted := rec.futureInc != 0 || m.linkless
+			lacks = lacks || omitted || m.Inc != 0 && r.wants(m.Name)
+		}
+	}
+	return lacks
 }
 
 // tickLink appends any action that is due for a linked peer to the list acts.
@@ -240,7 +260,8 @@ func (r *roster) failedDials(name string) int {
 func (r *roster) needsJoin(rec *record) bool {
 	switch rec.member.Status {
 	case StatusAlive, StatusLeft:
-		return rec.link.peer.inc > rec.member.Inc || rec.orphan() || r.needsList()
+		staleTags := rec.member.linkless && rec.provenLink()
+		return rec.link.peer.inc > rec.member.Inc || staleTags || rec.orphan() || r.needsList()
 	default:
 		return true
 	}

@@ -14,6 +14,7 @@ import (
 func (r *roster) view(rec *record) Member {
 	m, v := rec.member, liveness.Judge(rec.evidence())
 	m.Status, m.reason = Status(v.Status), v.Reason
+	m.Isolated = v.Reason == liveness.Isolated
 	m.Stopped = rec.hasStopped() && m.Status != StatusLeft
 	if m.Status.listed() && rec.restarted() {
 		m.Inc, m.Addr, m.Level = rec.link.peer.inc, rec.link.peer.addr, rec.link.peer.level
@@ -32,12 +33,16 @@ func (rec *record) evidence() liveness.Evidence {
 		Removed:    rec.forceRemoved && rec.removedInc == m.Inc,
 		LinkActive: rec.link != nil && rec.link.live,
 		Unlinked:   rec.unlinked,
+		Isolated:   m.linkless && !rec.provenLink(),
 		Delayed:    !rec.suspectUntil.IsZero(),
 	}
 }
 
 // restarted reports whether the member's link leads to a newer process than serf knows.
 func (rec *record) restarted() bool { return rec.link != nil && rec.link.peer.inc > rec.member.Inc }
+
+// provenLink reports whether the member has a link that is not expected to hang.
+func (rec *record) provenLink() bool { return rec.link != nil && !rec.path.Stalled() }
 
 // hasStopped reports whether the member's newest known process has sent a stop notice.
 func (rec *record) hasStopped() bool { return rec.stopped != 0 && rec.stopped == rec.inc() }

@@ -145,7 +145,11 @@ func (h swimHost) Changed(n swim.Node, status liveness.Status) {
 	if l := h.byName[n.Name]; l != nil && status == liveness.Failed {
 		h.roster.checkLinkLiveness(now, n.Name, l.Heard())
 	}
-	h.roster.updateMember(now, memberOf(n.Name, n.Addr.String(), n.Tags, Status(status)))
+	member := memberOf(n.Name, n.Addr.String(), n.Tags, Status(status))
+	if rec := h.roster.records[n.Name]; rec != nil && rec.member.linkless != member.linkless {
+		h.swim.NoteIsolation()
+	}
+	h.roster.updateMember(now, member)
 	h.mu.Unlock()
 	h.poke()
 }

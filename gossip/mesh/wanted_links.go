@@ -62,9 +62,10 @@ func (r *roster) wants(name string) bool {
 // needsLink reports whether this node wants to keep its existing link to rec's peer. It
 // keeps the links requested with Want. It also keeps a link to a process that serf does
 // not know yet, because without the link this node would forget the peer and never join
-// it. A node that lacks most of the links that it wants keeps all that it has.
+// it, and the link to an isolated member. A node that lacks most of the links that it wants
+// keeps all that it has.
 func (r *roster) needsLink(rec *record) bool {
-	return r.wants(rec.member.Name) || r.needsJoin(rec) || r.search.keepsLinks
+	return r.wants(rec.member.Name) || r.needsJoin(rec) || rec.member.linkless || r.search.keepsLinks
 }
 
 // setPeerWants records whether the named peer wants to keep its link to this node.

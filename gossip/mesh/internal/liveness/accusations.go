@@ -36,6 +36,10 @@ func (a *Accusations) Note(now time.Time, member uint64, incarnation uint32) {
 	a.first[member] = accusation{incarnation, now}
 }
 
+// NoteIsolation records that a member has reported the start or the end of its isolation. That is as
+// urgent as a suspicion and its refutation.
+func (a *Accusations) NoteIsolation(now time.Time) { a.latest = now }
+
 // BelievesDeath reports whether the member has had time to refute a report that was passed to
 // Note. If not, the report counts only as a suspicion. That does not delay the detection of a
 // crash, because a suspicion then precedes the report of the death.

@@ -32,6 +32,38 @@ func TestStarvation(t *testing.T) {
 	}
 }
 
+func TestIsolation(t *testing.T) {
+	const large = overlay.MaxComplete + 1
+	for _, c := range []struct {
+		members       int
+		starved, want bool
+	}{
+		{3, false, true},
+		{3, true, true},
+		{large, false, true},
+		{large, true, false},
+	} {
+		m := Monitor{Members: c.members}
+		isolated := func(at time.Duration, linkless bool) bool {
+			now := epoch.Add(at)
+			if c.starved {
+				m.TimerFired(now.Add(-LateThreshold), now)
+			}
+			m.NoteLinks(now, linkless)
+			return m.Local(now, 0).Isolated
+		}
+		if isolated(0, true) || isolated(IsolatedAfter-1, true) {
+			t.Errorf("%+v: isolated too early", c)
+		}
+		if got := isolated(IsolatedAfter, true); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+		if isolated(2*IsolatedAfter, false) || isolated(3*IsolatedAfter, true) {
+			t.Errorf("%+v: isolated although it has just had a link", c)
+		}
+	}
+}
+
 // A cluster is large exactly if its topology is sparse.
 func TestLargeMatchesTopology(t *testing.T) {
 	var members []overlay.Member
@@ -56,6 +88,9 @@ func TestJudge(t *testing.T) {
 		{Evidence{SWIM: Alive, Unlinked: true}, Verdict{Suspect, Unlinked}},
 		{Evidence{SWIM: Alive, Unlinked: true, SaidBye: true}, Verdict{Left, SaidBye}},
 		{Evidence{SWIM: Alive, Unlinked: true, Stopped: true}, Verdict{Suspect, Stopped}},
+		{Evidence{SWIM: Alive, Unlinked: true, Isolated: true}, Verdict{Failed, Isolated}},
+		{Evidence{SWIM: Alive, Isolated: true, Removed: true}, Verdict{Left, Removed}},
+		{Evidence{SWIM: Alive, Isolated: true, Restarted: true}, Verdict{Alive, Restarted}},
 		{Evidence{SWIM: Failed, Stopped: true}, Verdict{Failed, BySWIM}},
 		{Evidence{SWIM: Left, LinkActive: true}, Verdict{Left, BySWIM}},
 		{Evidence{SWIM: Failed, Unlinked: true}, Verdict{Failed, BySWIM}},

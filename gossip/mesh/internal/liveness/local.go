@@ -18,6 +18,9 @@ const (
 	hiccupPeriod = 2 * time.Second
 	// WarmupPeriod is how long after its start a node is warming up.
 	WarmupPeriod = 30 * time.Second
+	// IsolatedAfter is how long a node may lack all its links before it is isolated. It leaves time
+	// for a dial to time out and be repeated.
+	IsolatedAfter = 8 * time.Second
 )
 
 // Local is this node's own condition. It is similar to Lifeguard's local health.
@@ -29,14 +32,19 @@ type Local struct {
 	Starved bool
 	// WarmingUp is true if the node has just started, perhaps together with many others.
 	WarmingUp bool
+	// Isolated is true if the node cannot replicate with any peer, although SWIM reports live members.
+	// The node publishes this, because no other member can tell: each knows only its own links.
+	Isolated bool
 }
 
-// A Monitor derives this node's condition from its timers.
+// A Monitor derives this node's condition from its timers and links.
 type Monitor struct {
 	// Members is the number of live members, including this node.
 	Members int
 
-	starvedUntil time.Time
+	starvedUntil  time.Time
+	linklessSince time.Time // zero unless the node lacks all its links
+	isolated      bool
 }
 
 // TimerFired records that a timer scheduled for due has fired, and reports whether it was late.
@@ -52,9 +60,22 @@ func (m *Monitor) TimerFired(due, now time.Time) (late bool) {
 	return true
 }
 
+// NoteLinks records whether the node wants links to live members, and has no working link at all.
+// A node that sheds load does not become isolated, because that report would feed the overload.
+func (m *Monitor) NoteLinks(now time.Time, linkless bool) {
+	switch {
+	case !linkless:
+		m.linklessSince, m.isolated = time.Time{}, false
+	case m.linklessSince.IsZero(), m.Local(now, 0).ShedsLoad():
+		m.linklessSince = now
+	case now.Sub(m.linklessSince) >= IsolatedAfter:
+		m.isolated = true
+	}
+}
+
 func (m *Monitor) large() bool { return m.Members > overlay.MaxComplete }
 
 // Local returns the condition of this node, whose process has been running for uptime.
 func (m *Monitor) Local(now time.Time, uptime time.Duration) Local {
-	return Local{Large: m.large(), Starved: now.Before(m.starvedUntil), WarmingUp: uptime < WarmupPeriod}
+	return Local{Large: m.large(), Starved: now.Before(m.starvedUntil), WarmingUp: uptime < WarmupPeriod, Isolated: m.isolated}
 }

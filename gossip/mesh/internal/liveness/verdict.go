@@ -29,6 +29,7 @@ type Evidence struct {
 	Removed    bool   // an operator removed the process
 	LinkActive bool   // the member's link has carried data recently
 	Unlinked   bool   // a wanted link is missing; see [SuspectsUnlinked]
+	Isolated   bool   // the member reports [Local.Isolated], and no working link contradicts that
 	Delayed    bool   // this node is waiting for a refutation; see [Local.DelaysFailures]
 }
 
@@ -43,6 +44,7 @@ const (
 	Stopped    Reason = "announced that it has stopped"
 	Removed    Reason = "removed by an operator"
 	Unlinked   Reason = "cannot be connected to"
+	Isolated   Reason = "answers pings, but has no working link to any member"
 	LinkActive Reason = "reported as failed, but its connection is active"
 	Delayed    Reason = "reported as failed while this node is overloaded or starting"
 )
@@ -71,6 +73,10 @@ func Judge(e Evidence) Verdict {
 		return Verdict{Alive, Restarted}
 	case e.SaidBye:
 		return Verdict{Left, SaidBye}
+	case e.SWIM == Alive && e.Isolated && e.Removed:
+		return Verdict{Left, Removed}
+	case e.SWIM == Alive && e.Isolated: // everything that the member has published is going stale
+		return Verdict{Failed, Isolated}
 	case e.SWIM == Alive && e.Stopped: // not failed yet, so that a quick restart hides none of its keys
 		return Verdict{Suspect, Stopped}
 	case e.SWIM == Alive && e.Unlinked:

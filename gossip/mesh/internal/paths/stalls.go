@@ -42,6 +42,9 @@ func (p *Peer) NoteStall(now time.Time, inc uint64, explained bool) {
 // Stalled reports whether a connection to the peer hung, and no link has proven the path since.
 func (p *Peer) Stalled() bool { return p.process.stalls.unproven }
 
+// BlackHole reports whether connections to the peer keep hanging, and no link has proven the path since.
+func (p *Peer) BlackHole(now time.Time) bool { return p.Stalled() && p.process.stalls.persistent(now) }
+
 func (s *stalls) expire(now time.Time, link LinkFacts) {
 	s.unproven = s.unproven && link.Age < stallRecovery
 	if now.Sub(s.last) > stallGap {

@@ -32,6 +32,14 @@ func (a *Agent) flood(b []byte) {
 	})
 }
 
+// NoteIsolation makes the Agent flood updates as it does after an accusation. The Host calls it when
+// the tags of a node report the start or the end of its isolation.
+func (a *Agent) NoteIsolation() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.accusations.NoteIsolation(time.Now())
+}
+
 // HandleLinkPacket is like HandlePacket, for a packet that has arrived on a link.
 func (a *Agent) HandleLinkPacket(b []byte, from net.Addr) {
 	a.HandlePacket(b, from, time.Now())
