@@ -88,15 +88,16 @@ func (m *Manager) MembersApplied() bool {
 // If force is set, it closes that later incarnation instead.
 func (m *Manager) observe(member *peers.Member, force bool) bool {
 	inc, name := member.Inc, member.Name
-	if inc == 0 {
-		return true // the member runs only Serf, not meshkv, so it never writes
-	}
 	if member.Self {
 		return true // this node's own state does not depend on what other nodes report
 	}
 	m.observing.Store(true)
 	defer m.observing.Store(false)
 	now := m.cfg.Now()
+	if inc == 0 {
+		m.observeUnidentified(now, member)
+		return true
+	}
 	if member.Alive() && m.cfg.Owners.Get(inc).State == crdt.OwnerClosed {
 		return true // SWIM has yet to report the next incarnation, which must not be closed
 	}
@@ -126,6 +127,21 @@ func (m *Manager) observe(member *peers.Member, force bool) bool {
 		m.notifyReplicas(now, m.cfg.Owners.Withdraw(name)...)
 	}
 	return true
+}
+
+// observeUnidentified applies the event of a member without an incarnation. A member that runs only
+// Serf has never written. But one that is refused for its clock may have ephemeral keys from an earlier
+// run, whose failure SWIM never reports if the restart was quick.
+func (m *Manager) observeUnidentified(now time.Time, member *peers.Member) {
+	for _, earlier := range m.cfg.Owners.Named(member.Name) {
+		switch {
+		case member.Alive(), m.cfg.Owners.Get(earlier).State == crdt.OwnerClosed:
+		case member.Failed():
+			m.setState(now, earlier, keyspace.Owner{Name: member.Name, State: crdt.OwnerFailed})
+		default:
+			m.Close(now, earlier, member.Name)
+		}
+	}
 }
 
 // setState records the state of inc, and notifies the replicas if it has changed.
