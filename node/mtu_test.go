@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
@@ -48,6 +49,25 @@ func TestMTUBlackHoleWarning(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A server whose links all hang counts as failed, but small requests still reach it.
+func TestMTUBlackHolePassesSmallRequests(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Servers: 1, Agents: 1})
+		c.CreateStrong("locks", 1)
+		locks := open(t, all[1], "locks")
+		mustPut(t, locks, "key", "1", nil)
+		c.Net.SetMTU(testnet.Route{To: "a1"}, 1300)
+		mustPut(t, open(t, all[0], "cfg"), "big", strings.Repeat("x", 4000), nil)
+		nodetest.Await(t, "s1 counts as failed", func() bool {
+			members, _ := all[1].Node.Members(t.Context())
+			return slices.ContainsFunc(members, func(m client.Member) bool { return m.Status == client.MemberFailed })
+		})
+		nodetest.Settle(5 * time.Second)
+		mustPut(t, locks, "key", "2", nil)
+	})
 }
 
 // Anti-entropy rounds with peers behind a black hole never finish, and each new link starts

@@ -81,9 +81,10 @@ func (f *Forwarder) Candidates(keyspace string) []string {
 
 // rank orders the live replicas of keyspace: the preferred peer, peers in this zone, other
 // peers, disposable ones, those with an unreliable path or in a cooldown, and those that have
-// stopped. Within each class, a lower round-trip time comes first and an unknown one last.
+// stopped or are isolated. Within each class, a lower round-trip time comes first and an unknown
+// one last.
 func (f *Forwarder) rank(keyspace string) []string {
-	live := slices.DeleteFunc(f.cfg.Replicas(keyspace), func(m *peers.Member) bool { return !m.Alive() })
+	live := slices.DeleteFunc(f.cfg.Replicas(keyspace), func(m *peers.Member) bool { return !m.Responsive() })
 	paths := make(map[string]mesh.Path, len(live))
 	for _, m := range live {
 		paths[m.Name] = f.cfg.Path(m.Name)
@@ -93,7 +94,7 @@ func (f *Forwarder) rank(keyspace string) []string {
 	f.mu.Unlock()
 	class := func(m *peers.Member) int {
 		switch {
-		case m.Stopped:
+		case m.Stopped, m.Isolated:
 			return 5
 		case now.Before(avoidUntil[m.Name]), paths[m.Name].Unreliable:
 			return 4

@@ -19,7 +19,7 @@ type Member struct {
 	APIAddr string
 	Zone    string
 	Roles   []string // sorted
-	Inc     crdt.Inc // 0 for a member that runs only serf, and therefore never writes
+	Inc     crdt.Inc // 0 for a member that runs only serf, or whose start time is in the future
 	Level   int      // protocol level
 	Secured bool
 	Self    bool // the member is this node
@@ -29,6 +29,8 @@ type Member struct {
 	// Stopped means that the process has announced a clean stop. The member is suspect at first,
 	// and so keeps the grace period of one that has crashed.
 	Stopped bool
+	// Isolated means that the member has failed although it answers pings: it has no link to any member.
+	Isolated bool
 	// Unmonitored means that the mesh does not list the member, which therefore counts as failed.
 	// SWIM does not report the members that failed before this node started, and may report a new
 	// member only after its directory entry or its link has arrived.
@@ -57,6 +59,10 @@ type linkFacts struct {
 // Alive reports whether the member has neither left nor been declared failed. A suspect
 // member counts as alive.
 func (m *Member) Alive() bool { return m.Status == mesh.StatusAlive || m.Status == mesh.StatusSuspect }
+
+// Responsive reports whether the member is alive or isolated. An isolated member may still answer a
+// request, as it does through an MTU black hole if the request and the reply are small.
+func (m *Member) Responsive() bool { return m.Alive() || m.Isolated }
 
 // Healthy reports whether the member is alive and not suspect.
 func (m *Member) Healthy() bool { return m.Status == mesh.StatusAlive }

@@ -80,7 +80,7 @@ func lowestName(listed []mesh.Member, entries []entry, linked []string) string {
 func (m *Member) setVerdict(listed *mesh.Member) {
 	m.Addr, m.APIAddr, m.Zone, m.Roles = listed.Addr, listed.APIAddr, listed.Zone, listed.Roles
 	m.Inc, m.Level, m.Secured = crdt.Inc(listed.Inc), listed.Level, listed.Secured
-	m.Status, m.Stopped, m.Unmonitored = listed.Status, listed.Stopped, false
+	m.Status, m.Stopped, m.Isolated, m.Unmonitored = listed.Status, listed.Stopped, listed.Isolated, false
 }
 
 // derive sets the fields that follow from the member's sources and from old, its previous state,
@@ -157,7 +157,7 @@ func (m *Member) sameVerdict(o *Member) bool {
 	sameProcess := m.Inc == o.Inc && m.Level == o.Level && m.Secured == o.Secured
 	sameAddresses := m.Addr == o.Addr && m.APIAddr == o.APIAddr
 	sameLabels := m.Zone == o.Zone && slices.Equal(m.Roles, o.Roles)
-	sameStatus := m.Status == o.Status && m.Stopped == o.Stopped && m.Unmonitored == o.Unmonitored
+	sameStatus := m.Status == o.Status && m.Stopped == o.Stopped && m.Isolated == o.Isolated && m.Unmonitored == o.Unmonitored
 	return sameProcess && sameAddresses && sameLabels && sameStatus
 }
 

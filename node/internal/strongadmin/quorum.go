@@ -69,7 +69,7 @@ func (m *HealthMonitor) QuorumWarnings(now time.Time) []problem.Problem {
 func (m *HealthMonitor) stalledGroups(now time.Time) (stalled health.Facts) {
 	replica := func(id, server string, voter bool) health.Replica {
 		r := health.Replica{ID: id, Server: server, Voter: voter, State: health.Unknown}
-		if !m.cfg.Directory.View().Member(server).Alive() {
+		if !m.cfg.Directory.View().Member(server).Responsive() {
 			r.State = health.Unreachable
 		}
 		return r
