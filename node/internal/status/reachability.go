@@ -60,8 +60,10 @@ type memberPath struct {
 
 func (m memberPath) linked() bool { return m.RTT > 0 }
 
-// suspect reports whether the member is suspect for a reason that may lie in the network.
-func (m memberPath) suspect() bool { return m.Alive() && !m.Healthy() && !m.Stopped }
+// suspect reports whether the member is suspect or isolated for a reason that may lie in the network.
+func (m memberPath) suspect() bool {
+	return m.Alive() && !m.Healthy() && !m.Stopped || m.Isolated && m.Belongs()
+}
 
 func namesOf(members []memberPath, keep func(memberPath) bool) (names []string) {
 	for _, m := range members {
@@ -101,7 +103,7 @@ func (r *Reachability) Check(ctx context.Context, now time.Time) {
 		members[i] = memberPath{m, r.mesh.Path(m.Name)}
 	}
 	// A node that is overloaded or has just started lists a crashed member as suspect for a while.
-	crashed := namesOf(members, func(m memberPath) bool { return !m.linked() && !m.Unreliable })
+	crashed := namesOf(members, func(m memberPath) bool { return !m.linked() && !m.Unreliable && !m.Isolated })
 	suspects := slices.DeleteFunc(r.suspicions.update(now, members), func(name string) bool { return slices.Contains(crashed, name) })
 	unresponsive := union(suspects, namesOf(members, func(m memberPath) bool { return m.NoDialOut }))
 	cannotReachUs := namesOf(members, func(m memberPath) bool { return m.NoDialIn })

@@ -135,6 +135,8 @@ func firewallWarnings(self string, members []memberPath, unresponsive, noUDP, ca
 			evidence := "it has not been declared failed"
 			if linkedPeer[name] != "" {
 				evidence = linkedPeer[name] + " has one"
+			} else if m.Isolated {
+				evidence = "it answers pings"
 			}
 			all = append(all, problem.Problem{
 				Code:    problem.Member,
