@@ -166,7 +166,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		acts = append(acts, action{kind: kind, name: m.Name, addr: m.Addr, verify: verify})
 	}
 	r.alive, r.failed, r.monitor.Members = alive, failed, alive+1
-	r.monitor.NoteLinks(now, r.lacksAllLinks(now))
+	r.monitor.NoteLinks(now, lacksAllLinks(now, active, r.wants))
 	r.pullLimiter.SetLimitAt(now, rate.Limit(min(maxPulls, maxPulledMembers/float64(1+alive))/joinBackoff.Seconds()))
 	if a, ok := r.tickSearch(now); ok {
 		acts = append(acts, a)
@@ -176,15 +176,15 @@ func (r *roster) tick(now time.Time, budget int) []action {
 
 // lacksAllLinks reports whether this node has no working link, although SWIM reports a live member
 // to which it should have one.
-func (r *roster) lacksAllLinks(now time.Time) (lacks bool) {
-	for _, rec := range r.activeRecords() {
+func lacksAllLinks(now time.Time, active []*record, wants func(name string) bool) (lacks bool) {
+	for _, rec := range active {
 		if rec.link != nil && !rec.path.BlackHole(now) {
 			return false
 		}
 		if m := &rec.member; m.Status == StatusAlive && !rec.left() {
 			// The topology omits the members that this node refuses, and those that are isolated too.
 			omitted := rec.futureInc != 0 || m.linkless
-			lacks = lacks || omitted || m.Inc != 0 && r.wants(m.Name)
+			lacks = lacks || omitted || m.Inc != 0 && wants(m.Name)
 		}
 	}
 	return lacks

@@ -90,7 +90,7 @@ func (s *Server) getBursts(ctx context.Context, w http.ResponseWriter, _ *http.R
 	var page client.Past
 	for ; out.More && out.Changes < maxBurstChanges; o.Cursor = page.Next {
 		var err error
-		if page, err = s.readPage(ctx, req, add); err != nil {
+		if page, err = s.burstPages.read(ctx, s, req, add); err != nil {
 			return err
 		}
 		out.More = page.Next != ""
@@ -106,16 +106,19 @@ func (s *Server) getBursts(ctx context.Context, w http.ResponseWriter, _ *http.R
 	return writeJSON(w, out)
 }
 
-// readPage waits for one of the maxBurstPages slots, and passes the changes of the page that req
-// selects to visit. It returns the page without its changes.
-func (s *Server) readPage(ctx context.Context, req *client.Call, visit func(client.PastChange)) (client.Past, error) {
+// pageSlots limits the pages of changes that are in memory. It has an element for each.
+type pageSlots chan struct{}
+
+// read waits for a slot, and passes the changes of the page that req selects to visit. It returns
+// the page without its changes.
+func (slots pageSlots) read(ctx context.Context, node client.Caller, req *client.Call, visit func(client.PastChange)) (client.Past, error) {
 	select {
-	case s.burstPages <- struct{}{}:
-		defer func() { <-s.burstPages }()
+	case slots <- struct{}{}:
+		defer func() { <-slots }()
 	case <-ctx.Done():
 		return client.Past{}, ctx.Err()
 	}
-	page, err := reply.Document[client.Past](s.Call(ctx, req))
+	page, err := reply.Document[client.Past](node.Call(ctx, req))
 	for _, change := range page.Changes {
 		visit(change)
 	}

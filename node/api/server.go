@@ -180,7 +180,7 @@ type service struct {
 	unread        *unread.Budget
 	watches       fairshare.Budget // open watches on all connections
 	inflightBytes fairshare.Budget // size of the requests in flight on all connections
-	burstPages    chan struct{}    // has an element for each page of changes that is being grouped
+	burstPages    pageSlots
 
 	mu       sync.Mutex // protects the fields below
 	requests int        // HTTP requests in flight, excluding watches and leave
@@ -211,7 +211,7 @@ func New(node client.Caller, o Options) *Server {
 		native:   make(map[*nativeConn]struct{}),
 		servers:  make(map[*http.Server]struct{}),
 
-		burstPages: make(chan struct{}, maxBurstPages),
+		burstPages: make(pageSlots, maxBurstPages),
 	}}
 }
 

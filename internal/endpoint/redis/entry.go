@@ -150,8 +150,8 @@ func (l *collection) add(name string, value []byte) error {
 }
 
 // beginReply waits until the node has the memory to encode a reply with the items of l, and makes
-// room for it. The caller must call end once it has buffered the reply.
-func (c *conn) beginReply(l *collection) (end func()) {
+// room for it in c. The caller must call end once it has buffered the reply.
+func (l *collection) beginReply(c *conn) (end func()) {
 	end = c.server.api.UnreadReplies().BeginEncoding(int64(l.bytes))
 	c.out.b = slices.Grow(c.out.b, l.bytes)
 	return end

@@ -69,7 +69,7 @@ func hgetall(c *conn, args [][]byte) {
 		c.replyErr(err)
 		return
 	}
-	defer c.beginReply(&l)()
+	defer l.beginReply(c)()
 	c.out.dictionary(len(l.names))
 	for i, name := range l.names {
 		c.out.text(name)
@@ -83,7 +83,7 @@ func hkeys(c *conn, args [][]byte) {
 		c.replyErr(err)
 		return
 	}
-	defer c.beginReply(&l)()
+	defer l.beginReply(c)()
 	c.out.texts(l.names)
 }
 
@@ -93,7 +93,7 @@ func hvals(c *conn, args [][]byte) {
 		c.replyErr(err)
 		return
 	}
-	defer c.beginReply(&l)()
+	defer l.beginReply(c)()
 	c.out.array(len(l.values))
 	for _, value := range l.values {
 		c.out.bulk(value)

@@ -64,7 +64,7 @@ func (c *conn) replyValues(names [][]byte, get func(name []byte) ([]byte, error)
 			return
 		}
 	}
-	defer c.beginReply(&l)()
+	defer l.beginReply(c)()
 	c.out.array(len(l.values))
 	for _, value := range l.values {
 		if value == nil {

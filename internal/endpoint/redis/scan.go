@@ -192,6 +192,6 @@ func keysLike(c *conn, args [][]byte) {
 		c.replyErr(err)
 		return
 	}
-	defer c.beginReply(&l)()
+	defer l.beginReply(c)()
 	c.out.texts(l.names)
 }

@@ -19,7 +19,7 @@ func (c *conn) deferSet(key string, value []byte, to newExpiry) {
 	}
 	for !c.sets.add(step) {
 		// A pipeline that keeps writing one key must not yield to other connections for each SET.
-		c.applySets(len(c.sets.steps) > 1)
+		applySets(c, len(c.sets.steps) > 1)
 	}
 }
 
@@ -27,12 +27,12 @@ func (c *conn) deferSet(key string, value []byte, to newExpiry) {
 // command.
 func (c *conn) flushSets() {
 	if len(c.sets.steps) > 0 {
-		c.applySets(true)
+		applySets(c, true)
 	}
 }
 
 // applySets applies the batched SETs and replies to them. If merge is set, it first tries setTogether.
-func (c *conn) applySets(merge bool) {
+func applySets(c *conn, merge bool) {
 	defer func() {
 		c.sets.reset()
 		c.out.failed = false // a failed SET must not count against the current command

@@ -69,7 +69,7 @@ func srem(c *conn, args [][]byte) {
 func smembers(c *conn, args [][]byte) {
 	l, err := c.collect(string(args[1]), client.TypeSet)
 	if err == nil {
-		defer c.beginReply(&l)()
+		defer l.beginReply(c)()
 	}
 	c.replySet(l.names, err)
 }
