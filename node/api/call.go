@@ -52,7 +52,7 @@ func (s *service) Call(ctx context.Context, c *client.Call) (r client.Reply, err
 	switch {
 	case !c.Changes():
 	case err == nil:
-		if c.Op != client.OpStrong && !op.DeferFlush(ctx) {
+		if c.Op != client.OpStrong && !op.DefersFlush(ctx) {
 			err = s.flush()
 		}
 	case c.Op >= client.OpCreateKeyspace && errors.Is(err, client.ErrTimeout):

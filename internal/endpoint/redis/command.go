@@ -142,6 +142,7 @@ func (c *conn) execute(cmd *command, args [][]byte) {
 		cmd.strong(c, args)
 	} else {
 		cmd.do(c, args)
+		c.flushDue = c.flushDue || cmd.write // even if it changed nothing, because of another client's write
 	}
 	if c.tracking != nil {
 		c.invalidateWritten(cmd, args)

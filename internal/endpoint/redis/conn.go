@@ -73,6 +73,7 @@ type conn struct {
 	received time.Time // when the latest input arrived
 	args     [][]byte
 	out      reply
+	flushDue bool // a reply in out acknowledges a write; see op.WithDeferredFlush
 	replies  replyMode
 	outage   outage
 	written  lastWrite
@@ -81,9 +82,8 @@ type conn struct {
 	txn      *transaction // nil outside MULTI
 	watched  watchList
 
-	flushDue atomic.Bool // a buffered reply acknowledges a write; see op.WithDeferredFlush
-	ending   atomic.Bool
-	subs     subscriptions
+	ending atomic.Bool
+	subs   subscriptions
 
 	mu          iomutex.Mutex // held while writing to net; protects the fields below
 	deadlineSet time.Time     // when the write deadline was last set
@@ -91,7 +91,7 @@ type conn struct {
 
 func newConn(s *Server, nc net.Conn, id int64) *conn {
 	c := &conn{server: s, net: nc, id: id, since: time.Now(), cancel: func() {}}
-	c.calls, c.abort = context.WithCancelCause(op.WithDeferredFlush(context.Background(), &c.flushDue))
+	c.calls, c.abort = context.WithCancelCause(op.WithDeferredFlush(context.Background()))
 	c.input = newInput(nc, s.readAhead.Share(nc.RemoteAddr().String(), maxTotalReadAhead), func() {
 		if !c.ending.Load() { // the client is still writing its pipeline, and may read afterward
 			nc.SetWriteDeadline(time.Now().Add(s.opts.WriteTimeout * 3 / 2))
@@ -265,10 +265,11 @@ func (c *conn) writeReplies() error {
 	if len(c.out.b) == 0 {
 		return nil
 	}
-	if c.flushDue.Swap(false) {
+	if c.flushDue {
 		if err := c.server.api.Flush(); err != nil {
 			return err
 		}
+		c.flushDue = false
 	}
 	if c.authenticated { // buffer no input for unauthenticated clients
 		c.input.beginWait()

@@ -105,5 +105,6 @@ func (c *conn) replyToSet(err error) {
 		c.server.set.failures.Add(1)
 		return
 	}
+	c.flushDue = true
 	c.out.ok()
 }

@@ -78,7 +78,6 @@ func (c *conn) setInGroup(step client.Change) (settled bool, err error) {
 		g.done.Done()
 	}
 	g.done.Wait()
-	c.flushDue.Store(true) // the write has set only the leader's
 	return g.settled, g.err
 }
 

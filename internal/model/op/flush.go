@@ -1,24 +1,14 @@
 package op
 
-import (
-	"context"
-	"sync/atomic"
-)
+import "context"
 
 type deferredFlushKey struct{}
 
 // WithDeferredFlush returns a context for the calls of an endpoint that replies in batches. Its writes
-// return before they would survive a crash, and set due. The endpoint must then call api.Server.Flush
-// before it replies.
-func WithDeferredFlush(ctx context.Context, due *atomic.Bool) context.Context {
-	return context.WithValue(ctx, deferredFlushKey{}, due)
+// return before they would survive a crash, so the endpoint must call api.Server.Flush before it replies.
+func WithDeferredFlush(ctx context.Context) context.Context {
+	return context.WithValue(ctx, deferredFlushKey{}, true)
 }
 
-// DeferFlush records a write if ctx derives from [WithDeferredFlush], and reports whether it does.
-func DeferFlush(ctx context.Context) bool {
-	due, ok := ctx.Value(deferredFlushKey{}).(*atomic.Bool)
-	if ok {
-		due.Store(true)
-	}
-	return ok
-}
+// DefersFlush reports whether ctx derives from [WithDeferredFlush].
+func DefersFlush(ctx context.Context) bool { return ctx.Value(deferredFlushKey{}) != nil }
