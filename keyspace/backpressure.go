@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -14,11 +15,12 @@ const (
 	// anti-entropy repairs the loss.
 	queueBytes = 64 << 20
 	// stopBacklog is the size of the disk write backlog, in bytes, at which the node
-	// stops reading from its peers. Well-behaved peers never reach it: they are asked
-	// to pause at a much smaller backlog, and the data in flight at that point stays
-	// below this limit.
+	// stops reading from its peers, unless the disk is stalled. Well-behaved peers never
+	// reach it: they are asked to pause at a much smaller backlog, and the data in flight
+	// at that point stays below this limit.
 	stopBacklog = 96 << 20
-	backlogPoll = 5 * time.Millisecond
+	// minBacklogPoll and maxBacklogPoll bound the delay between two polls of waitWhile.
+	minBacklogPoll, maxBacklogPoll = time.Millisecond, 100 * time.Millisecond
 )
 
 // budget implements gossip.Budget. It counts the bytes that a node has queued for
@@ -52,8 +54,8 @@ func (k *Keyspace) Throttle(ctx context.Context) error {
 // waitWhile polls a state of the store's writer. It does not wait for a commit, because the disk
 // may turn out to be stalled.
 func waitWhile(ctx context.Context, behind func() bool) error {
-	for behind() {
-		if err := wait.Sleep(ctx, backlogPoll); err != nil {
+	for delay := minBacklogPoll; behind(); delay = backoff.Next(delay, minBacklogPoll, maxBacklogPoll) {
+		if err := wait.Sleep(ctx, delay); err != nil {
 			return err
 		}
 	}

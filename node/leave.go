@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/internal/services/subnets"
+	"github.com/meshkv/meshkv/node/internal/replicas"
 )
 
 // meshStartTimeout is how long a node that has just started waits for its mesh to run, so
@@ -185,6 +186,9 @@ func (n *Node) removeMember(ctx context.Context, name string) error {
 	n.incarnations.CloseNode(name)
 	if n.directory.View().Member(name).Unmonitored { // a member that was reaped causes no event
 		n.services.MemberChanged(services.Member{Name: name, Status: client.MemberLeft})
+		if m := n.directory.View().Member(name); !m.Unmonitored { // it has just returned
+			n.services.MemberChanged(replicas.ServiceMember(m))
+		}
 	}
 	return nil
 }

@@ -156,23 +156,30 @@ func TestBacklogOfStalledDiskIsBounded(t *testing.T) {
 
 // A keyspace that the node created before it reached its cluster replicates only once the disk has
 // recorded that. Until then, the node keeps running, and is not ready.
-func TestProvisionalKeyspaceOnFullDisk(t *testing.T) {
+func TestProvisionalKeyspaceOnStalledDisk(t *testing.T) {
 	t.Parallel()
-	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-		peer := c.Form(nodetest.Shape{Agents: 1})[0]
-		c.Net.Isolate(peer.Name())
-		m := c.Start(node.Config{Name: "late", Join: []string{peer.JoinAddr(false)}})
-		mustPut(t, open(t, m, "ks"), "k", "early", &client.PutOptions{Durable: true})
-		m.Disk.SetFree(0)
-		c.Net.Heal()
-		nodetest.Settle(time.Minute)
-		if reasons := m.Node.NotReady(); !m.Running() || !strings.Contains(fmt.Sprint(reasons), "replication is paused") {
-			t.Fatalf("running: %t, not ready: %q", m.Running(), reasons)
-		}
-		repairDisk(m.Disk)
-		awaitValue(t, open(t, peer, "ks"), "k", "early")
-		nodetest.AwaitReady(t, m, peer)
-	})
+	for name, stall := range stalls {
+		t.Run(name, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				peer := c.Form(nodetest.Shape{Agents: 1})[0]
+				c.Net.Isolate(peer.Name())
+				m := c.Start(node.Config{Name: "late", Join: []string{peer.JoinAddr(false)}})
+				mustPut(t, open(t, m, "ks"), "k", "early", &client.PutOptions{Durable: true})
+				nodetest.Settle(10 * time.Second)
+				stall(m.Disk)
+				c.Net.Heal()
+				nodetest.Settle(time.Minute)
+				if reasons := m.Node.NotReady(); !m.Running() || !strings.Contains(fmt.Sprint(reasons), "replication is paused") {
+					t.Fatalf("running: %t, not ready: %q", m.Running(), reasons)
+				}
+				mustPut(t, open(t, peer, "other"), "k", "v", nil)
+				awaitValue(t, open(t, m, "other"), "k", "v")
+				repairDisk(m.Disk)
+				awaitValue(t, open(t, peer, "ks"), "k", "early")
+				nodetest.AwaitReady(t, m, peer)
+			})
+		})
+	}
 }
 
 func TestAcknowledgedWriteSurvivesCrash(t *testing.T) {

@@ -106,7 +106,8 @@ func New(cfg Config) (*Catalog, error) {
 	c := &Catalog{cfg: cfg, metrics: newMetrics(), wake: make(chan struct{}, 1), stopped: make(chan struct{})}
 	c.view = newView(cfg.Self.Name, c.metrics)
 	r := &registry{
-		node: cfg.Self.Name, store: store{cfg.Dir}, dial: cfg.Dial, level: cfg.Level, log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
+		node: cfg.Self.Name, store: store{cfg.Dir}, dial: cfg.Dial, level: cfg.Level,
+		log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
 		entries: make(map[string]*entry), checks: make(map[string]*check), declared: make(map[string]*definition),
 		publisher: publisher{
 			address: cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool), clock: &c.view.clock,

@@ -36,6 +36,10 @@ const firstRoundGrace = 2 * time.Second
 // may have withdrawn the claim before a removal that has reached this node first.
 const claimantGrace = 5 * time.Second
 
+// diskTestTimeout exceeds the time after which the store's writer is stalled, so that only the first
+// test of a hung disk waits.
+const diskTestTimeout = 1500 * time.Millisecond
+
 // confirmUnshared ends the first stage once the keyspace registry has matched a peer's.
 func (s *Set) confirmUnshared(ctx context.Context) {
 	registry := s.Status(holdings.Catalog)
@@ -43,8 +47,8 @@ func (s *Set) confirmUnshared(ctx context.Context) {
 	if len(unshared) == 0 || registry.Evidence == knowledge.None {
 		return
 	}
-	if w := s.cfg.Env.Writer; w != nil && w.Stalled() {
-		return // the next stage needs the disk; see pausedByDisk
+	if !s.diskResponds(ctx) {
+		return // see pausedByDisk
 	}
 	for _, r := range unshared {
 		s.applyEntry(ctx, r.ID.Name) // WatchRegistry may not have seen the entry yet
@@ -59,6 +63,18 @@ func (s *Set) confirmUnshared(ctx context.Context) {
 	if err := s.apply(s.cfg.Now(), holdings.CatalogSynced{}, nil).err; err != nil && !oserr.DiskFull(err) {
 		s.failDataDir(err) // stop the node, or it would keep accepting writes that it never replicates
 	}
+}
+
+// diskResponds tests the disk with an empty commit. It lets a task that must not block for long, such
+// as a link's reader, skip work that needs the disk.
+func (s *Set) diskResponds(ctx context.Context) bool {
+	w := s.cfg.Env.Writer
+	if w == nil {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, diskTestTimeout)
+	defer cancel()
+	return !w.Stalled() && w.WaitIfRoom(ctx, w.Bound(0)) == nil
 }
 
 // claimUnshared publishes the claims that r needs once it replicates.
