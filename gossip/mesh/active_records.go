@@ -34,7 +34,7 @@ func (r *roster) dormant(rec *record) bool {
 	m := &rec.member
 	settled := (m.Status == StatusAlive || m.Status == StatusLeft) && rec.suspectUntil.IsZero() && !rec.orphan()
 	linkless := rec.link == nil && rec.linklessSince.IsZero() && !rec.unlinked
-	pending := rec.joinOnce || rec.futureInc != 0 || m.linkless || rec.claimDialsLeft != 0
+	pending := rec.joinOnce || rec.futureInc != 0 || m.reportsIsolation || rec.claimDialsLeft != 0
 	direct := len(m.relays) == 0 && rec.path.Idle()
 	return settled && linkless && !pending && direct && !r.wants(m.Name)
 }

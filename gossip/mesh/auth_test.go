@@ -177,6 +177,20 @@ func TestSlowHandshakeTimesOut(t *testing.T) {
 	})
 }
 
+// The peer of a node that enrolls may redial it in plaintext, before it knows of the certificate.
+func TestPlaintextLinkIsReplacedAfterEnrollment(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSecuredCluster(t)
+		plain := c.start("b", 10, nil)
+		a := c.run(trust.Server, "a", 11, func(cfg *Config) { cfg.Permissive = true }, plain.Addr())
+		waitFullMesh(waitTimeout, plain, a)
+		plain.kill()
+		c.run(trust.Member, "b", 12, func(cfg *Config) { cfg.Permissive, cfg.Bind = true, plain.Addr() })
+		a.until("an encrypted link", waitTimeout, func() bool { return a.links["b"] != nil && a.links["b"].Peer.Secured })
+	})
+}
+
 // Permissive nodes connect to both secured and plaintext nodes, and encrypt whenever
 // the peer supports it.
 func TestPermissive(t *testing.T) {

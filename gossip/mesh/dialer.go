@@ -80,15 +80,15 @@ func (m *Mesh) tick(ctx context.Context, due, now time.Time, work *sync.WaitGrou
 	m.refreshLinkLiveness(now)
 	wasPartial := m.roster.partial()
 	acts := m.roster.tick(now, maxDialing-int(m.dialing.Load()))
-	var obsolete []*Link // to be replaced by direct links
+	var obsolete []*Link // to be replaced by direct or encrypted links
 	if wasPartial && !m.roster.partial() {
 		obsolete = m.relayedLinks()
 	}
 	if l := m.roster.local(now); l != m.local() {
 		m.condition.Store(&l)
 	}
-	if isolated := m.local().Isolated; isolated != m.me.linkless {
-		m.me.linkless = isolated
+	if isolated := m.local().Isolated; isolated != m.me.reportsIsolation {
+		m.me.reportsIsolation = isolated
 		m.swim.NoteIsolation()
 		m.updateTags()
 	}
@@ -96,6 +96,9 @@ func (m *Mesh) tick(ctx context.Context, due, now time.Time, work *sync.WaitGrou
 	m.startAddressTests(ctx, now, work)
 	m.updateWanted()
 	m.updateSecurity()
+	if m.cfg.Security != nil && m.cfg.Permissive {
+		obsolete = append(obsolete, needlessPlaintextLinks(m.byName, m.roster.records)...)
+	}
 	changed := len(m.roster.changed) > 0 // for example, a member became suspect
 	m.mu.Unlock()
 	if changed {
@@ -120,6 +123,19 @@ func (m *Mesh) updateSecurity() {
 	if m.cfg.Permissive {
 		m.transport.encryptedAddrs.Store(m.roster.encryptedMembers())
 	}
+}
+
+// needlessPlaintextLinks returns the plaintext links to members that have a certificate. A permissive node
+// opens one if it redials a peer before it learns that the peer has enrolled. Such a link carries no
+// permissions or revocations.
+func needlessPlaintextLinks(byName map[string]*Link, records map[string]*record) (links []*Link) {
+	for name, l := range byName {
+		rec := records[name]
+		if !l.Peer.Secured && rec != nil && rec.member.Secured && rec.member.Inc == l.Peer.Inc {
+			links = append(links, l)
+		}
+	}
+	return links
 }
 
 func (m *Mesh) handleConflict(ctx context.Context, cancel context.CancelCauseFunc, work *sync.WaitGroup, c conflict, checking chan struct{}) {

@@ -39,7 +39,7 @@ func (m *Mesh) ForceLeave(_ context.Context, name string) error {
 	m.mu.Lock()
 	r, err := m.roster.forceLeave(name)
 	rec := m.roster.records[name]
-	isolated := rec != nil && rec.member.linkless
+	isolated := rec != nil && rec.member.reportsIsolation
 	m.mu.Unlock()
 	if err != nil {
 		return fmt.Errorf("remove node %s: %w", name, err)
@@ -111,8 +111,8 @@ func (r *roster) forceLeave(name string) (removal, error) {
 }
 
 // applyRemoval records a peer's report that an operator removed a member, and reports
-// whether the report was new. The removal takes effect only once SWIM reports the
-// member as failed, so a peer cannot remove a member that this node knows to be alive.
+// whether the report was new. The removal takes effect only once the member
+// counts as failed, so a peer cannot remove a member that this node knows to be alive.
 func (r *roster) applyRemoval(rm removal) bool {
 	rec := r.records[rm.name]
 	if rec == nil || rec.forceRemoved && rec.removedInc >= rm.inc || rm.inc < rec.member.Inc {

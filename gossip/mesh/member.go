@@ -71,12 +71,12 @@ type Member struct {
 	// reported that it has no working link to any member.
 	Isolated bool
 
-	reason      liveness.Reason // the evidence for Status
-	relays      []uint64        // IDs of the members that forward traffic to this member if it is behind NAT or a firewall
-	direct      []uint64        // IDs of the members in Direct
-	alternates  string          // the value of tagAlternates
-	linkless    bool            // the member's tags have tagIsolated; a working link outweighs that
-	natExpected bool            // the member cannot be dialed because of NAT, which is expected and causes no warning
+	reason           liveness.Reason // the evidence for Status
+	relays           []uint64        // IDs of the members that forward traffic to this member if it is behind NAT or a firewall
+	direct           []uint64        // IDs of the members in Direct
+	alternates       string          // the value of tagAlternates
+	reportsIsolation bool            // the member's tags have tagIsolated; a working link outweighs that
+	natExpected      bool            // the member cannot be dialed because of NAT, which is expected and causes no warning
 }
 
 func (m Member) equal(o Member) bool {
@@ -88,7 +88,7 @@ func (m Member) equal(o Member) bool {
 }
 
 // needsHealing reports whether all nodes redial the member, not only those that want a link to it.
-func (m *Member) needsHealing() bool { return m.Status == StatusFailed || m.linkless }
+func (m *Member) needsHealing() bool { return m.Status == StatusFailed || m.reportsIsolation }
 
 // A MemberEvent carries the latest state of a member that changed.
 //
@@ -146,7 +146,7 @@ func tagsOf(m Member, cluster string) map[string]string {
 	if m.Secured {
 		tags[tagSecured] = "1"
 	}
-	if m.linkless {
+	if m.reportsIsolation {
 		tags[tagIsolated] = "1"
 	}
 	return tags
@@ -167,7 +167,7 @@ func memberOf(name, addr string, tags map[string]string, status Status) Member {
 	m.relays, m.natExpected = parseRelays(tags[tagRelays])
 	m.direct, m.alternates = parseIDs(tags[tagDirect], maxDirect), tags[tagAlternates]
 	m.Partial = strings.HasPrefix(tags[tagRelays], partialMark)
-	m.linkless = status == StatusAlive && tags[tagIsolated] == "1"
+	m.reportsIsolation = status == StatusAlive && tags[tagIsolated] == "1"
 	return m
 }
 

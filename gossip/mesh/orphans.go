@@ -94,7 +94,7 @@ func (r *roster) tickOrphan(now time.Time, rec *record) {
 	switch m := rec.member; m.Status {
 	case StatusAlive:
 		if now.Sub(rec.orphaned) >= orphanTimeout {
-			m.Status, m.linkless = StatusFailed, false
+			m.Status, m.reportsIsolation = StatusFailed, false
 			r.updateMember(now, m)
 			rec.orphaned = now
 		}

@@ -256,10 +256,10 @@ func (r *roster) updateMember(now time.Time, m Member) {
 		rec.suspectUntil = now.Add(liveness.MaxFailureDelay)
 	}
 	stillAlive := m.Status == StatusAlive && before.Status == StatusAlive
-	if !stillAlive || m.Inc != before.Inc || m.linkless != before.linkless {
+	if !stillAlive || m.Inc != before.Inc || m.reportsIsolation != before.reportsIsolation {
 		rec.fails, rec.unlinked = 0, false
 		rec.linklessSince, rec.full = time.Time{}, false
-		if m.linkless {
+		if m.reportsIsolation {
 			rec.nextDial = r.firstHeal(now)
 		} else if m.Status == StatusAlive && rec.link == nil && r.wants(m.Name) {
 			rec.linklessSince = now

@@ -19,7 +19,7 @@ func (r *roster) dialed(start time.Time, name string, ok bool) {
 	if ok {
 		return
 	}
-	if rec.member.Status == StatusAlive && !rec.member.linkless {
+	if rec.member.Status == StatusAlive && !rec.member.reportsIsolation {
 		rec.nextDial = start.Add(r.jitter(min(r.timing.Redial, dialBackoff<<min(rec.fails, 10))))
 	} else {
 		rec.nextDial = start.Add(r.healDelay(r.timing.Redial, max(r.alive, r.failed)))
@@ -114,7 +114,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 			rec.suspectUntil = time.Time{}
 			r.queueEvent(rec)
 		}
-		if rec.member.linkless { // its link may have stalled, or have proven the path
+		if rec.member.reportsIsolation { // its link may have stalled, or have proven the path
 			r.queueEvent(rec)
 		}
 		m := rec.member
@@ -148,7 +148,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		kind, verify := actDial, now.Before(rec.verifyUntil())
 		switch m.Status {
 		case StatusAlive:
-			if m.Inc == 0 || !m.linkless && !r.tickLinkless(now, rec, belowLimit) {
+			if m.Inc == 0 || !m.reportsIsolation && !r.tickLinkless(now, rec, belowLimit) {
 				continue
 			}
 		case StatusFailed:
@@ -181,9 +181,9 @@ func lacksAllLinks(now time.Time, active []*record, wants func(name string) bool
 		if rec.link != nil && !rec.path.BlackHole(now) {
 			return false
 		}
-		if m := &rec.member; m.Status == StatusAlive && !rec.left() {
+		if m := &rec.member; m.Status == StatusAlive && !rec.left() && !rec.full {
 			// The topology omits the members that this node refuses, and those that are isolated too.
-			omitted := rec.futureInc != 0 || m.linkless
+			omitted := rec.futureInc != 0 || m.reportsIsolation
 			lacks = lacks || omitted || m.Inc != 0 && wants(m.Name)
 		}
 	}
@@ -260,7 +260,7 @@ func (r *roster) failedDials(name string) int {
 func (r *roster) needsJoin(rec *record) bool {
 	switch rec.member.Status {
 	case StatusAlive, StatusLeft:
-		staleTags := rec.member.linkless && rec.provenLink()
+		staleTags := rec.member.reportsIsolation && rec.provenLink()
 		return rec.link.peer.inc > rec.member.Inc || staleTags || rec.orphan() || r.needsList()
 	default:
 		return true

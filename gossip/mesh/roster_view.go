@@ -33,7 +33,7 @@ func (rec *record) evidence() liveness.Evidence {
 		Removed:    rec.forceRemoved && rec.removedInc == m.Inc,
 		LinkActive: rec.link != nil && rec.link.live,
 		Unlinked:   rec.unlinked,
-		Isolated:   m.linkless && !rec.provenLink(),
+		Isolated:   m.reportsIsolation && !rec.provenLink(),
 		Delayed:    !rec.suspectUntil.IsZero(),
 	}
 }

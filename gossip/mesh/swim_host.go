@@ -146,7 +146,7 @@ func (h swimHost) Changed(n swim.Node, status liveness.Status) {
 		h.roster.checkLinkLiveness(now, n.Name, l.Heard())
 	}
 	member := memberOf(n.Name, n.Addr.String(), n.Tags, Status(status))
-	if rec := h.roster.records[n.Name]; rec != nil && rec.member.linkless != member.linkless {
+	if rec := h.roster.records[n.Name]; rec != nil && rec.member.reportsIsolation != member.reportsIsolation {
 		h.swim.NoteIsolation()
 	}
 	h.roster.updateMember(now, member)

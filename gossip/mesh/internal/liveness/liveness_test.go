@@ -39,7 +39,7 @@ func TestIsolation(t *testing.T) {
 		starved, want bool
 	}{
 		{3, false, true},
-		{3, true, true},
+		{3, true, false},
 		{large, false, true},
 		{large, true, false},
 	} {

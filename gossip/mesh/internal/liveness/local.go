@@ -61,12 +61,12 @@ func (m *Monitor) TimerFired(due, now time.Time) (late bool) {
 }
 
 // NoteLinks records whether the node wants links to live members, and has no working link at all.
-// A node that sheds load does not become isolated, because that report would feed the overload.
+// A starved node does not become isolated, because its handshakes may merely be slow.
 func (m *Monitor) NoteLinks(now time.Time, linkless bool) {
 	switch {
 	case !linkless:
 		m.linklessSince, m.isolated = time.Time{}, false
-	case m.linklessSince.IsZero(), m.Local(now, 0).ShedsLoad():
+	case m.linklessSince.IsZero(), m.Local(now, 0).DistrustsDials():
 		m.linklessSince = now
 	case now.Sub(m.linklessSince) >= IsolatedAfter:
 		m.isolated = true
