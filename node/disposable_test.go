@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -25,6 +26,20 @@ func awaitListed(t *testing.T, m *nodetest.Machine, want client.MemberStatus, at
 	t.Helper()
 	nodetest.Await(t, m.Name()+" is "+string(want), func() bool {
 		return !slices.ContainsFunc(at, func(at *nodetest.Machine) bool { return listedMember(t, at, m.Name()).Status != want })
+	})
+}
+
+// A disposable node that has no link is still running, and so are its containers.
+func TestIsolatedDisposableNodeStays(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Agents: 3, Configure: func(cfg *node.Config) { cfg.Disposable = cfg.Name == "a3" }})
+		c.Net.Block(testnet.Route{From: "a3", Traffic: testnet.Streams})
+		c.Net.Block(testnet.Route{To: "a3", Traffic: testnet.Streams})
+		nodetest.Settle(time.Minute)
+		if got := listedMember(t, all[0], "a3").Status; got != client.MemberFailed {
+			t.Errorf("got the status %q, want failed", got)
+		}
 	})
 }
 

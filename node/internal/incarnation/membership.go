@@ -136,6 +136,7 @@ func (m *Manager) observeUnidentified(now time.Time, member *peers.Member) {
 	for _, earlier := range m.cfg.Owners.Named(member.Name) {
 		switch {
 		case member.Alive(), m.cfg.Owners.Get(earlier).State == crdt.OwnerClosed:
+		case earlier.BirthMs() > now.Add(mesh.MaxClockAhead).UnixMilli(): // it may be the current run, if this node's clock is behind
 		case member.Failed():
 			m.setState(now, earlier, keyspace.Owner{Name: member.Name, State: crdt.OwnerFailed})
 		default:

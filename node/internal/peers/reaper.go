@@ -130,7 +130,10 @@ func awaitChange(ctx context.Context, view *View, deadline time.Time) {
 // reapable returns the members that this node should remove now, and the time at which the next
 // one is due, or zero.
 func (v *View) reapable(now time.Time) (due []string, next time.Time) {
-	failed := v.others(func(m *Member) bool { return m.Failed() && m.Disposable() && !m.IsServer() })
+	failed := v.others(func(m *Member) bool {
+		vanished := m.Failed() && !m.Isolated
+		return vanished && m.Disposable() && !m.IsServer()
+	})
 	if len(failed) == 0 {
 		return nil, next
 	}

@@ -120,9 +120,9 @@ func (m *Manager) ServerAddrs() (addrs []string) {
 	return addrs
 }
 
-// isRunning reports whether a node with that name is alive.
+// isRunning reports whether a node with that name is alive or isolated.
 func (m *Manager) isRunning(name string) bool {
-	return name == m.opts.Name || m.cluster.Directory.View().Member(name).Alive()
+	return name == m.opts.Name || m.cluster.Directory.View().Member(name).Responsive()
 }
 
 // isServerName reports whether name belongs to a server, running or not: a member with that
