@@ -27,7 +27,7 @@ function suspectsOf({ code, subject = '' }) {
 /**
  * Returns the problems of nodes and Raft groups. Identical reports from several nodes are merged, and
  * the symptoms of a wrong clock, an unreachable node or a stalled disk are listed under that cause.
- * internal/cli/doctor/causes.go has the same rules. @returns {ProblemItem[]}
+ * internal/cli/doctor/causes.go has these rules and more. @returns {ProblemItem[]}
  */
 function clusterProblems() {
   /** @type {Map<string, ProblemItem>} */

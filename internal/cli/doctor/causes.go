@@ -103,6 +103,8 @@ func (e *Survey) disables(c problem.Problem, node string) bool {
 	switch c.Code {
 	case problem.Clock: // a small skew is harmless
 		return e.refused[node]
+	case problem.DiskFull: // the node still answers
+		return !e.hasReplica(node, health.Unreachable)
 	case problem.Address, problem.Firewall:
 		return e.hasReplica(node, health.Unreachable)
 	}

@@ -106,6 +106,15 @@ func TestSymptomsHaveTheirCause(t *testing.T) {
 			sever(&n[0], &n[3])
 			e.loseVoter(problem.Voter, "unreachable", "n4")
 		}, []string{"clock n4", "voter n4 < firewall", "firewall n1,n4"}},
+		{"a skew of minutes explains nothing", func(_ *Survey, n []Node) {
+			n[3].clockOffset = 6 * time.Minute
+			sever(&n[0], &n[3])
+		}, []string{"clock n4", "firewall n1,n4"}},
+		{"a low disk does not make a voter unreachable", func(e *Survey, n []Node) {
+			n[3].report(full)
+			sever(&n[0], &n[3])
+			e.loseVoter(problem.Voter, "unreachable", "n4")
+		}, []string{"voter n4 < firewall", "firewall n1,n4", "disk_full n4"}},
 		{"half of the clocks", func(_ *Survey, n []Node) {
 			stop(n, 1)
 			n[2].clockOffset, n[3].clockOffset = time.Hour, time.Hour
@@ -173,5 +182,16 @@ func TestTextShowsSymptomsUnderTheirCause(t *testing.T) {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("got:\n%swant %q", out.String(), want)
 		}
+	}
+}
+
+func TestIsolatedMemberIsNotTakenForStopped(t *testing.T) {
+	e := healthy(3)
+	crash(e.Nodes, 1)
+	e.Nodes[2].Status = client.MemberFailed
+	e.Nodes[0].NodeStatus.Diagnosis.Heard["n3"] = time.Second
+	all := Diagnose(e)
+	if len(all) != 1 || !strings.HasPrefix(all[0].Fix, "open TCP port") {
+		t.Errorf("got %v, want only advice to open the port", all)
 	}
 }

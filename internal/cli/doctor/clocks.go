@@ -41,8 +41,9 @@ func (e *Survey) checkClocks() (all []problem.Problem) {
 		e.explain(n, problem.Clock, "")
 	}
 	for _, n := range wrong {
-		// Two clocks that are this far from the median, in opposite directions, exceed the limit.
-		if (n.clockOffset - median.clockOffset).Abs() > mesh.MaxClockAhead/2 {
+		farthest := max(n.clockOffset-nodes[0].clockOffset, nodes[len(nodes)-1].clockOffset-n.clockOffset)
+		// Of two clocks that differ by more than the limit, at least one is half of it from the median.
+		if farthest > mesh.MaxClockAhead && (n.clockOffset-median.clockOffset).Abs() > mesh.MaxClockAhead/2 {
 			e.markRefused(n)
 		}
 	}

@@ -70,7 +70,7 @@ func (e *Survey) checkMinority() []problem.Problem {
 // checkFailedMembers reports nodes that are down or that no responding node can reach.
 func (e *Survey) checkFailedMembers() []problem.Problem {
 	responding := e.responding()
-	var silent, stopped []problem.Problem
+	var silent, stopped, isolated []problem.Problem
 	for i := range e.Nodes {
 		n := &e.Nodes[i]
 		if !n.gone {
@@ -79,16 +79,34 @@ func (e *Survey) checkFailedMembers() []problem.Problem {
 		p := e.observeGone(n, responding)
 		start := fmt.Sprintf("start its agent ('systemctl start meshkv' on %s)", n.Name)
 		remove := ". If it is gone permanently: meshkv force-leave " + n.Name
-		if n.Stopped {
+		switch {
+		case n.Stopped:
 			p.Cause, p.Fix = fmt.Sprintf("%s at %s was stopped", n.Name, n.Addr), start+remove
 			stopped = append(stopped, p)
-		} else {
+		case isIsolated(n, responding):
+			p.Cause = fmt.Sprintf("%s at %s answers pings, but has no connection to any member", n.Name, n.Addr)
+			p.Fix = fmt.Sprintf("open TCP port %s between %s and the other members, in both directions, and check its log", portOf(n.Addr), n.Name)
+			isolated = append(isolated, p)
+		default:
 			p.Cause, p.Fix = fmt.Sprintf("%s at %s does not answer", n.Name, n.Addr), start+" or repair the network to it"+remove
 			silent = append(silent, p)
 		}
 	}
-	return append(summarizeGone(silent, "do not answer", "start their agents, or repair the network to them"),
-		summarizeGone(stopped, "were stopped", "start their agents")...)
+	return slices.Concat(isolated, summarizeGone(silent, "do not answer", "start their agents, or repair the network to them"),
+		summarizeGone(stopped, "were stopped", "start their agents"))
+}
+
+// isIsolated reports whether n has failed although it is running. A member that has crashed is silent
+// for longer than maxSilence before it counts as failed.
+func isIsolated(n *Node, responding []*Node) bool {
+	const maxSilence = 2 * time.Second
+	return n.Status == client.MemberFailed && slices.ContainsFunc(responding, func(o *Node) bool {
+		if o.NodeStatus.Diagnosis == nil {
+			return false
+		}
+		silence, heard := o.NodeStatus.Diagnosis.Heard[n.Name]
+		return heard && silence < maxSilence
+	})
 }
 
 // observeGone returns a problem without a text that says which nodes list n as down, and how
