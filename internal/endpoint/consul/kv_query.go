@@ -199,6 +199,7 @@ func (q *keyQuery) readStrong(local bool) (res keyResult, err error) {
 			return keyResult{}, err
 		}
 	}
+	end() // checking the fences may wait for the leader
 	res.entries = slices.DeleteFunc(res.entries, func(e client.StrongEntry) bool {
 		_, mounted := q.mounts.of(e.Key)
 		return mounted || isFence(e.Key, e.LockIndex)

@@ -83,6 +83,9 @@ func hkeys(c *conn, args [][]byte) {
 		c.replyErr(err)
 		return
 	}
+	for _, value := range l.values { // the reply omits them
+		l.bytes -= len(value)
+	}
 	defer l.beginReply(c)()
 	c.out.texts(l.names)
 }

@@ -12,7 +12,8 @@ import (
 type CallFunc func(context.Context, *client.StrongCall) (client.StrongReply, error)
 
 // Throttle wraps call for one read that keeps all its pages in memory. Once those are large, the
-// next call waits for [unread.Budget.BeginScan]. The caller must call end after the last page.
+// next call waits for [unread.Budget.BeginScan]. The caller must call end after the last page,
+// and may call it again.
 func Throttle(budget *unread.Budget, call CallFunc) (throttled CallFunc, end func()) {
 	var size int
 	var endScan func()
@@ -33,6 +34,7 @@ func Throttle(budget *unread.Budget, call CallFunc) (throttled CallFunc, end fun
 	return throttled, func() {
 		if endScan != nil {
 			endScan()
+			endScan = nil
 		}
 	}
 }
