@@ -17,6 +17,10 @@ func (s virtualSystem) Listen(addr string) (net.Listener, error) {
 	return s.machine.Host.ListenTCP(addr)
 }
 
+func (s virtualSystem) ListenUDP(addr string) (net.PacketConn, error) {
+	return s.machine.Host.ListenUDP(addr)
+}
+
 func (s virtualSystem) Configure(cfg *node.Config) {
 	m := &s.machine.Config
 	cfg.Network, cfg.Listen, cfg.Now = m.Network, m.Listen, m.Now

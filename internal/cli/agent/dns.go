@@ -38,7 +38,7 @@ func (s *DNSSettings) addFlags(f *pflag.FlagSet) {
 // A dnsListener is the TCP listener of the DNS endpoint, together with its UDP socket.
 type dnsListener struct {
 	net.Listener
-	udp     *net.UDPConn
+	udp     dns.UDPConn
 	options dns.Options // without the catalog and the node
 }
 
@@ -65,7 +65,7 @@ func listenDNS(sys System, s *Settings) (*endpoint, error) {
 		return nil, err
 	}
 	l.Listener = e.listener
-	if l.udp, err = listenUDP(e.addr(), forwarders); err != nil {
+	if l.udp, err = listenUDP(sys, e.addr(), forwarders); err != nil {
 		e.close()
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func listenDNS(sys System, s *Settings) (*endpoint, error) {
 
 // listenUDP binds the UDP port of the DNS endpoint at addr, unless one of the forwarders
 // is that endpoint.
-func listenUDP(addr string, forwarders []netip.AddrPort) (*net.UDPConn, error) {
+func listenUDP(sys System, addr string, forwarders []netip.AddrPort) (dns.UDPConn, error) {
 	self, err := netip.ParseAddrPort(addr)
 	if err != nil {
 		return nil, err
@@ -85,11 +85,14 @@ func listenUDP(addr string, forwarders []netip.AddrPort) (*net.UDPConn, error) {
 			return nil, usererr.Usagef("--dns-forward %v is this agent's own DNS endpoint; use the address of another resolver", f)
 		}
 	}
-	conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(self))
+	conn, err := sys.ListenUDP(addr)
 	if oserr.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("%w: dns address %s is taken for UDP: stop the other process or choose another with --dns", node.ErrAddrInUse, addr)
 	}
-	return conn, err
+	if err != nil {
+		return nil, err
+	}
+	return conn.(dns.UDPConn), nil
 }
 
 // dnsCatalog returns what DNS may reveal. A query has no credentials, so it acts as the

@@ -451,10 +451,8 @@ func (s *scene) serveEndpoints() {
 	s.check(err)
 	resolver, err := dns.NewServer(dns.Options{Catalog: dnsCatalog(n), Datacenter: "dc1"})
 	s.check(err)
-	// A read from a real socket would stop virtual time, so DNS is served over TCP only.
-	udp, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	udp, err := listenUDP(virtualSystem{s.subject}, s.subject.Host.Addr(8600), nil)
 	s.check(err)
-	udp.Close()
 
 	var wg sync.WaitGroup
 	var endpoints []*endpoint

@@ -9,8 +9,10 @@ import (
 // A System provides the listeners of the machine that an agent runs on. Tests
 // replace it to run agents on an in-memory network.
 type System interface {
-	// Listen opens the TCP listener of the etcd or Redis endpoint.
+	// Listen opens the TCP listener of an endpoint.
 	Listen(addr string) (net.Listener, error)
+	// ListenUDP opens the UDP socket of the DNS endpoint, which must implement dns.UDPConn.
+	ListenUDP(addr string) (net.PacketConn, error)
 	// Configure edits the configuration of a node before it is started or checked.
 	Configure(cfg *node.Config)
 }
@@ -19,5 +21,7 @@ type System interface {
 type OSSystem struct{}
 
 func (OSSystem) Listen(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+
+func (OSSystem) ListenUDP(addr string) (net.PacketConn, error) { return net.ListenPacket("udp", addr) }
 
 func (OSSystem) Configure(*node.Config) {}

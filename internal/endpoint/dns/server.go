@@ -133,8 +133,15 @@ func (s *Server) Metrics() []prometheus.Collector {
 	return []prometheus.Collector{s.responses, s.forwarded}
 }
 
+// A UDPConn is a [net.UDPConn], or a simulated socket that is bound to one address.
+type UDPConn interface {
+	net.PacketConn
+	ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error)
+	WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error)
+}
+
 // Serve answers queries until ctx is done, and then closes udp and tcp.
-func (s *Server) Serve(ctx context.Context, udp *net.UDPConn, tcp net.Listener) {
+func (s *Server) Serve(ctx context.Context, udp UDPConn, tcp net.Listener) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	socket := newUDPSocket(udp)
@@ -161,7 +168,7 @@ func (s *Server) Serve(ctx context.Context, udp *net.UDPConn, tcp net.Listener) 
 // A udpSocket replies from the address at which a query arrived. If the socket is bound
 // to all addresses, that takes a control message with each packet.
 type udpSocket struct {
-	conn     *net.UDPConn
+	conn     UDPConn
 	wildcard bool
 }
 
@@ -171,7 +178,7 @@ type udpClient struct {
 	session *dns.SessionUDP // set on a wildcard socket
 }
 
-func newUDPSocket(conn *net.UDPConn) udpSocket {
+func newUDPSocket(conn UDPConn) udpSocket {
 	wildcard := conn.LocalAddr().(*net.UDPAddr).IP.IsUnspecified()
 	if wildcard { // each call fails if the socket lacks that address family
 		_ = ipv4.NewPacketConn(conn).SetControlMessage(ipv4.FlagDst, true)
@@ -183,7 +190,7 @@ func newUDPSocket(conn *net.UDPConn) udpSocket {
 func (u udpSocket) read(b []byte) (n int, c udpClient, err error) {
 	if !u.wildcard {
 		n, c.addr, err = u.conn.ReadFromUDPAddrPort(b)
-	} else if n, c.session, err = dns.ReadFromSessionUDP(u.conn, b); err == nil {
+	} else if n, c.session, err = dns.ReadFromSessionUDP(u.conn.(*net.UDPConn), b); err == nil {
 		c.addr = c.session.RemoteAddr().(*net.UDPAddr).AddrPort()
 	}
 	return n, c, err
@@ -192,7 +199,7 @@ func (u udpSocket) read(b []byte) (n int, c udpClient, err error) {
 // write ignores errors, because the client retries a lost response.
 func (u udpSocket) write(b []byte, c udpClient) {
 	if u.wildcard {
-		_, _ = dns.WriteToSessionUDP(u.conn, b, c.session)
+		_, _ = dns.WriteToSessionUDP(u.conn.(*net.UDPConn), b, c.session)
 	} else {
 		_, _ = u.conn.WriteToUDPAddrPort(b, c.addr)
 	}

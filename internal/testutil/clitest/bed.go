@@ -84,6 +84,11 @@ func (s *System) Listen(addr string) (net.Listener, error) {
 	return s.Machine.Host.ListenTCP(addr)
 }
 
+// ListenUDP opens a UDP socket.
+func (s *System) ListenUDP(addr string) (net.PacketConn, error) {
+	return s.Machine.Host.ListenUDP(addr)
+}
+
 // listenLocal emulates the Unix socket without creating a file. Unlike a real socket,
 // it can be reached from all machines.
 func (s *System) listenLocal(path string) (net.Listener, error) {

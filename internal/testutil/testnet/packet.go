@@ -132,3 +132,15 @@ func (c *packetConn) SetReadDeadline(t time.Time) error {
 	c.changed.Broadcast()
 	return nil
 }
+
+func (c *packetConn) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) {
+	n, from, err := c.ReadFrom(b)
+	if err != nil {
+		return n, netip.AddrPort{}, err
+	}
+	return n, from.(*net.UDPAddr).AddrPort(), nil
+}
+
+func (c *packetConn) WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error) {
+	return c.WriteTo(b, net.UDPAddrFromAddrPort(to))
+}
