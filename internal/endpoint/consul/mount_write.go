@@ -148,7 +148,7 @@ func (r *request) update(m consulmount.Mount, changes []client.Change) error {
 		// A move freezes the keyspace, possibly at a replica that has heard of it before this agent.
 		return fmt.Errorf("%w, or an operator has stopped writes: %w", errMoving, err)
 	}
-	return fmt.Errorf(`%w, and are read-only meanwhile; if this lasts, run "meshkv keyspace set %s --consul-prefix none" again`, errMoving, m.Keyspace)
+	return fmt.Errorf(`%w, and are read-only meanwhile; if this lasts, run "%s" again`, errMoving, consulmount.MoveCommand(m.Keyspace, m.Strong, "none"))
 }
 
 // mountOfTxn returns the mount that serves all keys of a transaction. It reports false if the

@@ -200,8 +200,8 @@ func (s *Server) checkFences(ctx context.Context, revision uint64, known mounts,
 			if f, err := consulmount.ParseFence(&page[i]); err != nil {
 				return err
 			} else if f.Emptied() {
-				return fmt.Errorf(`%w: keyspace %s has the prefix %q, but this agent has not heard of that; if this lasts, run "meshkv keyspace set %s --consul-prefix %s" again`,
-					errMoving, f.Keyspace, prefix, f.Keyspace, prefix)
+				return fmt.Errorf(`%w: keyspace %s has the prefix %q, but this agent has not heard of that; if this lasts, run "%s" again`,
+					errMoving, f.Keyspace, prefix, consulmount.MoveCommand(f.Keyspace, s.opts.Keyspace, prefix))
 			}
 		}
 		return nil

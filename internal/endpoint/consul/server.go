@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/fairshare"
 	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/node/api"
 )
 
@@ -31,7 +32,7 @@ const tooManyConnections = "HTTP/1.1 429 Too Many Requests\r\nContent-Type: text
 
 // DefaultKeyspace is the strong keyspace that holds Consul's keys and sessions, unless
 // the operator chooses another.
-const DefaultKeyspace = "consul"
+const DefaultKeyspace = consulmount.DefaultStrong
 
 // A Node is the part of a *node.Node that a Server uses. Calls on it bypass permission
 // checks, so clients receive data only from calls on API.

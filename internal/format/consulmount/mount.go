@@ -45,6 +45,19 @@ const (
 // Routes reports whether the eventual keyspace serves the prefix. It is false for the zero Mount.
 func (m Mount) Routes() bool { return m.State == Active || m.State == Returning }
 
+// DefaultStrong is the strong keyspace that has Consul's keys, unless the operator chooses another.
+const DefaultStrong = "consul"
+
+// MoveCommand returns the command that moves a prefix from the keyspace strong to an eventual
+// keyspace. The prefix "none" moves it back.
+func MoveCommand(keyspace, strong, prefix string) string {
+	command := fmt.Sprintf("meshkv keyspace set %s --consul-prefix %s", keyspace, prefix)
+	if strong != DefaultStrong {
+		command += " --consul-keyspace " + strong
+	}
+	return command
+}
+
 // Overlaps reports whether some key has both prefixes.
 func Overlaps(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -130,8 +131,9 @@ func (s *Set) Remove(name string) error {
 	if s.cfg.Lifecycle.Draining() {
 		return client.ErrDraining
 	}
-	if prefix := s.ConsulPrefix(name); prefix != "" {
-		return fmt.Errorf("%w: keyspace %s has the Consul keys under %q; first move them back with 'meshkv keyspace set %s --consul-prefix none'", client.ErrConflict, name, prefix, name)
+	if m, err := s.Mount(context.Background(), name); err == nil && m.Routes() { // a malformed mount serves nothing
+		return fmt.Errorf("%w: keyspace %s has the Consul keys under %q; first move them back with '%s'",
+			client.ErrConflict, name, m.Prefix, consulmount.MoveCommand(name, m.Strong, "none"))
 	}
 	if _, exists := s.Life(name); !exists {
 		return s.MissingError(name)

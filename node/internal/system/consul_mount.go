@@ -35,8 +35,8 @@ func (r *Registry) prepareThaw(ctx context.Context, id holdings.ID) error {
 	m, err := r.Mount(ctx, id)
 	switch m.State {
 	case consulmount.Returning:
-		return fmt.Errorf("%w: the keys are moving back to the strong keyspace %s; finish that with 'meshkv keyspace set %s --consul-prefix none', or cancel it with '--consul-prefix %s'",
-			client.ErrConflict, m.Strong, id.Name, m.Prefix)
+		return fmt.Errorf("%w: the keys are moving back to the strong keyspace %s; finish that with '%s', or cancel it with '--consul-prefix %s'",
+			client.ErrConflict, m.Strong, consulmount.MoveCommand(id.Name, m.Strong, "none"), m.Prefix)
 	case consulmount.Returned:
 		_, err = r.ks.Delete(ctx, mountKey(id), nil)
 	}
