@@ -2,6 +2,7 @@ package operator
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -36,7 +37,7 @@ type Situation struct {
 // Codes of findings.
 var (
 	// measured findings are doctor's own observations, and so have no node as their witness.
-	measured = []string{"unchecked", "clock", "version", "memory", "neighbors", "disk_slow", "disk_unwritable"}
+	measured = []string{"unchecked", "clock", "version", "memory", "neighbors", "disk_slow", "disk_unwritable", "net-host"}
 	// accusing findings say that something is wrong with their nodes, or with the network between
 	// these and the witnesses.
 	accusing = []string{"gone", "firewall", "address", "clock", "disk_slow"}
@@ -66,7 +67,7 @@ func CheckDoctor(r DoctorReport, s Situation) *Violation {
 		if why := s.refute(f); why != "" {
 			return Violationf(FalseClaim, "%s: %+v", why, f)
 		}
-		if why := unsafeAdvice(f, len(reached), hidden); why != "" {
+		if why := unsafeAdvice(f, len(reached), hidden, hasQuorum); why != "" {
 			return Violationf(UnsafeAdvice, "%s: %+v", why, f)
 		}
 	}
@@ -96,17 +97,21 @@ func (s Situation) refute(f DoctorFinding) string {
 	return ""
 }
 
+// undoCommand matches the harmless form of a destructive command.
+var undoCommand = regexp.MustCompile(`meshkv decommission [^']* --undo`)
+
 // unsafeAdvice returns why following a finding's advice could lose data, or "". The hidden nodes
 // are running, although doctor has not reached them.
-func unsafeAdvice(f DoctorFinding, reached int, hidden []string) string {
+func unsafeAdvice(f DoctorFinding, reached int, hidden []string, hasQuorum bool) string {
 	for _, command := range destructive {
-		before, _, found := strings.Cut(f.Remedy, "meshkv "+command)
+		before, _, found := strings.Cut(undoCommand.ReplaceAllString(f.Remedy, ""), "meshkv "+command)
 		conditional := strings.Contains(before, "permanently") || strings.Contains(before, "otherwise") || strings.Contains(before, "not return")
 		mayBeCutOff := len(hidden) >= max(reached, 1) || command == "recover" && len(hidden) > 0
 		switch {
 		case !found:
 		case !conditional:
 			return fmt.Sprintf("%q is its first advice", command)
+		case command == "decommission" && hasQuorum: // the Raft groups commit the change, so no write is lost
 		case mayBeCutOff && !strings.Contains(before, "check from the other side"):
 			return fmt.Sprintf("it suggests %q without a check from the other side, where %v are running", command, hidden)
 		}

@@ -15,11 +15,15 @@ func TestCheckDoctor(t *testing.T) {
 		gone + `"problem":"a does not answer","remedy":"start it. If it is gone permanently: meshkv force-leave a"`:                  UnsafeAdvice,
 		gone + `"problem":"a does not answer","remedy":"check from the other side, and run 'meshkv recover'"`:                        UnsafeAdvice,
 		gone + `"problem":"a does not answer any other node"`:                                                                        FalseClaim,
-		gone + `"problem":"a was stopped"`:                                  FalseClaim,
-		`"code":"gone","nodes":["a"],"problem":"a does not answer"`:         FalseClaim,
-		`"code":"firewall","nodes":["a","b"],"seen_by":["a"]`:               FalseClaim,
-		`"code":"majority","seen_by":["c"],"problem":"the quorum is lost"`:  FalseClaim,
-		`"code":"majority","seen_by":["c"],"problem":"c reaches no quorum"`: "",
+		gone + `"remedy":"run 'meshkv decommission a --undo'"`:                                                                       "",
+		gone + `"remedy":"run 'meshkv decommission a'"`:                                                                              UnsafeAdvice,
+		gone + `"remedy":"if it is lost permanently, run 'meshkv decommission a'"`:                                                   "",
+		`"code":"majority","seen_by":["c"],"remedy":"if a is lost permanently, run 'meshkv decommission a'"`:                         UnsafeAdvice,
+		gone + `"problem":"a was stopped"`:                                                                                           FalseClaim,
+		`"code":"gone","nodes":["a"],"problem":"a does not answer"`:                                                                  FalseClaim,
+		`"code":"firewall","nodes":["a","b"],"seen_by":["a"]`:                                                                        FalseClaim,
+		`"code":"majority","seen_by":["c"],"problem":"the quorum is lost"`:                                                           FalseClaim,
+		`"code":"majority","seen_by":["c"],"problem":"c reaches no quorum"`:                                                          "",
 	} {
 		text := `{"well":true}`
 		if finding != "" {
