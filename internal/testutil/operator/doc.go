@@ -8,4 +8,7 @@
 //
 // [GenerateFaults] derives plans that add faults, churn, larger clusters and the
 // workloads of the fault suite. Their driver is TestFaultPlans, in the same package.
+//
+// A [Search] derives fault plans from the pairs of a workload and a step that have not run yet.
+// A [Register] models one key of such a workload through writes, mistakes and repairs.
 package operator

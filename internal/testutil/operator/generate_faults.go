@@ -100,7 +100,7 @@ func withStarvation(seed uint64, steps, forever []Step) []Step {
 // allows reports whether a fault plan may use a procedure.
 func (p Plan) allows(spec procedureSpec) bool {
 	switch spec.name {
-	case Fault, Restore, Recover: // the workloads' checkers allow no loss of acknowledged writes
+	case Restore, Recover: // the workloads' checkers allow no loss of acknowledged writes
 		return false
 	case Upgrade, RotateCA: // restarting every node in turn would take most of the run's CPU time
 		if p.Servers+p.Agents > fullMesh {
@@ -109,7 +109,7 @@ func (p Plan) allows(spec procedureSpec) bool {
 	case WrongClock: // the clock would be off by many times the shortened timeouts
 		return !p.Churn
 	}
-	return p.Servers >= spec.minServers && (p.Secured || !spec.securedOnly)
+	return spec.weight > 0 && p.Servers >= spec.minServers && (p.Secured || !spec.securedOnly)
 }
 
 // drawFault returns a fault at an agent, at the leader or at any server. It has the given

@@ -26,6 +26,10 @@ const (
 	FalseFailure  Rule = "a healthy node is declared failed"
 	NotLive       Rule = "a healthy core does not work"
 	Unbounded     Rule = "a resource does not level off"
+	Incomplete    Rule = "a command succeeds without doing its job"
+	OutOfScope    Rule = "a step changes something outside its scope"
+	Stale         Rule = "a ready node does not catch up"
+	NoRecovery    Rule = "a workload does not recover"
 )
 
 // A Violation is a broken rule.
@@ -99,6 +103,13 @@ func (o *Oracle) Violation() *Violation {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.violation
+}
+
+// Report records a violation that a client has found by itself.
+func (o *Oracle) Report(v *Violation) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.violate(v.Rule, "%s", v.Detail)
 }
 
 func (o *Oracle) violate(rule Rule, format string, args ...any) {

@@ -34,7 +34,7 @@ type Plan struct {
 // A Step is one procedure or fault.
 type Step struct {
 	Procedure Procedure
-	Kind      string // the kind of a Fault
+	Kind      string // the kind of a Fault, or the workload whose keys a procedure acts on
 	// Target selects a node, modulo the number of candidates, oldest first.
 	Target  int
 	Options []Option
@@ -42,6 +42,14 @@ type Step struct {
 
 // Has reports whether the step has the option.
 func (s Step) Has(o Option) bool { return slices.Contains(s.Options, o) }
+
+// Name returns the step's name in a [Pair]: its procedure, or fault/KIND.
+func (s Step) Name() string {
+	if s.Procedure == Fault {
+		return Step{Procedure: Fault, Kind: s.Kind}.String()
+	}
+	return string(s.Procedure)
+}
 
 // A Procedure is a documented task of an operator.
 type Procedure string
@@ -69,6 +77,33 @@ const (
 	Fault      Procedure = "fault"       // suffer a fault for a few seconds
 )
 
+// The procedures that only fault plans have. Those from Mistake to Rejoin act on the keys of the
+// workload that Step.Kind names. A repair first takes a backup and makes a mistake, unless
+// earlier steps have done so.
+const (
+	Mistake      Procedure = "mistake"       // delete or overwrite the keys
+	Undo         Procedure = "undo"          // undo the mistake
+	Rollback     Procedure = "rollback"      // roll back to the time of the backup
+	RollbackFile Procedure = "rollback-file" // freeze the keyspace, roll it back to its export, and thaw it
+	RestoreKeys  Procedure = "restore-keys"  // restore the keyspace from the backup
+	Import       Procedure = "import"        // import the keyspace's export
+	Remove       Procedure = "remove"        // remove the keyspace, and restore it
+	Erase        Procedure = "erase"         // overwrite a key, and erase its past values
+	Rejoin       Procedure = "rejoin"        // stop replicating the keyspace at one node, and start again
+
+	MovePrefix  Procedure = "move-prefix"  // move the Consul prefix to the other keyspace
+	Push        Procedure = "push"         // push files
+	PushBack    Procedure = "push-back"    // push files, and return to the earlier ones
+	Salvage     Procedure = "salvage"      // damage a node's store, and salvage it
+	Reload      Procedure = "reload"       // reload a node's configuration
+	Drain       Procedure = "drain"        // register a service, put it into maintenance, and deregister it
+	RotateToken Procedure = "rotate-token" // create, replace and remove an access token
+	ReleaseLock Procedure = "release-lock" // release the lock of a client that hangs
+	CopyRedis   Procedure = "copy-redis"   // copy a Redis database to another one
+
+	RecoverKeyspace Procedure = "recover-keyspace" // like Recover, but choose the survivors by hand
+)
+
 // An Option selects a variant of a procedure. A step without options is the simplest.
 type Option string
 
@@ -92,15 +127,28 @@ const (
 	Restart  Option = "restart"  // the node restarts as soon as a network fault is in place
 	Overlap  Option = "overlap"  // the next step starts while the fault lasts
 	Forever  Option = "forever"  // the fault starts after all other steps, and the nodes that it spares must work despite it
+	Long     Option = "long"     // the fault outlasts every timeout; with Overlap, it ends after the next step
+
+	Overwrite Option = "overwrite" // the mistake writes bad values instead of deleting the keys
+	Whole     Option = "whole"     // the command covers the keyspace, and not only the workload's prefix
+	Busy      Option = "busy"      // the workloads write during the procedure
+	Missing   Option = "missing"   // only missing keys are restored
+	Exact     Option = "exact"     // keys that the backup or export lacks are deleted
+	Staged    Option = "staged"    // the push proceeds in stages, which watch the service's health
+	Rejected  Option = "rejected"  // the files fail their check
+	Broken    Option = "broken"    // the files of a staged push pass their check, but break the service
+	Slow      Option = "slow"      // the service takes seconds to restart or, with Broken, is checked only once a minute
+	Drained   Option = "drained"   // the service of one host is in maintenance
 )
 
 // A procedureSpec describes how Generate uses a procedure.
 type procedureSpec struct {
 	name        Procedure
-	weight      int // relative frequency
+	weight      int // relative frequency; 0 if only fault plans have the procedure
 	minServers  int
 	securedOnly bool
 	options     []Option
+	hasKind     bool // see Step.Kind
 }
 
 var procedures = []procedureSpec{
@@ -122,8 +170,29 @@ var procedures = []procedureSpec{
 	{name: WrongClock, weight: 2, minServers: 1, options: []Option{Agent, Leader, Behind, Live, Hurry}},
 	{name: Create, weight: 1, minServers: 1, options: []Option{OwnLog, Hurry}},
 	{name: SetVoters, weight: 1, minServers: 3, options: []Option{Hurry}},
-	{name: Fault, options: []Option{Agent, Leader, Restart, Overlap, Forever}},
+	{name: Fault, hasKind: true, options: []Option{Agent, Leader, Restart, Overlap, Forever, Long}},
+	{name: Mistake, hasKind: true, options: []Option{Agent, Overwrite, Whole}},
+	{name: Undo, hasKind: true, options: []Option{Agent, Overwrite, Whole, Busy}},
+	{name: Rollback, hasKind: true, options: []Option{Agent, Overwrite, Whole, Busy}},
+	{name: RollbackFile, hasKind: true, options: []Option{Agent, Overwrite, Busy}},
+	{name: RestoreKeys, hasKind: true, options: []Option{Agent, Overwrite, Busy, Missing, Exact}},
+	{name: Import, hasKind: true, options: []Option{Agent, Overwrite, Busy, Exact}},
+	{name: Remove, hasKind: true, options: []Option{Busy}},
+	{name: Erase, hasKind: true},
+	{name: Rejoin, hasKind: true, options: []Option{Agent, Busy}},
+	{name: MovePrefix, options: []Option{Agent, Busy}},
+	{name: Push, options: []Option{Agent, Staged, Rejected, Broken, Slow, Drained}},
+	{name: PushBack, options: []Option{Agent}},
+	{name: Salvage, options: []Option{Agent, Kill}},
+	{name: Reload, options: []Option{Agent, Busy}},
+	{name: Drain, options: []Option{Agent}},
+	{name: RotateToken, securedOnly: true},
+	{name: ReleaseLock, options: []Option{Agent}},
+	{name: CopyRedis, options: []Option{Agent}},
+	{name: RecoverKeyspace, minServers: 3},
 }
+
+func specOf(name Procedure) procedureSpec { return procedures[slices.Index(Procedures(), name)] }
 
 // Procedures returns all procedures.
 func Procedures() []Procedure {
@@ -134,8 +203,8 @@ func Procedures() []Procedure {
 	return all
 }
 
-// String returns the step as PROCEDURE:TARGET+OPTION+..., without a target of 0. A fault
-// is written as fault/KIND.
+// String returns the step as PROCEDURE:TARGET+OPTION+..., without a target of 0. A kind
+// follows the procedure after a slash.
 func (s Step) String() string {
 	var text strings.Builder
 	text.WriteString(string(s.Procedure))
@@ -203,8 +272,8 @@ func parseStep(word string) (Step, error) {
 	if i < 0 {
 		return s, fmt.Errorf("unknown procedure; use one of %v", Procedures())
 	}
-	if (s.Procedure == Fault) != (kind != "") {
-		return s, errors.New("a fault needs a kind, as in fault/cut, and other steps have none")
+	if procedures[i].hasKind != (kind != "") {
+		return s, errors.New("a fault or repair needs a kind, as in fault/cut or undo/keys, and other steps have none")
 	}
 	if hasTarget {
 		n, err := strconv.ParseUint(target, 10, 16)

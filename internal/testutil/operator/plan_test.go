@@ -68,6 +68,11 @@ func TestGenerateCoversEverything(t *testing.T) {
 			options[s.Procedure] = append(options[s.Procedure], s.Options...)
 		}
 	}
+	for seed := range uint64(500) {
+		for _, s := range testSearch.Generate(seed, nil).Steps {
+			options[s.Procedure] = append(options[s.Procedure], s.Options...)
+		}
+	}
 	if len(shapes) != 2*MaxServers {
 		t.Errorf("got the shapes %v, want %d", shapes, 2*MaxServers)
 	}
