@@ -209,6 +209,7 @@ test-newest: ## the default tests with the newest version of every dependency
 campaign: mutants fuzz ## everything that takes longer or draws new seeds; several hours
 	MESH_LONG=1 .ci/no-skips $(RUNTESTS) ./... $(ONCE) -p 1 -timeout 4h $(INTEGRATION)
 	MESH_LONG=1 .ci/no-skips $(RUNTESTS) ./jepsen/plans $(ONCE) -timeout 4h -tags failpoints,grpcnotrace -run TestFaultPlansReachFailpoints
+	MESH_LONG=1 go test -C jepsen/plans $(ONCE) -timeout 4h -run TestSearch -operator.search 30m
 	MESH_LONG=1 .ci/no-skips $(MAKE) test-clients TESTFLAGS='-timeout 4h'
 	go -C bench run ./compare -base f258ae5 -rounds 1
 	.ci/no-skips go run ./jepsen/cmd/jepsen suite -budget 30m

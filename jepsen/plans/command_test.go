@@ -2,24 +2,37 @@ package plans
 
 import (
 	"context"
+	"fmt"
 	"testing"
 
 	"github.com/meshkv/meshkv/internal/cli/commands"
+	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/testutil/clitest"
 )
 
 // The exit codes that the operator acts on, as docs/cli.md lists them.
 const (
 	codeOK          = 0
+	codeError       = 1
 	codeUsage       = 2
+	codeNotFound    = 3
 	codeConflict    = 4
 	codeUnavailable = 5
+	codeDenied      = 6
 )
 
 // A result is the exit code and the output of a command.
 type result struct {
 	code           int
 	stdout, stderr string
+}
+
+// err returns nil if the command has succeeded.
+func (res result) err() error {
+	if res.code == codeOK {
+		return nil
+	}
+	return fmt.Errorf("exit %d: %s", res.code, display.OneLine(res.stderr))
 }
 
 // A command is one run of meshkv. The caller may edit the invocation before it calls run

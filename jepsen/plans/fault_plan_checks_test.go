@@ -110,6 +110,10 @@ func (r *faultRun) checkConverged(rule operator.Rule, timeout time.Duration, nod
 			keyspaces = append(keyspaces, j.Name)
 		}
 	}
+	r.checkDigests(rule, timeout, nodes, keyspaces)
+}
+
+func (r *faultRun) checkDigests(rule operator.Rule, timeout time.Duration, nodes []*managedNode, keyspaces []string) {
 	for _, keyspace := range keyspaces {
 		r.retry(rule, timeout, func(ctx context.Context) error {
 			byDigest := make(map[string][]string)

@@ -3,6 +3,7 @@
 package plans
 
 import (
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -24,7 +25,8 @@ const (
 	highLatency  = "latency" // 100 ms each way, between a minority and all other machines
 )
 
-// faultKinds returns the names of the faults that the test bed can inject, apart from starvation.
+// faultKinds returns the names of the faults that the test bed can inject, apart from starvation
+// and hostFaults. A change to the list changes the plan of every seed.
 func faultKinds() []string {
 	names := []string{killOne, killMinority, killServers, hungDisk, highLatency}
 	for _, k := range cuts.Kinds() {
@@ -42,11 +44,17 @@ type fault struct {
 	killed  []*managedNode // the nodes that wait for their restart
 	hits    func() int     // how often the fault has dropped or delayed something; nil if it does not count
 	heal    func()         // restarts no node; any goroutine may call it, also repeatedly
+	finish  func()         // if not nil, the part of the cure that only the test's goroutine may run
 }
 
 // suffer injects a fault for 2 to 14 s. The longest faults outlast failure detection.
 func (r *faultRun) suffer(s operator.Step) {
 	d := time.Duration(2+3*(s.Target%5)) * time.Second
+	if s.Has(operator.Long) || slices.Contains(hostFaults, s.Kind) && s.Kind != lowDisk && s.Kind != fullDisk {
+		r.endure(s, d)
+		return
+	}
+	r.endLastingFault()
 	f := r.inject(s, r.victims(s, func(*managedNode) bool { return true }), false)
 	if d > detectionTime {
 		var certain []*fault // a later step may restart or replace the victims of an overlapping fault
@@ -56,6 +64,7 @@ func (r *faultRun) suffer(s operator.Step) {
 		r.askDoctors(max(detectionTime, d-doctorTimeout/2), certain, time.Now().Add(d), nil)
 	}
 	if f.killed != nil {
+		r.work()
 		time.Sleep(d) // without churn, because a new agent may need the servers to start
 		r.restart(f)
 		r.extendFaults(0)
@@ -63,8 +72,10 @@ func (r *faultRun) suffer(s operator.Step) {
 	}
 	r.extendFaults(d)
 	time.AfterFunc(d, f.heal)
+	end := time.Now().Add(d)
+	r.work()
 	if !s.Has(operator.Overlap) {
-		r.pass(d)
+		r.pass(time.Until(end))
 	}
 }
 
@@ -120,7 +131,7 @@ func (r *faultRun) victims(s operator.Step, accept func(*managedNode) bool) (vic
 		target, candidates, count = r.contact(), r.servers(), len(r.servers())
 	case s.Kind == operator.StarvedAll:
 		count = len(r.nodes)
-	case k.One, slices.Contains([]string{killOne, hungDisk, operator.Starved}, s.Kind):
+	case k.One, slices.Contains(hostFaults, s.Kind), slices.Contains([]string{killOne, hungDisk, operator.Starved}, s.Kind):
 		count = 1
 	}
 	for _, n := range slices.Concat([]*managedNode{target}, candidates) {
@@ -149,8 +160,11 @@ func (r *faultRun) inject(s operator.Step, victims []*managedNode, confined bool
 	switch k, isCut := cuts.KindOf(s.Kind); {
 	case s.Kind == operator.Starved, s.Kind == operator.StarvedAll:
 		f.hits, undo = starve(victims, time.Duration(1+s.Target%4)*500*time.Millisecond)
+	case slices.Contains(hostFaults, s.Kind):
+		r.historyAtRisk = true
+		undo = r.injectHostFault(f)
 	case !slices.Contains(faultKinds(), s.Kind):
-		r.t.Fatalf("unknown fault %q; use one of %v", s.Kind, append(faultKinds(), operator.Starved, operator.StarvedAll))
+		r.t.Fatalf("unknown fault %q; use one of %v", s.Kind, newSearch().Faults)
 	case isCut:
 		others := r.shuffled(s, victims...)
 		if i := slices.Index(others, r.contact(victims...)); i > 0 && k.One { // a single node may reach its seed
@@ -158,13 +172,14 @@ func (r *faultRun) inject(s operator.Step, victims []*managedNode, confined bool
 		}
 		f.hits, undo = r.cut(k, machinesOf(victims), machinesOf(others), confined)
 	case s.Kind == hungDisk:
+		r.historyAtRisk = true
 		victims[0].disk().Hang()
 		undo = victims[0].disk().Heal
 	case s.Kind == highLatency:
 		undo = setOnRoutes(r, machinesOf(victims), r.bed.Cluster.Net.SetDelay, 100*time.Millisecond, nodetest.Latency)
 	default:
 		f.killed = victims
-		r.kill(victims...)
+		r.crash(victims...)
 	}
 	f.heal = sync.OnceFunc(func() {
 		r.notef("heal %s", s.Kind)
@@ -173,7 +188,7 @@ func (r *faultRun) inject(s operator.Step, victims []*managedNode, confined bool
 	})
 	r.faults = append(r.faults, f)
 	if f.hits != nil && s.Has(operator.Restart) {
-		r.kill(victims[0])
+		r.crash(victims[0])
 		r.start(victims[0])
 	}
 	return f
@@ -245,13 +260,17 @@ func machinesOf(nodes []*managedNode) (names []string) {
 	return names
 }
 
-// restart starts the nodes that a fault has killed.
+// restart starts the nodes that a fault has killed, and ends the fault.
 func (r *faultRun) restart(f *fault) {
 	for _, n := range f.killed {
 		r.start(n)
 	}
 	f.killed = nil
 	f.heal()
+	if finish := f.finish; finish != nil {
+		f.finish = nil
+		finish()
+	}
 }
 
 // healAll ends all faults that need no restart.
@@ -269,6 +288,7 @@ func (r *faultRun) endFaults() {
 		r.restart(f)
 		if f.hits != nil && f.hits() == 0 {
 			r.skip(f.step, "it had no effect")
+			maps.DeleteFunc(r.pairs, func(p operator.Pair, _ int) bool { return p.Step == f.step.Name() })
 		}
 	}
 	r.extendFaults(0)

@@ -4,7 +4,6 @@ package plans
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -12,6 +11,21 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/operator"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
+
+// fixedPlans are the plans that the gate runs, besides commandPlans. Keep them short, because it also
+// runs them under the race detector.
+var fixedPlans = map[string]string{
+	"discovery": "secured servers=3 agents=2 zones=3 nat=1 workloads=services,holds,subnets " +
+		"fault/split+leader+overlap wipe:1+hurry fault/kill:1+agent fault/cut+leader+forever",
+	"follower without a link to its leader": "open servers=3 agents=0 workloads=cas,lock fault/no-tcp-pair+leader+forever",
+	"starved nodes": "open servers=3 agents=2 workloads=set,cas " +
+		"fault/starved-all:3 fault/starved:2+agent+restart fault/starved:1+leader+forever",
+	"endpoints in a partition": "open servers=3 agents=0 workloads=http-keys,consul-keys,etcd-keys,redis-keys,redis-strong-keys,leaders,cron-jobs " +
+		"fault/cut:2+leader+overlap undo/consul-keys:1+whole",
+	"hosts with a failed agent and a low disk": "open servers=1 agents=2 workloads=dns,files,owners,keys " +
+		"fault/kill+agent+long fault/low-disk+agent+overlap push+staged",
+	"advice to move a Consul prefix back": "open servers=1 agents=1 workloads=consul-prefix remove/consul-prefix move-prefix:1+busy",
+}
 
 // TestFaultPlans is not parallel, because it counts the goroutines of the process.
 func TestFaultPlans(t *testing.T) {
@@ -22,11 +36,7 @@ func TestFaultPlans(t *testing.T) {
 		first, last := parseSeeds(t)
 		checkFaultSeeds(t, first, last)
 	default:
-		for name, plan := range map[string]string{
-			"discovery":                             "secured servers=3 agents=2 zones=3 nat=1 workloads=services,holds,subnets fault/split+leader+overlap wipe:1+hurry fault/kill:1+agent fault/cut+leader+forever",
-			"follower without a link to its leader": "open servers=3 agents=0 workloads=cas,lock fault/no-tcp-pair+leader+forever",
-			"starved nodes":                         "open servers=3 agents=2 workloads=set,cas fault/starved-all:3 fault/starved:2+agent+restart fault/starved:1+leader+forever",
-		} {
+		for name, plan := range fixedPlans {
 			t.Run(name, func(t *testing.T) { checkPlan(t, parsePlan(t, plan), runFaultPlan) })
 		}
 	}
@@ -52,20 +62,34 @@ func checkFaultSeeds(t *testing.T, first, last uint64) {
 // A faultRun is one execution of a fault plan. Only the test's goroutine uses it.
 type faultRun struct {
 	*operatorRun
-	dir       string         // for the histories
+	dir       string         // for the histories, and the files of the operator and the hosts
 	jobs      []*workloadJob // one for each workload
 	served    []*managedNode // the nodes that have the workloads' clients
 	pacer     pacer
 	faults    []*fault       // all that were injected
 	rounds    []*doctorRound // not checked yet
 	nextChurn time.Time      // when the next agent is replaced
+	lasting   *fault         // the fault that endLastingFault must end, or nil
+
+	features        []*feature
+	hosts           map[*managedNode]*host
+	serial          int // of the features' latest write
+	lastFailedWrite time.Time
+	unverified      []operator.Step // the steps that the next check of the features judges
+	saved           *savePoint      // nil if there is none, or the history no longer reaches it
+	mistake         *mistake        // nil if there is none to undo
+	removed         bool            // a keyspace is removed, so a delete would have no effect
+	historyAtRisk   bool            // the history may have a gap after the save point
+	clockWasWrong   bool
 }
 
 // runFaultPlan is like runPlan, for a fault plan.
 func runFaultPlan(t *testing.T, plan operator.Plan) *operatorRun {
-	r := &faultRun{dir: t.TempDir()}
+	r := &faultRun{dir: t.TempDir(), hosts: make(map[*managedNode]*host)}
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		r.operatorRun = newOperatorRun(t, c, plan)
+		r.onAddNode, r.pairs = r.equip, make(operator.Coverage)
+		r.workstation.Machine.Disk.Mount(r.dir)
 		r.execute(r.script)
 	})
 	if r.violation == nil { // outside the bubble, because the checkers' time limits are real
@@ -79,31 +103,29 @@ func runFaultPlan(t *testing.T, plan operator.Plan) *operatorRun {
 func (r *faultRun) script() {
 	defer r.closeHistories()
 	defer r.awaitDoctors()
+	defer r.stopHosts()
 	defer r.healAll()
+	r.selectFeatures()
 	r.prepare()
 	if r.plan.Churn || r.plan.Soak {
 		// An agent that created the keyspace with its last write could be destroyed before any
 		// initial sync completes. The other replicas would then wait for it until it is reaped.
 		r.must(r.nodes[0], "keyspace", "create", churnSpace)
 	}
+	r.startFeatures()
 	r.startWorkloads()
 	var forever []operator.Step
 	for _, step := range r.plan.Steps {
 		r.beginStep(step)
-		switch {
-		case step.Has(operator.Forever):
+		if step.Has(operator.Forever) {
 			forever = append(forever, step)
-		case step.Procedure == operator.Fault:
-			r.suffer(step)
-		case step.Procedure == operator.WrongClock && slices.Contains(r.plan.Workloads, "ttl"):
-			r.skip(step, "expiry relies on a monotonic clock, which virtual time lacks")
-		default:
-			r.pacer.burst()
-			r.performAndCheck(step)
+		} else {
+			r.takeStep(step)
 		}
 		r.pass(time.Second)
 	}
 
+	r.endLastingFault()
 	core := r.injectForever(forever)
 	time.Sleep(2 * time.Second)
 	r.stopWorkloads()
@@ -123,6 +145,8 @@ func (r *faultRun) script() {
 		r.checkData(n)
 		r.checkLocalReplicas(n)
 	}
+	r.verifyFeatures()
+	r.checkFeaturesWork()
 	r.finishWorkloads()
 }
 

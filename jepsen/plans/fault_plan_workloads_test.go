@@ -61,7 +61,10 @@ func (n *managedNode) State() (mark uint64, runs bool) {
 	return p.changes, !p.stopping
 }
 
-func (n *managedNode) Full() bool { return false }
+func (n *managedNode) Full() bool {
+	free, size := n.process.Load().machine.Disk.Space()
+	return free < size || n.memoryFull.Load()
+}
 
 func (n *managedNode) DiskHung() bool { return n.process.Load().machine.Disk.Hung() }
 
@@ -89,7 +92,7 @@ func (r *faultRun) startWorkloads() {
 	acks, faults := client.AcksLocal, []string{}
 	for _, s := range r.plan.Steps {
 		faults = append(faults, string(s.Procedure))
-		if slices.Contains([]operator.Procedure{operator.Replace, operator.ReplaceAll, operator.Rename, operator.Wipe, operator.Revoke}, s.Procedure) {
+		if destroysDisk(s) {
 			acks = client.AcksQuorum
 		}
 	}
@@ -101,9 +104,12 @@ func (r *faultRun) startWorkloads() {
 	r.pacer.unit = time.Duration(max(len(r.nodes), 10)) * 10 * time.Millisecond // every node applies each write
 	r.pacer.next, r.pacer.since = make(chan struct{}), time.Now().Add(warmUp)
 	for i, name := range r.plan.Workloads {
+		if r.feature(name) != nil {
+			continue
+		}
 		w, known := workload.Find(name)
 		if !known || w.NeedsLab() {
-			r.t.Fatalf("unknown workload %q; use any of %v", name, virtualWorkloads())
+			r.t.Fatalf("unknown workload %q; use any of %v", name, newSearch().Workloads)
 		}
 		mode := client.EventualMode
 		if w.Strong {
@@ -115,6 +121,7 @@ func (r *faultRun) startWorkloads() {
 		if err != nil {
 			r.t.Fatal(err)
 		}
+		r.histories = append(r.histories, r.historyFile(j))
 		j.site = &workload.Site{
 			Nodes: workload.NodesOf(r.served), History: h, Keyspace: name, Seed: uint64(len(r.plan.String()) + i),
 			Clients: 1, Throttle: r.pacer.pause, Faults: faults, Acks: acks,

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -50,6 +51,7 @@ type operatorRun struct {
 	plan        operator.Plan   // after a violation, truncated to the steps that were reached
 	oracle      *operator.Oracle
 	load        *clientLoad
+	onAddNode   func(*managedNode) // may be nil
 
 	nodes       []*managedNode  // the operator's inventory, oldest first
 	named       int             // number of node names assigned so far
@@ -67,6 +69,9 @@ type operatorRun struct {
 	timeline  clitest.Output // what the operator did
 	log       clitest.Output // the timeline, interleaved with the logs of all nodes
 	skipped   []string
+	pairs     operator.Coverage
+	commands  sync.Map // its keys are the first two words of each command line that has run
+	histories []string // paths of the workloads' histories
 	violation *operator.Violation
 	elapsed   time.Duration
 }
@@ -152,11 +157,14 @@ func (r *operatorRun) notef(format string, args ...any) {
 
 // A managedNode is a node in the operator's inventory.
 type managedNode struct {
-	name    string
-	server  bool
-	zone    string
-	nat     bool // the node is behind NAT
-	partial bool // the node replicates only mainSpace and eventualSpace
+	name          string
+	number        int      // unique
+	flags         []string // further flags of the agent
+	misconfigured bool     // its flags make its endpoints useless
+	server        bool
+	zone          string
+	nat           bool // the node is behind NAT
+	partial       bool // the node replicates only mainSpace and eventualSpace
 	// bootstrap holds the flags with which the node created the cluster. They stay in
 	// its configuration until a step removes them.
 	bootstrap []string
@@ -172,6 +180,8 @@ type managedNode struct {
 	process atomic.Pointer[processState]
 	// leaving is set from the start of "meshkv leave" until the process exits or refuses.
 	leaving atomic.Bool
+	// memoryFull is set while the node is at its memory limit.
+	memoryFull atomic.Bool
 }
 
 // A processState describes a node's latest process. It is immutable.
@@ -207,15 +217,24 @@ func (n *managedNode) running() bool {
 
 func (n *managedNode) disk() *nodetest.Disk { return n.sys.Machine.Disk }
 
+// diskFull reports whether the node's disk has no space at all.
+func (n *managedNode) diskFull() bool {
+	free, size := n.disk().Space()
+	return free == 0 && size > 0
+}
+
 // addNode adds a node with a new name to the inventory, and does not start it.
 func (r *operatorRun) addNode(server bool) *managedNode {
 	r.named++
-	n := &managedNode{name: fmt.Sprint("a", r.named), server: server, zone: zoneNames[0]}
+	n := &managedNode{name: fmt.Sprint("a", r.named), number: r.named, server: server, zone: zoneNames[0]}
 	if server {
 		n.name = fmt.Sprint("s", r.named)
 	}
 	r.nodes = append(r.nodes, n)
 	r.provision(n)
+	if r.onAddNode != nil {
+		r.onAddNode(n)
+	}
 	return n
 }
 
@@ -346,13 +365,13 @@ func (n *managedNode) agentArgs(seeds []*managedNode) []string {
 	if n.partial {
 		args = append(args, "--keyspaces", mainSpace+","+eventualSpace)
 	}
-	return append(args, n.bootstrap...)
+	return slices.Concat(args, n.bootstrap, n.flags)
 }
 
 // tryStart starts an agent, and reports whether it serves instead of exiting.
 func (r *operatorRun) tryStart(n *managedNode, seeds []*managedNode) bool {
 	args := n.agentArgs(seeds)
-	r.notef("start %s at %v: %s", n.name, n.sys.Machine.Host.IP(), strings.Join(args[7:], " "))
+	r.notef("start %s at %v: %s", n.name, n.sys.Machine.Host.IP(), strings.Join(args[7:len(args)-len(n.flags)], " "))
 	n.agent = newCommand(n.sys, args...)
 	n.agent.Stderr = io.MultiWriter(&n.agent.stderr, prefixWriter{n.name + " ", &r.log})
 	if r.plan.Churn || r.plan.Soak {
@@ -428,7 +447,11 @@ func (r *operatorRun) dial(addr, accessToken string) *client.Client {
 func (r *operatorRun) stop(n *managedNode) {
 	r.notef("stop %s", n.name)
 	r.load.burst()
-	if r.interrupt(n); n.agent.Code() != codeOK {
+	full := n.diskFull()
+	r.interrupt(n)
+	if full { // it reports the writes that it could not store
+		r.oracle.Crash(n.name, time.Now())
+	} else if n.agent.Code() != codeOK {
 		r.failf(operator.Stuck, "%s exits with code %d after SIGTERM: %s", n.name, n.agent.Code(), lastLines(n.agent.stderr.String(), 1))
 	}
 }
@@ -482,15 +505,27 @@ func (r *operatorRun) terminate(n *managedNode) {
 func (r *operatorRun) run(at *managedNode, args ...string) result {
 	res := r.query(at, args...)
 	r.notef("at %s: meshkv %s: exit %d %s", at.name, strings.Join(args, " "), res.code, res.stderr)
+	r.log.Write(display.RedactTokens([]byte(res.stdout)))
 	return res
 }
 
 // query is like run, but adds nothing to the timeline.
 func (r *operatorRun) query(at *managedNode, args ...string) result {
-	c := newCommand(r.workstation, args...)
-	c.Env["MESHKV_ADDR"] = at.addr
 	ctx, cancel := context.WithTimeout(context.Background(), 2*procedureTimeout)
 	defer cancel()
+	return r.queryContext(ctx, at, args...)
+}
+
+// queryContext is like query. Any goroutine may call it while the node keeps its address.
+func (r *operatorRun) queryContext(ctx context.Context, at *managedNode, args ...string) result {
+	return r.pipe(ctx, at, "", args...)
+}
+
+// pipe is like queryContext, and passes input on stdin.
+func (r *operatorRun) pipe(ctx context.Context, at *managedNode, input string, args ...string) result {
+	r.commands.Store(strings.Join(args[:min(len(args), 2)], " "), true)
+	c := newCommand(r.workstation, args...)
+	c.Env["MESHKV_ADDR"], c.Stdin = at.addr, input
 	return c.run(ctx)
 }
 
@@ -541,16 +576,20 @@ func (r *operatorRun) wait(n *managedNode, timeout time.Duration, flags ...strin
 // retry calls try, with backoff, until it returns nil. Once the timeout has passed,
 // its error is a violation of the rule.
 func (r *operatorRun) retry(rule operator.Rule, timeout time.Duration, try func(context.Context) error) {
+	if err := poll(timeout, try); err != nil {
+		r.failf(rule, "after %v: %v", timeout, err)
+	}
+}
+
+// poll is like retry, but returns the last error.
+func poll(timeout time.Duration, try func(context.Context) error) error {
 	deadline := time.Now().Add(timeout)
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		err := try(ctx)
 		cancel()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			r.failf(rule, "after %v: %v", timeout, err)
+		if err == nil || time.Now().After(deadline) {
+			return err
 		}
 		time.Sleep(pause)
 	}

@@ -32,7 +32,7 @@ func (r *operatorRun) perform(s operator.Step) {
 		operator.Replace: r.replace, operator.Wipe: r.replace, operator.WipeLog: r.replace, operator.ReplaceAll: r.replaceAll,
 		operator.Grow: r.grow, operator.Shrink: r.shrink, operator.Leave: r.shrink, operator.Rename: r.rename,
 		operator.Readdress: r.readdress, operator.Upgrade: r.upgrade, operator.WrongClock: r.wrongClock,
-		operator.Backup: r.takeBackup, operator.Restore: r.restore, operator.Recover: r.loseMajority,
+		operator.Backup: r.takeBackup, operator.Restore: r.restore, operator.Recover: r.loseMajority, operator.RecoverKeyspace: r.loseMajority,
 		operator.RotateCA: r.rotateCA, operator.Revoke: r.revoke,
 		operator.Create: r.create, operator.SetVoters: r.setVoters,
 	}[s.Procedure]
@@ -357,25 +357,34 @@ func (r *operatorRun) wrongClock(s operator.Step) (skipped string) {
 		skew = -skew
 	}
 	r.awaitSafeToStop(n)
-	live := s.Has(operator.Live) && skew > 0
-	if !live {
-		r.stop(n)
-	}
-	r.notef("set the clock of %s off by %v", n.name, skew)
-	n.sys.Machine.SkewClock(skew)
-	if live || r.tryStart(n, r.otherServers(n)) { // a node may refuse an implausible clock
+	if r.setClock(n, skew, s.Has(operator.Live) && skew > 0) {
 		time.Sleep(3 * time.Second)
 		if len(r.nodes) > 1 {
 			r.examine()
 		}
 	}
+	r.correctClock(n)
+	return ""
+}
+
+// setClock skews a node's clock, while it runs or during a restart. It reports whether the
+// node runs afterwards, because a node may refuse an implausible clock.
+func (r *operatorRun) setClock(n *managedNode, skew time.Duration, live bool) bool {
+	if !live {
+		r.stop(n)
+	}
+	r.notef("set the clock of %s off by %v", n.name, skew)
+	n.sys.Machine.SkewClock(skew)
+	return live || r.tryStart(n, r.otherServers(n))
+}
+
+func (r *operatorRun) correctClock(n *managedNode) {
 	if n.running() {
 		r.stop(n)
 	}
 	n.sys.Machine.SkewClock(0)
 	r.start(n)
 	r.awaitReady(n)
-	return ""
 }
 
 // A savedBackup is a backup file.
@@ -470,10 +479,24 @@ func (r *operatorRun) loseMajority(s operator.Step) (skipped string) {
 			r.startEmpty(n, s)
 		}
 	}
+	if s.Procedure == operator.RecoverKeyspace {
+		r.recoverKeyspace(placementTable, groups[placementTable])
+		r.recoverKeyspace(mainSpace, groups[mainSpace])
+	}
 	r.majorityLost = true
 	r.settle()
 	r.majorityLost = false
 	return ""
+}
+
+// recoverKeyspace restarts a group from its oldest surviving voter, unless most of its voters have survived.
+func (r *operatorRun) recoverKeyspace(keyspace string, before client.StrongInfo) {
+	survivors := r.votingNodes(before)
+	if 2*len(survivors) > len(votersOf(map[string]client.StrongInfo{keyspace: before})) {
+		return
+	}
+	time.Sleep(maxWritePause) // the command refuses until the survivor has missed its leader
+	r.must(survivors[0], "keyspace", "recover", keyspace, "--survivor", survivors[0].name, "--yes")
 }
 
 func (r *operatorRun) rotateCA(s operator.Step) (skipped string) {

@@ -1,9 +1,11 @@
 package plans
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -14,7 +16,7 @@ import (
 )
 
 var (
-	operatorSeeds  = flag.String("operator.seeds", "", "seed, or range FIRST-LAST of seeds, for TestRandomOperator or TestFaultPlans")
+	operatorSeeds  = flag.String("operator.seeds", "", "seed, or range FIRST-LAST of seeds, for TestRandomOperator or TestFaultPlans; the first seed for TestSearch")
 	operatorSteps  = flag.Int("operator.steps", 30, "steps for each seed of -operator.seeds")
 	operatorPlan   = flag.String("operator.plan", "", "plan that TestRandomOperator or TestFaultPlans runs instead of seeds, as printed by a failure")
 	operatorTrace  = flag.Bool("operator.trace", false, "with -v, print the operator's actions in passing runs too")
@@ -71,7 +73,14 @@ func parsePlan(t *testing.T, text string) operator.Plan {
 
 // checkPlan runs a plan. If it violates a rule, checkPlan shrinks it and fails the test.
 func checkPlan(t *testing.T, plan operator.Plan, runPlan func(*testing.T, operator.Plan) *operatorRun) {
-	run := runPlan(t, plan)
+	reportRun(t, runPlan(t, plan), runPlan)
+}
+
+// shrinkRepeats is how often a plan must pass before the shrinker rejects it, if the failure does not always recur.
+const shrinkRepeats = 3
+
+// reportRun is like checkPlan, for a plan that has run.
+func reportRun(t *testing.T, run *operatorRun, runPlan func(*testing.T, operator.Plan) *operatorRun) {
 	if run.violation == nil {
 		if *operatorTrace {
 			t.Log(run.timeline.String())
@@ -80,23 +89,40 @@ func checkPlan(t *testing.T, plan operator.Plan, runPlan func(*testing.T, operat
 		t.Logf("%v of virtual time, %d writes, %d lock grants; skipped or refused: %v", run.elapsed.Round(time.Second), writes, grants, run.skipped)
 		return
 	}
-	t.Errorf("%v\nplan: %v", run.violation, run.plan)
+	history := saveHistory(t, run)
+	t.Errorf("%v\nplan: %v\nhistory: %s", run.violation, run.plan, history)
 	// Goroutine scheduling differs between runs, so the shrinker can miss a smaller
 	// plan. It never reports one that it has not seen fail.
-	operator.Minimize(run.plan, *operatorShrink, func(candidate operator.Plan) bool {
-		again := runPlan(t, candidate)
-		if again.violation == nil || again.violation.Rule != run.violation.Rule {
-			return false
+	budget, repeats := *operatorShrink, 1
+	fails := func(candidate operator.Plan) bool {
+		for range min(repeats, budget) {
+			budget--
+			again := runPlan(t, candidate)
+			if again.violation == nil {
+				continue
+			}
+			saved := saveHistory(t, again)
+			if again.violation.Rule == run.violation.Rule {
+				run, history = again, saved
+				return true
+			}
+			t.Logf("another failure: %v\nplan: %v\nhistory: %s", again.violation, again.plan, saved)
 		}
-		run = again
-		return true
-	})
+		return false
+	}
+	for i := 0; i < shrinkRepeats && repeats == 1 && budget > 0; i++ {
+		if !fails(run.plan) {
+			t.Log("the failure does not always recur, but it is still a bug")
+			repeats = shrinkRepeats
+		}
+	}
+	operator.Minimize(run.plan, budget, fails)
 	test := "TestFaultPlans"
 	if strings.HasPrefix(t.Name(), "TestRandomOperator") {
 		test = "TestRandomOperator"
 	}
-	t.Logf("shrunk to %d steps: %v\n%s\nlogs of all nodes: %s\nrerun with: go test ./jepsen/plans -run '%s$' -operator.plan '%v'",
-		len(run.plan.Steps), run.violation, lastLines(run.timeline.String(), 40), saveLog(t, run.log.String()), test, run.plan)
+	t.Logf("shrunk to %d steps: %v\n%s\nhistory: %s\nrerun with: go test ./jepsen/plans -run '%s$' -operator.plan '%v'",
+		len(run.plan.Steps), run.violation, lastLines(run.timeline.String(), 40), history, test, run.plan)
 }
 
 // runPlan executes a plan until its end or its first violation.
@@ -113,15 +139,17 @@ func lastLines(text string, n int) string {
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
 
-// saveLog writes a file that outlives the test, and returns its path.
-func saveLog(t *testing.T, text string) string {
-	f, err := os.CreateTemp("", "meshkv-operator-*.log")
+// saveHistory writes a run's plan, its log and its workloads' histories to a directory that outlives the test.
+func saveHistory(t *testing.T, run *operatorRun) string {
+	dir, err := os.MkdirTemp("", "meshkv-plan-")
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, "log"), fmt.Appendf(nil, "%v\n%s", run.plan, &run.log), 0o644)
+	}
+	for _, path := range run.histories {
+		err = errors.Join(err, os.Rename(path, filepath.Join(dir, filepath.Base(path))))
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
-	if _, err := f.WriteString(text); err != nil {
-		t.Fatal(err)
-	}
-	return f.Name()
+	return dir
 }

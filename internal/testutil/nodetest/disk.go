@@ -1,6 +1,7 @@
 package nodetest
 
 import (
+	"bytes"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -152,6 +153,15 @@ func (d *Disk) Snapshot() Snapshot {
 		return err
 	}))
 	return s
+}
+
+// Files returns a copy of each file's contents, by its path relative to the data directory.
+func (s Snapshot) Files() map[string][]byte {
+	files := make(map[string][]byte)
+	for _, f := range s.files {
+		files[f.path] = bytes.Clone(f.data)
+	}
+	return files
 }
 
 // RollBack replaces the data directory with a snapshot, which may be of another

@@ -1,0 +1,351 @@
+//go:build linux
+
+package plans
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/operator"
+)
+
+// A snapshot holds the models of all features at one time.
+type snapshot map[*operator.Register]operator.Register
+
+func (r *faultRun) snapshot() snapshot {
+	s := make(snapshot)
+	for _, f := range r.features {
+		for _, model := range f.model {
+			s[model] = *model
+		}
+	}
+	return s
+}
+
+// of returns the earlier state of a key.
+func (s snapshot) of(model *operator.Register) *operator.Register {
+	if then, ok := s[model]; ok {
+		return &then
+	}
+	return operator.NewRegister()
+}
+
+// A savePoint is a state that a repair can return to. It has a backup, and an export of each keyspace.
+type savePoint struct {
+	snapshot
+	time    string
+	movedTo string // the keyspace that had the keys of movedFeature
+}
+
+// A mistake is a bad change that has not been repaired.
+type mistake struct {
+	before, after snapshot
+	since, until  string
+	exact         bool // all nodes had all earlier writes, and received the mistake at once
+}
+
+// mark returns a time that no write is close to.
+func mark() string {
+	time.Sleep(500 * time.Millisecond)
+	defer time.Sleep(500 * time.Millisecond)
+	return time.Now().UTC().Format(time.RFC3339Nano)
+}
+
+func (r *faultRun) exportFile(keyspace string) string {
+	return filepath.Join(r.dir, keyspace+".export")
+}
+
+// save takes a backup and the exports.
+func (r *faultRun) save(s operator.Step) (skipped string) {
+	at := r.operatorAt(s)
+	r.historyAtRisk = !r.verifyUnlessFaulty()
+	r.saved = &savePoint{snapshot: r.snapshot(), time: mark()}
+	if f := r.feature(movedFeature); f != nil {
+		r.saved.movedTo = f.keyspace
+	}
+	r.backup = &savedBackup{filepath.Join(r.t.TempDir(), "backup"), time.Now().Add(-replicationLag), slices.Clone(r.strong)}
+	if r.disturbed(time.Now()) { // the node may lack any of the eventual writes
+		r.backup.complete = time.Time{}
+	}
+	r.succeed(at, "backup", r.backup.path)
+	for _, keyspace := range r.featureSpaces().With(stateSpace) {
+		export := r.succeed(at, "export", keyspace, fmt.Sprint("--partial=", r.exportIsPartial(keyspace)))
+		r.writeFile(r.exportFile(keyspace), export.stdout)
+	}
+	return ""
+}
+
+func (r *faultRun) exportIsPartial(keyspace string) bool {
+	return slices.ContainsFunc(r.features, func(f *feature) bool { return f.keyspace == keyspace && f.record == unexportedRecord })
+}
+
+// scope returns the features that a step's command covers, and the prefix that selects them.
+func (r *faultRun) scope(s operator.Step, whole bool) (features []*feature, prefix string) {
+	subject := r.feature(s.Kind)
+	if !whole {
+		return []*feature{subject}, subject.prefix
+	}
+	return slices.DeleteFunc(slices.Clone(r.features), func(f *feature) bool { return f.keyspace != subject.keyspace }), ""
+}
+
+// An effect returns the values that a command may leave in a key whose value is now.
+type effect func(f *feature, model *operator.Register, now string) operator.Values
+
+// rewrite adds a command to the models. If the command has failed, or has listed a key as
+// skipped, the key may also be unchanged.
+func (r *faultRun) rewrite(s operator.Step, features []*feature, res result, e effect) {
+	for _, f := range features {
+		f.inScope = true
+		if f.rewritten != nil {
+			f.rewritten()
+		}
+		for key, model := range f.model {
+			name := regexp.QuoteMeta(f.prefix+key) + `\b`
+			if f.record == pushRecord {
+				name = "files rollback"
+			}
+			listed := regexp.MustCompile(`skip.*` + name).MatchString(res.stdout + res.stderr)
+			model.Rewrite(func(now string) operator.Values {
+				if listed || res.code != codeOK {
+					return e(f, model, now).With(now)
+				}
+				return e(f, model, now)
+			})
+		}
+		r.cover(f.name, s)
+	}
+}
+
+// makeMistake deletes a feature's keys, or overwrites them through the feature's own client.
+func (r *faultRun) makeMistake(s operator.Step) (skipped string) {
+	if r.mistake != nil {
+		r.verifyFeatures() // two concurrent mistakes can add up in a counter
+	}
+	subject, at := r.feature(s.Kind), r.operatorAt(s)
+	m := &mistake{exact: r.verifyUnlessFaulty()}
+	m.before, m.since = r.snapshot(), mark()
+	if s.Has(operator.Overwrite) || subject.record == pushRecord {
+		for _, key := range subject.keys() {
+			if subject.touch == nil || subject.model[key].Confirmed() {
+				w := r.newWrite(subject, at, key)
+				w.foreign = true
+				w.execute(context.Background())
+				r.recordWrite(w)
+			}
+		}
+		r.notef("overwrote the keys of %s at %s", subject.name, at)
+		r.cover(subject.name, s)
+	} else {
+		features, prefix := r.scope(s, s.Has(operator.Whole))
+		res := r.attempt(at, "del", "--prefix", "--yes", subject.keyspace+"/"+prefix)
+		r.rewrite(s, features, res, func(f *feature, _ *operator.Register, now string) operator.Values {
+			if slices.Contains([]recordKind{pushRecord, settingRecord, blockRecord}, f.record) {
+				return operator.Values{now}
+			}
+			return operator.Values{operator.Absent}
+		})
+	}
+	m.until = mark()
+	r.verifyUnlessFaulty()
+	m.after, r.mistake = r.snapshot(), m
+	return ""
+}
+
+// A policy says how a repair treats the differences from the earlier state.
+type policy struct {
+	overwrites, deletes bool
+	fromExport          bool
+	fromBackup          bool
+}
+
+// apply returns the values that a key may have after the repair.
+func (p policy) apply(f *feature, now string, earlier operator.Values) (results operator.Values) {
+	for _, then := range earlier {
+		exists := now != operator.Absent
+		switch {
+		case exists && (f.record == lockRecord || f.record == blockRecord || !p.overwrites),
+			then == operator.Absent && !p.deletes,
+			f.record == unexportedRecord && p.fromExport,
+			(f.record == settingRecord || f.record == blockRecord) && !p.fromBackup:
+			results = results.With(now)
+		case !p.overwrites && f.record == typedRecord: // a zero counter or a disabled flag exists, but looks absent
+			results = results.With(now, then)
+		default:
+			results = results.With(then)
+		}
+	}
+	return results
+}
+
+// repair reverts a mistake with the step's command.
+func (r *faultRun) repair(s operator.Step) (skipped string) {
+	subject := r.feature(s.Kind)
+	if s.Procedure == operator.RollbackFile && subject.keyspace == stateSpace {
+		return "the keyspace is strong"
+	}
+	if r.saved == nil {
+		r.save(s)
+		r.mistake = nil
+	}
+	if r.mistake == nil {
+		r.makeMistake(s)
+	}
+	if s.Has(operator.Busy) {
+		r.work()
+		r.verifyUnlessFaulty()
+	}
+	at, keyspace, saved := r.operatorAt(s), subject.keyspace, r.saved
+	usesHistory := s.Procedure == operator.Undo || s.Procedure == operator.Rollback
+	features, prefix := r.scope(s, s.Has(operator.Whole) || !usesHistory)
+	p := policy{overwrites: true, deletes: true}
+	e := func(f *feature, model *operator.Register, now string) operator.Values {
+		return p.apply(f, now, saved.of(model).Visible())
+	}
+	var res result
+	switch s.Procedure {
+	case operator.Undo:
+		res, e = r.attempt(at, "undo", keyspace+"/"+prefix, "--since", r.mistake.since, "--until", r.mistake.until), r.mistake.undo
+	case operator.Rollback:
+		res = r.attempt(at, "keyspace", "rollback", keyspace, "--to", saved.time, "--prefix", prefix)
+	case operator.RollbackFile:
+		p.fromExport = true
+		r.succeed(at, "keyspace", "freeze", keyspace)
+		res = r.succeed(at, "keyspace", "rollback", keyspace, r.exportFile(keyspace))
+		r.succeed(at, "keyspace", "thaw", keyspace)
+	case operator.Import:
+		p.fromExport, p.deletes = true, s.Has(operator.Exact) && r.canPrune(keyspace)
+		res = r.succeed(at, "import", keyspace, r.exportFile(keyspace), fmt.Sprint("--prune=", p.deletes))
+	default:
+		wins := "backup"
+		p.fromBackup, p.deletes = true, s.Has(operator.Exact)
+		if s.Has(operator.Missing) {
+			wins, p.overwrites, p.deletes = "missing", false, false
+		}
+		res = r.succeed(at, "restore", r.backup.path, "--keyspaces", keyspace, "--wins", wins, fmt.Sprint("--exact=", p.deletes))
+	}
+	if res.code != codeError || !r.historyAtRisk { // the manual allows a gap in the history
+		r.require(res)
+	}
+	r.rewrite(s, features, res, e)
+	r.saved, r.mistake = nil, nil // a restore starts a new history
+	return ""
+}
+
+// canPrune reports whether "import --prune" accepts a keyspace's export, which must be complete and have keys.
+func (r *faultRun) canPrune(keyspace string) bool {
+	export, err := os.ReadFile(r.exportFile(keyspace))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return !r.exportIsPartial(keyspace) && bytes.Contains(export, []byte(`"key":`))
+}
+
+// undo is the effect of undoing the mistake. Later writes stay.
+func (m *mistake) undo(f *feature, model *operator.Register, now string) operator.Values {
+	before, after := m.before.of(model), m.after.of(model)
+	if !slices.Contains(after.Visible(), now) {
+		return operator.Values{now}
+	}
+	results := policy{overwrites: true, deletes: true}.apply(f, now, before.Visible())
+	if !m.exact || model.Writes() != after.Writes() {
+		return results.With(now)
+	}
+	return results
+}
+
+// restoreCluster restores the whole backup, into the running cluster or a new one.
+func (r *faultRun) restoreCluster(s operator.Step) (skipped string) {
+	if r.saved == nil {
+		r.save(s)
+		r.work()
+	}
+	r.awaitRecovery()
+	r.verifyFeatures()
+	r.performAndCheck(s)
+	r.admitLocalClients()
+	if f := r.feature(movedFeature); f != nil && !s.Has(operator.InPlace) {
+		f.locate(r.saved.movedTo)
+	}
+	r.rewrite(s, r.features, result{}, func(f *feature, model *operator.Register, now string) operator.Values {
+		if !s.Has(operator.InPlace) {
+			now = operator.Absent
+		}
+		return policy{overwrites: true, deletes: true, fromBackup: true}.apply(f, now, r.saved.of(model).Visible())
+	})
+	r.saved, r.mistake = nil, nil
+	return ""
+}
+
+// removeAndRestore removes a keyspace by mistake, and restores it. Its applications must find
+// everything again, including what they wrote in between.
+func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
+	features, _ := r.scope(s, true)
+	at, keyspace := r.operatorAt(s), features[0].keyspace
+	if res := r.attempt(at, "keyspace", "rm", keyspace); res.code != codeNotFound { // a repetition may find it removed
+		r.require(res)
+	}
+	time.Sleep(time.Second)
+	if s.Has(operator.Busy) {
+		r.removed = true
+		r.work()
+		r.removed = false
+	}
+	res := r.attempt(at, "keyspace", "restore", keyspace)
+	if res.code == codeConflict { // the name has keys again
+		res = r.attempt(at, "keyspace", "restore", keyspace, "--wins", "missing")
+	}
+	r.require(res)
+	for _, f := range features {
+		f.inScope = true
+		r.cover(f.name, s)
+	}
+	r.saved, r.mistake = nil, nil // the history is gone
+	return ""
+}
+
+// erase overwrites a key, and erases its past values. No data directory may contain the last one.
+func (r *faultRun) erase(s operator.Step) (skipped string) {
+	f, at := r.feature(s.Kind), r.operatorAt(s)
+	secret := operator.Absent
+	if model := f.model[staticKey]; model != nil && model.Confirmed() && f.record == plainRecord {
+		w := r.newWrite(f, at, staticKey)
+		w.execute(context.Background())
+		if w.err == nil && len(model.Final()) == 1 {
+			secret = model.Final()[0]
+		}
+		r.recordWrite(w)
+	}
+	r.succeed(at, "erase", f.path(staticKey), "--yes", "--wait", "30s")
+	for _, n := range r.nodes {
+		for path, data := range n.disk().Snapshot().Files() {
+			if secret != operator.Absent && len(findValue(data, secret)) > 0 {
+				r.failf(operator.Incomplete, "%s after %v: the erased value is in %s at %s", f.name, r.unverified, path, n)
+			}
+		}
+	}
+	r.cover(f.name, s)
+	r.saved, r.mistake = nil, nil // the history is incomplete
+	return ""
+}
+
+// findValue returns the offsets of a value in a file. It also finds the value in a write-ahead log, which
+// XORs its records with a pattern of eight bytes. The value must therefore be much longer than that.
+func findValue(data []byte, value string) (offsets []int) {
+	const period = 8
+	for start := 0; start+len(value) <= len(data); start++ {
+		i := period
+		for i < len(value) && data[start+i]^value[i] == data[start+i-period]^value[i-period] {
+			i++
+		}
+		if i == len(value) {
+			offsets = append(offsets, start)
+		}
+	}
+	return offsets
+}

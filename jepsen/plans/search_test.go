@@ -1,0 +1,70 @@
+//go:build linux
+
+package plans
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/operator"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
+)
+
+var (
+	searchTime   = flag.Duration("operator.search", 0, "how long TestSearch runs")
+	coverageFile = flag.String("operator.coverage", "", "file with the pairs that have run, which TestSearch reads and extends")
+)
+
+func newSearch() operator.Search {
+	return operator.Search{
+		Workloads: slices.Concat(allFeatures, virtualWorkloads()),
+		Faults:    slices.Concat(faultKinds(), hostFaults, []string{operator.Starved, operator.StarvedAll}),
+		Subjects:  subjectsOf,
+		Excludes:  excludes,
+	}
+}
+
+// TestSearch runs new plans of the whole product, and prints which pairs of a workload and a step have run.
+func TestSearch(t *testing.T) {
+	if *searchTime == 0 {
+		t.Skip("needs -operator.search")
+	}
+	seed := tier.Seed(t)
+	if *operatorSeeds != "" {
+		seed, _ = parseSeeds(t)
+	}
+	file, err := os.OpenFile(cmp.Or(*coverageFile, filepath.Join(t.TempDir(), "coverage")), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o644)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	search, covered, known := newSearch(), make(operator.Coverage), readKnownFailures(t)
+	if err := covered.Read(file); err != nil {
+		t.Fatal(err)
+	}
+	for end := time.Now().Add(*searchTime); time.Now().Before(end); seed++ {
+		t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) {
+			plan := search.Generate(seed, covered)
+			t.Log(plan)
+			run := runFaultPlan(t, plan)
+			for pair := range run.pairs {
+				covered[pair]++
+			}
+			if _, err := file.WriteString(run.pairs.String()); err != nil {
+				t.Fatal(err)
+			}
+			if i := slices.IndexFunc(known, func(k knownFailure) bool { return k.matches(run) }); i >= 0 {
+				t.Logf("known failure: %s: %v", known[i].bug, run.violation)
+				return
+			}
+			reportRun(t, run, runFaultPlan)
+		})
+	}
+	fmt.Println(covered.Report(search.Pairs())) // also without -v
+}
